@@ -117,6 +117,7 @@ help:
 	@echo 'make test          install missing packages, build, run the unit, simulator and integration tests'
 	@echo 'make test-all      run every campaign that make test leaves out, or CAMPAIGNS="A B", and end with a table'
 	@echo 'make test-long     run the long campaigns: npm clients, outages under load, large rings'
+	@echo 'make test-datacenters  run the part of test-long that has several data centres'
 	@echo 'make test-upgrade  build the earlier releases from git and upgrade a cluster from each under load'
 	@echo 'make test-backup   back up and restore clusters while nodes fail and the ring changes'
 	@echo 'make test-apps     install real libraries (BullMQ, Sidekiq, Celery and others) and run them on three nodes'
@@ -126,7 +127,7 @@ help:
 	@echo 'make lint          check formatting and include rules; run clang-tidy, flake8 and mypy'
 	@echo 'make sim           run the simulator over SEEDS=A-B (default $(SEEDS))'
 	@echo 'make crash         test the storage engine against STATES=N power cuts (default $(STATES))'
-	@echo 'make soak          inject random faults into real nodes for SECONDS=N (default 60); SEED=N repeats a run'
+	@echo 'make soak          inject random faults into one data centre, then two, each for SECONDS=N (default 60); SEED=N repeats it'
 	@echo 'make bench         run the benchmarks'
 	@echo 'make fuzz          run each fuzz target for FUZZ_SECONDS=N'
 	@echo 'make asan          build with ASan and UBSan; test-asan runs all tests so, test-asan-units the unit tests'
@@ -216,9 +217,13 @@ test: deps
 	@$(MAKE) --no-print-directory -j2 all
 	@scripts/test $(BUILD)
 
-.PHONY: test-all test-long
+.PHONY: test-all test-long test-datacenters
 test-all:
 	@scripts/test-all $(CAMPAIGNS)
+
+test-datacenters: deps
+	@$(MAKE) --no-print-directory -j2 all
+	@scripts/test $(BUILD) integration --only datacenters/
 
 test-long: deps
 	@$(MAKE) --no-print-directory -j2 all

@@ -7,7 +7,8 @@
 #define LIMIT_SLOTS          16384 /* Redis Cluster's hash slots: the top 14 bits of a position */
 #define LIMIT_PARTITIONS     4096  /* largest Q; a power of two */
 #define LIMIT_PARTITIONS_MIN 8
-#define LIMIT_MEMBERS        256 /* nodes in one ring */
+#define LIMIT_MEMBERS        256 /* nodes of one cluster, in all its data centres */
+#define LIMIT_DATACENTERS    4
 #define LIMIT_WORKERS        256 /* workers of one node */
 #define LIMIT_WORKERS_OLD    64  /* the same before PROTOCOL_MANY_WORKERS */
 #define LIMIT_REPLICAS       8   /* largest N */
@@ -142,19 +143,23 @@
 
 /* Linearizable databases (core/linearizable/group/group_set.h). */
 #define LIMIT_DATABASES     16
+#define LIMIT_SHARD_BITS    8 /* a database has at most 2^this shards */
+#define LIMIT_SHARDS        (1u << LIMIT_SHARD_BITS)
 #define LIMIT_GROUP_LARGE   (1u << 30)  /* bytes of a request or a reply that travels in pieces */
 #define LIMIT_GROUP_REQUEST (16u << 20) /* bytes of a request in one message */
 #define LIMIT_GROUP_REPLY   (48u << 20) /* bytes of a reply in one message */
 #define LIMIT_GROUP_LOGGED                                                                         \
     (LIMIT_VALUE + (1u << 20)) /* bytes of a reply that survives a failover */
 #define LIMIT_GROUP_MESSAGE   (LIMIT_GROUP_REPLY + (8u << 20))
-#define LIMIT_GROUP_PENDING   4096        /* unanswered requests of one worker for one database */
-#define LIMIT_GROUP_WINDOW    (4u << 20)  /* their bytes, and those of unacknowledged replies */
-#define LIMIT_GROUP_STREAMS   2048        /* workers whose last writes a group remembers */
-#define LIMIT_GROUP_WAITERS   16384       /* blocked clients of one worker */
-#define LIMIT_GROUP_WAIT_KEYS (1u << 18)  /* keys of all blocked clients of one database */
-#define LIMIT_GROUP_BLOCKING  (1u << 20)  /* bytes of one blocking command */
-#define LIMIT_GROUP_WATCHES   (64u << 20) /* bytes of the blocked reads of one database */
+#define LIMIT_GROUP_PENDING   4096         /* unanswered requests of one worker for one database */
+#define LIMIT_GROUP_WINDOW    (4u << 20)   /* their bytes, and those of unacknowledged replies */
+#define LIMIT_GROUP_STREAMS   2048         /* workers whose last writes a group remembers */
+#define LIMIT_GROUP_WAITERS   16384        /* blocked clients of one worker */
+#define LIMIT_GROUP_WAIT_KEYS (1u << 18)   /* keys of all blocked clients of one database */
+#define LIMIT_GROUP_BLOCKING  (1u << 20)   /* bytes of one blocking command */
+#define LIMIT_GROUP_READ      (256u << 10) /* bytes of a request that a follower serves */
+#define LIMIT_GROUP_READ_WORK (2u << 20)   /* its work, and the bytes of its reply */
+#define LIMIT_GROUP_WATCHES   (64u << 20)  /* bytes of the blocked reads of one database */
 
 /* Reads of pages that are not in memory, per worker (store/lmdb/read_pool.h). */
 #define LIMIT_COLD_THREADS 32   /* in flight */

@@ -7,10 +7,13 @@ enum planted_bug {
     BUG_NONE = 0,
 #define X(name, text) BUG_##name,
 #include "core/planted.def"
+#include "core/planted_datacenters.def"
 #include "core/planted_gossip.def"
 #include "core/planted_group.def"
 #include "core/planted_mergeable.def"
 #include "core/planted_raft.def"
+#include "core/planted_reads.def"
+#include "core/planted_shipping.def"
 #undef X
 };
 

@@ -45,6 +45,7 @@ static void end(struct admin_call *c)
     close(c->fd);
     frame_reader_free(&c->in);
     buf_free(&c->out);
+    free(c->request.orders.list);
     c->used = false;
 }
 
@@ -144,6 +145,7 @@ static void start_poll(void *arg);
 static void respond(struct admin_call *c)
 {
     uint64_t staged = c->g->change->staged.version, epoch = c->g->members.ring.epoch;
+    uint64_t list = c->g->members.datacenters.list_digest;
     size_t len;
     char *text = answer(c, &len);
 
@@ -151,7 +153,8 @@ static void respond(struct admin_call *c)
         loop_arm(c->g->loop, &c->poll_timer, loop_now_us(c->g->loop) + AGAIN_US, start_poll, c);
     else if (text == NULL || len > ADMIN_ANSWER || frame_append(&c->out, slice_of(text, len)) != 0)
         end(c);
-    else if (staged != c->g->change->staged.version || epoch != c->g->members.ring.epoch)
+    else if (staged != c->g->change->staged.version || epoch != c->g->members.ring.epoch ||
+             list != c->g->members.datacenters.list_digest)
         answer_when_told(c);
     else
         flush(c);
@@ -240,6 +243,7 @@ int admin_open(struct gossipd *g, int listen_fd)
     g->admin = calloc(1, sizeof *g->admin);
     if (g->admin == NULL)
         return -ERR_NOMEM;
+    admin_load_start(g);
     if (g->conf.node.http_port != 0)
         admin_publish_start(g);
     return listen_fd < 0 ? 0
@@ -252,6 +256,7 @@ void admin_close(struct gossipd *g)
         if (g->admin->call[i].used)
             end(&g->admin->call[i]);
     admin_publish_stop();
+    admin_load_stop(g);
     loop_remove(g->loop, &g->admin->listener);
     free(g->admin);
     g->admin = NULL;

@@ -5,7 +5,9 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "gossipd/admin.h"
-#include "gossipd/admin_database.h"
+#include "gossipd/health/admin_database.h"
+#include "gossipd/health/placement_summary.h"
+#include "gossipd/health/shard_summary.h"
 
 #include <ftw.h>
 #include <stdlib.h>
@@ -15,11 +17,12 @@
 #define PAUSE_US 1000000u /* between two publications, */
 #define MEMBER_PAUSE_US                                                                            \
     50000u                   /* or this for each member: a node answers 20 polls a second at most */
-#define CHECK_US     10000u  /* between checks whether the members have reported */
-#define AGAIN_US     100000u /* between two polls for one publication */
-#define GRACE_US     4000000u /* for the polls, which take up to 2 s, and for a busy machine */
-#define MEASURE_US   10000000u
-#define OPEN_FOLDERS 8
+#define SHARD_PAUSE_US 1000u /* or this for each shard, whose report may have to be fetched */
+#define CHECK_US       10000u   /* between checks whether the members have reported */
+#define AGAIN_US       100000u  /* between two polls for one publication */
+#define GRACE_US       4000000u /* for the polls, which take up to 2.5 s, and for a busy machine */
+#define MEASURE_US     10000000u
+#define OPEN_FOLDERS   8
 
 static struct publisher {
     struct gossipd *g;
@@ -127,6 +130,14 @@ static void fill_numbers(struct gossipd *g, const struct health *h, struct statu
     v->groups = admin_group_all(&h->view);
     v->groups_failing = h->groups_failing;
     v->groups_degraded = h->groups_degraded;
+    v->groups_placed = 0;
+    for (uint32_t db = 0; h->view.remote_datacenters > 0 && db < LIMIT_DATABASES; db++)
+        v->groups_placed |= (uint32_t)(placement_summary_state(h, db) == PLACEMENT_REACHED) << db;
+    v->shards_moving = h->shards_moving;
+    v->shard_count = 0;
+    GROUP_FOR_OPEN (group, &h->view)
+        if (group_shards(&h->view, group_database(group)) > 1)
+            v->shards[v->shard_count++] = shard_summary_describe(h, group);
     v->replicas_to_copy = v->replicas_copied = 0;
     if (h->view.epoch != 0 && ring_change_is_open(&h->view))
         admin_show_progress(g, &h->view, &v->replicas_to_copy, &v->replicas_copied);
@@ -168,8 +179,10 @@ static void continue_poll(void *arg)
         return;
     }
     const struct health *h = admin_health_assess(p->g, &p->poll);
-    uint64_t pause_us = (uint64_t)h->members * MEMBER_PAUSE_US;
+    uint64_t pause_us = (uint64_t)(h->members + h->view.remote_count) * MEMBER_PAUSE_US;
 
+    if (pause_us < (uint64_t)p->view.shard_count * SHARD_PAUSE_US)
+        pause_us = (uint64_t)p->view.shard_count * SHARD_PAUSE_US;
     if (pause_us < PAUSE_US)
         pause_us = PAUSE_US;
     if (h->settling && now_us < p->began_us + HEALTH_SETTLE_US) {

@@ -3,8 +3,13 @@
 #include "base/err.h"
 #include "base/json.h"
 #include "base/log.h"
+#include "core/ring/datacenter.h"
 #include "gossipd/admin.h"
-#include "gossipd/admin_database.h"
+#include "gossipd/admin_datacenter.h"
+#include "gossipd/admin_place.h"
+#include "gossipd/admin_shard.h"
+#include "gossipd/health/admin_database.h"
+#include "gossipd/health/admin_group_show.h"
 #include "ipc/sockaddr.h"
 
 #include <ctype.h>
@@ -89,6 +94,9 @@ static bool find(const struct request *r, const char *text, struct node_id *id)
     }
     if (found > 1)
         return fail(r, "'%s' matches more than one member: use the node ID", text);
+    if (found == 1 && member_is_remote(m, member_find(m, id)))
+        return fail(r, "%s is in data centre %s, which has its own ring: ask a node there", text,
+                    member_find(m, id)->m.datacenter);
     if (found == 1)
         return true;
     return node_id_parse(id, text) == 0
@@ -187,6 +195,8 @@ static bool find_joiner(const struct request *r, const char *text, struct node_i
     bool found = find(&silent, text, id);
     if (quiet != NULL)
         fclose(quiet);
+    if (!found && member_find(&g->members, id) != NULL)
+        return find(r, text, id); /* it says why */
     const struct member_row *row = found ? member_find(&g->members, id) : NULL;
     if (row != NULL && was_in_ring(g, id))
         return true; /* the plan will say why not */
@@ -253,6 +263,9 @@ static bool explain(const struct request *r, int rc, const struct ring_change *l
     case ERR_INVAL:
         return fail(r, "%s%sthe node is already leaving or removed, or the weight is out of range",
                     what, sep);
+    case ERR_BUSY:
+        return fail(r, "a change of a data centre needs a plan of its own: commit or clear what is "
+                       "staged first");
     case ERR_LIMIT:
         return fail(r, "%s%stoo many members or staged changes", what, sep);
     case ERR_UNAVAILABLE:
@@ -341,10 +354,47 @@ static bool verb_weight(const struct request *r)
     return find(r, r->words->at[1], &c.node) && stage(r, &c);
 }
 
+static bool stage_datacenter(const struct request *r, enum ring_change_kind kind)
+{
+    struct ring_change c;
+
+    return admin_datacenter_change(r->g, kind, r->words->at[1], &c, r->out) && stage(r, &c);
+}
+
+static bool verb_join_datacenter(const struct request *r)
+{
+    return stage_datacenter(r, RING_JOIN_DATACENTER);
+}
+
+static bool verb_leave_datacenter(const struct request *r)
+{
+    return stage_datacenter(r, RING_LEAVE_DATACENTER);
+}
+
+static bool verb_remove_datacenter(const struct request *r)
+{
+    return stage_datacenter(r, RING_REMOVE_DATACENTER);
+}
+
+static bool commit_datacenter(const struct request *r, uint64_t id)
+{
+    struct datacenter_plan plan;
+
+    if (!admin_datacenter_commit(r->g, id, &plan, r->out))
+        return false;
+    log_notice("committed plan %s", r->words->at[1]);
+    return say(
+        r, "committed: data centre %s is %s. Follow the progress with: clockwise cluster status",
+        plan.entry.name, datacenter_state_name(plan.entry.state));
+}
+
 static bool verb_plan(const struct request *r)
 {
     const struct member_staged *s = &r->g->change->staged;
     struct member_plan plan;
+
+    if (member_datacenter_is_changed_by(s->list, s->count))
+        return admin_datacenter_plan(r->g, r->words->json, r->out);
     int rc = member_plan_changes(&r->g->members, s->list, s->count, &plan);
 
     if (rc != 0)
@@ -376,6 +426,8 @@ static bool verb_commit(const struct request *r)
 
     if (*end != 0 || end == r->words->at[1])
         return fail(r, "'%s' is not a plan ID: clockwise cluster plan prints it", r->words->at[1]);
+    if (member_datacenter_is_changed_by(before.list, before.count))
+        return commit_datacenter(r, id);
     int rc = member_commit(&r->g->members, id, &plan);
     if (rc == -ERR_STALE)
         return fail(r,
@@ -387,6 +439,11 @@ static bool verb_commit(const struct request *r)
                     "refused: nodes that do not speak protocol %u would lose the linearizable "
                     "databases if they replaced all members at once: replace them in two plans",
                     PROTOCOL_FOUNDED_RING);
+    if (rc == -ERR_VERSION && lowest_protocol(plan.then) < r->g->members.protocol_floor)
+        return fail(r,
+                    "a node of the plan speaks protocol version %u, which does not support sharded "
+                    "databases: upgrade it first",
+                    lowest_protocol(plan.then));
     if (rc == -ERR_VERSION)
         return fail(r,
                     "a member speaks protocol version %u, which does not support ring changes: "
@@ -432,29 +489,45 @@ static bool verb_status(const struct request *r)
     return true;
 }
 
+static bool read_number(const char *text, uint64_t *out)
+{
+    char *end;
+
+    *out = strtoull(text, &end, 10);
+    return isdigit((unsigned char)text[0]) && *end == 0;
+}
+
 /* The reports omit buffered writes of an available database 0, so the caller may pass the result of DBSIZE. */
 static bool verb_databases(const struct request *r)
 {
     const struct health *h = assess(r);
+    const struct admin_words *w = r->words;
     struct status_database sizes[LIMIT_DATABASES];
+    bool has_keys = w->count % 2 == 0, has_db = w->count > 2;
+    uint64_t db = 0;
     struct json j;
 
     admin_database_sizes(h, sizes);
-    if (r->words->count > 1) {
-        char *end;
+    if (has_keys && !read_number(w->at[1], &sizes[0].keys))
+        return fail(r, "the keys of database 0 must be a number");
+    sizes[0].knows_keys |= has_keys;
+    if (has_db &&
+        (strcasecmp(w->at[w->count - 2], "db") != 0 || !read_number(w->at[w->count - 1], &db)))
+        return fail(r, "usage: databases [KEYS] [db NUMBER]");
+    if (db >= LIMIT_DATABASES || !admin_database_exists(h, (uint32_t)db))
+        return fail(r, "there is no database %s: clockwise database list shows them",
+                    w->at[w->count - 1]);
+    uint32_t databases = has_db ? 1u << db : DATABASES_ALL;
 
-        sizes[0].keys = strtoull(r->words->at[1], &end, 10);
-        if (!isdigit((unsigned char)r->words->at[1][0]) || *end != 0)
-            return fail(r, "the keys of database 0 must be a number");
-        sizes[0].knows_keys = true;
-    }
-    if (!r->words->json) {
-        admin_database_print(h, sizes, r->out);
+    if (!w->json) {
+        admin_database_print(r->g, h, sizes, databases, r->out);
         return true;
     }
     json_begin(&j, r->out);
     json_object(&j, NULL);
-    admin_database_json(h, sizes, &j);
+    admin_database_json(h, sizes, databases, true, &j);
+    if (has_db)
+        admin_group_show_database(r->g, h, (uint32_t)db, &j);
     json_end(&j);
     return true;
 }
@@ -469,7 +542,7 @@ static void show_health(const struct request *r, const struct health *h)
     }
     json_begin(&j, r->out);
     json_object(&j, NULL);
-    admin_health_json(h, &j);
+    admin_health_json(h, false, &j);
     json_end(&j);
 }
 
@@ -492,6 +565,31 @@ static bool verb_safe_to_stop(const struct request *r)
     return false;
 }
 
+static bool verb_can_shard(const struct request *r)
+{
+    return admin_shard_check(r->g, r->call, r->out);
+}
+
+static bool verb_shards_ready(const struct request *r)
+{
+    return admin_shard_ready(r->g, r->call, r->out);
+}
+
+static bool verb_can_place(const struct request *r)
+{
+    return admin_place_check(r->g, r->call, r->out);
+}
+
+static bool verb_place(const struct request *r)
+{
+    return admin_place_run(r->g, r->call, r->out);
+}
+
+static bool verb_placed(const struct request *r)
+{
+    return admin_place_ready(r->g, r->call, r->out);
+}
+
 static const struct verb {
     const char *name;
     unsigned least, most; /* words */
@@ -503,14 +601,22 @@ static const struct verb {
     {"replace", 3, 3, verb_replace, false},
     {"force-remove", 2, 2, verb_remove, false},
     {"weight", 3, 3, verb_weight, false},
+    {"join-datacenter", 2, 2, verb_join_datacenter, false},
+    {"leave-datacenter", 2, 2, verb_leave_datacenter, false},
+    {"force-remove-datacenter", 2, 2, verb_remove_datacenter, false},
     {"plan", 1, 1, verb_plan, true},
     {"commit", 2, 2, verb_commit, false},
     {"clear", 1, 1, verb_clear, false},
     {"force-recover", 1, 6, verb_recover, true},
     {"status", 1, 1, verb_status, true},
-    {"databases", 1, 2, verb_databases, true},
+    {"databases", 1, 4, verb_databases, true},
     {"health", 1, 1, verb_health, true},
     {"safe-to-stop", 1, 1, verb_safe_to_stop, true},
+    {"can-shard", 3, 4, verb_can_shard, true},
+    {"shards-ready", 3, 4, verb_shards_ready, true},
+    {"can-place", 4, 5, verb_can_place, true},
+    {"place", 4, 5, verb_place, true},
+    {"placed", 4, 5, verb_placed, true},
 };
 
 static const struct verb *find_verb(const struct admin_words *w)
@@ -536,8 +642,9 @@ bool admin_run(struct gossipd *g, struct admin_request *request, FILE *out)
 
     if (verb == NULL)
         return fail(&r,
-                    "unknown verb '%s': use join, leave, replace, force-remove, weight, plan, "
-                    "commit, clear, force-recover, status, databases, health or safe-to-stop",
+                    "unknown verb '%s': use join, leave, replace, force-remove, weight, "
+                    "join-datacenter, leave-datacenter, force-remove-datacenter, plan, commit, "
+                    "clear, force-recover, status, databases, health or safe-to-stop",
                     w->at[0]);
     if (w->count < verb->least || w->count > verb->most)
         return fail(&r, "wrong number of arguments for %s", verb->name);

@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "core/linearizable/group/group_place.h"
 #include "core/member/member_split.h"
 #include "gossipd/founding_file.h"
@@ -31,21 +32,31 @@ bool groups_hold_ring(const struct gossipd *g)
     return g->groups != NULL && founding_is_foreign(&g->groups->founding);
 }
 
-uint32_t groups_replicas_held(struct gossipd *g)
+static bool holds_replica(const struct gossipd *g, uint32_t database)
 {
     struct group_status status;
+
+    for (uint32_t shard = 0; shard < group_announced_shards(&g->view, database); shard++) {
+        struct group_id group = group_of_shard(database, shard);
+        uint16_t worker = group_worker_of(group, (uint16_t)g->conf.node.workers);
+
+        worker_seg_group(&g->watch.workers[worker], group, &status);
+        if (status.state != GROUP_ABSENT)
+            return true;
+    }
+    return false;
+}
+
+uint32_t groups_replicas_held(struct gossipd *g)
+{
     uint32_t held = 0;
 
     /* No leader will release replicas that were founded apart from the cluster's. */
     if (g->view.groups.founding == 0 || !node_id_is_zero(&g->groups->founding.rival))
         return 0;
     gossipd_map_workers(g);
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
-        uint16_t worker = group_worker_of(group_of(db), (uint16_t)g->conf.node.workers);
-
-        worker_seg_group(&g->watch.workers[worker], group_of(db), &status);
-        held += group_exists(&g->view.groups, db) && status.state != GROUP_ABSENT;
-    }
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        held += group_exists(&g->view.groups, db) && holds_replica(g, db);
     return held;
 }
 
@@ -112,7 +123,9 @@ static int run_job(void *arg)
         return create_replicas(dir, job);
     if (job->kind == FOUNDING_SAVE)
         return founding_file_save(dir, &job->saved);
-    return group_store_has_keys(dir) ? -ERR_EXISTS : founding_file_remove(dir);
+    int rc = group_store_has_keys(dir) ? -ERR_EXISTS : shards_remove_file(dir);
+
+    return rc != 0 ? rc : founding_file_remove(dir);
 }
 
 /* ---- the event loop ---- */
@@ -123,6 +136,7 @@ static void step(void *arg)
     struct groups *s = g->groups;
     uint64_t next_us = founding_step(&s->founding, clock_mono_us());
 
+    next_us = min_u64(next_us, shards_step(g));
     loop_arm(g->loop, &s->timer, next_us, step, g);
 }
 
@@ -135,6 +149,8 @@ void groups_wake(struct gossipd *g)
 int groups_receive(struct gossipd *g, const struct node_id *sender, const struct gossip_FOUNDING *m)
 {
     groups_wake(g);
+    if (m->stage < FOUNDING_PUBLISHED)
+        shards_tell(g, sender); /* so that it never routes requests without the map */
     return founding_receive(&g->groups->founding, sender, m);
 }
 
@@ -181,7 +197,7 @@ static void host_place(void *arg, struct founding_voters *out)
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
         if (group_exists(&s->view.groups, db))
             out->count[db] =
-                (uint8_t)group_place(&s->view, &s->index, group_of(db), out->member[db]);
+                (uint8_t)group_place_locally(&s->view, &s->index, group_of(db), out->member[db]);
 }
 
 static void host_refuse(void *arg, enum founding_refusal why, const struct founding_record *record)
@@ -299,6 +315,12 @@ bool groups_describe(const struct gossipd *g, char *text, size_t size)
                  "them, or see clockwise cluster force-recover");
         return false;
     }
+    if (g->members.ring.datacenter.added && g->members.ring.founding.id == 0) {
+        snprintf(text, size, "waiting for %s",
+                 g->view.remote_datacenters > 0 ? "the first data centre"
+                                                : "this data centre to join the cluster");
+        return false;
+    }
     for (unsigned why = FOUNDING_WAITS_PROTOCOL; why <= FOUNDING_WAITS_ANSWER; why++) {
         if (name_members(g, (enum founding_wait)why, names, sizeof names) > 0) {
             snprintf(text, size, "waiting for %s %s", names, awaited[why]);
@@ -325,6 +347,7 @@ void groups_warnings(struct gossipd *g, warning_fn *each, void *arg)
                  rival->m.name);
         each(arg, WARNING_SPLIT_BRAIN, text);
     }
+    shards_warnings(g, each, arg);
     if (f->job_error == 0 || founding_id(f) != 0)
         return;
     if (f->job_error == -ERR_EXISTS)

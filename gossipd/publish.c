@@ -139,6 +139,7 @@ static void fill_ring_view(struct gossipd *g)
 {
     member_view(&g->members, &g->view);
     groups_fill_view(g, &g->view.groups);
+    shards_fill_view(g, &g->view);
     bool alone = count_members(&g->view) == 1;
 
     g->view.trusted_ms = alone ? 0 : g->trusted_ms;
@@ -165,6 +166,7 @@ void gossipd_publish_ring(struct gossipd *g)
     g->view.version++;
     ring_seg_publish(&g->ring_seg, &g->view);
     wake_workers(g);
+    shards_published(g, &g->view);
     counter_add(g->counters, CTR_ring_publications, 1);
     say_replicas(g);
     if (g->view.epoch != epoch)

@@ -63,6 +63,8 @@ static void take_ring(struct snapshot *s)
     s->ring = ring_seg_read(&s->ring_seg, v) == 0 && v->epoch != 0 ? v : NULL;
     for (uint32_t i = 0; i < LIMIT_MEMBERS; i++)
         v->members[i].name[LIMIT_NAME - 1] = v->members[i].zone[LIMIT_NAME - 1] = 0;
+    for (uint32_t i = 0; i < LIMIT_DATACENTERS; i++)
+        v->datacenters[i].name[LIMIT_NAME - 1] = 0;
 }
 
 static void take_counters(struct snapshot *s)
@@ -156,13 +158,13 @@ bool snapshot_worker_up(const struct snapshot *s, uint32_t worker)
     return serves(s->workers[worker]) && silence_us(s, worker) <= WORKER_STALLED_US;
 }
 
-bool snapshot_replica(const struct snapshot *s, uint32_t database, struct group_status *out)
+bool snapshot_replica(const struct snapshot *s, struct group_id group, struct group_status *out)
 {
-    uint32_t worker = group_worker_of(group_of(database), (uint16_t)s->node.workers);
+    uint32_t worker = group_worker_of(group, (uint16_t)s->node.workers);
 
     if (!snapshot_worker_up(s, worker))
         return false;
-    worker_seg_group(&s->worker_segs[worker], group_of(database), out);
+    worker_seg_group(&s->worker_segs[worker], group, out);
     return out->state >= GROUP_FOLLOWER;
 }
 

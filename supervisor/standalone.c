@@ -33,19 +33,22 @@ static enum past judge_messages(const struct conf *c, struct slice in)
         return PAST_KEEP;
     memcpy(self.b, m.u.NEWS.id.data, NODE_ID_BYTES);
     bool renamed = !slice_equal(m.u.NEWS.name, slice_str(c->node.name));
+    enum past past = renamed ? PAST_RENAMED : PAST_KEEP;
 
     while (in.len > 0) {
         if (msg_codec_next_gossip(&in, &m) != 0)
             return PAST_KEEP;
+        if (m.kind == GOSSIP_DATACENTERS && past == PAST_STANDALONE)
+            return PAST_KEEP; /* a data centre of one node */
         if (m.kind != GOSSIP_RING)
             continue;
         struct slice ids = m.u.RING.members;
 
         for (size_t at = 0; at + NODE_ID_BYTES <= ids.len; at += NODE_ID_BYTES)
             if (memcmp(ids.data + at, self.b, NODE_ID_BYTES) == 0)
-                return ids.len == NODE_ID_BYTES ? PAST_STANDALONE : PAST_KEEP;
+                past = ids.len == NODE_ID_BYTES && !m.u.RING.added ? PAST_STANDALONE : PAST_KEEP;
     }
-    return renamed ? PAST_RENAMED : PAST_KEEP;
+    return past;
 }
 
 static enum past read_past(const struct conf *c)
@@ -93,9 +96,9 @@ static int move_entry(const char *from_dir, const char *to_dir, const char *name
 /* The ring goes last: after a crash, the next start finds it and finishes the job. */
 static int set_aside(const char *data_dir, char *target)
 {
-    static const char *const names[] = {"node-id",  "vnodes",   "journal",
-                                        "founded",  "in-touch", "workers",
-                                        "founding", "groups",   RING_FILE_SPLIT_BRAIN};
+    static const char *const names[] = {
+        "node-id", "vnodes",   "journal", "founded", "in-touch",
+        "workers", "founding", "groups",  "shards",  RING_FILE_SPLIT_BRAIN};
 
     file_path(target, "%s/" RING_FILE_STANDALONE, data_dir);
     int rc = file_make_dir(target);

@@ -1,6 +1,7 @@
 /* Reachability and quorums as this worker sees them: see worker_health.h. */
 #include "workers/worker_health.h"
 
+#include "base/check.h"
 #include "base/log.h"
 #include "core/coord/availability.h"
 #include "core/linearizable/group/group_place.h"
@@ -41,23 +42,31 @@ static bool is_unreachable(const struct worker *w, uint16_t member, bool mute)
     return m->state == MEMBER_FAULTY;
 }
 
-/* A linearizable database 0 serves all its slots or none. */
-static struct availability group_availability(const struct worker *w)
+static bool group_serves(const struct worker *w, struct group_id group)
 {
-    uint16_t members[LIMIT_REPLICAS];
-    uint32_t count = group_place(&w->view, &w->ring_index, group_of(0), members), reached = 0;
-
-    for (uint32_t i = 0; i < count; i++)
-        reached += reaches(w, members[i],
-                           group_worker_of(group_of(0), w->view.members[members[i]].workers));
-
-    /* A forced recovery, or a ring change in progress, gives the group other voters. */
+    uint16_t members[LIMIT_REPLICAS], owner = group_worker_of(group, w->workers);
+    uint32_t count = group_place(&w->view, &w->ring_index, group, members), reached = 0;
     struct group_status local;
 
-    worker_seg_group(w->index == 0 ? &w->seg : &w->sibling[0], group_of(0), &local);
+    for (uint32_t i = 0; i < count; i++)
+        reached +=
+            reaches(w, members[i], group_worker_of(group, w->view.members[members[i]].workers));
+    if (2 * reached > count)
+        return true;
+    /* A forced recovery, or a ring change in progress, gives the group other voters. */
+    worker_seg_group(w->index == owner ? &w->seg : &w->sibling[owner], group, &local);
+    return !node_id_is_zero(&local.leader);
+}
 
-    uint32_t failing =
-        2 * reached > count || !node_id_is_zero(&local.leader) ? 0 : w->ring_index.partitions;
+/* Each shard of a linearizable database 0 counts for an equal part of the partitions. */
+static struct availability group_availability(const struct worker *w)
+{
+    uint32_t shards = group_shards(&w->view, 0), lost = 0;
+
+    for (uint32_t shard = 0; shard < shards; shard++)
+        lost += !group_serves(w, group_of_shard(0, shard));
+    ASSERT(shards > 0);
+    uint32_t failing = (lost * w->ring_index.partitions + shards - 1) / shards;
 
     return (struct availability){
         .unreadable = failing, .unwritable = failing, .unavailable = failing};
@@ -68,7 +77,7 @@ static void log_loss(const struct worker *w, const struct availability *a)
     char names[512] = "";
     size_t len = 0;
 
-    for (uint16_t i = 0; i < w->view.member_count && len < sizeof names; i++)
+    for (uint16_t i = 0; i < ring_node_count(&w->view) && len < sizeof names; i++)
         if (is_unreachable(w, i, true))
             len += (size_t)snprintf(names + len, sizeof names - len, "%s%s", len > 0 ? ", " : "",
                                     w->view.members[i].name);
@@ -109,11 +118,12 @@ void worker_health_publish(struct worker *w)
     counter_set(&body->counters, CTR_store_full, !store_has_room(w->store));
     if (w->view.epoch == 0)
         return;
-    for (uint16_t i = 0; i < w->view.member_count; i++) {
+    for (uint16_t i = 0; i < ring_node_count(&w->view); i++) {
         /* The report names the direction that fails. A mute member reports the other one. */
         atomic_store_explicit(&body->peers[i].unreachable, is_unreachable(w, i, false),
                               memory_order_relaxed);
-        any_unreachable |= is_unreachable(w, i, true);
+        if (i < w->view.member_count || w->view.groups.db0_linearizable)
+            any_unreachable |= is_unreachable(w, i, true);
     }
     if (any_unreachable && w->view.groups.db0_linearizable)
         a = group_availability(w);

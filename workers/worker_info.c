@@ -116,6 +116,22 @@ static void fill_replicas(const struct worker *w, struct worker_info *info)
     }
 }
 
+static void fill_datacenters(const struct worker *w, struct worker_info *info)
+{
+    struct datacenter_sources from = {
+        .view = &w->view, .repair = &w->repairs, .wall_ms = w->engine.wall_ms};
+
+    if (!datacenter_stats_are_shown(&w->view))
+        return;
+    for (uint16_t i = 0; i < w->workers; i++) {
+        const struct worker_seg *seg = i == w->index ? &w->seg : &w->sibling[i];
+
+        if (segment_mapped(&seg->segment))
+            from.workers[i] = seg->body;
+    }
+    datacenter_stats_read(&from, info->datacenters);
+}
+
 void worker_info_fill(void *arg, struct worker_info *info)
 {
     struct worker *w = arg;
@@ -130,6 +146,7 @@ void worker_info_fill(void *arg, struct worker_info *info)
     fill_identity(w, info);
     fill_node(w, info);
     fill_replicas(w, info);
+    fill_datacenters(w, info);
     info->workers = w->workers;
     info->worker = w->index;
     info->tcp_port = (uint16_t)w->conf.node.port;
@@ -189,6 +206,7 @@ static void publish_slow_syncs(struct worker *w, const struct store_stats *s)
         w->syncs.slow_until_us = now_us + SLOW_DISK_US;
     w->syncs.journal = s->journal_syncs;
     w->syncs.groups = groups.syncs;
+    counter_set(&w->seg.body->counters, CTR_group_log_syncs, groups.syncs);
     counter_set(&w->seg.body->counters, CTR_store_slow, now_us < w->syncs.slow_until_us);
 }
 
@@ -223,6 +241,23 @@ static void publish_store(struct worker *w)
     counter_set(c, CTR_store_recovered, s.recovered_records);
 }
 
+static void publish_remotes(struct worker *w)
+{
+    for (uint8_t site = 1; site < LIMIT_DATACENTERS; site++) {
+        struct worker_remote *row = &w->seg.body->remotes[site - 1];
+        uint64_t id = site < datacenter_count(&w->view) ? w->view.datacenters[site].id : 0;
+
+        if (id == 0 && row->datacenter == 0)
+            continue;
+        struct link_site_stats s = link_set_site_stats(w->links, site);
+
+        row->bytes_out = s.bytes_out;
+        row->bytes_in = s.bytes_in;
+        row->round_trip_us = s.round_trip_us;
+        row->datacenter = id;
+    }
+}
+
 static void publish_links(struct worker *w)
 {
     struct link_set_stats s;
@@ -243,8 +278,12 @@ static void publish_links(struct worker *w)
     counter_set(c, CTR_peer_frames_bad, s.dropped_format);
     counter_set(c, CTR_peer_bytes_out, s.bytes_out);
     counter_set(c, CTR_peer_bytes_in, s.bytes_in);
+    counter_set(c, CTR_peer_remote_links_ready, s.remote_links_ready);
+    counter_set(c, CTR_peer_remote_bytes_out, s.remote_bytes_out);
+    counter_set(c, CTR_peer_remote_bytes_in, s.remote_bytes_in);
     counter_set(c, CTR_peer_denied, s.dropped_handshake);
     counter_set(c, CTR_peer_output_overflows, s.backed_up);
+    publish_remotes(w);
 }
 
 uint64_t worker_info_clients(void *arg, uint64_t mine)

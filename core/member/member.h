@@ -9,6 +9,10 @@
  * suspicion checks it at once (a few members, in large clusters), which brings confirmations in a
  * second where the member is dead, and brings it the accusation to refute where it is not.
  *
+ * The round, the relays and the confirmations of a local member are local too. Members of other data centres are probed
+ * beside the round, less often and with a longer timeout. A failure report is believed only if it comes from this data
+ * centre, or from that of the member.
+ *
  * News about a member is ordered by its incarnation, which only the member itself raises; at equal
  * incarnations left > faulty > suspect > alive. An incarnation starts from the wall clock of the
  * process's start, so a restarted process overrides what was said of the one before.
@@ -31,6 +35,7 @@
 #define CLOCKWISE_CORE_MEMBER_H
 
 #include "base/rand.h"
+#include "core/member/datacenter_list.h"
 #include "core/proto/gossip.h"
 #include "core/protocol.h"
 #include "core/ring/ring_change.h"
@@ -75,6 +80,18 @@ struct member_conf {
     bool was_standalone; /* the node gave up an empty ring of its own in order to join its seeds */
 };
 
+/* What a node's last DIGEST said about data centres. All zero if its own has no name. */
+struct member_told {
+    uint64_t datacenter; /* the ID of its ring's */
+    uint64_t list;       /* datacenter_list_digest() */
+    uint64_t seeds;      /* a hash of its seeds, while it has no ring */
+    uint64_t at_us;      /* when it arrived */
+    uint32_t done; /* the generation and state of its data centre in which it has done its part */
+    uint32_t unshipped_ms; /* the age of its oldest write that another data centre lacks */
+    uint8_t q_bits;
+    bool added; /* see struct member_site */
+};
+
 /* One member as this node knows it. */
 struct member_row {
     struct member m;       /* state and incarnation included */
@@ -92,6 +109,7 @@ struct member_row {
     bool ring_heard;       /* ring_epoch is known */
     bool db0_linearizable; /* of its last DIGEST */
     bool clock_known;
+    struct member_told told;
     int64_t clock_ms;      /* its wall clock less ours, within some seconds */
     uint8_t confirmers;    /* who suspects it by probes of their own, the first accuser included */
     uint8_t transmissions; /* how often news about it is still to be passed on */
@@ -127,6 +145,14 @@ static inline bool member_founding_is_known(const struct member_founding *f)
     return f->id != 0 && f->id != MEMBER_FOUNDING_UNKNOWN;
 }
 
+/* The data centre of a ring. Like the founding, it is no part of the ring's version. */
+struct member_site {
+    uint64_t id; /* 0: it has no name */
+    char name[LIMIT_NAME];
+    bool
+        added; /* it is not the cluster's first, so it founds no groups and serves only once it is listed */
+};
+
 struct member_ring {
     uint64_t epoch; /* 0: none yet */
     struct node_id proposer;
@@ -144,6 +170,16 @@ struct member_ring {
     struct ring_change change[LIMIT_STAGED];       /* what was committed last, */
     struct member_version changed;                 /* with which version */
     struct member_founding founding;
+    struct member_site datacenter;
+};
+
+/* core/member/member_datacenter.h */
+struct member_datacenters {
+    struct datacenter_list list;
+    uint64_t list_digest;
+    struct member_ring ring[LIMIT_DATACENTERS]; /* of the others */
+    uint32_t done, unshipped_ms;                /* as in struct member_told */
+    uint64_t stranger_us; /* since when this node has seen that it cannot get a ring; 0: it can */
 };
 
 /* A node that serves as a separate store under this cluster's name: core/member/member_split.h. */
@@ -219,8 +255,11 @@ struct membership {
     uint16_t count, capacity; /* rows */
     struct member_row *row;   /* row 0 is this node */
     struct member_ring ring;
+    struct member_datacenters datacenters;
     struct member_change
-        *change;     /* core/member/member_change.h; NULL: what it holds is not heard */
+        *change; /* core/member/member_change.h; NULL: what it holds is not heard */
+    uint8_t
+        protocol_floor; /* a node that cannot speak this version is refused; the cluster's data need it */
     uint32_t health; /* Lifeguard's multiplier minus one, 0 to 8 */
 
     uint16_t *order; /* shuffled round */
@@ -229,12 +268,15 @@ struct membership {
     uint64_t promised_us;                  /* when member_step() asked to be called; 0: never yet */
     uint64_t refused_us, refused_since_us; /* last and first of a series of refusals */
 
-    /* The probe under way. */
-    bool probing, indirect;
-    uint8_t probe_asked, probe_nacks; /* relays asked, and how many of them are there */
-    struct node_id probe_id;
-    uint64_t probe_sequence, probe_sent_us, probe_indirect_us, probe_end_us;
-    uint64_t probe_forgiven_us; /* time added for pauses of our own */
+    /* The probes in flight: [0] within this data centre, [1] to another. */
+    struct member_probe {
+        enum { MEMBER_PROBE_IDLE, MEMBER_PROBE_DIRECT, MEMBER_PROBE_INDIRECT } stage;
+        uint8_t asked, nacks; /* relays asked, and how many of them are there */
+        struct node_id id;
+        uint64_t sequence, sent_us, indirect_us, end_us;
+        uint64_t forgiven_us; /* time added for pauses of our own */
+    } probe[2];
+    uint32_t ticks;
 
     /* Probes made for others: answers are passed on. */
     struct member_relay {
@@ -277,14 +319,21 @@ struct membership {
     uint64_t sync_steps[LIMIT_MEMBERS / 64]; /* members of the ring whose steps differ, by bit */
     bool sync_ring;                          /* our ring differs from theirs */
     bool sync_older;                         /* it is older */
-    bool sync_staged;                        /* our staged changes are newer */
-    struct node_id sync_sender;              /* whose packet it was */
-    bool stream_asked;                       /* it was a probe */
+    bool sync_datacenters;      /* the list of data centres, or one of their rings, differs */
+    bool sync_staged;           /* our staged changes are newer */
+    struct node_id sync_sender; /* whose packet it was */
+    bool stream_asked;          /* it was a probe */
     uint64_t stream_sequence;
     uint32_t sync_round;
 
     uint64_t counts[MEMBER_COUNT_MAX];
 };
+
+/* The oldest protocol version that a member may have as its newest. 0: any. */
+static inline uint8_t member_protocol_floor(const struct membership *m)
+{
+    return m->ring.datacenter.id != 0 ? PROTOCOL_DATACENTERS : m->protocol_floor;
+}
 
 /* Bytes of memory that so many rows take. */
 size_t member_memory(uint32_t rows);

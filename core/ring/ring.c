@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/number.h"
+#include "core/ring/datacenter.h"
 
 #include <string.h>
 
@@ -20,21 +21,56 @@ static bool owner_valid(const struct ring_view *v, uint16_t owner)
     return owner < v->member_count && v->members[owner].state != MEMBER_LEFT;
 }
 
+static bool remote_valid(const struct ring_view *v, const struct ring_datacenter *d)
+{
+    if (d->first < v->member_count || d->first + d->count > ring_node_count(v) ||
+        d->state < DATACENTER_JOINING || d->state > DATACENTER_DRAINING)
+        return false;
+    if (d->epoch == 0)
+        return d->count == 0;
+    for (uint32_t p = 0; p < (1u << v->q_bits); p++)
+        if ((uint16_t)(d->owner[p] - d->first) >= d->count ||
+            (uint16_t)(d->next[p] - d->first) >= d->count)
+            return false;
+    return d->n >= 1 && d->n <= LIMIT_REPLICAS;
+}
+
+static bool datacenters_valid(const struct ring_view *v)
+{
+    if (v->remote_datacenters >= LIMIT_DATACENTERS || v->datacenters[0].state > DATACENTER_REMOVED)
+        return false;
+    for (uint32_t i = 0; i <= v->remote_datacenters; i++)
+        if (!text_ends(v->datacenters[i].name, LIMIT_NAME) ||
+            (i > 0 && !remote_valid(v, &v->datacenters[i])))
+            return false;
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (v->placement[db].home > v->remote_datacenters ||
+            v->placement[db].survive > RING_SURVIVE_DATACENTER ||
+            v->placement[db].replicas_in >> (v->remote_datacenters + 1) != 0)
+            return false;
+    return true;
+}
+
 bool ring_view_valid(const struct ring_view *v)
 {
     if (v->q_bits < 3 || v->q_bits > 12 || v->n < 1 || v->n > LIMIT_REPLICAS ||
-        v->member_count > LIMIT_MEMBERS || !text_ends(v->cluster, sizeof v->cluster))
+        v->member_count + v->remote_count > LIMIT_MEMBERS ||
+        !text_ends(v->cluster, sizeof v->cluster) || !datacenters_valid(v))
         return false;
     if (v->self != RING_NO_OWNER && v->self >= v->member_count)
         return false;
-    for (uint32_t i = 0; i < v->member_count; i++) {
+    for (uint32_t i = 0; i < ring_node_count(v); i++) {
         const struct member *m = &v->members[i];
 
         if (!text_ends(m->name, sizeof m->name) || !text_ends(m->zone, sizeof m->zone) ||
+            !text_ends(m->datacenter, sizeof m->datacenter) || m->site > v->remote_datacenters ||
             !text_ends(m->address, sizeof m->address) || m->workers < 1 ||
             m->workers > LIMIT_WORKERS || m->state > MEMBER_LEFT || m->going > MEMBER_GONE)
             return false;
     }
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (!ring_shards_valid(v->shards[db]))
+            return false;
     for (uint32_t p = 0; p < (1u << v->q_bits); p++)
         if (!owner_valid(v, v->owner[p]) || !owner_valid(v, v->next[p]) ||
             v->phase[p] > RING_CLOSED)
@@ -77,7 +113,7 @@ void ring_walker_init(struct ring_walker *w, const struct ring_view *v, const ui
     for (uint32_t p = 0; p < (1u << v->q_bits); p++)
         if (owner[p] != RING_NO_OWNER)
             owns[owner[p]] = true;
-    for (uint16_t m = 0; m < v->member_count; m++) {
+    for (uint16_t m = 0; m < ring_node_count(v); m++) {
         w->zone[m] = 0;
         while (strcmp(v->members[w->zone[m]].zone, v->members[m].zone) != 0)
             w->zone[m]++;
@@ -169,6 +205,23 @@ void ring_walk_partition(const struct ring_view *v, uint32_t partition, unsigned
     ring_walker_walk(&w, partition, n, out);
 }
 
+static void index_site(const struct ring_view *v, uint8_t site, struct ring_walk_start *out)
+{
+    struct ring_walker next;
+    struct ring_walk walk;
+
+    memset(out, 0, sizeof *out << v->q_bits);
+    if (site > 0 && v->datacenters[site].epoch == 0)
+        return;
+    datacenter_walker_init(&next, v, site, true);
+    for (uint32_t p = 0; p < 1u << v->q_bits; p++) {
+        ring_walker_walk(&next, p, datacenter_replicas(v, site), &walk);
+        out[p].count = walk.count < LIMIT_REPLICAS ? walk.count : LIMIT_REPLICAS;
+        out[p].primaries = walk.primaries;
+        memcpy(out[p].member, walk.member, out[p].count * sizeof walk.member[0]);
+    }
+}
+
 void ring_index_build(const struct ring_view *v, unsigned n, struct ring_index *out)
 {
     struct ring_walker now, next;
@@ -185,6 +238,8 @@ void ring_index_build(const struct ring_view *v, unsigned n, struct ring_index *
         else
             ring_walker_walk(switched ? &now : &next, p, n, &out->other[p]);
     }
+    for (uint8_t site = 0; v->remote_datacenters > 0 && site < datacenter_count(v); site++)
+        index_site(v, site, out->sites[site]);
 }
 
 int ring_walk_primary(const struct ring_walk *walk, uint16_t member)
@@ -198,6 +253,14 @@ int ring_walk_primary(const struct ring_walk *walk, uint16_t member)
 uint16_t ring_find(const struct ring_view *v, const struct node_id *id)
 {
     for (uint16_t i = 0; i < v->member_count; i++)
+        if (node_id_equal(&v->members[i].id, id))
+            return i;
+    return RING_NO_OWNER;
+}
+
+uint16_t ring_find_anywhere(const struct ring_view *v, const struct node_id *id)
+{
+    for (uint16_t i = 0; i < ring_node_count(v); i++)
         if (node_id_equal(&v->members[i].id, id))
             return i;
     return RING_NO_OWNER;
@@ -225,7 +288,7 @@ uint8_t ring_protocol(const struct ring_view *v)
 {
     uint8_t lowest = v->member_count > 0 ? UINT8_MAX : 0;
 
-    for (uint16_t i = 0; i < v->member_count; i++) {
+    for (uint16_t i = 0; i < ring_node_count(v); i++) {
         const struct member *m = &v->members[i];
         bool gone = m->state == MEMBER_LEFT ? !m->lingers : m->going == MEMBER_GONE;
 

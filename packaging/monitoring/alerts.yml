@@ -20,6 +20,7 @@ groups:
       - alert: ClockwiseClusterDegraded
         expr: >-
           clockwise_cluster_health{state="degraded"} == 1 unless on (job, instance) clockwise_ring_changing == 1
+          unless on (job, instance) clockwise_datacenter_changing == 1
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -120,25 +121,85 @@ groups:
           summary: "Stored data has failed its checksum."
 
       - alert: ClockwiseRaftGroupUnavailable
-        expr: clockwise_raft_group_available == 0
+        expr: clockwise_raft_group_available == 0 unless ignoring (shard) clockwise_shard_available == 0
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "Database {{ $labels.database }} has no leader that serves."
+
+      - alert: ClockwiseShardUnavailable
+        expr: clockwise_shard_available == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Shard {{ $labels.shard }} of database {{ $labels.database }} has no leader that serves."
+
+      - alert: ClockwiseTransactionsInDoubt
+        expr: sum without (shard) (clockwise_shard_transactions_in_doubt) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Transactions that are in doubt keep keys of database {{ $labels.database }} locked."
+
+      - alert: ClockwiseShardingUnfinished
+        expr: clockwise_database_shards_announced > clockwise_database_shards
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The sharding of database {{ $labels.database }} has not finished."
 
       - alert: ClockwiseFrequentElections
         expr: changes(clockwise_raft_term[15m]) > 5
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Database {{ $labels.database }} keeps changing its leader."
+          summary: >-
+            Database {{ $labels.database }} keeps changing its leader{{ with $labels.shard }} in shard {{ . }}{{ end }}.
 
       - alert: ClockwiseRebalanceStalled
-        expr: clockwise_ring_changing == 1 and changes(clockwise_rebalance_replicas_copied[1h]) == 0
+        expr: >-
+          clockwise_ring_changing == 1 and changes(clockwise_rebalance_replicas_copied[1h]) == 0
+          unless changes(clockwise_rebalance_shards[1h]) > 0
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: "A ring change has copied no replica for an hour."
+
+      - alert: ClockwiseDatacenterCutOff
+        expr: clockwise_datacenter_cut_off == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "This node reaches no node of data centre {{ $labels.name }}."
+
+      - alert: ClockwiseDatacenterLagging
+        expr: clockwise_datacenter_lag_seconds > 60 unless clockwise_datacenter_cut_off == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Writes need more than a minute to reach data centre {{ $labels.name }}."
+
+      - alert: ClockwiseDatacenterBacklogOverflowed
+        expr: clockwise_datacenter_backlog_overflowed == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Anti-entropy has to carry the backlog for data centre {{ $labels.name }}."
+
+      - alert: ClockwiseTombstoneRemovalSuspended
+        expr: clockwise_datacenter_tombstone_removal_suspended == 1
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: "Data centre {{ $labels.name }} has kept tombstones from being removed for 6 hours."
+
+      - alert: ClockwiseDatacenterChangeStalled
+        expr: >-
+          clockwise_datacenter_changing == 1 and changes(clockwise_datacenter_change_replicas_done[1h]) == 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The join or leave of data centre {{ $labels.name }} has synced no replica on this node for an hour."
 
       - alert: ClockwiseSiblingLimit
         expr: sum without (worker) (increase(clockwise_sibling_limit_rejections_total[15m])) > 0

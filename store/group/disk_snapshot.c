@@ -12,6 +12,7 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/varint.h"
+#include "core/linearizable/group/group_name.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -94,6 +95,14 @@ static int snapshot_open(void *context, const struct node_id *to, uint64_t least
     r->senders[i]->stream = rand_next(&r->log.salts) | 1;
     *start = r->rows->flushed.applied.point;
     return 0;
+}
+
+static void snapshot_enlarge(void *context, const struct node_id *to)
+{
+    struct disk_sender *s = find_sender(context, to);
+
+    ASSERT(s != NULL && s->step == SENDER_IDLE);
+    s->read.extra_steps = RAFT_REMOTE_WINDOWS - 1;
 }
 
 static void seal_piece(struct disk_replica *r, struct disk_sender *s, uint64_t now_us)
@@ -307,10 +316,9 @@ static bool drop_rows(struct disk_replica *r)
 
     if (none == NULL)
         return false;
-    log_warn("database %" PRIu32
-             ": the disk of %s has no room to catch up; this replica deletes its "
+    log_warn("%s: the disk of %s has no room to catch up; this replica deletes its "
              "rows, and gets a snapshot of the leader's, which now fit",
-             group_database(r->group), r->dir);
+             group_name(r->group).text, r->dir);
     none->applied = old->applied;
     none->flushed = old->flushed;
     none->error = -ERR_CORRUPT;
@@ -368,6 +376,7 @@ void disk_snapshot_free(struct disk_replica *r)
 void disk_snapshot_callbacks(struct raft_host *host)
 {
     host->snapshot_open = snapshot_open;
+    host->snapshot_enlarge = snapshot_enlarge;
     host->snapshot_read = snapshot_read;
     host->snapshot_close = snapshot_close;
     host->snapshot_write = snapshot_write;

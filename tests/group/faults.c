@@ -47,7 +47,7 @@ static void kill_node(struct worker *w)
 static void cut_power(struct worker *w)
 {
     kill_node(w);
-    FOR_GROUPS (g)
+    FOR_ALL_GROUPS (g)
         if (w->node->replicas[g].disk != NULL)
             memory_disk_crash(w->node->replicas[g].disk, true);
 }
@@ -87,7 +87,7 @@ static void mend_links(struct worker *unused)
 
 void faults_isolate(const struct node *n, bool inbound, bool outbound)
 {
-    for (int i = 0; i < NODES; i++) {
+    for (int i = 0; i < world.node_count; i++) {
         world.cut[i][n->number] |= inbound && i != n->number;
         world.cut[n->number][i] |= outbound && i != n->number;
     }
@@ -105,8 +105,8 @@ static void isolate(struct worker *w)
 
 static void cut_between(uint32_t sides, bool ragged)
 {
-    for (int a = 0; a < NODES; a++)
-        for (int b = 0; b < NODES; b++)
+    for (int a = 0; a < world.node_count; a++)
+        for (int b = 0; b < world.node_count; b++)
             world.cut[a][b] =
                 a != b && (ragged ? chance(30) : (sides >> a & 1) != (sides >> b & 1));
     world_later(mend_links, NULL, 2 * duration_ms());
@@ -114,7 +114,7 @@ static void cut_between(uint32_t sides, bool ragged)
 
 static void partition(struct worker *unused)
 {
-    uint32_t sides = below(1 << NODES);
+    uint32_t sides = below(1u << world.node_count);
 
     (void)unused;
     cut_between(sides, chance(30));
@@ -143,13 +143,13 @@ static bool drops_rows(const struct memory_disk *disk)
 
     memory_disk_inspect(disk, false, &own);
     FOR_NODES (n) {
-        FOR_GROUPS (g) {
+        FOR_ALL_GROUPS (g) {
             uint32_t ahead = 0;
 
             if (n->replicas[g].disk != disk || !can_lose(n, g) ||
                 raft_config_voters(&own.config) < 3)
                 continue;
-            for (int i = 0; i < NODES; i++) {
+            for (int i = 0; i < world.node_count; i++) {
                 if (world.nodes[i].replicas[g].disk == NULL)
                     continue;
                 memory_disk_inspect(world.nodes[i].replicas[g].disk, true, &other);
@@ -212,10 +212,12 @@ static void toggle_distance(struct worker *unused)
     world.round_trip_ms = world.round_trip_ms > 0 ? 0 : below(200);
 }
 
+/* No rollback is possible once a database has shards or settings, or the cluster several data centres. */
 static void change_release(struct worker *w)
 {
     kill_node(w);
-    w->node->old = !w->node->old;
+    w->node->old =
+        !w->node->old && world.shard_bits == 0 && world.site_count == 0 && !world.followers;
     rings_gossip();
 }
 
@@ -278,7 +280,7 @@ static bool can_lose(const struct node *victim, uint32_t group)
 {
     struct memory_disk_facts facts;
 
-    for (int i = 0; i < 2 * NODES && world.profile.destructive; i++) {
+    for (int i = 0; i < 2 * world.node_count && world.profile.destructive; i++) {
         const struct memory_disk *disk = world.nodes[i / 2].replicas[group].disk;
 
         if (disk == NULL)
@@ -296,7 +298,7 @@ static bool can_lose(const struct node *victim, uint32_t group)
 
 static bool can_lose_node(const struct node *victim)
 {
-    FOR_GROUPS (g)
+    FOR_ALL_GROUPS (g)
         if (!can_lose(victim, g))
             return false;
     return true;
@@ -305,10 +307,21 @@ static bool can_lose_node(const struct node *victim)
 void faults_wipe(struct node *n)
 {
     LOG("node %d loses its disk", n->number);
-    FOR_GROUPS (g) {
+    FOR_ALL_GROUPS (g) {
         ASSERT(n->replicas[g].use == REPLICA_CLOSED);
         memory_disk_free(n->replicas[g].disk);
         n->replicas[g].disk = NULL;
+    }
+}
+
+void faults_set_broken(uint32_t group, bool broken)
+{
+    for (uint32_t i = 0; i <= wishes[group].count / 2; i++) {
+        struct node *n = wishes[group].nodes[i];
+
+        n->replicas[group].broken = broken;
+        worker_kill(worker_owning(n, group), true);
+        faults_start_node(n);
     }
 }
 
@@ -318,6 +331,7 @@ static void wipe_disk(struct worker *w)
         return;
     kill_node(w);
     faults_wipe(w->node);
+    w->node->shards = (struct ring_shards){0};
 }
 
 static void replace_node(struct worker *w)
@@ -334,9 +348,12 @@ static void restore_disk(struct worker *w)
         return;
     kill_node(w);
     faults_wipe(w->node);
-    FOR_GROUPS (g) {
+    FOR_ALL_GROUPS (g) {
         struct replica *r = &w->node->replicas[g];
 
+        /* It never starts again, so nothing would delete the replica. */
+        if (w->node->retired)
+            break;
         r->disk = r->backup;
         r->backup = NULL;
         if (r->disk != NULL)
@@ -346,7 +363,7 @@ static void restore_disk(struct worker *w)
 
 static void back_up(struct worker *w)
 {
-    FOR_GROUPS (g) {
+    FOR_ALL_GROUPS (g) {
         struct replica *r = &w->node->replicas[g];
 
         memory_disk_free(r->backup);
@@ -357,7 +374,7 @@ static void back_up(struct worker *w)
 
 static void scrub(struct worker *w)
 {
-    FOR_GROUPS (g)
+    FOR_ALL_GROUPS (g)
         if (w->node->replicas[g].use == REPLICA_OPEN)
             memory_disk_scrub(w->node->replicas[g].disk);
     worker_disks_changed(w->node);
@@ -365,7 +382,7 @@ static void scrub(struct worker *w)
 
 static void damage_rows(struct worker *w)
 {
-    FOR_GROUPS (g)
+    FOR_ALL_GROUPS (g)
         if (w->node->replicas[g].disk != NULL && can_lose(w->node, g))
             for (uint32_t rows = 1 + below(3); rows > 0; rows--)
                 memory_disk_damage(w->node->replicas[g].disk);
@@ -374,7 +391,7 @@ static void damage_rows(struct worker *w)
 
 static void fail_sync(struct worker *w)
 {
-    FOR_GROUPS (g)
+    FOR_ALL_GROUPS (g)
         if (w->node->replicas[g].use == REPLICA_OPEN && can_lose(w->node, g))
             memory_disk_faults(w->node->replicas[g].disk)->failed = true;
     worker_disks_changed(w->node);
@@ -382,7 +399,7 @@ static void fail_sync(struct worker *w)
 
 static void change_ring(struct worker *w)
 {
-    if (world.founded)
+    if (world.founded && !w->node->retired)
         rings_change(w->node->side);
 }
 
@@ -394,10 +411,10 @@ static void merge_rings(struct worker *unused)
 
 static void split_ring(struct worker *unused)
 {
-    uint32_t sides = below(1 << NODES);
+    uint32_t sides = below(1u << world.node_count);
 
     (void)unused;
-    if (world.split || !world.founded)
+    if (world.split || !world.founded || world.site_count > 0)
         return;
     if (chance(70))
         cut_between(sides, false);
@@ -462,8 +479,8 @@ static void inject(uint32_t among, struct worker *w)
 
 static struct worker *choose_victim(void)
 {
-    struct node *victim = &world.nodes[below(NODES)];
-    uint32_t group = below(world.group_count);
+    struct node *victim = &world.nodes[below((uint64_t)world.node_count)];
+    uint32_t group = world.shard_bits > 0 ? world_any_shard() : below(world.group_count);
     struct group_status status;
 
     if (chance(50)) {
@@ -474,7 +491,7 @@ static struct worker *choose_victim(void)
         }
     }
     while (!rings_has(victim))
-        victim = &world.nodes[below(NODES)];
+        victim = &world.nodes[below((uint64_t)world.node_count)];
     return &victim->workers[below(victim->worker_count)];
 }
 
@@ -489,6 +506,8 @@ void faults_start(void)
 {
     world.chaos = true;
     world_later(inject_next, NULL, below(500));
+    if (world.site_count > 0)
+        datacenters_start_faults();
     FOR_NODES (n)
         worker_disks_changed(n);
 }
@@ -521,7 +540,7 @@ void faults_heal(void)
         n->skew_ms = 0;
         n->slow_disk_ms = 0;
         n->disk_faults = (struct memory_disk_faults){0};
-        FOR_GROUPS (g)
+        FOR_ALL_GROUPS (g)
             if (n->replicas[g].disk != NULL)
                 memory_disk_scrub(n->replicas[g].disk);
         worker_disks_changed(n);

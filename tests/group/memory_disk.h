@@ -73,11 +73,15 @@ struct memory_disk_facts {
     struct raft_vote vote;
     struct raft_config config; /* the newest in the log */
     uint64_t base_index, last_index, last_term, applied, complete;
+    bool between_parts;
     bool damaged; /* whether the disk has noticed it or not */
 };
 
 /* What the replica sees, or with `synced` what would survive any power cut. */
 void memory_disk_inspect(const struct memory_disk *d, bool synced, struct memory_disk_facts *out);
+
+/* The number of applied rows whose key has this prefix. */
+size_t memory_disk_count_rows(const struct memory_disk *d, struct slice prefix);
 
 /* A hash of the applied rows, and the index of the last applied entry. */
 uint64_t memory_disk_digest(const struct memory_disk *d, uint64_t *applied);

@@ -63,7 +63,7 @@ static void host_send(void *context, uint16_t member, uint16_t worker, struct sl
     const struct ring_view *view = &w->ring->view;
     const struct profile *p = &world.profile;
 
-    if (member >= view->member_count || worker >= WORKERS)
+    if (member >= ring_node_count(view) || worker >= WORKERS)
         world_fail("contract: %d.%u sends to a worker that is not in its view", w->node->number,
                    w->index);
     struct worker *to = &node_of(&view->members[member].id)->workers[worker];
@@ -84,6 +84,8 @@ static void host_send(void *context, uint16_t member, uint16_t worker, struct sl
     for (int copies = 1 + (world.chaos && chance(p->duplicates)); copies > 0; copies--) {
         uint64_t delay_ms = 1 + (to->node != w->node ? world.round_trip_ms / 2 : 0);
 
+        if (to->node->side != w->node->side)
+            delay_ms += world.distance_ms / 2;
         if (world.chaos)
             delay_ms += below(chance(p->delays) ? (chance(20) ? 1500 : 60) : p->jitter_ms);
         if (copies > 1)
@@ -99,7 +101,11 @@ static void host_reply(void *context, uint64_t token, int status, struct slice r
 {
     if (status != -ERR_UNKNOWN && status != -ERR_UNAVAILABLE)
         ((struct worker *)context)->progress_ms = world.now_ms;
-    if (token & TRACKING_TOKEN)
+    if (token & FOLLOWER_TOKEN)
+        follower_clients_reply(token, status, reply);
+    else if (token & SHARDED_TOKEN)
+        sharded_run_reply(context, token, status, reply);
+    else if (token & TRACKING_TOKEN)
         tracking_reply(context, token, status, reply);
     else if (token & COORDINATION_TOKEN)
         coordination_reply(context, token, status, reply);
@@ -112,6 +118,8 @@ static int host_resume(void *context, struct group_id id, bool cancel)
     uint32_t group = id.number;
     struct worker *w = context;
 
+    if (group >= GROUP_NUMBERS)
+        return runners_resume(w, id, cancel);
     if (!w->scripts[group].suspended)
         world_fail("contract: %d.%u resumes a script that has ended", w->node->number, w->index);
     w->progress_ms = world.now_ms;
@@ -135,11 +143,15 @@ static int host_script(void *context, struct group_id id, const struct data_keys
     uint32_t group = id.number;
     struct worker *w = context;
 
+    if (group >= GROUP_NUMBERS)
+        return runners_start(w, id, keyspace, effects, request, flags, reply);
     if (w->scripts[group].suspended)
         world_fail("contract: %d.%u starts a script during another", w->node->number, w->index);
     bool writes = flags & GROUP_WRITE;
     /* A blocking command that has proved long carries no tag of the history. */
-    int result = flags & GROUP_BLOCKS
+    int result = world_is_shard(group)
+                     ? txn_script_execute(keyspace, effects, request, flags, reply)
+                 : flags & GROUP_BLOCKS
                      ? data_request_execute_waiting(keyspace, effects, request, writes, reply, NULL)
                      : data_request_execute_with(keyspace, effects, request, writes, reply, NULL);
 
@@ -194,19 +206,40 @@ static uint64_t host_random_bits(void *context)
 
 static void host_event(void *context, struct group_id group, enum group_event event)
 {
-    static const char *const names[] = {
-        "leads",           "steps down",           "changes the members",
-        "is damaged",      "is reloaded",          "is released",
-        "is superseded",   "sends requests again", "steps its time back",
-        "retries a waiter"};
+    static const char *const names[] = {"leads",
+                                        "steps down",
+                                        "changes the members",
+                                        "is damaged",
+                                        "is reloaded",
+                                        "is released",
+                                        "is superseded",
+                                        "sends requests again",
+                                        "steps its time back",
+                                        "retries a waiter",
+                                        "coordinates a transaction",
+                                        "restarts a transaction",
+                                        "has a request wait for a lock",
+                                        "gets a read served by a replica",
+                                        "passes a read to the leader"};
     struct worker *w = context;
 
     LOG("%d.%u, group %u: %s", w->node->number, w->index, group.number,
         event < sizeof names / sizeof *names ? names[event] : "reports an event");
+    if (event == GROUP_EVENT_RELOADED)
+        follower_clients_aim(w);
     if (event == GROUP_EVENT_LEADS && chance(world.profile.revivals))
         worker_revive_lost(w->node, true);
     if (event == GROUP_EVENT_LEADS || event == GROUP_EVENT_MEMBERS || event == GROUP_EVENT_RELOADED)
         faults_aim(w);
+}
+
+static void host_track(void *context, struct group_id group, enum data_access kind, uint64_t token,
+                       struct slice key)
+{
+    if (world_is_shard(group.number))
+        txn_cache_access(context, kind, key);
+    else
+        tracking_access(context, group, kind, token, key);
 }
 
 /* Pages that are not in memory. Any row can be evicted at any time, also right after its fetch. */
@@ -280,9 +313,12 @@ static int apply_and_note(void *context, const struct raft_entry *entry)
     if (err == -ERR_FORMAT)
         world_fail("protocol: entry %lu has malformed effects", entry->index);
     if (err == 0 && entry->kind == RAFT_ENTRY_DATA) {
+        if (group_part_of(&copy) == GROUP_PART_FIRST)
+            follower_clients_aim(world.running);
         copy.data = group_part_effects(&copy);
         history_applied(&copy, era);
         queues_applied(&copy);
+        txn_record_applied(&copy);
         if (world.profile.coordination &&
             context == world.running->node->replicas[!world.groups.db0_linearizable].disk)
             changes_applied(&copy);
@@ -312,7 +348,9 @@ static void set_disk_faults(const struct node *n, struct memory_disk *disk)
 static void finish_open(struct worker *w, uint32_t group, bool create)
 {
     struct replica *r = &w->node->replicas[group];
-    int err = world.chaos && chance(2) ? -ERR_IO : r->disk == NULL && !create ? -ERR_NOTFOUND : 0;
+    int err = r->broken || (world.chaos && chance(2)) ? -ERR_IO
+              : r->disk == NULL && !create            ? -ERR_NOTFOUND
+                                                      : 0;
 
     r->use = err == 0 ? REPLICA_OPEN : REPLICA_CLOSED;
     if (err != 0) {
@@ -373,7 +411,7 @@ static void schedule_disk_work(struct worker *w, uint32_t group)
 
 void worker_disks_changed(struct node *n)
 {
-    FOR_GROUPS (g) {
+    FOR_ALL_GROUPS (g) {
         if (n->replicas[g].use != REPLICA_OPEN)
             continue;
         set_disk_faults(n, n->replicas[g].disk);
@@ -393,6 +431,19 @@ static void take_view(struct worker *w)
     free(old);
 }
 
+/* Pipelines straddle a change of the map. */
+static void change_view(struct worker *w)
+{
+    bool has_new_map = world.shard_bits > 0 &&
+                       w->ring->view.shards[world.group_count].bits != w->node->shards.bits;
+
+    if (has_new_map)
+        txn_clients_write_strings(w);
+    take_view(w);
+    if (has_new_map)
+        txn_clients_write_strings(w);
+}
+
 static void wake_at(struct worker *w, uint64_t due_ms)
 {
     if (due_ms >= w->wake_ms)
@@ -404,7 +455,14 @@ static void wake_at(struct worker *w, uint64_t due_ms)
 /* How far a worker's monotonic clock is ahead of the world's. */
 static uint64_t clock_offset_ms(const struct worker *w)
 {
-    return world.profile.coordination ? (uint64_t)(w->node->number * 5 % NODES) * 100000 : 0;
+    return world.profile.coordination || world.followers
+               ? (uint64_t)(w->node->number * 5 % world.node_count) * 100000
+               : 0;
+}
+
+uint64_t worker_now_ms(const struct worker *w)
+{
+    return world.now_ms + clock_offset_ms(w);
 }
 
 void worker_enter(struct worker *w)
@@ -426,7 +484,7 @@ static void turn(struct worker *w)
     if (w->spins > (world.profile.slice_bytes > 0 ? 20 * SPINS_MAX : SPINS_MAX))
         world_fail("progress: %d.%u is in a busy loop", w->node->number, w->index);
     wake_at(w, due_ms > w->slice_ends_ms ? due_ms : w->slice_ends_ms);
-    FOR_GROUPS (g) {
+    FOR_ALL_GROUPS (g) {
         struct replica *r = &w->node->replicas[g];
 
         if (r->use == REPLICA_OPEN && w == worker_owning(w->node, g) && memory_disk_busy(r->disk))
@@ -463,7 +521,6 @@ void worker_launch(struct worker *w)
     struct group_set_options options = {.worker = w->index,
                                         .election_ms = ELECTION_MS,
                                         .timeout_ms = world.timeout_ms,
-                                        .groups = world.group_count > LIMIT_DATABASES ? GROUPS : 0,
                                         .streams = p->streams,
                                         .batch_bytes = p->batch_bytes,
                                         .budget_bytes = p->budget_bytes,
@@ -480,9 +537,10 @@ void worker_launch(struct worker *w)
                                   .defer = host_defer,
                                   .block = host_block,
                                   .fetch = host_fetch,
-                                  .track = tracking_access,
+                                  .track = host_track,
                                   .script = host_script,
-                                  .resume = host_resume};
+                                  .resume = host_resume,
+                                  .suspend = runners_suspend};
 
     if (w->set != NULL || w->index >= w->node->worker_count || !rings_has(w->node))
         return;
@@ -504,13 +562,19 @@ void worker_kill(struct worker *w, bool noticed)
     queues_disconnect(w);
     coordination_disconnect(w);
     tracking_disconnect(w);
+    sharded_run_disconnect(w);
+    follower_clients_disconnect(w);
     group_set_close(w->set);
-    FOR_GROUPS (g)
+    FOR_ALL_GROUPS (g)
         if (w->scripts[g].suspended)
             world_fail("contract: %d.%u has not cancelled its script", w->node->number, w->index);
+    for (uint32_t i = 0; i < GROUP_RUNNERS; i++)
+        if (w->runners[i] != NULL)
+            world_fail("contract: %d.%u has not cancelled a request across shards", w->node->number,
+                       w->index);
     free(w->ring);
     *w = (struct worker){.node = w->node, .index = w->index, .life = w->life + 1};
-    FOR_GROUPS (g) {
+    FOR_ALL_GROUPS (g) {
         struct replica *r = &w->node->replicas[g];
 
         if (w != worker_owning(w->node, g))
@@ -529,7 +593,7 @@ void worker_kill(struct worker *w, bool noticed)
 /* A worker has no link to a node that is not in its view. */
 static void receive(struct worker *w, const struct event *e)
 {
-    uint16_t member = ring_find(&w->ring->view, &e->from->node->id);
+    uint16_t member = ring_find_anywhere(&w->ring->view, &e->from->node->id);
 
     if (member == RING_NO_OWNER)
         return;
@@ -576,7 +640,7 @@ bool worker_handle(struct event *e)
         group_set_fetched(w->set, load_le64(e->bytes), e->flag);
         break;
     case EVENT_VIEW:
-        take_view(w);
+        change_view(w);
         break;
     default:
         receive(w, e);

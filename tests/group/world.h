@@ -11,12 +11,17 @@
 #include "tests/group/history.h"
 #include "tests/group/memory_disk.h"
 
-#define NODES       8 /* that ever exist; a ring has at most five owners */
+#define NODES       16 /* that ever exist; a ring has at most five owners */
+#define PLAIN_NODES 8  /* in a run with one data centre */
 #define WORKERS     3
-#define GROUPS      64 /* in the runs with many; the others have at most four */
+#define MANY_GROUPS 64 /* in the runs with many; the others have at most four, besides shards */
+#define SHARD_BITS  3  /* at most */
+#define GROUPS      (LIMIT_DATABASES << SHARD_BITS) /* every group's number is below this */
 #define CLIENTS     6
 #define PARTITIONS  8
 #define ELECTION_MS 200
+
+#define LONG_TIMEOUT_MS 2000
 
 #define WALL_START_MS 1700000000000
 
@@ -52,6 +57,7 @@ struct worker {
         int result;
         uint64_t until_ms;
     } scripts[GROUPS];
+    struct runner *runners[GROUP_RUNNERS]; /* of the unfinished requests across shards */
 };
 
 enum replica_use { REPLICA_CLOSED, REPLICA_OPENING, REPLICA_OPEN, REPLICA_CLOSING };
@@ -61,12 +67,13 @@ struct replica {
     struct group_disk interface;
     enum replica_use use;
     bool working; /* an EVENT_DISK is due */
+    bool broken;  /* it cannot be opened */
 };
 
 struct node {
     int number;
     struct node_id id;
-    int side;           /* the ring that it follows */
+    int side;           /* the ring that it follows; with data centres, its site */
     bool used, retired; /* it has been in a ring; it never starts again */
     bool stopping, starving;
     uint16_t worker_count;
@@ -74,6 +81,7 @@ struct node {
     int64_t skew_ms;
     uint64_t slow_disk_ms; /* added to all work of its disks */
     struct memory_disk_faults disk_faults;
+    struct ring_shards shards; /* what its gossipd knows of the sharded database */
     struct worker workers[WORKERS];
     struct replica replicas[GROUPS];
     struct event *lost; /* messages to it that may still arrive, newest first */
@@ -95,7 +103,10 @@ enum event_kind {
     EVENT_CALL,
     EVENT_QUEUES,
     EVENT_COORDINATION,
-    EVENT_TRACKING
+    EVENT_TRACKING,
+    EVENT_TXN_CLIENT,
+    EVENT_SHARDING,
+    EVENT_FOLLOWER_CLIENT
 };
 
 struct event {
@@ -131,6 +142,11 @@ struct profile {
     struct memory_disk_options disk;
 };
 
+struct site {
+    uint64_t id;
+    enum datacenter_state state;
+};
+
 struct world {
     struct rand rand;
     struct profile profile;
@@ -141,25 +157,57 @@ struct world {
     uint64_t time_ms, latest_time_ms; /* of the last transaction, and the latest of any */
     bool logging, chaos, founded, split;
     bool clients_run, coordinating, errors_forbidden;
+    bool followers; /* the run is that of follower_run.c */
     bool ran_short; /* of disk space or memory, at some time */
     bool starving;  /* allocations of the running worker may fail */
     uint32_t timeout_ms;
     struct ring_groups groups;
     uint32_t group_count; /* beyond LIMIT_DATABASES, they are further shards of the databases */
-    struct ring rings[2];
+    uint8_t shard_bits;   /* not 0: the database `group_count` is to have 2^shard_bits shards */
+    bool ordered;         /* likewise */
+    struct ring rings[LIMIT_DATACENTERS]; /* of the sites, or of the two sides of a split */
+    uint8_t site_count;                   /* 0 in a run with one data centre */
+    struct site sites[LIMIT_DATACENTERS];
+    uint64_t distance_ms;                             /* the round trip between two sites */
+    struct ring_placement placement[LIMIT_DATABASES]; /* by the sites' numbers */
+    int node_count;
     struct node nodes[NODES];
     bool cut[NODES][NODES]; /* from, to */
     struct worker *running;
     struct node *excused; /* from errors_forbidden */
+    uint8_t excused_sites
+        [GROUPS]; /* likewise: a bit for each site whose clients the group need not serve */
     uint32_t era[GROUPS], writes[GROUPS], reads[GROUPS];
 };
 
 extern struct world world;
 
-#define FOR_NODES(n) for (struct node *n = world.nodes; n < world.nodes + NODES; n++)
+#define FOR_NODES(n) for (struct node *n = world.nodes; n < world.nodes + world.node_count; n++)
 #define FOR_WORKERS(w, n)                                                                          \
     for (struct worker *w = (n)->workers; w < (n)->workers + (n)->worker_count; w++)
+
+/* The groups of the unsharded databases; the shards; both. */
 #define FOR_GROUPS(g) for (uint32_t g = !world.groups.db0_linearizable; g < world.group_count; g++)
+#define FOR_SHARDS(g)                                                                              \
+    for (uint32_t g = world.group_count; g < world_groups_end(); g += LIMIT_DATABASES)
+#define FOR_ALL_GROUPS(g)                                                                          \
+    for (uint32_t g = !world.groups.db0_linearizable; g < world_groups_end();                      \
+         g += g < world.group_count ? 1 : LIMIT_DATABASES)
+
+static inline uint32_t world_groups_end(void)
+{
+    return world.shard_bits > 0 ? (uint32_t)LIMIT_DATABASES << world.shard_bits : world.group_count;
+}
+
+static inline bool world_is_shard(uint32_t group)
+{
+    return world.shard_bits > 0 && group % LIMIT_DATABASES == world.group_count;
+}
+
+static inline bool world_is_excused(const struct node *n, uint32_t group)
+{
+    return n == world.excused || (world.excused_sites[group] >> n->side & 1);
+}
 
 #define LOG(...) (world.logging ? world_log(__VA_ARGS__) : (void)0)
 
@@ -189,6 +237,9 @@ void world_run(uint64_t ms);
 bool world_run_until(bool (*reached)(void), uint64_t limit_ms);
 /* Mostly one of a node in the ring. */
 struct worker *world_any_worker(void);
+/* One of an unsharded database; one of the sharded database. */
+uint32_t world_any_group(void);
+uint32_t world_any_shard(void);
 /* Blocks from malloc() and its relatives that are not freed. */
 int64_t world_allocations(void);
 
@@ -205,6 +256,8 @@ void worker_report_down(struct worker *about, struct worker *at);
 /* Deliver the messages to a node that were taken for lost, or forget them. */
 void worker_revive_lost(struct node *n, bool deliver);
 void worker_set_timeouts(uint32_t timeout_ms);
+/* On its monotonic clock. */
+uint64_t worker_now_ms(const struct worker *w);
 /* Begin and end an iteration of the worker's event loop. */
 void worker_enter(struct worker *w);
 void worker_leave(struct worker *w);
@@ -216,20 +269,71 @@ struct memory_disk *worker_new_disk(const struct raft_stored *stored);
 void worker_disks_changed(struct node *n);
 void worker_status(struct node *n, uint32_t group, struct group_status *out);
 
+/* runners.c: the callbacks of group_set_host for a request across shards. */
+int runners_start(struct worker *w, struct group_id runner, const struct data_keyspace *keyspace,
+                  struct buf *effects, struct slice request, uint32_t flags,
+                  struct resp_out *reply);
+int runners_resume(struct worker *w, struct group_id runner, bool cancel);
+int runners_suspend(void *worker, struct group_id runner);
+void runners_free(void);
+
+/* progress.c */
+
+/* Where the ring wants each group, since the last healing. */
+extern struct wish {
+    uint32_t count, learners;
+    struct node *nodes[LIMIT_REPLICAS + LIMIT_DATACENTERS]; /* voters, then non-voting replicas */
+} wishes[GROUPS];
+
+void progress_take_wishes(void);
+bool progress_is_wanted(uint32_t group, const struct node *n);
+void progress_await(bool (*reached)(void), const char *failure);
+bool progress_converged(void);
+void progress_await_service(void);
+void progress_pause_clients(void);
+/* It leaves the clients paused. */
+void progress_converge_under_load(const char *failure);
+void progress_heal(void);
+/* The clients are paused. */
+void progress_check_replicas(void);
+
+/* disaster.c. Two or all of a group's three nodes lose their disks, except that one may return with the old era. */
+void disaster_lose_majority(uint32_t group);
+/* Only this group loses its replicas, but all of them. */
+void disaster_lose_group(uint32_t group);
+void disaster_force_recover(uint32_t group, struct node *survivor);
+
 /* rings.c */
-void rings_found(uint32_t nodes);
+void rings_found(int side, uint32_t nodes);
 bool rings_has(const struct node *n);
 uint32_t rings_owners(int side);
 struct publication *rings_publish(const struct node *n);
 /* Each worker gets its node's ring after a delay of its own. */
 void rings_gossip(void);
-/* The nodes that should hold the group, the preferred leader first. */
-uint32_t rings_wish(uint32_t group, struct node *nodes[LIMIT_REPLICAS]);
+/* Give the last data centre of this node's view the ring of that site. */
+void rings_add_remote(struct ring_view *v, const struct node *n, int site);
+/* The nodes that should hold the group in this node's opinion, the preferred leader first. */
+void rings_wish(const struct node *n, uint32_t group, struct wish *out);
 void rings_change(int side);
+/* New nodes replace some of the owners, if any are left. */
+void rings_renew(int side);
 bool rings_replace(struct node *n);
 void rings_split(uint32_t sides);
 void rings_merge(void);
 void rings_settle(void);
+
+/* placement/datacenters.c. Its header has the rest. */
+/* Adapt the profile, and found the rings. */
+void datacenters_found(void);
+void datacenters_place_any(uint32_t database);
+/* Add the data centres and the placements to a view that has its local ring. */
+void datacenters_fill_view(struct ring_view *v, const struct node *n);
+void datacenters_start_faults(void);
+
+/* placement/placement.c */
+void placement_check_wishes(void);
+/* Some of the drills. It needs a healthy cluster, and leaves the clients paused. */
+void placement_drill(void);
 
 /* clients.c */
 void clients_start(void);
@@ -277,6 +381,43 @@ void tracking_disconnect(const struct worker *w);
 /* Cut the cache off while its keys are written, and then start no further round. The other clients are paused. */
 void tracking_drill(void);
 
+/* The sharded database. sharded.h has what only its files share. Its tokens have this bit. */
+#define SHARDED_TOKEN ((uint64_t)1 << 40)
+/* Adapt the profile; after the cluster has started, do the whole run. */
+void sharded_run_choose(void);
+void sharded_run(void);
+void sharded_run_reply(struct worker *w, uint64_t token, int status, struct slice reply);
+void sharded_run_disconnect(const struct worker *w);
+void sharding_step(void);
+/* Shard the database, if the attempts during the faults have not. The cluster is healthy. */
+void sharding_finish(void);
+void txn_clients_step(uint32_t client);
+bool txn_clients_idle(void);
+/* In an iteration of the worker: each of its clients that can sends a SET of its own key. */
+void txn_clients_write_strings(const struct worker *w);
+void txn_cache_access(struct worker *w, enum data_access kind, struct slice key);
+/* The transactions and requests that hold or await locks in the leaders. */
+uint32_t txn_steps_count_owners(bool log);
+/* Note an execution that has ended with this result. */
+void txn_record_execution(const struct data_keyspace *keyspace, struct slice request, int result,
+                          bool has_effects, const struct resp_out *reply);
+void txn_record_applied(const struct raft_entry *entry);
+/* Execute a request as a worker's script runner does. */
+int txn_script_execute(const struct data_keyspace *keyspace, struct buf *effects,
+                       struct slice request, uint32_t flags, struct resp_out *reply);
+
+/* Reads from followers, like the sharded database. Its files are in followers/. */
+#define FOLLOWER_TOKEN ((uint64_t)1 << 44)
+void follower_run_choose(void);
+void follower_run(void);
+/* The worker's rows may be between two states: have a new client read them at once. */
+void follower_clients_aim(struct worker *w);
+/* The running worker begins a read on its replica's rows. */
+void follower_check_rows(uint32_t group);
+void follower_clients_step(uint32_t client);
+void follower_clients_reply(uint64_t token, int status, struct slice reply);
+void follower_clients_disconnect(const struct worker *w);
+
 /* timing.c: drills on a healthy cluster, for a group on these nodes. The caller heals the faults that they leave. */
 void timing_drill_clocks(uint32_t group, struct node *const *nodes, uint32_t count);
 void timing_drill_slow(uint32_t group, struct node *const *nodes, uint32_t count);
@@ -292,6 +433,8 @@ void faults_kill_node(struct node *n, bool noticed);
 void faults_start_node(struct node *n);
 void faults_wipe(struct node *n);
 void faults_isolate(const struct node *n, bool inbound, bool outbound);
+/* A majority of the group's replicas cannot be opened, or can again. Their workers start again. */
+void faults_set_broken(uint32_t group, bool broken);
 void faults_set_stopping(struct node *n);
 bool faults_leads_others(const struct node *n);
 void faults_heal(void);

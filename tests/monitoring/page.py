@@ -95,6 +95,41 @@ def hostile_names_stay_text():
 
 
 @case
+def a_shard_without_a_majority_looks_failed():
+    """Each shard has one voter, so one node takes about half of them along."""
+    pair = lib_http.Cluster(2, 1, ["partitions=8", "databases=3", "n=1", "r=1", "w=1", "suspicion_timeout=2s"])
+    pair.shard(1, 4)
+    pair.shard(2, 64)
+    browser.open(pair.http_port(1))
+    browser.wait_for(".sharded", "64 shards")
+    browser.wait_for("#verdict", "OK")
+    equal((len(browser.texts(".cell")), len(browser.texts(".shard"))), (4 + 64, 4 + 8))
+    keep("shards")
+    lost = [shard["db"] for shard in pair.status(1)["shards"] if shard["leader"] != "node1"]
+    pair.run("kill", 2)
+    browser.wait_for(".sharded", f"{lost.count(2)} shards without a leader")
+    browser.wait_for(".shard.bad", "no majority")
+    equal((len(browser.texts(".cell.bad")), len(browser.texts(".database.bad")) >= 2), (len(lost), True))
+    equal(browser.errors(), [])
+    keep("shards-failing")
+
+
+@case
+def a_cut_between_data_centres_shows_its_lag():
+    sites = lib_http.Cluster(2, 1, ["partitions=8", "databases=3", "suspicion_timeout=2s"], datacenters=2)
+    browser.open(sites.http_port(2))
+    browser.wait_for("#reasons", "2 of 2 nodes are up in 2 data centres")
+    equal(browser.texts(".datacenter b"), ["dc2", "dc1"])
+    sites.cut()
+    sites.write(2, "value", range(100))
+    browser.wait_for("#reasons", "dc1 lags by")
+    browser.wait_for(".datacenter", "suspended for")
+    browser.wait_for(".database.bad", "cut off")
+    equal((browser.texts("#verdict"), browser.errors()), (["DEGRADED"], []))
+    keep("datacenters")
+
+
+@case
 def the_page_says_when_its_node_is_gone():
     browser.open(cluster.http_port(1))
     browser.wait_for("#verdict", "UNAVAILABLE")

@@ -17,15 +17,20 @@ int sim_bug = BUG_NONE;
 static const struct {
     const char *name, *text;
     int bug;
-    bool mergeable;
+    enum { OF_OTHERS, OF_MERGEABLE, OF_DATACENTERS } part;
 } bugs[] = {
-    {"NONE", "", BUG_NONE, false},
-#define X(name, text) {#name, text, BUG_##name, false},
+    {"NONE", "", BUG_NONE, OF_OTHERS},
+#define X(name, text) {#name, text, BUG_##name, OF_OTHERS},
 #include "core/planted.def"
 #include "core/planted_group.def"
+#include "core/planted_reads.def"
 #undef X
-#define X(name, text) {#name, text, BUG_##name, true},
+#define X(name, text) {#name, text, BUG_##name, OF_MERGEABLE},
 #include "core/planted_mergeable.def"
+#undef X
+#define X(name, text) {#name, text, BUG_##name, OF_DATACENTERS},
+#include "core/planted_datacenters.def"
+#include "core/planted_shipping.def"
 #undef X
 };
 enum { BUGS = sizeof bugs / sizeof bugs[0] };
@@ -34,6 +39,8 @@ enum { MAX_JOBS = 64, BUG_SEEDS = 1500 };
 
 /* Without --mergeable, one seed in so many has the runs of the mergeable types as well. */
 enum { MERGEABLE_EVERY = 4 };
+/* Likewise for --datacenters. */
+enum { DATACENTERS_EVERY = 4 };
 
 struct result {
     bool failed;
@@ -52,9 +59,12 @@ struct batch {
     uint64_t first, last;
     unsigned jobs;
     bool stop_at_failure, silent;
-    bool database_0, groups, mergeable; /* the runs of each seed */
+    bool database_0, groups, mergeable, datacenters; /* the runs of each seed */
+    bool shards;    /* each run of the groups has a sharded database */
+    bool placement; /* and several data centres */
     const char *bug;
     const char *program;
+    bool followers;         /* the runs of the groups have READONLY clients */
     struct result *results; /* [last - first + 1] */
     uint64_t failed, ran, first_failed;
 };
@@ -79,6 +89,8 @@ static void start_job(struct job *job, const struct batch *b, uint64_t seed)
         options.seed = seed;
         uint64_t trace = 0;
 
+        if (b->followers)
+            group_sim_use_followers();
         if (b->database_0) {
             trace = sim_run(&options);
             trace ^= sim_run_commands(&options);
@@ -87,8 +99,10 @@ static void start_job(struct job *job, const struct batch *b, uint64_t seed)
             trace ^= sim_run_mergeable_races(&options);
             trace ^= sim_run_mergeable(&options);
         }
+        if (b->datacenters && (!b->database_0 || seed % DATACENTERS_EVERY == 1))
+            trace ^= sim_run_datacenters(&options);
         if (b->groups)
-            trace ^= group_sim_run(seed, options.log);
+            trace ^= group_sim_run(seed, b->shards, b->placement, options.log);
         fflush(stdout);
         _exit(write(fds[1], &trace, sizeof trace) == sizeof trace ? 0 : 2);
     }
@@ -109,9 +123,18 @@ static void say_failed(const struct batch *b, uint64_t seed, int status)
     if (b->bug != NULL)
         printf(" --bug %s", b->bug);
     if (!b->database_0)
-        printf(b->groups ? " --groups" : " --mergeable");
+        printf(b->shards      ? " --shards"
+               : b->groups    ? " --groups"
+               : b->mergeable ? " --mergeable"
+                              : " --datacenters");
+    if (b->placement)
+        printf(" --placement");
+    if (b->options.scene != NULL)
+        printf(" --scene %s", b->options.scene);
     if (b->options.ring)
         printf(" --ring");
+    if (b->followers)
+        printf(" --followers");
     if (b->options.repair)
         printf(" --repair");
     if (b->options.early)
@@ -185,16 +208,21 @@ static int summary(uint64_t passed, uint64_t failed)
     return failed > 0 || passed == 0;
 }
 
-/* An injected bug concerns the strings of database 0, its mergeable types, or the groups. */
+/* An injected bug concerns the strings of database 0, its mergeable types, its data centres, or the groups. */
 static void inject_bug(struct batch *b, const char *name, int bug)
 {
     sim_bug = bug;
     b->bug = name;
     b->groups = strncmp(name, "GROUP_", 6) == 0 || strncmp(name, "RAFT_", 5) == 0;
-    b->mergeable = false;
-    for (int i = 1; i < BUGS; i++)
-        b->mergeable |= bugs[i].bug == bug && bugs[i].mergeable;
-    b->database_0 = !b->groups && !b->mergeable;
+    b->shards |= strncmp(name, "GROUP_SHARD_", 12) == 0;
+    b->placement |= strncmp(name, "GROUP_DC_", 9) == 0;
+    b->mergeable = b->datacenters = false;
+    for (int i = 1; i < BUGS; i++) {
+        b->mergeable |= bugs[i].bug == bug && bugs[i].part == OF_MERGEABLE;
+        b->datacenters |= bugs[i].bug == bug && bugs[i].part == OF_DATACENTERS;
+    }
+    b->database_0 = !b->groups && !b->mergeable && !b->datacenters;
+    b->followers |= strncmp(name, "GROUP_FOLLOWER_", 15) == 0;
 }
 
 /* Each planted bug must be found, and the same seeds must pass without it. */
@@ -249,17 +277,22 @@ static void usage(FILE *out)
     fprintf(
         out,
         "usage: sim --seeds A-B [--bug NAME] [--jobs J] [--nodes N] [--ops N] [--trace] "
-        "[--log] [--ring] [--repair] [--early] [--cold] [--groups] [--mergeable] "
-        "[--until-failure]\n"
+        "[--log] [--ring] [--repair] [--early] [--cold] [--groups] [--shards] [--mergeable] "
+        "[--placement] [--datacenters] [--scene NAME] [--until-failure]\n"
         "       sim --list-bugs | --check-bugs | --check-replay\n"
         "Each seed simulates database 0, and then the linearizable databases;\n"
         "--groups simulates only the latter, and --ring, --repair and --early only the former;\n"
+        "--shards is --groups with a sharded database in every run, not in a quarter of them;\n"
+        "--placement is --groups with several data centres in every run;\n"
         "--mergeable simulates only counters, hashes, sets and sorted sets in database 0,\n"
         "which otherwise every fourth seed does as well;\n"
+        "--datacenters simulates only database 0 in two to four data centres, which otherwise\n"
+        "every fourth seed does as well; --scene runs only one of its staged races;\n"
         "--ring changes the ring in every run, not in some of them; --repair likewise runs\n"
         "anti-entropy; --early as well, and has writes acknowledged before they are synced, "
         "but for\n"
         "those with DW, which have to survive every power cut;\n"
+        "--followers is --groups with clients that read from followers;\n"
         "--cold has requests of database 0 wait for pages that are not in memory;\n"
         "--trace prints the trace hash of each seed, --log every event;\n"
         "--check-bugs plants one bug after the other and looks for a seed that finds it;\n"
@@ -309,31 +342,26 @@ static int report(const struct batch *b, bool trace)
 
 int main(int argc, char **argv)
 {
-    static const struct option options[] = {{"seeds", required_argument, NULL, 's'},
-                                            {"bug", required_argument, NULL, 'b'},
-                                            {"jobs", required_argument, NULL, 'j'},
-                                            {"nodes", required_argument, NULL, 'n'},
-                                            {"ops", required_argument, NULL, 'o'},
-                                            {"until-failure", no_argument, NULL, 'u'},
-                                            {"trace", no_argument, NULL, 't'},
-                                            {"ring", no_argument, NULL, 'r'},
-                                            {"repair", no_argument, NULL, 'e'},
-                                            {"early", no_argument, NULL, 'E'},
-                                            {"cold", no_argument, NULL, 'c'},
-                                            {"log", no_argument, NULL, 'l'},
-                                            {"list-bugs", no_argument, NULL, 'L'},
-                                            {"check-bugs", no_argument, NULL, 'C'},
-                                            {"check-replay", no_argument, NULL, 'R'},
-                                            {"groups", no_argument, NULL, 'g'},
-                                            {"mergeable", no_argument, NULL, 'm'},
-                                            {"help", no_argument, NULL, 'h'},
-                                            {NULL, 0, NULL, 0}};
+    static const struct option options[] = {
+        {"seeds", required_argument, NULL, 's'},  {"bug", required_argument, NULL, 'b'},
+        {"jobs", required_argument, NULL, 'j'},   {"nodes", required_argument, NULL, 'n'},
+        {"ops", required_argument, NULL, 'o'},    {"until-failure", no_argument, NULL, 'u'},
+        {"trace", no_argument, NULL, 't'},        {"ring", no_argument, NULL, 'r'},
+        {"repair", no_argument, NULL, 'e'},       {"early", no_argument, NULL, 'E'},
+        {"cold", no_argument, NULL, 'c'},         {"log", no_argument, NULL, 'l'},
+        {"list-bugs", no_argument, NULL, 'L'},    {"check-bugs", no_argument, NULL, 'C'},
+        {"check-replay", no_argument, NULL, 'R'}, {"groups", no_argument, NULL, 'g'},
+        {"shards", no_argument, NULL, 'S'},       {"mergeable", no_argument, NULL, 'm'},
+        {"datacenters", no_argument, NULL, 'd'},  {"scene", required_argument, NULL, 'N'},
+        {"placement", no_argument, NULL, 'P'},    {"followers", no_argument, NULL, 'F'},
+        {"help", no_argument, NULL, 'h'},         {NULL, 0, NULL, 0}};
     struct batch b = {.first = 1,
                       .last = 20,
                       .jobs = 1,
                       .database_0 = true,
                       .groups = true,
                       .mergeable = true,
+                      .datacenters = true,
                       .program = argv[0]};
     bool trace = false;
     int mode = 0, c;
@@ -343,10 +371,12 @@ int main(int argc, char **argv)
             continue;
         else if (c == 'b')
             inject_bug(&b, optarg, find_bug(optarg));
-        else if (c == 'g')
-            b.database_0 = b.mergeable = false;
+        else if (c == 'g' || c == 'S' || c == 'F' || c == 'P')
+            b.database_0 = b.mergeable = b.datacenters = false;
         else if (c == 'm')
-            b.database_0 = b.groups = false;
+            b.database_0 = b.groups = b.datacenters = false;
+        else if (c == 'd' || (c == 'N' && sim_has_scene(b.options.scene = optarg)))
+            b.database_0 = b.groups = b.mergeable = false;
         else if (c == 'j')
             b.jobs = (unsigned)atoi(optarg);
         else if (c == 'n')
@@ -373,12 +403,17 @@ int main(int argc, char **argv)
             usage(c == 'h' ? stdout : stderr);
             return c == 'h' ? 0 : 2;
         }
+        b.shards |= c == 'S';
+        b.followers |= c == 'F';
+        b.placement |= c == 'P';
     }
     if (b.options.ring || b.options.repair || b.options.early || b.options.cold)
         b.groups = false;
-    if ((!b.database_0 && !b.groups && !b.mergeable) || b.jobs < 1 || b.jobs > MAX_JOBS ||
-        b.options.nodes > SIM_NODES || b.options.nodes == 1 || b.options.nodes == 2 ||
-        optind != argc) {
+    if (b.options.ring || b.options.repair || b.options.early || b.options.nodes != 0)
+        b.datacenters = false;
+    if ((!b.database_0 && !b.groups && !b.mergeable && !b.datacenters) || b.jobs < 1 ||
+        b.jobs > MAX_JOBS || b.options.nodes > SIM_RING_NODES || b.options.nodes == 1 ||
+        b.options.nodes == 2 || optind != argc) {
         usage(stderr);
         return 2;
     }

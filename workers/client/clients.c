@@ -415,7 +415,7 @@ static void resume_group(struct clients *c, struct group_id group)
     struct clients_group *g = clients_group(c, group);
     struct conn *conn;
 
-    while (!c->pressure && !c->turn_over && !clients_group_is_full(g) &&
+    while (!c->pressure && !c->turn_over && !clients_group_is_full(c, group) &&
            (conn = g->line.first) != NULL) {
         unstall(conn);
         conn_resume(conn);
@@ -641,6 +641,8 @@ static void tick_due(void *arg)
     update_listeners(c);
     monitor_tick(c);
     tracking_tick(c);
+    if (c->cluster_clients > 0)
+        route_note_shards(c->engine);
     if (c->output_bytes > c->engine->conf.output_total)
         clients_finish_turn(c); /* other workers may need what this one has borrowed */
     while ((conn = c->active.first) != NULL && now > conn->active_us + TRIM_US && budget-- > 0) {

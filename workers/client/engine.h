@@ -106,6 +106,9 @@ struct engine {
     /* When (now_us) the map of cluster clients was last seen to give each partition to this worker: route_note(). */
     uint64_t routed_us[LIMIT_PARTITIONS];
 
+    /* The same for each shard of a linearizable database 0. */
+    uint64_t routed_shard_us[LIMIT_SHARDS];
+
     /* This node is about to end: cluster clients are sent to the others. */
     bool leaving;
 
@@ -125,6 +128,7 @@ struct engine {
      * will come, try again in a later turn; -ERR_UNAVAILABLE: no ring yet. */
     int (*put)(void *arg, uint64_t token, const struct msg_PUT *put);
     int (*get)(void *arg, uint64_t token, const struct msg_GET *get);
+    int (*get_after)(void *arg, uint64_t token, const struct msg_GET *get, struct slice context);
 
     /* group_set_submit(), with the same arguments and errors. Called only while this node is a member of a
      * ring. The outcome comes through clients_group_reply(), never before this call returns. -ERR_UNAVAILABLE:
@@ -132,7 +136,16 @@ struct engine {
     int (*submit)(void *arg, struct group_id group, struct group_order *order, uint64_t token,
                   uint32_t flags, struct slice request);
 
-    /* group_set_cancel(), for a request that `submit` has accepted. */
+    /* Likewise group_set_route(), or group_set_route_to() if the shard is `known`; group_set_shard(); group_set_cut(). */
+    int (*route)(void *arg, struct group_id group, bool known, struct group_order *order,
+                 uint64_t token, uint32_t flags, struct slice request);
+    int (*shard)(void *arg, uint32_t database, uint8_t bits, bool ordered, uint64_t token);
+    int (*cut)(void *arg, uint32_t database, uint64_t backup, uint64_t token);
+
+    /* group_reader_open(). NULL while the worker has no view. May be NULL: there are no groups. */
+    struct group_reader *(*open_reader)(void *arg, uint64_t since_ms);
+
+    /* group_set_cancel(), for a request that `submit` or `route` has accepted. */
     void (*cancel)(void *arg, struct group_id group, uint64_t waiter);
 
     /* group_set_track(). The accesses come through tracking_on_access(). May be NULL: no leader reports them. */
@@ -146,6 +159,9 @@ struct engine {
 
     /* group_set_probe_leader(). Called only while this node is a member of a ring. May be NULL: there are no groups. */
     struct group_leader (*probe_leader)(void *arg, struct group_id group);
+
+    /* The status that this node's replica of a group has last published. May be NULL: there are none. */
+    void (*replica)(void *arg, struct group_id group, struct group_status *out);
 
     /* As coord_next_coordinator() and coord_last_coordinator(). Both may be NULL: it is always the same. */
     uint32_t (*next_coordinator)(void *arg, const struct msg_PUT *put);
@@ -209,12 +225,13 @@ struct engine {
      * reached; -ERR_BUSY. May be NULL. */
     int (*show)(void *arg, uint64_t token, uint16_t member, struct slice key);
 
-    /* Have a member's worker call stop_script() for the group. The answer may come before the call returns. Its status
+    /* Have a member's worker call stop_script(). The answer may come before the call returns. Its status
      * is -ERR_NOTFOUND if no script was running. Errors as of `show`. May be NULL. */
-    int (*kill_script)(void *arg, uint64_t token, uint16_t member, struct group_id group);
+    int (*kill_script)(void *arg, uint64_t token, uint16_t member, uint16_t worker,
+                       uint32_t database);
 
-    /* Stop and undo the script that this worker runs for the group. False if there is none. */
-    bool (*stop_script)(void *arg, struct group_id group);
+    /* Stop and undo the scripts that this worker runs for a database. False if there is none. */
+    bool (*stop_script)(void *arg, uint32_t database);
 
     /* Ask gossipd on behalf of an administrator (workers/admin.h). The answer comes through
      * clients_reply(), in a later turn, as `object`. Errors as of admin_ask(). May be NULL. */
@@ -232,6 +249,16 @@ struct engine {
     /* The i-th configuration key with its value as text, for CONFIG GET; false past the end. */
     bool (*config)(void *arg, unsigned i, const char **name, char *value, size_t size);
 };
+
+static inline bool engine_has_ring(const struct engine *e)
+{
+    return e->view != NULL && e->view->epoch != 0 && e->view->self < e->view->member_count;
+}
+
+static inline uint32_t engine_shards(const struct engine *e, uint32_t database)
+{
+    return e->view != NULL ? group_shards(e->view, database) : 1;
+}
 
 /* The cluster's databases. There is always at least database 0. */
 static inline struct ring_groups engine_groups(const struct engine *e)

@@ -139,7 +139,7 @@ static void offer_database(struct config_reply *r)
 
     cmd_get_info(r->call, &local);
     struct data_config config =
-        database_info_get(r->call->conn, &local, shown_database(r->call)).config;
+        database_info_get(r->call->engine, r->call->conn, &local, shown_database(r->call)).config;
 
     if (!database_is_linearizable(r->call->conn))
         config = (struct data_config){.events = config.events};
@@ -435,15 +435,19 @@ static bool add_database_pair(struct call *call, struct request *r, enum data_co
     }
     if (logs && database_is_linearizable(call->conn))
         r->logged[key] = pair;
-    if (r->logged[key] != NULL || (config.maxmemory == 0 && config.policy == DATA_NOEVICTION))
+    if (r->logged[key] != NULL || memcmp(&config, &(struct data_config){0}, sizeof config) == 0)
         return true;
+    const char *what = key == DATA_CONFIG_STALENESS ? "have a max-staleness" : "be a cache";
+
     if (database_is_linearizable(call->conn))
-        return refuse_pair(call, pair[0],
-                           "a database can be a cache once every member speaks protocol 6: run "
-                           "clockwise cluster status");
-    snprintf(text, sizeof text,
-             "only a linearizable database can be a cache, and database 0 is not: %s",
-             database_advice(call->engine));
+        snprintf(
+            text, sizeof text,
+            "a database can %s once every member speaks protocol 6: run clockwise cluster status",
+            what);
+    else
+        snprintf(text, sizeof text,
+                 "only a linearizable database can %s, and database 0 is not: %s", what,
+                 database_advice(call->engine));
     return refuse_pair(call, pair[0], text);
 }
 
@@ -474,7 +478,7 @@ static bool read_request(struct call *call, struct request *r)
                                                       : why);
 }
 
-static uint32_t set_step(const struct call *call, const void *request, uint32_t database,
+static uint32_t set_step(const struct call *call, const void *request, struct group_id group,
                          struct slice *argv)
 {
     const struct request *r = request;
@@ -485,7 +489,7 @@ static uint32_t set_step(const struct call *call, const void *request, uint32_t 
     argv[1] = slice_str("set");
     for (enum data_config_key key = 0; key < DATA_CONFIG_KEYS; key++) {
         if (r->logged[key] != NULL &&
-            (key == DATA_CONFIG_EVENTS || database == call->conn->database)) {
+            (key == DATA_CONFIG_EVENTS || group_database(group) == call->conn->database)) {
             argv[argc++] = r->logged[key][0];
             argv[argc++] = r->logged[key][1];
         }
@@ -506,7 +510,8 @@ static enum call_result set_in_databases(struct call *call, const struct request
     char text[CALL_ERROR_SIZE];
 
     if (database_run_steps(call, &(struct database_steps){set_step, r, GROUP_WRITE | GROUP_FREES,
-                                                          database_answer_step}) == CALL_AGAIN)
+                                                          database_answer_step, false}) ==
+        CALL_AGAIN)
         return CALL_AGAIN;
     if (steps->status == 0)
         return set_in_node(call, r);

@@ -9,6 +9,8 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/rand.h"
+#include "core/linearizable/follower/group_reader.h"
+#include "core/linearizable/group/group_name.h"
 #include "ipc/recover_order.h"
 #include "store/group/group_store.h"
 #include "store/lmdb/read_pool.h"
@@ -34,6 +36,7 @@ struct pooled_runner {
     struct pooled_runner *next;
     struct script_runner *runner;
     struct group_id group; /* that uses it, or has used it last */
+    uint32_t database;     /* of that request; a request across shards has no real group */
 };
 
 /* Free memory goes back to the kernel when a burst of this many logged bytes has ended. */
@@ -132,7 +135,23 @@ static uint64_t random_bits(void *context)
 
 static void note_event(void *context, struct group_id group, enum group_event event)
 {
-    group_report_event(&((struct group_host *)context)->report, group, event);
+    struct group_host *h = context;
+
+    /* These come with requests, and change no replica's status. */
+    if (event == GROUP_EVENT_CROSSES) {
+        worker_seg_count(&h->w->seg, CTR_group_cross_shard, 1);
+        traffic_cross(&h->w->engine.traffic[group_database(group)]);
+    } else if (event == GROUP_EVENT_RESTARTS) {
+        worker_seg_count(&h->w->seg, CTR_group_cross_shard_restarts, 1);
+    } else if (event == GROUP_EVENT_LOCKED) {
+        worker_seg_count(&h->w->seg, CTR_group_lock_waits, 1);
+    } else if (event == GROUP_EVENT_REPLICA_READ) {
+        worker_seg_count(&h->w->seg, CTR_group_follower_reads, 1);
+    } else if (event == GROUP_EVENT_READ_PASSED) {
+        worker_seg_count(&h->w->seg, CTR_group_follower_reads_passed, 1);
+    } else {
+        group_report_event(&h->report, group, event);
+    }
 }
 
 static uint64_t now_ms(void *context)
@@ -147,17 +166,26 @@ static void flush_messages(void *context)
 }
 
 /* NULL if another group has taken the group's runner, or if it has had none. */
-static struct script_runner *runner_of(const struct group_host *h, struct group_id group)
+static struct pooled_runner *find_runner(const struct group_host *h, struct group_id group)
 {
-    const struct pooled_runner *p = h->runners;
+    struct pooled_runner *p = h->runners;
 
     while (p != NULL && p->group.number != group.number)
         p = p->next;
-    return p != NULL ? p->runner : NULL;
+    return p;
+}
+
+/* For a group whose request is unfinished. */
+static struct script_runner *runner_of(const struct group_host *h, struct group_id group)
+{
+    const struct pooled_runner *p = find_runner(h, group);
+
+    ASSERT(p != NULL);
+    return p->runner;
 }
 
 /* A group never waits for a thread that still works for another group. NULL without memory. */
-static struct script_runner *take_runner(struct group_host *h, struct group_id group)
+static struct pooled_runner *take_runner(struct group_host *h, struct group_id group)
 {
     struct pooled_runner *p = h->runners;
 
@@ -173,20 +201,21 @@ static struct script_runner *take_runner(struct group_host *h, struct group_id g
         h->runners = p;
     }
     p->group = group;
-    return p->runner;
+    return p;
 }
 
 static int start_script(void *context, struct group_id group, const struct data_keyspace *keyspace,
                         struct buf *effects, struct slice request, uint32_t flags,
                         struct resp_out *reply)
 {
-    struct script_runner *runner = runner_of(context, group);
+    struct pooled_runner *p = find_runner(context, group);
 
-    if (runner == NULL && (runner = take_runner(context, group)) == NULL) {
+    if (p == NULL && (p = take_runner(context, group)) == NULL) {
         resp_error(reply, "OOM the server is out of memory; nothing was changed");
         return -ERR_NOMEM;
     }
-    return script_runner_start(runner, keyspace, effects, request, flags, reply);
+    p->database = keyspace->database;
+    return script_runner_start(p->runner, keyspace, effects, request, flags, reply);
 }
 
 static int resume_script(void *context, struct group_id group, bool cancel)
@@ -197,6 +226,11 @@ static int resume_script(void *context, struct group_id group, bool cancel)
 static int pause_script(void *context, struct group_id group)
 {
     return script_runner_pause(runner_of(context, group));
+}
+
+static int suspend_script(void *context, struct group_id group)
+{
+    return script_runner_suspend(runner_of(context, group));
 }
 
 static uint64_t resume_script_ms(void *context, struct group_id group)
@@ -256,6 +290,13 @@ static void track_key(void *context, struct group_id group, enum data_access kin
 
 /* The engine's callbacks. */
 
+static int count_request(struct worker *w, int rc)
+{
+    if (rc == 0)
+        worker_seg_count(&w->seg, CTR_group_requests, 1);
+    return rc;
+}
+
 static int engine_submit(void *arg, struct group_id group, struct group_order *order,
                          uint64_t token, uint32_t flags, struct slice request)
 {
@@ -263,11 +304,41 @@ static int engine_submit(void *arg, struct group_id group, struct group_order *o
 
     if (!w->groups->has_view)
         return -ERR_UNAVAILABLE;
-    int rc = group_set_submit(w->groups->set, group, order, token, flags, request);
+    return count_request(w, group_set_submit(w->groups->set, group, order, token, flags, request));
+}
 
-    if (rc == 0)
-        worker_seg_count(&w->seg, CTR_group_requests, 1);
-    return rc;
+static int engine_route(void *arg, struct group_id group, bool known, struct group_order *order,
+                        uint64_t token, uint32_t flags, struct slice request)
+{
+    struct worker *w = arg;
+
+    if (!w->groups->has_view)
+        return -ERR_UNAVAILABLE;
+    return count_request(
+        w, known ? group_set_route_to(w->groups->set, group, order, token, flags, request)
+                 : group_set_route(w->groups->set, group_database(group), order, token, flags,
+                                   request));
+}
+
+static int engine_shard(void *arg, uint32_t database, uint8_t bits, bool ordered, uint64_t token)
+{
+    struct group_host *h = ((struct worker *)arg)->groups;
+
+    return h->has_view ? group_set_shard(h->set, database, bits, ordered, token) : -ERR_UNAVAILABLE;
+}
+
+static int engine_cut(void *arg, uint32_t database, uint64_t backup, uint64_t token)
+{
+    struct group_host *h = ((struct worker *)arg)->groups;
+
+    return h->has_view ? group_set_cut(h->set, database, backup, token) : -ERR_UNAVAILABLE;
+}
+
+static struct group_reader *engine_open_reader(void *arg, uint64_t since_ms)
+{
+    struct group_host *h = ((struct worker *)arg)->groups;
+
+    return h->has_view ? group_reader_open(h->set, since_ms) : NULL;
 }
 
 static void engine_cancel(void *arg, struct group_id group, uint64_t waiter)
@@ -301,14 +372,29 @@ static struct group_leader engine_probe_leader(void *arg, struct group_id group)
     return group_set_probe_leader(((struct worker *)arg)->groups->set, group);
 }
 
-static bool engine_stop_script(void *arg, struct group_id group)
+/* A short script across shards is suspended too, while it waits for rows. It is not what SCRIPT KILL means. */
+static bool engine_stop_script(void *arg, uint32_t database)
 {
-    struct script_runner *runner = runner_of(((struct worker *)arg)->groups, group);
+    bool stopped = false;
 
-    if (runner == NULL || !script_runner_kill(runner))
-        return false;
-    log_warn("database %u: SCRIPT KILL has stopped a script", group_database(group));
-    return true;
+    for (const struct pooled_runner *p = ((struct worker *)arg)->groups->runners; p != NULL;
+         p = p->next) {
+        if (p->database != database ||
+            (p->group.number >= GROUP_NUMBERS && !script_runner_is_long(p->runner)) ||
+            !script_runner_kill(p->runner))
+            continue;
+        log_warn("database %u: SCRIPT KILL has stopped a script", database);
+        stopped = true;
+    }
+    return stopped;
+}
+
+static void engine_replica(void *arg, struct group_id group, struct group_status *out)
+{
+    const struct worker *w = arg;
+    uint16_t owner = group_worker_of(group, w->workers);
+
+    worker_seg_group(owner == w->index ? &w->seg : &w->sibling[owner], group, out);
 }
 
 /* The event loop. */
@@ -322,6 +408,7 @@ static void on_store(void *arg, uint32_t events)
     while (group_store_next(h->store, &e)) {
         if (e.kind == GROUP_STORE_NEWS) {
             group_set_wake(h->set, e.group);
+            group_report_active(&h->report, e.group);
             continue;
         }
         group_report_changed(&h->report, e.group);
@@ -344,15 +431,20 @@ static void on_order(void *arg, uint32_t events)
     if (!recover_order_receive(h->order_fd, &order))
         return;
     struct group_id group = group_id(order.group);
+    struct group_status status;
+
+    group_set_status(h->set, group, &status);
+    if (status.era == order.era) /* gossipd repeats an order until it sees the result */
+        return;
     int rc = group_set_force_recover(h->set, group, order.era);
 
     if (rc == 0)
-        log_warn("database %u: force-recover starts era %u from this node's replica; writes that "
+        log_warn("%s: force-recover starts era %u from this node's replica; writes that "
                  "only other members had are lost",
-                 group_database(group), order.era);
+                 group_name(group).text, order.era);
     else
-        log_error("database %u: force-recover cannot start era %u from this node's replica: %s",
-                  group_database(group), order.era, err_text(rc));
+        log_error("%s: force-recover cannot start era %u from this node's replica: %s",
+                  group_name(group).text, order.era, err_text(rc));
     group_report_changed(&h->report, group);
 }
 
@@ -413,6 +505,8 @@ static bool before_sleep(void *arg)
 
     if (!h->has_view)
         return false;
+    /* A timer may have advanced the clock. No reply may seem older than its connection (group_reader_open()). */
+    group_set_clock(h->set, now_us / 1000, h->w->engine.wall_ms);
     trim_heap(h, now_us);
     /* Read before the replies are out: a client may have more commands that wait for them. */
     counter_set(&h->w->seg.body->counters, CTR_group_pending, group_set_pending(h->set));
@@ -434,10 +528,26 @@ static void after_sleep(void *arg)
     group_set_clock(h->set, h->w->engine.now_us / 1000, h->w->engine.wall_ms);
 }
 
-/* One worker's part of a budget of the node. At most one worker for each database has replicas. */
+/* One worker's part of a budget of the node. At most one worker for each group has replicas. */
 static uint64_t share_of(const struct worker *w, uint64_t bytes)
 {
-    return bytes / (w->workers < LIMIT_DATABASES ? w->workers : LIMIT_DATABASES);
+    uint32_t groups = 0;
+
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
+        groups += group_shards(&w->view, database);
+    return bytes / (w->workers < groups ? w->workers : groups);
+}
+
+static uint64_t store_memory(const struct worker *w)
+{
+    return share_of(w, w->conf.storage.write_buffer_total_bytes / 2);
+}
+
+static uint64_t set_budget(const struct worker *w)
+{
+    uint64_t budget = share_of(w, w->conf.storage.write_buffer_total_bytes / 8);
+
+    return budget > BUDGET_MIN ? budget : BUDGET_MIN;
 }
 
 /* The limits follow those of database 0, so they shrink with them on a small machine. */
@@ -447,7 +557,7 @@ static int open_store(struct group_host *h)
     const struct group_store_conf conf = {
         .data_dir = c->node.data_dir,
         .runtime_dir = c->node.runtime_dir,
-        .memory_bytes = share_of(h->w, c->storage.write_buffer_total_bytes / 2),
+        .memory_bytes = store_memory(h->w),
         .flush_age_ms = c->storage.flush_age_ms * 6,
         .segment_bytes = c->storage.segment_size_bytes / 4,
         .keep_log_bytes = c->storage.segment_size_bytes * 16,
@@ -463,13 +573,12 @@ static int open_store(struct group_host *h)
 static int open_set(struct group_host *h)
 {
     const struct worker *w = h->w;
-    uint64_t budget = share_of(w, w->conf.storage.write_buffer_total_bytes / 8);
     const struct group_set_options options = {
         .worker = w->index,
         .election_ms = w->conf.cluster.election_timeout_ms,
         .quorum_ms = QUORUM_ELECTIONS * w->conf.cluster.election_timeout_ms,
         .timeout_ms = w->conf.cluster.request_timeout_ms,
-        .budget_bytes = budget > BUDGET_MIN ? budget : BUDGET_MIN,
+        .budget_bytes = set_budget(w),
         .settings = &w->engine.conf.data,
     };
     const struct group_set_host host = {
@@ -487,6 +596,7 @@ static int open_set(struct group_host *h)
         .script = start_script,
         .resume = resume_script,
         .pause = pause_script,
+        .suspend = suspend_script,
         .resume_ms = resume_script_ms,
         .defer = defer_reads,
         .block = block_reads,
@@ -539,15 +649,19 @@ int group_host_open(struct worker *w)
     }
     h->report.set = h->set;
     h->report.store = h->store;
-    h->report.seg = &w->seg;
-    h->report.view = &w->view;
+    h->report.worker = w;
     h->hook = (struct loop_hook){.before_sleep = before_sleep, .awake = after_sleep, .arg = h};
     loop_hook(w->loop, &h->hook);
     after_sleep(h);
     w->engine.submit = engine_submit;
+    w->engine.route = engine_route;
+    w->engine.shard = engine_shard;
+    w->engine.cut = engine_cut;
+    w->engine.open_reader = engine_open_reader;
     w->engine.cancel = engine_cancel;
     w->engine.track = engine_track;
     w->engine.leader = engine_leader;
+    w->engine.replica = engine_replica;
     w->engine.stop_script = engine_stop_script;
     w->engine.expect_pause = engine_expect_pause;
     w->engine.probe_leader = engine_probe_leader;
@@ -589,16 +703,20 @@ void group_host_view(struct worker *w)
 
     h->has_view = true;
     group_host_publish(w);
+    group_report_view(&h->report);
+    group_store_set_budgets(h->store, store_memory(w), w->view.shards);
+    group_set_budget(h->set, set_budget(w));
     group_set_view(h->set, &w->view, &w->ring_index);
+    if (w->clients != NULL)
+        tracking_on_view(w->clients);
 }
 
 void group_host_publish(struct worker *w)
 {
-    if (w->groups != NULL)
-        group_store_set_vnodes_full(w->groups->store, !store_has_room(w->store));
-    for (uint32_t database = 0; w->groups != NULL && database < LIMIT_DATABASES; database++)
-        if (group_worker_of(group_of(database), w->workers) == w->index)
-            group_report_changed(&w->groups->report, group_of(database));
+    if (w->groups == NULL)
+        return;
+    group_store_set_vnodes_full(w->groups->store, !store_has_room(w->store));
+    group_report_tick(&w->groups->report);
 }
 
 void group_host_reload(struct worker *w)
@@ -619,7 +737,7 @@ int group_host_receive(struct worker *w, uint16_t member, uint16_t worker, struc
 
 void group_host_link_down(struct worker *w, uint16_t member, uint16_t worker)
 {
-    if (member < w->view.member_count)
+    if (member < ring_node_count(&w->view))
         group_set_link_down(w->groups->set, member, worker);
 }
 

@@ -16,6 +16,8 @@
 #define SHORT_SHARE 64
 #define SHORT_BYTES (1u << 20)
 
+#define SHARD_BYTES_MIN (1u << 20) /* of a shard's part of change_retention */
+
 /* Beyond LIMIT_DATA_CHANGES there is this much room for the names of keys. */
 #define NAMES_BYTES     (110u << 20)
 #define OLD_NAMES_BYTES (4u << 20) /* before PROTOCOL_LARGE */
@@ -199,6 +201,26 @@ void data_change_saved(struct data_txn *txn, struct data_key *key)
     key->recorded_ms = expiry_ms;
 }
 
+void data_change_copy(struct data_txn *txn, struct slice tokens)
+{
+    struct data_token token;
+
+    while (data_change_is_on(txn) && data_change_take(&tokens, &token) &&
+           data_txn_pause_after(txn, token.bytes.len)) {
+        bool is_number = token.kind == DATA_TOKEN_NUMBER;
+
+        if (token.kind != DATA_TOKEN_END)
+            add_token(txn, token.kind, is_number ? token.is_double : token.bytes.len, token.bytes);
+        if (token.kind != DATA_TOKEN_CHANGE)
+            continue;
+        uint8_t tail[1 + VARINT_MAX] = {(uint8_t)token.op};
+        uint8_t *end = varint_store(tail + 1, data_txn_revision(txn));
+
+        if (buf_append(txn->changes.out, tail, (size_t)(end - tail)) != 0)
+            data_txn_fail(txn, -ERR_NOMEM);
+    }
+}
+
 void data_change_open(struct data_txn *txn)
 {
     const struct data_leader *leader = txn->keyspace->leader;
@@ -371,6 +393,10 @@ bool data_change_trim(struct data_txn *txn, uint32_t most)
     size_t count = 0;
 
     ASSERT(most <= LIMIT_DATA_STEP);
+    if (retention > SHARD_BYTES_MIN)
+        retention = retention >> state->shard_bits > SHARD_BYTES_MIN
+                        ? retention >> state->shard_bits
+                        : SHARD_BYTES_MIN;
     if (is_short)
         retention = retention / SHORT_SHARE < SHORT_BYTES ? retention / SHORT_SHARE : SHORT_BYTES;
     if (is_short && txn->keyspace->leader->out_of_space)

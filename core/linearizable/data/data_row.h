@@ -15,7 +15,7 @@
  *   uncounted  0x03 epoch(8) 0x07 id(16)                     empty
  *
  * First bytes 0x04 to 0x7f are reserved: data_script.c uses 0x04 and 0x05, a restore 0x06, data_lease.h 0x07
- * and table 0x05, and data_change.h 0x08.
+ * and table 0x05, data_change.h 0x08, and core/linearizable/shard/shard_intent.h 0x09.
  * First bytes from 0x80 belong to the host.
  *
  * STATE. The first write creates this row, and every log entry with changes rewrites it.
@@ -25,7 +25,8 @@
  *   0x81 and the varints loading and restore_eras follow. Once all nodes speak PROTOCOL_COORDINATION, the
  *   format is 0x82, and leases, changes_floor and changes_bytes follow those. Once all speak PROTOCOL_CACHES,
  *   the format is 0x83, and bytes follows. Then come maxmemory, policy, events, evicted, count_phase and
- *   count_position, unless all six are 0.
+ *   count_position, unless all six are 0. A database that was ever to be sharded has those six in any case, and then
+ *   shard_bits, ordered, announced_bits and attempt. One with max-staleness has all ten, and then max_staleness_ms.
  *
  * HEAD. One row per user key.
  *
@@ -71,6 +72,7 @@
 
 #include "base/hash.h"
 #include "base/varint.h"
+#include "core/limits.h"
 #include "core/linearizable/data/data_keyspace.h"
 
 /* With LMDB's page header and the store's checksum, a chunk fits one 4 KiB page. */
@@ -86,15 +88,18 @@
 #define DATA_TABLE_PREFIX 10u
 
 /* Bytes of an encoded state, and of an encoded head before its name. */
-#define DATA_STATE_MAX (9 + 19 * VARINT_MAX)
+#define DATA_STATE_MAX (9 + 24 * VARINT_MAX)
 #define DATA_HEAD_MAX  (1 + 8 * VARINT_MAX)
 
 enum data_space {
     DATA_SPACE_STATE = 1,
     DATA_SPACE_DELETION = 2,
     DATA_SPACE_EPOCH = 3,
+    DATA_SPACE_SCRIPT_EPOCH = 4,
+    DATA_SPACE_SCRIPTS = 5,
     DATA_SPACE_LEASES = 7,
-    DATA_SPACE_CHANGES = 8
+    DATA_SPACE_CHANGES = 8,
+    DATA_SPACE_INTENTS = 9
 };
 
 enum data_table {
@@ -134,9 +139,10 @@ enum data_policy {
 
 /* The settings that a database keeps in its log. All zero is the default. */
 struct data_config {
-    uint64_t maxmemory; /* bounds data_state.bytes; 0: no bound */
-    uint64_t policy;    /* enum data_policy */
-    uint64_t events;    /* notify-keyspace-events (data_event.h) */
+    uint64_t maxmemory;        /* bounds data_state.bytes; 0: no bound */
+    uint64_t policy;           /* enum data_policy */
+    uint64_t events;           /* notify-keyspace-events (data_event.h) */
+    uint64_t max_staleness_ms; /* of reads from followers; 0: they serve none */
 };
 
 /* What data_state.bytes still lacks. */
@@ -170,7 +176,24 @@ struct data_state {
     uint64_t evicted;     /* keys, since the database was created */
     uint64_t count_phase; /* enum data_count_phase */
     uint64_t count_position;
+
+    /* All shards of a database have the same seed, settings and stored scripts. */
+    uint64_t shard_bits, ordered; /* as in struct ring_shards */
+    uint64_t announced_bits;      /* likewise */
+    uint64_t attempt;             /* in shard 0: the era in which new shards are founded */
 };
+
+/* The shard that holds a Redis Cluster slot. Each shard has one range of slots. Twice as many shards give the upper half
+ * of shard i to shard i + 2^bits. */
+static inline uint32_t data_row_shard_of_slot(uint32_t slot, uint32_t bits)
+{
+    uint32_t top = slot >> (14 - LIMIT_SHARD_BITS);
+
+    top = (top & 0x0f) << 4 | top >> 4;
+    top = (top & 0x33) << 2 | (top & 0xcc) >> 2;
+    top = (top & 0x55) << 1 | (top & 0xaa) >> 1;
+    return top & ((1u << bits) - 1);
+}
 
 struct data_head {
     enum data_type type;

@@ -82,10 +82,13 @@ struct group_replica {
     uint32_t database;
     enum group_life life, life_after_close;
     uint64_t founding; /* that it was opened with */
-    struct node_id wanted[LIMIT_REPLICAS];
-    uint32_t wanted_count;
+    struct node_id
+        wanted[LIMIT_REPLICAS + LIMIT_DATACENTERS]; /* voters, then non-voting replicas */
+    uint32_t wanted_count, wanted_learners;
     bool wanted_here;
-    bool broken; /* the last attempt to open it has failed */
+    bool broken;          /* the last attempt to open it has failed */
+    uint8_t heartbeats;   /* claims since one last gave it a turn */
+    uint8_t eager_rounds; /* see group_link_stir() */
 
     /* While it runs. */
     const struct group_disk *disk;
@@ -98,6 +101,13 @@ struct group_replica {
     struct group_rows rows;  /* empty, or being undone, unless it leads */
     struct group_lead *lead; /* NULL unless it leads */
     struct group_share share;
+    uint64_t requests; /* that it has executed */
+
+    /* Reads from its applied rows (../follower/). */
+    struct group_reads *reads; /* NULL while it has no bound and no read */
+    uint64_t bound_ms;         /* the database's max-staleness, */
+    uint64_t bound_index,
+        bound_due_ms; /* as of this entry; it is looked up again after this time */
 };
 
 struct group_set {
@@ -113,12 +123,13 @@ struct group_set {
     uint32_t protocol;                      /* the newest that all members speak */
     struct group_path paths[LIMIT_MEMBERS]; /* by member */
 
-    /* By group, options.groups of each. They are in the set's allocation. */
+    /* By group. They are in the set's allocation, and only those of known groups are ever touched. */
+    uint8_t known_bits[LIMIT_DATABASES]; /* the most announced_bits of any view */
     struct group_forwarder *forwarders;
+    struct group_forwarder *controls; /* for the steps of transactions across shards */
     struct group_replica *replicas;
-    struct group_schedule turns; /* when each replica needs its next turn */
-    struct group_schedule
-        forwarding; /* 0: the forwarder may have requests, blocked clients or a question */
+    struct group_schedule turns;      /* when each replica needs its next turn */
+    struct group_schedule forwarding; /* likewise its forwarders */
     struct group_schedule
         pinging;          /* 0: the replica has led or stood for election in its last turn */
     uint32_t pending;     /* requests without a reply */
@@ -133,13 +144,28 @@ struct group_set {
     /* Large requests. */
     uint64_t busy_until_ms;       /* pings come with a BUSY message until then */
     uint64_t announced_ms;        /* of the last group_progress_announce() */
-    uint64_t upload_bytes;        /* that the leaders have admitted, and not executed yet */
+    uint64_t upload_bytes[2];     /* admitted, and not executed yet; [1] of control streams */
     struct group_replica *grower; /* the one leader whose request may take much memory, or NULL */
+
+    struct shard_set *shards;           /* NULL until a sharded database is used */
+    uint8_t open_bits[LIMIT_DATABASES]; /* of the last view */
+
+    struct group_readers *readers; /* NULL until a connection reads from replicas */
+    size_t read_bytes;             /* of the READs that wait at its replicas */
 
     struct buf out;       /* the payload that is being built */
     struct buf to_self;   /* messages for this worker */
     struct buf from_self; /* empty; takes the place of to_self while that is handled */
 };
+
+static inline bool group_is_known(const struct group_set *s, struct group_id group)
+{
+    return group_shard(group) >> s->known_bits[group_database(group)] == 0;
+}
+
+#define GROUP_FOR_KNOWN(g, s)                                                                      \
+    for (struct group_id g = {0}; (g).number < (s)->turns.leaves; (g).number++)                    \
+        if (group_is_known(s, g))
 
 static inline uint64_t group_min(uint64_t a, uint64_t b)
 {
@@ -177,6 +203,14 @@ static inline uint64_t group_clock_ms(const struct group_set *s)
 static inline uint32_t group_retry_ms(const struct group_set *s)
 {
     return s->options.election_ms / 4;
+}
+
+/* Of a request to this database. */
+static inline uint64_t group_timeout_ms(const struct group_set *s, uint32_t database)
+{
+    return GROUP_BUG(DC_SHORT_TIMEOUT)
+               ? s->options.timeout_ms
+               : group_place_timeout_ms(s->view, database, s->options.timeout_ms);
 }
 
 /* Tracked keys are trusted for this long after a heartbeat was sent. */
@@ -221,6 +255,12 @@ void group_link_keep_alive(struct group_set *s);
 
 /* Do that member and this node speak this protocol version? */
 bool group_link_speaks(const struct group_set *s, uint16_t member, uint8_t protocol);
+/* The members or the leader of a group may have changed. For a while its pings go to other nodes too. */
+void group_link_stir(struct group_replica *r);
+/* Give a running replica a message, and a turn if it needs one. Returns what raft_receive() does. */
+int group_link_receive_raft(struct group_replica *r, uint16_t member, const struct raft_msg *m);
+/* `running` is that of a PONG or TIMED_PONG about the groups from `first` on. */
+void group_link_on_pong(struct group_set *s, uint16_t member, uint32_t first, uint32_t running);
 /* Answer a PING or TIMED_PING. */
 void group_link_on_ping(struct group_set *s, struct group_peer from, const struct group_msg *m);
 
@@ -234,7 +274,7 @@ void group_path_on_busy(struct group_set *s, uint16_t member, uint32_t pause_ms)
 uint32_t group_path_pause_ms(const struct group_set *s, uint16_t member);
 /* NULL unless the member has answered a ping recently. */
 const struct group_path *group_path_answered(const struct group_set *s, uint16_t member);
-/* Both are 0 without a recent measurement. */
+/* Both are 0 without a recent measurement, but at least election_ms for a node in another data centre. */
 uint32_t group_path_round_trip_ms(const struct group_set *s, uint16_t member);
 uint32_t group_path_farthest_ms(const struct group_set *s);
 
@@ -277,6 +317,37 @@ bool group_budget_waits(const struct group_replica *r);
 bool group_budget_is_holder(const struct group_replica *r);
 /* The replica has no batch to start any more. */
 void group_budget_leave(struct group_replica *r);
+
+/* ../follower/group_read.c: a replica serves reads. */
+/* The tokens of its pings in a control stream. The rest of one is the time of sending, or a lane's serial. */
+#define GROUP_PING_FRESH ((uint64_t)1 << 62)
+#define GROUP_PING_CHECK ((uint64_t)1 << 61)
+#define GROUP_PING_REST  (GROUP_PING_CHECK - 1)
+/* Look up the database's max-staleness, if the rows have changed. Call it once r->bound_due_ms has come. */
+void group_read_watch_bound(struct group_replica *r);
+/* These need r->reads. The first comes after the entries of a turn are applied. */
+void group_read_turn(struct group_replica *r);
+uint64_t group_read_due_ms(const struct group_replica *r);
+/* `tell`: decline the reads that wait. */
+void group_read_end(struct group_replica *r, bool tell);
+/* 0 or -ERR_FORMAT. */
+int group_read_on_read(struct group_replica *r, struct group_peer from,
+                       const struct group_msg_READ *m);
+void group_read_on_fetched(struct group_replica *r, uint32_t number, bool failed);
+/* The outcome of a control stream's request with one of the tokens above. */
+void group_read_on_ping(struct group_set *s, struct group_id group, uint64_t token, int status,
+                        struct slice reply);
+
+/* A token of host.fetch with these bits is a replica's read (group_cold.c). Its low half is a number. */
+#define GROUP_FETCH_READ ((uint64_t)1 << 63 | (uint64_t)1 << 50)
+
+/* ../follower/group_reader.c: the connections' side of that. All but the last need s->readers. */
+uint64_t group_readers_turn(struct group_set *s);
+uint32_t group_readers_pending(const struct group_set *s);
+void group_readers_link_down(struct group_set *s, struct group_peer peer);
+void group_readers_close(struct group_set *s);
+/* 0 or -ERR_FORMAT. */
+int group_readers_on_answer(struct group_set *s, const struct group_msg_READ_ANSWER *m);
 
 /* group_apply.c. Returns true if the next entry waits for the disk or for a commit, which wake the replica. */
 bool group_apply_committed(struct group_replica *r);

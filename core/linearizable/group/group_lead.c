@@ -3,6 +3,8 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_evict.h"
+#include "core/linearizable/group/group_shard.h"
+#include "core/protocol.h"
 
 #include <stdlib.h>
 
@@ -42,6 +44,7 @@ static void refuse(struct group_replica *r, struct group_session *session, bool 
     buf_free(&session->items);
     group_block_drop(r->lead, session);
     group_track_stop(r->lead, session);
+    shard_locks_end_wait(r->lead, session);
     end_transfers(r->set, session);
     send_refusal(r, session->peer, session->stream, session->attempt, gap);
 }
@@ -64,7 +67,7 @@ static void refuse_abandoned(struct group_replica *r)
     FOR_SESSIONS (l, session) {
         if (session->upload.total == 0 && session->first_unsent == NULL)
             continue;
-        if (s->now_ms > session->used_ms + s->options.timeout_ms + group_pause_ms(s))
+        if (s->now_ms > session->used_ms + group_timeout_ms(s, r->database) + group_pause_ms(s))
             refuse(r, session, false);
         else
             l->has_transfers = true;
@@ -110,6 +113,7 @@ static void free_session(struct group_lead *l, struct group_session *session)
     hashmap_remove(&l->sessions, &session->node);
     group_block_drop(l, session);
     group_track_stop(l, session);
+    shard_locks_end_wait(l, session);
     buf_free(&session->items);
     buf_free(&session->probes.all);
     free(session);
@@ -135,6 +139,7 @@ void group_lead_end(struct group_replica *r, bool tell)
 
     group_batch_cancel(l->batch);
     group_backup_end_all(l);
+    shard_locks_close(l);
     if (r->set->grower == r)
         wake_growers(r->set);
     FOR_SESSIONS (l, session)
@@ -240,7 +245,7 @@ void group_lead_announce(struct group_replica *r)
     r->lead->wake_ms = s->now_ms + group_retry_ms(s) +
                        group_min(group_path_farthest_ms(s), 2 * (uint64_t)s->options.election_ms);
     s->host.event(s->host.context, r->group, GROUP_EVENT_LEADS);
-    for (uint16_t member = 0; member < s->view->member_count; member++)
+    for (uint16_t member = 0; member < ring_node_count(s->view); member++)
         for (uint16_t w = 0; group_link_present(s, member) && w < s->view->members[member].workers;
              w++)
             if (wants_announcement(r, member, w))
@@ -270,8 +275,8 @@ static bool forget_idle_session(struct group_lead *l)
 
     ASSERT(l->sessions.count == LIMIT_GROUP_STREAMS);
     FOR_SESSIONS (l, session)
-        if (!session->waiting && session->held == 0 && session->upload.total == 0 &&
-            (oldest == NULL || session->used_ms < oldest->used_ms))
+        if (!session->waiting && !session->locked && session->held == 0 &&
+            session->upload.total == 0 && (oldest == NULL || session->used_ms < oldest->used_ms))
             oldest = session;
     if (oldest != NULL)
         free_session(l, oldest);
@@ -298,7 +303,7 @@ static struct group_session *session_of(struct group_lead *l, uint64_t stream)
 void group_lead_wait(struct group_lead *l, struct group_session *session)
 {
     ASSERT(session->first <= session->end);
-    if (session->waiting || session->first == session->end ||
+    if (session->waiting || session->first == session->end || session->locked || session->halted ||
         session->produced >= session->received + LIMIT_GROUP_WINDOW || group_cold_is_idle(session))
         return;
     ASSERT(!session->broken && (l->first_waiting == NULL || l->last_waiting->next_waiting == NULL));
@@ -312,7 +317,7 @@ static void start_attempt(struct group_lead *l, struct group_session *session,
                           struct group_peer from, const struct group_msg_FORWARD *m)
 {
     ASSERT(m->attempt > session->attempt && m->floor > 0);
-    session->broken = false;
+    session->broken = session->halted = false;
     session->peer = from;
     session->attempt = m->attempt;
     session->repeated = m->repeated;
@@ -321,6 +326,7 @@ static void start_attempt(struct group_lead *l, struct group_session *session,
     session->sent = session->produced = session->received = session->woken = 0;
     group_block_drop(l, session);
     group_track_stop(l, session);
+    shard_locks_end_wait(l, session);
     session->cursor = (struct group_tags_cursor){0};
     buf_clear(&session->items);
 }
@@ -359,17 +365,32 @@ static int64_t count_requests(const struct group_msg_FORWARD *m)
     return valid ? (int64_t)count : -1;
 }
 
+/* A bound proves that all members speak the version, even if this worker's view is behind. */
+uint64_t group_lead_commit_for(const struct group_replica *r, const struct group_session *session)
+{
+    const struct group_set *s = r->set;
+    uint16_t member = session->peer.member;
+
+    return s->protocol >= PROTOCOL_DATACENTERS || r->bound_ms != 0 ||
+                   (member < s->view->member_count &&
+                    group_link_speaks(s, member, PROTOCOL_DATACENTERS))
+               ? raft_committed(r->raft)
+               : 0;
+}
+
 static void send_answer(struct group_replica *r, const struct group_session *session,
                         uint64_t first, struct slice replies)
 {
     ASSERT(!session->broken);
     ASSERT(first <= session->end);
     group_link_send(r->set, session->peer, r->group,
-                    &(struct group_msg){GROUP_MSG_ANSWER, .u.ANSWER = {.stream = session->stream,
-                                                                       .attempt = session->attempt,
-                                                                       .first = first,
-                                                                       .replies = replies,
-                                                                       .woken = session->woken}});
+                    &(struct group_msg){GROUP_MSG_ANSWER,
+                                        .u.ANSWER = {.stream = session->stream,
+                                                     .attempt = session->attempt,
+                                                     .first = first,
+                                                     .replies = replies,
+                                                     .woken = session->woken,
+                                                     .commit = group_lead_commit_for(r, session)}});
 }
 
 void group_lead_send_outcome(struct group_replica *r, struct group_session *session,
@@ -378,11 +399,13 @@ void group_lead_send_outcome(struct group_replica *r, struct group_session *sess
     ASSERT(outcome.len > 0);
     ASSERT(!session->broken);
     group_link_send(r->set, session->peer, r->group,
-                    &(struct group_msg){GROUP_MSG_WOKEN, .u.WOKEN = {.stream = session->stream,
-                                                                     .attempt = session->attempt,
-                                                                     .count = ++session->woken,
-                                                                     .waiter = waiter,
-                                                                     .outcome = outcome}});
+                    &(struct group_msg){GROUP_MSG_WOKEN,
+                                        .u.WOKEN = {.stream = session->stream,
+                                                    .attempt = session->attempt,
+                                                    .count = ++session->woken,
+                                                    .waiter = waiter,
+                                                    .outcome = outcome,
+                                                    .commit = group_lead_commit_for(r, session)}});
 }
 
 void group_lead_send_woken(struct group_replica *r, const struct group_held *held)
@@ -400,10 +423,12 @@ static void send_early(struct group_replica *r, const struct group_held *held)
     ASSERT(held->early && held->attempt == held->session->attempt);
     group_link_send(
         r->set, held->session->peer, r->group,
-        &(struct group_msg){GROUP_MSG_EARLY, .u.EARLY = {.stream = held->session->stream,
-                                                         .attempt = held->attempt,
-                                                         .first = held->first,
-                                                         .replies = group_bytes(&held->replies)}});
+        &(struct group_msg){GROUP_MSG_EARLY,
+                            .u.EARLY = {.stream = held->session->stream,
+                                        .attempt = held->attempt,
+                                        .first = held->first,
+                                        .replies = group_bytes(&held->replies),
+                                        .commit = group_lead_commit_for(r, held->session)}});
 }
 
 static void send_replies(struct group_replica *r, const struct group_held *held)
@@ -450,6 +475,8 @@ static void send_unsent(struct group_replica *r, struct group_session *session)
     for (struct group_held *held = session->first_unsent; held != NULL;) {
         session->first_unsent = held->next;
         send_replies(r, held);
+        if (held->ends_attempt)
+            refuse(r, session, true);
         group_lead_drop_held(held);
         if ((held = session->first_unsent) != NULL && is_congested(r->set, held))
             return;
@@ -490,6 +517,8 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
     session->peer = from; /* a new ring may number the members differently */
     session->used_ms = r->set->now_ms;
     session->received = group_max(session->received, m->received);
+    if (m->floor > session->first)
+        shard_locks_end_wait(r->lead, session);
     raise_floor(session, GROUP_BUG(GAP_ACCEPTED) && m->first > session->end ? m->first : m->floor);
     if (session->upload.total > 0 && session->floor > session->upload.number)
         group_upload_end(r->set, session);
@@ -498,6 +527,8 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
     } else if (count == 0) {
         if (awaits_work(r->set, session))
             group_progress_report(r, from, false);
+        else if (session->locked)
+            group_progress_report(r, from, true);
         send_answer(r, session, session->released, slice_of(NULL, 0));
         group_watch_report(r, session);
     } else if (m->first == session->end) {
@@ -515,17 +546,16 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
     return 0;
 }
 
-/* Emit and drop messages until *work reaches a slice. */
-static void emit_messages(struct group_replica *r, struct buf *messages, size_t *work)
+void group_lead_emit(const struct group_set *s, uint32_t database, struct buf *messages,
+                     size_t *work)
 {
     struct slice rest = group_bytes(messages);
     struct group_item subject, body;
 
-    ASSERT(r->set->host.emit != NULL);
-    while (rest.len > 0 && *work < r->set->options.slice_bytes) {
+    ASSERT(s->host.emit != NULL);
+    while (rest.len > 0 && *work < s->options.slice_bytes) {
         ASSERT(group_msg_take_item(&rest, &subject) && group_msg_take_item(&rest, &body));
-        r->set->host.emit(r->set->host.context, r->database, subject.tag, body.tag, subject.bytes,
-                          body.bytes);
+        s->host.emit(s->host.context, database, subject.tag, body.tag, subject.bytes, body.bytes);
         *work += MESSAGE_WORK + subject.bytes.len + body.bytes.len;
     }
     buf_consume(messages, buf_len(messages) - rest.len);
@@ -549,7 +579,7 @@ bool group_lead_release(struct group_replica *r)
         if (work >= r->set->options.slice_bytes)
             return true;
         if (session == NULL) {
-            emit_messages(r, &held->replies, &work);
+            group_lead_emit(r->set, r->database, &held->replies, &work);
             if (buf_len(&held->replies) > 0)
                 return true;
         }
@@ -564,6 +594,8 @@ bool group_lead_release(struct group_replica *r)
             continue;
         } else if (current) {
             send_replies(r, held);
+            if (held->ends_attempt)
+                refuse(r, session, true);
             work += held->piece_total > 0 ? buf_len(&held->replies) : 0;
         }
         group_lead_drop_held(held);

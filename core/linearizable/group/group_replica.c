@@ -2,6 +2,7 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_count.h"
+#include "core/linearizable/group/group_shard.h"
 #include "core/protocol.h"
 
 #include <stdlib.h>
@@ -30,15 +31,23 @@ static bool is_owned(const struct group_replica *r)
 {
     const struct group_set *s = r->set;
 
-    return s->founding != 0 && group_exists(&s->view->groups, r->database) &&
+    return s->founding != 0 && group_is_announced(s->view, r->group) &&
            group_link_owner(s, s->view->self, r->group).worker == s->options.worker;
+}
+
+static uint64_t datacenter_of(void *replica, const struct node_id *node)
+{
+    const struct ring_view *view = ((const struct group_replica *)replica)->set->view;
+    uint16_t member = view->remote_datacenters > 0 ? ring_find_anywhere(view, node) : RING_NO_OWNER;
+
+    return member != RING_NO_OWNER ? view->datacenters[view->members[member].site].id : 0;
 }
 
 /* Does a node that has left the ring wait for this group, so that it can exit? */
 static bool keeps_leaver(const struct ring_view *view, const struct raft_config *config)
 {
     for (uint32_t i = 0; i < config->count; i++) {
-        uint16_t member = ring_find(view, &config->members[i].node);
+        uint16_t member = ring_find_anywhere(view, &config->members[i].node);
 
         if (member != RING_NO_OWNER && view->members[member].lingers)
             return true;
@@ -47,7 +56,8 @@ static bool keeps_leaver(const struct ring_view *view, const struct raft_config 
 }
 
 /* The ring completes a change without a new owner that is down, and so does the group: it releases the node that has
- * left if a majority of the wanted nodes remains. The missing node is added when it returns. */
+ * left if a majority of the wanted nodes remains. The missing node is added when it returns. A stretched group waits
+ * for it instead, because it needs all its voters to survive a data centre. */
 static void want_members(struct group_replica *r)
 {
     const struct ring_view *view = r->set->view;
@@ -59,27 +69,32 @@ static void want_members(struct group_replica *r)
     for (uint32_t i = 0; i < r->wanted_count; i++) {
         const struct raft_member *m = raft_config_find(config, &r->wanted[i]);
 
-        ASSERT(ring_find(view, &r->wanted[i]) != RING_NO_OWNER);
+        ASSERT(ring_find_anywhere(view, &r->wanted[i]) != RING_NO_OWNER);
         if ((m != NULL && !m->learner) ||
-            view->members[ring_find(view, &r->wanted[i])].state != MEMBER_FAULTY)
+            view->members[ring_find_anywhere(view, &r->wanted[i])].state != MEMBER_FAULTY)
             present[count++] = r->wanted[i];
     }
-    bool skips = count > r->wanted_count / 2 && keeps_leaver(view, config);
+    bool skips =
+        count > r->wanted_count / 2 && keeps_leaver(view, config) &&
+        datacenter_of(r, &r->wanted[0]) == datacenter_of(r, &r->wanted[r->wanted_count - 1]);
 
     /* A ring that names a node twice changes no membership. */
-    if (raft_want(r->raft, skips ? present : r->wanted, skips ? count : r->wanted_count) != 0)
+    if (raft_want(r->raft, skips ? present : r->wanted, skips ? count : r->wanted_count) != 0 ||
+        raft_want_learners(r->raft, r->wanted + r->wanted_count, r->wanted_learners) != 0)
         (void)raft_want(r->raft, NULL, 0);
 }
 
 void group_replica_place(struct group_replica *r, const struct ring_index *index)
 {
     const struct ring_view *view = r->set->view;
-    uint16_t members[LIMIT_REPLICAS];
+    uint16_t members[LIMIT_REPLICAS + LIMIT_DATACENTERS];
 
     r->wanted_count = group_place_leader_first(view, index, r->group, members);
+    r->wanted_learners = group_place_learners(view, index, r->group, members + r->wanted_count);
     r->wanted_here = false;
-    for (uint32_t i = 0; i < r->wanted_count; i++) {
-        ASSERT(members[i] < view->member_count);
+    group_link_stir(r);
+    for (uint32_t i = 0; i < r->wanted_count + r->wanted_learners; i++) {
+        ASSERT(members[i] < ring_node_count(view));
         r->wanted[i] = view->members[members[i]].id;
         r->wanted_here |= members[i] == view->self;
     }
@@ -94,6 +109,9 @@ void group_replica_free(struct group_replica *r)
     ASSERT(r->lead == NULL || r->life == LIFE_RUNNING);
     if (r->lead != NULL)
         group_lead_end(r, false);
+    if (r->reads != NULL)
+        group_read_end(r, false);
+    r->bound_ms = r->bound_index = 0;
     group_rows_free(&r->rows);
     group_budget_count(r);
     free(r->raft);
@@ -107,6 +125,8 @@ static void close_disk(struct group_replica *r, bool remove, enum group_life the
     ASSERT(!remove || then == LIFE_ABSENT);
     if (r->lead != NULL)
         group_lead_end(r, true);
+    if (r->reads != NULL)
+        group_read_end(r, true);
     group_replica_free(r);
     r->life = LIFE_CLOSING;
     r->life_after_close = then;
@@ -126,7 +146,7 @@ static void rest(struct group_replica *r, enum group_life life)
 
 void group_set_closed(struct group_set *s, struct group_id group)
 {
-    ASSERT(group.number < s->options.groups && s->replicas[group.number].life == LIFE_CLOSING);
+    ASSERT(group_is_known(s, group) && s->replicas[group.number].life == LIFE_CLOSING);
     ASSERT(s->replicas[group.number].life_after_close != LIFE_RUNNING);
     rest(&s->replicas[group.number], s->replicas[group.number].life_after_close);
 }
@@ -134,7 +154,7 @@ void group_set_closed(struct group_set *s, struct group_id group)
 static uint32_t round_trip_ms(void *replica, const struct node_id *node)
 {
     const struct group_replica *r = replica;
-    uint16_t member = ring_find(r->set->view, node);
+    uint16_t member = ring_find_anywhere(r->set->view, node);
 
     /* A follower waits three round trips for its leader, so a pause counts as a third of its length. */
     return (uint32_t)group_max(group_path_round_trip_ms(r->set, member),
@@ -163,6 +183,7 @@ static int start_raft(struct group_replica *r)
         .quorum_ms = s->options.quorum_ms,
         .commit_delay_ms = COMMIT_DELAY_MS,
         .round_trip_ms = round_trip_ms,
+        .datacenter = datacenter_of,
         .send_context = r,
     };
 
@@ -185,7 +206,7 @@ static int start_raft(struct group_replica *r)
 void group_set_opened(struct group_set *s, struct group_id group, int status,
                       const struct group_disk *disk)
 {
-    ASSERT(group.number < s->options.groups && s->replicas[group.number].life == LIFE_OPENING);
+    ASSERT(group_is_known(s, group) && s->replicas[group.number].life == LIFE_OPENING);
     struct group_replica *r = &s->replicas[group.number];
 
     if (status != 0) {
@@ -212,8 +233,9 @@ void group_set_opened(struct group_set *s, struct group_id group, int status,
 
 void group_set_wake(struct group_set *s, struct group_id group)
 {
-    ASSERT(group.number < s->options.groups);
-    if (s->replicas[group.number].life == LIFE_RUNNING)
+    if (group.number >= GROUP_NUMBERS)
+        shard_txn_wake_runner(s, group.number - GROUP_NUMBERS);
+    else if (group_is_known(s, group) && s->replicas[group.number].life == LIFE_RUNNING)
         group_replica_touch(&s->replicas[group.number]);
 }
 
@@ -247,7 +269,9 @@ static void update_room(struct group_replica *r, const struct group_disk_news *n
         r->lead->sweep_due_ms = 0;
     r->lead->data.short_of_space = is_short;
     r->lead->data.out_of_space = news->out_of_space;
-    r->lead->snapshot_bytes = is_short ? r->disk->snapshot_bytes(r->disk->log.context) : 0;
+    r->lead->snapshot_bytes = is_short || raft_room_learner_is_short(r->raft)
+                                  ? r->disk->snapshot_bytes(r->disk->log.context)
+                                  : 0;
 }
 
 void group_replica_offer_reload(struct group_replica *r, const struct node_id *to)
@@ -324,15 +348,19 @@ static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
 
     if (!group_batch_is_open(r))
         group_budget_count(r);
-    if (config_index != r->lead->config_index)
+    if (config_index != r->lead->config_index) {
         tell(r, GROUP_EVENT_MEMBERS);
+        group_link_stir(r);
+    }
     r->lead->config_index = config_index;
     /* Idle leaders wake up together. The only node of a cluster has no followers to check. */
     if (raft_due_ms >= s->now_ms + s->options.election_ms) {
-        if (s->view->member_count == 1 && raft_members(r->raft)->count == 1)
+        if (ring_node_count(s->view) == 1 && raft_members(r->raft)->count == 1)
             raft_due_ms += ALONE_MS;
         raft_due_ms -= raft_due_ms % s->options.election_ms;
     }
+    if (r->lead->locks != NULL && !group_batch_is_open(r))
+        raft_due_ms = group_min(raft_due_ms, shard_participant_due_ms(r));
     return has_more ? 0 : group_min(raft_due_ms, group_batch_due_ms(r));
 }
 
@@ -363,12 +391,18 @@ static void run(struct group_replica *r)
     /* Freeing the memory of a large batch takes a while. */
     if (r->rows.bytes > GROUP_LARGE_ROWS_BYTES || r->applied + PAUSING_PARTS < r->parts.last)
         group_set_expect_pause(r->set);
+    if (r->set->now_ms >= r->bound_due_ms)
+        group_read_watch_bound(r);
+    if (r->reads != NULL)
+        group_read_turn(r);
     if (r->lead != NULL) {
         bool needs_flush = r->share.queued || (blocked && r->applied < raft_committed(r->raft) &&
                                                !awaits_last_part(r));
 
         group_progress_update(r, needs_flush ? flushed_rows : 0);
         group_lead_end_growth(r);
+        if (r->lead->locks != NULL && !group_batch_is_open(r))
+            shard_participant_turn(r);
         group_batch_turn(r);
     }
     group_replica_set_due(r, raft_flush(r->raft));
@@ -383,6 +417,9 @@ static void run(struct group_replica *r)
     group_lead_follow_role(r);
     if (r->lead != NULL)
         group_replica_set_due(r, lead_turn(r, group_schedule_get(&r->set->turns, r->group)));
+    if (r->reads != NULL)
+        group_replica_set_due(
+            r, group_min(group_read_due_ms(r), group_schedule_get(&r->set->turns, r->group)));
     if (group_rows_busy(&r->rows) ||
         (!blocked && !r->damaged && r->applied < raft_committed(r->raft)))
         group_replica_set_due(r, 0);
@@ -413,7 +450,7 @@ void group_replica_turn(struct group_replica *r)
 
 int group_set_force_recover(struct group_set *s, struct group_id group, uint32_t era_number)
 {
-    if (group.number >= s->options.groups || s->replicas[group.number].life != LIFE_RUNNING)
+    if (!group_is_known(s, group) || s->replicas[group.number].life != LIFE_RUNNING)
         return -ERR_NOTFOUND;
     if (era_number > DATA_ERAS)
         return -ERR_INVAL;
@@ -443,6 +480,9 @@ static void count_keys(struct group_replica *r, struct group_status *out)
         out->evicted = state.evicted;
         out->config = state.config;
         out->loading = state.loading != 0;
+        out->shards = (struct ring_shards){.bits = (uint8_t)state.shard_bits,
+                                           .ordered = (uint8_t)state.ordered,
+                                           .announced_bits = (uint8_t)state.announced_bits};
     }
 }
 
@@ -458,11 +498,13 @@ static enum group_state resting_state(const struct group_replica *r)
 
 void group_set_status(struct group_set *s, struct group_id group, struct group_status *out)
 {
-    ASSERT(group.number < s->options.groups);
+    ASSERT(group.number < GROUP_NUMBERS);
     struct group_replica *r = &s->replicas[group.number];
     struct raft_status status;
 
     memset(out, 0, sizeof *out);
+    if (!group_is_known(s, group))
+        return;
     if (r->life != LIFE_RUNNING) {
         out->state = (uint8_t)resting_state(r);
         return;
@@ -487,6 +529,10 @@ void group_set_status(struct group_set *s, struct group_id group, struct group_s
     out->commit = status.commit;
     out->applied = status.applied;
     count_keys(r, out);
+    out->requests = r->requests;
+    out->in_doubt = r->lead != NULL ? shard_locks_in_doubt(r->lead) : 0;
+    if (r->founding != s->founding) /* it is about to be closed */
+        out->shards = (struct ring_shards){0};
     ASSERT(config->count <= LIMIT_RAFT_MEMBERS);
     out->member_count = config->count;
     for (uint32_t i = 0; i < config->count; i++) {

@@ -1,6 +1,7 @@
 /* A group set's life, its turn of the event loop, and the dispatch of messages. */
 #include "core/linearizable/group/group_lead.h"
 
+#include "core/linearizable/group/group_shard.h"
 #include "core/protocol.h"
 
 #include <stdlib.h>
@@ -9,42 +10,62 @@
 #define BUDGET_BYTES (32u << 20)
 #define SLICE_BYTES  (256u << 10)
 
-/* One allocation holds the set and its tables. */
-static struct group_set *allocate(uint32_t groups)
+/* One allocation holds the set and its tables. The pages of unknown groups take no memory. */
+static struct group_set *allocate(void)
 {
-    uint32_t leaves = 1;
-
-    ASSERT(groups <= GROUP_NUMBERS);
-    while (leaves < groups)
-        leaves *= 2;
-    size_t nodes = 2 * (size_t)leaves;
+    const size_t nodes = 2 * (size_t)GROUP_NUMBERS;
     struct group_set *s =
-        calloc(1, sizeof *s + groups * (sizeof *s->forwarders + sizeof *s->replicas) +
+        calloc(1, sizeof *s + GROUP_NUMBERS * (2 * sizeof *s->forwarders + sizeof *s->replicas) +
                       3 * nodes * sizeof(uint64_t));
 
     if (s == NULL)
         return NULL;
     s->forwarders = (struct group_forwarder *)(s + 1);
-    s->replicas = (struct group_replica *)(s->forwarders + groups);
-    uint64_t *due_ms = memset(s->replicas + groups, 0xff, 3 * nodes * sizeof *due_ms);
-
-    s->turns = (struct group_schedule){leaves, due_ms};
-    s->forwarding = (struct group_schedule){leaves, due_ms + nodes};
-    s->pinging = (struct group_schedule){leaves, due_ms + 2 * nodes};
+    s->controls = s->forwarders + GROUP_NUMBERS;
+    s->replicas = (struct group_replica *)(s->controls + GROUP_NUMBERS);
+    s->turns.due = (uint64_t *)(s->replicas + GROUP_NUMBERS);
+    s->forwarding.due = s->turns.due + nodes;
+    s->pinging.due = s->forwarding.due + nodes;
     return s;
+}
+
+static void add_group(struct group_set *s, struct group_id g)
+{
+    while (g.number >= s->turns.leaves) {
+        uint32_t leaves = (uint32_t)group_max(2 * (uint64_t)s->turns.leaves, LIMIT_DATABASES);
+
+        group_schedule_widen(&s->turns, leaves);
+        group_schedule_widen(&s->forwarding, leaves);
+        group_schedule_widen(&s->pinging, leaves);
+    }
+    group_forwarder_init(s, &s->forwarders[g.number], g);
+    group_forwarder_init(s, &s->controls[g.number], g);
+    s->replicas[g.number] =
+        (struct group_replica){.set = s, .group = g, .database = group_database(g)};
+    group_replica_touch(&s->replicas[g.number]);
+}
+
+static void add_announced_groups(struct group_set *s)
+{
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
+        uint8_t *bits = &s->known_bits[database];
+
+        ASSERT(s->view->shards[database].announced_bits <= LIMIT_SHARD_BITS);
+        for (; *bits < s->view->shards[database].announced_bits; ++*bits)
+            for (uint32_t shard = 1u << *bits; shard < 2u << *bits; shard++)
+                add_group(s, group_of_shard(database, shard));
+    }
 }
 
 int group_set_open(struct group_set **out, const struct group_set_options *options,
                    const struct group_set_host *host, uint64_t now_ms)
 {
-    uint32_t groups = options->groups != 0 ? options->groups : LIMIT_DATABASES;
-    struct group_set *s = allocate(groups);
+    struct group_set *s = allocate();
 
     ASSERT(options->election_ms >= 4);
     if (s == NULL)
         return -ERR_NOMEM;
     s->options = *options;
-    s->options.groups = groups;
     if (s->options.streams == 0)
         s->options.streams = LIMIT_GROUP_STREAMS;
     if (s->options.batch_bytes == 0)
@@ -57,22 +78,21 @@ int group_set_open(struct group_set **out, const struct group_set_options *optio
         s->options.budget_bytes = BUDGET_BYTES;
     s->host = *host;
     s->now_ms = now_ms;
-    for (uint32_t g = 0; g < s->options.groups; g++) {
-        group_forwarder_init(s, &s->forwarders[g]);
-        s->replicas[g].set = s;
-        s->replicas[g].group = group_id(g);
-        s->replicas[g].database = group_database(group_id(g));
-        group_replica_touch(&s->replicas[g]);
-    }
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
+        add_group(s, group_of(database));
     *out = s;
     return 0;
 }
 
 void group_set_close(struct group_set *s)
 {
-    for (uint32_t g = 0; g < s->options.groups; g++) {
-        group_forwarder_free(&s->forwarders[g]);
-        group_replica_free(&s->replicas[g]);
+    if (s->readers != NULL)
+        group_readers_close(s);
+    shard_close(s);
+    GROUP_FOR_KNOWN (g, s) {
+        group_forwarder_free(&s->controls[g.number]);
+        group_forwarder_free(&s->forwarders[g.number]);
+        group_replica_free(&s->replicas[g.number]);
     }
     buf_free(&s->out);
     buf_free(&s->to_self);
@@ -89,6 +109,24 @@ void group_set_clock(struct group_set *s, uint64_t now_ms, uint64_t wall_ms)
 void group_set_timeout(struct group_set *s, uint32_t timeout_ms)
 {
     s->options.timeout_ms = timeout_ms;
+    GROUP_FOR_KNOWN (g, s)
+        group_forwarder_wake(s, &s->forwarders[g.number]);
+}
+
+void group_set_budget(struct group_set *s, size_t budget_bytes)
+{
+    s->options.budget_bytes = budget_bytes;
+}
+
+static void follow_view(struct group_set *s, struct group_forwarder *f, bool refounded)
+{
+    if (refounded)
+        group_forwarder_refound(s, f);
+    if (f->peer.member != RING_NO_OWNER &&
+        (f->peer.member >= ring_node_count(s->view) ||
+         !node_id_equal(&s->view->members[f->peer.member].id, &f->leader)))
+        group_forwarder_lose_leader(s, f);
+    group_forwarder_wake(s, f);
 }
 
 void group_set_view(struct group_set *s, const struct ring_view *view,
@@ -100,17 +138,16 @@ void group_set_view(struct group_set *s, const struct ring_view *view,
     s->view = view;
     s->protocol = ring_protocol(view);
     s->founding = view->groups.founding;
-    for (uint32_t g = 0; g < s->options.groups; g++) {
-        struct group_forwarder *f = &s->forwarders[g];
-
-        if (refounded)
-            group_forwarder_refound(f);
-        if (f->peer.member != RING_NO_OWNER &&
-            (f->peer.member >= view->member_count ||
-             !node_id_equal(&view->members[f->peer.member].id, &f->leader)))
-            group_forwarder_lose_leader(f);
-        group_replica_place(&s->replicas[g], index);
+    add_announced_groups(s);
+    GROUP_FOR_KNOWN (g, s) {
+        follow_view(s, &s->forwarders[g.number], refounded);
+        follow_view(s, &s->controls[g.number], refounded);
+        if (view->shards[group_database(g)].bits > s->open_bits[group_database(g)])
+            group_blocked_client_reroute_all(s, &s->forwarders[g.number]);
+        group_replica_place(&s->replicas[g.number], index);
     }
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
+        s->open_bits[database] = view->shards[database].bits;
     s->due_ms = 0;
 }
 
@@ -119,26 +156,12 @@ static struct group_replica *running(struct group_set *s, uint32_t number)
 {
     struct group_replica *r = &s->replicas[number];
 
-    ASSERT(number < s->options.groups);
-    if (r->life != LIFE_RUNNING || r->founding != s->founding)
+    ASSERT(number < GROUP_NUMBERS);
+    if (!group_is_known(s, group_id(number)) || r->life != LIFE_RUNNING ||
+        r->founding != s->founding)
         return NULL;
     raft_set_clock(r->raft, s->now_ms, group_time_ms(r));
     return r;
-}
-
-static void on_pong(struct group_set *s, struct group_peer from, uint32_t first, uint32_t groups)
-{
-    ASSERT(from.member < s->view->member_count);
-    for (first -= first % GROUP_PING_BITS; groups != 0; groups &= groups - 1) {
-        uint32_t g = first + (uint32_t)__builtin_ctz(groups);
-        struct group_replica *r =
-            g < s->options.groups && s->replicas[g].lead != NULL ? running(s, g) : NULL;
-
-        if (r == NULL)
-            continue;
-        raft_link_up(r->raft, &s->view->members[from.member].id);
-        group_replica_touch(r);
-    }
 }
 
 static int receive_raft(struct group_set *s, struct group_peer from, struct slice *rest)
@@ -149,24 +172,29 @@ static int receive_raft(struct group_set *s, struct group_peer from, struct slic
         return -ERR_FORMAT;
     uint32_t group = raft_msg_header(&m).group;
 
-    if (group >= s->options.groups)
+    if (group >= GROUP_NUMBERS)
         return -ERR_FORMAT;
     struct group_replica *r = running(s, group);
 
     if (r == NULL)
         return 0;
-    group_replica_touch(r);
-    return raft_receive(r->raft, &s->view->members[from.member].id, &m) == -ERR_FORMAT ? -ERR_FORMAT
-                                                                                       : 0;
+    return group_link_receive_raft(r, from.member, &m) == -ERR_FORMAT ? -ERR_FORMAT : 0;
+}
+
+static bool is_about_several(enum group_msg_kind kind)
+{
+    return kind == GROUP_MSG_PING || kind == GROUP_MSG_TIMED_PING || kind == GROUP_MSG_PONG ||
+           kind == GROUP_MSG_TIMED_PONG;
 }
 
 static int receive_own(struct group_set *s, struct group_peer from, struct slice *rest)
 {
     struct group_msg m;
 
-    if (group_msg_decode(rest, &m) != 0 || m.u.FIND.group >= s->options.groups)
+    if (group_msg_decode(rest, &m) != 0 || m.u.FIND.group >= GROUP_NUMBERS)
         return -ERR_FORMAT;
-    if (m.u.FIND.founding != s->founding)
+    if (m.u.FIND.founding != s->founding ||
+        (!is_about_several(m.kind) && !group_is_known(s, group_id(m.u.FIND.group))))
         return 0;
     struct group_replica *r = &s->replicas[m.u.FIND.group];
 
@@ -177,11 +205,11 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
         return 0;
     case GROUP_MSG_PONG:
         group_path_on_pong(s, from.member, NULL);
-        on_pong(s, from, m.u.PONG.group, m.u.PONG.running);
+        group_link_on_pong(s, from.member, m.u.PONG.group, m.u.PONG.running);
         return 0;
     case GROUP_MSG_TIMED_PONG:
         group_path_on_pong(s, from.member, &m.u.TIMED_PONG);
-        on_pong(s, from, m.u.TIMED_PONG.group, m.u.TIMED_PONG.running);
+        group_link_on_pong(s, from.member, m.u.TIMED_PONG.group, m.u.TIMED_PONG.running);
         return 0;
     case GROUP_MSG_TIME:
         group_time_on_time(r, &m.u.TIME);
@@ -190,7 +218,8 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
         group_path_on_busy(s, from.member, m.u.BUSY.pause_ms);
         return 0;
     case GROUP_MSG_PROGRESS:
-        group_forwarder_on_progress(s, &m.u.PROGRESS);
+        group_forwarder_on_progress(s, &s->forwarders[r->group.number], &m.u.PROGRESS);
+        group_forwarder_on_progress(s, &s->controls[r->group.number], &m.u.PROGRESS);
         return 0;
     case GROUP_MSG_UPLOAD:
         return group_upload_receive(r, &m.u.UPLOAD);
@@ -203,7 +232,8 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
         group_lead_on_find(r, from);
         return 0;
     case GROUP_MSG_LEADER:
-        group_forwarder_on_leader(s, from, &m.u.LEADER);
+        group_forwarder_on_leader(s, &s->forwarders[r->group.number], from, &m.u.LEADER);
+        group_forwarder_on_leader(s, &s->controls[r->group.number], from, &m.u.LEADER);
         return 0;
     case GROUP_MSG_FORWARD:
         return group_lead_on_forward(r, from, &m.u.FORWARD);
@@ -218,6 +248,22 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
     case GROUP_MSG_REFUSED:
         group_forwarder_on_refused(s, &m.u.REFUSED);
         return 0;
+    case GROUP_MSG_READ:
+        return group_read_on_read(r, from, &m.u.READ);
+    case GROUP_MSG_READ_ANSWER:
+        return group_readers_on_answer(s, &m.u.READ_ANSWER);
+    case GROUP_MSG_ALIVE:
+        shard_participant_on_alive(r, from, &m.u.ALIVE);
+        return 0;
+    case GROUP_MSG_WAKE:
+        shard_txn_on_wake(s, &m.u.WAKE);
+        return 0;
+    case GROUP_MSG_FOUND:
+        shard_create_on_found(r, from, &m.u.FOUND);
+        return 0;
+    case GROUP_MSG_FOUNDED:
+        shard_create_on_founded(s, from, &m.u.FOUNDED);
+        return 0;
     }
     UNREACHABLE();
 }
@@ -226,7 +272,7 @@ static int receive(struct group_set *s, struct group_peer from, struct slice pay
 {
     int rc = 0;
 
-    ASSERT(from.member < s->view->member_count);
+    ASSERT(from.member < ring_node_count(s->view));
     while (rc == 0 && payload.len > 0)
         rc = group_msg_is_raft(payload) ? receive_raft(s, from, &payload)
                                         : receive_own(s, from, &payload);
@@ -249,7 +295,7 @@ static void receive_from_self(struct group_set *s)
 
 int group_set_receive(struct group_set *s, uint16_t member, uint16_t worker, struct slice message)
 {
-    if (s->founding == 0 || member >= s->view->member_count)
+    if (s->founding == 0 || member >= ring_node_count(s->view))
         return 0;
     int rc = receive(s, (struct group_peer){member, worker}, message);
 
@@ -263,18 +309,24 @@ void group_set_link_down(struct group_set *s, uint16_t member, uint16_t worker)
 {
     struct group_peer peer = {member, worker};
 
-    if (s->founding == 0 || member >= s->view->member_count)
+    if (s->founding == 0 || member >= ring_node_count(s->view))
         return;
     group_path_on_busy(s, member, 0);
-    for (uint32_t g = 0; g < s->options.groups; g++) {
-        struct group_replica *r = running(s, g);
+    if (s->readers != NULL)
+        group_readers_link_down(s, peer);
+    GROUP_FOR_KNOWN (g, s) {
+        struct group_replica *r = running(s, g.number);
 
-        if (group_peer_equal(s->forwarders[g].peer, peer))
-            group_forwarder_lose_leader(&s->forwarders[g]);
+        if (group_peer_equal(s->forwarders[g.number].peer, peer))
+            group_forwarder_lose_leader(s, &s->forwarders[g.number]);
+        if (group_peer_equal(s->controls[g.number].peer, peer))
+            group_forwarder_lose_leader(s, &s->controls[g.number]);
         if (r == NULL)
             continue;
-        if (r->lead != NULL)
+        if (r->lead != NULL) {
             group_lead_refuse(r, &peer);
+            shard_participant_link_down(r, peer);
+        }
         if (member != s->view->self &&
             group_peer_equal(group_link_owner(s, member, r->group), peer))
             raft_link_down(r->raft, &s->view->members[member].id);
@@ -283,27 +335,34 @@ void group_set_link_down(struct group_set *s, uint16_t member, uint16_t worker)
     s->due_ms = 0;
 }
 
-static uint64_t turn_forwarders(struct group_set *s)
+static bool has_work(const struct group_forwarder *f)
 {
-    uint64_t due_ms = GROUP_NEVER;
+    ASSERT(f->blocked.count > 0 || f->blocked.first_due == NULL);
+    return f->floor < f->end || f->asked || f->blocked.count > 0 ||
+           f->tracking.mode != GROUP_TRACK_OFF;
+}
 
-    GROUP_FOR_DUE (g, &s->forwarding, 0, 0) {
-        const struct group_forwarder *f = &s->forwarders[g.number];
+static void turn_forwarders(struct group_set *s)
+{
+    GROUP_FOR_DUE (g, &s->forwarding, 0, s->now_ms) {
+        struct group_forwarder *f = &s->forwarders[g.number], *control = &s->controls[g.number];
+        uint64_t due_ms = GROUP_NEVER;
 
-        ASSERT(f->blocked.count > 0 || f->blocked.first_due == NULL);
-        if (f->floor < f->end || f->asked || f->blocked.count > 0 ||
-            f->tracking.mode != GROUP_TRACK_OFF)
-            due_ms = group_min(due_ms, group_forwarder_turn(s, g));
-        else
-            group_schedule_set(&s->forwarding, g, GROUP_NEVER);
+        group_schedule_set(&s->forwarding, g, GROUP_NEVER);
+        if (has_work(control))
+            due_ms = group_forwarder_turn(s, control);
+        if (has_work(f))
+            due_ms = group_min(due_ms, group_forwarder_turn(s, f));
+        /* A reply's callback may have woken it again. */
+        group_schedule_set(&s->forwarding, g,
+                           group_min(due_ms, group_schedule_get(&s->forwarding, g)));
     }
-    return due_ms;
 }
 
 /* Give the due replicas of these groups a turn. Returns false if the time is used up. */
 static bool turn_range(struct group_set *s, uint32_t from, uint32_t end, uint64_t *until_ms)
 {
-    ASSERT(from <= end && end <= s->options.groups);
+    ASSERT(from <= end && end <= s->turns.leaves);
     GROUP_FOR_DUE (g, &s->turns, from, s->now_ms) {
         if (g.number >= end)
             break;
@@ -325,8 +384,8 @@ static void turn_replicas(struct group_set *s)
 {
     uint64_t until_ms = GROUP_NEVER;
 
-    ASSERT(s->first_turn < s->options.groups);
-    if (turn_range(s, s->first_turn, s->options.groups, &until_ms) && s->first_turn > 0)
+    ASSERT(s->first_turn < s->turns.leaves);
+    if (turn_range(s, s->first_turn, s->turns.leaves, &until_ms) && s->first_turn > 0)
         turn_range(s, 0, s->first_turn, &until_ms);
 }
 
@@ -340,6 +399,10 @@ uint64_t group_set_turn(struct group_set *s)
 
     ASSERT(buf_len(&s->out) == 0);
     if (s->view != NULL) {
+        if (s->shards != NULL)
+            shard_turn(s);
+        if (s->readers != NULL)
+            group_readers_turn(s);
         turn_forwarders(s);
         receive_from_self(s);
         turn_replicas(s);
@@ -348,7 +411,12 @@ uint64_t group_set_turn(struct group_set *s)
     }
     /* A reply callback of the last pass may submit to a stream that has had its turn. */
     s->due_ms = GROUP_NEVER;
-    due_ms = group_min(due_ms, turn_forwarders(s));
+    if (s->shards != NULL)
+        due_ms = group_min(due_ms, shard_turn(s));
+    if (s->readers != NULL)
+        due_ms = group_min(due_ms, group_readers_turn(s));
+    turn_forwarders(s);
+    due_ms = group_min(due_ms, group_schedule_earliest(&s->forwarding));
     s->due_ms = buf_len(&s->to_self) > 0 ? 0 : group_min(s->due_ms, due_ms);
     return s->due_ms;
 }
@@ -356,8 +424,10 @@ uint64_t group_set_turn(struct group_set *s)
 void group_set_stopping(struct group_set *s, bool stopping)
 {
     s->stopping = stopping;
-    for (uint32_t g = 0; g < s->options.groups; g++)
-        group_set_wake(s, group_id(g));
+    GROUP_FOR_KNOWN (g, s) {
+        group_forwarder_wake(s, &s->forwarders[g.number]);
+        group_set_wake(s, g);
+    }
 }
 
 bool group_set_leads_others(const struct group_set *s)

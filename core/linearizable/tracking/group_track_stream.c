@@ -20,7 +20,7 @@ static void send_heartbeat(struct group_set *s, struct group_id group)
     struct group_tracking *t = &f->tracking;
     uint8_t mode = (uint8_t)t->mode;
     bool sent = s->protocol >= PROTOCOL_TRACKING &&
-                group_forwarder_submit(s, group, &(struct group_order){0}, GROUP_NO_TOKEN,
+                group_forwarder_submit(s, f, &(struct group_order){0}, GROUP_NO_TOKEN,
                                        GROUP_TRACKED, slice_of(&mode, 1), slice_of(NULL, 0)) == 0;
 
     t->heartbeat = sent ? f->end - 1 : 0;
@@ -32,7 +32,7 @@ static void send_heartbeat(struct group_set *s, struct group_id group)
 
 void group_set_track(struct group_set *s, struct group_id id, enum group_track mode)
 {
-    ASSERT(id.number < s->options.groups && s->host.track != NULL);
+    ASSERT(group_is_known(s, id) && s->host.track != NULL);
     struct group_forwarder *f = &s->forwarders[id.number];
     struct group_tracking *t = &f->tracking;
 
@@ -45,8 +45,7 @@ void group_set_track(struct group_set *s, struct group_id id, enum group_track m
     t->confirmed = false;
     if (mode != GROUP_TRACK_OFF || !s->stopping)
         send_heartbeat(s, id);
-    group_schedule_set(&s->forwarding, id, 0);
-    s->due_ms = 0;
+    group_forwarder_wake(s, f);
 }
 
 void group_track_on_attempt(struct group_forwarder *f)
@@ -74,7 +73,7 @@ void group_track_on_heartbeat(struct group_set *s, struct group_forwarder *f, bo
     t->interrupted = false;
     t->deadline_ms = group_max(t->deadline_ms, t->sent_ms + group_track_timeout_ms(s));
     if (interrupted && t->mode != GROUP_TRACK_OFF)
-        invalidate_all(s, group_id((uint32_t)(f - s->forwarders)));
+        invalidate_all(s, f->group);
 }
 
 int group_track_on_report(struct group_set *s, struct group_id group, struct slice report)

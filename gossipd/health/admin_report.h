@@ -1,0 +1,129 @@
+/* Health reports of the members, for `clockwise cluster status`, `health` and `wait`.
+ *
+ * Reports are requested for each command and for status.seg, and are never gossiped. A report counts
+ * for a request only if it echoes a sequence number issued after that request arrived, so a verdict
+ * never rests on old figures. A poll uses datagrams, and TCP for members that do not answer those.
+ * It includes the members of other data centres.
+ * Runs in gossipd. */
+#ifndef CLOCKWISE_GOSSIPD_HEALTH_ADMIN_REPORT_H
+#define CLOCKWISE_GOSSIPD_HEALTH_ADMIN_REPORT_H
+
+#include "gossipd/health/admin_load.h"
+#include "gossipd/health/admin_shard_report.h"
+#include "gossipd/health/datacenter_report.h"
+#include "shm/datacenter_stats.h"
+
+#define REPORT_NEVER UINT32_MAX
+
+/* Sent between nodes: never renumber. */
+enum report_problem {
+    REPORT_STARTING = 1 << 0,   /* a worker does not serve yet, or still counts its hints */
+    REPORT_STOPPING = 1 << 1,   /* the node is shutting down */
+    REPORT_STALLED = 1 << 2,    /* a worker's event loop does not run */
+    REPORT_CONNECTING = 1 << 3, /* a link to a live member is not up */
+    REPORT_DISK_FULL = 1 << 4,
+    /* The rest are sent from PROTOCOL_RELOAD_REPORT on. */
+    REPORT_RELOAD_FAILED = 1 << 5, /* the last reload */
+    REPORT_DISK_SLOW = 1 << 6,     /* a recent sync has outlasted request_timeout */
+    REPORT_REFUSED = 1 << 7        /* it has recently refused a command that Redis would run */
+};
+
+struct report {
+    uint64_t epoch;
+    uint32_t problems;    /* enum report_problem */
+    uint32_t out_of_sync; /* replicas that are incomplete, stale or not open */
+    uint64_t hints;       /* held by the member */
+    uint32_t in_sync;     /* replicas; 0 before PROTOCOL_SIZES */
+    uint64_t keys, bytes; /* in those */
+    uint32_t spare_files; /* the least clients_capacity of its workers; 0 before PROTOCOL_SHARDS */
+    /* Seconds since every replica of the member was last repaired against every other replica.
+     * REPORT_NEVER: not since its start. */
+    uint32_t repair_age_s;
+    uint32_t dropped_age_s; /* since it last dropped a hint for its size or age, or REPORT_NEVER */
+    /* By index or site in this node's view. What the sender says about a ring at another epoch is left out. */
+    uint8_t unreachable[MEMBER_BITS];
+    uint32_t hints_for[LIMIT_MEMBERS]; /* only of a local sender */
+    struct datacenter_report datacenters[LIMIT_DATACENTERS];
+    uint32_t vnodes, vnodes_done; /* see struct datacenter_stats */
+    /* Shard 0, by database. Use report_replica() for any group. */
+    struct group_status replicas[LIMIT_DATABASES];
+    uint64_t requests_per_ks[LIMIT_DATABASES];
+    uint32_t sharded; /* a bit for each database of which the member knows several shards */
+    struct load_crossing crossing[LIMIT_DATABASES]; /* of those */
+    const struct shard_report
+        *shards; /* their other shards; NULL if there are none, or no memory */
+};
+
+static inline const struct group_status *report_replica(const struct report *r,
+                                                        struct group_id group)
+{
+    static const struct group_status absent = {.state = GROUP_ABSENT},
+                                     unknown = {.state = GROUP_OPENING};
+
+    if (group_shard(group) == 0)
+        return &r->replicas[group_database(group)];
+    /* A member that has not heard of the shards has not looked for them. */
+    if (r->shards == NULL || !(r->sharded >> group_database(group) & 1))
+        return &unknown;
+    const struct report_replica *found = admin_shard_report_find(r->shards, group);
+
+    return found != NULL ? &found->status : &absent;
+}
+
+/* The load of a replica that is open. */
+static inline uint64_t report_requests_per_ks(const struct report *r, struct group_id group)
+{
+    return group_shard(group) == 0 ? r->requests_per_ks[group_database(group)]
+                                   : admin_shard_report_find(r->shards, group)->requests_per_ks;
+}
+
+static inline bool report_cannot_reach(const struct report *r, uint16_t member)
+{
+    return (r->unreachable[member / 8] >> member % 8 & 1) != 0;
+}
+
+/* Has the member a problem that takes its links down, although the network works? */
+static inline bool report_explains_lost_links(const struct report *r)
+{
+    return (r->problems & (REPORT_STARTING | REPORT_STOPPING | REPORT_STALLED)) != 0;
+}
+
+/* A member that has left still reports while it runs, because it may hold replicas of the groups. */
+static inline bool report_is_expected(const struct member *m)
+{
+    return m->state < MEMBER_FAULTY || m->lingers;
+}
+
+/* One round of requests. */
+struct report_poll {
+    uint64_t sequence;
+    uint64_t started_us;
+    unsigned attempts;
+    uint64_t targets[GROUP_NUMBERS]; /* of admin_group_assess(); they outlast the round */
+};
+
+/* Starts a round; `poll` is all zero before the first. Call admin_report_continue() every few
+ * milliseconds until it returns false: all live members have answered, or a second has passed. Fetching the reports of shards may add 400 ms. */
+void admin_report_begin(struct gossipd *g, struct report_poll *poll);
+bool admin_report_continue(struct gossipd *g, struct report_poll *poll);
+
+/* The answer of a member to this poll, or NULL. Valid until the next message is received. */
+const struct report *admin_report_of(const struct report_poll *poll, const struct node_id *id);
+
+/* This node's own report. `view` and `index` describe the current ring. out->shards is valid until the next call. */
+void admin_report_local(struct gossipd *g, const struct ring_view *view,
+                        const struct ring_index *index, struct report *out);
+
+/* This node's numbers about the data centres, by site. Call admin_report_local() first, which maps the segments. */
+void admin_report_datacenters(const struct gossipd *g, const struct ring_view *view,
+                              struct datacenter_stats out[LIMIT_DATACENTERS]);
+
+/* Why this node's last reload failed, or "". Valid until the next call. */
+const char *admin_report_reload_error(const struct gossipd *g);
+
+/* Handles REPORT_REQUEST, the parts of a report and RECOVER from a verified sender. false: `m` is another
+ * message. */
+bool admin_report_receive(struct gossipd *g, const struct node_id *sender,
+                          const struct member_endpoint *from, const struct gossip *m);
+
+#endif
