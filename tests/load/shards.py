@@ -18,7 +18,7 @@ from systems import Clockwise, command, have
 
 WHOLE, SHARDED = 1, 2  # database numbers
 SCRIPT_US = 200
-# The load generator may wait some milliseconds for a core. The requests in flight must keep both workers busy meanwhile.
+# The load generator may wait some milliseconds for a core. The requests in flight must keep both workers busy.
 SCRIPT_CLIENTS = 256
 COMPUTE = "local n = 0 for i = 1, tonumber(ARGV[1]) do n = n + i % 7 end return n"
 TRANSFER = "redis.call('DECRBY', KEYS[1], 1) return redis.call('INCRBY', KEYS[2], 1)"

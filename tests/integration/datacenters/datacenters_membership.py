@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Data centres bootstrap, join, leave and are removed. Nodes and commands that do not fit are refused with the reason."""
+"""Data centres bootstrap, join, leave and are removed. A node or command that does not fit is refused."""
 from lib import case, equal, eventually, finish
 from lib_node import make_nodes, wipe_all
 
