@@ -122,6 +122,8 @@ void database_pass_reply(struct conn *conn, struct slice reply, struct resp_out 
 void database_begin_wait(struct conn *conn, const struct pending *p, struct slice timeout);
 
 /* The command has its outcome, or the connection is gone. */
+/* A split has moved a blocked command. `order` is the reply of GROUP_MOVED, and `conn` is NULL if that has closed. */
+void database_follow_waiter(const struct clients *c, struct conn *conn, struct slice order);
 void database_end_wait(struct conn *conn);
 
 /* Ask the leader to end the wait, if there is one. The client still gets an element that was popped for it

@@ -321,6 +321,20 @@ bool database_cancel_wait(struct conn *conn, enum blocking_end end)
     return true;
 }
 
+void database_follow_waiter(const struct clients *c, struct conn *conn, struct slice order)
+{
+    struct group_order moved;
+
+    ASSERT(order.len == sizeof moved);
+    memcpy(&moved, order.data, sizeof moved);
+    if (conn != NULL) {
+        conn->order.group = moved.group;
+        conn->order.waiter = moved.waiter;
+    }
+    if (conn == NULL || conn->block.end != BLOCKING_NOT_CANCELLED)
+        c->engine->cancel(c->engine->arg, moved.group, moved.waiter);
+}
+
 static bool is_same_rule_set(const struct acl_user *a, const struct acl_user *b)
 {
     bool same = a->all_keys == b->all_keys && a->pattern_count == b->pattern_count &&

@@ -355,6 +355,10 @@ void clients_group_reply(struct clients *c, uint64_t token, int status, struct s
 
     ASSERT(p->blocks ? c->pending.blocking > 0 : g->requests > 0);
     g->busy = false;
+    if (status == GROUP_MOVED) {
+        database_follow_waiter(c, p->conn, reply);
+        return;
+    }
     if (status == GROUP_WAITS) {
         if (p->conn != NULL)
             database_begin_wait(p->conn, p, reply);

@@ -30,8 +30,8 @@ void data_cmd_database_info(struct data_call *call)
     } numbers[] = {{"bytes", state->bytes},
                    {"evicted_keys", state->evicted},
                    {"counting", !data_count_is_exact(state)},
-                   {"keys", state->keys},
-                   {"expires", state->expiring}};
+                   {"keys", data_state_keys(state)},
+                   {"expires", data_state_expiring(state)}};
     char text[DATA_CONFIG_TEXT];
 
     if (!has_config(call))

@@ -6,7 +6,7 @@
 #include "core/linearizable/cache/data_recency.h"
 #include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_key.h"
-#include "core/linearizable/data/data_shard.h"
+#include "core/linearizable/data/data_split.h"
 #include "core/planted.h"
 
 #include <stdlib.h>
@@ -345,7 +345,7 @@ static bool evict_candidate(struct data_txn *txn, struct data_evictor *e, size_t
     bool expired = data_key_is_expired(txn, head.expiry_ms);
 
     *name_bytes += name.len;
-    txn->state.evicted += !expired;
+    txn->state.evicted += !expired && !data_split_is_foreign(txn, name);
     data_key_remove(txn, c->id, &head, name, expired ? DATA_KEY_EXPIRED : DATA_KEY_EVICTED);
     return true;
 }

@@ -8,7 +8,7 @@
 #include "core/limits.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_change.h"
-#include "core/linearizable/data/data_shard.h"
+#include "core/linearizable/data/data_split.h"
 #include "core/linearizable/data/data_wait.h"
 #include "core/planted.h"
 
@@ -93,6 +93,7 @@ struct page {
     int64_t limit, block_ms; /* block_ms is -1 without BLOCK */
     int64_t shard;
     uint64_t revision; /* the page holds all changes up to this one */
+    uint64_t end;      /* not 0: the page ends with this revision at the latest */
     uint64_t count;
     struct resp_out changes;
 };
@@ -113,7 +114,7 @@ static bool is_wanted(struct page *p, const struct data_token *change)
 
     if (change->revision <= p->revision)
         return false;
-    if (change->op == DATA_OP_FLUSHDB)
+    if (data_change_is_for_all(change->op))
         return true;
     if (p->has_pattern && !matches(p->txn, p->pattern, change->bytes))
         return false;
@@ -188,7 +189,7 @@ static bool add_segment(struct page *p, struct slice rest)
             }
         } else if (token.kind == DATA_TOKEN_END && token.revision > p->revision) {
             p->revision = token.revision;
-            if (is_full(p) || has_done_enough(p, bytes_before))
+            if (is_full(p) || has_done_enough(p, bytes_before) || p->revision == p->end)
                 return false;
         }
     }
@@ -259,6 +260,17 @@ static bool is_retained(struct data_call *call, uint64_t revision)
     return false;
 }
 
+/* A reader that names no shard gets the changes of the unsharded database, and last the record of its split. */
+static bool reads_up_to_split(struct data_call *call, struct page *p)
+{
+    int64_t revision;
+
+    if (p->shard != NO_SHARD || call->txn->state.shard_bits == 0)
+        return false;
+    p->end = data_split_load(call->txn).first_revision;
+    return number_parse_int64(call->argv[2], &revision) && (uint64_t)revision < p->end;
+}
+
 void data_cmd_changes(struct data_call *call)
 {
     struct data_wait *wait = call->txn->wait;
@@ -269,12 +281,14 @@ void data_cmd_changes(struct data_call *call)
                      .shard = NO_SHARD};
 
     if (!data_call_coordinates(call) || !parse_options(call, &p) ||
-        !is_for_this_shard(call, p.shard) || !data_call_revision(call, 2, &p.revision))
+        !(reads_up_to_split(call, &p) || is_for_this_shard(call, p.shard)) ||
+        !data_call_revision(call, 2, &p.revision))
         return;
     /* A reader that blocks gets such changes with its next page, and must not hold up the writers. */
     if (p.block_ms < 0 && !is_up_to_date(call->txn))
         return;
-    if (wait != NULL && wait->since > p.revision && wait->since <= call->txn->state.revision)
+    if (wait != NULL && wait->since > p.revision && wait->since <= call->txn->state.revision &&
+        (p.end == 0 || wait->since < p.end))
         p.revision = wait->since;
     if (!is_retained(call, p.revision))
         return;

@@ -52,7 +52,8 @@
     X(XSETID, "xsetid", false)                                                                     \
     X(XGROUP_CREATE, "xgroup-create", false)                                                       \
     X(XGROUP_DESTROY, "xgroup-destroy", false)                                                     \
-    X(EVICTED, "evicted", false)
+    X(EVICTED, "evicted", false)                                                                   \
+    X(SPLIT, "split", false)
 
 enum data_op {
 #define X(name, text, merges) DATA_OP_##name,
@@ -62,6 +63,12 @@ enum data_op {
 };
 
 const char *data_change_name(enum data_op op);
+
+/* Does every reader get such a change, whatever its patterns? Its key is empty. */
+static inline bool data_change_is_for_all(enum data_op op)
+{
+    return op == DATA_OP_FLUSHDB || op == DATA_OP_SPLIT;
+}
 
 /* Recording. None of these accesses a row, and all do nothing while the stream is off. Once a transaction has
  * recorded LIMIT_DATA_CHANGES bytes or LIMIT_ARGS arguments, changes with arguments become RELOAD. */

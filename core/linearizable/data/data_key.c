@@ -11,7 +11,7 @@
 #include "core/linearizable/data/data_lease.h"
 #include "core/linearizable/data/data_lender.h"
 #include "core/linearizable/data/data_script.h"
-#include "core/linearizable/data/data_shard.h"
+#include "core/linearizable/data/data_split.h"
 #include "core/planted.h"
 
 #define TOO_LARGE DATA_OOM " This key alone would exceed it; nothing was changed"
@@ -286,6 +286,26 @@ static void delete_head(struct data_txn *txn, struct hash128 id, const struct da
         data_evict_note_delete(txn, id);
 }
 
+/* After a forced recovery, the counts of foreign keys can be too low. */
+void data_key_drop_foreign(struct data_txn *txn, struct hash128 id, uint64_t expiry_ms,
+                           uint64_t generation)
+{
+    struct data_state *state = &txn->state;
+    struct data_row_key row_key;
+
+    if (txn->error != 0)
+        return;
+    ASSERT(state->splitting & DATA_SPLIT_TRIMS && state->keys > 0);
+    data_txn_delete(txn, data_row_head(&row_key, state->epoch, id));
+    move_expiry(txn, id, expiry_ms, 0);
+    discard_generation(txn, generation);
+    state->keys--;
+    data_count_adjust(&state->foreign_keys, 1, 0);
+    data_count_adjust(&state->foreign_expiring, expiry_ms != 0, 0);
+    if (state->config.policy != DATA_NOEVICTION && txn->error == 0)
+        data_evict_note_delete(txn, id);
+}
+
 void data_key_remove(struct data_txn *txn, struct hash128 id, const struct data_head *head,
                      struct slice name, enum data_key_end end)
 {
@@ -296,6 +316,10 @@ void data_key_remove(struct data_txn *txn, struct hash128 id, const struct data_
                 [DATA_KEY_EXPIRED] = {'x', DATA_OP_EXPIRED},
                 [DATA_KEY_EVICTED] = {'e', DATA_OP_EVICTED}};
 
+    if (data_split_is_foreign(txn, name) && !COORD_BUG(GROUP_SPLIT_EXPIRES_FOREIGN_KEY)) {
+        data_key_drop_foreign(txn, id, head->expiry_ms, head->generation);
+        return;
+    }
     data_key_notify(txn, ends[end].event_class, data_change_name(ends[end].op), name);
     delete_head(txn, id, head, name, ends[end].op);
 }
@@ -319,6 +343,7 @@ void data_key_flush(struct data_txn *txn)
 {
     struct data_state *state = &txn->state;
 
+    data_split_discard_copy(txn);
     state->flushed_revision = state->revision;
     /* Each epoch takes a revision. A restore has used the next epoch. */
     for (uint64_t i = 0; i <= state->loading; i++) {
@@ -327,6 +352,8 @@ void data_key_flush(struct data_txn *txn)
         state->epoch++;
     }
     state->keys = state->expiring = state->loading = 0;
+    state->foreign_keys = state->foreign_expiring = 0;
+    state->splitting &= ~(uint64_t)DATA_SPLIT_TRIMS;
     data_count_restart(state);
     txn->first_bytes = 0;
     data_change_begin_named(txn, (struct hash128){0}, slice_str(""), DATA_OP_FLUSHDB);

@@ -61,11 +61,16 @@ void data_key_delete(struct data_txn *txn, struct data_key *key);
 
 enum data_key_end { DATA_KEY_DELETED, DATA_KEY_EXPIRED, DATA_KEY_EVICTED };
 
-/* The same for a head row that has just been decoded. It emits "del", "expired" or "evicted". */
+/* The same for a head row that has just been decoded. It emits "del", "expired" or "evicted". A foreign key is only
+ * dropped. */
 void data_key_remove(struct data_txn *txn, struct hash128 id, const struct data_head *head,
                      struct slice name, enum data_key_end end);
 
-/* Delete all keys, and the rows of an unfinished restore, by starting a new epoch. */
+/* Delete a key that another shard has now (data_split.h). It takes no revision, and clients see no change. */
+void data_key_drop_foreign(struct data_txn *txn, struct hash128 id, uint64_t expiry_ms,
+                           uint64_t generation);
+
+/* Delete all keys, and the rows of an unfinished restore or copy, by starting a new epoch. */
 void data_key_flush(struct data_txn *txn);
 
 /* Replace the value by an empty one of `type`, and keep the expiry and the lease. The old elements become garbage.

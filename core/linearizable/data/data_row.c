@@ -25,6 +25,11 @@
         &(s)->shard_bits, &(s)->ordered, &(s)->announced_bits, &(s)->attempt                       \
     }
 
+#define SPLIT_FIELDS(s)                                                                            \
+    {                                                                                              \
+        &(s)->splitting, &(s)->foreign_keys, &(s)->foreign_expiring                                \
+    }
+
 /* Most databases have none of these, and every request decodes the state. */
 #define OPTIONAL_FIELDS(s)                                                                         \
     {                                                                                              \
@@ -148,7 +153,9 @@ static bool state_is_valid(const struct data_state *state)
            state->config.policy < DATA_POLICY_COUNT && state->count_phase <= DATA_COUNT_HEADS &&
            state->shard_bits <= state->announced_bits &&
            state->announced_bits <= LIMIT_SHARD_BITS && state->ordered <= 1 &&
-           state->attempt < DATA_ERAS;
+           state->attempt < DATA_ERAS && state->splitting <= DATA_SPLIT_PARTS &&
+           state->foreign_keys <= state->keys && state->foreign_expiring <= state->expiring &&
+           (state->keys == 0 || !(state->splitting & DATA_SPLIT_COPIES));
 }
 
 size_t data_row_encode_state(const struct data_state *state, uint8_t out[DATA_STATE_MAX])
@@ -177,8 +184,15 @@ size_t data_row_encode_state(const struct data_state *state, uint8_t out[DATA_ST
 
         for (size_t i = 0; i < sizeof shards / sizeof *shards; i++)
             p = varint_store(p, *shards[i]);
-        if (state->config.max_staleness_ms != 0)
+        if ((state->config.max_staleness_ms | state->splitting) != 0)
             p = varint_store(p, state->config.max_staleness_ms);
+    }
+    if (state->splitting != 0) {
+        const uint64_t *const split[] = SPLIT_FIELDS(state);
+
+        ASSERT(state->announced_bits != 0);
+        for (size_t i = 0; i < sizeof split / sizeof *split; i++)
+            p = varint_store(p, *split[i]);
     }
     return (size_t)(p - out);
 }
@@ -208,6 +222,11 @@ int data_row_decode_state(struct slice value, struct data_state *state)
         p = load_varints(p, end, shards, sizeof shards / sizeof *shards);
         if (p != end && p != NULL)
             p = varint_load(p, end, &state->config.max_staleness_ms);
+    }
+    if (p != end && state->announced_bits != 0) {
+        uint64_t *const split[] = SPLIT_FIELDS(state);
+
+        p = load_varints(p, end, split, sizeof split / sizeof *split);
     }
     return p == end && state_is_valid(state) ? 0 : -ERR_CORRUPT;
 }

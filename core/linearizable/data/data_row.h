@@ -15,7 +15,7 @@
  *   uncounted  0x03 epoch(8) 0x07 id(16)                     empty
  *
  * First bytes 0x04 to 0x7f are reserved: data_script.c uses 0x04 and 0x05, a restore 0x06, data_lease.h 0x07
- * and table 0x05, data_change.h 0x08, and core/linearizable/shard/shard_intent.h 0x09.
+ * and table 0x05, data_change.h 0x08, and core/linearizable/shard/shard_intent.h and data_split.h 0x09.
  * First bytes from 0x80 belong to the host.
  *
  * STATE. The first write creates this row, and every log entry with changes rewrites it.
@@ -27,6 +27,7 @@
  *   the format is 0x83, and bytes follows. Then come maxmemory, policy, events, evicted, count_phase and
  *   count_position, unless all six are 0. A database that was ever to be sharded has those six in any case, and then
  *   shard_bits, ordered, announced_bits and attempt. One with max-staleness has all ten, and then max_staleness_ms.
+ * A shard that takes part in a split has all eleven, and then splitting, foreign_keys and foreign_expiring.
  *
  * HEAD. One row per user key.
  *
@@ -88,7 +89,7 @@
 #define DATA_TABLE_PREFIX 10u
 
 /* Bytes of an encoded state, and of an encoded head before its name. */
-#define DATA_STATE_MAX (9 + 24 * VARINT_MAX)
+#define DATA_STATE_MAX (9 + 27 * VARINT_MAX)
 #define DATA_HEAD_MAX  (1 + 8 * VARINT_MAX)
 
 enum data_space {
@@ -152,6 +153,27 @@ enum data_count_phase {
     DATA_COUNT_HEADS  /* those, and all keys whose id's high half is count_position or more */
 };
 
+/* A shard's parts in a split (data_split.h). The numbers are on disk. */
+enum data_splitting {
+    DATA_SPLIT_HAS_GOAL = 1, /* it is shard 0, and its leader drives a split */
+    DATA_SPLIT_COPIES = 2,   /* it is new, and has a copy under the next epoch */
+    DATA_SPLIT_TRIMS = 4,    /* it still has keys that have moved: foreign keys */
+    DATA_SPLIT_PARTS = 7
+};
+
+/* Why a split has ended early. The numbers are on disk. */
+enum data_split_failure {
+    DATA_SPLIT_SUCCEEDED,
+    DATA_SPLIT_CANCELLED,
+    DATA_SPLIT_NO_SPACE,
+    DATA_SPLIT_NO_MAJORITY,
+    DATA_SPLIT_LEASED_KEYS,
+    DATA_SPLIT_RESTORING,
+    DATA_SPLIT_UNSETTLED, /* the copy has had to start again, or could not catch up, too often */
+    DATA_SPLIT_NO_ATTEMPTS,
+    DATA_SPLIT_FAILURES
+};
+
 struct data_state {
     uint64_t seed;     /* of the key hash; random, and fixed by the first write */
     uint64_t time_ms;  /* the time of the last transaction with effects */
@@ -181,7 +203,21 @@ struct data_state {
     uint64_t shard_bits, ordered; /* as in struct ring_shards */
     uint64_t announced_bits;      /* likewise */
     uint64_t attempt;             /* in shard 0: the era in which new shards are founded */
+
+    uint64_t splitting;                      /* enum data_splitting */
+    uint64_t foreign_keys, foreign_expiring; /* among `keys` and `expiring`; `bytes` lacks them */
 };
+
+/* The counts that clients see. */
+static inline uint64_t data_state_keys(const struct data_state *state)
+{
+    return state->keys - state->foreign_keys;
+}
+
+static inline uint64_t data_state_expiring(const struct data_state *state)
+{
+    return state->expiring - state->foreign_expiring;
+}
 
 /* The shard that holds a Redis Cluster slot. Each shard has one range of slots. Twice as many shards give the upper half
  * of shard i to shard i + 2^bits. */

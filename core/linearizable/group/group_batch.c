@@ -493,6 +493,22 @@ static void abandon(struct machine *m)
         group_replica_damaged(b->replica);
 }
 
+/* Its answers tell the streams of a new map, once that is committed. */
+static void note_shards(struct group_batch *b)
+{
+    const struct data_state *state = &b->shared.state;
+    struct group_lead *l = b->lead;
+    struct raft_status status;
+
+    if (b->shared.phase == DATA_STATE_UNKNOWN || state->shard_bits == l->shards.bits)
+        return;
+    raft_status(b->replica->raft, &status);
+    l->shards = (struct ring_shards){.bits = (uint8_t)state->shard_bits,
+                                     .ordered = (uint8_t)state->ordered};
+    l->shards_index = status.last_index;
+    shard_source_end(l);
+}
+
 /* The leader sends the replies when Raft has settled their ticket. */
 static void hand_over(struct machine *m)
 {
@@ -502,6 +518,7 @@ static void hand_over(struct machine *m)
     ASSERT(m->phase == BATCH_LOGGING && b->error == 0);
     ASSERT(m->proposal.logged_to == group_rows_savepoint(b->rows));
     group_watch_settle(b);
+    note_shards(b);
     l->era_checked = true;
     if (m->after_sweep != b->start)
         l->sweep_index = b->rows->index;

@@ -85,6 +85,8 @@ struct data_keyspace group_txn_keyspace(struct group_batch *b);
 void group_txn_begin(struct group_batch *b);
 /* Only a request's undo may be `sliced`: group_execute_continue() does the rest. */
 void group_txn_undo(struct group_batch *b, bool sliced);
+/* Call this before the transaction reads rows of trees by their keys (data.h). */
+void group_txn_store_shared_rows(struct group_batch *b, struct data_txn *txn);
 /* Fail the next execution after the work of this many slices. 0 lifts the limit. */
 void group_txn_limit(struct group_batch *b, uint32_t slices);
 /* Count work toward that limit. 0 or -ERR_AGAIN. */
@@ -203,7 +205,7 @@ bool group_backup_run(void *batch, struct data_txn *txn, uint32_t argc, const st
 /* All shards are locked: keep this shard's changed rows for the last pages of a backup. Reads must be neither deferred nor
  * limited. A later call replaces the result. False if there is no such backup, or if it has not caught up. */
 bool group_backup_cut(struct group_batch *b, struct data_txn *txn, uint64_t id);
-/* A data command puts or deletes a row. */
+/* A data command puts or deletes a row. A split's copy learns it too. */
 void group_backup_note(struct group_batch *b, struct slice key, size_t value_len);
 void group_backup_end_all(struct group_lead *l);
 

@@ -344,6 +344,8 @@ enum group_retry group_block_end_retry(struct group_batch *b, int rc, struct dat
     group_block_free_wait(wait);
     if (rc == -ERR_CORRUPT || rc == -ERR_NOMEM)
         b->error = rc;
+    if (rc == -ERR_REROUTE) /* its worker is about to learn of the split, and then moves it */
+        return GROUP_RETRY_WAITS;
     if (rc != 0)
         return rc == -ERR_LOCKED ? GROUP_RETRY_LOCKED : GROUP_RETRY_FAILED;
     if (wait->type == DATA_NONE)

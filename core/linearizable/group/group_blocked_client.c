@@ -30,7 +30,9 @@ struct group_blocked_client {
     bool ended;     /* the host has the outcome */
 
     bool watches;
-    struct buf request;   /* a watcher's */
+    uint8_t flags;
+    uint64_t pipeline; /* see shard_route_move_waiter() */
+    struct buf request;
     uint64_t since, mark; /* of struct data_wait */
 };
 
@@ -128,7 +130,8 @@ int group_blocked_client_start(struct group_set *s, struct group_forwarder *f,
     w->forwarder = f;
     w->token = token;
     w->watches = flags & GROUP_WATCHES;
-    if ((w->watches && (rc = buf_append(&w->request, request.data, request.len)) != 0) ||
+    w->flags = (uint8_t)flags;
+    if ((rc = buf_append(&w->request, request.data, request.len)) != 0 ||
         (rc = submit(s, order, w, flags, request)) != 0) {
         free_slot(all, w);
         return rc;
@@ -185,12 +188,22 @@ void group_set_cancel(struct group_set *s, struct group_id id, uint64_t waiter)
         group_blocked_client_cancel(s, &s->forwarders[id.number], waiter);
 }
 
-void group_blocked_client_reroute_all(struct group_set *s, struct group_forwarder *f)
+void group_blocked_client_set_pipeline(struct group_forwarder *f, uint64_t waiter,
+                                       uint64_t pipeline)
 {
-    for (size_t slot = 0; slot < slot_count(&f->blocked); slot++) {
+    find(&f->blocked, waiter)->pipeline = pipeline;
+}
+
+/* A BLOCK without an answer must not pass its connection's earlier requests, which may be routed again. */
+void group_blocked_client_move_all(struct group_set *s, struct group_forwarder *f)
+{
+    for (size_t slot = 0; slot < slot_count(&f->blocked) && !GROUP_BUG(SPLIT_WAITER_STAYS);
+         slot++) {
         struct group_blocked_client *w = slot_at(&f->blocked, slot);
 
-        if (!w->used || w->cancelled)
+        if (!w->used || w->cancelled || w->ended ||
+            (group_forwarder_is_answered(f, w->block) &&
+             !shard_route_has_moved(s, f->group, w->flags, group_bytes(&w->request))))
             continue;
         group_blocked_client_cancel(s, f, w->number);
         w->rerouted = true;
@@ -215,8 +228,13 @@ static void end(struct group_set *s, struct group_blocked_client *w, int status,
     if (w->ended)
         return;
     w->ended = true;
-    if (w->rerouted && (status == GROUP_CANCELLED || w->watches))
-        status = -ERR_REROUTE;
+    /* A watcher's answer to CANCEL may only say that it has found nothing. */
+    if (w->rerouted && (status == GROUP_CANCELLED || status == -ERR_UNAVAILABLE || w->watches)) {
+        if (shard_route_move_waiter(s, w->forwarder->group, w->pipeline, w->token,
+                                    (struct group_item){w->flags, group_bytes(&w->request)}))
+            return;
+        status = -ERR_NOMEM;
+    }
     group_forwarder_reply(s, w->forwarder, w->token, status,
                           status == 0 ? reply : slice_of(NULL, 0));
 }
@@ -330,16 +348,19 @@ void group_blocked_client_on_answer(struct group_set *s, struct group_forwarder 
 
     ASSERT(w != NULL && w->busy);
     ASSERT(status < 0 || outcome.len > 0);
-    if (w->watches) {
+    bool is_gone = status == 0 && outcome.data[0] == GROUP_OUTCOME_GONE;
+
+    /* A leader says so unasked if the command's keys have moved. */
+    w->rerouted |= is_gone && !w->cancelled && !w->ended && !f->is_control;
+    if (w->watches && !is_gone) {
         on_watch_answer(s, &f->blocked, w, status, outcome);
     } else if (status != 0 || outcome.data[0] == GROUP_OUTCOME_NO_ROOM) {
         on_failure(s, f, w, status != 0 ? status : -ERR_NOMEM);
     } else if (outcome.data[0] == GROUP_OUTCOME_WAITS &&
                outcome.len == (w->step == GROUP_STEP_BLOCK ? 9 : 1)) {
         on_waits(s, &f->blocked, w, outcome, repeated);
-    } else if (outcome.data[0] == GROUP_OUTCOME_GONE ||
-               (outcome.data[0] == GROUP_OUTCOME_UNKNOWN && w->step == GROUP_STEP_BLOCK &&
-                w->cancelled)) {
+    } else if (is_gone || (outcome.data[0] == GROUP_OUTCOME_UNKNOWN &&
+                           w->step == GROUP_STEP_BLOCK && w->cancelled)) {
         end(s, w, GROUP_CANCELLED, outcome);
         free_slot(&f->blocked, w);
     } else {

@@ -50,6 +50,11 @@ static bool settle_shard(struct group_batch *b, int rc)
         return false;
     if (b->answers->attempt == b->answers->session->attempt)
         shard_locks_end_wait(b->lead, b->answers->session);
+    /* The waiter has taken nothing. Its worker routes it again. */
+    if (rc == -ERR_REROUTE && b->flags & GROUP_BLOCKS) {
+        resp_clear(&b->lead->reply);
+        resp_raw(&b->lead->reply, &(uint8_t){GROUP_OUTCOME_GONE}, 1);
+    }
     if ((rc != -ERR_LOCKED && rc != -ERR_REROUTE) || b->flags & GROUP_BLOCKS)
         return true;
     reroute(b);

@@ -191,7 +191,8 @@ int group_forwarder_submit(struct group_set *s, struct group_forwarder *f,
 
     buf_filled(&f->pending, sizeof(struct group_pending));
     *pending_at(f, number) = (struct group_pending){
-        token, s->now_ms + timeout_ms(s, f), offset, order->last_read, 0, 0, false};
+        token, s->now_ms + timeout_ms(s, f), offset, order->last_read,
+        .behind = order->last >= f->floor ? (uint16_t)(number - order->last) : 0};
     if (flags & GROUP_WRITE)
         *order = (struct group_order){.last = number, .group = f->group};
     else
@@ -278,6 +279,27 @@ void group_forwarder_mark_last(struct group_forwarder *f, uint32_t pipeline)
     pending_at(f, f->end - 1)->pipeline = pipeline;
 }
 
+void group_forwarder_adopt(struct group_set *s, struct group_forwarder *f)
+{
+    for (uint64_t number = f->floor; number < f->end; number++) {
+        struct group_pending *p = pending_at(f, number);
+        bool blocks = buf_head(&f->items)[position_of(f, number)] & GROUP_BLOCKS;
+        uint32_t previous = p->behind != 0 && !is_answered(f, number - p->behind)
+                                ? pending_at(f, number - p->behind)->pipeline
+                                : 0;
+
+        if (p->answered || p->pipeline != 0 || p->token == GROUP_NO_TOKEN ||
+            (blocks && previous == 0))
+            continue;
+        uint64_t name = shard_route_adopt(s, group_database(f->group), previous, !blocks);
+
+        if (blocks)
+            group_blocked_client_set_pipeline(f, p->token, name);
+        else
+            p->pipeline = (uint32_t)name;
+    }
+}
+
 bool group_forwarder_is_answered(const struct group_forwarder *f, uint64_t number)
 {
     return is_answered(f, number);
@@ -303,27 +325,45 @@ void group_forwarder_reply(struct group_set *s, const struct group_forwarder *f,
 
 /* The leader has executed nothing of this attempt after the oldest request, and a connection's later writes have not
  * run in an earlier attempt either. So they can be taken back. What stays in the stream is garbage. */
-static void take_back_pipeline(struct group_set *s, struct group_forwarder *f, uint32_t pipeline)
+static void take_back_pipeline(struct group_set *s, struct group_forwarder *f, uint64_t first)
 {
+    uint32_t pipeline = pending_at(f, first)->pipeline;
+
     ASSERT(!f->is_control && pipeline != 0);
-    for (uint64_t number = f->floor, end = f->end; number < end; number++) {
+    for (uint64_t number = first, end = f->end; number < end; number++) {
         struct group_pending *p = pending_at(f, number);
         struct slice rest = slice_of(buf_head(&f->items) + position_of(f, number),
                                      position_of(f, number + 1) - position_of(f, number));
         struct group_item request;
 
         if (p->pipeline != pipeline || p->answered ||
-            (number > f->floor && GROUP_BUG(SHARD_REROUTE_OVERTAKEN)))
+            (number > first && GROUP_BUG(SHARD_REROUTE_OVERTAKEN)))
             continue;
         ASSERT(group_msg_take_item(&rest, &request));
         bool taken = shard_route_take_back(s, pipeline, group_shard(f->group), p->token, request,
-                                           number == f->floor);
+                                           number == first);
 
         p->answered = true;
         buf_head(&f->items)[position_of(f, number)] = 0;
         *group_forwarder_request(f, number) = 0;
         if (!taken)
             s->host.reply(s->host.context, p->token, -ERR_NOMEM, slice_of(NULL, 0));
+    }
+}
+
+/* After a split, each connection would otherwise need an attempt of its own. If no earlier attempt has sent a request of the
+ * stream, none has been executed. */
+static void take_back(struct group_set *s, struct group_forwarder *f)
+{
+    bool takes_all = shard_route_is_outdated(s, pending_at(f, f->floor)->pipeline) &&
+                     (f->repeated <= f->floor || GROUP_BUG(SPLIT_TAKES_BACK_REPEATED));
+
+    take_back_pipeline(s, f, f->floor);
+    for (uint64_t number = f->floor + 1; takes_all && number < f->end; number++) {
+        const struct group_pending *p = pending_at(f, number);
+
+        if (p->pipeline != 0 && !p->answered && shard_route_is_outdated(s, p->pipeline))
+            take_back_pipeline(s, f, number);
     }
 }
 
@@ -334,7 +374,7 @@ static void finish(struct group_set *s, struct group_forwarder *f, int status, s
     uint32_t pipeline = pending_at(f, f->floor)->pipeline;
 
     if (status == -ERR_REROUTE && pipeline != 0 && !is_answered(f, f->floor))
-        take_back_pipeline(s, f, pipeline);
+        take_back(s, f);
     bool answered = is_answered(f, f->floor);
     size_t len = position_of(f, f->floor + 1);
     bool blocks = buf_head(&f->items)[0] & GROUP_BLOCKS, repeated = f->floor < f->repeated;
@@ -416,6 +456,10 @@ int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER
     }
     uint64_t floor = f->floor;
 
+    if (m->shard_bits > LIMIT_SHARD_BITS || m->ordered > 1)
+        return -ERR_FORMAT;
+    group_set_learn_shards(s, group_database(f->group),
+                           (struct ring_shards){.bits = m->shard_bits, .ordered = m->ordered});
     note_commit(s, f, m->commit);
     for (uint64_t number = m->first; group_msg_take_item(&rest, &reply); number++) {
         if (number >= f->fresh || !outcome_valid(reply))

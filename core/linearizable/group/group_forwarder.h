@@ -78,6 +78,7 @@ struct group_pending {
     uint64_t previous_read; /* of its connection, or 0 */
     uint64_t first_term;    /* in which it was first sent */
     uint32_t pipeline;      /* in a sharded database, names its connection; otherwise 0 */
+    uint16_t behind;        /* how far back its connection's previous unanswered request is, or 0 */
     bool answered;          /* by an EARLY message, or it was taken back */
 };
 
@@ -154,6 +155,8 @@ uint64_t group_forwarder_token(const struct group_forwarder *f, uint64_t number)
 bool group_forwarder_is_answered(const struct group_forwarder *f, uint64_t number);
 /* Set the `pipeline` of the request that was just submitted. */
 void group_forwarder_mark_last(struct group_forwarder *f, uint32_t pipeline);
+/* The database has got its first shards. Give the unanswered requests pipelines, so that they can be routed again. */
+void group_forwarder_adopt(struct group_set *s, struct group_forwarder *f);
 /* Has the leader left a request unanswered for an election timeout? */
 bool group_forwarder_is_stalled(const struct group_set *s, const struct group_forwarder *f);
 /* Pass an outcome to the host, or from a control stream to its transaction. */
@@ -176,8 +179,11 @@ int group_blocked_client_start(struct group_set *s, struct group_forwarder *f,
                                struct slice request);
 void group_blocked_client_free(struct group_blocked_clients *all);
 void group_blocked_client_cancel(struct group_set *s, struct group_forwarder *f, uint64_t waiter);
-/* The database has more shards now. End all waits with -ERR_REROUTE. */
-void group_blocked_client_reroute_all(struct group_set *s, struct group_forwarder *f);
+/* The name of the pipeline that has its connection's earlier requests. */
+void group_blocked_client_set_pipeline(struct group_forwarder *f, uint64_t waiter,
+                                       uint64_t pipeline);
+/* The database has more shards now. Cancel the waiters that belong elsewhere, and route them again. */
+void group_blocked_client_move_all(struct group_set *s, struct group_forwarder *f);
 /* A new attempt has begun. */
 void group_blocked_client_resume_all(struct group_set *s, struct group_blocked_clients *all);
 /* `repeated`: an earlier attempt has sent the request too. */

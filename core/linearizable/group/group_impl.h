@@ -148,7 +148,8 @@ struct group_set {
     struct group_replica *grower; /* the one leader whose request may take much memory, or NULL */
 
     struct shard_set *shards;           /* NULL until a sharded database is used */
-    uint8_t open_bits[LIMIT_DATABASES]; /* of the last view */
+    uint8_t open_bits[LIMIT_DATABASES]; /* the most that a view or a leader has told, */
+    bool ordered[LIMIT_DATABASES];      /* and what came with them */
 
     struct group_readers *readers; /* NULL until a connection reads from replicas */
     size_t read_bytes;             /* of the READs that wait at its replicas */
@@ -236,6 +237,9 @@ static inline void group_replica_touch(struct group_replica *r)
     group_replica_set_due(r, 0);
     r->set->due_ms = 0;
 }
+
+/* group_set.c. A leader has told this map. */
+void group_set_learn_shards(struct group_set *s, uint32_t database, struct ring_shards shards);
 
 /* group_link.c: addresses, sending and pings. */
 bool group_link_present(const struct group_set *s, uint16_t member);

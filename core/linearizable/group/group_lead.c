@@ -139,6 +139,7 @@ void group_lead_end(struct group_replica *r, bool tell)
 
     group_batch_cancel(l->batch);
     group_backup_end_all(l);
+    shard_source_end(l);
     shard_locks_close(l);
     if (r->set->grower == r)
         wake_growers(r->set);
@@ -381,8 +382,12 @@ uint64_t group_lead_commit_for(const struct group_replica *r, const struct group
 static void send_answer(struct group_replica *r, const struct group_session *session,
                         uint64_t first, struct slice replies)
 {
+    struct group_lead *l = r->lead;
+
     ASSERT(!session->broken);
     ASSERT(first <= session->end);
+    if (l->shards.bits != l->committed_shards.bits && raft_committed(r->raft) >= l->shards_index)
+        l->committed_shards = l->shards;
     group_link_send(r->set, session->peer, r->group,
                     &(struct group_msg){GROUP_MSG_ANSWER,
                                         .u.ANSWER = {.stream = session->stream,
@@ -390,7 +395,9 @@ static void send_answer(struct group_replica *r, const struct group_session *ses
                                                      .first = first,
                                                      .replies = replies,
                                                      .woken = session->woken,
-                                                     .commit = group_lead_commit_for(r, session)}});
+                                                     .commit = group_lead_commit_for(r, session),
+                                                     .shard_bits = l->committed_shards.bits,
+                                                     .ordered = l->committed_shards.ordered}});
 }
 
 void group_lead_send_outcome(struct group_replica *r, struct group_session *session,

@@ -121,9 +121,14 @@ struct group_lead {
     struct group_session *first_tracking;
     struct buf accesses; /* of this batch, while a session tracks */
     struct group_backup *backups[GROUP_BACKUPS];
-    uint32_t sweep_retries;    /* consecutive steps that have given up among deleted rows */
-    struct shard_locks *locks; /* NULL until the first one */
-    bool locks_loaded;         /* they have been rebuilt from the rows */
+    uint32_t sweep_retries;      /* consecutive steps that have given up among deleted rows */
+    struct shard_locks *locks;   /* NULL until the first one */
+    bool locks_loaded;           /* they have been rebuilt from the rows */
+    struct shard_source *source; /* NULL unless a split copies its rows */
+    uint64_t load_heard_ms;      /* in a new shard: of the last page */
+    /* The map in its rows, and the one that it knows to be committed. They are equal once this entry is. */
+    struct ring_shards shards, committed_shards;
+    uint64_t shards_index;
     struct group_cold_sweep cold_sweep;
     uint64_t wary_until_ms;                    /* a row read has missed recently */
     struct group_batch *batch;                 /* in the same allocation */

@@ -95,6 +95,11 @@ int group_msg_encode(struct buf *out, const struct group_msg *m)
     bool ends_with_commit =
         m->kind == GROUP_MSG_ANSWER || (m->kind >= GROUP_MSG_WOKEN && m->kind <= GROUP_MSG_PIECE);
 
+    /* Older peers refuse the fields of protocol 6. */
+    if (m->kind == GROUP_MSG_ANSWER && m->u.ANSWER.shard_bits == 0 && m->u.ANSWER.ordered == 0)
+        count -= 2;
+    else if (m->kind == GROUP_MSG_ANSWER)
+        ends_with_commit = false;
     count -= ends_with_commit && number_of(&fields[count - 1]) == 0;
     return encode(out, (uint8_t)m->kind, fields, count);
 }

@@ -2,6 +2,7 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_count.h"
+#include "core/linearizable/data/data_split.h"
 #include "core/linearizable/group/group_shard.h"
 #include "core/protocol.h"
 
@@ -465,6 +466,7 @@ static void count_keys(struct group_replica *r, struct group_status *out)
 {
     struct data_row_key key;
     struct data_state state;
+    struct data_split split;
     struct slice value;
     int rc = r->damaged ? -ERR_CORRUPT
                         : r->disk->get(r->disk->log.context, data_row_space(&key, DATA_SPACE_STATE),
@@ -473,8 +475,8 @@ static void count_keys(struct group_replica *r, struct group_status *out)
     ASSERT(r->life == LIFE_RUNNING);
     out->written = rc != -ERR_NOTFOUND || r->disk->had_keys;
     if (rc == 0 && raft_state_usable(r->raft) && data_row_decode_state(value, &state) == 0) {
-        out->keys = state.keys;
-        out->expiring = state.expiring;
+        out->keys = data_state_keys(&state);
+        out->expiring = data_state_expiring(&state);
         out->data_bytes = state.bytes;
         out->counting = !data_count_is_exact(&state);
         out->evicted = state.evicted;
@@ -483,6 +485,13 @@ static void count_keys(struct group_replica *r, struct group_status *out)
         out->shards = (struct ring_shards){.bits = (uint8_t)state.shard_bits,
                                            .ordered = (uint8_t)state.ordered,
                                            .announced_bits = (uint8_t)state.announced_bits};
+        out->split.splitting = (uint8_t)state.splitting;
+    }
+    if (out->shards.announced_bits != 0 && group_shard(r->group) == 0 &&
+        r->disk->get(r->disk->log.context, data_split_row(&key), &value) == 0 &&
+        data_split_decode(value, &split)) {
+        out->split.goal_bits = (uint8_t)split.goal.bits;
+        out->split.failure = (uint8_t)split.goal.failure;
     }
 }
 
@@ -529,6 +538,8 @@ void group_set_status(struct group_set *s, struct group_id group, struct group_s
     out->commit = status.commit;
     out->applied = status.applied;
     count_keys(r, out);
+    if (r->lead != NULL && group_shard(group) == 0)
+        shard_split_status(r, &out->split);
     out->requests = r->requests;
     out->in_doubt = r->lead != NULL ? shard_locks_in_doubt(r->lead) : 0;
     if (r->founding != s->founding) /* it is about to be closed */

@@ -45,16 +45,46 @@ static void add_group(struct group_set *s, struct group_id g)
     group_replica_touch(&s->replicas[g.number]);
 }
 
-static void add_announced_groups(struct group_set *s)
+static void add_shards(struct group_set *s, uint32_t database, uint8_t bits)
 {
-    for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
-        uint8_t *bits = &s->known_bits[database];
+    ASSERT(bits <= LIMIT_SHARD_BITS);
+    for (uint8_t *known = &s->known_bits[database]; *known < bits; ++*known)
+        for (uint32_t shard = 1u << *known; shard < 2u << *known; shard++)
+            add_group(s, group_of_shard(database, shard));
+}
 
-        ASSERT(s->view->shards[database].announced_bits <= LIMIT_SHARD_BITS);
-        for (; *bits < s->view->shards[database].announced_bits; ++*bits)
-            for (uint32_t shard = 1u << *bits; shard < 2u << *bits; shard++)
-                add_group(s, group_of_shard(database, shard));
-    }
+/* A new shard is tracked like the old ones, because reads go there before the host knows it. */
+static bool raise_map(struct group_set *s, uint32_t database, struct ring_shards shards)
+{
+    uint32_t old_shards = 1u << s->open_bits[database];
+    enum group_track mode = s->forwarders[group_of(database).number].tracking.mode;
+
+    if (shards.bits <= s->open_bits[database])
+        return false;
+    add_shards(s, database, shards.bits);
+    s->open_bits[database] = shards.bits;
+    s->ordered[database] = shards.ordered;
+    if (old_shards == 1)
+        group_forwarder_adopt(s, &s->forwarders[group_of(database).number]);
+    for (uint32_t shard = 0; shard < old_shards; shard++)
+        group_blocked_client_move_all(s, &s->forwarders[group_of_shard(database, shard).number]);
+    for (uint32_t shard = old_shards; shard >> shards.bits == 0 && mode != GROUP_TRACK_OFF; shard++)
+        group_set_track(s, group_of_shard(database, shard), mode);
+    shard_wait_move_all(s, database);
+    return true;
+}
+
+void group_set_learn_shards(struct group_set *s, uint32_t database, struct ring_shards shards)
+{
+    if (raise_map(s, database, shards))
+        s->host.event(s->host.context, group_of(database), GROUP_EVENT_SPLIT);
+}
+
+struct ring_shards group_set_shards(const struct group_set *s, uint32_t database)
+{
+    return (struct ring_shards){.bits = s->open_bits[database],
+                                .ordered = s->ordered[database],
+                                .announced_bits = s->open_bits[database]};
 }
 
 int group_set_open(struct group_set **out, const struct group_set_options *options,
@@ -138,16 +168,19 @@ void group_set_view(struct group_set *s, const struct ring_view *view,
     s->view = view;
     s->protocol = ring_protocol(view);
     s->founding = view->groups.founding;
-    add_announced_groups(s);
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
+        add_shards(s, database, view->shards[database].announced_bits);
+        if (refounded) {
+            s->open_bits[database] = 0;
+            s->ordered[database] = false;
+        }
+        raise_map(s, database, view->shards[database]);
+    }
     GROUP_FOR_KNOWN (g, s) {
         follow_view(s, &s->forwarders[g.number], refounded);
         follow_view(s, &s->controls[g.number], refounded);
-        if (view->shards[group_database(g)].bits > s->open_bits[group_database(g)])
-            group_blocked_client_reroute_all(s, &s->forwarders[g.number]);
         group_replica_place(&s->replicas[g.number], index);
     }
-    for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
-        s->open_bits[database] = view->shards[database].bits;
     s->due_ms = 0;
 }
 
@@ -259,10 +292,10 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
         shard_txn_on_wake(s, &m.u.WAKE);
         return 0;
     case GROUP_MSG_FOUND:
-        shard_create_on_found(r, from, &m.u.FOUND);
+        shard_found_on_found(r, from, &m.u.FOUND);
         return 0;
     case GROUP_MSG_FOUNDED:
-        shard_create_on_founded(s, from, &m.u.FOUNDED);
+        shard_found_on_founded(s, from, &m.u.FOUNDED);
         return 0;
     }
     UNREACHABLE();

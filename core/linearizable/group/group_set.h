@@ -46,6 +46,7 @@ enum group_event {
     GROUP_EVENT_RETRIED,      /* as the leader, it executes a waiter's command again */
     GROUP_EVENT_CROSSES,      /* of shard 0: this worker coordinates a request across shards */
     GROUP_EVENT_RESTARTS,     /* of shard 0: such a request has lost a lock, and starts again */
+    GROUP_EVENT_SPLIT,        /* of shard 0: group_set_shards() is ahead of the view */
     GROUP_EVENT_LOCKED,       /* as the leader, it has a request wait for a lock */
     GROUP_EVENT_REPLICA_READ, /* a replica has served a read of this worker (group_reader.h) */
     GROUP_EVENT_READ_PASSED   /* none has, so this worker passes the read to the leader */
@@ -68,9 +69,11 @@ struct group_set_host {
      *   -ERR_UNAVAILABLE  it had no effect: no leader with a majority answered in time
      *   -ERR_DISKFULL     it had no effect: the leader's disk is full
      *   -ERR_NOMEM        it had no effect: the leader has no memory for it
- *   -ERR_REROUTE      it had no effect: the database has just got more shards
-     * The outcome of a request with GROUP_BLOCKS comes in no order, and there are two more statuses:
+     *   -ERR_REROUTE      it had no effect: it was not routed, and the database has just got more shards
+     * The outcome of a request with GROUP_BLOCKS comes in no order, and there are three more statuses:
      *   GROUP_WAITS       not the outcome: it waits; `reply` is its timeout in ms (8 bytes, little-endian)
+     *   GROUP_MOVED       not the outcome: a split has moved it, and GROUP_WAITS may come again. `reply` is the struct
+     *                     group_order that cancels it from now on. A cancel before this may have been lost
      *   GROUP_CANCELLED   it has stopped waiting, and has taken nothing */
     void (*reply)(void *context, uint64_t token, int status, struct slice reply);
 
@@ -147,6 +150,7 @@ struct group_set_host {
 #define GROUP_WAITS        2
 #define GROUP_CANCELLED    3
 #define GROUP_FROM_REPLICA 4 /* like 0, but no leader has made the reply (group_reader.h) */
+#define GROUP_MOVED        5
 
 struct group_set_options {
     uint16_t worker;      /* this worker's index */
@@ -235,9 +239,14 @@ int group_set_route(struct group_set *s, uint32_t database, struct group_order *
 int group_set_route_to(struct group_set *s, struct group_id id, struct group_order *order,
                        uint64_t token, uint32_t flags, struct slice request);
 
-/* Spread an empty database over 2^bits shards. The outcome is that of a write, and its reply is OK or an error. It takes
- * as long as the new shards make progress. Repeating it also restores the settings of shards that a forced recovery has
- * emptied. It needs PROTOCOL_SHARDS. -ERR_NOMEM. */
+/* The map by which the set routes. Leaders tell it of a split, so it can be ahead of the view. The host should then raise
+ * its view to this. */
+struct ring_shards group_set_shards(const struct group_set *s, uint32_t database);
+
+/* Split a database into 2^bits shards, or cancel its split if it has that many. The leader of shard 0 does the work, and
+ * goes on without this worker. The outcome is that of a write, and comes when the split has ended. Its reply is OK or an
+ * error. Repeating it also restores the settings of shards that a forced recovery has emptied. It needs PROTOCOL_SHARDS.
+ * -ERR_NOMEM. */
 int group_set_shard(struct group_set *s, uint32_t database, uint8_t bits, bool ordered,
                     uint64_t token);
 

@@ -15,9 +15,22 @@ void shard_on_reply(struct group_set *s, uint64_t token, int status, struct slic
 
 /* shard_route.c. The first is called before the host gets the outcome of a request of a pipeline. */
 void shard_route_on_reply(struct group_set *s, uint32_t pipeline);
-/* Route a request again. `rerouted`: it needs a coordinator. Returns false without memory. */
+/* Route a request of this shard again, before its connection's later ones. `first`: no earlier one has just come back. Returns
+ * false without memory. */
 bool shard_route_take_back(struct group_set *s, uint32_t pipeline, uint32_t shard, uint64_t token,
-                           struct group_item request, bool rerouted);
+                           struct group_item request, bool first);
+/* Were the pipeline's requests routed by an earlier map? */
+bool shard_route_is_outdated(const struct group_set *s, uint32_t pipeline);
+/* Count a request from before the database had shards in the pipeline of its connection, or in a new one for 0. Returns
+ * the pipeline's name, or 0 without memory. */
+uint64_t shard_route_adopt(struct group_set *s, uint32_t database, uint32_t pipeline, bool counts);
+/* Would a request that is in this group now be sent elsewhere? */
+bool shard_route_has_moved(struct group_set *s, struct group_id group, uint32_t flags,
+                           struct slice request);
+/* Route a blocking command again that has taken nothing, after the earlier requests of the pipeline with this name.
+ * Returns false without memory. */
+bool shard_route_move_waiter(struct group_set *s, struct group_id group, uint64_t pipeline,
+                             uint64_t token, struct group_item request);
 
 /* Do all requests that were routed with this order have their replies? */
 bool shard_route_is_idle(const struct group_set *s, const struct group_order *order);
@@ -40,12 +53,23 @@ void shard_txn_wake_runner(struct group_set *s, uint32_t runner);
 /* shard_wait.c. The number of a waiter across shards has this bit. */
 #define SHARD_WAITER ((uint64_t)1 << 63)
 void shard_wait_cancel(struct group_set *s, uint64_t waiter);
+/* The database has more shards now. */
+void shard_wait_move_all(struct group_set *s, uint32_t database);
 
-/* shard_create.c */
-void shard_create_on_found(struct group_replica *r, struct group_peer from,
-                           const struct group_msg_FOUND *m);
-void shard_create_on_founded(struct group_set *s, struct group_peer from,
-                             const struct group_msg_FOUNDED *m);
+/* shard_found.c */
+void shard_found_on_found(struct group_replica *r, struct group_peer from,
+                          const struct group_msg_FOUND *m);
+void shard_found_on_founded(struct group_set *s, struct group_peer from,
+                            const struct group_msg_FOUNDED *m);
+
+/* shard_split.c. The replica leads shard 0. */
+void shard_split_status(const struct group_replica *r, struct group_split_status *out);
+
+/* shard_source.c. The first needs lead->source. */
+void shard_source_note(struct group_batch *b, struct slice key, size_t value_len);
+void shard_source_end(struct group_lead *l);
+/* A part of a background step. Returns true while a split needs regular sweeps. */
+bool shard_source_sweep(struct group_batch *b, struct data_txn *txn);
 
 /* shard_locks.c: a leader's locks. The first two are the callbacks of a batch's keyspace. */
 int shard_locks_claim(void *batch, enum data_claim what, struct hash128 id);

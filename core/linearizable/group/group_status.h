@@ -23,6 +23,30 @@ struct group_member_status {
     uint8_t spare[7];
 };
 
+/* What the leader of shard 0 does for a split (docs/internals/shards.md). */
+enum group_split_phase {
+    GROUP_SPLIT_IDLE,
+    GROUP_SPLIT_PLANNING,
+    GROUP_SPLIT_FOUNDING,
+    GROUP_SPLIT_COPYING,
+    GROUP_SPLIT_SWITCHING,
+    GROUP_SPLIT_FAILING
+};
+
+struct group_split_status {
+    /* As of `applied`. The first three are those of shard 0. */
+    uint8_t goal_bits; /* 0: no split is in progress */
+    uint8_t failure;   /* enum data_split_failure, of the last one */
+    uint8_t splitting; /* enum data_splitting */
+
+    /* At the leader of shard 0. The counts are those of the current doubling. */
+    uint8_t phase; /* enum group_split_phase */
+    uint8_t bits;  /* after that doubling */
+    uint8_t spare[3];
+    uint64_t read_bytes;  /* of the old shards' rows */
+    uint64_t copied_keys; /* that the new shards have; about half of all keys at the end */
+};
+
 struct group_status {
     uint8_t state;       /* enum group_state; the rest is zero below GROUP_FOLLOWER */
     uint8_t condition;   /* enum raft_condition */
@@ -46,6 +70,7 @@ struct group_status {
     struct ring_shards shards; /* as of `applied` */
     uint32_t in_doubt; /* at the leader: prepared transactions whose decision it cannot learn */
     uint64_t requests; /* that this replica has executed as the leader, since its worker started */
+    struct group_split_status split;
     struct group_member_status members[LIMIT_RAFT_MEMBERS];
 };
 

@@ -9,6 +9,8 @@
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_evict.h"
 #include "core/linearizable/data/data_script.h"
+#include "core/linearizable/data/data_split.h"
+#include "core/linearizable/group/group_shard.h"
 #include "core/protocol.h"
 
 #define SWEEP_AT_LEAST_MS 1000 /* while keys can expire, because the wall clock may jump */
@@ -60,8 +62,11 @@ void group_sweep_era(struct group_batch *b)
 
     ASSERT(!b->lead->era_checked);
     begin_step(b, &txn);
-    uint32_t era = (uint32_t)group_min(raft_era_number(b->lead->era) - 1 + txn.state.restore_eras,
-                                       DATA_ERAS - 1);
+    uint64_t eras = raft_era_number(b->lead->era) - 1;
+
+    if (b->lead->data.shard != 0)
+        eras -= group_min(eras, data_split_load(&txn).founding_eras);
+    uint32_t era = (uint32_t)group_min(eras + txn.state.restore_eras, DATA_ERAS - 1);
 
     if (era > txn.state.revision >> DATA_COUNTER_BITS)
         data_start_era(&txn, era);
@@ -170,6 +175,7 @@ static bool delete_garbage(struct data_txn *txn, uint32_t most)
 {
     bool left = data_change_trim(txn, most);
 
+    left |= data_split_trim_step(txn, most);
     left |= data_reclaim_step(txn, most) || data_script_reclaim(txn, most);
     return data_stream_reclaim_step(txn, most) || left;
 }
@@ -186,6 +192,7 @@ uint64_t group_sweep(struct group_batch *b)
         struct data_txn txn;
 
         begin_step(b, &txn);
+        bool splits = txn.state.announced_bits != 0 && shard_source_sweep(b, &txn);
         uint64_t expiry_ms = data_expire_step(&txn, most);
         bool counts = data_count_step(&txn, most);
         bool evicts = data_evict_step(&txn, most);
@@ -211,6 +218,8 @@ uint64_t group_sweep(struct group_batch *b)
         if (garbage || searches || counts || evicts || lease_ms == 0)
             continue;
         lease_ms = group_max(lease_ms, SWEEP_LEASES_MS);
+        if (splits)
+            lease_ms = group_min(lease_ms, SWEEP_AT_LEAST_MS);
         if (expiry_ms == 0)
             return lease_ms;
         /* Keys that expire close together share an entry. */

@@ -2,6 +2,7 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_event.h"
+#include "core/linearizable/data/data_txn.h"
 #include "core/linearizable/group/group_shard.h"
 
 /* A batch drops its messages for subscribers beyond this many bytes. */
@@ -170,6 +171,14 @@ void group_txn_undo(struct group_batch *b, bool sliced)
     buf_truncate(&b->lead->accesses, b->accesses_before);
     if (!GROUP_BUG(CHANGES_NOT_UNDONE))
         buf_truncate(&b->lead->changes, b->changes_before);
+}
+
+void group_txn_store_shared_rows(struct group_batch *b, struct data_txn *txn)
+{
+    int rc = data_store_shared_state(&b->keyspace);
+
+    if (rc != 0)
+        data_txn_fail(txn, rc);
 }
 
 void group_txn_limit(struct group_batch *b, uint32_t slices)

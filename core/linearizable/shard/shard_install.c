@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "core/linearizable/data/data_change.h"
+#include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/planted.h"
 
@@ -15,6 +16,7 @@ struct install {
     struct data_txn *txn;
     uint64_t first_generation; /* the last one before the intent */
     struct buf *records;       /* the change stream's, which saving and deleting must not add to */
+    bool opened;               /* the shard's keys are a copy, and so all its own */
 };
 
 static void malformed(struct install *in)
@@ -65,6 +67,9 @@ static void set_settings(struct install *in, struct slice value)
         malformed(in);
         return;
     }
+    data_split_discard_copy(in->txn);
+    if (s.shard_bits > state->shard_bits && state->keys > 0 && !in->opened)
+        data_split_begin_trim(in->txn);
     state->config = s.config;
     state->seed = s.seed;
     state->shard_bits = s.shard_bits;
@@ -72,6 +77,80 @@ static void set_settings(struct install *in, struct slice value)
     state->announced_bits = max_u64(state->announced_bits, s.announced_bits);
     state->attempt = max_u64(state->attempt, s.attempt);
     data_txn_save_state(in->txn);
+}
+
+static void set_goal(struct install *in, struct slice value)
+{
+    struct data_state *state = &in->txn->state;
+    struct data_split split = data_split_load(in->txn);
+    struct data_split_goal *goal = &split.goal;
+
+    if (!shard_take_numbers(&value, goal, sizeof *goal) || goal->bits > state->announced_bits ||
+        goal->ordered > 1 || goal->failure >= DATA_SPLIT_FAILURES) {
+        malformed(in);
+        return;
+    }
+    state->splitting &= ~(uint64_t)DATA_SPLIT_HAS_GOAL;
+    state->splitting |= goal->bits != 0 ? DATA_SPLIT_HAS_GOAL : 0;
+    data_split_save(in->txn, &split);
+}
+
+/* The revisions go on from the old shard's, in its era, so that every WATCH holds. */
+static void open_copy(struct install *in, struct slice value)
+{
+    struct data_state *state = &in->txn->state;
+    struct data_split split = data_split_load(in->txn);
+    struct shard_opening o;
+
+    if (!shard_take_numbers(&value, &o, sizeof o) || !(state->splitting & DATA_SPLIT_COPIES) ||
+        o.revision >> DATA_COUNTER_BITS >= DATA_ERAS || o.revision <= state->epoch ||
+        o.flushed_revision > o.revision || o.generation > INT64_MAX || o.time_ms > INT64_MAX) {
+        malformed(in);
+        return;
+    }
+    in->opened = true;
+    state->splitting &= ~(uint64_t)DATA_SPLIT_COPIES;
+    state->epoch++;
+    state->keys = split.copy.keys;
+    state->expiring = split.copy.expiring;
+    state->seed = o.seed;
+    state->revision = state->changes_floor = o.revision;
+    state->flushed_revision = o.flushed_revision;
+    state->restore_eras = o.revision >> DATA_COUNTER_BITS;
+    state->generation = max_u64(state->generation, o.generation);
+    state->time_ms = max_u64(state->time_ms, o.time_ms);
+    data_count_restart(state);
+    split.copy = (struct data_split_copy){0};
+    split.founding_eras = o.founding_eras;
+    data_split_save(in->txn, &split);
+}
+
+static void note_move(struct install *in, struct slice value)
+{
+    struct data_txn *txn = in->txn;
+    struct data_state *state = &txn->state;
+    struct data_split split = data_split_load(txn);
+    struct shard_move m;
+
+    if (!shard_take_numbers(&value, &m, sizeof m) || m.shard >= LIMIT_SHARDS ||
+        m.revision > INT64_MAX) {
+        malformed(in);
+        return;
+    }
+    if (state->splitting & DATA_SPLIT_TRIMS) {
+        state->foreign_keys += min_u64(m.keys, data_state_keys(state));
+        state->foreign_expiring += min_u64(m.expiring, data_state_expiring(state));
+    }
+    txn->changes.out = in->records;
+    data_change_begin_named(txn, (struct hash128){0}, slice_str(""), DATA_OP_SPLIT);
+    data_change_add_integer(txn, (int64_t)m.shard);
+    data_change_add_integer(txn, (int64_t)m.revision);
+    txn->changes.out = NULL;
+    if (m.shard == 1 && in->records != NULL)
+        split.first_revision = state->revision;
+    data_split_save(txn, &split);
+    /* This shard cannot report the changes of the keys that have moved. */
+    data_key_track(txn, DATA_FLUSHED, slice_str(""));
 }
 
 static void put_element(struct install *in, struct slice rest, const struct data_effect *change)
@@ -145,6 +224,12 @@ static void install_change(struct install *in, const struct data_effect *change)
         flush(in, rest.len > 0, value);
     } else if (kind == SHARD_CHANGE_SETTINGS) {
         set_settings(in, value);
+    } else if (kind == SHARD_CHANGE_GOAL) {
+        set_goal(in, value);
+    } else if (kind == SHARD_CHANGE_OPEN) {
+        open_copy(in, value);
+    } else if (kind == SHARD_CHANGE_MOVED) {
+        note_move(in, value);
     } else if (kind == SHARD_CHANGE_SCRIPT && rest.len > 0 &&
                (rest.data[0] == DATA_SPACE_SCRIPTS ||
                 (rest.data[0] == DATA_SPACE_SCRIPT_EPOCH && value.len == 8))) {
@@ -169,7 +254,7 @@ static void install_change(struct install *in, const struct data_effect *change)
 
 void shard_install(struct data_txn *txn, struct slice intent)
 {
-    struct install in = {txn, txn->state.generation, txn->changes.out};
+    struct install in = {txn, txn->state.generation, txn->changes.out, false};
     struct data_effect change;
 
     /* The transaction holds the locks, and has seen its keys before they expired. */

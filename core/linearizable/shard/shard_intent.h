@@ -13,6 +13,9 @@
  *   HEAD       enum shard_head_flags(1)  a head row, with a reference as its generation
  *   DELETE                               the key's name
  *   RECORDS                              tokens of the change stream
+ *   GOAL                                 the varints of struct data_split_goal
+ *   OPEN                                 those of struct shard_opening; SETTINGS follow
+ *   MOVED                                those of struct shard_move; after SETTINGS
  *
  * A reference is twice a generation that the shard has, or 2n - 1 for the nth that the intent creates.
  *
@@ -38,7 +41,10 @@ enum shard_change {
     SHARD_CHANGE_DISCARD,
     SHARD_CHANGE_HEAD,
     SHARD_CHANGE_DELETE,
-    SHARD_CHANGE_RECORDS
+    SHARD_CHANGE_RECORDS,
+    SHARD_CHANGE_GOAL,
+    SHARD_CHANGE_OPEN,
+    SHARD_CHANGE_MOVED
 };
 
 enum shard_head_flags {
@@ -46,12 +52,28 @@ enum shard_head_flags {
     SHARD_HEAD_LISTED = 2   /* it is a stream with garbage */
 };
 
-enum shard_table { SHARD_TABLE_LOCKS = 1, SHARD_TABLE_INTENT, SHARD_TABLE_COMMIT };
+enum shard_table {
+    SHARD_TABLE_LOCKS = 1,
+    SHARD_TABLE_INTENT,
+    SHARD_TABLE_COMMIT,
+    SHARD_TABLE_SPLIT /* data_split.h */
+};
 
 /* Only numbers, as in struct data_state. announced_bits and attempt only rise. */
 struct shard_settings {
     struct data_config config;
     uint64_t seed, shard_bits, ordered, announced_bits, attempt;
+};
+
+/* A new shard takes its copy as its keys, and goes on from these numbers of the old shard. */
+struct shard_opening {
+    uint64_t seed, revision, flushed_revision, generation, time_ms;
+    uint64_t founding_eras;
+};
+
+/* The old shard has lost so many keys to a new one, which begins after `revision`. */
+struct shard_move {
+    uint64_t shard, revision, keys, expiring;
 };
 
 struct shard_prepared {

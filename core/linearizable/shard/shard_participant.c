@@ -2,11 +2,10 @@
  * again. So it only takes locks, and shard_participant_end() releases them or changes their owner's state. */
 #include "core/linearizable/data/data_key.h"
 #include "core/linearizable/data/data_script.h"
-#include "core/linearizable/data/data_shard.h"
 #include "core/linearizable/data/data_wait.h"
 #include "core/linearizable/shard/shard_intent.h"
 #include "core/linearizable/shard/shard_locks.h"
-#include "core/linearizable/shard/shard_txn.h"
+#include "core/linearizable/shard/shard_split.h"
 
 #define SILENT_ELECTIONS 3
 #define CHUNK_KEYS       240 /* locked keys in one row */
@@ -89,6 +88,14 @@ static bool add_heads(const struct call *c)
     return tracked;
 }
 
+static bool has_leased_keys(struct data_txn *txn)
+{
+    struct data_row_key key;
+    struct slice prefix = data_row_table(&key, txn->state.epoch, DATA_TABLE_ATTACHED);
+
+    return txn->state.leases > 0 && data_txn_seek(txn, prefix, prefix, &(struct data_row){0});
+}
+
 static void lock(const struct call *c)
 {
     struct data_txn *txn = c->txn;
@@ -104,32 +111,39 @@ static void lock(const struct call *c)
         data_script_fail(txn, rc, DATA_IN_DOUBT);
     else if (rc != 0)
         data_txn_fail(txn, rc);
-    else if (!(flags & SHARD_CREATES) && state->shard_bits != c->step.bits &&
-             !GROUP_BUG(SHARD_OLD_MAP_ACCEPTED))
-        data_script_fail(txn, -ERR_UNAVAILABLE,
-                         state->shard_bits < c->step.bits ? DATA_NOT_OPEN : DATA_RESHARDED);
+    else if (!(flags & SHARD_CREATES) && state->shard_bits < c->step.bits)
+        data_script_fail(txn, -ERR_UNAVAILABLE, DATA_NOT_OPEN);
+    if (!(flags & SHARD_CREATES) && state->shard_bits > c->step.bits &&
+        !GROUP_BUG(SHARD_OLD_MAP_ACCEPTED)) {
+        answer(c, SHARD_MOVED);
+        return;
+    }
     answer(c, SHARD_DONE);
     txn->reads = !(flags & SHARD_EXCLUSIVE);
     txn->inspects = txn->no_touch = flags & SHARD_NO_TOUCH;
     bool tracked = add_heads(c);
-    const struct shard_grant grant = {.ticket = c->b->owner->ticket,
-                                      .time_ms = state->time_ms,
-                                      .era = raft_era_number(c->b->lead->era),
-                                      .seed = state->seed,
-                                      .revision = state->revision,
-                                      .keys = state->keys,
-                                      .expiring = state->expiring,
-                                      .bytes = state->bytes,
-                                      .evicted = state->evicted,
-                                      .loading = state->loading,
-                                      .config = state->config,
-                                      .shard_bits = state->shard_bits,
-                                      .ordered = state->ordered,
-                                      .attempt = state->attempt,
-                                      .script_epoch = flags & SHARD_SCRIPTS ? script_epoch(txn) : 0,
-                                      .full = txn->full,
-                                      .untracked = !tracked};
+    struct shard_grant grant = {.ticket = c->b->owner->ticket,
+                                .time_ms = state->time_ms,
+                                .era = raft_era_number(c->b->lead->era),
+                                .seed = state->seed,
+                                .revision = state->revision,
+                                .keys = data_state_keys(state),
+                                .expiring = data_state_expiring(state),
+                                .bytes = state->bytes,
+                                .evicted = state->evicted,
+                                .loading = state->loading,
+                                .config = state->config,
+                                .shard_bits = state->shard_bits,
+                                .ordered = state->ordered,
+                                .attempt = state->attempt,
+                                .script_epoch = flags & SHARD_SCRIPTS ? script_epoch(txn) : 0,
+                                .full = txn->full,
+                                .untracked = !tracked};
 
+    if (flags & SHARD_CREATES) {
+        grant.has_leased_keys = has_leased_keys(txn);
+        grant.goal = data_split_load(txn).goal;
+    }
     resp_raw(c->reply, bytes, (size_t)(shard_store_numbers(bytes, &grant, sizeof grant) - bytes));
     if (txn->error == 0 && c->b->cold.misses == 0)
         c->b->owner->time_ms = state->time_ms;
@@ -148,6 +162,21 @@ static bool expires(struct data_txn *txn, const struct data_row *row)
         return false;
     data_key_remove(txn, id, &head, name, DATA_KEY_EXPIRED);
     return true;
+}
+
+/* Move on from a head row to the first that is no foreign key's. Returns false at the end. */
+static bool skip_foreign(struct data_txn *txn, struct slice prefix, struct data_row *row)
+{
+    struct slice name, inline_value;
+    struct data_head head;
+    bool more = true;
+
+    while (more && txn->state.splitting & DATA_SPLIT_TRIMS &&
+           !GROUP_BUG(SPLIT_LISTS_FOREIGN_KEYS) &&
+           data_row_decode_head(row->value, &head, &name, &inline_value) == 0 &&
+           data_split_is_foreign(txn, name))
+        more = data_txn_next(txn, prefix, row);
+    return more;
 }
 
 /* A key that has expired is sent with an empty value, so that a page of such keys still moves the coordinator on. */
@@ -169,7 +198,8 @@ static void fetch(const struct call *c)
     answer(c, SHARD_DONE);
     bool more = data_txn_seek(txn, prefix, data_row_add_bytes(&at, c->payload), &row);
 
-    for (uint64_t count = 0; more && count < group_min(c->step.rows, SHARD_PAGE_ROWS) &&
+    for (uint64_t count = 0; (more = more && (!has_heads || skip_foreign(txn, prefix, &row))) &&
+                             count < group_min(c->step.rows, SHARD_PAGE_ROWS) &&
                              (count < 2 || resp_len(c->reply) < SHARD_PAGE_BYTES);
          count++) {
         at.len = 0;
@@ -318,6 +348,15 @@ static void await(const struct call *c)
     answer(c, SHARD_LOST);
 }
 
+static void report_status(const struct call *c)
+{
+    const struct shard_status status = {c->txn->state.shard_bits, data_split_load(c->txn).goal};
+    uint8_t bytes[SHARD_NUMBERS_MAX(struct shard_status)];
+
+    answer(c, SHARD_DONE);
+    resp_raw(c->reply, bytes, (size_t)(shard_store_numbers(bytes, &status, sizeof status) - bytes));
+}
+
 /* Steps. */
 
 static void hear(struct shard_locks *locks, struct shard_owner *owner, struct group_peer from)
@@ -408,6 +447,12 @@ void shard_participant_execute(void *batch, struct data_txn *txn, struct slice b
         add_number(reply, b->lead->era);
         add_number(reply, raft_committed(b->replica->raft));
         add_number(reply, txn->state.time_ms);
+    } else if (c.step.op == SHARD_STATUS) {
+        report_status(&c);
+    } else if (c.step.op == SHARD_PAGE) {
+        shard_source_page(b, txn, &c.step, reply);
+    } else if (c.step.op == SHARD_LOAD) {
+        shard_source_load(b, txn, &c.step, c.payload, reply);
     } else if (c.step.op == SHARD_RESOLVE) {
         b->owner = owner != NULL && owner->state == OWNER_ACTIVE ? owner : NULL;
         resolve(&c);

@@ -13,12 +13,16 @@
  *   PREPARE   the intent (shard_intent.h)
  *   COMMIT    a bit for each prepared shard, the intent
  *   AWAIT     for each key, its id(16) and a revision(8)   the id of one that is ready
+ *   STATUS                                                 struct shard_status
+ *   PAGE                                                   struct shard_page_info, the records of a page
+ *   LOAD      those records                                struct shard_load_info
  *
- * Only COMMIT is sent as a write. Every other step may be executed twice. */
+ * Only COMMIT is sent as a write. Every other step may be executed twice, and a PAGE is then lost. */
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_REQUEST_H
 #define CLOCKWISE_CORE_SHARD_SHARD_REQUEST_H
 
 #include "core/linearizable/data/data_request.h"
+#include "core/linearizable/data/data_split.h"
 
 enum shard_op {
     SHARD_NONE,
@@ -33,13 +37,20 @@ enum shard_op {
     SHARD_FORGET,  /* delete the commit record */
     SHARD_RESOLVE, /* SHARD_DONE: it has committed. SHARD_LOST: it never will */
     SHARD_AWAIT,   /* a watcher's request; it belongs to no transaction */
+    /* A split. The `id` of PAGE and LOAD names one run of a copy, and `bits` are those after the split. */
+    SHARD_STATUS,
+    SHARD_PAGE, /* `number` counts from 0, which begins the run */
+    SHARD_LOAD, /* likewise, but a later one without records does not count */
     SHARD_OPS
 };
 
 enum shard_answer {
     SHARD_DONE = '+',
-    SHARD_WAIT = '?', /* for a lock; the ticket follows as a varint */
-    SHARD_LOST = '!'  /* the shard has no locks of this transaction any more */
+    SHARD_WAIT =
+        '?', /* for a lock; the ticket follows as a varint. PAGE: until the shard is trimmed */
+    SHARD_LOST = '!',    /* the shard has no locks of this transaction any more, or lacks the run */
+    SHARD_MOVED = '>',   /* LOCK: the database has more shards than the coordinator knows */
+    SHARD_NO_SPACE = '#' /* LOAD */
 };
 
 enum shard_step_flags {
@@ -82,8 +93,28 @@ struct shard_grant {
     struct data_config config;
     uint64_t shard_bits, ordered, attempt;
     uint64_t script_epoch;
-    uint64_t full;      /* as in struct data_txn */
-    uint64_t untracked; /* the stream of SHARD_TRACKS will not learn of changes */
+    uint64_t full;            /* as in struct data_txn */
+    uint64_t untracked;       /* the stream of SHARD_TRACKS will not learn of changes */
+    uint64_t has_leased_keys; /* with SHARD_CREATES, as is the next */
+    struct data_split_goal goal;
+};
+
+/* These three are only numbers too. */
+struct shard_status {
+    uint64_t shard_bits;
+    struct data_split_goal goal;
+};
+
+/* A shard that has split already, or is being restored, sends no page. */
+struct shard_page_info {
+    uint64_t shard_bits, loading, revision, flushed_revision, generation;
+    uint64_t complete, read_bytes; /* as in struct group_page */
+};
+
+/* A shard that is open loads nothing. */
+struct shard_load_info {
+    uint64_t shard_bits;
+    uint64_t epoch, keys, expiring; /* of its copy */
 };
 
 #define SHARD_LOCK_KEYS   1024u /* in one LOCK */

@@ -12,14 +12,15 @@
 #define SUSPECTED_RUNS 2
 #define ROAMING_RUNS   64
 
-#define CLIENT_FLAGS (GROUP_WRITE | GROUP_FREES | GROUP_SCRIPT | GROUP_TRACKED)
+#define CLIENT_FLAGS (GROUP_WRITE | GROUP_FREES | GROUP_SCRIPT | GROUP_TRACKED | GROUP_BLOCKS)
 
 /* A request that was taken back from its stream. */
 struct queued {
     struct queued *next;
     uint64_t token;
     uint32_t flags;
-    bool rerouted;
+    uint32_t shard; /* in which it was */
+    bool rerouted;  /* it needs a coordinator */
     size_t len;
     uint8_t bytes[];
 };
@@ -34,6 +35,7 @@ struct shard_pipeline {
     uint32_t shard;                     /* of the last one that was sent, or ACROSS */
     bool stays;                         /* all later ones must go to that shard */
     bool may_return;                    /* one may be rerouted */
+    bool adopted;                       /* its connection does not know it */
     struct queued *queue, **taken_back; /* the second is where the next one is inserted */
     uint32_t returned; /* at the front of the queue: taken back since the last was sent */
 
@@ -66,18 +68,19 @@ static void release_if_idle(struct shard_set *all, struct shard_pipeline *p)
 {
     if (!is_idle(p))
         return;
+    all->adopted[p->database] -= p->adopted;
+    p->adopted = false;
     p->name += (uint64_t)1 << 32;
     p->next = all->free_pipelines;
     all->free_pipelines = p;
 }
 
-/* The connection's pipeline, or an idle one. NULL without memory. */
-static struct shard_pipeline *pipeline_of(struct shard_set *all, const struct group_order *order)
+/* The pipeline with this name, or an idle one. NULL without memory. */
+static struct shard_pipeline *pipeline_of(struct shard_set *all, uint64_t name)
 {
-    struct shard_pipeline *p =
-        order->pipeline != 0 ? pipeline_at(all, (uint32_t)order->pipeline) : NULL;
+    struct shard_pipeline *p = name != 0 ? pipeline_at(all, (uint32_t)name) : NULL;
 
-    if (p != NULL && p->name == order->pipeline)
+    if (p != NULL && p->name == name)
         return p;
     if ((p = all->free_pipelines) != NULL) {
         all->free_pipelines = p->next;
@@ -124,10 +127,11 @@ static struct shard_roamer *roamer_of(struct shard_set *all, uint32_t hash)
     return &all->roamers[hash / 2 % SHARD_ROAMERS];
 }
 
-static int find_target(struct shard_set *all, uint32_t database, uint32_t flags,
+/* A request without keys goes to `group`. */
+static int find_target(struct shard_set *all, struct group_id group, uint32_t flags,
                        struct slice request, bool rerouted, struct target *to)
 {
-    to->bits = all->set->open_bits[database];
+    to->bits = all->set->open_bits[group_database(group)];
     to->shard = NO_SHARD;
     to->script_hash = 0;
     int rc = shard_keys_visit(request, flags, add_key, to, &to->reach);
@@ -146,8 +150,18 @@ static int find_target(struct shard_set *all, uint32_t database, uint32_t flags,
     if (rerouted || to->script_hash != 0)
         to->shard = ACROSS;
     else if (to->shard == NO_SHARD)
-        to->shard = 0;
+        to->shard = group_shard(group) & ((1u << to->bits) - 1);
     return rc;
+}
+
+bool shard_route_has_moved(struct group_set *s, struct group_id group, uint32_t flags,
+                           struct slice request)
+{
+    struct shard_set *all = shard_set_of(s);
+    struct target to;
+
+    return all == NULL || find_target(all, group, flags, request, false, &to) != 0 ||
+           to.shard != group_shard(group);
 }
 
 /* Sending. */
@@ -160,6 +174,13 @@ static void end_across(struct shard_txn *t, int status, struct slice reply)
     uint64_t token = p->token;
 
     ASSERT(p->sent == 1 && p->shard == ACROSS);
+    if (status == -ERR_REROUTE) {
+        if (!shard_route_take_back(all->set, (uint32_t)p->name, 0, token,
+                                   (struct group_item){(uint8_t)t->flags, buf_slice(&t->request)},
+                                   true))
+            all->set->host.reply(all->set->host.context, token, -ERR_NOMEM, reply);
+        return;
+    }
     if (p->script_hash != 0 && roamer->hash == p->script_hash && roamer->runs > 0)
         roamer->runs = shard_txn_roams(t) ? ROAMING_RUNS : roamer->runs - 1;
     shard_route_on_reply(all->set, (uint32_t)p->name);
@@ -210,17 +231,25 @@ static int send(struct shard_set *all, struct shard_pipeline *p, const struct ta
     if (rc == 0 && flags & GROUP_BLOCKS) {
         blocked->group = group;
         blocked->waiter = order->waiter;
+        group_blocked_client_set_pipeline(&s->forwarders[group.number], order->waiter, p->name);
         *order = (struct group_order){0}; /* another connection may get it before the answer */
     } else if (rc == 0) {
         if (order != NULL)
             group_forwarder_mark_last(&s->forwarders[group.number], (uint32_t)p->name);
         p->may_return = (p->sent > 0 && p->may_return) || to->reach.unforeseen;
-        p->stays = p->may_return || s->view->shards[p->database].ordered;
+        p->stays = p->may_return || s->ordered[p->database];
         p->shard = to->shard;
         p->bits = to->bits;
         p->sent++;
     }
     return rc;
+}
+
+/* The database has got its shards since the connection's last request, which may be in an adopted pipeline. */
+static bool may_be_adopted(const struct group_set *s, const struct group_order *order)
+{
+    return order->last != 0 && s->shards != NULL &&
+           s->shards->adopted[group_database(order->group)] > 0;
 }
 
 static int route(struct group_set *s, uint32_t database, uint32_t shard, struct group_order *order,
@@ -229,12 +258,13 @@ static int route(struct group_set *s, uint32_t database, uint32_t shard, struct 
     ASSERT(database < LIMIT_DATABASES);
     if (s->open_bits[database] == 0)
         return group_set_submit(s, group_of(database), order, token, flags, request);
-    /* The database has got its shards since the connection's last request. */
     if (order->last != 0 &&
         !group_forwarder_is_answered(&s->forwarders[order->group.number], order->last))
         return -ERR_AGAIN;
+    if (may_be_adopted(s, order))
+        return -ERR_BUSY;
     struct shard_set *all = shard_set_of(s);
-    struct shard_pipeline *p = all != NULL ? pipeline_of(all, order) : NULL;
+    struct shard_pipeline *p = all != NULL ? pipeline_of(all, order->pipeline) : NULL;
     struct target to = {.bits = s->open_bits[database], .shard = shard};
 
     if (p == NULL)
@@ -243,7 +273,11 @@ static int route(struct group_set *s, uint32_t database, uint32_t shard, struct 
         return -ERR_AGAIN;
     *order = (struct group_order){.group = group_of(database), .pipeline = p->name};
     p->database = database;
-    int rc = shard == NO_SHARD ? find_target(all, database, flags, request, false, &to) : 0;
+    /* The host has chosen the shard by its view. */
+    int rc = shard == NO_SHARD || s->view->shards[database].bits != to.bits
+                 ? find_target(all, group_of_shard(database, shard != NO_SHARD ? shard : 0), flags,
+                               request, false, &to)
+                 : 0;
 
     rc = rc != 0 ? rc : send(all, p, &to, token, flags, request, order);
     release_if_idle(all, p);
@@ -267,7 +301,8 @@ bool shard_route_is_idle(const struct group_set *s, const struct group_order *or
 {
     if (order->pipeline != 0)
         return pipeline_at(s->shards, (uint32_t)order->pipeline)->name != order->pipeline;
-    return group_forwarder_is_answered(&s->forwarders[order->group.number], order->last);
+    return group_forwarder_is_answered(&s->forwarders[order->group.number], order->last) &&
+           !may_be_adopted(s, order);
 }
 
 void shard_route_on_reply(struct group_set *s, uint32_t pipeline)
@@ -281,65 +316,155 @@ void shard_route_on_reply(struct group_set *s, uint32_t pipeline)
     release_if_idle(s->shards, p);
 }
 
+/* A split. */
+
+bool shard_route_is_outdated(const struct group_set *s, uint32_t pipeline)
+{
+    const struct shard_pipeline *p = pipeline_at(s->shards, pipeline);
+
+    return p->bits != s->open_bits[p->database];
+}
+
+uint64_t shard_route_adopt(struct group_set *s, uint32_t database, uint32_t pipeline, bool counts)
+{
+    struct shard_set *all = shard_set_of(s);
+    struct shard_pipeline *p = all == NULL     ? NULL
+                               : pipeline != 0 ? pipeline_at(all, pipeline)
+                                               : pipeline_of(all, 0);
+
+    ASSERT(counts || pipeline != 0);
+    if (p == NULL)
+        return 0;
+    if (pipeline == 0) {
+        p->database = database;
+        p->bits = p->shard = 0;
+        p->adopted = true;
+        all->adopted[database]++;
+    }
+    p->sent += counts;
+    return p->name;
+}
+
+/* Insert a copy of a request into the queue at *link. False without memory. */
+static bool enqueue(struct shard_set *all, struct shard_pipeline *p, struct queued **link,
+                    struct queued fields, struct slice request)
+{
+    struct queued *q = malloc(sizeof *q + request.len);
+
+    if (q == NULL)
+        return false;
+    if (p->queue == NULL) {
+        p->next = all->first_with_queue;
+        all->first_with_queue = p;
+    }
+    *q = fields;
+    q->next = *link;
+    q->flags &= CLIENT_FLAGS;
+    q->len = request.len;
+    memcpy(q->bytes, request.data, request.len);
+    *link = q;
+    all->queued++;
+    all->set->due_ms = 0;
+    return true;
+}
+
+bool shard_route_move_waiter(struct group_set *s, struct group_id group, uint64_t pipeline,
+                             uint64_t token, struct group_item request)
+{
+    struct shard_set *all = shard_set_of(s);
+    struct shard_pipeline *p = all != NULL ? pipeline_of(all, pipeline) : NULL;
+
+    ASSERT(request.tag & GROUP_BLOCKS);
+    if (p == NULL)
+        return false;
+    struct queued **last = &p->queue;
+
+    while (*last != NULL)
+        last = &(*last)->next;
+    p->database = group_database(group);
+    bool added =
+        enqueue(all, p, last,
+                (struct queued){.token = token, .flags = request.tag, .shard = group_shard(group)},
+                request.bytes);
+
+    release_if_idle(all, p);
+    return added;
+}
+
 /* Requests that were taken back. They go before those that were left in the queue when these were sent. Several shards
  * may return some, because any long request is rerouted if it meets a lock. A script is in the last shard, and must stay
  * behind those of the others. */
 
 bool shard_route_take_back(struct group_set *s, uint32_t pipeline, uint32_t shard, uint64_t token,
-                           struct group_item request, bool rerouted)
+                           struct group_item request, bool first)
 {
     struct shard_set *all = s->shards;
     struct shard_pipeline *p = pipeline_at(all, pipeline);
-    struct queued *q = malloc(sizeof *q + request.bytes.len);
+    const struct queued fields = {.token = token,
+                                  .flags = request.tag,
+                                  .shard = shard,
+                                  .rerouted = first && !shard_route_is_outdated(s, pipeline)};
 
-    if (rerouted)
+    if (first)
         p->taken_back = &p->queue;
-    for (uint32_t i = 0; rerouted && shard == p->shard && i < p->returned; i++)
+    for (uint32_t i = 0; first && shard == p->shard && i < p->returned; i++)
         p->taken_back = &(*p->taken_back)->next;
-    ASSERT(p->taken_back != NULL); /* the first that comes back is rerouted */
-    if (q != NULL) {
-        if (p->queue == NULL) {
-            p->next = all->first_with_queue;
-            all->first_with_queue = p;
-        }
-        *q = (struct queued){*p->taken_back, token, request.tag & CLIENT_FLAGS, rerouted,
-                             request.bytes.len};
-        memcpy(q->bytes, request.bytes.data, request.bytes.len);
-        *p->taken_back = q;
-        p->taken_back = &q->next;
+    ASSERT(p->taken_back != NULL && !(request.tag & GROUP_BLOCKS));
+    bool added = enqueue(all, p, p->taken_back, fields, request.bytes);
+
+    if (added) {
+        p->taken_back = &(*p->taken_back)->next;
         p->returned++;
-        all->queued++;
     }
     shard_route_on_reply(s, pipeline);
-    return q != NULL;
+    return added;
 }
 
-/* Without memory a request stays in the queue, as it does without room in its stream. */
-static void send_queue(struct shard_set *all, struct shard_pipeline *p)
+/* Without memory a request stays in the queue, as it does without room in its stream. Returns true, with *token and *moved
+ * set, if the last that it has sent is a blocking command. */
+static bool send_queue(struct shard_set *all, struct shard_pipeline *p, uint64_t *token,
+                       struct group_order *moved)
 {
+    bool blocks = false;
+
     for (struct queued *q; (q = p->queue) != NULL && !(q->rerouted && p->sent > 0); free(q)) {
         struct slice request = slice_of(q->bytes, q->len);
         struct target to;
 
+        ASSERT(!blocks);
+        *moved = (struct group_order){.group = group_of(p->database)};
         if ((p->sent > 0 && p->shard == ACROSS) ||
-            find_target(all, p->database, q->flags, request, q->rerouted, &to) != 0 ||
-            send(all, p, &to, q->token, q->flags, request, &(struct group_order){0}) != 0)
-            return;
+            find_target(all, group_of_shard(p->database, q->shard), q->flags, request, q->rerouted,
+                        &to) != 0 ||
+            send(all, p, &to, q->token, q->flags, request, moved) != 0)
+            return false;
+        blocks = q->flags & GROUP_BLOCKS;
+        *token = q->token;
         p->queue = q->next;
         p->returned = 0;
         all->queued--;
     }
+    return blocks;
 }
 
 void shard_route_turn(struct shard_set *all)
 {
+    const struct group_set_host *host = &all->set->host;
+
     for (struct shard_pipeline **link = &all->first_with_queue, *p; (p = *link) != NULL;) {
-        send_queue(all, p);
-        ASSERT(!is_idle(p));
-        if (p->queue == NULL)
-            *link = p->next;
-        else
+        struct group_order moved;
+        uint64_t token;
+        bool blocks = send_queue(all, p, &token, &moved);
+
+        ASSERT(blocks || !is_idle(p));
+        if (p->queue != NULL) {
             link = &p->next;
+            continue;
+        }
+        *link = p->next;
+        release_if_idle(all, p);
+        if (blocks)
+            host->reply(host->context, token, GROUP_MOVED, slice_of(&moved, sizeof moved));
     }
 }
 

@@ -21,7 +21,8 @@ void shard_close(struct group_set *s)
         return;
     shard_txn_close(s->shards);
     shard_wait_close(s->shards);
-    shard_create_close(s->shards);
+    shard_order_close(s->shards);
+    shard_split_close(s->shards);
     shard_route_close(s->shards);
     shard_rows_free(&s->shards->scripts);
     buf_free(&s->shards->payload);
@@ -36,18 +37,22 @@ uint32_t shard_pending(const struct group_set *s)
 
 void shard_on_reply(struct group_set *s, uint64_t token, int status, struct slice reply)
 {
-    uint64_t serial = (token & ~SHARD_WATCH_TOKEN) >> LIMIT_SHARD_BITS;
+    uint64_t serial = (token & ~SHARD_TOKEN_KINDS) >> LIMIT_SHARD_BITS;
 
     ASSERT(s->shards != NULL);
     if (token & SHARD_WATCH_TOKEN)
         shard_wait_on_reply(s->shards, serial, token % LIMIT_SHARDS, status, reply);
+    else if (token & SHARD_ORDER_TOKEN)
+        shard_order_on_reply(s->shards, serial, status, reply);
+    else if (token & SHARD_COPY_TOKEN)
+        shard_copy_on_reply(s->shards, serial, token % LIMIT_SHARDS, status, reply);
     else if (token != SHARD_NO_TOKEN)
         shard_txn_on_reply(s->shards, serial, token % LIMIT_SHARDS, status, reply);
 }
 
 static bool needs_ticks(const struct shard_set *all)
 {
-    return all->txns.count > 0 || all->lacks_watchers || all->creations != NULL || all->queued > 0;
+    return all->txns.count > 0 || all->lacks_watchers || all->orders != NULL || all->queued > 0;
 }
 
 uint64_t shard_turn(struct group_set *s)
@@ -58,7 +63,7 @@ uint64_t shard_turn(struct group_set *s)
         all->tick_ms = s->now_ms + group_retry_ms(s);
         shard_txn_tick(all);
         shard_wait_tick(all);
-        shard_create_tick(all);
+        shard_order_tick(all);
     }
     if (all->first_cancelled != NULL)
         shard_wait_turn(all);
@@ -66,5 +71,9 @@ uint64_t shard_turn(struct group_set *s)
         shard_route_turn(all);
     if (all->ready.first != NULL)
         shard_txn_turn(all);
-    return all->ready.first != NULL ? 0 : needs_ticks(all) ? all->tick_ms : GROUP_NEVER;
+    uint64_t due_ms = all->split_count > 0 ? shard_split_turn(all) : GROUP_NEVER;
+
+    return all->ready.first != NULL ? 0
+           : needs_ticks(all)       ? group_min(all->tick_ms, due_ms)
+                                    : due_ms;
 }

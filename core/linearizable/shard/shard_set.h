@@ -32,6 +32,7 @@ struct shard_set {
     struct buf pipelines; /* of struct shard_pipeline pointers */
     struct shard_pipeline *free_pipelines, *first_with_queue;
     uint32_t queued;
+    uint32_t adopted[LIMIT_DATABASES]; /* pipelines */
     /* Scripts that have left the shard of their declared keys, by their hash. */
     struct shard_roamer {
         uint32_t hash, runs; /* so many more runs go straight to a coordinator */
@@ -45,7 +46,9 @@ struct shard_set {
     struct sleeper *first_cancelled;
     bool lacks_watchers;
 
-    struct shard_creation *creations; /* shard_create.c */
+    struct shard_order *orders;                  /* shard_order.c */
+    struct shard_split *splits[LIMIT_DATABASES]; /* shard_split.c: those that this worker drives */
+    uint32_t split_count;
 };
 
 /* NULL without memory. */
@@ -54,6 +57,9 @@ struct shard_set *shard_set_of(struct group_set *s);
 /* The token of a request of a control stream. */
 #define SHARD_NO_TOKEN    0
 #define SHARD_WATCH_TOKEN ((uint64_t)1 << 63)
+#define SHARD_ORDER_TOKEN ((uint64_t)1 << 60)
+#define SHARD_COPY_TOKEN  ((uint64_t)1 << 59)
+#define SHARD_TOKEN_KINDS (SHARD_WATCH_TOKEN | SHARD_ORDER_TOKEN | SHARD_COPY_TOKEN)
 
 static inline uint64_t shard_token(uint64_t serial, uint32_t shard)
 {
@@ -86,8 +92,17 @@ void shard_wait_tick(struct shard_set *all);
 void shard_wait_turn(struct shard_set *all);
 void shard_wait_close(struct shard_set *all);
 
-/* shard_create.c */
-void shard_create_tick(struct shard_set *all);
-void shard_create_close(struct shard_set *all);
+/* shard_order.c */
+void shard_order_on_reply(struct shard_set *all, uint64_t serial, int status, struct slice reply);
+void shard_order_tick(struct shard_set *all);
+void shard_order_close(struct shard_set *all);
+
+/* shard_split.c. The first returns when to call it again. */
+uint64_t shard_split_turn(struct shard_set *all);
+void shard_split_close(struct shard_set *all);
+
+/* shard_copy.c */
+void shard_copy_on_reply(struct shard_set *all, uint64_t serial, uint32_t shard, int status,
+                         struct slice reply);
 
 #endif

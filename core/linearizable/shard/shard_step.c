@@ -264,7 +264,8 @@ static bool is_valid(const struct shard_grant *g)
     return g->ticket != 0 && g->time_ms <= INT64_MAX &&
            (g->revision + 1) >> DATA_COUNTER_BITS < DATA_ERAS && g->keys < (uint64_t)1 << 40 &&
            g->expiring <= g->keys && g->config.policy < DATA_POLICY_COUNT &&
-           g->shard_bits <= LIMIT_SHARD_BITS && g->ordered <= 1 && g->attempt < DATA_ERAS;
+           g->shard_bits <= LIMIT_SHARD_BITS && g->ordered <= 1 && g->attempt < DATA_ERAS &&
+           g->goal.bits <= LIMIT_SHARD_BITS && g->goal.ordered <= 1;
 }
 
 static bool on_grant(struct shard_txn *t, struct shard_part *part, struct slice rest)
@@ -369,6 +370,8 @@ void shard_step_on_answer(struct shard_txn *t, struct shard_part *part, int stat
             on_page(t, slice_of("", 1));
         else
             t->lost = true;
+    } else if (reply.data[0] == SHARD_MOVED && part->op == SHARD_LOCK) {
+        fail(t, -ERR_REROUTE);
     } else if (reply.data[0] == '-') {
         fail_with_reply(t, reply);
     } else {

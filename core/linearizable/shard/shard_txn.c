@@ -313,6 +313,13 @@ int shard_txn_start_run(struct shard_txn *t, uint64_t lock_flags,
     return start(t);
 }
 
+void shard_txn_resume(struct shard_txn *t)
+{
+    ASSERT(t->run != NULL);
+    if (t->phase == SHARD_EXECUTING)
+        make_ready(t);
+}
+
 bool shard_txn_roams(const struct shard_txn *t)
 {
     const struct shard_key *first = hashmap_next(&t->keys, NULL), *key = first;
@@ -462,6 +469,8 @@ static void execute(struct shard_txn *t)
     if (rc == -ERR_INTERNAL && t->failure == 0)
         t->failure = -ERR_UNAVAILABLE;
     t->misses += t->miss == SHARD_MISSED_ROWS;
+    if (t->miss == SHARD_NOT_YET && t->failure == 0)
+        return;
     if (t->miss != SHARD_NO_MISS || t->failure != 0)
         make_ready(t);
     else

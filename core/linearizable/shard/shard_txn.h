@@ -70,7 +70,12 @@ struct shard_page {
 };
 
 /* Why a run of the request has been given up. */
-enum shard_miss { SHARD_NO_MISS, SHARD_MISSED_ROWS, SHARD_TOO_LONG };
+enum shard_miss {
+    SHARD_NO_MISS,
+    SHARD_MISSED_ROWS,
+    SHARD_TOO_LONG,
+    SHARD_NOT_YET /* `run` keeps the locks until shard_txn_resume() */
+};
 
 typedef void shard_ended_fn(struct shard_txn *t, int status, struct slice reply);
 
@@ -165,6 +170,7 @@ int shard_txn_start_request(struct shard_txn *t, uint64_t token, uint32_t flags,
                             struct slice request);
 int shard_txn_start_run(struct shard_txn *t, uint64_t lock_flags,
                         void (*run)(struct shard_txn *t, struct data_txn *txn));
+void shard_txn_resume(struct shard_txn *t);
 /* Has it used keys of several shards, or all keys? */
 bool shard_txn_roams(const struct shard_txn *t);
 /* A leader ends a transaction that is prepared, or committed, in its group. False without memory. */
@@ -208,6 +214,9 @@ void shard_writes_collect(struct data_txn *txn);
 /* Add a change to a shard's intent. Without a value it is a delete. */
 void shard_writes_add(struct data_txn *txn, struct shard_part *part, enum shard_change change,
                       struct slice rest, const struct slice *values, size_t count);
+/* The value is a struct of numbers. */
+void shard_writes_add_numbers(struct data_txn *txn, struct shard_part *part,
+                              enum shard_change change, const void *numbers, size_t size);
 void shard_writes_add_settings(struct data_txn *txn, struct shard_part *part,
                                const struct shard_settings *settings);
 

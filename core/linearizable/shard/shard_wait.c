@@ -30,7 +30,8 @@ struct sleeper {
     struct shard_set *all;
     enum sleeper_state state;
     uint64_t token;
-    uint32_t database, bits, flags;
+    uint32_t database, bits;
+    uint8_t flags;
     bool cancelled;
     struct buf request;
     struct data_wait wait; /* of the current run */
@@ -176,8 +177,15 @@ static void end(struct sleeper *w, int status, struct slice reply)
 
     stop_watching(w);
     leave_line(w);
+    if (status == -ERR_REROUTE)
+        status = w->cancelled ? GROUP_CANCELLED
+                 : shard_route_move_waiter(w->all->set, group_of(w->database), 0, token,
+                                           (struct group_item){w->flags, buf_slice(&w->request)})
+                     ? GROUP_MOVED
+                     : -ERR_NOMEM;
     destroy(w);
-    host->reply(host->context, token, status, reply);
+    if (status != GROUP_MOVED)
+        host->reply(host->context, token, status, reply);
 }
 
 static int start_run(struct sleeper *w)
@@ -188,7 +196,7 @@ static int start_run(struct sleeper *w)
     if (t == NULL)
         return -ERR_NOMEM;
     t->wait = &w->wait;
-    return shard_txn_start_request(t, w->token, w->flags, buf_slice(&w->request));
+    return shard_txn_start_request(t, w->token, w->flags & GROUP_WRITE, buf_slice(&w->request));
 }
 
 static int by_shard_and_id(const void *a, const void *b)
@@ -296,7 +304,7 @@ int shard_wait_start(struct shard_set *all, uint32_t database, struct group_orde
                           .token = token,
                           .database = database,
                           .bits = all->set->open_bits[database],
-                          .flags = flags & GROUP_WRITE,
+                          .flags = (uint8_t)flags,
                           .line.sleeper = w,
                           .armed.sleeper = w};
     hashmap_add(&all->sleepers, &w->node, ++all->serial);
@@ -336,7 +344,18 @@ void shard_wait_on_reply(struct shard_set *all, uint64_t serial, uint32_t shard,
     }
 }
 
-/* Cancelling. The host gets no reply from inside its own call. */
+/* Cancelling and moving. The host gets no reply from inside its own call. */
+
+static void end_soon(struct sleeper *w)
+{
+    stop_watching(w);
+    leave_line(w);
+    w->older = NULL;
+    w->state = SLEEPER_RUNNING;
+    w->younger = w->all->first_cancelled;
+    w->all->first_cancelled = w;
+    w->all->set->due_ms = 0;
+}
 
 void shard_wait_cancel(struct group_set *s, uint64_t waiter)
 {
@@ -346,22 +365,25 @@ void shard_wait_cancel(struct group_set *s, uint64_t waiter)
     if (w == NULL || w->cancelled)
         return;
     w->cancelled = true;
-    if (w->state == SLEEPER_RUNNING)
-        return;
-    stop_watching(w);
-    leave_line(w);
-    w->older = NULL;
-    w->state = SLEEPER_RUNNING;
-    w->younger = s->shards->first_cancelled;
-    s->shards->first_cancelled = w;
-    s->due_ms = 0;
+    if (w->state != SLEEPER_RUNNING)
+        end_soon(w);
+}
+
+/* One that runs now learns of the split from a shard. */
+void shard_wait_move_all(struct group_set *s, uint32_t database)
+{
+    for (struct sleeper *w = s->shards != NULL ? hashmap_next(&s->shards->sleepers, NULL) : NULL;
+         w != NULL; w = hashmap_next(&s->shards->sleepers, &w->node))
+        if (w->database == database && w->state != SLEEPER_RUNNING &&
+            !GROUP_BUG(SPLIT_WAITER_STAYS))
+            end_soon(w);
 }
 
 void shard_wait_turn(struct shard_set *all)
 {
     for (struct sleeper *w; (w = all->first_cancelled) != NULL;) {
         all->first_cancelled = w->younger;
-        end(w, GROUP_CANCELLED, slice_of(NULL, 0));
+        end(w, -ERR_REROUTE, slice_of(NULL, 0));
     }
 }
 

@@ -2,7 +2,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/limits.h"
-#include "core/linearizable/data/data_shard.h"
+#include "core/linearizable/data/data_split.h"
 #include "core/linearizable/stream/stream.h"
 
 #define SEARCH_BYTES (256u << 10) /* that one step reads */
@@ -26,7 +26,7 @@ static bool reclaim_key(struct data_txn *txn, struct hash128 id, uint64_t *most)
     struct buf copy = {0};
 
     if (!data_txn_get(txn, data_row_head(&row_key, txn->state.epoch, id), &value) ||
-        !data_key_decode(txn, id, value, &head, &name))
+        !data_key_decode(txn, id, value, &head, &name) || data_split_is_foreign(txn, name))
         return false;
     if (buf_append(&copy, name.data, name.len) != 0)
         data_txn_fail(txn, -ERR_NOMEM);

@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "core/linearizable/collection/collection_row.h"
+#include "core/linearizable/data/data_split.h"
 #include "core/linearizable/stream/stream.h"
 
 /* A step that may delete one row may read this many. */
@@ -40,8 +41,10 @@ static void count_heads(struct data_txn *txn, struct budget *budget)
             return;
         }
         state->count_position = id.high;
-        state->bytes += name.len + head.bytes;
-        if (head.uncounted_item == 0) {
+        bool is_own = !data_split_is_foreign(txn, name);
+
+        state->bytes += is_own ? name.len + head.bytes : 0;
+        if (head.uncounted_item == 0 || !is_own) {
             found = data_txn_next(txn, prefix, &row);
             continue;
         }
@@ -83,7 +86,8 @@ static bool count_items(struct data_txn *txn, struct hash128 id, struct budget *
     struct stream s;
 
     if (!data_txn_get(txn, data_row_head(&row_key, txn->state.epoch, id), &value) ||
-        !data_key_decode(txn, id, value, &head, &name) || head.uncounted_item == 0)
+        !data_key_decode(txn, id, value, &head, &name) || head.uncounted_item == 0 ||
+        data_split_is_foreign(txn, name))
         return false;
     uint8_t *copy = data_txn_scratch(txn, name.len);
 

@@ -107,7 +107,7 @@ static void begin(struct data_txn *txn, const int64_t n[4], struct resp_out *rep
     /* An era has room for the restore's own revisions, and for many more. */
     if (revision >= ((uint64_t)DATA_ERAS << DATA_COUNTER_BITS) - UINT32_MAX)
         refuse(txn, "ERR the revision is out of range");
-    if (state->keys > 0 && n[3] == 0)
+    if (data_state_keys(state) > 0 && n[3] == 0)
         refuse(txn, "ERR the database is not empty");
     if (txn->error != 0)
         return;
@@ -455,7 +455,7 @@ static void commit(struct data_txn *txn, struct restore *r, uint64_t keys, struc
 static void status(const struct data_txn *txn, const struct restore *r, struct resp_out *reply)
 {
     resp_array(reply, 5);
-    resp_integer(reply, (int64_t)txn->state.keys);
+    resp_integer(reply, (int64_t)data_state_keys(&txn->state));
     resp_integer(reply, (int64_t)txn->state.revision);
     resp_integer(reply, (int64_t)r->run);
     resp_integer(reply, txn->state.loading ? DATA_RESTORE_LOADING

@@ -326,7 +326,7 @@ void group_waiters_note_changes(struct group_waiters *all, struct slice changes)
 
     while (all->patterns.count > 0 && data_change_take(&changes, &token)) {
         if (token.kind == DATA_TOKEN_CHANGE &&
-            (token.op == DATA_OP_FLUSHDB ||
+            (data_change_is_for_all(token.op) ||
              !group_patterns_match(&all->patterns, token.bytes, &steps, note_pattern, all))) {
             group_waiters_recheck_patterns(all);
             return;

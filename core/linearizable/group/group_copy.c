@@ -1,0 +1,250 @@
+/* Pages of a leader's rows, and the changes between them. See group_copy.h. */
+#include "core/linearizable/group/group_copy.h"
+
+#include "base/number.h"
+#include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/data/data_restore.h"
+#include "core/linearizable/data/data_script.h"
+#include "core/linearizable/data/data_shard.h"
+#include "core/linearizable/group/group_impl.h"
+
+#define PAGE_CHANGES 32768u
+
+/* A copy fails if the keys of its changed rows exceed this. */
+#define CHANGED_BYTES ((size_t)32 << 20)
+
+#define TABLES_MOST 4
+
+static bool has_scripts(const struct group_copy *copy)
+{
+    return copy->purpose == GROUP_COPY_BACKUP && copy->shard == 0;
+}
+
+void group_copy_start(struct group_copy *copy, struct data_txn *txn,
+                      enum group_copy_purpose purpose, uint32_t shard, uint32_t bits)
+{
+    ASSERT(!txn->state.loading && shard >> bits == 0);
+    *copy = (struct group_copy){
+        .purpose = purpose, .shard = shard, .bits = bits, .epoch = txn->state.epoch};
+    data_script_prefix(txn, &copy->scripts);
+    buf_init(&copy->changed, CHANGED_BYTES);
+}
+
+void group_copy_free(struct group_copy *copy)
+{
+    buf_free(&copy->changed);
+}
+
+/* The first byte of the row's key in a record, or 0 if the copy does not hold the row. *prefix_len is what it replaces. */
+static uint8_t table_of(const struct group_copy *copy, struct slice key, size_t *prefix_len)
+{
+    if (slice_has_prefix(key, data_row_slice(&copy->scripts))) {
+        *prefix_len = copy->scripts.len;
+        return has_scripts(copy) ? DATA_RESTORE_SCRIPT : 0;
+    }
+    if (key.data[0] == DATA_SPACE_DELETION) {
+        *prefix_len = 1;
+        return copy->purpose == GROUP_COPY_SPLIT && !GROUP_BUG(SPLIT_FORGETS_DELETIONS)
+                   ? DATA_SPACE_DELETION
+                   : 0;
+    }
+    *prefix_len = DATA_TABLE_PREFIX;
+    if (key.len <= DATA_TABLE_PREFIX || key.data[0] != DATA_SPACE_EPOCH ||
+        load_be64(key.data + 1) != copy->epoch)
+        return 0;
+    uint8_t table = key.data[DATA_TABLE_PREFIX - 1];
+
+    return table == DATA_TABLE_HEAD || table == DATA_TABLE_ELEMENT || table == DATA_TABLE_GARBAGE
+               ? table
+               : 0;
+}
+
+/* Changes. */
+
+static struct slice changed_key(const struct group_copy *copy, size_t end)
+{
+    const uint8_t *length = buf_head(&copy->changed) + end - 4;
+
+    ASSERT(end > 4 && end <= buf_len(&copy->changed));
+    return slice_of(length - load_le32(length), load_le32(length));
+}
+
+void group_copy_note(struct group_copy *copy, struct slice key, size_t value_len)
+{
+    uint8_t length[4];
+
+    if (copy->overflowed || table_of(copy, key, &(size_t){0}) == 0)
+        return;
+    if (slice_compare(key, data_row_slice(&copy->cursor)) >= 0) {
+        copy->written_ahead += key.len + value_len;
+        return;
+    }
+    ASSERT(buf_len(&copy->changed) <= CHANGED_BYTES);
+    uint32_t *recent = &copy->recent[hash64(key.data, key.len) % GROUP_COPY_RECENT];
+
+    if (*recent != 0 && slice_equal(changed_key(copy, *recent), key))
+        return;
+    store_le32(length, (uint32_t)key.len);
+    copy->overflowed = buf_append(&copy->changed, key.data, key.len) != 0 ||
+                       buf_append(&copy->changed, length, sizeof length) != 0;
+    *recent = (uint32_t)buf_len(&copy->changed);
+    if (copy->overflowed)
+        buf_free(&copy->changed);
+}
+
+const char *group_copy_obstacle(const struct group_copy *copy, struct data_txn *txn)
+{
+    struct data_row_key scripts;
+
+    if (copy->overflowed)
+        return "TRYAGAIN clients write faster than the backup reads";
+    if ((copy->epoch != txn->state.epoch && !GROUP_BUG(SPLIT_MISSES_FLUSH)) ||
+        (copy->purpose == GROUP_COPY_BACKUP &&
+         !slice_equal(data_script_prefix(txn, &scripts), data_row_slice(&copy->scripts))))
+        return "TRYAGAIN the database or its scripts were flushed during the backup";
+    return NULL;
+}
+
+/* Records. */
+
+struct record {
+    struct data_row_key key;
+    struct slice parts[3];
+    size_t count;
+    uint8_t fields[DATA_HEAD_MAX];
+};
+
+/* Returns false if the head needs no record. A backup has no counts of bytes. It has no leases either, so a key with one is
+ * saved as expired. */
+static bool convert_head(const struct group_copy *copy, struct record *r)
+{
+    struct data_head head;
+
+    if (data_row_decode_head(r->parts[0], &head, &r->parts[1], &r->parts[2]) != 0)
+        return true;
+    if (data_shard_of_key(r->parts[1], copy->bits) != copy->shard) {
+        data_row_space(&r->key, DATA_TABLE_GARBAGE);
+        data_row_add_number(&r->key, head.generation, 8);
+        r->count = 0;
+        return head.generation != 0 && !GROUP_BUG(SPLIT_KEEPS_FOREIGN_ELEMENTS);
+    }
+    if (copy->purpose == GROUP_COPY_SPLIT || (head.lease == 0 && !data_head_has_items(&head)))
+        return true;
+    if (head.lease != 0)
+        head.expiry_ms = 1;
+    head.lease = 0;
+    data_head_forget_bytes(&head);
+    r->parts[0] = slice_of(r->fields, data_row_encode_head(&head, r->parts[1].len, r->fields));
+    r->count = 3;
+    return true;
+}
+
+/* Without a value the record is a delete. That of a garbage row is left out: it could remove the row that stands for a
+ * foreign head, and a garbage row without elements does no harm. */
+static void add_record(const struct group_copy *copy, struct data_txn *txn, struct slice row_key,
+                       const struct slice *value, struct group_page *page)
+{
+    size_t prefix_len;
+    uint8_t table = table_of(copy, row_key, &prefix_len);
+    struct data_effect added;
+    struct record r;
+
+    ASSERT(row_key.len >= prefix_len);
+    if (table == 0 || (table == DATA_TABLE_GARBAGE && value == NULL && copy->bits > 0))
+        return;
+    data_row_space(&r.key, table);
+    data_row_add_bytes(&r.key, slice_of(row_key.data + prefix_len, row_key.len - prefix_len));
+    r.parts[0] = value != NULL ? *value : slice_of(NULL, 0);
+    r.count = value != NULL;
+    if (value != NULL && table == DATA_TABLE_HEAD && !convert_head(copy, &r))
+        return;
+    if (value != NULL && table == DATA_TABLE_ELEMENT && copy->purpose == GROUP_COPY_BACKUP)
+        r.count = data_restore_convert_element(row_key, r.parts, r.fields);
+    if (data_effects_add(&page->records, value != NULL ? DATA_EFFECT_PUT : DATA_EFFECT_DELETE,
+                         data_row_slice(&r.key), r.parts, r.count, &added) != 0)
+        data_txn_fail(txn, -ERR_NOMEM);
+}
+
+/* Add the changed rows from the top of the stack on. Returns the bytes of the stack that are left. */
+static size_t add_changes(const struct group_copy *copy, struct data_txn *txn, uint32_t rows,
+                          size_t most, struct group_page *page)
+{
+    size_t end = buf_len(&copy->changed);
+
+    ASSERT(!copy->overflowed && buf_len(&page->records) == 0);
+    for (; rows > 0 && end > 0 && buf_len(&page->records) < most && txn->error == 0; rows--) {
+        struct slice key = changed_key(copy, end), value;
+
+        add_record(copy, txn, key, data_txn_get(txn, key, &value) ? &value : NULL, page);
+        end -= key.len + 4;
+    }
+    page->changes = buf_len(&page->records);
+    return end;
+}
+
+/* Add the rows with this prefix that the cursor has not passed. Returns false if the page is full first. */
+static bool add_rows(struct group_copy *copy, struct data_txn *txn, struct slice prefix,
+                     size_t most, struct group_page *page)
+{
+    struct slice from = data_row_slice(&copy->cursor);
+    struct data_row row;
+
+    ASSERT(prefix.len > 0 && most <= GROUP_COPY_PAGE_MOST);
+    for (bool found =
+             data_txn_seek(txn, prefix, slice_compare(from, prefix) > 0 ? from : prefix, &row);
+         found; found = data_txn_next(txn, prefix, &row)) {
+        if (page->changes + page->read >= most) {
+            copy->cursor.len = 0;
+            data_row_add_bytes(&copy->cursor, row.key);
+            return false;
+        }
+        page->read += row.key.len + row.value.len;
+        add_record(copy, txn, row.key, &row.value, page);
+    }
+    return true;
+}
+
+/* The prefixes of the copy's rows, in their order. Returns their number. */
+static size_t list_tables(const struct group_copy *copy, struct data_row_key tables[TABLES_MOST])
+{
+    size_t count = 0;
+
+    if (copy->purpose == GROUP_COPY_SPLIT)
+        data_row_space(&tables[count++], DATA_SPACE_DELETION);
+    data_row_table(&tables[count++], copy->epoch, DATA_TABLE_HEAD);
+    data_row_table(&tables[count++], copy->epoch, DATA_TABLE_ELEMENT);
+    data_row_table(&tables[count++], copy->epoch, DATA_TABLE_GARBAGE);
+    if (has_scripts(copy))
+        tables[count++] = copy->scripts;
+    return count;
+}
+
+static bool is_at_end(const struct group_copy *copy)
+{
+    return copy->cursor.len > 0 && copy->cursor.bytes[0] == DATA_ROW_HOST;
+}
+
+void group_copy_page(struct group_copy *copy, struct data_txn *txn, size_t bytes,
+                     struct group_page *page)
+{
+    struct data_row_key tables[TABLES_MOST];
+
+    memset(copy->recent, 0, sizeof copy->recent);
+    buf_truncate(&copy->changed, add_changes(copy, txn, PAGE_CHANGES, GROUP_COPY_PAGE_MOST, page));
+    if (buf_len(&copy->changed) > 0)
+        return;
+    size_t most = group_min(page->changes + bytes + copy->written_ahead, GROUP_COPY_PAGE_MOST);
+
+    copy->written_ahead = 0;
+    for (size_t i = 0, count = is_at_end(copy) ? 0 : list_tables(copy, tables); i < count; i++)
+        if (!add_rows(copy, txn, data_row_slice(&tables[i]), most, page))
+            return;
+    data_row_space(&copy->cursor, DATA_ROW_HOST);
+    page->complete = true;
+}
+
+void group_copy_peek(const struct group_copy *copy, struct data_txn *txn, size_t most,
+                     struct group_page *page)
+{
+    page->complete = is_at_end(copy) && add_changes(copy, txn, UINT32_MAX, most, page) == 0;
+}

@@ -1,0 +1,230 @@
+/* The rows of a split: a new shard loads its copy, and an old one deletes the keys that have moved. See
+ * core/linearizable/data/data_split.h. */
+#include "core/linearizable/data/data_split.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/number.h"
+#include "core/linearizable/data/data_count.h"
+#include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/data/data_key.h"
+#include "core/linearizable/shard/shard_intent.h"
+#include "core/planted.h"
+
+#define TRIM_BYTES (256u << 10) /* that one step reads */
+
+#define DELETION_KEY_BYTES   3
+#define GENERATION_KEY_BYTES 9
+
+struct slice data_split_row(struct data_row_key *key)
+{
+    return shard_intent_table(key, SHARD_TABLE_SPLIT);
+}
+
+bool data_split_decode(struct slice value, struct data_split *split)
+{
+    return shard_take_numbers(&value, split, sizeof *split) && value.len == 0 &&
+           split->goal.bits <= LIMIT_SHARD_BITS && split->goal.ordered <= 1 &&
+           split->goal.failure < DATA_SPLIT_FAILURES && split->copy.expiring <= split->copy.keys;
+}
+
+struct data_split data_split_load(struct data_txn *txn)
+{
+    struct data_split split;
+    struct data_row_key key;
+    struct slice value;
+
+    if (!data_txn_get(txn, data_split_row(&key), &value))
+        return (struct data_split){0};
+    if (data_split_decode(value, &split))
+        return split;
+    data_txn_fail(txn, -ERR_CORRUPT);
+    return (struct data_split){0};
+}
+
+void data_split_save(struct data_txn *txn, const struct data_split *split)
+{
+    uint8_t bytes[SHARD_NUMBERS_MAX(struct data_split)];
+    uint8_t *end = shard_store_numbers(bytes, split, sizeof *split);
+    struct data_row_key key;
+
+    data_txn_put(txn, data_split_row(&key), &(struct slice){bytes, (size_t)(end - bytes)}, 1);
+}
+
+/* The copy. */
+
+static uint64_t staged_epoch(const struct data_txn *txn)
+{
+    return txn->state.epoch + 1;
+}
+
+void data_split_discard_copy(struct data_txn *txn)
+{
+    struct data_state *state = &txn->state;
+
+    if (!(state->splitting & DATA_SPLIT_COPIES))
+        return;
+    ASSERT(state->keys == 0);
+    state->splitting &= ~(uint64_t)DATA_SPLIT_COPIES;
+    if (!COORD_BUG(GROUP_SPLIT_KEEPS_OLD_COPY))
+        state->epoch += 2;
+    state->revision = max_u64(state->revision, state->epoch);
+    data_txn_save_state(txn);
+}
+
+void data_split_begin_copy(struct data_txn *txn)
+{
+    ASSERT(txn->state.shard_bits == 0 && txn->state.keys == 0 && !txn->state.loading);
+    data_split_discard_copy(txn);
+    txn->state.splitting |= DATA_SPLIT_COPIES;
+}
+
+static void remove_head(struct data_txn *txn, struct data_split_copy *copy, struct hash128 id,
+                        bool deletes)
+{
+    struct slice value, name, inline_value;
+    struct data_row_key key;
+    struct data_head head;
+
+    if (!data_txn_get(txn, data_row_head(&key, staged_epoch(txn), id), &value))
+        return;
+    if (data_row_decode_head(value, &head, &name, &inline_value) != 0 || copy->keys == 0) {
+        data_txn_fail(txn, -ERR_CORRUPT);
+        return;
+    }
+    if (deletes)
+        data_txn_delete(txn, data_row_slice(&key));
+    if (head.expiry_ms != 0)
+        data_txn_delete(txn, data_row_expiry(&key, staged_epoch(txn), head.expiry_ms, id));
+    copy->keys--;
+    copy->expiring -= head.expiry_ms != 0;
+}
+
+/* RENAME can bring a value whose elements an earlier page has marked as garbage. A key with a lease fails the split later. */
+static bool put_head(struct data_txn *txn, struct data_split_copy *copy, struct hash128 id,
+                     struct slice value)
+{
+    struct slice name, inline_value, garbage;
+    struct data_row_key key;
+    struct data_head head;
+
+    if (data_row_decode_head(value, &head, &name, &inline_value) != 0)
+        return false;
+    data_txn_put(txn, data_row_head(&key, staged_epoch(txn), id), &value, 1);
+    if (head.expiry_ms != 0)
+        data_txn_put(txn, data_row_expiry(&key, staged_epoch(txn), head.expiry_ms, id), NULL, 0);
+    if (head.generation != 0 && !COORD_BUG(GROUP_SPLIT_RENAMED_STAYS_GARBAGE) &&
+        data_txn_get(txn, data_row_garbage(&key, staged_epoch(txn), head.generation), &garbage))
+        data_txn_delete(txn, data_row_slice(&key));
+    copy->keys++;
+    copy->expiring += head.expiry_ms != 0;
+    return true;
+}
+
+/* The row key of a record that is no head. False if it belongs to no table of a copy. */
+static bool staged_key(const struct data_txn *txn, struct slice from, struct data_row_key *key)
+{
+    uint8_t table = from.data[0];
+
+    if (table == DATA_SPACE_DELETION && from.len == DELETION_KEY_BYTES)
+        data_row_space(key, DATA_SPACE_DELETION);
+    else if ((table == DATA_TABLE_GARBAGE && from.len == GENERATION_KEY_BYTES) ||
+             (table == DATA_TABLE_ELEMENT && from.len >= GENERATION_KEY_BYTES &&
+              from.len - 1 <= DATA_ROW_KEY_MAX - DATA_TABLE_PREFIX))
+        data_row_table(key, staged_epoch(txn), table);
+    else
+        return false;
+    data_row_add_bytes(key, slice_of(from.data + 1, from.len - 1));
+    return true;
+}
+
+static bool add_record(struct data_txn *txn, struct data_split_copy *copy,
+                       const struct data_effect *record)
+{
+    bool deletes = record->kind == DATA_EFFECT_DELETE;
+    struct slice from = record->row.key;
+    struct data_row_key key;
+
+    if (from.len == 1 + sizeof(struct hash128) && from.data[0] == DATA_TABLE_HEAD) {
+        struct hash128 id = {load_be64(from.data + 1), load_be64(from.data + 9)};
+
+        remove_head(txn, copy, id, deletes);
+        return deletes || put_head(txn, copy, id, record->row.value);
+    }
+    if (!staged_key(txn, from, &key))
+        return false;
+    if (deletes)
+        data_txn_delete(txn, data_row_slice(&key));
+    else
+        data_txn_put(txn, data_row_slice(&key), &record->row.value, 1);
+    return true;
+}
+
+void data_split_add_records(struct data_txn *txn, struct data_split_copy *copy,
+                            struct slice records)
+{
+    struct data_effect record;
+
+    ASSERT(txn->state.splitting & DATA_SPLIT_COPIES);
+    while (records.len > 0 && txn->error == 0)
+        if (data_effects_next(&records, &record) != 0 || !add_record(txn, copy, &record))
+            data_txn_fail(txn, -ERR_FORMAT);
+}
+
+/* Trimming. */
+
+void data_split_begin_trim(struct data_txn *txn)
+{
+    struct data_split split = data_split_load(txn);
+
+    split.trim_position = 0;
+    data_split_save(txn, &split);
+    txn->state.splitting |= DATA_SPLIT_TRIMS;
+    data_count_restart(&txn->state);
+}
+
+struct foreign_key {
+    struct hash128 id;
+    uint64_t expiry_ms, generation;
+};
+
+bool data_split_trim_step(struct data_txn *txn, uint32_t most)
+{
+    struct data_state *state = &txn->state;
+
+    if (!(state->splitting & DATA_SPLIT_TRIMS))
+        return false;
+    struct data_split split = data_split_load(txn);
+    struct foreign_key foreign[LIMIT_DATA_STEP];
+    struct data_row_key table, from;
+    struct slice prefix = data_row_table(&table, state->epoch, DATA_TABLE_HEAD), name;
+    struct hash128 id = {.high = split.trim_position};
+    struct data_head head;
+    struct data_row row;
+    size_t count = 0, bytes = 0;
+    bool more = data_txn_seek(txn, prefix, data_row_head(&from, state->epoch, id), &row);
+
+    ASSERT(most > 0 && most <= LIMIT_DATA_STEP);
+    /* A delete would move the cursor, so the keys are listed first. */
+    for (uint32_t seen = 0; more && data_txn_row_id(txn, row.key, &id) &&
+                            data_key_decode(txn, id, row.value, &head, &name);
+         seen++, more = data_txn_next(txn, prefix, &row)) {
+        if (count == most ||
+            ((seen >= 2 * most || bytes >= TRIM_BYTES) && id.high > split.trim_position))
+            break;
+        bytes += row.value.len;
+        if (!data_split_is_foreign(txn, name))
+            continue;
+        foreign[count++] = (struct foreign_key){id, head.expiry_ms, head.generation};
+        txn->reclaimed_bytes += row.value.len;
+    }
+    for (size_t i = 0; i < count; i++)
+        data_key_drop_foreign(txn, foreign[i].id, foreign[i].expiry_ms, foreign[i].generation);
+    split.trim_position = id.high;
+    data_split_save(txn, &split);
+    if (!more) {
+        state->splitting &= ~(uint64_t)DATA_SPLIT_TRIMS;
+        state->foreign_keys = state->foreign_expiring = 0;
+    }
+    return more && txn->error == 0;
+}
