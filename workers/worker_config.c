@@ -110,6 +110,7 @@ void worker_fill_engine_conf(struct worker *w)
                  .sparse_bytes = (uint32_t)c->limits.hll_sparse_max_bytes,
                  .change_retention = c->limits.change_retention_bytes,
                  .request_memory = c->limits.request_memory_bytes,
+                 .split_bandwidth = c->limits.split_bandwidth_bytes,
                  .reply_bytes = c->limits.client_output_bytes},
         .announce_standalone = c->cluster.announce_standalone,
         .sentinel_port = (uint16_t)c->node.sentinel_port,
