@@ -62,6 +62,9 @@ struct worker {
 
     struct ring_view view; /* the newest one; epoch 0: none yet */
     struct ring_index ring_index;
+    /* The shard maps as gossipd has published them. A leader's answer can raise those of `view` earlier. */
+    struct ring_shards published_shards[LIMIT_DATABASES];
+    bool shards_raised; /* since worker_turn_ring() last took over a view */
     /* When cluster clients are told of the loss of each member. 0: it is there; UINT64_MAX: they have been. And is that
      * since gossip is sure? */
     uint64_t tell_us[LIMIT_MEMBERS];
@@ -103,7 +106,7 @@ struct worker {
 /* worker_turn.c: what happens in every turn of the loop and every second. Registers hook, timers and
  * the store's descriptor; call once everything else is open. */
 int worker_turn_start(struct worker *w);
-/* Take over a new ring view if gossipd has published one. Returns true if so. */
+/* Take over a new ring view if gossipd has published one, or a shard map was raised. Returns true if so. */
 bool worker_turn_ring(struct worker *w);
 /* The vnodes that a ring wanted have been made, or (not `all`) what could be. */
 void worker_turn_made(struct worker *w, bool all);

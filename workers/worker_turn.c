@@ -99,28 +99,43 @@ void worker_turn_made(struct worker *w, bool all)
     }
 }
 
+/* gossipd's view, with the splits that this worker has learnt of earlier. Returns false if it is of no use. */
+static bool read_view(struct worker *w, struct ring_view *fresh)
+{
+    int rc = ring_seg_read(&w->ring, fresh);
+
+    if (rc != 0 || fresh->epoch == 0) {
+        if (rc != 0 && rc != -ERR_NOTFOUND)
+            log_warn("cannot read the ring from ring.seg: %s", err_text(rc));
+        return false;
+    }
+    if (fresh->self == RING_NO_OWNER)
+        return false; /* it has not been joined yet */
+    if ((1u << fresh->q_bits) != w->conf.cluster.partitions) {
+        log_error("the ring has %u partitions, but the configuration sets partitions = %u: correct "
+                  "the configuration and restart the node",
+                  1u << fresh->q_bits, w->conf.cluster.partitions);
+        return false;
+    }
+    memcpy(w->published_shards, fresh->shards, sizeof fresh->shards);
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (fresh->groups.founding == w->view.groups.founding)
+            ring_shards_merge(&fresh->shards[db], w->view.shards[db]);
+    return true;
+}
+
 bool worker_turn_ring(struct worker *w)
 {
     static struct ring_view fresh; /* 90 KiB: not for the stack */
 
     bool first = w->view.epoch == 0, made = w->vnodes.made;
 
-    if (w->links == NULL || (first && w->vnodes.maker.busy) ||
-        (!ring_seg_changed(&w->ring) && !made))
+    if (w->links == NULL || (first && w->vnodes.maker.busy))
         return false;
-    int rc = ring_seg_read(&w->ring, &fresh);
-    if (rc != 0 || fresh.epoch == 0) {
-        if (rc != 0 && rc != -ERR_NOTFOUND)
-            log_warn("cannot read the ring from ring.seg: %s", err_text(rc));
-        return false;
-    }
-    if (fresh.self == RING_NO_OWNER)
-        return false; /* it has not been joined yet */
-    if ((1u << fresh.q_bits) != w->conf.cluster.partitions) {
-        log_error("the ring has %u partitions, but the configuration sets partitions = %u: correct "
-                  "the configuration and restart the node",
-                  1u << fresh.q_bits, w->conf.cluster.partitions);
-        return false;
+    if (!((made || ring_seg_changed(&w->ring)) && read_view(w, &fresh))) {
+        if (!w->shards_raised)
+            return false;
+        fresh = w->view;
     }
     if (first) {
         ring_index_build(&fresh, fresh.n, &w->ring_index);
@@ -130,7 +145,8 @@ bool worker_turn_ring(struct worker *w)
     }
     bool other = ring_compare(&w->view, &fresh) != 0 ||
                  memcmp(w->view.phase, fresh.phase, sizeof fresh.phase) != 0;
-    bool new_shards = memcmp(w->view.shards, fresh.shards, sizeof fresh.shards) != 0;
+    bool new_shards =
+        w->shards_raised || memcmp(w->view.shards, fresh.shards, sizeof fresh.shards) != 0;
     bool other_sites =
         w->view.remote_datacenters != fresh.remote_datacenters ||
         memcmp(w->view.datacenters, fresh.datacenters, sizeof fresh.datacenters) != 0;
@@ -141,6 +157,7 @@ bool worker_turn_ring(struct worker *w)
         route_note(&w->engine); /* the old routes have held during the sleep */
     link_set_prepare_view(w->links, &fresh);
     w->view = fresh;
+    w->shards_raised = false;
     if (other || other_sites)
         ring_index_build(&w->view, w->view.n, &w->ring_index);
     w->engine.view = &w->view;

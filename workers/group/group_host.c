@@ -133,6 +133,14 @@ static uint64_t random_bits(void *context)
     return h->random[--h->random_left];
 }
 
+/* The replies that follow, and the commands that they let run, must see the map by which the set routes. So the numbers rise at
+ * once. All that follows from them waits for worker_turn_ring(). */
+static void raise_view(struct group_host *h, uint32_t database)
+{
+    h->w->shards_raised |=
+        ring_shards_merge(&h->w->view.shards[database], group_set_shards(h->set, database));
+}
+
 static void note_event(void *context, struct group_id group, enum group_event event)
 {
     struct group_host *h = context;
@@ -149,6 +157,8 @@ static void note_event(void *context, struct group_id group, enum group_event ev
         worker_seg_count(&h->w->seg, CTR_group_follower_reads, 1);
     } else if (event == GROUP_EVENT_READ_PASSED) {
         worker_seg_count(&h->w->seg, CTR_group_follower_reads_passed, 1);
+    } else if (event == GROUP_EVENT_SPLIT) {
+        raise_view(h, group_database(group));
     } else {
         group_report_event(&h->report, group, event);
     }
@@ -515,7 +525,7 @@ static bool before_sleep(void *arg)
 
     if (group_schedule_earliest(&h->report.rows.schedule) == 0)
         group_report_flush(&h->report);
-    if (due_ms <= now_us / 1000)
+    if (due_ms <= now_us / 1000 || h->w->shards_raised)
         return true;
     wake_at(h, due_ms);
     return false;

@@ -86,13 +86,13 @@ void group_report_view(struct group_report *r)
                 group_report_changed(r, group_of_shard(database, shard));
 }
 
-/* The message may be lost, so every tick repeats it until the view agrees. */
+/* The message may be lost, so every tick repeats it until gossipd's view agrees. */
 static void tell_shards(struct group_report *r)
 {
     struct shard_map known = {.founding = r->shards.founding};
     uint8_t bytes[SHARD_MAP_BYTES];
 
-    memcpy(known.databases, r->worker->view.shards, sizeof known.databases);
+    memcpy(known.databases, r->worker->published_shards, sizeof known.databases);
     if (!shard_map_merge(&known, &r->shards))
         return;
     const struct control c = {.kind = CONTROL_SHARDS,
