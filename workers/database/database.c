@@ -327,10 +327,10 @@ void database_follow_waiter(const struct clients *c, struct conn *conn, struct s
 
     ASSERT(order.len == sizeof moved);
     memcpy(&moved, order.data, sizeof moved);
-    if (conn != NULL) {
-        conn->order.group = moved.group;
-        conn->order.waiter = moved.waiter;
-    }
+    /* The connection's request numbers are those of the old shard's stream. */
+    if (conn != NULL)
+        conn->order = (struct group_order){
+            .group = moved.group, .waiter = moved.waiter, .pipeline = conn->order.pipeline};
     if (conn == NULL || conn->block.end != BLOCKING_NOT_CANCELLED)
         c->engine->cancel(c->engine->arg, moved.group, moved.waiter);
 }
