@@ -343,6 +343,10 @@ static void groups(struct json *j, const struct dump *d)
         json_number(j, "keys", s.keys);
         json_number(j, "expires", s.expiring);
         json_number(j, "data_bytes", s.data_bytes);
+        json_number(j, "row_bytes", s.bytes);
+        json_bool(j, "has_split_goal", s.split.splitting & DATA_SPLIT_HAS_GOAL);
+        json_bool(j, "has_copy", s.split.splitting & DATA_SPLIT_COPIES);
+        json_bool(j, "has_foreign_keys", s.split.splitting & DATA_SPLIT_TRIMS);
         group_members(j, d, &s);
         json_end(j);
     }

@@ -1,61 +1,9 @@
 #!/usr/bin/env python3
 """Sharded databases while nodes are killed."""
-import random
-import threading
-import time
-
 from lib import Cluster, Error, case, equal, eventually, finish
 from lib_failover import OPTIONS
+from lib_shard_clients import Teller
 from lib_shards import connect, keys, outcome, shard
-
-ACCOUNTS = keys("account") + keys("savings")
-TRANSFER = ("redis.call('decrby', KEYS[1], ARGV[2]) redis.call('incrby', ARGV[1], ARGV[2]) "
-            "return redis.call('incr', KEYS[2])")
-
-
-class Teller(threading.Thread):
-    """Transfers through one node, and counts them in the same transaction. Only the node's death may fail one."""
-
-    def __init__(self, cluster: Cluster, k: int) -> None:
-        super().__init__(daemon=True)
-        self.cluster, self.k, self.counter = cluster, k, f"transfers:{k}"
-        self.random = random.Random(k)
-        self.done = 0
-        self.error: Exception | None = None
-        self.stopping = threading.Event()
-        self.start()
-
-    def serve(self) -> None:
-        with connect(self.cluster, self.k) as r:
-            lost = 1  # the last transfer of the previous connection may still take effect
-            while not self.stopping.wait(0.002):
-                (source, target), amount = self.random.sample(ACCOUNTS, 2), self.random.randrange(1, 100)
-                if amount % 2:
-                    count = r("EVAL", TRANSFER, 2, source, self.counter, target, amount)
-                else:
-                    reply = r.pipeline([("MULTI",), ("DECRBY", source, amount), ("INCRBY", target, amount),
-                                        ("INCR", self.counter), ("EXEC",)])[-1]
-                    assert isinstance(reply, list), reply
-                    count = reply[2]
-                assert self.done < count <= self.done + 1 + lost, (self.done, count)
-                lost -= count - self.done - 1
-                self.done = count
-                equal(sum(int(value or 0) for value in r("MGET", *ACCOUNTS)), 0, "the sum")
-
-    def run(self) -> None:
-        while not self.stopping.is_set() and self.error is None:
-            try:
-                self.serve()
-            except OSError:
-                time.sleep(0.05)
-            except Exception as error:
-                self.error = error
-
-    def advance(self) -> None:
-        goal = self.done + 5
-        eventually(f"transfers through node {self.k}", lambda: self.done >= goal or self.error)
-        if self.error:
-            raise self.error
 
 
 @case
