@@ -370,6 +370,11 @@ static void take_back(struct group_set *s, struct group_forwarder *f)
 /* End the oldest request. Only a write can have an unknown outcome. */
 static void finish(struct group_set *s, struct group_forwarder *f, int status, struct slice reply)
 {
+    /* A long request cannot wait for a lock at the leader. A split takes those before there are shards. */
+    if (status == -ERR_REROUTE && !f->is_control && s->open_bits[group_database(f->group)] == 0) {
+        group_forwarder_adopt(s, f);
+        group_blocked_client_move_all(s, f);
+    }
     uint64_t token = pending_at(f, f->floor)->token;
     uint32_t pipeline = pending_at(f, f->floor)->pipeline;
 

@@ -155,7 +155,7 @@ uint64_t group_forwarder_token(const struct group_forwarder *f, uint64_t number)
 bool group_forwarder_is_answered(const struct group_forwarder *f, uint64_t number);
 /* Set the `pipeline` of the request that was just submitted. */
 void group_forwarder_mark_last(struct group_forwarder *f, uint32_t pipeline);
-/* The database has got its first shards. Give the unanswered requests pipelines, so that they can be routed again. */
+/* Give the unanswered requests from before the first split pipelines, so that they can be routed again. */
 void group_forwarder_adopt(struct group_set *s, struct group_forwarder *f);
 /* Has the leader left a request unanswered for an election timeout? */
 bool group_forwarder_is_stalled(const struct group_set *s, const struct group_forwarder *f);

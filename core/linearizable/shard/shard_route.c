@@ -136,6 +136,10 @@ static int find_target(struct shard_set *all, struct group_id group, uint32_t fl
     to->script_hash = 0;
     int rc = shard_keys_visit(request, flags, add_key, to, &to->reach);
 
+    if (to->bits == 0) {
+        to->shard = 0;
+        return rc;
+    }
     if (to->reach.all)
         to->shard = ACROSS;
     if (to->reach.unforeseen && to->shard != ACROSS && (rerouted || all->has_roamers)) {
@@ -245,7 +249,7 @@ static int send(struct shard_set *all, struct shard_pipeline *p, const struct ta
     return rc;
 }
 
-/* The database has got its shards since the connection's last request, which may be in an adopted pipeline. */
+/* The connection's last request is from before the database had shards, and may be in an adopted pipeline. */
 static bool may_be_adopted(const struct group_set *s, const struct group_order *order)
 {
     return order->last != 0 && s->shards != NULL &&
@@ -257,7 +261,9 @@ static int route(struct group_set *s, uint32_t database, uint32_t shard, struct 
 {
     ASSERT(database < LIMIT_DATABASES);
     if (s->open_bits[database] == 0)
-        return group_set_submit(s, group_of(database), order, token, flags, request);
+        return may_be_adopted(s, order)
+                   ? -ERR_BUSY
+                   : group_set_submit(s, group_of(database), order, token, flags, request);
     if (order->last != 0 &&
         !group_forwarder_is_answered(&s->forwarders[order->group.number], order->last))
         return -ERR_AGAIN;
@@ -403,7 +409,8 @@ bool shard_route_take_back(struct group_set *s, uint32_t pipeline, uint32_t shar
     const struct queued fields = {.token = token,
                                   .flags = request.tag,
                                   .shard = shard,
-                                  .rerouted = first && !shard_route_is_outdated(s, pipeline)};
+                                  .rerouted = first && p->bits != 0 &&
+                                              !shard_route_is_outdated(s, pipeline)};
 
     if (first)
         p->taken_back = &p->queue;
