@@ -15,8 +15,10 @@
 /* A doubling fails after so many copies that had to start again, or switches that took too long. */
 #define SETBACKS_MOST 32
 
-/* A switch gives its locks back if the last pages take more than this part of request_timeout. */
-#define LOCKED_SHARE 4
+/* A switch gives its locks back if the last pages take more than this part of request_timeout, and so many round trips. A
+ * request and its commit take two, and a page and its load may be in flight before the last ones. */
+#define LOCKED_SHARE       4
+#define LOCKED_ROUND_TRIPS 8
 
 #define BIT(phase) (1 << GROUP_SPLIT_##phase)
 #define ANY_TIME   (BIT(IDLE) | BIT(PLANNING) | BIT(FAILING))
@@ -209,7 +211,10 @@ static bool is_as_planned(struct shard_split *split, const struct shard_txn *t)
 
 static uint64_t lock_deadline_ms(const struct shard_split *split)
 {
-    return split->locked_ms + group_timeout_ms(split->all->set, split->database) / LOCKED_SHARE;
+    const struct group_set *s = split->all->set;
+
+    return split->locked_ms + group_timeout_ms(s, split->database) / LOCKED_SHARE +
+           LOCKED_ROUND_TRIPS * (uint64_t)group_path_farthest_ms(s);
 }
 
 /* No key changes under the locks. So a complete page that was requested under them ends its copy. */
@@ -256,11 +261,13 @@ static void on_ended(struct shard_txn *t, int status, struct slice reply)
     split->txn = NULL;
     split->lock = 0;
     split->setbacks += switches;
+    /* All shards have answered, so a switch that has given up does not lack a majority. */
+    if (switches && succeeded)
+        split->progress_ms = s->now_ms;
     if (next == GROUP_SPLIT_SWITCHING) {
         shard_copy_reset(split);
         split->bits++;
         split->setbacks = 0;
-        split->progress_ms = s->now_ms;
         next = GROUP_SPLIT_COPYING;
     } else if (next == GROUP_SPLIT_COPYING) {
         for (uint32_t i = 0; i < shard_split_pairs(split); i++)
