@@ -111,11 +111,16 @@ static void send_message(void *context, uint16_t member, uint16_t worker, struct
 
 static void take_reply(void *context, uint64_t token, int status, struct slice reply)
 {
-    (void)context;
-    (void)reply;
     ASSERT(token < world.submitted && !world.answered[token]);
     ASSERT(status <= 0 || status == GROUP_FROM_REPLICA || world.waiters[token].waiter != 0);
-    world.answered[token] = status != GROUP_WAITS;
+    world.answered[token] = status != GROUP_WAITS && status != GROUP_MOVED;
+    if (status != GROUP_MOVED)
+        return;
+    ASSERT(reply.len == sizeof world.waiters[token]);
+    memcpy(&world.waiters[token], reply.data, reply.len);
+    if (world.waiting_at[token] == NULL)
+        group_set_cancel(((struct node *)context)->set, world.waiters[token].group,
+                         world.waiters[token].waiter);
 }
 
 static struct replica *replica_of(struct node *n, struct group_id group)

@@ -18,6 +18,7 @@ while read -r program bug first; do
     case $program.$bug in
     sim.GROUP_FOLLOWER_*) options="--followers --until-failure" ;;
     sim.GROUP_SHARD_*) options="--shards --until-failure" ;;
+    sim.GROUP_SPLIT_*) options="--splits --until-failure" ;;
     sim.GROUP_DC_*) options="--placement --until-failure" ;;
     sim.*) options="--groups --until-failure" ;;
     *) options= ;;

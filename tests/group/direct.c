@@ -8,7 +8,7 @@
 
 #define REQUESTS   1024
 #define TEXT_BYTES 16384
-#define WORDS      8
+#define WORDS      10
 
 static struct direct requests[REQUESTS], *awaited;
 static uint32_t request_count;
@@ -81,6 +81,24 @@ struct direct *direct_send(struct worker *w, uint32_t flags, const char *format,
     return &requests[request_count - 1];
 }
 
+struct direct *direct_read_changes(uint32_t shard, uint32_t flags, const char *words)
+{
+    struct worker *w = direct_worker();
+    char text[TEXT_BYTES];
+    struct buf request = {0};
+
+    snprintf(text, sizeof text, "CW.CHANGES \1* %s", words);
+    LOG("%d.%u submits &%u CW.CHANGES %s", w->node->number, w->index, request_count, words);
+    encode(text, &request);
+    worker_enter(w);
+    ASSERT(group_set_route_to(w->set, group_of_shard(world.group_count, shard),
+                              &(struct group_order){0}, next_token(), flags,
+                              buf_slice(&request)) == 0);
+    worker_leave_for_later(w);
+    buf_free(&request);
+    return &requests[request_count - 1];
+}
+
 struct direct *direct_shard(struct worker *w)
 {
     worker_enter(w);
@@ -93,7 +111,7 @@ struct direct *direct_shard(struct worker *w)
 void direct_reply(uint64_t token, int status, struct slice reply)
 {
     LOG("&%lu gets %d %s", token, status, history_printable(reply));
-    if (status != GROUP_WAITS)
+    if (status != GROUP_WAITS && status != GROUP_MOVED)
         requests[token] = (struct direct){true, status, history_save(reply, slice_of(NULL, 0))};
 }
 
@@ -108,6 +126,14 @@ void direct_await(struct direct *d)
     for (int ms = 0; ms < 20 && !d->ended; ms++)
         world_run(1);
     progress_await(has_ended, "a request of a drill gets no reply");
+}
+
+void direct_expect(struct direct *d, const char *reply, const char *failure)
+{
+    direct_await(d);
+    if (d->status != 0 || !slice_has_prefix(d->reply, slice_str(reply)))
+        world_fail("%s: the reply is %s", failure,
+                   d->status != 0 ? err_name(d->status) : history_printable(d->reply));
 }
 
 struct slice direct_ask(uint32_t flags, const char *command, const char *key, const char *rest)

@@ -80,3 +80,26 @@ void disaster_lose_group(uint32_t group)
     disaster_force_recover(group, wishes[group].nodes[0]);
     world_run(2 * (uint64_t)ELECTION_MS);
 }
+
+void disaster_lose_voters(uint32_t group)
+{
+    struct node *survivor = wishes[group].nodes[below(3)];
+
+    if (chance(70))
+        faults_isolate(survivor, true, true);
+    world_run(below(chance(50) ? 40 : 300));
+    FOR_NODES (n) {
+        if (n == survivor || n->replicas[group].disk == NULL)
+            continue;
+        worker_kill(worker_owning(n, group), true);
+        memory_disk_free(n->replicas[group].disk);
+        n->replicas[group].disk = NULL;
+    }
+    world_run(5);
+    memset(world.cut, 0, sizeof world.cut);
+    world_run(10 + below(300));
+    disaster_force_recover(group, survivor);
+    world_run(below(600));
+    FOR_NODES (n)
+        faults_start_node(n);
+}

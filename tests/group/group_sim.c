@@ -297,6 +297,11 @@ void group_sim_use_followers(void)
     world.followers = true;
 }
 
+void group_sim_use_splits(void)
+{
+    world.splits = true;
+}
+
 static void destroy(void)
 {
     FOR_NODES (n) {
@@ -368,7 +373,8 @@ uint64_t group_sim_run(uint64_t seed, bool sharded, bool placed, bool log)
 {
     int64_t allocations = world_allocations();
 
-    sharded |= seed % SHARDS_PERIOD < SHARDS_SEEDS && seed % MANY_GROUPS_EVERY != 0;
+    sharded |=
+        world.splits || (seed % SHARDS_PERIOD < SHARDS_SEEDS && seed % MANY_GROUPS_EVERY != 0);
     create(seed, sharded, placed, log);
     if (world.followers)
         follower_run();

@@ -7,6 +7,8 @@
 
 /* Later runs have READONLY clients instead of the usual ones. */
 void group_sim_use_followers(void);
+/* Later runs split a database that has data. Otherwise half of those with a sharded database do. */
+void group_sim_use_splits(void);
 
 /* Run one seed, at most once in a process, and return the hash of its trace. `log` prints the events.
  * If a checker fails, it prints the reason and exits with status 1. With `sharded` the run has a sharded database,

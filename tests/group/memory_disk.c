@@ -798,6 +798,11 @@ size_t memory_disk_count_rows(const struct memory_disk *d, struct slice prefix)
     return count;
 }
 
+const struct data_row *memory_disk_row(const struct memory_disk *d, size_t place)
+{
+    return place < d->live.rows.count ? &d->live.rows.at[place]->row : NULL;
+}
+
 uint64_t memory_disk_digest(const struct memory_disk *d, uint64_t *applied)
 {
     uint64_t digest = 0;

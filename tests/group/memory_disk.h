@@ -83,6 +83,9 @@ void memory_disk_inspect(const struct memory_disk *d, bool synced, struct memory
 /* The number of applied rows whose key has this prefix. */
 size_t memory_disk_count_rows(const struct memory_disk *d, struct slice prefix);
 
+/* The applied row at this place in their order, or NULL. */
+const struct data_row *memory_disk_row(const struct memory_disk *d, size_t place);
+
 /* A hash of the applied rows, and the index of the last applied entry. */
 uint64_t memory_disk_digest(const struct memory_disk *d, uint64_t *applied);
 

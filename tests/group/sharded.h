@@ -25,7 +25,6 @@ struct call {
 };
 
 enum txn_mix {
-    TXN_MIX_RACE, /* the database is often empty, so that it can be sharded */
     TXN_MIX_ALL,
     TXN_MIX_NO_FLUSH, /* nor SCAN, so that other keys can exist */
     TXN_MIX_NO_WAITS, /* one request at a time, and none that blocks */
@@ -39,8 +38,36 @@ static inline bool worker_runs(const struct worker *w)
 
 static inline uint32_t all_shards(void)
 {
-    return (1u << (1u << world.shard_bits)) - 1;
+    return (1u << (1u << world.final_bits)) - 1;
 }
+
+/* sharded_run.c. The first leaves the clients paused. */
+void sharded_run_heal(void);
+/* `strike` loses a majority and recovers it. It returns the shards that must keep their keys, as bits. */
+void sharded_run_endure_disaster(uint32_t (*strike)(void));
+
+/* split_run.c. It leaves the cluster healthy, and the clients paused. */
+void split_run(void);
+/* The worker that leads shard 0, or NULL. *phase is that of its split. */
+struct worker *split_run_driver(enum group_split_phase *phase);
+
+/* split_pace.c: the next split gets small pages, or a late trim. */
+void split_pace_choose(void);
+
+/* split_scenes.c. The first comes before any split and any client. The second splits while the clients are paused. */
+void split_scenes_outlive_an_attempt(void);
+void split_scenes_carry_over(void);
+
+/* split_rows.c. The clients are paused. */
+/* Wait until no split is left, and the rows of each shard's leader are what its state row says. */
+void split_rows_check(void);
+struct data_state split_rows_state(const struct node *n, uint32_t group);
+
+/* split_changes.c. Read the change stream of all shards from its start. */
+void split_changes_check(void);
+
+/* txn_steps.c. This worker finds no room for the locks of a switch, until the next call. May be NULL. */
+void txn_steps_hold_switch(const struct worker *w);
 
 /* txn_choose.c */
 void txn_choose_keys(void);
@@ -102,7 +129,11 @@ struct worker *direct_worker(void);
 /* Spaces separate words, and semicolons the commands of a transaction. */
 struct direct *direct_send(struct worker *w, uint32_t flags, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
+/* A command of the change stream. It may read all keys. */
+struct direct *direct_read_changes(uint32_t shard, uint32_t flags, const char *words);
 void direct_await(struct direct *d);
+/* The reply must begin with this. */
+void direct_expect(struct direct *d, const char *reply, const char *failure);
 /* Repeat a command until it is answered. An error fails the run. */
 struct slice direct_ask(uint32_t flags, const char *command, const char *key, const char *rest);
 /* Ask for the shards. */
@@ -113,13 +144,13 @@ void direct_reply(uint64_t token, int status, struct slice reply);
 void sharded_scenes_play(void);
 
 /* sharding.c */
+/* The map spreads from now on. The operators wait for sharding_repeat(). */
 void sharding_start(void);
-/* A staged race, before sharding_start() and without clients. */
-void sharding_supersede_an_attempt(void);
 /* Does some node know that the database has all its shards? */
 bool sharding_is_open(void);
-/* The operators ask again, as they do after a forced recovery. */
+/* The operators ask for world.shard_bits until one is told OK. After the second they ask nothing. */
 void sharding_repeat(void);
+void sharding_leave(void);
 /* This node learns nothing of the map until the next call. May be NULL. */
 void sharding_deafen(const struct node *n);
 void sharding_reply(uint64_t token, int status, struct slice reply);

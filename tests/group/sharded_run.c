@@ -2,6 +2,8 @@
  * Up to two unsharded databases run beside it, with the clients of clients.c. */
 #include "tests/group/sharded.h"
 
+#include "core/linearizable/data/data_split.h"
+
 #define CREATION_MS 2000
 #define CHAOS_MS    4000
 #define QUIET_MS                                                                                   \
@@ -14,6 +16,8 @@ void sharded_run_choose(void)
     uint32_t others = chance(60) ? 0 : 1 + chance(20);
 
     world.shard_bits = (uint8_t)(1 + below(SHARD_BITS - chance(50)));
+    world.splits = (world.splits || chance(50)) && !world.followers;
+    world.final_bits = world.shard_bits;
     world.ordered = chance(30);
     world.group_count = others + !world.groups.db0_linearizable;
     world.groups.databases = (uint8_t)(world.group_count + 1);
@@ -94,15 +98,21 @@ static void check_waiters(void)
     txn_clients_cancel_all();
 }
 
+void sharded_run_heal(void)
+{
+    progress_heal();
+    world.clients_run = false;
+    check_waiters();
+    read_all();
+    split_rows_check();
+}
+
 static void endure_faults(uint64_t ms)
 {
     if (!world.chaos)
         faults_start();
     world_run(ms);
-    progress_heal();
-    world.clients_run = false;
-    check_waiters();
-    read_all();
+    sharded_run_heal();
 }
 
 /* Drills. The clients are paused before and after each, and the cluster is healthy. */
@@ -211,30 +221,37 @@ static void forget_the_shards(void)
     world_run(QUIET_MS);
 }
 
-/* A forced recovery may lose writes and leave transactions half applied, so no history spans it. But the shards that
- * have kept their majority keep their keys, and the database works afterwards. */
-static void endure_disaster(void)
+static uint32_t lose_shards(void)
 {
-    uint32_t eras[GROUPS];
+    uint32_t eras[GROUPS], spared = 0;
 
-    txn_record_check();
-    FOR_SHARDS (g)
-        direct_ask(GROUP_WRITE, "SET", anchor_of(g), "kept");
     memcpy(eras, world.era, sizeof eras);
-    txn_clients_set_mix(TXN_MIX_NO_FLUSH);
     world.clients_run = chance(70);
     if (world.clients_run)
         disaster_lose_majority(chance(50) ? world.group_count : world_any_shard());
     else
         forget_the_shards();
     FOR_SHARDS (g)
-        eras[g] = eras[g] == world.era[g];
+        spared |= (uint32_t)(eras[g] == world.era[g]) << group_shard(group_id(g));
+    return spared;
+}
+
+/* A forced recovery may lose writes and leave transactions half applied, so no history spans it. But the shards that
+ * have kept their majority keep their keys, and the database works afterwards. */
+void sharded_run_endure_disaster(uint32_t (*strike)(void))
+{
+    txn_record_check();
+    FOR_SHARDS (g)
+        direct_ask(GROUP_WRITE, "SET", anchor_of(g), "kept");
+    txn_clients_set_mix(TXN_MIX_NO_FLUSH);
+    uint32_t spared = strike();
+
     sharding_repeat();
     progress_heal();
     world.clients_run = false;
     txn_clients_cancel_all();
     FOR_SHARDS (g)
-        if (eras[g] &&
+        if (spared >> group_shard(group_id(g)) & 1 &&
             !slice_equal(direct_ask(0, "GET", anchor_of(g), ""), slice_str("$4\r\nkept\r\n")))
             world_fail("forced recovery: group %u has lost a key, although it was not recovered",
                        g);
@@ -256,7 +273,8 @@ static bool is_clean(void)
 
         worker_status(wishes[g].nodes[0], g, &s);
         if (s.in_doubt > 0 || s.keys > 0 || s.data_bytes > 0 ||
-            memory_disk_count_rows(disk, slice_of((uint8_t[]){DATA_SPACE_INTENTS}, 1)) > 0)
+            memory_disk_count_rows(disk, slice_of((uint8_t[]){DATA_SPACE_INTENTS}, 1)) >
+                memory_disk_count_rows(disk, data_split_row(&(struct data_row_key){0})))
             return false;
         /* Each epoch may have the row of the search for streams. */
         if (memory_disk_count_rows(disk, slice_of((uint8_t[]){DATA_SPACE_EPOCH}, 1)) > 1)
@@ -265,17 +283,13 @@ static bool is_clean(void)
     return txn_steps_count_owners(false) == 0;
 }
 
-void sharded_run(void)
+/* The database gets its shards at once, while it has few keys. */
+static void create_shards(void)
 {
-    txn_choose_keys();
-    if (world.seed % 50 == 49 && world.site_count == 0) {
-        world.founded = true;
-        rings_gossip();
-        world_run(QUIET_MS);
-        sharding_supersede_an_attempt();
-    }
+    if (world.seed % 10 == 9 && world.site_count == 0)
+        split_scenes_outlive_an_attempt();
     txn_clients_start();
-    sharding_start();
+    sharding_repeat();
     if (chance(40)) {
         faults_start();
     } else {
@@ -286,9 +300,17 @@ void sharded_run(void)
     /* Otherwise the faults go on while the map spreads. */
     if (!sharding_is_open())
         progress_heal();
-    endure_faults(CHAOS_MS);
-    if (world.profile.disaster)
-        endure_disaster();
+}
+
+void sharded_run(void)
+{
+    txn_choose_keys();
+    sharding_start();
+    (world.splits ? split_run : create_shards)();
+    world.clients_run = true;
+    endure_faults(world.splits ? CHAOS_MS / 8 : CHAOS_MS);
+    if (world.profile.disaster && !world.splits)
+        sharded_run_endure_disaster(lose_shards);
     if (world.site_count > 0)
         drill_placement();
     else

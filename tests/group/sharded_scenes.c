@@ -34,14 +34,6 @@ static struct direct *then(struct direct *d)
     return d;
 }
 
-static void expect(struct direct *d, const char *reply, const char *failure)
-{
-    direct_await(d);
-    if (d->status != 0 || !slice_has_prefix(d->reply, slice_str(reply)))
-        world_fail("%s: the reply is %s", failure,
-                   d->status != 0 ? err_name(d->status) : history_printable(d->reply));
-}
-
 static void queue_behind_a_waiting_transaction(void)
 {
     struct worker *w = prepare_worker();
@@ -51,7 +43,8 @@ static void queue_behind_a_waiting_transaction(void)
     struct direct *count = then(direct_send(w, 0, "DBSIZE"));
 
     direct_await(direct_send(w, GROUP_WRITE, "SET %s 1", AWAY(1)));
-    expect(count, ":2\r\n", "starvation: a write has passed an older DBSIZE that waits for a lock");
+    direct_expect(count, ":2\r\n",
+                  "starvation: a write has passed an older DBSIZE that waits for a lock");
 }
 
 /* The second waits for the first, and then wounds the third. That one must still come before the fourth. */
@@ -67,8 +60,8 @@ static void keep_the_age_after_a_wound(void)
 
     direct_await(direct_send(w, GROUP_WRITE, "MSET %s 4 %s 4 %s 4", HOME(3), AWAY(1), AWAY(0)));
     direct_await(third);
-    expect(direct_send(w, 0, "GET %s", AWAY(1)), "$1\r\n4",
-           "starvation: a transaction that has started again comes after a younger one");
+    direct_expect(direct_send(w, 0, "GET %s", AWAY(1)), "$1\r\n4",
+                  "starvation: a transaction that has started again comes after a younger one");
 }
 
 static void serve_a_line_of_waiters(void)
@@ -82,7 +75,8 @@ static void serve_a_line_of_waiters(void)
     }
     direct_ask(GROUP_WRITE, "RPUSH", chance(50) ? HOME(0) : AWAY(0), "x y z");
     for (int i = 0; i < 3; i++)
-        expect(waits[i], "*2\r\n", "no lost wake-up: a waiter across shards gets no element");
+        direct_expect(waits[i], "*2\r\n",
+                      "no lost wake-up: a waiter across shards gets no element");
 }
 
 static void wake_a_waiter_whose_destination_is_locked(void)
@@ -94,7 +88,7 @@ static void wake_a_waiter_whose_destination_is_locked(void)
     set_sync_ms(SYNC_MS);
     then(direct_send(w, GROUP_WRITE, "RPUSH %s x;RPUSH %s x", HOME(0), AWAY(0)));
     direct_send(w, GROUP_WRITE, "RPUSH %s y", AWAY(1));
-    expect(move, "$1\r\ny", "no lost wake-up: a waiter that has met a lock gets no element");
+    direct_expect(move, "$1\r\ny", "no lost wake-up: a waiter that has met a lock gets no element");
 }
 
 /* The deadline passes after the lock, and before the keys are listed. The value has element rows. */
@@ -111,9 +105,9 @@ static void persist_a_key_that_expires_under_its_lock(void)
     direct_await(persist);
     world.round_trip_ms = 0;
     world_run(2 * (uint64_t)ELECTION_MS);
-    expect(direct_send(w, 0, "GETRANGE %s 9000 9000", AWAY(0)),
-           slice_has_prefix(persist->reply, slice_str("*3\r\n:1")) ? "$1\r\nx" : "$0",
-           "expiry: a transaction has kept a key, but not its value");
+    direct_expect(direct_send(w, 0, "GETRANGE %s 9000 9000", AWAY(0)),
+                  slice_has_prefix(persist->reply, slice_str("*3\r\n:1")) ? "$1\r\nx" : "$0",
+                  "expiry: a transaction has kept a key, but not its value");
 }
 
 static void apply_after_a_limit_is_lowered(void)
@@ -127,9 +121,9 @@ static void apply_after_a_limit_is_lowered(void)
 
     world_run(SYNC_MS + 2 * GAP_MS);
     *limit = 8000;
-    expect(write, "+OK", "limits: a transaction fails after it has prepared");
-    expect(direct_send(w, 0, "STRLEN %s", AWAY(0)), ":12000",
-           "limits: a committed transaction is not applied");
+    direct_expect(write, "+OK", "limits: a transaction fails after it has prepared");
+    direct_expect(direct_send(w, 0, "STRLEN %s", AWAY(0)), ":12000",
+                  "limits: a committed transaction is not applied");
     *limit = before;
 }
 
@@ -149,7 +143,7 @@ static void resolve_before_the_commit(void)
     struct direct *write = then(direct_send(w, GROUP_WRITE, "MSET %s 1 %s 1", HOME(0), AWAY(0)));
 
     worker_report_down(w, worker_owning(wishes[away].nodes[0], away));
-    expect(write, "+OK", "progress: a transaction fails after a false link-down notice");
+    direct_expect(write, "+OK", "progress: a transaction fails after a false link-down notice");
     check_atomicity();
 }
 
@@ -168,10 +162,10 @@ static void stay_in_doubt_without_the_home(void)
     faults_start_node(w->node);
     world_run(world.timeout_ms + 8 * (uint64_t)ELECTION_MS);
     /* The prepared key fails in time, and others do not. */
-    expect(direct_send(direct_worker(), 0, "GET %s", AWAY(0)), "",
-           "in doubt: a read gets no error reply");
-    expect(direct_send(direct_worker(), GROUP_WRITE, "SET %s 1", AWAY(1)), "+OK",
-           "in doubt: a key without a lock fails");
+    direct_expect(direct_send(direct_worker(), 0, "GET %s", AWAY(0)), "",
+                  "in doubt: a read gets no error reply");
+    direct_expect(direct_send(direct_worker(), GROUP_WRITE, "SET %s 1", AWAY(1)), "+OK",
+                  "in doubt: a key without a lock fails");
     faults_set_broken(world.group_count, false);
     progress_await(progress_converged,
                    "the groups have not reached the wanted members after a drill");

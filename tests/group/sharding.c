@@ -14,7 +14,9 @@ static struct {
     uint32_t speed;  /* per cent of the steps in which a node learns something */
     bool done;       /* an operator has been told OK for all shards */
     uint32_t rivals; /* requests that a second operator has left, without faults */
-    bool has_asked;
+    uint32_t
+        fickle; /* per cent of the requests under faults that are for fewer shards, and so may cancel */
+    bool present;
     bool is_open[GROUPS];
     const struct node *deaf;
 } map;
@@ -24,7 +26,7 @@ static struct {
 void sharding_start(void)
 {
     map.speed = (uint32_t[]){4, 15, 60}[below(3)];
-    map.rivals = below(4);
+    map.fickle = (uint32_t[]){0, 10, 35}[below(3)];
     world_schedule(EVENT_SHARDING, NULL, below(100), 0);
 }
 
@@ -70,51 +72,21 @@ static void gossip(struct node *n)
             world_schedule(EVENT_VIEW, w, below(world.chaos && chance(20) ? 500 : 20), 0);
 }
 
-/* The second attempt is announced, and its worker dies. Its orders to found the shards might still be in flight, so the
- * first attempt must not open them. */
-void sharding_supersede_an_attempt(void)
-{
-    struct worker *first = direct_worker(), *second = direct_worker();
-
-    if (first == second)
-        return;
-    struct direct *older = direct_shard(first);
-
-    world_run(5 * (uint64_t)ELECTION_MS);
-    const struct direct *newer = direct_shard(second);
-
-    world_run(5 * (uint64_t)ELECTION_MS);
-    bool both_wait = !older->ended && !newer->ended;
-
-    worker_kill(second, true);
-    worker_launch(second);
-    while (!older->ended) {
-        FOR_NODES (n)
-            if (n->workers[0].set != NULL)
-                gossip(n);
-        world_run(20);
-    }
-    if (both_wait && older->status == 0 && older->reply.data[0] == '+')
-        world_fail("creation: an attempt has opened its shards after another was announced");
-}
-
 /* Some ask for fewer shards, and some repeat the request long after it has succeeded. */
 static void operate(struct admin *o)
 {
     struct worker *w = world_any_worker();
 
-    if (o->worker != NULL || world.now_ms < o->next_ms || !worker_runs(w) ||
+    if (!map.present || o->worker != NULL || world.now_ms < o->next_ms || !worker_runs(w) ||
         (map.done && (!world.chaos || below(300) != 0)))
         return;
-    o->bits = world.shard_bits > 1 && (world.chaos || !map.has_asked) && chance(35)
-                  ? (uint8_t)(1 + below(world.shard_bits - 1))
-                  : world.shard_bits;
+    o->bits =
+        world.chaos && chance(map.fickle) ? (uint8_t)below(world.shard_bits) : world.shard_bits;
     worker_enter(w);
     if (group_set_shard(w->set, world.group_count, o->bits, world.ordered,
                         SHARDED_TOKEN | OPERATOR_TOKEN | (uint64_t)(o - map.operators)) == 0) {
         LOG("%d.%u is asked for %u shards", w->node->number, w->index, 1u << o->bits);
         o->worker = w;
-        map.has_asked = true;
     }
     worker_leave(w);
     if (!map.done)
@@ -131,7 +103,6 @@ void sharding_step(void)
             read_replicas(n);
     }
     operate(&map.operators[0]);
-    /* Two operators can supersede each other for a long time. */
     if (chance(4) && (world.chaos || map.rivals > 0)) {
         map.rivals -= !world.chaos;
         operate(&map.operators[1]);
@@ -147,6 +118,9 @@ void sharding_reply(uint64_t token, int status, struct slice reply)
         world_fail("replies: an operator gets a reply that it does not wait for");
     LOG("the request for %u shards ends: %s", 1u << o->bits,
         status == 0 ? history_printable(reply) : err_name(status));
+    if (world.errors_forbidden && (status != 0 || reply.data[0] != '+'))
+        world_fail("progress: a split fails without a fault: %s",
+                   status == 0 ? history_printable(reply) : err_name(status));
     map.done |= status == 0 && reply.data[0] == '+' && o->bits == world.shard_bits;
     *o = (struct admin){.next_ms = world.now_ms + below(100)};
 }
@@ -165,9 +139,16 @@ void sharding_deafen(const struct node *n)
 
 void sharding_repeat(void)
 {
+    map.present = true;
     map.done = false;
+    map.rivals = below(4);
     FOR_OPERATORS (o)
         o->bits = 0;
+}
+
+void sharding_leave(void)
+{
+    map.present = false;
 }
 
 static bool is_done(void)
@@ -189,13 +170,9 @@ static bool all_know(void)
 
 void sharding_finish(void)
 {
-    /* The clients get a chance to race it, and then leave the database empty. A write that has timed out may fill it again. */
-    for (int round = 0; !world_run_until(is_done, 10 * (uint64_t)ELECTION_MS) && round < 3;
-         round++) {
+    /* Clients that flush all the time can keep a copy from ending. */
+    if (!world_run_until(is_done, 10 * (uint64_t)ELECTION_MS))
         progress_pause_clients();
-        if (!sharding_is_open())
-            txn_clients_run(&(struct txn){.count = 1, .commands = {{.kind = TXN_DO_FLUSHDB}}});
-    }
     /* An attempt whose founder has lost its first write ends only after 15 timeouts. The next one succeeds. */
     world_run_until(is_done, 15 * (uint64_t)world.timeout_ms);
     progress_await(is_done, "the database cannot be sharded");

@@ -25,12 +25,13 @@ static struct cache *cache_of(const struct worker *w)
 bool txn_cache_track(struct worker *w)
 {
     struct cache *cache = cache_of(w);
+    uint32_t shards = 1u << group_set_shards(w->set, world.group_count).bits;
 
-    if (world.seed % 3 != 0 || w->ring->view.shards[world.group_count].bits != world.shard_bits)
+    if (world.seed % 3 != 0)
         return false;
-    if (!cache->tracks)
-        FOR_SHARDS (g)
-            group_set_track(w->set, group_id(g), GROUP_TRACK_READS);
+    /* The set tracks later shards by itself. */
+    for (uint32_t shard = 0; !cache->tracks && shard < shards; shard++)
+        group_set_track(w->set, group_of_shard(world.group_count, shard), GROUP_TRACK_READS);
     cache->tracks = true;
     return true;
 }

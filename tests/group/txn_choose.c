@@ -51,6 +51,11 @@ void txn_choose_keys(void)
         snprintf(keys.names[k], sizeof keys.names[k], "%c{%u}", 'a' + k, below(1000));
     keys.spread = (uint32_t[]){2, 3, TXN_KEYS}[below(3)];
     keys.large = (uint32_t[]){0, 15, 60}[below(3)];
+    /* Only large values have element rows. */
+    if (world.splits && chance(80)) {
+        keys.spread = TXN_KEYS;
+        keys.large = chance(50) ? 30 : 60;
+    }
     for (uint32_t i = 0; i < MEMBERS; i++)
         keys.members[i] = new_value();
     for (uint32_t k = 0; k < TXN_KEYS; k++)
@@ -144,25 +149,15 @@ static enum txn_command_kind any_script_command(void)
                         : TXN_DO_SCRIPT_FLUSH;
 }
 
-static struct txn_command choose_in_race(void)
-{
-    if (chance(45))
-        return make(chance(35) ? TXN_DO_SET : TXN_DO_FLUSHDB, STRINGS, TXN_MIX_RACE);
-    return chance(15) ? make(any_script_command(), ANY, TXN_MIX_RACE)
-                      : choose_command(false, TXN_MIX_RACE);
-}
-
 void txn_choose(struct call *c, enum txn_mix mix, const struct txn *watch)
 {
     struct txn *t = c->txn;
     uint32_t choice = below(100);
 
-    if (watch != NULL || (mix != TXN_MIX_RACE && choice < 22)) {
+    if (watch != NULL || choice < 22) {
         t->kind = TXN_EXEC;
         t->watch = watch;
         add_commands(t, 1 + below(4), mix);
-    } else if (mix == TXN_MIX_RACE) {
-        t->commands[t->count++] = choose_in_race();
     } else if (choice < 36) {
         choose_script(c, mix);
     } else if (choice < 42) {

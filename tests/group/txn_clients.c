@@ -7,6 +7,7 @@ struct client {
     struct worker *worker; /* NULL: not connected */
     struct group_order order;
     uint32_t pending;
+    bool lingers; /* its waits and watches last long enough to span a split */
     const struct txn *last, *watch;
 
     /* The next request, after it was refused with -ERR_AGAIN. */
@@ -64,14 +65,14 @@ static void note_shards(struct call *call, struct ring_shards map)
         may_be_whole |= keys == 0;
         whole |= keys == 0 && !(call->flags & GROUP_SCRIPT);
     }
-    t->shards = whole ? all_shards() : txn_key_shards(sure, world.shard_bits);
+    t->shards = whole ? all_shards() : txn_key_shards(sure, world.final_bits);
     t->barrier = map.bits > 0 && (whole || __builtin_popcount(txn_key_shards(sure, map.bits)) > 1 ||
-                                  (map.ordered && map.bits == world.shard_bits));
+                                  (map.ordered && map.bits == world.final_bits));
     t->in_stream =
         __builtin_popcount(t->shards) == 1 && !(call->flags & (GROUP_SCRIPT | GROUP_BLOCKS));
     call->needs = may_be_whole
                       ? all_shards()
-                      : txn_key_shards(named, world.shard_bits) | (script && call->declared == 0);
+                      : txn_key_shards(named, world.final_bits) | (script && call->declared == 0);
 }
 
 /* False if the set does not take it, or all spellings of a write are used up. */
@@ -90,7 +91,7 @@ static bool submit(struct client *c, struct call *call)
     }
     if (!t->writes && t->count > 0 && !(call->flags & GROUP_SCRIPT) && txn_cache_track(c->worker))
         call->flags |= GROUP_TRACKED;
-    note_shards(call, c->worker->ring->view.shards[world.group_count]);
+    note_shards(call, group_set_shards(c->worker->set, world.group_count));
     int err = unique ? route(c, call, buf_slice(&request)) : -ERR_EXISTS;
 
     buf_free(&request);
@@ -116,8 +117,7 @@ static bool submit(struct client *c, struct call *call)
 
 static void send_requests(struct client *c, uint32_t count)
 {
-    enum txn_mix mix = load.mix == TXN_MIX_RACE && sharding_is_open() ? TXN_MIX_ALL : load.mix;
-    uint32_t depth = mix < TXN_MIX_NO_WAITS ? world.profile.depth : 1;
+    uint32_t depth = load.mix < TXN_MIX_NO_WAITS ? world.profile.depth : 1;
 
     for (; count > 0 && world.clients_run && c->alone == NULL && c->pending < depth; count--) {
         struct call *call = txn_record_draft();
@@ -126,7 +126,7 @@ static void send_requests(struct client *c, uint32_t count)
             *call->txn = c->next;
             call->declared = c->declared;
         } else {
-            txn_choose(call, mix, c->watch);
+            txn_choose(call, load.mix, c->watch);
         }
         if ((call->txn->kind == TXN_SCAN && c->pending > 0) || !submit(c, call))
             return;
@@ -156,14 +156,15 @@ void txn_clients_step(uint32_t client)
     if (c->worker == NULL || (c->pending == 0 && chance(2))) {
         struct worker *w = world_any_worker();
 
-        *c = (struct client){.worker = w->set != NULL ? w : NULL};
+        *c = (struct client){.worker = w->set != NULL ? w : NULL,
+                             .lingers = world.splits && chance(40)};
     }
     if (c->worker == NULL || !worker_runs(c->worker))
         return;
     worker_enter(c->worker);
-    if (can_cancel(c) && chance(15))
+    if (can_cancel(c) && chance(c->lingers ? 3 : 15))
         cancel(c);
-    else
+    else if (c->watch == NULL || !c->lingers || chance(10))
         send_requests(c, 1 + below(chance(40) ? world.profile.depth : 1));
     worker_leave(c->worker);
 }
@@ -171,8 +172,8 @@ void txn_clients_step(uint32_t client)
 void txn_clients_write_strings(const struct worker *w)
 {
     FOR_CLIENTS (c) {
-        if (c->worker != w || c->alone != NULL || c->stalled || !world.clients_run ||
-            !sharding_is_open())
+        if (c == clients + CLIENTS || c->worker != w || c->alone != NULL || c->stalled ||
+            !world.clients_run)
             continue;
         struct call *call = txn_record_draft();
 
@@ -213,7 +214,8 @@ static enum txn_outcome outcome_of(const struct client *c, const struct call *ca
                          (status == 0 && slice_has_prefix(reply, slice_str("-OOM")));
 
     if ((short_of_room && world.ran_short) || status == -ERR_UNAVAILABLE ||
-        status == -ERR_REROUTE || (status == GROUP_CANCELLED && call == c->alone && c->cancelled) ||
+        (status == -ERR_REROUTE && world.ran_short) ||
+        (status == GROUP_CANCELLED && call == c->alone && c->cancelled) ||
         (status == 0 && slice_has_prefix(reply, slice_str("-TRYAGAIN"))))
         return TXN_REFUSED;
     if (status == -ERR_UNKNOWN && call->txn->writes)
@@ -267,14 +269,30 @@ static int continue_scan(struct client *c, struct call *call, struct slice reply
     return err == 0 ? GROUP_WAITS : -ERR_UNAVAILABLE;
 }
 
+/* A cancel before the move may have been lost. */
+static void follow_waiter(struct client *c, struct slice order)
+{
+    ASSERT(order.len == sizeof c->waiter);
+    memcpy(&c->waiter, order.data, order.len);
+    LOG("%d.%u has moved @%u", c->worker->node->number, c->worker->index, c->alone->number);
+    c->waits = false;
+    if (c->cancelled)
+        cancel(c);
+}
+
 void txn_clients_reply(struct worker *w, uint64_t token, int status, struct slice reply)
 {
     struct client *c = &clients[token >> 32];
     struct call *call = txn_record_call((uint32_t)token);
 
     if (call == NULL || call->txn->outcome != TXN_PENDING || call->worker != w ||
-        (status == GROUP_WAITS && (call != c->alone || c->waits)))
+        (status == GROUP_WAITS && (call != c->alone || c->waits)) ||
+        (status == GROUP_MOVED && !(call->flags & GROUP_BLOCKS)))
         world_fail("replies: @%u gets a reply that it does not wait for", (uint32_t)token);
+    if (status == GROUP_MOVED) {
+        follow_waiter(c, reply);
+        return;
+    }
     LOG("%d.%u answers @%u: %s", w->node->number, w->index, call->number,
         status == 0                 ? history_printable(reply)
         : status == GROUP_WAITS     ? "it waits"
@@ -300,7 +318,7 @@ void txn_clients_reply(struct worker *w, uint64_t token, int status, struct slic
         c->waits = c->cancelled = false;
     }
     c->pending--;
-    if (c < clients + CLIENTS && (c->stalled || chance(20)))
+    if (c < clients + CLIENTS && (c->stalled || (!c->lingers && chance(20))))
         send_requests(c, 1 + below(3));
 }
 

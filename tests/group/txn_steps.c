@@ -4,29 +4,47 @@
 
 #include "core/linearizable/group/group_forwarder.h"
 #include "core/linearizable/shard/shard_locks.h"
-#include "core/linearizable/shard/shard_txn.h"
+#include "core/linearizable/shard/shard_split.h"
 
-static const char *const names[SHARD_OPS] = {"",        "PING",    "LOCK",    "FETCH",
-                                             "RELEASE", "PREPARE", "COMMIT",  "APPLY",
-                                             "ABORT",   "FORGET",  "RESOLVE", "AWAIT"};
+static const char *const names[SHARD_OPS] = {"",        "PING",   "LOCK",   "FETCH", "RELEASE",
+                                             "PREPARE", "COMMIT", "APPLY",  "ABORT", "FORGET",
+                                             "RESOLVE", "AWAIT",  "STATUS", "PAGE",  "LOAD"};
+
+static const struct worker *held;
+
+void txn_steps_hold_switch(const struct worker *w)
+{
+    held = w;
+}
+
+static bool is_of_switch(const struct group_set *s, struct shard_id id)
+{
+    const struct shard_split *split =
+        s->shards != NULL ? s->shards->splits[world.group_count] : NULL;
+
+    return split != NULL && split->phase == GROUP_SPLIT_SWITCHING && split->txn != NULL &&
+           shard_id_equal(split->txn->id, id);
+}
 
 /* Per mille of the steps, of which the profile spares some. The seed has one step hit more often. */
-static uint32_t odds_of(enum shard_op op)
+static uint32_t odds_of(enum shard_op op, bool switches)
 {
     static const enum shard_op favourites[] = {SHARD_FETCH, SHARD_RELEASE, SHARD_PREPARE,
                                                SHARD_COMMIT, SHARD_APPLY};
 
     if (op == favourites[world.seed / 5 % 5] || op == SHARD_RESOLVE)
-        return 150;
+        return switches ? 600 : 150;
+    if (switches)
+        return op == SHARD_LOCK ? 50 : 200;
     return op == SHARD_LOCK ? 2 : 10;
 }
 
 /* The fault hits the coordinator, or the leader of any of its shards. */
-static void aim(enum shard_op op, uint32_t group)
+static void aim(uint32_t odds, uint32_t group)
 {
     struct group_status s;
 
-    if (!world.chaos || below(1000) >= odds_of(op))
+    if (!world.chaos || below(1000) >= odds)
         return;
     if (chance(35)) {
         faults_aim(world.running);
@@ -48,21 +66,28 @@ static void aim(enum shard_op op, uint32_t group)
 /* NOLINTBEGIN(bugprone-reserved-identifier): the linker chooses these names. */
 typeof(group_forwarder_submit) __real_group_forwarder_submit, __wrap_group_forwarder_submit;
 typeof(shard_step_on_answer) __real_shard_step_on_answer, __wrap_shard_step_on_answer;
+typeof(shard_copy_on_reply) __real_shard_copy_on_reply, __wrap_shard_copy_on_reply;
 
 int __wrap_group_forwarder_submit(struct group_set *s, struct group_forwarder *f,
                                   struct group_order *order, uint64_t token, uint32_t flags,
                                   struct slice head, struct slice request)
 {
-    int err = __real_group_forwarder_submit(s, f, order, token, flags, head, request);
     struct shard_step step;
 
-    if (err != 0 || !f->is_control || flags & GROUP_BLOCKS)
+    if (!f->is_control || flags & GROUP_BLOCKS)
+        return __real_group_forwarder_submit(s, f, order, token, flags, head, request);
+    ASSERT(shard_take_numbers(&(struct slice){head.data + 2, head.len - 2}, &step, sizeof step) &&
+           step.op < SHARD_OPS);
+    bool switches = is_of_switch(s, step.id);
+    int err = switches && world.running == held
+                  ? -ERR_BUSY
+                  : __real_group_forwarder_submit(s, f, order, token, flags, head, request);
+
+    if (err != 0)
         return err;
-    slice_skip(&head, 2);
-    ASSERT(shard_take_numbers(&head, &step, sizeof step) && step.op < SHARD_OPS);
     LOG("%d.%u, T%lu.%lu: %s to group %u", world.running->node->number, world.running->index,
         step.id.coordinator % 1000, step.id.serial, names[step.op], f->group.number);
-    aim((enum shard_op)step.op, f->group.number);
+    aim(odds_of((enum shard_op)step.op, switches), f->group.number);
     return 0;
 }
 
@@ -71,7 +96,8 @@ void __wrap_shard_step_on_answer(struct shard_txn *t, struct shard_part *part, i
 {
     /* The request has timed out just before its answer. */
     if (world.chaos && chance(world.profile.aimed) &&
-        below(1000) < odds_of(part->op) * (part->op == SHARD_RESOLVE ? 6 : 1)) {
+        below(1000) < odds_of(part->op, is_of_switch(t->all->set, t->id)) *
+                          (part->op == SHARD_RESOLVE ? 6 : 1)) {
         status = part->op == SHARD_COMMIT ? -ERR_UNKNOWN : -ERR_UNAVAILABLE;
         reply = slice_of(NULL, 0);
     }
@@ -82,6 +108,21 @@ void __wrap_shard_step_on_answer(struct shard_txn *t, struct shard_part *part, i
             ? err_name(status)
             : history_printable(slice_of(reply.data, reply.data[0] == '-' ? reply.len : 1)));
     __real_shard_step_on_answer(t, part, status, reply);
+}
+
+void __wrap_shard_copy_on_reply(struct shard_set *all, uint64_t serial, uint32_t shard, int status,
+                                struct slice reply)
+{
+    if (world.chaos && chance(world.profile.aimed) && chance(2)) {
+        status = -ERR_UNAVAILABLE;
+        reply = slice_of(NULL, 0);
+    }
+    LOG("%d.%u, copy %lu: shard %u gives %s, %zu bytes", world.running->node->number,
+        world.running->index, serial, shard,
+        status != 0 ? err_name(status)
+                    : history_printable(slice_of(reply.data, reply.data[0] == '-' ? reply.len : 1)),
+        reply.len);
+    __real_shard_copy_on_reply(all, serial, shard, status, reply);
 }
 /* NOLINTEND(bugprone-reserved-identifier) */
 

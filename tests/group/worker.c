@@ -79,6 +79,8 @@ static void host_send(void *context, uint16_t member, uint16_t worker, struct sl
     if (world.now_ms < world.clocks_lost_until_ms &&
         (message.data[0] == GROUP_MSG_TIMED_PONG || message.data[0] == GROUP_MSG_TIME))
         return;
+    if (world.founding_lost && message.data[0] == GROUP_MSG_FOUND)
+        return;
     if (to->set == NULL && chance(10))
         worker_report_down(to, w);
     for (int copies = 1 + (world.chaos && chance(p->duplicates)); copies > 0; copies--) {
@@ -218,6 +220,7 @@ static void host_event(void *context, struct group_id group, enum group_event ev
                                         "retries a waiter",
                                         "coordinates a transaction",
                                         "restarts a transaction",
+                                        "learns of a split",
                                         "has a request wait for a lock",
                                         "gets a read served by a replica",
                                         "passes a read to the leader"};

@@ -157,14 +157,17 @@ struct world {
     uint64_t time_ms, latest_time_ms; /* of the last transaction, and the latest of any */
     bool logging, chaos, founded, split;
     bool clients_run, coordinating, errors_forbidden;
-    bool followers; /* the run is that of follower_run.c */
-    bool ran_short; /* of disk space or memory, at some time */
-    bool starving;  /* allocations of the running worker may fail */
+    bool followers;     /* the run is that of follower_run.c */
+    bool splits;        /* it has the splits of split_run.c */
+    bool founding_lost; /* the network loses the orders to found a shard */
+    bool ran_short;     /* of disk space or memory, at some time */
+    bool starving;      /* allocations of the running worker may fail */
     uint32_t timeout_ms;
     struct ring_groups groups;
     uint32_t group_count; /* beyond LIMIT_DATABASES, they are further shards of the databases */
     uint8_t shard_bits;   /* not 0: the database `group_count` is to have 2^shard_bits shards */
-    bool ordered;         /* likewise */
+    uint8_t final_bits;   /* `shard_bits` after the last split */
+    bool ordered;         /* of the sharded database */
     struct ring rings[LIMIT_DATACENTERS]; /* of the sites, or of the two sides of a split */
     uint8_t site_count;                   /* 0 in a run with one data centre */
     struct site sites[LIMIT_DATACENTERS];
@@ -301,6 +304,8 @@ void progress_check_replicas(void);
 void disaster_lose_majority(uint32_t group);
 /* Only this group loses its replicas, but all of them. */
 void disaster_lose_group(uint32_t group);
+/* Only this group loses the replicas of its three voters but one, which may lag. */
+void disaster_lose_voters(uint32_t group);
 void disaster_force_recover(uint32_t group, struct node *survivor);
 
 /* rings.c */

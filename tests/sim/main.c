@@ -61,6 +61,7 @@ struct batch {
     bool stop_at_failure, silent;
     bool database_0, groups, mergeable, datacenters; /* the runs of each seed */
     bool shards;    /* each run of the groups has a sharded database */
+    bool splits;    /* which has data before it gets its shards */
     bool placement; /* and several data centres */
     const char *bug;
     const char *program;
@@ -91,6 +92,8 @@ static void start_job(struct job *job, const struct batch *b, uint64_t seed)
 
         if (b->followers)
             group_sim_use_followers();
+        if (b->splits)
+            group_sim_use_splits();
         if (b->database_0) {
             trace = sim_run(&options);
             trace ^= sim_run_commands(&options);
@@ -123,7 +126,8 @@ static void say_failed(const struct batch *b, uint64_t seed, int status)
     if (b->bug != NULL)
         printf(" --bug %s", b->bug);
     if (!b->database_0)
-        printf(b->shards      ? " --shards"
+        printf(b->splits      ? " --splits"
+               : b->shards    ? " --shards"
                : b->groups    ? " --groups"
                : b->mergeable ? " --mergeable"
                               : " --datacenters");
@@ -215,6 +219,7 @@ static void inject_bug(struct batch *b, const char *name, int bug)
     b->bug = name;
     b->groups = strncmp(name, "GROUP_", 6) == 0 || strncmp(name, "RAFT_", 5) == 0;
     b->shards |= strncmp(name, "GROUP_SHARD_", 12) == 0;
+    b->splits |= strncmp(name, "GROUP_SPLIT_", 12) == 0;
     b->placement |= strncmp(name, "GROUP_DC_", 9) == 0;
     b->mergeable = b->datacenters = false;
     for (int i = 1; i < BUGS; i++) {
@@ -278,11 +283,12 @@ static void usage(FILE *out)
         out,
         "usage: sim --seeds A-B [--bug NAME] [--jobs J] [--nodes N] [--ops N] [--trace] "
         "[--log] [--ring] [--repair] [--early] [--cold] [--groups] [--shards] [--mergeable] "
-        "[--placement] [--datacenters] [--scene NAME] [--until-failure]\n"
+        "[--splits] [--placement] [--datacenters] [--scene NAME] [--until-failure]\n"
         "       sim --list-bugs | --check-bugs | --check-replay\n"
         "Each seed simulates database 0, and then the linearizable databases;\n"
         "--groups simulates only the latter, and --ring, --repair and --early only the former;\n"
         "--shards is --groups with a sharded database in every run, not in a quarter of them;\n"
+        "--splits is --shards with splits under load in every run, not in half of them;\n"
         "--placement is --groups with several data centres in every run;\n"
         "--mergeable simulates only counters, hashes, sets and sorted sets in database 0,\n"
         "which otherwise every fourth seed does as well;\n"
@@ -342,19 +348,31 @@ static int report(const struct batch *b, bool trace)
 
 int main(int argc, char **argv)
 {
-    static const struct option options[] = {
-        {"seeds", required_argument, NULL, 's'},  {"bug", required_argument, NULL, 'b'},
-        {"jobs", required_argument, NULL, 'j'},   {"nodes", required_argument, NULL, 'n'},
-        {"ops", required_argument, NULL, 'o'},    {"until-failure", no_argument, NULL, 'u'},
-        {"trace", no_argument, NULL, 't'},        {"ring", no_argument, NULL, 'r'},
-        {"repair", no_argument, NULL, 'e'},       {"early", no_argument, NULL, 'E'},
-        {"cold", no_argument, NULL, 'c'},         {"log", no_argument, NULL, 'l'},
-        {"list-bugs", no_argument, NULL, 'L'},    {"check-bugs", no_argument, NULL, 'C'},
-        {"check-replay", no_argument, NULL, 'R'}, {"groups", no_argument, NULL, 'g'},
-        {"shards", no_argument, NULL, 'S'},       {"mergeable", no_argument, NULL, 'm'},
-        {"datacenters", no_argument, NULL, 'd'},  {"scene", required_argument, NULL, 'N'},
-        {"placement", no_argument, NULL, 'P'},    {"followers", no_argument, NULL, 'F'},
-        {"help", no_argument, NULL, 'h'},         {NULL, 0, NULL, 0}};
+    static const struct option options[] = {{"seeds", required_argument, NULL, 's'},
+                                            {"bug", required_argument, NULL, 'b'},
+                                            {"jobs", required_argument, NULL, 'j'},
+                                            {"nodes", required_argument, NULL, 'n'},
+                                            {"ops", required_argument, NULL, 'o'},
+                                            {"until-failure", no_argument, NULL, 'u'},
+                                            {"trace", no_argument, NULL, 't'},
+                                            {"ring", no_argument, NULL, 'r'},
+                                            {"repair", no_argument, NULL, 'e'},
+                                            {"early", no_argument, NULL, 'E'},
+                                            {"cold", no_argument, NULL, 'c'},
+                                            {"log", no_argument, NULL, 'l'},
+                                            {"list-bugs", no_argument, NULL, 'L'},
+                                            {"check-bugs", no_argument, NULL, 'C'},
+                                            {"check-replay", no_argument, NULL, 'R'},
+                                            {"groups", no_argument, NULL, 'g'},
+                                            {"shards", no_argument, NULL, 'S'},
+                                            {"mergeable", no_argument, NULL, 'm'},
+                                            {"datacenters", no_argument, NULL, 'd'},
+                                            {"scene", required_argument, NULL, 'N'},
+                                            {"placement", no_argument, NULL, 'P'},
+                                            {"followers", no_argument, NULL, 'F'},
+                                            {"splits", no_argument, NULL, 'p'},
+                                            {"help", no_argument, NULL, 'h'},
+                                            {NULL, 0, NULL, 0}};
     struct batch b = {.first = 1,
                       .last = 20,
                       .jobs = 1,
@@ -371,7 +389,7 @@ int main(int argc, char **argv)
             continue;
         else if (c == 'b')
             inject_bug(&b, optarg, find_bug(optarg));
-        else if (c == 'g' || c == 'S' || c == 'F' || c == 'P')
+        else if (c == 'g' || c == 'S' || c == 'p' || c == 'F' || c == 'P')
             b.database_0 = b.mergeable = b.datacenters = false;
         else if (c == 'm')
             b.database_0 = b.groups = b.datacenters = false;
@@ -404,6 +422,7 @@ int main(int argc, char **argv)
             return c == 'h' ? 0 : 2;
         }
         b.shards |= c == 'S';
+        b.splits |= c == 'p';
         b.followers |= c == 'F';
         b.placement |= c == 'P';
     }

@@ -145,8 +145,10 @@ void follower_run(void)
 {
     world.founded = true;
     rings_gossip();
-    if (world.shard_bits > 0)
+    if (world.shard_bits > 0) {
         sharding_start();
+        sharding_repeat();
+    }
     follower_clients_start();
     world.clients_run = false;
     /* The clients leave the database empty until it has its shards. */

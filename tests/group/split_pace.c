@@ -1,0 +1,53 @@
+/* The simulator has few keys. This file makes their copy take many pages, and lets foreign keys stay for a while. The linker
+ * sends the calls through it (scripts/sim.mk). */
+#include "tests/group/sharded.h"
+
+#include "core/linearizable/data/data_split.h"
+#include "core/linearizable/group/group_copy.h"
+#include "core/linearizable/group/group_shard.h"
+
+static struct {
+    size_t page_bytes; /* 0: as the product has them */
+    uint64_t trim_delay_ms;
+    uint64_t trim_ms[1 << SHARD_BITS]
+                    [SHARD_BITS + 1]; /* by shard and its bits; 0 until it has foreign keys */
+} pace;
+
+void split_pace_choose(void)
+{
+    pace.page_bytes = (size_t[]){1, 1, 100, 3000, 0}[below(5)];
+    pace.trim_delay_ms = chance(50) ? 0 : below(1000);
+}
+
+static bool delays_trim(const struct data_txn *txn)
+{
+    if (pace.trim_delay_ms == 0 || !(txn->state.splitting & DATA_SPLIT_TRIMS))
+        return false;
+    uint64_t *trim_ms = &pace.trim_ms[txn->keyspace->leader->shard][txn->state.shard_bits];
+
+    if (*trim_ms == 0)
+        *trim_ms = world.now_ms + pace.trim_delay_ms;
+    return world.now_ms < *trim_ms;
+}
+
+/* NOLINTBEGIN(bugprone-reserved-identifier): the linker chooses these names. */
+typeof(group_copy_page) __real_group_copy_page, __wrap_group_copy_page;
+typeof(data_split_trim_step) __real_data_split_trim_step, __wrap_data_split_trim_step;
+typeof(shard_source_sweep) __real_shard_source_sweep, __wrap_shard_source_sweep;
+
+void __wrap_group_copy_page(struct group_copy *copy, struct data_txn *txn, size_t bytes,
+                            struct group_page *page)
+{
+    __real_group_copy_page(copy, txn, pace.page_bytes != 0 ? pace.page_bytes : bytes, page);
+}
+
+bool __wrap_data_split_trim_step(struct data_txn *txn, uint32_t most)
+{
+    return !delays_trim(txn) && __real_data_split_trim_step(txn, pace.page_bytes == 1 ? 1 : most);
+}
+
+bool __wrap_shard_source_sweep(struct group_batch *b, struct data_txn *txn)
+{
+    return __real_shard_source_sweep(b, txn) || delays_trim(txn);
+}
+/* NOLINTEND(bugprone-reserved-identifier) */

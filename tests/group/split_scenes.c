@@ -1,0 +1,156 @@
+/* Splits in a healthy cluster, with races that chance seldom brings about, or outcomes that no history shows. */
+#include "tests/group/sharded.h"
+
+#include <stdio.h>
+
+#define BLOCKS (GROUP_WRITE | GROUP_FREES | GROUP_BLOCKS)
+
+/* A driver loses its leadership while its switch waits for locks. The next one logs another attempt, whose orders to found
+ * the shards may still arrive. So the first must not open those. */
+
+static bool has_driver(void)
+{
+    const struct worker *w = split_run_driver(&(enum group_split_phase){0});
+
+    return w != NULL && w->node == wishes[world.group_count].nodes[0];
+}
+
+static bool switches(void)
+{
+    enum group_split_phase phase;
+
+    return split_run_driver(&phase) != NULL && phase == GROUP_SPLIT_SWITCHING;
+}
+
+static bool has_second_attempt(void)
+{
+    struct worker *w = split_run_driver(&(enum group_split_phase){0});
+
+    return w != NULL && split_rows_state(w->node, world.group_count).attempt > 1;
+}
+
+static void set_stopping(struct worker *w, bool stopping)
+{
+    worker_enter(w);
+    group_set_stopping(w->set, stopping);
+    worker_leave(w);
+}
+
+void split_scenes_outlive_an_attempt(void)
+{
+    world.founded = true;
+    rings_gossip();
+    world_run(5 * (uint64_t)ELECTION_MS);
+    progress_await(has_driver, "the preferred node does not lead shard 0");
+    struct worker *first = split_run_driver(&(enum group_split_phase){0});
+
+    if (wishes[world.group_count].count < 3)
+        return;
+    txn_steps_hold_switch(first);
+    direct_shard(first);
+    progress_await(switches, "a split does not reach its switch");
+    world.founding_lost = true;
+    set_stopping(first, true);
+    progress_await(has_second_attempt, "a new driver logs no attempt of its own");
+    txn_steps_hold_switch(NULL);
+    world_run(5 * (uint64_t)ELECTION_MS);
+    FOR_NODES (n)
+        if (n->shards.bits > 0)
+            world_fail("creation: an attempt has opened its shards after another was announced");
+    world.founding_lost = false;
+    set_stopping(first, false);
+}
+
+/* A WATCH fails if its key has changed, and only then. Blocked clients and readers of changes go on. */
+
+static void run_on(enum txn_command_kind kind, uint32_t key)
+{
+    static uint16_t values = UINT16_MAX / 8;
+
+    txn_clients_run(&(struct txn){
+        .count = 1, .commands = {{kind, (uint8_t)key, (uint8_t)key, (uint16_t)(4 * values--), 0}}});
+}
+
+static void write_to(uint32_t key)
+{
+    run_on(key < TXN_STRINGS ? TXN_DO_RPUSH : TXN_DO_SET, key);
+}
+
+/* The deletion of one key breaks the WATCH of an absent one in the same row of the deletion table. */
+static bool shares_deletion_row(uint32_t key)
+{
+    struct data_state state =
+        split_rows_state(wishes[world.group_count].nodes[0], world.group_count);
+    uint32_t count = 0;
+
+    for (uint32_t k = 0; k < TXN_KEYS; k++)
+        count += (data_row_id(&state, txn_key_name(k)).low -
+                  data_row_id(&state, txn_key_name(key)).low) %
+                     DATA_SLOTS ==
+                 0;
+    return count > 1;
+}
+
+static void check_watch(const struct txn *watch, uint32_t key, bool changed)
+{
+    const struct txn *exec = txn_clients_run(
+        &(struct txn){.kind = TXN_EXEC,
+                      .watch = watch,
+                      .count = 1,
+                      .commands = {{TXN_DO_EXISTS, (uint8_t)key, (uint8_t)key, 0, 0}}});
+
+    if (slice_equal(exec->reply, slice_str("*-1\r\n")) != changed && !shares_deletion_row(key))
+        world_fail("WATCH across a split: that of %c %s", 'a' + key,
+                   changed ? "misses a change" : "fails without a change");
+}
+
+static struct direct *await_split_record(void)
+{
+    struct data_state state =
+        split_rows_state(wishes[world.group_count].nodes[0], world.group_count);
+    char words[64];
+
+    snprintf(words, sizeof words, "%lu MATCH nothing BLOCK 0%s", state.revision,
+             state.shard_bits > 0 ? " SHARD 0" : "");
+    return direct_read_changes(0, GROUP_BLOCKS | GROUP_WATCHES, words);
+}
+
+void split_scenes_carry_over(void)
+{
+    uint32_t last = (1u << world.shard_bits) - 1, changed = below(1u << TXN_SETS),
+             early = below(TXN_SETS);
+    const struct txn *watches[TXN_SETS];
+
+    run_on(TXN_DO_FLUSHDB, 0);
+    for (uint32_t k = 0; k < TXN_SETS; k++) {
+        if (chance(50))
+            write_to(k);
+        watches[k] = txn_clients_run(&(struct txn){.kind = TXN_WATCH, .keys = 1u << k});
+    }
+    struct direct *moved = direct_send(direct_worker(), BLOCKS, "BLPOP %s 0", direct_key(last, 0));
+    struct direct *across = direct_send(direct_worker(), BLOCKS, "BLPOP %s %s 0", direct_key(1, 1),
+                                        direct_key(last - 1, 1));
+    struct direct *reader = await_split_record();
+
+    for (uint32_t k = 0; k < TXN_SETS; k++) {
+        if (k == early)
+            sharding_repeat();
+        if (changed >> k & 1)
+            write_to(k);
+        if (changed >> k & 1 && chance(70))
+            run_on(TXN_DO_DEL, k);
+    }
+    progress_await(sharding_is_open, "the database cannot be split");
+    direct_ask(GROUP_WRITE, "RPUSH", direct_key(last, 0), "x");
+    direct_ask(GROUP_WRITE, "RPUSH", direct_key(last - 1, 1), "x");
+    direct_expect(moved, "*2\r\n", "no lost wake-up: a waiter whose key has moved gets no element");
+    direct_expect(across, "*2\r\n",
+                  "no lost wake-up: a waiter across shards gets no element after a split");
+    direct_await(reader);
+    if (world.profile.settings.change_retention > 1u << 20 &&
+        memmem(reader->reply.data, reader->reply.len, "split", 5) == NULL)
+        world_fail("change stream: a blocked reader gets no record of the split: %s",
+                   history_printable(reader->reply));
+    for (uint32_t k = 0; k < TXN_SETS; k++)
+        check_watch(watches[k], k, changed >> k & 1);
+}
