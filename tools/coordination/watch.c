@@ -1,16 +1,20 @@
 /* clockwise watch: prints the change stream of a linearizable database as JSON lines. A connection waits for one
- * command at a time, so each shard gets its own. */
+ * command at a time, so each shard gets its own.
+ *
+ * The tool counts the shards only when it starts. It learns of every later one from the `split` record in its parent's stream. */
 #include "base/base64url.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/json.h"
-#include "core/linearizable/data/data_row.h"
+#include "base/number.h"
+#include "core/limits.h"
 #include "tools/coordination/session.h"
 
 #include <errno.h>
 #include <inttypes.h>
 #include <poll.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <unistd.h>
 
 enum { STATUS_COMPACTED = 3, KEEP_WATCHING = -1 };
@@ -21,13 +25,10 @@ enum { OPTION_FROM = SESSION_OPTION_END };
 #define TIMEOUT_MS 3000
 #define STEP_MS    100 /* of a wait for replies, and of a shard's pause after failures */
 
-/* The error for a request without SHARD starts with this and the number. Asking so needs no further permission. */
+/* The error for a request without SHARD starts with this and the number. */
 #define HAS_SHARDS "ERR this database has "
 
-#define STARTS_AFTER "the stream starts after " /* in a COMPACTED error */
-
-/* An empty database can get more shards, so the tool asks again this often. */
-#define RECOUNT_US 10000000
+#define NO_SHARD UINT32_MAX
 
 #define BASE64_CHUNK 3072 /* a multiple of 3, so that only the last chunk is padded */
 
@@ -46,19 +47,21 @@ static const char help[] =
     "line without it to --from.\n"
     "\n"
     "In a database with shards, each line has \"shard\":N, and each shard has its own revisions.\n"
+    "A line whose op is \"split\" names a new shard and the revision after which its changes\n"
+    "begin. The tool follows that shard by itself. To resume, add it to --from.\n"
     "\n"
     "  --from REVISION   print the changes after this revision (default: the current one); with\n"
-    "                    shards, one for each, in their order: 42,17,0,58\n" SESSION_HELP "\n"
+    "                    shards, one for each, in their order: 42,17,0,58. Leave out a\n"
+    "                    shard whose \"split\" line has not come yet: 42,17,,58\n" SESSION_HELP "\n"
     "Exit status: 0 the output was closed, 1 the cluster refused the request or the output "
     "failed,\n"
     "2 cannot connect or log in, 3 the changes are no longer retained, 64 wrong usage.\n";
 
 struct shard {
     uint64_t revision; /* all changes up to this one have been printed */
-    bool positioned;   /* `revision` is set */
+    uint64_t horizon;  /* not 0: its revision at the start; the splits of that time are before it */
+    bool known;        /* `revision` is set */
     bool following;    /* the last request for changes has succeeded */
-    bool fresh;        /* it was created while the tool ran, and has not answered yet */
-    bool recounts;     /* the current request only asks for the number of shards */
     unsigned failures; /* since the last good reply */
     uint64_t retry_us;
 
@@ -70,14 +73,14 @@ struct shard {
 static struct watch {
     struct session session;
     const char *pattern; /* NULL: all keys */
-    uint64_t started_us, counted_us;
-    bool started;     /* every shard has answered */
-    bool interrupted; /* a shard has failed since all last answered */
-    uint32_t given;   /* revisions in --from */
-    uint32_t count;   /* of shards; 1 until a node says otherwise */
-    uint32_t following;
+    uint64_t started_us;
+    bool started;         /* every known shard has answered */
+    bool interrupted;     /* a shard has failed since all last answered */
+    uint32_t count;       /* the highest known shard, plus 1 */
+    uint32_t start_count; /* the number of shards at the start, if the tool has asked */
+    uint32_t known, following;
     struct shard shards[LIMIT_SHARDS];
-} the_watch = {.session = {.name = "watch", .database = 1, .timeout_ms = TIMEOUT_MS}, .count = 1};
+} the_watch = {.session = {.name = "watch", .database = 1, .timeout_ms = TIMEOUT_MS}};
 
 /* Uses the standard alphabet and padding, which base64(1) and jq expect. */
 static void print_base64(struct slice bytes)
@@ -147,27 +150,18 @@ static int print_page(const struct watch *w, const struct shard *s, const struct
     return STATUS_FAILED;
 }
 
-static const char *command_of(const struct shard *s)
-{
-    return s->positioned ? "CW.CHANGES" : "CW.REVISION";
-}
-
+/* Without SHARD, shard 0 answers up to the record of its first split. A node of an earlier release knows no such option. */
 static void request(const struct watch *w, struct shard *s)
 {
     struct pipeline *p = &s->pipeline;
     /* The first request does not wait, so that a wrong revision or login shows at once. Without BLOCK, a shard would wait
      * for transactions, which another shard may be unable to decide. */
-    bool blocks = s->following || (s->positioned && w->count > 1);
-    bool matches = s->positioned && w->pattern != NULL;
+    bool names_shard = w->count > 1, blocks = s->following || names_shard;
+    bool matches = w->pattern != NULL;
 
-    s->recounts = w->count > 1 && s == w->shards && s->following &&
-                  clock_mono_us() - w->counted_us >= RECOUNT_US;
-    bool names_shard = w->count > 1 && !s->recounts;
-
-    pipeline_begin(p, 1 + s->positioned + 2 * (size_t)(blocks + matches + names_shard));
-    pipeline_text(p, command_of(s));
-    if (s->positioned)
-        pipeline_number(p, (int64_t)s->revision);
+    pipeline_begin(p, 2 + 2 * (size_t)(blocks + matches + names_shard));
+    pipeline_text(p, "CW.CHANGES");
+    pipeline_number(p, (int64_t)s->revision);
     if (blocks) {
         pipeline_text(p, "BLOCK");
         pipeline_text(p, s->following ? BLOCK_MS : "1");
@@ -194,106 +188,123 @@ static void announce(struct watch *w)
     char list[LIMIT_SHARDS * 21];
     size_t len = 0;
 
-    for (uint32_t i = 0; i < w->count; i++)
-        len += (size_t)snprintf(list + len, sizeof list - len, "%s%" PRIu64, i > 0 ? "," : "",
-                                w->shards[i].revision);
+    for (uint32_t i = 0; i < w->count; i++) {
+        len += (size_t)snprintf(list + len, sizeof list - len, "%s", i > 0 ? "," : "");
+        if (w->shards[i].known)
+            len +=
+                (size_t)snprintf(list + len, sizeof list - len, "%" PRIu64, w->shards[i].revision);
+    }
     fprintf(stderr, "clockwise: watching database %" PRIu64 " after revision%s %s\n",
             w->session.database, w->count > 1 ? "s" : "", list);
     w->started = true;
     w->interrupted = false;
 }
 
-/* The functions below return an exit status, or KEEP_WATCHING. */
-
-static int check_given(const struct watch *w)
+static void add_shard(struct watch *w, uint32_t number, uint64_t revision)
 {
-    if (w->given == 0 || w->given == w->count)
-        return KEEP_WATCHING;
-    fprintf(
-        stderr, "clockwise: database %" PRIu64 " has %u shard%s, so --from needs %u revision%s\n",
-        w->session.database, w->count, w->count > 1 ? "s" : "", w->count, w->count > 1 ? "s" : "");
-    return STATUS_FAILED;
-}
-
-/* The number that follows `label` in an error, or 0. */
-static uint64_t number_after(const struct reply *reply, const char *label)
-{
-    char text[256];
-
-    if (reply->type != REPLY_ERROR)
-        return 0;
-    snprintf(text, sizeof text, "%.*s", (int)reply->text.len, (const char *)reply->text.data);
-    const char *at = strstr(text, label);
-
-    return at != NULL ? strtoull(at + strlen(label), NULL, 10) : 0;
+    w->known += !w->shards[number].known;
+    w->shards[number].known = true;
+    w->shards[number].revision = revision;
+    w->count = number >= w->count ? number + 1 : w->count;
 }
 
 /* The number of shards that an error names, or 0. */
 static uint32_t shards_in(const struct reply *reply)
 {
-    uint64_t count = number_after(reply, HAS_SHARDS);
+    char text[64];
+
+    if (!reply_is_error(reply, HAS_SHARDS))
+        return 0;
+    snprintf(text, sizeof text, "%.*s", (int)reply->text.len, (const char *)reply->text.data);
+    uint64_t count = strtoull(text + strlen(HAS_SHARDS), NULL, 10);
 
     return count <= LIMIT_SHARDS ? (uint32_t)count : 0;
 }
 
-/* A new shard may begin in a later era than the first. Nothing is lost if its stream starts where that era does. */
-static bool skip_to_first_era(struct shard *s, const struct reply *reply)
+static bool parse_argument(const struct reply *change, size_t i, uint64_t most, uint64_t *out)
 {
-    uint64_t start = number_after(reply, STARTS_AFTER);
+    struct slice text = reply_at(change, i)->text;
+    int64_t number;
 
-    if (!s->fresh || start == 0 || start % (UINT64_C(1) << DATA_COUNTER_BITS) != 0)
+    if (!number_parse_int64(text, &number) || number < 0 || (uint64_t)number > most)
         return false;
-    s->revision = start;
-    s->fresh = false;
+    *out = (uint64_t)number;
     return true;
 }
 
-/* A shard that is created while the tool watches is followed from its beginning. */
-static int add_shards(struct watch *w, uint32_t count)
+/* --from may have given a later revision for the new shard already. */
+static void follow_splits(struct watch *w, const struct reply *changes)
 {
-    for (uint32_t i = w->count; w->started && i < count; i++)
-        w->shards[i].positioned = w->shards[i].fresh = true;
-    w->count = count;
-    w->interrupted = true;
-    return w->started ? KEEP_WATCHING : check_given(w);
+    const struct reply *change = changes + 1;
+    uint64_t shard, revision;
+
+    for (int64_t left = changes->number; left > 0; left--, change = reply_next(change))
+        if (slice_equal(reply_at(change, 2)->text, slice_str("split")) &&
+            parse_argument(change, 3, LIMIT_SHARDS - 1, &shard) &&
+            parse_argument(change, 4, INT64_MAX, &revision) && !w->shards[shard].known)
+            add_shard(w, (uint32_t)shard, revision);
+}
+
+/* The functions below return an exit status, or KEEP_WATCHING. */
+
+static int refuse_from(const struct watch *w, uint32_t count)
+{
+    fprintf(stderr,
+            "clockwise: database %" PRIu64 " has %u shard%s, so --from needs %u revision%s\n",
+            w->session.database, count, count > 1 ? "s" : "", count, count > 1 ? "s" : "");
+    return STATUS_FAILED;
+}
+
+static int refuse_reply(const struct watch *w)
+{
+    fprintf(stderr, "clockwise: %s\n", w->session.why);
+    return STATUS_FAILED;
+}
+
+/* Shard i gives keys to the shards i + 2^k, for each 2^k above i. If --from lacks one, its record must have come by now. */
+static int check_children(const struct watch *w, struct shard *s)
+{
+    uint32_t number = (uint32_t)(s - w->shards);
+
+    if (s->horizon == 0 || s->revision < s->horizon)
+        return KEEP_WATCHING;
+    s->horizon = 0;
+    for (uint32_t step = 1; step < w->start_count; step *= 2) {
+        if (step <= number || w->shards[number + step].known)
+            continue;
+        fprintf(stderr,
+                "clockwise: --from needs a revision for shard %u, because the one for shard %u is "
+                "after their split\n",
+                number + step, number);
+        return STATUS_FAILED;
+    }
+    return KEEP_WATCHING;
 }
 
 static int take_reply(struct watch *w, struct shard *s, const struct reply *reply)
 {
     char of_shard[32] = "";
 
+    /* The revision is after the first split, or that has left no record because the stream was off. */
     if (shards_in(reply) > 0)
-        w->counted_us = clock_mono_us();
-    if (shards_in(reply) > w->count)
-        return add_shards(w, shards_in(reply));
-    if (shards_in(reply) > 0 && s->recounts)
-        return KEEP_WATCHING;
-    if (reply->type != REPLY_ERROR && !w->started && check_given(w) != KEEP_WATCHING)
-        return STATUS_FAILED;
-    if (!s->positioned && reply->type == REPLY_INTEGER) {
-        s->revision = (uint64_t)reply->number;
-        s->positioned = true;
-        return KEEP_WATCHING;
-    }
+        return refuse_from(w, shards_in(reply));
     if (reply_is_error(reply, "COMPACTED")) {
-        if (skip_to_first_era(s, reply))
-            return KEEP_WATCHING;
         if (w->count > 1)
             snprintf(of_shard, sizeof of_shard, " of shard %u", (unsigned)(s - w->shards));
         fprintf(stderr, "clockwise: the changes%s after revision %" PRIu64 " are lost: %s\n",
                 of_shard, s->revision, w->session.why);
         return STATUS_COMPACTED;
     }
-    if (reply_at(reply, 0)->type != REPLY_INTEGER || reply_at(reply, 1)->type != REPLY_ARRAY) {
-        fprintf(stderr, "clockwise: %s\n", w->session.why);
-        return STATUS_FAILED;
-    }
-    s->fresh = false;
+    if (reply_at(reply, 0)->type != REPLY_INTEGER || reply_at(reply, 1)->type != REPLY_ARRAY)
+        return refuse_reply(w);
     set_following(w, s, true);
-    if (w->following == w->count && (!w->started || w->interrupted))
+    if (w->following == w->known && (!w->started || w->interrupted))
         announce(w);
     s->revision = (uint64_t)reply_at(reply, 0)->number;
-    return print_page(w, s, reply_at(reply, 1));
+    follow_splits(w, reply_at(reply, 1));
+    int status = check_children(w, s);
+
+    return status != KEEP_WATCHING ? status : print_page(w, s, reply_at(reply, 1));
 }
 
 static void disconnect(struct shard *s)
@@ -303,22 +314,29 @@ static void disconnect(struct shard *s)
     s->connected = false;
 }
 
+static int judge_failure(const struct watch *w, int rc)
+{
+    bool late = clock_mono_us() - w->started_us >= SESSION_START_US;
+
+    if (rc == -ERR_AGAIN && (w->started || !(late || session_hopeless(&w->session))))
+        return KEEP_WATCHING;
+    fprintf(stderr, "clockwise: %s\n", w->session.why);
+    return rc == -ERR_INVAL ? STATUS_FAILED : STATUS_UNREACHABLE;
+}
+
 static int take_failure(struct watch *w, struct shard *s, int rc)
 {
-    uint64_t now_us = clock_mono_us();
-    bool late = now_us - w->started_us >= SESSION_START_US;
+    int status = judge_failure(w, rc);
 
     disconnect(s);
     set_following(w, s, false);
-    if (rc != -ERR_AGAIN || (!w->started && (late || session_hopeless(&w->session)))) {
-        fprintf(stderr, "clockwise: %s\n", w->session.why);
-        return rc == -ERR_INVAL ? STATUS_FAILED : STATUS_UNREACHABLE;
-    }
+    if (status != KEEP_WATCHING)
+        return status;
     if (w->started && !w->interrupted)
         fprintf(stderr, "clockwise: %s; reconnecting\n", w->session.why);
     w->interrupted = true;
     if (++s->failures % w->session.node_count == 0)
-        s->retry_us = now_us + STEP_MS * UINT64_C(1000);
+        s->retry_us = clock_mono_us() + STEP_MS * UINT64_C(1000);
     return KEEP_WATCHING;
 }
 
@@ -338,7 +356,7 @@ static int serve(struct watch *w, struct shard *s, bool *busy)
     if (rc == 0 && s->pipeline.pending == 0)
         request(w, s);
     if (rc == 0)
-        rc = session_try_read(&w->session, &s->pipeline, command_of(s), &reply);
+        rc = session_try_read(&w->session, &s->pipeline, "CW.CHANGES", &reply);
     if (rc == SESSION_PENDING)
         return KEEP_WATCHING;
     *busy = true;
@@ -358,7 +376,7 @@ static int serve_all(struct watch *w)
     bool busy = false;
 
     for (struct shard *s = w->shards; s < w->shards + w->count; s++) {
-        int status = serve(w, s, &busy);
+        int status = s->known ? serve(w, s, &busy) : KEEP_WATCHING;
 
         if (status != KEEP_WATCHING)
             return status;
@@ -370,10 +388,76 @@ static int serve_all(struct watch *w)
     return poll(&output, 1, 0) > 0 ? STATUS_OK : KEEP_WATCHING;
 }
 
+/* The start. */
+
+static int ask_revision(struct watch *w, uint32_t shard, const struct reply **reply)
+{
+    char number[12];
+    const char *const words[] = {"CW.REVISION", "SHARD", number};
+    int status = KEEP_WATCHING, rc;
+
+    snprintf(number, sizeof number, "%u", shard);
+    while (status == KEEP_WATCHING &&
+           (rc = session_call(&w->session, words, shard == NO_SHARD ? 1 : 3, reply)) != 0) {
+        status = judge_failure(w, rc);
+        poll(NULL, 0, (int)session_pause_ms(&w->session));
+    }
+    return status;
+}
+
+/* Set start_count and every horizon. A split meanwhile would put a horizon behind the record of a shard that is not counted. */
+static int find_horizons(struct watch *w)
+{
+    const struct reply *reply;
+    int status;
+
+    while ((status = ask_revision(w, NO_SHARD, &reply)) == KEEP_WATCHING) {
+        if (reply->type == REPLY_INTEGER) {
+            w->start_count = 1;
+            w->shards[0].horizon = (uint64_t)reply->number;
+            break;
+        }
+        if (shards_in(reply) == 0)
+            return refuse_reply(w);
+        if (shards_in(reply) == w->start_count)
+            break;
+        w->start_count = shards_in(reply);
+        for (uint32_t i = 0; i < w->start_count; i++) {
+            if ((status = ask_revision(w, i, &reply)) != KEEP_WATCHING)
+                return status;
+            if (reply->type != REPLY_INTEGER)
+                return refuse_reply(w);
+            w->shards[i].horizon = (uint64_t)reply->number;
+        }
+    }
+    return status;
+}
+
+/* A single revision needs no count, and so no permission for CW.REVISION: CW.CHANGES refuses it if it is after a split. */
+static int start(struct watch *w)
+{
+    bool has_from = w->known > 0;
+    int status = w->count == 1 ? KEEP_WATCHING : find_horizons(w);
+
+    session_close(&w->session);
+    if (status == KEEP_WATCHING && w->count > 1 && w->count > w->start_count)
+        return refuse_from(w, w->start_count);
+    for (uint32_t i = 0; i < w->start_count && status == KEEP_WATCHING; i++) {
+        struct shard *s = &w->shards[i];
+
+        if (!has_from)
+            add_shard(w, i, s->horizon);
+        if (!s->known)
+            s->horizon = 0;
+    }
+    for (uint32_t i = 0; i < w->count && status == KEEP_WATCHING; i++)
+        status = check_children(w, &w->shards[i]);
+    return status;
+}
+
 static int run(const struct subcommand_call *call)
 {
     struct watch *w = &the_watch;
-    int status = KEEP_WATCHING;
 
     if (call->count > 1)
         return subcommand_usage("watch", "watch takes one pattern; quote it for the shell");
@@ -381,6 +465,8 @@ static int run(const struct subcommand_call *call)
         return STATUS_USAGE;
     w->pattern = call->count == 1 ? call->args[0] : NULL;
     w->started_us = clock_mono_us();
+    int status = start(w);
+
     while (status == KEEP_WATCHING)
         status = serve_all(w);
     for (uint32_t i = 0; i < w->count; i++)
@@ -388,19 +474,25 @@ static int run(const struct subcommand_call *call)
     return status;
 }
 
+/* The first and the last entry must not be empty. */
 static bool parse_revisions(struct watch *w, const char *at)
 {
-    for (w->given = 0; w->given < LIMIT_SHARDS; at++) {
-        struct shard *s = &w->shards[w->given++];
+    memset(w->shards, 0, sizeof w->shards);
+    w->count = w->known = 0;
+    for (uint32_t shard = 0; shard < LIMIT_SHARDS; shard++, at++) {
         size_t len = strcspn(at, ",");
         char number[24];
+        uint64_t revision;
 
+        if (len == 0 && shard > 0 && *at != 0)
+            continue;
         snprintf(number, sizeof number, "%.*s", (int)len, at);
-        s->positioned =
-            len < sizeof number && subcommand_parse_number(number, 0, INT64_MAX, &s->revision);
+        if (len >= sizeof number || !subcommand_parse_number(number, 0, INT64_MAX, &revision))
+            return false;
+        add_shard(w, shard, revision);
         at += len;
-        if (!s->positioned || *at == 0)
-            return s->positioned;
+        if (*at == 0)
+            return true;
     }
     return false;
 }

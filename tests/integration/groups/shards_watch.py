@@ -14,6 +14,7 @@ SHARDS = 4
 KEYS = [f"key:{i}" for i in range(24)]
 cluster = Cluster(nodes=3, workers=1, options=OPTIONS)
 NODES = ",".join(f"127.0.0.1:{cluster.port(k)}" for k in (3, 1))
+SPLITS: dict[int, dict[str, Any]] = {}  # the lines of the tool, by the new shard
 CLOCKWISE = os.path.join(BUILD, "clockwise")
 
 
@@ -45,10 +46,14 @@ class Watch:
         self.process = subprocess.Popen([CLOCKWISE, "watch", "--nodes", NODES, *words], bufsize=0,
                                         stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         atexit.register(self.process.kill)
+        self.splits: list[dict[str, Any]] = []
         self.said = read_line(self.process.stderr)
 
     def expect_all(self, value: str) -> list[dict[str, Any]]:
-        changes = [json.loads(read_line(self.process.stdout)) for _ in KEYS]
+        changes: list[dict[str, Any]] = []
+        while len(changes) < len(KEYS):
+            change = json.loads(read_line(self.process.stdout))
+            (self.splits if change["op"] == "split" else changes).append(change)
         equal(sorted((change["key"], change["args"]) for change in changes), sorted((key, [value]) for key in KEYS))
         return changes
 
@@ -58,16 +63,34 @@ def watch_follows_the_shards_that_are_created_while_it_runs() -> None:
     equal(call("CW.REVISION", "SHARD", 0), call("CW.REVISION"))
     refused("no shard", "CW.CHANGES", 0, "SHARD", 1)
     watch = Watch()
-    line = [CLOCKWISE, "-p", str(cluster.port(1)), "database", "shard", "1", str(SHARDS)]
-    eventually("the database has shards", lambda: subprocess.run(line, capture_output=True).returncode == 0, 240)
+    set_all("unsharded")
+    equal([change for change in watch.expect_all("unsharded") if "shard" in change], [])
+    equal(call("CW.SHARD", SHARDS), "OK")
     set_all("first")
     equal({change["shard"] for change in watch.expect_all("first")}, set(range(SHARDS)))
+    equal(sorted((split["shard"], split["args"][0]) for split in watch.splits), [(0, "1"), (0, "2"), (1, "3")])
+    SPLITS.update({int(split["args"][0]): split for split in watch.splits})
     watch.process.kill()
 
 
 @case
+def watch_resumes_from_before_the_splits_and_from_between_them() -> None:
+    watch = Watch("--from", "0")
+    watch.expect_all("unsharded")
+    watch.expect_all("first")
+    watch.process.kill()
+    first, second, third = (SPLITS[n]["args"][1] for n in (1, 2, 3))
+    for revisions in (f"{SPLITS[1]['revision']},{first}", f"{SPLITS[2]['revision']},{first},{second}",
+                      f"{SPLITS[1]['revision']},{SPLITS[3]['revision']},,{third}"):
+        watch = Watch("--from", revisions)
+        watch.expect_all("first")
+        watch.process.kill()
+
+
+@case
 def each_shard_has_its_own_stream_and_must_be_named() -> None:
-    for words in (("CW.REVISION",), ("CW.CHANGES", 0, "BLOCK", 0), ("CW.CHANGES", 0, "MATCH", "SHARD")):
+    split = SPLITS[1]["revision"]
+    for words in (("CW.REVISION",), ("CW.CHANGES", split, "BLOCK", 0), ("CW.CHANGES", split, "MATCH", "SHARD")):
         refused(f"has {SHARDS} shards", *words)
     for number in (SHARDS, -1, "x"):
         refused("no shard", "CW.REVISION", "SHARD", number)
@@ -104,8 +127,10 @@ def a_key_may_be_named_shard_but_the_option_needs_no_access_to_it() -> None:
 
 
 @case
-def watch_needs_one_revision_for_each_shard() -> None:
-    for revisions, status in (("0", 1), ("0,0", 1), ("0,0,0,0,0", 1), ("0,", 64), ("0,x", 64)):
+def watch_needs_a_revision_for_each_shard_whose_split_is_behind() -> None:
+    now = [call("CW.REVISION", "SHARD", n) for n in range(SHARDS)]
+    for revisions, status in ((f"{now[0]}", 1), (f"{now[0]},{now[1]}", 1), (f"{now[0]},{now[1]},,{now[3]}", 1),
+                              ("0,0,0,0,0", 1), ("0,", 64), (",0", 64), ("0,x", 64)):
         watch = Watch("--from", revisions)
         equal(watch.process.wait(PATIENCE_S), status, watch.said)
         assert "--from needs" in watch.said, watch.said
