@@ -119,7 +119,6 @@ static bool needs_loading(const struct plan *plan, uint32_t database)
             (status->keys > 0 || restore_rows_count(status, 0, DATA_RESTORE_LOADING) > 0));
 }
 
-/* Only an empty database can be sharded, so the user should learn this at once. */
 static void warn_of_lost_shards(const struct plan *plan)
 {
     for (uint32_t database = first_linearizable(); database < job.databases; database++) {
@@ -128,8 +127,7 @@ static void warn_of_lost_shards(const struct plan *plan)
         if (shards > 1 && plan->status[database].shards == 1)
             job_warn(&job,
                      "database %u has %u shards in the backup, and is restored without shards. To "
-                     "keep them, run clockwise database shard %u %u while the database is empty, "
-                     "and then restore",
+                     "get them back, run clockwise database shard %u %u afterwards",
                      database, shards, database, shards);
     }
 }
@@ -207,7 +205,7 @@ const struct subcommand subcommand_restore = {
         "count. After an interruption, run the same command again. Before it writes, it names the\n"
         "databases that a partial backup lacks. Each database keeps the number of shards that it "
         "has\n"
-        "in the cluster, so run clockwise database shard first.\n"
+        "in the cluster, which clockwise database shard can raise before or afterwards.\n"
         "\n"
         "  --replace            accept a cluster with data, and DELETE all its keys "
         "first\n" JOB_OPTIONS_HELP "\n"

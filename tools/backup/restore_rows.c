@@ -123,40 +123,59 @@ static bool begin_shard(struct loader *l, uint32_t shard)
     /* A key can come from any shard, and its revision must not fall. */
     for (uint32_t i = 0; i < source->count; i++)
         revision = source->files[i].revision > revision ? source->files[i].revision : revision;
-    do {
-        begin_command(job, source->database, shard, "BEGIN", 4);
-        pipeline_number(&job->node, l->run);
-        pipeline_number(&job->node, (int64_t)seed);
-        pipeline_number(&job->node, (int64_t)revision);
-        pipeline_number(&job->node, l->run & RESTORE_RUN_REPLACES);
-        if (!job_read(job, &job->node, &reply) ||
-            (reply->type == REPLY_ERROR && !retry(job, source->database)))
-            return false;
-    } while (reply->type == REPLY_ERROR);
-    job->failing_since_us = 0;
+    begin_command(job, source->database, shard, "BEGIN", 4);
+    pipeline_number(&job->node, l->run);
+    pipeline_number(&job->node, (int64_t)seed);
+    pipeline_number(&job->node, (int64_t)revision);
+    pipeline_number(&job->node, l->run & RESTORE_RUN_REPLACES);
+    if (!job_read(job, &job->node, &reply))
+        return false;
+    l->refused = reply->type == REPLY_ERROR;
     l->targets[shard].token = reply->number;
     return true;
 }
 
-static bool begin(struct loader *l)
+/* Sets l->refused, with the reason in job->error, unless all shards have begun. */
+static bool begin_shards(struct loader *l, const struct restore_status *status)
 {
-    struct restore_status status;
-
-    if (!restore_rows_status(l->job, l->source->database, &status))
-        return false;
     /* FLUSHDB cancels the loading shards, and also empties the open ones. */
-    bool resumes = restore_rows_count(&status, l->run, DATA_RESTORE_COMMITTED) +
-                       restore_rows_count(&status, l->run, DATA_RESTORE_LOADING) ==
-                   status.shards;
+    bool resumes = restore_rows_count(status, l->run, DATA_RESTORE_COMMITTED) +
+                       restore_rows_count(status, l->run, DATA_RESTORE_LOADING) ==
+                   status->shards;
 
-    l->shards = status.shards;
-    for (uint32_t i = 0; i < l->shards; i++) {
-        l->targets[i].open = resumes && is_in(&status.shard[i], l->run, DATA_RESTORE_COMMITTED);
+    l->shards = status->shards;
+    l->open_shards = 0;
+    l->refused = false;
+    for (uint32_t i = 0; i < l->shards && !l->refused; i++) {
+        l->targets[i].open = resumes && is_in(&status->shard[i], l->run, DATA_RESTORE_COMMITTED);
         l->open_shards += l->targets[i].open;
         if (!l->targets[i].open && !begin_shard(l, i))
             return false;
     }
     return true;
+}
+
+/* A split cannot end once a shard has begun, but it may have ended since the status. */
+static bool begin(struct loader *l)
+{
+    struct job *job = l->job;
+    uint32_t database = l->source->database;
+    struct restore_status status;
+
+    for (;;) {
+        uint64_t failing_since_us = job->failing_since_us;
+
+        if (!restore_rows_status(job, database, &status) || !begin_shards(l, &status) ||
+            !job_refresh_shards(job))
+            return false;
+        if (l->shards != 1u << job->shard_bits[database])
+            continue;
+        if (!l->refused)
+            return true;
+        job->failing_since_us = failing_since_us;
+        if (!retry(job, database))
+            return false;
+    }
 }
 
 bool restore_rows_begin(struct job *job, int64_t run, const struct restore_source *source)
