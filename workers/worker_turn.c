@@ -170,6 +170,8 @@ bool worker_turn_ring(struct worker *w)
     store_keep_expired(w->store, w->view.clock_unconfirmed != 0);
     coord_set_view(w->coord, &w->view, &w->ring_index);
     group_host_view(w);
+    if (first || new_shards)
+        route_note_shards(&w->engine);
     pubsub_view(w->engine.pubsub, &w->view);
     link_set_set_view(w->links, &w->view);
     if (other && (first || !vnode_host_make(w, &w->view, false)))

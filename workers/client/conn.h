@@ -53,8 +53,9 @@ enum conn_path {
 
 /* What WAIT needs to know of the connection's writes. */
 struct conn_written {
-    uint32_t databases;      /* bit d: it has written in the linearizable database d */
-    struct shard_set shards; /* that it may have written in any sharded one */
+    uint32_t databases;                  /* bit d: it has written in the linearizable database d */
+    struct shard_set shards;             /* that it may have written in any sharded one */
+    uint8_t shard_bits[LIMIT_DATABASES]; /* of each database's map at its first write there */
     uint8_t copies; /* the fewest acknowledgements of a write in the available one; 0: no write */
 };
 
@@ -80,7 +81,7 @@ struct conn_wait {
 /* What the leaders have answered to the connection's last database_info_fetch(). */
 struct conn_info {
     bool valid;
-    uint8_t database;
+    uint8_t database, shard_bits;
     struct shard_set shards; /* that have answered */
     struct database_info database_info;
 };

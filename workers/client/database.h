@@ -121,9 +121,10 @@ void database_pass_reply(struct conn *conn, struct slice reply, struct resp_out 
 /* The leader has confirmed that the command waits. `timeout` is what comes with GROUP_WAITS. */
 void database_begin_wait(struct conn *conn, const struct pending *p, struct slice timeout);
 
-/* The command has its outcome, or the connection is gone. */
 /* A split has moved a blocked command. `order` is the reply of GROUP_MOVED, and `conn` is NULL if that has closed. */
 void database_follow_waiter(const struct clients *c, struct conn *conn, struct slice order);
+
+/* The command has its outcome, or the connection is gone. */
 void database_end_wait(struct conn *conn);
 
 /* Ask the leader to end the wait, if there is one. The client still gets an element that was popped for it
@@ -170,6 +171,17 @@ enum call_result database_run_steps(struct call *call, const struct database_ste
 
 /* An `answer` that expects OK, and keeps the first failure in conn->steps. */
 pending_answer_fn database_answer_step;
+
+/* Steps that read nothing, to the first `count` shards of a database. The rules of database_run_steps() hold, but it clears
+ * conn->steps.running itself. conn->steps.status has the first failure. */
+enum call_result database_ping(struct call *call, uint32_t database, uint32_t count,
+                               uint32_t flags);
+
+/* A client may have learnt of a split from another worker. If this one knows fewer than `count` shards, it asks the leader of
+ * shard 0, whose answer has the map. Returns true if engine_shards() is then up to date, or at least `count`. Otherwise the
+ * command must return *result: it waits, or has got an error. */
+bool database_learn_shards(struct call *call, uint32_t database, uint64_t count,
+                           enum call_result *result);
 
 /* The steps of FLUSHALL. */
 enum call_result database_flush_all(struct call *call);

@@ -108,6 +108,7 @@ struct engine {
 
     /* The same for each shard of a linearizable database 0. */
     uint64_t routed_shard_us[LIMIT_SHARDS];
+    uint32_t routed_shards; /* how many there were then; 0 at first */
 
     /* This node is about to end: cluster clients are sent to the others. */
     bool leaving;
@@ -258,6 +259,11 @@ static inline bool engine_has_ring(const struct engine *e)
 static inline uint32_t engine_shards(const struct engine *e, uint32_t database)
 {
     return e->view != NULL ? group_shards(e->view, database) : 1;
+}
+
+static inline uint8_t engine_shard_bits(const struct engine *e, uint32_t database)
+{
+    return e->view != NULL ? e->view->shards[database].bits : 0;
 }
 
 /* The cluster's databases. There is always at least database 0. */

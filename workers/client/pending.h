@@ -53,6 +53,7 @@ struct pending {
     uint8_t database; /* that the connection had selected when the command began */
     /* A request to a linearizable database: as in struct database_target. */
     bool several;
+    uint8_t shard_bits; /* of the map by which it was sent */
     struct group_id group;
     /* For the log of slow commands. */
     uint16_t command; /* index into the command table */

@@ -98,19 +98,24 @@ void route_shard(const struct engine *e, uint32_t shard, uint16_t *member, uint1
     *worker = group_worker_of(group, e->view->members[*member].workers);
 }
 
+/* A worker that has covered a shard goes on covering both halves, so that a SCAN misses no key. */
 void route_note_shards(struct engine *e)
 {
-    if (!route_has_shards(e))
+    if (!engine_has_ring(e) || e->index == NULL || !engine_groups(e).db0_linearizable)
         return;
     uint16_t workers = e->view->members[e->view->self].workers, member, worker;
+    uint32_t shards = engine_shards(e, 0), before = e->routed_shards;
 
-    for (uint32_t shard = 0; shard < engine_shards(e, 0); shard++) {
+    for (uint32_t shard = 0; shard < shards; shard++) {
+        if (before != 0 && shard >= before)
+            e->routed_shard_us[shard] = e->routed_shard_us[shard % before];
         if (group_worker_of(group_of_shard(0, shard), workers) != e->worker)
             continue;
         route_shard(e, shard, &member, &worker);
         if (member == e->view->self)
             e->routed_shard_us[shard] = e->now_us;
     }
+    e->routed_shards = shards;
 }
 
 void route_note(struct engine *e)

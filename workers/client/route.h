@@ -53,7 +53,7 @@ static inline bool route_has_shards(const struct engine *e)
  * other worker would forward to that one. */
 void route_shard(const struct engine *e, uint32_t shard, uint16_t *member, uint16_t *worker);
 
-/* Bring e->routed_shard_us up to date. */
+/* Bring e->routed_shard_us up to date. Also call it for the first ring view, and after each split. */
 void route_note_shards(struct engine *e);
 
 /* On a worker port: reply MOVED if the first key belongs to another worker that answers and this connection has

@@ -129,7 +129,8 @@ enum call_result cmd_script_kill(struct call *call)
 
         if (!group_exists(&groups, database) || !concerns(call->conn, database))
             continue;
-        if (engine_shards(e, database) == 1) {
+        /* A split may have ended, although this worker has not heard of that yet. */
+        if (group_announced_shards(e->view, database) == 1) {
             ask_group(call, p, database);
         } else if (!ask_all_workers(call, p, database)) {
             conn_stall(call->conn, CONN_BUSY);

@@ -69,12 +69,16 @@ static uint8_t copies_in_available(const struct call *call, const struct wanted 
     return w->synced && copies > e->conf.synced_copies ? e->conf.synced_copies : copies;
 }
 
-/* The first shard from `from` on that the connection may have written, or the number of shards. */
+/* The first shard from `from` on that the connection may have written, or the number of shards. A split may have moved its
+ * writes to any. */
 static uint32_t next_shard(const struct call *call, uint32_t database, uint32_t from)
 {
     uint32_t shards = engine_shards(call->engine, database);
+    const struct conn_written *written = &call->conn->written;
+    bool has_split = written->databases & 1u << database &&
+                     written->shard_bits[database] != engine_shard_bits(call->engine, database);
 
-    while (from < shards && !shard_set_has(&call->conn->written.shards, from))
+    while (from < shards && !has_split && !shard_set_has(&written->shards, from))
         from++;
     return from;
 }

@@ -29,16 +29,14 @@ static void update_mode(struct clients *c, uint32_t database)
 {
     struct tracking *all = &c->tracking;
     const struct engine *e = c->engine;
-    uint32_t shards = engine_shards(e, database);
     enum group_track mode = all->listeners[database] > 0 ? GROUP_TRACK_ALL
                             : all->readers[database] > 0 ? GROUP_TRACK_READS
                                                          : GROUP_TRACK_OFF;
 
-    if (e->track == NULL || (mode == all->modes[database] && shards == all->shards[database]))
+    if (e->track == NULL || mode == all->modes[database])
         return;
     all->modes[database] = mode;
-    all->shards[database] = shards;
-    for (uint32_t shard = 0; shard < shards; shard++)
+    for (uint32_t shard = 0; shard < engine_shards(e, database); shard++)
         e->track(e->arg, group_of_shard(database, shard), mode);
 }
 
@@ -70,26 +68,6 @@ static void answer_nothing(struct pending *p, uint32_t part, const struct coord_
     (void)p, (void)part, (void)answer, (void)out;
 }
 
-static uint32_t read_step(const struct call *call, const void *database, struct group_id group,
-                          struct slice *argv)
-{
-    (void)call;
-    argv[0] = slice_str("cw.copies");
-    argv[1] = slice_str("0");
-    return group_database(group) == *(const uint32_t *)database ? 2 : 0;
-}
-
-static bool listen_to_shards(struct call *call, uint32_t database)
-{
-    const struct database_steps steps = {read_step, &database, GROUP_TRACKED, answer_nothing,
-                                         .each_shard = true};
-
-    if (database_run_steps(call, &steps) == CALL_AGAIN)
-        return false;
-    call->conn->steps.running = false;
-    return true;
-}
-
 /* The read follows the group set's heartbeat. If either fails, the set reports later that all keys may have changed. */
 bool tracking_listen(struct call *call, uint32_t database)
 {
@@ -100,7 +78,7 @@ bool tracking_listen(struct call *call, uint32_t database)
         return true;
     set_following(call->conn, database, true);
     if (engine_shards(call->engine, database) > 1)
-        return listen_to_shards(call, database);
+        return database_ping(call, database, LIMIT_SHARDS, GROUP_TRACKED) == CALL_DONE;
     return !leaders_track(call->engine) ||
            database_send_step(call, &target, GROUP_TRACKED, answer_nothing, 1, &read) == CALL_DONE;
 }
@@ -169,22 +147,6 @@ static void invalidate_database(struct clients *c, uint32_t database)
         if (conn->tracking.databases >> database & 1)
             tracking_invalidate_all(conn);
     trim_table(c);
-}
-
-/* A new shard reports only after its first heartbeat. If that takes longer than a request may, the group set says so. */
-void tracking_on_view(struct clients *c)
-{
-    struct tracking *all = &c->tracking;
-    const struct engine *e = c->engine;
-
-    for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
-        if (all->modes[database] == GROUP_TRACK_OFF ||
-            all->shards[database] == engine_shards(e, database))
-            continue;
-        update_mode(c, database);
-        all->unsure_until_us[database] = e->now_us + e->conf.timeout_ms * UINT64_C(1000);
-        invalidate_database(c, database);
-    }
 }
 
 void tracking_on_access(struct clients *c, uint32_t database, enum data_access kind, uint64_t token,
@@ -349,14 +311,6 @@ void tracking_tick(struct clients *c)
             set_following(conn, conn->database, true);
         if (buf_len(&conn->tracking.outgoing) > 0)
             clients_dirty(c, conn);
-    }
-    for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
-        uint64_t *until_us = &c->tracking.unsure_until_us[database];
-
-        if (*until_us != 0 && c->engine->now_us >= *until_us) {
-            *until_us = 0;
-            invalidate_database(c, database);
-        }
     }
     trim_table(c);
 }

@@ -661,12 +661,16 @@ static bool covers_own_shards(const struct call *call)
 static enum call_result run_in_named_shard(struct call *call, uint32_t i)
 {
     char text[CALL_ERROR_SIZE];
+    enum call_result result;
     int64_t shard;
 
     if (database_needs_upgrade(call, PROTOCOL_SHARDS, text))
         return call_refuse(call, text);
-    if (!call_int64(call, i, &shard) || shard < 0 ||
-        shard >= engine_shards(call->engine, call->conn->database))
+    if (!call_int64(call, i, &shard) || shard < 0)
+        return call_error(call, DATA_SHARD_RANGE);
+    if (!database_learn_shards(call, call->conn->database, (uint64_t)shard + 1, &result))
+        return result;
+    if (shard >= engine_shards(call->engine, call->conn->database))
         return call_error(call, DATA_SHARD_RANGE);
     return database_run_in_shard(call, (uint32_t)shard);
 }

@@ -85,21 +85,25 @@ static void answer_info(struct pending *p, uint32_t database, const struct coord
     add_numbers(&all->database_info, &info);
 }
 
+/* Answers from both sides of a split would count the keys that have moved twice, or not at all. */
 static enum call_result fetch(struct call *call, const struct question *q, bool asks)
 {
     struct conn *conn = call->conn;
+    uint8_t shard_bits = engine_shard_bits(call->engine, q->database);
 
-    if (!conn->steps.running) {
-        conn->info = (struct conn_info){0};
-        conn->steps.status = 0;
-        if (!asks || !database_has_settings(call->engine) ||
-            engine_groups(call->engine).founding == 0)
-            return CALL_DONE;
-    }
-    if (database_run_steps(call, &(struct database_steps){info_step, q, 0, answer_info,
-                                                          .each_shard = true}) == CALL_AGAIN)
-        return CALL_AGAIN;
-    conn->steps.running = false;
+    do {
+        if (!conn->steps.running) {
+            conn->info = (struct conn_info){.shard_bits = shard_bits};
+            conn->steps.status = 0;
+            if (!asks || !database_has_settings(call->engine) ||
+                engine_groups(call->engine).founding == 0)
+                return CALL_DONE;
+        }
+        if (database_run_steps(call, &(struct database_steps){info_step, q, 0, answer_info,
+                                                              .each_shard = true}) == CALL_AGAIN)
+            return CALL_AGAIN;
+        conn->steps.running = false;
+    } while (conn->info.shard_bits != shard_bits);
     return CALL_DONE;
 }
 

@@ -80,6 +80,7 @@ static struct pending *admit(struct call *call, const struct database_target *ta
     p->answer = answer;
     p->group = target->group;
     p->several = target->several;
+    p->shard_bits = engine_shard_bits(call->engine, group_database(target->group));
     return p;
 }
 
@@ -196,9 +197,14 @@ static int submit(struct call *call, const struct pending *p, uint64_t token, ui
                                 order, token, flags, request);
 }
 
-static void note_write(struct conn_written *written, const struct database_target *t)
+static void note_write(struct conn_written *written, const struct database_target *t,
+                       uint8_t shard_bits)
 {
-    written->databases |= 1u << group_database(t->group);
+    uint32_t database = group_database(t->group);
+
+    if (!(written->databases & 1u << database))
+        written->shard_bits[database] = shard_bits;
+    written->databases |= 1u << database;
     for (size_t i = 0; i < LIMIT_SHARDS / 64 && (t->count > 0 || t->writes_any); i++)
         written->shards.words[i] |= t->writes_any ? UINT64_MAX : t->shards.words[i];
 }
@@ -239,7 +245,7 @@ static enum call_result await_reply(struct call *call, struct pending *p, uint64
     command_begun(call, p);
     conn_owe(conn, p);
     if (p->write) {
-        note_write(&conn->written, &c->target);
+        note_write(&conn->written, &c->target, p->shard_bits);
         conn->session.last_write = conn->replied + conn->owed;
     }
     conn_ask(conn, p);
@@ -334,12 +340,14 @@ enum call_result database_after(struct call *call, const struct group_token *see
 
 /* Replies. */
 
+/* After a split, another shard than p->group may have answered. */
 static void note_leader_reply(const struct pending *p, uint32_t database)
 {
     struct conn_session *session = &p->conn->session;
+    bool has_split = p->shard_bits != engine_shard_bits(p->conn->clients->engine, database);
 
     if (session->reader != NULL)
-        group_reader_observe(session->reader, p->group, p->several);
+        group_reader_observe(session->reader, p->group, p->several || has_split);
     else
         session->databases |= (uint16_t)(1u << database);
 }

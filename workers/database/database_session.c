@@ -120,9 +120,13 @@ enum call_result cmd_cw_after(struct call *call)
     char error[CALL_ERROR_SIZE];
     const char *refusal = refusal_of(call, error);
     struct group_token token;
+    enum call_result result;
 
     if (refusal == NULL && !group_token_decode(call->argv[1], &token))
         refusal = DAMAGED;
+    if (refusal == NULL && token.database == call->conn->database &&
+        !database_learn_shards(call, token.database, 1u << token.bits, &result))
+        return result;
     if (refusal == NULL)
         refusal = group_reader_refusal(call->conn->session.reader, call->conn->database, &token);
     return refusal != NULL ? call_error(call, refusal) : database_after(call, &token);

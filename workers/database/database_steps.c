@@ -58,6 +58,56 @@ enum call_result database_run_steps(struct call *call, const struct database_ste
     return CALL_AGAIN;
 }
 
+struct ping {
+    uint32_t database, count;
+};
+
+static uint32_t ping_step(const struct call *call, const void *arg, struct group_id group,
+                          struct slice *argv)
+{
+    const struct ping *ping = arg;
+
+    (void)call;
+    argv[0] = slice_str("cw.copies");
+    argv[1] = slice_str("0");
+    return group_database(group) == ping->database && group_shard(group) < ping->count ? 2 : 0;
+}
+
+static void answer_ping(struct pending *p, uint32_t database, const struct coord_reply *answer,
+                        struct resp_out *out)
+{
+    if (answer->status != 0)
+        database_answer_step(p, database, answer, out);
+}
+
+enum call_result database_ping(struct call *call, uint32_t database, uint32_t count, uint32_t flags)
+{
+    const struct ping ping = {database, count};
+
+    if (database_run_steps(call, &(struct database_steps){ping_step, &ping, flags, answer_ping,
+                                                          .each_shard = true}) == CALL_AGAIN)
+        return CALL_AGAIN;
+    call->conn->steps.running = false;
+    return CALL_DONE;
+}
+
+bool database_learn_shards(struct call *call, uint32_t database, uint64_t count,
+                           enum call_result *result)
+{
+    const struct conn_steps *steps = &call->conn->steps;
+    char text[CALL_ERROR_SIZE];
+
+    if (!steps->running && (count <= engine_shards(call->engine, database) || count > LIMIT_SHARDS))
+        return true;
+    if ((*result = database_ping(call, database, 1, 0)) == CALL_AGAIN)
+        return false;
+    if (steps->status == 0 || count <= engine_shards(call->engine, database))
+        return true;
+    database_error(call->engine, database, false, steps->status, text);
+    *result = call_error(call, text);
+    return false;
+}
+
 static uint32_t flush_step(const struct call *call, const void *arg, struct group_id group,
                            struct slice *argv)
 {

@@ -717,8 +717,6 @@ void group_host_view(struct worker *w)
     group_store_set_budgets(h->store, store_memory(w), w->view.shards);
     group_set_budget(h->set, set_budget(w));
     group_set_view(h->set, &w->view, &w->ring_index);
-    if (w->clients != NULL)
-        tracking_on_view(w->clients);
 }
 
 void group_host_publish(struct worker *w)

@@ -69,9 +69,7 @@ struct tracking {
     LIST_HEAD(, conn) clients;
     uint32_t client_count;
     uint32_t readers[LIMIT_DATABASES], listeners[LIMIT_DATABASES]; /* without and with BCAST */
-    enum group_track modes[LIMIT_DATABASES]; /* as given to the first `shards` shards */
-    uint32_t shards[LIMIT_DATABASES];
-    uint64_t unsure_until_us[LIMIT_DATABASES]; /* not 0: new shards may miss changes until then */
+    enum group_track modes[LIMIT_DATABASES]; /* of all shards: the group set gives it to new ones */
     struct tracking_table table;
     struct group_patterns prefixes;
     struct loop_timer trim;
@@ -82,9 +80,6 @@ void tracking_close(struct clients *c);
 
 /* Once a second, while the worker has connections. */
 void tracking_tick(struct clients *c);
-
-/* The group set has a new ring view, in which a database may have more shards. */
-void tracking_on_view(struct clients *c);
 
 /* The callback `track` of struct group_set_host. */
 void tracking_on_access(struct clients *c, uint32_t database, enum data_access kind, uint64_t token,

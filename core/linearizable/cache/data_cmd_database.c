@@ -4,7 +4,7 @@
 #include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_evict.h"
-#include "core/linearizable/data/data_shard.h"
+#include "core/linearizable/data/data_split.h"
 
 #define QUOTED_MAX 64
 
@@ -21,7 +21,8 @@ static bool has_config(struct data_call *call)
 void data_cmd_database_info(struct data_call *call)
 {
     /* A shard answers for itself, and a coordinator for all. */
-    if (call->txn->keyspace->remote != NULL && !data_shard_use_all(call->txn))
+    if (call->txn->keyspace->remote != NULL ? !data_shard_use_all(call->txn)
+                                            : !data_split_await_opening(call->txn))
         return;
     const struct data_state *state = &call->txn->state;
     const struct {

@@ -48,7 +48,8 @@ static bool is_for_this_shard(struct data_call *call, int64_t shard)
  * acknowledged writes must wait for its locks. False if the transaction has failed. */
 static bool is_up_to_date(struct data_txn *txn)
 {
-    return txn->state.shard_bits == 0 || data_shard_use_all_here(txn);
+    return txn->state.shard_bits == 0 ? data_split_await_opening(txn)
+                                      : data_shard_use_all_here(txn);
 }
 
 void data_cmd_revision(struct data_call *call)
@@ -280,7 +281,8 @@ void data_cmd_changes(struct data_call *call)
                      .block_ms = -1,
                      .shard = NO_SHARD};
 
-    if (!data_call_coordinates(call) || !parse_options(call, &p) ||
+    if (!data_split_await_opening(call->txn) || !data_call_coordinates(call) ||
+        !parse_options(call, &p) ||
         !(reads_up_to_split(call, &p) || is_for_this_shard(call, p.shard)) ||
         !data_call_revision(call, 2, &p.revision))
         return;

@@ -44,6 +44,13 @@ static inline bool data_split_is_foreign(const struct data_txn *txn, struct slic
            data_shard_of_key(name, (uint32_t)txn->state.shard_bits) != txn->keyspace->leader->shard;
 }
 
+/* Shard 0 opens first, so a request can reach a new shard before the transaction that opens it has ended there. A command without
+ * keys calls this to wait for that. False if the transaction has failed. */
+static inline bool data_split_await_opening(struct data_txn *txn)
+{
+    return !(txn->state.splitting & DATA_SPLIT_COPIES) || data_shard_use_all_here(txn);
+}
+
 /* A new shard. Start an empty copy in place of any other. */
 void data_split_begin_copy(struct data_txn *txn);
 /* Add the records of a page (core/linearizable/group/group_copy.h). Malformed ones fail with -ERR_FORMAT. */

@@ -575,22 +575,29 @@ static void pass_check(struct group_set *s, struct lane *lane)
         end_check(s, lane, NULL);
 }
 
+/* After a split the lane's keys are in several shards. */
+static int pass_first(struct group_set *s, struct lane *lane)
+{
+    struct group_reader *reader = lane->reader;
+    struct slice rest = group_bytes(&lane->requests);
+    struct group_item request;
+
+    ASSERT(group_msg_take_item(&rest, &request));
+    if (reader->bits == s->open_bits[reader->database])
+        return group_set_route_to(s, lane->group, &reader->passed, first_token(lane), 0,
+                                  request.bytes);
+    return group_set_route(s, reader->database, &reader->passed, first_token(lane), 0,
+                           request.bytes);
+}
+
 /* All of the lane's reads go, so that they share one round trip and keep their order. */
 static void pass_reads(struct group_set *s, struct lane *lane)
 {
-    struct group_reader *reader = lane->reader;
-
     while (buf_len(&lane->tokens) > 0) {
-        struct slice rest = group_bytes(&lane->requests);
-        struct group_item request;
-
-        ASSERT(group_msg_take_item(&rest, &request));
-        if (reader->bits != s->open_bits[reader->database]) {
-            answer_first(s, lane, -ERR_REROUTE, slice_of(NULL, 0));
-        } else if (group_set_route_to(s, lane->group, &reader->passed, first_token(lane), 0,
-                                      request.bytes) == 0) {
-            group_reader_note_passed(reader, lane->group);
+        if (pass_first(s, lane) == 0) {
+            group_reader_note_passed(lane->reader, lane->group);
             drop_first(s->readers, lane);
+            lane->deadline_ms = s->now_ms + s->options.timeout_ms;
         } else if (s->now_ms >= lane->deadline_ms) {
             answer_first(s, lane, -ERR_UNAVAILABLE, slice_of(NULL, 0));
         } else {

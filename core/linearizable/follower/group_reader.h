@@ -19,7 +19,7 @@ struct group_reader *group_reader_open(struct group_set *s, uint64_t since_ms);
 void group_reader_close(struct group_reader *reader);
 
 /* The connection has seen all that this group's leaders have answered to this worker so far. With `all_shards`, the same
- * holds for every shard of the database. */
+ * holds for every shard of the database. A request that was sent before a split needs that, because any may have answered. */
 void group_reader_observe(struct group_reader *reader, struct group_id group, bool all_shards);
 
 /* Is a replica in this data centre worth asking? If not, the host sends the read to the leader itself. */
@@ -37,7 +37,8 @@ int group_reader_read(struct group_reader *reader, struct group_id group, uint64
 /* What the connection has seen of a database. It must have no request in flight. 0 or -ERR_NOMEM. */
 int group_reader_token(struct group_reader *reader, uint32_t database, struct group_token *out);
 
-/* Why this cluster or database cannot accept a session token, as an error reply. NULL if it may. */
+/* Why this cluster or database cannot accept a session token, as an error reply. NULL if it may. If the token
+ * names more shards than the set knows, the host first sends any request to shard 0, whose answer has the map. */
 const char *group_reader_refusal(const struct group_reader *reader, uint32_t database,
                                  const struct group_token *seen);
 

@@ -53,11 +53,22 @@ static void add_shards(struct group_set *s, uint32_t database, uint8_t bits)
             add_group(s, group_of_shard(database, shard));
 }
 
-/* A new shard is tracked like the old ones, because reads go there before the host knows it. */
+/* A new shard is tracked like the old ones, but reports no change from before its first heartbeat. Its answers so far may be
+ * from an attempt that another has superseded, and must not enter a session. */
+static void follow_new_shard(struct group_set *s, struct group_id group)
+{
+    enum group_track mode = s->forwarders[group_of(group_database(group)).number].tracking.mode;
+
+    s->controls[group.number].seen = (struct group_position){0};
+    if (mode == GROUP_TRACK_OFF)
+        return;
+    group_set_track(s, group, mode);
+    s->forwarders[group.number].tracking.interrupted = true;
+}
+
 static bool raise_map(struct group_set *s, uint32_t database, struct ring_shards shards)
 {
     uint32_t old_shards = 1u << s->open_bits[database];
-    enum group_track mode = s->forwarders[group_of(database).number].tracking.mode;
 
     if (shards.bits <= s->open_bits[database])
         return false;
@@ -68,8 +79,8 @@ static bool raise_map(struct group_set *s, uint32_t database, struct ring_shards
         group_forwarder_adopt(s, &s->forwarders[group_of(database).number]);
     for (uint32_t shard = 0; shard < old_shards; shard++)
         group_blocked_client_move_all(s, &s->forwarders[group_of_shard(database, shard).number]);
-    for (uint32_t shard = old_shards; shard >> shards.bits == 0 && mode != GROUP_TRACK_OFF; shard++)
-        group_set_track(s, group_of_shard(database, shard), mode);
+    for (uint32_t shard = old_shards; shard >> shards.bits == 0; shard++)
+        follow_new_shard(s, group_of_shard(database, shard));
     shard_wait_move_all(s, database);
     return true;
 }

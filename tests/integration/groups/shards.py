@@ -53,7 +53,7 @@ class Tracker(Redis):
 
 
 @case
-def only_an_empty_database_is_sharded_into_a_power_of_two() -> None:
+def a_database_is_sharded_into_a_power_of_two() -> None:
     with connect(cluster, 2) as r:
         equal(r("CW.SHARD"), [1, 0])
         for count in (0, 3, 512, -4, "many"):
@@ -62,9 +62,8 @@ def only_an_empty_database_is_sharded_into_a_power_of_two() -> None:
         refused(r, "not allowed from script", "EVAL", "return redis.call('cw.shard', 4)", 0)
         assert isinstance(r.pipeline([("MULTI",), ("CW.SHARD", 4), ("DISCARD",)])[1], Error)
         r("SET", "k", 1)
-        refused(r, "ERR", "CW.SHARD", 4)
-        equal(r.pipeline([("GET", "k"), ("DEL", "k")]), [b"1", 1])
         shard(cluster, 1, 4)
+        equal(r.pipeline([("GET", "k"), ("DEL", "k")]), [b"1", 1])
         equal(r.pipeline([("CW.SHARD", 4), ("CW.SHARD",)]), ["OK", [4, 0]])
         refused(r, "ERR", "CW.SHARD", 2)
     shard(cluster, 0, 4)
