@@ -222,6 +222,45 @@ static void wait_replies_the_minimum_of_the_written_shards(void **state)
     assert_string_equal(got(fd), OK ":1\r\n");
 }
 
+static void double_shards(void)
+{
+    view.shards[1] = (struct ring_shards){.bits = 3, .announced_bits = 3};
+}
+
+static void wait_asks_all_shards_after_a_split(void **state)
+{
+    (void)state;
+    ASK("SET " KEY_1 " 1", "");
+    double_shards();
+    answer_last(0, OK);
+    ASK("WAIT 1 0", OK);
+    for (uint32_t i = 0; i < 8; i++) {
+        assert_int_equal(shards.requests[1 + i].shard, i);
+        answer_last(0, i == 5 ? "*2\r\n:7\r\n:2\r\n" : "*2\r\n:9\r\n:3\r\n");
+    }
+    assert_string_equal(got(fd), ":1\r\n");
+}
+
+static void an_unknown_shard_is_refused_only_after_shard_0_has_confirmed_the_map(void **state)
+{
+    static const char copies[] = "*2\r\n:9\r\n:3\r\n";
+
+    (void)state;
+    ASK("CW.REVISION SHARD 5", "");
+    answer_last(0, copies);
+    assert_has(got(fd), "no shard");
+    ASK("CW.REVISION SHARD 5", "");
+    answer_last(-ERR_UNAVAILABLE, "");
+    assert_has(got(fd), "-CLUSTERDOWN ");
+    ASK("CW.REVISION SHARD 5", "");
+    double_shards();
+    answer_last(0, copies);
+    assert_true(shards.count == 4 && shards.requests[2].shard == 0 &&
+                shards.requests[3].shard == 5);
+    answer_last(0, ":42\r\n");
+    assert_string_equal(got(fd), ":42\r\n");
+}
+
 static void cw_shard_checks_its_arguments_and_runs_alone(void **state)
 {
     (void)state;
@@ -264,7 +303,7 @@ static void a_broadcast_client_waits_for_all_shards_and_leaves_new_ones_too(void
         answer(i, 0, OK);
     }
     ASK("PING", OK "+PONG\r\n");
-    view.shards[1] = (struct ring_shards){.bits = 3, .announced_bits = 3};
+    double_shards();
     shards.modes[7] = GROUP_TRACK_ALL; /* as the group set does */
     ASK("CLIENT TRACKING OFF", OK);
     assert_int_equal(shards.modes[7], GROUP_TRACK_OFF);
@@ -316,6 +355,8 @@ int main(void)
         T(shards_that_do_not_answer_leave_room_for_the_others),
         T(a_timeout_fails_only_the_later_commands_for_that_shard),
         T(wait_replies_the_minimum_of_the_written_shards),
+        T(wait_asks_all_shards_after_a_split),
+        T(an_unknown_shard_is_refused_only_after_shard_0_has_confirmed_the_map),
         T(cw_shard_checks_its_arguments_and_runs_alone),
         T(an_invalidation_during_a_read_across_shards_follows_its_reply),
         T(a_broadcast_client_waits_for_all_shards_and_leaves_new_ones_too),
