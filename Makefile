@@ -117,7 +117,7 @@ help:
 	@echo 'make test          install missing packages, build, run the unit, simulator and integration tests'
 	@echo 'make test-all      run every campaign that make test leaves out, or CAMPAIGNS="A B", and end with a table'
 	@echo 'make test-long     run the long campaigns: npm clients, outages under load, large rings'
-	@echo 'make test-datacenters  run the part of test-long that has several data centres'
+	@echo 'make test-datacenters  run clusters with several data centres'
 	@echo 'make test-upgrade  build the earlier releases from git and upgrade a cluster from each under load'
 	@echo 'make test-backup   back up and restore clusters while nodes fail and the ring changes'
 	@echo 'make test-apps     install real libraries (BullMQ, Sidekiq, Celery and others) and run them on three nodes'
