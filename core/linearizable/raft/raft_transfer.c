@@ -89,6 +89,15 @@ static const struct raft_peer *choose_successor(const struct raft *r, uint8_t to
     return NULL;
 }
 
+/* A damaged leader sends no snapshot, so its last entries may commit only under its successor. */
+static bool owes_snapshot(const struct raft *r)
+{
+    for (uint32_t i = 0; r->damaged && i < r->leader.peer_count; i++)
+        if (r->leader.peers[i].behind)
+            return true;
+    return false;
+}
+
 uint64_t raft_transfer_flush(struct raft *r)
 {
     struct raft_leader *l = &r->leader;
@@ -115,7 +124,8 @@ uint64_t raft_transfer_flush(struct raft *r)
         l->successor = 0;
         return r->now_ms + 1;
     }
-    if (p->match < r->last.index || r->commit < r->last.index || l->confirmed_round < l->round)
+    if (p->match < r->last.index || (r->commit < r->last.index && !owes_snapshot(r)) ||
+        l->confirmed_round < l->round)
         return l->transfer_until_ms;
     l->transfer_until_ms = min_u64(l->transfer_until_ms, r->now_ms + election_ms);
     if (r->now_ms >= l->take_over_due_ms) {
