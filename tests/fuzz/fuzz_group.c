@@ -4,7 +4,8 @@
  * the real messages, which reach states that invented ones do not. No set may crash, leak, or give a
  * request anything but exactly one reply.
  *
- * If the script begins with '#', the database has two shards. The keys b, c and k are in shard 0, and a and d in shard 1. */
+ * If the script begins with '#', the database has two shards. The keys b, c and k are in shard 0, and a and d in shard 1.
+ * With '%' it has one shard, which the script can split. */
 #include "base/check.h"
 #include "base/err.h"
 #include "base/rand.h"
@@ -333,7 +334,8 @@ static void cancel_waits(void)
 static void submit_control(struct node *n, struct slice bytes)
 {
     struct buf request = {0};
-    struct group_id group = group_of_shard(DATABASE, bytes.data[0] % group_shards(views, DATABASE));
+    struct group_id group =
+        group_of_shard(DATABASE, bytes.data[0] % group_announced_shards(views, DATABASE));
 
     ASSERT(buf_append(&request, (uint8_t[]){DATA_REQUEST_SHARD, 2}, 2) == 0 &&
            buf_append(&request, bytes.data + 1, bytes.len - 1) == 0);
@@ -491,8 +493,9 @@ static void await_last_reply(void)
         run(ELECTION_MS / 4);
 }
 
-static void start(bool sharded)
+static void start(uint8_t first)
 {
+    const bool sharded = first == '#' || first == '%';
     const struct group_set_options options = {
         .election_ms = ELECTION_MS, .timeout_ms = TIMEOUT_MS, .streams = 2, .batch_bytes = 256};
     struct raft_member founders[NODES];
@@ -523,7 +526,7 @@ static void start(bool sharded)
         ASSERT(group_set_open(&n->set, &options, &host, world.now_ms) == 0);
         group_set_view(n->set, &views[i], &walks);
     }
-    if (sharded) {
+    if (first == '#') {
         shard(&world.nodes[0], 1, false);
         await_last_reply();
         run(ELECTION_MS / 4);
@@ -535,12 +538,15 @@ static void start(bool sharded)
     ASSERT(world.now_ms < (sharded ? 10 : 1) * (uint64_t)TIMEOUT_MS);
 }
 
-/* A request across shards has several steps, each with a timeout. So has a read that replicas decline. */
+/* A request across shards has several steps, each with a timeout. So has a read that replicas decline.
+ * A split has no such bound, so its operator waits until the node stops. */
 static void finish(void)
 {
     int timeouts = world.sharded ? 20 : 3;
 
     cancel_waits();
+    for (int i = 0; i < NODES && world.sharded; i++)
+        group_set_stopping(world.nodes[i].set, true);
     for (uint32_t token = 0; token < world.submitted; token++) {
         while (!world.answered[token]) {
             ASSERT(timeouts-- > 0);
@@ -562,7 +568,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 
     if (views[0].epoch == 0)
         make_ring();
-    start(size > 0 && data[0] == '#');
+    start(size > 0 ? data[0] : 0);
     for (int steps = 1; steps < STEPS && script.len > 0; steps++) {
         struct slice line = take_until(&script, '\n');
 

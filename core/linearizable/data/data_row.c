@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/number.h"
 #include "core/limits.h"
 
 #define FORMAT             1
@@ -154,7 +155,6 @@ static bool state_is_valid(const struct data_state *state)
            state->shard_bits <= state->announced_bits &&
            state->announced_bits <= LIMIT_SHARD_BITS && state->ordered <= 1 &&
            state->attempt < DATA_ERAS && state->splitting <= DATA_SPLIT_PARTS &&
-           state->foreign_keys <= state->keys && state->foreign_expiring <= state->expiring &&
            (state->keys == 0 || !(state->splitting & DATA_SPLIT_COPIES));
 }
 
@@ -227,6 +227,9 @@ int data_row_decode_state(struct slice value, struct data_state *state)
         uint64_t *const split[] = SPLIT_FIELDS(state);
 
         p = load_varints(p, end, split, sizeof split / sizeof *split);
+        /* Another shard has counted these. A wrong count must not make this one unreadable. */
+        state->foreign_keys = min_u64(state->foreign_keys, state->keys);
+        state->foreign_expiring = min_u64(state->foreign_expiring, state->expiring);
     }
     return p == end && state_is_valid(state) ? 0 : -ERR_CORRUPT;
 }
