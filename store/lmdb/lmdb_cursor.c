@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/prefetch.h"
+#include "base/varint.h"
 #include "store/lmdb/lmdb_page.h"
 
 #include <unistd.h>
@@ -19,6 +20,8 @@ enum {
     LARGE_VALUE = 1,  /* the flag of an entry whose value has pages of its own */
     FEW_ENTRIES = 32, /* a page with no more has all of its keys prefetched */
     VALUE_LINES = 3, /* cache lines of a value that are prefetched; the CPU follows a longer copy */
+    PLACE_LINES = 3, /* likewise of a page's head and places */
+    KEY_REACH = 40,  /* a key mostly ends this far into its entry */
     LINE = 64
 };
 
@@ -37,7 +40,8 @@ int lmdb_cursor_open(struct lmdb_cursor *c, struct slice tree, uint32_t page_byt
 {
     c->pages = pages < map_bytes / page_bytes ? pages : map_bytes / page_bytes;
     c->page_bytes = page_bytes;
-    c->depth = c->foreseen_count = 0;
+    c->depth = 0;
+    c->foreseen_count = 0;
     const uint8_t *map = tree.len == TREE_BYTES ? map_of(tree, page_bytes, c->pages) : NULL;
 
     if (map == NULL)
@@ -281,102 +285,122 @@ int lmdb_cursor_back(struct lmdb_cursor *c, struct slice *key, struct slice *val
 
 /* Lookups without a search. */
 
-/* A search that lmdb_cursor_foresee() takes forward in turn with others. */
+/* lmdb_cursor_foresee() takes all its searches through one level of the tree, and there through one comparison, at a time.
+ * No jump depends on the result of a comparison, so the CPU waits for the memory of all searches together. */
 struct search {
     struct slice key;
-    uint64_t number;       /* of its next page */
-    const uint8_t *wanted; /* what its next step reads */
-    struct lmdb_cursor_level leaf;
-    int32_t low, high; /* the entries of the leaf that are still in question */
-    bool found;
+    uint64_t number; /* of its next page */
+    struct lmdb_cursor_level
+        at;       /* the last entry that is known not to exceed the key, or the first */
+    int32_t left; /* entries in question, from that one on */
 };
 
-static bool is_resident(const struct lmdb_cursor *c, uint64_t number)
+/* slice_compare_short(a, b) < 0 */
+static inline bool is_below(struct slice a, struct slice b)
 {
-    return number < c->pages && residency_has(&c->residency, number * c->page_bytes);
+    size_t common = a.len < b.len ? a.len : b.len, word = sizeof(uint64_t);
+
+    if (common < word)
+        return slice_compare_short(a, b) < 0;
+    for (size_t at = 0; at < common - word; at += word)
+        if (load64(a.data + at) != load64(b.data + at))
+            return load_be64(a.data + at) < load_be64(b.data + at);
+    uint64_t x = load_be64(a.data + common - word), y = load_be64(b.data + common - word);
+
+    return (x < y) | ((x == y) & (a.len < b.len));
 }
 
-/* Go to the middle entry of those in question. */
-static bool aim(struct search *s)
+static inline void prefetch_middle(const struct search *s)
 {
-    if (s->low > s->high)
-        return false;
-    s->leaf.index = (s->low + s->high) >> 1;
-    s->wanted = s->leaf.page + place_of(s->leaf.page, s->leaf.index);
-    return true;
+    const uint8_t *entry = s->at.page + place_of(s->at.page, s->at.index + s->left / 2);
+
+    __builtin_prefetch(entry);
+    __builtin_prefetch(entry + KEY_REACH);
 }
 
-/* Search a branch, or begin with the leaf. Returns false if the search has ended. */
-static bool search_next_page(struct lmdb_cursor *c, struct search *s)
+/* Returns the count of the searches that go on, which it keeps at the front. */
+static uint32_t enter_pages(struct lmdb_cursor *c, struct search *searches, uint32_t count)
 {
-    c->depth = 0;
-    if (!is_resident(c, s->number) || enter(c, s->number) != 0)
-        return false;
-    if (!is_branch(top(c)->page)) {
-        s->leaf = *top(c);
-        s->high = s->leaf.count - 1;
-        return aim(s);
+    uint32_t kept = 0;
+
+    /* The walks of the page table overlap only if nothing lies between the prefetches. */
+    for (uint32_t i = 0; i < count; i++)
+        if (searches[i].number < c->pages)
+            prefetch_bytes(c->residency.map + searches[i].number * c->page_bytes,
+                           (size_t)PLACE_LINES * LINE);
+    for (uint32_t i = 0; i < count; i++) {
+        uint64_t number = searches[i].number;
+
+        c->depth = 0;
+        if (number >= c->pages || !residency_has(&c->residency, number * c->page_bytes) ||
+            enter(c, number) != 0)
+            continue;
+        searches[kept] = (struct search){searches[i].key, number, *top(c), top(c)->count};
+        prefetch_middle(&searches[kept++]);
     }
-    int rc = search_page(c, s->key);
-    const uint8_t *entry = rc < 0 ? NULL : entry_at(c, top(c)->page, top(c)->index - (rc == 0));
-
-    if (entry == NULL)
-        return false;
-    s->number = child_of(entry);
-    s->wanted = s->number < c->pages ? c->residency.map + s->number * c->page_bytes : entry;
-    return true;
+    return kept;
 }
 
-static bool search_next_entry(const struct lmdb_cursor *c, struct search *s)
+static void bisect_pages(const struct lmdb_cursor *c, struct search *searches, uint32_t count)
 {
-    const uint8_t *entry = entry_at(c, s->leaf.page, s->leaf.index);
+    for (bool more = true; more;) {
+        more = false;
+        for (struct search *s = searches; s < searches + count; s++) {
+            int32_t half = s->left / 2;
+            const uint8_t *entry = entry_at(c, s->at.page, s->at.index + half);
 
-    if (entry == NULL)
-        return false;
-    int order = slice_compare_short(s->key, key_of(entry));
-
-    s->found = order == 0;
-    if (s->found) {
-        prefetch_bytes(entry + (size_t)2 * LINE, (size_t)2 * LINE);
-        return false;
+            s->at.index += half & -(int32_t)(entry != NULL && !is_below(s->key, key_of(entry)));
+            s->left -= half;
+            more |= s->left > 1;
+            prefetch_middle(s);
+        }
     }
-    s->low = order > 0 ? s->leaf.index + 1 : s->low;
-    s->high = order > 0 ? s->high : s->leaf.index - 1;
-    return aim(s);
+}
+
+/* Keys mostly differ at their ends. The key is not empty. */
+static uint32_t tail_of(struct slice key)
+{
+    return key.len < sizeof(uint32_t) ? key.data[0] : load32(key.data + key.len - sizeof(uint32_t));
+}
+
+/* Like enter_pages(). Those that have reached a leaf end, and note their rows. */
+static uint32_t leave_pages(struct lmdb_cursor *c, struct search *searches, uint32_t count)
+{
+    uint32_t kept = 0;
+
+    for (const struct search *s = searches; s < searches + count; s++) {
+        const uint8_t *entry = entry_at(c, s->at.page, s->at.index);
+
+        if (entry != NULL && is_branch(s->at.page)) {
+            searches[kept].key = s->key;
+            searches[kept++].number = child_of(entry);
+        } else if (entry != NULL && s->key.len > 0 &&
+                   slice_compare_short(s->key, key_of(entry)) == 0) {
+            size_t at = c->foreseen_count++ % LMDB_CURSOR_FORESEEN;
+
+            prefetch_bytes(entry + LINE, (size_t)VALUE_LINES * LINE);
+            c->foreseen_ends[at] = s->key.data[s->key.len - 1];
+            c->foreseen_tails[at] = tail_of(s->key);
+            c->foreseen[at] = s->at;
+        }
+    }
+    return kept;
 }
 
 void lmdb_cursor_foresee(struct lmdb_cursor *c, const struct slice *keys, uint32_t count)
 {
-    struct search searches[LIMIT_PREFETCH], *going[LIMIT_PREFETCH];
-    uint32_t left = count;
+    struct search searches[LIMIT_PREFETCH];
 
     ASSERT(count <= LIMIT_PREFETCH);
-    for (uint32_t i = 0; i < count; i++) {
+    for (uint32_t i = 0; i < count; i++)
         searches[i] = (struct search){.key = keys[i], .number = c->root};
-        going[i] = &searches[i];
-    }
     /* Damaged pages may form a cycle. */
-    for (uint32_t round = 0; left > 0 && round < LMDB_CURSOR_DEPTH; round++) {
-        uint32_t kept = 0;
-
-        for (uint32_t i = 0; i < left; i++)
-            if (going[i]->leaf.page == NULL ? search_next_page(c, going[i])
-                                            : search_next_entry(c, going[i]))
-                going[kept++] = going[i];
-        left = kept;
-        /* The walks of the page table overlap only if nothing lies between the prefetches. */
-        for (uint32_t i = 0; i < left; i++) {
-            __builtin_prefetch(going[i]->wanted);
-            __builtin_prefetch(going[i]->wanted + LINE / 2);
-        }
+    for (uint32_t level = 0; count > 0 && level < LMDB_CURSOR_DEPTH; level++) {
+        count = enter_pages(c, searches, count);
+        bisect_pages(c, searches, count);
+        count = leave_pages(c, searches, count);
     }
-    c->depth = c->foreseen_count = 0;
-    while (count-- > 0) {
-        if (!searches[count].found || keys[count].len == 0)
-            continue;
-        c->foreseen_ends[c->foreseen_count] = keys[count].data[keys[count].len - 1];
-        c->foreseen[c->foreseen_count++] = searches[count].leaf;
-    }
+    c->depth = 0;
 }
 
 /* A value in pages of its own may be cold, so it is left to a seek. Keys mostly differ at their ends. */
@@ -395,11 +419,17 @@ static bool is_at(const struct lmdb_cursor *c, const struct lmdb_cursor_level *l
 
 static bool move_to_foreseen(struct lmdb_cursor *c, struct slice key)
 {
-    for (uint32_t i = c->foreseen_count; i-- > 0;) {
-        if (c->foreseen_ends[i] != key.data[key.len - 1] ||
+    const uint8_t *first = c->foreseen_ends;
+    const uint8_t *end = first + (c->foreseen_count < LMDB_CURSOR_FORESEEN ? c->foreseen_count
+                                                                           : LMDB_CURSOR_FORESEEN);
+
+    for (const uint8_t *p = first;
+         (p = memchr(p, key.data[key.len - 1], (size_t)(end - p))) != NULL; p++) {
+        size_t i = (size_t)(p - first);
+
+        if (c->foreseen_tails[i] != tail_of(key) ||
             !is_at(c, &c->foreseen[i], c->foreseen[i].index, key))
             continue;
-        c->foreseen_count = i;
         c->levels[0] = c->foreseen[i];
         c->depth = 1;
         return true;

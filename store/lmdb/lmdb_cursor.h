@@ -12,6 +12,9 @@
 
 #define LMDB_CURSOR_DEPTH 32
 
+/* A member of a collection has two rows, which are foreseen one after the other. */
+#define LMDB_CURSOR_FORESEEN ((size_t)2 * LIMIT_PREFETCH)
+
 struct lmdb_cursor {
     struct residency residency; /* with the address of the map */
     uint64_t root, pages;       /* page numbers are below `pages` */
@@ -24,10 +27,11 @@ struct lmdb_cursor {
         int32_t index, count;
     } levels[LMDB_CURSOR_DEPTH];
 
-    /* Places in leaves, and the last bytes of their keys. The last place is expected first. */
-    uint32_t foreseen_count;
-    uint8_t foreseen_ends[LIMIT_PREFETCH];
-    struct lmdb_cursor_level foreseen[LIMIT_PREFETCH];
+    /* A ring of places in leaves, with the last byte and the last four bytes of their keys. */
+    size_t foreseen_count; /* in this snapshot */
+    uint8_t foreseen_ends[LMDB_CURSOR_FORESEEN];
+    uint32_t foreseen_tails[LMDB_CURSOR_FORESEEN];
+    struct lmdb_cursor_level foreseen[LMDB_CURSOR_FORESEEN];
 };
 
 /* Use another snapshot, which the caller holds. `tree` is the row that describes the tree in LMDB's main
@@ -46,7 +50,7 @@ int lmdb_cursor_seek(struct lmdb_cursor *c, struct slice from, struct slice *key
  * rows. It skips pages that are not in memory. Only a seek, a get or a recall may follow. */
 void lmdb_cursor_foresee(struct lmdb_cursor *c, const struct slice *keys, uint32_t count);
 
-/* Find the row with this key if that needs no search: it was foreseen, and those after it have not been recalled yet,
+/* Find the row with this key if that needs no search: it is among the last LMDB_CURSOR_FORESEEN that were foreseen,
  * or it lies beside the current row. Only a seek, a get or a recall may follow. */
 bool lmdb_cursor_recall(struct lmdb_cursor *c, struct slice wanted, struct slice *key,
                         struct slice *value);
