@@ -21,7 +21,7 @@ static uint64_t table_bytes(const struct disk_replica *r)
 uint64_t disk_replica_memory(const struct disk_replica *r)
 {
     ASSERT(r->life == DISK_OPEN);
-    return table_bytes(r) + r->log.cached_bytes;
+    return table_bytes(r) + r->rows->live.spare_bytes + r->log.cached_bytes;
 }
 
 static uint64_t cache_budget(const struct group_store *s)
@@ -59,6 +59,7 @@ static struct disk_usage usage_with(const struct disk_replica *r, struct disk_us
     if (r->life == DISK_OPEN)
         *own = (struct disk_usage){table_bytes(r),
                                    r->log.cached_bytes,
+                                   r->rows->live.spare_bytes,
                                    large ? r->rows->live.bytes : 0,
                                    large,
                                    r->rows->tree.env != NULL,
@@ -66,6 +67,7 @@ static struct disk_usage usage_with(const struct disk_replica *r, struct disk_us
                                    is_sound(r) && r->between_parts};
     return (struct disk_usage){all->tables - old->tables + own->tables,
                                all->caches - old->caches + own->caches,
+                               all->spares - old->spares + own->spares,
                                all->large_bytes - old->large_bytes + own->large_bytes,
                                all->large_count - old->large_count + own->large_count,
                                all->files - old->files + own->files,
@@ -163,6 +165,16 @@ void disk_memory_trim_cache(struct disk_replica *r)
 
     disk_log_evict(&r->log, disk_min(r->log_needed, r->rows->applied.point.index),
                    disk_max(budget - disk_min(budget, others), floor_of(r, budget) + 1));
+}
+
+void disk_memory_trim_spares(struct disk_replica *r)
+{
+    if (r->rows->live.spare_bytes == 0)
+        return;
+    struct disk_usage u = disk_memory_usage(r);
+
+    if (u.tables + u.spares > disk_memory_table_budget(r->store))
+        disk_table_free_spares(&r->rows->live);
 }
 
 /* The larger tables go first. Of two, that is one with half the other's size or more. */

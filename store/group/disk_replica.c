@@ -692,6 +692,7 @@ void disk_replica_advance(struct disk_replica *r)
     due_us = disk_min(due_us, advance_flush(r, now_us));
     advance_retired(r);
     disk_memory_trim_cache(r);
+    disk_memory_trim_spares(r);
     r->stalled = r->log.sync.job.busy && now_us >= r->log.sync.started_us + STALL_US;
     if (r->log.sync.job.busy && !r->stalled)
         due_us = disk_min(due_us, r->log.sync.started_us + STALL_US);

@@ -26,6 +26,7 @@ struct disk_mark {
 /* Bytes of memory, of one replica or of all that are open. */
 struct disk_usage {
     uint64_t tables, caches;
+    uint64_t spares;                   /* bytes that tables keep for their growth */
     uint64_t large_bytes, large_count; /* of the live tables that exceed a replica's floor */
     uint64_t files;                    /* LMDB environments */
     uint64_t flushes, batches;         /* in progress; a batch has been applied in part */
@@ -175,6 +176,7 @@ bool disk_memory_needs_flush(const struct disk_replica *r);
 /* The limit of a flush's transaction. */
 size_t disk_memory_txn_bytes(const struct disk_replica *r);
 void disk_memory_trim_cache(struct disk_replica *r);
+void disk_memory_trim_spares(struct disk_replica *r);
 
 /* disk_snapshot.c */
 

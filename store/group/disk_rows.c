@@ -14,6 +14,7 @@
 
 enum {
     READ_BYTES = 256 << 10, /* of one step of a scan */
+    BUSY_SHARE = 8,
     RETRY_US = 500000
 };
 
@@ -89,11 +90,9 @@ static void store_some(struct disk_rows *r, struct slice *effects,
 
     for (; count < LIMIT_PREFETCH && data_effects_next(effects, &some[count]) == 0; count++) {
         hashes[count] = hash_key(r, some[count].row.key);
-        disk_table_prefetch_slot(&r->live, hashes[count]);
+        disk_table_prefetch_node(&r->live, hashes[count]);
     }
     ASSERT(count > 0);
-    for (size_t i = 0; i < count; i++)
-        disk_table_prefetch_node(&r->live, hashes[i]);
     for (size_t i = 0; i < count; i++) {
         disk_table_store(&r->live, &some[i], hashes[i], queue);
         if (some[i].row.value.len > r->largest)
@@ -112,7 +111,10 @@ int disk_rows_apply(struct disk_rows *r, struct slice effects)
     while ((err = data_effects_next(&rest, &effect)) == 0) {
         if (slice_equal(effect.row.key, disk_tree_end()))
             return -ERR_FORMAT;
-        disk_table_plan(&effect, hash_key(r, effect.row.key), &room);
+        uint64_t hash = hash_key(r, effect.row.key);
+
+        disk_table_plan(&effect, hash, &room);
+        disk_table_prefetch_slot(&r->live, hash);
     }
     if (err == -ERR_NOTFOUND)
         err = disk_table_reserve(&r->live, &room);
@@ -145,7 +147,7 @@ int disk_rows_get(struct disk_rows *r, struct slice key, struct slice *value)
     if (n == NULL)
         return note_read(r, disk_tree_get(&r->tree, key, value));
     *value = disk_node_value(n);
-    return n->key.listed ? 0 : -ERR_NOTFOUND;
+    return n->exists ? 0 : -ERR_NOTFOUND;
 }
 
 void disk_rows_prefetch(struct disk_rows *r, const struct slice *keys, uint32_t count)
@@ -224,7 +226,7 @@ static int seek_frozen(void *context, struct slice key, struct slice *found)
     r->stats->cursor_moves++;
     r->in_frozen =
         (struct group_overlay_cursor){.overlay = &r->frozen.overlay, .owner = &owner, .context = r};
-    return group_overlay_seek(&r->in_frozen, key, found);
+    return disk_table_seek(&r->frozen, &r->in_frozen, key, found);
 }
 
 static int next_frozen(void *context, struct slice *found)
@@ -232,7 +234,7 @@ static int next_frozen(void *context, struct slice *found)
     struct disk_rows *r = context;
 
     r->stats->cursor_moves++;
-    return group_overlay_next(&r->in_frozen, found);
+    return disk_table_next(&r->frozen, &r->in_frozen, found);
 }
 
 /* Complete a move of the cursor that has returned `err`. */
@@ -257,12 +259,12 @@ int disk_rows_seek(struct disk_rows *r, struct slice key, struct data_row *row)
         return r->error;
     r->in_live =
         (struct group_overlay_cursor){.overlay = &r->live.overlay, .owner = &owner, .context = r};
-    return read_value(r, group_overlay_seek(&r->in_live, key, &row->key), &row->value);
+    return read_value(r, disk_table_seek(&r->live, &r->in_live, key, &row->key), &row->value);
 }
 
 int disk_rows_next(struct disk_rows *r, struct data_row *row)
 {
-    return read_value(r, group_overlay_next(&r->in_live, &row->key), &row->value);
+    return read_value(r, disk_table_next(&r->live, &r->in_live, &row->key), &row->value);
 }
 
 /* Background jobs. */
@@ -297,6 +299,7 @@ void disk_rows_freeze(struct disk_rows *r)
     ASSERT(r->frozen.bytes == 0 && r->flushed.applied.point.index <= r->applied.point.index);
     r->frozen_written = 0;
     r->flushing = true;
+    disk_table_free_spares(&r->live);
     r->frozen = r->live;
     r->live = (struct disk_table){0};
     r->work.largest = r->largest;
@@ -374,7 +377,11 @@ static void end_flush(struct disk_job *job)
     ASSERT(r->frozen_written == r->frozen.count);
     free(r->work.walk_memory);
     r->work.walk_memory = NULL;
-    disk_table_free(&r->frozen);
+    /* Only writes that have gone on at a good rate will need as much memory again. */
+    if (r->live.bytes >= r->frozen.bytes / BUSY_SHARE)
+        disk_table_recycle(&r->frozen, &r->live);
+    else
+        disk_table_free(&r->frozen);
     r->flushed = r->work.after;
     r->flushing = false;
     r->stats->flushes++;

@@ -4,7 +4,10 @@
 #include "base/check.h"
 #include "base/cpu.h"
 #include "base/err.h"
+#include "base/number.h"
 #include "base/prefetch.h"
+#include "base/varint.h"
+#include "core/linearizable/data/data_row.h"
 
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -14,9 +17,15 @@ enum {
     ARENA_MAX = 1 << 20, /* unless one reservation needs more */
     HUGE_PAGE = 2 << 20,
     HUGE_FROM = 4 * HUGE_PAGE, /* bytes of a table */
-    PREFETCH_BYTES = 192,      /* of a node, whose first value follows its key */
+    PREFETCH_BYTES = 256,      /* of a node, whose first value follows its key */
     SLOTS_MIN = 4,
-    YIELD_COMPARISONS = 1024,
+    BINS = 256,
+    BINS_FROM = 4096, /* rows of a table */
+    BIN_ROWS = 1024,  /* at most; this bounds the work of a seek */
+    YIELD_COMPARISONS = 16384,
+    MISS_COMPARISONS = 16, /* take as long as reading a node */
+    WORD_BYTES = 7,
+    SORT_AHEAD = 16, /* nodes */
     VALUE_STEP = 16, /* so that a counter that gains a digit mostly stays in place */
     NODE_MAX = sizeof(struct disk_node) + (GROUP_OVERLAY_LEVELS + 1) * sizeof(void *) + VALUE_STEP
 };
@@ -28,22 +37,65 @@ struct disk_slot {
 
 struct disk_arena {
     struct disk_arena *older;
+    bool huge;
     size_t used, capacity;
     uint8_t bytes[];
 };
 
+struct disk_bin {
+    struct buf nodes; /* pointers; some nodes may have been deleted or listed since */
+    size_t unlisted;  /* rows that exist */
+};
+
+struct disk_bins {
+    uint8_t prefix[DATA_TABLE_PREFIX]; /* of the head rows of one epoch */
+    int ahead; /* the first bin with rows that the cursor has not reached, or BINS */
+    struct disk_bin all[BINS];
+};
+
+static void free_arenas(struct disk_arena **newest)
+{
+    while (*newest != NULL) {
+        struct disk_arena *arena = *newest;
+
+        *newest = arena->older;
+        free(arena);
+    }
+}
+
+void disk_table_free_spares(struct disk_table *t)
+{
+    free_arenas(&t->spares);
+    t->spare_bytes = 0;
+}
+
 void disk_table_free(struct disk_table *t)
 {
     ASSERT(t->count == 0 || t->arena != NULL);
-    while (t->arena != NULL) {
-        struct disk_arena *arena = t->arena;
-
-        t->arena = arena->older;
-        free(arena);
-    }
+    free_arenas(&t->arena);
+    free_arenas(&t->spares);
     for (size_t i = 0; i < DISK_TABLE_SHARDS; i++)
         free(t->shards[i].slots);
+    for (size_t i = 0; i < BINS && t->bins != NULL; i++)
+        buf_free(&t->bins->all[i].nodes);
+    free(t->bins);
     *t = (struct disk_table){0};
+}
+
+/* The table keeps an arena until the end, because its oldest is never a huge page. */
+void disk_table_recycle(struct disk_table *t, struct disk_table *next)
+{
+    for (struct disk_arena **link = &t->arena, *arena; (arena = *link) != NULL;) {
+        if (!arena->huge) {
+            link = &arena->older;
+            continue;
+        }
+        *link = arena->older;
+        arena->older = next->spares;
+        next->spares = arena;
+        next->spare_bytes += HUGE_PAGE;
+    }
+    disk_table_free(t);
 }
 
 /* The low bits of a hash choose the slot, and the high bits the levels. */
@@ -95,10 +147,16 @@ void disk_table_plan(const struct data_effect *effect, uint64_t hash, struct dis
 }
 
 /* Lookups in a large table would otherwise miss the TLB as often as the cache. */
-static struct disk_arena *new_huge_arena(void)
+static struct disk_arena *new_huge_arena(struct disk_table *t)
 {
-    struct disk_arena *arena = aligned_alloc(HUGE_PAGE, HUGE_PAGE);
+    struct disk_arena *arena = t->spares;
 
+    if (arena != NULL) {
+        t->spares = arena->older;
+        t->spare_bytes -= HUGE_PAGE;
+        return arena;
+    }
+    arena = aligned_alloc(HUGE_PAGE, HUGE_PAGE);
     if (arena != NULL)
         madvise(arena, HUGE_PAGE, MADV_HUGEPAGE); /* small pages do where there are none */
     return arena;
@@ -119,14 +177,15 @@ int disk_table_reserve(struct disk_table *t, const struct disk_room *room)
     if (t->arena != NULL && t->arena->capacity - t->arena->used >= needed)
         return 0;
     size_t extra = t->bytes / 4 < ARENA_MAX ? t->bytes / 4 : ARENA_MAX;
-    bool huge = t->bytes >= HUGE_FROM && needed <= HUGE_PAGE / 2;
+    bool huge = (t->bytes >= HUGE_FROM || (t->spares != NULL && t->arena != NULL)) &&
+                needed <= HUGE_PAGE / 2;
     size_t capacity = huge ? HUGE_PAGE - sizeof(struct disk_arena)
                            : needed + (extra > ARENA_MIN ? extra : ARENA_MIN);
-    struct disk_arena *arena = huge ? new_huge_arena() : malloc(sizeof *arena + capacity);
+    struct disk_arena *arena = huge ? new_huge_arena(t) : malloc(sizeof *arena + capacity);
 
     if (arena == NULL)
         return -ERR_NOMEM;
-    *arena = (struct disk_arena){.older = t->arena, .capacity = capacity};
+    *arena = (struct disk_arena){.older = t->arena, .huge = huge, .capacity = capacity};
     t->arena = arena;
     t->bytes += capacity;
     return 0;
@@ -139,6 +198,7 @@ static void *take(struct disk_table *t, size_t bytes)
 
     arena->used += (bytes + sizeof(void *) - 1) / sizeof(void *) * sizeof(void *);
     ASSERT(arena->used <= arena->capacity);
+    prefetch_bytes(arena->bytes + arena->used + PREFETCH_BYTES, PREFETCH_BYTES);
     return start;
 }
 
@@ -170,6 +230,118 @@ static struct disk_node *insert(struct disk_table *t, struct slice key, uint64_t
     return n;
 }
 
+/* Bins. */
+
+/* NULL if the key has none. */
+static struct disk_bin *bin_of(struct disk_table *t, struct slice key)
+{
+    if (key.len <= DATA_TABLE_PREFIX || key.data[0] != DATA_SPACE_EPOCH ||
+        key.data[DATA_TABLE_PREFIX - 1] != DATA_TABLE_HEAD)
+        return NULL;
+    if (t->bins == NULL && t->count >= BINS_FROM &&
+        (t->bins = calloc(1, sizeof *t->bins)) != NULL) {
+        memcpy(t->bins->prefix, key.data, DATA_TABLE_PREFIX);
+        t->bytes += sizeof *t->bins;
+    }
+    return t->bins != NULL && memcmp(t->bins->prefix, key.data, DATA_TABLE_PREFIX) == 0
+               ? &t->bins->all[key.data[DATA_TABLE_PREFIX]]
+               : NULL;
+}
+
+static bool add_to_bin(struct disk_table *t, struct disk_node *n)
+{
+    struct disk_bin *bin = bin_of(t, disk_node_key(n));
+
+    if (bin == NULL || buf_len(&bin->nodes) == BIN_ROWS * sizeof(void *))
+        return false;
+    size_t capacity = bin->nodes.capacity;
+
+    if (buf_append(&bin->nodes, (const void *)&n, sizeof(void *)) != 0)
+        return false;
+    t->bytes += bin->nodes.capacity - capacity;
+    bin->unlisted++;
+    return true;
+}
+
+static void remove_from_bin(struct disk_table *t, const struct disk_node *n)
+{
+    struct disk_bin *bin = bin_of(t, disk_node_key(n));
+
+    ASSERT(bin != NULL && bin->unlisted > 0);
+    if (--bin->unlisted == 0)
+        buf_clear(&bin->nodes);
+}
+
+static void list_bin(struct disk_table *t, struct disk_bin *bin)
+{
+    struct disk_node *const *nodes = (void *)buf_head(&bin->nodes);
+    struct group_overlay_queue queue = {0};
+
+    for (size_t i = 0; i < buf_len(&bin->nodes) / sizeof(void *); i++) {
+        if (nodes[i]->exists && !nodes[i]->key.listed) {
+            group_overlay_enqueue(&t->overlay, &queue, &nodes[i]->key);
+            bin->unlisted--;
+        }
+    }
+    group_overlay_drain(&t->overlay, &queue);
+    buf_clear(&bin->nodes);
+    ASSERT(bin->unlisted == 0);
+}
+
+/* The bin in whose range a key lies. -1 before the first, and BINS after the last. */
+static int bin_number(const struct disk_bins *bins, struct slice key)
+{
+    struct slice start = slice_of(key.data, min_u64(key.len, DATA_TABLE_PREFIX));
+    int order = slice_compare_short(start, slice_of(bins->prefix, DATA_TABLE_PREFIX));
+
+    if (order != 0 || key.len == DATA_TABLE_PREFIX)
+        return order > 0 ? BINS : -1;
+    return key.data[DATA_TABLE_PREFIX];
+}
+
+static void look_ahead(struct disk_bins *bins, int from)
+{
+    bins->ahead = from < 0 ? 0 : from;
+    while (bins->ahead < BINS && bins->all[bins->ahead].unlisted == 0)
+        bins->ahead++;
+}
+
+/* Complete a move that has returned `rc`. If it has reached a bin with rows, it may have passed them. The cursor was
+ * before that bin, so it starts again there. It then finds a row or a stop in that bin. */
+static int reach_bins(struct disk_table *t, struct group_overlay_cursor *c, int rc,
+                      struct slice *found)
+{
+    struct disk_bins *bins = t->bins;
+    uint8_t start[DATA_TABLE_PREFIX + 1];
+
+    if (bins == NULL || bins->ahead == BINS ||
+        (rc < 0 ? rc != -ERR_NOTFOUND : bin_number(bins, *found) < bins->ahead))
+        return rc;
+    memcpy(start, bins->prefix, DATA_TABLE_PREFIX);
+    start[DATA_TABLE_PREFIX] = (uint8_t)bins->ahead;
+    list_bin(t, &bins->all[bins->ahead]);
+    look_ahead(bins, bins->ahead);
+    return group_overlay_seek(c, slice_of(start, sizeof start), found);
+}
+
+int disk_table_seek(struct disk_table *t, struct group_overlay_cursor *c, struct slice key,
+                    struct slice *found)
+{
+    if (t->bins != NULL) {
+        int number = bin_number(t->bins, key);
+
+        if (number >= 0 && number < BINS)
+            list_bin(t, &t->bins->all[number]);
+        look_ahead(t->bins, number);
+    }
+    return reach_bins(t, c, group_overlay_seek(c, key, found), found);
+}
+
+int disk_table_next(struct disk_table *t, struct group_overlay_cursor *c, struct slice *found)
+{
+    return reach_bins(t, c, group_overlay_next(c, found), found);
+}
+
 void disk_table_store(struct disk_table *t, const struct data_effect *effect, uint64_t hash,
                       struct group_overlay_queue *queue)
 {
@@ -186,10 +358,14 @@ void disk_table_store(struct disk_table *t, const struct data_effect *effect, ui
     if (value.len > 0)
         memcpy(n->value, value.data, value.len);
     n->value_len = (uint32_t)value.len;
-    if (n->key.listed != (effect->kind == DATA_EFFECT_DELETE))
+    if (n->exists == (effect->kind == DATA_EFFECT_PUT))
         return;
-    t->tombstones = n->key.listed ? t->tombstones + 1 : t->tombstones - 1;
-    group_overlay_enqueue(&t->overlay, queue, &n->key);
+    n->exists = !n->exists;
+    t->tombstones = n->exists ? t->tombstones - 1 : t->tombstones + 1;
+    if (!n->exists && !n->key.listed)
+        remove_from_bin(t, n);
+    else if (!n->exists || !add_to_bin(t, n))
+        group_overlay_enqueue(&t->overlay, queue, &n->key);
 }
 
 /* Plan the nodes of `newer`, or without `room` store them. */
@@ -203,8 +379,7 @@ static void merge_pass(struct disk_table *t, const struct disk_table *newer, str
 
             if (n == NULL)
                 continue;
-            struct data_effect effect = {.kind =
-                                             n->key.listed ? DATA_EFFECT_PUT : DATA_EFFECT_DELETE,
+            struct data_effect effect = {.kind = n->exists ? DATA_EFFECT_PUT : DATA_EFFECT_DELETE,
                                          .row = {disk_node_key(n), disk_node_value(n)}};
 
             if (room != NULL)
@@ -258,57 +433,109 @@ bool disk_table_prefetch_node(const struct disk_table *t, uint64_t hash)
     return false;
 }
 
+/* The sort compares a few bytes of the keys at a time, and keeps those beside the pointers. So it reads a node once for
+ * those, and not once for each comparison (multikey quicksort: Bentley and Sedgewick, 1997). */
+struct disk_sorted {
+    uint64_t word;
+    const struct disk_node *node;
+};
+
 struct sorting {
-    size_t comparisons;
+    size_t work;
     _Atomic uint64_t *steps;
 };
 
-static int compare_nodes(const void *a, const void *b, void *context)
+static void count_work(struct sorting *sorting, size_t work)
 {
-    struct sorting *sorting = context;
-
-    if (++sorting->comparisons % YIELD_COMPARISONS == 0) {
+    if ((sorting->work += work) >= YIELD_COMPARISONS) {
+        sorting->work = 0;
         ++*sorting->steps;
         cpu_give_way();
     }
-    return slice_compare_short(disk_node_key(*(const struct disk_node *const *)a),
-                               disk_node_key(*(const struct disk_node *const *)b));
+}
+
+/* Seven bytes of the key, and how many of them it has. Keys differ, so those with equal words have all seven. */
+static uint64_t word_of(struct slice key, size_t at)
+{
+    size_t len = key.len - at < WORD_BYTES ? key.len - at : WORD_BYTES;
+
+    if (key.len - at > WORD_BYTES)
+        return (load_be64(key.data + at) & ~(uint64_t)UINT8_MAX) | len;
+    return (len > 0 ? load_be(key.data + at, len) << (64 - 8 * len) : 0) | len;
+}
+
+static void swap_nodes(struct disk_sorted *a, struct disk_sorted *b)
+{
+    struct disk_sorted was = *a;
+
+    *a = *b;
+    *b = was;
+}
+
+/* Move the nodes whose words are below `bound` to the front, and count them. A branch would be mispredicted. */
+static size_t partition(struct sorting *sorting, struct disk_sorted *nodes, size_t count,
+                        uint64_t bound)
+{
+    size_t below = 0;
+
+    for (size_t i = 0; i < count; i++) {
+        bool is_below = nodes[i].word < bound;
+
+        swap_nodes(&nodes[i], &nodes[below]);
+        below += is_below;
+    }
+    count_work(sorting, count);
+    return below;
+}
+
+/* The keys are equal before `at`. The nodes are in the random order of the hash index, so any is a good pivot. */
+static void sort_nodes(struct sorting *sorting, struct disk_sorted *nodes, size_t count, size_t at,
+                       bool has_words)
+{
+    for (size_t i = 0; i < count && count > 1 && !has_words; i++) {
+        if (i + SORT_AHEAD < count)
+            prefetch_bytes(nodes[i + SORT_AHEAD].node, (size_t)2 * PREFETCH_LINE);
+        nodes[i].word = word_of(disk_node_key(nodes[i].node), at);
+        count_work(sorting, MISS_COMPARISONS);
+    }
+    while (count > 1) {
+        uint64_t pivot = nodes[count / 2].word;
+        size_t below = partition(sorting, nodes, count, pivot);
+
+        if (below > 0) {
+            sort_nodes(sorting, nodes, below, at, true);
+        } else {
+            below = partition(sorting, nodes, count, pivot + 1);
+            sort_nodes(sorting, nodes, below, at + WORD_BYTES, false);
+        }
+        nodes += below;
+        count -= below;
+    }
 }
 
 int disk_table_begin_walk(const struct disk_table *t, struct disk_walk *walk, void **memory,
                           _Atomic uint64_t *steps)
 {
-    const struct disk_node **sorted = (void *)calloc(t->tombstones + 1, sizeof(void *));
+    struct disk_sorted *sorted = calloc(t->count + 1, sizeof *sorted);
     size_t count = 0;
 
     if (sorted == NULL)
         return -ERR_NOMEM;
     for (const struct disk_shard *shard = t->shards; shard < t->shards + DISK_TABLE_SHARDS; shard++)
-        for (size_t i = 0; i < shard->slot_count && count < t->tombstones; i++)
-            if (shard->slots[i].node != NULL && !shard->slots[i].node->key.listed)
-                sorted[count++] = shard->slots[i].node;
-    ASSERT(count == t->tombstones);
-    qsort_r((void *)sorted, count, sizeof(void *), compare_nodes,
-            &(struct sorting){.steps = steps});
-    *walk = (struct disk_walk){t->overlay.heads[0], sorted, count};
-    *memory = (void *)sorted;
+        for (size_t i = 0; i < shard->slot_count; i++)
+            if (shard->slots[i].node != NULL)
+                sorted[count++].node = shard->slots[i].node;
+    ASSERT(count == t->count);
+    sort_nodes(&(struct sorting){.steps = steps}, sorted, count, 0, false);
+    *walk = (struct disk_walk){sorted, count};
+    *memory = sorted;
     return 0;
 }
 
 const struct disk_node *disk_table_walk(struct disk_walk *walk)
 {
-    const struct group_overlay_row *listed = walk->listed;
-
     ASSERT(!disk_table_walk_ended(walk));
-    if (listed != NULL &&
-        (walk->tombstones_left == 0 ||
-         slice_compare_short(group_overlay_key(listed), disk_node_key(*walk->tombstones)) < 0)) {
-        walk->listed = listed->next[0];
-        if (walk->listed != NULL)
-            prefetch_bytes(disk_node_of(walk->listed), PREFETCH_BYTES);
-        return disk_node_of(listed);
-    }
-    if (--walk->tombstones_left > 0)
-        __builtin_prefetch(walk->tombstones[1]);
-    return *walk->tombstones++;
+    if (--walk->left > 1)
+        prefetch_bytes(walk->next[2].node, PREFETCH_BYTES);
+    return walk->next++->node;
 }

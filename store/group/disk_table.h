@@ -1,5 +1,9 @@
 /* A memory table: rows and tombstones that are applied but not flushed. A hash index serves lookups and
  * overwrites. An overlay keeps the order, so only a put or delete that changes a row's existence pays for it.
+ *
+ * Most head rows are flushed before any cursor comes near them. So a large table only notes a new head row in one of 256
+ * bins, by the first byte of its id. A cursor that reaches the range of a bin has its rows listed in the overlay.
+ *
  * Memory is freed all at once. A flush may walk a table that no longer changes while the event loop reads it. */
 #ifndef CLOCKWISE_STORE_GROUP_DISK_TABLE_H
 #define CLOCKWISE_STORE_GROUP_DISK_TABLE_H
@@ -11,8 +15,9 @@
 
 struct disk_node {
     uint8_t *value;
-    uint32_t value_len, value_capacity;
-    struct group_overlay_row key; /* a tombstone is not listed */
+    uint32_t value_len, value_capacity : 31;
+    uint32_t exists : 1;          /* it is no tombstone */
+    struct group_overlay_row key; /* listed if it exists, unless it is in a bin */
 };
 
 /* A part of the hash index. The parts grow at different times, so that no write moves all rows. */
@@ -34,7 +39,10 @@ struct disk_table {
     size_t count, tombstones; /* the first includes the second */
     struct group_overlay overlay;
     struct disk_shard shards[DISK_TABLE_SHARDS];
+    struct disk_bins *bins; /* NULL while the table is small */
     struct disk_arena *arena;
+    struct disk_arena *spares; /* of an earlier table; `bytes` does not count them */
+    size_t spare_bytes;
 };
 
 static inline struct slice disk_node_key(const struct disk_node *n)
@@ -53,6 +61,10 @@ static inline struct slice disk_node_value(const struct disk_node *n)
 }
 
 void disk_table_free(struct disk_table *t);
+
+/* Free a table, and keep its huge pages as the spares of another, because the kernel would clear new ones. */
+void disk_table_recycle(struct disk_table *t, struct disk_table *next);
+void disk_table_free_spares(struct disk_table *t);
 
 /* Add an effect to `room`, which starts as all zero. `hash` is a hash of its key. */
 void disk_table_plan(const struct data_effect *effect, uint64_t hash, struct disk_room *room);
@@ -73,21 +85,25 @@ struct disk_node *disk_table_find(const struct disk_table *t, struct slice key, 
 void disk_table_prefetch_slot(const struct disk_table *t, uint64_t hash);
 bool disk_table_prefetch_node(const struct disk_table *t, uint64_t hash);
 
+/* As group_overlay_seek() and group_overlay_next(), for a cursor on t->overlay. They list the rows of a few bins. */
+int disk_table_seek(struct disk_table *t, struct group_overlay_cursor *c, struct slice key,
+                    struct slice *found);
+int disk_table_next(struct disk_table *t, struct group_overlay_cursor *c, struct slice *found);
+
 /* A position in the order of all nodes, tombstones included. It may be copied. */
 struct disk_walk {
-    const struct group_overlay_row *listed;
-    const struct disk_node *const *tombstones;
-    size_t tombstones_left;
+    const struct disk_sorted *next;
+    size_t left;
 };
 
-/* Sort the tombstones, and go to the first node. It blocks. The walk uses *memory, which the caller frees.
+/* Sort the nodes, and go to the first node. It blocks. The walk uses *memory, which the caller frees.
  * *steps rises during the sort. 0 or -ERR_NOMEM. */
 int disk_table_begin_walk(const struct disk_table *t, struct disk_walk *walk, void **memory,
                           _Atomic uint64_t *steps);
 
 static inline bool disk_table_walk_ended(const struct disk_walk *walk)
 {
-    return walk->listed == NULL && walk->tombstones_left == 0;
+    return walk->left == 0;
 }
 
 /* Take the next node of a walk that has not ended. */

@@ -309,7 +309,7 @@ static int merge_node(struct merge *m, const struct disk_node *n)
         set_after(m, &row);
     }
     m->bytes += ROW_HEAD + key.len + n->value_len;
-    if (n->key.listed) {
+    if (n->exists) {
         err = put_row(m->tree, disk_key_slice(&m->before), key, disk_node_value(n), &stored);
         disk_key_set(&m->before, key);
     } else if (exists) {
