@@ -54,6 +54,7 @@ struct pending *pending_take(struct pending_table *t)
     if (p != NULL) {
         t->free_slots = p->next;
         t->kept_bytes -= p->out.buf.capacity;
+        pending_prefetch(t->free_slots);
     } else {
         ASSERT(t->used_slots < t->max_slots);
         p = &t->slots[t->used_slots++];
@@ -97,6 +98,7 @@ uint64_t pending_request(struct pending_table *t, struct pending *p, uint32_t pa
     if (t->free_request != 0) {
         index = t->free_request - 1;
         t->free_request = t->requests[index].next_free;
+        __builtin_prefetch(&t->requests[t->free_request]);
     } else {
         ASSERT(t->used_requests < t->max_requests);
         index = t->used_requests++;

@@ -7,6 +7,7 @@
 #ifndef CLOCKWISE_WORKERS_PENDING_H
 #define CLOCKWISE_WORKERS_PENDING_H
 
+#include "base/prefetch.h"
 #include "base/resp_reply.h"
 #include "core/coord/coord.h"
 #include "core/linearizable/group/group_place.h"
@@ -104,6 +105,13 @@ static inline bool pending_room(const struct pending_table *t)
     uint32_t requests = t->shared_requests + t->group_requests;
 
     return t->taken_slots < 2 * requests && t->taken_requests < requests;
+}
+
+/* Have the CPU fetch a reply that is used next. It has left the caches while its request was in flight. NULL is fine. */
+static inline void pending_prefetch(const struct pending *p)
+{
+    if (p != NULL)
+        prefetch_bytes(p, sizeof *p + PREFETCH_LINE - 1);
 }
 
 /* A cleared reply; there must be room. */

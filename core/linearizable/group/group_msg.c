@@ -165,6 +165,8 @@ int group_msg_decode_raft(struct slice *rest, struct raft_msg *m)
     return decode(rest, fields, raft_fields(m, fields));
 }
 
+#define ITEMS_AHEAD 128 /* bytes */
+
 uint8_t *group_msg_add_item(struct buf *out, uint8_t tag, size_t len)
 {
     size_t size = 1 + varint_size(len) + len;
@@ -173,6 +175,7 @@ uint8_t *group_msg_add_item(struct buf *out, uint8_t tag, size_t len)
     if (p == NULL)
         return NULL;
     buf_filled(out, size);
+    __builtin_prefetch(p + size + ITEMS_AHEAD); /* a pipeline's next items follow */
     *p = tag;
     return varint_store(p + 1, len);
 }
