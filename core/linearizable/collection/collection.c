@@ -80,7 +80,7 @@ struct slice data_member_item_row(struct data_row_key *key, const struct data_st
 {
     uint64_t id;
 
-    return varint_take(&index_value, &id)
+    return varint_take(&index_value, &id) && index_value.len == 0
                ? collection_row_key_in(key, state->epoch, head->generation, COLLECTION_ITEM, id)
                : slice_of(NULL, 0);
 }
@@ -131,13 +131,12 @@ static void write_item(struct collection *c, uint64_t id, struct item item)
     c->changed = true;
 }
 
-/* The item id in an index row. */
-static uint64_t decode_id(struct collection *c, struct slice value)
+/* The item id in an index row. *value becomes the member, or empty if only the item row has that. */
+static uint64_t take_id(struct collection *c, struct slice *value)
 {
     uint64_t id = 0;
 
-    if (value.len == 0 ||
-        varint_load(value.data, value.data + value.len, &id) != value.data + value.len)
+    if (!varint_take(value, &id) || (value->len > 0 && !has_type(c, DATA_SET)))
         fail_corrupt(c);
     return id;
 }
@@ -149,10 +148,13 @@ static void insert_row(struct collection *c, uint64_t rank, struct item item)
     write_item(c, id, item);
     if (!has_type(c, DATA_LIST)) {
         uint8_t bytes[VARINT_MAX];
-        struct slice value = slice_of(bytes, (size_t)(varint_store(bytes, id) - bytes));
+        struct slice parts[] = {slice_of(bytes, (size_t)(varint_store(bytes, id) - bytes)),
+                                item.member};
+        bool with_member =
+            has_type(c, DATA_SET) && c->txn->state.counts && item.member.len <= DATA_INDEXED_MEMBER;
         struct data_row_key key;
 
-        data_txn_put(c->txn, index_key(&key, c, item.member), &value, 1);
+        data_txn_put(c->txn, index_key(&key, c, item.member), parts, 1 + with_member);
     }
     rank_tree_insert(&c->tree, rank, id, item.score);
     c->key.head.size++;
@@ -552,8 +554,8 @@ static uint64_t find_id(struct collection *c, struct slice member, struct item *
     if (!data_txn_charge(c->txn, member.len) ||
         !data_txn_read(c->txn, index_key(&key, c, member), &value))
         return 0;
-    uint64_t id = decode_id(c, value);
-    *item = read_item(c, id);
+    uint64_t id = take_id(c, &value);
+    *item = value.len > 0 ? (struct item){.member = value} : read_item(c, id);
     if (!slice_equal(item->member, member)) {
         bool collision = slice_equal(index_key(&other, c, item->member), data_row_slice(&key));
 
@@ -768,7 +770,7 @@ uint64_t collection_scan(struct collection *c, uint64_t cursor, uint64_t count,
         from.len = 0;
         data_row_add_bytes(&from, row.key);
         data_row_add_number(&from, 0, 1);
-        item_batch_add(c->txn, batch, read_item(c, decode_id(c, row.value)));
+        item_batch_add(c->txn, batch, read_item(c, take_id(c, &row.value)));
     }
     return 0;
 }

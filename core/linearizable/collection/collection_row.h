@@ -21,6 +21,9 @@
  * so members can have any length. The hash is XXH3-128 with the database's seed, and every lookup compares
  * the member. The top 53 bits of the hash are the member's position for HSCAN, SSCAN and ZSCAN.
  *
+ * INDEX. Once all members speak PROTOCOL_CACHES, the item id in a set is followed by the member, if that has at most
+ * DATA_INDEXED_MEMBER bytes. A lookup then needs no item row. Backups have only the id.
+ *
  * NODE. The nodes form a counted B+ tree of item ids. A node is its number of entries, then the entries:
  *
  *   leaf     item id

@@ -133,6 +133,7 @@ static struct rank_node *add_level(struct rank_tree *tree)
     struct rank_node *root = &tree->path[tree->root.height++];
     root->id = tree->root.node = ++tree->root.last_node;
     root->len = root->at = 0;
+    root->dirty = false;
     return root;
 }
 
@@ -184,6 +185,12 @@ static void rebalance(struct rank_tree *tree, uint64_t level)
     parent->at -= !on_left;
 }
 
+/* The levels of the path that are in use. A damaged root may claim more than there are. */
+static uint64_t levels_of(const struct rank_tree *tree)
+{
+    return min_u64(tree->root.height, RANK_TREE_HEIGHT);
+}
+
 void rank_tree_open(struct rank_tree *tree, struct data_txn *txn, uint64_t generation,
                     bool searchable, struct rank_root root)
 {
@@ -193,7 +200,7 @@ void rank_tree_open(struct rank_tree *tree, struct data_txn *txn, uint64_t gener
     tree->scored = false;
     tree->root = root;
     tree->leaf_rank = tree->leaf_len = 0;
-    for (uint32_t level = 0; level < RANK_TREE_HEIGHT; level++) {
+    for (uint32_t level = 0; level < levels_of(tree); level++) {
         tree->path[level].id = 0;
         tree->path[level].dirty = false;
     }
@@ -205,7 +212,7 @@ void rank_tree_open(struct rank_tree *tree, struct data_txn *txn, uint64_t gener
 
 void rank_tree_flush(struct rank_tree *tree)
 {
-    for (uint32_t level = 0; level < RANK_TREE_HEIGHT; level++) {
+    for (uint32_t level = 0; level < levels_of(tree); level++) {
         if (tree->path[level].dirty)
             rank_node_write(tree, level, &tree->path[level]);
     }

@@ -48,8 +48,11 @@ uint32_t data_request_guess_keys(struct slice request, struct slice *keys, uint3
 /* Likewise the argument that is probably a member of the request's collection. With `scored`, a score may precede it. */
 bool data_request_guess_member(struct slice request, bool scored, struct slice *member);
 
+/* The index row of a set holds a member of up to so many bytes. */
+#define DATA_INDEXED_MEMBER 40
+
 /* The keys of the two rows that a lookup of a member reads, in a collection with this head. The second follows from the
- * value of the first, and is empty if that is malformed. collection.c implements these. */
+ * value of the first, and is empty if that is malformed or has the member. collection.c implements these. */
 struct slice data_member_index_row(struct data_row_key *key, const struct data_state *state,
                                    const struct data_head *head, struct slice member);
 struct slice data_member_item_row(struct data_row_key *key, const struct data_state *state,

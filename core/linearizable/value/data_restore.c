@@ -119,11 +119,19 @@ static void begin(struct data_txn *txn, const int64_t n[4], struct resp_out *rep
     resp_integer(reply, (int64_t)staged_epoch(txn));
 }
 
-/* The suffix of a string's chunk starts with 0, so only a node has this one. */
+/* The suffix of a string's chunk starts with 0, so only a node has its one. Only an index row ends in a hash. */
 size_t data_restore_convert_element(struct slice row_key, struct slice parts[2], uint8_t *byte)
 {
     size_t suffix = DATA_TABLE_PREFIX + sizeof(uint64_t);
 
+    if (row_key.len == suffix + 1 + sizeof(struct hash128) &&
+        row_key.data[suffix] == COLLECTION_INDEX) {
+        struct slice member = parts[0];
+
+        if (varint_take(&member, &(uint64_t){0}))
+            parts[0].len -= member.len;
+        return 1;
+    }
     if (row_key.len <= suffix || (row_key.data[suffix] & 0xf0) != COLLECTION_NODE ||
         parts[0].len == 0)
         return 1;

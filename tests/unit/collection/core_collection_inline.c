@@ -1,6 +1,8 @@
 /* How collections move between their head row and element rows, and how old rows convert. The differential tests compare the replies. */
 #include "core/linearizable/collection/collection.h"
 #include "core/linearizable/data/data_count.h"
+#include "core/linearizable/data/data_request.h"
+#include "core/linearizable/data/data_restore.h"
 #include "tests/unit/kit/data_test_kit.h"
 
 static struct data_leader leader;
@@ -131,6 +133,49 @@ static void nodes_of_the_last_release_gain_scores_as_they_are_written(void **sta
     assert_in_range(db.leader.calls, 1, 8);
 }
 
+/* Returns the rows that SISMEMBER has read. */
+static uint64_t rows_for_member(const char *member)
+{
+    db.leader.calls = 0;
+    assert_string_equal(run("SISMEMBER s %s", member), ":1\r\n");
+    return db.leader.calls;
+}
+
+static void the_index_of_a_set_has_short_members_but_a_backup_has_not(void **state)
+{
+    char longest[DATA_INDEXED_MEMBER + 1] = {0}, longer[DATA_INDEXED_MEMBER + 2] = {0};
+    size_t converted = 0;
+
+    (void)state;
+    leader.counts = false;
+    for (unsigned m = 0; m < 300; m++)
+        run("SADD s m%u", m);
+    leader.counts = true;
+    memset(longest, 'x', sizeof longest - 1);
+    memset(longer, 'x', sizeof longer - 1);
+    assert_string_equal(run("SADD s m1 new %s %s", longest, longer), ":3\r\n");
+    uint64_t rows = rows_for_member("m1");
+
+    assert_int_equal(rows_for_member("new"), rows - 1);
+    assert_int_equal(rows_for_member(longest), rows - 1);
+    assert_int_equal(rows_for_member(longer), rows);
+    for (size_t i = 0; i < db.leader.count; i++) {
+        struct data_row row = db.leader.rows[i];
+        struct slice parts[2] = {row.value};
+
+        if (row.key.len > DATA_TABLE_PREFIX &&
+            row.key.data[DATA_TABLE_PREFIX - 1] == DATA_TABLE_ELEMENT &&
+            data_restore_convert_element(row.key, parts, &(uint8_t){0}) == 1 &&
+            parts[0].len != row.value.len) {
+            assert_int_equal(parts[0].len, varint_size(301));
+            converted++;
+        }
+    }
+    assert_int_equal(converted, 2);
+    assert_string_equal(run("SREM s m1 new %s %s", longest, longer), ":4\r\n");
+    assert_string_equal(run("SISMEMBER s new"), ":0\r\n");
+}
+
 static void a_scan_returns_each_member_once_while_the_collection_moves(void **state)
 {
     static const char *const scans[] = {"SSCAN s", "ZSCAN z", "HSCAN h"};
@@ -224,6 +269,7 @@ int main(void)
         LEADER_TEST(a_row_with_the_most_bytes_fits_a_page),
         LEADER_TEST(rows_of_the_last_release_move_once_they_are_counted_and_written),
         LEADER_TEST(nodes_of_the_last_release_gain_scores_as_they_are_written),
+        LEADER_TEST(the_index_of_a_set_has_short_members_but_a_backup_has_not),
         LEADER_TEST(a_scan_returns_each_member_once_while_the_collection_moves),
         LEADER_TEST(the_change_stream_has_only_the_changed_item),
         LEADER_TEST(a_row_with_a_changed_byte_never_crashes_a_command),
