@@ -125,8 +125,12 @@ bool group_cold_peek(struct group_batch *b, struct slice key, struct slice *valu
 {
     ASSERT(b->cold.misses == 0 && !b->cold.deferring);
     b->cold = (struct group_cold){.deferring = b->set->host.defer != NULL};
-    int rc = group_cold_get(b, key, value);
+    const struct group_disk *disk = b->replica->disk;
+    int rc = group_rows_get_in_memory(b->rows, key, &(uint32_t){0}, value);
 
+    /* The cache would take the request's own read for a repeated one. */
+    if (rc == GROUP_ROWS_ASK_DISK && begin_read(b))
+        rc = end_read(b, disk->get(disk->log.context, key, value), &key);
     b->cold = (struct group_cold){0};
     return rc == 0;
 }

@@ -2,11 +2,15 @@
  * requests together before it executes them. It only guesses those rows, and no result depends on the guess. */
 #include "core/linearizable/group/group_batch.h"
 
+#include "base/prefetch.h"
 #include "core/linearizable/data/data_request.h"
 
 /* Fewer keys or members stay in the CPU's caches, and fewer lookups gain too little from waiting together. */
 #define FROM_SIZE    16384
 #define FROM_LOOKUPS 3
+
+/* So much of the next requests is fetched too. */
+#define REQUEST_BYTES 3072
 
 struct guesses {
     uint32_t count;
@@ -16,11 +20,9 @@ struct guesses {
 
 static bool fetch(const struct group_batch *b, const struct guesses *g)
 {
-    const struct group_disk *disk = b->replica->disk;
-
     ASSERT(g->count <= LIMIT_PREFETCH);
     if (g->count >= FROM_LOOKUPS)
-        disk->prefetch(disk->log.context, g->keys, g->count);
+        group_rows_prefetch(b->rows, g->keys, g->count);
     return g->count >= FROM_LOOKUPS;
 }
 
@@ -34,7 +36,7 @@ static bool has_large_index(struct group_batch *b, struct slice head_key, struct
            (head->type == DATA_SET || head->type == DATA_ZSET || head->type == DATA_HASH);
 }
 
-/* The requests have one key. A member's index row names its item row, so there are two rounds. */
+/* The requests have one key. A member's index row names its item row, so there may be two rounds. */
 static void prefetch_members(struct group_batch *b, struct slice items, struct slice head_key)
 {
     const struct data_state *state = &b->shared.state;
@@ -42,6 +44,7 @@ static void prefetch_members(struct group_batch *b, struct slice items, struct s
     struct group_item request;
     struct data_head head;
     struct slice member, value;
+    bool needs_items = false;
 
     if (!has_large_index(b, head_key, &head))
         return;
@@ -53,8 +56,9 @@ static void prefetch_members(struct group_batch *b, struct slice items, struct s
         index.keys[index.count] =
             data_member_index_row(&index.bytes[index.count], state, &head, member);
         index.count++;
+        needs_items |= head.type != DATA_SET || member.len > DATA_INDEXED_MEMBER;
     }
-    if (!fetch(b, &index))
+    if (!fetch(b, &index) || !needs_items)
         return;
     for (uint32_t i = 0; i < index.count; i++) {
         if (!group_cold_peek(b, index.keys[i], &value))
@@ -79,6 +83,7 @@ size_t group_prefetch(struct group_batch *b, struct slice items)
         return 0;
     if (b->replica->disk->prefetch == NULL || (state->keys < FROM_SIZE && state->generation == 0))
         return items.len;
+    prefetch_bytes(items.data, group_min(items.len, REQUEST_BYTES));
     for (uint32_t i = 0; i < LIMIT_PREFETCH && group_msg_take_item(&rest, &request); i++) {
         uint32_t added =
             request.tag & (GROUP_SCRIPT | GROUP_BLOCKS)

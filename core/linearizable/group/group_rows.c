@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/prefetch.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/planted.h"
 
@@ -34,6 +35,9 @@
 #define CHANGE_COST 32
 #define SEARCH_COST 1200
 
+/* The memory of the next changes is fetched from this many bytes ahead. */
+#define WRITE_AHEAD 256
+
 #define NOT_LOGGED UINT64_MAX
 
 struct group_row {
@@ -50,6 +54,7 @@ struct group_change {
     uint64_t index;
     uint32_t len, capacity;
     uint32_t transaction;
+    uint32_t hash; /* of the row, so that the row and its bucket can be fetched together */
     bool deleted;
     uint8_t value[];
 };
@@ -80,21 +85,20 @@ static size_t sort_row(struct group_rows *rows, struct group_row *row)
     return SEARCH_COST;
 }
 
-/* Prepare the searches for the rows of the next changes: those that are `listed`, or those that will be. */
+/* Fetch the rows of the next changes, and prepare the searches for those that are `listed`, or those that will be. */
 static void prefetch_rows(struct group_rows *rows, const struct group_change *change, bool backward,
                           bool listed)
 {
     struct slice keys[GROUP_OVERLAY_PREFETCH];
     size_t count = 0;
 
-    if (!group_overlay_is_large(&rows->overlay))
-        return;
     for (unsigned i = 0; i < GROUP_OVERLAY_PREFETCH && change != NULL; i++) {
         const struct group_row *row = change->row;
 
+        __builtin_prefetch(row);
         if (listed)
-            __builtin_prefetch(&rows->buckets[row->hash & (rows->bucket_count - 1)]);
-        if (row->key.listed == listed && !change->deleted)
+            __builtin_prefetch(&rows->buckets[change->hash & (rows->bucket_count - 1)]);
+        if (group_overlay_is_large(&rows->overlay) && row->key.listed == listed && !change->deleted)
             keys[count++] = key_of(row);
         change = backward ? change->older : change->newer;
     }
@@ -191,6 +195,7 @@ static struct group_row *allocate_row(struct group_rows *rows, size_t size)
     if (size > SMALL_ROW_BYTES || row == NULL)
         return malloc(size > SMALL_ROW_BYTES ? size : SMALL_ROW_BYTES);
     rows->spare_rows = row->next_in_bucket;
+    prefetch_bytes(rows->spare_rows, SMALL_ROW_BYTES + PREFETCH_LINE / 2);
     rows->spare_count--;
     return row;
 }
@@ -291,6 +296,7 @@ static struct group_change *take_memory(struct group_rows *rows, size_t size)
         *(chunk->older != NULL ? &chunk->older->newer : &rows->first_chunk) = chunk;
         rows->last_chunk = chunk;
     }
+    prefetch_bytes(chunk->bytes + chunk->used + size + WRITE_AHEAD, (size_t)4 * PREFETCH_LINE);
     chunk->changes++;
     chunk->used += size;
     rows->bytes += size;
@@ -348,6 +354,7 @@ static int add_change(struct group_rows *rows, struct slice key, struct slice va
                                     .len = (uint32_t)value.len,
                                     .capacity = (uint32_t)capacity,
                                     .transaction = rows->transaction,
+                                    .hash = hash,
                                     .deleted = deleted};
     if (value.len > 0)
         memcpy(change->value, value.data, value.len);
@@ -435,6 +442,17 @@ int group_rows_get_in_memory(struct group_rows *rows, struct slice key, uint32_t
         return row->change->deleted ? -ERR_NOTFOUND : 0;
     }
     return group_cache_get(&rows->cache, key, *hash, value) ? 0 : GROUP_ROWS_ASK_DISK;
+}
+
+void group_rows_prefetch(const struct group_rows *rows, const struct slice *keys, uint32_t count)
+{
+    for (uint32_t i = 0; i < count && rows->buckets != NULL; i++) {
+        uint32_t hash = hash_of(rows, keys[i]);
+
+        __builtin_prefetch(bucket_of(rows, hash));
+        group_cache_prefetch(&rows->cache, hash);
+    }
+    rows->disk->prefetch(rows->disk->log.context, keys, count);
 }
 
 int group_rows_get_stored(struct group_rows *rows, struct slice key, uint32_t hash,

@@ -7,10 +7,8 @@
 
 enum { SETS = 2048, WAYS = 4, ROW_BYTES = 190 };
 
-/* A longer row is copied only when it is offered again. Until then it has a tag without TAG_VALID. */
-enum { SHORT_BYTES = 62 };
-
-/* A tag is 0, or the upper bits of a hash with these flags. */
+/* A tag is 0, or the upper bits of a hash with these flags. A row is copied only when it is offered again. Until then its
+ * tag lacks TAG_VALID. */
 enum { TAG_VALID = 1, TAG_HIT = 2 };
 
 struct cached_row {
@@ -62,7 +60,7 @@ void group_cache_offer(struct group_cache *cache, struct slice key, uint32_t has
 
     while (way < WAYS && cache->table->tags[hash % SETS][way] != offered)
         way++;
-    bool copies = way < WAYS || key.len + value.len <= SHORT_BYTES;
+    bool copies = way < WAYS;
 
     way = way < WAYS ? way : cache->hand++ % WAYS;
     uint32_t *tag = &cache->table->tags[hash % SETS][way];
@@ -80,6 +78,12 @@ void group_cache_offer(struct group_cache *cache, struct slice key, uint32_t has
     memcpy(row->bytes, key.data, key.len);
     if (value.len > 0)
         memcpy(row->bytes + key.len, value.data, value.len);
+}
+
+void group_cache_prefetch(const struct group_cache *cache, uint32_t hash)
+{
+    if (cache->table != NULL)
+        __builtin_prefetch(cache->table->tags[hash % SETS]);
 }
 
 void group_cache_drop(struct group_cache *cache, uint32_t hash)

@@ -21,6 +21,9 @@ bool group_cache_get(struct group_cache *cache, struct slice key, uint32_t hash,
 void group_cache_offer(struct group_cache *cache, struct slice key, uint32_t hash,
                        struct slice value);
 
+/* Have the CPU fetch what any call with this hash reads first. */
+void group_cache_prefetch(const struct group_cache *cache, uint32_t hash);
+
 void group_cache_drop(struct group_cache *cache, uint32_t hash);
 
 /* The cache is empty afterwards. */

@@ -590,7 +590,7 @@ static void a_cached_row_outlasts_a_scan_but_not_a_change_or_a_step_down(void **
     element = 1;
     for (uint64_t other = 2; other < 50000; other++)
         assert_int_equal(read_element(&rows, 1) + read_element(&rows, other), 2);
-    assert_int_equal(element_reads, 49999);
+    assert_int_equal(element_reads, 50000);
     element = 2;
     assert_int_equal(group_rows_put(&rows, data_row_elements(&key, 0, 1), slice_of(&element, 1)),
                      0);
@@ -605,7 +605,7 @@ static void a_cached_row_outlasts_a_scan_but_not_a_change_or_a_step_down(void **
     group_rows_free(&rows);
 }
 
-static void a_longer_row_is_cached_when_it_is_read_again(void **state)
+static void a_row_is_cached_when_it_is_read_again(void **state)
 {
     static const uint8_t bytes[200] = {7};
     struct group_cache cache = {0};
@@ -764,7 +764,7 @@ int main(void)
         cmocka_unit_test(a_transaction_pauses_among_deleted_rows_and_can_give_up),
         cmocka_unit_test(reads_between_commits_do_not_pass_the_deletes_in_flight_again),
         cmocka_unit_test(seeks_from_anywhere_jump_over_deleted_rows),
-        cmocka_unit_test(a_longer_row_is_cached_when_it_is_read_again),
+        cmocka_unit_test(a_row_is_cached_when_it_is_read_again),
         cmocka_unit_test(a_cached_row_outlasts_a_scan_but_not_a_change_or_a_step_down),
         cmocka_unit_test(queued_rows_come_and_go_in_any_order),
         cmocka_unit_test(the_keys_of_a_request_are_guessed_from_any_prefix_of_it),
