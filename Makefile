@@ -22,6 +22,12 @@ PKG_CONFIG ?= pkg-config
 
 # CFLAGS, CPPFLAGS, LDFLAGS and LDLIBS belong to the user. The rules use the ALL_ variables, which add what the code needs.
 # WERROR=1 turns warnings into errors. It is off by default, because a newer compiler finds new warnings.
+# Unless the user sets CFLAGS, the folders that each request to a linearizable database passes through get HOT_CFLAGS too.
+ifeq ($(origin CFLAGS)$(SAN),undefined)
+HOT_CFLAGS := -O3 -fno-tree-vectorize -fomit-frame-pointer
+endif
+HOT      := base core/command $(addprefix core/linearizable/,data collection rows group) store/group store/lmdb \
+            workers/client workers/database workers/group workers/resp
 CFLAGS   ?= -O2 -g
 WERROR   ?=
 WARN     := -Wall -Wextra $(if $(filter-out 0,$(WERROR)),-Werror) -Wshadow -Wstrict-prototypes -Wmissing-prototypes -Wvla
@@ -162,7 +168,7 @@ cppflags:
 $(BUILD)/obj/%.o: %.c | check-headers
 	@mkdir -p $(@D)
 	$(if $(V),,@echo "  CC    $<")
-	$(Q)$(CC) $(ALL_CPPFLAGS) $(ALL_CFLAGS) -MMD -MP -c -o $@ $<
+	$(Q)$(CC) $(ALL_CPPFLAGS) $(ALL_CFLAGS) $(if $(filter $(HOT),$(<D)),$(HOT_CFLAGS)) -MMD -MP -c -o $@ $<
 
 $(LIB): $(call objects,$(lib_src))
 	@rm -f $@

@@ -65,7 +65,7 @@ struct slice data_row_add_number(struct data_row_key *key, uint64_t number, unsi
 
 struct slice data_row_add_bytes(struct data_row_key *key, struct slice bytes)
 {
-    ASSERT(bytes.len <= DATA_ROW_KEY_MAX - key->len);
+    ASSERT(key->len <= DATA_ROW_KEY_MAX && bytes.len <= DATA_ROW_KEY_MAX - key->len);
     if (bytes.len > 0)
         memcpy(key->bytes + key->len, bytes.data, bytes.len);
     key->len += bytes.len;
