@@ -24,12 +24,12 @@ def await_database(cluster: Cluster, database: int) -> None:
 
 
 def across_split(cluster: Cluster, database: int, count: int, scenarios: Sequence[Scenario]) -> None:
-    """All scenarios share one split. Each is reported as a case."""
+    """All scenarios share one split. They end in reverse order, and each is reported as a case."""
     runs = [scenario(count) for scenario in scenarios]
     for run in runs:
         next(run)
     split(cluster, database, count)
-    for scenario, run in zip(scenarios, runs):
+    for scenario, run in reversed(list(zip(scenarios, runs))):
         def end() -> None:
             equal(list(run), [])
         end.__name__ = f"{scenario.__name__} ({count} shards)"
@@ -38,8 +38,8 @@ def across_split(cluster: Cluster, database: int, count: int, scenarios: Sequenc
 
 @contextlib.contextmanager
 def repeating(*steps: Callable[[int], Any]) -> Iterator[list[int]]:
-    """A thread for each step calls it with 1, 2, 3 and so on. Each has had some calls before the block begins, and some more
-    after it. The value holds their numbers of finished calls."""
+    """A thread for each step calls it with 1, 2, 3 and so on. Each has had some calls before the block begins, and
+    some more after it. The value holds their numbers of finished calls."""
     stopping = threading.Event()
     calls = [0] * len(steps)
     errors: list[Exception] = []

@@ -66,7 +66,8 @@ def a_watch_fails_only_if_its_key_has_changed(count: int) -> Iterator[None]:
         if change == "after":
             r("SET", name, 2)
         with client:
-            equal(client.pipeline([("MULTI",), ("SET", name, 3), ("EXEC",)])[-1], ["OK"] if change == "never" else None, name)
+            reply = client.pipeline([("MULTI",), ("SET", name, 3), ("EXEC",)])[-1]
+        equal(reply, ["OK"] if change == "never" else None, name)
 
 
 @scenario
@@ -127,7 +128,8 @@ def consumer_groups_keep_their_pending_entries(count: int) -> Iterator[None]:
     streams = keys(f"group{count}", count)
     for name in streams:
         r.pipeline([*(("XADD", name, f"{n}-1", "n", n) for n in range(1, 201)), ("XGROUP", "CREATE", name, "group", 0),
-                    ("XREADGROUP", "GROUP", "group", "ann", "COUNT", 150, "STREAMS", name, ">"), ("XACK", name, "group", "1-1")])
+                    ("XREADGROUP", "GROUP", "group", "ann", "COUNT", 150, "STREAMS", name, ">"),
+                    ("XACK", name, "group", "1-1")])
     yield
     for name in streams:
         equal(r("XPENDING", name, "group"), [149, b"2-1", b"150-1", [[b"ann", b"149"]]])

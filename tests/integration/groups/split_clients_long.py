@@ -85,10 +85,11 @@ def many_connections_get_no_error(count: int) -> Iterator[None]:
         a, b, c, d, e, f, g, h = names[i % 8:] + names[:i % 8]
 
         def step(n: int) -> None:
-            equal(client.pipeline([("INCR", a), ("MULTI",), ("INCR", b), ("INCR", c), ("EXEC",), ("EVAL", script, 1, d, e),
-                                   ("RPUSH", f, n), ("LMOVE", f, g, "LEFT", "LEFT"), ("BLPOP", g, 0), ("INCR", h),
-                                   ("MGET", a, b, c, d, e, h), ("WAIT", 2, 0)]),
-                  [n, "OK", "QUEUED", "QUEUED", [n, n], n, 1, b"%d" % n, [g.encode(), b"%d" % n], n, [b"%d" % n] * 6, 2])
+            equal(client.pipeline([("INCR", a), ("MULTI",), ("INCR", b), ("INCR", c), ("EXEC",),
+                                   ("EVAL", script, 1, d, e), ("RPUSH", f, n), ("LMOVE", f, g, "LEFT", "LEFT"),
+                                   ("BLPOP", g, 0), ("INCR", h), ("MGET", a, b, c, d, e, h), ("WAIT", 2, 0)]),
+                  [n, "OK", "QUEUED", "QUEUED", [n, n], n, 1, b"%d" % n, [g.encode(), b"%d" % n], n,
+                   [b"%d" % n] * 6, 2])
         return step
 
     with repeating(*(pipeline_of(i) for i in range(27))):
@@ -110,7 +111,8 @@ def the_number_of_keys_is_never_wrong(count: int) -> Iterator[None]:
 def timeouts_of_moved_clients_end(count: int) -> Iterator[None]:
     def waiter_of(name: str) -> Callable[[int], None]:
         client = connect(cluster, 2, LARGE)
-        return lambda _: equal(client.pipeline([("BLPOP", name, 0.1), ("XREAD", "BLOCK", 100, "STREAMS", name, "$")]), [None] * 2)
+        commands = [("BLPOP", name, 0.1), ("XREAD", "BLOCK", 100, "STREAMS", name, "$")]
+        return lambda _: equal(client.pipeline(commands), [None, None])
 
     with repeating(*(waiter_of(name) for name in keys(f"timeout{count}", count))):
         yield
@@ -296,8 +298,8 @@ def flushes_and_settings_reach_all_shards(count: int) -> Iterator[None]:
     names = keys("flushed", 8)
     with connect(cluster, 2, FLUSHED) as r:
         def step(n: int) -> None:
-            equal(r.pipeline([("MSET", *(word for name in names for word in (name, 1))), ("FLUSHALL",), ("EXISTS", *names),
-                              ("CONFIG", "SET", "maxmemory", 10**9 + n)]), ["OK", "OK", 0, "OK"])
+            equal(r.pipeline([("MSET", *(word for name in names for word in (name, 1))), ("FLUSHALL",),
+                              ("EXISTS", *names), ("CONFIG", "SET", "maxmemory", 10**9 + n)]), ["OK", "OK", 0, "OK"])
             equal(r.info("memory")["maxmemory"], str(10**9 + n))
         with repeating(step):
             yield
@@ -340,10 +342,12 @@ def a_worker_that_gossip_has_not_reached_serves_the_new_shards() -> None:
             clients = [session(3, worker, LAGGING) for worker in range(WORKERS)]
             lagging = [client for client in clients if client("CW.SHARD") == [1, 0]]
             assert lagging, "no worker lags"
-            equal(lagging[0].pipeline([("CW.AFTER", r("CW.TOKEN")), ("GET", name), ("CW.SHARD",)]), ["OK", b"new", [2, 0]])
+            equal(lagging[0].pipeline([("CW.AFTER", r("CW.TOKEN")), ("GET", name), ("CW.SHARD",)]),
+                  ["OK", b"new", [2, 0]])
             os.kill(cluster.children(3)["worker-%d" % clients.index(lagging[0])], signal.SIGKILL)
             with session(3, clients.index(lagging[0]), LAGGING) as restarted:
-                equal(restarted.pipeline([("CW.SHARD",), ("CW.REVISION", "SHARD", 1)]), [[1, 0], r("CW.REVISION", "SHARD", 1)])
+                equal(restarted.pipeline([("CW.SHARD",), ("CW.REVISION", "SHARD", 1)]),
+                      [[1, 0], r("CW.REVISION", "SHARD", 1)])
         finally:
             os.kill(gossipd, signal.SIGCONT)
 
