@@ -77,10 +77,11 @@ class EveryType:
         same(contents(port, KEPT), self.contents)
         expect(port, KEPT, [*LINEARIZABLE_READS, (("PFCOUNT", "dense", "sparse"), self.estimate)])
 
-    def change(self, port):
-        n = self.steps = self.steps + 1
+    @staticmethod
+    def change(port, database, n):
+        """The nth change of this database."""
         entry = [b"%d-1" % (3 + n), [b"n", b"%d" % (3 + n)]]
-        expect(port, CHANGED, [
+        expect(port, database, [
             (("INCR", "counter"), 42 + n), (("HINCRBY", "hash", 2, 1), 3 + n), (("SREM", "set", n), 1),
             (("EVALSHA", SHA, 1, "hash", 2), b"%d" % (3 + n)), (("LPOP", "list"), b"%d" % (n - 1)),
             (("ZPOPMAX", "zset"), [b"%d" % (2 * (MANY - n) + 1), b"%d" % (2 * (MANY - n))]),
@@ -91,7 +92,8 @@ class EveryType:
     def check(self):
         for k in NODES:
             self.compare(self.cluster.port(k))
-        self.change(self.cluster.port(NODES[self.steps % len(NODES)]))
+        self.steps += 1
+        self.change(self.cluster.port(NODES[self.steps % len(NODES)]), CHANGED, self.steps)
 
 
 class Coordination:

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """A rolling upgrade from release 0.1.0, which speaks protocol 5, and the way back. The release writes data of every
-type, leases, locks and a backup.
+type, leases, locks and a backup. Last, the upgraded cluster splits these databases.
 
 CLOCKWISE_RELEASE_5 names the release's source tree, with its programs in build/.
 """
@@ -11,10 +11,10 @@ import sys
 sys.path += [os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "integration", folder)
              for folder in ("lib", "backup")]
 
-from every_type import CHANGED, Coordination, EveryType
+from every_type import CHANGED, KEPT, LEASE_MS, Coordination, EveryType, expect
 from features import Traffic, Values
 from lib import BUILD, Cluster, case, equal, eventually, finish
-from lib_backup import call, path, run, tool
+from lib_backup import call, contents, path, run, same, tool
 from load import Key, Load
 from mixed_cluster import NODES, MixedCluster
 from rolling import Rolling
@@ -34,6 +34,8 @@ rolling = Rolling(os.environ["CLOCKWISE_RELEASE_5"], [DATABASES])
 cluster = rolling.cluster
 values, every_type, coordination = Values(cluster), EveryType(cluster), Coordination(cluster)
 rolling.loads += [values, every_type, coordination]
+lease = call(cluster.port(1), KEPT, "CW.LEASE", "GRANT", LEASE_MS)
+token = call(cluster.port(1), KEPT, "CW.LOCK", "held", lease, "VALUE", "owner")
 Key.reads_first = True
 load = traffic = listener = None
 
@@ -175,8 +177,8 @@ def small_collections_of_the_release_become_one_row_when_they_are_written():
     with cluster.client(1) as client:
         client("SELECT", CHANGED)
         eventually("the count is complete", lambda: client("CW.DATABASE", "INFO")[b"counting"] == 0)
-    before, contents = sizes(), run(port, CHANGED, SMALL_READS)
-    equal(change_small_collections(port), contents)
+    before, small = sizes(), run(port, CHANGED, SMALL_READS)
+    equal(change_small_collections(port), small)
     assert max(sizes()) < 2000 and min(before) > 3000, (before, sizes())
 
 
@@ -201,11 +203,30 @@ def the_release_restores_a_backup_of_the_upgraded_cluster():
     target = MixedCluster(cluster.release, ["partitions=8", DATABASES])
     released_tool(target.port(1), "restore", path("upgraded"))
     every_type.compare(target.port(1))
-    contents = run(cluster.port(1), CHANGED, SMALL_READS)
-    equal(run(target.port(1), CHANGED, SMALL_READS), contents)
-    equal(change_small_collections(target.port(1)), contents)
+    small = run(cluster.port(1), CHANGED, SMALL_READS)
+    equal(run(target.port(1), CHANGED, SMALL_READS), small)
+    equal(change_small_collections(target.port(1)), small)
     # The upgraded cluster has written some nodes of this sorted set, with scores.
     equal(*(call(port, CHANGED, "ZRANGE", "zset", 0, -1, "WITHSCORES") for port in (target.port(1), cluster.port(1))))
+
+
+@case
+def the_databases_of_the_release_are_split_and_keep_their_keys_scripts_and_locks():
+    port = cluster.port(1)
+    for database, count in ((1, 2), (KEPT, 4), (CHANGED, 2)):
+        before = contents(port, database)
+        equal(call(port, database, "CW.SHARD", count), "OK")
+        same(contents(cluster.port(2), database), before)
+        equal(call(cluster.port(3), database, "DBSIZE"), len(before))
+    eventually("the moved keys are deleted",
+               lambda: not any(group["has_foreign_keys"] for k in NODES for group in cluster.dump(k)["groups"]))
+    values.check()
+    every_type.check()
+    every_type.change(port, KEPT, 1)
+    rival = call(port, KEPT, "CW.LEASE", "GRANT", LEASE_MS)
+    expect(port, KEPT, [(("CW.HOLDER", "held"), [b"owner", token]), (("CW.LOCK", "held", rival), None),
+                        (("CW.LEASE", "REVOKE", lease), "OK")])
+    assert call(port, KEPT, "CW.LOCK", "held", rival) > token
 
 
 finish()
