@@ -6,6 +6,7 @@ import os
 import random
 import shutil
 import statistics
+import subprocess
 import time
 from argparse import Namespace
 from collections.abc import Iterator
@@ -14,7 +15,7 @@ from cores import PATIENCE_S, SLOTS, CountedNode, drive, read_profile
 from empty import scheduled
 from lib import BUILD, Redis
 from linearizable import MIB, Report, running, show
-from systems import Clockwise, command, have
+from systems import LOAD, Clockwise, command, have, wait_for
 
 WHOLE, SHARDED = 1, 2  # database numbers
 SCRIPT_US = 200
@@ -28,6 +29,9 @@ COUNTED_SHARDS, COUNTED_KEYS, COUNTED_REQUESTS = 64, 2048, 16384
 COUNTED_CONNECTIONS, COUNTED_DEPTH = 4, 16
 IDLE_SHARDS, IDLE_SETTLE_S = 256, 10
 BUSY_SHARDS = (1, 4, 16)
+SPLITS, SPLIT_RATE, SPLIT_KEYS_FACTOR = 5, 2000, 10
+SPLIT_PATIENCE_S = 600
+FLUSH_AGE_S = 10
 
 
 def shard(port: int, database: int, count: int) -> None:
@@ -58,6 +62,11 @@ class Databases(Clockwise):
                 node("SELECT", database)
                 digest = node("SCRIPT", "LOAD", text)
         return str(digest.decode())
+
+    def has_foreign_keys(self) -> bool:
+        dumps = (command(os.path.join(BUILD, "clockwise-shmdump"), f"{self.dir}/{k}/run", "--json")[1]
+                 for k in range(1, self.nodes + 1))
+        return any(group["has_foreign_keys"] for dump in dumps for group in json.loads(dump)["groups"])
 
     def syncs(self) -> int:
         with Redis(self.port) as node:
@@ -195,7 +204,44 @@ def syncs(args: Namespace, report: Report) -> None:
             report.append({"case": "shards", "row": row, "value": per_write, **result})
 
 
-ROWS = {"scaling": scaling, "overhead": overhead, "transfers": transfers, "idle": idle, "syncs": syncs}
+def split_under_load(args: Namespace, system: Databases, count: int) -> tuple[float, float, int]:
+    """The seconds of one split, the slowest request in milliseconds, and the errors."""
+    words = [LOAD, "--json", "--database", SHARDED, "--clients", args.clients, "--size", args.size, "--keys", args.keys,
+             "--set", 50, "--rate", SPLIT_RATE, "--seconds", 3 * SPLIT_PATIENCE_S, *system.targets]
+    with (subprocess.Popen(list(map(str, words)), stdout=subprocess.PIPE) as load,
+          Redis(system.port, timeout=SPLIT_PATIENCE_S) as node):
+        try:
+            node("SELECT", SHARDED)
+            time.sleep(0.5)  # the clients connect
+            began = time.monotonic()
+            node("CW.SHARD", count)
+            seconds = time.monotonic() - began
+            wait_for("the deletion of the moved keys", lambda: not system.has_foreign_keys(), SPLIT_PATIENCE_S, 0.5)
+            system.settle()
+        finally:
+            load.terminate()
+        result = json.loads(load.communicate()[0])
+        errors = abs(node("DBSIZE") - args.keys) + result["broken"]
+    errors += sum(result[test]["failed"] + result[test]["missing"] for test in ("set", "get"))
+    return seconds, max(result[test]["max_us"] for test in ("set", "get")) / 1000, errors
+
+
+def split(args: Namespace, report: Report) -> None:
+    args = Namespace(**{**vars(args), "keys": SPLIT_KEYS_FACTOR * args.keys})
+    with running(Databases(3, 1)) as system:
+        system.settle()
+        system.load(args, "--database", SHARDED, "--unique", "--depth", 32, "--seconds", SPLIT_PATIENCE_S)
+        time.sleep(FLUSH_AGE_S)
+        seconds, pauses, errors = zip(*(split_under_load(args, system, 2 << bits) for bits in range(SPLITS)))
+    rates = [args.keys / each for each in seconds]
+    for row, values, unit, floor, aim in ((f"split of {args.keys:,} keys", rates, "/s", 20_000, 100_000),
+                                          ("longest pause of a client in a split", pauses, "ms", 1000, 100)):
+        each = " ".join(f"{value:,.0f}" for value in values)
+        show(report, row, statistics.median(values), unit, floor, aim,
+             f"to 2, 4, ... {1 << SPLITS} shards: {each}; {sum(errors)} errors", sum(errors), case="shards")
+
+
+ROWS = {"scaling": scaling, "overhead": overhead, "transfers": transfers, "idle": idle, "syncs": syncs, "split": split}
 
 
 def shards(args: Namespace, report: Report) -> None:

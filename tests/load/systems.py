@@ -26,12 +26,12 @@ def free_ports(count):
     return ports
 
 
-def wait_for(what, condition, seconds=60):
+def wait_for(what, condition, seconds=60, interval=0.05):
     deadline = time.monotonic() + seconds
     while not condition():
         if time.monotonic() > deadline:
             raise SystemExit(f"bench: {what} did not happen")
-        time.sleep(0.05)
+        time.sleep(interval)
 
 
 def listens(port):
