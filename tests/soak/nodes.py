@@ -14,8 +14,8 @@ SECRET = "soak-between-nodes"
 INFO_S = 3
 ROUND_TRIP = "80ms"  # between data centres
 SPARE = 30  # new nodes that one run can add
-# Beside what the user says. Repair looks for differences often: a run is short.
-OPTIONS = (f"requirepass={PASSWORD}", f"secret={SECRET}", "repair_interval=5s")
+# Beside what the user says. Repair looks for differences often: a run is short. A split is slow, so that faults hit it.
+OPTIONS = (f"requirepass={PASSWORD}", f"secret={SECRET}", "repair_interval=5s", "split_bandwidth=1mb")
 # A process that was stopped for long is put down by its supervisor, with a signal that else means a crash.
 PUT_DOWN = re.compile(r"\(pid (\d+)\) (?:does not answer|was not ready in time)")
 
@@ -152,10 +152,6 @@ class Nodes(Cluster):
     def passes_wait(self, k):
         """Does `clockwise wait` allow the loss of a node? It also waits for the members of the Raft groups."""
         return self.run_tool("wait", "--timeout", INFO_S, at=k).returncode == 0
-
-    def create_shards(self, database, count):
-        done = self.run_tool("database", "shard", database, count)
-        assert done.returncode == 0, f"clockwise database shard: {done.stderr}"
 
     def run_tool(self, *words, at=None):
         k = at or self.members[0]

@@ -2,13 +2,18 @@
 
 The judge of linear_history.py checks that the history is strictly serializable. Only the order within a connection is
 weaker than in an unsharded database. The queues of queues.py pop from several shards, and move jobs between them.
+The database starts unsharded, and an operator splits it during the faults.
 """
 import binascii
 import itertools
 import random
+import threading
+import time
 from collections.abc import Iterator
 
-from linear_clients import NOT_DONE, LinearLoad, words
+from checks import wait
+from lib import Error
+from linear_clients import MAY_BE_DONE, NOT_DONE, LinearLoad, words
 from linear_history import Edge, Judge, Operation, Outcome, Step
 from nodes import Nodes
 from queues import POPPED, QueueLoad
@@ -17,6 +22,9 @@ from report import Report
 SLOTS = 16384
 LOCKED = "TRYAGAIN"
 POPPED_LISTS = tuple(f"{POPPED}:{{{tag}}}" for tag in "abc")  # in three of four shards
+SPLIT_SHARE = 0.7  # of the faults' time, in which the doublings begin
+SPLIT_WAIT_S = 15  # for a reply. The split goes on without its client.
+RETRY_S = 0.5
 
 # Each command is its number of words, and the words.
 SCRIPT = """local replies, at = {}, 1
@@ -33,6 +41,8 @@ def shard_of(key: str, count: int) -> int:
 
 
 class ShardJudge(Judge):
+    """`shards` is the final number. Its order also holds for fewer shards, because a split only divides them."""
+
     def __init__(self, history: list[Operation], shards: int) -> None:
         super().__init__(history)
         self.shards = shards
@@ -85,3 +95,57 @@ class ShardQueueLoad(QueueLoad):
     name = "sharded queue"
     not_done = (*QueueLoad.not_done, LOCKED)
     popped_lists = POPPED_LISTS
+
+
+class Splitter(threading.Thread):
+    """Asks for twice as many shards at random times, through any node, and repeats that until it succeeds."""
+
+    def __init__(self, nodes: Nodes, report: Report, seed: int, database: int, shards: int, seconds: float) -> None:
+        super().__init__(daemon=True)
+        self.nodes, self.report, self.database, self.goal = nodes, report, database, shards
+        self.random = random.Random(f"{seed} splits")
+        self.times = sorted(self.random.uniform(0, SPLIT_SHARE * seconds) for _ in range(shards.bit_length() - 1))
+        self.shards = 1
+        self.stopping = threading.Event()
+
+    def run(self) -> None:
+        began = time.monotonic()
+        for due in self.times:
+            self.stopping.wait(began + due - time.monotonic())
+            self.report.say(f"split database {self.database} into {2 * self.shards} shards")
+            while not self.stopping.is_set() and not self.splits(2 * self.shards):
+                time.sleep(RETRY_S)
+            if self.stopping.is_set():
+                return
+
+    def splits(self, count: int) -> bool:
+        try:
+            with self.nodes.connect(self.random.choice(self.nodes.numbers()), SPLIT_WAIT_S) as redis:
+                redis("SELECT", self.database)
+                redis("CW.SHARD", count)
+        except OSError:
+            return False
+        except Error as error:
+            self.report.count(f"split {str(error).split()[0]}")
+            if not str(error).startswith((*NOT_DONE, *MAY_BE_DONE, LOCKED)):
+                self.report.violation("strange answer", f"CW.SHARD {count}: {error}")
+            return False
+        self.shards = count
+        self.report.say(f"  over: database {self.database} has {count} shards")
+        return True
+
+    def stop(self) -> None:
+        """Call it after the last fault, while the clients still run."""
+        self.stopping.set()
+        self.join()
+        if self.shards < self.goal and wait(lambda: not self.splits(self.goal)):
+            self.report.violation("no progress", f"database {self.database} does not split after the last fault")
+
+    def leftovers(self) -> list[str]:
+        return [f"shard {group['shard']} on node {k}: {what}" for k in self.nodes.numbers()
+                for group in self.nodes.dump(k)["groups"]
+                for what in ("has_split_goal", "has_copy", "has_foreign_keys") if group[what]]
+
+    def check(self) -> None:
+        if left := wait(self.leftovers):
+            self.report.violation("no progress", "a split has not cleaned up", left)

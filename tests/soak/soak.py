@@ -5,7 +5,7 @@ linearizable databases. Their histories must be linearizable, and every node mus
 Database 1 also holds job queues, whose consumers block: every acknowledged job must be delivered, and only once.
 It has locks too: never two holders, rising tokens, and no lease that ends early. Readers replay its change stream.
 The last database also gets transactions and replies of many megabytes: none may be lost or torn.
-One more database has shards: transactions, scripts with undeclared keys and blocking pops cross them.
+One more database is split meanwhile. Transactions, scripts with undeclared keys and blocking pops cross its shards.
 Database 0 also holds mergeable hashes: every acknowledged update must count, and only once.
 Meanwhile, plans replace any number of nodes at once.
 
@@ -40,7 +40,7 @@ from locks import LockLoad
 from nodes import Nodes
 from queues import QueueLoad
 from report import Report
-from shards import ShardLoad, ShardQueueLoad
+from shards import ShardLoad, ShardQueueLoad, Splitter
 
 REPLICAS = 3  # of each key, as scripts/cluster has it
 QUIET_S = 1   # of load before the first fault and after the last
@@ -62,7 +62,7 @@ def arguments():
     parser.add_argument("--databases", type=int, default=2, choices=range(16), metavar="0-15",
                         help="how many linearizable databases get clients, 2 by default")
     parser.add_argument("--shards", type=int, default=4, choices=[0, *(2 << bits for bits in range(8))], metavar="N",
-                        help="of the next database, 4 by default; 0: it gets no clients")
+                        help="that the next database grows to, 4 by default; 0: it gets no clients")
     parser.add_argument("--logs", metavar="DIR", help="copy the logs of the last run's nodes there")
     parser.add_argument("-o", "--option", action="append", default=[], metavar="key=value",
                         help="a configuration key of the nodes, as for scripts/cluster")
@@ -89,26 +89,26 @@ def soak(nodes, args, report):
     if wait(lambda: not nodes.is_calm()):
         raise AssertionError("the cluster does not come up")
     load = Load(nodes, report, args.seed, exact=args.strict or args.nodes == REPLICAS)
-    loads = [load, *(LinearLoad(nodes, report, args.seed, database) for database in range(1, args.databases + 1))]
+    loads = [LinearLoad(nodes, report, args.seed, database) for database in range(1, args.databases + 1)]
     if args.databases > 0:
         loads += [kind(nodes, report, args.seed) for kind in (QueueLoad, LockLoad, ChangeLoad)]
         loads.append(LargeLoad(nodes, report, args.seed, args.databases))
     if args.shards:
-        nodes.create_shards(args.databases + 1, args.shards)
-        loads += [ShardLoad(nodes, report, args.seed, args.databases + 1, args.shards),
+        loads += [Splitter(nodes, report, args.seed, args.databases + 1, args.shards, args.seconds),
+                  ShardLoad(nodes, report, args.seed, args.databases + 1, args.shards),
                   ShardQueueLoad(nodes, report, args.seed, args.databases + 1)]
     wan = Wan(nodes, report, args.seed) if args.datacenters > 1 else None
     if wan:
         wan.place(range(1, args.databases + bool(args.shards) + 1))
     carts = CartLoad(nodes, report, args.seed)
-    for each in (*loads, carts):
+    for each in (*loads, load, carts):
         each.start()
     time.sleep(QUIET_S)
     Faults(nodes, report, args.seed, args.changes, wan).run(args.seconds)
     time.sleep(QUIET_S)
-    for each in (*loads, carts):
+    for each in (*loads, load, carts):
         each.stop()
-    for linear in loads[1:]:
+    for linear in loads:
         linear.check()
     check(nodes, load, report, carts.keys + (wan.keys if wan else []))
     carts.check()
