@@ -99,11 +99,10 @@ struct direct *direct_read_changes(uint32_t shard, uint32_t flags, const char *w
     return &requests[request_count - 1];
 }
 
-struct direct *direct_shard(struct worker *w)
+struct direct *direct_shard(struct worker *w, uint8_t bits)
 {
     worker_enter(w);
-    ASSERT(group_set_shard(w->set, world.group_count, world.shard_bits, world.ordered,
-                           next_token()) == 0);
+    ASSERT(group_set_shard(w->set, world.group_count, bits, world.ordered, next_token()) == 0);
     worker_leave_for_later(w);
     return &requests[request_count - 1];
 }

@@ -50,8 +50,9 @@ void sharded_run_endure_disaster(uint32_t (*strike)(void));
 void split_run(void);
 /* The worker that leads shard 0, or NULL. *phase is that of its split. */
 struct worker *split_run_driver(enum group_split_phase *phase);
+bool split_run_has_preferred_driver(void);
 
-/* split_pace.c: the next split gets small pages, or a late trim. */
+/* split_pace.c: the next split gets small pages, lost ones, or a late trim. */
 void split_pace_choose(void);
 
 /* split_scenes.c. The first comes before any split and any client. The second splits while the clients are paused. */
@@ -136,8 +137,8 @@ void direct_await(struct direct *d);
 void direct_expect(struct direct *d, const char *reply, const char *failure);
 /* Repeat a command until it is answered. An error fails the run. */
 struct slice direct_ask(uint32_t flags, const char *command, const char *key, const char *rest);
-/* Ask for the shards. */
-struct direct *direct_shard(struct worker *w);
+/* Ask for 2^bits shards. */
+struct direct *direct_shard(struct worker *w, uint8_t bits);
 void direct_reply(uint64_t token, int status, struct slice reply);
 
 /* sharded_scenes.c */

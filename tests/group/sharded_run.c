@@ -198,11 +198,11 @@ static const char *anchor_of(uint32_t group)
     return direct_key(group_shard(group_id(group)), 0);
 }
 
-/* Shard 0 loses all its replicas, and with them the count of attempts. An operator on a node without the map then
- * announces the shards again, until the attempt is above their eras. */
+/* Shard 0 loses all its replicas, and with them the count of attempts. Its leader has no map either. Splits that reach no
+ * other shard then raise the attempt above the eras of those. */
 static void forget_the_shards(void)
 {
-    struct node *stale = direct_worker()->node;
+    struct node *stale = wishes[world.group_count].nodes[0];
     uint32_t attempts = 0;
 
     FOR_SHARDS (g)
@@ -212,11 +212,18 @@ static void forget_the_shards(void)
     stale->shards = (struct ring_shards){0};
     sharding_deafen(stale);
     faults_start_node(stale);
-    world_run(QUIET_MS);
+    progress_await(split_run_has_preferred_driver, "the preferred node does not lead shard 0");
+    stale->shards.announced_bits = world.shard_bits;
+    rings_gossip();
+    world.founding_lost = true;
     for (; attempts > 0; attempts--) {
-        direct_shard(stale->workers);
-        world_run(50);
+        direct_await(direct_shard(stale->workers, 0));
+        world_run(ELECTION_MS);
+        direct_shard(stale->workers, world.shard_bits);
+        world_run(12 * (uint64_t)ELECTION_MS);
     }
+    world.founding_lost = false;
+    world_run(QUIET_MS);
     sharding_deafen(NULL);
     world_run(QUIET_MS);
 }

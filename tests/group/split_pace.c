@@ -1,4 +1,4 @@
-/* The simulator has few keys. This file makes their copy take many pages, and lets foreign keys stay for a while. The linker
+/* The simulator has few keys. This file makes their copy take many pages, loses some, and lets foreign keys stay for a while. The linker
  * sends the calls through it (scripts/sim.mk). */
 #include "tests/group/sharded.h"
 
@@ -7,7 +7,8 @@
 #include "core/linearizable/group/group_shard.h"
 
 static struct {
-    size_t page_bytes; /* 0: as the product has them */
+    size_t page_bytes;   /* 0: as the product has them */
+    uint32_t lost_pages; /* so many more may be */
     uint64_t trim_delay_ms;
     uint64_t trim_ms[1 << SHARD_BITS]
                     [SHARD_BITS + 1]; /* by shard and its bits; 0 until it has foreign keys */
@@ -16,6 +17,7 @@ static struct {
 void split_pace_choose(void)
 {
     pace.page_bytes = (size_t[]){1, 1, 100, 3000, 0}[below(5)];
+    pace.lost_pages = chance(50) ? 0 : 3;
     pace.trim_delay_ms = chance(50) ? 0 : below(1000);
 }
 
@@ -39,6 +41,10 @@ void __wrap_group_copy_page(struct group_copy *copy, struct data_txn *txn, size_
                             struct group_page *page)
 {
     __real_group_copy_page(copy, txn, pace.page_bytes != 0 ? pace.page_bytes : bytes, page);
+    if (pace.lost_pages > 0 && buf_len(&page->records) > 0 && chance(15)) {
+        pace.lost_pages--;
+        world.running->loses_answer = true;
+    }
 }
 
 bool __wrap_data_split_trim_step(struct data_txn *txn, uint32_t most)

@@ -18,13 +18,39 @@ struct worker *split_run_driver(enum group_split_phase *phase)
     return NULL;
 }
 
-/* Sometimes the operators are gone after the faults. The split must then end by itself, done or undone. */
+bool split_run_has_preferred_driver(void)
+{
+    const struct worker *w = split_run_driver(&(enum group_split_phase){0});
+
+    return w != NULL && w->node == wishes[world.group_count].nodes[0];
+}
+
+/* Order the split, and return when it copies or switches. */
+static void begin_split(void)
+{
+    enum group_split_phase awaited = chance(70) ? GROUP_SPLIT_SWITCHING : GROUP_SPLIT_COPYING;
+    enum group_split_phase phase = GROUP_SPLIT_IDLE;
+
+    sharding_repeat();
+    for (uint32_t ms = 0; ms < FAULTS_MS && phase != awaited && !sharding_is_open(); ms++) {
+        world_run(1);
+        split_run_driver(&phase);
+    }
+}
+
+/* Few splits get far under faults, so half of them have a head start. Sometimes the operators are gone after the faults.
+ * The split must then end by itself, done or undone. */
 static void split_under_faults(void)
 {
     world.clients_run = true;
-    faults_start();
-    world_run(below(300));
-    sharding_repeat();
+    if (chance(50)) {
+        begin_split();
+        faults_start();
+    } else {
+        faults_start();
+        world_run(below(300));
+        sharding_repeat();
+    }
     world_run_until(sharding_is_open, chance(70) ? FAULTS_MS : below(FAULTS_MS / 2));
     world_run(below(600));
     if (chance(30)) {
@@ -70,18 +96,12 @@ static bool has_three_voters(uint32_t group)
 /* A shard loses its majority during a copy or a switch. The shards that take keys from it may lose those. */
 static uint32_t lose_a_shard(void)
 {
-    enum group_split_phase awaited = chance(70) ? GROUP_SPLIT_SWITCHING : GROUP_SPLIT_COPYING,
-                           phase = GROUP_SPLIT_IDLE;
     uint32_t group = chance(40) ? world.group_count : world_any_shard(), spared = 0;
     uint32_t lost = group_shard(group_id(group));
 
     world.clients_run = true;
     world_run(ELECTION_MS);
-    sharding_repeat();
-    for (uint32_t ms = 0; ms < FAULTS_MS && phase != awaited && !sharding_is_open(); ms++) {
-        world_run(1);
-        split_run_driver(&phase);
-    }
+    begin_split();
     if (!has_three_voters(group))
         return all_shards();
     disaster_lose_voters(group);

@@ -263,6 +263,11 @@ static int continue_scan(struct client *c, struct call *call, struct slice reply
     txn_script_encode(call, cursor, &request);
     int err = route(c, call, buf_slice(&request));
 
+    /* A host would wait until the requests from before a split have ended. This connection has none. */
+    if (err == -ERR_BUSY) {
+        c->order = (struct group_order){0};
+        err = route(c, call, buf_slice(&request));
+    }
     buf_free(&request);
     if (err == -ERR_AGAIN)
         world_fail("progress: a connection that has all its replies cannot continue a SCAN");

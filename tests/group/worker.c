@@ -79,6 +79,10 @@ static void host_send(void *context, uint16_t member, uint16_t worker, struct sl
     if (world.now_ms < world.clocks_lost_until_ms &&
         (message.data[0] == GROUP_MSG_TIMED_PONG || message.data[0] == GROUP_MSG_TIME))
         return;
+    if (w->loses_answer && message.data[0] == GROUP_MSG_ANSWER) {
+        w->loses_answer = false;
+        return;
+    }
     if (world.founding_lost && message.data[0] == GROUP_MSG_FOUND)
         return;
     if (to->set == NULL && chance(10))

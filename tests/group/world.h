@@ -51,6 +51,7 @@ struct worker {
     uint64_t progress_ms;           /* when it last saw a sign that a leader works */
     uint32_t spins;                 /* turns in a row that left work */
     uint32_t last_answered[GROUPS]; /* not counting reads that may pass others */
+    bool loses_answer;              /* the network loses its next one to a stream */
     bool deferring;                 /* row reads may miss */
     struct {
         bool suspended;
