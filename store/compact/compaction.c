@@ -37,8 +37,10 @@ uint64_t compaction_due(struct compaction *c, const struct compaction_conf *conf
 
     if (c->running)
         return c->next_us;
-    if (free_bytes < least / ASKED_SHARE || free_bytes * 100 < file_bytes * ASKED_PERCENT)
-        c->asked = false;
+    if (c->forced
+            ? file_bytes < least
+            : free_bytes < least / ASKED_SHARE || free_bytes * 100 < file_bytes * ASKED_PERCENT)
+        c->asked = c->forced = false;
     if (c->asked)
         return c->next_us > now_us + LOCK_RETRY_US ? now_us : c->next_us;
     if (conf->threshold == 0 || free_bytes < least ||
@@ -89,7 +91,7 @@ bool compaction_collect(struct compaction *c, const struct compaction_conf *conf
         return false;
     }
     if (!c->running) {
-        c->asked = false;
+        c->asked = c->forced = false;
         c->next_us = now_us;
     }
     c->running = job->status == -ERR_AGAIN;

@@ -17,6 +17,7 @@
 struct compaction {
     /* The loop's. */
     bool asked;   /* by an operator */
+    bool forced;  /* with `asked`: it is worth it without free pages: those in use are half empty */
     bool running; /* it has the node's lock */
     bool failing; /* the last attempt failed, and the log says so */
     uint64_t next_us;

@@ -18,10 +18,8 @@ enum {
     SMALL_BYTES = 64 << 10, /* less log than this is not worth creating an LMDB file for */
     VOTE_RESERVE = 8 << 10,
     DELETE_RESERVE_MAX = 4 << 20,
-    MARGIN_MAX = 64 << 20, /* of free space, for log segments and for LMDB's copies of pages */
-    FLUSH_GROWTH = 3,      /* bytes of file that one byte of a table may become */
-    SHORT_MARGINS = 2,     /* with less free space it frees what it can, until it has one more */
-    KEPT_SHARE = 8, /* of the margin stays in the file as free pages, for the flush of deletes */
+    FLUSH_GROWTH = 3, /* bytes of file that one byte of a table may become */
+    KEPT_SHARE = 8,   /* of the margin stays in the file as free pages, for the flush of deletes */
     TXN_FULL_MIN = 512 << 10, /* a transaction of a flush shrinks to this with the free space */
     WATCHED_BYTES = 8 << 20,  /* an idle replica of this size goes on measuring the free space */
     IDLE_FLUSH_ROWS = 256,    /* so many changed rows are worth a flush once the replica is idle */
@@ -31,8 +29,12 @@ enum {
     SOON_US = 2000000,
     IDLE_US = 1000000,
     RESTING_US = 10000000, /* after so long without writes it gives spare segments back */
-    FIRST_SCRUB_US = 60000000
+    FIRST_SCRUB_US = 60000000,
+    SHRINKING_PERCENT =
+        25 /* the threshold of compaction after a split, which frees half a file at most */
 };
+
+#define SHRINKING_US UINT64_C(3600000000)
 
 static inline bool is_open(const struct disk_replica *r)
 {
@@ -53,7 +55,7 @@ static uint64_t free_bytes(const struct disk_replica *r)
 
 static uint64_t margin_bytes(const struct disk_replica *r)
 {
-    return disk_min(MARGIN_MAX, r->space.total_bytes / 16);
+    return group_store_margin_bytes(r->space.total_bytes);
 }
 
 /* The free pages that take disk space. */
@@ -544,8 +546,11 @@ static uint64_t advance_compaction(struct disk_replica *r, uint64_t now_us)
     if (c->asked && !c->running && rows->error == 0 &&
         rows->flushed.applied.point.index < rows->compact_after)
         return DISK_NEVER;
-    uint64_t due_us =
-        compaction_due(c, &s->compaction, now_us, rows->file_bytes, rows->reusable_bytes);
+    struct compaction_conf conf = s->compaction;
+
+    if (now_us < r->shrinking_until_us && conf.threshold > SHRINKING_PERCENT)
+        conf.threshold = SHRINKING_PERCENT;
+    uint64_t due_us = compaction_due(c, &conf, now_us, rows->file_bytes, rows->reusable_bytes);
 
     if (r->damaged ? !c->running : rows->flushing && rows->compacted_last)
         return DISK_NEVER;
@@ -568,6 +573,13 @@ void disk_replica_compact(struct disk_replica *r)
     rows->compact_after = rows->applied.point.index;
     r->flush_wanted = r->unflushed_bytes > 0;
     disk_replica_wake(r);
+}
+
+void disk_replica_shrink(struct disk_replica *r, bool trimmed)
+{
+    r->shrinking_until_us = clock_mono_us() + SHRINKING_US;
+    disk_replica_compact(r);
+    r->rows->compaction.forced |= trimmed && r->rows->compaction.asked;
 }
 
 void disk_replica_wake(struct disk_replica *r)
@@ -628,8 +640,9 @@ static void note_stuck(struct disk_replica *r, uint64_t now_us)
 /* Free pages do not count here, because the log and the other databases cannot use them. */
 static void note_shortage(struct disk_replica *r)
 {
-    bool is_short = r->store->vnodes_full || r->stuck_us != 0 ||
-                    r->space.free_bytes < (SHORT_MARGINS + r->short_of_space) * margin_bytes(r);
+    bool is_short =
+        r->store->vnodes_full || r->stuck_us != 0 ||
+        r->space.free_bytes < (GROUP_STORE_SHORT_MARGINS + r->short_of_space) * margin_bytes(r);
 
     if (is_short && !r->short_of_space && r->log.has_keys)
         log_limited(&r->store->shortage_log, LOG_WARN,

@@ -63,11 +63,12 @@ struct disk_replica {
     bool damaged, stalled;
     bool low_on_space, warned; /* it admits no new data */
     uint64_t warned_until_us;
-    bool short_of_space; /* it or database 0 is close to that, so it frees what it can */
-    bool dropped;        /* its rows were deleted, to make room for a snapshot */
-    uint64_t refused_us; /* when append() last found no room; 0 after a success */
-    uint64_t stuck_us;   /* since when it has had no room to go on; 0: it has room */
-    uint64_t punch_us;   /* no pass over the free pages begins before this */
+    bool short_of_space;         /* it or database 0 is close to that, so it frees what it can */
+    bool dropped;                /* its rows were deleted, to make room for a snapshot */
+    uint64_t refused_us;         /* when append() last found no room; 0 after a success */
+    uint64_t stuck_us;           /* since when it has had no room to go on; 0: it has room */
+    uint64_t punch_us;           /* no pass over the free pages begins before this */
+    uint64_t shrinking_until_us; /* see group_store_shrink() */
 
     /* What was applied since the last flush began. */
     uint64_t unflushed_bytes, first_applied_us;
@@ -143,6 +144,7 @@ void disk_replica_wake(struct disk_replica *r);
 
 /* Flush the rows, then compact their file if it has enough free pages. */
 void disk_replica_compact(struct disk_replica *r);
+void disk_replica_shrink(struct disk_replica *r, bool trimmed);
 
 bool disk_replica_busy(const struct disk_replica *r);
 

@@ -276,6 +276,14 @@ void group_store_compact(struct group_store *s)
             disk_replica_compact(r);
 }
 
+void group_store_shrink(struct group_store *s, struct group_id group, bool trimmed)
+{
+    struct disk_replica *r = group_table_get(&s->replicas, group);
+
+    if (r != NULL && r->life == DISK_OPEN && s->compaction.threshold != 0)
+        disk_replica_shrink(r, trimmed);
+}
+
 void group_store_stats(const struct group_store *s, struct group_store_stats *out)
 {
     *out = s->stats;

@@ -84,6 +84,11 @@ void group_store_set_vnodes_full(struct group_store *s, bool full);
 /* Flush all open replicas, then compact each file that has enough free pages. */
 void group_store_compact(struct group_store *s);
 
+/* A split has left garbage in this replica, which its leader may still be deleting. Compact the file now, and for a while at a
+ * lower threshold. `trimmed`: it has lost half of its keys, which empties its pages by half and frees hardly any.
+ * It does nothing if compaction runs only on request, or if the replica is not open. */
+void group_store_shrink(struct group_store *s, struct group_id group, bool trimmed);
+
 struct group_store_stats {
     /* Now, over the open replicas. */
     uint64_t replicas;
@@ -107,6 +112,15 @@ void group_store_stats(const struct group_store *s, struct group_store_stats *ou
 
 /* An estimate of the bytes that a snapshot of this replica would have. 0 unless it is open. */
 uint64_t group_store_bytes(const struct group_store *s, struct group_id group);
+
+/* The free space that a replica keeps on a disk of this size, for log segments and for LMDB's copies of pages. */
+static inline uint64_t group_store_margin_bytes(uint64_t disk_bytes)
+{
+    return disk_bytes / 16 < 64u << 20 ? disk_bytes / 16 : 64u << 20;
+}
+
+/* With fewer margins free, a replica is short of space: it frees what it can, until it has one more. */
+#define GROUP_STORE_SHORT_MARGINS 2
 
 /* For any process. These functions block. */
 
