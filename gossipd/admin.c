@@ -176,6 +176,7 @@ static void start_poll(void *arg)
     struct admin_call *c = arg;
 
     c->request.again = false;
+    c->request.poll.names_keys = true;
     admin_report_begin(c->g, &c->request.poll);
     on_poll(c);
 }

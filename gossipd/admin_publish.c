@@ -8,6 +8,7 @@
 #include "gossipd/health/admin_database.h"
 #include "gossipd/health/placement_summary.h"
 #include "gossipd/health/shard_summary.h"
+#include "gossipd/health/split_summary.h"
 
 #include <ftw.h>
 #include <stdlib.h>
@@ -133,6 +134,13 @@ static void fill_numbers(struct gossipd *g, const struct health *h, struct statu
     v->groups_placed = 0;
     for (uint32_t db = 0; h->view.remote_datacenters > 0 && db < LIMIT_DATABASES; db++)
         v->groups_placed |= (uint32_t)(placement_summary_state(h, db) == PLACEMENT_REACHED) << db;
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        struct split_summary split;
+
+        split_summary_make(h, db, &split);
+        v->splits[db] =
+            (struct status_split){split.goal, split.state == SPLIT_STOPPED, split.percent};
+    }
     v->shards_moving = h->shards_moving;
     v->shard_count = 0;
     GROUP_FOR_OPEN (group, &h->view)

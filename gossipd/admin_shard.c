@@ -2,13 +2,22 @@
 #include "gossipd/admin_shard.h"
 
 #include "base/number.h"
+#include "base/table.h"
 #include "gossipd/admin.h"
+#include "gossipd/health/shard_advice.h"
+#include "gossipd/health/split_summary.h"
 #include "ipc/fd_budget.h"
+#include "store/group/group_store.h"
 
 #include <ctype.h>
+#include <inttypes.h>
 #include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
+
+/* A new replica's log takes up to this many times segment_size during the copy. The shards of a database share that. */
+#define LOG_SEGMENTS    2
+#define LOG_BYTES_LEAST (8u << 20)
 
 struct wish {
     uint32_t database, count;
@@ -37,13 +46,14 @@ static bool parse_number(const char *text, uint32_t most, uint32_t *out)
 static bool read_wish(const struct admin_words *words, const struct ring_view *v, struct wish *w,
                       FILE *out)
 {
-    *w = (struct wish){.ordered = words->count > 3};
+    *w = (struct wish){.count = 1, .ordered = words->count > 3};
     if (words->json || (w->ordered && strcasecmp(words->at[3], "ordered") != 0))
-        return fail(out, "usage: %s DB COUNT [ORDERED]", words->at[0]);
+        return fail(out, "usage: %s DB%s", words->at[0],
+                    words->count > 2 ? " COUNT [ORDERED]" : "");
     if (!parse_number(words->at[1], v->groups.databases - 1u, &w->database))
         return fail(out, "the cluster has no database %s", words->at[1]);
-    if (!parse_number(words->at[2], LIMIT_SHARDS, &w->count) || w->count == 0 ||
-        (w->count & (w->count - 1)) != 0)
+    if ((words->count > 2 && !parse_number(words->at[2], LIMIT_SHARDS, &w->count)) ||
+        w->count == 0 || (w->count & (w->count - 1)) != 0)
         return fail(out, "the number of shards must be a power of two from 1 to %u", LIMIT_SHARDS);
     if (!group_exists(&v->groups, w->database))
         return fail(out, "database 0 is not linearizable, and the ring already spreads its keys "
@@ -74,16 +84,10 @@ static bool check_protocol(const struct ring_view *v, FILE *out)
 static bool check_map(const struct ring_view *v, const struct wish *w, FILE *out)
 {
     uint32_t shards = group_shards(v, w->database);
-    uint32_t announced = group_announced_shards(v, w->database);
 
     if (w->count < shards)
         return fail(out, "database %u has %u shards, and their number cannot be lowered",
                     w->database, shards);
-    if (w->count > shards && w->count < announced)
-        return fail(out,
-                    "an earlier command has begun to give database %u %u shards: ask for at "
-                    "least as many",
-                    w->database, announced);
     if (w->count == shards && shards > 1 && w->ordered != v->shards[w->database].ordered)
         return fail(out,
                     "database %u already has %u shards, %s --ordered: that can change only with "
@@ -160,10 +164,121 @@ static bool check_majorities(const struct health *h, const struct wish *w, FILE 
     return true;
 }
 
+/* The sum over all doublings. It leaves out the space that the old shards return, because that comes back later. */
+struct space {
+    uint64_t read_bytes, copied_bytes;
+    uint64_t needed[LIMIT_MEMBERS];
+    uint32_t replicas[LIMIT_MEMBERS];
+};
+
+static void add_new_shard(const struct gossipd *g, const struct health *h, struct group_id group,
+                          struct space *space)
+{
+    uint32_t database = group_database(group), shards = group_shards(&h->view, database);
+    uint32_t before = 1u << (31 - __builtin_clz(group_shard(group))); /* shards, at its doubling */
+    const struct group_status *source =
+        h->groups[group_of_shard(database, group_shard(group) % shards).number].best;
+    struct split_size size = split_summary_size(source);
+    uint64_t parts = before / shards, file = size.file_bytes / parts;
+    uint64_t log =
+        max_u64(LOG_SEGMENTS * g->conf.storage.segment_size_bytes / before, LOG_BYTES_LEAST);
+
+    space->read_bytes += size.read_bytes / parts;
+    space->copied_bytes += size.copied_bytes / parts;
+    for (uint16_t i = 0; i < ring_node_count(&h->view); i++) {
+        if (!group_is_placed_on(&h->view, &h->index, group, i))
+            continue;
+        space->replicas[i]++;
+        space->needed[i] += file + min_u64(file, log);
+    }
+}
+
+static bool knows_disk(const struct health *h, uint16_t member)
+{
+    return h->report[member] != NULL && h->report[member]->disk.bytes != 0;
+}
+
+static uint64_t needed_on(const struct health *h, const struct space *space, uint16_t member)
+{
+    uint64_t margin =
+        knows_disk(h, member) ? group_store_margin_bytes(h->report[member]->disk.bytes) : 0;
+
+    return space->needed[member] + (GROUP_STORE_SHORT_MARGINS + 1) * margin;
+}
+
+static void print_space(const struct gossipd *g, const struct health *h, const struct space *space,
+                        FILE *out)
+{
+    uint64_t rate = g->conf.limits.split_bandwidth_bytes;
+    char text[4][TABLE_NUMBER];
+    struct table t;
+
+    fprintf(out,
+            "The split reads about %s and copies about %s. At split_bandwidth (%s/s), that takes "
+            "%s or more.\n",
+            number_bytes(text[0], space->read_bytes), number_bytes(text[1], space->copied_bytes),
+            number_bytes(text[2], rate),
+            number_duration(text[3], (space->read_bytes / rate + 1) * 1000));
+    table_begin(&t, "node|>new replicas|>needs|>free");
+    for (uint16_t i = 0; i < ring_node_count(&h->view); i++) {
+        if (space->replicas[i] == 0)
+            continue;
+        table_add(&t, "%s", h->view.members[i].name);
+        table_add(&t, "%u", space->replicas[i]);
+        table_add(&t, "%s", number_bytes(text[0], needed_on(h, space, i)));
+        table_add(&t, "%s",
+                  knows_disk(h, i) ? number_bytes(text[0], h->report[i]->disk.free_bytes) : "?");
+    }
+    table_print(&t, out, "Disk space for the copies, their logs, and a reserve for clients:");
+    fputc('\n', out);
+}
+
+static bool check_room(const struct health *h, const struct wish *w, const struct space *space,
+                       uint16_t member, FILE *out)
+{
+    const struct report *report = h->report[member];
+    char text[3][TABLE_NUMBER];
+
+    if (space->replicas[member] == 0 || !knows_disk(h, member) ||
+        needed_on(h, space, member) <= report->disk.free_bytes)
+        return true;
+    return fail(out,
+                "%s needs %s of free disk space for a split that copies about %s, but has %s: "
+                "free some%s",
+                h->view.members[member].name, number_bytes(text[0], needed_on(h, space, member)),
+                number_bytes(text[1], space->copied_bytes),
+                number_bytes(text[2], report->disk.free_bytes),
+                w->count > 2 * group_shards(&h->view, w->database)
+                    ? ", or double the shards in separate commands"
+                    : "");
+}
+
+static bool check_space(const struct gossipd *g, const struct health *h, const struct wish *w,
+                        FILE *out)
+{
+    uint32_t shards = group_shards(&h->view, w->database);
+    struct space space = {0};
+
+    for (uint32_t shard = 0; shard < shards; shard++)
+        if (h->groups[group_of_shard(w->database, shard).number].best == NULL)
+            return fail(out, "TRYAGAIN no replica of shard %u reports its size", shard);
+    for (uint32_t shard = shards; shard < w->count; shard++)
+        add_new_shard(g, h, group_of_shard(w->database, shard), &space);
+    if (space.read_bytes == 0) {
+        fputs("There are no keys to copy.\n", out);
+        return true;
+    }
+    for (uint16_t i = 0; i < ring_node_count(&h->view); i++)
+        if (!check_room(h, w, &space, i, out))
+            return false;
+    print_space(g, h, &space, out);
+    return true;
+}
+
 bool admin_shard_check(struct gossipd *g, struct admin_request *r, FILE *out)
 {
     const struct health *h = admin_health_assess(g, &r->poll);
-    uint32_t workers = 0;
+    struct split_summary split;
     char text[WARNING_TEXT];
     struct wish w;
 
@@ -171,21 +286,44 @@ bool admin_shard_check(struct gossipd *g, struct admin_request *r, FILE *out)
         return false;
     if (!groups_describe(g, text, sizeof text))
         return fail(out, "TRYAGAIN the linearizable databases are not bootstrapped: %s", text);
-    if (!check_map(&h->view, &w, out) || !check_majorities(h, &w, out))
+    if (!check_map(&h->view, &w, out))
         return false;
-    for (uint16_t i = 0; i < ring_node_count(&h->view); i++) {
+    split_summary_make(h, w.database, &split);
+    /* Such a command needs nothing new. It waits for a running split, shortens it, cancels it, or repairs the shards. */
+    if (w.count == split.shards || w.count <= split.goal)
+        return true;
+    if (!check_majorities(h, &w, out))
+        return false;
+    for (uint16_t i = 0; i < ring_node_count(&h->view); i++)
         if (!check_member(h, &w, i, out))
             return false;
-        if (h->view.members[i].state != MEMBER_LEFT &&
-            h->view.members[i].site == group_place_home(&h->view, w.database))
-            workers += h->view.members[i].workers;
-    }
+    if (!check_space(g, h, &w, out))
+        return false;
+    uint32_t workers = shard_advice_workers(&h->view, w.database);
+
     if (w.count > 2 * workers)
         fprintf(out,
                 "note: the %s has %u worker%s. Busy shards on one worker do not share their "
                 "syncs, so more shards pay off only when the cluster grows\n",
                 h->view.remote_datacenters > 0 ? "database's home" : "cluster", workers,
                 workers == 1 ? "" : "s");
+    return true;
+}
+
+/* ---- meanwhile ---- */
+
+bool admin_shard_progress(struct gossipd *g, struct admin_request *r, FILE *out)
+{
+    const struct health *h = admin_health_assess(g, &r->poll);
+    struct split_summary s;
+    struct wish w;
+
+    if (!read_wish(&r->words, &h->view, &w, out))
+        return false;
+    split_summary_make(h, w.database, &s);
+    fprintf(out, "%u %u %u %d %u %" PRIu64 " %" PRIu64 "\n", s.shards,
+            h->view.shards[w.database].ordered, s.goal, s.state == SPLIT_STOPPED,
+            s.state == SPLIT_COPYING ? s.copying_to : 0, s.read_bytes, s.total_bytes);
     return true;
 }
 
@@ -232,6 +370,8 @@ bool admin_shard_ready(struct gossipd *g, struct admin_request *r, FILE *out)
     const struct health *h = admin_health_assess(g, &r->poll);
     const struct ring_view *v = &h->view;
     bool lacks_voter = false;
+    struct split_summary split;
+    char text[SPLIT_TEXT];
     struct wish w;
 
     if (!read_wish(&r->words, v, &w, out))
@@ -240,12 +380,16 @@ bool admin_shard_ready(struct gossipd *g, struct admin_request *r, FILE *out)
         return fail(out, "TRYAGAIN the shards are not announced yet");
     if (!check_shards(g, h, &w, &lacks_voter, out))
         return false;
+    split_summary_make(h, w.database, &split);
+    if (split.state == SPLIT_TRIMMING)
+        return fail(out, "TRYAGAIN database %u %s", w.database, split_summary_text(&split, text));
     if (group_shards(v, w.database) < w.count)
         return fail(out, "TRYAGAIN the shards are not open yet");
     for (uint16_t i = 0; i < ring_node_count(v); i++)
         if (v->members[i].state < MEMBER_FAULTY && !shards_are_known_to(g, &v->members[i].id))
             return fail(out, "TRYAGAIN %s does not have the shard map yet", v->members[i].name);
-    fprintf(out, "Database %u serves with %u shards.\n", w.database, group_shards(v, w.database));
+    fprintf(out, "Database %u serves with %u shard%s.\n", w.database, split.shards,
+            split.shards == 1 ? "" : "s");
     if (lacks_voter)
         fputs("note: some shards lack a voter, because a member is down: see clockwise health\n",
               out);

@@ -570,6 +570,11 @@ static bool verb_can_shard(const struct request *r)
     return admin_shard_check(r->g, r->call, r->out);
 }
 
+static bool verb_split_progress(const struct request *r)
+{
+    return admin_shard_progress(r->g, r->call, r->out);
+}
+
 static bool verb_shards_ready(const struct request *r)
 {
     return admin_shard_ready(r->g, r->call, r->out);
@@ -613,6 +618,7 @@ static const struct verb {
     {"health", 1, 1, verb_health, true},
     {"safe-to-stop", 1, 1, verb_safe_to_stop, true},
     {"can-shard", 3, 4, verb_can_shard, true},
+    {"split-progress", 2, 2, verb_split_progress, true},
     {"shards-ready", 3, 4, verb_shards_ready, true},
     {"can-place", 4, 5, verb_can_place, true},
     {"place", 4, 5, verb_place, true},

@@ -7,6 +7,7 @@
 #include "base/log.h"
 #include "base/number.h"
 #include "core/linearizable/group/group_place.h"
+#include "core/linearizable/raft/raft_msg.h"
 #include "core/member/member_split.h"
 #include "gossipd/founding_file.h"
 #include "gossipd/gossipd.h"
@@ -32,6 +33,17 @@ bool groups_hold_ring(const struct gossipd *g)
     return g->groups != NULL && founding_is_foreign(&g->groups->founding);
 }
 
+/* A stopped split leaves groups that no request needs. If one has no majority, no leader will ever release its replicas. Such
+ * a replica may be left behind only if it has no entry that could belong to an open shard. */
+static bool is_abandoned(const struct ring_view *view, struct group_id group,
+                         const struct group_status *s)
+{
+    return group_shard(group) >= group_shards(view, group_database(group)) &&
+           (s->state == GROUP_FOLLOWER || s->state == GROUP_CANDIDATE) &&
+           node_id_is_zero(&s->leader) && !(s->condition & (RAFT_DAMAGED | RAFT_REPLAYING)) &&
+           s->applied == s->last_index && s->shards.bits == 0 && s->split.splitting == 0;
+}
+
 static bool holds_replica(const struct gossipd *g, uint32_t database)
 {
     struct group_status status;
@@ -41,7 +53,7 @@ static bool holds_replica(const struct gossipd *g, uint32_t database)
         uint16_t worker = group_worker_of(group, (uint16_t)g->conf.node.workers);
 
         worker_seg_group(&g->watch.workers[worker], group, &status);
-        if (status.state != GROUP_ABSENT)
+        if (status.state != GROUP_ABSENT && !is_abandoned(&g->view, group, &status))
             return true;
     }
     return false;

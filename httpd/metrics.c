@@ -282,10 +282,33 @@ static void print_shard_counts(struct exposition *e, const struct snapshot *s)
         if (group_exists(&s->ring->groups, db))
             print_group(e, group_of(db), false, group_shards(s->ring, db));
     gauge(e, "database_shards_announced",
-          "more than the shards while clockwise database shard is unfinished");
+          "groups of the database, including the empty ones of a running, stopped or cancelled "
+          "split");
     for (uint32_t db = 0; s->ring != NULL && db < LIMIT_DATABASES; db++)
         if (group_exists(&s->ring->groups, db))
             print_group(e, group_of(db), false, group_announced_shards(s->ring, db));
+}
+
+static void print_splits(struct exposition *e, const struct snapshot *s)
+{
+    static const char *const families[][2] = {
+        {"database_split_goal",
+         "shards that a running split will give the database; 0 if none runs"},
+        {"database_split_copied_percent",
+         "estimated progress of the copy for the split's current doubling"},
+        {"database_split_stopped",
+         "1 if the last split of the database has stopped with an error"}};
+
+    for (size_t m = 0; m < sizeof families / sizeof *families; m++) {
+        gauge(e, families[m][0], families[m][1]);
+        for (uint32_t db = 0; s->status != NULL && db < LIMIT_DATABASES; db++) {
+            const struct status_split *split = &s->status->splits[db];
+            const uint32_t values[] = {split->goal, split->percent, split->stopped};
+
+            if (s->status->groups >> db & 1)
+                print_group(e, group_of(db), false, values[m]);
+        }
+    }
 }
 
 static void print_crossed(struct exposition *e, const char *const *labels, const struct traffic *t)
@@ -418,6 +441,7 @@ void metrics_print(const struct snapshot *s, FILE *out)
     print_shards(&e, s);
     print_sizes(&e, s);
     print_shard_counts(&e, s);
+    print_splits(&e, s);
     print_traffic(&e, s);
     print_latencies(&e, s);
     for (size_t i = 0; i < sizeof counters / sizeof counters[0]; i++)

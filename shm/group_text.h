@@ -36,6 +36,29 @@ static inline const char *group_condition_text(const struct group_status *s)
     return s->condition & RAFT_UNFIT ? "unfit" : "ok";
 }
 
+/* Why a split has stopped, and what to do. */
+static inline const char *group_split_failure_text(enum data_split_failure failure)
+{
+    switch (failure) {
+    case DATA_SPLIT_NO_SPACE:
+        return "a node was short of disk space: free some, and repeat clockwise database shard";
+    case DATA_SPLIT_NO_MAJORITY:
+        return "a shard had no majority, or a new one could not start: check the nodes and their "
+               "logs, and repeat clockwise database shard";
+    case DATA_SPLIT_LEASED_KEYS:
+        return "keys have a lease: revoke those leases, and repeat clockwise database shard";
+    case DATA_SPLIT_RESTORING:
+        return "a restore was unfinished: finish it, and repeat clockwise database shard";
+    case DATA_SPLIT_UNSETTLED:
+        return "leaders kept changing, or clients flushed or wrote faster than it copied: repeat "
+               "clockwise database shard at a quieter time";
+    case DATA_SPLIT_NO_ATTEMPTS:
+        return "too many attempts have failed: restore a backup into another, sharded database";
+    default:
+        return "an operator has cancelled it";
+    }
+}
+
 static inline uint32_t group_voter_count(const struct group_status *s)
 {
     uint32_t voters = 0;

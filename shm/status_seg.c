@@ -17,6 +17,7 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct status_view, groups),
     SEGMENT_FIELD(struct status_view, replicas_to_copy),
     SEGMENT_FIELD(struct status_view, shard_count),
+    SEGMENT_FIELD(struct status_view, splits),
     SEGMENT_FIELD(struct status_view, disk),
     SEGMENT_FIELD(struct status_view, text),
     SEGMENT_FIELD(struct status_view, json),

@@ -43,6 +43,11 @@ struct status_database {
     uint64_t keys, bytes;
 };
 
+/* The split of a linearizable database. All zero: none runs or has stopped. */
+struct status_split {
+    uint32_t goal, stopped, percent;
+};
+
 /* One shard of a linearizable database, in the whole cluster. */
 struct status_shard {
     struct group_id group;
@@ -71,6 +76,7 @@ struct status_view {
     uint32_t shard_count;
     uint8_t without_quorum[LIMIT_PARTITIONS / 8]; /* a bit for each partition */
     struct status_database databases[LIMIT_DATABASES];
+    struct status_split splits[LIMIT_DATABASES];
     struct status_disk disk;
     char text[STATUS_TEXT];                    /* the output of `clockwise health` */
     char json[STATUS_JSON];                    /* the output of `clockwise --json cluster status` */

@@ -44,8 +44,10 @@ static void describe(const struct progress *p, double share, bool with_rate, cha
 
     if (p->total > 0)
         snprintf(percent, sizeof percent, "%d%%, ", (int)(share * 100));
-    if (share > 0.001 && share < 1 && seconds >= 1) {
-        uint64_t rest = (uint64_t)(seconds * (1 - share) / share) + 1;
+    double seen = p->total > 0 ? share - (double)p->done_before / (double)p->total : 0;
+
+    if (seen > 0.001 && share < 1 && seconds >= 1) {
+        uint64_t rest = (uint64_t)(seconds * (1 - share) / seen) + 1;
 
         snprintf(left, sizeof left, ", %" PRIu64 ":%02u left", rest / 60, (unsigned)(rest % 60));
     }

@@ -12,6 +12,7 @@ struct progress {
     const char *bytes_only; /* for work without keys: the word after the bytes, such as "freed" */
     uint64_t keys, bytes;
     uint64_t done, total; /* in any one unit; total 0: unknown */
+    uint64_t done_before; /* of `done`, when the reports began */
 
     uint64_t started_us, next_us;
     bool quiet, terminal, drawn;

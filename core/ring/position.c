@@ -5,7 +5,7 @@
 #include "base/varint.h"
 #include "core/limits.h"
 
-uint16_t position_slot_of_key(struct slice key)
+struct slice position_tag_of_key(struct slice key)
 {
     const uint8_t *open = key.len == 0 ? NULL : memchr(key.data, '{', key.len);
 
@@ -14,9 +14,16 @@ uint16_t position_slot_of_key(struct slice key)
         const uint8_t *close = memchr(tag, '}', (size_t)(key.data + key.len - tag));
 
         if (close != NULL && close > tag)
-            return hash_crc16(tag, (size_t)(close - tag)) % LIMIT_SLOTS;
+            return slice_of(tag, (size_t)(close - tag));
     }
-    return hash_crc16(key.data, key.len) % LIMIT_SLOTS;
+    return key;
+}
+
+uint16_t position_slot_of_key(struct slice key)
+{
+    struct slice tag = position_tag_of_key(key);
+
+    return hash_crc16(tag.data, tag.len) % LIMIT_SLOTS;
 }
 
 struct position position_of(struct slice key)

@@ -57,6 +57,9 @@ static inline bool position_next(struct position *p)
 /* The slot of a key: only the part between the first '{' and the next '}' counts if not empty. */
 uint16_t position_slot_of_key(struct slice key);
 
+/* What decides the slot: the key's hash tag, or else the whole key. */
+struct slice position_tag_of_key(struct slice key);
+
 static inline uint16_t position_slot(const struct position *p)
 {
     return (uint16_t)((p->b[0] << 6) | (p->b[1] >> 2));

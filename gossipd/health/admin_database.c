@@ -6,6 +6,7 @@
 #include "gossipd/health/admin_group_show.h"
 #include "gossipd/health/placement_summary.h"
 #include "gossipd/health/shard_summary.h"
+#include "gossipd/health/split_summary.h"
 
 #define LEADERS_SHOWN 8
 #define COLUMNS       ">db|mode|state|leader|>shards|>keys|>bytes"
@@ -222,6 +223,21 @@ static void print_shards(struct gossipd *g, const struct entry *e, bool all, FIL
     table_print(&t, out, NULL);
 }
 
+static void print_splits(const struct health *h, uint32_t databases, FILE *out)
+{
+    const char *separator = "\n";
+    struct split_summary split;
+    char text[SPLIT_TEXT];
+
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        split_summary_make(h, db, &split);
+        if (!(databases >> db & 1) || split.state == SPLIT_NONE)
+            continue;
+        fprintf(out, "%sdatabase %u %s\n", separator, db, split_summary_text(&split, text));
+        separator = "";
+    }
+}
+
 static void print_failures(const struct health *h, uint32_t databases, FILE *out)
 {
     struct group_mask leaderless = {0};
@@ -267,6 +283,7 @@ void admin_database_print(struct gossipd *g, const struct health *h,
         if (is_listed(h, databases, db, &e) && knows_shards(&e) &&
             (e.sum.count > 1 || databases != DATABASES_ALL))
             print_shards(g, &e, databases != DATABASES_ALL, out);
+    print_splits(h, databases, out);
     print_failures(h, databases, out);
 }
 
@@ -298,6 +315,7 @@ static void json_shards(const struct entry *e, struct json *j)
 void admin_database_json(const struct health *h, const struct status_database *sizes,
                          uint32_t databases, bool with_shards, struct json *j)
 {
+    struct split_summary split;
     struct entry e;
 
     json_array(j, "databases");
@@ -320,6 +338,8 @@ void admin_database_json(const struct health *h, const struct status_database *s
             placement_summary_json(h, db, j);
         if (group_announced_shards(&h->view, db) > e.sum.count)
             json_number(j, "shards_announced", group_announced_shards(&h->view, db));
+        split_summary_make(h, db, &split);
+        split_summary_json(&split, j);
         if (e.sum.count > 1)
             json_sharded(&e, j);
         if (with_shards && knows_shards(&e) && (e.sum.count > 1 || databases != DATABASES_ALL))

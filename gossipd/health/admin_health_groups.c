@@ -5,6 +5,7 @@
 #include "gossipd/groups.h"
 #include "gossipd/health/admin_finding.h"
 #include "gossipd/health/placement_summary.h"
+#include "gossipd/health/shard_advice.h"
 
 #include <inttypes.h>
 
@@ -335,21 +336,6 @@ static void check_in_doubt(struct health *h)
                           count == 1 ? "transaction" : "transactions");
 }
 
-/* Its keys are still in the shards that it had, so requests succeed. */
-static void check_sharding(struct health *h)
-{
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
-        uint32_t announced = group_announced_shards(&h->view, db);
-
-        if (announced > group_shards(&h->view, db))
-            admin_finding_add(
-                h, HEALTH_OK, SAFE,
-                "the sharding of database %u is unfinished: if it was interrupted, "
-                "run clockwise database shard %u %u again while the database is empty",
-                db, db, announced);
-    }
-}
-
 void admin_health_groups_prepare(struct health *h)
 {
     /* The members that hold a shard learn of a new map first. */
@@ -410,5 +396,5 @@ void admin_health_groups_check(const struct gossipd *g, struct report_poll *poll
     check_voters(h);
     check_placement(h);
     check_in_doubt(h);
-    check_sharding(h);
+    shard_advice_check(h, poll->names_keys);
 }

@@ -2,6 +2,11 @@
 #include "gossipd/health/admin_load.h"
 
 #include "base/clock.h"
+#include "base/err.h"
+#include "ipc/aside.h"
+
+#include <string.h>
+#include <sys/statvfs.h>
 
 #define MARK_US        5000000u
 #define CROSSING_MARKS 12 /* a share needs more requests than a rate, so it is noted less often */
@@ -15,6 +20,34 @@ static struct {
     struct load_crossing crossing[LIMIT_DATABASES][MARKS];
     uint64_t requests[GROUP_NUMBERS][MARKS];
 } load;
+
+static struct {
+    bool can_measure;
+    struct aside aside;
+    char dir[CONF_PATH]; /* a copy, because a reload rewrites the configuration */
+    struct statvfs fs;   /* belongs to the thread while aside.busy */
+    struct load_disk measured;
+} disk;
+
+static int measure_disk(void *arg)
+{
+    (void)arg;
+    return statvfs(disk.dir, &disk.fs) == 0 ? 0 : -ERR_IO;
+}
+
+static void on_disk_measured(void *arg, int rc)
+{
+    (void)arg;
+    disk.measured = (struct load_disk){0};
+    if (rc == 0)
+        disk.measured = (struct load_disk){(uint64_t)disk.fs.f_blocks * disk.fs.f_frsize,
+                                           (uint64_t)disk.fs.f_bavail * disk.fs.f_frsize};
+}
+
+struct load_disk admin_load_disk(void)
+{
+    return disk.measured;
+}
 
 /* A counter that has fallen was reset, or its worker has restarted. */
 static uint64_t growth(uint64_t now, uint64_t before)
@@ -71,7 +104,7 @@ static void mark_group(const struct gossipd *g, struct group_id group)
 static void mark_crossing(const struct gossipd *g, uint32_t database)
 {
     struct load_crossing *marks = load.crossing[database];
-    bool begins = load.count == 0 || group_announced_shards(&g->view, database) == 1;
+    bool begins = load.count == 0 || group_shards(&g->view, database) == 1;
 
     if (!begins && load.count % CROSSING_MARKS != 0)
         return;
@@ -94,15 +127,22 @@ static void mark(void *arg)
     load.marked_us[OLDER] = load.count > 0 ? load.marked_us[NEWER] : now_us;
     load.marked_us[NEWER] = now_us;
     load.count++;
+    if (!disk.can_measure)
+        disk.can_measure = aside_open(&disk.aside, g->loop) == 0;
+    if (disk.can_measure && !disk.aside.busy)
+        aside_run(&disk.aside, measure_disk, on_disk_measured, NULL);
     loop_arm(g->loop, &load.timer, now_us + MARK_US, mark, g);
 }
 
 void admin_load_start(struct gossipd *g)
 {
+    memcpy(disk.dir, g->conf.node.data_dir, sizeof disk.dir);
     loop_arm(g->loop, &load.timer, loop_now_us(g->loop), mark, g);
 }
 
 void admin_load_stop(struct gossipd *g)
 {
     loop_disarm(g->loop, &load.timer);
+    if (disk.can_measure && !disk.aside.busy)
+        aside_close(&disk.aside);
 }

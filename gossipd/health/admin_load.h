@@ -10,12 +10,20 @@ struct load_crossing {
     uint64_t requests, across_shards;
 };
 
+/* The file system of data_dir. All zero: unknown. */
+struct load_disk {
+    uint64_t bytes, free_bytes;
+};
+
 void admin_load_start(struct gossipd *g);
 void admin_load_stop(struct gossipd *g);
 
 /* The rate of the requests that this node's replica has executed in the last 5 to 10 seconds. It is per 1,000 s, so that
  * the sum over many quiet shards is right. `requests` is the replica's count now. */
 uint64_t admin_load_rate(struct group_id group, uint64_t requests, uint64_t now_us);
+
+/* As of the last 5 seconds. */
+struct load_disk admin_load_disk(void);
 
 /* Rounds up, so that only an idle shard shows 0. */
 static inline uint64_t admin_load_per_second(uint64_t requests_per_ks)

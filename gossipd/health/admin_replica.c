@@ -70,6 +70,20 @@ struct gossip admin_replica_encode(const struct report_replica *r, struct group_
                                          .announced_bits = s->shards.announced_bits,
                                          .in_doubt = s->in_doubt,
                                          .requests_per_ks = r->requests_per_ks,
+                                         .foreign_keys = s->split.foreign_keys,
+                                         .changes_bytes = s->split.changes_bytes,
+                                         .has_large_values = s->split.has_large_values,
+                                         .goal_bits = s->split.goal_bits,
+                                         .split_failure = s->split.failure,
+                                         .splitting = s->split.splitting,
+                                         .split_phase = s->split.phase,
+                                         .split_bits = s->split.bits,
+                                         .read_bytes = s->split.read_bytes,
+                                         .copied_keys = s->split.copied_keys,
+                                         .busy_percent = s->load.busy_percent,
+                                         .hot = s->load.hot,
+                                         .hot_percent = s->load.hot_percent,
+                                         .hot_slot = s->load.slot,
                                          .members = slice_of(members, (size_t)(at - members))}};
 }
 
@@ -80,7 +94,8 @@ bool admin_replica_decode(const struct gossip_REPLICA *m, struct report_replica 
     if (m->state > GROUP_LEADER || m->leader.len != NODE_ID_BYTES ||
         m->members.len % REPLICA_MEMBER_BYTES != 0 ||
         m->members.len / REPLICA_MEMBER_BYTES > LIMIT_RAFT_MEMBERS ||
-        m->announced_bits > LIMIT_SHARD_BITS || m->shard_bits > LIMIT_SHARD_BITS)
+        m->announced_bits > LIMIT_SHARD_BITS || m->shard_bits > LIMIT_SHARD_BITS ||
+        m->goal_bits > LIMIT_SHARD_BITS || m->split_bits > LIMIT_SHARD_BITS)
         return false;
     out->requests_per_ks = m->requests_per_ks;
     *s = (struct group_status){.state = m->state,
@@ -106,6 +121,20 @@ bool admin_replica_decode(const struct gossip_REPLICA *m, struct report_replica 
                                           .announced_bits = m->announced_bits},
                                .in_doubt = m->in_doubt,
                                .member_count = (uint32_t)(m->members.len / REPLICA_MEMBER_BYTES)};
+    s->split = (struct group_split_status){.foreign_keys = m->foreign_keys,
+                                           .changes_bytes = m->changes_bytes,
+                                           .has_large_values = m->has_large_values,
+                                           .goal_bits = m->goal_bits,
+                                           .failure = m->split_failure,
+                                           .splitting = m->splitting,
+                                           .phase = m->split_phase,
+                                           .bits = m->split_bits,
+                                           .read_bytes = m->read_bytes,
+                                           .copied_keys = m->copied_keys};
+    s->load = (struct group_load_status){.busy_percent = m->busy_percent,
+                                         .hot = m->hot,
+                                         .hot_percent = m->hot_percent,
+                                         .slot = (uint16_t)m->hot_slot};
     memcpy(s->leader.b, m->leader.data, NODE_ID_BYTES);
     for (size_t i = 0; i < s->member_count; i++) {
         const uint8_t *entry = m->members.data + i * REPLICA_MEMBER_BYTES;

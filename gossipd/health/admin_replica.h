@@ -9,8 +9,8 @@
 
 struct report_replica {
     uint64_t requests_per_ks; /* see admin_load_rate() */
-    struct group_status
-        status; /* without `expiring`, `evicted`, `config` and `requests` if it was sent */
+    /* If it was sent, it lacks `expiring`, `evicted`, `config`, `requests` and `load.name`. */
+    struct group_status status;
 };
 
 /* This node's replica of an announced group. Call gossipd_map_workers() first. */

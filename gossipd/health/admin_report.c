@@ -153,7 +153,8 @@ static void make_report(struct gossipd *g, const struct ring_view *view,
     *out = (struct report){.epoch = view->epoch,
                            .repair_age_s = repair_age_s(g),
                            .dropped_age_s = REPORT_NEVER,
-                           .spare_files = UINT32_MAX};
+                           .spare_files = UINT32_MAX,
+                           .disk = admin_load_disk()};
     gossipd_map_workers(g);
     for (uint32_t i = 0; i < g->conf.node.workers; i++) {
         const struct worker_seg *w = &g->watch.workers[i];
@@ -322,7 +323,9 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
                                      .sharded = r.sharded,
                                      .datacenters = slice_of(datacenters, datacenter_bytes),
                                      .vnodes = r.vnodes,
-                                     .vnodes_done = r.vnodes_done}};
+                                     .vnodes_done = r.vnodes_done,
+                                     .disk_bytes = r.disk.bytes,
+                                     .disk_free = r.disk.free_bytes}};
     admin_replica_send(g, to, list, count, stream);
 }
 
@@ -349,6 +352,7 @@ static void store_report(struct gossipd *g, const struct node_id *sender,
                          .hints = m->hints,
                          .in_sync = m->in_sync,
                          .spare_files = m->spare_files,
+                         .disk = {m->disk_bytes, m->disk_free},
                          .keys = m->keys,
                          .bytes = m->bytes,
                          .repair_age_s = m->repair_age,

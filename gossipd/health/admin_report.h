@@ -30,12 +30,13 @@ enum report_problem {
 
 struct report {
     uint64_t epoch;
-    uint32_t problems;    /* enum report_problem */
-    uint32_t out_of_sync; /* replicas that are incomplete, stale or not open */
-    uint64_t hints;       /* held by the member */
-    uint32_t in_sync;     /* replicas; 0 before PROTOCOL_SIZES */
-    uint64_t keys, bytes; /* in those */
-    uint32_t spare_files; /* the least clients_capacity of its workers; 0 before PROTOCOL_SHARDS */
+    uint32_t problems;     /* enum report_problem */
+    uint32_t out_of_sync;  /* replicas that are incomplete, stale or not open */
+    uint64_t hints;        /* held by the member */
+    uint32_t in_sync;      /* replicas; 0 before PROTOCOL_SIZES */
+    uint64_t keys, bytes;  /* in those */
+    uint32_t spare_files;  /* the least clients_capacity of its workers; 0 before PROTOCOL_SHARDS */
+    struct load_disk disk; /* likewise */
     /* Seconds since every replica of the member was last repaired against every other replica.
      * REPORT_NEVER: not since its start. */
     uint32_t repair_age_s;
@@ -99,6 +100,7 @@ struct report_poll {
     uint64_t sequence;
     uint64_t started_us;
     unsigned attempts;
+    bool names_keys; /* its result goes to an administrator, and not to the status page */
     uint64_t targets[GROUP_NUMBERS]; /* of admin_group_assess(); they outlast the round */
 };
 

@@ -141,12 +141,12 @@ groups:
         annotations:
           summary: "Transactions that are in doubt keep keys of database {{ $labels.database }} locked."
 
-      - alert: ClockwiseShardingUnfinished
-        expr: clockwise_database_shards_announced > clockwise_database_shards
+      - alert: ClockwiseSplitStopped
+        expr: clockwise_database_split_stopped == 1
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The sharding of database {{ $labels.database }} has not finished."
+          summary: "The split of database {{ $labels.database }} has stopped."
 
       - alert: ClockwiseFrequentElections
         expr: changes(clockwise_raft_term[15m]) > 5

@@ -197,21 +197,17 @@ tests:
         values: 0x30
       - series: 'clockwise_shard_transactions_in_doubt{job="clockwise", instance="db1", database="1", shard="0"}'
         values: 2x30
-      - series: 'clockwise_database_shards{job="clockwise", instance="db1", database="1"}'
-        values: 2x30
-      - series: 'clockwise_database_shards_announced{job="clockwise", instance="db1", database="1"}'
-        values: 2x30
-      - series: 'clockwise_database_shards{job="clockwise", instance="db1", database="2"}'
+      - series: 'clockwise_database_split_stopped{job="clockwise", instance="db1", database="1"}'
+        values: 0x30
+      - series: 'clockwise_database_split_stopped{job="clockwise", instance="db1", database="2"}'
         values: 1x30
-      - series: 'clockwise_database_shards_announced{job="clockwise", instance="db1", database="2"}'
-        values: 8x30
     promql_expr_test:
       - expr: count by (alertname, database, shard) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples:
           - {labels: '{alertname="ClockwiseShardUnavailable", database="1", shard="1"}', value: 1}
           - {labels: '{alertname="ClockwiseTransactionsInDoubt", database="1"}', value: 1}
-          - {labels: '{alertname="ClockwiseShardingUnfinished", database="2"}', value: 1}
+          - {labels: '{alertname="ClockwiseSplitStopped", database="2"}', value: 1}
 
   - name: a long cut is named in place of its lag
     interval: 1m

@@ -1,15 +1,23 @@
-/* clockwise database shard. The node does the work, in CW.SHARD. This tool checks beforehand, and waits afterwards. It
- * keeps no state, so it can be repeated at any point. */
+/* clockwise database shard. The cluster does the work, after CW.SHARD. This tool checks beforehand, and shows the
+ * progress. It keeps no state, so it can be repeated at any point. */
 #include "tools/database/shard.h"
 
 #include "base/err.h"
 #include "core/limits.h"
 #include "tools/database/wait.h"
+#include "tools/lib_progress.h"
 
 #include <inttypes.h>
+#include <signal.h>
 #include <stdio.h>
+#include <stdlib.h>
 
 static const char lacks[] = "cannot shard a database";
+
+/* The last answer to SPLIT-PROGRESS (gossipd/admin_shard.h). */
+struct split {
+    uint64_t shards, ordered, goal, stopped, copying_to, read_bytes, total_bytes;
+};
 
 struct job {
     const struct subcommand_call *call;
@@ -18,9 +26,34 @@ struct job {
     struct pipeline work;  /* in the database; it waits for CW.SHARD */
     struct pipeline watch; /* for CW.CLUSTER */
     struct wait wait;
+
+    struct split split;
+    struct progress progress;
+    char label[48];
 };
 
+static volatile sig_atomic_t interruption;
+
+static void on_signal(int number)
+{
+    interruption = number;
+}
+
 /* The functions return an exit status or WAIT_AGAIN. They have printed the reason for a failure. */
+
+static int judge(struct job *j, const struct pipeline *p, int rc, const struct reply *reply)
+{
+    if (rc != 0 || reply->type == REPLY_ERROR)
+        progress_clear(&j->progress);
+    return wait_judge(&j->wait, p, rc, reply);
+}
+
+static int pause_job(struct job *j)
+{
+    if (wait_is_stalled(&j->wait))
+        progress_clear(&j->progress);
+    return interruption != 0 ? STATUS_FAILED : wait_pause(&j->wait, &j->work);
+}
 
 static void queue_count(const struct job *j, struct pipeline *p)
 {
@@ -39,7 +72,7 @@ static int ask_cluster(struct job *j, const char *verb, const struct reply **rep
     *reply = NULL;
     int rc = pipeline_read(&j->watch, reply);
 
-    return wait_judge(&j->wait, &j->watch, rc, *reply);
+    return judge(j, &j->watch, rc, *reply);
 }
 
 /* Ask until the answer is final. */
@@ -48,32 +81,45 @@ static int await_cluster(struct job *j, const char *verb, const struct reply **r
     int status;
 
     while ((status = ask_cluster(j, verb, reply)) == WAIT_AGAIN &&
-           (status = wait_pause(&j->wait, &j->work)) == WAIT_AGAIN)
+           (status = pause_job(j)) == WAIT_AGAIN)
         continue;
     return status;
 }
 
-/* CW.SHARD checks this again, atomically. So an error of DBSIZE is no reason to stop. */
-static int check_empty(struct job *j)
+static int ask_progress(struct job *j)
 {
+    struct split *s = &j->split;
+    uint64_t *const fields[] = {&s->shards,     &s->ordered,    &s->goal,       &s->stopped,
+                                &s->copying_to, &s->read_bytes, &s->total_bytes};
     const struct reply *reply = NULL;
-    int rc = pipeline_call(&j->work, &reply, "DBSIZE", NULL);
+    char text[256], *at = text;
 
-    if (rc != 0)
-        return wait_judge(&j->wait, &j->work, rc, reply);
-    if (reply->type != REPLY_INTEGER || reply->number == 0)
-        return STATUS_OK;
-    fprintf(stderr,
-            "clockwise: database %" PRIu64 " has %" PRId64 " key%s, and only an empty database can "
-            "be sharded: back it up, run FLUSHDB, shard it, and restore the backup\n",
-            j->database, reply->number, reply->number == 1 ? "" : "s");
-    return STATUS_FAILED;
+    pipeline_begin(&j->watch, 3);
+    pipeline_text(&j->watch, "CW.CLUSTER");
+    pipeline_text(&j->watch, "SPLIT-PROGRESS");
+    pipeline_number(&j->watch, (int64_t)j->database);
+    int rc = pipeline_read(&j->watch, &reply);
+    int status = judge(j, &j->watch, rc, reply);
+
+    if (status != STATUS_OK)
+        return status;
+    snprintf(text, sizeof text, "%.*s", (int)reply->text.len, (const char *)reply->text.data);
+    for (size_t i = 0; i < sizeof fields / sizeof *fields; i++)
+        *fields[i] = strtoull(at, &at, 10);
+    return STATUS_OK;
 }
 
 static void describe(const struct job *j)
 {
+    printf("Database %" PRIu64 " %s get %" PRIu64
+           " shards while it serves. This cannot be undone.\n",
+           j->database, j->options.dry_run ? "would" : "will", j->count);
+    if (j->split.shards > 1 && j->split.ordered != j->options.ordered)
+        printf("A pipeline %s keeps its order across shards; see --ordered.\n",
+               j->options.ordered ? "then" : "then no longer");
+    if (j->split.shards > 1)
+        return;
     printf(
-        "Database %" PRIu64 " %s get %" PRIu64 " shards. This cannot be undone.\n"
         "Commands, transactions and scripts stay atomic across shards. What differs:\n"
         "  - A request with keys in several shards is slower. Give related keys one {hash tag}.\n"
         "  - %s\n"
@@ -82,37 +128,82 @@ static void describe(const struct job *j)
         "  - A request fails if a shard that it needs has no majority.\n"
         "  - force-recover can leave a transaction across shards half applied.\n"
         "  - No node can return to a release without shards.\n",
-        j->database, j->options.dry_run ? "would" : "will", j->count,
         j->options.ordered ? "A pipeline keeps its order, so it waits at each change of shard."
                            : "A pipeline keeps its order only within each shard; see --ordered.");
+}
+
+static void announce(const struct job *j)
+{
+    const struct split *now = &j->split;
+    const char *will = j->options.dry_run ? "would" : "will";
+
+    if (now->goal != 0)
+        printf("Database %" PRIu64 " is being split into %" PRIu64 " shards. ", j->database,
+               now->goal);
+    if (now->goal == j->count)
+        printf("This command %s wait for that.\n", will);
+    else if (now->goal != 0 && now->shards == j->count)
+        printf("This command %s cancel that.\n", will);
+    else if (now->goal != 0)
+        printf("This command %s change that to %" PRIu64 ".\n", will, j->count);
+    else if (now->shards >= j->count)
+        printf("Database %" PRIu64 " already has %" PRIu64 " shard%s.\n", j->database, j->count,
+               j->count == 1 ? "" : "s");
+    else
+        describe(j);
 }
 
 /* Foresee a refusal, and say what will happen. */
 static int prepare(struct job *j)
 {
-    const struct reply *advice, *shards = NULL;
-    int status = await_cluster(j, "CAN-SHARD", &advice);
+    const struct reply *advice;
+    int status;
 
+    while ((status = ask_progress(j)) == WAIT_AGAIN && (status = pause_job(j)) == WAIT_AGAIN)
+        continue;
     if (status == STATUS_OK)
-        status = node_select(&j->work, &j->call->node, j->database);
+        status = await_cluster(j, "CAN-SHARD", &advice);
     if (status != STATUS_OK)
         return status;
-    int rc = pipeline_call(&j->work, &shards, "CW.SHARD", NULL);
-
-    if ((status = node_check(&j->work, &j->call->node, rc, shards, lacks)) != STATUS_OK)
-        return status;
-    if ((uint64_t)reply_at(shards, 0)->number >= j->count) {
-        printf("Database %" PRIu64 " already has %" PRIu64 " shard%s.\n", j->database, j->count,
-               j->count == 1 ? "" : "s");
-    } else if ((status = check_empty(j)) == STATUS_OK) {
-        describe(j);
-        fwrite(advice->text.data, 1, advice->text.len, stdout);
-    }
+    announce(j);
+    fwrite(advice->text.data, 1, advice->text.len, stdout);
     fflush(stdout);
-    return status;
+    return STATUS_OK;
 }
 
-/* One step of CW.SHARD, which is sent again after an error that may pass. */
+/* Each copy has a bar of its own. The cluster describes the steps between them. */
+static int show_progress(struct job *j)
+{
+    const struct split *now = &j->split, before = j->split;
+    const struct reply *reply;
+    int status = ask_progress(j);
+
+    if (status != STATUS_OK)
+        return status;
+    if (now->copying_to == 0) {
+        progress_clear(&j->progress);
+        status = ask_cluster(j, "SHARDS-READY", &reply);
+        return status == STATUS_OK ? WAIT_AGAIN : status;
+    }
+    if (now->copying_to != before.copying_to || now->read_bytes < before.read_bytes ||
+        j->progress.label == NULL) {
+        progress_clear(&j->progress);
+        snprintf(j->label, sizeof j->label, "copying for %" PRIu64 " shards", now->copying_to);
+        progress_start(&j->progress, j->label, false);
+        j->progress.bytes_only = "read";
+        j->progress.done_before = now->read_bytes;
+    }
+    if (now->read_bytes != before.read_bytes)
+        wait_renew(&j->wait);
+    j->progress.bytes = j->progress.done = now->read_bytes;
+    j->progress.total = now->total_bytes;
+    wait_hush(&j->wait);
+    progress_show(&j->progress);
+    return WAIT_AGAIN;
+}
+
+/* One step of CW.SHARD, which is sent again after an error that may pass. A split that has stopped is not begun again, because
+ * it has already retried. */
 static int try_to_shard(struct job *j)
 {
     const struct reply *reply = NULL;
@@ -124,29 +215,55 @@ static int try_to_shard(struct job *j)
     }
     int rc = pipeline_try_read(&j->work, &reply);
 
-    if (rc != -ERR_AGAIN)
-        return wait_judge(&j->wait, &j->work, rc, reply);
-    int status = ask_cluster(j, "SHARDS-READY", &reply);
+    if (rc == -ERR_AGAIN)
+        return show_progress(j);
+    progress_clear(&j->progress);
+    if (rc == 0 && reply_is_error(reply, "TRYAGAIN the split has stopped"))
+        return node_check(&j->work, &j->call->node, rc, reply, lacks);
+    return judge(j, &j->work, rc, reply);
+}
 
-    return status == STATUS_OK ? WAIT_AGAIN : status;
+static void explain_departure(struct job *j, bool switched)
+{
+    progress_clear(&j->progress);
+    if (switched || j->count <= j->split.shards) {
+        fprintf(stderr, "clockwise: to wait for the rest, repeat this command at any node\n");
+        return;
+    }
+    fprintf(stderr,
+            "clockwise: %s without this command.\n"
+            "  to watch it:  repeat this command at any node, or run clockwise database list\n"
+            "  to cancel it: clockwise database shard %" PRIu64 " %" PRIu64 "%s\n",
+            j->split.goal != 0 ? "the split goes on" : "if the split has begun, it goes on",
+            j->database, j->split.shards, j->split.ordered ? " --ordered" : "");
 }
 
 static int carry_out(struct job *j)
 {
+    const struct sigaction action = {.sa_handler = on_signal,
+                                     .sa_flags = (int)(SA_RESETHAND | SA_RESTART)};
     const struct reply *reply;
-    int status;
+    int status = node_select(&j->work, &j->call->node, j->database);
 
+    if (status != STATUS_OK)
+        return status;
+    sigaction(SIGINT, &action, NULL);
+    sigaction(SIGTERM, &action, NULL);
     j->work.client.timeout_ms = INT32_MAX; /* the other connection shows whether the node lives */
-    while ((status = try_to_shard(j)) == WAIT_AGAIN &&
-           (status = wait_pause(&j->wait, &j->work)) == WAIT_AGAIN)
+    while ((status = try_to_shard(j)) == WAIT_AGAIN && (status = pause_job(j)) == WAIT_AGAIN)
         continue;
-    wait_renew(&j->wait);
-    if (status == STATUS_OK)
+    bool switched = status == STATUS_OK;
+
+    if (switched) {
+        wait_renew(&j->wait);
         status = await_cluster(j, "SHARDS-READY", &reply);
+    }
     if (status == STATUS_OK)
         fwrite(reply->text.data, 1, reply->text.len, stdout);
-    else if (status == STATUS_UNREACHABLE || wait_is_stalled(&j->wait))
-        fprintf(stderr, "clockwise: to finish, repeat this command at any node\n");
+    else if (interruption != 0 || status == STATUS_UNREACHABLE || wait_is_stalled(&j->wait))
+        explain_departure(j, switched);
+    if (status != STATUS_OK && interruption != 0)
+        raise(interruption);
     return status;
 }
 
@@ -175,7 +292,7 @@ int shard_run(const struct subcommand_call *call, const struct shard_options *op
             status = prepare(&j);
         if (status == STATUS_OK && options->dry_run)
             printf("This was a dry run: nothing has changed.\n");
-        else if (status == STATUS_OK && j.count > 1)
+        else if (status == STATUS_OK && (j.count > 1 || j.split.goal != 0 || j.split.stopped))
             status = carry_out(&j);
         pipeline_close(&j.work);
     }

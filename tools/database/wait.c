@@ -7,8 +7,9 @@
 #include <string.h>
 #include <unistd.h>
 
-#define LINE_US    1000000u  /* between two lines of progress */
-#define STALLED_US 60000000u /* it gives up after this long without a new state */
+#define FIRST_LINE_US 1000000u
+#define LINE_US       5000000u  /* between two lines of progress */
+#define STALLED_US    60000000u /* it gives up after this long without a new state */
 
 void wait_renew(struct wait *w)
 {
@@ -17,7 +18,8 @@ void wait_renew(struct wait *w)
 
 void wait_begin(struct wait *w, const struct resp_client_conf *node, const char *lacks)
 {
-    *w = (struct wait){.node = node, .lacks = lacks, .next_line_us = clock_mono_us() + LINE_US};
+    *w = (struct wait){
+        .node = node, .lacks = lacks, .next_line_us = clock_mono_us() + FIRST_LINE_US};
     wait_renew(w);
 }
 
@@ -59,6 +61,11 @@ int wait_judge(struct wait *w, const struct pipeline *p, int rc, const struct re
         return node_check(p, w->node, rc, reply, w->lacks);
     note_state(w, reply->text);
     return WAIT_AGAIN;
+}
+
+void wait_hush(struct wait *w)
+{
+    w->printed_count = w->state_count;
 }
 
 bool wait_is_stalled(const struct wait *w)

@@ -27,6 +27,9 @@ int wait_judge(struct wait *w, const struct pipeline *p, int rc, const struct re
 /* Count this moment as progress. */
 void wait_renew(struct wait *w);
 
+/* The caller shows the progress itself for now, so the last state is not printed any more. */
+void wait_hush(struct wait *w);
+
 /* Has there been no progress for a minute? */
 bool wait_is_stalled(const struct wait *w);
 

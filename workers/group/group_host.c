@@ -588,6 +588,7 @@ static int open_set(struct group_host *h)
         .election_ms = w->conf.cluster.election_timeout_ms,
         .quorum_ms = QUORUM_ELECTIONS * w->conf.cluster.election_timeout_ms,
         .timeout_ms = w->conf.cluster.request_timeout_ms,
+        .busy_ms = w->conf.limits.busy_leader_after_ms,
         .budget_bytes = set_budget(w),
         .settings = &w->engine.conf.data,
     };

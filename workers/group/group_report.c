@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "core/linearizable/group/group_name.h"
 #include "ipc/msg_codec.h"
+#include "shm/group_text.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -192,6 +193,45 @@ static void log_replica(const struct ring_view *view, struct group_report_row *r
                     name);
 }
 
+/* The replicas of shard 0 log the course of a split. gossipd logs the end of each doubling on every node. */
+static void log_split(uint32_t database, const struct group_status *before,
+                      const struct group_status *after)
+{
+    const struct group_split_status *was = &before->split, *now = &after->split;
+    bool ended = was->goal_bits != 0 || (before->applied > 0 && was->failure != now->failure);
+
+    if (now->goal_bits != 0 && now->goal_bits != was->goal_bits)
+        log_notice("database %u: a split into %u shards is in progress", database,
+                   1u << now->goal_bits);
+    if (now->phase == GROUP_SPLIT_COPYING &&
+        (was->phase < GROUP_SPLIT_COPYING || was->bits != now->bits))
+        log_info("database %u: copying from %u to %u shards", database, 1u << now->bits >> 1,
+                 1u << now->bits);
+    /* A replica without usable rows shows no map. */
+    if (now->goal_bits != 0 || !ended || after->shards.announced_bits == 0)
+        return;
+    if (now->failure == DATA_SPLIT_SUCCEEDED)
+        log_notice("database %u: the split into %u shards is complete", database,
+                   1u << after->shards.bits);
+    else if (now->failure == DATA_SPLIT_CANCELLED)
+        log_notice("database %u: the split was cancelled", database);
+    else
+        log_warn("database %u: the split has stopped, because %s", database,
+                 group_split_failure_text(now->failure));
+}
+
+static void follow_split(struct group_report *r, struct group_id group,
+                         const struct group_status *before, const struct group_status *after)
+{
+    uint32_t ended = before->split.splitting & ~after->split.splitting;
+
+    if (group_shard(group) == 0)
+        log_split(group_database(group), before, after);
+    /* A copy has been opened or discarded, or the trimming has ended. */
+    if (ended & (DATA_SPLIT_COPIES | DATA_SPLIT_TRIMS))
+        group_store_shrink(r->store, group, ended & DATA_SPLIT_TRIMS);
+}
+
 static void publish(struct group_report *r, struct group_id group, struct group_report_row *row)
 {
     int rc = worker_seg_group_publish(&r->worker->seg, group, &row->status);
@@ -222,6 +262,7 @@ static bool flush_row(struct group_report *r, struct group_id group)
     if (status.written)
         status.bytes = group_store_bytes(r->store, group);
     if (memcmp(&status, &row->status, sizeof status) != 0) {
+        follow_split(r, group, &row->status, &status);
         row->status = status;
         row->published = false;
         row->written |= status.written != 0;

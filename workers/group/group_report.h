@@ -13,7 +13,7 @@
 /* Set the first three fields and leave the rest zero. */
 struct group_report {
     struct group_set *set;
-    const struct group_store *store;
+    struct group_store *store;
     struct worker *worker;
 
     struct group_table

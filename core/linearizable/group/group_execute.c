@@ -224,6 +224,8 @@ bool group_execute(struct group_batch *b, struct group_item *request, bool answe
     b->number = session->first++;
     b->flags = request->tag;
     b->consumed = b->locked = false;
+    if (b->lead->sample_in != 0 && --b->lead->sample_in == 0)
+        shard_load_sample(b->lead, request);
     if (tagged && !b->has_tags)
         group_note_error(b, group_tags_load(b->rows, session->stream, &b->tags));
     b->has_tags |= tagged;

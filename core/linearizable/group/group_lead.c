@@ -140,6 +140,7 @@ void group_lead_end(struct group_replica *r, bool tell)
     group_batch_cancel(l->batch);
     group_backup_end_all(l);
     shard_source_end(l);
+    free(l->load);
     shard_locks_close(l);
     if (r->set->grower == r)
         wake_growers(r->set);

@@ -125,6 +125,8 @@ struct group_lead {
     struct shard_locks *locks;   /* NULL until the first one */
     bool locks_loaded;           /* they have been rebuilt from the rows */
     struct shard_source *source; /* NULL unless a split copies its rows */
+    struct shard_load *load;     /* NULL until it has measured a turn */
+    uint64_t sample_in;          /* requests until the next that is sampled for `load`; 0: none */
     uint64_t load_heard_ms;      /* in a new shard: of the last page */
     /* The map in its rows, and the one that it knows to be committed. They are equal once this entry is. */
     struct ring_shards shards, committed_shards;

@@ -486,6 +486,9 @@ static void count_keys(struct group_replica *r, struct group_status *out)
                                            .ordered = (uint8_t)state.ordered,
                                            .announced_bits = (uint8_t)state.announced_bits};
         out->split.splitting = (uint8_t)state.splitting;
+        out->split.foreign_keys = state.foreign_keys;
+        out->split.changes_bytes = state.changes_bytes;
+        out->split.has_large_values = state.generation != 0;
     }
     if (out->shards.announced_bits != 0 && group_shard(r->group) == 0 &&
         r->disk->get(r->disk->log.context, data_split_row(&key), &value) == 0 &&
@@ -540,6 +543,8 @@ void group_set_status(struct group_set *s, struct group_id group, struct group_s
     count_keys(r, out);
     if (r->lead != NULL && group_shard(group) == 0)
         shard_split_status(r, &out->split);
+    if (r->lead != NULL)
+        shard_load_status(r, &out->load);
     out->requests = r->requests;
     out->in_doubt = r->lead != NULL ? shard_locks_in_doubt(r->lead) : 0;
     if (r->founding != s->founding) /* it is about to be closed */

@@ -419,6 +419,8 @@ static bool turn_range(struct group_set *s, uint32_t from, uint32_t end, uint64_
         *until_ms = group_min(*until_ms, now_ms + GROUP_TURN_MS);
         group_replica_turn(&s->replicas[g.number]);
         group_link_follow_role(&s->replicas[g.number]);
+        if (s->replicas[g.number].lead != NULL && s->options.busy_ms != 0)
+            shard_load_note_turn(&s->replicas[g.number], now_ms);
     }
     return true;
 }

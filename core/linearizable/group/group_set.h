@@ -158,6 +158,7 @@ struct group_set_options {
     uint32_t quorum_ms;   /* see struct raft_options */
     uint32_t timeout_ms;  /* of a request; it starts again whenever the leader makes progress. See
                            * also group_place_timeout_ms() */
+    uint32_t busy_ms;     /* see struct group_load_status; 0: leaders do not measure their load */
 
     /* 0 selects the default. Small values let a test reach the bounds. */
     uint32_t streams;     /* rows of the tag table: LIMIT_GROUP_STREAMS. Equal on all nodes */

@@ -65,6 +65,11 @@ void shard_found_on_founded(struct group_set *s, struct group_peer from,
 /* shard_split.c. The replica leads shard 0. */
 void shard_split_status(const struct group_replica *r, struct group_split_status *out);
 
+/* shard_load.c. The replica leads. The first is called after each of its turns. */
+void shard_load_note_turn(struct group_replica *r, uint64_t began_ms);
+void shard_load_sample(struct group_lead *l, const struct group_item *request);
+void shard_load_status(const struct group_replica *r, struct group_load_status *out);
+
 /* shard_source.c. The first needs lead->source. */
 void shard_source_note(struct group_batch *b, struct slice key, size_t value_len);
 void shard_source_end(struct group_lead *l);

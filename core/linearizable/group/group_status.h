@@ -34,17 +34,40 @@ enum group_split_phase {
 };
 
 struct group_split_status {
-    /* As of `applied`. The first three are those of shard 0. */
-    uint8_t goal_bits; /* 0: no split is in progress */
-    uint8_t failure;   /* enum data_split_failure, of the last one */
-    uint8_t splitting; /* enum data_splitting */
+    /* As of `applied`. The goal and the failure are those of shard 0. */
+    uint64_t foreign_keys;    /* that it has yet to trim */
+    uint64_t changes_bytes;   /* of the change stream, which a split does not copy */
+    uint8_t has_large_values; /* it has had a value with element rows */
+    uint8_t goal_bits;        /* 0: no split is in progress */
+    uint8_t failure;          /* enum data_split_failure, of the last one */
+    uint8_t splitting;        /* enum data_splitting */
+    uint8_t spare[2];
 
     /* At the leader of shard 0. The counts are those of the current doubling. */
-    uint8_t phase; /* enum group_split_phase */
-    uint8_t bits;  /* after that doubling */
-    uint8_t spare[3];
+    uint8_t phase;        /* enum group_split_phase */
+    uint8_t bits;         /* after that doubling */
     uint64_t read_bytes;  /* of the old shards' rows */
     uint64_t copied_keys; /* that the new shards have; about half of all keys at the end */
+};
+
+enum group_hot { GROUP_HOT_NONE, GROUP_HOT_KEY, GROUP_HOT_TAG };
+
+#define GROUP_HOT_NAME 48
+
+struct group_hot_name {
+    uint8_t len, cut; /* `cut`: the name is longer */
+    uint8_t bytes[GROUP_HOT_NAME];
+};
+
+/* All zero, unless it leads and has been busy for most of the time throughout options.busy_ms. The figures are those of the
+ * last part of that period. */
+struct group_load_status {
+    uint8_t busy_percent;
+    uint8_t hot;         /* enum group_hot: what most requests use */
+    uint8_t hot_percent; /* of the requests, at least */
+    uint8_t spare;
+    uint16_t slot;
+    struct group_hot_name name;
 };
 
 struct group_status {
@@ -71,6 +94,7 @@ struct group_status {
     uint32_t in_doubt; /* at the leader: prepared transactions whose decision it cannot learn */
     uint64_t requests; /* that this replica has executed as the leader, since its worker started */
     struct group_split_status split;
+    struct group_load_status load;
     struct group_member_status members[LIMIT_RAFT_MEMBERS];
 };
 

@@ -100,7 +100,7 @@ static void run_announce(struct shard_txn *t, struct data_txn *txn)
         o->after = ORDER_WAITING;
         if (old.bits != o->goal.bits || old.ordered != o->goal.ordered)
             set_goal(t, txn, o->goal);
-    } else if (old.bits != 0) {
+    } else if (old.bits != 0 || old.failure > DATA_SPLIT_CANCELLED) {
         set_goal(t, txn, (struct data_split_goal){.failure = DATA_SPLIT_CANCELLED});
     }
 }

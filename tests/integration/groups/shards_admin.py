@@ -49,9 +49,6 @@ def bad_input_is_refused_with_the_reason():
     refused(1, "the cluster has no database 4", 4, 2)
     for options in ([], ["--dry-run"]):
         refused(1, "database 0 is not linearizable", 0, 2, *options)
-        call(cluster, 1, 1, "SET", "key", 1)
-        refused(1, "database 1 has 1 key, and only an empty database", 1, 2, *options)
-    call(cluster, 1, 1, "DEL", "key")
 
 
 @case
@@ -87,7 +84,6 @@ def the_command_can_be_repeated_but_not_taken_back():
     assert "already has 16 shards" in finish_sharding(cluster, 3, 1, 16)
     refused(1, "their number cannot be lowered", 1, 8)
     refused(1, "already has 16 shards, without --ordered", 1, 16, "--ordered")
-    refused(1, "database 1 has 64 keys", 1, 32)
     has_keys(3)
 
 

@@ -51,6 +51,7 @@ static int one_database_of_four_shards(void **state)
 {
     (void)state;
     memset(&h, 0, sizeof h);
+    poll.names_keys = false;
     h.view =
         (struct ring_view){.epoch = 1,
                            .member_count = NODES,
@@ -103,15 +104,94 @@ static void transactions_in_doubt_get_a_note(void **state)
                   "note: shards 1-2 of database 0 have 3 prepared transactions in doubt");
 }
 
-static void shards_that_are_only_announced_get_a_note_and_no_verdict(void **state)
+static void assert_no_note(void)
+{
+    h.count = 0;
+    h.safe_to_stop = true;
+    assert_health(HEALTH_OK, "");
+    for (unsigned i = 0; i < h.count; i++)
+        assert_non_null(strstr(h.finding[i].text, "fewer than 3 voters"));
+    assert_true(h.safe_to_stop);
+}
+
+static void shards_that_are_only_announced_do_not_count(void **state)
 {
     struct status_database sizes[LIMIT_DATABASES];
 
     (void)state;
     h.view.shards[0].announced_bits = 5;
-    assert_health(HEALTH_OK, "run clockwise database shard 0 32 again");
+    replica(0, 0)->split.failure = DATA_SPLIT_CANCELLED;
+    assert_no_note();
     admin_database_sizes(&h, sizes);
     assert_int_equal(sizes[0].keys, 40);
+}
+
+static void a_split_gets_a_note_at_each_step(void **state)
+{
+    struct group_split_status *split = &replica(0, 0)->split;
+
+    (void)state;
+    for (uint32_t shard = 0; shard < 4; shard++)
+        replica(0, shard)->data_bytes = 440;
+    *split = (struct group_split_status){.goal_bits = 4, .phase = GROUP_SPLIT_FOUNDING, .bits = 3};
+    assert_health(HEALTH_OK, "note: database 0 is being split into 16 shards: starting the new");
+    split->phase = GROUP_SPLIT_COPYING;
+    split->read_bytes = 1000;
+    assert_health(HEALTH_OK, "copying from 4 to 8 shards, 25% done");
+    split->read_bytes = 9000;
+    assert_health(HEALTH_OK, "copying from 4 to 8 shards, 98% done");
+    split->read_bytes = 0;
+    replica(0, 1)->split =
+        (struct group_split_status){.splitting = DATA_SPLIT_TRIMS, .foreign_keys = 5};
+    assert_health(HEALTH_OK, "into 16 shards: 1 old shard is deleting 5 keys that have moved");
+    *split = (struct group_split_status){.failure = DATA_SPLIT_NO_SPACE};
+    assert_health(HEALTH_OK, "keeps 4 shards: its split has stopped, because a node was short of");
+}
+
+static void busy_leaders_get_a_count_that_fits_the_workers(void **state)
+{
+    (void)state;
+    replica(0, 1)->load.busy_percent = 70;
+    replica(0, 2)->load.busy_percent = 90;
+    h.view.members[0].workers = h.view.members[1].workers = 2;
+    assert_health(HEALTH_OK, "shards 1-2 of database 0 keep using up to 90% of a core; to use more "
+                             "cores, add nodes or workers, and run clockwise database shard 0 8\n");
+    h.view.members[0].workers = 12;
+    assert_health(HEALTH_OK, "cores, run clockwise database shard 0 8\n");
+    h.view.members[0].workers = 200;
+    h.view.shards[0].ordered = true;
+    assert_health(HEALTH_OK, "cores, run clockwise database shard 0 16 --ordered\n");
+    reports[1].crossing[0] = (struct load_crossing){.requests = 10, .across_shards = 6};
+    assert_health(HEALTH_OK, "most requests cross shards");
+}
+
+static void only_an_administrator_at_the_leader_learns_a_hot_key(void **state)
+{
+    (void)state;
+    replica(0, 2)->load = (struct group_load_status){80, GROUP_HOT_KEY, 95, .slot = 7,
+                                                     .name = {4, true, "a\"\033\377"}};
+    assert_health(HEALTH_OK, "95% of its requests use one key in slot 7, which shards cannot help");
+    poll.names_keys = true;
+    assert_health(HEALTH_OK,
+                  "the leader of shard 2 of database 0 keeps using 80% of a core; 95% of "
+                  "its requests use the key \"a\\x22\\x1b\\xff\"..., which");
+    h.count = 0;
+    h.view.self = 1;
+    assert_health(HEALTH_OK, "use one key in slot 7");
+}
+
+static void a_full_disk_gets_a_split_only_if_that_helps(void **state)
+{
+    (void)state;
+    shard_database(0, 0);
+    reports[0].disk.bytes = reports[1].disk.bytes = 1000;
+    replica(0, 0)->bytes = 500;
+    assert_no_note();
+    replica(0, 0)->bytes = 700;
+    assert_health(HEALTH_OK, "database 0 fills 70% of the disk of ");
+    assert_health(HEALTH_OK, "to spread it over more nodes, run clockwise database shard 0 2\n");
+    reports[1].disk.bytes = 400;
+    assert_health(HEALTH_OK, "more shards alone would not help");
 }
 
 static void an_overview_of_many_shards_shows_the_worst_first(void **state)
@@ -157,7 +237,11 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(one_shard_without_a_majority_fails_the_database),
         TEST(transactions_in_doubt_get_a_note),
-        TEST(shards_that_are_only_announced_get_a_note_and_no_verdict),
+        TEST(shards_that_are_only_announced_do_not_count),
+        TEST(a_split_gets_a_note_at_each_step),
+        TEST(busy_leaders_get_a_count_that_fits_the_workers),
+        TEST(only_an_administrator_at_the_leader_learns_a_hot_key),
+        TEST(a_full_disk_gets_a_split_only_if_that_helps),
         TEST(an_overview_of_many_shards_shows_the_worst_first),
         TEST(sets_of_groups_have_short_names),
     };

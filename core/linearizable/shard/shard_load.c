@@ -1,0 +1,157 @@
+/* What a leader measures for the advice to split: how busy it is, and whether one key or hash tag has most of its requests.
+ *
+ * It judges one window of time after another. The clock counts whole milliseconds, so a short turn counts as 0 or 1, which is
+ * right on average. Each turn that counts has one later request sampled. */
+#include "base/hash.h"
+#include "core/linearizable/data/data_request.h"
+#include "core/linearizable/shard/shard_set.h"
+#include "core/ring/position.h"
+
+#include <stdlib.h>
+
+#define WINDOWS       6 /* in options.busy_ms */
+#define BUSY_PERCENT  50
+#define SAMPLES_LEAST 16           /* in a window, to call anything hot */
+#define PARSED_BYTES  (256u << 10) /* a longer request counts as one without keys */
+
+/* The majority vote of Boyer and Moore. `hits` counts only since the name became the candidate, so it is a lower bound. */
+struct vote {
+    uint64_t hash;
+    uint32_t surplus, hits;
+    uint16_t slot;
+    struct group_hot_name name;
+};
+
+struct window {
+    uint64_t began_ms, busy_ms;
+    uint32_t samples;
+    struct vote key, tag;
+};
+
+struct shard_load {
+    uint64_t turned_ms, requests; /* after the last turn */
+    bool in_batch;                /* likewise: a batch was open, so that other requests waited */
+    uint64_t busy_since_ms;       /* all finished windows since then were busy */
+    struct window window;
+    struct group_load_status shown;
+};
+
+/* Sampling. */
+
+static void vote_for(struct vote *v, struct slice name, struct slice key)
+{
+    uint64_t hash = hash64(name.data, name.len);
+
+    if (v->hash != hash && v->surplus > 0) {
+        v->surplus--;
+        return;
+    }
+    if (v->hash != hash) {
+        size_t len = group_min(name.len, sizeof v->name.bytes);
+
+        *v = (struct vote){.hash = hash,
+                           .slot = position_slot_of_key(key),
+                           .name = {.len = (uint8_t)len, .cut = len < name.len}};
+        memcpy(v->name.bytes, name.data, len);
+    }
+    v->surplus++;
+    v->hits++;
+}
+
+static void take_first(void *arg, struct slice key)
+{
+    struct slice *first = arg;
+
+    if (first->data == NULL)
+        *first = key;
+}
+
+void shard_load_sample(struct group_lead *l, const struct group_item *request)
+{
+    struct window *w = &l->load->window;
+    struct slice bytes = request->bytes, key = {0}, step;
+    struct shard_reach reach;
+
+    w->samples++;
+    if (request->tag & GROUP_BLOCKS &&
+        !slice_take(&bytes,
+                    request->tag & GROUP_WATCHES ? GROUP_WATCH_STEP_BYTES : GROUP_STEP_BYTES,
+                    &step))
+        return;
+    if (bytes.len <= PARSED_BYTES && bytes.len > 0 &&
+        (request->tag & GROUP_SCRIPT || bytes.data[0] != DATA_REQUEST_SHARD))
+        (void)shard_keys_visit(bytes, request->tag, take_first, &key, &reach);
+    if (key.data == NULL)
+        return;
+    vote_for(&w->key, key, key);
+    vote_for(&w->tag, position_tag_of_key(key), key);
+}
+
+/* Windows. */
+
+static uint64_t window_ms(const struct group_set *s)
+{
+    return s->options.busy_ms / WINDOWS;
+}
+
+static bool is_hot(const struct window *w, const struct vote *v)
+{
+    return w->samples >= SAMPLES_LEAST && 2 * v->hits > w->samples;
+}
+
+static void end_window(const struct group_set *s, struct shard_load *load, uint64_t now_ms)
+{
+    const struct window *w = &load->window;
+    const struct vote *hot = is_hot(w, &w->key) ? &w->key : &w->tag;
+    uint64_t percent = group_min(100, 100 * w->busy_ms / (now_ms - w->began_ms));
+
+    load->shown = (struct group_load_status){0};
+    if (percent < BUSY_PERCENT)
+        load->busy_since_ms = now_ms;
+    if (now_ms >= load->busy_since_ms + s->options.busy_ms)
+        load->shown.busy_percent = (uint8_t)percent;
+    if (load->shown.busy_percent != 0 && is_hot(w, hot)) {
+        load->shown.hot = hot == &w->key ? GROUP_HOT_KEY : GROUP_HOT_TAG;
+        load->shown.hot_percent = (uint8_t)(100 * (uint64_t)hot->hits / w->samples);
+        load->shown.slot = hot->slot;
+        load->shown.name = hot->name;
+    }
+    load->window = (struct window){.began_ms = now_ms};
+}
+
+void shard_load_note_turn(struct group_replica *r, uint64_t began_ms)
+{
+    struct group_lead *l = r->lead;
+    struct shard_load *load = l->load;
+    uint64_t now_ms = group_clock_ms(r->set);
+
+    ASSERT(window_ms(r->set) > 0 && now_ms >= began_ms);
+    if (load == NULL) {
+        if ((l->load = load = malloc(sizeof *load)) == NULL)
+            return;
+        *load = (struct shard_load){
+            .requests = r->requests, .busy_since_ms = began_ms, .window.began_ms = began_ms};
+    }
+    uint64_t busy_ms = now_ms - (load->in_batch ? load->turned_ms : began_ms);
+
+    /* Any request of a turn like this one is equally likely. */
+    if (busy_ms > 0 && l->sample_in == 0)
+        l->sample_in =
+            1 + hash64(&now_ms, sizeof now_ms) % group_max(r->requests - load->requests, 1);
+    load->window.busy_ms += busy_ms;
+    load->turned_ms = now_ms;
+    load->requests = r->requests;
+    load->in_batch = group_batch_is_open(r);
+    if (now_ms >= load->window.began_ms + window_ms(r->set))
+        end_window(r->set, load, now_ms);
+}
+
+void shard_load_status(const struct group_replica *r, struct group_load_status *out)
+{
+    const struct shard_load *load = r->lead->load;
+
+    /* An idle leader may have no turn that would end its window. */
+    if (load != NULL &&
+        (load->in_batch || r->set->now_ms < load->window.began_ms + 2 * window_ms(r->set)))
+        *out = load->shown;
+}
