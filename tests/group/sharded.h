@@ -46,25 +46,25 @@ void sharded_run_heal(void);
 /* `strike` loses a majority and recovers it. It returns the shards that must keep their keys, as bits. */
 void sharded_run_endure_disaster(uint32_t (*strike)(void));
 
-/* split_run.c. It leaves the cluster healthy, and the clients paused. */
+/* splits/split_run.c. It leaves the cluster healthy, and the clients paused. */
 void split_run(void);
 /* The worker that leads shard 0, or NULL. *phase is that of its split. */
 struct worker *split_run_driver(enum group_split_phase *phase);
 bool split_run_has_preferred_driver(void);
 
-/* split_pace.c: the next split gets small pages, lost ones, or a late trim. */
+/* splits/split_pace.c: the next split gets small pages, lost ones, or a late trim. */
 void split_pace_choose(void);
 
-/* split_scenes.c. The first comes before any split and any client. The second splits while the clients are paused. */
+/* splits/split_scenes.c. The first comes before any split and any client. The second splits while the clients are paused. */
 void split_scenes_outlive_an_attempt(void);
 void split_scenes_carry_over(void);
 
-/* split_rows.c. The clients are paused. */
+/* splits/split_rows.c. The clients are paused. */
 /* Wait until no split is left, and the rows of each shard's leader are what its state row says. */
 void split_rows_check(void);
 struct data_state split_rows_state(const struct node *n, uint32_t group);
 
-/* split_changes.c. Read the change stream of all shards from its start. */
+/* splits/split_changes.c. Read the change stream of all shards from its start. */
 void split_changes_check(void);
 
 /* txn_steps.c. This worker finds no room for the locks of a switch, until the next call. May be NULL. */
