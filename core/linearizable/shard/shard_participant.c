@@ -466,7 +466,7 @@ void shard_participant_execute(void *batch, struct data_txn *txn, struct slice b
 bool shard_participant_settle(struct group_batch *b, int rc)
 {
     if (b->step != SHARD_NONE && rc == -ERR_LOCKED) {
-        ASSERT(b->owner != NULL && b->owner->waits);
+        ASSERT(b->owner != NULL); /* it may have been woken while the step was paused */
         resp_clear(&b->lead->reply);
         resp_raw(&b->lead->reply, &(uint8_t){SHARD_WAIT}, 1);
         add_number(&b->lead->reply, b->owner->ticket);
