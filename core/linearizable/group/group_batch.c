@@ -339,9 +339,7 @@ static void prepare_coordination(struct group_batch *b)
         l->sweep_due_ms = 0;
     l->data.counts = s->protocol >= PROTOCOL_CACHES;
     l->data.shard = group_shard(b->replica->group);
-    /* A new shard takes no key before it opens, even if this worker has no map. */
-    l->data.shard_bits =
-        (uint32_t)group_max(s->open_bits[b->replica->database], l->data.shard != 0);
+    l->data.shard_bits = s->open_bits[b->replica->database];
     l->data.guarded = l->data.shard_bits != 0 || l->locks != NULL;
     if (l->data.clock == 0) {
         l->data.clock = (uint64_t)raft_era_number(l->era) << 48 | l->term;
