@@ -103,7 +103,7 @@ static void end_window(const struct group_set *s, struct shard_load *load, uint6
 {
     const struct window *w = &load->window;
     const struct vote *hot = is_hot(w, &w->key) ? &w->key : &w->tag;
-    uint64_t percent = group_min(100, 100 * w->busy_ms / (now_ms - w->began_ms));
+    uint64_t percent = group_min(100, 100 * w->busy_ms / group_max(now_ms - w->began_ms, 1));
 
     load->shown = (struct group_load_status){0};
     if (percent < BUSY_PERCENT)
