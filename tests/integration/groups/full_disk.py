@@ -1,47 +1,18 @@
 #!/usr/bin/env python3
 """A linearizable database fills small disks, and clients work them off without an operator."""
 import contextlib
-import ctypes
 import os
 import shutil
-import subprocess
-import sys
 import time
 
-from lib import Cluster, Error, case, equal, eventually, finish, skip
-from lib_failover import OPTIONS, connect, healthy_leader
+from lib import Error, case, equal, eventually, finish
+from lib_failover import connect, healthy_leader
+from lib_small_disks import DISK, cluster_with_small_disks, require_mounts
 
-CLONE_NEWNS = 0x20000
-DISK = int(os.environ.get("DISK_MIB", 64)) << 20
 VALUE = os.urandom(100000)
 JOBS = 200
-SMALL = [*OPTIONS, f"segment_size={DISK >> 24}mb"]  # the journal of database 0 takes two segments
 
-# In a namespace of its own, so that nothing stays mounted whatever happens.
-if ctypes.CDLL(None).unshare(CLONE_NEWNS) != 0 or subprocess.run(["mount", "--make-rprivate", "/"]).returncode != 0:
-    skip("a full disk", "it takes root to mount a small disk")
-    sys.exit(77)
-
-
-@contextlib.contextmanager
-def cluster_with_small_disks(nodes, small):
-    cluster = Cluster(nodes=nodes, workers=1, options=SMALL)
-    mounted = []
-    try:
-        cluster.run("down")
-        for k in range(1, nodes + 1):
-            shutil.rmtree(cluster.data_dir(k))
-            os.mkdir(cluster.data_dir(k), 0o700)
-        for k in small:
-            subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={DISK},mode=700", "small", cluster.data_dir(k)],
-                           check=True)
-            mounted.append(cluster.data_dir(k))
-        cluster.up(nodes, 1, SMALL)
-        yield cluster
-    finally:
-        for path in mounted:
-            subprocess.run(["umount", "--lazy", path], check=True)
-        cluster.destroy()
+require_mounts()
 
 
 def is_refused(r, *command):
