@@ -14,7 +14,7 @@ QUEUE, SUBMITTED, RUNS = keys("queue", 8)[7], keys("submitted", 8)[1], keys("run
 SUBMIT = "local job = redis.call('incr', KEYS[1]) redis.call('rpush', KEYS[2], job) return job"
 RUN = ("if redis.call('lrem', KEYS[1], 1, ARGV[1]) == 0 then return 0 end "
        "return redis.call('hincrby', KEYS[2], ARGV[1], 1)")
-BACKLOG = 20  # jobs
+BACKLOG = 4  # jobs
 
 
 class Client(threading.Thread):
