@@ -23,10 +23,10 @@ PKG_CONFIG ?= pkg-config
 # CFLAGS, CPPFLAGS, LDFLAGS and LDLIBS belong to the user. The rules use the ALL_ variables, which add what the code needs.
 # WERROR=1 turns warnings into errors. It is off by default, because a newer compiler finds new warnings.
 # Unless the user sets CFLAGS, the folders that each request to a linearizable database passes through get HOT_CFLAGS too.
-ifeq ($(origin CFLAGS)$(SAN),undefined)
-HOT_CFLAGS := -O3 -fno-tree-vectorize -fomit-frame-pointer
-endif
-HOT      := base core/command $(addprefix core/linearizable/,data collection rows group) store/group store/lmdb \
+# OPTIMIZE_HOT=1 asks for that in any case.
+OPTIMIZE_HOT := $(filter undefined,$(origin CFLAGS)$(SAN))
+HOT_CFLAGS := $(if $(OPTIMIZE_HOT),-O3 -fno-tree-vectorize -fomit-frame-pointer)
+HOT      := base core/command $(addprefix core/linearizable/,data string collection rows group) store/group store/lmdb \
             workers/client workers/database workers/group workers/resp
 CFLAGS   ?= -O2 -g
 WERROR   ?=

@@ -1,4 +1,4 @@
-/* Copies a linearizable database with the requests of core/linearizable/group/group_backup.c.
+/* Copies a linearizable database with the requests of core/linearizable/copy/group_backup.c.
  *
  * The tool reads the shards in rounds, one page of each. After a round in which every shard has caught up, it requests the
  * cut, and then reads the last pages. A shard that fails starts again alone, while the others go on noting changes.

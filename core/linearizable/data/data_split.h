@@ -53,7 +53,7 @@ static inline bool data_split_await_opening(struct data_txn *txn)
 
 /* A new shard. Start an empty copy in place of any other. */
 void data_split_begin_copy(struct data_txn *txn);
-/* Add the records of a page (core/linearizable/group/group_copy.h). Malformed ones fail with -ERR_FORMAT. */
+/* Add the records of a page (core/linearizable/copy/group_copy.h). Malformed ones fail with -ERR_FORMAT. */
 void data_split_add_records(struct data_txn *txn, struct data_split_copy *copy,
                             struct slice records);
 /* Make the copy garbage, if there is one. */

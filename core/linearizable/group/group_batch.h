@@ -198,7 +198,7 @@ void group_sweep_charge(struct group_batch *b);
 /* Must requests wait, because the sweeps have fallen too far behind them? */
 bool group_sweep_is_behind(const struct group_replica *r);
 
-/* group_backup.c: backup and restore. */
+/* ../copy/group_backup.c: backup and restore. */
 /* The `run` of a struct data_request_extension. */
 bool group_backup_run(void *batch, struct data_txn *txn, uint32_t argc, const struct slice *argv,
                       struct resp_out *reply);

@@ -353,7 +353,7 @@ uint64_t shard_route_adopt(struct group_set *s, uint32_t database, uint32_t pipe
 
 /* Insert a copy of a request into the queue at *link. False without memory. */
 static bool enqueue(struct shard_set *all, struct shard_pipeline *p, struct queued **link,
-                    struct queued fields, struct slice request)
+                    const struct queued *fields, struct slice request)
 {
     struct queued *q = malloc(sizeof *q + request.len);
 
@@ -363,7 +363,7 @@ static bool enqueue(struct shard_set *all, struct shard_pipeline *p, struct queu
         p->next = all->first_with_queue;
         all->first_with_queue = p;
     }
-    *q = fields;
+    *q = *fields;
     q->next = *link;
     q->flags &= CLIENT_FLAGS;
     q->len = request.len;
@@ -390,7 +390,7 @@ bool shard_route_move_waiter(struct group_set *s, struct group_id group, uint64_
     p->database = group_database(group);
     bool added =
         enqueue(all, p, last,
-                (struct queued){.token = token, .flags = request.tag, .shard = group_shard(group)},
+                &(struct queued){.token = token, .flags = request.tag, .shard = group_shard(group)},
                 request.bytes);
 
     release_if_idle(all, p);
@@ -417,7 +417,7 @@ bool shard_route_take_back(struct group_set *s, uint32_t pipeline, uint32_t shar
     for (uint32_t i = 0; first && shard == p->shard && i < p->returned; i++)
         p->taken_back = &(*p->taken_back)->next;
     ASSERT(p->taken_back != NULL && !(request.tag & GROUP_BLOCKS));
-    bool added = enqueue(all, p, p->taken_back, fields, request.bytes);
+    bool added = enqueue(all, p, p->taken_back, &fields, request.bytes);
 
     if (added) {
         p->taken_back = &(*p->taken_back)->next;

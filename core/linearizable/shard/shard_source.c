@@ -1,7 +1,7 @@
 /* A shard's leader in a split: an old shard sends the pages of a copy, and a new one loads them. shard_request.h has the
  * formats. Neither step takes a lock: the transaction that opens the new shards holds those for the last pages. */
+#include "core/linearizable/copy/group_copy.h"
 #include "core/linearizable/data/data_split.h"
-#include "core/linearizable/group/group_copy.h"
 #include "core/linearizable/shard/shard_locks.h"
 #include "core/linearizable/shard/shard_split.h"
 

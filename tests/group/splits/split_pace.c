@@ -2,8 +2,8 @@
  * sends the calls through it (scripts/sim.mk). */
 #include "tests/group/sharded.h"
 
+#include "core/linearizable/copy/group_copy.h"
 #include "core/linearizable/data/data_split.h"
-#include "core/linearizable/group/group_copy.h"
 #include "core/linearizable/group/group_shard.h"
 
 static struct {

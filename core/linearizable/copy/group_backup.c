@@ -16,12 +16,12 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "base/number.h"
+#include "core/linearizable/copy/group_copy.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_restore.h"
 #include "core/linearizable/data/data_script.h"
-#include "core/linearizable/group/group_copy.h"
 #include "core/linearizable/group/group_shard.h"
 
 #include <stdlib.h>

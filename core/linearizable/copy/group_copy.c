@@ -1,5 +1,5 @@
 /* Pages of a leader's rows, and the changes between them. See group_copy.h. */
-#include "core/linearizable/group/group_copy.h"
+#include "core/linearizable/copy/group_copy.h"
 
 #include "base/number.h"
 #include "core/linearizable/data/data_effects.h"
