@@ -640,9 +640,13 @@ static void note_stuck(struct disk_replica *r, uint64_t now_us)
 /* Free pages do not count here, because the log and the other databases cannot use them. */
 static void note_shortage(struct disk_replica *r)
 {
+    /* A split fills a new shard's memory tables at once. It must stop before their flush fills the disk. */
+    uint64_t unflushed =
+        group_shard(r->group) != 0 ? FLUSH_GROWTH * disk_memory_usage(r).tables : 0;
     bool is_short =
         r->store->vnodes_full || r->stuck_us != 0 ||
-        r->space.free_bytes < (GROUP_STORE_SHORT_MARGINS + r->short_of_space) * margin_bytes(r);
+        r->space.free_bytes <
+            (GROUP_STORE_SHORT_MARGINS + r->short_of_space) * margin_bytes(r) + unflushed;
 
     if (is_short && !r->short_of_space && r->log.has_keys)
         log_limited(&r->store->shortage_log, LOG_WARN,
