@@ -321,6 +321,20 @@ bool database_cancel_wait(struct conn *conn, enum blocking_end end)
     return true;
 }
 
+void database_follow_waiter(const struct clients *c, struct conn *conn, struct slice order)
+{
+    struct group_order moved;
+
+    ASSERT(order.len == sizeof moved);
+    memcpy(&moved, order.data, sizeof moved);
+    /* The connection's request numbers are those of the old shard's stream. */
+    if (conn != NULL)
+        conn->order = (struct group_order){
+            .group = moved.group, .waiter = moved.waiter, .pipeline = conn->order.pipeline};
+    if (conn == NULL || conn->block.end != BLOCKING_NOT_CANCELLED)
+        c->engine->cancel(c->engine->arg, moved.group, moved.waiter);
+}
+
 static bool is_same_rule_set(const struct acl_user *a, const struct acl_user *b)
 {
     bool same = a->all_keys == b->all_keys && a->pattern_count == b->pattern_count &&
@@ -647,12 +661,16 @@ static bool covers_own_shards(const struct call *call)
 static enum call_result run_in_named_shard(struct call *call, uint32_t i)
 {
     char text[CALL_ERROR_SIZE];
+    enum call_result result;
     int64_t shard;
 
     if (database_needs_upgrade(call, PROTOCOL_SHARDS, text))
         return call_refuse(call, text);
-    if (!call_int64(call, i, &shard) || shard < 0 ||
-        shard >= engine_shards(call->engine, call->conn->database))
+    if (!call_int64(call, i, &shard) || shard < 0)
+        return call_error(call, DATA_SHARD_RANGE);
+    if (!database_learn_shards(call, call->conn->database, (uint64_t)shard + 1, &result))
+        return result;
+    if (shard >= engine_shards(call->engine, call->conn->database))
         return call_error(call, DATA_SHARD_RANGE);
     return database_run_in_shard(call, (uint32_t)shard);
 }

@@ -4,7 +4,7 @@
 #include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_evict.h"
-#include "core/linearizable/data/data_shard.h"
+#include "core/linearizable/data/data_split.h"
 
 #define QUOTED_MAX 64
 
@@ -21,7 +21,8 @@ static bool has_config(struct data_call *call)
 void data_cmd_database_info(struct data_call *call)
 {
     /* A shard answers for itself, and a coordinator for all. */
-    if (call->txn->keyspace->remote != NULL && !data_shard_use_all(call->txn))
+    if (call->txn->keyspace->remote != NULL ? !data_shard_use_all(call->txn)
+                                            : !data_split_await_opening(call->txn))
         return;
     const struct data_state *state = &call->txn->state;
     const struct {
@@ -30,8 +31,8 @@ void data_cmd_database_info(struct data_call *call)
     } numbers[] = {{"bytes", state->bytes},
                    {"evicted_keys", state->evicted},
                    {"counting", !data_count_is_exact(state)},
-                   {"keys", state->keys},
-                   {"expires", state->expiring}};
+                   {"keys", data_state_keys(state)},
+                   {"expires", data_state_expiring(state)}};
     char text[DATA_CONFIG_TEXT];
 
     if (!has_config(call))

@@ -95,6 +95,11 @@ int group_msg_encode(struct buf *out, const struct group_msg *m)
     bool ends_with_commit =
         m->kind == GROUP_MSG_ANSWER || (m->kind >= GROUP_MSG_WOKEN && m->kind <= GROUP_MSG_PIECE);
 
+    /* Older peers refuse the fields of protocol 6. */
+    if (m->kind == GROUP_MSG_ANSWER && m->u.ANSWER.shard_bits == 0 && m->u.ANSWER.ordered == 0)
+        count -= 2;
+    else if (m->kind == GROUP_MSG_ANSWER)
+        ends_with_commit = false;
     count -= ends_with_commit && number_of(&fields[count - 1]) == 0;
     return encode(out, (uint8_t)m->kind, fields, count);
 }
@@ -160,6 +165,8 @@ int group_msg_decode_raft(struct slice *rest, struct raft_msg *m)
     return decode(rest, fields, raft_fields(m, fields));
 }
 
+#define ITEMS_AHEAD 128 /* bytes */
+
 uint8_t *group_msg_add_item(struct buf *out, uint8_t tag, size_t len)
 {
     size_t size = 1 + varint_size(len) + len;
@@ -168,6 +175,7 @@ uint8_t *group_msg_add_item(struct buf *out, uint8_t tag, size_t len)
     if (p == NULL)
         return NULL;
     buf_filled(out, size);
+    __builtin_prefetch(p + size + ITEMS_AHEAD); /* a pipeline's next items follow */
     *p = tag;
     return varint_store(p + 1, len);
 }

@@ -107,7 +107,7 @@ static void begin(struct data_txn *txn, const int64_t n[4], struct resp_out *rep
     /* An era has room for the restore's own revisions, and for many more. */
     if (revision >= ((uint64_t)DATA_ERAS << DATA_COUNTER_BITS) - UINT32_MAX)
         refuse(txn, "ERR the revision is out of range");
-    if (state->keys > 0 && n[3] == 0)
+    if (data_state_keys(state) > 0 && n[3] == 0)
         refuse(txn, "ERR the database is not empty");
     if (txn->error != 0)
         return;
@@ -119,11 +119,19 @@ static void begin(struct data_txn *txn, const int64_t n[4], struct resp_out *rep
     resp_integer(reply, (int64_t)staged_epoch(txn));
 }
 
-/* The suffix of a string's chunk starts with 0, so only a node has this one. */
+/* The suffix of a string's chunk starts with 0, so only a node has its one. Only an index row ends in a hash. */
 size_t data_restore_convert_element(struct slice row_key, struct slice parts[2], uint8_t *byte)
 {
     size_t suffix = DATA_TABLE_PREFIX + sizeof(uint64_t);
 
+    if (row_key.len == suffix + 1 + sizeof(struct hash128) &&
+        row_key.data[suffix] == COLLECTION_INDEX) {
+        struct slice member = parts[0];
+
+        if (varint_take(&member, &(uint64_t){0}))
+            parts[0].len -= member.len;
+        return 1;
+    }
     if (row_key.len <= suffix || (row_key.data[suffix] & 0xf0) != COLLECTION_NODE ||
         parts[0].len == 0)
         return 1;
@@ -455,7 +463,7 @@ static void commit(struct data_txn *txn, struct restore *r, uint64_t keys, struc
 static void status(const struct data_txn *txn, const struct restore *r, struct resp_out *reply)
 {
     resp_array(reply, 5);
-    resp_integer(reply, (int64_t)txn->state.keys);
+    resp_integer(reply, (int64_t)data_state_keys(&txn->state));
     resp_integer(reply, (int64_t)txn->state.revision);
     resp_integer(reply, (int64_t)r->run);
     resp_integer(reply, txn->state.loading ? DATA_RESTORE_LOADING

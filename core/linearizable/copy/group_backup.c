@@ -1,0 +1,311 @@
+/* The leader's side of CW.BACKUP and CW.RESTORE.
+ *
+ * A backup requests the pages of a copy (group_copy.h). That ends with the leader's term, and the tool then starts this database
+ * again.
+ *
+ * The backup of a shard goes on noting changes when its cursor has reached the end. It ends at the *cut*, a moment at
+ * which one transaction has locked all shards. group_backup_cut() copies the changed rows then, for the last pages.
+ *
+ *   cw.backup id page               a page of an unsharded database
+ *   cw.backup id page shards cut    a page of a shard; from now on, group_backup_cut() knows the backup by `cut`
+ *   cw.backup id page shards LAST   a page of the rows that the cut has copied
+ *
+ * Each replies [records, bytes of them that are changes, complete?, revision, seed, keys]. If `complete` is 1, the
+ * pages so far add up to the rows at that revision. Page 0 starts a backup. The records are effects on the keys of
+ * core/linearizable/data/data_restore.h. Only shard 0 has the stored scripts and the settings among them. */
+#include "core/linearizable/group/group_batch.h"
+
+#include "base/number.h"
+#include "core/linearizable/copy/group_copy.h"
+#include "core/linearizable/data/data_call.h"
+#include "core/linearizable/data/data_config.h"
+#include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/data/data_restore.h"
+#include "core/linearizable/data/data_script.h"
+#include "core/linearizable/group/group_shard.h"
+
+#include <stdlib.h>
+
+#define PAGE_BYTES ((size_t)256 << 10)
+
+/* The tool reads the shards in turn. More shards than this get smaller pages, so that a round is no longer. */
+#define ROUND_PAGES 16u
+
+/* A cut fails if the changed rows exceed this. */
+#define CUT_BYTES ((size_t)32 << 20)
+
+/* A backup ends if it requests no page for so long. */
+#define IDLE_MS 120000
+
+struct page_request {
+    int64_t id, page, shards, cut;
+    bool last;
+};
+
+struct cut {
+    bool taken;
+    bool fetching;      /* a last page has been sent, so no later cut may replace this one */
+    struct buf records; /* those that are not sent yet */
+    struct data_state state;
+};
+
+struct group_backup {
+    uint64_t id, page, used_ms;
+    uint64_t cut_id;
+    struct cut cut;
+    struct group_copy copy;
+};
+
+static void end_backup(struct group_backup **slot)
+{
+    if (*slot != NULL) {
+        group_copy_free(&(*slot)->copy);
+        buf_free(&(*slot)->cut.records);
+    }
+    free(*slot);
+    *slot = NULL;
+}
+
+void group_backup_end_all(struct group_lead *l)
+{
+    for (size_t i = 0; i < GROUP_BACKUPS; i++)
+        end_backup(&l->backups[i]);
+}
+
+void group_backup_note(struct group_batch *b, struct slice key, size_t value_len)
+{
+    struct group_backup **slots = b->lead->backups;
+
+    if (b->lead->source != NULL)
+        shard_source_note(b, key, value_len);
+    if (memcmp((const void *)slots, (const void *)(struct group_backup *[GROUP_BACKUPS]){0},
+               sizeof b->lead->backups) == 0)
+        return;
+    for (struct group_backup **slot = slots; slot < slots + GROUP_BACKUPS; slot++) {
+        if (*slot != NULL && b->set->now_ms > (*slot)->used_ms + IDLE_MS)
+            end_backup(slot);
+        if (*slot != NULL)
+            group_copy_note(&(*slot)->copy, key, value_len);
+    }
+}
+
+/* Pages. */
+
+/* A database that was never written has no records, so that its backup has no file. */
+static void add_config(struct data_txn *txn, struct group_page *p)
+{
+    const struct data_state *state = &txn->state;
+    uint8_t bytes[DATA_CONFIG_BYTES];
+    struct slice value = data_config_encode(&state->config, bytes);
+    struct data_effect added;
+
+    if (!state->counts || (state->revision == 0 && memcmp(&state->config, &(struct data_config){0},
+                                                          sizeof state->config) == 0))
+        return;
+    if (data_effects_add(&p->records, DATA_EFFECT_PUT, DATA_RESTORE_CONFIG, &value, 1, &added) !=
+            0 ||
+        data_effects_add(&p->records, DATA_EFFECT_DELETE, DATA_RESTORE_CONFIG, NULL, 0, &added) !=
+            0)
+        data_txn_fail(txn, -ERR_NOMEM);
+}
+
+/* The slot of this backup, else a free one, else the one that was used longest ago. */
+static struct group_backup **find_slot(struct group_lead *l, uint64_t id)
+{
+    struct group_backup **best = &l->backups[0];
+
+    for (size_t i = 0; i < GROUP_BACKUPS; i++) {
+        struct group_backup **slot = &l->backups[i];
+
+        if (*slot != NULL && (*slot)->id == id)
+            return slot;
+        if (*slot == NULL || (*best != NULL && (*slot)->used_ms < (*best)->used_ms))
+            best = slot;
+    }
+    return best;
+}
+
+static void start_backup(struct group_batch *b, struct data_txn *txn, struct group_backup **slot,
+                         uint64_t id)
+{
+    end_backup(slot);
+    if ((*slot = calloc(1, sizeof **slot)) == NULL) {
+        data_txn_fail(txn, -ERR_NOMEM);
+        return;
+    }
+    (*slot)->id = id;
+    (*slot)->used_ms = b->set->now_ms;
+    group_copy_start(&(*slot)->copy, txn, GROUP_COPY_BACKUP,
+                     txn->state.shard_bits != 0 ? group_shard(b->replica->group) : 0,
+                     (uint32_t)txn->state.shard_bits);
+}
+
+/* Why the backup cannot go on with this page, or NULL. */
+static const char *obstacle(struct data_txn *txn, struct group_backup *backup,
+                            const struct page_request *r)
+{
+    if (txn->state.loading)
+        return DATA_LOADING;
+    if (r->shards != 1 << txn->state.shard_bits)
+        return "TRYAGAIN the database has another number of shards than the backup expects";
+    if (backup == NULL || backup->id != (uint64_t)r->id || backup->page != (uint64_t)r->page ||
+        1 << backup->copy.bits != r->shards ||
+        (r->last ? !backup->cut.taken : backup->cut.fetching))
+        return "TRYAGAIN the leader has changed, or a page of the backup was lost";
+    return r->last ? NULL : group_copy_obstacle(&backup->copy, txn);
+}
+
+static void reply_records(struct resp_out *reply, struct slice records, size_t changes,
+                          bool complete, const struct data_state *state)
+{
+    resp_array(reply, 6);
+    resp_bulk(reply, records);
+    resp_integer(reply, (int64_t)changes);
+    resp_integer(reply, complete);
+    resp_integer(reply, (int64_t)state->revision);
+    resp_integer(reply, (int64_t)state->seed);
+    resp_integer(reply, (int64_t)data_state_keys(state));
+}
+
+static void forget_cut(struct group_backup *backup)
+{
+    ASSERT(!backup->cut.fetching);
+    buf_free(&backup->cut.records);
+    backup->cut = (struct cut){0};
+}
+
+/* Both of these return true if the backup has ended. */
+
+static bool reply_current_page(struct data_txn *txn, struct group_backup *backup,
+                               struct resp_out *reply)
+{
+    struct group_page p = {0};
+
+    ASSERT(backup->copy.epoch == txn->state.epoch);
+    forget_cut(backup);
+    group_copy_page(&backup->copy, txn,
+                    group_min(PAGE_BYTES, PAGE_BYTES * ROUND_PAGES >> backup->copy.bits), &p);
+    bool ends = p.complete && backup->copy.bits == 0;
+
+    if (ends)
+        add_config(txn, &p);
+    reply_records(reply, group_bytes(&p.records), p.changes, p.complete, &txn->state);
+    buf_free(&p.records);
+    return ends;
+}
+
+static bool reply_last_page(struct cut *cut, struct resp_out *reply)
+{
+    struct slice all = group_bytes(&cut->records), rest = all;
+    struct data_effect record;
+
+    ASSERT(cut->taken);
+    while (all.len - rest.len < GROUP_COPY_PAGE_MOST && data_effects_next(&rest, &record) == 0)
+        continue;
+    size_t len = all.len - rest.len;
+
+    reply_records(reply, slice_of(all.data, len), len, rest.len == 0, &cut->state);
+    buf_consume(&cut->records, len);
+    cut->fetching = true;
+    return rest.len == 0;
+}
+
+static void reply_page(struct group_batch *b, struct data_txn *txn, const struct page_request *r,
+                       struct resp_out *reply)
+{
+    struct group_backup **slot = find_slot(b->lead, (uint64_t)r->id);
+
+    ASSERT(!b->cold.deferring && b->trial_work == 0);
+    if (r->page == 0 && !txn->state.loading)
+        start_backup(b, txn, slot, (uint64_t)r->id);
+    struct group_backup *backup = *slot;
+    const char *why = obstacle(txn, backup, r);
+
+    if (why != NULL || txn->error != 0) {
+        data_script_fail(txn, -ERR_AGAIN, why);
+        return;
+    }
+    ASSERT(backup != NULL && backup->id == (uint64_t)r->id);
+    backup->page++;
+    backup->used_ms = b->set->now_ms;
+    backup->cut_id = (uint64_t)r->cut;
+    bool ends =
+        r->last ? reply_last_page(&backup->cut, reply) : reply_current_page(txn, backup, reply);
+
+    if (ends || txn->error != 0)
+        end_backup(slot);
+}
+
+/* The cut. */
+
+static struct group_backup *find_for_cut(struct group_lead *l, uint64_t id)
+{
+    for (size_t i = 0; i < GROUP_BACKUPS; i++) {
+        struct group_backup *backup = l->backups[i];
+
+        if (backup != NULL && backup->copy.bits > 0 && backup->cut_id == id &&
+            !backup->cut.fetching)
+            return backup;
+    }
+    return NULL;
+}
+
+/* The noted keys stay. A cut may be repeated, and its batch may be undone, which notes nothing. */
+bool group_backup_cut(struct group_batch *b, struct data_txn *txn, uint64_t id)
+{
+    ASSERT(!b->cold.deferring && b->trial_work == 0);
+    group_txn_store_shared_rows(b, txn);
+    struct group_backup *backup = find_for_cut(b->lead, id);
+
+    if (backup == NULL)
+        return false;
+    forget_cut(backup);
+    if (backup->copy.bits != txn->state.shard_bits ||
+        group_copy_obstacle(&backup->copy, txn) != NULL)
+        return false;
+    struct group_page p = {0};
+
+    group_copy_peek(&backup->copy, txn, CUT_BYTES, &p);
+    if (backup->copy.shard == 0)
+        add_config(txn, &p);
+    if (!p.complete || txn->error != 0)
+        buf_free(&p.records);
+    else
+        backup->cut = (struct cut){.taken = true, .records = p.records, .state = txn->state};
+    return backup->cut.taken;
+}
+
+/* Requests. */
+
+static bool parse_page_request(uint32_t argc, const struct slice *argv, struct page_request *r)
+{
+    *r = (struct page_request){.shards = 1, .last = argc == 5 && data_call_is(argv[4], "last")};
+    return number_parse_int64(argv[1], &r->id) && number_parse_int64(argv[2], &r->page) &&
+           (argc == 3 || (number_parse_int64(argv[3], &r->shards) &&
+                          (r->last || number_parse_int64(argv[4], &r->cut))));
+}
+
+bool group_backup_run(void *batch, struct data_txn *txn, uint32_t argc, const struct slice *argv,
+                      struct resp_out *reply)
+{
+    struct group_batch *b = batch;
+    struct page_request request;
+
+    ASSERT(!b->cold.deferring && b->cold.misses == 0);
+    group_txn_store_shared_rows(b, txn);
+    if ((argc == 3 || argc == 5) && data_call_is(argv[0], "cw.backup")) {
+        if (parse_page_request(argc, argv, &request))
+            reply_page(b, txn, &request, reply);
+        else
+            resp_error(reply, DATA_NOT_INTEGER);
+        return true;
+    }
+    if (argc < 2 || !data_call_is(argv[0], "cw.restore") ||
+        !(b->flags & GROUP_WRITE || data_call_is(argv[1], "status")))
+        return false;
+    data_restore_execute(txn, argc - 1, argv + 1, reply);
+    /* Waiters know their keys by ids that depend on the seed, which a restore replaces. They get LOADING. */
+    if (txn->state.loading)
+        group_waiters_recheck_all(&b->lead->waiters);
+    return true;
+}
