@@ -91,8 +91,9 @@ static bool check_map(const struct ring_view *v, const struct wish *w, FILE *out
     if (w->count == shards && shards > 1 && w->ordered != v->shards[w->database].ordered)
         return fail(out,
                     "database %u already has %u shards, %s --ordered: that can change only with "
-                    "their number",
-                    w->database, shards, w->ordered ? "without" : "with");
+                    "their number. To cancel a split, %s --ordered",
+                    w->database, shards, w->ordered ? "without" : "with",
+                    w->ordered ? "leave out" : "add");
     return true;
 }
 
@@ -155,11 +156,18 @@ static bool check_majorities(const struct health *h, const struct wish *w, FILE 
             else
                 down = members[i];
         }
-        if (2 * up <= count && down != RING_NO_OWNER)
+        if (2 * up > count || down == RING_NO_OWNER)
+            continue;
+        if (h->view.members[down].site != 0)
             return fail(out,
-                        "%s is down, and shard %u would have only %u of its %u voters: start or "
-                        "remove the missing nodes",
-                        h->view.members[down].name, shard, up, count);
+                        "this node cannot reach %s in data centre %s, and so only %u of the %u "
+                        "voters of shard %u: run clockwise health",
+                        h->view.members[down].name,
+                        h->view.datacenters[h->view.members[down].site].name, up, count, shard);
+        return fail(out,
+                    "%s is down, and shard %u would have only %u of its %u voters: start or "
+                    "remove the missing nodes",
+                    h->view.members[down].name, shard, up, count);
     }
     return true;
 }
@@ -391,7 +399,7 @@ bool admin_shard_ready(struct gossipd *g, struct admin_request *r, FILE *out)
     fprintf(out, "Database %u serves with %u shard%s.\n", w.database, split.shards,
             split.shards == 1 ? "" : "s");
     if (lacks_voter)
-        fputs("note: some shards lack a voter, because a member is down: see clockwise health\n",
+        fputs("note: some shards lack a replica, because a member is down: see clockwise health\n",
               out);
     return true;
 }

@@ -108,7 +108,7 @@ def another_node_finishes_what_a_killed_one_began():
     with interrupt(3) as process:
         cluster.run("kill", 1)
         process.kill()
-    assert "some shards lack a voter" in finish_sharding(cluster, 2, 3, 4)
+    assert "some shards lack a replica" in finish_sharding(cluster, 2, 3, 4)
     cluster.run("start", 1)
     equal(call(cluster, 1, 3, "MSET", "a", 1, "b", 2, "c", 3), "OK")
 
