@@ -13,7 +13,7 @@ enum {
     PUBLISHED_MS = 2000 /* antientropyd's numbers are younger than this when they change */
 };
 
-bool ship_backlog_follow(struct ship_backlog backlogs[SITES], const struct ring_view *view)
+bool ship_backlog_follow(struct ship_backlog *backlogs, const struct ring_view *view)
 {
     struct ship_backlog before[SITES];
     bool changed = false;

@@ -17,9 +17,8 @@ struct ship_backlog {
     bool lags;            /* the log has said so */
 };
 
-/* Order the backlogs as the view's remote sites. Returns whether a data centre has come, gone or moved. */
-bool ship_backlog_follow(struct ship_backlog backlogs[LIMIT_DATACENTERS - 1],
-                         const struct ring_view *view);
+/* Order the LIMIT_DATACENTERS - 1 backlogs as the view's remote sites. Returns whether a data centre has come, gone or moved. */
+bool ship_backlog_follow(struct ship_backlog *backlogs, const struct ring_view *view);
 
 /* The hint for a write of this time was dropped because of the configuration key `limit`. */
 void ship_backlog_drop(struct ship_backlog *b, const struct worker *w, uint64_t write_ms,
