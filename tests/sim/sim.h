@@ -612,7 +612,9 @@ bool check_outdated_delete(struct sim *s, unsigned k, unsigned e, const struct b
 /* After healing: replicas become equal by anti-entropy alone, tombstones and surplus vnodes go, and then
  * nothing moves any more. */
 void check_repaired_by_itself(struct sim *s);
-/* A tombstone, a surplus vnode or a replica that is not in sync, as text; NULL: there is none. */
+/* A surplus vnode or a replica that is not in sync, as text; NULL: there is none. */
+const char *check_vnodes(struct sim *s);
+/* The same, or a tombstone. */
 const char *check_leftover(struct sim *s);
 /* Run until `what` finds nothing, and fail if it still does after limit_us. */
 void check_wait_until_none(struct sim *s, const char *(*what)(struct sim *), uint64_t limit_us);

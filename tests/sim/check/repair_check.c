@@ -301,7 +301,7 @@ static const char *difference(struct sim *s)
     return NULL;
 }
 
-const char *check_leftover(struct sim *s)
+const char *check_vnodes(struct sim *s)
 {
     static char text[128];
 
@@ -323,7 +323,21 @@ const char *check_leftover(struct sim *s)
                 return text;
             }
         }
-        for (unsigned k = 0; k < s->rows; k++) {
+    }
+    return NULL;
+}
+
+const char *check_leftover(struct sim *s)
+{
+    static char text[128];
+    const char *vnode = check_vnodes(s);
+
+    if (vnode != NULL)
+        return vnode;
+    for (unsigned n = 0; n < s->nodes; n++) {
+        const struct disk *d = &s->node[n].disk;
+
+        for (unsigned k = 0; k < s->rows && (s->removed >> n & 1) == 0; k++) {
             bool tombstone;
 
             if (d->live.object[k] == NULL)

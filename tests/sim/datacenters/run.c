@@ -213,8 +213,8 @@ uint64_t sites_finish(struct sim *s)
     s->reference = sites->site[sites->anchor].first;
     check_wait_until_none(s, find_hint, SETTLE_US);
     check_wait_until_none(s, check_sites_differ, SETTLE_US);
-    if (!s->wrong_clocks) /* a tombstone from a clock that was ahead stays until its time */
-        check_wait_until_none(s, check_leftover, SETTLE_US);
+    /* A tombstone from a clock that was ahead stays until its time. */
+    check_wait_until_none(s, s->wrong_clocks ? check_vnodes : check_leftover, SETTLE_US);
     check_wait_until_none(s, check_sites_differ, SETTLE_US);
     client_check_wait(s);
     read_everywhere(s);
