@@ -211,9 +211,6 @@ void data_key_save(struct data_txn *txn, struct data_key *key)
 {
     uint64_t bytes_before = key->stored_bytes;
 
-    /* After a forced recovery, a leader without the map could store a key beside a copy. */
-    if (txn->state.splitting & DATA_SPLIT_COPIES)
-        data_script_fail(txn, -ERR_UNAVAILABLE, DATA_NOT_OPEN);
     if (txn->error != 0)
         return;
     if (key->lent != NULL) {

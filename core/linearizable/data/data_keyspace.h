@@ -89,7 +89,7 @@ struct data_leader {
     bool added;           /* data_adds() of the last transaction */
 
     uint32_t shard;      /* its number */
-    uint32_t shard_bits; /* as the ring view has them */
+    uint32_t shard_bits; /* as the ring view has them, and at least 1 outside shard 0 */
     bool guarded; /* those are not 0, or there are locks: the keyspace's `claim` must be asked */
 
     /* How many replicas have synced the log up to *index. 0 is replaced by the commit index. May be NULL. */

@@ -339,7 +339,9 @@ static void prepare_coordination(struct group_batch *b)
         l->sweep_due_ms = 0;
     l->data.counts = s->protocol >= PROTOCOL_CACHES;
     l->data.shard = group_shard(b->replica->group);
-    l->data.shard_bits = s->open_bits[b->replica->database];
+    /* A forced recovery can reset a new shard on a node that has not learned of the split. */
+    l->data.shard_bits = group_max(s->open_bits[b->replica->database],
+                                   l->data.shard != 0 && !GROUP_BUG(SHARD_SERVES_UNOPENED));
     l->data.guarded = l->data.shard_bits != 0 || l->locks != NULL;
     if (l->data.clock == 0) {
         l->data.clock = (uint64_t)raft_era_number(l->era) << 48 | l->term;
