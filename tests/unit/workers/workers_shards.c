@@ -19,7 +19,7 @@ struct request {
 static struct fake_shards {
     struct request requests[2 * PENDING_PER_DATABASE];
     uint32_t count;
-    uint32_t busy, leaderless; /* a bit for each shard */
+    uint32_t busy, leaderless; /* a bit for each of the first 32 shards */
     enum group_track modes[SHARDS];
     uint8_t bits;
     bool ordered;
@@ -27,7 +27,7 @@ static struct fake_shards {
 
 static int take(uint64_t token, uint32_t shard, bool direct)
 {
-    if (shards.busy >> shard & 1)
+    if (shard < 32 && shards.busy >> shard & 1)
         return -ERR_BUSY;
     assert_true(shards.count < sizeof shards.requests / sizeof *shards.requests);
     shards.requests[shards.count++] = (struct request){token, shard, direct, false};
@@ -58,8 +58,10 @@ static int shard(void *arg, uint32_t database, uint8_t bits, bool ordered, uint6
 
 static uint16_t leader(void *arg, struct group_id group)
 {
+    unsigned number = group_shard(group);
+
     (void)arg;
-    return shards.leaderless >> group_shard(group) & 1 ? RING_NO_OWNER : 0;
+    return number < 32 && shards.leaderless >> number & 1 ? RING_NO_OWNER : 0;
 }
 
 static struct group_leader probe_leader(void *arg, struct group_id group)
