@@ -253,7 +253,7 @@ TSAN_TESTS := $(filter-out store_faults shm_dump,$(filter store_% shm_%,$(notdir
 
 test-tsan:
 	@$(MAKE) --no-print-directory -j2 SAN=thread $(addprefix build/thread/tests/,$(TSAN_TESTS))
-	@for t in $(TSAN_TESTS); do echo "$$t:"; TSAN_OPTIONS="halt_on_error=1 die_after_fork=0" build/thread/tests/$$t || exit 1; done
+	@for t in $(TSAN_TESTS); do echo "$$t:"; TSAN_OPTIONS="halt_on_error=1 die_after_fork=0 allocator_may_return_null=1" build/thread/tests/$$t || exit 1; done
 
 sim: $(BUILD)/sim
 	$(BUILD)/sim --seeds $(SEEDS)
