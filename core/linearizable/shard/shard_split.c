@@ -198,9 +198,9 @@ static bool is_as_planned(struct shard_split *split, const struct shard_txn *t)
 
     SHARD_FOR_PARTS (part, t) {
         /* A later attempt may not have its voters yet. */
-        bool is_founded = part->grant.era == t->parts->grant.attempt &&
-                          (part->grant.era == split->founding.attempt ||
-                           GROUP_BUG(SHARD_OPENS_LATER_ATTEMPT));
+        bool is_founded =
+            part->grant.era == t->parts->grant.attempt &&
+            (part->grant.era == split->founding.attempt || GROUP_BUG(SHARD_OPENS_LATER_ATTEMPT));
 
         if (part->shard >> open_bits != 0 && !is_founded && !GROUP_BUG(SHARD_OPENS_OLD_ATTEMPT)) {
             split->founding.needs_attempt = true;
