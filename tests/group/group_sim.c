@@ -2,6 +2,7 @@
  * sharded_run.c has the course of a run with a sharded database. */
 #include "tests/group/group_sim.h"
 
+#include "core/planted.h"
 #include "tests/group/world.h"
 #include "tests/raft/timeline.h"
 
@@ -253,8 +254,10 @@ static void create(uint64_t seed, bool sharded, bool placed, bool log)
     world.timeout_ms = p->timeout_ms;
     world.groups.founding = rand_next(&world.rand) | 1;
     world.group_count = (uint32_t)one_of(2, 2, 4);
-    if (seed % MANY_GROUPS_EVERY == 0 && !sharded && !placed) {
+    if (seed % MANY_GROUPS_EVERY == 0 && !sharded && !placed && sim_bug == BUG_NONE) {
         world.group_count = MANY_GROUPS;
+        /* Most of these groups are shards that no split has opened, and they must serve anyway. */
+        sim_bug = BUG_GROUP_SHARD_SERVES_UNOPENED;
         world.profile.clients = CLIENTS;
     }
     world.groups.databases =
@@ -372,6 +375,7 @@ static void run_placed(void)
 uint64_t group_sim_run(uint64_t seed, bool sharded, bool placed, bool log)
 {
     int64_t allocations = world_allocations();
+    int bug = sim_bug;
 
     sharded |=
         world.splits || (seed % SHARDS_PERIOD < SHARDS_SEEDS && seed % MANY_GROUPS_EVERY != 0);
@@ -385,6 +389,7 @@ uint64_t group_sim_run(uint64_t seed, bool sharded, bool placed, bool log)
     else
         run_unsharded(seed);
     destroy();
+    sim_bug = bug;
     if (world_allocations() != allocations)
         world_fail("memory: %ld blocks are not freed", world_allocations() - allocations);
     return world.hash;
