@@ -38,10 +38,11 @@ static bool build_map(const struct engine *e, struct cluster_map *map)
     return true;
 }
 
-const struct cluster_map *cluster_map_now(const struct engine *e)
+const struct cluster_map *cluster_map_now(struct engine *e)
 {
     static struct cluster_map map;
 
+    route_note(e); /* a client may keep a map that the next housekeeping no longer sees */
     return build_map(e, &map) ? &map : NULL;
 }
 

@@ -24,7 +24,7 @@ struct cluster_map {
 };
 
 /* The map of this moment, valid until the next call; NULL if there is no ring yet. */
-const struct cluster_map *cluster_map_now(const struct engine *e);
+const struct cluster_map *cluster_map_now(struct engine *e);
 
 /* With an unsharded linearizable database 0 the cluster is one shard. Its master is the worker that leads database 0. The
  * group's other workers are listed as replicas, so that a client knows where to ask after a failover. */

@@ -75,7 +75,7 @@ enum call_result cmd_cluster_slots(struct call *call)
 
     if (cluster_map_shard(e, false, &shard))
         return reply_slots_of_shard(call, &shard);
-    const struct cluster_map *map = cluster_map_now(e);
+    const struct cluster_map *map = cluster_map_now(call->engine);
     struct resp_out *out = call_out(call);
     struct resp_out list;
     uint16_t member, worker;
@@ -204,7 +204,7 @@ enum call_result cmd_cluster_shards(struct call *call)
 
     if (cluster_map_shard(e, false, &shard))
         return reply_shard(call, &shard);
-    const struct cluster_map *map = cluster_map_now(e);
+    const struct cluster_map *map = cluster_map_now(call->engine);
     struct resp_out list;
     size_t shards = 0;
 
