@@ -17,8 +17,9 @@ enum planted_bug {
 #undef X
 };
 
-#ifdef CLOCKWISE_PLANTED_BUGS
 extern int sim_bug; /* enum planted_bug; defined by the simulator */
+
+#ifdef CLOCKWISE_PLANTED_BUGS
 #define COORD_BUG(name) (sim_bug == BUG_##name)
 #else
 #define COORD_BUG(name) 0
