@@ -62,7 +62,9 @@ class CartLoad:
     def add(self, redis: Redis, key: str) -> None:
         item = b"%d" % next(self.serial)
         self.sent[key].add(item)
-        reply = redis.pipeline([("MULTI",), ("HSET", key, item, 1), ("HINCRBY", key, COUNT, 1), ("EXEC",)])[-1]
+        replies = redis.pipeline([("MULTI",), ("HSET", key, item, 1), ("HINCRBY", key, COUNT, 1), ("EXEC",)])
+        # The first error says why EXEC discarded the transaction.
+        reply = next((r for r in replies if isinstance(r, Error)), replies[-1])
         if isinstance(reply, list):
             self.acknowledged[key].add(item)
             self.report.count("cart item added")
