@@ -77,6 +77,15 @@ static void serve_a_line_of_waiters(void)
     for (int i = 0; i < 3; i++)
         direct_expect(waits[i], "*2\r\n",
                       "no lost wake-up: a waiter across shards gets no element");
+    for (int i = 0; i < 3; i++) {
+        waits[i] = i == 2 ? direct_send(w, BLOCKS, "BLPOP %s 0", AWAY(0))
+                          : direct_send(w, BLOCKS, "BLPOP %s %s 0", HOME(i), AWAY(0));
+        world_run(3 * (uint64_t)GAP_MS);
+    }
+    for (int i = 0; i < 3; i++) {
+        direct_await(direct_send(w, GROUP_WRITE, "RPUSH %s x", AWAY(0)));
+        direct_expect(waits[i], "*2\r\n", "starvation: a later waiter has taken the element");
+    }
 }
 
 static void wake_a_waiter_whose_destination_is_locked(void)

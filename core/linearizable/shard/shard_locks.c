@@ -76,7 +76,7 @@ static void weigh(struct verdict *v, struct shard_owner *other, bool held)
 {
     if (other == v->asker)
         return;
-    ASSERT(!held || other->state == OWNER_ACTIVE || other->state == OWNER_PREPARED);
+    ASSERT(!held || (other->state != OWNER_SESSION && other->state != OWNER_COMMITTED));
     if (!held) {
         v->waits |= !v->passive && is_older(other, v->asker) && !GROUP_BUG(SHARD_QUEUE_IGNORED);
     } else if (v->passive || is_older(other, v->asker) || GROUP_BUG(SHARD_NEVER_WOUNDS) ||
@@ -278,6 +278,22 @@ bool shard_locks_is_locked(void *batch, struct hash128 id)
     return v.waits;
 }
 
+/* A turn is the youngest of owners, so a transaction wounds it and never waits for it. */
+int shard_locks_take_turn(struct group_replica *r, struct hash128 id)
+{
+    if (r->lead->locks != NULL)
+        FOR_CLAIMS (c, r->lead->locks, id)
+            if (c->held && (c->exclusive || c->owner->state == OWNER_TURN))
+                return -ERR_LOCKED;
+    struct shard_owner *turn =
+        shard_locks_add(r, (struct shard_id){id.low, UINT64_MAX}, OWNER_TURN, UINT64_MAX);
+
+    if (turn == NULL)
+        return -ERR_NOMEM;
+    add_mode(r->lead->locks, turn, SHARD_READS_SOME, true);
+    return add_claim(r->lead->locks, turn, id, false, true) ? 0 : -ERR_NOMEM;
+}
+
 /* Waking. A lost or missing wake-up only costs time, because owners also ask again by a timer. */
 
 static void tell(const struct shard_locks *locks, const struct shard_owner *owner, bool lost)
@@ -403,7 +419,8 @@ void shard_locks_drop(struct shard_locks *locks, struct shard_owner *owner)
 
 void shard_locks_wound(struct shard_locks *locks, struct shard_owner *owner)
 {
-    ASSERT(owner->state == OWNER_ACTIVE || GROUP_BUG(SHARD_WOUNDS_PREPARED));
+    ASSERT(owner->state == OWNER_ACTIVE || owner->state == OWNER_TURN ||
+           GROUP_BUG(SHARD_WOUNDS_PREPARED));
     tell(locks, owner, true);
     shard_locks_drop(locks, owner);
 }

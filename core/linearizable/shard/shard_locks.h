@@ -20,6 +20,7 @@ enum shard_mode {
 
 enum shard_owner_state {
     OWNER_SESSION,  /* a single-shard request that waits; it never holds a lock */
+    OWNER_TURN,     /* it keeps a key for a woken client, until any transaction asks for it */
     OWNER_ACTIVE,   /* an older owner may take its locks */
     OWNER_PREPARED, /* its intent is in the rows */
     OWNER_COMMITTED /* this is its home, and has its commit record; it has no locks */
@@ -79,6 +80,10 @@ struct shard_owner *shard_locks_add(struct group_replica *r, struct shard_id id,
 void shard_locks_restore_modes(struct shard_locks *locks, struct shard_owner *owner, uint8_t modes);
 bool shard_locks_restore_key(struct shard_locks *locks, struct shard_owner *owner,
                              struct hash128 id);
+
+/* A blocked client across shards is next in the queue of this key. Keep later waiters and new writes from the key until
+ * its transaction comes. -ERR_LOCKED if another has its turn, or writes the key. */
+int shard_locks_take_turn(struct group_replica *r, struct hash128 id);
 
 /* Release an owner's locks. The second also forgets the owner, and the third tells its coordinator too. */
 void shard_locks_release(struct shard_locks *locks, struct shard_owner *owner);

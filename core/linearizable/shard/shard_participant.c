@@ -316,7 +316,7 @@ static void resolve(const struct call *c)
     answer(c, committed ? SHARD_DONE : SHARD_LOST);
 }
 
-/* A watcher's read. It is only a hint, so it needs no lock. */
+/* A watcher's read. It is only a hint, so it needs no lock. One that has waited to pop takes its turn. */
 static void await(const struct call *c)
 {
     struct data_wait *wait = c->txn->wait;
@@ -333,9 +333,16 @@ static void await(const struct call *c)
         bool has_type = data_wait_peek_key(c->txn, id, &key) && key.head.type == c->step.number;
         bool is_new = has_type && (key.head.type != DATA_STREAM ||
                                    key.head.revision != load_le64(item.data + sizeof id));
+        bool is_outdated = c->txn->state.loading || c->txn->state.shard_bits != c->step.bits;
+        bool has_turn = is_new && !is_outdated && !c->b->in_request &&
+                        key.head.type != DATA_STREAM && !GROUP_BUG(SHARD_WATCHER_LOSES_TURN);
+        int rc = has_turn ? shard_locks_take_turn(c->b->replica, id) : 0;
 
-        if (is_new || (!has_type && c->step.flags & SHARD_NEEDS_KEYS) || c->txn->state.loading ||
-            c->txn->state.shard_bits != c->step.bits) {
+        if (rc != 0) {
+            data_txn_fail(c->txn, rc);
+            return;
+        }
+        if (is_new || is_outdated || (!has_type && c->step.flags & SHARD_NEEDS_KEYS)) {
             answer(c, SHARD_DONE);
             resp_raw(c->reply, item.data, sizeof id);
             return;
@@ -597,7 +604,9 @@ void shard_participant_link_down(struct group_replica *r, struct group_peer peer
 static bool is_silent(const struct group_set *s, const struct shard_owner *owner)
 {
     uint16_t member = owner->peer.member;
-    uint64_t patience_ms = SILENT_ELECTIONS * (uint64_t)s->options.election_ms;
+    uint64_t patience_ms = owner->state == OWNER_TURN
+                               ? group_retry_ms(s)
+                               : SILENT_ELECTIONS * (uint64_t)s->options.election_ms;
 
     if (member < ring_node_count(s->view))
         patience_ms +=
@@ -642,7 +651,7 @@ void shard_participant_turn(struct group_replica *r)
             shard_locks_wake(locks, owner);
         else if (owner->recovering_since_ms == 0 && !is_silent(r->set, owner))
             continue;
-        else if (owner->state == OWNER_ACTIVE)
+        else if (owner->state == OWNER_ACTIVE || owner->state == OWNER_TURN)
             shard_locks_wound(locks, owner);
         else if (!GROUP_BUG(SHARD_NEVER_RESOLVES))
             recover(r, owner);

@@ -30,6 +30,7 @@ struct sleeper {
     struct shard_set *all;
     enum sleeper_state state;
     uint64_t token;
+    uint64_t age_ms; /* of all its runs, so that requests which wait for its turn come after it */
     uint32_t database, bits;
     uint8_t flags;
     bool cancelled;
@@ -196,6 +197,7 @@ static int start_run(struct sleeper *w)
     if (t == NULL)
         return -ERR_NOMEM;
     t->wait = &w->wait;
+    t->age_ms = w->age_ms;
     return shard_txn_start_request(t, w->token, w->flags & GROUP_WRITE, buf_slice(&w->request));
 }
 
@@ -302,6 +304,7 @@ int shard_wait_start(struct shard_set *all, uint32_t database, struct group_orde
         return -ERR_NOMEM;
     *w = (struct sleeper){.all = all,
                           .token = token,
+                          .age_ms = all->set->wall_ms,
                           .database = database,
                           .bits = all->set->open_bits[database],
                           .flags = (uint8_t)flags,

@@ -15,7 +15,6 @@ SUBMIT = "local job = redis.call('incr', KEYS[1]) redis.call('rpush', KEYS[2], j
 RUN = ("if redis.call('lrem', KEYS[1], 1, ARGV[1]) == 0 then return 0 end "
        "return redis.call('hincrby', KEYS[2], ARGV[1], 1)")
 BACKLOG = 4  # jobs
-JOBS_BETWEEN_RESTS, REST_S = 5, 0.1
 
 
 class Client(threading.Thread):
@@ -97,6 +96,3 @@ class Consumer(Client):
                 runs = r("EVAL", RUN, 2, active, RUNS, job)
                 assert runs == 1 or (runs == 0 and self.breaks), f"job {job!r} has run {runs} times"
                 self.done += runs
-            # A consumer whose list is in the queue's shard is served first, and would leave the others no job.
-            if jobs and self.done % JOBS_BETWEEN_RESTS == 0:
-                self.stopping.wait(REST_S)

@@ -233,6 +233,22 @@ def a_client_blocks_on_keys_of_several_shards() -> None:
 
 
 @case
+def clients_within_and_across_shards_get_elements_in_the_order_of_blocking() -> None:
+    queue, *others = keys("turns")
+    commands = [("BLPOP", queue, 0), *(("BLPOP", other, queue, 0) for other in others)]
+    with contextlib.ExitStack() as stack:
+        r, *clients = [stack.enter_context(connect(cluster, 1)) for _ in range(len(commands) + 1)]
+        for order in itertools.permutations(commands):
+            for count, (client, command) in enumerate(zip(clients, order), 1):
+                client.send(*command)
+                blocked(1, count)
+                r("EXISTS", queue, *others)
+            for number, client in enumerate(clients):
+                r("RPUSH", queue, number)
+                equal(client.read(), [queue.encode(), b"%d" % number])
+
+
+@case
 def the_consumers_of_a_group_take_turns_across_shards() -> None:
     a, b, _, _ = keys("jobs")
     with contextlib.ExitStack() as stack:
