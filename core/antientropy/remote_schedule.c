@@ -186,8 +186,8 @@ bool remote_may_begin(const struct remote *r, uint32_t partition)
     return r->state == DATACENTER_DRAINING && r->vnodes[partition].standing != STANDING_AWAY;
 }
 
-static uint16_t next_in(const struct remote *r, uint32_t partition, unsigned slot,
-                        struct remote_time now)
+static const struct remote_peer *next_in(const struct remote *r, uint32_t partition, unsigned slot,
+                                         struct remote_time now)
 {
     const struct remote_replicas *in = &r->vnodes[partition].in[slot];
     bool in_sync = is_in_sync(r, partition), keeps = remote_keeps(r, partition);
@@ -195,7 +195,7 @@ static uint16_t next_in(const struct remote *r, uint32_t partition, unsigned slo
 
     if ((keeps && waits_for_primary(r, partition, slot, now)) ||
         (in_sync && waits_for_hints(&r->slot[slot], now)))
-        return RING_NO_OWNER;
+        return NULL;
     for (uint8_t i = 0; i < in->count; i++) {
         const struct remote_peer *peer = &in->peer[i];
         uint64_t needs_ms = remote_peer_needs_ms(r, partition, slot, peer);
@@ -204,23 +204,28 @@ static uint16_t next_in(const struct remote *r, uint32_t partition, unsigned slo
                                  : in_sync && (has_backlog || peer->turn_us <= now.mono_us);
 
         if (due && peer->reachable && peer->retry_us <= now.mono_us)
-            return peer->member;
+            return peer;
         if (has_backlog && (due || needs_ms != 0))
             break; /* the later ones wait for this one */
     }
-    return RING_NO_OWNER;
+    return NULL;
 }
 
+/* The peer that was tried longest ago comes first, so that no data centre starves. */
 uint16_t remote_next(const struct remote *r, uint32_t partition, struct remote_time now)
 {
-    uint16_t member = RING_NO_OWNER;
+    const struct remote_peer *next = NULL;
 
     if (!remote_may_begin(r, partition))
         return RING_NO_OWNER;
-    for (unsigned slot = 0; slot < REMOTE_SLOTS && member == RING_NO_OWNER; slot++)
-        if (r->slot[slot].id != 0)
-            member = next_in(r, partition, slot, now);
-    return member;
+    for (unsigned slot = 0; slot < REMOTE_SLOTS; slot++) {
+        const struct remote_peer *peer =
+            r->slot[slot].id != 0 ? next_in(r, partition, slot, now) : NULL;
+
+        if (peer != NULL && (next == NULL || peer->retry_us < next->retry_us))
+            next = peer;
+    }
+    return next != NULL ? next->member : RING_NO_OWNER;
 }
 
 int remote_admit(const struct remote *r, const struct node_id *peer, const struct repair_OPEN *open,
