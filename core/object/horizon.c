@@ -72,7 +72,8 @@ bool horizon_move(const struct horizon *h, const struct ring_view *view,
         if (agreed < oldest)
             oldest = agreed;
     }
-    if ((oldest <= late_ms && !COORD_BUG(LATE_IS_PURGED)) || oldest <= back)
+    /* The clock may have stepped back by the slack between an agreement and the arrival. */
+    if ((oldest <= late_ms + (back - hint_age_ms) && !COORD_BUG(LATE_IS_PURGED)) || oldest <= back)
         return false;
     if (oldest - back > *horizon_ms)
         *horizon_ms = oldest - back;

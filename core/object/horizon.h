@@ -11,7 +11,7 @@
  * newer.) A row in which nothing is alive is purged when horizon_time() <= H.
  * What arrives late, that is older than hint_age + slack when it comes, may be unknown to peers with whom
  * this vnode agreed before it came: from the moment of its coming (`late_ms`) the horizon stands still and
- * nothing is purged until all N have agreed again as of later.
+ * nothing is purged until all N have agreed again as of later than that plus the slack.
  * What one replica knows to be dead, those that agree with it know too: they have all that it has, and take
  * its horizon for theirs when something was dropped for its sake. Otherwise the next replica that has not
  * purged yet would bring it back, and a delete could go round for ever.
@@ -77,7 +77,7 @@ static inline uint64_t horizon_believed(uint64_t horizon_ms, uint64_t late_after
     return horizon_ms + late_after_ms > now_ms + slack_ms ? 0 : horizon_ms;
 }
 
-/* Have all other primaries agreed as of later than since_ms (a member that is not in touch has not), so
+/* Have all other primaries agreed as of later than late_ms + slack (a member that is not in touch has not), so
  * that the horizon may move on and things may be purged? *horizon_ms is then the new horizon, never less
  * than what it was before. Without other primaries it follows now_ms. */
 bool horizon_move(const struct horizon *h, const struct ring_view *view,

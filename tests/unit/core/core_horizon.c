@@ -71,7 +71,9 @@ static void a_late_arrival_holds_the_horizon_until_all_agree_again(void **state)
     agree(&h, 2, 40000);
     assert_false(horizon_move(&h, &view, &walk, 1000, 100000, 40000, &horizon));
     assert_int_equal(horizon, 5);
-    agree(&h, 2, 40001);
+    agree(&h, 2, 41000); /* perhaps before the arrival, by a clock that has stepped back since */
+    assert_false(horizon_move(&h, &view, &walk, 1000, 100000, 40000, &horizon));
+    agree(&h, 2, 41001);
     assert_true(horizon_move(&h, &view, &walk, 1000, 100000, 40000, &horizon));
 }
 
