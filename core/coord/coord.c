@@ -103,7 +103,11 @@ void coord_set_view(struct coord *c, const struct ring_view *view, const struct 
     CHECK_MAGIC(c, COORD_MAGIC);
     c->view = view;
     c->index = index;
-    c->protocol = view != NULL ? ring_protocol(view) : 0;
+    /* A new ring can arrive before its new member's version. Until then the older ring's result holds. */
+    if (view == NULL || view->epoch == 0)
+        c->protocol = 0;
+    else if (ring_protocol(view) != 0)
+        c->protocol = ring_protocol(view);
     coord_remote_set_view(c);
 }
 
@@ -150,7 +154,7 @@ uint8_t coord_replicas(const struct coord *c, struct slice key)
 
 int coord_check_mergeable(const struct coord *c, struct slice key)
 {
-    if (c->view != NULL && c->view->epoch != 0 && c->protocol < PROTOCOL_MERGEABLE)
+    if (c->protocol != 0 && c->protocol < PROTOCOL_MERGEABLE)
         return -ERR_VERSION;
     return rule_for(c, key)->no_mergeable_types ? -ERR_DENIED : 0;
 }
@@ -381,7 +385,9 @@ int coord_put(struct coord *c, uint64_t token, const struct msg_PUT *put, uint64
         coord_answer_put(c, &asker, &(struct coord_reply){.status = why_refused(c)});
         return 0;
     }
-    rc = put->op == PUT_UPDATE ? coord_check_mergeable(c, put->key) : 0;
+    rc = put->op != PUT_UPDATE ? 0
+         : c->protocol == 0    ? -ERR_UNAVAILABLE
+                               : coord_check_mergeable(c, put->key);
     if (rc != 0) {
         coord_answer_put(c, &asker, &(struct coord_reply){.status = rc});
         return 0;
@@ -445,7 +451,9 @@ int coord_get_after(struct coord *c, uint64_t token, const struct msg_GET *get,
     if (context.len == 0 || c->refuses_clients || !coord_place(c, get->key, &place))
         return coord_get(c, token, get, now_us, wall_ms);
     if (c->protocol < PROTOCOL_DATACENTERS)
-        coord_answer_get(c, &asker, &(struct coord_reply){.status = -ERR_VERSION});
+        coord_answer_get(
+            c, &asker,
+            &(struct coord_reply){.status = c->protocol == 0 ? -ERR_UNAVAILABLE : -ERR_VERSION});
     else if (context.len > LIMIT_CONTEXT_TEXT || (place.mine && place.self < place.n))
         rc = coord_after_begin(c, &asker, &place, get, context, coord_deadline(c, get->timeout_ms));
     else

@@ -328,7 +328,7 @@ struct coord {
     struct coord_host host;
     const struct ring_view *view;
     const struct ring_index *index;
-    uint8_t protocol; /* ring_protocol() of the view */
+    uint8_t protocol; /* ring_protocol() of the last ring that knew it */
     bool has_remote_sites;
     bool refuses_clients;         /* the local data centre does not serve database 0 */
     uint16_t local_members;       /* higher indices are those of other data centres */

@@ -172,6 +172,27 @@ static void protocol_2_gets_neither_the_new_flag_nor_the_new_format(void **state
     }
 }
 
+static void a_member_of_unknown_version_turns_no_feature_off(void **state)
+{
+    (void)state;
+    for (uint8_t before = 0; before <= 3; before += 3) {
+        struct kit *k = cluster(5, majority, before);
+
+        k->view.members[kit_walk(k, 0, 4)].protocol = 0;
+        kit_views(k, views);
+        assert_int_equal(coord_check_mergeable(replica(k, 0)->coord, slice_str(k->keys[0])), 0);
+        if (before == 0) {
+            assert_int_equal(put(k, replica(k, 0), (struct msg_PUT){.op = PUT_UPDATE})->status,
+                             -ERR_UNAVAILABLE);
+        } else {
+            start(k, replica(k, 3), expire);
+            assert_int_equal(k->messages[0].m.kind, MSG_PUT);
+            kit_settle(k);
+        }
+        kit_free(k);
+    }
+}
+
 static void in_protocol_2_a_stale_worker_reads_before_it_sets_a_ttl(void **state)
 {
     struct kit *k = cluster(3, majority, 2);
@@ -242,6 +263,7 @@ int main(void)
         cmocka_unit_test(of_concurrent_getdels_through_all_workers_one_wins),
         cmocka_unit_test(without_a_read_quorum_nothing_is_written),
         cmocka_unit_test(protocol_2_gets_neither_the_new_flag_nor_the_new_format),
+        cmocka_unit_test(a_member_of_unknown_version_turns_no_feature_off),
         cmocka_unit_test(in_protocol_2_a_stale_worker_reads_before_it_sets_a_ttl),
         cmocka_unit_test(getset_exchanges_the_largest_values),
         cmocka_unit_test(an_expiry_that_no_replica_has_room_for_is_refused_as_diskfull),
