@@ -41,11 +41,17 @@ def shard_of(key: str, count: int) -> int:
 
 
 class ShardJudge(Judge):
-    """`shards` is the final number. Its order also holds for fewer shards, because a split only divides them."""
+    """`shards` is the final number. The order within one of them always holds, because a split only divides shards.
+    `since` says from what time on the database is known to have each number of shards."""
 
-    def __init__(self, history: list[Operation], shards: int) -> None:
+    def __init__(self, history: list[Operation], shards: int, since: dict[int, float]) -> None:
         super().__init__(history)
-        self.shards = shards
+        self.shards, self.since = shards, since
+
+    def is_barrier(self, operation: Operation) -> bool:
+        """With one shard every operation keeps its place, so two is the least number that matters."""
+        count = max([2, *(count for count, began in self.since.items() if began <= operation.began)])
+        return len({shard_of(step.key, count) for step in operation.steps}) > 1
 
     def connection_edges(self) -> Iterator[Edge]:
         """A connection keeps its order within each shard, and around a request across shards. An operation with an
@@ -55,7 +61,7 @@ class ShardJudge(Judge):
         for operation in filter(self.effective.__contains__, self.history):
             used = {shard_of(step.key, self.shards) for step in operation.steps}
             alone = len(used) == 1
-            for shard in used if alone else range(self.shards):
+            for shard in range(self.shards) if self.is_barrier(operation) else used:
                 place = operation.connection, shard
                 if place in last_done:
                     yield last_done[place], operation
@@ -71,13 +77,13 @@ class ShardLoad(LinearLoad):
     name = "sharded"
     not_done = (*NOT_DONE, LOCKED)
 
-    def __init__(self, nodes: Nodes, report: Report, seed: int, database: int, shards: int) -> None:
-        super().__init__(nodes, report, seed, database)
-        self.shards = shards
+    def __init__(self, nodes: Nodes, report: Report, seed: int, splitter: "Splitter") -> None:
+        super().__init__(nodes, report, seed, splitter.database)
+        self.splitter = splitter
         self.forms = random.Random(f"{seed} forms")
 
     def judge(self) -> Judge:
-        return ShardJudge(self.history, self.shards)
+        return ShardJudge(self.history, self.splitter.goal, self.splitter.since)
 
     def together(self, steps: list[Step]) -> list[tuple[str | bytes | int, ...]]:
         """Reads may become an MGET. Any steps may become a script, which declares all, one or none of its keys."""
@@ -106,6 +112,7 @@ class Splitter(threading.Thread):
         self.random = random.Random(f"{seed} splits")
         self.times = sorted(self.random.uniform(0, SPLIT_SHARE * seconds) for _ in range(shards.bit_length() - 1))
         self.shards = 1
+        self.since: dict[int, float] = {}
         self.stopping = threading.Event()
 
     def run(self) -> None:
@@ -131,6 +138,7 @@ class Splitter(threading.Thread):
                 self.report.violation("strange answer", f"CW.SHARD {count}: {error}")
             return False
         self.shards = count
+        self.since[count] = time.monotonic() - self.report.monotonic_start
         self.report.say(f"  over: database {self.database} has {count} shards")
         return True
 

@@ -94,8 +94,8 @@ def soak(nodes, args, report):
         loads += [kind(nodes, report, args.seed) for kind in (QueueLoad, LockLoad, ChangeLoad)]
         loads.append(LargeLoad(nodes, report, args.seed, args.databases))
     if args.shards:
-        loads += [Splitter(nodes, report, args.seed, args.databases + 1, args.shards, args.seconds),
-                  ShardLoad(nodes, report, args.seed, args.databases + 1, args.shards),
+        splitter = Splitter(nodes, report, args.seed, args.databases + 1, args.shards, args.seconds)
+        loads += [splitter, ShardLoad(nodes, report, args.seed, splitter),
                   ShardQueueLoad(nodes, report, args.seed, args.databases + 1)]
     wan = Wan(nodes, report, args.seed) if args.datacenters > 1 else None
     if wan:

@@ -161,18 +161,18 @@ def exec_succeeds_only_if_the_watched_key_is_unchanged():
     breaks("not atomic", op(3, 7, append(b"a;", 2)), op(5, 6, get(None), append(b"b;", 4)), last(get(b"a;b;")))
 
 
-def on_shards(*history):
+def on_shards(*history, split_at=0):
     """The broken rules. The keys b and f share one of four shards, and a and c have one each."""
     equal([shard_of(key, 4) for key in "bfac"], [0, 0, 3, 1])
-    return {violation.rule for violation in ShardJudge(list(history), 4).run()}
+    return {violation.rule for violation in ShardJudge(list(history), 4, {4: split_at}).run()}
 
 
-def overtaken(first, second, outcome=DONE):
+def overtaken(first, second, outcome=DONE, split_at=0):
     """One connection appends to the keys `first`, then to `second`. Another sees only the second write."""
     writes = [op(1, 9, *(append(key.encode() + b";", 2, key) for key in keys), connection="one", outcome=result)
               for keys, result in ((first, outcome), (second, DONE))]
     return on_shards(*writes, op(2, 3, get(None, first[0]), get(second[0].encode() + b";", second[0])),
-                     last(*(get(key.encode() + b";", key) for key in first + second)))
+                     last(*(get(key.encode() + b";", key) for key in first + second)), split_at=split_at)
 
 
 @case
@@ -180,6 +180,14 @@ def a_pipeline_keeps_its_order_within_a_shard_and_around_a_request_across_shards
     equal(overtaken("b", "a"), set())
     for first, second in (("b", "f"), ("b", "ac"), ("ac", "b"), ("ab", "cf")):
         equal(overtaken(first, second), {"out of order"}, f"{first}, then {second}:")
+
+
+@case
+def a_request_is_a_barrier_only_once_a_split_has_parted_its_keys():
+    equal(overtaken("a", "bc"), {"out of order"})
+    equal(overtaken("a", "bc", split_at=5), set())
+    for first, second in (("f", "bc"), ("c", "ab")):
+        equal(overtaken(first, second, split_at=5), {"out of order"}, f"{first}, then {second}:")
 
 
 @case
