@@ -23,7 +23,8 @@ def require_mounts() -> None:
 
 
 @contextlib.contextmanager
-def cluster_with_small_disks(nodes: int, small: Sequence[int], options: Sequence[str] = ()) -> Iterator[Cluster]:
+def cluster_with_small_disks(nodes: int, small: Sequence[int], options: Sequence[str] = (),
+                             size: int = DISK) -> Iterator[Cluster]:
     cluster = Cluster(nodes=nodes, workers=1, options=[*SMALL, *options])
     mounted = []
     try:
@@ -32,7 +33,7 @@ def cluster_with_small_disks(nodes: int, small: Sequence[int], options: Sequence
             shutil.rmtree(cluster.data_dir(k))
             os.mkdir(cluster.data_dir(k), 0o700)
         for k in small:
-            subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={DISK},mode=700", "small", cluster.data_dir(k)],
+            subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size},mode=700", "small", cluster.data_dir(k)],
                            check=True)
             mounted.append(cluster.data_dir(k))
         cluster.up(nodes, 1, [*SMALL, *options])

@@ -11,10 +11,13 @@ from lib_split import SLOW, Scene
 
 require_mounts()
 
+# While the first 8 MiB are flushed, a leader wants room for four times as much. The split must not meet that limit.
+DATA_MIB, SIZE = 8, 2 * DISK
+
 
 def fill_during_the_copy(full: tuple[int, ...]) -> None:
-    with (cluster_with_small_disks(len(NODES), NODES, ("databases=2", *SLOW)) as cluster,
-          contextlib.closing(Scene(cluster, DISK >> 23)) as s):
+    with (cluster_with_small_disks(len(NODES), NODES, ("databases=2", *SLOW), SIZE) as cluster,
+          contextlib.closing(Scene(cluster, DATA_MIB)) as s):
         s.advance()
         order = s.order(1, 2)
         s.await_copy()
