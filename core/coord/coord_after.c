@@ -89,7 +89,10 @@ void coord_after_read_done(struct coord *c, uint64_t id, const struct coord_repl
 
     ASSERT(r != NULL && r->kind == REQUEST_AFTER && r->u.after.reading);
     r->u.after.reading = false;
-    if (reply->status != 0 || is_covered(c, r, reply->object))
+    /* The other data centres have used up the time, and the local replicas are not at fault. */
+    if (reply->status != 0 && r->u.after.asked && c->now_us >= r->deadline_us)
+        fail(c, r, -ERR_BEHIND);
+    else if (reply->status != 0 || is_covered(c, r, reply->object))
         end(c, r, reply);
     else
         table_schedule(&c->table, r, c->now_us);
