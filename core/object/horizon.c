@@ -201,7 +201,11 @@ static bool has_older(const struct object *mine, uint64_t time)
 
 static bool is_dead(const struct object *mine, const struct sibling *s, uint64_t horizon_ms)
 {
-    return hlc_ms(s->time) <= horizon_ms && !causal_covers(&mine->causal, s->dot) &&
+    /* A plain delete has the time of what it deletes, but is purged by the time when it happened. */
+    uint64_t time =
+        sibling_is_plain_delete(s) && s->expiry_time > s->time ? s->expiry_time : s->time;
+
+    return hlc_ms(time) <= horizon_ms && !causal_covers(&mine->causal, s->dot) &&
            (!has_older(mine, s->time) || COORD_BUG(YOUNGER_IS_DEAD));
 }
 

@@ -13,19 +13,14 @@
  * the chain along. */
 enum { REPLY_CLOUD = 8 };
 
-static bool is_plain_delete(const struct sibling *s)
-{
-    return (s->flags & SIBLING_TOMBSTONE) != 0 && s->expiry_ms == 0 && s->expiry_time != 0;
-}
-
 /* Is x the newer of two siblings: newest time, then highest dot? A plain delete loses ties, because a SET over the same
  * version may have got the same time. */
 static bool newer(const struct sibling *x, const struct sibling *y)
 {
     if (x->time != y->time)
         return x->time > y->time;
-    if (is_plain_delete(x) != is_plain_delete(y))
-        return is_plain_delete(y);
+    if (sibling_is_plain_delete(x) != sibling_is_plain_delete(y))
+        return sibling_is_plain_delete(y);
     return dot_compare(x->dot, y->dot) > 0;
 }
 

@@ -133,6 +133,11 @@ static inline bool sibling_is_live(const struct sibling *s, uint64_t now_ms)
     return (s->flags & SIBLING_TOMBSTONE) == 0 && (s->expiry_ms == 0 || s->expiry_ms > now_ms);
 }
 
+static inline bool sibling_is_plain_delete(const struct sibling *s)
+{
+    return (s->flags & SIBLING_TOMBSTONE) != 0 && s->expiry_ms == 0 && s->expiry_time != 0;
+}
+
 /* The deterministic winner of a plain GET: the newest sibling, by time and then by dot. Deletes other than plain ones
  * are passed over. false: the key does not exist, because there is no such sibling or it is not live at now_ms. It then hides
  * older siblings. `live` counts all live siblings, hidden ones included; it may be NULL.

@@ -606,9 +606,6 @@ void check_purge(struct sim *s, unsigned node, unsigned key);
 void check_drop(struct sim *s, unsigned node, unsigned key);
 /* Has all that is alive in an object been deleted and purged since, or does it count as that? */
 bool check_buried(struct sim *s, unsigned key, const struct blob *b);
-/* A plain delete is stamped like the version that it removes, so a new one can lie below a horizon. A replica may drop it
- * if all its siblings are newer, because the delete then hides nothing. Is event e such a delete? */
-bool check_outdated_delete(struct sim *s, unsigned k, unsigned e, const struct bits *siblings);
 /* After healing: replicas become equal by anti-entropy alone, tombstones and surplus vnodes go, and then
  * nothing moves any more. */
 void check_repaired_by_itself(struct sim *s);

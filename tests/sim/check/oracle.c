@@ -289,8 +289,7 @@ static void check_object(struct sim *s, unsigned k, const struct object *o,
                      key->name, write);
         if (!bits_has(siblings, e) && covered && (s->write[write].acked || key->event[e].orphan) &&
             !bits_has(&key->past, e) && !bits_has(&key->buried, e) &&
-            events_of(&s->write[write]) == 1 && !oracle_stranded(s, k, e) &&
-            !check_outdated_delete(s, k, e, siblings))
+            events_of(&s->write[write]) == 1 && !oracle_stranded(s, k, e))
             sim_fail(s,
                      "%s: an object claims to have seen write %u, which nothing supersedes, and "
                      "does not have it",

@@ -539,18 +539,3 @@ void check_away(struct sim *s)
     if (difference(s) != NULL)
         sim_fail(s, "%s after a long absence", difference(s));
 }
-
-bool check_outdated_delete(struct sim *s, unsigned k, unsigned e, const struct bits *siblings)
-{
-    struct key *key = &s->key[k];
-    const struct write_event *event = &key->event[e];
-
-    if (!s->repair || s->write[event->write].kind != WRITE_DELETE ||
-        hlc_ms(event->time) + s->conf.late_after_ms > node_wall_ms(s, s->storing))
-        return false;
-    for (unsigned other = 0; other < key->event_count; other++)
-        if (bits_has(siblings, other) && key->event[other].time < event->time)
-            return false;
-    bits_add(&key->stranded, e);
-    return true;
-}

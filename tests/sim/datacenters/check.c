@@ -244,8 +244,7 @@ void site_check_shipped(struct sim *s, unsigned node, unsigned site, unsigned k)
 
         if (copies >= needed && key->strict)
             bits_add(&s->sites->site[site].settled[k], e);
-        if (copies < needed && !is_entrusted(s, node, k, event->dot) && !oracle_stranded(s, k, e) &&
-            !check_outdated_delete(s, k, e, &(struct bits){{0}}))
+        if (copies < needed && !is_entrusted(s, node, k, event->dot) && !oracle_stranded(s, k, e))
             sim_fail(s,
                      "%s: node %u removes its hint, and data centre %u has %u copies of write %u",
                      key->name, node, site, copies, event->write);

@@ -269,6 +269,29 @@ static void what_supersedes_something_here_is_not_dead(void **state)
     buf_free(&out);
 }
 
+static void a_new_delete_of_an_old_value_is_not_dead(void **state)
+{
+    static struct object mine, theirs;
+    const struct object_write delete = {.dot = {2, 2},
+                                        .time = 20000ull << 16,
+                                        .tombstone = true,
+                                        .plain_delete = true,
+                                        .sibling_limit = 64};
+    struct buf value = {0}, deleted = {0}, out = {0};
+
+    (void)state;
+    object_empty(&mine, slice_str("k"));
+    object_empty(&theirs, slice_str("k"));
+    write_to(&theirs, &value, (struct dot){2, 1}, 500, false, 0, NULL);
+    assert_int_equal(object_put(&theirs, &delete, &deleted, NULL), 0);
+    assert_int_equal(object_open(&theirs, buf_slice(&deleted)), 0);
+    assert_int_equal(horizon_bury(&mine, &theirs, 10000, &out), 0);
+    assert_int_equal(horizon_bury(&mine, &theirs, 20000, &out), 2);
+    buf_free(&value);
+    buf_free(&deleted);
+    buf_free(&out);
+}
+
 static void what_is_newer_than_something_here_is_not_dead(void **state)
 {
     static struct object mine, theirs;
@@ -300,6 +323,7 @@ int main(void)
         cmocka_unit_test(the_age_of_an_object_is_that_of_its_newest_sibling),
         cmocka_unit_test(what_was_purged_here_is_dead),
         cmocka_unit_test(what_supersedes_something_here_is_not_dead),
+        cmocka_unit_test(a_new_delete_of_an_old_value_is_not_dead),
         cmocka_unit_test(what_is_newer_than_something_here_is_not_dead),
     };
 
