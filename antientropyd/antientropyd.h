@@ -96,7 +96,6 @@ struct antientropyd {
     } told;
 
     uint64_t clock_seen;
-    uint64_t newest_ms;            /* the latest wall time at which an exchange has begun */
     uint64_t clocks_us, clocks_ms; /* when a clock was last found to be wrong; by the wall clock */
     uint64_t started_us, touched_us, seen_epoch, seen_ms;
     bool touch_known;

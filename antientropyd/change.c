@@ -64,23 +64,16 @@ uint64_t change_needs_ms(const struct antientropyd *a, uint32_t partition)
     return phase == RING_FENCED && step < STEP_SURE ? a->vnodes.info[partition].fenced_ms : 0;
 }
 
-/* No earlier exchange may count for a change, even if the clock has stepped back a little since. */
-static uint64_t after_all_exchanges_ms(const struct antientropyd *a)
-{
-    uint64_t now_ms = clock_wall_ms();
-
-    return now_ms > a->newest_ms ? now_ms : a->newest_ms;
-}
-
 void change_view(struct antientropyd *a)
 {
     const struct ring_view *v = &a->view;
+    uint64_t after_all_exchanges_ms = remote_note_time(&a->remote, clock_wall_ms());
 
     if (a->copied.epoch != v->epoch || !node_id_equal(&a->copied.proposer, &v->proposer)) {
         memset(&a->copied, 0, sizeof a->copied);
         a->copied.epoch = v->epoch;
         a->copied.proposer = v->proposer;
-        a->change_since_ms = after_all_exchanges_ms(a);
+        a->change_since_ms = after_all_exchanges_ms;
         for (uint32_t p = 0; p < a->vnodes.partitions; p++) {
             struct vnode_info *i = &a->vnodes.info[p];
 
@@ -99,7 +92,7 @@ void change_view(struct antientropyd *a)
         if (v->phase[p] < RING_FENCED)
             continue;
         if (i->fenced_ms == 0)
-            i->fenced_ms = after_all_exchanges_ms(a);
+            i->fenced_ms = after_all_exchanges_ms;
         if (i->hurried || !is_waited_for(a, p))
             continue;
         i->hurried = true;

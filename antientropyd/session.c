@@ -660,8 +660,7 @@ static int ask_state(struct session *s)
         .u.STATE = {.partition = s->partition, .flush = wants_flush(s), .buffered = s->copies}};
 
     s->asked_ms = clock_wall_ms();
-    if (s->asked_ms > s->owner->newest_ms)
-        s->owner->newest_ms = s->asked_ms;
+    remote_note_time(&s->owner->remote, s->asked_ms);
     if (m.u.STATE.flush)
         s->owner->vnodes.info[s->partition].flush_ms = s->asked_ms;
     s->state = SESSION_ASKING;

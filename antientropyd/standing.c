@@ -104,7 +104,7 @@ static void watch_clock(struct antientropyd *a)
     if (llabs(clock_set_by_ms(&a->clock_seen)) <= HORIZON_SLACK_MS)
         return;
     doubt_clocks(a);
-    a->change_since_ms = a->newest_ms = a->clocks_ms;
+    a->change_since_ms = a->clocks_ms;
     remote_clock_set(&a->remote, datacenters_now());
     for (uint32_t p = 0; p < a->vnodes.partitions; p++) {
         struct vnode_info *v = &a->vnodes.info[p];

@@ -68,11 +68,10 @@ struct remote_peer *remote_find_peer(const struct remote *r, uint32_t partition,
 
 /* ---- views ---- */
 
-/* No sync time that has been recorded is later than the result. */
-static uint64_t note_time(struct remote *r, struct remote_time now)
+uint64_t remote_note_time(struct remote *r, uint64_t wall_ms)
 {
-    if (now.wall_ms > r->newest_ms)
-        r->newest_ms = now.wall_ms;
+    if (wall_ms > r->newest_ms)
+        r->newest_ms = wall_ms;
     return r->newest_ms;
 }
 
@@ -133,7 +132,7 @@ static void update_slot(struct remote *r, unsigned slot, struct remote_time now)
     bool reachable = is_reachable(r->view, d);
 
     if (topology != s->topology)
-        s->since_ms = note_time(r, now);
+        s->since_ms = remote_note_time(r, now.wall_ms);
     if (s->reachable && !reachable)
         s->lost_ms = now.wall_ms;
     if (!s->reachable && reachable)
@@ -178,9 +177,9 @@ void remote_set_view(struct remote *r, const struct ring_view *view, const struc
     r->view = view;
     r->index = index;
     if (list_hash != r->list_hash)
-        r->list_since_ms = note_time(r, now);
+        r->list_since_ms = remote_note_time(r, now.wall_ms);
     if (view->datacenters[0].state != r->state)
-        r->state_since_ms = note_time(r, now);
+        r->state_since_ms = remote_note_time(r, now.wall_ms);
     r->list_hash = list_hash;
     r->state = view->datacenters[0].state;
     assign_slots(r);
@@ -282,7 +281,7 @@ bool remote_ended(struct remote *r, const struct node_id *peer, const struct exc
                   (same_topology || COORD_BUG(WATERMARK_ANY_VIEW));
 
     ASSERT(exchange_outcome(x) != EXCHANGE_RUNNING);
-    note_time(r, now);
+    remote_note_time(r, now.wall_ms);
     if (!mine->remote) {
         remote_schedule_hear(r, peer, x, now);
         return counts;

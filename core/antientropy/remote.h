@@ -98,6 +98,10 @@ void remote_set_table(struct remote *r, void *memory);
 void remote_set_view(struct remote *r, const struct ring_view *view, const struct ring_index *index,
                      struct remote_time now);
 
+/* Notes a reading of the wall clock, and returns the latest so far. No sync time is later than that, even if the clock
+ * has stepped back a little since. */
+uint64_t remote_note_time(struct remote *r, uint64_t wall_ms);
+
 /* The wall clock has been set: all sync times are void. */
 void remote_clock_set(struct remote *r, struct remote_time now);
 
