@@ -1,10 +1,8 @@
 #!/usr/bin/env python3
 """Fifteen busy linearizable databases stay within the memory bound of docs/operations.md, on leaders and followers."""
-import os
-import re
 from concurrent.futures import ThreadPoolExecutor, wait
 
-from lib import BUILD, Cluster, case, equal, eventually, finish
+from lib import SANITIZED, Cluster, case, equal, eventually, finish
 from lib_failover import NODES, TIMEOUT_MS
 
 DATABASES = range(1, 16)
@@ -15,8 +13,6 @@ cluster = Cluster(nodes=3, workers=1, options=[
     "partitions=8", "databases=16", f"request_timeout={TIMEOUT_MS}ms", "segment_size=16mb",
     f"write_buffer_total={BUFFER_MIB}mb", f"total_input={INPUT_MIB}mb", f"total_output={OUTPUT_MIB}mb"])
 processes = {k: [cluster.supervisor(k), *cluster.children(k).values()] for k in NODES}
-with open(os.path.join(BUILD, "clockwise-worker"), "rb") as program:
-    SANITIZED = re.search(rb"__[at]san_init", program.read()) is not None
 
 
 def memory_mib(k):

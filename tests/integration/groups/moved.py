@@ -20,8 +20,7 @@ subprocess.run(["cc", "-shared", "-fPIC", "-o", LIBRARY, SOURCE], check=True)
 
 
 def births(how, **more):
-    return {"LD_PRELOAD": LIBRARY, "TEST_BIRTH": how, **more,
-            "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
+    return {"LD_PRELOAD": LIBRARY, "TEST_BIRTH": how, **more}
 
 
 def start(*options, env=None):

@@ -18,6 +18,7 @@ import traceback
 
 ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "..", ".."))
 BUILD = os.environ.get("CLOCKWISE_BUILD", os.path.join(ROOT, "build"))
+SANITIZED = re.search("address|thread", os.path.basename(os.path.normpath(BUILD))) is not None
 PATIENCE_S = 120
 PATIENT = "cluster.request_timeout=10s"  # a machine that is busy with other tests may stand still for seconds
 
@@ -29,6 +30,9 @@ _background = []  # threads of background_case()
 _clusters = []  # those that have been started and not destroyed
 LOG_LINES = 15
 LINE_CHARS = 300
+
+# ASan would refuse to start after a library that a test preloads.
+os.environ["ASAN_OPTIONS"] = os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"
 
 
 class Error(Exception):

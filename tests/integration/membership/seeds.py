@@ -10,8 +10,7 @@ db1, db2, db3, unused = nodes = make_nodes(4)
 HOSTS, LIBRARY = os.path.join(db1.home, "hosts"), os.path.join(db1.home, "resolver.so")
 SOURCE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "dummy", "resolver.c")
 subprocess.run(["cc", "-shared", "-fPIC", "-o", LIBRARY, SOURCE], check=True)
-ENV = {"LD_PRELOAD": LIBRARY, "TEST_HOSTS": HOSTS,
-       "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
+ENV = {"LD_PRELOAD": LIBRARY, "TEST_HOSTS": HOSTS}
 NAMES = [f"{node.name}.test:{node.gossip_port}" for node in (db1, db2)]
 
 
