@@ -1,6 +1,6 @@
 """What the tests at production sizes share: three nodes with the default limits and timeouts. During each case, other
 clients get no error, and the database keeps its leader. SCALE=0.1 runs a tenth of each size, and ONLY=WORD the matching
-cases."""
+cases. A tenth is the default under sanitizers, which slow a node down about as much."""
 import gc
 import os
 import random
@@ -8,10 +8,10 @@ import threading
 import time
 
 import lib
-from lib import Cluster, Error, Redis, equal, eventually
+from lib import SANITIZED, Cluster, Error, Redis, equal, eventually
 from lib_failover import NODES, healthy_leader, others, replica
 
-SCALE = float(os.environ.get("SCALE", 1))
+SCALE = float(os.environ.get("SCALE", 0.1 if SANITIZED else 1))
 N = int(1_000_000 * SCALE)
 HALF = N // 2
 MIB = int((1 << 20) * SCALE)

@@ -6,11 +6,12 @@ import re
 import subprocess
 import urllib.request
 
-from lib import BUILD, CRASH, PATIENCE_S, Cluster, Error, Redis, case, equal, eventually, finish, kill
+from lib import BUILD, CRASH, PATIENCE_S, SANITIZED, Cluster, Error, Redis, case, equal, eventually, finish, kill
 from lib_lone_node import LoneNode, check_refused_by
 
-WORKERS = 256
-SOME = (0, 63, 64, 128, 255)
+WORKERS = 72 if SANITIZED else 256  # under ASan, 256 workers need more than 15 GiB
+LAST = WORKERS - 1
+SOME = (0, 63, 64, WORKERS // 2, LAST)
 KEYS = [f"key:{i}".encode() for i in range(2000)]
 
 
@@ -57,7 +58,7 @@ with LoneNode(WORKERS, cluster="partitions = 512\ndatabases = 2\nn = 1\nr = 1\nw
         subscribers = [node.worker(index) for index in SOME]
         for r in subscribers:
             r("SUBSCRIBE", "news")
-        with node.worker(200) as r:
+        with node.worker(LAST - 1) as r:
             equal(r("PUBLISH", "news", "hello"), len(SOME))
         for r in subscribers:
             equal(r.read(), [b"message", b"news", b"hello"])
@@ -69,13 +70,13 @@ with LoneNode(WORKERS, cluster="partitions = 512\ndatabases = 2\nn = 1\nr = 1\nw
         ids = [r("CLIENT", "ID") for r in clients]
         listed = {int(number) for number in re.findall(rb"^id=(\d+) ", clients[0]("CLIENT", "LIST"), re.M)}
         equal(len(listed & set(ids)), WORKERS)
-        equal(clients[0]("CLIENT", "KILL", "ID", ids[255]), 1)
+        equal(clients[0]("CLIENT", "KILL", "ID", ids[LAST]), 1)
         for r in clients:
             r.close()
 
     @case
     def a_new_user_is_known_to_the_other_workers_at_once():
-        with node.worker(255) as first, node.worker(1) as second:
+        with node.worker(LAST) as first, node.worker(1) as second:
             first("ACL", "SETUSER", "ada", "on", ">secret", "+@all")
             equal(second("AUTH", "ada", "secret"), "OK")
 
@@ -87,24 +88,23 @@ with LoneNode(WORKERS, cluster="partitions = 512\ndatabases = 2\nn = 1\nr = 1\nw
         subprocess.run([os.path.join(BUILD, "clockwise"), "-p", str(node.port), "cluster", "status"], check=True,
                        stdout=subprocess.DEVNULL)
         with urllib.request.urlopen(f"http://127.0.0.1:{node.http_port}/metrics", timeout=PATIENCE_S) as page:
-            assert b'worker="255"' in page.read()
+            assert b'worker="%d"' % LAST in page.read()
 
     @case
     def a_worker_needs_little_memory_and_fewer_than_400_descriptors():
-        pid = worker_pid(255)
+        pid = worker_pid(LAST)
         with open(f"/proc/{pid}/status") as f:
             kib = sum(int(line.split()[1]) for line in f if line.startswith(("RssAnon:", "VmPTE:")))
         descriptors = len(os.listdir(f"/proc/{pid}/fd"))
         print(f"# {kib} KiB of private memory and page tables, {descriptors} descriptors")
         assert descriptors < 400, descriptors
-        with open(os.path.join(BUILD, "clockwise-worker"), "rb") as f:
-            assert kib < 32 << 10 or re.search(rb"__[at]san_init", f.read()), kib
+        assert kib < 32 << 10 or SANITIZED, kib
 
     @case
     def a_killed_worker_is_replaced_and_reached_again():
-        pid = worker_pid(255)
+        pid = worker_pid(LAST)
         kill(pid)
-        eventually("its successor is ready", lambda: worker_pid(255) != pid)
+        eventually("its successor is ready", lambda: worker_pid(LAST) != pid)
         with front() as r:
             def read():
                 values = r.pipeline([("GET", key) for key in KEYS[1:]])
