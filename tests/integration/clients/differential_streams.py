@@ -155,6 +155,8 @@ COUNTER_COMMANDS: list[Callable[[], Words]] = [
 PLACES = ["g1", "g2", "g3"]
 # Both sides of the date line, and the latitudes at which the size of a search's cells changes.
 REGIONS = [(13.4, 38.1), (179.9, 0), (-179.9, 0.1), (0, 0), (-70, -66), (20, 80), (100, -84.9)]
+LATITUDE_MAX = 85.05112878
+MEMBER_OF_CELL: dict[tuple[int, int], str] = {}
 
 
 def place() -> str:
@@ -167,11 +169,21 @@ def name() -> str:
 
 def point() -> Words:
     if rarely(0.004):
-        return pick([[181, 0], [0, 85.06], ["x", 0], [0, "nan"], ["-inf", 0], [-180, -85.05112878], [180, 85.05112878]])
+        return pick([[181, 0], [0, 85.06], ["x", 0], [0, "nan"], ["-inf", 0],
+                     [-180, -LATITUDE_MAX], [180, LATITUDE_MAX]])
     (longitude, latitude), spread = pick(REGIONS), pick([0.001, 0.1, 5, 90])
     latitude += dice.uniform(-spread, spread)
     return [(longitude + dice.uniform(-spread, spread) + 180) % 360 - 180,
             latitude if abs(latitude) < 85 else dice.uniform(-85, 85)]
+
+
+def located_member() -> Words:
+    """A geohash cell always gets the same member. Redis returns members at the same distance in no defined order."""
+    position, member = point(), name()
+    if any(isinstance(degrees, str) for degrees in position):
+        return position + [member]
+    cell = (int((position[0] + 180) / 360 * 2 ** 26), int((position[1] + LATITUDE_MAX) / LATITUDE_MAX * 2 ** 25))
+    return position + [MEMBER_OF_CELL.setdefault(cell, member)]
 
 
 def length() -> Any:
@@ -203,8 +215,8 @@ def radius(command: str, center: Words) -> Words:
 
 
 GEO_COMMANDS: list[Callable[[], Words]] = [
-    lambda: ["GEOADD", place()] + joined(lambda: point() + [name()], 12),
-    lambda: ["GEOADD", place()] + several(lambda: pick(["NX", "xx", "CH"]), 3) + joined(lambda: point() + [name()]),
+    lambda: ["GEOADD", place()] + joined(located_member, 12),
+    lambda: ["GEOADD", place()] + several(lambda: pick(["NX", "xx", "CH"]), 3) + joined(located_member),
     lambda: [pick(["GEOPOS", "GEOHASH"]), place()] + several(name),
     lambda: ["GEODIST", place(), name(), name()] + maybe([unit()]),
     lambda: radius("GEORADIUS", point()),
