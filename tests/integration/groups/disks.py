@@ -8,7 +8,7 @@ import signal
 import subprocess
 import tempfile
 
-from lib import BUILD, Cluster, Error, Redis, case, equal, eventually, finish, kill, skip
+from lib import Cluster, Error, Redis, case, equal, eventually, finish, kill, skip
 from lib_failover import (BATCH, DATABASE, NODES, OPTIONS, Incrementer, connect, counter, healthy_leader, load, others,
                           replica)
 
@@ -160,8 +160,8 @@ def a_leader_whose_disk_fills_hands_over_and_its_clients_go_on():
     assert_intact(k)
 
 
-if shutil.which("cc") is None or "address" in BUILD:
-    skip("a full disk", "there is no compiler, or the build has sanitizers, which must be loaded first")
+if shutil.which("cc") is None:
+    skip("a full disk", "there is no compiler")
 else:
     case(a_leader_whose_disk_fills_hands_over_and_its_clients_go_on)
 

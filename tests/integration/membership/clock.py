@@ -14,8 +14,8 @@ DAYS_S = 3 * 86400  # more than an incarnation may be ahead
 PARTITIONS = 16
 HERE = os.path.dirname(os.path.abspath(__file__))
 
-if shutil.which("cc") is None or "address" in BUILD:
-    skip("clocks", "there is no compiler, or the build has sanitizers, which must be loaded first")
+if shutil.which("cc") is None:
+    skip("clocks", "there is no compiler")
     finish()
 
 

@@ -15,8 +15,8 @@ from lib import BUILD, Cluster, Error, case, equal, eventually, finish, skip
 KEYS = 100
 HERE = os.path.dirname(os.path.abspath(__file__))
 
-if shutil.which("cc") is None or "address" in BUILD:
-    skip("disk faults", "there is no compiler, or the build has sanitizers, which must be loaded first")
+if shutil.which("cc") is None:
+    skip("disk faults", "there is no compiler")
     finish()
 
 faults = tempfile.mkdtemp(prefix="cw-")

@@ -8,13 +8,13 @@ import signal
 import subprocess
 import tempfile
 
-from lib import BUILD, Cluster, alive, case, equal, eventually, finish, skip
+from lib import Cluster, alive, case, equal, eventually, finish, skip
 
 KEYS = 500
 HERE = os.path.dirname(os.path.abspath(__file__))
 
-if shutil.which("cc") is None or "address" in BUILD:
-    skip("syncs", "there is no compiler, or the build has sanitizers, which must be loaded first")
+if shutil.which("cc") is None:
+    skip("syncs", "there is no compiler")
     finish()
 
 notes_dir = tempfile.mkdtemp(prefix="cw-")
