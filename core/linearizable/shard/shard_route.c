@@ -34,7 +34,6 @@ struct shard_pipeline {
     uint32_t bits;                      /* of the map by which they were sent */
     uint32_t shard;                     /* of the last one that was sent, or ACROSS */
     bool stays;                         /* all later ones must go to that shard */
-    bool may_return;                    /* one may be rerouted */
     bool adopted;                       /* its connection does not know it */
     struct queued *queue, **taken_back; /* the second is where the next one is inserted */
     uint32_t returned; /* at the front of the queue: taken back since the last was sent */
@@ -211,8 +210,10 @@ static bool must_wait(const struct shard_pipeline *p, const struct target *to, u
     /* A key may have moved, and its earlier request is then rerouted. */
     if (to->bits != p->bits && !GROUP_BUG(SHARD_NEW_MAP_OVERTAKES))
         return true;
-    return (p->stays && to->shard != p->shard && !GROUP_BUG(SHARD_PIPELINE_UNORDERED)) ||
-           (p->may_return && flags & GROUP_BLOCKS);
+    /* Any long request may be rerouted, and a blocking command is not taken back with it. */
+    if (flags & GROUP_BLOCKS && !GROUP_BUG(SHARD_BLOCK_OVERTAKES))
+        return true;
+    return p->stays && to->shard != p->shard && !GROUP_BUG(SHARD_PIPELINE_UNORDERED);
 }
 
 /* `blocked` gets what cancels a request with GROUP_BLOCKS. Such a request is its connection's last, and is not counted. */
@@ -235,13 +236,11 @@ static int send(struct shard_set *all, struct shard_pipeline *p, const struct ta
     if (rc == 0 && flags & GROUP_BLOCKS) {
         blocked->group = group;
         blocked->waiter = order->waiter;
-        group_blocked_client_set_pipeline(&s->forwarders[group.number], order->waiter, p->name);
         *order = (struct group_order){0}; /* another connection may get it before the answer */
     } else if (rc == 0) {
         if (order != NULL)
             group_forwarder_mark_last(&s->forwarders[group.number], (uint32_t)p->name);
-        p->may_return = (p->sent > 0 && p->may_return) || to->reach.unforeseen;
-        p->stays = p->may_return || s->ordered[p->database];
+        p->stays = (p->sent > 0 && p->stays) || to->reach.unforeseen || s->ordered[p->database];
         p->shard = to->shard;
         p->bits = to->bits;
         p->sent++;

@@ -179,6 +179,20 @@ def a_pipeline_keeps_its_order_in_each_shard_and_around_a_request_across_shards(
 
 
 @case
+def a_blocking_command_does_not_pass_a_long_request_that_meets_a_lock() -> None:
+    queue, elsewhere = keys("passed")[:2]
+    large, locked = f"{{{queue}}}:large", f"{{{queue}}}:locked"
+    hold_locks = "redis.call('LLEN', KEYS[1]) for i = 1, ARGV[1] do end"
+    with connect(cluster, 1) as r, connect(cluster, 2) as holder:
+        for _ in range(3):  # the transaction may come before the lock
+            equal(r("RPUSH", queue, "deleted"), 1)
+            holder.send("EVAL", hold_locks, 2, locked, elsewhere, 30_000_000)
+            replies = r.pipeline([("MULTI",), ("SADD", large, *range(20000)), ("DEL", large, locked, queue),
+                                  ("EXEC",), ("BLPOP", queue, 0.01)])
+            equal((holder.read(), replies[-2:]), (None, [[20000, 2], None]))
+
+
+@case
 def an_ordered_database_keeps_the_order_of_a_pipeline_across_shards() -> None:
     first, second = keys("ordered", 2)
     with connect(cluster, 1, 2) as writer, connect(cluster, 2, 2) as reader:
