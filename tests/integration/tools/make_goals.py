@@ -76,6 +76,13 @@ def campaigns_go_on_after_a_failure_and_end_with_a_table():
 
 
 @case
+def the_table_prefers_a_verdict_to_the_last_line():
+    rows = run_all(Campaign("cases", "echo not ok one; echo ok two; exit 1"),
+                   Campaign("soak", "echo 0 violations; echo again: soak.py"))[1]
+    equal([detail.split(": ")[-1] for _, _, detail in rows], ["not ok one", "0 violations"])
+
+
+@case
 def skipped_campaigns_fail_a_run_only_if_none_passed():
     equal(run_all(Campaign("good", "true"), Campaign("declines", "exit 77"))[0], 0)
     equal(run_all(Campaign("declines", "exit 77"))[0], 1)
