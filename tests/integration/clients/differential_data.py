@@ -16,6 +16,7 @@ pick = dice.choice
 
 CHUNK = 4032
 FUTURE_S = int(time.time()) + 2_000_000_000
+PAST_MS = 10 ** 9  # a command that is cut short takes it for a TTL, which must then outlast the test
 # The driver's clock stands still, so remaining times only have to agree this closely.
 TTL_SLACK_S = 3600
 KEYS = [b"a", b"b", b"c", b"n", b"", b"k\r\n\0", b"x" * 511, b"x" * 600 + b"1", b"x" * 600 + b"2"]
@@ -161,7 +162,7 @@ MAKERS = [
     lambda: expire(*pick([("EXPIRE", "EX"), ("PEXPIRE", "PX"), ("EXPIREAT", "EXAT"), ("PEXPIREAT", "PXAT")])),
     lambda: [pick(["RENAME", "RENAMENX"]), key(), key()],
     lambda: ["COPY", key(), key()] + pick([[], ["REPLACE"], ["db", 0, "replace"], ["DB", integer()], ["x"]]),
-    lambda: ["RESTORE", key(), pick([0, 0, -1, "x", 1, FUTURE_S * 1000]), pick(PAYLOADS), "ABSTTL"] + pick(
+    lambda: ["RESTORE", key(), pick([0, 0, -1, "x", PAST_MS, FUTURE_S * 1000]), pick(PAYLOADS), "ABSTTL"] + pick(
         [[], ["REPLACE"], ["replace", "IDLETIME", integer()], ["FREQ", integer()], ["FREQ", 1, "IDLETIME", 1]]),
     lambda: pick([["DUMP", key()], ["OBJECT", pick(["ENCODING", "REFCOUNT", "FREQ"]), key()],
                   ["MEMORY", "USAGE", key()] + pick([[], ["SAMPLES", integer()]])]),
@@ -182,6 +183,7 @@ def with_fixed_times(words):
     if words[0] in ("DBSIZE", "RANDOMKEY", "MEMORY"):
         return [["EXISTS"] + KEYS, words]
     if len(words) > 1 and (words[0] in ("SETEX", "PSETEX", "EXPIRE", "PEXPIRE") or
+                           (words[0] == "RESTORE" and "ABSTTL" not in words) or
                            any(word in ("EX", "PX", "ex", "px") for word in words)):
         return [words, ["PTTL", words[1]], ["PEXPIREAT", words[1], FUTURE_S * 1000, "XX"]]
     return [words]
