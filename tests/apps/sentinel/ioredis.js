@@ -7,6 +7,8 @@ module.exports = async ({ host, db, id }) => {
   const client = new Redis({
     sentinels, name: 'mymaster', db, failoverDetector: true, sentinelCommandTimeout: 500, disconnectTimeout: 100,
   }).on('error', report);
+  // ioredis ends for good if +switch-master arrives while it asks for the master.
+  client.on('end', () => client.connect().catch(report));
   for (;;) {
     await client.incr(id).then(() => console.log('done'), report);
     await new Promise((resolve) => setTimeout(resolve, 10));
