@@ -1,6 +1,6 @@
 """What the tests at production sizes share: three nodes with the default limits and timeouts. During each case, other
 clients get no error, and the database keeps its leader. SCALE=0.1 runs a tenth of each size, and ONLY=WORD the matching
-cases. A tenth is the default under sanitizers, which slow a node down about as much."""
+cases. A tenth is the default under sanitizers, where the full sizes miss those timeouts."""
 import gc
 import os
 import random

@@ -9,7 +9,7 @@ import urllib.request
 from lib import BUILD, CRASH, PATIENCE_S, SANITIZED, Cluster, Error, Redis, case, equal, eventually, finish, kill
 from lib_lone_node import LoneNode, check_refused_by
 
-WORKERS = 72 if SANITIZED else 256  # under ASan, 256 workers need more than 15 GiB
+WORKERS = 72 if SANITIZED else 256  # under ASan, 256 workers leave other tests no memory
 LAST = WORKERS - 1
 SOME = (0, 63, 64, WORKERS // 2, LAST)
 KEYS = [f"key:{i}".encode() for i in range(2000)]
