@@ -202,7 +202,6 @@ static bool record(struct shard_locks *locks, struct shard_owner *owner, const s
                    bool held)
 {
     ASSERT(owner->state == OWNER_ACTIVE || (owner->state == OWNER_SESSION && !held));
-    owner->waits |= !held;
     if (w->mode != 0)
         add_mode(locks, owner, w->mode, held);
     return w->mode != 0 || add_claim(locks, owner, w->id, w->exclusive, held);
@@ -220,15 +219,20 @@ static int ask(struct group_batch *b, const struct wish *w)
 
     if (txn != NULL && is_granted(locks, txn, w))
         return 0;
-    do {
+    for (;;) {
         v = (struct verdict){.asker = owner, .passive = passive};
         if (w->mode != 0)
             judge_mode(locks, &v, w->mode);
         else
             judge_key(locks, &v, w->id, w->exclusive);
-        if (!v.waits && v.victim != NULL)
-            shard_locks_wound(locks, v.victim);
-    } while (!v.waits && v.victim != NULL);
+        if (v.waits || v.victim == NULL)
+            break;
+        /* A session holds nothing, and may yet wait for another key. Its place in the queue keeps the victim from
+         * taking the lock back, only to be wounded again. */
+        if (session != NULL && !record(locks, owner, w, false))
+            return -ERR_NOMEM;
+        shard_locks_wound(locks, v.victim);
+    }
     if (v.in_doubt)
         return -ERR_UNAVAILABLE;
     if (!v.waits)
@@ -241,8 +245,11 @@ static int ask(struct group_batch *b, const struct wish *w)
         owner->session = session;
         b->set->host.event(b->set->host.context, b->replica->group, GROUP_EVENT_LOCKED);
     }
-    ASSERT(passive || owner != NULL);
-    return passive || record(locks, owner, w, false) ? -ERR_LOCKED : -ERR_NOMEM;
+    if (passive)
+        return -ERR_LOCKED;
+    ASSERT(owner != NULL);
+    owner->waits = true;
+    return record(locks, owner, w, false) ? -ERR_LOCKED : -ERR_NOMEM;
 }
 
 int shard_locks_claim(void *batch, enum data_claim what, struct hash128 id)
