@@ -10,7 +10,8 @@ from lib import Cluster, Error, Redis, case, equal, eventually, finish
 from lib_failover import OPTIONS
 from lib_shards import SLOTS, connect, keys, outcome, refused, shard, slot_of
 
-cluster = Cluster(nodes=3, workers=2, options=(*OPTIONS, "db0_mode=linearizable", "allow_flush=yes"))
+# A woken client keeps its turn for a quarter of election_timeout. A stall of a busy machine must not end it.
+cluster = Cluster(nodes=3, workers=2, options=(*OPTIONS, "db0_mode=linearizable", "allow_flush=yes", "election_timeout=2s"))
 
 
 def encoded(names: list[str]) -> list[bytes]:
@@ -253,6 +254,7 @@ def clients_within_and_across_shards_get_elements_in_the_order_of_blocking() -> 
     with contextlib.ExitStack() as stack:
         r, *clients = [stack.enter_context(connect(cluster, 1)) for _ in range(len(commands) + 1)]
         for order in itertools.permutations(commands):
+            blocked(1, 0)
             for count, (client, command) in enumerate(zip(clients, order), 1):
                 client.send(*command)
                 blocked(1, count)
