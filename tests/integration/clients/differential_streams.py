@@ -17,6 +17,9 @@ ID_MAX = (1 << 64) - 1
 # The clocks of the two servers differ by the test's run time. Times are compared in this unit, which is days.
 AGE_MS = 10 ** 9
 NOW_MS = int(time.time() * 1000)
+# Redis keeps a block that MINID has emptied if a deleted entry at its end is not below that ID. New entries would join
+# it, and `~` would then remove other entries than in Clockwise. Cases that cannot run this script omit `~`.
+DROP_EMPTY_BLOCK = "if redis.call('xlen', KEYS[1]) == 0 then redis.call('xtrim', KEYS[1], 'minid', ARGV[1]) end"
 STREAMS = ["x1", "x2", "x3"]
 ODD_IDS = ["", "x", "-", "+", "$", ">", "(", "1-", "-1", "1-2-3", "1-*", "01-02", "+1", "0", "0-0", "1.5", ID_MAX + 1,
            f"1-{ID_MAX}", f"{ID_MAX}-{ID_MAX}", "0" * 130]
@@ -253,6 +256,8 @@ def for_redis(words: Words, ours: Any) -> list[Words]:
         return [["MULTI"], words, ["EXEC"]]
     if words[:3] == ["XADD", "auto", "*"] and re.match(rb"\$\d", ours):
         return [words[:2] + [text_of(ours)] + words[3:]]
+    if words[0] == "XTRIM" and "minid" in words and ours.startswith(b":"):
+        return [["MULTI"], words, ["EVAL", DROP_EMPTY_BLOCK, 1, words[1], ID_MAX], ["EXEC"]]
     return [words]
 
 
@@ -342,7 +347,7 @@ def a_hyperloglog_of_redis_has_the_same_count_here() -> None:
 
 def streams_with_history() -> list[Words]:
     """Commands that leave streams with groups, gaps, extreme IDs and each length of a listpack element."""
-    commands = [words for words in random_commands(STREAM_COMMANDS, COMMANDS // 4) if "BLOCK" not in words]
+    commands = [words for words in random_commands(STREAM_COMMANDS, COMMANDS // 4) if not {"BLOCK", "~"} & set(words)]
     commands += [["XADD", "long", f"{i * i * 7}-{i % 3 * 40_000}", f"f{i // 40}", i] for i in range(1, 350)]
     commands += [["XDEL", "long", "28-80000"], ["XTRIM", "long", "MAXLEN", 340], ["XGROUP", "CREATE", "long", "g", 0],
                  ["XREADGROUP", "GROUP", "g", "a", "COUNT", 150, "STREAMS", "long", ">"],
@@ -371,7 +376,7 @@ def each_server_restores_the_streams_of_the_other() -> None:
 
 def keyspace_events_equal_redis() -> None:
     commands = random_commands(STREAM_COMMANDS + COUNTER_COMMANDS + GEO_COMMANDS, COMMANDS // 2)
-    compare_events(PORT, [words for words in commands if "BLOCK" not in words and "auto" not in words])
+    compare_events(PORT, [words for words in commands if not {"BLOCK", "auto", "~"} & set(words)])
 
 
 with redis_7_0("streams, HyperLogLogs and geo indexes against Redis") as PORT:
