@@ -11,7 +11,8 @@ from lib_failover import OPTIONS
 from lib_shards import SLOTS, connect, keys, outcome, refused, shard, slot_of
 
 # A woken client keeps its turn for a quarter of election_timeout. A stall of a busy machine must not end it.
-cluster = Cluster(nodes=3, workers=2, options=(*OPTIONS, "db0_mode=linearizable", "allow_flush=yes", "election_timeout=2s"))
+cluster = Cluster(nodes=3, workers=2,
+                  options=(*OPTIONS, "db0_mode=linearizable", "allow_flush=yes", "election_timeout=2s"))
 
 
 def encoded(names: list[str]) -> list[bytes]:
