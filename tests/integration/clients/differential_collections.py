@@ -12,14 +12,16 @@ from lib_data_driver import (BLOCKING, INT_MIN, ask_driver, ask_redis, commands_
 
 COMMANDS = int(os.environ.get("COMMANDS", 5000))
 
+# Redis 7.0 reads a stale errno in SORT. Parsing a valid score clears it.
+CLEAR_ERRNO = ["ZADD", "absent", "XX", 1, "x"]
+
 
 def for_redis(words, ours):
     """The commands that have the same effect in Redis, and the index of the one whose reply counts."""
     if words[0] in BLOCKING:
         return [["MULTI"], words, ["EXEC"]], 1
     if words[0].startswith("SORT"):
-        # Redis 7.0 reads a stale errno in SORT. Parsing a valid score clears it.
-        return [["ZADD", "absent", "XX", 1, "x"], words], 1
+        return [CLEAR_ERRNO, words], 1
     popped = [text_of(leaf) for leaf in leaves(ours) if re.match(rb"\$\d", leaf)] if words[0] == "SPOP" else []
     if popped:
         return [["COPY", words[1], "copy"], ["SPOP", "copy", *words[2:]], ["DEL", "copy"],
@@ -98,6 +100,7 @@ def keyspace_events_equal_redis():
     # The servers would pop different members, and then differ in which keys exist.
     compare_events(PORT, [words for words in commands if words[0] not in BLOCKING | set(LISTINGS) and
                           not words[0].startswith("SORT")] + [
+        CLEAR_ERRNO,
         ["SADD", "a", 1, 2], ["SORT", "a", "STORE", "b"], ["SORT", "absent", "STORE", "b"], ["SPOP", "a", 0],
         ["SPOP", "a"], ["SPOP", "a", 5], ["RPUSH", "a", 1, 2, 3], ["BLPOP", "a", 0], ["BRPOPLPUSH", "a", "a", 0],
         ["BLMPOP", 0, 1, "a", "RIGHT", "COUNT", 5], ["ZADD", "a", 1, "x"], ["BZPOPMAX", "a", 0],
