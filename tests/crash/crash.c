@@ -189,9 +189,15 @@ static void write_group(struct store *s, struct rand *r, uint64_t *version)
     *version += count;
     if (hint) {
         struct position pos = hint_position(hinted);
+        int err;
 
         note(HINT_ISSUED, hinted, first, 0);
-        ASSERT(store_hint_add(s, 1, (const uint8_t[16]){7}, &pos, first, &lsn) == 0);
+        while ((err = store_hint_add(s, 1, (const uint8_t[16]){7}, &pos, first, &lsn)) ==
+               -ERR_BUSY) {
+            store_kick(s);
+            turn(s);
+        }
+        ASSERT(err == 0);
     }
     while (!store_kick(s)) {
         usleep(50);
