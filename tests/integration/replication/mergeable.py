@@ -130,7 +130,8 @@ def a_prefix_switches_the_types_off():
 def a_key_stops_growing_at_its_limit():
     equal(r("HSET", "large", "a", b"v" * (1 << 20)), 1)
     for words in (("HSET", "large", "b", b"v" * (1 << 20)), ("SADD", "many", *range(70_000))):
-        error = refusal(*words)
+        # On a busy machine, the coordinator can be silent for so long that its link breaks.
+        error = eventually("the outcome is known", lambda: (text := refusal(*words))[:7] != "UNKNOWN" and text)
         assert error.startswith("ERR value exceeds") and "linearizable database" in error, error
     equal([r("HLEN", "large"), r("EXISTS", "many"), r("DEL", "large")], [1, 0, 1])
 
