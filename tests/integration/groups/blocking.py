@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable, Iterator
 
 from lib import Cluster, Error, Redis, case, equal, eventually, finish
-from lib_failover import NODES, OPTIONS, connect, counter, healthy_leader, others, replica
+from lib_failover import NODES, OPTIONS, connect, counter, healthy_leader, others, replica, settled_leader
 
 cluster = Cluster(nodes=3, workers=2, options=[*OPTIONS, "allow_flush=yes", "total_input=96mb"])
 
@@ -58,6 +58,7 @@ def every_pop_waits_for_a_push_through_another_node():
 
 @case
 def waiters_are_served_in_order_and_before_the_next_command():
+    settled_leader(cluster)  # a new leader may serve other commands while the waiters find it
     waiters = [Waiter(k, ("BLPOP", "order", 0), worker=worker) for worker in (1, 0) for k in NODES]
     with connect(cluster, 2) as r:
         equal(r.pipeline([("RPUSH", "order", *range(7)), ("LRANGE", "order", 0, -1)]), [7, [b"6"]])

@@ -8,8 +8,8 @@ import threading
 import time
 
 import lib
-from lib import SANITIZED, Cluster, Error, Redis, equal, eventually
-from lib_failover import NODES, healthy_leader, others, replica
+from lib import SANITIZED, Cluster, Error, Redis, equal
+from lib_failover import NODES, healthy_leader, others, replica, settled_leader
 
 SCALE = float(os.environ.get("SCALE", 0.1 if SANITIZED else 1))
 N = int(1_000_000 * SCALE)
@@ -49,16 +49,10 @@ class Bystander(threading.Thread):
                 self.errors.append(str(error))
 
 
-def settled_leader():
-    """Any other leader would soon hand over. The replicas need not be idle: garbage may keep them busy for minutes."""
-    preferred = int(replica(cluster, 1)["members"][0]["name"].removeprefix("node"))
-    return replica(cluster, preferred)["role"] == "leader" and preferred
-
-
 def case(function):
     """The function gets a connection to a follower."""
     def run():
-        leader = eventually("the preferred leader leads", settled_leader)
+        leader = settled_leader(cluster)
         term = replica(cluster, leader)["term"]
         bystanders = [*(Bystander(k, "DEL", "absent") for k in NODES), Bystander(leader, "BLPOP", "absent", 0.2)]
         try:

@@ -45,6 +45,15 @@ def healthy_leader(cluster: Cluster) -> int:
     return eventually("three voters that agree", find)
 
 
+def settled_leader(cluster: Cluster) -> int:
+    """Wait until the preferred leader leads, because any other would soon hand over. The replicas need not be idle."""
+    def find() -> int:
+        preferred = int(replica(cluster, 1)["members"][0]["name"].removeprefix("node"))
+        return preferred if replica(cluster, preferred)["role"] == "leader" else 0
+
+    return eventually("the preferred leader leads", find)
+
+
 def others(k: int) -> list[int]:
     return [other for other in NODES if other != k]
 
