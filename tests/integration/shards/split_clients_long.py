@@ -14,7 +14,7 @@ from typing import Any
 
 from lib import BUILD, PATIENCE_S, Cluster, Redis, case, equal, eventually, finish
 from lib_shards import SLOTS, connect, keys
-from lib_split_clients import across_split, await_database, repeating
+from lib_split_clients import across_split, await_database, repeating, split_under_flushes
 
 LARGE, CACHE, EVENTS, FOLLOWERS, LAGGING, FROZEN, FLUSHED = range(1, 8)
 WORKERS = 3
@@ -384,5 +384,5 @@ def a_follower_that_has_missed_the_split_keeps_tokens_and_the_bound() -> None:
 
 
 for shard_count in (2, 8):
-    across_split(cluster, FLUSHED, shard_count, (flushes_and_settings_reach_all_shards,))
+    across_split(cluster, FLUSHED, shard_count, (flushes_and_settings_reach_all_shards,), split_under_flushes)
 finish()
