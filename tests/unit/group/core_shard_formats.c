@@ -1,0 +1,91 @@
+/* The bytes that release 0.2.0 stores and sends for shards. A round trip alone would not notice that a field has moved. */
+#include "core/linearizable/shard/shard_intent.h"
+
+#include <setjmp.h>
+#include <stdarg.h>
+
+#include <cmocka.h>
+
+/* Check both directions, and that the decoder refuses the bytes without their last one. */
+#define ASSERT_FORMAT(type, released, ...)                                                         \
+    do {                                                                                           \
+        const struct type record = {__VA_ARGS__};                                                  \
+        struct type decoded = {0};                                                                 \
+        uint8_t bytes[SHARD_NUMBERS_MAX(struct type)];                                             \
+        struct slice rest = {bytes, shard_store_numbers(bytes, &record, sizeof record) - bytes};   \
+                                                                                                   \
+        assert_int_equal(rest.len, sizeof(released) - 1);                                          \
+        assert_memory_equal(rest.data, released, rest.len);                                        \
+        assert_false(shard_take_numbers(&(struct slice){rest.data, rest.len - 1}, &decoded,        \
+                                        sizeof decoded));                                          \
+        assert_true(shard_take_numbers(&rest, &decoded, sizeof decoded));                          \
+        assert_int_equal(rest.len, 0);                                                             \
+        assert_memory_equal(&decoded, &record, sizeof record);                                     \
+    } while (0)
+
+static void a_step_keeps_its_bytes(void **state)
+{
+    (void)state;
+    ASSERT_FORMAT(
+        shard_step,
+        "\x01\x02\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\x04\x05\xac\x02\x07\x08\x09\x0a", .op = 1,
+        .flags = 2, .id = {.coordinator = UINT64_MAX, .serial = 4}, .ticket = 5, .age_ms = 300,
+        .bits = 7, .number = 8, .rows = 9, .era = 10);
+}
+
+static void the_answers_of_a_shard_keep_their_bytes(void **state)
+{
+    (void)state;
+    ASSERT_FORMAT(shard_grant,
+                  "\x01\x02\x03\x04\x05\x06\x07\x08\x09\x0a\x0b\x0c"
+                  "\x0d\x0e\x0f\x10\x11\x12\x13\x14\x15\x16\x17\x18",
+                  .ticket = 1, .time_ms = 2, .era = 3, .seed = 4, .revision = 5, .keys = 6,
+                  .expiring = 7, .bytes = 8, .evicted = 9, .loading = 10,
+                  .config = {.maxmemory = 11, .policy = 12, .events = 13, .max_staleness_ms = 14},
+                  .shard_bits = 15, .ordered = 16, .attempt = 17, .script_epoch = 18, .full = 19,
+                  .untracked = 20, .has_leased_keys = 21,
+                  .goal = {.bits = 22, .ordered = 23, .failure = 24});
+    ASSERT_FORMAT(shard_status, "\x01\x02\x03\x04", .shard_bits = 1,
+                  .goal = {.bits = 2, .ordered = 3, .failure = 4});
+    ASSERT_FORMAT(shard_page_info, "\x01\x02\x03\x04\x05\x06\x07", .shard_bits = 1, .loading = 2,
+                  .revision = 3, .flushed_revision = 4, .generation = 5, .complete = 6,
+                  .read_bytes = 7);
+    ASSERT_FORMAT(shard_load_info, "\x01\x02\x03\x04", .shard_bits = 1, .epoch = 2, .keys = 3,
+                  .expiring = 4);
+}
+
+static void the_changes_in_an_intent_keep_their_bytes(void **state)
+{
+    (void)state;
+    ASSERT_FORMAT(shard_settings, "\x01\x02\x03\x04\x05\x06\x07\x08\x09",
+                  .config = {.maxmemory = 1, .policy = 2, .events = 3, .max_staleness_ms = 4},
+                  .seed = 5, .shard_bits = 6, .ordered = 7, .announced_bits = 8, .attempt = 9);
+    ASSERT_FORMAT(shard_opening, "\x01\x02\x03\x04\x05\x06", .seed = 1, .revision = 2,
+                  .flushed_revision = 3, .generation = 4, .time_ms = 5, .founding_eras = 6);
+    ASSERT_FORMAT(shard_move, "\x01\x02\x03\x04", .shard = 1, .revision = 2, .keys = 3,
+                  .expiring = 4);
+    ASSERT_FORMAT(data_split_goal, "\x01\x02\x03", .bits = 1, .ordered = 2, .failure = 3);
+}
+
+static void the_rows_of_a_shard_keep_their_bytes(void **state)
+{
+    (void)state;
+    ASSERT_FORMAT(shard_prepared, "\x01\x02\x03\x04", .age_ms = 1, .home = 2, .home_era = 3,
+                  .modes = 4);
+    ASSERT_FORMAT(data_split, "\x01\x02\x03\x04\x05\x06\x07\x08\x09\x0a\x0b",
+                  .goal = {.bits = 1, .ordered = 2, .failure = 3},
+                  .copy = {.coordinator = 4, .serial = 5, .step = 6, .keys = 7, .expiring = 8},
+                  .first_revision = 9, .founding_eras = 10, .trim_position = 11);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_step_keeps_its_bytes),
+        cmocka_unit_test(the_answers_of_a_shard_keep_their_bytes),
+        cmocka_unit_test(the_changes_in_an_intent_keep_their_bytes),
+        cmocka_unit_test(the_rows_of_a_shard_keep_their_bytes),
+    };
+
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
