@@ -76,7 +76,7 @@ int __wrap_group_forwarder_submit(struct group_set *s, struct group_forwarder *f
 
     if (!f->is_control || flags & GROUP_BLOCKS)
         return __real_group_forwarder_submit(s, f, order, token, flags, head, request);
-    ASSERT(shard_take_numbers(&(struct slice){head.data + 2, head.len - 2}, &step, sizeof step) &&
+    ASSERT(shard_step_unpack(&(struct slice){head.data + 2, head.len - 2}, &step) &&
            step.op < SHARD_OPS);
     bool switches = is_of_switch(s, step.id);
     int err = switches && world.running == held

@@ -7,23 +7,23 @@
 #ifndef CLOCKWISE_CORE_DATA_DATA_SPLIT_H
 #define CLOCKWISE_CORE_DATA_DATA_SPLIT_H
 
+#include "base/varint_record.h"
 #include "core/linearizable/data/data_shard.h"
 
-/* What an operator has asked for. Shard 0 keeps it. Only numbers. */
+/* What an operator has asked for. Shard 0 keeps it. */
 struct data_split_goal {
     uint64_t bits; /* 0: no split is in progress */
     uint64_t ordered;
     uint64_t failure; /* enum data_split_failure, of the last split */
 };
 
-/* A new shard's copy of its keys. The rows are under the next epoch, where no command looks. Only numbers. */
+/* A new shard's copy of its keys. The rows are under the next epoch, where no command looks. */
 struct data_split_copy {
     uint64_t coordinator, serial; /* name the run that loads it */
     uint64_t step;                /* the next of that run */
     uint64_t keys, expiring;
 };
 
-/* Only numbers. */
 struct data_split {
     struct data_split_goal goal;
     struct data_split_copy copy;
@@ -31,6 +31,16 @@ struct data_split {
     uint64_t founding_eras;  /* eras of the group before it opened; revisions do not count them */
     uint64_t trim_position;  /* no foreign key has an id with a lower high half */
 };
+
+/* clang-format off */
+#define DATA_SPLIT_GOAL_FIELDS(F) F(bits) F(ordered) F(failure)
+#define DATA_SPLIT_FIELDS(F) \
+    F(goal.bits) F(goal.ordered) F(goal.failure) F(copy.coordinator) F(copy.serial) F(copy.step) \
+    F(copy.keys) F(copy.expiring) F(first_revision) F(founding_eras) F(trim_position)
+/* clang-format on */
+
+VARINT_RECORD(data_split_goal, DATA_SPLIT_GOAL_FIELDS);
+VARINT_RECORD(data_split, DATA_SPLIT_FIELDS);
 
 struct slice data_split_row(struct data_row_key *key);
 bool data_split_decode(struct slice value, struct data_split *split);

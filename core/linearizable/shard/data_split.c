@@ -23,7 +23,7 @@ struct slice data_split_row(struct data_row_key *key)
 
 bool data_split_decode(struct slice value, struct data_split *split)
 {
-    return shard_take_numbers(&value, split, sizeof *split) && value.len == 0 &&
+    return data_split_unpack(&value, split) && value.len == 0 &&
            split->goal.bits <= LIMIT_SHARD_BITS && split->goal.ordered <= 1 &&
            split->goal.failure < DATA_SPLIT_FAILURES && split->copy.expiring <= split->copy.keys;
 }
@@ -44,11 +44,10 @@ struct data_split data_split_load(struct data_txn *txn)
 
 void data_split_save(struct data_txn *txn, const struct data_split *split)
 {
-    uint8_t bytes[SHARD_NUMBERS_MAX(struct data_split)];
-    uint8_t *end = shard_store_numbers(bytes, split, sizeof *split);
+    struct slice value = VARINT_RECORD_BYTES(data_split, split);
     struct data_row_key key;
 
-    data_txn_put(txn, data_split_row(&key), &(struct slice){bytes, (size_t)(end - bytes)}, 1);
+    data_txn_put(txn, data_split_row(&key), &value, 1);
 }
 
 /* The copy. */

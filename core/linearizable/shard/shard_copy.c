@@ -123,7 +123,7 @@ static bool on_page(struct shard_split *split, struct shard_pair *pair, struct s
 {
     struct shard_page_info info;
 
-    if (!shard_take_numbers(&rest, &info, sizeof info) ||
+    if (!shard_page_info_unpack(&rest, &info) ||
         (rest.len > 0 && buf_append(&pair->records, rest.data, rest.len) != 0))
         return false;
     if (info.loading) {
@@ -144,7 +144,7 @@ static bool on_loaded(struct shard_split *split, struct shard_pair *pair, struct
     const struct group_set *s = split->all->set;
     size_t bytes = buf_len(&pair->records);
 
-    if (!shard_take_numbers(&rest, &pair->new_shard, sizeof pair->new_shard))
+    if (!shard_load_info_unpack(&rest, &pair->new_shard))
         return false;
     if (!pair->has_passed_end)
         split->progress_ms = s->now_ms;

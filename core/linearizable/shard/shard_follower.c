@@ -35,8 +35,8 @@ int shard_follower_visit_locks(const struct data_keyspace *keyspace,
 
     *some = *all = false;
     for (uint32_t count = 0; rc >= 0 && !*all && slice_has_prefix(row.key, prefix); count++) {
-        if (rc != DATA_DELETED && (!slice_take(&row.value, 1, &bytes) ||
-                                   !shard_take_numbers(&row.value, &prepared, sizeof prepared)))
+        if (rc != DATA_DELETED &&
+            (!slice_take(&row.value, 1, &bytes) || !shard_prepared_unpack(&row.value, &prepared)))
             return -ERR_CORRUPT;
         *all = count == MOST_ROWS || (rc != DATA_DELETED && prepared.modes & SHARD_WRITES_ALL);
         *some |= *all || rc != DATA_DELETED;

@@ -60,7 +60,7 @@ static void set_settings(struct install *in, struct slice value)
     struct data_state *state = &in->txn->state;
     struct shard_settings s;
 
-    if (!shard_take_numbers(&value, &s, sizeof s) || !state->counts ||
+    if (!shard_settings_unpack(&value, &s) || !state->counts ||
         s.config.policy >= DATA_POLICY_COUNT || s.announced_bits > LIMIT_SHARD_BITS ||
         s.shard_bits > s.announced_bits || s.ordered > 1 || s.attempt >= DATA_ERAS ||
         (s.seed != state->seed && state->keys > 0)) {
@@ -85,7 +85,7 @@ static void set_goal(struct install *in, struct slice value)
     struct data_split split = data_split_load(in->txn);
     struct data_split_goal *goal = &split.goal;
 
-    if (!shard_take_numbers(&value, goal, sizeof *goal) || goal->bits > state->announced_bits ||
+    if (!data_split_goal_unpack(&value, goal) || goal->bits > state->announced_bits ||
         goal->ordered > 1 || goal->failure >= DATA_SPLIT_FAILURES) {
         malformed(in);
         return;
@@ -102,7 +102,7 @@ static void open_copy(struct install *in, struct slice value)
     struct data_split split = data_split_load(in->txn);
     struct shard_opening o;
 
-    if (!shard_take_numbers(&value, &o, sizeof o) || !(state->splitting & DATA_SPLIT_COPIES) ||
+    if (!shard_opening_unpack(&value, &o) || !(state->splitting & DATA_SPLIT_COPIES) ||
         o.revision >> DATA_COUNTER_BITS >= DATA_ERAS || o.revision <= state->epoch ||
         o.flushed_revision > o.revision || o.generation > INT64_MAX || o.time_ms > INT64_MAX) {
         malformed(in);
@@ -132,8 +132,7 @@ static void note_move(struct install *in, struct slice value)
     struct data_split split = data_split_load(txn);
     struct shard_move m;
 
-    if (!shard_take_numbers(&value, &m, sizeof m) || m.shard >= LIMIT_SHARDS ||
-        m.revision > INT64_MAX) {
+    if (!shard_move_unpack(&value, &m) || m.shard >= LIMIT_SHARDS || m.revision > INT64_MAX) {
         malformed(in);
         return;
     }

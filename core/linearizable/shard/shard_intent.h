@@ -59,7 +59,7 @@ enum shard_table {
     SHARD_TABLE_SPLIT /* data_split.h */
 };
 
-/* Only numbers, as in struct data_state. announced_bits and attempt only rise. */
+/* As in struct data_state. announced_bits and attempt only rise. */
 struct shard_settings {
     struct data_config config;
     uint64_t seed, shard_bits, ordered, announced_bits, attempt;
@@ -80,6 +80,21 @@ struct shard_prepared {
     uint64_t age_ms, home, home_era;
     uint64_t modes; /* enum shard_mode */
 };
+
+/* clang-format off */
+#define SHARD_SETTINGS_FIELDS(F) \
+    F(config.maxmemory) F(config.policy) F(config.events) F(config.max_staleness_ms) F(seed) \
+    F(shard_bits) F(ordered) F(announced_bits) F(attempt)
+#define SHARD_OPENING_FIELDS(F) \
+    F(seed) F(revision) F(flushed_revision) F(generation) F(time_ms) F(founding_eras)
+#define SHARD_MOVE_FIELDS(F) F(shard) F(revision) F(keys) F(expiring)
+#define SHARD_PREPARED_FIELDS(F) F(age_ms) F(home) F(home_era) F(modes)
+/* clang-format on */
+
+VARINT_RECORD(shard_settings, SHARD_SETTINGS_FIELDS);
+VARINT_RECORD(shard_opening, SHARD_OPENING_FIELDS);
+VARINT_RECORD(shard_move, SHARD_MOVE_FIELDS);
+VARINT_RECORD(shard_prepared, SHARD_PREPARED_FIELDS);
 
 /* shard_install.c. A malformed intent fails the transaction with -ERR_FORMAT. */
 void shard_install(struct data_txn *txn, struct slice intent);

@@ -66,7 +66,8 @@ static void set_goal(struct shard_txn *t, struct data_txn *txn, struct data_spli
         shard_writes_add_settings(
             txn, t->parts,
             &(struct shard_settings){g->config, g->seed, g->shard_bits, g->ordered, goal.bits, 0});
-    shard_writes_add_numbers(txn, t->parts, SHARD_CHANGE_GOAL, &goal, sizeof goal);
+    shard_writes_add_record(txn, t->parts, SHARD_CHANGE_GOAL,
+                            VARINT_RECORD_BYTES(data_split_goal, &goal));
 }
 
 static void run_announce(struct shard_txn *t, struct data_txn *txn)
@@ -178,7 +179,7 @@ void shard_order_on_reply(struct shard_set *all, uint64_t serial, int status, st
     if (status != 0 || reply.data[0] != SHARD_DONE)
         return;
     slice_skip(&reply, 1);
-    if (!shard_take_numbers(&reply, &now, sizeof now) || now.goal.failure >= DATA_SPLIT_FAILURES)
+    if (!shard_status_unpack(&reply, &now) || now.goal.failure >= DATA_SPLIT_FAILURES)
         return;
     o->heard_ms = all->set->now_ms;
     if (now.goal.bits != 0)

@@ -101,7 +101,7 @@ static void lock(const struct call *c)
     struct data_txn *txn = c->txn;
     const struct data_state *state = &txn->state;
     uint64_t flags = c->step.flags;
-    uint8_t bytes[SHARD_NUMBERS_MAX(struct shard_grant)];
+    uint8_t bytes[VARINT_RECORD_MAX(shard_grant)];
     enum data_claim claim = !(flags & SHARD_ALL)      ? DATA_CLAIM_SCRIPTS
                             : flags & SHARD_EXCLUSIVE ? DATA_CLAIM_WRITE_ALL
                                                       : DATA_CLAIM_READ_ALL;
@@ -144,7 +144,7 @@ static void lock(const struct call *c)
         grant.has_leased_keys = has_leased_keys(txn);
         grant.goal = data_split_load(txn).goal;
     }
-    resp_raw(c->reply, bytes, (size_t)(shard_store_numbers(bytes, &grant, sizeof grant) - bytes));
+    resp_raw(c->reply, bytes, shard_grant_pack(&grant, bytes).len);
     if (txn->error == 0 && c->b->cold.misses == 0)
         c->b->owner->time_ms = state->time_ms;
 }
@@ -246,8 +246,8 @@ static void store_locks(const struct call *c)
     const struct shard_owner *owner = c->b->owner;
     const struct shard_prepared prepared = {owner->age_ms, c->step.number, c->step.era,
                                             owner->held & ~SHARD_READS_ALL};
-    uint8_t row[1 + SHARD_NUMBERS_MAX(struct shard_prepared) + CHUNK_KEYS * sizeof(struct hash128)];
-    uint8_t *ids = shard_store_numbers(row + 1, &prepared, sizeof prepared);
+    uint8_t row[1 + VARINT_RECORD_MAX(shard_prepared) + CHUNK_KEYS * sizeof(struct hash128)];
+    uint8_t *ids = row + 1 + shard_prepared_pack(&prepared, row + 1).len;
     const struct shard_claim *claim = owner->claims;
 
     for (uint32_t chunk = 0; chunk == 0 || (claim != NULL && c->txn->error == 0); chunk++) {
@@ -358,10 +358,10 @@ static void await(const struct call *c)
 static void report_status(const struct call *c)
 {
     const struct shard_status status = {c->txn->state.shard_bits, data_split_load(c->txn).goal};
-    uint8_t bytes[SHARD_NUMBERS_MAX(struct shard_status)];
+    uint8_t bytes[VARINT_RECORD_MAX(shard_status)];
 
     answer(c, SHARD_DONE);
-    resp_raw(c->reply, bytes, (size_t)(shard_store_numbers(bytes, &status, sizeof status) - bytes));
+    resp_raw(c->reply, bytes, shard_status_pack(&status, bytes).len);
 }
 
 /* Steps. */
@@ -434,7 +434,7 @@ void shard_participant_execute(void *batch, struct data_txn *txn, struct slice b
     struct group_batch *b = batch;
 
     /* A probe is undone, but locks are not. */
-    if (!shard_take_numbers(&c.payload, &c.step, sizeof c.step) || c.step.op == SHARD_NONE ||
+    if (!shard_step_unpack(&c.payload, &c.step) || c.step.op == SHARD_NONE ||
         c.step.op >= SHARD_OPS ||
         (c.step.op != SHARD_AWAIT &&
          (!b->in_request || b->flags & GROUP_BLOCKS || c.step.id.serial == 0))) {
@@ -509,7 +509,7 @@ static bool load_locks(struct group_batch *b, struct shard_id id, struct slice r
     struct shard_prepared p;
     struct slice bytes;
 
-    if (!slice_take(&row, 1, &bytes) || !shard_take_numbers(&row, &p, sizeof p) ||
+    if (!slice_take(&row, 1, &bytes) || !shard_prepared_unpack(&row, &p) ||
         p.home >= LIMIT_SHARDS || p.modes > SHARD_MODES) {
         group_note_error(b, -ERR_CORRUPT);
         return false;

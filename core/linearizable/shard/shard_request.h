@@ -71,7 +71,6 @@ struct shard_id {
     uint64_t serial;      /* not 0; a transaction that starts again gets a new one */
 };
 
-/* Only numbers. */
 struct shard_step {
     uint64_t op, flags;
     struct shard_id id;
@@ -84,7 +83,7 @@ struct shard_step {
     uint64_t era;  /* PREPARE, RESOLVE: the number of the home's era */
 };
 
-/* What a LOCK tells of its shard. Only numbers; most are those of struct data_state. */
+/* What a LOCK tells of its shard. Most numbers are those of struct data_state. */
 struct shard_grant {
     uint64_t ticket;
     uint64_t time_ms; /* of the transaction's first lock in this shard */
@@ -99,7 +98,6 @@ struct shard_grant {
     struct data_split_goal goal;
 };
 
-/* These three are only numbers too. */
 struct shard_status {
     uint64_t shard_bits;
     struct data_split_goal goal;
@@ -117,38 +115,35 @@ struct shard_load_info {
     uint64_t epoch, keys, expiring; /* of its copy */
 };
 
+/* clang-format off */
+#define SHARD_STEP_FIELDS(F) \
+    F(op) F(flags) F(id.coordinator) F(id.serial) F(ticket) F(age_ms) F(bits) F(number) F(rows) \
+    F(era)
+#define SHARD_GRANT_FIELDS(F) \
+    F(ticket) F(time_ms) F(era) F(seed) F(revision) F(keys) F(expiring) F(bytes) F(evicted) \
+    F(loading) F(config.maxmemory) F(config.policy) F(config.events) F(config.max_staleness_ms) \
+    F(shard_bits) F(ordered) F(attempt) F(script_epoch) F(full) F(untracked) F(has_leased_keys) \
+    F(goal.bits) F(goal.ordered) F(goal.failure)
+#define SHARD_STATUS_FIELDS(F) F(shard_bits) F(goal.bits) F(goal.ordered) F(goal.failure)
+#define SHARD_PAGE_INFO_FIELDS(F) \
+    F(shard_bits) F(loading) F(revision) F(flushed_revision) F(generation) F(complete) \
+    F(read_bytes)
+#define SHARD_LOAD_INFO_FIELDS(F) F(shard_bits) F(epoch) F(keys) F(expiring)
+/* clang-format on */
+
+VARINT_RECORD(shard_step, SHARD_STEP_FIELDS);
+VARINT_RECORD(shard_grant, SHARD_GRANT_FIELDS);
+VARINT_RECORD(shard_status, SHARD_STATUS_FIELDS);
+VARINT_RECORD(shard_page_info, SHARD_PAGE_INFO_FIELDS);
+VARINT_RECORD(shard_load_info, SHARD_LOAD_INFO_FIELDS);
+
 #define SHARD_LOCK_KEYS   1024u /* in one LOCK */
 #define SHARD_PAGE_ROWS   2048u
 #define SHARD_PAGE_BYTES  ((size_t)256 << 10)
 #define SHARD_MAP_BYTES   (LIMIT_SHARDS / 8)
 #define SHARD_AWAIT_BYTES 24
 
-/* For a struct of numbers. `out` needs VARINT_MAX bytes for each. */
-static inline uint8_t *shard_store_numbers(uint8_t *out, const void *numbers, size_t bytes)
-{
-    for (size_t at = 0; at < bytes; at += sizeof(uint64_t)) {
-        uint64_t number;
-
-        memcpy(&number, (const uint8_t *)numbers + at, sizeof number);
-        out = varint_store(out, number);
-    }
-    return out;
-}
-
-static inline bool shard_take_numbers(struct slice *rest, void *numbers, size_t bytes)
-{
-    for (size_t at = 0; at < bytes; at += sizeof(uint64_t)) {
-        uint64_t number;
-
-        if (!varint_take(rest, &number))
-            return false;
-        memcpy((uint8_t *)numbers + at, &number, sizeof number);
-    }
-    return true;
-}
-
-#define SHARD_NUMBERS_MAX(type) (sizeof(type) / sizeof(uint64_t) * VARINT_MAX)
-#define SHARD_STEP_MAX          (2 + SHARD_NUMBERS_MAX(struct shard_step))
+#define SHARD_STEP_MAX (2 + VARINT_RECORD_MAX(shard_step))
 
 /* The request up to its payload. */
 static inline struct slice shard_encode_step(const struct shard_step *step,
@@ -156,7 +151,7 @@ static inline struct slice shard_encode_step(const struct shard_step *step,
 {
     out[0] = DATA_REQUEST_SHARD;
     out[1] = 2;
-    return slice_of(out, (size_t)(shard_store_numbers(out + 2, step, sizeof *step) - out));
+    return slice_of(out, 2 + shard_step_pack(step, out + 2).len);
 }
 
 static inline bool shard_id_equal(struct shard_id a, struct shard_id b)

@@ -25,13 +25,10 @@ static void answer(struct resp_out *reply, enum shard_answer kind)
     resp_raw(reply, &(uint8_t){kind}, 1);
 }
 
-static void answer_done(struct resp_out *reply, const void *numbers, size_t size)
+static void answer_done(struct resp_out *reply, struct slice record)
 {
-    uint8_t bytes[SHARD_NUMBERS_MAX(struct shard_page_info)];
-
-    ASSERT(size <= sizeof(struct shard_page_info));
     answer(reply, SHARD_DONE);
-    resp_raw(reply, bytes, (size_t)(shard_store_numbers(bytes, numbers, size) - bytes));
+    resp_raw(reply, record.data, record.len);
 }
 
 static bool is_silent(const struct group_batch *b, uint64_t heard_ms)
@@ -86,7 +83,7 @@ static void send_page(struct group_batch *b, struct data_txn *txn, struct shard_
     group_copy_page(&source->copy, txn, b->set->options.slice_bytes, &page);
     info->complete = page.complete;
     info->read_bytes = page.read;
-    answer_done(reply, info, sizeof *info);
+    answer_done(reply, VARINT_RECORD_BYTES(shard_page_info, info));
     if (buf_len(&page.records) > 0)
         resp_raw(reply, buf_head(&page.records), buf_len(&page.records));
     buf_free(&page.records);
@@ -113,7 +110,7 @@ void shard_source_page(struct group_batch *b, struct data_txn *txn, const struct
     b->cold.deferring = false;
     b->trial_work = 0;
     if (state->shard_bits >= step->bits || state->loading) {
-        answer_done(reply, &info, sizeof info);
+        answer_done(reply, VARINT_RECORD_BYTES(shard_page_info, &info));
         return;
     }
     /* The elements of foreign keys would be copied for nothing. */
@@ -201,7 +198,7 @@ void shard_source_load(struct group_batch *b, struct data_txn *txn, const struct
         return;
     }
     b->lead->load_heard_ms = b->set->now_ms;
-    answer_done(reply, &info, sizeof info);
+    answer_done(reply, VARINT_RECORD_BYTES(shard_load_info, &info));
 }
 
 bool shard_source_sweep(struct group_batch *b, struct data_txn *txn)

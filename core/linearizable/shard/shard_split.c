@@ -80,7 +80,8 @@ static bool may_go_on(struct shard_split *split, struct shard_txn *t)
 
 static void set_goal(struct data_txn *txn, struct shard_txn *t, struct data_split_goal goal)
 {
-    shard_writes_add_numbers(txn, t->parts, SHARD_CHANGE_GOAL, &goal, sizeof goal);
+    shard_writes_add_record(txn, t->parts, SHARD_CHANGE_GOAL,
+                            VARINT_RECORD_BYTES(data_split_goal, &goal));
 }
 
 /* A forced recovery can leave shards behind the others. The doublings then begin with those. */
@@ -184,11 +185,13 @@ static void switch_pair(struct data_txn *txn, const struct shard_split *split, u
                                     pair->new_shard.expiring};
 
     if (needs_copy(split, old_shard))
-        shard_writes_add_numbers(txn, to, SHARD_CHANGE_OPEN, &opening, sizeof opening);
+        shard_writes_add_record(txn, to, SHARD_CHANGE_OPEN,
+                                VARINT_RECORD_BYTES(shard_opening, &opening));
     give_settings(txn, split, to);
     give_settings(txn, split, from);
     if (needs_copy(split, old_shard))
-        shard_writes_add_numbers(txn, from, SHARD_CHANGE_MOVED, &move, sizeof move);
+        shard_writes_add_record(txn, from, SHARD_CHANGE_MOVED,
+                                VARINT_RECORD_BYTES(shard_move, &move));
 }
 
 /* Are the shards what the plan and the copies have assumed? */

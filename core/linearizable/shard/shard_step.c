@@ -278,7 +278,7 @@ static bool on_grant(struct shard_txn *t, struct shard_part *part, struct slice 
     for (uint32_t i = 0; i < part->asked_keys; i++)
         if (!take_head(&rest, &absent_since, &head))
             return false;
-    if (!shard_take_numbers(&rest, &grant, sizeof grant) || !is_valid(&grant))
+    if (!shard_grant_unpack(&rest, &grant) || !is_valid(&grant))
         return false;
     /* The counts are those of the moment at which the whole shard was locked. */
     if (!part->has_all)

@@ -214,9 +214,9 @@ void shard_writes_collect(struct data_txn *txn);
 /* Add a change to a shard's intent. Without a value it is a delete. */
 void shard_writes_add(struct data_txn *txn, struct shard_part *part, enum shard_change change,
                       struct slice rest, const struct slice *values, size_t count);
-/* The value is a struct of numbers. */
-void shard_writes_add_numbers(struct data_txn *txn, struct shard_part *part,
-                              enum shard_change change, const void *numbers, size_t size);
+/* A change that has only a value. */
+void shard_writes_add_record(struct data_txn *txn, struct shard_part *part,
+                             enum shard_change change, struct slice record);
 void shard_writes_add_settings(struct data_txn *txn, struct shard_part *part,
                                const struct shard_settings *settings);
 

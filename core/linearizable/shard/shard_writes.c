@@ -28,22 +28,17 @@ void shard_writes_add(struct data_txn *txn, struct shard_part *part, enum shard_
     data_txn_pause_after(txn, buf_len(&part->intent) - before);
 }
 
-void shard_writes_add_numbers(struct data_txn *txn, struct shard_part *part,
-                              enum shard_change change, const void *numbers, size_t size)
+void shard_writes_add_record(struct data_txn *txn, struct shard_part *part,
+                             enum shard_change change, struct slice record)
 {
-    uint8_t bytes[SHARD_NUMBERS_MAX(struct shard_settings)];
-
-    ASSERT(size <= sizeof(struct shard_settings));
-    uint8_t *end = shard_store_numbers(bytes, numbers, size);
-
-    shard_writes_add(txn, part, change, slice_str(""),
-                     &(struct slice){bytes, (size_t)(end - bytes)}, 1);
+    shard_writes_add(txn, part, change, slice_str(""), &record, 1);
 }
 
 void shard_writes_add_settings(struct data_txn *txn, struct shard_part *part,
                                const struct shard_settings *settings)
 {
-    shard_writes_add_numbers(txn, part, SHARD_CHANGE_SETTINGS, settings, sizeof *settings);
+    shard_writes_add_record(txn, part, SHARD_CHANGE_SETTINGS,
+                            VARINT_RECORD_BYTES(shard_settings, settings));
 }
 
 static struct shard_part *part_of(struct data_txn *txn, struct slice name)

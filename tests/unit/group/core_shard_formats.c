@@ -11,14 +11,12 @@
     do {                                                                                           \
         const struct type record = {__VA_ARGS__};                                                  \
         struct type decoded = {0};                                                                 \
-        uint8_t bytes[SHARD_NUMBERS_MAX(struct type)];                                             \
-        struct slice rest = {bytes, shard_store_numbers(bytes, &record, sizeof record) - bytes};   \
+        struct slice rest = VARINT_RECORD_BYTES(type, &record);                                    \
                                                                                                    \
         assert_int_equal(rest.len, sizeof(released) - 1);                                          \
         assert_memory_equal(rest.data, released, rest.len);                                        \
-        assert_false(shard_take_numbers(&(struct slice){rest.data, rest.len - 1}, &decoded,        \
-                                        sizeof decoded));                                          \
-        assert_true(shard_take_numbers(&rest, &decoded, sizeof decoded));                          \
+        assert_false(type##_unpack(&(struct slice){rest.data, rest.len - 1}, &decoded));           \
+        assert_true(type##_unpack(&rest, &decoded));                                               \
         assert_int_equal(rest.len, 0);                                                             \
         assert_memory_equal(&decoded, &record, sizeof record);                                     \
     } while (0)
