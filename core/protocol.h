@@ -8,7 +8,7 @@
 #include <stdint.h>
 
 #define PROTOCOL_OLDEST 1 /* that this build speaks */
-#define PROTOCOL_NEWEST 6
+#define PROTOCOL_NEWEST 7
 
 #define PROTOCOL_CHANGES 2 /* the first version that knows how a ring is changed: STEPS, STAGED */
 #define PROTOCOL_SHOW    2 /* the first version that knows SHOW and SHOWN */
@@ -68,6 +68,23 @@
 
 /* The first version in which a database counts its bytes, has settings in its log, and evicts keys. */
 #define PROTOCOL_CACHES 6
+
+/* The first version whose shards share one maxmemory, and whose followers report the keys that they read. */
+#define PROTOCOL_SHARED_MAXMEMORY 7
+/* The first version in which a shard filters and sizes the rows that a transaction reads. */
+#define PROTOCOL_BOUNDED_READS 7
+/* The first version with state that belongs to the whole cluster, such as loaded scripts. */
+#define PROTOCOL_CATALOG 7
+/* The first version that invalidates a tracked key name in every database. */
+#define PROTOCOL_GLOBAL_TRACKING 7
+/* The first version in which a forced recovery completes splits and transactions across shards. */
+#define PROTOCOL_SHARD_RECOVERY 7
+/* The first version that places a standby in a new data centre, and keeps a standby until its successor is complete. */
+#define PROTOCOL_STANDBYS 7
+/* The first version that reports up to which time another data centre has every write. */
+#define PROTOCOL_WATERMARKS 7
+/* The first version that fails one database over to another data centre. */
+#define PROTOCOL_FAILOVER 7
 
 struct protocol_range {
     uint8_t oldest, newest;
