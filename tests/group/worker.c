@@ -219,6 +219,7 @@ static void host_event(void *context, struct group_id group, enum group_event ev
                                         "is reloaded",
                                         "is released",
                                         "is superseded",
+                                        "applies entries",
                                         "sends requests again",
                                         "steps its time back",
                                         "retries a waiter",

@@ -109,10 +109,21 @@ void group_report_tick(struct group_report *r)
     tell_shards(r);
 }
 
+/* A database is in use from its first write on. The figures of later writes can wait for the tick. */
+static void note_applied(struct group_report *r, struct group_id group)
+{
+    const struct group_report_row *row = group_table_get(&r->rows, group);
+
+    if (row != NULL && !row->status.written)
+        group_report_changed(r, group);
+}
+
 void group_report_event(struct group_report *r, struct group_id group, enum group_event event)
 {
     count(r, event);
-    if (event == GROUP_EVENT_RETRIED)
+    if (event == GROUP_EVENT_APPLIED)
+        note_applied(r, group);
+    if (event == GROUP_EVENT_APPLIED || event == GROUP_EVENT_RETRIED)
         return;
     group_report_changed(r, group);
     struct group_report_row *row = group_table_get(&r->rows, group);

@@ -81,6 +81,7 @@ bool group_apply_committed(struct group_replica *r)
         rc = apply_next(r, &bytes);
     ASSERT(r->applied <= commit);
     raft_applied(r->raft, r->applied);
+    r->set->host.event(r->set->host.context, r->group, GROUP_EVENT_APPLIED);
     if (rc == -ERR_FORMAT)
         group_replica_damaged(r);
     return rc != 0;

@@ -41,6 +41,7 @@ enum group_event {
     GROUP_EVENT_RELOADED,     /* it has installed a snapshot */
     GROUP_EVENT_RELEASED,     /* it is deleted, because no configuration needs it */
     GROUP_EVENT_SUPERSEDED,   /* it is deleted, because a forced recovery began a later era */
+    GROUP_EVENT_APPLIED,      /* it has applied entries */
     GROUP_EVENT_RESENT,       /* this worker sends unanswered requests again */
     GROUP_EVENT_REWOUND,      /* as the leader, it steps the database's time back */
     GROUP_EVENT_RETRIED,      /* as the leader, it executes a waiter's command again */

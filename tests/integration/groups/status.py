@@ -83,6 +83,16 @@ def unused_databases_share_rows():
 
 
 @case
+def a_database_is_in_use_as_soon_as_its_first_write_is_acknowledged():
+    lone = Cluster(nodes=1, workers=1, options=["partitions=8"])
+    with lone.redis(1) as r:
+        for database in range(1, 16):
+            eventually("the write succeeds", lambda: r.pipeline([("SELECT", database), ("SET", "a", 1)])[1] == "OK")
+            equal(group(lone.admin(1, "status"), database)["written"], True, f"database {database}:")
+    lone.destroy()
+
+
+@case
 def a_written_database_shows_its_keys_everywhere():
     write(2, ("SET", "a", 1), ("SET", "b", 2, "EX", 10000))
     until("its own row", lambda: healthy_rows(3), lambda rows: (rows[1][0], rows[1][5]) == ("1", "2"))
