@@ -41,6 +41,7 @@ static void read_ring(struct antientropyd *a)
     a->view = fresh;
     if (other)
         ring_index_build(&a->view, a->view.n, &a->index);
+    tls_context_raise_protocol(a->tls, a->view.protocol_min);
     peers_set_view(a->peers, &a->view);
     if (datacenters_view(a) != 0)
         give_up("ring view", -ERR_NOMEM, "cannot allocate the table of remote sync times");
@@ -122,8 +123,7 @@ static int read_tls(struct antientropyd *a, struct tls_context **out, char why[T
                             .verify = TLS_VERIFY_REQUIRED,
                             .secret = a->conf.cluster.secret,
                             .alternate = a->conf.cluster.secret_alternate,
-                            .protocol = {.oldest = (uint8_t)a->conf.cluster.protocol_min,
-                                         .newest = (uint8_t)a->conf.cluster.protocol_max}};
+                            .protocol = conf_protocol(&a->conf)};
 
     *out = NULL;
     return a->conf.security.tls_cluster ? tls_context_new(out, &conf, why) : 0;
@@ -142,6 +142,7 @@ static bool on_reload(void *arg, char why[CHILD_WHY])
     datacenters_reload(a);
     if (read_tls(a, &tls, why) != 0)
         return false;
+    tls_context_raise_protocol(tls, a->view.protocol_min);
     peers_set_tls(a->peers, tls);
     tls_context_free(a->tls);
     a->tls = tls;
@@ -185,8 +186,7 @@ static void open_connections(struct antientropyd *a)
                                .cluster = a->conf.cluster.name,
                                .secret = a->conf.cluster.secret,
                                .alternate = a->conf.cluster.secret_alternate,
-                               .protocol = {.oldest = (uint8_t)a->conf.cluster.protocol_min,
-                                            .newest = (uint8_t)a->conf.cluster.protocol_max},
+                               .protocol = conf_protocol(&a->conf),
                                .listen_fd = child_fd(&a->child, "repair")};
     struct peers_events events = {
         .arg = a, .on_message = session_message, .on_lost = session_peer_lost};

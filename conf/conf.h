@@ -97,6 +97,8 @@ struct conf {
     struct conf_hosts listen;
     char cluster_address[CONF_HOST]; /* the one of listen that has the ports for other nodes */
     struct conf_hosts http_listen;   /* node.http_bind, resolved; only the supervisor fills it */
+    uint32_t
+        auto_workers; /* what workers = auto means without the limit of early releases; 0: workers is set */
     uint32_t prefix_count;
     struct conf_prefix prefix[CONF_PREFIXES]; /* longest prefix first */
     uint8_t q_bits;                           /* partitions == 1 << q_bits */
@@ -125,6 +127,12 @@ int conf_load_user(struct conf *out, const char *path, void (*warn)(const char *
  * if they are known. 0, or -ERR_INVAL with "key: reason" in error. */
 int conf_listen_on(struct conf *c, const struct conf_hosts *listen,
                    const struct conf_hosts *announced, char error[CONF_ERROR]);
+
+/* The protocol versions that the configuration allows. The cluster may have a higher minimum: see struct ring_view. */
+struct protocol_range conf_protocol(const struct conf *c);
+
+/* Let workers = auto exceed the limit of early releases, unless other keys forbid that. */
+void conf_use_all_cpus(struct conf *c);
 
 /* Is this a host name rather than a numeric address? */
 bool conf_host_is_name(const char *host);

@@ -41,8 +41,10 @@ static void resolve_cpus(struct conf *c)
     uint64_t most =
         c->cluster.protocol_min < PROTOCOL_MANY_WORKERS ? LIMIT_WORKERS_OLD : LIMIT_WORKERS;
 
-    if (c->node.workers == 0)
-        c->node.workers = (uint32_t)clamp_u64(quota < usable ? quota : usable, 1, most);
+    if (c->node.workers == 0) {
+        c->auto_workers = (uint32_t)clamp_u64(quota < usable ? quota : usable, 1, LIMIT_WORKERS);
+        c->node.workers = (uint32_t)clamp_u64(c->auto_workers, 1, most);
+    }
     if (quota < usable && c->line[CONF_node_cpu_pin] == 0)
         c->node.cpu_pin = false;
 }
@@ -115,11 +117,6 @@ int conf_resolve(struct conf *c, unsigned *blame, char reason[CONF_ERROR])
         c->node.repair_port = c->node.port + 9999;
     if (c->cluster.protocol_max == 0)
         c->cluster.protocol_max = PROTOCOL_NEWEST;
-    /* An older node would serve database 0 as an available one. */
-    if (c->cluster.db0_mode == CONF_DB0_LINEARIZABLE && c->cluster.protocol_min < PROTOCOL_GROUPS)
-        c->cluster.protocol_min = PROTOCOL_GROUPS;
-    if (c->node.workers > LIMIT_WORKERS_OLD && c->cluster.protocol_min < PROTOCOL_MANY_WORKERS)
-        c->cluster.protocol_min = PROTOCOL_MANY_WORKERS;
     struct conf_hosts announced = {.count = 1};
     memcpy(announced.at[0], c->node.announce, CONF_HOST);
     conf_host_set_listen(c, &c->node.bind, &announced);
@@ -131,6 +128,30 @@ int conf_resolve(struct conf *c, unsigned *blame, char reason[CONF_ERROR])
         paths_runtime_default(c->node.runtime_dir, sizeof c->node.runtime_dir) != 0)
         return blame_key(blame, CONF_node_runtime_dir, reason, TOO_LONG);
     return 0;
+}
+
+struct protocol_range conf_protocol(const struct conf *c)
+{
+    /* An older node would serve a linearizable database 0 as an available one. */
+    uint32_t needed = c->node.workers > LIMIT_WORKERS_OLD            ? PROTOCOL_MANY_WORKERS
+                      : c->cluster.db0_mode == CONF_DB0_LINEARIZABLE ? PROTOCOL_GROUPS
+                                                                     : PROTOCOL_OLDEST;
+    uint32_t oldest = c->cluster.protocol_min > needed ? c->cluster.protocol_min : needed;
+
+    return (struct protocol_range){(uint8_t)oldest, (uint8_t)c->cluster.protocol_max};
+}
+
+void conf_use_all_cpus(struct conf *c)
+{
+    uint32_t before = c->node.workers;
+    char reason[CONF_ERROR];
+    unsigned blame = 0;
+
+    if (c->cluster.protocol_min != 0 || c->auto_workers <= before)
+        return;
+    c->node.workers = c->auto_workers;
+    if (conf_check(c, &blame, reason) != 0)
+        c->node.workers = before;
 }
 
 static int check_ports(const struct conf *c, unsigned *blame, char reason[CONF_ERROR])

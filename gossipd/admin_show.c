@@ -746,6 +746,7 @@ static void json_status(struct gossipd *g, const struct health *h, const struct 
     json_number(&j, "partitions", v->epoch == 0 ? 0 : 1u << v->q_bits);
     json_number(&j, "n", v->n);
     json_number(&j, "protocol", member_common_protocol(&g->members));
+    json_number(&j, "protocol_min", member_protocol_min(&g->members));
     json_bool(&j, "changing", health_is_changing(h));
     json_members(g, &j, h, f);
     if (v->epoch != 0)

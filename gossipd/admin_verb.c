@@ -444,6 +444,11 @@ static bool verb_commit(const struct request *r)
                     "a node of the plan speaks protocol version %u, which does not support sharded "
                     "databases: upgrade it first",
                     lowest_protocol(plan.then));
+    if (rc == -ERR_VERSION && lowest_protocol(plan.then) < member_protocol_min(&r->g->members))
+        return fail(r,
+                    "a node of the plan speaks protocol version %u, but the cluster's minimum is "
+                    "%u: upgrade it first",
+                    lowest_protocol(plan.then), member_protocol_min(&r->g->members));
     if (rc == -ERR_VERSION)
         return fail(r,
                     "a member speaks protocol version %u, which does not support ring changes: "

@@ -331,7 +331,7 @@ static void fill_self(struct gossipd *g, const struct node_view *node, const cha
     self->workers = (uint16_t)c->node.workers;
     self->weight = (uint16_t)c->node.weight;
     self->protocol = (uint8_t)c->cluster.protocol_max;
-    self->protocol_oldest = (uint8_t)c->cluster.protocol_min;
+    self->protocol_oldest = conf_protocol(c).oldest;
 }
 
 static void fill_conf(const struct conf *c, struct member_conf *out)
@@ -340,6 +340,7 @@ static void fill_conf(const struct conf *c, struct member_conf *out)
     snprintf(out->cluster, sizeof out->cluster, "%s", c->cluster.name);
     out->q_bits = c->q_bits;
     out->db0_linearizable = c->cluster.db0_mode == CONF_DB0_LINEARIZABLE;
+    out->auto_protocol_min = c->cluster.protocol_min == 0;
     out->n = (uint8_t)conf_replicas(c);
     out->probe_interval_us = c->cluster.probe_interval_ms * 1000ull;
     out->probe_timeout_us = c->cluster.probe_timeout_ms * 1000ull;
@@ -432,13 +433,13 @@ static int load_tls(struct gossipd *g, char why[TLS_WHY])
                             .verify = TLS_VERIFY_REQUIRED,
                             .secret = g->conf.cluster.secret,
                             .alternate = g->conf.cluster.secret_alternate,
-                            .protocol = {.oldest = (uint8_t)g->conf.cluster.protocol_min,
-                                         .newest = (uint8_t)g->conf.cluster.protocol_max}};
+                            .protocol = conf_protocol(&g->conf)};
     struct tls_context *fresh = NULL;
     int rc = g->conf.security.tls_cluster ? tls_context_new(&fresh, &conf, why) : 0;
 
     if (rc != 0)
         return rc;
+    tls_context_raise_protocol(fresh, member_protocol_min(&g->members));
     stream_set_tls(g->streams, fresh);
     tls_context_free(g->tls);
     g->tls = fresh;

@@ -162,6 +162,7 @@ void gossipd_publish_ring(struct gossipd *g)
     uint64_t epoch = g->view.epoch;
 
     fill_ring_view(g);
+    tls_context_raise_protocol(g->tls, g->view.protocol_min);
     g->view.clock_ms = g->clock_ms;
     g->view.version++;
     ring_seg_publish(&g->ring_seg, &g->view);

@@ -157,13 +157,19 @@ static int select_binding(SSL *ssl, const unsigned char **out, unsigned char *ou
     return SSL_TLSEXT_ERR_OK;
 }
 
+void tls_context_raise_protocol(struct tls_context *c, uint8_t oldest)
+{
+    if (c != NULL && oldest >= PROTOCOL_TLS_BINDING)
+        c->binding.required = true;
+}
+
 static int offer_binding(struct tls_context *c, const struct tls_conf *conf, char why[TLS_WHY])
 {
     if (conf->secret == NULL || conf->secret[0] == 0 ||
         conf->protocol.newest < PROTOCOL_TLS_BINDING)
         return 0;
     c->binding.offered = true;
-    c->binding.required = conf->protocol.oldest >= PROTOCOL_TLS_BINDING;
+    tls_context_raise_protocol(c, conf->protocol.oldest);
     mac_compute(slice_str(conf->secret), slice_str(BINDING_LABEL), c->binding.key);
     bool has_alternate = conf->alternate != NULL && conf->alternate[0] != 0;
 

@@ -58,6 +58,9 @@ struct tls;
  * 0; -ERR_INVAL with a reason that names the file; -ERR_NOMEM, -ERR_NOFILES. Blocks for the files. */
 int tls_context_new(struct tls_context **out, const struct tls_conf *conf, char why[TLS_WHY]);
 
+/* From now on every peer speaks at least this version of the node protocol. NULL is fine. */
+void tls_context_raise_protocol(struct tls_context *c, uint8_t oldest);
+
 /* Streams made from it keep what they need. NULL is fine. */
 void tls_context_free(struct tls_context *c);
 

@@ -14,6 +14,7 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct ring_view, q_bits),
     SEGMENT_FIELD(struct ring_view, n),
     SEGMENT_FIELD(struct ring_view, member_count),
+    SEGMENT_FIELD(struct ring_view, protocol_min),
     SEGMENT_FIELD(struct ring_view, self),
     SEGMENT_FIELD(struct ring_view, trusted_ms),
     SEGMENT_FIELD(struct ring_view, clock_ms),

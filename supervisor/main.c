@@ -11,6 +11,7 @@
 #include "ipc/tls.h"
 #include "store/format.h"
 #include "supervisor/addresses.h"
+#include "supervisor/auto_workers.h"
 #include "supervisor/descriptors.h"
 #include "supervisor/moved.h"
 #include "supervisor/node.h"
@@ -205,8 +206,10 @@ static int adopt_config(char error[CONF_ERROR])
     int taken = conf_load_user(&fresh, node.config_file, log_warning, error);
 
     merged = node.conf;
-    if (taken == 0)
+    if (taken == 0) {
+        auto_workers_resolve(&fresh);
         taken = conf_take_reloadable(&merged, &fresh, name_ignored, NULL, error);
+    }
     if (taken < 0)
         return taken;
     if (!tls_usable(&merged, why)) {
@@ -331,6 +334,7 @@ static int configure(enum mode mode)
         fprintf(stderr, "%s\n", error);
         return CONF_EXIT;
     }
+    auto_workers_resolve(&node.conf);
     unsigned key = CONF_node_bind;
     int rc = addresses_resolve(&node.conf, error);
     if (rc == 0) {

@@ -14,8 +14,7 @@ static int read_files(const struct worker *w, enum tls_role role, enum tls_verif
                             .role = role,
                             .secret = role == TLS_ROLE_NODE ? w->conf.cluster.secret : NULL,
                             .alternate = w->conf.cluster.secret_alternate,
-                            .protocol = {.oldest = (uint8_t)w->conf.cluster.protocol_min,
-                                         .newest = (uint8_t)w->conf.cluster.protocol_max}};
+                            .protocol = conf_protocol(&w->conf)};
 
     return tls_context_new(out, &conf, why);
 }
@@ -44,6 +43,7 @@ int worker_tls_open(struct worker *w, char why[TLS_WHY])
     tls_context_free(w->peer_tls);
     w->client_tls = client;
     w->peer_tls = peer;
+    tls_context_raise_protocol(peer, w->view.protocol_min);
     return 0;
 }
 

@@ -173,6 +173,7 @@ bool worker_turn_ring(struct worker *w)
     if (first || new_shards)
         route_note_shards(&w->engine);
     pubsub_view(w->engine.pubsub, &w->view);
+    tls_context_raise_protocol(w->peer_tls, w->view.protocol_min);
     link_set_set_view(w->links, &w->view);
     if (other && (first || !vnode_host_make(w, &w->view, false)))
         open_vnodes(w, first);

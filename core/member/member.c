@@ -35,6 +35,24 @@ void member_init(struct membership *m, void *memory, uint32_t rows, const struct
     m->ring.n = conf->n;
 }
 
+uint8_t member_protocol_floor(const struct membership *m)
+{
+    uint8_t needed = m->ring.datacenter.id != 0 ? PROTOCOL_DATACENTERS : m->protocol_floor;
+    uint8_t first = m->conf.auto_protocol_min ? m->ring.protocol_min : 0;
+
+    /* An operator may hold all nodes below it with protocol_max. */
+    if (first > m->row[0].m.protocol)
+        first = m->row[0].m.protocol;
+    return first > needed ? first : needed;
+}
+
+uint8_t member_protocol_min(const struct membership *m)
+{
+    uint8_t floor = member_protocol_floor(m), own = m->row[0].m.protocol_oldest;
+
+    return floor > own ? floor : own;
+}
+
 void member_hint_down(struct membership *m, const struct node_id *id, uint64_t now_us)
 {
     struct member_row *row = member_find(m, id);

@@ -76,7 +76,8 @@ struct member_conf {
     uint32_t seed_count;
     /* Founders, gossip addresses, in order. An empty address is a host name that has not been resolved. */
     struct member_endpoint seeds[MEMBER_SEEDS];
-    bool join_only;      /* never found a ring: the seeds may not be all the founders */
+    bool join_only;         /* never found a ring: the seeds may not be all the founders */
+    bool auto_protocol_min; /* the ring gives the oldest protocol version, not the configuration */
     bool was_standalone; /* the node gave up an empty ring of its own in order to join its seeds */
 };
 
@@ -171,6 +172,9 @@ struct member_ring {
     struct member_version changed;                 /* with which version */
     struct member_founding founding;
     struct member_site datacenter;
+    /* The protocol version with which the cluster was bootstrapped, or 0. It is no part of the ring's version, and only
+     * rises. An empty data directory cannot tell a new cluster from an old one, so the ring has to. */
+    uint8_t protocol_min;
 };
 
 /* core/member/member_datacenter.h */
@@ -330,10 +334,10 @@ struct membership {
 };
 
 /* The oldest protocol version that a member may have as its newest. 0: any. */
-static inline uint8_t member_protocol_floor(const struct membership *m)
-{
-    return m->ring.datacenter.id != 0 ? PROTOCOL_DATACENTERS : m->protocol_floor;
-}
+uint8_t member_protocol_floor(const struct membership *m);
+
+/* The oldest version that this node accepts, by that floor and by its configuration. */
+uint8_t member_protocol_min(const struct membership *m);
 
 /* Bytes of memory that so many rows take. */
 size_t member_memory(uint32_t rows);

@@ -241,6 +241,16 @@ static bool claim_ring(struct membership *m, const struct seed_rows *founders)
     return true;
 }
 
+static uint8_t common_protocol(const struct seed_rows *seeds)
+{
+    uint8_t common = UINT8_MAX;
+
+    for (uint32_t i = 0; i < seeds->count; i++)
+        if (seeds->row[i]->m.protocol < common)
+            common = seeds->row[i]->m.protocol;
+    return common;
+}
+
 void member_try_founding(struct membership *m)
 {
     const char *label = m->row[0].m.datacenter;
@@ -254,6 +264,9 @@ void member_try_founding(struct membership *m)
 
     if (how == BOOTSTRAP_NOT_YET || !are_ready(m, &founders) || !claim_ring(m, &founders))
         return;
+    /* A data centre that comes later takes the minimum from the rings of the others. */
+    if (m->conf.auto_protocol_min && how != BOOTSTRAP_LATER)
+        m->ring.protocol_min = common_protocol(&seeds);
     if (how == BOOTSTRAP_TOGETHER)
         list_datacenters(m, &seeds);
     if (how == BOOTSTRAP_ALONE) {

@@ -159,6 +159,8 @@ static void take_remote_ring(struct membership *m, const struct gossip_RING *g)
         (g->epoch == slot->epoch && memcmp(g->proposer.data, slot->proposer.b, NODE_ID_BYTES) <= 0))
         return;
     member_take_document(slot, g);
+    if (slot->protocol_min > m->ring.protocol_min)
+        m->ring.protocol_min = slot->protocol_min;
     m->host.changed(m->host.arg, MEMBER_CHANGED_RING);
 }
 

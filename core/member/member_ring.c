@@ -110,7 +110,8 @@ struct gossip member_ring_message(const struct membership *m, const struct membe
                    .datacenter = slice_str(r->datacenter.name),
                    .datacenter_id = r->datacenter.id,
                    .added = r->datacenter.added,
-                   .relayed = r != &m->ring},
+                   .relayed = r != &m->ring,
+                   .protocol_min = r->protocol_min},
     };
 }
 
@@ -269,6 +270,8 @@ void member_take_document(struct member_ring *r, const struct gossip_RING *g)
 
     if (r->founding.id == 0 || member_founding_is_known(&theirs))
         r->founding = theirs;
+    if (g->protocol_min > r->protocol_min)
+        r->protocol_min = g->protocol_min;
     if (g->datacenter_id != 0) {
         r->datacenter = (struct member_site){.id = g->datacenter_id, .added = g->added != 0};
         memcpy(r->datacenter.name, g->datacenter.data, g->datacenter.len);
@@ -418,6 +421,7 @@ void member_view(const struct membership *m, struct ring_view *out)
     out->q_bits = r->q_bits;
     /* Raised in the configuration after the ring was founded: more nodes keep each partition from now on. */
     out->n = r->n > m->conf.n ? r->n : m->conf.n;
+    out->protocol_min = member_protocol_min(m);
     out->self = RING_NO_OWNER;
     out->member_count = r->count;
     for (uint16_t i = 0; i < r->count; i++) {

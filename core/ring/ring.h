@@ -160,6 +160,7 @@ struct ring_view {
     uint16_t member_count; /* of the local ring. Those of other data centres follow them: */
     uint16_t remote_count; /* so many. Their indices change when a ring grows, their IDs do not. */
     uint8_t remote_datacenters; /* entries of `datacenters` after the first */
+    uint8_t protocol_min;       /* the oldest protocol version that this node accepts */
     uint16_t self;              /* index of this node, or RING_NO_OWNER */
     uint16_t
         clock_unconfirmed; /* the ring has other members, and their clocks have not confirmed this node's */

@@ -8,11 +8,11 @@ import os
 from lib import Cluster, Error, alive, case, equal, eventually, finish
 
 KEYS = 300
-NEWEST = 6
+NEWEST = 7
 OLD, NODES = 2, (1, 2, 3)
 cluster = Cluster(nodes=3, workers=1, spare=1, options=[
     "suspicion_timeout=1s", "probe_interval=200ms", "storage.flush_age=200ms", "limits.repair_interval=1s",
-    "partitions=16"])
+    "partitions=16", "protocol_min=1"])
 
 
 def set_options(k, *options):

@@ -9,7 +9,8 @@ import subprocess
 from lib import BUILD, PATIENCE_S, Cluster, Error, case, equal, eventually, finish
 from lib_shard_admin import FAST, call, finish_sharding, replicas, shard_map, tool, tool_command
 
-cluster = Cluster(nodes=3, workers=2, options=[*FAST, "partitions=16", "databases=4", "repair_interval=500ms"],
+cluster = Cluster(nodes=3, workers=2, options=[*FAST, "partitions=16", "databases=4", "repair_interval=500ms",
+                                               "protocol_min=1"],
                   spare=2)
 KEYS = [f"key:{i}" for i in range(64)]
 
