@@ -299,12 +299,9 @@ uint8_t member_common_protocol(const struct membership *m)
 {
     uint8_t lowest = m->row[0].m.protocol;
 
-    for (uint16_t i = 0; i < m->ring.count; i++) {
-        const struct member_row *row = member_find(m, &m->ring.id[i]);
-
-        if (!m->ring.left[i] && row != NULL && row->m.protocol < lowest)
-            lowest = row->m.protocol;
-    }
+    for (uint16_t i = 1; i < m->count; i++)
+        if (m->row[i].m.protocol < lowest && member_in_any_ring(m, &m->row[i].m.id))
+            lowest = m->row[i].m.protocol;
     return lowest;
 }
 
