@@ -20,7 +20,7 @@ class MixedCluster(Cluster):
         self.build = dict.fromkeys(NODES, self.released_build)
         self.running = set(NODES)
         self.catching_up = False  # between bring_up() and the end of settle()
-        super().__init__(nodes=len(NODES), workers=WORKERS, options=options)
+        super().__init__(nodes=len(NODES), workers=WORKERS, options=options, spare=1)
 
     def up(self, nodes, workers, options=()):
         certificates = os.path.join(self.dir, "certificates")
@@ -59,9 +59,14 @@ class MixedCluster(Cluster):
         with open(path, "w") as f:
             json.dump(info, f)
         self.run("start", k)
-        self.running = self.running | {k}
+        self.running = (self.running | {k}) & set(NODES)
         program = os.readlink(f"/proc/{self.children(k)['worker-0']}/exe")
         equal(program, os.path.realpath(os.path.join(self.build[k], "clockwise-worker")), f"node {k}'s worker:")
+
+    def released_tool(self, port, verb, directory):
+        """The release's backup or restore."""
+        subprocess.run([os.path.join(self.released_build, "clockwise"), "-p", str(port), verb, "--quiet",
+                        "--retry-for", "90s", directory], check=True)
 
     def client(self, k):
         connection = Redis(self.port(k), timeout=30)

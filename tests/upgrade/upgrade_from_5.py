@@ -40,11 +40,6 @@ Key.reads_first = True
 load = traffic = listener = None
 
 
-def released_tool(port, verb, directory):
-    subprocess.run([os.path.join(cluster.released_build, "clockwise"), "-p", str(port), verb, "--quiet",
-                    "--retry-for", "90s", directory], check=True)
-
-
 def change_small_collections(port):
     """Write each, and leave it as it was. Returns their contents."""
     run(port, CHANGED, [("HSET", "small:hash", "x", 1), ("HDEL", "small:hash", "x"), ("SADD", "small:set", "x"),
@@ -57,7 +52,7 @@ def change_small_collections(port):
 def the_release_writes_data_of_every_type_and_a_backup():
     rolling.check_state(1)
     equal(run(cluster.port(1), CHANGED, SMALL), [30, 60, 60, 30])
-    released_tool(cluster.port(1), "backup", BACKUP)
+    cluster.released_tool(cluster.port(1), "backup", BACKUP)
 
 
 @case
@@ -201,7 +196,7 @@ def the_bytes_of_old_keys_are_counted_like_those_of_new_ones():
 def the_release_restores_a_backup_of_the_upgraded_cluster():
     tool(cluster.port(1), "backup", path("upgraded"))
     target = MixedCluster(cluster.release, ["partitions=8", DATABASES])
-    released_tool(target.port(1), "restore", path("upgraded"))
+    cluster.released_tool(target.port(1), "restore", path("upgraded"))
     every_type.compare(target.port(1))
     small = run(cluster.port(1), CHANGED, SMALL_READS)
     equal(run(target.port(1), CHANGED, SMALL_READS), small)
