@@ -270,9 +270,7 @@ static void update_room(struct group_replica *r, const struct group_disk_news *n
         r->lead->sweep_due_ms = 0;
     r->lead->data.short_of_space = is_short;
     r->lead->data.out_of_space = news->out_of_space;
-    r->lead->snapshot_bytes = is_short || raft_room_learner_is_short(r->raft)
-                                  ? r->disk->snapshot_bytes(r->disk->log.context)
-                                  : 0;
+    r->lead->snapshot_bytes = is_short ? r->disk->snapshot_bytes(r->disk->log.context) : 0;
 }
 
 void group_replica_offer_reload(struct group_replica *r, const struct node_id *to)

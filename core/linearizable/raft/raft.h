@@ -212,13 +212,11 @@ void raft_room_set_short(struct raft *r, bool short_of_space);
 /* Is this replica short of space, or a member that it leads and can reach? A non-voting replica does not count. */
 bool raft_room_is_short(const struct raft *r);
 
-/* On the leader: is a non-voting replica short of space? */
-bool raft_room_learner_is_short(const struct raft *r);
-
 /* On the leader: is a voter full, and do the others that it can reach lack a majority? */
 bool raft_room_lacks_majority(const struct raft *r);
 
-/* On the leader: is the member on this node full, while the other voters have an intact majority? */
+/* On the leader: is the member on this node full, while the other voters have an intact majority? Never for a
+ * non-voting replica, whose rows are its data centre's only copy. */
 bool raft_room_can_reload(const struct raft *r, const struct node_id *node);
 
 /* The host has deleted the state and the staged pieces. The leader will send a new snapshot. */

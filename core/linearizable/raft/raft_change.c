@@ -1,7 +1,7 @@
 /* Membership (chapter 4). The leader moves the group toward the wanted nodes by single-server
  * changes. It takes the first step of these that is possible:
  *
- *   1. Remove a member whose node has a new voter id, or a learner that is not wanted.
+ *   1. Remove a member whose node has a new voter id, or an unwanted learner that has a successor.
  *   2. Promote a learner that has caught up.
  *   3. Add a wanted node as a learner. It names its voter id in answer to a claim.
  *   4. Remove a voter that is not wanted, once all wanted nodes vote.
@@ -11,6 +11,9 @@
  *
  * If the wanted voters are in several data centres, none of those must collect a majority on the way. So the leader
  * removes a voter as soon as there is one too many, from the data centre that has the most.
+ *
+ * A majority protects only the data centres that have voters. So a removed replica is released only when its successor
+ * is complete, and an unwanted learner follows the log until then.
  *
  * A leader never removes itself: it hands over first (raft_transfer.c). Releasing a removed replica
  * and forced recovery are here too. */
@@ -76,8 +79,7 @@ bool raft_change_invited(const struct raft *r, const struct node_id *node)
 
 bool raft_change_is_non_voting(const struct raft *r, const struct raft_peer *p)
 {
-    return p->member.learner &&
-           is_among(r->wanted + r->wanted_count, r->wanted_learners, &p->member.node);
+    return p->member.learner && r->wanted_count > 0 && !raft_change_wanted(r, &p->member.node);
 }
 
 /* The node should have no replica at all. */
@@ -247,6 +249,57 @@ static bool may_promote(const struct raft *r, const struct raft_peer *p)
              2 * voters_beside(r, &p->member.node) >= raft_config_voters(&r->config));
 }
 
+/* A removed replica has no entry after its removal. So a member that has synced the configuration has all that it has. */
+static bool has_complete_copy(const struct raft *r, const struct node_id *node)
+{
+    int at = raft_lead_peer_at(r, node);
+
+    if (at < 0)
+        return node_id_equal(node, &r->options.node) && raft_state_usable(r);
+    const struct raft_peer *p = &r->leader.peers[at];
+
+    return raft_lead_peer_active(r, p) && !(p->condition & (RAFT_DAMAGED | RAFT_REPLAYING)) &&
+           p->match >= r->config.index && p->next > r->commit;
+}
+
+enum site_copy { COPY_NOT_WANTED, COPY_INCOMPLETE, COPY_COMPLETE };
+
+/* The best among the wanted replicas of a data centre. */
+static enum site_copy copy_in(const struct raft *r, uint64_t datacenter)
+{
+    enum site_copy best = COPY_NOT_WANTED;
+
+    for (uint32_t i = 0; i < r->wanted_count + r->wanted_learners && best != COPY_COMPLETE; i++)
+        if (raft_datacenter(r, &r->wanted[i]) == datacenter)
+            best = has_complete_copy(r, &r->wanted[i]) ? COPY_COMPLETE : COPY_INCOMPLETE;
+    return best;
+}
+
+/* A replica's successor is in its own data centre. If that is to have no replica, any other may be taking its place. */
+static bool has_successor(const struct raft *r, const struct node_id *node)
+{
+    uint64_t datacenter = raft_datacenter(r, node);
+
+    if (datacenter == 0 || COORD_BUG(GROUP_DC_COPY_DROPPED_FIRST))
+        return true;
+    enum site_copy beside = copy_in(r, datacenter);
+
+    if (beside != COPY_NOT_WANTED)
+        return beside == COPY_COMPLETE;
+    for (uint32_t i = 0; i < r->wanted_count + r->wanted_learners; i++)
+        if (copy_in(r, raft_datacenter(r, &r->wanted[i])) != COPY_COMPLETE)
+            return false;
+    return r->wanted_count > 0;
+}
+
+/* It must not take the place or the bandwidth that its successor needs. It keeps its rows until it is released. */
+static bool is_spare_learner(const struct raft *r, const struct raft_peer *p)
+{
+    return p->member.learner && is_unwanted(r, &p->member.node) &&
+           (p->behind || r->config.count == LIMIT_RAFT_MEMBERS ||
+            has_successor(r, &p->member.node));
+}
+
 void raft_change_flush(struct raft *r)
 {
     struct raft_leader *l = &r->leader;
@@ -255,8 +308,7 @@ void raft_change_flush(struct raft *r)
     if (!config_settled(r) || l->successor != 0 || r->wanted_count == 0)
         return;
     for (struct raft_peer *p = l->peers; p < end; p++)
-        if ((p->replaced || (p->member.learner && is_unwanted(r, &p->member.node))) &&
-            remove_member(r, p))
+        if ((p->replaced || is_spare_learner(r, p)) && remove_member(r, p))
             return;
     if (has_spare_voter(r) && remove_spare_voter(r))
         return;
@@ -295,7 +347,7 @@ void raft_change_on_identity(struct raft *r, const struct raft_member *from, uin
 void raft_change_on_leave(struct raft *r, const struct raft_member *from)
 {
     if (r->role != RAFT_LEADER || !(config_settled(r) || RAFT_BUG(RELEASED_EARLY)) ||
-        raft_lead_peer(r, from) != NULL)
+        raft_lead_peer(r, from) != NULL || !has_successor(r, &from->node))
         return;
     ASSERT(r->last.term == r->vote.term);
     raft_send(r, from, &(struct raft_msg){RAFT_MSG_RELEASE, .u.RELEASE.last_index = r->last.index});

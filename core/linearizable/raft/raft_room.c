@@ -17,25 +17,14 @@ void raft_room_set_short(struct raft *r, bool short_of_space)
     r->short_of_space = short_of_space;
 }
 
-static bool has_short_peer(const struct raft *r, bool non_voting)
+bool raft_room_is_short(const struct raft *r)
 {
     CHECK_MAGIC(r, RAFT_MAGIC);
     for (const struct raft_peer *p = r->leader.peers; p < r->leader.peers + r->leader.peer_count;
          p++)
-        if ((p->condition & RAFT_SHORT) && is_reachable(p) &&
-            raft_change_is_non_voting(r, p) == non_voting)
+        if ((p->condition & RAFT_SHORT) && is_reachable(p) && !raft_change_is_non_voting(r, p))
             return true;
-    return false;
-}
-
-bool raft_room_is_short(const struct raft *r)
-{
-    return has_short_peer(r, false) || r->short_of_space;
-}
-
-bool raft_room_learner_is_short(const struct raft *r)
-{
-    return has_short_peer(r, true);
+    return r->short_of_space;
 }
 
 bool raft_room_lacks_majority(const struct raft *r)
@@ -57,7 +46,8 @@ bool raft_room_can_reload(const struct raft *r, const struct node_id *node)
     int at = raft_lead_peer_at(r, node);
     uint32_t intact = 1;
 
-    if (at < 0 || !is_full(&r->leader.peers[at]) || r->damaged)
+    if (at < 0 || !is_full(&r->leader.peers[at]) || r->damaged ||
+        raft_change_is_non_voting(r, &r->leader.peers[at]))
         return false;
     for (uint32_t i = 0; i < r->leader.peer_count; i++) {
         const struct raft_peer *p = &r->leader.peers[i];

@@ -123,7 +123,74 @@ static void check_no_site_has_majority(uint32_t group)
                    voters[site], all, group);
 }
 
-/* The databases get other homes, or a site gets other nodes. No client sees an error. */
+/* The sites from which a forced recovery would bring back the entries up to this one. */
+static uint32_t sites_with_copy(uint32_t group, uint64_t index)
+{
+    struct group_status s;
+    uint32_t sites = 0;
+
+    FOR_NODES (n) {
+        worker_status(n, group, &s);
+        sites |= (uint32_t)(s.recoverable && s.last_index >= index) << n->side;
+    }
+    return sites;
+}
+
+/* Of each group, at the start of the move. */
+static struct {
+    uint64_t commit;
+    uint32_t sites;
+} copies[GROUPS];
+
+/* A site loses its copy only if it is to have none, and only after all that are to have one have it. */
+static void check_copies_stay(uint32_t group)
+{
+    uint32_t now = sites_with_copy(group, copies[group].commit), wanted = 0;
+
+    for (uint32_t i = 0; i < wishes[group].count + wishes[group].learners; i++)
+        wanted |= 1u << wishes[group].nodes[i]->side;
+    if ((copies[group].sites & ~now) != 0 && (wanted & ~now) != 0)
+        world_fail("placement: group %u moves from sites 0x%x to 0x%x, and has copies only in 0x%x",
+                   group, copies[group].sites, wanted, now);
+}
+
+/* The databases get other homes, or a site gets other nodes. */
+static void start_move(void)
+{
+    struct group_status s;
+
+    FOR_ALL_GROUPS (g) {
+        copies[g].commit = find_leader(g, &s) != NULL ? s.commit : 1;
+        copies[g].sites = sites_with_copy(g, copies[g].commit);
+    }
+    if (chance(50))
+        for (uint32_t database = 0; database < world.groups.databases; database++)
+            datacenters_place_any(database);
+    else
+        rings_renew(datacenters_any_of(datacenters_active()));
+    progress_take_wishes();
+}
+
+/* The nodes that are to get non-voting replicas are cut off, so the old copies have no successors. */
+static void drill_stalled_move(void)
+{
+    start_move();
+    FOR_ALL_GROUPS (g)
+        for (uint32_t i = 0; i < wishes[g].learners; i++) {
+            const struct node *successor = wishes[g].nodes[wishes[g].count + i];
+
+            FOR_NODES (n)
+                if (n != successor && successor->replicas[g].disk == NULL)
+                    world.cut[n->number][successor->number] =
+                        world.cut[successor->number][n->number] = true;
+        }
+    world_run(2 * QUIET_MS);
+    FOR_ALL_GROUPS (g)
+        check_copies_stay(g);
+    settle();
+}
+
+/* No client sees an error. */
 static void drill_move(void)
 {
     bool stretched[GROUPS];
@@ -131,18 +198,15 @@ static void drill_move(void)
     FOR_ALL_GROUPS (g)
         stretched[g] = should_survive_any_site(g);
     run_without_errors();
-    if (chance(50))
-        for (uint32_t database = 0; database < world.groups.databases; database++)
-            datacenters_place_any(database);
-    else
-        rings_renew(datacenters_any_of(datacenters_active()));
-    progress_take_wishes();
+    start_move();
     /* Until then, leaders may follow the old placement. */
     for (uint64_t end_ms = world.now_ms + LIMIT_MS; world.now_ms < end_ms && !progress_converged();
          world_run(5))
-        FOR_ALL_GROUPS (g)
+        FOR_ALL_GROUPS (g) {
+            check_copies_stay(g);
             if (stretched[g] && should_survive_any_site(g))
                 check_no_site_has_majority(g);
+        }
     progress_pause_clients();
     settle();
 }
@@ -312,7 +376,7 @@ static void check_service(void)
 
 void placement_drill(void)
 {
-    static void (*const drills[])(void) = {drill_move, drill_cut, drill_hiccup,
+    static void (*const drills[])(void) = {drill_move, drill_stalled_move, drill_cut, drill_hiccup,
                                            drill_preferred_leader};
 
     progress_pause_clients();

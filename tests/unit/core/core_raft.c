@@ -289,8 +289,7 @@ static void the_disk_of_a_non_voting_replica_does_not_limit_the_leader(void **st
     kit_exchange(2);
     assert_false(raft_room_is_short(A->raft));
     assert_false(raft_room_lacks_majority(A->raft));
-    assert_true(raft_room_learner_is_short(A->raft));
-    assert_true(raft_room_can_reload(A->raft, &C->id));
+    assert_false(raft_room_can_reload(A->raft, &C->id));
 }
 
 static void a_remote_voter_gets_larger_windows(void **state)
