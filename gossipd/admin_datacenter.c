@@ -178,6 +178,29 @@ static void note_removal(const struct gossipd *g, const struct datacenter_plan *
     NOTE(n, "The nodes of %s can never return with their data", name);
 }
 
+static void note_join(const struct gossipd *g, const struct datacenter_plan *p, struct notes *n)
+{
+    uint32_t all = admin_group_all(&g->view), omitted = 0;
+    char list[GROUP_LIST_TEXT];
+
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        omitted |= (uint32_t)(g->view.placement[db].survive == RING_SURVIVE_ZONE) << db;
+    omitted &= all & ~p->standbys;
+    if (!g->view.groups.db0_linearizable)
+        NOTE(n, "%s receives a full copy of database 0, and serves it when the copy is complete",
+             p->entry.name);
+    if ((all & p->standbys) != 0)
+        NOTE(n, "%s receives a standby (a non-voting replica) of %s%s", p->entry.name,
+             admin_group_list(all & p->standbys, list),
+             g->view.remote_datacenters > 0 ? ". So does any other data centre that has no copy"
+                                            : "");
+    if (omitted != 0)
+        NOTE(n,
+             "warning: %s receives no copy of %s. To add one afterwards, use clockwise database "
+             "place with --replicas-in %s",
+             p->entry.name, admin_group_list(omitted, list), p->entry.name);
+}
+
 static void make_notes(const struct gossipd *g, const struct datacenter_plan *p, struct notes *n)
 {
     uint32_t moving = rehomed(g, p, RING_SURVIVE_ZONE) | rehomed(g, p, RING_SURVIVE_DATACENTER);
@@ -188,8 +211,9 @@ static void make_notes(const struct gossipd *g, const struct datacenter_plan *p,
         return;
     }
     if (p->entry.state == DATACENTER_JOINING)
-        NOTE(n, "%s receives a full copy of database 0, and serves it when the copy is complete",
-             p->entry.name);
+        note_join(g, p, n);
+    else if (g->view.groups.db0_linearizable)
+        NOTE(n, "The nodes of %s hand off their data, and then exit", p->entry.name);
     else
         NOTE(n, "%s stops serving database 0 at once. Its nodes hand off their data, and then exit",
              p->entry.name);

@@ -54,6 +54,13 @@ const struct datacenter_entry *datacenter_list_home(const struct datacenter_list
     return i < l->count ? &l->entry[i] : NULL;
 }
 
+void datacenter_list_add_standbys(struct datacenter_list *l)
+{
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (l->place[db].version == 0)
+            l->place[db].replicas_in[0] = DATACENTER_ALL_OTHERS;
+}
+
 /* ---- merging ---- */
 
 /* The order in which the versions of one entry replace each other. */

@@ -21,7 +21,11 @@ struct datacenter_entry {
     char name[LIMIT_NAME];
 };
 
-/* The greater version wins. All zero: the default. */
+/* In replicas_in[0] of a default placement, from PROTOCOL_STANDBYS on: every data centre but the home. No data centre has
+ * this ID, because theirs are odd. */
+#define DATACENTER_ALL_OTHERS 2
+
+/* The greater version wins, and then the greater bytes. Version 0 is the default placement, so an operator's always wins. */
 struct datacenter_place {
     uint64_t version;
     uint8_t survive; /* enum ring_survival */
@@ -60,6 +64,9 @@ unsigned datacenter_list_present(const struct datacenter_list *l);
 /* The home of a database: the one that was asked for while that is active, or else the oldest active one. NULL without a
  * list. */
 const struct datacenter_entry *datacenter_list_home(const struct datacenter_list *l, uint32_t db);
+
+/* Give each database that has the default placement a non-voting replica in every other data centre, present or future. */
+void datacenter_list_add_standbys(struct datacenter_list *l);
 
 /* Add an entry, or raise the one with its ID. Returns whether the list has changed. A full list takes no new entry.
  * If no active data centre remains, the oldest that is leaving becomes active again. */

@@ -182,6 +182,7 @@ static enum bootstrap judge_remote_seeds(const struct membership *m, const struc
 static void list_datacenters(struct membership *m, const struct seed_rows *seeds)
 {
     struct datacenter_list *list = &m->datacenters.list;
+    bool standbys = true;
 
     for (uint32_t i = 0; i < seeds->count; i++) {
         const struct seed_rows founders = seeds_named(seeds, seeds->row[i]->m.datacenter);
@@ -192,7 +193,10 @@ static void list_datacenters(struct membership *m, const struct seed_rows *seeds
         if (i == 0)
             list->origin = e.id;
         datacenter_list_raise(list, &e);
+        standbys &= seeds->row[i]->m.protocol >= PROTOCOL_STANDBYS;
     }
+    if (standbys)
+        datacenter_list_add_standbys(list);
 }
 
 /* The table is part of it: founders of different builds may share the ring out otherwise, and then have two

@@ -419,6 +419,8 @@ static void view_placement(const struct datacenter_list *list, uint32_t db, stru
 
     p->home = site != DATACENTER_NONE ? site : 0;
     p->survive = list->place[db].survive;
+    if (list->place[db].replicas_in[0] == DATACENTER_ALL_OTHERS)
+        p->replicas_in = (uint8_t)(((1u << datacenter_count(out)) - 1) & ~(1u << p->home));
     for (unsigned i = 0; i < LIMIT_DATACENTERS; i++) {
         site = datacenter_find(out, list->place[db].replicas_in[i]);
         if (site != DATACENTER_NONE)

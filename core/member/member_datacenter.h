@@ -65,7 +65,8 @@ struct datacenter_plan {
     struct datacenter_entry entry; /* as the commit would make it */
     char other[LIMIT_NAME];
     uint16_t nodes, nodes_up;
-    uint32_t rehomed; /* a bit for each database whose home it is */
+    uint32_t rehomed;  /* a bit for each database whose home it is */
+    uint32_t standbys; /* a join: a bit for each database of which it gets a non-voting replica */
     /* Removal: it may not have shipped the writes from so long ago on. UINT64_MAX: this node has not heard from all its
      * nodes since its own start. */
     uint64_t unshipped_ms;

@@ -179,6 +179,24 @@ static enum datacenter_refusal judge_join(const struct membership *m,
     return fits ? DATACENTER_ALLOWED : DATACENTER_TOO_MANY;
 }
 
+/* An older leader would not know the placement, and would delete the standbys again. */
+static uint32_t plan_standbys(const struct membership *m, struct datacenter_list list,
+                              const char *joining)
+{
+    uint32_t databases = 0;
+    bool upgraded = true;
+
+    for (const struct member_row *row = m->row; row < m->row + m->count; row++)
+        if (member_in_any_ring(m, &row->m.id) ||
+            (row->m.state < MEMBER_FAULTY && strcmp(row->m.datacenter, joining) == 0))
+            upgraded &= row->m.protocol >= PROTOCOL_STANDBYS;
+    if (upgraded)
+        datacenter_list_add_standbys(&list);
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        databases |= (uint32_t)(list.place[db].replicas_in[0] == DATACENTER_ALL_OTHERS) << db;
+    return databases;
+}
+
 static enum datacenter_refusal judge_departure(const struct membership *m,
                                                const struct datacenter_list *list,
                                                const struct datacenter_entry *listed, bool forced)
@@ -253,6 +271,8 @@ static enum datacenter_refusal judge(const struct membership *m, const struct ri
                         : forced                        ? DATACENTER_REMOVED
                                                         : DATACENTER_LEAVING;
     count_nodes(m, now_us, plan);
+    if (c->kind == RING_JOIN_DATACENTER)
+        plan->standbys = plan_standbys(m, list, name);
     for (uint32_t db = 0; listed != NULL && db < LIMIT_DATABASES; db++)
         plan->rehomed |= (uint32_t)(datacenter_list_home(&list, db) == listed) << db;
     enum datacenter_refusal refusal = c->kind == RING_JOIN_DATACENTER
@@ -268,7 +288,8 @@ void member_datacenter_plan(const struct membership *m, const struct ring_change
     ASSERT(member_datacenter_is_changed_by(list, count));
     *out = (struct datacenter_plan){0};
     out->refusal = count > 1 ? DATACENTER_NOT_ALONE : judge(m, list, now_us, out);
-    out->id = hash64_seed(list->node.b, NODE_ID_BYTES, m->datacenters.list_digest + list->kind);
+    out->id = hash64_seed(list->node.b, NODE_ID_BYTES, m->datacenters.list_digest + list->kind) +
+              out->standbys;
 }
 
 int member_datacenter_commit(struct membership *m, uint64_t plan, uint64_t now_us,
@@ -283,6 +304,8 @@ int member_datacenter_commit(struct membership *m, uint64_t plan, uint64_t now_u
         return -ERR_STALE;
     m->datacenters.list = current_list(m);
     datacenter_list_raise(&m->datacenters.list, &out->entry);
+    if (out->standbys != 0)
+        datacenter_list_add_standbys(&m->datacenters.list);
     member_list_changed(m);
     member_unstage(m);
     return 0;

@@ -296,6 +296,32 @@ static void check_placement(struct health *h)
             admin_group_list(reduced, list));
 }
 
+/* Only a note: an operator may want it so, and an upgrade must not change the verdict. */
+static void check_second_copies(struct health *h, uint8_t home)
+{
+    const struct ring_view *v = &h->view;
+    uint32_t alone = 0;
+    uint8_t other = 0;
+    char list[GROUP_LIST_TEXT];
+
+    while (other < datacenter_count(v) &&
+           (other == home || !datacenter_serves(&v->datacenters[other])))
+        other++;
+    for (uint32_t db = 0; other < datacenter_count(v) && db < LIMIT_DATABASES; db++)
+        if (group_place_home(v, db) == home && v->placement[db].survive == RING_SURVIVE_ZONE &&
+            (v->placement[db].replicas_in & ~(1u << home)) == 0)
+            alone |= 1u << db;
+    alone &= databases_in_use(h);
+    if (alone != 0)
+        admin_finding_add(h, HEALTH_OK, SAFE,
+                          "%s %s no copy outside data centre %s: run clockwise database place %d "
+                          "--home %s --survive zone --replicas-in %s%s",
+                          admin_group_list(alone, list), is_several(alone) ? "have" : "has",
+                          v->datacenters[home].name, __builtin_ctz(alone),
+                          v->datacenters[home].name, v->datacenters[other].name,
+                          is_several(alone) ? " (likewise for the others)" : "");
+}
+
 static void check_voters(struct health *h)
 {
     uint32_t fragile = 0;
@@ -395,6 +421,8 @@ void admin_health_groups_check(const struct gossipd *g, struct report_poll *poll
     check_remote_voters(h);
     check_voters(h);
     check_placement(h);
+    for (uint8_t home = 0; home < datacenter_count(&h->view); home++)
+        check_second_copies(h, home);
     check_in_doubt(h);
     shard_advice_check(h, poll->names_keys);
 }

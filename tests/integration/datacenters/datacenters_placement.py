@@ -17,7 +17,7 @@ def a_client_of_any_data_centre_uses_a_database_in_the_first():
         retry(k, STRETCHED, "SET", f"from:{k}", k)
     equal(call(6, STRETCHED, "DBSIZE"), 6)
     equal(call(5, STRETCHED, "BLPOP", "nothing", 0.1), None)
-    has_layout(STRETCHED, {"dc1": "Lv"})
+    has_layout(STRETCHED, {"dc1": "Lv", "dc2": "n", "dc3": "n"})
 
 
 @case
@@ -31,7 +31,7 @@ def bad_input_is_refused_with_the_reason():
     refused(1, 1, "no data centre 'dc4': use dc1, dc", 1, "--home", "dc4", *goal)
     refused(1, 1, "no data centre ''", 1, "--home", "dc1", *goal, "--replicas-in", "dc2,")
     assert "nothing has changed" in place(1, "all", "dc2", "datacenter", "--dry-run")
-    assert "unchanged" in place(3, "all", "dc1", "zone")
+    assert "unchanged" in place(3, "all", "dc1", "zone", "--replicas-in", "dc2,dc3")
 
 
 @case

@@ -74,10 +74,10 @@ def both_sides_show_both_data_centres_and_the_replicas_of_a_remote_home():
     equal([m["name"] for m in status["members"]], ["node4", "node5", "node6"])
     equal([(d["name"], d["state"], d["local"], d["nodes_up"], d["cut_off"]) for d in status["datacenters"]],
           [("dc2", "active", True, 3, False), ("dc1", "active", False, 3, False)])
-    equal({m["datacenter"] for m in status["groups"][0]["members"]}, {"dc1"})
+    equal({m["datacenter"] for m in status["groups"][0]["members"]}, {"dc1", "dc2"})
     equal(database(4, 1)["placement"],
-          {"home": "dc1", "survive": "zone", "replicas_in": [], "state": "reached", "reached": True})
-    assert re.search(r"1 +linearizable +ok +node[123] .* dc1 +zone +- +reached", tool(4, "database", "list")[1])
+          {"home": "dc1", "survive": "zone", "replicas_in": ["dc2"], "state": "reached", "reached": True})
+    assert re.search(r"1 +linearizable +ok +node[123] .* dc1 +zone +dc2 +reached", tool(4, "database", "list")[1])
     assert re.search(r"\n +dc1 +active +3 of 3 .* hints +ok\n", cluster.clockwise(4, "status")[1])
     cluster.write(1, "first", range(50))
     until("the writes are shipped", lambda: sum(
@@ -100,7 +100,7 @@ def a_cut_shows_everywhere_and_leaves_every_node_ready():
     far = datacenter(2, "dc2")
     assert far["cut_off"] and far["lag_ms"] >= 5000 and far["tombstone_removal_suspended"], far
     assert far["backlog_overflowed"] or (far["backlog_objects"] == 100 and far["backlog_bytes"] > 0), far
-    equal((database(4, 1)["state"], database(4, 1)["placement"]["state"]), ("cut off", "unknown"))
+    equal((database(4, 1)["state"], database(4, 1)["placement"]["state"]), ("cut off", "reached"))
     for k in (1, 4):
         is_safe(k)
         equal(cluster.get(k, "/readyz")[0], 200)
@@ -160,6 +160,7 @@ def a_new_data_centre_is_shown_from_waiting_until_it_is_gone():
 
 @case
 def a_plan_moves_only_the_replicas_of_its_data_centre():
+    equal(tool(1, "database", "place", "all", "--home", "dc1", "--survive", "zone")[0], 0)
     cluster.run("add", "--datacenter", "dc2")
     says(4, "node8 runs outside the ring")
     assert "node8" not in cluster.health(1)

@@ -11,10 +11,11 @@ def repair(cluster, k):
 
 
 def change(cluster, k, *words):
-    """Stage, plan and commit."""
+    """Stage, plan and commit. Returns the plan."""
     eventually(f"{words} is staged", lambda: "staged:" in cluster.clockwise(k, *words)[1])
     plan = cluster.clockwise(k, "plan")[1]
     equal(cluster.clockwise(k, "commit", plan.split()[-1])[0], 0, f"commit of {plan}")
+    return plan
 
 
 def await_log(cluster, k, text):

@@ -118,12 +118,29 @@ static void the_bytes_keep_all_and_malformed_ones_are_refused(void **state)
     assert_int_equal(datacenter_list_decode(&g, &read), -ERR_FORMAT);
 }
 
+static void default_standbys_spread_but_yield_to_a_placement(void **state)
+{
+    struct datacenter_list joined = two_active(), placed = two_active();
+    const uint8_t pinned[DATACENTER_PLACE_BYTES] = {[17] = 2};
+    struct datacenter_list_bytes bytes;
+
+    (void)state;
+    datacenter_list_add_standbys(&joined);
+    placed.place[3] = (struct datacenter_place){.version = 1, .home = 1};
+    assert_true(datacenter_list_merge(&placed, &joined));
+    assert_true(datacenter_list_merge(&joined, &placed));
+    assert_int_equal(datacenter_list_digest(&joined), datacenter_list_digest(&placed));
+    assert_int_equal(joined.place[3].replicas_in[0], 0);
+    assert_memory_equal(datacenter_list_encode(&placed, &bytes).places.data, pinned, sizeof pinned);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(copies_agree_after_any_changes_and_merges),
         cmocka_unit_test(of_two_that_leave_at_once_the_older_stays),
         cmocka_unit_test(a_removed_data_centre_stays_removed_and_frees_its_name),
+        cmocka_unit_test(default_standbys_spread_but_yield_to_a_placement),
         cmocka_unit_test(the_bytes_keep_all_and_malformed_ones_are_refused),
     };
 
