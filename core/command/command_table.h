@@ -103,6 +103,10 @@ enum command_flags {
 #define KEY_REST_SHIFT  8
 #define KEY_REST(flags) ((flags) << KEY_REST_SHIFT)
 
+/* The keys that a command deletes without naming them. Its user must be allowed to write them. */
+#define KEY_DELETES_ALL    (1 << 16)
+#define KEY_DELETES_LEASED (1 << 17) /* only the leader knows them */
+
 #define COMMAND_NAME_SIZE 33 /* with the final 0 */
 
 /* The line of command.def with this name, counted from 0, or -1. Case is ignored. "client|id" finds a subcommand. */

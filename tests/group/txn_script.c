@@ -254,7 +254,7 @@ static bool run_command(void *unused, struct data_txn *txn, uint32_t argc, const
 int txn_script_execute(const struct data_keyspace *keyspace, struct buf *effects,
                        struct slice request, uint32_t flags, struct resp_out *reply)
 {
-    static const struct data_request_extension scripts = {NULL, run_command};
+    static const struct data_request_extension scripts = {.run = run_command};
     struct slice rules;
 
     if (flags & GROUP_SCRIPT)

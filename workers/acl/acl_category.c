@@ -57,7 +57,7 @@ bool acl_category_has(int category, const struct command *c)
     if (strcmp(name, "read") == 0)
         return command_is_read(c);
     if (strcmp(name, "write") == 0)
-        return c->flags & CMD_WRITE;
+        return command_is_write(c);
     if (strcmp(name, "pubsub") == 0)
         return c->flags & CMD_PUBSUB;
     if (strcmp(name, "fast") == 0)
@@ -65,4 +65,10 @@ bool acl_category_has(int category, const struct command *c)
     if (strcmp(name, "slow") == 0)
         return !(c->flags & CMD_FAST);
     return false;
+}
+
+bool acl_category_denies(int category, const struct command *c)
+{
+    return acl_category_has(category, c) ||
+           (c->flags & CMD_WRITE && strcmp(categories[category].name, "write") == 0);
 }

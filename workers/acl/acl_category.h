@@ -12,4 +12,7 @@ int acl_category_find(struct slice name);
 
 bool acl_category_has(int category, const struct command *c);
 
+/* Does "-@category" take the command away? "-@write" also takes the administrative writes, which "+@write" does not grant. */
+bool acl_category_denies(int category, const struct command *c);
+
 #endif

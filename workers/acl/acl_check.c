@@ -29,13 +29,22 @@ static bool may_touch(const struct acl_user *u, struct slice key, uint8_t access
     return false;
 }
 
-static bool reads_all_keys(const struct acl_user *u)
+static bool may_touch_all(const struct acl_user *u, uint8_t access)
 {
     for (uint32_t i = 0; i < u->pattern_count; i++) {
-        if (u->patterns[i].access & ACL_ACCESS_READ && strcmp(u->patterns[i].text, "*") == 0)
+        if (u->patterns[i].access & access && strcmp(u->patterns[i].text, "*") == 0)
             return true;
     }
     return false;
+}
+
+/* A rule that names the command can only mean all keys. A category does not. */
+static bool may_flush(const struct acl_user *u, const struct command *c)
+{
+    for (uint32_t i = 0; i < u->rule_count; i++)
+        if (u->rules[i][0] == '+' && strcmp(u->rules[i] + 1, c->name) == 0)
+            return true;
+    return may_touch_all(u, ACL_ACCESS_WRITE);
 }
 
 static bool may_run(const struct acl_user *u, const struct command *c, uint32_t argc,
@@ -135,6 +144,8 @@ enum acl_verdict acl_check_rule_set(const struct acl_user *u, uint32_t database,
         return ACL_NO_CHANNEL;
     if (u->all_keys)
         return ACL_ALLOWED;
+    if (c->key_flags & KEY_DELETES_ALL && !may_flush(u, c))
+        return ACL_NO_COMMAND;
     uint32_t first = c->flags & CMD_UNROUTED_KEY ? 1 : command_next_key(c, argc, argv, 0);
     for (uint32_t i = first; i != 0 && i < argc; i = command_next_key(c, argc, argv, i)) {
         if (!may_touch(u, argv[i], access_of(command_key_flags(c, argc, argv, i)))) {
@@ -142,7 +153,7 @@ enum acl_verdict acl_check_rule_set(const struct acl_user *u, uint32_t database,
             return ACL_NO_KEY;
         }
     }
-    *bad = reads_all_keys(u) ? 0 : command_key_pattern(c, argc, argv);
+    *bad = may_touch_all(u, ACL_ACCESS_READ) ? 0 : command_key_pattern(c, argc, argv);
     return *bad == 0 ? ACL_ALLOWED : ACL_NO_KEY;
 }
 
@@ -161,4 +172,29 @@ enum acl_verdict acl_check(const struct acl_user *u, uint32_t database, const st
         }
     }
     return verdict;
+}
+
+bool acl_check_write(const struct acl_user *u, uint32_t database, const struct command *c,
+                     uint32_t argc, const struct slice *argv, struct slice key)
+{
+    for (uint32_t i = 0; i <= u->selector_count; i++) {
+        const struct acl_user *rules = acl_user_rule_set(u, i);
+
+        if (acl_user_may_use(rules, database) && may_run(rules, c, argc, argv) &&
+            (rules->all_keys || may_touch(rules, key, ACL_ACCESS_WRITE)))
+            return true;
+    }
+    return false;
+}
+
+bool acl_check_databases(const struct acl_user *u, uint64_t databases, const struct command *c,
+                         uint32_t argc, const struct slice *argv)
+{
+    for (uint32_t i = 0; i <= u->selector_count; i++) {
+        const struct acl_user *rules = acl_user_rule_set(u, i);
+
+        if ((rules->databases & databases) == databases && may_run(rules, c, argc, argv))
+            return true;
+    }
+    return false;
 }

@@ -162,7 +162,8 @@ static const char *change_category(struct acl_user *u, struct slice name, bool y
     if (category < 0)
         return acl_foreign_category(name) ? NULL : UNKNOWN_NAME;
     for (size_t i = 0; i < command_count(); i++)
-        if (acl_category_has(category, command_at(i))) {
+        if (yes ? acl_category_has(category, command_at(i))
+                : acl_category_denies(category, command_at(i))) {
             allow(u, (uint32_t)i, yes);
             forget_firsts(u, (uint32_t)i);
         }

@@ -204,6 +204,25 @@ enum call_result call_put_indexed(struct call *call, const struct msg_PUT *put,
     return send_put(call, p, put);
 }
 
+bool call_may_change(const struct call *call, uint64_t databases)
+{
+    return acl_check_databases(call->conn->user, databases, call->command, call->argc, call->argv);
+}
+
+bool call_require_databases(struct call *call, uint64_t databases)
+{
+    if (call_may_change(call, databases))
+        return true;
+    call->clients->stats.denied_commands++;
+    call_note_refusal(call, ACL_REFUSED_DATABASE, slice_str(call->command->name),
+                      slice_str(call->conn->user->name));
+    call_errorf(call, "NOPERM No permissions to access database%s",
+                databases == ACL_ALL_DATABASES
+                    ? ": the command affects every database, and needs alldbs"
+                    : "");
+    return false;
+}
+
 void call_note_refusal(struct call *call, enum acl_refusal reason, struct slice object,
                        struct slice user)
 {

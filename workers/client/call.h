@@ -34,6 +34,10 @@ int call_shown(struct slice argument);
 void call_note_refusal(struct call *call, enum acl_refusal reason, struct slice object,
                        struct slice user);
 
+/* May the user apply this command to these databases (acl_check_databases())? The second also logs and replies NOPERM. */
+bool call_may_change(const struct call *call, uint64_t databases);
+bool call_require_databases(struct call *call, uint64_t databases);
+
 /* "syntax error" and "value is not an integer or out of range", as Redis words them. */
 enum call_result call_syntax_error(struct call *call);
 enum call_result call_not_integer(struct call *call);

@@ -92,6 +92,12 @@ static inline bool command_is_read(const struct command *c)
     return (c->flags & (CMD_READONLY | CMD_SCRIPT)) == CMD_READONLY;
 }
 
+/* Is it in @write? An administrative command is not, unless key patterns confine it, as they do PFDEBUG. */
+static inline bool command_is_write(const struct command *c)
+{
+    return c->flags & CMD_WRITE && (!(c->flags & CMD_ADMIN) || c->first != 0);
+}
+
 /* Its name as a user writes it: "CLUSTER SLOTS". */
 const char *command_title(const struct command *c, char title[COMMAND_NAME_SIZE]);
 

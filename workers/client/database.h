@@ -29,6 +29,9 @@ enum call_result database_run_routed(struct call *call, pending_answer_fn *answe
 enum call_result database_count_own(struct call *call);
 enum call_result database_list_own(struct call *call, bool scans);
 
+/* Must the leader check keys against the user's rules? Then the request has GROUP_SCRIPT, which carries them. */
+bool database_needs_rules(const struct call *call);
+
 /* Why a linearizable database refuses this command line, as an error reply. NULL if it does not. */
 const char *database_refusal(const struct call *call, char text[CALL_ERROR_SIZE]);
 

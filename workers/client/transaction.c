@@ -220,7 +220,6 @@ bool transaction_queue(struct call *call)
     }
     t->count++;
     t->writes |= command_may_write(call->command) || call->command->flags & CMD_PUBLISHES;
-    t->scripts |= (call->command->flags & CMD_SCRIPT) != 0;
     resp_simple(call_out(call), "QUEUED");
     return true;
 }
@@ -429,6 +428,7 @@ static const char *check(struct call *call, char text[CALL_ERROR_SIZE])
     while (cursor_next(&at)) {
         *at.place = (uint8_t)place_of(&at.call, linearizable);
         t->local += *at.place != PLACE_LEADER;
+        t->scripts |= database_needs_rules(&at.call);
         keys += keys_used(&at.call);
         refused |= queue_refusal(&at.call, text) != NULL;
     }

@@ -39,7 +39,7 @@ struct transaction {
     uint8_t state;      /* enum transaction_state */
     bool aborted;       /* a command could not be queued */
     bool writes;        /* a queued command writes */
-    bool scripts;       /* a queued command has CMD_SCRIPT */
+    bool scripts;       /* at EXEC: database_needs_rules() for a queued command */
     bool submitted;     /* the leader got a request, whose reply ends EXEC in the statistics */
     uint32_t count;     /* commands in the queue */
     uint32_t local;     /* from CHECKED on: those that the leader does not get */

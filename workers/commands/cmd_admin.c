@@ -19,12 +19,31 @@ static void answer_admin(struct pending *p, uint32_t part, const struct coord_re
         resp_verbatim(out, "txt", slice_of(text.data + 1, text.len - 1));
 }
 
+/* The databases that the verb can change. A verb that is not listed here counts as changing all. */
+static uint64_t changed_databases(struct call *call)
+{
+    static const char *const reports[] = {
+        "plan",      "status",         "databases",    "health",    "safe-to-stop",
+        "can-shard", "split-progress", "shards-ready", "can-place", "placed"};
+    int64_t database;
+
+    for (size_t i = 0; i < sizeof reports / sizeof *reports; i++)
+        if (call_is(call, 1, reports[i]))
+            return 0;
+    if (call_is(call, 1, "place") && call->argc > 2 && call_int64(call, 2, &database) &&
+        database >= 0 && database < LIMIT_DATABASES)
+        return 1ull << database;
+    return ACL_ALL_DATABASES;
+}
+
 enum call_result cmd_cw_cluster(struct call *call)
 {
     const struct engine *e = call->engine;
     char words[WORDS_MAX];
     size_t len = 0;
 
+    if (!call_require_databases(call, changed_databases(call)))
+        return CALL_DONE;
     for (uint32_t i = 1; i < call->argc; i++) {
         struct slice word = call->argv[i];
 

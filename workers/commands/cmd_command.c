@@ -60,7 +60,7 @@ static void write_acl(struct resp_out *out, const struct command *c)
                                         "@dangerous",        "@bitmap", "@transaction", "@set",
                                         "@sortedset",        "@list",   "@hash",        "@blocking",
                                         [16] = "@scripting", "@stream", "@hyperloglog", "@geo"};
-    bool write = c->flags & CMD_WRITE, read = command_is_read(c);
+    bool write = command_is_write(c), read = command_is_read(c);
 
     resp_set(out,
              (size_t)__builtin_popcount(c->acl) + write + read + !!(c->flags & CMD_PUBSUB) + 1);

@@ -430,9 +430,13 @@ static bool add_database_pair(struct call *call, struct request *r, enum data_co
         return refuse_pair(call, pair[0], why);
     if (key == DATA_CONFIG_EVENTS) {
         r->logged[key] = logs ? pair : NULL;
+        if (logs && !call_may_change(call, ACL_ALL_DATABASES))
+            return true; /* set_step() skips the other databases */
         /* This node's own setting would add to that of the databases. */
         return add_node_pair(call, r, pair[0], logs ? slice_str("") : pair[1]);
     }
+    if (!call_require_databases(call, 1ull << call->conn->database))
+        return false;
     if (logs && database_is_linearizable(call->conn))
         r->logged[key] = pair;
     if (r->logged[key] != NULL || memcmp(&config, &(struct data_config){0}, sizeof config) == 0)
@@ -470,6 +474,8 @@ static bool read_request(struct call *call, struct request *r)
                                      : add_node_pair(call, r, pair[0], pair[1])))
             return false;
     }
+    if (r->count > 0 && !call_require_databases(call, ACL_ALL_DATABASES))
+        return false;
     int rc = apply(call->clients, r->pairs, r->count, true, &bad, why);
 
     return rc == 0 || refuse_pair(call, r->words[2 * bad],
@@ -494,7 +500,7 @@ static uint32_t set_step(const struct call *call, const void *request, struct gr
             argv[argc++] = r->logged[key][1];
         }
     }
-    return argc > 2 ? argc : 0;
+    return argc > 2 && call_may_change(call, 1ull << group_database(group)) ? argc : 0;
 }
 
 static enum call_result set_in_node(struct call *call, const struct request *r)

@@ -400,6 +400,14 @@ static void reply_to_cancelled(struct pending *p, struct resp_out *out)
 
 /* Requests. */
 
+bool database_needs_rules(const struct call *call)
+{
+    const struct acl_user *user = call->conn->user;
+
+    return call->command->flags & CMD_SCRIPT || (call->command->key_flags & KEY_DELETES_LEASED &&
+                                                 (!user->all_keys || user->selector_count > 0));
+}
+
 int database_add_rules(const struct call *call)
 {
     const struct acl_user *user = call->conn->user;
@@ -544,7 +552,7 @@ int database_add_cache_flush(const struct call *call, struct buf *request)
 static int encode_command(struct call *call, uint32_t argc, const struct slice *argv)
 {
     struct buf *request = &call->clients->request;
-    int rc = call->command->flags & CMD_SCRIPT ? database_add_rules(call) : 0;
+    int rc = database_needs_rules(call) ? database_add_rules(call) : 0;
 
     rc = rc != 0 ? rc
                  : data_request_begin(request, DATA_REQUEST_COMMAND,
@@ -606,7 +614,8 @@ static enum call_result run_in_group(struct call *call, const struct database_ta
     if (p == NULL)
         return CALL_AGAIN;
     p->read = database_reply_is_large(call);
-    uint32_t flags = database_flags(call->command);
+    uint32_t flags =
+        database_flags(call->command) | (database_needs_rules(call) ? GROUP_SCRIPT : 0);
 
     if (conn_tracks(call->conn) && call->command->flags & (CMD_READONLY | CMD_SCRIPT))
         flags |= tracking_request_flags(call->conn);

@@ -538,10 +538,18 @@ static bool take_rules(struct script_runner *r, struct slice *request)
     return varint_take_string(request, &rules) && take_user(r, rules);
 }
 
+static bool may_write_key(void *arg, uint32_t argc, const struct slice *argv, struct slice key)
+{
+    const struct script_runner *r = arg;
+
+    return acl_check_write(r->user, 0, command_lookup(argc, argv), argc, argv, key);
+}
+
 static void run_request(void *arg)
 {
     struct script_runner *r = arg;
-    const struct data_request_extension scripts = {r, run_command};
+    const struct data_request_extension scripts = {r, run_command,
+                                                   r->user != NULL ? may_write_key : NULL};
 
     r->result =
         data_request_execute_with(r->keyspace, r->effects, r->request, r->flags & GROUP_WRITE,

@@ -106,6 +106,9 @@ struct data_txn {
     /* The host sets this if the command may wait. It is NULL in EXEC and in scripts. */
     struct data_wait *wait;
 
+    /* That of the request (data_request.h), or NULL. */
+    const struct data_request_extension *extension;
+
     /* The host sets this while a script calls a command. */
     bool in_script;
 

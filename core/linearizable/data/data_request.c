@@ -249,6 +249,7 @@ static int execute(const struct data_keyspace *keyspace, struct buf *effects, st
     data_begin(&txn, keyspace, effects);
     txn.request_bytes = request.len;
     txn.reply = reply;
+    txn.extension = extension;
     uint8_t options = slice_take(&request, 2, &head) ? head.data[1] : 0;
     uint8_t protocol = options & (uint8_t)~DATA_REQUEST_NO_TOUCH;
     bool valid = protocol == 2 || protocol == 3;

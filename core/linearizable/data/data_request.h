@@ -81,6 +81,8 @@ struct data_request_extension {
     void *arg;
     bool (*run)(void *arg, struct data_txn *txn, uint32_t argc, const struct slice *argv,
                 struct resp_out *reply);
+    /* May the request's user write this key, which the command does not name? NULL allows all. */
+    bool (*may_write)(void *arg, uint32_t argc, const struct slice *argv, struct slice key);
 };
 
 int data_request_execute_with(const struct data_keyspace *keyspace, struct buf *effects,

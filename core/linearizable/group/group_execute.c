@@ -137,7 +137,7 @@ static bool run_backup(void *batch, struct data_txn *txn, uint32_t argc, const s
 static bool execute_directly(struct group_batch *b, struct slice request)
 {
     ASSERT(!(b->flags & GROUP_BLOCKS) && request.len > 0);
-    const struct data_request_extension backup = {b, run_backup};
+    const struct data_request_extension backup = {.arg = b, .run = run_backup};
     bool has_missed = b->cold.deferring && b->cold.reach != NULL;
 
     group_txn_limit(b, b->set->host.script == NULL ? 0

@@ -3,6 +3,7 @@
 #include "core/limits.h"
 #include "core/linearizable/data/data_change.h"
 #include "core/linearizable/data/data_lease.h"
+#include "core/linearizable/lock/data_lease_access.h"
 #include "core/planted.h"
 
 static struct slice deadline_key(struct data_row_key *key, const struct data_lease *lease)
@@ -186,6 +187,8 @@ static void renew(struct data_call *call, struct data_lease *lease)
 
 static void revoke(struct data_call *call, struct data_lease *lease)
 {
+    if (!data_lease_access_check(call, lease))
+        return;
     end_lease(call->txn, lease, false);
     resp_ok(call->reply);
 }

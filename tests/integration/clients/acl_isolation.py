@@ -1,0 +1,138 @@
+#!/usr/bin/env python3
+"""A user with key patterns or db= changes no other key or database. acl_classes.txt classifies every command."""
+import pathlib
+
+from lib import Cluster, case, equal, eventually, finish
+
+cluster = Cluster(nodes=1, workers=2, options=["n=1", "r=1", "w=1", "databases=4", "allow_flush=yes"])
+admin = cluster.redis(1)
+USERS = {
+    "owner": "~* &* +@read +@write",
+    "app": "~cart:* &* +@read +@write",
+    "tenant": "~cart:* &* +@all -@admin",
+    "reader": "%R~* &* +@all -@admin",
+    "neighbour": "~* &* +@all -@admin db=1",
+}
+# Who may run the commands of a class in database 0, on keys outside cart:*.
+ALLOWED = {
+    "admin": set(),
+    "admin and @write, as in Redis": {"owner"},
+    "writes keys": {"owner"},
+    "reads keys": {"owner", "reader"},
+    "writes keys in a script": set(),
+    "reads keys outside @read": {"reader"},
+    "database": {"owner", "app", "tenant", "reader"},
+    "database outside @read and @write": {"tenant", "reader"},
+    "no data": {"tenant", "reader", "neighbour"},
+    "login": set(USERS),
+}
+ARGUMENTS = {"xread": "STREAMS 1 1", "xreadgroup": "GROUP 1 1 STREAMS 1 1", "cw.revision": "1", "sort": "1 STORE 1",
+             "bitfield": "1 SET u1 1 1", "georadius": "1 1 1 1 m STORE 1", "georadiusbymember": "1 1 1 m STORE 1",
+             **dict.fromkeys(("eval", "evalsha", "eval_ro", "evalsha_ro"), "1 1 1")}
+
+
+def classes():
+    table = {}
+    for line in pathlib.Path(__file__).with_name("acl_classes.txt").read_text().splitlines():
+        if line.startswith("["):
+            kind = line.strip("[]")
+        elif line and not line.startswith("#"):
+            table.update(dict.fromkeys(line.split(), kind))
+    return table
+
+
+def login(database, *rules):
+    equal(admin("ACL", "SETUSER", "u", "reset", "on", ">p", "+@connection", "+@transaction", "+eval", *rules), "OK")
+    r = cluster.redis(1)
+    equal(r.pipeline([("AUTH", "u", "p"), ("SELECT", database)]), ["OK", "OK"])
+    return r
+
+
+def use(database):
+    admin("SELECT", database)
+    eventually("the database serves", lambda: admin.pipeline([("DEL", "absent")]) == [0])
+
+
+def check_refused(r, *words):
+    """Alone, in a transaction and in a script."""
+    alone, _, queued, executed, scripted = r.pipeline(
+        [words, ("MULTI",), words, ("EXEC",), ("EVAL", "return redis.call(unpack(ARGV))", 0, *words)])
+    assert str(alone).startswith("NOPERM"), (words, alone)
+    assert "NOPERM" in f"{queued} {executed}" or "sharded database" in str(executed), (words, queued, executed)
+    assert isinstance(scripted, Exception), (words, scripted)
+
+
+@case
+def every_command_is_classified_and_allowed_only_to_the_users_of_its_class():
+    for user, rules in USERS.items():
+        admin("ACL", "SETUSER", user, *rules.split())
+    arities = {info[0].decode(): info[1] for top in admin("COMMAND") for info in top[9] or [top]}
+    table, wrong = classes(), []
+    equal(arities.keys() ^ table.keys(), set(), "commands to add to acl_classes.txt, or to remove:")
+    for name, arity in arities.items():
+        words = name.split("|")
+        words += ARGUMENTS.get(name, "1 " * (abs(arity) - len(words))).split()
+        allowed = {user for user in USERS if admin("ACL", "DRYRUN", user, *words) == "OK"}
+        if allowed != ALLOWED[table[name]]:
+            wrong.append((name, allowed))
+    equal(wrong, [])
+    equal({name.decode() for name in admin("ACL", "CAT", "admin")}, {name for name in table if "admin" in table[name]})
+
+
+@case
+def an_application_neither_configures_nor_flushes_a_database():
+    use(1)
+    admin("SET", "order:1", 1)
+    for rules in ("~cart:*", "+@read", "+@write"), ("~*", "+@read", "(~cart:* +@write)"), ("~*", "+@all", "-@write"):
+        with login(1, *rules) as r:
+            for command in "CW.DATABASE SET maxmemory 1", "FLUSHDB", "FLUSHALL":
+                check_refused(r, *command.split())
+    equal((admin("GET", "order:1"), admin("CONFIG", "GET", "maxmemory")[1]), (b"1", b"0"))
+    for rules in ("~cart:*", "+flushdb"), ("%W~*", "+@write"):
+        with login(1, *rules) as r:
+            equal((r("FLUSHDB"), r("EVAL", "return redis.call('flushdb')", 0)), ("OK", "OK"))
+
+
+def lease_with(*commands):
+    lease = admin("CW.LEASE", "GRANT", 3600000)
+    replies = admin.pipeline([(*command.split(), lease) for command in commands])
+    assert all(reply and not isinstance(reply, Exception) for reply in replies), replies
+    return lease
+
+
+@case
+def revoking_a_lease_needs_all_of_its_keys_and_locks():
+    use(2)
+    cluster.shard(2, 2)
+    cluster.shard(3, 2, "--ordered")
+    lock, key = "CW.LOCK {}", "SET {} v LEASE"
+    for database, add, count in (1, key, 9999), (1, lock, 20), (2, lock, 20), (3, lock, 20):
+        use(database)
+        with login(database, "~*", "+@read", "(~cart:* +@write)") as r:
+            own = [add.format(f"cart:{i}") for i in range(count)]
+            equal(r("CW.LEASE", "REVOKE", lease_with(*own)), "OK")
+            lease = lease_with(*own, add.format("order:1"))
+            size = admin("DBSIZE")
+            check_refused(r, "CW.LEASE", "REVOKE", lease)
+            equal((admin("DBSIZE"), admin("CW.LEASE", "REVOKE", lease)), (size, "OK"))
+
+
+@case
+def the_administrator_of_one_database_changes_no_other():
+    with login(1, "~*", "+@all", "db=1", "(db=2 +select)") as r:
+        for command in "CONFIG SET allow_flush no", "CW.CLUSTER FORCE-RECOVER", "CW.CLUSTER PLACE 2 a b", "FLUSHALL":
+            check_refused(r, *command.split())
+        assert r("CW.CLUSTER", "STATUS")
+        equal(r("CONFIG", "SET", "maxmemory", "1gb", "notify-keyspace-events", "KEA"), "OK")
+        r("SELECT", 2)
+        assert isinstance(r.pipeline([("EVAL", "return redis.call('set', 'a', 1)", 0)])[0], Exception)
+        for container in "CONFIG", "CW.DATABASE":
+            check_refused(r, container, "SET", "maxmemory", 1)
+    admin("HELLO", 3)
+    for database in 1, 2:
+        use(database)
+        info = admin("CW.DATABASE", "INFO")
+        equal([bool(int(info[b"maxmemory"])), bool(info[b"notify-keyspace-events"])], [database == 1] * 2)
+
+
+finish()
