@@ -431,6 +431,7 @@ enum call_result command_run(struct conn *conn, uint32_t argc, const struct slic
         if (conn_announces_standalone(conn) && strncmp(sub->name, "cluster|", 8) == 0)
             return reject(&call, "ERR This instance has cluster support disabled");
     }
+    conn->is_application |= (call.command->flags & (USES_DATA | CMD_PUBLISHES)) != 0;
     enum acl_verdict verdict = command_check_acl(&call);
     if (verdict != ACL_ALLOWED)
         return reject_denied(&call, verdict);

@@ -173,6 +173,8 @@ struct conn {
     struct pubsub_subscriber subscriber;
     struct tracking_client tracking;
     bool sentinel_listener; /* it has subscribed to one of Sentinel's events */
+    bool asked_sentinel;    /* it has asked for a master */
+    bool is_application;    /* it has done what no Sentinel offers */
     struct resp_out pushes; /* messages that wait until EXEC has written its whole reply */
 
     struct route_told told;
@@ -197,6 +199,11 @@ struct resp_out *conn_out(struct conn *conn);
  * connection is closing, or is being disconnected because it does not read. */
 struct resp_out *conn_begin_push(struct conn *conn, size_t len);
 void conn_end_push(struct conn *conn);
+
+static inline struct conn *conn_of_subscriber(struct pubsub_subscriber *s)
+{
+    return (struct conn *)(void *)((char *)s - offsetof(struct conn, subscriber));
+}
 
 /* In RESP2, a client with a subscription may only use a few commands. */
 static inline bool conn_is_subscribed_mode(const struct conn *conn)

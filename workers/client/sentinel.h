@@ -44,7 +44,7 @@ void sentinel_close(struct clients *c);
 int sentinel_set_password(struct clients *c, const char *password);
 
 /* Choose the master of a name now, and publish a change. choice.master is an index into the present view. */
-const struct sentinel_master *sentinel_locate(struct clients *c, const struct sentinel_name *name);
+const struct sentinel_master *sentinel_locate(struct conn *conn, const struct sentinel_name *name);
 
 /* Can this member of the view take clients? */
 bool sentinel_is_up(const struct engine *e, uint16_t member);

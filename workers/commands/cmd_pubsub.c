@@ -20,15 +20,10 @@ static void begin_push(struct resp_out *out, size_t count)
 
 /* The broker's callbacks. */
 
-static struct conn *conn_of(struct pubsub_subscriber *s)
-{
-    return (struct conn *)(void *)((char *)s - offsetof(struct conn, subscriber));
-}
-
 static void deliver(struct pubsub_subscriber *s, const struct pubsub_message *m)
 {
     static const char *const words[PUBSUB_KINDS] = {"message", "pmessage", "smessage"};
-    struct conn *conn = conn_of(s);
+    struct conn *conn = conn_of_subscriber(s);
     struct resp_out *out =
         conn_begin_push(conn, m->pattern.len + m->channel.len + m->body.len + PUSH_FRAMING);
 
@@ -45,7 +40,7 @@ static void deliver(struct pubsub_subscriber *s, const struct pubsub_message *m)
 
 static void disconnect(struct pubsub_subscriber *s)
 {
-    struct conn *conn = conn_of(s);
+    struct conn *conn = conn_of_subscriber(s);
     struct clients *c = conn->clients;
 
     if (conn->doomed)

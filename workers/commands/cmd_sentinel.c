@@ -125,7 +125,7 @@ static bool locate_all(struct call *call, struct sentinel_master masters[SENTINE
     bool settled = true;
 
     for (uint32_t i = 0; i < names_of(call)->count; i++) {
-        masters[i] = *sentinel_locate(call->clients, &names_of(call)->at[i]);
+        masters[i] = *sentinel_locate(call->conn, &names_of(call)->at[i]);
         settled &= masters[i].choice.verdict != SENTINEL_PENDING;
     }
     return settled;
@@ -135,7 +135,7 @@ static bool locate_all(struct call *call, struct sentinel_master masters[SENTINE
 enum call_result cmd_sentinel_address(struct call *call)
 {
     const struct sentinel_name *name = named(call);
-    const struct sentinel_master *m = name != NULL ? sentinel_locate(call->clients, name) : NULL;
+    const struct sentinel_master *m = name != NULL ? sentinel_locate(call->conn, name) : NULL;
     char port[8];
 
     if (m != NULL && m->choice.verdict == SENTINEL_PENDING)
@@ -160,7 +160,7 @@ enum call_result cmd_sentinel_master(struct call *call)
 
     if (name == NULL)
         return call_error(call, NO_SUCH_MASTER);
-    const struct sentinel_master *m = sentinel_locate(call->clients, name);
+    const struct sentinel_master *m = sentinel_locate(call->conn, name);
 
     if (m->choice.verdict == SENTINEL_PENDING)
         return await_choice(call);

@@ -104,11 +104,45 @@ static void gather(const struct engine *e, uint32_t database, struct sentinel_ma
 
 /* Events. Their texts are those of Redis Sentinel. */
 
+/* "+*", "[-+]sdown" and "*switch-master" do. "*" and "*-*" match an event only by accident. */
+static bool names_event(struct slice pattern)
+{
+    for (int event = 0; event < EVENTS; event++) {
+        const char *word = channels[event] + 1;
+
+        if ((pattern.len > 0 && pattern.data[0] == channels[event][0]) ||
+            memmem(pattern.data, pattern.len, word, strlen(word)) != NULL)
+            return true;
+    }
+    return false;
+}
+
+/* Lettuce opens a connection only for PSUBSCRIBE *, and old versions do not send their name. */
+static bool may_be_lettuce(const struct conn *conn, struct slice pattern)
+{
+    return slice_equal(pattern, slice_str("*")) && conn->subscriber.total == 1 &&
+           (conn->lib_name[0] == '\0' || strcasestr(conn->lib_name, "lettuce") != NULL);
+}
+
+/* Is a subscription that matches an event meant for it? Outside sentinel_port, applications subscribe too. */
+static bool wants_events(const struct conn *conn, enum pubsub_kind kind, struct slice name)
+{
+    if (conn->port == CLIENTS_SENTINEL || kind != PUBSUB_PATTERN || names_event(name))
+        return true;
+    return !conn->is_application && conn->database == 0 &&
+           (conn->asked_sentinel || may_be_lettuce(conn, name));
+}
+
+static bool is_receiver(struct pubsub_subscriber *s, const struct pubsub_message *message)
+{
+    return wants_events(conn_of_subscriber(s), message->kind, message->pattern);
+}
+
 static void publish(struct clients *c, enum event event, const char *text)
 {
     struct slice channel = slice_str(channels[event]);
 
-    pubsub_publish_here(c->engine->pubsub, PUBSUB_CHANNEL, channel, slice_str(text));
+    pubsub_publish_to(c->engine->pubsub, is_receiver, channel, slice_str(text));
     pubsub_publish_here(c->sentinel.pubsub, PUBSUB_CHANNEL, channel, slice_str(text));
 }
 
@@ -211,10 +245,12 @@ static void follow(struct clients *c)
         loop_arm(c->loop, &c->sentinel.timer, loop_now_us(c->loop), on_timer, c);
 }
 
-const struct sentinel_master *sentinel_locate(struct clients *c, const struct sentinel_name *name)
+const struct sentinel_master *sentinel_locate(struct conn *conn, const struct sentinel_name *name)
 {
+    struct clients *c = conn->clients;
     uint32_t database = database_of(c->engine, name);
 
+    conn->asked_sentinel = true;
     c->sentinel.asked_us = c->engine->now_us;
     follow(c);
     update(c, database);
@@ -237,7 +273,7 @@ static bool selects_event(enum pubsub_kind kind, struct slice name)
 
 void sentinel_subscribed(struct conn *conn, enum pubsub_kind kind, struct slice name)
 {
-    if (conn->sentinel_listener || !selects_event(kind, name))
+    if (conn->sentinel_listener || !selects_event(kind, name) || !wants_events(conn, kind, name))
         return;
     conn->sentinel_listener = true;
     conn->clients->sentinel.listeners++;

@@ -94,6 +94,11 @@ int64_t pubsub_publish(struct pubsub *ps, enum pubsub_kind kind, struct slice ch
 void pubsub_publish_here(struct pubsub *ps, enum pubsub_kind kind, struct slice channel,
                          struct slice body);
 
+/* The same on an ordinary channel, for those subscriptions that `filter` accepts. */
+typedef bool pubsub_filter(struct pubsub_subscriber *s, const struct pubsub_message *message);
+void pubsub_publish_to(struct pubsub *ps, pubsub_filter *filter, struct slice channel,
+                       struct slice body);
+
 /* What pubsub_publish() would return, apart from -ERR_BUSY. */
 int64_t pubsub_count(struct pubsub *ps, enum pubsub_kind kind, struct slice channel);
 

@@ -14,6 +14,7 @@
 struct route {
     struct pubsub_topic *topics; /* linked by next_match */
     size_t steps;
+    pubsub_filter *filter; /* or NULL */
 };
 
 /* Patterns are undecided once the message has used up LIMIT_PUBSUB_STEPS. */
@@ -57,6 +58,8 @@ static int64_t deliver(struct pubsub *ps, struct route route, struct slice chann
         const struct pubsub_message message = {topic->kind, pubsub_name(topic), channel, body};
 
         LIST_FOREACH (sub, &topic->local, by_topic) {
+            if (route.filter != NULL && !route.filter(sub->subscriber, &message))
+                continue;
             if (topic->undecided)
                 ps->clients.disconnect(sub->subscriber);
             else
@@ -71,6 +74,15 @@ void pubsub_publish_here(struct pubsub *ps, enum pubsub_kind kind, struct slice 
                          struct slice body)
 {
     deliver(ps, find_topics(ps, kind, channel, true), channel, body);
+}
+
+void pubsub_publish_to(struct pubsub *ps, pubsub_filter *filter, struct slice channel,
+                       struct slice body)
+{
+    struct route route = find_topics(ps, PUBSUB_CHANNEL, channel, true);
+
+    route.filter = filter;
+    deliver(ps, route, channel, body);
 }
 
 /* The workers that need the message, linked by next_target. A worker with an undecided pattern is among them,

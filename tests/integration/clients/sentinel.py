@@ -153,6 +153,39 @@ def the_master_changes_when_its_node_is_killed():
     switches_after("kill", "start")
 
 
+# What a connection sends first, its pattern, and whether it gets the events.
+PATTERN_SUBSCRIBERS = (
+    ("PING", "*", True), ("CLIENT SETINFO lib-name Lettuce", "*", True), ("SENTINEL MASTERS", "*-*", True),
+    ("CLIENT SETINFO lib-name node-redis", "[-+]slave", True), ("SELECT 1", "+*", True),
+    ("SELECT 1", "*", False), ("GET a", "*", False), ("PUBLISH a b", "*", False), ("SUBSCRIBE orders", "*", False),
+    ("CLIENT SETINFO lib-name redis-py", "*", False), ("PING", "*-*", False))
+
+
+@case
+def only_the_patterns_of_sentinel_clients_get_events():
+    cluster.await_connected()
+    with contextlib.ExitStack() as stack:
+        subscribers = {k: [] for k in NODES}
+        for k in NODES:
+            for first, pattern, _ in PATTERN_SUBSCRIBERS:
+                r = stack.enter_context(Redis(cluster.port(k) + 2))
+                r.pipeline([first.split(), ("PSUBSCRIBE", pattern)])
+                subscribers[k].append(r)
+        witnesses = {k: subscribe(stack, k)[0] for k in NODES}
+        victim = agreed_master()
+        other = victim % 3 + 1
+        cluster.run("pause", victim)
+        try:
+            await_switch(witnesses[other], cluster.port(victim))
+            for r, (first, pattern, wanted) in zip(subscribers[other], PATTERN_SUBSCRIBERS):
+                reply = r("PING")
+                while reply[2:] == [b"a", b"b"]:
+                    reply = r.read()
+                equal(reply[0], b"pmessage" if wanted else b"pong", f"{first}, PSUBSCRIBE {pattern}:")
+        finally:
+            cluster.run("resume", victim)
+
+
 @case
 def a_node_that_is_cut_off_names_no_master():
     cluster.await_connected()
