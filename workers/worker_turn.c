@@ -153,8 +153,7 @@ bool worker_turn_ring(struct worker *w)
     bool other_places = memcmp(w->view.placement, fresh.placement, sizeof fresh.placement) != 0;
 
     tell_change(&w->view, &fresh);
-    if (w->idle.until_us != 0)
-        route_note(&w->engine); /* the old routes have held during the sleep */
+    listing_prepare_view(w->clients, &fresh);
     link_set_prepare_view(w->links, &fresh);
     w->view = fresh;
     w->shards_raised = false;
@@ -170,11 +169,10 @@ bool worker_turn_ring(struct worker *w)
     store_keep_expired(w->store, w->view.clock_unconfirmed != 0);
     coord_set_view(w->coord, &w->view, &w->ring_index);
     group_host_view(w);
-    if (first || new_shards)
-        route_note_shards(&w->engine);
     pubsub_view(w->engine.pubsub, &w->view);
     tls_context_raise_protocol(w->peer_tls, w->view.protocol_min);
     link_set_set_view(w->links, &w->view);
+    listing_update(w->clients);
     if (other && (first || !vnode_host_make(w, &w->view, false)))
         open_vnodes(w, first);
     handoff_host_view(w);
@@ -417,7 +415,8 @@ static void on_slow_turn(void *arg)
         open_vnodes(w, false);
     handoff_host_sweep(w);
     tell_losses(w);
-    route_note(&w->engine);
+    if (w->clients != NULL)
+        listing_update(w->clients);
     watch_touch(w);
     worker_info_publish(w);
     group_host_publish(w);

@@ -207,6 +207,8 @@ struct conn *clients_adopt(struct clients *c, int fd, enum clients_port port)
     c->stats.accepted++;
     c->stats.connected++;
     c->cluster_clients += port == CLIENTS_WORKER;
+    if (port == CLIENTS_WORKER)
+        listing_note_map(conn);
     siblings_clients(c);
     if (c->stats.connected >= c->capacity)
         update_listeners(c);
@@ -641,8 +643,6 @@ static void tick_due(void *arg)
     update_listeners(c);
     monitor_tick(c);
     tracking_tick(c);
-    if (c->cluster_clients > 0)
-        route_note_shards(c->engine);
     if (c->output_bytes > c->engine->conf.output_total)
         clients_finish_turn(c); /* other workers may need what this one has borrowed */
     while ((conn = c->active.first) != NULL && now > conn->active_us + TRIM_US && budget-- > 0) {

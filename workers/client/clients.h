@@ -14,6 +14,7 @@
 #include "workers/client/database_target.h"
 #include "workers/client/engine.h"
 #include "workers/client/key_order.h"
+#include "workers/client/listing.h"
 #include "workers/client/lookahead.h"
 #include "workers/client/monitor.h"
 #include "workers/client/pending.h"
@@ -112,6 +113,7 @@ struct clients {
     struct log_limit capacity_log, subscriber_log, read_ahead_log;
     bool draining;
     uint32_t cluster_clients; /* connections to worker ports */
+    struct listing listing;
 
     uint64_t next_id;
     struct conn *buckets[CLIENTS_BUCKETS];

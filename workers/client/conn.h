@@ -178,6 +178,7 @@ struct conn {
     struct resp_out pushes; /* messages that wait until EXEC has written its whole reply */
 
     struct route_told told;
+    struct listing_client listing;
     uint64_t created_us, active_us, sent_us;
     char name[CONN_NAME], lib_name[CONN_NAME], lib_version[CONN_NAME];
 

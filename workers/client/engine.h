@@ -103,13 +103,6 @@ struct engine {
     /* How many times nodes have been lost, by now known to all others. */
     uint64_t losses;
 
-    /* When (now_us) the map of cluster clients was last seen to give each partition to this worker: route_note(). */
-    uint64_t routed_us[LIMIT_PARTITIONS];
-
-    /* The same for each shard of a linearizable database 0. */
-    uint64_t routed_shard_us[LIMIT_SHARDS];
-    uint32_t routed_shards; /* how many there were then; 0 at first */
-
     /* This node is about to end: cluster clients are sent to the others. */
     bool leaving;
 

@@ -50,7 +50,6 @@ struct key_walk {
     struct position to;    /* last position wanted */
     uint32_t next, claims; /* the next partition to open, and how many may still be opened */
     uint32_t steps;
-    uint64_t since_us; /* what the map has given to this worker since then counts as its own */
     bool mine_only, stopped;
     bool driven, again; /* drive() runs; something has been answered meanwhile */
     bool nameless;      /* the pattern is empty: the empty key alone matches */
@@ -85,21 +84,21 @@ static uint64_t partition_cursor(const struct key_walk *walk, uint32_t partition
 
 /* --- partitions --- */
 
-static bool is_mine(const struct engine *e, const struct key_walk *walk, uint32_t partition)
+static bool is_mine(const struct pending *p, const struct key_walk *walk, uint32_t partition)
 {
-    return !walk->mine_only || route_is_here(e, partition) ||
-           e->routed_us[partition] > walk->since_us;
+    return !walk->mine_only || route_is_here(engine_of(p), partition) ||
+           (!walk->setup.counts && listing_covers(p->conn, partition));
 }
 
 /* The next partition that is wanted becomes the lane's; false if there is none. */
-static bool claim(const struct engine *e, struct key_walk *walk, struct lane *lane)
+static bool claim(const struct pending *p, struct key_walk *walk, struct lane *lane)
 {
     while (walk->claims > 0) {
         uint32_t partition = walk->next;
 
         walk->claims--;
         walk->next = (partition + 1) & ((1u << walk->q_bits) - 1);
-        if (!is_mine(e, walk, partition))
+        if (!is_mine(p, walk, partition))
             continue;
         lane->partition = partition;
         lane->open = true;
@@ -124,7 +123,7 @@ uint64_t key_walk_cursor(struct pending *p)
     struct key_walk *walk = walk_of(p);
     struct lane *lane = &walk->lane[0];
 
-    if (!lane->open && !claim(engine_of(p), walk, lane))
+    if (!lane->open && !claim(p, walk, lane))
         return 0;
     return cursor_at(&lane->at);
 }
@@ -337,7 +336,7 @@ static void go_on(struct pending *p, struct key_walk *walk, struct lane *lane)
         } else if (lane->phase == TELLING) {
             tell(p, walk, lane);
         } else {
-            if (enough(p, walk) || !(lane->open || claim(engine_of(p), walk, lane)))
+            if (enough(p, walk) || !(lane->open || claim(p, walk, lane)))
                 return;
             key_merge_begin(&lane->told);
             lane->replica = 0;
@@ -423,8 +422,9 @@ static void drop(struct pending *p)
 
 /* --- the beginning --- */
 
-static void place(struct key_walk *walk, const struct engine *e)
+static void place(struct key_walk *walk, const struct pending *p)
 {
+    const struct engine *e = engine_of(p);
     const struct key_walk_setup *s = &walk->setup;
     uint64_t cursor = s->cursor;
     struct lane *lane = &walk->lane[0];
@@ -447,7 +447,7 @@ static void place(struct key_walk *walk, const struct engine *e)
     else
         walk->claims++; /* the part of the first one that lies before the beginning */
     uint32_t first = walk->next;
-    if (claim(e, walk, lane) && lane->partition == first)
+    if (claim(p, walk, lane) && lane->partition == first)
         lane->at = at_cursor(cursor);
 }
 
@@ -501,8 +501,9 @@ enum call_result key_walk_begin(struct call *call, const struct key_walk_setup *
     walk->nameless = setup->pattern.data != NULL && setup->pattern.len == 0;
     walk->mine_only =
         setup->mine || (call->conn->port == CLIENTS_WORKER && call->conn->database == 0);
-    walk->since_us = setup->resumable ? call->conn->created_us : UINT64_MAX;
-    place(walk, e);
+    if (walk->mine_only)
+        listing_update(c);
+    place(walk, p);
     drive(p);
     if (call->conn->in_flight > 0)
         conn_stall(call->conn, CONN_ORDER);

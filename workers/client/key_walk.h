@@ -10,9 +10,7 @@
  * key may be reported twice.
  *
  * On a worker port a walk is over the keys whose slots the cluster map gives to that worker, so that
- * cluster clients that ask every worker see each key once. A client may go by an older map, for only commands with keys
- * tell it of a newer one, and would not ask the worker that has the slots now. So a resumable walk, which may report a key
- * twice anyway, is also over the slots that were this worker's at some time in the life of the connection.
+ * cluster clients that ask every worker see each key once. It also covers the slots of older maps (listing.h).
  * Used by workers; nothing blocks. */
 #ifndef CLOCKWISE_WORKERS_KEY_WALK_H
 #define CLOCKWISE_WORKERS_KEY_WALK_H
@@ -37,6 +35,7 @@ struct key_walk_setup {
     uint32_t rows;        /* resumable: look at so many records, roughly */
     int32_t slot;         /* this one alone; -1: all */
     bool mine;            /* only slots that the map gives this worker; at a worker port anyway */
+    bool counts;          /* the client adds up the workers, so older maps do not apply */
     struct slice pattern; /* keys that match alone; empty: all. Copied */
     uint8_t type;         /* as in struct engine_scan */
     uint64_t most;        /* for the caller */

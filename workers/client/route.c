@@ -98,35 +98,23 @@ void route_shard(const struct engine *e, uint32_t shard, uint16_t *member, uint1
     *worker = group_worker_of(group, e->view->members[*member].workers);
 }
 
-/* A worker that has covered a shard goes on covering both halves, so that a SCAN misses no key. */
-void route_note_shards(struct engine *e)
+bool route_shard_is_here(const struct engine *e, uint32_t shard)
 {
-    if (!engine_has_ring(e) || e->index == NULL || !engine_groups(e).db0_linearizable)
-        return;
-    uint16_t workers = e->view->members[e->view->self].workers, member, worker;
-    uint32_t shards = engine_shards(e, 0), before = e->routed_shards;
+    uint16_t member, worker;
 
-    for (uint32_t shard = 0; shard < shards; shard++) {
-        if (before != 0 && shard >= before)
-            e->routed_shard_us[shard] = e->routed_shard_us[shard % before];
-        if (group_worker_of(group_of_shard(0, shard), workers) != e->worker)
-            continue;
-        route_shard(e, shard, &member, &worker);
-        if (member == e->view->self)
-            e->routed_shard_us[shard] = e->now_us;
-    }
-    e->routed_shards = shards;
+    route_shard(e, shard, &member, &worker);
+    return member == e->view->self && worker == e->worker;
 }
 
-void route_note(struct engine *e)
+uint32_t route_shard_candidates(const struct engine *e, uint32_t shard,
+                                uint16_t members[LIMIT_REPLICAS])
 {
-    if (e->index == NULL || e->view == NULL || e->view->self >= e->view->member_count)
-        return;
-    uint16_t workers = e->view->members[e->view->self].workers, worker = e->worker;
+    struct group_id group = group_of_shard(0, shard);
+    uint32_t count = group_place_leader_first(e->view, e->index, group, members);
 
-    for (uint32_t p = 0, end = e->index->partitions; p < end; p++)
-        if (ring_worker_of(p, workers) == worker && route_is_here(e, p))
-            e->routed_us[p] = e->now_us;
+    if (count == 0 || datacenter_is_remote(e->view, members[0]))
+        return group_place_locally(e->view, e->index, group, members);
+    return count;
 }
 
 /* Is this a read that this worker may serve as one of the replicas that clients are told of? */

@@ -40,9 +40,6 @@ bool route_slot(const struct engine *e, uint16_t slot, uint16_t *member, uint16_
 /* Are they to send the slots of a partition to this worker? */
 bool route_is_here(const struct engine *e, uint32_t partition);
 
-/* Bring e->routed_us up to date; some times a second. */
-void route_note(struct engine *e);
-
 /* Do the shards of a linearizable database 0 make up the slot map? */
 static inline bool route_has_shards(const struct engine *e)
 {
@@ -52,9 +49,11 @@ static inline bool route_has_shards(const struct engine *e)
 /* Then this is the worker that cluster clients should send a shard's slots to: its leader, as far as this node knows. Any
  * other worker would forward to that one. */
 void route_shard(const struct engine *e, uint32_t shard, uint16_t *member, uint16_t *worker);
+bool route_shard_is_here(const struct engine *e, uint32_t shard);
 
-/* Bring e->routed_shard_us up to date. Also call it for the first ring view, and after each split. */
-void route_note_shards(struct engine *e);
+/* The members that route_shard() tries in turn if it knows no leader. Returns their number. */
+uint32_t route_shard_candidates(const struct engine *e, uint32_t shard,
+                                uint16_t members[LIMIT_REPLICAS]);
 
 /* On a worker port: reply MOVED if the first key belongs to another worker that answers and this connection has
  * not been told too often since the ring changed or a node was lost; and once after such a loss whatever the key, so

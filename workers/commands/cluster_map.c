@@ -42,7 +42,6 @@ const struct cluster_map *cluster_map_now(struct engine *e)
 {
     static struct cluster_map map;
 
-    route_note(e); /* a client may keep a map that the next housekeeping no longer sees */
     return build_map(e, &map) ? &map : NULL;
 }
 

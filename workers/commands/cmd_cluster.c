@@ -68,11 +68,18 @@ static enum call_result reply_slots_of_shard(struct call *call, const struct clu
     return CALL_DONE;
 }
 
+static void note_map(struct call *call)
+{
+    listing_update(call->clients);
+    listing_note_map(call->conn);
+}
+
 enum call_result cmd_cluster_slots(struct call *call)
 {
     const struct engine *e = call->engine;
     struct cluster_shard shard;
 
+    note_map(call);
     if (cluster_map_shard(e, false, &shard))
         return reply_slots_of_shard(call, &shard);
     const struct cluster_map *map = cluster_map_now(call->engine);
@@ -202,6 +209,7 @@ enum call_result cmd_cluster_shards(struct call *call)
     const struct engine *e = call->engine;
     struct cluster_shard shard;
 
+    note_map(call);
     if (cluster_map_shard(e, false, &shard))
         return reply_shard(call, &shard);
     const struct cluster_map *map = cluster_map_now(call->engine);
@@ -278,6 +286,7 @@ enum call_result cmd_cluster_nodes(struct call *call)
         cluster_map_shard(call->engine, true, &shard) ? NULL : cluster_map_now(call->engine);
     struct resp_out text;
 
+    note_map(call);
     call->conn->knows_nodes = true;
     resp_init(&text);
     for (uint32_t i = 0; i < shard.count; i++) {

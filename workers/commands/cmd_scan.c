@@ -286,10 +286,19 @@ static uint64_t estimate(const struct call *call, const struct worker_info *info
     return info->counters[CTR_store_whole_keys] * wanted / info->counters[CTR_store_whole];
 }
 
+static void finish_dbsize(struct pending *p, struct resp_out *out)
+{
+    if (p->failed || listing_confirm_count(p->conn))
+        finish_count(p, out);
+    else
+        call_fail(p, out, LISTING_OLD_MAP);
+}
+
 enum call_result cmd_dbsize(struct call *call)
 {
     struct key_walk_setup setup = {.each = count_key,
-                                   .finish = finish_count,
+                                   .finish = finish_dbsize,
+                                   .counts = true,
                                    .lanes = 4,
                                    .slot = -1,
                                    .mine = counts_own(call)};
@@ -303,6 +312,8 @@ enum call_result cmd_dbsize(struct call *call)
     if (info.counters[CTR_store_keys] <= DBSIZE_COUNTED || info.counters[CTR_store_whole] == 0 ||
         call->engine->index == NULL)
         return key_walk_begin(call, &setup);
+    if (!listing_confirm_count(call->conn))
+        return call_error(call, LISTING_OLD_MAP);
     resp_integer(call_out(call), (int64_t)estimate(call, &info));
     return CALL_DONE;
 }

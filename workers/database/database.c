@@ -651,6 +651,9 @@ enum call_result database_run_routed(struct call *call, pending_answer_fn *answe
 
     if (engine_shards(call->engine, call->conn->database) > 1)
         database_target_add(&target, call);
+    if (call->conn->port == CLIENTS_WORKER && call->conn->database == 0 && target.count == 1 &&
+        !(call->command->flags & CMD_COORDINATION))
+        listing_note_shard(call->conn, group_shard(target.group));
     return call->conn->session.readonly ? run_readonly(call, &target, answer)
                                         : run_in_group(call, &target, answer);
 }

@@ -1,7 +1,7 @@
 /* DBSIZE, KEYS and SCAN for cluster clients of a sharded database 0. Runs in workers.
  *
  * Such a client sends these commands to every master and adds up the replies. So each worker replies only for the shards
- * that the slot map gives to it. */
+ * that the client's slot map may give to it (workers/client/listing.h). */
 #include "ipc/resp_split.h"
 #include "workers/client/conn_impl.h"
 #include "workers/client/database.h"
@@ -9,11 +9,7 @@
 
 static bool is_own(const struct call *call, struct group_id group)
 {
-    const struct engine *e = call->engine;
-    uint16_t member, worker;
-
-    route_shard(e, group_shard(group), &member, &worker);
-    return member == e->view->self && worker == e->worker;
+    return route_shard_is_here(call->engine, group_shard(group));
 }
 
 enum call_result database_count_own(struct call *call)
@@ -27,13 +23,15 @@ enum call_result database_count_own(struct call *call)
         database_error(call->engine, 0, false, conn->steps.status, text);
         return call_error(call, text);
     }
+    if (!listing_confirm_count(conn))
+        return call_error(call, LISTING_OLD_MAP);
     resp_integer(call_out(call), (int64_t)conn->info.database_info.keys);
     return CALL_DONE;
 }
 
-/* Write those of the `count` keys in `rest` whose shard has been this worker's since since_us. */
-static void write_own_keys(const struct engine *e, struct slice rest, uint64_t count,
-                           uint64_t since_us, struct resp_out *out)
+/* Write those of the `count` keys in `rest` whose shard this worker covers. */
+static void write_own_keys(const struct conn *conn, struct slice rest, uint64_t count,
+                           struct resp_out *out)
 {
     struct resp_out keys;
     struct slice bulk;
@@ -46,7 +44,7 @@ static void write_own_keys(const struct engine *e, struct slice rest, uint64_t c
             continue;
         struct slice key = slice_of(bulk.data, (size_t)line.number);
 
-        if (e->routed_shard_us[database_target_shard(e, 0, key)] >= since_us) {
+        if (listing_covers(conn, database_target_shard(conn->clients->engine, 0, key))) {
             resp_bulk(&keys, key);
             kept++;
         }
@@ -55,11 +53,9 @@ static void write_own_keys(const struct engine *e, struct slice rest, uint64_t c
     resp_take(out, &keys);
 }
 
-/* A leader can move during a SCAN. Its previous worker then goes on covering the shard, so that no key is missed. */
 static void answer_own(struct pending *p, uint32_t database, const struct coord_reply *answer,
                        bool scans, struct resp_out *out)
 {
-    struct engine *e = p->conn->clients->engine;
     struct slice rest = answer->object, cursor = {0};
     uint64_t count;
 
@@ -68,12 +64,12 @@ static void answer_own(struct pending *p, uint32_t database, const struct coord_
         database_answer_command(p, database, answer, out);
         return;
     }
-    route_note_shards(e);
+    listing_update(p->conn->clients);
     if (scans) {
         resp_array(out, 2);
         resp_raw(out, cursor.data, cursor.len);
     }
-    write_own_keys(e, rest, count, scans ? p->conn->created_us : e->now_us, out);
+    write_own_keys(p->conn, rest, count, out);
 }
 
 static void answer_keys(struct pending *p, uint32_t database, const struct coord_reply *answer,
