@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "gossipd/admin_publish.h"
+#include "gossipd/superseded.h"
 #include "ipc/accept.h"
 #include "ipc/frame.h"
 
@@ -258,6 +259,7 @@ void admin_close(struct gossipd *g)
             end(&g->admin->call[i]);
     admin_publish_stop();
     admin_load_stop(g);
+    superseded_close();
     loop_remove(g->loop, &g->admin->listener);
     free(g->admin);
     g->admin = NULL;

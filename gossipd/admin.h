@@ -15,7 +15,7 @@
 
 #include <stdio.h>
 
-#define ADMIN_WORDS   8
+#define ADMIN_WORDS   9
 #define ADMIN_REQUEST 4096
 #define ADMIN_ANSWER  (4u << 20) /* the list of 4,096 shards takes about 1.3 MB */
 

@@ -7,7 +7,9 @@
 #include "base/table.h"
 #include "core/linearizable/data/data_row.h"
 #include "core/linearizable/group/group_name.h"
+#include "core/linearizable/raft/raft_format.h"
 #include "gossipd/admin.h"
+#include "gossipd/admin_failover.h"
 #include "ipc/recover_order.h"
 
 #include <ctype.h>
@@ -21,12 +23,14 @@
 #define COMMAND_TEXT   64
 #define ORDERS_AT_ONCE 128 /* after each poll; more could overflow a socket */
 
-static const char usage[] = "usage: force-recover [DATABASES] [era NUMBER] [commit PLAN], where "
-                            "DATABASES is a list such as 1,4-6";
+static const char usage[] =
+    "usage: force-recover [DATABASES [to DATACENTER]] [era NUMBER] [commit PLAN], where "
+    "DATABASES is a list such as 1,4-6";
 
 struct arguments {
     uint32_t databases; /* 0: all that have lost their majority */
     uint32_t era;       /* 0: the next one */
+    const char *to;     /* the new home, or NULL */
     bool commit;
     uint64_t id;
 };
@@ -39,6 +43,7 @@ struct plan {
     struct group_mask groups;   /* that it recovers */
     struct group_mask empty;    /* of those: from an empty replica */
     struct group_mask hopeless; /* without a majority and without a recoverable replica */
+    struct failover_plan failover;
     uint16_t survivor[GROUP_NUMBERS];
     uint32_t stopped_count; /* the nodes that the administrator vouches for */
     struct node_id stopped[LIMIT_MEMBERS + LIMIT_DATABASES * LIMIT_RAFT_MEMBERS];
@@ -106,6 +111,10 @@ static bool parse_arguments(const struct admin_words *w, struct arguments *a, FI
     if (at < w->count && isdigit((unsigned char)w->at[at][0]) &&
         !parse_databases(w->at[at++], &a->databases))
         return fail(out, "%s", usage);
+    if (a->databases != 0 && at + 1 < w->count && strcasecmp(w->at[at], "to") == 0) {
+        a->to = w->at[at + 1];
+        at += 2;
+    }
     if (at + 1 < w->count && strcasecmp(w->at[at], "era") == 0) {
         const char *text = w->at[at + 1];
 
@@ -153,7 +162,12 @@ static bool check_reports(const struct health *h, uint32_t databases, FILE *out)
             if ((databases >> db & 1) && s->state == GROUP_OPENING)
                 return fail(out, "TRYAGAIN %s is still opening its replica of %s", m->name,
                             group_name(g).text);
-            if ((databases >> db & 1) && s->shards.bits > h->view.shards[db].bits)
+            if ((databases >> db & 1) && s->shards.failover > h->view.shards[db].failover)
+                return fail(out,
+                            "TRYAGAIN %s knows of a later failover of database %u than this node",
+                            m->name, db);
+            if ((databases >> db & 1) && s->shards.failover == h->view.shards[db].failover &&
+                s->shards.bits > h->view.shards[db].bits)
                 return fail(out, "TRYAGAIN %s knows of more shards of database %u than this node",
                             m->name, db);
         }
@@ -161,7 +175,12 @@ static bool check_reports(const struct health *h, uint32_t databases, FILE *out)
     return true;
 }
 
-static uint16_t find_survivor(const struct health *h, struct group_id group)
+static bool is_lost(const struct health *h, struct group_id group)
+{
+    return admin_group_is_lost(&h->groups[group.number]);
+}
+
+static uint16_t find_survivor(const struct health *h, struct group_id group, uint8_t home)
 {
     const struct group_reports r = reports_of(h);
     const struct group_status *best = NULL;
@@ -170,7 +189,14 @@ static uint16_t find_survivor(const struct health *h, struct group_id group)
     for (uint16_t i = 0; i < ring_node_count(&h->view); i++) {
         const struct group_status *s = admin_group_replica(&r, i, group);
 
-        if (s != NULL && s->recoverable && (best == NULL || admin_group_is_ahead(s, best))) {
+        if (s == NULL || !admin_group_can_recover(&h->view, group, s))
+            continue;
+        /* A failover also covers the shards that serve. Only their leaders stay ahead until the commit. */
+        if (i == h->groups[group.number].leader)
+            return i;
+        if (best == NULL || admin_group_is_ahead(s, best) ||
+            (h->view.members[i].site == home && h->view.members[survivor].site != home &&
+             !admin_group_is_ahead(best, s))) {
             best = s;
             survivor = i;
         }
@@ -222,7 +248,13 @@ static void add_group(struct plan *p, struct group_id group)
     const struct health *h = p->health;
     const struct group_health *gh = &h->groups[group.number];
     const struct group_status *s = source_of(p, group);
-    const uint64_t facts[] = {group.number, s->voter, s->era, s->term, s->last_term, s->last_index};
+    const uint64_t facts[] = {group.number,
+                              s->voter,
+                              s->era,
+                              s->term,
+                              s->last_term,
+                              is_lost(h, group) ? s->last_index : 0,
+                              p->failover.id[group_database(group)]};
 
     group_mask_add(&p->groups, group);
     if (s->era == 0)
@@ -237,53 +269,6 @@ static void add_group(struct plan *p, struct group_id group)
             add_stopped(p, &h->view.members[i].id);
 }
 
-static bool is_lost(const struct health *h, struct group_id group)
-{
-    enum group_service service = h->groups[group.number].service;
-
-    return service == SERVICE_NO_MAJORITY || service == SERVICE_DAMAGED;
-}
-
-static bool has_answered(const struct health *h, uint8_t site)
-{
-    for (uint16_t i = 0; i < ring_node_count(&h->view); i++)
-        if (h->view.members[i].site == site && h->group_report[i] != NULL)
-            return true;
-    return false;
-}
-
-/* Without a report of the group's members, any data centre may have them. */
-static bool may_have_voters(const struct health *h, struct group_id group, uint8_t site)
-{
-    const struct group_health *gh = &h->groups[group.number];
-
-    for (const struct group_seat *seat = gh->seats; seat < gh->seats + gh->seat_count; seat++)
-        if (seat->listed != NULL && !seat->listed->learner && seat->member != RING_NO_OWNER &&
-            h->view.members[seat->member].site == site)
-            return true;
-    return gh->best == NULL || h->view.datacenters[site].epoch == 0;
-}
-
-/* A data centre that is cut off looks like one that is destroyed, but goes on serving. The recovery would delete its
- * writes after the cut. */
-static bool check_datacenters(const struct health *h, uint32_t databases, FILE *out)
-{
-    for (uint8_t site = 1; site < datacenter_count(&h->view); site++) {
-        const char *name = h->view.datacenters[site].name;
-
-        if (has_answered(h, site))
-            continue;
-        FOR_OPEN_GROUPS (g, &h->view, databases)
-            if (is_lost(h, g) && may_have_voters(h, g, site))
-                return fail(
-                    out,
-                    "refused: data centre %s does not answer, and may still serve %s. If it "
-                    "is destroyed, first run clockwise cluster force-remove-datacenter %s",
-                    name, group_name(g).text, name);
-    }
-    return true;
-}
-
 static uint32_t lost_databases(const struct health *h)
 {
     uint32_t lost = 0;
@@ -293,16 +278,22 @@ static uint32_t lost_databases(const struct health *h)
     return lost;
 }
 
+static bool needs_recovery(const struct plan *p, struct group_id group)
+{
+    return is_lost(p->health, group) || (p->failover.databases >> group_database(group) & 1);
+}
+
 static void add_databases(struct plan *p, uint32_t databases)
 {
     const struct health *h = p->health;
 
     FOR_OPEN_GROUPS (g, &h->view, databases) {
-        if (is_lost(h, g) && (p->survivor[g.number] = find_survivor(h, g)) == RING_NO_OWNER)
+        if (needs_recovery(p, g) &&
+            (p->survivor[g.number] = find_survivor(h, g, p->failover.home)) == RING_NO_OWNER)
             group_mask_add(&p->hopeless, g);
     }
     FOR_OPEN_GROUPS (g, &h->view, databases & ~p->hopeless.databases) {
-        if (is_lost(h, g))
+        if (needs_recovery(p, g))
             add_group(p, g);
     }
 }
@@ -328,8 +319,9 @@ static bool make_plan(const struct gossipd *g, const struct health *h, const str
         return fail(out, "this node knows no linearizable databases: see clockwise health");
     if (chosen & ~all)
         return fail(out, "not linearizable: %s", admin_group_list(chosen & ~all, list));
-    if (!check_datacenters(h, chosen, out) ||
-        !check_reports(h, a->databases != 0 ? a->databases : all, out))
+    if (!admin_failover_plan(h, chosen, a->databases != 0, a->to, &p->failover, out) ||
+        !check_reports(h, a->databases != 0 ? a->databases : all, out) ||
+        !admin_failover_check(h, &p->failover, out))
         return false;
     if (chosen & ~lost)
         return fail(out, "refused: a majority of the voters is running for %s",
@@ -421,8 +413,11 @@ static void print_plan(struct gossipd *g, const struct plan *p, const struct arg
             group_mask_text(&p->groups, view, list));
     print_survivors(g, p, out);
     fputs("DATA LOSS: acknowledged writes that the survivor lacks are lost, and a lock may be "
-          "granted twice.\nAll other replicas are deleted and reloaded from the survivor.\n",
+          "granted twice.\n",
           out);
+    if (p->groups.databases != p->failover.databases)
+        fputs("All other replicas are deleted and reloaded from the survivor.\n", out);
+    admin_failover_print(view, &p->failover, out);
     if (sharded(view, p->groups.databases) != 0)
         fprintf(out, "DATA LOSS: a transaction across shards of %s may be left half applied.\n",
                 admin_group_list(sharded(view, p->groups.databases), list));
@@ -452,6 +447,8 @@ static void print_plan(struct gossipd *g, const struct plan *p, const struct arg
     fputs("to apply this plan: clockwise cluster force-recover", out);
     if (a->databases != 0)
         fprintf(out, " %s", admin_group_numbers(a->databases, list));
+    if (a->to != NULL)
+        fprintf(out, " to %s", a->to);
     if (a->era != 0)
         fprintf(out, " era %u", a->era);
     fprintf(out, " commit %016llx\n", (unsigned long long)p->id);
@@ -488,6 +485,7 @@ static void json_plan(struct gossipd *g, const struct plan *p, FILE *out)
     for (uint32_t i = 0; i < p->stopped_count; i++)
         json_text(&j, NULL, admin_name(g, &p->stopped[i], name, sizeof name));
     json_end(&j);
+    admin_failover_json(view, &p->failover, &j);
     admin_health_json_databases(&j, "unrecoverable", p->hopeless.databases);
     admin_health_json_databases(&j, "may_be_half_applied", sharded(view, p->groups.databases));
     json_repairs(view, sharded(view, p->empty.databases), &j);
@@ -508,12 +506,17 @@ void admin_recover_receive(struct gossipd *g, const struct gossip_RECOVER *order
     struct group_status s;
 
     if (!group_exists(&g->view.groups, order->group) || !group_is_announced(&g->view, group) ||
-        order->era >= DATA_ERAS)
+        raft_rank_number(order->era) >= DATA_ERAS)
         return;
     gossipd_map_workers(g);
     worker_seg_group(&g->watch.workers[worker], group, &s);
-    if (s.state < GROUP_FOLLOWER || s.serving || s.voter != order->voter || s.term != order->term ||
-        s.last_index != order->last_index || s.era >= order->era)
+    if (s.state < GROUP_FOLLOWER || s.serving || s.voter != order->voter ||
+        raft_rank(s.shards.failover, s.era) >= order->era)
+        return;
+    /* The failover fences the replica, so its group needs this order whatever has happened since the plan. */
+    bool fails_over = s.shards.failover < raft_rank_failover(order->era);
+
+    if (!fails_over && (s.term != order->term || s.last_index != order->last_index))
         return;
     recover_order_send(g->conf.node.runtime_dir, worker,
                        &(struct control_FORCE_RECOVER){.id = (uint32_t)rand_id() | 1,
@@ -528,13 +531,14 @@ static bool make_orders(const struct plan *p, struct recover_orders *o)
     FOR_PLANNED (group, p) {
         const struct group_status *s = source_of(p, group);
 
-        o->list[o->count++] = (struct recover_order){*survivor_of(p, group),
-                                                     {.group = (uint8_t)group_database(group),
-                                                      .shard = (uint8_t)group_shard(group),
-                                                      .era = p->era,
-                                                      .voter = s->voter,
-                                                      .term = s->term,
-                                                      .last_index = s->last_index}};
+        o->list[o->count++] =
+            (struct recover_order){*survivor_of(p, group),
+                                   {.group = (uint8_t)group_database(group),
+                                    .shard = (uint8_t)group_shard(group),
+                                    .era = raft_rank(p->failover.id[group_database(group)], p->era),
+                                    .voter = s->voter,
+                                    .term = s->term,
+                                    .last_index = s->last_index}};
     }
     return true;
 }
@@ -554,7 +558,7 @@ static void print_done(const struct admin_request *r, const struct health *h,
                        const struct group_mask *groups, FILE *out)
 {
     char list[GROUP_MASK_TEXT], text[GROUP_MASK_TEXT + 128];
-    uint32_t era = r->orders.list[0].message.era, emptied = 0;
+    uint32_t era = raft_rank_number(r->orders.list[0].message.era), emptied = 0;
     struct json j;
 
     FOR_OPEN_GROUPS (g, &h->view, groups->databases) {
@@ -583,7 +587,7 @@ static void print_done(const struct admin_request *r, const struct health *h,
 static bool follow_orders(struct gossipd *g, struct admin_request *r, const struct health *h,
                           FILE *out)
 {
-    uint32_t era = r->orders.list[0].message.era, sent = 0;
+    uint32_t era = raft_rank_number(r->orders.list[0].message.era), sent = 0;
     struct group_mask all = {0}, waiting = {0};
     char list[GROUP_MASK_TEXT];
 
@@ -592,10 +596,11 @@ static bool follow_orders(struct gossipd *g, struct admin_request *r, const stru
         struct group_id group = group_of_order(&o->message);
         const struct group_status *best =
             group_is_announced(&h->view, group) ? h->groups[group.number].best : NULL;
-        bool has_begun = best != NULL && best->era >= era;
+        bool has_begun =
+            best != NULL && raft_rank(best->shards.failover, best->era) >= o->message.era;
 
         group_mask_add(&all, group);
-        if (!has_begun || !best->serving)
+        if (!has_begun || !best->serving || !admin_failover_is_known(g, h, o->message.group))
             group_mask_add(&waiting, group);
         if (!has_begun && sent++ < ORDERS_AT_ONCE)
             send_order(g, o);
@@ -681,5 +686,6 @@ bool admin_recover_run(struct gossipd *g, struct admin_request *r, FILE *out)
     log_warn("committed plan %016llx: forced recovery of %s in era %u; acknowledged writes may be "
              "lost",
              (unsigned long long)plan.id, group_mask_text(&plan.groups, &h->view, list), plan.era);
+    admin_failover_commit(g, &h->view, &plan.failover);
     return follow_orders(g, r, h, out);
 }

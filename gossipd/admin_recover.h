@@ -5,7 +5,8 @@
  *
  * The plan is computed from fresh reports, and its id is a hash of all that it says. A commit computes it
  * again and compares the ids. It then sends each survivor's gossipd a RECOVER, which that passes to the
- * worker if the replica is still as the plan saw it. So a repeated or late order does nothing. Runs in
+ * worker if the replica is still as the plan saw it, or if a failover (admin_failover.h) has fenced it. So a repeated or late
+ * order does nothing. Runs in
  * gossipd. */
 #ifndef CLOCKWISE_GOSSIPD_ADMIN_RECOVER_H
 #define CLOCKWISE_GOSSIPD_ADMIN_RECOVER_H

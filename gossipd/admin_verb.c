@@ -10,6 +10,7 @@
 #include "gossipd/admin_shard.h"
 #include "gossipd/health/admin_database.h"
 #include "gossipd/health/admin_group_show.h"
+#include "gossipd/superseded.h"
 #include "ipc/sockaddr.h"
 
 #include <ctype.h>
@@ -570,6 +571,11 @@ static bool verb_safe_to_stop(const struct request *r)
     return false;
 }
 
+static bool verb_superseded(const struct request *r)
+{
+    return superseded_run(r->g, r->call, r->out);
+}
+
 static bool verb_can_shard(const struct request *r)
 {
     return admin_shard_check(r->g, r->call, r->out);
@@ -617,7 +623,8 @@ static const struct verb {
     {"plan", 1, 1, verb_plan, true},
     {"commit", 2, 2, verb_commit, false},
     {"clear", 1, 1, verb_clear, false},
-    {"force-recover", 1, 6, verb_recover, true},
+    {"force-recover", 1, 8, verb_recover, true},
+    {"superseded", 1, 3, verb_superseded, true},
     {"status", 1, 1, verb_status, true},
     {"databases", 1, 4, verb_databases, true},
     {"health", 1, 1, verb_health, true},
@@ -655,7 +662,7 @@ bool admin_run(struct gossipd *g, struct admin_request *request, FILE *out)
         return fail(&r,
                     "unknown verb '%s': use join, leave, replace, force-remove, weight, "
                     "join-datacenter, leave-datacenter, force-remove-datacenter, plan, commit, "
-                    "clear, force-recover, status, databases, health or safe-to-stop",
+                    "clear, force-recover, superseded, status, databases, health or safe-to-stop",
                     w->at[0]);
     if (w->count < verb->least || w->count > verb->most)
         return fail(&r, "wrong number of arguments for %s", verb->name);

@@ -43,10 +43,9 @@ static int load(const char *data_dir, struct shard_map *out)
 
     if (rc != 0)
         return rc == -ERR_LIMIT ? -ERR_CORRUPT : rc;
-    if (len != sizeof b || memcmp(b, magic, sizeof magic) != 0 ||
-        load_le64(b + sizeof magic) != hash64(b + AT_FOUNDING, sizeof b - AT_FOUNDING) ||
-        shard_map_decode(load_le64(b + AT_FOUNDING), slice_of(b + AT_MAP, SHARD_MAP_BYTES), out) !=
-            0)
+    if (len < AT_MAP || memcmp(b, magic, sizeof magic) != 0 ||
+        load_le64(b + sizeof magic) != hash64(b + AT_FOUNDING, len - AT_FOUNDING) ||
+        shard_map_decode(load_le64(b + AT_FOUNDING), slice_of(b + AT_MAP, len - AT_MAP), out) != 0)
         return -ERR_CORRUPT;
     return 0;
 }
@@ -59,9 +58,10 @@ static int save(void *arg)
 
     memcpy(b, magic, sizeof magic);
     store_le64(b + AT_FOUNDING, g->shards->saving.founding);
-    shard_map_encode(&g->shards->saving, b + AT_MAP);
-    store_le64(b + sizeof magic, hash64(b + AT_FOUNDING, sizeof b - AT_FOUNDING));
-    return file_replace(g->conf.node.data_dir, SHARDS_FILE, slice_of(b, sizeof b));
+    size_t len = AT_MAP + shard_map_encode(&g->shards->saving, b + AT_MAP).len;
+
+    store_le64(b + sizeof magic, hash64(b + AT_FOUNDING, len - AT_FOUNDING));
+    return file_replace(g->conf.node.data_dir, SHARDS_FILE, slice_of(b, len));
 }
 
 int shards_remove_file(const char *data_dir)
@@ -97,9 +97,10 @@ void shards_open(struct gossipd *g)
     shard_map_init(&s->gossip, &g->members, &s->shown, own_founding(g));
     if (g->conf.cluster.protocol_max < g->members.protocol_floor)
         child_give_up(&g->child, CHILD_EXIT_REFUSED,
-                      "the cluster has a sharded database, which needs protocol %u, but the "
+                      "the cluster has a %s database, which needs protocol %u, but the "
                       "configuration says protocol_max = %u: raise or remove it",
-                      PROTOCOL_SHARDS, g->conf.cluster.protocol_max);
+                      g->members.protocol_floor == PROTOCOL_SHARDS ? "sharded" : "failed-over",
+                      g->members.protocol_floor, g->conf.cluster.protocol_max);
     g->shards = s;
 }
 
@@ -117,7 +118,10 @@ static void log_changes(const struct shard_map *before, const struct shard_map *
         struct ring_shards was =
             before->founding == after->founding ? before->databases[db] : (struct ring_shards){0};
 
-        if (now.bits > was.bits)
+        if (now.failover != was.failover)
+            log_warn("database %u has failed over: this node no longer uses its former replicas",
+                     db);
+        if (now.bits != was.bits)
             log_notice("database %u has %u shards%s", db, 1u << now.bits,
                        now.ordered ? ", and keeps the order of pipelines" : "");
         else if (now.announced_bits > was.announced_bits)
@@ -170,14 +174,19 @@ int shards_receive(struct gossipd *g, const struct node_id *sender, const struct
     return shard_map_receive(&g->shards->gossip, sender, m);
 }
 
+void shards_merge(struct gossipd *g, const struct shard_map *map)
+{
+    shard_map_report(&g->shards->gossip, map);
+    groups_wake(g);
+}
+
 int shards_report(struct gossipd *g, const struct control_SHARDS *m)
 {
     struct shard_map map;
 
     if (shard_map_decode(m->founding, m->map, &map) != 0)
         return -ERR_FORMAT;
-    shard_map_report(&g->shards->gossip, &map);
-    groups_wake(g);
+    shards_merge(g, &map);
     return 0;
 }
 

@@ -1,13 +1,13 @@
 /* The shard map, in gossipd. The rules are in core/member/shard_map.h. This module saves the map, and then publishes
  * it in the ring view. So a node remembers every group for which it has created a replica.
  *
- * DATA_DIR/shards exists once a database has had shards:
+ * DATA_DIR/shards exists once a database has had shards or a failover:
  *
  *   offset size field (numbers are little-endian)
  *   0      8    "CWSHARD1"
  *   8      8    hash64 of the rest
  *   16     8    the founding id
- *   24     48   the map, as in the message SHARDS */
+ *   24     48   the map, as in the message SHARDS; 64 bytes after a failover */
 #ifndef CLOCKWISE_GOSSIPD_SHARDS_H
 #define CLOCKWISE_GOSSIPD_SHARDS_H
 
@@ -30,6 +30,9 @@ uint64_t shards_step(struct gossipd *g);
 /* A message of another node, and one of a worker. -ERR_FORMAT. */
 int shards_receive(struct gossipd *g, const struct node_id *sender, const struct gossip_SHARDS *m);
 int shards_report(struct gossipd *g, const struct control_SHARDS *m);
+
+/* Merge a map that this node has made, and tell all others. */
+void shards_merge(struct gossipd *g, const struct shard_map *map);
 
 /* See shard_map_tell(). */
 void shards_tell(struct gossipd *g, const struct node_id *node);

@@ -37,7 +37,9 @@ void member_init(struct membership *m, void *memory, uint32_t rows, const struct
 
 uint8_t member_protocol_floor(const struct membership *m)
 {
-    uint8_t needed = m->ring.datacenter.id != 0 ? PROTOCOL_DATACENTERS : m->protocol_floor;
+    uint8_t needed = m->ring.datacenter.id != 0 && m->protocol_floor < PROTOCOL_DATACENTERS
+                         ? PROTOCOL_DATACENTERS
+                         : m->protocol_floor;
     uint8_t first = m->conf.auto_protocol_min ? m->ring.protocol_min : 0;
 
     /* An operator may hold all nodes below it with protocol_max. */

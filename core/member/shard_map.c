@@ -6,12 +6,25 @@
 
 #define SENT_PER_ROUND 8
 
+static bool has_failover(const struct shard_map *map)
+{
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (map->databases[db].failover != 0)
+            return true;
+    return false;
+}
+
+static uint8_t protocol_of(const struct shard_map *map)
+{
+    return has_failover(map) ? PROTOCOL_FAILOVER : PROTOCOL_SHARDS;
+}
+
 bool shard_map_is_sharded(const struct shard_map *map)
 {
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
         if (map->databases[db].announced_bits > 0)
             return true;
-    return false;
+    return has_failover(map);
 }
 
 bool shard_map_merge(struct shard_map *into, const struct shard_map *from)
@@ -33,20 +46,23 @@ struct slice shard_map_encode(const struct shard_map *map, uint8_t out[SHARD_MAP
         *p++ = map->databases[db].bits;
         *p++ = map->databases[db].ordered;
         *p++ = map->databases[db].announced_bits;
+        out[SHARD_MAP_SHORT_BYTES + db] = map->databases[db].failover;
     }
-    return slice_of(out, SHARD_MAP_BYTES);
+    return slice_of(out, has_failover(map) ? SHARD_MAP_BYTES : SHARD_MAP_SHORT_BYTES);
 }
 
 int shard_map_decode(uint64_t founding, struct slice bytes, struct shard_map *out)
 {
     const uint8_t *p = bytes.data;
 
-    if (founding == 0 || bytes.len != SHARD_MAP_BYTES)
+    if (founding == 0 || (bytes.len != SHARD_MAP_BYTES && bytes.len != SHARD_MAP_SHORT_BYTES))
         return -ERR_FORMAT;
     out->founding = founding;
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++, p += 3) {
         out->databases[db] =
             (struct ring_shards){.bits = p[0], .ordered = p[1], .announced_bits = p[2]};
+        if (bytes.len == SHARD_MAP_BYTES)
+            out->databases[db].failover = bytes.data[SHARD_MAP_SHORT_BYTES + db];
         if (!ring_shards_valid(out->databases[db]))
             return -ERR_FORMAT;
     }
@@ -64,7 +80,7 @@ static void note_change(struct shard_gossip *s)
 {
     s->version++;
     s->published = false;
-    s->members->protocol_floor = is_spreading(s) ? PROTOCOL_SHARDS : 0;
+    s->members->protocol_floor = is_spreading(s) ? protocol_of(&s->map) : 0;
 }
 
 void shard_map_init(struct shard_gossip *s, struct membership *members,
@@ -109,7 +125,7 @@ static bool can_talk_to(const struct shard_gossip *s, const struct member_row *r
 {
     const struct member_row *self = &s->members->row[0];
 
-    return row != NULL && row != self && row->m.protocol >= PROTOCOL_SHARDS &&
+    return row != NULL && row != self && row->m.protocol >= protocol_of(&s->map) &&
            self->m.protocol >= PROTOCOL_SHARDS && !s->members->split.checking;
 }
 

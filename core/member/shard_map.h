@@ -1,6 +1,6 @@
 /* The shards of all linearizable databases, and how gossip spreads them. Pure.
  *
- * A map only grows, and two maps merge in any order (ring_shards_merge()). It describes the groups of one founding
+ * A map only grows, except in a failover, and two maps merge in any order (ring_shards_merge()). It describes the groups of one founding
  * (core/member/founding.h), and ends with it.
  *
  * A node sends its map to every live node until that node has published one that is no smaller. A new map or a new
@@ -11,14 +11,16 @@
 
 #include "core/member/member.h"
 
-#define SHARD_MAP_BYTES ((size_t)3 * LIMIT_DATABASES)
+/* The failover IDs follow the rest, unless all are 0. */
+#define SHARD_MAP_SHORT_BYTES ((size_t)3 * LIMIT_DATABASES)
+#define SHARD_MAP_BYTES       (SHARD_MAP_SHORT_BYTES + LIMIT_DATABASES)
 
 struct shard_map {
     uint64_t founding;
     struct ring_shards databases[LIMIT_DATABASES];
 };
 
-/* Has any database more than one announced shard? */
+/* Has any database more than one announced shard, or a failover ID? */
 bool shard_map_is_sharded(const struct shard_map *map);
 
 /* Both belong to the same founding. Returns whether *into has changed. */

@@ -90,7 +90,7 @@ struct ring_shards {
     uint8_t bits;           /* 2^bits shards hold the keys */
     uint8_t ordered;        /* a pipeline keeps its order across them */
     uint8_t announced_bits; /* at least `bits`: so many have replicas */
-    uint8_t spare;
+    uint8_t failover;       /* the ID of the latest (core/linearizable/group/group_failover.h) */
 };
 
 static inline bool ring_shards_valid(struct ring_shards s)
@@ -98,19 +98,23 @@ static inline bool ring_shards_valid(struct ring_shards s)
     return s.bits <= s.announced_bits && s.announced_bits <= LIMIT_SHARD_BITS && s.ordered <= 1;
 }
 
-/* Both numbers only rise, and `ordered` changes only with `bits`. Returns whether *into has changed. */
+/* Both numbers only rise, and `ordered` changes only with `bits`. But a failover discards the splits of the history
+ * that it supersedes. Returns whether *into has changed. */
 static inline bool ring_shards_merge(struct ring_shards *into, struct ring_shards from)
 {
     struct ring_shards before = *into;
 
-    if (from.bits > into->bits || (from.bits == into->bits && from.ordered > into->ordered)) {
+    if (from.failover != into->failover ? from.failover > into->failover
+        : from.bits != into->bits       ? from.bits > into->bits
+                                        : from.ordered > into->ordered) {
+        into->failover = from.failover;
         into->bits = from.bits;
         into->ordered = from.ordered;
     }
     if (from.announced_bits > into->announced_bits)
         into->announced_bits = from.announced_bits;
     return before.bits != into->bits || before.ordered != into->ordered ||
-           before.announced_bits != into->announced_bits;
+           before.announced_bits != into->announced_bits || before.failover != into->failover;
 }
 
 /* The life of a data centre. The state only rises, and may skip to DATACENTER_REMOVED.

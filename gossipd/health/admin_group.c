@@ -20,6 +20,8 @@ const struct group_status *admin_group_replica(const struct group_reports *r, ui
 
 bool admin_group_is_ahead(const struct group_status *a, const struct group_status *b)
 {
+    if (a->shards.failover != b->shards.failover)
+        return a->shards.failover > b->shards.failover;
     if (a->era != b->era)
         return a->era > b->era;
     return a->last_term != b->last_term ? a->last_term > b->last_term
@@ -31,7 +33,8 @@ static bool is_better(const struct group_status *a, const struct group_status *b
 {
     bool a_leads = a->state == GROUP_LEADER, b_leads = b->state == GROUP_LEADER;
 
-    if (a->era == b->era && a->last_term == b->last_term && a_leads != b_leads)
+    if (a->shards.failover == b->shards.failover && a->era == b->era &&
+        a->last_term == b->last_term && a_leads != b_leads)
         return a_leads;
     return admin_group_is_ahead(a, b);
 }
@@ -199,7 +202,7 @@ static enum group_service judge_service(const struct group_reports *r, struct gr
 {
     uint32_t unreported = 0;
 
-    if (h->best == NULL)
+    if (h->best == NULL || h->fenced)
         return SERVICE_NO_MAJORITY;
     for (const struct group_seat *s = h->seats; s < h->seats + h->seat_count; s++)
         unreported +=
@@ -227,7 +230,7 @@ static bool may_regain_majority(const struct group_reports *r, const struct grou
     for (uint8_t site = 1; site < datacenter_count(v); site++)
         if (v->datacenters[site].epoch == 0)
             return true;
-    for (uint16_t i = 0; h->best == NULL && i < ring_node_count(v); i++)
+    for (uint16_t i = 0; (h->best == NULL || h->fenced) && i < ring_node_count(v); i++)
         if (r->report[i] == NULL &&
             (report_is_expected(&v->members[i]) || (datacenter_is_remote(v, i) && is_down(r, i))))
             return true;
@@ -239,6 +242,8 @@ static bool may_regain_majority(const struct group_reports *r, const struct grou
         lost += is_voter(s) && (s->state == SEAT_LOST || s->state == SEAT_RESTORED || gone);
         empty += s->state == SEAT_JOINING;
     }
+    if (h->fenced)
+        return false;
     return h->best != NULL ? 2 * (h->voters - lost) > h->voters : empty < h->seat_count;
 }
 
@@ -282,6 +287,8 @@ void admin_group_assess(const struct group_reports *r, struct group_id group, ui
 {
     *out = (struct group_health){.leader = RING_NO_OWNER};
     find_best(r, group, out);
+    out->fenced = out->best != NULL &&
+                  out->best->shards.failover < r->view->shards[group_database(group)].failover;
     if (out->best != NULL && out->best->serving && (*target == 0 || *target > out->best->commit))
         *target = out->best->commit;
     fill_seats(r, group, *target, out);

@@ -54,6 +54,7 @@ struct group_health {
     enum group_service service;
     bool written;  /* a client has changed the database at some time */
     bool stuck;    /* starting the nodes that are down will not make it serve */
+    bool fenced;   /* all replicas that report are from before the database's last failover */
     bool cut_off;  /* it serves, but this node is not linked with its leader */
     bool moving;   /* its members are not yet the nodes that the ring wants */
     bool remote;   /* it has voters in other data centres, and all local ones run */
@@ -95,7 +96,21 @@ bool admin_group_linked(const struct group_reports *r, uint16_t a, uint16_t b);
 const struct group_status *admin_group_replica(const struct group_reports *r, uint16_t member,
                                                struct group_id group);
 
-/* Compare by (era, last_term, last_index). */
+static inline bool admin_group_is_lost(const struct group_health *h)
+{
+    return h->service == SERVICE_NO_MAJORITY || h->service == SERVICE_DAMAGED;
+}
+
+/* Could a forced recovery start from this replica? Not if a superseded history has split it further. */
+static inline bool admin_group_can_recover(const struct ring_view *v, struct group_id group,
+                                           const struct group_status *s)
+{
+    const struct ring_shards *map = &v->shards[group_database(group)];
+
+    return s->recoverable && (s->shards.failover == map->failover || s->shards.bits <= map->bits);
+}
+
+/* Compare by (failover ID, era, last_term, last_index). */
 bool admin_group_is_ahead(const struct group_status *a, const struct group_status *b);
 
 /* A bit for each linearizable database. */

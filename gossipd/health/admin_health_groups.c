@@ -266,6 +266,25 @@ static void check_seats(struct health *h, enum seat_state state, const char *wha
                           what, admin_finding_names(&names));
 }
 
+static void check_superseded(struct health *h)
+{
+    struct names names = {0};
+    char list[GROUP_LIST_TEXT];
+    uint32_t databases = 0;
+
+    for (uint16_t i = 0; i < ring_node_count(&h->view); i++) {
+        if (h->group_report[i] == NULL || h->group_report[i]->superseded == 0)
+            continue;
+        databases |= h->group_report[i]->superseded;
+        admin_finding_name(&names, h->view.members[i].name);
+    }
+    if (databases != 0)
+        admin_finding_add(
+            h, HEALTH_OK, SAFE,
+            "a failover has left a superseded copy of %s on %s: see clockwise cluster superseded",
+            admin_group_list(databases, list), admin_finding_names(&names));
+}
+
 static void check_remote_voters(struct health *h)
 {
     struct group_mask groups = {0};
@@ -369,7 +388,8 @@ void admin_health_groups_prepare(struct health *h)
         for (uint32_t db = 0; h->group_report[i] != NULL && db < LIMIT_DATABASES; db++) {
             struct ring_shards reported = h->group_report[i]->replicas[db].shards;
 
-            if (reported.bits <= h->view.shards[db].announced_bits) {
+            if (reported.bits <= h->view.shards[db].announced_bits &&
+                reported.failover == h->view.shards[db].failover) {
                 reported.announced_bits = h->view.shards[db].announced_bits;
                 ring_shards_merge(&h->view.shards[db], reported);
             }
@@ -418,6 +438,7 @@ void admin_health_groups_check(const struct gossipd *g, struct report_poll *poll
     check_seats(h, SEAT_JOINING, "still adding a voter", false);
     check_seats(h, SEAT_LEAVING, "still dropping a replica", false);
     check_seats(h, SEAT_REMOVED, "still dropping a voter", false);
+    check_superseded(h);
     check_remote_voters(h);
     check_voters(h);
     check_placement(h);

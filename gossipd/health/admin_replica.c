@@ -2,6 +2,7 @@
 #include "gossipd/health/admin_replica.h"
 
 #include "base/varint.h"
+#include "core/linearizable/raft/raft_format.h"
 #include "gossipd/health/admin_load.h"
 
 #include <string.h>
@@ -52,7 +53,7 @@ struct gossip admin_replica_encode(const struct report_replica *r, struct group_
                                                   (s->written ? REPLICA_WRITTEN : 0) |
                                                   (s->loading ? REPLICA_LOADING : 0) |
                                                   (s->counting ? 0 : REPLICA_COUNTED),
-                                         .era = s->era,
+                                         .era = raft_rank(s->shards.failover, s->era),
                                          .voter = s->voter,
                                          .term = s->term,
                                          .leader = slice_of(s->leader.b, NODE_ID_BYTES),
@@ -104,7 +105,7 @@ bool admin_replica_decode(const struct gossip_REPLICA *m, struct report_replica 
                                .recoverable = (m->flags & REPLICA_RECOVERABLE) != 0,
                                .written = (m->flags & REPLICA_WRITTEN) != 0,
                                .loading = (m->flags & REPLICA_LOADING) != 0,
-                               .era = m->era,
+                               .era = raft_rank_number(m->era),
                                .voter = m->voter,
                                .term = m->term,
                                .last_index = m->last_index,
@@ -118,7 +119,8 @@ bool admin_replica_decode(const struct gossip_REPLICA *m, struct report_replica 
                                .counting = (m->flags & REPLICA_COUNTED) == 0,
                                .shards = {.bits = m->shard_bits,
                                           .ordered = m->ordered != 0,
-                                          .announced_bits = m->announced_bits},
+                                          .announced_bits = m->announced_bits,
+                                          .failover = (uint8_t)raft_rank_failover(m->era)},
                                .in_doubt = m->in_doubt,
                                .member_count = (uint32_t)(m->members.len / REPLICA_MEMBER_BYTES)};
     s->split = (struct group_split_status){.foreign_keys = m->foreign_keys,

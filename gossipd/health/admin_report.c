@@ -8,6 +8,7 @@
 #include "core/protocol.h"
 #include "core/ring/pairing.h"
 #include "gossipd/admin_recover.h"
+#include "gossipd/superseded.h"
 
 #include <string.h>
 
@@ -188,6 +189,7 @@ static void make_report(struct gossipd *g, const struct ring_view *view,
     out->in_sync = (uint32_t)sums[CTR_store_whole];
     out->keys = sums[CTR_store_whole_keys];
     out->bytes = sums[CTR_store_whole_bytes];
+    out->superseded = superseded_databases(g);
     add_groups(g, view, out);
     if (view->remote_datacenters > 0)
         add_datacenters(g, view, out);
@@ -321,6 +323,7 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
                                      .keys = r.keys,
                                      .bytes = r.bytes,
                                      .sharded = r.sharded,
+                                     .superseded = r.superseded,
                                      .datacenters = slice_of(datacenters, datacenter_bytes),
                                      .vnodes = r.vnodes,
                                      .vnodes_done = r.vnodes_done,
@@ -347,6 +350,7 @@ static void store_report(struct gossipd *g, const struct node_id *sender,
     received[member].missing_crossings = m->sharded & ((1u << LIMIT_DATABASES) - 1);
     *r = (struct report){.epoch = m->epoch,
                          .sharded = received[member].missing_crossings,
+                         .superseded = m->superseded & ((1u << LIMIT_DATABASES) - 1),
                          .problems = m->problems,
                          .out_of_sync = m->out_of_sync,
                          .hints = m->hints,
@@ -387,9 +391,13 @@ bool admin_report_receive(struct gossipd *g, const struct node_id *sender,
         store_crossing(g, sender, &m->u.CROSSING);
     else if (m->kind == GOSSIP_RECOVER && ring_find_anywhere(&g->view, sender) != RING_NO_OWNER)
         admin_recover_receive(g, &m->u.RECOVER);
+    else if (m->kind == GOSSIP_DELETE_SUPERSEDED &&
+             ring_find_anywhere(&g->view, sender) != RING_NO_OWNER)
+        superseded_receive(g, &m->u.DELETE_SUPERSEDED);
     if (m->kind != GOSSIP_REPORT_REQUEST)
         return m->kind == GOSSIP_REPORT || m->kind == GOSSIP_REPLICA ||
-               m->kind == GOSSIP_CROSSING || m->kind == GOSSIP_RECOVER;
+               m->kind == GOSSIP_CROSSING || m->kind == GOSSIP_RECOVER ||
+               m->kind == GOSSIP_DELETE_SUPERSEDED;
 
     const struct member_row *row = member_find(&g->members, sender);
 

@@ -46,6 +46,7 @@ struct report {
     uint32_t hints_for[LIMIT_MEMBERS]; /* only of a local sender */
     struct datacenter_report datacenters[LIMIT_DATACENTERS];
     uint32_t vnodes, vnodes_done; /* see struct datacenter_stats */
+    uint32_t superseded;          /* a bit for each database of which it keeps a superseded copy */
     /* Shard 0, by database. Use report_replica() for any group. */
     struct group_status replicas[LIMIT_DATABASES];
     uint64_t requests_per_ks[LIMIT_DATABASES];
@@ -123,7 +124,7 @@ void admin_report_datacenters(const struct gossipd *g, const struct ring_view *v
 /* Why this node's last reload failed, or "". Valid until the next call. */
 const char *admin_report_reload_error(const struct gossipd *g);
 
-/* Handles REPORT_REQUEST, the parts of a report and RECOVER from a verified sender. false: `m` is another
+/* Handles REPORT_REQUEST, the parts of a report, RECOVER and DELETE_SUPERSEDED from a verified sender. false: `m` is another
  * message. */
 bool admin_report_receive(struct gossipd *g, const struct node_id *sender,
                           const struct member_endpoint *from, const struct gossip *m);

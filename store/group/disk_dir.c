@@ -47,7 +47,7 @@ void disk_dir_spare_path(char *out, const char *dir, uint32_t slot)
     file_path(out, "%s/spare-%" PRIu32, dir, slot);
 }
 
-static int sync_groups(const char *data_dir)
+int disk_dir_sync_groups(const char *data_dir)
 {
     char path[FILE_PATH];
 
@@ -174,7 +174,7 @@ int disk_dir_remove(const char *data_dir, struct group_id group)
     disk_dir_path(dir, data_dir, group);
     path_with_suffix(gone, data_dir, group, "gone");
     disk_dir_remove_leftovers(data_dir, group);
-    int err = rename(dir, gone) == 0 ? sync_groups(data_dir) : err_from_errno(errno);
+    int err = rename(dir, gone) == 0 ? disk_dir_sync_groups(data_dir) : err_from_errno(errno);
 
     if (err == 0)
         disk_dir_remove_leftovers(data_dir, group);
@@ -211,7 +211,7 @@ int disk_dir_set_aside(const char *data_dir, struct group_id group, const char *
              group_name(group).text, why, to);
     *strrchr(to, '/') = 0;
     err = file_sync_dir(to);
-    return err != 0 ? err : sync_groups(data_dir);
+    return err != 0 ? err : disk_dir_sync_groups(data_dir);
 }
 
 int disk_dir_displace(const char *data_dir, struct group_id group,
@@ -375,7 +375,7 @@ int disk_dir_create(const char *data_dir, uint64_t founding,
             err = errno == ENOTEMPTY || errno == EEXIST ? -ERR_BUSY : err_from_errno(errno);
     }
     if (err == 0)
-        err = sync_groups(data_dir);
+        err = disk_dir_sync_groups(data_dir);
     ASSERT(named <= begun && (err != 0 || named == count));
     for (uint32_t i = 0; i < begun; i++)
         close_draft(&drafts[i], i >= named);

@@ -30,6 +30,9 @@ void disk_dir_path(char *out, const char *data_dir, struct group_id group);
 void disk_dir_segment_path(char *out, const char *dir, uint64_t number);
 void disk_dir_spare_path(char *out, const char *dir, uint32_t slot);
 
+/* Make the entries of DATA_DIR/groups durable. */
+int disk_dir_sync_groups(const char *data_dir);
+
 /* Lock the directory until *fd is closed. -ERR_NOTFOUND; -ERR_BUSY if it is locked. */
 int disk_dir_lock(const char *dir, int *fd);
 

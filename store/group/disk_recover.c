@@ -8,6 +8,7 @@
 #include "core/linearizable/group/group_name.h"
 #include "store/fs/identity.h"
 #include "store/group/disk_former_vote.h"
+#include "store/group/disk_superseded.h"
 
 #include <inttypes.h>
 #include <sys/statvfs.h>
@@ -351,13 +352,21 @@ int disk_recover_open(struct disk_replica *r)
 void disk_recover_close(struct disk_replica *r)
 {
     ASSERT(r->life == DISK_CLOSING && !disk_replica_busy(r));
-    int err = r->remove || r->log.error != 0 ? 0 : disk_log_sync_now(&r->log);
+    uint32_t failover = raft_era_failover(r->log.state.vote.era);
+    uint64_t last_index = r->log.state.last_index;
+    int err =
+        r->closing == GROUP_CLOSE_DELETE || r->log.error != 0 ? 0 : disk_log_sync_now(&r->log);
 
     release(r);
-    if (r->remove)
+    if (r->closing == GROUP_CLOSE_DELETE)
         err = disk_dir_remove(r->store->data_dir, r->group);
+    else if (r->closing == GROUP_CLOSE_SUPERSEDED)
+        err = disk_superseded_add(r->store->data_dir, r->group, failover, last_index);
     if (err != 0)
         log_error("%s: cannot %s %s: %s", group_name(r->group).text,
-                  r->remove ? "remove" : "sync the log in", r->dir, err_text(err));
+                  r->closing == GROUP_CLOSE_DELETE       ? "remove"
+                  : r->closing == GROUP_CLOSE_SUPERSEDED ? "move"
+                                                         : "sync the log in",
+                  r->dir, err_text(err));
     unlock(r);
 }

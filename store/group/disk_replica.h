@@ -45,7 +45,8 @@ struct disk_replica {
     /* The job that opens or closes it. */
     struct disk_job job;
     uint64_t founding;
-    bool create, remove;
+    bool create;
+    enum group_close closing;
     int status;
     bool renewed; /* opening gave it a new voter id */
 

@@ -154,14 +154,14 @@ static void drain(struct disk_replica *r)
     disk_jobs_start(r->store->jobs, DISK_LANE_OPEN, &r->job);
 }
 
-void group_store_close_replica(struct group_store *s, struct group_id group, bool remove)
+void group_store_close_replica(struct group_store *s, struct group_id group, enum group_close how)
 {
     struct disk_replica *r = group_table_get(&s->replicas, group);
 
     ASSERT(r != NULL && r->life == DISK_OPEN);
     r->has_news = false;
     r->life = DISK_DRAINING;
-    r->remove = remove;
+    r->closing = how;
     disk_replica_account(r);
     drain(r);
 }
@@ -218,7 +218,7 @@ void group_store_close(struct group_store *s)
 
         GROUP_FOR_ROWS (struct disk_replica, r, &s->replicas) {
             if (r->life == DISK_OPEN)
-                group_store_close_replica(s, r->group, false);
+                group_store_close_replica(s, r->group, GROUP_CLOSE_KEEP);
             any |= r->life != DISK_CLOSED;
         }
         if (!any)

@@ -43,7 +43,7 @@ int group_store_event_fd(const struct group_store *s);
  * each leads to one event, and the group takes no other of these calls before that event. Only an open replica can be closed. */
 int group_store_open_replica(struct group_store *s, struct group_id group, uint64_t founding,
                              bool create);
-void group_store_close_replica(struct group_store *s, struct group_id group, bool remove);
+void group_store_close_replica(struct group_store *s, struct group_id group, enum group_close how);
 
 enum group_store_event_kind {
     GROUP_STORE_OPENED, /* call group_set_opened() */

@@ -143,12 +143,12 @@ static int open_disk(void *context, struct group_id group, uint64_t founding, bo
     return 0;
 }
 
-static void close_disk(void *context, struct group_id group, bool remove)
+static void close_disk(void *context, struct group_id group, enum group_close how)
 {
     struct replica *r = replica_of(context, group);
 
     r->closing = true;
-    if (remove) {
+    if (how != GROUP_CLOSE_KEEP) {
         memory_disk_free(r->disk);
         r->disk = NULL;
     }

@@ -388,6 +388,8 @@ uint64_t group_sim_run(uint64_t seed, bool sharded, bool placed, bool log)
         run_placed();
     else
         run_unsharded(seed);
+    if (placed && !world.followers)
+        failover_drill();
     destroy();
     sim_bug = bug;
     if (world_allocations() != allocations)

@@ -137,6 +137,8 @@ struct publication *rings_publish(const struct node *n)
         v->shards[database].announced_bits = (uint8_t)__builtin_ctz(MANY_GROUPS / LIMIT_DATABASES);
     if (world.shard_bits > 0)
         v->shards[world.group_count] = n->shards;
+    else if (world.fails_over)
+        v->shards[world.failing_database] = n->shards;
     v->groups.founding = world.founded ? world.groups.founding : 0;
     for (int i = 0; i < r->count; i++)
         fill_member(&v->members[i], r, i, n);

@@ -95,6 +95,8 @@ static void operate(struct admin *o)
 
 void sharding_step(void)
 {
+    if (world.fails_over)
+        return;
     world_schedule(EVENT_SHARDING, NULL, 1 + below(20), 0);
     FOR_NODES (n) {
         if (n->workers[0].set != NULL && n != map.deaf && chance(map.speed))

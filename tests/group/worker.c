@@ -107,7 +107,9 @@ static void host_reply(void *context, uint64_t token, int status, struct slice r
 {
     if (status != -ERR_UNKNOWN && status != -ERR_UNAVAILABLE)
         ((struct worker *)context)->progress_ms = world.now_ms;
-    if (token & FOLLOWER_TOKEN)
+    if (token & FAILOVER_TOKEN)
+        failover_reply(context, token, status, reply);
+    else if (token & FOLLOWER_TOKEN)
         follower_clients_reply(token, status, reply);
     else if (token & SHARDED_TOKEN)
         sharded_run_reply(context, token, status, reply);
@@ -199,9 +201,13 @@ static int host_open(void *context, struct group_id group, uint64_t founding, bo
     return 0;
 }
 
-static void host_close(void *context, struct group_id group, bool remove)
+static void host_close(void *context, struct group_id group, enum group_close how)
 {
-    use_disk(context, group.number, EVENT_CLOSED, remove);
+    const struct worker *w = context;
+
+    if (how == GROUP_CLOSE_SUPERSEDED)
+        failover_keep(group.number, w->node->replicas[group.number].disk);
+    use_disk(context, group.number, EVENT_CLOSED, how != GROUP_CLOSE_KEEP);
 }
 
 static uint64_t host_random_bits(void *context)
@@ -320,7 +326,7 @@ static int apply_and_note(void *context, const struct raft_entry *entry)
 
     if (err == -ERR_FORMAT)
         world_fail("protocol: entry %lu has malformed effects", entry->index);
-    if (err == 0 && entry->kind == RAFT_ENTRY_DATA) {
+    if (err == 0 && entry->kind == RAFT_ENTRY_DATA && !world.fails_over) {
         if (group_part_of(&copy) == GROUP_PART_FIRST)
             follower_clients_aim(world.running);
         copy.data = group_part_effects(&copy);
@@ -442,7 +448,7 @@ static void take_view(struct worker *w)
 /* Pipelines straddle a change of the map. */
 static void change_view(struct worker *w)
 {
-    bool has_new_map = world.shard_bits > 0 &&
+    bool has_new_map = world.shard_bits > 0 && !world.fails_over &&
                        w->ring->view.shards[world.group_count].bits != w->node->shards.bits;
 
     if (has_new_map)

@@ -158,11 +158,13 @@ struct world {
     uint64_t time_ms, latest_time_ms; /* of the last transaction, and the latest of any */
     bool logging, chaos, founded, split;
     bool clients_run, coordinating, errors_forbidden;
-    bool followers;     /* the run is that of follower_run.c */
-    bool splits;        /* it has the splits of split_run.c */
-    bool founding_lost; /* the network loses the orders to found a shard */
-    bool ran_short;     /* of disk space or memory, at some time */
-    bool starving;      /* allocations of the running worker may fail */
+    bool followers;            /* the run is that of follower_run.c */
+    bool splits;               /* it has the splits of split_run.c */
+    bool founding_lost;        /* the network loses the orders to found a shard */
+    bool ran_short;            /* of disk space or memory, at some time */
+    bool starving;             /* allocations of the running worker may fail */
+    bool fails_over;           /* the drill of failover.c has begun, */
+    uint32_t failing_database; /* and each node's `shards` is about this database */
     uint32_t timeout_ms;
     struct ring_groups groups;
     uint32_t group_count; /* beyond LIMIT_DATABASES, they are further shards of the databases */
@@ -340,6 +342,13 @@ void datacenters_start_faults(void);
 void placement_check_wishes(void);
 /* Some of the drills. It needs a healthy cluster, and leaves the clients paused. */
 void placement_drill(void);
+
+/* placement/failover.c. The drill needs a healthy cluster, and no other checker may follow it. */
+#define FAILOVER_TOKEN ((uint64_t)1 << 52)
+void failover_drill(void);
+void failover_reply(const struct worker *w, uint64_t token, int status, struct slice reply);
+/* A worker sets this replica aside as superseded. */
+void failover_keep(uint32_t group, const struct memory_disk *disk);
 
 /* clients.c */
 void clients_start(void);

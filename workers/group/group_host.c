@@ -114,12 +114,12 @@ static int open_replica(void *context, struct group_id group, uint64_t founding,
     return group_store_open_replica(h->store, group, founding, create);
 }
 
-static void close_replica(void *context, struct group_id group, bool remove)
+static void close_replica(void *context, struct group_id group, enum group_close how)
 {
     struct group_host *h = context;
 
     group_report_changed(&h->report, group);
-    group_store_close_replica(h->store, group, remove);
+    group_store_close_replica(h->store, group, how);
 }
 
 static uint64_t random_bits(void *context)
@@ -441,20 +441,23 @@ static void on_order(void *arg, uint32_t events)
     if (!recover_order_receive(h->order_fd, &order))
         return;
     struct group_id group = group_id(order.group);
+    uint32_t era = raft_rank_number(order.era);
     struct group_status status;
 
     group_set_status(h->set, group, &status);
-    if (status.era == order.era) /* gossipd repeats an order until it sees the result */
+    /* gossipd repeats an order until it sees the result, so one that overtakes its view can be dropped. */
+    if (raft_rank(status.shards.failover, status.era) == order.era ||
+        raft_rank_failover(order.era) != h->w->view.shards[group_database(group)].failover)
         return;
-    int rc = group_set_force_recover(h->set, group, order.era);
+    int rc = group_set_force_recover(h->set, group, era);
 
     if (rc == 0)
         log_warn("%s: force-recover starts era %u from this node's replica; writes that "
                  "only other members had are lost",
-                 group_name(group).text, order.era);
+                 group_name(group).text, era);
     else
         log_error("%s: force-recover cannot start era %u from this node's replica: %s",
-                  group_name(group).text, order.era, err_text(rc));
+                  group_name(group).text, era, err_text(rc));
     group_report_changed(&h->report, group);
 }
 

@@ -164,7 +164,7 @@ static enum rows judge_rows(struct group_replica *r, struct service *v)
     raft_status(r->raft, &status);
     ASSERT(r->damaged || status.applied == r->applied);
     v->at = (struct group_position){status.vote.era, r->applied};
-    if (r->damaged || r->applied == 0 ||
+    if (r->damaged || r->applied == 0 || group_failover_is_fenced(r) ||
         (!raft_state_usable(r->raft) && !GROUP_BUG(FOLLOWER_WITHIN_SNAPSHOT)))
         return ROWS_UNFIT;
     if (is_within_batch(r))

@@ -534,6 +534,10 @@ int group_readers_on_answer(struct group_set *s, const struct group_msg_READ_ANS
         return 0;
     if (!is_valid(lane, m))
         return -ERR_FORMAT;
+    if (m->era != 0 && !group_failover_admits(s, lane->group, m->era)) {
+        try_next_replica(s, lane, s->options.election_ms);
+        return 0;
+    }
     if (lane->checks && m->outcome == GROUP_READ_SERVED) {
         end_check(s, lane, &at);
         return 0;

@@ -24,6 +24,13 @@ struct group_disk_news {
     bool failed; /* a write or sync has failed, or the log is damaged: close and open it again */
 };
 
+/* What becomes of a replica's files when it is closed. */
+enum group_close {
+    GROUP_CLOSE_KEEP,
+    GROUP_CLOSE_DELETE,
+    GROUP_CLOSE_SUPERSEDED /* the group loses them, but the operator can still read them */
+};
+
 struct group_disk {
     /* The storage callbacks of Raft. `send` is NULL. log.context is also the first argument of the
      * callbacks below. The snapshot callbacks throttle themselves. */

@@ -426,6 +426,8 @@ void group_forwarder_on_leader(struct group_set *s, struct group_forwarder *f,
     bool same = m->era == f->era && m->term == f->term;
 
     ASSERT(from.member < ring_node_count(s->view));
+    if (!group_failover_admits(s, f->group, m->era) && !GROUP_BUG(DC_FAILOVER_ANY_LEADER))
+        return;
     if (same ? knows_leader(f) : m->era < f->era || (m->era == f->era && m->term < f->term))
         return;
     f->era = m->era;
@@ -577,6 +579,8 @@ int group_forwarder_on_woken(struct group_set *s, const struct group_msg_WOKEN *
 void group_forwarder_on_progress(struct group_set *s, struct group_forwarder *f,
                                  const struct group_msg_PROGRESS *m)
 {
+    if (!group_failover_admits(s, f->group, m->era))
+        return;
     if (m->era == f->era ? m->term > f->term || (m->term == f->term && knows_leader(f))
                          : m->era > f->era)
         note_progress(s, f, m->idle_ms);

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/linearizable/group/group_failover.h"
 #include "core/linearizable/group/group_forwarder.h"
 #include "core/linearizable/group/group_msg.h"
 #include "core/linearizable/group/group_place.h"
@@ -150,6 +151,7 @@ struct group_set {
     struct shard_set *shards;           /* NULL until a sharded database is used */
     uint8_t open_bits[LIMIT_DATABASES]; /* the most that a view or a leader has told, */
     bool ordered[LIMIT_DATABASES];      /* and what came with them */
+    uint8_t failover[LIMIT_DATABASES];  /* the IDs in the view */
 
     struct group_readers *readers; /* NULL until a connection reads from replicas */
     size_t read_bytes;             /* of the READs that wait at its replicas */

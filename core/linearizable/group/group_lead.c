@@ -179,9 +179,16 @@ void group_lead_end(struct group_replica *r, bool tell)
     group_budget_count(r);
 }
 
+/* The first test spares the requests of most databases a call. */
+static bool is_fenced(const struct group_replica *r)
+{
+    return r->set->failover[r->database] != 0 && group_failover_is_fenced(r) &&
+           !GROUP_BUG(DC_FAILOVER_FENCED_LEADS);
+}
+
 void group_lead_follow_role(struct group_replica *r)
 {
-    uint64_t term = raft_leading_term(r->raft);
+    uint64_t term = is_fenced(r) ? 0 : raft_leading_term(r->raft);
 
     if (r->lead != NULL && r->lead->term != term)
         group_lead_end(r, true);
@@ -212,7 +219,7 @@ bool group_lead_serves(const struct group_replica *r)
 {
     ASSERT(r->lead == NULL || r->life == LIFE_RUNNING);
     return r->lead != NULL && r->lead->serving && r->lead->term == raft_leading_term(r->raft) &&
-           !r->damaged && r->founding == r->set->founding;
+           !r->damaged && r->founding == r->set->founding && !is_fenced(r);
 }
 
 void group_lead_on_find(struct group_replica *r, struct group_peer from)

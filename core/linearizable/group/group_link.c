@@ -93,7 +93,7 @@ void group_link_send_raft(void *replica, const struct node_id *to, const struct 
     uint16_t member = ring_find_anywhere(s->view, to);
 
     ASSERT(s->view != NULL);
-    if (member == RING_NO_OWNER || member == s->view->self)
+    if (member == RING_NO_OWNER || member == s->view->self || group_failover_is_fenced(r))
         return;
     ASSERT(buf_len(&s->out) == 0);
     (void)group_msg_encode_raft(&s->out, m);

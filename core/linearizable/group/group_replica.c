@@ -120,10 +120,10 @@ void group_replica_free(struct group_replica *r)
     r->disk = NULL;
 }
 
-static void close_disk(struct group_replica *r, bool remove, enum group_life then)
+static void close_disk(struct group_replica *r, enum group_close how, enum group_life then)
 {
     ASSERT(r->disk != NULL && (r->life == LIFE_OPENING || r->life == LIFE_RUNNING));
-    ASSERT(!remove || then == LIFE_ABSENT);
+    ASSERT(how == GROUP_CLOSE_KEEP || then == LIFE_ABSENT);
     if (r->lead != NULL)
         group_lead_end(r, true);
     if (r->reads != NULL)
@@ -132,7 +132,7 @@ static void close_disk(struct group_replica *r, bool remove, enum group_life the
     r->life = LIFE_CLOSING;
     r->life_after_close = then;
     group_replica_set_due(r, GROUP_NEVER);
-    r->set->host.close(r->set->host.context, r->group, remove);
+    r->set->host.close(r->set->host.context, r->group, how);
 }
 
 static void rest(struct group_replica *r, enum group_life life)
@@ -217,7 +217,7 @@ void group_set_opened(struct group_set *s, struct group_id group, int status,
     ASSERT(r->disk == NULL && r->lead == NULL && r->rows.bytes == 0);
     r->disk = disk;
     if (start_raft(r) != 0) {
-        close_disk(r, false, LIFE_BROKEN);
+        close_disk(r, GROUP_CLOSE_KEEP, LIFE_BROKEN);
         return;
     }
     r->rows = (struct group_rows){.disk = disk, .slice_bytes = s->options.slice_bytes};
@@ -294,7 +294,7 @@ void group_replica_on_reload(struct group_replica *r, const struct group_msg_REL
 {
     struct raft_status status;
 
-    if (r->life != LIFE_RUNNING || r->lead != NULL)
+    if (r->life != LIFE_RUNNING || r->lead != NULL || group_failover_is_fenced(r))
         return;
     raft_status(r->raft, &status);
     /* Others have committed an entry that this replica lacks, so they have all of its committed entries too. */
@@ -368,6 +368,17 @@ static bool awaits_last_part(const struct group_replica *r)
     return r->parts.first == r->applied + 1 && r->parts.last == 0;
 }
 
+static void end_replica(struct group_replica *r)
+{
+    if (group_failover_is_fenced(r) && raft_members(r->raft)->count > 0 &&
+        !GROUP_BUG(DC_FAILOVER_DELETES_COPY)) {
+        close_disk(r, GROUP_CLOSE_SUPERSEDED, LIFE_ABSENT);
+        return;
+    }
+    tell(r, raft_ended(r->raft) == RAFT_SUPERSEDED ? GROUP_EVENT_SUPERSEDED : GROUP_EVENT_RELEASED);
+    close_disk(r, GROUP_CLOSE_DELETE, LIFE_ABSENT);
+}
+
 static void run(struct group_replica *r)
 {
     ASSERT(r->life == LIFE_RUNNING && r->founding == r->set->founding);
@@ -375,7 +386,7 @@ static void run(struct group_replica *r)
 
     group_time_update(r);
     if (!collect_news(r, &flushed_rows)) {
-        close_disk(r, false, LIFE_BROKEN);
+        close_disk(r, GROUP_CLOSE_KEEP, LIFE_BROKEN);
         return;
     }
     group_lead_follow_role(r);
@@ -405,10 +416,8 @@ static void run(struct group_replica *r)
         group_batch_turn(r);
     }
     group_replica_set_due(r, raft_flush(r->raft));
-    if (raft_ended(r->raft) != RAFT_RUNNING) {
-        tell(r,
-             raft_ended(r->raft) == RAFT_RELEASED ? GROUP_EVENT_RELEASED : GROUP_EVENT_SUPERSEDED);
-        close_disk(r, true, LIFE_ABSENT);
+    if (raft_ended(r->raft) != RAFT_RUNNING || group_failover_is_orphan(r)) {
+        end_replica(r);
         return;
     }
     if (raft_sync_needed(r->raft))
@@ -434,7 +443,7 @@ void group_replica_turn(struct group_replica *r)
     if (r->life == LIFE_RUNNING && owned && same) {
         run(r);
     } else if (r->life == LIFE_RUNNING) {
-        close_disk(r, false, LIFE_UNKNOWN);
+        close_disk(r, GROUP_CLOSE_KEEP, LIFE_UNKNOWN);
     } else if (r->life == LIFE_OPENING || r->life == LIFE_CLOSING) {
         return;
     } else if (!owned) {
@@ -457,7 +466,7 @@ int group_set_force_recover(struct group_set *s, struct group_id group, uint32_t
 
     raft_set_clock(r->raft, s->now_ms, group_time_ms(r));
     group_replica_touch(r);
-    return raft_force_recover(r->raft, era_number);
+    return raft_force_recover(r->raft, raft_rank(s->failover[r->database], era_number));
 }
 
 static void count_keys(struct group_replica *r, struct group_status *out)
@@ -539,6 +548,7 @@ void group_set_status(struct group_set *s, struct group_id group, struct group_s
     out->commit = status.commit;
     out->applied = status.applied;
     count_keys(r, out);
+    out->shards.failover = (uint8_t)raft_era_failover(status.vote.era);
     if (r->lead != NULL && group_shard(group) == 0)
         shard_split_status(r, &out->split);
     if (r->lead != NULL)

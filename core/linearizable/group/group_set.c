@@ -95,7 +95,8 @@ struct ring_shards group_set_shards(const struct group_set *s, uint32_t database
 {
     return (struct ring_shards){.bits = s->open_bits[database],
                                 .ordered = s->ordered[database],
-                                .announced_bits = s->open_bits[database]};
+                                .announced_bits = s->open_bits[database],
+                                .failover = s->failover[database]};
 }
 
 int group_set_open(struct group_set **out, const struct group_set_options *options,
@@ -170,10 +171,30 @@ static void follow_view(struct group_set *s, struct group_forwarder *f, bool ref
     group_forwarder_wake(s, f);
 }
 
+/* The superseded history may have split further than the new one. */
+static void lower_map(struct group_set *s, uint32_t database, struct ring_shards shards)
+{
+    uint32_t old_shards = 1u << s->open_bits[database];
+
+    if (shards.bits > s->open_bits[database] || GROUP_BUG(DC_FAILOVER_KEEPS_MAP))
+        return;
+    s->open_bits[database] = shards.bits;
+    s->ordered[database] = shards.ordered;
+    for (uint32_t shard = 1u << shards.bits; shard < old_shards; shard++) {
+        struct group_id group = group_of_shard(database, shard);
+
+        group_blocked_client_move_all(s, &s->forwarders[group.number]);
+        if (s->forwarders[group.number].tracking.mode != GROUP_TRACK_OFF)
+            group_set_track(s, group, GROUP_TRACK_OFF);
+    }
+    shard_wait_move_all(s, database);
+}
+
 void group_set_view(struct group_set *s, const struct ring_view *view,
                     const struct ring_index *index)
 {
     bool refounded = view->groups.founding != s->founding;
+    uint32_t failed_over = 0;
 
     ASSERT(view->self < view->member_count);
     s->view = view;
@@ -184,12 +205,20 @@ void group_set_view(struct group_set *s, const struct ring_view *view,
         if (refounded) {
             s->open_bits[database] = 0;
             s->ordered[database] = false;
+        } else if (view->shards[database].failover != s->failover[database]) {
+            ASSERT(view->shards[database].failover > s->failover[database]);
+            failed_over |= 1u << database;
+            lower_map(s, database, view->shards[database]);
         }
+        s->failover[database] = view->shards[database].failover;
         raise_map(s, database, view->shards[database]);
     }
     GROUP_FOR_KNOWN (g, s) {
-        follow_view(s, &s->forwarders[g.number], refounded);
-        follow_view(s, &s->controls[g.number], refounded);
+        bool is_new = refounded || ((failed_over >> group_database(g) & 1) &&
+                                    !GROUP_BUG(DC_FAILOVER_KEEPS_LEADER));
+
+        follow_view(s, &s->forwarders[g.number], is_new);
+        follow_view(s, &s->controls[g.number], is_new);
         group_replica_place(&s->replicas[g.number], index);
     }
     s->due_ms = 0;
@@ -214,13 +243,14 @@ static int receive_raft(struct group_set *s, struct group_peer from, struct slic
 
     if (group_msg_decode_raft(rest, &m) != 0)
         return -ERR_FORMAT;
-    uint32_t group = raft_msg_header(&m).group;
+    const struct raft_header header = raft_msg_header(&m);
 
-    if (group >= GROUP_NUMBERS)
+    if (header.group >= GROUP_NUMBERS)
         return -ERR_FORMAT;
-    struct group_replica *r = running(s, group);
+    struct group_replica *r = running(s, header.group);
 
-    if (r == NULL)
+    if (r == NULL ||
+        (!group_failover_admits(s, r->group, header.era) && !GROUP_BUG(DC_FAILOVER_ANY_MESSAGE)))
         return 0;
     return group_link_receive_raft(r, from.member, &m) == -ERR_FORMAT ? -ERR_FORMAT : 0;
 }

@@ -83,8 +83,8 @@ struct group_set_host {
      * view has a founding id. After -ERR_NOMEM no call follows, and the set tries again. */
     int (*open)(void *context, struct group_id group, uint64_t founding, bool create);
 
-    /* Close a disk that was opened, and call group_set_closed() later. `remove` deletes it. */
-    void (*close)(void *context, struct group_id group, bool remove);
+    /* Close a disk that was opened, and call group_set_closed() later. */
+    void (*close)(void *context, struct group_id group, enum group_close how);
 
     uint64_t (*random_bits)(void *context); /* unpredictable, and different in every process */
     void (*event)(void *context, struct group_id group, enum group_event event);
@@ -325,7 +325,7 @@ void group_set_stopping(struct group_set *s, bool stopping);
 /* Does it lead a group that has another voter? A stopping worker waits a moment for false. */
 bool group_set_leads_others(const struct group_set *s);
 
-/* raft_force_recover() on this worker's replica. -ERR_NOTFOUND if it has none that is open.
+/* raft_force_recover() on this worker's replica, with the failover ID of its view. -ERR_NOTFOUND if it has none that is open.
  * -ERR_INVAL also if the number is above DATA_ERAS. */
 int group_set_force_recover(struct group_set *s, struct group_id group, uint32_t era_number);
 

@@ -90,7 +90,7 @@ struct group_status {
     uint8_t
         counting; /* data_bytes is too low: the leader is still counting, or a member is too old */
     uint8_t spare[1];
-    struct ring_shards shards; /* as of `applied` */
+    struct ring_shards shards; /* as of `applied`, with the failover ID of its era */
     uint32_t in_doubt; /* at the leader: prepared transactions whose decision it cannot learn */
     uint64_t requests; /* that this replica has executed as the leader, since its worker started */
     struct group_split_status split;

@@ -145,6 +145,12 @@ void raft_end(struct raft *r, enum raft_end end)
     r->end = end;
 }
 
+uint64_t raft_era(const struct raft *r)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    return r->vote.era;
+}
+
 enum raft_end raft_ended(const struct raft *r)
 {
     CHECK_MAGIC(r, RAFT_MAGIC);

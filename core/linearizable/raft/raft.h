@@ -191,9 +191,12 @@ int raft_transfer(struct raft *r, const struct node_id *to);
 /* Start a new era with this replica as the only member and its whole log as the history. This can
  * LOSE ACKNOWLEDGED WRITES. The administrator vouches that the missing members are stopped. Choose the
  * survivor with the greatest (era, last_term, last_index) among those that are `recoverable`, and a
- * number above that of every era the group ever had. An empty replica starts an empty history. The era exists once the next sync is done.
- * -ERR_INVAL: the number is too low. -ERR_CORRUPT: not recoverable. Or the append callback's error. */
-int raft_force_recover(struct raft *r, uint32_t era_number);
+ * rank above that of every era the group ever had. An empty replica starts an empty history. The era exists once the next sync is done.
+ * -ERR_INVAL: the rank is too low. -ERR_CORRUPT: not recoverable. Or the append callback's error. */
+int raft_force_recover(struct raft *r, uint32_t rank);
+
+/* 0 in an empty replica that has had no message. */
+uint64_t raft_era(const struct raft *r);
 
 enum raft_end {
     RAFT_RUNNING = 0,

@@ -372,14 +372,14 @@ bool raft_change_recoverable(const struct raft *r)
 }
 
 /* The configuration entry carries the era, so that one write changes members and era together. */
-int raft_force_recover(struct raft *r, uint32_t era_number)
+int raft_force_recover(struct raft *r, uint32_t rank)
 {
     raft_check(r);
     if (!raft_change_recoverable(r))
         return -ERR_CORRUPT;
-    if (era_number <= raft_era_number(r->vote.era))
+    if (rank <= raft_era_rank(r->vote.era))
         return -ERR_INVAL;
-    struct raft_config next = {.era = (uint64_t)era_number << 32 | (uint32_t)rand_next(&r->rand),
+    struct raft_config next = {.era = (uint64_t)rank << 32 | (uint32_t)rand_next(&r->rand),
                                .count = 1,
                                .members = {{.node = r->options.node, .voter = r->vote.voter}}};
 

@@ -52,11 +52,36 @@ static inline bool raft_config_newer(const struct raft_config *a, const struct r
     return a->era != b->era ? a->era > b->era : a->index > b->index;
 }
 
-/* An era is a number in the upper 32 bits and random bits in the lower 32. The random bits keep two
- * forced recoveries apart that were given the same number. A group is founded in era number 1. */
-static inline uint32_t raft_era_number(uint64_t era)
+/* An era is a rank in the upper 32 bits and random bits in the lower 32. The random bits keep two forced recoveries apart that
+ * were given the same rank. A rank is the host's failover ID and a number, of 16 bits each. A group is founded with rank 1. */
+static inline uint32_t raft_rank(uint32_t failover, uint32_t number)
+{
+    return failover << 16 | number;
+}
+
+static inline uint32_t raft_rank_failover(uint32_t rank)
+{
+    return rank >> 16;
+}
+
+static inline uint32_t raft_rank_number(uint32_t rank)
+{
+    return rank & UINT16_MAX;
+}
+
+static inline uint32_t raft_era_rank(uint64_t era)
 {
     return (uint32_t)(era >> 32);
+}
+
+static inline uint32_t raft_era_failover(uint64_t era)
+{
+    return raft_rank_failover(raft_era_rank(era));
+}
+
+static inline uint32_t raft_era_number(uint64_t era)
+{
+    return raft_rank_number(raft_era_rank(era));
 }
 
 /* Write the entry, without its index, to `out`, which has room for its data and

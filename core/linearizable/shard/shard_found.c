@@ -37,18 +37,19 @@ void shard_found_on_found(struct group_replica *r, struct group_peer from,
                           const struct group_msg_FOUND *m)
 {
     struct group_set *s = r->set;
-    struct group_msg_FOUNDED answer = {.attempt = m->attempt};
+    uint32_t attempt = raft_rank_number(m->attempt);
+    struct group_msg_FOUNDED answer = {.attempt = attempt};
     struct raft_status status;
 
-    if (r->life != LIFE_RUNNING || r->founding != s->founding || m->attempt > SHARD_ATTEMPTS_MOST ||
-        group_shard(r->group) == 0)
+    if (r->life != LIFE_RUNNING || r->founding != s->founding || attempt > SHARD_ATTEMPTS_MOST ||
+        raft_rank_failover(m->attempt) != s->failover[r->database] || group_shard(r->group) == 0)
         return;
     raft_status(r->raft, &status);
-    uint32_t era = raft_era_number(status.vote.era);
+    uint32_t era = raft_era_rank(status.vote.era);
     bool is_open = era < m->attempt && has_opened(r) && !GROUP_BUG(SHARD_FOUNDS_OPEN_SHARD);
 
     if (era < m->attempt && !is_open && status.recoverable && m->voter == status.vote.voter)
-        (void)group_set_force_recover(s, r->group, m->attempt);
+        (void)group_set_force_recover(s, r->group, attempt);
     else if (era < m->attempt && !is_open && status.recoverable)
         answer.voter = status.vote.voter;
     answer.ready = era >= m->attempt && group_lead_serves(r) && has_voters(r);
@@ -131,7 +132,8 @@ uint64_t shard_found_turn(struct shard_split *split)
                 s, group_link_owner(s, ring_find_anywhere(s->view, &r->wanted[i]), group), group,
                 &(struct group_msg){
                     GROUP_MSG_FOUND,
-                    .u.FOUND = {.attempt = f->attempt, .voter = f->shards[shard].founder}});
+                    .u.FOUND = {.attempt = raft_rank(s->failover[split->database], f->attempt),
+                                .voter = f->shards[shard].founder}});
     }
     return f->due_ms = s->now_ms + group_retry_ms(s);
 }

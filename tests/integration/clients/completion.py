@@ -15,7 +15,7 @@ printf '%s\\n' "${COMPREPLY[@]}"
 COMMANDS = ["backup", "cluster", "compact", "database", "export", "health", "import", "lock", "restore", "top",
             "wait", "watch"]
 VERBS = ["clear", "commit", "force-recover", "force-remove", "force-remove-datacenter", "join", "join-datacenter",
-         "leave", "leave-datacenter", "plan", "replace", "status", "weight"]
+         "leave", "leave-datacenter", "plan", "replace", "status", "superseded", "weight"]
 
 
 def offered(line, cwd=None):

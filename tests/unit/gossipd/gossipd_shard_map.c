@@ -198,7 +198,7 @@ static void an_older_node_gets_no_map_and_cannot_come_later(void **state)
 static void impossible_maps_are_rejected(void **state)
 {
     static const uint8_t bad[][3] = {{2, 0, 1}, {0, 0, LIMIT_SHARD_BITS + 1}, {1, 2, 1}};
-    uint8_t bytes[SHARD_MAP_BYTES] = {0};
+    uint8_t bytes[SHARD_MAP_SHORT_BYTES] = {0};
     struct shard_map map;
 
     (void)state;
@@ -209,6 +209,24 @@ static void impossible_maps_are_rejected(void **state)
         memcpy(bytes + sizeof bytes - 3, bad[i], 3);
         assert_int_equal(shard_map_decode(1, slice_of(bytes, sizeof bytes), &map), -ERR_FORMAT);
     }
+}
+
+static void a_failover_replaces_the_map_and_adds_its_id_to_the_bytes(void **state)
+{
+    const uint8_t pinned[64] = {[3] = 1, [5] = 3, [49] = 5};
+    struct shard_map old = {1, {[1] = {.bits = 3, .ordered = 1, .announced_bits = 3}}};
+    struct shard_map next = {1, {[1] = {.bits = 1, .announced_bits = 1, .failover = 5}}};
+    struct shard_map merged = old;
+    uint8_t bytes[SHARD_MAP_BYTES];
+
+    (void)state;
+    assert_int_equal(shard_map_encode(&old, bytes).len, 48);
+    assert_true(shard_map_merge(&merged, &next));
+    assert_int_equal(shard_map_encode(&merged, bytes).len, sizeof pinned);
+    assert_memory_equal(bytes, pinned, sizeof pinned);
+    assert_true(shard_map_merge(&next, &old));
+    assert_int_equal(shard_map_decode(1, slice_of(pinned, sizeof pinned), &merged), 0);
+    assert_memory_equal(&merged, &next, sizeof next);
 }
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
@@ -222,6 +240,7 @@ int main(void)
         TEST(a_node_that_restarts_without_a_map_keeps_it_until_it_has_the_founding),
         TEST(a_map_ends_with_its_founding),
         TEST(an_older_node_gets_no_map_and_cannot_come_later),
+        cmocka_unit_test(a_failover_replaces_the_map_and_adds_its_id_to_the_bytes),
         cmocka_unit_test(impossible_maps_are_rejected),
     };
 

@@ -507,7 +507,7 @@ static void a_store_holds_groups_of_any_number(void **state)
         while (group_store_next(a->store, &event))
             opened += event.kind == GROUP_STORE_OPENED && event.status == 0;
     }
-    group_store_close_replica(a->store, group_id(63), true);
+    group_store_close_replica(a->store, group_id(63), GROUP_CLOSE_DELETE);
     assert_int_equal(rig_await(a->store, GROUP_STORE_CLOSED).group.number, 63);
     group_store_stats(a->store, &stats);
     assert_int_equal(stats.replicas, asked - 1);
@@ -618,7 +618,7 @@ static void a_replica_is_open_only_once(void **state)
     f->b.conf.data_dir = f->dir_a;
     assert_int_equal(rig_open_as(&f->b, RIG_FOUNDING, true), -ERR_BUSY);
     assert_int_equal(group_store_found(f->dir_a, RIG_FOUNDING + 1, &founder, 1), -ERR_BUSY);
-    group_store_close_replica(f->a.store, group_id(RIG_GROUP), false);
+    group_store_close_replica(f->a.store, group_id(RIG_GROUP), GROUP_CLOSE_KEEP);
     rig_await(f->a.store, GROUP_STORE_CLOSED);
     rig_open(&f->b);
 }
@@ -629,7 +629,7 @@ static void a_removed_replica_is_gone(void **state)
 
     start(&f->a);
     rig_write(&f->a, 200);
-    group_store_close_replica(f->a.store, group_id(RIG_GROUP), true);
+    group_store_close_replica(f->a.store, group_id(RIG_GROUP), GROUP_CLOSE_DELETE);
     rig_await(f->a.store, GROUP_STORE_CLOSED);
     assert_int_equal(count_files(f->dir_a, "groups/*"), 0);
 }

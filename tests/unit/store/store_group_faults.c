@@ -143,7 +143,7 @@ static void damage_anywhere_in_the_log_gives_a_new_voter_id(void **state)
         else
             flip(path, i % 3 == 1 ? 20 : 250, 3);
         expect_new_voter(&f->a);
-        group_store_close_replica(f->a.store, group_id(RIG_GROUP), true);
+        group_store_close_replica(f->a.store, group_id(RIG_GROUP), GROUP_CLOSE_DELETE);
         rig_close(&f->a);
         f->history.last = 1;
     }

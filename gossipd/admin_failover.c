@@ -1,0 +1,252 @@
+/* Plans and commits failovers: see admin_failover.h. Runs in gossipd. */
+#include "gossipd/admin_failover.h"
+
+#include "base/check.h"
+#include "base/log.h"
+#include "core/linearizable/group/group_failover.h"
+#include "core/linearizable/group/group_name.h"
+#include "core/member/member_datacenter.h"
+#include "core/protocol.h"
+#include "gossipd/shards.h"
+
+#define SITES_TEXT   ((size_t)LIMIT_DATACENTERS * LIMIT_NAME)
+#define COMMAND_TEXT (SITES_TEXT + LIMIT_NAME + 96)
+
+#define REFUSE(out, ...) (fprintf(out, "refused: " __VA_ARGS__), false)
+
+#define FOR_DATABASES(db, mask)                                                                    \
+    for (uint32_t db = 0; (db) < LIMIT_DATABASES; (db)++)                                          \
+        if ((mask) >> (db)&1)
+
+static const char *site_names(const struct ring_view *v, uint8_t sites, char out[SITES_TEXT])
+{
+    size_t len = 0;
+
+    out[0] = 0;
+    for (uint8_t site = 0; site < datacenter_count(v); site++)
+        if (sites >> site & 1)
+            len += (size_t)snprintf(out + len, SITES_TEXT - len, "%s%s", len > 0 ? "," : "",
+                                    v->datacenters[site].name);
+    return out;
+}
+
+/* ---- the plan ---- */
+
+static bool has_answered(const struct health *h, uint8_t site)
+{
+    for (uint16_t i = 0; i < ring_node_count(&h->view); i++)
+        if (h->view.members[i].site == site && h->group_report[i] != NULL)
+            return true;
+    return false;
+}
+
+/* Without a report of the group's present members, any data centre may have them. */
+static bool may_have_voters(const struct health *h, struct group_id group, uint8_t site)
+{
+    const struct group_health *gh = &h->groups[group.number];
+
+    for (const struct group_seat *seat = gh->seats; seat < gh->seats + gh->seat_count; seat++)
+        if (seat->listed != NULL && !seat->listed->learner && seat->member != RING_NO_OWNER &&
+            h->view.members[seat->member].site == site)
+            return true;
+    return gh->best == NULL || gh->fenced || h->view.datacenters[site].epoch == 0;
+}
+
+/* A data centre that is cut off looks like one that is destroyed, but goes on serving. */
+static void find_silent(const struct health *h, uint32_t databases, struct failover_plan *p)
+{
+    for (uint8_t site = 1; site < datacenter_count(&h->view); site++) {
+        if (has_answered(h, site))
+            continue;
+        GROUP_FOR_OPEN (g, &h->view)
+            if ((databases >> group_database(g) & 1) && admin_group_is_lost(&h->groups[g.number]) &&
+                may_have_voters(h, g, site)) {
+                p->databases |= 1u << group_database(g);
+                p->silent |= (uint8_t)(1u << site);
+            }
+    }
+}
+
+static const char *first_silent(const struct ring_view *v, const struct failover_plan *p)
+{
+    ASSERT(p->silent != 0);
+    return v->datacenters[__builtin_ctz(p->silent)].name;
+}
+
+static bool refuse_needless(const struct health *h, uint32_t db, FILE *out)
+{
+    uint8_t home = h->view.placement[db].home;
+    const char *name = h->view.datacenters[home].name;
+
+    if (has_answered(h, home))
+        return REFUSE(out,
+                      "%s, the home of database %u, answers. Move the database with clockwise "
+                      "database place, which loses no write",
+                      name, db);
+    return REFUSE(out,
+                  "database %u does not need %s for a majority, or its nodes are not yet known to "
+                  "be down: see clockwise cluster status",
+                  db, name);
+}
+
+bool admin_failover_plan(const struct health *h, uint32_t databases, bool named, const char *to,
+                         struct failover_plan *p, FILE *out)
+{
+    const struct ring_view *v = &h->view;
+    char list[GROUP_LIST_TEXT];
+
+    *p = (struct failover_plan){.home = to != NULL ? datacenter_find_name(v, to) : 0};
+    if (p->home == DATACENTER_NONE)
+        return REFUSE(out, "the cluster has no data centre '%s'", to);
+    find_silent(h, databases, p);
+    if (to != NULL && p->databases != databases)
+        return refuse_needless(h, (uint32_t)__builtin_ctz(databases & ~p->databases), out);
+    if (p->databases != 0 && (!named || ring_protocol(v) < PROTOCOL_FAILOVER))
+        return REFUSE(out,
+                      "data centre %s does not answer, and may still serve %s. %s. If the data "
+                      "centre is destroyed, first run clockwise cluster force-remove-datacenter %s",
+                      first_silent(v, p), admin_group_list(p->databases, list),
+                      named ? "A failover needs a newer protocol than some nodes speak"
+                            : "To fail a database over, name it: force-recover DB",
+                      first_silent(v, p));
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        p->id[db] = v->shards[db].failover;
+    FOR_DATABASES (db, p->databases)
+        if ((p->id[db] = group_failover_next(v, db, p->home)) == 0)
+            return REFUSE(out, "database %u has used all %u failovers", db, GROUP_FAILOVERS_MOST);
+    return true;
+}
+
+/* A bit for each site. An empty replica is no copy. */
+static uint8_t sites_with_copy(const struct health *h, struct group_id group)
+{
+    const struct group_reports r = {&h->view, &h->index, h->group_report};
+    uint8_t sites = 0;
+
+    for (uint16_t i = 0; i < ring_node_count(&h->view); i++) {
+        const struct group_status *s = admin_group_replica(&r, i, group);
+
+        if (s != NULL && admin_group_can_recover(&h->view, group, s) && s->member_count > 0)
+            sites |= (uint8_t)(1u << h->view.members[i].site);
+    }
+    return sites;
+}
+
+bool admin_failover_check(const struct health *h, const struct failover_plan *p, FILE *out)
+{
+    const struct ring_datacenter *home = &h->view.datacenters[p->home];
+    char names[SITES_TEXT];
+
+    if (p->databases == 0)
+        return true;
+    if (!has_answered(h, p->home))
+        return REFUSE(out, "data centre %s does not answer", home->name);
+    if (!datacenter_serves(home))
+        return REFUSE(out, "data centre %s is %s, and only an active one can be a home", home->name,
+                      datacenter_state_name(home->state));
+    GROUP_FOR_OPEN (g, &h->view) {
+        uint8_t sites = sites_with_copy(h, g);
+
+        if (!(p->databases >> group_database(g) & 1) || (sites >> p->home & 1))
+            continue;
+        if (sites != 0)
+            return REFUSE(out, "data centre %s has no copy of %s. There is one in %s", home->name,
+                          group_name(g).text, site_names(&h->view, sites, names));
+        return REFUSE(out,
+                      "data centre %s has no copy of %s on a running node. Wait for %s, or give up "
+                      "its data with clockwise cluster force-remove-datacenter %s",
+                      home->name, group_name(g).text, first_silent(&h->view, p),
+                      first_silent(&h->view, p));
+    }
+    return true;
+}
+
+/* Every site that had a replica gets a standby, so the old home has a copy again soon after its return. */
+static struct ring_placement new_placement(const struct ring_view *v, const struct failover_plan *p,
+                                           uint32_t db)
+{
+    const struct ring_placement *old = &v->placement[db];
+    struct ring_placement next = {.home = p->home, .survive = RING_SURVIVE_ZONE};
+
+    for (uint8_t site = 0; site < datacenter_count(v); site++)
+        if (site != p->home && datacenter_serves(&v->datacenters[site]) &&
+            (site == old->home || (old->replicas_in >> site & 1) ||
+             old->survive == RING_SURVIVE_DATACENTER))
+            next.replicas_in |= (uint8_t)(1u << site);
+    return next;
+}
+
+/* ---- showing it ---- */
+
+static const char *fail_back_command(const struct ring_view *v, uint32_t db, char out[COMMAND_TEXT])
+{
+    const struct ring_placement *old = &v->placement[db];
+    uint8_t standbys = old->replicas_in & (uint8_t) ~(1u << old->home);
+    char names[SITES_TEXT];
+
+    snprintf(out, COMMAND_TEXT, "clockwise database place %u --home %s --survive %s%s%s", db,
+             v->datacenters[old->home].name,
+             old->survive == RING_SURVIVE_ZONE ? "zone" : "datacenter",
+             standbys != 0 ? " --replicas-in " : "", site_names(v, standbys, names));
+    return out;
+}
+
+void admin_failover_print(const struct ring_view *v, const struct failover_plan *p, FILE *out)
+{
+    char list[GROUP_LIST_TEXT], silent[SITES_TEXT], command[COMMAND_TEXT];
+
+    if (p->databases == 0)
+        return;
+    site_names(v, p->silent, silent);
+    fprintf(out,
+            "FAILOVER: %s becomes the home of %s. No data centre is removed.\n"
+            "If %s is only cut off, it still serves its own clients: stop them, or its nodes.\n"
+            "When it returns, the new era wins. The old replicas are kept: see clockwise cluster "
+            "superseded.\n",
+            v->datacenters[p->home].name, admin_group_list(p->databases, list), silent);
+    FOR_DATABASES (db, p->databases)
+        fprintf(out, "to fail back later: %s\n", fail_back_command(v, db, command));
+}
+
+void admin_failover_json(const struct ring_view *v, const struct failover_plan *p, struct json *j)
+{
+    char command[COMMAND_TEXT];
+
+    json_array(j, "failovers");
+    FOR_DATABASES (db, p->databases) {
+        json_object(j, NULL);
+        json_number(j, "database", db);
+        json_text(j, "home", v->datacenters[p->home].name);
+        json_text(j, "fail_back", fail_back_command(v, db, command));
+        json_end(j);
+    }
+    json_end(j);
+}
+
+/* ---- carrying it out ---- */
+
+void admin_failover_commit(struct gossipd *g, const struct ring_view *v,
+                           const struct failover_plan *p)
+{
+    struct shard_map map = {.founding = v->groups.founding};
+
+    FOR_DATABASES (db, p->databases) {
+        int rc = member_datacenter_place(&g->members, db, new_placement(v, p, db));
+
+        ASSERT(rc == 0);
+        map.databases[db] = v->shards[db];
+        map.databases[db].failover = p->id[db];
+        log_warn("database %u fails over to data centre %s", db, v->datacenters[p->home].name);
+    }
+    shards_merge(g, &map);
+}
+
+bool admin_failover_is_known(const struct gossipd *g, const struct health *h, uint32_t database)
+{
+    if (h->view.shards[database].failover == 0)
+        return true;
+    for (uint16_t i = 0; i < ring_node_count(&h->view); i++)
+        if (h->report[i] != NULL && !shards_are_known_to(g, &h->view.members[i].id))
+            return false;
+    return true;
+}
