@@ -12,9 +12,10 @@ static const struct key_spec {
     const char *name;
     uint64_t flags;
     int arity, first, last, step;
+    uint32_t key_flags;
 } specs[] = {
-#define X(name, run, data, arity, flags, first, last, step, ...)                                   \
-    {name, flags, arity, first, last, step},
+#define X(name, run, data, arity, flags, first, last, step, key_flags, ...)                        \
+    {name, flags, arity, first, last, step, key_flags},
 #include "core/command/command.def"
 #undef X
 };
@@ -41,6 +42,14 @@ int command_keys_line(uint32_t argc, const struct slice *argv)
 uint64_t command_keys_flags(int line)
 {
     return spec_of(line)->flags;
+}
+
+bool command_keys_uses_values(int line)
+{
+    const struct key_spec *c = spec_of(line);
+
+    return c->flags & IRREGULAR ||
+           !(c->flags & CMD_COUNTS_KEYS || c->key_flags == (KEY_RM | KEY_DELETE));
 }
 
 struct sort_keys {

@@ -13,6 +13,9 @@ int command_keys_line(uint32_t argc, const struct slice *argv);
 /* The line's CMD_ flags. */
 uint64_t command_keys_flags(int line);
 
+/* False if the command only counts or deletes its keys. */
+bool command_keys_uses_values(int line);
+
 /* The key after `key`, or 0 if there is none. The first key comes after 0. */
 uint32_t command_keys_next(int line, uint32_t argc, const struct slice *argv, uint32_t key);
 

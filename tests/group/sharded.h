@@ -70,6 +70,9 @@ void split_changes_check(void);
 /* txn_steps.c. This worker finds no room for the locks of a switch, until the next call. May be NULL. */
 void txn_steps_hold_switch(const struct worker *w);
 
+/* txn_memory.c. The transaction with the serial `sender` is about to send a step. */
+void txn_memory_check(const struct group_set *s, uint64_t sender);
+
 /* txn_choose.c */
 void txn_choose_keys(void);
 struct slice txn_key_name(uint32_t key);

@@ -26,6 +26,8 @@ void sharded_run_choose(void)
     /* A commit needs many round trips, and a few should succeed. */
     p->timeout_ms = world.timeout_ms = (uint32_t[]){300, 800, 2000}[below(3)];
     p->fault_ms *= 2;
+    /* From less than any transaction needs, to room for a few. */
+    p->coordinator_bytes = world.seed % 11 < 4 ? 8192u << world.seed % 11 : 0;
     if (chance(60)) {
         p->loss /= 5;
         p->delays /= 10;

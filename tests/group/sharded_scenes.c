@@ -195,7 +195,8 @@ void sharded_scenes_play(void)
     const struct profile *p = &world.profile;
 
     /* Tiny bounds would change the timing, or the outcomes. */
-    if (p->streams > 0 || p->batch_bytes == 1 || p->slice_bytes > 0 || p->budget_bytes > 0)
+    if (p->streams > 0 || p->batch_bytes == 1 || p->slice_bytes > 0 || p->budget_bytes > 0 ||
+        p->coordinator_bytes > 0)
         return;
     scenes[below(sizeof scenes / sizeof *scenes)]();
     set_sync_ms(0);

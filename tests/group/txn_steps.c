@@ -78,6 +78,8 @@ int __wrap_group_forwarder_submit(struct group_set *s, struct group_forwarder *f
         return __real_group_forwarder_submit(s, f, order, token, flags, head, request);
     ASSERT(shard_step_unpack(&(struct slice){head.data + 2, head.len - 2}, &step) &&
            step.op < SHARD_OPS);
+    if (step.op >= SHARD_LOCK && step.op <= SHARD_COMMIT)
+        txn_memory_check(s, step.id.serial);
     bool switches = is_of_switch(s, step.id);
     int err = switches && world.running == held
                   ? -ERR_BUSY

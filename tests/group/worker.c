@@ -538,6 +538,7 @@ void worker_launch(struct worker *w)
                                         .streams = p->streams,
                                         .batch_bytes = p->batch_bytes,
                                         .budget_bytes = p->budget_bytes,
+                                        .coordinator_bytes = p->coordinator_bytes,
                                         .slice_bytes = p->slice_bytes,
                                         .large_bytes = p->slice_bytes * 3 / 2,
                                         .settings = &p->settings};

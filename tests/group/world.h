@@ -129,6 +129,7 @@ struct profile {
     uint32_t loss, duplicates, delays, aimed, again, writes, expiries;
     uint32_t jitter_ms, sync_ms, fault_ms, client_ms, timeout_ms;
     uint32_t clients, depth, keys, streams, batch_bytes, slice_bytes, budget_bytes;
+    uint32_t coordinator_bytes;
     uint32_t cold;       /* row reads that find their page missing */
     uint32_t faults;     /* a bit for each kind in use */
     bool destructive;    /* faults may destroy one replica of a group at a time */

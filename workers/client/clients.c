@@ -296,7 +296,7 @@ int clients_listen(struct clients *c, int fd, enum clients_port port)
 
 static bool somebody_waits(const struct clients *c)
 {
-    return c->stalled.first != NULL || c->walkers[0].line.first != NULL ||
+    return c->stalled.first != NULL || c->crossing_lines != 0 || c->walkers[0].line.first != NULL ||
            c->walkers[1].line.first != NULL || group_schedule_earliest(&c->groups.schedule) == 0;
 }
 
@@ -428,6 +428,22 @@ static void resume_group(struct clients *c, struct group_id group)
         group_schedule_set(&c->groups.schedule, group, GROUP_NEVER);
 }
 
+static void resume_crossing(struct clients *c, uint32_t database)
+{
+    struct conn_list *line = &c->crossing[database];
+    struct conn *conn;
+
+    while (!c->pressure && !c->turn_over && (conn = line->first) != NULL &&
+           c->engine->may_cross(c->engine->arg, database)) {
+        unstall(conn);
+        c->called = conn;
+        conn_resume(conn);
+        c->called = NULL;
+    }
+    if (line->first == NULL)
+        c->crossing_lines &= ~(1u << database);
+}
+
 /* Give stalled connections another chance, the one that waits longest first, until the engine has
  * enough again. */
 static void resume_stalled(struct clients *c)
@@ -440,6 +456,8 @@ static void resume_stalled(struct clients *c)
     resume_walkers(c, &c->walkers[1]);
     GROUP_FOR_DUE (group, &c->groups.schedule, 0, 0)
         resume_group(c, group);
+    for (uint32_t lines = c->crossing_lines; lines != 0; lines &= lines - 1)
+        resume_crossing(c, (uint32_t)__builtin_ctz(lines));
     while (!c->pressure && !c->turn_over && (conn = c->stalled.first) != NULL) {
         unstall(conn);
         if (!conn_try_again(conn))

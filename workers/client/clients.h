@@ -132,6 +132,10 @@ struct clients {
     uint64_t
         probed_us[LIMIT_DATABASES]; /* when a timeout last made this worker look for all leaders */
 
+    /* Connections whose long request waits for engine->may_cross(), and a bit for each line that may not be empty. */
+    struct conn_list crossing[LIMIT_DATABASES];
+    uint32_t crossing_lines;
+
     size_t input_bytes;  /* memory that the connections hold for commands */
     size_t output_bytes; /* and for replies */
     /* output_bytes of the node's other workers, called with engine->arg; may be NULL. */

@@ -133,6 +133,7 @@ struct engine {
     /* Likewise group_set_route(), or group_set_route_to() if the shard is `known`; group_set_shard(); group_set_cut(). */
     int (*route)(void *arg, struct group_id group, bool known, struct group_order *order,
                  uint64_t token, uint32_t flags, struct slice request);
+    bool (*may_cross)(void *arg, uint32_t database); /* may be NULL */
     int (*shard)(void *arg, uint32_t database, uint8_t bits, bool ordered, uint64_t token);
     int (*cut)(void *arg, uint32_t database, uint64_t backup, uint64_t token);
 

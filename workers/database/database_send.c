@@ -10,6 +10,9 @@
 /* The request buffer is freed after a request larger than this. */
 #define REQUEST_KEEP ((size_t)64 << 10)
 
+/* A connection has one request across shards at a time. Up to this size, its copy is of no weight beside the connection. */
+#define SHORT_REQUEST 1024
+
 void database_clear_request(struct clients *c)
 {
     buf_clear(&c->request);
@@ -36,6 +39,22 @@ static void wait_for_room(struct conn *conn, struct group_id group)
     conn_stall(conn, CONN_GROUP);
     clients_stall(c, conn, &clients_group(c, group)->line);
     group_schedule_set(&c->groups.schedule, group, 0);
+}
+
+/* Stalls the connection and returns false if its encoded request must stay in its input, which total_input bounds. */
+static bool admit_crossing(struct conn *conn, uint32_t database)
+{
+    struct clients *c = conn->clients;
+    const struct engine *e = c->engine;
+    struct conn_list *line = &c->crossing[database];
+
+    if (buf_len(&c->request) <= SHORT_REQUEST || e->may_cross == NULL ||
+        ((line->first == NULL || c->called == conn) && e->may_cross(e->arg, database)))
+        return true;
+    conn_stall(conn, CONN_GROUP);
+    clients_stall(c, conn, line);
+    c->crossing_lines |= 1u << database;
+    return false;
 }
 
 /* The group set orders only a connection's routed requests, or only its direct ones to one group. */
@@ -258,6 +277,11 @@ enum call_result database_send(struct call *call, struct pending *p, uint32_t da
                                uint32_t flags, int encoded)
 {
     ASSERT(database == group_database(p->group));
+    if (p->several && encoded == 0 && !admit_crossing(call->conn, database)) {
+        pending_release(&call->clients->pending, p);
+        database_clear_request(call->clients);
+        return CALL_AGAIN;
+    }
     uint64_t token = pending_request(&call->clients->pending, p, database);
     int rc = encoded != 0 ? encoded : submit(call, p, token, flags);
 

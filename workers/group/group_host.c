@@ -24,9 +24,10 @@
 #include <sys/eventfd.h>
 #include <unistd.h>
 
-#define HAND_OVER_US 1000000u /* the other voters may be down, or stopping too */
-#define RANDOM_WORDS 32
-#define BUDGET_MIN   (4u << 20) /* so that one database can fill its window of entries in flight */
+#define HAND_OVER_US    1000000u /* the other voters may be down, or stopping too */
+#define RANDOM_WORDS    32
+#define COORDINATOR_MIN (8u << 20) /* so that hundreds of small transactions run at once */
+#define BUDGET_MIN      (4u << 20) /* so that one database can fill its window of entries in flight */
 
 /* A leader outlasts its own long request, and its followers' work on the resulting entry. */
 #define QUORUM_ELECTIONS 5
@@ -248,6 +249,11 @@ static uint64_t resume_script_ms(void *context, struct group_id group)
     return script_runner_due_ms(runner_of(context, group));
 }
 
+static size_t script_bytes(void *context, struct group_id group)
+{
+    return script_runner_bytes(runner_of(context, group));
+}
+
 static void defer_reads(void *context, bool first, uint32_t ahead)
 {
     (void)context;
@@ -315,6 +321,11 @@ static int engine_submit(void *arg, struct group_id group, struct group_order *o
     if (!w->groups->has_view)
         return -ERR_UNAVAILABLE;
     return count_request(w, group_set_submit(w->groups->set, group, order, token, flags, request));
+}
+
+static bool engine_may_cross(void *arg, uint32_t database)
+{
+    return group_set_may_cross(((struct worker *)arg)->groups->set, database);
 }
 
 static int engine_route(void *arg, struct group_id group, bool known, struct group_order *order,
@@ -563,6 +574,14 @@ static uint64_t set_budget(const struct worker *w)
     return budget > BUDGET_MIN ? budget : BUDGET_MIN;
 }
 
+/* Every worker coordinates its own clients' requests across shards. */
+static uint64_t coordinator_budget(const struct worker *w)
+{
+    uint64_t budget = w->conf.storage.write_buffer_total_bytes / 4 / w->workers;
+
+    return budget > COORDINATOR_MIN ? budget : COORDINATOR_MIN;
+}
+
 /* The limits follow those of database 0, so they shrink with them on a small machine. */
 static int open_store(struct group_host *h)
 {
@@ -593,6 +612,7 @@ static int open_set(struct group_host *h)
         .timeout_ms = w->conf.cluster.request_timeout_ms,
         .busy_ms = w->conf.limits.busy_leader_after_ms,
         .budget_bytes = set_budget(w),
+        .coordinator_bytes = coordinator_budget(w),
         .settings = &w->engine.conf.data,
     };
     const struct group_set_host host = {
@@ -612,6 +632,7 @@ static int open_set(struct group_host *h)
         .pause = pause_script,
         .suspend = suspend_script,
         .resume_ms = resume_script_ms,
+        .script_bytes = script_bytes,
         .defer = defer_reads,
         .block = block_reads,
         .fetch = fetch_pages,
@@ -669,6 +690,7 @@ int group_host_open(struct worker *w)
     after_sleep(h);
     w->engine.submit = engine_submit;
     w->engine.route = engine_route;
+    w->engine.may_cross = engine_may_cross;
     w->engine.shard = engine_shard;
     w->engine.cut = engine_cut;
     w->engine.open_reader = engine_open_reader;

@@ -30,6 +30,7 @@ struct script_vm {
     struct script_run run;
     struct buf input; /* what `run` points to */
     struct resp_out output;
+    bool in_run;       /* script_vm_run() waits for it; only the event loop uses this */
     bool running;      /* the limits apply */
     bool ended;        /* `end` and `output` are final */
     bool called;       /* it has run a command in this time slice */
@@ -37,6 +38,8 @@ struct script_vm {
     enum script_end end;
 
     size_t used, collected; /* bytes now, and after the last full collection */
+    size_t used_before;     /* the current script */
+    size_t allowance;       /* beyond that; it changes only on the event loop */
     size_t largest;         /* allocation of this script */
     uint32_t large_blocks;  /* live allocations that keep the script off the loop */
     uint32_t strings[64];   /* live long strings, by the highest bit of their size */

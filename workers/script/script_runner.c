@@ -368,7 +368,8 @@ static void run_in_vm(struct script_runner *r, const struct script_run *run, str
                                    pause_script,
                                    r->keyspace->random_bits(r->keyspace->context),
                                    r->engine->conf.script_memory,
-                                   data_reply_limit(r->txn)};
+                                   data_reply_limit(r->txn),
+                                   r->keyspace->remote != NULL};
 
     if (await_vm(r) && script_vm_run(r->vm, &env, run, reply) == SCRIPT_NO_MEMORY)
         data_script_fail(r->txn, -ERR_LIMIT, TOO_BIG);
@@ -621,6 +622,11 @@ bool script_runner_kill(struct script_runner *r)
 bool script_runner_is_long(const struct script_runner *r)
 {
     return r->txn != NULL && r->used_us >= LONG_US;
+}
+
+size_t script_runner_bytes(const struct script_runner *r)
+{
+    return r->txn != NULL ? script_vm_allowance(r->vm) + r->text.capacity : 0;
 }
 
 bool script_runner_is_idle(const struct script_runner *r)

@@ -26,6 +26,9 @@ bool script_runner_is_idle(const struct script_runner *r);
 /* Is a script suspended that has computed for many milliseconds? */
 bool script_runner_is_long(const struct script_runner *r);
 
+/* The memory that the interpreter wants for the current script of a coordinator, or 0. */
+size_t script_runner_bytes(const struct script_runner *r);
+
 /* Fail the suspended script, which ends when it is resumed. False if there is none. */
 bool script_runner_kill(struct script_runner *r);
 

@@ -35,6 +35,8 @@
 #define KEEP_BYTES   ((size_t)64 << 10)
 #define COPY_BYTES   ((size_t)64 << 10) /* of the input, between two checks of the time */
 #define SOURCE_BYTES 256                /* that the compiler reads between two checks */
+/* With `shares_memory`, a script takes this much without asking. */
+#define SMALL_SCRIPT_BYTES ((size_t)256 << 10)
 
 /* Long strings. Lua keeps one copy of equal strings, so a script can get the garbage of an earlier one without
  * allocating it. Tables have a higher limit, because scripts that run a command for each element are common. */
@@ -131,8 +133,31 @@ static void yield_to_loop(struct script_vm *vm)
     vm->called = false;
 }
 
+/* The host sees the new allowance during the pause, and stops the script if its budget has no room. */
+static void ask_for_memory(struct script_vm *vm, size_t more)
+{
+    size_t bytes =
+        vm->used + vm->input.capacity + vm->bytes.capacity + resp_len(&vm->output) + more;
+
+    if (vm->end != SCRIPT_REPLIED || bytes <= vm->used_before + SMALL_SCRIPT_BYTES + vm->allowance)
+        return;
+    bool was_on_thread = script_task_on_thread(vm->task);
+
+    if (!script_task_move_to_loop(vm->task)) {
+        vm->end = SCRIPT_STOPPED;
+        return;
+    }
+    vm->allowance = (bytes - vm->used_before) / 2 * 3;
+    if (!vm->env.pause(vm->env.arg))
+        vm->end = SCRIPT_STOPPED;
+    if (was_on_thread)
+        script_task_move_to_thread(vm->task);
+}
+
 static void keep_time(struct script_vm *vm)
 {
+    if (vm->env.shares_memory)
+        ask_for_memory(vm, 0);
     vm->steps = 0;
     if (!script_task_on_thread(vm->task))
         yield_to_loop(vm);
@@ -159,6 +184,8 @@ static bool may_allocate(struct script_vm *vm, size_t old_size, size_t size)
 {
     if (size > old_size && vm->end == SCRIPT_REPLIED && size - old_size + vm->used > vm->env.memory)
         vm->end = SCRIPT_NO_MEMORY;
+    if (vm->env.shares_memory && size > old_size)
+        ask_for_memory(vm, size - old_size);
     if (size > vm->largest)
         vm->largest = size;
     if (size > LARGE_STRING_BYTES)
@@ -430,7 +457,8 @@ static void execute(struct script_vm *vm)
 
 static bool too_large_to_keep(struct script_vm *vm)
 {
-    return has_large_values(vm) || vm->used > IDLE_BYTES;
+    return has_large_values(vm) || vm->used > IDLE_BYTES ||
+           (vm->env.shares_memory && vm->used > 2 * vm->collected + SMALL_SCRIPT_BYTES);
 }
 
 static void reset_buffer(struct buf *b)
@@ -503,6 +531,11 @@ void script_vm_free(struct script_vm *vm)
 bool script_vm_is_away(const struct script_vm *vm)
 {
     return script_task_is_away(vm->task);
+}
+
+size_t script_vm_allowance(const struct script_vm *vm)
+{
+    return vm->in_run ? vm->allowance : 0;
 }
 
 /* Append to vm->input, which has room. False if the script was stopped meanwhile. */
@@ -578,13 +611,17 @@ enum script_end script_vm_run(struct script_vm *vm, const struct script_env *env
     ASSERT(script_task_is_finished(vm->task));
     vm->env = *env;
     vm->switches = 0;
+    vm->used_before = vm->used;
+    vm->allowance = 0;
     enum script_end end = copy_run(vm, run);
 
     if (end != SCRIPT_REPLIED)
         return end;
     reset_reply(&vm->output);
     vm->output.protocol = reply->protocol;
+    vm->in_run = true;
     end = drive_task(vm) ? vm->end : SCRIPT_STOPPED;
+    vm->in_run = false;
     if (end == SCRIPT_REPLIED)
         resp_move(reply, &vm->output);
     script_task_detach(vm->task);

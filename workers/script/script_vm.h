@@ -33,6 +33,10 @@ struct script_env {
     uint64_t seed;        /* of math.random */
     uint64_t memory;      /* the most bytes of the interpreter */
     uint64_t reply_bytes; /* the longest reply of a script */
+
+    /* Many such interpreters share a budget. The script calls `pause` before it uses a raised script_vm_allowance(), and
+     * leaves little garbage behind. */
+    bool shares_memory;
 };
 
 enum script_end {
@@ -59,6 +63,9 @@ void script_vm_free(struct script_vm *vm);
 /* Does the background thread have the interpreter? It may still stop a script or free its memory after
  * script_vm_run() has returned. The next two functions must not be called until it is done. */
 bool script_vm_is_away(const struct script_vm *vm);
+
+/* With `shares_memory`: the bytes that the running script may take before it asks again, or 0 while it is small. */
+size_t script_vm_allowance(const struct script_vm *vm);
 
 /* Does a script with large values run on the event loop, because it calls many commands? */
 bool script_vm_stays_on_loop(const struct script_vm *vm);

@@ -21,6 +21,7 @@ struct iterator {
     struct data_txn *txn;
     struct data_row_key table;
     uint32_t deleted; /* expired keys */
+    bool is_remote;   /* the shards list the keys, and `head` has only the type */
     bool valid;       /* the fields below describe a key */
     struct hash128 id;
     struct data_head head;
@@ -48,13 +49,32 @@ static void seek(struct iterator *it, struct hash128 id)
     load(it, data_txn_seek(it->txn, data_row_slice(&it->table), from, &row), &row);
 }
 
-static void start(struct iterator *it, struct data_txn *txn, uint64_t high)
+static void load_remote(struct iterator *it)
 {
+    struct data_listed_key key = {0};
+
+    it->valid = it->txn->keyspace->remote->next_listed(it->txn, &key);
+    it->id = key.id;
+    it->head = (struct data_head){.type = key.type};
+    it->name = key.name;
+}
+
+/* With `options`, the iterator can only advance. */
+static void start(struct iterator *it, struct data_txn *txn, uint64_t high,
+                  const struct data_scan_options *options)
+{
+    const struct data_remote *remote = txn->keyspace->remote;
+    const struct hash128 from = {.high = high};
+
     it->txn = txn;
     it->deleted = 0;
-    data_shard_use_all(txn);
+    it->is_remote = data_shard_use_all(txn) && remote != NULL && options != NULL &&
+                    remote->list(txn, from, options);
     data_row_table(&it->table, txn->state.epoch, DATA_TABLE_HEAD);
-    seek(it, (struct hash128){.high = high});
+    if (it->is_remote)
+        load_remote(it);
+    else
+        seek(it, from);
 }
 
 static bool is_live(const struct iterator *it)
@@ -69,6 +89,10 @@ static void advance(struct iterator *it)
 {
     struct data_row row;
 
+    if (it->is_remote) {
+        load_remote(it);
+        return;
+    }
     if (is_live(it) || it->deleted == LIMIT_DATA_STEP) {
         load(it, data_txn_next(it->txn, data_row_slice(&it->table), &row), &row);
         return;
@@ -91,12 +115,17 @@ bool data_scan_matches(struct data_txn *txn, struct slice pattern, struct slice 
     return data_txn_charge(txn, steps) && match;
 }
 
+bool data_scan_passes(struct data_txn *txn, const struct data_scan_options *options,
+                      enum data_type type, struct slice name)
+{
+    return type != DATA_NONE &&
+           (options->type == NULL || data_call_is(*options->type, data_key_type_name(type))) &&
+           (options->pattern == NULL || data_scan_matches(txn, *options->pattern, name));
+}
+
 static void collect(struct filter *filter, const struct iterator *it)
 {
-    const struct slice *type = filter->options.type, *pattern = filter->options.pattern;
-
-    if (!is_live(it) || (type != NULL && !data_call_is(*type, data_key_type_name(it->head.type))) ||
-        (pattern != NULL && !data_scan_matches(it->txn, *pattern, it->name)))
+    if (!is_live(it) || !data_scan_passes(it->txn, &filter->options, it->head.type, it->name))
         return;
     data_txn_hold(it->txn, it->name.len + NAME_OVERHEAD);
     resp_bulk(&filter->names, it->name);
@@ -115,7 +144,7 @@ void data_cmd_keys(struct data_call *call)
     struct iterator it;
 
     resp_init(&filter.names);
-    for (start(&it, call->txn, 0); it.valid; advance(&it))
+    for (start(&it, call->txn, 0, &filter.options); it.valid; advance(&it))
         collect(&filter, &it);
     reply_names(call, &filter);
 }
@@ -170,7 +199,8 @@ static uint64_t scan_page(struct data_txn *txn, uint64_t cursor, struct filter *
     uint64_t count = (uint64_t)filter->options.count, seen = 0;
     struct iterator it;
 
-    for (start(&it, txn, cursor << DATA_SCAN_SHIFT); it.valid; advance(&it), seen++) {
+    for (start(&it, txn, cursor << DATA_SCAN_SHIFT, &filter->options); it.valid;
+         advance(&it), seen++) {
         uint64_t position = it.id.high >> DATA_SCAN_SHIFT;
 
         /* A cursor cannot point between two keys with the same position. */
@@ -207,7 +237,7 @@ void data_cmd_randomkey(struct data_call *call)
     uint64_t skip = choices > 0 ? keyspace->random_bits(keyspace->context) % choices : 0;
     struct iterator it;
 
-    start(&it, txn, keyspace->random_bits(keyspace->context));
+    start(&it, txn, keyspace->random_bits(keyspace->context), NULL);
     /* The first pass starts in the middle. Only a full pass proves that no key is alive. */
     for (bool may_have_keys = true, full_pass = false; may_have_keys; full_pass = true) {
         may_have_keys = !full_pass;

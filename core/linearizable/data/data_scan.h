@@ -16,6 +16,10 @@ bool data_scan_parse_options(struct data_call *call, uint32_t i, bool allow_type
 /* Does the name match the pattern? Too slow a pattern fails the transaction. */
 bool data_scan_matches(struct data_txn *txn, struct slice pattern, struct slice name);
 
+/* Does a key pass MATCH and TYPE? One of type DATA_NONE does not. */
+bool data_scan_passes(struct data_txn *txn, const struct data_scan_options *options,
+                      enum data_type type, struct slice name);
+
 /* Should a page end after `seen` names? `bytes_before` is txn->bytes_read at its start. */
 bool data_scan_is_full(const struct data_txn *txn, uint64_t seen, uint64_t count,
                        uint64_t bytes_before);

@@ -24,6 +24,14 @@ struct data_version {
     uint64_t absent_since; /* an absent key has not existed after this revision */
 };
 
+struct data_scan_options;
+
+struct data_listed_key {
+    struct hash128 id;
+    uint8_t type; /* DATA_NONE: it has expired or does not match, and only counts as examined */
+    struct slice name; /* valid until the next callback */
+};
+
 /* The coordinator's keyspace. Each callback reports a failure with data_txn_fail(). */
 struct data_remote {
     void (*begin)(struct data_txn *txn);
@@ -35,6 +43,12 @@ struct data_remote {
 
     /* Afterwards txn->state counts the keys of all shards. */
     void (*open_all)(struct data_txn *txn);
+
+    /* After `open_all`: list the keys from this id on, without their values. If options->count is 0, keys that do not match
+     * may be left out. Returns false if the caller must read the head rows instead. `next_listed` returns false at the end. */
+    bool (*list)(struct data_txn *txn, struct hash128 from,
+                 const struct data_scan_options *options);
+    bool (*next_listed)(struct data_txn *txn, struct data_listed_key *key);
 };
 
 uint32_t data_shard_of_key(struct slice name, uint32_t bits);

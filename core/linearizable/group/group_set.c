@@ -118,6 +118,8 @@ int group_set_open(struct group_set **out, const struct group_set_options *optio
         s->options.large_bytes = LIMIT_GROUP_WINDOW;
     if (s->options.budget_bytes == 0)
         s->options.budget_bytes = BUDGET_BYTES;
+    if (s->options.coordinator_bytes == 0)
+        s->options.coordinator_bytes = BUDGET_BYTES;
     s->host = *host;
     s->now_ms = now_ms;
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++)

@@ -120,6 +120,9 @@ struct group_set_host {
      * once. The host calls group_set_wake() if the script can go on earlier. */
     uint64_t (*resume_ms)(void *context, struct group_id group);
 
+    /* The memory that the interpreter of a request across shards may take if the set resumes it. */
+    size_t (*script_bytes)(void *context, struct group_id group);
+
     /* From `defer` until `block`, the disks' row reads return -ERR_COLD instead of waiting, and the host
      * notes the missing pages: with `first`, in place of those noted before. It also notes what is missing
      * among `ahead` further pages. `fetch` starts to read them all, and the host calls group_set_fetched()
@@ -162,10 +165,11 @@ struct group_set_options {
     uint32_t busy_ms;     /* see struct group_load_status; 0: leaders do not measure their load */
 
     /* 0 selects the default. Small values let a test reach the bounds. */
-    uint32_t streams;     /* rows of the tag table: LIMIT_GROUP_STREAMS. Equal on all nodes */
-    uint32_t batch_bytes; /* of one message or entry, unless a single request needs more */
-    uint32_t slice_bytes; /* of changes that a replica logs, applies or undoes in one turn */
-    size_t budget_bytes;  /* for the unapplied rows and held replies of all its leaders */
+    uint32_t streams;         /* rows of the tag table: LIMIT_GROUP_STREAMS. Equal on all nodes */
+    uint32_t batch_bytes;     /* of one message or entry, unless a single request needs more */
+    uint32_t slice_bytes;     /* of changes that a replica logs, applies or undoes in one turn */
+    size_t budget_bytes;      /* for the unapplied rows and held replies of all its leaders */
+    size_t coordinator_bytes; /* for the requests across shards that it coordinates */
 
     uint32_t
         large_bytes; /* a longer request travels in pieces, and so many bytes of pieces are in flight */
@@ -240,6 +244,10 @@ int group_set_route(struct group_set *s, uint32_t database, struct group_order *
 /* The same if the host knows that all keys of the request are in this shard, and that it is no script. */
 int group_set_route_to(struct group_set *s, struct group_id id, struct group_order *order,
                        uint64_t token, uint32_t flags, struct slice request);
+
+/* Is there room for another long request across shards? The set copies each request, also while that waits for memory. So
+ * the host should leave long ones in their connections until this is true, which it can become with any reply. */
+bool group_set_may_cross(const struct group_set *s, uint32_t database);
 
 /* The map by which the set routes. Leaders tell it of a split, so it can be ahead of the view. The host should then raise
  * its view to this. */

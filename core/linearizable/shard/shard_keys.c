@@ -1,4 +1,4 @@
-/* The keys that an encoded request names (core/linearizable/data/data_request.h). Safety does not depend on this, because
+/* The keys that an encoded request names (core/linearizable/data/data_request.h). Safety does not depend on the keys, because
  * shards and coordinators check each key that a command uses. */
 #include "core/command/command_keys.h"
 #include "core/linearizable/data/data_request.h"
@@ -19,6 +19,7 @@ static void visit_arguments(const struct visitor *v, uint32_t argc, const struct
     uint64_t flags = line >= 0 ? command_keys_flags(line) : 0;
     uint32_t key = line >= 0 ? command_keys_next(line, argc, argv, 0) : 0;
 
+    v->reach->values |= line < 0 || command_keys_uses_values(line);
     /* The name of a lock is no key. Locks and leases are in shard 0, where a request without keys goes. */
     if (flags & CMD_COORDINATION && !(flags & CMD_KEYSPACE))
         return;
@@ -76,7 +77,7 @@ int shard_keys_visit(struct slice request, uint32_t flags, void (*visit)(void *,
     uint64_t watches = 0;
     int rc = 0;
 
-    *reach = (struct shard_reach){0};
+    *reach = (struct shard_reach){.values = true};
     if ((flags & GROUP_SCRIPT && !varint_take_string(&request, &head)) ||
         !slice_take(&request, 2, &head) ||
         (head.data[0] == DATA_REQUEST_EXEC && !varint_take(&request, &watches)))
@@ -91,7 +92,9 @@ int shard_keys_visit(struct slice request, uint32_t flags, void (*visit)(void *,
         if (key.len <= LIMIT_KEY)
             visit(arg, key);
     }
+    reach->values = false;
     while (rc == 0 && request.len > 0)
         rc = visit_command(&v, &request, only_keys);
+    reach->values |= rc != 0;
     return rc == -ERR_NOMEM ? rc : 0;
 }

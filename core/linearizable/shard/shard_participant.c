@@ -1,6 +1,7 @@
 /* A shard's leader in transactions across shards. A step changes rows as any request does, and may be undone and executed
  * again. So it only takes locks, and shard_participant_end() releases them or changes their owner's state. */
 #include "core/linearizable/data/data_key.h"
+#include "core/linearizable/data/data_scan.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/data/data_wait.h"
 #include "core/linearizable/shard/shard_intent.h"
@@ -61,6 +62,8 @@ static void add_head(const struct call *c, struct slice name)
         add_number(c->reply, 0);
         return;
     }
+    if (c->step.flags & SHARD_NO_VALUES && key.head.generation == 0)
+        key.head.size = key.inline_len = 0;
     size_t len = data_row_encode_head(&key.head, name.len, fields);
 
     add_number(c->reply, 0);
@@ -214,6 +217,67 @@ static void fetch(const struct call *c)
     resp_raw(c->reply, &(uint8_t){more}, 1);
 }
 
+static void add_id(struct resp_out *reply, struct hash128 id, uint8_t last)
+{
+    uint8_t bytes[SHARD_ENTRY_BYTES];
+
+    *store_le64(store_le64(bytes, id.high), id.low) = last;
+    resp_raw(reply, bytes, sizeof bytes);
+}
+
+static void list_key(const struct call *c, const struct data_scan_options *filter, bool counts,
+                     const struct data_listed_key *key)
+{
+    bool passes = data_scan_passes(c->txn, filter, key->type, key->name);
+
+    if (!passes && !counts)
+        return;
+    add_id(c->reply, key->id, passes ? key->type : DATA_NONE);
+    add_string(c->reply, passes ? key->name : slice_str(""));
+}
+
+/* A page of KEYS or SCAN. Its work is bounded, so it may have no key. */
+static void list(const struct call *c)
+{
+    struct data_txn *txn = c->txn;
+    struct data_row_key table, at;
+    struct slice prefix = data_row_table(&table, txn->state.epoch, DATA_TABLE_HEAD);
+    struct slice rest = c->payload, pattern, type;
+    struct shard_list_request r;
+    struct data_listed_key key = {0};
+    struct data_head head;
+    struct data_row row;
+
+    if (!shard_list_request_unpack(&rest, &r) ||
+        (r.has_pattern && !varint_take_string(&rest, &pattern)) ||
+        (r.has_type && !varint_take_string(&rest, &type))) {
+        data_txn_fail(txn, -ERR_FORMAT);
+        return;
+    }
+    const struct data_scan_options filter = {.pattern = r.has_pattern ? &pattern : NULL,
+                                             .type = r.has_type ? &type : NULL};
+
+    answer(c, SHARD_DONE);
+    bool more = data_txn_seek(txn, prefix, data_row_head(&at, txn->state.epoch, r.from), &row);
+
+    for (uint64_t count = 0; (more = more && skip_foreign(txn, prefix, &row)) &&
+                             data_txn_row_id(txn, row.key, &key.id) &&
+                             data_key_decode(txn, key.id, row.value, &head, &key.name);
+         count++) {
+        if (count > 0 && (count >= group_min(c->step.rows, SHARD_PAGE_ROWS) ||
+                          resp_len(c->reply) >= r.bytes || txn->bytes_read >= SHARD_PAGE_BYTES))
+            break;
+        bool deleted = data_key_is_expired(txn, head.expiry_ms) && expires(txn, &row);
+
+        key.type = deleted ? DATA_NONE : head.type;
+        list_key(c, &filter, r.counts, &key);
+        more = deleted
+                   ? data_txn_seek(txn, prefix, data_row_head(&at, txn->state.epoch, key.id), &row)
+                   : data_txn_next(txn, prefix, &row);
+    }
+    add_id(c->reply, key.id, more);
+}
+
 static void read_rows(const struct call *c)
 {
     uint64_t now_ms = c->txn->state.time_ms;
@@ -221,7 +285,7 @@ static void read_rows(const struct call *c)
     if (c->b->owner->time_ms != 0 && !GROUP_BUG(SHARD_EXPIRES_UNDER_LOCK))
         c->txn->state.time_ms = c->b->owner->time_ms;
     c->txn->guarded = true;
-    (c->step.op == SHARD_LOCK ? lock : fetch)(c);
+    (c->step.op == SHARD_LOCK ? lock : c->step.flags & SHARD_NO_VALUES ? list : fetch)(c);
     c->txn->state.time_ms = now_ms;
 }
 

@@ -10,6 +10,8 @@
  *                                                          and its head row as a string, or ""; struct shard_grant
  *   FETCH     the rest of the first row's key              for each row, the rest of its key and its value as strings;
  *                                                          then one byte, which is 1 if more rows follow
+ *   FETCH     with SHARD_NO_VALUES: shard_list_request,    for each key, its id(16), its type(1) and its name as a string;
+ *             then its pattern and its type as strings     then the id(16) of the next key, and 1 if there is one
  *   PREPARE   the intent (shard_intent.h)
  *   COMMIT    a bit for each prepared shard, the intent
  *   AWAIT     for each key, its id(16) and a revision(8)   the id of one that is ready
@@ -63,7 +65,9 @@ enum shard_step_flags {
     SHARD_ADDS = 64,        /* PREPARE, COMMIT: a full disk refuses it */
     SHARD_CUTS = 128,       /* RELEASE: end the backup `number` here */
     SHARD_NEEDS_KEYS = 256, /* AWAIT: as in struct data_wait */
-    SHARD_NO_TOUCH = 512    /* LOCK: as in struct data_txn */
+    SHARD_NO_TOUCH = 512,   /* LOCK: as in struct data_txn */
+    /* LOCK: inline values are sent as empty ones. FETCH: list the keys. It needs PROTOCOL_BOUNDED_READS. */
+    SHARD_NO_VALUES = 1024
 };
 
 struct shard_id {
@@ -98,6 +102,15 @@ struct shard_grant {
     struct data_split_goal goal;
 };
 
+/* Which keys a shard lists. It examines at most the step's `rows`. */
+struct shard_list_request {
+    struct hash128 from;
+    uint64_t bytes; /* after which the answer ends */
+    uint64_t has_pattern, has_type;
+    uint64_t
+        counts; /* a key that does not match is listed too, as DATA_NONE and without its name */
+};
+
 struct shard_status {
     uint64_t shard_bits;
     struct data_split_goal goal;
@@ -124,6 +137,8 @@ struct shard_load_info {
     F(loading) F(config.maxmemory) F(config.policy) F(config.events) F(config.max_staleness_ms) \
     F(shard_bits) F(ordered) F(attempt) F(script_epoch) F(full) F(untracked) F(has_leased_keys) \
     F(goal.bits) F(goal.ordered) F(goal.failure)
+#define SHARD_LIST_REQUEST_FIELDS(F) \
+    F(from.high) F(from.low) F(bytes) F(has_pattern) F(has_type) F(counts)
 #define SHARD_STATUS_FIELDS(F) F(shard_bits) F(goal.bits) F(goal.ordered) F(goal.failure)
 #define SHARD_PAGE_INFO_FIELDS(F) \
     F(shard_bits) F(loading) F(revision) F(flushed_revision) F(generation) F(complete) \
@@ -133,6 +148,7 @@ struct shard_load_info {
 
 VARINT_RECORD(shard_step, SHARD_STEP_FIELDS);
 VARINT_RECORD(shard_grant, SHARD_GRANT_FIELDS);
+VARINT_RECORD(shard_list_request, SHARD_LIST_REQUEST_FIELDS);
 VARINT_RECORD(shard_status, SHARD_STATUS_FIELDS);
 VARINT_RECORD(shard_page_info, SHARD_PAGE_INFO_FIELDS);
 VARINT_RECORD(shard_load_info, SHARD_LOAD_INFO_FIELDS);
@@ -142,6 +158,7 @@ VARINT_RECORD(shard_load_info, SHARD_LOAD_INFO_FIELDS);
 #define SHARD_PAGE_BYTES  ((size_t)256 << 10)
 #define SHARD_MAP_BYTES   (LIMIT_SHARDS / 8)
 #define SHARD_AWAIT_BYTES 24
+#define SHARD_ENTRY_BYTES 17 /* an id and one byte, in a listing */
 
 #define SHARD_STEP_MAX (2 + VARINT_RECORD_MAX(shard_step))
 

@@ -9,6 +9,7 @@ struct shard_set *shard_set_of(struct group_set *s)
 {
     if (s->shards == NULL && (s->shards = calloc(1, sizeof *s->shards)) != NULL) {
         s->shards->set = s;
+        s->shards->budget.limit = s->options.coordinator_bytes;
         s->shards->coordinator = s->host.random_bits(s->host.context);
         rand_seed(&s->shards->scripts.rand, s->shards->coordinator);
     }

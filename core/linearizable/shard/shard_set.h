@@ -3,6 +3,7 @@
 #define CLOCKWISE_CORE_SHARD_SHARD_SET_H
 
 #include "core/linearizable/group/group_shard.h"
+#include "core/linearizable/shard/shard_budget.h"
 #include "core/linearizable/shard/shard_rows.h"
 
 #define SHARD_ROAMERS 256
@@ -23,8 +24,9 @@ struct shard_set {
     struct hashmap txns; /* by serial */
     struct shard_txn_list ready, awaiting_runner;
     struct shard_txn *runners[GROUP_RUNNERS];
-    uint32_t unanswered;       /* transactions that have yet to call `ended` */
-    size_t bytes;              /* of their rows */
+    uint32_t unanswered;                   /* transactions that have yet to call `ended` */
+    size_t request_bytes[LIMIT_DATABASES]; /* of their requests */
+    struct shard_budget budget;
     struct shard_rows scripts; /* that shards have sent (shard_step.c) */
     struct buf payload;        /* scratch */
 
@@ -71,6 +73,7 @@ struct shard_reach {
     bool all;            /* a command uses all keys */
     bool watches;        /* it has the watches of a transaction */
     bool no_touch;       /* see DATA_REQUEST_NO_TOUCH */
+    bool values;         /* a command may use the value of a key */
     bool unforeseen;     /* a command may use keys that it does not name */
     struct slice script; /* the text or name of the last script, or the last pattern of SORT */
 };

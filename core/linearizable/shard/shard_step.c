@@ -7,9 +7,8 @@
     "-ERR the command or transaction needs more memory than limits.request_memory; nothing was "   \
     "changed. Split it up, or raise the limit\r\n"
 
-/* The transactions of a worker together may have this many times request_memory. Beyond it only small ones go on. */
-#define MEMORY_FACTOR 2
-#define SMALL_BYTES   ((size_t)1 << 20)
+/* A key's bucket and heap header here, and its lock at the leader. */
+#define KEY_OVERHEAD 96
 
 #define SCRIPT_CACHE_BYTES ((size_t)4 << 20)
 #define SCRIPT_KEY_MAX     64
@@ -57,6 +56,7 @@ void shard_step_ask(struct shard_txn *t, struct shard_part *part, enum shard_op 
     ASSERT(part->state == PART_IDLE);
     ASSERT(part->is_locked || op == SHARD_PING || op == SHARD_LOCK || op >= SHARD_APPLY);
     part->op = op;
+    part->answer_bytes = shard_memory_of_answer(t, part);
     shard_step_set_state(t, part, PART_DUE);
 }
 
@@ -95,6 +95,7 @@ struct shard_part *shard_step_add_key(struct shard_txn *t, struct slice name)
     if (name.len > 0)
         memcpy(key->name, name.data, name.len);
     hashmap_add(&t->keys, &key->node, hash64_seed(name.data, name.len, t->all->coordinator));
+    t->key_bytes += sizeof *key + name.len + KEY_OVERHEAD;
     shard_step_want(t, key);
     return part;
 }
@@ -140,9 +141,15 @@ static struct slice fill_step(struct shard_txn *t, struct shard_part *part, stru
             return slice_of(NULL, 0);
         return buf_len(&t->all->payload) > 0 ? buf_slice(&t->all->payload) : slice_str("");
     case SHARD_FETCH:
+        step->rows = page->rows;
+        if (page->lists) {
+            step->flags = SHARD_NO_VALUES;
+            return shard_listing_add_request(t, part, &t->all->payload) == 0
+                       ? buf_slice(&t->all->payload)
+                       : slice_of(NULL, 0);
+        }
         step->flags = page->from.bytes[0] == DATA_SPACE_SCRIPTS ? SHARD_SCRIPTS : 0;
         step->number = page->generation;
-        step->rows = page->rows;
         return slice_of(page->from.bytes + page->prefix_len, page->from.len - page->prefix_len);
     case SHARD_RELEASE:
         step->flags = t->lock_flags & SHARD_CUTS;
@@ -246,12 +253,8 @@ static void check_memory(struct shard_txn *t)
     uint64_t most = settings != NULL && settings->request_memory != 0 ? settings->request_memory
                                                                       : LIMIT_DATA_MEMORY;
 
-    t->all->bytes += t->rows.bytes - t->counted_bytes;
-    t->counted_bytes = t->rows.bytes;
     if (t->rows.bytes > most)
         fail_with_reply(t, slice_str(TOO_MUCH_MEMORY));
-    else if (t->all->bytes > MEMORY_FACTOR * most && t->rows.bytes > SMALL_BYTES)
-        fail(t, -ERR_NOMEM);
 }
 
 static bool take_head(struct slice *rest, uint64_t *absent_since, struct slice *head)
@@ -303,6 +306,15 @@ static bool on_grant(struct shard_txn *t, struct shard_part *part, struct slice 
     return true;
 }
 
+static bool on_names(struct shard_txn *t, struct shard_part *part, struct slice page)
+{
+    int rc = shard_listing_on_page(part, page);
+
+    if (rc == -ERR_NOMEM)
+        fail(t, rc);
+    return rc != -ERR_FORMAT;
+}
+
 static bool on_page(struct shard_txn *t, struct slice rest)
 {
     struct shard_page *page = &t->page;
@@ -336,15 +348,17 @@ static bool on_page(struct shard_txn *t, struct slice rest)
 
 static bool on_done(struct shard_txn *t, struct shard_part *part, struct slice payload)
 {
-    bool valid = part->op == SHARD_LOCK    ? on_grant(t, part, payload)
-                 : part->op == SHARD_FETCH ? on_page(t, payload)
-                                           : true;
-
     if (part->op == SHARD_RELEASE || part->op == SHARD_COMMIT || part->op == SHARD_APPLY)
         part->may_hold = false;
-    /* Only fetched rows count, because nothing may fail a transaction that has committed. */
-    if (part->op == SHARD_LOCK || part->op == SHARD_FETCH)
-        check_memory(t);
+    if (part->op != SHARD_LOCK && part->op != SHARD_FETCH)
+        return true;
+    if (payload.len > part->answer_bytes && !shard_memory_reserve(t, payload.len))
+        return true;
+    bool valid = part->op == SHARD_LOCK ? on_grant(t, part, payload)
+                 : t->page.lists        ? on_names(t, part, payload)
+                                        : on_page(t, payload);
+
+    check_memory(t);
     return valid;
 }
 
@@ -356,7 +370,8 @@ void shard_step_on_answer(struct shard_txn *t, struct shard_part *part, int stat
 
     ASSERT(part->state == PART_ASKED && status <= 0 && (status != 0 || reply.len > 0));
     shard_step_set_state(t, part, PART_IDLE);
-    if (status != 0 && part->op == SHARD_FETCH && GROUP_BUG(SHARD_FAILED_FETCH_AS_ABSENT)) {
+    if (status != 0 && part->op == SHARD_FETCH && !t->page.lists &&
+        GROUP_BUG(SHARD_FAILED_FETCH_AS_ABSENT)) {
         on_page(t, slice_of("", 1));
     } else if (status != 0) {
         fail(t, status);
@@ -366,7 +381,7 @@ void shard_step_on_answer(struct shard_txn *t, struct shard_part *part, int stat
         valid = varint_take(&payload, &part->grant.ticket) && part->op <= SHARD_FETCH;
         shard_step_set_state(t, part, woken ? PART_DUE : PART_QUEUED);
     } else if (reply.data[0] == SHARD_LOST) {
-        if (part->op == SHARD_FETCH && GROUP_BUG(SHARD_FAILED_FETCH_AS_ABSENT))
+        if (part->op == SHARD_FETCH && !t->page.lists && GROUP_BUG(SHARD_FAILED_FETCH_AS_ABSENT))
             on_page(t, slice_of("", 1));
         else
             t->lost = true;

@@ -1,6 +1,8 @@
 /* The state machine of a transaction across shards. Answers only leave notes in it, and its next step acts on them. */
 #include "core/linearizable/shard/shard_txn.h"
 
+#include "core/protocol.h"
+
 #include <stdlib.h>
 
 /* After so many runs that have missed a row, a request gets a runner, where it can wait instead. */
@@ -95,6 +97,7 @@ static void leave_runner(struct shard_txn *t)
         ASSERT(host->resume(host->context, group_id(GROUP_NUMBERS + t->runner), true) !=
                GROUP_SUSPENDED);
     t->suspended = false;
+    t->leader.memory = 0;
     t->all->runners[t->runner] = NULL;
     t->runner = GROUP_RUNNERS;
     if (t->all->awaiting_runner.first != NULL)
@@ -145,11 +148,48 @@ static void forget_rows(struct shard_txn *t)
 {
     if (t->rows.bytes > LIMIT_GROUP_REQUEST || t->keys.count >= PAUSING_KEYS)
         group_set_expect_pause(t->all->set);
-    t->all->bytes -= t->counted_bytes;
-    t->counted_bytes = 0;
     hashmap_free(&t->generations);
     shard_rows_free(&t->rows);
+    shard_listing_free(t);
+    buf_free(&t->effects);
+    buf_free(&t->records);
+    buf_free(&t->scratch);
+}
+
+static void forget_run(struct shard_txn *t)
+{
+    forget_rows(t);
     t->reference = NULL;
+    SHARD_FOR_PARTS (part, t) {
+        buf_free(&part->intent);
+        buf_free(&part->records);
+    }
+    buf_free(&t->messages);
+    resp_free(&t->reply);
+}
+
+static void forget_keys(struct shard_txn *t)
+{
+    for (struct shard_key *key = hashmap_next(&t->keys, NULL), *next; key != NULL; key = next) {
+        next = hashmap_next(&t->keys, &key->node);
+        free(key);
+    }
+    hashmap_free(&t->keys);
+    t->key_bytes = 0;
+    for (struct shard_part *part; (part = t->parts) != NULL; free(part)) {
+        t->parts = part->next;
+        t->by_shard[part->shard] = NULL;
+    }
+}
+
+static void leave_client(struct shard_txn *t)
+{
+    if (t->ended == NULL)
+        return;
+    ASSERT(t->all->request_bytes[t->database] >= buf_len(&t->request));
+    t->ended = NULL;
+    t->all->unanswered--;
+    t->all->request_bytes[t->database] -= buf_len(&t->request);
 }
 
 static void destroy(struct shard_txn *t)
@@ -157,24 +197,12 @@ static void destroy(struct shard_txn *t)
     leave_runner(t);
     unlist(t);
     hashmap_remove(&t->all->txns, &t->node);
-    t->all->unanswered -= t->ended != NULL;
-    forget_rows(t);
-    for (struct shard_key *key = hashmap_next(&t->keys, NULL), *next; key != NULL; key = next) {
-        next = hashmap_next(&t->keys, &key->node);
-        free(key);
-    }
-    hashmap_free(&t->keys);
-    for (struct shard_part *part; (part = t->parts) != NULL; free(part)) {
-        t->parts = part->next;
-        buf_free(&part->intent);
-        buf_free(&part->records);
-    }
-    struct buf *const buffers[] = {&t->request, &t->error,    &t->effects,
-                                   &t->records, &t->messages, &t->scratch};
-
-    for (size_t i = 0; i < sizeof buffers / sizeof(struct buf *); i++)
-        buf_free(buffers[i]);
-    resp_free(&t->reply);
+    leave_client(t);
+    forget_run(t);
+    forget_keys(t);
+    shard_budget_release(&t->all->budget, &t->reservation);
+    buf_free(&t->request);
+    buf_free(&t->error);
     free(t);
 }
 
@@ -194,8 +222,7 @@ static void answer(struct shard_txn *t, int status, struct slice reply)
 
     if (ended == NULL)
         return;
-    t->ended = NULL;
-    t->all->unanswered--;
+    leave_client(t);
     ended(t, status == -ERR_UNKNOWN && !(t->flags & GROUP_WRITE) ? -ERR_UNAVAILABLE : status,
           reply);
 }
@@ -249,7 +276,7 @@ static bool is_stalled(const struct shard_txn *t, const struct shard_part *part)
     return group_forwarder_is_stalled(t->all->set, shard_txn_stream(t, part->shard));
 }
 
-/* Locks in the other shards would hold up their requests while this transaction waits. */
+/* Its locks and its reservation would hold up other requests while this transaction waits. */
 static void probe(struct shard_txn *t)
 {
     ASSERT(t->phase == SHARD_PROBING && t->parts != NULL);
@@ -257,6 +284,8 @@ static void probe(struct shard_txn *t)
         if (!t->has_probed && t->parts->next != NULL && is_stalled(t, part))
             shard_step_ask(t, part, SHARD_PING);
     t->has_probed |= t->busy_parts > 0;
+    if (t->busy_parts > 0)
+        shard_budget_release(&t->all->budget, &t->reservation);
     make_ready(t);
 }
 
@@ -291,12 +320,15 @@ int shard_txn_start_request(struct shard_txn *t, uint64_t token, uint32_t flags,
     if (buf_append(&t->request, request.data, request.len) != 0 ||
         shard_keys_visit(request, flags, declare_key, t, &reach) != 0)
         t->failure = -ERR_NOMEM;
+    t->all->request_bytes[t->database] += buf_len(&t->request);
     t->token = token;
     t->flags = flags;
     t->lock_flags = (flags & GROUP_WRITE ? SHARD_EXCLUSIVE : 0) |
                     (flags & GROUP_SCRIPT ? SHARD_SCRIPTS : 0) |
                     (group_is_tracked(flags) ? SHARD_TRACKS : 0) |
                     (reach.watches ? SHARD_WATCHES : 0) | (reach.no_touch ? SHARD_NO_TOUCH : 0);
+    if (!reach.values && t->all->set->protocol >= PROTOCOL_BOUNDED_READS)
+        t->lock_flags |= SHARD_NO_VALUES;
     if (reach.all)
         shard_step_want_all(t);
     note_event(t, GROUP_EVENT_CROSSES);
@@ -330,6 +362,56 @@ bool shard_txn_roams(const struct shard_txn *t)
            (first != NULL && t->parts->next != NULL && !(t->lock_flags & SHARD_ALL));
 }
 
+/* Abort, and go back to the first phase under a new ID. */
+static void roll_back(struct shard_txn *t)
+{
+    abort_parts(t);
+    forget_run(t);
+    hashmap_remove(&t->all->txns, &t->node);
+    take_serial(t);
+    SHARD_FOR_PARTS (part, t) {
+        shard_step_set_state(t, part, PART_IDLE);
+        *part = (struct shard_part){.next = part->next, .shard = part->shard};
+    }
+    t->lost = t->lacks_room = false;
+    t->home = NULL;
+    t->misses = 0;
+    enter(t, SHARD_PROBING);
+}
+
+/* Thousands may wait, so it keeps only its request. */
+static void await_room(struct shard_txn *t)
+{
+    if (t->reservation.state != RESERVATION_NONE)
+        note_event(t, GROUP_EVENT_RESTARTS);
+    roll_back(t);
+    forget_keys(t);
+    shard_budget_enqueue(&t->all->budget, &t->reservation, t->least_bytes);
+}
+
+/* With its old age, each transaction from the queue could wound a long one that runs. A blocked client keeps its age, which
+ * is its place among the waiters. */
+static void start_admitted(struct shard_txn *t)
+{
+    t->started_ms = t->all->set->now_ms;
+    if (t->wait == NULL)
+        t->age_ms = t->all->set->wall_ms;
+    if (shard_keys_visit(buf_slice(&t->request), t->flags, declare_key, t,
+                         &(struct shard_reach){0}) != 0)
+        t->failure = -ERR_NOMEM;
+    if (t->lock_flags & SHARD_ALL)
+        shard_step_want_all(t);
+    if (t->parts == NULL)
+        shard_step_part(t, 0);
+    (t->failure != 0 ? fail : probe)(t);
+}
+
+static void admit_queued(struct shard_set *all)
+{
+    for (struct shard_reservation *r; (r = shard_budget_admit(&all->budget)) != NULL;)
+        make_ready((void *)((char *)r - offsetof(struct shard_txn, reservation)));
+}
+
 /* It keeps its age, and locks at once all that it has found to need. */
 static void restart(struct shard_txn *t)
 {
@@ -341,26 +423,12 @@ static void restart(struct shard_txn *t)
         fail(t);
         return;
     }
-    abort_parts(t);
-    forget_rows(t);
-    hashmap_remove(&t->all->txns, &t->node);
-    take_serial(t);
-    SHARD_FOR_PARTS (part, t) {
-        shard_step_set_state(t, part, PART_IDLE);
-        *part = (struct shard_part){.next = part->next,
-                                    .shard = part->shard,
-                                    .intent = part->intent,
-                                    .records = part->records};
-    }
+    roll_back(t);
     for (struct shard_key *key = hashmap_next(&t->keys, NULL); key != NULL;
          key = hashmap_next(&t->keys, &key->node))
         shard_step_want(t, key);
     if (GROUP_BUG(SHARD_RESTART_LOSES_AGE))
         t->age_ms = s->wall_ms;
-    t->lost = false;
-    t->home = NULL;
-    t->misses = 0;
-    enter(t, SHARD_PROBING);
     note_event(t, GROUP_EVENT_RESTARTS);
     probe(t);
 }
@@ -440,6 +508,10 @@ static void prepare(struct shard_txn *t, int rc)
         return;
     }
     enter(t, SHARD_PREPARING);
+    /* Only the callbacks of blocked clients and of built-in runs look at the rows again. */
+    if (t->wait == NULL && t->run == NULL)
+        forget_rows(t);
+    shard_memory_settle(t);
     if (t->home == NULL && GROUP_BUG(SHARD_REPLY_UNCONFIRMED))
         answer_with_reply(t);
     SHARD_FOR_PARTS (part, t)
@@ -458,12 +530,14 @@ static void execute(struct shard_txn *t)
 
     t->suspended = rc == GROUP_SUSPENDED;
     if (t->suspended) {
-        if (t->busy_parts > 0 || t->failure != 0 || s->host.resume_ms == NULL ||
+        if (!shard_memory_reserve(t, 0) || t->busy_parts > 0 || t->failure != 0 ||
+            s->host.resume_ms == NULL ||
             s->host.resume_ms(s->host.context, group_id(GROUP_NUMBERS + t->runner)) <= s->now_ms)
             make_ready(t);
         return;
     }
     leave_runner(t);
+    t->leader.memory = 0;
     if (t->reply.failed && t->failure == 0)
         t->failure = -ERR_NOMEM;
     if (rc == -ERR_INTERNAL && t->failure == 0)
@@ -471,7 +545,7 @@ static void execute(struct shard_txn *t)
     t->misses += t->miss == SHARD_MISSED_ROWS;
     if (t->miss == SHARD_NOT_YET && t->failure == 0)
         return;
-    if (t->miss != SHARD_NO_MISS || t->failure != 0)
+    if (!shard_memory_reserve(t, 0) || t->miss != SHARD_NO_MISS || t->failure != 0)
         make_ready(t);
     else
         prepare(t, rc);
@@ -528,7 +602,7 @@ static void advance(struct shard_txn *t)
         enter(t, SHARD_LOCKING);
         SHARD_FOR_PARTS (part, t)
             shard_step_ask(t, part, SHARD_LOCK);
-        shard_step_send_due(t);
+        (shard_memory_reserve(t, 0) ? shard_step_send_due : await_room)(t);
         return;
     case SHARD_LOCKING:
         enter(t, SHARD_EXECUTING);
@@ -559,6 +633,7 @@ static void advance(struct shard_txn *t)
 
 static void step(struct shard_txn *t)
 {
+    ASSERT(t->reservation.state != RESERVATION_QUEUED);
     if (t->phase >= SHARD_APPLYING) {
         shard_step_send_due(t);
         if (t->busy_parts == 0)
@@ -566,9 +641,14 @@ static void step(struct shard_txn *t)
     } else if (t->failure != 0 || buf_len(&t->error) > 0) {
         fail(t);
     } else if (t->lost) {
-        restart(t);
+        (t->lacks_room ? await_room : restart)(t);
+    } else if (t->parts == NULL) {
+        start_admitted(t);
     } else if (t->busy_parts == 0) {
         advance(t);
+    } else if ((t->phase == SHARD_LOCKING || t->phase == SHARD_EXECUTING) &&
+               !shard_memory_reserve(t, 0)) {
+        await_room(t);
     } else {
         shard_step_send_due(t);
         if (t->queued_parts > 0 && t->all->awaiting_runner.first != NULL)
@@ -587,6 +667,7 @@ void shard_txn_turn(struct shard_set *all)
 
         unlist(t);
         step(t);
+        admit_queued(all);
         if (is_long && group_clock_ms(all->set) >= until_ms)
             return;
     }

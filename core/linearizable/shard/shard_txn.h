@@ -16,7 +16,7 @@
  * It can end in any phase. One that writes nothing ends in PREPARING. A leader that recovers a transaction for a silent
  * coordinator begins in RESOLVING or APPLYING. */
 enum shard_phase {
-    SHARD_PROBING, /* it holds no lock, and waits for a shard that has not answered lately */
+    SHARD_PROBING, /* it holds no lock, and waits for memory, or for a shard that has not answered lately */
     SHARD_LOCKING,
     SHARD_EXECUTING,
     SHARD_PREPARING,
@@ -56,6 +56,13 @@ struct shard_part {
     struct shard_key *first_wanted, *last_wanted; /* that are not locked yet */
     uint32_t asked_keys;
     bool asked_all;
+    size_t answer_bytes; /* reserved for the answer to its request */
+
+    struct {
+        struct buf entries;  /* that the listing has not passed yet */
+        struct hash128 next; /* the first key after those, */
+        bool more;           /* if there is one */
+    } listed;
 
     struct buf intent, records;
     uint64_t new_generations;
@@ -67,6 +74,17 @@ struct shard_page {
     size_t prefix_len;
     uint64_t generation; /* in its shard */
     uint32_t rows, parts;
+    bool lists; /* it belongs to the listing, and only `rows` is set */
+};
+
+/* The latest KEYS or SCAN of the request. */
+struct shard_listing {
+    struct shard_list_request fields;
+    struct buf filter;           /* the strings that follow them */
+    uint32_t rows;               /* of the next page */
+    const struct shard_row *own; /* the next node of the view */
+    struct buf names;            /* that a script has got, and that are not prefetched yet */
+    uint32_t prefetch;           /* names in the last batch */
 };
 
 /* Why a run of the request has been given up. */
@@ -112,6 +130,12 @@ struct shard_txn {
     struct shard_part *home;
     uint32_t resolver; /* the shard for which a leader recovers it */
 
+    /* Its memory. */
+    struct shard_reservation reservation;
+    size_t least_bytes; /* that it reserves, since it was refused */
+    size_t key_bytes;
+    bool lacks_room; /* it is `lost` too, and will queue for `least_bytes` */
+
     /* What the answers so far have brought. */
     bool lost;
     int failure;      /* an outcome's status */
@@ -119,10 +143,10 @@ struct shard_txn {
 
     /* Its keyspace, until it starts again. */
     struct shard_rows rows;
-    size_t counted_bytes;
     struct hashmap generations;
     const struct shard_part *reference; /* its grant has the seed, the settings and the scripts */
     struct shard_page page;
+    struct shard_listing listing;
 
     /* The current run. */
     struct data_keyspace keyspace;
@@ -206,8 +230,30 @@ void shard_step_on_answer(struct shard_txn *t, struct shard_part *part, int stat
 
 /* shard_view.c. Prepare t->keyspace for a run. */
 void shard_view_begin(struct shard_txn *t);
+/* Suspend the run until the due requests have their answers. After an error the run must fail. */
+int shard_view_await(struct shard_txn *t);
 /* NULL if the transaction has none for this generation, or with `adds`, no memory. */
 struct shard_generation *shard_view_generation(struct shard_txn *t, uint64_t generation, bool adds);
+
+/* shard_listing.c. The first two are `list` and `next_listed` of struct data_remote. */
+bool shard_listing_start(struct data_txn *txn, struct hash128 from,
+                         const struct data_scan_options *options);
+bool shard_listing_next(struct data_txn *txn, struct data_listed_key *key);
+/* The payloads of a FETCH and of its answer. 0, -ERR_NOMEM, or from the second -ERR_FORMAT. */
+int shard_listing_add_request(const struct shard_txn *t, const struct shard_part *part,
+                              struct buf *payload);
+int shard_listing_on_page(struct shard_part *part, struct slice page);
+/* A script uses an undeclared key. Add some that it has listed, each of which would cost a round trip too. */
+void shard_listing_prefetch(struct shard_txn *t);
+void shard_listing_free(struct shard_txn *t);
+
+/* shard_memory.c. Reserve what the transaction holds, the answers that it awaits, and `extra_bytes`. If this returns false,
+ * the transaction `lacks_room`. */
+bool shard_memory_reserve(struct shard_txn *t, size_t extra_bytes);
+/* The transaction has executed. Give back what it does not hold any more. */
+void shard_memory_settle(struct shard_txn *t);
+/* What the answer to the part's request may take. */
+size_t shard_memory_of_answer(const struct shard_txn *t, const struct shard_part *part);
 
 /* shard_writes.c: the `end` of struct data_remote. */
 void shard_writes_collect(struct data_txn *txn);

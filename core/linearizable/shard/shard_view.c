@@ -70,7 +70,7 @@ static struct group_id runner_of(const struct shard_txn *t)
 }
 
 /* The coordinator resumes a request only when all answers have come, and all were good. */
-static int await_answers(struct shard_txn *t)
+int shard_view_await(struct shard_txn *t)
 {
     const struct group_set_host *host = &t->all->set->host;
 
@@ -96,6 +96,8 @@ static int pause_request(void *txn, uint64_t work)
 
     if (t->leader.memory > LIMIT_GROUP_REQUEST)
         group_set_expect_pause(s);
+    if (!shard_memory_reserve(t, 0))
+        return -ERR_AGAIN;
     if (t->runner != GROUP_RUNNERS)
         return s->host.pause != NULL ? s->host.pause(s->host.context, runner_of(t)) : 0;
     t->work += work;
@@ -143,7 +145,7 @@ static int fetch(struct shard_txn *t, const struct region *r, struct slice from)
     }
     if (page->parts == 0 || (r->kind == REGION_HEADS && page->parts != 1u << t->bits))
         return -ERR_INTERNAL;
-    return await_answers(t);
+    return shard_view_await(t);
 }
 
 /* Rows. */
@@ -328,7 +330,7 @@ static void await_locks(struct data_txn *txn)
 {
     struct shard_txn *t = txn->keyspace->context;
     uint64_t loading = txn->state.loading;
-    int rc = await_answers(t);
+    int rc = shard_view_await(t);
 
     if (rc != 0) {
         data_txn_fail(txn, rc);
@@ -361,10 +363,11 @@ static void open_key(struct data_txn *txn, struct slice name)
         if (row != NULL && row->stored != SHARD_ROW_UNKNOWN)
             return;
     }
-    struct shard_part *part = shard_step_add_key(t, name);
-
-    if (part != NULL)
-        shard_step_ask(t, part, SHARD_LOCK);
+    shard_step_add_key(t, name);
+    shard_listing_prefetch(t);
+    SHARD_FOR_PARTS (part, t)
+        if (part->first_wanted != NULL)
+            shard_step_ask(t, part, SHARD_LOCK);
     await_locks(txn);
 }
 
@@ -461,8 +464,9 @@ static void write_state(struct shard_txn *t)
 
 void shard_view_begin(struct shard_txn *t)
 {
-    static const struct data_remote remote = {begin, shard_writes_collect, open_key, version_of,
-                                              open_all};
+    static const struct data_remote remote = {
+        begin,    shard_writes_collect, open_key,          version_of,
+        open_all, shard_listing_start,  shard_listing_next};
     const struct group_set *s = t->all->set;
 
     ASSERT(t->busy_parts == 0 && !t->suspended);

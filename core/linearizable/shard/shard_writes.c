@@ -182,6 +182,7 @@ static void add_head(struct data_txn *txn, const struct shard_row *row, const st
     uint8_t flags = h->fields.revision != old->fields.revision ? SHARD_HEAD_REVISED : 0;
     uint8_t fields[DATA_HEAD_MAX];
 
+    ASSERT(!(t->lock_flags & SHARD_NO_VALUES));
     if (h->fields.type == DATA_STREAM && is_listed(txn, row))
         flags |= SHARD_HEAD_LISTED;
     if (keeps_elements(txn, h))

@@ -24,6 +24,8 @@
 static void a_step_keeps_its_bytes(void **state)
 {
     (void)state;
+    ASSERT_FORMAT(shard_list_request, "\x01\x02\x03\x04\x05\x06", .from = {.high = 1, .low = 2},
+                  .bytes = 3, .has_pattern = 4, .has_type = 5, .counts = 6);
     ASSERT_FORMAT(
         shard_step,
         "\x01\x02\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\x04\x05\xac\x02\x07\x08\x09\x0a", .op = 1,

@@ -77,8 +77,8 @@ static bool pause_script(void *arg)
 /* The arguments are freed before the thread is done, as those of a cancelled request are. */
 static enum script_end run_with(const char *text, struct slice argument)
 {
-    const struct script_env env = {NULL,         call, allows,      must_pause,
-                                   pause_script, 1,    loop.memory, LIMIT_GROUP_REPLY};
+    const struct script_env env = {
+        NULL, call, allows, must_pause, pause_script, 1, loop.memory, LIMIT_GROUP_REPLY, false};
     char sha[SCRIPT_SHA_TEXT + 1], *body = strdup(text);
     struct resp_out reply;
 
