@@ -529,6 +529,15 @@ void worker_leave_for_later(struct worker *w)
     wake_at(w, world.now_ms);
 }
 
+/* Now and then a link is backed up, for a moment or beyond a read's deadline. */
+static size_t host_backlog(void *worker, uint16_t member, uint16_t index)
+{
+    (void)worker;
+    return world.chaos && (world.now_ms / ELECTION_MS + member + index) % 16 == 0
+               ? LIMIT_GROUP_WINDOW
+               : 0;
+}
+
 void worker_launch(struct worker *w)
 {
     const struct profile *p = &world.profile;
@@ -544,6 +553,7 @@ void worker_launch(struct worker *w)
                                         .settings = &p->settings};
     struct group_set_host host = {.context = w,
                                   .send = host_send,
+                                  .backlog = host_backlog,
                                   .reply = host_reply,
                                   .open = host_open,
                                   .close = host_close,

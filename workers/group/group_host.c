@@ -89,6 +89,11 @@ static bool is_connected(void *context, uint16_t member, uint16_t worker)
     return link_set_connected(((struct group_host *)context)->w->links, member, worker);
 }
 
+static size_t backlog(void *context, uint16_t member, uint16_t worker)
+{
+    return link_set_group_backlog(((struct group_host *)context)->w->links, member, worker);
+}
+
 static void reply_to_client(void *context, uint64_t token, int status, struct slice reply)
 {
     struct worker *w = ((struct group_host *)context)->w;
@@ -627,6 +632,7 @@ static int open_set(struct group_host *h)
         .now_ms = now_ms,
         .flush = flush_messages,
         .connected = is_connected,
+        .backlog = backlog,
         .script = start_script,
         .resume = resume_script,
         .pause = pause_script,

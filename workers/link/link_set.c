@@ -74,13 +74,24 @@ bool link_set_connected(const struct link_set *s, uint16_t member, uint16_t work
     return member == s->self || link_set_find(s, member, worker) != NULL;
 }
 
-size_t link_set_pubsub_backlog(const struct link_set *s, uint16_t member, uint16_t worker)
+static size_t backlog(const struct link_set *s, uint16_t member, uint16_t worker,
+                      enum link_lane lane)
 {
     if (member == s->self)
-        return buf_len(&s->sibling[worker].out.lane[LINK_LANE_PUBSUB]);
+        return buf_len(&s->sibling[worker].out.lane[lane]);
     const struct link *l = link_set_find(s, member, worker);
 
-    return l != NULL ? buf_len(&l->out.lane[LINK_LANE_PUBSUB]) : 0;
+    return l != NULL ? buf_len(&l->out.lane[lane]) : 0;
+}
+
+size_t link_set_pubsub_backlog(const struct link_set *s, uint16_t member, uint16_t worker)
+{
+    return backlog(s, member, worker, LINK_LANE_PUBSUB);
+}
+
+size_t link_set_group_backlog(const struct link_set *s, uint16_t member, uint16_t worker)
+{
+    return backlog(s, member, worker, LINK_LANE_GROUP);
 }
 
 bool link_set_reachable(const struct link_set *s, uint16_t member, uint16_t worker)

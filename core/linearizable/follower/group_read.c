@@ -11,7 +11,7 @@
 /* A READ that has no answer yet.
  *
  *   ready ──► answered
- *    ▲ └────► parked: until the rows or their freshness change, its pages arrive, or its deadline
+ *    ▲ └────► parked: until the rows or their freshness change, its pages arrive, its link drains, or its deadline
  *    └──────────┘ */
 struct waiting {
     struct waiting *next;
@@ -252,6 +252,20 @@ static void execute(struct group_replica *r, struct service *v, struct waiting *
     }
 }
 
+/* Unlike a leader's answers, a replica's have no window, so the queue of their link must bound them. */
+static bool is_backed_up(const struct group_set *s, struct group_peer to)
+{
+    return s->host.backlog != NULL &&
+           s->host.backlog(s->host.context, to.member, to.worker) >= LIMIT_GROUP_WINDOW;
+}
+
+/* No event says that a link has drained. */
+static void await_link(struct group_replica *r, struct waiting *w)
+{
+    park(r, w, GROUP_READ_LEADER);
+    r->reads->parked_due_ms = group_min(r->reads->parked_due_ms, r->set->now_ms + 1);
+}
+
 static void serve(struct group_replica *r, struct service *v, struct waiting *w)
 {
     if (v->rows == ROWS_OFF || v->rows == ROWS_UNFIT)
@@ -263,6 +277,8 @@ static void serve(struct group_replica *r, struct service *v, struct waiting *w)
     else if (w->fetch != 0 ||
              (group_position_is_before(v->at, w->floor) && !GROUP_BUG(FOLLOWER_IGNORES_SESSION)))
         park(r, w, GROUP_READ_LEADER);
+    else if (is_backed_up(r->set, w->from))
+        await_link(r, w);
     else
         execute(r, v, w);
 }

@@ -102,6 +102,9 @@ struct group_set_host {
     /* Would `send` reach this worker without opening a connection? NULL: always. */
     bool (*connected)(void *context, uint16_t member, uint16_t worker);
 
+    /* The bytes that `send` has queued for this worker. NULL: none. */
+    size_t (*backlog)(void *context, uint16_t member, uint16_t worker);
+
     /* Execute a request as data_request_execute() does, or return GROUP_SUSPENDED. Its database then waits,
      * and each turn calls `resume`, which returns the same values. The arguments stay valid until then. With
      * `cancel` the request must end at once, without using the keyspace again. The set calls this for requests

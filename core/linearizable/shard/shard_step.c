@@ -362,6 +362,14 @@ static bool on_done(struct shard_txn *t, struct shard_part *part, struct slice p
     return valid;
 }
 
+/* Only for an injected bug. */
+static void take_as_absent(struct shard_txn *t, struct shard_part *part)
+{
+    part->listed.more = false;
+    if (!t->page.lists)
+        on_page(t, slice_of("", 1));
+}
+
 void shard_step_on_answer(struct shard_txn *t, struct shard_part *part, int status,
                           struct slice reply)
 {
@@ -370,9 +378,8 @@ void shard_step_on_answer(struct shard_txn *t, struct shard_part *part, int stat
 
     ASSERT(part->state == PART_ASKED && status <= 0 && (status != 0 || reply.len > 0));
     shard_step_set_state(t, part, PART_IDLE);
-    if (status != 0 && part->op == SHARD_FETCH && !t->page.lists &&
-        GROUP_BUG(SHARD_FAILED_FETCH_AS_ABSENT)) {
-        on_page(t, slice_of("", 1));
+    if (status != 0 && part->op == SHARD_FETCH && GROUP_BUG(SHARD_FAILED_FETCH_AS_ABSENT)) {
+        take_as_absent(t, part);
     } else if (status != 0) {
         fail(t, status);
     } else if (reply.data[0] == SHARD_DONE) {
@@ -381,8 +388,8 @@ void shard_step_on_answer(struct shard_txn *t, struct shard_part *part, int stat
         valid = varint_take(&payload, &part->grant.ticket) && part->op <= SHARD_FETCH;
         shard_step_set_state(t, part, woken ? PART_DUE : PART_QUEUED);
     } else if (reply.data[0] == SHARD_LOST) {
-        if (part->op == SHARD_FETCH && !t->page.lists && GROUP_BUG(SHARD_FAILED_FETCH_AS_ABSENT))
-            on_page(t, slice_of("", 1));
+        if (part->op == SHARD_FETCH && GROUP_BUG(SHARD_FAILED_FETCH_AS_ABSENT))
+            take_as_absent(t, part);
         else
             t->lost = true;
     } else if (reply.data[0] == SHARD_MOVED && part->op == SHARD_LOCK) {

@@ -3,14 +3,14 @@
 import fnmatch
 from concurrent.futures import ThreadPoolExecutor, wait
 
-from lib import SANITIZED, Cluster, case, equal, finish
+from lib import SANITIZED, Cluster, case, equal, eventually, finish
 from lib_shards import connect, keys, shard
 
 SHARDS, BUFFER_MIB, INPUT_MIB, OUTPUT_MIB = 4, 8, 16, 64
-BOUND_MIB = 2 * BUFFER_MIB + INPUT_MIB + OUTPUT_MIB + 32 + 12 * SHARDS
+BOUND_MIB = 2 * BUFFER_MIB + INPUT_MIB + OUTPUT_MIB + 32 * 2 + 12 * SHARDS
 PAGE, PAGES = b"p" * 100_000, [f"page:{i}" for i in range(30)]
 ROW, ROWS = b"r" * 4000, [f"row:{i}" for i in range(6000)]  # such a value is in its key's head row
-cluster = Cluster(1, 1, ["partitions=8", "databases=3", "request_timeout=30s", "segment_size=4mb", "allow_flush=yes",
+cluster = Cluster(1, 2, ["partitions=8", "databases=3", "request_timeout=30s", "segment_size=4mb", "allow_flush=yes",
                          "request_memory=16mb", f"write_buffer_total={BUFFER_MIB}mb", f"total_input={INPUT_MIB}mb",
                          f"total_output={OUTPUT_MIB}mb"])
 shard(cluster, 1, SHARDS)
@@ -30,7 +30,7 @@ def memory_mib():
 def together(clients, commands, wanted):
     """Client i sends the pipeline commands(i), whose last reply must be `wanted`."""
     def send(i):
-        with connect(cluster, 1) as client:
+        with connect(cluster, 1, worker=0) as client:
             reply = client.pipeline(commands(i))[-1]
             assert reply == wanted, repr(reply)[:200]
 
@@ -94,6 +94,17 @@ def interpreters_count_although_their_scripts_read_little():
                 for i = 1, 20 do redis.call('GET', 'undeclared:' .. i) end
                 return #kept"""
     together(20, lambda i: [("EVAL_RO", script, SHARDS, *keys("none"), PAGE)], 200)
+
+
+@case
+def replies_of_replicas_do_not_pile_up_between_workers():
+    value, names = PAGE * 9, keys("large")
+    r.pipeline([("SET", key, value) for key in names])
+    equal(r("CONFIG", "SET", "max-staleness", "1h"), "OK")
+    with connect(cluster, 1) as reader:
+        reader("READONLY")
+        eventually("replicas serve", lambda: reader("GET", names[0]) and b"follower_reads:0" not in r("INFO", "stats"))
+    together(400, lambda i: [("READONLY",), *[("GET", names[i % SHARDS])] * 2], value)
 
 
 # The values of ROWS exceed request_memory, so a command that loaded them would fail.

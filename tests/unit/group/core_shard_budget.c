@@ -1,9 +1,10 @@
 /* The budget of a coordinator: who gets memory, and in which order. */
 #include "core/linearizable/shard/shard_budget.h"
 
-#include <cmocka.h>
 #include <setjmp.h>
 #include <stdarg.h>
+
+#include <cmocka.h>
 
 static void large_transactions_get_the_overdraft_in_order(void **state)
 {
