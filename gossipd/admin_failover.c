@@ -200,7 +200,7 @@ void admin_failover_print(const struct ring_view *v, const struct failover_plan 
     site_names(v, p->silent, silent);
     fprintf(out,
             "FAILOVER: %s becomes the home of %s. No data centre is removed.\n"
-            "If %s is only cut off, it still serves its own clients: stop them, or its nodes.\n"
+            "A silent data centre (%s) may still serve its own clients: stop them, or its nodes.\n"
             "When it returns, the new era wins. The old replicas are kept: see clockwise cluster "
             "superseded.\n",
             v->datacenters[p->home].name, admin_group_list(p->databases, list), silent);

@@ -44,6 +44,7 @@ struct plan {
     struct group_mask empty;    /* of those: from an empty replica */
     struct group_mask hopeless; /* without a majority and without a recoverable replica */
     struct failover_plan failover;
+    bool deletes_replicas; /* those from before a failover are kept instead */
     uint16_t survivor[GROUP_NUMBERS];
     uint32_t stopped_count; /* the nodes that the administrator vouches for */
     struct node_id stopped[LIMIT_MEMBERS + LIMIT_DATABASES * LIMIT_RAFT_MEMBERS];
@@ -257,6 +258,7 @@ static void add_group(struct plan *p, struct group_id group)
                               p->failover.id[group_database(group)]};
 
     group_mask_add(&p->groups, group);
+    p->deletes_replicas |= s->shards.failover == p->failover.id[group_database(group)];
     if (s->era == 0)
         group_mask_add(&p->empty, group);
     p->id = hash64_seed(facts, sizeof facts, p->id);
@@ -415,7 +417,7 @@ static void print_plan(struct gossipd *g, const struct plan *p, const struct arg
     fputs("DATA LOSS: acknowledged writes that the survivor lacks are lost, and a lock may be "
           "granted twice.\n",
           out);
-    if (p->groups.databases != p->failover.databases)
+    if (p->deletes_replicas)
         fputs("All other replicas are deleted and reloaded from the survivor.\n", out);
     admin_failover_print(view, &p->failover, out);
     if (sharded(view, p->groups.databases) != 0)

@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/member/member_datacenter.h"
 
 #define SENT_PER_ROUND 8
 
@@ -153,6 +154,16 @@ static void send_map(struct shard_gossip *s, const struct member_row *to, bool a
     host->send(host->arg, to->m.address, to->m.gossip_port, &m, 1, 1);
 }
 
+/* A data centre may have failed a database over while the others removed it. That must not fence their replicas. */
+static bool is_failover_of_outsider(const struct shard_gossip *s, const struct node_id *sender,
+                                    const struct shard_map *theirs)
+{
+    for (uint32_t db = 0; s->members->ring.epoch != 0 && db < LIMIT_DATABASES; db++)
+        if (theirs->databases[db].failover > s->map.databases[db].failover)
+            return !member_in_any_ring(s->members, sender);
+    return false;
+}
+
 int shard_map_receive(struct shard_gossip *s, const struct node_id *sender,
                       const struct gossip_SHARDS *g)
 {
@@ -161,7 +172,8 @@ int shard_map_receive(struct shard_gossip *s, const struct node_id *sender,
 
     if (shard_map_decode(g->founding, g->map, &theirs) != 0)
         return -ERR_FORMAT;
-    if (!can_talk_to(s, row) || (s->founding != 0 && theirs.founding != s->founding))
+    if (!can_talk_to(s, row) || (s->founding != 0 && theirs.founding != s->founding) ||
+        is_failover_of_outsider(s, sender, &theirs))
         return 0;
     if (theirs.founding != s->map.founding) {
         s->map = theirs;

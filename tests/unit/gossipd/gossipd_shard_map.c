@@ -229,6 +229,21 @@ static void a_failover_replaces_the_map_and_adds_its_id_to_the_bytes(void **stat
     assert_memory_equal(&merged, &next, sizeof next);
 }
 
+static void a_failover_counts_only_if_a_member_reports_it(void **state)
+{
+    (void)state;
+    x.kit.node[0].m.ring =
+        (struct member_ring){.epoch = 1, .count = 1, .id = {x.kit.node[1].self.id}};
+    const uint8_t bytes[SHARD_MAP_BYTES] = {[SHARD_MAP_SHORT_BYTES] = 4};
+    const struct gossip_SHARDS m = {.founding = FOUNDING, .map = {bytes, sizeof bytes}};
+
+    assert_int_equal(shard_map_receive(&x.gossip[0], &x.kit.node[2].self.id, &m), 0);
+    assert_int_equal(x.gossip[0].map.databases[0].failover, 0);
+    assert_int_equal(shard_map_receive(&x.gossip[0], &x.kit.node[1].self.id, &m), 0);
+    assert_int_equal(x.gossip[0].map.databases[0].failover, 4);
+    assert_int_equal(member_protocol_floor(&x.kit.node[0].m), PROTOCOL_FAILOVER);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 
 int main(void)
@@ -238,6 +253,7 @@ int main(void)
         TEST(a_report_reaches_everybody_in_one_step),
         TEST(maps_converge_although_most_messages_are_lost),
         TEST(a_node_that_restarts_without_a_map_keeps_it_until_it_has_the_founding),
+        TEST(a_failover_counts_only_if_a_member_reports_it),
         TEST(a_map_ends_with_its_founding),
         TEST(an_older_node_gets_no_map_and_cannot_come_later),
         cmocka_unit_test(a_failover_replaces_the_map_and_adds_its_id_to_the_bytes),
