@@ -26,8 +26,8 @@ PKG_CONFIG ?= pkg-config
 # OPTIMIZE_HOT=1 asks for that in any case.
 OPTIMIZE_HOT := $(filter undefined,$(origin CFLAGS)$(SAN))
 HOT_CFLAGS := $(if $(OPTIMIZE_HOT),-O3 -fno-tree-vectorize -fomit-frame-pointer)
-HOT      := base core/command $(addprefix core/linearizable/,data string collection rows group) store/group store/lmdb \
-            workers/client workers/database workers/group workers/resp
+HOT      := base core/catalog core/command $(addprefix core/linearizable/,data string collection rows group) store/group store/lmdb \
+            workers/catalog workers/client workers/database workers/group workers/resp
 CFLAGS   ?= -O2 -g
 WERROR   ?=
 WARN     := -Wall -Wextra $(if $(filter-out 0,$(WERROR)),-Werror) -Wshadow -Wstrict-prototypes -Wmissing-prototypes -Wvla
@@ -65,7 +65,7 @@ BASE_LIBS  := $(call libraries,$(PC_LMDB),-llmdb) $(call libraries,$(PC_MSGPACK)
 LUA_LIBS   := $(call libraries,$(PC_LUA),-llua5.1-cjson -llua5.1-bitop -llua5.1)
 # Only a static Lua can be made to hash whole strings (workers/script/script_string.h).
 LUA_ARCHIVES := $(foreach l,$(filter -llua%,$(LUA_LIBS)),$(shell $(CC) -print-file-name=$(l:-l%=lib%.a)))
-LUA_STATIC := $(if $(filter-out /%,$(LUA_ARCHIVES)),,-Xlinker --wrap=luaS_newlstr $(LUA_ARCHIVES))
+LUA_STATIC := $(if $(filter-out /%,$(LUA_ARCHIVES)),,-Xlinker --wrap=luaS_newlstr -u __wrap_luaS_newlstr $(LUA_ARCHIVES))
 SCRIPT_LIBS := $(or $(LUA_STATIC),$(LUA_LIBS))
 EVENT_LIBS := $(call libraries,$(PC_EVENT),-levent)
 # $(call links,FOLDER,ARCHIVE) is not empty if the target of the running rule is made from either.

@@ -97,8 +97,8 @@ static int move_entry(const char *from_dir, const char *to_dir, const char *name
 static int set_aside(const char *data_dir, char *target)
 {
     static const char *const names[] = {
-        "node-id", "vnodes",   "journal", "founded", "in-touch",
-        "workers", "founding", "groups",  "shards",  RING_FILE_SPLIT_BRAIN};
+        "node-id",  "vnodes", "journal", "founded", "in-touch",           "workers",
+        "founding", "groups", "shards",  "catalog", RING_FILE_SPLIT_BRAIN};
 
     file_path(target, "%s/" RING_FILE_STANDALONE, data_dir);
     int rc = file_make_dir(target);

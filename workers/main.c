@@ -9,6 +9,7 @@
 #include "core/coord/handoff.h"
 #include "store/fs/touch.h"
 #include "workers/acl/acl_store.h"
+#include "workers/catalog/catalog_host.h"
 #include "workers/client/command.h"
 #include "workers/group/group_host.h"
 #include "workers/replica/ask.h"
@@ -191,6 +192,8 @@ static void on_message(void *arg, uint16_t member, uint16_t worker, const struct
         handoff_host_receive(w, &m->u.MERGED);
     } else if (m->kind == MSG_PUBSUB) {
         worker_pubsub_receive(w, member, worker, &m->u.PUBSUB);
+    } else if (m->kind == MSG_CATALOG) {
+        catalog_host_receive(w, member, worker, m->u.CATALOG.message);
     } else if (!ask_receive(w, member, worker, m)) {
         store_set_patient(w->store, m->kind == MSG_MERGE && can_wait(w, &m->u.MERGE));
         coord_receive(w->coord, member, worker, m, w->engine.now_us, w->engine.wall_ms);
@@ -628,6 +631,9 @@ int main(int argc, char **argv)
         give_up("cannot create the socket for antientropyd", rc, w->conf.node.runtime_dir);
     open_clients(w);
     worker_pubsub_open(w);
+    rc = catalog_host_open(w);
+    if (rc != 0)
+        give_up("cannot load the stored scripts", rc, w->conf.node.data_dir);
     child_attach(&w->child, w->loop, &child_ops, w);
     child_status(&w->child, "waiting for the ring");
     on_ring_look(w);
@@ -643,6 +649,7 @@ int main(int argc, char **argv)
     link_set_close(w->links);
     worker_cold_close(w);
     group_host_close(w);
+    catalog_host_close(w);
     vnode_host_fini(w);
     store_close(w->store);
     board_close(w->board);

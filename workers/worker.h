@@ -47,6 +47,7 @@ struct worker {
     struct handoff_state *handoff; /* see handoff_host.h */
     struct repair_host *repair;    /* see repair_host.h */
     struct group_host *groups;     /* see group_host.h */
+    struct catalog_host *catalog;  /* see catalog_host.h */
     int dead_fd;                   /* what was dropped as dead; -1: none yet */
     uint64_t dead_bytes;
     struct quorum_rule rules[CONF_PREFIXES + 1];

@@ -3,6 +3,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "workers/catalog/catalog_host.h"
 #include "workers/client/route.h"
 #include "workers/group/group_host.h"
 #include "workers/replica/coord_host.h"
@@ -175,6 +176,7 @@ bool worker_turn_ring(struct worker *w)
     listing_update(w->clients);
     if (other && (first || !vnode_host_make(w, &w->view, false)))
         open_vnodes(w, first);
+    catalog_host_view(w);
     handoff_host_view(w);
     worker_seg_count(&w->seg, CTR_ring_changes, 1);
     follow(w);

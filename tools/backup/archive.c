@@ -19,6 +19,8 @@
 
 #define UNFINISHED     ARCHIVE_MANIFEST ".tmp"
 #define LACKING        "PARTIAL"
+#define SCRIPTS        "cluster.scripts"
+#define SCRIPTS_ENTRY  "SCRIPTS"
 #define MAGIC          "clockwise-backup "
 #define MANIFEST_BYTES ((size_t)1 << 20)
 #define CHECKSUM_LINE  (sizeof "checksum 0123456789abcdef\n" - 1)
@@ -37,6 +39,8 @@ const char *archive_file_name(const struct archive_file *file, char name[ARCHIVE
 {
     if (file->kind == ARCHIVE_OBJECTS)
         snprintf(name, ARCHIVE_NAME, "db0-%u.objects", file->part);
+    else if (file->kind == ARCHIVE_SCRIPTS)
+        snprintf(name, ARCHIVE_NAME, SCRIPTS);
     else if (file->shard_bits > 0)
         snprintf(name, ARCHIVE_NAME, "db%u.shard%uof%u.rows", file->database, file->part,
                  1u << file->shard_bits);
@@ -52,6 +56,12 @@ uint64_t archive_bytes(const struct archive *a)
     for (uint32_t i = 0; i < a->count; i++)
         bytes += a->files[i].bytes;
     return bytes;
+}
+
+const struct archive_file *archive_scripts(const struct archive *a)
+{
+    return a->count > 0 && a->files[a->count - 1].kind == ARCHIVE_SCRIPTS ? &a->files[a->count - 1]
+                                                                          : NULL;
 }
 
 int archive_write_all(int fd, struct slice bytes)
@@ -88,6 +98,7 @@ void archive_close(struct archive *a)
 static bool is_ours(const char *name)
 {
     return strcmp(name, UNFINISHED) == 0 || strcmp(name, LACKING) == 0 ||
+           strcmp(name, SCRIPTS) == 0 || strcmp(name, SCRIPTS_ENTRY) == 0 ||
            fnmatch("db0-[0-7].objects", name, 0) == 0 || fnmatch("db[0-9].rows", name, 0) == 0 ||
            fnmatch("db1[0-5].rows", name, 0) == 0 ||
            fnmatch("db[0-9]*.shard[0-9]*of[0-9]*.rows", name, 0) == 0;
@@ -155,6 +166,17 @@ static int format_lacking(const struct archive *a, struct buf *text)
     return rc != 0 ? rc : add_checksum(text);
 }
 
+/* Likewise. */
+static int format_scripts_entry(const struct archive *a, struct buf *text)
+{
+    const struct archive_file *f = &a->files[a->count - 1];
+    int rc = buf_printf(
+        text, "id %016" PRIx64 "\nfile " SCRIPTS " bytes %" PRIu64 " checksum %016" PRIx64 "\n",
+        a->id, f->bytes, f->checksum);
+
+    return rc != 0 ? rc : add_checksum(text);
+}
+
 static int version_of(const struct archive *a)
 {
     for (uint32_t i = 0; i < a->count; i++)
@@ -173,7 +195,8 @@ static int format_manifest(const struct archive *a, struct buf *text)
                    version_of(a), a->id, a->cluster, a->started_ms, a->databases,
                    a->db0_linearizable ? "linearizable" : "available", a->partial ? "yes" : "no");
 
-    for (const struct archive_file *f = a->files; rc == 0 && f < a->files + a->count; f++)
+    for (const struct archive_file *f = a->files;
+         rc == 0 && f < a->files + a->count && f->kind != ARCHIVE_SCRIPTS; f++)
         rc = buf_printf(text,
                         "file %s bytes %" PRIu64 " checksum %016" PRIx64 " keys %" PRIu64
                         " revision %" PRIu64 " seed %016" PRIx64 "\n",
@@ -216,6 +239,9 @@ bool archive_finish(struct archive *a)
 
     if (error != 0)
         return archive_fail(a, LACKING, "cannot write it: %s", strerror(error));
+    if (archive_scripts(a) != NULL &&
+        (error = write_text(a, SCRIPTS_ENTRY, format_scripts_entry)) != 0)
+        return archive_fail(a, SCRIPTS_ENTRY, "cannot write it: %s", strerror(error));
     error = write_text(a, UNFINISHED, format_manifest);
     error = error != 0 ? error : sync_directory(a->dir, ".");
     if (error == 0 && renameat(a->dir, UNFINISHED, a->dir, ARCHIVE_MANIFEST) != 0)
@@ -381,13 +407,40 @@ static bool read_manifest(struct archive *a, char *text)
     return true;
 }
 
+static bool read_scripts_entry(struct archive *a, char *text)
+{
+    if (faccessat(a->dir, SCRIPTS_ENTRY, F_OK, 0) != 0 && faccessat(a->dir, SCRIPTS, F_OK, 0) != 0)
+        return true;
+    ssize_t len = paths_read_text(a->dir, SCRIPTS_ENTRY, text, MANIFEST_BYTES);
+
+    if (len < 0)
+        return archive_fail(a, SCRIPTS_ENTRY, "cannot read it: %s", strerror(errno));
+    ASSERT(a->count < ARCHIVE_FILES);
+    struct archive_file *f = &a->files[a->count++];
+    struct buf again = {0};
+    const char *at = text;
+
+    f->kind = ARCHIVE_SCRIPTS;
+    f->bytes = number_after(&at, " bytes ", 10);
+    f->checksum = number_after(&at, " checksum ", 16);
+    bool valid = format_scripts_entry(a, &again) == 0 &&
+                 slice_equal(buf_slice(&again), slice_of(text, (size_t)len));
+
+    buf_free(&again);
+    return valid ||
+           archive_fail(
+               a, SCRIPTS_ENTRY,
+               "the file is truncated, altered or part of another backup than " ARCHIVE_MANIFEST);
+}
+
 bool archive_open(struct archive *a, const char *path)
 {
     char *text = malloc(MANIFEST_BYTES);
 
     *a = (struct archive){.path = path, .dir = -1};
-    bool ok = text != NULL ? open_directory(a) && read_manifest(a, text)
-                           : archive_fail(a, NULL, "out of memory");
+    bool ok = text != NULL
+                  ? open_directory(a) && read_manifest(a, text) && read_scripts_entry(a, text)
+                  : archive_fail(a, NULL, "out of memory");
 
     free(text);
     return ok;

@@ -15,12 +15,15 @@
 
 /* An available database 0 has one file for each eighth of the ring. */
 #define ARCHIVE_PARTS LIMIT_PARTITIONS_MIN
-#define ARCHIVE_FILES (ARCHIVE_PARTS + LIMIT_DATABASES * LIMIT_SHARDS)
+#define ARCHIVE_FILES (ARCHIVE_PARTS + LIMIT_DATABASES * LIMIT_SHARDS + 1)
 
-enum archive_kind { ARCHIVE_OBJECTS = 1, ARCHIVE_ROWS = 2 };
+enum archive_kind { ARCHIVE_OBJECTS = 1, ARCHIVE_ROWS = 2, ARCHIVE_SCRIPTS = 3 };
 
 /* The type of a record in a file of objects. It is the type byte of core/object/object.h. */
 enum { ARCHIVE_TYPE_SIBLINGS = 1 };
+
+/* The file of scripts has records like those of objects, with empty keys. The body of the last type is a database's number. */
+enum { ARCHIVE_SCRIPT_CACHED = 1, ARCHIVE_SCRIPT_LOADED = 2, ARCHIVE_SCRIPTS_FLUSHED = 3 };
 
 struct archive_file {
     enum archive_kind kind;
@@ -69,6 +72,9 @@ void archive_close(struct archive *a);
 
 const char *archive_file_name(const struct archive_file *file, char name[ARCHIVE_NAME]);
 uint64_t archive_bytes(const struct archive *a);
+
+/* The file of scripts, which is the last one, or NULL. */
+const struct archive_file *archive_scripts(const struct archive *a);
 
 /* Set `why` to the path of the file, or of the directory if `name` is NULL, and the text. Returns false. */
 bool archive_fail(struct archive *a, const char *name, const char *format, ...)

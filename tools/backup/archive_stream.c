@@ -210,6 +210,25 @@ static bool check_rows(struct archive_stream *s, struct slice records)
     return true;
 }
 
+static bool check_scripts(struct archive_stream *s, struct slice records)
+{
+    for (struct archive_object r; archive_take_object(&records, &r);) {
+        if (r.type < ARCHIVE_SCRIPT_CACHED || r.type > ARCHIVE_SCRIPTS_FLUSHED)
+            return fail_block(s, "has a kind of record that needs a newer version of clockwise");
+        if (r.type == ARCHIVE_SCRIPTS_FLUSHED &&
+            (r.body.len != 1 || r.body.data[0] >= LIMIT_DATABASES))
+            return fail_block(s, "is malformed");
+    }
+    return records.len == 0 || fail_block(s, "is malformed");
+}
+
+static bool check_records(struct archive_stream *s, struct slice records)
+{
+    if (s->file.kind == ARCHIVE_SCRIPTS)
+        return check_scripts(s, records);
+    return s->file.kind == ARCHIVE_OBJECTS ? check_objects(s, records) : check_rows(s, records);
+}
+
 bool archive_read(struct archive_stream *s, struct slice *records)
 {
     uint64_t left = s->expected->bytes - s->file.bytes;
@@ -236,7 +255,7 @@ bool archive_read(struct archive_stream *s, struct slice *records)
     s->file.checksum = hash64_seed(to, len, s->file.checksum);
     if (s->file.checksum != load_le64(head + 4))
         return fail_block(s, "has a wrong checksum: the file is altered");
-    if (!(objects ? check_objects : check_rows)(s, slice_of(to, len)))
+    if (!check_records(s, slice_of(to, len)))
         return false;
     s->file.bytes += sizeof head + len;
     *records = slice_of(to, len);

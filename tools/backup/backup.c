@@ -2,6 +2,7 @@
 #include "base/err.h"
 #include "tools/backup/backup_rows.h"
 #include "tools/backup/key_scan.h"
+#include "tools/backup/scripts.h"
 
 #include "base/rand.h"
 #include "core/object/object_backup.h"
@@ -96,7 +97,7 @@ static bool copy_cluster(void)
     for (uint32_t database = !job.db0_linearizable; database < job.databases; database++)
         if (!backup_rows_copy(&job, database))
             return false;
-    return job_archive_ok(&job, archive_finish(a));
+    return scripts_copy(&job) && job_archive_ok(&job, archive_finish(a));
 }
 
 static bool take_backup(const struct subcommand_call *call)

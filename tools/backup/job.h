@@ -36,8 +36,12 @@ struct job {
     char cluster[LIMIT_NAME];
     uint32_t partitions, databases;
     bool db0_linearizable;
+    bool has_catalog; /* its scripts belong to no database */
     uint8_t shard_bits[LIMIT_DATABASES];
     uint64_t started_ms; /* by the node's clock */
+
+    uint32_t
+        flushed_scripts; /* a bit for each database of the backup whose rows of scripts are void */
 
     uint64_t failing_since_us; /* 0: the last step has succeeded */
     char error[512];           /* the last error reply */

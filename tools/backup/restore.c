@@ -5,6 +5,7 @@
 #include "tools/backup/restore.h"
 
 #include "base/rand.h"
+#include "tools/backup/scripts.h"
 
 #define RUN_BACKUP_BITS INT64_C(0x7fffffff00000000)
 
@@ -157,11 +158,13 @@ static bool carry_out(const struct plan *plan)
     job.progress.total = archive_bytes(&job.archive);
     if (available && !(restore_objects_load(&job) && reconnect()))
         return false;
+    if (!scripts_load(&job))
+        return false;
     for (uint32_t database = first_linearizable(); database < job.databases; database++)
         if (needs_loading(plan, database) &&
             !restore_rows_load(&job, plan->run, &plan->sources[database]))
             return false;
-    return !available || restore_objects_mark(&job, 0);
+    return scripts_commit(&job) && (!available || restore_objects_mark(&job, 0));
 }
 
 static int run(const struct subcommand_call *call)

@@ -7,6 +7,7 @@
 
 #include "base/err.h"
 #include "tools/backup/row_router.h"
+#include "tools/backup/scripts.h"
 
 #include <stdio.h>
 
@@ -283,6 +284,12 @@ static bool send_block(struct loader *l, struct slice rest)
     struct row_route route;
 
     while (data_effects_next(&rest, &record) == 0) {
+        bool is_script = record.row.key.data[0] == DATA_RESTORE_SCRIPT;
+
+        if (is_script && l->job->flushed_scripts >> l->source->database & 1)
+            continue;
+        if (is_script && scripts_queue_row(l->job, &record) && !await(l, WINDOW, &(int64_t){0}))
+            return false;
         if (!routed(l, row_router_route(&l->router, &record, &route)))
             return false;
         for (uint32_t shard = route.first; shard < l->shards; shard += route.step)

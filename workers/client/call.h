@@ -24,6 +24,9 @@ enum call_result call_refuse(struct call *call, const char *text);
 enum call_result call_refusef(struct call *call, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
 
+/* The refusal of a command in the available database. */
+command_fn cmd_linearizable_only;
+
 /* Only note it. `kind` is the command's line in command.def, or ACTIVITY_COMMANDS + command_refused_index(). */
 void call_note_unsupported(const struct conn *conn, uint32_t kind, const char *text);
 

@@ -86,6 +86,14 @@ struct conn_info {
     struct database_info database_info;
 };
 
+/* The progress of a command on stored scripts (workers/catalog/cmd_script.c). */
+struct conn_scripts {
+    bool input_synced;   /* a sync of the catalog has begun since the last byte arrived */
+    bool command_synced; /* one has begun since the current command arrived */
+    enum { SCRIPT_UNCHECKED, SCRIPT_CHECKING, SCRIPT_INVALID, SCRIPT_VALID, SCRIPT_CACHED } check;
+    struct catalog_name name; /* from SCRIPT_VALID on */
+};
+
 /* Why a client stops waiting in a blocking command. */
 enum blocking_end {
     BLOCKING_NOT_CANCELLED,
@@ -169,6 +177,7 @@ struct conn {
     struct conn_block block;
     struct conn_written written;
     struct conn_wait wait;
+    struct conn_scripts scripts;
 
     struct pubsub_subscriber subscriber;
     struct tracking_client tracking;

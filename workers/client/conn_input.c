@@ -170,6 +170,7 @@ static void run_one(struct conn *conn, struct slice unread)
         database_expect_pause(conn->clients->engine);
     conn->unread = unread;
     conn->redo = command_run(conn, parser->argc, parser->argv) == CALL_AGAIN;
+    conn->scripts.command_synced &= conn->redo;
     conn->unread = slice_of(NULL, 0);
     if (conn_tracks(conn) && !conn->redo)
         tracking_end_command(conn);
@@ -311,6 +312,7 @@ static ssize_t receive(struct conn *conn, void *to, size_t room)
     c->stats.reads++;
     if (n > 0) {
         c->stats.input_bytes += (uint64_t)n;
+        conn->scripts.input_synced = false;
         conn->active_us = c->engine->now_us;
         clients_touch(c, conn);
         return n;

@@ -4,6 +4,7 @@
 #ifndef CLOCKWISE_WORKERS_ENGINE_H
 #define CLOCKWISE_WORKERS_ENGINE_H
 
+#include "core/catalog/catalog_sync.h"
 #include "core/coord/coord.h"
 #include "core/linearizable/group/group_set.h"
 #include "core/proto/msg.h"
@@ -93,6 +94,21 @@ enum {
     ENGINE_COMPACT_FIELDS
 };
 
+/* The stored scripts. All zero: each database keeps its own. */
+struct engine_scripts {
+    enum {
+        SCRIPTS_IN_ROWS,   /* a member is older than PROTOCOL_CATALOG */
+        SCRIPTS_UNDECIDED, /* a member's version is not known yet */
+        SCRIPTS_IN_CATALOG
+    } home;
+    bool caught_up; /* this worker has synced with the cluster since its start */
+    struct catalog *catalog;
+    struct script_checker *checker;
+
+    /* catalog_sync_start(). clients_reply() gets the token at its end, with status 0 if a disk has confirmed it. */
+    void (*sync)(void *arg, enum catalog_scope scope, uint64_t token);
+};
+
 struct engine {
     void *arg;
 
@@ -116,6 +132,8 @@ struct engine {
 
     /* The publish/subscribe broker. clients_open() makes it, and clients_close() frees it. */
     struct pubsub *pubsub;
+
+    struct engine_scripts scripts;
 
     /* coord_put() and coord_get() with the engine's clock. The answer comes through
      * clients_reply(clients, token, reply), perhaps before the call returns. -ERR_BUSY: no answer
@@ -258,6 +276,13 @@ static inline uint32_t engine_shards(const struct engine *e, uint32_t database)
 static inline uint8_t engine_shard_bits(const struct engine *e, uint32_t database)
 {
     return e->view != NULL ? e->view->shards[database].bits : 0;
+}
+
+/* Only a cluster whose members all speak PROTOCOL_CATALOG can have changed the catalog. */
+static inline bool engine_has_catalog(const struct engine *e)
+{
+    return e->scripts.home == SCRIPTS_IN_CATALOG ||
+           (e->scripts.home == SCRIPTS_UNDECIDED && catalog_head(e->scripts.catalog) > 0);
 }
 
 /* The cluster's databases. There is always at least database 0. */

@@ -9,6 +9,7 @@
 #include "workers/client/conn_impl.h"
 #include "workers/client/database.h"
 #include "workers/client/database_info.h"
+#include "workers/client/scripts.h"
 
 #include <stdio.h>
 
@@ -89,7 +90,7 @@ void transaction_discard(struct transaction *t)
     buf_free(&t->queue);
     buf_free(&t->replies);
     t->state = TRANSACTION_NONE;
-    t->aborted = t->scripts = t->writes = t->submitted = false;
+    t->aborted = t->scripts = t->adds_scripts = t->writes = t->submitted = false;
     t->count = t->local = 0;
     drop_watches(t);
 }
@@ -149,6 +150,8 @@ static bool flush_needs_cache(const struct call *call)
 
 enum call_result transaction_prepare(struct call *call)
 {
+    if (call->command->flags & CMD_SCRIPT)
+        return scripts_catch_up(call);
     return flush_needs_cache(call) ? database_info_fetch(call, call->conn->database, true)
                                    : CALL_DONE;
 }
@@ -373,6 +376,8 @@ static enum place place_of(struct call *call, bool linearizable)
     case ACL_NO_CHANNEL:
         return PLACE_CHANNEL_DENIED;
     default:
+        if (call->command->flags & CMD_SCRIPT && scripts_runs_locally(call))
+            return PLACE_LOCAL;
         return linearizable && command_runs_at_leader(call->command) ? PLACE_LEADER : PLACE_LOCAL;
     }
 }
@@ -494,12 +499,29 @@ static void answer_exec(struct pending *p, uint32_t database, const struct coord
     }
 }
 
+static bool has_local_part(const struct transaction *t)
+{
+    return t->local > 0 || t->adds_scripts;
+}
+
+static int encode_queued(const struct cursor *at, const struct scripts_overlay *scripts)
+{
+    struct buf *request = &at->call.clients->request;
+
+    if (at->call.command->flags & CMD_SCRIPT)
+        return scripts_encode(&at->call, scripts, request);
+    return database_flushes_only_cache(&at->call)
+               ? database_add_cache_flush(&at->call, request)
+               : buf_append(request, at->encoded.data, at->encoded.len);
+}
+
 /* Encode the request, and note its commands in p->index. Returns 0 or a negated enum err. */
 static int encode_exec(struct call *call, struct pending *p, uint32_t *flags)
 {
-    const struct transaction *t = &call->conn->transaction;
+    struct transaction *t = &call->conn->transaction;
     struct buf *request = &call->clients->request;
     struct cursor at = cursor_open(call);
+    struct scripts_overlay scripts = {0};
     bool only_frees = true;
     int rc = t->scripts ? database_add_rules(call) : 0;
 
@@ -512,16 +534,18 @@ static int encode_exec(struct call *call, struct pending *p, uint32_t *flags)
         struct sent sent = {(uint32_t)(at.call.command - command_at(0)), at.call.argc};
         uint32_t own = database_flags(at.call.command);
 
-        if (*at.place != PLACE_LEADER)
+        if (own & GROUP_SCRIPT && (*at.place == PLACE_LEADER || *at.place == PLACE_LOCAL))
+            rc = scripts_foresee(&at.call, &scripts);
+        if (rc != 0 || *at.place != PLACE_LEADER)
             continue;
         *flags |= own & GROUP_WRITE;
         only_frees &= !(own & GROUP_WRITE) || own & GROUP_FREES;
         p->read |= database_reply_is_large(&at.call);
-        rc = database_flushes_only_cache(&at.call)
-                 ? database_add_cache_flush(&at.call, request)
-                 : buf_append(request, at.encoded.data, at.encoded.len);
+        rc = encode_queued(&at, &scripts);
         rc = rc != 0 ? rc : buf_append(&p->index, &sent, sizeof sent);
     }
+    t->adds_scripts = scripts.added != NULL;
+    catalog_free(scripts.added);
     if (*flags != 0 && only_frees)
         *flags |= GROUP_FREES;
     if (t->scripts)
@@ -574,13 +598,13 @@ static enum call_result submit(struct call *call)
 
     if (p == NULL)
         return CALL_AGAIN;
-    p->arg[0] = t->local > 0;
     int rc = encode_exec(call, p, &flags);
+    p->arg[0] = has_local_part(t);
     if (conn_tracks(call->conn))
         flags |= tracking_request_flags(call->conn);
     if (database_send(call, p, call->conn->database, flags, rc) == CALL_AGAIN)
         return CALL_AGAIN;
-    if (t->local == 0)
+    if (!has_local_part(t))
         note_all_remote(call);
     t->state = TRANSACTION_SUBMITTED;
     t->submitted = true;
@@ -652,6 +676,8 @@ static enum call_result reply_one(struct cursor *at)
             *at->place == PLACE_KEY_DENIED       ? "touch the specified keys"
             : *at->place == PLACE_CHANNEL_DENIED ? "access one of the channels used as arguments"
                                                  : "execute the command or subcommand");
+    if (call->command->flags & CMD_SCRIPT && scripts_note_executed(call) == CALL_AGAIN)
+        return CALL_AGAIN;
     struct slice rest = slice_of(buf_head(replies), buf_len(replies)), reply;
     bool complete = resp_split_reply(&rest, &reply);
 
@@ -734,7 +760,7 @@ enum call_result cmd_exec(struct call *call)
     call->begun = t->submitted;
     if (t->state == TRANSACTION_REPLYING)
         return reply_all(call);
-    if (t->local > 0 && conn->in_flight > 0)
+    if (has_local_part(t) && conn->in_flight > 0)
         return wait_for_replies(conn);
     transaction_discard(t);
     return CALL_DONE;

@@ -7,6 +7,7 @@
 #include "core/protocol.h"
 #include "workers/client/cmd.h"
 #include "workers/client/database.h"
+#include "workers/client/scripts.h"
 
 /* Of the subcommands and their replies. */
 #define BACKUP_INTERFACE 1
@@ -119,7 +120,7 @@ static enum call_result reply_info(struct call *call)
     struct ring_groups groups = engine_groups(e);
     struct resp_out *out = call_out(call);
 
-    resp_array(out, 7);
+    resp_array(out, 8);
     resp_integer(out, BACKUP_INTERFACE);
     resp_text(out, e->view->cluster);
     resp_integer(out, e->index->partitions);
@@ -129,6 +130,7 @@ static enum call_result reply_info(struct call *call)
     resp_array(out, groups.databases);
     for (uint32_t database = 0; database < groups.databases; database++)
         resp_integer(out, engine_shards(e, database));
+    resp_integer(out, engine_has_catalog(e));
     return CALL_DONE;
 }
 
@@ -205,6 +207,8 @@ enum call_result cmd_cw_backup(struct call *call)
         return reply_info(call);
     if (call->argc == 3 && call_is(call, 1, "sources"))
         return reply_sources(call);
+    if (call->argc == 3 && call_is(call, 1, "scripts"))
+        return scripts_backup(call);
     if (call->argc == 4 && call_is(call, 1, "page"))
         return request_page(call);
     if (call->argc == 4 && call_is(call, 1, "cut"))
@@ -266,6 +270,8 @@ enum call_result cmd_cw_restore(struct call *call)
         return CALL_DONE;
     uint32_t verb = first_for_leader(call);
 
+    if (call_is(call, 1, "scripts"))
+        return scripts_restore(call);
     if (call_is(call, 1, "database"))
         return send_to_leader(call, call_is(call, verb, "status")  ? 0
                                     : call_is(call, verb, "begin") ? GROUP_WRITE | GROUP_FREES

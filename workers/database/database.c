@@ -11,6 +11,7 @@
 #include "core/protocol.h"
 #include "ipc/resp_split.h"
 #include "workers/client/conn_impl.h"
+#include "workers/client/scripts.h"
 
 #include <stdio.h>
 
@@ -557,6 +558,8 @@ static int encode_command(struct call *call, uint32_t argc, const struct slice *
     rc = rc != 0 ? rc
                  : data_request_begin(request, DATA_REQUEST_COMMAND,
                                       database_request_protocol(call), 0);
+    if (rc == 0 && call->command->flags & CMD_SCRIPT)
+        return scripts_encode(call, &(struct scripts_overlay){0}, request);
     if (rc == 0 && call->command->flags & CMD_FILTERS_KEYS)
         return add_filtered_command(call, request);
     if (rc == 0 && database_flushes_only_cache(call))
@@ -698,7 +701,7 @@ enum call_result database_run(struct call *call)
     }
     if (refusal != NULL)
         return call_refuse(call, refusal);
-    if (!command_runs_at_leader(call->command) || covers_own_shards(call))
+    if (!(call->command->flags & CMD_DATA) || covers_own_shards(call))
         return call->command->run(call);
     uint32_t shard_at =
         call->command->flags & CMD_COORDINATION

@@ -11,6 +11,7 @@
 #include "core/linearizable/group/group_set.h"
 #include "workers/acl/acl.h"
 #include "workers/client/cmd.h"
+#include "workers/script/script_shebang.h"
 #include "workers/script/script_stack.h"
 #include "workers/script/script_vm.h"
 
@@ -24,12 +25,11 @@
 #define LONG_US 10000
 /* How often the time limit of a script on the background thread is checked. */
 #define AWAY_CHECK_MS 10
+/* A database waits so long for a script that is on its way to this worker. If that was in vain, it does not wait again soon. */
+#define TEXT_WAIT_US  1000000
+#define TEXT_PAUSE_US 10000000
 
-#define TOO_LONG "ERR the script ran longer than limits.script_timeout; nothing was changed"
-#define KILLED   "ERR Script killed by user with SCRIPT KILL; nothing was changed"
-#define TOO_BIG                                                                                    \
-    "ERR the script needs more memory than limits.script_memory, or its reply is too large; "      \
-    "nothing was changed"
+#define KILLED            "ERR Script killed by user with SCRIPT KILL; nothing was changed"
 #define TOO_MANY_MESSAGES "ERR the script publishes too much; nothing was changed or published"
 
 /* What a published message counts against LIMIT_PUBSUB_SCRIPT, besides its bytes. */
@@ -42,6 +42,7 @@ struct script_runner {
     struct buf rules;      /* of `user` */
     struct acl_user *user; /* NULL: it may do everything */
     struct buf text;       /* of a stored script that must be compiled */
+    uint64_t no_wait_until_us;
 
     /* The current request. */
     const struct data_keyspace *keyspace;
@@ -57,7 +58,8 @@ struct script_runner {
     /* The current script. */
     struct data_txn *txn; /* NULL outside EVAL, EVALSHA and SCRIPT */
     bool read_only;
-    bool has_shebang, allows_oom;
+    struct script_shebang shebang;
+    bool awaits_text;
 };
 
 /* Time. */
@@ -89,7 +91,7 @@ static bool must_pause(void *arg)
 static void enforce_timeout(struct script_runner *r)
 {
     if (r->used_us > r->engine->conf.script_timeout_ms * UINT64_C(1000))
-        data_script_fail(r->txn, -ERR_TIMEOUT, TOO_LONG);
+        data_script_fail(r->txn, -ERR_TIMEOUT, SCRIPT_TOO_LONG);
 }
 
 static bool pause_script(void *arg)
@@ -292,71 +294,6 @@ static int allows(void *arg, uint32_t argc, const struct slice *argv)
     return c == NULL || !command_arity_ok(c, argc) ? -1 : acl_refusal(arg, c, argc, argv) == NULL;
 }
 
-/* The shebang line: "#!lua flags=no-writes,allow-oom". */
-
-static struct slice take_word(struct slice *rest, char separator)
-{
-    const uint8_t *end = memchr(rest->data, separator, rest->len);
-    struct slice word = slice_of(rest->data, end != NULL ? (size_t)(end - rest->data) : rest->len);
-    size_t taken = word.len + (end != NULL);
-
-    *rest = slice_of(rest->data + taken, rest->len - taken);
-    return word;
-}
-
-static bool bad_shebang(struct resp_out *reply, const char *what, struct slice word)
-{
-    resp_errorf(reply, "ERR %s: %.*s", what, call_shown(word), (const char *)word.data);
-    return false;
-}
-
-static bool read_flags(struct script_runner *r, struct slice flags, struct resp_out *reply)
-{
-    while (flags.len > 0) {
-        struct slice flag = take_word(&flags, ',');
-
-        if (data_call_is(flag, "no-writes"))
-            r->read_only = true;
-        else if (data_call_is(flag, "allow-oom"))
-            r->allows_oom = true;
-        else if (!data_call_is(flag, "allow-stale") && !data_call_is(flag, "no-cluster") &&
-                 !data_call_is(flag, "allow-cross-slot-keys"))
-            return bad_shebang(reply, "Unexpected flag in script shebang", flag);
-    }
-    return true;
-}
-
-/* Leaves the end of the line in *text, so that line numbers stay right. False after an error reply. */
-static bool take_shebang(struct script_runner *r, struct slice *text, struct resp_out *reply)
-{
-    if (text->len < 2 || memcmp(text->data, "#!", 2) != 0)
-        return true;
-    r->has_shebang = true;
-    const uint8_t *end = memchr(text->data, '\n', text->len);
-
-    if (end == NULL) {
-        resp_error(reply, "ERR Invalid script shebang");
-        return false;
-    }
-    struct slice line = slice_of(text->data, (size_t)(end - text->data));
-
-    *text = slice_of(end, text->len - line.len);
-    line.len -= line.data[line.len - 1] == '\r';
-    struct slice engine = take_word(&line, ' ');
-
-    if (!slice_equal(engine, slice_str("#!lua")))
-        return bad_shebang(reply, "Unexpected engine in script shebang", engine);
-    while (line.len > 0) {
-        struct slice option = take_word(&line, ' '), flags = option;
-
-        if (option.len > 0 && !slice_equal(take_word(&flags, '='), slice_str("flags")))
-            return bad_shebang(reply, "Unknown lua shebang option", option);
-        if (!read_flags(r, flags, reply))
-            return false;
-    }
-    return true;
-}
-
 /* EVAL, EVALSHA and SCRIPT. */
 
 static void run_in_vm(struct script_runner *r, const struct script_run *run, struct resp_out *reply)
@@ -372,10 +309,18 @@ static void run_in_vm(struct script_runner *r, const struct script_run *run, str
                                    r->keyspace->remote != NULL};
 
     if (await_vm(r) && script_vm_run(r->vm, &env, run, reply) == SCRIPT_NO_MEMORY)
-        data_script_fail(r->txn, -ERR_LIMIT, TOO_BIG);
+        data_script_fail(r->txn, -ERR_LIMIT, SCRIPT_TOO_BIG);
 }
 
-/* Compile and store a script, and set run->body. False after an error reply or a failure. */
+static bool take_shebang(struct script_runner *r, struct slice *text, struct resp_out *reply)
+{
+    bool valid = script_shebang_take(text, &r->shebang, reply);
+
+    r->read_only |= r->shebang.no_writes;
+    return valid;
+}
+
+/* Before PROTOCOL_CATALOG: compile a script, store it in a row, and set run->body. False after an error reply or a failure. */
 static bool load(struct script_runner *r, struct slice text, struct script_run *run,
                  struct resp_out *reply)
 {
@@ -396,15 +341,82 @@ static bool load(struct script_runner *r, struct slice text, struct script_run *
     return r->txn->error == 0;
 }
 
+/* The client's worker has put the script into the catalog, where its name is found faster than it is computed. */
+static bool load_by_text(struct script_runner *r, struct slice text, char sha[SCRIPT_SHA_TEXT + 1],
+                         struct script_run *run, struct resp_out *reply)
+{
+    bool has_catalog = engine_has_catalog(r->engine);
+    const struct catalog_script *known =
+        has_catalog ? catalog_find_text(r->engine->scripts.catalog, text) : NULL;
+
+    if (known != NULL)
+        number_format_hex(slice_of(known->reference.name.b, CATALOG_NAME_BYTES), sha);
+    else
+        script_vm_sha(text, pause_if_due, r, sha);
+    run->body = text;
+    return has_catalog ? take_shebang(r, &run->body, reply) : load(r, text, run, reply);
+}
+
+/* A flush of the catalog hides the rows. A script that is found enters the catalog, and so reaches the other databases. */
+static bool find_in_rows(struct script_runner *r, const char *sha, struct slice *text)
+{
+    struct catalog *catalog = engine_has_catalog(r->engine) ? r->engine->scripts.catalog : NULL;
+    struct slice hex = slice_of(sha, SCRIPT_SHA_TEXT);
+    struct catalog_name name;
+
+    if ((catalog != NULL && catalog_flushed_databases(catalog) >> r->keyspace->database & 1) ||
+        !data_script_get(r->txn, hex, text))
+        return false;
+    if (catalog != NULL && number_parse_hex(hex, name.b, sizeof name.b) &&
+        catalog_find(catalog, &name) == NULL)
+        (void)catalog_add(catalog, &name, *text, CATALOG_FROM_ROW, r->engine->wall_ms);
+    return true;
+}
+
+/* A request can overtake its script. The timestamps tell that apart from a script that was flushed or evicted meanwhile. */
+static bool find_in_catalog(struct script_runner *r, const struct catalog_reference *wanted,
+                            struct slice *text)
+{
+    const struct catalog *catalog = r->engine->scripts.catalog;
+    uint32_t database = r->keyspace->database;
+    uint64_t deadline_us = r->slice_started_us + TEXT_WAIT_US;
+
+    while (catalog != NULL && r->txn->error == 0) {
+        const struct catalog_script *script = catalog_find(catalog, &wanted->name);
+        bool live = catalog_is_live(catalog, wanted, database);
+
+        if (script != NULL) {
+            *text = script->text;
+            return live || catalog_is_live(catalog, &script->reference, database);
+        }
+        if (r->slice_started_us > deadline_us)
+            r->no_wait_until_us = r->slice_started_us + TEXT_PAUSE_US;
+        if (!live || r->slice_started_us < r->no_wait_until_us)
+            break;
+        r->awaits_text = true;
+        suspend(r);
+        r->awaits_text = false;
+    }
+    return false;
+}
+
+/* `name` has one of the forms of workers/client/scripts.h. *text is valid until the next pause or row access. */
 static bool find(struct script_runner *r, struct slice name, char sha[SCRIPT_SHA_TEXT + 1],
                  struct slice *text)
 {
+    struct catalog_reference reference;
+
+    if (catalog_unpack_reference(name, &reference)) {
+        number_format_hex(slice_of(reference.name.b, CATALOG_NAME_BYTES), sha);
+        return find_in_catalog(r, &reference, text) ||
+               (r->txn->error == 0 && find_in_rows(r, sha, text));
+    }
     if (name.len != SCRIPT_SHA_TEXT)
         return false;
     for (size_t i = 0; i < SCRIPT_SHA_TEXT; i++)
         sha[i] = (char)tolower(name.data[i]);
     sha[SCRIPT_SHA_TEXT] = '\0';
-    return data_script_get(r->txn, slice_of(sha, SCRIPT_SHA_TEXT), text);
+    return find_in_rows(r, sha, text);
 }
 
 static bool load_by_name(struct script_runner *r, struct slice name, char sha[SCRIPT_SHA_TEXT + 1],
@@ -422,9 +434,9 @@ static bool load_by_name(struct script_runner *r, struct slice name, char sha[SC
         run->body.data = NULL;
         return true;
     }
-    /* The row can move during a pause. */
+    /* The text can move during a pause. */
     if (buf_append(&r->text, run->body.data, run->body.len) != 0)
-        data_script_fail(r->txn, -ERR_NOMEM, TOO_BIG);
+        data_script_fail(r->txn, -ERR_NOMEM, SCRIPT_TOO_BIG);
     run->body = buf_slice(&r->text);
     return true;
 }
@@ -435,11 +447,11 @@ static void run_admitted(struct script_runner *r, const struct script_run *run,
 {
     bool full = r->txn->full;
 
-    if (full && r->has_shebang && !r->allows_oom && !r->read_only) {
+    if (full && r->shebang.present && !r->shebang.allows_oom && !r->read_only) {
         resp_error(reply, DATA_OOM);
         return;
     }
-    r->txn->full &= !r->allows_oom;
+    r->txn->full &= !r->shebang.allows_oom;
     run_in_vm(r, run, reply);
     r->txn->full = full;
 }
@@ -461,9 +473,8 @@ static void eval(struct script_runner *r, bool by_name, uint32_t argc, const str
         return;
     }
     run.keys = (uint32_t)keys;
-    if (!by_name)
-        script_vm_sha(argv[1], pause_if_due, r, sha);
-    if (by_name ? load_by_name(r, argv[1], sha, &run, reply) : load(r, argv[1], &run, reply))
+    if (by_name ? load_by_name(r, argv[1], sha, &run, reply)
+                : load_by_text(r, argv[1], sha, &run, reply))
         run_admitted(r, &run, reply);
     buf_free(&r->text);
 }
@@ -481,7 +492,8 @@ static void script(struct script_runner *r, uint32_t argc, const struct slice *a
     } else if (data_call_is(argv[1], "exists")) {
         resp_array(reply, argc - 2);
         for (uint32_t i = 2; i < argc; i++)
-            resp_integer(reply, find(r, argv[i], sha, &text));
+            resp_integer(reply,
+                         argv[i].len == CATALOG_REFERENCE_BYTES || find(r, argv[i], sha, &text));
     } else if (argc == 2 ||
                (argc == 3 && (data_call_is(argv[2], "sync") || data_call_is(argv[2], "async")))) {
         data_script_flush(r->txn);
@@ -501,7 +513,6 @@ static bool run_command(void *arg, struct data_txn *txn, uint32_t argc, const st
         return false;
     r->txn = txn;
     r->read_only = !(r->flags & GROUP_WRITE) || c->flags & CMD_READONLY;
-    r->has_shebang = r->allows_oom = false;
     if (command_is_sub(c))
         script(r, argc, argv, reply);
     else
@@ -606,7 +617,7 @@ int script_runner_resume(struct script_runner *r, bool cancel)
 {
     r->cancelled = cancel;
     if (cancel && r->txn != NULL)
-        data_script_fail(r->txn, -ERR_CLOSED, TOO_LONG);
+        data_script_fail(r->txn, -ERR_CLOSED, SCRIPT_TOO_LONG);
     r->suspended = !script_stack_enter(r->stack);
     return r->suspended ? GROUP_SUSPENDED : r->result;
 }
@@ -660,6 +671,8 @@ int script_runner_suspend(struct script_runner *r)
 
 uint64_t script_runner_due_ms(const struct script_runner *r)
 {
+    if (r->awaits_text)
+        return r->slice_started_us / 1000 + 1;
     return r->txn != NULL && script_vm_is_away(r->vm) ? r->slice_started_us / 1000 + AWAY_CHECK_MS
                                                       : 0;
 }

@@ -336,16 +336,15 @@ static bool compile(lua_State *lua)
     ASSERT(body.data != NULL);
     /* Bytecode can break out of the interpreter. The collector can free a chunk's name under the parser. */
     if (body.len > 0 && body.data[0] == LUA_SIGNATURE[0]) {
-        lua_pushliteral(lua, "user_script:1: precompiled chunks are not allowed");
+        lua_pushliteral(lua, SCRIPT_IS_BYTECODE);
     } else {
         lua_gc(lua, LUA_GCSTOP, 0);
-        rc = lua_load(lua, read_source, &body, "@user_script");
+        rc = lua_load(lua, read_source, &body, SCRIPT_CHUNK_NAME);
         lua_gc(lua, LUA_GCRESTART, 0);
     }
     if (rc != 0) {
         script_vm_check(lua);
-        resp_errorf(&vm->output, "ERR Error compiling script (new function): %.400s",
-                    lua_tostring(lua, -1));
+        resp_errorf(&vm->output, SCRIPT_SYNTAX_ERROR, lua_tostring(lua, -1));
         return false;
     }
     lua_rawgeti(lua, LUA_REGISTRYINDEX, vm->sandbox);

@@ -10,6 +10,14 @@
 
 #define SCRIPT_SHA_TEXT 40
 
+#define SCRIPT_CHUNK_NAME   "@user_script"
+#define SCRIPT_SYNTAX_ERROR "ERR Error compiling script (new function): %.400s"
+#define SCRIPT_IS_BYTECODE  "user_script:1: precompiled chunks are not allowed"
+#define SCRIPT_TOO_LONG     "ERR the script ran longer than limits.script_timeout; nothing was changed"
+#define SCRIPT_TOO_BIG                                                                             \
+    "ERR the script needs more memory than limits.script_memory, or its reply is too large; "      \
+    "nothing was changed"
+
 struct script_vm;
 
 /* What a script runs in. */

@@ -145,7 +145,7 @@ def a_truncated_altered_or_foreign_file_is_refused_by_name_before_anything_is_wr
         lambda file: shutil.copy(os.path.join(path("other"), os.path.basename(file)), file),
         lambda file: shutil.copy(os.path.join(BACKUP, "db0-0.objects"), file)]
     shutil.copytree(BACKUP, path("bad"))
-    for name in ("MANIFEST", "db0-7.objects", "db2.rows"):
+    for name in ("MANIFEST", "db0-7.objects", "db2.rows", "SCRIPTS", "cluster.scripts"):
         for change in changes:
             change(os.path.join(path("bad"), name))
             tool(1, "backup", "--verify", path("bad"), status=1, says=name)

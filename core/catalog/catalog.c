@@ -1,0 +1,521 @@
+/* The scripts of one replica, their merge, and their log. See catalog.h. */
+#include "core/catalog/catalog.h"
+
+#include "base/err.h"
+#include "base/hash.h"
+#include "base/hashmap.h"
+#include "base/number.h"
+#include "base/varint.h"
+#include "core/planted.h"
+
+/* No clock gets here, so adding to a timestamp cannot overflow. */
+#define TIMESTAMP_MAX (UINT64_C(1) << 62)
+
+_Static_assert(LIMIT_DATABASES == 16, "the record of cutoffs has 16 databases");
+
+enum record_kind { RECORD_CUTOFFS = 1, RECORD_SCRIPT = 2, RECORD_NAME = 3 };
+
+struct entry {
+    struct hashmap_node by_name, by_text;
+    struct catalog_script script;
+    uint64_t position;
+    uint64_t turnover; /* the catalog's, when `used` last rose */
+    bool is_new;       /* `position` is its first */
+    bool local;
+    uint8_t text[];
+};
+
+struct slot {
+    uint64_t position;
+    struct entry *entry; /* NULL: it has moved on, or is gone */
+};
+
+/* They replace tombstones: each removes all scripts whose timestamp is not above it. */
+struct cutoffs {
+    uint64_t evicted, flushed[LIMIT_DATABASES];
+};
+
+struct catalog {
+    uint64_t seed;
+    void (*changed)(void *arg);
+    void *arg;
+
+    uint64_t clock; /* the highest timestamp that it has seen */
+    struct cutoffs cutoffs;
+    uint64_t flushed_everywhere; /* the lowest of cutoffs.flushed */
+
+    struct hashmap by_name, by_text;
+    size_t loaded_bytes, cached_bytes, text_bytes;
+    uint64_t turnover; /* the bytes of all scripts that it has ever cached */
+
+    struct slot *log; /* in the order of the positions */
+    size_t slots, capacity;
+    uint64_t head;
+};
+
+struct catalog *catalog_new(uint64_t seed, void (*changed)(void *arg), void *arg)
+{
+    struct catalog *c = malloc(sizeof *c);
+
+    if (c != NULL)
+        *c = (struct catalog){.seed = seed, .changed = changed, .arg = arg};
+    return c;
+}
+
+void catalog_free(struct catalog *c)
+{
+    if (c == NULL)
+        return;
+    for (size_t i = 0; i < c->slots; i++)
+        free(c->log[i].entry);
+    free(c->log);
+    hashmap_free(&c->by_name);
+    hashmap_free(&c->by_text);
+    free(c);
+}
+
+/* Lookups. */
+
+static struct entry *find_entry(const struct catalog *c, const struct catalog_name *name)
+{
+    struct entry *e = hashmap_find(&c->by_name, hash64_seed(name, sizeof *name, c->seed));
+
+    while (e != NULL && memcmp(&e->script.reference.name, name, sizeof *name) != 0)
+        e = hashmap_find_next(&e->by_name);
+    return e;
+}
+
+const struct catalog_script *catalog_find(const struct catalog *c, const struct catalog_name *name)
+{
+    const struct entry *e = find_entry(c, name);
+
+    return e != NULL ? &e->script : NULL;
+}
+
+const struct catalog_script *catalog_find_text(const struct catalog *c, struct slice text)
+{
+    if (text.len > CATALOG_TEXT_MAX)
+        return NULL;
+    for (const struct hashmap_node *node =
+             hashmap_find(&c->by_text, hash64_seed(text.data, text.len, c->seed));
+         node != NULL; node = hashmap_find_next(node)) {
+        const struct entry *e =
+            (const void *)((const char *)node - offsetof(struct entry, by_text));
+
+        if (slice_equal(e->script.text, text))
+            return &e->script;
+    }
+    return NULL;
+}
+
+static bool is_loaded(const struct catalog *c, const struct catalog_reference *r)
+{
+    return r->loaded > c->flushed_everywhere;
+}
+
+static bool survives(const struct catalog *c, const struct catalog_reference *r, uint64_t flushed)
+{
+    return r->added > flushed && (is_loaded(c, r) || r->used > c->cutoffs.evicted);
+}
+
+bool catalog_is_live(const struct catalog *c, const struct catalog_reference *r, uint32_t database)
+{
+    ASSERT(database < LIMIT_DATABASES);
+    return survives(c, r, c->cutoffs.flushed[database]);
+}
+
+uint32_t catalog_flushed_databases(const struct catalog *c)
+{
+    uint32_t databases = 0;
+
+    for (uint32_t i = 0; i < LIMIT_DATABASES; i++)
+        databases |= (uint32_t)(c->cutoffs.flushed[i] != 0) << i;
+    return databases;
+}
+
+size_t catalog_loaded_bytes(const struct catalog *c)
+{
+    return c->loaded_bytes;
+}
+
+size_t catalog_encoded_bytes(const struct catalog *c)
+{
+    return c->text_bytes + c->by_name.count * CATALOG_REFERENCE_BYTES;
+}
+
+/* The log. */
+
+uint64_t catalog_head(const struct catalog *c)
+{
+    return c->head;
+}
+
+static size_t first_slot_after(const struct catalog *c, uint64_t position)
+{
+    size_t low = 0, high = c->slots;
+
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+
+        if (c->log[middle].position <= position)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low;
+}
+
+static const struct entry *next_entry(const struct catalog *c, uint64_t *position)
+{
+    size_t i = first_slot_after(c, *position);
+
+    while (i < c->slots && c->log[i].entry == NULL)
+        i++;
+    *position = i < c->slots ? c->log[i].position : c->head;
+    return i < c->slots ? c->log[i].entry : NULL;
+}
+
+const struct catalog_script *catalog_next(const struct catalog *c, uint64_t *position)
+{
+    const struct entry *e = next_entry(c, position);
+
+    return e != NULL ? &e->script : NULL;
+}
+
+static void compact_log(struct catalog *c)
+{
+    size_t kept = 0;
+
+    for (size_t i = 0; i < c->slots; i++)
+        if (c->log[i].entry != NULL)
+            c->log[kept++] = c->log[i];
+    c->slots = kept;
+    ASSERT(kept == c->by_name.count && kept == c->by_text.count);
+}
+
+static bool reserve_slot(struct catalog *c)
+{
+    if (c->slots > 2 * c->by_name.count)
+        compact_log(c);
+    return c->slots < c->capacity || ARRAY_GROW(c->log, c->capacity, 16);
+}
+
+static uint64_t advance_head(struct catalog *c)
+{
+    if (c->changed != NULL)
+        c->changed(c->arg);
+    return ++c->head;
+}
+
+static void move_to_head(struct catalog *c, struct entry *e)
+{
+    ASSERT(c->slots < c->capacity);
+    e->is_new = e->position == 0;
+    if (!e->is_new) {
+        struct slot *old = &c->log[first_slot_after(c, e->position - 1)];
+
+        ASSERT(old->entry == e);
+        old->entry = NULL;
+    }
+    e->position = advance_head(c);
+    c->log[c->slots++] = (struct slot){e->position, e};
+}
+
+/* Flushes and evictions. */
+
+static size_t *account_of(struct catalog *c, const struct entry *e)
+{
+    return is_loaded(c, &e->script.reference) ? &c->loaded_bytes : &c->cached_bytes;
+}
+
+static size_t charge_of(const struct catalog *c, const struct entry *e)
+{
+    return e->script.text.len +
+           (is_loaded(c, &e->script.reference) ? CATALOG_LOADED_OVERHEAD : CATALOG_CACHED_OVERHEAD);
+}
+
+/* It counts anew, because a flush turns a loaded script that EVAL has added again into a cached one. */
+static void remove_dead_scripts(struct catalog *c)
+{
+    c->loaded_bytes = c->cached_bytes = 0;
+    for (size_t i = 0; i < c->slots; i++) {
+        struct entry *e = c->log[i].entry;
+
+        if (e == NULL)
+            continue;
+        if (survives(c, &e->script.reference, c->flushed_everywhere)) {
+            *account_of(c, e) += charge_of(c, e);
+            continue;
+        }
+        hashmap_remove(&c->by_name, &e->by_name);
+        hashmap_remove(&c->by_text, &e->by_text);
+        c->text_bytes -= e->script.text.len;
+        c->log[i].entry = NULL;
+        free(e);
+    }
+    compact_log(c);
+}
+
+static void merge_cutoffs(struct catalog *c, const struct cutoffs *from)
+{
+    struct cutoffs before = c->cutoffs, *own = &c->cutoffs;
+
+    own->evicted = max_u64(own->evicted, from->evicted);
+    c->clock = max_u64(c->clock, own->evicted);
+    c->flushed_everywhere = UINT64_MAX;
+    for (size_t i = 0; i < LIMIT_DATABASES; i++) {
+        own->flushed[i] = max_u64(own->flushed[i], from->flushed[i]);
+        c->clock = max_u64(c->clock, own->flushed[i]);
+        c->flushed_everywhere = min_u64(c->flushed_everywhere, own->flushed[i]);
+    }
+    if (memcmp(&before, own, sizeof before) == 0)
+        return;
+    remove_dead_scripts(c);
+    advance_head(c);
+}
+
+struct candidate {
+    uint64_t used;
+    size_t charge;
+};
+
+static int compare_use(const void *a, const void *b)
+{
+    const struct candidate *x = a, *y = b;
+
+    return (x->used > y->used) - (x->used < y->used);
+}
+
+/* It evicts a quarter at a time, so one sort serves many additions. Without memory for that, it evicts all. */
+static void evict_if_full(struct catalog *c)
+{
+    if (c->cached_bytes <= CATALOG_CACHED_BYTES)
+        return;
+    struct candidate *all = malloc(c->cached_bytes / CATALOG_CACHED_OVERHEAD * sizeof *all);
+    struct cutoffs cutoffs = {.evicted = c->clock};
+    size_t count = 0, left = c->cached_bytes;
+
+    for (size_t i = 0; all != NULL && i < c->slots; i++) {
+        const struct entry *e = c->log[i].entry;
+
+        if (e != NULL && !is_loaded(c, &e->script.reference))
+            all[count++] = (struct candidate){e->script.reference.used, charge_of(c, e)};
+    }
+    if (count > 0)
+        qsort(all, count, sizeof *all, compare_use);
+    for (size_t i = 0; i < count && left > CATALOG_CACHED_BYTES / 4 * 3; i++) {
+        cutoffs.evicted = all[i].used;
+        left -= all[i].charge;
+    }
+    free(all);
+    merge_cutoffs(c, &cutoffs);
+    ASSERT(c->cached_bytes <= CATALOG_CACHED_BYTES);
+}
+
+static uint64_t next_timestamp(const struct catalog *c, uint64_t wall_ms)
+{
+    return max_u64(c->clock + 1, wall_ms * 1000);
+}
+
+void catalog_flush(struct catalog *c, uint32_t databases, uint64_t wall_ms)
+{
+    struct cutoffs cutoffs = {0};
+
+    for (uint32_t i = 0; i < LIMIT_DATABASES; i++)
+        if (databases >> i & 1)
+            cutoffs.flushed[i] = next_timestamp(c, wall_ms);
+    merge_cutoffs(c, &cutoffs);
+    evict_if_full(c);
+}
+
+/* Additions. */
+
+static int insert_entry(struct catalog *c, const struct catalog_reference *r, struct slice text,
+                        bool local)
+{
+    struct entry *e = reserve_slot(c) ? malloc(sizeof *e + text.len) : NULL;
+
+    if (e == NULL)
+        return -ERR_NOMEM;
+    *e = (struct entry){.script = {*r, {e->text, text.len}}, .local = local};
+    if (text.len > 0)
+        memcpy(e->text, text.data, text.len);
+    hashmap_add(&c->by_name, &e->by_name, hash64_seed(&r->name, sizeof r->name, c->seed));
+    hashmap_add(&c->by_text, &e->by_text, hash64_seed(text.data, text.len, c->seed));
+    *account_of(c, e) += charge_of(c, e);
+    c->text_bytes += text.len;
+    c->turnover += is_loaded(c, r) ? 0 : charge_of(c, e);
+    e->turnover = c->turnover;
+    move_to_head(c, e);
+    evict_if_full(c);
+    return 0;
+}
+
+static int update_entry(struct catalog *c, struct entry *e, const struct catalog_reference *r)
+{
+    struct catalog_reference *own = &e->script.reference;
+
+    if (r->added <= own->added && r->loaded <= own->loaded && r->used <= own->used)
+        return 0;
+    if (!reserve_slot(c))
+        return -ERR_NOMEM;
+    if (r->used > own->used)
+        e->turnover = c->turnover;
+    *account_of(c, e) -= charge_of(c, e);
+    own->added = max_u64(own->added, r->added);
+    own->loaded = max_u64(own->loaded, r->loaded);
+    own->used = max_u64(own->used, r->used);
+    *account_of(c, e) += charge_of(c, e);
+    move_to_head(c, e);
+    return 0;
+}
+
+/* `text` may be NULL. */
+static int merge_script(struct catalog *c, const struct catalog_reference *r,
+                        const struct slice *text, bool local)
+{
+    struct entry *e = find_entry(c, &r->name);
+
+    ASSERT(r->loaded <= r->added && r->added <= r->used);
+    c->clock = max_u64(c->clock, r->used);
+    if (e != NULL)
+        return update_entry(c, e, r);
+    if (!survives(c, r, c->flushed_everywhere) && !COORD_BUG(CATALOG_IGNORES_FLUSH))
+        return 0;
+    return text != NULL ? insert_entry(c, r, *text, local) : -ERR_NOTFOUND;
+}
+
+int catalog_add(struct catalog *c, const struct catalog_name *name, struct slice text,
+                enum catalog_origin origin, uint64_t wall_ms)
+{
+    const struct entry *e = find_entry(c, name);
+    uint64_t now = next_timestamp(c, wall_ms);
+    const struct catalog_reference r = {.name = *name,
+                                        .added = origin == CATALOG_FROM_ROW ? 1 : now,
+                                        .loaded = origin == CATALOG_LOADED ? now : 0,
+                                        .used = now};
+    bool grows = origin == CATALOG_LOADED && (e == NULL || !is_loaded(c, &e->script.reference));
+
+    if (text.len > CATALOG_TEXT_MAX ||
+        (grows && c->loaded_bytes + text.len + CATALOG_LOADED_OVERHEAD > CATALOG_LOADED_BYTES))
+        return -ERR_LIMIT;
+    return merge_script(c, &r, &text, true);
+}
+
+void catalog_touch(struct catalog *c, const struct catalog_script *script, uint64_t wall_ms)
+{
+    const struct entry *e = (const void *)((const char *)script - offsetof(struct entry, script));
+
+    if (c->turnover - e->turnover < CATALOG_CACHED_BYTES / 4 || is_loaded(c, &script->reference))
+        return;
+    struct catalog_reference r = script->reference;
+
+    r.used = next_timestamp(c, wall_ms);
+    (void)merge_script(c, &r, NULL, true); /* without memory, the next use tries again */
+}
+
+/* Batches. */
+
+struct slice catalog_pack_reference(const struct catalog_reference *r,
+                                    uint8_t bytes[CATALOG_REFERENCE_BYTES])
+{
+    memcpy(bytes, r->name.b, CATALOG_NAME_BYTES);
+    store_le64(store_le64(store_le64(bytes + CATALOG_NAME_BYTES, r->added), r->loaded), r->used);
+    return slice_of(bytes, CATALOG_REFERENCE_BYTES);
+}
+
+bool catalog_unpack_reference(struct slice bytes, struct catalog_reference *r)
+{
+    if (bytes.len != CATALOG_REFERENCE_BYTES)
+        return false;
+    memcpy(r->name.b, bytes.data, CATALOG_NAME_BYTES);
+    r->added = load_le64(bytes.data + CATALOG_NAME_BYTES);
+    r->loaded = load_le64(bytes.data + CATALOG_NAME_BYTES + 8);
+    r->used = load_le64(bytes.data + CATALOG_NAME_BYTES + 16);
+    return r->loaded <= r->added && r->added <= r->used && r->used < TIMESTAMP_MAX;
+}
+
+static int encode_cutoffs(const struct cutoffs *cutoffs, struct buf *out)
+{
+    uint8_t bytes[1 + (1 + LIMIT_DATABASES) * VARINT_MAX] = {RECORD_CUTOFFS};
+    uint8_t *end = varint_store(bytes + 1, cutoffs->evicted);
+
+    for (size_t i = 0; i < LIMIT_DATABASES; i++)
+        end = varint_store(end, cutoffs->flushed[i]);
+    return buf_append(out, bytes, (size_t)(end - bytes));
+}
+
+static int encode_entry(const struct entry *e, struct catalog_texts texts, struct buf *out)
+{
+    bool with_text = texts.all || (e->is_new && e->position > texts.new_after &&
+                                   (e->local || !texts.only_local));
+    uint8_t head[1 + CATALOG_REFERENCE_BYTES] = {with_text ? RECORD_SCRIPT : RECORD_NAME};
+
+    catalog_pack_reference(&e->script.reference, head + 1);
+    int rc = buf_append(out, head, sizeof head);
+
+    return rc == 0 && with_text ? buf_append_string(out, e->script.text) : rc;
+}
+
+int catalog_encode(const struct catalog *c, uint64_t *position, struct catalog_texts texts,
+                   size_t bytes, struct buf *out)
+{
+    int rc = encode_cutoffs(&c->cutoffs, out);
+
+    ASSERT(*position <= c->head && bytes > 0);
+    for (size_t sum = 0; rc == 0 && sum < bytes;) {
+        const struct entry *e = next_entry(c, position);
+
+        if (e == NULL)
+            break;
+        rc = encode_entry(e, texts, out);
+        sum += CATALOG_REFERENCE_BYTES + e->script.text.len;
+    }
+    return rc;
+}
+
+static bool take_timestamp(struct slice *rest, uint64_t *timestamp)
+{
+    return varint_take(rest, timestamp) && *timestamp < TIMESTAMP_MAX;
+}
+
+static int take_cutoffs(struct catalog *c, struct slice *rest)
+{
+    struct cutoffs cutoffs;
+    bool valid = take_timestamp(rest, &cutoffs.evicted);
+
+    for (size_t i = 0; valid && i < LIMIT_DATABASES; i++)
+        valid = take_timestamp(rest, &cutoffs.flushed[i]);
+    if (!valid)
+        return -ERR_FORMAT;
+    merge_cutoffs(c, &cutoffs);
+    evict_if_full(c);
+    return 0;
+}
+
+static int take_script(struct catalog *c, struct slice *rest, bool with_text, bool local)
+{
+    struct catalog_reference r;
+    struct slice bytes, text;
+
+    if (!slice_take(rest, CATALOG_REFERENCE_BYTES, &bytes) ||
+        !catalog_unpack_reference(bytes, &r) ||
+        (with_text && (!varint_take_string(rest, &text) || text.len > CATALOG_TEXT_MAX)))
+        return -ERR_FORMAT;
+    return merge_script(c, &r, with_text ? &text : NULL, local);
+}
+
+int catalog_merge(struct catalog *c, struct slice batch, bool local)
+{
+    int rc = 0;
+
+    for (struct slice kind; rc == 0 && slice_take(&batch, 1, &kind);) {
+        if (kind.data[0] == RECORD_CUTOFFS)
+            rc = take_cutoffs(c, &batch);
+        else if (kind.data[0] == RECORD_SCRIPT || kind.data[0] == RECORD_NAME)
+            rc = take_script(c, &batch, kind.data[0] == RECORD_SCRIPT, local);
+        else
+            rc = -ERR_FORMAT;
+    }
+    return rc;
+}

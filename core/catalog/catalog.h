@@ -1,0 +1,118 @@
+/* One replica of the catalog: the stored scripts, which belong to the whole cluster. It is a state-based CRDT. A script is
+ * immutable and named by its SHA-1, and all other state is timestamps that merge by maximum. So replicas may exchange
+ * their records in any order, and any number of times. docs/internals/catalog.md gives the reasons. Pure.
+ *
+ * Each change takes the next *position* of the replica's log, which keeps only the latest change of each script.
+ *
+ *   batch    cutoffs, then scripts and names
+ *   cutoffs  0x01, `evicted`, and `flushed` of 16 databases
+ *   script   0x02, a reference, the length of the text, the text
+ *   name     0x03, a reference
+ *   reference  SHA-1(20), then added(8), loaded(8) and used(8), little-endian
+ *
+ * All other numbers are varints. */
+#ifndef CLOCKWISE_CORE_CATALOG_CATALOG_H
+#define CLOCKWISE_CORE_CATALOG_CATALOG_H
+
+#include "base/buf.h"
+#include "core/limits.h"
+
+#define CATALOG_NAME_BYTES      20
+#define CATALOG_REFERENCE_BYTES 44
+#define CATALOG_ALL_DATABASES   ((1u << LIMIT_DATABASES) - 1)
+
+#define CATALOG_TEXT_MAX LIMIT_VALUE
+
+/* A loaded script stays until a flush. It counts with its text and this overhead. */
+#define CATALOG_LOADED_BYTES    ((size_t)64 << 20)
+#define CATALOG_LOADED_OVERHEAD 512
+
+/* Any other script is cached, and the least recently used ones are evicted. The overhead bounds their number. */
+#define CATALOG_CACHED_BYTES    ((size_t)32 << 20)
+#define CATALOG_CACHED_OVERHEAD 4096
+
+struct catalog;
+
+struct catalog_name {
+    uint8_t b[CATALOG_NAME_BYTES];
+};
+
+/* The timestamps are microseconds of a hybrid logical clock. */
+struct catalog_reference {
+    struct catalog_name name;
+    uint64_t added;  /* by SCRIPT LOAD or EVAL; a later flush removes the script */
+    uint64_t loaded; /* by SCRIPT LOAD, or 0 */
+    uint64_t used;   /* it orders the evictions, and never undoes a flush */
+};
+
+/* Valid until the catalog changes. */
+struct catalog_script {
+    struct catalog_reference reference;
+    struct slice text;
+};
+
+/* `seed` is secret, because clients choose the texts. changed(arg), unless NULL, follows each change, and must not use the
+ * catalog. NULL without memory. */
+struct catalog *catalog_new(uint64_t seed, void (*changed)(void *arg), void *arg);
+void catalog_free(struct catalog *c);
+
+/* NULL if this replica lacks the script. A script that is found may still be flushed in some databases. */
+const struct catalog_script *catalog_find(const struct catalog *c, const struct catalog_name *name);
+const struct catalog_script *catalog_find_text(const struct catalog *c, struct slice text);
+
+/* Is a script with these timestamps neither evicted, nor flushed in this database? This replica need not have it. */
+bool catalog_is_live(const struct catalog *c, const struct catalog_reference *r, uint32_t database);
+
+/* A bit for each database that has ever been flushed. */
+uint32_t catalog_flushed_databases(const struct catalog *c);
+
+size_t catalog_loaded_bytes(const struct catalog *c);
+
+/* The bytes of a batch with all scripts, roughly. */
+size_t catalog_encoded_bytes(const struct catalog *c);
+
+enum catalog_origin {
+    CATALOG_LOADED,
+    CATALOG_CACHED,
+    CATALOG_FROM_ROW /* a database stores it; it is cached, and older than any flush */
+};
+
+/* Add a script, or renew its timestamps. -ERR_NOMEM; -ERR_LIMIT beyond CATALOG_TEXT_MAX or CATALOG_LOADED_BYTES. */
+int catalog_add(struct catalog *c, const struct catalog_name *name, struct slice text,
+                enum catalog_origin origin, uint64_t wall_ms);
+
+/* Note a use. That is a change only if many scripts have been cached since the last one. `script` stays valid. */
+void catalog_touch(struct catalog *c, const struct catalog_script *script, uint64_t wall_ms);
+
+/* Remove all scripts from the databases whose bits are set. */
+void catalog_flush(struct catalog *c, uint32_t databases, uint64_t wall_ms);
+
+/* The log. */
+
+/* The position of the latest change; 0 if there has been none. */
+uint64_t catalog_head(const struct catalog *c);
+
+/* The first script after *position, which becomes that script's. At the end: NULL, and *position is the head. */
+const struct catalog_script *catalog_next(const struct catalog *c, uint64_t *position);
+
+/* Which scripts of a batch carry their texts. The others are only named. */
+struct catalog_texts {
+    bool all;
+    uint64_t new_after; /* else those that were new to this replica at a later position, */
+    bool only_local;    /* and with this, only if they came from this node */
+};
+
+/* Append a batch of the changes after *position, and advance that. It ends once its scripts have `bytes`, with or without
+ * their texts. 0 or -ERR_NOMEM. */
+int catalog_encode(const struct catalog *c, uint64_t *position, struct catalog_texts texts,
+                   size_t bytes, struct buf *out);
+
+/* Merge a batch, which may be garbage. `local`: its new scripts were added on this node. The records before an error are kept.
+ * -ERR_NOTFOUND: it names a script whose text this replica lacks; -ERR_FORMAT; -ERR_NOMEM. */
+int catalog_merge(struct catalog *c, struct slice batch, bool local);
+
+struct slice catalog_pack_reference(const struct catalog_reference *r,
+                                    uint8_t bytes[CATALOG_REFERENCE_BYTES]);
+bool catalog_unpack_reference(struct slice bytes, struct catalog_reference *r);
+
+#endif

@@ -1,0 +1,117 @@
+/* Reads and writes the catalog's file. See catalog_file.h. */
+#include "store/fs/catalog_file.h"
+
+#include "base/err.h"
+#include "base/hash.h"
+#include "base/varint.h"
+#include "store/fs/file.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <unistd.h>
+
+#define SUCCESSOR  CATALOG_FILE ".new"
+#define BLOCK_HEAD 12
+#define BATCH_MAX  (2 * CATALOG_FILE_BATCH + CATALOG_TEXT_MAX)
+
+/* The clients that are to drain a full disk may have to load their scripts first. */
+#define RESERVE_BYTES (1 << 20)
+
+static const uint8_t magic[8] = {'C', 'W', 'C', 'A', 'T', 'L', 'G', '1'};
+
+static int read_exactly(int fd, void *data, size_t len, uint64_t *offset)
+{
+    size_t got = 0;
+    int rc = file_read_at(fd, data, len, *offset, &got);
+
+    *offset += len;
+    return rc == 0 && got < len ? -ERR_CORRUPT : rc;
+}
+
+/* Batches do not depend on each other, so a wrong checksum only sets *damaged. */
+static int load_block(int fd, struct catalog *catalog, uint64_t *offset, bool *damaged)
+{
+    uint8_t head[BLOCK_HEAD];
+    int rc = read_exactly(fd, head, sizeof head, offset);
+
+    if (rc != 0)
+        return rc;
+    size_t len = load_le32(head);
+
+    if (len == 0 || len > BATCH_MAX)
+        return -ERR_CORRUPT;
+    uint8_t *batch = malloc(len);
+
+    rc = batch != NULL ? read_exactly(fd, batch, len, offset) : -ERR_NOMEM;
+    if (rc == 0 && hash64(batch, len) != load_le64(head + 4))
+        *damaged = true;
+    else if (rc == 0)
+        rc = catalog_merge(catalog, slice_of(batch, len), false);
+    free(batch);
+    return rc == -ERR_FORMAT || rc == -ERR_NOTFOUND ? -ERR_CORRUPT : rc;
+}
+
+int catalog_file_load(const char *dir, struct catalog *catalog, uint64_t *bytes)
+{
+    char path[FILE_PATH];
+    uint8_t start[sizeof magic];
+    uint64_t offset = 0;
+
+    file_path(path, "%s/" CATALOG_FILE, dir);
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+
+    if (fd < 0)
+        return errno == ENOENT ? -ERR_NOTFOUND : err_from_errno(errno);
+    int rc = read_exactly(fd, start, sizeof start, &offset);
+    bool damaged = rc == 0 && memcmp(start, magic, sizeof magic) != 0;
+
+    *bytes = file_size(path);
+    while (rc == 0 && offset < *bytes)
+        rc = load_block(fd, catalog, &offset, &damaged);
+    /* The last writer may have crashed before its syncs. */
+    rc = rc != 0 ? rc : file_sync(fd);
+    rc = rc != 0 ? rc : file_sync_dir(dir);
+    close(fd);
+    return rc == 0 && damaged ? -ERR_CORRUPT : rc;
+}
+
+static int write_block(int fd, struct slice batch, uint64_t *offset)
+{
+    uint8_t head[sizeof magic + BLOCK_HEAD];
+    size_t skip = *offset == 0 ? 0 : sizeof magic, len = sizeof head - skip;
+
+    memcpy(head, magic, sizeof magic);
+    store_le64(store_le32(head + sizeof magic, (uint32_t)batch.len), hash64(batch.data, batch.len));
+    int rc = file_write_at(fd, head + skip, len, *offset);
+
+    rc = rc != 0 ? rc : file_write_at(fd, batch.data, batch.len, *offset + len);
+    *offset += len + batch.len;
+    if (rc == 0)
+        (void)!fallocate(fd, FALLOC_FL_KEEP_SIZE, (off_t)*offset, RESERVE_BYTES);
+    return rc != 0 ? rc : file_sync(fd);
+}
+
+int catalog_file_write(const char *dir, enum catalog_file_step step, struct slice batch,
+                       uint64_t *offset)
+{
+    char current[FILE_PATH], successor[FILE_PATH];
+    bool appends = step == CATALOG_FILE_APPEND;
+
+    ASSERT(batch.len > 0 && batch.len <= BATCH_MAX && (*offset > 0 || !appends));
+    file_path(current, "%s/" CATALOG_FILE, dir);
+    file_path(successor, "%s/" SUCCESSOR, dir);
+    int fd = open(appends ? current : successor,
+                  O_WRONLY | O_CLOEXEC | (*offset == 0 ? O_CREAT | O_TRUNC : 0), 0600);
+
+    if (fd < 0)
+        return err_from_errno(errno);
+    int rc = write_block(fd, batch, offset);
+
+    close(fd);
+    if (rc == 0 && step == CATALOG_FILE_REPLACE)
+        rc = rename(successor, current) == 0 ? file_sync_dir(dir) : err_from_errno(errno);
+    if (rc != 0)
+        unlink(successor);
+    return rc;
+}

@@ -1,0 +1,348 @@
+/* A simulator of the catalog: three nodes of two workers in virtual time, with skewed clocks. Storms lose, repeat and delay
+ * messages, cut nodes off, fail disks and crash workers. In the calm after each storm, syncs must be barriers, and all
+ * replicas must converge and fall silent. SEEDS sets the number of runs. */
+#define CLOCKWISE_PLANTED_BUGS
+#include "core/catalog/catalog.c"      // NOLINT(bugprone-suspicious-include)
+#include "core/catalog/catalog_sync.c" // NOLINT(bugprone-suspicious-include)
+
+#include <setjmp.h>
+#include <stdarg.h>
+
+#include <cmocka.h>
+
+enum { NODES = 3, WORKERS = 2, REPLICAS = NODES * WORKERS, SCRIPTS = 24, PACKETS = 4096 };
+
+int sim_bug;
+
+/* What a replica has, or must have. A later flush makes up for a script. */
+struct knowledge {
+    uint64_t added[SCRIPTS], flushed;
+};
+
+struct replica {
+    struct catalog *catalog;
+    struct catalog_sync *sync;
+    uint64_t due_ms;
+    uint64_t round;            /* of its sync in flight, or 0 */
+    bool calm;                 /* no fault has touched that sync */
+    struct knowledge own, all; /* at the start of that sync */
+};
+
+struct node {
+    struct catalog *disk;
+    struct buf write;
+    uint64_t position, written_ms, skew_ms;
+    bool cut;
+};
+
+struct packet {
+    uint32_t from, to;
+    uint64_t due_ms;
+    struct buf bytes;
+};
+
+static struct {
+    struct rand rand;
+    uint64_t now_ms;
+    bool storm;
+    struct replica replicas[REPLICAS];
+    struct node nodes[NODES];
+    struct packet packets[PACKETS];
+    size_t in_flight;
+    struct knowledge acknowledged;
+    const char *violation;
+} world;
+
+static uint64_t below(uint64_t bound)
+{
+    return rand_below(&world.rand, bound);
+}
+
+static void require(bool holds, const char *violation)
+{
+    if (!holds && world.violation == NULL)
+        world.violation = violation;
+}
+
+static void learn(struct knowledge *k, const struct catalog *c)
+{
+    const struct catalog_script *s;
+
+    k->flushed = max_u64(k->flushed, c->flushed_everywhere);
+    for (uint64_t position = 0; (s = catalog_next(c, &position)) != NULL;) {
+        uint8_t i = s->reference.name.b[0];
+
+        require(s->reference.added > c->flushed_everywhere, "a flushed script is back");
+        require(slice_equal(s->text, slice_of(&i, 1)), "a script has another text");
+        k->added[i] = max_u64(k->added[i], s->reference.added);
+    }
+}
+
+static bool covers(const struct catalog *c, const struct knowledge *wanted)
+{
+    struct knowledge k = {0};
+
+    learn(&k, c);
+    for (size_t i = 0; i < SCRIPTS; i++)
+        if (max_u64(k.added[i], k.flushed) < wanted->added[i])
+            return false;
+    return k.flushed >= wanted->flushed;
+}
+
+static struct knowledge all_knowledge(void)
+{
+    struct knowledge k = {0};
+
+    for (size_t i = 0; i < REPLICAS; i++)
+        learn(&k, world.replicas[i].catalog);
+    return k;
+}
+
+/* The network and the disks. */
+
+static int send_packet(void *context, uint32_t peer, struct slice message)
+{
+    uint32_t from = (uint32_t)((struct replica *)context - world.replicas), node = from / WORKERS;
+    uint32_t to = peer < WORKERS ? node * WORKERS + peer : (peer - WORKERS) * WORKERS;
+
+    if (peer >= WORKERS && (world.nodes[node].cut || world.nodes[to / WORKERS].cut))
+        return node == 0 ? -ERR_UNAVAILABLE : 0;
+    for (uint64_t copies = world.storm && below(4) == 0 ? below(3) : 1; copies > 0; copies--) {
+        assert_true(world.in_flight < PACKETS);
+        struct packet *p = &world.packets[world.in_flight++];
+
+        *p = (struct packet){
+            from, to, world.now_ms + below(world.storm && below(9) == 0 ? 200 : 6), {0}};
+        assert_int_equal(buf_append(&p->bytes, message.data, message.len), 0);
+    }
+    return 0;
+}
+
+static void deliver_packets(void)
+{
+    for (size_t i = world.in_flight; i-- > 0;) {
+        struct packet *p = &world.packets[i];
+        uint32_t node = p->from / WORKERS;
+
+        if (p->due_ms > world.now_ms)
+            continue;
+        require(catalog_sync_receive(world.replicas[p->to].sync,
+                                     node == p->to / WORKERS ? p->from % WORKERS : WORKERS + node,
+                                     buf_slice(&p->bytes), world.now_ms) == 0,
+                "a message is refused");
+        world.replicas[p->to].due_ms = 0;
+        buf_free(&p->bytes);
+        *p = world.packets[--world.in_flight];
+    }
+}
+
+static void encode_all(const struct catalog *c, uint64_t *position, struct buf *out)
+{
+    assert_int_equal(
+        catalog_encode(c, position, (struct catalog_texts){.all = true}, SIZE_MAX, out), 0);
+}
+
+static void run_disk(struct node *n, struct replica *hub)
+{
+    if (buf_len(&n->write) == 0 && n->position < catalog_head(hub->catalog)) {
+        encode_all(hub->catalog, &n->position, &n->write);
+        n->written_ms = world.now_ms + below(below(4) == 0 ? 60 : 3);
+    }
+    if (buf_len(&n->write) == 0 || world.now_ms < n->written_ms)
+        return;
+    if (world.storm && below(10) == 0) {
+        catalog_sync_save_failed(hub->sync);
+        n->position = 0;
+    } else {
+        assert_int_equal(catalog_merge(n->disk, buf_slice(&n->write), false), 0);
+        catalog_sync_saved(hub->sync, n->position);
+    }
+    buf_free(&n->write);
+    hub->due_ms = 0;
+}
+
+/* Workers. */
+
+static void restart(uint32_t i)
+{
+    struct replica *r = &world.replicas[i];
+    struct node *n = &world.nodes[i / WORKERS];
+    bool hub = i % WORKERS == 0;
+    const struct catalog_sync_conf conf = {.context = r,
+                                           .send = send_packet,
+                                           .is_hub = hub,
+                                           .peers = hub ? WORKERS + NODES : 1,
+                                           .local_peers = hub ? WORKERS : 1,
+                                           .seed = rand_next(&world.rand),
+                                           .batch_bytes = 100,
+                                           .probe_ms = 20,
+                                           .silence_ms = 100,
+                                           .timeout_ms = 1000};
+
+    catalog_sync_free(r->sync);
+    catalog_free(r->catalog);
+    *r = (struct replica){.catalog = catalog_new(i, NULL, NULL)};
+    r->sync = catalog_sync_new(r->catalog, &conf);
+    for (uint32_t peer = hub; peer < conf.peers; peer++)
+        catalog_sync_set_peer(r->sync, peer, peer != WORKERS + i / WORKERS);
+    if (!hub)
+        return;
+    buf_clear(&n->write);
+    encode_all(n->disk, &(uint64_t){0}, &n->write);
+    assert_int_equal(catalog_merge(r->catalog, buf_slice(&n->write), false), 0);
+    buf_free(&n->write);
+    catalog_sync_saved(r->sync, n->position = catalog_head(r->catalog));
+}
+
+static void act(uint32_t i)
+{
+    struct replica *r = &world.replicas[i];
+    uint64_t wall_ms = world.now_ms + world.nodes[i / WORKERS].skew_ms;
+
+    if (below(15) == 0)
+        catalog_flush(r->catalog, CATALOG_ALL_DATABASES, wall_ms);
+    for (uint64_t count = below(below(5) == 0 ? 12 : 2); count > 0; count--) {
+        struct catalog_name name = {{(uint8_t)below(SCRIPTS)}};
+
+        assert_int_equal(catalog_add(r->catalog, &name, slice_of(name.b, 1),
+                                     below(2) ? CATALOG_LOADED : CATALOG_CACHED, wall_ms),
+                         0);
+    }
+    r->due_ms = 0;
+    if (r->round != 0)
+        return;
+    r->round = catalog_sync_start(r->sync, CATALOG_CLUSTER);
+    r->calm = !world.storm;
+    r->all = all_knowledge();
+    learn(&r->own, r->catalog);
+}
+
+static void check_sync(struct replica *r, bool durable)
+{
+    struct knowledge *acknowledged = &world.acknowledged;
+    size_t disks = 0;
+
+    for (size_t i = 0; i < NODES; i++)
+        disks += covers(world.nodes[i].disk, &r->own);
+    require(!durable || disks > 0, "no disk has what a sync calls durable");
+    for (size_t i = 0; durable && i < SCRIPTS; i++)
+        acknowledged->added[i] = max_u64(acknowledged->added[i], r->own.added[i]);
+    acknowledged->flushed = max_u64(acknowledged->flushed, durable ? r->own.flushed : 0);
+    if (!r->calm)
+        return;
+    require(durable && disks == NODES, "a sync has missed a disk");
+    require(covers(r->catalog, &r->all), "a sync has not fetched everything");
+    for (size_t i = 0; i < REPLICAS; i++)
+        require(covers(world.replicas[i].catalog, &r->own), "a sync has missed a replica");
+}
+
+static void step(bool acts)
+{
+    world.now_ms++;
+    if (acts && below(25) == 0)
+        act((uint32_t)below(REPLICAS));
+    if (world.storm && below(100) == 0)
+        restart((uint32_t)below(REPLICAS));
+    if (world.storm && below(150) == 0)
+        world.nodes[below(NODES)].cut ^= true;
+    deliver_packets();
+    for (size_t i = 0; i < NODES; i++)
+        run_disk(&world.nodes[i], &world.replicas[i * WORKERS]);
+    for (struct replica *r = world.replicas; r < world.replicas + REPLICAS; r++) {
+        if (r->due_ms > world.now_ms)
+            continue;
+        r->due_ms = catalog_sync_turn(r->sync, world.now_ms);
+        struct catalog_progress ended = catalog_sync_progress(r->sync, CATALOG_CLUSTER);
+
+        if (r->round != 0 && ended.round >= r->round) {
+            check_sync(r, ended.durable);
+            r->round = 0;
+        }
+    }
+}
+
+static void settle(void)
+{
+    world.storm = false;
+    for (size_t i = 0; i < NODES; i++)
+        world.nodes[i].cut = false;
+    for (int i = 0; i < 2000; i++)
+        step(false);
+    struct knowledge all = all_knowledge();
+
+    for (const struct replica *r = world.replicas; r < world.replicas + REPLICAS; r++) {
+        require(covers(r->catalog, &world.acknowledged), "an acknowledged change is lost");
+        require(covers(r->catalog, &all), "the replicas differ");
+        require(r->round == 0 && r->due_ms == CATALOG_NEVER && world.in_flight == 0,
+                "a replica stays busy");
+    }
+}
+
+/* Returns the first violation, or NULL. */
+static const char *run(uint64_t seed)
+{
+    memset(&world, 0, sizeof world);
+    rand_seed(&world.rand, seed);
+    for (size_t i = 0; i < NODES; i++)
+        world.nodes[i] = (struct node){.disk = catalog_new(i, NULL, NULL), .skew_ms = below(500)};
+    for (uint32_t i = 0; i < REPLICAS; i++)
+        restart(i);
+    for (int phase = 0; phase < 6 && world.violation == NULL; phase++) {
+        world.storm = phase % 2 == 1;
+        for (int i = 0; i < 800; i++)
+            step(true);
+        settle();
+    }
+    for (size_t i = 0; i < REPLICAS; i++) {
+        catalog_sync_free(world.replicas[i].sync);
+        catalog_free(world.replicas[i].catalog);
+    }
+    for (size_t i = 0; i < NODES; i++) {
+        catalog_free(world.nodes[i].disk);
+        buf_free(&world.nodes[i].write);
+    }
+    while (world.in_flight > 0)
+        buf_free(&world.packets[--world.in_flight].bytes);
+    return world.violation;
+}
+
+static void syncs_are_barriers_and_replicas_converge(void **state)
+{
+    const char *wanted = getenv("SEEDS");
+    unsigned long seeds = wanted != NULL ? strtoul(wanted, NULL, 10) : 200;
+
+    (void)state;
+    for (unsigned long seed = 1; seed <= seeds; seed++)
+        if (run(seed) != NULL)
+            fail_msg("seed %lu: %s", seed, world.violation);
+}
+
+static void find_bug(int bug, const char *name)
+{
+    uint64_t seed = 1;
+
+    for (sim_bug = bug; seed <= 40 && run(seed) == NULL;)
+        seed++;
+    sim_bug = BUG_NONE;
+    if (world.violation == NULL)
+        fail_msg("%s is not found", name);
+    print_message("%s: seed %u: %s\n", name, (unsigned)seed, world.violation);
+}
+
+static void each_injected_bug_is_found(void **state)
+{
+    (void)state;
+#define X(name, text) find_bug(BUG_##name, #name);
+#include "core/planted_catalog.def"
+#undef X
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(syncs_are_barriers_and_replicas_converge),
+        cmocka_unit_test(each_injected_bug_is_found),
+    };
+
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

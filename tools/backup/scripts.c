@@ -1,0 +1,161 @@
+/* Copies and loads the stored scripts. See scripts.h. */
+#include "tools/backup/scripts.h"
+
+#include "core/catalog/catalog.h"
+
+#define SUBJECT "the stored scripts"
+
+static void begin_command(struct job *job, const char *name, size_t more)
+{
+    pipeline_begin(&job->node, 2 + more);
+    pipeline_text(&job->node, name);
+    pipeline_text(&job->node, "SCRIPTS");
+}
+
+/* Backup. */
+
+static bool read_page(struct job *job, int64_t cursor, const struct reply **page)
+{
+    do {
+        begin_command(job, "CW.BACKUP", 1);
+        pipeline_number(&job->node, cursor);
+        if (!job_read(job, &job->node, page))
+            return false;
+        if ((*page)->type != REPLY_ERROR)
+            return ((*page)->type == REPLY_ARRAY && (*page)->number >= 2) ||
+                   job_unexpected_reply(job);
+    } while (job_retry(job, SUBJECT));
+    return false;
+}
+
+static int encode_page(const struct reply *page, struct buf *records)
+{
+    const struct reply *at = reply_at(page, 1);
+    int64_t flushed = reply_at(page, 0)->number == 0 ? at->number : 0;
+    int rc = 0;
+
+    for (int64_t i = 2; rc == 0 && i + 1 < page->number; i += 2) {
+        uint8_t type = reply_next(at)->number != 0 ? ARCHIVE_SCRIPT_LOADED : ARCHIVE_SCRIPT_CACHED;
+
+        at = reply_next(reply_next(at));
+        rc = archive_add_object(records, &(struct archive_object){type, slice_str(""), at->text});
+    }
+    for (uint8_t database = 0; rc == 0 && database < LIMIT_DATABASES; database++)
+        if (flushed >> database & 1)
+            rc = archive_add_object(
+                records,
+                &(struct archive_object){ARCHIVE_SCRIPTS_FLUSHED, slice_str(""), {&database, 1}});
+    return rc;
+}
+
+static bool copy_page(struct job *job, struct archive_stream *stream, int64_t *cursor)
+{
+    const struct reply *page;
+    struct buf records = {0};
+
+    if (!read_page(job, *cursor, &page))
+        return false;
+    *cursor = reply_at(page, 0)->number;
+    bool ok = encode_page(page, &records) == 0
+                  ? job_archive_ok(job, archive_write(stream, buf_slice(&records)))
+                  : job_fail(job, "out of memory");
+
+    /* The rate limit does not apply, or the cursor might never catch up with new scripts. */
+    job_advance(job, 0);
+    buf_free(&records);
+    return ok;
+}
+
+bool scripts_copy(struct job *job)
+{
+    struct archive_stream stream;
+    int64_t cursor = 0;
+
+    if (!job->has_catalog)
+        return true;
+    bool ok =
+        job_archive_ok(job, archive_write_begin(&stream, &job->archive,
+                                                (struct archive_file){.kind = ARCHIVE_SCRIPTS}));
+    uint64_t empty_bytes = stream.file.bytes;
+
+    do
+        ok = ok && copy_page(job, &stream, &cursor);
+    while (ok && cursor != 0);
+    if (ok && stream.file.bytes == empty_bytes)
+        archive_write_cancel(&stream);
+    else
+        ok = ok && job_archive_ok(job, archive_write_end(&stream));
+    archive_stream_close(&stream);
+    return ok;
+}
+
+/* Restore. */
+
+static void queue_script(struct job *job, const char *origin, struct slice text)
+{
+    begin_command(job, "CW.RESTORE", 2);
+    pipeline_text(&job->node, origin);
+    pipeline_word(&job->node, text);
+}
+
+static bool load_block(struct job *job, struct slice records)
+{
+    const struct reply *reply;
+
+    for (struct archive_object r; archive_take_object(&records, &r);) {
+        if (r.type == ARCHIVE_SCRIPTS_FLUSHED)
+            job->flushed_scripts |= 1u << r.body.data[0];
+        else if (job->has_catalog)
+            queue_script(job, r.type == ARCHIVE_SCRIPT_LOADED ? "LOADED" : "CACHED", r.body);
+    }
+    while (job->node.pending > 0) {
+        if (!job_read(job, &job->node, &reply))
+            return false;
+        if (reply->type == REPLY_ERROR)
+            return job_fail(job, SUBJECT ": %s", job->error);
+    }
+    return true;
+}
+
+bool scripts_load(struct job *job)
+{
+    const struct archive_file *file = archive_scripts(&job->archive);
+    struct archive_stream stream;
+    struct slice records;
+
+    if (file == NULL)
+        return true;
+    if (!job->has_catalog)
+        job_warn(job, "the backup's scripts are not restored, because the cluster's upgrade to "
+                      "release 0.3.0 is not complete: load them again with SCRIPT LOAD");
+    bool ok = job_archive_ok(job, archive_read_begin(&stream, &job->archive, file));
+
+    while (ok && (ok = job_archive_ok(job, archive_read(&stream, &records))) && records.len > 0)
+        ok = load_block(job, records);
+    archive_stream_close(&stream);
+    return ok && scripts_commit(job);
+}
+
+bool scripts_queue_row(struct job *job, const struct data_effect *record)
+{
+    if (!job->has_catalog || record->kind != DATA_EFFECT_PUT ||
+        record->row.value.len > CATALOG_TEXT_MAX)
+        return false;
+    queue_script(job, "ROW", record->row.value);
+    return true;
+}
+
+bool scripts_commit(struct job *job)
+{
+    const struct reply *reply;
+
+    if (!job->has_catalog)
+        return true;
+    do {
+        begin_command(job, "CW.RESTORE", 1);
+        pipeline_text(&job->node, "SYNC");
+        if (!job_read(job, &job->node, &reply))
+            return false;
+    } while (reply->type == REPLY_ERROR && job_retry(job, SUBJECT));
+    return reply->type != REPLY_ERROR;
+}

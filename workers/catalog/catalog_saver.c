@@ -1,0 +1,87 @@
+/* Appends the catalog's changes to its file, and rewrites the file when most of it is obsolete. See catalog_saver.h. */
+#include "workers/catalog/catalog_saver.h"
+
+#include "base/err.h"
+#include "base/log.h"
+
+#define SLACK_BYTES ((uint64_t)1 << 20)
+#define RETRY_US    1000000u
+
+static void start_successor(struct catalog_saver *s)
+{
+    s->step = CATALOG_FILE_STAGE;
+    s->position = s->offset = 0;
+}
+
+int catalog_saver_open(struct catalog_saver *s)
+{
+    int rc = catalog_file_load(s->dir, s->catalog, &s->offset);
+
+    if (err_is_shortage(rc) && rc != -ERR_DISKFULL)
+        return rc;
+    if (rc != 0 && rc != -ERR_NOTFOUND)
+        log_warn("cannot read all of %s/" CATALOG_FILE
+                 ": %s; this node fetches the missing scripts from the other members",
+                 s->dir, err_text(rc));
+    s->step = CATALOG_FILE_APPEND;
+    s->position = catalog_head(s->catalog);
+    if (rc != 0)
+        start_successor(s);
+    catalog_sync_saved(s->sync, s->position);
+    return aside_open(&s->thread, s->loop);
+}
+
+void catalog_saver_close(struct catalog_saver *s)
+{
+    aside_close(&s->thread);
+    loop_disarm(s->loop, &s->retry);
+    buf_free(&s->batch);
+}
+
+static int write_batch(void *arg)
+{
+    struct catalog_saver *s = arg;
+
+    return catalog_file_write(s->dir, s->step, buf_slice(&s->batch), &s->offset);
+}
+
+static void end_write(void *arg, int rc)
+{
+    static struct log_limit failure_log;
+    struct catalog_saver *s = arg;
+
+    buf_free(&s->batch);
+    if (rc != 0) {
+        log_limited(&failure_log, LOG_WARN,
+                    "cannot save the stored scripts in %s/" CATALOG_FILE ": %s; trying again",
+                    s->dir, err_text(rc));
+        catalog_sync_save_failed(s->sync);
+        start_successor(s);
+        loop_arm(s->loop, &s->retry, loop_now_us(s->loop) + RETRY_US, s->wake, s->arg);
+    } else if (s->reaches_head) {
+        /* An earlier position proves nothing: a script from before it may have moved behind it. */
+        catalog_sync_saved(s->sync, s->position);
+        s->step = CATALOG_FILE_APPEND;
+    }
+    s->wake(s->arg);
+}
+
+void catalog_saver_turn(struct catalog_saver *s)
+{
+    uint64_t head = catalog_head(s->catalog);
+
+    if (s->thread.busy || s->retry.armed || s->position == head)
+        return;
+    /* This also restarts a successor that has not caught up with a flood of new scripts. */
+    if (s->offset > 2 * catalog_encoded_bytes(s->catalog) + SLACK_BYTES)
+        start_successor(s);
+    int rc = catalog_encode(s->catalog, &s->position, (struct catalog_texts){.all = true},
+                            CATALOG_FILE_BATCH, &s->batch);
+
+    s->reaches_head = s->position == head;
+    if (s->reaches_head && s->step == CATALOG_FILE_STAGE)
+        s->step = CATALOG_FILE_REPLACE;
+    rc = rc != 0 ? rc : aside_run(&s->thread, write_batch, end_write, s);
+    if (rc != 0)
+        end_write(s, rc);
+}
