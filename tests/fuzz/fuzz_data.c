@@ -55,7 +55,7 @@ static void sweep(struct database *db)
            data_change_store(&db->follower.keyspace, segment, &(size_t){0}, SIZE_MAX) == 0);
     memory_settle(&db->leader, true);
     buf_clear(changes);
-    data_lease_step(database_begin(db), 1);
+    data_lease_step(database_begin(db), 1, db->leader.keyspace.leader->now_ms);
     data_change_trim(&db->txn, 10);
     ASSERT(database_end(db) == 0);
     data_expire_step(database_begin(db), 1);

@@ -64,7 +64,7 @@ static void encode(struct buf *out, const char *line, bool tagged)
 
 static struct request *submit(const struct request *fields, uint32_t flags, const char *line)
 {
-    struct worker *w = world_any_worker();
+    struct worker *w = fields->worker != NULL ? fields->worker : world_any_worker();
     struct group_order order = {0};
     struct buf bytes = {0};
 
@@ -108,6 +108,13 @@ struct request *coordination_send(void (*done)(struct request *r), void *owner, 
 {
     FORMAT(line, format);
     return submit(&(struct request){.done = done, .owner = owner}, flags, line);
+}
+
+struct request *coordination_send_through(struct worker *w, void (*done)(struct request *r),
+                                          uint32_t flags, const char *format, ...)
+{
+    FORMAT(line, format);
+    return submit(&(struct request){.worker = w, .done = done}, flags, line);
 }
 
 static bool only_waiters_left(void)
@@ -208,4 +215,7 @@ void coordination_check(struct node *leader, bool may_kill)
         streams_drill(leader);
     if (world.profile.streams == 0)
         locks_drill(leader, may_kill);
+    progress_await(progress_converged,
+                   "the groups have not reached the wanted members after a drill");
+    renewals_drill();
 }

@@ -22,6 +22,9 @@ struct request {
  * world.excused, and returns NULL if that worker does not take it. */
 struct request *coordination_send(void (*done)(struct request *r), void *owner, uint32_t flags,
                                   const char *format, ...) __attribute__((format(printf, 4, 5)));
+struct request *coordination_send_through(struct worker *w, void (*done)(struct request *r),
+                                          uint32_t flags, const char *format, ...)
+    __attribute__((format(printf, 4, 5)));
 /* In a healthy cluster: send it, and run the world until it has a reply or waits. */
 struct request *coordination_ask(uint32_t flags, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
@@ -50,5 +53,8 @@ void changes_check(void);
 void streams_step(void);
 void streams_check(void);
 void streams_drill(const struct node *leader);
+
+/* renewals.c. It needs a healthy cluster. */
+void renewals_drill(void);
 
 #endif

@@ -75,6 +75,7 @@ int clients_open(struct clients **out, struct loop *loop, struct engine *engine)
     activity_init(&c->activity);
     monitor_open(&c->monitor);
     tracking_open(c);
+    backlog_open(&c->backlog);
     c->capacity = UINT64_MAX;
     c->hook.before_sleep = before_sleep;
     c->hook.arg = c;
@@ -97,6 +98,7 @@ void clients_close(struct clients *c)
     loop_cancel(c->loop, &c->flush);
     loop_disarm(c->loop, &c->retry);
     loop_disarm(c->loop, &c->tick);
+    loop_disarm(c->loop, &c->backlog.timer);
     loop_disarm(c->loop, &c->pause_timer);
     pending_close(&c->pending);
     group_table_free(&c->groups);
@@ -587,6 +589,7 @@ void clients_forget(struct clients *c, struct conn *conn)
 {
     list_remove(conn);
     unstall(conn);
+    backlog_remove(conn);
     monitor_leave(c, conn);
     tracking_stop(conn);
     pubsub_leave(conn_broker(conn), &conn->subscriber);

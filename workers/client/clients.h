@@ -11,6 +11,7 @@
 #include "workers/acl/acl.h"
 #include "workers/acl/acl_log.h"
 #include "workers/client/activity.h"
+#include "workers/client/backlog.h"
 #include "workers/client/database_target.h"
 #include "workers/client/engine.h"
 #include "workers/client/key_order.h"
@@ -97,6 +98,7 @@ struct clients {
     struct acl_log acl_log;
     struct activity activity;
     struct monitor monitor;
+    struct clients_backlog backlog;
     struct tracking tracking;
     struct sentinel sentinel;
 

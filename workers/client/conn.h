@@ -178,6 +178,7 @@ struct conn {
     struct conn_written written;
     struct conn_wait wait;
     struct conn_scripts scripts;
+    struct backlog_entry backlog;
 
     struct pubsub_subscriber subscriber;
     struct tracking_client tracking;

@@ -251,6 +251,10 @@ static size_t run_commands(struct conn *conn, uint8_t *data, size_t len, size_t 
         else if (conn_output_high(conn))
             conn_stall(conn, CONN_OUTPUT);
     }
+    if (conn->backlog.list != NULL && (at > 0 || conn->stall == CONN_RUNS))
+        backlog_remove(conn);
+    if (conn->stall != CONN_RUNS)
+        backlog_add(conn);
     if (at == len) {
         route_pipeline_ends(&conn->told);
         conn->timed_out = 0;

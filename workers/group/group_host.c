@@ -381,6 +381,11 @@ static void engine_track(void *arg, struct group_id group, enum group_track mode
         group_set_track(h->set, group, mode);
 }
 
+static void engine_backlog(void *arg, uint32_t database, uint64_t since_ms)
+{
+    group_set_backlog(((struct worker *)arg)->groups->set, database, since_ms);
+}
+
 static void engine_expect_pause(void *arg)
 {
     group_set_expect_pause(((struct worker *)arg)->groups->set);
@@ -702,6 +707,7 @@ int group_host_open(struct worker *w)
     w->engine.open_reader = engine_open_reader;
     w->engine.cancel = engine_cancel;
     w->engine.track = engine_track;
+    w->engine.backlog = engine_backlog;
     w->engine.leader = engine_leader;
     w->engine.replica = engine_replica;
     w->engine.stop_script = engine_stop_script;

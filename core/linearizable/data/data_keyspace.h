@@ -96,9 +96,11 @@ struct data_leader {
     uint32_t (*copies)(void *replica, uint64_t *index);
     void *replica;
 
-    /* `clock` names a monotonic clock. It is not 0, and higher than that of any earlier leader. `since_ms` is its
-     * time after the election. `now_ms` was read after the current request had arrived. */
-    uint64_t clock, since_ms, now_ms;
+    /* `now_ms` is monotonic, and was read after the current request had arrived. The lease clock is `paused_ms` behind it.
+     * `clock` names the lease clock: it is not 0, and higher than that of any earlier leader. `since_ms` is its time after
+     * the election. */
+    uint64_t clock, since_ms, now_ms, paused_ms;
+    struct data_renewals *renewals; /* may be NULL */
 
     /* The changes that are not stored yet (data_change.h). A host that undoes a transaction truncates this. */
     struct buf *changes;

@@ -330,6 +330,7 @@ static void prepare_coordination(struct group_batch *b)
 
     ASSERT(buf_len(&l->changes) == 0 && buf_len(&l->messages) == 0);
     l->data.now_ms = group_clock_ms(s);
+    group_leases_start_batch(b->replica);
     l->data.bytes_read = 0;
     l->data.upgraded = s->protocol >= PROTOCOL_COORDINATION;
     l->data.old_limits = s->protocol < PROTOCOL_LARGE;
@@ -345,7 +346,7 @@ static void prepare_coordination(struct group_batch *b)
     l->data.guarded = l->data.shard_bits != 0 || l->locks != NULL;
     if (l->data.clock == 0) {
         l->data.clock = (uint64_t)raft_era_number(l->era) << 48 | l->term;
-        l->data.since_ms = l->data.now_ms;
+        l->data.since_ms = l->data.now_ms - l->data.paused_ms;
         l->data.changes = &l->changes;
         l->data.copies = count_copies;
         l->data.replica = b->replica;

@@ -148,6 +148,8 @@ static bool execute_directly(struct group_batch *b, struct slice request)
     bool again = b->too_long && b->cold.misses == 0;
 
     group_txn_limit(b, 0);
+    if (rc != 0 && !again && b->cold.misses == 0 && b->flags & GROUP_WRITE)
+        group_leases_on_failed(b->replica, request);
     if (!again)
         group_execute_end(b, rc);
     else if (!GROUP_BUG(TRIAL_NOT_UNDONE))

@@ -109,6 +109,7 @@ void group_forwarder_free(struct group_forwarder *f)
 
 void group_forwarder_lose_leader(struct group_set *s, struct group_forwarder *f)
 {
+    f->backlog_due_ms = 0;
     f->peer.member = RING_NO_OWNER;
     group_forwarder_wake(s, f);
 }
@@ -614,6 +615,30 @@ void group_forwarder_on_refused(struct group_set *s, const struct group_msg_REFU
         group_forwarder_lose_leader(s, f);
 }
 
+void group_set_backlog(struct group_set *s, uint32_t database, uint64_t since_ms)
+{
+    struct group_forwarder *f = &s->forwarders[group_of(database).number];
+
+    f->backlog_since_ms = since_ms;
+    group_forwarder_wake(s, f);
+}
+
+/* The backlog_ms of a FORWARD after which `unsent` is the next request. Only shard 0 has leases. */
+static uint32_t backlog_ms(const struct group_set *s, const struct group_forwarder *f,
+                           uint64_t unsent)
+{
+    uint64_t since_ms = f->backlog_since_ms != 0 ? f->backlog_since_ms : GROUP_NEVER;
+
+    if (unsent < f->end && !f->is_control && group_shard(f->group) == 0) {
+        uint64_t own_ms = pending_at(f, unsent)->deadline_ms;
+
+        since_ms = group_min(since_ms, own_ms - group_min(own_ms, timeout_ms(s, f)));
+    }
+    if (since_ms == GROUP_NEVER || s->protocol < PROTOCOL_GLOBAL_TRACKING)
+        return 0;
+    return (uint32_t)group_min(s->now_ms - group_min(since_ms, s->now_ms) + 1, UINT32_MAX);
+}
+
 /* Send the requests from f->unsent up to `end`. */
 static void forward(struct group_set *s, struct group_forwarder *f, uint64_t end)
 {
@@ -636,10 +661,12 @@ static void forward(struct group_set *s, struct group_forwarder *f, uint64_t end
             .received = f->received,
             .first = f->unsent,
             .requests = slice_of(to > from ? buf_head(&f->items) + from : NULL, to - from),
+            .backlog_ms = backlog_ms(s, f, end),
         }};
 
     if (f->unsent == f->floor)
         f->probe_due_ms = s->now_ms + 2 * (uint64_t)group_retry_ms(s);
+    f->backlog_due_ms = m.u.FORWARD.backlog_ms != 0 ? s->now_ms + group_retry_ms(s) : 0;
     f->unsent = end;
     f->reported = f->received;
     group_link_send(s, f->peer, f->group, &m);
@@ -752,6 +779,18 @@ static bool doubts_leader(const struct group_set *s, const struct group_forwarde
                                       pending_at(f, f->floor)->deadline_ms + silence_ms(s, f));
 }
 
+/* The leader learns at once that a backlog has begun. Its end can wait. Returns when to call it again. */
+static uint64_t report_backlog(struct group_set *s, struct group_forwarder *f)
+{
+    uint64_t probe_due_ms = f->probe_due_ms;
+
+    if (f->backlog_due_ms != 0 ? s->now_ms >= f->backlog_due_ms : backlog_ms(s, f, f->unsent) != 0)
+        forward(s, f, f->unsent);
+    /* A report does not replace the probe, which also asks about an upload and looks for another leader. */
+    f->probe_due_ms = probe_due_ms;
+    return f->backlog_due_ms != 0 ? f->backlog_due_ms : GROUP_NEVER;
+}
+
 uint64_t group_forwarder_turn(struct group_set *s, struct group_forwarder *f)
 {
     ASSERT(f->floor <= f->unsent && f->unsent <= f->fresh && f->fresh <= f->end);
@@ -770,7 +809,8 @@ uint64_t group_forwarder_turn(struct group_set *s, struct group_forwarder *f)
         due_ms = group_min(due_ms, group_track_turn(s, f->group));
     if (f->floor < f->end)
         due_ms = group_min(due_ms, deadline_ms(s, f));
-    if (s->founding == 0 || (f->floor == f->end && !f->asked && f->blocked.count == 0))
+    if (s->founding == 0 || (f->floor == f->end && !f->asked && f->blocked.count == 0 &&
+                             f->backlog_since_ms == 0 && f->backlog_due_ms == 0))
         return due_ms;
     if (!knows_leader(f))
         return group_min(due_ms, find_leader(s, f));
@@ -789,5 +829,6 @@ uint64_t group_forwarder_turn(struct group_set *s, struct group_forwarder *f)
     } else if (f->received - f->reported >= s->options.large_bytes / 4) {
         forward(s, f, f->unsent);
     }
+    due_ms = group_min(due_ms, report_backlog(s, f));
     return group_min(due_ms, f->probe_due_ms);
 }

@@ -117,6 +117,9 @@ struct group_forwarder {
     uint64_t heard_ms;      /* the last answer of `peer` */
     uint64_t probe_due_ms, find_due_ms;
 
+    uint64_t backlog_since_ms; /* from group_set_backlog() */
+    uint64_t backlog_due_ms;   /* not 0: the last FORWARD had a backlog, so another is due then */
+
     struct group_blocked_clients blocked;
     struct group_tracking tracking;
     uint64_t woken; /* WOKEN messages of this attempt */

@@ -14,10 +14,6 @@
 /* What a message for subscribers counts toward a slice, besides its bytes. */
 #define MESSAGE_WORK 128
 
-#define FOR_SESSIONS(l, session)                                                                   \
-    for (struct group_session *session = hashmap_next(&(l)->sessions, NULL); session != NULL;      \
-         session = hashmap_next(&(l)->sessions, &session->node))
-
 static void send_refusal(struct group_replica *r, struct group_peer to, uint64_t stream,
                          uint64_t attempt, bool gap)
 {
@@ -41,6 +37,7 @@ static void refuse(struct group_replica *r, struct group_session *session, bool 
     ASSERT(!session->broken);
     session->broken = true;
     session->first = session->end;
+    group_leases_on_dropped(r, group_bytes(&session->items));
     buf_free(&session->items);
     group_block_drop(r->lead, session);
     group_track_stop(r->lead, session);
@@ -64,7 +61,7 @@ static void refuse_abandoned(struct group_replica *r)
         return;
     l->transfers_due_ms = s->now_ms + s->options.election_ms;
     l->has_transfers = false;
-    FOR_SESSIONS (l, session) {
+    GROUP_FOR_SESSIONS (l, session) {
         if (session->upload.total == 0 && session->first_unsent == NULL)
             continue;
         if (s->now_ms > session->used_ms + group_timeout_ms(s, r->database) + group_pause_ms(s))
@@ -77,7 +74,7 @@ static void refuse_abandoned(struct group_replica *r)
 void group_lead_refuse(struct group_replica *r, const struct group_peer *peer)
 {
     ASSERT(r->lead->serving || r->lead->sessions.count == 0);
-    FOR_SESSIONS (r->lead, session)
+    GROUP_FOR_SESSIONS (r->lead, session)
         if (!session->broken && (peer == NULL || group_peer_equal(*peer, session->peer)))
             refuse(r, session, false);
 }
@@ -90,7 +87,7 @@ void group_lead_refuse_silent(struct group_replica *r)
     if (r->lead->waiters.links == 0 || s->now_ms < r->lead->silence_due_ms)
         return;
     r->lead->silence_due_ms = s->now_ms + group_retry_ms(s);
-    FOR_SESSIONS (r->lead, session)
+    GROUP_FOR_SESSIONS (r->lead, session)
         if (session->waiter_count > 0 &&
             s->now_ms > session->used_ms + 2 * (uint64_t)s->options.election_ms +
                             2 * (uint64_t)group_path_round_trip_ms(s, session->peer.member))
@@ -144,7 +141,7 @@ void group_lead_end(struct group_replica *r, bool tell)
     shard_locks_close(l);
     if (r->set->grower == r)
         wake_growers(r->set);
-    FOR_SESSIONS (l, session)
+    GROUP_FOR_SESSIONS (l, session)
         end_transfers(r->set, session);
     data_evict_close(&l->data);
     free(l->data.slots);
@@ -161,6 +158,7 @@ void group_lead_end(struct group_replica *r, bool tell)
     }
     ASSERT(l->sessions.count == 0);
     hashmap_free(&l->sessions);
+    data_renewals_close(&l->leases.renewals);
     group_waiters_free(&l->waiters);
     if (tell && l->serving)
         r->set->host.event(r->set->host.context, r->group, GROUP_EVENT_STEPS_DOWN);
@@ -207,6 +205,7 @@ void group_lead_follow_role(struct group_replica *r)
     r->lead->config_index = raft_members(r->raft)->index;
     r->lead->elected_ms = r->set->now_ms;
     r->lead->latest_time_ms = GROUP_NEVER;
+    group_leases_open(r);
     group_time_update(r);
     group_link_follow_role(r);
     /* The clocks then arrive before the first entry of the term is committed. */
@@ -283,7 +282,7 @@ static bool forget_idle_session(struct group_lead *l)
     struct group_session *oldest = NULL;
 
     ASSERT(l->sessions.count == LIMIT_GROUP_STREAMS);
-    FOR_SESSIONS (l, session)
+    GROUP_FOR_SESSIONS (l, session)
         if (!session->waiting && !session->locked && session->held == 0 &&
             session->upload.total == 0 && (oldest == NULL || session->used_ms < oldest->used_ms))
             oldest = session;
@@ -341,7 +340,7 @@ static void start_attempt(struct group_lead *l, struct group_session *session,
 }
 
 /* Requests that the stream has given up are not executed any more. */
-static void raise_floor(struct group_session *session, uint64_t floor)
+static void raise_floor(struct group_replica *r, struct group_session *session, uint64_t floor)
 {
     struct slice rest = group_bytes(&session->items);
     struct group_item item;
@@ -350,7 +349,10 @@ static void raise_floor(struct group_session *session, uint64_t floor)
     session->floor = group_max(session->floor, floor);
     while (session->first < floor && group_msg_take_item(&rest, &item))
         session->first++;
-    buf_consume(&session->items, buf_len(&session->items) - rest.len);
+    struct slice dropped = slice_of(buf_head(&session->items), buf_len(&session->items) - rest.len);
+
+    group_leases_on_dropped(r, dropped);
+    buf_consume(&session->items, dropped.len);
     session->first = group_max(session->first, floor);
     session->end = group_max(session->end, floor);
     ASSERT(session->floor <= session->first && session->first <= session->end);
@@ -522,6 +524,7 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
     /* An attempt that has had answers is new only if its session was forgotten, with its waiters. */
     if (session != NULL && m->attempt > session->attempt) {
         end_transfers(r->set, session);
+        group_leases_on_dropped(r, group_bytes(&session->items));
         start_attempt(r->lead, session, from, m);
         session->broken = m->received > 0;
     }
@@ -531,10 +534,12 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
     }
     session->peer = from; /* a new ring may number the members differently */
     session->used_ms = r->set->now_ms;
+    group_leases_on_forward(r, session, m->backlog_ms);
     session->received = group_max(session->received, m->received);
     if (m->floor > session->first)
         shard_locks_end_wait(r->lead, session);
-    raise_floor(session, GROUP_BUG(GAP_ACCEPTED) && m->first > session->end ? m->first : m->floor);
+    raise_floor(r, session,
+                GROUP_BUG(GAP_ACCEPTED) && m->first > session->end ? m->first : m->floor);
     if (session->upload.total > 0 && session->floor > session->upload.number)
         group_upload_end(r->set, session);
     if (m->first > session->end) {

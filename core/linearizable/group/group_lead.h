@@ -5,6 +5,7 @@
 #include "base/hashmap.h"
 #include "core/linearizable/group/group_cold.h"
 #include "core/linearizable/group/group_impl.h"
+#include "core/linearizable/group/group_leases.h"
 #include "core/linearizable/group/group_tags.h"
 #include "core/linearizable/waiters/group_waiters.h"
 
@@ -42,6 +43,7 @@ struct group_session {
     struct group_upload upload;
     struct group_tags_cursor cursor;
     struct group_probes probes;
+    struct group_leases_session leases;
 
     struct buf waiters; /* of struct group_waiter pointers, by slot; they end with the attempt */
     uint32_t waiter_count;
@@ -114,6 +116,7 @@ struct group_lead {
     uint64_t wake_ms;        /* no waiter is served before this time */
     uint64_t silence_due_ms; /* when to look for silent sessions with waiters */
     struct data_leader data;
+    struct group_leases leases;
     struct buf changes;                      /* of this batch, for the change stream */
     uint64_t noted_revision, quiet_revision; /* see group_watch.c */
     uint64_t progress; /* the quiet_revision whose replies have all been sent */
@@ -137,6 +140,10 @@ struct group_lead {
     struct buf effects, run, messages, script; /* the batch's scratch, as is the next */
     struct resp_out reply;
 };
+
+#define GROUP_FOR_SESSIONS(l, session)                                                             \
+    for (struct group_session *session = hashmap_next(&(l)->sessions, NULL); session != NULL;      \
+         session = hashmap_next(&(l)->sessions, &session->node))
 
 /* Start or end r->lead as Raft's role demands. */
 void group_lead_follow_role(struct group_replica *r);

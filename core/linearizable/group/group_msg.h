@@ -6,7 +6,7 @@
  *   item      a tag(1), a length and the bytes: one request or reply
  *
  * A field that the sender lacks is 0 or empty. A sender adds fields only in a later protocol version. It leaves out a
- * `commit` of 0, which earlier versions would refuse. */
+ * `commit` or `backlog_ms` of 0, which earlier versions would refuse. */
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_MSG_H
 #define CLOCKWISE_CORE_GROUP_GROUP_MSG_H
 

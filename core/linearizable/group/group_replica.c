@@ -345,6 +345,7 @@ static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
     uint64_t config_index = raft_members(r->raft)->index;
     bool has_more = group_lead_release(r);
 
+    group_leases_turn(r);
     if (!group_batch_is_open(r))
         group_budget_count(r);
     if (config_index != r->lead->config_index) {
@@ -360,7 +361,7 @@ static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
     }
     if (r->lead->locks != NULL && !group_batch_is_open(r))
         raft_due_ms = group_min(raft_due_ms, shard_participant_due_ms(r));
-    return has_more ? 0 : group_min(raft_due_ms, group_batch_due_ms(r));
+    return group_leases_schedule(r, has_more ? 0 : group_min(raft_due_ms, group_batch_due_ms(r)));
 }
 
 static bool awaits_last_part(const struct group_replica *r)

@@ -415,7 +415,8 @@ static bool has_work(const struct group_forwarder *f)
 {
     ASSERT(f->blocked.count > 0 || f->blocked.first_due == NULL);
     return f->floor < f->end || f->asked || f->blocked.count > 0 ||
-           f->tracking.mode != GROUP_TRACK_OFF;
+           f->tracking.mode != GROUP_TRACK_OFF || f->backlog_since_ms != 0 ||
+           f->backlog_due_ms != 0;
 }
 
 static void turn_forwarders(struct group_set *s)

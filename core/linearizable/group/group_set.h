@@ -271,6 +271,12 @@ int group_set_cut(struct group_set *s, uint32_t database, uint64_t backup, uint6
  * request. It is the command's reply if the leader has served the waiter first. */
 void group_set_cancel(struct group_set *s, struct group_id id, uint64_t waiter);
 
+/* The host has requests for this database that it cannot submit yet, the oldest since this monotonic time; 0: none. They
+ * may renew leases, so the leader ends none that was valid then. The host reports a backlog within GROUP_BACKLOG_MS. */
+void group_set_backlog(struct group_set *s, uint32_t database, uint64_t since_ms);
+
+#define GROUP_BACKLOG_MS 10
+
 /* Which changes host.track gets. It may get others too. The numbers are on the wire. */
 enum group_track {
     GROUP_TRACK_OFF,

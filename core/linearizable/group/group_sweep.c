@@ -14,7 +14,6 @@
 #include "core/protocol.h"
 
 #define SWEEP_AT_LEAST_MS 1000 /* while keys can expire, because the wall clock may jump */
-#define SWEEP_LEASES_MS   20   /* leases that end within this time share an entry */
 #define SWEEP_STEPS       4
 #define REWIND_FETCH_MS   2 /* between two attempts to read pages that are not in memory */
 
@@ -134,13 +133,18 @@ bool group_sweep_rewind(struct group_batch *b)
 /* A lease with many keys needs all the room of a transaction. Returns the delay until the next step. */
 static uint64_t sweep_leases(struct group_batch *b, uint32_t most)
 {
+    struct group_leases *leases = &b->lead->leases;
     struct data_txn txn;
 
     ASSERT(most > 0 && most <= LIMIT_DATA_STEP);
     begin_step(b, &txn);
-    uint64_t delay_ms = data_lease_step(&txn, most);
+    uint64_t delay_ms = data_lease_step(&txn, most, leases->cutoff_ms);
 
-    return end_step(b, &txn) ? delay_ms : b->lead->sweep_retries > 0 ? 0 : SWEEP_AT_LEAST_MS;
+    if (!end_step(b, &txn))
+        return b->lead->sweep_retries > 0 ? 0 : SWEEP_AT_LEAST_MS;
+    /* The barrier makes the sweep for that deadline due. */
+    leases->deadline_ms = delay_ms == UINT64_MAX ? GROUP_NEVER : leases->cutoff_ms + delay_ms;
+    return delay_ms == 0 ? 0 : GROUP_NEVER;
 }
 
 static uint64_t full_batch(const struct group_set *s)
@@ -217,7 +221,6 @@ uint64_t group_sweep(struct group_batch *b)
             *debt = (struct group_debt){0};
         if (garbage || searches || counts || evicts || lease_ms == 0)
             continue;
-        lease_ms = group_max(lease_ms, SWEEP_LEASES_MS);
         if (splits)
             lease_ms = group_min(lease_ms, SWEEP_AT_LEAST_MS);
         if (expiry_ms == 0)

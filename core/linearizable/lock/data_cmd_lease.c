@@ -3,6 +3,7 @@
 #include "core/limits.h"
 #include "core/linearizable/data/data_change.h"
 #include "core/linearizable/data/data_lease.h"
+#include "core/linearizable/data/data_renewals.h"
 #include "core/linearizable/lock/data_lease_access.h"
 #include "core/planted.h"
 
@@ -19,11 +20,23 @@ static uint64_t deadline_from(uint64_t start_ms, const struct data_lease *lease)
     return start_ms + lease->ttl_ms + 1;
 }
 
+static uint64_t clock_ms(const struct data_leader *leader)
+{
+    return leader->now_ms - leader->paused_ms;
+}
+
 static uint64_t deadline_of(const struct data_leader *leader, const struct data_lease *lease)
 {
-    if (lease->clock == leader->clock || COORD_BUG(GROUP_LEASE_KEEPS_DEADLINE))
-        return lease->deadline_ms;
-    return deadline_from(leader->since_ms, lease);
+    uint64_t stored_ms = lease->clock == leader->clock || COORD_BUG(GROUP_LEASE_KEEPS_DEADLINE)
+                             ? lease->deadline_ms
+                             : deadline_from(leader->since_ms, lease);
+
+    if (leader->renewals == NULL || COORD_BUG(GROUP_LEASE_IGNORES_LATE_REPLY))
+        return stored_ms;
+    uint64_t extended_ms =
+        deadline_from(data_renewals_ended_ms(leader->renewals, lease->id, clock_ms(leader)), lease);
+
+    return extended_ms > stored_ms ? extended_ms : stored_ms;
 }
 
 /* Also saves the lease. A new lease has no deadline yet. */
@@ -90,6 +103,8 @@ static void end_lease(struct data_txn *txn, const struct data_lease *lease, bool
     }
     data_txn_delete(txn, deadline_key(&key, lease));
     data_txn_delete(txn, data_lease_row(&key, DATA_LEASE, lease->id));
+    if (txn->keyspace->leader->renewals != NULL)
+        data_renewals_remove(txn->keyspace->leader->renewals, lease->id);
     txn->state.leases--;
 }
 
@@ -130,7 +145,7 @@ static bool adopt_leases(struct data_txn *txn, uint32_t most)
     return false;
 }
 
-uint64_t data_lease_step(struct data_txn *txn, uint32_t most)
+uint64_t data_lease_step(struct data_txn *txn, uint32_t most, uint64_t cutoff_ms)
 {
     const struct data_leader *leader = txn->keyspace->leader;
     struct data_lease lease;
@@ -143,11 +158,17 @@ uint64_t data_lease_step(struct data_txn *txn, uint32_t most)
     data_lease_row(&from, DATA_LEASE_DEADLINE, leader->clock);
     for (uint64_t done = 0; first_lease(txn, data_row_slice(&from), &lease);
          done += 1 + lease.keys + lease.locks) {
-        if (lease.deadline_ms > leader->now_ms)
-            return adopting ? 0 : lease.deadline_ms - leader->now_ms;
+        if (lease.deadline_ms > cutoff_ms)
+            return adopting ? 0 : lease.deadline_ms - cutoff_ms;
         if (done > 0 && done + 1 + lease.keys + lease.locks > most)
             return 0;
         deadline_key(&from, &lease);
+        uint64_t deadline_ms = deadline_of(leader, &lease);
+
+        if (deadline_ms > cutoff_ms) {
+            set_deadline(txn, &lease, deadline_ms);
+            continue;
+        }
         data_txn_start_command(txn);
         end_lease(txn, &lease, true);
     }
@@ -155,6 +176,15 @@ uint64_t data_lease_step(struct data_txn *txn, uint32_t most)
 }
 
 /* The commands. */
+
+static void give_full_time(struct data_txn *txn, struct data_lease *lease)
+{
+    const struct data_leader *leader = txn->keyspace->leader;
+
+    set_deadline(txn, lease, deadline_from(clock_ms(leader), lease));
+    if (leader->renewals != NULL)
+        data_renewals_add(leader->renewals, lease->id, lease->ttl_ms, clock_ms(leader));
+}
 
 static void grant(struct data_call *call)
 {
@@ -174,14 +204,14 @@ static void grant(struct data_call *call)
         .id = data_txn_revision(txn), .ttl_ms = (uint64_t)ttl_ms, .epoch = txn->state.epoch};
 
     txn->state.leases++;
-    set_deadline(txn, &lease, deadline_from(txn->keyspace->leader->now_ms, &lease));
+    give_full_time(txn, &lease);
     resp_integer(call->reply, (int64_t)lease.id);
 }
 
 static void renew(struct data_call *call, struct data_lease *lease)
 {
     if (!COORD_BUG(GROUP_RENEWAL_IGNORED))
-        set_deadline(call->txn, lease, deadline_from(call->txn->keyspace->leader->now_ms, lease));
+        give_full_time(call->txn, lease);
     resp_integer(call->reply, (int64_t)lease->ttl_ms);
 }
 
@@ -196,9 +226,9 @@ static void revoke(struct data_call *call, struct data_lease *lease)
 static void time_left(struct data_call *call, struct data_lease *lease)
 {
     const struct data_leader *leader = call->txn->keyspace->leader;
-    uint64_t last_ms = deadline_of(leader, lease) - 1;
+    uint64_t last_ms = deadline_of(leader, lease) - 1, now_ms = clock_ms(leader);
 
-    resp_integer(call->reply, last_ms > leader->now_ms ? (int64_t)(last_ms - leader->now_ms) : 0);
+    resp_integer(call->reply, last_ms > now_ms ? (int64_t)(last_ms - now_ms) : 0);
 }
 
 static void attach(struct data_call *call, struct data_lease *lease)

@@ -45,7 +45,7 @@ static void store_changes(void)
 static uint64_t lease_step(uint64_t now_ms)
 {
     leader.now_ms = now_ms;
-    uint64_t delay_ms = data_lease_step(database_begin(&db), LIMIT_DATA_STEP);
+    uint64_t delay_ms = data_lease_step(database_begin(&db), LIMIT_DATA_STEP, now_ms);
 
     assert_int_equal(database_end(&db), 0);
     return delay_ms;
