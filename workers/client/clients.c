@@ -383,7 +383,7 @@ void clients_stall(struct clients *c, struct conn *conn, struct conn_list *list)
         loop_arm(c->loop, &c->retry, loop_now_us(c->loop) + RETRY_US, retry_due, c);
 }
 
-static void unstall(struct conn *conn)
+void clients_unstall(struct conn *conn)
 {
     struct conn_list *list = conn->stalled;
 
@@ -406,7 +406,7 @@ static void resume_walkers(struct clients *c, struct walkers *w)
     struct conn *conn;
 
     while (!c->pressure && !c->turn_over && (conn = w->line.first) != NULL && key_walk_room(c, w)) {
-        unstall(conn);
+        clients_unstall(conn);
         c->called = conn;
         conn_resume(conn);
         c->called = NULL;
@@ -421,7 +421,7 @@ static void resume_group(struct clients *c, struct group_id group)
 
     while (!c->pressure && !c->turn_over && !clients_group_is_full(c, group) &&
            (conn = g->line.first) != NULL) {
-        unstall(conn);
+        clients_unstall(conn);
         conn_resume(conn);
         if (conn->stall == CONN_GROUP)
             break;
@@ -437,7 +437,7 @@ static void resume_crossing(struct clients *c, uint32_t database)
 
     while (!c->pressure && !c->turn_over && (conn = line->first) != NULL &&
            c->engine->may_cross(c->engine->arg, database)) {
-        unstall(conn);
+        clients_unstall(conn);
         c->called = conn;
         conn_resume(conn);
         c->called = NULL;
@@ -461,7 +461,7 @@ static void resume_stalled(struct clients *c)
     for (uint32_t lines = c->crossing_lines; lines != 0; lines &= lines - 1)
         resume_crossing(c, (uint32_t)__builtin_ctz(lines));
     while (!c->pressure && !c->turn_over && (conn = c->stalled.first) != NULL) {
-        unstall(conn);
+        clients_unstall(conn);
         if (!conn_try_again(conn))
             break;
     }
@@ -588,7 +588,7 @@ void clients_touch(struct clients *c, struct conn *conn)
 void clients_forget(struct clients *c, struct conn *conn)
 {
     list_remove(conn);
-    unstall(conn);
+    clients_unstall(conn);
     backlog_remove(conn);
     monitor_leave(c, conn);
     tracking_stop(conn);

@@ -234,6 +234,7 @@ void clients_dirty(struct clients *c, struct conn *conn);  /* look at it at the 
 void clients_forget(struct clients *c, struct conn *conn); /* it is about to be freed */
 /* Try it again when there is room, after those that wait in this list already. */
 void clients_stall(struct clients *c, struct conn *conn, struct conn_list *list);
+void clients_unstall(struct conn *conn); /* it leaves that list, if it is in one */
 
 /* A connection has read ahead. Disconnect those that hold the most, until all together fit this worker's share of
  * total_input. */

@@ -240,6 +240,9 @@ void conn_owe(struct conn *conn, struct pending *p);
 /* Take the newest reply out of the list again, because its request was refused, and release it. */
 void conn_disown(struct conn *conn, struct pending *p);
 
+/* Stop waiting for the requests in flight, which are all steps that only read. Their answers are dropped. */
+void conn_abandon_steps(struct conn *conn);
+
 /* Where p's answer may be written now. */
 struct resp_out *conn_answer_out(struct conn *conn, struct pending *p);
 

@@ -358,6 +358,28 @@ void conn_ready(struct conn *conn, struct pending *p)
     clients_dirty(conn->clients, conn);
 }
 
+void conn_abandon_steps(struct conn *conn)
+{
+    conn->tail = NULL;
+    for (struct pending **link = &conn->head, *p; (p = *link) != NULL;) {
+        if (!p->step || p->ready) {
+            conn->tail = p;
+            link = &p->next;
+            continue;
+        }
+        ASSERT(p->waiting == 1 && !p->write && p->held == 0);
+        *link = p->next;
+        conn->owed -= p->commands;
+        conn->replied += p->commands;
+        conn_answered(conn, p);
+        p->conn = NULL;
+    }
+    ASSERT(conn->in_flight == 0);
+    conn->order = (struct group_order){0};
+    send_ready(conn);
+    clients_dirty(conn->clients, conn);
+}
+
 bool conn_reads_too_slowly(struct conn *conn)
 {
     if (conn_unsent(conn) == 0)

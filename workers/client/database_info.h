@@ -14,6 +14,9 @@ enum call_result database_info_fetch(struct call *call, uint32_t database, bool 
 typedef bool database_info_filter(const struct call *call, struct group_id group);
 enum call_result database_info_fetch_shards(struct call *call, database_info_filter *asks);
 
+/* The same, but it stops waiting for a busy leader after a moment. NULL selects no shard. */
+enum call_result database_info_poll(struct call *call, database_info_filter *asks);
+
 /* The sum of what the leaders have answered to this connection, and of this node's replicas of the other shards. `conn`
  * may be NULL. */
 struct database_info database_info_get(const struct engine *e, const struct conn *conn,

@@ -394,6 +394,13 @@ static bool has_majority_up(const struct call *call, struct group_id group)
     return 2 * up > count;
 }
 
+static bool has_leader(const struct call *call, struct group_id group)
+{
+    const struct engine *e = call->engine;
+
+    return e->leader != NULL && e->leader(e->arg, group) != RING_NO_OWNER;
+}
+
 /* INFO does not wait for a group that is known to have no leader. */
 static enum call_result ask_leaders(struct call *call, uint64_t wanted)
 {
@@ -406,12 +413,9 @@ static enum call_result ask_leaders(struct call *call, uint64_t wanted)
             wanted >> s & 1 &&
             (info_sections[s].write == write_memory || info_sections[s].write == write_stats ||
              (sharded && info_sections[s].write == write_keyspace));
-    if (sharded && shows_database)
-        return database_info_fetch_shards(call, has_majority_up);
-    return database_info_fetch(call, database,
-                               shows_database && database_is_linearizable(call->conn) &&
-                                   e->leader != NULL &&
-                                   e->leader(e->arg, group_of(database)) != RING_NO_OWNER);
+    if (!shows_database || !database_is_linearizable(call->conn))
+        return database_info_poll(call, NULL);
+    return database_info_poll(call, sharded ? has_majority_up : has_leader);
 }
 
 enum call_result cmd_info(struct call *call)

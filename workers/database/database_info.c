@@ -5,6 +5,9 @@
 #include "workers/client/conn_impl.h"
 #include "workers/client/database.h"
 
+/* INFO waits this long for the leaders, or longer for those in another data centre. */
+#define POLL_MS 500
+
 struct question {
     uint32_t database;
     database_info_filter *asks;
@@ -121,6 +124,33 @@ enum call_result database_info_fetch(struct call *call, uint32_t database, bool 
 enum call_result database_info_fetch_shards(struct call *call, database_info_filter *asks)
 {
     return fetch(call, &(struct question){call->conn->database, asks}, true);
+}
+
+/* The command may also wait for room, with some of its steps unsent. */
+static void stop_polling(void *arg)
+{
+    struct conn *conn = arg;
+
+    conn->steps.next = LIMIT_DATABASES;
+    conn_abandon_steps(conn);
+    clients_unstall(conn);
+    conn_stall(conn, CONN_ORDER);
+}
+
+enum call_result database_info_poll(struct call *call, database_info_filter *asks)
+{
+    struct conn *conn = call->conn;
+    struct loop *loop = call->clients->loop;
+    enum call_result result = fetch(call, &(struct question){conn->database, asks}, asks != NULL);
+
+    if (result == CALL_DONE) {
+        loop_disarm(loop, &conn->block.timer);
+    } else if (conn->steps.running && !conn->block.timer.armed) {
+        uint64_t wait_ms = group_place_timeout_ms(call->engine->view, conn->database, POLL_MS);
+
+        loop_arm(loop, &conn->block.timer, loop_now_us(loop) + wait_ms * 1000, stop_polling, conn);
+    }
+    return result;
 }
 
 struct group_status database_info_replica(const struct engine *e, const struct worker_info *local,
