@@ -7,6 +7,7 @@
  *   field            written by                                     a stale value costs
  *   acl_generation   the worker that has rewritten the users file   one read of that file
  *   out_of_touch     a worker that may have missed writes adds 1    one iteration without the precaution
+ *   client_serial    a worker that accepts a client adds 1          nothing: the addition returns the current one
  *   bells[c].from    a producer sets its bit after its ring's tail; one look at an empty ring
  *                    consumer c clears the bits before it reads
  *   bells[c].asleep  consumer c, around every wait; the first       one wake-up
@@ -31,6 +32,7 @@ struct board_bell {
 struct board {
     _Atomic uint64_t acl_generation;
     _Atomic uint64_t out_of_touch;
+    _Atomic uint64_t client_serial;
     struct board_bell bells[LIMIT_WORKERS];
 };
 

@@ -508,6 +508,7 @@ static void open_clients(struct worker *w)
     w->engine.traffic = w->seg.body->traffic;
     w->engine.sum_traffic = worker_info_traffic;
     w->engine.siblings_clients = worker_info_clients;
+    w->engine.client_serial = &w->board->client_serial;
     w->engine.first_refusal = worker_info_first_refusal;
     w->engine.show = ask_show;
     w->engine.kill_script = ask_kill_script;

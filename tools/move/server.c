@@ -41,6 +41,12 @@ static int select_database(struct server *s, struct pipeline *p, int rc)
     return pipeline_abort(p, -ERR_INVAL, text);
 }
 
+/* After a restart, Redis counts its client IDs from 1, and Clockwise from a random number. */
+static bool may_follow(int64_t old_id, int64_t new_id)
+{
+    return new_id > old_id && (uint64_t)new_id - (uint64_t)old_id < UINT64_C(1) << 38;
+}
+
 /* A cursor of Redis is valid in only one process, and a target that has restarted may have lost keys. */
 static void require_same_run(struct server *s)
 {
@@ -54,7 +60,7 @@ static void require_same_run(struct server *s)
         pipeline_abort(&s->pipe, -ERR_UNAVAILABLE,
                        "it closed the connection, and may have restarted; the user needs +info to "
                        "tell");
-    else if (by_id ? strcmp(old.id, new.id) != 0 : new.client_id <= old.client_id)
+    else if (by_id ? strcmp(old.id, new.id) != 0 : !may_follow(old.client_id, new.client_id))
         pipeline_abort(&s->pipe, -ERR_UNAVAILABLE,
                        "it has restarted, or another server now has its address");
 }

@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/rand.h"
 #include "ipc/accept.h"
 #include "workers/client/cmd.h"
 #include "workers/client/conn.h"
@@ -13,6 +14,7 @@
 
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <stdatomic.h>
 #include <stdlib.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -179,6 +181,22 @@ static void turn_away(struct clients *c, int fd)
     close(fd);
 }
 
+/* A client ID is a serial number and the worker. Each start of a node counts from a random number, so that an ID from
+ * another node or an earlier start names no connection here. That needs no ring, clock or disk. IDs start below 2^52,
+ * because some clients read them as doubles. */
+static uint64_t next_serial(struct clients *c)
+{
+    _Atomic uint64_t *serial = c->engine->client_serial;
+    uint64_t unset = 0;
+
+    if (serial == NULL)
+        return ++c->next_id;
+    if (atomic_load(serial) == 0)
+        atomic_compare_exchange_strong(serial, &unset,
+                                       1 + rand_id() % ((UINT64_C(1) << 52) / LIMIT_WORKERS));
+    return atomic_fetch_add(serial, 1);
+}
+
 struct conn *clients_adopt(struct clients *c, int fd, enum clients_port port)
 {
     if (c->stats.connected + siblings_clients(c) >= c->engine->conf.max_clients) {
@@ -194,8 +212,7 @@ struct conn *clients_adopt(struct clients *c, int fd, enum clients_port port)
         return NULL;
     }
     set_options(c, fd);
-    /* Numbers are unique within the node: the worker is in the low digits. */
-    uint64_t id = ++c->next_id * LIMIT_WORKERS + c->engine->worker;
+    uint64_t id = next_serial(c) * LIMIT_WORKERS + c->engine->worker;
     struct conn *conn = conn_open(c, fd, port, id);
     if (conn == NULL) {
         c->stats.rejected++;

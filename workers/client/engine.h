@@ -202,6 +202,9 @@ struct engine {
     /* This worker has so many clients now; returns how many its siblings have. May be NULL: none. */
     uint64_t (*siblings_clients)(void *arg, uint64_t mine);
 
+    /* The counter of connections that the node's workers share; 0 at first. May be NULL: this worker counts from 1. */
+    _Atomic uint64_t *client_serial;
+
     /* Is this the node's first refusal of this kind (call.h)? May be NULL: none is. */
     bool (*first_refusal)(void *arg, uint32_t kind);
 

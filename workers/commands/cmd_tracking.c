@@ -116,11 +116,11 @@ static bool add_prefixes(const struct call *call, const struct options *o)
 }
 
 /* What the old target has not got yet goes to the new one. */
-static void redirect(struct conn *conn, struct tracking_target target)
+static void redirect(struct conn *conn, uint64_t target)
 {
     struct tracking_client *t = &conn->tracking;
 
-    if (buf_len(&t->outgoing) > 0 && t->target.id != target.id) {
+    if (buf_len(&t->outgoing) > 0 && t->target != target) {
         buf_free(&t->outgoing);
         t->delivery = NULL;
         tracking_invalidate_all(conn);
@@ -129,8 +129,7 @@ static void redirect(struct conn *conn, struct tracking_target target)
     t->broken = false;
 }
 
-static enum call_result turn_on(struct call *call, const struct options *o,
-                                struct tracking_target target)
+static enum call_result turn_on(struct call *call, const struct options *o, uint64_t target)
 {
     struct conn *conn = call->conn;
     const char *refusal = mode_refusal(conn->tracking.mode, o);
@@ -155,7 +154,7 @@ static enum call_result turn_on(struct call *call, const struct options *o,
 static enum call_result run_tracking(struct call *call)
 {
     struct options o = {0};
-    struct tracking_target target = {0};
+    uint64_t target = 0;
     const char *error = parse_options(call, &o);
 
     if (error != NULL)
@@ -166,7 +165,7 @@ static enum call_result run_tracking(struct call *call)
                                                                  : call_syntax_error(call);
     if (o.redirect > 0 && !tracking_find_target(call, (uint64_t)o.redirect, &target))
         return CALL_AGAIN;
-    if (o.redirects && target.id == 0)
+    if (o.redirects && target == 0)
         return call_error(call, "ERR The client ID you want redirect to does not exist");
     if (call_is(call, 2, "on"))
         return turn_on(call, &o, target);
@@ -206,7 +205,7 @@ enum call_result cmd_client_caching(struct call *call)
 
 int64_t cmd_tracking_redirect(const struct conn *conn)
 {
-    return conn->tracking.mode != TRACKING_OFF ? (int64_t)conn->tracking.target.id : -1;
+    return conn->tracking.mode != TRACKING_OFF ? (int64_t)conn->tracking.target : -1;
 }
 
 enum call_result cmd_client_getredir(struct call *call)

@@ -26,7 +26,7 @@ void tracking_send_null(struct conn *conn, struct buf *queue);
 /* Give the redirect target what is left, without waiting, and free the queues. */
 void tracking_send_rest(struct conn *conn);
 
-/* Look a connection of this node up. out->id is 0 if there is none. Returns false if the command must run again. */
-bool tracking_find_target(struct call *call, uint64_t id, struct tracking_target *out);
+/* Look a connection of this node up. *out is 0 if there is none. Returns false if the command must run again. */
+bool tracking_find_target(struct call *call, uint64_t id, uint64_t *out);
 
 #endif

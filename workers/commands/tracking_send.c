@@ -110,12 +110,11 @@ static void push_all(struct conn *to, struct slice invalidations, bool redirecte
 }
 
 /* Returns false if the target has gone. */
-static bool push_to_target(struct clients *c, struct tracking_target target,
-                           struct slice invalidations)
+static bool push_to_target(struct clients *c, uint64_t target, struct slice invalidations)
 {
-    struct conn *to = clients_find(c, target.id);
+    struct conn *to = clients_find(c, target);
 
-    if (to == NULL || to->created_us != target.created_us || to->closing || to->doomed)
+    if (to == NULL || to->closing || to->doomed)
         return false;
     push_all(to, invalidations, true);
     return true;
@@ -130,7 +129,7 @@ static void report_broken(struct conn *conn)
         return;
     resp_raw(out, ">2\r\n", 4);
     resp_text(out, "tracking-redir-broken");
-    resp_integer(out, (int64_t)conn->tracking.target.id);
+    resp_integer(out, (int64_t)conn->tracking.target);
     conn_end_push(conn);
 }
 
@@ -141,11 +140,11 @@ static uint16_t worker_of(uint64_t id)
     return id % LIMIT_WORKERS;
 }
 
-/* Words: the target, and invalidations. A target whose start time is 0 is only looked up. The text is the target, or
+/* Words: the target, and invalidations. Without any, the target is only looked up. The text is the target, or
  * empty if there is none. */
 void spread_invalidate(struct clients *c, uint64_t asker, struct slice words, struct resp_out *text)
 {
-    struct tracking_target target;
+    uint64_t target;
     struct slice name, invalidations;
 
     (void)asker;
@@ -153,15 +152,11 @@ void spread_invalidate(struct clients *c, uint64_t asker, struct slice words, st
         !packed_take(&words, &invalidations))
         return;
     memcpy(&target, name.data, sizeof target);
-    const struct conn *to = clients_find(c, target.id);
-
-    if (to != NULL && target.created_us == 0)
-        target.created_us = to->created_us;
     if (push_to_target(c, target, invalidations))
         resp_raw(text, &target, sizeof target);
 }
 
-static int ask_worker(const struct engine *e, uint64_t token, struct tracking_target target,
+static int ask_worker(const struct engine *e, uint64_t token, uint64_t target,
                       struct slice invalidations)
 {
     struct buf words = {0};
@@ -170,13 +165,13 @@ static int ask_worker(const struct engine *e, uint64_t token, struct tracking_ta
     rc = rc != 0 ? rc : packed_add(&words, slice_str("0"));
     rc = rc != 0 ? rc : packed_add(&words, slice_of(&target, sizeof target));
     rc = rc != 0 ? rc : packed_add(&words, invalidations);
-    rc = rc != 0 ? rc : e->run(e->arg, token, worker_of(target.id), bytes_of(&words));
+    rc = rc != 0 ? rc : e->run(e->arg, token, worker_of(target), bytes_of(&words));
     buf_free(&words);
     return rc;
 }
 
 /* Returns false, with p released, if no answer will come. */
-static bool ask_for(struct clients *c, struct pending *p, struct tracking_target target,
+static bool ask_for(struct clients *c, struct pending *p, uint64_t target,
                     struct slice invalidations)
 {
     uint64_t token = pending_request(&c->pending, p, 0);
@@ -191,21 +186,19 @@ static bool ask_for(struct clients *c, struct pending *p, struct tracking_target
 static void answer_found(struct pending *p, uint32_t part, const struct coord_reply *answer,
                          struct resp_out *out)
 {
-    struct tracking_target *found = &p->conn->tracking.found;
+    uint64_t *found = &p->conn->tracking.found;
 
     (void)part, (void)out;
     if (answer->status == 0 && answer->object.len == sizeof *found)
         memcpy(found, answer->object.data, sizeof *found);
 }
 
-bool tracking_find_target(struct call *call, uint64_t id, struct tracking_target *out)
+bool tracking_find_target(struct call *call, uint64_t id, uint64_t *out)
 {
     struct conn *conn = call->conn;
     struct tracking_client *t = &conn->tracking;
-    const struct conn *local = clients_find(call->clients, id);
 
-    *out = local != NULL ? (struct tracking_target){id, local->created_us}
-                         : (struct tracking_target){0};
+    *out = clients_find(call->clients, id) != NULL ? id : 0;
     if (worker_of(id) == call->engine->worker || worker_of(id) >= call->engine->workers)
         return true;
     if (!t->asked) {
@@ -213,7 +206,7 @@ bool tracking_find_target(struct call *call, uint64_t id, struct tracking_target
 
         p->answer = answer_found;
         p->step = true;
-        if (!ask_for(call->clients, p, (struct tracking_target){id, 0}, slice_of(NULL, 0)))
+        if (!ask_for(call->clients, p, id, slice_of(NULL, 0)))
             return true;
         t->asked = true;
         t->found = *out;
@@ -293,7 +286,7 @@ static void flush_redirected(struct conn *conn)
     if (buf_len(&t->outgoing) == 0 || t->delivery != NULL ||
         (conn->head != NULL && !conn->head->blocks && conn->replied < t->barrier))
         return;
-    if (worker_of(t->target.id) != conn->clients->engine->worker) {
+    if (worker_of(t->target) != conn->clients->engine->worker) {
         deliver_to_worker(conn);
         return;
     }
@@ -306,7 +299,7 @@ static void flush_redirected(struct conn *conn)
 
 static bool is_redirected(const struct conn *conn)
 {
-    return conn->tracking.target.id != 0 && conn->tracking.target.id != conn->id;
+    return conn->tracking.target != 0 && conn->tracking.target != conn->id;
 }
 
 void tracking_flush(struct conn *conn, bool sent)
@@ -331,7 +324,7 @@ void tracking_flush(struct conn *conn, bool sent)
     /* It also passes published messages that wait behind that command. */
     if (conn->block.active)
         conn->tail = conn->head;
-    push_all(conn, bytes_of(&t->queue), t->target.id != 0);
+    push_all(conn, bytes_of(&t->queue), t->target != 0);
     if (conn->block.active)
         conn->tail = tail;
     empty(&t->queue);
@@ -347,7 +340,7 @@ void tracking_send_rest(struct conn *conn)
     if (is_redirected(conn) && !c->draining) {
         if (buf_len(&t->outgoing) > 0 || buf_len(&t->queue) > DELIVERY_BYTES)
             tracking_send_null(conn, &t->queue);
-        if (worker_of(t->target.id) == c->engine->worker)
+        if (worker_of(t->target) == c->engine->worker)
             push_to_target(c, t->target, bytes_of(&t->queue));
         else if (buf_len(&t->queue) > 0)
             (void)ask_worker(c->engine, PENDING_NOBODY, t->target, bytes_of(&t->queue));

@@ -33,11 +33,6 @@ struct tracking_prefix {
     uint8_t bytes[];
 };
 
-/* A connection of this node. A worker that restarts uses its IDs again, so the start time is part of the name. */
-struct tracking_target {
-    uint64_t id, created_us;
-};
-
 /* Of one connection. All zero is off. */
 struct tracking_client {
     enum tracking_mode mode;
@@ -54,14 +49,14 @@ struct tracking_client {
     struct buf blocked; /* those that follow the reply to a blocking read */
 
     /* REDIRECT. */
-    struct tracking_target target; /* id 0: none */
-    bool broken;                   /* the target has gone */
+    uint64_t target;     /* a client ID; 0: none */
+    bool broken;         /* the target has gone */
     struct buf outgoing; /* taken from `queue`; it waits until conn->replied reaches `barrier` */
     uint64_t barrier;
     const struct pending
         *delivery; /* the target's worker has not confirmed the start of `outgoing` yet */
     bool asked;    /* CLIENT TRACKING has asked another worker for `found` */
-    struct tracking_target found;
+    uint64_t found;
 };
 
 /* Of one worker. */
