@@ -580,6 +580,8 @@ static void flush_turn(void *arg)
         conn_flush(conn);
     }
     enforce_output_total(c);
+    if (c->tracking.client_count > 0)
+        tracking_trim(c);
 }
 
 static void retry_due(void *arg)

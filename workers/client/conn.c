@@ -64,6 +64,9 @@ void conn_account(struct conn *conn)
     size_t out = conn->out.buf.capacity + conn->out.sealed + conn->held +
                  conn->transaction.replies.capacity + resp_len(&conn->pushes);
 
+    if (conn_tracks(conn))
+        out += conn->tracking.queue.capacity + conn->tracking.blocked.capacity +
+               conn->tracking.outgoing.capacity;
     c->input_bytes += in - conn->counted_in;
     c->output_bytes += out - conn->counted_out;
     c->stats.buffer_bytes = c->input_bytes + c->output_bytes;

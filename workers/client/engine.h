@@ -163,6 +163,7 @@ struct engine {
 
     /* group_set_track(). The accesses come through tracking_on_access(). May be NULL: no leader reports them. */
     void (*track)(void *arg, struct group_id group, enum group_track mode);
+    bool (*track_confirmed)(void *arg, struct group_id group); /* set together with `track` */
 
     /* group_set_backlog(). May be NULL. */
     void (*backlog)(void *arg, uint32_t database, uint64_t since_ms);

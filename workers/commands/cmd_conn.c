@@ -70,8 +70,7 @@ enum call_result cmd_select(struct call *call)
                            INT32_MIN, INT32_MAX);
     if (n < 0 || n >= engine_groups(call->engine).databases)
         return call_error(call, "ERR DB index is out of range");
-    if (!change_database(call->conn, (uint8_t)n) ||
-        (call->conn->tracking.mode == TRACKING_BCAST && !tracking_listen(call, (uint32_t)n)))
+    if (!change_database(call->conn, (uint8_t)n))
         return CALL_AGAIN;
     return cmd_ok(call);
 }

@@ -102,6 +102,20 @@ static bool prefixes_are_valid(struct call *call, const struct options *o)
     return true;
 }
 
+/* Replies the error if they have not. */
+static bool prefixes_have_room(struct call *call, const struct options *o)
+{
+    size_t bytes = 0;
+
+    for (uint32_t i = 0; i < o->prefix_count; i++)
+        bytes += tracking_prefix_bytes(call->argv[o->prefixes[i]].len);
+    if (bytes <= tracking_prefix_room(call->clients))
+        return true;
+    call_error(call, "ERR the prefixes exceed a limit (those of all clients may take a quarter of "
+                     "limits.total_output): use fewer and shorter ones, or raise the limit");
+    return false;
+}
+
 static bool add_prefixes(const struct call *call, const struct options *o)
 {
     const struct tracking_prefix *last = call->conn->tracking.prefixes;
@@ -136,13 +150,17 @@ static enum call_result turn_on(struct call *call, const struct options *o, uint
 
     if (refusal != NULL)
         return call_error(call, refusal);
-    if (!prefixes_are_valid(call, o))
+    if (!prefixes_are_valid(call, o) || !prefixes_have_room(call, o)) {
+        /* Others may have taken the room while this command waited for the leaders. */
+        if (conn->tracking.mode == TRACKING_BCAST && conn->tracking.prefixes == NULL)
+            tracking_stop(conn);
         return CALL_DONE;
+    }
     tracking_start(conn, o->bcast    ? TRACKING_BCAST
                          : o->optin  ? TRACKING_OPTIN
                          : o->optout ? TRACKING_OPTOUT
                                      : TRACKING_DEFAULT);
-    if (o->bcast && !tracking_listen(call, conn->database))
+    if (!tracking_leaders_await(conn))
         return CALL_AGAIN;
     if (o->bcast && !add_prefixes(call, o))
         conn_doom(conn); /* no memory */

@@ -4,12 +4,30 @@
 
 #include "workers/client/cmd.h"
 
+/* tracking_leaders.c */
+
+/* Does every member speak PROTOCOL_TRACKING? */
+bool tracking_leaders_report(const struct engine *e);
+
+/* Tell the leaders what to report, after a change of the counts in struct tracking. */
+void tracking_leaders_update(struct clients *c);
+
+/* Have all of them confirmed that? */
+bool tracking_leaders_confirmed(const struct clients *c);
+
+/* Wait a limited time for that. Returns false if the command must run again. */
+bool tracking_leaders_await(struct conn *conn);
+
 /* tracking_keys.c */
 
 /* The connection is to drop its whole cache, so nothing that it has read is tracked any more. */
 void tracking_invalidate_all(struct conn *conn);
 
 void tracking_start(struct conn *conn, enum tracking_mode mode);
+
+/* The most memory that a prefix takes, and that the prefixes of this worker may still take. */
+size_t tracking_prefix_bytes(size_t len);
+uint64_t tracking_prefix_room(const struct clients *c);
 
 /* Returns false without memory. */
 bool tracking_add_prefix(struct conn *conn, struct slice bytes);

@@ -3,98 +3,69 @@
 
 #include "base/check.h"
 #include "base/rand.h"
-#include "core/protocol.h"
 #include "workers/client/database.h"
 
 #include <stdlib.h>
 
-/* The table may take this many bytes for each key that it may hold, and so many more. */
-#define KEY_BYTES   256
-#define SPARE_BYTES ((size_t)4 << 20)
+/* The table keeps this much memory, however much the replies take. */
+#define LEAST_TABLE_BYTES ((uint64_t)256 << 10)
+
+/* What the index of the prefixes needs for one, besides its pattern. */
+#define PATTERN_BYTES 64
+
+/* One FLUSHALL flushes all databases and shards at about the same time. */
+#define SAME_FLUSH_US 100000
 
 /* The steps for matching one key with all prefixes. */
 #define MATCH_STEPS ((size_t)16 << 20)
 
-/* The groups. */
-
-static uint32_t *users_of(const struct conn *conn, bool bcast, uint32_t database)
-{
-    struct tracking *all = &conn->clients->tracking;
-
-    return bcast ? &all->listeners[database] : &all->readers[database];
-}
-
-/* A script can read any shard, so all shards of a database have the same mode. */
-static void update_mode(struct clients *c, uint32_t database)
-{
-    struct tracking *all = &c->tracking;
-    const struct engine *e = c->engine;
-    enum group_track mode = all->listeners[database] > 0 ? GROUP_TRACK_ALL
-                            : all->readers[database] > 0 ? GROUP_TRACK_READS
-                                                         : GROUP_TRACK_OFF;
-
-    if (e->track == NULL || mode == all->modes[database])
-        return;
-    all->modes[database] = mode;
-    for (uint32_t shard = 0; shard < engine_shards(e, database); shard++)
-        e->track(e->arg, group_of_shard(database, shard), mode);
-}
-
 static void set_following(struct conn *conn, uint32_t database, bool follows)
 {
     struct tracking_client *t = &conn->tracking;
+    uint32_t *readers = &conn->clients->tracking.readers[database];
 
     if ((t->databases >> database & 1) == follows)
         return;
     t->databases ^= (uint16_t)(1u << database);
-    *users_of(conn, t->mode == TRACKING_BCAST, database) += follows ? 1 : UINT32_MAX;
-    update_mode(conn->clients, database);
-}
-
-static bool has_group(const struct engine *e, uint32_t database)
-{
-    return database != 0 || engine_groups(e).db0_linearizable;
-}
-
-static bool leaders_track(const struct engine *e)
-{
-    return e->track != NULL && e->view != NULL && e->view->epoch != 0 &&
-           ring_protocol(e->view) >= PROTOCOL_TRACKING;
-}
-
-static void answer_nothing(struct pending *p, uint32_t part, const struct coord_reply *answer,
-                           struct resp_out *out)
-{
-    (void)p, (void)part, (void)answer, (void)out;
-}
-
-/* The read follows the group set's heartbeat. If either fails, the set reports later that all keys may have changed. */
-bool tracking_listen(struct call *call, uint32_t database)
-{
-    const struct slice read = slice_str("dbsize");
-    const struct database_target target = database_target_of(database);
-
-    if (!has_group(call->engine, database))
-        return true;
-    set_following(call->conn, database, true);
-    if (engine_shards(call->engine, database) > 1)
-        return database_ping(call, database, LIMIT_SHARDS, GROUP_TRACKED) == CALL_DONE;
-    return !leaders_track(call->engine) ||
-           database_send_step(call, &target, GROUP_TRACKED, answer_nothing, 1, &read) == CALL_DONE;
+    if (follows ? ++*readers == 1 : --*readers == 0)
+        tracking_leaders_update(conn->clients);
 }
 
 /* The table. */
 
-static void trim_table(void *arg)
+/* Each tracked key is an invalidation to come, so the table lives on total_output. It leaves half of that to the replies,
+ * and shrinks if they take more. Workers lend each other that memory, so all tables shrink then. */
+static uint64_t table_budget(const struct clients *c)
 {
-    struct clients *c = arg;
     const struct engine *e = c->engine;
-    size_t of_node = e->conf.tracked_keys != 0 ? e->conf.tracked_keys : LIMIT_TRACKING_KEYS;
-    size_t share = e->workers > 1 ? (of_node + e->workers - 1) / e->workers : of_node;
+    uint64_t share = e->conf.output_total, used = c->output_bytes;
+    uint64_t average = (used + c->tracking.other_output_bytes) / (e->workers > 1 ? e->workers : 1);
 
-    if (tracking_table_trim(&c->tracking.table, share, share * KEY_BYTES + SPARE_BYTES) &&
-        !c->tracking.trim.armed)
-        loop_arm(c->loop, &c->tracking.trim, loop_now_us(c->loop) + 1, trim_table, c);
+    if (share == 0)
+        return SIZE_MAX;
+    used = used > average ? used : average;
+    used = (used > share / 2 ? used : share / 2) + c->tracking.prefix_bytes;
+    return used + LEAST_TABLE_BYTES < share ? share - used : LEAST_TABLE_BYTES;
+}
+
+static void trim_due(void *clients)
+{
+    tracking_trim(clients);
+}
+
+void tracking_trim(struct clients *c)
+{
+    const struct engine *e = c->engine;
+    struct tracking *all = &c->tracking;
+    size_t of_node = e->conf.tracked_keys != 0 ? e->conf.tracked_keys : LIMIT_TRACKING_KEYS;
+    size_t keys = e->workers > 1 ? (of_node + e->workers - 1) / e->workers : of_node;
+    size_t bytes = table_budget(c);
+
+    /* The timer frees the keys of dropped readers, unless new keys need their memory now. */
+    if (all->trim.armed && all->table.dropped != NULL && tracking_table_bytes(&all->table) <= bytes)
+        return;
+    if (tracking_table_trim(&all->table, keys, bytes) && !all->trim.armed)
+        loop_arm(c->loop, &all->trim, loop_now_us(c->loop) + 1, trim_due, c);
 }
 
 static void forget_keys(struct conn *conn)
@@ -127,26 +98,62 @@ struct change {
     const struct conn *silent; /* it has made the change, and has NOLOOP */
 };
 
+/* A user learns nothing about a database that it may not read. */
+static bool concerns(const void *context, const void *client)
+{
+    const struct change *change = context;
+    const struct conn *conn = client;
+
+    return conn != change->silent && (conn->tracking.databases >> change->database & 1 ||
+                                      acl_check_read(conn->user, change->database, change->key));
+}
+
 static void broadcast(void *context, void *owner)
 {
     const struct change *change = context;
     const struct tracking_prefix *prefix = owner;
     struct conn *conn = prefix->conn;
 
-    if (conn != change->silent && conn->tracking.databases >> change->database & 1 &&
-        acl_check_read(conn->user, change->database, change->key) &&
+    if (concerns(change, conn) &&
         !tracking_send_key(conn, &conn->tracking.queue, prefix->number, change->key))
         tracking_invalidate_all(conn);
 }
 
-static void invalidate_database(struct clients *c, uint32_t database)
+static bool may_use(const struct acl_user *user, uint32_t database)
+{
+    for (uint32_t i = 0; i <= user->selector_count; i++)
+        if (acl_user_may_use(acl_user_rule_set(user, i), database))
+            return true;
+    return false;
+}
+
+/* As in Redis, a flush concerns every client. Missed changes concern only those that may have cached a key of the database,
+ * so that one database's outage empties no other's caches. */
+static bool must_drop_cache(const struct conn *conn, uint32_t database, bool flushed)
+{
+    const struct tracking_client *t = &conn->tracking;
+
+    if (t->databases >> database & 1)
+        return true;
+    if (!may_use(conn->user, database))
+        return false;
+    if (t->mode == TRACKING_BCAST)
+        return t->prefixes != NULL;
+    return flushed &&
+           (t->flushed_us == 0 || conn->clients->engine->now_us > t->flushed_us + SAME_FLUSH_US);
+}
+
+static void invalidate_database(struct clients *c, uint32_t database, bool flushed)
 {
     struct conn *conn;
 
-    LIST_FOREACH (conn, &c->tracking.clients, tracking.link)
-        if (conn->tracking.databases >> database & 1)
-            tracking_invalidate_all(conn);
-    trim_table(c);
+    LIST_FOREACH (conn, &c->tracking.clients, tracking.link) {
+        if (!must_drop_cache(conn, database, flushed))
+            continue;
+        tracking_invalidate_all(conn);
+        conn->tracking.flushed_us = flushed ? c->engine->now_us : 0;
+    }
+    tracking_trim(c);
 }
 
 void tracking_on_access(struct clients *c, uint32_t database, enum data_access kind, uint64_t token,
@@ -160,18 +167,16 @@ void tracking_on_access(struct clients *c, uint32_t database, enum data_access k
     size_t steps = MATCH_STEPS;
 
     if (kind == DATA_FLUSHED) {
-        invalidate_database(c, database);
+        invalidate_database(c, database, token != GROUP_MISSED_TOKEN);
     } else if (kind != DATA_READ) {
-        tracking_table_invalidate(&all->table, key, change.silent);
-        if (all->listeners[database] > 0 &&
+        tracking_table_invalidate(&all->table, key, concerns, &change);
+        if (all->listeners > 0 &&
             !group_patterns_match(&all->prefixes, key, &steps, broadcast, &change))
-            invalidate_database(c, database);
-    } else if (conn != NULL && conn->tracking.mode != TRACKING_BCAST &&
-               conn->tracking.databases >> database & 1) {
+            invalidate_database(c, database, false);
+    } else if (conn != NULL && conn->tracking.databases >> database & 1) {
         if (tracking_table_add(&all->table, &conn->tracking.reader, conn, key) != 0)
             invalidate(conn, key);
-        if (!all->trim.armed || all->table.dropped == NULL)
-            trim_table(c);
+        tracking_trim(c);
     }
 }
 
@@ -187,12 +192,12 @@ uint32_t tracking_request_flags(struct conn *conn)
     struct tracking_client *t = &conn->tracking;
 
     ASSERT(t->mode != TRACKING_OFF);
-    t->followed =
-        may_cache(t) && database_is_linearizable(conn) && leaders_track(conn->clients->engine);
-    if (!t->followed)
+    t->followed = may_cache(t) && database_is_linearizable(conn) &&
+                  tracking_leaders_report(conn->clients->engine);
+    if (!t->followed || t->mode == TRACKING_BCAST)
         return 0;
     set_following(conn, conn->database, true);
-    return t->mode == TRACKING_BCAST ? 0 : GROUP_TRACKED;
+    return GROUP_TRACKED;
 }
 
 static bool has_prefix_of(const struct tracking_client *t, struct slice key)
@@ -226,7 +231,7 @@ void tracking_note_command(const struct call *call)
 void tracking_end_command(struct conn *conn)
 {
     conn->tracking.followed = false;
-    conn->steps.running = false; /* CLIENT TRACKING may have failed after it had begun to listen */
+    conn->tracking.flushed_us = 0;
     if (conn->transaction.state == TRANSACTION_NONE &&
         (conn->last_command == NULL || strncmp(conn->last_command->name, "client|", 7) != 0))
         conn->tracking.caching = false;
@@ -234,6 +239,20 @@ void tracking_end_command(struct conn *conn)
 }
 
 /* Connections. */
+
+/* The pattern may escape each byte. */
+size_t tracking_prefix_bytes(size_t len)
+{
+    return tracking_table_block_bytes(sizeof(struct tracking_prefix) + len) +
+           tracking_table_block_bytes(PATTERN_BYTES + 2 * len);
+}
+
+uint64_t tracking_prefix_room(const struct clients *c)
+{
+    uint64_t most = c->engine->conf.output_total / 4, used = c->tracking.prefix_bytes;
+
+    return most == 0 ? UINT64_MAX : most > used ? most - used : 0;
+}
 
 bool tracking_add_prefix(struct conn *conn, struct slice bytes)
 {
@@ -261,6 +280,7 @@ bool tracking_add_prefix(struct conn *conn, struct slice bytes)
         return false;
     }
     t->prefixes = prefix;
+    conn->clients->tracking.prefix_bytes += tracking_prefix_bytes(bytes.len);
     return true;
 }
 
@@ -273,8 +293,12 @@ void tracking_start(struct conn *conn, enum tracking_mode mode)
     if (t->mode == TRACKING_OFF) {
         LIST_INSERT_HEAD(&all->clients, conn, tracking.link);
         all->client_count++;
+        all->listeners += mode == TRACKING_BCAST;
+        if ((mode == TRACKING_BCAST ? all->listeners : all->client_count) == 1)
+            all->subscribed_us = conn->clients->engine->now_us;
+        tracking_leaders_update(conn->clients);
     }
-    ASSERT(t->databases == 0 || (t->mode == TRACKING_BCAST) == (mode == TRACKING_BCAST));
+    ASSERT(t->mode == TRACKING_OFF || (t->mode == TRACKING_BCAST) == (mode == TRACKING_BCAST));
     t->caching &= t->mode == mode;
     t->mode = mode;
 }
@@ -287,15 +311,18 @@ void tracking_stop(struct conn *conn)
     if (t->mode == TRACKING_OFF)
         return;
     tracking_send_rest(conn);
+    all->client_count--;
+    all->listeners -= t->mode == TRACKING_BCAST;
     forget_keys(conn);
+    tracking_leaders_update(conn->clients);
     for (struct tracking_prefix *prefix; (prefix = t->prefixes) != NULL; free(prefix)) {
         t->prefixes = prefix->next;
+        all->prefix_bytes -= tracking_prefix_bytes(prefix->len);
         group_patterns_remove(&all->prefixes, prefix->pattern);
     }
     LIST_REMOVE(conn, tracking.link);
-    all->client_count--;
     *t = (struct tracking_client){0};
-    trim_table(conn->clients);
+    tracking_trim(conn->clients);
 }
 
 /* A BCAST connection may serve a cache that other connections fill. In the available database, no read tells of those. */
@@ -303,16 +330,22 @@ void tracking_tick(struct clients *c)
 {
     struct conn *conn;
 
+    if (c->tracking.client_count == 0)
+        return;
+    if (c->other_workers_output != NULL)
+        c->tracking.other_output_bytes = c->other_workers_output(c->engine->arg);
+    tracking_leaders_update(c); /* the node may have joined a cluster since */
+    bool confirmed = tracking_leaders_confirmed(c);
+
     LIST_FOREACH (conn, &c->tracking.clients, tracking.link) {
-        if (conn->tracking.mode == TRACKING_BCAST && !database_is_linearizable(conn))
+        if (conn->tracking.unconfirmed ||
+            (conn->tracking.prefixes != NULL && !database_is_linearizable(conn)))
             tracking_invalidate_all(conn);
-        else if (conn->tracking.mode ==
-                 TRACKING_BCAST) /* the node may have joined a cluster since */
-            set_following(conn, conn->database, true);
+        conn->tracking.unconfirmed &= !confirmed;
         if (buf_len(&conn->tracking.outgoing) > 0)
             clients_dirty(c, conn);
     }
-    trim_table(c);
+    tracking_trim(c);
 }
 
 void tracking_open(struct clients *c)

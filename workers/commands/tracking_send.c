@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "workers/client/conn_impl.h"
 #include "workers/client/spread.h"
 #include "workers/resp/packed.h"
 
@@ -11,7 +12,8 @@
 
 /* A longer queue becomes a null invalidation. */
 #define QUEUE_BYTES ((size_t)8 << 20)
-#define QUEUE_KEEP  ((size_t)4 << 10)
+/* So does one above this size, once the worker's output takes half of its share of total_output. */
+#define SHORT_QUEUE_BYTES ((size_t)1 << 10)
 
 /* Another worker gets about this much at a time. */
 #define DELIVERY_BYTES ((size_t)64 << 10)
@@ -41,9 +43,27 @@ static bool take(struct slice *rest, struct invalidation *out)
     return packed_take(rest, &out->key);
 }
 
+/* One change can be copied for thousands of clients before any of them is flushed. */
+static uint8_t *reserve(struct conn *conn, struct buf *queue, size_t len)
+{
+    const struct clients *c = conn->clients;
+    uint64_t share = c->engine->conf.output_total;
+    size_t needed = buf_len(queue) + len;
+
+    if (needed <= queue->capacity)
+        return buf_reserve(queue, len);
+    if (needed > QUEUE_BYTES ||
+        (needed > SHORT_QUEUE_BYTES && share != 0 && c->output_bytes + needed > share / 2))
+        return NULL;
+    uint8_t *to = buf_reserve(queue, len);
+
+    conn_account(conn);
+    return to;
+}
+
 bool tracking_send_key(struct conn *conn, struct buf *queue, uint32_t prefix, struct slice key)
 {
-    uint8_t *to = buf_len(queue) < QUEUE_BYTES ? buf_reserve(queue, 8 + key.len) : NULL;
+    uint8_t *to = reserve(conn, queue, 8 + key.len);
 
     if (to == NULL)
         return false;
@@ -58,7 +78,7 @@ bool tracking_send_key(struct conn *conn, struct buf *queue, uint32_t prefix, st
 
 void tracking_send_null(struct conn *conn, struct buf *queue)
 {
-    buf_clear(queue);
+    buf_free(queue);
     if (!tracking_send_key(conn, queue, ALL_KEYS, slice_of(NULL, 0)))
         conn_doom(conn);
 }
@@ -235,6 +255,7 @@ static void answer_delivered(struct pending *p, uint32_t part, const struct coor
     if (answer->status != 0)
         return;
     buf_consume(&conn->tracking.outgoing, (size_t)p->arg[1]);
+    buf_shrink(&conn->tracking.outgoing, 0);
     if (answer->object.len == 0)
         report_broken(conn);
     clients_dirty(conn->clients, conn);
@@ -264,12 +285,6 @@ static void deliver_to_worker(struct conn *conn)
 
 /* Flushing. */
 
-static void empty(struct buf *queue)
-{
-    buf_clear(queue);
-    buf_shrink(queue, QUEUE_KEEP);
-}
-
 /* The target is another socket, so invalidations wait until the replies that they cover have been written. */
 static void flush_redirected(struct conn *conn)
 {
@@ -280,7 +295,7 @@ static void flush_redirected(struct conn *conn)
 
         t->outgoing = t->queue;
         t->queue = unused;
-        empty(&t->queue);
+        buf_free(&t->queue);
         t->barrier = conn->replied + conn->owed;
     }
     if (buf_len(&t->outgoing) == 0 || t->delivery != NULL ||
@@ -292,7 +307,7 @@ static void flush_redirected(struct conn *conn)
     }
     if (!push_to_target(conn->clients, t->target, bytes_of(&t->outgoing)))
         report_broken(conn);
-    empty(&t->outgoing);
+    buf_free(&t->outgoing);
     if (buf_len(&t->queue) > 0 && !conn_is_inside_exec(conn))
         clients_dirty(conn->clients, conn);
 }
@@ -327,7 +342,7 @@ void tracking_flush(struct conn *conn, bool sent)
     push_all(conn, bytes_of(&t->queue), t->target != 0);
     if (conn->block.active)
         conn->tail = tail;
-    empty(&t->queue);
+    buf_free(&t->queue);
 }
 
 void tracking_send_rest(struct conn *conn)

@@ -381,6 +381,11 @@ static void engine_track(void *arg, struct group_id group, enum group_track mode
         group_set_track(h->set, group, mode);
 }
 
+static bool engine_track_confirmed(void *arg, struct group_id group)
+{
+    return group_set_track_confirmed(((struct worker *)arg)->groups->set, group);
+}
+
 static void engine_backlog(void *arg, uint32_t database, uint64_t since_ms)
 {
     group_set_backlog(((struct worker *)arg)->groups->set, database, since_ms);
@@ -707,6 +712,7 @@ int group_host_open(struct worker *w)
     w->engine.open_reader = engine_open_reader;
     w->engine.cancel = engine_cancel;
     w->engine.track = engine_track;
+    w->engine.track_confirmed = engine_track_confirmed;
     w->engine.backlog = engine_backlog;
     w->engine.leader = engine_leader;
     w->engine.replica = engine_replica;

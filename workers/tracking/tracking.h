@@ -1,6 +1,6 @@
 /* Client tracking in a worker: its state, and what connections call. workers/commands/cmd_tracking.c has the commands,
- * tracking_keys.c follows reads and changes, and tracking_send.c delivers the invalidations.
- * docs/internals/tracking.md gives the reasons.
+ * tracking_leaders.c subscribes to the leaders, tracking_keys.c follows reads and changes, and tracking_send.c delivers
+ * the invalidations. docs/internals/tracking.md gives the reasons.
  *
  * An invalidation leaves after all replies that its connection was owed when it arose. So it also covers those. */
 #ifndef CLOCKWISE_WORKERS_TRACKING_TRACKING_H
@@ -41,7 +41,10 @@ struct tracking_client {
     bool followed; /* the leader reports the changes of what the current command reads */
     LIST_ENTRY(conn) link;
 
-    uint16_t databases; /* bit d: it may have cached keys of the linearizable database d */
+    uint16_t
+        databases; /* without BCAST; bit d: it may have cached keys of the linearizable database d */
+    bool unconfirmed; /* with BCAST: it has got its OK before all leaders reported to this worker */
+    uint64_t flushed_us; /* of its last null invalidation for a flush; 0 after any command */
     struct tracking_reader *reader;
     struct tracking_prefix *prefixes;
 
@@ -63,10 +66,14 @@ struct tracking_client {
 struct tracking {
     LIST_HEAD(, conn) clients;
     uint32_t client_count;
-    uint32_t readers[LIMIT_DATABASES], listeners[LIMIT_DATABASES]; /* without and with BCAST */
+    uint32_t readers[LIMIT_DATABASES]; /* connections with that bit in `databases` */
+    uint32_t listeners;                /* connections with BCAST */
+    uint64_t subscribed_us; /* when the first of its clients, or of its listeners, came */
     enum group_track modes[LIMIT_DATABASES]; /* of all shards: the group set gives it to new ones */
     struct tracking_table table;
     struct group_patterns prefixes;
+    size_t prefix_bytes;
+    uint64_t other_output_bytes; /* of the node's other workers, at the last tick */
     struct loop_timer trim;
 };
 
@@ -75,6 +82,9 @@ void tracking_close(struct clients *c);
 
 /* Once a second, while the worker has connections. */
 void tracking_tick(struct clients *c);
+
+/* Invalidate the oldest keys, if the table exceeds what the replies leave of total_output. */
+void tracking_trim(struct clients *c);
 
 /* The callback `track` of struct group_set_host. */
 void tracking_on_access(struct clients *c, uint32_t database, enum data_access kind, uint64_t token,
@@ -93,10 +103,6 @@ void tracking_note_command(const struct call *call);
 
 /* The connection has finished a command line. */
 void tracking_end_command(struct conn *conn);
-
-/* Have the leaders of a database report all changes to this BCAST connection. Later replies wait until they do.
- * Returns false if the command must run again. */
-bool tracking_listen(struct call *call, uint32_t database);
 
 /* Pass on the invalidations that need not wait. `sent`: the connection's replies have been written to its socket. */
 void tracking_flush(struct conn *conn, bool sent);

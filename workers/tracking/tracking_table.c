@@ -85,7 +85,7 @@ static struct tracking_key *add_key(struct tracking_table *t, struct slice name,
         memcpy(key->name, name.data, name.len);
     hashmap_add(&t->keys, &key->node, hash);
     TAILQ_INSERT_TAIL(&t->by_age, key, by_age);
-    t->bytes += sizeof *key + name.len;
+    t->bytes += tracking_table_block_bytes(sizeof *key + name.len);
     return key;
 }
 
@@ -116,7 +116,7 @@ int tracking_table_add(struct tracking_table *t, struct tracking_reader **reader
     hashmap_add(&t->items, &item->node, item_hash(*reader, hash));
     LIST_INSERT_HEAD(&key->items, item, of_key);
     LIST_INSERT_HEAD(&(*reader)->items, item, of_reader);
-    t->bytes += sizeof *item;
+    t->bytes += tracking_table_block_bytes(sizeof *item);
     return 0;
 }
 
@@ -128,13 +128,13 @@ static void remove_item(struct tracking_table *t, struct tracking_item *item)
     hashmap_remove(&t->items, &item->node);
     LIST_REMOVE(item, of_key);
     LIST_REMOVE(item, of_reader);
-    t->bytes -= sizeof *item;
+    t->bytes -= tracking_table_block_bytes(sizeof *item);
     free(item);
     if (!LIST_EMPTY(&key->items))
         return;
     hashmap_remove(&t->keys, &key->node);
     TAILQ_REMOVE(&t->by_age, key, by_age);
-    t->bytes -= sizeof *key + key->len;
+    t->bytes -= tracking_table_block_bytes(sizeof *key + key->len);
     free(key);
 }
 
@@ -145,14 +145,16 @@ static void invalidate_item(struct tracking_table *t, struct tracking_item *item
     remove_item(t, item);
 }
 
-void tracking_table_invalidate(struct tracking_table *t, struct slice name, const void *except)
+void tracking_table_invalidate(struct tracking_table *t, struct slice name,
+                               bool (*selects)(const void *arg, const void *client),
+                               const void *arg)
 {
     struct tracking_key *key = find_key(t, name, hash64_seed(name.data, name.len, t->seed));
 
     for (struct tracking_item *item = key != NULL ? LIST_FIRST(&key->items) : NULL, *next;
          item != NULL; item = next) {
         next = LIST_NEXT(item, of_key);
-        if (except == NULL || item->reader->client != except)
+        if (item->reader->client == NULL || selects(arg, item->reader->client))
             invalidate_item(t, item);
     }
 }
@@ -167,6 +169,11 @@ void tracking_table_drop(struct tracking_table *t, struct tracking_reader **read
     *reader = NULL;
 }
 
+size_t tracking_table_bytes(const struct tracking_table *t)
+{
+    return t->bytes + (t->keys.mask + t->items.mask) * sizeof(struct hashmap_node *);
+}
+
 bool tracking_table_trim(struct tracking_table *t, size_t most_keys, size_t most_bytes)
 {
     for (unsigned work = 0; work < TRIM_ITEMS; work++) {
@@ -177,7 +184,8 @@ bool tracking_table_trim(struct tracking_table *t, size_t most_keys, size_t most
             free(reader);
         } else if (reader != NULL) {
             remove_item(t, LIST_FIRST(&reader->items));
-        } else if (t->keys.count > most_keys || t->bytes > most_bytes) {
+        } else if (t->keys.count > most_keys ||
+                   (t->keys.count > 0 && tracking_table_bytes(t) > most_bytes)) {
             invalidate_item(t, LIST_FIRST(&TAILQ_FIRST(&t->by_age)->items));
         } else {
             return false;

@@ -13,11 +13,11 @@ struct tracking_reader; /* the keys of one client */
 /* Tell a client that its key is no longer tracked. It may call only tracking_table_drop(). */
 typedef void tracking_notify_fn(void *client, struct slice key);
 
-/* The owner may read the counts of both maps, and `bytes`. */
+/* The owner may read the counts of both maps. */
 struct tracking_table {
     struct hashmap keys;
-    struct hashmap items; /* one for each key and reader */
-    size_t bytes;
+    struct hashmap items;              /* one for each key and reader */
+    size_t bytes;                      /* of the keys and items */
     TAILQ_HEAD(, tracking_key) by_age; /* of the last read, oldest first */
     struct tracking_reader *dropped;
     tracking_notify_fn *notify;
@@ -33,8 +33,19 @@ void tracking_table_close(struct tracking_table *t);
 int tracking_table_add(struct tracking_table *t, struct tracking_reader **reader, void *client,
                        struct slice key);
 
-/* Notify and forget the key's readers, apart from the client `except`. */
-void tracking_table_invalidate(struct tracking_table *t, struct slice key, const void *except);
+/* Notify and forget those readers of the key that `selects` accepts. */
+void tracking_table_invalidate(struct tracking_table *t, struct slice key,
+                               bool (*selects)(const void *arg, const void *client),
+                               const void *arg);
+
+/* The memory that malloc() takes for a block: a header, and padding to its alignment. */
+static inline size_t tracking_table_block_bytes(size_t size)
+{
+    return (size + sizeof(size_t) + 15) & ~(size_t)15;
+}
+
+/* All its memory, also that of dropped readers. */
+size_t tracking_table_bytes(const struct tracking_table *t);
 
 /* Forget a client's keys, and set *reader to NULL. tracking_table_trim() frees the memory. */
 void tracking_table_drop(struct tracking_table *t, struct tracking_reader **reader);

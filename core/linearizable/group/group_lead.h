@@ -52,7 +52,8 @@ struct group_session {
     uint64_t progress, progress_due_ms; /* what it was last told, and when to tell it again */
 
     enum group_track tracking; /* it ends with the attempt */
-    uint8_t *filter;           /* of the keys that it has read, while it tracks */
+    uint8_t *filter;           /* of the keys that it has read, while it tracks; NULL: none */
+    uint32_t filter_bytes;
     struct group_session *next_tracking;
 
     /* Shards. Both end with the attempt. */
@@ -122,6 +123,7 @@ struct group_lead {
     uint64_t progress; /* the quiet_revision whose replies have all been sent */
     bool stream_was_off;
     struct group_session *first_tracking;
+    size_t filter_bytes; /* of all sessions */
     struct buf accesses; /* of this batch, while a session tracks */
     struct group_backup *backups[GROUP_BACKUPS];
     uint32_t sweep_retries;      /* consecutive steps that have given up among deleted rows */

@@ -143,13 +143,14 @@ struct group_set_host {
 
     /* Client tracking, for a group whose mode is not GROUP_TRACK_OFF. Committed accesses come in their order, each
      * before the reply to its request. `token` names that request if it is this worker's, or is GROUP_NO_TOKEN.
-     * DATA_FLUSHED also says that changes may have been missed. It then covers the replies to all requests so far,
-     * including those still to come. The callback may call group_set_track(). */
+     * DATA_FLUSHED with GROUP_MISSED_TOKEN says that changes may have been missed. It covers the replies to all requests
+     * so far, including those still to come. The callback may call group_set_track(). */
     void (*track)(void *context, struct group_id group, enum data_access kind, uint64_t token,
                   struct slice key);
 };
 
-#define GROUP_NO_TOKEN UINT64_MAX /* no request of the host may have it */
+#define GROUP_NO_TOKEN     UINT64_MAX       /* no request of the host may have it */
+#define GROUP_MISSED_TOKEN (UINT64_MAX - 1) /* likewise */
 
 #define GROUP_RUNNERS 16
 
@@ -287,6 +288,9 @@ enum group_track {
 /* Unless the mode is GROUP_TRACK_OFF, the set asks the leader once per election_ms whether it still reports. If that
  * is not confirmed for timeout_ms, or five times election_ms if that is longer, host.track gets DATA_FLUSHED. */
 void group_set_track(struct group_set *s, struct group_id id, enum group_track mode);
+
+/* Has a leader confirmed the current mode? From then on, host.track gets each change, or learns that it has missed some. */
+bool group_set_track_confirmed(const struct group_set *s, struct group_id id);
 
 /* Call this before the host copies or parses many megabytes. The followers of this worker's groups then wait longer
  * for its pings. */

@@ -10,7 +10,11 @@
 
 #include <stdlib.h>
 
-#define FILTER_BITS (1u << 20)
+/* The filters of a database take this much, and each shard has an equal part. A new filter gets a share of what is left.
+ * A smaller one only lets more changes pass. */
+#define ALL_FILTER_BYTES   ((size_t)2 << 20)
+#define FILTER_SHARE       16
+#define LEAST_FILTER_BYTES 64
 
 /* A batch with more bytes of accesses reports that all keys have changed. */
 #define ACCESS_BYTES ((size_t)4 << 20)
@@ -33,7 +37,31 @@ void group_track_stop(struct group_lead *l, struct group_session *session)
     *link = session->next_tracking;
     free(session->filter);
     session->filter = NULL;
+    l->filter_bytes -= session->filter_bytes;
+    session->filter_bytes = 0;
     session->tracking = GROUP_TRACK_OFF;
+}
+
+static uint8_t *filter_byte(const struct group_session *session, uint64_t hash)
+{
+    return &session->filter[hash / 8 % session->filter_bytes];
+}
+
+/* Most sessions never read in most databases, so the first key allocates the filter. False without memory. */
+static bool add_to_filter(struct group_lead *l, struct group_session *session, uint64_t hash)
+{
+    if (session->filter == NULL) {
+        size_t all = ALL_FILTER_BYTES >> l->data.shard_bits;
+        size_t bytes =
+            group_max((all - group_min(all, l->filter_bytes)) / FILTER_SHARE, LEAST_FILTER_BYTES);
+
+        if ((session->filter = calloc(bytes, 1)) == NULL)
+            return false;
+        session->filter_bytes = (uint32_t)bytes;
+        l->filter_bytes += bytes;
+    }
+    *filter_byte(session, hash) |= (uint8_t)(1u << hash % 8);
+    return true;
 }
 
 bool group_track_add_key(struct group_lead *l, uint64_t stream, struct slice key)
@@ -43,9 +71,7 @@ bool group_track_add_key(struct group_lead *l, uint64_t stream, struct slice key
 
     while (session != NULL && session->stream != stream)
         session = session->next_tracking;
-    if (session != NULL)
-        session->filter[hash % FILTER_BITS / 8] |= (uint8_t)(1u << hash % 8);
-    return session != NULL;
+    return session != NULL && add_to_filter(l, session, hash);
 }
 
 void group_track_access(void *batch, enum data_access kind, struct slice key)
@@ -76,16 +102,12 @@ void group_track_access(void *batch, enum data_access kind, struct slice key)
 
 static void set_mode(struct group_batch *b, struct group_session *session, enum group_track mode)
 {
-    ASSERT(!session->broken && (session->filter == NULL) == (session->tracking == GROUP_TRACK_OFF));
+    ASSERT(!session->broken && (session->filter == NULL || session->tracking != GROUP_TRACK_OFF));
     if (mode == GROUP_TRACK_OFF) {
         group_track_stop(b->lead, session);
         return;
     }
     if (session->tracking == GROUP_TRACK_OFF) {
-        if ((session->filter = calloc(FILTER_BITS / 8, 1)) == NULL) {
-            group_note_error(b, -ERR_NOMEM);
-            return;
-        }
         session->next_tracking = b->lead->first_tracking;
         b->lead->first_tracking = session;
     }
@@ -106,16 +128,13 @@ bool group_track_begin(struct group_batch *b, struct group_session *session, str
     return false;
 }
 
-/* Does the session need to know of this access? One of its own reads enters its filter. */
-static bool concerns(struct group_session *session, const struct access *a)
+/* Does the session need to know of this access? */
+static bool concerns(const struct group_session *session, const struct access *a)
 {
-    uint8_t *byte = &session->filter[a->hash % FILTER_BITS / 8], bit = (uint8_t)(1u << a->hash % 8);
-
-    if (a->kind != DATA_READ)
-        return a->kind == DATA_FLUSHED || session->tracking == GROUP_TRACK_ALL || *byte & bit;
-    if (a->stream == session->stream)
-        *byte |= bit;
-    return a->stream == session->stream;
+    if (a->kind == DATA_READ)
+        return a->stream == session->stream;
+    return a->kind == DATA_FLUSHED || session->tracking == GROUP_TRACK_ALL ||
+           (session->filter != NULL && *filter_byte(session, a->hash) >> a->hash % 8 & 1);
 }
 
 static int add_to_report(struct buf *report, uint32_t kind, uint64_t number, struct slice key)
@@ -129,23 +148,25 @@ static int add_to_report(struct buf *report, uint32_t kind, uint64_t number, str
     return to != NULL ? 0 : -ERR_NOMEM;
 }
 
-static int write_report(const struct group_batch *b, struct group_session *session,
-                        struct buf *report)
+/* The session's own reads enter its filter. Returns false if the report needs more memory than `most_bytes`, or than there is. */
+static bool write_report(const struct group_batch *b, struct group_session *session,
+                         size_t most_bytes, struct buf *report)
 {
     struct slice rest = group_bytes(&b->lead->accesses);
     struct access a;
-    int rc = 0;
 
-    if (b->accesses_lost)
-        return add_to_report(report, DATA_FLUSHED, 0, slice_of(NULL, 0));
-    for (size_t at = 0; rc == 0 && at < rest.len; at += sizeof a + a.len) {
+    for (size_t at = 0; at < rest.len; at += sizeof a + a.len) {
         memcpy(&a, rest.data + at, sizeof a);
         ASSERT(at + sizeof a + a.len <= rest.len);
-        if (concerns(session, &a))
-            rc = add_to_report(report, a.kind, a.stream == session->stream ? a.number : 0,
-                               slice_of(rest.data + at + sizeof a, a.len));
+        if (!concerns(session, &a))
+            continue;
+        if (buf_len(report) + a.len > most_bytes ||
+            (a.kind == DATA_READ && !add_to_filter(b->lead, session, a.hash)) ||
+            add_to_report(report, a.kind, a.stream == session->stream ? a.number : 0,
+                          slice_of(rest.data + at + sizeof a, a.len)) != 0)
+            return false;
     }
-    return rc;
+    return true;
 }
 
 /* A stream that tracks sends heartbeats, so its worker has ended or is cut off. */
@@ -157,6 +178,8 @@ static bool is_silent(const struct group_set *s, const struct group_session *ses
 void group_track_report(struct group_batch *b)
 {
     struct buf report = {0};
+    /* Each session gets a copy of the changes. The budget counts held reports, but cannot stop a batch that has started. */
+    size_t room = group_max(b->set->options.budget_bytes / 2, ACCESS_BYTES);
 
     ASSERT(b->error == 0);
     for (struct group_session *session = b->lead->first_tracking, *next;
@@ -167,7 +190,10 @@ void group_track_report(struct group_batch *b)
             continue;
         }
         buf_clear(&report);
-        group_note_error(b, write_report(b, session, &report));
+        if (b->accesses_lost || !write_report(b, session, room, &report)) {
+            buf_clear(&report);
+            group_note_error(b, add_to_report(&report, DATA_FLUSHED, 0, slice_of(NULL, 0)));
+        }
         struct group_held *held =
             b->error == 0 && buf_len(&report) > 0 ? group_batch_hold_first(b, session) : NULL;
 
@@ -175,6 +201,7 @@ void group_track_report(struct group_batch *b)
             continue;
         held->waiter = GROUP_TRACK_WAITER;
         group_txn_add_item(b, &held->replies, (struct group_item){0, group_bytes(&report)});
+        room -= group_min(room, held->replies.capacity);
     }
     buf_free(&report);
 }

@@ -11,7 +11,7 @@
 static void invalidate_all(struct group_set *s, struct group_id group)
 {
     ASSERT(s->forwarders[group.number].tracking.mode != GROUP_TRACK_OFF);
-    s->host.track(s->host.context, group, DATA_FLUSHED, GROUP_NO_TOKEN, slice_of(NULL, 0));
+    s->host.track(s->host.context, group, DATA_FLUSHED, GROUP_MISSED_TOKEN, slice_of(NULL, 0));
 }
 
 static void send_heartbeat(struct group_set *s, struct group_id group)
@@ -46,6 +46,11 @@ void group_set_track(struct group_set *s, struct group_id id, enum group_track m
     if (mode != GROUP_TRACK_OFF || !s->stopping)
         send_heartbeat(s, id);
     group_forwarder_wake(s, f);
+}
+
+bool group_set_track_confirmed(const struct group_set *s, struct group_id id)
+{
+    return s->forwarders[id.number].tracking.confirmed;
 }
 
 void group_track_on_attempt(struct group_forwarder *f)

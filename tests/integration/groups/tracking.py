@@ -5,7 +5,7 @@ import subprocess
 from lib import BUILD, Cluster, Error, Redis, case, equal, eventually, finish, kill
 from lib_failover import OPTIONS, connect, healthy_leader, others
 
-cluster = Cluster(nodes=3, workers=2, options=(*OPTIONS, "allow_flush=yes"))
+cluster = Cluster(nodes=3, workers=2, options=(*OPTIONS, "allow_flush=yes", "total_output=16mb"))
 EVERYTHING = None
 
 
@@ -168,6 +168,65 @@ def in_database_0_an_invalidation_follows_each_read():
                 assert b"z" not in reader.invalidated
                 reader("PING")
                 assert {b"z", EVERYTHING} & set(reader.invalidated), commands
+
+
+@case
+def a_tracked_name_belongs_to_no_database():
+    with Tracker(1) as reader, Tracker(3, "BCAST", "PREFIX", "shared") as listener, connect(cluster, 2) as writer:
+        writer.pipeline([("SELECT", 2), ("CONFIG", "SET", "maxmemory", 0)])
+        reader("GET", "shared")
+        reader.pipeline([("SELECT", 2), ("GET", "selected")])
+        writer("SET", "shared", 1)
+        listener.until(b"shared")
+        if EVERYTHING not in reader.until(b"shared"):
+            reader.pipeline([("SELECT", 1), ("DBSIZE",)])
+            writer.pipeline([("SELECT", 1), ("SET", "selected", 1)])
+            reader.until(b"selected")
+        with Tracker(3) as idle:
+            writer.pipeline([("SELECT", 2), ("FLUSHDB",)])
+            for client in (reader, listener, idle):
+                client.until(EVERYTHING)
+
+
+@case
+def a_user_learns_no_names_from_a_database_that_it_may_not_use():
+    with connect(cluster, 1) as admin:
+        admin("ACL", "SETUSER", "tenant", "on", ">secret", "+@all", "~*", "db=1")
+        with Tracker(1, "BCAST", hello=("AUTH", "tenant", "secret")) as listener:
+            admin.pipeline([("SELECT", 2), ("SET", "foreign", 1), ("SELECT", 1), ("SET", "own", 1)])
+            assert b"foreign" not in listener.until(b"own")
+
+
+@case
+def a_client_id_names_no_connection_of_another_node_or_an_earlier_worker():
+    def new_id(k, worker):
+        with connect(cluster, k, worker) as client:
+            return client("CLIENT", "ID")
+
+    ids = {k: [new_id(k, i % 2) for i in range(50)] for k in (1, 2, 3)}
+    kill(cluster.children(3)["worker-0"])
+    ids[3].append(eventually("the worker is back", lambda: new_id(3, 0)))
+    cluster.await_connected()
+    everyone = [number for row in sorted(ids.values()) for number in row]
+    equal(everyone, sorted(set(everyone)))
+    assert everyone[-1] < 2 ** 53
+    with connect(cluster, 1) as target, connect(cluster, 2) as stranger:
+        number = target("CLIENT", "ID")
+        assert "does not exist" in refusal(stranger, "CLIENT", "TRACKING", "ON", "REDIRECT", number)
+        equal(stranger.pipeline([("CLIENT", "KILL", "ID", number), ("CLIENT", "UNBLOCK", number)]), [0, 0])
+
+
+@case
+def long_names_and_prefixes_count_toward_total_output():
+    with Tracker(3) as reader:
+        for batch in range(100):
+            reader("EXISTS", *(b"%010000d" % (10 * batch + i) for i in range(10)))
+        assert int(reader.info("stats")["tracking_total_keys"]) * 10000 <= 4 << 20
+        reader.until(b"%010000d" % 0)
+    with connect(cluster, 3) as client:
+        prefixes = [word for i in range(1000) for word in ("PREFIX", b"%01000d" % i)]
+        assert "total_output" in refusal(client, "CLIENT", "TRACKING", "ON", "BCAST", *prefixes)
+        equal(client("CLIENT", "GETREDIR"), -1)
 
 
 @case

@@ -19,7 +19,7 @@ struct request {
 static struct fake_shards {
     struct request requests[2 * PENDING_PER_DATABASE];
     uint32_t count;
-    uint32_t busy, leaderless; /* a bit for each of the first 32 shards */
+    uint32_t busy, leaderless, unconfirmed; /* a bit for each of the first 32 shards */
     enum group_track modes[SHARDS];
     uint8_t bits;
     bool ordered;
@@ -72,7 +72,14 @@ static struct group_leader probe_leader(void *arg, struct group_id group)
 static void track(void *arg, struct group_id group, enum group_track mode)
 {
     (void)arg;
-    shards.modes[group_shard(group)] = mode;
+    if (group_database(group) == 1)
+        shards.modes[group_shard(group)] = mode;
+}
+
+static bool track_confirmed(void *arg, struct group_id group)
+{
+    (void)arg;
+    return !(shards.unconfirmed >> group_shard(group) & 1);
 }
 
 static void answer(uint32_t i, int status, const char *reply)
@@ -107,6 +114,7 @@ static int setup_shards(void **state)
     fake->engine.leader = leader;
     fake->engine.probe_leader = probe_leader;
     fake->engine.track = track;
+    fake->engine.track_confirmed = track_confirmed;
     fake->engine.conf.timeout_ms = 600000;
     return 0;
 }
@@ -298,12 +306,12 @@ static void a_broadcast_client_waits_for_all_shards_and_leaves_new_ones_too(void
 {
     (void)state;
     ask(fd, "HELLO 3");
+    shards.unconfirmed = 1 << 3;
     ASK("CLIENT TRACKING ON BCAST", "");
-    assert_int_equal(shards.count, 4);
-    for (uint32_t i = 0; i < 4; i++) {
-        assert_string_equal(got(fd), "");
-        answer(i, 0, OK);
-    }
+    assert_int_equal(shards.modes[3], GROUP_TRACK_ALL);
+    shards.unconfirmed = 0;
+    while (fake->clients->stats.paused > 0)
+        turn();
     ASK("PING", OK "+PONG\r\n");
     double_shards();
     shards.modes[7] = GROUP_TRACK_ALL; /* as the group set does */
