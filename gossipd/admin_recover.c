@@ -8,8 +8,10 @@
 #include "core/linearizable/data/data_row.h"
 #include "core/linearizable/group/group_name.h"
 #include "core/linearizable/raft/raft_format.h"
+#include "core/protocol.h"
 #include "gossipd/admin.h"
 #include "gossipd/admin_failover.h"
+#include "gossipd/health/recovery_summary.h"
 #include "ipc/recover_order.h"
 
 #include <ctype.h>
@@ -374,7 +376,8 @@ static void print_survivors(struct gossipd *g, const struct plan *p, FILE *out)
     table_print(&t, out, NULL);
 }
 
-/* Only CW.SHARD can give a shard the seed, settings and scripts of its database again. */
+/* CW.SHARD waits until every shard has the seed, settings and scripts of its database again. Before PROTOCOL_SHARD_RECOVERY
+ * nothing else restores them. */
 static const char *repair_command(const struct ring_view *view, uint32_t db, char out[COMMAND_TEXT])
 {
     snprintf(out, COMMAND_TEXT, "clockwise database shard %u %u%s", db, group_shards(view, db),
@@ -390,8 +393,11 @@ static void print_repairs(const struct ring_view *view, uint32_t databases, FILE
         if (databases >> db & 1)
             fprintf(
                 out,
-                "NEXT STEP: an emptied shard of database %u refuses requests until you run: %s\n",
-                db, repair_command(view, db, command));
+                "NEXT STEP: an emptied shard of database %u refuses requests until %s run: %s\n",
+                db,
+                ring_protocol(view) < PROTOCOL_SHARD_RECOVERY ? "you"
+                                                              : "it is repaired. To wait for that,",
+                repair_command(view, db, command));
 }
 
 static void json_repairs(const struct ring_view *view, uint32_t databases, struct json *j)
@@ -574,6 +580,7 @@ static void print_done(const struct admin_request *r, const struct health *h,
              group_mask_text(groups, &h->view, list), era);
     if (!r->words.json) {
         fprintf(out, "%s\n", text);
+        recovery_summary_print(h, groups->databases, out);
         print_repairs(&h->view, emptied, out);
         return;
     }
@@ -582,6 +589,7 @@ static void print_done(const struct admin_request *r, const struct health *h,
     json_text(&j, "done", text);
     json_number(&j, "era", era);
     admin_health_json_databases(&j, "databases", groups->databases);
+    recovery_summary_json(h, groups->databases, &j);
     json_repairs(&h->view, emptied, &j);
     json_end(&j);
 }
@@ -607,11 +615,12 @@ static bool follow_orders(struct gossipd *g, struct admin_request *r, const stru
         if (!has_begun && sent++ < ORDERS_AT_ONCE)
             send_order(g, o);
     }
-    if (waiting.count == 0) {
+    r->again = loop_now_us(g->loop) < r->arrived_us + CONFIRM_US &&
+               (waiting.count > 0 || recovery_summary_is_pending(h, all.databases));
+    if (waiting.count == 0 && !r->again) {
         print_done(r, h, &all, out);
         return true;
     }
-    r->again = loop_now_us(g->loop) < r->arrived_us + CONFIRM_US;
     return fail(out,
                 "the recovery of %s is ordered, but not yet confirmed: check whether clockwise "
                 "cluster status shows era %u, and plan again if it does not",

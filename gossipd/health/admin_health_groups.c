@@ -5,6 +5,7 @@
 #include "gossipd/groups.h"
 #include "gossipd/health/admin_finding.h"
 #include "gossipd/health/placement_summary.h"
+#include "gossipd/health/recovery_summary.h"
 #include "gossipd/health/shard_advice.h"
 
 #include <inttypes.h>
@@ -445,5 +446,6 @@ void admin_health_groups_check(const struct gossipd *g, struct report_poll *poll
     for (uint8_t home = 0; home < datacenter_count(&h->view); home++)
         check_second_copies(h, home);
     check_in_doubt(h);
+    recovery_summary_check(h);
     shard_advice_check(h, poll->names_keys);
 }

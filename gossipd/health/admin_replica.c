@@ -85,6 +85,10 @@ struct gossip admin_replica_encode(const struct report_replica *r, struct group_
                                          .hot = s->load.hot,
                                          .hot_percent = s->load.hot_percent,
                                          .hot_slot = s->load.slot,
+                                         .torn = s->recovery.torn,
+                                         .audited_eras = s->recovery.audited_eras,
+                                         .has_gap = s->recovery.has_gap,
+                                         .postpones_trim = s->recovery.postpones_trim,
                                          .members = slice_of(members, (size_t)(at - members))}};
 }
 
@@ -137,6 +141,10 @@ bool admin_replica_decode(const struct gossip_REPLICA *m, struct report_replica 
                                          .hot = m->hot,
                                          .hot_percent = m->hot_percent,
                                          .slot = (uint16_t)m->hot_slot};
+    s->recovery = (struct group_recovery_status){.torn = m->torn,
+                                                 .audited_eras = (uint16_t)m->audited_eras,
+                                                 .has_gap = m->has_gap,
+                                                 .postpones_trim = m->postpones_trim};
     memcpy(s->leader.b, m->leader.data, NODE_ID_BYTES);
     for (size_t i = 0; i < s->member_count; i++) {
         const uint8_t *entry = m->members.data + i * REPLICA_MEMBER_BYTES;

@@ -206,8 +206,14 @@ void shard_advice_check(struct health *h, bool names_keys)
         if (split.state != SPLIT_NONE && split.state != SPLIT_CANCELLED)
             admin_finding_add(h, HEALTH_OK, SAFE, "database %u %s", db,
                               split_summary_text(&split, text));
+        if (split.kept_keys > 0)
+            admin_finding_add(
+                h, HEALTH_OK, SAFE,
+                "database %u keeps the old copies of the keys that its split has moved, until "
+                "every replica has the split: start or remove any node that is down",
+                db);
         /* A split takes time and space itself. */
-        if (split.goal != 0 || split.trimming > 0)
+        if (split.goal != 0 || split.trimming > 0 || split.kept_keys > 0)
             continue;
         check_load(h, db, true, names_keys);
         check_load(h, db, false, names_keys);

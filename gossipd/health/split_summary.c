@@ -59,8 +59,12 @@ void split_summary_make(const struct health *h, uint32_t database, struct split_
 
         if (best == NULL)
             continue;
-        out->trimming += (best->split.splitting & DATA_SPLIT_TRIMS) != 0;
-        out->foreign_keys += best->split.foreign_keys;
+        if (best->recovery.postpones_trim) {
+            out->kept_keys += best->split.foreign_keys;
+        } else {
+            out->trimming += (best->split.splitting & DATA_SPLIT_TRIMS) != 0;
+            out->foreign_keys += best->split.foreign_keys;
+        }
         out->total_bytes += split_summary_size(best).read_bytes;
     }
     out->state = state_of(out, first->split.phase);

@@ -21,6 +21,7 @@ struct split_summary {
     uint32_t goal; /* 0 unless more shards are to come */
     enum data_split_failure failure;
     uint32_t trimming;     /* shards, in any state */
+    uint64_t kept_keys;    /* foreign keys of the other shards, which wait for a replica */
     uint64_t foreign_keys; /* that they still have */
 
     /* While it copies, of the current doubling. The total is an estimate, and exceeds the bytes that were read. */

@@ -6,7 +6,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-#define REQUESTS   1024
+#define REQUESTS   16384
 #define TEXT_BYTES 16384
 #define WORDS      10
 
@@ -81,14 +81,12 @@ struct direct *direct_send(struct worker *w, uint32_t flags, const char *format,
     return &requests[request_count - 1];
 }
 
-struct direct *direct_read_changes(uint32_t shard, uint32_t flags, const char *words)
+struct direct *direct_send_to(struct worker *w, uint32_t shard, uint32_t flags, char *text)
 {
-    struct worker *w = direct_worker();
-    char text[TEXT_BYTES];
     struct buf request = {0};
 
-    snprintf(text, sizeof text, "CW.CHANGES \1* %s", words);
-    LOG("%d.%u submits &%u CW.CHANGES %s", w->node->number, w->index, request_count, words);
+    LOG("%d.%u submits &%u %s", w->node->number, w->index, request_count,
+        history_printable(slice_str(text)));
     encode(text, &request);
     worker_enter(w);
     ASSERT(group_set_route_to(w->set, group_of_shard(world.group_count, shard),
@@ -96,6 +94,22 @@ struct direct *direct_read_changes(uint32_t shard, uint32_t flags, const char *w
                               buf_slice(&request)) == 0);
     worker_leave_for_later(w);
     buf_free(&request);
+    return &requests[request_count - 1];
+}
+
+struct direct *direct_read_changes(uint32_t shard, uint32_t flags, const char *words)
+{
+    char text[TEXT_BYTES];
+
+    snprintf(text, sizeof text, "CW.CHANGES \1* %s", words);
+    return direct_send_to(direct_worker(), shard, flags, text);
+}
+
+struct direct *direct_cut(struct worker *w, uint64_t backup)
+{
+    worker_enter(w);
+    ASSERT(group_set_cut(w->set, world.group_count, backup, next_token()) == 0);
+    worker_leave_for_later(w);
     return &requests[request_count - 1];
 }
 

@@ -89,7 +89,8 @@ static void fill_member(struct member *m, const struct ring *r, int at, const st
                          .weight = 1,
                          .going = r->going[at],
                          .protocol = PROTOCOL_NEWEST};
-    bool is_noticed = world.chaos || (world.site_count > 0 && world.cut[n->number][self->number]);
+    bool is_noticed =
+        world.chaos || n->is_faulty || (world.site_count > 0 && world.cut[n->number][self->number]);
 
     m->state = r->left[at] ? MEMBER_LEFT : reachable || !is_noticed ? MEMBER_ALIVE : MEMBER_FAULTY;
     m->lingers = r->left[at] && !n->retired;

@@ -52,6 +52,9 @@ void split_run(void);
 struct worker *split_run_driver(enum group_split_phase *phase);
 bool split_run_has_preferred_driver(void);
 
+/* splits/typed_run.c. Like split_run(), for the values of splits/typed.h. It leaves the database empty. */
+void typed_split_run(void);
+
 /* splits/split_pace.c: the next split gets small pages, lost ones, or a late trim. */
 void split_pace_choose(void);
 
@@ -69,6 +72,8 @@ void split_changes_check(void);
 
 /* txn_steps.c. This worker finds no room for the locks of a switch, until the next call. May be NULL. */
 void txn_steps_hold_switch(const struct worker *w);
+/* No worker finds room for any step. */
+void txn_steps_hold_all(bool holds);
 
 /* txn_memory.c. The transaction with the serial `sender` is about to send a step. */
 void txn_memory_check(const struct group_set *s, uint64_t sender);
@@ -133,6 +138,8 @@ struct worker *direct_worker(void);
 /* Spaces separate words, and semicolons the commands of a transaction. */
 struct direct *direct_send(struct worker *w, uint32_t flags, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
+struct direct *direct_send_to(struct worker *w, uint32_t shard, uint32_t flags, char *text);
+struct direct *direct_cut(struct worker *w, uint64_t backup);
 /* A command of the change stream. It may read all keys. */
 struct direct *direct_read_changes(uint32_t shard, uint32_t flags, const char *words);
 void direct_await(struct direct *d);
@@ -155,6 +162,8 @@ bool sharding_is_open(void);
 /* The operators ask for world.shard_bits until one is told OK. After the second they ask nothing. */
 void sharding_repeat(void);
 void sharding_leave(void);
+/* All nodes learn at once what any node or replica knows of the map. */
+void sharding_spread(void);
 /* This node learns nothing of the map until the next call. May be NULL. */
 void sharding_deafen(const struct node *n);
 void sharding_reply(uint64_t token, int status, struct slice reply);

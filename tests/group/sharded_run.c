@@ -2,13 +2,19 @@
  * Up to two unsharded databases run beside it, with the clients of clients.c. */
 #include "tests/group/sharded.h"
 
-#include "core/linearizable/data/data_split.h"
+#include "core/linearizable/shard/shard_intent.h"
 
 #define CREATION_MS 2000
 #define CHAOS_MS    4000
 #define QUIET_MS                                                                                   \
     (5 * ELECTION_MS) /* a silent coordinator is noticed, and its transaction resolved */
 #define STARVED_MS 1000
+
+/* The period is coprime to those of the other choices. */
+static bool splits_all_types(void)
+{
+    return world.splits && world.seed % 11 < 4;
+}
 
 void sharded_run_choose(void)
 {
@@ -34,6 +40,8 @@ void sharded_run_choose(void)
         p->jitter_ms = (uint32_t)min_u64(p->jitter_ms, 3);
         p->sync_ms = (uint32_t)min_u64(p->sync_ms, 8);
     }
+    if (splits_all_types())
+        p->streams = 0; /* its writes without faults need known outcomes */
     LOG("database %u is to have %u shards%s", world.group_count, 1u << world.shard_bits,
         world.ordered ? ", ordered" : "");
 }
@@ -281,10 +289,12 @@ static bool is_clean(void)
         const struct memory_disk *disk = wishes[g].nodes[0]->replicas[g].disk;
 
         worker_status(wishes[g].nodes[0], g, &s);
-        if (s.in_doubt > 0 || s.keys > 0 || s.data_bytes > 0 ||
-            memory_disk_count_rows(disk, slice_of((uint8_t[]){DATA_SPACE_INTENTS}, 1)) >
-                memory_disk_count_rows(disk, data_split_row(&(struct data_row_key){0})))
+        if (s.in_doubt > 0 || s.keys > 0 || s.data_bytes > 0)
             return false;
+        for (enum shard_table table = SHARD_TABLE_LOCKS; table <= SHARD_TABLE_COMMIT; table++)
+            if (memory_disk_count_rows(disk, shard_intent_table(&(struct data_row_key){0}, table)) >
+                0)
+                return false;
         /* Each epoch may have the row of the search for streams. */
         if (memory_disk_count_rows(disk, slice_of((uint8_t[]){DATA_SPACE_EPOCH}, 1)) > 1)
             return false;
@@ -315,7 +325,7 @@ void sharded_run(void)
 {
     txn_choose_keys();
     sharding_start();
-    (world.splits ? split_run : create_shards)();
+    (!world.splits ? create_shards : splits_all_types() ? typed_split_run : split_run)();
     world.clients_run = true;
     endure_faults(world.splits ? CHAOS_MS / 8 : CHAOS_MS);
     if (world.profile.disaster && !world.splits)

@@ -72,6 +72,21 @@ static void gossip(struct node *n)
             world_schedule(EVENT_VIEW, w, below(world.chaos && chance(20) ? 500 : 20), 0);
 }
 
+void sharding_spread(void)
+{
+    struct ring_shards all = {0};
+    bool changed = false;
+
+    FOR_NODES (n) {
+        ring_shards_merge(&all, n->shards);
+        ring_shards_merge(&all, read_replicas(n));
+    }
+    FOR_NODES (n)
+        changed |= ring_shards_merge(&n->shards, all);
+    if (changed)
+        rings_gossip();
+}
+
 /* Some ask for fewer shards, and some repeat the request long after it has succeeded. */
 static void operate(struct admin *o)
 {

@@ -6,11 +6,18 @@
 #include "core/linearizable/shard/shard_locks.h"
 #include "core/linearizable/shard/shard_split.h"
 
-static const char *const names[SHARD_OPS] = {"",        "PING",   "LOCK",   "FETCH", "RELEASE",
-                                             "PREPARE", "COMMIT", "APPLY",  "ABORT", "FORGET",
-                                             "RESOLVE", "AWAIT",  "STATUS", "PAGE",  "LOAD"};
+static const char *const names[SHARD_OPS] = {
+    "",       "PING",   "LOCK",    "FETCH",  "RELEASE", "PREPARE", "COMMIT", "APPLY",
+    "ABORT",  "FORGET", "RESOLVE", "AWAIT",  "STATUS",  "PAGE",    "LOAD",   "REPLICATED",
+    "REPAIR", "FREEZE", "EXPORT",  "IMPORT", "HISTORY", "REPORT"};
 
 static const struct worker *held;
+static bool all_held;
+
+void txn_steps_hold_all(bool holds)
+{
+    all_held = holds;
+}
 
 void txn_steps_hold_switch(const struct worker *w)
 {
@@ -81,7 +88,7 @@ int __wrap_group_forwarder_submit(struct group_set *s, struct group_forwarder *f
     if (step.op >= SHARD_LOCK && step.op <= SHARD_COMMIT)
         txn_memory_check(s, step.id.serial);
     bool switches = is_of_switch(s, step.id);
-    int err = switches && world.running == held
+    int err = all_held || (switches && world.running == held)
                   ? -ERR_BUSY
                   : __real_group_forwarder_submit(s, f, order, token, flags, head, request);
 

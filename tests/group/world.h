@@ -77,6 +77,7 @@ struct node {
     int side;           /* the ring that it follows; with data centres, its site */
     bool used, retired; /* it has been in a ring; it never starts again */
     bool stopping, starving;
+    bool is_faulty; /* in all views */
     uint16_t worker_count;
     bool old; /* it speaks the protocol before PROTOCOL_GROUP_TIME */
     int64_t skew_ms;

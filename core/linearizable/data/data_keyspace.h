@@ -70,6 +70,7 @@ struct data_settings {
     uint64_t request_memory; /* the most that one transaction may hold; 0: LIMIT_DATA_MEMORY */
     uint64_t reply_bytes; /* the longest reply to a request, if that is above LIMIT_GROUP_REPLY */
     uint64_t split_bandwidth; /* bytes of rows that a split reads per second; 0: no limit */
+    uint64_t history_entries; /* that a shard keeps (shard_history.h); 0: the default */
 };
 
 #define DATA_SETTINGS_DEFAULT                                                                      \

@@ -158,7 +158,8 @@ enum data_splitting {
     DATA_SPLIT_HAS_GOAL = 1, /* it is shard 0, and its leader drives a split */
     DATA_SPLIT_COPIES = 2,   /* it is new, and has a copy under the next epoch */
     DATA_SPLIT_TRIMS = 4,    /* it still has keys that have moved: foreign keys */
-    DATA_SPLIT_PARTS = 7
+    DATA_SPLIT_MERGES = 8,   /* it is being repaired, and serves no key; PROTOCOL_SHARD_RECOVERY */
+    DATA_SPLIT_PARTS = 15
 };
 
 /* Why a split has ended early. The numbers are on disk. */

@@ -15,6 +15,8 @@
 #define DATA_NOT_OPEN                                                                              \
     "TRYAGAIN this shard has lost its settings in a forced recovery: repeat clockwise database "   \
     "shard; nothing was changed"
+#define DATA_IN_REPAIR                                                                             \
+    "TRYAGAIN this shard is being repaired after a forced recovery; nothing was changed"
 #define DATA_RESHARDED                                                                             \
     "TRYAGAIN the number of this database's shards has just changed; nothing was changed"
 

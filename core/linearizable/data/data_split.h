@@ -58,7 +58,8 @@ static inline bool data_split_is_foreign(const struct data_txn *txn, struct slic
  * keys calls this to wait for that. False if the transaction has failed. */
 static inline bool data_split_await_opening(struct data_txn *txn)
 {
-    return !(txn->state.splitting & DATA_SPLIT_COPIES) || data_shard_use_all_here(txn);
+    return !(txn->state.splitting & (DATA_SPLIT_COPIES | DATA_SPLIT_MERGES)) ||
+           data_shard_use_all_here(txn);
 }
 
 /* A new shard. Start an empty copy in place of any other. */

@@ -481,6 +481,7 @@ void data_begin(struct data_txn *txn, const struct data_keyspace *keyspace, stru
     txn->first_bytes = txn->state.bytes;
     txn->full = data_evict_lacks_room(&txn->state) && !data_evict_is_possible(txn);
     txn->guarded = txn->state.shard_bits != 0 || keyspace->remote != NULL ||
+                   txn->state.splitting & DATA_SPLIT_MERGES ||
                    (keyspace->leader != NULL && keyspace->leader->guarded);
     if (keyspace->remote != NULL)
         keyspace->remote->begin(txn);

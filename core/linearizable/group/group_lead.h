@@ -87,6 +87,17 @@ struct group_debt {
     uint64_t largest; /* the share of one batch */
 };
 
+/* A shard's questions to the other shards (../shard/shard_inquiry.c). */
+struct group_inquiry {
+    uint8_t op;      /* of the request in flight, or 0 */
+    uint64_t serial; /* likewise */
+    uint64_t due_ms;
+    bool is_audited;
+    uint8_t bits;        /* the shard's, while it has foreign keys; otherwise 0 */
+    uint32_t replicated; /* all replicas of the shards below this one have those bits */
+    uint64_t since_ms;
+};
+
 /* A replica's state as the leader of one term. */
 struct group_lead {
     uint64_t era, term;
@@ -136,6 +147,7 @@ struct group_lead {
     /* The map in its rows, and the one that it knows to be committed. They are equal once this entry is. */
     struct ring_shards shards, committed_shards;
     uint64_t shards_index;
+    struct group_inquiry inquiry;
     struct group_cold_sweep cold_sweep;
     uint64_t wary_until_ms;                    /* a row read has missed recently */
     struct group_batch *batch;                 /* in the same allocation */

@@ -554,6 +554,9 @@ void group_set_status(struct group_set *s, struct group_id group, struct group_s
         shard_split_status(r, &out->split);
     if (r->lead != NULL)
         shard_load_status(r, &out->load);
+    if (out->shards.bits != 0 && group_shard(group) == 0)
+        shard_report_status(r, &out->recovery);
+    out->recovery.postpones_trim = r->lead != NULL && shard_inquiry_postpones_trim(r);
     out->requests = r->requests;
     out->in_doubt = r->lead != NULL ? shard_locks_in_doubt(r->lead) : 0;
     if (r->founding != s->founding) /* it is about to be closed */

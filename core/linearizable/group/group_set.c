@@ -82,6 +82,7 @@ static bool raise_map(struct group_set *s, uint32_t database, struct ring_shards
     for (uint32_t shard = old_shards; shard >> shards.bits == 0; shard++)
         follow_new_shard(s, group_of_shard(database, shard));
     shard_wait_move_all(s, database);
+    shard_inquiry_wake(s);
     return true;
 }
 

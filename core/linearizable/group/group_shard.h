@@ -65,6 +65,16 @@ void shard_found_on_founded(struct group_set *s, struct group_peer from,
 /* shard_split.c. The replica leads shard 0. */
 void shard_split_status(const struct group_replica *r, struct group_split_status *out);
 
+/* shard_inquiry.c. The first is called when the map has changed. */
+void shard_inquiry_wake(struct group_set *s);
+/* A part of a background step. Returns whether that may delete foreign keys. */
+bool shard_inquiry_sweep(struct group_batch *b, const struct data_txn *txn);
+/* Has this leader kept its foreign keys for long, because some replica lacks the split? */
+bool shard_inquiry_postpones_trim(const struct group_replica *r);
+
+/* shard_report.c. The replica is of shard 0, and its rows are usable. */
+void shard_report_status(const struct group_replica *r, struct group_recovery_status *out);
+
 /* shard_load.c. The replica leads. The first is called after each of its turns. */
 void shard_load_note_turn(struct group_replica *r, uint64_t began_ms);
 void shard_load_sample(struct group_lead *l, const struct group_item *request);

@@ -50,6 +50,16 @@ struct group_split_status {
     uint64_t copied_keys; /* that the new shards have; about half of all keys at the end */
 };
 
+struct group_recovery_status {
+    /* In shard 0, as of `applied`: the report of transactions that forced recoveries have torn. */
+    uint32_t torn;
+    uint16_t audited_eras; /* the eras after the first at the last audit, summed over the shards */
+    uint8_t has_gap;       /* more may be torn */
+
+    uint8_t
+        postpones_trim; /* at a leader: it keeps its foreign keys, because a replica lacks the split */
+};
+
 enum group_hot { GROUP_HOT_NONE, GROUP_HOT_KEY, GROUP_HOT_TAG };
 
 #define GROUP_HOT_NAME 48
@@ -94,6 +104,7 @@ struct group_status {
     uint32_t in_doubt; /* at the leader: prepared transactions whose decision it cannot learn */
     uint64_t requests; /* that this replica has executed as the leader, since its worker started */
     struct group_split_status split;
+    struct group_recovery_status recovery;
     struct group_load_status load;
     struct group_member_status members[LIMIT_RAFT_MEMBERS];
 };

@@ -175,11 +175,14 @@ bool group_sweep_is_behind(const struct group_replica *r)
 }
 
 /* Returns true if garbage is left. */
-static bool delete_garbage(struct data_txn *txn, uint32_t most)
+static bool delete_garbage(struct data_txn *txn, uint32_t most, bool trims)
 {
+    /* A repair reads the foreign keys, and rows of an earlier epoch. */
+    if (txn->state.splitting & DATA_SPLIT_MERGES)
+        return false;
     bool left = data_change_trim(txn, most);
 
-    left |= data_split_trim_step(txn, most);
+    left |= trims && data_split_trim_step(txn, most);
     left |= data_reclaim_step(txn, most) || data_script_reclaim(txn, most);
     return data_stream_reclaim_step(txn, most) || left;
 }
@@ -197,11 +200,12 @@ uint64_t group_sweep(struct group_batch *b)
 
         begin_step(b, &txn);
         bool splits = txn.state.announced_bits != 0 && shard_source_sweep(b, &txn);
+        bool trims = txn.guarded && shard_inquiry_sweep(b, &txn);
         uint64_t expiry_ms = data_expire_step(&txn, most);
         bool counts = data_count_step(&txn, most);
         bool evicts = data_evict_step(&txn, most);
         bool garbage =
-            delete_garbage(&txn, most) || (expiry_ms != 0 && expiry_ms <= txn.state.time_ms);
+            delete_garbage(&txn, most, trims) || (expiry_ms != 0 && expiry_ms <= txn.state.time_ms);
         bool searches = !garbage && data_stream_search_step(&txn, most);
         bool fetches = b->cold.misses > 0;
 

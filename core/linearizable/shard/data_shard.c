@@ -16,6 +16,8 @@ static bool claim(struct data_txn *txn, enum data_claim what, struct hash128 id)
 {
     const struct data_keyspace *keyspace = txn->keyspace;
 
+    if (txn->state.splitting & DATA_SPLIT_MERGES)
+        data_script_fail(txn, -ERR_UNAVAILABLE, DATA_IN_REPAIR);
     if (txn->error != 0 || keyspace->leader == NULL || !keyspace->leader->guarded)
         return txn->error == 0;
     int rc = keyspace->claim(keyspace->context, what, id);

@@ -40,7 +40,9 @@ static bool submit(struct shard_split *split, const struct shard_pair *pair, enu
     const struct shard_step step = {.op = op,
                                     .id = {split->all->coordinator, pair->run},
                                     .bits = split->bits,
-                                    .number = op == SHARD_LOAD ? pair->step : pair->page};
+                                    .number = op == SHARD_LOAD ? pair->step : pair->page,
+                                    .rows = op == SHARD_LOAD && pair->old_shard.complete &&
+                                            s->protocol >= PROTOCOL_SHARD_RECOVERY};
     uint8_t bytes[SHARD_STEP_MAX];
 
     if (buf_len(&pair->records) > LIMIT_GROUP_REQUEST)

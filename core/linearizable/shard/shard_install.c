@@ -7,6 +7,8 @@
 #include "core/linearizable/data/data_change.h"
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/shard/shard_history.h"
+#include "core/linearizable/shard/shard_merge.h"
 #include "core/planted.h"
 
 #define CHUNK_BYTES ((size_t)64 << 10)
@@ -229,6 +231,10 @@ static void install_change(struct install *in, const struct data_effect *change)
         open_copy(in, value);
     } else if (kind == SHARD_CHANGE_MOVED) {
         note_move(in, value);
+    } else if (kind == SHARD_CHANGE_MERGED) {
+        shard_merge_finish(txn, value);
+    } else if (kind == SHARD_CHANGE_HISTORY) {
+        shard_history_add(txn, rest, value);
     } else if (kind == SHARD_CHANGE_SCRIPT && rest.len > 0 &&
                (rest.data[0] == DATA_SPACE_SCRIPTS ||
                 (rest.data[0] == DATA_SPACE_SCRIPT_EPOCH && value.len == 8))) {

@@ -16,6 +16,8 @@
  *   GOAL                                 the varints of struct data_split_goal
  *   OPEN                                 those of struct shard_opening; SETTINGS follow
  *   MOVED                                those of struct shard_move; after SETTINGS
+ *   MERGED                               those of struct shard_merged (shard_merge.h); after any SETTINGS
+ *   HISTORY    the entry's place         an entry (shard_history.h)
  *
  * A reference is twice a generation that the shard has, or 2n - 1 for the nth that the intent creates.
  *
@@ -44,7 +46,9 @@ enum shard_change {
     SHARD_CHANGE_RECORDS,
     SHARD_CHANGE_GOAL,
     SHARD_CHANGE_OPEN,
-    SHARD_CHANGE_MOVED
+    SHARD_CHANGE_MOVED,
+    SHARD_CHANGE_MERGED, /* this and the next need PROTOCOL_SHARD_RECOVERY */
+    SHARD_CHANGE_HISTORY
 };
 
 enum shard_head_flags {
@@ -56,7 +60,13 @@ enum shard_table {
     SHARD_TABLE_LOCKS = 1,
     SHARD_TABLE_INTENT,
     SHARD_TABLE_COMMIT,
-    SHARD_TABLE_SPLIT /* data_split.h */
+    SHARD_TABLE_SPLIT,   /* data_split.h */
+    SHARD_TABLE_MERGE,   /* shard_merge.h */
+    SHARD_TABLE_HISTORY, /* shard_history.h, as are the rest */
+    SHARD_TABLE_HISTORY_COUNT,
+    SHARD_TABLE_HORIZON,
+    SHARD_TABLE_REPORT,
+    SHARD_TABLE_TORN
 };
 
 /* As in struct data_state. announced_bits and attempt only rise. */

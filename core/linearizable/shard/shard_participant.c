@@ -4,8 +4,9 @@
 #include "core/linearizable/data/data_scan.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/data/data_wait.h"
-#include "core/linearizable/shard/shard_intent.h"
+#include "core/linearizable/shard/shard_history.h"
 #include "core/linearizable/shard/shard_locks.h"
+#include "core/linearizable/shard/shard_merge.h"
 #include "core/linearizable/shard/shard_split.h"
 
 #define SILENT_ELECTIONS 3
@@ -114,7 +115,8 @@ static void lock(const struct call *c)
         data_script_fail(txn, rc, DATA_IN_DOUBT);
     else if (rc != 0)
         data_txn_fail(txn, rc);
-    else if (!(flags & SHARD_CREATES) && state->shard_bits < c->step.bits)
+    else if (!(flags & SHARD_CREATES) &&
+             (state->shard_bits < c->step.bits || state->splitting & DATA_SPLIT_MERGES))
         data_script_fail(txn, -ERR_UNAVAILABLE, DATA_NOT_OPEN);
     if (!(flags & SHARD_CREATES) && state->shard_bits > c->step.bits &&
         !GROUP_BUG(SHARD_OLD_MAP_ACCEPTED)) {
@@ -372,8 +374,11 @@ static void resolve(const struct call *c)
 
     if (raft_era_number(c->b->lead->era) < c->step.era)
         data_script_fail(c->txn, -ERR_UNAVAILABLE, EARLIER_ERA);
+    /* A forced recovery can bring back an intent that was applied, and whose commit record is gone. */
     bool committed =
-        data_txn_get(c->txn, shard_intent_row(&key, SHARD_TABLE_COMMIT, c->step.id), &value);
+        data_txn_get(c->txn, shard_intent_row(&key, SHARD_TABLE_COMMIT, c->step.id), &value) ||
+        (shard_history_has(c->txn, c->step.age_ms, c->step.id) &&
+         !GROUP_BUG(SPLIT_RESOLVE_IGNORES_HISTORY));
 
     if (committed || GROUP_BUG(SHARD_RESOLVE_LEAVES_LOCKS))
         c->b->owner = NULL;
@@ -491,6 +496,20 @@ static void run_decided(const struct call *c, struct shard_owner *owner)
         shard_intent_end(c->txn, owner->id, op == SHARD_APPLY);
 }
 
+static void run_recovery(const struct call *c)
+{
+    if (c->step.op <= SHARD_REPAIR)
+        shard_inquiry_answer(c->b, c->txn, &c->step, c->reply);
+    else if (c->step.op <= SHARD_IMPORT)
+        shard_merge_execute(c->b, c->txn, &c->step, c->payload, c->reply);
+    else if (c->step.op == SHARD_HISTORY) /* the audit holds a page of each shard */
+        shard_history_read(c->txn, c->payload,
+                           c->b->set->options.slice_bytes / 2 >> c->txn->state.shard_bits,
+                           c->reply);
+    else
+        shard_report_add(c->txn, c->payload, c->reply);
+}
+
 void shard_participant_execute(void *batch, struct data_txn *txn, struct slice body,
                                struct resp_out *reply)
 {
@@ -524,6 +543,8 @@ void shard_participant_execute(void *batch, struct data_txn *txn, struct slice b
         shard_source_page(b, txn, &c.step, reply);
     } else if (c.step.op == SHARD_LOAD) {
         shard_source_load(b, txn, &c.step, c.payload, reply);
+    } else if (c.step.op >= SHARD_REPLICATED && c.step.op <= SHARD_REPORT) {
+        run_recovery(&c);
     } else if (c.step.op == SHARD_RESOLVE) {
         b->owner = owner != NULL && owner->state == OWNER_ACTIVE ? owner : NULL;
         resolve(&c);
@@ -692,9 +713,10 @@ static void recover(struct group_replica *r, struct shard_owner *owner)
     }
     if (s->now_ms < owner->recover_again_ms)
         return;
-    bool started = owner->state == OWNER_PREPARED
-                       ? shard_txn_resolve(s, r->group, owner->id, owner->home, owner->home_era)
-                       : shard_txn_finish(s, r->group, owner->id, owner->prepared);
+    bool started =
+        owner->state == OWNER_PREPARED
+            ? shard_txn_resolve(s, r->group, owner->id, owner->age_ms, owner->home, owner->home_era)
+            : shard_txn_finish(s, r->group, owner->id, owner->prepared);
 
     owner->recover_again_ms = s->now_ms + (started ? group_timeout_ms(s, r->database) / 2 : 0);
 }

@@ -43,6 +43,14 @@ enum shard_op {
     SHARD_STATUS,
     SHARD_PAGE, /* `number` counts from 0, which begins the run */
     SHARD_LOAD, /* likewise, but a later one without records does not count */
+    /* Forced recoveries, from PROTOCOL_SHARD_RECOVERY on. The first two have no payloads (shard_inquiry.c). */
+    SHARD_REPLICATED, /* do all replicas have `bits`? */
+    SHARD_REPAIR,     /* the shard `number` has this `era` and these `bits` */
+    SHARD_FREEZE,     /* shard_merge.h, as are the next two */
+    SHARD_EXPORT,
+    SHARD_IMPORT,
+    SHARD_HISTORY, /* shard_history.h, as is the next */
+    SHARD_REPORT,
     SHARD_OPS
 };
 
@@ -79,11 +87,11 @@ struct shard_step {
     uint64_t op, flags;
     struct shard_id id;
     uint64_t ticket;
-    uint64_t age_ms; /* LOCK: when the transaction first started */
+    uint64_t age_ms; /* LOCK, RESOLVE: when the transaction first started */
     uint64_t bits;   /* LOCK: those that the coordinator has routed by */
     /* FETCH: a generation, or 0 for heads. PREPARE: the home shard. AWAIT: the type. See also the flags. */
     uint64_t number;
-    uint64_t rows; /* FETCH: the most */
+    uint64_t rows; /* FETCH: the most. LOAD: 1 if the page completes the copy */
     uint64_t era;  /* PREPARE, RESOLVE: the number of the home's era */
 };
 
@@ -169,6 +177,22 @@ static inline struct slice shard_encode_step(const struct shard_step *step,
     out[0] = DATA_REQUEST_SHARD;
     out[1] = 2;
     return slice_of(out, 2 + shard_step_pack(step, out + 2).len);
+}
+
+/* Begin an answer. */
+static inline void shard_answer(struct resp_out *reply, enum shard_answer kind,
+                                struct slice payload)
+{
+    resp_raw(reply, &(uint8_t){kind}, 1);
+    resp_raw(reply, payload.data, payload.len);
+}
+
+static inline void shard_answer_string(struct resp_out *reply, struct slice string)
+{
+    uint8_t length[VARINT_MAX];
+
+    resp_raw(reply, length, (size_t)(varint_store(length, string.len) - length));
+    resp_raw(reply, string.data, string.len);
 }
 
 static inline bool shard_id_equal(struct shard_id a, struct shard_id b)

@@ -24,6 +24,7 @@ void shard_close(struct group_set *s)
     shard_wait_close(s->shards);
     shard_order_close(s->shards);
     shard_split_close(s->shards);
+    shard_repair_close(s->shards);
     shard_route_close(s->shards);
     shard_rows_free(&s->shards->scripts);
     buf_free(&s->shards->payload);
@@ -47,6 +48,10 @@ void shard_on_reply(struct group_set *s, uint64_t token, int status, struct slic
         shard_order_on_reply(s->shards, serial, status, reply);
     else if (token & SHARD_COPY_TOKEN)
         shard_copy_on_reply(s->shards, serial, token % LIMIT_SHARDS, status, reply);
+    else if (token & SHARD_REPAIR_TOKEN)
+        shard_repair_on_reply(s->shards, (uint32_t)serial, status, reply);
+    else if (token & SHARD_INQUIRY_TOKEN)
+        shard_inquiry_on_reply(s->shards, serial, status, reply);
     else if (token != SHARD_NO_TOKEN)
         shard_txn_on_reply(s->shards, serial, token % LIMIT_SHARDS, status, reply);
 }
@@ -74,6 +79,10 @@ uint64_t shard_turn(struct group_set *s)
         shard_txn_turn(all);
     uint64_t due_ms = all->split_count > 0 ? shard_split_turn(all) : GROUP_NEVER;
 
+    if (all->repair_count > 0)
+        due_ms = group_min(due_ms, shard_repair_turn(all));
+    if (all->inquires)
+        due_ms = group_min(due_ms, shard_inquiry_turn(all));
     return all->ready.first != NULL ? 0
            : needs_ticks(all)       ? group_min(all->tick_ms, due_ms)
                                     : due_ms;

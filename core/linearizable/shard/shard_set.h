@@ -5,6 +5,7 @@
 #include "core/linearizable/group/group_shard.h"
 #include "core/linearizable/shard/shard_budget.h"
 #include "core/linearizable/shard/shard_rows.h"
+#include "core/protocol.h"
 
 #define SHARD_ROAMERS 256
 
@@ -51,17 +52,34 @@ struct shard_set {
     struct shard_order *orders;                  /* shard_order.c */
     struct shard_split *splits[LIMIT_DATABASES]; /* shard_split.c: those that this worker drives */
     uint32_t split_count;
+    struct shard_repair *repairs[LIMIT_DATABASES]; /* shard_repair.c; likewise */
+    uint32_t repair_count;
+
+    /* shard_inquiry.c: one of this worker's leaders may have a question at this time. */
+    bool inquires;
+    uint64_t inquiry_ms;
 };
 
 /* NULL without memory. */
 struct shard_set *shard_set_of(struct group_set *s);
 
+/* Do the rules of PROTOCOL_SHARD_RECOVERY apply? The older ones can delete keys, so an unknown version counts as new. */
+static inline bool shard_set_recovers(const struct group_set *s)
+{
+    return (s->protocol == 0 || s->protocol >= PROTOCOL_SHARD_RECOVERY) &&
+           !GROUP_BUG(SPLIT_REPAIR_SPLITS_AGAIN);
+}
+
 /* The token of a request of a control stream. */
-#define SHARD_NO_TOKEN    0
-#define SHARD_WATCH_TOKEN ((uint64_t)1 << 63)
-#define SHARD_ORDER_TOKEN ((uint64_t)1 << 60)
-#define SHARD_COPY_TOKEN  ((uint64_t)1 << 59)
-#define SHARD_TOKEN_KINDS (SHARD_WATCH_TOKEN | SHARD_ORDER_TOKEN | SHARD_COPY_TOKEN)
+#define SHARD_NO_TOKEN      0
+#define SHARD_WATCH_TOKEN   ((uint64_t)1 << 63)
+#define SHARD_ORDER_TOKEN   ((uint64_t)1 << 60)
+#define SHARD_COPY_TOKEN    ((uint64_t)1 << 59)
+#define SHARD_REPAIR_TOKEN  ((uint64_t)1 << 56)
+#define SHARD_INQUIRY_TOKEN ((uint64_t)1 << 55)
+#define SHARD_TOKEN_KINDS                                                                          \
+    (SHARD_REPAIR_TOKEN | SHARD_INQUIRY_TOKEN | SHARD_WATCH_TOKEN | SHARD_ORDER_TOKEN |            \
+     SHARD_COPY_TOKEN)
 
 static inline uint64_t shard_token(uint64_t serial, uint32_t shard)
 {
@@ -103,6 +121,17 @@ void shard_order_close(struct shard_set *all);
 /* shard_split.c. The first returns when to call it again. */
 uint64_t shard_split_turn(struct shard_set *all);
 void shard_split_close(struct shard_set *all);
+
+/* shard_repair.c. The replica leads shard 0. The second returns when to call it again. */
+void shard_repair_start(struct group_replica *leader);
+uint64_t shard_repair_turn(struct shard_set *all);
+void shard_repair_on_reply(struct shard_set *all, uint32_t database, int status,
+                           struct slice reply);
+void shard_repair_close(struct shard_set *all);
+
+/* shard_inquiry.c. The first returns when to call it again. */
+uint64_t shard_inquiry_turn(struct shard_set *all);
+void shard_inquiry_on_reply(struct shard_set *all, uint64_t serial, int status, struct slice reply);
 
 /* shard_copy.c */
 void shard_copy_on_reply(struct shard_set *all, uint64_t serial, uint32_t shard, int status,

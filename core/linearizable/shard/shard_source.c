@@ -3,6 +3,7 @@
 #include "core/linearizable/copy/group_copy.h"
 #include "core/linearizable/data/data_split.h"
 #include "core/linearizable/shard/shard_locks.h"
+#include "core/linearizable/shard/shard_merge.h"
 #include "core/linearizable/shard/shard_split.h"
 
 #include <stdlib.h>
@@ -23,12 +24,6 @@ struct shard_source {
 static void answer(struct resp_out *reply, enum shard_answer kind)
 {
     resp_raw(reply, &(uint8_t){kind}, 1);
-}
-
-static void answer_done(struct resp_out *reply, struct slice record)
-{
-    answer(reply, SHARD_DONE);
-    resp_raw(reply, record.data, record.len);
 }
 
 static bool is_silent(const struct group_batch *b, uint64_t heard_ms)
@@ -53,6 +48,11 @@ void shard_source_note(struct group_batch *b, struct slice key, size_t value_len
         shard_source_end(b->lead);
     else
         group_copy_note(&b->lead->source->copy, key, value_len);
+}
+
+bool shard_source_is_copying(const struct group_batch *b)
+{
+    return b->lead->source != NULL && !is_silent(b, b->lead->source->heard_ms);
 }
 
 static void start_source(struct group_batch *b, struct data_txn *txn, const struct shard_step *step)
@@ -83,7 +83,7 @@ static void send_page(struct group_batch *b, struct data_txn *txn, struct shard_
     group_copy_page(&source->copy, txn, b->set->options.slice_bytes, &page);
     info->complete = page.complete;
     info->read_bytes = page.read;
-    answer_done(reply, VARINT_RECORD_BYTES(shard_page_info, info));
+    shard_answer(reply, SHARD_DONE, VARINT_RECORD_BYTES(shard_page_info, info));
     if (buf_len(&page.records) > 0)
         resp_raw(reply, buf_head(&page.records), buf_len(&page.records));
     buf_free(&page.records);
@@ -110,11 +110,12 @@ void shard_source_page(struct group_batch *b, struct data_txn *txn, const struct
     b->cold.deferring = false;
     b->trial_work = 0;
     if (state->shard_bits >= step->bits || state->loading) {
-        answer_done(reply, VARINT_RECORD_BYTES(shard_page_info, &info));
+        shard_answer(reply, SHARD_DONE, VARINT_RECORD_BYTES(shard_page_info, &info));
         return;
     }
-    /* The elements of foreign keys would be copied for nothing. */
-    if (step->number == 0 && state->splitting & DATA_SPLIT_TRIMS) {
+    /* The elements of foreign keys would be copied for nothing. But a split must not wait for a node that is down. */
+    if (step->number == 0 && state->splitting & DATA_SPLIT_TRIMS &&
+        !shard_inquiry_postpones_trim(b->replica)) {
         answer(reply, SHARD_WAIT);
         return;
     }
@@ -138,6 +139,14 @@ static bool is_locked(struct group_batch *b)
     return shard_locks_is_locked(b, (struct hash128){0});
 }
 
+/* The map has this shard although it has not opened, so its copy may have the last version of a key. */
+static bool awaits_repair(const struct group_batch *b, const struct data_txn *txn)
+{
+    return txn->state.splitting & DATA_SPLIT_MERGES ||
+           (shard_set_recovers(b->set) &&
+            b->lead->data.shard >> b->set->open_bits[b->replica->database] == 0);
+}
+
 static bool is_of_run(const struct data_txn *txn, const struct data_split_copy *copy,
                       struct shard_id run)
 {
@@ -153,7 +162,7 @@ static enum shard_answer load(struct group_batch *b, struct data_txn *txn,
     struct data_split_copy *copy = &split->copy;
     bool begins = step->number == 0 && !is_of_run(txn, copy, step->id);
 
-    if (begins ? is_locked(b) || txn->state.keys > 0 || txn->state.loading
+    if (begins ? is_locked(b) || awaits_repair(b, txn) || txn->state.keys > 0 || txn->state.loading
                : !is_of_run(txn, copy, step->id) || step->number > copy->step)
         return SHARD_LOST;
     if (!begins && (step->number < copy->step || records.len == 0))
@@ -197,8 +206,11 @@ void shard_source_load(struct group_batch *b, struct data_txn *txn, const struct
         answer(reply, kind);
         return;
     }
+    if (step->rows != 0 && txn->state.shard_bits == 0 &&
+        split.copy.step == step->number + (step->number == 0 || records.len > 0))
+        shard_merge_note_complete(txn, &split.copy);
     b->lead->load_heard_ms = b->set->now_ms;
-    answer_done(reply, VARINT_RECORD_BYTES(shard_load_info, &info));
+    shard_answer(reply, SHARD_DONE, VARINT_RECORD_BYTES(shard_load_info, &info));
 }
 
 bool shard_source_sweep(struct group_batch *b, struct data_txn *txn)
@@ -213,8 +225,8 @@ bool shard_source_sweep(struct group_batch *b, struct data_txn *txn)
         if (txn->error == 0)
             shard_split_follow(b->replica, goal);
     }
-    if (txn->state.splitting & DATA_SPLIT_COPIES && !is_locked(b) &&
+    if (txn->state.splitting & DATA_SPLIT_COPIES && !is_locked(b) && !awaits_repair(b, txn) &&
         is_silent(b, group_max(l->load_heard_ms, l->elected_ms)))
         data_split_discard_copy(txn);
-    return txn->state.splitting & (DATA_SPLIT_HAS_GOAL | DATA_SPLIT_COPIES);
+    return txn->state.splitting != 0;
 }

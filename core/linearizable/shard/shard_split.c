@@ -84,7 +84,8 @@ static void set_goal(struct data_txn *txn, struct shard_txn *t, struct data_spli
                             VARINT_RECORD_BYTES(data_split_goal, &goal));
 }
 
-/* A forced recovery can leave shards behind the others. The doublings then begin with those. */
+/* A forced recovery can leave shards behind the others. The split waits for their repair. Before PROTOCOL_SHARD_RECOVERY
+ * there is none, and the doublings begin with those shards. */
 static void run_plan(struct shard_txn *t, struct data_txn *txn)
 {
     struct shard_split *split = t->arg;
@@ -94,11 +95,12 @@ static void run_plan(struct shard_txn *t, struct data_txn *txn)
 
     if (!may_go_on(split, t))
         return;
-    split->next = GROUP_SPLIT_PLANNING;
-    if (t->reference->grant.shard_bits > t->bits)
-        return;
     SHARD_FOR_PARTS (part, t)
         least_bits = group_min(least_bits, part->grant.shard_bits);
+    split->awaits_repair = least_bits < t->bits && shard_set_recovers(split->all->set);
+    split->next = GROUP_SPLIT_PLANNING;
+    if (t->reference->grant.shard_bits > t->bits || split->awaits_repair)
+        return;
     if (least_bits >= split->goal.bits) {
         set_goal(txn, t, (struct data_split_goal){0});
         split->next = GROUP_SPLIT_IDLE;
@@ -106,8 +108,13 @@ static void run_plan(struct shard_txn *t, struct data_txn *txn)
     }
     split->open_bits = (uint8_t)t->bits;
     split->bits = (uint8_t)(least_bits + 1);
-    f->owns_attempt = t->bits < split->goal.bits && (f->needs_attempt || first->attempt == 0);
-    f->attempt = (uint32_t)first->attempt + f->owns_attempt;
+    /* A forced recovery can forget attempts, whose shards must lose if their nodes return. */
+    uint64_t least_attempt = group_min(first->era, SHARD_ATTEMPTS_MOST / 2);
+
+    f->owns_attempt =
+        t->bits < split->goal.bits && (f->needs_attempt || first->attempt < least_attempt);
+    f->attempt =
+        (uint32_t)(f->owns_attempt ? group_max(first->attempt + 1, least_attempt) : first->attempt);
     split->next = GROUP_SPLIT_FOUNDING;
     if (f->attempt > SHARD_ATTEMPTS_MOST)
         split->failure = DATA_SPLIT_NO_ATTEMPTS;
@@ -131,7 +138,7 @@ static void run_fail(struct shard_txn *t, struct data_txn *txn)
 
 /* Switching. */
 
-static void copy_scripts(struct data_txn *txn, struct shard_part *part)
+void shard_split_copy_scripts(struct data_txn *txn, struct shard_part *part)
 {
     const struct shard_txn *t = txn->keyspace->context;
     struct data_row_key key;
@@ -160,7 +167,7 @@ static void give_settings(struct data_txn *txn, const struct shard_split *split,
         txn, part,
         &(struct shard_settings){now->config, now->seed, split->bits, ordered, split->bits, 0});
     if (part->grant.shard_bits < now->shard_bits || part->shard >= shard_split_pairs(split))
-        copy_scripts(txn, part);
+        shard_split_copy_scripts(txn, part);
 }
 
 static bool needs_copy(const struct shard_split *split, uint32_t old_shard)
@@ -209,6 +216,11 @@ static bool is_as_planned(struct shard_split *split, const struct shard_txn *t)
             split->founding.needs_attempt = true;
             return false;
         }
+        /* A forced recovery has undone an earlier switch, or a part of this one. */
+        if (shard_set_recovers(split->all->set) &&
+            part->grant.shard_bits !=
+                (part->shard < shard_split_pairs(split) ? split->bits - 1u : 0))
+            return false;
         if (part->shard < shard_split_pairs(split) && needs_copy(split, part->shard) &&
             split->pairs[part->shard].state == PAIR_SKIPPED)
             return false;
@@ -281,7 +293,7 @@ static void on_ended(struct shard_txn *t, int status, struct slice reply)
             split->pairs[i].caught_up = false;
     }
     enter(split, next);
-    if (!succeeded)
+    if (!succeeded || split->awaits_repair)
         split->due_ms = s->now_ms + group_retry_ms(s);
 }
 
@@ -322,9 +334,15 @@ static enum group_split_phase next_phase(struct shard_split *split)
 {
     if (!still_leads(split) || split->outdated || split->phase == GROUP_SPLIT_IDLE)
         return GROUP_SPLIT_IDLE;
+    if (split->all->repairs[split->database] != NULL && split->phase == GROUP_SPLIT_PLANNING)
+        split->progress_ms = split->all->set->now_ms;
     check_progress(split);
     if (split->failure != DATA_SPLIT_SUCCEEDED)
         return GROUP_SPLIT_FAILING;
+    /* Shard 0 has lost this doubling in a forced recovery, and has now heard of it. */
+    if (shard_set_recovers(split->all->set) &&
+        split->all->set->open_bits[split->database] >= split->bits)
+        return GROUP_SPLIT_PLANNING;
     if (split->phase == GROUP_SPLIT_FOUNDING && split->founding.unready == 0)
         return GROUP_SPLIT_COPYING;
     if (split->phase == GROUP_SPLIT_FOUNDING && split->founding.needs_attempt)
@@ -343,7 +361,7 @@ static uint64_t act(struct shard_split *split)
     case GROUP_SPLIT_IDLE:
         break;
     case GROUP_SPLIT_PLANNING:
-        if (split->txn == NULL)
+        if (split->txn == NULL && split->all->repairs[split->database] == NULL)
             begin_txn(split, s->open_bits[split->database], 0, run_plan);
         break;
     case GROUP_SPLIT_FOUNDING:

@@ -54,6 +54,7 @@ struct shard_split {
     uint64_t due_ms, progress_ms;
     uint32_t setbacks; /* of the current doubling */
     enum data_split_failure failure;
+    bool awaits_repair; /* its last plan has found a shard behind the map */
 
     struct shard_txn *txn;       /* NULL if it has none */
     enum group_split_phase next; /* as the last run of that transaction has found */
@@ -84,6 +85,13 @@ void shard_split_follow(struct group_replica *r, struct data_split_goal goal);
 /* Why a database whose shards the transaction has locked cannot be split, or DATA_SPLIT_SUCCEEDED. */
 enum data_split_failure shard_split_obstacle(const struct shard_txn *t);
 
+/* Give a shard the stored scripts of the transaction's reference shard. */
+void shard_split_copy_scripts(struct data_txn *txn, struct shard_part *part);
+
+/* shard_inquiry.c: the steps REPLICATED and REPAIR. */
+void shard_inquiry_answer(struct group_batch *b, struct data_txn *txn,
+                          const struct shard_step *step, struct resp_out *reply);
+
 /* shard_found.c. The second returns when to call it again. */
 void shard_found_begin(struct shard_split *split);
 uint64_t shard_found_turn(struct shard_split *split);
@@ -100,5 +108,7 @@ void shard_source_page(struct group_batch *b, struct data_txn *txn, const struct
                        struct resp_out *reply);
 void shard_source_load(struct group_batch *b, struct data_txn *txn, const struct shard_step *step,
                        struct slice records, struct resp_out *reply);
+/* Is a driver reading this shard? It would have to follow each row that a trim deletes. */
+bool shard_source_is_copying(const struct group_batch *b);
 
 #endif

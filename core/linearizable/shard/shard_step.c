@@ -161,6 +161,7 @@ static struct slice fill_step(struct shard_txn *t, struct shard_part *part, stru
         step->flags = t->adds ? SHARD_ADDS : 0;
         step->number = t->home->shard;
         step->era = t->home->grant.era;
+        step->age_ms = part->op == SHARD_RESOLVE ? t->age_ms : 0;
         return part->op != SHARD_RESOLVE ? buf_slice(&part->intent) : slice_str("");
     default:
         return slice_str("");

@@ -781,12 +781,13 @@ static struct shard_txn *recover(struct group_set *s, struct group_id group, str
 }
 
 bool shard_txn_resolve(struct group_set *s, struct group_id group, struct shard_id id,
-                       uint32_t home, uint32_t home_era)
+                       uint64_t age_ms, uint32_t home, uint32_t home_era)
 {
     struct shard_txn *t = recover(s, group, id, home, SHARD_RESOLVING);
 
     if (t == NULL)
         return false;
+    t->age_ms = age_ms;
     t->home->grant.era = home_era;
     shard_step_ask(t, t->home, SHARD_RESOLVE);
     return true;

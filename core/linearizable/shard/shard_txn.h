@@ -199,7 +199,7 @@ void shard_txn_resume(struct shard_txn *t);
 bool shard_txn_roams(const struct shard_txn *t);
 /* A leader ends a transaction that is prepared, or committed, in its group. False without memory. */
 bool shard_txn_resolve(struct group_set *s, struct group_id group, struct shard_id id,
-                       uint32_t home, uint32_t home_era);
+                       uint64_t age_ms, uint32_t home, uint32_t home_era);
 bool shard_txn_finish(struct group_set *s, struct group_id home, struct shard_id id,
                       const uint8_t prepared[SHARD_MAP_BYTES]);
 void shard_txn_on_reply(struct shard_set *all, uint64_t serial, uint32_t shard, int status,

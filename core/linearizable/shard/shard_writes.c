@@ -3,6 +3,7 @@
 #include "core/linearizable/data/data_change.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_script.h"
+#include "core/linearizable/shard/shard_history.h"
 #include "core/linearizable/shard/shard_txn.h"
 
 #define INTENT_BYTES (LIMIT_GROUP_LARGE - SHARD_STEP_MAX - SHARD_MAP_BYTES)
@@ -311,6 +312,61 @@ static void add_script(struct data_txn *txn, const struct shard_row *row)
         shard_writes_add(txn, part, SHARD_CHANGE_SCRIPT, shard_row_key(row), &value, 1);
 }
 
+/* The history (shard_history.h). */
+
+/* Returns the number of written keys. `names` gets those that fit. */
+static uint64_t list_written_keys(struct data_txn *txn, uint8_t names[SHARD_NAMES_BYTES],
+                                  size_t *len)
+{
+    const struct shard_txn *t = txn->keyspace->context;
+    uint64_t count = 0;
+    struct head h;
+
+    for (const struct shard_row *row = t->rows.first_written; row != NULL && data_txn_pause(txn);
+         row = row->next_written) {
+        if (table_of(txn, row) != DATA_TABLE_HEAD ||
+            !(written_head(row, &h) || stored_head(row, &h)))
+            continue;
+        count++;
+        if (*len + 2 + h.name.len > SHARD_NAMES_BYTES)
+            continue;
+        uint8_t *name = varint_store(names + *len, h.name.len);
+
+        memcpy(name, h.name.data, h.name.len);
+        *len = (size_t)(name - names) + h.name.len;
+    }
+    return count;
+}
+
+/* The entry of a switch names no shard. It is repaired, and so never counts as torn. */
+static void add_history(struct data_txn *txn)
+{
+    const struct shard_txn *t = txn->keyspace->context;
+    uint8_t head[2 * VARINT_MAX + 2 * LIMIT_SHARDS], names[SHARD_NAMES_BYTES],
+        place[SHARD_PLACE_BYTES];
+    size_t written = 0, names_len = 0;
+
+    SHARD_FOR_PARTS (part, t)
+        written += buf_len(&part->intent) > 0;
+    if (written < 2 || t->all->set->protocol < PROTOCOL_SHARD_RECOVERY)
+        return;
+    uint8_t *end = varint_store(head, t->run == NULL ? 2 * written : 0);
+
+    SHARD_FOR_PARTS (part, t) {
+        if (t->run != NULL || buf_len(&part->intent) == 0)
+            continue;
+        *end++ = (uint8_t)part->shard;
+        *end++ = (uint8_t)part->grant.era;
+    }
+    end = varint_store(end, list_written_keys(txn, names, &names_len));
+    const struct slice entry[] = {slice_of(head, (size_t)(end - head)), slice_of(names, names_len)};
+
+    SHARD_FOR_PARTS (part, t)
+        if (buf_len(&part->intent) > 0)
+            shard_writes_add(txn, part, SHARD_CHANGE_HISTORY,
+                             shard_history_place(t->age_ms, t->id, place), entry, 2);
+}
+
 void shard_writes_collect(struct data_txn *txn)
 {
     struct shard_txn *t = txn->keyspace->context;
@@ -332,4 +388,5 @@ void shard_writes_collect(struct data_txn *txn)
             add_script(txn, row);
     }
     add_records(txn);
+    add_history(txn);
 }

@@ -4,7 +4,7 @@
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_shard.h"
 
-#define HEADS_MOST 64
+#define HEADS_MOST 256
 
 /* A driver gives up after 15 timeouts, and a new shard forgets its copy after 10 more. */
 #define SETTLING_TIMEOUTS 30

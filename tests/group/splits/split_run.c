@@ -93,26 +93,17 @@ static bool has_three_voters(uint32_t group)
            !s.members[2].learner;
 }
 
-/* A shard loses its majority during a copy or a switch. The shards that take keys from it may lose those. */
+/* A shard loses its majority during a copy or a switch. Its survivor has the keys from before the split. */
 static uint32_t lose_a_shard(void)
 {
-    uint32_t group = chance(40) ? world.group_count : world_any_shard(), spared = 0;
-    uint32_t lost = group_shard(group_id(group));
+    uint32_t group = chance(40) ? world.group_count : world_any_shard();
 
     world.clients_run = true;
     world_run(ELECTION_MS);
     begin_split();
-    if (!has_three_voters(group))
-        return all_shards();
-    disaster_lose_voters(group);
-    for (uint32_t shard = 0; shard >> world.shard_bits == 0; shard++) {
-        bool descends = false;
-
-        for (uint32_t bits = 0; bits <= world.shard_bits; bits++)
-            descends |= shard % (1u << bits) == lost;
-        spared |= (uint32_t)(!descends || shard == 0) << shard;
-    }
-    return spared;
+    if (has_three_voters(group))
+        disaster_lose_voters(group);
+    return all_shards();
 }
 
 static void split_to(uint8_t bits, bool with_disaster)

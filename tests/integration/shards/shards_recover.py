@@ -4,7 +4,7 @@ import json
 import os
 import shutil
 
-from lib import Cluster, Error, case, equal, eventually, finish
+from lib import Cluster, case, equal, eventually, finish
 from lib_shard_admin import FAST, call, finish_sharding, replicas
 
 cluster = Cluster(nodes=3, workers=2, options=[*FAST, "partitions=8", "databases=2"])
@@ -89,12 +89,7 @@ def recover_without(shard):
     equal(made["next_steps"], ["clockwise database shard 1 4"])
     assert f"shard {shard} of database 1 will be EMPTY" in plan()
     recover(made["era"])
-    try:
-        with cluster.redis(1) as r:
-            r("SELECT", 1)
-            raise AssertionError(f"an emptied shard answers: {r('MGET', *KEYS)}")
-    except Error:
-        pass
+    equal(call(cluster, 1, 1, "MGET", *KEYS).count(None), lost)
     finish_sharding(cluster, 1, 1, 4)
     values = [call(cluster, 1, 1, "EVALSHA", sha, 1, key) for key in KEYS]
     equal(values.count(None), lost)
@@ -106,7 +101,7 @@ def recover_without(shard):
 
 
 @case
-def an_emptied_shard_serves_after_the_command_that_the_plan_names():
+def an_emptied_shard_gets_its_settings_and_scripts_back():
     recover_without(3)
 
 

@@ -1,5 +1,6 @@
-/* The bytes that release 0.2.0 stores and sends for shards. A round trip alone would not notice that a field has moved. */
-#include "core/linearizable/shard/shard_intent.h"
+/* The bytes that nodes store and send for shards. A round trip alone would not notice that a field has moved. */
+#include "core/linearizable/shard/shard_audit.h"
+#include "core/linearizable/shard/shard_merge.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -78,6 +79,46 @@ static void the_rows_of_a_shard_keep_their_bytes(void **state)
                   .first_revision = 9, .founding_eras = 10, .trim_position = 11);
 }
 
+static void a_repair_keeps_its_bytes(void **state)
+{
+    (void)state;
+    ASSERT_FORMAT(shard_merge, "\x01\x02\x03\x04\x05\x06\x07\x08\x09", .complete_load = 1,
+                  .has_copy = 2, .copy_epoch = 3, .copy_is_complete = 4, .value = 5,
+                  .generation = 6, .pieces = 7, .fence_era = 8, .fence = 9);
+    ASSERT_FORMAT(shard_holdings, "\x01\x02\x03", .first_era = 1, .has_copy = 2,
+                  .has_foreign_keys = 3);
+    ASSERT_FORMAT(shard_cursor, "\x01\x02\x03\x04", .high = 1, .low = 2, .revision = 3, .piece = 4);
+    ASSERT_FORMAT(shard_exported, "\x01\x02", .keys = 1, .expiring = 2);
+    ASSERT_FORMAT(shard_piece, "\x01\x02", .number = 1, .is_last = 2);
+    ASSERT_FORMAT(shard_merged, "\x01\x02\x03\x04", .keys = 1, .expiring = 2, .revision = 3,
+                  .founding_eras = 4);
+}
+
+#define BYTES(literal) slice_of(literal, sizeof(literal) - 1)
+
+/* Shard 0 has a transaction of age 7 on the keys x and y. Shard 1 has lost it with its first era. */
+static void a_history_and_its_report_keep_their_bytes(void **state)
+{
+    static struct shard_audit audit = {.count = 2, .report.eras = {1, 2}};
+    const struct slice pages[] = {BYTES("\x03\x05\0\0" /* report */
+                                        "\0"           /* horizon */
+                                        "\x18\0\0\0\0\0\0\0\x07the sixteen-byte"
+                                        "\x0a\x04\0\x01\x01\x01\x02\x01x\x01y"),
+                                  BYTES("\0\0"), BYTES("\0\0")};
+    uint8_t row[SHARD_REPORT_MAX];
+    uint32_t shard = 0;
+
+    (void)state;
+    for (size_t i = 0; i < sizeof pages / sizeof *pages; i++) {
+        assert_int_equal(shard_audit_add_page(&audit, shard, pages[i]), 0);
+        assert_int_equal(shard_audit_advance(&audit, &shard), 0);
+    }
+    assert_int_equal(shard, 2);
+    assert_true(slice_equal(shard_report_encode(&audit.report, row), BYTES("\x05\x01\0\x01\x02")));
+    assert_true(slice_equal(buf_slice(&audit.torn), BYTES("\x08\x07\x01\x01\x02\x01x\x01y")));
+    shard_audit_free(&audit);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -85,6 +126,8 @@ int main(void)
         cmocka_unit_test(the_answers_of_a_shard_keep_their_bytes),
         cmocka_unit_test(the_changes_in_an_intent_keep_their_bytes),
         cmocka_unit_test(the_rows_of_a_shard_keep_their_bytes),
+        cmocka_unit_test(a_repair_keeps_its_bytes),
+        cmocka_unit_test(a_history_and_its_report_keep_their_bytes),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
