@@ -223,6 +223,9 @@ uint64_t group_sweep(struct group_batch *b)
         debt->work -= group_min(debt->work, b->deleted - deleted_before + txn.reclaimed_bytes);
         if (debt->work == 0 || (!garbage && lease_ms != 0))
             *debt = (struct group_debt){0};
+        /* No key can be evicted while a transaction has locked the whole shard. */
+        if (evicts && !garbage && shard_locks_is_locked(b, (struct hash128){0}))
+            return GROUP_SWEEP_SOON_MS;
         if (garbage || searches || counts || evicts || lease_ms == 0)
             continue;
         if (splits)
