@@ -57,7 +57,7 @@ struct peer {
     uint64_t greeted_at;  /* it probably has the scripts up to this position */
     uint64_t acked, sent; /* positions of this replica's log */
     bool needs_texts;
-    uint64_t received; /* a position of its log */
+    uint64_t received, head; /* positions of its log */
 
     struct request requests[CATALOG_SCOPES];
     struct catalog_progress answers[CATALOG_SCOPES];
@@ -324,6 +324,7 @@ int catalog_sync_receive(struct catalog_sync *s, uint32_t peer, struct slice mes
         return -ERR_FORMAT;
     if (h.session != p->session)
         greet(s, p, h.session);
+    p->head = max_u64(p->head, h.head);
     int rc = take_batch(s, p, &h, message);
 
     if (rc != 0)
@@ -334,8 +335,9 @@ int catalog_sync_receive(struct catalog_sync *s, uint32_t peer, struct slice mes
     p->must_send |= h.serial != 0;
     if (current)
         take_acknowledgement(p, &h);
-    /* A request or an answer stands for all that the peer had when it sent it. */
-    if (current && (p->received >= h.head || COORD_BUG(CATALOG_SYNC_SKIPS_BACKLOG)))
+    /* A request or an answer stands for all that the peer had when it sent it. The head of a delayed message proves
+     * nothing, because a script from before it may have moved behind it since. */
+    if (current && (p->received >= p->head || COORD_BUG(CATALOG_SYNC_SKIPS_BACKLOG)))
         take_rounds(s, p, &h);
     return 0;
 }

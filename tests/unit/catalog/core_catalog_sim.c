@@ -317,6 +317,12 @@ static void syncs_are_barriers_and_replicas_converge(void **state)
             fail_msg("seed %lu: %s", seed, world.violation);
 }
 
+static void a_delayed_request_does_not_pass_a_script_that_has_moved(void **state)
+{
+    (void)state;
+    assert_null(run(1167));
+}
+
 static void find_bug(int bug, const char *name)
 {
     uint64_t seed = 1;
@@ -341,6 +347,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(syncs_are_barriers_and_replicas_converge),
+        cmocka_unit_test(a_delayed_request_does_not_pass_a_script_that_has_moved),
         cmocka_unit_test(each_injected_bug_is_found),
     };
 
