@@ -223,7 +223,12 @@ static void make_notes(const struct gossipd *g, const struct datacenter_plan *p,
              "another, use clockwise database place first",
              p->entry.name, admin_group_list(moving, list));
     if (p->nodes_up < p->nodes)
-        NOTE(n, "warning: the change waits for the %u nodes that are down", p->nodes - p->nodes_up);
+        NOTE(n, "warning: the change waits for the %u nodes that are down%s",
+             p->nodes - p->nodes_up,
+             p->entry.state == DATACENTER_LEAVING
+                 ? ". If they will not return, commit this plan, and then force-remove them on a "
+                   "node of their data centre"
+                 : "");
 }
 
 static void json_plan(const struct datacenter_plan *p, const char *what, const struct notes *notes,

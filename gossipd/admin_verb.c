@@ -283,8 +283,11 @@ static bool explain_unsound(const struct request *r, const struct ring_proof *f)
     if (f->fewer_than_before)
         return fail(r,
                     "refused: keys would have %u replicas, fewer than now: join another node in "
-                    "the same plan, or use replace",
-                    f->want);
+                    "the same plan, or use replace%s",
+                    f->want,
+                    r->g->view.remote_datacenters > 0
+                        ? ". To close this data centre, commit leave-datacenter first"
+                        : "");
     return fail(r,
                 "refused: %u preference lists have too few distinct nodes or zones: see clockwise "
                 "cluster plan",

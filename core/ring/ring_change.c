@@ -445,6 +445,8 @@ bool ring_change_check(const struct ring_view *v, struct ring_proof *out)
         out->lost += ring_change_is_lost(v, &walk);
     }
     out->fewer_than_n = out->want < v->n;
-    out->fewer_than_before = out->want < (v->n < now.owners ? v->n : now.owners);
+    /* A data centre that leaves serves no client, and must be able to give up a dead node. */
+    out->fewer_than_before = v->datacenters[0].state < DATACENTER_LEAVING &&
+                             out->want < (v->n < now.owners ? v->n : now.owners);
     return out->short_lists == 0 && out->short_zones == 0 && !out->fewer_than_before;
 }

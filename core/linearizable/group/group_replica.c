@@ -44,13 +44,15 @@ static uint64_t datacenter_of(void *replica, const struct node_id *node)
     return member != RING_NO_OWNER ? view->datacenters[view->members[member].site].id : 0;
 }
 
-/* Does a node that has left the ring wait for this group, so that it can exit? */
+/* Does a node that has left the ring, or whose data centre leaves, wait for this group, so that it can exit? */
 static bool keeps_leaver(const struct ring_view *view, const struct raft_config *config)
 {
     for (uint32_t i = 0; i < config->count; i++) {
         uint16_t member = ring_find_anywhere(view, &config->members[i].node);
 
-        if (member != RING_NO_OWNER && view->members[member].lingers)
+        if (member != RING_NO_OWNER &&
+            (view->members[member].lingers ||
+             view->datacenters[view->members[member].site].state >= DATACENTER_LEAVING))
             return true;
     }
     return false;
