@@ -191,6 +191,11 @@ static bool has_waited_enough(const struct call *call, const struct database_tar
 
 /* Sending. */
 
+static bool is_cut_off(const struct engine *e, struct group_id group)
+{
+    return e->view->remote_datacenters > 0 && e->is_cut_off(e->arg, group);
+}
+
 static int submit(struct call *call, const struct pending *p, uint64_t token, uint32_t flags)
 {
     const struct engine *e = call->engine;
@@ -209,7 +214,7 @@ static int submit(struct call *call, const struct pending *p, uint64_t token, ui
         return group_reader_read(call->conn->session.reader, t->group, token, request);
     if (direct && !group_is_announced(e->view, t->group))
         return -ERR_UNAVAILABLE;
-    if (has_waited_enough(call, t))
+    if (is_cut_off(e, t->group) || has_waited_enough(call, t))
         return -ERR_UNAVAILABLE;
     return t->direct ? e->submit(e->arg, t->group, order, token, flags, request)
                      : e->route(e->arg, t->group, t->count == 1 && !t->several && !t->writes_any,
@@ -332,6 +337,8 @@ enum call_result database_shard(struct call *call, uint8_t bits, bool ordered)
     uint64_t token = pending_request(&call->clients->pending, p, database);
     int rc = database_check(e, database, 0);
 
+    if (rc == 0 && is_cut_off(e, p->group))
+        rc = -ERR_UNAVAILABLE;
     return await_reply(call, p, token, GROUP_WRITE,
                        rc != 0 ? rc : e->shard(e->arg, database, bits, ordered, token));
 }

@@ -403,6 +403,11 @@ static uint16_t engine_leader(void *arg, struct group_id group)
     return h->has_view ? group_set_leader(h->set, group) : RING_NO_OWNER;
 }
 
+static bool engine_is_cut_off(void *arg, struct group_id group)
+{
+    return group_set_is_cut_off(((struct worker *)arg)->groups->set, group);
+}
+
 static struct group_leader engine_probe_leader(void *arg, struct group_id group)
 {
     return group_set_probe_leader(((struct worker *)arg)->groups->set, group);
@@ -718,6 +723,7 @@ int group_host_open(struct worker *w)
     w->engine.replica = engine_replica;
     w->engine.stop_script = engine_stop_script;
     w->engine.expect_pause = engine_expect_pause;
+    w->engine.is_cut_off = engine_is_cut_off;
     w->engine.probe_leader = engine_probe_leader;
     return 0;
 }

@@ -573,9 +573,11 @@ void group_readers_link_down(struct group_set *s, struct group_peer peer)
 
 static void pass_check(struct group_set *s, struct lane *lane)
 {
-    if (shard_follower_ping(s, lane->group, GROUP_PING_CHECK | lane->node.hash) == 0)
+    bool cut_off = group_set_is_cut_off(s, lane->group);
+
+    if (!cut_off && shard_follower_ping(s, lane->group, GROUP_PING_CHECK | lane->node.hash) == 0)
         enter(s, lane, LANE_AT_LEADER);
-    else if (s->now_ms >= lane->deadline_ms)
+    else if (cut_off || s->now_ms >= lane->deadline_ms)
         end_check(s, lane, NULL);
 }
 
@@ -597,12 +599,14 @@ static int pass_first(struct group_set *s, struct lane *lane)
 /* All of the lane's reads go, so that they share one round trip and keep their order. */
 static void pass_reads(struct group_set *s, struct lane *lane)
 {
+    bool cut_off = group_set_is_cut_off(s, lane->group);
+
     while (buf_len(&lane->tokens) > 0) {
-        if (pass_first(s, lane) == 0) {
+        if (!cut_off && pass_first(s, lane) == 0) {
             group_reader_note_passed(lane->reader, lane->group);
             drop_first(s->readers, lane);
             lane->deadline_ms = s->now_ms + s->options.timeout_ms;
-        } else if (s->now_ms >= lane->deadline_ms) {
+        } else if (cut_off || s->now_ms >= lane->deadline_ms) {
             answer_first(s, lane, -ERR_UNAVAILABLE, slice_of(NULL, 0));
         } else {
             return;

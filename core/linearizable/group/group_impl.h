@@ -121,6 +121,7 @@ struct group_set {
     uint64_t ping_due_ms, pings;
     uint32_t first_turn; /* the replica with which the next turn begins */
     bool stopping;
+    uint32_t cut_off;                       /* bit d: group_place_is_cut_off() */
     uint32_t protocol;                      /* the newest that all members speak */
     struct group_path paths[LIMIT_MEMBERS]; /* by member */
 

@@ -120,6 +120,30 @@ void group_place_layout(const struct ring_view *view, const struct ring_index *i
                               view->datacenters[site].state <= DATACENTER_ACTIVE;
 }
 
+static bool is_down(const struct ring_view *view, const struct ring_datacenter *d)
+{
+    for (uint16_t i = d->first; i < d->first + d->count; i++)
+        if (view->members[i].state < MEMBER_FAULTY || view->members[i].lingers)
+            return false;
+    return true;
+}
+
+bool group_place_is_cut_off(const struct ring_view *view, const struct ring_index *index,
+                            uint32_t database)
+{
+    struct group_layout layout;
+    uint32_t voters = 0, down = 0;
+
+    if (!group_is_distant(view, database))
+        return false;
+    group_place_layout(view, index, &view->placement[database], &layout);
+    for (uint8_t site = 0; site < datacenter_count(view); site++) {
+        voters += layout.voters[site];
+        down += site > 0 && is_down(view, &view->datacenters[site]) ? layout.voters[site] : 0;
+    }
+    return down > 0 && 2 * down >= voters;
+}
+
 /* Append the first members of a site for this group. */
 static uint32_t take_members(const struct ring_index *index, struct group_id group, uint8_t site,
                              uint8_t count, uint16_t *members)

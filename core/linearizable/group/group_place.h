@@ -135,6 +135,10 @@ struct group_layout {
 void group_place_layout(const struct ring_view *view, const struct ring_index *index,
                         const struct ring_placement *placement, struct group_layout *out);
 
+/* Are half of a database's voters, or more, in other data centres whose nodes are all down? */
+bool group_place_is_cut_off(const struct ring_view *view, const struct ring_index *index,
+                            uint32_t database);
+
 /* The members that should hold a group. All functions return their number. */
 
 /* If the local data centre were the only one: the primaries of a fixed partition, in the table that the ring moves to. */

@@ -193,6 +193,30 @@ static void lower_map(struct group_set *s, uint32_t database, struct ring_shards
     shard_wait_move_all(s, database);
 }
 
+/* An idle stream has not noticed the cut. It must find the leader again, which may not be where the placement says. */
+static void follow_cuts(struct group_set *s, const struct ring_index *index)
+{
+    uint32_t before = s->cut_off;
+
+    s->cut_off = 0;
+    for (uint32_t database = 0; database < s->view->groups.databases; database++)
+        s->cut_off |= (uint32_t)group_place_is_cut_off(s->view, index, database) << database;
+    GROUP_FOR_KNOWN (g, s) {
+        struct group_forwarder *f = &s->forwarders[g.number];
+
+        if (((s->cut_off & ~before) >> group_database(g) & 1) &&
+            datacenter_is_remote(s->view, f->peer.member)) {
+            group_forwarder_lose_leader(s, f);
+            f->asked = true;
+        }
+    }
+}
+
+bool group_set_is_cut_off(struct group_set *s, struct group_id id)
+{
+    return (s->cut_off >> group_database(id) & 1) && group_set_leader(s, id) == RING_NO_OWNER;
+}
+
 void group_set_view(struct group_set *s, const struct ring_view *view,
                     const struct ring_index *index)
 {
@@ -224,6 +248,7 @@ void group_set_view(struct group_set *s, const struct ring_view *view,
         follow_view(s, &s->controls[g.number], is_new);
         group_replica_place(&s->replicas[g.number], index);
     }
+    follow_cuts(s, index);
     s->due_ms = 0;
 }
 

@@ -305,6 +305,10 @@ uint32_t group_set_pending(const struct group_set *s);
 /* The leader that this worker last heard of, or RING_NO_OWNER. If it knows none, it asks. */
 uint16_t group_set_leader(struct group_set *s, struct group_id id);
 
+/* Would a request only time out, because its leader is beyond a known cut between data centres? The host should refuse
+ * it then. This keeps the set looking for the leader, so the answer changes as soon as one is in reach. */
+bool group_set_is_cut_off(struct group_set *s, struct group_id id);
+
 struct group_leader {
     uint16_t member; /* as group_set_leader() returns it */
     bool active;     /* it has answered as the leader within election_ms */
