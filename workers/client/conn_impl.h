@@ -37,6 +37,9 @@ void conn_note_work(struct clients *c, size_t written);
 
 /* conn_output.c. */
 
+/* Does the client fall behind, while more replies are on their way than its output has reserved room for? */
+bool conn_output_needs_throttle(const struct conn *conn);
+
 /* A reply of len bytes is about to wait: up to one value of it does not count against client_output. */
 void conn_note_reply(struct conn *conn, size_t len);
 /* Bytes of replies that have not been sent. */

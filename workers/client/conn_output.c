@@ -21,6 +21,9 @@
 #define READS_PER_ANSWER 8
 #define WINDOW_BYTES     (LIMIT_LINK_OUTPUT / 4)
 
+/* What still arrives from a throttled leader, in values: its window, and the reply that exceeds it. */
+#define THROTTLED_READS 2
+
 uint64_t conn_output_limit(const struct conn *conn)
 {
     if (conn_is_stranger(conn))
@@ -50,10 +53,28 @@ static uint64_t most_kept(const struct conn *conn)
     return conn_output_limit(conn) + (conn_is_stranger(conn) ? 0 : conn->largest);
 }
 
+/* Reserving a whole value for each read would let only a few cross to another data centre in a round trip. There the
+ * leader's window bounds the replies instead. It does not bound those of followers. */
+static uint32_t reserved_reads(const struct conn *conn)
+{
+    const struct ring_view *view = conn->clients->engine->view;
+    bool distant = conn->reads > THROTTLED_READS && view != NULL &&
+                   group_is_distant(view, conn->database) &&
+                   group_exists(&view->groups, conn->database) && conn->path != CONN_PATH_REPLICA;
+
+    return distant ? THROTTLED_READS : conn->reads;
+}
+
+bool conn_output_needs_throttle(const struct conn *conn)
+{
+    return conn->blocked && reserved_reads(conn) < conn->reads &&
+           conn_unsent(conn) > output_bound(conn, conn_output_limit(conn)) / 2;
+}
+
 /* With the answers that are under way, as large as they can be. */
 static uint64_t most_unsent(const struct conn *conn)
 {
-    return conn_unsent(conn) + conn->reads * (uint64_t)(LIMIT_VALUE + RESP_AROUND);
+    return conn_unsent(conn) + reserved_reads(conn) * (uint64_t)(LIMIT_VALUE + RESP_AROUND);
 }
 
 bool conn_output_high(const struct conn *conn)

@@ -174,8 +174,9 @@ struct engine {
     /* group_set_leader(): the member that leads a group, or RING_NO_OWNER. May be NULL: unknown. */
     uint16_t (*leader)(void *arg, struct group_id group);
 
-    /* group_set_is_cut_off(). Called only in a cluster with several data centres. */
+    /* group_set_is_cut_off() and group_set_throttle(). Called only in a cluster with several data centres. */
     bool (*is_cut_off)(void *arg, struct group_id group);
+    void (*throttle)(void *arg, struct group_id group);
 
     /* group_set_probe_leader(). Called only while this node is a member of a ring. May be NULL: there are no groups. */
     struct group_leader (*probe_leader)(void *arg, struct group_id group);

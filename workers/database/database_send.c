@@ -422,6 +422,8 @@ void clients_group_reply(struct clients *c, uint64_t token, int status, struct s
         status = 0;
     } else if (status >= 0 && p->conn != NULL) {
         note_leader_reply(p, database);
+        if (conn_output_needs_throttle(p->conn))
+            c->engine->throttle(c->engine->arg, p->group);
     } else if (status == -ERR_UNAVAILABLE || status == -ERR_UNKNOWN) {
         if (!p->several)
             g->timed_out_us = c->engine->now_us;

@@ -408,6 +408,11 @@ static bool engine_is_cut_off(void *arg, struct group_id group)
     return group_set_is_cut_off(((struct worker *)arg)->groups->set, group);
 }
 
+static void engine_throttle(void *arg, struct group_id group)
+{
+    group_set_throttle(((struct worker *)arg)->groups->set, group);
+}
+
 static struct group_leader engine_probe_leader(void *arg, struct group_id group)
 {
     return group_set_probe_leader(((struct worker *)arg)->groups->set, group);
@@ -724,6 +729,7 @@ int group_host_open(struct worker *w)
     w->engine.stop_script = engine_stop_script;
     w->engine.expect_pause = engine_expect_pause;
     w->engine.is_cut_off = engine_is_cut_off;
+    w->engine.throttle = engine_throttle;
     w->engine.probe_leader = engine_probe_leader;
     return 0;
 }

@@ -14,6 +14,10 @@
 /* A worker's streams share one window. This much is open to each, so that a database without a leader stops no other. */
 #define WINDOW_FLOOR (LIMIT_GROUP_WINDOW / 16)
 
+/* A write must wait for the earlier reads of its connection that were sent without GROUP_KEEP. To another data centre
+ * that costs a round trip. So this many reads after an unanswered write expect another write. */
+#define READS_KEPT 32
+
 static struct group_pending *pending_at(const struct group_forwarder *f, uint64_t number)
 {
     ASSERT(number >= f->floor && number < f->end);
@@ -133,7 +137,7 @@ static void start_attempt(struct group_set *s, struct group_forwarder *f)
     f->attempt++;
     f->unsent = f->floor;
     f->repeated = f->fresh;
-    f->received = f->reported = f->woken = 0;
+    f->received = f->reported = f->throttled_ms = f->woken = 0;
     f->restart = false;
     f->floor_attempts += f->floor < f->end;
     f->upload = (struct group_sending){0};
@@ -159,6 +163,20 @@ static bool keep_reads(struct group_forwarder *f, const struct group_order *orde
     return true;
 }
 
+/* Adds GROUP_KEEP to such a read. Returns the request's `keeps`. */
+static uint8_t keep_in_advance(const struct group_forwarder *f, const struct group_order *order,
+                               uint32_t *flags)
+{
+    if (*flags & GROUP_BLOCKS || f->is_control)
+        return 0;
+    if (*flags & GROUP_WRITE)
+        return READS_KEPT;
+    if (is_answered(f, order->last) || pending_at(f, order->last)->keeps == 0)
+        return 0;
+    *flags |= GROUP_KEEP;
+    return pending_at(f, order->last)->keeps - 1;
+}
+
 int group_forwarder_submit(struct group_set *s, struct group_forwarder *f,
                            struct group_order *order, uint64_t token, uint32_t flags,
                            struct slice head, struct slice request)
@@ -173,6 +191,8 @@ int group_forwarder_submit(struct group_set *s, struct group_forwarder *f,
         *order = (struct group_order){.group = f->group};
     if (is_answered(f, order->last_read))
         order->first_read = order->last_read = 0;
+    uint8_t keeps = is_distant(s, f) ? keep_in_advance(f, order, &flags) : 0;
+
     if (flags == 0 && s->protocol >= PROTOCOL_EARLY_READS)
         flags = is_answered(f, order->last) ? GROUP_FIRST
                 : order->last == f->end - 1 ? GROUP_NEXT
@@ -192,9 +212,13 @@ int group_forwarder_submit(struct group_set *s, struct group_forwarder *f,
 
     buf_filled(&f->pending, sizeof(struct group_pending));
     *pending_at(f, number) = (struct group_pending){
-        token, s->now_ms + timeout_ms(s, f), offset, order->last_read,
-        .behind = order->last >= f->floor ? (uint16_t)(number - order->last) : 0};
-    if (flags & GROUP_WRITE)
+        token,
+        s->now_ms + timeout_ms(s, f),
+        offset,
+        order->last_read,
+        .behind = order->last >= f->floor ? (uint16_t)(number - order->last) : 0,
+        .keeps = keeps};
+    if (flags & (GROUP_WRITE | GROUP_KEEP))
         *order = (struct group_order){.last = number, .group = f->group};
     else
         *order = (struct group_order){
@@ -244,6 +268,16 @@ int group_set_submit(struct group_set *s, struct group_id id, struct group_order
                                           request);
     return group_forwarder_submit(s, &s->forwarders[id.number], order, token, flags, request,
                                   slice_of(NULL, 0));
+}
+
+/* A leader that has forgotten the session must see that the attempt has had answers, so `reported` cannot stay 0. */
+void group_set_throttle(struct group_set *s, struct group_id id)
+{
+    ASSERT(group_is_known(s, id));
+    struct group_forwarder *f = &s->forwarders[id.number];
+
+    if (f->throttled_ms == 0 && f->reported > 0)
+        f->throttled_ms = s->now_ms + timeout_ms(s, f) / 4;
 }
 
 uint32_t group_set_pending(const struct group_set *s)
@@ -648,6 +682,10 @@ static void forward(struct group_set *s, struct group_forwarder *f, uint64_t end
     for (; f->fresh < end; f->fresh++)
         pending_at(f, f->fresh)->first_term = f->term;
     ASSERT(f->attempt > 0 && from <= to && to <= buf_len(&f->items));
+    if (s->now_ms >= f->throttled_ms) {
+        f->throttled_ms = 0;
+        f->reported = f->received;
+    }
     struct group_msg m = {
         GROUP_MSG_FORWARD,
         .u.FORWARD = {
@@ -658,7 +696,7 @@ static void forward(struct group_set *s, struct group_forwarder *f, uint64_t end
             .floor = f->floor,
             .repeated = f->repeated,
             .first_term = f->floor < f->fresh ? pending_at(f, f->floor)->first_term : 0,
-            .received = f->received,
+            .received = f->reported,
             .first = f->unsent,
             .requests = slice_of(to > from ? buf_head(&f->items) + from : NULL, to - from),
             .backlog_ms = backlog_ms(s, f, end),
@@ -668,7 +706,6 @@ static void forward(struct group_set *s, struct group_forwarder *f, uint64_t end
         f->probe_due_ms = s->now_ms + 2 * (uint64_t)group_retry_ms(s);
     f->backlog_due_ms = m.u.FORWARD.backlog_ms != 0 ? s->now_ms + group_retry_ms(s) : 0;
     f->unsent = end;
-    f->reported = f->received;
     group_link_send(s, f->peer, f->group, &m);
 }
 
@@ -826,7 +863,8 @@ uint64_t group_forwarder_turn(struct group_set *s, struct group_forwarder *f)
             find_leader(s, f);
         f->probing = true;
         f->probe_due_ms = s->now_ms + 2 * (uint64_t)group_retry_ms(s);
-    } else if (f->received - f->reported >= s->options.large_bytes / 4) {
+    } else if (f->received - f->reported >= s->options.large_bytes / 4 &&
+               s->now_ms >= f->throttled_ms) {
         forward(s, f, f->unsent);
     }
     due_ms = group_min(due_ms, report_backlog(s, f));

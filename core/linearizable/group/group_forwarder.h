@@ -80,6 +80,7 @@ struct group_pending {
     uint32_t pipeline;      /* in a sharded database, names its connection; otherwise 0 */
     uint16_t behind;        /* how far back its connection's previous unanswered request is, or 0 */
     bool answered;          /* by an EARLY message, or it was taken back */
+    uint8_t keeps; /* so many reads that follow it on its connection get GROUP_KEEP in advance */
 };
 
 /* It sends this worker's requests for one group to the leader. Its requests form a stream, and are numbered from 1. */
@@ -96,6 +97,7 @@ struct group_forwarder {
     struct buf items;
     uint64_t items_offset;       /* of the first byte in `items` */
     uint64_t received, reported; /* bytes of answers in this attempt */
+    uint64_t throttled_ms;       /* not 0: `reported` stays until this time */
     struct buf pieces;           /* the start of the reply to request `floor` */
 
     /* Request `floor`, if it leaves in pieces. All zero at the start of an attempt. */

@@ -54,7 +54,7 @@ enum group_event {
 };
 
 /* Arguments are borrowed until a callback returns. Only `reply` may call a function of the set, and only
- * group_set_submit() and group_set_cancel(). */
+ * group_set_submit(), group_set_cancel() and group_set_throttle(). */
 struct group_set_host {
     void *context; /* the first argument of every callback */
 
@@ -298,6 +298,10 @@ void group_set_expect_pause(struct group_set *s);
 
 /* When the latest such period ends, also one that the set has begun itself. 0 before the first. */
 uint64_t group_set_busy_until_ms(const struct group_set *s);
+
+/* A client reads this group's replies more slowly than they arrive. The stream withholds its acknowledgements for a
+ * quarter of the timeout, so the leader sends only one more window meanwhile. */
+void group_set_throttle(struct group_set *s, struct group_id id);
 
 /* The number of requests without a reply. A waiter does not count. */
 uint32_t group_set_pending(const struct group_set *s);
