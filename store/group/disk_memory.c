@@ -64,7 +64,8 @@ static struct disk_usage usage_with(const struct disk_replica *r, struct disk_us
                                    large,
                                    r->rows->tree.env != NULL,
                                    is_sound(r) && r->rows->flushing,
-                                   is_sound(r) && r->between_parts};
+                                   is_sound(r) && r->between_parts,
+                                   r->piece_bytes};
     return (struct disk_usage){all->tables - old->tables + own->tables,
                                all->caches - old->caches + own->caches,
                                all->spares - old->spares + own->spares,
@@ -72,7 +73,8 @@ static struct disk_usage usage_with(const struct disk_replica *r, struct disk_us
                                all->large_count - old->large_count + own->large_count,
                                all->files - old->files + own->files,
                                all->flushes - old->flushes + own->flushes,
-                               all->batches - old->batches + own->batches};
+                               all->batches - old->batches + own->batches,
+                               all->pieces - old->pieces + own->pieces};
 }
 
 struct disk_usage disk_memory_usage(const struct disk_replica *r)

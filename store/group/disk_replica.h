@@ -30,6 +30,7 @@ struct disk_usage {
     uint64_t large_bytes, large_count; /* of the live tables that exceed a replica's floor */
     uint64_t files;                    /* LMDB environments */
     uint64_t flushes, batches;         /* in progress; a batch has been applied in part */
+    uint64_t pieces;                   /* of snapshots, which have not arrived yet */
 };
 
 struct disk_replica {
@@ -60,6 +61,7 @@ struct disk_replica {
     struct raft_mark synced;
     struct disk_mark in_flight, newest;
     uint64_t log_needed;
+    uint64_t piece_bytes;      /* that its senders keep */
     struct disk_usage counted; /* its part of the store's sum */
     bool damaged, stalled;
     bool low_on_space, warned; /* it admits no new data */

@@ -1,9 +1,10 @@
 /* Sends and receives snapshots. Runs in the event loop; background jobs read and write the rows.
  *
- *   piece   checksum(8) version(1) last(1) stream(8), then puts as in core/linearizable/data/data_effects.h
+ *   piece   checksum(8) version(1) last(1) stream(8), then effects as in core/linearizable/data/data_effects.h
  *
  * The checksum covers the rest, and is seeded with the number of the piece. The stream is random. Pieces
- * are read from the file alone, so a snapshot starts at the last flushed entry. */
+ * are read from the file alone, so a snapshot starts at the last flushed entry. An exact one continues with the
+ * log's effects, up to the last entry that the file may have shown. */
 #include "store/group/disk_replica.h"
 
 #include "base/check.h"
@@ -13,6 +14,7 @@
 #include "base/log.h"
 #include "base/varint.h"
 #include "core/linearizable/group/group_name.h"
+#include "core/linearizable/group/group_part.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -20,18 +22,34 @@
 enum {
     PIECE_HEAD = 18,
     BURST_US = 50000,
+    WINDOW_BYTES = 8 << 20, /* of all senders of a worker; each may always have one piece */
+    LOG_PIECE_BYTES = 1 << 20,
     STUCK_US = 3000000,   /* a replica that lacks room for so long does not get it by itself */
     SLACK_SHARE = 8,      /* a snapshot may exceed its estimate by this part, */
     SLACK_BYTES = 1 << 20 /* ... and by so much */
 };
 
+/* What happens to the next piece. */
+enum sender_step {
+    SENDER_IDLE,
+    SENDER_WANTED,  /* it waits for the throttle, the rows' job or the log */
+    SENDER_READING, /* a job reads it from the file */
+    SENDER_ENDED    /* there is none, or `read.status` is an error */
+};
+
 struct disk_sender {
     struct node_id to;
-    uint64_t stream, piece;
-    enum { SENDER_IDLE, SENDER_WANTED, SENDER_READING, SENDER_READY } step;
+    uint64_t stream;
+    enum sender_step step;
     bool closed;
     struct disk_read read;
-    struct buf bytes; /* of the piece */
+    uint64_t first, sealed; /* the pieces between them are kept for a repetition */
+    struct buf pieces[RAFT_SNAPSHOT_WINDOW];
+
+    bool exact;
+    struct raft_point point; /* the pieces hold the effects of all entries up to this one, */
+    uint64_t complete;       /* and of none after this one; 0 unless it is exact */
+    bool between_parts;      /* at `point` */
 };
 
 /* Sending. */
@@ -66,11 +84,26 @@ static struct disk_sender *find_sender(const struct disk_replica *r, const struc
     return NULL;
 }
 
+static struct buf *piece_at(struct disk_sender *s, uint64_t piece)
+{
+    ASSERT(s->first <= piece && piece <= s->sealed && piece - s->first < RAFT_SNAPSHOT_WINDOW);
+    return &s->pieces[piece % RAFT_SNAPSHOT_WINDOW];
+}
+
+static void release_pieces(struct disk_replica *r, struct disk_sender *s, uint64_t end)
+{
+    ASSERT(end <= s->sealed);
+    for (; s->first < end; s->first++) {
+        r->piece_bytes -= buf_len(piece_at(s, s->first));
+        buf_free(piece_at(s, s->first));
+    }
+}
+
 static void free_sender(struct disk_sender **s)
 {
     ASSERT(*s == NULL || !(*s)->read.pending);
-    if (*s != NULL)
-        buf_free(&(*s)->bytes);
+    for (size_t i = 0; *s != NULL && i < RAFT_SNAPSHOT_WINDOW; i++)
+        buf_free(&(*s)->pieces[i]);
     free(*s);
     *s = NULL;
 }
@@ -93,33 +126,87 @@ static int snapshot_open(void *context, const struct node_id *to, uint64_t least
         return -ERR_AGAIN;
     r->senders[i]->to = *to;
     r->senders[i]->stream = rand_next(&r->log.salts) | 1;
-    *start = r->rows->flushed.applied.point;
+    *start = r->senders[i]->point = r->rows->flushed.applied.point;
     return 0;
 }
 
-static void snapshot_enlarge(void *context, const struct node_id *to)
+static void snapshot_enlarge(void *context, const struct node_id *to, bool exact)
 {
     struct disk_sender *s = find_sender(context, to);
 
-    ASSERT(s != NULL && s->step == SENDER_IDLE);
+    ASSERT(s != NULL && s->step == SENDER_IDLE && s->sealed == 0);
     s->read.extra_steps = RAFT_REMOTE_WINDOWS - 1;
+    s->exact = exact;
+}
+
+static struct raft_point snapshot_point(void *context, const struct node_id *to)
+{
+    const struct disk_sender *s = find_sender(context, to);
+
+    ASSERT(s != NULL && s->exact && s->step == SENDER_ENDED && !s->between_parts);
+    return s->point;
+}
+
+static void snapshot_release(void *context, const struct node_id *to, uint64_t piece)
+{
+    struct disk_sender *s = find_sender(context, to);
+
+    ASSERT(s != NULL);
+    release_pieces(context, s, piece);
 }
 
 static void seal_piece(struct disk_replica *r, struct disk_sender *s, uint64_t now_us)
 {
     struct group_store *store = r->store;
-    uint8_t *p = buf_head(&s->bytes);
-    size_t len = buf_len(&s->bytes);
+    uint8_t *p = buf_head(piece_at(s, s->sealed));
+    size_t len = buf_len(piece_at(s, s->sealed));
+    bool last = s->read.scan.ended && s->point.index >= s->complete;
 
     ASSERT(len >= PIECE_HEAD && !s->read.pending);
     ASSERT(s->step == SENDER_WANTED || s->step == SENDER_READING);
     p[8] = DISK_VERSION;
-    p[9] = s->read.scan.ended;
+    p[9] = last;
     store_le64(p + 10, s->stream);
-    store_le64(p, hash64_seed(p + 8, len - 8, s->piece));
-    s->step = SENDER_READY;
+    store_le64(p, hash64_seed(p + 8, len - 8, s->sealed++));
+    s->step = last || s->read.status != 0 ? SENDER_ENDED : SENDER_IDLE;
+    r->piece_bytes += len;
     store->snapshot_us = disk_max(store->snapshot_us, now_us - disk_min(now_us, BURST_US)) +
                          len * 1000000 / store->conf.snapshot_rate;
+}
+
+/* No flush begins within a batch that takes effect, so parts without their first one are those of an aborted batch.
+ * -ERR_STALE: a batch proves to be aborted after its first part was added. The next snapshot starts beyond that. */
+static int add_entry(struct disk_sender *s, const struct raft_entry *entry)
+{
+    enum group_part part = group_part_of(entry);
+    bool follows = part == GROUP_PART_MIDDLE || part == GROUP_PART_LAST;
+
+    s->point = (struct raft_point){entry->index, entry->term, entry->time_ms};
+    if (entry->kind == RAFT_ENTRY_CONFIG || (follows && !s->between_parts))
+        return 0;
+    if (s->between_parts && !follows)
+        return -ERR_STALE;
+    struct slice effects = group_part_effects(entry);
+
+    s->between_parts = group_part_continues(entry);
+    return effects.len > 0 ? buf_append(piece_at(s, s->sealed), effects.data, effects.len) : 0;
+}
+
+/* -ERR_AGAIN while the next entry is not applied or not in memory. */
+static int read_log(struct disk_replica *r, struct disk_sender *s)
+{
+    struct raft_entry entry;
+    int err = s->point.index < r->log.state.base.point.index ? -ERR_STALE : 0;
+
+    while (err == 0 && s->point.index < s->complete &&
+           buf_len(piece_at(s, s->sealed)) < LOG_PIECE_BYTES) {
+        err = s->point.index < r->rows->applied.point.index
+                  ? disk_log_entry_at(&r->log, s->point.index + 1, &entry)
+                  : -ERR_AGAIN;
+        if (err == 0)
+            err = add_entry(s, &entry);
+    }
+    return err == 0 && s->point.index == s->complete && s->between_parts ? -ERR_STALE : err;
 }
 
 static uint64_t advance_sender(struct disk_replica *r, struct disk_sender *s, uint64_t now_us)
@@ -133,12 +220,15 @@ static uint64_t advance_sender(struct disk_replica *r, struct disk_sender *s, ui
     if (r->rows->tree.env == NULL) {
         s->read.scan.ended = true;
         seal_piece(r, s, now_us);
-    } else if (now_us >= r->store->snapshot_us) {
-        s->step = SENDER_READING;
-        s->read.out = &s->bytes;
-        disk_rows_read(r->rows, &s->read);
-    } else {
+    } else if (now_us < r->store->snapshot_us) {
         return r->store->snapshot_us;
+    } else if (!s->read.scan.ended) {
+        s->step = SENDER_READING;
+        s->complete = s->exact ? r->rows->flushed.complete : 0;
+        s->read.out = piece_at(s, s->sealed);
+        disk_rows_read(r->rows, &s->read);
+    } else if ((s->read.status = read_log(r, s)) != -ERR_AGAIN) {
+        seal_piece(r, s, now_us);
     }
     return DISK_NEVER;
 }
@@ -153,25 +243,20 @@ static int snapshot_read(void *context, const struct node_id *to, uint64_t piece
     ASSERT(s != NULL);
     if (r->rows->error == -ERR_CORRUPT)
         return -ERR_CORRUPT;
-    if (s->step == SENDER_IDLE || piece != s->piece) {
-        ASSERT(s->step == SENDER_IDLE ? piece == 0
-                                      : s->step == SENDER_READY && piece == s->piece + 1);
-        /* A peer has asked for a piece after the last one. */
-        if (s->read.scan.ended)
-            return -ERR_INVAL;
-        buf_clear(&s->bytes);
-        if (buf_append(&s->bytes, head, sizeof head) != 0)
+    if (piece == s->sealed && s->step == SENDER_IDLE &&
+        (piece == s->first || disk_memory_usage(r).pieces < WINDOW_BYTES)) {
+        if (buf_append(piece_at(s, piece), head, sizeof head) != 0)
             return -ERR_NOMEM;
-        s->piece = piece;
         s->step = SENDER_WANTED;
         disk_replica_advance(r);
     }
-    if (s->step != SENDER_READY)
-        return -ERR_AGAIN;
-    ASSERT(!s->read.pending && s->piece == piece);
-    *data = buf_slice(&s->bytes);
-    *last = s->read.scan.ended;
-    return s->read.status;
+    if (s->step == SENDER_ENDED && s->read.status != 0)
+        return s->read.status;
+    if (piece == s->sealed)
+        return s->step == SENDER_ENDED ? -ERR_INVAL : -ERR_AGAIN;
+    *data = buf_slice(piece_at(s, piece));
+    *last = s->step == SENDER_ENDED && piece + 1 == s->sealed;
+    return 0;
 }
 
 static void snapshot_close(void *context, const struct node_id *to)
@@ -179,6 +264,7 @@ static void snapshot_close(void *context, const struct node_id *to)
     struct disk_sender *s = find_sender(context, to);
 
     ASSERT(s != NULL);
+    release_pieces(context, s, s->sealed);
     s->closed = true;
 }
 
@@ -369,6 +455,7 @@ void disk_snapshot_free(struct disk_replica *r)
     ASSERT(r->life == DISK_OPENING || r->life == DISK_CLOSING);
     for (size_t i = 0; i < LIMIT_RAFT_MEMBERS; i++)
         free_sender(&r->senders[i]);
+    r->piece_bytes = 0;
     disk_rows_free(r->stage.rows);
     r->stage = (struct disk_stage){0};
 }
@@ -377,6 +464,8 @@ void disk_snapshot_callbacks(struct raft_host *host)
 {
     host->snapshot_open = snapshot_open;
     host->snapshot_enlarge = snapshot_enlarge;
+    host->snapshot_point = snapshot_point;
+    host->snapshot_release = snapshot_release;
     host->snapshot_read = snapshot_read;
     host->snapshot_close = snapshot_close;
     host->snapshot_write = snapshot_write;

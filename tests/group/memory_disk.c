@@ -48,9 +48,9 @@ struct job {
 
 struct snapshot {
     struct node_id to; /* zero: not open */
-    uint64_t pieces, revision;
+    uint64_t released, pieces, revision;
     bool last;
-    struct buf piece, next_key;
+    struct buf window[RAFT_SNAPSHOT_WINDOW], next_key;
 };
 
 struct memory_disk {
@@ -299,7 +299,8 @@ static struct snapshot *snapshot_of(struct memory_disk *d, const struct node_id 
 
 static void snapshot_free(struct snapshot *s)
 {
-    buf_free(&s->piece);
+    for (size_t i = 0; i < RAFT_SNAPSHOT_WINDOW; i++)
+        buf_free(&s->window[i]);
     buf_free(&s->next_key);
     *s = (struct snapshot){0};
 }
@@ -324,9 +325,11 @@ static int read_piece(struct memory_disk *d, struct snapshot *s)
     const struct items *rows = &d->live.rows;
     bool equal;
     size_t at = memory_rows_seek(rows, slice_of(s->next_key.data, buf_len(&s->next_key)), &equal);
+    struct buf *piece = &s->window[s->pieces % RAFT_SNAPSHOT_WINDOW];
     int err = 0;
 
-    buf_clear(&s->piece);
+    ASSERT(!s->last && s->pieces - s->released < RAFT_SNAPSHOT_WINDOW);
+    buf_clear(piece);
     for (uint32_t n = 0; n < d->options.piece_rows && at < rows->count; at++) {
         const struct data_row *row = &rows->at[at]->row;
         struct data_effect added;
@@ -339,7 +342,7 @@ static int read_piece(struct memory_disk *d, struct snapshot *s)
             at = memory_rows_seek(rows, data_change_end(), &equal) - 1;
             continue;
         }
-        err |= data_effects_add(&s->piece, DATA_EFFECT_PUT, row->key, &row->value, 1, &added);
+        err |= data_effects_add(piece, DATA_EFFECT_PUT, row->key, &row->value, 1, &added);
         buf_clear(&s->next_key);
         err |= buf_append(&s->next_key, row->key.data, row->key.len);
         err |= buf_append(&s->next_key, "", 1);
@@ -356,16 +359,24 @@ static int disk_snapshot_read(void *context, const struct node_id *to, uint64_t 
     struct memory_disk *d = expire(context);
     struct snapshot *s = snapshot_of(d, to);
 
-    ASSERT(s != NULL && (piece == s->pieces || piece + 1 == s->pieces));
+    ASSERT(s != NULL && s->released <= piece && piece <= s->pieces);
     if (must_wait(d) || (d->between_parts && !d->live.damaged))
         return -ERR_AGAIN;
     if (piece == s->pieces && read_piece(d, s) != 0)
         return -ERR_NOMEM;
     if (d->live.damaged)
         return -ERR_CORRUPT;
-    *data = lend(d, slice_of(s->piece.data, buf_len(&s->piece)), slice_of(NULL, 0)).key;
-    *last = s->last;
+    *data = lend(d, buf_slice(&s->window[piece % RAFT_SNAPSHOT_WINDOW]), slice_of(NULL, 0)).key;
+    *last = s->last && piece + 1 == s->pieces;
     return 0;
+}
+
+static void disk_snapshot_release(void *context, const struct node_id *to, uint64_t piece)
+{
+    struct snapshot *s = snapshot_of(expire(context), to);
+
+    ASSERT(s != NULL && s->released < piece && piece <= s->pieces);
+    s->released = piece;
 }
 
 static void disk_snapshot_close(void *context, const struct node_id *to)
@@ -603,6 +614,7 @@ static const struct group_disk callbacks = {
             .entry_at = disk_entry_at,
             .snapshot_open = disk_snapshot_open,
             .snapshot_read = disk_snapshot_read,
+            .snapshot_release = disk_snapshot_release,
             .snapshot_close = disk_snapshot_close,
             .snapshot_write = disk_snapshot_write,
             .install = disk_install},

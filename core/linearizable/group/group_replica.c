@@ -335,6 +335,7 @@ static bool collect_news(struct group_replica *r, uint64_t *flushed_rows)
     if (!r->damaged)
         raft_compact(r->raft, &news.discard);
     raft_set_upgraded(r->raft, s->protocol >= PROTOCOL_GROUP_TIME && s->protocol >= PROTOCOL_ROOM);
+    raft_snapshot_set_upgraded(r->raft, s->protocol >= PROTOCOL_STANDBYS);
     raft_set_unfit(r->raft, news.unfit || s->stopping || s->view->clock_ms != 0);
     update_room(r, &news);
     return true;

@@ -88,12 +88,22 @@ struct raft_host {
      * The state of index 1 is empty: if `complete` is 1, no piece need be staged, and any is ignored. */
     void (*install)(void *context, const struct raft_base *base, uint64_t complete, bool keep_log);
 
-    /* The open snapshot goes to another data centre. Each piece costs a round trip, so they should be RAFT_REMOTE_WINDOWS
-     * times as large. May be NULL. */
-    void (*snapshot_enlarge)(void *context, const struct node_id *to);
+    /* The rest is for snapshots to another data centre. Each may be NULL. */
+
+    /* Before the first piece: they should be RAFT_REMOTE_WINDOWS times as large. With `exact`, the last pieces should hold
+     * the effects of the entries that the receiver would otherwise have to replay. */
+    void (*snapshot_enlarge)(void *context, const struct node_id *to, bool exact);
+
+    /* After the last piece of an exact snapshot: the applied entry whose state the pieces add up to. */
+    struct raft_point (*snapshot_point)(void *context, const struct node_id *to);
+
+    /* The pieces before this one have arrived. With this callback, snapshot_read may ask for up to RAFT_SNAPSHOT_WINDOW
+     * pieces from there on, and for any of them again. The host bounds their bytes with -ERR_AGAIN. */
+    void (*snapshot_release)(void *context, const struct node_id *to, uint64_t piece);
 };
 
-#define RAFT_REMOTE_WINDOWS 4
+#define RAFT_REMOTE_WINDOWS  4
+#define RAFT_SNAPSHOT_WINDOW 8
 
 struct raft_options {
     struct node_id node; /* this node */

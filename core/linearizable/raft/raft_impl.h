@@ -22,20 +22,27 @@ struct raft_window {
     uint64_t bytes;
 };
 
-/* A snapshot that the leader is sending. One piece is in flight at a time. */
-struct raft_stream {
-    uint64_t id; /* 0: none is open */
-    struct raft_point start;
-    uint64_t piece;
-    uint32_t repeats; /* how often that piece has been sent */
-    uint64_t due_ms;  /* when to send the piece again, or to open the next stream */
-};
-
 /* Times one operation at a time, which ends when a rising number reaches its goal. */
 struct raft_stopwatch {
     uint64_t goal; /* 0: none is being timed */
     uint64_t started_ms;
     uint64_t last_ms; /* the duration of the latest one that has ended */
+};
+
+/* A snapshot that the leader is sending. Of its pieces, acked <= next <= fresh. */
+struct raft_stream {
+    uint64_t id; /* 0: none is open */
+    struct raft_point start;
+    uint64_t acked;   /* the oldest without an answer */
+    uint64_t next;    /* to be sent */
+    uint64_t fresh;   /* the first that was never sent */
+    bool ended;       /* the one before that is the last */
+    bool exact;       /* see snapshot_enlarge in struct raft_host */
+    uint32_t window;  /* so many may be in flight */
+    uint32_t repeats; /* timeouts since the last answer */
+    uint64_t due_ms;  /* of the next timeout, or when to open the next stream */
+    struct raft_stopwatch ack;
+    uint64_t quickest_ms; /* of its measurements */
 };
 
 /* What the leader knows about another member. */
@@ -109,7 +116,7 @@ struct raft {
     struct raft_point base, last;
     uint64_t synced, commit, applied, complete;
     bool complete_flushed; /* as in struct raft_stored */
-    bool damaged, unfit, short_of_space, upgraded;
+    bool damaged, unfit, short_of_space, upgraded, snapshots_upgraded;
 
     /* Writes are numbered from 1. Number 1 stands for all that raft_open() was given. */
     uint64_t writes, marked_writes, synced_writes;
