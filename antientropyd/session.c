@@ -402,6 +402,8 @@ static void fill_side(struct session *s)
     if (standing_doubts_clocks(a))
         s->mine.flags |= EXCHANGE_CLOCKS;
     remote_describe(&a->remote, &s->peer_id, datacenters_now(), &s->mine);
+    if (s->mine.remote)
+        s->mine.batch_bytes = datacenters_batch_bytes(a);
 }
 
 /* What this node only keeps for others may still be written to, unless it has left the ring. A stale vnode

@@ -22,7 +22,7 @@
  *     nothing here:     PULL of the whole range, without lists
  *   CLOSE               tells the responder how it ended
  * Objects move as merges; a request is answered when its objects are durable. Messages of one
- * exchange hold at most EXCHANGE_BATCH bytes of objects (and one object more). An exchange that is cut
+ * exchange hold at most one batch of objects (and one object more). An exchange that is cut
  * off leaves nothing behind: the next one finds equal what is equal.
  *
  * A row may be older than the tree it was found by (both grow while an exchange runs). That is
@@ -62,11 +62,12 @@ enum {
     EXCHANGE_LISTED_ROWS = 32, /* a node with more rows at the responder is moved as a range */
     EXCHANGE_SPARSE =
         2, /* children that one side alone lacks, from which a node is moved as a range */
-    EXCHANGE_LIST = 2560,      /* entries in one LIST or LISTED */
-    EXCHANGE_BATCH = 64 << 10, /* bytes of objects in one message; one object may pass it. A
+    EXCHANGE_LIST = 2560,              /* entries in one LIST or LISTED */
+    EXCHANGE_BATCH = 64 << 10,         /* bytes of objects in one message; one object may pass it. A
                                    worker merges a message in one go: clients wait for that */
-    REPAIR_ENTRY_BYTES = 33,   /* position 16, digest 8, time_ms 8, flags 1 */
-    REPAIR_DROP_BYTES = 24,    /* position 16, digest 8 */
+    EXCHANGE_REMOTE_BATCH = 512 << 10, /* the most between data centres */
+    REPAIR_ENTRY_BYTES = 33,           /* position 16, digest 8, time_ms 8, flags 1 */
+    REPAIR_DROP_BYTES = 24,            /* position 16, digest 8 */
     EXCHANGE_PROGRESS_ENTRY = 17,
     /* Memory for messages that is not given back after each. */
     EXCHANGE_KEEP = 4 * EXCHANGE_BATCH
@@ -112,10 +113,11 @@ struct exchange_side {
     uint64_t vnode; /* vnode id; an answer of the worker with another one ends the exchange */
     uint32_t flags; /* enum exchange_flags */
     uint64_t root;
-    uint64_t horizon_ms; /* 0: none */
-    uint64_t now_ms;     /* wall time when all this was looked at */
-    uint64_t as_of_ms;   /* wall time: everything accepted before it is in the tree */
-    uint64_t needs_ms;   /* wall time: it may lack what others accepted before it; 0: nothing */
+    uint64_t horizon_ms;  /* 0: none */
+    uint64_t now_ms;      /* wall time when all this was looked at */
+    uint64_t as_of_ms;    /* wall time: everything accepted before it is in the tree */
+    uint64_t needs_ms;    /* wall time: it may lack what others accepted before it; 0: nothing */
+    uint32_t batch_bytes; /* replaces EXCHANGE_BATCH if it is larger */
     /* Set by remote_describe(). All zero in a cluster with one data centre. */
     uint64_t topology;
     bool remote; /* the other end is in another data centre */

@@ -217,7 +217,7 @@ static int serve_pull_range(struct exchange *x, const struct repair_PULL *m, uin
 
 static int serve_pull(struct exchange *x, const struct repair_PULL *m)
 {
-    uint32_t max = m->max_bytes < EXCHANGE_BATCH ? m->max_bytes : EXCHANGE_BATCH;
+    uint32_t max = m->max_bytes < exchange_batch_bytes(x) ? m->max_bytes : exchange_batch_bytes(x);
 
     if (m->first.len != 0)
         return serve_pull_range(x, m, max);
@@ -252,7 +252,7 @@ static int serve_push(struct exchange *x, const struct repair_PUSH *m)
 
     exchange_node_range(x, &root, &first, &last);
     if ((m->flags & ~(uint32_t)REPAIR_WANT_WHOLE) != 0 ||
-        m->objects.len > EXCHANGE_BATCH + (size_t)LIMIT_OBJECT ||
+        m->objects.len > EXCHANGE_REMOTE_BATCH + (size_t)LIMIT_OBJECT ||
         !exchange_objects_valid(m->objects, &first, &last, &count) || count == 0)
         return -ERR_FORMAT;
     x->stats.pulled += count;

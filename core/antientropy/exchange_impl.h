@@ -176,4 +176,9 @@ int exchange_follow(struct exchange *x, const struct repair *m);
 void exchange_follow_answer(struct exchange *x, const struct repair *m);
 void exchange_follow_full(struct exchange *x);
 
+static inline uint32_t exchange_batch_bytes(const struct exchange *x)
+{
+    return x->mine.batch_bytes > EXCHANGE_BATCH ? x->mine.batch_bytes : EXCHANGE_BATCH;
+}
+
 #endif

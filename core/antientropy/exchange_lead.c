@@ -378,7 +378,7 @@ static void ask_drop(struct exchange *x, enum exchange_state state)
 static void send_pull(struct exchange *x)
 {
     struct repair m = {.kind = REPAIR_PULL,
-                       .u.PULL = {.exchange = x->number, .max_bytes = EXCHANGE_BATCH}};
+                       .u.PULL = {.exchange = x->number, .max_bytes = exchange_batch_bytes(x)}};
 
     if (x->range.pull) {
         m.u.PULL.first = slice_of(x->range.pull_at.b, POSITION_BYTES);
@@ -453,7 +453,7 @@ static bool mend(struct exchange *x)
                      &(struct repair){.kind = REPAIR_FETCH,
                                       .u.FETCH = {.partition = x->mine.partition,
                                                   .positions = wire_of(x),
-                                                  .max_bytes = EXCHANGE_BATCH}});
+                                                  .max_bytes = exchange_batch_bytes(x)}});
     } else {
         return false;
     }
@@ -647,8 +647,8 @@ static void push_range(struct exchange *x)
     int rc;
 
     buf_clear(&x->batch);
-    rc = x->host.objects(x->host.arg, x->mine.partition, &r->push_at, &r->last, EXCHANGE_BATCH,
-                         &x->batch);
+    rc = x->host.objects(x->host.arg, x->mine.partition, &r->push_at, &r->last,
+                         exchange_batch_bytes(x), &x->batch);
     if (rc < 0) {
         exchange_fail(x, rc);
         return;

@@ -174,17 +174,26 @@ static void forget_cut(struct group_backup *backup)
     backup->cut = (struct cut){0};
 }
 
+static size_t page_bytes(const struct group_batch *b, const struct group_backup *backup)
+{
+    const struct ring_view *view = b->set->view;
+    uint32_t factor = datacenter_is_remote(view, b->answers->session->peer.member)
+                          ? GROUP_DISTANT_PAGES
+                          : group_place_page_factor(view, b->replica->database);
+
+    return factor * group_min(PAGE_BYTES, PAGE_BYTES * ROUND_PAGES >> backup->copy.bits);
+}
+
 /* Both of these return true if the backup has ended. */
 
-static bool reply_current_page(struct data_txn *txn, struct group_backup *backup,
+static bool reply_current_page(struct data_txn *txn, struct group_backup *backup, size_t bytes,
                                struct resp_out *reply)
 {
     struct group_page p = {0};
 
     ASSERT(backup->copy.epoch == txn->state.epoch);
     forget_cut(backup);
-    group_copy_page(&backup->copy, txn,
-                    group_min(PAGE_BYTES, PAGE_BYTES * ROUND_PAGES >> backup->copy.bits), &p);
+    group_copy_page(&backup->copy, txn, bytes, &p);
     bool ends = p.complete && backup->copy.bits == 0;
 
     if (ends)
@@ -229,8 +238,8 @@ static void reply_page(struct group_batch *b, struct data_txn *txn, const struct
     backup->page++;
     backup->used_ms = b->set->now_ms;
     backup->cut_id = (uint64_t)r->cut;
-    bool ends =
-        r->last ? reply_last_page(&backup->cut, reply) : reply_current_page(txn, backup, reply);
+    bool ends = r->last ? reply_last_page(&backup->cut, reply)
+                        : reply_current_page(txn, backup, page_bytes(b, backup), reply);
 
     if (ends || txn->error != 0)
         end_backup(slot);

@@ -110,13 +110,15 @@ static void throttle(struct shard_split *split, uint64_t read_bytes)
 {
     const struct group_set *s = split->all->set;
     uint64_t rate = s->options.settings != NULL ? s->options.settings->split_bandwidth : 0;
+    uint64_t page_bytes =
+        (uint64_t)s->options.slice_bytes * group_place_page_factor(s->view, split->database);
 
     /* What is read beyond a page makes up for the clients' writes. A round trip counts toward the pause. */
     if (rate != 0)
         split->throttled_us =
             group_max(split->throttled_us,
                       (s->now_ms - group_min(s->now_ms, group_retry_ms(s))) * 1000) +
-            group_min(read_bytes, s->options.slice_bytes) * 1000000 / rate;
+            group_min(read_bytes, page_bytes) * 1000000 / rate;
 }
 
 /* These two return false if the run cannot go on. */

@@ -80,7 +80,10 @@ static void send_page(struct group_batch *b, struct data_txn *txn, struct shard_
     source->page++;
     source->heard_ms = b->set->now_ms;
     txn->installs = true; /* a row that clients could write must also move */
-    group_copy_page(&source->copy, txn, b->set->options.slice_bytes, &page);
+    group_copy_page(&source->copy, txn,
+                    (size_t)b->set->options.slice_bytes *
+                        group_place_page_factor(b->set->view, b->replica->database),
+                    &page);
     info->complete = page.complete;
     info->read_bytes = page.read;
     shard_answer(reply, SHARD_DONE, VARINT_RECORD_BYTES(shard_page_info, info));
