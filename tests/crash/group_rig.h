@@ -478,6 +478,7 @@ static inline uint64_t rig_snapshot(struct rig *from, struct rig *to, uint64_t m
                 rig_wait(to);
         } while (err == -ERR_AGAIN);
         ASSERT(err == 0);
+        out->snapshot_release(from->context, &node, piece + 1);
     }
     out->snapshot_close(from->context, &node);
     rig_vote(to);

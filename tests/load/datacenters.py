@@ -12,13 +12,15 @@ from linearizable import Report, running, show
 from systems import Clockwise, command, wait_for
 
 CASE = "datacenters"
-ROUND_TRIP = "80ms"
+ROUND_TRIP, ROUND_TRIP_S = "80ms", 0.08
+PIPELINE, PIPELINE_SAMPLES = 1000, 9
+COPY_MIB, COPY_VALUE_BYTES = 256, 16 << 10
 LATENCY_RATE, LATENCY_KEYS = 1000, 10_000
 LATENCY_TESTS = {"SET": ("set", "--set", 100), "GET": ("get", "--set", 0), "INCR": ("set", "--incr")}
 VISIBILITY_SAMPLES, VISIBILITY_POLL_S = 100, 0.001
 TRAFFIC_KEYS, TRAFFIC_RATE, TRAFFIC_BYTES = 20_000, 4000, 1024
 PATIENCE_S = 600
-STRETCHED = 1  # database number
+DATABASE = 1
 FAULT_AT_S, LOAD_AFTER_FAULT_S = 1, 6
 
 
@@ -44,6 +46,11 @@ class Sites(Clockwise):
     def settle(self) -> None:
         wait_for("a healthy cluster", lambda: self.tool("health")[0] == 0 or time.sleep(0.2),
                  PATIENCE_S)
+
+    def place(self, *options: str) -> None:
+        code, text = self.tool("database", "place", DATABASE, "--home", "dc1", *options)
+        if code != 0:
+            raise SystemExit(f"bench: clockwise database place exits {code}: {text}")
 
     def fields(self, section: str, line: str) -> list[dict[str, str]]:
         """A line of INFO, from each node of the first data centre that has it."""
@@ -155,17 +162,15 @@ def pause(args: Namespace, report: Report) -> None:
     results = []
     with running(Sites(3, size=2)) as system:
         system.settle()
-        code, text = system.tool("database", "place", STRETCHED, "--home", "dc1", "--survive", "datacenter")
-        if code != 0:
-            raise SystemExit(f"bench: clockwise database place exits {code}: {text}")
+        system.place("--survive", "datacenter")
         # The survivors cannot tell a cut from a loss, and only a cut can be repeated.
         for number, fault in enumerate(["cut"] * (args.rounds - 1) + ["destroy"]):
             system.run("heal")
             system.settle()
             wait_for("a leader at home",
-                     lambda: any(group["role"] == "leader" for group in system.fields("groups", f"group{STRETCHED}")))
+                     lambda: any(group["role"] == "leader" for group in system.fields("groups", f"group{DATABASE}")))
             results.append(system.load_at(
-                system.sites[1] + system.sites[2], args, "--database", STRETCHED, "--unique", "--verify",
+                system.sites[1] + system.sites[2], args, "--database", DATABASE, "--unique", "--verify",
                 "--from", number * args.keys, "--keys", (number + 1) * args.keys, "--clients", 8,
                 "--seconds", FAULT_AT_S + LOAD_AFTER_FAULT_S,
                 "--at", f"{FAULT_AT_S}:{ROOT}/scripts/cluster {fault} dc1 -d {system.dir}"))
@@ -176,7 +181,48 @@ def pause(args: Namespace, report: Report) -> None:
          case=CASE)
 
 
-ROWS = {"latency": latency, "visibility": visibility, "traffic": traffic, "catchup": catchup, "pause": pause}
+def pipeline_seconds(target: str) -> float:
+    reads = [("GET", f"key:{number}") for number in range(PIPELINE)]
+    seconds = []
+    with connect(target) as node:
+        node("SELECT", DATABASE)
+        node.pipeline([("SET", key, "value") for _, key in reads])
+        for _ in range(PIPELINE_SAMPLES):
+            began = time.monotonic()
+            if node.pipeline(reads, window=PIPELINE) != [b"value"] * PIPELINE:
+                raise SystemExit("bench: a pipelined GET fails")
+            seconds.append(time.monotonic() - began)
+    return statistics.median(seconds)
+
+
+def pipeline(args: Namespace, report: Report) -> None:
+    with running(Sites(2, size=1)) as system:
+        system.settle()
+        home, remote = (pipeline_seconds(site[0]) for site in system.sites)
+    show(report, f"round trips for {PIPELINE:,} remote GETs", round((remote - home) / ROUND_TRIP_S, 1), "x", 6, 1,
+         f"{1000 * remote:.0f} ms, at home {1000 * home:.0f} ms", case=CASE)
+
+
+def copy(args: Namespace, report: Report) -> None:
+    seconds = []
+    with running(Sites(2, size=1)) as system, connect(system.sites[1][0]) as remote:
+        system.settle()
+        with connect(system.sites[0][0]) as node:
+            node("SELECT", DATABASE)
+            value, keys = os.urandom(COPY_VALUE_BYTES), (COPY_MIB << 20) // COPY_VALUE_BYTES
+            errors = keys - node.pipeline([("SET", f"key:{number}", value) for number in range(keys)]).count("OK")
+        for _ in range(args.rounds):
+            system.place("--survive", "zone")
+            wait_for("the deletion of the standby", lambda: f"group{DATABASE}" not in remote.info("groups"))
+            began = time.monotonic()
+            system.place("--survive", "zone", "--replicas-in", "dc2")
+            seconds.append(time.monotonic() - began)
+    show(report, "MiB per round trip in a copy of a replica", COPY_MIB * ROUND_TRIP_S / statistics.median(seconds), "x",
+         3, 8, f"{COPY_MIB} MiB in {' '.join(f'{each:.1f}' for each in seconds)} s", errors, case=CASE)
+
+
+ROWS = {"latency": latency, "visibility": visibility, "traffic": traffic, "catchup": catchup, "pause": pause,
+        "pipeline": pipeline, "copy": copy}
 
 
 def datacenters(args: Namespace, report: Report) -> None:

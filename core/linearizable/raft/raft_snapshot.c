@@ -2,7 +2,7 @@
  * The host produces and stages the pieces. Replication continues beside the stream.
  *
  * Within a data centre one piece is in flight. To another one there is a window (go-back-N): the receiver takes pieces
- * only in order, and after a timeout the leader continues from the oldest without an answer. */
+ * only in order, and after a gap or a timeout the leader continues from the oldest without an answer. */
 #include "core/linearizable/raft/raft_impl.h"
 
 #define MOST_DOUBLINGS 4 /* of the wait for an answer from another data centre */
@@ -173,6 +173,8 @@ int raft_snapshot_on_done(struct raft *r, struct raft_peer *p,
         return -ERR_FORMAT;
     } else if (m->next_piece > s->acked) {
         acknowledge(r, p, m->next_piece);
+    } else if (m->next_piece == s->acked && s->next > s->acked + 1) {
+        go_back(s); /* a later piece has met a gap */
     } else if (m->next_piece < s->acked && p->remote && s->repeats > 1) {
         /* The peer has restarted, and has begun again with a delayed copy of the first piece. */
         raft_snapshot_close(r, p);

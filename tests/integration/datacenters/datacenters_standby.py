@@ -60,7 +60,7 @@ def a_replaced_standby_follows_the_log_until_its_successor_is_complete():
     change(cluster, 2, "replace", "node2", successor)
     cluster.run("kill", 4)
     cluster.heal()
-    eventually("the leader's node knows of the change", lambda: f"{successor} in dc2 is down" in health())
+    eventually("the leader's node knows of the change", lambda: "node4 in dc2 is down" in health())
     for value in range(5):
         write_with_copies(PLACED, value, 1)
     cluster.run("start", 4)

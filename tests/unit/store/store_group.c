@@ -211,6 +211,88 @@ static void no_flush_holds_only_some_parts_of_a_batch(void **state)
     assert_int_equal(a->disk->get(a->context, slice_str("\x03z"), &value), 0);
 }
 
+static const struct node_id standby = {{2}};
+
+static int await_piece(struct rig *r, uint64_t piece, struct slice *data, bool *last)
+{
+    int err;
+
+    while ((err = r->disk->log.snapshot_read(r->context, &standby, piece, data, last)) ==
+           -ERR_AGAIN)
+        rig_wait(r);
+    return err;
+}
+
+/* The first piece has the rows a and b, and leaves more to read. */
+static void begin_exact_snapshot(struct rig *a)
+{
+    static uint8_t large[1 << 20];
+    struct raft_point point;
+    struct slice data;
+    bool last;
+
+    start(a);
+    add_effect(a, "\003a", &(struct slice){0});
+    add_effect(a, "\003b", &(struct slice){large, sizeof large});
+    add_effect(a, "\003c", &(struct slice){0});
+    commit_effects(a);
+    rig_flush(a);
+    a->log_needed = a->applied;
+    assert_int_equal(a->disk->log.snapshot_open(a->context, &standby, a->applied, &point), 0);
+    a->disk->log.snapshot_enlarge(a->context, &standby, true);
+    assert_int_equal(await_piece(a, 0, &data, &last), 0);
+    assert_false(last);
+}
+
+static void an_exact_snapshot_has_the_changes_behind_its_scan(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a, *b = &((struct fixture *)*state)->b;
+    struct slice data;
+    uint64_t pieces = 0;
+    bool last = false;
+
+    a->conf.keep_log_bytes = 64 << 20;
+    start(b);
+    begin_exact_snapshot(a);
+    commit_part(a, GROUP_PART_FIRST, "\003a1");
+    commit_part(a, GROUP_PART_LAST, "\003a2");
+    add_effect(a, "\003a", NULL);
+    commit_effects(a);
+    rig_flush(a);
+    while (!last)
+        assert_int_equal(await_piece(a, pieces++, &data, &last), 0);
+    b->receiving = true;
+    for (uint64_t piece = 0; piece < pieces; piece++) {
+        assert_int_equal(await_piece(a, piece, &data, &last), 0);
+        while (b->disk->log.snapshot_write(b->context, piece, data) == -ERR_AGAIN)
+            rig_wait(b);
+    }
+    const struct raft_base base = rig_base(a->disk->log.snapshot_point(a->context, &standby));
+
+    assert_int_equal(base.point.index, a->applied);
+    b->disk->log.install(b->context, &base, base.point.index, false);
+    assert_int_equal(b->disk->get(b->context, slice_str("\003a"), &data), -ERR_NOTFOUND);
+    assert_int_equal(b->disk->get(b->context, slice_str("\003a1"), &data), 0);
+    assert_int_equal(b->disk->get(b->context, slice_str("\003a2"), &data), 0);
+    assert_int_equal(b->disk->get(b->context, slice_str("\003c"), &data), 0);
+}
+
+static void an_aborted_batch_ends_an_exact_snapshot(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+    struct slice data;
+    bool last;
+
+    a->conf.keep_log_bytes = 64 << 20;
+    begin_exact_snapshot(a);
+    commit_part(a, GROUP_PART_FIRST, "\003a1");
+    add_effect(a, "\003a", NULL);
+    commit_effects(a);
+    rig_flush(a);
+    assert_int_equal(await_piece(a, 1, &data, &last), 0);
+    assert_int_equal(await_piece(a, 2, &data, &last), -ERR_STALE);
+}
+
 /* Long runs of deleted rows, with rows that return into their middle. */
 static void seeks_are_right_after_runs_of_deletes(void **state)
 {
@@ -683,6 +765,8 @@ int main(void)
         TEST(a_row_larger_than_all_bounds_survives),
         TEST(malformed_effects_change_nothing),
         TEST(no_flush_holds_only_some_parts_of_a_batch),
+        TEST(an_exact_snapshot_has_the_changes_behind_its_scan),
+        TEST(an_aborted_batch_ends_an_exact_snapshot),
         TEST(seeks_are_right_after_runs_of_deletes),
         TEST(reads_pass_a_deleted_row_at_most_once_in_any_layer),
         TEST(one_move_passes_a_bounded_number_of_deleted_rows_in_all_layers),
