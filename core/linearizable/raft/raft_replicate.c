@@ -62,6 +62,8 @@ static void probe_from(struct raft *r, struct raft_peer *p, uint64_t index)
 static void on_rejection(struct raft *r, struct raft_peer *p, const struct raft_msg_APPEND_DONE *m)
 {
     ASSERT(m->rejected > 0);
+    /* If the base moves within every round trip, no answer is ever that to the latest probe. */
+    p->behind |= p->probing && m->rejected > p->match && m->rejected <= r->base.index;
     if (m->rejected <= p->match || (p->probing && m->rejected != p->next - 1))
         return;
     uint64_t common = max_u64(raft_log_search(r, m->hint_index, m->hint_term), p->match);
