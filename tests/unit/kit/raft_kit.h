@@ -166,6 +166,8 @@ static inline struct raft_host kit_host(struct kit_node *n)
                               kit_snapshot_close,
                               kit_snapshot_write,
                               kit_install,
+                              NULL,
+                              NULL,
                               NULL};
 }
 
