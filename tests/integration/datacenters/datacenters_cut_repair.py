@@ -10,6 +10,7 @@ from lib_repair import Model, await_log, change, counter, repair
 HINT_AGE_S = 1
 EAST, WEST = [1, 2, 3], [4, 5, 6]
 cluster = Cluster(nodes=6, workers=1, spare=1, datacenters=2, delay="80ms", options=(
+    "cluster.databases=1",  # a node with a standby cannot exit during a cut
     "cluster.partitions=8", f"limits.hint_age={HINT_AGE_S}s", "limits.repair_interval=500ms", "limits.surplus_after=1s",
     "storage.flush_age=200ms", "storage.durability=everysec"))
 model = Model(cluster)

@@ -310,6 +310,54 @@ static void a_remote_voter_gets_larger_windows(void **state)
     assert_true(kit_status(C).last_index - 2 > 3 * KIT_WINDOW / 200);
 }
 
+static void lose_one_piece(struct kit_letter *letter)
+{
+    if (letter->msg.kind != RAFT_MSG_SNAPSHOT || letter->msg.u.SNAPSHOT.piece != 30)
+        return;
+    letter->msg.u.SNAPSHOT.data.len = 0;
+    kit.intercept = NULL;
+}
+
+/* The clock stands still, so no timeout helps. */
+static void a_remote_snapshot_has_a_window_and_survives_a_loss(void **state)
+{
+    (void)state;
+    kit.remote = C;
+    kit.last_piece = 100;
+    kit.intercept = lose_one_piece;
+    assert_int_equal(raft_want(A->raft, NULL, 0), 0);
+    raft_snapshot_set_upgraded(A->raft, true);
+    raft_snapshot_set_upgraded(C->raft, true);
+    raft_state_damaged(C->raft);
+    for (int round_trip = 0; round_trip < 25; round_trip++) {
+        for (int turn = 0; turn < 2 * RAFT_SNAPSHOT_WINDOW; turn++)
+            kit_step(A);
+        kit_exchange(1);
+    }
+    assert_null(kit.intercept);
+    assert_int_equal(kit_status(C).condition, 0);
+}
+
+static void a_follower_gets_a_snapshot_although_the_base_moves_during_each_probe(void **state)
+{
+    (void)state;
+    for (int round = 0; round < 20; round++) {
+        C->cut_off = round < 10;
+        kit.last_piece = 0;
+        kit.now_ms += KIT_RETRY_MS;
+        if (round == 0)
+            raft_link_down(A->raft, &C->id);
+        if (round == 10)
+            raft_link_up(A->raft, &C->id);
+        propose(A, 10);
+        kit_exchange(1);
+        struct raft_status s = kit_status(A);
+
+        raft_compact(A->raft, &(struct raft_point){.index = s.applied, .term = s.vote.term});
+    }
+    assert_true(kit_status(C).base_index > 2);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, kit_start, kit_stop)
 
 int main(void)
@@ -318,6 +366,8 @@ int main(void)
         TEST(proposals_of_one_iteration_share_a_message),
         cmocka_unit_test_setup_teardown(a_commit_travels_with_the_next_entries_or_after_a_delay,
                                         start_with_commit_delay, kit_stop),
+        TEST(a_remote_snapshot_has_a_window_and_survives_a_loss),
+        TEST(a_follower_gets_a_snapshot_although_the_base_moves_during_each_probe),
         TEST(a_step_back_in_time_begins_a_new_message),
         TEST(reads_of_one_iteration_share_a_round),
         TEST(two_followers_commit_without_the_disk_of_the_leader),

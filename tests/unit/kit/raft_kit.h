@@ -46,6 +46,7 @@ static struct {
     uint8_t scratch[KIT_SCRATCH];
     void (*intercept)(struct kit_letter *letter); /* sees each message before it arrives */
     uint32_t commit_delay_ms;
+    uint64_t last_piece;           /* of a snapshot */
     const struct kit_node *remote; /* it is in another data centre */
 } kit;
 
@@ -113,7 +114,7 @@ static inline int kit_snapshot_read(void *context, const struct node_id *to, uin
 {
     (void)context, (void)to;
     *data = slice_str("rows");
-    *last = piece >= 1;
+    *last = piece >= kit.last_piece;
     return 0;
 }
 
@@ -151,6 +152,11 @@ static inline void kit_snapshot_close(void *context, const struct node_id *to)
     (void)context, (void)to;
 }
 
+static inline void kit_snapshot_release(void *context, const struct node_id *to, uint64_t piece)
+{
+    (void)context, (void)to, (void)piece;
+}
+
 static inline struct raft_host kit_host(struct kit_node *n)
 {
     return (struct raft_host){n,
@@ -168,7 +174,7 @@ static inline struct raft_host kit_host(struct kit_node *n)
                               kit_install,
                               NULL,
                               NULL,
-                              NULL};
+                              kit_snapshot_release};
 }
 
 static inline uint64_t kit_datacenter(void *context, const struct node_id *node)
@@ -258,6 +264,7 @@ static inline int kit_start(void **state)
     kit.letters = 0;
     kit.intercept = NULL;
     kit.remote = NULL;
+    kit.last_piece = 1;
     kit.now_ms = 2 * KIT_ELECTION_MS + 1;
     for (int i = 0; i < KIT_NODES; i++) {
         struct kit_node *n = &kit.nodes[i];
