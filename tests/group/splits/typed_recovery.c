@@ -392,6 +392,13 @@ void typed_recovery_without_map(void)
     sharding_repeat();
     progress_heal();
     world.clients_run = false;
+    FOR_TYPED_KEYS (k) {
+        if (data_shard_of_key(slice_str(k->name), world.shard_bits) == 0 || chance(80))
+            continue;
+        direct_ask(GROUP_WRITE, "DEL", k->name, "");
+        k->deleted = true;
+        k->least = k->most = 0;
+    }
     leave_survivors();
     set_new_shards_broken(true);
     FOR_NODES (n)

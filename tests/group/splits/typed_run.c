@@ -41,7 +41,9 @@ static void aim_at(uint8_t bits)
     LOG("values of all types are to be split into %u shards", 1u << bits);
     world.shard_bits = bits;
     progress_take_wishes();
-    split_pace_choose();
+    /* Tiny pages would need a round trip between the sites for each row. */
+    if (world.site_count == 0)
+        split_pace_choose();
 }
 
 static void split_beside_backups(bool with_faults)
@@ -78,6 +80,7 @@ void typed_split_run(void)
     world.founded = true;
     world.clients_run = false;
     rings_gossip();
+    progress_take_wishes();
     worker_set_timeouts(LONG_TIMEOUT_MS);
     world_run(5 * (uint64_t)ELECTION_MS);
     progress_await(split_run_has_preferred_driver, "the preferred node does not lead shard 0");
