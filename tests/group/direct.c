@@ -74,8 +74,13 @@ struct direct *direct_send(struct worker *w, uint32_t flags, const char *format,
     LOG("%d.%u submits &%u %.80s", w->node->number, w->index, request_count, text);
     encode(text, &request);
     worker_enter(w);
-    ASSERT(group_set_route(w->set, world.group_count, &(struct group_order){0}, next_token(), flags,
-                           buf_slice(&request)) == 0);
+    int rc = group_set_route(w->set, world.group_count, &(struct group_order){0}, next_token(),
+                             flags, buf_slice(&request));
+
+    /* Under faults, an allocation can fail. */
+    ASSERT(rc == 0 || world.chaos);
+    if (rc != 0)
+        direct_reply(request_count - 1, rc, slice_of(NULL, 0));
     worker_leave_for_later(w);
     buf_free(&request);
     return &requests[request_count - 1];

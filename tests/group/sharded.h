@@ -151,6 +151,9 @@ struct slice direct_ask(uint32_t flags, const char *command, const char *key, co
 struct direct *direct_shard(struct worker *w, uint8_t bits);
 void direct_reply(uint64_t token, int status, struct slice reply);
 
+/* sharded_cache.c */
+void sharded_cache_play(void);
+
 /* sharded_scenes.c */
 void sharded_scenes_play(void);
 

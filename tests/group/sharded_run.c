@@ -339,8 +339,10 @@ void sharded_run(void)
         direct_ask(GROUP_WRITE | GROUP_FREES, "DEL", (const char *)txn_key_name(k).data, "");
     progress_await(is_clean,
                    "a shard keeps a lock, an intent, a commit record, or rows of deleted keys");
-    if (world.site_count == 0)
+    if (world.site_count == 0) {
         sharded_scenes_play();
+        sharded_cache_play();
+    }
     progress_check_replicas();
     FOR_GROUPS (g)
         history_check(g);

@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/number.h"
 #include "core/linearizable/cache/data_recency.h"
 #include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_key.h"
@@ -30,6 +31,9 @@
 #define NAME_BYTES      (1u << 20)
 #define IDLE_ROWS       4096
 
+/* Writers wait for the evictions that a ledger asks for, so such a step is this many times as long as others. */
+#define LEDGER_STEPS 8
+
 /* A key that has been used in this term outranks all others, which are ordered by their last write. */
 #define RANK_USED ((uint64_t)1 << 63)
 
@@ -49,6 +53,8 @@ struct data_evictor {
     uint64_t policy;
     struct rand rand;
     struct data_recency recency;
+    uint64_t keys;                  /* of the database, lately */
+    uint64_t coldness, coldness_ms; /* see data_evict_coldness(), and when that was estimated */
     struct cursor cursor;
     /* How often the cursor has started over since it has met an evictable key, or one was saved. */
     uint32_t barren_laps;
@@ -62,6 +68,16 @@ struct window {
     uint32_t barren_laps;
     uint32_t rows, evictable, kept, room;
     size_t bytes;
+};
+
+/* One call of evict(). */
+struct round {
+    uint64_t target_bytes;
+    uint32_t most;   /* evictions that are left */
+    uint64_t cutoff; /* not 0: a warmer key ends the round */
+
+    size_t name_bytes;
+    uint64_t coldness; /* with a cutoff: of the coldest evicted key, or of that warmer key */
 };
 
 static bool is_volatile(uint64_t policy)
@@ -91,6 +107,7 @@ void data_evict_close(struct data_leader *leader)
 static void follow_policy(struct data_evictor *e, uint64_t policy)
 {
     e->policy = policy;
+    e->coldness = DATA_COLDEST;
     e->cursor = (struct cursor){0};
     e->barren_laps = e->next = e->count = 0;
     e->recency.by_frequency = data_evict_uses_frequency(policy);
@@ -113,6 +130,7 @@ static struct data_evictor *evictor_of(struct data_txn *txn)
     }
     if (leader->evictor->policy != txn->state.config.policy)
         follow_policy(leader->evictor, txn->state.config.policy);
+    leader->evictor->keys = txn->state.keys;
     return leader->evictor;
 }
 
@@ -139,10 +157,56 @@ static void touch(struct data_txn *txn, struct data_evictor *e, struct hash128 i
 
 void data_evict_note_use(struct data_txn *txn, struct hash128 id)
 {
+    const struct data_leader *leader = txn->keyspace->leader;
     struct data_evictor *e = evictor_of(txn);
 
-    if (e != NULL)
+    /* The LOCK of a transaction across shards has counted the use, unless the client has forbidden that. */
+    if (e != NULL && !txn->installs)
         touch(txn, e, id, false);
+    else if (leader != NULL && leader->uses != NULL && tracks_use(txn->state.config.policy))
+        data_uses_add(leader->uses, id);
+}
+
+void data_evict_add_uses(struct data_leader *leader, struct slice keys, uint64_t now_ms)
+{
+    struct data_evictor *e = leader->evictor;
+    struct hash128 id;
+    uint8_t reads;
+
+    if (e == NULL || !tracks_use(e->policy))
+        return;
+    while (data_uses_take(&keys, &id, &reads))
+        for (unsigned i = e->recency.by_frequency ? reads : 1; i > 0; i--)
+            data_recency_touch(&e->recency, id, false, e->keys, now_ms, &e->rand);
+}
+
+/* A key without a known use counts as created at the election. If it counted as never used, a failover would make one
+ * shard lose its hot keys before any other lost a cold one. */
+static uint64_t coldness_of(const struct data_txn *txn, const struct data_evictor *e,
+                            struct hash128 id, const struct data_head *head)
+{
+    const struct data_leader *leader = txn->keyspace->leader;
+    struct data_use use = data_recency_get(&e->recency, id, leader->now_ms);
+
+    if (data_key_is_expired(txn, head->expiry_ms))
+        return DATA_COLDEST;
+    if (use.rank != 0 || !tracks_use(e->policy))
+        return data_coldness_of(e->policy, use, head->expiry_ms - txn->state.time_ms);
+    use = (struct data_use){.frequency = DATA_FREQUENCY_NEW};
+    return data_coldness_after(e->policy, data_coldness_of(e->policy, use, 0),
+                               leader->now_ms - leader->since_ms);
+}
+
+static uint64_t estimate_at(const struct data_evictor *e, uint64_t now_ms)
+{
+    return data_coldness_after(e->policy, e->coldness, now_ms - min_u64(now_ms, e->coldness_ms));
+}
+
+static void set_estimate(const struct data_txn *txn, struct data_evictor *e, uint64_t coldness)
+{
+    ASSERT(e != NULL && coldness != 0);
+    e->coldness = coldness;
+    e->coldness_ms = txn->keyspace->leader->now_ms;
 }
 
 void data_evict_note_save(struct data_txn *txn, struct hash128 id, const struct data_head *head,
@@ -150,10 +214,16 @@ void data_evict_note_save(struct data_txn *txn, struct hash128 id, const struct 
 {
     struct data_evictor *e = evictor_of(txn);
 
-    if (e != NULL && is_evictable(e->policy, head))
-        e->barren_laps = 0;
     if (e != NULL && created)
         touch(txn, e, id, true);
+    if (e == NULL || !is_evictable(e->policy, head))
+        return;
+    e->barren_laps = 0;
+    /* Under LFU and volatile-ttl, a new key can be the shard's coldest. */
+    uint64_t coldness = e->coldness != DATA_COLDEST ? coldness_of(txn, e, id, head) : 0;
+
+    if (coldness != 0 && coldness > estimate_at(e, txn->keyspace->leader->now_ms))
+        set_estimate(txn, e, coldness);
 }
 
 void data_evict_note_delete(struct data_txn *txn, struct hash128 id)
@@ -205,7 +275,8 @@ static uint64_t rank_of(struct data_txn *txn, struct data_evictor *e, struct has
                         const struct data_head *head)
 {
     /* Evicting other keys for such a value would not help. */
-    if (head->bytes > data_evict_limit(&txn->state) || data_key_is_expired(txn, head->expiry_ms))
+    if (head->bytes > data_evict_limit(txn->keyspace->leader, &txn->state) ||
+        data_key_is_expired(txn, head->expiry_ms))
         return 0;
     if (e->policy == DATA_VOLATILE_TTL)
         return head->expiry_ms;
@@ -323,37 +394,76 @@ static bool has_population(const struct data_state *state)
            (is_volatile(state->config.policy) ? state->expiring : state->keys) > 0;
 }
 
-bool data_evict_is_possible(struct data_txn *txn)
+/* May the shard have a key that its policy can evict? */
+static bool can_evict(const struct data_leader *leader, const struct data_state *state)
 {
-    const struct data_evictor *e = has_population(&txn->state) ? evictor_of(txn) : NULL;
+    if (leader == NULL || leader->follows || !has_population(state) || state->bytes == 0)
+        return false;
+    const struct data_evictor *e = leader->evictor;
 
-    return e != NULL && !is_exhausted(e);
+    return e == NULL || e->policy != state->config.policy || !is_exhausted(e);
 }
 
-/* Evict the next candidate, unless it has been used since. Adds the length of its name to *name_bytes. */
-static bool evict_candidate(struct data_txn *txn, struct data_evictor *e, size_t *name_bytes)
+uint64_t data_evict_coldness(const struct data_leader *leader, const struct data_state *state,
+                             uint64_t now_ms)
+{
+    const struct data_evictor *e = leader->evictor;
+
+    if (!can_evict(leader, state))
+        return 0;
+    return e != NULL && e->policy == state->config.policy ? estimate_at(e, now_ms) : DATA_COLDEST;
+}
+
+/* What the other shards leave of maxmemory. */
+static uint64_t room_of(const struct data_leader *leader, const struct data_state *state)
+{
+    uint64_t limit = data_evict_limit(leader, state);
+
+    return limit - min_u64(limit, leader != NULL ? leader->quota.other_bytes : 0);
+}
+
+bool data_evict_is_full(const struct data_leader *leader, const struct data_state *state)
+{
+    ASSERT(state->config.maxmemory != 0);
+    return data_evict_lacks_room(state->bytes, room_of(leader, state)) &&
+           !can_evict(leader, state) && (leader == NULL || !leader->quota.others_evict);
+}
+
+enum verdict { CANDIDATE_EVICTED, CANDIDATE_SKIPPED, CANDIDATE_TOO_WARM };
+
+/* Evict the next candidate, unless it has been used since. One that is too warm stays the next. */
+static enum verdict evict_candidate(struct data_txn *txn, struct data_evictor *e,
+                                    struct round *round)
 {
     const struct candidate *c = &e->candidates[e->next++];
     struct data_head head;
     struct slice name;
 
     if (tracks_use(e->policy) && c->rank != 0 && rank_by_use(txn, e, c->id) > c->rank)
-        return false;
+        return CANDIDATE_SKIPPED;
     if (data_shard_is_locked(txn, c->id) || !read_head(txn, c->id, &head, &name) ||
         !is_evictable(e->policy, &head) || is_new(txn, &head))
-        return false;
+        return CANDIDATE_SKIPPED;
+    uint64_t coldness = round->cutoff != 0 ? coldness_of(txn, e, c->id, &head) : 0;
+
+    if (coldness < round->cutoff) {
+        round->coldness = coldness;
+        e->next--;
+        return CANDIDATE_TOO_WARM;
+    }
     bool expired = data_key_is_expired(txn, head.expiry_ms);
 
-    *name_bytes += name.len;
+    round->coldness = max_u64(round->coldness, coldness);
+    round->name_bytes += name.len;
+    round->most--;
     txn->state.evicted += !expired && !data_split_is_foreign(txn, name);
     data_key_remove(txn, c->id, &head, name, expired ? DATA_KEY_EXPIRED : DATA_KEY_EVICTED);
-    return true;
+    return CANDIDATE_EVICTED;
 }
 
-static void evict(struct data_txn *txn, uint64_t target_bytes, uint32_t most)
+static void evict(struct data_txn *txn, struct round *round)
 {
     uint64_t idle_rows = 0;
-    size_t name_bytes = 0;
 
     if (!has_population(&txn->state) || txn->keyspace->remote != NULL)
         return;
@@ -369,13 +479,19 @@ static void evict(struct data_txn *txn, uint64_t target_bytes, uint32_t most)
         e->next = e->count = 0;
     }
     data_txn_start_command(txn);
-    while (txn->state.bytes > target_bytes && most > 0 && name_bytes < NAME_BYTES &&
-           has_population(&txn->state) && txn->error == 0) {
+    while (txn->state.bytes > round->target_bytes && round->most > 0 &&
+           round->name_bytes < NAME_BYTES && has_population(&txn->state) && txn->error == 0) {
         if (e->next < e->count) {
-            bool evicted = evict_candidate(txn, e, &name_bytes);
+            enum verdict verdict = evict_candidate(txn, e, round);
 
-            most -= evicted;
-            idle_rows = evicted ? 0 : idle_rows;
+            if (verdict == CANDIDATE_EVICTED)
+                idle_rows = 0;
+            if (verdict != CANDIDATE_TOO_WARM)
+                continue;
+            /* Only the best key of a new window, or the key that expires first, stands for the whole shard. */
+            if (idle_rows > 0 || e->policy == DATA_VOLATILE_TTL)
+                break;
+            e->next = e->count;
             continue;
         }
         /* Even if no evictable key is known, one window is read: an undone transaction may have brought one back. */
@@ -386,20 +502,60 @@ static void evict(struct data_txn *txn, uint64_t target_bytes, uint32_t most)
     }
 }
 
-void data_evict_growth(struct data_txn *txn, uint64_t bytes_before)
+void data_evict_growth(struct data_txn *txn)
 {
-    uint64_t maxmemory = data_evict_limit(&txn->state);
+    struct data_leader *leader = txn->keyspace->leader;
+    uint64_t room = room_of(leader, &txn->state);
 
-    if (!COORD_BUG(GROUP_WRITE_EVICTS_NOTHING))
-        evict(txn, bytes_before > maxmemory ? bytes_before : maxmemory, WRITE_EVICTIONS);
+    ASSERT(txn->state.config.maxmemory != 0 && txn->state.bytes > txn->first_bytes);
+    if (leader == NULL)
+        return;
+    leader->quota.grown_bytes += txn->state.bytes - txn->first_bytes;
+    if (leader->quota.has_ledger) {
+        /* A transaction across shards does not wait for the ledger's evictions, and so could outrun them. */
+        uint64_t most = txn->state.config.maxmemory + txn->state.config.maxmemory / 4;
+
+        room = txn->installs ? most - min_u64(most, leader->quota.other_bytes) : UINT64_MAX;
+    }
+    if (txn->state.bytes > room && !COORD_BUG(GROUP_WRITE_EVICTS_NOTHING))
+        evict(txn, &(struct round){.target_bytes = max_u64(txn->first_bytes, room),
+                                   .most = WRITE_EVICTIONS});
+}
+
+/* The request stays open while the keys are locked, or their pages are not in memory. */
+static void evict_for_ledger(struct data_txn *txn, uint32_t most)
+{
+    struct data_leader *leader = txn->keyspace->leader;
+    struct round round = {.target_bytes = txn->state.bytes -
+                                          min_u64(txn->state.bytes, leader->quota.evict_bytes),
+                          .most = LEDGER_STEPS * most,
+                          .cutoff = max_u64(leader->quota.evict_coldness, 1)};
+
+    evict(txn, &round);
+    if (txn->error != 0)
+        return;
+    if (round.coldness != 0)
+        set_estimate(txn, leader->evictor, round.coldness);
+    if (round.coldness != 0 || !can_evict(leader, &txn->state))
+        leader->quota.evict_bytes = 0;
 }
 
 bool data_evict_step(struct data_txn *txn, uint32_t most)
 {
-    if (txn->state.config.policy == DATA_NOEVICTION && txn->keyspace->leader != NULL)
-        data_evict_close(txn->keyspace->leader);
-    if (!data_evict_is_over(&txn->state))
+    struct data_leader *leader = txn->keyspace->leader;
+    const struct data_state *state = &txn->state;
+    uint64_t limit = data_evict_limit(leader, state);
+
+    if (leader == NULL)
         return false;
-    evict(txn, data_evict_limit(&txn->state), most);
-    return data_evict_is_over(&txn->state) && data_evict_is_possible(txn);
+    if (state->config.policy == DATA_NOEVICTION)
+        data_evict_close(leader);
+    else
+        (void)evictor_of(txn); /* followers may serve all reads, and their uses need it */
+    if (leader->quota.evict_bytes != 0)
+        evict_for_ledger(txn, most);
+    if (state->config.maxmemory == 0 || state->bytes <= limit || leader->quota.has_ledger)
+        return false;
+    evict(txn, &(struct round){.target_bytes = limit, .most = most});
+    return state->bytes > limit && can_evict(leader, state);
 }

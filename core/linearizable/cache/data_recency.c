@@ -17,10 +17,9 @@
 #define SETS_MOST  ((uint64_t)1 << 19)
 #define GROWTH     4
 
-/* Redis's LFU counter: its start, lfu-log-factor, and lfu-decay-time. */
-#define FREQUENCY_NEW 5
-#define LOG_FACTOR    10
-#define DECAY_TICKS   ((uint64_t)60000 * TICKS_PER_MS)
+/* Redis's lfu-log-factor. */
+#define LOG_FACTOR  10
+#define DECAY_TICKS ((uint64_t)DATA_FREQUENCY_DECAY_MS * TICKS_PER_MS)
 
 static uint64_t tag_of(struct hash128 id)
 {
@@ -114,8 +113,8 @@ static uint64_t *least_valued(const struct data_recency *r, struct hash128 id, u
 
 static uint8_t count_use(uint8_t frequency, struct rand *rand)
 {
-    bool rises = frequency <= FREQUENCY_NEW ||
-                 rand_below(rand, (uint64_t)(frequency - FREQUENCY_NEW) * LOG_FACTOR + 1) == 0;
+    bool rises = frequency <= DATA_FREQUENCY_NEW ||
+                 rand_below(rand, (uint64_t)(frequency - DATA_FREQUENCY_NEW) * LOG_FACTOR + 1) == 0;
 
     return (uint8_t)(frequency + (rises && frequency < UINT8_MAX));
 }
@@ -134,7 +133,7 @@ void data_recency_touch(struct data_recency *r, struct hash128 id, bool created,
         return;
     uint64_t tick = tick_at(r, now_ms), *entry = find_in(&r->current, id);
     uint64_t *old = entry != NULL || created ? entry : find_in(&r->previous, id);
-    uint8_t frequency = old != NULL && !created ? frequency_of(*old, tick) : FREQUENCY_NEW;
+    uint8_t frequency = old != NULL && !created ? frequency_of(*old, tick) : DATA_FREQUENCY_NEW;
 
     if (r->by_frequency && !created)
         frequency = count_use(frequency, rand);

@@ -10,6 +10,10 @@
 #include "base/rand.h"
 #include "core/linearizable/data/data_evict.h"
 
+/* Redis's LFU counter: its start, and lfu-decay-time. */
+#define DATA_FREQUENCY_NEW      5
+#define DATA_FREQUENCY_DECAY_MS 60000
+
 struct data_recency_table {
     uint64_t *entries; /* NULL until the first use */
     uint64_t sets;     /* a power of two */
@@ -32,5 +36,13 @@ void data_recency_forget(struct data_recency *r, struct hash128 id);
 
 /* It is all zero afterwards. */
 void data_recency_free(struct data_recency *r);
+
+/* data_coldness.c. `use` matters under LRU and LFU, and `ttl_ms` under volatile-ttl. */
+uint64_t data_coldness_of(uint64_t policy, struct data_use use, uint64_t ttl_ms);
+
+/* data_uses.c. Without memory the first records nothing. */
+void data_uses_add(struct data_uses **uses, struct hash128 id);
+/* Remove a key from *keys. *id gets the bits that the table above needs. False at the end. */
+bool data_uses_take(struct slice *keys, struct hash128 *id, uint8_t *reads);
 
 #endif

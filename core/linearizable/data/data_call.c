@@ -8,6 +8,7 @@
 #include "core/limits.h"
 #include "core/linearizable/data/data_evict.h"
 #include "core/linearizable/data/data_script.h"
+#include "core/linearizable/data/data_shard.h"
 
 #define NOT_ALONE                                                                                  \
     "ERR a sharded database allows no leases, locks or revisions in a transaction or script; "     \
@@ -79,6 +80,9 @@ static bool has_room(struct data_call *call)
     if ((call->command->flags & (CMD_DENYOOM | CMD_COORDINATION)) != CMD_DENYOOM ||
         data_call_is_woken(call))
         return true;
+    /* A FLUSHDB or a new maxmemory may be acknowledged, and still be prepared in this shard. */
+    if (!data_shard_use_scripts(call->txn))
+        return false;
     /* As in Redis, a transaction is refused as a whole, and a script may catch the error. */
     if (!call->txn->in_script)
         data_script_fail(call->txn, -ERR_DENIED, DATA_OOM);

@@ -2,7 +2,8 @@
  *
  * A transaction that adds bytes beyond maxmemory evicts as many before it ends, so its entry holds both. What it cannot
  * evict, and what a lower maxmemory leaves over, is evicted by data_evict_step(). While nothing can be evicted,
- * commands with CMD_DENYOOM are refused.
+ * commands with CMD_DENYOOM are refused. In a sharded database, a ledger tells the shards what to evict instead
+ * (struct data_quota).
  *
  * Head rows are in the order of a hash, so consecutive ones are a random sample. A cursor goes round them, and keeps
  * the least valued keys of each window as candidates. The cursor, the candidates and the recency of the keys are
@@ -23,23 +24,48 @@ bool data_evict_step(struct data_txn *txn, uint32_t most);
 /* Free what eviction keeps in *leader. */
 void data_evict_close(struct data_leader *leader);
 
+/* Coldness compares keys of different shards: the colder key is evicted first. Under LRU it is the idle time. It is
+ * never 0, and it rises while a key is not used. */
+#define DATA_COLDEST (((uint64_t)1 << 56) - 1)
+
+/* An estimate for the key that the leader would evict next, or 0 if it can evict none. The estimate errs on the cold
+ * side, because each eviction corrects it. */
+uint64_t data_evict_coldness(const struct data_leader *leader, const struct data_state *state,
+                             uint64_t now_ms);
+uint64_t data_coldness_after(uint64_t policy, uint64_t coldness, uint64_t elapsed_ms);
+/* The lowest coldness that counts as equal to this one. */
+uint64_t data_coldness_cutoff(uint64_t policy, uint64_t coldness);
+
+/* The keys that a replica has read for its clients. The host frees it with free(). A key beyond the most is dropped.
+ * On the wire, a key is 8 little-endian bytes: the top 32 bits of id.high, the top 24 of id.low, and its reads(8). */
+#define DATA_USES_MOST 2048
+
+struct data_uses {
+    uint32_t count;
+    uint16_t index[2 * DATA_USES_MOST]; /* a hash table of positions in `keys`, from 1 */
+    uint8_t keys[DATA_USES_MOST][8];
+};
+
+/* Count a replica's reads as uses. `keys` has whole entries. */
+void data_evict_add_uses(struct data_leader *leader, struct slice keys, uint64_t now_ms);
+
+/* Would the leader refuse a command with CMD_DENYOOM? */
+bool data_evict_is_full(const struct data_leader *leader, const struct data_state *state);
+
 /* For core/linearizable/data. */
 
-/* Each shard has an equal part of maxmemory. */
-static inline uint64_t data_evict_limit(const struct data_state *state)
+/* The most that one shard, and so one key, may hold. Until the shards share maxmemory, each has an equal part. */
+static inline uint64_t data_evict_limit(const struct data_leader *leader,
+                                        const struct data_state *state)
 {
-    return state->config.maxmemory >> state->shard_bits;
-}
-
-static inline bool data_evict_is_over(const struct data_state *state)
-{
-    return state->config.maxmemory != 0 && state->bytes > data_evict_limit(state);
+    return state->config.maxmemory >>
+           (leader != NULL && leader->quota.shared ? 0 : state->shard_bits);
 }
 
 /* Not even a key of two bytes fits. So "maxmemory 1" refuses writes to an empty database, as it does in Redis. */
-static inline bool data_evict_lacks_room(const struct data_state *state)
+static inline bool data_evict_lacks_room(uint64_t bytes, uint64_t limit)
 {
-    return state->config.maxmemory != 0 && state->bytes + 2 > data_evict_limit(state);
+    return bytes + 2 > limit;
 }
 
 static inline bool data_evict_uses_frequency(uint64_t policy)
@@ -52,11 +78,8 @@ static inline bool data_evict_uses_recency(uint64_t policy)
     return policy == DATA_ALLKEYS_LRU || policy == DATA_VOLATILE_LRU;
 }
 
-/* May the database have a key that its policy can evict? */
-bool data_evict_is_possible(struct data_txn *txn);
-
-/* For data_end(): evict about as many bytes as the transaction has added to `bytes_before`. */
-void data_evict_growth(struct data_txn *txn, uint64_t bytes_before);
+/* For data_end(), if the transaction has grown a bounded database: evict what it has added beyond the bound. */
+void data_evict_growth(struct data_txn *txn);
 
 /* The callers skip these three while the policy is DATA_NOEVICTION. */
 void data_evict_note_use(struct data_txn *txn, struct hash128 id);

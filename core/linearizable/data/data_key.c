@@ -198,7 +198,7 @@ void data_key_rewrite(struct data_txn *txn, struct data_key *key)
 static bool fits_maxmemory(const struct data_txn *txn, const struct data_key *key,
                            uint64_t bytes_before)
 {
-    uint64_t limit = data_evict_limit(&txn->state);
+    uint64_t limit = data_evict_limit(txn->keyspace->leader, &txn->state);
 
     if ((key->stored && key->head.bytes <= bytes_before) || txn->installs)
         return true;

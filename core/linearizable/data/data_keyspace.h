@@ -77,6 +77,18 @@ struct data_settings {
     ((struct data_settings){                                                                       \
         .stream_block_entries = 100, .sparse_bytes = 3000, .change_retention = 64u << 20})
 
+/* A shard's part in the maxmemory of its database (core/linearizable/shard/shard_ledger.h). */
+struct data_quota {
+    bool shared;          /* all members speak PROTOCOL_SHARED_MAXMEMORY */
+    bool has_ledger;      /* a ledger chooses which shard evicts */
+    bool others_evict;    /* it knows another shard that can */
+    uint64_t other_bytes; /* of the other shards */
+    uint64_t grown_bytes; /* each transaction in a bounded database adds its growth */
+
+    /* data_evict_step() evicts about so many bytes of keys that are at least so cold, and then clears the first. */
+    uint64_t evict_bytes, evict_coldness;
+};
+
 /* What leases, the change stream and a few other commands need from the host. */
 struct data_leader {
     bool upgraded;        /* every replica understands their rows */
@@ -110,6 +122,9 @@ struct data_leader {
     uint64_t memory;     /* of the current transaction, as of its last call of `pause` */
 
     uint32_t events; /* data_begin() sets the database's notify-keyspace-events, for `emit` */
+
+    struct data_quota quota;
+    struct data_uses **uses; /* with `follows`: where to collect the keys that are read, or NULL */
 
     struct data_evictor *evictor; /* NULL at first; the host calls data_evict_close() at the end */
     struct rank_slots *slots;     /* NULL at first; the host frees it at the end */

@@ -479,7 +479,8 @@ void data_begin(struct data_txn *txn, const struct data_keyspace *keyspace, stru
     if (keyspace->leader != NULL)
         keyspace->leader->events = (uint32_t)txn->state.config.events;
     txn->first_bytes = txn->state.bytes;
-    txn->full = data_evict_lacks_room(&txn->state) && !data_evict_is_possible(txn);
+    txn->full =
+        txn->state.config.maxmemory != 0 && data_evict_is_full(keyspace->leader, &txn->state);
     txn->guarded = txn->state.shard_bits != 0 || keyspace->remote != NULL ||
                    txn->state.splitting & DATA_SPLIT_MERGES ||
                    (keyspace->leader != NULL && keyspace->leader->guarded);
@@ -518,8 +519,8 @@ int data_end(struct data_txn *txn)
 {
     if (txn->keyspace->remote != NULL && txn->error == 0)
         txn->keyspace->remote->end(txn);
-    if (data_evict_is_over(&txn->state) && txn->state.bytes > txn->first_bytes)
-        data_evict_growth(txn, txn->first_bytes);
+    if (txn->state.config.maxmemory != 0 && txn->state.bytes > txn->first_bytes)
+        data_evict_growth(txn);
     if (buf_len(txn->effects) > txn->effects_start || txn->state.revision != txn->first_revision) {
         data_change_close(txn);
         save_or_share_state(txn);

@@ -35,6 +35,7 @@ struct group_reads {
     struct group_fresh fresh;
     uint64_t ping_due_ms;
     struct group_locked locked;
+    struct group_uses uses;
 
     struct line ready, parked;
     uint64_t parked_at;     /* the applied index when they were last looked at */
@@ -98,6 +99,7 @@ void group_read_end(struct group_replica *r, bool tell)
             decline(r, w, GROUP_READ_UNFIT);
         else
             free_waiting(r->set, w);
+    free(r->reads->uses.keys);
     free(r->reads);
     r->reads = NULL;
 }
@@ -169,7 +171,7 @@ static enum rows judge_rows(struct group_replica *r, struct service *v)
         return ROWS_UNFIT;
     if (is_within_batch(r))
         return ROWS_SOON;
-    int rc = group_execution_begin(&v->x, r, &reads->locked);
+    int rc = group_execution_begin(&v->x, r, &reads->locked, &reads->uses);
 
     if (rc == -ERR_CORRUPT)
         group_replica_damaged(r);
@@ -320,6 +322,8 @@ void group_read_turn(struct group_replica *r)
         unpark(r);
     if (reads->ready.first != NULL)
         serve_ready(r);
+    if (reads->uses.keys != NULL)
+        group_uses_report(r, &reads->uses);
     if (r->bound_ms == 0 && reads->ready.first == NULL && reads->parked.first == NULL) {
         group_read_end(r, false);
     } else if (r->set->now_ms >= reads->ping_due_ms) {
@@ -336,8 +340,11 @@ void group_read_turn(struct group_replica *r)
 uint64_t group_read_due_ms(const struct group_replica *r)
 {
     const struct group_reads *reads = r->reads;
+    uint64_t due_ms = group_min(reads->parked_due_ms, reads->ping_due_ms);
 
-    return reads->ready.first != NULL ? 0 : group_min(reads->parked_due_ms, reads->ping_due_ms);
+    if (reads->uses.keys != NULL)
+        due_ms = group_min(due_ms, reads->uses.period_end_ms);
+    return reads->ready.first != NULL ? 0 : due_ms;
 }
 
 /* Events. */

@@ -52,6 +52,16 @@ void group_fresh_on_ping(const struct group_set *s, struct group_fresh *f, uint6
 bool group_fresh_holds(struct group_fresh *f, struct group_position at, uint64_t bound_ms,
                        uint64_t now_ms);
 
+/* group_uses.c: the keys that a replica has read, until it tells its leader. All zero at first. */
+struct group_uses {
+    struct data_uses *keys; /* NULL if there are none; the owner frees it at the end */
+    uint64_t period_end_ms;
+    uint32_t reports; /* in this period */
+};
+
+/* Send them if that is due. Otherwise they are due at period_end_ms. */
+void group_uses_report(struct group_replica *r, struct group_uses *uses);
+
 /* group_read_execute.c: read-only commands on a replica's applied rows. */
 
 /* The keys that prepared transactions across shards have locked. A bit stands for all keys with such ids. */
@@ -87,7 +97,7 @@ struct group_execution {
 /* Read the state row. *locked is a cache that the caller keeps. 0, -ERR_NOTFOUND or another error. In any case the caller
  * calls group_execution_end(). */
 int group_execution_begin(struct group_execution *x, struct group_replica *r,
-                          struct group_locked *locked);
+                          struct group_locked *locked, struct group_uses *uses);
 /* 0 with x->reply; -ERR_COLD, and the host has noted the pages; -ERR_CORRUPT; or another error if it needs the leader. */
 int group_execution_run(struct group_execution *x, struct group_position at, struct slice request);
 void group_execution_end(struct group_execution *x);

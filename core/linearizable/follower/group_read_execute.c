@@ -6,6 +6,7 @@
 
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/group/group_shard.h"
+#include "core/protocol.h"
 
 #define PAUSE_WORK (8u << 10)
 
@@ -127,7 +128,7 @@ static int claim(void *execution, enum data_claim what, struct hash128 id)
 }
 
 int group_execution_begin(struct group_execution *x, struct group_replica *r,
-                          struct group_locked *locked)
+                          struct group_locked *locked, struct group_uses *uses)
 {
     const struct group_set *s = r->set;
     struct data_row_key key;
@@ -144,10 +145,12 @@ int group_execution_begin(struct group_execution *x, struct group_replica *r,
         return -ERR_CORRUPT;
     memcpy(x->state_row, row.data, x->state_len = row.len);
     rand_seed(&x->rows.rand, x->rows.seed = x->state.seed);
-    x->leader = (struct data_leader){.follows = true,
-                                     .shard = group_shard(r->group),
-                                     .guarded = x->state.announced_bits != 0,
-                                     .changes = &x->changes};
+    x->leader =
+        (struct data_leader){.follows = true,
+                             .shard = group_shard(r->group),
+                             .guarded = x->state.announced_bits != 0,
+                             .uses = s->protocol >= PROTOCOL_SHARED_MAXMEMORY ? &uses->keys : NULL,
+                             .changes = &x->changes};
     x->keyspace = (struct data_keyspace){.context = x,
                                          .database = r->database,
                                          .databases = s->view->groups.databases,

@@ -226,6 +226,8 @@ static bool execute_request(struct machine *m, struct slice *items)
         b->overtime = true;
         return false;
     }
+    if (shard_quota_applies(b) && !shard_quota_admit(b, session, request))
+        return false;
     enum group_cold_turn turn = group_cold_begin(b, session, request.tag);
 
     if (turn == GROUP_COLD_WAIT)
@@ -321,6 +323,13 @@ static uint32_t count_copies(void *replica, uint64_t *index)
     return copies;
 }
 
+/* After an upgrade, an idle database begins to count its bytes, or to report them. */
+static bool has_new_protocol(const struct group_lead *l, const struct group_set *s)
+{
+    return l->data.counts != (s->protocol >= PROTOCOL_CACHES) ||
+           l->data.quota.shared != (s->protocol >= PROTOCOL_SHARED_MAXMEMORY);
+}
+
 /* The set's time was read before this turn's requests, so a lease that counted from it could end early. */
 static void prepare_coordination(struct group_batch *b)
 {
@@ -336,8 +345,9 @@ static void prepare_coordination(struct group_batch *b)
     l->data.old_limits = s->protocol < PROTOCOL_LARGE;
     l->data.stores_attempts = s->protocol >= PROTOCOL_ATTEMPTS;
     l->data.lists_streams = s->protocol >= PROTOCOL_LISTED_STREAMS;
-    if (l->data.counts != (s->protocol >= PROTOCOL_CACHES))
+    if (has_new_protocol(l, s))
         l->sweep_due_ms = 0;
+    l->data.quota.shared = s->protocol >= PROTOCOL_SHARED_MAXMEMORY;
     l->data.counts = s->protocol >= PROTOCOL_CACHES;
     l->data.shard = group_shard(b->replica->group);
     /* A forced recovery can reset a new shard on a node that has not learned of the split. */
@@ -522,6 +532,8 @@ static void hand_over(struct machine *m)
     ASSERT(m->proposal.logged_to == group_rows_savepoint(b->rows));
     group_watch_settle(b);
     note_shards(b);
+    if (shard_quota_applies(b))
+        shard_quota_end_batch(b);
     l->era_checked = true;
     if (m->after_sweep != b->start)
         l->sweep_index = b->rows->index;
@@ -624,9 +636,7 @@ static uint64_t start_due_ms(const struct group_replica *r)
         return GROUP_NEVER;
     bool serves = !group_sweep_is_behind(r);
 
-    /* After an upgrade, an idle database begins to count its bytes. */
-    if ((serves && l->first_waiting != NULL) ||
-        l->data.counts != (r->set->protocol >= PROTOCOL_CACHES) || !l->locks_loaded)
+    if ((serves && l->first_waiting != NULL) || has_new_protocol(l, r->set) || !l->locks_loaded)
         return l->retry_ms;
     uint64_t wake_ms = serves && l->waiters.first_ready != NULL ? l->wake_ms : GROUP_NEVER;
 

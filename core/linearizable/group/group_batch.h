@@ -41,7 +41,7 @@ struct group_batch {
     size_t piece_total;   /* not 0: its reply has this many bytes, and is handled in pieces */
     bool logs_pieces;
     bool consumed; /* it has left its session, and so cannot wait there */
-    bool locked;   /* it has met a lock, and waits in its session */
+    bool locked;   /* it has met a lock or the quota, and waits in its session */
 
     /* The current transaction. */
     const struct group_change *savepoint;

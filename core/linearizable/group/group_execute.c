@@ -76,6 +76,10 @@ void group_execute_end(struct group_batch *b, int rc)
         l->reply.failed = false;
         return;
     }
+    if (rc == 0 && l->quota != NULL && !shard_quota_confirm(b)) {
+        b->locked = true;
+        return;
+    }
     if ((rc != 0 || b->step != 0 || b->answers->session->claimant != NULL) && !settle_shard(b, rc))
         return;
     b->replica->requests++;

@@ -345,6 +345,9 @@ void group_read_on_fetched(struct group_replica *r, uint32_t number, bool failed
 void group_read_on_ping(struct group_set *s, struct group_id group, uint64_t token, int status,
                         struct slice reply);
 
+/* ../follower/group_uses.c. 0 or -ERR_FORMAT. */
+int group_uses_on_used(struct group_replica *r, const struct group_msg_USED *m);
+
 /* A token of host.fetch with these bits is a replica's read (group_cold.c). Its low half is a number. */
 #define GROUP_FETCH_READ ((uint64_t)1 << 63 | (uint64_t)1 << 50)
 

@@ -138,6 +138,7 @@ void group_lead_end(struct group_replica *r, bool tell)
     group_backup_end_all(l);
     shard_source_end(l);
     free(l->load);
+    free(l->quota);
     shard_locks_close(l);
     if (r->set->grower == r)
         wake_growers(r->set);
@@ -283,7 +284,7 @@ static bool forget_idle_session(struct group_lead *l)
 
     ASSERT(l->sessions.count == LIMIT_GROUP_STREAMS);
     GROUP_FOR_SESSIONS (l, session)
-        if (!session->waiting && !session->locked && session->held == 0 &&
+        if (!session->waiting && !session->locked && !session->throttled && session->held == 0 &&
             session->upload.total == 0 && (oldest == NULL || session->used_ms < oldest->used_ms))
             oldest = session;
     if (oldest != NULL)
@@ -312,7 +313,8 @@ void group_lead_wait(struct group_lead *l, struct group_session *session)
 {
     ASSERT(session->first <= session->end);
     if (session->waiting || session->first == session->end || session->locked || session->halted ||
-        session->produced >= session->received + LIMIT_GROUP_WINDOW || group_cold_is_idle(session))
+        session->throttled || session->produced >= session->received + LIMIT_GROUP_WINDOW ||
+        group_cold_is_idle(session))
         return;
     ASSERT(!session->broken && (l->first_waiting == NULL || l->last_waiting->next_waiting == NULL));
     session->waiting = true;
@@ -325,7 +327,7 @@ static void start_attempt(struct group_lead *l, struct group_session *session,
                           struct group_peer from, const struct group_msg_FORWARD *m)
 {
     ASSERT(m->attempt > session->attempt && m->floor > 0);
-    session->broken = session->halted = false;
+    session->broken = session->halted = session->throttled = false;
     session->peer = from;
     session->attempt = m->attempt;
     session->repeated = m->repeated;
@@ -547,7 +549,7 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
     } else if (count == 0) {
         if (awaits_work(r->set, session))
             group_progress_report(r, from, false);
-        else if (session->locked)
+        else if (session->locked || session->throttled)
             group_progress_report(r, from, true);
         send_answer(r, session, session->released, slice_of(NULL, 0));
         group_watch_report(r, session);

@@ -60,6 +60,11 @@ struct group_session {
     struct shard_owner *claimant; /* its oldest request has met a lock */
     bool locked;                  /* and waits */
     bool halted;                  /* a request was rerouted, so no later one is executed */
+
+    /* Its oldest request waits for a part of maxmemory (../shard/shard_quota.c). */
+    bool throttled;
+    uint64_t throttled_number,
+        throttled_order; /* the last request that has, and its place in line */
 };
 
 /* Replies that wait for their ticket. Without a session they are messages for subscribers: for each, one
@@ -142,6 +147,8 @@ struct group_lead {
     bool locks_loaded;           /* they have been rebuilt from the rows */
     struct shard_source *source; /* NULL unless a split copies its rows */
     struct shard_load *load;     /* NULL until it has measured a turn */
+    struct shard_quota *quota;   /* NULL unless it shares a maxmemory with other shards */
+    uint64_t usage_serial;       /* of its last USAGE message */
     uint64_t sample_in;          /* requests until the next that is sampled for `load`; 0: none */
     uint64_t load_heard_ms;      /* in a new shard: of the last page */
     /* The map in its rows, and the one that it knows to be committed. They are equal once this entry is. */

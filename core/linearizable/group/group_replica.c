@@ -364,6 +364,8 @@ static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
     }
     if (r->lead->locks != NULL && !group_batch_is_open(r))
         raft_due_ms = group_min(raft_due_ms, shard_participant_due_ms(r));
+    if (r->lead->quota != NULL)
+        raft_due_ms = group_min(raft_due_ms, shard_quota_turn(r));
     return group_leases_schedule(r, has_more ? 0 : group_min(raft_due_ms, group_batch_due_ms(r)));
 }
 

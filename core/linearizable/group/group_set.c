@@ -354,6 +354,15 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
         return group_read_on_read(r, from, &m.u.READ);
     case GROUP_MSG_READ_ANSWER:
         return group_readers_on_answer(s, &m.u.READ_ANSWER);
+    case GROUP_MSG_USED:
+        return group_uses_on_used(r, &m.u.USED);
+    case GROUP_MSG_USAGE:
+        return shard_ledger_on_usage(s, from, &m.u.USAGE);
+    case GROUP_MSG_QUOTA:
+        return shard_quota_on_quota(r, from, &m.u.QUOTA);
+    case GROUP_MSG_EVICT:
+        shard_quota_on_evict(r, &m.u.EVICT);
+        return 0;
     case GROUP_MSG_ALIVE:
         shard_participant_on_alive(r, from, &m.u.ALIVE);
         return 0;

@@ -80,6 +80,29 @@ void shard_load_note_turn(struct group_replica *r, uint64_t began_ms);
 void shard_load_sample(struct group_lead *l, const struct group_item *request);
 void shard_load_status(const struct group_replica *r, struct group_load_status *out);
 
+/* shard_quota.c: a leader's part of maxmemory. The first three are needed only while this is true. */
+static inline bool shard_quota_applies(const struct group_batch *b)
+{
+    return b->lead->quota != NULL ||
+           (b->shared.state.config.maxmemory != 0 && b->shared.state.shard_bits != 0);
+}
+/* May the session's oldest request run? If not, the session is woken later. */
+bool shard_quota_admit(struct group_batch *b, struct group_session *session,
+                       struct group_item request);
+/* The current request has succeeded. False if it has added too much: it must be undone, and wait likewise. */
+bool shard_quota_confirm(struct group_batch *b);
+void shard_quota_end_batch(struct group_batch *b);
+/* Needs lead->quota. Returns when to call it again. */
+uint64_t shard_quota_turn(struct group_replica *r);
+void shard_quota_on_evict(struct group_replica *r, const struct group_msg_EVICT *m);
+/* 0 or -ERR_FORMAT, as is the next. */
+int shard_quota_on_quota(struct group_replica *r, struct group_peer from,
+                         const struct group_msg_QUOTA *m);
+
+/* shard_ledger.c */
+int shard_ledger_on_usage(struct group_set *s, struct group_peer from,
+                          const struct group_msg_USAGE *m);
+
 /* shard_source.c. The first needs lead->source. */
 void shard_source_note(struct group_batch *b, struct slice key, size_t value_len);
 void shard_source_end(struct group_lead *l);

@@ -64,7 +64,7 @@ struct shard_owner *shard_locks_add(struct group_replica *r, struct shard_id id,
 
 /* Asking. */
 
-static bool is_older(const struct shard_owner *a, const struct shard_owner *b)
+bool shard_locks_is_older(const struct shard_owner *a, const struct shard_owner *b)
 {
     if (b == NULL || a->age_ms != b->age_ms)
         return b == NULL || a->age_ms < b->age_ms;
@@ -78,8 +78,10 @@ static void weigh(struct verdict *v, struct shard_owner *other, bool held)
         return;
     ASSERT(!held || (other->state != OWNER_SESSION && other->state != OWNER_COMMITTED));
     if (!held) {
-        v->waits |= !v->passive && is_older(other, v->asker) && !GROUP_BUG(SHARD_QUEUE_IGNORED);
-    } else if (v->passive || is_older(other, v->asker) || GROUP_BUG(SHARD_NEVER_WOUNDS) ||
+        v->waits |=
+            !v->passive && shard_locks_is_older(other, v->asker) && !GROUP_BUG(SHARD_QUEUE_IGNORED);
+    } else if (v->passive || shard_locks_is_older(other, v->asker) ||
+               GROUP_BUG(SHARD_NEVER_WOUNDS) ||
                (other->state == OWNER_PREPARED && !GROUP_BUG(SHARD_WOUNDS_PREPARED))) {
         v->waits = true;
         v->in_doubt |= other->in_doubt;
@@ -336,10 +338,10 @@ static void wake_key(struct shard_locks *locks, struct hash128 id)
     bool has_reader = false;
 
     FOR_CLAIMS (c, locks, id)
-        if (!c->held && c->exclusive && is_older(c->owner, writer))
+        if (!c->held && c->exclusive && shard_locks_is_older(c->owner, writer))
             writer = c->owner;
     FOR_CLAIMS (c, locks, id) {
-        if (c->held || c->exclusive || !is_older(c->owner, writer))
+        if (c->held || c->exclusive || !shard_locks_is_older(c->owner, writer))
             continue;
         has_reader = true;
         shard_locks_wake(locks, c->owner);

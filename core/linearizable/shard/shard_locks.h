@@ -54,6 +54,10 @@ struct shard_owner {
     bool in_doubt;
     uint32_t home, home_era;
     uint8_t prepared[SHARD_MAP_BYTES]; /* of OWNER_COMMITTED */
+
+    /* For shard_quota.c. */
+    uint64_t added_bytes; /* the size of its intent, if that adds data */
+    bool had_room;        /* it began before the database became full */
 };
 
 struct shard_locks {
@@ -75,6 +79,9 @@ struct shard_locks {
 struct shard_owner *shard_locks_find(const struct group_lead *l, struct shard_id id);
 struct shard_owner *shard_locks_add(struct group_replica *r, struct shard_id id,
                                     enum shard_owner_state state, uint64_t age_ms);
+
+/* The order of wound-wait. A `b` of NULL is younger than all. */
+bool shard_locks_is_older(const struct shard_owner *a, const struct shard_owner *b);
 
 /* Give an owner what its rows say that it holds. False without memory. */
 void shard_locks_restore_modes(struct shard_locks *locks, struct shard_owner *owner, uint8_t modes);

@@ -27,6 +27,8 @@ void shard_close(struct group_set *s)
     shard_repair_close(s->shards);
     shard_route_close(s->shards);
     shard_rows_free(&s->shards->scripts);
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
+        free(s->shards->ledgers[database]);
     buf_free(&s->shards->payload);
     free(s->shards);
     s->shards = NULL;

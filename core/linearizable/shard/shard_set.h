@@ -58,6 +58,8 @@ struct shard_set {
     /* shard_inquiry.c: one of this worker's leaders may have a question at this time. */
     bool inquires;
     uint64_t inquiry_ms;
+
+    struct shard_ledger *ledgers[LIMIT_DATABASES]; /* shard_ledger.c; NULL until a report comes */
 };
 
 /* NULL without memory. */

@@ -8,6 +8,7 @@
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/shard/shard_txn.h"
+#include "core/protocol.h"
 
 /* Until all shards are locked, the counts only have to be high enough. */
 #define SOME_EXPIRING ((uint64_t)1 << 49)
@@ -495,6 +496,7 @@ void shard_view_begin(struct shard_txn *t)
                                      .stores_attempts = true,
                                      .counts = true,
                                      .lists_streams = true,
+                                     .quota.shared = s->protocol >= PROTOCOL_SHARED_MAXMEMORY,
                                      .changes = &t->records};
     t->keyspace = (struct data_keyspace){
         t,

@@ -124,6 +124,18 @@ static void drill_cut(struct worker *w)
                    "the groups have not reached the wanted members after a drill");
 }
 
+static void drill_uses(struct worker *w)
+{
+    write_somehow("CW.DATABASE SET maxmemory-policy allkeys-lru");
+    write_somehow("SET %sanchor 1");
+    world_run(2 * (uint64_t)DRILL_BOUND_MS);
+    expect(follower_clients_ask(w, 0, "GET %sanchor"), GROUP_FROM_REPLICA, "$1",
+           "progress: no replica serves a cache");
+    world_run(ELECTION_MS);
+    expect(write_somehow("OBJECT IDLETIME %sanchor"), 0, ":0",
+           "recency: a read at a replica does not count as a use");
+}
+
 static void drill(void)
 {
     const struct wish *wish = &wishes[follower_clients_group(0).number];
@@ -133,6 +145,7 @@ static void drill(void)
     worker_set_timeouts(LONG_TIMEOUT_MS);
     set_bound(DRILL_BOUND_MS);
     drill_tokens(w);
+    drill_uses(w);
     if (wish->count > 1)
         drill_cut(w);
     set_bound(0);

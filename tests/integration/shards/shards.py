@@ -345,10 +345,11 @@ def maxmemory_bounds_the_sum_of_the_shards() -> None:
     with connect(cluster, 2, 2) as r:
         equal(r("CONFIG", "SET", "maxmemory", 20000, "maxmemory-policy", "allkeys-lru"), "OK")
         equal(r.pipeline([("SET", f"cached:{i}", bytes(1000)) for i in range(60)]), ["OK"] * 60)
+        eventually("the shards have evicted", lambda: r("DBSIZE") < 20)
         eventually("INFO counts all", lambda: int(r.info("stats")["evicted_keys"]) + r("DBSIZE") == 60)
         memory = r.info("memory")
         assert memory["maxmemory"] == "20000" and 15000 < int(memory["used_memory"]) <= 20000, memory
-        refused(r, "OOM", "SET", "huge", bytes(15000))
+        refused(r, "OOM", "SET", "huge", bytes(20000))
 
 
 @case
