@@ -51,6 +51,9 @@ struct snapshot {
     uint64_t released, pieces, revision;
     bool last;
     struct buf window[RAFT_SNAPSHOT_WINDOW], next_key;
+    bool exact; /* all rows are read with the first piece, at `point`, and wait in `unsent` */
+    struct raft_point point;
+    struct buf unsent;
 };
 
 struct memory_disk {
@@ -302,6 +305,7 @@ static void snapshot_free(struct snapshot *s)
     for (size_t i = 0; i < RAFT_SNAPSHOT_WINDOW; i++)
         buf_free(&s->window[i]);
     buf_free(&s->next_key);
+    buf_free(&s->unsent);
     *s = (struct snapshot){0};
 }
 
@@ -353,6 +357,41 @@ static int read_piece(struct memory_disk *d, struct snapshot *s)
     return err;
 }
 
+static int read_exact_piece(struct memory_disk *d, struct snapshot *s)
+{
+    struct buf *piece = &s->window[s->pieces % RAFT_SNAPSHOT_WINDOW];
+    int err = 0;
+
+    if (s->pieces == 0) {
+        for (s->point = d->live.applied; !s->last; s->pieces = 0) {
+            err |= read_piece(d, s);
+            err |= buf_append_string(&s->unsent, buf_slice(piece));
+        }
+    }
+    struct slice rest = buf_slice(&s->unsent);
+    uint64_t len = 0;
+    const uint8_t *bytes = varint_load(rest.data, rest.data + rest.len, &len);
+
+    ASSERT(err == 0 && bytes != NULL);
+    buf_clear(piece);
+    err = len > 0 ? buf_append(piece, bytes, len) : 0;
+    buf_consume(&s->unsent, (size_t)(bytes - rest.data) + len);
+    s->last = buf_len(&s->unsent) == 0;
+    s->pieces++;
+    d->sent_at = d->live.applied.index;
+    return err;
+}
+
+static void disk_snapshot_enlarge(void *context, const struct node_id *to, bool exact)
+{
+    snapshot_of(expire(context), to)->exact = exact;
+}
+
+static struct raft_point disk_snapshot_point(void *context, const struct node_id *to)
+{
+    return snapshot_of(context, to)->point;
+}
+
 static int disk_snapshot_read(void *context, const struct node_id *to, uint64_t piece,
                               struct slice *data, bool *last)
 {
@@ -362,7 +401,7 @@ static int disk_snapshot_read(void *context, const struct node_id *to, uint64_t 
     ASSERT(s != NULL && s->released <= piece && piece <= s->pieces);
     if (must_wait(d) || (d->between_parts && !d->live.damaged))
         return -ERR_AGAIN;
-    if (piece == s->pieces && read_piece(d, s) != 0)
+    if (piece == s->pieces && (s->exact ? read_exact_piece : read_piece)(d, s) != 0)
         return -ERR_NOMEM;
     if (d->live.damaged)
         return -ERR_CORRUPT;
@@ -614,6 +653,8 @@ static const struct group_disk callbacks = {
             .entry_at = disk_entry_at,
             .snapshot_open = disk_snapshot_open,
             .snapshot_read = disk_snapshot_read,
+            .snapshot_enlarge = disk_snapshot_enlarge,
+            .snapshot_point = disk_snapshot_point,
             .snapshot_release = disk_snapshot_release,
             .snapshot_close = disk_snapshot_close,
             .snapshot_write = disk_snapshot_write,

@@ -66,7 +66,7 @@ void raft_set_clock(struct raft *r, uint64_t now_ms, uint64_t wall_ms);
 void raft_set_upgraded(struct raft *r, bool upgraded);
 
 /* Set while every node speaks PROTOCOL_STANDBYS. Only then has a snapshot to another data centre several pieces in
- * flight, and is exact for a non-voting replica. */
+ * flight, and is exact for a learner. */
 void raft_snapshot_set_upgraded(struct raft *r, bool upgraded);
 
 /* Handle a message, or a claim from a ping. `from` is the authenticated sender.

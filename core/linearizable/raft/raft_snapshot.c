@@ -41,9 +41,9 @@ static void open_stream(struct raft *r, struct raft_peer *p)
     ASSERT(start.term == raft_log_term(r, start.index));
     p->stream = (struct raft_stream){
         .id = ++r->leader.streams, .start = start, .window = 1, .quickest_ms = RAFT_NEVER};
-    /* The snapshot replaces its data centre's only copy, so it must be usable without this leader's log. */
-    p->stream.exact = p->remote && r->snapshots_upgraded && raft_change_is_non_voting(r, p) &&
-                      r->host.snapshot_point != NULL;
+    /* The snapshot may replace its data centre's only copy, so it must be usable without this leader's log. */
+    p->stream.exact =
+        p->remote && r->snapshots_upgraded && p->member.learner && r->host.snapshot_point != NULL;
     if (p->remote && r->host.snapshot_enlarge != NULL)
         r->host.snapshot_enlarge(r->host.context, &p->member.node, p->stream.exact);
 }
