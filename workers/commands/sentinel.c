@@ -117,6 +117,12 @@ static bool names_event(struct slice pattern)
     return false;
 }
 
+static bool has_sentinel_clients(const struct engine *e)
+{
+    return pubsub_is_sentinel_used(e->pubsub) ||
+           (e->view != NULL && ring_protocol(e->view) < PROTOCOL_NEWEST);
+}
+
 /* Lettuce opens a connection only for PSUBSCRIBE *, and old versions do not send their name. */
 static bool may_be_lettuce(const struct conn *conn, struct slice pattern)
 {
@@ -125,17 +131,22 @@ static bool may_be_lettuce(const struct conn *conn, struct slice pattern)
 }
 
 /* Is a subscription that matches an event meant for it? Outside sentinel_port, applications subscribe too. */
-static bool wants_events(const struct conn *conn, enum pubsub_kind kind, struct slice name)
+static bool wants_events(const struct conn *conn, enum pubsub_kind kind, struct slice name,
+                         bool expects_lettuce)
 {
     if (conn->port == CLIENTS_SENTINEL || kind != PUBSUB_PATTERN || names_event(name))
         return true;
     return !conn->is_application && conn->database == 0 &&
-           (conn->asked_sentinel || may_be_lettuce(conn, name));
+           (conn->asked_sentinel || (expects_lettuce && may_be_lettuce(conn, name)));
 }
 
 static bool is_receiver(struct pubsub_subscriber *s, const struct pubsub_message *message)
 {
-    return wants_events(conn_of_subscriber(s), message->kind, message->pattern);
+    const struct conn *conn = conn_of_subscriber(s);
+
+    /* Lettuce asks for the master on another connection, and perhaps at another node. */
+    return wants_events(conn, message->kind, message->pattern,
+                        has_sentinel_clients(conn->clients->engine));
 }
 
 static void publish(struct clients *c, enum event event, const char *text)
@@ -251,6 +262,8 @@ const struct sentinel_master *sentinel_locate(struct conn *conn, const struct se
     uint32_t database = database_of(c->engine, name);
 
     conn->asked_sentinel = true;
+    if (conn->port != CLIENTS_SENTINEL)
+        pubsub_note_sentinel(c->engine->pubsub);
     c->sentinel.asked_us = c->engine->now_us;
     follow(c);
     update(c, database);
@@ -273,7 +286,8 @@ static bool selects_event(enum pubsub_kind kind, struct slice name)
 
 void sentinel_subscribed(struct conn *conn, enum pubsub_kind kind, struct slice name)
 {
-    if (conn->sentinel_listener || !selects_event(kind, name) || !wants_events(conn, kind, name))
+    if (conn->sentinel_listener || !selects_event(kind, name) ||
+        !wants_events(conn, kind, name, true))
         return;
     conn->sentinel_listener = true;
     conn->clients->sentinel.listeners++;

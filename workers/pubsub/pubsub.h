@@ -112,6 +112,10 @@ void pubsub_emit(struct pubsub *ps, uint32_t database, uint8_t kind, uint8_t cha
  * worker selects it. */
 void pubsub_set_events(struct pubsub *ps, uint32_t events);
 
+/* A client has asked for a master. All workers learn that with the subscriptions, and pass it on to those that restart. */
+void pubsub_note_sentinel(struct pubsub *ps);
+bool pubsub_is_sentinel_used(const struct pubsub *ps);
+
 /* Introspection, for the whole cluster. */
 
 /* Reply to PUBSUB CHANNELS, NUMPAT, NUMSUB, SHARDCHANNELS or SHARDNUMSUB. `name` is the subcommand in lower

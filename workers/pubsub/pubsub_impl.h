@@ -101,6 +101,7 @@ struct pubsub {
     uint32_t subscriber_count, local_patterns;
     size_t bytes;
     uint32_t events;
+    bool sentinel_used;
     uint64_t version;   /* rises with every change of the subscriptions or `events`; starts at 1 */
     uint64_t flushed;   /* the version that was last sent */
     uint64_t confirmed; /* the last version that a client was told of */

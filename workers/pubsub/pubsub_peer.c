@@ -136,6 +136,7 @@ static void send_changes(struct pubsub *ps, struct pubsub_peer *peer, uint64_t b
                 .base = base,
                 .version = ps->version,
                 .events = ps->events,
+                .sentinel_used = ps->sentinel_used,
                 .body = entries,
                 .roster = slice_of(ps->roster, with_roster ? roster_bytes(ps->workers) : 0)});
 }
@@ -426,6 +427,7 @@ static int receive_changes(struct pubsub *ps, struct pubsub_peer *peer, const st
     set_known(ps, peer, m->version);
     if (peer->member != ps->self && (m->base == 0 || m->roster.len > 0))
         follow_roster(ps, peer, m->roster);
+    ps->sentinel_used |= m->sentinel_used != 0;
     if (peer->events != m->events) {
         peer->events = m->events;
         pubsub_publish_merge_events(ps);

@@ -232,3 +232,16 @@ void pubsub_set_events(struct pubsub *ps, uint32_t events)
     ps->version++;
     pubsub_publish_merge_events(ps);
 }
+
+void pubsub_note_sentinel(struct pubsub *ps)
+{
+    if (ps->sentinel_used)
+        return;
+    ps->sentinel_used = true;
+    ps->version++;
+}
+
+bool pubsub_is_sentinel_used(const struct pubsub *ps)
+{
+    return ps->sentinel_used;
+}

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Every node is a Redis Sentinel: the replies, sentinel_port, and the switch when the master fails."""
 import contextlib
+import select
 
 from lib import Cluster, Error, Redis, case, equal, eventually, finish
 
@@ -184,6 +185,24 @@ def only_the_patterns_of_sentinel_clients_get_events():
                 equal(reply[0], b"pmessage" if wanted else b"pong", f"{first}, PSUBSCRIBE {pattern}:")
         finally:
             cluster.run("resume", victim)
+
+
+@case
+def without_sentinel_clients_a_bare_pattern_gets_no_events():
+    plain = Cluster(workers=1, options=["partitions=8", "databases=2"])
+    with contextlib.ExitStack() as stack:
+        for k in NODES:
+            witness, application = (stack.enter_context(plain.redis(k % 3 + 1)) for _ in range(2))
+            witness("SUBSCRIBE", "+switch-master")
+            application("PSUBSCRIBE", "*")
+            plain.run("stop", k)
+            switched = select.select([witness.sock], [], [], 2)[0]
+            equal(application("PING")[0], b"pong")
+            if switched:
+                break
+            plain.run("start", k)
+        assert switched, "no node was the master"
+    plain.destroy()
 
 
 @case
