@@ -72,10 +72,11 @@ struct antientropyd {
 
     /* datacenters.c */
     struct remote remote;
-    uint32_t remote_at;                  /* partition to look at next */
-    uint64_t shipped[LIMIT_DATACENTERS]; /* objects, by site, when last looked at */
-    uint64_t shipped_bytes;              /* to all sites, likewise */
-    uint64_t shipping_rate;              /* bytes a second */
+    uint32_t remote_at;                         /* partition to look at next */
+    uint64_t shipped[LIMIT_DATACENTERS];        /* objects, by site, when last looked at */
+    uint64_t shipped_bytes;                     /* to all sites, likewise */
+    uint64_t shipping_rate;                     /* bytes a second */
+    uint64_t gaps_closed_us[LIMIT_DATACENTERS]; /* by site, as last published */
     struct progress progress;
 
     /* verify.c */
@@ -106,6 +107,7 @@ struct antientropyd {
 /* round.c: whom to compare with when. */
 void round_view(struct antientropyd *a); /* the view is another */
 void round_start(struct antientropyd *a);
+bool round_has_vnode(const struct antientropyd *a, uint32_t partition); /* as its worker says */
 void round_soon(struct antientropyd *a); /* something has become possible */
 /* An exchange of a partition with a peer that was begun here has ended, or (not `asked`) did not come to
  * asking the peer. */
@@ -173,7 +175,8 @@ void datacenters_init(struct antientropyd *a);
 void datacenters_reload(struct antientropyd *a);
 int datacenters_view(struct antientropyd *a); /* -ERR_NOMEM */
 void datacenters_begin_due(struct antientropyd *a);
-void datacenters_tick(struct antientropyd *a); /* every second */
+void datacenters_close_gaps(struct antientropyd *a); /* every 100 ms */
+void datacenters_tick(struct antientropyd *a);       /* every second */
 /* Remote exchanges that this node begins at a time, and the bytes a second that all remote ones may send now. */
 uint32_t datacenters_concurrency(const struct antientropyd *a);
 uint64_t datacenters_bandwidth(const struct antientropyd *a);

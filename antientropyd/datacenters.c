@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "core/antientropy/remote_gaps.h"
 #include "core/protocol.h"
 
 #include <stdlib.h>
@@ -97,17 +98,24 @@ static uint64_t growth(uint64_t before, uint64_t now)
     return now > before ? now - before : 0; /* a worker that restarts counts from 0 */
 }
 
+static struct shipping read_shipping(const struct antientropyd *a, uint8_t site)
+{
+    struct shipping s = {0};
+
+    for (uint32_t i = 0; i < a->conf.node.workers; i++)
+        if (segment_mapped(&a->workers[i].segment))
+            shipping_add(&s, a->workers[i].body, a->view.datacenters[site].id);
+    return s;
+}
+
 /* Hints in flight are no backlog, however many: it takes more than half a second to ship one. */
 static void watch_shipping(struct antientropyd *a)
 {
     uint64_t bytes = 0;
 
     for (uint8_t site = 1; site < datacenter_count(&a->view); site++) {
-        struct shipping s = {0};
+        struct shipping s = read_shipping(a, site);
 
-        for (uint32_t i = 0; i < a->conf.node.workers; i++)
-            if (segment_mapped(&a->workers[i].segment))
-                shipping_add(&s, a->workers[i].body, a->view.datacenters[site].id);
         if (s.objects >= MANY_HINTS && 2 * s.objects > growth(a->shipped[site], s.shipped))
             remote_note_hints(&a->remote, site, datacenters_now());
         a->shipped[site] = s.shipped;
@@ -140,7 +148,7 @@ uint32_t datacenters_batch_bytes(const struct antientropyd *a)
     return (uint32_t)min_u64(window / exchanges, EXCHANGE_REMOTE_BATCH);
 }
 
-/* ---- every second ---- */
+/* ---- ticks ---- */
 
 static void publish(struct antientropyd *a)
 {
@@ -154,9 +162,30 @@ static void publish(struct antientropyd *a)
 
         row->id = a->view.datacenters[site].id;
         row->sync_age_ms = now_ms - remote_oldest_sync_ms(&a->remote, site, now_ms);
+        row->closed_us = a->gaps_closed_us[site] = remote_gaps_closed(&a->remote, site).mono_us;
+        row->closed_ms = remote_gaps_closed(&a->remote, site).wall_ms;
         peers_datacenter_bytes(a->peers, row->id, &row->bytes_out, &row->bytes_in);
     }
     repair_seg_publish_datacenters(&a->repair, &d);
+}
+
+static bool holds_vnode(void *arg, uint32_t partition)
+{
+    return round_has_vnode(arg, partition);
+}
+
+void datacenters_close_gaps(struct antientropyd *a)
+{
+    if (a->view.epoch == 0 || a->view.groups.db0_linearizable)
+        return;
+    for (uint8_t site = 1; site < datacenter_count(&a->view); site++) {
+        uint64_t gap_us = read_shipping(a, site).gap_us;
+
+        if (gap_us != 0) /* a worker has seen this data centre */
+            remote_gaps_tick(&a->remote, site, gap_us, holds_vnode, a, datacenters_now());
+        if (remote_gaps_closed(&a->remote, site).mono_us != a->gaps_closed_us[site])
+            publish(a);
+    }
 }
 
 void datacenters_tick(struct antientropyd *a)

@@ -108,6 +108,7 @@ static void on_look(void *arg)
     local_tick(a->local);
     pace_tick(a);
     peers_remote_budget(a->peers, datacenters_bandwidth(a));
+    datacenters_close_gaps(a);
     if (looks++ % SECOND == 0)
         on_second(a);
     loop_arm(a->loop, &a->second, loop_now_us(a->loop) + LOOK_US, on_look, a);

@@ -82,6 +82,11 @@ static bool exists(const struct antientropyd *a, uint32_t p)
     return state_of(a, p) == WORKER_VNODE_OPEN;
 }
 
+bool round_has_vnode(const struct antientropyd *a, uint32_t partition)
+{
+    return exists(a, partition);
+}
+
 static void find_peers(struct antientropyd *a, uint32_t p)
 {
     struct vnode_info *v = &a->vnodes.info[p], old = *v;

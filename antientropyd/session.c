@@ -446,7 +446,7 @@ static bool is_behind(const struct session *s)
         return since != 0;
     if (!s->ours && s->open.since != 0 && since + s->open.since <= s->asked_ms)
         return true;
-    if (s->remote && s->owner->view.datacenters[0].state == DATACENTER_DRAINING &&
+    if (s->remote && s->owner->view.datacenters[0].state != DATACENTER_JOINING &&
         since <= remote_needs_ms(&s->owner->remote, s->partition, &s->peer_id) + 1)
         return true;
     return both_whole(s) && since + FRESH_MS < s->asked_ms;

@@ -1,18 +1,18 @@
 /* The verbs and plans for data centres. See admin_datacenter.h. */
 #include "gossipd/admin_datacenter.h"
 
-#include "base/clock.h"
 #include "base/err.h"
 #include "base/json.h"
 #include "base/table.h"
 #include "core/linearizable/group/group_place.h"
 #include "core/ring/datacenter.h"
 #include "gossipd/admin.h"
+#include "gossipd/health/loss.h"
 
 #include <inttypes.h>
 
 #define NOTE_TEXT 512
-#define NOTES     5
+#define NOTES     (5 + LIMIT_DATABASES)
 
 static void print_names(const struct gossipd *g, FILE *out)
 {
@@ -109,7 +109,7 @@ bool admin_datacenter_change(struct gossipd *g, enum ring_change_kind kind, cons
         return explain(g, &plan, out);
     if (member_datacenter_change(&g->members, kind, name, change) != 0)
         return explain_unknown(g, kind == RING_JOIN_DATACENTER, name, out);
-    member_datacenter_plan(&g->members, change, 1, clock_mono_us(), &plan);
+    member_datacenter_plan(&g->members, change, 1, &plan);
     return explain(g, &plan, out);
 }
 
@@ -145,28 +145,62 @@ static uint32_t rehomed(const struct gossipd *g, const struct datacenter_plan *p
     return databases & p->rehomed;
 }
 
-static void note_removal(const struct gossipd *g, const struct datacenter_plan *p, struct notes *n)
+static struct loss loss_by_removal(const struct health *h, const struct datacenter_plan *p,
+                                   uint32_t database)
+{
+    return loss_without(h, database, datacenter_find(&h->view, p->entry.id));
+}
+
+static void note_unshipped(const struct health *h, const struct datacenter_plan *p, struct notes *n)
+{
+    struct loss loss = loss_by_removal(h, p, 0);
+    char age[TABLE_NUMBER], which[LOSS_TEXT] = "Their age is unknown";
+
+    if (loss.kind == LOSS_NOTHING)
+        snprintf(which, sizeof which, "At this moment there are none");
+    else if (loss.kind == LOSS_SINCE)
+        snprintf(which, sizeof which, "The oldest of them may be %s old",
+                 number_duration(age, loss.lag_ms));
+    NOTE(n, "DATA LOSS: the writes of database 0 that %s has not shipped are lost. %s",
+         p->entry.name, which);
+}
+
+/* Databases with the same answer share a line. */
+static void note_losses(const struct health *h, const struct datacenter_plan *p, uint32_t databases,
+                        struct notes *n)
+{
+    char list[GROUP_LIST_TEXT], text[LOSS_TEXT];
+
+    while (databases != 0) {
+        struct loss first = loss_by_removal(h, p, (uint32_t)__builtin_ctz(databases));
+        uint32_t same = 0;
+
+        for (uint32_t rest = databases; rest != 0; rest &= rest - 1) {
+            uint32_t db = (uint32_t)__builtin_ctz(rest);
+            struct loss loss = loss_by_removal(h, p, db);
+
+            same |= (uint32_t)(loss.kind == first.kind && loss.lag_ms == first.lag_ms) << db;
+        }
+        NOTE(n, "Loss in %s: %s", admin_group_list(same, list), loss_text(h, first, text));
+        databases &= ~same;
+    }
+}
+
+static void note_removal(const struct gossipd *g, const struct health *h,
+                         const struct datacenter_plan *p, struct notes *n)
 {
     uint32_t lost = rehomed(g, p, RING_SURVIVE_ZONE);
     const char *name = p->entry.name;
-    char age[TABLE_NUMBER], list[GROUP_LIST_TEXT];
+    char list[GROUP_LIST_TEXT];
 
-    if (p->unshipped_ms == UINT64_MAX)
-        NOTE(
-            n,
-            "DATA LOSS: the writes of database 0 that %s has not shipped are lost. Their age is "
-            "unknown, because this node has not heard all of %s since it started: ask another node",
-            name, name);
-    else
-        NOTE(n,
-             "DATA LOSS: the writes of database 0 that %s has not shipped are lost. The oldest of "
-             "them may be %s old",
-             name, number_duration(age, p->unshipped_ms));
+    if (!g->view.groups.db0_linearizable)
+        note_unshipped(h, p, n);
     if (lost != 0)
         NOTE(n,
              "DATA LOSS: %s is the home of %s, with all voters. They stay unavailable until "
              "clockwise cluster force-recover restarts them from a non-voting replica, or empty",
              name, admin_group_list(lost, list));
+    note_losses(h, p, lost, n);
     if (p->nodes_up > 0)
         NOTE(n, "note: %u nodes of %s are up. Use leave-datacenter to hand off their data first",
              p->nodes_up, name);
@@ -201,13 +235,14 @@ static void note_join(const struct gossipd *g, const struct datacenter_plan *p, 
              p->entry.name, admin_group_list(omitted, list), p->entry.name);
 }
 
-static void make_notes(const struct gossipd *g, const struct datacenter_plan *p, struct notes *n)
+static void make_notes(const struct gossipd *g, const struct health *h,
+                       const struct datacenter_plan *p, struct notes *n)
 {
     uint32_t moving = rehomed(g, p, RING_SURVIVE_ZONE) | rehomed(g, p, RING_SURVIVE_DATACENTER);
     char list[GROUP_LIST_TEXT];
 
     if (p->entry.state == DATACENTER_REMOVED) {
-        note_removal(g, p, n);
+        note_removal(g, h, p, n);
         return;
     }
     if (p->entry.state == DATACENTER_JOINING)
@@ -231,8 +266,8 @@ static void make_notes(const struct gossipd *g, const struct datacenter_plan *p,
                  : "");
 }
 
-static void json_plan(const struct datacenter_plan *p, const char *what, const struct notes *notes,
-                      FILE *out)
+static void json_plan(const struct health *h, const struct datacenter_plan *p, const char *what,
+                      const struct notes *notes, FILE *out)
 {
     char id[17];
     struct json j;
@@ -248,8 +283,13 @@ static void json_plan(const struct datacenter_plan *p, const char *what, const s
     json_number(&j, "nodes", p->nodes);
     json_number(&j, "nodes_up", p->nodes_up);
     json_bool(&j, "data_loss", p->entry.state == DATACENTER_REMOVED);
-    if (p->entry.state == DATACENTER_REMOVED && p->unshipped_ms != UINT64_MAX)
-        json_number(&j, "unshipped_seconds", p->unshipped_ms / 1000);
+    if (p->entry.state == DATACENTER_REMOVED) {
+        struct loss loss = loss_by_removal(h, p, 0);
+
+        if (loss.kind <= LOSS_SINCE)
+            json_number(&j, "unshipped_seconds", loss.lag_ms / 1000);
+        loss_json(h, &j);
+    }
     json_array(&j, "notes");
     for (unsigned i = 0; i < notes->count; i++)
         json_text(&j, NULL, notes->text[i]);
@@ -257,20 +297,20 @@ static void json_plan(const struct datacenter_plan *p, const char *what, const s
     json_end(&j);
 }
 
-bool admin_datacenter_plan(struct gossipd *g, bool json, FILE *out)
+bool admin_datacenter_plan(struct gossipd *g, const struct health *h, bool json, FILE *out)
 {
     const struct member_staged *staged = &g->change->staged;
     struct datacenter_plan plan;
     struct notes notes = {0};
     char what[256];
 
-    member_datacenter_plan(&g->members, staged->list, staged->count, clock_mono_us(), &plan);
+    member_datacenter_plan(&g->members, staged->list, staged->count, &plan);
     if (!explain(g, &plan, out))
         return false;
     admin_datacenter_describe(g, staged->list, what, sizeof what);
-    make_notes(g, &plan, &notes);
+    make_notes(g, h, &plan, &notes);
     if (json) {
-        json_plan(&plan, what, &notes, out);
+        json_plan(h, &plan, what, &notes, out);
         return true;
     }
     fprintf(out, "plan %016" PRIx64 ":\n  %s\n%s has %u nodes, of which %u are up\n", plan.id, what,
@@ -284,7 +324,7 @@ bool admin_datacenter_plan(struct gossipd *g, bool json, FILE *out)
 bool admin_datacenter_commit(struct gossipd *g, uint64_t id, struct datacenter_plan *plan,
                              FILE *out)
 {
-    if (member_datacenter_commit(&g->members, id, clock_mono_us(), plan) != -ERR_STALE)
+    if (member_datacenter_commit(&g->members, id, plan) != -ERR_STALE)
         return explain(g, plan, out);
     fprintf(out,
             "plan %016" PRIx64 " does not match the current data centres and staged changes, whose "

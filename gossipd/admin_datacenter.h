@@ -4,7 +4,7 @@
 #define CLOCKWISE_GOSSIPD_ADMIN_DATACENTER_H
 
 #include "core/member/member_datacenter.h"
-#include "gossipd/gossipd.h"
+#include "gossipd/health/admin_health.h"
 
 #include <stdio.h>
 
@@ -16,7 +16,7 @@ void admin_datacenter_describe(const struct gossipd *g, const struct ring_change
                                size_t size);
 
 /* Both are about the staged change. */
-bool admin_datacenter_plan(struct gossipd *g, bool json, FILE *out);
+bool admin_datacenter_plan(struct gossipd *g, const struct health *h, bool json, FILE *out);
 bool admin_datacenter_commit(struct gossipd *g, uint64_t id, struct datacenter_plan *plan,
                              FILE *out);
 

@@ -6,6 +6,7 @@
 #include "base/log.h"
 #include "gossipd/admin.h"
 #include "gossipd/health/admin_database.h"
+#include "gossipd/health/loss.h"
 #include "gossipd/health/placement_summary.h"
 #include "gossipd/health/shard_summary.h"
 #include "gossipd/health/split_summary.h"
@@ -141,6 +142,8 @@ static void fill_numbers(struct gossipd *g, const struct health *h, struct statu
         v->splits[db] =
             (struct status_split){split.goal, split.state == SPLIT_STOPPED, split.percent};
     }
+    memset(v->losses, 0, sizeof v->losses);
+    loss_list(h, v->losses);
     v->shards_moving = h->shards_moving;
     v->shard_count = 0;
     GROUP_FOR_OPEN (group, &h->view)

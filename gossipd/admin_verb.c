@@ -398,7 +398,8 @@ static bool verb_plan(const struct request *r)
     struct member_plan plan;
 
     if (member_datacenter_is_changed_by(s->list, s->count))
-        return admin_datacenter_plan(r->g, r->words->json, r->out);
+        return admin_datacenter_plan(r->g, admin_health_assess(r->g, &r->call->poll),
+                                     r->words->json, r->out);
     int rc = member_plan_changes(&r->g->members, s->list, s->count, &plan);
 
     if (rc != 0)

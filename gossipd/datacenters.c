@@ -3,32 +3,16 @@
 
 #include "base/clock.h"
 #include "base/log.h"
-#include "base/number.h"
 #include "core/member/member_datacenter.h"
 #include "core/ring/datacenter.h"
 #include "gossipd/gossipd.h"
+#include "gossipd/health/admin_report.h"
 
 #include <stdio.h>
 #include <string.h>
 
 #define SPREAD_US                                                                                  \
     3000000u /* this node may be the only one that knows that its data centre is gone */
-
-static uint32_t unshipped_ms(struct gossipd *g)
-{
-    struct shipping sum = {0};
-
-    if (g->view.remote_datacenters > 0)
-        gossipd_map_workers(g);
-    for (uint8_t site = 1; site < datacenter_count(&g->view); site++)
-        for (uint32_t i = 0; i < g->conf.node.workers; i++) {
-            const struct worker_seg *w = &g->watch.workers[i];
-
-            shipping_add(&sum, segment_mapped(&w->segment) ? w->body : NULL,
-                         g->view.datacenters[site].id);
-        }
-    return (uint32_t)min_u64(shipping_lag_ms(&sum, clock_wall_ms()), UINT32_MAX);
-}
 
 static bool is_repaired(struct gossipd *g, enum datacenter_state state)
 {
@@ -99,7 +83,7 @@ static void exit_if_gone(struct gossipd *g)
 
 void datacenters_step(struct gossipd *g)
 {
-    member_datacenter_step(&g->members, is_done(g), unshipped_ms(g), clock_mono_us());
+    member_datacenter_step(&g->members, is_done(g), admin_report_unshipped_ms(g), clock_mono_us());
     log_changes(g);
     exit_if_gone(g);
 }
@@ -110,6 +94,9 @@ void datacenters_open(struct gossipd *g)
     bool named = m->ring.datacenter.id != 0 || g->conf.node.datacenter[0] != 0;
 
     g->datacenters.logged = m->datacenters.list;
+    /* A digest may leave before the first step. */
+    if (m->datacenters.list.count > 1 && g->conf.cluster.protocol_max >= PROTOCOL_WATERMARKS)
+        g->members.datacenters.unshipped_ms = UINT32_MAX;
     if (member_datacenter_state(m) == DATACENTER_REMOVED)
         refuse_removed(g);
     if (named && g->conf.cluster.protocol_max < PROTOCOL_DATACENTERS)

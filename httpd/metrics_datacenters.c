@@ -21,6 +21,7 @@ enum kind { GAUGE, SECONDS, COUNTER };
     X(cut_off, REMOTE, GAUGE, s->cut_off, "1 if this node reaches no node of the data centre")     \
     X(lag_seconds, REMOTE, SECONDS, s->lag_ms,                                                     \
       "age of this node's oldest write that the data centre may lack")                             \
+    X(lag_unknown, REMOTE, GAUGE, s->lag_unknown, "1 while it may lack older writes too")          \
     X(backlog_objects, REMOTE, GAUGE, s->shipping.objects,                                         \
       "objects that this node has yet to ship to the data centre")                                 \
     X(backlog_bytes, REMOTE, GAUGE, s->shipping.bytes, "size of those objects")                    \
@@ -115,6 +116,31 @@ static void print_placement(struct exposition *e, const struct snapshot *s, uint
     }
 }
 
+static void print_losses(struct exposition *e, const struct snapshot *s, uint8_t sites,
+                         bool seconds)
+{
+    char database[12];
+
+    for (uint32_t i = 0; sites > 1 && s->status != NULL && i < STATUS_LOSSES; i++) {
+        const struct ring_datacenter *d = s->ring->datacenters;
+        const struct status_loss *l = &s->status->losses[i];
+        uint8_t from = datacenter_find(s->ring, l->from), to = datacenter_find(s->ring, l->to);
+
+        if (l->from == 0 || from == DATACENTER_NONE || to == DATACENTER_NONE)
+            continue;
+        snprintf(database, sizeof database, "%u", l->database);
+        if (!seconds)
+            exposition_sample(e,
+                              LABELS("database", database, "from", d[from].name, "to", d[to].name,
+                                     "loss", status_seg_loss_name(l->kind)),
+                              1);
+        else if (l->kind <= LOSS_SINCE)
+            exposition_seconds(e,
+                               LABELS("database", database, "from", d[from].name, "to", d[to].name),
+                               l->lag_ms * 1000);
+    }
+}
+
 void metrics_datacenters_print(struct exposition *e, const struct snapshot *s)
 {
     const struct ring_datacenter *list = s->ring_copy.datacenters;
@@ -152,4 +178,12 @@ void metrics_datacenters_print(struct exposition *e, const struct snapshot *s)
                       "bytes of objects sent to the data centre");
     print_shipped(e, s, sites, true);
     print_placement(e, s, sites);
+    exposition_family(e, "database_loss_info", "gauge",
+                      "always 1; what one data centre would lack without another: nothing, since, "
+                      "unknown or everything");
+    print_losses(e, s, sites, false);
+    exposition_family(
+        e, "database_loss_seconds", "gauge",
+        "age of the oldest write that it may lack; absent for unknown and everything");
+    print_losses(e, s, sites, true);
 }

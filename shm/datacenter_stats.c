@@ -1,6 +1,8 @@
 /* See datacenter_stats.h. Only reads. */
 #include "shm/datacenter_stats.h"
 
+#include "base/number.h"
+#include "core/coord/ship_gaps.h"
 #include "shm/repair_seg.h"
 #include "shm/worker_seg.h"
 
@@ -55,6 +57,8 @@ static void add_repair(const struct datacenter_sources *from, struct datacenter_
         if (site == DATACENTER_NONE)
             continue;
         out[site].sync_age_ms = repair.remote[i].sync_age_ms;
+        out[site].closed_us = repair.remote[i].closed_us;
+        out[site].closed_ms = repair.remote[i].closed_ms;
         out[site].repair_bytes_out = repair.remote[i].bytes_out;
         out[site].repair_bytes_in = repair.remote[i].bytes_in;
     }
@@ -75,6 +79,24 @@ static void add_links(struct datacenter_stats *s, const struct worker_body *work
     }
 }
 
+/* Every worker must have published its row for the reader's rings. */
+static void set_lag(const struct datacenter_sources *from, uint8_t site, struct datacenter_stats *s)
+{
+    const struct ring_view *v = from->view;
+    uint64_t watermark_ms = ship_gaps_watermark(s->shipping.oldest_ms, s->shipping.reset_us,
+                                                s->closed_us, s->closed_ms);
+
+    if (v->groups.db0_linearizable || v->self == RING_NO_OWNER)
+        return;
+    s->lag_unknown =
+        watermark_ms == SHIP_WATERMARK_UNKNOWN ||
+        s->shipping.topology != v->members[v->self].workers * ship_gaps_topology(v, site);
+    if (s->lag_unknown) /* an alert that reads only lag_ms still fires */
+        s->lag_ms = max_u64(shipping_lag_ms(&s->shipping, from->wall_ms), s->sync_age_ms);
+    else if (watermark_ms != SHIP_WATERMARK_NOW)
+        s->lag_ms = watermark_ms < from->wall_ms ? from->wall_ms - watermark_ms : 1;
+}
+
 void datacenter_stats_read(const struct datacenter_sources *from,
                            struct datacenter_stats out[LIMIT_DATACENTERS])
 {
@@ -90,7 +112,7 @@ void datacenter_stats_read(const struct datacenter_sources *from,
             shipping_add(&s->shipping, from->workers[i], v->datacenters[site].id);
             add_links(s, from->workers[i], v->datacenters[site].id);
         }
-        s->lag_ms = shipping_lag_ms(&s->shipping, from->wall_ms);
+        set_lag(from, site, s);
         s->suspends_tombstones =
             !v->groups.db0_linearizable &&
             (s->cut_off || s->nodes_up < s->nodes || s->sync_age_ms > DATACENTER_STALE_SYNC_MS);

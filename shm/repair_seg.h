@@ -8,7 +8,7 @@
  *   ...    copied      antientropyd, through slot_publish(): one struct repair_copied. gossipd reads
  *                      it and tells everybody; a stale one is a step behind, never ahead
  *   ...    datacenters antientropyd, through slot_publish(), once a second: one struct
- *                      repair_datacenters, which is only displayed
+ *                      repair_datacenters. A stale one closes no later gap in shipping
  *   ...    rows[]      antientropyd; row partition * replicas + k is the k-th peer of a partition.
  *                      Numbers are stored one by one: a reader may see those of different moments in
  *                      one row, and only displays them. last_agreement_ms is stored last, with
@@ -67,7 +67,8 @@ struct repair_datacenters {
         /* The age of the oldest sync time with a replica there, which holds tombstone removal back. Without a sync time,
          * it counts from when this process first knew of that replica. */
         uint64_t sync_age_ms;
-        uint64_t bytes_out, bytes_in; /* since this process started */
+        uint64_t closed_us, closed_ms; /* remote_gaps_closed() */
+        uint64_t bytes_out, bytes_in;  /* since this process started */
     } remote[LIMIT_DATACENTERS - 1];
 };
 

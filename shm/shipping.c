@@ -2,6 +2,7 @@
 #include "shm/shipping.h"
 
 #include "base/check.h"
+#include "base/number.h"
 #include "shm/worker_seg.h"
 
 #define STORE(field, value) atomic_store_explicit(&(field), (value), memory_order_relaxed)
@@ -12,6 +13,11 @@ void shipping_publish(struct worker_body *worker, uint8_t site, uint64_t datacen
     ASSERT(site >= 1 && site < LIMIT_DATACENTERS);
     struct shipping_row *row = &worker->shipping[site - 1];
 
+    /* A reader that sees the new topology, or a backlog that was lost, must see the reset too. */
+    STORE(row->reset_us, s->reset_us);
+    STORE(row->gap_us, s->gap_us);
+    atomic_thread_fence(memory_order_release);
+    STORE(row->topology, s->topology);
     STORE(row->objects, s->objects);
     STORE(row->bytes, s->bytes);
     STORE(row->oldest_ms, s->oldest_ms);
@@ -21,6 +27,12 @@ void shipping_publish(struct worker_body *worker, uint8_t site, uint64_t datacen
     STORE(row->overflowed, s->overflowed);
     STORE(row->counting, s->counting);
     atomic_store_explicit(&row->datacenter, datacenter, memory_order_release);
+}
+
+void shipping_publish_oldest(struct worker_body *worker, uint8_t site, uint64_t oldest_ms)
+{
+    ASSERT(site >= 1 && site < LIMIT_DATACENTERS);
+    STORE(worker->shipping[site - 1].oldest_ms, oldest_ms);
 }
 
 void shipping_add(struct shipping *sum, const struct worker_body *worker, uint64_t datacenter)
@@ -34,6 +46,9 @@ void shipping_add(struct shipping *sum, const struct worker_body *worker, uint64
 
         if (oldest_ms != 0 && (sum->oldest_ms == 0 || oldest_ms < sum->oldest_ms))
             sum->oldest_ms = oldest_ms;
+        sum->topology += row->topology;
+        sum->reset_us = max_u64(sum->reset_us, row->reset_us);
+        sum->gap_us = max_u64(sum->gap_us, row->gap_us);
         sum->objects += row->objects;
         sum->bytes += row->bytes;
         sum->shipped += row->shipped;

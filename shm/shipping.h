@@ -11,6 +11,7 @@
 struct shipping_row {
     _Atomic uint64_t datacenter; /* its ID; 0: the row is unused */
     _Atomic uint64_t objects, bytes, oldest_ms, shipped, shipped_bytes, dropped;
+    _Atomic uint64_t topology, reset_us, gap_us;
     _Atomic uint32_t overflowed, counting;
 };
 
@@ -21,6 +22,8 @@ struct shipping {
     uint64_t oldest_ms;
     /* Totals since the workers started: acknowledged objects, bytes sent, and hints dropped for hint_age or hint_bytes. */
     uint64_t shipped, shipped_bytes, dropped;
+    /* See core/coord/ship_gaps.h: the last reset, and the last gap of either kind. `topology` is summed over the workers. */
+    uint64_t topology, reset_us, gap_us;
     bool overflowed; /* hints were dropped, and anti-entropy has not yet carried those writes */
     bool counting; /* a worker is still counting the hints on its disk: the backlog may be larger */
 };
@@ -30,6 +33,9 @@ struct worker_body;
 /* Writer: fill the row of site 1, 2 or 3 of the worker's view. */
 void shipping_publish(struct worker_body *worker, uint8_t site, uint64_t datacenter,
                       const struct shipping *s);
+
+/* Writer: the row said that nothing is pending, and a write is about to be acknowledged. */
+void shipping_publish_oldest(struct worker_body *worker, uint8_t site, uint64_t oldest_ms);
 
 /* Reader: add one worker's numbers for the data centre with this ID. Start with zeros, and call it for each worker of the
  * node. `worker` may be NULL. */

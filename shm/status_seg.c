@@ -126,6 +126,13 @@ const char *status_seg_verdict_name(enum health_verdict verdict)
     return names[verdict];
 }
 
+const char *status_seg_loss_name(enum loss_kind kind)
+{
+    static const char *const names[] = {"nothing", "since", "unknown", "everything"};
+
+    return names[kind <= LOSS_EVERYTHING ? kind : LOSS_UNKNOWN];
+}
+
 const char *status_seg_folder_name(enum status_folder folder)
 {
     static const char *const names[] = {"vnodes", "groups", "journal", "quarantine", "other"};

@@ -62,6 +62,18 @@ struct status_shard {
     uint64_t requests_per_s;
 };
 
+/* From best to worst. gossipd/health/loss.h defines them. */
+enum loss_kind { LOSS_NOTHING, LOSS_SINCE, LOSS_UNKNOWN, LOSS_EVERYTHING };
+
+/* What the data centre `to` would lack of a database if `from` were destroyed. */
+struct status_loss {
+    uint64_t from, to; /* IDs */
+    uint64_t lag_ms;
+    uint32_t database, kind;
+};
+
+#define STATUS_LOSSES ((LIMIT_DATABASES + LIMIT_DATACENTERS) * (LIMIT_DATACENTERS - 1))
+
 struct status_view {
     uint64_t published_us, expires_us; /* clock_mono_us() */
     uint32_t verdict;                  /* enum health_verdict */
@@ -77,6 +89,7 @@ struct status_view {
     uint8_t without_quorum[LIMIT_PARTITIONS / 8]; /* a bit for each partition */
     struct status_database databases[LIMIT_DATABASES];
     struct status_split splits[LIMIT_DATABASES];
+    struct status_loss losses[STATUS_LOSSES]; /* the unused ones are zero */
     struct status_disk disk;
     char text[STATUS_TEXT];                    /* the output of `clockwise health` */
     char json[STATUS_JSON];                    /* the output of `clockwise --json cluster status` */
@@ -110,6 +123,7 @@ void status_seg_shard_json(const struct status_shard *s, const struct ring_view 
 
 /* Static texts; never NULL. */
 const char *status_seg_verdict_name(enum health_verdict verdict);
+const char *status_seg_loss_name(enum loss_kind kind);
 const char *status_seg_folder_name(enum status_folder folder);
 
 #endif

@@ -168,6 +168,7 @@ static void shipping(struct json *j, const struct datacenter_stats *s)
 {
     json_bool(j, "cut_off", s->cut_off);
     json_number(j, "lag_ms", s->lag_ms);
+    json_bool(j, "lag_unknown", s->lag_unknown);
     json_number(j, "backlog_objects", s->shipping.objects);
     json_number(j, "backlog_bytes", s->shipping.bytes);
     json_bool(j, "backlog_counted", !s->shipping.counting);

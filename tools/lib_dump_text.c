@@ -220,7 +220,7 @@ static void datacenters(const struct dump *d, FILE *out)
             table_add(&t, "-");
         if (site == 0)
             continue;
-        table_add(&t, "%s", number_duration(text, s->lag_ms));
+        table_add(&t, "%s", s->lag_unknown ? "unknown" : number_duration(text, s->lag_ms));
         table_add(&t, "%s%s", number_count(text, s->shipping.objects),
                   s->shipping.overflowed ? " (overflowed)" : "");
         table_add(&t, "%s", number_bytes(text, s->shipping.bytes));

@@ -192,7 +192,7 @@ static void forget_sync_times(struct remote_vnode *v, uint64_t now_ms)
 {
     v->caught_up_ms = 0;
     for (unsigned slot = 0; slot < REMOTE_SLOTS; slot++) {
-        v->in[slot].fresh_ms = 0;
+        v->in[slot].fresh_ms = v->in[slot].reopened_ms = 0;
         for (uint8_t i = 0; i < v->in[slot].count; i++) {
             struct remote_peer *peer = &v->in[slot].peer[i];
 
@@ -210,6 +210,7 @@ void remote_clock_set(struct remote *r, struct remote_time now)
     for (unsigned slot = 0; slot < REMOTE_SLOTS; slot++) {
         r->slot[slot].since_ms = now.wall_ms;
         r->slot[slot].lost_ms = 0;
+        r->slot[slot].gaps = (struct remote_gaps){0};
     }
     for (uint32_t p = 0; r->vnodes != NULL && p < r->partitions; p++)
         forget_sync_times(&r->vnodes[p], now.wall_ms);
@@ -224,6 +225,9 @@ void remote_heard(struct remote *r, uint32_t partition, uint64_t vnode, enum sta
 
     if (v->id != vnode)
         forget_sync_times(v, r->newest_ms);
+    for (unsigned slot = 0; slot < REMOTE_SLOTS; slot++)
+        if (v->id != vnode || v->standing != standing)
+            remote_gaps_reopen(r, partition, slot);
     v->id = vnode;
     v->standing = (uint8_t)standing;
 }
@@ -379,12 +383,6 @@ static uint64_t work_since_ms(const struct remote *r, unsigned slot)
     return since_ms;
 }
 
-/* So many primaries include a member of every majority. */
-static unsigned half_of(const struct remote_replicas *in)
-{
-    return in->settled > 0 ? (in->settled + 1u) / 2 : 1;
-}
-
 static bool is_filled_from(const struct remote *r, uint32_t partition, unsigned slot)
 {
     const struct remote_replicas *in = &r->vnodes[partition].in[slot];
@@ -396,7 +394,7 @@ static bool is_filled_from(const struct remote *r, uint32_t partition, unsigned 
         else
             missing += in->peer[i].reachable;
     }
-    return COORD_BUG(JOINED_FROM_ONE) ? taken > 0 : missing == 0 && taken >= half_of(in);
+    return COORD_BUG(JOINED_FROM_ONE) ? taken > 0 : missing == 0 && taken >= remote_half_of(in);
 }
 
 /* While the partition moves there, the new keepers may have been filled already, and the old ones are about to go. */
@@ -408,7 +406,7 @@ static bool is_drained_to(const struct remote *r, uint32_t partition, unsigned s
 
     for (uint8_t i = 0; i < in->count; i++)
         given += in->peer[i].agreed_ms > since_ms;
-    return given >= (in->count > in->settled ? in->count : half_of(in));
+    return given >= (in->count > in->settled ? in->count : remote_half_of(in));
 }
 
 /* Does the local data centre fill from this one, or drain to it? */
@@ -446,8 +444,10 @@ uint64_t remote_peer_needs_ms(const struct remote *r, uint32_t partition, unsign
                               const struct remote_peer *peer)
 {
     const struct remote_vnode *v = &r->vnodes[partition];
-    uint64_t since_ms = work_since_ms(r, slot);
+    uint64_t since_ms = work_since_ms(r, slot), gap_ms = remote_gaps_needs_ms(r, partition, slot);
 
+    if (gap_ms != 0)
+        return peer->agreed_ms <= gap_ms ? gap_ms : 0;
     if (!is_partner(r, slot) || is_done_with(r, partition, slot))
         return 0;
     if (r->state == DATACENTER_DRAINING)

@@ -18,6 +18,8 @@
  *             remaining data centre have its data; all keepers, if the partition moves there. From LEAVING on, no vnode
  *             is deleted before it is drained.
  *
+ * A vnode that this node does not keep also initiates to close a gap in shipping (remote_gaps.h).
+ *
  * A backlog crosses once. A replica is *behind* a data centre if it has nothing recent from there, or nothing from after
  * a cut. Of the local replicas that are behind, only the first live primary talks to that data centre:
  *
@@ -51,6 +53,14 @@ struct remote_conf {
     uint64_t request_timeout_ms; /* for so long after a change of state, a write may be in flight */
 };
 
+/* See remote_gaps.h. A round is running while `began` and `closed` differ. */
+struct remote_gaps {
+    struct remote_time began,
+        closed;       /* the start of the last round, and of the last complete one */
+    uint64_t last_us; /* the workers' last gap */
+    bool urgent;      /* the round does not wait for the regular exchanges */
+};
+
 /* Another data centre. It keeps its slot while its site in the view changes. */
 struct remote_slot {
     uint64_t id; /* 0: the slot is free */
@@ -62,6 +72,7 @@ struct remote_slot {
     uint64_t returned_us;        /* when it last became reachable */
     uint64_t own_hints_until_us; /* this node has a backlog of hints for it */
     uint64_t hints_since_us, hints_until_us; /* this node or a local peer has */
+    struct remote_gaps gaps;
 };
 
 struct remote_vnode;
@@ -125,7 +136,7 @@ bool remote_may_begin(const struct remote *r, uint32_t partition);
 int remote_admit(const struct remote *r, const struct node_id *peer, const struct repair_OPEN *open,
                  struct remote_time now);
 
-/* While the vnode joins or drains: the time that an exchange with this remote peer has to cover. Else 0. */
+/* While the vnode joins, drains or closes a gap: the time that an exchange with this remote peer has to cover. Else 0. */
 uint64_t remote_needs_ms(const struct remote *r, uint32_t partition, const struct node_id *peer);
 
 /* Completes a side for an exchange with any peer. For a remote one it also sets needs_ms. */

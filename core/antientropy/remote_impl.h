@@ -24,6 +24,7 @@ struct remote_replicas {
     uint8_t count, settled; /* as in struct datacenter_keepers */
     uint64_t fresh_ms; /* data of this time has come from there, perhaps through a local peer */
     uint64_t carried_until_us; /* an earlier local primary is at work on the backlog */
+    uint64_t reopened_ms;      /* the last remote_gaps_reopen() */
     struct remote_peer peer[2 * LIMIT_REPLICAS];
 };
 
@@ -44,6 +45,12 @@ static inline const struct ring_datacenter *remote_datacenter(const struct remot
     return &r->view->datacenters[r->slot[slot].site];
 }
 
+/* So many primaries include a member of every majority. */
+static inline unsigned remote_half_of(const struct remote_replicas *in)
+{
+    return in->settled > 0 ? (in->settled + 1u) / 2 : 1;
+}
+
 /* ---- remote.c ---- */
 
 /* The slot of a data centre, or of a member's data centre; else REMOTE_SLOTS. */
@@ -54,9 +61,20 @@ unsigned remote_find_slot_of(const struct remote *r, const struct node_id *membe
 struct remote_peer *remote_find_peer(const struct remote *r, uint32_t partition, unsigned slot,
                                      const struct node_id *id);
 
-/* Does joining or draining wait for an exchange with this peer? Then the time that it has to cover; else 0. */
+/* Does joining, draining or a gap wait for an exchange with this peer? Then the time that it has to cover; else 0. */
 uint64_t remote_peer_needs_ms(const struct remote *r, uint32_t partition, unsigned slot,
                               const struct remote_peer *peer);
+
+/* ---- remote_gaps.c ---- */
+
+/* The replica may have received writes of any age that have no hints. */
+void remote_gaps_reopen(struct remote *r, uint32_t partition, unsigned slot);
+
+/* May the vnode hold writes that neither have hints nor have arrived? */
+bool remote_gaps_is_open(const struct remote *r, uint32_t partition, unsigned slot);
+
+/* Does the round want exchanges of this vnode now? Then the time that they have to cover; else 0. */
+uint64_t remote_gaps_needs_ms(const struct remote *r, uint32_t partition, unsigned slot);
 
 /* ---- remote_schedule.c ---- */
 

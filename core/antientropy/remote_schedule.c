@@ -5,6 +5,8 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/varint.h"
+#include "core/planted.h"
+#include "core/protocol.h"
 
 enum {
     FIRST_US = 500000, /* over which the first exchanges with a peer are spread */
@@ -25,7 +27,8 @@ enum {
 /* An entry of exchange_side.progress: the data centre's ID, fresh_ms, and these flags. */
 enum progress_flags {
     PROGRESS_CARRIES = 1, /* the sender can repair this partition with that data centre */
-    PROGRESS_HINTS = 2    /* the sender has a backlog of hints for it */
+    PROGRESS_HINTS = 2,   /* the sender has a backlog of hints for it */
+    PROGRESS_GAP = 4      /* the sender hands off a vnode with an open gap; PROTOCOL_WATERMARKS */
 };
 
 /* ---- hints ---- */
@@ -126,6 +129,10 @@ void remote_schedule_describe(const struct remote *r, struct remote_time now,
         entry = store_le64(store_le64(entry, s->id), r->vnodes[side->partition].in[slot].fresh_ms);
         *entry = (uint8_t)((carries(r, side->partition, slot) ? PROGRESS_CARRIES : 0) |
                            (now.mono_us < s->own_hints_until_us ? PROGRESS_HINTS : 0));
+        if ((side->flags & EXCHANGE_SURPLUS) != 0 &&
+            remote_gaps_is_open(r, side->partition, slot) &&
+            ring_protocol(r->view) >= PROTOCOL_WATERMARKS)
+            *entry |= PROGRESS_GAP;
         side->progress.len += EXCHANGE_PROGRESS_ENTRY;
     }
 }
@@ -145,6 +152,8 @@ void remote_schedule_hear(struct remote *r, const struct node_id *id, const stru
             continue;
         struct remote_replicas *in = &r->vnodes[partition].in[slot];
 
+        if (entry[16] & PROGRESS_GAP && !COORD_BUG(GAP_NOT_INHERITED))
+            remote_gaps_reopen(r, partition, slot);
         if (entry[16] & PROGRESS_HINTS)
             give_way_to_hints(&r->slot[slot], now);
         if (entry[16] & PROGRESS_CARRIES &&
@@ -182,8 +191,12 @@ bool remote_may_begin(const struct remote *r, uint32_t partition)
         return false;
     if (remote_keeps(r, partition))
         return is_in_sync(r, partition) || r->state == DATACENTER_JOINING;
+    bool gives = r->state == DATACENTER_DRAINING;
+
+    for (unsigned slot = 0; slot < REMOTE_SLOTS; slot++)
+        gives |= remote_gaps_needs_ms(r, partition, slot) != 0;
     /* The local primaries see a stale vnode first: a remote replica may have no watermark yet. */
-    return r->state == DATACENTER_DRAINING && r->vnodes[partition].standing != STANDING_AWAY;
+    return gives && r->vnodes[partition].standing != STANDING_AWAY;
 }
 
 static const struct remote_peer *next_in(const struct remote *r, uint32_t partition, unsigned slot,
@@ -194,7 +207,7 @@ static const struct remote_peer *next_in(const struct remote *r, uint32_t partit
     bool behind = keeps && is_behind(r, partition, slot, now);
 
     if ((keeps && waits_for_primary(r, partition, slot, now)) ||
-        (in_sync && waits_for_hints(&r->slot[slot], now)))
+        ((in_sync || r->state == DATACENTER_ACTIVE) && waits_for_hints(&r->slot[slot], now)))
         return NULL;
     for (uint8_t i = 0; i < in->count; i++) {
         const struct remote_peer *peer = &in->peer[i];

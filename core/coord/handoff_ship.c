@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "base/varint.h"
+#include "core/coord/ship_gaps.h"
 #include "core/planted.h"
 #include "core/ring/datacenter.h"
 
@@ -148,12 +149,6 @@ static struct lane *find_lane(const struct ship *s, uint64_t datacenter)
 
 /* ---- Entries. */
 
-/* 0 stands for a time that is not known. */
-static uint64_t earlier(uint64_t a_ms, uint64_t b_ms)
-{
-    return a_ms == 0 || (b_ms != 0 && b_ms < a_ms) ? b_ms : a_ms;
-}
-
 static uint32_t partition_of(const struct ship *s, const struct entry *e)
 {
     return position_partition(&e->pos, s->view->q_bits);
@@ -197,6 +192,12 @@ static void add(struct lane *l, uint16_t *link, const struct position *pos, uint
     push(l, e);
 }
 
+/* The entry also stands for a write of this time. */
+static void backdate(struct entry *e, uint64_t since_ms)
+{
+    e->since_ms = ship_gaps_earlier(e->since_ms, since_ms);
+}
+
 /* The entry must have left the queue and the window. */
 static void release(const struct ship *s, struct lane *l, struct entry *e)
 {
@@ -213,7 +214,7 @@ static void release(const struct ship *s, struct lane *l, struct entry *e)
 static void want_scan(struct lane *l, uint64_t oldest_ms)
 {
     l->scan.wanted = true;
-    l->scan.wanted_ms = earlier(l->scan.wanted_ms, oldest_ms);
+    l->scan.wanted_ms = ship_gaps_earlier(l->scan.wanted_ms, oldest_ms);
 }
 
 static void spill(const struct ship *s, struct lane *l, struct entry *e)
@@ -237,6 +238,8 @@ void ship_enqueue(struct ship *s, uint64_t datacenter, const struct position *po
         return; /* a view that lists it starts a scan */
     uint16_t *link = find_link(s, l, pos);
 
+    if (*link != NO_ENTRY)
+        backdate(&l->entries[*link], wall_ms);
     if (*link == NO_ENTRY && l->free == NO_ENTRY) {
         want_scan(l, wall_ms);
     } else if (*link == NO_ENTRY) {
@@ -523,6 +526,8 @@ static bool scan_batch(struct ship *s, struct lane *l)
 
         if (*link == NO_ENTRY)
             add(l, link, &s->batch[i], scan->oldest_ms);
+        else
+            backdate(&l->entries[*link], scan->oldest_ms);
     }
     return got == (int)most;
 }
@@ -596,11 +601,11 @@ void ship_stats(const struct ship *s, uint64_t datacenter, struct handoff_remote
     if (l == NULL)
         return;
     *out = l->stats;
-    out->oldest_ms = earlier(l->scan.oldest_ms, l->scan.wanted_ms);
+    out->oldest_ms = ship_gaps_earlier(l->scan.oldest_ms, l->scan.wanted_ms);
     for (uint16_t i = 0, left = l->used; left > 0; i++) {
         if (l->entries[i].state == ENTRY_FREE)
             continue;
-        out->oldest_ms = earlier(out->oldest_ms, l->entries[i].since_ms);
+        out->oldest_ms = ship_gaps_earlier(out->oldest_ms, l->entries[i].since_ms);
         left--;
     }
 }

@@ -67,9 +67,6 @@ struct datacenter_plan {
     uint16_t nodes, nodes_up;
     uint32_t rehomed;  /* a bit for each database whose home it is */
     uint32_t standbys; /* a join: a bit for each database of which it gets a non-voting replica */
-    /* Removal: it may not have shipped the writes from so long ago on. UINT64_MAX: this node has not heard from all its
-     * nodes since its own start. */
-    uint64_t unshipped_ms;
 };
 
 static inline bool ring_change_is_of_datacenter(const struct ring_change *c)
@@ -89,10 +86,9 @@ const char *member_datacenter_name(const struct membership *m, const struct ring
 bool member_datacenter_is_changed_by(const struct ring_change *list, uint32_t count);
 
 void member_datacenter_plan(const struct membership *m, const struct ring_change *list,
-                            uint32_t count, uint64_t now_us, struct datacenter_plan *out);
+                            uint32_t count, struct datacenter_plan *out);
 
 /* Commit the staged change, and unstage it. -ERR_DENIED with the plan's refusal; -ERR_STALE if its ID is another. */
-int member_datacenter_commit(struct membership *m, uint64_t plan, uint64_t now_us,
-                             struct datacenter_plan *out);
+int member_datacenter_commit(struct membership *m, uint64_t plan, struct datacenter_plan *out);
 
 #endif

@@ -2,7 +2,6 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
-#include "base/number.h"
 #include "base/varint.h"
 #include "core/member/member_datacenter.h"
 #include "core/member/member_impl.h"
@@ -132,23 +131,17 @@ static const struct member_ring *ring_of(const struct membership *m, uint64_t id
     return id == m->ring.datacenter.id ? &m->ring : member_datacenter_ring(m, id);
 }
 
-/* The unshipped writes of a node are no older than its last digest said. */
-static void count_nodes(const struct membership *m, uint64_t now_us, struct datacenter_plan *plan)
+static void count_nodes(const struct membership *m, struct datacenter_plan *plan)
 {
     const struct member_ring *r = ring_of(m, plan->entry.id);
 
-    plan->unshipped_ms = r != NULL ? 0 : UINT64_MAX;
     for (uint16_t i = 0; r != NULL && i < r->count; i++) {
         const struct member_row *row = member_find(m, &r->id[i]);
-        bool heard = row != NULL && row->told.at_us != 0;
 
         if (r->left[i])
             continue;
         plan->nodes++;
         plan->nodes_up += row != NULL && row->m.state < MEMBER_FAULTY;
-        plan->unshipped_ms = max_u64(plan->unshipped_ms, heard ? (now_us - row->told.at_us) / 1000 +
-                                                                     row->told.unshipped_ms
-                                                               : UINT64_MAX);
     }
     for (uint16_t i = 1; r == NULL && i < m->count; i++) {
         bool up = m->row[i].m.state < MEMBER_FAULTY;
@@ -244,7 +237,7 @@ static enum datacenter_refusal judge_others(const struct membership *m,
 }
 
 static enum datacenter_refusal judge(const struct membership *m, const struct ring_change *c,
-                                     uint64_t now_us, struct datacenter_plan *plan)
+                                     struct datacenter_plan *plan)
 {
     const char *name = member_datacenter_name(m, c);
     enum datacenter_state own = member_datacenter_state(m);
@@ -270,7 +263,7 @@ static enum datacenter_refusal judge(const struct membership *m, const struct ri
     plan->entry.state = c->kind == RING_JOIN_DATACENTER ? DATACENTER_JOINING
                         : forced                        ? DATACENTER_REMOVED
                                                         : DATACENTER_LEAVING;
-    count_nodes(m, now_us, plan);
+    count_nodes(m, plan);
     if (c->kind == RING_JOIN_DATACENTER)
         plan->standbys = plan_standbys(m, list, name);
     for (uint32_t db = 0; listed != NULL && db < LIMIT_DATABASES; db++)
@@ -283,21 +276,20 @@ static enum datacenter_refusal judge(const struct membership *m, const struct ri
 }
 
 void member_datacenter_plan(const struct membership *m, const struct ring_change *list,
-                            uint32_t count, uint64_t now_us, struct datacenter_plan *out)
+                            uint32_t count, struct datacenter_plan *out)
 {
     ASSERT(member_datacenter_is_changed_by(list, count));
     *out = (struct datacenter_plan){0};
-    out->refusal = count > 1 ? DATACENTER_NOT_ALONE : judge(m, list, now_us, out);
+    out->refusal = count > 1 ? DATACENTER_NOT_ALONE : judge(m, list, out);
     out->id = hash64_seed(list->node.b, NODE_ID_BYTES, m->datacenters.list_digest + list->kind) +
               out->standbys;
 }
 
-int member_datacenter_commit(struct membership *m, uint64_t plan, uint64_t now_us,
-                             struct datacenter_plan *out)
+int member_datacenter_commit(struct membership *m, uint64_t plan, struct datacenter_plan *out)
 {
     const struct member_staged *staged = &m->change->staged;
 
-    member_datacenter_plan(m, staged->list, staged->count, now_us, out);
+    member_datacenter_plan(m, staged->list, staged->count, out);
     if (out->refusal != DATACENTER_ALLOWED)
         return -ERR_DENIED;
     if (out->id != plan)

@@ -11,6 +11,7 @@
 #include "gossipd/health/admin_health_datacenters.h"
 #include "gossipd/health/admin_health_groups.h"
 #include "gossipd/health/datacenter_show.h"
+#include "gossipd/health/loss.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -57,6 +58,8 @@ static void collect_reports(struct gossipd *g, const struct report_poll *poll, s
         for (uint16_t k = 0; h->report[i] != NULL && k < v->member_count; k++)
             h->hints_for[k] += h->report[i]->hints_for[k];
     }
+    h->polled_ms = h->wall_ms - (clock_mono_us() - poll->started_us) / 1000 - 1;
+    loss_read_digests(&g->members, poll->started_us, h);
     admin_health_datacenters_sum(h, stats);
 }
 

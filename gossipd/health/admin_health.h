@@ -45,11 +45,13 @@ struct datacenter_waiting {
 
 struct health {
     uint64_t wall_ms;
+    uint64_t polled_ms; /* wall time at which the poll began: no report is older */
     struct ring_view view;
     struct ring_index index;
     const struct report *report[LIMIT_MEMBERS]; /* by index in the view; NULL: none arrived */
     /* The same, and the reports of members that have left but may still hold replicas. */
     const struct report *group_report[LIMIT_MEMBERS];
+    uint64_t digest_lag_ms[LIMIT_MEMBERS]; /* see loss_read_digests(); 0: unknown */
     struct report own;
     uint64_t hints_for[LIMIT_MEMBERS]; /* summed over all reports */
     uint16_t members, members_up;      /* of the local ring, without those that have left */

@@ -3,7 +3,9 @@
 
 #include "base/table.h"
 #include "core/member/member_datacenter.h"
+#include "core/protocol.h"
 #include "gossipd/health/admin_finding.h"
+#include "gossipd/health/loss.h"
 
 #include <string.h>
 
@@ -20,9 +22,23 @@ static void add_report(struct datacenter_report *sum, const struct datacenter_re
     sum->sync_age_ms = larger(sum->sync_age_ms, r->sync_age_ms);
     sum->objects += r->objects;
     sum->bytes += r->bytes;
+    sum->lag_unknown |= r->lag_unknown;
     sum->overflowed |= r->overflowed;
     sum->counting |= r->counting;
     sum->suspends_tombstones |= r->suspends_tombstones;
+}
+
+/* It also covers the nodes that send no report. An upgrade in progress must not change the verdict. */
+static void add_loss(struct health *h, uint8_t site)
+{
+    struct datacenter_report *sum = &h->datacenters[site].sum;
+
+    if (h->view.groups.db0_linearizable || ring_protocol(&h->view) < PROTOCOL_WATERMARKS)
+        return;
+    struct loss loss = loss_of(h, 0, 0, site);
+
+    sum->lag_ms = larger(sum->lag_ms, loss.lag_ms);
+    sum->lag_unknown |= loss.kind == LOSS_UNKNOWN;
 }
 
 void admin_health_datacenters_sum(struct health *h, const struct datacenter_stats *own)
@@ -45,6 +61,8 @@ void admin_health_datacenters_sum(struct health *h, const struct datacenter_stat
         for (uint8_t site = 1; !datacenter_is_remote(v, i) && site < datacenter_count(v); site++)
             add_report(&h->datacenters[site].sum, &r->datacenters[site]);
     }
+    for (uint8_t site = 1; site < datacenter_count(v); site++)
+        add_loss(h, site);
 }
 
 /* " (3 of 24 replicas are in sync)", or "". */
@@ -156,14 +174,22 @@ static void check_shipping(struct health *h, uint8_t site)
     char lag[TABLE_NUMBER], bytes[TABLE_NUMBER];
 
     number_duration(lag, sum->lag_ms);
+    if (sum->lag_unknown && health_is_joined(h) && datacenter_serves(&h->view.datacenters[0]) &&
+        datacenter_serves(&h->view.datacenters[site]))
+        admin_finding_add(
+            h, HEALTH_DEGRADED, SAFE,
+            "%s may lack writes of any age, until anti-entropy has compared every node with it",
+            name);
     if (sum->overflowed)
         admin_finding_add(h, HEALTH_DEGRADED, SAFE,
                           "%s lags by %s, and anti-entropy has to carry the backlog, which has "
                           "exceeded hint_age or hint_bytes",
                           name, lag);
-    else if (sum->lag_ms >= HEALTH_LAG_MS)
+    else if (sum->lag_ms >= HEALTH_LAG_MS && (sum->bytes > 0 || sum->counting))
         admin_finding_add(h, HEALTH_DEGRADED, SAFE, "%s lags by %s, with a backlog of %s%s", name,
                           lag, sum->counting ? "at least " : "", number_bytes(bytes, sum->bytes));
+    else if (sum->lag_ms >= HEALTH_LAG_MS && !sum->lag_unknown)
+        admin_finding_add(h, HEALTH_DEGRADED, SAFE, "%s may lack writes of the last %s", name, lag);
 }
 
 static void check_tombstones(struct health *h, uint8_t site)

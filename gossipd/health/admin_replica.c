@@ -43,6 +43,13 @@ struct gossip admin_replica_encode(const struct report_replica *r, struct group_
         at = store_le64(store_le64(at + NODE_ID_BYTES, m->voter), m->synced);
         *at++ = m->learner;
     }
+    struct slice watermarks = slice_of(at, 0);
+
+    for (size_t i = 0; i < s->member_count; i++) {
+        store_le64(at + 8 * i, s->members[i].watermark_ms);
+        if (s->members[i].watermark_ms != 0)
+            watermarks.len = 8 * (i + 1);
+    }
     return (struct gossip){.kind = GOSSIP_REPLICA,
                            .u.REPLICA = {.sequence = sequence,
                                          .group = (uint8_t)group_database(group),
@@ -89,6 +96,8 @@ struct gossip admin_replica_encode(const struct report_replica *r, struct group_
                                          .audited_eras = s->recovery.audited_eras,
                                          .has_gap = s->recovery.has_gap,
                                          .postpones_trim = s->recovery.postpones_trim,
+                                         .time_ms = s->time_ms,
+                                         .watermarks = watermarks,
                                          .members = slice_of(members, (size_t)(at - members))}};
 }
 
@@ -126,6 +135,7 @@ bool admin_replica_decode(const struct gossip_REPLICA *m, struct report_replica 
                                           .announced_bits = m->announced_bits,
                                           .failover = (uint8_t)raft_rank_failover(m->era)},
                                .in_doubt = m->in_doubt,
+                               .time_ms = m->time_ms,
                                .member_count = (uint32_t)(m->members.len / REPLICA_MEMBER_BYTES)};
     s->split = (struct group_split_status){.foreign_keys = m->foreign_keys,
                                            .changes_bytes = m->changes_bytes,
@@ -153,6 +163,8 @@ bool admin_replica_decode(const struct gossip_REPLICA *m, struct report_replica 
         s->members[i].voter = load_le64(entry + NODE_ID_BYTES);
         s->members[i].synced = load_le64(entry + NODE_ID_BYTES + 8);
         s->members[i].learner = entry[NODE_ID_BYTES + 16] != 0;
+        if (8 * (i + 1) <= m->watermarks.len)
+            s->members[i].watermark_ms = load_le64(m->watermarks.data + 8 * i);
     }
     return true;
 }

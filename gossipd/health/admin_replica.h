@@ -4,8 +4,9 @@
 
 #include "gossipd/gossipd.h"
 
-#define REPLICA_MEMBER_BYTES  (NODE_ID_BYTES + 17)
-#define REPLICA_MEMBERS_BYTES (LIMIT_RAFT_MEMBERS * REPLICA_MEMBER_BYTES)
+#define REPLICA_MEMBER_BYTES (NODE_ID_BYTES + 17)
+/* Room for the members and their watermarks. */
+#define REPLICA_MEMBERS_BYTES (LIMIT_RAFT_MEMBERS * (REPLICA_MEMBER_BYTES + 8))
 
 struct report_replica {
     uint64_t requests_per_ks; /* see admin_load_rate() */

@@ -3,6 +3,7 @@
 #include "gossipd/health/admin_report.h"
 
 #include "base/clock.h"
+#include "base/number.h"
 #include "base/varint.h"
 #include "core/linearizable/group/group_place.h"
 #include "core/protocol.h"
@@ -63,8 +64,7 @@ static void add_worker(const struct worker_body *w, const struct ring_view *view
             r->unreachable[i / 8] |= (uint8_t)(1u << i % 8);
 }
 
-/* A pair of replicas that was never repaired counts as stale since antientropyd started. */
-static uint32_t repair_age_s(struct gossipd *g)
+static const struct repair_seg *map_repair(struct gossipd *g)
 {
     struct repair_seg *seg = &g->watch.repair;
 
@@ -72,6 +72,14 @@ static uint32_t repair_age_s(struct gossipd *g)
         repair_seg_refresh(seg);
     else
         repair_seg_attach(seg, g->conf.node.runtime_dir);
+    return seg;
+}
+
+/* A pair of replicas that was never repaired counts as stale since antientropyd started. */
+static uint32_t repair_age_s(struct gossipd *g)
+{
+    const struct repair_seg *seg = map_repair(g);
+
     if (!segment_mapped(&seg->segment))
         return REPORT_NEVER;
 
@@ -113,6 +121,24 @@ void admin_report_datacenters(const struct gossipd *g, const struct ring_view *v
     datacenter_stats_read(&from, out);
 }
 
+uint32_t admin_report_unshipped_ms(struct gossipd *g)
+{
+    struct datacenter_stats stats[LIMIT_DATACENTERS];
+    uint64_t lag_ms = 0;
+
+    if (g->view.remote_datacenters == 0)
+        return 0;
+    gossipd_map_workers(g);
+    map_repair(g);
+    admin_report_datacenters(g, &g->view, stats);
+    for (uint8_t site = 1; site < datacenter_count(&g->view); site++) {
+        if (stats[site].lag_unknown && ring_protocol(&g->view) >= PROTOCOL_WATERMARKS)
+            return UINT32_MAX;
+        lag_ms = max_u64(lag_ms, stats[site].lag_ms);
+    }
+    return saturate(lag_ms);
+}
+
 static void add_datacenters(const struct gossipd *g, const struct ring_view *view, struct report *r)
 {
     struct datacenter_stats stats[LIMIT_DATACENTERS];
@@ -125,6 +151,8 @@ static void add_datacenters(const struct gossipd *g, const struct ring_view *vie
 
         r->datacenters[site] =
             (struct datacenter_report){.lag_ms = s->lag_ms,
+                                       .listed = true,
+                                       .lag_unknown = s->lag_unknown,
                                        .objects = s->shipping.objects,
                                        .bytes = s->shipping.bytes,
                                        .sync_age_ms = s->sync_age_ms,
@@ -283,6 +311,8 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
     if (to->protocol < PROTOCOL_RELOAD_REPORT ||
         g->members.row[0].m.protocol < PROTOCOL_RELOAD_REPORT)
         r.problems &= ~(uint32_t)(REPORT_RELOAD_FAILED | REPORT_DISK_SLOW | REPORT_REFUSED);
+    for (uint8_t site = 1; site < datacenter_count(&g->view); site++)
+        r.datacenters[site].lag_unknown &= to->protocol >= PROTOCOL_WATERMARKS;
     size_t datacenter_bytes =
         datacenter_report_encode(&g->view, r.datacenters, r.unreachable, datacenters);
 

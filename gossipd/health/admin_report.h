@@ -121,6 +121,9 @@ void admin_report_local(struct gossipd *g, const struct ring_view *view,
 void admin_report_datacenters(const struct gossipd *g, const struct ring_view *view,
                               struct datacenter_stats out[LIMIT_DATACENTERS]);
 
+/* This node's worst lag to any data centre, for its digests. UINT32_MAX: it is unknown. */
+uint32_t admin_report_unshipped_ms(struct gossipd *g);
+
 /* Why this node's last reload failed, or "". Valid until the next call. */
 const char *admin_report_reload_error(const struct gossipd *g);
 

@@ -6,7 +6,7 @@
 #include <string.h>
 
 /* Sent between nodes: never renumber. */
-enum { CUT_OFF = 1, OVERFLOWED = 2, COUNTING = 4, SUSPENDS_TOMBSTONES = 8 };
+enum { CUT_OFF = 1, OVERFLOWED = 2, COUNTING = 4, SUSPENDS_TOMBSTONES = 8, LAG_UNKNOWN = 16 };
 
 static bool has_bit(const uint8_t *bits, unsigned i)
 {
@@ -33,7 +33,8 @@ size_t datacenter_report_encode(const struct ring_view *v, const struct datacent
         for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++)
             at = store_le64(at, numbers[i]);
         *at++ = (r->cut_off ? CUT_OFF : 0) | (r->overflowed ? OVERFLOWED : 0) |
-                (r->counting ? COUNTING : 0) | (r->suspends_tombstones ? SUSPENDS_TOMBSTONES : 0);
+                (r->counting ? COUNTING : 0) | (r->suspends_tombstones ? SUSPENDS_TOMBSTONES : 0) |
+                (r->lag_unknown ? LAG_UNKNOWN : 0);
         memset(at, 0, MEMBER_BITS);
         for (unsigned i = 0; i < d->count; i++)
             add_bit(at, i, has_bit(unreachable, d->first + i));
@@ -73,6 +74,8 @@ void datacenter_report_decode(const struct ring_view *v, struct slice entries,
                                        .sync_age_ms = load_le64(at + 40),
                                        .cut_off = (flags & CUT_OFF) != 0,
                                        .overflowed = (flags & OVERFLOWED) != 0,
+                                       .listed = true,
+                                       .lag_unknown = (flags & LAG_UNKNOWN) != 0,
                                        .counting = (flags & COUNTING) != 0,
                                        .suspends_tombstones = (flags & SUSPENDS_TOMBSTONES) != 0};
         datacenter_report_take_bits(v, site, load_le64(at + 8), slice_of(at + 49, MEMBER_BITS),

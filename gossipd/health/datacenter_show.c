@@ -3,6 +3,7 @@
 
 #include "base/table.h"
 #include "gossipd/admin.h"
+#include "gossipd/health/loss.h"
 
 static bool is_shown(const struct health *h)
 {
@@ -22,7 +23,7 @@ static void add_shipping(struct table *t, const struct health *h, uint8_t site)
     const struct datacenter_report *sum = &h->datacenters[site].sum;
     char text[TABLE_NUMBER];
 
-    table_add(t, "%s", number_duration(text, sum->lag_ms));
+    table_add(t, "%s", sum->lag_unknown ? "unknown" : number_duration(text, sum->lag_ms));
     table_add(t, "%s%s", sum->counting ? ">" : "", number_bytes(text, sum->bytes));
     table_add(t, "%s", sum->overflowed ? "anti-entropy" : "hints");
     if (sum->suspends_tombstones)
@@ -88,6 +89,7 @@ void datacenter_show_tables(const struct health *h, FILE *out)
     if (!is_shown(h))
         return;
     print_datacenters(h, out);
+    loss_print(h, out);
     print_remote_members(&h->view, out);
 }
 
@@ -124,6 +126,7 @@ static void json_remote(const struct health *h, uint8_t site, struct json *j)
 
     json_number(j, "epoch", h->view.datacenters[site].epoch);
     json_number(j, "lag_ms", sum->lag_ms);
+    json_bool(j, "lag_unknown", sum->lag_unknown);
     json_number(j, "backlog_objects", sum->objects);
     json_number(j, "backlog_bytes", sum->bytes);
     json_bool(j, "backlog_counted", !sum->counting);
@@ -149,6 +152,7 @@ void datacenter_show_json(const struct health *h, bool with_members, struct json
 {
     if (!is_shown(h))
         return;
+    loss_json(h, j);
     json_array(j, "datacenters");
     for (uint8_t site = 0; site < datacenter_count(&h->view); site++) {
         const struct ring_datacenter *d = &h->view.datacenters[site];

@@ -173,11 +173,13 @@ groups:
           summary: "This node reaches no node of data centre {{ $labels.name }}."
 
       - alert: ClockwiseDatacenterLagging
-        expr: clockwise_datacenter_lag_seconds > 60 unless clockwise_datacenter_cut_off == 1
+        expr: >-
+          (clockwise_datacenter_lag_seconds > 60 or clockwise_datacenter_lag_unknown == 1)
+          unless clockwise_datacenter_cut_off == 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Writes need more than a minute to reach data centre {{ $labels.name }}."
+          summary: "Writes need more than a minute to reach data centre {{ $labels.name }}, or its lag is unknown."
 
       - alert: ClockwiseDatacenterBacklogOverflowed
         expr: clockwise_datacenter_backlog_overflowed == 1

@@ -207,8 +207,8 @@ bool sites_commit(struct sites *w, unsigned node, enum ring_change_kind kind, un
     member_unstage(m);
     if (member_stage(m, &change, &at) != 0)
         return false;
-    member_datacenter_plan(m, &change, 1, w->kit.now_us, &plan);
-    return member_datacenter_commit(m, plan.id, w->kit.now_us, &plan) == 0;
+    member_datacenter_plan(m, &change, 1, &plan);
+    return member_datacenter_commit(m, plan.id, &plan) == 0;
 }
 
 /* ---- faults ---- */

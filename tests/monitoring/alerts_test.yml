@@ -224,6 +224,8 @@ tests:
         values: 0x420
       - series: 'clockwise_datacenter_lag_seconds{job="clockwise", instance="db1", name="dc3"}'
         values: 90x420
+      - series: 'clockwise_datacenter_lag_unknown{job="clockwise", instance="db1", name="dc4"}'
+        values: 1x420
     promql_expr_test:
       - expr: count by (alertname, name) (ALERTS{alertstate="firing"})
         eval_time: 7h
@@ -232,6 +234,7 @@ tests:
           - {labels: '{alertname="ClockwiseDatacenterBacklogOverflowed", name="dc2"}', value: 1}
           - {labels: '{alertname="ClockwiseTombstoneRemovalSuspended", name="dc2"}', value: 1}
           - {labels: '{alertname="ClockwiseDatacenterLagging", name="dc3"}', value: 1}
+          - {labels: '{alertname="ClockwiseDatacenterLagging", name="dc4"}', value: 1}
 
   - name: a brief cut and a join that makes progress raise no alert
     interval: 1m

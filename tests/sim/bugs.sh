@@ -145,6 +145,11 @@ JOINING_SERVES 6 --scene join
 LEAVING_WRITES 6 --scene drain
 FIRST_PRIMARY_IGNORES_REMOTE 6 --scene relay
 AFTER_IGNORED 6 --scene after
+GAP_IGNORES_START 12 --scene gap
+GAP_IGNORES_DROP 12 --scene gap
+GAP_CLOSED_BEFORE 12 --scene gap
+GAP_IGNORES_FALLBACKS 40 --scene fallback-gap
+GAP_NOT_INHERITED 12 --scene fallback-gap
 LIST
 }
 

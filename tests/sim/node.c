@@ -253,8 +253,13 @@ static int handoff_send(void *arg, uint16_t member, uint16_t worker, const struc
 
 static bool is_owed(const struct worker *w, unsigned target, unsigned key)
 {
-    return image_has_hint(&w->sim->node[w->node].disk.live, target, key) &&
-           !repair_hint_expired(w->sim, w->node, target, key);
+    if (!image_has_hint(&w->sim->node[w->node].disk.live, target, key))
+        return false;
+    bool expired = repair_hint_expired(w->sim, w->node, target, key);
+
+    if (expired)
+        site_gaps_expired(w, target, key);
+    return !expired;
 }
 
 static bool handoff_owes(void *arg, uint32_t partition, const struct node_id *id)
@@ -305,6 +310,8 @@ static int handoff_load(void *arg, uint32_t partition, const struct position *po
         rc = object_open(&o, *object);
     if (rc == 0)
         *digest = object_digest(&o);
+    if (rc == -ERR_CORRUPT || rc == -ERR_NOTFOUND)
+        site_gaps_reset(w);
     return rc;
 }
 
@@ -558,6 +565,7 @@ void worker_start(struct sim *s, unsigned node, unsigned worker)
     coord_set_view(w->coord, &s->node[node].view, &s->node[node].index);
     coord_set_stale_until(w->coord, s->now + SEC(3));
     handoff_set_view(w->handoff, &s->node[node].view, &s->node[node].index);
+    site_gaps_follow(w, true);
     net_worker_back(s, node, worker);
     worker_turn(w);
 }
@@ -749,6 +757,7 @@ void node_publish(struct sim *s, unsigned n)
             continue;
         coord_set_view(node->worker[w].coord, &node->view, &node->index);
         handoff_set_view(node->worker[w].handoff, &node->view, &node->index);
+        site_gaps_follow(&node->worker[w], false);
         worker_turn(&node->worker[w]);
     }
 }

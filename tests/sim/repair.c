@@ -669,6 +669,7 @@ static void expire_hints(struct repairer *r)
 
             if (!w->up || !image_has_hint(live, n, k) || !repair_hint_expired(s, r->node, n, k))
                 continue;
+            site_gaps_expired(w, n, k);
             disk_hint(w, OP_HINT_REMOVE, k, n, &lsn);
             worker_turn(w);
         }
@@ -719,6 +720,7 @@ static void tick(struct sim *s, const struct event *e)
         else
             care_for_surplus(r, p);
     }
+    site_gaps_tick(s, r->node);
     sim_after(s, TICK, tick, r, e->a, 0);
 }
 

@@ -675,6 +675,11 @@ void site_check_event(struct sim *s, unsigned node, unsigned key);
 void site_check_crossing(struct sim *s, unsigned from, unsigned to, const struct msg *m);
 /* A node removes its hint for a data centre. */
 void site_check_shipped(struct sim *s, unsigned node, unsigned site, unsigned key);
+/* Gaps in shipping: a worker has a new view, has lost hints, or meets an expired one; a node's anti-entropy ticks. */
+void site_gaps_follow(const struct worker *w, bool starts);
+void site_gaps_reset(const struct worker *w);
+void site_gaps_expired(const struct worker *w, unsigned target, unsigned key);
+void site_gaps_tick(struct sim *s, unsigned node);
 /* A vnode's watermark has risen by its own sync times. */
 void site_check_watermark(struct sim *s, unsigned node, unsigned partition, uint64_t before_ms);
 /* Does an event that this primary has now survive the forced removal of a data centre? */

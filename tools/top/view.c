@@ -410,7 +410,7 @@ static void print_datacenters(const struct frame *f)
         table_add(&t, "%s", d->name);
         table_add(&t, "%s", datacenter_state_name(d->state));
         table_add(&t, "%u of %u", s->nodes_up, s->nodes);
-        table_add(&t, "%s", number_duration(text, s->lag_ms));
+        table_add(&t, "%s", s->lag_unknown ? "unknown" : number_duration(text, s->lag_ms));
         add_count(&t, s->shipping.objects);
         add_bytes(&t, s->shipping.bytes);
         add_bytes(&t, per_second(f, bytes_sent(f, site)));

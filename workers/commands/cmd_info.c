@@ -201,7 +201,8 @@ static void write_database_lines(struct resp_out *out, const struct engine *e,
 
 static void write_shipping(struct resp_out *out, const struct datacenter_stats *s)
 {
-    resp_printf(out, ",cut_off=%d,lag_ms=%llu,", s->cut_off, (ull)s->lag_ms);
+    resp_printf(out, ",cut_off=%d,lag_ms=%llu,lag_unknown=%d,", s->cut_off, (ull)s->lag_ms,
+                s->lag_unknown);
     resp_printf(out, "backlog_objects=%llu,backlog_bytes=%llu,backlog_overflowed=%d,",
                 (ull)s->shipping.objects, (ull)s->shipping.bytes, s->shipping.overflowed);
     resp_printf(out, "shipped_objects=%llu,shipped_bytes=%llu,dropped_hints=%llu,",

@@ -3,6 +3,8 @@
 
 #include "base/err.h"
 #include "core/linearizable/group/group_name.h"
+#include "core/linearizable/group/group_watermark.h"
+#include "core/protocol.h"
 #include "ipc/msg_codec.h"
 #include "shm/group_text.h"
 
@@ -21,6 +23,7 @@ struct group_report_row {
     uint64_t active_ms;
     bool written;               /* a client has written to the database */
     struct group_status status; /* as last published */
+    struct group_watermark watermarks[LIMIT_RAFT_MEMBERS];
     struct log_limit leader_log, replica_log;
 };
 
@@ -272,6 +275,11 @@ static bool flush_row(struct group_report *r, struct group_id group)
     group_set_status(r->set, group, &status);
     if (status.written)
         status.bytes = group_store_bytes(r->store, group);
+    if (r->worker->view.remote_datacenters > 0 &&
+        ring_protocol(&r->worker->view) >= PROTOCOL_WATERMARKS)
+        group_watermark_sample(row->watermarks, r->worker->engine.wall_ms, &status);
+    else
+        status.time_ms = 0; /* the reports then carry no times */
     if (memcmp(&status, &row->status, sizeof status) != 0) {
         follow_split(r, group, &row->status, &status);
         row->status = status;

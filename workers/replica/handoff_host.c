@@ -178,6 +178,7 @@ void handoff_host_recount(struct worker *w)
     st->sweep_oldest_ms = UINT64_MAX;
     st->round_oldest_ms = st->oldest_ms = 0;
     hint_strays_look(&st->strays);
+    ship_backlog_reset(st->sites);
 }
 
 /* What is on disk is kept by the id of its target, what is in the table by its index in the view. When another node
@@ -304,7 +305,11 @@ static bool host_owes(void *arg, uint32_t partition, const struct node_id *id)
         target != NO_TARGET ? hint_table_pair(&w->handoff->table, target, partition) : NULL;
 
     /* Where some are too old, the sweep goes first. */
-    return pair != NULL && !is_too_old(w, pair->oldest_ms);
+    bool held_back = pair != NULL && is_too_old(w, pair->oldest_ms);
+
+    if (held_back && is_site(target))
+        w->handoff->sites[target].held_back = true;
+    return pair != NULL && !held_back;
 }
 
 /* Remove one hint that exists. false: the store is too busy to take that in. */
@@ -330,6 +335,8 @@ static void forget_lost(struct worker *w, uint16_t target, uint32_t partition)
     if (hint_table_pair(&st->table, target, partition) == NULL || read_batch(w, &start, 1) != 1 ||
         st->count > 0)
         return;
+    if (is_site(target))
+        ship_backlog_reset(st->sites);
     while (hint_table_pair(&st->table, target, partition) != NULL) {
         hint_table_remove(&st->table, target, partition);
         st->strays_dropped++;
@@ -365,6 +372,8 @@ static int host_load(void *arg, uint32_t partition, const struct position *pos,
         rc = object_open(&st->object, *object);
     if (rc == 0)
         *digest = object_digest(&st->object);
+    if (rc == -ERR_CORRUPT || rc == -ERR_NOTFOUND) /* its hint is removed undelivered */
+        ship_backlog_reset(st->sites);
     return rc;
 }
 
@@ -457,6 +466,8 @@ static int add(struct worker *w, const struct new_hint *h, uint64_t *lsn)
     uint16_t target = find_target(w, &h->id);
     int rc = keep(w, target, h, lsn);
 
+    if (is_site(target))
+        ship_backlog_add(&st->sites[target], w, (uint8_t)(target + 1));
     if (rc == 0 && is_site(target)) {
         handoff_enqueue(st->handoff, st->sites[target].datacenter, h->pos, w->engine.wall_ms);
         st->due_us = 0;
@@ -696,6 +707,16 @@ static void on_due(void *arg)
     (void)arg; /* the turn that follows does it */
 }
 
+/* A scan that has skipped hints would otherwise forget how old their writes are. */
+static void rescan_held_back(struct handoff_state *st)
+{
+    for (struct ship_backlog *b = st->sites; b < st->sites + HINT_SITES; b++) {
+        if (b->held_back)
+            handoff_rescan(st->handoff, b->datacenter, b->oldest_ms);
+        b->held_back = false;
+    }
+}
+
 void handoff_host_turn(struct worker *w)
 {
     struct handoff_state *st = w->handoff;
@@ -705,6 +726,7 @@ void handoff_host_turn(struct worker *w)
         return;
     if (census_done(w)) {
         st->due_us = handoff_tick(st->handoff, now);
+        rescan_held_back(st);
     } else {
         census_turn(w);
         st->due_us = now + CENSUS_PAUSE_US;

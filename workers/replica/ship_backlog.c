@@ -1,17 +1,15 @@
 /* The report of a worker's hints for a remote data centre. See ship_backlog.h. */
 #include "workers/replica/ship_backlog.h"
 
+#include "base/clock.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "core/ring/datacenter.h"
 #include "workers/worker.h"
 
 #include <string.h>
 
-enum {
-    SITES = LIMIT_DATACENTERS - 1,
-    LOGGED_LAG_MS = 10000,
-    PUBLISHED_MS = 2000 /* antientropyd's numbers are younger than this when they change */
-};
+enum { SITES = LIMIT_DATACENTERS - 1, LOGGED_LAG_MS = 10000 };
 
 bool ship_backlog_follow(struct ship_backlog *backlogs, const struct ring_view *view)
 {
@@ -27,8 +25,24 @@ bool ship_backlog_follow(struct ship_backlog *backlogs, const struct ring_view *
         for (int j = 0; j < SITES && id != 0; j++)
             if (before[j].datacenter == id)
                 backlogs[i] = before[j];
+        if (id != 0)
+            ship_gaps_follow(&backlogs[i].gaps, view, (uint8_t)(i + 1), clock_mono_us());
     }
     return changed;
+}
+
+void ship_backlog_add(struct ship_backlog *b, struct worker *w, uint8_t site)
+{
+    if (b->oldest_ms != 0)
+        return;
+    b->oldest_ms = w->engine.wall_ms;
+    shipping_publish_oldest(w->seg.body, site, b->oldest_ms);
+}
+
+void ship_backlog_reset(struct ship_backlog *backlogs)
+{
+    for (int i = 0; i < SITES; i++)
+        ship_gaps_reset(&backlogs[i].gaps, clock_mono_us());
 }
 
 static const char *name_of(const struct ship_backlog *b, const struct worker *w)
@@ -39,36 +53,24 @@ static const char *name_of(const struct ship_backlog *b, const struct worker *w)
 void ship_backlog_drop(struct ship_backlog *b, const struct worker *w, uint64_t write_ms,
                        const char *limit)
 {
-    if (b->dropped_oldest_ms == 0)
+    if (b->gaps.dropped_ms == 0)
         log_warn("the backlog for data centre %s has exceeded limits.%s: hints are dropped, and "
                  "anti-entropy will carry those writes",
                  name_of(b, w), limit);
-    if (b->dropped_oldest_ms == 0 || write_ms < b->dropped_oldest_ms)
-        b->dropped_oldest_ms = write_ms;
-    b->dropped_last_ms = w->engine.wall_ms;
+    /* A hint that was renewed also stands for writes before its own time. */
+    ship_gaps_drop(&b->gaps, ship_gaps_earlier(write_ms, b->oldest_ms), clock_mono_us());
     b->dropped++;
 }
 
-/* Have all replicas of this node been in sync with the data centre since the last drop? A new antientropyd has no sync
- * times, and counts from its start instead. */
-static bool is_repaired(struct ship_backlog *b, const struct worker *w)
+static void close_gaps(struct ship_backlog *b, const struct worker *w)
 {
     struct repair_datacenters published;
 
-    if (repair_seg_read_datacenters(&w->repairs, &published) != 0)
-        return false;
-    for (uint32_t i = 0; i < published.count; i++) {
-        const struct repair_datacenter *d = &published.remote[i];
-
-        if (d->id != b->datacenter || d->sync_age_ms == b->sync_age_ms)
-            continue;
-        uint64_t age_ms = d->sync_age_ms + PUBLISHED_MS;
-
-        b->sync_age_ms = d->sync_age_ms;
-        return b->dropped_last_ms + age_ms < w->engine.wall_ms &&
-               w->repairs.body->started_us + age_ms * 1000 < w->engine.now_us;
-    }
-    return false;
+    if (b->gaps.dropped_ms == 0 || repair_seg_read_datacenters(&w->repairs, &published) != 0)
+        return;
+    for (uint32_t i = 0; i < published.count; i++)
+        if (published.remote[i].id == b->datacenter)
+            ship_gaps_close(&b->gaps, published.remote[i].closed_us);
 }
 
 static void log_lag(struct ship_backlog *b, const struct worker *w, const struct shipping *s)
@@ -95,20 +97,22 @@ void ship_backlog_publish(struct ship_backlog *b, struct worker *w, uint8_t site
         shipping_publish(w->seg.body, site, 0, &(struct shipping){0});
         return;
     }
-    if (b->dropped_oldest_ms != 0 && is_repaired(b, w))
-        b->dropped_oldest_ms = 0;
+    close_gaps(b, w);
     handoff_remote_stats(handoff, b->datacenter, &stats);
+    b->oldest_ms =
+        ship_gaps_earlier(hints->count > 0 || counting ? stats.oldest_ms : 0, b->gaps.dropped_ms);
     struct shipping s = {.objects = hints->count,
                          .bytes = hints->bytes,
-                         .oldest_ms = hints->count > 0 || counting ? stats.oldest_ms : 0,
+                         .oldest_ms = b->oldest_ms,
                          .shipped = stats.shipped,
                          .shipped_bytes = stats.sent_bytes,
                          .dropped = b->dropped,
-                         .overflowed = b->dropped_oldest_ms != 0,
+                         .topology = b->gaps.topology,
+                         .reset_us = b->gaps.reset_us,
+                         .gap_us = max_u64(b->gaps.reset_us, b->gaps.dropped_us),
+                         .overflowed = b->gaps.dropped_ms != 0,
                          .counting = counting};
 
-    if (s.overflowed && (s.oldest_ms == 0 || b->dropped_oldest_ms < s.oldest_ms))
-        s.oldest_ms = b->dropped_oldest_ms;
     shipping_publish(w->seg.body, site, b->datacenter, &s);
     log_lag(b, w, &s);
 }

@@ -492,6 +492,7 @@ static void count_keys(struct group_replica *r, struct group_status *out)
         out->expiring = data_state_expiring(&state);
         out->data_bytes = state.bytes;
         out->counting = !data_count_is_exact(&state);
+        out->time_ms = state.time_ms;
         out->evicted = state.evicted;
         out->config = state.config;
         out->loading = state.loading != 0;

@@ -19,6 +19,7 @@ struct group_member_status {
     struct node_id node;
     uint64_t voter;
     uint64_t synced; /* known to the leader only: the member has the log on disk up to this index */
+    uint64_t watermark_ms; /* see group_watermark.h; the host fills it in */
     uint8_t learner;
     uint8_t spare[7];
 };
@@ -91,6 +92,7 @@ struct group_status {
     uint64_t last_index, last_term, synced, commit, applied;
     uint64_t keys, expiring;   /* as of `applied`; 0 while the rows are unusable */
     uint64_t data_bytes;       /* of the keys' names and values (data_count.h); likewise */
+    uint64_t time_ms;          /* of the last transaction with effects; likewise */
     uint64_t evicted;          /* keys; likewise */
     struct data_config config; /* likewise */
     uint64_t bytes;            /* an estimate of the rows' size; the host fills it in */

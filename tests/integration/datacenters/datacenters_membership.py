@@ -84,7 +84,7 @@ def a_removed_data_centre_cannot_return_and_a_new_one_takes_its_name():
     for node in (b1, b2):
         node.crash()
         a1.logs(f"member {node.name} ({node.seed}) is down")
-    assert "DATA LOSS: the writes of database 0 that west has not shipped are lost. The oldest" in change(
+    assert "DATA LOSS: the writes of database 0 that west has not shipped are lost." in change(
         a1, "force-remove-datacenter", "west")
     a2.logs("data centre west was removed")
     for _ in range(2):

@@ -251,6 +251,31 @@ void site_check_shipped(struct sim *s, unsigned node, unsigned site, unsigned k)
     }
 }
 
+/* A write that was superseded need not arrive itself. */
+void check_arrived(struct sim *s, unsigned node, unsigned site, uint64_t watermark_ms)
+{
+    for (unsigned k = 0; k < s->keys && watermark_ms != SHIP_WATERMARK_UNKNOWN; k++) {
+        const struct key *key = &s->key[k];
+        struct bits *arrived = &s->sites->site[site].arrived[k];
+
+        for (unsigned e = 0; e < key->event_count; e++) {
+            const struct write_event *event = &key->event[e];
+            const struct write *w = &s->write[event->write];
+
+            if (bits_has(arrived, e) || bits_has(&key->past, e) || bits_has(&key->buried, e) ||
+                bits_has(&key->stranded, e) || !w->acked || node_is_remote(s, node, event->node) ||
+                WALL_START_MS + event->at_us / 1000 >= watermark_ms || only_event(key, w) < 0)
+                continue;
+            if (count_copies(s, site, k, event->dot) == 0 && !oracle_stranded(s, k, e))
+                sim_fail(s,
+                         "%s: node %u reports that data centre %u has write %u of node %u, which "
+                         "it lacks",
+                         key->name, node, site, event->write, event->node);
+            bits_add(arrived, e);
+        }
+    }
+}
+
 /* --- the watermark --- */
 
 static void check_synced(struct sim *s, unsigned node, unsigned p, unsigned peer, uint64_t since_us)

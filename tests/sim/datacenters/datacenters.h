@@ -7,11 +7,13 @@
  *   admin.c    cuts, and administrators who add, remove and destroy data centres
  *   clients.c  who uses which key where; reads with AFTER
  *   check.c    what must hold between data centres
+ *   loss.c     the shipping watermark
  *   scenes.c   staged races that chance seldom brings about
  *   run.c      set-up, chaos, healing and the final checks */
 #ifndef CLOCKWISE_TESTS_SIM_DATACENTERS_DATACENTERS_H
 #define CLOCKWISE_TESTS_SIM_DATACENTERS_DATACENTERS_H
 
+#include "core/coord/ship_gaps.h"
 #include "core/ring/datacenter.h"
 #include "tests/sim/repair.h"
 
@@ -51,6 +53,7 @@ struct site_node {
     uint64_t deaf_until;          /* it hears nothing about other data centres */
     uint64_t change_ms, fenced_ms[SITE_PARTITIONS]; /* wall times of the ring change in flight */
     uint64_t topology_us;                           /* when its ring or its list last changed */
+    struct ship_gaps gaps[SIM_WORKERS][SIM_SITES];
 };
 
 struct site {
@@ -61,7 +64,8 @@ struct site {
     bool destroyed;    /* or cut off until it is removed */
     /* The events of strict keys that a write quorum here has acknowledged; the same when a join was committed. */
     struct bits settled[SIM_KEYS], settled_at_join[SIM_KEYS];
-    uint32_t unshipped[SIM_KEYS]; /* write requests elsewhere, less the objects sent here */
+    struct bits arrived[SIM_KEYS]; /* the events that check_arrived() has found here */
+    uint32_t unshipped[SIM_KEYS];  /* write requests elsewhere, less the objects sent here */
 };
 
 struct sites {
@@ -177,6 +181,13 @@ void site_start_clients(struct sim *s, uint64_t duration);
 void check_site_state(struct sim *s, unsigned site);
 /* A key whose replicas differ in the data centres that remain, as text; NULL: there is none. */
 const char *check_sites_differ(struct sim *s);
+/* A node reports that a data centre has all writes of the node's own before this true wall time. */
+void check_arrived(struct sim *s, unsigned node, unsigned site, uint64_t watermark_ms);
+
+/* --- loss.c --- */
+
+/* NULL if every node reports that the other data centres lack nothing. */
+const char *loss_find_gap(struct sim *s);
 
 /* --- run.c --- */
 

@@ -216,6 +216,7 @@ uint64_t sites_finish(struct sim *s)
     /* A tombstone from a clock that was ahead stays until its time. */
     check_wait_until_none(s, s->wrong_clocks ? check_vnodes : check_leftover, SETTLE_US);
     check_wait_until_none(s, check_sites_differ, SETTLE_US);
+    check_wait_until_none(s, loss_find_gap, SETTLE_US);
     client_check_wait(s);
     read_everywhere(s);
     sim_run_until(s, s->now + site_long_us(s) / 4);

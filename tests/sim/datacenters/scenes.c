@@ -217,6 +217,42 @@ static void prepare_fallback(struct sim *s)
     s->surplus_us = SEC(24);
 }
 
+/* During a cut, the hint of a write expires and its worker restarts. Or its node is removed with the hint. */
+static void play_gap(struct sim *s)
+{
+    unsigned writer = replica(s, 0, STRICT, 0), first = s->sites->site[0].first;
+
+    if (writer == first) /* the final checks need it */
+        writer = replica(s, 0, STRICT, 1);
+    check_wait_until_none(s, loss_find_gap, SEC(60));
+    admin_isolate(s, 0, FOREVER);
+    write_at(s, writer, STRICT, false);
+    if (sim_percent(s, 50)) {
+        ASSERT(change_commit(s, first, CHANGE_REMOVE, writer - first));
+        pass(s, SEC(20));
+        return;
+    }
+    pass(s, MS(s->hint_age_ms) + SEC(1));
+    worker_crash(s, writer, worker_of_key(s, writer, STRICT));
+    worker_start(s, writer, worker_of_key(s, writer, STRICT));
+    pass(s, SEC(1));
+}
+
+/* The hint of a fallback's write expires during a cut. Only the fallback's link returns, perhaps after its vnode is gone. */
+static void play_fallback_gap(struct sim *s)
+{
+    unsigned fallback = replica(s, 0, LOOSE, SITE_REPLICAS);
+    uint64_t cut_us = sim_percent(s, 50) ? MS(s->hint_age_ms) + SEC(4) : s->surplus_us + SEC(12);
+
+    check_wait_until_none(s, loss_find_gap, SEC(60));
+    FOR_SITE (s, 0, n)
+        sever(s, n, true, n == fallback ? cut_us : FOREVER);
+    sever(s, fallback, false, SEC(4));
+    pass(s, SEC(2));
+    write_at(s, fallback, LOOSE, false);
+    pass(s, cut_us + SEC(20));
+}
+
 /* A write reaches a quorum through the second primary. The first one, which has missed it, coordinates an update. */
 static void play_relay(struct sim *s)
 {
@@ -263,6 +299,8 @@ static const struct scene {
     {"drain", play_drain, NULL, LAYOUT(2, SITE_NONE, 1, SITE_NONE, .founders = {3, 3})},
     {"fallback", play_fallback, prepare_fallback,
      LAYOUT(2, SITE_NONE, 1, SITE_NONE, .founders = {3, 4})},
+    {"gap", play_gap, NULL, PLAIN(.founders = {4, 3})},
+    {"fallback-gap", play_fallback_gap, prepare_fallback, PLAIN(.founders = {4, 3})},
     {"removal", play_removal, NULL, LAYOUT(3, SITE_NONE, SITE_NONE, 2, .founders = {3, 3, 3})},
 };
 enum { SCENES = sizeof scenes / sizeof scenes[0] };

@@ -7,8 +7,11 @@
 
 #include <cmocka.h>
 
+#include "core/linearizable/group/group_watermark.h"
+#include "core/protocol.h"
 #include "gossipd/health/admin_health_datacenters.h"
 #include "gossipd/health/admin_health_groups.h"
+#include "gossipd/health/loss.h"
 #include "gossipd/health/placement_summary.h"
 #include "shm/worker_seg.h"
 
@@ -312,6 +315,82 @@ static void a_report_is_translated_into_the_view_of_its_receiver(void **state)
     assert_int_equal(mine[0] | mine[1], 0);
 }
 
+static void assert_loss(uint32_t database, uint8_t to, enum loss_kind kind, uint64_t lag_ms)
+{
+    struct loss loss = loss_of(&h, database, 0, to);
+
+    assert_int_equal(loss.kind, kind);
+    assert_int_equal(loss.lag_ms, lag_ms);
+}
+
+static void the_loss_of_database_0_covers_every_node_on_both_sides(void **state)
+{
+    (void)state;
+    assert_loss(0, 1, LOSS_UNKNOWN, 0); /* they speak an older protocol */
+    for (unsigned i = 0; i < NODES; i++) {
+        h.view.members[i].protocol = PROTOCOL_WATERMARKS;
+        reports[i].epoch = 1;
+        reports[i].datacenters[1].listed = reports[i].datacenters[2].listed = true;
+    }
+    assert_loss(0, 1, LOSS_NOTHING, 0);
+    reports[EACH].datacenters[0].lag_unknown = true;
+    assert_health(HEALTH_DEGRADED, true, "dc2 may lack writes of any age");
+    assert_int_equal(loss_without(&h, 0, 0).kind, LOSS_NOTHING);
+    reports[1].epoch = 2;
+    assert_loss(0, 2, LOSS_UNKNOWN, 0);
+    stop(1);
+    assert_loss(0, 2, LOSS_UNKNOWN, 0);
+    h.digest_lag_ms[1] = 9000;
+    assert_loss(0, 2, LOSS_SINCE, 9000);
+    h.view.datacenters[2].state = DATACENTER_JOINING;
+    assert_loss(0, 2, LOSS_EVERYTHING, 0);
+}
+
+static void a_standby_lacks_the_writes_since_the_last_sample_that_it_has_reached(void **state)
+{
+    struct group_watermark marks[LIMIT_RAFT_MEMBERS] = {{0}};
+    struct report *leader = reports;
+
+    (void)state;
+    place((struct ring_placement){.replicas_in = 2});
+    while (!leader->replicas[DB].serving)
+        leader++;
+    struct group_status *s = &leader->replicas[DB];
+
+    assert_health(HEALTH_OK, true, "");
+    assert_loss(DB, 1, LOSS_EVERYTHING, 0); /* its copy is incomplete */
+    reports[voter_in(1)].replicas[DB].recoverable = true;
+    assert_loss(DB, 1, LOSS_NOTHING, 0);
+    assert_loss(DB, 2, LOSS_EVERYTHING, 0);
+    h.polled_ms = 9000;
+    for (uint64_t second = 1; second <= 5; second++) {
+        s->commit = 10 * second;
+        s->members[EACH].synced = second < 3 ? s->commit : 29;
+        group_watermark_sample(marks, 1000 * second, s);
+    }
+    assert_loss(DB, 1, LOSS_SINCE, 7000);
+    s->members[EACH].voter++;
+    group_watermark_sample(marks, 6000, s);
+    assert_loss(DB, 1, LOSS_UNKNOWN, 0);
+}
+
+static void the_bytes_of_watermarks_never_change(void **state)
+{
+    const struct datacenter_report sent[LIMIT_DATACENTERS] = {[1].lag_unknown = true};
+    struct report_replica r = {.status = {.member_count = 3, .members[1].watermark_ms = 0x0102}},
+                          got;
+    uint8_t members[REPLICA_MEMBERS_BYTES], bytes[DATACENTER_REPORT_BYTES], bits[MEMBER_BITS] = {0};
+    struct gossip m = admin_replica_encode(&r, group_of(DB), 1, members);
+
+    (void)state;
+    assert_int_equal(m.u.REPLICA.watermarks.len, 16);
+    assert_memory_equal(m.u.REPLICA.watermarks.data, "\0\0\0\0\0\0\0\0\2\1\0\0\0\0\0\0", 16);
+    assert_true(admin_replica_decode(&m.u.REPLICA, &got));
+    assert_memory_equal(got.status.members, r.status.members, sizeof r.status.members);
+    datacenter_report_encode(&h.view, sent, bits, bytes);
+    assert_int_equal(bytes[48], 16);
+}
+
 #define TEST(name) cmocka_unit_test_setup(name, three_datacenters)
 
 int main(void)
@@ -328,6 +407,9 @@ int main(void)
         TEST(a_datacenter_that_does_not_serve_says_why),
         TEST(only_a_datacenter_that_was_never_listed_waits_to_be_joined),
         TEST(a_report_is_translated_into_the_view_of_its_receiver),
+        TEST(the_loss_of_database_0_covers_every_node_on_both_sides),
+        TEST(a_standby_lacks_the_writes_since_the_last_sample_that_it_has_reached),
+        TEST(the_bytes_of_watermarks_never_change),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,0 +1,272 @@
+/* See loss.h. Runs in gossipd. */
+#include "gossipd/health/loss.h"
+
+#include "base/check.h"
+#include "base/number.h"
+#include "base/table.h"
+#include "core/protocol.h"
+
+static const struct loss nothing = {.kind = LOSS_NOTHING}, unknown = {.kind = LOSS_UNKNOWN},
+                         everything = {.kind = LOSS_EVERYTHING};
+
+static bool is_worse(struct loss a, struct loss b)
+{
+    return a.kind != b.kind ? a.kind > b.kind : a.lag_ms > b.lag_ms;
+}
+
+static struct loss worse(struct loss a, struct loss b)
+{
+    return is_worse(a, b) ? a : b;
+}
+
+static struct loss better(struct loss a, struct loss b)
+{
+    return is_worse(a, b) ? b : a;
+}
+
+/* ---- the available database 0 ---- */
+
+static uint64_t epoch_of(const struct ring_view *v, uint8_t site)
+{
+    return site == 0 ? v->epoch : v->datacenters[site].epoch;
+}
+
+void loss_read_digests(const struct membership *m, uint64_t polled_us, struct health *h)
+{
+    const struct ring_view *v = &h->view;
+
+    for (uint16_t i = 0; v->remote_datacenters > 0 && i < ring_node_count(v); i++) {
+        const struct member_row *row = member_find(m, &v->members[i].id);
+
+        if (row != NULL && row->told.at_us != 0 && row->told.unshipped_ms != UINT32_MAX &&
+            row->ring_epoch == epoch_of(v, v->members[i].site))
+            h->digest_lag_ms[i] = (polled_us - min_u64(polled_us, row->told.at_us)) / 1000 + 1 +
+                                  row->told.unshipped_ms;
+    }
+}
+
+/* A node with another ring does not yet answer for the hints of a node that was removed. */
+static struct loss loss_of_node(const struct health *h, uint16_t member, uint8_t to)
+{
+    const struct report *r = h->report[member];
+
+    if (r == NULL)
+        return h->digest_lag_ms[member] != 0 ? (struct loss){LOSS_SINCE, h->digest_lag_ms[member]}
+                                             : unknown;
+    const struct datacenter_report *d = &r->datacenters[to];
+
+    if (!d->listed || d->lag_unknown ||
+        r->epoch != epoch_of(&h->view, h->view.members[member].site))
+        return unknown;
+    return d->lag_ms != 0 ? (struct loss){LOSS_SINCE, d->lag_ms} : nothing;
+}
+
+static struct loss loss_of_shipping(const struct health *h, uint8_t from, uint8_t to)
+{
+    const struct ring_view *v = &h->view;
+    struct loss loss = nothing;
+
+    if (!datacenter_serves(&v->datacenters[to]))
+        return everything;
+    if (ring_protocol(v) < PROTOCOL_WATERMARKS || epoch_of(v, from) == 0)
+        return unknown;
+    for (uint16_t i = 0; i < ring_node_count(v); i++) {
+        if (v->members[i].site == from && v->members[i].state != MEMBER_LEFT)
+            loss = worse(loss, loss_of_node(h, i, to));
+        /* A receiver may have lost what it had acknowledged. The exchanges that close its own gap bring that back. */
+        if (v->members[i].site == to && h->report[i] != NULL &&
+            h->report[i]->datacenters[from].lag_unknown)
+            return unknown;
+    }
+    return loss;
+}
+
+/* ---- linearizable databases ---- */
+
+static bool has_leader(const struct group_health *gh)
+{
+    return gh->service == SERVICE_OK && gh->best->serving;
+}
+
+/* The leader knows how far a member's log reaches. Without a leader, a replica knows the time of its own last write. */
+static struct loss loss_of_seat(const struct health *h, struct group_id group,
+                                const struct group_seat *seat)
+{
+    const struct group_health *gh = &h->groups[group.number];
+    const struct report *r = h->group_report[seat->member];
+    uint64_t watermark_ms = 0;
+
+    if (r != NULL) {
+        const struct group_status *own = report_replica(r, group);
+
+        if (own->state == GROUP_OPENING)
+            return unknown;
+        if (own->member_count == 0 || !own->recoverable || gh->best == NULL ||
+            own->era != gh->best->era)
+            return everything;
+        watermark_ms = own->time_ms;
+    } else if (seat->state == SEAT_REMOVED || (has_leader(gh) && seat->listed == NULL)) {
+        return everything;
+    }
+    if (has_leader(gh) && (r == NULL || seat->present)) {
+        if (seat->listed->synced >= gh->best->commit)
+            return nothing;
+        watermark_ms = max_u64(watermark_ms, seat->listed->watermark_ms);
+    }
+    if (watermark_ms == 0)
+        return unknown;
+    return (struct loss){LOSS_SINCE, h->polled_ms - min_u64(h->polled_ms, watermark_ms)};
+}
+
+static struct loss loss_of_group(const struct health *h, struct group_id group, uint8_t to)
+{
+    const struct group_health *gh = &h->groups[group.number];
+    struct loss loss = everything;
+
+    if (gh->service == SERVICE_NONE)
+        return unknown;
+    if (has_leader(gh) && !gh->written)
+        return nothing;
+    for (const struct group_seat *s = gh->seats; s < gh->seats + gh->seat_count; s++)
+        if (s->member != RING_NO_OWNER && h->view.members[s->member].site == to)
+            loss = better(loss, loss_of_seat(h, group, s));
+    return loss;
+}
+
+/* ---- any database ---- */
+
+static bool is_shipped(const struct health *h, uint32_t database)
+{
+    return database == 0 && !h->view.groups.db0_linearizable;
+}
+
+struct loss loss_of(const struct health *h, uint32_t database, uint8_t from, uint8_t to)
+{
+    struct loss loss = nothing;
+
+    ASSERT(from != to && from < datacenter_count(&h->view) && to < datacenter_count(&h->view));
+    if (!health_is_joined(h))
+        return unknown;
+    if (is_shipped(h, database))
+        return loss_of_shipping(h, from, to);
+    for (uint32_t shard = 0; shard < group_shards(&h->view, database); shard++)
+        loss = worse(loss, loss_of_group(h, group_of_shard(database, shard), to));
+    return loss;
+}
+
+struct loss loss_without(const struct health *h, uint32_t database, uint8_t from)
+{
+    struct loss loss = everything;
+
+    if (from == DATACENTER_NONE)
+        return unknown;
+    for (uint8_t to = 0; to < datacenter_count(&h->view); to++)
+        if (to != from)
+            loss = better(loss, loss_of(h, database, from, to));
+    return loss;
+}
+
+/* A database that moves is still where its leader is. */
+static bool accepts_writes(const struct health *h, uint32_t database, uint8_t site)
+{
+    const struct group_health *gh = &h->groups[group_of(database).number];
+
+    if (!group_exists(&h->view.groups, database))
+        return is_shipped(h, database) && h->view.datacenters[site].state != DATACENTER_JOINING;
+    if (gh->service == SERVICE_OK && gh->leader != RING_NO_OWNER)
+        return h->view.members[gh->leader].site == site;
+    return group_place_home(&h->view, database) == site;
+}
+
+uint32_t loss_list(const struct health *h, struct status_loss out[STATUS_LOSSES])
+{
+    const struct ring_datacenter *d = h->view.datacenters;
+    uint32_t count = 0;
+
+    for (uint8_t from = 0; from < datacenter_count(&h->view); from++)
+        for (uint8_t to = 0; to < datacenter_count(&h->view); to++)
+            for (uint32_t db = 0; to != from && db < LIMIT_DATABASES; db++) {
+                if (!accepts_writes(h, db, from))
+                    continue;
+                struct loss loss = loss_of(h, db, from, to);
+
+                ASSERT(count < STATUS_LOSSES);
+                out[count++] =
+                    (struct status_loss){d[from].id, d[to].id, loss.lag_ms, db, loss.kind};
+            }
+    return count;
+}
+
+/* ---- output ---- */
+
+static uint64_t complete_before_ms(const struct health *h, uint64_t lag_ms)
+{
+    return h->polled_ms - min_u64(h->polled_ms, lag_ms);
+}
+
+static const char *name_of(const struct health *h, uint64_t datacenter)
+{
+    return h->view.datacenters[datacenter_find(&h->view, datacenter)].name;
+}
+
+const char *loss_text(const struct health *h, struct loss loss, char out[LOSS_TEXT])
+{
+    char since[TABLE_NUMBER], age[TABLE_NUMBER];
+
+    if (loss.kind != LOSS_SINCE)
+        return status_seg_loss_name(loss.kind);
+    snprintf(out, LOSS_TEXT, "the writes since %s (%s)",
+             number_time(since, complete_before_ms(h, loss.lag_ms)),
+             number_duration(age, loss.lag_ms));
+    return out;
+}
+
+static bool share_row(const struct status_loss *a, const struct status_loss *b)
+{
+    return a->from == b->from && a->to == b->to && a->kind == b->kind && a->lag_ms == b->lag_ms;
+}
+
+void loss_print(const struct health *h, FILE *out)
+{
+    struct status_loss list[STATUS_LOSSES];
+    uint32_t count = loss_list(h, list), databases = 0;
+    char numbers[GROUP_LIST_TEXT], text[LOSS_TEXT];
+    struct table t;
+
+    if (count == 0)
+        return;
+    table_begin(&t, "lost|survivor|databases|would lack");
+    for (const struct status_loss *l = list; l < list + count; l++) {
+        databases |= 1u << l->database;
+        if (l + 1 < list + count && share_row(l, l + 1))
+            continue;
+        table_add(&t, "%s", name_of(h, l->from));
+        table_add(&t, "%s", name_of(h, l->to));
+        table_add(&t, "%s", admin_group_numbers(databases, numbers));
+        table_add(&t, "%s", loss_text(h, (struct loss){l->kind, l->lag_ms}, text));
+        databases = 0;
+    }
+    table_print(&t, out, "what the loss of a data centre would cost now:");
+}
+
+void loss_json(const struct health *h, struct json *j)
+{
+    struct status_loss list[STATUS_LOSSES];
+    uint32_t count = loss_list(h, list);
+
+    json_number(j, "losses_at_ms", h->polled_ms);
+    json_array(j, "losses");
+    for (const struct status_loss *l = list; l < list + count; l++) {
+        json_object(j, NULL);
+        json_number(j, "db", l->database);
+        json_text(j, "from", name_of(h, l->from));
+        json_text(j, "to", name_of(h, l->to));
+        json_text(j, "loss", status_seg_loss_name(l->kind));
+        if (l->kind <= LOSS_SINCE) {
+            json_number(j, "complete_before_ms", complete_before_ms(h, l->lag_ms));
+            json_number(j, "lag_ms", l->lag_ms);
+        }
+        json_end(j);
+    }
+    json_end(j);
+}

@@ -1,0 +1,86 @@
+#!/usr/bin/env python3
+"""What the loss of a data centre would cost: no fault improves the answer. Nodes 1 and 2 are dc1, and node 3 is dc2."""
+import re
+import subprocess
+import time
+
+import lib
+import lib_http
+from lib import case, equal
+
+KEYS = 200
+cluster = lib_http.Cluster(3, 1, ["partitions=8", "databases=4", "probe_interval=200ms", "suspicion_timeout=2s",
+                                  "repair_interval=1h", "hint_bytes=1kb"], datacenters=2, delay="20ms")
+acknowledged_ms = {}  # by database: when the first write of the cut had been acknowledged
+
+
+def losses(k):
+    return {loss["db"]: loss for loss in cluster.admin(k, "status")["losses"] if loss["from"] == "dc1"}
+
+
+def await_losses(k, *kinds):
+    """The kinds are those of the first databases."""
+    lib.eventually(f"node {k} answers {kinds}", lambda: tuple(
+        loss["loss"] for loss in losses(k).values())[:len(kinds)] == kinds or time.sleep(0.2))
+
+
+def write(db, prefix):
+    with cluster.redis(1) as r:
+        r.pipeline([("SELECT", db), ("SET", prefix, 1)])
+        acknowledged_ms[db] = time.time() * 1000
+        r.pipeline([("SET", f"{prefix}:{i}", "x" * 100) for i in range(KEYS)])
+
+
+def assert_covers_the_cut(k):
+    for db, loss in losses(k).items():
+        assert loss["loss"] != "nothing" and loss.get("complete_before_ms", 0) <= acknowledged_ms[db], loss
+
+
+@case
+def only_a_database_without_a_standby_would_be_lost():
+    cluster.shard(2, 2)
+    subprocess.run([f"{lib.BUILD}/clockwise", "-p", str(cluster.port(1)), "database", "place", "3", "--home", "dc1",
+                    "--survive", "zone"], check=True, capture_output=True)
+    for db in range(4):
+        write(db, "before")
+    for k in (1, 3):
+        await_losses(k, "nothing", "nothing", "nothing", "everything")
+    assert re.search(r"\n +dc1 +dc2 +3 +everything\n", cluster.clockwise(1, "status")[1])
+    lib.eventually("the metrics agree", lambda: cluster.metrics(1).sum("database_loss_info", loss="everything") == 1)
+
+
+@case
+def both_sides_of_a_cut_name_a_time_and_so_does_the_plan():
+    cluster.cut()
+    for db in range(4):
+        write(db, "cut")
+    equal(losses(1)[0]["loss"], "since")
+    for k in (1, 3):
+        await_losses(k, "since", "since", "since", "everything")
+        assert_covers_the_cut(k)
+    cluster.admin(3, "force-remove-datacenter", "dc1")
+    plan = cluster.clockwise(3, "plan")[1]
+    assert re.search("The oldest.*database 1: the writes since.*database 3: everything", plan, re.S), plan
+    cluster.admin(3, "clear")
+
+
+@case
+def neither_a_dead_node_nor_its_restart_improves_the_answer():
+    cluster.run("kill", 2)
+    assert_covers_the_cut(1)
+    cluster.run("start", 2)
+    await_losses(1, "unknown")
+    assert_covers_the_cut(1)
+    assert "dc2 may lack writes of any age" in cluster.health(1)
+
+
+@case
+def the_answer_is_nothing_only_when_the_writes_without_hints_have_arrived():
+    cluster.heal()
+    await_losses(1, "nothing")
+    with cluster.redis(3) as r:
+        equal(r("EXISTS", *[f"cut:{i}" for i in range(KEYS)]), KEYS)
+    await_losses(1, "nothing", "nothing", "nothing")
+
+
+lib.finish()
