@@ -94,9 +94,11 @@ struct direct *direct_send_to(struct worker *w, uint32_t shard, uint32_t flags, 
         history_printable(slice_str(text)));
     encode(text, &request);
     worker_enter(w);
-    ASSERT(group_set_route_to(w->set, group_of_shard(world.group_count, shard),
-                              &(struct group_order){0}, next_token(), flags,
-                              buf_slice(&request)) == 0);
+    bool is_in_map = shard >> group_set_shards(w->set, world.group_count).bits == 0;
+
+    ASSERT((is_in_map ? group_set_route_to : group_set_submit)(
+               w->set, group_of_shard(world.group_count, shard), &(struct group_order){0},
+               next_token(), flags, buf_slice(&request)) == 0);
     worker_leave_for_later(w);
     buf_free(&request);
     return &requests[request_count - 1];

@@ -217,12 +217,14 @@ static void forget_the_shards(void)
 
     FOR_SHARDS (g)
         attempts = (uint32_t)max_u64(attempts, world.era[g] + 1);
+    txn_steps_hold_all(true); /* a leader with the map would repair the shard */
     disaster_lose_group(world.group_count);
     faults_kill_node(stale, true);
     stale->shards = (struct ring_shards){0};
     sharding_deafen(stale);
     faults_start_node(stale);
     progress_await(split_run_has_preferred_driver, "the preferred node does not lead shard 0");
+    txn_steps_hold_all(false);
     stale->shards.announced_bits = world.shard_bits;
     rings_gossip();
     world.founding_lost = true;

@@ -378,7 +378,7 @@ static void resolve(const struct call *c)
     bool committed =
         data_txn_get(c->txn, shard_intent_row(&key, SHARD_TABLE_COMMIT, c->step.id), &value) ||
         (shard_history_has(c->txn, c->step.age_ms, c->step.id) &&
-         !GROUP_BUG(SPLIT_RESOLVE_IGNORES_HISTORY));
+         !GROUP_BUG(SPLIT_RESOLVE_IGNORES_HISTORY) && !GROUP_BUG(SHARD_FORGETS_EARLY));
 
     if (committed || GROUP_BUG(SHARD_RESOLVE_LEAVES_LOCKS))
         c->b->owner = NULL;

@@ -44,6 +44,9 @@ void split_scenes_outlive_an_attempt(void)
     txn_steps_hold_switch(first);
     direct_shard(first, world.shard_bits);
     progress_await(switches, "a split does not reach its switch");
+    /* After a forced recovery, a worker can know of a switch that the new shard's node does not. */
+    direct_expect(direct_send_to(first, 1, 0, (char[]){"GET key"}), "-TRYAGAIN",
+                  "creation: a shard serves before it has opened");
     world.founding_lost = true;
     set_stopping(first, true);
     progress_await(has_taken_over, "a new driver logs no attempt of its own");
