@@ -366,6 +366,13 @@ static void commit(const struct call *c)
     answer(c, SHARD_DONE);
 }
 
+/* A forced recovery can bring back an intent that was applied, and whose commit record is gone. */
+static bool is_in_history(const struct call *c)
+{
+    return shard_history_has(c->txn, c->step.age_ms, c->step.id) &&
+           !GROUP_BUG(SPLIT_RESOLVE_IGNORES_HISTORY);
+}
+
 /* An earlier era's replica may lead before it learns that it is superseded. It knows nothing of the transaction. */
 static void resolve(const struct call *c)
 {
@@ -374,11 +381,9 @@ static void resolve(const struct call *c)
 
     if (raft_era_number(c->b->lead->era) < c->step.era)
         data_script_fail(c->txn, -ERR_UNAVAILABLE, EARLIER_ERA);
-    /* A forced recovery can bring back an intent that was applied, and whose commit record is gone. */
     bool committed =
         data_txn_get(c->txn, shard_intent_row(&key, SHARD_TABLE_COMMIT, c->step.id), &value) ||
-        (shard_history_has(c->txn, c->step.age_ms, c->step.id) &&
-         !GROUP_BUG(SPLIT_RESOLVE_IGNORES_HISTORY) && !GROUP_BUG(SHARD_FORGETS_EARLY));
+        (!GROUP_BUG(SHARD_FORGETS_EARLY) && is_in_history(c));
 
     if (committed || GROUP_BUG(SHARD_RESOLVE_LEAVES_LOCKS))
         c->b->owner = NULL;
