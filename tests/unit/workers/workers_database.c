@@ -28,7 +28,7 @@ static void the_flags_of_every_command_fit_together(void **state)
         assert_true(!(c->flags & (CMD_MERGEABLE | CMD_IN_UPDATE | CMD_MAY_BLOCK)) ||
                     c->flags & CMD_DATA);
         assert_true(!(c->flags & CMD_FREES) || c->flags & CMD_WRITE);
-        assert_true(c->run != cmd_linearizable_only || c->flags & CMD_LINEARIZABLE_ONLY);
+        assert_true(c->run != cmd_eval || c->flags & CMD_LINEARIZABLE_ONLY);
         assert_true(c->run != command_container || c->flags & CMD_CONTAINER);
     }
 }
