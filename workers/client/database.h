@@ -175,11 +175,6 @@ enum call_result database_run_steps(struct call *call, const struct database_ste
 /* An `answer` that expects OK, and keeps the first failure in conn->steps. */
 pending_answer_fn database_answer_step;
 
-/* Steps that read nothing, to the first `count` shards of a database. The rules of database_run_steps() hold, but it clears
- * conn->steps.running itself. conn->steps.status has the first failure. */
-enum call_result database_ping(struct call *call, uint32_t database, uint32_t count,
-                               uint32_t flags);
-
 /* A client may have learnt of a split from another worker. If this one knows fewer than `count` shards, it asks the leader of
  * shard 0, whose answer has the map. Returns true if engine_shards() is then up to date, or at least `count`. Otherwise the
  * command must return *result: it waits, or has got an error. */

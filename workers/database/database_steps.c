@@ -58,19 +58,15 @@ enum call_result database_run_steps(struct call *call, const struct database_ste
     return CALL_AGAIN;
 }
 
-struct ping {
-    uint32_t database, count;
-};
-
 static uint32_t ping_step(const struct call *call, const void *arg, struct group_id group,
                           struct slice *argv)
 {
-    const struct ping *ping = arg;
+    const uint32_t *database = arg;
 
     (void)call;
     argv[0] = slice_str("cw.copies");
     argv[1] = slice_str("0");
-    return group_database(group) == ping->database && group_shard(group) < ping->count ? 2 : 0;
+    return group_database(group) == *database && group_shard(group) == 0 ? 2 : 0;
 }
 
 static void answer_ping(struct pending *p, uint32_t database, const struct coord_reply *answer,
@@ -80,11 +76,10 @@ static void answer_ping(struct pending *p, uint32_t database, const struct coord
         database_answer_step(p, database, answer, out);
 }
 
-enum call_result database_ping(struct call *call, uint32_t database, uint32_t count, uint32_t flags)
+/* A step that reads nothing. conn->steps.status has its failure. */
+static enum call_result ping_first_shard(struct call *call, uint32_t database)
 {
-    const struct ping ping = {database, count};
-
-    if (database_run_steps(call, &(struct database_steps){ping_step, &ping, flags, answer_ping,
+    if (database_run_steps(call, &(struct database_steps){ping_step, &database, 0, answer_ping,
                                                           .each_shard = true}) == CALL_AGAIN)
         return CALL_AGAIN;
     call->conn->steps.running = false;
@@ -99,7 +94,7 @@ bool database_learn_shards(struct call *call, uint32_t database, uint64_t count,
 
     if (!steps->running && (count <= engine_shards(call->engine, database) || count > LIMIT_SHARDS))
         return true;
-    if ((*result = database_ping(call, database, 1, 0)) == CALL_AGAIN)
+    if ((*result = ping_first_shard(call, database)) == CALL_AGAIN)
         return false;
     if (steps->status == 0 || count <= engine_shards(call->engine, database))
         return true;
