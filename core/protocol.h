@@ -75,8 +75,10 @@
 #define PROTOCOL_BOUNDED_READS 7
 /* The first version with state that belongs to the whole cluster, such as loaded scripts. */
 #define PROTOCOL_CATALOG 7
-/* The first version that invalidates a tracked key name in every database. */
-#define PROTOCOL_GLOBAL_TRACKING 7
+/* The first version in which a worker tells the leader how long its unsent requests have waited. */
+#define PROTOCOL_BACKLOG 7
+/* The first version in which workers tell each other that clients use Sentinel. */
+#define PROTOCOL_SENTINEL_USE 7
 /* The first version in which a forced recovery completes splits and transactions across shards. */
 #define PROTOCOL_SHARD_RECOVERY 7
 /* The first version that places a standby in a new data centre, and keeps a standby until its successor is complete. */

@@ -120,7 +120,7 @@ static bool names_event(struct slice pattern)
 static bool has_sentinel_clients(const struct engine *e)
 {
     return pubsub_is_sentinel_used(e->pubsub) ||
-           (e->view != NULL && ring_protocol(e->view) < PROTOCOL_NEWEST);
+           (e->view != NULL && ring_protocol(e->view) < PROTOCOL_SENTINEL_USE);
 }
 
 /* Lettuce opens a connection only for PSUBSCRIBE *, and old versions do not send their name. */

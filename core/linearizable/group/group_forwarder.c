@@ -668,7 +668,7 @@ static uint32_t backlog_ms(const struct group_set *s, const struct group_forward
 
         since_ms = group_min(since_ms, own_ms - group_min(own_ms, timeout_ms(s, f)));
     }
-    if (since_ms == GROUP_NEVER || s->protocol < PROTOCOL_GLOBAL_TRACKING)
+    if (since_ms == GROUP_NEVER || s->protocol < PROTOCOL_BACKLOG)
         return 0;
     return (uint32_t)group_min(s->now_ms - group_min(since_ms, s->now_ms) + 1, UINT32_MAX);
 }
