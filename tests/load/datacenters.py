@@ -27,8 +27,8 @@ FAULT_AT_S, LOAD_AFTER_FAULT_S = 1, 6
 class Sites(Clockwise):
     """Data centres of equal size, with one worker in each node. The load goes to the first."""
 
-    def __init__(self, count: int, size: int = 3, options: tuple[str, ...] = ()) -> None:
-        super().__init__("clockwise", count * size, 1, "databases=2", *options,
+    def __init__(self, count: int, size: int = 3) -> None:
+        super().__init__("clockwise", count * size, 1, "databases=2",
                          up=("--datacenters", count, "--delay", ROUND_TRIP))
         self.sites = [self.targets[first:first + size] for first in range(0, self.nodes, size)]
         self.targets = self.sites[0]
@@ -205,7 +205,7 @@ def pipeline(args: Namespace, report: Report) -> None:
 
 def copy(args: Namespace, report: Report) -> None:
     seconds = []
-    with running(Sites(2, size=1, options=("change_retention=0",))) as system, connect(system.sites[1][0]) as remote:
+    with running(Sites(2, size=1)) as system, connect(system.sites[1][0]) as remote:
         system.settle()
         with connect(system.sites[0][0]) as node:
             node("SELECT", DATABASE)
