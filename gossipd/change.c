@@ -90,6 +90,9 @@ bool gossipd_still_held(struct gossipd *g, struct gossipd_burden *out)
 _Noreturn void gossipd_refuse_id(struct gossipd *g, const char *how)
 {
     groups_warn_of_keys(g);
+    log_error(
+        "to save the data that this node still holds, run: clockwise backup --data-dir %s TARGET",
+        g->conf.node.data_dir);
     child_status(&g->child, "this node %s", how);
     child_give_up(&g->child, CHILD_EXIT_REFUSED,
                   "this node %s, and its node ID cannot be reused. To join again, start with an "

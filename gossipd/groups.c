@@ -9,8 +9,8 @@
 #include "core/linearizable/group/group_place.h"
 #include "core/linearizable/raft/raft_msg.h"
 #include "core/member/member_split.h"
-#include "gossipd/founding_file.h"
 #include "gossipd/gossipd.h"
+#include "store/fs/founding_file.h"
 #include "store/group/group_store.h"
 
 #include <inttypes.h>

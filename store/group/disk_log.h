@@ -187,6 +187,7 @@ void disk_log_sync(struct disk_log *l);
 /* Start the jobs that are due. Returns when to call it again. A log that is `resting` expects no writes. */
 uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, uint64_t free_bytes, bool resting);
 
+/* Start the load job. A log without `jobs` runs it at once, and blocks. */
 void disk_log_load(struct disk_log *l, struct disk_block *block);
 
 /* Write and sync all records, and then the control file. It blocks, and no job may be busy. */
@@ -209,6 +210,14 @@ struct disk_replay {
 /* Read all segments. -ERR_CORRUPT: none is readable. -ERR_VERSION, and errors of the system. The caller
  * frees out->unusable in any case. */
 int disk_log_replay(struct disk_log *l, struct disk_replay *out);
+
+/* Does the replayed log end before records that were synced? */
+bool disk_log_is_truncated(const struct disk_log *l, const struct disk_replay *replay,
+                           const struct disk_control *control);
+
+/* Do its entries follow this one without a gap? The entry is not before the base. */
+bool disk_log_continues(const struct disk_log *l, const struct disk_replay *replay,
+                        const struct raft_point *at);
 
 /* Open the last segment for writing. Records that `control` does not show as synced are written again,
  * because a failed sync may have left them in the page cache only. */

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/number.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -146,6 +147,23 @@ int disk_log_replay(struct disk_log *l, struct disk_replay *out)
     free((void *)names);
     l->synced = l->end;
     return err == 0 && buf_len(&l->segments) == 0 ? -ERR_CORRUPT : err;
+}
+
+bool disk_log_is_truncated(const struct disk_log *l, const struct disk_replay *replay,
+                           const struct disk_control *control)
+{
+    const struct disk_segment *tail = disk_log_tail(l);
+
+    return replay->newest > tail->number || control->segment > tail->number ||
+           (control->segment == tail->number && control->offset > tail->used);
+}
+
+bool disk_log_continues(const struct disk_log *l, const struct disk_replay *replay,
+                        const struct raft_point *at)
+{
+    return at->index >= replay->missing && at->index <= l->state.last_index &&
+           (at->index == max_u64(replay->missing, l->state.base.point.index) ||
+            disk_log_term_at(l, at->index) == at->term);
 }
 
 static int rewrite(int fd, uint64_t offset, uint64_t end)

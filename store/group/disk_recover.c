@@ -129,13 +129,11 @@ static int read_or_create_log(struct disk_replica *r, struct findings *f)
 
 static void judge_log(struct disk_replica *r, struct findings *f)
 {
-    const struct disk_segment *tail = disk_log_tail(&r->log);
     const struct disk_control *found = &f->control, *now = &r->log.sync.control;
 
     ASSERT(f->renew == NULL && r->log.founding == r->founding);
     f->log_damaged = f->replay.missing > f->state.base.point.index ||
-                     f->replay.newest > tail->number || found->segment > tail->number ||
-                     (found->segment == tail->number && found->offset > tail->used);
+                     disk_log_is_truncated(&r->log, &f->replay, found);
     if (f->log_damaged)
         f->renew = "its log is damaged";
     else if (found->founding == 0)
@@ -207,9 +205,7 @@ static void join_log_and_rows(struct disk_replica *r, struct findings *f)
     struct disk_state *state = &f->state;
     const struct raft_base *at = r->damaged ? &state->base : &r->rows->applied;
     uint64_t index = at->point.index, missing = f->replay.missing;
-    bool continues = index >= missing && index <= state->last_index &&
-                     (index == disk_max(missing, state->base.point.index) ||
-                      disk_log_term_at(&r->log, index) == at->point.term);
+    bool continues = disk_log_continues(&r->log, &f->replay, &at->point);
 
     ASSERT(r->damaged || index >= state->base.point.index);
     if (continues && missing <= state->base.point.index)

@@ -526,3 +526,18 @@ int disk_tree_open(struct disk_tree *t, const char *dir, bool verify, struct dis
     ASSERT((err == 0) == (t->env != NULL));
     return err;
 }
+
+int disk_tree_open_offline(struct disk_tree *t, const char *dir, struct disk_progress *out)
+{
+    char path[FILE_PATH];
+
+    ASSERT(t->env == NULL);
+    disk_tree_path(path, dir, t->id);
+    int err = lmdb_env_open_offline(&t->env, path);
+
+    if (err == 0 && (err = get_progress(t, out)) != 0) {
+        lmdb_env_close(t->env);
+        t->env = NULL;
+    }
+    return err;
+}

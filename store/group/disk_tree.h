@@ -70,6 +70,9 @@ int disk_tree_create(struct disk_tree *t, const char *dir);
 /* `verify` reads all pages and rows first. -ERR_NOTFOUND, -ERR_CORRUPT, -ERR_VERSION and others. */
 int disk_tree_open(struct disk_tree *t, const char *dir, bool verify, struct disk_progress *out);
 
+/* The same for reading only, as lmdb_env_open_offline(). */
+int disk_tree_open_offline(struct disk_tree *t, const char *dir, struct disk_progress *out);
+
 /* The greatest limit of a transaction, and the most that it then grows the file besides large rows. */
 #define DISK_TREE_TXN    (4u << 20)
 #define DISK_TREE_GROWTH (32u << 20)

@@ -178,11 +178,13 @@ static int replay_record(struct journal_walker *w, struct journal_record *record
         if (rc < 0)
             return rc;
         if (rc == 0)
-            return cut_tail(w, record, r);
+            return r->read_only ? 0 : cut_tail(w, record, r);
         log_error("journal %s: records %" PRIu64 " to %" PRIu64 " are damaged", w->dir, r->next_lsn,
                   record->lsn - 1);
         mark_gap(r, w->index);
     }
+    r->payload_segment = r->segments[w->index].sequence;
+    r->payload_offset = w->found + JOURNAL_RECORD;
     rc = r->each(r->arg, record, payload);
     if (rc != 0)
         return rc;
@@ -300,9 +302,9 @@ int journal_replay(const char *dir, struct journal_replay *r)
         rc = look_for_cuts(dir, r);
     for (uint32_t i = 0; i < r->segment_count; i++)
         r->damaged += r->segments[i].damaged;
-    if (rc == 0 && (!r->clean || r->failed))
+    if (rc == 0 && !r->read_only && (!r->clean || r->failed))
         rc = sync_segments(dir, r);
-    if (rc == 0 && r->damaged == 0)
+    if (rc == 0 && !r->read_only && r->damaged == 0)
         trim_segments(dir, r);
     free(w.data);
     return rc;

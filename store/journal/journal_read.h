@@ -23,6 +23,10 @@ struct journal_replay {
     uint32_t
         rewrite; /* so many of the newest segments with records are written again, not just synced */
     bool failed; /* a write or sync is known to have failed, so a CLEAN record may not be on disk */
+    bool read_only; /* change and sync no file; a torn tail is only skipped */
+
+    /* During `each`: where the payload lies. */
+    uint64_t payload_segment, payload_offset;
 
     /* Found. */
     uint64_t records;

@@ -263,7 +263,7 @@ static int try_env(struct lmdb_env **out, const char *path, bool create, unsigne
     e->foreign = (flags & MDB_RDONLY) != 0;
     e->map_bytes = map_for(MAP_TIMES * lmdb_file_bytes(path));
     err = lmdb_file_check(path, (flags & MDB_RDONLY) != 0);
-    if (err == 0)
+    if (err == 0 && !(flags & MDB_NOLOCK))
         err = lmdb_file_place_lock(path);
     if (err == -ERR_DISKFULL && !create && !e->foreign) {
         /* Nobody else writes the file, so reads need no lock as long as this process does not write it either. */
@@ -362,6 +362,19 @@ int lmdb_env_settle(struct lmdb_env *e)
 int lmdb_env_open_reader(struct lmdb_env **out, const char *path)
 {
     return open_env(out, path, false, MDB_RDONLY);
+}
+
+int lmdb_env_open_offline(struct lmdb_env **out, const char *path)
+{
+    char file[FILE_PATH];
+
+    file_path(file, "%s/data.mdb", path);
+    int err = file_find(file);
+
+    /* LMDB would take an empty file for a new one. */
+    if (err == 0)
+        err = file_size(file) == 0 ? -ERR_CORRUPT : lmdb_env_inspect(path);
+    return err != 0 ? err : open_env(out, path, false, MDB_RDONLY | MDB_NOLOCK);
 }
 
 uint64_t lmdb_env_commits(struct lmdb_env *e)

@@ -52,6 +52,8 @@ int lmdb_env_settle(struct lmdb_env *e);
 /* For a process that only reads what another one writes; the lmdb_write_ functions must not be
  * called. */
 int lmdb_env_open_reader(struct lmdb_env **out, const char *path);
+/* The same if no process writes it. This checks the tree first, and changes no file, not even the lock file. */
+int lmdb_env_open_offline(struct lmdb_env **out, const char *path);
 void lmdb_env_close(struct lmdb_env *e);
 /* Look at the file in a folder that nobody has open, without LMDB. 0; -ERR_CORRUPT: it is damaged between its rows
  * (lmdb_tree.h); other errors: nobody can say. */

@@ -37,26 +37,30 @@ int vnode_put_meta(struct vnode *v, struct vnode_meta *meta)
     return vnode_put_meta_in(v->env, meta);
 }
 
-static int load_meta(struct vnode *v, const struct vnode_conf *conf)
+int vnode_read_meta(struct lmdb_env *env, uint32_t partition, struct vnode_meta *meta)
 {
-    struct vnode_meta *meta = &v->work.meta;
     struct slice row;
-    int err = lmdb_reader_get(v->env, LMDB_META, meta_key, &row);
+    int err = lmdb_reader_get(env, LMDB_META, meta_key, &row);
 
     if (err != 0)
         return err == -ERR_NOTFOUND ? -ERR_CORRUPT : err;
     if (row.len != sizeof *meta)
         return -ERR_CORRUPT;
     memcpy(meta, row.data, sizeof *meta);
-    lmdb_reader_reset(v->env);
-    if (meta->check != meta_check(meta) || meta->partition != v->partition || meta->id == 0 ||
+    lmdb_reader_reset(env);
+    if (meta->check != meta_check(meta) || meta->partition != partition || meta->id == 0 ||
         meta->leaf_bits < MERKLE_LEAF_BITS_MIN || meta->leaf_bits > MERKLE_LEAF_BITS_MAX ||
         meta->standing > STANDING_AWAY)
         return meta->check == meta_check(meta) && meta->format != VNODE_FORMAT ? -ERR_VERSION
                                                                                : -ERR_CORRUPT;
-    if (meta->format != VNODE_FORMAT)
-        return -ERR_VERSION;
-    return meta->q_bits == conf->q_bits ? 0 : -ERR_INVAL;
+    return meta->format == VNODE_FORMAT ? 0 : -ERR_VERSION;
+}
+
+static int load_meta(struct vnode *v, const struct vnode_conf *conf)
+{
+    int err = vnode_read_meta(v->env, v->partition, &v->work.meta);
+
+    return err == 0 && v->work.meta.q_bits != conf->q_bits ? -ERR_INVAL : err;
 }
 
 /* Load the leaf hashes. A row that fails its check is reported by -ERR_CORRUPT: the caller rebuilds

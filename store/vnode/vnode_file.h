@@ -34,4 +34,7 @@ void vnode_take_new_id(struct vnode_meta *meta, enum standing standing);
 /* Write the meta row in a transaction of its own. */
 int vnode_commit_meta(struct vnode *v);
 
+/* Read and verify it. -ERR_CORRUPT, -ERR_VERSION. */
+int vnode_read_meta(struct lmdb_env *env, uint32_t partition, struct vnode_meta *meta);
+
 #endif

@@ -19,10 +19,12 @@
 
 #define UNFINISHED     ARCHIVE_MANIFEST ".tmp"
 #define LACKING        "PARTIAL"
+#define MISSING        "MISSING"
 #define SCRIPTS        "cluster.scripts"
 #define SCRIPTS_ENTRY  "SCRIPTS"
 #define MAGIC          "clockwise-backup "
 #define MANIFEST_BYTES ((size_t)1 << 20)
+#define ID_LINE        (sizeof "id 0123456789abcdef\n" - 1)
 #define CHECKSUM_LINE  (sizeof "checksum 0123456789abcdef\n" - 1)
 
 bool archive_fail(struct archive *a, const char *name, const char *format, ...)
@@ -91,6 +93,7 @@ void archive_close(struct archive *a)
     a->dir = -1;
     free(a->files);
     a->files = NULL;
+    buf_free(&a->missing);
 }
 
 /* Writing. */
@@ -98,9 +101,9 @@ void archive_close(struct archive *a)
 static bool is_ours(const char *name)
 {
     return strcmp(name, UNFINISHED) == 0 || strcmp(name, LACKING) == 0 ||
-           strcmp(name, SCRIPTS) == 0 || strcmp(name, SCRIPTS_ENTRY) == 0 ||
-           fnmatch("db0-[0-7].objects", name, 0) == 0 || fnmatch("db[0-9].rows", name, 0) == 0 ||
-           fnmatch("db1[0-5].rows", name, 0) == 0 ||
+           strcmp(name, MISSING) == 0 || strcmp(name, SCRIPTS) == 0 ||
+           strcmp(name, SCRIPTS_ENTRY) == 0 || fnmatch("db0-[0-7].objects", name, 0) == 0 ||
+           fnmatch("db[0-9].rows", name, 0) == 0 || fnmatch("db1[0-5].rows", name, 0) == 0 ||
            fnmatch("db[0-9]*.shard[0-9]*of[0-9]*.rows", name, 0) == 0;
 }
 
@@ -163,6 +166,15 @@ static int format_lacking(const struct archive *a, struct buf *text)
         if (a->lacking & 1u << database)
             rc = buf_printf(text, " %u", database);
     rc = rc != 0 ? rc : buf_printf(text, "\n");
+    return rc != 0 ? rc : add_checksum(text);
+}
+
+/* Likewise. */
+static int format_missing(const struct archive *a, struct buf *text)
+{
+    int rc = buf_printf(text, "id %016" PRIx64 "\n", a->id);
+
+    rc = rc != 0 ? rc : buf_append(text, buf_head(&a->missing), buf_len(&a->missing));
     return rc != 0 ? rc : add_checksum(text);
 }
 
@@ -239,6 +251,8 @@ bool archive_finish(struct archive *a)
 
     if (error != 0)
         return archive_fail(a, LACKING, "cannot write it: %s", strerror(error));
+    if (buf_len(&a->missing) > 0 && (error = write_text(a, MISSING, format_missing)) != 0)
+        return archive_fail(a, MISSING, "cannot write it: %s", strerror(error));
     if (archive_scripts(a) != NULL &&
         (error = write_text(a, SCRIPTS_ENTRY, format_scripts_entry)) != 0)
         return archive_fail(a, SCRIPTS_ENTRY, "cannot write it: %s", strerror(error));
@@ -407,6 +421,24 @@ static bool read_manifest(struct archive *a, char *text)
     return true;
 }
 
+static bool read_missing(struct archive *a, char *text)
+{
+    ssize_t len = paths_read_text(a->dir, MISSING, text, MANIFEST_BYTES);
+    struct buf again = {0};
+
+    if (len < 0)
+        return errno == ENOENT || archive_fail(a, MISSING, "cannot read it: %s", strerror(errno));
+    bool valid =
+        (size_t)len > ID_LINE + CHECKSUM_LINE &&
+        buf_append(&a->missing, text + ID_LINE, (size_t)len - ID_LINE - CHECKSUM_LINE) == 0 &&
+        format_missing(a, &again) == 0 &&
+        slice_equal(buf_slice(&again), slice_of(text, (size_t)len));
+
+    buf_free(&again);
+    return valid ||
+           archive_fail(a, MISSING, "the file is truncated, altered or part of another backup");
+}
+
 static bool read_scripts_entry(struct archive *a, char *text)
 {
     if (faccessat(a->dir, SCRIPTS_ENTRY, F_OK, 0) != 0 && faccessat(a->dir, SCRIPTS, F_OK, 0) != 0)
@@ -438,9 +470,9 @@ bool archive_open(struct archive *a, const char *path)
     char *text = malloc(MANIFEST_BYTES);
 
     *a = (struct archive){.path = path, .dir = -1};
-    bool ok = text != NULL
-                  ? open_directory(a) && read_manifest(a, text) && read_scripts_entry(a, text)
-                  : archive_fail(a, NULL, "out of memory");
+    bool ok = text != NULL ? open_directory(a) && read_manifest(a, text) && read_missing(a, text) &&
+                                 read_scripts_entry(a, text)
+                           : archive_fail(a, NULL, "out of memory");
 
     free(text);
     return ok;

@@ -53,6 +53,7 @@ struct archive {
      * available database 0 may lack writes. */
     uint32_t lacking;
     bool lacking_inferred; /* the backup does not record them, so these are the candidates */
+    struct buf missing;    /* lines for the operator that say what else it lacks */
 };
 
 /* Start a backup in a directory that is missing, is empty, or holds an unfinished backup. */

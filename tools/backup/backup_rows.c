@@ -53,7 +53,7 @@ static int64_t new_id(void)
     return (int64_t)(rand_id() >> 1);
 }
 
-static uint64_t count_heads(struct slice records)
+uint64_t backup_rows_count_heads(struct slice records)
 {
     struct data_effect record;
     uint64_t heads = 0;
@@ -138,7 +138,8 @@ static bool take_page(struct copy *c, uint32_t index)
         return job_unexpected_reply(job);
     if (!job_archive_ok(job, archive_write(&s->stream, records)))
         return false;
-    uint64_t heads = count_heads(slice_of(records.data + changes, records.len - changes));
+    uint64_t heads =
+        backup_rows_count_heads(slice_of(records.data + changes, records.len - changes));
 
     s->page++;
     s->heads += heads;

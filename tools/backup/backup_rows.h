@@ -8,4 +8,7 @@
  * has been printed. */
 bool backup_rows_copy(struct job *job, uint32_t database);
 
+/* How many of these records are the heads of keys? */
+uint64_t backup_rows_count_heads(struct slice records);
+
 #endif

@@ -2,6 +2,8 @@
 #include "tools/backup/job.h"
 
 #include "base/clock.h"
+#include "base/err.h"
+#include "base/log.h"
 #include "base/table.h"
 
 #include <inttypes.h>
@@ -244,6 +246,45 @@ static bool verify_file(struct job *job, const struct archive_file *file)
     return job_archive_ok(job, ok);
 }
 
+bool job_note_missing(struct job *job, const char *format, ...)
+{
+    char line[256 + LIMIT_PARTITIONS * sizeof ", 1023"];
+
+    FORMAT_ARGUMENTS(line, sizeof line, format);
+    job->archive.partial = true;
+    return buf_printf(&job->archive.missing, "%s\n", line) == 0 || job_fail(job, "out of memory");
+}
+
+bool job_note_parts(struct job *job, uint32_t database, const char *noun, const bool *lacking,
+                    uint32_t count)
+{
+    char list[LIMIT_PARTITIONS * sizeof ", 1023"];
+    uint32_t held = 0;
+    size_t len = 0;
+
+    for (uint32_t i = 0; i < count && len < sizeof list; i++) {
+        if (!lacking[i])
+            held++;
+        else if (i == 0 || !lacking[i - 1])
+            len += (size_t)snprintf(list + len, sizeof list - len, "%s%u", len > 0 ? ", " : "", i);
+        else if (i + 1 == count || !lacking[i + 1])
+            len += (size_t)snprintf(list + len, sizeof list - len, "-%u", i);
+    }
+    return held == count ||
+           job_note_missing(job,
+                            "it holds %u of the %u %s of database %u; missing or incomplete: %s",
+                            held, count, noun, database, list);
+}
+
+bool job_skip_damage(struct job *job, const char *subject, int err)
+{
+    if (err != -ERR_CORRUPT && err != -ERR_FORMAT && err != -ERR_IO)
+        return job_fail(job, "cannot read %s: %s", subject, err_text(err));
+    if (job->allow_partial)
+        return job_note_missing(job, "a file of %s was damaged", subject);
+    return job_fail(job, "a file of %s is damaged: pass --allow-partial to copy the rest", subject);
+}
+
 /* The linearizable ones among the databases that a partial backup lacks. */
 static uint32_t left_out(const struct archive *a)
 {
@@ -271,8 +312,15 @@ void job_warn_partial(struct job *job)
         job_warn(job, "this backup is partial: it lacks %s", list);
     if (databases != a->lacking)
         job_warn(job, "this backup is partial: database 0 may lack acknowledged writes");
-    else if (a->partial && databases == 0)
+    else if (a->partial && databases == 0 && buf_len(&a->missing) == 0)
         job_warn(job, "this backup is partial: it may lack acknowledged writes");
+    for (struct slice rest = buf_slice(&a->missing); rest.len > 0;) {
+        const uint8_t *end = memchr(rest.data, '\n', rest.len);
+        size_t line = end != NULL ? (size_t)(end - rest.data) : rest.len;
+
+        job_warn(job, "this backup is partial: %.*s", (int)line, (const char *)rest.data);
+        slice_skip(&rest, line + (end != NULL));
+    }
 }
 
 bool job_verify(struct job *job, const char *path)

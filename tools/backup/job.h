@@ -16,6 +16,7 @@ enum job_option {
     JOB_RETRY_FOR,
     JOB_QUIET,
     JOB_VERIFY,
+    JOB_DATA_DIR,
     JOB_ALLOW_PARTIAL,
     JOB_REPLACE
 };
@@ -102,7 +103,18 @@ void job_advance(struct job *job, uint64_t bytes);
 
 bool job_unexpected_reply(struct job *job);
 
-/* If job->archive is partial, warn and name the databases that it lacks. */
+/* Make job->archive partial, and record a line that says why. */
+bool job_note_missing(struct job *job, const char *format, ...)
+    __attribute__((format(printf, 2, 3)));
+
+/* The same for those of a database's `count` partitions or shards that are lacking, if any is. */
+bool job_note_parts(struct job *job, uint32_t database, const char *noun, const bool *lacking,
+                    uint32_t count);
+
+/* Reading files has failed with this error. Damage is only recorded with --allow-partial, and all else is a failure. */
+bool job_skip_damage(struct job *job, const char *subject, int err);
+
+/* If job->archive is partial, warn and say what it lacks. */
 void job_warn_partial(struct job *job);
 
 /* Open job->archive, check all its files, and warn if it is partial. */

@@ -28,6 +28,18 @@ static bool read_page(struct job *job, int64_t cursor, const struct reply **page
     return false;
 }
 
+static int encode_flushed(int64_t flushed, struct buf *records)
+{
+    int rc = 0;
+
+    for (uint8_t database = 0; rc == 0 && database < LIMIT_DATABASES; database++)
+        if (flushed >> database & 1)
+            rc = archive_add_object(
+                records,
+                &(struct archive_object){ARCHIVE_SCRIPTS_FLUSHED, slice_str(""), {&database, 1}});
+    return rc;
+}
+
 static int encode_page(const struct reply *page, struct buf *records)
 {
     const struct reply *at = reply_at(page, 1);
@@ -40,12 +52,7 @@ static int encode_page(const struct reply *page, struct buf *records)
         at = reply_next(reply_next(at));
         rc = archive_add_object(records, &(struct archive_object){type, slice_str(""), at->text});
     }
-    for (uint8_t database = 0; rc == 0 && database < LIMIT_DATABASES; database++)
-        if (flushed >> database & 1)
-            rc = archive_add_object(
-                records,
-                &(struct archive_object){ARCHIVE_SCRIPTS_FLUSHED, slice_str(""), {&database, 1}});
-    return rc;
+    return rc != 0 ? rc : encode_flushed(flushed, records);
 }
 
 static bool copy_page(struct job *job, struct archive_stream *stream, int64_t *cursor)
@@ -66,20 +73,45 @@ static bool copy_page(struct job *job, struct archive_stream *stream, int64_t *c
     return ok;
 }
 
-bool scripts_copy(struct job *job)
+/* As copy_page(), with one script at a time. */
+static bool copy_script(struct job *job, const struct catalog *catalog,
+                        struct archive_stream *stream, int64_t *cursor)
+{
+    uint64_t position = (uint64_t)*cursor;
+    const struct catalog_script *script = catalog_next(catalog, &position);
+    struct buf records = {0};
+    int rc;
+
+    if (script != NULL) {
+        uint8_t type =
+            script->reference.loaded != 0 ? ARCHIVE_SCRIPT_LOADED : ARCHIVE_SCRIPT_CACHED;
+
+        rc = archive_add_object(&records,
+                                &(struct archive_object){type, slice_str(""), script->text});
+    } else {
+        rc = encode_flushed(catalog_flushed_databases(catalog), &records);
+    }
+    bool ok = rc == 0 ? job_archive_ok(job, archive_write(stream, buf_slice(&records)))
+                      : job_fail(job, "out of memory");
+
+    *cursor = script != NULL ? (int64_t)position : 0;
+    buf_free(&records);
+    return ok;
+}
+
+/* From the cluster if `catalog` is NULL. */
+static bool write_file(struct job *job, const struct catalog *catalog)
 {
     struct archive_stream stream;
     int64_t cursor = 0;
-
-    if (!job->has_catalog)
-        return true;
     bool ok =
         job_archive_ok(job, archive_write_begin(&stream, &job->archive,
                                                 (struct archive_file){.kind = ARCHIVE_SCRIPTS}));
     uint64_t empty_bytes = stream.file.bytes;
 
     do
-        ok = ok && copy_page(job, &stream, &cursor);
+        ok = ok && (catalog != NULL ? copy_script(job, catalog, &stream, &cursor)
+                                    : copy_page(job, &stream, &cursor));
     while (ok && cursor != 0);
     if (ok && stream.file.bytes == empty_bytes)
         archive_write_cancel(&stream);
@@ -87,6 +119,16 @@ bool scripts_copy(struct job *job)
         ok = ok && job_archive_ok(job, archive_write_end(&stream));
     archive_stream_close(&stream);
     return ok;
+}
+
+bool scripts_copy(struct job *job)
+{
+    return !job->has_catalog || write_file(job, NULL);
+}
+
+bool scripts_copy_catalog(struct job *job, const struct catalog *catalog)
+{
+    return write_file(job, catalog);
 }
 
 /* Restore. */

@@ -8,6 +8,10 @@
 /* Write the backup's last file, unless it would be empty. */
 bool scripts_copy(struct job *job);
 
+/* The same from a catalog in memory. */
+struct catalog;
+bool scripts_copy_catalog(struct job *job, const struct catalog *catalog);
+
 /* Add that file's scripts to the cluster, and set job->flushed_scripts. Call it before any rows are loaded. */
 bool scripts_load(struct job *job);
 

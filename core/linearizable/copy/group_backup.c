@@ -18,7 +18,6 @@
 #include "base/number.h"
 #include "core/linearizable/copy/group_copy.h"
 #include "core/linearizable/data/data_call.h"
-#include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_restore.h"
 #include "core/linearizable/data/data_script.h"
@@ -90,24 +89,6 @@ void group_backup_note(struct group_batch *b, struct slice key, size_t value_len
 }
 
 /* Pages. */
-
-/* A database that was never written has no records, so that its backup has no file. */
-static void add_config(struct data_txn *txn, struct group_page *p)
-{
-    const struct data_state *state = &txn->state;
-    uint8_t bytes[DATA_CONFIG_BYTES];
-    struct slice value = data_config_encode(&state->config, bytes);
-    struct data_effect added;
-
-    if (!state->counts || (state->revision == 0 && memcmp(&state->config, &(struct data_config){0},
-                                                          sizeof state->config) == 0))
-        return;
-    if (data_effects_add(&p->records, DATA_EFFECT_PUT, DATA_RESTORE_CONFIG, &value, 1, &added) !=
-            0 ||
-        data_effects_add(&p->records, DATA_EFFECT_DELETE, DATA_RESTORE_CONFIG, NULL, 0, &added) !=
-            0)
-        data_txn_fail(txn, -ERR_NOMEM);
-}
 
 /* The slot of this backup, else a free one, else the one that was used longest ago. */
 static struct group_backup **find_slot(struct group_lead *l, uint64_t id)
@@ -197,7 +178,7 @@ static bool reply_current_page(struct data_txn *txn, struct group_backup *backup
     bool ends = p.complete && backup->copy.bits == 0;
 
     if (ends)
-        add_config(txn, &p);
+        group_copy_add_config(txn, &p);
     reply_records(reply, group_bytes(&p.records), p.changes, p.complete, &txn->state);
     buf_free(&p.records);
     return ends;
@@ -276,7 +257,7 @@ bool group_backup_cut(struct group_batch *b, struct data_txn *txn, uint64_t id)
 
     group_copy_peek(&backup->copy, txn, CUT_BYTES, &p);
     if (backup->copy.shard == 0)
-        add_config(txn, &p);
+        group_copy_add_config(txn, &p);
     if (!p.complete || txn->error != 0)
         buf_free(&p.records);
     else

@@ -2,6 +2,7 @@
 #include "core/linearizable/copy/group_copy.h"
 
 #include "base/number.h"
+#include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_restore.h"
 #include "core/linearizable/data/data_script.h"
@@ -247,4 +248,21 @@ void group_copy_peek(const struct group_copy *copy, struct data_txn *txn, size_t
                      struct group_page *page)
 {
     page->complete = is_at_end(copy) && add_changes(copy, txn, UINT32_MAX, most, page) == 0;
+}
+
+void group_copy_add_config(struct data_txn *txn, struct group_page *page)
+{
+    const struct data_state *state = &txn->state;
+    uint8_t bytes[DATA_CONFIG_BYTES];
+    struct slice value = data_config_encode(&state->config, bytes);
+    struct data_effect added;
+
+    if (!state->counts || (state->revision == 0 && memcmp(&state->config, &(struct data_config){0},
+                                                          sizeof state->config) == 0))
+        return;
+    if (data_effects_add(&page->records, DATA_EFFECT_PUT, DATA_RESTORE_CONFIG, &value, 1, &added) !=
+            0 ||
+        data_effects_add(&page->records, DATA_EFFECT_DELETE, DATA_RESTORE_CONFIG, NULL, 0,
+                         &added) != 0)
+        data_txn_fail(txn, -ERR_NOMEM);
 }

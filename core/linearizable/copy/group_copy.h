@@ -59,4 +59,7 @@ void group_copy_page(struct group_copy *copy, struct data_txn *txn, size_t bytes
 void group_copy_peek(const struct group_copy *copy, struct data_txn *txn, size_t most,
                      struct group_page *page);
 
+/* Add the settings for a backup. A database that was never written adds none, so that its backup has no file. */
+void group_copy_add_config(struct data_txn *txn, struct group_page *page);
+
 #endif

@@ -61,7 +61,7 @@ def wait_for_voters(nodes):
 
 
 def founding_id(node):
-    """The id in the node's founding record, once that is published (gossipd/founding_file.h)."""
+    """The id in the node's founding record, once that is published (store/fs/founding_file.h)."""
     def read():
         try:
             with open(os.path.join(node.data, "founding"), "rb") as f:

@@ -9,8 +9,8 @@
  *   40     16   the proposer of that ring
  *   56     1    enum founding_stage
  *   57     1    databases */
-#ifndef CLOCKWISE_GOSSIPD_FOUNDING_FILE_H
-#define CLOCKWISE_GOSSIPD_FOUNDING_FILE_H
+#ifndef CLOCKWISE_STORE_FS_FOUNDING_FILE_H
+#define CLOCKWISE_STORE_FS_FOUNDING_FILE_H
 
 #include "core/member/founding.h"
 

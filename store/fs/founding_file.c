@@ -1,5 +1,5 @@
 /* Reads and writes DATA_DIR/founding. The format is in founding_file.h. */
-#include "gossipd/founding_file.h"
+#include "store/fs/founding_file.h"
 
 #include "base/err.h"
 #include "base/hash.h"

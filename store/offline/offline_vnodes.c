@@ -1,0 +1,273 @@
+/* Merges the journals of a stopped node with its vnodes. See offline_vnodes.h. */
+#include "store/offline/offline_vnodes.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "core/object/horizon.h"
+#include "store/fs/file.h"
+#include "store/journal/journal_file.h"
+#include "store/journal/journal_read.h"
+#include "store/row/bucket.h"
+#include "store/vnode/vnode_file.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+/* Where a journal has an object. */
+struct entry {
+    struct position position;
+    uint64_t segment, offset;
+    uint32_t len, worker;
+};
+
+struct offline_vnodes {
+    const char *data_dir;
+    struct journal_replay replay;
+    struct index {
+        struct entry *entries;
+        size_t count, capacity;
+    } index[LIMIT_PARTITIONS];
+    bool has_journal[LIMIT_WORKERS];
+
+    struct buf object, bucket, spare;
+    struct bucket_reader reader;
+};
+
+/* The journals. */
+
+static int index_record(void *arg, const struct journal_record *record, struct slice payload)
+{
+    struct offline_vnodes *v = arg;
+
+    if (record->type != JOURNAL_PUT && record->type != JOURNAL_DROP)
+        return 0;
+    if (record->partition >= LIMIT_PARTITIONS ||
+        (record->type == JOURNAL_PUT && payload.len <= POSITION_BYTES))
+        return -ERR_FORMAT;
+    struct index *index = &v->index[record->partition];
+
+    if (record->type == JOURNAL_DROP) {
+        index->count = 0;
+        return 0;
+    }
+    if (index->count == index->capacity && !ARRAY_GROW(index->entries, index->capacity, 64))
+        return -ERR_NOMEM;
+    struct entry *e = &index->entries[index->count++];
+
+    *e = (struct entry){.segment = v->replay.payload_segment,
+                        .offset = v->replay.payload_offset + POSITION_BYTES,
+                        .len = (uint32_t)(payload.len - POSITION_BYTES),
+                        .worker = v->replay.worker};
+    memcpy(e->position.b, payload.data, POSITION_BYTES);
+    return 0;
+}
+
+int offline_vnodes_open(const char *data_dir, struct offline_vnodes **out)
+{
+    struct offline_vnodes *v = *out = calloc(1, sizeof *v);
+    struct file_list journals = {.numbered = true};
+    bool damaged = false;
+
+    if (v == NULL)
+        return -ERR_NOMEM;
+    v->data_dir = data_dir;
+    file_path(journals.folder, "%s/journal", data_dir);
+    while (file_list_next(&journals)) {
+        unsigned long worker = strtoul(journals.name, NULL, 10);
+
+        if (worker >= LIMIT_WORKERS)
+            continue;
+        v->replay = (struct journal_replay){
+            .each = index_record, .arg = v, .worker = (uint32_t)worker, .read_only = true};
+        journals.err = journal_replay(journals.path, &v->replay);
+        damaged |= v->replay.damaged > 0;
+        v->has_journal[worker] = v->replay.segment_count > 0;
+        journal_replay_free(&v->replay);
+    }
+    for (uint32_t partition = 0, worker; partition < LIMIT_PARTITIONS; partition++)
+        damaged |= vnode_peek_worker(data_dir, partition, &worker) == 0 && worker < LIMIT_WORKERS &&
+                   !v->has_journal[worker];
+    return journals.err == 0 && damaged ? -ERR_CORRUPT : journals.err;
+}
+
+void offline_vnodes_close(struct offline_vnodes *v)
+{
+    if (v == NULL)
+        return;
+    for (size_t i = 0; i < LIMIT_PARTITIONS; i++)
+        free(v->index[i].entries);
+    buf_free(&v->object);
+    buf_free(&v->bucket);
+    buf_free(&v->spare);
+    free(v);
+}
+
+/* By position, and then oldest first. Only one journal has records of a partition. */
+static int compare_entries(const void *a, const void *b)
+{
+    const struct entry *x = a, *y = b;
+    int order = position_compare(&x->position, &y->position);
+
+    if (order == 0)
+        order = (x->segment > y->segment) - (x->segment < y->segment);
+    return order != 0 ? order : (x->offset > y->offset) - (x->offset < y->offset);
+}
+
+static int read_entry(struct offline_vnodes *v, const struct entry *e, struct slice *object)
+{
+    uint8_t *room = buf_reserve(&v->object, e->len);
+    char dir[FILE_PATH], path[FILE_PATH];
+
+    *object = slice_of(room, 0);
+    if (room == NULL)
+        return -ERR_NOMEM;
+    file_path(dir, "%s/journal/%u", v->data_dir, e->worker);
+    journal_file_path(path, dir, e->segment);
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+
+    if (fd < 0)
+        return errno == ENOENT ? -ERR_IO : err_from_errno(errno);
+    int err = file_read_at(fd, room, e->len, e->offset, &object->len);
+
+    close(fd);
+    return err;
+}
+
+/* The vnodes. */
+
+/* The caller closes *env in either case. */
+static int open_vnode(const char *data_dir, uint32_t partition, struct lmdb_env **env,
+                      struct vnode_meta *meta)
+{
+    char folder[FILE_PATH];
+
+    vnode_folder(folder, data_dir, partition);
+    int err = file_find(folder);
+
+    if (err != 0)
+        return err;
+    err = lmdb_env_open_offline(env, folder);
+    err = err != 0 ? err : vnode_read_meta(*env, partition, meta);
+    return err == -ERR_NOTFOUND ? -ERR_CORRUPT : err;
+}
+
+uint32_t offline_vnodes_partitions(const char *data_dir)
+{
+    for (uint32_t partition = 0; partition < LIMIT_PARTITIONS; partition++) {
+        struct lmdb_env *env = NULL;
+        struct vnode_meta meta;
+        int err = open_vnode(data_dir, partition, &env, &meta);
+
+        lmdb_env_close(env);
+        if (err == 0)
+            return 1u << meta.q_bits;
+    }
+    return 0;
+}
+
+struct scan {
+    struct offline_vnodes *vnodes;
+    offline_vnodes_fn *each;
+    void *arg;
+    const struct index *index;
+    size_t next; /* of its entries */
+    bool damaged;
+};
+
+/* The position of the next entry, or NULL. */
+static const struct position *next_position(const struct scan *s)
+{
+    return s->next < s->index->count ? &s->index->entries[s->next].position : NULL;
+}
+
+/* Put the next entry's object into *bucket, which may have other keys too. */
+static int apply_entry(struct scan *s, struct slice *bucket)
+{
+    struct offline_vnodes *v = s->vnodes;
+    struct buf previous = v->bucket;
+    struct slice object, key;
+    int err = read_entry(v, &s->index->entries[s->next++], &object);
+
+    err = err != 0 ? err : object_peek_key(object, &key);
+    if (err != 0)
+        return err;
+    buf_clear(&v->spare);
+    err = bucket_replace(*bucket, key, object, &v->reader, &v->spare);
+    /* The journal has the whole object, so it replaces a damaged row. */
+    if (err == -ERR_CORRUPT)
+        err = buf_append(&v->spare, object.data, object.len);
+    v->bucket = v->spare;
+    v->spare = previous;
+    *bucket = buf_slice(&v->bucket);
+    return err;
+}
+
+static int visit_position(struct scan *s, const struct position *position, struct slice bucket)
+{
+    struct bucket_reader *reader = &s->vnodes->reader;
+    size_t at = 0;
+    int rc = 0;
+
+    while (rc == 0 && next_position(s) != NULL && position_compare(next_position(s), position) == 0)
+        rc = apply_entry(s, &bucket);
+    if (rc != 0)
+        return rc;
+    while ((rc = bucket_next(bucket, &at, reader)) == 1 && bucket_fits(reader, position))
+        if (!s->each(s->arg, &reader->object))
+            return -ERR_AGAIN;
+    s->damaged |= rc != 0;
+    return 0;
+}
+
+/* Visit the positions that only the journal has: those before `end`, or all if it is NULL. */
+static int visit_journal(struct scan *s, const struct position *end)
+{
+    int err = 0;
+
+    while (err == 0 && next_position(s) != NULL &&
+           (end == NULL || position_compare(next_position(s), end) < 0))
+        err = visit_position(s, next_position(s), slice_str(""));
+    return err;
+}
+
+static int visit_rows(struct scan *s, struct lmdb_env *env)
+{
+    struct position position;
+    struct slice key, bucket;
+    int err = lmdb_reader_seek(env, LMDB_DATA, (struct slice){0}, &key, &bucket);
+
+    while (err == 0) {
+        if (key.len != POSITION_BYTES)
+            return -ERR_CORRUPT;
+        memcpy(position.b, key.data, POSITION_BYTES);
+        err = visit_journal(s, &position);
+        err = err != 0 ? err : visit_position(s, &position, bucket);
+        err = err != 0 ? err : lmdb_reader_step(env, LMDB_DATA, &key, &bucket);
+    }
+    return err == -ERR_NOTFOUND ? 0 : err;
+}
+
+int offline_vnodes_scan(struct offline_vnodes *v, uint32_t partition, offline_vnodes_fn *each,
+                        void *arg)
+{
+    ASSERT(partition < LIMIT_PARTITIONS);
+    struct index *index = &v->index[partition];
+    struct scan s = {.vnodes = v, .each = each, .arg = arg, .index = index};
+    struct lmdb_env *env = NULL;
+    struct vnode_meta meta = {0};
+
+    if (index->count > 0)
+        qsort(index->entries, index->count, sizeof *index->entries, compare_entries);
+    int err = open_vnode(v->data_dir, partition, &env, &meta);
+
+    err = err != 0 ? err : visit_rows(&s, env);
+    lmdb_env_close(env);
+    s.damaged |= err == -ERR_CORRUPT;
+    if (err == 0 || err == -ERR_CORRUPT)
+        err = visit_journal(&s, NULL);
+    if (err != 0)
+        return err;
+    return s.damaged ? -ERR_CORRUPT : meta.standing != STANDING_WHOLE ? -ERR_NOTWHOLE : 0;
+}
