@@ -25,14 +25,27 @@ static bool copy_objects(void)
     return ok;
 }
 
+static bool note_skipped_sites(void)
+{
+    job.archive.partial |= job.skipped_sites != 0;
+    job.archive.lacking |= job.skipped_sites != 0 && !job.db0_linearizable;
+    for (uint32_t site = 1; site < job.sites; site++)
+        if (job.skipped_sites & 1u << site &&
+            !job_note_missing(&job, "it may lack writes that data centre %s had acknowledged",
+                              job.site_names[site]))
+            return false;
+    return true;
+}
+
+/* Even without an available database 0, a silent data centre may have stored scripts, or taken a database over. */
 static bool copy_cluster(void)
 {
-    if (!job.db0_linearizable && !copy_objects())
+    if (!key_scan_probe_sites(&job) || (!job.db0_linearizable && !copy_objects()))
         return false;
     for (uint32_t database = !job.db0_linearizable; database < job.databases; database++)
         if (!backup_rows_copy(&job, database))
             return false;
-    return scripts_copy(&job);
+    return scripts_copy(&job) && note_skipped_sites();
 }
 
 static bool write_archive(void)

@@ -124,6 +124,20 @@ static bool take_shards(struct job *job, const struct reply *info)
     return true;
 }
 
+/* A node of an earlier release does not send the names. */
+static bool take_sites(struct job *job, const struct reply *names)
+{
+    if (names->number > LIMIT_DATACENTERS)
+        return job_unexpected_reply(job);
+    job->sites = names->number > 1 ? (uint32_t)names->number : 1;
+    for (uint32_t site = 0; site < names->number; site++) {
+        struct slice name = reply_at(names, site)->text;
+
+        snprintf(job->site_names[site], LIMIT_NAME, "%.*s", (int)name.len, (const char *)name.data);
+    }
+    return true;
+}
+
 bool job_refresh_shards(struct job *job)
 {
     const struct reply *info;
@@ -185,7 +199,7 @@ bool job_connect(struct job *job, const struct resp_client_conf *conf)
     job->started_ms = (uint64_t)reply_at(info, 5)->number;
     job->has_catalog = reply_at(info, 7)->number != 0;
     job->failing_since_us = 0;
-    return take_shards(job, info);
+    return take_shards(job, info) && take_sites(job, reply_at(info, 8));
 }
 
 /* Retries. */

@@ -3,8 +3,10 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/number.h"
 #include "core/object/horizon.h"
 #include "core/object/object_backup.h"
+#include "tools/backup/watermark.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -12,10 +14,16 @@
 /* A member that has failed is left alone for this long, because each request may wait for a timeout. */
 #define AVOID_US 30000000u
 
+/* A backup waits so long for a watermark that stands still, and then reads that data centre. */
+#define WATERMARK_US 3000000u
+
+enum purpose { FOR_BACKUP, FOR_RESTORE, FOR_PROBE };
+
 enum role { ROLE_FALLBACK, ROLE_MOVING, ROLE_PRIMARY };
 
 struct source {
-    uint16_t member;
+    uint32_t site;
+    uint16_t member; /* in its ring */
     char name[LIMIT_NAME];
     enum role role;
     bool loaded, failed, requested;
@@ -28,18 +36,22 @@ struct source {
 
 struct key_scan {
     struct job *job;
-    uint64_t epoch;
-    bool ring_changed;
-    uint8_t write_quorum;
+    enum purpose purpose;
+    uint32_t unread_sites; /* a bit for each */
+    struct site {
+        uint64_t epoch;
+        bool ring_changed;
+        uint8_t write_quorum;
+    } sites[LIMIT_DATACENTERS];
     uint32_t count;
     struct source sources[LIMIT_MEMBERS];
-    uint64_t avoid_until_us[LIMIT_MEMBERS];
+    uint64_t avoid_until_us[LIMIT_DATACENTERS][LIMIT_MEMBERS];
 
     struct object merged, other;
     struct buf result, spare, buried;
 };
 
-struct key_scan *key_scan_open(struct job *job)
+static struct key_scan *new_scan(struct job *job, enum purpose purpose, uint32_t unread_sites)
 {
     struct key_scan *scan = calloc(1, sizeof *scan);
 
@@ -48,8 +60,20 @@ struct key_scan *key_scan_open(struct job *job)
         return NULL;
     }
     scan->job = job;
-    scan->write_quorum = LIMIT_REPLICAS;
+    scan->purpose = purpose;
+    scan->unread_sites = unread_sites;
+    for (uint32_t site = 0; site < job->sites; site++)
+        scan->sites[site].write_quorum = LIMIT_REPLICAS;
     return scan;
+}
+
+struct key_scan *key_scan_open(struct job *job)
+{
+    uint32_t arrived;
+
+    return watermark_await(job, WATERMARK_INBOUND, WATERMARK_US, &arrived)
+               ? new_scan(job, FOR_BACKUP, arrived)
+               : NULL;
 }
 
 void key_scan_close(struct key_scan *scan)
@@ -66,39 +90,51 @@ void key_scan_close(struct key_scan *scan)
 
 /* Sources and their pages. */
 
-static bool load_sources(struct key_scan *scan, uint32_t partition)
+static bool add_sources(struct key_scan *scan, uint32_t site, uint32_t partition)
 {
     struct job *job = scan->job;
     const struct reply *reply;
 
     do {
-        pipeline_begin(&job->node, 3);
+        pipeline_begin(&job->node, site > 0 ? 4 : 3);
         pipeline_text(&job->node, "CW.BACKUP");
         pipeline_text(&job->node, "SOURCES");
         pipeline_number(&job->node, partition);
+        if (site > 0)
+            pipeline_text(&job->node, job->site_names[site]);
         if (!job_read(job, &job->node, &reply) ||
             (reply->type == REPLY_ERROR && !job_retry(job, "database 0")))
             return false;
     } while (reply->type == REPLY_ERROR);
-    if (reply->type != REPLY_ARRAY || reply->number < 4 || reply->number / 3 > LIMIT_MEMBERS ||
-        reply->span != reply->number + 1 || reply->number % 3 != 1)
+    if (reply->type != REPLY_ARRAY || reply->number < (site > 0 ? 1 : 4) ||
+        reply->number / 3 > LIMIT_MEMBERS - scan->count || reply->span != reply->number + 1 ||
+        reply->number % 3 != 1)
         return job_unexpected_reply(job);
-    scan->epoch = (uint64_t)reply[1].number;
-    scan->count = (uint32_t)(reply->number / 3);
-    scan->ring_changed = false;
-    for (size_t i = 0; i < scan->count; i++) {
+    scan->sites[site].epoch = (uint64_t)reply[1].number;
+    scan->sites[site].ring_changed = false;
+    for (int64_t i = 0; i < reply->number / 3; i++) {
         const struct reply *fields = reply + 2 + 3 * i;
-        struct source *s = &scan->sources[i];
+        struct source *s = &scan->sources[scan->count++];
 
-        *s = (struct source){.member = (uint16_t)((uint64_t)fields[0].number % LIMIT_MEMBERS),
+        *s = (struct source){.site = site,
+                             .member = (uint16_t)((uint64_t)fields[0].number % LIMIT_MEMBERS),
                              .bytes = s->bytes};
         snprintf(s->name, sizeof s->name, "%.*s", (int)fields[1].text.len,
                  (const char *)fields[1].text.data);
         s->role = slice_equal(fields[2].text, slice_str("primary"))  ? ROLE_PRIMARY
                   : slice_equal(fields[2].text, slice_str("moving")) ? ROLE_MOVING
                                                                      : ROLE_FALLBACK;
-        s->failed = scan->avoid_until_us[s->member] > clock_mono_us();
+        s->failed = scan->avoid_until_us[s->site][s->member] > clock_mono_us();
     }
+    return true;
+}
+
+static bool load_sources(struct key_scan *scan, uint32_t partition)
+{
+    scan->count = 0;
+    for (uint32_t site = 0; site < scan->job->sites; site++)
+        if (!(scan->unread_sites & 1u << site) && !add_sources(scan, site, partition))
+            return false;
     return true;
 }
 
@@ -123,19 +159,20 @@ static bool take_page(struct key_scan *scan, struct source *s, const struct repl
                       const struct position *from)
 {
     struct slice rest = reply->text;
+    struct site *site = &scan->sites[s->site];
 
     s->object.len = 0;
     s->loaded = reply->type == REPLY_STRING && object_page_take(&rest, &s->page) &&
                 (!s->page.more || position_compare(&s->page.next, from) > 0);
     s->failed = !s->loaded;
     if (s->failed) {
-        scan->avoid_until_us[s->member] = clock_mono_us() + AVOID_US;
+        scan->avoid_until_us[s->site][s->member] = clock_mono_us() + AVOID_US;
         return reply->type != REPLY_ERROR || job_error_is_transient(scan->job) ||
                job_fail(scan->job, "database 0: %s", scan->job->error);
     }
-    scan->ring_changed |= s->page.epoch > scan->epoch;
-    if (s->page.write_quorum < scan->write_quorum)
-        scan->write_quorum = s->page.write_quorum;
+    site->ring_changed |= s->page.epoch > site->epoch;
+    if (s->page.write_quorum < site->write_quorum)
+        site->write_quorum = s->page.write_quorum;
     buf_clear(&s->bytes);
     if (buf_append(&s->bytes, rest.data, rest.len) != 0)
         return fail_object(scan, s, -ERR_NOMEM);
@@ -156,11 +193,13 @@ static bool fetch(struct key_scan *scan, bool fallbacks, const struct position *
             (*renew || !s->loaded || (s->page.more && position_compare(&s->page.next, from) <= 0));
         if (!s->requested)
             continue;
-        pipeline_begin(node, 4);
+        pipeline_begin(node, s->site > 0 ? 5 : 4);
         pipeline_text(node, "CW.BACKUP");
         pipeline_text(node, "PAGE");
         pipeline_number(node, s->member);
         pipeline_word(node, slice_of(from->b, POSITION_BYTES));
+        if (s->site > 0)
+            pipeline_text(node, scan->job->site_names[s->site]);
     }
     *renew = node->pending > 0;
     for (struct source *s = scan->sources; s < scan->sources + scan->count; s++)
@@ -170,61 +209,115 @@ static bool fetch(struct key_scan *scan, bool fallbacks, const struct position *
     return true;
 }
 
-/* Has every acknowledged write a copy among the pages? If not, `why` says which members are absent. */
-static bool has_every_write(const struct key_scan *scan, char *why, size_t size)
+/* On how many of a site's members is each write, at least? */
+static uint32_t fewest_copies(const struct key_scan *scan, uint32_t site, uint32_t replicas)
 {
-    uint32_t primaries = 0, absent = 0;
+    /* A watermark promises a write quorum, or half of the primaries. */
+    if (site == 0 && scan->unread_sites != 0)
+        replicas = (replicas + 1) / 2;
+    return (uint32_t)min_u64(scan->sites[site].write_quorum, replicas);
+}
+
+/* Has every write that a site has acknowledged a copy among the pages? If not, `why` says which members are absent. */
+static bool has_every_write(const struct key_scan *scan, uint32_t site, char *why, size_t size)
+{
+    uint32_t members = 0, primaries = 0, moving = 0, silent = 0, stale = 0, successors = 0;
     size_t len = 0;
 
     for (const struct source *s = scan->sources; s < scan->sources + scan->count; s++) {
+        bool in_sync = !s->failed && s->page.standing == STANDING_WHOLE;
+
+        if (s->site != site)
+            continue;
+        members++;
         primaries += s->role == ROLE_PRIMARY;
-        if (!s->failed && (s->role != ROLE_PRIMARY || s->page.standing == STANDING_WHOLE))
+        moving += s->role == ROLE_MOVING;
+        successors += s->role == ROLE_MOVING && in_sync;
+        if (in_sync || (!s->failed && s->role != ROLE_PRIMARY))
             continue;
         if (len < size)
-            len += (size_t)snprintf(why + len, size - len, "%s%s %s", absent > 0 ? ", " : "",
-                                    s->name, s->failed ? "does not answer" : "is out of sync");
-        absent++;
+            len += (size_t)snprintf(why + len, size - len, "%s%s %s", len > 0 ? ", " : "", s->name,
+                                    s->failed ? "does not answer" : "is out of sync");
+        silent += s->failed;
+        stale += !s->failed;
     }
-    uint32_t copies = scan->write_quorum < primaries ? scan->write_quorum : primaries;
+    if (members == 0 || scan->purpose == FOR_PROBE)
+        return members == 0 || silent < members;
+    /* The node does not know how far a remote ring change has got, so a primary there may have handed its replica over. */
+    if (site > 0)
+        stale -= (uint32_t)min_u64(stale, successors);
+    uint32_t copies = fewest_copies(scan, site, primaries > 0 ? primaries : moving);
 
-    if (len < size)
+    if (scan->sites[site].ring_changed)
+        snprintf(why, size, "the nodes disagree about the ring");
+    else if (len < size)
         snprintf(why + len, size - len, "; a write may be on only %u node%s", copies,
                  copies == 1 ? "" : "s");
-    return absent < copies;
+    return !scan->sites[site].ring_changed && silent + stale < copies;
+}
+
+/* The first site that is not excused and whose writes the pages may lack, or job->sites. */
+static uint32_t first_incomplete_site(const struct key_scan *scan, char *why, size_t size)
+{
+    const struct job *job = scan->job;
+    uint32_t site = 0;
+
+    while (site < job->sites &&
+           (job->skipped_sites & 1u << site || has_every_write(scan, site, why, size)))
+        site++;
+    return site;
+}
+
+/* Go on without some of a site's writes, if --allow-partial permits that. */
+static bool excuse_site(struct key_scan *scan, uint32_t site, uint32_t partition, const char *why)
+{
+    struct job *job = scan->job;
+
+    if (site == 0 && !(job->allow_partial && scan->purpose == FOR_BACKUP))
+        return job_fail(job,
+                        "database 0: cannot read every acknowledged write of partition %u: %s. Run "
+                        "clockwise health",
+                        partition, why);
+    if (!job->allow_partial)
+        return job_fail(job,
+                        "cannot read data centre %s: %s. Run clockwise health, or pass "
+                        "--allow-partial to go on without it",
+                        job->site_names[site], why);
+    if (site == 0)
+        job_warn(job, "database 0 may lack writes from partition %u on: %s", partition, why);
+    else
+        job_warn(job, "the %s goes on without data centre %s: %s", job->name, job->site_names[site],
+                 why);
+    job->skipped_sites |= 1u << site;
+    return true;
 }
 
 /* Have pages that cover `from`, from enough sources. */
 static bool load_pages(struct key_scan *scan, uint32_t partition, const struct position *from)
 {
     struct job *job = scan->job;
-    char why[512] = "the nodes disagree about the ring";
+    char why[512];
 
     for (;;) {
         bool renew = false;
 
         if (!fetch(scan, true, from, &renew) || !fetch(scan, false, from, &renew))
             return false;
-        if (job->archive.partial && job->allow_partial)
-            return true;
-        if (!scan->ring_changed && has_every_write(scan, why, sizeof why)) {
+        uint32_t site = first_incomplete_site(scan, why, sizeof why);
+
+        if (site == job->sites) {
             job->failing_since_us = 0;
             return true;
         }
-        if (!job_may_retry(job))
-            break;
-        memset(scan->avoid_until_us, 0, sizeof scan->avoid_until_us);
+        if (site == 0 && scan->unread_sites != 0 && !scan->sites[0].ring_changed)
+            scan->unread_sites = 0; /* their writes may have arrived only on the absent members */
+        else if (job_may_retry(job))
+            memset(scan->avoid_until_us, 0, sizeof scan->avoid_until_us);
+        else if (!excuse_site(scan, site, partition, why))
+            return false;
         if (!load_sources(scan, partition))
             return false;
     }
-    if (!job->allow_partial)
-        return job_fail(job,
-                        "database 0: cannot read every acknowledged write of partition %u: %s. Run "
-                        "clockwise health",
-                        partition, why);
-    job_warn(job, "database 0 may lack writes from partition %u on: %s", partition, why);
-    job->archive.partial = true;
-    job->archive.lacking |= 1;
-    return true;
 }
 
 /* Merging. */
@@ -338,11 +431,20 @@ bool key_scan_partition(struct key_scan *scan, uint32_t partition, key_scan_fn *
 
 bool key_scan_all(struct job *job, key_scan_fn *each, void *arg)
 {
-    struct key_scan *scan = key_scan_open(job);
+    struct key_scan *scan = new_scan(job, FOR_RESTORE, 0);
     bool ok = scan != NULL;
 
     for (uint32_t partition = 0; ok && partition < job->partitions; partition++)
         ok = key_scan_partition(scan, partition, each, arg);
+    key_scan_close(scan);
+    return ok;
+}
+
+bool key_scan_probe_sites(struct job *job)
+{
+    struct key_scan *scan = new_scan(job, FOR_PROBE, job->skipped_sites | 1);
+    bool ok = scan != NULL && load_sources(scan, 0) && load_pages(scan, 0, &(struct position){{0}});
+
     key_scan_close(scan);
     return ok;
 }

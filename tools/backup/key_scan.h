@@ -5,7 +5,10 @@
  * of sync counts as absent.
  *
  * Copies move while the scan runs. A node drops its copy only when all primaries have it, so the scan reads
- * each range from the fallbacks first and from the primaries afterwards. A new ring restarts the range. */
+ * each range from the fallbacks first and from the primaries afterwards. A new ring restarts the range.
+ *
+ * Each data centre acknowledges writes by itself, so these rules apply to each. A backup saves the transfer from one whose
+ * watermark shows that its writes have arrived. */
 #ifndef CLOCKWISE_TOOLS_BACKUP_KEY_SCAN_H
 #define CLOCKWISE_TOOLS_BACKUP_KEY_SCAN_H
 
@@ -18,15 +21,18 @@ struct key_scan;
  * job->node. */
 typedef bool key_scan_fn(void *arg, const struct object *object);
 
-/* NULL after a failure. */
+/* For a backup. NULL after a failure. */
 struct key_scan *key_scan_open(struct job *job);
 void key_scan_close(struct key_scan *scan);
 
 /* Returns false after a failure, or if `each` did. With --allow-partial, too few members are no failure, and
- * set job->archive.partial. */
+ * set a bit of job->skipped_sites. */
 bool key_scan_partition(struct key_scan *scan, uint32_t partition, key_scan_fn *each, void *arg);
 
-/* The same for all partitions. */
+/* For a restore: the same for all partitions. --allow-partial excuses only remote data centres. */
 bool key_scan_all(struct job *job, key_scan_fn *each, void *arg);
+
+/* Fail unless a node of each remote data centre answers, or excuse it likewise. It works in either db0_mode. */
+bool key_scan_probe_sites(struct job *job);
 
 #endif

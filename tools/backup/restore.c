@@ -5,7 +5,9 @@
 #include "tools/backup/restore.h"
 
 #include "base/rand.h"
+#include "tools/backup/key_scan.h"
 #include "tools/backup/scripts.h"
+#include "tools/backup/watermark.h"
 
 #define RUN_BACKUP_BITS INT64_C(0x7fffffff00000000)
 
@@ -89,7 +91,7 @@ static bool check_empty(const struct plan *plan)
 /* Writes nothing. */
 static bool make_plan(struct plan *plan)
 {
-    if (!match_databases(plan) ||
+    if (!match_databases(plan) || !key_scan_probe_sites(&job) ||
         (!job.db0_linearizable && !restore_objects_run(&job, &plan->marker)))
         return false;
     adopt_run(plan, plan->marker);
@@ -140,6 +142,25 @@ static bool reconnect(void)
     return job_open(&job, &job.node);
 }
 
+/* Replication carries the keys to the other data centres. */
+static bool await_sites(void)
+{
+    uint32_t confirmed;
+
+    if (job.db0_linearizable)
+        return key_scan_probe_sites(&job);
+    if (!watermark_await(&job, WATERMARK_OUTBOUND, job.retry_for_us, &confirmed) ||
+        !key_scan_probe_sites(&job))
+        return false;
+    for (uint32_t site = 1; site < job.sites; site++)
+        if (!(confirmed & 1u << site))
+            job_warn(&job,
+                     "data centre %s may not have received all of database 0 yet: check clockwise "
+                     "cluster status",
+                     job.site_names[site]);
+    return true;
+}
+
 static bool carry_out(const struct plan *plan)
 {
     bool available = !job.db0_linearizable;
@@ -164,7 +185,7 @@ static bool carry_out(const struct plan *plan)
         if (needs_loading(plan, database) &&
             !restore_rows_load(&job, plan->run, &plan->sources[database]))
             return false;
-    return scripts_commit(&job) && (!available || restore_objects_mark(&job, 0));
+    return scripts_commit(&job) && await_sites() && (!available || restore_objects_mark(&job, 0));
 }
 
 static int run(const struct subcommand_call *call)
@@ -194,6 +215,7 @@ static int option(int val, const char *argument)
 }
 
 static const struct option options[] = {{"replace", no_argument, NULL, JOB_REPLACE},
+                                        {"allow-partial", no_argument, NULL, JOB_ALLOW_PARTIAL},
                                         {"rate", required_argument, NULL, JOB_RATE},
                                         {"retry-for", required_argument, NULL, JOB_RETRY_FOR},
                                         {"quiet", no_argument, NULL, JOB_QUIET},
@@ -210,6 +232,7 @@ const struct subcommand subcommand_restore = {
         "has\n"
         "in the cluster, which clockwise database shard can raise before or afterwards.\n"
         "\n"
+        "  --allow-partial      go on without an unreachable data centre, which keeps its keys\n"
         "  --replace            accept a cluster with data, and DELETE all its keys "
         "first\n" JOB_OPTIONS_HELP "\n"
         "Exit status: 0 done, 1 failed, 2 cannot connect or log in, 64 wrong usage.\n",

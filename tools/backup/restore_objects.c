@@ -4,6 +4,7 @@
 
 #include "base/err.h"
 #include "base/number.h"
+#include "core/object/hlc.h"
 #include "core/object/object_backup.h"
 #include "tools/backup/key_scan.h"
 
@@ -80,6 +81,7 @@ struct deleter {
     struct job *job;
     struct pipeline node;
     char error[sizeof((struct job *)NULL)->error]; /* of a delete in this pass */
+    bool must_check;
 };
 
 static bool await_delete(struct deleter *d)
@@ -96,6 +98,16 @@ static bool await_delete(struct deleter *d)
     return true;
 }
 
+static bool predates_restore(const struct job *job, const struct object *object)
+{
+    size_t cursor = 0;
+
+    for (struct sibling s; object_next(object, &cursor, &s);)
+        if (sibling_is_live(&s, job->started_ms) && hlc_ms(s.time) <= job->started_ms)
+            return true;
+    return false;
+}
+
 static bool delete_key(void *arg, const struct object *object)
 {
     struct deleter *d = arg;
@@ -103,8 +115,11 @@ static bool delete_key(void *arg, const struct object *object)
     while (pipeline_full(&d->node))
         if (!await_delete(d))
             return false;
-    if (!slice_equal(object->key, slice_str(JOB_MARKER)))
-        begin_command(&d->node, "DEL", object->key, 0);
+    if (slice_equal(object->key, slice_str(JOB_MARKER)))
+        return true;
+    begin_command(&d->node, "DEL", object->key, 0);
+    /* A delete covers only the versions that have reached this data centre, so another pass must find the key gone. */
+    d->must_check |= d->job->sites > 1 && predates_restore(d->job, object);
     return true;
 }
 
@@ -115,13 +130,20 @@ bool restore_objects_delete(struct job *job)
     bool ok = job_open(job, &d.node);
 
     progress_start(&job->progress, "delete", job->quiet);
-    while (ok) {
+    for (bool first = true; ok; first = false) {
         d.error[0] = '\0';
+        d.must_check = false;
         ok = key_scan_all(job, delete_key, &d);
         while (ok && d.node.pending > 0)
             ok = await_delete(&d);
-        if (!ok || d.error[0] == '\0')
+        if (!ok || (d.error[0] == '\0' && !d.must_check))
             break;
+        if (d.error[0] == '\0' && first)
+            continue;
+        if (d.error[0] == '\0')
+            snprintf(d.error, sizeof d.error,
+                     "TRYAGAIN another data centre has keys that have not arrived here, and so "
+                     "cannot be deleted yet");
         /* A scan that succeeds does not mean that the deletes will. */
         memcpy(job->error, d.error, sizeof d.error);
         job->failing_since_us = failing_since_us;

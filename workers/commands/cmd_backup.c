@@ -120,7 +120,7 @@ static enum call_result reply_info(struct call *call)
     struct ring_groups groups = engine_groups(e);
     struct resp_out *out = call_out(call);
 
-    resp_array(out, 8);
+    resp_array(out, 9);
     resp_integer(out, BACKUP_INTERFACE);
     resp_text(out, e->view->cluster);
     resp_integer(out, e->index->partitions);
@@ -131,6 +131,9 @@ static enum call_result reply_info(struct call *call)
     for (uint32_t database = 0; database < groups.databases; database++)
         resp_integer(out, engine_shards(e, database));
     resp_integer(out, engine_has_catalog(e));
+    resp_array(out, datacenter_count(e->view));
+    for (uint8_t site = 0; site < datacenter_count(e->view); site++)
+        resp_text(out, e->view->datacenters[site].name);
     return CALL_DONE;
 }
 
@@ -139,30 +142,88 @@ static bool may_hold_data(const struct member *m)
     return m->state != MEMBER_LEFT || m->lingers;
 }
 
+/* The members of one data centre. The tool counts them from `first`, which changes when another ring grows. */
+struct site {
+    uint8_t index;
+    uint16_t first, count;
+    uint64_t epoch;
+};
+
+/* The remote data centre in argument i, or the local one if there is no such argument. One that has gone has no members.
+ * Returns false after an error reply. */
+static bool site_argument(struct call *call, uint32_t i, struct site *out)
+{
+    const struct ring_view *v = call->engine->view;
+
+    if (i == call->argc) {
+        *out = (struct site){0, 0, v->member_count, v->epoch};
+        return !call_refused_by_datacenter(call);
+    }
+    *out = (struct site){0};
+    for (uint8_t site = 1; site < datacenter_count(v); site++) {
+        const struct ring_datacenter *d = &v->datacenters[site];
+
+        if (!slice_equal(call->argv[i], slice_str(d->name)))
+            continue;
+        if (d->epoch == 0) {
+            call_errorf(call, "TRYAGAIN this node does not know the ring of data centre %s yet",
+                        d->name);
+            return false;
+        }
+        *out = (struct site){site, d->first, d->count, d->epoch};
+    }
+    return true;
+}
+
+/* The partition's walks in the table in force, and in the other one. */
+static void walks_of(const struct engine *e, uint8_t site, uint32_t partition,
+                     struct ring_walk walks[2])
+{
+    struct ring_walker walker;
+
+    walks[0] = e->index->walk[partition];
+    walks[1] = e->index->other[partition];
+    for (int next = 0; site > 0 && next < 2; next++) {
+        datacenter_walker_init(&walker, e->view, site, next);
+        ring_walker_walk(&walker, partition, datacenter_replicas(e->view, site), &walks[next]);
+    }
+}
+
+/* The replicas of a data centre that joins or leaves need not be in sync, so none counts as a primary. */
+static const char *role_of(const struct ring_datacenter *d, const struct ring_walk walks[2],
+                           uint16_t member)
+{
+    if (ring_walk_primary(&walks[0], member) >= 0)
+        return datacenter_serves(d) ? "primary" : "moving";
+    return walks[1].count > 0 && ring_walk_primary(&walks[1], member) >= 0 ? "moving" : "fallback";
+}
+
 /* Every member is a source, because any of them can have been a fallback. */
 static enum call_result reply_sources(struct call *call)
 {
     const struct ring_view *v = call->engine->view;
-    const struct ring_index *index = call->engine->index;
+    struct ring_walk walks[2];
+    struct site site;
     uint32_t partition;
     size_t count = 0;
 
-    if (call_refused_by_datacenter(call) || !index_argument(call, 2, index->partitions, &partition))
+    if (!site_argument(call, 3, &site) ||
+        !index_argument(call, 2, call->engine->index->partitions, &partition))
         return CALL_DONE;
+    const struct member *members = v->members + site.first;
     struct resp_out *out = call_out(call);
 
-    for (uint16_t i = 0; i < v->member_count; i++)
-        count += may_hold_data(&v->members[i]);
+    walks_of(call->engine, site.index, partition, walks);
+    for (uint16_t i = 0; i < site.count; i++)
+        count += may_hold_data(&members[i]);
     resp_array(out, 1 + 3 * count);
-    resp_integer(out, (int64_t)v->epoch);
-    for (uint16_t i = 0; i < v->member_count; i++) {
-        if (!may_hold_data(&v->members[i]))
+    resp_integer(out, (int64_t)site.epoch);
+    for (uint16_t i = 0; i < site.count; i++) {
+        if (!may_hold_data(&members[i]))
             continue;
         resp_integer(out, i);
-        resp_text(out, v->members[i].name);
-        resp_text(out, ring_walk_primary(&index->walk[partition], i) >= 0 ? "primary"
-                       : ring_keeps(index, partition, i)                  ? "moving"
-                                                                          : "fallback");
+        resp_text(out, members[i].name);
+        resp_text(out, role_of(&v->datacenters[site.index], walks, (uint16_t)(site.first + i)));
     }
     return CALL_DONE;
 }
@@ -181,14 +242,18 @@ static enum call_result request_page(struct call *call)
 {
     const struct engine *e = call->engine;
     struct engine_scan scan = {.objects = true};
+    struct site site;
     uint32_t member;
 
     if (call->argv[3].len != POSITION_BYTES)
         return call_syntax_error(call);
-    if (call_refused_by_datacenter(call) ||
-        !index_argument(call, 2, e->view->member_count, &member))
+    if (!site_argument(call, 4, &site))
         return CALL_DONE;
-    scan.member = (uint16_t)member;
+    if (site.count == 0)
+        return call_error(call, "CLUSTERDOWN the cluster has no such remote data centre");
+    if (!index_argument(call, 2, site.count, &member))
+        return CALL_DONE;
+    scan.member = (uint16_t)(site.first + member);
     memcpy(scan.from.b, call->argv[3].data, POSITION_BYTES);
     scan.partition = position_partition(&scan.from, e->view->q_bits);
     uint64_t token = call_wait(call, answer_page);
@@ -205,11 +270,11 @@ enum call_result cmd_cw_backup(struct call *call)
         return CALL_DONE;
     if (call->argc == 2 && call_is(call, 1, "info"))
         return reply_info(call);
-    if (call->argc == 3 && call_is(call, 1, "sources"))
+    if ((call->argc == 3 || call->argc == 4) && call_is(call, 1, "sources"))
         return reply_sources(call);
     if (call->argc == 3 && call_is(call, 1, "scripts"))
         return scripts_backup(call);
-    if (call->argc == 4 && call_is(call, 1, "page"))
+    if ((call->argc == 4 || call->argc == 5) && call_is(call, 1, "page"))
         return request_page(call);
     if (call->argc == 4 && call_is(call, 1, "cut"))
         return cut(call);
