@@ -43,7 +43,7 @@ static bool vnode_is_empty(const char *path, const char *name)
 
     if (!is_number(name))
         return true;
-    if (lmdb_env_open_reader(&env, path) != 0)
+    if (lmdb_env_open_reader(&env, path, true) != 0)
         return false;
     bool empty = has_no_rows(env, LMDB_DATA) && has_no_rows(env, LMDB_HINTS);
 

@@ -359,22 +359,9 @@ int lmdb_env_settle(struct lmdb_env *e)
     return err_from_lmdb(rc == 0 ? mdb_env_sync(e->env, 1) : rc);
 }
 
-int lmdb_env_open_reader(struct lmdb_env **out, const char *path)
+int lmdb_env_open_reader(struct lmdb_env **out, const char *path, bool has_writer)
 {
-    return open_env(out, path, false, MDB_RDONLY);
-}
-
-int lmdb_env_open_offline(struct lmdb_env **out, const char *path)
-{
-    char file[FILE_PATH];
-
-    file_path(file, "%s/data.mdb", path);
-    int err = file_find(file);
-
-    /* LMDB would take an empty file for a new one. */
-    if (err == 0)
-        err = file_size(file) == 0 ? -ERR_CORRUPT : lmdb_env_inspect(path);
-    return err != 0 ? err : open_env(out, path, false, MDB_RDONLY | MDB_NOLOCK);
+    return open_env(out, path, false, MDB_RDONLY | (has_writer ? 0 : MDB_NOLOCK));
 }
 
 uint64_t lmdb_env_commits(struct lmdb_env *e)

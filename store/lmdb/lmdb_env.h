@@ -50,9 +50,9 @@ int lmdb_env_relock(struct lmdb_env *e);
 int lmdb_env_create(struct lmdb_env **out, const char *path);
 int lmdb_env_settle(struct lmdb_env *e);
 /* For a process that only reads what another one writes; the lmdb_write_ functions must not be
- * called. */
-int lmdb_env_open_reader(struct lmdb_env **out, const char *path);
-/* The same if no process writes it. This checks the tree first, and changes no file, not even the lock file. */
+ * called. Without a writer it uses no lock file. */
+int lmdb_env_open_reader(struct lmdb_env **out, const char *path, bool has_writer);
+/* Inspect a file that nobody has open, and open it for reading. It changes no file. */
 int lmdb_env_open_offline(struct lmdb_env **out, const char *path);
 void lmdb_env_close(struct lmdb_env *e);
 /* Look at the file in a folder that nobody has open, without LMDB. 0; -ERR_CORRUPT: it is damaged between its rows

@@ -27,6 +27,19 @@ int lmdb_env_inspect(const char *path)
     return err;
 }
 
+int lmdb_env_open_offline(struct lmdb_env **out, const char *path)
+{
+    char file[FILE_PATH];
+
+    file_path(file, "%s/data.mdb", path);
+    int err = file_find(file);
+
+    /* LMDB would take an empty file for a new one. */
+    if (err == 0)
+        err = file_size(file) == 0 ? -ERR_CORRUPT : lmdb_env_inspect(path);
+    return err != 0 ? err : lmdb_env_open_reader(out, path, false);
+}
+
 void lmdb_ruin_close(struct lmdb_ruin *r)
 {
     if (r->fd != 0)

@@ -95,7 +95,7 @@ int snapshot_open(struct snapshot **out, const char *data_dir, uint32_t partitio
     s->q_bits = q_bits;
     file_path(s->path, "%s/vnodes/%" PRIu32, data_dir, partition);
     s->files = files_of(s); /* should others take their place now, it is not current */
-    err = file_exists(s->path) ? lmdb_env_open_reader(&s->env, s->path) : -ERR_NOTFOUND;
+    err = file_exists(s->path) ? lmdb_env_open_reader(&s->env, s->path, true) : -ERR_NOTFOUND;
     if (err == 0) {
         begin(s);
         err = load_meta(s, &meta);

@@ -4,6 +4,7 @@
  * opened together, and each first installs the intents that another one shows to be committed. */
 #include "tools/backup/data_dir.h"
 
+#include "base/check.h"
 #include "base/err.h"
 #include "core/linearizable/copy/group_copy.h"
 #include "core/linearizable/data/data_evict.h"
@@ -129,7 +130,9 @@ static struct shard *select_shards(struct database *d)
  * another seed is from the other side of a restore. */
 static struct shard *source_of(struct database *d, uint32_t index)
 {
-    for (uint32_t bits = d->bits + 1; bits-- > 0;) {
+    ASSERT(d->bits <= LIMIT_SHARD_BITS);
+    for (uint32_t missed = 0; missed <= d->bits; missed++) {
+        uint32_t bits = d->bits - missed;
         struct shard *s = &d->shards[index & ((1u << bits) - 1)];
 
         if (s->replica != NULL && s->txn.state.shard_bits == bits && s->txn.state.seed == d->seed)

@@ -85,7 +85,8 @@ def a_directory_with_some_replicas_says_what_it_lacks():
     for group in (18, 50):
         shutil.copytree(f"{DATA}/groups/{group}", path(f"copy/groups/{group}"))
     output = rescue("some", data=path("copy"))
-    for text in ("2 of the 4 shards of database 2; missing or incomplete: 0, 2", "lacks database 1", "lacks database 0"):
+    for text in ("2 of the 4 shards of database 2; missing or incomplete: 0, 2",
+                 "lacks database 1", "lacks database 0"):
         assert text in output, output
     got = contents(TO, 2)
     assert 0 < len(got) < len(whole)

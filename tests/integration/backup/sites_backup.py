@@ -37,13 +37,16 @@ def an_unreachable_site_is_named():
     assert "nothing was written" in output, output
     tool(HERE, "backup", *IMPATIENT, "--allow-partial", path("cut"))
     tool(HERE, "backup", "--verify", path("cut"), says="writes that data centre dc2 had acknowledged")
-    equal(open(path("cut/MISSING")).read().splitlines()[1:-1], ["it may lack writes that data centre dc2 had acknowledged"])
+    equal(open(path("cut/MISSING")).read().splitlines()[1:-1],
+          ["it may lack writes that data centre dc2 had acknowledged"])
 
 
 @case
 def a_restore_replaces_the_keys_of_both_sites():
     cluster.heal()
-    tool(HERE, "restore", "--replace", path("whole"))
+    output = tool(HERE, "restore", "--replace", path("whole"))
+    assert "warning" not in output, output
+    equal(call(THERE, 0, "EXISTS", *keys("here"), *keys("cut")), 100)
     wanted = sorted(key.encode() for key in keys("here") + keys("there"))
     eventually("dc2 has only the backup's keys", lambda: sorted(call(THERE, 0, "KEYS", "*")) == wanted)
 
@@ -53,9 +56,8 @@ def a_removed_node_says_how_to_save_its_standby():
     eventually("the standby is complete", lambda: any(
         (loss["db"], loss["loss"]) == (1, "nothing") for loss in cluster.admin(1, "status")["losses"]))
     cluster.run("kill", 2)
-    plan = eventually("dc2 can be removed", lambda: re.search(
-        r"force-remove-datacenter dc2 commit \S+", cluster.clockwise(1, "force-remove-datacenter", "dc2")[1]))
-    equal(cluster.clockwise(1, *plan[0].split())[0], 0)
+    eventually("dc2 can be removed", lambda: cluster.admin(1, "force-remove-datacenter", "dc2"))
+    eventually("the removal is committed", lambda: cluster.admin(1, "commit", cluster.admin(1, "plan")["plan"]))
     cluster.run("start", 2, "--no-wait")
     advice = eventually("the advice", lambda: re.search(r"clockwise (backup --data-dir \S+) TARGET", cluster.log(2)))
     eventually("the node has exited", lambda: not alive(cluster.supervisor(2)))

@@ -4,6 +4,7 @@ import glob
 import os
 
 from lib import PATIENCE_S, Error, NoAnswer, case, equal, eventually, finish
+from lib_backup import tool
 from lib_placement import KEYS, PlacedCluster, Writer
 
 cluster = PlacedCluster(nodes=3, workers=2, datacenters=3, delay="4ms",
@@ -105,6 +106,13 @@ def the_new_era_wins_although_the_old_home_has_split_the_database():
     await_standbys()
     cluster.shard(SHARDED, 4)
     assert has(1, SHARDED, writer.count)
+
+
+@case
+def a_superseded_copy_can_be_backed_up_while_its_node_runs():
+    copy, = glob.glob(f"{cluster.data_dir(1)}/superseded/db{SHARDED}-*")
+    output = tool(cluster.port(1), "backup", "--data-dir", copy, cluster.dir + "/backup", says="keys from 8 shards")
+    assert "missing or incomplete" not in output, output
 
 
 @case

@@ -97,7 +97,7 @@ static void a_commit_is_seen_although_its_writer_was_killed_before_it_returned(v
     struct lmdb_env *reader;
 
     (void)state;
-    assert_int_equal(lmdb_env_open_reader(&reader, folder), 0);
+    assert_int_equal(lmdb_env_open_reader(&reader, folder, true), 0);
     int status = in_worker(write_and_die);
     assert_true(WIFSIGNALED(status) && WTERMSIG(status) == SIGKILL);
     assert_int_equal(in_worker(find), 0);
@@ -146,7 +146,7 @@ static void a_lock_file_that_is_overwritten_ends_the_writer_and_is_made_anew(voi
     (void)state;
     assert_int_equal(in_worker(write_row), 0);
     for (int i = 0; i < 2; i++) {
-        assert_int_equal(lmdb_env_open_reader(&reader, folder), 0);
+        assert_int_equal(lmdb_env_open_reader(&reader, folder, true), 0);
         assert_int_equal(lmdb_reader_get(reader, LMDB_DATA, row, &value), 0);
         lmdb_reader_reset(reader);
         int status = in_worker(over[i]);
@@ -156,7 +156,7 @@ static void a_lock_file_that_is_overwritten_ends_the_writer_and_is_made_anew(voi
         assert_int_equal(in_worker(write_row), 0);
         assert_int_equal(lmdb_reader_get(reader, LMDB_DATA, row, &value), -ERR_AGAIN);
         lmdb_env_close(reader);
-        assert_int_equal(lmdb_env_open_reader(&late, folder), 0);
+        assert_int_equal(lmdb_env_open_reader(&late, folder, true), 0);
         assert_int_equal(lmdb_reader_get(late, LMDB_DATA, row, &value), 0);
         lmdb_env_close(late);
     }

@@ -87,7 +87,7 @@ static void cut_off_hole(void)
 static int opens(bool to_read)
 {
     struct lmdb_env *e;
-    int err = to_read ? lmdb_env_open_reader(&e, folder) : lmdb_env_open(&e, folder);
+    int err = to_read ? lmdb_env_open_reader(&e, folder, true) : lmdb_env_open(&e, folder);
 
     if (err == 0) {
         assert_int_equal(lmdb_reader_count(e, LMDB_DATA), KEPT);

@@ -1,0 +1,1 @@
+../backup/lib_backup.py
