@@ -108,7 +108,7 @@ void typed_fill(void)
         if (k->type != DATA_STREAM)
             continue;
         direct_ask(GROUP_WRITE, "XGROUP CREATE", k->name, "g 0");
-        snprintf(words, sizeof words, "STREAMS %s >", k->name);
+        snprintf(words, sizeof words, "STREAMS %.20s >", k->name);
         direct_ask(GROUP_WRITE, "XREADGROUP GROUP g reader", "COUNT 1", words);
     }
 }
