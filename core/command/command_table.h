@@ -28,7 +28,7 @@ enum command_flags {
     CMD_FETCH = 1 << 16,         /* it replies a value for each key, or null */
     CMD_VARIABLE_KEYS = 1 << 17, /* its key flags depend on its options */
 
-    CMD_COORDINATION = 1 << 18, /* it needs PROTOCOL_COORDINATION */
+    CMD_COORDINATION = 1 << 18, /* it needs PROTOCOL_COORDINATION, and by default runs in shard 0 */
     CMD_FILTERS_KEYS = 1 << 19, /* the leader gets the user's key patterns as its first argument */
 
     CMD_SCRIPT = 1 << 20, /* the leader's script runner executes it */

@@ -119,7 +119,7 @@ def torn_transactions_are_reported_with_their_keys_until_they_are_cleared():
           {(1, 2, f"{TAGS[1]}credit:{i}", f"{TAGS[0]}debit:{i}") for i in range(5, 25)})
     with cluster.redis(1) as r:
         *_, replies = r.pipeline([("SELECT", BOOKS), ("MULTI",), ("GET", TAGS[1]), ("CW.DATABASE", "TORN"), ("EXEC",)])
-        assert isinstance(replies[1], Error), replies
+        assert isinstance(replies, Error), replies
     call(cluster, 3, BOOKS, "CW.DATABASE", "CLEAR-TORN")
     equal(as_dict(call(cluster, 2, BOOKS, "CW.DATABASE", "TORN")), {"count": 0, "exact": 1, "transactions": []})
     eventually("the note is gone", lambda: "torn transactions," not in health())
