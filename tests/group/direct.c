@@ -39,6 +39,7 @@ static void encode(char *text, struct buf *out)
 {
     char *commands, *words;
 
+    world.starving = false;
     ASSERT(data_request_begin(out,
                               strchr(text, ';') != NULL ? DATA_REQUEST_EXEC : DATA_REQUEST_COMMAND,
                               2, 0) == 0);

@@ -368,11 +368,13 @@ static int read_exact_piece(struct memory_disk *d, struct snapshot *s)
             err |= buf_append_string(&s->unsent, buf_slice(piece));
         }
     }
+    if (err != 0)
+        return err;
     struct slice rest = buf_slice(&s->unsent);
     uint64_t len = 0;
     const uint8_t *bytes = varint_load(rest.data, rest.data + rest.len, &len);
 
-    ASSERT(err == 0 && bytes != NULL);
+    ASSERT(bytes != NULL);
     buf_clear(piece);
     err = len > 0 ? buf_append(piece, bytes, len) : 0;
     buf_consume(&s->unsent, (size_t)(bytes - rest.data) + len);
