@@ -19,6 +19,7 @@ struct account {
     struct group_peer leader;
     uint64_t heard_ms;
     enum shard_verdict verdict; /* on that report */
+    uint32_t unheard;           /* in the last QUOTA */
 
     /* The EVICT that the leader has yet to finish. */
     uint64_t evict_number; /* 0: none */
@@ -120,7 +121,7 @@ static enum shard_verdict judge(const struct balance *b)
                : SHARD_DEFERRED;
 }
 
-static void send_quota(const struct balance *b, const struct account *a)
+static void send_quota(const struct balance *b, struct account *a)
 {
     const struct group_msg_USAGE *u = &a->usage;
     const struct group_msg_QUOTA quota = {
@@ -134,6 +135,7 @@ static void send_quota(const struct balance *b, const struct account *a)
         .grown_limit = u->grown + u->wanted + shard_ledger_window(u->maxmemory, u->shard_bits)};
 
     ASSERT(b->bytes >= u->bytes);
+    a->unheard = b->unheard;
     group_link_send(b->set, a->leader, group_id(u->group),
                     &(struct group_msg){GROUP_MSG_QUOTA, .u.QUOTA = quota});
 }
@@ -159,6 +161,19 @@ static void answer(struct balance *b, const struct account *reporter)
         }
         send_quota(b, a);
     }
+}
+
+/* Leaders choose their ledger by `unheard`. With an outdated number, an idle leader would choose another ledger than
+ * the rest, and both ledgers would grant the same room. */
+static void announce_unheard(const struct balance *b)
+{
+    struct shard_ledger *l = b->ledger;
+
+    if (b->set->now_ms < l->partial_until_ms)
+        return;
+    for (struct account *a = l->accounts; a < l->accounts + b->shards; a++)
+        if (a->unheard != b->unheard && is_live(b, a))
+            send_quota(b, a);
 }
 
 /* Eviction. */
@@ -322,6 +337,7 @@ int shard_ledger_on_usage(struct group_set *s, struct group_peer from,
         return 0;
     add_up(&b);
     answer(&b, a);
+    announce_unheard(&b);
     /* The EVICT may be lost. An empty one finds that out, and does no harm if other shards have evicted instead. */
     if (is_overdue(&b, a))
         send_evict(&b, a, 0, 0);
