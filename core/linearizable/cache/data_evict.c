@@ -516,6 +516,9 @@ void data_evict_growth(struct data_txn *txn)
         uint64_t most = txn->state.config.maxmemory + txn->state.config.maxmemory / 4;
 
         room = txn->installs ? most - min_u64(most, leader->quota.other_bytes) : UINT64_MAX;
+        /* Its own growth proves no excess, because other_bytes may still include a value that it has moved here. */
+        if (txn->first_bytes < room)
+            return;
     }
     if (txn->state.bytes > room && !COORD_BUG(GROUP_WRITE_EVICTS_NOTHING))
         evict(txn, &(struct round){.target_bytes = max_u64(txn->first_bytes, room),

@@ -7,6 +7,7 @@
 #include "core/linearizable/data/data_change.h"
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/data/data_wait.h"
 #include "core/linearizable/shard/shard_history.h"
 #include "core/linearizable/shard/shard_merge.h"
 #include "core/planted.h"
@@ -276,6 +277,28 @@ void shard_install(struct data_txn *txn, struct slice intent)
     }
     txn->changes.out = in.records;
     txn->keeps_expired = false;
+}
+
+uint64_t shard_intent_freed_bytes(struct data_txn *txn, struct slice intent)
+{
+    uint64_t before = 0, after = 0;
+    struct data_effect change;
+
+    while (intent.len > 0 && txn->error == 0 && data_effects_next(&intent, &change) == 0) {
+        uint8_t kind = change.row.key.data[0];
+        struct slice name = change.row.value, inline_value;
+        struct data_head head;
+        struct data_key old;
+
+        if (kind == SHARD_CHANGE_HEAD &&
+            data_row_decode_head(change.row.value, &head, &name, &inline_value) == 0)
+            after += name.len + head.bytes;
+        else if (kind != SHARD_CHANGE_DELETE)
+            continue;
+        if (data_wait_peek_key(txn, data_row_id(&txn->state, name), &old))
+            before += name.len + old.head.bytes;
+    }
+    return before - min_u64(before, after);
 }
 
 /* Rows. */

@@ -109,6 +109,9 @@ VARINT_RECORD(shard_prepared, SHARD_PREPARED_FIELDS);
 /* shard_install.c. A malformed intent fails the transaction with -ERR_FORMAT. */
 void shard_install(struct data_txn *txn, struct slice intent);
 
+/* By how much the intent will lower the shard's count of bytes, apart from a flush. 0 if the count will grow. */
+uint64_t shard_intent_freed_bytes(struct data_txn *txn, struct slice intent);
+
 /* The prefix of a table, or of one transaction's rows in it. */
 struct slice shard_intent_table(struct data_row_key *key, enum shard_table table);
 struct slice shard_intent_row(struct data_row_key *key, enum shard_table table, struct shard_id id);

@@ -422,6 +422,10 @@ void shard_locks_drop(struct shard_locks *locks, struct shard_owner *owner)
     ASSERT(locks->in_doubt >= owner->in_doubt);
     shard_locks_release(locks, owner);
     locks->in_doubt -= owner->in_doubt;
+    if (owner->state == OWNER_PREPARED) {
+        ASSERT(locks->freed_bytes >= owner->freed_bytes);
+        locks->freed_bytes -= owner->freed_bytes;
+    }
     hashmap_remove(&locks->owners, &owner->node);
     free(owner);
 }

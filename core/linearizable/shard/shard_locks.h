@@ -57,6 +57,7 @@ struct shard_owner {
 
     /* For shard_quota.c. */
     uint64_t added_bytes; /* the size of its intent, if that adds data */
+    uint64_t freed_bytes; /* by how much its intent will shrink the shard */
     bool had_room;        /* it began before the database became full */
 };
 
@@ -65,9 +66,10 @@ struct shard_locks {
     struct hashmap owners, claims;
     struct shard_owner *first_whole;
     uint32_t in_doubt;
-    uint64_t due_ms;   /* of shard_participant_turn() */
-    struct buf parked; /* the waiters of shard_locks_park() */
-    bool all_parked;   /* they were too many to list */
+    uint64_t freed_bytes; /* the sum over the prepared owners */
+    uint64_t due_ms;      /* of shard_participant_turn() */
+    struct buf parked;    /* the waiters of shard_locks_park() */
+    bool all_parked;      /* they were too many to list */
 };
 
 #define SHARD_FOR_OWNERS(owner, locks)                                                             \

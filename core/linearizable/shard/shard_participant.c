@@ -339,6 +339,8 @@ static void prepare(const struct call *c)
     }
     owner->home = (uint32_t)c->step.number;
     owner->home_era = (uint32_t)c->step.era;
+    if (c->txn->state.config.maxmemory != 0)
+        owner->freed_bytes = shard_intent_freed_bytes(c->txn, c->payload);
     store_locks(c);
     shard_intent_store(c->txn, owner->id, c->payload);
     answer(c, SHARD_DONE);
@@ -583,6 +585,7 @@ void shard_participant_end(struct group_batch *b, bool stays)
         return;
     if (b->step == SHARD_PREPARE) {
         owner->state = OWNER_PREPARED;
+        locks->freed_bytes += owner->freed_bytes;
     } else if (b->step == SHARD_COMMIT && has_prepared_shards(owner)) {
         shard_locks_release(locks, owner);
         owner->state = OWNER_COMMITTED;

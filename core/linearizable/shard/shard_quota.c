@@ -33,9 +33,9 @@ struct shard_quota {
     bool was_full;          /* at the last write */
     bool has_tried;         /* a write has come since it entered QUOTA_ANSWERED */
 
-    /* These are taken together, between two transactions. The last two are as in USAGE. */
+    /* These are taken together, between two transactions. The last three are as in USAGE. */
     struct data_state state;
-    uint64_t grown, evicted;
+    uint64_t bytes, grown, evicted;
 
     /* QUOTA_ASKING. */
     uint64_t wanted;
@@ -127,7 +127,7 @@ static struct group_msg_USAGE usage_of(const struct group_replica *r)
         .shard_bits = (uint8_t)q->state.shard_bits,
         .policy = (uint8_t)q->state.config.policy,
         .maxmemory = q->state.config.maxmemory,
-        .bytes = may_be_empty ? 0 : q->state.bytes,
+        .bytes = may_be_empty ? 0 : q->bytes,
         .keys = data_state_keys(&q->state),
         .coldness = data_evict_coldness(&l->data, &q->state, r->set->now_ms),
         .grown = q->grown,
@@ -268,6 +268,8 @@ static bool follow_state(struct group_batch *b)
                 state->config.policy == q->state.config.policy;
 
     q->state = *state;
+    /* Another shard may already count what a prepared transaction moves there. */
+    q->bytes = state->bytes - group_min(state->bytes, l->locks != NULL ? l->locks->freed_bytes : 0);
     if (!same)
         start_over(l);
     q->grown = l->data.quota.grown_bytes;

@@ -71,6 +71,19 @@ def one_value_may_take_most_of_maxmemory():
 
 
 @case
+def a_value_that_moves_between_shards_counts_once():
+    move = "redis.call('SET', KEYS[2], redis.call('GET', KEYS[1])) return redis.call('SET', KEYS[1], '')"
+    for command in (("RENAME",), ("EVAL", move, 2)):
+        with emptied("allkeys-lru") as r:
+            write(r, [name(i, i) for i in range(200)])
+            equal(r("SET", name(0, "large"), bytes(6 * LIMIT // 10)), "OK")
+            evicted = info(r, "evicted_keys")
+            for i in range(2 * SHARDS):
+                equal(r(*command, name(i, "large"), name(i + 1, "large")), "OK")
+            equal(info(r, "evicted_keys"), evicted)
+
+
+@case
 def room_that_one_shard_frees_is_there_for_another():
     with emptied("noeviction") as r:
         for number, command in enumerate((("DEL", *names(0, 900)), ("FLUSHDB",))):
