@@ -70,8 +70,8 @@ struct data_state split_rows_state(const struct node *n, uint32_t group);
 /* splits/split_changes.c. Read the change stream of all shards from its start. */
 void split_changes_check(void);
 
-/* txn_steps.c. This worker finds no room for the locks of a switch, until the next call. May be NULL. */
-void txn_steps_hold_switch(const struct worker *w);
+/* txn_steps.c. While held, this worker finds no room for the locks of a switch. */
+void txn_steps_hold_switch(const struct worker *w, bool holds);
 /* No worker finds room for any step. */
 void txn_steps_hold_all(bool holds);
 

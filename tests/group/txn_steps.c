@@ -11,7 +11,7 @@ static const char *const names[SHARD_OPS] = {
     "ABORT",  "FORGET", "RESOLVE", "AWAIT",  "STATUS",  "PAGE",    "LOAD",   "REPLICATED",
     "REPAIR", "FREEZE", "EXPORT",  "IMPORT", "HISTORY", "REPORT"};
 
-static const struct worker *held;
+static bool switch_held[NODES][WORKERS];
 static bool all_held;
 
 void txn_steps_hold_all(bool holds)
@@ -19,9 +19,9 @@ void txn_steps_hold_all(bool holds)
     all_held = holds;
 }
 
-void txn_steps_hold_switch(const struct worker *w)
+void txn_steps_hold_switch(const struct worker *w, bool holds)
 {
-    held = w;
+    switch_held[w->node->number][w->index] = holds;
 }
 
 static bool is_of_switch(const struct group_set *s, struct shard_id id)
@@ -88,9 +88,10 @@ int __wrap_group_forwarder_submit(struct group_set *s, struct group_forwarder *f
     if (step.op >= SHARD_LOCK && step.op <= SHARD_COMMIT)
         txn_memory_check(s, step.id.serial);
     bool switches = is_of_switch(s, step.id);
-    int err = all_held || (switches && world.running == held)
-                  ? -ERR_BUSY
-                  : __real_group_forwarder_submit(s, f, order, token, flags, head, request);
+    int err =
+        all_held || (switches && switch_held[world.running->node->number][world.running->index])
+            ? -ERR_BUSY
+            : __real_group_forwarder_submit(s, f, order, token, flags, head, request);
 
     if (err != 0)
         return err;

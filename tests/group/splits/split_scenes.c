@@ -6,7 +6,8 @@
 #define BLOCKS (GROUP_WRITE | GROUP_FREES | GROUP_BLOCKS)
 
 /* A driver loses its leadership while its switch waits for locks. The next one logs another attempt, whose orders to found
- * the shards may still arrive. So the first must not open those. */
+ * the shards may still arrive. So the first must not open those. Nor may it open the shards of the later attempt, because
+ * it cannot know whether they have their voters. */
 
 static bool switches(void)
 {
@@ -24,11 +25,26 @@ static bool has_taken_over(void)
            (w != NULL && split_rows_state(w->node, world.group_count).attempt > 1);
 }
 
+static bool is_founded_again(void)
+{
+    FOR_SHARDS (g)
+        if (g != world.group_count && world.era[g] < 2)
+            return false;
+    return true;
+}
+
 static void set_stopping(struct worker *w, bool stopping)
 {
     worker_enter(w);
     group_set_stopping(w->set, stopping);
     worker_leave(w);
+}
+
+static void hold_all_switches(bool holds)
+{
+    FOR_NODES (n)
+        FOR_WORKERS (w, n)
+            txn_steps_hold_switch(w, holds);
 }
 
 void split_scenes_outlive_an_attempt(void)
@@ -41,7 +57,7 @@ void split_scenes_outlive_an_attempt(void)
 
     if (wishes[world.group_count].count < 3)
         return;
-    txn_steps_hold_switch(first);
+    txn_steps_hold_switch(first, true);
     direct_shard(first, world.shard_bits);
     progress_await(switches, "a split does not reach its switch");
     /* After a forced recovery, a worker can know of a switch that the new shard's node does not. */
@@ -52,12 +68,20 @@ void split_scenes_outlive_an_attempt(void)
     progress_await(has_taken_over, "a new driver logs no attempt of its own");
     bool is_superseded = !sharding_is_open();
 
-    txn_steps_hold_switch(NULL);
+    if (is_superseded && world.seed / 10 % 2 == 1) {
+        hold_all_switches(true);
+        world.founding_lost = false;
+        progress_await(is_founded_again, "the later attempt does not found its shards");
+        world.founding_lost = true; /* or the copies of the two drivers would restart each other */
+        world_run(2 * (uint64_t)ELECTION_MS);
+    }
+    txn_steps_hold_switch(first, false);
     world_run(5 * (uint64_t)ELECTION_MS);
     FOR_NODES (n)
         if (is_superseded && n->shards.bits > 0)
             world_fail("creation: an attempt has opened its shards after another was announced");
     world.founding_lost = false;
+    hold_all_switches(false);
     set_stopping(first, false);
 }
 
