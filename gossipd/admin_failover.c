@@ -7,6 +7,8 @@
 #include "core/linearizable/group/group_name.h"
 #include "core/member/member_datacenter.h"
 #include "core/protocol.h"
+#include "gossipd/health/admin_health_datacenters.h"
+#include "gossipd/health/loss.h"
 #include "gossipd/shards.h"
 
 #define SITES_TEXT   ((size_t)LIMIT_DATACENTERS * LIMIT_NAME)
@@ -32,31 +34,20 @@ static const char *site_names(const struct ring_view *v, uint8_t sites, char out
 
 /* ---- the plan ---- */
 
-static bool has_answered(const struct health *h, uint8_t site)
-{
-    for (uint16_t i = 0; i < ring_node_count(&h->view); i++)
-        if (h->view.members[i].site == site && h->group_report[i] != NULL)
-            return true;
-    return false;
-}
-
 /* Without a report of the group's present members, any data centre may have them. */
 static bool may_have_voters(const struct health *h, struct group_id group, uint8_t site)
 {
     const struct group_health *gh = &h->groups[group.number];
 
-    for (const struct group_seat *seat = gh->seats; seat < gh->seats + gh->seat_count; seat++)
-        if (seat->listed != NULL && !seat->listed->learner && seat->member != RING_NO_OWNER &&
-            h->view.members[seat->member].site == site)
-            return true;
-    return gh->best == NULL || gh->fenced || h->view.datacenters[site].epoch == 0;
+    return admin_health_datacenters_has_voter(h, group, site) || gh->best == NULL || gh->fenced ||
+           h->view.datacenters[site].epoch == 0;
 }
 
 /* A data centre that is cut off looks like one that is destroyed, but goes on serving. */
 static void find_silent(const struct health *h, uint32_t databases, struct failover_plan *p)
 {
     for (uint8_t site = 1; site < datacenter_count(&h->view); site++) {
-        if (has_answered(h, site))
+        if (admin_health_datacenters_answers(h, site))
             continue;
         GROUP_FOR_OPEN (g, &h->view)
             if ((databases >> group_database(g) & 1) && admin_group_is_lost(&h->groups[g.number]) &&
@@ -78,7 +69,13 @@ static bool refuse_needless(const struct health *h, uint32_t db, FILE *out)
     uint8_t home = h->view.placement[db].home;
     const char *name = h->view.datacenters[home].name;
 
-    if (has_answered(h, home))
+    GROUP_FOR_OPEN (g, &h->view)
+        if (group_database(g) == db && admin_group_is_lost(&h->groups[g.number]))
+            return REFUSE(out,
+                          "database %u has lost its majority in a data centre that still answers. "
+                          "Start its nodes, or run clockwise cluster force-recover %u without 'to'",
+                          db, db);
+    if (admin_health_datacenters_answers(h, home))
         return REFUSE(out,
                       "%s, the home of database %u, answers. Move the database with clockwise "
                       "database place, which loses no write",
@@ -132,6 +129,18 @@ static uint8_t sites_with_copy(const struct health *h, struct group_id group)
     return sites;
 }
 
+/* The name of a node there that should have a replica, but is down; or NULL. */
+static const char *down_member(const struct health *h, struct group_id group, uint8_t site)
+{
+    const struct group_health *gh = &h->groups[group.number];
+
+    for (const struct group_seat *seat = gh->seats; seat < gh->seats + gh->seat_count; seat++)
+        if (seat->state == SEAT_DOWN && seat->member != RING_NO_OWNER &&
+            h->view.members[seat->member].site == site)
+            return h->view.members[seat->member].name;
+    return NULL;
+}
+
 bool admin_failover_check(const struct health *h, const struct failover_plan *p, FILE *out)
 {
     const struct ring_datacenter *home = &h->view.datacenters[p->home];
@@ -139,7 +148,7 @@ bool admin_failover_check(const struct health *h, const struct failover_plan *p,
 
     if (p->databases == 0)
         return true;
-    if (!has_answered(h, p->home))
+    if (!admin_health_datacenters_answers(h, p->home))
         return REFUSE(out, "data centre %s does not answer", home->name);
     if (!datacenter_serves(home))
         return REFUSE(out, "data centre %s is %s, and only an active one can be a home", home->name,
@@ -152,6 +161,11 @@ bool admin_failover_check(const struct health *h, const struct failover_plan *p,
         if (sites != 0)
             return REFUSE(out, "data centre %s has no copy of %s. There is one in %s", home->name,
                           group_name(g).text, site_names(&h->view, sites, names));
+        const char *down = down_member(h, g, p->home);
+
+        if (down != NULL)
+            return REFUSE(out, "the standby of %s in %s is on %s, which is down. Start that node",
+                          group_name(g).text, home->name, down);
         return REFUSE(out,
                       "data centre %s has no copy of %s on a running node. Wait for %s, or give up "
                       "its data with clockwise cluster force-remove-datacenter %s",
@@ -191,12 +205,23 @@ static const char *fail_back_command(const struct ring_view *v, uint32_t db, cha
     return out;
 }
 
-void admin_failover_print(const struct ring_view *v, const struct failover_plan *p, FILE *out)
+/* The survivor may be in any data centre that answers. */
+static struct loss loss_by_failover(const struct health *h, const struct failover_plan *p,
+                                    uint32_t db)
 {
-    char list[GROUP_LIST_TEXT], silent[SITES_TEXT], command[COMMAND_TEXT];
+    return loss_without(h, db, (uint8_t)__builtin_ctz(p->silent));
+}
+
+void admin_failover_print(const struct health *h, const struct failover_plan *p, FILE *out)
+{
+    const struct ring_view *v = &h->view;
+    char list[GROUP_LIST_TEXT], silent[SITES_TEXT], command[COMMAND_TEXT], text[LOSS_TEXT];
 
     if (p->databases == 0)
         return;
+    FOR_DATABASES (db, p->databases)
+        fprintf(out, "Loss in database %u: %s\n", db,
+                loss_text(h, loss_by_failover(h, p, db), text));
     site_names(v, p->silent, silent);
     fprintf(out,
             "FAILOVER: %s becomes the home of %s. No data centre is removed.\n"
@@ -204,8 +229,10 @@ void admin_failover_print(const struct ring_view *v, const struct failover_plan 
             "When it returns, the new era wins. The old replicas are kept: see clockwise cluster "
             "superseded.\n",
             v->datacenters[p->home].name, admin_group_list(p->databases, list), silent);
+    /* A database that was already moving to its new home has no placement to return to. */
     FOR_DATABASES (db, p->databases)
-        fprintf(out, "to fail back later: %s\n", fail_back_command(v, db, command));
+        if (v->placement[db].home != p->home)
+            fprintf(out, "to fail back later: %s\n", fail_back_command(v, db, command));
 }
 
 void admin_failover_json(const struct ring_view *v, const struct failover_plan *p, struct json *j)
@@ -217,7 +244,8 @@ void admin_failover_json(const struct ring_view *v, const struct failover_plan *
         json_object(j, NULL);
         json_number(j, "database", db);
         json_text(j, "home", v->datacenters[p->home].name);
-        json_text(j, "fail_back", fail_back_command(v, db, command));
+        if (v->placement[db].home != p->home)
+            json_text(j, "fail_back", fail_back_command(v, db, command));
         json_end(j);
     }
     json_end(j);

@@ -23,7 +23,7 @@ bool admin_failover_plan(const struct health *h, uint32_t databases, bool named,
 /* Can the new home take them? All nodes that are not down have reported. */
 bool admin_failover_check(const struct health *h, const struct failover_plan *p, FILE *out);
 
-void admin_failover_print(const struct ring_view *v, const struct failover_plan *p, FILE *out);
+void admin_failover_print(const struct health *h, const struct failover_plan *p, FILE *out);
 void admin_failover_json(const struct ring_view *v, const struct failover_plan *p, struct json *j);
 
 /* Publish the new IDs and placements. The databases then serve nothing here until their groups are recovered. */

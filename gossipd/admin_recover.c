@@ -411,6 +411,15 @@ static void json_repairs(const struct ring_view *view, uint32_t databases, struc
     json_end(j);
 }
 
+/* A replica that restarts without a leader does not apply its log, and may look empty. */
+static bool has_unapplied_entries(const struct plan *p)
+{
+    FOR_PLANNED (group, p)
+        if (source_of(p, group)->applied < source_of(p, group)->last_index)
+            return true;
+    return false;
+}
+
 static void print_plan(struct gossipd *g, const struct plan *p, const struct arguments *a,
                        FILE *out)
 {
@@ -420,12 +429,16 @@ static void print_plan(struct gossipd *g, const struct plan *p, const struct arg
     fprintf(out, "plan %016llx: start era %u of %s\n", (unsigned long long)p->id, p->era,
             group_mask_text(&p->groups, view, list));
     print_survivors(g, p, out);
+    if (has_unapplied_entries(p))
+        fputs("note: the keys do not include a survivor's unapplied log entries, which the "
+              "recovery keeps\n",
+              out);
     fputs("DATA LOSS: acknowledged writes that the survivor lacks are lost, and a lock may be "
           "granted twice.\n",
           out);
     if (p->deletes_replicas)
         fputs("All other replicas are deleted and reloaded from the survivor.\n", out);
-    admin_failover_print(view, &p->failover, out);
+    admin_failover_print(p->health, &p->failover, out);
     if (sharded(view, p->groups.databases) != 0)
         fprintf(out, "DATA LOSS: a transaction across shards of %s may be left half applied.\n",
                 admin_group_list(sharded(view, p->groups.databases), list));
@@ -434,9 +447,10 @@ static void print_plan(struct gossipd *g, const struct plan *p, const struct arg
                 group_mask_text(&p->empty, view, list));
     print_repairs(view, sharded(view, p->empty.databases), out);
     if (p->stopped_count > 0)
-        fputs("By committing, you vouch that these nodes are stopped. If they can return with "
-              "their data, start them instead:\n",
-              out);
+        fprintf(out, "%s. If they can return with their data, start them instead:\n",
+                p->failover.databases == p->groups.databases
+                    ? "The failover goes on without these nodes"
+                    : "By committing, you vouch that these nodes are stopped");
     for (uint32_t i = 0; i < p->stopped_count; i++)
         fprintf(out, "  %s%s\n", admin_name(g, &p->stopped[i], name, sizeof name),
                 member_find(&g->members, &p->stopped[i]) == NULL

@@ -72,7 +72,7 @@ struct status_loss {
     uint32_t database, kind;
 };
 
-#define STATUS_LOSSES ((LIMIT_DATABASES + LIMIT_DATACENTERS) * (LIMIT_DATACENTERS - 1))
+#define STATUS_LOSSES (LIMIT_DATABASES * LIMIT_DATACENTERS * (LIMIT_DATACENTERS - 1))
 
 struct status_view {
     uint64_t published_us, expires_us; /* clock_mono_us() */

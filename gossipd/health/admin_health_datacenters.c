@@ -65,6 +65,25 @@ void admin_health_datacenters_sum(struct health *h, const struct datacenter_stat
         add_loss(h, site);
 }
 
+bool admin_health_datacenters_answers(const struct health *h, uint8_t site)
+{
+    for (uint16_t i = 0; i < ring_node_count(&h->view); i++)
+        if (h->view.members[i].site == site && h->group_report[i] != NULL)
+            return true;
+    return false;
+}
+
+bool admin_health_datacenters_has_voter(const struct health *h, struct group_id group, uint8_t site)
+{
+    const struct group_health *gh = &h->groups[group.number];
+
+    for (const struct group_seat *seat = gh->seats; seat < gh->seats + gh->seat_count; seat++)
+        if (seat->listed != NULL && !seat->listed->learner && seat->member != RING_NO_OWNER &&
+            h->view.members[seat->member].site == site)
+            return true;
+    return false;
+}
+
 /* " (3 of 24 replicas are in sync)", or "". */
 static const char *progress_text(const struct health *h, uint8_t site, char out[PROGRESS_TEXT])
 {
@@ -262,6 +281,30 @@ static struct datacenter_waiting *find_waiting(struct health *h, const char *nam
     return &h->waiting[h->waiting_count++];
 }
 
+bool admin_health_datacenters_is_wiped(const struct health *h, uint8_t site)
+{
+    for (uint32_t i = 0; i < h->waiting_count; i++)
+        if (strcmp(h->waiting[i].name, h->view.datacenters[site].name) == 0)
+            return !admin_health_datacenters_answers(h, site);
+    return false;
+}
+
+static void note_waiting(struct health *h, const char *name)
+{
+    uint8_t site = datacenter_find_name(&h->view, name);
+
+    if (site != DATACENTER_NONE && admin_health_datacenters_is_wiped(h, site))
+        admin_finding_add(h, HEALTH_OK, SAFE,
+                          "data centre %s has restarted without its data. To rebuild it, commit "
+                          "force-remove-datacenter, and then join-datacenter",
+                          name);
+    else
+        admin_finding_add(h, HEALTH_OK, SAFE,
+                          "data centre %s waits to be joined and serves no keys. To add it: "
+                          "clockwise cluster join-datacenter %s, then plan and commit",
+                          name, name);
+}
+
 void admin_health_datacenters_check_waiting(const struct membership *m, struct health *h)
 {
     if (!datacenter_serves(&h->view.datacenters[0]))
@@ -279,8 +322,5 @@ void admin_health_datacenters_check_waiting(const struct membership *m, struct h
             w->nodes_up += up;
         }
     for (const struct datacenter_waiting *w = h->waiting; w < h->waiting + h->waiting_count; w++)
-        admin_finding_add(h, HEALTH_OK, SAFE,
-                          "data centre %s waits to be joined and serves no keys. To add it: "
-                          "clockwise cluster join-datacenter %s, then plan and commit",
-                          w->name, w->name);
+        note_waiting(h, w->name);
 }

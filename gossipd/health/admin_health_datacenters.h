@@ -21,4 +21,14 @@ void admin_health_datacenters_check_others(struct health *h);
 /* Fill h->waiting, and add a note for each. */
 void admin_health_datacenters_check_waiting(const struct membership *m, struct health *h);
 
+/* Has any node there sent a report of its groups? */
+bool admin_health_datacenters_answers(const struct health *h, uint8_t site);
+
+/* By the newest configuration that a replica has reported. */
+bool admin_health_datacenters_has_voter(const struct health *h, struct group_id group,
+                                        uint8_t site);
+
+/* None of its nodes answers, and empty nodes wait to be joined under its name. */
+bool admin_health_datacenters_is_wiped(const struct health *h, uint8_t site);
+
 #endif

@@ -5,6 +5,7 @@
 #include "base/number.h"
 #include "base/table.h"
 #include "core/protocol.h"
+#include "gossipd/health/admin_health_datacenters.h"
 
 static const struct loss nothing = {.kind = LOSS_NOTHING}, unknown = {.kind = LOSS_UNKNOWN},
                          everything = {.kind = LOSS_EVERYTHING};
@@ -147,6 +148,8 @@ struct loss loss_of(const struct health *h, uint32_t database, uint8_t from, uin
     ASSERT(from != to && from < datacenter_count(&h->view) && to < datacenter_count(&h->view));
     if (!health_is_joined(h))
         return unknown;
+    if (admin_health_datacenters_is_wiped(h, to))
+        return everything;
     if (is_shipped(h, database))
         return loss_of_shipping(h, from, to);
     for (uint32_t shard = 0; shard < group_shards(&h->view, database); shard++)
@@ -166,16 +169,25 @@ struct loss loss_without(const struct health *h, uint32_t database, uint8_t from
     return loss;
 }
 
-/* A database that moves is still where its leader is. */
-static bool accepts_writes(const struct health *h, uint32_t database, uint8_t site)
+/* A group that moves is still where its leader is. If no leader answers, any voter may lead beyond a cut. */
+static bool may_lead_in(const struct health *h, struct group_id group, uint8_t site)
 {
-    const struct group_health *gh = &h->groups[group_of(database).number];
+    const struct group_health *gh = &h->groups[group.number];
 
-    if (!group_exists(&h->view.groups, database))
-        return is_shipped(h, database) && h->view.datacenters[site].state != DATACENTER_JOINING;
     if (gh->service == SERVICE_OK && gh->leader != RING_NO_OWNER)
         return h->view.members[gh->leader].site == site;
-    return group_place_home(&h->view, database) == site;
+    return group_place_home(&h->view, group_database(group)) == site ||
+           admin_health_datacenters_has_voter(h, group, site);
+}
+
+static bool accepts_writes(const struct health *h, uint32_t database, uint8_t site)
+{
+    if (!group_exists(&h->view.groups, database))
+        return is_shipped(h, database) && h->view.datacenters[site].state != DATACENTER_JOINING;
+    for (uint32_t shard = 0; shard < group_shards(&h->view, database); shard++)
+        if (may_lead_in(h, group_of_shard(database, shard), site))
+            return true;
+    return false;
 }
 
 uint32_t loss_list(const struct health *h, struct status_loss out[STATUS_LOSSES])

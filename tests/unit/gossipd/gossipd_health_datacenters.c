@@ -374,6 +374,21 @@ static void a_standby_lacks_the_writes_since_the_last_sample_that_it_has_reached
     assert_loss(DB, 1, LOSS_UNKNOWN, 0);
 }
 
+static void a_move_that_a_cut_interrupts_still_lists_the_loss_of_the_old_home(void **state)
+{
+    struct status_loss list[STATUS_LOSSES];
+    bool listed = false;
+
+    (void)state;
+    place((struct ring_placement){.home = 1, .replicas_in = 1});
+    h.view.placement[DB] = (struct ring_placement){.replicas_in = 2};
+    cut(1);
+    assert_health(HEALTH_DEGRADED, true, "dc2 is cut off");
+    for (uint32_t i = loss_list(&h, list); i-- > 0;)
+        listed |= list[i].database == DB && list[i].from == h.view.datacenters[1].id;
+    assert_true(listed);
+}
+
 static void the_bytes_of_watermarks_never_change(void **state)
 {
     const struct datacenter_report sent[LIMIT_DATACENTERS] = {[1].lag_unknown = true};
@@ -409,6 +424,7 @@ int main(void)
         TEST(a_report_is_translated_into_the_view_of_its_receiver),
         TEST(the_loss_of_database_0_covers_every_node_on_both_sides),
         TEST(a_standby_lacks_the_writes_since_the_last_sample_that_it_has_reached),
+        TEST(a_move_that_a_cut_interrupts_still_lists_the_loss_of_the_old_home),
         TEST(the_bytes_of_watermarks_never_change),
     };
 
