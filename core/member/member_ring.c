@@ -383,6 +383,18 @@ void member_mend_ring(struct membership *m)
 
 /* ---- the view ---- */
 
+/* A node that restarts empty takes the row of its old ID, and only its own data centre can replace that ID in the ring. If that
+ * data centre is lost, an unknown version would disable features everywhere else. Returns 0 if nothing implies the version. */
+static uint8_t implied_protocol(const struct membership *m, const struct node_id *id)
+{
+    uint8_t floor = member_protocol_floor(m);
+
+    for (const struct member_row *row = m->row + 1; row < m->row + m->count; row++)
+        if (node_id_equal(&row->before, id))
+            return row->m.protocol;
+    return floor >= m->row[0].m.protocol ? floor : 0;
+}
+
 /* A member of the ring, as gossip knows it and as the ring has it. */
 void member_view_member(const struct membership *m, const struct member_ring *r, uint16_t i,
                         struct member *to)
@@ -396,6 +408,8 @@ void member_view_member(const struct membership *m, const struct member_ring *r,
         to->workers = 1;
         to->state = MEMBER_FAULTY;
         to->name[0] = '?';
+        if (r != &m->ring)
+            to->protocol = implied_protocol(m, &r->id[i]);
     }
     if (r->weight[i] != 0)
         to->weight = r->weight[i];

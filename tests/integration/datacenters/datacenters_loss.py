@@ -83,4 +83,39 @@ def the_answer_is_nothing_only_when_the_writes_without_hints_have_arrived():
     await_losses(1, "nothing", "nothing", "nothing")
 
 
+def await_recovery_answer(k, words, *arguments):
+    lib.eventually(f"force-recover says {words}", lambda: words in cluster.clockwise(
+        k, "force-recover", *arguments)[1] or time.sleep(0.2))
+
+
+@case
+def a_home_that_has_only_lost_its_majority_needs_a_plain_recovery():
+    cluster.run("kill", 2)
+    await_recovery_answer(3, "force-recover 1 without 'to'", "1", "to", "dc2")
+    cluster.run("start", 2)
+
+
+@case
+def a_site_that_restarts_empty_lacks_everything():
+    await_losses(1, "nothing", "nothing", "nothing")
+    subprocess.run([f"{lib.BUILD}/clockwise", "-p", str(cluster.port(1)), "database", "place", "3", "--home", "dc2",
+                    "--survive", "zone", "--replicas-in", "dc1"], check=True, capture_output=True)
+    cluster.run("kill", 3)
+    cluster.run("wipe", 3)
+    cluster.run("start", 3, "--no-wait")
+    await_losses(1, "everything", "everything", "everything")
+    assert "dc2 has restarted without its data" in cluster.clockwise(1, "status")[1]
+    with cluster.redis(1) as r:
+        r("SELECT", 1)
+        assert r("CW.LEASE", "GRANT", 1000) > 0, "the forgotten node must not lower the protocol"
+
+
+@case
+def a_failover_names_its_loss_or_the_standby_that_is_down():
+    await_recovery_answer(1, "Loss in database 3: the writes since", "3")
+    standby = int(re.search(r"0 of 1 +node(\d)", cluster.clockwise(1, "force-recover", "3")[1])[1])
+    cluster.run("kill", standby)
+    await_recovery_answer(3 - standby, f"is on node{standby}, which is down", "3")
+
+
 lib.finish()
