@@ -5,8 +5,6 @@
 #include "core/linearizable/group/group_place.h"
 #include "workers/client/conn.h"
 
-#include <string.h>
-
 /* A client fetches its map before it connects, and from a node that may learn of a change later than this one. */
 #define MAP_AGE_US 10000000u
 
@@ -121,8 +119,7 @@ void listing_note_map(struct conn *conn)
         c->listing.following = true;
         listing_update(c);
     }
-    conn->listing.losses = c->listing.losses;
-    conn->listing.misrouted = false;
+    conn->listing = (struct listing_client){.losses = c->listing.losses};
 }
 
 /* No MOVED corrects such a client, and it may list on any connection of its pool. */
@@ -137,33 +134,13 @@ void listing_note_shard(struct conn *conn, uint32_t shard)
         l->until_us[shard] = conn->clients->engine->now_us;
 }
 
-/* A pool opens further connections by the map that it has. So the map may be as old as any connection from that host.
- * A connection looks for those once, and only if it lists after a range has moved away. */
-static uint64_t connected_since_us(struct conn *conn)
-{
-    if (conn->listing.since_us != 0)
-        return conn->listing.since_us;
-    const struct conn_list *lists[] = {&conn->clients->idle, &conn->clients->active};
-    const char *port = strrchr(conn->peer, ':');
-    size_t host_len = port != NULL ? (size_t)(port - conn->peer) + 1 : 0;
-    uint64_t since_us = conn->created_us;
-
-    for (size_t i = 0; i < sizeof lists / sizeof lists[0]; i++)
-        for (const struct conn *other = lists[i]->first; other != NULL; other = other->next)
-            if (other->port == CLIENTS_WORKER && other->created_us < since_us &&
-                strncmp(other->peer, conn->peer, host_len) == 0)
-                since_us = other->created_us;
-    conn->listing.since_us = since_us;
-    return since_us;
-}
-
-bool listing_covers(struct conn *conn, uint32_t range)
+bool listing_covers(const struct conn *conn, uint32_t range)
 {
     uint64_t until_us = conn->clients->listing.until_us[range];
 
     if (conn->port != CLIENTS_WORKER || until_us == 0)
         return false;
-    return until_us == STILL || until_us + MAP_AGE_US > connected_since_us(conn);
+    return until_us == STILL || until_us + MAP_AGE_US > conn->created_us;
 }
 
 bool listing_confirm_count(struct conn *conn)

@@ -28,9 +28,8 @@ struct listing {
 };
 
 struct listing_client {
-    uint64_t losses;   /* those that the client knows of */
-    uint64_t since_us; /* when its host had connected first; 0 until it lists */
-    bool misrouted;    /* since then, it has sent a key of another master */
+    uint64_t losses; /* those that the client knows of */
+    bool misrouted;  /* since then, it has sent a key of another master */
 };
 
 /* Follow the slot map. Call it periodically, after each new ring view, and before a listing. */
@@ -46,7 +45,7 @@ void listing_note_map(struct conn *conn);
 void listing_note_shard(struct conn *conn, uint32_t shard);
 
 /* May the slot map of this client give the range to this worker? False on other ports than the worker port. */
-bool listing_covers(struct conn *conn, uint32_t range);
+bool listing_covers(const struct conn *conn, uint32_t range);
 
 /* Call it after counting this worker's keys. False, once for each change: reply LISTING_OLD_MAP instead. */
 bool listing_confirm_count(struct conn *conn);

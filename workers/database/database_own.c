@@ -30,7 +30,7 @@ enum call_result database_count_own(struct call *call)
 }
 
 /* Write those of the `count` keys in `rest` whose shard this worker covers. */
-static void write_own_keys(struct conn *conn, struct slice rest, uint64_t count,
+static void write_own_keys(const struct conn *conn, struct slice rest, uint64_t count,
                            struct resp_out *out)
 {
     struct resp_out keys;

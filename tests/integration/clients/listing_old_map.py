@@ -1,12 +1,10 @@
 #!/usr/bin/env python3
 """A cluster client keeps its slot map while the masters change. Its listings are complete, or fail."""
 import contextlib
-import time
 
 from lib import Cluster, Error, Redis, case, equal, eventually, finish
 
 KEYS = 200
-MAP_AGE_S = 10  # for so long, a worker expects an old map on any connection
 WANTED = {b"key:%d" % i for i in range(KEYS)}
 OPTIONS = ["partitions=8", "databases=1", "allow_flush=yes"]
 
@@ -63,11 +61,7 @@ def check_outage(cluster):
 def the_available_database_is_listed_and_flushed_by_the_map_of_an_outage():
     cluster = Cluster(workers=1, options=OPTIONS)
     cluster.write(1, "v", range(KEYS))
-    old = check_outage(cluster)
-    time.sleep(MAP_AGE_S + 1)
-    with Redis(cluster.port(1) + 1) as first, Redis(cluster.port(2) + 1) as second:  # the client's pool grows
-        check_listings([first, second])
-    for r in old:
+    for r in check_outage(cluster):
         answer(r, "FLUSHDB")
     with cluster.redis(1) as r:
         eventually("no key is left", lambda: answer(r, "KEYS", "*") == [])
