@@ -23,6 +23,7 @@ enum {
     PIECE_HEAD = 18,
     BURST_US = 50000,
     WINDOW_BYTES = 8 << 20, /* of all senders of a worker; each may always have one piece */
+    REMOTE_RATE_FACTOR = 2, /* so that the window, not the throttle, paces a distant copy */
     LOG_PIECE_BYTES = 1 << 20,
     STUCK_US = 3000000,   /* a replica that lacks room for so long does not get it by itself */
     SLACK_SHARE = 8,      /* a snapshot may exceed its estimate by this part, */
@@ -161,6 +162,8 @@ static void seal_piece(struct disk_replica *r, struct disk_sender *s, uint64_t n
     uint8_t *p = buf_head(piece_at(s, s->sealed));
     size_t len = buf_len(piece_at(s, s->sealed));
     bool last = s->read.scan.ended && s->point.index >= s->complete;
+    bool is_remote = s->read.extra_steps > 0;
+    uint64_t rate = store->conf.snapshot_rate * (is_remote ? REMOTE_RATE_FACTOR : 1);
 
     ASSERT(len >= PIECE_HEAD && !s->read.pending);
     ASSERT(s->step == SENDER_WANTED || s->step == SENDER_READING);
@@ -170,8 +173,8 @@ static void seal_piece(struct disk_replica *r, struct disk_sender *s, uint64_t n
     store_le64(p, hash64_seed(p + 8, len - 8, s->sealed++));
     s->step = last || s->read.status != 0 ? SENDER_ENDED : SENDER_IDLE;
     r->piece_bytes += len;
-    store->snapshot_us = disk_max(store->snapshot_us, now_us - disk_min(now_us, BURST_US)) +
-                         len * 1000000 / store->conf.snapshot_rate;
+    store->snapshot_us =
+        disk_max(store->snapshot_us, now_us - disk_min(now_us, BURST_US)) + len * 1000000 / rate;
 }
 
 /* No flush begins within a batch that takes effect, so parts without their first one are those of an aborted batch.
