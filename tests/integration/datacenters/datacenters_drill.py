@@ -9,7 +9,7 @@ from lib import BUILD, PATIENCE_S, PATIENT, ROOT, NoAnswer, case, eventually, fi
 from lib_page import PRELUDE, read_page, steps
 
 NAMES = r"\b(PLAN|COPY)\b"  # a word of one command's output, which a later command uses
-ONLY_SHOWS = r"(health|list|superseded|to dc2)$"  # an operator repeats these until gossip has caught up
+ONLY_SHOWS = r"(health|list|status|superseded|to dc2)$"  # an operator repeats these until gossip has caught up
 
 
 def pattern(printed):
