@@ -16,7 +16,11 @@ static void put_digits(char *out, size_t count, uint64_t number, unsigned base)
 
 size_t lane_key(const struct load *l, uint64_t number, char out[40])
 {
-    (void)l;
+    if (l->random) {
+        memcpy(out, "k:000000000000", 15);
+        put_digits(out + 2, 12, random_permute(number), 10);
+        return 14;
+    }
     if (number >= 1000000000000u)
         return (size_t)snprintf(out, 40, "key:%llu", (unsigned long long)number);
     memcpy(out, "key:000000000000", 17);
@@ -29,11 +33,11 @@ uint64_t lane_lease(const struct lane *lane)
     return lane->load->leases[lane->index % lane->load->lease_count];
 }
 
-uint16_t lane_slot(uint64_t number)
+uint16_t lane_slot(const struct load *l, uint64_t number)
 {
     char key[40];
 
-    return hash_crc16(key, lane_key(NULL, number, key)) % SLOTS;
+    return hash_crc16(key, lane_key(l, number, key)) % SLOTS;
 }
 
 /* A value begins with its number, so that a reader can tell that it is the right one. */
@@ -41,6 +45,10 @@ void lane_fill_value(struct load *l, uint64_t number)
 {
     char digits[16];
 
+    if (l->random) {
+        random_fill_value(number, rand_next(&l->rand), l->value, l->value_bytes);
+        return;
+    }
     put_digits(digits, sizeof digits, number, 16);
     memcpy(l->value, digits, l->value_bytes < 16 ? l->value_bytes : 16);
 }
@@ -49,6 +57,8 @@ bool lane_value_good(const struct load *l, uint64_t number, const uint8_t *value
 {
     char digits[16];
 
+    if (l->random)
+        return len == l->value_bytes && random_value_good(number, value, len);
     put_digits(digits, sizeof digits, number, 16);
     return len == l->value_bytes && memcmp(value, digits, len < 16 ? len : 16) == 0;
 }
@@ -75,7 +85,7 @@ static uint16_t route(const struct op *op)
 {
     const struct load *l = op->lane->load;
     uint64_t now = loop_now_us(l->loop);
-    uint16_t e = l->cluster ? l->slot_owner[lane_slot(op->number)]
+    uint16_t e = l->cluster ? l->slot_owner[lane_slot(l, op->number)]
                             : (uint16_t)(op->lane->index % l->endpoint_count);
 
     for (uint16_t i = 0; i < l->endpoint_count; i++) {
@@ -147,10 +157,17 @@ static bool more(struct load *l)
     return l->seconds == 0 || loop_now_us(l->loop) < l->start_us + (uint64_t)(l->seconds * 1000000);
 }
 
+uint64_t lane_due_us(const struct load *l)
+{
+    return l->start_us + l->issued * 1000000 / l->rate;
+}
+
 static bool take_token(struct load *l)
 {
     if (l->rate == 0 || l->filling || l->verifying)
         return true;
+    if (l->open_loop)
+        return lane_due_us(l) <= loop_now_us(l->loop);
     if (l->tokens < 1)
         return false;
     l->tokens -= 1;
@@ -166,7 +183,7 @@ static uint64_t any_key(struct load *l, const struct op *op)
     do
         number = rand_below(&l->rand, l->keys);
     while (l->cluster && op != first &&
-           l->slot_owner[lane_slot(number)] != l->slot_owner[lane_slot(first->number)]);
+           l->slot_owner[lane_slot(l, number)] != l->slot_owner[lane_slot(l, first->number)]);
     return number;
 }
 
@@ -175,15 +192,23 @@ static void make(struct load *l, struct op *op)
     op->kind = OP_SET;
     op->attempts = 0;
     op->unlocking = false;
+    op->keys = 1;
     op->start_us = loop_now_us(l->loop);
+    if (l->open_loop && !l->filling && !l->verifying)
+        op->start_us = lane_due_us(l);
     if (l->filling) {
         op->number = l->next_fill++;
     } else if (l->verifying) {
         op->number = l->verify_next++;
         op->kind = OP_GET;
     } else if (l->unique) {
-        op->number = l->next_unique++;
+        uint64_t left = l->keys - l->next_unique;
+
+        op->keys = left < l->repeat ? (uint32_t)left : l->repeat;
+        op->number = l->next_unique;
+        l->next_unique += op->keys;
     } else {
+        op->keys = l->repeat;
         op->number = any_key(l, op);
         if (rand_below(&l->rand, 100) >= l->set_share)
             op->kind = OP_GET;
@@ -260,8 +285,8 @@ static void succeeded(struct op *op, uint64_t now)
     if (now - op->lane->last_success_us > op->lane->longest_gap_us)
         op->lane->longest_gap_us = now - op->lane->last_success_us;
     op->lane->last_success_us = now;
-    if (l->unique)
-        l->acknowledged[op->number / 8] |= (uint8_t)(1u << op->number % 8);
+    for (uint64_t n = op->number; l->unique && n < op->number + op->keys; n++)
+        l->acknowledged[n / 8] |= (uint8_t)(1u << n % 8);
 }
 
 /* With WAIT, what the batch wrote counts when its WAIT is answered. */

@@ -9,6 +9,7 @@
  *
  *   main.c   options, phases, report        lane.c   operations: making, routing, completing
  *   conn.c   a connection: connect, buffers, timeouts
+ *   random.c keys in random order and incompressible values
  *   resp.c   Redis's protocol               etcd.c   etcd's gRPC over HTTP/2 */
 #ifndef CLOCKWISE_TESTS_LOAD_H
 #define CLOCKWISE_TESTS_LOAD_H
@@ -28,6 +29,7 @@
 #define LOAD_REASONS   16
 #define LOAD_COMMANDS  4
 #define LOAD_LEASES    1024
+#define LOAD_SALT      8 /* the least size of a random value */
 #define SLOTS          16384
 
 enum op_kind { OP_SET, OP_GET, OP_WAIT, OP_MAP };
@@ -36,6 +38,7 @@ struct op {
     uint64_t number;   /* of the key */
     uint64_t start_us; /* first attempt */
     uint64_t sent_us;  /* this attempt */
+    uint32_t keys;     /* more than one with --repeat */
     uint8_t kind;      /* enum op_kind */
     uint8_t attempts;
     bool listed; /* waits in the list of operations to be sent again */
@@ -110,10 +113,10 @@ struct protocol {
 struct load {
     /* options */
     const struct protocol *protocol;
-    bool cluster, unique, retry, incr, linearizable;
-    uint32_t lanes, depth, wait_replicas, database;
+    bool cluster, unique, retry, incr, linearizable, random, open_loop;
+    uint32_t lanes, depth, wait_replicas, database, repeat;
     uint32_t set_share; /* percent of operations that are SET */
-    uint64_t keys, requests, rate, timeout_us, patience_us;
+    uint64_t keys, requests, rate, timeout_us, patience_us, seed;
     double seconds;
     uint32_t value_bytes;
     const char *commands[LOAD_COMMANDS];
@@ -166,12 +169,21 @@ void lane_done(struct op *op, enum op_result result);
 /* The slot of a key is at host:port now; endpoints that are new are added. */
 void lane_moved(struct load *l, uint16_t slot, const char *host, uint16_t port);
 uint64_t lane_lease(const struct lane *lane);
-uint16_t lane_slot(uint64_t number);
+uint16_t lane_slot(const struct load *l, uint64_t number);
+/* --open-loop: when the next operation is due. */
+uint64_t lane_due_us(const struct load *l);
 void lane_send_again(struct load *l);
 size_t lane_key(const struct load *l, uint64_t number, char out[40]);
 /* Does the value carry this number? */
 bool lane_value_good(const struct load *l, uint64_t number, const uint8_t *value, size_t len);
 void lane_fill_value(struct load *l, uint64_t number);
+
+/* random.c */
+/* A pseudorandom permutation of the numbers below 10^12. */
+uint64_t random_permute(uint64_t number);
+/* A value is its salt, and then bytes that follow from the salt and the key's number. */
+void random_fill_value(uint64_t number, uint64_t salt, uint8_t *value, size_t len);
+bool random_value_good(uint64_t number, const uint8_t *value, size_t len);
 
 /* resp.c */
 extern const struct protocol protocol_resp;

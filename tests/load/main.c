@@ -26,7 +26,11 @@ static const char usage[] =
     "  --incr                 send INCR instead of SET, to keys of its own\n"
     "  --command TEXT         send this command instead of SET. The words KEY, NUMBER and VALUE\n"
     "                         stand for those of the operation, also after a hash tag.\n"
-    "                         Up to 4 commands take turns.\n"
+    "                         RANDOM is a random number. Up to 4 commands take turns.\n"
+    "  --repeat N             send the words after a command's word EACH for N keys (1)\n"
+    "  --random               keys of 14 bytes in random order, and incompressible values\n"
+    "                         of at least 8 bytes\n"
+    "  --seed N               seed of all random choices (1)\n"
     "  --lock LEASE,...       in place of SET, take a lock under one of these leases and release "
     "it\n"
     "  --clients N            number of closed-loop clients (50)\n"
@@ -37,6 +41,8 @@ static const char usage[] =
     "  --requests N           stop after N operations\n"
     "  --seconds S            stop after S seconds (10)\n"
     "  --rate N               send at most N operations a second\n"
+    "  --open-loop            with --rate: keep a fixed schedule, and count latency from the\n"
+    "                         time at which an operation was due\n"
     "  --fill                 first write every key once\n"
     "  --unique               write every key once, in order, and record the acknowledged ones\n"
     "  --from N               with --unique: start at key N\n"
@@ -83,7 +89,7 @@ static void on_happening(void *arg)
 static void on_tick(void *arg)
 {
     struct load *l = arg;
-    uint64_t now = loop_now_us(l->loop);
+    uint64_t now = loop_now_us(l->loop), next = now + TICK_US;
 
     if (l->rate > 0) {
         l->tokens += (double)(now - l->tokens_us) * (double)l->rate / 1e6;
@@ -95,8 +101,10 @@ static void on_tick(void *arg)
     lane_send_again(l);
     for (uint32_t i = 0; i < l->lanes; i++)
         lane_resume(&l->lane[i]);
+    if (l->open_loop && lane_due_us(l) > now && lane_due_us(l) < next)
+        next = lane_due_us(l);
     if (l->lanes_running > 0)
-        loop_arm(l->loop, &l->tick, now + TICK_US, on_tick, l);
+        loop_arm(l->loop, &l->tick, next, on_tick, l);
 }
 
 static void run_phase(struct load *l)
@@ -205,16 +213,37 @@ static void add_happening(const char *text)
     happenings[happening_count++].command = colon + 1;
 }
 
-static const struct option options[] = {
-    {"protocol", 1, 0, 'p'}, {"cluster", 0, 0, 'c'},  {"clients", 1, 0, 'n'},
-    {"depth", 1, 0, 'd'},    {"set", 1, 0, 's'},      {"keys", 1, 0, 'k'},
-    {"size", 1, 0, 'z'},     {"requests", 1, 0, 'r'}, {"seconds", 1, 0, 't'},
-    {"rate", 1, 0, 'a'},     {"fill", 0, 0, 'f'},     {"unique", 0, 0, 'u'},
-    {"verify", 0, 0, 'v'},   {"wait", 1, 0, 'w'},     {"retry", 0, 0, 'y'},
-    {"timeout", 1, 0, 'o'},  {"patience", 1, 0, 'P'}, {"at", 1, 0, 'A'},
-    {"from", 1, 0, 'F'},     {"json", 0, 0, 'j'},     {"database", 1, 0, 'D'},
-    {"incr", 0, 0, 'i'},     {"command", 1, 0, 'M'},  {"linearizable", 0, 0, 'l'},
-    {"lock", 1, 0, 'L'},     {"help", 0, 0, 'h'},     {0, 0, 0, 0}};
+static const struct option options[] = {{"protocol", 1, 0, 'p'},
+                                        {"cluster", 0, 0, 'c'},
+                                        {"clients", 1, 0, 'n'},
+                                        {"depth", 1, 0, 'd'},
+                                        {"set", 1, 0, 's'},
+                                        {"keys", 1, 0, 'k'},
+                                        {"size", 1, 0, 'z'},
+                                        {"requests", 1, 0, 'r'},
+                                        {"seconds", 1, 0, 't'},
+                                        {"rate", 1, 0, 'a'},
+                                        {"fill", 0, 0, 'f'},
+                                        {"unique", 0, 0, 'u'},
+                                        {"verify", 0, 0, 'v'},
+                                        {"wait", 1, 0, 'w'},
+                                        {"retry", 0, 0, 'y'},
+                                        {"timeout", 1, 0, 'o'},
+                                        {"patience", 1, 0, 'P'},
+                                        {"at", 1, 0, 'A'},
+                                        {"from", 1, 0, 'F'},
+                                        {"json", 0, 0, 'j'},
+                                        {"database", 1, 0, 'D'},
+                                        {"incr", 0, 0, 'i'},
+                                        {"command", 1, 0, 'M'},
+                                        {"linearizable", 0, 0, 'l'},
+                                        {"lock", 1, 0, 'L'},
+                                        {"repeat", 1, 0, 'R'},
+                                        {"random", 0, 0, 'x'},
+                                        {"seed", 1, 0, 'S'},
+                                        {"open-loop", 0, 0, 'O'},
+                                        {"help", 0, 0, 'h'},
+                                        {0, 0, 0, 0}};
 
 static void set_number(struct load *l, int c, const char *text)
 {
@@ -251,6 +280,12 @@ static void set_number(struct load *l, int c, const char *text)
     case 'L':
         for (char *end; *text != 0 && l->lease_count < LOAD_LEASES; text = end + (*end != 0))
             l->leases[l->lease_count++] = strtoull(text, &end, 10);
+        break;
+    case 'R':
+        l->repeat = (uint32_t)n;
+        break;
+    case 'S':
+        l->seed = n;
         break;
     case 'w':
         l->wait_replicas = (uint32_t)n;
@@ -311,6 +346,12 @@ static void parse(struct load *l, int argc, char **argv)
         case 'l':
             l->linearizable = true;
             break;
+        case 'x':
+            l->random = true;
+            break;
+        case 'O':
+            l->open_loop = true;
+            break;
         case 'j':
             json = true;
             break;
@@ -329,7 +370,13 @@ static void parse(struct load *l, int argc, char **argv)
     }
     while (optind < argc)
         add_endpoint(l, argv[optind++]);
-    if (l->endpoint_count == 0 || l->lanes == 0 || l->depth == 0 || l->keys == 0) {
+}
+
+static void check_options(struct load *l)
+{
+    if (l->endpoint_count == 0 || l->lanes == 0 || l->depth == 0 || l->keys == 0 ||
+        l->repeat == 0 || (l->open_loop && l->rate == 0) ||
+        (l->random && l->value_bytes < LOAD_SALT)) {
         fputs(usage, stderr);
         exit(2);
     }
@@ -348,7 +395,7 @@ static void prepare(struct load *l)
     l->value = malloc(LOAD_VALUE);
     l->acknowledged = calloc(1, l->keys / 8 + 1);
     ASSERT(l->loop != NULL && l->lane != NULL && l->value != NULL && l->acknowledged != NULL);
-    rand_seed(&l->rand, 1);
+    rand_seed(&l->rand, l->seed);
     for (uint32_t i = 0; i < LOAD_VALUE; i++)
         l->value[i] = (uint8_t)('a' + rand_below(&l->rand, 26));
     for (uint32_t i = 0; i < l->lanes; i++) {
@@ -371,11 +418,14 @@ int main(int argc, char **argv)
     *l = (struct load){.protocol = &protocol_resp,
                        .lanes = 50,
                        .depth = 1,
+                       .repeat = 1,
+                       .seed = 1,
                        .set_share = 100,
                        .keys = 1000000,
                        .value_bytes = 100,
                        .patience_us = 10000000};
     parse(l, argc, argv);
+    check_options(l);
     prepare(l);
     loop_turn(l->loop, 0);
     if (fill) {

@@ -11,15 +11,41 @@
 
 static const char ask_map[] = "*2\r\n$7\r\nCLUSTER\r\n$5\r\nNODES\r\n";
 
-/* `text` has one space between words. */
-static void send_command(struct conn *c, const struct op *op, const char *text, const char *key)
+/* The digits end at `end`. This is much cheaper than printf(). */
+static struct slice decimal(uint64_t number, char *end)
 {
-    struct load *l = c->load;
+    char *p = end;
+
+    do
+        *--p = (char)('0' + number % 10);
+    while ((number /= 10) > 0);
+    return slice_of(p, (size_t)(end - p));
+}
+
+static void send_header(struct conn *c, char type, uint64_t number)
+{
+    char line[24] = {[22] = '\r', '\n'};
+    size_t start = 21 - decimal(number, line + 22).len;
+
+    line[start] = type;
+    buf_append(&c->out, line + start, sizeof line - start);
+}
+
+static uint32_t count_words(const char *text)
+{
     uint32_t words = 1;
 
-    for (const char *p = text; *p != 0; p++)
-        words += *p == ' ';
-    buf_printf(&c->out, "*%u\r\n", words);
+    for (; *text != 0; text++)
+        words += *text == ' ';
+    return words;
+}
+
+static void send_words(struct conn *c, const char *text, uint32_t words, uint64_t number)
+{
+    struct load *l = c->load;
+    char key[40], digits[20];
+
+    lane_key(l, number, key);
     while (words-- > 0) {
         struct slice word = slice_of(text, strcspn(text, " "));
         const uint8_t *tag_end = word.data[0] == '{' ? memchr(word.data, '}', word.len) : NULL;
@@ -32,24 +58,42 @@ static void send_command(struct conn *c, const struct op *op, const char *text, 
             word = slice_str(key);
         } else if (slice_equal(word, slice_str("NUMBER"))) {
             word = slice_str(strchr(key, ':') + 1);
+        } else if (slice_equal(word, slice_str("RANDOM"))) {
+            word = decimal(rand_next(&l->rand) >> 32, digits + sizeof digits);
         } else if (slice_equal(word, slice_str("VALUE"))) {
-            lane_fill_value(l, op->number);
+            lane_fill_value(l, number);
             word = slice_of(l->value, l->value_bytes);
         }
-        buf_printf(&c->out, "$%zu\r\n", tag.len + word.len);
+        send_header(c, '$', tag.len + word.len);
         buf_append(&c->out, tag.data, tag.len);
         buf_append(&c->out, word.data, word.len);
         buf_append(&c->out, "\r\n", 2);
     }
 }
 
-static void send_lock(struct conn *c, const struct op *op, const char *key)
+/* `text` has one space between words. Those after EACH are sent once for each key. */
+static void send_command(struct conn *c, const struct op *op, const char *text)
+{
+    struct load *l = c->load;
+    const char *mark = strstr(text, " EACH ");
+    const char *tail = mark != NULL ? mark + strlen(" EACH ") : NULL;
+    uint32_t repeated = tail != NULL ? count_words(tail) : 0;
+    uint32_t once = count_words(text) - repeated - (tail != NULL);
+
+    send_header(c, '*', once + (uint64_t)repeated * op->keys);
+    send_words(c, text, once, op->number);
+    for (uint32_t i = 0; tail != NULL && i < op->keys; i++)
+        send_words(c, tail, repeated,
+                   l->unique || i == 0 ? op->number + i : rand_below(&l->rand, l->keys));
+}
+
+static void send_lock(struct conn *c, const struct op *op)
 {
     char text[64];
 
     snprintf(text, sizeof text, "%s KEY %llu", op->unlocking ? "CW.UNLOCK" : "CW.LOCK",
              (unsigned long long)(op->unlocking ? op->token : lane_lease(op->lane)));
-    send_command(c, op, text, key);
+    send_command(c, op, text);
 }
 
 static void send_op(struct conn *c, struct op *op)
@@ -61,11 +105,11 @@ static void send_op(struct conn *c, struct op *op)
     switch (op->kind) {
     case OP_SET:
         if (l->lease_count > 0) {
-            send_lock(c, op, key);
+            send_lock(c, op);
             break;
         }
         if (l->command_count > 0) {
-            send_command(c, op, l->commands[l->next_command++ % l->command_count], key);
+            send_command(c, op, l->commands[l->next_command++ % l->command_count]);
             break;
         }
         if (l->incr) {
