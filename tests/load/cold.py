@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from lib import BUILD, Redis
-from systems import LOAD, Clockwise, command
+from systems import LOAD, Clockwise, System, command
 
 Report = list[dict[str, Any]]
 
@@ -74,7 +74,7 @@ def node_on(disk: SlowDisk) -> Iterator[Clockwise]:
         system.stop()
 
 
-def evict(system: Clockwise) -> None:
+def evict(system: System, pattern: str = "data.mdb") -> None:
     """Take the database files out of memory under the running node, as memory pressure would."""
     libc = ctypes.CDLL(None)
     for pid in system.pids():
@@ -85,7 +85,7 @@ def evict(system: Clockwise) -> None:
             libc.syscall(PROCESS_MADVISE, process, (ctypes.c_size_t * 2)(start, end - start), ctypes.c_size_t(1),
                          MADV_PAGEOUT, 0)
         os.close(process)
-    for path in glob.glob(system.dir + "/**/data.mdb", recursive=True):
+    for path in glob.glob(f"{system.dir}/**/{pattern}", recursive=True):
         with open(path, "rb") as data:
             os.posix_fadvise(data.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 

@@ -15,7 +15,7 @@ import apps
 from cores import CountedNode, read_profile
 from lib import BUILD
 from linearizable import AOF_ALWAYS, SETTLE_S, Database1, Report, await_leader, running, show
-from systems import RedisServer, System, command, have, wait_for
+from systems import Clockwise, RedisServer, System, command, have, wait_for
 
 Result = dict[str, float]
 
@@ -69,7 +69,8 @@ def pipelines(args: Namespace, report: Report) -> None:
     if not have("redis-benchmark"):
         return
     ratios = {}
-    with running(start_peer(args)) as peer, running(Database1(1)) as ours:
+    peer = Clockwise("baseline", 1, 1, build=args.baseline) if args.baseline else start_peer(args)
+    with running(peer), running(Database1(1)) as ours:
         for test in TESTS:
             rounds: dict[System, list[Result]] = {ours: [], peer: []}
             for _ in range(args.rounds):
@@ -83,6 +84,10 @@ def pipelines(args: Namespace, report: Report) -> None:
                            "rounds": {system.name: results for system, results in rounds.items()}})
     lowest = min(ratios, key=ratios.__getitem__)
     mean = statistics.geometric_mean(ratios.values())
+    if args.baseline:
+        print(f"times the baseline: geometric mean {mean:.2f}, lowest {ratios[lowest]:.2f} ({lowest})", flush=True)
+        report.append({"case": "commands", "row": "times the baseline", "mean": mean, "lowest": ratios[lowest]})
+        return
     show(report, f"geometric mean, times {peer.name}", mean, "x", *MEAN_LIMITS, "")
     show(report, f"lowest, times {peer.name}", ratios[lowest], "x", *LOWEST_LIMITS, lowest)
 

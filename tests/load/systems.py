@@ -1,4 +1,5 @@
 """The systems that scripts/bench measures: how each one starts, takes load, fails and stops."""
+import collections
 import contextlib
 import json
 import os
@@ -85,7 +86,7 @@ class System:
         for pid in self.pids():
             with contextlib.suppress(OSError), open(f"/proc/{pid}/stat") as f:
                 words = f.read().rsplit(")", 1)[1].split()
-                total += int(words[11]) + int(words[12])
+                total += sum(map(int, words[11:15]))  # with children that have exited, such as a rewrite of the AOF
         return total / TICKS
 
     def memory(self, kinds=("Pss:",), pids=None):
@@ -96,14 +97,18 @@ class System:
                 total += sum(int(line.split()[1]) * 1024 for line in f if line.startswith(kinds))
         return total
 
-    def written(self):
-        """Bytes that the processes have sent to the disk, or have left in the page cache for it."""
-        total = 0
+    def io(self):
+        """The sums of the processes' counters in /proc/PID/io."""
+        total = collections.Counter()
         for pid in self.pids():
             with contextlib.suppress(OSError), open(f"/proc/{pid}/io") as f:
-                counts = dict(line.split(": ") for line in f)
-                total += int(counts["write_bytes"]) - int(counts["cancelled_write_bytes"])
+                total.update({name: int(count) for name, count in (line.split(": ") for line in f)})
         return total
+
+    def written(self):
+        """Bytes that the processes have sent to the disk, or have left in the page cache for it."""
+        counts = self.io()
+        return counts["write_bytes"] - counts["cancelled_write_bytes"]
 
     def load(self, args, *more):
         before = self.cpu()
@@ -115,6 +120,19 @@ class System:
             raise SystemExit(f"bench: {self.name}: bench-load exits {code}: {text}")
         result["cpu_seconds"] = self.cpu() - before
         return result
+
+    def kill_all(self):
+        for pid in self.pids():
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+        for child in self.children:
+            child.wait()
+
+    def start_all(self):
+        """After kill_all(). It does not wait until the system serves."""
+        killed, self.children = self.children, []
+        for child in killed:
+            self.spawn(*child.args)
 
     def stop(self):
         for child in self.children:
@@ -148,7 +166,7 @@ class RedisServer(System):
 
 
 class Kvrocks(System):
-    """Syncs its write-ahead log before each reply. Compression is off, because the load's values are all alike."""
+    """Syncs its write-ahead log before each reply. Compression is off: a load's values are all alike, or random."""
 
     def __init__(self, name):
         super().__init__(name)
@@ -244,10 +262,10 @@ class Etcd(System):
 class Clockwise(System):
     base = 21000
 
-    def __init__(self, name, nodes, workers, *options, cluster=False, up=()):
+    def __init__(self, name, nodes, workers, *options, cluster=False, up=(), build=BUILD):
         """`options` are configuration keys, and `up` has more words for scripts/cluster up."""
         super().__init__(name, ["--cluster"] if cluster else [])
-        self.nodes = nodes
+        self.nodes, self.build = nodes, os.path.abspath(build)
         Clockwise.base -= 1000
         while any(listens(Clockwise.base + 100 * k) for k in range(1, nodes + 2)):
             Clockwise.base -= 1000
@@ -260,7 +278,16 @@ class Clockwise(System):
         self.targets = [f"127.0.0.1:{Clockwise.base + 100 * k}" for k in range(1, nodes + 1)]
 
     def script(self, *words):
-        return command(os.path.join(ROOT, "scripts", "cluster"), words[0], "-d", self.dir, *words[1:])
+        return command(os.path.join(ROOT, "scripts", "cluster"), words[0], "-d", self.dir, *words[1:],
+                       env=dict(os.environ, CLOCKWISE_BUILD=self.build))
+
+    def kill_all(self):
+        for k in range(1, self.nodes + 1):
+            self.script("kill", k)
+
+    def start_all(self):
+        for k in range(1, self.nodes + 1):
+            self.script("start", k, "--no-wait")
 
     def pids(self, nodes=None):
         roots = []
@@ -290,7 +317,8 @@ def have(*programs):
 def installed(program):
     """For a peer that scripts/install-deps does not install."""
     if shutil.which(program) is None:
-        print(f"# left out: {program} is not on the PATH (conda-forge has a package)", flush=True)
+        print(f"# left out: {program} is not on the PATH (micromamba create -p DIR -c conda-forge {program} "
+              "installs it in DIR/bin)", flush=True)
     return shutil.which(program) is not None
 
 
