@@ -125,10 +125,10 @@ static uint32_t differing(const struct ring_view *v, const struct wish *w)
 static bool check_survival(const struct ring_view *v, const struct wish *w,
                            const struct group_layout *layout, FILE *out)
 {
-    if (w->placement.survive == RING_SURVIVE_ZONE || layout->voter_sites >= SURVIVING_SITES)
+    if (w->placement.survive == RING_SURVIVE_ZONE || layout->voter_dcs >= SURVIVING_SITES)
         return true;
     fprintf(out, "--survive datacenter needs three active data centres, and the cluster has %u",
-            layout->voter_sites);
+            layout->voter_dcs);
     for (uint8_t site = 0; site < datacenter_count(v); site++)
         if (site != layout->home && layout->voters[site] > 0)
             fprintf(out,

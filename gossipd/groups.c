@@ -117,8 +117,8 @@ static int create_replicas(const char *data_dir, const struct founding_job *job)
         if (!votes)
             continue;
         founders[count].group = group_of(db);
-        int rc = raft_found(members, job->voter_count[db], founding_voter(id, &job->self, db),
-                            &founders[count++].stored);
+        int rc = raft_bootstrap(members, job->voter_count[db], founding_voter(id, &job->self, db),
+                                &founders[count++].stored);
         if (rc != 0)
             return rc;
     }

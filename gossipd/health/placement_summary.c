@@ -26,7 +26,7 @@ enum placement_state placement_summary_state(const struct health *h, uint32_t da
         return PLACEMENT_UNKNOWN;
     if (moving)
         return PLACEMENT_MOVING;
-    return wanted->survive == RING_SURVIVE_DATACENTER && layout.voter_sites < SURVIVING_SITES
+    return wanted->survive == RING_SURVIVE_DATACENTER && layout.voter_dcs < SURVIVING_SITES
                ? PLACEMENT_REDUCED
                : PLACEMENT_REACHED;
 }

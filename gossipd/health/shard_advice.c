@@ -63,7 +63,7 @@ static const char *quote(const struct group_hot_name *name, char out[NAME_TEXT])
 static void describe_hot(const struct health *h, const struct group_health *gh, bool names_keys,
                          char out[REMEDY_TEXT])
 {
-    const struct group_load_status *load = &gh->best->load;
+    const struct group_utilization *load = &gh->best->utilization;
     const char *what = load->hot == GROUP_HOT_KEY ? "key" : "hash tag";
     const char *remedy =
         load->hot == GROUP_HOT_KEY ? "spread its load over several keys" : "use several tags";
@@ -103,8 +103,9 @@ static void advise_on_load(const struct health *h, uint32_t db, char out[REMEDY_
 
 static uint32_t busy_percent(const struct group_health *gh)
 {
-    return gh->service == SERVICE_OK && gh->leader != RING_NO_OWNER ? gh->best->load.busy_percent
-                                                                    : 0;
+    return gh->service == SERVICE_OK && gh->leader != RING_NO_OWNER
+               ? gh->best->utilization.busy_percent
+               : 0;
 }
 
 /* One note for the busiest shard with a hot key or tag, or one for all busy shards without. */
@@ -117,7 +118,7 @@ static void check_load(struct health *h, uint32_t db, bool hot, bool names_keys)
     for (uint32_t shard = 0; shard < group_shards(&h->view, db); shard++) {
         const struct group_health *gh = shard_of(h, db, shard);
 
-        if (busy_percent(gh) == 0 || (gh->best->load.hot != GROUP_HOT_NONE) != hot)
+        if (busy_percent(gh) == 0 || (gh->best->utilization.hot != GROUP_HOT_NONE) != hot)
             continue;
         bool is_busiest = busiest == NULL || busy_percent(gh) > busy_percent(busiest);
 

@@ -2,7 +2,7 @@
 #include "store/group/disk_replica.h"
 
 #include "base/check.h"
-#include "core/linearizable/group/group_part.h"
+#include "core/linearizable/group/group_fragment.h"
 
 enum {
     CACHE_SHARE = 4,    /* of the memory is for the log caches; the rest is for the tables */
@@ -138,7 +138,7 @@ bool disk_replica_tables_full(const struct disk_replica *r, const struct disk_ro
 bool disk_memory_must_yield(const struct disk_replica *r, const struct raft_entry *entry)
 {
     uint64_t budget = disk_memory_table_budget(r->store);
-    bool in_parts = group_part_continues(entry);
+    bool in_parts = group_fragment_continues(entry);
 
     ASSERT(!r->between_parts);
     if (!in_parts && entry->data.len <= floor_of(r, budget))

@@ -6,8 +6,8 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "core/linearizable/data/data_row.h"
+#include "core/linearizable/group/group_fragment.h"
 #include "core/linearizable/group/group_name.h"
-#include "core/linearizable/group/group_part.h"
 
 #include <inttypes.h>
 
@@ -187,7 +187,7 @@ static int append(void *context, const struct raft_entry *entry)
     }
     r->refused_us = 0;
     if (!r->log.has_keys && entry->kind == RAFT_ENTRY_DATA)
-        r->log.has_keys = puts_key(group_part_effects(entry));
+        r->log.has_keys = puts_key(group_fragment_effects(entry));
     return disk_log_append(&r->log, entry);
 }
 
@@ -414,13 +414,13 @@ static int apply(void *context, const struct raft_entry *entry)
     if (entry->kind == RAFT_ENTRY_DATA)
         err = !r->between_parts && disk_replica_tables_full(r, r->rows)
                   ? -ERR_AGAIN
-                  : disk_rows_apply(r->rows, group_part_effects(entry));
+                  : disk_rows_apply(r->rows, group_fragment_effects(entry));
     if (err == -ERR_FORMAT)
         return err;
     if (err == 0) {
         ASSERT(is_open(r) && entry->index <= r->log.state.last_index);
         if (entry->kind == RAFT_ENTRY_DATA)
-            r->between_parts = group_part_continues(entry);
+            r->between_parts = group_fragment_continues(entry);
         if (entry->kind == RAFT_ENTRY_CONFIG && raft_config_decode(entry->data, &config) == 0 &&
             raft_config_newer(&config, &applied->config))
             applied->config = config;

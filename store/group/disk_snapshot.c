@@ -13,8 +13,8 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/varint.h"
+#include "core/linearizable/group/group_fragment.h"
 #include "core/linearizable/group/group_name.h"
-#include "core/linearizable/group/group_part.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -181,17 +181,17 @@ static void seal_piece(struct disk_replica *r, struct disk_sender *s, uint64_t n
  * -ERR_STALE: a batch proves to be aborted after its first part was added. The next snapshot starts beyond that. */
 static int add_entry(struct disk_sender *s, const struct raft_entry *entry)
 {
-    enum group_part part = group_part_of(entry);
-    bool follows = part == GROUP_PART_MIDDLE || part == GROUP_PART_LAST;
+    enum group_fragment part = group_fragment_of(entry);
+    bool follows = part == GROUP_FRAGMENT_MIDDLE || part == GROUP_FRAGMENT_LAST;
 
     s->point = (struct raft_point){entry->index, entry->term, entry->time_ms};
     if (entry->kind == RAFT_ENTRY_CONFIG || (follows && !s->between_parts))
         return 0;
     if (s->between_parts && !follows)
         return -ERR_STALE;
-    struct slice effects = group_part_effects(entry);
+    struct slice effects = group_fragment_effects(entry);
 
-    s->between_parts = group_part_continues(entry);
+    s->between_parts = group_fragment_continues(entry);
     return effects.len > 0 ? buf_append(piece_at(s, s->sealed), effects.data, effects.len) : 0;
 }
 

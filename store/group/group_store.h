@@ -126,7 +126,7 @@ static inline uint64_t group_store_margin_bytes(uint64_t disk_bytes)
 
 struct group_store_founder {
     struct group_id group;
-    struct raft_stored stored; /* from raft_found() */
+    struct raft_stored stored; /* from raft_bootstrap() */
 };
 
 /* Create the replicas of a founding member, at most one for each database. After a crash each exists whole or not at all, and after 0

@@ -4,7 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/number.h"
-#include "core/linearizable/group/group_part.h"
+#include "core/linearizable/group/group_fragment.h"
 #include "store/group/disk_log.h"
 #include "store/group/disk_rows.h"
 
@@ -32,7 +32,7 @@ static int read_entry(struct disk_log *log, uint64_t index, struct raft_entry *o
     return log->load.status != 0 ? log->load.status : disk_log_entry_at(log, index, out);
 }
 
-/* Find the last entry of the batch that begins at `first`, by the rules of group_part.h. */
+/* Find the last entry of the batch that begins at `first`, by the rules of group_fragment.h. */
 static int find_batch(struct disk_log *log, uint64_t first, uint64_t *last, bool *complete)
 {
     *complete = false;
@@ -42,12 +42,13 @@ static int find_batch(struct disk_log *log, uint64_t first, uint64_t *last, bool
 
         if (err != 0)
             return err;
-        enum group_part part = group_part_of(&entry);
+        enum group_fragment part = group_fragment_of(&entry);
 
-        if (index > first && part < GROUP_PART_MIDDLE && entry.kind != RAFT_ENTRY_CONFIG)
+        if (index > first && part < GROUP_FRAGMENT_MIDDLE && entry.kind != RAFT_ENTRY_CONFIG)
             break;
         *last = index;
-        *complete = index == first ? !group_part_continues(&entry) : part == GROUP_PART_LAST;
+        *complete =
+            index == first ? !group_fragment_continues(&entry) : part == GROUP_FRAGMENT_LAST;
     }
     return 0;
 }
@@ -65,7 +66,7 @@ static int apply_log(struct offline_replica *r, struct disk_log *log, uint64_t a
         ASSERT(err != 0 || applied >= first);
         for (uint64_t index = first; err == 0 && complete && index <= applied; index++)
             if ((err = read_entry(log, index, &entry)) == 0 && entry.kind == RAFT_ENTRY_DATA)
-                err = disk_rows_apply(r->rows, group_part_effects(&entry));
+                err = disk_rows_apply(r->rows, group_fragment_effects(&entry));
     }
     return err;
 }

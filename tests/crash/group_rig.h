@@ -110,7 +110,7 @@ static inline struct group_store_founder rig_founder(uint32_t group)
     const struct raft_member self = {.node = {{1}}, .voter = 1000 + group};
     struct group_store_founder founder = {.group = {group}};
 
-    ASSERT(raft_found(&self, 1, self.voter, &founder.stored) == 0);
+    ASSERT(raft_bootstrap(&self, 1, self.voter, &founder.stored) == 0);
     return founder;
 }
 

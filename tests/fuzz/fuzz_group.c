@@ -71,7 +71,7 @@ struct runner {
 struct node {
     struct group_set *set;
     struct replica replicas[SHARDS];
-    struct group_order order;
+    struct group_pipeline pipeline;
     bool isolated;
 };
 
@@ -91,7 +91,7 @@ static struct world {
     uint64_t now_ms;
     uint32_t submitted;
     bool answered[2 * STEPS], sharded;
-    struct group_order waiters[2 * STEPS];
+    struct group_pipeline waiters[2 * STEPS];
     struct node *waiting_at[2 * STEPS]; /* NULL: it does not block, or is cancelled */
     struct slice alteration;            /* messages to skip, offset, then the new bytes */
     uint8_t skipped;
@@ -311,10 +311,11 @@ static struct slice take_until(struct slice *rest, uint8_t separator)
 
 static void submit(struct node *n, uint32_t flags, struct slice request)
 {
-    struct group_order *order = flags & GROUP_BLOCKS ? &world.waiters[world.submitted] : &n->order;
+    struct group_pipeline *pipeline =
+        flags & GROUP_BLOCKS ? &world.waiters[world.submitted] : &n->pipeline;
 
     if (request.len == 0 ||
-        group_set_route(n->set, DATABASE, order, world.submitted, flags, request) != 0)
+        group_set_route(n->set, DATABASE, pipeline, world.submitted, flags, request) != 0)
         return;
     world.waiting_at[world.submitted++] = flags & GROUP_BLOCKS ? n : NULL;
 }
@@ -339,7 +340,7 @@ static void submit_control(struct node *n, struct slice bytes)
 
     ASSERT(buf_append(&request, (uint8_t[]){DATA_REQUEST_SHARD, 2}, 2) == 0 &&
            buf_append(&request, bytes.data + 1, bytes.len - 1) == 0);
-    if (group_set_submit(n->set, group, &(struct group_order){0}, world.submitted,
+    if (group_set_submit(n->set, group, &(struct group_pipeline){0}, world.submitted,
                          bytes.data[1] == SHARD_COMMIT ? GROUP_WRITE : 0, buf_slice(&request)) == 0)
         world.submitted++;
     buf_free(&request);
@@ -497,7 +498,7 @@ static void start(uint8_t first)
 {
     const bool sharded = first == '#' || first == '%';
     const struct group_set_options options = {
-        .election_ms = ELECTION_MS, .timeout_ms = TIMEOUT_MS, .streams = 2, .batch_bytes = 256};
+        .election_ms = ELECTION_MS, .timeout_ms = TIMEOUT_MS, .sessions = 2, .batch_bytes = 256};
     struct raft_member founders[NODES];
 
     world = (struct world){.now_ms = 1, .sharded = sharded};
@@ -518,7 +519,7 @@ static void start(uint8_t first)
                                             .suspend = sharded ? suspend_request : NULL};
         struct raft_stored stored;
 
-        ASSERT(raft_found(founders, NODES, founders[i].voter, &stored) == 0);
+        ASSERT(raft_bootstrap(founders, NODES, founders[i].voter, &stored) == 0);
         n->replicas[0].disk = new_disk(&stored);
         views[i].shards[DATABASE] = (struct ring_shards){0};
         for (int member = 0; member < NODES; member++)

@@ -6,13 +6,13 @@
 #include "core/linearizable/shard/shard_intent.h"
 #include "tests/fuzz/fuzz_database.h"
 
-enum step { BEGIN_COPY, LOAD, INSTALL, SWEEP, STEP_KINDS };
+enum step { BEGIN_COPY, INGEST, INSTALL, SWEEP, STEP_KINDS };
 
 #define STEPS 32
 #define ROWS  4 /* of a background step */
 
 /* The conditions are those of core/linearizable/shard/shard_source.c. */
-static void load(struct data_txn *txn, bool begins, struct slice records)
+static void ingest(struct data_txn *txn, bool begins, struct slice records)
 {
     struct data_split split = data_split_load(txn);
 
@@ -39,7 +39,7 @@ static void take_step(struct data_txn *txn, enum step step, struct slice argumen
         data_split_trim_step(txn, ROWS);
         data_reclaim_step(txn, ROWS);
     } else {
-        load(txn, step == BEGIN_COPY, argument);
+        ingest(txn, step == BEGIN_COPY, argument);
     }
 }
 

@@ -12,7 +12,7 @@ struct client {
     uint32_t connection, database, pending;
     uint32_t writes; /* per cent of its commands */
     uint32_t last_answered;
-    struct group_order order;
+    struct group_pipeline pipeline;
     bool blocked; /* until it has all its replies */
     const struct op *watch;
 };
@@ -114,7 +114,7 @@ static void submit_as(struct client *c, struct op *op, bool script)
     world.starving = false;
     encode(op, &request);
     world.starving = c->worker->node->starving;
-    int err = group_set_submit(c->worker->set, group_of(c->database), &c->order, op->number,
+    int err = group_set_submit(c->worker->set, group_of(c->database), &c->pipeline, op->number,
                                (op->writes ? GROUP_WRITE : 0) | (frees ? GROUP_FREES : 0) |
                                    (script ? GROUP_SCRIPT : 0),
                                slice_of(buf_head(&request), buf_len(&request)));
@@ -274,19 +274,20 @@ static enum outcome outcome_of(const struct op *op, int status, struct slice rep
     return OUTCOME_REFUSED;
 }
 
-/* A leader that has forgotten a stream, or had no room or memory to log a reply, reports an unknown outcome at
+/* A leader that has forgotten a session, or had no room or memory to log a reply, reports an unknown outcome at
  * once. Nothing else may end a request before its timeout, and only a leader's progress may extend that. */
 static void check_timing(const struct worker *w, const struct op *op, int status)
 {
     uint64_t waited_ms = world.now_ms - op->submitted_ms;
-    /* The database may have been distant for an earlier request of the stream. */
+    /* The database may have been distant for an earlier request of the session. */
     uint64_t timeout_ms = world.site_count > 0 ? world.timeout_ms * 5 / 2 : world.timeout_ms;
 
     if (waited_ms > op->timeout_ms + LATE_MS && world.now_ms > w->frozen_until_ms + LATE_MS &&
         (world.site_count == 0 || waited_ms > timeout_ms + LATE_MS) &&
         world.now_ms > w->progress_ms + timeout_ms + LATE_MS)
         world_fail("timeout: %s waited %lu ms", history_describe(op), waited_ms);
-    if (status != 0 && waited_ms < op->timeout_ms && world.profile.streams == 0 && !world.ran_short)
+    if (status != 0 && waited_ms < op->timeout_ms && world.profile.sessions == 0 &&
+        !world.ran_short)
         world_fail("timeout: %s fails with %s after only %lu ms", history_describe(op),
                    err_name(status), waited_ms);
 }

@@ -65,7 +65,7 @@ static void encode(struct buf *out, const char *line, bool tagged)
 static struct request *submit(const struct request *fields, uint32_t flags, const char *line)
 {
     struct worker *w = fields->worker != NULL ? fields->worker : world_any_worker();
-    struct group_order order = {0};
+    struct group_pipeline pipeline = {0};
     struct buf bytes = {0};
 
     if (w->set == NULL || w->frozen_until_ms > world.now_ms || w->node == world.excused ||
@@ -77,7 +77,7 @@ static struct request *submit(const struct request *fields, uint32_t flags, cons
     worker_enter(w);
     struct request *r = NULL;
 
-    if (group_set_submit(w->set, group_of(COORDINATION_GROUP), &order,
+    if (group_set_submit(w->set, group_of(COORDINATION_GROUP), &pipeline,
                          COORDINATION_TOKEN | request_count, flags,
                          slice_of(buf_head(&bytes), buf_len(&bytes))) == 0) {
         LOG("%d.%u submits &%u: %s", w->node->number, w->index, request_count, line);
@@ -85,7 +85,7 @@ static struct request *submit(const struct request *fields, uint32_t flags, cons
         *r = *fields;
         r->worker = w;
         r->sent_ms = world.now_ms;
-        r->waiter = order.waiter;
+        r->waiter = pipeline.waiter;
         r->era = world.era[COORDINATION_GROUP];
         r->pending = true;
         r->blocks = flags & GROUP_BLOCKS;
@@ -211,9 +211,9 @@ void coordination_check(struct node *leader, bool may_kill)
     await_replies();
     if (world.site_count > 0)
         return; /* the drills take a local network for granted */
-    if (world.profile.streams == 0 && world.profile.stream_clients)
+    if (world.profile.sessions == 0 && world.profile.stream_clients)
         streams_drill(leader);
-    if (world.profile.streams == 0)
+    if (world.profile.sessions == 0)
         locks_drill(leader, may_kill);
     progress_await(progress_converged,
                    "the groups have not reached the wanted members after a drill");

@@ -75,7 +75,7 @@ struct direct *direct_send(struct worker *w, uint32_t flags, const char *format,
     LOG("%d.%u submits &%u %.80s", w->node->number, w->index, request_count, text);
     encode(text, &request);
     worker_enter(w);
-    int rc = group_set_route(w->set, world.group_count, &(struct group_order){0}, next_token(),
+    int rc = group_set_route(w->set, world.group_count, &(struct group_pipeline){0}, next_token(),
                              flags, buf_slice(&request));
 
     /* Under faults, an allocation can fail. */
@@ -98,7 +98,7 @@ struct direct *direct_send_to(struct worker *w, uint32_t shard, uint32_t flags, 
     bool is_in_map = shard >> group_set_shards(w->set, world.group_count).bits == 0;
 
     ASSERT((is_in_map ? group_set_route_to : group_set_submit)(
-               w->set, group_of_shard(world.group_count, shard), &(struct group_order){0},
+               w->set, group_of_shard(world.group_count, shard), &(struct group_pipeline){0},
                next_token(), flags, buf_slice(&request)) == 0);
     worker_leave_for_later(w);
     buf_free(&request);

@@ -63,8 +63,8 @@ static void fail_over(void)
     leaving = wishes[group].nodes[0];
     world.excused = kind == CUT_OFF ? leaving : NULL;
     worker_set_timeouts(LONG_TIMEOUT_MS);
-    /* With a tiny tag table, a leader forgets streams and reports unknown outcomes. */
-    world.errors_forbidden = world.profile.streams == 0;
+    /* With a tiny deduplication table, a leader forgets sessions and reports unknown outcomes. */
+    world.errors_forbidden = world.profile.sessions == 0;
     world_run(100);
     /* Tiny batches would need longer than the timeout for a flood. */
     if (kind != CUT_OFF && world.profile.batch_bytes + world.profile.slice_bytes == 0 &&
@@ -97,8 +97,8 @@ static void check_queues(void)
 
     progress_pause_clients();
     queues_check();
-    /* With a tiny tag table, a leader forgets waiters. */
-    for (int round = 0; round < 3 && world.profile.streams == 0; round++) {
+    /* With a tiny deduplication table, a leader forgets waiters. */
+    for (int round = 0; round < 3 && world.profile.sessions == 0; round++) {
         queues_drill(group, wishes[group].nodes[0], wishes[group].count >= 3);
         progress_await(progress_converged,
                        "the groups have not reached the wanted members after a drill");
@@ -168,9 +168,9 @@ static void choose_profile(struct profile *p, uint32_t nodes)
     p->clients = 2 + below(CLIENTS - 1);
     p->depth = one_of(2, 4, 10);
     p->keys = one_of(1, 2, KEYS);
-    p->streams = chance(25) ? 1 + below(4) : 0;
+    p->sessions = chance(25) ? 1 + below(4) : 0;
     p->batch_bytes = one_of(0, 1, 200);
-    /* Small slices split most batches into parts. Tiny batches would need a round trip for each part. */
+    /* Small slices split most batches into fragments. Tiny batches would need a round trip for each fragment. */
     p->slice_bytes = world.seed % 4 == 3 && p->batch_bytes != 1 ? 100 + world.seed % 5 * 150 : 0;
     /* A worker's leaders then wait for each other after a few requests. */
     p->budget_bytes = world.seed % 7 == 5 ? 2048 << world.seed % 3 : 0;
@@ -232,7 +232,7 @@ static void found_groups(void)
             members[i] = (struct raft_member){.node = wishes[g].nodes[i]->id,
                                               .voter = rand_next(&world.rand) | 1};
         for (uint32_t i = 0; i < wishes[g].count; i++) {
-            ASSERT(raft_found(members, wishes[g].count, members[i].voter, &stored) == 0);
+            ASSERT(raft_bootstrap(members, wishes[g].count, members[i].voter, &stored) == 0);
             wishes[g].nodes[i]->replicas[g].disk = worker_new_disk(&stored);
         }
     }
@@ -268,7 +268,7 @@ static void create(uint64_t seed, bool sharded, bool placed, bool log)
     if (world.followers)
         follower_run_choose();
     LOG("groups: %u nodes, N %u, %u groups, timeout %u ms, streams %u, batch %u bytes", nodes,
-        p->replicas, world.group_count, p->timeout_ms, p->streams, p->batch_bytes);
+        p->replicas, world.group_count, p->timeout_ms, p->sessions, p->batch_bytes);
     FOR_NODES (n) {
         n->number = (int)(n - world.nodes);
         n->id.b[0] = (uint8_t)(n->number + 1);

@@ -8,7 +8,7 @@
 #include "base/rand.h"
 #include "core/linearizable/data/data_change.h"
 #include "core/linearizable/data/data_effects.h"
-#include "core/linearizable/group/group_part.h"
+#include "core/linearizable/group/group_fragment.h"
 #include "tests/group/memory_items.h"
 
 #include <stdlib.h>
@@ -69,7 +69,7 @@ struct memory_disk {
     /* The rest is lost with the process. */
     struct job jobs[JOBS];
     size_t job_count;
-    bool flushing, loading, describable, between_parts;
+    bool flushing, loading, describable, between_fragments;
     struct raft_mark mark;
     struct raft_point flushed;
     size_t admitted; /* 1 + the bytes that admits() has promised to the next write */
@@ -316,7 +316,7 @@ static int disk_snapshot_open(void *context, const struct node_id *to, uint64_t 
     struct snapshot *s = snapshot_of(d, &(struct node_id){0});
 
     ASSERT(s != NULL && snapshot_of(d, to) == NULL && least <= d->live.applied.index);
-    if (must_wait(d) || d->between_parts)
+    if (must_wait(d) || d->between_fragments)
         return -ERR_AGAIN;
     s->to = *to;
     *start = d->flushed.index >= least ? d->flushed : d->live.applied;
@@ -401,7 +401,7 @@ static int disk_snapshot_read(void *context, const struct node_id *to, uint64_t 
     struct snapshot *s = snapshot_of(d, to);
 
     ASSERT(s != NULL && s->released <= piece && piece <= s->pieces);
-    if (must_wait(d) || (d->between_parts && !d->live.damaged))
+    if (must_wait(d) || (d->between_fragments && !d->live.damaged))
         return -ERR_AGAIN;
     if (piece == s->pieces && (s->exact ? read_exact_piece : read_piece)(d, s) != 0)
         return -ERR_NOMEM;
@@ -465,7 +465,7 @@ static void disk_install(void *context, const struct raft_base *base, uint64_t c
                                .keep_log = keep_log, .items = memory_items_copy(&d->staged, true)});
     drop_staged(d);
     d->flushed = base->point;
-    d->flushing = d->between_parts = false;
+    d->flushing = d->between_fragments = false;
     for (size_t i = 0; i < d->job_count; i++)
         d->jobs[i].flushed.index = 0;
 }
@@ -511,7 +511,7 @@ static void flush_if_due(struct memory_disk *d)
 {
     struct image *live = &d->live;
 
-    if (d->flushing || live->damaged || d->between_parts ||
+    if (d->flushing || live->damaged || d->between_fragments ||
         live->applied.index < d->flushed.index + d->options.flush_entries)
         return;
     if (live->applied.index > live->complete)
@@ -532,13 +532,13 @@ static int disk_apply(void *context, const struct raft_entry *entry)
     ASSERT(entry->index == d->live.applied.index + 1);
     ASSERT(entry->term == entry_of(&d->live, entry->index)->term);
     flush_if_due(d);
-    if (!d->between_parts &&
+    if (!d->between_fragments &&
         entry->index > d->flushed.index + 2 * (uint64_t)d->options.flush_entries)
         err = -ERR_AGAIN;
     else if (entry->kind == RAFT_ENTRY_DATA)
-        err = memory_rows_apply(&d->live.rows, group_part_effects(entry));
+        err = memory_rows_apply(&d->live.rows, group_fragment_effects(entry));
     if (err == 0 && entry->kind == RAFT_ENTRY_DATA)
-        d->between_parts = group_part_continues(entry);
+        d->between_fragments = group_fragment_continues(entry);
     if (err == 0)
         d->live.applied = point_of(entry);
     expire(d);
@@ -692,7 +692,7 @@ static void reload(struct memory_disk *d)
     d->flushed = d->live.applied;
     d->mark = (struct raft_mark){0};
     d->job_count = d->admitted = 0;
-    d->flushing = d->loading = d->between_parts = false;
+    d->flushing = d->loading = d->between_fragments = false;
 }
 
 struct memory_disk *memory_disk_new(const struct raft_stored *stored,
@@ -841,7 +841,7 @@ void memory_disk_inspect(const struct memory_disk *d, bool synced, struct memory
             ASSERT(raft_config_decode(entry_of(image, i)->data, &out->config) == 0);
     if (out->config.era > out->vote.era)
         out->vote.era = out->config.era;
-    out->between_parts = d->between_parts;
+    out->between_fragments = d->between_fragments;
 }
 
 size_t memory_disk_count_rows(const struct memory_disk *d, struct slice prefix)

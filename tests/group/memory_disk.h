@@ -37,7 +37,7 @@ struct memory_disk_faults {
     bool (*drops_rows)(const struct memory_disk *d);
 };
 
-/* `stored` comes from raft_found(), or is all zero but for a voter id. */
+/* `stored` comes from raft_bootstrap(), or is all zero but for a voter id. */
 struct memory_disk *memory_disk_new(const struct raft_stored *stored,
                                     const struct memory_disk_options *options);
 void memory_disk_free(struct memory_disk *d);
@@ -73,7 +73,7 @@ struct memory_disk_facts {
     struct raft_vote vote;
     struct raft_config config; /* the newest in the log */
     uint64_t base_index, last_index, last_term, applied, complete;
-    bool between_parts;
+    bool between_fragments;
     bool damaged; /* whether the disk has noticed it or not */
 };
 

@@ -72,7 +72,7 @@ static struct call *submit(struct worker *w, uint32_t group, enum call_kind kind
     static const char *const names[] = {"RPUSH", "BLPOP", "LRANGE"};
     static const uint32_t flags[] = {GROUP_WRITE, GROUP_WRITE | GROUP_FREES | GROUP_BLOCKS, 0};
     struct slice argv[4] = {slice_str(names[kind])};
-    struct group_order order = {0};
+    struct group_pipeline pipeline = {0};
     struct buf request = {0};
     uint32_t argc = 1, number = call_count + 1;
     char text[16];
@@ -93,13 +93,13 @@ static struct call *submit(struct worker *w, uint32_t group, enum call_kind kind
     if (kind != CALL_WAIT)
         ASSERT(buf_append(&request, (uint8_t[OP_TAG_BYTES]){0}, OP_TAG_BYTES) == 0);
     worker_enter(w);
-    int err = group_set_submit(w->set, group_of(group), &order, QUEUES_TOKEN | number, flags[kind],
-                               slice_of(buf_head(&request), buf_len(&request)));
+    int err = group_set_submit(w->set, group_of(group), &pipeline, QUEUES_TOKEN | number,
+                               flags[kind], slice_of(buf_head(&request), buf_len(&request)));
 
     buf_free(&request);
     if (err == 0) {
         calls[++call_count] = (struct call){
-            .kind = kind, .worker = w, .group = group, .queues = queues, .waiter = order.waiter};
+            .kind = kind, .worker = w, .group = group, .queues = queues, .waiter = pipeline.waiter};
         LOG("%d.%u submits $%u: %s in group %u, lists %u", w->node->number, w->index, number,
             names[kind], group, queues);
     }
@@ -184,8 +184,8 @@ void queues_reply(struct worker *w, uint64_t token, int status, struct slice rep
     c->end = status == -ERR_UNKNOWN                ? END_UNKNOWN
              : status == 0 && reply.data[0] != '-' ? END_DONE
                                                    : END_NOT_DONE;
-    /* Only a cancel or a forgotten stream ends a wait without an element. */
-    if (c->waits && status < 0 && !c->cancelled && world.profile.streams == 0)
+    /* Only a cancel or a forgotten session ends a wait without an element. */
+    if (c->waits && status < 0 && !c->cancelled && world.profile.sessions == 0)
         world_fail("queues: the wait of $%u ends with %s", number_of(c), err_name(status));
     if (c->end == END_DONE && c->kind == CALL_WAIT)
         c->got = number_of(push_of(last_number(reply), c));

@@ -218,8 +218,8 @@ void sharded_cache_play(void)
         count_a_shard_that_is_down, evict_from_an_idle_shard,
         keep_all_keys_under_faults, return_to_the_bound_after_faults};
 
-    /* With a tiny tag table, a leader forgets streams and reports unknown outcomes. */
-    if (world.profile.streams > 0)
+    /* With a tiny deduplication table, a leader forgets sessions and reports unknown outcomes. */
+    if (world.profile.sessions > 0)
         return;
     direct_ask(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "", "");
     scenes[world.seed % (sizeof scenes / sizeof *scenes)]();

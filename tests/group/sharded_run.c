@@ -41,7 +41,7 @@ void sharded_run_choose(void)
         p->sync_ms = (uint32_t)min_u64(p->sync_ms, 8);
     }
     if (splits_all_types())
-        p->streams = 0; /* its writes without faults need known outcomes */
+        p->sessions = 0; /* its writes without faults need known outcomes */
     LOG("database %u is to have %u shards%s", world.group_count, 1u << world.shard_bits,
         world.ordered ? ", ordered" : "");
 }
@@ -130,8 +130,8 @@ static void endure_faults(uint64_t ms)
 static void run_without_errors(enum txn_mix mix, uint64_t ms)
 {
     txn_clients_set_mix(mix);
-    /* With a tiny tag table, a leader forgets streams and reports unknown outcomes. */
-    world.errors_forbidden = world.profile.streams == 0;
+    /* With a tiny deduplication table, a leader forgets sessions and reports unknown outcomes. */
+    world.errors_forbidden = world.profile.sessions == 0;
     world.clients_run = true;
     world_run(ms);
 }

@@ -1,13 +1,13 @@
 /* Races across shards that chance seldom brings about, or that no history shows. The database is empty at first, and the
- * cluster is healthy. Shard 0 is the home of each transaction, and shard 1 prepares. */
+ * cluster is healthy. Shard 0 is the primary shard of each transaction, and shard 1 prepares. */
 #include "tests/group/sharded.h"
 
 /* With such disks, a transaction is prepared after 5 ms, committed after 55, and applied after 105. */
 #define SYNC_MS 50
 #define GAP_MS  15 /* between two requests */
 
-#define HOME(number) direct_key(0, number)
-#define AWAY(number) direct_key(1, number)
+#define PRIMARY(number) direct_key(0, number)
+#define AWAY(number)    direct_key(1, number)
 
 #define BLOCKS (GROUP_WRITE | GROUP_FREES | GROUP_BLOCKS)
 
@@ -39,7 +39,7 @@ static void queue_behind_a_waiting_transaction(void)
     struct worker *w = prepare_worker();
 
     set_sync_ms(SYNC_MS);
-    then(direct_send(w, GROUP_WRITE, "MSET %s 1 %s 1", HOME(0), AWAY(0)));
+    then(direct_send(w, GROUP_WRITE, "MSET %s 1 %s 1", PRIMARY(0), AWAY(0)));
     struct direct *count = then(direct_send(w, 0, "DBSIZE"));
 
     direct_await(direct_send(w, GROUP_WRITE, "SET %s 1", AWAY(1)));
@@ -53,12 +53,12 @@ static void keep_the_age_after_a_wound(void)
     struct worker *w = prepare_worker();
 
     set_sync_ms(SYNC_MS);
-    then(direct_send(w, GROUP_WRITE, "MSET %s 1 %s 1", HOME(0), AWAY(0)));
-    then(direct_send(w, GROUP_WRITE, "MSET %s 2 %s 2 %s 2", HOME(1), AWAY(0), AWAY(1)));
+    then(direct_send(w, GROUP_WRITE, "MSET %s 1 %s 1", PRIMARY(0), AWAY(0)));
+    then(direct_send(w, GROUP_WRITE, "MSET %s 2 %s 2 %s 2", PRIMARY(1), AWAY(0), AWAY(1)));
     struct direct *third =
-        then(direct_send(w, GROUP_WRITE, "MSET %s 3 %s 3 %s 3", HOME(2), AWAY(1), AWAY(0)));
+        then(direct_send(w, GROUP_WRITE, "MSET %s 3 %s 3 %s 3", PRIMARY(2), AWAY(1), AWAY(0)));
 
-    direct_await(direct_send(w, GROUP_WRITE, "MSET %s 4 %s 4 %s 4", HOME(3), AWAY(1), AWAY(0)));
+    direct_await(direct_send(w, GROUP_WRITE, "MSET %s 4 %s 4 %s 4", PRIMARY(3), AWAY(1), AWAY(0)));
     direct_await(third);
     direct_expect(direct_send(w, 0, "GET %s", AWAY(1)), "$1\r\n4",
                   "starvation: a transaction that has started again comes after a younger one");
@@ -70,16 +70,16 @@ static void serve_a_line_of_waiters(void)
     struct direct *waits[3];
 
     for (int i = 0; i < 3; i++) {
-        waits[i] = direct_send(w, BLOCKS, "BLPOP %s %s 0", HOME(0), AWAY(0));
+        waits[i] = direct_send(w, BLOCKS, "BLPOP %s %s 0", PRIMARY(0), AWAY(0));
         world_run(3 * (uint64_t)GAP_MS);
     }
-    direct_ask(GROUP_WRITE, "RPUSH", chance(50) ? HOME(0) : AWAY(0), "x y z");
+    direct_ask(GROUP_WRITE, "RPUSH", chance(50) ? PRIMARY(0) : AWAY(0), "x y z");
     for (int i = 0; i < 3; i++)
         direct_expect(waits[i], "*2\r\n",
                       "no lost wake-up: a waiter across shards gets no element");
     for (int i = 0; i < 3; i++) {
         waits[i] = i == 2 ? direct_send(w, BLOCKS, "BLPOP %s 0", AWAY(0))
-                          : direct_send(w, BLOCKS, "BLPOP %s %s 0", HOME(i), AWAY(0));
+                          : direct_send(w, BLOCKS, "BLPOP %s %s 0", PRIMARY(i), AWAY(0));
         world_run(3 * (uint64_t)GAP_MS);
     }
     for (int i = 0; i < 3; i++) {
@@ -95,7 +95,7 @@ static void wake_a_waiter_whose_destination_is_locked(void)
         then(direct_send(w, BLOCKS, "BLMOVE %s %s LEFT LEFT 0", AWAY(1), AWAY(0)));
 
     set_sync_ms(SYNC_MS);
-    then(direct_send(w, GROUP_WRITE, "RPUSH %s x;RPUSH %s x", HOME(0), AWAY(0)));
+    then(direct_send(w, GROUP_WRITE, "RPUSH %s x;RPUSH %s x", PRIMARY(0), AWAY(0)));
     direct_send(w, GROUP_WRITE, "RPUSH %s y", AWAY(1));
     direct_expect(move, "$1\r\ny", "no lost wake-up: a waiter that has met a lock gets no element");
 }
@@ -109,7 +109,7 @@ static void persist_a_key_that_expires_under_its_lock(void)
     direct_ask(GROUP_WRITE, "PEXPIRE", AWAY(0), "55");
     world.round_trip_ms = 60;
     struct direct *persist =
-        direct_send(w, GROUP_WRITE, "PERSIST %s;KEYS *;SET %s 1", AWAY(0), HOME(0));
+        direct_send(w, GROUP_WRITE, "PERSIST %s;KEYS *;SET %s 1", AWAY(0), PRIMARY(0));
 
     direct_await(persist);
     world.round_trip_ms = 0;
@@ -126,7 +126,7 @@ static void apply_after_a_limit_is_lowered(void)
 
     set_sync_ms(SYNC_MS);
     struct direct *write =
-        direct_send(w, GROUP_WRITE, "MSET %s 1 %s %012000d", HOME(0), AWAY(0), 1);
+        direct_send(w, GROUP_WRITE, "MSET %s 1 %s %012000d", PRIMARY(0), AWAY(0), 1);
 
     world_run(SYNC_MS + 2 * GAP_MS);
     *limit = 8000;
@@ -138,31 +138,31 @@ static void apply_after_a_limit_is_lowered(void)
 
 static void check_atomicity(void)
 {
-    if (!slice_equal(direct_ask(0, "GET", HOME(0), ""), direct_ask(0, "GET", AWAY(0), "")))
+    if (!slice_equal(direct_ask(0, "GET", PRIMARY(0), ""), direct_ask(0, "GET", AWAY(0), "")))
         world_fail("atomicity: a transaction that a shard has resolved is half applied");
 }
 
-/* A prepared shard takes the coordinator for dead, and asks the home before COMMIT has arrived. */
+/* A prepared shard takes the coordinator for dead, and asks the primary shard before COMMIT has arrived. */
 static void resolve_before_the_commit(void)
 {
     struct worker *w = prepare_worker();
     uint32_t away = group_of_shard(world.group_count, 1).number;
 
     set_sync_ms(SYNC_MS);
-    struct direct *write = then(direct_send(w, GROUP_WRITE, "MSET %s 1 %s 1", HOME(0), AWAY(0)));
+    struct direct *write = then(direct_send(w, GROUP_WRITE, "MSET %s 1 %s 1", PRIMARY(0), AWAY(0)));
 
     worker_report_down(w, worker_owning(wishes[away].nodes[0], away));
     direct_expect(write, "+OK", "progress: a transaction fails after a false link-down notice");
     check_atomicity();
 }
 
-/* The coordinator dies after it has sent COMMIT, and the home then loses its majority. */
-static void stay_in_doubt_without_the_home(void)
+/* The coordinator dies after it has sent COMMIT, and the primary shard then loses its majority. */
+static void stay_in_doubt_without_the_primary(void)
 {
     struct worker *w = prepare_worker();
 
     set_sync_ms(SYNC_MS);
-    direct_send(w, GROUP_WRITE, "MSET %s 1 %s 1", HOME(0), AWAY(0));
+    direct_send(w, GROUP_WRITE, "MSET %s 1 %s 1", PRIMARY(0), AWAY(0));
     world_run(SYNC_MS + GAP_MS);
     worker_kill(w, false);
     world_run(SYNC_MS + GAP_MS);
@@ -191,11 +191,11 @@ void sharded_scenes_play(void)
                                            persist_a_key_that_expires_under_its_lock,
                                            apply_after_a_limit_is_lowered,
                                            resolve_before_the_commit,
-                                           stay_in_doubt_without_the_home};
+                                           stay_in_doubt_without_the_primary};
     const struct profile *p = &world.profile;
 
     /* Tiny bounds would change the timing, or the outcomes. */
-    if (p->streams > 0 || p->batch_bytes == 1 || p->slice_bytes > 0 || p->budget_bytes > 0 ||
+    if (p->sessions > 0 || p->batch_bytes == 1 || p->slice_bytes > 0 || p->budget_bytes > 0 ||
         p->coordinator_bytes > 0)
         return;
     scenes[below(sizeof scenes / sizeof *scenes)]();

@@ -232,8 +232,8 @@ static void outlast_timeout(void)
     struct worker *w = worker_owning(drill.nodes[0], drill.group);
     uint64_t term = term_of(drill.nodes[0]);
 
-    /* With a tiny tag table, a leader forgets streams and reports unknown outcomes. */
-    world.errors_forbidden = world.profile.streams == 0;
+    /* With a tiny deduplication table, a leader forgets sessions and reports unknown outcomes. */
+    world.errors_forbidden = world.profile.sessions == 0;
     start_long_script(drill.nodes[below(drill.count)]);
     world.clients_run = true;
     world_run(TIMEOUT_MS);

@@ -54,7 +54,7 @@ static bool submit(struct worker *w, uint32_t key, uint32_t flags)
            data_request_add_command(&request, flags == GROUP_WRITE ? 3 : 2, argv) == 0 &&
            buf_append(&request, (uint8_t[OP_TAG_BYTES]){0}, OP_TAG_BYTES) == 0);
     worker_enter(w);
-    int err = group_set_submit(w->set, group_id(cache.group), &(struct group_order){0},
+    int err = group_set_submit(w->set, group_id(cache.group), &(struct group_pipeline){0},
                                token_of(key, flags & GROUP_WRITE), flags,
                                slice_of(buf_head(&request), buf_len(&request)));
 

@@ -86,10 +86,10 @@ struct txn {
     bool writes;
 
     /* It keeps its order with those of its connection that share a shard with it, and as a barrier with all. Once its
-     * outcome is unknown, it only keeps that with the others that are in the stream of one shard. */
+     * outcome is unknown, it only keeps that with the others that are in the session of one shard. */
     const struct txn *previous;
     uint32_t shards; /* as bits */
-    bool barrier, in_stream;
+    bool barrier, in_session;
 
     enum txn_outcome outcome;
     uint32_t submitted, replied; /* ticks */

@@ -58,7 +58,7 @@ static void note_read(const struct call *c, uint32_t key)
 {
     struct entry *e = &cache_of(c->worker)->entries[key];
 
-    e->missed |= e->stale != 0 && e->stale < c->txn->submitted && c->txn->in_stream;
+    e->missed |= e->stale != 0 && e->stale < c->txn->submitted && c->txn->in_session;
     if (e->cached == 0 && e->invalidated_ms < c->submitted_ms)
         e->cached = c->txn->replied;
 }

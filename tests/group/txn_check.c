@@ -63,7 +63,7 @@ static bool keeps_order(const struct txn *earlier, const struct txn *later)
     bool shares = (earlier->shards & later->shards) != 0;
 
     if (is_open_ended(earlier))
-        return shares && earlier->in_stream && later->in_stream;
+        return shares && earlier->in_session && later->in_session;
     return shares || earlier->barrier || later->barrier;
 }
 

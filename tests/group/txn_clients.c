@@ -5,7 +5,7 @@
 
 struct client {
     struct worker *worker; /* NULL: not connected */
-    struct group_order order;
+    struct group_pipeline pipeline;
     uint32_t pending;
     bool lingers; /* its waits and watches last long enough to span a split */
     const struct txn *last, *watch;
@@ -17,7 +17,7 @@ struct client {
 
     /* A blocking command, a WATCH or a SCAN. Nothing follows it until it has ended. */
     struct call *alone;
-    struct group_order waiter;
+    struct group_pipeline waiter;
     bool waits, cancelled;
 };
 
@@ -39,7 +39,7 @@ static uint64_t token_of(const struct client *c, const struct call *call)
 static int route(struct client *c, const struct call *call, struct slice request)
 {
     world.starving = c->worker->node->starving;
-    int err = group_set_route(c->worker->set, world.group_count, &c->order, token_of(c, call),
+    int err = group_set_route(c->worker->set, world.group_count, &c->pipeline, token_of(c, call),
                               call->flags, request);
     bool justified = err == -ERR_AGAIN ? c->pending > 0 : world.starving || err == -ERR_BUSY;
 
@@ -68,7 +68,7 @@ static void note_shards(struct call *call, struct ring_shards map)
     t->shards = whole ? all_shards() : txn_key_shards(sure, world.final_bits);
     t->barrier = map.bits > 0 && (whole || __builtin_popcount(txn_key_shards(sure, map.bits)) > 1 ||
                                   (map.ordered && map.bits == world.final_bits));
-    t->in_stream =
+    t->in_session =
         __builtin_popcount(t->shards) == 1 && !(call->flags & (GROUP_SCRIPT | GROUP_BLOCKS));
     call->needs = may_be_whole
                       ? all_shards()
@@ -108,7 +108,7 @@ static bool submit(struct client *c, struct call *call)
     c->watch = NULL;
     if (call->flags & GROUP_BLOCKS || t->count == 0) {
         c->alone = call;
-        c->waiter = c->order;
+        c->waiter = c->pipeline;
     }
     LOG("%d.%u submits for client %ld%s %s", c->worker->node->number, c->worker->index, c - clients,
         call->flags & GROUP_TRACKED ? ", tracked," : "", txn_script_describe(call));
@@ -265,7 +265,7 @@ static int continue_scan(struct client *c, struct call *call, struct slice reply
 
     /* A host would wait until the requests from before a split have ended. This connection has none. */
     if (err == -ERR_BUSY) {
-        c->order = (struct group_order){0};
+        c->pipeline = (struct group_pipeline){0};
         err = route(c, call, buf_slice(&request));
     }
     buf_free(&request);
@@ -275,10 +275,10 @@ static int continue_scan(struct client *c, struct call *call, struct slice reply
 }
 
 /* A cancel before the move may have been lost. */
-static void follow_waiter(struct client *c, struct slice order)
+static void follow_waiter(struct client *c, struct slice pipeline)
 {
-    ASSERT(order.len == sizeof c->waiter);
-    memcpy(&c->waiter, order.data, order.len);
+    ASSERT(pipeline.len == sizeof c->waiter);
+    memcpy(&c->waiter, pipeline.data, pipeline.len);
     LOG("%d.%u has moved @%u", c->worker->node->number, c->worker->index, c->alone->number);
     c->waits = false;
     if (c->cancelled)

@@ -8,8 +8,8 @@ static size_t bytes_of(const struct shard_txn *t)
 {
     size_t bytes = sizeof *t + buf_len(&t->request) + t->rows.bytes + resp_len(&t->reply);
 
-    SHARD_FOR_PARTS (part, t)
-        bytes += buf_len(&part->intent) + buf_len(&part->listed.entries);
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        bytes += buf_len(&participant->intent) + buf_len(&participant->listed.entries);
     return bytes;
 }
 
@@ -26,7 +26,7 @@ void txn_memory_check(const struct group_set *s, uint64_t sender)
         reserved += r->state == RESERVATION_HELD ? r->bytes : 0;
         overdrafts += r->state == RESERVATION_OVERDRAFT;
         if (r->state == RESERVATION_QUEUED &&
-            (t->parts != NULL || t->rows.bytes > 0 || t->runner != GROUP_RUNNERS))
+            (t->participants != NULL || t->rows.bytes > 0 || t->runner != GROUP_RUNNERS))
             world_fail("memory: T%lu waits for memory with locks, rows or a runner", t->serial);
         if (t->serial == sender && buf_len(&t->request) > 0 && r->state != RESERVATION_OVERDRAFT &&
             bytes_of(t) > r->bytes)

@@ -1,5 +1,5 @@
 /* Logs the steps of transactions across shards, and aims faults at their coordinators and participants. The linker sends
- * the control streams' requests and answers through this file (scripts/sim.mk). */
+ * the control sessions' requests and answers through this file (scripts/sim.mk). */
 #include "tests/group/sharded.h"
 
 #include "core/linearizable/group/group_forwarder.h"
@@ -76,13 +76,13 @@ typeof(shard_step_on_answer) __real_shard_step_on_answer, __wrap_shard_step_on_a
 typeof(shard_copy_on_reply) __real_shard_copy_on_reply, __wrap_shard_copy_on_reply;
 
 int __wrap_group_forwarder_submit(struct group_set *s, struct group_forwarder *f,
-                                  struct group_order *order, uint64_t token, uint32_t flags,
+                                  struct group_pipeline *pipeline, uint64_t token, uint32_t flags,
                                   struct slice head, struct slice request)
 {
     struct shard_step step;
 
     if (!f->is_control || flags & GROUP_BLOCKS)
-        return __real_group_forwarder_submit(s, f, order, token, flags, head, request);
+        return __real_group_forwarder_submit(s, f, pipeline, token, flags, head, request);
     ASSERT(shard_step_unpack(&(struct slice){head.data + 2, head.len - 2}, &step) &&
            step.op < SHARD_OPS);
     if (step.op >= SHARD_LOCK && step.op <= SHARD_COMMIT)
@@ -91,7 +91,7 @@ int __wrap_group_forwarder_submit(struct group_set *s, struct group_forwarder *f
     int err =
         all_held || (switches && switch_held[world.running->node->number][world.running->index])
             ? -ERR_BUSY
-            : __real_group_forwarder_submit(s, f, order, token, flags, head, request);
+            : __real_group_forwarder_submit(s, f, pipeline, token, flags, head, request);
 
     if (err != 0)
         return err;
@@ -101,27 +101,27 @@ int __wrap_group_forwarder_submit(struct group_set *s, struct group_forwarder *f
     return 0;
 }
 
-void __wrap_shard_step_on_answer(struct shard_txn *t, struct shard_part *part, int status,
-                                 struct slice reply)
+void __wrap_shard_step_on_answer(struct shard_txn *t, struct shard_participant *participant,
+                                 int status, struct slice reply)
 {
     /* The request has timed out just before its answer. */
     if (world.chaos && chance(world.profile.aimed) &&
-        below(1000) < odds_of(part->op, is_of_switch(t->all->set, t->id)) *
-                          (part->op == SHARD_RESOLVE ? 6 : 1)) {
-        status = part->op == SHARD_COMMIT ? -ERR_UNKNOWN : -ERR_UNAVAILABLE;
+        below(1000) < odds_of(participant->op, is_of_switch(t->all->set, t->id)) *
+                          (participant->op == SHARD_RESOLVE ? 6 : 1)) {
+        status = participant->op == SHARD_COMMIT ? -ERR_UNKNOWN : -ERR_UNAVAILABLE;
         reply = slice_of(NULL, 0);
     }
     LOG("%d.%u, T%lu.%lu for @%u: %s in group %u gives %s", world.running->node->number,
         world.running->index, t->id.coordinator % 1000, t->id.serial, (uint32_t)t->token,
-        names[part->op], group_of_shard(t->database, part->shard).number,
+        names[participant->op], group_of_shard(t->database, participant->shard).number,
         status != 0
             ? err_name(status)
             : history_printable(slice_of(reply.data, reply.data[0] == '-' ? reply.len : 1)));
-    __real_shard_step_on_answer(t, part, status, reply);
+    __real_shard_step_on_answer(t, participant, status, reply);
 }
 
-void __wrap_shard_copy_on_reply(struct shard_set *all, uint64_t serial, uint32_t shard, int status,
-                                struct slice reply)
+void __wrap_shard_copy_on_reply(struct shard_router *all, uint64_t serial, uint32_t shard,
+                                int status, struct slice reply)
 {
     if (world.chaos && chance(world.profile.aimed) && chance(2)) {
         status = -ERR_UNAVAILABLE;
@@ -141,7 +141,7 @@ static void log_owner(uint32_t group, const struct shard_owner *o)
     LOG("group %u: T%lu.%lu, state %u, age %lu, holds modes %u, queues for %u%s", group,
         o->id.coordinator % 1000, o->id.serial, o->state, o->age_ms, o->held, o->queued,
         o->waits ? ", waits" : "");
-    for (const struct shard_claim *c = o->claims; c != NULL; c = c->next)
+    for (const struct shard_lock_request *c = o->requests; c != NULL; c = c->next)
         LOG("    %s key %lx to %s", c->held ? "holds" : "queues for", c->id.low % 0x10000,
             c->exclusive ? "write" : "read");
 }

@@ -2,8 +2,8 @@
  * delays and so reorders. The log names a worker as NODE.INDEX. */
 #include "tests/group/world.h"
 
+#include "core/linearizable/group/group_fragment.h"
 #include "core/linearizable/group/group_msg.h"
-#include "core/linearizable/group/group_part.h"
 #include "core/linearizable/group/group_place.h"
 #include "core/protocol.h"
 #include "tests/raft/timeline.h"
@@ -83,7 +83,7 @@ static void host_send(void *context, uint16_t member, uint16_t worker, struct sl
         w->loses_answer = false;
         return;
     }
-    if (world.founding_lost && message.data[0] == GROUP_MSG_FOUND)
+    if (world.founding_lost && message.data[0] == GROUP_MSG_BOOTSTRAP)
         return;
     if (to->set == NULL && chance(10))
         worker_report_down(to, w);
@@ -327,9 +327,9 @@ static int apply_and_note(void *context, const struct raft_entry *entry)
     if (err == -ERR_FORMAT)
         world_fail("protocol: entry %lu has malformed effects", entry->index);
     if (err == 0 && entry->kind == RAFT_ENTRY_DATA && !world.fails_over) {
-        if (group_part_of(&copy) == GROUP_PART_FIRST)
+        if (group_fragment_of(&copy) == GROUP_FRAGMENT_FIRST)
             follower_clients_aim(world.running);
-        copy.data = group_part_effects(&copy);
+        copy.data = group_fragment_effects(&copy);
         history_applied(&copy, era);
         queues_applied(&copy);
         txn_record_applied(&copy);
@@ -544,7 +544,7 @@ void worker_launch(struct worker *w)
     struct group_set_options options = {.worker = w->index,
                                         .election_ms = ELECTION_MS,
                                         .timeout_ms = world.timeout_ms,
-                                        .streams = p->streams,
+                                        .sessions = p->sessions,
                                         .batch_bytes = p->batch_bytes,
                                         .budget_bytes = p->budget_bytes,
                                         .coordinator_bytes = p->coordinator_bytes,

@@ -51,7 +51,7 @@ struct worker {
     uint64_t progress_ms;           /* when it last saw a sign that a leader works */
     uint32_t spins;                 /* turns in a row that left work */
     uint32_t last_answered[GROUPS]; /* not counting reads that may pass others */
-    bool loses_answer;              /* the network loses its next one to a stream */
+    bool loses_answer;              /* the network loses its next one to a forwarder */
     bool deferring;                 /* row reads may miss */
     struct {
         bool suspended;
@@ -129,7 +129,7 @@ struct profile {
     uint32_t readers;  /* connections that hardly write */
     uint32_t loss, duplicates, delays, aimed, again, writes, expiries;
     uint32_t jitter_ms, sync_ms, fault_ms, client_ms, timeout_ms;
-    uint32_t clients, depth, keys, streams, batch_bytes, slice_bytes, budget_bytes;
+    uint32_t clients, depth, keys, sessions, batch_bytes, slice_bytes, budget_bytes;
     uint32_t coordinator_bytes;
     uint32_t cold;       /* row reads that find their page missing */
     uint32_t faults;     /* a bit for each kind in use */
@@ -359,7 +359,7 @@ void clients_reply(struct worker *w, uint64_t token, int status, struct slice re
 void clients_disconnect(const struct worker *w);
 void clients_read_all(struct worker *w, uint32_t group);
 void clients_run_script(struct worker *w, uint32_t group);
-/* More requests, and more bytes of replies, than a stream may have in flight. */
+/* More requests, and more bytes of replies, than a session may have in flight. */
 void clients_flood(struct worker *w, uint32_t group);
 bool clients_idle(void);
 

@@ -32,7 +32,8 @@ void check_reset(void)
 {
     struct raft_stored first;
 
-    ASSERT(raft_found(world.founders, world.founder_count, world.founders[0].voter, &first) == 0);
+    ASSERT(raft_bootstrap(world.founders, world.founder_count, world.founders[0].voter, &first) ==
+           0);
     memset(facts, 0, sizeof facts);
     fact_count = 0;
     era_count = 1;

@@ -156,9 +156,10 @@ static void wipe_disk(struct node *n)
     world.losses++;
     kill_process(n);
     disk_format(&n->disk, NULL);
-    for (uint32_t i = 0; i < world.founder_count && COORD_BUG(RAFT_FOUNDED_AGAIN); i++)
+    for (uint32_t i = 0; i < world.founder_count && COORD_BUG(RAFT_BOOTSTRAPPED_AGAIN); i++)
         if (node_id_equal(&world.founders[i].node, &n->id) &&
-            raft_found(world.founders, world.founder_count, world.founders[i].voter, &again) == 0)
+            raft_bootstrap(world.founders, world.founder_count, world.founders[i].voter, &again) ==
+                0)
             disk_format(&n->disk, &again);
 }
 

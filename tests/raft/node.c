@@ -198,18 +198,18 @@ void node_step(struct node *n)
     open_replica(n);
 }
 
-/* Only pings that carry a claim matter to Raft, so only leaders ping. */
+/* Only pings that carry a heartbeat matter to Raft, so only leaders ping. */
 static void ping_all(struct node *n)
 {
-    struct raft_msg claim;
+    struct raft_msg heartbeat;
 
     event_add(EVENT_PING_TIMER, n->number, PING_MS);
     FOR_NODES (peer) {
-        if (peer == n || !raft_claim(n->raft, &peer->id, &claim)) {
+        if (peer == n || !raft_heartbeat(n->raft, &peer->id, &heartbeat)) {
             n->pong_ms[peer->number] = world.now_ms;
             continue;
         }
-        net_send(EVENT_PING, n->number, peer->number, &claim);
+        net_send(EVENT_PING, n->number, peer->number, &heartbeat);
         if (world.now_ms - n->pong_ms[peer->number] > LINK_TIMEOUT_MS + world.round_trip_ms)
             raft_link_down(n->raft, &peer->id);
     }

@@ -482,7 +482,7 @@ static void found_group(void)
     for (uint32_t i = 0; i < world.founder_count; i++) {
         const struct raft_member *m = &world.founders[i];
 
-        ASSERT(raft_found(world.founders, world.founder_count, m->voter, &stored) == 0);
+        ASSERT(raft_bootstrap(world.founders, world.founder_count, m->voter, &stored) == 0);
         disk_format(&node_of(&m->node)->disk, &stored);
     }
     check_reset();

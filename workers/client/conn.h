@@ -54,7 +54,7 @@ enum conn_path {
 /* What WAIT needs to know of the connection's writes. */
 struct conn_written {
     uint32_t databases;                  /* bit d: it has written in the linearizable database d */
-    struct shard_set shards;             /* that it may have written in any sharded one */
+    struct shard_bitmap shards;          /* that it may have written in any sharded one */
     uint8_t shard_bits[LIMIT_DATABASES]; /* of each database's map at its first write there */
     uint8_t copies; /* the fewest acknowledgements of a write in the available one; 0: no write */
 };
@@ -82,7 +82,7 @@ struct conn_wait {
 struct conn_info {
     bool valid;
     uint8_t database, shard_bits;
-    struct shard_set shards; /* that have answered */
+    struct shard_bitmap shards; /* that have answered */
     struct database_info database_info;
 };
 
@@ -169,7 +169,7 @@ struct conn {
     _Static_assert(LIMIT_DATABASES <= 16, "timed_out has a bit for each database");
     uint64_t timed_out_us; /* the earliest of these timeouts */
     uint32_t path;         /* of its requests in flight: enum conn_path */
-    struct group_order order;
+    struct group_pipeline order;
     struct conn_session session;
     struct transaction transaction;
     struct conn_steps steps;

@@ -396,7 +396,7 @@ void conn_abandon_steps(struct conn *conn)
         p->conn = NULL;
     }
     ASSERT(conn->in_flight == 0);
-    conn->order = (struct group_order){0};
+    conn->order = (struct group_pipeline){0};
     send_ready(conn);
     clients_dirty(conn->clients, conn);
 }

@@ -7,16 +7,16 @@
 
 struct call;
 
-struct shard_set {
+struct shard_bitmap {
     uint64_t words[LIMIT_SHARDS / 64];
 };
 
-static inline void shard_set_add(struct shard_set *set, uint32_t shard)
+static inline void shard_bitmap_add(struct shard_bitmap *set, uint32_t shard)
 {
     set->words[shard / 64] |= UINT64_C(1) << shard % 64;
 }
 
-static inline bool shard_set_has(const struct shard_set *set, uint32_t shard)
+static inline bool shard_bitmap_has(const struct shard_bitmap *set, uint32_t shard)
 {
     return set->words[shard / 64] >> shard % 64 & 1;
 }
@@ -27,10 +27,10 @@ struct database_target {
     bool to_replica;       /* the connection's reader takes it */
 
     /* The rest is zero in an unsharded database. */
-    uint32_t count;          /* of `shards` */
-    struct shard_set shards; /* that it is known to need */
-    bool several;            /* it may need more than one */
-    bool writes_any;         /* it may write to shards that it does not name */
+    uint32_t count;             /* of `shards` */
+    struct shard_bitmap shards; /* that it is known to need */
+    bool several;               /* it may need more than one */
+    bool writes_any;            /* it may write to shards that it does not name */
 };
 
 /* A request that names nothing yet. */
@@ -43,7 +43,7 @@ static inline struct database_target database_target_direct(struct group_id grou
 {
     struct database_target t = {.group = group, .direct = true, .count = 1};
 
-    shard_set_add(&t.shards, group_shard(group));
+    shard_bitmap_add(&t.shards, group_shard(group));
     return t;
 }
 

@@ -145,11 +145,11 @@ struct engine {
     /* group_set_submit(), with the same arguments and errors. Called only while this node is a member of a
      * ring. The outcome comes through clients_group_reply(), never before this call returns. -ERR_UNAVAILABLE:
      * the worker cannot reach any group yet, and no reply will come. */
-    int (*submit)(void *arg, struct group_id group, struct group_order *order, uint64_t token,
+    int (*submit)(void *arg, struct group_id group, struct group_pipeline *order, uint64_t token,
                   uint32_t flags, struct slice request);
 
     /* Likewise group_set_route(), or group_set_route_to() if the shard is `known`; group_set_shard(); group_set_cut(). */
-    int (*route)(void *arg, struct group_id group, bool known, struct group_order *order,
+    int (*route)(void *arg, struct group_id group, bool known, struct group_pipeline *order,
                  uint64_t token, uint32_t flags, struct slice request);
     bool (*may_cross)(void *arg, uint32_t database); /* may be NULL */
     int (*shard)(void *arg, uint32_t database, uint8_t bits, bool ordered, uint64_t token);

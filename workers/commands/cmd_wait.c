@@ -78,7 +78,7 @@ static uint32_t next_shard(const struct call *call, uint32_t database, uint32_t 
     bool has_split = written->databases & 1u << database &&
                      written->shard_bits[database] != engine_shard_bits(call->engine, database);
 
-    while (from < shards && !has_split && !shard_set_has(&written->shards, from))
+    while (from < shards && !has_split && !shard_bitmap_has(&written->shards, from))
         from++;
     return from;
 }

@@ -322,16 +322,16 @@ bool database_cancel_wait(struct conn *conn, enum blocking_end end)
     return true;
 }
 
-void database_follow_waiter(const struct clients *c, struct conn *conn, struct slice order)
+void database_follow_waiter(const struct clients *c, struct conn *conn, struct slice pipeline)
 {
-    struct group_order moved;
+    struct group_pipeline moved;
 
-    ASSERT(order.len == sizeof moved);
-    memcpy(&moved, order.data, sizeof moved);
+    ASSERT(pipeline.len == sizeof moved);
+    memcpy(&moved, pipeline.data, sizeof moved);
     /* The connection's request numbers are those of the old shard's stream. */
     if (conn != NULL)
-        conn->order = (struct group_order){
-            .group = moved.group, .waiter = moved.waiter, .pipeline = conn->order.pipeline};
+        conn->order = (struct group_pipeline){
+            .group = moved.group, .waiter = moved.waiter, .pipeline_id = conn->order.pipeline_id};
     if (conn == NULL || conn->block.end != BLOCKING_NOT_CANCELLED)
         c->engine->cancel(c->engine->arg, moved.group, moved.waiter);
 }

@@ -84,7 +84,7 @@ static void answer_info(struct pending *p, uint32_t database, const struct coord
     all->valid = true;
     all->database = (uint8_t)database;
     all->database_info.config = info.config;
-    shard_set_add(&all->shards, group_shard(p->group));
+    shard_bitmap_add(&all->shards, group_shard(p->group));
     add_numbers(&all->database_info, &info);
 }
 
@@ -173,7 +173,7 @@ struct database_info database_info_get(const struct engine *e, const struct conn
     if (conn != NULL && conn->info.valid && conn->info.database == database)
         sum = conn->info;
     for (uint32_t shard = 0; shard < engine_shards(e, database); shard++) {
-        if (shard_set_has(&sum.shards, shard))
+        if (shard_bitmap_has(&sum.shards, shard))
             continue;
         struct group_status s = database_info_replica(e, local, group_of_shard(database, shard));
 

@@ -181,7 +181,7 @@ static bool has_waited_enough(const struct call *call, const struct database_tar
     if (probes_all)
         *probed_us = e->now_us;
     for (uint32_t shard = 0; shard < engine_shards(e, database); shard++) {
-        bool needed = shard_set_has(&t->shards, shard);
+        bool needed = shard_bitmap_has(&t->shards, shard);
 
         if (needed || probes_all)
             leaderless |= stays_leaderless(call, group_of_shard(database, shard)) && needed;
@@ -203,8 +203,8 @@ static int submit(struct call *call, const struct pending *p, uint64_t token, ui
     struct slice request = buf_slice(&call->clients->request);
     uint32_t database = group_database(t->group);
     bool direct = path_of(e, t) != CONN_PATH_ROUTED;
-    struct group_order unordered = {0};
-    struct group_order *order =
+    struct group_pipeline unordered = {0};
+    struct group_pipeline *pipeline =
         database == call->conn->database && !(direct && p->step) ? &call->conn->order : &unordered;
     int rc = database_check(e, database, request.len);
 
@@ -216,9 +216,9 @@ static int submit(struct call *call, const struct pending *p, uint64_t token, ui
         return -ERR_UNAVAILABLE;
     if (is_cut_off(e, t->group) || has_waited_enough(call, t))
         return -ERR_UNAVAILABLE;
-    return t->direct ? e->submit(e->arg, t->group, order, token, flags, request)
+    return t->direct ? e->submit(e->arg, t->group, pipeline, token, flags, request)
                      : e->route(e->arg, t->group, t->count == 1 && !t->several && !t->writes_any,
-                                order, token, flags, request);
+                                pipeline, token, flags, request);
 }
 
 static void note_write(struct conn_written *written, const struct database_target *t,

@@ -11,9 +11,9 @@ uint32_t database_target_shard(const struct engine *e, uint32_t database, struct
 
 static void add_shard(struct database_target *t, uint32_t shard)
 {
-    if (shard_set_has(&t->shards, shard))
+    if (shard_bitmap_has(&t->shards, shard))
         return;
-    shard_set_add(&t->shards, shard);
+    shard_bitmap_add(&t->shards, shard);
     if (t->count++ == 0)
         t->group = group_of_shard(group_database(t->group), shard);
     else

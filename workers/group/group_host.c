@@ -318,14 +318,15 @@ static int count_request(struct worker *w, int rc)
     return rc;
 }
 
-static int engine_submit(void *arg, struct group_id group, struct group_order *order,
+static int engine_submit(void *arg, struct group_id group, struct group_pipeline *pipeline,
                          uint64_t token, uint32_t flags, struct slice request)
 {
     struct worker *w = arg;
 
     if (!w->groups->has_view)
         return -ERR_UNAVAILABLE;
-    return count_request(w, group_set_submit(w->groups->set, group, order, token, flags, request));
+    return count_request(w,
+                         group_set_submit(w->groups->set, group, pipeline, token, flags, request));
 }
 
 static bool engine_may_cross(void *arg, uint32_t database)
@@ -333,16 +334,17 @@ static bool engine_may_cross(void *arg, uint32_t database)
     return group_set_may_cross(((struct worker *)arg)->groups->set, database);
 }
 
-static int engine_route(void *arg, struct group_id group, bool known, struct group_order *order,
-                        uint64_t token, uint32_t flags, struct slice request)
+static int engine_route(void *arg, struct group_id group, bool known,
+                        struct group_pipeline *pipeline, uint64_t token, uint32_t flags,
+                        struct slice request)
 {
     struct worker *w = arg;
 
     if (!w->groups->has_view)
         return -ERR_UNAVAILABLE;
     return count_request(
-        w, known ? group_set_route_to(w->groups->set, group, order, token, flags, request)
-                 : group_set_route(w->groups->set, group_database(group), order, token, flags,
+        w, known ? group_set_route_to(w->groups->set, group, pipeline, token, flags, request)
+                 : group_set_route(w->groups->set, group_database(group), pipeline, token, flags,
                                    request));
 }
 
@@ -471,19 +473,19 @@ static void on_store(void *arg, uint32_t events)
 static void on_order(void *arg, uint32_t events)
 {
     struct group_host *h = arg;
-    struct control_FORCE_RECOVER order;
+    struct control_FORCE_RECOVER recovery;
 
     (void)events;
-    if (!recover_order_receive(h->order_fd, &order))
+    if (!recover_order_receive(h->order_fd, &recovery))
         return;
-    struct group_id group = group_id(order.group);
-    uint32_t era = raft_rank_number(order.era);
+    struct group_id group = group_id(recovery.group);
+    uint32_t era = raft_rank_number(recovery.era);
     struct group_status status;
 
     group_set_status(h->set, group, &status);
     /* gossipd repeats an order until it sees the result, so one that overtakes its view can be dropped. */
-    if (raft_rank(status.shards.failover, status.era) == order.era ||
-        raft_rank_failover(order.era) != h->w->view.shards[group_database(group)].failover)
+    if (raft_rank(status.shards.failover, status.era) == recovery.era ||
+        raft_rank_failover(recovery.era) != h->w->view.shards[group_database(group)].failover)
         return;
     int rc = group_set_force_recover(h->set, group, era);
 

@@ -51,12 +51,12 @@ enum data_access {
 };
 
 /* What a command needs to have to itself in a shard (data_shard.h). */
-enum data_claim {
-    DATA_CLAIM_SCRIPTS, /* it reads the stored scripts or the settings */
-    DATA_CLAIM_READ,    /* one key */
-    DATA_CLAIM_WRITE,
-    DATA_CLAIM_READ_ALL,
-    DATA_CLAIM_WRITE_ALL
+enum data_lock_request {
+    DATA_LOCK_SCRIPTS, /* it reads the stored scripts or the settings */
+    DATA_LOCK_READ,    /* one key */
+    DATA_LOCK_WRITE,
+    DATA_LOCK_READ_ALL,
+    DATA_LOCK_WRITE_ALL
 };
 
 struct data_txn;
@@ -103,7 +103,8 @@ struct data_leader {
 
     uint32_t shard;      /* its number */
     uint32_t shard_bits; /* as the ring view has them, and at least 1 outside shard 0 */
-    bool guarded; /* those are not 0, or there are locks: the keyspace's `claim` must be asked */
+    bool
+        guarded; /* those are not 0, or there are locks: the keyspace's `request_lock` must be asked */
 
     /* How many replicas have synced the log up to *index. 0 is replaced by the commit index. May be NULL. */
     uint32_t (*copies)(void *replica, uint64_t *index);
@@ -191,9 +192,9 @@ struct data_keyspace {
     /* Lets consecutive transactions share decoded rows. See data.h. May be NULL. */
     struct data_shared_state *shared;
 
-    /* A shard's locks (data_shard.h). `claim` returns 0, -ERR_LOCKED, or -ERR_UNAVAILABLE if waiting would not help. Both
+    /* A shard's locks (data_shard.h). `request_lock` returns 0, -ERR_LOCKED, or -ERR_UNAVAILABLE if waiting would not help. Both
      * are needed while the leader is `guarded`. Slices from the host stay valid. */
-    int (*claim)(void *context, enum data_claim what, struct hash128 id);
+    int (*request_lock)(void *context, enum data_lock_request what, struct hash128 id);
     bool (*is_locked)(void *context, struct hash128 id);
 
     /* Execute the body of a DATA_REQUEST_SHARD. Unlike the others, it may call data_*() functions. May be NULL. */

@@ -203,7 +203,7 @@ struct data_state {
     /* All shards of a database have the same seed, settings and stored scripts. */
     uint64_t shard_bits, ordered; /* as in struct ring_shards */
     uint64_t announced_bits;      /* likewise */
-    uint64_t attempt;             /* in shard 0: the era in which new shards are founded */
+    uint64_t attempt;             /* in shard 0: the era in which new shards are bootstrapped */
 
     uint64_t splitting;                      /* enum data_splitting */
     uint64_t foreign_keys, foreign_expiring; /* among `keys` and `expiring`; `bytes` lacks them */

@@ -19,7 +19,7 @@ struct data_split_goal {
 
 /* A new shard's copy of its keys. The rows are under the next epoch, where no command looks. */
 struct data_split_copy {
-    uint64_t coordinator, serial; /* name the run that loads it */
+    uint64_t coordinator, serial; /* name the run that ingests it */
     uint64_t step;                /* the next of that run */
     uint64_t keys, expiring;
 };
@@ -28,7 +28,7 @@ struct data_split {
     struct data_split_goal goal;
     struct data_split_copy copy;
     uint64_t first_revision; /* of shard 0's first split record, or 0 */
-    uint64_t founding_eras;  /* eras of the group before it opened; revisions do not count them */
+    uint64_t bootstrap_eras; /* eras of the group before it opened; revisions do not count them */
     uint64_t trim_position;  /* no foreign key has an id with a lower high half */
 };
 
@@ -36,7 +36,7 @@ struct data_split {
 #define DATA_SPLIT_GOAL_FIELDS(F) F(bits) F(ordered) F(failure)
 #define DATA_SPLIT_FIELDS(F) \
     F(goal.bits) F(goal.ordered) F(goal.failure) F(copy.coordinator) F(copy.serial) F(copy.step) \
-    F(copy.keys) F(copy.expiring) F(first_revision) F(founding_eras) F(trim_position)
+    F(copy.keys) F(copy.expiring) F(first_revision) F(bootstrap_eras) F(trim_position)
 /* clang-format on */
 
 VARINT_RECORD(data_split_goal, DATA_SPLIT_GOAL_FIELDS);

@@ -22,40 +22,42 @@ uint64_t group_fresh_turn(struct group_replica *r, struct group_fresh *f, uint64
         group_max(SHORTEST_PAUSE_MS, group_min(bound_ms / PINGS_PER_BOUND, LONGEST_PAUSE_MS));
 
     ASSERT(bound_ms > 0 && s->now_ms <= GROUP_PING_REST);
-    if (f->asking)
+    if (f->requesting)
         return GROUP_NEVER;
-    if (f->asked_ms != 0 && s->now_ms < f->asked_ms + pause_ms)
-        return f->asked_ms + pause_ms;
-    f->asked_ms = s->now_ms;
+    if (f->requested_ms != 0 && s->now_ms < f->requested_ms + pause_ms)
+        return f->requested_ms + pause_ms;
+    f->requested_ms = s->now_ms;
     /* A worker that stops waits for its unanswered requests. */
-    f->asking = !s->stopping && shard_follower_ping(s, r->group, GROUP_PING_FRESH | s->now_ms) == 0;
-    return f->asking ? GROUP_NEVER : s->now_ms + pause_ms;
+    f->requesting =
+        !s->stopping && shard_follower_ping(s, r->group, GROUP_PING_FRESH | s->now_ms) == 0;
+    return f->requesting ? GROUP_NEVER : s->now_ms + pause_ms;
 }
 
 /* The leader has read its time between the ping and the answer. The estimate steps back only if the leader's time has. */
-static void follow_time(struct group_fresh *f, uint64_t time_ms, uint64_t asked_ms, uint64_t now_ms)
+static void follow_time(struct group_fresh *f, uint64_t time_ms, uint64_t requested_ms,
+                        uint64_t now_ms)
 {
     int64_t lowest_ms = (int64_t)time_ms - (int64_t)now_ms;
-    int64_t highest_ms = (int64_t)time_ms - (int64_t)asked_ms + TIME_TOLERANCE_MS;
+    int64_t highest_ms = (int64_t)time_ms - (int64_t)requested_ms + TIME_TOLERANCE_MS;
 
-    ASSERT(time_ms < GROUP_TIME_LIMIT_MS && asked_ms <= now_ms);
+    ASSERT(time_ms < GROUP_TIME_LIMIT_MS && requested_ms <= now_ms);
     if (!f->has_time || f->time_offset_ms < lowest_ms || f->time_offset_ms > highest_ms)
         f->time_offset_ms = lowest_ms;
     f->has_time = true;
 }
 
-void group_fresh_on_ping(const struct group_set *s, struct group_fresh *f, uint64_t asked_ms,
+void group_fresh_on_ping(const struct group_set *s, struct group_fresh *f, uint64_t requested_ms,
                          const struct group_confirmation *c)
 {
     uint64_t now_ms = group_max(group_clock_ms(s), s->now_ms);
 
-    f->asking = false;
+    f->requesting = false;
     if (c == NULL)
         return;
-    follow_time(f, c->time_ms, asked_ms, now_ms);
+    follow_time(f, c->time_ms, requested_ms, now_ms);
     /* The oldest stays, so that a replica that always lags by more than one ping still makes progress. */
-    f->waiting[f->waiting[0].commit.era == c->commit.era] =
-        (struct group_proof){c->commit, GROUP_BUG(FOLLOWER_FRESH_ON_ARRIVAL) ? now_ms : asked_ms};
+    f->waiting[f->waiting[0].commit.era == c->commit.era] = (struct group_proof){
+        c->commit, GROUP_BUG(FOLLOWER_FRESH_ON_ARRIVAL) ? now_ms : requested_ms};
 }
 
 static bool has_applied(struct group_position at, const struct group_proof *proof)
@@ -75,5 +77,5 @@ bool group_fresh_holds(struct group_fresh *f, struct group_position at, uint64_t
     }
     /* A snapshot can take the rows back. Both times are rounded down. */
     return has_applied(at, &f->applied) &&
-           (now_ms < f->applied.asked_ms + bound_ms || GROUP_BUG(FOLLOWER_FRESH_FOR_EVER));
+           (now_ms < f->applied.requested_ms + bound_ms || GROUP_BUG(FOLLOWER_FRESH_FOR_EVER));
 }

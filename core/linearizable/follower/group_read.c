@@ -92,10 +92,10 @@ static bool start(struct group_replica *r)
     return r->reads != NULL;
 }
 
-void group_read_end(struct group_replica *r, bool tell)
+void group_read_end(struct group_replica *r, bool notify)
 {
     for (struct waiting *w; (w = pop(&r->reads->ready)) != NULL || (w = pop(&r->reads->parked));)
-        if (tell)
+        if (notify)
             decline(r, w, GROUP_READ_UNFIT);
         else
             free_waiting(r->set, w);
@@ -151,7 +151,7 @@ struct service {
 
 static bool is_within_batch(const struct group_replica *r)
 {
-    return r->parts.first <= r->applied && r->applied < r->parts.last &&
+    return r->fragments.first <= r->applied && r->applied < r->fragments.last &&
            !GROUP_BUG(FOLLOWER_WITHIN_BATCH);
 }
 

@@ -35,10 +35,10 @@ struct group_fresh {
     /* The latest confirmation that it has applied, and the oldest and the newest that it has yet to apply. */
     struct group_proof {
         struct group_position commit; /* zero: there is none */
-        uint64_t asked_ms;
+        uint64_t requested_ms;
     } applied, waiting[2];
-    bool asking;
-    uint64_t asked_ms;      /* of the last ping */
+    bool requesting;
+    uint64_t requested_ms;  /* of the last ping */
     int64_t time_offset_ms; /* the leader's time is at least the monotonic time plus this */
     bool has_time;
 };
@@ -46,7 +46,7 @@ struct group_fresh {
 /* Ping the leader if that is due. Returns when to call it again. */
 uint64_t group_fresh_turn(struct group_replica *r, struct group_fresh *f, uint64_t bound_ms);
 /* `c` is NULL if the ping has failed. */
-void group_fresh_on_ping(const struct group_set *s, struct group_fresh *f, uint64_t asked_ms,
+void group_fresh_on_ping(const struct group_set *s, struct group_fresh *f, uint64_t requested_ms,
                          const struct group_confirmation *c);
 /* Do rows at this position hold every write that was acknowledged more than bound_ms before now_ms? */
 bool group_fresh_holds(struct group_fresh *f, struct group_position at, uint64_t bound_ms,

@@ -44,9 +44,9 @@ static int get_row(void *execution, struct slice key, struct slice *value)
     const struct group_disk *disk = x->rows.disk;
     uint32_t hash;
     int rc = x->rows.row_count > 0 ? group_rows_get_in_memory(&x->rows, key, &hash, value)
-                                   : GROUP_ROWS_ASK_DISK;
+                                   : GROUP_ROWS_NOT_CACHED;
 
-    if (rc != GROUP_ROWS_ASK_DISK)
+    if (rc != GROUP_ROWS_NOT_CACHED)
         return rc;
     if (key.data[0] == DATA_SPACE_STATE) {
         *value = slice_of(x->state_row, x->state_len);
@@ -118,9 +118,9 @@ static bool is_locked(void *execution, struct hash128 id)
 }
 
 /* The transaction may have committed and been acknowledged. Only the leader learns in time. */
-static int claim(void *execution, enum data_claim what, struct hash128 id)
+static int request_lock(void *execution, enum data_lock_request what, struct hash128 id)
 {
-    bool of_key = what == DATA_CLAIM_READ || what == DATA_CLAIM_WRITE;
+    bool of_key = what == DATA_LOCK_READ || what == DATA_LOCK_WRITE;
 
     return (of_key ? is_locked(execution, id) : ((struct group_execution *)execution)->locked->some)
                ? -ERR_LOCKED
@@ -165,7 +165,7 @@ int group_execution_begin(struct group_execution *x, struct group_replica *r,
                                          .leader = &x->leader,
                                          .pause = count_work,
                                          .pause_work = PAUSE_WORK,
-                                         .claim = claim,
+                                         .request_lock = request_lock,
                                          .is_locked = is_locked};
     return 0;
 }

@@ -18,7 +18,7 @@
     "-BADTOKEN the token is from before a forced recovery, which may have lost its writes: get a " \
     "new token on a new connection\r\n"
 
-/* A lane whose stream to the leader is full tries again after this time. */
+/* A lane whose session to the leader is full tries again after this time. */
 #define BUSY_MS 2
 
 #define NO_REPLICA UINT32_MAX
@@ -47,7 +47,7 @@ struct lane {
     uint64_t deadline_ms; /* of its state */
 };
 
-struct shard_session {
+struct reader_shard {
     struct group_position seen;
     struct lane *lane; /* of reads */
 };
@@ -58,14 +58,14 @@ struct group_reader {
     uint64_t founding; /* of the positions */
     struct {
         uint32_t count;
-        struct shard_session *shards;
+        struct reader_shard *shards;
     } databases[LIMIT_DATABASES];
     bool forgot; /* a position, for lack of memory. It then only uses the leader */
     bool closed;
 
     uint32_t lanes;
-    uint8_t database, bits;    /* of those */
-    struct group_order passed; /* its reads that have become ordinary requests */
+    uint8_t database, bits;       /* of those */
+    struct group_pipeline passed; /* its reads that have become ordinary requests */
 
     /* The outcome of group_reader_after() so far. */
     uint32_t checks;
@@ -129,7 +129,7 @@ static void follow_founding(struct group_reader *reader)
 }
 
 /* NULL without memory, which cannot happen once the group has had a lane. */
-static struct shard_session *session_of(struct group_reader *reader, struct group_id group)
+static struct reader_shard *reader_shard_of(struct group_reader *reader, struct group_id group)
 {
     uint32_t database = group_database(group), old = reader->databases[database].count;
     uint32_t count = 1u << reader->set->known_bits[database];
@@ -137,7 +137,7 @@ static struct shard_session *session_of(struct group_reader *reader, struct grou
     ASSERT(group_is_known(reader->set, group));
     follow_founding(reader);
     if (group_shard(group) >= old) {
-        struct shard_session *shards =
+        struct reader_shard *shards =
             realloc(reader->databases[database].shards, count * sizeof *shards);
 
         if (shards == NULL)
@@ -150,22 +150,22 @@ static struct shard_session *session_of(struct group_reader *reader, struct grou
 }
 
 /* An answer from before the connection's time may be of a lost era, and would spoil its tokens. */
-static void observe_stream(struct group_reader *reader, const struct group_forwarder *f)
+static void observe_forwarder(struct group_reader *reader, const struct group_forwarder *f)
 {
     if (f->seen_ms < reader->since_ms)
         return;
-    struct shard_session *session = session_of(reader, f->group);
+    struct reader_shard *state = reader_shard_of(reader, f->group);
 
-    reader->forgot |= session == NULL;
-    if (session != NULL)
-        group_position_raise(&session->seen, f->seen);
+    reader->forgot |= state == NULL;
+    if (state != NULL)
+        group_position_raise(&state->seen, f->seen);
 }
 
 static void observe_group(struct group_reader *reader, struct group_id group)
 {
-    observe_stream(reader, &reader->set->forwarders[group.number]);
+    observe_forwarder(reader, &reader->set->forwarders[group.number]);
     if (!GROUP_BUG(FOLLOWER_MISSES_TRANSACTION))
-        observe_stream(reader, &reader->set->controls[group.number]);
+        observe_forwarder(reader, &reader->set->controls[group.number]);
 }
 
 void group_reader_observe(struct group_reader *reader, struct group_id group, bool all_shards)
@@ -184,11 +184,11 @@ int group_reader_token(struct group_reader *reader, uint32_t database, struct gr
     out->database = (uint8_t)database;
     out->bits = reader->set->open_bits[database];
     for (uint32_t shard = 0; shard < 1u << out->bits; shard++) {
-        const struct shard_session *session = session_of(reader, group_of_shard(database, shard));
+        const struct reader_shard *state = reader_shard_of(reader, group_of_shard(database, shard));
 
-        if (session == NULL || reader->forgot)
+        if (state == NULL || reader->forgot)
             return -ERR_NOMEM;
-        out->seen[shard] = session->seen;
+        out->seen[shard] = state->seen;
     }
     return 0;
 }
@@ -236,7 +236,7 @@ static uint32_t choose_replica(const struct group_set *s, struct group_id group,
     return NO_REPLICA;
 }
 
-static bool may_ask(const struct group_reader *reader)
+static bool may_request(const struct group_reader *reader)
 {
     return reader->set->founding != 0 && reader->set->protocol >= PROTOCOL_DATACENTERS &&
            !reader->forgot;
@@ -244,7 +244,7 @@ static bool may_ask(const struct group_reader *reader)
 
 bool group_reader_has_replica(const struct group_reader *reader, struct group_id group)
 {
-    return may_ask(reader) && choose_replica(reader->set, group, &(uint16_t){0}) != NO_REPLICA;
+    return may_request(reader) && choose_replica(reader->set, group, &(uint16_t){0}) != NO_REPLICA;
 }
 
 void group_reader_note_passed(const struct group_reader *reader, struct group_id group)
@@ -361,11 +361,11 @@ int group_reader_read(struct group_reader *reader, struct group_id group, uint64
         return -ERR_AGAIN;
     if (all->bytes >= LIMIT_GROUP_WINDOW)
         return -ERR_BUSY;
-    struct shard_session *session = session_of(reader, group);
+    struct reader_shard *state = reader_shard_of(reader, group);
 
-    if (session == NULL || (session->lane == NULL && !(session->lane = new_lane(reader, group))))
+    if (state == NULL || (state->lane == NULL && !(state->lane = new_lane(reader, group))))
         return -ERR_NOMEM;
-    struct lane *lane = session->lane;
+    struct lane *lane = state->lane;
     size_t before = buf_len(&lane->requests);
     uint8_t *slot = buf_reserve(&lane->tokens, sizeof token);
     uint8_t *to = slot != NULL ? group_msg_add_item(&lane->requests, 0, request.len) : NULL;
@@ -385,7 +385,7 @@ int group_reader_read(struct group_reader *reader, struct group_id group, uint64
 static bool add_check(struct group_reader *reader, const struct group_token *seen, uint32_t shard)
 {
     struct group_id group = group_of_shard(seen->database, shard);
-    struct lane *lane = session_of(reader, group) != NULL ? new_lane(reader, group) : NULL;
+    struct lane *lane = reader_shard_of(reader, group) != NULL ? new_lane(reader, group) : NULL;
 
     if (lane == NULL)
         return false;
@@ -428,7 +428,7 @@ static void end_check(struct group_set *s, struct lane *lane, const struct group
     else if (group_position_is_before(*known, lane->checked))
         reader->check_error = FROM_FUTURE;
     else
-        group_position_raise(&session_of(reader, lane->group)->seen, lane->checked);
+        group_position_raise(&reader_shard_of(reader, lane->group)->seen, lane->checked);
     uint64_t token = reader->check_token;
     const char *reply = reader->check_error != NULL ? reader->check_error
                         : reader->check_failed      ? NULL
@@ -463,19 +463,19 @@ static struct slice next_requests(struct lane *lane)
     return slice_of(all.data, all.len - rest.len);
 }
 
-static void ask_replica(struct group_set *s, struct lane *lane)
+static void send_to_replica(struct group_set *s, struct lane *lane)
 {
     struct group_readers *all = s->readers;
     uint16_t member;
 
-    if (!may_ask(lane->reader) ||
+    if (!may_request(lane->reader) ||
         lane->declined >= count_wanted(&s->replicas[lane->group.number]) ||
         (lane->replica = choose_replica(s, lane->group, &member)) == NO_REPLICA) {
         enter(s, lane, LANE_FOR_LEADER);
         return;
     }
     struct group_position floor =
-        lane->checks ? lane->checked : session_of(lane->reader, lane->group)->seen;
+        lane->checks ? lane->checked : reader_shard_of(lane->reader, lane->group)->seen;
 
     hashmap_remove(&all->lanes, &lane->node);
     hashmap_add(&all->lanes, &lane->node, ++all->serial);
@@ -497,7 +497,7 @@ static void start(struct group_set *s, struct lane *lane)
     else if (!lane->checks && buf_len(&lane->tokens) == 0)
         free_lane(s->readers, lane);
     else
-        ask_replica(s, lane);
+        send_to_replica(s, lane);
 }
 
 /* LANE_AT_REPLICA. */
@@ -543,7 +543,7 @@ int group_readers_on_answer(struct group_set *s, const struct group_msg_READ_ANS
         return 0;
     }
     if (rest.len > 0 && !GROUP_BUG(FOLLOWER_NOT_MONOTONIC))
-        group_position_raise(&session_of(lane->reader, lane->group)->seen, at);
+        group_position_raise(&reader_shard_of(lane->reader, lane->group)->seen, at);
     for (; group_msg_take_item(&rest, &reply); lane->declined = 0) {
         s->host.event(s->host.context, lane->group, GROUP_EVENT_REPLICA_READ);
         answer_first(s, lane, GROUP_FROM_REPLICA, reply.bytes);

@@ -1,34 +1,34 @@
 /* A replica applies committed entries to its rows, a bounded amount in each turn. */
 #include "core/linearizable/group/group_impl.h"
 
-#include "core/linearizable/group/group_part.h"
+#include "core/linearizable/group/group_fragment.h"
 
-/* The next entry to apply is a part (group_part.h). Search the committed entries for the end of its batch.
+/* The next entry to apply is a fragment (group_fragment.h). Search the committed entries for the end of its batch.
  * The result depends only on the log, so all replicas agree, wherever they begin. Returns 0, also if the
  * end is not committed yet, or -ERR_AGAIN while the disk loads an entry. */
-static int find_end_of_parts(struct group_replica *r)
+static int find_last_fragment(struct group_replica *r)
 {
     const struct raft_host *log = &r->disk->log;
-    struct group_parts *p = &r->parts;
+    struct group_fragments *p = &r->fragments;
     struct raft_entry entry;
 
-    ASSERT(r->applied < raft_committed(r->raft) && r->parts.last <= r->applied);
+    ASSERT(r->applied < raft_committed(r->raft) && r->fragments.last <= r->applied);
     if (p->first != r->applied + 1)
-        *p = (struct group_parts){.first = r->applied + 1, .next = r->applied + 1};
+        *p = (struct group_fragments){.first = r->applied + 1, .next = r->applied + 1};
     ASSERT(p->last == 0 && p->first <= p->next);
     for (; p->last == 0 && p->next <= raft_committed(r->raft); p->next++) {
         int rc = log->entry_at(log->context, p->next, &entry);
 
         if (rc != 0)
             return rc;
-        enum group_part part = group_part_of(&entry);
+        enum group_fragment fragment = group_fragment_of(&entry);
 
-        if (part == GROUP_PART_LAST) {
+        if (fragment == GROUP_FRAGMENT_LAST) {
             p->last = p->next;
-        } else if (part != GROUP_PART_MIDDLE && p->next > p->first &&
+        } else if (fragment != GROUP_FRAGMENT_MIDDLE && p->next > p->first &&
                    entry.kind != RAFT_ENTRY_CONFIG) {
             p->last = p->next - 1;
-            p->aborted = !GROUP_BUG(ABORTED_PARTS_APPLIED);
+            p->aborted = !GROUP_BUG(ABORTED_FRAGMENTS_APPLIED);
         }
     }
     return 0;
@@ -45,16 +45,16 @@ static int apply_next(struct group_replica *r, size_t *bytes)
 
     if (rc != 0)
         return rc;
-    if (group_part_of(&entry) != GROUP_PART_NONE) {
-        if (index > r->parts.last && (rc = find_end_of_parts(r)) != 0)
+    if (group_fragment_of(&entry) != GROUP_FRAGMENT_NONE) {
+        if (index > r->fragments.last && (rc = find_last_fragment(r)) != 0)
             return rc;
-        if (index > r->parts.last)
+        if (index > r->fragments.last)
             return -ERR_AGAIN;
-        ASSERT(r->parts.first <= index && r->parts.last <= raft_committed(r->raft));
+        ASSERT(r->fragments.first <= index && r->fragments.last <= raft_committed(r->raft));
         /* The search has invalidated the entry's data. */
         if ((rc = disk->log.entry_at(disk->log.context, index, &entry)) != 0)
             return rc;
-        if (r->parts.aborted)
+        if (r->fragments.aborted)
             entry = (struct raft_entry){index, entry.term, entry.time_ms, RAFT_ENTRY_EMPTY, {0}};
         *bytes += r->set->options.slice_bytes;
     }

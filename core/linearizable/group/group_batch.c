@@ -37,7 +37,7 @@ enum batch_phase {
     BATCH_IN_HOST,   /* the host executes a script or a long request, and may use the keyspace */
     BATCH_ENDING,    /* a request has ended, but group_execute_has_rest() */
     BATCH_STORING, /* all requests have ended, and lead->changes become rows of the change stream */
-    BATCH_LOGGING  /* the rows are final, and become an entry or its parts */
+    BATCH_LOGGING  /* the rows are final, and become an entry or its fragments */
 };
 
 static const uint8_t may_follow[] = {
@@ -228,13 +228,13 @@ static bool execute_request(struct machine *m, struct slice *items)
     }
     if (shard_quota_applies(b) && !shard_quota_admit(b, session, request))
         return false;
-    enum group_cold_turn turn = group_cold_begin(b, session, request.tag);
+    enum group_cold_action action = group_cold_begin(b, session, request.tag);
 
-    if (turn == GROUP_COLD_WAIT)
+    if (action == GROUP_COLD_WAIT)
         return false;
     bool keeps = rest.len == 0 && request.bytes.len > b->set->options.large_bytes;
 
-    if (!group_execute(b, &request, turn == GROUP_COLD_ANSWERED))
+    if (!group_execute(b, &request, action == GROUP_COLD_ANSWERED))
         execute_in_host(m, request.bytes, keeps);
     if (m->phase == BATCH_IN_HOST && b->cold.misses > 0) {
         cancel_in_host(m);
@@ -284,7 +284,7 @@ static void execute_session(struct machine *m, struct group_session *session)
 
     ASSERT(items.len > 0 && buf_len(&b->lead->run) == 0);
     ASSERT(session->first < session->end && !session->broken && !session->waiting);
-    b->has_tags = false;
+    b->has_dedup = false;
     if ((b->answers = group_batch_hold(b, session)) == NULL)
         return;
     while (items.len > 0 && group_batch_has_room(b) && !session->halted &&
@@ -300,7 +300,7 @@ static void execute_session(struct machine *m, struct group_session *session)
     if (m->phase != BATCH_EXECUTING)
         return;
     if (!session->halted)
-        group_cold_probe(b, session);
+        group_cold_speculate(b, session);
     end_session(b);
 }
 
@@ -335,7 +335,8 @@ static void prepare_coordination(struct group_batch *b)
 {
     const struct group_set *s = b->set;
     struct group_lead *l = b->lead;
-    bool stream_is_off = s->options.settings != NULL && s->options.settings->change_retention == 0;
+    bool change_stream_is_off =
+        s->options.settings != NULL && s->options.settings->change_retention == 0;
 
     ASSERT(buf_len(&l->changes) == 0 && buf_len(&l->messages) == 0);
     l->data.now_ms = group_clock_ms(s);
@@ -362,9 +363,9 @@ static void prepare_coordination(struct group_batch *b)
         l->data.replica = b->replica;
     }
     /* Watchers must get their error, because they would miss the changes from now on. */
-    if (stream_is_off && !l->stream_was_off)
+    if (change_stream_is_off && !l->change_stream_was_off)
         group_waiters_recheck_patterns(&l->waiters);
-    l->stream_was_off = stream_is_off;
+    l->change_stream_was_off = change_stream_is_off;
 }
 
 /* Returns false if the requests must wait for another batch. */
@@ -373,8 +374,8 @@ static bool run_background_steps(struct group_batch *b)
     struct group_lead *l = b->lead;
 
     ASSERT(group_rows_savepoint(b->rows) == b->start);
-    if (!l->locks_loaded)
-        shard_participant_load(b);
+    if (!l->locks_recovered)
+        shard_participant_recover(b);
     if (b->error == 0 && !l->era_checked)
         group_sweep_era(b);
     if (b->error == 0 && !group_sweep_rewind(b))
@@ -403,7 +404,7 @@ static void execute_sessions(struct machine *m)
         l->first_waiting = session->next_waiting;
         session->waiting = false;
         if (group_cold_waits(session)) {
-            group_cold_probe(b, session);
+            group_cold_speculate(b, session);
             group_lead_wait(l, session);
         } else if (session->first < session->end && !session->locked && !session->halted) {
             execute_session(m, session);
@@ -506,7 +507,7 @@ static void abandon(struct machine *m)
         group_replica_damaged(b->replica);
 }
 
-/* Its answers tell the streams of a new map, once that is committed. */
+/* Its answers tell the forwarders of a new map, once that is committed. */
 static void note_shards(struct group_batch *b)
 {
     const struct data_state *state = &b->shared.state;
@@ -557,7 +558,7 @@ static void finish(struct machine *m)
     struct group_lead *l = b->lead;
 
     ASSERT(m->phase == BATCH_LOGGING || (m->phase == BATCH_STORING && b->error != 0));
-    if (b->error != 0 || l->open_parts || group_rows_savepoint(b->rows) != m->after_sweep)
+    if (b->error != 0 || l->open_fragments || group_rows_savepoint(b->rows) != m->after_sweep)
         l->sweep_due_ms = group_min(l->sweep_due_ms, b->set->now_ms + GROUP_SWEEP_SOON_MS);
     group_sweep_charge(b);
     (b->error == 0 ? hand_over : abandon)(m);
@@ -636,7 +637,7 @@ static uint64_t start_due_ms(const struct group_replica *r)
         return GROUP_NEVER;
     bool serves = !group_sweep_is_behind(r);
 
-    if ((serves && l->first_waiting != NULL) || has_new_protocol(l, r->set) || !l->locks_loaded)
+    if ((serves && l->first_waiting != NULL) || has_new_protocol(l, r->set) || !l->locks_recovered)
         return l->retry_ms;
     uint64_t wake_ms = serves && l->waiters.first_ready != NULL ? l->wake_ms : GROUP_NEVER;
 

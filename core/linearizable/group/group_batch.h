@@ -21,7 +21,7 @@ struct group_batch {
     uint64_t written, deleted; /* rows, as in struct group_debt; deletes count no bytes */
     bool overtime;             /* the turn is used up, or the next request is too long */
     size_t
-        logged; /* an upper bound on the entry's bytes, but for the small rows of the tag table */
+        logged; /* an upper bound on the entry's bytes, but for the small rows of the deduplication table */
     size_t woken_bytes;   /* of the replies for waiters, and of early ones */
     size_t changes_noted; /* bytes of lead->changes that the patterns have been matched with */
     bool accesses_lost;   /* lead->accesses lacks some */
@@ -30,8 +30,8 @@ struct group_batch {
 
     /* The session that is being executed. */
     struct group_held *answers;
-    struct group_tags tags;
-    bool has_tags; /* they are loaded for the first request that needs them */
+    struct group_dedup dedup;
+    bool has_dedup; /* it is loaded for the first request that needs it */
 
     /* Its current request. */
     uint64_t number;
@@ -116,15 +116,15 @@ void group_execute_continue(struct group_batch *b);
 /* Store the logged replies that lead->run has collected. */
 int group_execute_store_run(struct group_batch *b);
 
-/* group_propose.c: a batch's entry in the log, or its parts. */
+/* group_propose.c: a batch's entry in the log, or its fragments. */
 struct group_proposal {
     const struct group_change *logged_to;
-    bool sliced;               /* each turn logs one part */
-    bool has_parts;            /* the first part is in the log */
+    bool sliced;               /* each turn logs one fragment */
+    bool has_fragments;        /* the first fragment is in the log */
     struct raft_ticket ticket; /* for the replies, once all is logged */
 };
 void group_propose_begin(struct group_batch *b, struct group_proposal *p);
-/* Log the batch or its next part. Returns true if a part is left. A failure is the batch's error. */
+/* Log the batch or its next fragment. Returns true if a fragment is left. A failure is the batch's error. */
 bool group_propose_next(struct group_batch *b, struct group_proposal *p);
 
 /* group_block.c: a leader's waiters. The functions with a batch write lead->reply and lead->effects. */

@@ -1,5 +1,5 @@
-/* Blocking commands at the leader. Each waiter has a replicated row (group_tags.h) from its first execution
- * until its stream releases it. The row is one of these:
+/* Blocking commands at the leader. Each waiter has a replicated row (group_dedup.h) from its first execution
+ * until its forwarder releases it. The row is one of these:
  *
  *   waiting   0x01, then the varints index, serial, type, needs_keys and the bytes of the key ids,
  *             then those ids, then the request
@@ -98,14 +98,14 @@ struct group_waiter *group_block_enroll(struct group_lead *l, const struct group
 
 /* Rows. */
 
-/* A missing row means that the tag table has forgotten the stream, or that a forced recovery lost it. */
+/* A missing row means that the deduplication table has forgotten the session, or that a forced recovery lost it. */
 static int load_row(struct group_batch *b, struct group_session *session, uint64_t number,
                     struct waiter_row *row)
 {
     struct data_row_key key;
     struct slice rest;
     uint64_t n[ROW_NUMBERS];
-    int rc = group_rows_get(b->rows, group_tags_waiter_key(&key, session->stream, number), &rest);
+    int rc = group_rows_get(b->rows, group_dedup_waiter_key(&key, session->id, number), &rest);
 
     b->accesses++;
     *row = (struct waiter_row){.outcome = slice_of(unknown, sizeof unknown)};
@@ -139,11 +139,11 @@ static int write_row(struct group_batch *b, const struct group_session *session,
 {
     struct data_effect effect;
     struct data_row_key key;
-    int rc = data_effects_add(&b->lead->effects, count > 0 ? DATA_EFFECT_PUT : DATA_EFFECT_DELETE,
-                              group_tags_waiter_key(&key, session->stream, number), parts, count,
-                              &effect);
+    int rc =
+        data_effects_add(&b->lead->effects, count > 0 ? DATA_EFFECT_PUT : DATA_EFFECT_DELETE,
+                         group_dedup_waiter_key(&key, session->id, number), parts, count, &effect);
 
-    ASSERT(!b->cold.probing);
+    ASSERT(!b->cold.speculative);
     b->accesses++;
     if (rc != 0)
         return rc;
@@ -165,7 +165,7 @@ static int write_waiting(struct group_batch *b, const struct group_waiter *w, st
     return write_row(b, w->session, w->number, parts, 3);
 }
 
-/* The requests of a stream. Each writes lead->reply, and returns an error only if the batch must end. */
+/* The requests of a session. Each writes lead->reply, and returns an error only if the batch must end. */
 
 static void reply_with(struct group_batch *b, uint8_t outcome)
 {
@@ -208,7 +208,7 @@ static int start_waiting(struct group_batch *b, struct group_session *session, u
     return waiter != NULL ? 0 : -ERR_NOMEM;
 }
 
-/* A row does not hold the conditions of a stream's waiter, so its command is asked for them. If that fails, the waiter
+/* A row does not hold the conditions of a waiter on a Redis stream, so its command is asked for them. If that fails, the waiter
  * has none, and is executed after every change. */
 static int describe(struct group_batch *b, struct waiter_row *row, struct data_wait *wait)
 {

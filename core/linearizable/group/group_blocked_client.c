@@ -1,7 +1,7 @@
-/* Blocking commands on the client's side. A waiter has at most one request in its stream at a time:
+/* Blocking commands on the client's side. A waiter has at most one request in its session at a time:
  *
  *   BLOCK    execute the command, and wait if it has nothing to return
- *   RESUME   wait again, after the leader has dropped the stream's waiters
+ *   RESUME   wait again, after the leader has dropped the session's waiters
  *   CANCEL   stop waiting
  *   RELEASE  delete the waiter's row; its client has the outcome
  *
@@ -20,7 +20,7 @@ struct group_blocked_client {
     uint64_t number; /* modulo LIMIT_GROUP_WAITERS it is the slot; never used twice */
     struct group_forwarder *forwarder;
     uint64_t token;
-    uint64_t block;                    /* the number of its BLOCK in the stream */
+    uint64_t block;                    /* the number of its BLOCK in the session */
     struct group_blocked_client *next; /* among those that are due or free */
     enum group_step step;              /* of its last request */
     bool used;
@@ -31,7 +31,7 @@ struct group_blocked_client {
 
     bool watches;
     uint8_t flags;
-    uint64_t pipeline; /* see shard_route_move_waiter() */
+    uint64_t pipeline_id; /* see shard_route_move_waiter() */
     struct buf request;
     uint64_t since, mark; /* of struct data_wait */
 };
@@ -99,23 +99,23 @@ static void free_slot(struct group_blocked_clients *all, struct group_blocked_cl
     all->count--;
 }
 
-static int submit(struct group_set *s, struct group_order *order, struct group_blocked_client *w,
-                  uint32_t flags, struct slice request)
+static int submit(struct group_set *s, struct group_pipeline *pipeline,
+                  struct group_blocked_client *w, uint32_t flags, struct slice request)
 {
     uint8_t head[GROUP_WATCH_STEP_BYTES] = {(uint8_t)w->step};
 
     ASSERT(w->used && w->busy && !(w->watches && w->step == GROUP_STEP_RELEASE));
     store_le64(store_le64(store_le64(head + 1, w->number), w->since), w->mark);
     if (w->watches)
-        return group_forwarder_submit(s, w->forwarder, order, w->number,
+        return group_forwarder_submit(s, w->forwarder, pipeline, w->number,
                                       GROUP_BLOCKS | GROUP_WATCHES, slice_of(head, sizeof head),
                                       group_bytes(&w->request));
-    return group_forwarder_submit(s, w->forwarder, order, w->number, flags | GROUP_BLOCKS,
+    return group_forwarder_submit(s, w->forwarder, pipeline, w->number, flags | GROUP_BLOCKS,
                                   slice_of(head, GROUP_STEP_BYTES), request);
 }
 
 int group_blocked_client_start(struct group_set *s, struct group_forwarder *f,
-                               struct group_order *order, uint64_t token, uint32_t flags,
+                               struct group_pipeline *pipeline, uint64_t token, uint32_t flags,
                                struct slice request)
 {
     struct group_blocked_clients *all = &f->blocked;
@@ -132,13 +132,13 @@ int group_blocked_client_start(struct group_set *s, struct group_forwarder *f,
     w->watches = flags & GROUP_WATCHES;
     w->flags = (uint8_t)flags;
     if ((rc = buf_append(&w->request, request.data, request.len)) != 0 ||
-        (rc = submit(s, order, w, flags, request)) != 0) {
+        (rc = submit(s, pipeline, w, flags, request)) != 0) {
         free_slot(all, w);
         return rc;
     }
-    ASSERT(order->last + 1 == f->end);
-    order->waiter = w->number;
-    w->block = order->last;
+    ASSERT(pipeline->last + 1 == f->end);
+    pipeline->waiter = w->number;
+    w->block = pipeline->last;
     return 0;
 }
 
@@ -189,9 +189,9 @@ void group_set_cancel(struct group_set *s, struct group_id id, uint64_t waiter)
 }
 
 void group_blocked_client_set_pipeline(struct group_forwarder *f, uint64_t waiter,
-                                       uint64_t pipeline)
+                                       uint64_t pipeline_id)
 {
-    find(&f->blocked, waiter)->pipeline = pipeline;
+    find(&f->blocked, waiter)->pipeline_id = pipeline_id;
 }
 
 /* A BLOCK without an answer must not pass its connection's earlier requests, which may be routed again. */
@@ -230,7 +230,7 @@ static void end(struct group_set *s, struct group_blocked_client *w, int status,
     w->ended = true;
     /* A watcher's answer to CANCEL may only say that it has found nothing. */
     if (w->rerouted && (status == GROUP_CANCELLED || status == -ERR_UNAVAILABLE || w->watches)) {
-        if (shard_route_move_waiter(s, w->forwarder->group, w->pipeline, w->token,
+        if (shard_route_move_waiter(s, w->forwarder->group, w->pipeline_id, w->token,
                                     (struct group_item){w->flags, group_bytes(&w->request)}))
             return;
         status = -ERR_NOMEM;
@@ -295,7 +295,7 @@ static void on_waits(struct group_set *s, struct group_blocked_clients *all,
                      struct group_blocked_client *w, struct slice outcome, bool repeated)
 {
     ASSERT(!w->watches && outcome.data[0] == GROUP_OUTCOME_WAITS);
-    /* A repeated BLOCK may have been answered from the tag table, which enrolls no waiter. */
+    /* A repeated BLOCK may have been answered from the deduplication table, which enrolls no waiter. */
     bool enrolled = w->step != GROUP_STEP_BLOCK || !repeated || GROUP_BUG(LOGGED_BLOCK_TRUSTED);
 
     if (w->step == GROUP_STEP_BLOCK && !w->ended)
@@ -379,7 +379,7 @@ uint64_t group_blocked_client_turn(struct group_set *s, struct group_forwarder *
     ASSERT(all->first_due == NULL || all->first_due->busy);
     if (all->first_due != NULL && s->now_ms < all->due_ms && f->fresh == f->end && !s->stopping)
         return all->due_ms;
-    /* Half of the stream's window is left to the clients. An answer brings the next turn. */
+    /* Half of the session's window is left to the clients. An answer brings the next turn. */
     for (struct group_blocked_client *w;
          (w = all->first_due) != NULL && f->end - f->floor < LIMIT_GROUP_PENDING / 2;) {
         ASSERT(w->used && w->busy);
@@ -391,7 +391,7 @@ uint64_t group_blocked_client_turn(struct group_set *s, struct group_forwarder *
         w->step = w->ended       ? GROUP_STEP_RELEASE
                   : w->cancelled ? GROUP_STEP_CANCEL
                                  : GROUP_STEP_RESUME;
-        if (submit(s, &(struct group_order){0}, w,
+        if (submit(s, &(struct group_pipeline){0}, w,
                    w->step == GROUP_STEP_RESUME ? 0 : GROUP_WRITE | GROUP_FREES,
                    slice_of(NULL, 0)) != 0)
             return s->now_ms + group_retry_ms(s);

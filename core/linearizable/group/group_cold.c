@@ -9,16 +9,16 @@
 #define COST_MOST 256
 #define COST_ROWS 1024
 
-/* A session's probes start no fetch while this many of its misses are being fetched. */
+/* A session's speculations start no fetch while this many of its misses are being fetched. */
 #define READING_MOST 128
 
-/* EARLY messages are outside the stream's window, so a longer reply waits for its turn. */
+/* EARLY messages are outside the session's window, so a longer reply waits for its turn. */
 #define EARLY_BYTES (32u << 10)
 
-/* A probe gives up beyond these, because nothing slices its work. */
-#define PROBE_BYTES  (64u << 10)
-#define PROBE_ROWS   2048
-#define PROBE_SLICES 16
+/* A speculation gives up beyond these, because nothing slices its work. */
+#define SPECULATION_BYTES  (64u << 10)
+#define SPECULATION_ROWS   2048
+#define SPECULATION_SLICES 16
 
 /* For so long after a miss, a script's keys are looked up before it starts. */
 #define WARY_MS 1000
@@ -26,26 +26,31 @@
 #define SWEEP_HALVINGS 5
 #define SWEEP_FETCHES  128
 
-/* A token is group(12 bits) stream(32) number(19), or has this bit. A token that outlives its request
+/* A token is group(12 bits) session(32) number(19), or has this bit. A token that outlives its request
  * may wake another, which then only misses again. */
 #define TOKEN_SWEEP  ((uint64_t)1 << 63)
 #define TOKEN_NUMBER 0x7ffffu
 
 _Static_assert(GROUP_NUMBERS <= 1 << 12 && LIMIT_GROUP_PENDING < TOKEN_NUMBER, "a token has room");
 
-enum probe_state { PROBE_SEEN, PROBE_READING, PROBE_READY, PROBE_ANSWERED };
+enum speculation_state {
+    SPECULATION_SEEN,
+    SPECULATION_READING,
+    SPECULATION_READY,
+    SPECULATION_ANSWERED
+};
 
-struct group_probe {
+struct group_speculation {
     uint32_t end; /* the offset after its item */
     uint16_t cost, misses;
-    enum probe_state state;
+    enum speculation_state state;
 };
 
 /* Reading rows. */
 
-static bool probe_is_over(const struct group_batch *b)
+static bool speculation_is_over(const struct group_batch *b)
 {
-    return b->cold.probing && b->accesses - b->cold.accesses_before > PROBE_ROWS;
+    return b->cold.speculative && b->accesses - b->cold.accesses_before > SPECULATION_ROWS;
 }
 
 /* False if the read must fail. */
@@ -53,8 +58,8 @@ static bool begin_read(const struct group_batch *b)
 {
     const struct group_cold *c = &b->cold;
 
-    ASSERT(!c->probing || c->deferring);
-    if (probe_is_over(b))
+    ASSERT(!c->speculative || c->deferring);
+    if (speculation_is_over(b))
         return false;
     if (c->deferring)
         b->set->host.defer(b->set->host.context, c->misses == 0,
@@ -85,7 +90,7 @@ static int end_read(struct group_batch *b, int rc, const struct slice *key)
         key->data[DATA_TABLE_PREFIX - 1] == DATA_TABLE_HEAD) {
         if (reach != NULL)
             reach->pages = 0;
-        return b->cold.speculates && b->cold.misses < LIMIT_COLD_MISSES ? -ERR_NOTFOUND : rc;
+        return b->cold.assumes_absent && b->cold.misses < LIMIT_COLD_MISSES ? -ERR_NOTFOUND : rc;
     }
     if (reach == NULL)
         return rc;
@@ -104,8 +109,8 @@ int group_cold_get(struct group_batch *b, struct slice key, struct slice *value)
     uint32_t hash;
     int rc = group_rows_get_in_memory(b->rows, key, &hash, value);
 
-    if (rc != GROUP_ROWS_ASK_DISK)
-        return probe_is_over(b) ? -ERR_AGAIN : rc;
+    if (rc != GROUP_ROWS_NOT_CACHED)
+        return speculation_is_over(b) ? -ERR_AGAIN : rc;
     return begin_read(b) ? end_read(b, group_rows_get_stored(b->rows, key, hash, value), &key)
                          : -ERR_AGAIN;
 }
@@ -129,121 +134,121 @@ bool group_cold_peek(struct group_batch *b, struct slice key, struct slice *valu
     int rc = group_rows_get_in_memory(b->rows, key, &(uint32_t){0}, value);
 
     /* The cache would take the request's own read for a repeated one. */
-    if (rc == GROUP_ROWS_ASK_DISK && begin_read(b))
+    if (rc == GROUP_ROWS_NOT_CACHED && begin_read(b))
         rc = end_read(b, disk->get(disk->log.context, key, value), &key);
     b->cold = (struct group_cold){0};
     return rc == 0;
 }
 
-/* A session's probes. */
+/* A session's speculations. */
 
-static size_t probe_count(const struct group_probes *ps)
+static size_t speculation_count(const struct group_speculations *list)
 {
-    return buf_len(&ps->all) / sizeof(struct group_probe);
+    return buf_len(&list->all) / sizeof(struct group_speculation);
 }
 
-static struct group_probe *probe_at(const struct group_probes *ps, size_t index)
+static struct group_speculation *speculation_at(const struct group_speculations *list, size_t index)
 {
-    ASSERT(index < probe_count(ps));
-    return (struct group_probe *)(void *)buf_head(&ps->all) + index;
+    ASSERT(index < speculation_count(list));
+    return (struct group_speculation *)(void *)buf_head(&list->all) + index;
 }
 
-static uint32_t offset_of(const struct group_probes *ps, size_t index)
+static uint32_t offset_of(const struct group_speculations *list, size_t index)
 {
-    return index == 0 ? ps->origin : probe_at(ps, index - 1)->end;
+    return index == 0 ? list->origin : speculation_at(list, index - 1)->end;
 }
 
-static void set_state(struct group_probes *ps, struct group_probe *p, enum probe_state state)
+static void set_state(struct group_speculations *list, struct group_speculation *p,
+                      enum speculation_state state)
 {
-    ASSERT(p->state != PROBE_READING || ps->reading >= p->misses);
-    ASSERT(p->state != PROBE_READY || ps->ready > 0);
-    ps->reading -= p->state == PROBE_READING ? p->misses : 0;
-    ps->ready -= p->state == PROBE_READY;
+    ASSERT(p->state != SPECULATION_READING || list->reading >= p->misses);
+    ASSERT(p->state != SPECULATION_READY || list->ready > 0);
+    list->reading -= p->state == SPECULATION_READING ? p->misses : 0;
+    list->ready -= p->state == SPECULATION_READY;
     p->state = state;
-    ps->reading += state == PROBE_READING ? p->misses : 0;
-    ps->ready += state == PROBE_READY;
+    list->reading += state == SPECULATION_READING ? p->misses : 0;
+    list->ready += state == SPECULATION_READY;
 }
 
-/* Forget the requests that are executed or given up. Returns the probe of the oldest, or NULL. */
-static struct group_probe *oldest_probe(struct group_session *session)
+/* Forget the requests that are executed or given up. Returns the speculation of the oldest, or NULL. */
+static struct group_speculation *oldest_speculation(struct group_session *session)
 {
-    struct group_probes *ps = &session->probes;
+    struct group_speculations *list = &session->speculations;
 
-    while (buf_len(&ps->all) > 0) {
-        struct group_probe *p = probe_at(ps, 0);
+    while (buf_len(&list->all) > 0) {
+        struct group_speculation *p = speculation_at(list, 0);
 
-        if (ps->attempt == session->attempt && ps->first == session->first)
+        if (list->attempt == session->attempt && list->first == session->first)
             return p;
-        set_state(ps, p, PROBE_SEEN);
-        ps->origin = p->end;
-        ps->first++;
-        ps->reach.pages = ps->reach.missed.len = 0;
-        buf_consume(&ps->all, sizeof *p);
+        set_state(list, p, SPECULATION_SEEN);
+        list->origin = p->end;
+        list->first++;
+        list->reach.pages = list->reach.missed.len = 0;
+        buf_consume(&list->all, sizeof *p);
     }
-    ASSERT(ps->reading == 0 && ps->ready == 0);
+    ASSERT(list->reading == 0 && list->ready == 0);
     return NULL;
 }
 
 /* NULL without memory. */
-static struct group_probe *add_probe(struct group_session *session, size_t item_bytes)
+static struct group_speculation *add_speculation(struct group_session *session, size_t item_bytes)
 {
-    struct group_probes *ps = &session->probes;
-    size_t index = probe_count(ps);
-    struct group_probe p = {.end = offset_of(ps, index) + (uint32_t)item_bytes};
+    struct group_speculations *list = &session->speculations;
+    size_t index = speculation_count(list);
+    struct group_speculation p = {.end = offset_of(list, index) + (uint32_t)item_bytes};
 
     ASSERT(index < session->end - session->first);
     if (index == 0) {
-        ASSERT(ps->reading == 0 && ps->ready == 0);
-        ps->attempt = session->attempt;
-        ps->first = session->first;
+        ASSERT(list->reading == 0 && list->ready == 0);
+        list->attempt = session->attempt;
+        list->first = session->first;
     }
-    return buf_append(&ps->all, &p, sizeof p) == 0 ? probe_at(ps, index) : NULL;
+    return buf_append(&list->all, &p, sizeof p) == 0 ? speculation_at(list, index) : NULL;
 }
 
 /* The execution that has just ended has missed. A request that cannot wait will block at its turn. */
 static void fetch(struct group_batch *b, struct group_session *session, size_t index)
 {
     const struct group_set_host *host = &b->set->host;
-    struct group_probes *ps = &session->probes;
-    struct group_probe *p = probe_at(ps, index);
+    struct group_speculations *list = &session->speculations;
+    struct group_speculation *p = speculation_at(list, index);
     uint64_t token = (uint64_t)b->replica->group.number << 51 |
-                     (uint64_t)(uint32_t)session->stream << 19 |
-                     ((ps->first + index) & TOKEN_NUMBER);
+                     (uint64_t)(uint32_t)session->id << 19 | ((list->first + index) & TOKEN_NUMBER);
     uint64_t cost = p->cost + 1 + (b->accesses - b->cold.accesses_before) / COST_ROWS;
 
     ASSERT(b->cold.misses > 0);
-    ASSERT(p->state != PROBE_READING && p->state != PROBE_ANSWERED);
-    set_state(ps, p, PROBE_SEEN);
+    ASSERT(p->state != SPECULATION_READING && p->state != SPECULATION_ANSWERED);
+    set_state(list, p, SPECULATION_SEEN);
     p->cost = (uint16_t)group_min(cost, COST_MOST);
     p->misses = (uint16_t)group_min(b->cold.misses, LIMIT_COLD_MISSES);
     if (host->fetch(host->context, token, index > 0) == 0)
-        set_state(ps, p, PROBE_READING);
+        set_state(list, p, SPECULATION_READING);
     else if (index == 0)
         p->cost = COST_MOST;
 }
 
 /* The oldest request. */
 
-enum group_cold_turn group_cold_begin(struct group_batch *b, struct group_session *session,
-                                      uint8_t flags)
+enum group_cold_action group_cold_begin(struct group_batch *b, struct group_session *session,
+                                        uint8_t flags)
 {
     ASSERT(session->first < session->end && b->cold.misses == 0);
-    const struct group_probe *p = oldest_probe(session);
+    const struct group_speculation *p = oldest_speculation(session);
 
-    if (p != NULL && (p->state == PROBE_READING || p->state == PROBE_ANSWERED))
-        return p->state == PROBE_READING ? GROUP_COLD_WAIT : GROUP_COLD_ANSWERED;
+    if (p != NULL && (p->state == SPECULATION_READING || p->state == SPECULATION_ANSWERED))
+        return p->state == SPECULATION_READING ? GROUP_COLD_WAIT : GROUP_COLD_ANSWERED;
     /* A blocking command changes the index of waiters if it finds its keys absent, and a script may then do anything. */
     b->cold = (struct group_cold){.deferring = b->set->host.defer != NULL &&
                                                (p == NULL || p->cost < COST_MOST),
-                                  .speculates = !(flags & (GROUP_BLOCKS | GROUP_SCRIPT)),
+                                  .assumes_absent = !(flags & (GROUP_BLOCKS | GROUP_SCRIPT)),
                                   .accesses_before = b->accesses,
-                                  .reach = p != NULL ? &session->probes.reach : NULL};
+                                  .reach = p != NULL ? &session->speculations.reach : NULL};
     return GROUP_COLD_EXECUTE;
 }
 
 bool group_cold_end(struct group_batch *b, struct group_session *session, size_t item_bytes)
 {
-    ASSERT(!b->cold.probing);
+    ASSERT(!b->cold.speculative);
     b->cold.deferring = false;
     if (b->cold.misses == 0)
         return true;
@@ -252,7 +257,7 @@ bool group_cold_end(struct group_batch *b, struct group_session *session, size_t
     b->lead->reply.failed = false;
     ASSERT(session->first == b->number + 1);
     session->first--;
-    if (oldest_probe(session) != NULL || add_probe(session, item_bytes) != NULL)
+    if (oldest_speculation(session) != NULL || add_speculation(session, item_bytes) != NULL)
         fetch(b, session, 0);
     else if (b->error == 0)
         b->error = -ERR_NOMEM;
@@ -263,7 +268,7 @@ bool group_cold_end(struct group_batch *b, struct group_session *session, size_t
 /* Later requests. */
 
 /* A script is not run ahead of its turn. But it names its keys (workers/script/script_runner.h). */
-static void probe_script(struct group_batch *b, struct slice request)
+static void speculate_script(struct group_batch *b, struct slice request)
 {
     struct buf arguments = {0};
     struct data_txn txn;
@@ -271,7 +276,7 @@ static void probe_script(struct group_batch *b, struct slice request)
     uint32_t argc;
     int64_t keys;
 
-    ASSERT(b->cold.deferring && b->cold.speculates);
+    ASSERT(b->cold.deferring && b->cold.assumes_absent);
     if (!varint_take(&request, &rules) || request.len < 2 || rules > request.len - 2 ||
         request.data[rules] != DATA_REQUEST_COMMAND)
         return;
@@ -294,9 +299,9 @@ bool group_cold_script_misses(struct group_batch *b, struct slice request)
     ASSERT(b->flags & GROUP_SCRIPT && b->cold.misses == 0);
     if (!b->cold.deferring || b->set->now_ms >= b->lead->wary_until_ms)
         return false;
-    b->cold.speculates = true;
-    probe_script(b, request);
-    b->cold.speculates = false;
+    b->cold.assumes_absent = true;
+    speculate_script(b, request);
+    b->cold.assumes_absent = false;
     if (b->cold.misses == 0)
         group_txn_undo(b, false);
     return b->cold.misses > 0;
@@ -312,24 +317,25 @@ static bool may_answer(uint8_t flags, const struct group_held *early)
 }
 
 /* Returns the EARLY message that has got the request's reply, or NULL. */
-static struct group_held *probe(struct group_batch *b, struct group_session *session, size_t index,
-                                struct group_item request, struct group_held *early)
+static struct group_held *speculate(struct group_batch *b, struct group_session *session,
+                                    size_t index, struct group_item request,
+                                    struct group_held *early)
 {
-    struct group_probes *ps = &session->probes;
+    struct group_speculations *list = &session->speculations;
     struct group_lead *l = b->lead;
-    struct group_probe *p = probe_at(ps, index);
+    struct group_speculation *p = speculation_at(list, index);
     int rc = -ERR_AGAIN;
 
-    ASSERT(index > 0 && p->state != PROBE_READING && p->state != PROBE_ANSWERED);
-    set_state(ps, p, PROBE_SEEN);
+    ASSERT(index > 0 && p->state != SPECULATION_READING && p->state != SPECULATION_ANSWERED);
+    set_state(list, p, SPECULATION_SEEN);
     if (request.tag & GROUP_BLOCKS || request.bytes.len == GROUP_HEARTBEAT_BYTES ||
-        request.bytes.len > PROBE_BYTES || p->cost >= COST_MOST)
+        request.bytes.len > SPECULATION_BYTES || p->cost >= COST_MOST)
         return NULL;
     b->cold = (struct group_cold){true, true, true, .accesses_before = b->accesses++};
     group_txn_begin(b);
-    group_txn_limit(b, PROBE_SLICES);
+    group_txn_limit(b, SPECULATION_SLICES);
     if (request.tag & GROUP_SCRIPT)
-        probe_script(b, request.bytes);
+        speculate_script(b, request.bytes);
     else
         rc = data_request_execute_with(&b->keyspace, &l->effects, request.bytes,
                                        request.tag & GROUP_WRITE, &l->reply, NULL);
@@ -340,26 +346,26 @@ static struct group_held *probe(struct group_batch *b, struct group_session *ses
 
     if (!valid) {
         group_txn_undo(b, false);
-        if (b->cold.misses > 0 && ps->reading < READING_MOST)
+        if (b->cold.misses > 0 && list->reading < READING_MOST)
             fetch(b, session, index);
         else if (b->cold.misses > 0)
-            set_state(ps, p, PROBE_READY);
+            set_state(list, p, SPECULATION_READY);
     }
     l->reply.failed = false;
     b->cold = (struct group_cold){0};
     if (!valid || (early == NULL && (early = group_batch_hold(b, session)) == NULL))
         return NULL;
     if (!early->early)
-        early->first = ps->first + index;
+        early->first = list->first + index;
     early->early = true;
     b->woken_bytes += group_txn_take_reply(b, &early->replies).len;
-    set_state(ps, p, PROBE_ANSWERED);
+    set_state(list, p, SPECULATION_ANSWERED);
     return early;
 }
 
 static struct slice items_from(const struct group_session *session, size_t index)
 {
-    size_t offset = offset_of(&session->probes, index) - session->probes.origin;
+    size_t offset = offset_of(&session->speculations, index) - session->speculations.origin;
 
     ASSERT(offset <= buf_len(&session->items));
     return slice_of(buf_head(&session->items) + offset, buf_len(&session->items) - offset);
@@ -367,51 +373,51 @@ static struct slice items_from(const struct group_session *session, size_t index
 
 bool group_cold_waits(struct group_session *session)
 {
-    const struct group_probe *oldest = oldest_probe(session);
+    const struct group_speculation *oldest = oldest_speculation(session);
 
-    return oldest != NULL && oldest->state == PROBE_READING;
+    return oldest != NULL && oldest->state == SPECULATION_READING;
 }
 
-void group_cold_probe(struct group_batch *b, struct group_session *session)
+void group_cold_speculate(struct group_batch *b, struct group_session *session)
 {
-    struct group_probes *ps = &session->probes;
+    struct group_speculations *list = &session->speculations;
     struct group_held *early = NULL;
     struct group_item request;
 
     if (!group_cold_waits(session))
         return;
-    ASSERT(!b->cold.deferring && probe_count(ps) <= session->end - session->first);
+    ASSERT(!b->cold.deferring && speculation_count(list) <= session->end - session->first);
     /* New requests go first, because some are reads that need not wait at all. */
-    for (struct slice rest = items_from(session, probe_count(ps));
+    for (struct slice rest = items_from(session, speculation_count(list));
          rest.len > 0 && group_batch_has_room(b);) {
         size_t before = rest.len;
 
         ASSERT(group_msg_take_item(&rest, &request));
-        if (add_probe(session, before - rest.len) == NULL) {
+        if (add_speculation(session, before - rest.len) == NULL) {
             b->error = -ERR_NOMEM;
             return;
         }
-        early = probe(b, session, probe_count(ps) - 1, request, early);
+        early = speculate(b, session, speculation_count(list) - 1, request, early);
     }
-    for (size_t i = 1; i < probe_count(ps) && ps->ready > 0 && ps->reading < READING_MOST &&
-                       group_batch_has_room(b);
+    for (size_t i = 1; i < speculation_count(list) && list->ready > 0 &&
+                       list->reading < READING_MOST && group_batch_has_room(b);
          i++) {
-        if (probe_at(ps, i)->state != PROBE_READY)
+        if (speculation_at(list, i)->state != SPECULATION_READY)
             continue;
         struct slice rest = items_from(session, i);
 
         ASSERT(group_msg_take_item(&rest, &request));
-        probe(b, session, i, request, NULL);
+        speculate(b, session, i, request, NULL);
     }
 }
 
 bool group_cold_is_idle(struct group_session *session)
 {
-    const struct group_probes *ps = &session->probes;
+    const struct group_speculations *list = &session->speculations;
 
-    ASSERT(ps->ready <= probe_count(ps));
-    return group_cold_waits(session) && probe_count(ps) == session->end - session->first &&
-           (ps->ready == 0 || ps->reading >= READING_MOST);
+    ASSERT(list->ready <= speculation_count(list));
+    return group_cold_waits(session) && speculation_count(list) == session->end - session->first &&
+           (list->ready == 0 || list->reading >= READING_MOST);
 }
 
 /* Background steps. One that misses is undone, so steps shrink while they miss. */
@@ -452,23 +458,24 @@ void group_cold_end_step(struct group_batch *b)
 static void wake_request(struct group_lead *l, struct group_session *session, uint64_t token,
                          bool failed)
 {
-    struct group_probes *ps = &session->probes;
+    struct group_speculations *list = &session->speculations;
 
-    if (oldest_probe(session) == NULL)
+    if (oldest_speculation(session) == NULL)
         return;
-    size_t index = (token - ps->first) & TOKEN_NUMBER;
+    size_t index = (token - list->first) & TOKEN_NUMBER;
 
-    if (index >= probe_count(ps) || probe_at(ps, index)->state != PROBE_READING)
+    if (index >= speculation_count(list) ||
+        speculation_at(list, index)->state != SPECULATION_READING)
         return;
-    set_state(ps, probe_at(ps, index), PROBE_READY);
+    set_state(list, speculation_at(list, index), SPECULATION_READY);
     if (failed)
-        probe_at(ps, index)->cost = COST_MOST;
+        speculation_at(list, index)->cost = COST_MOST;
     group_lead_wait(l, session);
 }
 
 void group_set_fetched(struct group_set *s, uint64_t token, bool failed)
 {
-    uint32_t group = (uint32_t)((token & ~TOKEN_SWEEP) >> 51), stream = (uint32_t)(token >> 19);
+    uint32_t group = (uint32_t)((token & ~TOKEN_SWEEP) >> 51), session_id = (uint32_t)(token >> 19);
 
     ASSERT(group_is_known(s, group_id(group)));
     struct group_lead *l = s->replicas[group].lead;
@@ -486,7 +493,7 @@ void group_set_fetched(struct group_set *s, uint64_t token, bool failed)
             l->cold_sweep.fetches = SWEEP_FETCHES;
         return;
     }
-    for (struct group_session *session = hashmap_find(&l->sessions, stream); session != NULL;
+    for (struct group_session *session = hashmap_find(&l->sessions, session_id); session != NULL;
          session = hashmap_find_next(&session->node)) {
         session->fetched_ms = s->now_ms;
         if (l->first_held == NULL)

@@ -1,10 +1,10 @@
 /* Requests that wait for the disk, at the leader. For the files of this folder only.
  *
  * A request that needs a page that is not in memory is undone. It stays the oldest of its session while the
- * host fetches the page, and is then executed again. So a stream's requests still take effect in order.
+ * host fetches the page, and is then executed again. So a session's requests still take effect in order.
  *
- * Meanwhile the leader *probes* the session's later requests: it executes each and undoes it. That starts
- * their fetches too. If a probe was a read that missed nothing, and its connection waits for no earlier
+ * Meanwhile the leader executes the session's later requests speculatively: it runs each and undoes it. That starts
+ * their fetches too. If a speculation was a read that missed nothing, and its connection waits for no earlier
  * request, its reply is valid, and leaves in an EARLY message. */
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_COLD_H
 #define CLOCKWISE_CORE_GROUP_GROUP_COLD_H
@@ -23,21 +23,22 @@ struct group_reach {
 
 /* The execution in progress. */
 struct group_cold {
-    bool deferring;  /* a row read may return -ERR_COLD */
-    bool speculates; /* a key that is not in memory is taken for absent, to find further misses */
-    bool probing;
+    bool deferring; /* a row read may return -ERR_COLD */
+    bool
+        assumes_absent; /* a key that is not in memory is taken for absent, to find further misses */
+    bool speculative;
     uint32_t misses; /* not 0: the result is void */
     uint64_t accesses_before;
     struct group_reach *reach; /* NULL: no read-ahead */
 };
 
 /* What the leader knows of a session's waiting requests. All zero at first. */
-struct group_probes {
-    struct buf all; /* of struct group_probe, from request `first` on */
+struct group_speculations {
+    struct buf all; /* of struct group_speculation, from request `first` on */
     uint64_t attempt, first;
     uint32_t origin;  /* the offset of that request's item */
     uint32_t reading; /* misses that are being fetched */
-    uint32_t ready;   /* requests to probe again */
+    uint32_t ready;   /* requests to speculate on again */
     struct group_reach reach;
 };
 
@@ -56,15 +57,15 @@ int group_cold_next(struct group_batch *b, struct data_row *row);
 /* Between two requests: read a row if that needs no disk. */
 bool group_cold_peek(struct group_batch *b, struct slice key, struct slice *value);
 
-enum group_cold_turn {
+enum group_cold_action {
     GROUP_COLD_EXECUTE,
     GROUP_COLD_WAIT,    /* its pages are on their way */
     GROUP_COLD_ANSWERED /* in an EARLY message */
 };
 
 /* Before the session's oldest request is executed. */
-enum group_cold_turn group_cold_begin(struct group_batch *b, struct group_session *session,
-                                      uint8_t flags);
+enum group_cold_action group_cold_begin(struct group_batch *b, struct group_session *session,
+                                        uint8_t flags);
 
 /* Are the keys that a script names not in memory? It is then not started. */
 bool group_cold_script_misses(struct group_batch *b, struct slice request);
@@ -75,8 +76,8 @@ bool group_cold_end(struct group_batch *b, struct group_session *session, size_t
 /* Are the pages of the session's oldest request on their way? */
 bool group_cold_waits(struct group_session *session);
 
-/* Probe the requests behind the oldest, if that one waits. */
-void group_cold_probe(struct group_batch *b, struct group_session *session);
+/* Speculatively execute the requests behind the oldest, if that one waits. */
+void group_cold_speculate(struct group_batch *b, struct group_session *session);
 
 /* Does only the end of a fetch, or another request, give the session something to do? */
 bool group_cold_is_idle(struct group_session *session);

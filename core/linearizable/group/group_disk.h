@@ -56,7 +56,7 @@ struct group_disk {
     void (*sync)(void *context, struct raft_mark mark);
 
     /* Apply the next committed entry, of any kind, to the rows. The data of a RAFT_ENTRY_DATA are described
-     * in core/linearizable/group/group_part.h, and may be what entry_at() has just returned. A part is passed only if
+     * in core/linearizable/group/group_fragment.h, and may be what entry_at() has just returned. A fragment is passed only if
      * its whole batch is committed. Until the last one, no flush or snapshot may show the earlier ones.
      *   -ERR_AGAIN   nothing was applied: the memory table is full until a flush ends
      *   -ERR_FORMAT  nothing was applied: the effects are malformed */

@@ -1,4 +1,4 @@
-/* A leader executes one request, or answers it from the tag table, and logs its reply. */
+/* A leader executes one request, or answers it from the deduplication table, and logs its reply. */
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_request.h"
@@ -34,8 +34,8 @@ static void reroute(struct group_batch *b)
     ASSERT(!(b->flags & GROUP_BLOCKS));
     group_txn_undo(b, true);
     group_txn_add_item(b, &b->answers->replies, outcome);
-    if (b->flags & (GROUP_WRITE | GROUP_KEEP) && b->number > b->tags.done && b->error == 0)
-        group_note_error(b, group_tags_add(&b->tags, &b->lead->run, b->number, outcome));
+    if (b->flags & (GROUP_WRITE | GROUP_KEEP) && b->number > b->dedup.done && b->error == 0)
+        group_note_error(b, group_dedup_add(&b->dedup, &b->lead->run, b->number, outcome));
     halt(b);
 }
 
@@ -65,10 +65,10 @@ void group_execute_end(struct group_batch *b, int rc)
 {
     struct group_lead *l = b->lead;
     struct buf *replies = &b->answers->replies;
-    bool writes = b->flags & GROUP_WRITE, tagged = writes || b->flags & GROUP_KEEP;
+    bool writes = b->flags & GROUP_WRITE, deduplicates = writes || b->flags & GROUP_KEEP;
 
     ASSERT(rc != GROUP_SUSPENDED && b->piece_total == 0);
-    ASSERT(!b->cold.probing && b->unnoted.len == 0);
+    ASSERT(!b->cold.speculative && b->unnoted.len == 0);
     if (b->cold.misses > 0)
         return;
     if (rc == -ERR_CORRUPT || l->reply.failed) {
@@ -80,17 +80,18 @@ void group_execute_end(struct group_batch *b, int rc)
         b->locked = true;
         return;
     }
-    if ((rc != 0 || b->step != 0 || b->answers->session->claimant != NULL) && !settle_shard(b, rc))
+    if ((rc != 0 || b->step != 0 || b->answers->session->lock_owner != NULL) &&
+        !settle_shard(b, rc))
         return;
     b->replica->requests++;
     if ((rc != 0 && !GROUP_BUG(NO_UNDO)) || (!writes && GROUP_BUG(EXPIRY_NOT_LOGGED)))
         group_txn_undo(b, true);
     if (writes && buf_len(&l->effects) == 0 && GROUP_BUG(NOOP_NOT_LOGGED))
-        tagged = false;
+        deduplicates = false;
     bool whole = resp_len(&l->reply) <= LIMIT_GROUP_LOGGED;
-    size_t tag_bytes = tagged ? 1 + 2 * VARINT_MAX + (whole ? resp_len(&l->reply) : 0) : 0;
+    size_t dedup_bytes = deduplicates ? 1 + 2 * VARINT_MAX + (whole ? resp_len(&l->reply) : 0) : 0;
 
-    rc = group_txn_reserve(b, tag_bytes, !l->data.added);
+    rc = group_txn_reserve(b, dedup_bytes, !l->data.added);
     if (b->owner != NULL)
         shard_participant_end(b, rc == 0);
     if (rc != 0) {
@@ -98,17 +99,17 @@ void group_execute_end(struct group_batch *b, int rc)
         group_txn_add_item(b, replies, (struct group_item){.tag = (uint8_t)-rc});
         return;
     }
-    bool logged = tagged && b->number > b->tags.done;
+    bool logged = deduplicates && b->number > b->dedup.done;
     bool in_pieces = group_piece_start(b, logged && whole);
     struct group_item outcome = {0,
                                  in_pieces ? slice_of(NULL, 0) : group_txn_take_reply(b, replies)};
 
-    ASSERT(!logged || b->has_tags);
+    ASSERT(!logged || b->has_dedup);
     note_changes(b, group_bytes(&l->effects));
     if (logged && b->error == 0 && !(in_pieces && whole))
-        group_note_error(b,
-                         group_tags_add(&b->tags, &l->run, b->number,
-                                        whole ? outcome : (struct group_item){.tag = ERR_UNKNOWN}));
+        group_note_error(
+            b, group_dedup_add(&b->dedup, &l->run, b->number,
+                               whole ? outcome : (struct group_item){.tag = ERR_UNKNOWN}));
 }
 
 bool group_execute_has_rest(const struct group_batch *b)
@@ -131,7 +132,7 @@ static bool run_backup(void *batch, struct data_txn *txn, uint32_t argc, const s
 {
     struct group_batch *b = batch;
 
-    ASSERT(!b->cold.probing);
+    ASSERT(!b->cold.speculative);
     b->cold.deferring = false;
     b->trial_work = 0;
     return b->cold.misses == 0 && group_backup_run(b, txn, argc, argv, reply);
@@ -190,24 +191,24 @@ static bool execute_step(struct group_batch *b, struct group_session *session,
 /* Answer a request that an earlier attempt has executed, or may have. False if none has. */
 static bool answer_again(struct group_batch *b, struct group_session *session)
 {
-    const struct group_tags *tags = &b->tags;
+    const struct group_dedup *dedup = &b->dedup;
     uint64_t number = b->number;
     struct group_item outcome = {.tag = ERR_UNKNOWN}, logged;
     uint64_t horizon;
 
-    ASSERT(b->has_tags && tags->stream == session->stream);
+    ASSERT(b->has_dedup && dedup->session_id == session->id);
     ASSERT(number + 1 == session->first);
-    if (number <= tags->done) {
-        int rc = group_tags_find(b->rows, tags, &session->cursor, number, &logged);
+    if (number <= dedup->done) {
+        int rc = group_dedup_find(b->rows, dedup, &session->cursor, number, &logged);
 
         if (rc == 0)
-            rc = group_tags_join(b->rows, tags, session->cursor, &logged, &b->lead->script);
+            rc = group_dedup_join(b->rows, dedup, session->cursor, &logged, &b->lead->script);
         if (rc == 0)
             outcome = logged;
         else if (rc != -ERR_NOTFOUND)
             group_note_error(b, rc);
-    } else if (!tags->exists && number < session->repeated && !GROUP_BUG(EVICTED_STREAM)) {
-        group_note_error(b, group_tags_horizon(b->rows, &horizon));
+    } else if (!dedup->exists && number < session->repeated && !GROUP_BUG(EVICTED_SESSION)) {
+        group_note_error(b, group_dedup_horizon(b->rows, &horizon));
         if (b->error == 0 && horizon < session->first_term)
             return false;
     } else {
@@ -223,22 +224,22 @@ static bool answer_again(struct group_batch *b, struct group_session *session)
 bool group_execute(struct group_batch *b, struct group_item *request, bool answered_early)
 {
     struct group_session *session = b->answers->session;
-    bool tagged = request->tag & (GROUP_WRITE | GROUP_KEEP);
+    bool deduplicates = request->tag & (GROUP_WRITE | GROUP_KEEP);
 
     ASSERT(session->first < session->end && !session->broken && b->error == 0);
-    ASSERT(b->has_tags || buf_len(&b->lead->run) == 0);
+    ASSERT(b->has_dedup || buf_len(&b->lead->run) == 0);
     b->number = session->first++;
     b->flags = request->tag;
     b->consumed = b->locked = false;
     if (b->lead->sample_in != 0 && --b->lead->sample_in == 0)
-        shard_load_sample(b->lead, request);
-    if (tagged && !b->has_tags)
-        group_note_error(b, group_tags_load(b->rows, session->stream, &b->tags));
-    b->has_tags |= tagged;
+        shard_utilization_sample(b->lead, request);
+    if (deduplicates && !b->has_dedup)
+        group_note_error(b, group_dedup_load(b->rows, session->id, &b->dedup));
+    b->has_dedup |= deduplicates;
     if (answered_early)
         group_txn_add_item(b, &b->answers->replies, (struct group_item){.tag = ERR_COLD});
     if (answered_early || b->error != 0 ||
-        (tagged && !GROUP_BUG(EXECUTES_TWICE) && answer_again(b, session)))
+        (deduplicates && !GROUP_BUG(EXECUTES_TWICE) && answer_again(b, session)))
         return true;
     group_txn_begin(b);
     b->in_request = true;
@@ -255,9 +256,9 @@ bool group_execute(struct group_batch *b, struct group_item *request, bool answe
 
 int group_execute_store_run(struct group_batch *b)
 {
-    ASSERT(b->has_tags && b->tags.stream == b->answers->session->stream);
-    b->tags.term = b->lead->term;
-    b->tags.time_ms = b->time_ms;
-    return group_tags_store(b->rows, &b->tags, &b->lead->run, b->answers->session->floor,
-                            b->set->options.streams);
+    ASSERT(b->has_dedup && b->dedup.session_id == b->answers->session->id);
+    b->dedup.term = b->lead->term;
+    b->dedup.time_ms = b->time_ms;
+    return group_dedup_store(b->rows, &b->dedup, &b->lead->run, b->answers->session->floor,
+                             b->set->options.sessions);
 }

@@ -3,24 +3,24 @@
 
 #include "core/linearizable/group/group_impl.h"
 
-/* By ID, because each view numbers the sites differently. */
-static uint8_t position_of(const struct ring_view *view, uint8_t site)
+/* By ID, because each view numbers the data centres differently. */
+static uint8_t position_of(const struct ring_view *view, uint8_t dc)
 {
     uint8_t position = 0;
 
-    ASSERT(site < datacenter_count(view));
+    ASSERT(dc < datacenter_count(view));
     for (uint8_t other = 0; other < datacenter_count(view); other++)
-        position += view->datacenters[other].id < view->datacenters[site].id;
+        position += view->datacenters[other].id < view->datacenters[dc].id;
     return position;
 }
 
-uint8_t group_failover_next(const struct ring_view *view, uint32_t database, uint8_t site)
+uint8_t group_failover_next(const struct ring_view *view, uint32_t database, uint8_t dc)
 {
     uint32_t count = view->shards[database].failover / LIMIT_DATACENTERS + 1;
 
     if (count > GROUP_FAILOVERS_MOST)
         return 0;
-    return (uint8_t)(count * LIMIT_DATACENTERS + position_of(view, site));
+    return (uint8_t)(count * LIMIT_DATACENTERS + position_of(view, dc));
 }
 
 bool group_failover_admits(const struct group_set *s, struct group_id group, uint64_t era)

@@ -14,9 +14,9 @@
 
 #define GROUP_FAILOVERS_MOST (UINT8_MAX / LIMIT_DATACENTERS) /* of one database */
 
-/* The ID of the database's next failover, to this site. 0 if it has had GROUP_FAILOVERS_MOST. The ID is a count followed by the
- * site's position, so that one side wins in all shards if both sides of a cut fail over. */
-uint8_t group_failover_next(const struct ring_view *view, uint32_t database, uint8_t site);
+/* The ID of the database's next failover, to this data centre. 0 if it has had GROUP_FAILOVERS_MOST. The ID is a count followed by the
+ * data centre's position, so that one side wins in all shards if both sides of a cut fail over. */
+uint8_t group_failover_next(const struct ring_view *view, uint32_t database, uint8_t dc);
 
 /* For the group set. */
 

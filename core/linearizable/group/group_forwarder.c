@@ -1,4 +1,4 @@
-/* The client's side: one forwarder for each group sends this worker's requests to the leader, as an ordered stream.
+/* The client's side: one forwarder for each group sends this worker's requests to the leader, in order, as one session.
  *
  * An attempt sends the unanswered requests from the oldest on, to one leader in one term. Replies are
  * accepted only from the current attempt, and but for EARLY ones only in order.
@@ -11,7 +11,7 @@
 /* Progress keeps a request alive for only so many attempts, because it may be what makes each of them fail. */
 #define PATIENT_ATTEMPTS 8
 
-/* A worker's streams share one window. This much is open to each, so that a database without a leader stops no other. */
+/* A worker's sessions share one window. This much is open to each, so that a database without a leader stops no other. */
 #define WINDOW_FLOOR (LIMIT_GROUP_WINDOW / 16)
 
 /* A write must wait for the earlier reads of its connection that were sent without GROUP_KEEP. To another data centre
@@ -35,9 +35,10 @@ static bool is_answered(const struct group_forwarder *f, uint64_t number)
     return number < f->floor || pending_at(f, number)->answered;
 }
 
-static struct group_forwarder *addressed(const struct group_set *s, uint32_t group, uint64_t stream)
+static struct group_forwarder *addressed(const struct group_set *s, uint32_t group,
+                                         uint64_t session_id)
 {
-    return s->controls[group].id == stream ? &s->controls[group] : &s->forwarders[group];
+    return s->controls[group].id == session_id ? &s->controls[group] : &s->forwarders[group];
 }
 
 static bool knows_leader(const struct group_forwarder *f)
@@ -151,34 +152,34 @@ static void start_attempt(struct group_set *s, struct group_forwarder *f)
 
 /* Before a write: have the replies of the connection's unanswered reads logged. That is too late for a
  * read that has been sent. */
-static bool keep_reads(struct group_forwarder *f, const struct group_order *order)
+static bool keep_reads(struct group_forwarder *f, const struct group_pipeline *pipeline)
 {
-    ASSERT(order->first_read <= order->last_read && order->last_read < f->end);
-    if (is_answered(f, order->last_read) || GROUP_BUG(READ_NOT_KEPT))
+    ASSERT(pipeline->first_read <= pipeline->last_read && pipeline->last_read < f->end);
+    if (is_answered(f, pipeline->last_read) || GROUP_BUG(READ_NOT_KEPT))
         return true;
-    if (order->first_read < f->fresh)
+    if (pipeline->first_read < f->fresh)
         return false;
-    for (uint64_t n = order->last_read; n >= f->floor; n = pending_at(f, n)->previous_read)
+    for (uint64_t n = pipeline->last_read; n >= f->floor; n = pending_at(f, n)->previous_read)
         buf_head(&f->items)[position_of(f, n)] |= GROUP_KEEP;
     return true;
 }
 
 /* Adds GROUP_KEEP to such a read. Returns the request's `keeps`. */
-static uint8_t keep_in_advance(const struct group_forwarder *f, const struct group_order *order,
-                               uint32_t *flags)
+static uint8_t keep_in_advance(const struct group_forwarder *f,
+                               const struct group_pipeline *pipeline, uint32_t *flags)
 {
     if (*flags & GROUP_BLOCKS || f->is_control)
         return 0;
     if (*flags & GROUP_WRITE)
         return READS_KEPT;
-    if (is_answered(f, order->last) || pending_at(f, order->last)->keeps == 0)
+    if (is_answered(f, pipeline->last) || pending_at(f, pipeline->last)->keeps == 0)
         return 0;
     *flags |= GROUP_KEEP;
-    return pending_at(f, order->last)->keeps - 1;
+    return pending_at(f, pipeline->last)->keeps - 1;
 }
 
 int group_forwarder_submit(struct group_set *s, struct group_forwarder *f,
-                           struct group_order *order, uint64_t token, uint32_t flags,
+                           struct group_pipeline *pipeline, uint64_t token, uint32_t flags,
                            struct slice head, struct slice request)
 {
     uint64_t offset = f->items_offset + buf_len(&f->items);
@@ -187,17 +188,17 @@ int group_forwarder_submit(struct group_set *s, struct group_forwarder *f,
     if (f->end - f->floor == LIMIT_GROUP_PENDING ||
         (s->pending_bytes >= LIMIT_GROUP_WINDOW && buf_len(&f->items) >= WINDOW_FLOOR))
         return -ERR_BUSY;
-    if (order->group.number != f->group.number)
-        *order = (struct group_order){.group = f->group};
-    if (is_answered(f, order->last_read))
-        order->first_read = order->last_read = 0;
-    uint8_t keeps = is_distant(s, f) ? keep_in_advance(f, order, &flags) : 0;
+    if (pipeline->group.number != f->group.number)
+        *pipeline = (struct group_pipeline){.group = f->group};
+    if (is_answered(f, pipeline->last_read))
+        pipeline->first_read = pipeline->last_read = 0;
+    uint8_t keeps = is_distant(s, f) ? keep_in_advance(f, pipeline, &flags) : 0;
 
     if (flags == 0 && s->protocol >= PROTOCOL_EARLY_READS)
-        flags = is_answered(f, order->last) ? GROUP_FIRST
-                : order->last == f->end - 1 ? GROUP_NEXT
-                                            : 0;
-    if (flags & GROUP_WRITE && !keep_reads(f, order))
+        flags = is_answered(f, pipeline->last) ? GROUP_FIRST
+                : pipeline->last == f->end - 1 ? GROUP_NEXT
+                                               : 0;
+    if (flags & GROUP_WRITE && !keep_reads(f, pipeline))
         return -ERR_AGAIN;
     if (buf_reserve(&f->pending, sizeof(struct group_pending)) == NULL)
         return -ERR_NOMEM;
@@ -215,14 +216,19 @@ int group_forwarder_submit(struct group_set *s, struct group_forwarder *f,
         token,
         s->now_ms + timeout_ms(s, f),
         offset,
-        order->last_read,
-        .behind = order->last >= f->floor ? (uint16_t)(number - order->last) : 0,
+        pipeline->last_read,
+        .behind = pipeline->last >= f->floor ? (uint16_t)(number - pipeline->last) : 0,
         .keeps = keeps};
     if (flags & (GROUP_WRITE | GROUP_KEEP))
-        *order = (struct group_order){.last = number, .group = f->group};
+        *pipeline = (struct group_pipeline){.last = number, .group = f->group};
     else
-        *order = (struct group_order){
-            order->first_read != 0 ? order->first_read : number, number, number, f->group, 0, 0};
+        *pipeline =
+            (struct group_pipeline){pipeline->first_read != 0 ? pipeline->first_read : number,
+                                    number,
+                                    number,
+                                    f->group,
+                                    0,
+                                    0};
     s->pending++;
     s->pending_bytes += f->items_offset + buf_len(&f->items) - offset;
     ASSERT(s->pending >= f->end - f->floor);
@@ -255,7 +261,7 @@ uint64_t group_forwarder_token(const struct group_forwarder *f, uint64_t number)
     return pending_at(f, number)->token;
 }
 
-int group_set_submit(struct group_set *s, struct group_id id, struct group_order *order,
+int group_set_submit(struct group_set *s, struct group_id id, struct group_pipeline *pipeline,
                      uint64_t token, uint32_t flags, struct slice request)
 {
     ASSERT(group_is_known(s, id) && (flags & ~(GROUP_WRITE | GROUP_FREES | GROUP_SCRIPT |
@@ -264,9 +270,9 @@ int group_set_submit(struct group_set *s, struct group_id id, struct group_order
     if (request.len > LIMIT_GROUP_REQUEST)
         group_set_expect_pause(s);
     if (flags & GROUP_BLOCKS)
-        return group_blocked_client_start(s, &s->forwarders[id.number], order, token, flags,
+        return group_blocked_client_start(s, &s->forwarders[id.number], pipeline, token, flags,
                                           request);
-    return group_forwarder_submit(s, &s->forwarders[id.number], order, token, flags, request,
+    return group_forwarder_submit(s, &s->forwarders[id.number], pipeline, token, flags, request,
                                   slice_of(NULL, 0));
 }
 
@@ -291,8 +297,8 @@ uint16_t group_set_leader(struct group_set *s, struct group_id id)
     struct group_forwarder *f = &s->forwarders[id.number];
 
     ASSERT(!knows_leader(f) || f->attempt > 0);
-    if (!knows_leader(f) && !f->asked) {
-        f->asked = true;
+    if (!knows_leader(f) && !f->requested) {
+        f->requested = true;
         group_forwarder_wake(s, f);
     }
     return f->peer.member;
@@ -304,14 +310,14 @@ struct group_leader group_set_probe_leader(struct group_set *s, struct group_id 
     struct group_forwarder *f = &s->forwarders[id.number];
     bool active = knows_leader(f) && s->now_ms < f->heard_ms + silence_ms(s, f);
 
-    f->asked = true;
+    f->requested = true;
     group_forwarder_wake(s, f);
     return (struct group_leader){f->peer.member, active, f->term};
 }
 
-void group_forwarder_mark_last(struct group_forwarder *f, uint32_t pipeline)
+void group_forwarder_mark_last(struct group_forwarder *f, uint32_t pipeline_id)
 {
-    pending_at(f, f->end - 1)->pipeline = pipeline;
+    pending_at(f, f->end - 1)->pipeline_id = pipeline_id;
 }
 
 void group_forwarder_adopt(struct group_set *s, struct group_forwarder *f)
@@ -320,10 +326,10 @@ void group_forwarder_adopt(struct group_set *s, struct group_forwarder *f)
         struct group_pending *p = pending_at(f, number);
         bool blocks = buf_head(&f->items)[position_of(f, number)] & GROUP_BLOCKS;
         uint32_t previous = p->behind != 0 && !is_answered(f, number - p->behind)
-                                ? pending_at(f, number - p->behind)->pipeline
+                                ? pending_at(f, number - p->behind)->pipeline_id
                                 : 0;
 
-        if (p->answered || p->pipeline != 0 || p->token == GROUP_NO_TOKEN ||
+        if (p->answered || p->pipeline_id != 0 || p->token == GROUP_NO_TOKEN ||
             (blocks && previous == 0))
             continue;
         uint64_t name = shard_route_adopt(s, group_database(f->group), previous, !blocks);
@@ -331,7 +337,7 @@ void group_forwarder_adopt(struct group_set *s, struct group_forwarder *f)
         if (blocks)
             group_blocked_client_set_pipeline(f, p->token, name);
         else
-            p->pipeline = (uint32_t)name;
+            p->pipeline_id = (uint32_t)name;
     }
 }
 
@@ -359,23 +365,23 @@ void group_forwarder_reply(struct group_set *s, const struct group_forwarder *f,
 }
 
 /* The leader has executed nothing of this attempt after the oldest request, and a connection's later writes have not
- * run in an earlier attempt either. So they can be taken back. What stays in the stream is garbage. */
+ * run in an earlier attempt either. So they can be taken back. What stays in the session is garbage. */
 static void take_back_pipeline(struct group_set *s, struct group_forwarder *f, uint64_t first)
 {
-    uint32_t pipeline = pending_at(f, first)->pipeline;
+    uint32_t pipeline_id = pending_at(f, first)->pipeline_id;
 
-    ASSERT(!f->is_control && pipeline != 0);
+    ASSERT(!f->is_control && pipeline_id != 0);
     for (uint64_t number = first, end = f->end; number < end; number++) {
         struct group_pending *p = pending_at(f, number);
         struct slice rest = slice_of(buf_head(&f->items) + position_of(f, number),
                                      position_of(f, number + 1) - position_of(f, number));
         struct group_item request;
 
-        if (p->pipeline != pipeline || p->answered ||
+        if (p->pipeline_id != pipeline_id || p->answered ||
             (number > first && GROUP_BUG(SHARD_REROUTE_OVERTAKEN)))
             continue;
         ASSERT(group_msg_take_item(&rest, &request));
-        bool taken = shard_route_take_back(s, pipeline, group_shard(f->group), p->token, request,
+        bool taken = shard_route_take_back(s, pipeline_id, group_shard(f->group), p->token, request,
                                            number == first);
 
         p->answered = true;
@@ -387,17 +393,17 @@ static void take_back_pipeline(struct group_set *s, struct group_forwarder *f, u
 }
 
 /* After a split, each connection would otherwise need an attempt of its own. If no earlier attempt has sent a request of the
- * stream, none has been executed. */
+ * session, none has been executed. */
 static void take_back(struct group_set *s, struct group_forwarder *f)
 {
-    bool takes_all = shard_route_is_outdated(s, pending_at(f, f->floor)->pipeline) &&
+    bool takes_all = shard_route_is_outdated(s, pending_at(f, f->floor)->pipeline_id) &&
                      (f->repeated <= f->floor || GROUP_BUG(SPLIT_TAKES_BACK_REPEATED));
 
     take_back_pipeline(s, f, f->floor);
     for (uint64_t number = f->floor + 1; takes_all && number < f->end; number++) {
         const struct group_pending *p = pending_at(f, number);
 
-        if (p->pipeline != 0 && !p->answered && shard_route_is_outdated(s, p->pipeline))
+        if (p->pipeline_id != 0 && !p->answered && shard_route_is_outdated(s, p->pipeline_id))
             take_back_pipeline(s, f, number);
     }
 }
@@ -411,9 +417,9 @@ static void finish(struct group_set *s, struct group_forwarder *f, int status, s
         group_blocked_client_move_all(s, f);
     }
     uint64_t token = pending_at(f, f->floor)->token;
-    uint32_t pipeline = pending_at(f, f->floor)->pipeline;
+    uint32_t pipeline_id = pending_at(f, f->floor)->pipeline_id;
 
-    if (status == -ERR_REROUTE && pipeline != 0 && !is_answered(f, f->floor))
+    if (status == -ERR_REROUTE && pipeline_id != 0 && !is_answered(f, f->floor))
         take_back(s, f);
     bool answered = is_answered(f, f->floor);
     size_t len = position_of(f, f->floor + 1);
@@ -437,8 +443,8 @@ static void finish(struct group_set *s, struct group_forwarder *f, int status, s
     f->upload = (struct group_sending){0};
     f->unsent = group_max(f->unsent, f->floor);
     f->fresh = group_max(f->fresh, f->floor);
-    if (pipeline != 0 && !answered)
-        shard_route_on_reply(s, pipeline);
+    if (pipeline_id != 0 && !answered)
+        shard_route_on_reply(s, pipeline_id);
     if (blocks)
         group_blocked_client_on_answer(s, f, token, status, reply, repeated);
     else if (f->is_control && token & (GROUP_PING_FRESH | GROUP_PING_CHECK))
@@ -470,7 +476,7 @@ void group_forwarder_on_leader(struct group_set *s, struct group_forwarder *f,
     f->peer = from;
     f->leader = s->view->members[from.member].id;
     f->heard_ms = s->now_ms;
-    f->asked = false;
+    f->requested = false;
     start_attempt(s, f);
 }
 
@@ -484,12 +490,12 @@ static bool outcome_valid(struct group_item reply)
 
 int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER *m)
 {
-    struct group_forwarder *f = addressed(s, m->group, m->stream);
+    struct group_forwarder *f = addressed(s, m->group, m->session_id);
     struct slice rest = m->replies;
     struct group_item reply;
 
     ASSERT(f->reported <= f->received && f->fresh <= f->end);
-    if (m->stream != f->id || (m->attempt != f->attempt && !GROUP_BUG(OLD_ANSWER)))
+    if (m->session_id != f->id || (m->attempt != f->attempt && !GROUP_BUG(OLD_ANSWER)))
         return 0;
     if (m->first > f->floor) {
         if (knows_leader(f))
@@ -529,11 +535,11 @@ int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER
 
 int group_forwarder_on_piece(struct group_set *s, const struct group_msg_PIECE *m)
 {
-    struct group_forwarder *f = addressed(s, m->group, m->stream);
+    struct group_forwarder *f = addressed(s, m->group, m->session_id);
     size_t have = buf_len(&f->pieces);
 
     ASSERT(have == 0 || f->floor < f->fresh);
-    if (m->stream != f->id || m->attempt != f->attempt)
+    if (m->session_id != f->id || m->attempt != f->attempt)
         return 0;
     if (m->number >= f->fresh || m->total > LIMIT_GROUP_LARGE || m->offset >= m->total ||
         m->bytes.len > m->total - m->offset)
@@ -562,12 +568,12 @@ int group_forwarder_on_piece(struct group_set *s, const struct group_msg_PIECE *
 
 int group_forwarder_on_early(struct group_set *s, const struct group_msg_EARLY *m)
 {
-    struct group_forwarder *f = addressed(s, m->group, m->stream);
+    struct group_forwarder *f = addressed(s, m->group, m->session_id);
     struct slice rest = m->replies;
     struct group_item reply;
 
     ASSERT(f->floor <= f->fresh && f->fresh <= f->end);
-    if (m->stream != f->id || m->attempt != f->attempt)
+    if (m->session_id != f->id || m->attempt != f->attempt)
         return 0;
     note_commit(s, f, m->commit);
     for (uint64_t number = m->first; group_msg_take_item(&rest, &reply); number++) {
@@ -579,8 +585,8 @@ int group_forwarder_on_early(struct group_set *s, const struct group_msg_EARLY *
             buf_head(&f->items)[position_of(f, number)] & (GROUP_WRITE | GROUP_BLOCKS))
             return -ERR_FORMAT;
         pending_at(f, number)->answered = true;
-        if (pending_at(f, number)->pipeline != 0)
-            shard_route_on_reply(s, pending_at(f, number)->pipeline);
+        if (pending_at(f, number)->pipeline_id != 0)
+            shard_route_on_reply(s, pending_at(f, number)->pipeline_id);
         s->host.reply(s->host.context, pending_at(f, number)->token, 0, reply.bytes);
     }
     return rest.len == 0 ? 0 : -ERR_FORMAT;
@@ -588,11 +594,11 @@ int group_forwarder_on_early(struct group_set *s, const struct group_msg_EARLY *
 
 int group_forwarder_on_woken(struct group_set *s, const struct group_msg_WOKEN *m)
 {
-    struct group_forwarder *f = addressed(s, m->group, m->stream);
+    struct group_forwarder *f = addressed(s, m->group, m->session_id);
 
     if (m->outcome.len == 0)
         return -ERR_FORMAT;
-    if (m->stream != f->id || m->attempt != f->attempt)
+    if (m->session_id != f->id || m->attempt != f->attempt)
         return 0;
     bool is_next = m->count == f->woken + 1;
 
@@ -623,9 +629,10 @@ void group_forwarder_on_progress(struct group_set *s, struct group_forwarder *f,
 
 int group_forwarder_on_uploaded(struct group_set *s, const struct group_msg_UPLOADED *m)
 {
-    struct group_forwarder *f = addressed(s, m->group, m->stream);
+    struct group_forwarder *f = addressed(s, m->group, m->session_id);
 
-    if (m->stream != f->id || m->attempt != f->attempt || m->number != f->floor || !f->upload.asked)
+    if (m->session_id != f->id || m->attempt != f->attempt || m->number != f->floor ||
+        !f->upload.requested)
         return 0;
     if (m->received > f->upload.sent)
         return -ERR_FORMAT;
@@ -639,9 +646,9 @@ int group_forwarder_on_uploaded(struct group_set *s, const struct group_msg_UPLO
 
 void group_forwarder_on_refused(struct group_set *s, const struct group_msg_REFUSED *m)
 {
-    struct group_forwarder *f = addressed(s, m->group, m->stream);
+    struct group_forwarder *f = addressed(s, m->group, m->session_id);
 
-    if (m->stream != f->id || m->attempt != f->attempt || !knows_leader(f))
+    if (m->session_id != f->id || m->attempt != f->attempt || !knows_leader(f))
         return;
     if (m->gap)
         start_attempt(s, f);
@@ -691,7 +698,7 @@ static void forward(struct group_set *s, struct group_forwarder *f, uint64_t end
         .u.FORWARD = {
             .era = f->era,
             .term = f->term,
-            .stream = f->id,
+            .session_id = f->id,
             .attempt = f->attempt,
             .floor = f->floor,
             .repeated = f->repeated,
@@ -727,13 +734,13 @@ static void upload(struct group_set *s, struct group_forwarder *f, size_t most)
     struct slice rest = group_bytes(&f->items);
     struct group_item request;
 
-    ASSERT(f->unsent == f->floor && f->upload.asked);
+    ASSERT(f->unsent == f->floor && f->upload.requested);
     ASSERT(group_msg_take_item(&rest, &request));
     struct slice piece = slice_of(request.bytes.data + f->upload.sent,
                                   group_min(most, request.bytes.len - f->upload.sent));
 
     group_link_send(s, f->peer, f->group,
-                    &(struct group_msg){GROUP_MSG_UPLOAD, .u.UPLOAD = {.stream = f->id,
+                    &(struct group_msg){GROUP_MSG_UPLOAD, .u.UPLOAD = {.session_id = f->id,
                                                                        .attempt = f->attempt,
                                                                        .number = f->floor,
                                                                        .flags = request.tag,
@@ -759,8 +766,8 @@ static bool forward_large(struct group_set *s, struct group_forwarder *f)
     }
     if (f->unsent > f->floor)
         return false;
-    if (!f->upload.asked) {
-        f->upload.asked = true;
+    if (!f->upload.requested) {
+        f->upload.requested = true;
         forward(s, f, f->unsent);
         upload(s, f, 0);
     }
@@ -798,7 +805,7 @@ static uint64_t find_leader(struct group_set *s, struct group_forwarder *f)
         if (group_link_present(s, member))
             group_link_send(s, group_link_owner(s, member, f->group), f->group,
                             &(struct group_msg){.kind = GROUP_MSG_FIND});
-    f->asked = false;
+    f->requested = false;
     return f->find_due_ms = s->now_ms + group_retry_ms(s);
 }
 
@@ -846,17 +853,17 @@ uint64_t group_forwarder_turn(struct group_set *s, struct group_forwarder *f)
         due_ms = group_min(due_ms, group_track_turn(s, f->group));
     if (f->floor < f->end)
         due_ms = group_min(due_ms, deadline_ms(s, f));
-    if (s->founding == 0 || (f->floor == f->end && !f->asked && f->blocked.count == 0 &&
+    if (s->founding == 0 || (f->floor == f->end && !f->requested && f->blocked.count == 0 &&
                              f->backlog_since_ms == 0 && f->backlog_due_ms == 0))
         return due_ms;
     if (!knows_leader(f))
         return group_min(due_ms, find_leader(s, f));
-    f->asked = false;
+    f->requested = false;
     forward_unsent(s, f);
     if (s->now_ms >= f->probe_due_ms) {
         /* A message may be lost, or the announcement of another leader. */
         forward(s, f, f->unsent);
-        if (f->upload.asked && f->unsent == f->floor &&
+        if (f->upload.requested && f->unsent == f->floor &&
             group_link_speaks(s, f->peer.member, PROTOCOL_LARGE))
             upload(s, f, 0);
         if (doubts_leader(s, f))

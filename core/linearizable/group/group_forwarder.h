@@ -15,7 +15,7 @@ struct group_peer {
 
 /* More flags, for plain reads (group_cold.h), from PROTOCOL_EARLY_READS on. */
 #define GROUP_FIRST 64  /* every earlier request of its connection has its reply */
-#define GROUP_NEXT  128 /* the previous request of the stream is its connection's previous one */
+#define GROUP_NEXT  128 /* the previous request of the session is its connection's previous one */
 
 /* A request with GROUP_BLOCKS is a step(1) and a waiter's number(8, little-endian). BLOCK has the command's
  * request after them. group_blocked_client.c describes the steps. */
@@ -39,7 +39,7 @@ enum group_outcome {
     GROUP_OUTCOME_LAST = GROUP_OUTCOME_UNKNOWN
 };
 
-/* A stream's waiters. */
+/* A session's waiters. */
 struct group_blocked_clients {
     struct buf slots; /* of struct group_blocked_client pointers */
     struct group_blocked_client *free;
@@ -52,7 +52,7 @@ struct group_blocked_clients {
 
 /* Client tracking. A heartbeat is a request with GROUP_TRACKED that is only an enum group_track. A report is the outcome
  * of a WOKEN message for GROUP_TRACK_WAITER. It has an item for each access, tagged with its enum data_access: the
- * number of the stream's request (a varint) or 0, and the key. */
+ * number of the session's request (a varint) or 0, and the key. */
 #define GROUP_HEARTBEAT_BYTES 1
 #define GROUP_TRACK_WAITER    UINT64_MAX
 
@@ -74,16 +74,16 @@ struct group_tracking {
 /* A request without a reply. */
 struct group_pending {
     uint64_t token, deadline_ms;
-    uint64_t offset;        /* of its item among all bytes that the stream has had */
+    uint64_t offset;        /* of its item among all bytes that the session has had */
     uint64_t previous_read; /* of its connection, or 0 */
     uint64_t first_term;    /* in which it was first sent */
-    uint32_t pipeline;      /* in a sharded database, names its connection; otherwise 0 */
+    uint32_t pipeline_id;   /* in a sharded database, names its connection; otherwise 0 */
     uint16_t behind;        /* how far back its connection's previous unanswered request is, or 0 */
     bool answered;          /* by an EARLY message, or it was taken back */
     uint8_t keeps; /* so many reads that follow it on its connection get GROUP_KEEP in advance */
 };
 
-/* It sends this worker's requests for one group to the leader. Its requests form a stream, and are numbered from 1. */
+/* It sends this worker's requests for one group to the leader. Its requests form a forwarding session, and are numbered from 1. */
 struct group_forwarder {
     struct group_id group;
     bool is_control; /* its requests are steps of transactions across shards */
@@ -102,7 +102,7 @@ struct group_forwarder {
 
     /* Request `floor`, if it leaves in pieces. All zero at the start of an attempt. */
     struct group_sending {
-        bool asked, admitted;
+        bool requested, admitted;
         uint64_t sent, received; /* bytes */
     } upload;
 
@@ -115,7 +115,7 @@ struct group_forwarder {
     uint64_t seen_ms;           /* of the last reply */
     struct node_id leader;
     struct group_peer peer; /* member is RING_NO_OWNER while that leader is not known to serve */
-    bool asked;             /* the next turn looks for the leader, or probes it */
+    bool requested;         /* the next turn looks for the leader, or probes it */
     uint64_t heard_ms;      /* the last answer of `peer` */
     uint64_t probe_due_ms, find_due_ms;
 
@@ -150,7 +150,7 @@ void group_forwarder_on_refused(struct group_set *s, const struct group_msg_REFU
 int group_forwarder_on_woken(struct group_set *s, const struct group_msg_WOKEN *m);
 /* As group_set_submit(), for a request of two parts. */
 int group_forwarder_submit(struct group_set *s, struct group_forwarder *f,
-                           struct group_order *order, uint64_t token, uint32_t flags,
+                           struct group_pipeline *pipeline, uint64_t token, uint32_t flags,
                            struct slice head, struct slice request);
 /* The bytes that the next attempt sends for a request. NULL if the request has ended. */
 uint8_t *group_forwarder_request(struct group_forwarder *f, uint64_t number);
@@ -158,17 +158,17 @@ uint64_t group_forwarder_turn(struct group_set *s, struct group_forwarder *f);
 /* The host's token for any number. GROUP_NO_TOKEN if that request has ended, or has GROUP_BLOCKS. */
 uint64_t group_forwarder_token(const struct group_forwarder *f, uint64_t number);
 bool group_forwarder_is_answered(const struct group_forwarder *f, uint64_t number);
-/* Set the `pipeline` of the request that was just submitted. */
-void group_forwarder_mark_last(struct group_forwarder *f, uint32_t pipeline);
+/* Set the `pipeline_id` of the request that was just submitted. */
+void group_forwarder_mark_last(struct group_forwarder *f, uint32_t pipeline_id);
 /* Give the unanswered requests from before the first split pipelines, so that they can be routed again. */
 void group_forwarder_adopt(struct group_set *s, struct group_forwarder *f);
 /* Has the leader left a request unanswered for an election timeout? */
 bool group_forwarder_is_stalled(const struct group_set *s, const struct group_forwarder *f);
-/* Pass an outcome to the host, or from a control stream to its transaction. */
+/* Pass an outcome to the host, or from a control session to its transaction. */
 void group_forwarder_reply(struct group_set *s, const struct group_forwarder *f, uint64_t token,
                            int status, struct slice reply);
 
-/* ../tracking/group_track_stream.c: client tracking. */
+/* ../tracking/group_track_forwarder.c: client tracking. */
 /* Call it before a new attempt sends anything. */
 void group_track_on_attempt(struct group_forwarder *f);
 /* The request below f->floor has ended, and was a heartbeat. */
@@ -178,15 +178,15 @@ int group_track_on_report(struct group_set *s, struct group_id group, struct sli
 /* Returns when to call it again. */
 uint64_t group_track_turn(struct group_set *s, struct group_id group);
 
-/* group_blocked_client.c: a stream's waiters. */
+/* group_blocked_client.c: a session's waiters. */
 int group_blocked_client_start(struct group_set *s, struct group_forwarder *f,
-                               struct group_order *order, uint64_t token, uint32_t flags,
+                               struct group_pipeline *pipeline, uint64_t token, uint32_t flags,
                                struct slice request);
 void group_blocked_client_free(struct group_blocked_clients *all);
 void group_blocked_client_cancel(struct group_set *s, struct group_forwarder *f, uint64_t waiter);
 /* The name of the pipeline that has its connection's earlier requests. */
 void group_blocked_client_set_pipeline(struct group_forwarder *f, uint64_t waiter,
-                                       uint64_t pipeline);
+                                       uint64_t pipeline_id);
 /* The database has more shards now. Cancel the waiters that belong elsewhere, and route them again. */
 void group_blocked_client_move_all(struct group_set *s, struct group_forwarder *f);
 /* A new attempt has begun. */

@@ -44,8 +44,8 @@ struct group_path {
     uint64_t sampled_ms; /* 0: never */
 
     /* The latest answer to a ping. */
-    uint64_t asked_ms, answered_ms; /* 0: none has come */
-    bool has_clock;                 /* false before PROTOCOL_GROUP_TIME */
+    uint64_t requested_ms, answered_ms; /* 0: none has come */
+    bool has_clock;                     /* false before PROTOCOL_GROUP_TIME */
     int64_t offset_ms;
 
     /* From the latest BUSY message. */
@@ -62,8 +62,8 @@ enum group_life {
     LIFE_BROKEN /* it is opened again at its due time */
 };
 
-/* The parts of a batch that a replica is about to apply. */
-struct group_parts {
+/* The fragments of a batch that a replica is about to apply. */
+struct group_fragments {
     uint64_t first, next; /* the search for their end began at `first`, and goes on at `next` */
     uint64_t last;        /* 0 until it has found the end */
     bool aborted;
@@ -88,7 +88,7 @@ struct group_replica {
     uint32_t wanted_count, wanted_learners;
     bool wanted_here;
     bool broken;          /* the last attempt to open it has failed */
-    uint8_t heartbeats;   /* claims since one last gave it a turn */
+    uint8_t heartbeats;   /* heartbeats since one last gave it a turn */
     uint8_t eager_rounds; /* see group_link_stir() */
 
     /* While it runs. */
@@ -98,7 +98,7 @@ struct group_replica {
     bool damaged;
     bool has_time;          /* it has learnt an agreed time, as the leader or from one, */
     int64_t time_offset_ms; /* and this is its offset, as in struct group_path */
-    struct group_parts parts;
+    struct group_fragments fragments;
     struct group_rows rows;  /* empty, or being undone, unless it leads */
     struct group_lead *lead; /* NULL unless it leads */
     struct group_share share;
@@ -146,10 +146,10 @@ struct group_set {
     /* Large requests. */
     uint64_t busy_until_ms;       /* pings come with a BUSY message until then */
     uint64_t announced_ms;        /* of the last group_progress_announce() */
-    uint64_t upload_bytes[2];     /* admitted, and not executed yet; [1] of control streams */
+    uint64_t upload_bytes[2];     /* admitted, and not executed yet; [1] of control sessions */
     struct group_replica *grower; /* the one leader whose request may take much memory, or NULL */
 
-    struct shard_set *shards;           /* NULL until a sharded database is used */
+    struct shard_router *shards;        /* NULL until a sharded database is used */
     uint8_t open_bits[LIMIT_DATABASES]; /* the most that a view or a leader has told, */
     bool ordered[LIMIT_DATABASES];      /* and what came with them */
     uint8_t failover[LIMIT_DATABASES];  /* the IDs in the view */
@@ -303,11 +303,11 @@ void group_replica_turn(struct group_replica *r);
 void group_replica_offer_reload(struct group_replica *r, const struct node_id *to);
 void group_replica_on_reload(struct group_replica *r, const struct group_msg_RELOAD *m);
 
-/* group_progress.c: a leader shows its streams that it works. All but the last need r->lead. */
+/* group_progress.c: a leader shows its forwarders that it works. All but the last need r->lead. */
 void group_progress_note(struct group_replica *r);
 /* Once per turn, after entries have been applied. `flushed_rows` is 0 unless the leader waits for memory. */
 void group_progress_update(struct group_replica *r, uint64_t flushed_rows);
-/* `queued`: the stream waits for the worker's other leaders, so only the majority counts. */
+/* `queued`: the forwarder waits for the worker's other leaders, so only the majority counts. */
 void group_progress_report(struct group_replica *r, struct group_peer to, bool queued);
 /* The worker is in the middle of long work, and reads no messages. */
 void group_progress_announce(struct group_set *s);
@@ -326,7 +326,7 @@ bool group_budget_is_holder(const struct group_replica *r);
 void group_budget_leave(struct group_replica *r);
 
 /* ../follower/group_read.c: a replica serves reads. */
-/* The tokens of its pings in a control stream. The rest of one is the time of sending, or a lane's serial. */
+/* The tokens of its pings in a control session. The rest of one is the time of sending, or a lane's serial. */
 #define GROUP_PING_FRESH ((uint64_t)1 << 62)
 #define GROUP_PING_CHECK ((uint64_t)1 << 61)
 #define GROUP_PING_REST  (GROUP_PING_CHECK - 1)
@@ -335,13 +335,13 @@ void group_read_watch_bound(struct group_replica *r);
 /* These need r->reads. The first comes after the entries of a turn are applied. */
 void group_read_turn(struct group_replica *r);
 uint64_t group_read_due_ms(const struct group_replica *r);
-/* `tell`: decline the reads that wait. */
-void group_read_end(struct group_replica *r, bool tell);
+/* `notify`: decline the reads that wait. */
+void group_read_end(struct group_replica *r, bool notify);
 /* 0 or -ERR_FORMAT. */
 int group_read_on_read(struct group_replica *r, struct group_peer from,
                        const struct group_msg_READ *m);
 void group_read_on_fetched(struct group_replica *r, uint32_t number, bool failed);
-/* The outcome of a control stream's request with one of the tokens above. */
+/* The outcome of a control session's request with one of the tokens above. */
 void group_read_on_ping(struct group_set *s, struct group_id group, uint64_t token, int status,
                         struct slice reply);
 

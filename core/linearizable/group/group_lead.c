@@ -1,4 +1,4 @@
-/* A leader's sessions, which put each stream's requests in order, and the replies that it holds until
+/* A leader's sessions, which put each forwarder's requests in order, and the replies that it holds until
  * Raft has settled their tickets. All of it ends with the term. */
 #include "core/linearizable/group/group_batch.h"
 
@@ -8,19 +8,19 @@
 
 #include <stdlib.h>
 
-/* A correct stream never has more bytes of requests without a reply. */
+/* A correct forwarder never has more bytes of requests without a reply. */
 #define SESSION_BYTES (LIMIT_GROUP_WINDOW + LIMIT_GROUP_REQUEST + 16)
 
 /* What a message for subscribers counts toward a slice, besides its bytes. */
 #define MESSAGE_WORK 128
 
-static void send_refusal(struct group_replica *r, struct group_peer to, uint64_t stream,
+static void send_refusal(struct group_replica *r, struct group_peer to, uint64_t session_id,
                          uint64_t attempt, bool gap)
 {
-    group_link_send(
-        r->set, to, r->group,
-        &(struct group_msg){GROUP_MSG_REFUSED,
-                            .u.REFUSED = {.stream = stream, .attempt = attempt, .gap = gap}});
+    group_link_send(r->set, to, r->group,
+                    &(struct group_msg){
+                        GROUP_MSG_REFUSED,
+                        .u.REFUSED = {.session_id = session_id, .attempt = attempt, .gap = gap}});
 }
 
 static void end_transfers(struct group_set *s, struct group_session *session)
@@ -43,7 +43,7 @@ static void refuse(struct group_replica *r, struct group_session *session, bool 
     group_track_stop(r->lead, session);
     shard_locks_end_wait(r->lead, session);
     end_transfers(r->set, session);
-    send_refusal(r, session->peer, session->stream, session->attempt, gap);
+    send_refusal(r, session->peer, session->id, session->attempt, gap);
 }
 
 void group_lead_refuse_session(struct group_replica *r, struct group_session *session, bool gap)
@@ -51,7 +51,7 @@ void group_lead_refuse_session(struct group_replica *r, struct group_session *se
     refuse(r, session, gap);
 }
 
-/* A stream that has given up its request sends nothing more, so its transfer would keep its memory. */
+/* A forwarder that has given up its request sends nothing more, so its transfer would keep its memory. */
 static void refuse_abandoned(struct group_replica *r)
 {
     const struct group_set *s = r->set;
@@ -112,7 +112,7 @@ static void free_session(struct group_lead *l, struct group_session *session)
     group_track_stop(l, session);
     shard_locks_end_wait(l, session);
     buf_free(&session->items);
-    buf_free(&session->probes.all);
+    buf_free(&session->speculations.all);
     free(session);
 }
 
@@ -130,14 +130,14 @@ void group_lead_end_growth(struct group_replica *r)
         wake_growers(r->set);
 }
 
-void group_lead_end(struct group_replica *r, bool tell)
+void group_lead_end(struct group_replica *r, bool notify)
 {
     struct group_lead *l = r->lead;
 
     group_batch_cancel(l->batch);
     group_backup_end_all(l);
     shard_source_end(l);
-    free(l->load);
+    free(l->utilization);
     free(l->quota);
     shard_locks_close(l);
     if (r->set->grower == r)
@@ -146,7 +146,7 @@ void group_lead_end(struct group_replica *r, bool tell)
         end_transfers(r->set, session);
     data_evict_close(&l->data);
     free(l->data.slots);
-    if (tell)
+    if (notify)
         group_lead_refuse(r, NULL);
     for (struct group_held *held = l->first_held, *next; held != NULL; held = next) {
         next = held->next;
@@ -161,9 +161,9 @@ void group_lead_end(struct group_replica *r, bool tell)
     hashmap_free(&l->sessions);
     data_renewals_close(&l->leases.renewals);
     group_waiters_free(&l->waiters);
-    if (tell && l->serving)
+    if (notify && l->serving)
         r->set->host.event(r->set->host.context, r->group, GROUP_EVENT_STEPS_DOWN);
-    if (!GROUP_BUG(SPECULATION_KEPT) || !tell)
+    if (!GROUP_BUG(SPECULATION_KEPT) || !notify)
         group_rows_step_down(&r->rows);
     buf_free(&l->changes);
     buf_free(&l->accesses);
@@ -249,7 +249,7 @@ void group_lead_announce(struct group_replica *r)
     ASSERT(!r->lead->serving && r->lead->time_agreed);
     ASSERT(r->lead->term == raft_leading_term(r->raft) && r->lead->sessions.count == 0);
     r->lead->serving = true;
-    /* The waiters of all streams get a moment to resume, so that the oldest is served first. A round trip that was
+    /* The waiters of all sessions get a moment to resume, so that the oldest is served first. A round trip that was
      * measured only once may be that of a frozen node. */
     r->lead->wake_ms = s->now_ms + group_retry_ms(s) +
                        group_min(group_path_farthest_ms(s), 2 * (uint64_t)s->options.election_ms);
@@ -261,19 +261,19 @@ void group_lead_announce(struct group_replica *r)
                 group_lead_on_find(r, (struct group_peer){member, w});
 }
 
-static struct group_session *find_session(const struct group_lead *l, uint64_t stream)
+static struct group_session *find_session(const struct group_lead *l, uint64_t session_id)
 {
-    struct group_session *session = hashmap_find(&l->sessions, (uint32_t)stream);
+    struct group_session *session = hashmap_find(&l->sessions, (uint32_t)session_id);
 
-    while (session != NULL && session->stream != stream)
+    while (session != NULL && session->id != session_id)
         session = hashmap_find_next(&session->node);
     return session;
 }
 
-struct group_session *group_lead_find_session(struct group_replica *r, uint64_t stream,
+struct group_session *group_lead_find_session(struct group_replica *r, uint64_t session_id,
                                               uint64_t attempt)
 {
-    struct group_session *session = group_lead_serves(r) ? find_session(r->lead, stream) : NULL;
+    struct group_session *session = group_lead_serves(r) ? find_session(r->lead, session_id) : NULL;
 
     return session != NULL && session->attempt == attempt && !session->broken ? session : NULL;
 }
@@ -293,9 +293,9 @@ static bool forget_idle_session(struct group_lead *l)
 }
 
 /* NULL if there is no room. */
-static struct group_session *session_of(struct group_lead *l, uint64_t stream)
+static struct group_session *session_of(struct group_lead *l, uint64_t session_id)
 {
-    struct group_session *session = find_session(l, stream);
+    struct group_session *session = find_session(l, session_id);
 
     ASSERT(l->sessions.count <= LIMIT_GROUP_STREAMS);
     if (session != NULL)
@@ -304,8 +304,8 @@ static struct group_session *session_of(struct group_lead *l, uint64_t stream)
         return NULL;
     if ((session = calloc(1, sizeof *session)) == NULL)
         return NULL;
-    session->stream = stream;
-    hashmap_add(&l->sessions, &session->node, (uint32_t)stream);
+    session->id = session_id;
+    hashmap_add(&l->sessions, &session->node, (uint32_t)session_id);
     return session;
 }
 
@@ -337,11 +337,11 @@ static void start_attempt(struct group_lead *l, struct group_session *session,
     group_block_drop(l, session);
     group_track_stop(l, session);
     shard_locks_end_wait(l, session);
-    session->cursor = (struct group_tags_cursor){0};
+    session->cursor = (struct group_dedup_cursor){0};
     buf_clear(&session->items);
 }
 
-/* Requests that the stream has given up are not executed any more. */
+/* Requests that the forwarder has given up are not executed any more. */
 static void raise_floor(struct group_replica *r, struct group_session *session, uint64_t floor)
 {
     struct slice rest = group_bytes(&session->items);
@@ -360,7 +360,7 @@ static void raise_floor(struct group_replica *r, struct group_session *session, 
     ASSERT(session->floor <= session->first && session->first <= session->end);
 }
 
-/* The number of requests in a message, or -1 if no correct stream sends it. */
+/* The number of requests in a message, or -1 if no correct forwarder sends it. */
 static int64_t count_requests(const struct group_msg_FORWARD *m)
 {
     struct slice rest = m->requests;
@@ -402,7 +402,7 @@ static void send_answer(struct group_replica *r, const struct group_session *ses
         l->committed_shards = l->shards;
     group_link_send(r->set, session->peer, r->group,
                     &(struct group_msg){GROUP_MSG_ANSWER,
-                                        .u.ANSWER = {.stream = session->stream,
+                                        .u.ANSWER = {.session_id = session->id,
                                                      .attempt = session->attempt,
                                                      .first = first,
                                                      .replies = replies,
@@ -419,7 +419,7 @@ void group_lead_send_outcome(struct group_replica *r, struct group_session *sess
     ASSERT(!session->broken);
     group_link_send(r->set, session->peer, r->group,
                     &(struct group_msg){GROUP_MSG_WOKEN,
-                                        .u.WOKEN = {.stream = session->stream,
+                                        .u.WOKEN = {.session_id = session->id,
                                                     .attempt = session->attempt,
                                                     .count = ++session->woken,
                                                     .waiter = waiter,
@@ -443,7 +443,7 @@ static void send_early(struct group_replica *r, const struct group_held *held)
     group_link_send(
         r->set, held->session->peer, r->group,
         &(struct group_msg){GROUP_MSG_EARLY,
-                            .u.EARLY = {.stream = held->session->stream,
+                            .u.EARLY = {.session_id = held->session->id,
                                         .attempt = held->attempt,
                                         .first = held->first,
                                         .replies = group_bytes(&held->replies),
@@ -470,14 +470,14 @@ static void send_replies(struct group_replica *r, const struct group_held *held)
     group_watch_report(r, session);
 }
 
-/* A link drops what exceeds its queue, so pieces wait until the stream has taken the earlier ones. */
+/* A link drops what exceeds its queue, so pieces wait until the forwarder has taken the earlier ones. */
 static bool is_congested(const struct group_set *s, const struct group_held *held)
 {
     return held->piece_total > 0 &&
            held->session->sent >= held->session->received + s->options.large_bytes;
 }
 
-/* The stream's replies wait apart, so that a slow stream does not delay the others. */
+/* The session's replies wait apart, so that a slow forwarder does not delay the others. */
 static void add_unsent(struct group_lead *l, struct group_held *held)
 {
     struct group_session *session = held->session;
@@ -488,7 +488,7 @@ static void add_unsent(struct group_lead *l, struct group_held *held)
     l->has_transfers = true;
 }
 
-/* One piece leaves in any case. It shows the stream whether those before it are lost. */
+/* One piece leaves in any case. It shows the forwarder whether those before it are lost. */
 static void send_unsent(struct group_replica *r, struct group_session *session)
 {
     for (struct group_held *held = session->first_unsent; held != NULL;) {
@@ -502,7 +502,7 @@ static void send_unsent(struct group_replica *r, struct group_session *session)
     }
 }
 
-/* Does the stream wait for the leader's work, and not for the network or a read that hangs? */
+/* Does the forwarder wait for the leader's work, and not for the network or a read that hangs? */
 static bool awaits_work(const struct group_set *s, struct group_session *session)
 {
     if (session->first_unsent != NULL || session->held > 0)
@@ -522,7 +522,7 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
     /* A request that was sent to an earlier term may have been given up, and overtaken since. */
     if (group_lead_serves(r) && m->era == r->lead->era &&
         (m->term == r->lead->term || GROUP_BUG(OLD_FORWARD)))
-        session = session_of(r->lead, m->stream);
+        session = session_of(r->lead, m->session_id);
     /* An attempt that has had answers is new only if its session was forgotten, with its waiters. */
     if (session != NULL && m->attempt > session->attempt) {
         end_transfers(r->set, session);
@@ -531,7 +531,7 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
         session->broken = m->received > 0;
     }
     if (session == NULL || session->broken || m->attempt < session->attempt) {
-        send_refusal(r, from, m->stream, m->attempt, false);
+        send_refusal(r, from, m->session_id, m->attempt, false);
         return 0;
     }
     session->peer = from; /* a new ring may number the members differently */

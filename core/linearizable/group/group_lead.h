@@ -4,9 +4,9 @@
 
 #include "base/hashmap.h"
 #include "core/linearizable/group/group_cold.h"
+#include "core/linearizable/group/group_dedup.h"
 #include "core/linearizable/group/group_impl.h"
 #include "core/linearizable/group/group_leases.h"
-#include "core/linearizable/group/group_tags.h"
 #include "core/linearizable/waiters/group_waiters.h"
 
 /* Rows that are not applied and take this much memory are those of a large batch. */
@@ -22,14 +22,14 @@ struct group_upload {
     struct buf item; /* it has its final length from the start */
 };
 
-/* What a leader keeps of a stream during its term. */
+/* What a leader keeps of a forwarding session during its term. */
 struct group_session {
-    struct hashmap_node node; /* its hash is the low half of `stream`, which a fetch's token has */
+    struct hashmap_node node; /* its hash is the low half of `id`, which a fetch's token has */
     struct group_session *next_waiting;
     bool waiting; /* it is in the list of those with requests to execute */
     bool broken;  /* its attempt was refused */
     struct group_peer peer;
-    uint64_t stream, attempt, used_ms;
+    uint64_t id, attempt, used_ms;
     uint64_t floor, repeated, first_term; /* from FORWARD */
     uint64_t released;                    /* the first request whose reply has not been sent */
     uint64_t first, end;                  /* the requests in `items` */
@@ -39,10 +39,10 @@ struct group_session {
     uint64_t sent;               /* of `produced` */
     uint64_t fetched_ms;         /* when pages for its requests last arrived */
     struct group_held *first_unsent,
-        *last_unsent; /* settled, but the stream has not taken the pieces before them */
+        *last_unsent; /* settled, but the forwarder has not taken the pieces before them */
     struct group_upload upload;
-    struct group_tags_cursor cursor;
-    struct group_probes probes;
+    struct group_dedup_cursor cursor;
+    struct group_speculations speculations;
     struct group_leases_session leases;
 
     struct buf waiters; /* of struct group_waiter pointers, by slot; they end with the attempt */
@@ -57,9 +57,9 @@ struct group_session {
     struct group_session *next_tracking;
 
     /* Shards. Both end with the attempt. */
-    struct shard_owner *claimant; /* its oldest request has met a lock */
-    bool locked;                  /* and waits */
-    bool halted;                  /* a request was rerouted, so no later one is executed */
+    struct shard_owner *lock_owner; /* its oldest request has met a lock */
+    bool locked;                    /* and waits */
+    bool halted;                    /* a request was rerouted, so no later one is executed */
 
     /* Its oldest request waits for a part of maxmemory (../shard/shard_quota.c). */
     bool throttled;
@@ -106,10 +106,10 @@ struct group_inquiry {
 /* A replica's state as the leader of one term. */
 struct group_lead {
     uint64_t era, term;
-    bool serving;     /* it has announced itself */
-    bool era_checked; /* the revisions are of this era */
-    bool time_agreed; /* a majority has reported its clocks in this term */
-    bool open_parts;  /* the log ends with parts, but not with the last one */
+    bool serving;        /* it has announced itself */
+    bool era_checked;    /* the revisions are of this era */
+    bool time_agreed;    /* a majority has reported its clocks in this term */
+    bool open_fragments; /* the log ends with fragments, but not with the last one */
     struct hashmap sessions;
     struct group_session *first_waiting, *last_waiting;
     struct group_held *first_held, *last_held;
@@ -137,20 +137,20 @@ struct group_lead {
     struct buf changes;                      /* of this batch, for the change stream */
     uint64_t noted_revision, quiet_revision; /* see group_watch.c */
     uint64_t progress; /* the quiet_revision whose replies have all been sent */
-    bool stream_was_off;
+    bool change_stream_was_off;
     struct group_session *first_tracking;
     size_t filter_bytes; /* of all sessions */
     struct buf accesses; /* of this batch, while a session tracks */
     struct group_backup *backups[GROUP_BACKUPS];
     uint32_t sweep_retries;      /* consecutive steps that have given up among deleted rows */
     struct shard_locks *locks;   /* NULL until the first one */
-    bool locks_loaded;           /* they have been rebuilt from the rows */
+    bool locks_recovered;        /* they have been rebuilt from the rows */
     struct shard_source *source; /* NULL unless a split copies its rows */
-    struct shard_load *load;     /* NULL until it has measured a turn */
-    struct shard_quota *quota;   /* NULL unless it shares a maxmemory with other shards */
-    uint64_t usage_serial;       /* of its last USAGE message */
-    uint64_t sample_in;          /* requests until the next that is sampled for `load`; 0: none */
-    uint64_t load_heard_ms;      /* in a new shard: of the last page */
+    struct shard_utilization *utilization; /* NULL until it has measured a turn */
+    struct shard_quota *quota;             /* NULL unless it shares a maxmemory with other shards */
+    uint64_t usage_serial;                 /* of its last USAGE message */
+    uint64_t sample_in; /* requests until the next that is sampled for `utilization`; 0: none */
+    uint64_t ingest_heard_ms; /* in a new shard: of the last page */
     /* The map in its rows, and the one that it knows to be committed. They are equal once this entry is. */
     struct ring_shards shards, committed_shards;
     uint64_t shards_index;
@@ -168,8 +168,8 @@ struct group_lead {
 
 /* Start or end r->lead as Raft's role demands. */
 void group_lead_follow_role(struct group_replica *r);
-/* `tell`: refuse the sessions. */
-void group_lead_end(struct group_replica *r, bool tell);
+/* `notify`: refuse the sessions. */
+void group_lead_end(struct group_replica *r, bool notify);
 bool group_lead_serves(const struct group_replica *r);
 void group_lead_announce(struct group_replica *r);
 void group_lead_on_find(struct group_replica *r, struct group_peer from);
@@ -177,8 +177,8 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
                           const struct group_msg_FORWARD *m);
 /* Refuse the attempts of one worker, or of all if `peer` is NULL. */
 void group_lead_refuse(struct group_replica *r, const struct group_peer *peer);
-/* NULL unless the replica serves, and this is the stream's current attempt. */
-struct group_session *group_lead_find_session(struct group_replica *r, uint64_t stream,
+/* NULL unless the replica serves, and this is the session's current attempt. */
+struct group_session *group_lead_find_session(struct group_replica *r, uint64_t session_id,
                                               uint64_t attempt);
 void group_lead_refuse_session(struct group_replica *r, struct group_session *session, bool gap);
 void group_lead_wait(struct group_lead *l, struct group_session *session);
@@ -200,8 +200,8 @@ void group_lead_refuse_silent(struct group_replica *r);
 /* Let another leader of the worker grow its request, if this one has given its memory back. */
 void group_lead_end_growth(struct group_replica *r);
 
-/* ../tracking/group_track_lead.c. Report the key's next change to a stream. False if that does not track. */
-bool group_track_add_key(struct group_lead *l, uint64_t stream, struct slice key);
+/* ../tracking/group_track_lead.c. Report the key's next change to a forwarder. False if that does not track. */
+bool group_track_add_key(struct group_lead *l, uint64_t session_id, struct slice key);
 /* The session may not be tracking. */
 void group_track_stop(struct group_lead *l, struct group_session *session);
 

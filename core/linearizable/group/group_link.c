@@ -1,13 +1,13 @@
-/* How a group set reaches other workers and itself, and the pings that carry its leaders' claims. A candidate pings
+/* How a group set reaches other workers and itself, and the pings that carry its leaders' heartbeats. A candidate pings
  * too, which measures the round trips that its election needs.
  *
- * A worker may have hundreds of idle shards. So a ping covers 32 shards of a database, and a claim or an answer that tells
+ * A worker may have hundreds of idle shards. So a ping covers 32 shards of a database, and a heartbeat or an answer that tells
  * a shard above 0 nothing new gives it no turn. */
 #include "base/check.h"
 #include "core/linearizable/group/group_lead.h"
 #include "core/protocol.h"
 
-/* Nodes outside a group get its claim with every so many pings. It lets a removed replica leave. */
+/* Nodes outside a group get its heartbeat with every so many pings. It lets a removed replica leave. */
 #define OUTSIDER_PINGS 10
 
 /* That holds for a shard above 0 only in so many such rounds after a change, and later in one of so many. */
@@ -120,7 +120,7 @@ static bool measures(const struct group_set *s, uint16_t member)
     return group_link_speaks(s, member, PROTOCOL_GROUP_TIME);
 }
 
-/* It goes before the claims, which start the followers' timers. */
+/* It goes before the heartbeats, which start the followers' timers. */
 static void encode_busy(struct group_set *s, uint16_t member)
 {
     if (s->now_ms < s->busy_until_ms && group_link_speaks(s, member, PROTOCOL_LARGE))
@@ -141,7 +141,7 @@ static void send_ping(struct group_set *s, struct group_peer to, uint32_t first,
                                .u.TIMED_PING = {.sent_ms = group_clock_ms(s), .untimed = untimed}};
     if (measures(s, to.member) && path != NULL && path->has_clock)
         m.u.TIMED_PING.round_trip_ms =
-            (uint32_t)group_min(path->answered_ms - path->asked_ms + 1, UINT32_MAX);
+            (uint32_t)group_min(path->answered_ms - path->requested_ms + 1, UINT32_MAX);
     group_link_send(s, to, group_id(first), &m);
 }
 
@@ -195,7 +195,7 @@ int group_link_receive_raft(struct group_replica *r, uint16_t member, const stru
     const struct node_id *from = &s->view->members[member].id;
 
     ASSERT(r->life == LIFE_RUNNING);
-    if (group_shard(r->group) == 0 || !raft_is_heartbeat(r->raft, m) ||
+    if (group_shard(r->group) == 0 || !raft_is_idle_heartbeat(r->raft, m) ||
         ++r->heartbeats > HEARTBEATS_PER_TURN) {
         r->heartbeats = 0;
         group_replica_touch(r);
@@ -215,14 +215,14 @@ int group_link_receive_raft(struct group_replica *r, uint16_t member, const stru
     return rc;
 }
 
-/* One payload for each of the member's workers: the claims of a block's groups, and a ping. */
+/* One payload for each of the member's workers: the heartbeats of a block's groups, and a ping. */
 static void ping_groups(struct group_set *s, uint16_t member, uint32_t first, uint32_t groups,
                         bool full_round)
 {
     const struct node_id *node = &s->view->members[member].id;
     struct group_replica *replicas[GROUP_PING_BITS];
     uint16_t workers[GROUP_PING_BITS];
-    struct raft_msg claim;
+    struct raft_msg heartbeat;
 
     ASSERT(buf_len(&s->out) == 0);
     for (uint32_t left = groups; left != 0; left &= left - 1) {
@@ -246,10 +246,10 @@ static void ping_groups(struct group_set *s, uint16_t member, uint32_t first, ui
                 continue;
             groups &= ~(1u << i);
             untimed |= (uint32_t)!r->has_time << i;
-            if (!raft_claim(r->raft, node, &claim))
+            if (!raft_heartbeat(r->raft, node, &heartbeat))
                 continue;
-            (void)group_msg_encode_raft(&s->out, &claim);
-            if (claim.u.CLAIM.to != 0 && measures(s, member) &&
+            (void)group_msg_encode_raft(&s->out, &heartbeat);
+            if (heartbeat.u.HEARTBEAT.to != 0 && measures(s, member) &&
                 (first == 0 || full_round || r->eager_rounds > 0))
                 group_time_encode(r);
             group_replica_offer_reload(r, node);
@@ -275,8 +275,8 @@ void group_link_follow_role(struct group_replica *r)
     group_schedule_set(&r->set->pinging, r->group, needs_pings(r) ? 0 : GROUP_NEVER);
 }
 
-/* In a full round. The shards take turns, so that their claims do not open all links at once. */
-static bool tells_outsiders(const struct group_replica *r)
+/* In a full round. The shards take turns, so that their heartbeats do not open all links at once. */
+static bool notifies_outsiders(const struct group_replica *r)
 {
     uint32_t shard = group_shard(r->group);
 
@@ -295,7 +295,7 @@ static void ping_member(struct group_set *s, uint16_t member, bool full_round)
         uint32_t block = block_of(g, &bit);
 
         if (!needs_pings(r) ||
-            !((full_round && tells_outsiders(r)) || concerns(r, &s->view->members[member].id)))
+            !((full_round && notifies_outsiders(r)) || concerns(r, &s->view->members[member].id)))
             continue;
         while (blocks <= block)
             groups[blocks++] = 0;

@@ -98,7 +98,7 @@ uint32_t group_path_farthest_ms(const struct group_set *s)
 static void read_clock(const struct group_set *s, struct group_path *p, uint64_t wall_ms)
 {
     int64_t lowest_ms = (int64_t)wall_ms - (int64_t)p->answered_ms - ROUNDING_MS;
-    int64_t highest_ms = (int64_t)wall_ms - (int64_t)p->asked_ms + ROUNDING_MS;
+    int64_t highest_ms = (int64_t)wall_ms - (int64_t)p->requested_ms + ROUNDING_MS;
 
     ASSERT(lowest_ms < highest_ms);
     if (!p->has_clock)
@@ -113,15 +113,15 @@ void group_path_on_pong(struct group_set *s, uint16_t member, const struct group
     struct group_path *p = path_to(s, member);
     uint64_t now_ms = group_max(group_clock_ms(s), s->now_ms);
 
-    ASSERT(p->asked_ms <= p->answered_ms);
+    ASSERT(p->requested_ms <= p->answered_ms);
     if (m == NULL) {
         p->answered_ms = now_ms;
         p->has_clock = false;
         return;
     }
-    if (m->sent_ms < p->asked_ms || m->sent_ms > now_ms || m->wall_ms >= GROUP_TIME_LIMIT_MS)
+    if (m->sent_ms < p->requested_ms || m->sent_ms > now_ms || m->wall_ms >= GROUP_TIME_LIMIT_MS)
         return;
-    p->asked_ms = m->sent_ms;
+    p->requested_ms = m->sent_ms;
     p->answered_ms = now_ms;
     group_path_add_round_trip(s, member, now_ms - m->sent_ms);
     read_clock(s, p, m->wall_ms);

@@ -37,7 +37,7 @@ int group_piece_next(struct group_batch *b)
     size_t left = resp_len(&l->reply), len = group_min(left, b->set->options.slice_bytes);
     uint8_t *to = held != NULL ? buf_reserve(&held->replies, len) : NULL;
 
-    ASSERT(!b->logs_pieces || b->has_tags);
+    ASSERT(!b->logs_pieces || b->has_dedup);
     if (to == NULL)
         return -ERR_NOMEM;
     resp_read(&l->reply, to, len);
@@ -51,8 +51,8 @@ int group_piece_next(struct group_batch *b)
         session->produced += len;
     if (!b->logs_pieces)
         return 0;
-    struct group_item piece = {len < left ? GROUP_TAGS_MORE : 0, slice_of(to, len)};
-    int rc = group_tags_add(&b->tags, &l->run, b->number, piece);
+    struct group_item piece = {len < left ? GROUP_DEDUP_MORE : 0, slice_of(to, len)};
+    int rc = group_dedup_add(&b->dedup, &l->run, b->number, piece);
 
     return rc != 0 ? rc : group_execute_store_run(b);
 }
@@ -67,7 +67,7 @@ void group_piece_send(struct group_replica *r, const struct group_held *held)
         session->released = held->first + 1;
     group_link_send(r->set, session->peer, r->group,
                     &(struct group_msg){GROUP_MSG_PIECE,
-                                        .u.PIECE = {.stream = session->stream,
+                                        .u.PIECE = {.session_id = session->id,
                                                     .attempt = held->attempt,
                                                     .number = held->first,
                                                     .offset = held->piece_offset,

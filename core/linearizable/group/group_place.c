@@ -10,26 +10,26 @@
 
 /* The data centres. */
 
-struct sites {
+struct dcs {
     uint8_t count;
-    uint8_t site[LIMIT_DATACENTERS];
+    uint8_t dc[LIMIT_DATACENTERS];
 };
 
 /* In the order of their IDs. */
-static struct sites active_sites(const struct ring_view *view)
+static struct dcs active_dcs(const struct ring_view *view)
 {
-    struct sites all = {0};
+    struct dcs all = {0};
 
-    for (uint8_t site = 0; site < datacenter_count(view); site++) {
-        if (!datacenter_serves(&view->datacenters[site]))
+    for (uint8_t dc = 0; dc < datacenter_count(view); dc++) {
+        if (!datacenter_serves(&view->datacenters[dc]))
             continue;
         uint8_t at = all.count++;
 
-        for (; at > 0 && view->datacenters[all.site[at - 1]].id > view->datacenters[site].id &&
+        for (; at > 0 && view->datacenters[all.dc[at - 1]].id > view->datacenters[dc].id &&
                !COORD_BUG(GROUP_DC_ORDER_OF_VIEW);
              at--)
-            all.site[at] = all.site[at - 1];
-        all.site[at] = site;
+            all.dc[at] = all.dc[at - 1];
+        all.dc[at] = dc;
     }
     return all;
 }
@@ -39,9 +39,9 @@ static uint8_t home_of(const struct ring_view *view, const struct ring_placement
     ASSERT(placement->home < datacenter_count(view));
     if (view->remote_datacenters == 0 || datacenter_serves(&view->datacenters[placement->home]))
         return placement->home;
-    struct sites active = active_sites(view);
+    struct dcs active = active_dcs(view);
 
-    return active.count > 0 ? active.site[0] : DATACENTER_NONE;
+    return active.count > 0 ? active.dc[0] : DATACENTER_NONE;
 }
 
 uint8_t group_place_home(const struct ring_view *view, uint32_t database)
@@ -49,45 +49,45 @@ uint8_t group_place_home(const struct ring_view *view, uint32_t database)
     return home_of(view, &view->placement[database]);
 }
 
-/* All walks of a site are equally long. */
-static uint8_t nodes_in(const struct ring_index *index, uint8_t site)
+/* All walks of a data centre are equally long. */
+static uint8_t nodes_in(const struct ring_index *index, uint8_t dc)
 {
-    return index->sites[site][0].count;
+    return index->sites[dc][0].count;
 }
 
-/* The home, then the sites that can have two voters, then the others. Returns false if a ring is unknown. */
-static bool rank_sites(const struct ring_view *view, const struct ring_index *index, uint8_t home,
-                       struct sites *out)
+/* The home, then the data centres that can have two voters, then the others. Returns false if a ring is unknown. */
+static bool rank_dcs(const struct ring_view *view, const struct ring_index *index, uint8_t home,
+                     struct dcs *out)
 {
-    struct sites active = active_sites(view);
+    struct dcs active = active_dcs(view);
 
-    *out = (struct sites){1, {home}};
+    *out = (struct dcs){1, {home}};
     for (int small = 0; small <= 1; small++)
         for (uint8_t i = 0; i < active.count; i++) {
-            if (nodes_in(index, active.site[i]) == 0)
+            if (nodes_in(index, active.dc[i]) == 0)
                 return false;
-            if (active.site[i] != home && (nodes_in(index, active.site[i]) == 1) == small)
-                out->site[out->count++] = active.site[i];
+            if (active.dc[i] != home && (nodes_in(index, active.dc[i]) == 1) == small)
+                out->dc[out->count++] = active.dc[i];
         }
     ASSERT(out->count == active.count);
     return true;
 }
 
-/* No site gets a majority, and of three none gets half. */
-static void stretch(const struct ring_index *index, const struct sites *ranked,
+/* No data centre gets a majority, and of three none gets half. */
+static void stretch(const struct ring_index *index, const struct dcs *ranked,
                     struct group_layout *out)
 {
     uint8_t large = 0;
 
-    out->voter_sites = ranked->count < 3 ? ranked->count : 3;
-    for (uint8_t i = 0; i < out->voter_sites; i++)
-        large += nodes_in(index, ranked->site[i]) > 1;
-    uint8_t pairs = large >= 2 || COORD_BUG(GROUP_DC_HALF_IN_ONE_SITE) ? 2 : 0;
+    out->voter_dcs = ranked->count < 3 ? ranked->count : 3;
+    for (uint8_t i = 0; i < out->voter_dcs; i++)
+        large += nodes_in(index, ranked->dc[i]) > 1;
+    uint8_t pairs = large >= 2 || COORD_BUG(GROUP_DC_HALF_IN_ONE) ? 2 : 0;
 
-    for (uint8_t i = 0; i < out->voter_sites; i++) {
-        bool has_pair = pairs > 0 && nodes_in(index, ranked->site[i]) > 1;
+    for (uint8_t i = 0; i < out->voter_dcs; i++) {
+        bool has_pair = pairs > 0 && nodes_in(index, ranked->dc[i]) > 1;
 
-        out->voters[ranked->site[i]] = 1 + has_pair;
+        out->voters[ranked->dc[i]] = 1 + has_pair;
         pairs -= has_pair;
     }
 }
@@ -96,17 +96,16 @@ void group_place_layout(const struct ring_view *view, const struct ring_index *i
                         const struct ring_placement *placement, struct group_layout *out)
 {
     uint8_t home = home_of(view, placement);
-    struct sites ranked = {1, {home}};
+    struct dcs ranked = {1, {home}};
     uint16_t local[LIMIT_REPLICAS];
 
-    *out = (struct group_layout){.home = home, .voter_sites = 1};
+    *out = (struct group_layout){.home = home, .voter_dcs = 1};
     if (view->remote_datacenters == 0) {
         out->voters[0] = (uint8_t)group_place_locally(view, index, group_of(0), local);
         return;
     }
     if (home == DATACENTER_NONE || nodes_in(index, home) == 0 ||
-        (placement->survive == RING_SURVIVE_DATACENTER &&
-         !rank_sites(view, index, home, &ranked))) {
+        (placement->survive == RING_SURVIVE_DATACENTER && !rank_dcs(view, index, home, &ranked))) {
         *out = (struct group_layout){.home = DATACENTER_NONE};
         return;
     }
@@ -114,10 +113,10 @@ void group_place_layout(const struct ring_view *view, const struct ring_index *i
         stretch(index, &ranked, out);
     else
         out->voters[home] = index->sites[home][0].primaries;
-    for (uint8_t site = 0; site < datacenter_count(view); site++)
-        out->learners[site] = (placement->replicas_in >> site & 1) && out->voters[site] == 0 &&
-                              nodes_in(index, site) > 0 &&
-                              view->datacenters[site].state <= DATACENTER_ACTIVE;
+    for (uint8_t dc = 0; dc < datacenter_count(view); dc++)
+        out->learners[dc] = (placement->replicas_in >> dc & 1) && out->voters[dc] == 0 &&
+                            nodes_in(index, dc) > 0 &&
+                            view->datacenters[dc].state <= DATACENTER_ACTIVE;
 }
 
 static bool is_down(const struct ring_view *view, const struct ring_datacenter *d)
@@ -137,19 +136,19 @@ bool group_place_is_cut_off(const struct ring_view *view, const struct ring_inde
     if (!group_is_distant(view, database))
         return false;
     group_place_layout(view, index, &view->placement[database], &layout);
-    for (uint8_t site = 0; site < datacenter_count(view); site++) {
-        voters += layout.voters[site];
-        down += site > 0 && is_down(view, &view->datacenters[site]) ? layout.voters[site] : 0;
+    for (uint8_t dc = 0; dc < datacenter_count(view); dc++) {
+        voters += layout.voters[dc];
+        down += dc > 0 && is_down(view, &view->datacenters[dc]) ? layout.voters[dc] : 0;
     }
     return down > 0 && 2 * down >= voters;
 }
 
-/* Append the first members of a site for this group. */
-static uint32_t take_members(const struct ring_index *index, struct group_id group, uint8_t site,
+/* Append the first members of a data centre for this group. */
+static uint32_t take_members(const struct ring_index *index, struct group_id group, uint8_t dc,
                              uint8_t count, uint16_t *members)
 {
     const struct ring_walk_start *walk =
-        &index->sites[site][group_partition(group, index->partitions)];
+        &index->sites[dc][group_partition(group, index->partitions)];
 
     ASSERT(count <= walk->count);
     for (uint8_t i = 0; i < count; i++)
@@ -168,11 +167,11 @@ uint32_t group_place(const struct ring_view *view, const struct ring_index *inde
     if (layout.home == DATACENTER_NONE)
         return 0;
     uint32_t count = take_members(index, group, layout.home, layout.voters[layout.home], members);
-    struct sites active = active_sites(view);
+    struct dcs active = active_dcs(view);
 
-    for (const uint8_t *site = active.site; site < active.site + active.count; site++)
-        if (*site != layout.home)
-            count += take_members(index, group, *site, layout.voters[*site], members + count);
+    for (const uint8_t *dc = active.dc; dc < active.dc + active.count; dc++)
+        if (*dc != layout.home)
+            count += take_members(index, group, *dc, layout.voters[*dc], members + count);
     ASSERT(count <= LIMIT_REPLICAS);
     return count;
 }
@@ -187,8 +186,8 @@ uint32_t group_place_learners(const struct ring_view *view, const struct ring_in
     if (view->remote_datacenters == 0 || placement->replicas_in == 0)
         return 0;
     group_place_layout(view, index, placement, &layout);
-    for (uint8_t site = 0; site < datacenter_count(view); site++)
-        count += take_members(index, group, site, layout.learners[site], members + count);
+    for (uint8_t dc = 0; dc < datacenter_count(view); dc++)
+        count += take_members(index, group, dc, layout.learners[dc], members + count);
     return count;
 }
 

@@ -48,7 +48,7 @@ static inline uint32_t group_partition(struct group_id group, uint32_t partition
     return (group_database(group) + group_shard(group) * stride) % partitions;
 }
 
-/* Is this database linearizable? The answer does not depend on whether the groups are founded. */
+/* Is this database linearizable? The answer does not depend on whether the groups are bootstrapped. */
 static inline bool group_exists(const struct ring_groups *groups, uint32_t database)
 {
     return database < groups->databases && (database > 0 || groups->db0_linearizable);
@@ -98,10 +98,10 @@ static inline uint16_t group_worker_of(struct group_id group, uint16_t workers)
                : 0;
 }
 
-/* Data centres. Every node must come to the same result, so the choice between sites goes by their IDs. */
+/* Data centres. Every node must come to the same result, so the choice between them goes by their IDs. */
 
-/* The site whose voters should lead a database. That is its home, unless the home is not active. DATACENTER_NONE if no
- * site is. */
+/* The data centre whose voters should lead a database. That is its home, unless the home is not active. DATACENTER_NONE if no
+ * data centre is. */
 uint8_t group_place_home(const struct ring_view *view, uint32_t database);
 
 /* May a request to this database have to cross to another data centre? */
@@ -128,19 +128,19 @@ static inline uint32_t group_place_timeout_ms(const struct ring_view *view, uint
     return view != NULL && group_is_distant(view, database) ? timeout_ms * 5 / 2 : timeout_ms;
 }
 
-/* What each group of a database should have in each site. */
+/* What each group of a database should have in each data centre. */
 struct group_layout {
-    uint8_t home;        /* DATACENTER_NONE: a ring that matters is unknown, and the rest is zero */
-    uint8_t voter_sites; /* the number of sites with voters */
+    uint8_t home;      /* DATACENTER_NONE: a ring that matters is unknown, and the rest is zero */
+    uint8_t voter_dcs; /* the number of data centres with voters */
     uint8_t voters[LIMIT_DATACENTERS];
     uint8_t learners[LIMIT_DATACENTERS]; /* non-voting replicas: 0 or 1 */
 };
 
-/* Only active sites get voters. It does not depend on which members are up.
+/* Only active data centres get voters. It does not depend on which members are up.
  *   RING_SURVIVE_ZONE        the home's N voters
- *   RING_SURVIVE_DATACENTER  2 + 2 + 1 in three sites, or 1 + 1 + 1 unless two sites have two nodes. With only two sites
+ *   RING_SURVIVE_DATACENTER  2 + 2 + 1 in three data centres, or 1 + 1 + 1 unless two data centres have two nodes. With only two data centres
  *                            left, 2 + 2 or 1 + 1: every commit still reaches both. With one, as for a zone
- * A site of `replicas_in` gets a learner unless it has a voter or is leaving. */
+ * A data centre of `replicas_in` gets a learner unless it has a voter or is leaving. */
 void group_place_layout(const struct ring_view *view, const struct ring_index *index,
                         const struct ring_placement *placement, struct group_layout *out);
 
@@ -166,7 +166,7 @@ static inline uint32_t group_place_locally(const struct ring_view *view,
     return walk->primaries;
 }
 
-/* The voters, those at home first: in each site, the first members of that partition's walk. They may be remote. There
+/* The voters, those at home first: in each data centre, the first members of that partition's walk. They may be remote. There
  * are none while the layout is unknown. */
 uint32_t group_place(const struct ring_view *view, const struct ring_index *index,
                      struct group_id group, uint16_t members[LIMIT_REPLICAS]);

@@ -1,8 +1,8 @@
 /* A request times out only if its leader has stopped working. A leader works while it hears from a majority, and
  * executes, commits or applies something.
  *
- * A stream with unanswered requests probes its leader. If the leader has those requests, it answers with PROGRESS, and
- * the stream's timeouts start again from the moment that the message names. So the errors of a leader that is gone,
+ * A forwarder with unanswered requests probes its leader. If the leader has those requests, it answers with PROGRESS, and
+ * the forwarder's timeouts start again from the moment that the message names. So the errors of a leader that is gone,
  * cut off or stuck come one timeout after its last work. */
 #include "core/linearizable/group/group_lead.h"
 #include "core/protocol.h"
@@ -20,7 +20,7 @@ void group_progress_note(struct group_replica *r)
 void group_progress_update(struct group_replica *r, uint64_t flushed_rows)
 {
     struct group_lead *l = r->lead;
-    uint64_t position = raft_committed(r->raft) + r->applied + r->parts.next + flushed_rows;
+    uint64_t position = raft_committed(r->raft) + r->applied + r->fragments.next + flushed_rows;
 
     if (position != l->position)
         l->moved_ms = r->set->now_ms;

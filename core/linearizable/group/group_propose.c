@@ -1,7 +1,7 @@
-/* A batch becomes at most one log entry, or several parts if it is large (group_part.h). */
+/* A batch becomes at most one log entry, or several fragments if it is large (group_fragment.h). */
 #include "core/linearizable/group/group_batch.h"
 
-#include "core/linearizable/group/group_part.h"
+#include "core/linearizable/group/group_fragment.h"
 #include "core/protocol.h"
 
 /* The last request of an ordinary batch takes it a little beyond batch_bytes, which is one slice too. */
@@ -28,14 +28,14 @@ static int propose_changes(struct group_batch *b, struct group_proposal *p)
     struct buf *data = &b->lead->effects;
     struct raft_status status;
 
-    ASSERT(p->sliced || !p->has_parts);
+    ASSERT(p->sliced || !p->has_fragments);
     if (p->sliced && raft_ready(raft) != 0)
         return 0;
     raft_status(raft, &status);
     b->rows->index = status.last_index + 1;
     ASSERT(b->rows->index > b->replica->applied);
     buf_clear(data);
-    int rc = buf_append(data, "", 1); /* room for the mark of a part */
+    int rc = buf_append(data, "", 1); /* room for the mark of a fragment */
 
     rc = rc != 0 ? rc : group_rows_log(b->rows, &p->logged_to, b->rows->index, p->sliced, data);
     bool last = is_logged(b, p);
@@ -43,15 +43,15 @@ static int propose_changes(struct group_batch *b, struct group_proposal *p)
     ASSERT(rc != 0 || last || p->sliced);
     if (rc != 0 || buf_len(data) == 1)
         return rc;
-    if (p->has_parts)
-        *buf_head(data) = last ? GROUP_PART_LAST : GROUP_PART_MIDDLE;
+    if (p->has_fragments)
+        *buf_head(data) = last ? GROUP_FRAGMENT_LAST : GROUP_FRAGMENT_MIDDLE;
     else if (!last)
-        *buf_head(data) = GROUP_PART_FIRST;
+        *buf_head(data) = GROUP_FRAGMENT_FIRST;
     else
         buf_consume(data, 1);
     /* The commit of the last entry also confirms the term for the reads of the batch. */
     if ((rc = raft_propose(raft, group_bytes(data), &p->ticket)) == 0)
-        p->has_parts = b->lead->open_parts = !last;
+        p->has_fragments = b->lead->open_fragments = !last;
     return rc;
 }
 
@@ -61,9 +61,9 @@ static int confirm_reads(struct group_batch *b, struct raft_ticket *ticket)
     struct raft *raft = b->replica->raft;
 
     ASSERT(raft_leading_term(raft) == 0 || raft_leading_term(raft) == b->lead->term);
-    /* The replicas apply nothing after the parts of an abandoned batch until another entry follows. */
-    if (b->lead->open_parts && raft_propose(raft, slice_of(NULL, 0), ticket) == 0)
-        b->lead->open_parts = false;
+    /* The replicas apply nothing after the fragments of an abandoned batch until another entry follows. */
+    if (b->lead->open_fragments && raft_propose(raft, slice_of(NULL, 0), ticket) == 0)
+        b->lead->open_fragments = false;
     int rc = b->first_held != NULL ? raft_read(raft, ticket) : 0;
 
     if (GROUP_BUG(READ_UNCONFIRMED))

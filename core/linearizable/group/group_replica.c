@@ -8,7 +8,7 @@
 
 #include <stdlib.h>
 
-#define PAUSING_PARTS 64 /* a batch with more is large enough to delay pings */
+#define PAUSING_FRAGMENTS 64 /* a batch with more is large enough to delay pings */
 
 #define REOPEN_MS 1000
 #define ALONE_MS  1000
@@ -23,7 +23,7 @@ _Static_assert(ENTRY_BYTES + BATCH_MAX + 1024 <= LIMIT_GROUP_MESSAGE, "an entry 
 /* Raft's scratch, for all replicas of the process. Only the pages that are used take memory. */
 static uint8_t scratch[BATCH_MAX + ENTRY_BYTES + RAFT_ENTRY_OVERHEAD];
 
-static void tell(struct group_replica *r, enum group_event event)
+static void notify(struct group_replica *r, enum group_event event)
 {
     r->set->host.event(r->set->host.context, r->group, event);
 }
@@ -223,7 +223,7 @@ void group_set_opened(struct group_set *s, struct group_id group, int status,
         return;
     }
     r->rows = (struct group_rows){.disk = disk, .slice_bytes = s->options.slice_bytes};
-    r->parts = (struct group_parts){0};
+    r->fragments = (struct group_fragments){0};
     r->has_time = false;
     rand_seed(&r->rows.rand, s->host.random_bits(s->host.context));
     r->rows.seed = rand_next(&r->rows.rand);
@@ -231,7 +231,7 @@ void group_set_opened(struct group_set *s, struct group_id group, int status,
     r->applied = r->damaged ? disk->stored.base.point.index : disk->stored.applied;
     rest(r, LIFE_RUNNING);
     if (r->damaged)
-        tell(r, GROUP_EVENT_DAMAGED);
+        notify(r, GROUP_EVENT_DAMAGED);
 }
 
 void group_set_wake(struct group_set *s, struct group_id group)
@@ -252,7 +252,7 @@ void group_replica_damaged(struct group_replica *r)
     raft_state_damaged(r->raft);
     if (r->lead != NULL)
         group_lead_refuse(r, NULL);
-    tell(r, GROUP_EVENT_DAMAGED);
+    notify(r, GROUP_EVENT_DAMAGED);
 }
 
 /* Full disks.
@@ -321,9 +321,9 @@ static bool collect_news(struct group_replica *r, uint64_t *flushed_rows)
     raft_status(r->raft, &status);
     if (status.applied != r->applied || (r->damaged && !(status.condition & RAFT_DAMAGED))) {
         r->applied = status.applied;
-        r->parts = (struct group_parts){0};
+        r->fragments = (struct group_fragments){0};
         r->damaged = false;
-        tell(r, GROUP_EVENT_RELOADED);
+        notify(r, GROUP_EVENT_RELOADED);
     }
     r->disk->turn(r->disk->log.context, raft_log_needed(r->raft), status.receiving, &news);
     if (news.failed)
@@ -352,7 +352,7 @@ static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
     if (!group_batch_is_open(r))
         group_budget_count(r);
     if (config_index != r->lead->config_index) {
-        tell(r, GROUP_EVENT_MEMBERS);
+        notify(r, GROUP_EVENT_MEMBERS);
         group_link_stir(r);
     }
     r->lead->config_index = config_index;
@@ -369,9 +369,9 @@ static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
     return group_leases_schedule(r, has_more ? 0 : group_min(raft_due_ms, group_batch_due_ms(r)));
 }
 
-static bool awaits_last_part(const struct group_replica *r)
+static bool awaits_last_fragment(const struct group_replica *r)
 {
-    return r->parts.first == r->applied + 1 && r->parts.last == 0;
+    return r->fragments.first == r->applied + 1 && r->fragments.last == 0;
 }
 
 static void end_replica(struct group_replica *r)
@@ -381,7 +381,8 @@ static void end_replica(struct group_replica *r)
         close_disk(r, GROUP_CLOSE_SUPERSEDED, LIFE_ABSENT);
         return;
     }
-    tell(r, raft_ended(r->raft) == RAFT_SUPERSEDED ? GROUP_EVENT_SUPERSEDED : GROUP_EVENT_RELEASED);
+    notify(r,
+           raft_ended(r->raft) == RAFT_SUPERSEDED ? GROUP_EVENT_SUPERSEDED : GROUP_EVENT_RELEASED);
     close_disk(r, GROUP_CLOSE_DELETE, LIFE_ABSENT);
 }
 
@@ -405,7 +406,8 @@ static void run(struct group_replica *r)
     }
     ASSERT(r->damaged || r->applied <= raft_committed(r->raft));
     /* Freeing the memory of a large batch takes a while. */
-    if (r->rows.bytes > GROUP_LARGE_ROWS_BYTES || r->applied + PAUSING_PARTS < r->parts.last)
+    if (r->rows.bytes > GROUP_LARGE_ROWS_BYTES ||
+        r->applied + PAUSING_FRAGMENTS < r->fragments.last)
         group_set_expect_pause(r->set);
     if (r->set->now_ms >= r->bound_due_ms)
         group_read_watch_bound(r);
@@ -413,7 +415,7 @@ static void run(struct group_replica *r)
         group_read_turn(r);
     if (r->lead != NULL) {
         bool needs_flush = r->share.queued || (blocked && r->applied < raft_committed(r->raft) &&
-                                               !awaits_last_part(r));
+                                               !awaits_last_fragment(r));
 
         group_progress_update(r, needs_flush ? flushed_rows : 0);
         group_lead_end_growth(r);
@@ -559,7 +561,7 @@ void group_set_status(struct group_set *s, struct group_id group, struct group_s
     if (r->lead != NULL && group_shard(group) == 0)
         shard_split_status(r, &out->split);
     if (r->lead != NULL)
-        shard_load_status(r, &out->load);
+        shard_utilization_status(r, &out->utilization);
     if (out->shards.bits != 0 && group_shard(group) == 0)
         shard_report_status(r, &out->recovery);
     out->recovery.postpones_trim = r->lead != NULL && shard_inquiry_postpones_trim(r);

@@ -441,7 +441,7 @@ int group_rows_get_in_memory(struct group_rows *rows, struct slice key, uint32_t
         *value = slice_of(row->change->value, row->change->len);
         return row->change->deleted ? -ERR_NOTFOUND : 0;
     }
-    return group_cache_get(&rows->cache, key, *hash, value) ? 0 : GROUP_ROWS_ASK_DISK;
+    return group_cache_get(&rows->cache, key, *hash, value) ? 0 : GROUP_ROWS_NOT_CACHED;
 }
 
 void group_rows_prefetch(const struct group_rows *rows, const struct slice *keys, uint32_t count)
@@ -470,7 +470,7 @@ int group_rows_get(struct group_rows *rows, struct slice key, struct slice *valu
     uint32_t hash;
     int rc = group_rows_get_in_memory(rows, key, &hash, value);
 
-    return rc == GROUP_ROWS_ASK_DISK ? group_rows_get_stored(rows, key, hash, value) : rc;
+    return rc == GROUP_ROWS_NOT_CACHED ? group_rows_get_stored(rows, key, hash, value) : rc;
 }
 
 /* The cursor. */

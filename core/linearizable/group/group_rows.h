@@ -65,8 +65,8 @@ int group_rows_next_bounded(struct group_rows *rows, struct data_row *row);
 int group_rows_seek(struct group_rows *rows, struct slice key, struct data_row *row);
 int group_rows_next(struct group_rows *rows, struct data_row *row);
 
-/* The two steps of group_rows_get(). The first reads only the leader's memory, and may return GROUP_ROWS_ASK_DISK. */
-#define GROUP_ROWS_ASK_DISK 1
+/* The two steps of group_rows_get(). The first reads only the leader's memory, and may return GROUP_ROWS_NOT_CACHED. */
+#define GROUP_ROWS_NOT_CACHED 1
 int group_rows_get_in_memory(struct group_rows *rows, struct slice key, uint32_t *hash,
                              struct slice *value);
 int group_rows_get_stored(struct group_rows *rows, struct slice key, uint32_t hash,

@@ -109,8 +109,8 @@ int group_set_open(struct group_set **out, const struct group_set_options *optio
     if (s == NULL)
         return -ERR_NOMEM;
     s->options = *options;
-    if (s->options.streams == 0)
-        s->options.streams = LIMIT_GROUP_STREAMS;
+    if (s->options.sessions == 0)
+        s->options.sessions = LIMIT_GROUP_STREAMS;
     if (s->options.batch_bytes == 0)
         s->options.batch_bytes = BATCH_BYTES;
     if (s->options.slice_bytes == 0)
@@ -193,7 +193,7 @@ static void lower_map(struct group_set *s, uint32_t database, struct ring_shards
     shard_wait_move_all(s, database);
 }
 
-/* An idle stream has not noticed the cut. It must find the leader again, which may not be where the placement says. */
+/* An idle forwarder has not noticed the cut. It must find the leader again, which may not be where the placement says. */
 static void follow_cuts(struct group_set *s, const struct ring_index *index)
 {
     uint32_t before = s->cut_off;
@@ -207,7 +207,7 @@ static void follow_cuts(struct group_set *s, const struct ring_index *index)
         if (((s->cut_off & ~before) >> group_database(g) & 1) &&
             datacenter_is_remote(s->view, f->peer.member)) {
             group_forwarder_lose_leader(s, f);
-            f->asked = true;
+            f->requested = true;
         }
     }
 }
@@ -369,11 +369,11 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
     case GROUP_MSG_WAKE:
         shard_txn_on_wake(s, &m.u.WAKE);
         return 0;
-    case GROUP_MSG_FOUND:
-        shard_found_on_found(r, from, &m.u.FOUND);
+    case GROUP_MSG_BOOTSTRAP:
+        shard_bootstrap_on_request(r, from, &m.u.BOOTSTRAP);
         return 0;
-    case GROUP_MSG_FOUNDED:
-        shard_found_on_founded(s, from, &m.u.FOUNDED);
+    case GROUP_MSG_BOOTSTRAPPED:
+        shard_bootstrap_on_reply(s, from, &m.u.BOOTSTRAPPED);
         return 0;
     }
     UNREACHABLE();
@@ -398,7 +398,7 @@ static void receive_from_self(struct group_set *s)
     if (buf_len(&messages) == 0)
         return;
     s->to_self = s->from_self;
-    /* Only a peer that speaks for this worker's streams can make these invalid. */
+    /* Only a peer that speaks for this worker's sessions can make these invalid. */
     (void)receive(s, (struct group_peer){s->view->self, s->options.worker}, group_bytes(&messages));
     group_buffer_reset(&messages);
     s->from_self = messages;
@@ -449,7 +449,7 @@ void group_set_link_down(struct group_set *s, uint16_t member, uint16_t worker)
 static bool has_work(const struct group_forwarder *f)
 {
     ASSERT(f->blocked.count > 0 || f->blocked.first_due == NULL);
-    return f->floor < f->end || f->asked || f->blocked.count > 0 ||
+    return f->floor < f->end || f->requested || f->blocked.count > 0 ||
            f->tracking.mode != GROUP_TRACK_OFF || f->backlog_since_ms != 0 ||
            f->backlog_due_ms != 0;
 }
@@ -488,7 +488,7 @@ static bool turn_range(struct group_set *s, uint32_t from, uint32_t end, uint64_
         group_replica_turn(&s->replicas[g.number]);
         group_link_follow_role(&s->replicas[g.number]);
         if (s->replicas[g.number].lead != NULL && s->options.busy_ms != 0)
-            shard_load_note_turn(&s->replicas[g.number], now_ms);
+            shard_utilization_note_turn(&s->replicas[g.number], now_ms);
     }
     return true;
 }
@@ -523,7 +523,7 @@ uint64_t group_set_turn(struct group_set *s)
         receive_from_self(s);
         due_ms = group_min(group_link_ping(s), group_schedule_earliest(&s->turns));
     }
-    /* A reply callback of the last pass may submit to a stream that has had its turn. */
+    /* A reply callback of the last pass may submit to a forwarder that has had its turn. */
     s->due_ms = GROUP_NEVER;
     if (s->shards != NULL)
         due_ms = group_min(due_ms, shard_turn(s));

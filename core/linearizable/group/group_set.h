@@ -1,4 +1,4 @@
-/* The linearizable databases as one worker sees them: the replicas that it owns, and the streams by which
+/* The linearizable databases as one worker sees them: the replicas that it owns, and the sessions by which
  * it forwards its clients' requests to each group's leader. Workers and the simulator run the same code.
  * It allocates memory, but has no clock, socket or file. One thread uses a set.
  *
@@ -74,12 +74,12 @@ struct group_set_host {
      * The outcome of a request with GROUP_BLOCKS comes in no order, and there are three more statuses:
      *   GROUP_WAITS       not the outcome: it waits; `reply` is its timeout in ms (8 bytes, little-endian)
      *   GROUP_MOVED       not the outcome: a split has moved it, and GROUP_WAITS may come again. `reply` is the struct
-     *                     group_order that cancels it from now on. A cancel before this may have been lost
+     *                     group_pipeline that cancels it from now on. A cancel before this may have been lost
      *   GROUP_CANCELLED   it has stopped waiting, and has taken nothing */
     void (*reply)(void *context, uint64_t token, int status, struct slice reply);
 
     /* Open a replica's disk, and call group_set_opened() later. If there is none, `create` asks for an empty
-     * one with a new voter id. The set never founds a group: the first members' disks exist before the
+     * one with a new voter id. The set never bootstraps a group: the first members' disks exist before the
      * view has a founding id. After -ERR_NOMEM no call follows, and the set tries again. */
     int (*open)(void *context, struct group_id group, uint64_t founding, bool create);
 
@@ -166,10 +166,12 @@ struct group_set_options {
     uint32_t quorum_ms;   /* see struct raft_options */
     uint32_t timeout_ms;  /* of a request; it starts again whenever the leader makes progress. See
                            * also group_place_timeout_ms() */
-    uint32_t busy_ms;     /* see struct group_load_status; 0: leaders do not measure their load */
+    uint32_t
+        busy_ms; /* see struct group_utilization; 0: leaders do not measure their utilization */
 
     /* 0 selects the default. Small values let a test reach the bounds. */
-    uint32_t streams;         /* rows of the tag table: LIMIT_GROUP_STREAMS. Equal on all nodes */
+    uint32_t
+        sessions; /* rows of the deduplication table: LIMIT_GROUP_STREAMS. Equal on all nodes */
     uint32_t batch_bytes;     /* of one message or entry, unless a single request needs more */
     uint32_t slice_bytes;     /* of changes that a replica logs, applies or undoes in one turn */
     size_t budget_bytes;      /* for the unapplied rows and held replies of all its leaders */
@@ -219,11 +221,11 @@ enum group_request_flags {
 };
 
 /* What the set remembers of one connection. All zero at first. The set keeps no pointer to it. */
-struct group_order {
+struct group_pipeline {
     uint64_t first_read, last_read, last;
     struct group_id group;
-    uint64_t waiter;   /* after a request with GROUP_BLOCKS: with `group`, for group_set_cancel() */
-    uint64_t pipeline; /* names its unanswered requests to a sharded database */
+    uint64_t waiter; /* after a request with GROUP_BLOCKS: with `group`, for group_set_cancel() */
+    uint64_t pipeline_id; /* names its unanswered requests to a sharded database */
 };
 
 /* Send a request (core/linearizable/data/data_request.h) of at most LIMIT_GROUP_LARGE bytes, which are copied.
@@ -234,7 +236,7 @@ struct group_order {
  *   -ERR_AGAIN  submit it again after this connection's earlier requests have their replies
  *   -ERR_BUSY   too many requests wait: submit it again after any reply
  *   -ERR_NOMEM */
-int group_set_submit(struct group_set *s, struct group_id id, struct group_order *order,
+int group_set_submit(struct group_set *s, struct group_id id, struct group_pipeline *pipeline,
                      uint64_t token, uint32_t flags, struct slice request);
 
 /* The same for a request that names only its database. If that has shards, the set sends the request to the shard of its
@@ -242,11 +244,11 @@ int group_set_submit(struct group_set *s, struct group_id id, struct group_order
  * shards come in any order. A request across shards gets -ERR_AGAIN until the connection has no other, and the
  * connection's next ones get it meanwhile. Before a connection uses group_set_submit() or another database, the host
  * waits for its replies. */
-int group_set_route(struct group_set *s, uint32_t database, struct group_order *order,
+int group_set_route(struct group_set *s, uint32_t database, struct group_pipeline *pipeline,
                     uint64_t token, uint32_t flags, struct slice request);
 
 /* The same if the host knows that all keys of the request are in this shard, and that it is no script. */
-int group_set_route_to(struct group_set *s, struct group_id id, struct group_order *order,
+int group_set_route_to(struct group_set *s, struct group_id id, struct group_pipeline *pipeline,
                        uint64_t token, uint32_t flags, struct slice request);
 
 /* Is there room for another long request across shards? The set copies each request, also while that waits for memory. So
@@ -299,7 +301,7 @@ void group_set_expect_pause(struct group_set *s);
 /* When the latest such period ends, also one that the set has begun itself. 0 before the first. */
 uint64_t group_set_busy_until_ms(const struct group_set *s);
 
-/* A client reads this group's replies more slowly than they arrive. The stream withholds its acknowledgements for a
+/* A client reads this group's replies more slowly than they arrive. The forwarder withholds its acknowledgements for a
  * quarter of the timeout, so the leader sends only one more window meanwhile. */
 void group_set_throttle(struct group_set *s, struct group_id id);
 
@@ -319,7 +321,7 @@ struct group_leader {
     uint64_t term;
 };
 
-/* The same, but it also probes a known leader, at the rate of a stream that waits. A caller that repeats this learns of
+/* The same, but it also probes a known leader, at the rate of a forwarder that waits. A caller that repeats this learns of
  * every change, although this worker sends no request. */
 struct group_leader group_set_probe_leader(struct group_set *s, struct group_id id);
 

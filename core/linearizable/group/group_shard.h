@@ -4,38 +4,39 @@
 
 #include "core/linearizable/group/group_batch.h"
 
-/* shard_set.c: the requests that this worker routes and coordinates. */
+/* shard_router.c: the requests that this worker routes and coordinates. */
 void shard_close(struct group_set *s);
 /* Needs s->shards. Returns when to call it again. */
 uint64_t shard_turn(struct group_set *s);
-/* The clients' requests that have no reply, and are in no stream. */
+/* The clients' requests that have no reply, and are in no session. */
 uint32_t shard_pending(const struct group_set *s);
-/* The outcome of a request of a control stream. */
+/* The outcome of a request of a control session. */
 void shard_on_reply(struct group_set *s, uint64_t token, int status, struct slice reply);
 
 /* shard_route.c. The first is called before the host gets the outcome of a request of a pipeline. */
-void shard_route_on_reply(struct group_set *s, uint32_t pipeline);
+void shard_route_on_reply(struct group_set *s, uint32_t pipeline_id);
 /* Route a request of this shard again, before its connection's later ones. `first`: no earlier one has just come back. Returns
  * false without memory. */
-bool shard_route_take_back(struct group_set *s, uint32_t pipeline, uint32_t shard, uint64_t token,
-                           struct group_item request, bool first);
+bool shard_route_take_back(struct group_set *s, uint32_t pipeline_id, uint32_t shard,
+                           uint64_t token, struct group_item request, bool first);
 /* Were the pipeline's requests routed by an earlier map? */
-bool shard_route_is_outdated(const struct group_set *s, uint32_t pipeline);
+bool shard_route_is_outdated(const struct group_set *s, uint32_t pipeline_id);
 /* Count a request from before the database had shards in the pipeline of its connection, or in a new one for 0. Returns
  * the pipeline's name, or 0 without memory. */
-uint64_t shard_route_adopt(struct group_set *s, uint32_t database, uint32_t pipeline, bool counts);
+uint64_t shard_route_adopt(struct group_set *s, uint32_t database, uint32_t pipeline_id,
+                           bool counts);
 /* Would a request that is in this group now be sent elsewhere? */
 bool shard_route_has_moved(struct group_set *s, struct group_id group, uint32_t flags,
                            struct slice request);
 /* Route a blocking command again that has taken nothing, after the earlier requests of the pipeline with this name.
  * Returns false without memory. */
-bool shard_route_move_waiter(struct group_set *s, struct group_id group, uint64_t pipeline,
+bool shard_route_move_waiter(struct group_set *s, struct group_id group, uint64_t pipeline_id,
                              uint64_t token, struct group_item request);
 
 /* Do all requests that were routed with this order have their replies? */
-bool shard_route_is_idle(const struct group_set *s, const struct group_order *order);
+bool shard_route_is_idle(const struct group_set *s, const struct group_pipeline *pipeline);
 
-/* shard_follower.c. Ask a group's leader for its commit index and its time, in the control stream. The errors are those of
+/* shard_follower.c. Ask a group's leader for its commit index and its time, in the control session. The errors are those of
  * group_set_submit(). */
 int shard_follower_ping(struct group_set *s, struct group_id group, uint64_t token);
 bool shard_follower_parse_ping(struct slice reply, struct group_position *commit,
@@ -56,11 +57,11 @@ void shard_wait_cancel(struct group_set *s, uint64_t waiter);
 /* The database has more shards now. */
 void shard_wait_move_all(struct group_set *s, uint32_t database);
 
-/* shard_found.c */
-void shard_found_on_found(struct group_replica *r, struct group_peer from,
-                          const struct group_msg_FOUND *m);
-void shard_found_on_founded(struct group_set *s, struct group_peer from,
-                            const struct group_msg_FOUNDED *m);
+/* shard_bootstrap.c */
+void shard_bootstrap_on_request(struct group_replica *r, struct group_peer from,
+                                const struct group_msg_BOOTSTRAP *m);
+void shard_bootstrap_on_reply(struct group_set *s, struct group_peer from,
+                              const struct group_msg_BOOTSTRAPPED *m);
 
 /* shard_split.c. The replica leads shard 0. */
 void shard_split_status(const struct group_replica *r, struct group_split_status *out);
@@ -75,10 +76,10 @@ bool shard_inquiry_postpones_trim(const struct group_replica *r);
 /* shard_report.c. The replica is of shard 0, and its rows are usable. */
 void shard_report_status(const struct group_replica *r, struct group_recovery_status *out);
 
-/* shard_load.c. The replica leads. The first is called after each of its turns. */
-void shard_load_note_turn(struct group_replica *r, uint64_t began_ms);
-void shard_load_sample(struct group_lead *l, const struct group_item *request);
-void shard_load_status(const struct group_replica *r, struct group_load_status *out);
+/* shard_utilization.c. The replica leads. The first is called after each of its turns. */
+void shard_utilization_note_turn(struct group_replica *r, uint64_t began_ms);
+void shard_utilization_sample(struct group_lead *l, const struct group_item *request);
+void shard_utilization_status(const struct group_replica *r, struct group_utilization *out);
 
 /* shard_quota.c: a leader's part of maxmemory. The first three are needed only while this is true. */
 static inline bool shard_quota_applies(const struct group_batch *b)
@@ -110,7 +111,7 @@ void shard_source_end(struct group_lead *l);
 bool shard_source_sweep(struct group_batch *b, struct data_txn *txn);
 
 /* shard_locks.c: a leader's locks. The first two are the callbacks of a batch's keyspace. */
-int shard_locks_claim(void *batch, enum data_claim what, struct hash128 id);
+int shard_locks_request(void *batch, enum data_lock_request what, struct hash128 id);
 bool shard_locks_is_locked(void *batch, struct hash128 id);
 /* The session's oldest request has ended, or will not be executed. */
 void shard_locks_end_wait(struct group_lead *l, struct group_session *session);
@@ -121,7 +122,7 @@ uint32_t shard_locks_in_doubt(const struct group_lead *l);
 void shard_locks_close(struct group_lead *l);
 
 /* shard_participant.c: a leader executes the steps of transactions across shards. */
-void shard_participant_load(struct group_batch *b);
+void shard_participant_recover(struct group_batch *b);
 void shard_participant_execute(void *batch, struct data_txn *txn, struct slice body,
                                struct resp_out *reply);
 /* The current request has returned `rc`. Returns true if it is such a step. Needs lead->locks, as do the next three. */

@@ -28,7 +28,7 @@ struct group_member_status {
 enum group_split_phase {
     GROUP_SPLIT_IDLE,
     GROUP_SPLIT_PLANNING,
-    GROUP_SPLIT_FOUNDING,
+    GROUP_SPLIT_BOOTSTRAPPING,
     GROUP_SPLIT_COPYING,
     GROUP_SPLIT_SWITCHING,
     GROUP_SPLIT_FAILING
@@ -72,7 +72,7 @@ struct group_hot_name {
 
 /* All zero, unless it leads and has been busy for most of the time throughout options.busy_ms. The figures are those of the
  * last part of that period. */
-struct group_load_status {
+struct group_utilization {
     uint8_t busy_percent;
     uint8_t hot;         /* enum group_hot: what most requests use */
     uint8_t hot_percent; /* of the requests, at least */
@@ -86,7 +86,7 @@ struct group_status {
     uint8_t condition;   /* enum raft_condition */
     uint8_t serving;     /* it leads, and executes commands */
     uint8_t recoverable; /* a forced recovery could start from it */
-    uint32_t era;        /* the era's number: 1 after founding; 0 in an empty replica */
+    uint32_t era;        /* the era's number: 1 after the bootstrap; 0 in an empty replica */
     uint64_t voter, term;
     struct node_id leader; /* zero if none is known */
     uint64_t last_index, last_term, synced, commit, applied;
@@ -107,7 +107,7 @@ struct group_status {
     uint64_t requests; /* that this replica has executed as the leader, since its worker started */
     struct group_split_status split;
     struct group_recovery_status recovery;
-    struct group_load_status load;
+    struct group_utilization utilization;
     struct group_member_status members[LIMIT_RAFT_MEMBERS];
 };
 

@@ -64,7 +64,7 @@ void group_sweep_era(struct group_batch *b)
     uint64_t eras = raft_era_number(b->lead->era) - 1;
 
     if (b->lead->data.shard != 0)
-        eras -= group_min(eras, data_split_load(&txn).founding_eras);
+        eras -= group_min(eras, data_split_load(&txn).bootstrap_eras);
     uint32_t era = (uint32_t)group_min(eras + txn.state.restore_eras, DATA_ERAS - 1);
 
     if (era > txn.state.revision >> DATA_COUNTER_BITS)

@@ -57,7 +57,7 @@ static void collect_clocks(const struct group_replica *r, struct clocks *out)
         if (config->members[i].learner || member == s->view->self || path == NULL)
             continue;
         /* Before the election, this worker may have pinged the member only seldom. */
-        if ((path->has_clock ? path->asked_ms : path->answered_ms) < r->lead->elected_ms)
+        if ((path->has_clock ? path->requested_ms : path->answered_ms) < r->lead->elected_ms)
             continue;
         out->answered++;
         if (path->has_clock && !GROUP_BUG(TIME_OF_LEADER))

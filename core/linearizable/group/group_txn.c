@@ -137,7 +137,7 @@ struct data_keyspace group_txn_keyspace(struct group_batch *b)
                                   .track =
                                       b->lead->first_tracking != NULL ? group_track_access : NULL,
                                   .shared = &b->shared,
-                                  .claim = shard_locks_claim,
+                                  .request_lock = shard_locks_request,
                                   .is_locked = shard_locks_is_locked,
                                   .control = shard_participant_execute};
 }
@@ -202,7 +202,7 @@ int group_txn_reserve(struct group_batch *b, size_t extra_bytes, bool frees)
     const struct group_lead *l = b->lead;
 
     ASSERT(b->changes_before <= buf_len(&l->changes));
-    ASSERT(b->cold.misses == 0 && !b->cold.probing);
+    ASSERT(b->cold.misses == 0 && !b->cold.speculative);
     /* Entries that no majority can store would keep the deletes behind them from being committed. */
     if (!frees && l->data.short_of_space && raft_room_lacks_majority(b->replica->raft))
         return -ERR_DISKFULL;

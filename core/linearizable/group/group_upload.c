@@ -1,8 +1,8 @@
 /* A leader receives a large request in pieces, so that no message delays the pings behind it.
  *
- * The request is the oldest of its stream. The stream first sends an UPLOAD without bytes, and repeats it with each
+ * The request is the oldest of its session. The forwarder first sends an UPLOAD without bytes, and repeats it with each
  * probe. The leader answers once it has room: the uploads of all its worker's databases share half of request_memory.
- * Control streams have as much again, because another request keeps its room while it waits for their locks. */
+ * Control sessions have as much again, because another request keeps its room while it waits for their locks. */
 #include "core/linearizable/group/group_lead.h"
 
 #include "core/linearizable/data/data_keyspace.h"
@@ -22,7 +22,7 @@ static bool has_room(const struct group_set *s, uint64_t admitted, uint64_t tota
     return admitted == 0 || (settings != NULL && admitted + total <= settings->request_memory / 2);
 }
 
-/* Returns false if the stream must ask again. */
+/* Returns false if the forwarder must ask again. */
 static bool admit(struct group_replica *r, struct group_session *session,
                   const struct group_msg_UPLOAD *m)
 {
@@ -61,9 +61,9 @@ int group_upload_receive(struct group_replica *r, const struct group_msg_UPLOAD 
     if (m->total == 0 || m->total > LIMIT_GROUP_LARGE || m->offset > m->total ||
         m->bytes.len > m->total - m->offset || m->flags & GROUP_BLOCKS)
         return -ERR_FORMAT;
-    struct group_session *session = group_lead_find_session(r, m->stream, m->attempt);
+    struct group_session *session = group_lead_find_session(r, m->session_id, m->attempt);
 
-    /* The stream's probe finds out what is wrong with its attempt. */
+    /* The forwarder's probe finds out what is wrong with its attempt. */
     if (session == NULL || m->number != session->floor || m->number != session->end)
         return 0;
     struct group_upload *u = &session->upload;
@@ -89,7 +89,7 @@ int group_upload_receive(struct group_replica *r, const struct group_msg_UPLOAD 
     }
     group_link_send(
         r->set, session->peer, r->group,
-        &(struct group_msg){GROUP_MSG_UPLOADED, .u.UPLOADED = {.stream = m->stream,
+        &(struct group_msg){GROUP_MSG_UPLOADED, .u.UPLOADED = {.session_id = m->session_id,
                                                                .attempt = m->attempt,
                                                                .number = m->number,
                                                                .received = u->received}});

@@ -1,9 +1,9 @@
 /* Reads that wait, at the leader: XREAD, CW.CHANGES and CW.HOLDER with BLOCK. Such a watcher is a waiter without a row.
- * It takes nothing, so nothing is logged, and its stream simply sends the request again in a new attempt. If the command
- * has fixed its arguments, as XREAD does for "$", the first answer gives the stream the request to send from then on.
+ * It takes nothing, so nothing is logged, and its forwarder simply sends the request again in a new attempt. If the command
+ * has fixed its arguments, as XREAD does for "$", the first answer gives the forwarder the request to send from then on.
  *
  * A watcher is executed again only if a change may concern it. `quiet_revision` stands for all others: up to it,
- * no watcher that still waits has a change to get. Streams learn it too, so that a watcher resumes from a recent
+ * no watcher that still waits has a change to get. Forwarders learn it too, so that a watcher resumes from a recent
  * revision however long it has waited. */
 #include "core/linearizable/group/group_batch.h"
 

@@ -125,9 +125,9 @@ void data_cmd_lock(struct data_call *call)
     bool is_next =
         waits && wait->woken &&
         hash128_equal(wait->ready, data_wait_row_id(data_row_slice(&lock.key), DATA_WAIT_QUEUE));
-    bool has_turn = !waits || (wait->woken ? is_next : !wait->others_resume);
+    bool may_acquire = !waits || (wait->woken ? is_next : !wait->others_resume);
 
-    if ((lock.lease == 0 && has_turn) || (is_next && COORD_BUG(GROUP_LOCK_SHARED))) {
+    if ((lock.lease == 0 && may_acquire) || (is_next && COORD_BUG(GROUP_LOCK_SHARED))) {
         acquire(call, &lock, &lease, options.value);
         return;
     }

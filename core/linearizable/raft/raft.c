@@ -8,8 +8,8 @@ size_t raft_size(void)
 
 /* The log of a group starts after index 1. So an empty replica always begins with a snapshot, which
  * gives it a configuration. */
-int raft_found(const struct raft_member *members, uint32_t count, uint64_t voter,
-               struct raft_stored *out)
+int raft_bootstrap(const struct raft_member *members, uint32_t count, uint64_t voter,
+                   struct raft_stored *out)
 {
     const uint64_t era = UINT64_C(1) << 32;
     bool listed = false;

@@ -3,7 +3,7 @@
  * (raft_host.h). No function blocks. One thread uses a replica. docs/internals/raft.md gives reasons.
  *
  * To start a replica, the host
- *   1. loads struct raft_stored, or makes one and writes it to disk: raft_found() for a first member,
+ *   1. loads struct raft_stored, or makes one and writes it to disk: raft_bootstrap() for a first member,
  *      else all zero but for a new voter id. A wanted node without a replica makes such an empty one;
  *   2. calls raft_open(), raft_replay() for each entry after the base, raft_replay_end(), raft_want().
  * The replica sends nothing until the first raft_synced(). That sync must cover all that was loaded,
@@ -19,11 +19,11 @@
  *   6. calls raft_flush(), and sets a timer for the time that it returns;
  *   7. starts a sync if raft_sync_needed();
  *   8. releases the replies whose tickets are settled (raft_ticket_state()), and checks raft_ended().
- * It puts raft_claim() into every link ping to every node, whether that node has a member or not.
- * It drops messages and claims for a group of which it has no replica.
+ * It puts raft_heartbeat() into every link ping to every node, whether that node has a member or not.
+ * It drops messages and heartbeats for a group of which it has no replica.
  *
- *   follower --no claim, link down--> pre-candidate --majority--> candidate --majority--> leader
- *       ^------------- a later term, a leader of this term, or no majority in reach -------------'
+ *   follower --no heartbeat, link down--> pre-candidate --majority--> candidate --majority--> leader
+ *       ^----------------- a later term, a leader of this term, or no majority in reach -------------'
  */
 #ifndef CLOCKWISE_CORE_RAFT_H
 #define CLOCKWISE_CORE_RAFT_H
@@ -38,11 +38,11 @@ struct raft;
  * time between calls, and then closes its open snapshots itself. */
 size_t raft_size(void);
 
-/* The first stored state of a founding member with an empty state. Every founder passes the same
+/* The first stored state of an initial voter with an empty state. Each of them passes the same
  * members, from the founding record, and its own voter id. A node calls this once for a group: after
  * losing its disk it starts empty. -ERR_INVAL: the list is invalid or lacks that voter. */
-int raft_found(const struct raft_member *members, uint32_t count, uint64_t voter,
-               struct raft_stored *out);
+int raft_bootstrap(const struct raft_member *members, uint32_t count, uint64_t voter,
+                   struct raft_stored *out);
 
 /* Start a replica as a follower. The arguments are copied. now_ms is monotonic.
  * -ERR_INVAL: bad options. -ERR_CORRUPT: `stored` contradicts itself. */
@@ -69,7 +69,7 @@ void raft_set_upgraded(struct raft *r, bool upgraded);
  * flight, and is exact for a learner. */
 void raft_snapshot_set_upgraded(struct raft *r, bool upgraded);
 
-/* Handle a message, or a claim from a ping. `from` is the authenticated sender.
+/* Handle a message, or a heartbeat from a ping. `from` is the authenticated sender.
  *   0            handled, or ignored as outdated
  *   -ERR_STALE   refused: it is for another voter id or from an earlier era. Not the link's fault
  *   -ERR_DENIED  refused: it is for another group, database or founding id
@@ -79,11 +79,11 @@ int raft_receive(struct raft *r, const struct node_id *from, const struct raft_m
 /* Run the timers and send what is due, in batches. Returns the monotonic time of the next timer. */
 uint64_t raft_flush(struct raft *r);
 
-/* If this replica leads, fill in the claim for a ping to this node and return true. */
-bool raft_claim(const struct raft *r, const struct node_id *to, struct raft_msg *out);
+/* If this replica leads, fill in the heartbeat for a ping to this node and return true. */
+bool raft_heartbeat(const struct raft *r, const struct node_id *to, struct raft_msg *out);
 
 /* Would receiving this message only restart the election timer? It then needs no raft_flush(). */
-bool raft_is_heartbeat(const struct raft *r, const struct raft_msg *m);
+bool raft_is_idle_heartbeat(const struct raft *r, const struct raft_msg *m);
 
 /* When the election timer of a follower expires. */
 uint64_t raft_election_due_ms(const struct raft *r);

@@ -3,7 +3,7 @@
  *
  *   1. Remove a member whose node has a new voter id, or an unwanted learner that has a successor.
  *   2. Promote a learner that has caught up.
- *   3. Add a wanted node as a learner. It names its voter id in answer to a claim.
+ *   3. Add a wanted node as a learner. It names its voter id in answer to a heartbeat.
  *   4. Remove a voter that is not wanted, once all wanted nodes vote.
  *
  * A non-voting replica is a learner that step 2 leaves out. A voter that is to become one is removed and added again:
@@ -210,8 +210,7 @@ static uint32_t voters_beside(const struct raft *r, const struct node_id *node)
 static bool has_spare_voter(const struct raft *r)
 {
     return r->wanted_at_home < r->wanted_count &&
-           raft_config_voters(&r->config) > r->wanted_count &&
-           !COORD_BUG(GROUP_DC_SITE_GAINS_MAJORITY);
+           raft_config_voters(&r->config) > r->wanted_count && !COORD_BUG(GROUP_DC_GAINS_MAJORITY);
 }
 
 /* Remove a voter that is not wanted, an unreachable one first. If `crowd` is not 0, only from a data centre with so many
@@ -262,12 +261,12 @@ static bool has_complete_copy(const struct raft *r, const struct node_id *node)
            p->match >= r->config.index && p->next > r->commit;
 }
 
-enum site_copy { COPY_NOT_WANTED, COPY_INCOMPLETE, COPY_COMPLETE };
+enum dc_copy { COPY_NOT_WANTED, COPY_INCOMPLETE, COPY_COMPLETE };
 
 /* The best among the wanted replicas of a data centre. */
-static enum site_copy copy_in(const struct raft *r, uint64_t datacenter)
+static enum dc_copy copy_in(const struct raft *r, uint64_t datacenter)
 {
-    enum site_copy best = COPY_NOT_WANTED;
+    enum dc_copy best = COPY_NOT_WANTED;
 
     for (uint32_t i = 0; i < r->wanted_count + r->wanted_learners && best != COPY_COMPLETE; i++)
         if (raft_datacenter(r, &r->wanted[i]) == datacenter)
@@ -282,7 +281,7 @@ static bool has_successor(const struct raft *r, const struct node_id *node)
 
     if (datacenter == 0 || COORD_BUG(GROUP_DC_COPY_DROPPED_FIRST))
         return true;
-    enum site_copy beside = copy_in(r, datacenter);
+    enum dc_copy beside = copy_in(r, datacenter);
 
     if (beside != COPY_NOT_WANTED)
         return beside == COPY_COMPLETE;
@@ -321,7 +320,8 @@ void raft_change_flush(struct raft *r)
         remove_voter(r, 0);
 }
 
-void raft_change_on_outsider_claim(struct raft *r, const struct raft_member *leader, bool invited)
+void raft_change_on_outsider_heartbeat(struct raft *r, const struct raft_member *leader,
+                                       bool invited)
 {
     if (invited)
         raft_send(r, leader, &(struct raft_msg){.kind = RAFT_MSG_IDENTITY});

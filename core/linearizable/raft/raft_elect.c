@@ -159,15 +159,16 @@ void raft_elect_take_over(struct raft *r)
     stand(r, RAFT_CANDIDATE);
 }
 
-static void answer(struct raft *r, const struct raft_member *to, bool pre, uint64_t asked_term,
+static void answer(struct raft *r, const struct raft_member *to, bool pre, uint64_t requested_term,
                    bool granted)
 {
-    ASSERT(pre || asked_term == r->vote.term);
+    ASSERT(pre || requested_term == r->vote.term);
     ASSERT(pre || !granted || r->vote.voted_for == to->voter);
-    raft_send(r, to,
-              &(struct raft_msg){
-                  RAFT_MSG_VOTE_DONE,
-                  .u.VOTE_DONE = {.pre = pre, .granted = granted, .asked_term = asked_term}});
+    raft_send(
+        r, to,
+        &(struct raft_msg){
+            RAFT_MSG_VOTE_DONE,
+            .u.VOTE_DONE = {.pre = pre, .granted = granted, .requested_term = requested_term}});
 }
 
 /* After a link-down notice all followers stand at almost the same time. A replica that grants a
@@ -225,7 +226,7 @@ void raft_elect_on_vote_done(struct raft *r, const struct raft_member *from,
 {
     ASSERT(m->term <= r->vote.term);
     ASSERT(m->pre || m->term == r->vote.term);
-    if (!m->granted || m->asked_term != r->vote.term)
+    if (!m->granted || m->requested_term != r->vote.term)
         return;
     if (m->pre && r->role == RAFT_PRE_CANDIDATE)
         r->grants |= voter_bit(r, from);

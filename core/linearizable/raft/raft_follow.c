@@ -16,7 +16,7 @@ int raft_follow_leader(struct raft *r, const struct raft_member *leader)
     return 0;
 }
 
-int raft_follow_on_claim(struct raft *r, const struct raft_msg_CLAIM *m)
+int raft_follow_on_heartbeat(struct raft *r, const struct raft_msg_HEARTBEAT *m)
 {
     struct raft_follower *f = &r->follower;
 
@@ -31,16 +31,17 @@ int raft_follow_on_claim(struct raft *r, const struct raft_msg_CLAIM *m)
     return 0;
 }
 
-bool raft_is_heartbeat(const struct raft *r, const struct raft_msg *m)
+bool raft_is_idle_heartbeat(const struct raft *r, const struct raft_msg *m)
 {
     const struct raft_follower *f = &r->follower;
-    const struct raft_msg_CLAIM *claim = &m->u.CLAIM;
+    const struct raft_msg_HEARTBEAT *heartbeat = &m->u.HEARTBEAT;
 
     CHECK_MAGIC(r, RAFT_MAGIC);
-    return m->kind == RAFT_MSG_CLAIM && r->role == RAFT_FOLLOWER && r->vote.era != 0 &&
-           claim->era == r->vote.era && claim->term == r->vote.term && claim->to == r->vote.voter &&
-           claim->from == f->leader.voter && claim->commit <= min_u64(r->commit, f->received) &&
-           claim->condition == raft_condition(r);
+    return m->kind == RAFT_MSG_HEARTBEAT && r->role == RAFT_FOLLOWER && r->vote.era != 0 &&
+           heartbeat->era == r->vote.era && heartbeat->term == r->vote.term &&
+           heartbeat->to == r->vote.voter && heartbeat->from == f->leader.voter &&
+           heartbeat->commit <= min_u64(r->commit, f->received) &&
+           heartbeat->condition == raft_condition(r);
 }
 
 uint64_t raft_election_due_ms(const struct raft *r)

@@ -53,7 +53,7 @@ static inline bool raft_config_newer(const struct raft_config *a, const struct r
 }
 
 /* An era is a rank in the upper 32 bits and random bits in the lower 32. The random bits keep two forced recoveries apart that
- * were given the same rank. A rank is the host's failover ID and a number, of 16 bits each. A group is founded with rank 1. */
+ * were given the same rank. A rank is the host's failover ID and a number, of 16 bits each. A group is bootstrapped with rank 1. */
 static inline uint32_t raft_rank(uint32_t failover, uint32_t number)
 {
     return failover << 16 | number;

@@ -113,7 +113,7 @@ struct raft_options {
 
     /* These two are minimums: the replica lengthens its timeouts for far members and slow disks.
      *
-     * A follower stands after one to two times this without a claim. A leader steps down after twice
+     * A follower stands after one to two times this without a heartbeat. A leader steps down after twice
      * this without a majority. Use at least three ping intervals. */
     uint32_t election_ms;
     /* The wait for an answer before asking again, and the longest random delay before an election

@@ -188,7 +188,7 @@ void raft_elect_flush(struct raft *r);
 
 /* raft_follow.c */
 int raft_follow_leader(struct raft *r, const struct raft_member *leader);
-int raft_follow_on_claim(struct raft *r, const struct raft_msg_CLAIM *m);
+int raft_follow_on_heartbeat(struct raft *r, const struct raft_msg_HEARTBEAT *m);
 int raft_follow_on_append(struct raft *r, const struct raft_msg_APPEND *m);
 void raft_follow_flush(struct raft *r);
 
@@ -226,7 +226,8 @@ bool raft_change_invited(const struct raft *r, const struct node_id *node);
 /* Is it a learner that is to stay one? */
 bool raft_change_is_non_voting(const struct raft *r, const struct raft_peer *p);
 bool raft_change_recoverable(const struct raft *r);
-void raft_change_on_outsider_claim(struct raft *r, const struct raft_member *leader, bool invited);
+void raft_change_on_outsider_heartbeat(struct raft *r, const struct raft_member *leader,
+                                       bool invited);
 void raft_change_on_identity(struct raft *r, const struct raft_member *from, uint64_t addressed);
 void raft_change_on_leave(struct raft *r, const struct raft_member *from);
 void raft_change_on_release(struct raft *r, const struct raft_msg_RELEASE *m);

@@ -194,7 +194,7 @@ uint64_t raft_lead_flush(struct raft *r)
     return quorum_until_ms > r->now_ms ? min_u64(due_ms, quorum_until_ms) : due_ms;
 }
 
-bool raft_claim(const struct raft *r, const struct node_id *to, struct raft_msg *out)
+bool raft_heartbeat(const struct raft *r, const struct node_id *to, struct raft_msg *out)
 {
     CHECK_MAGIC(r, RAFT_MAGIC);
     ASSERT(!node_id_equal(to, &r->options.node));
@@ -202,16 +202,16 @@ bool raft_claim(const struct raft *r, const struct node_id *to, struct raft_msg 
         return false;
     int at = raft_lead_peer_at(r, to);
 
-    *out = (struct raft_msg){.kind = RAFT_MSG_CLAIM};
+    *out = (struct raft_msg){.kind = RAFT_MSG_HEARTBEAT};
     if (at < 0) {
-        out->u.CLAIM.invited = raft_change_invited(r, to);
+        out->u.HEARTBEAT.invited = raft_change_invited(r, to);
         raft_address(r, 0, out);
         return true;
     }
     const struct raft_peer *p = &r->leader.peers[at];
 
-    out->u.CLAIM.commit = min_u64(r->commit, p->match);
-    out->u.CLAIM.condition = p->condition;
+    out->u.HEARTBEAT.commit = min_u64(r->commit, p->match);
+    out->u.HEARTBEAT.condition = p->condition;
     raft_address(r, p->member.voter, out);
     return true;
 }

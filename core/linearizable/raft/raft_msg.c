@@ -87,9 +87,9 @@ static bool snapshot_valid(const struct raft_msg_SNAPSHOT *m)
 static bool body_valid(const struct raft_msg *m)
 {
     switch (m->kind) {
-    case RAFT_MSG_CLAIM:
-        return m->u.CLAIM.term > 0 && in_range(m->u.CLAIM.commit) &&
-               m->u.CLAIM.condition <= RAFT_CONDITIONS && m->u.CLAIM.invited <= 1;
+    case RAFT_MSG_HEARTBEAT:
+        return m->u.HEARTBEAT.term > 0 && in_range(m->u.HEARTBEAT.commit) &&
+               m->u.HEARTBEAT.condition <= RAFT_CONDITIONS && m->u.HEARTBEAT.invited <= 1;
     case RAFT_MSG_VOTE:
         return m->u.VOTE.pre <= 1 &&
                entry_possible(m->u.VOTE.last_index, m->u.VOTE.last_term, m->u.VOTE.term);
@@ -120,7 +120,7 @@ int raft_msg_check(const struct raft_msg *m)
     struct raft_header h = raft_msg_header(m);
 
     if (h.founding == 0 || raft_era_number(h.era) == 0 || h.from == 0 || h.from == h.to ||
-        (h.to == 0 && m->kind != RAFT_MSG_CLAIM) || !in_range(h.term))
+        (h.to == 0 && m->kind != RAFT_MSG_HEARTBEAT) || !in_range(h.term))
         return -ERR_FORMAT;
     return body_valid(m) ? 0 : -ERR_FORMAT;
 }

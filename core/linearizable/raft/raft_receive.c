@@ -5,7 +5,7 @@
 /* Only requests are answered with a refusal, so that two replicas never refuse each other forever. */
 static bool is_request(enum raft_msg_kind kind)
 {
-    return kind == RAFT_MSG_CLAIM || kind == RAFT_MSG_VOTE || kind == RAFT_MSG_APPEND ||
+    return kind == RAFT_MSG_HEARTBEAT || kind == RAFT_MSG_VOTE || kind == RAFT_MSG_APPEND ||
            kind == RAFT_MSG_SNAPSHOT;
 }
 
@@ -23,8 +23,8 @@ static int from_leader(struct raft *r, const struct raft_member *from, const str
         return err;
     ASSERT(r->role == RAFT_FOLLOWER);
     switch (m->kind) {
-    case RAFT_MSG_CLAIM:
-        return raft_follow_on_claim(r, &m->u.CLAIM);
+    case RAFT_MSG_HEARTBEAT:
+        return raft_follow_on_heartbeat(r, &m->u.HEARTBEAT);
     case RAFT_MSG_APPEND:
         return raft_follow_on_append(r, &m->u.APPEND);
     case RAFT_MSG_SNAPSHOT:
@@ -74,11 +74,11 @@ static bool handle_without_term(struct raft *r, const struct raft_member *from,
             return false;
         raft_elect_on_vote_done(r, from, &m->u.VOTE_DONE);
         return true;
-    case RAFT_MSG_CLAIM:
-        if (m->u.CLAIM.to != 0)
+    case RAFT_MSG_HEARTBEAT:
+        if (m->u.HEARTBEAT.to != 0)
             return false;
-        raft_change_on_outsider_claim(r, from, m->u.CLAIM.invited);
-        return m->u.CLAIM.term < r->vote.term;
+        raft_change_on_outsider_heartbeat(r, from, m->u.HEARTBEAT.invited);
+        return m->u.HEARTBEAT.term < r->vote.term;
     default:
         return false;
     }

@@ -12,7 +12,7 @@ uint32_t data_shard_of_key(struct slice name, uint32_t bits)
     return bits == 0 ? 0 : data_row_shard_of_slot(position_slot_of_key(name), bits);
 }
 
-static bool claim(struct data_txn *txn, enum data_claim what, struct hash128 id)
+static bool request_lock(struct data_txn *txn, enum data_lock_request what, struct hash128 id)
 {
     const struct data_keyspace *keyspace = txn->keyspace;
 
@@ -20,7 +20,7 @@ static bool claim(struct data_txn *txn, enum data_claim what, struct hash128 id)
         data_script_fail(txn, -ERR_UNAVAILABLE, DATA_IN_REPAIR);
     if (txn->error != 0 || keyspace->leader == NULL || !keyspace->leader->guarded)
         return txn->error == 0;
-    int rc = keyspace->claim(keyspace->context, what, id);
+    int rc = keyspace->request_lock(keyspace->context, what, id);
 
     if (rc == -ERR_UNAVAILABLE)
         data_script_fail(txn, rc, DATA_IN_DOUBT);
@@ -51,18 +51,19 @@ bool data_shard_use_key(struct data_txn *txn, struct slice name, struct hash128 
         data_shard_of_key(name, (uint32_t)txn->state.shard_bits) != keyspace->leader->shard &&
         !COORD_BUG(GROUP_SHARD_TAKES_FOREIGN_KEY))
         return reroute(txn);
-    return claim(txn, txn->reads ? DATA_CLAIM_READ : DATA_CLAIM_WRITE, id);
+    return request_lock(txn, txn->reads ? DATA_LOCK_READ : DATA_LOCK_WRITE, id);
 }
 
 bool data_shard_change_key(struct data_txn *txn, struct hash128 id)
 {
     ASSERT(txn->guarded);
-    return claim(txn, DATA_CLAIM_WRITE, id);
+    return request_lock(txn, DATA_LOCK_WRITE, id);
 }
 
 bool data_shard_use_scripts(struct data_txn *txn)
 {
-    return txn->guarded ? claim(txn, DATA_CLAIM_SCRIPTS, (struct hash128){0}) : txn->error == 0;
+    return txn->guarded ? request_lock(txn, DATA_LOCK_SCRIPTS, (struct hash128){0})
+                        : txn->error == 0;
 }
 
 bool data_shard_use_all(struct data_txn *txn)
@@ -75,12 +76,13 @@ bool data_shard_use_all(struct data_txn *txn)
     }
     if (txn->state.shard_bits != 0 && !COORD_BUG(GROUP_SHARD_STANDS_FOR_ALL))
         return reroute(txn);
-    return claim(txn, txn->reads ? DATA_CLAIM_READ_ALL : DATA_CLAIM_WRITE_ALL, (struct hash128){0});
+    return request_lock(txn, txn->reads ? DATA_LOCK_READ_ALL : DATA_LOCK_WRITE_ALL,
+                        (struct hash128){0});
 }
 
 bool data_shard_use_all_here(struct data_txn *txn)
 {
-    enum data_claim what = txn->reads ? DATA_CLAIM_READ_ALL : DATA_CLAIM_WRITE_ALL;
+    enum data_lock_request what = txn->reads ? DATA_LOCK_READ_ALL : DATA_LOCK_WRITE_ALL;
 
-    return txn->guarded ? claim(txn, what, (struct hash128){0}) : txn->error == 0;
+    return txn->guarded ? request_lock(txn, what, (struct hash128){0}) : txn->error == 0;
 }

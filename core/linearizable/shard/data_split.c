@@ -1,4 +1,4 @@
-/* The rows of a split: a new shard loads its copy, and an old one deletes the keys that have moved. See
+/* The rows of a split: a new shard ingests its copy, and an old one deletes the keys that have moved. See
  * core/linearizable/data/data_split.h. */
 #include "core/linearizable/data/data_split.h"
 

@@ -99,7 +99,7 @@ static int add_torn(struct shard_audit *a, const struct entry *e, struct slice l
                : 0;
 }
 
-/* Every shard that has this entry has it next. One that was not recovered lacks it if the home has lost the commit. */
+/* Every shard that has this entry has it next. One that was not recovered lacks it if the primary shard has lost the commit. */
 static int judge(struct shard_audit *a, const struct entry *e)
 {
     struct slice rest = e->shards, shard;

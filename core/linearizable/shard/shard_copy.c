@@ -31,17 +31,18 @@ bool shard_copy_is_complete(const struct shard_split *split, uint64_t lock)
     return true;
 }
 
-/* Requests. One that finds no room in its stream stays due. */
+/* Requests. One that finds no room in its session stays due. */
 
 static bool submit(struct shard_split *split, const struct shard_pair *pair, enum shard_op op)
 {
     struct group_set *s = split->all->set;
-    uint32_t shard = op == SHARD_LOAD ? new_shard_of(split, pair) : (uint32_t)(pair - split->pairs);
+    uint32_t shard =
+        op == SHARD_INGEST ? new_shard_of(split, pair) : (uint32_t)(pair - split->pairs);
     const struct shard_step step = {.op = op,
                                     .id = {split->all->coordinator, pair->run},
                                     .bits = split->bits,
-                                    .number = op == SHARD_LOAD ? pair->step : pair->page,
-                                    .rows = op == SHARD_LOAD && pair->old_shard.complete &&
+                                    .number = op == SHARD_INGEST ? pair->step : pair->page,
+                                    .rows = op == SHARD_INGEST && pair->old_shard.complete &&
                                             s->protocol >= PROTOCOL_SHARD_RECOVERY};
     uint8_t bytes[SHARD_STEP_MAX];
 
@@ -49,7 +50,7 @@ static bool submit(struct shard_split *split, const struct shard_pair *pair, enu
         group_set_expect_pause(s);
     return group_forwarder_submit(
                s, &s->controls[group_of_shard(split->database, shard).number],
-               &(struct group_order){0}, SHARD_COPY_TOKEN | shard_token(pair->run, shard), 0,
+               &(struct group_pipeline){0}, SHARD_COPY_TOKEN | shard_token(pair->run, shard), 0,
                shard_encode_step(&step, bytes), group_bytes(&pair->records)) == 0;
 }
 
@@ -58,10 +59,10 @@ static void request(struct shard_split *split, struct shard_pair *pair)
     ASSERT(pair->state == PAIR_IDLE || pair->state == PAIR_READ);
     if (pair->run == 0)
         pair->run = ++split->all->serial;
-    if (!submit(split, pair, pair->state == PAIR_READ ? SHARD_LOAD : SHARD_PAGE)) {
+    if (!submit(split, pair, pair->state == PAIR_READ ? SHARD_INGEST : SHARD_PAGE)) {
         pair->due_ms = split->all->set->now_ms + group_retry_ms(split->all->set);
     } else if (pair->state == PAIR_READ) {
-        pair->state = PAIR_LOADING;
+        pair->state = PAIR_INGESTING;
     } else {
         pair->state = PAIR_READING;
         pair->lock = split->lock;
@@ -143,12 +144,12 @@ static bool on_page(struct shard_split *split, struct shard_pair *pair, struct s
     return true;
 }
 
-static bool on_loaded(struct shard_split *split, struct shard_pair *pair, struct slice rest)
+static bool on_ingested(struct shard_split *split, struct shard_pair *pair, struct slice rest)
 {
     const struct group_set *s = split->all->set;
     size_t bytes = buf_len(&pair->records);
 
-    if (!shard_load_info_unpack(&rest, &pair->new_shard))
+    if (!shard_ingest_info_unpack(&rest, &pair->new_shard))
         return false;
     if (!pair->has_passed_end)
         split->progress_ms = s->now_ms;
@@ -168,23 +169,23 @@ static void on_answer(struct shard_split *split, struct shard_pair *pair, int st
                       struct slice reply)
 {
     const struct group_set *s = split->all->set;
-    bool loads = pair->state == PAIR_LOADING;
+    bool ingests = pair->state == PAIR_INGESTING;
     uint8_t kind = status == 0 ? reply.data[0] : 0;
 
     if (kind == SHARD_DONE &&
-        (loads ? on_loaded : on_page)(split, pair, slice_of(reply.data + 1, reply.len - 1)))
+        (ingests ? on_ingested : on_page)(split, pair, slice_of(reply.data + 1, reply.len - 1)))
         return;
-    if (loads && (kind == SHARD_NO_SPACE || status == -ERR_DISKFULL))
+    if (ingests && (kind == SHARD_NO_SPACE || status == -ERR_DISKFULL))
         split->failure = DATA_SPLIT_NO_SPACE;
     if (kind == SHARD_WAIT)
         split->progress_ms = s->now_ms;
-    if (loads && status == -ERR_UNAVAILABLE)
+    if (ingests && status == -ERR_UNAVAILABLE)
         pair->state = PAIR_READ;
     else
         start_again(split, pair);
 }
 
-void shard_copy_on_reply(struct shard_set *all, uint64_t serial, uint32_t shard, int status,
+void shard_copy_on_reply(struct shard_router *all, uint64_t serial, uint32_t shard, int status,
                          struct slice reply)
 {
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
@@ -195,7 +196,7 @@ void shard_copy_on_reply(struct shard_set *all, uint64_t serial, uint32_t shard,
 
         if (pair == NULL || pair->run != serial)
             continue;
-        ASSERT(pair->state == (shard == new_shard_of(split, pair) ? PAIR_LOADING : PAIR_READING));
+        ASSERT(pair->state == (shard == new_shard_of(split, pair) ? PAIR_INGESTING : PAIR_READING));
         on_answer(split, pair, status, reply);
         shard_split_wake(split);
     }

@@ -10,8 +10,8 @@ int shard_follower_ping(struct group_set *s, struct group_id group, uint64_t tok
     const struct shard_step step = {.op = SHARD_PING, .id.serial = 1};
     uint8_t bytes[SHARD_STEP_MAX];
 
-    return group_forwarder_submit(s, &s->controls[group.number], &(struct group_order){0}, token, 0,
-                                  shard_encode_step(&step, bytes), slice_of(NULL, 0));
+    return group_forwarder_submit(s, &s->controls[group.number], &(struct group_pipeline){0}, token,
+                                  0, shard_encode_step(&step, bytes), slice_of(NULL, 0));
 }
 
 bool shard_follower_parse_ping(struct slice reply, struct group_position *commit, uint64_t *time_ms)

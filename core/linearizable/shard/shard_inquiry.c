@@ -24,7 +24,7 @@ static enum shard_op next_question(const struct group_replica *r)
 {
     const struct group_inquiry *q = &r->lead->inquiry;
 
-    if (!is_in_map(r) || !shard_set_recovers(r->set))
+    if (!is_in_map(r) || !shard_router_recovers(r->set))
         return SHARD_NONE;
     if (is_behind(r) || (raft_era_number(r->lead->era) > 1 && !q->is_audited))
         return SHARD_REPAIR;
@@ -41,7 +41,7 @@ bool shard_inquiry_postpones_trim(const struct group_replica *r)
 
 void shard_inquiry_wake(struct group_set *s)
 {
-    if (shard_set_of(s) == NULL || s->shards->inquires)
+    if (shard_router_of(s) == NULL || s->shards->inquires)
         return;
     s->shards->inquires = true;
     s->due_ms = 0;
@@ -50,7 +50,7 @@ void shard_inquiry_wake(struct group_set *s)
 bool shard_inquiry_sweep(struct group_batch *b, const struct data_txn *txn)
 {
     struct group_inquiry *q = &b->lead->inquiry;
-    bool waits = txn->state.splitting & DATA_SPLIT_TRIMS && shard_set_recovers(b->set) &&
+    bool waits = txn->state.splitting & DATA_SPLIT_TRIMS && shard_router_recovers(b->set) &&
                  !GROUP_BUG(SPLIT_TRIMS_EARLY);
     uint8_t bits = waits ? (uint8_t)txn->state.shard_bits : 0;
 
@@ -66,7 +66,7 @@ bool shard_inquiry_sweep(struct group_batch *b, const struct data_txn *txn)
 
 /* Asking. A token's serial ends with the number of the group that asks. */
 
-static void ask(struct group_replica *r, enum shard_op op)
+static void send_request(struct group_replica *r, enum shard_op op)
 {
     struct group_set *s = r->set;
     struct group_inquiry *q = &r->lead->inquiry;
@@ -81,7 +81,7 @@ static void ask(struct group_replica *r, enum shard_op op)
 
     if (shard >> s->open_bits[r->database] != 0 ||
         group_forwarder_submit(s, &s->controls[group_of_shard(r->database, shard).number],
-                               &(struct group_order){0},
+                               &(struct group_pipeline){0},
                                SHARD_INQUIRY_TOKEN | shard_token(serial, shard), 0,
                                shard_encode_step(&step, bytes), slice_of(NULL, 0)) != 0)
         return;
@@ -90,7 +90,7 @@ static void ask(struct group_replica *r, enum shard_op op)
 }
 
 /* In every split, a shard is behind the map while it has prepared the switch. */
-static bool may_ask(const struct group_replica *r)
+static bool may_request(const struct group_replica *r)
 {
     const struct group_lead *l = r->lead;
 
@@ -102,7 +102,7 @@ static bool may_ask(const struct group_replica *r)
            !r->set->stopping && r->set->protocol >= PROTOCOL_SHARD_RECOVERY;
 }
 
-uint64_t shard_inquiry_turn(struct shard_set *all)
+uint64_t shard_inquiry_turn(struct shard_router *all)
 {
     if (all->set->now_ms < all->inquiry_ms)
         return all->inquiry_ms;
@@ -112,13 +112,14 @@ uint64_t shard_inquiry_turn(struct shard_set *all)
         enum shard_op op = r->lead != NULL ? next_question(r) : SHARD_NONE;
 
         all->inquires |= op != SHARD_NONE;
-        if (op != SHARD_NONE && may_ask(r))
-            ask(r, op);
+        if (op != SHARD_NONE && may_request(r))
+            send_request(r, op);
     }
     return all->inquiry_ms = all->set->now_ms + group_retry_ms(all->set);
 }
 
-void shard_inquiry_on_reply(struct shard_set *all, uint64_t serial, int status, struct slice reply)
+void shard_inquiry_on_reply(struct shard_router *all, uint64_t serial, int status,
+                            struct slice reply)
 {
     struct group_set *s = all->set;
     struct group_replica *r = &s->replicas[serial % GROUP_NUMBERS];

@@ -124,7 +124,7 @@ static void open_copy(struct install *in, struct slice value)
     state->time_ms = max_u64(state->time_ms, o.time_ms);
     data_count_restart(state);
     split.copy = (struct data_split_copy){0};
-    split.founding_eras = o.founding_eras;
+    split.bootstrap_eras = o.bootstrap_eras;
     data_split_save(in->txn, &split);
 }
 

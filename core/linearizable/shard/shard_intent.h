@@ -78,7 +78,7 @@ struct shard_settings {
 /* A new shard takes its copy as its keys, and goes on from these numbers of the old shard. */
 struct shard_opening {
     uint64_t seed, revision, flushed_revision, generation, time_ms;
-    uint64_t founding_eras;
+    uint64_t bootstrap_eras;
 };
 
 /* The old shard has lost so many keys to a new one, which begins after `revision`. */
@@ -87,7 +87,7 @@ struct shard_move {
 };
 
 struct shard_prepared {
-    uint64_t age_ms, home, home_era;
+    uint64_t age_ms, primary, primary_era;
     uint64_t modes; /* enum shard_mode */
 };
 
@@ -96,9 +96,9 @@ struct shard_prepared {
     F(config.maxmemory) F(config.policy) F(config.events) F(config.max_staleness_ms) F(seed) \
     F(shard_bits) F(ordered) F(announced_bits) F(attempt)
 #define SHARD_OPENING_FIELDS(F) \
-    F(seed) F(revision) F(flushed_revision) F(generation) F(time_ms) F(founding_eras)
+    F(seed) F(revision) F(flushed_revision) F(generation) F(time_ms) F(bootstrap_eras)
 #define SHARD_MOVE_FIELDS(F) F(shard) F(revision) F(keys) F(expiring)
-#define SHARD_PREPARED_FIELDS(F) F(age_ms) F(home) F(home_era) F(modes)
+#define SHARD_PREPARED_FIELDS(F) F(age_ms) F(primary) F(primary_era) F(modes)
 /* clang-format on */
 
 VARINT_RECORD(shard_settings, SHARD_SETTINGS_FIELDS);

@@ -2,7 +2,7 @@
  * shards and coordinators check each key that a command uses. */
 #include "core/command/command_keys.h"
 #include "core/linearizable/data/data_request.h"
-#include "core/linearizable/shard/shard_set.h"
+#include "core/linearizable/shard/shard_router.h"
 
 #define FEW_ARGUMENTS 16
 

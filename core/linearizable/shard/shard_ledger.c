@@ -277,7 +277,7 @@ static void evict_excess(const struct balance *b)
 /* A ledger that has heard nobody for long may have missed any change, so it starts again. NULL without memory. */
 static struct shard_ledger *ledger_of(struct group_set *s, uint32_t database)
 {
-    struct shard_set *all = shard_set_of(s);
+    struct shard_router *all = shard_router_of(s);
 
     if (all == NULL)
         return NULL;

@@ -9,7 +9,7 @@
 #define CLOCKWISE_CORE_SHARD_SHARD_LEDGER_H
 
 #include "core/linearizable/data/data_evict.h"
-#include "core/linearizable/shard/shard_set.h"
+#include "core/linearizable/shard/shard_router.h"
 
 /* The numbers of both enums are on the wire. */
 enum shard_usage_flags {

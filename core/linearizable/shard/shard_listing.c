@@ -15,12 +15,12 @@ static bool is_before(struct hash128 a, struct hash128 b)
 
 /* Pages. */
 
-int shard_listing_add_request(const struct shard_txn *t, const struct shard_part *part,
-                              struct buf *payload)
+int shard_listing_add_request(const struct shard_txn *t,
+                              const struct shard_participant *participant, struct buf *payload)
 {
     struct shard_list_request fields = t->listing.fields;
 
-    fields.from = part->listed.next;
+    fields.from = participant->listed.next;
     struct slice head = VARINT_RECORD_BYTES(shard_list_request, &fields);
     int rc = buf_append(payload, head.data, head.len);
 
@@ -45,7 +45,7 @@ static bool take_entry(struct slice *rest, struct data_listed_key *key)
            key->name.len <= LIMIT_KEY;
 }
 
-int shard_listing_on_page(struct shard_part *part, struct slice page)
+int shard_listing_on_page(struct shard_participant *participant, struct slice page)
 {
     struct slice rest = page;
     struct data_listed_key key;
@@ -55,11 +55,11 @@ int shard_listing_on_page(struct shard_part *part, struct slice page)
             return -ERR_FORMAT;
     if (rest.len != SHARD_ENTRY_BYTES)
         return -ERR_FORMAT;
-    part->listed.more = rest.data[sizeof key.id] != 0;
-    if (part->listed.more && !is_before(part->listed.next, load_id(rest.data)))
+    participant->listed.more = rest.data[sizeof key.id] != 0;
+    if (participant->listed.more && !is_before(participant->listed.next, load_id(rest.data)))
         return -ERR_FORMAT;
-    part->listed.next = load_id(rest.data);
-    return buf_append(&part->listed.entries, page.data, page.len - rest.len);
+    participant->listed.next = load_id(rest.data);
+    return buf_append(&participant->listed.entries, page.data, page.len - rest.len);
 }
 
 /* All shards that have little left are asked together, so that their round trips overlap. */
@@ -69,10 +69,11 @@ static void fetch_pages(struct data_txn *txn)
 
     t->page = (struct shard_page){.lists = true, .rows = t->listing.rows};
     t->listing.rows = (uint32_t)group_min(2 * (uint64_t)t->listing.rows, SHARD_PAGE_ROWS);
-    SHARD_FOR_PARTS (part, t)
-        if (part->listed.more && buf_len(&part->listed.entries) < t->listing.fields.bytes / 2)
-            shard_step_ask(t, part, SHARD_FETCH);
-    ASSERT(t->busy_parts > 0);
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        if (participant->listed.more &&
+            buf_len(&participant->listed.entries) < t->listing.fields.bytes / 2)
+            shard_step_request(t, participant, SHARD_FETCH);
+    ASSERT(t->busy_participants > 0);
     int rc = shard_view_await(t);
 
     if (rc != 0)
@@ -112,27 +113,29 @@ bool shard_listing_start(struct data_txn *txn, struct hash128 from,
     if ((options->pattern != NULL && buf_append_string(&l->filter, *options->pattern) != 0) ||
         (options->type != NULL && buf_append_string(&l->filter, *options->type) != 0))
         data_txn_fail(txn, -ERR_NOMEM);
-    SHARD_FOR_PARTS (part, t) {
-        ASSERT(part->has_all);
-        buf_clear(&part->listed.entries);
-        part->listed.next = from;
-        part->listed.more = true;
+    SHARD_FOR_PARTICIPANTS (participant, t) {
+        ASSERT(participant->has_all);
+        buf_clear(&participant->listed.entries);
+        participant->listed.next = from;
+        participant->listed.more = true;
     }
     return true;
 }
 
 /* The shard that may have the lowest id, which it has not always sent yet. NULL if all have ended. */
-static struct shard_part *lowest_part(const struct shard_txn *t, struct hash128 *lowest)
+static struct shard_participant *lowest_participant(const struct shard_txn *t,
+                                                    struct hash128 *lowest)
 {
-    struct shard_part *found = NULL;
+    struct shard_participant *found = NULL;
 
-    SHARD_FOR_PARTS (part, t) {
-        const struct buf *entries = &part->listed.entries;
-        struct hash128 id = buf_len(entries) > 0 ? load_id(buf_head(entries)) : part->listed.next;
+    SHARD_FOR_PARTICIPANTS (participant, t) {
+        const struct buf *entries = &participant->listed.entries;
+        struct hash128 id =
+            buf_len(entries) > 0 ? load_id(buf_head(entries)) : participant->listed.next;
 
-        if ((buf_len(entries) > 0 || part->listed.more) &&
+        if ((buf_len(entries) > 0 || participant->listed.more) &&
             (found == NULL || is_before(id, *lowest))) {
-            found = part;
+            found = participant;
             *lowest = id;
         }
     }
@@ -170,14 +173,15 @@ static bool take_own(struct data_txn *txn, struct hash128 id, struct data_listed
 }
 
 /* Returns false if the transaction has replaced or deleted the shard's key. */
-static bool take_stored(struct data_txn *txn, struct shard_part *part, struct data_listed_key *key)
+static bool take_stored(struct data_txn *txn, struct shard_participant *participant,
+                        struct data_listed_key *key)
 {
     struct shard_txn *t = txn->keyspace->context;
-    struct slice rest = buf_slice(&part->listed.entries);
+    struct slice rest = buf_slice(&participant->listed.entries);
     struct data_row_key row_key;
 
     ASSERT(take_entry(&rest, key));
-    buf_consume(&part->listed.entries, buf_len(&part->listed.entries) - rest.len);
+    buf_consume(&participant->listed.entries, buf_len(&participant->listed.entries) - rest.len);
     const struct shard_row *row = shard_rows_find(&t->rows, data_row_head(&row_key, 0, key->id));
 
     if (row != NULL && row->written != SHARD_ROW_UNKNOWN && !GROUP_BUG(SHARD_LISTS_REPLACED_KEY))
@@ -195,16 +199,16 @@ bool shard_listing_next(struct data_txn *txn, struct data_listed_key *key)
 
     while (!found && data_txn_pause(txn)) {
         struct hash128 stored = {0}, own;
-        struct shard_part *part = lowest_part(t, &stored);
+        struct shard_participant *participant = lowest_participant(t, &stored);
 
-        if (peek_own(&t->listing, &own) && (part == NULL || is_before(own, stored)))
+        if (peek_own(&t->listing, &own) && (participant == NULL || is_before(own, stored)))
             found = take_own(txn, own, key);
-        else if (part == NULL)
+        else if (participant == NULL)
             break;
-        else if (buf_len(&part->listed.entries) == 0)
+        else if (buf_len(&participant->listed.entries) == 0)
             fetch_pages(txn);
         else
-            found = take_stored(txn, part, key);
+            found = take_stored(txn, participant, key);
     }
     return found;
 }
@@ -227,8 +231,8 @@ void shard_listing_prefetch(struct shard_txn *t)
 
 void shard_listing_free(struct shard_txn *t)
 {
-    SHARD_FOR_PARTS (part, t)
-        buf_free(&part->listed.entries);
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        buf_free(&participant->listed.entries);
     buf_free(&t->listing.filter);
     buf_free(&t->listing.names);
     t->listing = (struct shard_listing){0};

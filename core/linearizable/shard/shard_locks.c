@@ -7,13 +7,13 @@
 #define WHOLE       (SHARD_READS_ALL | SHARD_WRITES_ALL)
 #define PARKED_MOST 4096
 
-#define FOR_CLAIMS(c, locks, key)                                                                  \
-    for (struct shard_claim *c = hashmap_find(&(locks)->claims, (key).low); (c) != NULL;           \
+#define FOR_LOCK_REQUESTS(c, locks, key)                                                           \
+    for (struct shard_lock_request *c = hashmap_find(&(locks)->requests, (key).low); (c) != NULL;  \
          (c) = hashmap_find_next(&(c)->node))                                                      \
         if (hash128_equal((c)->id, key))
 
 struct parked {
-    uint64_t stream, attempt, number;
+    uint64_t session_id, attempt, number;
 };
 
 /* Who asks for a lock, and what stands in the way. */
@@ -120,7 +120,7 @@ static void judge_mode(struct shard_locks *locks, struct verdict *v, uint8_t mod
 static void judge_key(const struct shard_locks *locks, struct verdict *v, struct hash128 id,
                       bool exclusive)
 {
-    FOR_CLAIMS (c, locks, id)
+    FOR_LOCK_REQUESTS (c, locks, id)
         if (exclusive || c->exclusive)
             weigh(v, c->owner, c->held);
 }
@@ -135,23 +135,23 @@ static void add_mode(struct shard_locks *locks, struct shard_owner *owner, uint8
     owner->queued = held ? owner->queued & ~mode : owner->queued | mode;
 }
 
-/* The owner's claim that is at least as strong as asked, or NULL. */
-static struct shard_claim *find_claim(const struct shard_locks *locks,
-                                      const struct shard_owner *owner, struct hash128 id,
-                                      bool exclusive)
+/* The owner's lock request that is at least as strong as asked, or NULL. */
+static struct shard_lock_request *find_request(const struct shard_locks *locks,
+                                               const struct shard_owner *owner, struct hash128 id,
+                                               bool exclusive)
 {
-    struct shard_claim *found = NULL;
+    struct shard_lock_request *found = NULL;
 
-    FOR_CLAIMS (c, locks, id)
+    FOR_LOCK_REQUESTS (c, locks, id)
         if (c->owner == owner && c->exclusive >= exclusive && (found == NULL || c->held))
             found = c;
     return found;
 }
 
-static bool add_claim(struct shard_locks *locks, struct shard_owner *owner, struct hash128 id,
-                      bool exclusive, bool held)
+static bool add_request(struct shard_locks *locks, struct shard_owner *owner, struct hash128 id,
+                        bool exclusive, bool held)
 {
-    struct shard_claim *c = find_claim(locks, owner, id, exclusive);
+    struct shard_lock_request *c = find_request(locks, owner, id, exclusive);
 
     if (c != NULL && c->exclusive == exclusive) {
         c->held |= held;
@@ -159,10 +159,10 @@ static bool add_claim(struct shard_locks *locks, struct shard_owner *owner, stru
     }
     if ((c = malloc(sizeof *c)) == NULL)
         return false;
-    *c = (struct shard_claim){
-        .id = id, .owner = owner, .next = owner->claims, .exclusive = exclusive, .held = held};
-    owner->claims = c;
-    hashmap_add(&locks->claims, &c->node, id.low);
+    *c = (struct shard_lock_request){
+        .id = id, .owner = owner, .next = owner->requests, .exclusive = exclusive, .held = held};
+    owner->requests = c;
+    hashmap_add(&locks->requests, &c->node, id.low);
     return true;
 }
 
@@ -176,7 +176,7 @@ bool shard_locks_restore_key(struct shard_locks *locks, struct shard_owner *owne
                              struct hash128 id)
 {
     ASSERT(owner->state == OWNER_PREPARED);
-    return add_claim(locks, owner, id, true, true);
+    return add_request(locks, owner, id, true, true);
 }
 
 /* A mode, or a key if `mode` is 0. */
@@ -195,7 +195,7 @@ static bool is_granted(const struct shard_locks *locks, const struct shard_owner
         return w->mode == SHARD_READS_SOME ? owner->held != 0 : (owner->held & w->mode) != 0;
     if (!w->exclusive && owner->held & SHARD_READS_ALL)
         return true;
-    const struct shard_claim *c = find_claim(locks, owner, w->id, w->exclusive);
+    const struct shard_lock_request *c = find_request(locks, owner, w->id, w->exclusive);
 
     return c != NULL && c->held;
 }
@@ -206,17 +206,17 @@ static bool record(struct shard_locks *locks, struct shard_owner *owner, const s
     ASSERT(owner->state == OWNER_ACTIVE || (owner->state == OWNER_SESSION && !held));
     if (w->mode != 0)
         add_mode(locks, owner, w->mode, held);
-    return w->mode != 0 || add_claim(locks, owner, w->id, w->exclusive, held);
+    return w->mode != 0 || add_request(locks, owner, w->id, w->exclusive, held);
 }
 
-/* A waiter, a background step or a probe only looks. So does a request that has left its session. */
-static int ask(struct group_batch *b, const struct wish *w)
+/* A waiter, a background step or a speculation only looks. So does a request that has left its session. */
+static int acquire(struct group_batch *b, const struct wish *w)
 {
     struct shard_locks *locks = b->lead->locks;
     struct shard_owner *txn = b->owner;
     bool passive = txn == NULL && (!b->in_request || b->consumed);
     struct group_session *session = txn == NULL && !passive ? b->answers->session : NULL;
-    struct shard_owner *owner = session != NULL ? session->claimant : txn;
+    struct shard_owner *owner = session != NULL ? session->lock_owner : txn;
     struct verdict v;
 
     if (txn != NULL && is_granted(locks, txn, w))
@@ -240,9 +240,9 @@ static int ask(struct group_batch *b, const struct wish *w)
     if (!v.waits)
         return txn == NULL || record(locks, txn, w, true) ? 0 : -ERR_NOMEM;
     if (session != NULL && owner == NULL) {
-        owner = shard_locks_add(b->replica, (struct shard_id){session->stream, 0}, OWNER_SESSION,
+        owner = shard_locks_add(b->replica, (struct shard_id){session->id, 0}, OWNER_SESSION,
                                 b->time_ms);
-        if ((session->claimant = owner) == NULL)
+        if ((session->lock_owner = owner) == NULL)
             return -ERR_NOMEM;
         owner->session = session;
         b->set->host.event(b->set->host.context, b->replica->group, GROUP_EVENT_LOCKED);
@@ -254,25 +254,25 @@ static int ask(struct group_batch *b, const struct wish *w)
     return record(locks, owner, w, false) ? -ERR_LOCKED : -ERR_NOMEM;
 }
 
-int shard_locks_claim(void *batch, enum data_claim what, struct hash128 id)
+int shard_locks_request(void *batch, enum data_lock_request what, struct hash128 id)
 {
-    static const uint8_t modes[] = {[DATA_CLAIM_SCRIPTS] = SHARD_READS_SOME,
-                                    [DATA_CLAIM_READ] = SHARD_READS_SOME,
-                                    [DATA_CLAIM_WRITE] = SHARD_WRITES_SOME,
-                                    [DATA_CLAIM_READ_ALL] = SHARD_READS_ALL,
-                                    [DATA_CLAIM_WRITE_ALL] = SHARD_WRITES_ALL};
+    static const uint8_t modes[] = {[DATA_LOCK_SCRIPTS] = SHARD_READS_SOME,
+                                    [DATA_LOCK_READ] = SHARD_READS_SOME,
+                                    [DATA_LOCK_WRITE] = SHARD_WRITES_SOME,
+                                    [DATA_LOCK_READ_ALL] = SHARD_READS_ALL,
+                                    [DATA_LOCK_WRITE_ALL] = SHARD_WRITES_ALL};
     struct group_batch *b = batch;
 
     if (b->lead->locks == NULL || b->lead->locks->owners.count == 0 ||
-        (b->owner == NULL && what == DATA_CLAIM_READ && GROUP_BUG(SHARD_READ_PASSES_LOCK)))
+        (b->owner == NULL && what == DATA_LOCK_READ && GROUP_BUG(SHARD_READ_PASSES_LOCK)))
         return 0;
-    if (what == DATA_CLAIM_READ_ALL && GROUP_BUG(SHARD_SCAN_PASSES_INTENT))
-        what = DATA_CLAIM_SCRIPTS;
-    int rc = ask(b, &(struct wish){.mode = modes[what]});
+    if (what == DATA_LOCK_READ_ALL && GROUP_BUG(SHARD_SCAN_PASSES_INTENT))
+        what = DATA_LOCK_SCRIPTS;
+    int rc = acquire(b, &(struct wish){.mode = modes[what]});
 
-    if (rc != 0 || (what != DATA_CLAIM_READ && what != DATA_CLAIM_WRITE))
+    if (rc != 0 || (what != DATA_LOCK_READ && what != DATA_LOCK_WRITE))
         return rc;
-    return ask(b, &(struct wish){.id = id, .exclusive = what == DATA_CLAIM_WRITE});
+    return acquire(b, &(struct wish){.id = id, .exclusive = what == DATA_LOCK_WRITE});
 }
 
 bool shard_locks_is_locked(void *batch, struct hash128 id)
@@ -287,25 +287,25 @@ bool shard_locks_is_locked(void *batch, struct hash128 id)
     return v.waits;
 }
 
-/* A turn is the youngest of owners, so a transaction wounds it and never waits for it. */
-int shard_locks_take_turn(struct group_replica *r, struct hash128 id)
+/* A key reservation is the youngest of owners, so a transaction wounds it and never waits for it. */
+int shard_locks_reserve_key(struct group_replica *r, struct hash128 id)
 {
     if (r->lead->locks != NULL)
-        FOR_CLAIMS (c, r->lead->locks, id)
-            if (c->held && (c->exclusive || c->owner->state == OWNER_TURN))
+        FOR_LOCK_REQUESTS (c, r->lead->locks, id)
+            if (c->held && (c->exclusive || c->owner->state == OWNER_KEY_RESERVATION))
                 return -ERR_LOCKED;
-    struct shard_owner *turn =
-        shard_locks_add(r, (struct shard_id){id.low, UINT64_MAX}, OWNER_TURN, UINT64_MAX);
+    struct shard_owner *turn = shard_locks_add(r, (struct shard_id){id.low, UINT64_MAX},
+                                               OWNER_KEY_RESERVATION, UINT64_MAX);
 
     if (turn == NULL)
         return -ERR_NOMEM;
     add_mode(r->lead->locks, turn, SHARD_READS_SOME, true);
-    return add_claim(r->lead->locks, turn, id, false, true) ? 0 : -ERR_NOMEM;
+    return add_request(r->lead->locks, turn, id, false, true) ? 0 : -ERR_NOMEM;
 }
 
 /* Waking. A lost or missing wake-up only costs time, because owners also ask again by a timer. */
 
-static void tell(const struct shard_locks *locks, const struct shard_owner *owner, bool lost)
+static void notify(const struct shard_locks *locks, const struct shard_owner *owner, bool lost)
 {
     struct group_replica *r = locks->replica;
 
@@ -323,7 +323,7 @@ void shard_locks_wake(struct shard_locks *locks, struct shard_owner *owner)
         return;
     owner->waits = false;
     if (owner->state != OWNER_SESSION) {
-        tell(locks, owner, false);
+        notify(locks, owner, false);
         return;
     }
     owner->session->locked = false;
@@ -337,10 +337,10 @@ static void wake_key(struct shard_locks *locks, struct hash128 id)
     struct shard_owner *writer = NULL;
     bool has_reader = false;
 
-    FOR_CLAIMS (c, locks, id)
+    FOR_LOCK_REQUESTS (c, locks, id)
         if (!c->held && c->exclusive && shard_locks_is_older(c->owner, writer))
             writer = c->owner;
-    FOR_CLAIMS (c, locks, id) {
+    FOR_LOCK_REQUESTS (c, locks, id) {
         if (c->held || c->exclusive || !shard_locks_is_older(c->owner, writer))
             continue;
         has_reader = true;
@@ -363,7 +363,7 @@ static void wake_if_free(struct shard_locks *locks, struct shard_owner *owner)
 
 void shard_locks_park(struct group_lead *l, const struct group_waiter *waiter)
 {
-    const struct parked p = {waiter->session->stream, waiter->session->attempt, waiter->number};
+    const struct parked p = {waiter->session->id, waiter->session->attempt, waiter->number};
 
     ASSERT(l->locks != NULL);
     l->locks->all_parked |= buf_len(&l->locks->parked) == PARKED_MOST * sizeof p ||
@@ -381,7 +381,7 @@ void shard_locks_wake_parked(struct shard_locks *locks)
         group_waiters_recheck_all(&r->lead->waiters);
     for (; buf_len(&locks->parked) > 0; buf_consume(&locks->parked, sizeof p)) {
         memcpy(&p, buf_head(&locks->parked), sizeof p);
-        const struct group_session *session = group_lead_find_session(r, p.stream, p.attempt);
+        const struct group_session *session = group_lead_find_session(r, p.session_id, p.attempt);
 
         if (session != NULL)
             group_block_recheck(r->lead, session, p.number);
@@ -399,9 +399,9 @@ void shard_locks_release(struct shard_locks *locks, struct shard_owner *owner)
 
     owner->held = owner->queued = 0;
     owner->waits = false;
-    for (struct shard_claim *c; (c = owner->claims) != NULL; free(c)) {
-        owner->claims = c->next;
-        hashmap_remove(&locks->claims, &c->node);
+    for (struct shard_lock_request *c; (c = owner->requests) != NULL; free(c)) {
+        owner->requests = c->next;
+        hashmap_remove(&locks->requests, &c->node);
         wake_key(locks, c->id);
     }
     if (was_whole) {
@@ -432,17 +432,17 @@ void shard_locks_drop(struct shard_locks *locks, struct shard_owner *owner)
 
 void shard_locks_wound(struct shard_locks *locks, struct shard_owner *owner)
 {
-    ASSERT(owner->state == OWNER_ACTIVE || owner->state == OWNER_TURN ||
+    ASSERT(owner->state == OWNER_ACTIVE || owner->state == OWNER_KEY_RESERVATION ||
            GROUP_BUG(SHARD_WOUNDS_PREPARED));
-    tell(locks, owner, true);
+    notify(locks, owner, true);
     shard_locks_drop(locks, owner);
 }
 
 void shard_locks_end_wait(struct group_lead *l, struct group_session *session)
 {
-    if (session->claimant != NULL)
-        shard_locks_drop(l->locks, session->claimant);
-    session->claimant = NULL;
+    if (session->lock_owner != NULL)
+        shard_locks_drop(l->locks, session->lock_owner);
+    session->lock_owner = NULL;
     session->locked = false;
 }
 
@@ -455,20 +455,20 @@ void shard_locks_close(struct group_lead *l)
 {
     struct shard_locks *locks = l->locks;
 
-    l->locks_loaded = false;
+    l->locks_recovered = false;
     if (locks == NULL)
         return;
     SHARD_FOR_OWNERS (owner, locks) {
-        for (struct shard_claim *c; (c = owner->claims) != NULL; free(c))
-            owner->claims = c->next;
+        for (struct shard_lock_request *c; (c = owner->requests) != NULL; free(c))
+            owner->requests = c->next;
         if (owner->session != NULL) {
-            owner->session->claimant = NULL;
+            owner->session->lock_owner = NULL;
             owner->session->locked = false;
         }
         free(owner);
     }
     hashmap_free(&locks->owners);
-    hashmap_free(&locks->claims);
+    hashmap_free(&locks->requests);
     buf_free(&locks->parked);
     free(locks);
     l->locks = NULL;

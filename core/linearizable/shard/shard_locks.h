@@ -1,7 +1,7 @@
 /* The locks of a shard's leader. They are in memory, and end with the term. For the files of this folder only.
  *
  * An owner locks keys, or the shard as a whole. Its *modes* say which of the two, so that a lock on the whole shard need
- * not look at keys (Gray's intention locks). An owner that has to wait leaves a queued claim, which keeps younger owners
+ * not look at keys (Gray's intention locks). An owner that has to wait leaves a queued lock request, which keeps younger owners
  * away. It gets the lock only when it asks again. */
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_LOCKS_H
 #define CLOCKWISE_CORE_SHARD_SHARD_LOCKS_H
@@ -19,18 +19,18 @@ enum shard_mode {
 };
 
 enum shard_owner_state {
-    OWNER_SESSION,  /* a single-shard request that waits; it never holds a lock */
-    OWNER_TURN,     /* it keeps a key for a woken client, until any transaction asks for it */
-    OWNER_ACTIVE,   /* an older owner may take its locks */
-    OWNER_PREPARED, /* its intent is in the rows */
-    OWNER_COMMITTED /* this is its home, and has its commit record; it has no locks */
+    OWNER_SESSION,         /* a single-shard request that waits; it never holds a lock */
+    OWNER_KEY_RESERVATION, /* it keeps a key for a woken client, until any transaction asks for it */
+    OWNER_ACTIVE,          /* an older owner may take its locks */
+    OWNER_PREPARED,        /* its intent is in the rows */
+    OWNER_COMMITTED /* this is its primary shard, and has its commit record; it has no locks */
 };
 
-struct shard_claim {
+struct shard_lock_request {
     struct hashmap_node node;
     struct hash128 id;
     struct shard_owner *owner;
-    struct shard_claim *next; /* of that owner */
+    struct shard_lock_request *next; /* of that owner */
     bool exclusive, held;
 };
 
@@ -39,7 +39,7 @@ struct shard_owner {
     struct shard_id id;
     enum shard_owner_state state;
     uint64_t age_ms;
-    struct shard_claim *claims;
+    struct shard_lock_request *requests;
     uint8_t held, queued;           /* enum shard_mode */
     struct shard_owner *next_whole; /* among those with a mode for the whole shard */
     bool waits;                     /* it has not been woken since it was last refused */
@@ -52,7 +52,7 @@ struct shard_owner {
     uint64_t heard_ms;
     uint64_t recovering_since_ms, recover_again_ms; /* 0 while the coordinator is heard */
     bool in_doubt;
-    uint32_t home, home_era;
+    uint32_t primary, primary_era;
     uint8_t prepared[SHARD_MAP_BYTES]; /* of OWNER_COMMITTED */
 
     /* For shard_quota.c. */
@@ -63,7 +63,7 @@ struct shard_owner {
 
 struct shard_locks {
     struct group_replica *replica;
-    struct hashmap owners, claims;
+    struct hashmap owners, requests;
     struct shard_owner *first_whole;
     uint32_t in_doubt;
     uint64_t freed_bytes; /* the sum over the prepared owners */
@@ -91,8 +91,8 @@ bool shard_locks_restore_key(struct shard_locks *locks, struct shard_owner *owne
                              struct hash128 id);
 
 /* A blocked client across shards is next in the queue of this key. Keep later waiters and new writes from the key until
- * its transaction comes. -ERR_LOCKED if another has its turn, or writes the key. */
-int shard_locks_take_turn(struct group_replica *r, struct hash128 id);
+ * its transaction comes. -ERR_LOCKED if another has reserved the key, or writes it. */
+int shard_locks_reserve_key(struct group_replica *r, struct hash128 id);
 
 /* Release an owner's locks. The second also forgets the owner, and the third tells its coordinator too. */
 void shard_locks_release(struct shard_locks *locks, struct shard_owner *owner);

@@ -8,7 +8,7 @@
 /* The node of a row in the view. */
 #define NODE_BYTES (sizeof(struct shard_row) + 64)
 
-/* A written byte is in the view, the effects, the change records, an intent and a stream. */
+/* A written byte is in the view, the effects, the change records, an intent and a session. */
 #define WRITE_COPIES 6
 
 /* A transaction that has run out of room asks for so many times its size, so that it aborts only a few times. */
@@ -22,18 +22,19 @@ static bool is_exempt(const struct shard_txn *t)
     return buf_len(&t->request) == 0;
 }
 
-size_t shard_memory_of_answer(const struct shard_txn *t, const struct shard_part *part)
+size_t shard_memory_of_answer(const struct shard_txn *t,
+                              const struct shard_participant *participant)
 {
     size_t bytes = 0, count = 0;
     size_t head = NODE_BYTES + (t->lock_flags & SHARD_NO_VALUES ? DATA_HEAD_MAX : ROW_BYTES);
 
-    if (part->op == SHARD_FETCH && t->page.lists)
+    if (participant->op == SHARD_FETCH && t->page.lists)
         return buf_len(&t->listing.filter) +
                group_min(t->page.rows * NODE_BYTES, t->listing.fields.bytes);
-    if (part->op == SHARD_FETCH)
+    if (participant->op == SHARD_FETCH)
         return group_min((uint64_t)t->page.rows * ROW_BYTES, SHARD_PAGE_BYTES);
-    for (const struct shard_key *key = part->first_wanted; key != NULL && count < SHARD_LOCK_KEYS;
-         key = key->next_wanted, count++)
+    for (const struct shard_key *key = participant->first_wanted;
+         key != NULL && count < SHARD_LOCK_KEYS; key = key->next_wanted, count++)
         bytes += head + 2 * (size_t)key->len;
     return bytes;
 }
@@ -47,11 +48,11 @@ static size_t measure(const struct shard_txn *t)
                    t->listing.names.capacity;
     size_t results = resp_len(&t->reply) + buf_len(&t->effects) + buf_len(&t->records);
 
-    SHARD_FOR_PARTS (part, t) {
-        bytes += sizeof *part + part->listed.entries.capacity +
-                 (part->state != PART_IDLE ? part->answer_bytes : 0);
-        /* The control stream keeps a copy of the intent. */
-        results += 2 * buf_len(&part->intent) + buf_len(&part->records);
+    SHARD_FOR_PARTICIPANTS (participant, t) {
+        bytes += sizeof *participant + participant->listed.entries.capacity +
+                 (participant->state != PARTICIPANT_IDLE ? participant->answer_bytes : 0);
+        /* The control session keeps a copy of the intent. */
+        results += 2 * buf_len(&participant->intent) + buf_len(&participant->records);
     }
     if (t->suspended && host->script_bytes != NULL)
         bytes += host->script_bytes(host->context, group_id(GROUP_NUMBERS + t->runner));

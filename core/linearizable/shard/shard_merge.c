@@ -49,15 +49,15 @@ static uint64_t hash_numbers(uint64_t first, uint64_t second, uint64_t seed)
     return hash64_seed(bytes, sizeof bytes, seed);
 }
 
-static uint64_t last_load(const struct data_split_copy *copy)
+static uint64_t last_ingest(const struct data_split_copy *copy)
 {
     return hash_numbers(copy->serial, copy->step, copy->coordinator);
 }
 
 void shard_merge_note_complete(struct data_txn *txn, const struct data_split_copy *copy)
 {
-    if (load(txn).complete_load != last_load(copy))
-        save(txn, &(struct shard_merge){.complete_load = last_load(copy)});
+    if (load(txn).complete_ingest != last_ingest(copy))
+        save(txn, &(struct shard_merge){.complete_ingest = last_ingest(copy)});
 }
 
 static void discard_generation(struct data_txn *txn, uint64_t generation)
@@ -112,7 +112,7 @@ static void set_rows_aside(struct data_txn *txn, struct shard_merge *merge, uint
         *merge = (struct shard_merge){.has_copy = !GROUP_BUG(SPLIT_REPAIR_IGNORES_COPY),
                                       .copy_epoch = state->epoch + 1,
                                       .copy_is_complete =
-                                          merge->complete_load == last_load(&split.copy) ||
+                                          merge->complete_ingest == last_ingest(&split.copy) ||
                                           GROUP_BUG(SPLIT_REPAIR_TRUSTS_PARTIAL_COPY)};
         data_split_discard_copy(txn);
     } else if (state->loading || (state->keys > 0 && state->seed != seed)) {
@@ -458,7 +458,7 @@ static void open_shard(struct data_txn *txn, const struct shard_merged *m)
     state->revision = group_max(state->revision, m->revision);
     state->changes_floor = state->flushed_revision = state->revision;
     state->restore_eras = era_of(state->revision);
-    split.founding_eras = m->founding_eras;
+    split.bootstrap_eras = m->bootstrap_eras;
     data_split_save(txn, &split);
 }
 

@@ -21,7 +21,7 @@
 #include "core/linearizable/shard/shard_intent.h"
 
 struct shard_merge {
-    uint64_t complete_load; /* a hash of the last LOAD after which the copy was complete */
+    uint64_t complete_ingest; /* a hash of the last INGEST after which the copy was complete */
     /* FREEZE has set rows aside under this earlier epoch. Only a complete copy has all elements of its keys. */
     uint64_t has_copy, copy_epoch, copy_is_complete;
     uint64_t value, generation, pieces; /* a hash that names a large value, and what has arrived */
@@ -52,18 +52,18 @@ struct shard_piece {
 struct shard_merged {
     uint64_t keys, expiring; /* at most so many are the shard's own */
     /* As in struct shard_opening, for a shard that had not opened. Otherwise 0. */
-    uint64_t revision, founding_eras;
+    uint64_t revision, bootstrap_eras;
 };
 
 /* clang-format off */
 #define SHARD_MERGE_FIELDS(F) \
-    F(complete_load) F(has_copy) F(copy_epoch) F(copy_is_complete) F(value) F(generation) \
+    F(complete_ingest) F(has_copy) F(copy_epoch) F(copy_is_complete) F(value) F(generation) \
     F(pieces) F(fence_era) F(fence)
 #define SHARD_HOLDINGS_FIELDS(F) F(first_era) F(has_copy) F(has_foreign_keys)
 #define SHARD_CURSOR_FIELDS(F) F(high) F(low) F(revision) F(piece)
 #define SHARD_EXPORTED_FIELDS(F) F(keys) F(expiring)
 #define SHARD_PIECE_FIELDS(F) F(number) F(is_last)
-#define SHARD_MERGED_FIELDS(F) F(keys) F(expiring) F(revision) F(founding_eras)
+#define SHARD_MERGED_FIELDS(F) F(keys) F(expiring) F(revision) F(bootstrap_eras)
 /* clang-format on */
 
 VARINT_RECORD(shard_merge, SHARD_MERGE_FIELDS);

@@ -74,7 +74,7 @@ static void add_head(const struct call *c, struct slice name)
     resp_raw(c->reply, key.inline_value, key.inline_len);
 }
 
-/* Returns false if the coordinator's stream will not learn of a key's changes. */
+/* Returns false if the coordinator's forwarder will not learn of a key's changes. */
 static bool add_heads(const struct call *c)
 {
     struct slice rest = c->payload, name;
@@ -106,10 +106,10 @@ static void lock(const struct call *c)
     const struct data_state *state = &txn->state;
     uint64_t flags = c->step.flags;
     uint8_t bytes[VARINT_RECORD_MAX(shard_grant)];
-    enum data_claim claim = !(flags & SHARD_ALL)      ? DATA_CLAIM_SCRIPTS
-                            : flags & SHARD_EXCLUSIVE ? DATA_CLAIM_WRITE_ALL
-                                                      : DATA_CLAIM_READ_ALL;
-    int rc = shard_locks_claim(c->b, claim, (struct hash128){0});
+    enum data_lock_request what = !(flags & SHARD_ALL)      ? DATA_LOCK_SCRIPTS
+                                  : flags & SHARD_EXCLUSIVE ? DATA_LOCK_WRITE_ALL
+                                                            : DATA_LOCK_READ_ALL;
+    int rc = shard_locks_request(c->b, what, (struct hash128){0});
 
     if (rc == -ERR_UNAVAILABLE)
         data_script_fail(txn, rc, DATA_IN_DOUBT);
@@ -314,15 +314,15 @@ static void store_locks(const struct call *c)
                                             owner->held & ~SHARD_READS_ALL};
     uint8_t row[1 + VARINT_RECORD_MAX(shard_prepared) + CHUNK_KEYS * sizeof(struct hash128)];
     uint8_t *ids = row + 1 + shard_prepared_pack(&prepared, row + 1).len;
-    const struct shard_claim *claim = owner->claims;
+    const struct shard_lock_request *lock = owner->requests;
 
-    for (uint32_t chunk = 0; chunk == 0 || (claim != NULL && c->txn->error == 0); chunk++) {
+    for (uint32_t chunk = 0; chunk == 0 || (lock != NULL && c->txn->error == 0); chunk++) {
         uint8_t *end = ids;
 
-        for (uint32_t i = 0; claim != NULL && i < CHUNK_KEYS; i++, claim = claim->next)
-            if (claim->held && claim->exclusive)
-                end = store_le64(store_le64(end, claim->id.high), claim->id.low);
-        row[0] = claim != NULL;
+        for (uint32_t i = 0; lock != NULL && i < CHUNK_KEYS; i++, lock = lock->next)
+            if (lock->held && lock->exclusive)
+                end = store_le64(store_le64(end, lock->id.high), lock->id.low);
+        row[0] = lock != NULL;
         shard_intent_put_chunk(c->txn, SHARD_TABLE_LOCKS, owner->id, chunk,
                                &(struct slice){row, (size_t)(end - row)}, 1);
     }
@@ -337,8 +337,8 @@ static void prepare(const struct call *c)
         data_txn_fail(c->txn, -ERR_FORMAT);
         return;
     }
-    owner->home = (uint32_t)c->step.number;
-    owner->home_era = (uint32_t)c->step.era;
+    owner->primary = (uint32_t)c->step.number;
+    owner->primary_era = (uint32_t)c->step.era;
     if (c->txn->state.config.maxmemory != 0)
         owner->freed_bytes = shard_intent_freed_bytes(c->txn, c->payload);
     store_locks(c);
@@ -392,7 +392,7 @@ static void resolve(const struct call *c)
     answer(c, committed ? SHARD_DONE : SHARD_LOST);
 }
 
-/* A watcher's read. It is only a hint, so it needs no lock. One that has waited to pop takes its turn. */
+/* A watcher's read. It is only a hint, so it needs no lock. One that has waited to pop reserves the key. */
 static void await(const struct call *c)
 {
     struct data_wait *wait = c->txn->wait;
@@ -410,9 +410,9 @@ static void await(const struct call *c)
         bool is_new = has_type && (key.head.type != DATA_STREAM ||
                                    key.head.revision != load_le64(item.data + sizeof id));
         bool is_outdated = c->txn->state.loading || c->txn->state.shard_bits != c->step.bits;
-        bool has_turn = is_new && !is_outdated && !c->b->in_request &&
-                        key.head.type != DATA_STREAM && !GROUP_BUG(SHARD_WATCHER_LOSES_TURN);
-        int rc = has_turn ? shard_locks_take_turn(c->b->replica, id) : 0;
+        bool reserves = is_new && !is_outdated && !c->b->in_request &&
+                        key.head.type != DATA_STREAM && !GROUP_BUG(SHARD_WATCHER_RESERVES_NOTHING);
+        int rc = reserves ? shard_locks_reserve_key(c->b->replica, id) : 0;
 
         if (rc != 0) {
             data_txn_fail(c->txn, rc);
@@ -523,7 +523,7 @@ void shard_participant_execute(void *batch, struct data_txn *txn, struct slice b
     struct call c = {batch, txn, .payload = body, .reply = reply};
     struct group_batch *b = batch;
 
-    /* A probe is undone, but locks are not. */
+    /* A speculation is undone, but locks are not. */
     if (!shard_step_unpack(&c.payload, &c.step) || c.step.op == SHARD_NONE ||
         c.step.op >= SHARD_OPS ||
         (c.step.op != SHARD_AWAIT &&
@@ -538,7 +538,7 @@ void shard_participant_execute(void *batch, struct data_txn *txn, struct slice b
     struct shard_owner *owner = shard_locks_find(b->lead, c.step.id);
 
     b->step = (uint8_t)c.step.op;
-    b->cold.speculates = false;
+    b->cold.assumes_absent = false;
     if (c.step.op == SHARD_PING) {
         answer(&c, SHARD_DONE);
         add_number(reply, b->lead->era);
@@ -548,8 +548,8 @@ void shard_participant_execute(void *batch, struct data_txn *txn, struct slice b
         report_status(&c);
     } else if (c.step.op == SHARD_PAGE) {
         shard_source_page(b, txn, &c.step, reply);
-    } else if (c.step.op == SHARD_LOAD) {
-        shard_source_load(b, txn, &c.step, c.payload, reply);
+    } else if (c.step.op == SHARD_INGEST) {
+        shard_source_ingest(b, txn, &c.step, c.payload, reply);
     } else if (c.step.op >= SHARD_REPLICATED && c.step.op <= SHARD_REPORT) {
         run_recovery(&c);
     } else if (c.step.op == SHARD_RESOLVE) {
@@ -596,22 +596,22 @@ void shard_participant_end(struct group_batch *b, bool stays)
 
 /* A new leader. */
 
-static bool load_locks(struct group_batch *b, struct shard_id id, struct slice row)
+static bool recover_locks(struct group_batch *b, struct shard_id id, struct slice row)
 {
     struct shard_owner *owner = shard_locks_find(b->lead, id);
     struct shard_prepared p;
     struct slice bytes;
 
     if (!slice_take(&row, 1, &bytes) || !shard_prepared_unpack(&row, &p) ||
-        p.home >= LIMIT_SHARDS || p.modes > SHARD_MODES) {
+        p.primary >= LIMIT_SHARDS || p.modes > SHARD_MODES) {
         group_note_error(b, -ERR_CORRUPT);
         return false;
     }
     if (owner == NULL &&
         (owner = shard_locks_add(b->replica, id, OWNER_PREPARED, p.age_ms)) == NULL)
         return false;
-    owner->home = (uint32_t)p.home;
-    owner->home_era = (uint32_t)p.home_era;
+    owner->primary = (uint32_t)p.primary;
+    owner->primary_era = (uint32_t)p.primary_era;
     if (GROUP_BUG(SHARD_LOCKS_NOT_REBUILT))
         return true;
     shard_locks_restore_modes(b->lead->locks, owner, (uint8_t)p.modes);
@@ -623,7 +623,7 @@ static bool load_locks(struct group_batch *b, struct shard_id id, struct slice r
     return true;
 }
 
-static bool load_commit(struct group_batch *b, struct shard_id id, struct slice row)
+static bool recover_commit(struct group_batch *b, struct shard_id id, struct slice row)
 {
     struct shard_owner *owner = shard_locks_add(b->replica, id, OWNER_COMMITTED, 0);
 
@@ -634,7 +634,7 @@ static bool load_commit(struct group_batch *b, struct shard_id id, struct slice 
     return owner != NULL && b->error == 0;
 }
 
-static void load_table(struct group_batch *b, enum shard_table table)
+static void recover_table(struct group_batch *b, enum shard_table table)
 {
     struct data_row_key key;
     struct slice prefix = shard_intent_table(&key, table);
@@ -645,7 +645,7 @@ static void load_table(struct group_batch *b, enum shard_table table)
     for (; rc == 0 && slice_has_prefix(row.key, prefix); rc = group_rows_next(b->rows, &row)) {
         if (!shard_intent_id(row.key, &id) || id.serial == 0)
             rc = -ERR_CORRUPT;
-        else if (!(table == SHARD_TABLE_LOCKS ? load_locks : load_commit)(b, id, row.value))
+        else if (!(table == SHARD_TABLE_LOCKS ? recover_locks : recover_commit)(b, id, row.value))
             rc = -ERR_NOMEM;
         if (rc != 0)
             break;
@@ -653,7 +653,7 @@ static void load_table(struct group_batch *b, enum shard_table table)
     group_note_error(b, rc == -ERR_NOTFOUND ? 0 : rc);
 }
 
-void shard_participant_load(struct group_batch *b)
+void shard_participant_recover(struct group_batch *b)
 {
     struct data_txn txn;
 
@@ -664,10 +664,10 @@ void shard_participant_load(struct group_batch *b)
     group_note_error(b, txn.error == -ERR_VERSION ? 0 : txn.error);
     data_abort(&txn);
     if (b->error == 0 && is_sharded)
-        load_table(b, SHARD_TABLE_LOCKS);
+        recover_table(b, SHARD_TABLE_LOCKS);
     if (b->error == 0 && is_sharded)
-        load_table(b, SHARD_TABLE_COMMIT);
-    b->lead->locks_loaded = b->error == 0;
+        recover_table(b, SHARD_TABLE_COMMIT);
+    b->lead->locks_recovered = b->error == 0;
 }
 
 /* Silent coordinators. */
@@ -697,7 +697,7 @@ void shard_participant_link_down(struct group_replica *r, struct group_peer peer
 static bool is_silent(const struct group_set *s, const struct shard_owner *owner)
 {
     uint16_t member = owner->peer.member;
-    uint64_t patience_ms = owner->state == OWNER_TURN
+    uint64_t patience_ms = owner->state == OWNER_KEY_RESERVATION
                                ? group_retry_ms(s)
                                : SILENT_ELECTIONS * (uint64_t)s->options.election_ms;
 
@@ -721,10 +721,10 @@ static void recover(struct group_replica *r, struct shard_owner *owner)
     }
     if (s->now_ms < owner->recover_again_ms)
         return;
-    bool started =
-        owner->state == OWNER_PREPARED
-            ? shard_txn_resolve(s, r->group, owner->id, owner->age_ms, owner->home, owner->home_era)
-            : shard_txn_finish(s, r->group, owner->id, owner->prepared);
+    bool started = owner->state == OWNER_PREPARED
+                       ? shard_txn_resolve(s, r->group, owner->id, owner->age_ms, owner->primary,
+                                           owner->primary_era)
+                       : shard_txn_finish(s, r->group, owner->id, owner->prepared);
 
     owner->recover_again_ms = s->now_ms + (started ? group_timeout_ms(s, r->database) / 2 : 0);
 }
@@ -733,19 +733,19 @@ void shard_participant_turn(struct group_replica *r)
 {
     struct shard_locks *locks = r->lead->locks;
 
-    ASSERT(r->lead->locks_loaded);
+    ASSERT(r->lead->locks_recovered);
     if (r->set->now_ms < locks->due_ms || !group_lead_serves(r))
         return;
     locks->due_ms = r->set->now_ms + group_retry_ms(r->set);
     SHARD_FOR_OWNERS (owner, locks) {
-        /* A request that was woken may have been answered without running, or its stream may be stuck. */
+        /* A request that was woken may have been answered without running, or its session may be stuck. */
         if (owner->state == OWNER_SESSION && !owner->waits && !owner->session->waiting)
             shard_locks_end_wait(r->lead, owner->session);
         else if (owner->state == OWNER_SESSION)
             shard_locks_wake(locks, owner);
         else if (owner->recovering_since_ms == 0 && !is_silent(r->set, owner))
             continue;
-        else if (owner->state == OWNER_ACTIVE || owner->state == OWNER_TURN)
+        else if (owner->state == OWNER_ACTIVE || owner->state == OWNER_KEY_RESERVATION)
             shard_locks_wound(locks, owner);
         else if (!GROUP_BUG(SHARD_NEVER_RESOLVES))
             recover(r, owner);

@@ -9,20 +9,20 @@
 /* Small changes are reported at most this often. */
 #define REPORT_PAUSE_MS 10
 
-/*   STEADY ──► ASKING ──► ANSWERED ──► STEADY, at the end of the batch
- *                │  ▲────────┘
+/*   STEADY ──► REQUESTING ──► ANSWERED ──► STEADY, at the end of the batch
+ *                │  ▲────────────┘
  *                └──► ALONE ──► STEADY, when a ledger decides again */
 enum quota_phase {
-    QUOTA_STEADY,   /* writes run within the quota */
-    QUOTA_ASKING,   /* some sessions are throttled */
-    QUOTA_ANSWERED, /* they are woken, and the sum is recent enough to refuse them */
+    QUOTA_STEADY,     /* writes run within the quota */
+    QUOTA_REQUESTING, /* some sessions are throttled */
+    QUOTA_ANSWERED,   /* they are woken, and the sum is recent enough to refuse them */
     QUOTA_ALONE /* no ledger has decided in time, so the shard goes by the last sum, and evicts its own keys */
 };
 
 static const uint8_t may_follow[] = {
-    [QUOTA_STEADY] = 1 << QUOTA_ASKING,
-    [QUOTA_ASKING] = 1 << QUOTA_ANSWERED | 1 << QUOTA_ALONE | 1 << QUOTA_STEADY,
-    [QUOTA_ANSWERED] = 1 << QUOTA_STEADY | 1 << QUOTA_ASKING,
+    [QUOTA_STEADY] = 1 << QUOTA_REQUESTING,
+    [QUOTA_REQUESTING] = 1 << QUOTA_ANSWERED | 1 << QUOTA_ALONE | 1 << QUOTA_STEADY,
+    [QUOTA_ANSWERED] = 1 << QUOTA_STEADY | 1 << QUOTA_REQUESTING,
     [QUOTA_ALONE] = 1 << QUOTA_STEADY,
 };
 
@@ -37,9 +37,9 @@ struct shard_quota {
     struct data_state state;
     uint64_t bytes, grown, evicted;
 
-    /* QUOTA_ASKING. */
+    /* QUOTA_REQUESTING. */
     uint64_t wanted;
-    uint64_t asked_serial; /* the first report that has all of `wanted` */
+    uint64_t requested_serial; /* the first report that has all of `wanted` */
     uint64_t deadline_ms;
     uint64_t throttles; /* the last throttled_order */
 
@@ -83,7 +83,7 @@ static void enter(struct group_lead *l, enum quota_phase next)
     struct shard_quota *q = l->quota;
 
     ASSERT(may_follow[q->phase] & 1 << next);
-    if (q->phase == QUOTA_ASKING)
+    if (q->phase == QUOTA_REQUESTING)
         wake_sessions(l);
     q->phase = next;
     /* The ledger keeps a grant in its sum for as long as the reports ask for it. */
@@ -173,7 +173,7 @@ static bool is_urgent(const struct group_lead *l, const struct group_msg_USAGE *
     /* The client of a delete may write to another shard next, and expects room there. */
     bool was_full = data_evict_lacks_room(sent->bytes + l->data.quota.other_bytes, now->maxmemory);
 
-    return q->sent_ms == 0 || sent->serial < group_max(q->asked_serial, q->valid_serial) ||
+    return q->sent_ms == 0 || sent->serial < group_max(q->requested_serial, q->valid_serial) ||
            now->flags != sent->flags || now->evicted != sent->evicted ||
            now->wanted != sent->wanted || (now->coldness == 0) != (sent->coldness == 0) ||
            now->grown - sent->grown > step || freed > (was_full ? 0 : step);
@@ -188,7 +188,7 @@ static uint64_t report_due_ms(const struct group_replica *r, const struct group_
         return 0;
     if (now->bytes != q->sent.bytes)
         return q->sent_ms + REPORT_PAUSE_MS;
-    if (q->phase == QUOTA_ASKING)
+    if (q->phase == QUOTA_REQUESTING)
         return q->sent_ms + 1 + shard_ledger_overdue_ms(r->set, r->database) / 8;
     /* Idle leaders wake up together. */
     return q->sent_ms - q->sent_ms % heartbeat_ms + heartbeat_ms;
@@ -200,7 +200,7 @@ uint64_t shard_quota_turn(struct group_replica *r)
     struct shard_quota *q = l->quota;
     uint64_t now_ms = r->set->now_ms;
 
-    if (q->phase == QUOTA_ASKING && now_ms >= q->deadline_ms)
+    if (q->phase == QUOTA_REQUESTING && now_ms >= q->deadline_ms)
         enter(l, QUOTA_ALONE);
     /* By then the ledger has asked other shards. */
     if (now_ms >= q->evict_deadline_ms)
@@ -212,7 +212,7 @@ uint64_t shard_quota_turn(struct group_replica *r)
     if (report_due_ms(r, &usage) <= now_ms)
         send_usage(r, usage);
     return group_min(report_due_ms(r, &usage),
-                     q->phase == QUOTA_ASKING ? q->deadline_ms : GROUP_NEVER);
+                     q->phase == QUOTA_REQUESTING ? q->deadline_ms : GROUP_NEVER);
 }
 
 /* The shard's state. */
@@ -299,14 +299,14 @@ static void throttle(struct group_batch *b, struct group_session *session, uint6
     uint64_t wanted = group_max(
         bytes, group_min(buf_len(&session->items), shard_ledger_slack(q->state.config.maxmemory)));
 
-    if (q->phase != QUOTA_ASKING) {
-        enter(b->lead, QUOTA_ASKING);
+    if (q->phase != QUOTA_REQUESTING) {
+        enter(b->lead, QUOTA_REQUESTING);
         q->deadline_ms =
             group_clock_ms(b->set) + shard_ledger_wait_ms(b->set, b->replica->database);
     }
     if (bytes > q->wanted) {
         q->wanted = wanted;
-        q->asked_serial = b->lead->usage_serial + 1;
+        q->requested_serial = b->lead->usage_serial + 1;
     }
     if (session->throttled_number != number)
         session->throttled_order = ++q->throttles;
@@ -478,7 +478,7 @@ int shard_quota_on_quota(struct group_replica *r, struct group_peer from,
     q->grown_limit = m->verdict == SHARD_GRANTED ? m->grown_limit : 0;
     if (q->phase == QUOTA_ALONE) {
         enter(l, QUOTA_STEADY);
-    } else if (q->phase == QUOTA_ASKING && m->serial >= q->asked_serial) {
+    } else if (q->phase == QUOTA_REQUESTING && m->serial >= q->requested_serial) {
         enter(l, QUOTA_ANSWERED);
         q->has_tried = false;
         /* If the clients have given up, no batch follows. */

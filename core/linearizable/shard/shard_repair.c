@@ -35,7 +35,7 @@ struct shard {
 };
 
 struct shard_repair {
-    struct shard_set *all;
+    struct shard_router *all;
     uint32_t database, bits;
     uint64_t era, term; /* of its leader */
     uint64_t serial;
@@ -84,10 +84,10 @@ static void run_survey(struct shard_txn *t, struct data_txn *txn)
     resp_ok(&t->reply);
     r->seed = t->reference->grant.seed;
     r->next = AUDITING;
-    SHARD_FOR_PARTS (part, t) {
-        r->shards[part->shard].bits = part->grant.shard_bits;
-        r->audit.report.eras[part->shard] = (uint8_t)part->grant.era;
-        if (is_behind(r, part->shard))
+    SHARD_FOR_PARTICIPANTS (participant, t) {
+        r->shards[participant->shard].bits = participant->grant.shard_bits;
+        r->audit.report.eras[participant->shard] = (uint8_t)participant->grant.era;
+        if (is_behind(r, participant->shard))
             r->next = FREEZING;
     }
     if (t->reference->grant.shard_bits > r->bits)
@@ -103,10 +103,11 @@ static uint64_t revision_of_ancestors(const struct shard_txn *t, uint32_t shard)
     return revision;
 }
 
-static void open_shard(struct shard_txn *t, struct data_txn *txn, struct shard_part *part)
+static void open_shard(struct shard_txn *t, struct data_txn *txn,
+                       struct shard_participant *participant)
 {
     const struct shard_repair *r = t->arg;
-    const struct shard_exported *own = &r->shards[part->shard].own;
+    const struct shard_exported *own = &r->shards[participant->shard].own;
     const struct shard_settings settings = {.config = t->reference->grant.config,
                                             .seed = r->seed,
                                             .shard_bits = r->bits,
@@ -114,15 +115,15 @@ static void open_shard(struct shard_txn *t, struct data_txn *txn, struct shard_p
                                             .announced_bits = r->bits};
     struct shard_merged merged = {.keys = own->keys, .expiring = own->expiring};
 
-    if (is_unopened(r, part->shard))
-        merged =
-            (struct shard_merged){part->grant.keys, part->grant.expiring,
-                                  revision_of_ancestors(t, part->shard) + 1, part->grant.era - 1};
-    if (is_behind(r, part->shard)) {
-        shard_writes_add_settings(txn, part, &settings);
-        shard_split_copy_scripts(txn, part);
+    if (is_unopened(r, participant->shard))
+        merged = (struct shard_merged){participant->grant.keys, participant->grant.expiring,
+                                       revision_of_ancestors(t, participant->shard) + 1,
+                                       participant->grant.era - 1};
+    if (is_behind(r, participant->shard)) {
+        shard_writes_add_settings(txn, participant, &settings);
+        shard_split_copy_scripts(txn, participant);
     }
-    shard_writes_add_record(txn, part, SHARD_CHANGE_MERGED,
+    shard_writes_add_record(txn, participant, SHARD_CHANGE_MERGED,
                             VARINT_RECORD_BYTES(shard_merged, &merged));
 }
 
@@ -133,13 +134,13 @@ static void run_open(struct shard_txn *t, struct data_txn *txn)
 
     resp_ok(&t->reply);
     r->next = ENDED;
-    SHARD_FOR_PARTS (part, t)
-        if (part->grant.era != r->audit.report.eras[part->shard] ||
-            part->grant.shard_bits != r->shards[part->shard].bits ||
-            (is_behind(r, part->shard) && part->grant.seed != r->seed))
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        if (participant->grant.era != r->audit.report.eras[participant->shard] ||
+            participant->grant.shard_bits != r->shards[participant->shard].bits ||
+            (is_behind(r, participant->shard) && participant->grant.seed != r->seed))
             return;
-    SHARD_FOR_PARTS (part, t)
-        open_shard(t, txn, part);
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        open_shard(t, txn, participant);
     r->next = AUDITING;
 }
 
@@ -206,9 +207,10 @@ static void import_next(struct shard_repair *r)
     export_next(r);
 }
 
-/* Requests. These return false without memory, or without room in the stream. */
+/* Requests. These return false without memory, or without room in the session. */
 
-static bool ask(struct shard_repair *r, enum shard_op op, uint64_t number, struct slice payload)
+static bool send_request(struct shard_repair *r, enum shard_op op, uint64_t number,
+                         struct slice payload)
 {
     struct group_set *s = r->all->set;
     const struct shard_step step = {
@@ -218,7 +220,7 @@ static bool ask(struct shard_repair *r, enum shard_op op, uint64_t number, struc
     if (payload.len > LIMIT_GROUP_REQUEST)
         group_set_expect_pause(s);
     return group_forwarder_submit(s, &s->controls[group_of_shard(r->database, r->shard).number],
-                                  &(struct group_order){0},
+                                  &(struct group_pipeline){0},
                                   SHARD_REPAIR_TOKEN | shard_token(r->database, r->shard), 0,
                                   shard_encode_step(&step, bytes), payload) == 0;
 }
@@ -229,7 +231,7 @@ static bool append(struct buf *out, struct slice bytes)
 }
 
 /* A shard that is not behind has given its foreign keys to all open shards before. */
-static bool ask_for_page(struct shard_repair *r, struct buf *payload)
+static bool request_page(struct shard_repair *r, struct buf *payload)
 {
     uint8_t first_eras[LIMIT_SHARDS];
 
@@ -239,7 +241,7 @@ static bool ask_for_page(struct shard_repair *r, struct buf *payload)
                                 : DATA_ERAS;
     return append(payload, slice_of(first_eras, (size_t)1 << r->bits)) &&
            append(payload, group_bytes(&r->cursor)) &&
-           ask(r, SHARD_EXPORT, r->source % 2 == 0, buf_slice(payload));
+           send_request(r, SHARD_EXPORT, r->source % 2 == 0, buf_slice(payload));
 }
 
 static bool send_report(struct shard_repair *r, struct buf *payload)
@@ -248,7 +250,7 @@ static bool send_report(struct shard_repair *r, struct buf *payload)
 
     return buf_append_string(payload, shard_report_encode(&r->audit.report, row)) == 0 &&
            append(payload, group_bytes(&r->audit.torn)) &&
-           ask(r, SHARD_REPORT, 0, buf_slice(payload));
+           send_request(r, SHARD_REPORT, 0, buf_slice(payload));
 }
 
 static bool act(struct shard_repair *r)
@@ -258,16 +260,16 @@ static bool act(struct shard_repair *r)
     case SURVEYING:
         return begin_txn(r, run_survey);
     case FREEZING:
-        return ask(r, SHARD_FREEZE, r->seed, slice_of(NULL, 0));
+        return send_request(r, SHARD_FREEZE, r->seed, slice_of(NULL, 0));
     case EXPORTING:
-        return ask_for_page(r, &r->all->payload);
+        return request_page(r, &r->all->payload);
     case IMPORTING:
-        return ask(r, SHARD_IMPORT, 0, buf_slice(&r->shards[r->shard].records));
+        return send_request(r, SHARD_IMPORT, 0, buf_slice(&r->shards[r->shard].records));
     case OPENING:
         return begin_txn(r, run_open);
     case AUDITING:
-        return ask(r, SHARD_HISTORY, 0,
-                   slice_of(r->audit.shards[r->shard].after, SHARD_PLACE_BYTES));
+        return send_request(r, SHARD_HISTORY, 0,
+                            slice_of(r->audit.shards[r->shard].after, SHARD_PLACE_BYTES));
     case REPORTING:
         return send_report(r, &r->all->payload);
     case ENDED:
@@ -332,7 +334,8 @@ static bool on_done(struct shard_repair *r, struct slice payload)
     UNREACHABLE();
 }
 
-void shard_repair_on_reply(struct shard_set *all, uint32_t database, int status, struct slice reply)
+void shard_repair_on_reply(struct shard_router *all, uint32_t database, int status,
+                           struct slice reply)
 {
     struct shard_repair *r = all->repairs[database];
     uint8_t kind = status == 0 ? reply.data[0] : SHARD_WAIT;
@@ -350,7 +353,7 @@ void shard_repair_on_reply(struct shard_set *all, uint32_t database, int status,
 void shard_repair_start(struct group_replica *leader)
 {
     struct group_set *s = leader->set;
-    struct shard_set *all = shard_set_of(s);
+    struct shard_router *all = shard_router_of(s);
     struct shard_repair *r;
 
     ASSERT(leader->lead != NULL && group_shard(leader->group) == 0);
@@ -391,7 +394,7 @@ static bool is_outdated(const struct shard_repair *r)
            s->open_bits[r->database] != r->bits;
 }
 
-uint64_t shard_repair_turn(struct shard_set *all)
+uint64_t shard_repair_turn(struct shard_router *all)
 {
     const struct group_set *s = all->set;
     uint64_t due_ms = GROUP_NEVER;
@@ -414,7 +417,7 @@ uint64_t shard_repair_turn(struct shard_set *all)
     return due_ms;
 }
 
-void shard_repair_close(struct shard_set *all)
+void shard_repair_close(struct shard_router *all)
 {
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
         if (all->repairs[database] != NULL)

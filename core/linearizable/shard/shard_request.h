@@ -1,4 +1,4 @@
-/* The steps of a transaction across shards, as requests of a control stream, and their answers. This is a format on the
+/* The steps of a transaction across shards, as requests of a control session, and their answers. This is a format on the
  * wire. Pure. Decoders accept any bytes.
  *
  *   request   DATA_REQUEST_SHARD(1) protocol(1), the varints of struct shard_step, a payload
@@ -17,7 +17,7 @@
  *   AWAIT     for each key, its id(16) and a revision(8)   the id of one that is ready
  *   STATUS                                                 struct shard_status
  *   PAGE                                                   struct shard_page_info, the records of a page
- *   LOAD      those records                                struct shard_load_info
+ *   INGEST    those records                                struct shard_ingest_info
  *
  * Only COMMIT is sent as a write. Every other step may be executed twice, and a PAGE is then lost. */
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_REQUEST_H
@@ -39,10 +39,10 @@ enum shard_op {
     SHARD_FORGET,  /* delete the commit record */
     SHARD_RESOLVE, /* SHARD_DONE: it has committed. SHARD_LOST: it never will */
     SHARD_AWAIT,   /* a watcher's request; it belongs to no transaction */
-    /* A split. The `id` of PAGE and LOAD names one run of a copy, and `bits` are those after the split. */
+    /* A split. The `id` of PAGE and INGEST names one run of a copy, and `bits` are those after the split. */
     SHARD_STATUS,
-    SHARD_PAGE, /* `number` counts from 0, which begins the run */
-    SHARD_LOAD, /* likewise, but a later one without records does not count */
+    SHARD_PAGE,   /* `number` counts from 0, which begins the run */
+    SHARD_INGEST, /* likewise, but a later one without records does not count */
     /* Forced recoveries, from PROTOCOL_SHARD_RECOVERY on. The first two have no payloads (shard_inquiry.c). */
     SHARD_REPLICATED, /* do all replicas have `bits`? */
     SHARD_REPAIR,     /* the shard `number` has this `era` and these `bits` */
@@ -60,7 +60,7 @@ enum shard_answer {
         '?', /* for a lock; the ticket follows as a varint. PAGE: until the shard is trimmed */
     SHARD_LOST = '!',    /* the shard has no locks of this transaction any more, or lacks the run */
     SHARD_MOVED = '>',   /* LOCK: the database has more shards than the coordinator knows */
-    SHARD_NO_SPACE = '#' /* LOAD */
+    SHARD_NO_SPACE = '#' /* INGEST */
 };
 
 enum shard_step_flags {
@@ -69,7 +69,7 @@ enum shard_step_flags {
     SHARD_CREATES = 4,      /* LOCK: whatever the shard's `bits` are */
     SHARD_WATCHES = 8,      /* LOCK: `absent_since` is needed */
     SHARD_SCRIPTS = 16,     /* LOCK: `script_epoch` is needed. FETCH: stored scripts */
-    SHARD_TRACKS = 32,      /* LOCK: the stream `number` tracks the keys */
+    SHARD_TRACKS = 32,      /* LOCK: the session `number` tracks the keys */
     SHARD_ADDS = 64,        /* PREPARE, COMMIT: a full disk refuses it */
     SHARD_CUTS = 128,       /* RELEASE: end the backup `number` here */
     SHARD_NEEDS_KEYS = 256, /* AWAIT: as in struct data_wait */
@@ -89,10 +89,10 @@ struct shard_step {
     uint64_t ticket;
     uint64_t age_ms; /* LOCK, RESOLVE: when the transaction first started */
     uint64_t bits;   /* LOCK: those that the coordinator has routed by */
-    /* FETCH: a generation, or 0 for heads. PREPARE: the home shard. AWAIT: the type. See also the flags. */
+    /* FETCH: a generation, or 0 for heads. PREPARE: the primary shard. AWAIT: the type. See also the flags. */
     uint64_t number;
-    uint64_t rows; /* FETCH: the most. LOAD: 1 if the page completes the copy */
-    uint64_t era;  /* PREPARE, RESOLVE: the number of the home's era */
+    uint64_t rows; /* FETCH: the most. INGEST: 1 if the page completes the copy */
+    uint64_t era;  /* PREPARE, RESOLVE: the number of the primary shard's era */
 };
 
 /* What a LOCK tells of its shard. Most numbers are those of struct data_state. */
@@ -105,7 +105,7 @@ struct shard_grant {
     uint64_t shard_bits, ordered, attempt;
     uint64_t script_epoch;
     uint64_t full;            /* as in struct data_txn */
-    uint64_t untracked;       /* the stream of SHARD_TRACKS will not learn of changes */
+    uint64_t untracked;       /* the session of SHARD_TRACKS will not learn of changes */
     uint64_t has_leased_keys; /* with SHARD_CREATES, as is the next */
     struct data_split_goal goal;
 };
@@ -130,8 +130,8 @@ struct shard_page_info {
     uint64_t complete, read_bytes; /* as in struct group_page */
 };
 
-/* A shard that is open loads nothing. */
-struct shard_load_info {
+/* A shard that is open ingests nothing. */
+struct shard_ingest_info {
     uint64_t shard_bits;
     uint64_t epoch, keys, expiring; /* of its copy */
 };
@@ -151,7 +151,7 @@ struct shard_load_info {
 #define SHARD_PAGE_INFO_FIELDS(F) \
     F(shard_bits) F(loading) F(revision) F(flushed_revision) F(generation) F(complete) \
     F(read_bytes)
-#define SHARD_LOAD_INFO_FIELDS(F) F(shard_bits) F(epoch) F(keys) F(expiring)
+#define SHARD_INGEST_INFO_FIELDS(F) F(shard_bits) F(epoch) F(keys) F(expiring)
 /* clang-format on */
 
 VARINT_RECORD(shard_step, SHARD_STEP_FIELDS);
@@ -159,7 +159,7 @@ VARINT_RECORD(shard_grant, SHARD_GRANT_FIELDS);
 VARINT_RECORD(shard_list_request, SHARD_LIST_REQUEST_FIELDS);
 VARINT_RECORD(shard_status, SHARD_STATUS_FIELDS);
 VARINT_RECORD(shard_page_info, SHARD_PAGE_INFO_FIELDS);
-VARINT_RECORD(shard_load_info, SHARD_LOAD_INFO_FIELDS);
+VARINT_RECORD(shard_ingest_info, SHARD_INGEST_INFO_FIELDS);
 
 #define SHARD_LOCK_KEYS   1024u /* in one LOCK */
 #define SHARD_PAGE_ROWS   2048u

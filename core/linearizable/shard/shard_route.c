@@ -9,12 +9,12 @@
 #define ACROSS   (UINT32_MAX - 1)
 
 /* A rerouted script may only have been new. One that has really used several shards is remembered for longer. */
-#define SUSPECTED_RUNS 2
-#define ROAMING_RUNS   64
+#define SUSPECTED_RUNS   2
+#define CROSS_SHARD_RUNS 64
 
 #define CLIENT_FLAGS (GROUP_WRITE | GROUP_FREES | GROUP_SCRIPT | GROUP_TRACKED | GROUP_BLOCKS)
 
-/* A request that was taken back from its stream. */
+/* A request that was taken back from its session. */
 struct queued {
     struct queued *next;
     uint64_t token;
@@ -27,7 +27,7 @@ struct queued {
 
 /* The unanswered requests of one connection. It is free again when they have their replies. */
 struct shard_pipeline {
-    uint64_t name;               /* for struct group_order; the low half is its place, from 1 */
+    uint64_t name;               /* for struct group_pipeline; the low half is its place, from 1 */
     struct shard_pipeline *next; /* among those that are free, or have a queue */
     uint32_t database;
     uint32_t sent;
@@ -42,8 +42,8 @@ struct shard_pipeline {
     uint64_t token;
     uint32_t script_hash; /* 0 unless its declared keys are in one shard */
 
-    uint32_t order_count;
-    struct group_order *orders; /* by shard */
+    uint32_t shard_count;
+    struct group_pipeline *by_shard; /* by shard */
 };
 
 struct target {
@@ -52,7 +52,7 @@ struct target {
     uint32_t script_hash;
 };
 
-static struct shard_pipeline *pipeline_at(const struct shard_set *all, uint32_t place)
+static struct shard_pipeline *pipeline_at(const struct shard_router *all, uint32_t place)
 {
     ASSERT(place > 0 && place * sizeof(struct shard_pipeline *) <= buf_len(&all->pipelines));
     return ((struct shard_pipeline **)(void *)all->pipelines.data)[place - 1];
@@ -63,7 +63,7 @@ static bool is_idle(const struct shard_pipeline *p)
     return p->sent == 0 && p->queue == NULL;
 }
 
-static void release_if_idle(struct shard_set *all, struct shard_pipeline *p)
+static void release_if_idle(struct shard_router *all, struct shard_pipeline *p)
 {
     if (!is_idle(p))
         return;
@@ -75,7 +75,7 @@ static void release_if_idle(struct shard_set *all, struct shard_pipeline *p)
 }
 
 /* The pipeline with this name, or an idle one. NULL without memory. */
-static struct shard_pipeline *pipeline_of(struct shard_set *all, uint64_t name)
+static struct shard_pipeline *pipeline_of(struct shard_router *all, uint64_t name)
 {
     struct shard_pipeline *p = name != 0 ? pipeline_at(all, (uint32_t)name) : NULL;
 
@@ -94,21 +94,21 @@ static struct shard_pipeline *pipeline_of(struct shard_set *all, uint64_t name)
     return p;
 }
 
-/* What an earlier connection has left in an order is answered, and so does no harm. */
-static struct group_order *order_in(struct shard_pipeline *p, const struct target *to)
+/* What an earlier connection has left in a pipeline is answered, and so does no harm. */
+static struct group_pipeline *pipeline_in(struct shard_pipeline *p, const struct target *to)
 {
     uint32_t count = 1u << to->bits;
 
-    if (to->shard >= p->order_count) {
-        struct group_order *orders = realloc(p->orders, count * sizeof *orders);
+    if (to->shard >= p->shard_count) {
+        struct group_pipeline *by_shard = realloc(p->by_shard, count * sizeof *by_shard);
 
-        if (orders == NULL)
+        if (by_shard == NULL)
             return NULL;
-        memset(orders + p->order_count, 0, (count - p->order_count) * sizeof *orders);
-        p->orders = orders;
-        p->order_count = count;
+        memset(by_shard + p->shard_count, 0, (count - p->shard_count) * sizeof *by_shard);
+        p->by_shard = by_shard;
+        p->shard_count = count;
     }
-    return &p->orders[to->shard];
+    return &p->by_shard[to->shard];
 }
 
 /* Targets. */
@@ -121,13 +121,13 @@ static void add_key(void *target, struct slice name)
     to->shard = to->shard == NO_SHARD || to->shard == shard ? shard : ACROSS;
 }
 
-static struct shard_roamer *roamer_of(struct shard_set *all, uint32_t hash)
+static struct cross_shard_script *cross_shard_script_of(struct shard_router *all, uint32_t hash)
 {
-    return &all->roamers[hash / 2 % SHARD_ROAMERS];
+    return &all->cross_shard_scripts[hash / 2 % CROSS_SHARD_SCRIPTS];
 }
 
 /* A request without keys goes to `group`. */
-static int find_target(struct shard_set *all, struct group_id group, uint32_t flags,
+static int find_target(struct shard_router *all, struct group_id group, uint32_t flags,
                        struct slice request, bool rerouted, struct target *to)
 {
     to->bits = all->set->open_bits[group_database(group)];
@@ -141,14 +141,14 @@ static int find_target(struct shard_set *all, struct group_id group, uint32_t fl
     }
     if (to->reach.all)
         to->shard = ACROSS;
-    if (to->reach.unforeseen && to->shard != ACROSS && (rerouted || all->has_roamers)) {
+    if (to->reach.unforeseen && to->shard != ACROSS && (rerouted || all->has_cross_shard_scripts)) {
         uint32_t hash = (uint32_t)hash64(to->reach.script.data, to->reach.script.len) | 1;
-        struct shard_roamer *roamer = roamer_of(all, hash);
+        struct cross_shard_script *script = cross_shard_script_of(all, hash);
 
         if (rerouted)
-            *roamer = (struct shard_roamer){hash, SUSPECTED_RUNS};
-        all->has_roamers = true;
-        to->script_hash = roamer->hash == hash && roamer->runs > 0 ? hash : 0;
+            *script = (struct cross_shard_script){hash, SUSPECTED_RUNS};
+        all->has_cross_shard_scripts = true;
+        to->script_hash = script->hash == hash && script->runs > 0 ? hash : 0;
     }
     if (rerouted || to->script_hash != 0)
         to->shard = ACROSS;
@@ -160,7 +160,7 @@ static int find_target(struct shard_set *all, struct group_id group, uint32_t fl
 bool shard_route_has_moved(struct group_set *s, struct group_id group, uint32_t flags,
                            struct slice request)
 {
-    struct shard_set *all = shard_set_of(s);
+    struct shard_router *all = shard_router_of(s);
     struct target to;
 
     return all == NULL || find_target(all, group, flags, request, false, &to) != 0 ||
@@ -171,9 +171,9 @@ bool shard_route_has_moved(struct group_set *s, struct group_id group, uint32_t 
 
 static void end_across(struct shard_txn *t, int status, struct slice reply)
 {
-    struct shard_set *all = t->all;
+    struct shard_router *all = t->all;
     struct shard_pipeline *p = t->arg;
-    struct shard_roamer *roamer = roamer_of(all, p->script_hash);
+    struct cross_shard_script *script = cross_shard_script_of(all, p->script_hash);
     uint64_t token = p->token;
 
     ASSERT(p->sent == 1 && p->shard == ACROSS);
@@ -184,13 +184,13 @@ static void end_across(struct shard_txn *t, int status, struct slice reply)
             all->set->host.reply(all->set->host.context, token, -ERR_NOMEM, reply);
         return;
     }
-    if (p->script_hash != 0 && roamer->hash == p->script_hash && roamer->runs > 0)
-        roamer->runs = shard_txn_roams(t) ? ROAMING_RUNS : roamer->runs - 1;
+    if (p->script_hash != 0 && script->hash == p->script_hash && script->runs > 0)
+        script->runs = shard_txn_crosses_shards(t) ? CROSS_SHARD_RUNS : script->runs - 1;
     shard_route_on_reply(all->set, (uint32_t)p->name);
     all->set->host.reply(all->set->host.context, token, status, reply);
 }
 
-static int send_across(struct shard_set *all, struct shard_pipeline *p, const struct target *to,
+static int send_across(struct shard_router *all, struct shard_pipeline *p, const struct target *to,
                        uint64_t token, uint32_t flags, struct slice request)
 {
     struct shard_txn *t = shard_txn_new(all, p->database, to->bits, end_across, p);
@@ -217,28 +217,30 @@ static bool must_wait(const struct shard_pipeline *p, const struct target *to, u
 }
 
 /* `blocked` gets what cancels a request with GROUP_BLOCKS. Such a request is its connection's last, and is not counted. */
-static int send(struct shard_set *all, struct shard_pipeline *p, const struct target *to,
-                uint64_t token, uint32_t flags, struct slice request, struct group_order *blocked)
+static int send(struct shard_router *all, struct shard_pipeline *p, const struct target *to,
+                uint64_t token, uint32_t flags, struct slice request,
+                struct group_pipeline *blocked)
 {
     struct group_set *s = all->set;
     struct group_id group = group_of_shard(p->database, to->shard != ACROSS ? to->shard : 0);
-    struct group_order *order = NULL;
+    struct group_pipeline *pipeline = NULL;
 
     if (must_wait(p, to, flags))
         return -ERR_AGAIN;
     if (to->shard == ACROSS && flags & GROUP_BLOCKS)
         return shard_wait_start(all, p->database, blocked, token, flags, request);
     int rc = to->shard == ACROSS ? send_across(all, p, to, token, flags, request)
-             : (order = order_in(p, to)) == NULL
+             : (pipeline = pipeline_in(p, to)) == NULL
                  ? -ERR_NOMEM
-                 : group_set_submit(s, group, order, token, flags, request);
+                 : group_set_submit(s, group, pipeline, token, flags, request);
 
     if (rc == 0 && flags & GROUP_BLOCKS) {
         blocked->group = group;
-        blocked->waiter = order->waiter;
-        *order = (struct group_order){0}; /* another connection may get it before the answer */
+        blocked->waiter = pipeline->waiter;
+        *pipeline =
+            (struct group_pipeline){0}; /* another connection may get it before the answer */
     } else if (rc == 0) {
-        if (order != NULL)
+        if (pipeline != NULL)
             group_forwarder_mark_last(&s->forwarders[group.number], (uint32_t)p->name);
         p->stays = (p->sent > 0 && p->stays) || to->reach.unforeseen || s->ordered[p->database];
         p->shard = to->shard;
@@ -249,34 +251,35 @@ static int send(struct shard_set *all, struct shard_pipeline *p, const struct ta
 }
 
 /* The connection's last request is from before the database had shards, and may be in an adopted pipeline. */
-static bool may_be_adopted(const struct group_set *s, const struct group_order *order)
+static bool may_be_adopted(const struct group_set *s, const struct group_pipeline *pipeline)
 {
-    return order->last != 0 && s->shards != NULL &&
-           s->shards->adopted[group_database(order->group)] > 0;
+    return pipeline->last != 0 && s->shards != NULL &&
+           s->shards->adopted[group_database(pipeline->group)] > 0;
 }
 
-static int route(struct group_set *s, uint32_t database, uint32_t shard, struct group_order *order,
-                 uint64_t token, uint32_t flags, struct slice request)
+static int route(struct group_set *s, uint32_t database, uint32_t shard,
+                 struct group_pipeline *pipeline, uint64_t token, uint32_t flags,
+                 struct slice request)
 {
     ASSERT(database < LIMIT_DATABASES);
     if (s->open_bits[database] == 0)
-        return may_be_adopted(s, order)
+        return may_be_adopted(s, pipeline)
                    ? -ERR_BUSY
-                   : group_set_submit(s, group_of(database), order, token, flags, request);
-    if (order->last != 0 &&
-        !group_forwarder_is_answered(&s->forwarders[order->group.number], order->last))
+                   : group_set_submit(s, group_of(database), pipeline, token, flags, request);
+    if (pipeline->last != 0 &&
+        !group_forwarder_is_answered(&s->forwarders[pipeline->group.number], pipeline->last))
         return -ERR_AGAIN;
-    if (may_be_adopted(s, order))
+    if (may_be_adopted(s, pipeline))
         return -ERR_BUSY;
-    struct shard_set *all = shard_set_of(s);
-    struct shard_pipeline *p = all != NULL ? pipeline_of(all, order->pipeline) : NULL;
+    struct shard_router *all = shard_router_of(s);
+    struct shard_pipeline *p = all != NULL ? pipeline_of(all, pipeline->pipeline_id) : NULL;
     struct target to = {.bits = s->open_bits[database], .shard = shard};
 
     if (p == NULL)
         return -ERR_NOMEM;
     if (p->queue != NULL || (p->sent > 0 && p->database != database))
         return -ERR_AGAIN;
-    *order = (struct group_order){.group = group_of(database), .pipeline = p->name};
+    *pipeline = (struct group_pipeline){.group = group_of(database), .pipeline_id = p->name};
     p->database = database;
     /* The host has chosen the shard by its view. */
     int rc = shard == NO_SHARD || s->view->shards[database].bits != to.bits
@@ -284,35 +287,36 @@ static int route(struct group_set *s, uint32_t database, uint32_t shard, struct 
                                request, false, &to)
                  : 0;
 
-    rc = rc != 0 ? rc : send(all, p, &to, token, flags, request, order);
+    rc = rc != 0 ? rc : send(all, p, &to, token, flags, request, pipeline);
     release_if_idle(all, p);
     return rc;
 }
 
-int group_set_route(struct group_set *s, uint32_t database, struct group_order *order,
+int group_set_route(struct group_set *s, uint32_t database, struct group_pipeline *pipeline,
                     uint64_t token, uint32_t flags, struct slice request)
 {
-    return route(s, database, NO_SHARD, order, token, flags, request);
+    return route(s, database, NO_SHARD, pipeline, token, flags, request);
 }
 
-int group_set_route_to(struct group_set *s, struct group_id id, struct group_order *order,
+int group_set_route_to(struct group_set *s, struct group_id id, struct group_pipeline *pipeline,
                        uint64_t token, uint32_t flags, struct slice request)
 {
     ASSERT(group_shard(id) >> s->open_bits[group_database(id)] == 0);
-    return route(s, group_database(id), group_shard(id), order, token, flags, request);
+    return route(s, group_database(id), group_shard(id), pipeline, token, flags, request);
 }
 
-bool shard_route_is_idle(const struct group_set *s, const struct group_order *order)
+bool shard_route_is_idle(const struct group_set *s, const struct group_pipeline *pipeline)
 {
-    if (order->pipeline != 0)
-        return pipeline_at(s->shards, (uint32_t)order->pipeline)->name != order->pipeline;
-    return group_forwarder_is_answered(&s->forwarders[order->group.number], order->last) &&
-           !may_be_adopted(s, order);
+    if (pipeline->pipeline_id != 0)
+        return pipeline_at(s->shards, (uint32_t)pipeline->pipeline_id)->name !=
+               pipeline->pipeline_id;
+    return group_forwarder_is_answered(&s->forwarders[pipeline->group.number], pipeline->last) &&
+           !may_be_adopted(s, pipeline);
 }
 
-void shard_route_on_reply(struct group_set *s, uint32_t pipeline)
+void shard_route_on_reply(struct group_set *s, uint32_t pipeline_id)
 {
-    struct shard_pipeline *p = pipeline_at(s->shards, pipeline);
+    struct shard_pipeline *p = pipeline_at(s->shards, pipeline_id);
 
     ASSERT(p->sent > 0);
     p->sent--;
@@ -323,24 +327,25 @@ void shard_route_on_reply(struct group_set *s, uint32_t pipeline)
 
 /* A split. */
 
-bool shard_route_is_outdated(const struct group_set *s, uint32_t pipeline)
+bool shard_route_is_outdated(const struct group_set *s, uint32_t pipeline_id)
 {
-    const struct shard_pipeline *p = pipeline_at(s->shards, pipeline);
+    const struct shard_pipeline *p = pipeline_at(s->shards, pipeline_id);
 
     return p->bits != s->open_bits[p->database];
 }
 
-uint64_t shard_route_adopt(struct group_set *s, uint32_t database, uint32_t pipeline, bool counts)
+uint64_t shard_route_adopt(struct group_set *s, uint32_t database, uint32_t pipeline_id,
+                           bool counts)
 {
-    struct shard_set *all = shard_set_of(s);
-    struct shard_pipeline *p = all == NULL     ? NULL
-                               : pipeline != 0 ? pipeline_at(all, pipeline)
-                                               : pipeline_of(all, 0);
+    struct shard_router *all = shard_router_of(s);
+    struct shard_pipeline *p = all == NULL        ? NULL
+                               : pipeline_id != 0 ? pipeline_at(all, pipeline_id)
+                                                  : pipeline_of(all, 0);
 
-    ASSERT(counts || pipeline != 0);
+    ASSERT(counts || pipeline_id != 0);
     if (p == NULL)
         return 0;
-    if (pipeline == 0) {
+    if (pipeline_id == 0) {
         p->database = database;
         p->bits = p->shard = 0;
         p->adopted = true;
@@ -351,7 +356,7 @@ uint64_t shard_route_adopt(struct group_set *s, uint32_t database, uint32_t pipe
 }
 
 /* Insert a copy of a request into the queue at *link. False without memory. */
-static bool enqueue(struct shard_set *all, struct shard_pipeline *p, struct queued **link,
+static bool enqueue(struct shard_router *all, struct shard_pipeline *p, struct queued **link,
                     const struct queued *fields, struct slice request)
 {
     struct queued *q = malloc(sizeof *q + request.len);
@@ -373,11 +378,11 @@ static bool enqueue(struct shard_set *all, struct shard_pipeline *p, struct queu
     return true;
 }
 
-bool shard_route_move_waiter(struct group_set *s, struct group_id group, uint64_t pipeline,
+bool shard_route_move_waiter(struct group_set *s, struct group_id group, uint64_t pipeline_id,
                              uint64_t token, struct group_item request)
 {
-    struct shard_set *all = shard_set_of(s);
-    struct shard_pipeline *p = all != NULL ? pipeline_of(all, pipeline) : NULL;
+    struct shard_router *all = shard_router_of(s);
+    struct shard_pipeline *p = all != NULL ? pipeline_of(all, pipeline_id) : NULL;
 
     ASSERT(request.tag & GROUP_BLOCKS);
     if (p == NULL)
@@ -400,16 +405,16 @@ bool shard_route_move_waiter(struct group_set *s, struct group_id group, uint64_
  * may return some, because any long request is rerouted if it meets a lock. A script is in the last shard, and must stay
  * behind those of the others. */
 
-bool shard_route_take_back(struct group_set *s, uint32_t pipeline, uint32_t shard, uint64_t token,
-                           struct group_item request, bool first)
+bool shard_route_take_back(struct group_set *s, uint32_t pipeline_id, uint32_t shard,
+                           uint64_t token, struct group_item request, bool first)
 {
-    struct shard_set *all = s->shards;
-    struct shard_pipeline *p = pipeline_at(all, pipeline);
+    struct shard_router *all = s->shards;
+    struct shard_pipeline *p = pipeline_at(all, pipeline_id);
     const struct queued fields = {.token = token,
                                   .flags = request.tag,
                                   .shard = shard,
                                   .rerouted = first && p->bits != 0 &&
-                                              !shard_route_is_outdated(s, pipeline)};
+                                              !shard_route_is_outdated(s, pipeline_id)};
 
     if (first)
         p->taken_back = &p->queue;
@@ -422,14 +427,14 @@ bool shard_route_take_back(struct group_set *s, uint32_t pipeline, uint32_t shar
         p->taken_back = &(*p->taken_back)->next;
         p->returned++;
     }
-    shard_route_on_reply(s, pipeline);
+    shard_route_on_reply(s, pipeline_id);
     return added;
 }
 
-/* Without memory a request stays in the queue, as it does without room in its stream. Returns true, with *token and *moved
+/* Without memory a request stays in the queue, as it does without room in its session. Returns true, with *token and *moved
  * set, if the last that it has sent is a blocking command. */
-static bool send_queue(struct shard_set *all, struct shard_pipeline *p, uint64_t *token,
-                       struct group_order *moved)
+static bool send_queue(struct shard_router *all, struct shard_pipeline *p, uint64_t *token,
+                       struct group_pipeline *moved)
 {
     bool blocks = false;
 
@@ -438,7 +443,7 @@ static bool send_queue(struct shard_set *all, struct shard_pipeline *p, uint64_t
         struct target to;
 
         ASSERT(!blocks);
-        *moved = (struct group_order){.group = group_of(p->database)};
+        *moved = (struct group_pipeline){.group = group_of(p->database)};
         if ((p->sent > 0 && p->shard == ACROSS) ||
             find_target(all, group_of_shard(p->database, q->shard), q->flags, request, q->rerouted,
                         &to) != 0 ||
@@ -453,12 +458,12 @@ static bool send_queue(struct shard_set *all, struct shard_pipeline *p, uint64_t
     return blocks;
 }
 
-void shard_route_turn(struct shard_set *all)
+void shard_route_turn(struct shard_router *all)
 {
     const struct group_set_host *host = &all->set->host;
 
     for (struct shard_pipeline **link = &all->first_with_queue, *p; (p = *link) != NULL;) {
-        struct group_order moved;
+        struct group_pipeline moved;
         uint64_t token;
         bool blocks = send_queue(all, p, &token, &moved);
 
@@ -474,7 +479,7 @@ void shard_route_turn(struct shard_set *all)
     }
 }
 
-void shard_route_close(struct shard_set *all)
+void shard_route_close(struct shard_router *all)
 {
     for (size_t place = buf_len(&all->pipelines) / sizeof(struct shard_pipeline *); place > 0;
          place--) {
@@ -482,7 +487,7 @@ void shard_route_close(struct shard_set *all)
 
         for (struct queued *q; (q = p->queue) != NULL; free(q))
             p->queue = q->next;
-        free(p->orders);
+        free(p->by_shard);
         free(p);
     }
     buf_free(&all->pipelines);

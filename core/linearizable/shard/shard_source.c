@@ -1,4 +1,4 @@
-/* A shard's leader in a split: an old shard sends the pages of a copy, and a new one loads them. shard_request.h has the
+/* A shard's leader in a split: an old shard sends the pages of a copy, and a new one ingests them. shard_request.h has the
  * formats. Neither step takes a lock: the transaction that opens the new shards holds those for the last pages. */
 #include "core/linearizable/copy/group_copy.h"
 #include "core/linearizable/data/data_split.h"
@@ -11,7 +11,7 @@
 /* Both sides give up a copy whose driver is silent for this many times request_timeout. */
 #define SILENT_TIMEOUTS 10
 
-/* A page of up to this many slices is loaded without the means to pause. */
+/* A page of up to this many slices is ingested without the means to pause. */
 #define DIRECT_SLICES 2
 
 struct shard_source {
@@ -146,7 +146,7 @@ static bool is_locked(struct group_batch *b)
 static bool awaits_repair(const struct group_batch *b, const struct data_txn *txn)
 {
     return txn->state.splitting & DATA_SPLIT_MERGES ||
-           (shard_set_recovers(b->set) &&
+           (shard_router_recovers(b->set) &&
             b->lead->data.shard >> b->set->open_bits[b->replica->database] == 0);
 }
 
@@ -158,9 +158,9 @@ static bool is_of_run(const struct data_txn *txn, const struct data_split_copy *
 }
 
 /* A step that is repeated changes nothing. */
-static enum shard_answer load(struct group_batch *b, struct data_txn *txn,
-                              const struct shard_step *step, struct slice records,
-                              struct data_split *split)
+static enum shard_answer ingest(struct group_batch *b, struct data_txn *txn,
+                                const struct shard_step *step, struct slice records,
+                                struct data_split *split)
 {
     struct data_split_copy *copy = &split->copy;
     bool begins = step->number == 0 && !is_of_run(txn, copy, step->id);
@@ -190,8 +190,8 @@ static enum shard_answer load(struct group_batch *b, struct data_txn *txn,
     return SHARD_DONE;
 }
 
-void shard_source_load(struct group_batch *b, struct data_txn *txn, const struct shard_step *step,
-                       struct slice records, struct resp_out *reply)
+void shard_source_ingest(struct group_batch *b, struct data_txn *txn, const struct shard_step *step,
+                         struct slice records, struct resp_out *reply)
 {
     struct data_split split = data_split_load(txn);
 
@@ -201,9 +201,9 @@ void shard_source_load(struct group_batch *b, struct data_txn *txn, const struct
         return;
     }
     enum shard_answer kind =
-        txn->state.shard_bits != 0 ? SHARD_DONE : load(b, txn, step, records, &split);
-    const struct shard_load_info info = {txn->state.shard_bits, txn->state.epoch + 1,
-                                         split.copy.keys, split.copy.expiring};
+        txn->state.shard_bits != 0 ? SHARD_DONE : ingest(b, txn, step, records, &split);
+    const struct shard_ingest_info info = {txn->state.shard_bits, txn->state.epoch + 1,
+                                           split.copy.keys, split.copy.expiring};
 
     if (kind != SHARD_DONE) {
         answer(reply, kind);
@@ -212,8 +212,8 @@ void shard_source_load(struct group_batch *b, struct data_txn *txn, const struct
     if (step->rows != 0 && txn->state.shard_bits == 0 &&
         split.copy.step == step->number + (step->number == 0 || records.len > 0))
         shard_merge_note_complete(txn, &split.copy);
-    b->lead->load_heard_ms = b->set->now_ms;
-    shard_answer(reply, SHARD_DONE, VARINT_RECORD_BYTES(shard_load_info, &info));
+    b->lead->ingest_heard_ms = b->set->now_ms;
+    shard_answer(reply, SHARD_DONE, VARINT_RECORD_BYTES(shard_ingest_info, &info));
 }
 
 bool shard_source_sweep(struct group_batch *b, struct data_txn *txn)
@@ -229,7 +229,7 @@ bool shard_source_sweep(struct group_batch *b, struct data_txn *txn)
             shard_split_follow(b->replica, goal);
     }
     if (txn->state.splitting & DATA_SPLIT_COPIES && !is_locked(b) && !awaits_repair(b, txn) &&
-        is_silent(b, group_max(l->load_heard_ms, l->elected_ms)))
+        is_silent(b, group_max(l->ingest_heard_ms, l->elected_ms)))
         data_split_discard_copy(txn);
     return txn->state.splitting != 0;
 }

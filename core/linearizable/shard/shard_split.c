@@ -1,8 +1,8 @@
 /* The state machine of a split. It doubles the shards until the database has as many as its goal asks for.
  *
- *   PLANNING ──► FOUNDING ──► COPYING ◄──► SWITCHING ──► IDLE
- *      ▲            │                          │
- *      └────────────┴──────────────────────────┘         any phase ──► FAILING ──► IDLE
+ *   PLANNING ──► BOOTSTRAPPING ──► COPYING ◄──► SWITCHING ──► IDLE
+ *      ▲            │                               │
+ *      └────────────┴───────────────────────────────┘    any phase ──► FAILING ──► IDLE
  *
  * PLANNING, SWITCHING and FAILING are one transaction each. Only they change what the shards store of the split, and they check
  * the goal under their locks. So an outdated driver does no harm. */
@@ -16,7 +16,7 @@
 #define SETBACKS_MOST 32
 
 /* A switch gives its locks back if the last pages take more than this part of request_timeout, and so many round trips. A
- * request and its commit take two, and a page and its load may be in flight before the last ones. */
+ * request and its commit take two, and a page and its ingest may be in flight before the last ones. */
 #define LOCKED_SHARE       4
 #define LOCKED_ROUND_TRIPS 8
 
@@ -25,8 +25,8 @@
 
 static const uint8_t may_follow[] = {
     [GROUP_SPLIT_IDLE] = BIT(PLANNING),
-    [GROUP_SPLIT_PLANNING] = ANY_TIME | BIT(FOUNDING),
-    [GROUP_SPLIT_FOUNDING] = ANY_TIME | BIT(COPYING),
+    [GROUP_SPLIT_PLANNING] = ANY_TIME | BIT(BOOTSTRAPPING),
+    [GROUP_SPLIT_BOOTSTRAPPING] = ANY_TIME | BIT(COPYING),
     [GROUP_SPLIT_COPYING] = ANY_TIME | BIT(SWITCHING),
     [GROUP_SPLIT_SWITCHING] = ANY_TIME | BIT(COPYING),
     [GROUP_SPLIT_FAILING] = ANY_TIME,
@@ -37,8 +37,8 @@ static void enter(struct shard_split *split, enum group_split_phase next)
     ASSERT(may_follow[split->phase] & 1 << next && split->txn == NULL && split->lock == 0);
     if (next != GROUP_SPLIT_COPYING && next != GROUP_SPLIT_SWITCHING)
         shard_copy_reset(split);
-    if (next == GROUP_SPLIT_FOUNDING)
-        shard_found_begin(split);
+    if (next == GROUP_SPLIT_BOOTSTRAPPING)
+        shard_bootstrap_begin(split);
     split->phase = next;
     shard_split_wake(split);
 }
@@ -52,8 +52,8 @@ static bool is_goal(const struct shard_split *split, struct data_split_goal goal
 
 enum data_split_failure shard_split_obstacle(const struct shard_txn *t)
 {
-    SHARD_FOR_PARTS (part, t) {
-        const struct shard_grant *g = &part->grant;
+    SHARD_FOR_PARTICIPANTS (participant, t) {
+        const struct shard_grant *g = &participant->grant;
 
         /* Only a restore gives the shards different seeds. */
         if (g->loading || (g->keys > 0 && g->seed != t->reference->grant.seed))
@@ -67,10 +67,10 @@ enum data_split_failure shard_split_obstacle(const struct shard_txn *t)
 /* Begin a run of the split's transaction. Returns false, with split->next set, if it has nothing to do. */
 static bool may_go_on(struct shard_split *split, struct shard_txn *t)
 {
-    ASSERT(split->txn == t && t->parts->shard == 0);
+    ASSERT(split->txn == t && t->participants->shard == 0);
     resp_ok(&t->reply);
     split->next = GROUP_SPLIT_IDLE;
-    if (!is_goal(split, t->parts->grant.goal))
+    if (!is_goal(split, t->participants->grant.goal))
         return false;
     if (split->failure == DATA_SPLIT_SUCCEEDED)
         split->failure = shard_split_obstacle(t);
@@ -80,7 +80,7 @@ static bool may_go_on(struct shard_split *split, struct shard_txn *t)
 
 static void set_goal(struct data_txn *txn, struct shard_txn *t, struct data_split_goal goal)
 {
-    shard_writes_add_record(txn, t->parts, SHARD_CHANGE_GOAL,
+    shard_writes_add_record(txn, t->participants, SHARD_CHANGE_GOAL,
                             VARINT_RECORD_BYTES(data_split_goal, &goal));
 }
 
@@ -89,15 +89,15 @@ static void set_goal(struct data_txn *txn, struct shard_txn *t, struct data_spli
 static void run_plan(struct shard_txn *t, struct data_txn *txn)
 {
     struct shard_split *split = t->arg;
-    struct shard_founding *f = &split->founding;
-    const struct shard_grant *first = &t->parts->grant;
+    struct shard_bootstrap *f = &split->bootstrap;
+    const struct shard_grant *first = &t->participants->grant;
     uint64_t least_bits = t->bits;
 
     if (!may_go_on(split, t))
         return;
-    SHARD_FOR_PARTS (part, t)
-        least_bits = group_min(least_bits, part->grant.shard_bits);
-    split->awaits_repair = least_bits < t->bits && shard_set_recovers(split->all->set);
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        least_bits = group_min(least_bits, participant->grant.shard_bits);
+    split->awaits_repair = least_bits < t->bits && shard_router_recovers(split->all->set);
     split->next = GROUP_SPLIT_PLANNING;
     if (t->reference->grant.shard_bits > t->bits || split->awaits_repair)
         return;
@@ -115,11 +115,11 @@ static void run_plan(struct shard_txn *t, struct data_txn *txn)
         t->bits < split->goal.bits && (f->needs_attempt || first->attempt < least_attempt);
     f->attempt =
         (uint32_t)(f->owns_attempt ? group_max(first->attempt + 1, least_attempt) : first->attempt);
-    split->next = GROUP_SPLIT_FOUNDING;
+    split->next = GROUP_SPLIT_BOOTSTRAPPING;
     if (f->attempt > SHARD_ATTEMPTS_MOST)
         split->failure = DATA_SPLIT_NO_ATTEMPTS;
     else if (f->owns_attempt)
-        shard_writes_add_settings(txn, t->parts,
+        shard_writes_add_settings(txn, t->participants,
                                   &(struct shard_settings){first->config, first->seed,
                                                            first->shard_bits, first->ordered,
                                                            split->goal.bits, f->attempt});
@@ -132,13 +132,13 @@ static void run_fail(struct shard_txn *t, struct data_txn *txn)
     ASSERT(split->failure != DATA_SPLIT_SUCCEEDED);
     resp_ok(&t->reply);
     split->next = GROUP_SPLIT_IDLE;
-    if (is_goal(split, t->parts->grant.goal))
+    if (is_goal(split, t->participants->grant.goal))
         set_goal(txn, t, (struct data_split_goal){.failure = split->failure});
 }
 
 /* Switching. */
 
-void shard_split_copy_scripts(struct data_txn *txn, struct shard_part *part)
+void shard_split_copy_scripts(struct data_txn *txn, struct shard_participant *participant)
 {
     const struct shard_txn *t = txn->keyspace->context;
     struct data_row_key key;
@@ -146,44 +146,46 @@ void shard_split_copy_scripts(struct data_txn *txn, struct shard_part *part)
     uint8_t epoch[8];
 
     store_le64(epoch, t->reference->grant.script_epoch);
-    shard_writes_add(txn, part, SHARD_CHANGE_SCRIPT, data_row_space(&key, DATA_SPACE_SCRIPT_EPOCH),
+    shard_writes_add(txn, participant, SHARD_CHANGE_SCRIPT,
+                     data_row_space(&key, DATA_SPACE_SCRIPT_EPOCH),
                      &(struct slice){epoch, sizeof epoch}, 1);
     struct slice prefix = data_script_prefix(txn, &key);
 
     for (bool found = data_txn_seek(txn, prefix, prefix, &row); found;
          found = data_txn_next(txn, prefix, &row))
-        shard_writes_add(txn, part, SHARD_CHANGE_SCRIPT, row.key, &row.value, 1);
+        shard_writes_add(txn, participant, SHARD_CHANGE_SCRIPT, row.key, &row.value, 1);
 }
 
 static void give_settings(struct data_txn *txn, const struct shard_split *split,
-                          struct shard_part *part)
+                          struct shard_participant *participant)
 {
     const struct shard_grant *now = &split->txn->reference->grant;
     uint64_t ordered = now->shard_bits >= split->bits ? now->ordered : split->goal.ordered;
 
-    if (part->grant.shard_bits >= split->bits)
+    if (participant->grant.shard_bits >= split->bits)
         return;
     shard_writes_add_settings(
-        txn, part,
+        txn, participant,
         &(struct shard_settings){now->config, now->seed, split->bits, ordered, split->bits, 0});
-    if (part->grant.shard_bits < now->shard_bits || part->shard >= shard_split_pairs(split))
-        shard_split_copy_scripts(txn, part);
+    if (participant->grant.shard_bits < now->shard_bits ||
+        participant->shard >= shard_split_pairs(split))
+        shard_split_copy_scripts(txn, participant);
 }
 
 static bool needs_copy(const struct shard_split *split, uint32_t old_shard)
 {
-    struct shard_part *const *parts = split->txn->by_shard;
+    struct shard_participant *const *participants = split->txn->by_shard;
 
-    return parts[old_shard]->grant.shard_bits < split->bits &&
-           parts[old_shard + shard_split_pairs(split)]->grant.shard_bits == 0;
+    return participants[old_shard]->grant.shard_bits < split->bits &&
+           participants[old_shard + shard_split_pairs(split)]->grant.shard_bits == 0;
 }
 
 static void switch_pair(struct data_txn *txn, const struct shard_split *split, uint32_t old_shard)
 {
     const struct shard_txn *t = split->txn;
     const struct shard_pair *pair = &split->pairs[old_shard];
-    struct shard_part *from = t->by_shard[old_shard];
-    struct shard_part *to = t->by_shard[old_shard + shard_split_pairs(split)];
+    struct shard_participant *from = t->by_shard[old_shard];
+    struct shard_participant *to = t->by_shard[old_shard + shard_split_pairs(split)];
     uint64_t revision = group_max(pair->old_shard.revision, pair->new_shard.epoch);
     const struct shard_opening opening = {
         t->reference->grant.seed,   revision,   pair->old_shard.flushed_revision,
@@ -206,23 +208,25 @@ static bool is_as_planned(struct shard_split *split, const struct shard_txn *t)
 {
     uint64_t open_bits = group_max(t->reference->grant.shard_bits, split->open_bits);
 
-    SHARD_FOR_PARTS (part, t) {
+    SHARD_FOR_PARTICIPANTS (participant, t) {
         /* A later attempt may not have its voters yet. */
-        bool is_founded =
-            part->grant.era == t->parts->grant.attempt &&
-            (part->grant.era == split->founding.attempt || GROUP_BUG(SHARD_OPENS_LATER_ATTEMPT));
+        bool is_bootstrapped = participant->grant.era == t->participants->grant.attempt &&
+                               (participant->grant.era == split->bootstrap.attempt ||
+                                GROUP_BUG(SHARD_OPENS_LATER_ATTEMPT));
 
-        if (part->shard >> open_bits != 0 && !is_founded && !GROUP_BUG(SHARD_OPENS_OLD_ATTEMPT)) {
-            split->founding.needs_attempt = true;
+        if (participant->shard >> open_bits != 0 && !is_bootstrapped &&
+            !GROUP_BUG(SHARD_OPENS_OLD_ATTEMPT)) {
+            split->bootstrap.needs_attempt = true;
             return false;
         }
         /* A forced recovery has undone an earlier switch, or a part of this one. */
-        if (shard_set_recovers(split->all->set) &&
-            part->grant.shard_bits !=
-                (part->shard < shard_split_pairs(split) ? split->bits - 1u : 0))
+        if (shard_router_recovers(split->all->set) &&
+            participant->grant.shard_bits !=
+                (participant->shard < shard_split_pairs(split) ? split->bits - 1u : 0))
             return false;
-        if (part->shard < shard_split_pairs(split) && needs_copy(split, part->shard) &&
-            split->pairs[part->shard].state == PAIR_SKIPPED)
+        if (participant->shard < shard_split_pairs(split) &&
+            needs_copy(split, participant->shard) &&
+            split->pairs[participant->shard].state == PAIR_SKIPPED)
             return false;
     }
     return true;
@@ -340,12 +344,12 @@ static enum group_split_phase next_phase(struct shard_split *split)
     if (split->failure != DATA_SPLIT_SUCCEEDED)
         return GROUP_SPLIT_FAILING;
     /* Shard 0 has lost this doubling in a forced recovery, and has now heard of it. */
-    if (shard_set_recovers(split->all->set) &&
+    if (shard_router_recovers(split->all->set) &&
         split->all->set->open_bits[split->database] >= split->bits)
         return GROUP_SPLIT_PLANNING;
-    if (split->phase == GROUP_SPLIT_FOUNDING && split->founding.unready == 0)
+    if (split->phase == GROUP_SPLIT_BOOTSTRAPPING && split->bootstrap.unready == 0)
         return GROUP_SPLIT_COPYING;
-    if (split->phase == GROUP_SPLIT_FOUNDING && split->founding.needs_attempt)
+    if (split->phase == GROUP_SPLIT_BOOTSTRAPPING && split->bootstrap.needs_attempt)
         return GROUP_SPLIT_PLANNING;
     if (split->phase == GROUP_SPLIT_COPYING && shard_copy_is_complete(split, 0))
         return GROUP_SPLIT_SWITCHING;
@@ -364,8 +368,8 @@ static uint64_t act(struct shard_split *split)
         if (split->txn == NULL && split->all->repairs[split->database] == NULL)
             begin_txn(split, s->open_bits[split->database], 0, run_plan);
         break;
-    case GROUP_SPLIT_FOUNDING:
-        return shard_found_turn(split);
+    case GROUP_SPLIT_BOOTSTRAPPING:
+        return shard_bootstrap_turn(split);
     case GROUP_SPLIT_SWITCHING:
         if (split->txn == NULL)
             begin_txn(split, split->bits, SHARD_SCRIPTS, run_switch);
@@ -392,7 +396,7 @@ static void destroy(struct shard_split *split)
     free(split);
 }
 
-uint64_t shard_split_turn(struct shard_set *all)
+uint64_t shard_split_turn(struct shard_router *all)
 {
     const struct group_set *s = all->set;
     uint64_t due_ms = GROUP_NEVER;
@@ -419,7 +423,7 @@ uint64_t shard_split_turn(struct shard_set *all)
 
 void shard_split_follow(struct group_replica *r, struct data_split_goal goal)
 {
-    struct shard_set *all = goal.bits != 0 ? shard_set_of(r->set) : r->set->shards;
+    struct shard_router *all = goal.bits != 0 ? shard_router_of(r->set) : r->set->shards;
     struct shard_split *split = all != NULL ? all->splits[r->database] : NULL;
 
     ASSERT(r->lead != NULL && group_shard(r->group) == 0);
@@ -456,7 +460,7 @@ void shard_split_status(const struct group_replica *r, struct group_split_status
     }
 }
 
-void shard_split_close(struct shard_set *all)
+void shard_split_close(struct shard_router *all)
 {
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
         if (all->splits[database] != NULL)

@@ -1,5 +1,5 @@
 /* A split at its driver, the worker that leads shard 0. For the files of this folder only. shard_split.c alone changes its
- * phase. shard_found.c starts the new groups, and shard_copy.c fills them. docs/internals/shards.md gives the reasons. */
+ * phase. shard_bootstrap.c starts the new groups, and shard_copy.c fills them. docs/internals/shards.md gives the reasons. */
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_SPLIT_H
 #define CLOCKWISE_CORE_SHARD_SHARD_SPLIT_H
 
@@ -11,41 +11,41 @@
 /* Forced recoveries need the remaining eras. */
 #define SHARD_ATTEMPTS_MOST 64
 
-struct shard_founding {
+struct shard_bootstrap {
     uint32_t attempt;
-    bool owns_attempt;       /* only the driver that has logged an attempt may found shards in it */
-    bool needs_attempt;      /* a shard is not founded, or is of another attempt */
+    bool owns_attempt;  /* only the driver that has logged an attempt may bootstrap shards in it */
+    bool needs_attempt; /* a shard is not bootstrapped, or is of another attempt */
     uint32_t first, unready; /* shards */
     uint64_t since_ms, due_ms;
     struct {
-        uint64_t founder; /* a voter ID, or 0 */
+        uint64_t first_voter; /* a voter ID, or 0 */
         bool ready;
     } shards[LIMIT_SHARDS];
 };
 
-/*   IDLE ──► READING ──► READ ──► LOADING ──► IDLE
+/*   IDLE ──► READING ──► READ ──► INGESTING ──► IDLE
  *
- * Any failure but a LOAD without an answer starts a new run. A pair is SKIPPED if a forced recovery has left one of its shards
+ * Any failure but an INGEST without an answer starts a new run. A pair is SKIPPED if a forced recovery has left one of its shards
  * behind the other. */
-enum shard_pair_state { PAIR_IDLE, PAIR_READING, PAIR_READ, PAIR_LOADING, PAIR_SKIPPED };
+enum shard_pair_state { PAIR_IDLE, PAIR_READING, PAIR_READ, PAIR_INGESTING, PAIR_SKIPPED };
 
 /* An old shard, and the new one that gets the upper half of its slots. */
 struct shard_pair {
     enum shard_pair_state state;
     uint64_t run;        /* its serial, or 0 */
-    uint64_t page, step; /* the next PAGE and LOAD */
+    uint64_t page, step; /* the next PAGE and INGEST */
     uint64_t due_ms;     /* while it is IDLE or READ */
-    struct buf records;  /* from READ to the end of LOADING */
+    struct buf records;  /* from READ to the end of INGESTING */
     struct shard_page_info old_shard;
-    struct shard_load_info new_shard;
+    struct shard_ingest_info new_shard;
     uint64_t read_bytes;
     bool has_passed_end; /* some page was complete */
-    bool caught_up;      /* the last one that was loaded is complete */
+    bool caught_up;      /* the last one that was ingested is complete */
     uint64_t lock;       /* the split's `lock` when the last page was requested */
 };
 
 struct shard_split {
-    struct shard_set *all;
+    struct shard_router *all;
     uint32_t database;
     uint64_t era, term; /* of its leader */
     struct data_split_goal goal;
@@ -66,7 +66,7 @@ struct shard_split {
     uint64_t lock, locked_ms;
 
     uint64_t throttled_us; /* no page of rows is requested before this time */
-    struct shard_founding founding;
+    struct shard_bootstrap bootstrap;
     struct shard_pair pairs[LIMIT_SHARDS / 2];
 };
 
@@ -86,28 +86,28 @@ void shard_split_follow(struct group_replica *r, struct data_split_goal goal);
 enum data_split_failure shard_split_obstacle(const struct shard_txn *t);
 
 /* Give a shard the stored scripts of the transaction's reference shard. */
-void shard_split_copy_scripts(struct data_txn *txn, struct shard_part *part);
+void shard_split_copy_scripts(struct data_txn *txn, struct shard_participant *participant);
 
 /* shard_inquiry.c: the steps REPLICATED and REPAIR. */
 void shard_inquiry_answer(struct group_batch *b, struct data_txn *txn,
                           const struct shard_step *step, struct resp_out *reply);
 
-/* shard_found.c. The second returns when to call it again. */
-void shard_found_begin(struct shard_split *split);
-uint64_t shard_found_turn(struct shard_split *split);
+/* shard_bootstrap.c. The second returns when to call it again. */
+void shard_bootstrap_begin(struct shard_split *split);
+uint64_t shard_bootstrap_turn(struct shard_split *split);
 
 /* shard_copy.c. Forget all copies. */
 void shard_copy_reset(struct shard_split *split);
 /* Returns when to call it again. */
 uint64_t shard_copy_turn(struct shard_split *split);
-/* Have all new shards loaded a complete page that was requested under this lock? Any page will do for 0. */
+/* Have all new shards ingested a complete page that was requested under this lock? Any page will do for 0. */
 bool shard_copy_is_complete(const struct shard_split *split, uint64_t lock);
 
-/* shard_source.c: the steps PAGE and LOAD. */
+/* shard_source.c: the steps PAGE and INGEST. */
 void shard_source_page(struct group_batch *b, struct data_txn *txn, const struct shard_step *step,
                        struct resp_out *reply);
-void shard_source_load(struct group_batch *b, struct data_txn *txn, const struct shard_step *step,
-                       struct slice records, struct resp_out *reply);
+void shard_source_ingest(struct group_batch *b, struct data_txn *txn, const struct shard_step *step,
+                         struct slice records, struct resp_out *reply);
 /* Is a driver reading this shard? It would have to follow each row that a trim deletes. */
 bool shard_source_is_copying(const struct group_batch *b);
 

@@ -25,39 +25,43 @@ static void fail_with_reply(struct shard_txn *t, struct slice error)
         fail(t, -ERR_NOMEM);
 }
 
-struct shard_part *shard_step_part(struct shard_txn *t, uint32_t shard)
+struct shard_participant *shard_step_participant(struct shard_txn *t, uint32_t shard)
 {
     ASSERT(shard >> t->bits == 0);
     if (t->by_shard[shard] != NULL)
         return t->by_shard[shard];
-    struct shard_part *part = malloc(sizeof *part), **link = &t->parts;
+    struct shard_participant *participant = malloc(sizeof *participant), **link = &t->participants;
 
-    if (part == NULL) {
+    if (participant == NULL) {
         fail(t, -ERR_NOMEM);
         return NULL;
     }
     while (*link != NULL && (*link)->shard < shard)
         link = &(*link)->next;
-    *part = (struct shard_part){.next = *link, .shard = shard};
-    return *link = t->by_shard[shard] = part;
+    *participant = (struct shard_participant){.next = *link, .shard = shard};
+    return *link = t->by_shard[shard] = participant;
 }
 
-void shard_step_set_state(struct shard_txn *t, struct shard_part *part, enum shard_part_state state)
+void shard_step_set_state(struct shard_txn *t, struct shard_participant *participant,
+                          enum shard_participant_state state)
 {
-    t->busy_parts += (uint32_t)((state != PART_IDLE) - (part->state != PART_IDLE));
-    t->queued_parts += (uint32_t)((state == PART_QUEUED) - (part->state == PART_QUEUED));
-    ASSERT(t->queued_parts <= t->busy_parts && t->busy_parts <= LIMIT_SHARDS);
-    part->state = state;
-    part->woken = false;
+    t->busy_participants +=
+        (uint32_t)((state != PARTICIPANT_IDLE) - (participant->state != PARTICIPANT_IDLE));
+    t->queued_participants +=
+        (uint32_t)((state == PARTICIPANT_QUEUED) - (participant->state == PARTICIPANT_QUEUED));
+    ASSERT(t->queued_participants <= t->busy_participants && t->busy_participants <= LIMIT_SHARDS);
+    participant->state = state;
+    participant->woken = false;
 }
 
-void shard_step_ask(struct shard_txn *t, struct shard_part *part, enum shard_op op)
+void shard_step_request(struct shard_txn *t, struct shard_participant *participant,
+                        enum shard_op op)
 {
-    ASSERT(part->state == PART_IDLE);
-    ASSERT(part->is_locked || op == SHARD_PING || op == SHARD_LOCK || op >= SHARD_APPLY);
-    part->op = op;
-    part->answer_bytes = shard_memory_of_answer(t, part);
-    shard_step_set_state(t, part, PART_DUE);
+    ASSERT(participant->state == PARTICIPANT_IDLE);
+    ASSERT(participant->is_locked || op == SHARD_PING || op == SHARD_LOCK || op >= SHARD_APPLY);
+    participant->op = op;
+    participant->answer_bytes = shard_memory_of_answer(t, participant);
+    shard_step_set_state(t, participant, PARTICIPANT_DUE);
 }
 
 /* Keys. */
@@ -74,77 +78,81 @@ struct shard_key *shard_step_find_key(const struct shard_txn *t, struct slice na
 
 void shard_step_want(struct shard_txn *t, struct shard_key *key)
 {
-    struct shard_part *part = t->by_shard[key->shard];
+    struct shard_participant *participant = t->by_shard[key->shard];
 
     key->next_wanted = NULL;
-    *(part->first_wanted != NULL ? &part->last_wanted->next_wanted : &part->first_wanted) = key;
-    part->last_wanted = key;
+    *(participant->first_wanted != NULL ? &participant->last_wanted->next_wanted
+                                        : &participant->first_wanted) = key;
+    participant->last_wanted = key;
 }
 
-struct shard_part *shard_step_add_key(struct shard_txn *t, struct slice name)
+struct shard_participant *shard_step_add_key(struct shard_txn *t, struct slice name)
 {
-    struct shard_part *part = shard_step_part(t, data_shard_of_key(name, t->bits));
-    struct shard_key *key = part != NULL ? malloc(sizeof *key + name.len) : NULL;
+    struct shard_participant *participant =
+        shard_step_participant(t, data_shard_of_key(name, t->bits));
+    struct shard_key *key = participant != NULL ? malloc(sizeof *key + name.len) : NULL;
 
     ASSERT(name.len <= LIMIT_KEY);
     if (key == NULL) {
         fail(t, -ERR_NOMEM);
         return NULL;
     }
-    *key = (struct shard_key){.shard = part->shard, .len = (uint32_t)name.len};
+    *key = (struct shard_key){.shard = participant->shard, .len = (uint32_t)name.len};
     if (name.len > 0)
         memcpy(key->name, name.data, name.len);
     hashmap_add(&t->keys, &key->node, hash64_seed(name.data, name.len, t->all->coordinator));
     t->key_bytes += sizeof *key + name.len + KEY_OVERHEAD;
     shard_step_want(t, key);
-    return part;
+    return participant;
 }
 
 void shard_step_want_all(struct shard_txn *t)
 {
     t->lock_flags |= SHARD_ALL;
     for (uint32_t shard = 1u << t->bits; shard-- > 0;)
-        shard_step_part(t, shard);
+        shard_step_participant(t, shard);
 }
 
 /* Requests. */
 
-static int add_wanted_keys(struct shard_txn *t, struct shard_part *part, struct shard_step *step)
+static int add_wanted_keys(struct shard_txn *t, struct shard_participant *participant,
+                           struct shard_step *step)
 {
     const struct group_forwarder *own =
-        &t->all->set->forwarders[group_of_shard(t->database, part->shard).number];
+        &t->all->set->forwarders[group_of_shard(t->database, participant->shard).number];
     int rc = 0;
 
     step->flags = t->lock_flags & ~(uint64_t)SHARD_CUTS;
     step->age_ms = t->age_ms;
     step->bits = t->bits;
     step->number = step->flags & SHARD_TRACKS ? own->id : 0;
-    part->asked_all = step->flags & SHARD_ALL;
-    part->asked_keys = 0;
-    for (const struct shard_key *key = part->first_wanted;
-         key != NULL && rc == 0 && part->asked_keys < SHARD_LOCK_KEYS &&
+    participant->requested_all = step->flags & SHARD_ALL;
+    participant->requested_keys = 0;
+    for (const struct shard_key *key = participant->first_wanted;
+         key != NULL && rc == 0 && participant->requested_keys < SHARD_LOCK_KEYS &&
          buf_len(&t->all->payload) < SHARD_PAGE_BYTES;
-         key = key->next_wanted, part->asked_keys++)
+         key = key->next_wanted, participant->requested_keys++)
         rc = buf_append_string(&t->all->payload, shard_key_name(key));
     return rc;
 }
 
 /* Returns the payload, or a slice without data if there is no memory. */
-static struct slice fill_step(struct shard_txn *t, struct shard_part *part, struct shard_step *step)
+static struct slice fill_step(struct shard_txn *t, struct shard_participant *participant,
+                              struct shard_step *step)
 {
     const struct shard_page *page = &t->page;
 
     buf_clear(&t->all->payload);
-    switch (part->op) {
+    switch (participant->op) {
     case SHARD_LOCK:
-        if (add_wanted_keys(t, part, step) != 0)
+        if (add_wanted_keys(t, participant, step) != 0)
             return slice_of(NULL, 0);
         return buf_len(&t->all->payload) > 0 ? buf_slice(&t->all->payload) : slice_str("");
     case SHARD_FETCH:
         step->rows = page->rows;
         if (page->lists) {
             step->flags = SHARD_NO_VALUES;
-            return shard_listing_add_request(t, part, &t->all->payload) == 0
+            return shard_listing_add_request(t, participant, &t->all->payload) == 0
                        ? buf_slice(&t->all->payload)
                        : slice_of(NULL, 0);
         }
@@ -159,24 +167,25 @@ static struct slice fill_step(struct shard_txn *t, struct shard_part *part, stru
     case SHARD_COMMIT:
     case SHARD_RESOLVE:
         step->flags = t->adds ? SHARD_ADDS : 0;
-        step->number = t->home->shard;
-        step->era = t->home->grant.era;
-        step->age_ms = part->op == SHARD_RESOLVE ? t->age_ms : 0;
-        return part->op != SHARD_RESOLVE ? buf_slice(&part->intent) : slice_str("");
+        step->number = t->primary->shard;
+        step->era = t->primary->grant.era;
+        step->age_ms = participant->op == SHARD_RESOLVE ? t->age_ms : 0;
+        return participant->op != SHARD_RESOLVE ? buf_slice(&participant->intent) : slice_str("");
     default:
         return slice_str("");
     }
 }
 
-static void send(struct shard_txn *t, struct shard_part *part)
+static void send(struct shard_txn *t, struct shard_participant *participant)
 {
-    struct shard_step step = {.op = part->op, .id = t->id, .ticket = part->grant.ticket};
-    struct slice payload = fill_step(t, part, &step);
+    struct shard_step step = {
+        .op = participant->op, .id = t->id, .ticket = participant->grant.ticket};
+    struct slice payload = fill_step(t, participant, &step);
     uint8_t bytes[SHARD_STEP_MAX + SHARD_MAP_BYTES] = {0};
     struct slice head = shard_encode_step(&step, bytes);
 
-    if (part->op == SHARD_COMMIT) {
-        SHARD_FOR_PARTS (other, t)
+    if (participant->op == SHARD_COMMIT) {
+        SHARD_FOR_PARTICIPANTS (other, t)
             if (other->op == SHARD_PREPARE)
                 bytes[head.len + other->shard / 8] |= (uint8_t)(1u << other->shard % 8);
         head.len += SHARD_MAP_BYTES;
@@ -185,28 +194,29 @@ static void send(struct shard_txn *t, struct shard_part *part)
         group_set_expect_pause(t->all->set);
     /* A request that finds no room stays due. */
     if (payload.data == NULL ||
-        group_forwarder_submit(t->all->set, shard_txn_stream(t, part->shard),
-                               &(struct group_order){0}, shard_token(t->serial, part->shard),
-                               part->op == SHARD_COMMIT ? GROUP_WRITE : 0, head, payload) != 0)
+        group_forwarder_submit(
+            t->all->set, shard_txn_forwarder(t, participant->shard), &(struct group_pipeline){0},
+            shard_token(t->serial, participant->shard),
+            participant->op == SHARD_COMMIT ? GROUP_WRITE : 0, head, payload) != 0)
         return;
-    part->may_hold |= part->op == SHARD_LOCK;
-    shard_step_set_state(t, part, PART_ASKED);
+    participant->may_hold |= participant->op == SHARD_LOCK;
+    shard_step_set_state(t, participant, PARTICIPANT_SENT);
 }
 
 void shard_step_send_due(struct shard_txn *t)
 {
-    SHARD_FOR_PARTS (part, t)
-        if (part->state == PART_DUE)
-            send(t, part);
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        if (participant->state == PARTICIPANT_DUE)
+            send(t, participant);
 }
 
-void shard_step_tell(struct shard_txn *t, uint32_t shard, enum shard_op op)
+void shard_step_notify(struct shard_txn *t, uint32_t shard, enum shard_op op)
 {
     uint8_t bytes[SHARD_STEP_MAX];
 
     ASSERT(op == SHARD_ABORT || op == SHARD_FORGET || op == SHARD_APPLY);
     (void)group_forwarder_submit(
-        t->all->set, shard_txn_stream(t, shard), &(struct group_order){0}, SHARD_NO_TOKEN, 0,
+        t->all->set, shard_txn_forwarder(t, shard), &(struct group_pipeline){0}, SHARD_NO_TOKEN, 0,
         shard_encode_step(&(struct shard_step){.op = op, .id = t->id}, bytes), slice_of(NULL, 0));
 }
 
@@ -272,44 +282,44 @@ static bool is_valid(const struct shard_grant *g)
            g->goal.bits <= LIMIT_SHARD_BITS && g->goal.ordered <= 1;
 }
 
-static bool on_grant(struct shard_txn *t, struct shard_part *part, struct slice rest)
+static bool on_grant(struct shard_txn *t, struct shard_participant *participant, struct slice rest)
 {
     struct slice heads = rest, head;
     struct shard_grant grant;
     struct data_row_key row;
     uint64_t absent_since;
 
-    for (uint32_t i = 0; i < part->asked_keys; i++)
+    for (uint32_t i = 0; i < participant->requested_keys; i++)
         if (!take_head(&rest, &absent_since, &head))
             return false;
     if (!shard_grant_unpack(&rest, &grant) || !is_valid(&grant))
         return false;
     /* The counts are those of the moment at which the whole shard was locked. */
-    if (!part->has_all)
-        part->grant = grant;
-    part->grant.revision = grant.revision;
-    part->grant.untracked |= grant.untracked;
-    part->is_locked = true;
-    part->has_all |= part->asked_all;
-    for (; part->asked_keys > 0; part->asked_keys--) {
-        struct shard_key *key = part->first_wanted;
+    if (!participant->has_all)
+        participant->grant = grant;
+    participant->grant.revision = grant.revision;
+    participant->grant.untracked |= grant.untracked;
+    participant->is_locked = true;
+    participant->has_all |= participant->requested_all;
+    for (; participant->requested_keys > 0; participant->requested_keys--) {
+        struct shard_key *key = participant->first_wanted;
 
         ASSERT(take_head(&heads, &absent_since, &head));
-        part->first_wanted = key->next_wanted;
+        participant->first_wanted = key->next_wanted;
         key->version = (struct data_version){grant.revision, absent_since};
         if (!shard_rows_learn(&t->rows,
                               data_row_head(&row, 0, hash128_seed(key->name, key->len, grant.seed)),
                               head.len > 0 ? &head : NULL))
             fail(t, -ERR_NOMEM);
     }
-    if (part->first_wanted != NULL)
-        shard_step_ask(t, part, SHARD_LOCK);
+    if (participant->first_wanted != NULL)
+        shard_step_request(t, participant, SHARD_LOCK);
     return true;
 }
 
-static bool on_names(struct shard_txn *t, struct shard_part *part, struct slice page)
+static bool on_names(struct shard_txn *t, struct shard_participant *participant, struct slice page)
 {
-    int rc = shard_listing_on_page(part, page);
+    int rc = shard_listing_on_page(participant, page);
 
     if (rc == -ERR_NOMEM)
         fail(t, rc);
@@ -324,7 +334,7 @@ static bool on_page(struct shard_txn *t, struct slice rest)
     bool is_heads = page->from.bytes[0] != DATA_SPACE_SCRIPTS && page->generation == 0;
     uint32_t count = 0;
 
-    ASSERT(page->parts > 0);
+    ASSERT(page->participants > 0);
     for (; rest.len > 1; count++) {
         if (!varint_take_string(&rest, &suffix) || !varint_take_string(&rest, &value) ||
             suffix.len > DATA_ROW_KEY_MAX - page->prefix_len)
@@ -341,59 +351,61 @@ static bool on_page(struct shard_txn *t, struct slice rest)
         return false;
     if (rest.data[0] && slice_compare(data_row_slice(&key), data_row_slice(&page->end)) < 0)
         page->end = key;
-    if (--page->parts == 0 && t->failure == 0 &&
+    if (--page->participants == 0 && t->failure == 0 &&
         !shard_rows_cover(&t->rows, data_row_slice(&page->from), data_row_slice(&page->end)))
         fail(t, -ERR_NOMEM);
     return true;
 }
 
-static bool on_done(struct shard_txn *t, struct shard_part *part, struct slice payload)
+static bool on_done(struct shard_txn *t, struct shard_participant *participant,
+                    struct slice payload)
 {
-    if (part->op == SHARD_RELEASE || part->op == SHARD_COMMIT || part->op == SHARD_APPLY)
-        part->may_hold = false;
-    if (part->op != SHARD_LOCK && part->op != SHARD_FETCH)
+    if (participant->op == SHARD_RELEASE || participant->op == SHARD_COMMIT ||
+        participant->op == SHARD_APPLY)
+        participant->may_hold = false;
+    if (participant->op != SHARD_LOCK && participant->op != SHARD_FETCH)
         return true;
-    if (payload.len > part->answer_bytes && !shard_memory_reserve(t, payload.len))
+    if (payload.len > participant->answer_bytes && !shard_memory_reserve(t, payload.len))
         return true;
-    bool valid = part->op == SHARD_LOCK ? on_grant(t, part, payload)
-                 : t->page.lists        ? on_names(t, part, payload)
-                                        : on_page(t, payload);
+    bool valid = participant->op == SHARD_LOCK ? on_grant(t, participant, payload)
+                 : t->page.lists               ? on_names(t, participant, payload)
+                                               : on_page(t, payload);
 
     check_memory(t);
     return valid;
 }
 
 /* Only for an injected bug. */
-static void take_as_absent(struct shard_txn *t, struct shard_part *part)
+static void take_as_absent(struct shard_txn *t, struct shard_participant *participant)
 {
-    part->listed.more = false;
+    participant->listed.more = false;
     if (!t->page.lists)
         on_page(t, slice_of("", 1));
 }
 
-void shard_step_on_answer(struct shard_txn *t, struct shard_part *part, int status,
+void shard_step_on_answer(struct shard_txn *t, struct shard_participant *participant, int status,
                           struct slice reply)
 {
     struct slice payload = status == 0 ? slice_of(reply.data + 1, reply.len - 1) : reply;
-    bool woken = part->woken, valid = true;
+    bool woken = participant->woken, valid = true;
 
-    ASSERT(part->state == PART_ASKED && status <= 0 && (status != 0 || reply.len > 0));
-    shard_step_set_state(t, part, PART_IDLE);
-    if (status != 0 && part->op == SHARD_FETCH && GROUP_BUG(SHARD_FAILED_FETCH_AS_ABSENT)) {
-        take_as_absent(t, part);
+    ASSERT(participant->state == PARTICIPANT_SENT && status <= 0 && (status != 0 || reply.len > 0));
+    shard_step_set_state(t, participant, PARTICIPANT_IDLE);
+    if (status != 0 && participant->op == SHARD_FETCH && GROUP_BUG(SHARD_FAILED_FETCH_AS_ABSENT)) {
+        take_as_absent(t, participant);
     } else if (status != 0) {
         fail(t, status);
     } else if (reply.data[0] == SHARD_DONE) {
-        valid = on_done(t, part, payload);
+        valid = on_done(t, participant, payload);
     } else if (reply.data[0] == SHARD_WAIT) {
-        valid = varint_take(&payload, &part->grant.ticket) && part->op <= SHARD_FETCH;
-        shard_step_set_state(t, part, woken ? PART_DUE : PART_QUEUED);
+        valid = varint_take(&payload, &participant->grant.ticket) && participant->op <= SHARD_FETCH;
+        shard_step_set_state(t, participant, woken ? PARTICIPANT_DUE : PARTICIPANT_QUEUED);
     } else if (reply.data[0] == SHARD_LOST) {
-        if (part->op == SHARD_FETCH && GROUP_BUG(SHARD_FAILED_FETCH_AS_ABSENT))
-            take_as_absent(t, part);
+        if (participant->op == SHARD_FETCH && GROUP_BUG(SHARD_FAILED_FETCH_AS_ABSENT))
+            take_as_absent(t, participant);
         else
             t->lost = true;
-    } else if (reply.data[0] == SHARD_MOVED && part->op == SHARD_LOCK) {
+    } else if (reply.data[0] == SHARD_MOVED && participant->op == SHARD_LOCK) {
         fail(t, -ERR_REROUTE);
     } else if (reply.data[0] == '-') {
         fail_with_reply(t, reply);
@@ -401,5 +413,5 @@ void shard_step_on_answer(struct shard_txn *t, struct shard_part *part, int stat
         valid = false;
     }
     if (!valid)
-        fail(t, part->op == SHARD_COMMIT ? -ERR_UNKNOWN : -ERR_UNAVAILABLE);
+        fail(t, participant->op == SHARD_COMMIT ? -ERR_UNKNOWN : -ERR_UNAVAILABLE);
 }

@@ -28,7 +28,7 @@ static const uint8_t may_follow[] = {
 static void enter(struct shard_txn *t, enum shard_phase next)
 {
     ASSERT(may_follow[t->phase] & 1 << next);
-    ASSERT(t->busy_parts == 0 && t->runner == GROUP_RUNNERS && !t->lost && t->failure == 0);
+    ASSERT(t->busy_participants == 0 && t->runner == GROUP_RUNNERS && !t->lost && t->failure == 0);
     t->phase = next;
 }
 
@@ -72,7 +72,7 @@ static void make_ready(struct shard_txn *t)
 
 static bool take_runner(struct shard_txn *t)
 {
-    struct shard_set *all = t->all;
+    struct shard_router *all = t->all;
 
     for (t->runner = 0; t->runner < GROUP_RUNNERS; t->runner++) {
         if (all->runners[t->runner] == NULL) {
@@ -82,7 +82,7 @@ static bool take_runner(struct shard_txn *t)
     }
     enlist(t, &all->awaiting_runner);
     for (uint32_t i = 0; i < GROUP_RUNNERS; i++)
-        if (all->runners[i]->queued_parts > 0)
+        if (all->runners[i]->queued_participants > 0)
             make_ready(all->runners[i]);
     return false;
 }
@@ -119,10 +119,10 @@ static void take_serial(struct shard_txn *t)
     hashmap_add(&t->all->txns, &t->node, t->serial);
 }
 
-struct shard_txn *shard_txn_new(struct shard_set *all, uint32_t database, uint32_t bits,
+struct shard_txn *shard_txn_new(struct shard_router *all, uint32_t database, uint32_t bits,
                                 shard_ended_fn *ended, void *arg)
 {
-    struct shard_txn *t = calloc(1, sizeof *t + (sizeof(struct shard_part *) << bits));
+    struct shard_txn *t = calloc(1, sizeof *t + (sizeof(struct shard_participant *) << bits));
 
     ASSERT(bits <= all->set->known_bits[database]);
     if (t == NULL)
@@ -135,7 +135,7 @@ struct shard_txn *shard_txn_new(struct shard_set *all, uint32_t database, uint32
     t->started_ms = all->set->now_ms;
     t->ended = ended;
     t->arg = arg;
-    t->by_shard = (struct shard_part **)(t + 1);
+    t->by_shard = (struct shard_participant **)(t + 1);
     t->runner = GROUP_RUNNERS;
     resp_init(&t->reply);
     take_serial(t);
@@ -160,9 +160,9 @@ static void forget_run(struct shard_txn *t)
 {
     forget_rows(t);
     t->reference = NULL;
-    SHARD_FOR_PARTS (part, t) {
-        buf_free(&part->intent);
-        buf_free(&part->records);
+    SHARD_FOR_PARTICIPANTS (participant, t) {
+        buf_free(&participant->intent);
+        buf_free(&participant->records);
     }
     buf_free(&t->messages);
     resp_free(&t->reply);
@@ -176,9 +176,10 @@ static void forget_keys(struct shard_txn *t)
     }
     hashmap_free(&t->keys);
     t->key_bytes = 0;
-    for (struct shard_part *part; (part = t->parts) != NULL; free(part)) {
-        t->parts = part->next;
-        t->by_shard[part->shard] = NULL;
+    for (struct shard_participant *participant; (participant = t->participants) != NULL;
+         free(participant)) {
+        t->participants = participant->next;
+        t->by_shard[participant->shard] = NULL;
     }
 }
 
@@ -206,7 +207,7 @@ static void destroy(struct shard_txn *t)
     free(t);
 }
 
-void shard_txn_close(struct shard_set *all)
+void shard_txn_close(struct shard_router *all)
 {
     all->set->view = NULL; /* nothing is sent any more */
     for (struct shard_txn *t = hashmap_next(&all->txns, NULL), *next; t != NULL; t = next) {
@@ -249,13 +250,13 @@ static void answer_with_reply(struct shard_txn *t)
 }
 
 /* No COMMIT of this ID can succeed any more, or none was sent. */
-static void abort_parts(struct shard_txn *t)
+static void abort_participants(struct shard_txn *t)
 {
     ASSERT(t->phase <= SHARD_COMMITTING);
     leave_runner(t);
-    SHARD_FOR_PARTS (part, t)
-        if (part->may_hold)
-            shard_step_tell(t, part->shard, SHARD_ABORT);
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        if (participant->may_hold)
+            shard_step_notify(t, participant->shard, SHARD_ABORT);
 }
 
 static void fail(struct shard_txn *t)
@@ -264,35 +265,35 @@ static void fail(struct shard_txn *t)
 
     ASSERT(!is_unknown || t->phase == SHARD_COMMITTING);
     if (!is_unknown || GROUP_BUG(SHARD_ABORTS_UNKNOWN_COMMIT))
-        abort_parts(t);
+        abort_participants(t);
     answer(t, t->failure, t->failure == 0 ? buf_slice(&t->error) : slice_of(NULL, 0));
     destroy(t);
 }
 
 /* Starting. */
 
-static bool is_stalled(const struct shard_txn *t, const struct shard_part *part)
+static bool is_stalled(const struct shard_txn *t, const struct shard_participant *participant)
 {
-    return group_forwarder_is_stalled(t->all->set, shard_txn_stream(t, part->shard));
+    return group_forwarder_is_stalled(t->all->set, shard_txn_forwarder(t, participant->shard));
 }
 
 /* Its locks and its reservation would hold up other requests while this transaction waits. */
 static void probe(struct shard_txn *t)
 {
-    ASSERT(t->phase == SHARD_PROBING && t->parts != NULL);
-    SHARD_FOR_PARTS (part, t)
-        if (!t->has_probed && t->parts->next != NULL && is_stalled(t, part))
-            shard_step_ask(t, part, SHARD_PING);
-    t->has_probed |= t->busy_parts > 0;
-    if (t->busy_parts > 0)
+    ASSERT(t->phase == SHARD_PROBING && t->participants != NULL);
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        if (!t->has_probed && t->participants->next != NULL && is_stalled(t, participant))
+            shard_step_request(t, participant, SHARD_PING);
+    t->has_probed |= t->busy_participants > 0;
+    if (t->busy_participants > 0)
         shard_budget_release(&t->all->budget, &t->reservation);
     make_ready(t);
 }
 
 static int start(struct shard_txn *t)
 {
-    if (t->parts == NULL)
-        shard_step_part(t, 0);
+    if (t->participants == NULL)
+        shard_step_participant(t, 0);
     if (t->failure != 0) {
         destroy(t);
         return -ERR_NOMEM;
@@ -352,29 +353,30 @@ void shard_txn_resume(struct shard_txn *t)
         make_ready(t);
 }
 
-bool shard_txn_roams(const struct shard_txn *t)
+bool shard_txn_crosses_shards(const struct shard_txn *t)
 {
     const struct shard_key *first = hashmap_next(&t->keys, NULL), *key = first;
 
     while (key != NULL && key->shard == first->shard)
         key = hashmap_next(&t->keys, &key->node);
     return key != NULL || t->page.prefix_len == DATA_TABLE_PREFIX || t->counts_all ||
-           (first != NULL && t->parts->next != NULL && !(t->lock_flags & SHARD_ALL));
+           (first != NULL && t->participants->next != NULL && !(t->lock_flags & SHARD_ALL));
 }
 
 /* Abort, and go back to the first phase under a new ID. */
 static void roll_back(struct shard_txn *t)
 {
-    abort_parts(t);
+    abort_participants(t);
     forget_run(t);
     hashmap_remove(&t->all->txns, &t->node);
     take_serial(t);
-    SHARD_FOR_PARTS (part, t) {
-        shard_step_set_state(t, part, PART_IDLE);
-        *part = (struct shard_part){.next = part->next, .shard = part->shard};
+    SHARD_FOR_PARTICIPANTS (participant, t) {
+        shard_step_set_state(t, participant, PARTICIPANT_IDLE);
+        *participant =
+            (struct shard_participant){.next = participant->next, .shard = participant->shard};
     }
     t->lost = t->lacks_room = false;
-    t->home = NULL;
+    t->primary = NULL;
     t->misses = 0;
     enter(t, SHARD_PROBING);
 }
@@ -401,12 +403,12 @@ static void start_admitted(struct shard_txn *t)
         t->failure = -ERR_NOMEM;
     if (t->lock_flags & SHARD_ALL)
         shard_step_want_all(t);
-    if (t->parts == NULL)
-        shard_step_part(t, 0);
+    if (t->participants == NULL)
+        shard_step_participant(t, 0);
     (t->failure != 0 ? fail : probe)(t);
 }
 
-static void admit_queued(struct shard_set *all)
+static void admit_queued(struct shard_router *all)
 {
     for (struct shard_reservation *r; (r = shard_budget_admit(&all->budget)) != NULL;)
         make_ready((void *)((char *)r - offsetof(struct shard_txn, reservation)));
@@ -491,18 +493,18 @@ static int run(struct shard_txn *t)
 /* Even an error depends on what the request has read, so no reply leaves before every shard has confirmed its locks. */
 static void prepare(struct shard_txn *t, int rc)
 {
-    SHARD_FOR_PARTS (part, t) {
+    SHARD_FOR_PARTICIPANTS (participant, t) {
         if (rc != 0)
-            buf_clear(&part->intent);
-        if (t->home == NULL && buf_len(&part->intent) > 0)
-            t->home = part;
+            buf_clear(&participant->intent);
+        if (t->primary == NULL && buf_len(&participant->intent) > 0)
+            t->primary = participant;
     }
     if (rc != 0)
         buf_clear(&t->messages);
     if (rc != 0 && t->wait != NULL)
         clear_wait(t->wait);
     /* A read that has to write, as PFCOUNT does. */
-    if (t->home != NULL && !(t->lock_flags & SHARD_EXCLUSIVE)) {
+    if (t->primary != NULL && !(t->lock_flags & SHARD_EXCLUSIVE)) {
         t->lock_flags |= SHARD_EXCLUSIVE;
         restart(t);
         return;
@@ -512,11 +514,12 @@ static void prepare(struct shard_txn *t, int rc)
     if (t->wait == NULL && t->run == NULL)
         forget_rows(t);
     shard_memory_settle(t);
-    if (t->home == NULL && GROUP_BUG(SHARD_REPLY_UNCONFIRMED))
+    if (t->primary == NULL && GROUP_BUG(SHARD_REPLY_UNCONFIRMED))
         answer_with_reply(t);
-    SHARD_FOR_PARTS (part, t)
-        if (part != t->home)
-            shard_step_ask(t, part, buf_len(&part->intent) > 0 ? SHARD_PREPARE : SHARD_RELEASE);
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        if (participant != t->primary)
+            shard_step_request(t, participant,
+                               buf_len(&participant->intent) > 0 ? SHARD_PREPARE : SHARD_RELEASE);
     make_ready(t);
 }
 
@@ -530,7 +533,7 @@ static void execute(struct shard_txn *t)
 
     t->suspended = rc == GROUP_SUSPENDED;
     if (t->suspended) {
-        if (!shard_memory_reserve(t, 0) || t->busy_parts > 0 || t->failure != 0 ||
+        if (!shard_memory_reserve(t, 0) || t->busy_participants > 0 || t->failure != 0 ||
             s->host.resume_ms == NULL ||
             s->host.resume_ms(s->host.context, group_id(GROUP_NUMBERS + t->runner)) <= s->now_ms)
             make_ready(t);
@@ -556,8 +559,8 @@ static void execute(struct shard_txn *t)
 /* A client that caches must get the invalidations of its write before the reply. */
 static bool awaits_invalidations(const struct shard_txn *t)
 {
-    SHARD_FOR_PARTS (part, t)
-        if (t->all->set->forwarders[group_of_shard(t->database, part->shard).number]
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        if (t->all->set->forwarders[group_of_shard(t->database, participant->shard).number]
                 .tracking.mode != GROUP_TRACK_OFF)
             return true;
     return false;
@@ -566,23 +569,23 @@ static bool awaits_invalidations(const struct shard_txn *t)
 static void apply(struct shard_txn *t)
 {
     enter(t, SHARD_APPLYING);
-    SHARD_FOR_PARTS (part, t)
-        if (part->op == SHARD_PREPARE)
-            shard_step_ask(t, part, SHARD_APPLY);
-    if (t->busy_parts > 0 && GROUP_BUG(SHARD_FORGETS_EARLY))
-        shard_step_tell(t, t->home->shard, SHARD_FORGET);
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        if (participant->op == SHARD_PREPARE)
+            shard_step_request(t, participant, SHARD_APPLY);
+    if (t->busy_participants > 0 && GROUP_BUG(SHARD_FORGETS_EARLY))
+        shard_step_notify(t, t->primary->shard, SHARD_FORGET);
     shard_step_send_due(t);
-    if (t->busy_parts == 0 || (t->run == NULL && !awaits_invalidations(t)))
+    if (t->busy_participants == 0 || (t->run == NULL && !awaits_invalidations(t)))
         answer_with_reply(t);
-    if (t->busy_parts == 0)
+    if (t->busy_participants == 0)
         destroy(t);
 }
 
-/* If a shard has not applied, the home's leader asks it again later. */
+/* If a shard has not applied, the primary shard's leader asks it again later. */
 static void end_applying(struct shard_txn *t)
 {
     if (t->failure == 0 && buf_len(&t->error) == 0 && !t->lost)
-        shard_step_tell(t, t->home->shard, SHARD_FORGET);
+        shard_step_notify(t, t->primary->shard, SHARD_FORGET);
     answer_with_reply(t);
     destroy(t);
 }
@@ -590,7 +593,7 @@ static void end_applying(struct shard_txn *t)
 static void end_resolving(struct shard_txn *t)
 {
     if ((t->failure == 0 && buf_len(&t->error) == 0) || GROUP_BUG(SHARD_SILENCE_AS_ABORT))
-        shard_step_tell(t, t->resolver, t->lost || t->failure != 0 ? SHARD_ABORT : SHARD_APPLY);
+        shard_step_notify(t, t->resolver, t->lost || t->failure != 0 ? SHARD_ABORT : SHARD_APPLY);
     destroy(t);
 }
 
@@ -600,8 +603,8 @@ static void advance(struct shard_txn *t)
     switch (t->phase) {
     case SHARD_PROBING:
         enter(t, SHARD_LOCKING);
-        SHARD_FOR_PARTS (part, t)
-            shard_step_ask(t, part, SHARD_LOCK);
+        SHARD_FOR_PARTICIPANTS (participant, t)
+            shard_step_request(t, participant, SHARD_LOCK);
         (shard_memory_reserve(t, 0) ? shard_step_send_due : await_room)(t);
         return;
     case SHARD_LOCKING:
@@ -612,13 +615,13 @@ static void advance(struct shard_txn *t)
         execute(t);
         return;
     case SHARD_PREPARING:
-        if (t->home == NULL) {
+        if (t->primary == NULL) {
             answer_with_reply(t);
             destroy(t);
             return;
         }
         enter(t, SHARD_COMMITTING);
-        shard_step_ask(t, t->home, SHARD_COMMIT);
+        shard_step_request(t, t->primary, SHARD_COMMIT);
         shard_step_send_due(t);
         return;
     case SHARD_COMMITTING:
@@ -636,27 +639,27 @@ static void step(struct shard_txn *t)
     ASSERT(t->reservation.state != RESERVATION_QUEUED);
     if (t->phase >= SHARD_APPLYING) {
         shard_step_send_due(t);
-        if (t->busy_parts == 0)
+        if (t->busy_participants == 0)
             (t->phase == SHARD_APPLYING ? end_applying : end_resolving)(t);
     } else if (t->failure != 0 || buf_len(&t->error) > 0) {
         fail(t);
     } else if (t->lost) {
         (t->lacks_room ? await_room : restart)(t);
-    } else if (t->parts == NULL) {
+    } else if (t->participants == NULL) {
         start_admitted(t);
-    } else if (t->busy_parts == 0) {
+    } else if (t->busy_participants == 0) {
         advance(t);
     } else if ((t->phase == SHARD_LOCKING || t->phase == SHARD_EXECUTING) &&
                !shard_memory_reserve(t, 0)) {
         await_room(t);
     } else {
         shard_step_send_due(t);
-        if (t->queued_parts > 0 && t->all->awaiting_runner.first != NULL)
+        if (t->queued_participants > 0 && t->all->awaiting_runner.first != NULL)
             leave_runner(t);
     }
 }
 
-void shard_txn_turn(struct shard_set *all)
+void shard_txn_turn(struct shard_router *all)
 {
     uint64_t until_ms = group_clock_ms(all->set) + GROUP_TURN_MS;
 
@@ -675,7 +678,7 @@ void shard_txn_turn(struct shard_set *all)
 
 /* Answers, messages and time. */
 
-void shard_txn_on_reply(struct shard_set *all, uint64_t serial, uint32_t shard, int status,
+void shard_txn_on_reply(struct shard_router *all, uint64_t serial, uint32_t shard, int status,
                         struct slice reply)
 {
     struct shard_txn *t = hashmap_find(&all->txns, serial);
@@ -683,7 +686,7 @@ void shard_txn_on_reply(struct shard_set *all, uint64_t serial, uint32_t shard, 
     if (t == NULL)
         return;
     shard_step_on_answer(t, t->by_shard[shard], status, reply);
-    if (t->busy_parts == 0 || t->by_shard[shard]->state != PART_IDLE || t->lost ||
+    if (t->busy_participants == 0 || t->by_shard[shard]->state != PARTICIPANT_IDLE || t->lost ||
         t->failure != 0 || buf_len(&t->error) > 0)
         make_ready(t);
 }
@@ -699,13 +702,13 @@ void shard_txn_on_wake(struct group_set *s, const struct group_msg_WAKE *m)
     if (t == NULL || t->phase > SHARD_EXECUTING || group_database(group) != t->database ||
         group_shard(group) >> t->bits != 0 || t->by_shard[group_shard(group)] == NULL)
         return;
-    struct shard_part *part = t->by_shard[group_shard(group)];
+    struct shard_participant *participant = t->by_shard[group_shard(group)];
 
     t->lost |= m->lost != 0;
-    if (part->state == PART_QUEUED)
-        shard_step_set_state(t, part, PART_DUE);
+    if (participant->state == PARTICIPANT_QUEUED)
+        shard_step_set_state(t, participant, PARTICIPANT_DUE);
     else
-        part->woken = true;
+        participant->woken = true;
     make_ready(t);
 }
 
@@ -714,10 +717,10 @@ static void send_alive(struct shard_txn *t)
     struct group_set *s = t->all->set;
 
     t->alive_ms = s->now_ms;
-    SHARD_FOR_PARTS (part, t) {
-        const struct group_forwarder *f = shard_txn_stream(t, part->shard);
+    SHARD_FOR_PARTICIPANTS (participant, t) {
+        const struct group_forwarder *f = shard_txn_forwarder(t, participant->shard);
 
-        if ((part->may_hold || part == t->home) && f->peer.member != RING_NO_OWNER)
+        if ((participant->may_hold || participant == t->primary) && f->peer.member != RING_NO_OWNER)
             group_link_send(
                 s, f->peer, f->group,
                 &(struct group_msg){GROUP_MSG_ALIVE, .u.ALIVE = {.coordinator = t->id.coordinator,
@@ -728,24 +731,26 @@ static void send_alive(struct shard_txn *t)
 static void tick(struct shard_txn *t)
 {
     const struct group_set *s = t->all->set;
-    bool has_work = t->suspended && t->busy_parts == 0;
+    bool has_work = t->suspended && t->busy_participants == 0;
 
     if (s->now_ms >= t->alive_ms + s->options.election_ms / 2 && t->serial == t->id.serial &&
         t->id.coordinator == t->all->coordinator)
         send_alive(t);
-    SHARD_FOR_PARTS (part, t) {
-        if (part->state == PART_QUEUED)
-            shard_step_set_state(t, part, PART_DUE);
-        has_work |= part->state == PART_DUE;
-        t->lost |= part->state == PART_ASKED && !t->has_probed && t->parts->next != NULL &&
+    SHARD_FOR_PARTICIPANTS (participant, t) {
+        if (participant->state == PARTICIPANT_QUEUED)
+            shard_step_set_state(t, participant, PARTICIPANT_DUE);
+        has_work |= participant->state == PARTICIPANT_DUE;
+        t->lost |= participant->state == PARTICIPANT_SENT && !t->has_probed &&
+                   t->participants->next != NULL &&
                    (t->phase == SHARD_LOCKING || t->phase == SHARD_EXECUTING) &&
-                   s->now_ms >= t->started_ms + s->options.election_ms && is_stalled(t, part);
+                   s->now_ms >= t->started_ms + s->options.election_ms &&
+                   is_stalled(t, participant);
     }
     if (has_work || t->lost)
         make_ready(t);
 }
 
-void shard_txn_tick(struct shard_set *all)
+void shard_txn_tick(struct shard_router *all)
 {
     for (struct shard_txn *t = hashmap_next(&all->txns, NULL); t != NULL;
          t = hashmap_next(&all->txns, &t->node))
@@ -759,11 +764,11 @@ void shard_txn_tick(struct shard_set *all)
 
 /* NULL also if this worker does not know the other shards yet. */
 static struct shard_txn *recover(struct group_set *s, struct group_id group, struct shard_id id,
-                                 uint32_t home, enum shard_phase phase)
+                                 uint32_t primary, enum shard_phase phase)
 {
-    struct shard_set *all = shard_set_of(s);
+    struct shard_router *all = shard_router_of(s);
     uint32_t database = group_database(group);
-    struct shard_txn *t = all != NULL && home >> s->known_bits[database] == 0
+    struct shard_txn *t = all != NULL && primary >> s->known_bits[database] == 0
                               ? shard_txn_new(all, database, s->known_bits[database], NULL, NULL)
                               : NULL;
 
@@ -772,7 +777,7 @@ static struct shard_txn *recover(struct group_set *s, struct group_id group, str
     t->id = id;
     t->phase = phase;
     t->resolver = group_shard(group);
-    if ((t->home = shard_step_part(t, home)) == NULL) {
+    if ((t->primary = shard_step_participant(t, primary)) == NULL) {
         destroy(t);
         return NULL;
     }
@@ -781,30 +786,31 @@ static struct shard_txn *recover(struct group_set *s, struct group_id group, str
 }
 
 bool shard_txn_resolve(struct group_set *s, struct group_id group, struct shard_id id,
-                       uint64_t age_ms, uint32_t home, uint32_t home_era)
+                       uint64_t age_ms, uint32_t primary, uint32_t primary_era)
 {
-    struct shard_txn *t = recover(s, group, id, home, SHARD_RESOLVING);
+    struct shard_txn *t = recover(s, group, id, primary, SHARD_RESOLVING);
 
     if (t == NULL)
         return false;
     t->age_ms = age_ms;
-    t->home->grant.era = home_era;
-    shard_step_ask(t, t->home, SHARD_RESOLVE);
+    t->primary->grant.era = primary_era;
+    shard_step_request(t, t->primary, SHARD_RESOLVE);
     return true;
 }
 
-bool shard_txn_finish(struct group_set *s, struct group_id home, struct shard_id id,
+bool shard_txn_finish(struct group_set *s, struct group_id primary, struct shard_id id,
                       const uint8_t prepared[SHARD_MAP_BYTES])
 {
-    struct shard_txn *t = recover(s, home, id, group_shard(home), SHARD_APPLYING);
+    struct shard_txn *t = recover(s, primary, id, group_shard(primary), SHARD_APPLYING);
 
     for (uint32_t shard = 0; t != NULL && shard < LIMIT_SHARDS; shard++) {
         if (!(prepared[shard / 8] & 1u << shard % 8))
             continue;
-        struct shard_part *part = shard >> t->bits == 0 ? shard_step_part(t, shard) : NULL;
+        struct shard_participant *participant =
+            shard >> t->bits == 0 ? shard_step_participant(t, shard) : NULL;
 
-        if (part != NULL)
-            shard_step_ask(t, part, SHARD_APPLY);
+        if (participant != NULL)
+            shard_step_request(t, participant, SHARD_APPLY);
         else
             t->failure = -ERR_UNAVAILABLE;
     }

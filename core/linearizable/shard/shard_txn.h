@@ -5,8 +5,8 @@
 
 #include "core/linearizable/data/data_shard.h"
 #include "core/linearizable/shard/shard_intent.h"
+#include "core/linearizable/shard/shard_router.h"
 #include "core/linearizable/shard/shard_rows.h"
-#include "core/linearizable/shard/shard_set.h"
 
 /*   PROBING ──► LOCKING ──► EXECUTING ──► PREPARING ──► COMMITTING ──► APPLYING
  *      ▲           ▲            │             │              │            ▲
@@ -35,27 +35,27 @@ struct shard_key {
 };
 
 /* A shard has at most one request of a transaction at a time. */
-enum shard_part_state {
-    PART_IDLE,
-    PART_DUE, /* its request has yet to be submitted */
-    PART_ASKED,
-    PART_QUEUED /* it was told to wait for a lock */
+enum shard_participant_state {
+    PARTICIPANT_IDLE,
+    PARTICIPANT_DUE, /* its request has yet to be submitted */
+    PARTICIPANT_SENT,
+    PARTICIPANT_QUEUED /* it was told to wait for a lock */
 };
 
 /* What a transaction has in one shard. */
-struct shard_part {
-    struct shard_part *next;
+struct shard_participant {
+    struct shard_participant *next;
     uint32_t shard;
-    enum shard_part_state state;
+    enum shard_participant_state state;
     enum shard_op op;
-    bool woken;     /* while it was asked */
+    bool woken;     /* while its request was in flight */
     bool may_hold;  /* the shard may have locks or an intent of the transaction */
     bool is_locked; /* it has a grant */
     bool has_all;
     struct shard_grant grant;
     struct shard_key *first_wanted, *last_wanted; /* that are not locked yet */
-    uint32_t asked_keys;
-    bool asked_all;
+    uint32_t requested_keys;
+    bool requested_all;
     size_t answer_bytes; /* reserved for the answer to its request */
 
     struct {
@@ -73,7 +73,7 @@ struct shard_page {
     struct data_row_key from, end; /* the second is as far as all answers so far reach */
     size_t prefix_len;
     uint64_t generation; /* in its shard */
-    uint32_t rows, parts;
+    uint32_t rows, participants;
     bool lists; /* it belongs to the listing, and only `rows` is set */
 };
 
@@ -99,7 +99,7 @@ typedef void shard_ended_fn(struct shard_txn *t, int status, struct slice reply)
 
 struct shard_txn {
     struct hashmap_node node;
-    struct shard_set *all;
+    struct shard_router *all;
     struct shard_id id;
     uint64_t serial; /* of its tokens; that of `id` unless it is recovered */
     uint32_t database, bits;
@@ -125,9 +125,9 @@ struct shard_txn {
     uint64_t backup;                   /* with SHARD_CUTS */
 
     struct hashmap keys;
-    struct shard_part *parts, **by_shard;
-    uint32_t busy_parts, queued_parts;
-    struct shard_part *home;
+    struct shard_participant *participants, **by_shard;
+    uint32_t busy_participants, queued_participants;
+    struct shard_participant *primary;
     uint32_t resolver; /* the shard for which a leader recovers it */
 
     /* Its memory. */
@@ -144,7 +144,8 @@ struct shard_txn {
     /* Its keyspace, until it starts again. */
     struct shard_rows rows;
     struct hashmap generations;
-    const struct shard_part *reference; /* its grant has the seed, the settings and the scripts */
+    const struct shard_participant
+        *reference; /* its grant has the seed, the settings and the scripts */
     struct shard_page page;
     struct shard_listing listing;
 
@@ -164,8 +165,9 @@ struct shard_txn {
     struct resp_out reply;
 };
 
-#define SHARD_FOR_PARTS(part, t)                                                                   \
-    for (struct shard_part *part = (t)->parts; (part) != NULL; (part) = (part)->next)
+#define SHARD_FOR_PARTICIPANTS(participant, t)                                                     \
+    for (struct shard_participant *participant = (t)->participants; (participant) != NULL;         \
+         (participant) = (participant)->next)
 
 /* In a transaction's keyspace, a generation of a shard is that generation and the shard. New ones are above these. */
 #define SHARD_NEW_GENERATIONS ((uint64_t)1 << 62)
@@ -181,13 +183,13 @@ static inline struct slice shard_key_name(const struct shard_key *key)
     return slice_of(key->name, key->len);
 }
 
-static inline struct group_forwarder *shard_txn_stream(const struct shard_txn *t, uint32_t shard)
+static inline struct group_forwarder *shard_txn_forwarder(const struct shard_txn *t, uint32_t shard)
 {
     return &t->all->set->controls[group_of_shard(t->database, shard).number];
 }
 
 /* shard_txn.c. NULL without memory. The caller sets the client's fields, and starts it. */
-struct shard_txn *shard_txn_new(struct shard_set *all, uint32_t database, uint32_t bits,
+struct shard_txn *shard_txn_new(struct shard_router *all, uint32_t database, uint32_t bits,
                                 shard_ended_fn *ended, void *arg);
 /* Both return 0, or free the transaction and return -ERR_NOMEM. The second locks all shards. */
 int shard_txn_start_request(struct shard_txn *t, uint64_t token, uint32_t flags,
@@ -196,36 +198,37 @@ int shard_txn_start_run(struct shard_txn *t, uint64_t lock_flags,
                         void (*run)(struct shard_txn *t, struct data_txn *txn));
 void shard_txn_resume(struct shard_txn *t);
 /* Has it used keys of several shards, or all keys? */
-bool shard_txn_roams(const struct shard_txn *t);
+bool shard_txn_crosses_shards(const struct shard_txn *t);
 /* A leader ends a transaction that is prepared, or committed, in its group. False without memory. */
 bool shard_txn_resolve(struct group_set *s, struct group_id group, struct shard_id id,
-                       uint64_t age_ms, uint32_t home, uint32_t home_era);
-bool shard_txn_finish(struct group_set *s, struct group_id home, struct shard_id id,
+                       uint64_t age_ms, uint32_t primary, uint32_t primary_era);
+bool shard_txn_finish(struct group_set *s, struct group_id primary, struct shard_id id,
                       const uint8_t prepared[SHARD_MAP_BYTES]);
-void shard_txn_on_reply(struct shard_set *all, uint64_t serial, uint32_t shard, int status,
+void shard_txn_on_reply(struct shard_router *all, uint64_t serial, uint32_t shard, int status,
                         struct slice reply);
-void shard_txn_turn(struct shard_set *all);
-void shard_txn_tick(struct shard_set *all);
-void shard_txn_close(struct shard_set *all);
+void shard_txn_turn(struct shard_router *all);
+void shard_txn_tick(struct shard_router *all);
+void shard_txn_close(struct shard_router *all);
 
 /* shard_step.c. A lack of memory is the transaction's `failure`, and the result is then NULL. */
-struct shard_part *shard_step_part(struct shard_txn *t, uint32_t shard);
-void shard_step_set_state(struct shard_txn *t, struct shard_part *part,
-                          enum shard_part_state state);
+struct shard_participant *shard_step_participant(struct shard_txn *t, uint32_t shard);
+void shard_step_set_state(struct shard_txn *t, struct shard_participant *participant,
+                          enum shard_participant_state state);
 /* Make a request due. */
-void shard_step_ask(struct shard_txn *t, struct shard_part *part, enum shard_op op);
+void shard_step_request(struct shard_txn *t, struct shard_participant *participant,
+                        enum shard_op op);
 struct shard_key *shard_step_find_key(const struct shard_txn *t, struct slice name);
 /* Add a key to those that its shard has yet to lock. The second is for a key that the transaction has already. */
-struct shard_part *shard_step_add_key(struct shard_txn *t, struct slice name);
+struct shard_participant *shard_step_add_key(struct shard_txn *t, struct slice name);
 void shard_step_want(struct shard_txn *t, struct shard_key *key);
-/* Add a part for every shard, and have them locked as a whole. */
+/* Add a participant for every shard, and have them locked as a whole. */
 void shard_step_want_all(struct shard_txn *t);
 /* Add a stored script to the rows, if this worker has fetched it before. */
 bool shard_step_recall_script(struct shard_txn *t, struct slice key);
 void shard_step_send_due(struct shard_txn *t);
 /* Send a request whose answer nobody needs. If it is lost, the shard finds out by itself. */
-void shard_step_tell(struct shard_txn *t, uint32_t shard, enum shard_op op);
-void shard_step_on_answer(struct shard_txn *t, struct shard_part *part, int status,
+void shard_step_notify(struct shard_txn *t, uint32_t shard, enum shard_op op);
+void shard_step_on_answer(struct shard_txn *t, struct shard_participant *participant, int status,
                           struct slice reply);
 
 /* shard_view.c. Prepare t->keyspace for a run. */
@@ -240,9 +243,9 @@ bool shard_listing_start(struct data_txn *txn, struct hash128 from,
                          const struct data_scan_options *options);
 bool shard_listing_next(struct data_txn *txn, struct data_listed_key *key);
 /* The payloads of a FETCH and of its answer. 0, -ERR_NOMEM, or from the second -ERR_FORMAT. */
-int shard_listing_add_request(const struct shard_txn *t, const struct shard_part *part,
-                              struct buf *payload);
-int shard_listing_on_page(struct shard_part *part, struct slice page);
+int shard_listing_add_request(const struct shard_txn *t,
+                              const struct shard_participant *participant, struct buf *payload);
+int shard_listing_on_page(struct shard_participant *participant, struct slice page);
 /* A script uses an undeclared key. Add some that it has listed, each of which would cost a round trip too. */
 void shard_listing_prefetch(struct shard_txn *t);
 void shard_listing_free(struct shard_txn *t);
@@ -252,18 +255,20 @@ void shard_listing_free(struct shard_txn *t);
 bool shard_memory_reserve(struct shard_txn *t, size_t extra_bytes);
 /* The transaction has executed. Give back what it does not hold any more. */
 void shard_memory_settle(struct shard_txn *t);
-/* What the answer to the part's request may take. */
-size_t shard_memory_of_answer(const struct shard_txn *t, const struct shard_part *part);
+/* What the answer to the participant's request may take. */
+size_t shard_memory_of_answer(const struct shard_txn *t,
+                              const struct shard_participant *participant);
 
 /* shard_writes.c: the `end` of struct data_remote. */
 void shard_writes_collect(struct data_txn *txn);
 /* Add a change to a shard's intent. Without a value it is a delete. */
-void shard_writes_add(struct data_txn *txn, struct shard_part *part, enum shard_change change,
-                      struct slice rest, const struct slice *values, size_t count);
+void shard_writes_add(struct data_txn *txn, struct shard_participant *participant,
+                      enum shard_change change, struct slice rest, const struct slice *values,
+                      size_t count);
 /* A change that has only a value. */
-void shard_writes_add_record(struct data_txn *txn, struct shard_part *part,
+void shard_writes_add_record(struct data_txn *txn, struct shard_participant *participant,
                              enum shard_change change, struct slice record);
-void shard_writes_add_settings(struct data_txn *txn, struct shard_part *part,
+void shard_writes_add_settings(struct data_txn *txn, struct shard_participant *participant,
                                const struct shard_settings *settings);
 
 #endif

@@ -81,7 +81,7 @@ int shard_view_await(struct shard_txn *t)
         t->miss = SHARD_MISSED_ROWS;
         return -ERR_COLD;
     }
-    while (t->busy_parts > 0) {
+    while (t->busy_participants > 0) {
         int rc = host->suspend(host->context, runner_of(t));
 
         if (rc < 0)
@@ -124,7 +124,7 @@ static int fetch(struct shard_txn *t, const struct region *r, struct slice from)
     struct shard_page *page = &t->page;
     struct shard_generation *g = shard_view_generation(t, r->generation, true);
 
-    if (t->busy_parts > 0 || g == NULL) /* an earlier miss has failed the run */
+    if (t->busy_participants > 0 || g == NULL) /* an earlier miss has failed the run */
         return g == NULL ? -ERR_NOMEM : -ERR_COLD;
     *page = (struct shard_page){.prefix_len = r->prefix.len,
                                 .generation = r->generation >> LIMIT_SHARD_BITS,
@@ -135,16 +135,16 @@ static int fetch(struct shard_txn *t, const struct region *r, struct slice from)
         page->rows = (page->rows >> t->bits) + 2;
     else if (r->kind == REGION_SCRIPTS)
         page->rows = t->run != NULL ? SHARD_PAGE_ROWS : 2;
-    SHARD_FOR_PARTS (part, t) {
-        if (r->kind == REGION_HEADS ? !part->has_all
+    SHARD_FOR_PARTICIPANTS (participant, t) {
+        if (r->kind == REGION_HEADS ? !participant->has_all
             : r->kind == REGION_SCRIPTS
-                ? part != t->reference
-                : part->shard != r->generation % LIMIT_SHARDS || !part->is_locked)
+                ? participant != t->reference
+                : participant->shard != r->generation % LIMIT_SHARDS || !participant->is_locked)
             continue;
-        shard_step_ask(t, part, SHARD_FETCH);
-        page->parts++;
+        shard_step_request(t, participant, SHARD_FETCH);
+        page->participants++;
     }
-    if (page->parts == 0 || (r->kind == REGION_HEADS && page->parts != 1u << t->bits))
+    if (page->participants == 0 || (r->kind == REGION_HEADS && page->participants != 1u << t->bits))
         return -ERR_INTERNAL;
     return shard_view_await(t);
 }
@@ -305,13 +305,14 @@ static bool rewrite_row(void *txn, struct slice key, struct slice value)
 /* Locks. */
 
 /* A revision that the transaction takes differs from that of every head. */
-static void follow_grant(struct data_txn *txn, const struct shard_part *part)
+static void follow_grant(struct data_txn *txn, const struct shard_participant *participant)
 {
     const struct shard_txn *t = txn->keyspace->context;
 
-    txn->state.revision = group_max(txn->state.revision, part->grant.revision + 1);
+    txn->state.revision = group_max(txn->state.revision, participant->grant.revision + 1);
     /* A restore gives one shard after another its seed. */
-    if ((part->grant.loading || part->grant.seed != t->reference->grant.seed) && t->run == NULL)
+    if ((participant->grant.loading || participant->grant.seed != t->reference->grant.seed) &&
+        t->run == NULL)
         txn->state.loading = 1;
 }
 
@@ -320,9 +321,9 @@ static void begin(struct data_txn *txn)
     const struct shard_txn *t = txn->keyspace->context;
 
     txn->full = false;
-    SHARD_FOR_PARTS (part, t) {
-        follow_grant(txn, part);
-        txn->full |= part->grant.full != 0;
+    SHARD_FOR_PARTICIPANTS (participant, t) {
+        follow_grant(txn, participant);
+        txn->full |= participant->grant.full != 0;
     }
     txn->first_revision = txn->state.revision;
 }
@@ -337,8 +338,8 @@ static void await_locks(struct data_txn *txn)
         data_txn_fail(txn, rc);
         return;
     }
-    SHARD_FOR_PARTS (part, t)
-        follow_grant(txn, part);
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        follow_grant(txn, participant);
     if (txn->state.loading > loading)
         data_script_fail(txn, -ERR_BUSY, DATA_LOADING);
 }
@@ -366,9 +367,9 @@ static void open_key(struct data_txn *txn, struct slice name)
     }
     shard_step_add_key(t, name);
     shard_listing_prefetch(t);
-    SHARD_FOR_PARTS (part, t)
-        if (part->first_wanted != NULL)
-            shard_step_ask(t, part, SHARD_LOCK);
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        if (participant->first_wanted != NULL)
+            shard_step_request(t, participant, SHARD_LOCK);
     await_locks(txn);
 }
 
@@ -386,8 +387,8 @@ static void open_all(struct data_txn *txn)
 
     if (!(t->lock_flags & SHARD_ALL)) {
         shard_step_want_all(t);
-        SHARD_FOR_PARTS (part, t)
-            shard_step_ask(t, part, SHARD_LOCK);
+        SHARD_FOR_PARTICIPANTS (participant, t)
+            shard_step_request(t, participant, SHARD_LOCK);
         await_locks(txn);
     }
     if (t->counts_all || txn->error != 0)
@@ -395,12 +396,12 @@ static void open_all(struct data_txn *txn)
     t->counts_all = true;
     state->keys -= SOME_KEYS;
     state->expiring -= SOME_EXPIRING;
-    SHARD_FOR_PARTS (part, t) {
-        ASSERT(part->has_all);
-        state->keys += part->grant.keys;
-        state->expiring += part->grant.expiring;
-        state->bytes += part->grant.bytes;
-        state->evicted += part->grant.evicted;
+    SHARD_FOR_PARTICIPANTS (participant, t) {
+        ASSERT(participant->has_all);
+        state->keys += participant->grant.keys;
+        state->expiring += participant->grant.expiring;
+        state->bytes += participant->grant.bytes;
+        state->evicted += participant->grant.evicted;
     }
 }
 
@@ -470,17 +471,17 @@ void shard_view_begin(struct shard_txn *t)
         open_all, shard_listing_start,  shard_listing_next};
     const struct group_set *s = t->all->set;
 
-    ASSERT(t->busy_parts == 0 && !t->suspended);
+    ASSERT(t->busy_participants == 0 && !t->suspended);
     shard_rows_undo(&t->rows);
     t->time_ms = t->work = 0;
-    SHARD_FOR_PARTS (part, t) {
-        ASSERT(part->is_locked && part->first_wanted == NULL);
-        t->time_ms = group_max(t->time_ms, part->grant.time_ms);
-        if (t->reference == NULL || part->grant.shard_bits > t->reference->grant.shard_bits)
-            t->reference = part;
-        buf_clear(&part->intent);
-        buf_clear(&part->records);
-        part->new_generations = 0;
+    SHARD_FOR_PARTICIPANTS (participant, t) {
+        ASSERT(participant->is_locked && participant->first_wanted == NULL);
+        t->time_ms = group_max(t->time_ms, participant->grant.time_ms);
+        if (t->reference == NULL || participant->grant.shard_bits > t->reference->grant.shard_bits)
+            t->reference = participant;
+        buf_clear(&participant->intent);
+        buf_clear(&participant->records);
+        participant->new_generations = 0;
     }
     write_state(t);
     t->counts_all = false;

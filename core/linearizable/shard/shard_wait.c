@@ -10,12 +10,12 @@
 
 #include <stdlib.h>
 
-enum sleeper_state { SLEEPER_RUNNING, SLEEPER_IN_LINE, SLEEPER_WATCHING };
+enum blocked_state { BLOCKED_RUNNING, BLOCKED_IN_LINE, BLOCKED_WATCHING };
 
-/* An entry of a hash table besides that of the sleepers. */
+/* An entry of a hash table besides that of the blocked clients. */
 struct entry {
     struct hashmap_node node;
-    struct sleeper *sleeper;
+    struct shard_blocked_client *client;
 };
 
 struct awaited_key {
@@ -25,12 +25,13 @@ struct awaited_key {
     uint64_t watcher; /* in the first key of a shard; 0: it has none */
 };
 
-struct sleeper {
+struct shard_blocked_client {
     struct hashmap_node node; /* its hash is its number */
-    struct shard_set *all;
-    enum sleeper_state state;
+    struct shard_router *all;
+    enum blocked_state state;
     uint64_t token;
-    uint64_t age_ms; /* of all its runs, so that requests which wait for its turn come after it */
+    uint64_t
+        age_ms; /* of all its runs, so that requests which wait for its key reservation come after it */
     uint32_t database, bits;
     uint8_t flags;
     bool cancelled;
@@ -43,8 +44,8 @@ struct sleeper {
     enum data_type type;
     bool needs_keys;
     struct hash128 line_id;
-    struct entry line;               /* in `lines` while it is the oldest of its line */
-    struct sleeper *older, *younger; /* a ring; NULL if it is in no line */
+    struct entry line; /* in `lines` while it is the oldest of its line */
+    struct shard_blocked_client *older, *younger; /* a ring; NULL if it is in no line */
     bool leads_line;
     struct entry armed; /* while it is WATCHING */
 };
@@ -53,20 +54,21 @@ static void on_run(struct shard_txn *t, int status, struct slice reply);
 
 /* Watchers. */
 
-static struct group_forwarder *stream_of(const struct sleeper *w, uint32_t shard)
+static struct group_forwarder *forwarder_of(const struct shard_blocked_client *w, uint32_t shard)
 {
     return &w->all->set->controls[group_of_shard(w->database, shard).number];
 }
 
 /* For the keys from `first` up to `end`. */
-static void add_watcher(struct sleeper *w, struct awaited_key *first, const struct awaited_key *end)
+static void add_watcher(struct shard_blocked_client *w, struct awaited_key *first,
+                        const struct awaited_key *end)
 {
     const struct shard_step step = {.op = SHARD_AWAIT,
                                     .flags = w->needs_keys ? SHARD_NEEDS_KEYS : 0,
                                     .bits = w->bits,
                                     .number = w->type};
     struct buf *request = &w->all->payload;
-    struct group_order order = {0};
+    struct group_pipeline pipeline = {0};
     uint8_t bytes[SHARD_STEP_MAX];
     struct slice head = shard_encode_step(&step, bytes);
 
@@ -78,17 +80,17 @@ static void add_watcher(struct sleeper *w, struct awaited_key *first, const stru
         rc = buf_append(request, bytes, SHARD_AWAIT_BYTES);
     }
     if (rc == 0)
-        rc = group_blocked_client_start(w->all->set, stream_of(w, first->shard), &order,
+        rc = group_blocked_client_start(w->all->set, forwarder_of(w, first->shard), &pipeline,
                                         SHARD_WATCH_TOKEN |
                                             shard_token(w->armed.node.hash, first->shard),
                                         GROUP_BLOCKS | GROUP_WATCHES, buf_slice(request));
-    first->watcher = rc == 0 ? order.waiter : 0;
+    first->watcher = rc == 0 ? pipeline.waiter : 0;
     w->all->lacks_watchers |= rc != 0;
 }
 
-static void add_missing_watchers(struct sleeper *w)
+static void add_missing_watchers(struct shard_blocked_client *w)
 {
-    ASSERT(w->state == SLEEPER_WATCHING);
+    ASSERT(w->state == BLOCKED_WATCHING);
     for (struct awaited_key *first = w->keys, *end = first; first < w->keys + w->key_count;
          first = end) {
         while (end < w->keys + w->key_count && end->shard == first->shard)
@@ -98,30 +100,30 @@ static void add_missing_watchers(struct sleeper *w)
     }
 }
 
-static void watch(struct sleeper *w)
+static void watch(struct shard_blocked_client *w)
 {
-    ASSERT(w->state != SLEEPER_WATCHING && (w->leads_line || w->older == NULL));
-    w->state = SLEEPER_WATCHING;
+    ASSERT(w->state != BLOCKED_WATCHING && (w->leads_line || w->older == NULL));
+    w->state = BLOCKED_WATCHING;
     hashmap_add(&w->all->armed, &w->armed.node, ++w->all->serial);
     add_missing_watchers(w);
 }
 
-static void stop_watching(struct sleeper *w)
+static void stop_watching(struct shard_blocked_client *w)
 {
-    if (w->state != SLEEPER_WATCHING)
+    if (w->state != BLOCKED_WATCHING)
         return;
     hashmap_remove(&w->all->armed, &w->armed.node);
-    w->state = SLEEPER_RUNNING;
+    w->state = BLOCKED_RUNNING;
     for (struct awaited_key *key = w->keys; key < w->keys + w->key_count; key++) {
         if (key->watcher != 0)
-            group_blocked_client_cancel(w->all->set, stream_of(w, key->shard), key->watcher);
+            group_blocked_client_cancel(w->all->set, forwarder_of(w, key->shard), key->watcher);
         key->watcher = 0;
     }
 }
 
 /* Lines. */
 
-static void lead_line(struct sleeper *w)
+static void lead_line(struct shard_blocked_client *w)
 {
     w->leads_line = true;
     hashmap_add(&w->all->lines, &w->line.node, w->line_id.low);
@@ -129,11 +131,11 @@ static void lead_line(struct sleeper *w)
 }
 
 /* Readers of streams without a consumer group wait for different things. */
-static void join_line(struct sleeper *w)
+static void join_line(struct shard_blocked_client *w)
 {
     struct entry *e = hashmap_find(&w->all->lines, w->line_id.low);
 
-    while (e != NULL && !hash128_equal(e->sleeper->line_id, w->line_id))
+    while (e != NULL && !hash128_equal(e->client->line_id, w->line_id))
         e = hashmap_find_next(&e->node);
     if (w->type == DATA_STREAM && !w->wait.blocks_queue) {
         watch(w);
@@ -141,14 +143,14 @@ static void join_line(struct sleeper *w)
         w->older = w->younger = w;
         lead_line(w);
     } else {
-        w->younger = e->sleeper;
-        w->older = e->sleeper->older;
+        w->younger = e->client;
+        w->older = e->client->older;
         w->older->younger = w->younger->older = w;
-        w->state = SLEEPER_IN_LINE;
+        w->state = BLOCKED_IN_LINE;
     }
 }
 
-static void leave_line(struct sleeper *w)
+static void leave_line(struct shard_blocked_client *w)
 {
     if (w->older == NULL)
         return;
@@ -162,16 +164,16 @@ static void leave_line(struct sleeper *w)
 
 /* Runs. */
 
-static void destroy(struct sleeper *w)
+static void destroy(struct shard_blocked_client *w)
 {
-    hashmap_remove(&w->all->sleepers, &w->node);
+    hashmap_remove(&w->all->blocked_clients, &w->node);
     group_block_free_wait(&w->wait);
     buf_free(&w->request);
     free(w->keys);
     free(w);
 }
 
-static void end(struct sleeper *w, int status, struct slice reply)
+static void end(struct shard_blocked_client *w, int status, struct slice reply)
 {
     const struct group_set_host *host = &w->all->set->host;
     uint64_t token = w->token;
@@ -189,11 +191,11 @@ static void end(struct sleeper *w, int status, struct slice reply)
         host->reply(host->context, token, status, reply);
 }
 
-static int start_run(struct sleeper *w)
+static int start_run(struct shard_blocked_client *w)
 {
     struct shard_txn *t = shard_txn_new(w->all, w->database, w->bits, on_run, w);
 
-    ASSERT(w->state == SLEEPER_RUNNING);
+    ASSERT(w->state == BLOCKED_RUNNING);
     if (t == NULL)
         return -ERR_NOMEM;
     t->wait = &w->wait;
@@ -228,7 +230,7 @@ static uint64_t revision_of(struct shard_txn *t, struct hash128 id)
 }
 
 /* The transaction knows the keys' names, and the command has given the ids of those that it waits for. */
-static bool take_keys(struct sleeper *w, struct shard_txn *t)
+static bool take_keys(struct shard_blocked_client *w, struct shard_txn *t)
 {
     size_t count = buf_len(&w->wait.keys) / sizeof(struct hash128);
 
@@ -265,11 +267,11 @@ static bool take_keys(struct sleeper *w, struct shard_txn *t)
 
 static void on_run(struct shard_txn *t, int status, struct slice reply)
 {
-    struct sleeper *w = t->arg;
+    struct shard_blocked_client *w = t->arg;
     const struct group_set_host *host = &w->all->set->host;
     uint8_t timeout[8];
 
-    ASSERT(w->state == SLEEPER_RUNNING);
+    ASSERT(w->state == BLOCKED_RUNNING);
     if (status == -ERR_UNAVAILABLE && w->keys != NULL) {
         /* A waiter outlasts any time without a leader. */
         if (w->cancelled)
@@ -294,41 +296,41 @@ static void on_run(struct shard_txn *t, int status, struct slice reply)
     }
 }
 
-int shard_wait_start(struct shard_set *all, uint32_t database, struct group_order *order,
+int shard_wait_start(struct shard_router *all, uint32_t database, struct group_pipeline *pipeline,
                      uint64_t token, uint32_t flags, struct slice request)
 {
-    struct sleeper *w = calloc(1, sizeof *w);
+    struct shard_blocked_client *w = calloc(1, sizeof *w);
 
     ASSERT(flags & GROUP_BLOCKS && request.len <= LIMIT_GROUP_BLOCKING);
     if (w == NULL)
         return -ERR_NOMEM;
-    *w = (struct sleeper){.all = all,
-                          .token = token,
-                          .age_ms = all->set->wall_ms,
-                          .database = database,
-                          .bits = all->set->open_bits[database],
-                          .flags = (uint8_t)flags,
-                          .line.sleeper = w,
-                          .armed.sleeper = w};
-    hashmap_add(&all->sleepers, &w->node, ++all->serial);
+    *w = (struct shard_blocked_client){.all = all,
+                                       .token = token,
+                                       .age_ms = all->set->wall_ms,
+                                       .database = database,
+                                       .bits = all->set->open_bits[database],
+                                       .flags = (uint8_t)flags,
+                                       .line.client = w,
+                                       .armed.client = w};
+    hashmap_add(&all->blocked_clients, &w->node, ++all->serial);
     int rc = buf_append(&w->request, request.data, request.len);
 
     if (rc != 0 || (rc = start_run(w)) != 0) {
         destroy(w);
         return rc;
     }
-    order->waiter = SHARD_WAITER | w->node.hash;
+    pipeline->waiter = SHARD_WAITER | w->node.hash;
     return 0;
 }
 
-void shard_wait_on_reply(struct shard_set *all, uint64_t serial, uint32_t shard, int status,
+void shard_wait_on_reply(struct shard_router *all, uint64_t serial, uint32_t shard, int status,
                          struct slice reply)
 {
     struct entry *e = hashmap_find(&all->armed, serial);
 
     if (e == NULL || status == GROUP_WAITS)
         return;
-    struct sleeper *w = e->sleeper;
+    struct shard_blocked_client *w = e->client;
     struct awaited_key *key = w->keys;
 
     while (key->shard != shard)
@@ -349,12 +351,12 @@ void shard_wait_on_reply(struct shard_set *all, uint64_t serial, uint32_t shard,
 
 /* Cancelling and moving. The host gets no reply from inside its own call. */
 
-static void end_soon(struct sleeper *w)
+static void end_soon(struct shard_blocked_client *w)
 {
     stop_watching(w);
     leave_line(w);
     w->older = NULL;
-    w->state = SLEEPER_RUNNING;
+    w->state = BLOCKED_RUNNING;
     w->younger = w->all->first_cancelled;
     w->all->first_cancelled = w;
     w->all->set->due_ms = 0;
@@ -362,51 +364,54 @@ static void end_soon(struct sleeper *w)
 
 void shard_wait_cancel(struct group_set *s, uint64_t waiter)
 {
-    struct sleeper *w =
-        s->shards != NULL ? hashmap_find(&s->shards->sleepers, waiter & ~SHARD_WAITER) : NULL;
+    struct shard_blocked_client *w =
+        s->shards != NULL ? hashmap_find(&s->shards->blocked_clients, waiter & ~SHARD_WAITER)
+                          : NULL;
 
     if (w == NULL || w->cancelled)
         return;
     w->cancelled = true;
-    if (w->state != SLEEPER_RUNNING)
+    if (w->state != BLOCKED_RUNNING)
         end_soon(w);
 }
 
 /* One that runs now learns of the split from a shard. */
 void shard_wait_move_all(struct group_set *s, uint32_t database)
 {
-    for (struct sleeper *w = s->shards != NULL ? hashmap_next(&s->shards->sleepers, NULL) : NULL;
-         w != NULL; w = hashmap_next(&s->shards->sleepers, &w->node))
-        if (w->database == database && w->state != SLEEPER_RUNNING &&
+    for (struct shard_blocked_client *w =
+             s->shards != NULL ? hashmap_next(&s->shards->blocked_clients, NULL) : NULL;
+         w != NULL; w = hashmap_next(&s->shards->blocked_clients, &w->node))
+        if (w->database == database && w->state != BLOCKED_RUNNING &&
             !GROUP_BUG(SPLIT_WAITER_STAYS))
             end_soon(w);
 }
 
-void shard_wait_turn(struct shard_set *all)
+void shard_wait_turn(struct shard_router *all)
 {
-    for (struct sleeper *w; (w = all->first_cancelled) != NULL;) {
+    for (struct shard_blocked_client *w; (w = all->first_cancelled) != NULL;) {
         all->first_cancelled = w->younger;
         end(w, -ERR_REROUTE, slice_of(NULL, 0));
     }
 }
 
-void shard_wait_tick(struct shard_set *all)
+void shard_wait_tick(struct shard_router *all)
 {
     if (!all->lacks_watchers)
         return;
     all->lacks_watchers = false;
     for (struct entry *e = hashmap_next(&all->armed, NULL); e != NULL;
          e = hashmap_next(&all->armed, &e->node))
-        add_missing_watchers(e->sleeper);
+        add_missing_watchers(e->client);
 }
 
-void shard_wait_close(struct shard_set *all)
+void shard_wait_close(struct shard_router *all)
 {
-    for (struct sleeper *w = hashmap_next(&all->sleepers, NULL), *next; w != NULL; w = next) {
-        next = hashmap_next(&all->sleepers, &w->node);
+    for (struct shard_blocked_client *w = hashmap_next(&all->blocked_clients, NULL), *next;
+         w != NULL; w = next) {
+        next = hashmap_next(&all->blocked_clients, &w->node);
         destroy(w);
     }
-    hashmap_free(&all->sleepers);
+    hashmap_free(&all->blocked_clients);
     hashmap_free(&all->lines);
     hashmap_free(&all->armed);
 }

@@ -10,45 +10,47 @@
 #define TOO_LARGE                                                                                  \
     "ERR a transaction across shards writes too much to one shard; nothing was changed"
 
-void shard_writes_add(struct data_txn *txn, struct shard_part *part, enum shard_change change,
-                      struct slice rest, const struct slice *values, size_t count)
+void shard_writes_add(struct data_txn *txn, struct shard_participant *participant,
+                      enum shard_change change, struct slice rest, const struct slice *values,
+                      size_t count)
 {
-    size_t before = buf_len(&part->intent);
+    size_t before = buf_len(&participant->intent);
     struct data_effect added;
     struct data_row_key key;
 
     if (txn->error != 0)
         return;
     data_row_space(&key, change);
-    if (data_effects_add(&part->intent, values != NULL ? DATA_EFFECT_PUT : DATA_EFFECT_DELETE,
+    if (data_effects_add(&participant->intent,
+                         values != NULL ? DATA_EFFECT_PUT : DATA_EFFECT_DELETE,
                          data_row_add_bytes(&key, rest), values, count, &added) != 0)
         data_txn_fail(txn, -ERR_NOMEM);
-    if (buf_len(&part->intent) > INTENT_BYTES)
+    if (buf_len(&participant->intent) > INTENT_BYTES)
         data_script_fail(txn, -ERR_LIMIT, TOO_LARGE);
-    data_txn_hold(txn, buf_len(&part->intent) - before);
-    data_txn_pause_after(txn, buf_len(&part->intent) - before);
+    data_txn_hold(txn, buf_len(&participant->intent) - before);
+    data_txn_pause_after(txn, buf_len(&participant->intent) - before);
 }
 
-void shard_writes_add_record(struct data_txn *txn, struct shard_part *part,
+void shard_writes_add_record(struct data_txn *txn, struct shard_participant *participant,
                              enum shard_change change, struct slice record)
 {
-    shard_writes_add(txn, part, change, slice_str(""), &record, 1);
+    shard_writes_add(txn, participant, change, slice_str(""), &record, 1);
 }
 
-void shard_writes_add_settings(struct data_txn *txn, struct shard_part *part,
+void shard_writes_add_settings(struct data_txn *txn, struct shard_participant *participant,
                                const struct shard_settings *settings)
 {
-    shard_writes_add_record(txn, part, SHARD_CHANGE_SETTINGS,
+    shard_writes_add_record(txn, participant, SHARD_CHANGE_SETTINGS,
                             VARINT_RECORD_BYTES(shard_settings, settings));
 }
 
-static struct shard_part *part_of(struct data_txn *txn, struct slice name)
+static struct shard_participant *participant_of(struct data_txn *txn, struct slice name)
 {
     const struct shard_txn *t = txn->keyspace->context;
-    struct shard_part *part = t->by_shard[data_shard_of_key(name, t->bits)];
+    struct shard_participant *participant = t->by_shard[data_shard_of_key(name, t->bits)];
 
-    ASSERT(part != NULL && part->is_locked);
-    return part;
+    ASSERT(participant != NULL && participant->is_locked);
+    return participant;
 }
 
 /* The table of a written row of the last epoch, or 0. */
@@ -63,28 +65,29 @@ static uint8_t table_of(const struct data_txn *txn, const struct shard_row *row)
 
 /* Elements. */
 
-static void add_element(struct data_txn *txn, struct shard_part *part, uint64_t reference,
-                        struct slice row_key, const struct slice *value)
+static void add_element(struct data_txn *txn, struct shard_participant *participant,
+                        uint64_t reference, struct slice row_key, const struct slice *value)
 {
     struct data_row_key rest = {0};
 
     slice_skip(&row_key, DATA_TABLE_PREFIX + 8);
     data_row_add_number(&rest, reference, 8);
-    shard_writes_add(txn, part, SHARD_CHANGE_ELEMENT, data_row_add_bytes(&rest, row_key), value,
-                     value != NULL);
+    shard_writes_add(txn, participant, SHARD_CHANGE_ELEMENT, data_row_add_bytes(&rest, row_key),
+                     value, value != NULL);
 }
 
 /* Returns the reference of the copy. The view's rows stay in place during a pause, but its cursor does not. */
-static uint64_t copy_generation(struct data_txn *txn, struct shard_part *part, uint64_t generation)
+static uint64_t copy_generation(struct data_txn *txn, struct shard_participant *participant,
+                                uint64_t generation)
 {
-    uint64_t reference = 2 * ++part->new_generations - 1;
+    uint64_t reference = 2 * ++participant->new_generations - 1;
     struct data_row_key table;
     struct slice prefix = data_row_elements(&table, txn->state.epoch, generation);
     struct data_row row;
 
     for (bool found = data_txn_seek(txn, prefix, prefix, &row); found;
          found = data_txn_next(txn, prefix, &row))
-        add_element(txn, part, reference, row.key, &row.value);
+        add_element(txn, participant, reference, row.key, &row.value);
     return reference;
 }
 
@@ -136,14 +139,14 @@ static void set_dropped(struct data_txn *txn, uint64_t generation, bool dropped)
 
 static uint64_t old_generation(struct data_txn *txn, const struct head *old)
 {
-    return old->fields.generation << LIMIT_SHARD_BITS | part_of(txn, old->name)->shard;
+    return old->fields.generation << LIMIT_SHARD_BITS | participant_of(txn, old->name)->shard;
 }
 
 /* Does the head refer to elements that its own shard has? */
 static bool keeps_elements(struct data_txn *txn, const struct head *h)
 {
     return h->fields.generation != 0 && h->fields.generation < SHARD_NEW_GENERATIONS &&
-           h->fields.generation % LIMIT_SHARDS == part_of(txn, h->name)->shard;
+           h->fields.generation % LIMIT_SHARDS == participant_of(txn, h->name)->shard;
 }
 
 static void find_dropped_generations(struct data_txn *txn)
@@ -179,7 +182,7 @@ static void add_head(struct data_txn *txn, const struct shard_row *row, const st
                      struct head *h)
 {
     const struct shard_txn *t = txn->keyspace->context;
-    struct shard_part *part = part_of(txn, h->name);
+    struct shard_participant *participant = participant_of(txn, h->name);
     uint8_t flags = h->fields.revision != old->fields.revision ? SHARD_HEAD_REVISED : 0;
     uint8_t fields[DATA_HEAD_MAX];
 
@@ -189,15 +192,15 @@ static void add_head(struct data_txn *txn, const struct shard_row *row, const st
     if (keeps_elements(txn, h))
         h->fields.generation = h->fields.generation >> LIMIT_SHARD_BITS << 1;
     else if (h->fields.generation != 0)
-        h->fields.generation = copy_generation(txn, part, h->fields.generation);
+        h->fields.generation = copy_generation(txn, participant, h->fields.generation);
     if (h->fields.expiry_ms == t->time_ms && old->fields.expiry_ms != 0)
         h->fields.expiry_ms =
             group_min(old->fields.expiry_ms, t->time_ms); /* see translate_head() */
-    const struct slice parts[] = {
+    const struct slice values[] = {
         slice_of(fields, data_row_encode_head(&h->fields, h->name.len, fields)), h->name,
         h->inline_value};
 
-    shard_writes_add(txn, part, SHARD_CHANGE_HEAD, slice_of(&flags, 1), parts, 3);
+    shard_writes_add(txn, participant, SHARD_CHANGE_HEAD, slice_of(&flags, 1), values, 3);
 }
 
 /* A key that was created and deleted again has no row that names it. add_records() finds it. */
@@ -210,20 +213,21 @@ static void add_written_head(struct data_txn *txn, const struct shard_row *row)
     if (stored_head(row, &old) && old.fields.generation != 0 &&
         shard_view_generation(t, old_generation(txn, &old), false)->dropped) {
         store_be64(generation, old.fields.generation);
-        shard_writes_add(txn, part_of(txn, old.name), SHARD_CHANGE_DISCARD,
+        shard_writes_add(txn, participant_of(txn, old.name), SHARD_CHANGE_DISCARD,
                          slice_of(generation, sizeof generation), &(struct slice){generation, 0},
                          1);
     }
     if (written_head(row, &h))
         add_head(txn, row, &old, &h);
     else if (old.fields.type != DATA_NONE)
-        shard_writes_add(txn, part_of(txn, old.name), SHARD_CHANGE_DELETE, slice_str(""), &old.name,
-                         1);
+        shard_writes_add(txn, participant_of(txn, old.name), SHARD_CHANGE_DELETE, slice_str(""),
+                         &old.name, 1);
 }
 
 /* The change stream. */
 
-static void delete_if_transient(struct data_txn *txn, struct shard_part *part, struct slice name)
+static void delete_if_transient(struct data_txn *txn, struct shard_participant *participant,
+                                struct slice name)
 {
     struct shard_txn *t = txn->keyspace->context;
     struct data_row_key key;
@@ -231,7 +235,7 @@ static void delete_if_transient(struct data_txn *txn, struct shard_part *part, s
         &t->rows, data_row_head(&key, txn->state.epoch, data_row_id(&txn->state, name)));
 
     if (row != NULL && row->written == SHARD_ROW_ABSENT && row->stored != SHARD_ROW_PRESENT)
-        shard_writes_add(txn, part, SHARD_CHANGE_DELETE, slice_str(""), &name, 1);
+        shard_writes_add(txn, participant, SHARD_CHANGE_DELETE, slice_str(""), &name, 1);
 }
 
 /* A shard records its own FLUSHDB, which erases the changes before it. */
@@ -239,25 +243,25 @@ static void add_records(struct data_txn *txn)
 {
     struct shard_txn *t = txn->keyspace->context;
     struct slice rest = group_bytes(&t->records), before = rest;
-    struct shard_part *part = NULL;
+    struct shard_participant *participant = NULL;
     struct data_token token;
 
     for (; data_change_take(&rest, &token) && data_txn_pause(txn); before = rest) {
         if (token.kind == DATA_TOKEN_CHANGE && token.op == DATA_OP_FLUSHDB) {
-            SHARD_FOR_PARTS (each, t)
+            SHARD_FOR_PARTICIPANTS (each, t)
                 buf_clear(&each->records);
             continue;
         }
         if (token.kind == DATA_TOKEN_CHANGE) {
-            part = part_of(txn, token.bytes);
+            participant = participant_of(txn, token.bytes);
             if (token.op == DATA_OP_DEL)
-                delete_if_transient(txn, part, token.bytes);
+                delete_if_transient(txn, participant, token.bytes);
         }
-        ASSERT(part != NULL);
-        if (buf_append(&part->records, before.data, before.len - rest.len) != 0)
+        ASSERT(participant != NULL);
+        if (buf_append(&participant->records, before.data, before.len - rest.len) != 0)
             data_txn_fail(txn, -ERR_NOMEM);
     }
-    SHARD_FOR_PARTS (each, t)
+    SHARD_FOR_PARTICIPANTS (each, t)
         if (buf_len(&each->records) > 0)
             shard_writes_add(txn, each, SHARD_CHANGE_RECORDS, slice_str(""),
                              &(struct slice){buf_head(&each->records), buf_len(&each->records)}, 1);
@@ -288,16 +292,16 @@ static void add_common_changes(struct data_txn *txn)
     uint8_t seed[8], erases = txn->state.epoch != 0 && has_flushed_own_key(txn);
 
     store_le64(seed, g->seed);
-    SHARD_FOR_PARTS (part, t) {
-        ASSERT(part->has_all || (txn->state.epoch == 0 && !has_settings));
+    SHARD_FOR_PARTICIPANTS (participant, t) {
+        ASSERT(participant->has_all || (txn->state.epoch == 0 && !has_settings));
         if (txn->state.epoch != 0)
-            shard_writes_add(txn, part, SHARD_CHANGE_FLUSH, slice_of(&erases, erases),
+            shard_writes_add(txn, participant, SHARD_CHANGE_FLUSH, slice_of(&erases, erases),
                              &(struct slice){seed, sizeof seed}, 1);
         if (has_settings)
             shard_writes_add_settings(
-                txn, part,
+                txn, participant,
                 &(struct shard_settings){txn->state.config,
-                                         txn->state.epoch != 0 ? g->seed : part->grant.seed,
+                                         txn->state.epoch != 0 ? g->seed : participant->grant.seed,
                                          g->shard_bits, g->ordered, g->shard_bits, 0});
     }
 }
@@ -308,8 +312,8 @@ static void add_script(struct data_txn *txn, const struct shard_row *row)
     struct slice value = shard_row_written(row);
 
     ASSERT(row->written == SHARD_ROW_PRESENT && t->lock_flags & SHARD_ALL);
-    SHARD_FOR_PARTS (part, t)
-        shard_writes_add(txn, part, SHARD_CHANGE_SCRIPT, shard_row_key(row), &value, 1);
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        shard_writes_add(txn, participant, SHARD_CHANGE_SCRIPT, shard_row_key(row), &value, 1);
 }
 
 /* The history (shard_history.h). */
@@ -346,24 +350,24 @@ static void add_history(struct data_txn *txn)
         place[SHARD_PLACE_BYTES];
     size_t written = 0, names_len = 0;
 
-    SHARD_FOR_PARTS (part, t)
-        written += buf_len(&part->intent) > 0;
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        written += buf_len(&participant->intent) > 0;
     if (written < 2 || t->all->set->protocol < PROTOCOL_SHARD_RECOVERY)
         return;
     uint8_t *end = varint_store(head, t->run == NULL ? 2 * written : 0);
 
-    SHARD_FOR_PARTS (part, t) {
-        if (t->run != NULL || buf_len(&part->intent) == 0)
+    SHARD_FOR_PARTICIPANTS (participant, t) {
+        if (t->run != NULL || buf_len(&participant->intent) == 0)
             continue;
-        *end++ = (uint8_t)part->shard;
-        *end++ = (uint8_t)part->grant.era;
+        *end++ = (uint8_t)participant->shard;
+        *end++ = (uint8_t)participant->grant.era;
     }
     end = varint_store(end, list_written_keys(txn, names, &names_len));
     const struct slice entry[] = {slice_of(head, (size_t)(end - head)), slice_of(names, names_len)};
 
-    SHARD_FOR_PARTS (part, t)
-        if (buf_len(&part->intent) > 0)
-            shard_writes_add(txn, part, SHARD_CHANGE_HISTORY,
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        if (buf_len(&participant->intent) > 0)
+            shard_writes_add(txn, participant, SHARD_CHANGE_HISTORY,
                              shard_history_place(t->age_ms, t->id, place), entry, 2);
 }
 

@@ -21,7 +21,7 @@
 
 /* In lead->accesses, the key follows it. */
 struct access {
-    uint64_t stream, number; /* of the request; number 0: none */
+    uint64_t session_id, number; /* of the request; number 0: none */
     uint64_t hash;
     uint32_t kind, len; /* enum data_access, and the key's bytes */
 };
@@ -64,12 +64,12 @@ static bool add_to_filter(struct group_lead *l, struct group_session *session, u
     return true;
 }
 
-bool group_track_add_key(struct group_lead *l, uint64_t stream, struct slice key)
+bool group_track_add_key(struct group_lead *l, uint64_t session_id, struct slice key)
 {
     uint64_t hash = hash64(key.data, key.len);
     struct group_session *session = l->first_tracking;
 
-    while (session != NULL && session->stream != stream)
+    while (session != NULL && session->id != session_id)
         session = session->next_tracking;
     return session != NULL && add_to_filter(l, session, hash);
 }
@@ -84,7 +84,7 @@ void group_track_access(void *batch, enum data_access kind, struct slice key)
     if (b->accesses_lost || (kind == DATA_READ && !(b->in_request && group_is_tracked(b->flags))))
         return;
     if (b->in_request && kind != DATA_EXPIRED) {
-        a.stream = b->answers->session->stream;
+        a.session_id = b->answers->session->id;
         a.number = b->number;
     }
     uint8_t *to =
@@ -132,7 +132,7 @@ bool group_track_begin(struct group_batch *b, struct group_session *session, str
 static bool concerns(const struct group_session *session, const struct access *a)
 {
     if (a->kind == DATA_READ)
-        return a->stream == session->stream;
+        return a->session_id == session->id;
     return a->kind == DATA_FLUSHED || session->tracking == GROUP_TRACK_ALL ||
            (session->filter != NULL && *filter_byte(session, a->hash) >> a->hash % 8 & 1);
 }
@@ -162,14 +162,14 @@ static bool write_report(const struct group_batch *b, struct group_session *sess
             continue;
         if (buf_len(report) + a.len > most_bytes ||
             (a.kind == DATA_READ && !add_to_filter(b->lead, session, a.hash)) ||
-            add_to_report(report, a.kind, a.stream == session->stream ? a.number : 0,
+            add_to_report(report, a.kind, a.session_id == session->id ? a.number : 0,
                           slice_of(rest.data + at + sizeof a, a.len)) != 0)
             return false;
     }
     return true;
 }
 
-/* A stream that tracks sends heartbeats, so its worker has ended or is cut off. */
+/* A forwarder that tracks sends heartbeats, so its worker has ended or is cut off. */
 static bool is_silent(const struct group_set *s, const struct group_session *session)
 {
     return s->now_ms > session->used_ms + 2 * group_track_timeout_ms(s);

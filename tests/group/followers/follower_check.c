@@ -45,9 +45,9 @@ void follower_check_rows(uint32_t group)
     struct memory_disk_facts facts;
 
     memory_disk_inspect(n->replicas[group].disk, false, &facts);
-    if (facts.between_parts || facts.applied < facts.complete)
+    if (facts.between_fragments || facts.applied < facts.complete)
         world_fail("consistent prefix: node %d reads half a %s of group %u", n->number,
-                   facts.between_parts ? "batch" : "snapshot", group);
+                   facts.between_fragments ? "batch" : "snapshot", group);
 }
 
 static bool is_checked(const struct follower_op *op)

@@ -15,7 +15,7 @@ enum path { PATH_LEADER, PATH_REPLICA, PATH_ALONE };
 struct follower_session {
     struct worker *worker; /* NULL: it is closed */
     struct group_reader *reader;
-    struct group_order order;
+    struct group_pipeline pipeline;
     enum path path;
     uint32_t in_flight, writes_in_flight;
     uint32_t writes;                  /* per cent of its requests */
@@ -156,7 +156,7 @@ static bool submit(struct follower_op *op, uint32_t flags, const char *text)
     encode(copy, &request);
     world.starving = c->worker->node->starving;
     int rc = to_replica ? group_reader_read(c->reader, op->group, token, buf_slice(&request))
-                        : group_set_route(c->worker->set, follower_database(), &c->order, token,
+                        : group_set_route(c->worker->set, follower_database(), &c->pipeline, token,
                                           flags, buf_slice(&request));
 
     buf_free(&request);
@@ -178,7 +178,7 @@ static void submit_read(struct follower_session *c, uint32_t family)
     submit(op, 0, text);
 }
 
-/* The padding makes small slices split the batch into parts. */
+/* The padding makes small slices split the batch into fragments. */
 static void submit_write(struct follower_session *c, uint32_t family)
 {
     struct follower_op *op = draft(c);

@@ -88,7 +88,7 @@ static struct request *submit(struct worker *w, uint32_t keys, bool writes)
         ASSERT(buf_append(&bytes, (uint8_t[OP_TAG_BYTES]){0}, OP_TAG_BYTES) == 0);
     LOG("%d.%u submits <%u> for keys 0x%x", w->node->number, w->index, drill.count, keys);
     worker_enter(w);
-    r->ended = group_set_route(w->set, world.failing_database, &(struct group_order){0},
+    r->ended = group_set_route(w->set, world.failing_database, &(struct group_pipeline){0},
                                FAILOVER_TOKEN | drill.count++, writes ? GROUP_WRITE : 0,
                                buf_slice(&bytes)) != 0;
     worker_leave_for_later(w);

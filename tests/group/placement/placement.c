@@ -95,11 +95,11 @@ static void settle(void)
         world_fail("placement: a group leaves its place without a reason");
 }
 
-/* With a tiny tag table, a leader forgets streams and reports unknown outcomes. */
+/* With a tiny deduplication table, a leader forgets sessions and reports unknown outcomes. */
 static void run_without_errors(void)
 {
     worker_set_timeouts(LONG_TIMEOUT_MS);
-    world.errors_forbidden = world.profile.streams == 0;
+    world.errors_forbidden = world.profile.sessions == 0;
     world.clients_run = true;
     world_run(100 + below(200));
 }
@@ -361,7 +361,7 @@ static void drill_destruction(void)
 static void check_service(void)
 {
     worker_set_timeouts(LONG_TIMEOUT_MS);
-    world.errors_forbidden = world.profile.streams == 0;
+    world.errors_forbidden = world.profile.sessions == 0;
     FOR_SITES(site)
     {
         if (world.sites[site].state >= DATACENTER_LEFT)

@@ -69,8 +69,8 @@ static void split_without_faults(void)
     uint32_t timeout_ms = world.timeout_ms;
 
     worker_set_timeouts(2 * LONG_TIMEOUT_MS);
-    /* With a tiny tag table, a leader forgets streams and reports unknown outcomes. */
-    world.errors_forbidden = world.profile.streams == 0;
+    /* With a tiny deduplication table, a leader forgets sessions and reports unknown outcomes. */
+    world.errors_forbidden = world.profile.sessions == 0;
     if (world.errors_forbidden && chance(35)) {
         progress_pause_clients();
         txn_clients_cancel_all();

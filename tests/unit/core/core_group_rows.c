@@ -1,6 +1,6 @@
-/* A leader's speculative rows against a model, the tag table, and the codec of the group messages. */
+/* A leader's speculative rows against a model, the deduplication table, and the codec of the group messages. */
+#include "core/linearizable/group/group_dedup.h"
 #include "core/linearizable/group/group_table.h"
-#include "core/linearizable/group/group_tags.h"
 
 #include "base/err.h"
 #include "core/linearizable/data/data_effects.h"
@@ -253,63 +253,63 @@ static void the_index_grows_for_a_large_transaction_and_shrinks_after_it(void **
 }
 
 /* Log the replies of the requests from `first` to `last`, in steps of two. Each is its number. */
-static void log_run(struct group_rows *rows, uint64_t stream, uint8_t first, uint8_t last,
+static void log_run(struct group_rows *rows, uint64_t session_id, uint8_t first, uint8_t last,
                     uint64_t floor, uint64_t term)
 {
-    struct group_tags tags;
+    struct group_dedup dedup;
     struct buf run = {0};
 
-    assert_int_equal(group_tags_load(rows, stream, &tags), 0);
+    assert_int_equal(group_dedup_load(rows, session_id, &dedup), 0);
     for (uint8_t n = first; n <= last; n += 2)
-        assert_int_equal(group_tags_add(&tags, &run, n, (struct group_item){0, slice_of(&n, 1)}),
+        assert_int_equal(group_dedup_add(&dedup, &run, n, (struct group_item){0, slice_of(&n, 1)}),
                          0);
-    tags.term = tags.time_ms = term;
-    assert_int_equal(group_tags_store(rows, &tags, &run, floor, 2), 0);
+    dedup.term = dedup.time_ms = term;
+    assert_int_equal(group_dedup_store(rows, &dedup, &run, floor, 2), 0);
     buf_free(&run);
 }
 
-static void a_reply_is_kept_until_its_stream_has_it(void **state)
+static void a_reply_is_kept_until_its_forwarder_has_it(void **state)
 {
     struct group_rows rows = empty_rows();
-    struct group_tags_cursor at = {0};
-    struct group_tags tags;
+    struct group_dedup_cursor at = {0};
+    struct group_dedup dedup;
     struct group_item reply;
 
     (void)state;
     log_run(&rows, 9, 1, 3, 1, 5);
     log_run(&rows, 9, 5, 9, 1, 5);
     log_run(&rows, 9, 11, 13, 7, 5);
-    assert_int_equal(group_tags_load(&rows, 9, &tags), 0);
-    assert_int_equal(tags.done, 13);
+    assert_int_equal(group_dedup_load(&rows, 9, &dedup), 0);
+    assert_int_equal(dedup.done, 13);
     for (uint8_t n = 1; n <= 14; n++) {
         bool kept = n >= 5 && n % 2 == 1;
 
-        assert_int_equal(group_tags_find(&rows, &tags, &at, n, &reply), kept ? 0 : -ERR_NOTFOUND);
+        assert_int_equal(group_dedup_find(&rows, &dedup, &at, n, &reply), kept ? 0 : -ERR_NOTFOUND);
         if (kept)
             assert_true(slice_equal(reply.bytes, slice_of(&n, 1)));
     }
     group_rows_free(&rows);
 }
 
-static void a_full_table_forgets_its_oldest_stream_and_remembers_its_term(void **state)
+static void a_full_table_forgets_its_oldest_session_and_remembers_its_term(void **state)
 {
     struct group_rows rows = empty_rows();
-    struct group_tags tags;
+    struct group_dedup dedup;
     uint64_t horizon;
 
     (void)state;
     log_run(&rows, 1, 1, 1, 1, 3);
     log_run(&rows, 0x0102030405060708, 1, 1, 1, 4);
     log_run(&rows, 1, 3, 3, 1, 5);
-    assert_int_equal(group_tags_horizon(&rows, &horizon), 0);
+    assert_int_equal(group_dedup_horizon(&rows, &horizon), 0);
     assert_int_equal(horizon, 0);
     log_run(&rows, 3, 1, 1, 1, 6);
-    assert_int_equal(group_tags_horizon(&rows, &horizon), 0);
+    assert_int_equal(group_dedup_horizon(&rows, &horizon), 0);
     assert_int_equal(horizon, 4);
-    assert_int_equal(group_tags_load(&rows, 0x0102030405060708, &tags), 0);
-    assert_false(tags.exists);
-    assert_int_equal(group_tags_load(&rows, 1, &tags), 0);
-    assert_int_equal(tags.done, 3);
+    assert_int_equal(group_dedup_load(&rows, 0x0102030405060708, &dedup), 0);
+    assert_false(dedup.exists);
+    assert_int_equal(group_dedup_load(&rows, 1, &dedup), 0);
+    assert_int_equal(dedup.done, 3);
     group_rows_free(&rows);
 }
 
@@ -757,8 +757,8 @@ int main(void)
         cmocka_unit_test(the_seeks_of_background_steps_sort_no_rows_of_clients),
         cmocka_unit_test(a_row_is_rewritten_in_place_only_within_its_transaction),
         cmocka_unit_test(the_index_grows_for_a_large_transaction_and_shrinks_after_it),
-        cmocka_unit_test(a_reply_is_kept_until_its_stream_has_it),
-        cmocka_unit_test(a_full_table_forgets_its_oldest_stream_and_remembers_its_term),
+        cmocka_unit_test(a_reply_is_kept_until_its_forwarder_has_it),
+        cmocka_unit_test(a_full_table_forgets_its_oldest_session_and_remembers_its_term),
         cmocka_unit_test(many_rows_stay_in_order_and_go_in_slices),
         cmocka_unit_test(a_request_that_empties_many_queues_passes_each_row_once),
         cmocka_unit_test(a_transaction_pauses_among_deleted_rows_and_can_give_up),

@@ -21,7 +21,7 @@
 
 static struct {
     uint64_t now_ms, ahead_ms, random;
-    uint64_t queued_claims, flushed_ms, longest_silence_ms;
+    uint64_t queued_heartbeats, flushed_ms, longest_silence_ms;
     bool opening, replied;
     struct slice expected_reply;
     struct group_disk disk;
@@ -37,7 +37,7 @@ static int count_append(void *context, const struct raft_entry *entry)
 
 static int count_apply(void *context, const struct raft_entry *entry)
 {
-    struct slice rest = group_part_effects(entry);
+    struct slice rest = group_fragment_effects(entry);
     struct data_effect effect;
 
     while (entry->kind == RAFT_ENTRY_DATA && data_effects_next(&rest, &effect) == 0)
@@ -48,7 +48,7 @@ static int count_apply(void *context, const struct raft_entry *entry)
 static void on_send(void *context, uint16_t member, uint16_t worker, struct slice message)
 {
     (void)context, (void)member, (void)worker;
-    host.queued_claims += message.data[0] == RAFT_MSG_CLAIM;
+    host.queued_heartbeats += message.data[0] == RAFT_MSG_HEARTBEAT;
 }
 
 static void note_silence(void)
@@ -61,9 +61,9 @@ static void on_flush(void *context)
 {
     (void)context;
     note_silence();
-    if (host.queued_claims > 0)
+    if (host.queued_heartbeats > 0)
         host.flushed_ms = host.now_ms;
-    host.queued_claims = 0;
+    host.queued_heartbeats = 0;
 }
 
 /* The work between two looks at the clock is slow. */
@@ -146,9 +146,9 @@ static struct group_set *start_leader(uint8_t protocol, struct memory_disk **dis
     for (uint16_t p = 0; p < 8; p++)
         view.owner[p] = view.next[p] = p % 2;
     ring_index_build(&view, view.n, &index);
-    assert_int_equal(
-        raft_found(&(struct raft_member){.node = view.members[0].id, .voter = 1}, 1, 1, &stored),
-        0);
+    assert_int_equal(raft_bootstrap(&(struct raft_member){.node = view.members[0].id, .voter = 1},
+                                    1, 1, &stored),
+                     0);
     *disk = memory_disk_new(&stored, &(struct memory_disk_options){0});
     assert_int_equal(group_set_open(&set, &options, &hooks, 0), 0);
     group_set_view(set, &view, &index);
@@ -164,7 +164,7 @@ static void submit(struct group_set *set, uint32_t flags, uint32_t argc, const s
 
     assert_int_equal(data_request_begin(&request, DATA_REQUEST_COMMAND, 2, 0), 0);
     assert_int_equal(data_request_add_command(&request, argc, argv), 0);
-    assert_int_equal(group_set_submit(set, group_of(1), &(struct group_order){0}, 1, flags,
+    assert_int_equal(group_set_submit(set, group_of(1), &(struct group_pipeline){0}, 1, flags,
                                       slice_of(buf_head(&request), buf_len(&request))),
                      0);
     buf_free(&request);
@@ -226,7 +226,7 @@ static void a_turn_logs_and_applies_only_a_slice_of_a_large_request(void **state
     assert_in_range(host.most_rows, 1, 600);
 }
 
-static void a_large_request_is_one_entry_while_a_member_cannot_read_parts(void **state)
+static void a_large_request_is_one_entry_while_a_member_cannot_read_fragments(void **state)
 {
     (void)state;
     push_many(PROTOCOL_PARTS - 1);
@@ -385,7 +385,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_leader_pings_during_a_request_that_outlasts_the_election_timeout),
         cmocka_unit_test(a_turn_logs_and_applies_only_a_slice_of_a_large_request),
-        cmocka_unit_test(a_large_request_is_one_entry_while_a_member_cannot_read_parts),
+        cmocka_unit_test(a_large_request_is_one_entry_while_a_member_cannot_read_fragments),
         cmocka_unit_test(keys_that_a_scan_saw_expired_stay_gone_when_the_time_steps_back),
         cmocka_unit_test(the_time_does_not_step_back_while_a_member_would_refuse_that),
         cmocka_unit_test(overwritten_values_are_freed_as_fast_as_they_are_written),

@@ -251,15 +251,15 @@ static void a_replica_is_recoverable_after_an_interrupted_flush(void **state)
 /* The leader gets these wishes, and C ends as its non-voting replica. */
 static void make_c_non_voting(void)
 {
-    struct raft_msg claim;
+    struct raft_msg heartbeat;
 
     assert_int_equal(raft_want(A->raft, (struct node_id[]){A->id, B->id}, 2), 0);
     assert_int_equal(raft_want_learners(A->raft, &B->id, 1), -ERR_INVAL);
     assert_int_equal(raft_want_learners(A->raft, &C->id, 1), 0);
     kit_exchange(5);
     assert_null(raft_config_find(raft_members(A->raft), &C->id));
-    assert_true(raft_claim(A->raft, &C->id, &claim));
-    assert_int_equal(raft_receive(C->raft, &A->id, &claim), 0);
+    assert_true(raft_heartbeat(A->raft, &C->id, &heartbeat));
+    assert_int_equal(raft_receive(C->raft, &A->id, &heartbeat), 0);
     kit_exchange(20);
     assert_true(raft_config_find(raft_members(C->raft), &C->id)->learner);
     assert_int_equal(raft_committed(C->raft), raft_committed(A->raft));

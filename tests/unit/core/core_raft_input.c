@@ -8,30 +8,30 @@
 
 #define DAMAGE_RUNS 3000
 
-static struct raft_msg claim_for_b(void)
+static struct raft_msg heartbeat_for_b(void)
 {
     struct raft_msg m;
 
-    assert_true(raft_claim(A->raft, &B->id, &m));
+    assert_true(raft_heartbeat(A->raft, &B->id, &m));
     return m;
 }
 
 static void messages_for_another_group_or_voter_change_nothing(void **state)
 {
-    struct raft_msg good = claim_for_b(), m;
-    uint64_t term = good.u.CLAIM.term++;
+    struct raft_msg good = heartbeat_for_b(), m;
+    uint64_t term = good.u.HEARTBEAT.term++;
 
     (void)state;
-    m = good, m.u.CLAIM.group++;
+    m = good, m.u.HEARTBEAT.group++;
     assert_int_equal(raft_receive(B->raft, &A->id, &m), -ERR_DENIED);
-    m = good, m.u.CLAIM.database++;
+    m = good, m.u.HEARTBEAT.database++;
     assert_int_equal(raft_receive(B->raft, &A->id, &m), -ERR_DENIED);
-    m = good, m.u.CLAIM.founding++;
+    m = good, m.u.HEARTBEAT.founding++;
     assert_int_equal(raft_receive(B->raft, &A->id, &m), -ERR_DENIED);
     m = good, m.kind = 200;
     assert_int_equal(raft_receive(B->raft, &A->id, &m), -ERR_FORMAT);
     assert_int_equal(kit.letters, 0);
-    m = good, m.u.CLAIM.to = 999;
+    m = good, m.u.HEARTBEAT.to = 999;
     assert_int_equal(raft_receive(B->raft, &A->id, &m), -ERR_STALE);
     assert_int_equal(kit.letters, 1);
     assert_int_equal(kit.mail[0].msg.kind, RAFT_MSG_IDENTITY);
@@ -40,7 +40,7 @@ static void messages_for_another_group_or_voter_change_nothing(void **state)
 
 static void an_append_cannot_replace_a_committed_entry(void **state)
 {
-    struct raft_msg m = claim_for_b();
+    struct raft_msg m = heartbeat_for_b();
     struct raft_header header = raft_msg_header(&m);
     struct raft_entry entry = {.term = ++header.term, .kind = RAFT_ENTRY_EMPTY};
     uint8_t bytes[RAFT_ENTRY_OVERHEAD];
@@ -127,10 +127,10 @@ static void act(struct kit_node *n, struct kit_node *other)
     struct raft_status s = kit_status(n);
     const struct raft_entry *applied = &n->log[s.applied % KIT_LOG];
     struct raft_ticket ticket;
-    struct raft_msg claim;
+    struct raft_msg heartbeat;
 
-    if (raft_claim(n->raft, &other->id, &claim))
-        kit_send(n, &other->id, &claim);
+    if (raft_heartbeat(n->raft, &other->id, &heartbeat))
+        kit_send(n, &other->id, &heartbeat);
     if (rand_below(&dice, 2) == 0)
         raft_propose(n->raft, slice_str("value"), &ticket);
     switch (rand_below(&dice, 30)) {

@@ -133,7 +133,8 @@ static void a_split_gets_a_note_at_each_step(void **state)
     (void)state;
     for (uint32_t shard = 0; shard < 4; shard++)
         replica(0, shard)->data_bytes = 440;
-    *split = (struct group_split_status){.goal_bits = 4, .phase = GROUP_SPLIT_FOUNDING, .bits = 3};
+    *split =
+        (struct group_split_status){.goal_bits = 4, .phase = GROUP_SPLIT_BOOTSTRAPPING, .bits = 3};
     assert_health(HEALTH_OK, "note: database 0 is being split into 16 shards: starting the new");
     split->phase = GROUP_SPLIT_COPYING;
     split->read_bytes = 1000;
@@ -151,8 +152,8 @@ static void a_split_gets_a_note_at_each_step(void **state)
 static void busy_leaders_get_a_count_that_fits_the_workers(void **state)
 {
     (void)state;
-    replica(0, 1)->load.busy_percent = 70;
-    replica(0, 2)->load.busy_percent = 90;
+    replica(0, 1)->utilization.busy_percent = 70;
+    replica(0, 2)->utilization.busy_percent = 90;
     h.view.members[0].workers = h.view.members[1].workers = 2;
     assert_health(HEALTH_OK, "shards 1-2 of database 0 keep using up to 90% of a core; to use more "
                              "cores, add nodes or workers, and run clockwise database shard 0 8\n");
@@ -168,8 +169,8 @@ static void busy_leaders_get_a_count_that_fits_the_workers(void **state)
 static void only_an_administrator_at_the_leader_learns_a_hot_key(void **state)
 {
     (void)state;
-    replica(0, 2)->load = (struct group_load_status){80, GROUP_HOT_KEY, 95, .slot = 7,
-                                                     .name = {4, true, "a\"\033\377"}};
+    replica(0, 2)->utilization = (struct group_utilization){80, GROUP_HOT_KEY, 95, .slot = 7,
+                                                            .name = {4, true, "a\"\033\377"}};
     assert_health(HEALTH_OK, "95% of its requests use one key in slot 7, which shards cannot help");
     poll.names_keys = true;
     assert_health(HEALTH_OK,

@@ -25,7 +25,7 @@ enum {
 struct database {
     struct memory_disk *memory;
     struct group_disk disk;
-    struct group_order order;
+    struct group_pipeline pipeline;
     bool opening, stuck;
     unsigned replies;
 };
@@ -118,7 +118,7 @@ static int submit_set(struct database *d, size_t bytes)
 
     assert_int_equal(data_request_begin(&request, DATA_REQUEST_COMMAND, 2, 0), 0);
     assert_int_equal(data_request_add_command(&request, 3, argv), 0);
-    int rc = group_set_submit(host.set, group_of(number_of(d)), &d->order, number_of(d),
+    int rc = group_set_submit(host.set, group_of(number_of(d)), &d->pipeline, number_of(d),
                               GROUP_WRITE, slice_of(buf_head(&request), buf_len(&request)));
 
     buf_free(&request);
@@ -164,9 +164,9 @@ static int begin(void **state)
     memset(&host, 0, sizeof host);
     view.members[0] = (struct member){.id.b = {1}, .workers = 1, .protocol = PROTOCOL_NEWEST};
     ring_index_build(&view, view.n, &index);
-    assert_int_equal(
-        raft_found(&(struct raft_member){.node = view.members[0].id, .voter = 1}, 1, 1, &stored),
-        0);
+    assert_int_equal(raft_bootstrap(&(struct raft_member){.node = view.members[0].id, .voter = 1},
+                                    1, 1, &stored),
+                     0);
     assert_int_equal(group_set_open(&host.set, &options, &hooks, 0), 0);
     group_set_view(host.set, &view, &index);
     for (struct database *d = FIRST; d < END; d++) {

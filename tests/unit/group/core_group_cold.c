@@ -43,7 +43,7 @@ static struct {
     char replies[4096];
 } host;
 
-static struct group_order connections[2];
+static struct group_pipeline connections[2];
 
 static int cold_get(void *context, struct slice key, struct slice *value)
 {
@@ -190,9 +190,9 @@ static int begin(void **state)
     memset(connections, 0, sizeof connections);
     view.members[0] = (struct member){.id.b = {1}, .workers = 1, .protocol = PROTOCOL_NEWEST};
     ring_index_build(&view, view.n, &index);
-    assert_int_equal(
-        raft_found(&(struct raft_member){.node = view.members[0].id, .voter = 1}, 1, 1, &stored),
-        0);
+    assert_int_equal(raft_bootstrap(&(struct raft_member){.node = view.members[0].id, .voter = 1},
+                                    1, 1, &stored),
+                     0);
     host.memory = memory_disk_new(&stored, &(struct memory_disk_options){0});
     assert_int_equal(group_set_open(&host.set, &options, &hooks, 0), 0);
     group_set_view(host.set, &view, &index);

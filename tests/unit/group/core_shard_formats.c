@@ -51,7 +51,7 @@ static void the_answers_of_a_shard_keep_their_bytes(void **state)
     ASSERT_FORMAT(shard_page_info, "\x01\x02\x03\x04\x05\x06\x07", .shard_bits = 1, .loading = 2,
                   .revision = 3, .flushed_revision = 4, .generation = 5, .complete = 6,
                   .read_bytes = 7);
-    ASSERT_FORMAT(shard_load_info, "\x01\x02\x03\x04", .shard_bits = 1, .epoch = 2, .keys = 3,
+    ASSERT_FORMAT(shard_ingest_info, "\x01\x02\x03\x04", .shard_bits = 1, .epoch = 2, .keys = 3,
                   .expiring = 4);
 }
 
@@ -62,7 +62,7 @@ static void the_changes_in_an_intent_keep_their_bytes(void **state)
                   .config = {.maxmemory = 1, .policy = 2, .events = 3, .max_staleness_ms = 4},
                   .seed = 5, .shard_bits = 6, .ordered = 7, .announced_bits = 8, .attempt = 9);
     ASSERT_FORMAT(shard_opening, "\x01\x02\x03\x04\x05\x06", .seed = 1, .revision = 2,
-                  .flushed_revision = 3, .generation = 4, .time_ms = 5, .founding_eras = 6);
+                  .flushed_revision = 3, .generation = 4, .time_ms = 5, .bootstrap_eras = 6);
     ASSERT_FORMAT(shard_move, "\x01\x02\x03\x04", .shard = 1, .revision = 2, .keys = 3,
                   .expiring = 4);
     ASSERT_FORMAT(data_split_goal, "\x01\x02\x03", .bits = 1, .ordered = 2, .failure = 3);
@@ -71,18 +71,18 @@ static void the_changes_in_an_intent_keep_their_bytes(void **state)
 static void the_rows_of_a_shard_keep_their_bytes(void **state)
 {
     (void)state;
-    ASSERT_FORMAT(shard_prepared, "\x01\x02\x03\x04", .age_ms = 1, .home = 2, .home_era = 3,
+    ASSERT_FORMAT(shard_prepared, "\x01\x02\x03\x04", .age_ms = 1, .primary = 2, .primary_era = 3,
                   .modes = 4);
     ASSERT_FORMAT(data_split, "\x01\x02\x03\x04\x05\x06\x07\x08\x09\x0a\x0b",
                   .goal = {.bits = 1, .ordered = 2, .failure = 3},
                   .copy = {.coordinator = 4, .serial = 5, .step = 6, .keys = 7, .expiring = 8},
-                  .first_revision = 9, .founding_eras = 10, .trim_position = 11);
+                  .first_revision = 9, .bootstrap_eras = 10, .trim_position = 11);
 }
 
 static void a_repair_keeps_its_bytes(void **state)
 {
     (void)state;
-    ASSERT_FORMAT(shard_merge, "\x01\x02\x03\x04\x05\x06\x07\x08\x09", .complete_load = 1,
+    ASSERT_FORMAT(shard_merge, "\x01\x02\x03\x04\x05\x06\x07\x08\x09", .complete_ingest = 1,
                   .has_copy = 2, .copy_epoch = 3, .copy_is_complete = 4, .value = 5,
                   .generation = 6, .pieces = 7, .fence_era = 8, .fence = 9);
     ASSERT_FORMAT(shard_holdings, "\x01\x02\x03", .first_era = 1, .has_copy = 2,
@@ -91,7 +91,7 @@ static void a_repair_keeps_its_bytes(void **state)
     ASSERT_FORMAT(shard_exported, "\x01\x02", .keys = 1, .expiring = 2);
     ASSERT_FORMAT(shard_piece, "\x01\x02", .number = 1, .is_last = 2);
     ASSERT_FORMAT(shard_merged, "\x01\x02\x03\x04", .keys = 1, .expiring = 2, .revision = 3,
-                  .founding_eras = 4);
+                  .bootstrap_eras = 4);
 }
 
 #define BYTES(literal) slice_of(literal, sizeof(literal) - 1)

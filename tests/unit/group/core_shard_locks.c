@@ -29,7 +29,7 @@ static struct shard_owner *find(uint64_t age)
     return shard_locks_find(&lead, (struct shard_id){1, age});
 }
 
-static int claim(uint64_t age, enum data_claim what, uint64_t key)
+static int request_lock(uint64_t age, enum data_lock_request what, uint64_t key)
 {
     struct group_held answers = {.session = &session};
     struct group_batch batch = {.set = &set,
@@ -41,7 +41,7 @@ static int claim(uint64_t age, enum data_claim what, uint64_t key)
 
     if (age != REQUEST && (batch.owner = find(age)) == NULL)
         batch.owner = shard_locks_add(&replica, (struct shard_id){1, age}, OWNER_ACTIVE, age);
-    return shard_locks_claim(&batch, what, (struct hash128){.low = key});
+    return shard_locks_request(&batch, what, (struct hash128){.low = key});
 }
 
 static void finish(uint64_t age)
@@ -56,12 +56,12 @@ static int begin(void **state)
     set = (struct group_set){.host.event = ignore_event, .turns = {1, due}};
     lead = (struct group_lead){0};
     replica = (struct group_replica){.set = &set, .lead = &lead};
-    session = (struct group_session){.stream = 2};
-    assert_int_equal(claim(OLDEST, DATA_CLAIM_READ, FIRST), 0);
-    assert_int_equal(claim(OLDER, DATA_CLAIM_READ, THIRD), 0);
-    assert_int_equal(claim(REQUEST, DATA_CLAIM_WRITE, FIRST), -ERR_LOCKED);
+    session = (struct group_session){.id = 2};
+    assert_int_equal(request_lock(OLDEST, DATA_LOCK_READ, FIRST), 0);
+    assert_int_equal(request_lock(OLDER, DATA_LOCK_READ, THIRD), 0);
+    assert_int_equal(request_lock(REQUEST, DATA_LOCK_WRITE, FIRST), -ERR_LOCKED);
     finish(OLDEST);
-    assert_false(session.claimant->waits);
+    assert_false(session.lock_owner->waits);
     return 0;
 }
 
@@ -77,45 +77,45 @@ static int execute_request(void)
     int rc = 0;
 
     for (uint64_t key = FIRST; key <= THIRD && rc == 0; key++)
-        rc = claim(REQUEST, DATA_CLAIM_WRITE, key);
+        rc = request_lock(REQUEST, DATA_LOCK_WRITE, key);
     return rc;
 }
 
-static void check_that_the_victim_waits(enum data_claim what)
+static void check_that_the_victim_waits(enum data_lock_request what)
 {
-    assert_int_equal(claim(YOUNGER, what, SECOND), 0);
+    assert_int_equal(request_lock(YOUNGER, what, SECOND), 0);
     assert_int_equal(execute_request(), -ERR_LOCKED);
     assert_null(find(YOUNGER));
-    assert_int_equal(claim(YOUNGER, what, SECOND), -ERR_LOCKED);
-    assert_true(session.claimant->waits);
+    assert_int_equal(request_lock(YOUNGER, what, SECOND), -ERR_LOCKED);
+    assert_true(session.lock_owner->waits);
 
     finish(OLDER);
-    assert_false(session.claimant->waits);
+    assert_false(session.lock_owner->waits);
     assert_int_equal(execute_request(), 0);
     assert_true(find(YOUNGER)->waits);
 
     shard_locks_end_wait(&lead, &session);
     assert_false(find(YOUNGER)->waits);
-    assert_int_equal(claim(YOUNGER, what, SECOND), 0);
+    assert_int_equal(request_lock(YOUNGER, what, SECOND), 0);
 }
 
 static void a_victim_does_not_take_its_key_back(void **state)
 {
     (void)state;
-    check_that_the_victim_waits(DATA_CLAIM_WRITE);
+    check_that_the_victim_waits(DATA_LOCK_WRITE);
 }
 
 static void a_victim_does_not_take_the_whole_shard_back(void **state)
 {
     (void)state;
-    check_that_the_victim_waits(DATA_CLAIM_READ_ALL);
+    check_that_the_victim_waits(DATA_LOCK_READ_ALL);
 }
 
 static void a_key_without_a_victim_stays_free(void **state)
 {
     (void)state;
     assert_int_equal(execute_request(), -ERR_LOCKED);
-    assert_int_equal(claim(YOUNGER, DATA_CLAIM_WRITE, SECOND), 0);
+    assert_int_equal(request_lock(YOUNGER, DATA_LOCK_WRITE, SECOND), 0);
 }
 
 int main(void)

@@ -51,7 +51,7 @@ static inline void release_replies(void)
     deliver(NULL);
 }
 
-static inline int fake_submit(void *arg, struct group_id group, struct group_order *order,
+static inline int fake_submit(void *arg, struct group_id group, struct group_pipeline *pipeline,
                               uint64_t token, uint32_t flags, struct slice request)
 {
     uint32_t database = group_database(group);
@@ -60,7 +60,7 @@ static inline int fake_submit(void *arg, struct group_id group, struct group_ord
     struct buf effects = {0};
 
     (void)arg;
-    (void)order;
+    (void)pipeline;
     groups.refused += groups.refusal != 0;
     if (groups.refusal != 0)
         return groups.refusal;
@@ -83,11 +83,11 @@ static inline int fake_submit(void *arg, struct group_id group, struct group_ord
 }
 
 static inline int fake_route(void *arg, struct group_id group, bool known,
-                             struct group_order *order, uint64_t token, uint32_t flags,
+                             struct group_pipeline *pipeline, uint64_t token, uint32_t flags,
                              struct slice request)
 {
     (void)known;
-    return fake_submit(arg, group_of(group_database(group)), order, token, flags, request);
+    return fake_submit(arg, group_of(group_database(group)), pipeline, token, flags, request);
 }
 
 static inline uint16_t fake_leader(void *arg, struct group_id group)

@@ -209,7 +209,7 @@ static inline struct raft_stored kit_founded(int i)
 
     for (int k = 0; k < KIT_NODES; k++)
         members[k] = (struct raft_member){.node = {{(uint8_t)(k + 1)}}, .voter = 101 + (uint64_t)k};
-    assert_int_equal(raft_found(members, KIT_NODES, members[i].voter, &stored), 0);
+    assert_int_equal(raft_bootstrap(members, KIT_NODES, members[i].voter, &stored), 0);
     return stored;
 }
 

@@ -1,7 +1,7 @@
 /* The store of linearizable databases against a model: its log, rows, snapshots and directories. */
 #include "tests/unit/store/store_group_fixture.h"
 
-#include "core/linearizable/group/group_part.h"
+#include "core/linearizable/group/group_fragment.h"
 #include "store/group/disk_replica.h"
 
 static void random_writes_match_the_model_across_restarts(void **state)
@@ -195,14 +195,14 @@ static void no_flush_holds_only_some_parts_of_a_batch(void **state)
     start(a);
     for (int i = 0; i < 8; i++) {
         key[1] = (char)('a' + i);
-        commit_part(a, i == 0 ? GROUP_PART_FIRST : GROUP_PART_MIDDLE, key);
+        commit_part(a, i == 0 ? GROUP_FRAGMENT_FIRST : GROUP_FRAGMENT_MIDDLE, key);
         assert_int_equal(
             a->disk->log.snapshot_open(a->context, &(struct node_id){{9}}, a->applied, &from),
             -ERR_AGAIN);
     }
     assert_true(stats_of(a).flushed_rows == 0 &&
                 count_files(((struct fixture *)*state)->dir_a, "groups/*/rows-*") == 0);
-    commit_part(a, GROUP_PART_LAST, "\x03z");
+    commit_part(a, GROUP_FRAGMENT_LAST, "\x03z");
     rig_flush(a);
     reopen(a);
     assert_int_equal(a->disk->stored.applied, 10);
@@ -254,8 +254,8 @@ static void an_exact_snapshot_has_the_changes_behind_its_scan(void **state)
     a->conf.keep_log_bytes = 64 << 20;
     start(b);
     begin_exact_snapshot(a);
-    commit_part(a, GROUP_PART_FIRST, "\003a1");
-    commit_part(a, GROUP_PART_LAST, "\003a2");
+    commit_part(a, GROUP_FRAGMENT_FIRST, "\003a1");
+    commit_part(a, GROUP_FRAGMENT_LAST, "\003a2");
     add_effect(a, "\003a", NULL);
     commit_effects(a);
     rig_flush(a);
@@ -285,7 +285,7 @@ static void an_aborted_batch_ends_an_exact_snapshot(void **state)
 
     a->conf.keep_log_bytes = 64 << 20;
     begin_exact_snapshot(a);
-    commit_part(a, GROUP_PART_FIRST, "\003a1");
+    commit_part(a, GROUP_FRAGMENT_FIRST, "\003a1");
     add_effect(a, "\003a", NULL);
     commit_effects(a);
     rig_flush(a);
@@ -635,9 +635,9 @@ static uint64_t apply_everywhere(struct fixture *f, size_t bytes, uint64_t entri
         bool all_wait = true;
 
         for (struct writer *w = writers + 1; w <= writers + WRITERS; w++) {
-            const uint8_t mark = w->applied == 0            ? GROUP_PART_FIRST
-                                 : w->applied + 1 < entries ? GROUP_PART_MIDDLE
-                                                            : GROUP_PART_LAST;
+            const uint8_t mark = w->applied == 0            ? GROUP_FRAGMENT_FIRST
+                                 : w->applied + 1 < entries ? GROUP_FRAGMENT_MIDDLE
+                                                            : GROUP_FRAGMENT_LAST;
 
             if (w->waits || w->applied == entries)
                 continue;

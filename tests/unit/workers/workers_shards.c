@@ -34,17 +34,17 @@ static int take(uint64_t token, uint32_t shard, bool direct)
     return 0;
 }
 
-static int route(void *arg, struct group_id group, bool known, struct group_order *order,
+static int route(void *arg, struct group_id group, bool known, struct group_pipeline *pipeline,
                  uint64_t token, uint32_t flags, struct slice request)
 {
-    (void)arg, (void)group, (void)known, (void)order, (void)flags, (void)request;
+    (void)arg, (void)group, (void)known, (void)pipeline, (void)flags, (void)request;
     return take(token, group_shard(fake->clients->target.group), false);
 }
 
-static int submit(void *arg, struct group_id group, struct group_order *order, uint64_t token,
+static int submit(void *arg, struct group_id group, struct group_pipeline *pipeline, uint64_t token,
                   uint32_t flags, struct slice request)
 {
-    (void)arg, (void)order, (void)flags, (void)request;
+    (void)arg, (void)pipeline, (void)flags, (void)request;
     return take(token, group_shard(group), true);
 }
 

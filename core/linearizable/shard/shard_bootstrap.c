@@ -1,7 +1,7 @@
 /* The Raft groups of new shards: one empty replica of each starts an era, and its leader adds the other voters. */
 #include "core/linearizable/shard/shard_split.h"
 
-/* Any replica may found a shard if the preferred leader has not offered to within this many times election_timeout. A driver
+/* Any replica may bootstrap a shard if the preferred leader has not offered to within this many times election_timeout. A driver
  * waits as long for the shards of an earlier driver's attempt. */
 #define PREFERENCE_ELECTIONS 10
 
@@ -33,12 +33,12 @@ static bool has_opened(const struct group_replica *r)
     return status.shards.bits != 0 || group_shard(r->group) >> r->set->open_bits[r->database] == 0;
 }
 
-void shard_found_on_found(struct group_replica *r, struct group_peer from,
-                          const struct group_msg_FOUND *m)
+void shard_bootstrap_on_request(struct group_replica *r, struct group_peer from,
+                                const struct group_msg_BOOTSTRAP *m)
 {
     struct group_set *s = r->set;
     uint32_t attempt = raft_rank_number(m->attempt);
-    struct group_msg_FOUNDED answer = {.attempt = attempt};
+    struct group_msg_BOOTSTRAPPED answer = {.attempt = attempt};
     struct raft_status status;
 
     if (r->life != LIFE_RUNNING || r->founding != s->founding || attempt > SHARD_ATTEMPTS_MOST ||
@@ -46,7 +46,7 @@ void shard_found_on_found(struct group_replica *r, struct group_peer from,
         return;
     raft_status(r->raft, &status);
     uint32_t era = raft_era_rank(status.vote.era);
-    bool is_open = era < m->attempt && has_opened(r) && !GROUP_BUG(SHARD_FOUNDS_OPEN_SHARD);
+    bool is_open = era < m->attempt && has_opened(r) && !GROUP_BUG(SHARD_BOOTSTRAPS_OPEN_SHARD);
 
     if (era < m->attempt && !is_open && status.recoverable && m->voter == status.vote.voter)
         (void)group_set_force_recover(s, r->group, attempt);
@@ -55,7 +55,7 @@ void shard_found_on_found(struct group_replica *r, struct group_peer from,
     answer.ready = era >= m->attempt && group_lead_serves(r) && has_voters(r);
     if (answer.voter != 0 || answer.ready)
         group_link_send(s, from, r->group,
-                        &(struct group_msg){GROUP_MSG_FOUNDED, .u.FOUNDED = answer});
+                        &(struct group_msg){GROUP_MSG_BOOTSTRAPPED, .u.BOOTSTRAPPED = answer});
 }
 
 /* The driver. */
@@ -65,12 +65,12 @@ static bool has_waited(const struct shard_split *split)
     const struct group_set *s = split->all->set;
 
     return s->now_ms >
-           split->founding.since_ms + PREFERENCE_ELECTIONS * (uint64_t)s->options.election_ms;
+           split->bootstrap.since_ms + PREFERENCE_ELECTIONS * (uint64_t)s->options.election_ms;
 }
 
-void shard_found_begin(struct shard_split *split)
+void shard_bootstrap_begin(struct shard_split *split)
 {
-    struct shard_founding *f = &split->founding;
+    struct shard_bootstrap *f = &split->bootstrap;
     uint32_t end = 1u << split->goal.bits;
 
     f->first = (uint32_t)group_min(1u << split->open_bits, end);
@@ -81,17 +81,17 @@ void shard_found_begin(struct shard_split *split)
     memset(f->shards, 0, sizeof f->shards);
 }
 
-void shard_found_on_founded(struct group_set *s, struct group_peer from,
-                            const struct group_msg_FOUNDED *m)
+void shard_bootstrap_on_reply(struct group_set *s, struct group_peer from,
+                              const struct group_msg_BOOTSTRAPPED *m)
 {
     struct group_id group = group_id(m->group);
     const struct group_replica *r = &s->replicas[group.number];
     struct shard_split *split = s->shards != NULL ? s->shards->splits[r->database] : NULL;
     uint32_t shard = group_shard(group);
 
-    if (split == NULL || split->phase != GROUP_SPLIT_FOUNDING)
+    if (split == NULL || split->phase != GROUP_SPLIT_BOOTSTRAPPING)
         return;
-    struct shard_founding *f = &split->founding;
+    struct shard_bootstrap *f = &split->bootstrap;
 
     if (f->attempt != m->attempt || shard < f->first || shard >> split->goal.bits != 0 ||
         f->shards[shard].ready)
@@ -103,8 +103,8 @@ void shard_found_on_founded(struct group_set *s, struct group_peer from,
         f->unready--;
     } else if (!f->owns_attempt) {
         f->needs_attempt = true;
-    } else if (f->shards[shard].founder == 0 && (is_preferred || has_waited(split))) {
-        f->shards[shard].founder = m->voter;
+    } else if (f->shards[shard].first_voter == 0 && (is_preferred || has_waited(split))) {
+        f->shards[shard].first_voter = m->voter;
     } else {
         return;
     }
@@ -112,9 +112,9 @@ void shard_found_on_founded(struct group_set *s, struct group_peer from,
     shard_split_wake(split);
 }
 
-uint64_t shard_found_turn(struct shard_split *split)
+uint64_t shard_bootstrap_turn(struct shard_split *split)
 {
-    struct shard_founding *f = &split->founding;
+    struct shard_bootstrap *f = &split->bootstrap;
     struct group_set *s = split->all->set;
 
     ASSERT(f->unready > 0 && f->attempt > 0);
@@ -131,9 +131,9 @@ uint64_t shard_found_turn(struct shard_split *split)
             group_link_send(
                 s, group_link_owner(s, ring_find_anywhere(s->view, &r->wanted[i]), group), group,
                 &(struct group_msg){
-                    GROUP_MSG_FOUND,
-                    .u.FOUND = {.attempt = raft_rank(s->failover[split->database], f->attempt),
-                                .voter = f->shards[shard].founder}});
+                    GROUP_MSG_BOOTSTRAP,
+                    .u.BOOTSTRAP = {.attempt = raft_rank(s->failover[split->database], f->attempt),
+                                    .voter = f->shards[shard].first_voter}});
     }
     return f->due_ms = s->now_ms + group_retry_ms(s);
 }

@@ -1,6 +1,6 @@
-/* What operators order from all shards of a database: a split, and the cut of a backup.
+/* Admin requests to all shards of a database: a split, and the cut of a backup.
  *
- * An order to split only stores the goal in shard 0, whose leader does the work (shard_split.c). It then asks until the goal
+ * A request to split only stores the goal in shard 0, whose leader does the work (shard_split.c). It then polls until the goal
  * is gone. */
 #include "core/linearizable/shard/shard_split.h"
 
@@ -30,29 +30,29 @@ static const char *const failures[] = {
 
 _Static_assert(sizeof failures / sizeof *failures == DATA_SPLIT_FAILURES, "each has a text");
 
-enum order_state { ORDER_DUE, ORDER_ANNOUNCING, ORDER_WAITING, ORDER_ASKING };
+enum admin_state { ADMIN_DUE, ADMIN_ANNOUNCING, ADMIN_WAITING, ADMIN_POLLING };
 
-struct shard_order {
-    struct shard_order *next;
-    struct shard_set *all;
-    enum order_state state;
-    enum order_state after; /* as the last run of its transaction has found */
+struct shard_admin_request {
+    struct shard_admin_request *next;
+    struct shard_router *all;
+    enum admin_state state;
+    enum admin_state after; /* as the last run of its transaction has found */
     uint64_t token, serial;
     uint32_t database;
     struct data_split_goal goal;
     uint64_t heard_ms;
 };
 
-static void end(struct shard_order *o, int status, struct slice reply)
+static void end(struct shard_admin_request *a, int status, struct slice reply)
 {
-    const struct group_set_host *host = &o->all->set->host;
-    struct shard_order **link = &o->all->orders;
-    uint64_t token = o->token;
+    const struct group_set_host *host = &a->all->set->host;
+    struct shard_admin_request **link = &a->all->admin_requests;
+    uint64_t token = a->token;
 
-    while (*link != o)
+    while (*link != a)
         link = &(*link)->next;
-    *link = o->next;
-    free(o);
+    *link = a->next;
+    free(a);
     host->reply(host->context, token, status, reply);
 }
 
@@ -60,47 +60,47 @@ static void end(struct shard_order *o, int status, struct slice reply)
 
 static void set_goal(struct shard_txn *t, struct data_txn *txn, struct data_split_goal goal)
 {
-    const struct shard_grant *g = &t->parts->grant;
+    const struct shard_grant *g = &t->participants->grant;
 
     if (goal.bits != 0)
         shard_writes_add_settings(
-            txn, t->parts,
+            txn, t->participants,
             &(struct shard_settings){g->config, g->seed, g->shard_bits, g->ordered, goal.bits, 0});
-    shard_writes_add_record(txn, t->parts, SHARD_CHANGE_GOAL,
+    shard_writes_add_record(txn, t->participants, SHARD_CHANGE_GOAL,
                             VARINT_RECORD_BYTES(data_split_goal, &goal));
 }
 
 static void run_announce(struct shard_txn *t, struct data_txn *txn)
 {
-    struct shard_order *o = t->arg;
+    struct shard_admin_request *a = t->arg;
     const struct shard_grant *now = &t->reference->grant;
-    struct data_split_goal old = t->parts->grant.goal;
+    struct data_split_goal old = t->participants->grant.goal;
     uint64_t bits = group_max(now->shard_bits, t->bits), least_bits = bits;
     enum data_split_failure obstacle = shard_split_obstacle(t);
 
-    ASSERT(t->parts->shard == 0);
-    SHARD_FOR_PARTS (part, t)
-        least_bits = group_min(least_bits, part->grant.shard_bits);
-    o->after = ORDER_ANNOUNCING;
-    if (bits > o->goal.bits ||
-        (now->shard_bits == o->goal.bits && now->ordered != o->goal.ordered)) {
+    ASSERT(t->participants->shard == 0);
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        least_bits = group_min(least_bits, participant->grant.shard_bits);
+    a->after = ADMIN_ANNOUNCING;
+    if (bits > a->goal.bits ||
+        (now->shard_bits == a->goal.bits && now->ordered != a->goal.ordered)) {
         resp_errorf(&t->reply,
                     "ERR the database has %u shards%s already, and can only get more; nothing was "
                     "changed",
                     1u << bits, now->ordered ? " with ordered pipelines" : "");
         return;
     }
-    if (least_bits < o->goal.bits && obstacle != DATA_SPLIT_SUCCEEDED) {
+    if (least_bits < a->goal.bits && obstacle != DATA_SPLIT_SUCCEEDED) {
         resp_raw(&t->reply, failures[obstacle], strlen(failures[obstacle]));
         return;
     }
     resp_ok(&t->reply);
     if (now->shard_bits > t->bits) {
-        o->after = ORDER_DUE;
-    } else if (least_bits < o->goal.bits) {
-        o->after = ORDER_WAITING;
-        if (old.bits != o->goal.bits || old.ordered != o->goal.ordered)
-            set_goal(t, txn, o->goal);
+        a->after = ADMIN_DUE;
+    } else if (least_bits < a->goal.bits) {
+        a->after = ADMIN_WAITING;
+        if (old.bits != a->goal.bits || old.ordered != a->goal.ordered)
+            set_goal(t, txn, a->goal);
     } else if (old.bits != 0 || old.failure > DATA_SPLIT_CANCELLED) {
         set_goal(t, txn, (struct data_split_goal){.failure = DATA_SPLIT_CANCELLED});
     }
@@ -108,109 +108,109 @@ static void run_announce(struct shard_txn *t, struct data_txn *txn)
 
 static void on_announced(struct shard_txn *t, int status, struct slice reply)
 {
-    struct shard_order *o = t->arg;
+    struct shard_admin_request *a = t->arg;
 
-    if (status != 0 || reply.data[0] != '+' || o->after == ORDER_ANNOUNCING) {
-        end(o, status, reply);
+    if (status != 0 || reply.data[0] != '+' || a->after == ADMIN_ANNOUNCING) {
+        end(a, status, reply);
         return;
     }
-    o->state = o->after;
-    o->heard_ms = o->all->set->now_ms;
+    a->state = a->after;
+    a->heard_ms = a->all->set->now_ms;
 }
 
-static int announce(struct shard_order *o)
+static int announce(struct shard_admin_request *a)
 {
     struct shard_txn *t =
-        shard_txn_new(o->all, o->database, o->all->set->open_bits[o->database], on_announced, o);
+        shard_txn_new(a->all, a->database, a->all->set->open_bits[a->database], on_announced, a);
 
     if (t == NULL || shard_txn_start_run(t, SHARD_EXCLUSIVE | SHARD_CREATES, run_announce) != 0)
         return -ERR_NOMEM;
-    o->state = ORDER_ANNOUNCING;
+    a->state = ADMIN_ANNOUNCING;
     return 0;
 }
 
 int group_set_shard(struct group_set *s, uint32_t database, uint8_t bits, bool ordered,
                     uint64_t token)
 {
-    struct shard_set *all = shard_set_of(s);
-    struct shard_order *o = all != NULL ? malloc(sizeof *o) : NULL;
+    struct shard_router *all = shard_router_of(s);
+    struct shard_admin_request *a = all != NULL ? malloc(sizeof *a) : NULL;
 
     ASSERT(database < LIMIT_DATABASES && bits <= LIMIT_SHARD_BITS);
-    if (o == NULL)
+    if (a == NULL)
         return -ERR_NOMEM;
-    *o = (struct shard_order){.next = all->orders,
-                              .all = all,
-                              .token = token,
-                              .serial = ++all->serial,
-                              .database = database,
-                              .goal = {.bits = bits, .ordered = ordered && bits > 0}};
-    if (announce(o) != 0) {
-        free(o);
+    *a = (struct shard_admin_request){.next = all->admin_requests,
+                                      .all = all,
+                                      .token = token,
+                                      .serial = ++all->serial,
+                                      .database = database,
+                                      .goal = {.bits = bits, .ordered = ordered && bits > 0}};
+    if (announce(a) != 0) {
+        free(a);
         return -ERR_NOMEM;
     }
-    all->orders = o;
+    all->admin_requests = a;
     return 0;
 }
 
 /* Waiting. */
 
-static void ask(struct shard_order *o)
+static void poll_goal(struct shard_admin_request *a)
 {
-    struct group_set *s = o->all->set;
-    const struct shard_step step = {.op = SHARD_STATUS, .id = {o->all->coordinator, o->serial}};
+    struct group_set *s = a->all->set;
+    const struct shard_step step = {.op = SHARD_STATUS, .id = {a->all->coordinator, a->serial}};
     uint8_t bytes[SHARD_STEP_MAX];
 
-    if (group_forwarder_submit(s, &s->controls[group_of(o->database).number],
-                               &(struct group_order){0},
-                               SHARD_ORDER_TOKEN | shard_token(o->serial, 0), 0,
+    if (group_forwarder_submit(s, &s->controls[group_of(a->database).number],
+                               &(struct group_pipeline){0},
+                               SHARD_ADMIN_TOKEN | shard_token(a->serial, 0), 0,
                                shard_encode_step(&step, bytes), slice_of(NULL, 0)) == 0)
-        o->state = ORDER_ASKING;
+        a->state = ADMIN_POLLING;
 }
 
-void shard_order_on_reply(struct shard_set *all, uint64_t serial, int status, struct slice reply)
+void shard_admin_on_reply(struct shard_router *all, uint64_t serial, int status, struct slice reply)
 {
-    struct shard_order *o = all->orders;
+    struct shard_admin_request *a = all->admin_requests;
     struct shard_status now;
 
-    while (o != NULL && o->serial != serial)
-        o = o->next;
-    ASSERT(o != NULL && o->state == ORDER_ASKING);
-    o->state = ORDER_WAITING;
+    while (a != NULL && a->serial != serial)
+        a = a->next;
+    ASSERT(a != NULL && a->state == ADMIN_POLLING);
+    a->state = ADMIN_WAITING;
     if (status != 0 || reply.data[0] != SHARD_DONE)
         return;
     slice_skip(&reply, 1);
     if (!shard_status_unpack(&reply, &now) || now.goal.failure >= DATA_SPLIT_FAILURES)
         return;
-    o->heard_ms = all->set->now_ms;
+    a->heard_ms = all->set->now_ms;
     if (now.goal.bits != 0)
         return;
-    bool done = now.shard_bits >= o->goal.bits && now.goal.failure == DATA_SPLIT_SUCCEEDED;
+    bool done = now.shard_bits >= a->goal.bits && now.goal.failure == DATA_SPLIT_SUCCEEDED;
 
-    end(o, 0, slice_str(done ? "+OK\r\n" : failures[now.goal.failure]));
+    end(a, 0, slice_str(done ? "+OK\r\n" : failures[now.goal.failure]));
 }
 
-void shard_order_tick(struct shard_set *all)
+void shard_admin_tick(struct shard_router *all)
 {
     const struct group_set *s = all->set;
 
-    for (struct shard_order *o = all->orders, *next; o != NULL; o = next) {
-        next = o->next;
-        if (o->state != ORDER_DUE && o->state != ORDER_WAITING)
+    for (struct shard_admin_request *a = all->admin_requests, *next; a != NULL; a = next) {
+        next = a->next;
+        if (a->state != ADMIN_DUE && a->state != ADMIN_WAITING)
             continue;
         if (s->stopping ||
-            s->now_ms > o->heard_ms + SHARD_PATIENCE_TIMEOUTS * group_timeout_ms(s, o->database))
-            end(o, 0, slice_str(NO_ANSWER));
-        else if (o->state == ORDER_DUE)
-            (void)announce(o);
+            s->now_ms > a->heard_ms + SHARD_PATIENCE_TIMEOUTS * group_timeout_ms(s, a->database))
+            end(a, 0, slice_str(NO_ANSWER));
+        else if (a->state == ADMIN_DUE)
+            (void)announce(a);
         else
-            ask(o);
+            poll_goal(a);
     }
 }
 
-void shard_order_close(struct shard_set *all)
+void shard_admin_close(struct shard_router *all)
 {
-    for (struct shard_order *o; (o = all->orders) != NULL; free(o))
-        all->orders = o->next;
+    for (struct shard_admin_request *a; (a = all->admin_requests) != NULL; free(a))
+        all->admin_requests = a->next;
 }
 
 /* A backup's cut. The shards end the backup when the transaction releases its locks. */
@@ -230,7 +230,7 @@ static void on_cut(struct shard_txn *t, int status, struct slice reply)
 
 int group_set_cut(struct group_set *s, uint32_t database, uint64_t backup, uint64_t token)
 {
-    struct shard_set *all = shard_set_of(s);
+    struct shard_router *all = shard_router_of(s);
     struct shard_txn *t =
         all != NULL ? shard_txn_new(all, database, s->open_bits[database], on_cut, NULL) : NULL;
 

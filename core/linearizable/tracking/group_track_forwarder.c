@@ -1,7 +1,7 @@
-/* Client tracking in a stream. It passes the leader's reports to the host, and finds out when one may be missing.
+/* Client tracking in a forwarder. It passes the leader's reports to the host, and finds out when one may be missing.
  *
- * Reports are WOKEN messages, so the loss of one starts a new attempt. A leader forgets what a stream tracks when the
- * attempt ends. A heartbeat is a read that names the stream's mode. Its reply shows that the leader had a majority,
+ * Reports are WOKEN messages, so the loss of one starts a new attempt. A leader forgets what a forwarder tracks when the
+ * attempt ends. A heartbeat is a read that names the forwarder's mode. Its reply shows that the leader had a majority,
  * and that it has sent the reports of all earlier changes. */
 #include "core/linearizable/group/group_impl.h"
 
@@ -20,7 +20,7 @@ static void send_heartbeat(struct group_set *s, struct group_id group)
     struct group_tracking *t = &f->tracking;
     uint8_t mode = (uint8_t)t->mode;
     bool sent = s->protocol >= PROTOCOL_TRACKING &&
-                group_forwarder_submit(s, f, &(struct group_order){0}, GROUP_NO_TOKEN,
+                group_forwarder_submit(s, f, &(struct group_pipeline){0}, GROUP_NO_TOKEN,
                                        GROUP_TRACKED, slice_of(&mode, 1), slice_of(NULL, 0)) == 0;
 
     t->heartbeat = sent ? f->end - 1 : 0;

@@ -1,11 +1,11 @@
 /* The life and the turns of a worker's router and coordinator. */
-#include "core/linearizable/shard/shard_set.h"
+#include "core/linearizable/shard/shard_router.h"
 
 #include "core/linearizable/shard/shard_txn.h"
 
 #include <stdlib.h>
 
-struct shard_set *shard_set_of(struct group_set *s)
+struct shard_router *shard_router_of(struct group_set *s)
 {
     if (s->shards == NULL && (s->shards = calloc(1, sizeof *s->shards)) != NULL) {
         s->shards->set = s;
@@ -22,7 +22,7 @@ void shard_close(struct group_set *s)
         return;
     shard_txn_close(s->shards);
     shard_wait_close(s->shards);
-    shard_order_close(s->shards);
+    shard_admin_close(s->shards);
     shard_split_close(s->shards);
     shard_repair_close(s->shards);
     shard_route_close(s->shards);
@@ -46,8 +46,8 @@ void shard_on_reply(struct group_set *s, uint64_t token, int status, struct slic
     ASSERT(s->shards != NULL);
     if (token & SHARD_WATCH_TOKEN)
         shard_wait_on_reply(s->shards, serial, token % LIMIT_SHARDS, status, reply);
-    else if (token & SHARD_ORDER_TOKEN)
-        shard_order_on_reply(s->shards, serial, status, reply);
+    else if (token & SHARD_ADMIN_TOKEN)
+        shard_admin_on_reply(s->shards, serial, status, reply);
     else if (token & SHARD_COPY_TOKEN)
         shard_copy_on_reply(s->shards, serial, token % LIMIT_SHARDS, status, reply);
     else if (token & SHARD_REPAIR_TOKEN)
@@ -58,20 +58,21 @@ void shard_on_reply(struct group_set *s, uint64_t token, int status, struct slic
         shard_txn_on_reply(s->shards, serial, token % LIMIT_SHARDS, status, reply);
 }
 
-static bool needs_ticks(const struct shard_set *all)
+static bool needs_ticks(const struct shard_router *all)
 {
-    return all->txns.count > 0 || all->lacks_watchers || all->orders != NULL || all->queued > 0;
+    return all->txns.count > 0 || all->lacks_watchers || all->admin_requests != NULL ||
+           all->queued > 0;
 }
 
 uint64_t shard_turn(struct group_set *s)
 {
-    struct shard_set *all = s->shards;
+    struct shard_router *all = s->shards;
 
     if (needs_ticks(all) && s->now_ms >= all->tick_ms) {
         all->tick_ms = s->now_ms + group_retry_ms(s);
         shard_txn_tick(all);
         shard_wait_tick(all);
-        shard_order_tick(all);
+        shard_admin_tick(all);
     }
     if (all->first_cancelled != NULL)
         shard_wait_turn(all);

@@ -4,7 +4,7 @@
  * right on average. Each turn that counts has one later request sampled. */
 #include "base/hash.h"
 #include "core/linearizable/data/data_request.h"
-#include "core/linearizable/shard/shard_set.h"
+#include "core/linearizable/shard/shard_router.h"
 #include "core/ring/position.h"
 
 #include <stdlib.h>
@@ -28,12 +28,12 @@ struct window {
     struct vote key, tag;
 };
 
-struct shard_load {
+struct shard_utilization {
     uint64_t turned_ms, requests; /* after the last turn */
     bool in_batch;                /* likewise: a batch was open, so that other requests waited */
     uint64_t busy_since_ms;       /* all finished windows since then were busy */
     struct window window;
-    struct group_load_status shown;
+    struct group_utilization shown;
 };
 
 /* Sampling. */
@@ -66,9 +66,9 @@ static void take_first(void *arg, struct slice key)
         *first = key;
 }
 
-void shard_load_sample(struct group_lead *l, const struct group_item *request)
+void shard_utilization_sample(struct group_lead *l, const struct group_item *request)
 {
-    struct window *w = &l->load->window;
+    struct window *w = &l->utilization->window;
     struct slice bytes = request->bytes, key = {0}, step;
     struct shard_reach reach;
 
@@ -99,59 +99,61 @@ static bool is_hot(const struct window *w, const struct vote *v)
     return w->samples >= SAMPLES_LEAST && 2 * v->hits > w->samples;
 }
 
-static void end_window(const struct group_set *s, struct shard_load *load, uint64_t now_ms)
+static void end_window(const struct group_set *s, struct shard_utilization *utilization,
+                       uint64_t now_ms)
 {
-    const struct window *w = &load->window;
+    const struct window *w = &utilization->window;
     const struct vote *hot = is_hot(w, &w->key) ? &w->key : &w->tag;
     uint64_t percent = group_min(100, 100 * w->busy_ms / group_max(now_ms - w->began_ms, 1));
 
-    load->shown = (struct group_load_status){0};
+    utilization->shown = (struct group_utilization){0};
     if (percent < BUSY_PERCENT)
-        load->busy_since_ms = now_ms;
-    if (now_ms >= load->busy_since_ms + s->options.busy_ms)
-        load->shown.busy_percent = (uint8_t)percent;
-    if (load->shown.busy_percent != 0 && is_hot(w, hot)) {
-        load->shown.hot = hot == &w->key ? GROUP_HOT_KEY : GROUP_HOT_TAG;
-        load->shown.hot_percent = (uint8_t)(100 * (uint64_t)hot->hits / w->samples);
-        load->shown.slot = hot->slot;
-        load->shown.name = hot->name;
+        utilization->busy_since_ms = now_ms;
+    if (now_ms >= utilization->busy_since_ms + s->options.busy_ms)
+        utilization->shown.busy_percent = (uint8_t)percent;
+    if (utilization->shown.busy_percent != 0 && is_hot(w, hot)) {
+        utilization->shown.hot = hot == &w->key ? GROUP_HOT_KEY : GROUP_HOT_TAG;
+        utilization->shown.hot_percent = (uint8_t)(100 * (uint64_t)hot->hits / w->samples);
+        utilization->shown.slot = hot->slot;
+        utilization->shown.name = hot->name;
     }
-    load->window = (struct window){.began_ms = now_ms};
+    utilization->window = (struct window){.began_ms = now_ms};
 }
 
-void shard_load_note_turn(struct group_replica *r, uint64_t began_ms)
+void shard_utilization_note_turn(struct group_replica *r, uint64_t began_ms)
 {
     struct group_lead *l = r->lead;
-    struct shard_load *load = l->load;
+    struct shard_utilization *utilization = l->utilization;
     uint64_t now_ms = group_clock_ms(r->set);
 
     ASSERT(window_ms(r->set) > 0 && now_ms >= began_ms);
-    if (load == NULL) {
-        if ((l->load = load = malloc(sizeof *load)) == NULL)
+    if (utilization == NULL) {
+        if ((l->utilization = utilization = malloc(sizeof *utilization)) == NULL)
             return;
-        *load = (struct shard_load){
+        *utilization = (struct shard_utilization){
             .requests = r->requests, .busy_since_ms = began_ms, .window.began_ms = began_ms};
     }
-    uint64_t busy_ms = now_ms - (load->in_batch ? load->turned_ms : began_ms);
+    uint64_t busy_ms = now_ms - (utilization->in_batch ? utilization->turned_ms : began_ms);
 
     /* Any request of a turn like this one is equally likely. */
     if (busy_ms > 0 && l->sample_in == 0)
         l->sample_in =
-            1 + hash64(&now_ms, sizeof now_ms) % group_max(r->requests - load->requests, 1);
-    load->window.busy_ms += busy_ms;
-    load->turned_ms = now_ms;
-    load->requests = r->requests;
-    load->in_batch = group_batch_is_open(r);
-    if (now_ms >= load->window.began_ms + window_ms(r->set))
-        end_window(r->set, load, now_ms);
+            1 + hash64(&now_ms, sizeof now_ms) % group_max(r->requests - utilization->requests, 1);
+    utilization->window.busy_ms += busy_ms;
+    utilization->turned_ms = now_ms;
+    utilization->requests = r->requests;
+    utilization->in_batch = group_batch_is_open(r);
+    if (now_ms >= utilization->window.began_ms + window_ms(r->set))
+        end_window(r->set, utilization, now_ms);
 }
 
-void shard_load_status(const struct group_replica *r, struct group_load_status *out)
+void shard_utilization_status(const struct group_replica *r, struct group_utilization *out)
 {
-    const struct shard_load *load = r->lead->load;
+    const struct shard_utilization *utilization = r->lead->utilization;
 
     /* An idle leader may have no turn that would end its window. */
-    if (load != NULL &&
-        (load->in_batch || r->set->now_ms < load->window.began_ms + 2 * window_ms(r->set)))
-        *out = load->shown;
+    if (utilization != NULL &&
+        (utilization->in_batch ||
+         r->set->now_ms < utilization->window.began_ms + 2 * window_ms(r->set)))
+        *out = utilization->shown;
 }

@@ -1,13 +1,13 @@
 /* What a group set keeps for the requests that it routes and coordinates. For the files of this folder only. */
-#ifndef CLOCKWISE_CORE_SHARD_SHARD_SET_H
-#define CLOCKWISE_CORE_SHARD_SHARD_SET_H
+#ifndef CLOCKWISE_CORE_SHARD_SHARD_ROUTER_H
+#define CLOCKWISE_CORE_SHARD_SHARD_ROUTER_H
 
 #include "core/linearizable/group/group_shard.h"
 #include "core/linearizable/shard/shard_budget.h"
 #include "core/linearizable/shard/shard_rows.h"
 #include "core/protocol.h"
 
-#define SHARD_ROAMERS 256
+#define CROSS_SHARD_SCRIPTS 256
 
 struct shard_txn;
 
@@ -15,7 +15,7 @@ struct shard_txn_list {
     struct shard_txn *first, *last;
 };
 
-struct shard_set {
+struct shard_router {
     struct group_set *set;
     uint64_t coordinator; /* of struct shard_id; also the seed of hashes of names */
     uint64_t serial;      /* the last one of a transaction, a waiter or its watchers */
@@ -37,19 +37,19 @@ struct shard_set {
     uint32_t queued;
     uint32_t adopted[LIMIT_DATABASES]; /* pipelines */
     /* Scripts that have left the shard of their declared keys, by their hash. */
-    struct shard_roamer {
+    struct cross_shard_script {
         uint32_t hash, runs; /* so many more runs go straight to a coordinator */
-    } roamers[SHARD_ROAMERS];
-    bool has_roamers;
+    } cross_shard_scripts[CROSS_SHARD_SCRIPTS];
+    bool has_cross_shard_scripts;
 
     /* shard_wait.c */
-    struct hashmap sleepers; /* by number */
-    struct hashmap lines;    /* the oldest sleeper for each set of keys */
-    struct hashmap armed;    /* the sleepers that have watchers, by the serial of those */
-    struct sleeper *first_cancelled;
+    struct hashmap blocked_clients; /* by number */
+    struct hashmap lines;           /* the oldest blocked client for each set of keys */
+    struct hashmap armed; /* the blocked clients that have watchers, by the serial of those */
+    struct shard_blocked_client *first_cancelled;
     bool lacks_watchers;
 
-    struct shard_order *orders;                  /* shard_order.c */
+    struct shard_admin_request *admin_requests;  /* shard_admin.c */
     struct shard_split *splits[LIMIT_DATABASES]; /* shard_split.c: those that this worker drives */
     uint32_t split_count;
     struct shard_repair *repairs[LIMIT_DATABASES]; /* shard_repair.c; likewise */
@@ -63,24 +63,24 @@ struct shard_set {
 };
 
 /* NULL without memory. */
-struct shard_set *shard_set_of(struct group_set *s);
+struct shard_router *shard_router_of(struct group_set *s);
 
 /* Do the rules of PROTOCOL_SHARD_RECOVERY apply? The older ones can delete keys, so an unknown version counts as new. */
-static inline bool shard_set_recovers(const struct group_set *s)
+static inline bool shard_router_recovers(const struct group_set *s)
 {
     return (s->protocol == 0 || s->protocol >= PROTOCOL_SHARD_RECOVERY) &&
            !GROUP_BUG(SPLIT_REPAIR_SPLITS_AGAIN);
 }
 
-/* The token of a request of a control stream. */
+/* The token of a request of a control session. */
 #define SHARD_NO_TOKEN      0
 #define SHARD_WATCH_TOKEN   ((uint64_t)1 << 63)
-#define SHARD_ORDER_TOKEN   ((uint64_t)1 << 60)
+#define SHARD_ADMIN_TOKEN   ((uint64_t)1 << 60)
 #define SHARD_COPY_TOKEN    ((uint64_t)1 << 59)
 #define SHARD_REPAIR_TOKEN  ((uint64_t)1 << 56)
 #define SHARD_INQUIRY_TOKEN ((uint64_t)1 << 55)
 #define SHARD_TOKEN_KINDS                                                                          \
-    (SHARD_REPAIR_TOKEN | SHARD_INQUIRY_TOKEN | SHARD_WATCH_TOKEN | SHARD_ORDER_TOKEN |            \
+    (SHARD_REPAIR_TOKEN | SHARD_INQUIRY_TOKEN | SHARD_WATCH_TOKEN | SHARD_ADMIN_TOKEN |            \
      SHARD_COPY_TOKEN)
 
 static inline uint64_t shard_token(uint64_t serial, uint32_t shard)
@@ -103,40 +103,42 @@ int shard_keys_visit(struct slice request, uint32_t flags, void (*visit)(void *,
                      void *arg, struct shard_reach *reach);
 
 /* shard_route.c */
-void shard_route_turn(struct shard_set *all);
-void shard_route_close(struct shard_set *all);
+void shard_route_turn(struct shard_router *all);
+void shard_route_close(struct shard_router *all);
 
 /* shard_wait.c. The first is like group_set_submit(). */
-int shard_wait_start(struct shard_set *all, uint32_t database, struct group_order *order,
+int shard_wait_start(struct shard_router *all, uint32_t database, struct group_pipeline *pipeline,
                      uint64_t token, uint32_t flags, struct slice request);
-void shard_wait_on_reply(struct shard_set *all, uint64_t serial, uint32_t shard, int status,
+void shard_wait_on_reply(struct shard_router *all, uint64_t serial, uint32_t shard, int status,
                          struct slice reply);
-void shard_wait_tick(struct shard_set *all);
-void shard_wait_turn(struct shard_set *all);
-void shard_wait_close(struct shard_set *all);
+void shard_wait_tick(struct shard_router *all);
+void shard_wait_turn(struct shard_router *all);
+void shard_wait_close(struct shard_router *all);
 
-/* shard_order.c */
-void shard_order_on_reply(struct shard_set *all, uint64_t serial, int status, struct slice reply);
-void shard_order_tick(struct shard_set *all);
-void shard_order_close(struct shard_set *all);
+/* shard_admin.c */
+void shard_admin_on_reply(struct shard_router *all, uint64_t serial, int status,
+                          struct slice reply);
+void shard_admin_tick(struct shard_router *all);
+void shard_admin_close(struct shard_router *all);
 
 /* shard_split.c. The first returns when to call it again. */
-uint64_t shard_split_turn(struct shard_set *all);
-void shard_split_close(struct shard_set *all);
+uint64_t shard_split_turn(struct shard_router *all);
+void shard_split_close(struct shard_router *all);
 
 /* shard_repair.c. The replica leads shard 0. The second returns when to call it again. */
 void shard_repair_start(struct group_replica *leader);
-uint64_t shard_repair_turn(struct shard_set *all);
-void shard_repair_on_reply(struct shard_set *all, uint32_t database, int status,
+uint64_t shard_repair_turn(struct shard_router *all);
+void shard_repair_on_reply(struct shard_router *all, uint32_t database, int status,
                            struct slice reply);
-void shard_repair_close(struct shard_set *all);
+void shard_repair_close(struct shard_router *all);
 
 /* shard_inquiry.c. The first returns when to call it again. */
-uint64_t shard_inquiry_turn(struct shard_set *all);
-void shard_inquiry_on_reply(struct shard_set *all, uint64_t serial, int status, struct slice reply);
+uint64_t shard_inquiry_turn(struct shard_router *all);
+void shard_inquiry_on_reply(struct shard_router *all, uint64_t serial, int status,
+                            struct slice reply);
 
 /* shard_copy.c */
-void shard_copy_on_reply(struct shard_set *all, uint64_t serial, uint32_t shard, int status,
+void shard_copy_on_reply(struct shard_router *all, uint64_t serial, uint32_t shard, int status,
                          struct slice reply);
 
 #endif

@@ -1,0 +1,65 @@
+/* The deduplication table: replicated rows by which any leader knows which requests of a session have been executed,
+ * and what their replies were (Ongaro 2014, section 6.3). This is a format on disk and in the log.
+ *
+ *   row      key                        value (varints)
+ *   table    0x80                       sessions, horizon
+ *   session  0x81 session(8)            done, term, time_ms, first_run, next_run
+ *   run      0x82 session(8) run(8)     its last request's number(8, little-endian); then for each
+ *                                       reply its request's number and an item (group_msg.h)
+ *   waiter   0x83 session(8) number(8)  see group_block.c
+ *
+ * A run holds the replies that one batch logs for a session. It is deleted once the forwarder has them.
+ * From PROTOCOL_PIECES on, a large reply is several items with the same number, each the last of its run.
+ * A full table forgets the session that wrote longest ago. `horizon` is the latest term in which a
+ * forgotten session wrote.
+ *
+ * Functions return 0, -ERR_CORRUPT, or an error of group_rows.h. */
+#ifndef CLOCKWISE_CORE_GROUP_GROUP_DEDUP_H
+#define CLOCKWISE_CORE_GROUP_GROUP_DEDUP_H
+
+#include "base/err.h"
+#include "core/linearizable/group/group_msg.h"
+#include "core/linearizable/group/group_rows.h"
+
+/* The tag of each piece of a reply but the last. An older version takes the outcome for unknown. */
+#define GROUP_DEDUP_MORE ERR_UNKNOWN
+
+/* A session's row. */
+struct group_dedup {
+    uint64_t session_id;
+    bool exists;
+    uint64_t done;          /* the last request whose reply was logged */
+    uint64_t term, time_ms; /* of that entry */
+    uint64_t first_run, next_run;
+};
+
+struct slice group_dedup_waiter_key(struct data_row_key *key, uint64_t session_id, uint64_t number);
+
+int group_dedup_load(struct group_rows *rows, uint64_t session_id, struct group_dedup *dedup);
+int group_dedup_horizon(struct group_rows *rows, uint64_t *term);
+
+/* Where the search for the next reply goes on. All zero at first. */
+struct group_dedup_cursor {
+    uint64_t run;
+    size_t offset;
+};
+
+/* Find a logged reply; -ERR_NOTFOUND if there is none. Numbers must rise for one cursor. The reply is
+ * valid until the next use of the rows. */
+int group_dedup_find(struct group_rows *rows, const struct group_dedup *dedup,
+                     struct group_dedup_cursor *cursor, uint64_t number, struct group_item *reply);
+
+/* If group_dedup_find() has found a first piece, make *reply the whole reply, in `out`. */
+int group_dedup_join(struct group_rows *rows, const struct group_dedup *dedup,
+                     struct group_dedup_cursor cursor, struct group_item *reply, struct buf *out);
+
+/* Add a reply or a piece to the run that `run` collects, and raise dedup->done. */
+int group_dedup_add(struct group_dedup *dedup, struct buf *run, uint64_t number,
+                    struct group_item reply);
+
+/* Store the session's row and its new run, and delete its runs below `floor`. It empties `run`. The table has
+ * at most `most` sessions. */
+int group_dedup_store(struct group_rows *rows, struct group_dedup *dedup, struct buf *run,
+                      uint64_t floor, uint32_t most);
+
+#endif

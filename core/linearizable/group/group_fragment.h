@@ -1,0 +1,45 @@
+/* The data of a RAFT_ENTRY_DATA. This is a format on disk and on the wire. Pure.
+ *
+ * A batch is normally one entry, whose data are its effects (core/linearizable/data/data_effects.h). From
+ * PROTOCOL_PARTS on, a large batch is logged in several entries, so that no replica copies, sends or
+ * applies all of it at once:
+ *
+ *   fragment   0x80 (first), 0x81 (middle) or 0x82 (last), then effects
+ *
+ * Only configuration entries may lie between the fragments of a batch. Any other entry before the last fragment
+ * aborts the batch, and then none of its fragments has an effect. */
+#ifndef CLOCKWISE_CORE_GROUP_GROUP_FRAGMENT_H
+#define CLOCKWISE_CORE_GROUP_GROUP_FRAGMENT_H
+
+#include "core/linearizable/raft/raft_format.h"
+
+enum group_fragment {
+    GROUP_FRAGMENT_NONE,
+    GROUP_FRAGMENT_FIRST = 0x80,
+    GROUP_FRAGMENT_MIDDLE,
+    GROUP_FRAGMENT_LAST
+};
+
+static inline enum group_fragment group_fragment_of(const struct raft_entry *entry)
+{
+    uint8_t mark = entry->kind == RAFT_ENTRY_DATA && entry->data.len > 0 ? entry->data.data[0] : 0;
+
+    return mark >= GROUP_FRAGMENT_FIRST && mark <= GROUP_FRAGMENT_LAST ? mark : GROUP_FRAGMENT_NONE;
+}
+
+/* Do more fragments of the same batch follow? */
+static inline bool group_fragment_continues(const struct raft_entry *entry)
+{
+    return group_fragment_of(entry) == GROUP_FRAGMENT_FIRST ||
+           group_fragment_of(entry) == GROUP_FRAGMENT_MIDDLE;
+}
+
+/* The effects of any RAFT_ENTRY_DATA. */
+static inline struct slice group_fragment_effects(const struct raft_entry *entry)
+{
+    return group_fragment_of(entry) == GROUP_FRAGMENT_NONE
+               ? entry->data
+               : slice_of(entry->data.data + 1, entry->data.len - 1);
+}
+
+#endif
