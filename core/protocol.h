@@ -87,6 +87,8 @@
 #define PROTOCOL_WATERMARKS 7
 /* The first version that fails one database over to another data centre. */
 #define PROTOCOL_FAILOVER 7
+/* The first version that keeps rows in sorted runs. */
+#define PROTOCOL_SORTED_RUNS 7
 
 struct protocol_range {
     uint8_t oldest, newest;

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/number.h"
+#include "store/runs/runs_write.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -18,6 +19,8 @@ enum {
     ASKED_SHARE = 4,    /* a request needs this part of the least free bytes, */
     ASKED_PERCENT = 10, /* ... and so much of the file */
     STEP_BYTES = 1 << 20,
+    MERGE_TXN_BYTES = 256 << 10,
+    MERGE_RANGES = 64,       /* that a job looks at */
     STEPS_A_SECOND = 8,      /* at least, so that a full disk is noticed soon at any rate */
     SLACK_SHARE = 8,         /* a copy may be larger than the source's used pages by this part, */
     SLACK_BYTES = 128 << 10, /* ... and by so much */
@@ -34,12 +37,12 @@ uint64_t compaction_due(struct compaction *c, const struct compaction_conf *conf
                         uint64_t file_bytes, uint64_t free_bytes)
 {
     uint64_t least = conf->min_free_bytes != 0 ? conf->min_free_bytes : MIN_FREE_BYTES;
+    uint64_t unused = free_bytes + c->garbage_bytes;
 
     if (c->running)
         return c->next_us;
-    if (c->forced
-            ? file_bytes < least
-            : free_bytes < least / ASKED_SHARE || free_bytes * 100 < file_bytes * ASKED_PERCENT)
+    if (c->forced ? file_bytes < least
+                  : unused < least / ASKED_SHARE || unused * 100 < file_bytes * ASKED_PERCENT)
         c->asked = c->forced = false;
     if (c->asked)
         return c->next_us > now_us + LOCK_RETRY_US ? now_us : c->next_us;
@@ -161,12 +164,27 @@ static int check_room(struct compaction_job *job, const struct compaction_file *
     return room >= size - min_u64(size, written) + spare ? 0 : -ERR_DISKFULL;
 }
 
+/* A copy would keep the garbage of sorted runs. -ERR_AGAIN: this job has done enough. */
+static int merge_runs(struct compaction_job *job, struct lmdb_env *env)
+{
+    const struct runs_options options = {.txn_bytes = MERGE_TXN_BYTES};
+    int err = 0;
+
+    for (int ranges = 0; err == 0 && (int)job->unmerged.table < RUNS_TABLES; ranges++)
+        err = job->copied > 0 || ranges == MERGE_RANGES
+                  ? -ERR_AGAIN
+                  : runs_merge(env, &options, &job->unmerged, &job->copied);
+    return err;
+}
+
 static int advance(struct compaction_job *job, const struct compaction_file *file)
 {
     if (lmdb_env_is_unlocked(file->env))
         return -ERR_DISKFULL;
     int err = job->locked ? 0 : lock_node(job, file->data_dir);
 
+    if (err == 0 && (err = merge_runs(job, file->env)) != 0)
+        return err;
     if (err == 0)
         err = check_room(job, file);
     if (err == 0 && job->copy == NULL)
@@ -208,4 +226,5 @@ void compaction_close(struct compaction *c)
     job->copy = NULL;
     job->fresh = job->retired = NULL;
     job->locked = false;
+    job->unmerged = (struct runs_place){0};
 }

@@ -3,13 +3,15 @@
  *   loop: compaction_due() ─► compaction_start() ─► thread: compaction_run() ─► loop: compaction_collect()
  *
  * Each round is one short job of the thread that writes the file, so flushes go on between them. The first
- * job takes a lock on the data directory, which makes a node compact one file at a time. The next to last
+ * job takes a lock on the data directory, which makes a node compact one file at a time. The next ones merge the
+ * sorted runs, so the owner treats each job as a flush: it makes room in the map, and resets its reader afterwards. The next to last
  * switches files (store/lmdb/lmdb_copy.h). The last closes the old file, which frees its blocks. */
 #ifndef CLOCKWISE_STORE_COMPACT_COMPACTION_H
 #define CLOCKWISE_STORE_COMPACT_COMPACTION_H
 
 #include "store/compact/compaction_conf.h"
 #include "store/lmdb/lmdb_copy.h"
+#include "store/runs/runs.h"
 
 #define COMPACTION_NEVER UINT64_MAX
 
@@ -20,6 +22,7 @@ struct compaction {
     bool forced;  /* with `asked`: it is worth it without free pages: those in use are half empty */
     bool running; /* it has the node's lock */
     bool failing; /* the last attempt failed, and the log says so */
+    uint64_t garbage_bytes; /* in the file's runs; the owner keeps it up to date */
     uint64_t next_us;
     uint64_t sparse_us;           /* since when the file has been mostly free pages; 0: it is not */
     uint64_t done_us, done_bytes; /* the last compaction, and the file's size after it */
@@ -34,6 +37,7 @@ struct compaction {
         uint64_t copied, freed;
         struct lmdb_env *fresh; /* after the switch */
 
+        struct runs_place unmerged;
         struct lmdb_copy *copy;
         struct lmdb_env *retired;
         bool locked, short_of_room;

@@ -38,6 +38,11 @@ struct lmdb_copy {
     size_t next_len;
     uint8_t next[KEY_MAX];
 
+    /* So are the rows of that database after this key, its last one when its copy began. Otherwise the copy might never
+     * catch up with the pages that merges append. */
+    size_t last_len; /* 0: its copy has not begun */
+    uint8_t last[KEY_MAX];
+
     struct buf changes; /* of the source's open transaction, to rows that are copied */
     int error;
 };
@@ -64,13 +69,19 @@ static int transact(struct lmdb_copy *c, int (*fill)(struct lmdb_copy *, void *)
 
 /* Following the source's commits. */
 
+static bool is_after_last(const struct lmdb_copy *c, struct slice key)
+{
+    return c->last_len > 0 && slice_compare(key, slice_of(c->last, c->last_len)) > 0;
+}
+
 static void on_change(struct lmdb_watcher *watcher, enum lmdb_db db, struct slice key)
 {
     struct lmdb_copy *c = (struct lmdb_copy *)watcher;
     const struct change change = {(uint16_t)db, (uint16_t)key.len};
 
     if (c->error != 0 || db > c->db ||
-        (db == c->db && slice_compare(key, slice_of(c->next, c->next_len)) >= 0))
+        (db == c->db && slice_compare(key, slice_of(c->next, c->next_len)) >= 0 &&
+         !is_after_last(c, key)))
         return;
     c->error = key.len > KEY_MAX ? -ERR_CORRUPT : buf_append(&c->changes, &change, sizeof change);
     if (c->error == 0 && key.len > 0)
@@ -174,13 +185,27 @@ struct step {
     size_t limit, bytes;
 };
 
+static int find_last(struct lmdb_copy *c)
+{
+    struct slice key, value;
+    int err = lmdb_write_last(c->source, c->db, &key, &value);
+
+    if (err != 0 || key.len > KEY_MAX)
+        return err != 0 ? err : -ERR_CORRUPT;
+    memcpy(c->last, key.data, key.len);
+    c->last_len = key.len;
+    return 0;
+}
+
 /* Damage that disorders or hides rows must stay where the scrub finds it, so it ends the copy. */
 static int copy_database(struct lmdb_copy *c, struct step *step)
 {
     struct slice key, value, before = slice_of(c->next, c->next_len);
-    int err = lmdb_write_seek(c->source, c->db, before, &key, &value);
+    int err = c->last_len == 0 ? find_last(c) : 0;
 
-    for (uint32_t rows = 0; err == 0; rows++) {
+    if (err == 0)
+        err = lmdb_write_seek(c->source, c->db, before, &key, &value);
+    for (uint32_t rows = 0; err == 0 && !is_after_last(c, key); rows++) {
         if (key.len > KEY_MAX || slice_compare(key, before) < (rows > 0 ? 1 : 0))
             return -ERR_CORRUPT;
         if (step->bytes >= step->limit) {
@@ -197,10 +222,10 @@ static int copy_database(struct lmdb_copy *c, struct step *step)
             cpu_give_way();
         err = lmdb_write_step(c->source, c->db, &key, &value);
     }
-    if (err != -ERR_NOTFOUND)
+    if (err != 0 && err != -ERR_NOTFOUND)
         return err;
     c->db++;
-    c->next_len = 0;
+    c->next_len = c->last_len = 0;
     return 0;
 }
 

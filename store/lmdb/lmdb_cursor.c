@@ -9,7 +9,6 @@
 
 #include <unistd.h>
 
-#define NO_ROOT    UINT64_MAX
 #define META_MAGIC 0xBEEFC0DEu
 
 enum {
@@ -148,7 +147,7 @@ static inline __attribute__((always_inline)) int search_page(struct lmdb_cursor 
 static int descend(struct lmdb_cursor *c, struct slice key)
 {
     c->depth = 0;
-    int rc = c->root == NO_ROOT ? -ERR_NOTFOUND : enter(c, c->root);
+    int rc = c->root == LMDB_NO_ROOT ? -ERR_NOTFOUND : enter(c, c->root);
 
     while (rc == 0) {
         rc = search_page(c, key);

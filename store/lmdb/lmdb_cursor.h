@@ -11,6 +11,7 @@
 #include "store/lmdb/residency.h"
 
 #define LMDB_CURSOR_DEPTH 32
+#define LMDB_NO_ROOT      UINT64_MAX /* of an empty tree */
 
 /* A member of a collection has two rows, which are foreseen one after the other. */
 #define LMDB_CURSOR_FORESEEN ((size_t)2 * LIMIT_PREFETCH)

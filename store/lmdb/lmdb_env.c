@@ -15,8 +15,10 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <lmdb.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/mman.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -43,14 +45,17 @@ struct side {
     MDB_txn *txn;
     MDB_cursor *cursors[LMDB_DBS];
     bool live[LMDB_DBS]; /* the cursor belongs to the present snapshot */
+    void *memory;
 };
 
 struct lmdb_env {
     uint32_t magic;
-    bool reading;  /* the reader holds a snapshot */
-    bool has_root; /* `data` belongs to that snapshot */
+    bool reading;       /* the reader holds a snapshot */
+    bool has_root;      /* `data` belongs to that snapshot */
+    bool has_run_roots; /* likewise `runs` */
     MDB_env *env;
-    MDB_dbi dbi[LMDB_DBS];
+    MDB_dbi dbi[LMDB_DBS]; /* 0: it does not exist */
+    unsigned created;      /* a bit for each that the open write transaction has created */
     struct side reader, writer;
     bool foreign; /* another process writes it */
     uint32_t partition;
@@ -60,10 +65,16 @@ struct lmdb_env {
     uint64_t prepared;       /* bytes of the file up to which prepare_growth() has been */
     uint64_t preloaded;      /* ... and lmdb_env_preload() */
     struct lmdb_cursor data; /* the reader's cursor on LMDB_DATA */
+    uint64_t
+        runs_txn; /* the snapshot in which `runs` was last looked up; 0 after the map has moved */
+    struct lmdb_run_trees runs; /* its version is 0 if there are none */
+    uint64_t write_version;
 };
 
-static const char *const db_names[LMDB_DBS] = {LMDB_DATA_NAME, "expiry", "tombs",
-                                               "leaves",       "hints",  "meta"};
+static const char *const db_names[LMDB_DBS] = {LMDB_DATA_NAME, "expiry", "tombs", "leaves", "hints",
+                                               "meta",         "ranges", "pages", "values"};
+
+static _Atomic uint64_t last_serial;
 
 int lmdb_library_check(char *why, size_t size)
 {
@@ -182,8 +193,11 @@ static int open_databases(struct lmdb_env *e, bool create)
 
     if (rc != 0)
         return rc;
-    for (int i = 0; i < LMDB_DBS && rc == 0; i++)
+    for (int i = 0; i < LMDB_RANGES && rc == 0; i++)
         rc = mdb_dbi_open(txn, db_names[i], create ? MDB_CREATE : 0, &e->dbi[i]);
+    for (int i = LMDB_RANGES; i < LMDB_DBS && rc == 0; i++)
+        if ((rc = mdb_dbi_open(txn, db_names[i], 0, &e->dbi[i])) == MDB_NOTFOUND)
+            rc = 0;
     if (rc == 0)
         rc = mdb_set_compare(txn, e->dbi[LMDB_DATA], compare_positions);
     if (rc != 0) {
@@ -260,6 +274,8 @@ static int try_env(struct lmdb_env **out, const char *path, bool create, unsigne
         return -ERR_NOMEM;
     e->magic = MAGIC;
     e->partition = suspect_of_folder(path);
+    e->runs.partition = e->partition;
+    e->runs.file = ++last_serial;
     e->foreign = (flags & MDB_RDONLY) != 0;
     e->map_bytes = map_for(MAP_TIMES * lmdb_file_bytes(path));
     err = lmdb_file_check(path, (flags & MDB_RDONLY) != 0);
@@ -393,6 +409,9 @@ void lmdb_env_close(struct lmdb_env *e)
     if (e->env != NULL)
         mdb_env_close(e->env);
     residency_close(&e->data.residency);
+    residency_close(&e->runs.cursor.residency);
+    free(e->reader.memory);
+    free(e->writer.memory);
     e->magic = 0;
     free(e->unlocked);
     free(e);
@@ -412,6 +431,7 @@ void lmdb_env_make_room(struct lmdb_env *e, uint64_t bytes)
     if (rc != 0)
         check_panic("cannot map %llu bytes: %s", (unsigned long long)map, mdb_strerror(rc));
     e->map_bytes = map;
+    e->runs_txn = 0;
     e->preloaded = 0;
 }
 
@@ -452,7 +472,7 @@ uint64_t lmdb_env_bytes(struct lmdb_env *e)
 uint64_t lmdb_env_measure(struct lmdb_env *e, uint64_t *data_bytes)
 {
     enum { FREE_PAGES, MAIN, FIXED, METAS = 2 }; /* LMDB's own databases */
-    uint64_t all = lmdb_env_bytes(e), used = 0;
+    uint64_t all = lmdb_env_bytes(e), used = 0, data = 0;
     MDB_stat stat_ = {0};
     MDB_txn *txn;
     int rc = mdb_txn_begin(e->env, NULL, MDB_RDONLY, &txn);
@@ -460,11 +480,15 @@ uint64_t lmdb_env_measure(struct lmdb_env *e, uint64_t *data_bytes)
     if (rc != 0)
         return 0;
     for (int i = 0; i < FIXED + LMDB_DBS && rc == 0; i++) {
+        if (i >= FIXED && e->dbi[i - FIXED] == 0)
+            continue;
         rc = mdb_stat(txn, i < FIXED ? (MDB_dbi)i : e->dbi[i - FIXED], &stat_);
         used += stat_.ms_branch_pages + stat_.ms_leaf_pages + stat_.ms_overflow_pages;
-        if (i == FIXED + LMDB_DATA && rc == 0)
-            *data_bytes = (stat_.ms_leaf_pages + stat_.ms_overflow_pages) * stat_.ms_psize;
+        if (i == FIXED + LMDB_DATA || i >= FIXED + LMDB_PAGES)
+            data += stat_.ms_leaf_pages + stat_.ms_overflow_pages;
     }
+    if (rc == 0)
+        *data_bytes = data * stat_.ms_psize;
     mdb_txn_abort(txn);
     used = (used + METAS) * stat_.ms_psize;
     return rc == 0 && used < all ? all - used : 0;
@@ -529,7 +553,7 @@ bool lmdb_reader_reset(struct lmdb_env *e)
     mdb_txn_reset(e->reader.txn);
     memset(e->reader.live, 0, sizeof e->reader.live);
     e->reading = false;
-    e->has_root = false;
+    e->has_root = e->has_run_roots = false;
     return true;
 }
 
@@ -537,6 +561,8 @@ static int side_cursor(struct lmdb_env *e, struct side *side, enum lmdb_db db, M
 {
     int rc = 0;
 
+    if (e->dbi[db] == 0)
+        return -ERR_NOTFOUND;
     if (side->cursors[db] == NULL)
         rc = mdb_cursor_open(side->txn, e->dbi[db], &side->cursors[db]);
     else if (!side->live[db])
@@ -569,9 +595,9 @@ static int side_fetch(struct lmdb_env *e, struct side *side, enum lmdb_db db, MD
 }
 
 /* LMDB's main database has a row with the root of each named one. */
-static int find_root(struct lmdb_env *e)
+static int open_tree(struct lmdb_env *e, enum lmdb_db db, struct lmdb_cursor *cursor)
 {
-    MDB_val name = val_of(slice_str(LMDB_DATA_NAME)), row;
+    MDB_val name = val_of(slice_str(db_names[db])), row;
     MDB_envinfo info;
     MDB_stat stat_;
     int rc = mdb_get(e->reader.txn, MAIN_DB, &name, &row);
@@ -579,11 +605,57 @@ static int find_root(struct lmdb_env *e)
     if (rc == 0 && (rc = mdb_env_info(e->env, &info)) == 0)
         rc = mdb_env_stat(e->env, &stat_);
     if (rc != 0)
-        return rc == MDB_NOTFOUND ? -ERR_CORRUPT : err_from_lmdb(rc);
-    rc = lmdb_cursor_open(&e->data, slice_of_val(&row), stat_.ms_psize, info.me_last_pgno + 1,
-                          info.me_mapsize);
-    e->has_root = rc == 0;
-    return rc;
+        return err_from_lmdb(rc);
+    return lmdb_cursor_open(cursor, slice_of_val(&row), stat_.ms_psize, info.me_last_pgno + 1,
+                            info.me_mapsize);
+}
+
+static int find_root(struct lmdb_env *e)
+{
+    int err = open_tree(e, LMDB_DATA, &e->data);
+
+    e->has_root = err == 0;
+    return err == -ERR_NOTFOUND ? -ERR_CORRUPT : err;
+}
+
+static int find_run_roots(struct lmdb_env *e)
+{
+    for (enum lmdb_db db = LMDB_RANGES; db < LMDB_DBS; db++) {
+        int err = open_tree(e, db, &e->runs.cursor);
+
+        if (err == -ERR_NOTFOUND && db == LMDB_RANGES)
+            return e->runs.version == 0 ? 0 : -ERR_CORRUPT;
+        if (err != 0 && err != -ERR_NOTFOUND)
+            return err;
+        e->runs.roots[db - LMDB_RANGES] = err == 0 ? e->runs.cursor.root : LMDB_NO_ROOT;
+    }
+    e->runs.version = ++last_serial;
+    return 0;
+}
+
+int lmdb_reader_run_trees(struct lmdb_env *e, struct lmdb_run_trees **out)
+{
+    int err = reader_begin(e);
+
+    if (err == 0 && !e->has_run_roots) {
+        uint64_t txn = mdb_txn_id(e->reader.txn);
+
+        err = txn == e->runs_txn ? 0 : find_run_roots(e);
+        e->runs_txn = err == 0 ? txn : 0;
+        e->has_run_roots = err == 0;
+    }
+    *out = err == 0 && e->runs.version != 0 ? &e->runs : NULL;
+    return err;
+}
+
+void **lmdb_reader_memory(struct lmdb_env *e)
+{
+    return &e->reader.memory;
+}
+
+void **lmdb_write_memory(struct lmdb_env *e)
+{
+    return &e->writer.memory;
 }
 
 static int reader_begin_in(struct lmdb_env *e, enum lmdb_db db)
@@ -601,7 +673,8 @@ int lmdb_reader_get(struct lmdb_env *e, enum lmdb_db db, struct slice key, struc
         return err != 0 ? err : lmdb_cursor_get(&e->data, key, value);
     MDB_val k = val_of(key), v;
 
-    err = err_from_lmdb(mdb_get(e->reader.txn, e->dbi[db], &k, &v));
+    err =
+        e->dbi[db] == 0 ? -ERR_NOTFOUND : err_from_lmdb(mdb_get(e->reader.txn, e->dbi[db], &k, &v));
     if (err == 0)
         *value = slice_of_val(&v);
     return err;
@@ -650,7 +723,7 @@ uint64_t lmdb_reader_count(struct lmdb_env *e, enum lmdb_db db)
 {
     MDB_stat stat_;
 
-    if (reader_begin(e) != 0 || mdb_stat(e->reader.txn, e->dbi[db], &stat_) != 0)
+    if (e->dbi[db] == 0 || reader_begin(e) != 0 || mdb_stat(e->reader.txn, e->dbi[db], &stat_) != 0)
         return 0;
     return stat_.ms_entries;
 }
@@ -743,6 +816,7 @@ void lmdb_env_watch(struct lmdb_env *e, struct lmdb_watcher *w)
 static void note_change(struct lmdb_env *e, enum lmdb_db db, struct slice key)
 {
     ASSERT(e->writer.txn != NULL);
+    e->write_version++;
     if (e->watcher != NULL)
         e->watcher->changed(e->watcher, db, key);
 }
@@ -754,9 +828,43 @@ int lmdb_write_begin(struct lmdb_env *e)
     if (e->unlocked != NULL)
         return -ERR_DISKFULL;
     prepare_growth(e);
+    e->write_version++;
     int err = err_from_lmdb(mdb_txn_begin(e->env, NULL, 0, &e->writer.txn));
 
     return err == 0 && !follows_newest(e, e->writer.txn) ? lose_lock(e) : err;
+}
+
+bool lmdb_write_has(const struct lmdb_env *e, enum lmdb_db db)
+{
+    return e->dbi[db] != 0;
+}
+
+uint64_t lmdb_write_version(const struct lmdb_env *e)
+{
+    return e->write_version;
+}
+
+void lmdb_write_read_ahead(struct lmdb_env *e, enum lmdb_db db, struct slice from, uint32_t rows)
+{
+    const uintptr_t page = (uintptr_t)getpagesize();
+    struct slice key, value = {0};
+    int err = lmdb_write_seek(e, db, from, &key, &value);
+
+    while (err == 0 && rows > 0) {
+        uintptr_t start = (uintptr_t)value.data / page * page, end = start;
+
+        for (; err == 0 && rows > 0 && (uintptr_t)value.data - end < page; rows--) {
+            end += page;
+            err = lmdb_write_step(e, db, &key, &value);
+        }
+        madvise((void *)start, end - start, MADV_WILLNEED);
+    }
+}
+
+int lmdb_write_last(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value)
+{
+    ASSERT(e->writer.txn != NULL);
+    return side_fetch(e, &e->writer, db, MDB_LAST, (struct slice){0}, key, value);
 }
 
 int lmdb_write_get(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice *value)
@@ -771,7 +879,8 @@ int lmdb_write_find(struct lmdb_env *e, enum lmdb_db db, struct slice key, struc
     int err;
 
     ASSERT(e->writer.txn != NULL);
-    err = err_from_lmdb(mdb_get(e->writer.txn, e->dbi[db], &k, &v));
+    err =
+        e->dbi[db] == 0 ? -ERR_NOTFOUND : err_from_lmdb(mdb_get(e->writer.txn, e->dbi[db], &k, &v));
     if (err == 0)
         *value = slice_of_val(&v);
     return err;
@@ -796,6 +905,12 @@ int lmdb_write_back(struct lmdb_env *e, enum lmdb_db db, struct slice *key, stru
     return side_fetch(e, &e->writer, db, MDB_PREV, (struct slice){0}, key, value);
 }
 
+static int create_database(struct lmdb_env *e, enum lmdb_db db)
+{
+    e->created |= 1u << db;
+    return err_from_lmdb(mdb_dbi_open(e->writer.txn, db_names[db], MDB_CREATE, &e->dbi[db]));
+}
+
 int lmdb_write_reserve(struct lmdb_env *e, enum lmdb_db db, struct slice key, size_t len,
                        uint8_t **room)
 {
@@ -804,7 +919,9 @@ int lmdb_write_reserve(struct lmdb_env *e, enum lmdb_db db, struct slice key, si
     int err;
 
     note_change(e, db, key);
-    err = side_cursor(e, &e->writer, db, &cursor);
+    err = e->dbi[db] == 0 ? create_database(e, db) : 0;
+    if (err == 0)
+        err = side_cursor(e, &e->writer, db, &cursor);
     if (err == 0)
         err = err_from_lmdb(mdb_cursor_put(cursor, &k, &v, MDB_RESERVE));
     /* A damaged page can pass for one that holds only keys. LMDB then succeeds and reserves nothing. */
@@ -830,7 +947,8 @@ int lmdb_write_del(struct lmdb_env *e, enum lmdb_db db, struct slice key)
     MDB_val k = val_of(key);
 
     note_change(e, db, key);
-    return err_from_lmdb(mdb_del(e->writer.txn, e->dbi[db], &k, NULL));
+    return e->dbi[db] == 0 ? -ERR_NOTFOUND
+                           : err_from_lmdb(mdb_del(e->writer.txn, e->dbi[db], &k, NULL));
 }
 
 int lmdb_write_del_here(struct lmdb_env *e, enum lmdb_db db)
@@ -848,13 +966,14 @@ uint64_t lmdb_write_count(struct lmdb_env *e, enum lmdb_db db)
     MDB_stat stat_;
 
     ASSERT(e->writer.txn != NULL);
-    return mdb_stat(e->writer.txn, e->dbi[db], &stat_) == 0 ? stat_.ms_entries : 0;
+    return e->dbi[db] != 0 && mdb_stat(e->writer.txn, e->dbi[db], &stat_) == 0 ? stat_.ms_entries
+                                                                               : 0;
 }
 
 int lmdb_write_clear(struct lmdb_env *e, enum lmdb_db db)
 {
     note_change(e, db, (struct slice){0});
-    return err_from_lmdb(mdb_drop(e->writer.txn, e->dbi[db], 0));
+    return e->dbi[db] == 0 ? 0 : err_from_lmdb(mdb_drop(e->writer.txn, e->dbi[db], 0));
 }
 
 int lmdb_write_commit_early(struct lmdb_env *e)
@@ -873,6 +992,17 @@ int lmdb_write_sync(struct lmdb_env *e)
     return err_from_lmdb(mdb_env_sync(e->env, 1));
 }
 
+/* LMDB closes the databases that a failed transaction has created. */
+static void note_end(struct lmdb_env *e, bool committed)
+{
+    for (int db = 0; db < LMDB_DBS && !committed; db++)
+        if (e->created & 1u << db)
+            e->dbi[db] = 0;
+    e->created = 0;
+    if (e->watcher != NULL)
+        e->watcher->ended(e->watcher, committed);
+}
+
 int lmdb_write_commit(struct lmdb_env *e)
 {
     MDB_txn *txn = e->writer.txn;
@@ -882,8 +1012,7 @@ int lmdb_write_commit(struct lmdb_env *e)
     e->writer.txn = NULL;
     int err = err_from_lmdb(commit_txn(txn));
 
-    if (e->watcher != NULL)
-        e->watcher->ended(e->watcher, err == 0);
+    note_end(e, err == 0);
     return err;
 }
 
@@ -893,6 +1022,5 @@ void lmdb_write_abort(struct lmdb_env *e)
     side_close_cursors(&e->writer);
     mdb_txn_abort(e->writer.txn);
     e->writer.txn = NULL;
-    if (e->watcher != NULL)
-        e->watcher->ended(e->watcher, false);
+    note_end(e, false);
 }

@@ -8,6 +8,8 @@
  *   leaves   leaf number (4, big-end)            -> leaf hash (8), check (8)
  *   hints    target (16), position (16)          -> time (8), check (8; store/row/index_row.h)
  *   meta     name                                -> see store/vnode/vnode.h
+ *   ranges, pages, values                        -> sorted runs (store/runs/runs_format.h). The first put creates each,
+ *                                                   and until then it reads as empty.
  *
  * One thread writes (flush thread) and one reads (loop thread) at any time; each may do so without
  * the other's knowledge. Slices that reading returns point into the map: until lmdb_reader_reset()
@@ -21,9 +23,21 @@
 #define CLOCKWISE_STORE_LMDB_ENV_H
 
 #include "base/slice.h"
+#include "store/lmdb/lmdb_cursor.h"
 #include "store/lmdb/lmdb_descent.h"
 
-enum lmdb_db { LMDB_DATA, LMDB_EXPIRY, LMDB_TOMBS, LMDB_LEAVES, LMDB_HINTS, LMDB_META, LMDB_DBS };
+enum lmdb_db {
+    LMDB_DATA,
+    LMDB_EXPIRY,
+    LMDB_TOMBS,
+    LMDB_LEAVES,
+    LMDB_HINTS,
+    LMDB_META,
+    LMDB_RANGES,
+    LMDB_PAGES,
+    LMDB_VALUES,
+    LMDB_DBS
+};
 #define LMDB_DATA_NAME "data"
 
 struct lmdb_env;
@@ -86,7 +100,7 @@ int lmdb_env_identity(const struct lmdb_env *e, uint64_t *inode, uint64_t *birth
 /* Bytes of the data file in use, rows in `data` as of the newest snapshot. */
 uint64_t lmdb_env_bytes(struct lmdb_env *e);
 /* Bytes of pages in the data file that hold nothing, and will be used again. Sets *data_bytes to those of the
- * pages that hold the rows of LMDB_DATA, unless it cannot read them. Takes a snapshot for a moment. */
+ * pages that hold the rows of LMDB_DATA and all runs, unless it cannot read them. Takes a snapshot for a moment. */
 uint64_t lmdb_env_measure(struct lmdb_env *e, uint64_t *data_bytes);
 
 static inline uint64_t lmdb_env_free_bytes(struct lmdb_env *e)
@@ -121,9 +135,39 @@ int lmdb_reader_check(struct lmdb_env *e);
 /* Let go of the snapshot. Must happen at least once per turn of the loop. True if there was one. */
 bool lmdb_reader_reset(struct lmdb_env *e);
 
+/* The reader reaches the databases from LMDB_RANGES on only through this, because the writer may create them at any time. */
+struct lmdb_run_trees {
+    uint64_t file;    /* unique in the process, for an open environment */
+    uint64_t version; /* likewise, for a snapshot in one map */
+    uint32_t partition;
+    uint64_t roots[LMDB_DBS - LMDB_RANGES];
+    struct lmdb_cursor cursor;
+};
+
+/* Until the next reset. *out is NULL if the file has never had LMDB_RANGES. */
+int lmdb_reader_run_trees(struct lmdb_env *e, struct lmdb_run_trees **out);
+
+/* For one seek or get. */
+static inline struct lmdb_cursor *lmdb_run_cursor(struct lmdb_run_trees *t, enum lmdb_db db)
+{
+    t->cursor.root = t->roots[db - LMDB_RANGES];
+    return &t->cursor;
+}
+
+/* A pointer for the caller's state on each side. It is NULL at first, and is freed with the environment. */
+void **lmdb_reader_memory(struct lmdb_env *e);
+void **lmdb_write_memory(struct lmdb_env *e);
+
 /* Writing. A transaction is begun, filled, and committed (blocks for syncs) or aborted. After an
  * error from commit other than -ERR_DISKFULL the environment must not be used again. */
 int lmdb_write_begin(struct lmdb_env *e);
+/* Does the database exist? Also outside of a transaction. */
+bool lmdb_write_has(const struct lmdb_env *e, enum lmdb_db db);
+/* It rises with every transaction and every write. */
+uint64_t lmdb_write_version(const struct lmdb_env *e);
+/* Have the kernel start to read the first page of the values of so many rows. It moves the cursor. */
+void lmdb_write_read_ahead(struct lmdb_env *e, enum lmdb_db db, struct slice from, uint32_t rows);
+int lmdb_write_last(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value);
 int lmdb_write_get(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice *value);
 /* The same, from the root of the tree on: where a walk has got to says nothing of where the tree leads. */
 int lmdb_write_find(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice *value);

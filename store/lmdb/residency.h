@@ -90,6 +90,31 @@ static inline void residency_block(void)
     residency_thread.deferring = false;
 }
 
+struct residency_mode {
+    bool deferring;
+    uint32_t ahead, miss_count;
+    uint64_t all_misses;
+};
+
+/* Until residency_end_peek(), reads return -ERR_COLD too, but nothing is fetched for them. */
+static inline struct residency_mode residency_begin_peek(void)
+{
+    struct residency_thread *t = &residency_thread;
+    struct residency_mode before = {t->deferring, t->ahead, t->miss_count, t->all_misses};
+
+    t->deferring = true;
+    t->ahead = 0;
+    return before;
+}
+
+static inline void residency_end_peek(struct residency_mode before)
+{
+    residency_thread.deferring = before.deferring;
+    residency_thread.ahead = before.ahead;
+    residency_thread.miss_count = before.miss_count;
+    residency_thread.all_misses = before.all_misses;
+}
+
 /* Misses beyond LIMIT_COLD_MISSES are dropped. */
 void residency_note_miss(const struct residency *r, uint64_t offset, uint64_t len);
 

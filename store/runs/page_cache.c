@@ -1,0 +1,60 @@
+/* Where the pages of runs lie. See page_cache.h. */
+#include "store/runs/page_cache.h"
+
+#include <pthread.h>
+#include <stdlib.h>
+
+enum { LINE_PAGES = 12, WAYS = 2 };
+
+/* Consecutive ids share one of the CPU's cache lines. */
+struct line {
+    uint64_t file, group;
+    uint32_t pages[LINE_PAGES];
+};
+
+struct set {
+    struct line ways[WAYS]; /* the one that was used last is first */
+};
+
+static _Thread_local struct set *sets;
+static pthread_key_t memory_key;
+static int key_error;
+
+static void create_key(void)
+{
+    key_error = pthread_key_create(&memory_key, free);
+}
+
+/* calloc() touches no page, so the cache takes memory only as the runs grow. */
+static struct set *allocate(void)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    char *memory = calloc(1, PAGE_CACHE_BYTES + sizeof(struct set));
+
+    pthread_once(&once, create_key);
+    if (memory == NULL || key_error != 0 || pthread_setspecific(memory_key, memory) != 0) {
+        free(memory);
+        return NULL;
+    }
+    return (void *)(memory + -(uintptr_t)memory % sizeof(struct set));
+}
+
+uint32_t *page_cache_entry(uint64_t file, uint64_t id)
+{
+    uint64_t group = id / LINE_PAGES;
+
+    if (sets == NULL && (sets = allocate()) == NULL)
+        return NULL;
+    uint64_t start = file * 0x9e3779b97f4a7c15u >> 48;
+    struct line *ways = sets[(start + group) % (PAGE_CACHE_BYTES / sizeof *sets)].ways;
+
+    if (ways[0].file != file || ways[0].group != group) {
+        struct line other = ways[1];
+
+        ways[1] = ways[0];
+        ways[0] = other.file == file && other.group == group
+                      ? other
+                      : (struct line){.file = file, .group = group};
+    }
+    return &ways[0].pages[id % LINE_PAGES];
+}

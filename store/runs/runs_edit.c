@@ -1,0 +1,261 @@
+/* The transactions of a change to sorted runs. See runs_edit.h. */
+#include "store/runs/runs_edit.h"
+
+#include "base/cpu.h"
+#include "base/err.h"
+#include "base/rand.h"
+#include "store/runs/runs_write.h"
+
+enum { YIELD_PAGES = 8, YIELD_DELETES = 256 };
+
+static int put_state(struct lmdb_env *e, const struct runs_state *state)
+{
+    uint8_t value[RUNS_STATE_ENCODED_MAX];
+
+    return lmdb_write_put(e, LMDB_RANGES, RUNS_STATE_KEY,
+                          slice_of(value, runs_state_encode(state, value)));
+}
+
+static int put_range(struct lmdb_env *e, uint64_t seed, unsigned table, const struct runs_range *r)
+{
+    uint8_t value[RUNS_RANGE_ENCODED_MAX];
+    struct run_key key;
+
+    runs_range_row_key(table, r, &key);
+    return lmdb_write_put(e, LMDB_RANGES, run_key_slice(&key),
+                          slice_of(value, runs_range_encode(r, seed, run_key_slice(&key), value)));
+}
+
+int runs_create(struct lmdb_env *e)
+{
+    const struct runs_state state = {.seed = rand_id()};
+    int err = 0;
+
+    ASSERT(!lmdb_write_has(e, LMDB_RANGES));
+    for (unsigned table = 0; err == 0 && table < RUNS_TABLES; table++)
+        err = put_range(e, state.seed, table, &(struct runs_range){0});
+    return err != 0 ? err : put_state(e, &state);
+}
+
+/* Pages. */
+
+static int begin_txn(struct runs_edit *edit)
+{
+    int err = lmdb_write_begin(edit->env);
+
+    edit->in_txn = err == 0;
+    edit->txn_bytes = 0;
+    return err;
+}
+
+static int commit_and_go_on(struct runs_edit *edit)
+{
+    int err = lmdb_write_commit_early(edit->env);
+
+    edit->in_txn = false;
+    return err != 0 ? err : begin_txn(edit);
+}
+
+/* LMDB holds a transaction's pages in memory, and a sync of the log waits for all of them. */
+static int store_page(void *context, uint64_t id, const uint8_t page[RUN_PAGE])
+{
+    struct runs_edit *edit = context;
+    uint8_t key[8];
+    int err = edit->txn_bytes < edit->txn_limit ? 0 : commit_and_go_on(edit);
+
+    if (err != 0)
+        return err;
+    if (id % YIELD_PAGES == 0)
+        cpu_give_way();
+    edit->txn_bytes += RUN_PAGE;
+    edit->written_bytes += RUN_PAGE;
+    store_be64(key, id);
+    return lmdb_write_put(edit->env, LMDB_PAGES, slice_of(key, sizeof key),
+                          slice_of(page, RUN_PAGE));
+}
+
+static int delete_page(struct runs_edit *edit, uint64_t id)
+{
+    uint8_t key[8];
+
+    if (id % YIELD_DELETES == 0)
+        cpu_give_way();
+    store_be64(key, id);
+    return lmdb_write_del(edit->env, LMDB_PAGES, slice_of(key, sizeof key));
+}
+
+/* An edit that has failed may have left pages. A full disk needs them back, and LMDB reuses a page only after two commits. */
+static int delete_orphans(struct runs_edit *edit)
+{
+    uint64_t id = edit->state.next_page;
+    int err;
+
+    while ((err = delete_page(edit, id)) == 0)
+        id++;
+    if (err != -ERR_NOTFOUND || id == edit->state.next_page)
+        return err == -ERR_NOTFOUND ? 0 : err;
+    err = commit_and_go_on(edit);
+    if (err == 0)
+        err = put_state(edit->env, &edit->state);
+    return err != 0 ? err : commit_and_go_on(edit);
+}
+
+int runs_edit_begin(struct runs_edit *edit, struct lmdb_env *e, size_t txn_limit)
+{
+    edit->env = e;
+    edit->txn_limit = txn_limit;
+    int err = begin_txn(edit);
+
+    if (err == 0)
+        err = runs_writer(e, &edit->view);
+    if (err != 0)
+        return err;
+    ASSERT(edit->view != NULL && txn_limit > 0);
+    edit->state = edit->view->state;
+    edit->builder.store = store_page;
+    edit->builder.context = edit;
+    edit->builder.seed = edit->state.seed;
+    edit->builder.run.first_page = edit->state.next_page;
+    /* A gap may be from a transaction that was aborted, whose page ids this one uses again. */
+    for (int i = 0; i < RUNS_GAPS; i++)
+        edit->view->gaps[i].last.len = 0;
+    return delete_orphans(edit);
+}
+
+/* Changes that wait. */
+
+static int append_key(struct buf *list, enum lmdb_db db, struct slice key)
+{
+    int err = buf_append_varint(list, db);
+
+    return err != 0 ? err : buf_append_string(list, key);
+}
+
+static int defer_row(struct runs_edit *edit, enum lmdb_db db, struct slice key, struct slice value)
+{
+    int err = append_key(&edit->rows, db, key);
+
+    return err != 0 ? err : buf_append_string(&edit->rows, value);
+}
+
+int runs_edit_remove_range(struct runs_edit *edit, enum lmdb_db table, const struct runs_range *r,
+                           uint32_t retired)
+{
+    struct runs_table *t = &edit->state.tables[table];
+    struct run_key key;
+
+    ASSERT(retired <= r->count);
+    t->runs -= r->count;
+    t->bytes -= runs_range_bytes(r);
+    t->garbage -= r->garbage;
+    runs_range_row_key(table, r, &key);
+    int err = defer_row(edit, LMDB_RANGES, run_key_slice(&key), slice_str(""));
+
+    for (uint32_t i = 0; err == 0 && i < retired; i++) {
+        edit->retired_bytes += (uint64_t)r->runs[i].pages * RUN_PAGE;
+        err = buf_append_varint(&edit->retired, r->runs[i].first_page);
+        if (err == 0)
+            err = buf_append_varint(&edit->retired, r->runs[i].pages);
+    }
+    return err;
+}
+
+int runs_edit_add_range(struct runs_edit *edit, enum lmdb_db table, const struct runs_range *r)
+{
+    struct runs_table *t = &edit->state.tables[table];
+    uint8_t value[RUNS_RANGE_ENCODED_MAX];
+    struct run_key key;
+
+    ASSERT(r->garbage <= runs_range_bytes(r));
+    t->runs += r->count;
+    t->bytes += runs_range_bytes(r);
+    t->garbage += r->garbage;
+    runs_range_row_key(table, r, &key);
+    size_t len = runs_range_encode(r, edit->state.seed, run_key_slice(&key), value);
+    int err = defer_row(edit, LMDB_RANGES, run_key_slice(&key), slice_of(value, len));
+
+    if (err == 0 && r->count == 0 && r->upper.len > 0)
+        err = append_key(&edit->emptied, table, run_key_slice(&r->upper));
+    return err;
+}
+
+int runs_edit_set_large(struct runs_edit *edit, struct slice key, struct slice value)
+{
+    return defer_row(edit, LMDB_VALUES, key, value);
+}
+
+/* Applying them. */
+
+static int apply_rows(struct runs_edit *edit)
+{
+    struct slice rest = buf_slice(&edit->rows), key, value;
+    uint64_t db;
+    int err = 0;
+
+    while (err == 0 && varint_take(&rest, &db) && varint_take_string(&rest, &key) &&
+           varint_take_string(&rest, &value))
+        err = key.len == 0     ? lmdb_write_clear(edit->env, (enum lmdb_db)db)
+              : value.len == 0 ? lmdb_write_del(edit->env, (enum lmdb_db)db, key)
+                               : lmdb_write_put(edit->env, (enum lmdb_db)db, key, value);
+    return err;
+}
+
+static int delete_retired(struct runs_edit *edit)
+{
+    struct slice rest = buf_slice(&edit->retired);
+    uint64_t first, count;
+    int err = 0;
+
+    while (err == 0 && varint_take(&rest, &first) && varint_take(&rest, &count))
+        for (uint64_t id = first; err == 0 && id < first + count; id++)
+            err = delete_page(edit, id);
+    return err;
+}
+
+/* The following range takes over the keys of an empty one. A queue would otherwise leave a trail of them. */
+static int drop_empty_range(struct runs_edit *edit, enum lmdb_db table, struct slice upper)
+{
+    struct runs_range empty, next;
+    struct run_key key;
+    int err = runs_view_range(edit->view, table, upper, &empty);
+
+    if (err != 0 || !runs_range_following(&empty, &key))
+        return err;
+    ASSERT(empty.count == 0);
+    err = runs_view_range(edit->view, table, run_key_slice(&key), &next);
+    if (err != 0)
+        return err;
+    next.lower = empty.lower;
+    runs_range_row_key(table, &empty, &key);
+    err = lmdb_write_del(edit->env, LMDB_RANGES, run_key_slice(&key));
+    return err != 0 ? err : put_range(edit->env, edit->state.seed, table, &next);
+}
+
+int runs_edit_apply(struct runs_edit *edit)
+{
+    struct slice rest = buf_slice(&edit->emptied), upper;
+    uint64_t table;
+
+    ASSERT(edit->in_txn && edit->builder.run.rows == 0);
+    int err = apply_rows(edit);
+
+    if (err == 0)
+        err = delete_retired(edit);
+    while (err == 0 && varint_take(&rest, &table) && varint_take_string(&rest, &upper))
+        err = drop_empty_range(edit, (enum lmdb_db)table, upper);
+    edit->state.next_page = edit->builder.run.first_page;
+    if (err == 0)
+        err = put_state(edit->env, &edit->state);
+    return err == -ERR_NOTFOUND ? -ERR_CORRUPT : err;
+}
+
+int runs_edit_end(struct runs_edit *edit, int err)
+{
+    if (err != 0 && edit->in_txn)
+        lmdb_write_abort(edit->env);
+    buf_free(&edit->rows);
+    buf_free(&edit->retired);
+    buf_free(&edit->emptied);
+    run_builder_free(&edit->builder);
+    return err;
+}

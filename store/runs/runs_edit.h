@@ -1,0 +1,40 @@
+/* One atomic change to the runs of a file. It stores new pages at once, in as many transactions as they need. All that
+ * readers would notice waits in memory until runs_edit_apply(). */
+#ifndef CLOCKWISE_STORE_RUNS_RUNS_EDIT_H
+#define CLOCKWISE_STORE_RUNS_RUNS_EDIT_H
+
+#include "store/runs/run_builder.h"
+#include "store/runs/runs_view.h"
+
+struct runs_edit {
+    struct lmdb_env *env;
+    struct runs_view *view;  /* of the rows before the edit */
+    struct runs_state state; /* after it */
+    bool in_txn;
+    size_t txn_limit, txn_bytes;
+    uint64_t written_bytes, retired_bytes; /* of pages */
+
+    struct buf rows;    /* varint database, string key, string value; an empty value deletes */
+    struct buf retired; /* the first page and the count of pages of each replaced run, as varints */
+    struct buf emptied; /* varint table and string upper bound of each range without runs */
+    struct run_builder builder;
+};
+
+/* `edit` is all zero. The file must have runs. runs_edit_end() follows, also after an error. */
+int runs_edit_begin(struct runs_edit *edit, struct lmdb_env *e, size_t txn_limit);
+
+/* Remove a range, and delete its `retired` newest runs. The ranges that are added next must cover its keys. */
+int runs_edit_remove_range(struct runs_edit *edit, enum lmdb_db table, const struct runs_range *r,
+                           uint32_t retired);
+int runs_edit_add_range(struct runs_edit *edit, enum lmdb_db table, const struct runs_range *r);
+
+/* An empty value deletes the key's large value, and an empty key those of all keys. */
+int runs_edit_set_large(struct runs_edit *edit, struct slice key, struct slice value);
+
+/* Make the change in the open transaction. */
+int runs_edit_apply(struct runs_edit *edit);
+
+/* Free the edit's memory, and abort its transaction unless `err` is 0. Returns `err`. */
+int runs_edit_end(struct runs_edit *edit, int err);
+
+#endif

@@ -1,0 +1,165 @@
+/* The rows that describe sorted runs. See runs_format.h. */
+#include "store/runs/runs_format.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/hash.h"
+
+enum { VERSION = 1, CHECKSUM = 8, STATE_HEAD = 25 };
+
+#define RUN_FIELDS(X)                                                                              \
+    X(pages)                                                                                       \
+    X(data_pages)                                                                                  \
+    X(root)                                                                                        \
+    X(depth)                                                                                       \
+    X(first_line)                                                                                  \
+    X(lines)                                                                                       \
+    X(rows)                                                                                        \
+    X(bytes)
+#define TABLE_FIELDS(X)                                                                            \
+    X(complete)                                                                                    \
+    X(runs)                                                                                        \
+    X(bytes)                                                                                       \
+    X(garbage)                                                                                     \
+    X(rows)
+
+bool runs_range_contains(const struct runs_range *r, struct slice key)
+{
+    key = runs_bound_of(key);
+    return (r->lower.len == 0 || slice_compare_short(key, run_key_slice(&r->lower)) > 0) &&
+           (r->upper.len == 0 || slice_compare_short(key, run_key_slice(&r->upper)) <= 0);
+}
+
+bool runs_range_following(const struct runs_range *r, struct run_key *out)
+{
+    run_key_set(out, run_key_slice(&r->upper));
+    if (out->len > 0 && out->len < RUNS_BOUND_MAX) {
+        out->bytes[out->len++] = 0;
+        return true;
+    }
+    while (out->len > 0 && ++out->bytes[out->len - 1] == 0)
+        out->len--;
+    return out->len > 0;
+}
+
+uint64_t runs_range_bytes(const struct runs_range *r)
+{
+    uint64_t bytes = 0;
+
+    for (uint32_t i = 0; i < r->count; i++)
+        bytes += r->runs[i].bytes;
+    return bytes;
+}
+
+void runs_range_search_key(unsigned table, struct slice key, struct run_key *out)
+{
+    ASSERT(table < RUNS_TABLES);
+    key = runs_bound_of(key);
+    out->bytes[0] = (uint8_t)(2 * table);
+    out->len = 1 + key.len;
+    if (key.len > 0)
+        memmove(out->bytes + 1, key.data, key.len);
+}
+
+void runs_range_row_key(unsigned table, const struct runs_range *r, struct run_key *out)
+{
+    runs_range_search_key(table, run_key_slice(&r->upper), out);
+    out->bytes[0] += r->upper.len == 0;
+}
+
+static uint64_t checksum_of(struct slice key, struct slice value, uint64_t seed)
+{
+    return hash64_seed(key.data, key.len,
+                       seed + hash64(value.data + CHECKSUM, value.len - CHECKSUM));
+}
+
+static size_t seal(struct slice key, uint8_t *value, const uint8_t *end, uint64_t seed)
+{
+    size_t len = (size_t)(end - value);
+
+    store_le64(value, checksum_of(key, slice_of(value, len), seed));
+    return len;
+}
+
+size_t runs_range_encode(const struct runs_range *r, uint64_t seed, struct slice row_key,
+                         uint8_t out[RUNS_RANGE_ENCODED_MAX])
+{
+    ASSERT(r->count <= RUN_MERGE_MAX && r->lower.len <= RUNS_BOUND_MAX);
+    uint8_t *p = store_le32(out + CHECKSUM, r->garbage);
+
+    *p++ = (uint8_t)r->count;
+    for (const struct run *run = r->runs; run < r->runs + r->count; run++) {
+        p = store_le64(p, run->first_page);
+#define X(field) p = store_le32(p, run->field);
+        RUN_FIELDS(X)
+#undef X
+    }
+    return seal(row_key, out, mempcpy(p, r->lower.bytes, r->lower.len), seed);
+}
+
+int runs_range_decode(struct slice row_key, struct slice value, uint64_t seed,
+                      struct runs_range *out)
+{
+    struct slice runs;
+
+    if (row_key.len == 0 || row_key.len > RUN_KEY_MAX || value.len < RUNS_RANGE_HEAD ||
+        value.len > RUNS_RANGE_ENCODED_MAX ||
+        load_le64(value.data) != checksum_of(row_key, value, seed))
+        return -ERR_CORRUPT;
+    out->checksum = load_le64(value.data);
+    out->garbage = load_le32(value.data + CHECKSUM);
+    out->count = value.data[RUNS_RANGE_HEAD - 1];
+    slice_skip(&value, RUNS_RANGE_HEAD);
+    if (out->count > RUN_MERGE_MAX ||
+        !slice_take(&value, (size_t)out->count * RUN_ENCODED, &runs) || value.len > RUNS_BOUND_MAX)
+        return -ERR_CORRUPT;
+    for (struct run *run = out->runs; runs.len > 0; run++) {
+        run->first_page = load_le64(runs.data);
+        slice_skip(&runs, 8);
+#define X(field) run->field = load_le32(runs.data), slice_skip(&runs, 4);
+        RUN_FIELDS(X)
+#undef X
+    }
+    run_key_set(&out->lower, value);
+    run_key_set(&out->upper, slice_of(row_key.data + 1, row_key.len - 1));
+    return 0;
+}
+
+size_t runs_state_encode(const struct runs_state *s, uint8_t out[RUNS_STATE_ENCODED_MAX])
+{
+    uint8_t *p = store_le64(store_le64(out + CHECKSUM + 1, s->seed), s->next_page);
+
+    out[CHECKSUM] = VERSION;
+    for (const struct runs_table *t = s->tables; t < s->tables + RUNS_TABLES; t++) {
+#define X(field) p = varint_store(p, t->field);
+        TABLE_FIELDS(X)
+#undef X
+        p = varint_store_string(p, run_key_slice(&t->boundary));
+    }
+    return seal(RUNS_STATE_KEY, out, p, 0);
+}
+
+int runs_state_decode(struct slice value, struct runs_state *out)
+{
+    struct slice boundary;
+    uint64_t number = 0;
+    bool whole = true;
+
+    if (value.len < STATE_HEAD || value.len > RUNS_STATE_ENCODED_MAX ||
+        load_le64(value.data) != checksum_of(RUNS_STATE_KEY, value, 0))
+        return -ERR_CORRUPT;
+    if (value.data[CHECKSUM] != VERSION)
+        return -ERR_VERSION;
+    out->seed = load_le64(value.data + CHECKSUM + 1);
+    out->next_page = load_le64(value.data + CHECKSUM + 9);
+    slice_skip(&value, STATE_HEAD);
+    for (struct runs_table *t = out->tables; t < out->tables + RUNS_TABLES; t++) {
+#define X(field) whole &= varint_take(&value, &number), t->field = number;
+        TABLE_FIELDS(X)
+#undef X
+        if (!whole || !varint_take_string(&value, &boundary) || boundary.len > RUN_KEY_MAX)
+            return -ERR_CORRUPT;
+        run_key_set(&t->boundary, boundary);
+    }
+    return value.len == 0 ? 0 : -ERR_CORRUPT;
+}

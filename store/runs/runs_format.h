@@ -1,0 +1,77 @@
+/* The rows that describe the sorted runs of a file. Integers are little-endian. Pure.
+ *
+ *   LMDB_RANGES   2*table(1) upper   -> checksum(8) garbage(4) count(1) runs(RUN_ENCODED each, newest first) lower
+ *                 2*table+1(1)       -> the same, for the last range of the table
+ *                 0xff               -> checksum(8) version(1) seed(8) next_page(8), and for each table the varints
+ *                                       complete, runs, bytes, garbage and rows, and the string boundary
+ *   LMDB_PAGES    page id (8, big-endian) -> a page of a run (run.h)
+ *   LMDB_VALUES   key                -> a value of LMDB_DATA above RUN_VALUE_MAX bytes
+ *
+ *   run   first_page(8), then 4 bytes each of pages, data_pages, root, depth, first_line, lines, rows and bytes
+ *
+ * A range holds the keys whose first RUNS_BOUND_MAX bytes are above `lower` and at most `upper`. Its checksum covers both,
+ * so a missing range shows. */
+#ifndef CLOCKWISE_STORE_RUNS_RUNS_FORMAT_H
+#define CLOCKWISE_STORE_RUNS_RUNS_FORMAT_H
+
+#include "store/runs/run_merge.h"
+
+enum {
+    RUNS_TABLES = 5,
+    RUNS_BOUND_MAX = RUN_KEY_MAX - 1, /* LMDB's keys have no more room beside the table */
+    RUN_ENCODED = 40,
+    RUNS_RANGE_HEAD = 13,
+    RUNS_RANGE_ENCODED_MAX = RUNS_RANGE_HEAD + RUN_MERGE_MAX * RUN_ENCODED + RUNS_BOUND_MAX,
+    RUNS_STATE_ENCODED_MAX = 25 + RUNS_TABLES * (6 * VARINT_MAX + RUN_KEY_MAX),
+};
+
+#define RUNS_STATE_KEY slice_of("\xff", 1)
+
+struct runs_table {
+    bool complete; /* all keys are in runs, and the boundary is empty */
+    uint64_t runs, bytes, garbage;
+    uint64_t rows; /* see runs_count() */
+    struct run_key boundary;
+};
+
+struct runs_state {
+    uint64_t seed;      /* of all hashes */
+    uint64_t next_page; /* an id that a range has used is never used again */
+    struct runs_table tables[RUNS_TABLES];
+};
+
+struct runs_range {
+    uint64_t checksum; /* it differs in each version of the range */
+    uint32_t garbage;  /* an estimate of the bytes of tombstones and of replaced rows */
+    uint32_t count;
+    struct run runs[RUN_MERGE_MAX]; /* the newest first */
+    struct run_key lower, upper;    /* empty in the first and in the last range */
+};
+
+/* The part of a key that decides its range. */
+static inline struct slice runs_bound_of(struct slice key)
+{
+    return slice_of(key.data, key.len < RUNS_BOUND_MAX ? key.len : RUNS_BOUND_MAX);
+}
+
+/* The first range also contains the empty key. */
+bool runs_range_contains(const struct runs_range *r, struct slice key);
+
+/* The least key of the following range. False if there is no such key. */
+bool runs_range_following(const struct runs_range *r, struct run_key *out);
+
+uint64_t runs_range_bytes(const struct runs_range *r);
+
+/* The row of a key's range is the first at or after this one. */
+void runs_range_search_key(unsigned table, struct slice key, struct run_key *out);
+void runs_range_row_key(unsigned table, const struct runs_range *r, struct run_key *out);
+
+/* Encoders return the length. Decoders return 0, -ERR_CORRUPT or -ERR_VERSION. */
+size_t runs_range_encode(const struct runs_range *r, uint64_t seed, struct slice row_key,
+                         uint8_t out[RUNS_RANGE_ENCODED_MAX]);
+int runs_range_decode(struct slice row_key, struct slice value, uint64_t seed,
+                      struct runs_range *out);
+size_t runs_state_encode(const struct runs_state *s, uint8_t out[RUNS_STATE_ENCODED_MAX]);
+int runs_state_decode(struct slice value, struct runs_state *out);
+
+#endif

@@ -1,0 +1,194 @@
+/* Views of the runs in an LMDB environment. See runs.h and runs_view.h. */
+#include "store/runs/runs_view.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/hash.h"
+#include "store/fs/file.h"
+#include "store/runs/page_cache.h"
+
+#include <stdlib.h>
+
+_Static_assert((int)RUNS_TABLES == (int)LMDB_META, "the databases before LMDB_META are tables");
+
+/* The first row at or after a key. There must be one. */
+static int seek_row(struct runs_view *v, enum lmdb_db db, struct slice from, struct slice *key,
+                    struct slice *value)
+{
+    int err = v->trees != NULL ? lmdb_cursor_seek(lmdb_run_cursor(v->trees, db), from, key, value)
+                               : lmdb_write_seek(v->env, db, from, key, value);
+
+    return err == -ERR_NOTFOUND ? -ERR_CORRUPT : err;
+}
+
+/* A row that must exist. */
+static int get_row(struct runs_view *v, enum lmdb_db db, struct slice key, struct slice *value)
+{
+    int err = v->trees != NULL ? lmdb_cursor_get(lmdb_run_cursor(v->trees, db), key, value)
+                               : lmdb_write_get(v->env, db, key, value);
+
+    return err == -ERR_NOTFOUND ? -ERR_CORRUPT : err;
+}
+
+/* Pages. */
+
+static int search_page(struct runs_view *v, uint64_t id, const uint8_t **out)
+{
+    struct slice value = {0};
+    uint8_t key[8];
+
+    store_be64(key, id);
+    int err = get_row(v, LMDB_PAGES, slice_of(key, sizeof key), &value);
+
+    *out = value.data;
+    return err == 0 && value.len != RUN_PAGE ? -ERR_CORRUPT : err;
+}
+
+static int reader_page(struct run_source *s, uint64_t id, const uint8_t **out)
+{
+    struct runs_view *v = (struct runs_view *)s;
+    const struct residency *map = &v->trees->cursor.residency;
+    /* In a file with larger pages, those of runs lie in LMDB's leaves, and move. */
+    uint32_t *entry =
+        v->trees->cursor.page_bytes == FILE_PAGE ? page_cache_entry(v->trees->file, id) : NULL;
+    uint64_t offset = entry != NULL ? (uint64_t)*entry * FILE_PAGE : 0;
+
+    if (offset != 0 && (!residency_thread.deferring || residency_has(map, offset))) {
+        *out = map->map + offset + (FILE_PAGE - RUN_PAGE);
+        return 0;
+    }
+    int err = search_page(v, id, out);
+
+    if (err == 0 && entry != NULL && (*out - map->map) / FILE_PAGE <= UINT32_MAX)
+        *entry = (uint32_t)((*out - map->map) / FILE_PAGE);
+    return err;
+}
+
+static int writer_page(struct run_source *s, uint64_t id, const uint8_t **out)
+{
+    struct runs_view *v = (struct runs_view *)s;
+    struct runs_page *page = &v->pages[id % RUNS_WRITER_PAGES];
+    uint64_t version = runs_view_version(v);
+
+    if (page->id == id && page->version == version) {
+        *out = page->bytes;
+        return 0;
+    }
+    int err = search_page(v, id, out);
+
+    if (err == 0)
+        *page = (struct runs_page){id, version, *out};
+    return err;
+}
+
+static void writer_read_ahead(struct run_source *s, uint64_t id, uint32_t count)
+{
+    uint8_t key[8];
+
+    store_be64(key, id);
+    lmdb_write_read_ahead(((struct runs_view *)s)->env, LMDB_PAGES, slice_of(key, sizeof key),
+                          count);
+}
+
+/* Opening. */
+
+static int load_state(struct runs_view *v)
+{
+    struct slice value;
+    int err = get_row(v, LMDB_RANGES, RUNS_STATE_KEY, &value);
+
+    if (err == 0)
+        err = runs_state_decode(value, &v->state);
+    if (err != 0)
+        return err;
+    v->source = v->trees != NULL
+                    ? (struct run_source){reader_page, NULL, v->state.seed}
+                    : (struct run_source){writer_page, writer_read_ahead, v->state.seed};
+    v->version = runs_view_version(v);
+    return 0;
+}
+
+static int open_view(struct lmdb_env *e, struct lmdb_run_trees *trees, void **memory,
+                     struct runs_view **out)
+{
+    struct runs_view *v = *memory;
+
+    if (v == NULL)
+        v = *memory =
+            calloc(1, sizeof *v + (trees == NULL ? RUNS_WRITER_PAGES * sizeof *v->pages : 0));
+    if (v == NULL)
+        return -ERR_NOMEM;
+    v->env = e;
+    v->trees = trees;
+    int err = v->version == runs_view_version(v) ? 0 : load_state(v);
+
+    *out = err == 0 ? v : NULL;
+    return err;
+}
+
+int runs_reader(struct lmdb_env *e, struct runs_view **out)
+{
+    struct lmdb_run_trees *trees;
+    int err = lmdb_reader_run_trees(e, &trees);
+
+    *out = NULL;
+    return err != 0 || trees == NULL ? err : open_view(e, trees, lmdb_reader_memory(e), out);
+}
+
+int runs_writer(struct lmdb_env *e, struct runs_view **out)
+{
+    *out = NULL;
+    return lmdb_write_has(e, LMDB_RANGES) ? open_view(e, NULL, lmdb_write_memory(e), out) : 0;
+}
+
+const struct runs_table *runs_table(const struct runs_view *v, enum lmdb_db table)
+{
+    static const struct runs_table none;
+
+    ASSERT((int)table < RUNS_TABLES);
+    return v != NULL ? &v->state.tables[table] : &none;
+}
+
+/* Rows. */
+
+int runs_view_range(struct runs_view *v, enum lmdb_db table, struct slice key,
+                    struct runs_range *out)
+{
+    struct slice row_key, value;
+    struct run_key from;
+
+    runs_range_search_key(table, key, &from);
+    int err = seek_row(v, LMDB_RANGES, run_key_slice(&from), &row_key, &value);
+
+    if (err == 0)
+        err = runs_range_decode(row_key, value, v->state.seed, out);
+    if (err == 0 && (row_key.data[0] / 2u != table || !runs_range_contains(out, key)))
+        return -ERR_CORRUPT;
+    return err;
+}
+
+void runs_view_describe_large(const struct runs_view *v, struct slice value,
+                              uint8_t out[RUNS_LARGE_ROW])
+{
+    store_le64(store_le32(out, (uint32_t)value.len), hash64(value.data, value.len) ^ v->state.seed);
+}
+
+int runs_view_value(struct runs_view *v, struct slice key, const struct run_row *row,
+                    struct slice *value)
+{
+    uint8_t found[RUNS_LARGE_ROW];
+
+    *value = row->value;
+    if (row->kind == RUN_VALUE)
+        return 0;
+    ASSERT(row->kind != RUN_TOMBSTONE);
+    int err = get_row(v, LMDB_VALUES, key, value);
+
+    if (err != 0)
+        return err;
+    /* A damaged length could lead the hash beyond the file. */
+    if (row->value.len != sizeof found || value->len != load_le32(row->value.data))
+        return -ERR_CORRUPT;
+    runs_view_describe_large(v, *value, found);
+    return memcmp(found, row->value.data, sizeof found) == 0 ? 0 : -ERR_CORRUPT;
+}

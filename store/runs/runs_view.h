@@ -1,0 +1,66 @@
+/* Inside of a view (runs.h): how the reader and the writer get at ranges, pages and large values. */
+#ifndef CLOCKWISE_STORE_RUNS_RUNS_VIEW_H
+#define CLOCKWISE_STORE_RUNS_RUNS_VIEW_H
+
+#include "store/runs/runs.h"
+
+enum { RUNS_GAPS = 4, RUNS_WRITER_PAGES = 256, RUNS_LARGE_ROW = 12 };
+
+/* In one version of a range, all keys from `first` to `last` are deleted. */
+struct runs_gap {
+    uint64_t range_checksum;
+    struct run_key first, last;
+};
+
+struct runs_view {
+    struct run_source source; /* first, so that its callbacks find the rest */
+    struct lmdb_env *env;
+    struct lmdb_run_trees *trees; /* NULL for the writer */
+    uint64_t version;             /* of the snapshot or transaction from which `state` is */
+    struct runs_state state;
+
+    /* The range of the last runs_get(). */
+    uint64_t range_version;
+    enum lmdb_db range_table;
+    struct runs_range range;
+
+    /* What cursors have learned about deleted keys. */
+    uint32_t next_gap;
+    struct runs_gap gaps[RUNS_GAPS];
+    uint64_t passed; /* since a range was last found costly */
+    bool has_costly;
+    struct runs_place costly;
+
+    /* The writer's RUNS_WRITER_PAGES last pages. */
+    struct runs_page {
+        uint64_t id, version;
+        const uint8_t *bytes;
+    } pages[];
+};
+
+/* It changes whenever the rows or their addresses may have. */
+static inline uint64_t runs_view_version(const struct runs_view *v)
+{
+    return v->trees != NULL ? v->trees->version : lmdb_write_version(v->env);
+}
+
+/* Load the range of a key, which must not lie in *out. */
+int runs_view_range(struct runs_view *v, enum lmdb_db table, struct slice key,
+                    struct runs_range *out);
+
+/* The value of a row that is no tombstone. */
+int runs_view_value(struct runs_view *v, struct slice key, const struct run_row *row,
+                    struct slice *value);
+
+/* Write the value of a RUN_LARGE row. */
+void runs_view_describe_large(const struct runs_view *v, struct slice value,
+                              uint8_t out[RUNS_LARGE_ROW]);
+
+/* runs_lookup.c. The newest row of a key in a range, also a tombstone, or -ERR_NOTFOUND. */
+int runs_lookup(struct runs_view *v, const struct runs_range *range, struct slice key,
+                struct run_row *row);
+
+/* 1: by its filters, the range may have the key. 0: it does not. */
+int runs_lookup_filters(struct runs_view *v, const struct runs_range *range, struct slice key);
+
+#endif

@@ -1,0 +1,485 @@
+/* Batches and merges. See runs_write.h. */
+#include "store/runs/runs_write.h"
+
+#include "base/err.h"
+#include "base/number.h"
+#include "store/runs/runs_edit.h"
+
+enum {
+    GARBAGE_SAMPLES = 32, /* of a range's changes are looked up, to estimate what all replace */
+    JOINED_MAX = 64,      /* ranges in one merge */
+};
+
+/* In the list of changes. The key and the value follow. */
+struct change {
+    uint16_t key_len, value_len, kind;
+};
+
+struct runs_batch {
+    struct runs_options options;
+    int error;
+    unsigned written_tables; /* a bit for each */
+    uint64_t large_bytes;
+
+    /* The open range, and its changes. */
+    bool has_range;
+    bool is_cleared; /* the range replaces a whole table, and is not in the file */
+    enum lmdb_db table;
+    struct runs_range range;
+    struct buf changes;
+    uint64_t change_count, change_bytes;
+    struct run_key last_key; /* of the table's changes */
+
+    /* No key after the last change and before this one has a large value. */
+    struct run_key next_large;
+    bool has_no_more_large;
+
+    /* The merge. It ends a range after `part_bytes`. */
+    struct runs_range output;
+    uint64_t part_bytes, parts_left;
+    struct run_merge input;
+    uint8_t pages[RUN_MERGE_MAX][RUN_PAGE];
+
+    struct runs_edit edit;
+};
+
+static bool take_change(struct slice *rest, struct run_row *out)
+{
+    struct change change;
+
+    if (rest->len == 0)
+        return false;
+    memcpy(&change, rest->data, sizeof change);
+    slice_skip(rest, sizeof change);
+    out->kind = (enum run_kind)change.kind;
+    return slice_take(rest, change.key_len, &out->key) &&
+           slice_take(rest, change.value_len, &out->value);
+}
+
+static uint64_t table_bytes(const struct runs_batch *b)
+{
+    return b->edit.state.tables[b->table].bytes + b->change_bytes;
+}
+
+static uint64_t range_bytes(const struct runs_batch *b)
+{
+    return runs_policy_range_bytes(table_bytes(b));
+}
+
+static uint64_t live_bytes(const struct runs_range *r)
+{
+    return runs_range_bytes(r) - r->garbage;
+}
+
+/* The output of a merge of all runs: ranges of one run each. */
+
+/* The bytes are an estimate, so the last part takes some more. */
+static void plan_part(struct runs_batch *b)
+{
+    if (b->parts_left > 1)
+        b->parts_left--;
+    else
+        b->part_bytes = range_bytes(b) * 7 / 4;
+}
+
+static void begin_output(struct runs_batch *b, uint64_t bytes)
+{
+    b->output.lower = b->range.lower;
+    b->parts_left = max_u64(1, (bytes + range_bytes(b) / 2) / range_bytes(b));
+    b->part_bytes = bytes / b->parts_left;
+    plan_part(b);
+}
+
+static int end_part(struct runs_batch *b, struct slice upper)
+{
+    struct runs_range *out = &b->output;
+
+    run_key_set(&out->upper, upper);
+    out->garbage = 0;
+    out->count = b->edit.builder.run.rows > 0;
+    int err = out->count > 0 ? run_builder_finish(&b->edit.builder, &out->runs[0]) : 0;
+
+    if (err == 0)
+        err = runs_edit_add_range(&b->edit, b->table, out);
+    out->lower = out->upper;
+    plan_part(b);
+    return err;
+}
+
+/* No older run is left, so a tombstone has nothing to hide. */
+static int add_to_part(struct runs_batch *b, const struct run_row *row)
+{
+    struct run_builder *builder = &b->edit.builder;
+    int err = 0;
+
+    if (row->kind == RUN_TOMBSTONE)
+        return 0;
+    if (builder->run.bytes > b->part_bytes) {
+        struct slice upper = runs_bound_of(run_builder_last_key(builder));
+
+        if (!slice_equal(upper, runs_bound_of(row->key)))
+            err = end_part(b, upper);
+    }
+    return err != 0 ? err : run_builder_add(builder, row);
+}
+
+/* Merging. */
+
+/* Pass the changes and so many of the range's newest runs to the builder. */
+static int merge_rows(struct runs_batch *b, uint32_t runs)
+{
+    struct slice changes = buf_slice(&b->changes);
+    struct run_row change;
+    bool has_change = take_change(&changes, &change);
+    int err = run_merge_seek(&b->input, &b->edit.view->source, b->range.runs, runs, slice_str(""),
+                             b->pages);
+
+    for (const struct run_row *old;
+         err == 0 && ((old = run_merge_row(&b->input)) != NULL || has_change);) {
+        int order = old == NULL ? -1 : !has_change ? 1 : slice_compare_short(change.key, old->key);
+        const struct run_row *row = order <= 0 ? &change : old;
+
+        err = runs == b->range.count ? add_to_part(b, row) : run_builder_add(&b->edit.builder, row);
+        if (order <= 0)
+            has_change = take_change(&changes, &change);
+        if (order >= 0 && err == 0)
+            err = run_merge_next(&b->input);
+    }
+    return err;
+}
+
+/* `garbage` is that of the range with its changes. */
+static int merge_newest(struct runs_batch *b, uint32_t runs, uint64_t garbage)
+{
+    struct runs_range *out = &b->output;
+    int err = merge_rows(b, runs);
+
+    *out = b->range;
+    out->count = b->range.count - runs + 1;
+    ASSERT(runs < b->range.count && out->count <= RUN_MERGE_MAX);
+    memcpy(out->runs + 1, b->range.runs + runs, (out->count - 1) * sizeof *out->runs);
+    if (err == 0)
+        err = run_builder_finish(&b->edit.builder, &out->runs[0]);
+    if (err != 0)
+        return err;
+    uint64_t dropped = runs_range_bytes(&b->range) + b->change_bytes - runs_range_bytes(out);
+
+    out->garbage = (uint32_t)(garbage - min_u64(garbage, dropped));
+    return runs_edit_add_range(&b->edit, b->table, out);
+}
+
+/* The bytes of the changes' tombstones, and about those of the rows that they replace. */
+static int estimate_garbage(struct runs_batch *b, uint64_t *garbage)
+{
+    struct slice changes = buf_slice(&b->changes);
+    uint64_t stride = b->change_count / GARBAGE_SAMPLES | 1, samples = 0, replaced = 0;
+    uint64_t sampled = b->range.checksum % stride;
+    struct run_row change, old;
+
+    *garbage = 0;
+    for (uint64_t i = 0; take_change(&changes, &change); i++) {
+        if (change.kind == RUN_TOMBSTONE)
+            *garbage += run_row_bytes(change.key.len, 0);
+        if (i != sampled)
+            continue;
+        int err = runs_lookup(b->edit.view, &b->range, change.key, &old);
+
+        if (err != 0 && err != -ERR_NOTFOUND)
+            return err;
+        if (err == 0 && old.kind != RUN_TOMBSTONE)
+            replaced += run_row_bytes(change.key.len, old.value.len);
+        samples++;
+        sampled += stride;
+    }
+    *garbage += replaced * b->change_count / max_u64(samples, 1);
+    return 0;
+}
+
+static int write_range(struct runs_batch *b)
+{
+    uint64_t bytes = runs_range_bytes(&b->range) + b->change_bytes, garbage;
+    int err = estimate_garbage(b, &garbage);
+
+    if (err != 0)
+        return err;
+    garbage = min_u64(garbage + b->range.garbage, bytes);
+    uint32_t runs =
+        runs_policy_merged(&b->range, b->change_bytes, garbage, table_bytes(b), b->options.space);
+
+    begin_output(b, bytes - garbage);
+    if (!b->is_cleared)
+        err = runs_edit_remove_range(&b->edit, b->table, &b->range, runs);
+    if (err != 0 || runs < b->range.count)
+        return err != 0 ? err : merge_newest(b, runs, garbage);
+    err = merge_rows(b, runs);
+    return err != 0 ? err : end_part(b, run_key_slice(&b->range.upper));
+}
+
+/* Collecting changes. */
+
+static void close_range(struct runs_batch *b)
+{
+    if (b->error == 0 && (b->change_count > 0 || b->is_cleared))
+        b->error = write_range(b);
+    b->has_range = b->is_cleared = false;
+    b->change_count = b->change_bytes = 0;
+    buf_clear(&b->changes);
+}
+
+static bool is_in_range(const struct runs_batch *b, enum lmdb_db table, struct slice key)
+{
+    return b->has_range && table == b->table && runs_range_contains(&b->range, key);
+}
+
+/* A range that is written twice in one batch would lose its first changes. */
+static void open_range(struct runs_batch *b, enum lmdb_db table, struct slice key)
+{
+    close_range(b);
+    if (b->error != 0)
+        return;
+    if (b->written_tables & 1u << table)
+        ASSERT(table == b->table && !runs_range_contains(&b->range, key));
+    else
+        b->last_key.len = 0;
+    b->written_tables |= 1u << table;
+    b->table = table;
+    b->error = runs_view_range(b->edit.view, table, key, &b->range);
+    b->has_range = b->error == 0;
+}
+
+/* A large value is deleted with its row, so that its pages need not wait for a merge. */
+static int delete_large(struct runs_batch *b, struct slice key)
+{
+    struct slice found, value;
+
+    if (b->has_no_more_large || slice_compare_short(key, run_key_slice(&b->next_large)) < 0)
+        return 0;
+    int err = lmdb_write_seek(b->edit.env, LMDB_VALUES, key, &found, &value);
+
+    b->has_no_more_large = err == -ERR_NOTFOUND;
+    if (err != 0)
+        return b->has_no_more_large ? 0 : err;
+    if (found.len > RUN_KEY_MAX)
+        return -ERR_CORRUPT;
+    run_key_set(&b->next_large, found);
+    if (!slice_equal(found, key))
+        return 0;
+    b->large_bytes += run_row_bytes(key.len, RUNS_LARGE_ROW);
+    return runs_edit_set_large(&b->edit, key, slice_str(""));
+}
+
+static int append_change(struct runs_batch *b, const struct run_row *row)
+{
+    const struct change change = {(uint16_t)row->key.len, (uint16_t)row->value.len,
+                                  (uint16_t)row->kind};
+    size_t len = sizeof change + row->key.len + row->value.len;
+    uint8_t *p = buf_reserve(&b->changes, len);
+
+    if (p == NULL)
+        return -ERR_NOMEM;
+    p = mempcpy(mempcpy(p, &change, sizeof change), row->key.data, row->key.len);
+    if (row->value.len > 0)
+        memcpy(p, row->value.data, row->value.len);
+    buf_filled(&b->changes, len);
+    b->change_count++;
+    b->change_bytes += run_row_bytes(row->key.len, row->value.len);
+    return 0;
+}
+
+static int collect(struct runs_batch *b, struct run_row row)
+{
+    uint8_t large[RUNS_LARGE_ROW];
+    int rc = 0;
+
+    /* A row that came and went between two flushes needs no tombstone. */
+    if (row.kind == RUN_TOMBSTONE &&
+        (rc = runs_lookup_filters(b->edit.view, &b->range, row.key)) <= 0)
+        return rc;
+    if (row.value.len > RUN_VALUE_MAX) {
+        ASSERT(b->table == LMDB_DATA);
+        b->large_bytes += max_u64(row.value.len, RUN_PAGE);
+        rc = runs_edit_set_large(&b->edit, row.key, row.value);
+        runs_view_describe_large(b->edit.view, row.value, large);
+        row = (struct run_row){row.key, slice_of(large, sizeof large), RUN_LARGE};
+    } else if (b->table == LMDB_DATA) {
+        rc = delete_large(b, row.key);
+    }
+    return rc < 0 ? rc : append_change(b, &row);
+}
+
+static void add_change(struct runs_batch *b, enum lmdb_db table, const struct run_row *row)
+{
+    if (!is_in_range(b, table, row->key))
+        open_range(b, table, row->key);
+    if (b->error != 0)
+        return;
+    ASSERT(row->key.len <= RUN_KEY_MAX &&
+           slice_compare_short(run_key_slice(&b->last_key), row->key) < 0);
+    run_key_set(&b->last_key, row->key);
+    b->error = collect(b, *row);
+}
+
+/* The interface. */
+
+int runs_begin(struct runs_batch **out, struct lmdb_env *e, const struct runs_options *options)
+{
+    struct runs_batch *b = calloc(1, sizeof *b);
+
+    if (b == NULL)
+        return -ERR_NOMEM;
+    b->options = *options;
+    int err = runs_edit_begin(&b->edit, e, options->txn_bytes);
+
+    if (err != 0) {
+        runs_finish(b, err);
+        return err;
+    }
+    *out = b;
+    return 0;
+}
+
+bool runs_has_room(struct runs_batch *b, enum lmdb_db table, struct slice key)
+{
+    if (b->error != 0 || b->large_bytes >= b->options.txn_bytes)
+        return false;
+    if (is_in_range(b, table, key))
+        return b->change_bytes < range_bytes(b);
+    close_range(b);
+    return b->error == 0 &&
+           max_u64(b->edit.written_bytes, b->edit.retired_bytes) <= b->options.batch_bytes;
+}
+
+void runs_put(struct runs_batch *b, enum lmdb_db table, struct slice key, struct slice value)
+{
+    add_change(b, table, &(struct run_row){key, value, RUN_VALUE});
+}
+
+void runs_delete(struct runs_batch *b, enum lmdb_db table, struct slice key)
+{
+    add_change(b, table, &(struct run_row){key, slice_str(""), RUN_TOMBSTONE});
+}
+
+void runs_clear(struct runs_batch *b, enum lmdb_db table)
+{
+    struct run_key next;
+
+    ASSERT(!(b->written_tables & 1u << table));
+    for (open_range(b, table, slice_str("")); b->error == 0;
+         open_range(b, table, run_key_slice(&next))) {
+        b->error = runs_edit_remove_range(&b->edit, table, &b->range, b->range.count);
+        if (!runs_range_following(&b->range, &next))
+            break;
+    }
+    if (b->error == 0 && table == LMDB_DATA) {
+        b->error = runs_edit_set_large(&b->edit, slice_str(""), slice_str(""));
+        b->has_no_more_large = true;
+    }
+    b->edit.state.tables[table].rows = 0;
+    b->range = (struct runs_range){0};
+    b->is_cleared = true;
+}
+
+void runs_count(struct runs_batch *b, enum lmdb_db table, int64_t rows)
+{
+    ASSERT((int)table < RUNS_TABLES);
+    b->edit.state.tables[table].rows += (uint64_t)rows;
+}
+
+void runs_raise_boundary(struct runs_batch *b, enum lmdb_db table, struct slice key)
+{
+    ASSERT((int)table < RUNS_TABLES && key.len <= RUN_KEY_MAX);
+    struct runs_table *t = &b->edit.state.tables[table];
+
+    ASSERT(key.len == 0 ||
+           (!t->complete && slice_compare_short(key, run_key_slice(&t->boundary)) >= 0));
+    t->complete = key.len == 0;
+    run_key_set(&t->boundary, key);
+}
+
+int runs_finish(struct runs_batch *b, int err)
+{
+    b->error = b->error != 0 ? b->error : err;
+    close_range(b);
+    err = runs_edit_end(&b->edit, b->error != 0 ? b->error : runs_edit_apply(&b->edit));
+    buf_free(&b->changes);
+    free(b);
+    return err;
+}
+
+/* Load the range after the open one, and return 1 if its live bytes fit in `room`. */
+static int find_small_neighbour(struct runs_batch *b, uint64_t room, struct runs_range *next)
+{
+    struct run_key key;
+
+    if (!runs_range_following(&b->range, &key))
+        return 0;
+    int err = runs_view_range(b->edit.view, b->table, run_key_slice(&key), next);
+
+    return err != 0 ? err : live_bytes(next) < room;
+}
+
+/* The last range that it has merged stays open. -ERR_NOTFOUND: there is nothing to gain. */
+static int merge_and_join(struct runs_batch *b)
+{
+    uint64_t room = range_bytes(b);
+    struct runs_range next;
+
+    begin_output(b, live_bytes(&b->range));
+    for (int joined = 0;; joined++) {
+        room -= min_u64(room, live_bytes(&b->range));
+        int joins = joined < JOINED_MAX ? find_small_neighbour(b, room, &next) : 0;
+
+        if (joins < 0 || (joins == 0 && joined == 0 && b->range.count <= 1))
+            return joins < 0 ? joins : -ERR_NOTFOUND;
+        int err = runs_edit_remove_range(&b->edit, b->table, &b->range, b->range.count);
+
+        if (err == 0)
+            err = merge_rows(b, b->range.count);
+        if (err != 0 || joins == 0)
+            return err != 0 ? err : end_part(b, run_key_slice(&b->range.upper));
+        b->range = next;
+    }
+}
+
+int runs_merge(struct lmdb_env *e, const struct runs_options *options, struct runs_place *place,
+               uint64_t *bytes)
+{
+    struct runs_place next = {.table = place->table};
+    struct runs_batch *b;
+
+    if (!lmdb_write_has(e, LMDB_RANGES)) {
+        *place = (struct runs_place){.table = (enum lmdb_db)RUNS_TABLES};
+        return 0;
+    }
+    int err = runs_begin(&b, e, options);
+
+    if (err != 0)
+        return err;
+    open_range(b, place->table, run_key_slice(&place->key));
+    err = b->error != 0 ? b->error : merge_and_join(b);
+    next.table += !runs_range_following(&b->range, &next.key);
+    *bytes += b->edit.written_bytes;
+    err = runs_finish(b, err);
+    if (err == 0)
+        err = lmdb_write_commit(e);
+    if (err != 0 && err != -ERR_NOTFOUND)
+        return err;
+    *place = next;
+    return 0;
+}
+
+struct runs_stats runs_measure(struct lmdb_env *e)
+{
+    struct runs_stats sum = {0};
+    struct runs_view *v;
+
+    if (!lmdb_write_has(e, LMDB_RANGES) || lmdb_write_begin(e) != 0)
+        return sum;
+    for (enum lmdb_db table = 0; (int)table < RUNS_TABLES && runs_writer(e, &v) == 0; table++) {
+        sum.runs += runs_table(v, table)->runs;
+        sum.bytes += runs_table(v, table)->bytes;
+        sum.garbage_bytes += runs_table(v, table)->garbage;
+    }
+    lmdb_write_abort(e);
+    return sum;
+}

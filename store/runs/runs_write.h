@@ -1,0 +1,75 @@
+/* Writing sorted runs (runs.h). All functions block, and belong to the thread that writes the environment.
+ *
+ * A batch adds one run to each range that it changes, and merges it with as many older runs as runs_policy.h says. So a
+ * flush does its own merging, and no backlog can build up.
+ *
+ *   runs_begin ──► runs_put, runs_delete ──► runs_finish ──► the caller's own writes ──► the caller's commit
+ *                  write new pages, and      switches the
+ *                  commit as they go         ranges to them
+ *
+ * Nothing refers to the new pages before runs_finish(), so a batch takes effect whole, with the caller's commit. The next
+ * batch deletes the pages of one that has failed. */
+#ifndef CLOCKWISE_STORE_RUNS_RUNS_WRITE_H
+#define CLOCKWISE_STORE_RUNS_RUNS_WRITE_H
+
+#include "store/runs/runs.h"
+#include "store/runs/runs_policy.h"
+
+/* In the open transaction, prepare a file that has no runs. All boundaries are empty. The caller marks the file in the
+ * same transaction, so that older releases refuse it, and so that missing runs show as damage. */
+int runs_create(struct lmdb_env *e);
+
+struct runs_options {
+    size_t txn_bytes; /* of new pages in one transaction */
+    size_t
+        batch_bytes; /* of new or of replaced pages, after which a batch has no room for another range */
+    enum runs_space space;
+};
+
+struct runs_batch;
+
+/* Begin a batch and a write transaction. Until runs_finish(), the caller may read but not write, and sees the rows from
+ * before the batch. Each call below may commit and begin another transaction, which ends the caller's cursors and the
+ * values that it has from runs. They keep their first error for runs_finish(), and after one there may be no transaction: read
+ * only after runs_has_room() has returned true. The change of that key then commits nothing. */
+int runs_begin(struct runs_batch **out, struct lmdb_env *e, const struct runs_options *options);
+
+/* Should the batch take a change of this key, or end before it? True for the first change, and false after an error. A batch
+ * that heeds this grows the file by at most batch_bytes, txn_bytes, runs_policy_merge_bytes() and its last value. */
+bool runs_has_room(struct runs_batch *b, enum lmdb_db table, struct slice key);
+
+/* The changes of a table come together, in rising order of their keys, and below its new boundary. They are copied.
+ * Only LMDB_DATA may have values above RUN_VALUE_MAX bytes. */
+void runs_put(struct runs_batch *b, enum lmdb_db table, struct slice key, struct slice value);
+void runs_delete(struct runs_batch *b, enum lmdb_db table, struct slice key);
+
+/* Before a table's changes: delete all its runs, and set its `rows` to 0. */
+void runs_clear(struct runs_batch *b, enum lmdb_db table);
+
+/* Add to a table's `rows`. Only the caller knows whether a put adds a key. */
+void runs_count(struct runs_batch *b, enum lmdb_db table, int64_t rows);
+
+/* Raise a table's boundary. An empty key makes the table complete. The caller puts the B-tree's rows below that key into
+ * this batch, and deletes them from the B-tree after runs_finish(). */
+void runs_raise_boundary(struct runs_batch *b, enum lmdb_db table, struct slice key);
+
+/* Free the batch. `err` is the caller's own error, or 0. After 0 the transaction is open, and the caller commits or aborts
+ * it. After an error there is no transaction, and no row has changed. */
+int runs_finish(struct runs_batch *b, int err);
+
+/* Outside of a transaction: merge all runs of a range, and join small ranges that follow it. No row
+ * changes. It adds the bytes written to *bytes, and moves *place to the next range. After the last one of all tables,
+ * place->table is RUNS_TABLES. */
+int runs_merge(struct lmdb_env *e, const struct runs_options *options, struct runs_place *place,
+               uint64_t *bytes);
+
+/* Over all tables. */
+struct runs_stats {
+    uint64_t runs, bytes;
+    uint64_t garbage_bytes; /* the part of `bytes` that merges will free: an estimate */
+};
+
+/* Outside of a transaction. All zero if the file has no runs or cannot be read. */
+struct runs_stats runs_measure(struct lmdb_env *e);
+
+#endif
