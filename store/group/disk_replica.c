@@ -327,6 +327,18 @@ static void mark_damaged(void *context)
     disk_log_sync(&r->log);
 }
 
+static struct disk_flush_limits flush_limits(const struct disk_replica *r)
+{
+    /* LMDB uses the pages that a transaction frees only after two more. But tiny transactions would use up the last
+     * block, whereas a larger one that fails leaves its blocks to the flush of deletes. */
+    uint64_t fitting = disk_max((free_bytes(r) + slack_bytes(r)) / 4, TXN_FULL_MIN);
+
+    return (struct disk_flush_limits){
+        .step_bytes = disk_min(disk_min(disk_memory_txn_bytes(r), DISK_FLUSH_STEP), fitting),
+        .btree_bytes = r->store->allows_runs ? r->store->conf.btree_bytes : UINT64_MAX,
+        .space = r->short_of_space || r->low_on_space ? RUNS_SPACE_SHORT : RUNS_SPACE_AMPLE};
+}
+
 uint64_t disk_replica_flush(const struct disk_replica *r, struct disk_rows *rows, uint64_t now_us)
 {
     ASSERT((rows == r->rows || rows == r->stage.rows) && rows->after_position <= r->log.end);
@@ -335,10 +347,7 @@ uint64_t disk_replica_flush(const struct disk_replica *r, struct disk_rows *rows
         return DISK_NEVER;
     if (rows->error != 0 && now_us < rows->retry_us)
         return rows->retry_us;
-    /* LMDB uses the pages that a transaction frees only after two more. But tiny transactions would use up the last
-     * block, whereas a larger one that fails leaves its blocks to the flush of deletes. */
-    disk_rows_flush(rows, disk_min(disk_memory_txn_bytes(r),
-                                   disk_max((free_bytes(r) + slack_bytes(r)) / 4, TXN_FULL_MIN)));
+    disk_rows_flush(rows, flush_limits(r));
     return DISK_NEVER;
 }
 
@@ -512,6 +521,12 @@ static uint64_t advance_scrub(struct disk_replica *r, uint64_t now_us)
     r->scrub.started = true;
     disk_rows_read(r->rows, read);
     return DISK_NEVER;
+}
+
+static void advance_merge(struct disk_replica *r)
+{
+    if (r->rows->has_costly && !r->rows->job.busy && r->rows->error == 0)
+        disk_rows_merge(r->rows, flush_limits(r));
 }
 
 /* A compaction needs room for a copy. Holes return the free pages to the file system without one. */
@@ -704,6 +719,7 @@ void disk_replica_advance(struct disk_replica *r)
     /* Snapshots and the scrub are throttled, so they go first and leave the rest to a flush. */
     due_us = disk_min(due_us, disk_snapshot_advance(r, now_us));
     due_us = disk_min(due_us, advance_scrub(r, now_us));
+    advance_merge(r);
     due_us = disk_min(due_us, advance_punch(r, now_us));
     due_us = disk_min(due_us, advance_compaction(r, now_us));
     due_us = disk_min(due_us, advance_flush(r, now_us));

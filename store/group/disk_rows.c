@@ -38,11 +38,16 @@ static void measure_file(struct disk_rows *r, const struct disk_tree *tree)
 {
     r->work.reusable_bytes = lmdb_env_free_bytes(tree->env);
     r->work.hole_bytes = disk_tree_holes(tree, r->work.reusable_bytes);
+    r->work.runs = runs_measure(tree->env);
 }
 
 static void take_measures(struct disk_rows *r)
 {
+    /* An old snapshot would lack the flushed rows, and keep LMDB from reusing pages. */
+    lmdb_reader_reset(r->tree.env);
     r->file_bytes = lmdb_env_bytes(r->tree.env);
+    r->runs = r->work.runs;
+    r->compaction.garbage_bytes = r->runs.garbage_bytes;
     r->reusable_bytes = r->work.reusable_bytes;
     r->hole_bytes = r->work.hole_bytes;
     ASSERT(r->hole_bytes <= r->reusable_bytes);
@@ -72,6 +77,7 @@ void disk_rows_free(struct disk_rows *r)
     disk_table_free(&r->live);
     disk_table_free(&r->frozen);
     free(r->work.walk_memory);
+    free(r->in_tree.runs);
     free(r);
 }
 
@@ -198,8 +204,10 @@ static struct group_overlay_row *find_live(void *context, struct slice key)
 
 static int note_tree_move(struct disk_rows *r, int err, struct slice *found)
 {
-    *found = r->in_tree.key;
-    return err == 0 && slice_equal(*found, disk_tree_end()) ? -ERR_NOTFOUND : err;
+    *found = r->in_tree.row.key;
+    if (r->in_tree.in_runs && (err >= 0 || err == -ERR_NOTFOUND))
+        r->has_costly |= runs_take_costly_range(r->in_tree.runs->view, &r->costly);
+    return err;
 }
 
 static int seek_tree(void *context, struct slice key, struct slice *found)
@@ -207,7 +215,7 @@ static int seek_tree(void *context, struct slice key, struct slice *found)
     struct disk_rows *r = context;
 
     r->stats->cursor_moves++;
-    return note_tree_move(r, disk_tree_seek(&r->tree, key, &r->in_tree), found);
+    return note_tree_move(r, disk_tree_seek(&r->tree, &r->in_tree, key), found);
 }
 
 static int next_tree(void *context, struct slice *found)
@@ -306,8 +314,8 @@ void disk_rows_freeze(struct disk_rows *r)
     r->largest = 0;
     if (r->applied.point.index > r->flushed.complete)
         r->flushed.complete = r->applied.point.index;
-    r->work.during = r->flushed;
-    r->work.after = (struct disk_progress){r->applied, r->flushed.complete};
+    r->work.flush.during = r->flushed;
+    r->work.flush.after = (struct disk_progress){r->applied, r->flushed.complete};
 }
 
 bool disk_rows_thaw(struct disk_rows *r)
@@ -330,12 +338,10 @@ static int write_frozen(struct disk_rows *r)
 {
     int err = r->work.walk_memory != NULL
                   ? 0
-                  : disk_table_begin_walk(&r->frozen, &r->work.next, &r->work.walk_memory,
+                  : disk_table_begin_walk(&r->frozen, &r->work.flush.next, &r->work.walk_memory,
                                           disk_jobs_steps(r->jobs));
 
-    return err != 0 ? err
-                    : disk_tree_write(&r->work.tree, r->work.limit, &r->work.next, &r->work.written,
-                                      &r->work.during, &r->work.after);
+    return err != 0 ? err : disk_flush_step(&r->work.tree, &r->work.flush);
 }
 
 static void run_flush(struct disk_job *job)
@@ -344,13 +350,12 @@ static void run_flush(struct disk_job *job)
     struct disk_tree *tree = &r->work.tree;
 
     suspect_working(SUSPECT_GROUP + job->group.number);
-    r->work.written = 0;
     r->work.status = tree->env == NULL ? disk_tree_create(tree, r->dir) : write_frozen(r);
     /* A damaged list of free pages makes LMDB ask for too much memory. */
     if (r->work.status == -ERR_NOMEM && tree->env != NULL &&
         lmdb_write_check(tree->env) == -ERR_CORRUPT)
         r->work.status = -ERR_CORRUPT;
-    if (r->work.status == 0)
+    if (r->work.status == 0 || (r->work.status == -ERR_DISKFULL && tree->env != NULL))
         measure_file(r, tree);
     suspect_working(SUSPECT_NONE);
 }
@@ -362,17 +367,20 @@ static void end_flush(struct disk_job *job)
 
     ASSERT(r->flushing);
     note_job(r, r->work.status);
+    /* A step that fails may have committed some pages. */
+    if (r->work.status == -ERR_DISKFULL && !created)
+        take_measures(r);
     if (r->work.status != 0)
         return;
     r->tree = r->work.tree;
-    /* An old snapshot would lack the flushed rows, and keep LMDB from reusing pages. */
-    lmdb_reader_reset(r->tree.env);
     take_measures(r);
     r->punched = false;
-    r->stats->flushed_rows += r->work.written;
-    r->frozen_written += r->work.written;
-    ASSERT(r->frozen_written <= r->frozen.count);
-    if (created || !disk_table_walk_ended(&r->work.next))
+    uint64_t written = created ? 0 : r->frozen.count - r->work.flush.next.left;
+
+    ASSERT(r->frozen_written <= written && written <= r->frozen.count);
+    r->stats->flushed_rows += written - r->frozen_written;
+    r->frozen_written = written;
+    if (created || !disk_table_walk_ended(&r->work.flush.next))
         return;
     ASSERT(r->frozen_written == r->frozen.count);
     free(r->work.walk_memory);
@@ -382,22 +390,65 @@ static void end_flush(struct disk_job *job)
         disk_table_recycle(&r->frozen, &r->live);
     else
         disk_table_free(&r->frozen);
-    r->flushed = r->work.after;
+    r->flushed = r->work.flush.after;
     r->flushing = false;
     r->stats->flushes++;
 }
 
-void disk_rows_flush(struct disk_rows *r, size_t limit)
+/* The map can move only between jobs, while neither thread uses it. A relinked or converted row may be of any size. */
+static void make_room(struct disk_rows *r)
 {
-    ASSERT(r->flushing);
-    ASSERT(!r->job.busy && limit > 0);
-    r->work.limit = limit < DISK_TREE_TXN ? limit : DISK_TREE_TXN;
-    /* The map can move only now, while neither thread uses it. A relinked row may be of any size. */
+    lmdb_env_make_room(r->tree.env, r->file_bytes + DISK_FLUSH_GROWTH +
+                                        runs_policy_merge_bytes(r->file_bytes) + r->work.largest +
+                                        3 * (uint64_t)LIMIT_RAFT_ENTRY);
+}
+
+void disk_rows_flush(struct disk_rows *r, struct disk_flush_limits limits)
+{
+    ASSERT(r->flushing && !r->job.busy);
+    ASSERT(limits.step_bytes > 0 && limits.step_bytes <= DISK_FLUSH_STEP);
+    /* Either may be the way out of a full disk: a merge frees pages, but needs more at first. */
+    if (r->error == -ERR_DISKFULL)
+        limits.space =
+            r->work.flush.limits.space == RUNS_SPACE_NONE ? RUNS_SPACE_SHORT : RUNS_SPACE_NONE;
+    r->work.flush.limits = limits;
     if (r->tree.env != NULL)
-        lmdb_env_make_room(r->tree.env,
-                           r->file_bytes + DISK_TREE_GROWTH + r->work.largest + LIMIT_RAFT_ENTRY);
+        make_room(r);
     r->compacted_last = false;
     start(r, run_flush, end_flush);
+}
+
+static void run_merge(struct disk_job *job)
+{
+    struct disk_rows *r = rows_of(job);
+    const struct runs_options options = disk_flush_runs_options(&r->work.flush.limits);
+
+    suspect_working(SUSPECT_GROUP + job->group.number);
+    r->work.status = runs_merge(r->work.tree.env, &options, &r->work.costly, &(uint64_t){0});
+    if (r->work.status == 0 || err_is_shortage(r->work.status))
+        measure_file(r, &r->work.tree);
+    suspect_working(SUSPECT_NONE);
+}
+
+static void end_merge(struct disk_job *job)
+{
+    struct disk_rows *r = rows_of(job);
+
+    if (r->work.status != 0 && !err_is_shortage(r->work.status))
+        note_job(r, r->work.status);
+    else
+        take_measures(r);
+    r->punched = false;
+}
+
+void disk_rows_merge(struct disk_rows *r, struct disk_flush_limits limits)
+{
+    ASSERT(!r->job.busy && r->has_costly);
+    r->has_costly = false;
+    r->work.costly = r->costly;
+    r->work.flush.limits = limits;
+    make_room(r);
+    start(r, run_merge, end_merge);
 }
 
 static void run_read(struct disk_job *job)
@@ -441,8 +492,8 @@ static void run_compact(struct disk_job *job)
         &r->compaction, &(struct compaction_file){
                             .env = r->work.tree.env, .folder = path, .data_dir = r->work.data_dir});
 
-    if (fresh != NULL)
-        measure_file(r, &(struct disk_tree){.env = fresh});
+    if (!r->compaction.job.cancel)
+        measure_file(r, fresh != NULL ? &(struct disk_tree){.env = fresh} : &r->work.tree);
     suspect_working(SUSPECT_NONE);
 }
 
@@ -456,9 +507,8 @@ static void end_compact(struct disk_job *job)
 
     if (shard > 0)
         snprintf(kind.text, sizeof kind.text, "database %u shard", database);
-    if (!compaction_collect(&r->compaction, r->work.compaction, clock_mono_us(), &r->tree.env,
-                            &r->stats->compaction, kind.text, shard > 0 ? shard : database))
-        return;
+    compaction_collect(&r->compaction, r->work.compaction, clock_mono_us(), &r->tree.env,
+                       &r->stats->compaction, kind.text, shard > 0 ? shard : database);
     take_measures(r);
 }
 
@@ -469,6 +519,7 @@ void disk_rows_compact(struct disk_rows *r, const struct compaction_conf *conf,
     r->work.compaction = conf;
     r->work.data_dir = data_dir;
     r->compacted_last = true;
+    make_room(r);
     start(r, run_compact, end_compact);
 }
 
@@ -491,7 +542,6 @@ static void end_punch(struct disk_job *job)
         note_job(r, r->work.status);
         return;
     }
-    lmdb_reader_reset(r->tree.env);
     take_measures(r);
     r->punched = r->work.punch_page == 0;
 }
@@ -499,7 +549,7 @@ static void end_punch(struct disk_job *job)
 void disk_rows_punch(struct disk_rows *r, uint64_t keep_bytes)
 {
     ASSERT(r->tree.env != NULL && !r->compaction.running);
-    lmdb_env_make_room(r->tree.env, r->file_bytes + DISK_TREE_GROWTH);
+    make_room(r);
     r->work.keep_bytes = keep_bytes;
     start(r, run_punch, end_punch);
 }

@@ -7,8 +7,8 @@
 #define CLOCKWISE_STORE_GROUP_DISK_ROWS_H
 
 #include "store/compact/compaction.h"
+#include "store/group/disk_flush.h"
 #include "store/group/disk_jobs.h"
-#include "store/group/disk_tree.h"
 #include "store/group/group_store.h"
 
 /* A step of a scan for a background job. `pending` is true until the result is there. */
@@ -33,7 +33,8 @@ struct disk_rows {
     uint64_t frozen_written;      /* its rows that are in the file */
     uint64_t file_bytes, reusable_bytes;
     uint64_t hole_bytes; /* the part of the reusable ones that takes no disk space */
-    bool punched;        /* no flush has freed pages since disk_rows_punch() has ended */
+    struct runs_stats runs;
+    bool punched; /* no flush has freed pages since disk_rows_punch() has ended */
 
     /* The first error of a read or a job. A shortage is cleared by the next job that succeeds. */
     int error;
@@ -49,21 +50,23 @@ struct disk_rows {
 
     /* The cursor of each layer. */
     struct group_overlay_cursor in_live, in_frozen;
-    struct data_row in_tree;
+    struct disk_cursor in_tree;
+    bool has_costly; /* the cursor keeps passing the deleted rows of this range of the runs */
+    struct runs_place costly;
 
     /* The job, with its input and output. */
     struct disk_job job;
     struct {
         struct disk_tree tree;
-        struct disk_walk next;
+        struct disk_flush flush;
         void *walk_memory; /* NULL until a job of this flush has begun the walk */
-        struct disk_progress during, after;
-        size_t largest; /* the longest value of `frozen` */
-        size_t limit;
+        size_t largest;    /* the longest value of `frozen` */
+        struct runs_place costly;
+        struct runs_stats runs;
         struct disk_read *read;
         const struct compaction_conf *compaction;
         const char *data_dir;
-        uint64_t written, reusable_bytes, hole_bytes;
+        uint64_t reusable_bytes, hole_bytes;
         uint64_t keep_bytes, punch_page;
         int status;
     } work;
@@ -100,9 +103,12 @@ int disk_rows_next(struct disk_rows *r, struct data_row *row);
 void disk_rows_prefetch(struct disk_rows *r, const struct slice *keys, uint32_t count);
 
 /* Begin a flush of all that is applied. disk_rows_flush() then starts its jobs, one per call, until
- * `flushing` is false. `limit` bounds the pages that a job changes, which LMDB keeps in memory. */
+ * `flushing` is false. */
 void disk_rows_freeze(struct disk_rows *r);
-void disk_rows_flush(struct disk_rows *r, size_t limit);
+void disk_rows_flush(struct disk_rows *r, struct disk_flush_limits limits);
+
+/* Start a job that merges the costly range. */
+void disk_rows_merge(struct disk_rows *r, struct disk_flush_limits limits);
 
 /* Give up a flush between its jobs. Its rows and the newer ones become the live table. False without memory. */
 bool disk_rows_thaw(struct disk_rows *r);

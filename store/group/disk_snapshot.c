@@ -60,6 +60,7 @@ uint64_t disk_snapshot_bytes(const struct disk_replica *r)
     const struct disk_rows *rows = r->rows;
     uint64_t unused = rows->reusable_bytes < rows->file_bytes ? rows->reusable_bytes : 0;
 
+    unused += disk_min(rows->runs.garbage_bytes, rows->file_bytes - unused);
     return rows->file_bytes - unused + disk_rows_memory(rows);
 }
 

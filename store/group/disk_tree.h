@@ -1,36 +1,16 @@
-/* The flushed rows of a replica, in one LMDB environment. Integers are little-endian.
+/* The flushed rows of a replica, in one LMDB environment: in sorted runs (store/runs/runs.h), in a B-tree (disk_btree.h), or
+ * during the conversion in both. disk_flush.h writes them. Integers are little-endian.
  *
- *   data   key -> link(4) length(4) checksum(8) value
  *   meta   "progress" -> checksum(8) version(8) complete(8) applied (a base: disk_record.h)
  *
- * The checksum covers key and value. The link is a hash of the key and of the key before it, and the
- * last row is a sentinel. So two neighbours prove that no row lies between them, and a row that damage
- * has hidden or renamed is never taken for absent. All hashes are seeded with the id of the rows. */
+ * The version is 2 if the file has runs, so that older releases refuse it. */
 #ifndef CLOCKWISE_STORE_GROUP_DISK_TREE_H
 #define CLOCKWISE_STORE_GROUP_DISK_TREE_H
 
 #include "base/buf.h"
 #include "store/group/disk_record.h"
 #include "store/group/disk_table.h"
-#include "store/lmdb/lmdb_env.h"
-
-/* A copy of a row key. */
-struct disk_key {
-    size_t len;
-    uint8_t bytes[DATA_ROW_KEY_MAX];
-};
-
-static inline struct slice disk_key_slice(const struct disk_key *key)
-{
-    return slice_of(key->bytes, key->len);
-}
-
-static inline void disk_key_set(struct disk_key *key, struct slice to)
-{
-    key->len = to.len;
-    if (to.len > 0)
-        memmove(key->bytes, to.data, to.len);
-}
+#include "store/runs/runs.h"
 
 struct disk_tree {
     struct lmdb_env *env; /* NULL: there is no file yet */
@@ -54,11 +34,20 @@ int disk_tree_get(const struct disk_tree *t, struct slice key, struct slice *val
 /* Have the CPU fetch what disk_tree_get() will read for up to LIMIT_PREFETCH keys. */
 void disk_tree_prefetch(const struct disk_tree *t, const struct slice *keys, uint32_t count);
 
-/* Move to the first row at or after the key, or to the row after *row. At the end that is the sentinel.
- * The value is as stored, and disk_tree_value() verifies and unwraps it. */
-int disk_tree_seek(const struct disk_tree *t, struct slice key, struct data_row *row);
-int disk_tree_next(const struct disk_tree *t, struct data_row *row);
-int disk_tree_value(const struct disk_tree *t, const struct data_row *row, struct slice *value);
+enum disk_side { DISK_READER, DISK_WRITER };
+
+/* All zero is a cursor of the reader. */
+struct disk_cursor {
+    enum disk_side side;
+    bool in_runs;
+    struct data_row row;      /* the caller may use the key until the next move */
+    struct runs_cursor *runs; /* the caller frees it */
+};
+
+/* As in struct data_keyspace. */
+int disk_tree_seek(const struct disk_tree *t, struct disk_cursor *c, struct slice key);
+int disk_tree_next(const struct disk_tree *t, struct disk_cursor *c);
+int disk_tree_value(const struct disk_tree *t, struct disk_cursor *c, struct slice *value);
 
 /* For one background thread at a time. They block. `dir` is the replica's directory. */
 
@@ -73,16 +62,8 @@ int disk_tree_open(struct disk_tree *t, const char *dir, bool verify, struct dis
 /* The same for reading only, as lmdb_env_open_offline(). */
 int disk_tree_open_offline(struct disk_tree *t, const char *dir, struct disk_progress *out);
 
-/* The greatest limit of a transaction, and the most that it then grows the file besides large rows. */
-#define DISK_TREE_TXN    (4u << 20)
-#define DISK_TREE_GROWTH (32u << 20)
-
-/* Write nodes from *next on in one transaction that changes about `limit` bytes of pages, and advance
- * *next and *count. The transaction that writes the last node stores `after` and is synced. Others store
- * `during`. */
-int disk_tree_write(const struct disk_tree *t, size_t limit, struct disk_walk *next,
-                    uint64_t *count, const struct disk_progress *during,
-                    const struct disk_progress *after);
+/* In the open transaction. */
+int disk_tree_put_progress(const struct disk_tree *t, const struct disk_progress *progress);
 
 /* One step of lmdb_tree_punch(). *page is 0 before the first step and after the last. The first step commits, so the
  * reader must have the newest snapshot or none. A file system without holes is no error. */
@@ -93,7 +74,7 @@ uint64_t disk_tree_holes(const struct disk_tree *t, uint64_t free_bytes);
 
 /* A pass over all rows, in steps that hold no transaction between them. All zero at the start. */
 struct disk_scan {
-    struct disk_key from;
+    struct run_key from;
     bool ended;
     uint64_t rows, bytes; /* of the last step */
     uint64_t revision;    /* for data_change_is_newer() */

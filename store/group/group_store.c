@@ -19,6 +19,7 @@ enum {
     SNAPSHOT_RATE = 64 << 20,
     SCRUB_RATE = 4 << 20,
     SCRUB_PAUSE_MS = 6 * 3600 * 1000,
+    BTREE_BYTES = 4 << 20,
     NAME_ROOM = 128 /* for the longest path below a directory of the configuration */
 };
 
@@ -52,6 +53,7 @@ int group_store_open(struct group_store **out, const struct group_store_conf *co
         .snapshot_rate = or_default(conf->snapshot_rate, SNAPSHOT_RATE),
         .scrub_rate = or_default(conf->scrub_rate, SCRUB_RATE),
         .scrub_pause_ms = (uint32_t)or_default(conf->scrub_pause_ms, SCRUB_PAUSE_MS),
+        .btree_bytes = or_default(conf->btree_bytes, BTREE_BYTES),
     };
     s->most_replicas = UINT64_MAX;
     *out = s;
@@ -259,6 +261,11 @@ void group_store_set_most_replicas(struct group_store *s, uint64_t most)
     s->most_replicas = most;
 }
 
+void group_store_allow_runs(struct group_store *s, bool allowed)
+{
+    s->allows_runs = allowed;
+}
+
 void group_store_set_vnodes_full(struct group_store *s, bool full)
 {
     if (s->vnodes_full == full)
@@ -295,6 +302,8 @@ void group_store_stats(const struct group_store *s, struct group_store_stats *ou
         out->memory_bytes += disk_replica_memory(r);
         out->log_bytes += disk_log_file_bytes(&r->log);
         out->rows_bytes += disk_rows_disk_bytes(r->rows);
+        out->runs += r->rows->runs.runs;
+        out->garbage_bytes += r->rows->runs.garbage_bytes;
         out->compaction.reclaimable_bytes += r->rows->reusable_bytes - r->rows->hole_bytes;
         out->compaction.pending += r->rows->compaction.asked || r->rows->compaction.running;
     }

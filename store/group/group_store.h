@@ -26,6 +26,7 @@ struct group_store_conf {
     uint64_t snapshot_rate;  /* bytes per second, for all snapshots that it sends */
     uint64_t scrub_rate;     /* bytes per second */
     uint32_t scrub_pause_ms; /* between two passes over a replica's rows */
+    uint64_t btree_bytes;    /* a replica with more rows converts them to sorted runs */
 };
 
 /* The arguments are copied. It touches no file and starts no thread. -ERR_NOMEM, -ERR_NOFILES;
@@ -78,6 +79,9 @@ uint32_t group_store_replicas(const struct group_store *s);
 /* With so many, it refuses to create the replica of a shard above 0, as if it had no memory, and logs an error. */
 void group_store_set_most_replicas(struct group_store *s, uint64_t most);
 
+/* Do all members speak PROTOCOL_SORTED_RUNS? Until then no file gets its first run. */
+void group_store_allow_runs(struct group_store *s, bool allowed);
+
 /* Does database 0 refuse writes for lack of disk space? The replicas then free what they can. */
 void group_store_set_vnodes_full(struct group_store *s, bool full);
 
@@ -94,6 +98,7 @@ struct group_store_stats {
     uint64_t replicas;
     uint64_t memory_bytes, memory_limit;
     uint64_t log_bytes, rows_bytes; /* of files */
+    uint64_t runs, garbage_bytes;   /* see struct runs_stats */
 
     /* Since the store was opened. */
     uint64_t syncs, entries, written_bytes; /* of the logs */

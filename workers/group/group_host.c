@@ -773,6 +773,7 @@ void group_host_view(struct worker *w)
     group_host_publish(w);
     group_report_view(&h->report);
     group_store_set_budgets(h->store, store_memory(w), w->view.shards);
+    group_store_allow_runs(h->store, ring_protocol(&w->view) >= PROTOCOL_SORTED_RUNS);
     group_set_budget(h->set, set_budget(w));
     group_set_view(h->set, &w->view, &w->ring_index);
 }

@@ -1,0 +1,35 @@
+/* The rows of a replica that are in LMDB's B-tree: all of a small or older file, and otherwise those from the boundary of
+ * its sorted runs on. Only disk_tree.c and disk_flush.c use it. Integers are little-endian.
+ *
+ *   data   key -> link(4) length(4) checksum(8) value
+ *
+ * The checksum covers key and value. The link is a hash of the key and of the key before it, and the
+ * last row is a sentinel. So two neighbours prove that no row lies between them, and a row that damage
+ * has hidden or renamed is never taken for absent. All hashes are seeded with the id of the rows. */
+#ifndef CLOCKWISE_STORE_GROUP_DISK_BTREE_H
+#define CLOCKWISE_STORE_GROUP_DISK_BTREE_H
+
+#include "store/group/disk_tree.h"
+
+/* For the reader. -ERR_NOTFOUND, -ERR_CORRUPT. */
+int disk_btree_get(const struct disk_tree *t, struct slice key, struct slice *value);
+
+/* Move to the first row at or after the key, or to the row after *row. At the end that is the sentinel.
+ * The value is as stored, and disk_btree_value() verifies and unwraps it. */
+int disk_btree_seek(const struct disk_tree *t, enum disk_side side, struct slice key,
+                    struct data_row *row);
+int disk_btree_next(const struct disk_tree *t, enum disk_side side, struct data_row *row);
+int disk_btree_value(const struct disk_tree *t, const struct data_row *row, struct slice *value);
+
+/* These work in the open transaction. */
+
+/* Write the sentinel of a new file. */
+int disk_btree_create(const struct disk_tree *t);
+
+/* Write the nodes of a walk until about `limit` bytes of pages have changed. */
+int disk_btree_write(const struct disk_tree *t, size_t limit, struct disk_walk *walk);
+
+/* Delete all rows before the one with this key. */
+int disk_btree_delete_before(const struct disk_tree *t, struct slice key);
+
+#endif

@@ -1,0 +1,158 @@
+/* The steps of a flush. See disk_flush.h. */
+#include "store/group/disk_flush.h"
+
+#include "base/err.h"
+#include "base/number.h"
+#include "store/group/disk_btree.h"
+
+enum {
+    RUNS_TXN_BYTES = 1 << 20, /* a sync of the log may wait for this much */
+    CONVERTED_STEPS = 2,      /* the conversion must outrun the B-tree's growth */
+};
+
+struct runs_options disk_flush_runs_options(const struct disk_flush_limits *limits)
+{
+    return (struct runs_options){.txn_bytes = min_u64(limits->step_bytes, RUNS_TXN_BYTES),
+                                 .batch_bytes = limits->step_bytes,
+                                 .space = limits->space};
+}
+
+/* End the open transaction, whose writes have returned `err`. */
+static int commit(const struct disk_tree *t, const struct disk_flush *f, int err, bool last)
+{
+    if (err == 0)
+        err = disk_tree_put_progress(t, last ? &f->after : &f->during);
+    if (err == 0)
+        return last ? lmdb_write_commit(t->env) : lmdb_write_commit_early(t->env);
+    lmdb_write_abort(t->env);
+    return err;
+}
+
+/* The conversion. */
+
+/* Put the B-tree's first rows into the batch. *next is the first of the others. */
+static int take_first_rows(const struct disk_tree *t, struct runs_batch *batch, size_t *bytes_left,
+                           struct run_key *next)
+{
+    struct data_row row;
+    struct slice value;
+    int err = disk_btree_seek(t, DISK_WRITER, slice_str(""), &row);
+
+    for (uint64_t version = lmdb_write_version(t->env); err == 0;) {
+        run_key_set(next, row.key);
+        if (*bytes_left == 0 || slice_equal(row.key, disk_tree_end()) ||
+            !runs_has_room(batch, LMDB_DATA, run_key_slice(next)))
+            return 0;
+        /* The batch may have begun another transaction. */
+        if (version != lmdb_write_version(t->env))
+            err = disk_btree_seek(t, DISK_WRITER, run_key_slice(next), &row);
+        version = lmdb_write_version(t->env);
+        if (err != 0 || (err = disk_btree_value(t, &row, &value)) != 0)
+            return err;
+        runs_put(batch, LMDB_DATA, row.key, value);
+        *bytes_left -= min_u64(*bytes_left, row.key.len + row.value.len);
+        err = disk_btree_next(t, DISK_WRITER, &row);
+    }
+    return err;
+}
+
+static int convert_batch(const struct disk_tree *t, const struct disk_flush *f, size_t *bytes_left)
+{
+    const struct runs_options options = disk_flush_runs_options(&f->limits);
+    struct run_key next = {0};
+    struct runs_batch *batch;
+    int err = runs_begin(&batch, t->env, &options);
+
+    if (err != 0)
+        return err;
+    err = take_first_rows(t, batch, bytes_left, &next);
+    bool complete = slice_equal(run_key_slice(&next), disk_tree_end());
+
+    if (err == 0)
+        runs_raise_boundary(batch, LMDB_DATA, complete ? slice_str("") : run_key_slice(&next));
+    if (complete)
+        *bytes_left = 0;
+    err = runs_finish(batch, err);
+    return err != 0 ? err : commit(t, f, disk_btree_delete_before(t, run_key_slice(&next)), false);
+}
+
+static int convert_some(const struct disk_tree *t, const struct disk_flush *f)
+{
+    size_t bytes_left = CONVERTED_STEPS * f->limits.step_bytes;
+    uint64_t btree_bytes = 0;
+    int err = 0;
+
+    if (!lmdb_write_has(t->env, LMDB_RANGES)) {
+        lmdb_env_measure(t->env, &btree_bytes);
+        if (btree_bytes <= f->limits.btree_bytes)
+            return 0;
+        err = lmdb_write_begin(t->env);
+        if (err == 0)
+            err = commit(t, f, runs_create(t->env), false);
+    }
+    while (err == 0 && bytes_left > 0)
+        err = convert_batch(t, f, &bytes_left);
+    return err;
+}
+
+/* Writing nodes. */
+
+static bool continues_in_runs(const struct runs_view *runs, const struct disk_walk *walk)
+{
+    struct disk_walk copy = *walk;
+
+    return !disk_table_walk_ended(walk) &&
+           runs_hold(runs, LMDB_DATA, disk_node_key(disk_table_walk(&copy)));
+}
+
+/* After 0 a transaction is open. */
+static int write_runs(const struct disk_tree *t, const struct disk_flush *f, struct disk_walk *walk)
+{
+    const struct runs_options options = disk_flush_runs_options(&f->limits);
+    struct runs_batch *batch;
+    struct runs_view *runs;
+    int err = runs_begin(&batch, t->env, &options);
+
+    if (err != 0)
+        return err;
+    err = runs_writer(t->env, &runs);
+    for (struct disk_walk after = *walk; err == 0 && !disk_table_walk_ended(walk); *walk = after) {
+        const struct disk_node *n = disk_table_walk(&after);
+        struct slice key = disk_node_key(n);
+
+        if (!runs_hold(runs, LMDB_DATA, key) || !runs_has_room(batch, LMDB_DATA, key))
+            break;
+        if (n->exists)
+            runs_put(batch, LMDB_DATA, key, disk_node_value(n));
+        else
+            runs_delete(batch, LMDB_DATA, key);
+    }
+    return runs_finish(batch, err);
+}
+
+int disk_flush_step(const struct disk_tree *t, struct disk_flush *f)
+{
+    ASSERT(t->env != NULL && f->limits.step_bytes > 0);
+    ASSERT(f->during.complete == f->after.complete &&
+           f->during.applied.point.index <= f->after.applied.point.index);
+    struct disk_walk walk = f->next;
+    struct runs_view *runs;
+    int err = f->wrote_btree && f->limits.space == RUNS_SPACE_AMPLE ? convert_some(t, f) : 0;
+
+    f->wrote_btree = false;
+    if (err != 0 || (err = lmdb_write_begin(t->env)) != 0)
+        return err;
+    err = runs_writer(t->env, &runs);
+    if (continues_in_runs(runs, &walk)) {
+        lmdb_write_abort(t->env);
+        if ((err = write_runs(t, f, &walk)) != 0)
+            return err;
+    } else if (err == 0 && !disk_table_walk_ended(&walk)) {
+        err = disk_btree_write(t, f->limits.step_bytes, &walk);
+        f->wrote_btree = true;
+    }
+    err = commit(t, f, err, disk_table_walk_ended(&walk));
+    if (err == 0)
+        f->next = walk;
+    return err;
+}
