@@ -120,10 +120,11 @@ help:
 	@echo 'make               build the programs, tests and benchmarks into build/'
 	@echo 'make programs      build only the server and its tools'
 	@echo 'make demo          install missing packages, start three nodes, use them, kill one, stop them'
-	@echo 'make test          install missing packages, build, run the unit, simulator and integration tests'
+	@echo 'make test          install missing packages, build, run the unit tests, simulator seeds and a scenario for each feature'
+	@echo 'make check         run the other integration tests, more seeds, and short runs of the campaigns'
 	@echo 'make test-all      run every campaign that make test leaves out, or CAMPAIGNS="A B", and end with a table'
-	@echo 'make test-long     run the long campaigns: npm clients, outages under load, large rings'
-	@echo 'make test-datacenters  run clusters with several data centres'
+	@echo 'make test-long     run the tests of large values, collections and queues'
+	@echo 'make test-datacenters  run only the tests with several data centres'
 	@echo 'make test-upgrade  build the earlier releases from git and upgrade a cluster from each under load'
 	@echo 'make test-backup   back up and restore clusters while nodes fail and the ring changes'
 	@echo 'make test-apps     install real libraries (BullMQ, Sidekiq, Celery and others) and run them on three nodes'
@@ -223,7 +224,16 @@ test: deps
 	@$(MAKE) --no-print-directory -j2 all
 	@scripts/test $(BUILD)
 
-.PHONY: test-all test-long test-datacenters
+.PHONY: check ci-builds test-all test-long test-datacenters tsan-units
+check:
+	@scripts/install-deps --check
+	@$(MAKE) --no-print-directory -j2 all
+	@scripts/test $(BUILD) check
+
+# .ci/run builds these while the first tests run.
+ci-builds: releases tsan-units
+	@$(MAKE) --no-print-directory -j2 SAN=address,undefined units
+
 test-all:
 	@scripts/test-all $(CAMPAIGNS)
 
@@ -233,7 +243,7 @@ test-datacenters: deps
 
 test-long: deps
 	@$(MAKE) --no-print-directory -j2 all
-	@scripts/test $(BUILD) long
+	@TEST_JOBS=1 scripts/test $(BUILD) long
 
 test-units: units
 	@scripts/test $(BUILD) unit
@@ -242,7 +252,7 @@ asan:
 	@$(MAKE) --no-print-directory -j2 SAN=address,undefined all
 
 test-asan: asan
-	@scripts/test build/address-undefined
+	@scripts/test build/address-undefined unit sim integration
 
 test-asan-units:
 	@$(MAKE) --no-print-directory -j2 SAN=address,undefined test-units
@@ -251,9 +261,11 @@ test-asan-units:
 # shm_dump starts a program.
 TSAN_TESTS := $(filter-out store_faults shm_dump,$(filter store_% shm_%,$(notdir $(UNIT))))
 
-test-tsan:
+tsan-units:
 	@$(MAKE) --no-print-directory -j2 SAN=thread $(addprefix build/thread/tests/,$(TSAN_TESTS))
-	@for t in $(TSAN_TESTS); do echo "$$t:"; TSAN_OPTIONS="halt_on_error=1 die_after_fork=0 allocator_may_return_null=1" build/thread/tests/$$t || exit 1; done
+
+test-tsan: tsan-units
+	@TSAN_OPTIONS="halt_on_error=1 die_after_fork=0 allocator_may_return_null=1" scripts/test build/thread unit
 
 sim: $(BUILD)/sim
 	$(BUILD)/sim --seeds $(SEEDS)

@@ -1,4 +1,4 @@
-# make test-backup: the cases of backup and restore that are too long for make test (tests/backup).
+# make test-backup: backup and restore under faults (tests/backup). make check includes it.
 .PHONY: test-backup
 test-backup: deps
 	@$(MAKE) --no-print-directory -j2 programs

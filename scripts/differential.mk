@@ -1,4 +1,4 @@
-# A long comparison with redis-server 7.0. `make test` runs the same tests briefly, with fixed seeds.
+# A long comparison with redis-server 7.0. `make test` and `make check` run the same tests briefly, with fixed seeds.
 # Each of ROUNDS rounds takes the next seed, starting at SEED (default: from the clock).
 # Each round runs once for each number in SHARDS: 0 is an unsharded database. differential tests database 0, which has none.
 DIFFERENTIAL_TESTS := differential_data differential_collections differential_streams differential_changes \

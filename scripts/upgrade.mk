@@ -23,8 +23,10 @@ build/release-%/built: | check-headers
 	  $(addprefix build/,$(RELEASE_PROGRAMS))
 	@touch $@
 
-.PHONY: test-upgrade
+.PHONY: releases test-upgrade
+releases: $(foreach n,$(RELEASES),build/release-$(RELEASE_$(n))/built)
+
 test-upgrade: deps
 	@$(MAKE) --no-print-directory -j2 programs
-	@$(MAKE) --no-print-directory $(foreach n,$(RELEASES),build/release-$(RELEASE_$(n))/built)
+	@$(MAKE) --no-print-directory releases
 	@$(foreach n,$(RELEASES),CLOCKWISE_RELEASE_$(n)=$(abspath build/release-$(RELEASE_$(n)))) scripts/test $(BUILD) upgrade
