@@ -91,6 +91,7 @@ struct disk_log {
         uint64_t bytes; /* 0: there is no file, or a job is making it */
         bool taken;
     } spares[DISK_SPARES];
+    uint64_t spare_made_us;
 
     /* The jobs, each with its input and output. */
     struct {

@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "base/varint.h"
 #include "core/linearizable/group/group_name.h"
 
@@ -19,6 +20,7 @@ enum {
     GROWTH = 8,     /* from one segment to the next */
     FREE_SHARE = 8, /* a new segment takes at most this fraction of the free space */
     OVERSIZED_MIN = 4 << 20,
+    BUSY_US = 3000000,
     RETRY_US = 250000
 };
 
@@ -440,6 +442,15 @@ static bool plan_upkeep(struct disk_log *l, uint64_t free_bytes, bool resting)
            bytes >= 4 * (uint64_t)FILE_PAGE && !(resting && has_room_for_deletes(l));
 }
 
+/* One flush can free more segments than there are spares. A busy log would soon have to fill as many with zeros. */
+static bool will_recycle_oldest(const struct disk_log *l, uint64_t now_us, uint64_t free_bytes)
+{
+    return l->upkeep.segment != 0 && l->upkeep.slot == DISK_NO_SLOT &&
+           l->upkeep.bytes >= OVERSIZED_MIN && l->upkeep.bytes >= l->segment_bytes &&
+           l->upkeep.bytes <= 2 * l->segment_bytes && now_us < l->spare_made_us + BUSY_US &&
+           disk_log_file_bytes(l) < free_bytes / FREE_SHARE;
+}
+
 uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, uint64_t free_bytes, bool resting)
 {
     uint64_t due_us = DISK_NEVER;
@@ -456,8 +467,12 @@ uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, uint64_t free_byt
         return due_us;
     if (now_us < l->upkeep_us)
         return l->upkeep_us < due_us ? l->upkeep_us : due_us;
-    if (l->upkeep.slot != DISK_NO_SLOT)
+    if (will_recycle_oldest(l, now_us, free_bytes))
+        return min_u64(due_us, l->spare_made_us + BUSY_US);
+    if (l->upkeep.slot != DISK_NO_SLOT) {
         l->spares[l->upkeep.slot].bytes = 0;
+        l->spare_made_us = now_us;
+    }
     l->upkeep.job.run = run_upkeep;
     l->upkeep.job.done = end_upkeep;
     disk_jobs_start(l->jobs, DISK_LANE_BULK, &l->upkeep.job);
