@@ -3,8 +3,9 @@
 
 #include <pthread.h>
 #include <stdlib.h>
+#include <sys/mman.h>
 
-enum { LINE_PAGES = 12, WAYS = 2 };
+enum { LINE_PAGES = 12, WAYS = 2, HUGE_PAGE = 2 << 20 };
 
 /* Consecutive ids share one of the CPU's cache lines. */
 struct line {
@@ -29,14 +30,29 @@ static void create_key(void)
 static struct set *allocate(void)
 {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
-    char *memory = calloc(1, PAGE_CACHE_BYTES + sizeof(struct set));
+    char *memory = calloc(1, PAGE_CACHE_BYTES + HUGE_PAGE);
 
     pthread_once(&once, create_key);
     if (memory == NULL || key_error != 0 || pthread_setspecific(memory_key, memory) != 0) {
         free(memory);
         return NULL;
     }
-    return (void *)(memory + -(uintptr_t)memory % sizeof(struct set));
+    memory += -(uintptr_t)memory % HUGE_PAGE;
+    madvise(memory, PAGE_CACHE_BYTES, MADV_HUGEPAGE); /* small pages do where there are none */
+    return (void *)memory;
+}
+
+static struct set *set_of(uint64_t file, uint64_t id)
+{
+    uint64_t start = file * 0x9e3779b97f4a7c15u >> 48;
+
+    return &sets[(start + id / LINE_PAGES) % (PAGE_CACHE_BYTES / sizeof *sets)];
+}
+
+void page_cache_prefetch(uint64_t file, uint64_t id)
+{
+    if (sets != NULL)
+        __builtin_prefetch(set_of(file, id));
 }
 
 uint32_t *page_cache_entry(uint64_t file, uint64_t id)
@@ -45,8 +61,7 @@ uint32_t *page_cache_entry(uint64_t file, uint64_t id)
 
     if (sets == NULL && (sets = allocate()) == NULL)
         return NULL;
-    uint64_t start = file * 0x9e3779b97f4a7c15u >> 48;
-    struct line *ways = sets[(start + group) % (PAGE_CACHE_BYTES / sizeof *sets)].ways;
+    struct line *ways = set_of(file, id)->ways;
 
     if (ways[0].file != file || ways[0].group != group) {
         struct line other = ways[1];

@@ -13,4 +13,7 @@
  * `file` is not 0. NULL without memory. */
 uint32_t *page_cache_entry(uint64_t file, uint64_t id);
 
+/* Have the CPU fetch that entry. */
+void page_cache_prefetch(uint64_t file, uint64_t id);
+
 #endif

@@ -4,7 +4,6 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
-#include "base/prefetch.h"
 
 enum {
     LINE_BITS_BYTES = RUN_LINE - 4,
@@ -69,10 +68,8 @@ int run_filter_line(struct run_source *s, const struct run *r, const struct run_
     uint32_t offset = run_line_offset(r, run_line_of(r, p->hash));
     int err = find_page(s, r, offset, line);
 
-    if (err == 0) {
+    if (err == 0)
         *line += offset % RUN_PAGE;
-        __builtin_prefetch(*line);
-    }
     return err;
 }
 
@@ -89,17 +86,23 @@ int run_filter_test(const struct run_source *s, const struct run *r, const struc
 
 /* Searches. */
 
-static int enter_block(struct run_source *s, const struct run *r, struct run_search *search,
-                       uint32_t offset, uint32_t depth)
+static int choose_block(struct run_search *search, uint32_t offset, uint32_t depth)
 {
-    int err = find_page(s, r, offset, &search->page);
+    search->offset = offset;
+    search->depth = depth;
+    search->reads = RUN_SEARCH_PAGE;
+    return -ERR_AGAIN;
+}
+
+static int enter_block(struct run_source *s, const struct run *r, struct run_search *search)
+{
+    int err = find_page(s, r, search->offset, &search->page);
 
     if (err != 0)
         return err;
-    prefetch_bytes(search->page + offset % RUN_PAGE,
-                   depth > 0 && offset != r->root ? INDEX_SLOTS_BYTES : DATA_SLOTS_BYTES);
-    search->offset = offset;
-    search->depth = depth;
+    search->slots = slice_of(search->page + search->offset % RUN_PAGE,
+                             search->depth > 0 && search->offset != r->root ? INDEX_SLOTS_BYTES
+                                                                            : DATA_SLOTS_BYTES);
     search->reads = RUN_SEARCH_SLOTS;
     return -ERR_AGAIN;
 }
@@ -110,7 +113,9 @@ int run_search_step(struct run_source *s, const struct run *r, struct slice key,
     uint64_t child;
 
     if (search->reads == RUN_SEARCH_ROOT)
-        return enter_block(s, r, search, r->root, r->depth);
+        choose_block(search, r->root, r->depth);
+    if (search->reads == RUN_SEARCH_PAGE)
+        return enter_block(s, r, search);
     if (search->reads == RUN_SEARCH_SLOTS) {
         if (open_block(s, r, search->page, search->offset, &search->block) != 0)
             return -ERR_CORRUPT;
@@ -123,10 +128,10 @@ int run_search_step(struct run_source *s, const struct run *r, struct slice key,
     if (rc < 0 || search->depth == 0)
         return rc;
     if (search->index < 0) /* the key is below all others */
-        return enter_block(s, r, search, 0, 0);
+        return choose_block(search, 0, 0);
     if (!varint_take(&search->row.value, &child) || child >= r->pages)
         return -ERR_CORRUPT;
-    return enter_block(s, r, search, (uint32_t)child * RUN_PAGE, search->depth - 1);
+    return choose_block(search, (uint32_t)child * RUN_PAGE, search->depth - 1);
 }
 
 static int scrub_block(struct run_source *s, const struct run *r, uint32_t offset)

@@ -75,7 +75,7 @@ static inline uint32_t run_line_of(const struct run *r, uint64_t hash)
 
 uint32_t run_line_checksum(const uint8_t *line, uint64_t seed);
 
-/* Find the line of a key, and have the CPU fetch it. */
+/* Find the line of a key. It does not read it. */
 int run_filter_line(struct run_source *s, const struct run *r, const struct run_probe *p,
                     const uint8_t **line);
 
@@ -85,9 +85,15 @@ int run_filter_test(const struct run_source *s, const struct run *r, const struc
 
 /* A search from the root to a data block. Each step ends where it would wait for memory. */
 struct run_search {
-    enum { RUN_SEARCH_ROOT, RUN_SEARCH_SLOTS, RUN_SEARCH_ROWS } reads; /* ROOT at first */
+    enum {
+        RUN_SEARCH_ROOT,
+        RUN_SEARCH_PAGE,
+        RUN_SEARCH_SLOTS,
+        RUN_SEARCH_ROWS
+    } reads; /* ROOT at first */
     uint32_t offset, depth;
     const uint8_t *page;
+    struct slice slots; /* about where they lie, for prefetching */
     struct run_span span;
 
     /* As run_block_find() has left them. */

@@ -4,7 +4,9 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/prefetch.h"
 #include "store/fs/suspect.h"
+#include "store/runs/page_cache.h"
 
 enum { RESULTS = 256, RESULT_KEY_MAX = 56 };
 
@@ -33,24 +35,34 @@ static uint64_t hash_key(const struct runs_view *v, struct slice key)
     return hash64_seed(key.data, key.len, v->source.seed);
 }
 
-static int begin(struct lookup *l, struct runs_view *v, const struct runs_range *range,
-                 struct slice key)
+static void begin(struct lookup *l, struct runs_view *v, const struct runs_range *range,
+                  struct slice key)
 {
-    int err = 0;
-
     l->view = v;
     l->range = range;
     l->key = key;
     l->run = 0;
     l->searching = false;
     run_probe_init(&l->probe, hash_key(v, key));
+}
+
+static int find_lines(struct lookup *l)
+{
+    int err = 0;
+
     /* It goes on after a cold page, so that those of all filters are fetched together. */
-    for (uint32_t i = 0; i < range->count && (err == 0 || err == -ERR_COLD); i++) {
-        int rc = run_filter_line(&v->source, &range->runs[i], &l->probe, &l->lines[i]);
+    for (uint32_t i = 0; i < l->range->count && (err == 0 || err == -ERR_COLD); i++) {
+        int rc = run_filter_line(&l->view->source, &l->range->runs[i], &l->probe, &l->lines[i]);
 
         err = rc != 0 ? rc : err;
     }
     return err;
+}
+
+static void prefetch_lines(const struct lookup *l)
+{
+    for (uint32_t i = 0; i < l->range->count; i++)
+        __builtin_prefetch(l->lines[i]);
 }
 
 /* Go to the next run whose filter the key passes. Returns 1 if there is one. */
@@ -90,10 +102,13 @@ int runs_lookup(struct runs_view *v, const struct runs_range *range, struct slic
                 struct run_row *row)
 {
     struct lookup l;
-    int err = begin(&l, v, range, key);
+
+    begin(&l, v, range, key);
+    int err = find_lines(&l);
 
     if (err != 0)
         return err;
+    prefetch_lines(&l);
     do
         err = step(&l);
     while (err == -ERR_AGAIN);
@@ -105,7 +120,9 @@ int runs_lookup(struct runs_view *v, const struct runs_range *range, struct slic
 int runs_lookup_filters(struct runs_view *v, const struct runs_range *range, struct slice key)
 {
     struct lookup l;
-    int err = begin(&l, v, range, key);
+
+    begin(&l, v, range, key);
+    int err = find_lines(&l);
 
     return err != 0 ? err : pass_filters(&l);
 }
@@ -141,8 +158,35 @@ static int recall_result(const struct runs_view *v, struct slice key, struct run
                : -ERR_AGAIN;
 }
 
+static void prefetch_place(const struct lookup *l, const struct run *r, uint32_t offset)
+{
+    page_cache_prefetch(l->view->trees->file, r->first_page + offset / RUN_PAGE);
+}
+
+/* The walks of the page table overlap only if nothing lies between the prefetches. */
+static void prefetch_steps(struct lookup *const *going, uint32_t count)
+{
+    struct slice slots[LIMIT_PREFETCH];
+    uint32_t blocks = 0;
+
+    for (uint32_t i = 0; i < count; i++) {
+        const struct lookup *l = going[i];
+
+        if (l->search.reads == RUN_SEARCH_PAGE)
+            prefetch_place(l, &l->range->runs[l->run], l->search.offset);
+        else if (l->search.reads == RUN_SEARCH_SLOTS)
+            slots[blocks++] = l->search.slots;
+    }
+    for (uint32_t i = 0; i < blocks; i++)
+        __builtin_prefetch(slots[i].data);
+    for (uint32_t i = 0; i < blocks; i++)
+        prefetch_bytes(slots[i].data, slots[i].len);
+}
+
 static void run_together(struct lookup **going, uint32_t count)
 {
+    for (uint32_t i = 0; i < count; i++)
+        prefetch_lines(going[i]);
     while (count > 0) {
         uint32_t left = 0;
 
@@ -156,6 +200,7 @@ static void run_together(struct lookup **going, uint32_t count)
                 keep_result(going[i], rc == 0);
         }
         count = left;
+        prefetch_steps(going, count);
     }
 }
 
@@ -164,14 +209,23 @@ void runs_prefetch(struct runs_view *const *views, const struct slice *keys, uin
     struct runs_range ranges[LIMIT_PREFETCH];
     struct lookup lookups[LIMIT_PREFETCH], *going[LIMIT_PREFETCH];
     struct residency_mode mode = residency_begin_peek();
-    uint32_t started = 0;
+    uint32_t begun = 0, started = 0;
 
     ASSERT(count <= LIMIT_PREFETCH);
     for (uint32_t i = 0; i < count; i++) {
         suspect_reading(views[i]->trees->partition);
-        if (runs_view_range(views[i], LMDB_DATA, keys[i], &ranges[i]) == 0 &&
-            begin(&lookups[i], views[i], &ranges[i], keys[i]) == 0)
-            going[started++] = &lookups[i];
+        if (runs_view_range(views[i], LMDB_DATA, keys[i], &ranges[i]) != 0)
+            continue;
+        struct lookup *l = &lookups[begun++];
+
+        begin(l, views[i], &ranges[i], keys[i]);
+        for (const struct run *r = ranges[i].runs; r < ranges[i].runs + ranges[i].count; r++)
+            prefetch_place(l, r, run_line_offset(r, run_line_of(r, l->probe.hash)));
+    }
+    for (struct lookup *l = lookups; l < lookups + begun; l++) {
+        suspect_reading(l->view->trees->partition);
+        if (find_lines(l) == 0)
+            going[started++] = l;
     }
     run_together(going, started);
     residency_end_peek(mode);

@@ -18,8 +18,8 @@ enum {
     GARBAGE_LEAST = 25, /* of a range, at which all its runs are merged */
     GARBAGE_MOST = 45,
     GARBAGE_SHORT = 6,
-    TIER_LEAST = 150, /* of a run, which the newer runs must reach before they are merged with it */
-    TIER_MOST = 350,
+    TIER_LEAST = 200, /* of a run, which the newer runs must reach before they are merged with it */
+    TIER_MOST = 400,
 };
 
 /* Each range costs a flush at least a page, so there must be few. Each is merged at once, so they must be small. */

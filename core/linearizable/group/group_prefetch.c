@@ -12,6 +12,9 @@
 /* So much of the next requests is fetched too. */
 #define REQUEST_BYTES 3072
 
+/* Of one request, so many keys are fetched, in several rounds. */
+#define REQUEST_KEYS (8 * LIMIT_PREFETCH)
+
 struct guesses {
     uint32_t count;
     struct slice keys[LIMIT_PREFETCH];
@@ -73,7 +76,7 @@ static void prefetch_members(struct group_batch *b, struct slice items, struct s
 size_t group_prefetch(struct group_batch *b, struct slice items)
 {
     const struct data_state *state = &b->shared.state;
-    struct slice rest = items, names[LIMIT_PREFETCH];
+    struct slice rest = items, names[REQUEST_KEYS];
     struct group_item request;
     struct guesses heads;
     uint32_t named = 0;
@@ -88,7 +91,8 @@ size_t group_prefetch(struct group_batch *b, struct slice items)
         uint32_t added =
             request.tag & (GROUP_SCRIPT | GROUP_BLOCKS)
                 ? 0
-                : data_request_guess_keys(request.bytes, names + named, LIMIT_PREFETCH - named);
+                : data_request_guess_keys(request.bytes, names + named,
+                                          i == 0 ? REQUEST_KEYS : LIMIT_PREFETCH - named);
 
         named += added;
         if (named + added > LIMIT_PREFETCH) /* the next request probably has as many */
@@ -100,12 +104,14 @@ size_t group_prefetch(struct group_batch *b, struct slice items)
             continue;
         if (i > 0 && state->keys < FROM_SIZE)
             return items.len - rest.len;
+        if (heads.count == LIMIT_PREFETCH && fetch(b, &heads))
+            heads.count = 0;
         heads.keys[heads.count] =
             data_row_head(&heads.bytes[heads.count], state->epoch, data_row_id(state, names[i]));
         heads.count++;
     }
     items.len -= rest.len;
-    if (heads.count == 1 && named >= FROM_LOOKUPS)
+    if (heads.count == 1 && named >= FROM_LOOKUPS && named <= LIMIT_PREFETCH)
         prefetch_members(b, items, heads.keys[0]);
     else
         fetch(b, &heads);
