@@ -4,12 +4,12 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
+#include "store/runs/run_radix.h"
 
 enum {
     LINE_BITS_BYTES = RUN_LINE - 4,
     KEY_BITS = 7,
-    DATA_SLOTS_BYTES = 192, /* the head and the slots of a block mostly end here */
-    INDEX_SLOTS_BYTES = 1152,
+    SLOTS_BYTES = 192, /* the head and the slots of a block mostly end here */
 };
 
 static int find_page(struct run_source *s, const struct run *r, uint32_t offset,
@@ -86,7 +86,7 @@ int run_filter_test(const struct run_source *s, const struct run *r, const struc
 
 /* Searches. */
 
-static int choose_block(struct run_search *search, uint32_t offset, uint32_t depth)
+static int go_to(struct run_search *search, uint32_t offset, uint32_t depth)
 {
     search->offset = offset;
     search->depth = depth;
@@ -94,44 +94,71 @@ static int choose_block(struct run_search *search, uint32_t offset, uint32_t dep
     return -ERR_AGAIN;
 }
 
-static int enter_block(struct run_source *s, const struct run *r, struct run_search *search)
+static int go_to_root(const struct run *r, struct run_search *search)
 {
+    search->path = RUN_SEARCH_INDEX;
+    return go_to(search, r->root, r->depth);
+}
+
+static int read_page(struct run_source *s, const struct run *r, struct run_search *search)
+{
+    bool is_line = search->path == RUN_SEARCH_RADIX;
     int err = find_page(s, r, search->offset, &search->page);
 
     if (err != 0)
         return err;
-    search->slots = slice_of(search->page + search->offset % RUN_PAGE,
-                             search->depth > 0 && search->offset != r->root ? INDEX_SLOTS_BYTES
-                                                                            : DATA_SLOTS_BYTES);
-    search->reads = RUN_SEARCH_SLOTS;
+    search->wanted =
+        slice_of(search->page + search->offset % RUN_PAGE, is_line ? RUN_LINE : SLOTS_BYTES);
+    search->reads = is_line ? RUN_SEARCH_LINE : RUN_SEARCH_SLOTS;
     return -ERR_AGAIN;
+}
+
+static int read_rows(const struct run *r, struct slice key, struct run_search *search)
+{
+    int rc = run_block_find(&search->block, key, search->span, &search->index, &search->row);
+    uint64_t child;
+
+    /* Only the index proves that a key beyond the block's rows is in no other block. */
+    if (rc == 0 && search->path == RUN_SEARCH_GUESS &&
+        (search->index < 0 || search->index == search->block.count - 1))
+        return go_to_root(r, search);
+    if (rc < 0 || search->depth == 0)
+        return rc;
+    if (search->index < 0) /* the key is below all others */
+        return go_to(search, 0, 0);
+    if (!varint_take(&search->row.value, &child) || child >= r->pages)
+        return -ERR_CORRUPT;
+    return go_to(search, (uint32_t)child * RUN_PAGE, search->depth - 1);
 }
 
 int run_search_step(struct run_source *s, const struct run *r, struct slice key,
                     struct run_search *search)
 {
-    uint64_t child;
+    uint32_t page;
 
-    if (search->reads == RUN_SEARCH_ROOT)
-        choose_block(search, r->root, r->depth);
-    if (search->reads == RUN_SEARCH_PAGE)
-        return enter_block(s, r, search);
-    if (search->reads == RUN_SEARCH_SLOTS) {
+    switch (search->reads) {
+    case RUN_SEARCH_ROOT:
+        search->path = RUN_SEARCH_RADIX;
+        return run_radix_position(r, key, &search->position)
+                   ? go_to(search, run_line_offset(r, r->lines + (search->position >> 16)), 0)
+                   : go_to_root(r, search);
+    case RUN_SEARCH_PAGE:
+        return read_page(s, r, search);
+    case RUN_SEARCH_LINE:
+        search->path = RUN_SEARCH_GUESS;
+        return run_radix_guess(r, search->wanted.data, search->position, &page)
+                   ? go_to(search, page * RUN_PAGE, 0)
+                   : go_to_root(r, search);
+    case RUN_SEARCH_SLOTS:
         if (open_block(s, r, search->page, search->offset, &search->block) != 0)
             return -ERR_CORRUPT;
         search->span = run_block_narrow(&search->block, key);
         search->reads = RUN_SEARCH_ROWS;
         return -ERR_AGAIN;
+    case RUN_SEARCH_ROWS:
+        break;
     }
-    int rc = run_block_find(&search->block, key, search->span, &search->index, &search->row);
-
-    if (rc < 0 || search->depth == 0)
-        return rc;
-    if (search->index < 0) /* the key is below all others */
-        return choose_block(search, 0, 0);
-    if (!varint_take(&search->row.value, &child) || child >= r->pages)
-        return -ERR_CORRUPT;
-    return choose_block(search, (uint32_t)child * RUN_PAGE, search->depth - 1);
+    return read_rows(r, key, search);
 }
 
 static int scrub_block(struct run_source *s, const struct run *r, uint32_t offset)
@@ -159,5 +186,7 @@ int run_scrub(struct run_source *s, const struct run *r)
         if (err == 0)
             err = check_line(s, r, offset, page + offset % RUN_PAGE);
     }
+    for (uint32_t line = 0; err == 0 && line < run_radix_lines(r); line++)
+        err = find_page(s, r, run_line_offset(r, r->lines + line), &page);
     return err;
 }

@@ -1,6 +1,6 @@
 /* One sorted run: pages with consecutive ids, which never change. Pure.
  *
- *   | data block | ... | data block | index block | ... | root, filter | filter | ...
+ *   | data block | ... | data block | index block | ... | root, filter | ... | filter, radix table (run_radix.h) |
  *
  * Each block (run_block.h) starts a page, except that the root shares the page before it if it fits. A row of an index
  * block has a key that separates a block from the one before it, and that block's page as a varint. The root of a run with one
@@ -23,9 +23,10 @@ enum {
 struct run {
     uint64_t first_page;
     uint32_t pages, data_pages;
-    uint32_t root;  /* its offset in the run */
-    uint32_t depth; /* the levels of the index */
-    uint32_t first_line, lines;
+    uint32_t root;                  /* its offset in the run */
+    uint32_t depth;                 /* the levels of the index */
+    uint32_t first_line, lines;     /* of the filter */
+    uint32_t prefix_len, low, high; /* of the radix table */
     uint32_t rows;
     uint32_t bytes; /* the sum of run_row_bytes() */
 };
@@ -83,17 +84,23 @@ int run_filter_line(struct run_source *s, const struct run *r, const struct run_
 int run_filter_test(const struct run_source *s, const struct run *r, const struct run_probe *p,
                     const uint8_t *line);
 
-/* A search from the root to a data block. Each step ends where it would wait for memory. */
+/* A search for a data block: by the radix table, or else from the root. Each step ends where it would wait for memory.
+ *
+ *   ROOT ──► PAGE ──► LINE ──► PAGE ──► SLOTS ──► ROWS ──► the result
+ *     │                         ▲                  │
+ *     └── no line ──────────────┴──────────────────┘ an index block, or a wrong guess */
 struct run_search {
     enum {
         RUN_SEARCH_ROOT,
         RUN_SEARCH_PAGE,
+        RUN_SEARCH_LINE,
         RUN_SEARCH_SLOTS,
         RUN_SEARCH_ROWS
     } reads; /* ROOT at first */
-    uint32_t offset, depth;
+    enum { RUN_SEARCH_RADIX, RUN_SEARCH_GUESS, RUN_SEARCH_INDEX } path;
+    uint32_t offset, depth, position;
     const uint8_t *page;
-    struct slice slots; /* about where they lie, for prefetching */
+    struct slice wanted; /* about what LINE or SLOTS will read, for prefetching */
     struct run_span span;
 
     /* As run_block_find() has left them. */

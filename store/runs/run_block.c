@@ -16,11 +16,6 @@ enum {
     PREFETCH_MAX = 512,
 };
 
-static uint32_t load_le16(const uint8_t *p)
-{
-    return p[0] | (uint32_t)p[1] << 8;
-}
-
 size_t run_key_shared(struct slice a, struct slice b)
 {
     size_t most = min_u64(a.len, b.len), at = 0;
@@ -51,7 +46,7 @@ int run_block_open(struct run_block *b, struct slice bytes, uint64_t seed)
 {
     if (bytes.len < HEAD)
         return -ERR_CORRUPT;
-    size_t count = load_le16(bytes.data), prefix_len = load_le16(bytes.data + 2);
+    size_t count = run_load_le16(bytes.data), prefix_len = run_load_le16(bytes.data + 2);
     size_t rows_at = HEAD + prefix_len + count * SLOT;
 
     if (count == 0 || prefix_len > RUN_KEY_MAX || rows_at > bytes.len)
@@ -66,12 +61,12 @@ int run_block_open(struct run_block *b, struct slice bytes, uint64_t seed)
 
 static uint32_t hint_at(const struct run_block *b, int32_t index)
 {
-    return load_le16(b->slots + (size_t)index * SLOT);
+    return run_load_le16(b->slots + (size_t)index * SLOT);
 }
 
 static size_t start_of(const struct run_block *b, int32_t index)
 {
-    return index == 0 ? 0 : load_le16(b->slots + (size_t)index * SLOT - 2);
+    return index == 0 ? 0 : run_load_le16(b->slots + (size_t)index * SLOT - 2);
 }
 
 static inline bool parse_row(const struct run_block *b, int32_t index, struct run_row *out)

@@ -21,6 +21,11 @@ enum {
     RUN_ROW_OVERHEAD = 9,
 };
 
+static inline uint32_t run_load_le16(const uint8_t *p)
+{
+    return p[0] | (uint32_t)p[1] << 8;
+}
+
 /* A copy of a key. */
 struct run_key {
     size_t len;

@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "store/runs/run_radix.h"
 
 static int store_page(struct run_builder *b)
 {
@@ -80,33 +81,58 @@ static int add_index_level(struct run_builder *b)
     return err;
 }
 
-static int write_index(struct run_builder *b)
+/* Write the last data block. *starts gets the position of each in the radix table, and the caller frees it. */
+static int end_data(struct run_builder *b, uint32_t **starts)
 {
-    for (;;) {
-        bool is_root = buf_len(&b->index) == 0;
-        int err = write_block(b, is_root);
+    struct slice rest = buf_slice(&b->index), separator = run_key_slice(&b->separator);
+    uint64_t page;
 
-        if (b->run.depth == 0)
-            b->run.data_pages = b->run.pages + 1;
-        if (err == 0 && !is_root)
-            err = add_index_level(b);
-        if (err != 0 || is_root)
-            return err;
-    }
+    varint_take_string(&rest, &separator); /* that of the first block is its first key */
+    run_radix_plan(&b->run, separator, run_builder_last_key(b));
+    int err = write_block(b, false);
+
+    b->run.data_pages = b->run.pages + 1;
+    if (err != 0 || (*starts = calloc(b->run.data_pages, sizeof **starts)) == NULL)
+        return err != 0 ? err : -ERR_NOMEM;
+    for (rest = buf_slice(&b->index);
+         varint_take_string(&rest, &separator) && varint_take(&rest, &page);)
+        run_radix_position(&b->run, separator, &(*starts)[page]);
+    return 0;
 }
 
-static int write_line(struct run_builder *b, uint32_t number, const uint64_t *bits)
+static int write_index(struct run_builder *b)
+{
+    int err = 0;
+
+    for (bool is_root = b->run.data_pages == 1; err == 0 && !is_root;) {
+        err = add_index_level(b);
+        is_root = buf_len(&b->index) == 0;
+        if (err == 0)
+            err = write_block(b, is_root);
+    }
+    return err;
+}
+
+static int write_line(struct run_builder *b, uint32_t number, const uint8_t line[RUN_LINE])
 {
     uint32_t offset = run_line_offset(&b->run, number);
-    uint8_t *line = b->page + offset % RUN_PAGE;
     int err = offset / RUN_PAGE > b->run.pages ? store_page(b) : 0;
 
     memset(b->page + b->used, 0, offset % RUN_PAGE - b->used);
-    for (size_t i = 0; i < RUN_LINE / 8; i++)
-        store_le64(line + 8 * i, bits[i]);
-    store_le32(line + RUN_LINE - 4, run_line_checksum(line, run_seed_at(b->seed, &b->run, offset)));
+    memcpy(b->page + offset % RUN_PAGE, line, RUN_LINE);
     b->used = offset % RUN_PAGE + RUN_LINE;
     return err;
+}
+
+static int write_filter_line(struct run_builder *b, uint32_t number, const uint64_t *bits)
+{
+    uint64_t seed = run_seed_at(b->seed, &b->run, run_line_offset(&b->run, number));
+    uint8_t line[RUN_LINE];
+
+    for (size_t i = 0; i < RUN_LINE / 8; i++)
+        store_le64(line + 8 * i, bits[i]);
+    store_le32(line + RUN_LINE - 4, run_line_checksum(line, seed));
+    return write_line(b, number, line);
 }
 
 static int write_filter(struct run_builder *b)
@@ -128,18 +154,38 @@ static int write_filter(struct run_builder *b)
             lines[run_line_of(r, probe.hash)][i] |= probe.bits[i];
     }
     for (uint32_t i = 0; err == 0 && i < r->lines; i++)
-        err = write_line(b, i, lines[i]);
+        err = write_filter_line(b, i, lines[i]);
     free(lines);
-    return err != 0 ? err : store_page(b);
+    return err;
+}
+
+static int write_radix_table(struct run_builder *b, const uint32_t *starts)
+{
+    uint8_t line[RUN_LINE];
+    int err = 0;
+
+    for (uint32_t i = 0, page = 0; err == 0 && i < run_radix_lines(&b->run); i++) {
+        run_radix_write(&b->run, starts, i, &page, line);
+        err = write_line(b, b->run.lines + i, line);
+    }
+    return err;
 }
 
 int run_builder_finish(struct run_builder *b, struct run *out)
 {
     ASSERT(b->run.rows > 0);
-    int err = write_index(b);
+    uint32_t *starts = NULL;
+    int err = end_data(b, &starts);
 
     if (err == 0)
+        err = write_index(b);
+    if (err == 0)
         err = write_filter(b);
+    if (err == 0)
+        err = write_radix_table(b, starts);
+    if (err == 0)
+        err = store_page(b);
+    free(starts);
     *out = b->run;
     b->run = (struct run){.first_page = out->first_page + out->pages};
     buf_clear(&b->index);

@@ -14,6 +14,9 @@ enum { VERSION = 1, CHECKSUM = 8, STATE_HEAD = 25 };
     X(depth)                                                                                       \
     X(first_line)                                                                                  \
     X(lines)                                                                                       \
+    X(prefix_len)                                                                                  \
+    X(low)                                                                                         \
+    X(high)                                                                                        \
     X(rows)                                                                                        \
     X(bytes)
 #define TABLE_FIELDS(X)                                                                            \

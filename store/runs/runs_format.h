@@ -7,7 +7,8 @@
  *   LMDB_PAGES    page id (8, big-endian) -> a page of a run (run.h)
  *   LMDB_VALUES   key                -> a value of LMDB_DATA above RUN_VALUE_MAX bytes
  *
- *   run   first_page(8), then 4 bytes each of pages, data_pages, root, depth, first_line, lines, rows and bytes
+ *   run   first_page(8), then 4 bytes each of pages, data_pages, root, depth, first_line, lines, prefix_len, low, high, rows
+ *         and bytes
  *
  * A range holds the keys whose first RUNS_BOUND_MAX bytes are above `lower` and at most `upper`. Its checksum covers both,
  * so a missing range shows. */
@@ -19,7 +20,7 @@
 enum {
     RUNS_TABLES = 5,
     RUNS_BOUND_MAX = RUN_KEY_MAX - 1, /* LMDB's keys have no more room beside the table */
-    RUN_ENCODED = 40,
+    RUN_ENCODED = 52,
     RUNS_RANGE_HEAD = 13,
     RUNS_RANGE_ENCODED_MAX = RUNS_RANGE_HEAD + RUN_MERGE_MAX * RUN_ENCODED + RUNS_BOUND_MAX,
     RUNS_STATE_ENCODED_MAX = 25 + RUNS_TABLES * (6 * VARINT_MAX + RUN_KEY_MAX),

@@ -8,14 +8,15 @@
 #include "store/fs/suspect.h"
 #include "store/runs/page_cache.h"
 
-enum { RESULTS = 256, RESULT_KEY_MAX = 56 };
+enum { SURE_HITS = 16, RESULTS = 256, RESULT_KEY_MAX = 56 };
 
 struct lookup {
     struct runs_view *view;
     const struct runs_range *range;
     struct slice key;
-    uint32_t run;   /* the newer runs lack the key */
-    bool searching; /* the key has passed that run's filter */
+    uint32_t run;      /* the newer runs lack the key */
+    uint32_t filtered; /* the runs whose filters it tests */
+    bool searching;    /* the key has passed that run's filter */
     struct run_probe probe;
     struct run_search search;
     const uint8_t *lines[RUN_MERGE_MAX];
@@ -42,6 +43,8 @@ static void begin(struct lookup *l, struct runs_view *v, const struct runs_range
     l->range = range;
     l->key = key;
     l->run = 0;
+    /* A key that exists, and that no newer run has, is in the oldest. */
+    l->filtered = range->count - (range->count > 0 && v->hits >= SURE_HITS);
     l->searching = false;
     run_probe_init(&l->probe, hash_key(v, key));
 }
@@ -51,7 +54,7 @@ static int find_lines(struct lookup *l)
     int err = 0;
 
     /* It goes on after a cold page, so that those of all filters are fetched together. */
-    for (uint32_t i = 0; i < l->range->count && (err == 0 || err == -ERR_COLD); i++) {
+    for (uint32_t i = 0; i < l->filtered && (err == 0 || err == -ERR_COLD); i++) {
         int rc = run_filter_line(&l->view->source, &l->range->runs[i], &l->probe, &l->lines[i]);
 
         err = rc != 0 ? rc : err;
@@ -61,21 +64,21 @@ static int find_lines(struct lookup *l)
 
 static void prefetch_lines(const struct lookup *l)
 {
-    for (uint32_t i = 0; i < l->range->count; i++)
+    for (uint32_t i = 0; i < l->filtered; i++)
         __builtin_prefetch(l->lines[i]);
 }
 
 /* Go to the next run whose filter the key passes. Returns 1 if there is one. */
 static int pass_filters(struct lookup *l)
 {
-    for (; l->run < l->range->count; l->run++) {
+    for (; l->run < l->filtered; l->run++) {
         int rc =
             run_filter_test(&l->view->source, &l->range->runs[l->run], &l->probe, l->lines[l->run]);
 
         if (rc != 0)
             return rc;
     }
-    return 0;
+    return l->run < l->range->count;
 }
 
 /* -ERR_AGAIN: call again. After 0, l->search has the row. */
@@ -122,6 +125,7 @@ int runs_lookup_filters(struct runs_view *v, const struct runs_range *range, str
     struct lookup l;
 
     begin(&l, v, range, key);
+    l.filtered = range->count;
     int err = find_lines(&l);
 
     return err != 0 ? err : pass_filters(&l);
@@ -166,7 +170,7 @@ static void prefetch_place(const struct lookup *l, const struct run *r, uint32_t
 /* The walks of the page table overlap only if nothing lies between the prefetches. */
 static void prefetch_steps(struct lookup *const *going, uint32_t count)
 {
-    struct slice slots[LIMIT_PREFETCH];
+    struct slice wanted[LIMIT_PREFETCH];
     uint32_t blocks = 0;
 
     for (uint32_t i = 0; i < count; i++) {
@@ -174,13 +178,13 @@ static void prefetch_steps(struct lookup *const *going, uint32_t count)
 
         if (l->search.reads == RUN_SEARCH_PAGE)
             prefetch_place(l, &l->range->runs[l->run], l->search.offset);
-        else if (l->search.reads == RUN_SEARCH_SLOTS)
-            slots[blocks++] = l->search.slots;
+        else if (l->search.reads != RUN_SEARCH_ROWS)
+            wanted[blocks++] = l->search.wanted;
     }
     for (uint32_t i = 0; i < blocks; i++)
-        __builtin_prefetch(slots[i].data);
+        __builtin_prefetch(wanted[i].data);
     for (uint32_t i = 0; i < blocks; i++)
-        prefetch_bytes(slots[i].data, slots[i].len);
+        prefetch_bytes(wanted[i].data, wanted[i].len);
 }
 
 static void run_together(struct lookup **going, uint32_t count)
@@ -219,7 +223,7 @@ void runs_prefetch(struct runs_view *const *views, const struct slice *keys, uin
         struct lookup *l = &lookups[begun++];
 
         begin(l, views[i], &ranges[i], keys[i]);
-        for (const struct run *r = ranges[i].runs; r < ranges[i].runs + ranges[i].count; r++)
+        for (const struct run *r = ranges[i].runs; r < ranges[i].runs + l->filtered; r++)
             prefetch_place(l, r, run_line_offset(r, run_line_of(r, l->probe.hash)));
     }
     for (struct lookup *l = lookups; l < lookups + begun; l++) {
@@ -251,6 +255,7 @@ int runs_get(struct runs_view *v, enum lmdb_db table, struct slice key, struct s
 
     if (err == -ERR_AGAIN)
         err = search(v, table, key, &row);
+    v->hits = err == -ERR_NOTFOUND ? 0 : v->hits + (err == 0);
     if (err != 0)
         return err;
     return row.kind == RUN_TOMBSTONE ? -ERR_NOTFOUND : runs_view_value(v, key, &row, value);

@@ -24,6 +24,8 @@ struct runs_view {
     enum lmdb_db range_table;
     struct runs_range range;
 
+    uint64_t hits; /* lookups since the last one that found no row */
+
     /* What cursors have learned about deleted keys. */
     uint32_t next_gap;
     struct runs_gap gaps[RUNS_GAPS];
