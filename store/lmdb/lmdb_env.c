@@ -76,6 +76,11 @@ static const char *const db_names[LMDB_DBS] = {LMDB_DATA_NAME, "expiry", "tombs"
 
 static _Atomic uint64_t last_serial;
 
+const char *lmdb_db_name(enum lmdb_db db)
+{
+    return db_names[db];
+}
+
 int lmdb_library_check(char *why, size_t size)
 {
     int major = 0, minor = 0, patch = 0;

@@ -40,6 +40,8 @@ enum lmdb_db {
 };
 #define LMDB_DATA_NAME "data"
 
+const char *lmdb_db_name(enum lmdb_db db);
+
 struct lmdb_env;
 
 /* Is the loaded library of the 0.9 line? 0, or -ERR_VERSION with a message for the operator in `why`. */

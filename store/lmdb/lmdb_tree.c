@@ -261,7 +261,7 @@ static uint64_t newest_txn(const struct check *c)
 }
 
 /* Find the meta page of the snapshot, and its two trees. The page may be damaged like any other. */
-static int begin(struct check *c, uint64_t txn)
+static int read_meta(struct check *c, uint64_t txn)
 {
     uint8_t meta[META_END];
     struct stat st;
@@ -287,8 +287,16 @@ static int begin(struct check *c, uint64_t txn)
     memcpy(c->trees, meta + META_TREES, 2 * TREE);
     c->tree_count = 2;
     c->page = malloc(c->page_bytes);
-    c->used = calloc(1, c->pages / 8 + 1);
-    return c->page == NULL || c->used == NULL ? -ERR_NOMEM : 0;
+    return c->page == NULL ? -ERR_NOMEM : 0;
+}
+
+static int begin(struct check *c, uint64_t txn)
+{
+    int err = read_meta(c, txn);
+
+    if (err == 0 && (c->used = calloc(1, c->pages / 8 + 1)) == NULL)
+        return -ERR_NOMEM;
+    return err;
 }
 
 static void end(struct check *c)
@@ -382,20 +390,25 @@ static int tell_row(const struct check *c, const struct entry *e, lmdb_tree_row_
     return err;
 }
 
+/* Read a page, and return the number of its entries: 0 if its header is damaged. */
+static uint32_t read_entries(struct check *c, struct todo t)
+{
+    if (t.number >= c->pages || read_at(c, c->page, c->page_bytes, t.number) != 0 ||
+        load16(c->page + 10) != (t.depth == 1 ? LEAF : BRANCH))
+        return 0;
+    uint32_t count = load16(c->page + 12) < HEADER ? 0 : (load16(c->page + 12) - HEADER) / 2u;
+
+    return HEADER + 2 * count > c->page_bytes ? 0 : count;
+}
+
 /* The pages below a branch are put on the stack backwards, so that rows come in order. */
 static int tell_page(struct check *c, struct todo t, lmdb_tree_row_fn *each, void *arg)
 {
+    uint32_t count = read_entries(c, t);
     bool leaf = t.depth == 1;
     struct entry e;
     int err = 0;
 
-    if (read_at(c, c->page, c->page_bytes, t.number) != 0 ||
-        load16(c->page + 10) != (leaf ? LEAF : BRANCH))
-        return 0;
-    uint32_t count = load16(c->page + 12) < HEADER ? 0 : (load16(c->page + 12) - HEADER) / 2u;
-
-    if (HEADER + 2 * count > c->page_bytes)
-        return 0;
     for (uint32_t i = 0; i < count && err == 0; i++) {
         uint32_t place = HEADER + 2 * (leaf ? i : count - 1 - i);
 
@@ -442,6 +455,45 @@ int lmdb_tree_salvage(int fd, uint64_t txn, const char *name, lmdb_tree_row_fn *
         err = tell_tree(&c, &c.trees[1], find_tree, &w);
     if (err == 0)
         err = tell_tree(&c, &w.tree, each, arg);
+    end(&c);
+    return err;
+}
+
+/* It compares all keys of a page, because one damaged key would mislead a binary search for many others. */
+static int tell_key(struct check *c, const struct tree *t, struct slice key, lmdb_tree_row_fn *each,
+                    void *arg)
+{
+    for (struct todo at = {t->root, t->depth}; at.depth > 0 && at.depth <= DEPTH; at.depth--) {
+        uint32_t count = read_entries(c, at);
+        struct entry e, nearest = {.below = UINT64_MAX};
+
+        for (size_t i = 0; i < count; i++) {
+            if (entry_at(c, load16(c->page + HEADER + 2 * i), at.depth == 1, &e) != 0)
+                continue;
+            if (at.depth == 1 && slice_equal(e.key, key))
+                return tell_row(c, &e, each, arg);
+            if (i == 0) /* the first key of a branch does not count */
+                nearest.below = e.below;
+            else if (slice_compare_short(e.key, key) <= 0 &&
+                     slice_compare_short(e.key, nearest.key) > 0)
+                nearest = e;
+        }
+        at.number = nearest.below;
+    }
+    return 0;
+}
+
+int lmdb_tree_salvage_key(int fd, uint64_t txn, const char *name, struct slice key,
+                          lmdb_tree_row_fn *each, void *arg)
+{
+    struct check c = {.fd = fd};
+    struct wanted w = {.name = slice_str(name)};
+    int err = read_meta(&c, txn);
+
+    if (err == 0)
+        err = tell_key(&c, &c.trees[1], w.name, find_tree, &w);
+    if (err == 0)
+        err = tell_key(&c, &w.tree, key, each, arg);
     end(&c);
     return err;
 }

@@ -29,4 +29,8 @@ int lmdb_tree_punch(int fd, uint64_t keep_bytes, uint64_t *page);
 typedef int lmdb_tree_row_fn(void *arg, struct slice key, struct slice value);
 int lmdb_tree_salvage(int fd, uint64_t txn, const char *name, lmdb_tree_row_fn *each, void *arg);
 
+/* The same for the row with one key. It is no error if that cannot be reached. */
+int lmdb_tree_salvage_key(int fd, uint64_t txn, const char *name, struct slice key,
+                          lmdb_tree_row_fn *each, void *arg);
+
 #endif

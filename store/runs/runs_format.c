@@ -166,3 +166,19 @@ int runs_state_decode(struct slice value, struct runs_state *out)
     }
     return value.len == 0 ? 0 : -ERR_CORRUPT;
 }
+
+void runs_large_describe(struct slice value, uint64_t seed, uint8_t out[RUNS_LARGE_ROW])
+{
+    store_le64(store_le32(out, (uint32_t)value.len), hash64(value.data, value.len) ^ seed);
+}
+
+bool runs_large_matches(struct slice description, struct slice value, uint64_t seed)
+{
+    uint8_t found[RUNS_LARGE_ROW];
+
+    /* A damaged length could lead the hash beyond the file. */
+    if (description.len != sizeof found || value.len != load_le32(description.data))
+        return false;
+    runs_large_describe(value, seed, found);
+    return memcmp(found, description.data, sizeof found) == 0;
+}

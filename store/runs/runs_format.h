@@ -21,6 +21,7 @@ enum {
     RUNS_TABLES = 5,
     RUNS_BOUND_MAX = RUN_KEY_MAX - 1, /* LMDB's keys have no more room beside the table */
     RUN_ENCODED = 52,
+    RUNS_LARGE_ROW = 12,
     RUNS_RANGE_HEAD = 13,
     RUNS_RANGE_ENCODED_MAX = RUNS_RANGE_HEAD + RUN_MERGE_MAX * RUN_ENCODED + RUNS_BOUND_MAX,
     RUNS_STATE_ENCODED_MAX = 25 + RUNS_TABLES * (6 * VARINT_MAX + RUN_KEY_MAX),
@@ -74,5 +75,9 @@ int runs_range_decode(struct slice row_key, struct slice value, uint64_t seed,
                       struct runs_range *out);
 size_t runs_state_encode(const struct runs_state *s, uint8_t out[RUNS_STATE_ENCODED_MAX]);
 int runs_state_decode(struct slice value, struct runs_state *out);
+
+/* The value of a RUN_LARGE row describes the one in LMDB_VALUES. */
+void runs_large_describe(struct slice value, uint64_t seed, uint8_t out[RUNS_LARGE_ROW]);
+bool runs_large_matches(struct slice description, struct slice value, uint64_t seed);
 
 #endif

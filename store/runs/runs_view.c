@@ -3,7 +3,6 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "base/hash.h"
 #include "store/fs/file.h"
 #include "store/runs/page_cache.h"
 
@@ -167,17 +166,9 @@ int runs_view_range(struct runs_view *v, enum lmdb_db table, struct slice key,
     return err;
 }
 
-void runs_view_describe_large(const struct runs_view *v, struct slice value,
-                              uint8_t out[RUNS_LARGE_ROW])
-{
-    store_le64(store_le32(out, (uint32_t)value.len), hash64(value.data, value.len) ^ v->state.seed);
-}
-
 int runs_view_value(struct runs_view *v, struct slice key, const struct run_row *row,
                     struct slice *value)
 {
-    uint8_t found[RUNS_LARGE_ROW];
-
     *value = row->value;
     if (row->kind == RUN_VALUE)
         return 0;
@@ -186,9 +177,5 @@ int runs_view_value(struct runs_view *v, struct slice key, const struct run_row 
 
     if (err != 0)
         return err;
-    /* A damaged length could lead the hash beyond the file. */
-    if (row->value.len != sizeof found || value->len != load_le32(row->value.data))
-        return -ERR_CORRUPT;
-    runs_view_describe_large(v, *value, found);
-    return memcmp(found, row->value.data, sizeof found) == 0 ? 0 : -ERR_CORRUPT;
+    return runs_large_matches(row->value, *value, v->state.seed) ? 0 : -ERR_CORRUPT;
 }

@@ -4,7 +4,7 @@
 
 #include "store/runs/runs.h"
 
-enum { RUNS_GAPS = 4, RUNS_WRITER_PAGES = 256, RUNS_LARGE_ROW = 12 };
+enum { RUNS_GAPS = 4, RUNS_WRITER_PAGES = 256 };
 
 /* In one version of a range, all keys from `first` to `last` are deleted. */
 struct runs_gap {
@@ -53,10 +53,6 @@ int runs_view_range(struct runs_view *v, enum lmdb_db table, struct slice key,
 /* The value of a row that is no tombstone. */
 int runs_view_value(struct runs_view *v, struct slice key, const struct run_row *row,
                     struct slice *value);
-
-/* Write the value of a RUN_LARGE row. */
-void runs_view_describe_large(const struct runs_view *v, struct slice value,
-                              uint8_t out[RUNS_LARGE_ROW]);
 
 /* runs_lookup.c. The newest row of a key in a range, also a tombstone, or -ERR_NOTFOUND. */
 int runs_lookup(struct runs_view *v, const struct runs_range *range, struct slice key,

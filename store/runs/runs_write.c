@@ -299,7 +299,7 @@ static int collect(struct runs_batch *b, struct run_row row)
         ASSERT(b->table == LMDB_DATA);
         b->large_bytes += max_u64(row.value.len, RUN_PAGE);
         rc = runs_edit_set_large(&b->edit, row.key, row.value);
-        runs_view_describe_large(b->edit.view, row.value, large);
+        runs_large_describe(row.value, b->edit.state.seed, large);
         row = (struct run_row){row.key, slice_of(large, sizeof large), RUN_LARGE};
     } else if (b->table == LMDB_DATA) {
         rc = delete_large(b, row.key);
