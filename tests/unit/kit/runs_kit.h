@@ -1,0 +1,312 @@
+/* A file of sorted runs beside a model of it. Each table has a fixed list of keys, and a value follows from its version.
+ * SEED in the environment varies all tests, and SCALE multiplies their rounds. */
+#ifndef CLOCKWISE_TESTS_UNIT_KIT_RUNS_KIT_H
+#define CLOCKWISE_TESTS_UNIT_KIT_RUNS_KIT_H
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/hash.h"
+#include "base/log.h"
+#include "base/number.h"
+#include "base/rand.h"
+#include "store/fs/file.h"
+#include "store/runs/runs_salvage.h"
+#include "store/runs/runs_view.h"
+#include "store/runs/runs_write.h"
+
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stdlib.h>
+#include <sys/random.h>
+#include <unistd.h>
+
+#include <cmocka.h>
+
+#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
+
+enum { VALUE_MAX = 12000, MAP_BYTES = 1 << 30 };
+
+enum key_shape { KEYS_HASHED, KEYS_SEQUENTIAL, KEYS_LONG, KEYS_SHORT };
+
+struct table {
+    enum lmdb_db db;
+    uint32_t count;
+    uint32_t value_len; /* 0: it varies */
+    struct slice *keys; /* sorted */
+    uint32_t *versions; /* 0: the key has no row */
+};
+
+static struct runs_kit {
+    char dir[FILE_PATH];
+    struct lmdb_env *env;
+    struct rand rand;
+    struct runs_options options;
+    struct table tables[RUNS_TABLES];
+    uint32_t last_version;
+} kit;
+
+/* The program defines these calls itself, so that a file's seed replays and no sync waits for the disk. */
+
+ssize_t getrandom(void *out, size_t len, unsigned flags)
+{
+    (void)flags;
+    for (size_t i = 0; i < len; i++)
+        ((uint8_t *)out)[i] = (uint8_t)rand_next(&kit.rand);
+    return (ssize_t)len;
+}
+
+int fdatasync(int fd)
+{
+    (void)fd;
+    return 0;
+}
+
+static inline uint32_t number_from_env(const char *name)
+{
+    const char *text = getenv(name);
+
+    return text != NULL ? (uint32_t)strtoul(text, NULL, 10) : 1;
+}
+
+static inline uint32_t draw(uint32_t bound)
+{
+    return (uint32_t)rand_below(&kit.rand, bound);
+}
+
+static inline int set_up(void **state)
+{
+    const char *tmp = getenv("TMPDIR");
+
+    (void)state;
+    log_setup("test", LOG_ERROR);
+    kit = (struct runs_kit){.options = {.txn_bytes = 256 << 10, .batch_bytes = 1 << 20}};
+    rand_seed(&kit.rand, number_from_env("SEED"));
+    file_path(kit.dir, "%s/store-runs-XXXXXX", tmp != NULL ? tmp : "/tmp");
+    ASSERT(mkdtemp(kit.dir) != NULL && lmdb_env_create(&kit.env, kit.dir) == 0);
+    lmdb_env_make_room(kit.env, MAP_BYTES);
+    return 0;
+}
+
+static inline int tear_down(void **state)
+{
+    (void)state;
+    lmdb_env_close(kit.env);
+    for (struct table *t = kit.tables; t < kit.tables + RUNS_TABLES; t++) {
+        for (uint32_t k = 0; k < t->count; k++)
+            free((void *)t->keys[k].data);
+        free(t->keys);
+        free(t->versions);
+    }
+    return file_remove_dir(kit.dir);
+}
+
+static inline void reopen(void)
+{
+    lmdb_env_close(kit.env);
+    assert_int_equal(lmdb_env_open(&kit.env, kit.dir), 0);
+    lmdb_env_make_room(kit.env, MAP_BYTES);
+}
+
+/* Keys and values. */
+
+/* Long keys differ only at the start and around RUNS_BOUND_MAX. Many short ones are prefixes of others. */
+static inline struct slice new_key(enum key_shape shape, uint32_t number)
+{
+    static const uint8_t edges[] = {0, 1, 0xfe, 0xff};
+    size_t len = shape == KEYS_LONG    ? RUN_KEY_MAX - draw(3)
+                 : shape == KEYS_SHORT ? 1 + draw(8)
+                                       : 16;
+    uint8_t *key = malloc(len);
+
+    ASSERT(key != NULL);
+    for (size_t i = 0; i < len; i++)
+        key[i] = shape == KEYS_SHORT || i == 0 || i >= RUN_KEY_MAX - 5 ? edges[draw(4)] : 0xff;
+    if (shape == KEYS_HASHED || shape == KEYS_SEQUENTIAL) {
+        store_be64(key, shape == KEYS_HASHED ? rand_next(&kit.rand) : 7);
+        store_be64(key + 8, number);
+    }
+    return slice_of(key, len);
+}
+
+static inline int compare_keys(const void *a, const void *b)
+{
+    return slice_compare_short(*(const struct slice *)a, *(const struct slice *)b);
+}
+
+/* An empty, complete table with at most so many keys. */
+static inline struct table *add_table(enum lmdb_db db, enum key_shape shape, uint32_t count,
+                                      uint32_t value_len)
+{
+    struct table *t = &kit.tables[db];
+    struct runs_batch *b;
+
+    *t = (struct table){db, 0, value_len, calloc(count, sizeof *t->keys),
+                        calloc(count, sizeof *t->versions)};
+    for (uint32_t k = 0; k < count; k++)
+        t->keys[k] = new_key(shape, k);
+    qsort(t->keys, count, sizeof *t->keys, compare_keys);
+    for (uint32_t k = 0; k < count; k++)
+        if (t->count > 0 && slice_equal(t->keys[t->count - 1], t->keys[k]))
+            free((void *)t->keys[k].data);
+        else
+            t->keys[t->count++] = t->keys[k];
+    if (!lmdb_write_has(kit.env, LMDB_RANGES))
+        ASSERT(lmdb_write_begin(kit.env) == 0 && runs_create(kit.env) == 0 &&
+               lmdb_write_commit(kit.env) == 0);
+    ASSERT(runs_begin(&b, kit.env, &kit.options) == 0);
+    runs_raise_boundary(b, db, slice_str(""));
+    ASSERT(runs_finish(b, 0) == 0 && lmdb_write_commit(kit.env) == 0);
+    return t;
+}
+
+static inline size_t value_len_of(const struct table *t, uint32_t version)
+{
+    uint64_t h = hash64(&version, sizeof version), size = h >> 8;
+    size_t len = h % 64 == 0   ? size % VALUE_MAX
+                 : h % 64 <= 2 ? RUN_VALUE_MAX + size % 2
+                 : h % 64 <= 6 ? 0
+                               : size % 250;
+
+    return t->value_len != 0    ? t->value_len
+           : t->db == LMDB_DATA ? len
+                                : min_u64(len, RUN_VALUE_MAX);
+}
+
+/* Valid until the next call. */
+static inline struct slice value_of(const struct table *t, uint32_t version)
+{
+    static uint8_t bytes[VALUE_MAX];
+    size_t len = value_len_of(t, version);
+
+    memset(bytes, (int)version, len);
+    store_le32(bytes, version);
+    return slice_of(bytes, len);
+}
+
+static inline uint64_t live_rows(const struct table *t)
+{
+    uint64_t rows = 0;
+
+    for (uint32_t k = 0; k < t->count; k++)
+        rows += t->versions[k] != 0;
+    return rows;
+}
+
+/* Writing. */
+
+/* Every `stride`th key from `from` to before `to`, of which so many in a hundred are deleted. */
+struct changes {
+    uint32_t from, to, stride, delete_percent;
+};
+
+/* Advances c->from as far as the batch has room. */
+static inline void add_changes(struct runs_batch *b, struct table *t, struct changes *c)
+{
+    for (; c->from < c->to && runs_has_room(b, t->db, t->keys[c->from]); c->from += c->stride) {
+        uint32_t version = draw(100) < c->delete_percent ? 0 : ++kit.last_version;
+
+        if (version != 0)
+            runs_put(b, t->db, t->keys[c->from], value_of(t, version));
+        else
+            runs_delete(b, t->db, t->keys[c->from]);
+        runs_count(b, t->db, (version != 0) - (t->versions[c->from] != 0));
+        t->versions[c->from] = version;
+    }
+}
+
+static inline void flush(struct table *t, struct changes c)
+{
+    lmdb_reader_reset(kit.env);
+    for (struct runs_batch *b; c.from < c.to;) {
+        assert_int_equal(runs_begin(&b, kit.env, &kit.options), 0);
+        add_changes(b, t, &c);
+        assert_int_equal(runs_finish(b, 0), 0);
+        assert_int_equal(lmdb_write_commit_early(kit.env), 0);
+    }
+}
+
+/* Reading. A wrong answer fails the test, and an error is returned. */
+
+static inline struct runs_view *newest_view(void)
+{
+    struct runs_view *v;
+
+    lmdb_reader_reset(kit.env);
+    ASSERT(runs_reader(kit.env, &v) == 0 && v != NULL);
+    return v;
+}
+
+static inline int check_get(struct runs_view *v, const struct table *t, uint32_t k)
+{
+    struct slice value;
+    int err = runs_get(v, t->db, t->keys[k], &value);
+
+    if (err != 0 && err != -ERR_NOTFOUND)
+        return err;
+    ASSERT((err == 0) == (t->versions[k] != 0));
+    ASSERT(err != 0 || slice_equal(value, value_of(t, t->versions[k])));
+    return 0;
+}
+
+/* Read at most so many rows, from key number `k` on. */
+static inline int check_scan(struct runs_cursor *c, const struct table *t, uint32_t k,
+                             uint32_t rows)
+{
+    struct slice key, value;
+
+    c->table = t->db;
+    int rc = runs_seek(c, k == 0 ? slice_str("") : t->keys[k], &key);
+
+    for (; rc >= 0; k++) {
+        for (; k < t->count && !slice_equal(t->keys[k], key); k++)
+            ASSERT(t->versions[k] == 0);
+        ASSERT(k < t->count && (rc == RUNS_DELETED) == (t->versions[k] == 0));
+        if (rc == RUNS_DELETED) {
+            ASSERT(c->stop_every != 0);
+            rc = draw(2) ? runs_seek(c, key, &key) : runs_next(c, &key);
+        } else if ((rc = runs_value(c, &value)) == 0) {
+            ASSERT(slice_equal(value, value_of(t, t->versions[k])));
+            if (--rows == 0)
+                return 0;
+            rc = runs_next(c, &key);
+        }
+    }
+    for (; rc == -ERR_NOTFOUND && k < t->count; k++)
+        ASSERT(t->versions[k] == 0);
+    return rc == -ERR_NOTFOUND ? 0 : rc;
+}
+
+static inline int scrub(struct runs_view *v, const struct table *t)
+{
+    return check_scan(&(struct runs_cursor){.view = v, .scrubs = true}, t, 0, UINT32_MAX);
+}
+
+struct salvaged {
+    uint32_t next_key, rows;
+};
+
+static inline int check_salvaged(void *arg, struct slice key, struct slice value)
+{
+    const struct table *t = &kit.tables[LMDB_DATA];
+    struct salvaged *s = arg;
+
+    while (s->next_key < t->count && !slice_equal(t->keys[s->next_key], key))
+        s->next_key++;
+    ASSERT(s->next_key < t->count && t->versions[s->next_key] != 0);
+    ASSERT(slice_equal(value, value_of(t, t->versions[s->next_key])));
+    s->next_key++;
+    s->rows++;
+    return 0;
+}
+
+static inline uint64_t rows_lost_in_salvage(void)
+{
+    const struct lmdb_ruin ruin = {lmdb_env_fd(kit.env), lmdb_env_commits(kit.env)};
+    struct salvaged s = {0};
+    int err = runs_salvage(&ruin, check_salvaged, &s);
+
+    ASSERT(err == 0 || (err == -ERR_CORRUPT && s.rows == 0));
+    return live_rows(&kit.tables[LMDB_DATA]) - s.rows;
+}
+
+#endif

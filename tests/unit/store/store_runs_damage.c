@@ -1,0 +1,297 @@
+/* Reads, merges and the salvage of damaged runs. The kit fails a test at any older value or missing row. */
+#include "tests/unit/kit/runs_kit.h"
+
+enum { KEYS = 600, BLOCK_ROWS = 40, LMDB_HEAD = FILE_PAGE - RUN_PAGE };
+
+/* Bytes of the file. */
+struct extent {
+    uint64_t at;
+    uint32_t len;
+};
+
+/* The newer runs replace and delete rows of the older ones. */
+static struct table *write_layers(enum key_shape keys, uint32_t value_len)
+{
+    struct table *t = add_table(LMDB_DATA, keys, KEYS, value_len);
+
+    flush(add_table(LMDB_EXPIRY, KEYS_SEQUENTIAL, 1, 1), (struct changes){0, 1, 1, 0});
+    flush(t, (struct changes){0, t->count, 1, 10});
+    assert_int_equal(runs_merge(kit.env, &kit.options, &(struct runs_place){0}, &(uint64_t){0}), 0);
+    kit.options.space = RUNS_SPACE_NONE;
+    for (uint32_t stride = 3; stride <= 5; stride++)
+        flush(t, (struct changes){0, t->count, stride, 30});
+    assert_true(runs_table(newest_view(), LMDB_DATA)->runs >= 4);
+    return t;
+}
+
+/* Where the key and the value of a random row lie. */
+static struct extent draw_row(enum lmdb_db db, struct extent *key_out)
+{
+    struct lmdb_cursor *c = lmdb_run_cursor(newest_view()->trees, db);
+    struct extent found = {0};
+    struct slice key, value;
+    uint32_t seen = 0;
+
+    for (int err = lmdb_cursor_seek(c, slice_str(""), &key, &value); err == 0;
+         err = lmdb_cursor_step(c, &key, &value)) {
+        if (draw(++seen) != 0)
+            continue;
+        found = (struct extent){(uint64_t)(value.data - c->residency.map), (uint32_t)value.len};
+        if (key_out != NULL)
+            *key_out = (struct extent){(uint64_t)(key.data - c->residency.map), (uint32_t)key.len};
+    }
+    assert_true(seen > 0);
+    return found;
+}
+
+static void write_bytes(struct extent e, const uint8_t *bytes)
+{
+    assert_int_equal(file_write_at(lmdb_env_fd(kit.env), bytes, e.len, e.at), 0);
+    reopen(); /* views remember what they have verified */
+}
+
+static void read_bytes(struct extent e, uint8_t *bytes)
+{
+    assert_int_equal(pread(lmdb_env_fd(kit.env), bytes, e.len, (off_t)e.at), e.len);
+}
+
+static void flip(uint64_t bit)
+{
+    uint8_t byte;
+
+    read_bytes((struct extent){bit / 8, 1}, &byte);
+    byte ^= (uint8_t)(1 << bit % 8);
+    write_bytes((struct extent){bit / 8, 1}, &byte);
+}
+
+static bool is_corrupt(int err)
+{
+    assert_true(err == 0 || err == -ERR_CORRUPT);
+    return err != 0;
+}
+
+/* Read in all ways. Returns whether the scrub has found damage, which it must if any read has. */
+static bool read_all(const struct table *t)
+{
+    struct runs_view *v;
+    bool found = false;
+
+    lmdb_reader_reset(kit.env);
+    if (is_corrupt(runs_reader(kit.env, &v)))
+        return true;
+    for (uint32_t k = 0; k < t->count; k++) {
+        if (draw(4) == 0)
+            runs_prefetch(&v, &t->keys[k], 1);
+        found |= is_corrupt(check_get(v, t, k));
+        if (draw(16) == 0)
+            found |= is_corrupt(check_scan(&(struct runs_cursor){.view = v}, t, k, 2));
+    }
+    bool scrubbed = is_corrupt(scrub(v, t));
+
+    assert_true(scrubbed || !found);
+    return scrubbed;
+}
+
+struct outcome {
+    uint64_t rounds, detected, lost, most_lost;
+};
+
+static void try_flip(const struct table *t, struct extent e, struct outcome *o)
+{
+    uint64_t bit = 8 * e.at + draw(8 * e.len);
+
+    flip(bit);
+    uint64_t lost = rows_lost_in_salvage();
+
+    o->rounds++;
+    o->detected += read_all(t);
+    o->lost += lost;
+    o->most_lost = max_u64(o->most_lost, lost);
+    flip(bit);
+}
+
+static bool goes_on(const struct outcome *o)
+{
+    return o->rounds < UINT64_C(120) * number_from_env("SCALE");
+}
+
+static void a_flipped_bit_in_a_page_costs_about_one_row(void **state)
+{
+    const struct table *t = write_layers(KEYS_HASHED, 100);
+    struct outcome o = {0};
+
+    (void)state;
+    while (goes_on(&o))
+        try_flip(t, draw_row(LMDB_PAGES, NULL), &o);
+    assert_true(o.detected > o.rounds / 2);
+    assert_in_range(o.lost, 1, 3 * o.rounds / 2);
+}
+
+static void a_flipped_bit_in_a_head_or_a_slot_costs_at_most_its_block(void **state)
+{
+    const struct table *t = write_layers(KEYS_SEQUENTIAL, 100);
+    struct outcome o = {0};
+
+    (void)state;
+    while (goes_on(&o))
+        try_flip(t, (struct extent){draw_row(LMDB_PAGES, NULL).at, 4u << draw(6)}, &o);
+    assert_true(o.detected > o.rounds / 2);
+    assert_in_range(o.most_lost, 1, BLOCK_ROWS + 5); /* a few keys pass a filter by chance */
+}
+
+static struct extent find_in_run(const struct run *r, uint32_t offset, uint32_t len)
+{
+    struct runs_view *v = newest_view();
+    const uint8_t *page;
+
+    assert_int_equal(v->source.page(&v->source, r->first_page + offset / RUN_PAGE, &page), 0);
+    return (struct extent){(uint64_t)(page - v->trees->cursor.residency.map) + offset % RUN_PAGE,
+                           len};
+}
+
+static void a_flipped_bit_in_an_index_or_a_filter_is_found_and_costs_no_row(void **state)
+{
+    const struct table *t = write_layers(KEYS_LONG, 400);
+    struct outcome o = {0};
+    struct runs_range range;
+
+    (void)state;
+    while (goes_on(&o)) {
+        assert_int_equal(runs_view_range(newest_view(), t->db, t->keys[draw(t->count)], &range), 0);
+        const struct run *r = &range.runs[draw(range.count)];
+
+        try_flip(t, find_in_run(r, run_line_offset(r, draw(r->lines)), RUN_LINE), &o);
+        if (r->depth > 0)
+            try_flip(t, find_in_run(r, r->root, 500), &o);
+        if (r->depth > 1)
+            try_flip(t, find_in_run(r, r->data_pages * RUN_PAGE, 500), &o);
+    }
+    assert_int_equal(o.detected, o.rounds);
+    assert_int_equal(o.lost, 0);
+}
+
+static void a_flipped_bit_in_a_range_or_the_state_costs_no_row(void **state)
+{
+    const struct table *t = write_layers(KEYS_HASHED, 800);
+    struct outcome o = {0};
+
+    (void)state;
+    while (goes_on(&o)) {
+        struct extent key = {0};
+
+        try_flip(t, draw_row(LMDB_RANGES, &key), &o);
+        try_flip(t, key, &o);
+    }
+    assert_true(o.detected > o.rounds / 4); /* other rows belong to other tables */
+    assert_int_equal(o.lost, 0);
+}
+
+static void a_flipped_bit_in_a_large_value_costs_its_row(void **state)
+{
+    const struct table *t = write_layers(KEYS_HASHED, 0);
+    struct outcome o = {0};
+
+    (void)state;
+    while (goes_on(&o))
+        try_flip(t, draw_row(LMDB_VALUES, NULL), &o);
+    assert_true(o.detected == o.rounds && o.lost == o.rounds);
+}
+
+static void a_flipped_bit_in_a_leaf_of_lmdb_gives_no_wrong_answer(void **state)
+{
+    const struct table *t = write_layers(KEYS_HASHED, 0);
+    struct outcome o = {0};
+
+    (void)state;
+    while (goes_on(&o)) {
+        struct extent key = {0};
+
+        draw_row((enum lmdb_db)(LMDB_RANGES + draw(3)), &key);
+        try_flip(t, (struct extent){key.at - 8, 8 + key.len + 8}, &o);
+        try_flip(t, (struct extent){key.at / FILE_PAGE * FILE_PAGE, 2 * LMDB_HEAD}, &o);
+    }
+    assert_true(o.detected > o.rounds / 4);
+}
+
+/* The last page of a run has both rows and the filter that would show them to be missing. */
+static void a_zeroed_or_misplaced_page_uncovers_no_older_row(void **state)
+{
+    const struct table *t = write_layers(KEYS_HASHED, 100);
+    struct outcome o = {0};
+
+    (void)state;
+    for (; goes_on(&o); o.rounds++) {
+        uint8_t sound[RUN_PAGE], other[RUN_PAGE] = {0};
+        struct extent page = draw_row(LMDB_PAGES, NULL);
+
+        read_bytes(page, sound);
+        if (draw(2))
+            read_bytes(draw_row(LMDB_PAGES, NULL), other);
+        write_bytes(page, other);
+        o.detected += read_all(t);
+        o.lost += rows_lost_in_salvage();
+        write_bytes(page, sound);
+    }
+    assert_true(o.detected > o.rounds / 2);
+    assert_in_range(o.lost, 1, o.rounds * BLOCK_ROWS);
+}
+
+static void a_merge_does_not_give_a_damaged_row_a_new_checksum(void **state)
+{
+    const struct table *t = write_layers(KEYS_HASHED, 100);
+    struct runs_place place = {0};
+    struct runs_range range;
+
+    (void)state;
+    kit.options.txn_bytes = RUN_PAGE;
+    assert_int_equal(runs_view_range(newest_view(), t->db, t->keys[0], &range), 0);
+    for (const struct run *r = range.runs; r < range.runs + range.count; r++) {
+        uint64_t bit = 8 * find_in_run(r, RUN_PAGE / 2, 1).at;
+
+        flip(bit);
+        assert_int_equal(runs_merge(kit.env, &kit.options, &place, &(uint64_t){0}), -ERR_CORRUPT);
+        assert_true(read_all(t));
+        flip(bit);
+    }
+    assert_int_equal(runs_merge(kit.env, &kit.options, &place, &(uint64_t){0}), 0);
+    assert_false(read_all(t));
+}
+
+static int refuse_row(void *arg, struct slice key, struct slice value)
+{
+    (void)key, (void)value;
+    ++*(int *)arg;
+    return -ERR_DISKFULL;
+}
+
+static void a_salvage_ends_at_its_callers_error(void **state)
+{
+    struct lmdb_ruin ruin = {0};
+    int calls = 0;
+
+    (void)state;
+    lmdb_env_leave(kit.env, &ruin);
+    assert_int_equal(runs_salvage(&ruin, refuse_row, &calls), 0);
+    write_layers(KEYS_HASHED, 800);
+    lmdb_env_leave(kit.env, &ruin);
+    assert_int_equal(runs_salvage(&ruin, refuse_row, &calls), -ERR_DISKFULL);
+    assert_int_equal(calls, 1);
+    lmdb_ruin_close(&ruin);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        TEST(a_flipped_bit_in_a_page_costs_about_one_row),
+        TEST(a_flipped_bit_in_a_head_or_a_slot_costs_at_most_its_block),
+        TEST(a_flipped_bit_in_an_index_or_a_filter_is_found_and_costs_no_row),
+        TEST(a_flipped_bit_in_a_range_or_the_state_costs_no_row),
+        TEST(a_flipped_bit_in_a_large_value_costs_its_row),
+        TEST(a_flipped_bit_in_a_leaf_of_lmdb_gives_no_wrong_answer),
+        TEST(a_zeroed_or_misplaced_page_uncovers_no_older_row),
+        TEST(a_merge_does_not_give_a_damaged_row_a_new_checksum),
+        TEST(a_salvage_ends_at_its_callers_error),
+    };
+
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
