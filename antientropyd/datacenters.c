@@ -98,13 +98,13 @@ static uint64_t growth(uint64_t before, uint64_t now)
     return now > before ? now - before : 0; /* a worker that restarts counts from 0 */
 }
 
-static struct shipping read_shipping(const struct antientropyd *a, uint8_t site)
+static struct shipping read_shipping(const struct antientropyd *a, uint8_t dc)
 {
     struct shipping s = {0};
 
     for (uint32_t i = 0; i < a->conf.node.workers; i++)
         if (segment_mapped(&a->workers[i].segment))
-            shipping_add(&s, a->workers[i].body, a->view.datacenters[site].id);
+            shipping_add(&s, a->workers[i].body, a->view.datacenters[dc].id);
     return s;
 }
 
@@ -113,12 +113,12 @@ static void watch_shipping(struct antientropyd *a)
 {
     uint64_t bytes = 0;
 
-    for (uint8_t site = 1; site < datacenter_count(&a->view); site++) {
-        struct shipping s = read_shipping(a, site);
+    for (uint8_t dc = 1; dc < datacenter_count(&a->view); dc++) {
+        struct shipping s = read_shipping(a, dc);
 
-        if (s.objects >= MANY_HINTS && 2 * s.objects > growth(a->shipped[site], s.shipped))
-            remote_note_hints(&a->remote, site, datacenters_now());
-        a->shipped[site] = s.shipped;
+        if (s.objects >= MANY_HINTS && 2 * s.objects > growth(a->shipped[dc], s.shipped))
+            remote_note_hints(&a->remote, dc, datacenters_now());
+        a->shipped[dc] = s.shipped;
         bytes += s.shipped_bytes;
     }
     a->shipping_rate = growth(a->shipped_bytes, bytes);
@@ -157,13 +157,13 @@ static void publish(struct antientropyd *a)
                                    .partitions = a->progress.all};
     uint64_t now_ms = clock_wall_ms();
 
-    for (uint8_t site = 1; site < datacenter_count(&a->view); site++) {
-        struct repair_datacenter *row = &d.remote[site - 1];
+    for (uint8_t dc = 1; dc < datacenter_count(&a->view); dc++) {
+        struct repair_datacenter *row = &d.remote[dc - 1];
 
-        row->id = a->view.datacenters[site].id;
-        row->sync_age_ms = now_ms - remote_oldest_sync_ms(&a->remote, site, now_ms);
-        row->closed_us = a->gaps_closed_us[site] = remote_gaps_closed(&a->remote, site).mono_us;
-        row->closed_ms = remote_gaps_closed(&a->remote, site).wall_ms;
+        row->id = a->view.datacenters[dc].id;
+        row->sync_age_ms = now_ms - remote_oldest_sync_ms(&a->remote, dc, now_ms);
+        row->closed_us = a->gaps_closed_us[dc] = remote_gaps_closed(&a->remote, dc).mono_us;
+        row->closed_ms = remote_gaps_closed(&a->remote, dc).wall_ms;
         peers_datacenter_bytes(a->peers, row->id, &row->bytes_out, &row->bytes_in);
     }
     repair_seg_publish_datacenters(&a->repair, &d);
@@ -178,12 +178,12 @@ void datacenters_close_gaps(struct antientropyd *a)
 {
     if (a->view.epoch == 0 || a->view.groups.db0_linearizable)
         return;
-    for (uint8_t site = 1; site < datacenter_count(&a->view); site++) {
-        uint64_t gap_us = read_shipping(a, site).gap_us;
+    for (uint8_t dc = 1; dc < datacenter_count(&a->view); dc++) {
+        uint64_t gap_us = read_shipping(a, dc).gap_us;
 
         if (gap_us != 0) /* a worker has seen this data centre */
-            remote_gaps_tick(&a->remote, site, gap_us, holds_vnode, a, datacenters_now());
-        if (remote_gaps_closed(&a->remote, site).mono_us != a->gaps_closed_us[site])
+            remote_gaps_tick(&a->remote, dc, gap_us, holds_vnode, a, datacenters_now());
+        if (remote_gaps_closed(&a->remote, dc).mono_us != a->gaps_closed_us[dc])
             publish(a);
     }
 }

@@ -44,7 +44,7 @@ static void abandon_sweep(struct antientropyd *a)
     a->progress.waiting = 0;
 }
 
-static void ask_batch(struct antientropyd *a);
+static void request_batch(struct antientropyd *a);
 
 static void on_state(void *arg, const struct repair *answer)
 {
@@ -61,7 +61,7 @@ static void on_state(void *arg, const struct repair *answer)
         return;
     g->first += BATCH;
     if (g->first < a->vnodes.partitions) {
-        ask_batch(a);
+        request_batch(a);
         return;
     }
     g->done = g->sweep_done;
@@ -70,7 +70,7 @@ static void on_state(void *arg, const struct repair *answer)
 }
 
 /* The requests of a batch have consecutive numbers. */
-static void ask_batch(struct antientropyd *a)
+static void request_batch(struct antientropyd *a)
 {
     struct progress *g = &a->progress;
 
@@ -108,5 +108,5 @@ void progress_tick(struct antientropyd *a)
         a->view.self == RING_NO_OWNER || clock_wall_ms() <= remote_work_since_ms(&a->remote))
         return;
     g->first = g->sweep_done = g->sweep_all = 0;
-    ask_batch(a);
+    request_batch(a);
 }

@@ -457,7 +457,7 @@ static bool is_behind(const struct session *s)
 static bool is_to_begin(const struct antientropyd *a, const struct repair_OPEN *open,
                         const struct node_id *peer)
 {
-    if (!remote_founds_in_sync(&a->view) && !round_lacks(a, open->partition, peer))
+    if (!remote_bootstraps_in_sync(&a->view) && !round_lacks(a, open->partition, peer))
         return false;
     return open->since == 0 && (open->flags & EXCHANGE_WHOLE) != 0 &&
            standing_needs_ms(a, open->partition) != 0 && round_reaches(a, open->partition, peer);

@@ -245,7 +245,7 @@ int admin_open(struct gossipd *g, int listen_fd)
     g->admin = calloc(1, sizeof *g->admin);
     if (g->admin == NULL)
         return -ERR_NOMEM;
-    admin_load_start(g);
+    admin_utilization_start(g);
     if (g->conf.node.http_port != 0)
         admin_publish_start(g);
     return listen_fd < 0 ? 0
@@ -258,7 +258,7 @@ void admin_close(struct gossipd *g)
         if (g->admin->call[i].used)
             end(&g->admin->call[i]);
     admin_publish_stop();
-    admin_load_stop(g);
+    admin_utilization_stop(g);
     superseded_close();
     loop_remove(g->loop, &g->admin->listener);
     free(g->admin);

@@ -30,7 +30,7 @@ struct admin_request {
     uint64_t arrived_us;
     struct report_poll poll;
     bool again; /* set by a verb: discard its answer, poll again, and run it again */
-    struct recover_orders orders;
+    struct recover_requests orders;
 };
 
 /* Listen on this descriptor (-1: nobody will ask). -ERR_NOMEM. */

@@ -16,8 +16,8 @@
 
 static void print_names(const struct gossipd *g, FILE *out)
 {
-    for (uint8_t site = 0; site < datacenter_count(&g->view); site++)
-        fprintf(out, "%s%s", site > 0 ? ", " : "", g->view.datacenters[site].name);
+    for (uint8_t dc = 0; dc < datacenter_count(&g->view); dc++)
+        fprintf(out, "%s%s", dc > 0 ? ", " : "", g->view.datacenters[dc].name);
 }
 
 static bool explain_unknown(const struct gossipd *g, bool joins, const char *name, FILE *out)

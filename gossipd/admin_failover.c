@@ -11,8 +11,8 @@
 #include "gossipd/health/loss.h"
 #include "gossipd/shards.h"
 
-#define SITES_TEXT   ((size_t)LIMIT_DATACENTERS * LIMIT_NAME)
-#define COMMAND_TEXT (SITES_TEXT + LIMIT_NAME + 96)
+#define DCS_TEXT     ((size_t)LIMIT_DATACENTERS * LIMIT_NAME)
+#define COMMAND_TEXT (DCS_TEXT + LIMIT_NAME + 96)
 
 #define REFUSE(out, ...) (fprintf(out, "refused: " __VA_ARGS__), false)
 
@@ -20,40 +20,40 @@
     for (uint32_t db = 0; (db) < LIMIT_DATABASES; (db)++)                                          \
         if ((mask) >> (db)&1)
 
-static const char *site_names(const struct ring_view *v, uint8_t sites, char out[SITES_TEXT])
+static const char *dc_names(const struct ring_view *v, uint8_t dcs, char out[DCS_TEXT])
 {
     size_t len = 0;
 
     out[0] = 0;
-    for (uint8_t site = 0; site < datacenter_count(v); site++)
-        if (sites >> site & 1)
-            len += (size_t)snprintf(out + len, SITES_TEXT - len, "%s%s", len > 0 ? "," : "",
-                                    v->datacenters[site].name);
+    for (uint8_t dc = 0; dc < datacenter_count(v); dc++)
+        if (dcs >> dc & 1)
+            len += (size_t)snprintf(out + len, DCS_TEXT - len, "%s%s", len > 0 ? "," : "",
+                                    v->datacenters[dc].name);
     return out;
 }
 
 /* ---- the plan ---- */
 
 /* Without a report of the group's present members, any data centre may have them. */
-static bool may_have_voters(const struct health *h, struct group_id group, uint8_t site)
+static bool may_have_voters(const struct health *h, struct group_id group, uint8_t dc)
 {
     const struct group_health *gh = &h->groups[group.number];
 
-    return admin_health_datacenters_has_voter(h, group, site) || gh->best == NULL || gh->fenced ||
-           h->view.datacenters[site].epoch == 0;
+    return admin_health_datacenters_has_voter(h, group, dc) || gh->best == NULL || gh->fenced ||
+           h->view.datacenters[dc].epoch == 0;
 }
 
 /* A data centre that is cut off looks like one that is destroyed, but goes on serving. */
 static void find_silent(const struct health *h, uint32_t databases, struct failover_plan *p)
 {
-    for (uint8_t site = 1; site < datacenter_count(&h->view); site++) {
-        if (admin_health_datacenters_answers(h, site))
+    for (uint8_t dc = 1; dc < datacenter_count(&h->view); dc++) {
+        if (admin_health_datacenters_answers(h, dc))
             continue;
         GROUP_FOR_OPEN (g, &h->view)
             if ((databases >> group_database(g) & 1) && admin_group_is_lost(&h->groups[g.number]) &&
-                may_have_voters(h, g, site)) {
+                may_have_voters(h, g, dc)) {
                 p->databases |= 1u << group_database(g);
-                p->silent |= (uint8_t)(1u << site);
+                p->silent |= (uint8_t)(1u << dc);
             }
     }
 }
@@ -114,29 +114,29 @@ bool admin_failover_plan(const struct health *h, uint32_t databases, bool named,
     return true;
 }
 
-/* A bit for each site. An empty replica is no copy. */
-static uint8_t sites_with_copy(const struct health *h, struct group_id group)
+/* A bit for each data centre. An empty replica is no copy. */
+static uint8_t dcs_with_copy(const struct health *h, struct group_id group)
 {
     const struct group_reports r = {&h->view, &h->index, h->group_report};
-    uint8_t sites = 0;
+    uint8_t dcs = 0;
 
     for (uint16_t i = 0; i < ring_node_count(&h->view); i++) {
         const struct group_status *s = admin_group_replica(&r, i, group);
 
         if (s != NULL && admin_group_can_recover(&h->view, group, s) && s->member_count > 0)
-            sites |= (uint8_t)(1u << h->view.members[i].site);
+            dcs |= (uint8_t)(1u << h->view.members[i].site);
     }
-    return sites;
+    return dcs;
 }
 
 /* The name of a node there that should have a replica, but is down; or NULL. */
-static const char *down_member(const struct health *h, struct group_id group, uint8_t site)
+static const char *down_member(const struct health *h, struct group_id group, uint8_t dc)
 {
     const struct group_health *gh = &h->groups[group.number];
 
     for (const struct group_seat *seat = gh->seats; seat < gh->seats + gh->seat_count; seat++)
         if (seat->state == SEAT_DOWN && seat->member != RING_NO_OWNER &&
-            h->view.members[seat->member].site == site)
+            h->view.members[seat->member].site == dc)
             return h->view.members[seat->member].name;
     return NULL;
 }
@@ -144,7 +144,7 @@ static const char *down_member(const struct health *h, struct group_id group, ui
 bool admin_failover_check(const struct health *h, const struct failover_plan *p, FILE *out)
 {
     const struct ring_datacenter *home = &h->view.datacenters[p->home];
-    char names[SITES_TEXT];
+    char names[DCS_TEXT];
 
     if (p->databases == 0)
         return true;
@@ -154,13 +154,13 @@ bool admin_failover_check(const struct health *h, const struct failover_plan *p,
         return REFUSE(out, "data centre %s is %s, and only an active one can be a home", home->name,
                       datacenter_state_name(home->state));
     GROUP_FOR_OPEN (g, &h->view) {
-        uint8_t sites = sites_with_copy(h, g);
+        uint8_t dcs = dcs_with_copy(h, g);
 
-        if (!(p->databases >> group_database(g) & 1) || (sites >> p->home & 1))
+        if (!(p->databases >> group_database(g) & 1) || (dcs >> p->home & 1))
             continue;
-        if (sites != 0)
+        if (dcs != 0)
             return REFUSE(out, "data centre %s has no copy of %s. There is one in %s", home->name,
-                          group_name(g).text, site_names(&h->view, sites, names));
+                          group_name(g).text, dc_names(&h->view, dcs, names));
         const char *down = down_member(h, g, p->home);
 
         if (down != NULL)
@@ -175,18 +175,18 @@ bool admin_failover_check(const struct health *h, const struct failover_plan *p,
     return true;
 }
 
-/* Every site that had a replica gets a standby, so the old home has a copy again soon after its return. */
+/* Every data centre that had a replica gets a standby, so the old home has a copy again soon after its return. */
 static struct ring_placement new_placement(const struct ring_view *v, const struct failover_plan *p,
                                            uint32_t db)
 {
     const struct ring_placement *old = &v->placement[db];
     struct ring_placement next = {.home = p->home, .survive = RING_SURVIVE_ZONE};
 
-    for (uint8_t site = 0; site < datacenter_count(v); site++)
-        if (site != p->home && datacenter_serves(&v->datacenters[site]) &&
-            (site == old->home || (old->replicas_in >> site & 1) ||
+    for (uint8_t dc = 0; dc < datacenter_count(v); dc++)
+        if (dc != p->home && datacenter_serves(&v->datacenters[dc]) &&
+            (dc == old->home || (old->replicas_in >> dc & 1) ||
              old->survive == RING_SURVIVE_DATACENTER))
-            next.replicas_in |= (uint8_t)(1u << site);
+            next.replicas_in |= (uint8_t)(1u << dc);
     return next;
 }
 
@@ -196,12 +196,12 @@ static const char *fail_back_command(const struct ring_view *v, uint32_t db, cha
 {
     const struct ring_placement *old = &v->placement[db];
     uint8_t standbys = old->replicas_in & (uint8_t) ~(1u << old->home);
-    char names[SITES_TEXT];
+    char names[DCS_TEXT];
 
     snprintf(out, COMMAND_TEXT, "clockwise database place %u --home %s --survive %s%s%s", db,
              v->datacenters[old->home].name,
              old->survive == RING_SURVIVE_ZONE ? "zone" : "datacenter",
-             standbys != 0 ? " --replicas-in " : "", site_names(v, standbys, names));
+             standbys != 0 ? " --replicas-in " : "", dc_names(v, standbys, names));
     return out;
 }
 
@@ -215,14 +215,14 @@ static struct loss loss_by_failover(const struct health *h, const struct failove
 void admin_failover_print(const struct health *h, const struct failover_plan *p, FILE *out)
 {
     const struct ring_view *v = &h->view;
-    char list[GROUP_LIST_TEXT], silent[SITES_TEXT], command[COMMAND_TEXT], text[LOSS_TEXT];
+    char list[GROUP_LIST_TEXT], silent[DCS_TEXT], command[COMMAND_TEXT], text[LOSS_TEXT];
 
     if (p->databases == 0)
         return;
     FOR_DATABASES (db, p->databases)
         fprintf(out, "Loss in database %u: %s\n", db,
                 loss_text(h, loss_by_failover(h, p, db), text));
-    site_names(v, p->silent, silent);
+    dc_names(v, p->silent, silent);
     fprintf(out,
             "FAILOVER: %s becomes the home of %s. No data centre is removed.\n"
             "A silent data centre (%s) may still serve its own clients: stop them, or its nodes.\n"

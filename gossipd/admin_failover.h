@@ -9,8 +9,8 @@
 
 struct failover_plan {
     uint32_t databases;          /* that fail over */
-    uint8_t home;                /* their new site */
-    uint8_t silent;              /* a bit for each site that may still serve one of them */
+    uint8_t home;                /* their new data centre */
+    uint8_t silent;              /* a bit for each data centre that may still serve one of them */
     uint8_t id[LIMIT_DATABASES]; /* the failover ID of every database after the commit */
 };
 

@@ -12,8 +12,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define SURVIVING_SITES 3 /* of two, neither can form a majority alone */
-#define REASON_TEXT     (3 * LIMIT_NAME + 128)
+#define SURVIVING_DCS 3 /* of two, neither can form a majority alone */
+#define REASON_TEXT   (3 * LIMIT_NAME + 128)
 
 struct wish {
     uint32_t databases; /* a bit for each */
@@ -52,13 +52,13 @@ static bool read_databases(const char *text, const struct ring_view *v, uint32_t
                      "only a linearizable database has a placement");
 }
 
-static bool read_site(struct slice name, const struct ring_view *v, uint8_t *site, FILE *out)
+static bool read_dc(struct slice name, const struct ring_view *v, uint8_t *dc, FILE *out)
 {
     if (v->remote_datacenters == 0 && v->datacenters[0].name[0] == 0)
         return fail(out, "the cluster has one data centre, which has no name: there is nothing to "
                          "choose until you add another");
-    for (*site = 0; *site < datacenter_count(v); ++*site) {
-        const struct ring_datacenter *d = &v->datacenters[*site];
+    for (*dc = 0; *dc < datacenter_count(v); ++*dc) {
+        const struct ring_datacenter *d = &v->datacenters[*dc];
 
         if (slice_equal(name, slice_str(d->name)))
             return datacenter_serves(d) ||
@@ -76,15 +76,15 @@ static bool read_site(struct slice name, const struct ring_view *v, uint8_t *sit
     return false;
 }
 
-static bool read_sites(const char *text, const struct ring_view *v, uint8_t *mask, FILE *out)
+static bool read_dcs(const char *text, const struct ring_view *v, uint8_t *mask, FILE *out)
 {
     for (;; text++) {
         size_t len = strcspn(text, ",");
-        uint8_t site = 0;
+        uint8_t dc = 0;
 
-        if (!read_site(slice_of(text, len), v, &site, out))
+        if (!read_dc(slice_of(text, len), v, &dc, out))
             return false;
-        *mask |= (uint8_t)(1u << site);
+        *mask |= (uint8_t)(1u << dc);
         text += len;
         if (*text == 0)
             return true;
@@ -103,8 +103,8 @@ static bool read_wish(const struct admin_words *words, const struct ring_view *v
     if (v->epoch == 0 || v->self == RING_NO_OWNER || v->datacenters[0].state == DATACENTER_WAITING)
         return fail(out, "this node is not in the cluster yet: use one of its members");
     return read_databases(words->at[1], v, &w->databases, out) &&
-           read_site(slice_str(words->at[2]), v, &w->placement.home, out) &&
-           (words->count < 5 || read_sites(words->at[4], v, &w->placement.replicas_in, out));
+           read_dc(slice_str(words->at[2]), v, &w->placement.home, out) &&
+           (words->count < 5 || read_dcs(words->at[4], v, &w->placement.replicas_in, out));
 }
 
 /* Those of the wished databases that have another placement now. */
@@ -125,25 +125,25 @@ static uint32_t differing(const struct ring_view *v, const struct wish *w)
 static bool check_survival(const struct ring_view *v, const struct wish *w,
                            const struct group_layout *layout, FILE *out)
 {
-    if (w->placement.survive == RING_SURVIVE_ZONE || layout->voter_dcs >= SURVIVING_SITES)
+    if (w->placement.survive == RING_SURVIVE_ZONE || layout->voter_dcs >= SURVIVING_DCS)
         return true;
     fprintf(out, "--survive datacenter needs three active data centres, and the cluster has %u",
             layout->voter_dcs);
-    for (uint8_t site = 0; site < datacenter_count(v); site++)
-        if (site != layout->home && layout->voters[site] > 0)
+    for (uint8_t dc = 0; dc < datacenter_count(v); dc++)
+        if (dc != layout->home && layout->voters[dc] > 0)
             fprintf(out,
                     ": neither of two can tell the other's loss from a cut. What is possible: "
                     "--survive zone --replicas-in %s keeps a non-voting replica there. If %s is "
                     "destroyed, force-recover restarts the database from it, without the latest "
                     "writes",
-                    v->datacenters[site].name, v->datacenters[layout->home].name);
+                    v->datacenters[dc].name, v->datacenters[layout->home].name);
     return false;
 }
 
-static bool has_reported(const struct health *h, uint8_t site)
+static bool has_reported(const struct health *h, uint8_t dc)
 {
     for (uint16_t i = 0; i < ring_node_count(&h->view); i++)
-        if (h->view.members[i].site == site && h->group_report[i] != NULL)
+        if (h->view.members[i].site == dc && h->group_report[i] != NULL)
             return true;
     return false;
 }
@@ -151,12 +151,12 @@ static bool has_reported(const struct health *h, uint8_t site)
 static bool check_cluster(const struct health *h, uint32_t databases,
                           const struct group_layout *layout, FILE *out)
 {
-    for (uint8_t site = 0; databases != 0 && site < datacenter_count(&h->view); site++)
-        if (layout->voters[site] + layout->learners[site] > 0 && !has_reported(h, site))
+    for (uint8_t dc = 0; databases != 0 && dc < datacenter_count(&h->view); dc++)
+        if (layout->voters[dc] + layout->learners[dc] > 0 && !has_reported(h, dc))
             return fail(out,
                         "data centre %s would get replicas, but none of its nodes answers: see "
                         "clockwise health",
-                        h->view.datacenters[site].name);
+                        h->view.datacenters[dc].name);
     FOR_WISHED(g, &h->view, databases)
     {
         enum group_service service = h->groups[g.number].service;
@@ -185,18 +185,18 @@ static bool check(struct gossipd *g, const struct health *h, const struct admin_
            check_cluster(h, differing(&h->view, w), layout, out);
 }
 
-static void print_site(const struct ring_view *v, const struct wish *w,
-                       const struct group_layout *layout, uint8_t site, FILE *out)
+static void print_dc(const struct ring_view *v, const struct wish *w,
+                     const struct group_layout *layout, uint8_t dc, FILE *out)
 {
-    const char *name = v->datacenters[site].name;
-    unsigned voters = layout->voters[site];
+    const char *name = v->datacenters[dc].name;
+    unsigned voters = layout->voters[dc];
 
-    if (layout->learners[site] > 0)
+    if (layout->learners[dc] > 0)
         fprintf(out, "  %s: 1 non-voting replica\n", name);
     else if (voters > 0)
         fprintf(out, "  %s: %u voter%s%s%s\n", name, voters, voters == 1 ? "" : "s",
-                site == layout->home ? ", and the leader" : "",
-                w->placement.replicas_in >> site & 1 ? "; it needs no non-voting replica" : "");
+                dc == layout->home ? ", and the leader" : "",
+                w->placement.replicas_in >> dc & 1 ? "; it needs no non-voting replica" : "");
 }
 
 static void describe(const struct ring_view *v, const struct wish *w,
@@ -208,10 +208,10 @@ static void describe(const struct ring_view *v, const struct wish *w,
 
     fprintf(out, "The placement of %s%s:\n", admin_group_list(w->databases, list),
             differing(v, w) == 0 ? ", unchanged" : "");
-    print_site(v, w, layout, layout->home, out);
-    for (uint8_t site = 0; site < datacenter_count(v); site++)
-        if (site != layout->home)
-            print_site(v, w, layout, site, out);
+    print_dc(v, w, layout, layout->home, out);
+    for (uint8_t dc = 0; dc < datacenter_count(v); dc++)
+        if (dc != layout->home)
+            print_dc(v, w, layout, dc, out);
     if (w->placement.survive == RING_SURVIVE_DATACENTER)
         fprintf(out,
                 "Requests take one round trip between data centres in %s, and two elsewhere.\n"

@@ -1,4 +1,4 @@
-/* Plans and orders forced recoveries: see admin_recover.h. Runs in gossipd. */
+/* Plans and requests forced recoveries: see admin_recover.h. Runs in gossipd. */
 #include "gossipd/admin_recover.h"
 
 #include "base/hash.h"
@@ -12,7 +12,7 @@
 #include "gossipd/admin.h"
 #include "gossipd/admin_failover.h"
 #include "gossipd/health/recovery_summary.h"
-#include "ipc/recover_order.h"
+#include "ipc/recover_request.h"
 
 #include <ctype.h>
 #include <stdarg.h>
@@ -22,8 +22,8 @@
 /* A commit waits this long for the groups to serve. One more poll still fits the request's timeout. */
 #define CONFIRM_US 3500000u
 
-#define COMMAND_TEXT   64
-#define ORDERS_AT_ONCE 128 /* after each poll; more could overflow a socket */
+#define COMMAND_TEXT     64
+#define REQUESTS_AT_ONCE 128 /* after each poll; more could overflow a socket */
 
 static const char usage[] =
     "usage: force-recover [DATABASES [to DATACENTER]] [era NUMBER] [commit PLAN], where "
@@ -516,56 +516,56 @@ static void json_plan(struct gossipd *g, const struct plan *p, FILE *out)
 
 /* ---- carrying it out ---- */
 
-static struct group_id group_of_order(const struct gossip_RECOVER *order)
+static struct group_id group_of_request(const struct gossip_RECOVER *request)
 {
-    return group_of_shard(order->group, order->shard);
+    return group_of_shard(request->group, request->shard);
 }
 
-void admin_recover_receive(struct gossipd *g, const struct gossip_RECOVER *order)
+void admin_recover_receive(struct gossipd *g, const struct gossip_RECOVER *request)
 {
-    struct group_id group = group_of_order(order);
+    struct group_id group = group_of_request(request);
     uint16_t worker = group_worker_of(group, (uint16_t)g->conf.node.workers);
     struct group_status s;
 
-    if (!group_exists(&g->view.groups, order->group) || !group_is_announced(&g->view, group) ||
-        raft_rank_number(order->era) >= DATA_ERAS)
+    if (!group_exists(&g->view.groups, request->group) || !group_is_announced(&g->view, group) ||
+        raft_rank_number(request->era) >= DATA_ERAS)
         return;
     gossipd_map_workers(g);
     worker_seg_group(&g->watch.workers[worker], group, &s);
-    if (s.state < GROUP_FOLLOWER || s.serving || s.voter != order->voter ||
-        raft_rank(s.shards.failover, s.era) >= order->era)
+    if (s.state < GROUP_FOLLOWER || s.serving || s.voter != request->voter ||
+        raft_rank(s.shards.failover, s.era) >= request->era)
         return;
-    /* The failover fences the replica, so its group needs this order whatever has happened since the plan. */
-    bool fails_over = s.shards.failover < raft_rank_failover(order->era);
+    /* The failover fences the replica, so its group needs this request whatever has happened since the plan. */
+    bool fails_over = s.shards.failover < raft_rank_failover(request->era);
 
-    if (!fails_over && (s.term != order->term || s.last_index != order->last_index))
+    if (!fails_over && (s.term != request->term || s.last_index != request->last_index))
         return;
-    recover_order_send(g->conf.node.runtime_dir, worker,
-                       &(struct control_FORCE_RECOVER){.id = (uint32_t)rand_id() | 1,
-                                                       .group = group.number,
-                                                       .era = order->era});
+    recover_request_send(g->conf.node.runtime_dir, worker,
+                         &(struct control_FORCE_RECOVER){.id = (uint32_t)rand_id() | 1,
+                                                         .group = group.number,
+                                                         .era = request->era});
 }
 
-static bool make_orders(const struct plan *p, struct recover_orders *o)
+static bool make_requests(const struct plan *p, struct recover_requests *o)
 {
     if ((o->list = calloc(p->groups.count, sizeof *o->list)) == NULL)
         return false;
     FOR_PLANNED (group, p) {
         const struct group_status *s = source_of(p, group);
 
-        o->list[o->count++] =
-            (struct recover_order){*survivor_of(p, group),
-                                   {.group = (uint8_t)group_database(group),
-                                    .shard = (uint8_t)group_shard(group),
-                                    .era = raft_rank(p->failover.id[group_database(group)], p->era),
-                                    .voter = s->voter,
-                                    .term = s->term,
-                                    .last_index = s->last_index}};
+        o->list[o->count++] = (struct recover_request){
+            *survivor_of(p, group),
+            {.group = (uint8_t)group_database(group),
+             .shard = (uint8_t)group_shard(group),
+             .era = raft_rank(p->failover.id[group_database(group)], p->era),
+             .voter = s->voter,
+             .term = s->term,
+             .last_index = s->last_index}};
     }
     return true;
 }
 
-static void send_order(struct gossipd *g, const struct recover_order *o)
+static void send_request(struct gossipd *g, const struct recover_request *o)
 {
     const struct member_row *row = member_find(&g->members, &o->survivor);
     const struct gossip m = {.kind = GOSSIP_RECOVER, .u.RECOVER = o->message};
@@ -608,16 +608,16 @@ static void print_done(const struct admin_request *r, const struct health *h,
     json_end(&j);
 }
 
-static bool follow_orders(struct gossipd *g, struct admin_request *r, const struct health *h,
-                          FILE *out)
+static bool follow_requests(struct gossipd *g, struct admin_request *r, const struct health *h,
+                            FILE *out)
 {
     uint32_t era = raft_rank_number(r->orders.list[0].message.era), sent = 0;
     struct group_mask all = {0}, waiting = {0};
     char list[GROUP_MASK_TEXT];
 
-    for (const struct recover_order *o = r->orders.list; o < r->orders.list + r->orders.count;
+    for (const struct recover_request *o = r->orders.list; o < r->orders.list + r->orders.count;
          o++) {
-        struct group_id group = group_of_order(&o->message);
+        struct group_id group = group_of_request(&o->message);
         const struct group_status *best =
             group_is_announced(&h->view, group) ? h->groups[group.number].best : NULL;
         bool has_begun =
@@ -626,8 +626,8 @@ static bool follow_orders(struct gossipd *g, struct admin_request *r, const stru
         group_mask_add(&all, group);
         if (!has_begun || !best->serving || !admin_failover_is_known(g, h, o->message.group))
             group_mask_add(&waiting, group);
-        if (!has_begun && sent++ < ORDERS_AT_ONCE)
-            send_order(g, o);
+        if (!has_begun && sent++ < REQUESTS_AT_ONCE)
+            send_request(g, o);
     }
     r->again = loop_now_us(g->loop) < r->arrived_us + CONFIRM_US &&
                (waiting.count > 0 || recovery_summary_is_pending(h, all.databases));
@@ -687,7 +687,7 @@ bool admin_recover_run(struct gossipd *g, struct admin_request *r, FILE *out)
     struct arguments a;
 
     if (r->orders.count > 0)
-        return follow_orders(g, r, h, out);
+        return follow_requests(g, r, h, out);
     if (!parse_arguments(&r->words, &a, out))
         return false;
     if (groups_are_lost(g) && h->view.self != RING_NO_OWNER)
@@ -706,11 +706,11 @@ bool admin_recover_run(struct gossipd *g, struct admin_request *r, FILE *out)
                     "plan %016llx is out of date, or was made with other arguments: review the "
                     "plan again",
                     (unsigned long long)a.id);
-    if (!make_orders(&plan, &r->orders))
+    if (!make_requests(&plan, &r->orders))
         return fail(out, "out of memory");
     log_warn("committed plan %016llx: forced recovery of %s in era %u; acknowledged writes may be "
              "lost",
              (unsigned long long)plan.id, group_mask_text(&plan.groups, &h->view, list), plan.era);
     admin_failover_commit(g, &h->view, &plan.failover);
-    return follow_orders(g, r, h, out);
+    return follow_requests(g, r, h, out);
 }

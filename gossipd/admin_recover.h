@@ -1,12 +1,12 @@
 /* `clockwise cluster force-recover`: start a new era in groups that have lost their majority.
  *
  * A sharded database is planned as a whole: the plan reads all its shards, and covers all that lack a majority or none.
- * Shards that are only announced are left alone, because the next CW.SHARD founds them again.
+ * Shards that are only announced are left alone, because the next CW.SHARD bootstraps them again.
  *
  * The plan is computed from fresh reports, and its id is a hash of all that it says. A commit computes it
  * again and compares the ids. It then sends each survivor's gossipd a RECOVER, which that passes to the
  * worker if the replica is still as the plan saw it, or if a failover (admin_failover.h) has fenced it. So a repeated or late
- * order does nothing. Runs in
+ * request does nothing. Runs in
  * gossipd. */
 #ifndef CLOCKWISE_GOSSIPD_ADMIN_RECOVER_H
 #define CLOCKWISE_GOSSIPD_ADMIN_RECOVER_H
@@ -17,10 +17,10 @@
 
 struct admin_request;
 
-/* The orders of a committed plan, which its request repeats until the groups serve. */
-struct recover_orders {
+/* The recovery requests of a committed plan, which the admin command repeats until the groups serve. */
+struct recover_requests {
     uint32_t count;
-    struct recover_order {
+    struct recover_request {
         struct node_id survivor;
         struct gossip_RECOVER message;
     } * list; /* owned by the request, which frees it */
@@ -29,7 +29,7 @@ struct recover_orders {
 /* The verb, with the meaning of admin_run(). */
 bool admin_recover_run(struct gossipd *g, struct admin_request *r, FILE *out);
 
-/* Handle an order from a member, or from this node. */
-void admin_recover_receive(struct gossipd *g, const struct gossip_RECOVER *order);
+/* Handle a request from a member, or from this node. */
+void admin_recover_receive(struct gossipd *g, const struct gossip_RECOVER *request);
 
 #endif

@@ -1,4 +1,4 @@
-/* The founding of the linearizable databases. See groups.h. */
+/* The bootstrap of the linearizable databases. See groups.h. */
 #include "gossipd/groups.h"
 
 #include "base/check.h"
@@ -23,14 +23,14 @@
 void groups_fill_view(const struct gossipd *g, struct ring_groups *out)
 {
     /* Both settings are the cluster's: a node whose configuration contradicts them exits. */
-    *out = (struct ring_groups){.founding = founding_id(&g->groups->founding),
+    *out = (struct ring_groups){.founding = group_bootstrap_id(&g->groups->bootstrap),
                                 .databases = (uint8_t)g->conf.cluster.databases,
                                 .db0_linearizable = g->members.conf.db0_linearizable};
 }
 
 bool groups_hold_ring(const struct gossipd *g)
 {
-    return g->groups != NULL && founding_is_foreign(&g->groups->founding);
+    return g->groups != NULL && group_bootstrap_is_foreign(&g->groups->bootstrap);
 }
 
 /* A stopped split leaves groups that no request needs. If one has no majority, no leader will ever release its replicas. Such
@@ -63,8 +63,8 @@ uint32_t groups_replicas_held(struct gossipd *g)
 {
     uint32_t held = 0;
 
-    /* No leader will release replicas that were founded apart from the cluster's. */
-    if (g->view.groups.founding == 0 || !node_id_is_zero(&g->groups->founding.rival))
+    /* No leader will release replicas that were bootstrapped apart from the cluster's. */
+    if (g->view.groups.founding == 0 || !node_id_is_zero(&g->groups->bootstrap.rival))
         return 0;
     gossipd_map_workers(g);
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
@@ -84,24 +84,24 @@ void groups_warn_of_keys(const struct gossipd *g)
 
 bool groups_are_lost(const struct gossipd *g)
 {
-    return founding_is_lost(&g->groups->founding);
+    return group_bootstrap_is_lost(&g->groups->bootstrap);
 }
 
 void groups_force(struct gossipd *g)
 {
-    founding_force(&g->groups->founding, rand_id() | 1);
+    group_bootstrap_force(&g->groups->bootstrap, rand_id() | 1);
     groups_wake(g);
 }
 
 /* ---- jobs, on the background thread ---- */
 
-static int create_replicas(const char *data_dir, const struct founding_job *job)
+static int create_replicas(const char *data_dir, const struct group_bootstrap_job *job)
 {
     struct group_store_founder founders[LIMIT_DATABASES];
     uint64_t id = job->saved.record.id;
     uint32_t count = 0;
 
-    /* Keys prove an earlier founding, whose record is lost. */
+    /* Keys prove an earlier bootstrap, whose record is lost. */
     if (group_store_has_keys(data_dir))
         return -ERR_EXISTS;
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
@@ -111,14 +111,16 @@ static int create_replicas(const char *data_dir, const struct founding_job *job)
         for (uint32_t i = 0; i < job->voter_count[db]; i++) {
             const struct node_id *node = &job->voters[db][i];
 
-            members[i] = (struct raft_member){.node = *node, .voter = founding_voter(id, node, db)};
+            members[i] =
+                (struct raft_member){.node = *node, .voter = group_bootstrap_voter(id, node, db)};
             votes |= node_id_equal(node, &job->self);
         }
         if (!votes)
             continue;
         founders[count].group = group_of(db);
-        int rc = raft_bootstrap(members, job->voter_count[db], founding_voter(id, &job->self, db),
-                                &founders[count++].stored);
+        int rc =
+            raft_bootstrap(members, job->voter_count[db], group_bootstrap_voter(id, &job->self, db),
+                           &founders[count++].stored);
         if (rc != 0)
             return rc;
     }
@@ -128,12 +130,12 @@ static int create_replicas(const char *data_dir, const struct founding_job *job)
 static int run_job(void *arg)
 {
     const struct gossipd *g = arg;
-    const struct founding_job *job = &g->groups->founding.job;
+    const struct group_bootstrap_job *job = &g->groups->bootstrap.job;
     const char *dir = g->conf.node.data_dir;
 
-    if (job->kind == FOUNDING_CREATE)
+    if (job->kind == BOOTSTRAP_CREATE)
         return create_replicas(dir, job);
-    if (job->kind == FOUNDING_SAVE)
+    if (job->kind == BOOTSTRAP_SAVE)
         return founding_file_save(dir, &job->saved);
     int rc = group_store_has_keys(dir) ? -ERR_EXISTS : shards_remove_file(dir);
 
@@ -146,7 +148,7 @@ static void step(void *arg)
 {
     struct gossipd *g = arg;
     struct groups *s = g->groups;
-    uint64_t next_us = founding_step(&s->founding, clock_mono_us());
+    uint64_t next_us = group_bootstrap_step(&s->bootstrap, clock_mono_us());
 
     next_us = min_u64(next_us, shards_step(g));
     loop_arm(g->loop, &s->timer, next_us, step, g);
@@ -161,25 +163,25 @@ void groups_wake(struct gossipd *g)
 int groups_receive(struct gossipd *g, const struct node_id *sender, const struct gossip_FOUNDING *m)
 {
     groups_wake(g);
-    if (m->stage < FOUNDING_PUBLISHED)
-        shards_tell(g, sender); /* so that it never routes requests without the map */
-    return founding_receive(&g->groups->founding, sender, m);
+    if (m->stage < BOOTSTRAP_PUBLISHED)
+        shards_send_map(g, sender); /* so that it never routes requests without the map */
+    return group_bootstrap_receive(&g->groups->bootstrap, sender, m);
 }
 
 static void on_job_done(void *arg, int rc)
 {
     struct gossipd *g = arg;
-    struct founding *f = &g->groups->founding;
-    uint64_t before = founding_id(f);
+    struct group_bootstrap *f = &g->groups->bootstrap;
+    uint64_t before = group_bootstrap_id(f);
 
-    founding_job_done(f, rc, clock_mono_us());
-    if (rc == 0 && f->job.kind == FOUNDING_DROP)
+    group_bootstrap_job_done(f, rc, clock_mono_us());
+    if (rc == 0 && f->job.kind == BOOTSTRAP_DROP)
         log_notice("this node has entered another ring: it drops the empty linearizable databases "
                    "that it had created alone");
-    if (founding_id(f) != before && founding_id(f) != 0)
+    if (group_bootstrap_id(f) != before && group_bootstrap_id(f) != 0)
         log_notice("the linearizable databases are bootstrapped (ID %016" PRIx64 ")",
-                   founding_id(f));
-    if (founding_id(f) != before || f->job.kind == FOUNDING_DROP)
+                   group_bootstrap_id(f));
+    if (group_bootstrap_id(f) != before || f->job.kind == BOOTSTRAP_DROP)
         gossipd_changed(g, false);
     groups_wake(g);
 }
@@ -189,16 +191,16 @@ static void on_no_thread(void *arg)
     on_job_done(arg, -ERR_NOMEM);
 }
 
-static void host_start_job(void *arg, const struct founding_job *job)
+static void host_start_job(void *arg, const struct group_bootstrap_job *job)
 {
     struct gossipd *g = arg;
 
-    ASSERT(job == &g->groups->founding.job);
+    ASSERT(job == &g->groups->bootstrap.job);
     if (aside_run(&g->groups->disk, run_job, on_job_done, g) != 0)
         loop_defer(g->loop, &g->groups->failed_task, on_no_thread, g);
 }
 
-static void host_place(void *arg, struct founding_voters *out)
+static void host_place(void *arg, struct group_bootstrap_voters *out)
 {
     struct gossipd *g = arg;
     struct groups *s = g->groups;
@@ -212,13 +214,14 @@ static void host_place(void *arg, struct founding_voters *out)
                 (uint8_t)group_place_locally(&s->view, &s->index, group_of(db), out->member[db]);
 }
 
-static void host_refuse(void *arg, enum founding_refusal why, const struct founding_record *record)
+static void host_refuse(void *arg, enum group_bootstrap_refusal why,
+                        const struct founding_record *record)
 {
     struct gossipd *g = arg;
     const char *dir = g->conf.node.data_dir;
     char text[WARNING_TEXT];
 
-    if (why == FOUNDING_OTHER_DATABASES) {
+    if (why == BOOTSTRAP_OTHER_DATABASES) {
         snprintf(text, sizeof text,
                  "the cluster was bootstrapped with databases = %u, but the configuration says %u: "
                  "correct [cluster] databases",
@@ -246,7 +249,7 @@ static void recover_record(const struct gossipd *g, struct founding_saved *out)
         group_store_founding(g->conf.node.data_dir, &id) != 0)
         return;
     *out = (struct founding_saved){
-        .stage = FOUNDING_PUBLISHED,
+        .stage = BOOTSTRAP_PUBLISHED,
         .record = {.id = id, .epoch = r->epoch, .databases = (uint8_t)g->conf.cluster.databases},
         .alone = {r->epoch, r->proposer}};
     int rc = founding_file_save(g->conf.node.data_dir, out);
@@ -257,7 +260,7 @@ static void recover_record(const struct gossipd *g, struct founding_saved *out)
 
 void groups_open(struct gossipd *g)
 {
-    const struct founding_host host = {
+    const struct group_bootstrap_host host = {
         .arg = g, .place = host_place, .start_job = host_start_job, .refuse = host_refuse};
     const char *dir = g->conf.node.data_dir;
     struct groups *s = calloc(1, sizeof *s);
@@ -272,10 +275,10 @@ void groups_open(struct gossipd *g)
         child_give_up(&g->child, 1, "cannot read %s/" FOUNDING_FILE ": %s", dir, err_text(rc));
     if (rc != 0)
         recover_record(g, &saved);
-    if (saved.stage != FOUNDING_NONE && saved.record.databases != g->conf.cluster.databases)
-        host_refuse(g, FOUNDING_OTHER_DATABASES, &saved.record);
-    founding_init(&s->founding, &g->members, &host, (uint8_t)g->conf.cluster.databases, &saved,
-                  rand_id());
+    if (saved.stage != BOOTSTRAP_NONE && saved.record.databases != g->conf.cluster.databases)
+        host_refuse(g, BOOTSTRAP_OTHER_DATABASES, &saved.record);
+    group_bootstrap_init(&s->bootstrap, &g->members, &host, (uint8_t)g->conf.cluster.databases,
+                         &saved, rand_id());
     g->groups = s;
 }
 
@@ -288,8 +291,8 @@ void groups_close(struct gossipd *g)
 
 /* ---- for operators ---- */
 
-/* Write the names of the members that the founding waits for, for this reason. Returns their number. */
-static unsigned name_members(const struct gossipd *g, enum founding_wait why, char *out,
+/* Write the names of the members that the bootstrap waits for, for this reason. Returns their number. */
+static unsigned name_members(const struct gossipd *g, enum group_bootstrap_wait why, char *out,
                              size_t size)
 {
     const struct member_ring *r = &g->members.ring;
@@ -299,7 +302,7 @@ static unsigned name_members(const struct gossipd *g, enum founding_wait why, ch
     for (uint16_t i = 0; i < r->count; i++) {
         const struct member_row *row = member_find(&g->members, &r->id[i]);
 
-        if (founding_waits_for(&g->groups->founding, i) == why && ++count <= NAMED_MAX)
+        if (group_bootstrap_waits_for(&g->groups->bootstrap, i) == why && ++count <= NAMED_MAX)
             len += (size_t)snprintf(out + len, size - len, "%s%s", count > 1 ? ", " : "",
                                     row != NULL ? row->m.name : "an unknown member");
     }
@@ -310,18 +313,18 @@ static unsigned name_members(const struct gossipd *g, enum founding_wait why, ch
 
 bool groups_describe(const struct gossipd *g, char *text, size_t size)
 {
-    static const char *const awaited[] = {[FOUNDING_WAITS_PROTOCOL] = "to speak protocol 3",
-                                          [FOUNDING_WAITS_DOWN] = "to come back or be removed",
-                                          [FOUNDING_WAITS_DATABASES] =
+    static const char *const awaited[] = {[BOOTSTRAP_WAITS_PROTOCOL] = "to speak protocol 3",
+                                          [BOOTSTRAP_WAITS_DOWN] = "to come back or be removed",
+                                          [BOOTSTRAP_WAITS_DATABASES] =
                                               "to use the same [cluster] databases as this node",
-                                          [FOUNDING_WAITS_ANSWER] = "to finish the next step"};
+                                          [BOOTSTRAP_WAITS_ANSWER] = "to finish the next step"};
     char names[NAMED_MAX * (LIMIT_NAME + 24) + 32];
 
-    if (founding_id(&g->groups->founding) != 0) {
+    if (group_bootstrap_id(&g->groups->bootstrap) != 0) {
         snprintf(text, size, "bootstrapped");
         return true;
     }
-    if (founding_is_lost(&g->groups->founding)) {
+    if (group_bootstrap_is_lost(&g->groups->bootstrap)) {
         snprintf(text, size,
                  "all former members were removed at once, and may have held keys. Start one of "
                  "them, or see clockwise cluster force-recover");
@@ -333,8 +336,8 @@ bool groups_describe(const struct gossipd *g, char *text, size_t size)
                                                 : "this data centre to join the cluster");
         return false;
     }
-    for (unsigned why = FOUNDING_WAITS_PROTOCOL; why <= FOUNDING_WAITS_ANSWER; why++) {
-        if (name_members(g, (enum founding_wait)why, names, sizeof names) > 0) {
+    for (unsigned why = BOOTSTRAP_WAITS_PROTOCOL; why <= BOOTSTRAP_WAITS_ANSWER; why++) {
+        if (name_members(g, (enum group_bootstrap_wait)why, names, sizeof names) > 0) {
             snprintf(text, size, "waiting for %s %s", names, awaited[why]);
             return false;
         }
@@ -346,7 +349,7 @@ bool groups_describe(const struct gossipd *g, char *text, size_t size)
 
 void groups_warnings(struct gossipd *g, warning_fn *each, void *arg)
 {
-    const struct founding *f = &g->groups->founding;
+    const struct group_bootstrap *f = &g->groups->bootstrap;
     const struct member_row *rival = member_find(&g->members, &f->rival);
     const char *dir = g->conf.node.data_dir;
     char text[WARNING_TEXT];
@@ -360,7 +363,7 @@ void groups_warnings(struct gossipd *g, warning_fn *each, void *arg)
         each(arg, WARNING_SPLIT_BRAIN, text);
     }
     shards_warnings(g, each, arg);
-    if (f->job_error == 0 || founding_id(f) != 0)
+    if (f->job_error == 0 || group_bootstrap_id(f) != 0)
         return;
     if (f->job_error == -ERR_EXISTS)
         snprintf(text, sizeof text,

@@ -121,7 +121,7 @@ static const struct member_row *node_at(const struct seeds *s, const struct seed
     return member_find_place(&s->g->members, seed->host.address[i], seed->port);
 }
 
-/* Does the name stand for several nodes? Each founder might then pick another one. */
+/* Does the name stand for several nodes? Each seed node might then pick another one. */
 static bool is_ambiguous(const struct seeds *s, const struct seed *seed)
 {
     unsigned nodes = 0;
@@ -338,7 +338,7 @@ void seeds_heard(struct gossipd *g, const struct member_endpoint *from,
             s->seed[i].answered = *sender;
 }
 
-/* A member that is down is reported as such. A founder that is down is a silent seed. */
+/* A member that is down is reported as such. A seed node that is down is a silent seed. */
 static bool is_silent(const struct membership *m, const struct member_endpoint *seed)
 {
     const struct member_row *row = member_find_place(m, seed->address, seed->port);
@@ -427,8 +427,8 @@ static bool explain(const struct seeds *s, uint32_t index, char *out, size_t siz
     return true;
 }
 
-/* Why do seeds that all answer not make a list of founders? NULL: they do. */
-static const char *founding_obstacle(const struct seeds *s, uint32_t index)
+/* Why do seeds that all answer not make a list of seed nodes? NULL: they do. */
+static const char *bootstrap_obstacle(const struct seeds *s, uint32_t index)
 {
     const struct member_endpoint *at = s->g->members.conf.seeds;
 
@@ -447,7 +447,7 @@ void seeds_warnings(struct gossipd *g, warning_fn *each, void *arg)
 
     for (uint32_t i = 0; i < s->count; i++) {
         const struct seed *seed = &s->seed[i];
-        const char *obstacle = g->members.ring.epoch == 0 ? founding_obstacle(s, i) : NULL;
+        const char *obstacle = g->members.ring.epoch == 0 ? bootstrap_obstacle(s, i) : NULL;
 
         warnings_place(seed->host.name, seed->port, place);
         if (obstacle != NULL)

@@ -15,11 +15,11 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define SHARDS_FILE "shards"
-#define AT_FOUNDING 16
-#define AT_MAP      24
-#define FILE_BYTES  (AT_MAP + SHARD_MAP_BYTES)
-#define RETRY_US    1000000u
+#define SHARDS_FILE  "shards"
+#define AT_BOOTSTRAP 16
+#define AT_MAP       24
+#define FILE_BYTES   (AT_MAP + SHARD_MAP_BYTES)
+#define RETRY_US     1000000u
 
 static const uint8_t magic[8] = {'C', 'W', 'S', 'H', 'A', 'R', 'D', '1'};
 
@@ -44,8 +44,8 @@ static int load(const char *data_dir, struct shard_map *out)
     if (rc != 0)
         return rc == -ERR_LIMIT ? -ERR_CORRUPT : rc;
     if (len < AT_MAP || memcmp(b, magic, sizeof magic) != 0 ||
-        load_le64(b + sizeof magic) != hash64(b + AT_FOUNDING, len - AT_FOUNDING) ||
-        shard_map_decode(load_le64(b + AT_FOUNDING), slice_of(b + AT_MAP, len - AT_MAP), out) != 0)
+        load_le64(b + sizeof magic) != hash64(b + AT_BOOTSTRAP, len - AT_BOOTSTRAP) ||
+        shard_map_decode(load_le64(b + AT_BOOTSTRAP), slice_of(b + AT_MAP, len - AT_MAP), out) != 0)
         return -ERR_CORRUPT;
     return 0;
 }
@@ -57,10 +57,10 @@ static int save(void *arg)
     uint8_t b[FILE_BYTES];
 
     memcpy(b, magic, sizeof magic);
-    store_le64(b + AT_FOUNDING, g->shards->saving.founding);
+    store_le64(b + AT_BOOTSTRAP, g->shards->saving.founding);
     size_t len = AT_MAP + shard_map_encode(&g->shards->saving, b + AT_MAP).len;
 
-    store_le64(b + sizeof magic, hash64(b + AT_FOUNDING, len - AT_FOUNDING));
+    store_le64(b + sizeof magic, hash64(b + AT_BOOTSTRAP, len - AT_BOOTSTRAP));
     return file_replace(g->conf.node.data_dir, SHARDS_FILE, slice_of(b, len));
 }
 
@@ -74,9 +74,9 @@ int shards_remove_file(const char *data_dir)
 
 static uint64_t own_founding(const struct gossipd *g)
 {
-    const struct founding_saved *saved = &g->groups->founding.saved;
+    const struct founding_saved *saved = &g->groups->bootstrap.saved;
 
-    return saved->stage == FOUNDING_PUBLISHED ? saved->record.id : 0;
+    return saved->stage == BOOTSTRAP_PUBLISHED ? saved->record.id : 0;
 }
 
 void shards_open(struct gossipd *g)
@@ -190,9 +190,9 @@ int shards_report(struct gossipd *g, const struct control_SHARDS *m)
     return 0;
 }
 
-void shards_tell(struct gossipd *g, const struct node_id *node)
+void shards_send_map(struct gossipd *g, const struct node_id *node)
 {
-    shard_map_tell(&g->shards->gossip, node);
+    shard_map_send(&g->shards->gossip, node);
 }
 
 void shards_published(struct gossipd *g, const struct ring_view *view)

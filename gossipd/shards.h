@@ -34,8 +34,8 @@ int shards_report(struct gossipd *g, const struct control_SHARDS *m);
 /* Merge a map that this node has made, and tell all others. */
 void shards_merge(struct gossipd *g, const struct shard_map *map);
 
-/* See shard_map_tell(). */
-void shards_tell(struct gossipd *g, const struct node_id *node);
+/* See shard_map_send(). */
+void shards_send_map(struct gossipd *g, const struct node_id *node);
 
 /* The workers have got this view. */
 void shards_published(struct gossipd *g, const struct ring_view *view);

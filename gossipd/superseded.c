@@ -24,7 +24,7 @@ static struct {
 
     /* The background thread owns these while it runs. */
     char data_dir[FILE_PATH];
-    struct gossip_DELETE_SUPERSEDED order;
+    struct gossip_DELETE_SUPERSEDED request;
     struct disk_superseded found;
     struct log_limit error_log;
 } disk;
@@ -36,11 +36,11 @@ static int delete_and_scan(void *unused)
     char path[FILE_PATH];
 
     (void)unused;
-    for (uint32_t failover = 0; failover < disk.order.failover; failover++) {
-        disk_superseded_path(path, disk.data_dir, disk.order.database, failover);
+    for (uint32_t failover = 0; failover < disk.request.failover; failover++) {
+        disk_superseded_path(path, disk.data_dir, disk.request.database, failover);
         if (!file_exists(path))
             continue;
-        int rc = disk_superseded_remove(disk.data_dir, disk.order.database, failover);
+        int rc = disk_superseded_remove(disk.data_dir, disk.request.database, failover);
 
         if (rc == 0)
             log_notice("deleted the superseded copy %s, as an administrator has ordered", path);
@@ -63,15 +63,15 @@ static void on_scanned(void *unused, int rc)
             disk.databases |= 1u << db;
 }
 
-/* Scans and orders are repeated, so one that cannot start now is dropped. */
-static void start(struct gossipd *g, struct gossip_DELETE_SUPERSEDED order)
+/* Scans and requests are repeated, so one that cannot start now is dropped. */
+static void start(struct gossipd *g, struct gossip_DELETE_SUPERSEDED request)
 {
     if (!disk.is_open)
         disk.is_open = aside_open(&disk.aside, g->loop) == 0;
     if (!disk.is_open || disk.aside.busy)
         return;
     file_path(disk.data_dir, "%s", g->conf.node.data_dir);
-    disk.order = order;
+    disk.request = request;
     disk.due_us = loop_now_us(g->loop) + SCAN_US;
     aside_run(&disk.aside, delete_and_scan, on_scanned, NULL);
 }
@@ -90,10 +90,10 @@ void superseded_close(void)
         aside_close(&disk.aside);
 }
 
-void superseded_receive(struct gossipd *g, const struct gossip_DELETE_SUPERSEDED *order)
+void superseded_receive(struct gossipd *g, const struct gossip_DELETE_SUPERSEDED *request)
 {
-    if (order->database < LIMIT_DATABASES)
-        start(g, *order);
+    if (request->database < LIMIT_DATABASES)
+        start(g, *request);
 }
 
 /* ---- the verb ---- */
@@ -173,22 +173,22 @@ static void json_copies(const struct gossipd *g, const struct health *h, FILE *o
 }
 
 /* Returns the name of a node that still has a copy, or NULL. */
-static const char *order_deletion(struct gossipd *g, const struct health *h, uint8_t database)
+static const char *request_deletion(struct gossipd *g, const struct health *h, uint8_t database)
 {
     const struct gossip m = {.kind = GOSSIP_DELETE_SUPERSEDED,
                              .u.DELETE_SUPERSEDED = {database, h->view.shards[database].failover}};
-    const char *keeper = NULL;
+    const char *holder = NULL;
 
     for (uint16_t i = 0; i < ring_node_count(&h->view); i++) {
         if (!(kept_by(h, i) >> database & 1))
             continue;
-        keeper = h->view.members[i].name;
+        holder = h->view.members[i].name;
         if (i == h->view.self)
             superseded_receive(g, &m.u.DELETE_SUPERSEDED);
         else
             admin_replica_send(g, &h->view.members[i], &m, 1, false);
     }
-    return keeper;
+    return holder;
 }
 
 static bool delete_copies(struct gossipd *g, struct admin_request *r, const struct health *h,
@@ -210,12 +210,12 @@ static bool delete_copies(struct gossipd *g, struct admin_request *r, const stru
                     database);
             return false;
         }
-    const char *keeper = order_deletion(g, h, (uint8_t)database);
+    const char *holder = request_deletion(g, h, (uint8_t)database);
 
-    if (keeper == NULL)
+    if (holder == NULL)
         return true;
     r->again = loop_now_us(g->loop) < r->arrived_us + CONFIRM_US;
-    fprintf(out, "TRYAGAIN %s has not finished deleting its copy: see its log", keeper);
+    fprintf(out, "TRYAGAIN %s has not finished deleting its copy: see its log", holder);
     return false;
 }
 

@@ -16,8 +16,8 @@ uint32_t superseded_databases(struct gossipd *g);
 
 void superseded_close(void);
 
-/* Handle an order from a member, or from this node. */
-void superseded_receive(struct gossipd *g, const struct gossip_DELETE_SUPERSEDED *order);
+/* Handle a request from a member, or from this node. */
+void superseded_receive(struct gossipd *g, const struct gossip_DELETE_SUPERSEDED *request);
 
 /* The verb, with the meaning of admin_run(). */
 bool superseded_run(struct gossipd *g, struct admin_request *r, FILE *out);

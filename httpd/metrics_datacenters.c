@@ -71,7 +71,7 @@ static uint64_t value_of(unsigned metric, const struct ring_datacenter *d,
     return values[metric];
 }
 
-/* Returns the number of sites to show. */
+/* Returns the number of data centres to show. */
 static uint8_t read_stats(const struct snapshot *s, struct datacenter_stats out[LIMIT_DATACENTERS])
 {
     struct datacenter_sources from = {.view = s->ring,
@@ -85,13 +85,13 @@ static uint8_t read_stats(const struct snapshot *s, struct datacenter_stats out[
     return datacenter_count(s->ring);
 }
 
-static void print_shipped(struct exposition *e, const struct snapshot *s, uint8_t sites, bool bytes)
+static void print_shipped(struct exposition *e, const struct snapshot *s, uint8_t dcs, bool bytes)
 {
     char worker[12];
 
-    for (uint8_t site = 1; site < sites; site++)
+    for (uint8_t dc = 1; dc < dcs; dc++)
         for (uint32_t i = 0; i < s->node.workers; i++) {
-            const struct ring_datacenter *d = &s->ring->datacenters[site];
+            const struct ring_datacenter *d = &s->ring->datacenters[dc];
             struct shipping own = {0};
 
             if (s->workers[i] == NULL)
@@ -103,25 +103,24 @@ static void print_shipped(struct exposition *e, const struct snapshot *s, uint8_
         }
 }
 
-static void print_placement(struct exposition *e, const struct snapshot *s, uint8_t sites)
+static void print_placement(struct exposition *e, const struct snapshot *s, uint8_t dcs)
 {
     char database[12];
 
     exposition_family(e, "database_placement_reached", "gauge",
                       "1 if the linearizable database is known to be where its placement wants it");
-    for (uint32_t db = 0; sites > 1 && s->status != NULL && db < LIMIT_DATABASES; db++) {
+    for (uint32_t db = 0; dcs > 1 && s->status != NULL && db < LIMIT_DATABASES; db++) {
         snprintf(database, sizeof database, "%u", db);
         if (s->status->groups >> db & 1)
             exposition_sample(e, LABELS("database", database), s->status->groups_placed >> db & 1);
     }
 }
 
-static void print_losses(struct exposition *e, const struct snapshot *s, uint8_t sites,
-                         bool seconds)
+static void print_losses(struct exposition *e, const struct snapshot *s, uint8_t dcs, bool seconds)
 {
     char database[12];
 
-    for (uint32_t i = 0; sites > 1 && s->status != NULL && i < STATUS_LOSSES; i++) {
+    for (uint32_t i = 0; dcs > 1 && s->status != NULL && i < STATUS_LOSSES; i++) {
         const struct ring_datacenter *d = s->ring->datacenters;
         const struct status_loss *l = &s->status->losses[i];
         uint8_t from = datacenter_find(s->ring, l->from), to = datacenter_find(s->ring, l->to);
@@ -145,45 +144,45 @@ void metrics_datacenters_print(struct exposition *e, const struct snapshot *s)
 {
     const struct ring_datacenter *list = s->ring_copy.datacenters;
     struct datacenter_stats stats[LIMIT_DATACENTERS];
-    uint8_t sites = read_stats(s, stats);
+    uint8_t dcs = read_stats(s, stats);
 
     exposition_family(e, "datacenter_info", "gauge",
                       "always 1; the labels give the state of each data centre, and whether it is "
                       "this node's");
-    for (uint8_t site = 0; site < sites; site++)
+    for (uint8_t dc = 0; dc < dcs; dc++)
         exposition_sample(e,
-                          LABELS("name", list[site].name, "state",
-                                 datacenter_state_name(list[site].state), "local",
-                                 site == 0 ? "true" : "false"),
+                          LABELS("name", list[dc].name, "state",
+                                 datacenter_state_name(list[dc].state), "local",
+                                 dc == 0 ? "true" : "false"),
                           1);
     for (unsigned m = 0; m < METRICS; m++) {
         const struct family *f = &families[m];
 
         exposition_family(e, f->name, f->kind == COUNTER ? "counter" : "gauge", f->help);
-        for (uint8_t site = 0; site < sites; site++) {
-            uint64_t value = value_of(m, &list[site], &stats[site]);
+        for (uint8_t dc = 0; dc < dcs; dc++) {
+            uint64_t value = value_of(m, &list[dc], &stats[dc]);
 
-            if (f->scope == (site == 0 ? REMOTE : LOCAL))
+            if (f->scope == (dc == 0 ? REMOTE : LOCAL))
                 continue;
             if (f->kind == SECONDS)
-                exposition_seconds(e, LABELS("name", list[site].name), value * 1000);
+                exposition_seconds(e, LABELS("name", list[dc].name), value * 1000);
             else
-                exposition_sample(e, LABELS("name", list[site].name), value);
+                exposition_sample(e, LABELS("name", list[dc].name), value);
         }
     }
     exposition_family(e, "datacenter_shipped_objects_total", "counter",
                       "objects that the data centre has acknowledged");
-    print_shipped(e, s, sites, false);
+    print_shipped(e, s, dcs, false);
     exposition_family(e, "datacenter_shipped_bytes_total", "counter",
                       "bytes of objects sent to the data centre");
-    print_shipped(e, s, sites, true);
-    print_placement(e, s, sites);
+    print_shipped(e, s, dcs, true);
+    print_placement(e, s, dcs);
     exposition_family(e, "database_loss_info", "gauge",
                       "always 1; what one data centre would lack without another: nothing, since, "
                       "unknown or everything");
-    print_losses(e, s, sites, false);
+    print_losses(e, s, dcs, false);
     exposition_family(
         e, "database_loss_seconds", "gauge",
         "age of the oldest write that it may lack; absent for unknown and everything");
-    print_losses(e, s, sites, true);
+    print_losses(e, s, dcs, true);
 }

@@ -27,8 +27,8 @@ static void count_nodes(const struct datacenter_sources *from, struct datacenter
 {
     const struct ring_view *v = from->view;
 
-    for (uint8_t site = 1; site < datacenter_count(v); site++)
-        out[site].cut_off = true;
+    for (uint8_t dc = 1; dc < datacenter_count(v); dc++)
+        out[dc].cut_off = true;
     for (uint16_t i = 0; i < ring_node_count(v); i++) {
         const struct member *m = &v->members[i];
         struct datacenter_stats *s = &out[m->site];
@@ -52,15 +52,15 @@ static void add_repair(const struct datacenter_sources *from, struct datacenter_
         out[0].vnodes_done = repair.partitions_done;
     }
     for (uint32_t i = 0; i < repair.count && i < LIMIT_DATACENTERS - 1; i++) {
-        uint8_t site = datacenter_find(from->view, repair.remote[i].id);
+        uint8_t dc = datacenter_find(from->view, repair.remote[i].id);
 
-        if (site == DATACENTER_NONE)
+        if (dc == DATACENTER_NONE)
             continue;
-        out[site].sync_age_ms = repair.remote[i].sync_age_ms;
-        out[site].closed_us = repair.remote[i].closed_us;
-        out[site].closed_ms = repair.remote[i].closed_ms;
-        out[site].repair_bytes_out = repair.remote[i].bytes_out;
-        out[site].repair_bytes_in = repair.remote[i].bytes_in;
+        out[dc].sync_age_ms = repair.remote[i].sync_age_ms;
+        out[dc].closed_us = repair.remote[i].closed_us;
+        out[dc].closed_ms = repair.remote[i].closed_ms;
+        out[dc].repair_bytes_out = repair.remote[i].bytes_out;
+        out[dc].repair_bytes_in = repair.remote[i].bytes_in;
     }
 }
 
@@ -80,7 +80,7 @@ static void add_links(struct datacenter_stats *s, const struct worker_body *work
 }
 
 /* Every worker must have published its row for the reader's rings. */
-static void set_lag(const struct datacenter_sources *from, uint8_t site, struct datacenter_stats *s)
+static void set_lag(const struct datacenter_sources *from, uint8_t dc, struct datacenter_stats *s)
 {
     const struct ring_view *v = from->view;
     uint64_t watermark_ms = ship_gaps_watermark(s->shipping.oldest_ms, s->shipping.reset_us,
@@ -90,7 +90,7 @@ static void set_lag(const struct datacenter_sources *from, uint8_t site, struct 
         return;
     s->lag_unknown =
         watermark_ms == SHIP_WATERMARK_UNKNOWN ||
-        s->shipping.topology != v->members[v->self].workers * ship_gaps_topology(v, site);
+        s->shipping.topology != v->members[v->self].workers * ship_gaps_topology(v, dc);
     if (s->lag_unknown) /* an alert that reads only lag_ms still fires */
         s->lag_ms = max_u64(shipping_lag_ms(&s->shipping, from->wall_ms), s->sync_age_ms);
     else if (watermark_ms != SHIP_WATERMARK_NOW)
@@ -105,14 +105,14 @@ void datacenter_stats_read(const struct datacenter_sources *from,
     memset(out, 0, LIMIT_DATACENTERS * sizeof *out);
     count_nodes(from, out);
     add_repair(from, out);
-    for (uint8_t site = 1; site < datacenter_count(v); site++) {
-        struct datacenter_stats *s = &out[site];
+    for (uint8_t dc = 1; dc < datacenter_count(v); dc++) {
+        struct datacenter_stats *s = &out[dc];
 
         for (uint32_t i = 0; i < LIMIT_WORKERS; i++) {
-            shipping_add(&s->shipping, from->workers[i], v->datacenters[site].id);
-            add_links(s, from->workers[i], v->datacenters[site].id);
+            shipping_add(&s->shipping, from->workers[i], v->datacenters[dc].id);
+            add_links(s, from->workers[i], v->datacenters[dc].id);
         }
-        set_lag(from, site, s);
+        set_lag(from, dc, s);
         s->suspends_tombstones =
             !v->groups.db0_linearizable &&
             (s->cut_off || s->nodes_up < s->nodes || s->sync_age_ms > DATACENTER_STALE_SYNC_MS);

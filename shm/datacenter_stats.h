@@ -48,7 +48,7 @@ static inline bool datacenter_stats_is_changing(const struct ring_datacenter *d)
            d->state == DATACENTER_DRAINING;
 }
 
-/* `out` is by site. */
+/* `out` is by data centre. */
 void datacenter_stats_read(const struct datacenter_sources *from,
                            struct datacenter_stats out[LIMIT_DATACENTERS]);
 

@@ -7,11 +7,11 @@
 
 #define STORE(field, value) atomic_store_explicit(&(field), (value), memory_order_relaxed)
 
-void shipping_publish(struct worker_body *worker, uint8_t site, uint64_t datacenter,
+void shipping_publish(struct worker_body *worker, uint8_t dc, uint64_t datacenter,
                       const struct shipping *s)
 {
-    ASSERT(site >= 1 && site < LIMIT_DATACENTERS);
-    struct shipping_row *row = &worker->shipping[site - 1];
+    ASSERT(dc >= 1 && dc < LIMIT_DATACENTERS);
+    struct shipping_row *row = &worker->shipping[dc - 1];
 
     /* A reader that sees the new topology, or a backlog that was lost, must see the reset too. */
     STORE(row->reset_us, s->reset_us);
@@ -29,10 +29,10 @@ void shipping_publish(struct worker_body *worker, uint8_t site, uint64_t datacen
     atomic_store_explicit(&row->datacenter, datacenter, memory_order_release);
 }
 
-void shipping_publish_oldest(struct worker_body *worker, uint8_t site, uint64_t oldest_ms)
+void shipping_publish_oldest(struct worker_body *worker, uint8_t dc, uint64_t oldest_ms)
 {
-    ASSERT(site >= 1 && site < LIMIT_DATACENTERS);
-    STORE(worker->shipping[site - 1].oldest_ms, oldest_ms);
+    ASSERT(dc >= 1 && dc < LIMIT_DATACENTERS);
+    STORE(worker->shipping[dc - 1].oldest_ms, oldest_ms);
 }
 
 void shipping_add(struct shipping *sum, const struct worker_body *worker, uint64_t datacenter)

@@ -30,12 +30,12 @@ struct shipping {
 
 struct worker_body;
 
-/* Writer: fill the row of site 1, 2 or 3 of the worker's view. */
-void shipping_publish(struct worker_body *worker, uint8_t site, uint64_t datacenter,
+/* Writer: fill the row of data centre 1, 2 or 3 of the worker's view. */
+void shipping_publish(struct worker_body *worker, uint8_t dc, uint64_t datacenter,
                       const struct shipping *s);
 
 /* Writer: the row said that nothing is pending, and a write is about to be acknowledged. */
-void shipping_publish_oldest(struct worker_body *worker, uint8_t site, uint64_t oldest_ms);
+void shipping_publish_oldest(struct worker_body *worker, uint8_t dc, uint64_t oldest_ms);
 
 /* Reader: add one worker's numbers for the data centre with this ID. Start with zeros, and call it for each worker of the
  * node. `worker` may be NULL. */

@@ -55,7 +55,7 @@ static void finish_if_answered(struct node *n)
 
 /* A process that is starting answers when its event loop runs, which a journal replay can delay for long.
  * Nobody waits for that answer, but a failure in it counts. */
-static void ask(struct process *p)
+static void send_request(struct process *p)
 {
     const struct channel_msg msg = {.kind = CONTROL_RELOAD, .token = p->node->reload.number};
 
@@ -83,7 +83,7 @@ void reload_begin(struct node *n)
     for (uint32_t i = 0; i < n->process_count; i++) {
         n->processes[i].reloading = false;
         if (r->changes >= 0)
-            ask(&n->processes[i]);
+            send_request(&n->processes[i]);
     }
     finish_if_answered(n);
 }
@@ -116,7 +116,7 @@ static void on_caller(void *arg, uint32_t events)
     (void)events;
     if (fd < 0)
         return;
-    if (!reload_socket_may_ask(fd)) {
+    if (!reload_socket_may_request(fd)) {
         reload_socket_answer(fd, "permission denied: run this as root or as the node's user");
     } else if (n->phase == NODE_STOPPING) {
         reload_socket_answer(fd, "the node is shutting down");

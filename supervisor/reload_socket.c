@@ -53,7 +53,7 @@ int reload_socket_listen(void)
     return -1;
 }
 
-bool reload_socket_may_ask(int fd)
+bool reload_socket_may_request(int fd)
 {
     struct ucred peer;
 

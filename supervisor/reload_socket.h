@@ -12,7 +12,7 @@
 int reload_socket_listen(void);
 
 /* Is the caller on this connection root or this process's user, as for a signal? */
-bool reload_socket_may_ask(int fd);
+bool reload_socket_may_request(int fd);
 
 /* Send the result, "" for success, and close the connection. Never blocks. */
 void reload_socket_answer(int fd, const char *error);

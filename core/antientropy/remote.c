@@ -21,10 +21,10 @@ bool remote_needs_table(const struct remote *r, const struct ring_view *view)
     return r->vnodes == NULL && view->remote_datacenters > 0;
 }
 
-/* Room to list the keepers of one data centre follows the vnodes. */
+/* Room to list the replicas of one data centre follows the vnodes. */
 size_t remote_table_size(const struct remote *r)
 {
-    return r->partitions * (sizeof(struct remote_vnode) + sizeof(struct datacenter_keepers));
+    return r->partitions * (sizeof(struct remote_vnode) + sizeof(struct datacenter_replica_list));
 }
 
 void remote_set_table(struct remote *r, void *memory)
@@ -104,28 +104,28 @@ static bool is_reachable(const struct ring_view *v, const struct ring_datacenter
 }
 
 static void update_replicas(struct remote *r, struct remote_replicas *in,
-                            const struct datacenter_keepers *keepers, struct remote_time now)
+                            const struct datacenter_replica_list *replicas, struct remote_time now)
 {
     struct remote_replicas old = *in;
 
-    in->count = keepers->count;
-    in->settled = keepers->settled;
-    for (uint8_t i = 0; i < keepers->count; i++) {
-        const struct member *m = &r->view->members[keepers->member[i]];
+    in->count = replicas->count;
+    in->settled = replicas->settled;
+    for (uint8_t i = 0; i < replicas->count; i++) {
+        const struct member *m = &r->view->members[replicas->member[i]];
         const struct remote_peer *known = find_peer(&old, &m->id);
         struct remote_peer *peer = &in->peer[i];
 
         *peer = known != NULL ? *known : (struct remote_peer){.id = m->id, .known_ms = now.wall_ms};
         if (!peer->reachable && m->state < MEMBER_FAULTY)
             remote_schedule_soon(r, peer, now);
-        peer->member = keepers->member[i];
+        peer->member = replicas->member[i];
         peer->reachable = m->state < MEMBER_FAULTY;
     }
 }
 
 static void update_slot(struct remote *r, unsigned slot, struct remote_time now)
 {
-    struct datacenter_keepers *keepers = (void *)(r->vnodes + r->partitions);
+    struct datacenter_replica_list *replicas = (void *)(r->vnodes + r->partitions);
     struct remote_slot *s = &r->slot[slot];
     const struct ring_datacenter *d = remote_datacenter(r, slot);
     uint64_t topology = hash_topology(r, d);
@@ -139,24 +139,24 @@ static void update_slot(struct remote *r, unsigned slot, struct remote_time now)
         s->returned_us = s->hints_since_us = now.mono_us;
     s->topology = topology;
     s->reachable = reachable;
-    datacenter_list_keepers(r->view, s->site, keepers);
+    datacenter_remote_replicas(r->view, s->dc, replicas);
     for (uint32_t p = 0; p < r->partitions; p++)
-        update_replicas(r, &r->vnodes[p].in[slot], &keepers[p], now);
+        update_replicas(r, &r->vnodes[p].in[slot], &replicas[p], now);
 }
 
 static void assign_slots(struct remote *r)
 {
     for (unsigned slot = 0; slot < REMOTE_SLOTS; slot++) {
-        uint8_t site = datacenter_find(r->view, r->slot[slot].id);
+        uint8_t dc = datacenter_find(r->view, r->slot[slot].id);
 
-        if (r->slot[slot].id == 0 || (site != DATACENTER_NONE && site != 0))
+        if (r->slot[slot].id == 0 || (dc != DATACENTER_NONE && dc != 0))
             continue;
         r->slot[slot] = (struct remote_slot){0};
         for (uint32_t p = 0; p < r->partitions; p++)
             memset(&r->vnodes[p].in[slot], 0, sizeof r->vnodes[p].in[slot]);
     }
-    for (uint8_t site = 1; site < datacenter_count(r->view); site++) {
-        uint64_t id = r->view->datacenters[site].id;
+    for (uint8_t dc = 1; dc < datacenter_count(r->view); dc++) {
+        uint64_t id = r->view->datacenters[dc].id;
         unsigned slot = remote_find_slot(r, id);
 
         for (unsigned unused = 0; slot == REMOTE_SLOTS && unused < REMOTE_SLOTS; unused++)
@@ -164,7 +164,7 @@ static void assign_slots(struct remote *r)
                 slot = unused;
         ASSERT(id != 0 && slot < REMOTE_SLOTS);
         r->slot[slot].id = id;
-        r->slot[slot].site = site;
+        r->slot[slot].dc = dc;
     }
 }
 
@@ -196,7 +196,7 @@ static void forget_sync_times(struct remote_vnode *v, uint64_t now_ms)
         for (uint8_t i = 0; i < v->in[slot].count; i++) {
             struct remote_peer *peer = &v->in[slot].peer[i];
 
-            peer->agreed_ms = peer->taken_ms = peer->turn_us = 0;
+            peer->agreed_ms = peer->taken_ms = peer->due_us = 0;
             peer->known_ms = now_ms;
         }
     }
@@ -305,7 +305,7 @@ static bool is_left_out(const struct remote *r, unsigned slot, const struct remo
             remote_datacenter(r, slot)->state == DATACENTER_JOINING);
 }
 
-/* 0: a keeper has no sync time that counts. */
+/* 0: a remote replica has no sync time that counts. */
 static uint64_t synced_until_ms(const struct remote *r, uint32_t partition, unsigned slot)
 {
     const struct remote_replicas *in = &r->vnodes[partition].in[slot];
@@ -347,13 +347,13 @@ bool remote_move_horizon(const struct remote *r, uint32_t partition, const struc
                         late_ms, horizon_ms);
 }
 
-uint64_t remote_oldest_sync_ms(const struct remote *r, uint8_t site, uint64_t now_ms)
+uint64_t remote_oldest_sync_ms(const struct remote *r, uint8_t dc, uint64_t now_ms)
 {
-    unsigned slot = remote_find_slot(r, r->view->datacenters[site].id);
+    unsigned slot = remote_find_slot(r, r->view->datacenters[dc].id);
     uint64_t oldest_ms = now_ms;
 
     ASSERT(slot < REMOTE_SLOTS);
-    if (r->view->datacenters[site].epoch == 0 && r->slot[slot].since_ms < now_ms)
+    if (r->view->datacenters[dc].epoch == 0 && r->slot[slot].since_ms < now_ms)
         return r->slot[slot].since_ms;
     for (uint32_t p = 0; p < r->partitions; p++) {
         const struct remote_replicas *in = &r->vnodes[p].in[slot];
@@ -397,7 +397,7 @@ static bool is_filled_from(const struct remote *r, uint32_t partition, unsigned 
     return COORD_BUG(JOINED_FROM_ONE) ? taken > 0 : missing == 0 && taken >= remote_half_of(in);
 }
 
-/* While the partition moves there, the new keepers may have been filled already, and the old ones are about to go. */
+/* While the partition moves there, the new replicas may have been filled already, and the old ones are about to go. */
 static bool is_drained_to(const struct remote *r, uint32_t partition, unsigned slot)
 {
     const struct remote_replicas *in = &r->vnodes[partition].in[slot];
@@ -467,7 +467,7 @@ uint64_t remote_needs_ms(const struct remote *r, uint32_t partition, const struc
 
 bool remote_allows_in_sync(const struct remote *r, uint32_t partition)
 {
-    return remote_founds_in_sync(r->view) || COORD_BUG(JOINED_EMPTY) ||
+    return remote_bootstraps_in_sync(r->view) || COORD_BUG(JOINED_EMPTY) ||
            is_done_with_all(r, partition);
 }
 

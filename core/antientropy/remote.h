@@ -6,7 +6,7 @@
  * and for a remote peer also the versions of both rings. An exchange repairs in any case. It *counts* only if the hashes
  * are equal, and only until this node's hash changes. A remote exchange also needs a peer that is in sync.
  *
- * Watermark. It covers the local primaries and the keepers of every other data centre of the view, reachable or not
+ * Watermark. It covers the local primaries and the replicas of every other data centre of the view, reachable or not
  * (core/object/horizon.h). It stands still while a remote ring is unknown, and until the local data centre is active.
  *
  * Who takes part. Replicas that are in sync compare in both directions. Others are rebuilt locally, so a cut delays no
@@ -15,7 +15,7 @@
  *   JOINING   A replica comes in sync only when it is *filled*: from each serving data centre it has taken the data of
  *             every reachable primary, and of at least half of them. So it has met every write quorum.
  *   DRAINING  A vnode, also a fallback's or a surplus one, is *drained* when at least half of the primaries of each
- *             remaining data centre have its data; all keepers, if the partition moves there. From LEAVING on, no vnode
+ *             remaining data centre have its data; all replicas, if the partition moves there. From LEAVING on, no vnode
  *             is deleted before it is drained.
  *
  * A vnode that this node does not keep also initiates to close a gap in shipping (remote_gaps.h).
@@ -61,10 +61,10 @@ struct remote_gaps {
     bool urgent;      /* the round does not wait for the regular exchanges */
 };
 
-/* Another data centre. It keeps its slot while its site in the view changes. */
+/* Another data centre. It keeps its slot while its index in the view changes. */
 struct remote_slot {
     uint64_t id; /* 0: the slot is free */
-    uint8_t site;
+    uint8_t dc;
     bool reachable; /* one of its members is not faulty */
     uint64_t topology;
     uint64_t since_ms;           /* when `topology` changed: only later sync times count */
@@ -116,8 +116,8 @@ uint64_t remote_note_time(struct remote *r, uint64_t wall_ms);
 /* The wall clock has been set: all sync times are void. */
 void remote_clock_set(struct remote *r, struct remote_time now);
 
-/* This node's hints for a site are a backlog that shipping is to carry. Repeat it at least once a second. */
-void remote_note_hints(struct remote *r, uint8_t site, struct remote_time now);
+/* This node's hints for a data centre are a backlog that shipping is to carry. Repeat it at least once a second. */
+void remote_note_hints(struct remote *r, uint8_t dc, struct remote_time now);
 
 /* The vnode of a partition has this ID and standing now. A new ID voids its sync times. */
 void remote_heard(struct remote *r, uint32_t partition, uint64_t vnode, enum standing standing);
@@ -166,8 +166,8 @@ uint64_t remote_poll_ms(const struct remote *r, uint32_t partition, struct remot
 bool remote_move_horizon(const struct remote *r, uint32_t partition, const struct horizon *local,
                          uint64_t now_ms, uint64_t late_ms, uint64_t *horizon_ms);
 
-/* Do the vnodes of a ring that is being founded lack nothing? Not in a data centre that has yet to join. */
-static inline bool remote_founds_in_sync(const struct ring_view *view)
+/* Do the vnodes of a ring that is being bootstrapped lack nothing? Not in a data centre that has yet to join. */
+static inline bool remote_bootstraps_in_sync(const struct ring_view *view)
 {
     return view->datacenters[0].state != DATACENTER_WAITING &&
            view->datacenters[0].state != DATACENTER_JOINING;
@@ -185,7 +185,7 @@ uint64_t remote_work_since_ms(const struct remote *r);
 bool remote_is_done(const struct remote *r, uint32_t partition, uint64_t vnode,
                     enum standing standing);
 
-/* The oldest sync time of this node's replicas with a site. A pair without one counts from when it was first known. */
-uint64_t remote_oldest_sync_ms(const struct remote *r, uint8_t site, uint64_t now_ms);
+/* The oldest sync time of this node's replicas with a data centre. A pair without one counts from when it was first known. */
+uint64_t remote_oldest_sync_ms(const struct remote *r, uint8_t dc, uint64_t now_ms);
 
 #endif

@@ -45,10 +45,10 @@ static bool is_complete(const struct remote *r, unsigned slot, remote_gaps_holds
     return true;
 }
 
-void remote_gaps_tick(struct remote *r, uint8_t site, uint64_t gap_us, remote_gaps_holds_fn *holds,
+void remote_gaps_tick(struct remote *r, uint8_t dc, uint64_t gap_us, remote_gaps_holds_fn *holds,
                       void *arg, struct remote_time now)
 {
-    unsigned slot = remote_find_slot(r, r->view->datacenters[site].id);
+    unsigned slot = remote_find_slot(r, r->view->datacenters[dc].id);
 
     ASSERT(slot < REMOTE_SLOTS);
     struct remote_gaps *g = &r->slot[slot].gaps;
@@ -62,9 +62,9 @@ void remote_gaps_tick(struct remote *r, uint8_t site, uint64_t gap_us, remote_ga
     ASSERT(g->closed.mono_us <= g->began.mono_us);
 }
 
-struct remote_time remote_gaps_closed(const struct remote *r, uint8_t site)
+struct remote_time remote_gaps_closed(const struct remote *r, uint8_t dc)
 {
-    unsigned slot = remote_find_slot(r, r->view->datacenters[site].id);
+    unsigned slot = remote_find_slot(r, r->view->datacenters[dc].id);
 
     ASSERT(slot < REMOTE_SLOTS);
     return r->slot[slot].gaps.closed;

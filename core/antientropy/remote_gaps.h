@@ -14,11 +14,11 @@
 /* Does this node have a vnode of a partition that it does not keep? */
 typedef bool remote_gaps_holds_fn(void *arg, uint32_t partition);
 
-/* Call it several times a second for each remote site, with the last gap of any worker. O(1) between rounds. */
-void remote_gaps_tick(struct remote *r, uint8_t site, uint64_t gap_us, remote_gaps_holds_fn *holds,
+/* Call it several times a second for each remote data centre, with the last gap of any worker. O(1) between rounds. */
+void remote_gaps_tick(struct remote *r, uint8_t dc, uint64_t gap_us, remote_gaps_holds_fn *holds,
                       void *arg, struct remote_time now);
 
 /* When the last complete round began. Zero if there is none, or if it is void. */
-struct remote_time remote_gaps_closed(const struct remote *r, uint8_t site);
+struct remote_time remote_gaps_closed(const struct remote *r, uint8_t dc);
 
 #endif

@@ -4,7 +4,7 @@
 
 #include "core/antientropy/remote.h"
 
-/* A keeper of the partition in another data centre. */
+/* A replica of the partition in another data centre. */
 struct remote_peer {
     struct node_id id;
     uint16_t member;
@@ -15,13 +15,13 @@ struct remote_peer {
     uint64_t known_ms;  /* when it became a peer of this vnode */
     uint64_t agreed_ms; /* the newest sync time that counted */
     uint64_t taken_ms;  /* what it had accepted before this time is here */
-    uint64_t turn_us;   /* of the next regular exchange */
+    uint64_t due_us;    /* of the next regular exchange */
     uint64_t retry_us;  /* no exchange begins before this time */
 };
 
-/* The keepers of the partition in one other data centre. */
+/* The replicas of the partition in one other data centre. */
 struct remote_replicas {
-    uint8_t count, settled; /* as in struct datacenter_keepers */
+    uint8_t count, settled; /* as in struct datacenter_replica_list */
     uint64_t fresh_ms; /* data of this time has come from there, perhaps through a local peer */
     uint64_t carried_until_us; /* an earlier local primary is at work on the backlog */
     uint64_t reopened_ms;      /* the last remote_gaps_reopen() */
@@ -42,7 +42,7 @@ static inline bool remote_keeps(const struct remote *r, uint32_t partition)
 
 static inline const struct ring_datacenter *remote_datacenter(const struct remote *r, unsigned slot)
 {
-    return &r->view->datacenters[r->slot[slot].site];
+    return &r->view->datacenters[r->slot[slot].dc];
 }
 
 /* So many primaries include a member of every majority. */
@@ -57,7 +57,7 @@ static inline unsigned remote_half_of(const struct remote_replicas *in)
 unsigned remote_find_slot(const struct remote *r, uint64_t id);
 unsigned remote_find_slot_of(const struct remote *r, const struct node_id *member);
 
-/* NULL if it is no keeper of the partition. */
+/* NULL if it is no remote replica of the partition. */
 struct remote_peer *remote_find_peer(const struct remote *r, uint32_t partition, unsigned slot,
                                      const struct node_id *id);
 

@@ -15,9 +15,9 @@ enum {
     BUSY_DOUBLINGS = 3,
     RETRY_US = 500000, /* after a failure; doubles */
     RETRY_DOUBLINGS = 4,
-    PAIRS = 8,     /* times within the turn of a partition, */
+    PAIRS = 8,     /* times within the time slot of a partition, */
     PAIR_MS = 300, /* ... so far apart */
-    RECENT_TURNS = 3,
+    RECENT_INTERVALS = 3,
     RECENT_SLACK_MS = 5000,
     POLL_MS = 10000,
     HINTS_LINGER_US = 5000000,
@@ -40,9 +40,9 @@ static void give_way_to_hints(struct remote_slot *s, struct remote_time now)
     s->hints_until_us = now.mono_us + HINTS_LINGER_US;
 }
 
-void remote_note_hints(struct remote *r, uint8_t site, struct remote_time now)
+void remote_note_hints(struct remote *r, uint8_t dc, struct remote_time now)
 {
-    unsigned slot = remote_find_slot(r, r->view->datacenters[site].id);
+    unsigned slot = remote_find_slot(r, r->view->datacenters[dc].id);
 
     ASSERT(slot < REMOTE_SLOTS);
     r->slot[slot].own_hints_until_us = now.mono_us + 2 * (uint64_t)AGAIN_US;
@@ -58,7 +58,7 @@ static bool waits_for_hints(const struct remote_slot *s, struct remote_time now)
 
 static uint64_t recent_ms(const struct remote *r)
 {
-    return RECENT_TURNS * r->conf.interval_ms + RECENT_SLACK_MS;
+    return RECENT_INTERVALS * r->conf.interval_ms + RECENT_SLACK_MS;
 }
 
 static bool is_behind(const struct remote *r, uint32_t partition, unsigned slot,
@@ -214,7 +214,7 @@ static const struct remote_peer *next_in(const struct remote *r, uint32_t partit
         uint64_t needs_ms = remote_peer_needs_ms(r, partition, slot, peer);
         bool has_backlog = behind && is_available(peer);
         bool due = needs_ms != 0 ? needs_ms < now.wall_ms
-                                 : in_sync && (has_backlog || peer->turn_us <= now.mono_us);
+                                 : in_sync && (has_backlog || peer->due_us <= now.mono_us);
 
         if (due && peer->reachable && peer->retry_us <= now.mono_us)
             return peer;
@@ -264,19 +264,19 @@ void remote_schedule_soon(struct remote *r, struct remote_peer *peer, struct rem
 {
     peer->failures = peer->refusals = 0;
     peer->declined = false;
-    peer->turn_us = 0;
+    peer->due_us = 0;
     peer->retry_us = now.mono_us + rand_below(&r->rand, FIRST_US);
 }
 
-/* A partition has the same turn as in local repair, so that one flush serves all its exchanges. One end of a pair begins.
- * The other end begins a turn later, if it has heard nothing. */
-static uint64_t next_turn_us(const struct remote *r, uint32_t partition,
-                             const struct remote_peer *peer, struct remote_time now)
+/* A partition has the same time slot as in local repair, so that one flush serves all its exchanges. One end of a pair begins.
+ * The other end begins an interval later, if it has heard nothing. */
+static uint64_t next_due_us(const struct remote *r, uint32_t partition,
+                            const struct remote_peer *peer, struct remote_time now)
 {
     const struct node_id *self = &r->view->members[r->view->self].id;
     uint64_t interval = r->conf.interval_ms, pair = (self->b[0] + peer->id.b[0]) % PAIRS;
-    uint64_t turn = (interval * partition / r->partitions + pair * PAIR_MS) % interval;
-    uint64_t left = interval - (now.wall_ms + interval - turn) % interval;
+    uint64_t offset = (interval * partition / r->partitions + pair * PAIR_MS) % interval;
+    uint64_t left = interval - (now.wall_ms + interval - offset) % interval;
     bool lower = memcmp(self->b, peer->id.b, NODE_ID_BYTES) < 0;
 
     if (left < interval / 4)
@@ -294,9 +294,9 @@ static void back_off(struct remote *r, struct remote_peer *peer, uint64_t us,
 
 static void pause_pair(const struct remote *r, struct remote_peer *peer, struct remote_time now)
 {
-    uint64_t half_turn_us = 500 * r->conf.interval_ms;
+    uint64_t half_interval_us = 500 * r->conf.interval_ms;
 
-    peer->retry_us = now.mono_us + (half_turn_us < AGAIN_US ? half_turn_us : AGAIN_US);
+    peer->retry_us = now.mono_us + (half_interval_us < AGAIN_US ? half_interval_us : AGAIN_US);
 }
 
 static void note_failure(struct remote *r, struct remote_peer *peer, struct remote_time now)
@@ -343,7 +343,7 @@ void remote_schedule_next(struct remote *r, unsigned slot, const struct node_id 
     if (agreed || exchange_error(x) == -ERR_NOTWHOLE) {
         peer->failures = peer->refusals = 0;
         peer->declined = (exchange_theirs_flags(x) & EXCHANGE_WHOLE) == 0;
-        peer->turn_us = next_turn_us(r, partition, peer, now);
+        peer->due_us = next_due_us(r, partition, peer, now);
         if (exchange_is_led(x))
             pause_pair(r, peer, now);
         if (agreed)

@@ -98,9 +98,9 @@ void coord_after_read_done(struct coord *c, uint64_t id, const struct coord_repl
         table_schedule(&c->table, r, c->now_us);
 }
 
-/* ---- The other data centres. Site s has index s in r->member and r->worker. */
+/* ---- The other data centres. Each has its index in the view as its index in r->member and r->worker. */
 
-static void ask_site(struct coord *c, struct request *r, uint8_t site, struct slice key)
+static void query_dc(struct coord *c, struct request *r, uint8_t dc, struct slice key)
 {
     struct after *after = &r->u.after;
     uint64_t left_ms = (r->deadline_us - c->now_us) / 1000;
@@ -112,35 +112,35 @@ static void ask_site(struct coord *c, struct request *r, uint8_t site, struct sl
     struct ring_walker walker;
     struct ring_walk walk = {0};
 
-    if (c->view->datacenters[site].epoch != 0) {
-        datacenter_walker_init(&walker, c->view, site, false);
-        ring_walker_walk(&walker, r->partition, datacenter_replicas(c->view, site), &walk);
+    if (c->view->datacenters[dc].epoch != 0) {
+        datacenter_walker_init(&walker, c->view, dc, false);
+        ring_walker_walk(&walker, r->partition, datacenter_replicas(c->view, dc), &walk);
     }
-    after->sites[site].state = AFTER_SITE_DONE;
-    while (after->sites[site].tried < walk.primaries) {
-        uint16_t member = walk.member[after->sites[site].tried++];
+    after->sites[dc].state = AFTER_SITE_DONE;
+    while (after->sites[dc].tried < walk.primaries) {
+        uint16_t member = walk.member[after->sites[dc].tried++];
 
-        r->member[site] = member;
-        r->worker[site] = (uint8_t)coord_worker_at(c, member, r->partition);
-        if (coord_send(c, member, r->worker[site], &m) == 0) {
-            after->sites[site].state = AFTER_SITE_ASKED;
+        r->member[dc] = member;
+        r->worker[dc] = (uint8_t)coord_worker_at(c, member, r->partition);
+        if (coord_send(c, member, r->worker[dc], &m) == 0) {
+            after->sites[dc].state = AFTER_SITE_ASKED;
             return;
         }
     }
 }
 
 /* Returns whether an answer is still to come. */
-static bool ask_sites(struct coord *c, struct request *r, struct slice key)
+static bool query_dcs(struct coord *c, struct request *r, struct slice key)
 {
     struct after *after = &r->u.after;
     bool waits = false;
 
     coord_count(c, COORD_REMOTE_READ, c->has_remote_sites && !after->asked);
     after->asked = true;
-    for (uint8_t site = 1; site < datacenter_count(c->view); site++) {
-        if (after->sites[site].state == AFTER_SITE_UNASKED)
-            ask_site(c, r, site, key);
-        waits |= after->sites[site].state == AFTER_SITE_ASKED;
+    for (uint8_t dc = 1; dc < datacenter_count(c->view); dc++) {
+        if (after->sites[dc].state == AFTER_SITE_UNASKED)
+            query_dc(c, r, dc, key);
+        waits |= after->sites[dc].state == AFTER_SITE_ASKED;
     }
     return waits;
 }
@@ -154,18 +154,18 @@ static void wake(struct coord *c, struct request *r)
 void coord_after_fetched(struct coord *c, const struct asker *from, const struct msg_GET_DONE *m)
 {
     struct request *r = table_find(&c->table, m->request);
-    uint8_t site = c->view->members[from->member].site;
+    uint8_t dc = c->view->members[from->member].site;
     struct merged merged;
     uint64_t horizon_ms;
 
-    if (r == NULL || r->kind != REQUEST_AFTER || r->u.after.sites[site].state != AFTER_SITE_ASKED ||
-        r->member[site] != from->member) {
+    if (r == NULL || r->kind != REQUEST_AFTER || r->u.after.sites[dc].state != AFTER_SITE_ASKED ||
+        r->member[dc] != from->member) {
         coord_count(c, COORD_LATE_ANSWER, 1);
         return;
     }
     struct slice key = key_of(c, r);
 
-    r->u.after.sites[site].state = m->status == 0 ? AFTER_SITE_DONE : AFTER_SITE_UNASKED;
+    r->u.after.sites[dc].state = m->status == 0 ? AFTER_SITE_DONE : AFTER_SITE_UNASKED;
     if (m->status == 0 && m->object.len > 0 &&
         coord_standing(c, r->partition, &horizon_ms) != STANDING_AWAY)
         coord_merge_in(c, r->partition, &r->pos, &key, m->object, true, &merged);
@@ -176,12 +176,12 @@ void coord_after_fetched(struct coord *c, const struct asker *from, const struct
 
 void coord_after_link_down(struct coord *c, struct request *r, uint16_t member, uint16_t worker)
 {
-    for (uint8_t site = 1; site < LIMIT_DATACENTERS; site++) {
+    for (uint8_t dc = 1; dc < LIMIT_DATACENTERS; dc++) {
         if (member == RING_NO_OWNER)
-            r->u.after.sites[site] = (struct after_site){AFTER_SITE_UNASKED, 0};
-        else if (r->u.after.sites[site].state == AFTER_SITE_ASKED && r->member[site] == member &&
-                 r->worker[site] == worker)
-            r->u.after.sites[site].state = AFTER_SITE_UNASKED;
+            r->u.after.sites[dc] = (struct after_site){AFTER_SITE_UNASKED, 0};
+        else if (r->u.after.sites[dc].state == AFTER_SITE_ASKED && r->member[dc] == member &&
+                 r->worker[dc] == worker)
+            r->u.after.sites[dc].state = AFTER_SITE_UNASKED;
         else
             continue;
         wake(c, r);
@@ -202,7 +202,7 @@ void coord_after_continue(struct coord *c, struct request *r)
 
         if (rc != 0)
             fail(c, r, rc);
-    } else if (ask_sites(c, r, key)) {
+    } else if (query_dcs(c, r, key)) {
         table_schedule(&c->table, r, r->deadline_us);
     } else {
         fail(c, r, -ERR_BEHIND);

@@ -1,9 +1,9 @@
 /* A read whose result must cover a context. Part of coord_impl.h. Pure.
  *
- *   local read ─not covered─► wait for the sites ─one answers─► local read ─not covered, no site left─► -ERR_BEHIND
+ *   local read ─not covered─► wait for the data centres ─one answers─► local read ─not covered, no data centre left─► -ERR_BEHIND
  *
  * The coordinator runs a local quorum read. If that does not cover the context, it asks one primary in each other data centre
- * for a quorum read there. It merges each answer into its own vnode and reads again, which also repairs its peers. A site
+ * for a quorum read there. It merges each answer into its own vnode and reads again, which also repairs its peers. A data centre
  * whose primary fails is asked through the next one.
  *
  * A context that is not newer than the vnode's watermark counts as covered: every replica has had those writes, and may

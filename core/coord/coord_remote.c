@@ -25,7 +25,7 @@ static uint64_t hash_remote_members(const struct ring_view *v)
 }
 
 /* Their senders time out, or hear of the link that has closed. */
-static void mute_remote_askers(struct coord *c)
+static void mute_remote_requesters(struct coord *c)
 {
     for (uint32_t slot = 0; slot < c->table.count && c->table.used > 0; slot++) {
         struct request *r = &c->table.slots[slot];
@@ -43,7 +43,7 @@ void coord_remote_set_view(struct coord *c)
     uint64_t hash = v != NULL ? hash_remote_members(v) : 0;
 
     if (hash != c->remote_members_hash && c->remote_members_hash != 0)
-        mute_remote_askers(c);
+        mute_remote_requesters(c);
     c->remote_members_hash = hash;
     c->local_members = v != NULL && v->remote_count > 0 ? v->member_count : LIMIT_MEMBERS;
     c->has_remote_sites = v != NULL && v->remote_datacenters > 0;
@@ -53,8 +53,8 @@ void coord_remote_set_view(struct coord *c)
 OUT_OF_LINE int coord_remote_keep_hints(struct coord *c, uint32_t partition,
                                         const struct position *pos, size_t bytes, bool shrinks)
 {
-    for (uint8_t site = 1; site < datacenter_count(c->view); site++) {
-        const struct ring_datacenter *d = &c->view->datacenters[site];
+    for (uint8_t dc = 1; dc < datacenter_count(c->view); dc++) {
+        const struct ring_datacenter *d = &c->view->datacenters[dc];
 
         if (d->state == DATACENTER_DRAINING) /* it will never serve a client again */
             continue;

@@ -66,8 +66,8 @@ struct lane {
     uint16_t used, free, queue_first, queue_last;
     struct entry *entries;
     uint16_t *buckets;
-    uint8_t relay[LIMIT_PARTITIONS]; /* the keeper that is tried first */
-    struct datacenter_keepers keepers[LIMIT_PARTITIONS];
+    uint8_t relay[LIMIT_PARTITIONS]; /* the replica that is tried first */
+    struct datacenter_replica_list replicas[LIMIT_PARTITIONS];
 };
 
 struct ship {
@@ -264,11 +264,11 @@ void ship_rescan(struct ship *s, uint64_t datacenter, uint64_t oldest_ms)
 static void fail(const struct ship *s, struct lane *l, struct entry *e)
 {
     uint32_t partition = partition_of(s, e);
-    const struct datacenter_keepers *keepers = &l->keepers[partition];
+    const struct datacenter_replica_list *replicas = &l->replicas[partition];
 
-    for (uint8_t i = 0; i < keepers->count; i++)
-        if (keepers->member[i] == e->to)
-            l->relay[partition] = (uint8_t)((i + 1) % keepers->count);
+    for (uint8_t i = 0; i < replicas->count; i++)
+        if (replicas->member[i] == e->to)
+            l->relay[partition] = (uint8_t)((i + 1) % replicas->count);
     if ((int32_t)(e->sequence - l->halved_sequence) >= 0) {
         l->window = l->window >= 2 * WINDOW_LEAST ? l->window / 2 : l->window;
         l->halved_sequence = s->sequence;
@@ -352,9 +352,9 @@ static void expire(const struct ship *s, struct lane *l, uint64_t now_us)
 
 /* ---- Views. */
 
-static void follow_site(struct ship *s, uint8_t site)
+static void follow_dc(struct ship *s, uint8_t dc)
 {
-    const struct ring_datacenter *d = &s->view->datacenters[site];
+    const struct ring_datacenter *d = &s->view->datacenters[dc];
 
     if (find_lane(s, d->id) == NULL)
         open_lane(s, d->id);
@@ -365,7 +365,7 @@ static void follow_site(struct ship *s, uint8_t site)
         recall(s, l, RING_NO_OWNER, 0);
     l->first_member = d->first;
     l->member_count = d->count;
-    datacenter_list_keepers(s->view, site, l->keepers);
+    datacenter_remote_replicas(s->view, dc, l->replicas);
     memset(l->relay, 0, (size_t)1 << s->view->q_bits);
     want_scan(l, 0);
 }
@@ -375,13 +375,13 @@ void ship_set_view(struct ship *s, const struct ring_view *view, const struct ri
     s->view = view;
     s->index = index;
     for (uint8_t i = 0; i < LANES; i++) {
-        uint8_t site = s->lanes[i] != NULL ? datacenter_find(view, s->lanes[i]->datacenter) : 0;
+        uint8_t dc = s->lanes[i] != NULL ? datacenter_find(view, s->lanes[i]->datacenter) : 0;
 
-        if (site == 0 || site == DATACENTER_NONE)
+        if (dc == 0 || dc == DATACENTER_NONE)
             s->lanes[i] = NULL;
     }
-    for (uint8_t site = 1; site < datacenter_count(view); site++)
-        follow_site(s, site);
+    for (uint8_t dc = 1; dc < datacenter_count(view); dc++)
+        follow_dc(s, dc);
 }
 
 void ship_set_bandwidth(struct ship *s, uint64_t bytes_per_second)
@@ -410,16 +410,16 @@ static bool can_take(const struct ship *s, uint16_t member, uint32_t partition)
 /* Who gets the objects of a partition now? RING_NO_OWNER: nobody. */
 static uint16_t choose_receiver(const struct ship *s, const struct lane *l, uint32_t partition)
 {
-    const struct datacenter_keepers *keepers = &l->keepers[partition];
+    const struct datacenter_replica_list *replicas = &l->replicas[partition];
     const struct ring_walk *walk = &s->index->walk[partition];
     bool local = entrusts(s);
-    uint8_t count = local ? walk->primaries : keepers->count;
+    uint8_t count = local ? walk->primaries : replicas->count;
 
     if (!COORD_BUG(AWAY_DELIVERS) && s->host->away(s->host->arg, partition))
         return RING_NO_OWNER;
     for (uint8_t i = 0; i < count; i++) {
         uint16_t member =
-            local ? walk->member[i] : keepers->member[(l->relay[partition] + i) % count];
+            local ? walk->member[i] : replicas->member[(l->relay[partition] + i) % count];
 
         if (can_take(s, member, partition))
             return member;

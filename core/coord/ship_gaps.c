@@ -8,10 +8,10 @@
 #include "core/ring/datacenter.h"
 
 /* The state matters because a draining data centre gets no hints, and its leave may be cancelled. */
-uint64_t ship_gaps_topology(const struct ring_view *v, uint8_t site)
+uint64_t ship_gaps_topology(const struct ring_view *v, uint8_t dc)
 {
-    ASSERT(site > 0 && site < datacenter_count(v));
-    const struct ring_datacenter *d = &v->datacenters[site];
+    ASSERT(dc > 0 && dc < datacenter_count(v));
+    const struct ring_datacenter *d = &v->datacenters[dc];
     const uint64_t words[] = {v->epoch, hash64(v->proposer.b, NODE_ID_BYTES),
                               d->epoch, hash64(d->proposer.b, NODE_ID_BYTES),
                               d->state, datacenter_list_hash(v)};
@@ -19,9 +19,9 @@ uint64_t ship_gaps_topology(const struct ring_view *v, uint8_t site)
     return hash64(words, sizeof words) | 1;
 }
 
-void ship_gaps_follow(struct ship_gaps *g, const struct ring_view *v, uint8_t site, uint64_t now_us)
+void ship_gaps_follow(struct ship_gaps *g, const struct ring_view *v, uint8_t dc, uint64_t now_us)
 {
-    uint64_t topology = ship_gaps_topology(v, site);
+    uint64_t topology = ship_gaps_topology(v, dc);
     bool changed = topology != g->topology;
 
     /* A node that returns may have lost a write and its hint, while this one has the only other copy. */

@@ -31,11 +31,10 @@ static inline uint64_t ship_gaps_earlier(uint64_t a_ms, uint64_t b_ms)
 }
 
 /* A hash of the rings and states for which a watermark holds. Never 0. */
-uint64_t ship_gaps_topology(const struct ring_view *v, uint8_t site);
+uint64_t ship_gaps_topology(const struct ring_view *v, uint8_t dc);
 
 /* Call it with every view. */
-void ship_gaps_follow(struct ship_gaps *g, const struct ring_view *v, uint8_t site,
-                      uint64_t now_us);
+void ship_gaps_follow(struct ship_gaps *g, const struct ring_view *v, uint8_t dc, uint64_t now_us);
 
 void ship_gaps_reset(struct ship_gaps *g, uint64_t now_us);
 void ship_gaps_drop(struct ship_gaps *g, uint64_t write_ms, uint64_t now_us);

@@ -119,6 +119,6 @@ int member_receive(struct membership *m, const struct node_id *sender,
         m->counts[MEMBER_COUNT_bad]++;
     /* The saved ring comes after the saved members, and must not find a new one in its place. */
     if (!node_id_is_zero(sender) || COORD_BUG(FOUNDS_WHILE_LOADING))
-        member_try_founding(m);
+        member_try_bootstrap(m);
     return rc;
 }

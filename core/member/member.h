@@ -130,7 +130,7 @@ struct member_version {
     struct node_id proposer;
 };
 
-/* What a ring says about the cluster's linearizable databases (core/member/founding.h). It is no part of the
+/* What a ring says about the cluster's linearizable databases (core/member/group_bootstrap.h). It is no part of the
  * ring's version, and passes from each document to the next. */
 struct member_founding {
     uint64_t

@@ -37,7 +37,7 @@ static bool meet_seeds(const struct membership *m, struct seed_rows *out)
             return false;
         for (uint32_t k = 0; k < i; k++)
             if (out->row[k] == row)
-                return false; /* two host names resolve to one node, so a founder is missing */
+                return false; /* two host names resolve to one node, so a seed node is missing */
         out->row[i] = row;
     }
     return true;
@@ -140,7 +140,7 @@ enum bootstrap {
     BOOTSTRAP_LATER     /* another data centre has a ring already */
 };
 
-/* Whoever knows this data centre's ring will tell it. Founding another would only lose against it. */
+/* Whoever knows this data centre's ring will tell it. Bootstrapping another would only lose against it. */
 static bool are_ready(const struct membership *m, const struct seed_rows *founders)
 {
     bool mine = false;
@@ -199,9 +199,9 @@ static void list_datacenters(struct membership *m, const struct seed_rows *seeds
         datacenter_list_add_standbys(list);
 }
 
-/* The table is part of it: founders of different builds may share the ring out otherwise, and then have two
+/* The table is part of it: seed nodes of different builds may share the ring out otherwise, and then have two
  * documents, of which one wins. */
-static struct node_id founding_proposer(const struct member_ring *r)
+static struct node_id bootstrap_proposer(const struct member_ring *r)
 {
     uint8_t from[10 + MEMBER_SEEDS * (NODE_ID_BYTES + 2)] = {r->q_bits, r->n}, *at = from + 10;
 
@@ -241,7 +241,7 @@ static bool claim_ring(struct membership *m, const struct seed_rows *founders)
     }
     memcpy(r->owner, view->owner, sizeof r->owner);
     memcpy(r->next, view->owner, sizeof r->next);
-    r->proposer = founding_proposer(r);
+    r->proposer = bootstrap_proposer(r);
     return true;
 }
 
@@ -255,7 +255,7 @@ static uint8_t common_protocol(const struct seed_rows *seeds)
     return common;
 }
 
-void member_try_founding(struct membership *m)
+void member_try_bootstrap(struct membership *m)
 {
     const char *label = m->row[0].m.datacenter;
     struct member_site *own = &m->ring.datacenter;

@@ -75,7 +75,7 @@ bool member_in_any_ring(const struct membership *m, const struct node_id *id)
 
 /* ---- the list ---- */
 
-/* The groups are founded in the first data centre. The others learn the ID from the list, and pass it on in their rings. */
+/* The groups are bootstrapped in the first data centre. The others learn the ID from the list, and pass it on in their rings. */
 static bool share_founding(struct membership *m)
 {
     struct datacenter_list *list = &m->datacenters.list;
@@ -203,7 +203,7 @@ bool member_sort_ring(struct membership *m, const struct node_id *sender,
     return !is_gone(m, g->datacenter_id);
 }
 
-void member_tell_datacenters(const struct membership *m,
+void member_send_datacenters(const struct membership *m,
                              void (*emit)(void *arg, const struct gossip *g), void *arg)
 {
     struct datacenter_list_bytes list_bytes;
@@ -391,10 +391,10 @@ void member_datacenter_step(struct membership *m, bool done, uint32_t unshipped_
 
 /* ---- the view ---- */
 
-static void view_remote_ring(const struct membership *m, const struct member_ring *r, uint8_t site,
+static void view_remote_ring(const struct membership *m, const struct member_ring *r, uint8_t dc,
                              struct ring_view *out)
 {
-    struct ring_datacenter *d = &out->datacenters[site];
+    struct ring_datacenter *d = &out->datacenters[dc];
 
     d->epoch = r->epoch;
     d->proposer = r->proposer;
@@ -402,7 +402,7 @@ static void view_remote_ring(const struct membership *m, const struct member_rin
     d->count = r->count;
     for (uint16_t i = 0; i < r->count; i++) {
         member_view_member(m, r, i, &out->members[d->first + i]);
-        out->members[d->first + i].site = site;
+        out->members[d->first + i].site = dc;
     }
     for (uint32_t p = 0; p < 1u << r->q_bits; p++) {
         d->owner[p] = (uint16_t)(d->first + r->owner[p]);
@@ -415,16 +415,16 @@ static void view_placement(const struct datacenter_list *list, uint32_t db, stru
 {
     const struct datacenter_entry *home = datacenter_list_home(list, db);
     struct ring_placement *p = &out->placement[db];
-    uint8_t site = home != NULL ? datacenter_find(out, home->id) : 0;
+    uint8_t dc = home != NULL ? datacenter_find(out, home->id) : 0;
 
-    p->home = site != DATACENTER_NONE ? site : 0;
+    p->home = dc != DATACENTER_NONE ? dc : 0;
     p->survive = list->place[db].survive;
     if (list->place[db].replicas_in[0] == DATACENTER_ALL_OTHERS)
         p->replicas_in = (uint8_t)(((1u << datacenter_count(out)) - 1) & ~(1u << p->home));
     for (unsigned i = 0; i < LIMIT_DATACENTERS; i++) {
-        site = datacenter_find(out, list->place[db].replicas_in[i]);
-        if (site != DATACENTER_NONE)
-            p->replicas_in |= (uint8_t)(1u << site);
+        dc = datacenter_find(out, list->place[db].replicas_in[i]);
+        if (dc != DATACENTER_NONE)
+            p->replicas_in |= (uint8_t)(1u << dc);
     }
 }
 
@@ -459,15 +459,15 @@ void member_view_datacenters(const struct membership *m, struct ring_view *out)
         if (e == own || datacenter_entry_is_gone(e))
             continue;
         const struct member_ring *r = member_datacenter_ring(m, e->id);
-        uint8_t site = ++out->remote_datacenters;
-        struct ring_datacenter *d = &out->datacenters[site];
+        uint8_t dc = ++out->remote_datacenters;
+        struct ring_datacenter *d = &out->datacenters[dc];
 
         d->id = e->id;
         d->state = e->state;
         d->first = ring_node_count(out);
         memcpy(d->name, e->name, sizeof d->name);
         if (r != NULL && d->first + r->count <= LIMIT_MEMBERS)
-            view_remote_ring(m, r, site, out);
+            view_remote_ring(m, r, dc, out);
     }
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
         view_placement(list, db, out);

@@ -37,7 +37,7 @@ uint64_t member_seeds_digest(const struct membership *m);
 /* Has another data centre confirmed this node's list? */
 bool member_datacenter_is_confirmed(const struct membership *m);
 
-/* Place a database, and tell the other nodes. The sites are those of member_view().
+/* Place a database, and tell the other nodes. The indices of data centres are those of member_view().
  *   -ERR_INVAL  the home or a replica's data centre is not active */
 int member_datacenter_place(struct membership *m, uint32_t db, struct ring_placement placement);
 

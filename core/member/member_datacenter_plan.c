@@ -9,7 +9,7 @@
 
 #include <string.h>
 
-#define ASKED_MOST 3 /* nodes of a data centre that has not been heard yet */
+#define REQUESTED_MOST 3 /* nodes of a data centre that has not been heard yet */
 
 /* ---- placement ---- */
 
@@ -24,11 +24,11 @@ int member_datacenter_place(struct membership *m, uint32_t db, struct ring_place
     member_view(m, v);
     if (named >> datacenter_count(v) != 0)
         return -ERR_INVAL;
-    for (uint8_t site = 0; site < datacenter_count(v); site++) {
-        if ((named >> site & 1) && !datacenter_serves(&v->datacenters[site]))
+    for (uint8_t dc = 0; dc < datacenter_count(v); dc++) {
+        if ((named >> dc & 1) && !datacenter_serves(&v->datacenters[dc]))
             return -ERR_INVAL;
-        if (placement.replicas_in >> site & 1)
-            next.replicas_in[replicas++] = v->datacenters[site].id;
+        if (placement.replicas_in >> dc & 1)
+            next.replicas_in[replicas++] = v->datacenters[dc].id;
     }
     if (member_own_entry(m) == NULL)
         return placement.survive == RING_SURVIVE_ZONE && replicas == 0 ? 0 : -ERR_INVAL;
@@ -71,7 +71,7 @@ static uint64_t find_waiting(struct membership *m, const char *name)
             continue;
         if (row->told.added)
             return row->told.datacenter;
-        if (asked++ < ASKED_MOST)
+        if (asked++ < REQUESTED_MOST)
             m->host.sync(m->host.arg, row->m.address, row->m.gossip_port);
     }
     return 0;

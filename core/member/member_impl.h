@@ -140,7 +140,7 @@ void member_keep_completion(struct membership *m, const struct member_ring *old)
 void member_mend_ring(struct membership *m);
 
 /* member_bootstrap.c */
-void member_try_founding(struct membership *m);
+void member_try_bootstrap(struct membership *m);
 /* Give up if this node's data centre, or its settings, rule out any ring. */
 void member_refuse_stranger(struct membership *m, uint64_t now_us);
 
@@ -154,7 +154,7 @@ int member_take_datacenters(struct membership *m, const struct node_id *sender,
 /* Is a well-formed ring one for this node's data centre? If not, it is dealt with here. */
 bool member_sort_ring(struct membership *m, const struct node_id *sender,
                       const struct gossip_RING *g);
-void member_tell_datacenters(const struct membership *m,
+void member_send_datacenters(const struct membership *m,
                              void (*emit)(void *arg, const struct gossip *g), void *arg);
 void member_digest_datacenter(const struct membership *m, struct gossip_DIGEST *out);
 /* Returns whether to start an exchange. `row` may be NULL. */

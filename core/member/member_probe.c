@@ -482,7 +482,7 @@ uint64_t member_step(struct membership *m, uint64_t now_us)
         if (remote->stage == MEMBER_PROBE_IDLE && m->ticks % REMOTE_EVERY == 0)
             begin_probe(m, remote, next_remote(m), now_us);
     }
-    member_try_founding(m);
+    member_try_bootstrap(m);
     next = min_u64(min_u64(next, m->tick_us), min_u64(probe_due_us(local), probe_due_us(remote)));
     m->promised_us = next;
     return next;

@@ -218,7 +218,7 @@ enum member_ring_verdict member_split_judge_ring(struct membership *m, const str
     const struct member_ring *r = &m->ring;
     bool from_member = lists(g, sender), names_self = lists(g, &m->row[0].m.id);
 
-    /* A copy of a standalone ring can outlive its only member, and would then block the founders. */
+    /* A copy of a standalone ring can outlive its only member, and would then block the seed nodes. */
     if (r->epoch == 0)
         return g->states.len > 1 || from_member || names_self || node_id_is_zero(sender)
                    ? MEMBER_RING_ADOPT
@@ -296,11 +296,11 @@ static void continue_check(struct membership *m, uint64_t now_us)
         m->split.checking = m->split.stopped_before = false;
 }
 
-/* ---- founders that gave up an empty ring ---- */
+/* ---- seed nodes that gave up an empty ring ---- */
 
-/* One of the founders kept its standalone ring, because it has data. The others join that ring. Each
+/* One of the seed nodes kept its standalone ring, because it has data. The others join that ring. Each
  * waits according to its position among the seeds, so that normally only one of them commits. */
-static void join_founders(struct membership *m, uint64_t now_us)
+static void join_seeds(struct membership *m, uint64_t now_us)
 {
     struct ring_change joins[MEMBER_SEEDS];
     struct member_plan plan;
@@ -334,5 +334,5 @@ void member_split_tick(struct membership *m, uint64_t now_us)
         continue_check(m, now_us);
     else if (m->conf.was_standalone && m->change != NULL && member_ring_is_standalone(&m->ring) &&
              !is_listed_in_own_ring(m))
-        join_founders(m, now_us);
+        join_seeds(m, now_us);
 }

@@ -129,7 +129,7 @@ static void tell_difference(struct membership *m, const struct telling *t)
         if ((m->sync_groups >> member_group(&m->row[i]) & 1) && m->row[i].told_in != m->sync_round)
             tell(t, member_news_of(m, &m->row[i]));
     if (m->sync_datacenters && knows_datacenters(m))
-        member_tell_datacenters(m, t->emit, t->arg);
+        member_send_datacenters(m, t->emit, t->arg);
     if ((m->sync_ring || m->sync_datacenters) && !m->split.stopped_before)
         tell_ring(m, t);
     if (!m->sync_older && knows_changes(m))
@@ -170,7 +170,7 @@ void member_tell_all(const struct membership *m, void (*emit)(void *arg, const s
     for (uint16_t i = 0; i < m->count; i++)
         tell(&t, member_news_of(m, &m->row[i]));
     tell_ring(m, &t);
-    member_tell_datacenters(m, emit, arg);
+    member_send_datacenters(m, emit, arg);
     member_tell_changes(m, NULL, false, emit, arg);
     member_tell_changes(m, NULL, true, emit, arg);
 }

@@ -194,7 +194,7 @@ static bool lacks_map(const struct shard_gossip *s, const struct member_row *row
     return can_talk_to(s, row) && !shard_map_is_known_to(s, row);
 }
 
-void shard_map_tell(struct shard_gossip *s, const struct node_id *node)
+void shard_map_send(struct shard_gossip *s, const struct node_id *node)
 {
     const struct member_row *row = member_find(s->members, node);
 

@@ -1,7 +1,7 @@
 /* The shards of all linearizable databases, and how gossip spreads them. Pure.
  *
- * A map only grows, except in a failover, and two maps merge in any order (ring_shards_merge()). It describes the groups of one founding
- * (core/member/founding.h), and ends with it.
+ * A map only grows, except in a failover, and two maps merge in any order (ring_shards_merge()). It describes the groups of one bootstrap
+ * (core/member/group_bootstrap.h), and ends with it.
  *
  * A node sends its map to every live node until that node has published one that is no smaller. A new map or a new
  * incarnation of the other node starts this again. A node that learns of shards from its own replicas sends to all at
@@ -23,7 +23,7 @@ struct shard_map {
 /* Has any database more than one announced shard, or a failover ID? */
 bool shard_map_is_sharded(const struct shard_map *map);
 
-/* Both belong to the same founding. Returns whether *into has changed. */
+/* Both belong to the same bootstrap. Returns whether *into has changed. */
 bool shard_map_merge(struct shard_map *into, const struct shard_map *from);
 
 struct slice shard_map_encode(const struct shard_map *map, uint8_t out[SHARD_MAP_BYTES]);
@@ -52,7 +52,7 @@ struct shard_gossip {
 void shard_map_init(struct shard_gossip *s, struct membership *members,
                     const struct shard_map *saved, uint64_t founding);
 
-/* Name this node's published founding id, or 0. The map of any other founding is dropped. */
+/* Name this node's published founding id, or 0. The map of any other bootstrap is dropped. */
 void shard_map_set_founding(struct shard_gossip *s, uint64_t founding);
 
 /* This node's workers have got this map. */
@@ -66,7 +66,7 @@ int shard_map_receive(struct shard_gossip *s, const struct node_id *sender,
                       const struct gossip_SHARDS *g);
 
 /* Send the map to this node now, unless it is known to have it. */
-void shard_map_tell(struct shard_gossip *s, const struct node_id *node);
+void shard_map_send(struct shard_gossip *s, const struct node_id *node);
 
 /* Send what is due, and return when to call again. Also call it after the map or the membership has changed. */
 uint64_t shard_map_step(struct shard_gossip *s, uint64_t now_us);

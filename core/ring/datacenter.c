@@ -9,17 +9,17 @@
 
 uint8_t datacenter_find(const struct ring_view *v, uint64_t id)
 {
-    for (uint8_t site = 0; site < datacenter_count(v); site++)
-        if (v->datacenters[site].id == id)
-            return site;
+    for (uint8_t dc = 0; dc < datacenter_count(v); dc++)
+        if (v->datacenters[dc].id == id)
+            return dc;
     return DATACENTER_NONE;
 }
 
 uint8_t datacenter_find_name(const struct ring_view *v, const char *name)
 {
-    for (uint8_t site = 0; site < datacenter_count(v); site++)
-        if (strcmp(v->datacenters[site].name, name) == 0)
-            return site;
+    for (uint8_t dc = 0; dc < datacenter_count(v); dc++)
+        if (strcmp(v->datacenters[dc].name, name) == 0)
+            return dc;
     return DATACENTER_NONE;
 }
 
@@ -42,48 +42,47 @@ uint64_t datacenter_list_hash(const struct ring_view *v)
 
     if (v->remote_datacenters == 0)
         return 0;
-    for (uint8_t site = 0; site < datacenter_count(v); site++) {
+    for (uint8_t dc = 0; dc < datacenter_count(v); dc++) {
         uint8_t id[8];
 
-        store_le64(id, v->datacenters[site].id);
+        store_le64(id, v->datacenters[dc].id);
         sum += hash64(id, sizeof id);
     }
     return sum | 1;
 }
 
-void datacenter_walker_init(struct ring_walker *w, const struct ring_view *v, uint8_t site,
-                            bool next)
+void datacenter_walker_init(struct ring_walker *w, const struct ring_view *v, uint8_t dc, bool next)
 {
-    const struct ring_datacenter *d = &v->datacenters[site];
+    const struct ring_datacenter *d = &v->datacenters[dc];
 
-    ASSERT(site < datacenter_count(v) && (site == 0 || d->epoch != 0));
-    if (site == 0)
+    ASSERT(dc < datacenter_count(v) && (dc == 0 || d->epoch != 0));
+    if (dc == 0)
         ring_walker_init(w, v, next ? v->next : v->owner);
     else
         ring_walker_init(w, v, next ? d->next : d->owner);
 }
 
-void datacenter_list_keepers(const struct ring_view *v, uint8_t site,
-                             struct datacenter_keepers *out)
+void datacenter_remote_replicas(const struct ring_view *v, uint8_t dc,
+                                struct datacenter_replica_list *out)
 {
     struct ring_walker now, next;
 
-    ASSERT(site > 0 && site < datacenter_count(v));
+    ASSERT(dc > 0 && dc < datacenter_count(v));
     memset(out, 0, sizeof *out << v->q_bits);
-    if (v->datacenters[site].epoch == 0)
+    if (v->datacenters[dc].epoch == 0)
         return;
-    datacenter_walker_init(&now, v, site, false);
-    datacenter_walker_init(&next, v, site, true);
+    datacenter_walker_init(&now, v, dc, false);
+    datacenter_walker_init(&next, v, dc, true);
     for (uint32_t p = 0; p < 1u << v->q_bits; p++) {
-        struct datacenter_keepers *keepers = &out[p];
+        struct datacenter_replica_list *replicas = &out[p];
         struct ring_walk settled, coming;
 
-        ring_walker_walk(&now, p, v->datacenters[site].n, &settled);
-        ring_walker_walk(&next, p, v->datacenters[site].n, &coming);
-        keepers->count = keepers->settled = settled.primaries;
-        memcpy(keepers->member, settled.member, settled.primaries * sizeof settled.member[0]);
+        ring_walker_walk(&now, p, v->datacenters[dc].n, &settled);
+        ring_walker_walk(&next, p, v->datacenters[dc].n, &coming);
+        replicas->count = replicas->settled = settled.primaries;
+        memcpy(replicas->member, settled.member, settled.primaries * sizeof settled.member[0]);
         for (uint8_t i = 0; i < coming.primaries; i++)
             if (ring_walk_primary(&settled, coming.member[i]) < 0)
-                keepers->member[keepers->count++] = coming.member[i];
+                replicas->member[replicas->count++] = coming.member[i];
     }
 }

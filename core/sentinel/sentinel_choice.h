@@ -30,7 +30,7 @@ struct sentinel_facts {
         replicas[LIMIT_REPLICAS]; /* where the ring wants the group, the preferred leader first */
     uint32_t replica_count;
 
-    bool has_group;     /* the database is linearizable, and its group has been founded */
+    bool has_group;     /* the database is linearizable, and its group has been bootstrapped */
     uint16_t leader;    /* the last one heard of, or RING_NO_OWNER */
     bool leader_active; /* it has just answered as the leader */
 

@@ -125,7 +125,7 @@ static bool knows_shards(const struct entry *e)
 }
 
 /* In tenths of a percent. The two counters are read one after the other. */
-static uint32_t crossing_share(const struct load_crossing *c)
+static uint32_t crossing_share(const struct crossing_utilization *c)
 {
     if (c->across_shards >= c->requests)
         return c->requests > 0 ? 1000 : 0;
@@ -142,7 +142,7 @@ static void add_size(struct table *t, const struct status_database *size)
     table_add(t, "%s", size->knows_bytes ? number_bytes(text, size->bytes) : "?");
 }
 
-static void print_load(const struct entry *e, FILE *out)
+static void print_utilization(const struct entry *e, FILE *out)
 {
     const struct group_health *busiest =
         &e->h->groups[group_of_shard(e->db, e->sum.busiest).number];
@@ -157,7 +157,7 @@ static void print_load(const struct entry *e, FILE *out)
                 e->sum.crossing.requests == 1 ? "" : "s");
     if (busiest->requests_per_ks > 0)
         fprintf(out, "  busiest: shard %u, with %s requests/s\n", e->sum.busiest,
-                number_count(text, admin_load_per_second(busiest->requests_per_ks)));
+                number_count(text, admin_utilization_per_second(busiest->requests_per_ks)));
     if (largest.size.bytes > 0)
         fprintf(out, "  largest: shard %u, with %s\n", e->sum.largest,
                 number_bytes(text, largest.size.bytes));
@@ -205,7 +205,7 @@ static void print_shards(struct gossipd *g, const struct entry *e, bool all, FIL
     fputc('\n', out);
     if (e->sum.count > 1) {
         print_leaders(e, out);
-        print_load(e, out);
+        print_utilization(e, out);
     }
     if (count < e->sum.count)
         fprintf(out, "  to list every shard: clockwise database list %u\n", e->db);
@@ -293,7 +293,7 @@ static void json_sharded(const struct entry *e, struct json *j)
 {
     json_bool(j, "ordered", e->h->view.shards[e->db].ordered);
     json_number(j, "shards_serving", e->sum.serving);
-    json_number(j, "requests_per_s", admin_load_per_second(e->sum.requests_per_ks));
+    json_number(j, "requests_per_s", admin_utilization_per_second(e->sum.requests_per_ks));
     json_number(j, "recent_requests", e->sum.crossing.requests);
     json_number(j, "recent_cross_shard_requests", e->sum.crossing.across_shards);
     json_number(j, "cross_shard_percent", (crossing_share(&e->sum.crossing) + 5) / 10);

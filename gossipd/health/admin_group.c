@@ -227,8 +227,8 @@ static bool may_regain_majority(const struct group_reports *r, const struct grou
     const struct ring_view *v = r->view;
     uint32_t lost = 0, empty = 0;
 
-    for (uint8_t site = 1; site < datacenter_count(v); site++)
-        if (v->datacenters[site].epoch == 0)
+    for (uint8_t dc = 1; dc < datacenter_count(v); dc++)
+        if (v->datacenters[dc].epoch == 0)
             return true;
     for (uint16_t i = 0; (h->best == NULL || h->fenced) && i < ring_node_count(v); i++)
         if (r->report[i] == NULL &&

@@ -13,7 +13,7 @@
         if (group_shard(g) < group_shards(view, group_database(g)))
 
 enum group_service {
-    SERVICE_NONE,        /* the database is not linearizable, or the groups are not founded */
+    SERVICE_NONE,        /* the database is not linearizable, or the groups are not bootstrapped */
     SERVICE_OK,          /* a leader serves */
     SERVICE_ELECTING,    /* none does, but a majority can elect one */
     SERVICE_CUT,         /* a majority of the voters runs, but they cannot reach each other */
@@ -82,7 +82,7 @@ static inline bool admin_group_seat_is_remote(const struct ring_view *v, const s
     return s->member != RING_NO_OWNER && datacenter_is_remote(v, s->member);
 }
 
-/* Judge a founded group. A member lags unless it has synced the entries that were committed when a poll
+/* Judge a bootstrapped group. A member lags unless it has synced the entries that were committed when a poll
  * of this request first reached the leader. *target keeps that index, and is 0 at first. `out` points into
  * the reports. */
 void admin_group_assess(const struct group_reports *r, struct group_id group, uint64_t *target,

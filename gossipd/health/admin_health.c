@@ -476,9 +476,9 @@ static void print_summary(const struct health *h, FILE *out)
 {
     unsigned nodes = h->members, up = h->members_up;
 
-    for (uint8_t site = 1; site < datacenter_count(&h->view); site++) {
-        nodes += h->datacenters[site].nodes;
-        up += h->datacenters[site].nodes_up;
+    for (uint8_t dc = 1; dc < datacenter_count(&h->view); dc++) {
+        nodes += h->datacenters[dc].nodes;
+        up += h->datacenters[dc].nodes_up;
     }
     fprintf(out, ": %u of %u %s up", up, nodes, nodes == 1 ? "node is" : "nodes are");
     if (h->view.remote_datacenters > 0)

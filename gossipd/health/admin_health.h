@@ -56,7 +56,7 @@ struct health {
     uint64_t hints_for[LIMIT_MEMBERS]; /* summed over all reports */
     uint16_t members, members_up;      /* of the local ring, without those that have left */
     uint8_t copies;                    /* that a key without a prefix rule really has */
-    struct datacenter_health datacenters[LIMIT_DATACENTERS]; /* by site */
+    struct datacenter_health datacenters[LIMIT_DATACENTERS]; /* by data centre */
     uint32_t waiting_count;
     struct datacenter_waiting waiting[HEALTH_WAITING];
     struct availability availability;
@@ -86,9 +86,9 @@ static inline bool health_is_changing(const struct health *h)
 }
 
 /* Since when a remote data centre has held the tombstone GC watermark, as wall time. */
-static inline uint64_t health_last_sync_ms(const struct health *h, uint8_t site)
+static inline uint64_t health_last_sync_ms(const struct health *h, uint8_t dc)
 {
-    uint64_t age_ms = h->datacenters[site].sum.sync_age_ms;
+    uint64_t age_ms = h->datacenters[dc].sum.sync_age_ms;
 
     return h->wall_ms > age_ms ? h->wall_ms - age_ms : 0;
 }

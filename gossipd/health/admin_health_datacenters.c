@@ -29,13 +29,13 @@ static void add_report(struct datacenter_report *sum, const struct datacenter_re
 }
 
 /* It also covers the nodes that send no report. An upgrade in progress must not change the verdict. */
-static void add_loss(struct health *h, uint8_t site)
+static void add_loss(struct health *h, uint8_t dc)
 {
-    struct datacenter_report *sum = &h->datacenters[site].sum;
+    struct datacenter_report *sum = &h->datacenters[dc].sum;
 
     if (h->view.groups.db0_linearizable || ring_protocol(&h->view) < PROTOCOL_WATERMARKS)
         return;
-    struct loss loss = loss_of(h, 0, 0, site);
+    struct loss loss = loss_of(h, 0, 0, dc);
 
     sum->lag_ms = larger(sum->lag_ms, loss.lag_ms);
     sum->lag_unknown |= loss.kind == LOSS_UNKNOWN;
@@ -45,11 +45,11 @@ void admin_health_datacenters_sum(struct health *h, const struct datacenter_stat
 {
     const struct ring_view *v = &h->view;
 
-    for (uint8_t site = 0; site < datacenter_count(v); site++)
-        h->datacenters[site] =
-            (struct datacenter_health){.nodes = own[site].nodes,
-                                       .nodes_up = own[site].nodes_up,
-                                       .sum.cut_off = h->own.datacenters[site].cut_off};
+    for (uint8_t dc = 0; dc < datacenter_count(v); dc++)
+        h->datacenters[dc] =
+            (struct datacenter_health){.nodes = own[dc].nodes,
+                                       .nodes_up = own[dc].nodes_up,
+                                       .sum.cut_off = h->own.datacenters[dc].cut_off};
     for (uint16_t i = 0; i < ring_node_count(v); i++) {
         const struct report *r = h->report[i];
         struct datacenter_health *its = &h->datacenters[v->members[i].site];
@@ -58,40 +58,40 @@ void admin_health_datacenters_sum(struct health *h, const struct datacenter_stat
             continue;
         its->vnodes += r->vnodes;
         its->vnodes_done += r->vnodes_done;
-        for (uint8_t site = 1; !datacenter_is_remote(v, i) && site < datacenter_count(v); site++)
-            add_report(&h->datacenters[site].sum, &r->datacenters[site]);
+        for (uint8_t dc = 1; !datacenter_is_remote(v, i) && dc < datacenter_count(v); dc++)
+            add_report(&h->datacenters[dc].sum, &r->datacenters[dc]);
     }
-    for (uint8_t site = 1; site < datacenter_count(v); site++)
-        add_loss(h, site);
+    for (uint8_t dc = 1; dc < datacenter_count(v); dc++)
+        add_loss(h, dc);
 }
 
-bool admin_health_datacenters_answers(const struct health *h, uint8_t site)
+bool admin_health_datacenters_answers(const struct health *h, uint8_t dc)
 {
     for (uint16_t i = 0; i < ring_node_count(&h->view); i++)
-        if (h->view.members[i].site == site && h->group_report[i] != NULL)
+        if (h->view.members[i].site == dc && h->group_report[i] != NULL)
             return true;
     return false;
 }
 
-bool admin_health_datacenters_has_voter(const struct health *h, struct group_id group, uint8_t site)
+bool admin_health_datacenters_has_voter(const struct health *h, struct group_id group, uint8_t dc)
 {
     const struct group_health *gh = &h->groups[group.number];
 
     for (const struct group_seat *seat = gh->seats; seat < gh->seats + gh->seat_count; seat++)
         if (seat->listed != NULL && !seat->listed->learner && seat->member != RING_NO_OWNER &&
-            h->view.members[seat->member].site == site)
+            h->view.members[seat->member].site == dc)
             return true;
     return false;
 }
 
 /* " (3 of 24 replicas are in sync)", or "". */
-static const char *progress_text(const struct health *h, uint8_t site, char out[PROGRESS_TEXT])
+static const char *progress_text(const struct health *h, uint8_t dc, char out[PROGRESS_TEXT])
 {
-    const struct datacenter_health *d = &h->datacenters[site];
-    bool joins = h->view.datacenters[site].state == DATACENTER_JOINING;
+    const struct datacenter_health *d = &h->datacenters[dc];
+    bool joins = h->view.datacenters[dc].state == DATACENTER_JOINING;
 
     out[0] = 0;
-    if (d->vnodes > 0 && datacenter_stats_is_changing(&h->view.datacenters[site]))
+    if (d->vnodes > 0 && datacenter_stats_is_changing(&h->view.datacenters[dc]))
         snprintf(out, PROGRESS_TEXT, " (%u of %u replicas are %s)", d->vnodes_done, d->vnodes,
                  joins ? "in sync" : "handed over");
     return out;
@@ -136,17 +136,17 @@ void admin_health_datacenters_check_own(struct health *h)
 
 /* ---- the others ---- */
 
-static void add_nodes(struct health *h, uint8_t site, struct names *n, const char *singular,
+static void add_nodes(struct health *h, uint8_t dc, struct names *n, const char *singular,
                       const char *plural)
 {
     if (n->count > 0)
         admin_finding_add(h, HEALTH_DEGRADED, SAFE, "%s in %s %s", admin_finding_names(n),
-                          h->view.datacenters[site].name, n->count == 1 ? singular : plural);
+                          h->view.datacenters[dc].name, n->count == 1 ? singular : plural);
 }
 
-static void check_nodes(struct health *h, uint8_t site)
+static void check_nodes(struct health *h, uint8_t dc)
 {
-    const struct ring_datacenter *d = &h->view.datacenters[site];
+    const struct ring_datacenter *d = &h->view.datacenters[dc];
     struct names down = {0}, silent = {0}, unreachable = {0}, troubled = {0};
 
     for (uint16_t i = d->first; i < d->first + d->count; i++) {
@@ -165,36 +165,36 @@ static void check_nodes(struct health *h, uint8_t site)
         else if (report_cannot_reach(&h->own, i))
             admin_finding_name(&unreachable, m->name);
     }
-    add_nodes(h, site, &down, "is down", "are down");
-    add_nodes(h, site, &silent, "does not answer", "do not answer");
-    add_nodes(h, site, &troubled, "does not serve fully: clockwise health there says why",
+    add_nodes(h, dc, &down, "is down", "are down");
+    add_nodes(h, dc, &silent, "does not answer", "do not answer");
+    add_nodes(h, dc, &troubled, "does not serve fully: clockwise health there says why",
               "do not serve fully: clockwise health there says why");
-    add_nodes(h, site, &unreachable, "cannot be reached on its peer ports",
+    add_nodes(h, dc, &unreachable, "cannot be reached on its peer ports",
               "cannot be reached on their peer ports");
 }
 
 /* Their writes do not arrive there, although those of this node do. */
-static void check_cut_neighbours(struct health *h, uint8_t site)
+static void check_cut_neighbours(struct health *h, uint8_t dc)
 {
     struct names cut = {0};
 
     for (uint16_t i = 0; i < h->view.member_count; i++)
-        if (h->report[i] != NULL && h->report[i]->datacenters[site].cut_off)
+        if (h->report[i] != NULL && h->report[i]->datacenters[dc].cut_off)
             admin_finding_name(&cut, h->view.members[i].name);
     if (cut.count > 0)
         admin_finding_add(h, HEALTH_DEGRADED, SAFE, "%s cannot reach data centre %s",
-                          admin_finding_names(&cut), h->view.datacenters[site].name);
+                          admin_finding_names(&cut), h->view.datacenters[dc].name);
 }
 
-static void check_shipping(struct health *h, uint8_t site)
+static void check_shipping(struct health *h, uint8_t dc)
 {
-    const struct datacenter_report *sum = &h->datacenters[site].sum;
-    const char *name = h->view.datacenters[site].name;
+    const struct datacenter_report *sum = &h->datacenters[dc].sum;
+    const char *name = h->view.datacenters[dc].name;
     char lag[TABLE_NUMBER], bytes[TABLE_NUMBER];
 
     number_duration(lag, sum->lag_ms);
     if (sum->lag_unknown && health_is_joined(h) && datacenter_serves(&h->view.datacenters[0]) &&
-        datacenter_serves(&h->view.datacenters[site]))
+        datacenter_serves(&h->view.datacenters[dc]))
         admin_finding_add(
             h, HEALTH_DEGRADED, SAFE,
             "%s may lack writes of any age, until anti-entropy has compared every node with it",
@@ -211,44 +211,44 @@ static void check_shipping(struct health *h, uint8_t site)
         admin_finding_add(h, HEALTH_DEGRADED, SAFE, "%s may lack writes of the last %s", name, lag);
 }
 
-static void check_tombstones(struct health *h, uint8_t site)
+static void check_tombstones(struct health *h, uint8_t dc)
 {
-    const struct datacenter_report *sum = &h->datacenters[site].sum;
+    const struct datacenter_report *sum = &h->datacenters[dc].sum;
     char since[TABLE_NUMBER];
 
     if (sum->suspends_tombstones)
         admin_finding_add(h, HEALTH_OK, SAFE,
                           "tombstone removal is suspended since %s, until anti-entropy has reached "
                           "all replicas in %s: deleted keys keep their disk space",
-                          number_time(since, health_last_sync_ms(h, site)),
-                          h->view.datacenters[site].name);
+                          number_time(since, health_last_sync_ms(h, dc)),
+                          h->view.datacenters[dc].name);
 }
 
-static void check_datacenter(struct health *h, uint8_t site)
+static void check_datacenter(struct health *h, uint8_t dc)
 {
-    const struct ring_datacenter *d = &h->view.datacenters[site];
-    bool cut_off = h->datacenters[site].sum.cut_off;
+    const struct ring_datacenter *d = &h->view.datacenters[dc];
+    bool cut_off = h->datacenters[dc].sum.cut_off;
     char progress[PROGRESS_TEXT];
 
     if (cut_off) {
         admin_finding_add(h, HEALTH_DEGRADED, SAFE, "data centre %s is cut off", d->name);
     } else {
-        check_nodes(h, site);
-        check_cut_neighbours(h, site);
+        check_nodes(h, dc);
+        check_cut_neighbours(h, dc);
     }
     /* clockwise wait returns when the change is complete, as after a ring change. A cut stops it for any time. */
     if (datacenter_stats_is_changing(d))
         admin_finding_add(h, HEALTH_DEGRADED, cut_off ? SAFE : UNSAFE, "data centre %s is %s%s",
                           d->name, d->state == DATACENTER_JOINING ? "joining" : "leaving",
-                          progress_text(h, site, progress));
-    check_shipping(h, site);
-    check_tombstones(h, site);
+                          progress_text(h, dc, progress));
+    check_shipping(h, dc);
+    check_tombstones(h, dc);
 }
 
 void admin_health_datacenters_check_others(struct health *h)
 {
-    for (uint8_t site = 1; site < datacenter_count(&h->view); site++)
-        check_datacenter(h, site);
+    for (uint8_t dc = 1; dc < datacenter_count(&h->view); dc++)
+        check_datacenter(h, dc);
 }
 
 /* ---- those that wait to be joined ---- */
@@ -281,19 +281,19 @@ static struct datacenter_waiting *find_waiting(struct health *h, const char *nam
     return &h->waiting[h->waiting_count++];
 }
 
-bool admin_health_datacenters_is_wiped(const struct health *h, uint8_t site)
+bool admin_health_datacenters_is_wiped(const struct health *h, uint8_t dc)
 {
     for (uint32_t i = 0; i < h->waiting_count; i++)
-        if (strcmp(h->waiting[i].name, h->view.datacenters[site].name) == 0)
-            return !admin_health_datacenters_answers(h, site);
+        if (strcmp(h->waiting[i].name, h->view.datacenters[dc].name) == 0)
+            return !admin_health_datacenters_answers(h, dc);
     return false;
 }
 
 static void note_waiting(struct health *h, const char *name)
 {
-    uint8_t site = datacenter_find_name(&h->view, name);
+    uint8_t dc = datacenter_find_name(&h->view, name);
 
-    if (site != DATACENTER_NONE && admin_health_datacenters_is_wiped(h, site))
+    if (dc != DATACENTER_NONE && admin_health_datacenters_is_wiped(h, dc))
         admin_finding_add(h, HEALTH_OK, SAFE,
                           "data centre %s has restarted without its data. To rebuild it, commit "
                           "force-remove-datacenter, and then join-datacenter",

@@ -9,7 +9,7 @@
 
 #define HEALTH_LAG_MS 5000u /* shipping is behind */
 
-/* Fill h->datacenters. It needs the reports, and this node's own numbers by site. */
+/* Fill h->datacenters. It needs the reports, and this node's own numbers by data centre. */
 void admin_health_datacenters_sum(struct health *h, const struct datacenter_stats *own);
 
 /* Why this data centre does not serve database 0, if it does not. */
@@ -22,13 +22,12 @@ void admin_health_datacenters_check_others(struct health *h);
 void admin_health_datacenters_check_waiting(const struct membership *m, struct health *h);
 
 /* Has any node there sent a report of its groups? */
-bool admin_health_datacenters_answers(const struct health *h, uint8_t site);
+bool admin_health_datacenters_answers(const struct health *h, uint8_t dc);
 
 /* By the newest configuration that a replica has reported. */
-bool admin_health_datacenters_has_voter(const struct health *h, struct group_id group,
-                                        uint8_t site);
+bool admin_health_datacenters_has_voter(const struct health *h, struct group_id group, uint8_t dc);
 
 /* None of its nodes answers, and empty nodes wait to be joined under its name. */
-bool admin_health_datacenters_is_wiped(const struct health *h, uint8_t site);
+bool admin_health_datacenters_is_wiped(const struct health *h, uint8_t dc);
 
 #endif

@@ -15,7 +15,7 @@ static bool is_several(uint32_t databases)
     return (databases & (databases - 1)) != 0;
 }
 
-static void check_founding(const struct gossipd *g, struct health *h, uint32_t all)
+static void check_bootstrap(const struct gossipd *g, struct health *h, uint32_t all)
 {
     enum health_verdict verdict =
         h->view.groups.db0_linearizable ? HEALTH_UNAVAILABLE : HEALTH_DEGRADED;
@@ -406,7 +406,7 @@ void admin_health_groups_check(const struct gossipd *g, struct report_poll *poll
     uint32_t all = admin_group_all(&h->view);
 
     if (all != 0 && h->view.groups.founding == 0) {
-        check_founding(g, h, all);
+        check_bootstrap(g, h, all);
         return;
     }
     GROUP_FOR_ANNOUNCED (group, &h->view)

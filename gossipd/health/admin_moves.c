@@ -39,7 +39,7 @@ static void add_receiver(struct group_move *move, uint16_t member)
 }
 
 /* A node outside the ring does not judge the groups for its health, so they are judged here. */
-static void count_group(const struct health *h, bool founded, const struct ring_view *then,
+static void count_group(const struct health *h, bool bootstrapped, const struct ring_view *then,
                         const struct ring_index *index, struct group_id group,
                         struct group_moves *out)
 {
@@ -52,7 +52,7 @@ static void count_group(const struct health *h, bool founded, const struct ring_
     uint64_t target = 0;
 
     admin_group_assess(&reports, group, &target, &health);
-    if (health.best == NULL && !founded)
+    if (health.best == NULL && !bootstrapped)
         return;
     uint64_t keys = health.best != NULL ? health.best->keys : 0;
     uint64_t bytes = health.best != NULL ? health.best->bytes : 0;
@@ -88,8 +88,8 @@ static void add_datacenters(const struct ring_view *now, struct ring_view *then)
     memcpy(then->datacenters, now->datacenters, sizeof then->datacenters);
     memcpy(then->members + then->member_count, now->members + now->member_count,
            now->remote_count * sizeof *now->members);
-    for (uint8_t site = 1; site < datacenter_count(then); site++) {
-        struct ring_datacenter *d = &then->datacenters[site];
+    for (uint8_t dc = 1; dc < datacenter_count(then); dc++) {
+        struct ring_datacenter *d = &then->datacenters[dc];
 
         d->first = (uint16_t)(d->first + shift);
         for (uint32_t p = 0; p < 1u << then->q_bits; p++) {
@@ -99,7 +99,7 @@ static void add_datacenters(const struct ring_view *now, struct ring_view *then)
     }
 }
 
-void admin_moves_count(const struct health *h, bool founded, const struct ring_view *then,
+void admin_moves_count(const struct health *h, bool bootstrapped, const struct ring_view *then,
                        struct group_moves *out)
 {
     static struct ring_index index; /* too large for the stack */
@@ -111,7 +111,7 @@ void admin_moves_count(const struct health *h, bool founded, const struct ring_v
     ring_index_build(&whole, whole.n, &index);
     out->view = &h->view;
     GROUP_FOR_OPEN (group, &h->view)
-        count_group(h, founded, &whole, &index, group, out);
+        count_group(h, bootstrapped, &whole, &index, group, out);
 }
 
 void admin_moves_print(const struct group_moves *moves, FILE *out)

@@ -20,8 +20,8 @@ struct group_moves {
     const struct ring_view *view;      /* the present one, borrowed */
 };
 
-/* `founded`: the ring says that the groups exist, or may exist. */
-void admin_moves_count(const struct health *h, bool founded, const struct ring_view *then,
+/* `bootstrapped`: the ring says that the groups exist, or may exist. */
+void admin_moves_count(const struct health *h, bool bootstrapped, const struct ring_view *then,
                        struct group_moves *out);
 void admin_moves_print(const struct group_moves *moves, FILE *out);
 void admin_moves_json(const struct group_moves *moves, const struct ring_view *then,

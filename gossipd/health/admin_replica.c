@@ -3,7 +3,7 @@
 
 #include "base/varint.h"
 #include "core/linearizable/raft/raft_format.h"
-#include "gossipd/health/admin_load.h"
+#include "gossipd/health/admin_utilization.h"
 
 #include <string.h>
 
@@ -29,7 +29,7 @@ void admin_replica_read(const struct gossipd *g, const struct ring_view *view,
         return;
     }
     worker_seg_group(w, group, &out->status);
-    out->requests_per_ks = admin_load_rate(group, out->status.requests, now_us);
+    out->requests_per_ks = admin_utilization_rate(group, out->status.requests, now_us);
 }
 
 struct gossip admin_replica_encode(const struct report_replica *r, struct group_id group,

@@ -9,7 +9,7 @@
 #define REPLICA_MEMBERS_BYTES (LIMIT_RAFT_MEMBERS * (REPLICA_MEMBER_BYTES + 8))
 
 struct report_replica {
-    uint64_t requests_per_ks; /* see admin_load_rate() */
+    uint64_t requests_per_ks; /* see admin_utilization_rate() */
     /* If it was sent, it lacks `expiring`, `evicted`, `config`, `requests` and `load.name`. */
     struct group_status status;
 };

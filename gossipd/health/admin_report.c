@@ -105,7 +105,7 @@ static void add_groups(struct gossipd *g, const struct ring_view *view, struct r
         if (group_announced_shards(view, db) == 1)
             continue;
         r->sharded |= 1u << db;
-        r->crossing[db] = admin_load_crossing(g, db);
+        r->crossing[db] = admin_utilization_crossing(g, db);
     }
 }
 
@@ -131,10 +131,10 @@ uint32_t admin_report_unshipped_ms(struct gossipd *g)
     gossipd_map_workers(g);
     map_repair(g);
     admin_report_datacenters(g, &g->view, stats);
-    for (uint8_t site = 1; site < datacenter_count(&g->view); site++) {
-        if (stats[site].lag_unknown && ring_protocol(&g->view) >= PROTOCOL_WATERMARKS)
+    for (uint8_t dc = 1; dc < datacenter_count(&g->view); dc++) {
+        if (stats[dc].lag_unknown && ring_protocol(&g->view) >= PROTOCOL_WATERMARKS)
             return UINT32_MAX;
-        lag_ms = max_u64(lag_ms, stats[site].lag_ms);
+        lag_ms = max_u64(lag_ms, stats[dc].lag_ms);
     }
     return saturate(lag_ms);
 }
@@ -146,10 +146,10 @@ static void add_datacenters(const struct gossipd *g, const struct ring_view *vie
     admin_report_datacenters(g, view, stats);
     r->vnodes = stats[0].vnodes;
     r->vnodes_done = stats[0].vnodes_done;
-    for (uint8_t site = 1; site < datacenter_count(view); site++) {
-        const struct datacenter_stats *s = &stats[site];
+    for (uint8_t dc = 1; dc < datacenter_count(view); dc++) {
+        const struct datacenter_stats *s = &stats[dc];
 
-        r->datacenters[site] =
+        r->datacenters[dc] =
             (struct datacenter_report){.lag_ms = s->lag_ms,
                                        .listed = true,
                                        .lag_unknown = s->lag_unknown,
@@ -183,7 +183,7 @@ static void make_report(struct gossipd *g, const struct ring_view *view,
                            .repair_age_s = repair_age_s(g),
                            .dropped_age_s = REPORT_NEVER,
                            .spare_files = UINT32_MAX,
-                           .disk = admin_load_disk()};
+                           .disk = admin_utilization_disk()};
     gossipd_map_workers(g);
     for (uint32_t i = 0; i < g->conf.node.workers; i++) {
         const struct worker_seg *w = &g->watch.workers[i];
@@ -266,7 +266,7 @@ static void store_crossing(struct gossipd *g, const struct node_id *sender,
     if (to == NULL)
         return;
     to->report.crossing[m->database] =
-        (struct load_crossing){.requests = m->requests, .across_shards = m->across_shards};
+        (struct crossing_utilization){.requests = m->requests, .across_shards = m->across_shards};
     to->missing_crossings &= ~(1u << m->database);
 }
 
@@ -311,8 +311,8 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
     if (to->protocol < PROTOCOL_RELOAD_REPORT ||
         g->members.row[0].m.protocol < PROTOCOL_RELOAD_REPORT)
         r.problems &= ~(uint32_t)(REPORT_RELOAD_FAILED | REPORT_DISK_SLOW | REPORT_REFUSED);
-    for (uint8_t site = 1; site < datacenter_count(&g->view); site++)
-        r.datacenters[site].lag_unknown &= to->protocol >= PROTOCOL_WATERMARKS;
+    for (uint8_t dc = 1; dc < datacenter_count(&g->view); dc++)
+        r.datacenters[dc].lag_unknown &= to->protocol >= PROTOCOL_WATERMARKS;
     size_t datacenter_bytes =
         datacenter_report_encode(&g->view, r.datacenters, r.unreachable, datacenters);
 
@@ -393,11 +393,11 @@ static void store_report(struct gossipd *g, const struct node_id *sender,
                          .dropped_age_s = m->dropped_age,
                          .vnodes = m->vnodes,
                          .vnodes_done = m->vnodes_done};
-    uint8_t site = g->view.members[member].site;
+    uint8_t dc = g->view.members[member].site;
 
     datacenter_report_decode(&g->view, m->datacenters, r->datacenters, r->unreachable);
-    if (!datacenter_report_take_bits(&g->view, site, m->epoch, m->unreachable, r->unreachable) ||
-        site != 0)
+    if (!datacenter_report_take_bits(&g->view, dc, m->epoch, m->unreachable, r->unreachable) ||
+        dc != 0)
         return; /* its member indices may mean other nodes */
     for (size_t at = 0; at + HINT_ENTRY <= m->hints_for.len; at += HINT_ENTRY) {
         const uint8_t *entry = m->hints_for.data + at;

@@ -8,8 +8,8 @@
 #ifndef CLOCKWISE_GOSSIPD_HEALTH_ADMIN_REPORT_H
 #define CLOCKWISE_GOSSIPD_HEALTH_ADMIN_REPORT_H
 
-#include "gossipd/health/admin_load.h"
 #include "gossipd/health/admin_shard_report.h"
+#include "gossipd/health/admin_utilization.h"
 #include "gossipd/health/datacenter_report.h"
 #include "shm/datacenter_stats.h"
 
@@ -30,18 +30,18 @@ enum report_problem {
 
 struct report {
     uint64_t epoch;
-    uint32_t problems;     /* enum report_problem */
-    uint32_t out_of_sync;  /* replicas that are incomplete, stale or not open */
-    uint64_t hints;        /* held by the member */
-    uint32_t in_sync;      /* replicas; 0 before PROTOCOL_SIZES */
-    uint64_t keys, bytes;  /* in those */
-    uint32_t spare_files;  /* the least clients_capacity of its workers; 0 before PROTOCOL_SHARDS */
-    struct load_disk disk; /* likewise */
+    uint32_t problems;    /* enum report_problem */
+    uint32_t out_of_sync; /* replicas that are incomplete, stale or not open */
+    uint64_t hints;       /* held by the member */
+    uint32_t in_sync;     /* replicas; 0 before PROTOCOL_SIZES */
+    uint64_t keys, bytes; /* in those */
+    uint32_t spare_files; /* the least clients_capacity of its workers; 0 before PROTOCOL_SHARDS */
+    struct disk_utilization disk; /* likewise */
     /* Seconds since every replica of the member was last repaired against every other replica.
      * REPORT_NEVER: not since its start. */
     uint32_t repair_age_s;
     uint32_t dropped_age_s; /* since it last dropped a hint for its size or age, or REPORT_NEVER */
-    /* By index or site in this node's view. What the sender says about a ring at another epoch is left out. */
+    /* By index or data centre in this node's view. What the sender says about a ring at another epoch is left out. */
     uint8_t unreachable[MEMBER_BITS];
     uint32_t hints_for[LIMIT_MEMBERS]; /* only of a local sender */
     struct datacenter_report datacenters[LIMIT_DATACENTERS];
@@ -51,7 +51,7 @@ struct report {
     struct group_status replicas[LIMIT_DATABASES];
     uint64_t requests_per_ks[LIMIT_DATABASES];
     uint32_t sharded; /* a bit for each database of which the member knows several shards */
-    struct load_crossing crossing[LIMIT_DATABASES]; /* of those */
+    struct crossing_utilization crossing[LIMIT_DATABASES]; /* of those */
     const struct shard_report
         *shards; /* their other shards; NULL if there are none, or no memory */
 };
@@ -117,7 +117,7 @@ const struct report *admin_report_of(const struct report_poll *poll, const struc
 void admin_report_local(struct gossipd *g, const struct ring_view *view,
                         const struct ring_index *index, struct report *out);
 
-/* This node's numbers about the data centres, by site. Call admin_report_local() first, which maps the segments. */
+/* This node's numbers about each data centre. Call admin_report_local() first, which maps the segments. */
 void admin_report_datacenters(const struct gossipd *g, const struct ring_view *view,
                               struct datacenter_stats out[LIMIT_DATACENTERS]);
 

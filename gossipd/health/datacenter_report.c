@@ -24,9 +24,9 @@ size_t datacenter_report_encode(const struct ring_view *v, const struct datacent
 {
     uint8_t *at = out;
 
-    for (uint8_t site = 1; site < datacenter_count(v); site++) {
-        const struct ring_datacenter *d = &v->datacenters[site];
-        const struct datacenter_report *r = &reports[site];
+    for (uint8_t dc = 1; dc < datacenter_count(v); dc++) {
+        const struct ring_datacenter *d = &v->datacenters[dc];
+        const struct datacenter_report *r = &reports[dc];
         const uint64_t numbers[] = {d->id,      d->epoch, r->lag_ms,
                                     r->objects, r->bytes, r->sync_age_ms};
 
@@ -43,13 +43,13 @@ size_t datacenter_report_encode(const struct ring_view *v, const struct datacent
     return (size_t)(at - out);
 }
 
-bool datacenter_report_take_bits(const struct ring_view *v, uint8_t site, uint64_t epoch,
+bool datacenter_report_take_bits(const struct ring_view *v, uint8_t dc, uint64_t epoch,
                                  struct slice bits, uint8_t out[MEMBER_BITS])
 {
-    const struct ring_datacenter *d = &v->datacenters[site];
-    unsigned first = site == 0 ? 0 : d->first, count = site == 0 ? v->member_count : d->count;
+    const struct ring_datacenter *d = &v->datacenters[dc];
+    unsigned first = dc == 0 ? 0 : d->first, count = dc == 0 ? v->member_count : d->count;
 
-    if (epoch != (site == 0 ? v->epoch : d->epoch))
+    if (epoch != (dc == 0 ? v->epoch : d->epoch))
         return false;
     for (unsigned i = 0; i < count && i / 8 < bits.len; i++)
         add_bit(out, first + i, has_bit(bits.data, i));
@@ -63,11 +63,11 @@ void datacenter_report_decode(const struct ring_view *v, struct slice entries,
 
     while (slice_take(&entries, DATACENTER_REPORT_ENTRY, &entry)) {
         const uint8_t *at = entry.data;
-        uint8_t site = datacenter_find(v, load_le64(at)), flags = at[48];
+        uint8_t dc = datacenter_find(v, load_le64(at)), flags = at[48];
 
-        if (site == DATACENTER_NONE)
+        if (dc == DATACENTER_NONE)
             continue;
-        reports[site] =
+        reports[dc] =
             (struct datacenter_report){.lag_ms = load_le64(at + 16),
                                        .objects = load_le64(at + 24),
                                        .bytes = load_le64(at + 32),
@@ -78,7 +78,7 @@ void datacenter_report_decode(const struct ring_view *v, struct slice entries,
                                        .lag_unknown = (flags & LAG_UNKNOWN) != 0,
                                        .counting = (flags & COUNTING) != 0,
                                        .suspends_tombstones = (flags & SUSPENDS_TOMBSTONES) != 0};
-        datacenter_report_take_bits(v, site, load_le64(at + 8), slice_of(at + 49, MEMBER_BITS),
+        datacenter_report_take_bits(v, dc, load_le64(at + 8), slice_of(at + 49, MEMBER_BITS),
                                     unreachable);
     }
 }

@@ -1,6 +1,6 @@
 /* The part of a health report that describes the other data centres, and its form on the wire. Runs in gossipd.
  *
- * Sites and the indices of remote members differ from one view to the next. So an entry names a data centre by its ID, and
+ * Data centres and the indices of remote members differ from one view to the next. So an entry names a data centre by its ID, and
  * its members by their index in its own ring. */
 #ifndef CLOCKWISE_GOSSIPD_HEALTH_DATACENTER_REPORT_H
 #define CLOCKWISE_GOSSIPD_HEALTH_DATACENTER_REPORT_H
@@ -20,7 +20,7 @@ struct datacenter_report {
     bool lag_unknown; /* sent from PROTOCOL_WATERMARKS on */
 };
 
-/* `reports` is by site, and `unreachable` has a bit for each member of `v`. Returns the length. */
+/* `reports` is by data centre, and `unreachable` has a bit for each member of `v`. Returns the length. */
 size_t datacenter_report_encode(const struct ring_view *v, const struct datacenter_report *reports,
                                 const uint8_t unreachable[MEMBER_BITS],
                                 uint8_t out[DATACENTER_REPORT_BYTES]);
@@ -29,9 +29,9 @@ size_t datacenter_report_encode(const struct ring_view *v, const struct datacent
 void datacenter_report_decode(const struct ring_view *v, struct slice entries,
                               struct datacenter_report *reports, uint8_t unreachable[MEMBER_BITS]);
 
-/* `bits` has a bit for each member of one site's ring. Set them in `out`, which is by index in `v`. Returns false, and sets
+/* `bits` has a bit for each member of one data centre's ring. Set them in `out`, which is by index in `v`. Returns false, and sets
  * none, unless `v` has that ring at this epoch. */
-bool datacenter_report_take_bits(const struct ring_view *v, uint8_t site, uint64_t epoch,
+bool datacenter_report_take_bits(const struct ring_view *v, uint8_t dc, uint64_t epoch,
                                  struct slice bits, uint8_t out[MEMBER_BITS]);
 
 #endif

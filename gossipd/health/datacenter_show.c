@@ -18,16 +18,16 @@ static void add_dashes(struct table *t, int count)
         table_add(t, "-");
 }
 
-static void add_shipping(struct table *t, const struct health *h, uint8_t site)
+static void add_shipping(struct table *t, const struct health *h, uint8_t dc)
 {
-    const struct datacenter_report *sum = &h->datacenters[site].sum;
+    const struct datacenter_report *sum = &h->datacenters[dc].sum;
     char text[TABLE_NUMBER];
 
     table_add(t, "%s", sum->lag_unknown ? "unknown" : number_duration(text, sum->lag_ms));
     table_add(t, "%s%s", sum->counting ? ">" : "", number_bytes(text, sum->bytes));
     table_add(t, "%s", sum->overflowed ? "anti-entropy" : "hints");
     if (sum->suspends_tombstones)
-        table_add(t, "suspended since %s", number_time(text, health_last_sync_ms(h, site)));
+        table_add(t, "suspended since %s", number_time(text, health_last_sync_ms(h, dc)));
     else
         table_add(t, "ok");
 }
@@ -37,19 +37,19 @@ static void print_datacenters(const struct health *h, FILE *out)
     struct table t;
 
     table_begin(&t, "name|state|>nodes up|>progress|>lag|>backlog|carried by|tombstone removal");
-    for (uint8_t site = 0; site < datacenter_count(&h->view); site++) {
-        const struct ring_datacenter *d = &h->view.datacenters[site];
-        const struct datacenter_health *dh = &h->datacenters[site];
+    for (uint8_t dc = 0; dc < datacenter_count(&h->view); dc++) {
+        const struct ring_datacenter *d = &h->view.datacenters[dc];
+        const struct datacenter_health *dh = &h->datacenters[dc];
 
-        table_add(&t, "%s%s", d->name, site == 0 ? " (this one)" : "");
+        table_add(&t, "%s%s", d->name, dc == 0 ? " (this one)" : "");
         table_add(&t, "%s%s", datacenter_state_name(d->state), dh->sum.cut_off ? ", cut off" : "");
         table_add(&t, "%u of %u", dh->nodes_up, dh->nodes);
         if (datacenter_stats_is_changing(d) && dh->vnodes > 0)
             table_add(&t, "%u of %u", dh->vnodes_done, dh->vnodes);
         else
             add_dashes(&t, 1);
-        if (site > 0 && !h->view.groups.db0_linearizable)
-            add_shipping(&t, h, site);
+        if (dc > 0 && !h->view.groups.db0_linearizable)
+            add_shipping(&t, h, dc);
         else
             add_dashes(&t, 4);
     }
@@ -120,11 +120,11 @@ static void json_members(const struct health *h, const struct ring_datacenter *d
     json_end(j);
 }
 
-static void json_remote(const struct health *h, uint8_t site, struct json *j)
+static void json_remote(const struct health *h, uint8_t dc, struct json *j)
 {
-    const struct datacenter_report *sum = &h->datacenters[site].sum;
+    const struct datacenter_report *sum = &h->datacenters[dc].sum;
 
-    json_number(j, "epoch", h->view.datacenters[site].epoch);
+    json_number(j, "epoch", h->view.datacenters[dc].epoch);
     json_number(j, "lag_ms", sum->lag_ms);
     json_bool(j, "lag_unknown", sum->lag_unknown);
     json_number(j, "backlog_objects", sum->objects);
@@ -134,7 +134,7 @@ static void json_remote(const struct health *h, uint8_t site, struct json *j)
     json_number(j, "sync_age_ms", sum->sync_age_ms);
     json_bool(j, "tombstone_removal_suspended", sum->suspends_tombstones);
     if (sum->suspends_tombstones)
-        json_number(j, "suspended_since_ms", health_last_sync_ms(h, site));
+        json_number(j, "suspended_since_ms", health_last_sync_ms(h, dc));
 }
 
 static void json_head(struct json *j, const char *name, enum datacenter_state state, bool local,
@@ -154,20 +154,20 @@ void datacenter_show_json(const struct health *h, bool with_members, struct json
         return;
     loss_json(h, j);
     json_array(j, "datacenters");
-    for (uint8_t site = 0; site < datacenter_count(&h->view); site++) {
-        const struct ring_datacenter *d = &h->view.datacenters[site];
-        const struct datacenter_health *dh = &h->datacenters[site];
+    for (uint8_t dc = 0; dc < datacenter_count(&h->view); dc++) {
+        const struct ring_datacenter *d = &h->view.datacenters[dc];
+        const struct datacenter_health *dh = &h->datacenters[dc];
 
         json_object(j, NULL);
-        json_head(j, d->name, d->state, site == 0, dh);
+        json_head(j, d->name, d->state, dc == 0, dh);
         json_hex(j, "id", d->id);
         if (datacenter_stats_is_changing(d)) {
             json_number(j, "replicas", dh->vnodes);
             json_number(j, "replicas_done", dh->vnodes_done);
         }
-        if (site > 0)
-            json_remote(h, site, j);
-        if (site > 0 && with_members)
+        if (dc > 0)
+            json_remote(h, dc, j);
+        if (dc > 0 && with_members)
             json_members(h, d, j);
         json_end(j);
     }

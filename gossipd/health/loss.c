@@ -27,9 +27,9 @@ static struct loss better(struct loss a, struct loss b)
 
 /* ---- the available database 0 ---- */
 
-static uint64_t epoch_of(const struct ring_view *v, uint8_t site)
+static uint64_t epoch_of(const struct ring_view *v, uint8_t dc)
 {
-    return site == 0 ? v->epoch : v->datacenters[site].epoch;
+    return dc == 0 ? v->epoch : v->datacenters[dc].epoch;
 }
 
 void loss_read_digests(const struct membership *m, uint64_t polled_us, struct health *h)
@@ -170,22 +170,22 @@ struct loss loss_without(const struct health *h, uint32_t database, uint8_t from
 }
 
 /* A group that moves is still where its leader is. If no leader answers, any voter may lead beyond a cut. */
-static bool may_lead_in(const struct health *h, struct group_id group, uint8_t site)
+static bool may_lead_in(const struct health *h, struct group_id group, uint8_t dc)
 {
     const struct group_health *gh = &h->groups[group.number];
 
     if (gh->service == SERVICE_OK && gh->leader != RING_NO_OWNER)
-        return h->view.members[gh->leader].site == site;
-    return group_place_home(&h->view, group_database(group)) == site ||
-           admin_health_datacenters_has_voter(h, group, site);
+        return h->view.members[gh->leader].site == dc;
+    return group_place_home(&h->view, group_database(group)) == dc ||
+           admin_health_datacenters_has_voter(h, group, dc);
 }
 
-static bool accepts_writes(const struct health *h, uint32_t database, uint8_t site)
+static bool accepts_writes(const struct health *h, uint32_t database, uint8_t dc)
 {
     if (!group_exists(&h->view.groups, database))
-        return is_shipped(h, database) && h->view.datacenters[site].state != DATACENTER_JOINING;
+        return is_shipped(h, database) && h->view.datacenters[dc].state != DATACENTER_JOINING;
     for (uint32_t shard = 0; shard < group_shards(&h->view, database); shard++)
-        if (may_lead_in(h, group_of_shard(database, shard), site))
+        if (may_lead_in(h, group_of_shard(database, shard), dc))
             return true;
     return false;
 }

@@ -22,7 +22,7 @@ struct loss {
 /* A node that sends no report is as far behind as its last gossip digest said, plus the time since then. */
 void loss_read_digests(const struct membership *m, uint64_t polled_us, struct health *h);
 
-/* `from` and `to` are different sites. A linearizable database needs h->groups. */
+/* `from` and `to` are different data centres. A linearizable database needs h->groups. */
 struct loss loss_of(const struct health *h, uint32_t database, uint8_t from, uint8_t to);
 
 /* The answer for all data centres that would remain: that of the best one. */

@@ -1,7 +1,7 @@
 /* See placement_summary.h. Runs in gossipd. */
 #include "gossipd/health/placement_summary.h"
 
-#define SURVIVING_SITES 3 /* of two, neither can form a majority alone */
+#define SURVIVING_DCS 3 /* of two, neither can form a majority alone */
 
 static const char *const state_names[] = {[PLACEMENT_REACHED] = "reached",
                                           [PLACEMENT_MOVING] = "moving",
@@ -26,7 +26,7 @@ enum placement_state placement_summary_state(const struct health *h, uint32_t da
         return PLACEMENT_UNKNOWN;
     if (moving)
         return PLACEMENT_MOVING;
-    return wanted->survive == RING_SURVIVE_DATACENTER && layout.voter_dcs < SURVIVING_SITES
+    return wanted->survive == RING_SURVIVE_DATACENTER && layout.voter_dcs < SURVIVING_DCS
                ? PLACEMENT_REDUCED
                : PLACEMENT_REACHED;
 }
@@ -50,7 +50,7 @@ void placement_summary_add_cells(const struct health *h, uint32_t database, stru
 {
     const struct ring_view *v = &h->view;
     const char *home = home_name(v, database);
-    char sites[LIMIT_DATACENTERS * LIMIT_NAME] = "-";
+    char dcs[LIMIT_DATACENTERS * LIMIT_NAME] = "-";
     size_t len = 0;
 
     if (!group_exists(&v->groups, database)) {
@@ -60,13 +60,13 @@ void placement_summary_add_cells(const struct health *h, uint32_t database, stru
         table_add(t, "-");
         return;
     }
-    for (uint8_t site = 0; site < datacenter_count(v); site++)
-        if (v->placement[database].replicas_in >> site & 1)
-            len += (size_t)snprintf(sites + len, sizeof sites - len, "%s%s", len > 0 ? "," : "",
-                                    v->datacenters[site].name);
+    for (uint8_t dc = 0; dc < datacenter_count(v); dc++)
+        if (v->placement[database].replicas_in >> dc & 1)
+            len += (size_t)snprintf(dcs + len, sizeof dcs - len, "%s%s", len > 0 ? "," : "",
+                                    v->datacenters[dc].name);
     table_add(t, "%s", home[0] != 0 ? home : "?");
     table_add(t, "%s", survival_name(&v->placement[database]));
-    table_add(t, "%s", sites);
+    table_add(t, "%s", dcs);
     table_add(t, "%s", state_names[placement_summary_state(h, database)]);
 }
 
@@ -79,9 +79,9 @@ void placement_summary_json(const struct health *h, uint32_t database, struct js
     json_text(j, "home", home_name(v, database));
     json_text(j, "survive", survival_name(&v->placement[database]));
     json_array(j, "replicas_in");
-    for (uint8_t site = 0; site < datacenter_count(v); site++)
-        if (v->placement[database].replicas_in >> site & 1)
-            json_text(j, NULL, v->datacenters[site].name);
+    for (uint8_t dc = 0; dc < datacenter_count(v); dc++)
+        if (v->placement[database].replicas_in >> dc & 1)
+            json_text(j, NULL, v->datacenters[dc].name);
     json_end(j);
     json_text(j, "state", state_names[state]);
     json_bool(j, "reached", state == PLACEMENT_REACHED);

@@ -63,24 +63,25 @@ static const char *quote(const struct group_hot_name *name, char out[NAME_TEXT])
 static void describe_hot(const struct health *h, const struct group_health *gh, bool names_keys,
                          char out[REMEDY_TEXT])
 {
-    const struct group_utilization *load = &gh->best->utilization;
-    const char *what = load->hot == GROUP_HOT_KEY ? "key" : "hash tag";
-    const char *remedy =
-        load->hot == GROUP_HOT_KEY ? "spread its load over several keys" : "use several tags";
+    const struct group_utilization *utilization = &gh->best->utilization;
+    const char *what = utilization->hot == GROUP_HOT_KEY ? "key" : "hash tag";
+    const char *remedy = utilization->hot == GROUP_HOT_KEY ? "spread its load over several keys"
+                                                           : "use several tags";
     char name[NAME_TEXT];
 
     if (names_keys && gh->leader == h->view.self)
         snprintf(out, REMEDY_TEXT,
                  "%u%% of its requests use the %s %s, which shards cannot help: %s",
-                 load->hot_percent, what, quote(&load->name, name), remedy);
+                 utilization->hot_percent, what, quote(&utilization->name, name), remedy);
     else
         snprintf(out, REMEDY_TEXT,
                  "%u%% of its requests use one %s in slot %u, which shards cannot help: %s. "
                  "clockwise health on %s names it",
-                 load->hot_percent, what, load->slot, remedy, h->view.members[gh->leader].name);
+                 utilization->hot_percent, what, utilization->slot, remedy,
+                 h->view.members[gh->leader].name);
 }
 
-static void advise_on_load(const struct health *h, uint32_t db, char out[REMEDY_TEXT])
+static void advise_on_utilization(const struct health *h, uint32_t db, char out[REMEDY_TEXT])
 {
     uint32_t shards = group_shards(&h->view, db), workers = shard_advice_workers(&h->view, db);
     uint32_t count = 2 * shards;
@@ -109,7 +110,7 @@ static uint32_t busy_percent(const struct group_health *gh)
 }
 
 /* One note for the busiest shard with a hot key or tag, or one for all busy shards without. */
-static void check_load(struct health *h, uint32_t db, bool hot, bool names_keys)
+static void check_utilization(struct health *h, uint32_t db, bool hot, bool names_keys)
 {
     const struct group_health *busiest = NULL;
     char list[GROUP_MASK_TEXT], remedy[REMEDY_TEXT];
@@ -134,7 +135,7 @@ static void check_load(struct health *h, uint32_t db, bool hot, bool names_keys)
     if (hot)
         describe_hot(h, busiest, names_keys, remedy);
     else
-        advise_on_load(h, db, remedy);
+        advise_on_utilization(h, db, remedy);
     admin_finding_add(h, HEALTH_OK, SAFE, "the %s of %s %s %u%% of a core; %s",
                       busy.count > 1 ? "leaders" : "leader", group_mask_text(&busy, &h->view, list),
                       busy.count > 1 ? "keep using up to" : "keeps using", busy_percent(busiest),
@@ -216,8 +217,8 @@ void shard_advice_check(struct health *h, bool names_keys)
         /* A split takes time and space itself. */
         if (split.goal != 0 || split.trimming > 0 || split.kept_keys > 0)
             continue;
-        check_load(h, db, true, names_keys);
-        check_load(h, db, false, names_keys);
+        check_utilization(h, db, true, names_keys);
+        check_utilization(h, db, false, names_keys);
         check_disks(h, db);
     }
 }

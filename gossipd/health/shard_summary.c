@@ -48,7 +48,7 @@ struct status_shard shard_summary_describe(const struct health *h, struct group_
                              .failing = group_mask_has(&h->failing, group),
                              .degraded = admin_group_is_degraded(gh),
                              .size = size_of(gh->best),
-                             .requests_per_s = admin_load_per_second(gh->requests_per_ks),
+                             .requests_per_s = admin_utilization_per_second(gh->requests_per_ks),
                              .in_doubt = gh->best != NULL ? gh->best->in_doubt : 0};
 
     snprintf(s.state, sizeof s.state, "%s", admin_group_state_text(gh));

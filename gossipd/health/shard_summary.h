@@ -11,10 +11,10 @@ struct shard_summary {
     const struct group_health *worst; /* its state is the database's */
     struct status_database size;      /* a sum is known if all its parts are */
     uint64_t requests_per_ks;
-    struct load_crossing crossing; /* of all members that report */
-    uint32_t busiest, largest;     /* shards */
-    uint32_t leaders;              /* members that lead a shard */
-    uint16_t led[LIMIT_MEMBERS];   /* the shards of each */
+    struct crossing_utilization crossing; /* of all members that report */
+    uint32_t busiest, largest;            /* shards */
+    uint32_t leaders;                     /* members that lead a shard */
+    uint16_t led[LIMIT_MEMBERS];          /* the shards of each */
 };
 
 void shard_summary_make(const struct health *h, uint32_t database, struct shard_summary *out);

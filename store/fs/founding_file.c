@@ -29,7 +29,7 @@ int founding_file_load(const char *data_dir, struct founding_saved *out)
         return rc == -ERR_LIMIT ? -ERR_CORRUPT : rc;
     if (len != BYTES || memcmp(b, magic, sizeof magic) != 0 ||
         load_le64(b + 8) != hash64(b + BODY, BYTES - BODY) || load_le64(b + 16) == 0 ||
-        b[56] < FOUNDING_ACCEPTED || b[56] > FOUNDING_PUBLISHED)
+        b[56] < BOOTSTRAP_ACCEPTED || b[56] > BOOTSTRAP_PUBLISHED)
         return -ERR_CORRUPT;
     out->record.id = load_le64(b + 16);
     out->record.epoch = load_le64(b + 24);

@@ -7,12 +7,12 @@
  *   24     8    the record's epoch
  *   32     8    the epoch of the node's standalone ring, or 0
  *   40     16   the proposer of that ring
- *   56     1    enum founding_stage
+ *   56     1    enum group_bootstrap_stage
  *   57     1    databases */
 #ifndef CLOCKWISE_STORE_FS_FOUNDING_FILE_H
 #define CLOCKWISE_STORE_FS_FOUNDING_FILE_H
 
-#include "core/member/founding.h"
+#include "core/member/group_bootstrap.h"
 
 #define FOUNDING_FILE "founding"
 

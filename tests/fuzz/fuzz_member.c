@@ -1,7 +1,7 @@
 /* Fuzz target: what other gossipds say, behind the envelope. The input is a sequence of gossip messages,
  * said by one of a few members, with time passing in between. Whatever it is, the view made of it
  * is valid and nothing grows beyond its bounds. */
-#include "core/member/founding.h"
+#include "core/member/group_bootstrap.h"
 #include "core/member/member_datacenter.h"
 #include "core/member/shard_map.h"
 #include "ipc/msg_codec.h"
@@ -14,7 +14,7 @@
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 static struct membership members;
-static struct founding founding;
+static struct group_bootstrap founding;
 static struct shard_gossip shards;
 static void *memory;
 static struct ring_view view;
@@ -65,20 +65,20 @@ static void no_refusal(void *arg, const char *text)
     (void)arg, (void)text;
 }
 
-static void place(void *arg, struct founding_voters *out)
+static void place(void *arg, struct group_bootstrap_voters *out)
 {
     (void)arg;
     out->count[1] = 1;
 }
 
-static void start_job(void *arg, const struct founding_job *job)
+static void start_job(void *arg, const struct group_bootstrap_job *job)
 {
     (void)arg;
     for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
         require(job->voter_count[group] <= LIMIT_REPLICAS);
 }
 
-static void ignore_refusal(void *arg, enum founding_refusal why,
+static void ignore_refusal(void *arg, enum group_bootstrap_refusal why,
                            const struct founding_record *record)
 {
     (void)arg, (void)why, (void)record;
@@ -89,10 +89,10 @@ static void take_founding(const struct node_id *sender, struct gossip_FOUNDING *
 {
     if (m->echo & 1)
         m->echo = founding.nonce;
-    (void)founding_receive(&founding, sender, m);
-    require(founding_step(&founding, now_us) > now_us);
+    (void)group_bootstrap_receive(&founding, sender, m);
+    require(group_bootstrap_step(&founding, now_us) > now_us);
     if (founding.busy)
-        founding_job_done(&founding, 0, now_us);
+        group_bootstrap_job_done(&founding, 0, now_us);
 }
 
 static void take_shards(const struct node_id *sender, const struct gossip_SHARDS *m,
@@ -108,7 +108,7 @@ static void take_shards(const struct node_id *sender, const struct gossip_SHARDS
 
 static void begin(bool labelled)
 {
-    const struct founding_host founding_host = {
+    const struct group_bootstrap_host group_bootstrap_host = {
         .place = place, .start_job = start_job, .refuse = ignore_refusal};
     const struct member_host host = {.send = hear,
                                      .sync = no_sync,
@@ -133,7 +133,8 @@ static void begin(bool labelled)
     free(memory);
     memory = malloc(member_memory(FEW));
     member_init(&members, memory, FEW, &conf, &host, &self, 1000, 1);
-    founding_init(&founding, &members, &founding_host, 2, &(struct founding_saved){0}, 1);
+    group_bootstrap_init(&founding, &members, &group_bootstrap_host, 2, &(struct founding_saved){0},
+                         1);
     shard_map_init(&shards, &members, &(struct shard_map){0}, 0);
 }
 

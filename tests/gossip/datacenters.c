@@ -1,14 +1,14 @@
 /* Scenarios with several data centres. The seed decides their number, sizes and distance, and the faults. */
 #include "tests/gossip/datacenters.h"
 
-#include "tests/gossip/sites.h"
+#include "tests/gossip/dcs.h"
 
-#define SETTLE_US  (120 * SECOND)
-#define RETURN_US  (10 * SECOND) /* from the end of a cut until every node is alive everywhere */
-#define DETECT_US  (60 * SECOND) /* from the start of a cut until all beyond it are faulty */
-#define KILLS      12
-#define KILLED_US  (3 * SECOND) /* the mean until a killed node is faulty in its data centre */
-#define FOUNDED_US (20 * SECOND)
+#define SETTLE_US       (120 * SECOND)
+#define RETURN_US       (10 * SECOND) /* from the end of a cut until every node is alive everywhere */
+#define DETECT_US       (60 * SECOND) /* from the start of a cut until all beyond it are faulty */
+#define KILLS           12
+#define KILLED_US       (3 * SECOND) /* the mean until a killed node is faulty in its data centre */
+#define BOOTSTRAPPED_US (20 * SECOND)
 
 #define REQUIRE(condition, text)                                                                   \
     do {                                                                                           \
@@ -19,44 +19,44 @@
 /* ---- steps ---- */
 
 /* All nodes so far are the seeds of one new cluster. */
-static void share_seeds(struct sites *w)
+static void share_seeds(struct dcs *w)
 {
     for (unsigned s = 0; s < w->count; s++)
-        w->site[s].seeds = (1ull << w->nodes) - 1;
+        w->dc[s].seeds = (1ull << w->nodes) - 1;
 }
 
-static void add_founders(struct sites *w, unsigned count, unsigned most_nodes)
+static void add_seeds(struct dcs *w, unsigned count, unsigned most_nodes)
 {
     for (unsigned s = 0; s < count; s++)
-        sites_add(w, NULL, 1 + sites_draw(w, most_nodes));
+        dcs_add(w, NULL, 1 + dcs_draw(w, most_nodes));
     share_seeds(w);
 }
 
-static bool found_calmly(struct sites *w)
+static bool bootstrap_calmly(struct dcs *w)
 {
     for (unsigned i = 0; i < w->nodes; i++)
-        sites_start(w, i);
-    sites_run(w, FOUNDED_US);
-    return sites_are_settled(w);
+        dcs_start(w, i);
+    dcs_run(w, BOOTSTRAPPED_US);
+    return dcs_are_settled(w);
 }
 
-static bool found_under_faults(struct sites *w, unsigned count)
+static bool bootstrap_under_faults(struct dcs *w, unsigned count)
 {
-    w->kit.loss = sites_draw(w, 2) ? 0 : 50000;
-    add_founders(w, count, 3);
-    sites_disturb(w, sites_draw(w, 30 * SECOND));
-    return sites_await(w, SETTLE_US, sites_are_settled);
+    w->kit.loss = dcs_draw(w, 2) ? 0 : 50000;
+    add_seeds(w, count, 3);
+    dcs_disturb(w, dcs_draw(w, 30 * SECOND));
+    return dcs_await(w, SETTLE_US, dcs_are_settled);
 }
 
-static unsigned node_of(struct sites *w, unsigned site)
+static unsigned node_of(struct dcs *w, unsigned dc)
 {
-    return w->site[site].first + sites_draw(w, w->site[site].count);
+    return w->dc[dc].first + dcs_draw(w, w->dc[dc].count);
 }
 
-/* Do all nodes of one site hold this node for faulty? */
-static bool is_faulty_in(struct sites *w, unsigned site, unsigned node)
+/* Do all nodes of one data centre hold this node for faulty? */
+static bool is_faulty_in(struct dcs *w, unsigned dc, unsigned node)
 {
-    FOR_NODES (i, w, site) {
+    FOR_NODES (i, w, dc) {
         if (i != node && kit_state(&w->kit, i, node) != MEMBER_FAULTY)
             return false;
     }
@@ -64,74 +64,74 @@ static bool is_faulty_in(struct sites *w, unsigned site, unsigned node)
 }
 
 /* An operator tries again until the change is accepted. */
-static bool insist(struct sites *w, unsigned at_site, enum ring_change_kind kind, unsigned site)
+static bool insist(struct dcs *w, unsigned at_dc, enum ring_change_kind kind, unsigned dc)
 {
-    for (uint64_t end_us = w->kit.now_us + SETTLE_US; w->kit.now_us < end_us; sites_run(w, SECOND))
-        if (sites_commit(w, node_of(w, at_site), kind, site))
+    for (uint64_t end_us = w->kit.now_us + SETTLE_US; w->kit.now_us < end_us; dcs_run(w, SECOND))
+        if (dcs_commit(w, node_of(w, at_dc), kind, dc))
             return true;
     return false;
 }
 
-static bool settle_under_faults(struct sites *w)
+static bool settle_under_faults(struct dcs *w)
 {
-    sites_disturb(w, sites_draw(w, 60 * SECOND));
-    return sites_await(w, SETTLE_US, sites_are_settled);
+    dcs_disturb(w, dcs_draw(w, 60 * SECOND));
+    return dcs_await(w, SETTLE_US, dcs_are_settled);
 }
 
-static bool has_exited(const struct sites *w, unsigned site)
+static bool has_exited(const struct dcs *w, unsigned dc)
 {
-    FOR_NODES (i, w, site) {
+    FOR_NODES (i, w, dc) {
         if (!w->node[i].exited)
             return false;
     }
     return true;
 }
 
-static const char *join(struct sites *w, unsigned at_site, const char *name)
+static const char *join(struct dcs *w, unsigned at_dc, const char *name)
 {
-    unsigned site = sites_add(w, name, 1 + sites_draw(w, 3));
+    unsigned dc = dcs_add(w, name, 1 + dcs_draw(w, 3));
 
-    w->site[site].seeds |= 1ull << node_of(w, at_site);
-    sites_disturb(w, sites_draw(w, 20 * SECOND));
-    sites_run(w, FOUNDED_US);
-    FOR_NODES (i, w, site) {
+    w->dc[dc].seeds |= 1ull << node_of(w, at_dc);
+    dcs_disturb(w, dcs_draw(w, 20 * SECOND));
+    dcs_run(w, BOOTSTRAPPED_US);
+    FOR_NODES (i, w, dc) {
         REQUIRE(member_datacenter_state(&w->kit.node[i].m) == DATACENTER_WAITING,
                 "a new data centre does not wait for the commit");
     }
-    REQUIRE(insist(w, at_site, RING_JOIN_DATACENTER, site), "a join is refused");
+    REQUIRE(insist(w, at_dc, RING_JOIN_DATACENTER, dc), "a join is refused");
     REQUIRE(settle_under_faults(w), "a join does not finish");
     return NULL;
 }
 
 /* ---- failure detection ---- */
 
-static const char *cuts(struct sites *w)
+static const char *cuts(struct dcs *w)
 {
     static const uint64_t longest_us[] = {2 * SECOND, 12 * SECOND, 120 * SECOND};
 
-    add_founders(w, 2 + sites_draw(w, 3), SITE_NODES);
-    REQUIRE(found_calmly(w), "the cluster does not start");
+    add_seeds(w, 2 + dcs_draw(w, 3), DC_NODES);
+    REQUIRE(bootstrap_calmly(w), "the cluster does not start");
     w->strict = true;
-    sites_run(w, 30 * SECOND);
+    dcs_run(w, 30 * SECOND);
     for (unsigned round = 0; round < 4; round++) {
         do {
-            sites_cut_at_random(w);
-            sites_run(w, sites_draw(w, longest_us[sites_draw(w, 3)]));
-        } while (sites_draw(w, 3) == 0);
-        sites_heal(w);
-        REQUIRE(sites_await(w, RETURN_US, sites_are_connected), "a data centre returns slowly");
-        sites_run(w, sites_draw(w, 10 * SECOND));
+            dcs_cut_at_random(w);
+            dcs_run(w, dcs_draw(w, longest_us[dcs_draw(w, 3)]));
+        } while (dcs_draw(w, 3) == 0);
+        dcs_heal(w);
+        REQUIRE(dcs_await(w, RETURN_US, dcs_are_connected), "a data centre returns slowly");
+        dcs_run(w, dcs_draw(w, 10 * SECOND));
     }
     return NULL;
 }
 
-static const char *cut_beside_a_third(struct sites *w)
+static const char *cut_beside_a_third(struct dcs *w)
 {
-    add_founders(w, 3, 4);
-    REQUIRE(found_calmly(w), "the cluster does not start");
+    add_seeds(w, 3, 4);
+    REQUIRE(bootstrap_calmly(w), "the cluster does not start");
     w->strict = true;
-    sites_cut(w, 0, 1);
-    sites_run(w, DETECT_US);
+    dcs_cut(w, 0, 1);
+    dcs_run(w, DETECT_US);
     FOR_NODES (i, w, 1) {
         REQUIRE(is_faulty_in(w, 0, i), "a cut goes unnoticed");
     }
@@ -139,57 +139,57 @@ static const char *cut_beside_a_third(struct sites *w)
 }
 
 /* The other data centre reaches this node only through its neighbours. */
-static const char *report_passed_on(struct sites *w)
+static const char *report_passed_on(struct dcs *w)
 {
-    sites_add(w, NULL, 3);
-    sites_add(w, NULL, 3);
+    dcs_add(w, NULL, 3);
+    dcs_add(w, NULL, 3);
     share_seeds(w);
-    REQUIRE(found_calmly(w), "the cluster does not start");
+    REQUIRE(bootstrap_calmly(w), "the cluster does not start");
     uint64_t incarnation = w->kit.node[0].m.row[0].m.incarnation;
 
     w->strict = true;
-    sites_cut(w, 0, 1);
-    sites_run(w, DETECT_US);
-    sites_heal(w);
+    dcs_cut(w, 0, 1);
+    dcs_run(w, DETECT_US);
+    dcs_heal(w);
     w->kit.distance_us = 0;
-    w->kit.node[0].site = NO_SITE;
-    w->kit.cut[NO_SITE] = 1u << 1;
-    w->kit.cut[1] = 1u << NO_SITE;
-    sites_run(w, SETTLE_US);
+    w->kit.node[0].site = NO_DC;
+    w->kit.cut[NO_DC] = 1u << 1;
+    w->kit.cut[1] = 1u << NO_DC;
+    dcs_run(w, SETTLE_US);
     REQUIRE(w->kit.node[0].m.row[0].m.incarnation > incarnation,
             "a node cannot refute what its neighbours have heard from another data centre");
     return NULL;
 }
 
 /* A small data centre beside large ones, which may be cut off. */
-static const char *local_kills(struct sites *w)
+static const char *local_kills(struct dcs *w)
 {
     uint64_t total_us = 0;
 
-    sites_add(w, NULL, 3);
-    sites_add(w, NULL, SITE_NODES);
-    sites_add(w, NULL, SITE_NODES);
+    dcs_add(w, NULL, 3);
+    dcs_add(w, NULL, DC_NODES);
+    dcs_add(w, NULL, DC_NODES);
     share_seeds(w);
-    REQUIRE(found_calmly(w), "the cluster does not start");
+    REQUIRE(bootstrap_calmly(w), "the cluster does not start");
     for (unsigned kill = 0; kill < KILLS; kill++) {
         unsigned victim = node_of(w, 0);
-        bool cut = sites_draw(w, 2);
+        bool cut = dcs_draw(w, 2);
 
         if (cut)
-            sites_isolate(w, 0);
-        sites_run(w, sites_draw(w, 8 * SECOND));
+            dcs_isolate(w, 0);
+        dcs_run(w, dcs_draw(w, 8 * SECOND));
         uint64_t killed_us = w->kit.now_us;
 
-        sites_stop(w, victim);
+        dcs_stop(w, victim);
         while (!is_faulty_in(w, 0, victim) && w->kit.now_us < killed_us + DETECT_US)
-            sites_run(w, SECOND / 10);
+            dcs_run(w, SECOND / 10);
         total_us += w->kit.now_us - killed_us;
-        sites_run(w, RETURN_US);
+        dcs_run(w, RETURN_US);
         REQUIRE(cut || is_faulty_in(w, 1, victim), "another data centre misses a failure");
-        sites_heal(w);
-        sites_start(w, victim);
-        REQUIRE(sites_await(w, SETTLE_US, sites_are_connected), "a node does not return");
-        sites_run(w, 10 * SECOND);
+        dcs_heal(w);
+        dcs_start(w, victim);
+        REQUIRE(dcs_await(w, SETTLE_US, dcs_are_connected), "a node does not return");
+        dcs_run(w, 10 * SECOND);
     }
     REQUIRE(total_us <= KILLS * KILLED_US, "remote nodes slow the local failure detection");
     return NULL;
@@ -197,22 +197,21 @@ static const char *local_kills(struct sites *w)
 
 /* ---- data centres that come and go ---- */
 
-static const char *bootstrap(struct sites *w)
+static const char *bootstrap(struct dcs *w)
 {
-    REQUIRE(found_under_faults(w, 2 + sites_draw(w, 3)), "the cluster does not start");
+    REQUIRE(bootstrap_under_faults(w, 2 + dcs_draw(w, 3)), "the cluster does not start");
     return NULL;
 }
 
-static const char *join_and_leave(struct sites *w)
+static const char *join_and_leave(struct dcs *w)
 {
-    REQUIRE(found_under_faults(w, 1 + sites_draw(w, 3)), "the cluster does not start");
-    const char *failure = join(w, sites_draw(w, w->count), NULL);
-    unsigned leaver = sites_draw(w, w->count);
+    REQUIRE(bootstrap_under_faults(w, 1 + dcs_draw(w, 3)), "the cluster does not start");
+    const char *failure = join(w, dcs_draw(w, w->count), NULL);
+    unsigned leaver = dcs_draw(w, w->count);
 
     if (failure != NULL)
         return failure;
-    REQUIRE(insist(w, sites_draw(w, w->count), RING_LEAVE_DATACENTER, leaver),
-            "a leave is refused");
+    REQUIRE(insist(w, dcs_draw(w, w->count), RING_LEAVE_DATACENTER, leaver), "a leave is refused");
     REQUIRE(settle_under_faults(w), "a leave does not finish");
     for (unsigned s = 0; s < w->count; s++)
         REQUIRE(has_exited(w, s) == (s == leaver), "the wrong nodes have exited");
@@ -220,63 +219,63 @@ static const char *join_and_leave(struct sites *w)
 }
 
 /* Each leaves before it hears that the other does. */
-static const char *both_leave(struct sites *w)
+static const char *both_leave(struct dcs *w)
 {
-    REQUIRE(found_under_faults(w, 2), "the cluster does not start");
-    sites_cut(w, 0, 1);
+    REQUIRE(bootstrap_under_faults(w, 2), "the cluster does not start");
+    dcs_cut(w, 0, 1);
     for (unsigned s = 0; s < 2; s++)
-        (void)sites_commit(w, node_of(w, s), RING_LEAVE_DATACENTER, sites_draw(w, 4) ? s : 1 - s);
+        (void)dcs_commit(w, node_of(w, s), RING_LEAVE_DATACENTER, dcs_draw(w, 4) ? s : 1 - s);
     REQUIRE(settle_under_faults(w), "the leaves do not finish");
     REQUIRE(!has_exited(w, 0) || !has_exited(w, 1), "no data centre remains");
     return NULL;
 }
 
-/* A site is lost and removed, perhaps rebuilt under its name, and then its old nodes return. */
-static const char *removed_site_returns(struct sites *w)
+/* A data centre is lost and removed, perhaps rebuilt under its name, and then its old nodes return. */
+static const char *removed_dc_returns(struct dcs *w)
 {
-    REQUIRE(found_under_faults(w, 2 + sites_draw(w, 3)), "the cluster does not start");
-    unsigned lost = sites_draw(w, w->count), survivor = (lost + 1) % w->count;
+    REQUIRE(bootstrap_under_faults(w, 2 + dcs_draw(w, 3)), "the cluster does not start");
+    unsigned lost = dcs_draw(w, w->count), survivor = (lost + 1) % w->count;
 
-    w->site[lost].removed = w->site[lost].stopped = true;
+    w->dc[lost].removed = w->dc[lost].stopped = true;
     FOR_NODES (i, w, lost) {
-        sites_stop(w, i);
+        dcs_stop(w, i);
     }
-    sites_run(w, sites_draw(w, DETECT_US));
+    dcs_run(w, dcs_draw(w, DETECT_US));
     REQUIRE(insist(w, survivor, RING_REMOVE_DATACENTER, lost), "a removal is refused");
     REQUIRE(settle_under_faults(w), "a removal does not finish");
-    const char *failure = sites_draw(w, 2) ? join(w, survivor, w->site[lost].name) : NULL;
+    const char *failure = dcs_draw(w, 2) ? join(w, survivor, w->dc[lost].name) : NULL;
 
     if (failure != NULL)
         return failure;
-    w->site[lost].stopped = false;
+    w->dc[lost].stopped = false;
     REQUIRE(settle_under_faults(w) && has_exited(w, lost), "a removed data centre keeps running");
     return NULL;
 }
 
-/* Site 0 is cut off, and removes site 1 while the others remove it. */
-static const char *removed_site_removes(struct sites *w)
+/* Data centre 0 is cut off, and removes data centre 1 while the others remove it. */
+static const char *removed_dc_removes(struct dcs *w)
 {
-    REQUIRE(found_under_faults(w, 2 + sites_draw(w, 2)), "the cluster does not start");
-    w->site[0].removed = w->count > 2; /* the third site tells it */
-    sites_isolate(w, 0);
-    sites_run(w, DETECT_US);
+    REQUIRE(bootstrap_under_faults(w, 2 + dcs_draw(w, 2)), "the cluster does not start");
+    w->dc[0].removed = w->count > 2; /* the third data centre tells it */
+    dcs_isolate(w, 0);
+    dcs_run(w, DETECT_US);
     REQUIRE(insist(w, 1, RING_REMOVE_DATACENTER, 0) && insist(w, 0, RING_REMOVE_DATACENTER, 1),
             "a removal is refused");
-    sites_run(w, FOUNDED_US);
-    sites_disturb(w, sites_draw(w, 30 * SECOND));
-    sites_run(w, SETTLE_US);
-    REQUIRE(has_exited(w, 0) == w->site[0].removed, "a removed data centre keeps running");
+    dcs_run(w, BOOTSTRAPPED_US);
+    dcs_disturb(w, dcs_draw(w, 30 * SECOND));
+    dcs_run(w, SETTLE_US);
+    REQUIRE(has_exited(w, 0) == w->dc[0].removed, "a removed data centre keeps running");
     return NULL;
 }
 
-static const char *run_scenario(const char *(*scenario)(struct sites *w), uint64_t seed)
+static const char *run_scenario(const char *(*scenario)(struct dcs *w), uint64_t seed)
 {
-    static struct sites w;
+    static struct dcs w;
 
-    sites_open(&w, seed);
+    dcs_open(&w, seed);
     const char *failure = scenario(&w);
 
-    sites_close(&w);
+    dcs_close(&w);
     return w.failure != NULL ? w.failure : failure;
 }
 
@@ -284,7 +283,7 @@ bool datacenters_check(uint64_t seed, unsigned runs)
 {
     static const struct {
         const char *name;
-        const char *(*run)(struct sites *w);
+        const char *(*run)(struct dcs *w);
     } scenarios[] = {
         {"cuts", cuts},
         {"cut beside a third data centre", cut_beside_a_third},
@@ -293,8 +292,8 @@ bool datacenters_check(uint64_t seed, unsigned runs)
         {"bootstrap", bootstrap},
         {"join and leave", join_and_leave},
         {"both leave", both_leave},
-        {"removed site returns", removed_site_returns},
-        {"removed site removes another", removed_site_removes},
+        {"removed site returns", removed_dc_returns},
+        {"removed site removes another", removed_dc_removes},
     };
     bool ok = true;
 

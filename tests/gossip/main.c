@@ -3,7 +3,7 @@
 
 #include "core/planted.h"
 #include "tests/gossip/datacenters.h"
-#include "tests/gossip/founding.h"
+#include "tests/gossip/group_bootstrap.h"
 #include "tests/gossip/split.h"
 
 #include <getopt.h>
@@ -315,7 +315,7 @@ int main(int argc, char **argv)
     if (o.split_runs > 0)
         return !split_check(o.m.seed, o.split_runs);
     if (o.founding_runs > 0)
-        return !founding_check(o.m.seed, o.founding_runs);
+        return !group_bootstrap_check(o.m.seed, o.founding_runs);
     if (o.datacenter_runs > 0)
         return !datacenters_check(o.m.seed, o.datacenter_runs);
     struct cluster *c = measure_begin(&o.m, &m);

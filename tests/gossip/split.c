@@ -121,7 +121,7 @@ static void pause_a_while(struct world *w)
 }
 
 /* Nodes first to first + 2. */
-static void found_cluster(struct world *w, unsigned first)
+static void bootstrap_cluster(struct world *w, unsigned first)
 {
     for (unsigned i = first; i < first + 3; i++)
         start(w, i, 7u << first);
@@ -169,14 +169,14 @@ static bool reports_conflict(const struct world *w, unsigned i)
 
 static const char *restart_without_seeds(struct world *w)
 {
-    found_cluster(w, 0);
-    const struct node_id founded = w->kit.node[0].m.ring.proposer;
+    bootstrap_cluster(w, 0);
+    const struct node_id bootstrapped = w->kit.node[0].m.ring.proposer;
 
     start(w, 3, 7); /* waits to be joined */
     run(w, SETTLE_US);
     for (unsigned i = 0; i < 4; i++) {
         restart(w, i, draw(w, 2) ? 0 : 1u << i);
-        REQUIRE(node_id_equal(&w->kit.node[i].m.ring.proposer, &founded),
+        REQUIRE(node_id_equal(&w->kit.node[i].m.ring.proposer, &bootstrapped),
                 "a node dropped its saved ring");
         pause_a_while(w);
     }
@@ -188,7 +188,7 @@ static const char *restart_without_seeds(struct world *w)
 /* Its ring file is lost, so it starts alone under its old ID until the others reach it. */
 static const char *member_that_started_alone(struct world *w)
 {
-    found_cluster(w, 0);
+    bootstrap_cluster(w, 0);
     start(w, (unsigned)draw(w, 3), 0);
     run(w, SETTLE_US);
     REQUIRE(is_one_cluster(w), "the member did not return");
@@ -282,7 +282,7 @@ static const char *standalone_nodes_without_data(struct world *w)
     for (unsigned k = 0; k < 3; k++) {
         unsigned i = order[k];
 
-        /* A node that the founders have joined in the meantime is no longer standalone. */
+        /* A node that the seed nodes have joined in the meantime is no longer standalone. */
         if (w->kit.node[i].up && w->kit.node[i].m.ring.count > 1) {
             stop(w, i);
         } else if (i != with_data) {
@@ -304,7 +304,7 @@ static const char *stray_node(struct world *w)
 {
     bool stray_has_seeds = draw(w, 2);
 
-    found_cluster(w, 0);
+    bootstrap_cluster(w, 0);
     start(w, 3, 0);
     run(w, SECOND);
     start(w, 4, 7); /* waits to be joined */
@@ -328,7 +328,7 @@ static const char *stray_node(struct world *w)
 
 static const char *clone_of_a_member(struct world *w)
 {
-    found_cluster(w, 0);
+    bootstrap_cluster(w, 0);
     copy_disk(w, (unsigned)draw(w, 3), 3);
     for (unsigned round = 0; round < 2; round++) {
         start(w, 3, draw(w, 2) ? 7 : 0);
@@ -347,8 +347,8 @@ static const char *two_clusters(struct world *w)
 {
     unsigned changed = 3 + (unsigned)draw(w, 3);
 
-    found_cluster(w, 0);
-    found_cluster(w, 3);
+    bootstrap_cluster(w, 0);
+    bootstrap_cluster(w, 3);
     restart(w, changed, 63);
     run(w, SETTLE_US);
     for (unsigned i = 0; i < NODES; i++)
@@ -365,7 +365,7 @@ static const char *all_members_move(struct world *w)
 {
     unsigned order[3] = {0}, shift = 1 + (unsigned)draw(w, 3);
 
-    found_cluster(w, 0);
+    bootstrap_cluster(w, 0);
     for (unsigned i = 0; i < 3; i++) {
         struct member *self = &w->kit.node[i].self;
 
@@ -395,7 +395,7 @@ static const char *clocks_days_off(struct world *w)
     int64_t off_ms = (day_ms / 2 + (int64_t)draw(w, 5 * day_ms)) * (draw(w, 2) ? 1 : -1);
     unsigned order[3] = {0}, wrong = 1 + (unsigned)draw(w, 7), seeds = draw(w, 2) ? 7 : 0;
 
-    found_cluster(w, 0);
+    bootstrap_cluster(w, 0);
     for (int corrected = 0; corrected <= 1; corrected++) {
         shuffle(w, order);
         for (unsigned k = 0; k < 3; k++) {

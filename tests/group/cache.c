@@ -57,17 +57,17 @@ void cache_start(void)
 
     config = (struct data_config){MAXMEMORY, 1 + below(DATA_POLICY_COUNT - 1), 0, 0};
     world.profile.settings = DATA_SETTINGS_DEFAULT;
-    coordination_ask(GROUP_WRITE, "FLUSHDB");
-    coordination_ask(GROUP_WRITE, "CW.DATABASE SET maxmemory %d maxmemory-policy %s", MAXMEMORY,
-                     data_config_format(&config, DATA_CONFIG_POLICY, text));
-    struct slice rest = coordination_ask(0, "CW.REVISION")->reply;
+    coordination_request(GROUP_WRITE, "FLUSHDB");
+    coordination_request(GROUP_WRITE, "CW.DATABASE SET maxmemory %d maxmemory-policy %s", MAXMEMORY,
+                         data_config_format(&config, DATA_CONFIG_POLICY, text));
+    struct slice rest = coordination_request(0, "CW.REVISION")->reply;
 
     first_revision = (uint64_t)reply_number(&rest);
-    rest = coordination_ask(GROUP_WRITE, "CW.LEASE GRANT %d", HOUR_MS)->reply;
+    rest = coordination_request(GROUP_WRITE, "CW.LEASE GRANT %d", HOUR_MS)->reply;
     int64_t lease = reply_number(&rest);
 
     for (int key = 0; key < LEASED_KEYS; key++)
-        coordination_ask(GROUP_WRITE, "SET %02d leased LEASE %ld", key, lease);
+        coordination_request(GROUP_WRITE, "SET %02d leased LEASE %ld", key, lease);
 }
 
 void cache_step(void)
@@ -89,7 +89,7 @@ static uint64_t replay_changes(bool exists[CACHE_KEYS])
     uint64_t evictions = 0;
 
     for (int64_t revision = (int64_t)first_revision, count = 1; count > 0;) {
-        struct slice rest = coordination_ask(0, "CW.CHANGES %ld", revision)->reply;
+        struct slice rest = coordination_request(0, "CW.CHANGES %ld", revision)->reply;
 
         reply_number(&rest);
         revision = reply_number(&rest);
@@ -112,7 +112,7 @@ static uint64_t replay_changes(bool exists[CACHE_KEYS])
 
 static uint64_t revision_now(void)
 {
-    struct slice rest = coordination_ask(0, "CW.REVISION")->reply;
+    struct slice rest = coordination_request(0, "CW.REVISION")->reply;
 
     return (uint64_t)reply_number(&rest);
 }
@@ -121,11 +121,11 @@ void cache_check(void)
 {
     bool replayed[CACHE_KEYS] = {false};
     uint64_t revision = revision_now(), evictions = replay_changes(replayed), bytes = 0;
-    struct usage usage = check_info(coordination_ask(0, "CW.DATABASE INFO")->reply);
+    struct usage usage = check_info(coordination_request(0, "CW.DATABASE INFO")->reply);
     int64_t lengths[CACHE_KEYS];
 
     for (int key = 0; key < CACHE_KEYS; key++) {
-        struct slice rest = coordination_ask(0, "STRLEN %02d", key)->reply;
+        struct slice rest = coordination_request(0, "STRLEN %02d", key)->reply;
 
         lengths[key] = reply_number(&rest);
     }

@@ -216,15 +216,15 @@ void changes_check(void)
 
     /* Keys may still expire. */
     do {
-        struct slice rest = coordination_ask(0, "CW.REVISION")->reply;
+        struct slice rest = coordination_request(0, "CW.REVISION")->reply;
 
         before = (uint64_t)reply_number(&rest);
         for (size_t i = 0; i < NAMES; i++) {
-            rest = coordination_ask(0, "GET %s", names[i])->reply;
+            rest = coordination_request(0, "GET %s", names[i])->reply;
             values[i] = reply_string(&rest);
         }
         world_run(4 * ELECTION_MS);
-        rest = coordination_ask(0, "CW.REVISION")->reply;
+        rest = coordination_request(0, "CW.REVISION")->reply;
         after = (uint64_t)reply_number(&rest);
     } while (before != after);
     collect_changes();

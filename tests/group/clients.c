@@ -280,10 +280,10 @@ static void check_timing(const struct worker *w, const struct op *op, int status
 {
     uint64_t waited_ms = world.now_ms - op->submitted_ms;
     /* The database may have been distant for an earlier request of the session. */
-    uint64_t timeout_ms = world.site_count > 0 ? world.timeout_ms * 5 / 2 : world.timeout_ms;
+    uint64_t timeout_ms = world.dc_count > 0 ? world.timeout_ms * 5 / 2 : world.timeout_ms;
 
     if (waited_ms > op->timeout_ms + LATE_MS && world.now_ms > w->frozen_until_ms + LATE_MS &&
-        (world.site_count == 0 || waited_ms > timeout_ms + LATE_MS) &&
+        (world.dc_count == 0 || waited_ms > timeout_ms + LATE_MS) &&
         world.now_ms > w->progress_ms + timeout_ms + LATE_MS)
         world_fail("timeout: %s waited %lu ms", history_describe(op), waited_ms);
     if (status != 0 && waited_ms < op->timeout_ms && world.profile.sessions == 0 &&

@@ -131,7 +131,7 @@ static void await_replies(void)
         world_fail("progress: a command of a lease, a lock or the change stream gets no answer");
 }
 
-struct request *coordination_ask(uint32_t flags, const char *format, ...)
+struct request *coordination_request(uint32_t flags, const char *format, ...)
 {
     FORMAT(line, format);
     for (int tries = 0; tries < 1000; tries++) {
@@ -209,7 +209,7 @@ void coordination_check(struct node *leader, bool may_kill)
     FOR_REQUESTS (r)
         coordination_cancel(r);
     await_replies();
-    if (world.site_count > 0)
+    if (world.dc_count > 0)
         return; /* the drills take a local network for granted */
     if (world.profile.sessions == 0 && world.profile.stream_clients)
         streams_drill(leader);

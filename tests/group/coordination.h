@@ -26,7 +26,7 @@ struct request *coordination_send_through(struct worker *w, void (*done)(struct 
                                           uint32_t flags, const char *format, ...)
     __attribute__((format(printf, 4, 5)));
 /* In a healthy cluster: send it, and run the world until it has a reply or waits. */
-struct request *coordination_ask(uint32_t flags, const char *format, ...)
+struct request *coordination_request(uint32_t flags, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
 void coordination_cancel(struct request *r);
 

@@ -157,7 +157,7 @@ void direct_expect(struct direct *d, const char *reply, const char *failure)
                    d->status != 0 ? err_name(d->status) : history_printable(d->reply));
 }
 
-struct slice direct_ask(uint32_t flags, const char *command, const char *key, const char *rest)
+struct slice direct_request(uint32_t flags, const char *command, const char *key, const char *rest)
 {
     for (int tries = 0; tries < 100; tries++) {
         struct direct *d = direct_send(direct_worker(), flags, "%s %s %s", command, key, rest);

@@ -217,7 +217,7 @@ static void change_release(struct worker *w)
 {
     kill_node(w);
     w->node->old =
-        !w->node->old && world.shard_bits == 0 && world.site_count == 0 && !world.followers;
+        !w->node->old && world.shard_bits == 0 && world.dc_count == 0 && !world.followers;
     rings_gossip();
 }
 
@@ -399,7 +399,7 @@ static void fail_sync(struct worker *w)
 
 static void change_ring(struct worker *w)
 {
-    if (world.founded && !w->node->retired)
+    if (world.bootstrapped && !w->node->retired)
         rings_change(w->node->side);
 }
 
@@ -414,7 +414,7 @@ static void split_ring(struct worker *unused)
     uint32_t sides = below(1u << world.node_count);
 
     (void)unused;
-    if (world.split || !world.founded || world.site_count > 0)
+    if (world.split || !world.bootstrapped || world.dc_count > 0)
         return;
     if (chance(70))
         cut_between(sides, false);
@@ -506,7 +506,7 @@ void faults_start(void)
 {
     world.chaos = true;
     world_later(inject_next, NULL, below(500));
-    if (world.site_count > 0)
+    if (world.dc_count > 0)
         datacenters_start_faults();
     FOR_NODES (n)
         worker_disks_changed(n);

@@ -214,11 +214,11 @@ static void choose_profile(struct profile *p, uint32_t nodes)
 static void announce_founding(struct worker *unused)
 {
     (void)unused;
-    world.founded = true;
+    world.bootstrapped = true;
     rings_gossip();
 }
 
-static void found_groups(void)
+static void bootstrap_groups(void)
 {
     struct raft_member members[LIMIT_REPLICAS];
     struct raft_stored stored;
@@ -236,7 +236,7 @@ static void found_groups(void)
             wishes[g].nodes[i]->replicas[g].disk = worker_new_disk(&stored);
         }
     }
-    world.founded = chance(80);
+    world.bootstrapped = chance(80);
     world_later(announce_founding, NULL, below(200));
 }
 
@@ -277,10 +277,10 @@ static void create(uint64_t seed, bool sharded, bool placed, bool log)
             n->workers[i] = (struct worker){.node = n, .index = i};
     }
     if (placed)
-        datacenters_found();
+        datacenters_bootstrap();
     else
-        rings_found(0, nodes);
-    found_groups();
+        rings_bootstrap(0, nodes);
+    bootstrap_groups();
     for (uint32_t database = 0; placed && database < world.groups.databases; database++)
         datacenters_place_any(database);
     FOR_NODES (n)

@@ -348,12 +348,12 @@ void locks_check(void)
     check_history();
     world_run(TTL_MAX_MS + 4 * ELECTION_MS);
     for (uint32_t name = 0; name < NAMES; name++) {
-        if (token_of(coordination_ask(0, "CW.HOLDER n%u", name)) != 0)
+        if (token_of(coordination_request(0, "CW.HOLDER n%u", name)) != 0)
             world_fail("leases end: a lock is still held");
         if (is_pending(observers[name].request) && observers[name].token != 0)
             world_fail("no lost wake-up: CW.HOLDER has missed a change");
     }
-    if (!replied(coordination_ask(0, "EXISTS e0 e1 e2 e3"), ":0"))
+    if (!replied(coordination_request(0, "EXISTS e0 e1 e2 e3"), ":0"))
         world_fail("leases end: a key has outlived its lease");
     for (uint32_t i = 0; i < HOLDERS; i++)
         if (is_pending(holders[i].work))
@@ -370,17 +370,17 @@ void locks_drill(struct node *leader, bool may_kill)
 
     world.excused = may_kill ? leader : NULL;
     for (uint32_t i = 0; i < COUNT; i++)
-        ids[i] = integer_of(coordination_ask(GROUP_WRITE, "CW.LEASE GRANT %u", TTL_MS));
+        ids[i] = integer_of(coordination_request(GROUP_WRITE, "CW.LEASE GRANT %u", TTL_MS));
     for (uint32_t i = 0; i < COUNT - 1; i++)
-        waits[i] = coordination_ask(WAITS, "CW.LOCK drill %lu WAIT 0", ids[i]);
+        waits[i] = coordination_request(WAITS, "CW.LOCK drill %lu WAIT 0", ids[i]);
     world_run(500);
     uint64_t killed_ms = world.now_ms;
 
     if (may_kill)
         faults_kill_node(leader, true);
-    coordination_ask(GROUP_WRITE, "CW.LEASE REVOKE %lu", ids[0]);
-    waits[COUNT - 1] = coordination_ask(WAITS, "CW.LOCK drill %lu WAIT 0", ids[COUNT - 1]);
-    const struct request *ttl = coordination_ask(0, "CW.LEASE TTL %lu", ids[1]);
+    coordination_request(GROUP_WRITE, "CW.LEASE REVOKE %lu", ids[0]);
+    waits[COUNT - 1] = coordination_request(WAITS, "CW.LOCK drill %lu WAIT 0", ids[COUNT - 1]);
+    const struct request *ttl = coordination_request(0, "CW.LEASE TTL %lu", ids[1]);
 
     if (!replied(ttl, ":") || (may_kill && integer_of(ttl) + (ttl->ended_ms - killed_ms) < TTL_MS))
         world_fail("no lease ends early: a new leader has not given a lease its full time");
@@ -388,7 +388,7 @@ void locks_drill(struct node *leader, bool may_kill)
         world_run(4 * ELECTION_MS);
         if (!replied(waits[i], ":") || (i + 1 < COUNT && !waits[i + 1]->pending))
             world_fail("order of service: waiter %u is not the next to get the lock", i);
-        coordination_ask(GROUP_WRITE, "CW.LEASE REVOKE %lu", ids[i]);
+        coordination_request(GROUP_WRITE, "CW.LEASE REVOKE %lu", ids[i]);
     }
     world.excused = NULL;
     faults_start_node(leader);

@@ -10,11 +10,11 @@ void progress_take_wishes(void)
 {
     int side = 0;
 
-    while (world.sites[side].state >= DATACENTER_LEFT)
+    while (world.dcs[side].state >= DATACENTER_LEFT)
         side++;
     FOR_ALL_GROUPS (g)
         rings_wish(&world.nodes[world.rings[side].members[0]], g, &wishes[g]);
-    if (world.site_count > 0)
+    if (world.dc_count > 0)
         placement_check_wishes();
 }
 
@@ -63,7 +63,7 @@ static void log_replicas(void)
 
 void progress_await(bool (*reached)(void), const char *failure)
 {
-    /* Transactions that queue for one key take several round trips between the sites each. */
+    /* Transactions that queue for one key take several round trips between the data centres each. */
     if (world_run_until(reached, HEALING_MS + 250 * world.distance_ms))
         return;
     log_replicas();

@@ -25,7 +25,7 @@ static struct {
 
 static uint64_t grant(void)
 {
-    struct slice reply = coordination_ask(GROUP_WRITE, "CW.LEASE GRANT %u", TTL_MS)->reply;
+    struct slice reply = coordination_request(GROUP_WRITE, "CW.LEASE GRANT %u", TTL_MS)->reply;
 
     return (uint64_t)reply_number(&reply);
 }
@@ -108,7 +108,7 @@ void renewals_drill(void)
         step();
     }
     world.script_ms = 0;
-    on_renewal(coordination_ask(GROUP_WRITE, "CW.LEASE RENEW %lu", drill.lease));
+    on_renewal(coordination_request(GROUP_WRITE, "CW.LEASE RENEW %lu", drill.lease));
     set_backlog(false);
-    coordination_ask(GROUP_WRITE, "CW.LEASE REVOKE %lu", drill.lease);
+    coordination_request(GROUP_WRITE, "CW.LEASE REVOKE %lu", drill.lease);
 }

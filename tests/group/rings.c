@@ -90,15 +90,15 @@ static void fill_member(struct member *m, const struct ring *r, int at, const st
                          .going = r->going[at],
                          .protocol = PROTOCOL_NEWEST};
     bool is_noticed =
-        world.chaos || n->is_faulty || (world.site_count > 0 && world.cut[n->number][self->number]);
+        world.chaos || n->is_faulty || (world.dc_count > 0 && world.cut[n->number][self->number]);
 
     m->state = r->left[at] ? MEMBER_LEFT : reachable || !is_noticed ? MEMBER_ALIVE : MEMBER_FAULTY;
     m->lingers = r->left[at] && !n->retired;
 }
 
-void rings_add_remote(struct ring_view *v, const struct node *n, int site)
+void rings_add_remote(struct ring_view *v, const struct node *n, int dc)
 {
-    const struct ring *r = &world.rings[site];
+    const struct ring *r = &world.rings[dc];
     struct ring_datacenter *d = &v->datacenters[v->remote_datacenters];
 
     d->epoch = r->epoch;
@@ -140,10 +140,10 @@ struct publication *rings_publish(const struct node *n)
         v->shards[world.group_count] = n->shards;
     else if (world.fails_over)
         v->shards[world.failing_database] = n->shards;
-    v->groups.founding = world.founded ? world.groups.founding : 0;
+    v->groups.founding = world.bootstrapped ? world.groups.founding : 0;
     for (int i = 0; i < r->count; i++)
         fill_member(&v->members[i], r, i, n);
-    if (world.site_count > 0)
+    if (world.dc_count > 0)
         datacenters_fill_view(v, n);
     for (int p = 0; p < PARTITIONS; p++) {
         v->owner[p] = r->owner[p];
@@ -188,7 +188,7 @@ static void complete(struct ring *r)
     r->epoch++;
 }
 
-void rings_found(int side, uint32_t nodes)
+void rings_bootstrap(int side, uint32_t nodes)
 {
     for (uint32_t i = 0; i < nodes; i++)
         join(&world.rings[side]);
@@ -321,7 +321,7 @@ void rings_merge(void)
 void rings_settle(void)
 {
     rings_merge();
-    for (int side = 0; side == 0 || side < world.site_count; side++)
+    for (int side = 0; side == 0 || side < world.dc_count; side++)
         complete(&world.rings[side]);
     rings_gossip();
 }

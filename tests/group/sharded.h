@@ -146,7 +146,7 @@ void direct_await(struct direct *d);
 /* The reply must begin with this. */
 void direct_expect(struct direct *d, const char *reply, const char *failure);
 /* Repeat a command until it is answered. An error fails the run. */
-struct slice direct_ask(uint32_t flags, const char *command, const char *key, const char *rest);
+struct slice direct_request(uint32_t flags, const char *command, const char *key, const char *rest);
 /* Ask for 2^bits shards. */
 struct direct *direct_shard(struct worker *w, uint8_t bits);
 void direct_reply(uint64_t token, int status, struct slice reply);

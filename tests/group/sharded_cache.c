@@ -30,7 +30,7 @@ static void set_policy(uint64_t policy)
 
     snprintf(settings, sizeof settings, "maxmemory %d maxmemory-policy %s", MAXMEMORY,
              data_config_format(&(struct data_config){.policy = policy}, DATA_CONFIG_POLICY, name));
-    direct_ask(GROUP_WRITE | GROUP_FREES, "CW.DATABASE", "SET", settings);
+    direct_request(GROUP_WRITE | GROUP_FREES, "CW.DATABASE", "SET", settings);
     world_run(ELECTION_MS);
 }
 
@@ -129,7 +129,7 @@ static void use_the_room_that_another_shard_has_freed(void)
     direct_await(direct_send(direct_worker(), GROUP_WRITE | GROUP_FREES, "DEL {%s}%u",
                              tag_of(shard), first));
     fill(shard + 1, 1, 0);
-    direct_ask(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "", "");
+    direct_request(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "", "");
     fill(shard + 1, CAPACITY, 0);
 }
 
@@ -221,9 +221,9 @@ void sharded_cache_play(void)
     /* With a tiny deduplication table, a leader forgets sessions and reports unknown outcomes. */
     if (world.profile.sessions > 0)
         return;
-    direct_ask(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "", "");
+    direct_request(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "", "");
     scenes[world.seed % (sizeof scenes / sizeof *scenes)]();
-    direct_ask(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "", "");
-    direct_ask(GROUP_WRITE | GROUP_FREES, "CW.DATABASE", "SET",
-               "maxmemory 0 maxmemory-policy noeviction");
+    direct_request(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "", "");
+    direct_request(GROUP_WRITE | GROUP_FREES, "CW.DATABASE", "SET",
+                   "maxmemory 0 maxmemory-policy noeviction");
 }

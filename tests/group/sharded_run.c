@@ -227,14 +227,14 @@ static void forget_the_shards(void)
     txn_steps_hold_all(false);
     stale->shards.announced_bits = world.shard_bits;
     rings_gossip();
-    world.founding_lost = true;
+    world.bootstrap_lost = true;
     for (; attempts > 0; attempts--) {
         direct_await(direct_shard(stale->workers, 0));
         world_run(ELECTION_MS);
         direct_shard(stale->workers, world.shard_bits);
         world_run(12 * (uint64_t)ELECTION_MS);
     }
-    world.founding_lost = false;
+    world.bootstrap_lost = false;
     world_run(QUIET_MS);
     sharding_deafen(NULL);
     world_run(QUIET_MS);
@@ -261,7 +261,7 @@ void sharded_run_endure_disaster(uint32_t (*strike)(void))
 {
     txn_record_check();
     FOR_SHARDS (g)
-        direct_ask(GROUP_WRITE, "SET", anchor_of(g), "kept");
+        direct_request(GROUP_WRITE, "SET", anchor_of(g), "kept");
     txn_clients_set_mix(TXN_MIX_NO_FLUSH);
     uint32_t spared = strike();
 
@@ -271,11 +271,11 @@ void sharded_run_endure_disaster(uint32_t (*strike)(void))
     txn_clients_cancel_all();
     FOR_SHARDS (g)
         if (spared >> group_shard(group_id(g)) & 1 &&
-            !slice_equal(direct_ask(0, "GET", anchor_of(g), ""), slice_str("$4\r\nkept\r\n")))
+            !slice_equal(direct_request(0, "GET", anchor_of(g), ""), slice_str("$4\r\nkept\r\n")))
             world_fail("forced recovery: group %u has lost a key, although it was not recovered",
                        g);
     run_command(TXN_DO_SCRIPT_FLUSH, 0);
-    direct_ask(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "", "");
+    direct_request(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "", "");
     txn_record_forget();
     txn_clients_set_mix(TXN_MIX_ALL);
     world.clients_run = true;
@@ -307,14 +307,14 @@ static bool is_clean(void)
 /* The database gets its shards at once, while it has few keys. */
 static void create_shards(void)
 {
-    if (world.seed % 10 == 9 && world.site_count == 0)
+    if (world.seed % 10 == 9 && world.dc_count == 0)
         split_scenes_outlive_an_attempt();
     txn_clients_start();
     sharding_repeat();
     if (chance(40)) {
         faults_start();
     } else {
-        world.founded = true;
+        world.bootstrapped = true;
         rings_gossip();
     }
     world_run_until(sharding_is_open, CREATION_MS);
@@ -332,16 +332,16 @@ void sharded_run(void)
     endure_faults(world.splits ? CHAOS_MS / 8 : CHAOS_MS);
     if (world.profile.disaster && !world.splits)
         sharded_run_endure_disaster(lose_shards);
-    if (world.site_count > 0)
+    if (world.dc_count > 0)
         drill_placement();
     else
         drill();
     txn_record_check();
     for (uint32_t k = 0; k < TXN_KEYS; k++)
-        direct_ask(GROUP_WRITE | GROUP_FREES, "DEL", (const char *)txn_key_name(k).data, "");
+        direct_request(GROUP_WRITE | GROUP_FREES, "DEL", (const char *)txn_key_name(k).data, "");
     progress_await(is_clean,
                    "a shard keeps a lock, an intent, a commit record, or rows of deleted keys");
-    if (world.site_count == 0) {
+    if (world.dc_count == 0) {
         sharded_scenes_play();
         sharded_cache_play();
     }

@@ -73,7 +73,7 @@ static void serve_a_line_of_waiters(void)
         waits[i] = direct_send(w, BLOCKS, "BLPOP %s %s 0", PRIMARY(0), AWAY(0));
         world_run(3 * (uint64_t)GAP_MS);
     }
-    direct_ask(GROUP_WRITE, "RPUSH", chance(50) ? PRIMARY(0) : AWAY(0), "x y z");
+    direct_request(GROUP_WRITE, "RPUSH", chance(50) ? PRIMARY(0) : AWAY(0), "x y z");
     for (int i = 0; i < 3; i++)
         direct_expect(waits[i], "*2\r\n",
                       "no lost wake-up: a waiter across shards gets no element");
@@ -105,8 +105,8 @@ static void persist_a_key_that_expires_under_its_lock(void)
 {
     struct worker *w = prepare_worker();
 
-    direct_ask(GROUP_WRITE, "SETRANGE", AWAY(0), "9000 x");
-    direct_ask(GROUP_WRITE, "PEXPIRE", AWAY(0), "55");
+    direct_request(GROUP_WRITE, "SETRANGE", AWAY(0), "9000 x");
+    direct_request(GROUP_WRITE, "PEXPIRE", AWAY(0), "55");
     world.round_trip_ms = 60;
     struct direct *persist =
         direct_send(w, GROUP_WRITE, "PERSIST %s;KEYS *;SET %s 1", AWAY(0), PRIMARY(0));
@@ -138,7 +138,8 @@ static void apply_after_a_limit_is_lowered(void)
 
 static void check_atomicity(void)
 {
-    if (!slice_equal(direct_ask(0, "GET", PRIMARY(0), ""), direct_ask(0, "GET", AWAY(0), "")))
+    if (!slice_equal(direct_request(0, "GET", PRIMARY(0), ""),
+                     direct_request(0, "GET", AWAY(0), "")))
         world_fail("atomicity: a transaction that a shard has resolved is half applied");
 }
 
@@ -200,5 +201,5 @@ void sharded_scenes_play(void)
         return;
     scenes[below(sizeof scenes / sizeof *scenes)]();
     set_sync_ms(0);
-    direct_ask(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "", "");
+    direct_request(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "", "");
 }

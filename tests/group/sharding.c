@@ -190,7 +190,7 @@ void sharding_finish(void)
     /* Clients that flush all the time can keep a copy from ending. */
     if (!world_run_until(is_done, 10 * (uint64_t)ELECTION_MS))
         progress_pause_clients();
-    /* An attempt whose founder has lost its first write ends only after 15 timeouts. The next one succeeds. */
+    /* An attempt whose initial voter has lost its first write ends only after 15 timeouts. The next one succeeds. */
     world_run_until(is_done, 15 * (uint64_t)world.timeout_ms);
     progress_await(is_done, "the database cannot be sharded");
     world.clients_run = true;

@@ -104,10 +104,10 @@ static void check_waiter(const struct client *c)
     const struct request *r = NULL;
 
     if (role_of(c) == READS_LATER)
-        r = coordination_ask(0, "XREAD STREAMS t 1-%lu", c->after);
+        r = coordination_request(0, "XREAD STREAMS t 1-%lu", c->after);
     if (role_of(c) == CONSUMES)
-        r = coordination_ask(GROUP_WRITE, "XREADGROUP GROUP g%ld c NOACK STREAMS t >",
-                             group_of_client(c));
+        r = coordination_request(GROUP_WRITE, "XREADGROUP GROUP g%ld c NOACK STREAMS t >",
+                                 group_of_client(c));
     if (r != NULL && !replied(r, "*-1") && is_pending(c->request))
         world_fail("no lost wake-up: a client of the stream waits, but would get %s",
                    history_printable(r->reply));
@@ -124,7 +124,7 @@ void streams_check(void)
         for (const struct client *c = clients; c < clients + WAITERS; c++)
             if (is_pending(c->request))
                 check_waiter(c);
-        coordination_ask(GROUP_WRITE, "XADD t 1-* f v");
+        coordination_request(GROUP_WRITE, "XADD t 1-* f v");
         world_run(4 * ELECTION_MS);
     }
 }
@@ -136,17 +136,17 @@ void streams_drill(const struct node *leader)
     const struct request *consumers[3];
 
     for (uint32_t i = 0; i < 3; i++) {
-        coordination_ask(GROUP_WRITE, "XGROUP CREATE u %s $ MKSTREAM", groups[i]);
-        consumers[i] = coordination_ask(GROUP_WRITE | GROUP_BLOCKS,
-                                        "XREADGROUP GROUP %s c BLOCK 0 STREAMS u >", groups[i]);
+        coordination_request(GROUP_WRITE, "XGROUP CREATE u %s $ MKSTREAM", groups[i]);
+        consumers[i] = coordination_request(GROUP_WRITE | GROUP_BLOCKS,
+                                            "XREADGROUP GROUP %s c BLOCK 0 STREAMS u >", groups[i]);
     }
     const struct request *reader =
-        coordination_ask(GROUP_WATCHES | GROUP_BLOCKS, "XREAD BLOCK 0 STREAMS u $");
+        coordination_request(GROUP_WATCHES | GROUP_BLOCKS, "XREAD BLOCK 0 STREAMS u $");
 
     if (reader->worker->node != leader)
         reader->worker->frozen_until_ms = world.now_ms + 8 * ELECTION_MS;
     world_run(5 * ELECTION_MS);
-    const struct request *add = coordination_ask(GROUP_WRITE, "XADD u 1-* f v");
+    const struct request *add = coordination_request(GROUP_WRITE, "XADD u 1-* f v");
 
     world_run(10 * ELECTION_MS);
     if (sequence_in(reader) != 0)

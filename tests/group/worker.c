@@ -83,7 +83,7 @@ static void host_send(void *context, uint16_t member, uint16_t worker, struct sl
         w->loses_answer = false;
         return;
     }
-    if (world.founding_lost && message.data[0] == GROUP_MSG_BOOTSTRAP)
+    if (world.bootstrap_lost && message.data[0] == GROUP_MSG_BOOTSTRAP)
         return;
     if (to->set == NULL && chance(10))
         worker_report_down(to, w);

@@ -74,7 +74,7 @@ struct replica {
 struct node {
     int number;
     struct node_id id;
-    int side;           /* the ring that it follows; with data centres, its site */
+    int side;           /* the ring that it follows; each data centre has one */
     bool used, retired; /* it has been in a ring; it never starts again */
     bool stopping, starving;
     bool is_faulty; /* in all views */
@@ -145,7 +145,7 @@ struct profile {
     struct memory_disk_options disk;
 };
 
-struct site {
+struct dc {
     uint64_t id;
     enum datacenter_state state;
 };
@@ -158,11 +158,11 @@ struct world {
     uint64_t clocks_lost_until_ms;    /* the network loses the messages that report a clock */
     uint64_t script_ms;               /* not 0: the next script takes this long */
     uint64_t time_ms, latest_time_ms; /* of the last transaction, and the latest of any */
-    bool logging, chaos, founded, split;
+    bool logging, chaos, bootstrapped, split;
     bool clients_run, coordinating, errors_forbidden;
     bool followers;            /* the run is that of follower_run.c */
     bool splits;               /* it has the splits of split_run.c */
-    bool founding_lost;        /* the network loses the orders to found a shard */
+    bool bootstrap_lost;       /* the network loses the requests to bootstrap a shard */
     bool ran_short;            /* of disk space or memory, at some time */
     bool starving;             /* allocations of the running worker may fail */
     bool fails_over;           /* the drill of failover.c has begun, */
@@ -173,18 +173,18 @@ struct world {
     uint8_t shard_bits;   /* not 0: the database `group_count` is to have 2^shard_bits shards */
     uint8_t final_bits;   /* `shard_bits` after the last split */
     bool ordered;         /* of the sharded database */
-    struct ring rings[LIMIT_DATACENTERS]; /* of the sites, or of the two sides of a split */
-    uint8_t site_count;                   /* 0 in a run with one data centre */
-    struct site sites[LIMIT_DATACENTERS];
-    uint64_t distance_ms;                             /* the round trip between two sites */
-    struct ring_placement placement[LIMIT_DATABASES]; /* by the sites' numbers */
+    struct ring rings[LIMIT_DATACENTERS]; /* of the data centres, or of the two sides of a split */
+    uint8_t dc_count;                     /* 0 in a run with one data centre */
+    struct dc dcs[LIMIT_DATACENTERS];
+    uint64_t distance_ms;                             /* the round trip between two data centres */
+    struct ring_placement placement[LIMIT_DATABASES]; /* by the data centres' numbers */
     int node_count;
     struct node nodes[NODES];
     bool cut[NODES][NODES]; /* from, to */
     struct worker *running;
     struct node *excused; /* from errors_forbidden */
-    uint8_t excused_sites
-        [GROUPS]; /* likewise: a bit for each site whose clients the group need not serve */
+    uint8_t excused_dcs
+        [GROUPS]; /* likewise: a bit for each data centre whose clients the group need not serve */
     uint32_t era[GROUPS], writes[GROUPS], reads[GROUPS];
 };
 
@@ -214,7 +214,7 @@ static inline bool world_is_shard(uint32_t group)
 
 static inline bool world_is_excused(const struct node *n, uint32_t group)
 {
-    return n == world.excused || (world.excused_sites[group] >> n->side & 1);
+    return n == world.excused || (world.excused_dcs[group] >> n->side & 1);
 }
 
 #define LOG(...) (world.logging ? world_log(__VA_ARGS__) : (void)0)
@@ -314,14 +314,14 @@ void disaster_lose_voters(uint32_t group);
 void disaster_force_recover(uint32_t group, struct node *survivor);
 
 /* rings.c */
-void rings_found(int side, uint32_t nodes);
+void rings_bootstrap(int side, uint32_t nodes);
 bool rings_has(const struct node *n);
 uint32_t rings_owners(int side);
 struct publication *rings_publish(const struct node *n);
 /* Each worker gets its node's ring after a delay of its own. */
 void rings_gossip(void);
-/* Give the last data centre of this node's view the ring of that site. */
-void rings_add_remote(struct ring_view *v, const struct node *n, int site);
+/* Give the last data centre of this node's view the ring of that data centre. */
+void rings_add_remote(struct ring_view *v, const struct node *n, int dc);
 /* The nodes that should hold the group in this node's opinion, the preferred leader first. */
 void rings_wish(const struct node *n, uint32_t group, struct wish *out);
 void rings_change(int side);
@@ -334,7 +334,7 @@ void rings_settle(void);
 
 /* placement/datacenters.c. Its header has the rest. */
 /* Adapt the profile, and found the rings. */
-void datacenters_found(void);
+void datacenters_bootstrap(void);
 void datacenters_place_any(uint32_t database);
 /* Add the data centres and the placements to a view that has its local ring. */
 void datacenters_fill_view(struct ring_view *v, const struct node *n);

@@ -32,8 +32,8 @@ void check_reset(void)
 {
     struct raft_stored first;
 
-    ASSERT(raft_bootstrap(world.founders, world.founder_count, world.founders[0].voter, &first) ==
-           0);
+    ASSERT(raft_bootstrap(world.initial_voters, world.initial_count, world.initial_voters[0].voter,
+                          &first) == 0);
     memset(facts, 0, sizeof facts);
     fact_count = 0;
     era_count = 1;
@@ -265,7 +265,7 @@ void check_node(struct node *n)
     check_change(n, era, &s);
 }
 
-/* A new era inherits what its founder knew to be committed. The rest of its log follows by commit. */
+/* A new era inherits what its initial voter knew to be committed. The rest of its log follows by commit. */
 void check_new_era(const struct node *n, const struct raft_status *before)
 {
     const struct era *old = era_of(before->vote.era);

@@ -156,10 +156,10 @@ static void wipe_disk(struct node *n)
     world.losses++;
     kill_process(n);
     disk_format(&n->disk, NULL);
-    for (uint32_t i = 0; i < world.founder_count && COORD_BUG(RAFT_BOOTSTRAPPED_AGAIN); i++)
-        if (node_id_equal(&world.founders[i].node, &n->id) &&
-            raft_bootstrap(world.founders, world.founder_count, world.founders[i].voter, &again) ==
-                0)
+    for (uint32_t i = 0; i < world.initial_count && COORD_BUG(RAFT_BOOTSTRAPPED_AGAIN); i++)
+        if (node_id_equal(&world.initial_voters[i].node, &n->id) &&
+            raft_bootstrap(world.initial_voters, world.initial_count, world.initial_voters[i].voter,
+                           &again) == 0)
             disk_format(&n->disk, &again);
 }
 

@@ -470,19 +470,19 @@ static void reset(uint64_t seed, bool tracing)
     }
 }
 
-static void found_group(void)
+static void bootstrap_group(void)
 {
     struct raft_stored stored;
 
     fault_choose_wanted();
-    world.founder_count = world.wanted_count;
-    for (uint32_t i = 0; i < world.founder_count; i++)
-        world.founders[i] =
+    world.initial_count = world.wanted_count;
+    for (uint32_t i = 0; i < world.initial_count; i++)
+        world.initial_voters[i] =
             (struct raft_member){.node = world.wanted[i], .voter = rand_next(&world.rand) | 1};
-    for (uint32_t i = 0; i < world.founder_count; i++) {
-        const struct raft_member *m = &world.founders[i];
+    for (uint32_t i = 0; i < world.initial_count; i++) {
+        const struct raft_member *m = &world.initial_voters[i];
 
-        ASSERT(raft_bootstrap(world.founders, world.founder_count, m->voter, &stored) == 0);
+        ASSERT(raft_bootstrap(world.initial_voters, world.initial_count, m->voter, &stored) == 0);
         disk_format(&node_of(&m->node)->disk, &stored);
     }
     check_reset();
@@ -498,7 +498,7 @@ bool run_seed(uint64_t seed, bool tracing)
                                            drill_killed_leader};
 
     reset(seed, tracing);
-    found_group();
+    bootstrap_group();
     event_add(EVENT_CLIENT, 0, 0);
     event_add(EVENT_FAULT, 0, below(1000));
     run_for(CHAOS_MS);

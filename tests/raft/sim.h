@@ -176,8 +176,8 @@ struct world {
     char failure[256]; /* empty until a checker fails */
     struct node nodes[NODES];
     bool cut[NODES][NODES]; /* from, to */
-    struct raft_member founders[NODES];
-    uint32_t founder_count, era_number;
+    struct raft_member initial_voters[NODES];
+    uint32_t initial_count, era_number;
     struct node_id wanted[NODES];
     uint32_t wanted_count;
     uint32_t losses; /* disks and states destroyed, and forced recoveries */

@@ -182,8 +182,8 @@ static void check_shown(struct sim *s, const struct request *r, const struct coo
     if (r->is_write || !rule->blocking_repair || s->amnesia || s->options.early ||
         reply->status != 0)
         return;
-    if (s->sites != NULL)
-        needed = site_quorum(s, s->node[r->node].site, needed);
+    if (s->dcs != NULL)
+        needed = dc_quorum(s, s->node[r->node].site, needed);
     oracle_seen(s, r->key, reply->object, &seen, &siblings, &covered);
     for (unsigned e = 0; e < key->event_count; e++) {
         unsigned copies = 0;
@@ -212,8 +212,8 @@ static void check_reply(struct sim *s, struct request *r, const struct coord_rep
         *(reply->status == 0 ? &s->writes_ok : &s->writes_failed) += 1;
     else
         *(reply->status == 0 ? &s->reads_ok : &s->reads_failed) += 1;
-    if (s->sites != NULL) {
-        site_check_reply(s, r, reply);
+    if (s->dcs != NULL) {
+        dc_check_reply(s, r, reply);
         return;
     }
     if (reply->status != 0)
@@ -284,7 +284,7 @@ static void reach(struct sim *s, const struct event *e)
 /* A client stays in its data centre. */
 static unsigned any_node(struct sim *s, unsigned home)
 {
-    return s->sites != NULL ? site_pick_node(s, home) : (unsigned)rand_below(&s->rand, s->nodes);
+    return s->dcs != NULL ? dc_pick_node(s, home) : (unsigned)rand_below(&s->rand, s->nodes);
 }
 
 static void pick_worker(struct sim *s, struct request *r, unsigned home)
@@ -316,7 +316,7 @@ static void attempt(struct sim *s, unsigned client)
     if (c->attempts == 1)
         pick_worker(s, r, c->home);
     else
-        pick_worker(s, r, s->sites != NULL ? site_pick_retry(s, c->home) : any_node(s, c->home));
+        pick_worker(s, r, s->dcs != NULL ? dc_pick_retry(s, c->home) : any_node(s, c->home));
     if (!key->strict && sim_percent(s, 20)) {
         if (!r->is_write)
             r->r = (uint8_t)sim_range(s, 1, key->n);
@@ -374,8 +374,8 @@ static void begin_expire(struct sim *s, unsigned client)
 
 static bool pick_key(struct sim *s, struct client *c)
 {
-    if (s->sites != NULL)
-        return site_pick_key(s, c);
+    if (s->dcs != NULL)
+        return dc_pick_key(s, c);
     for (int tries = 0; tries < 50; tries++) {
         bool hot = s->now < s->hot_until && sim_percent(s, 20);
         unsigned k = hot ? s->hot_key : (unsigned)rand_below(&s->rand, s->keys);
@@ -407,7 +407,7 @@ static void act(struct sim *s, unsigned client)
 {
     struct client *c = &s->client[client];
     struct session *session = &c->session[c->key];
-    bool delete = sim_percent(s, s->sites != NULL ? site_delete_percent(s, c->key) : 15);
+    bool delete = sim_percent(s, s->dcs != NULL ? dc_delete_percent(s, c->key) : 15);
 
     switch (c->kind) {
     case CLIENT_CART:

@@ -4,7 +4,7 @@
  *   commands.c         the cluster, and how a checker sends a command
  *   commands_race.c    concurrent commands in a healthy cluster must be linearizable
  *   commands_faults.c  what must hold across partitions, restarts and slow primaries
- *   commands_distance.c  what must hold at two sites and with slow disks */
+ *   commands_distance.c  what must hold at two data centres and with slow disks */
 #ifndef CLOCKWISE_TESTS_SIM_COMMANDS_H
 #define CLOCKWISE_TESTS_SIM_COMMANDS_H
 
@@ -66,7 +66,7 @@ uint64_t command_far_expiry(struct sim *s);
 /* Give requests enough time for far replicas and slow disks, and set all clocks right. */
 void command_allow_distance(struct sim *s);
 
-/* Spread the nodes over two sites, often with the key's primaries far from its fallbacks. */
+/* Spread the nodes over two data centres, often with the key's primaries far from its fallbacks. */
 void command_separate(struct sim *s, unsigned key);
 
 void check_distance(struct sim *s, unsigned key);

@@ -1,4 +1,4 @@
-/* All nodes are up, but at two sites, and some have slow disks. Every reply must follow from the writes that were
+/* All nodes are up, but at two data centres, and some have slow disks. Every reply must follow from the writes that were
  * acknowledged before it, from the first request on. Once the distance has been measured, no write may go to a fallback,
  * and no read to a second coordinator. See commands.h. */
 #include "tests/sim/commands.h"
@@ -25,15 +25,15 @@ void command_allow_distance(struct sim *s)
 
 void command_separate(struct sim *s, unsigned key)
 {
-    uint32_t site = (uint32_t)sim_range(s, 1, (1u << s->nodes) - 2);
+    uint32_t dc = (uint32_t)sim_range(s, 1, (1u << s->nodes) - 2);
 
     /* The hardest layouts leave the fallbacks near the client, with one primary or none. */
     if (s->nodes > 3 && sim_percent(s, 70)) {
-        site = 0;
+        dc = 0;
         for (unsigned i = (unsigned)sim_range(s, 0, 1); i < 3; i++)
-            site |= 1u << command_replica(s, key, i);
+            dc |= 1u << command_replica(s, key, i);
     }
-    net_separate(s, site);
+    net_separate(s, dc);
 }
 
 /* Two primaries are down during a write, so two fallbacks keep a value that is then overwritten. */

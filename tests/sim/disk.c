@@ -92,8 +92,8 @@ bool disk_is_fresh(const struct sim *s, unsigned node, unsigned partition)
 {
     const struct node *n = &s->node[node];
 
-    if (s->sites != NULL &&
-        (!site_founds(s, n->site) || !ring_keeps(&n->index, partition, n->view.self)))
+    if (s->dcs != NULL &&
+        (!dc_bootstraps(s, n->site) || !ring_keeps(&n->index, partition, n->view.self)))
         return false;
     return !n->disk.used[partition] && n->view.epoch == 1;
 }

@@ -279,7 +279,7 @@ void fault_start(struct sim *s)
         s->fault_total += s->fault_weight[k];
     }
     /* Drawn apart, so that the other runs keep their faults. */
-    if (hash64_seed(&s->options.seed, sizeof s->options.seed, 2) % 6 == 0 && s->sites == NULL)
+    if (hash64_seed(&s->options.seed, sizeof s->options.seed, 2) % 6 == 0 && s->dcs == NULL)
         sim_after(s, SEC(1), move_apart, NULL, 0, 0);
     if (sim_percent(s, 30)) {
         s->net.loss = (unsigned)sim_range(s, 0, 30);

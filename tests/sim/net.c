@@ -173,7 +173,7 @@ int net_send(struct worker *from, unsigned node, unsigned worker, const struct m
         return -ERR_BUSY;
     }
     if (node_is_remote(s, from->node, node))
-        site_check_crossing(s, from->node, node, m);
+        dc_check_crossing(s, from->node, node, m);
     if (m->kind == MSG_READ)
         oracle_read_sent(s, from, m->u.READ.request);
     struct slice *slices[MESSAGE_SLICES];

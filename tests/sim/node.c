@@ -258,7 +258,7 @@ static bool is_owed(const struct worker *w, unsigned target, unsigned key)
     bool expired = repair_hint_expired(w->sim, w->node, target, key);
 
     if (expired)
-        site_gaps_expired(w, target, key);
+        dc_gaps_expired(w, target, key);
     return !expired;
 }
 
@@ -311,7 +311,7 @@ static int handoff_load(void *arg, uint32_t partition, const struct position *po
     if (rc == 0)
         *digest = object_digest(&o);
     if (rc == -ERR_CORRUPT || rc == -ERR_NOTFOUND)
-        site_gaps_reset(w);
+        dc_gaps_reset(w);
     return rc;
 }
 
@@ -325,7 +325,7 @@ static void handoff_remove(void *arg, uint32_t partition, const struct node_id *
 
     (void)partition;
     if (k < s->keys && target >= SIM_NODES)
-        site_check_shipped(s, w->node, target - SIM_NODES, k);
+        dc_check_shipped(s, w->node, target - SIM_NODES, k);
     else if (k < s->keys)
         oracle_hint_gone(s, w->node, target, k);
     sim_trace(s, "hint gone", w->node, target, k);
@@ -479,8 +479,8 @@ bool worker_request(struct worker *w, struct request *r)
     sim_trace(s, r->is_write ? "put" : "get", token, w->node * 10u + w->index, r->key);
     if (r->is_write && r->put == NULL)
         log_write(s, r->write);
-    if (s->sites != NULL)
-        site_check_request(s, r);
+    if (s->dcs != NULL)
+        dc_check_request(s, r);
     int rc = r->is_write ? request_put(w, r, token) : request_get(w, r, token);
 
     if (rc != 0 && rc != -ERR_BUSY)
@@ -538,7 +538,7 @@ void worker_start(struct sim *s, unsigned node, unsigned worker)
                                         .per_second = 1000,
                                         .timeout_ms = SIM_HANDOFF_MS,
                                         .idle_ms = 200,
-                                        .remote_in_flight = s->sites != NULL ? SHIPMENTS : 0,
+                                        .remote_in_flight = s->dcs != NULL ? SHIPMENTS : 0,
                                         .remote_timeout_ms = SHIP_TIMEOUT_MS};
 
     size_t handoff_bytes = handoff_size(&handoff_conf);
@@ -556,7 +556,7 @@ void worker_start(struct sim *s, unsigned node, unsigned worker)
     w->coord = coord_init(memory_for(&w->memory, coord_size(&s->conf)), &s->conf, &host,
                           &w->scratch_a, &w->scratch_b, (uint16_t)worker, rand_next(&s->rand));
     handoff_conf.in_flight = (uint32_t)sim_range(s, 1, HANDOFFS);
-    if (s->sites != NULL)
+    if (s->dcs != NULL)
         handoff_conf.remote_in_flight >>= sim_range(s, 0, 5);
     handoff_conf.seed =
         (uint32_t)rand_next(&s->rand); /* late answers to its last life are none to it */
@@ -565,7 +565,7 @@ void worker_start(struct sim *s, unsigned node, unsigned worker)
     coord_set_view(w->coord, &s->node[node].view, &s->node[node].index);
     coord_set_stale_until(w->coord, s->now + SEC(3));
     handoff_set_view(w->handoff, &s->node[node].view, &s->node[node].index);
-    site_gaps_follow(w, true);
+    dc_gaps_follow(w, true);
     net_worker_back(s, node, worker);
     worker_turn(w);
 }
@@ -605,8 +605,8 @@ static void node_gone(struct sim *s, unsigned node)
 {
     repair_stop(s, node);
     ring_node_gone(s, node);
-    if (s->sites != NULL)
-        site_node_gone(s, node);
+    if (s->dcs != NULL)
+        dc_node_gone(s, node);
     s->node[node].up = s->node[node].stopping = false;
 }
 
@@ -757,7 +757,7 @@ void node_publish(struct sim *s, unsigned n)
             continue;
         coord_set_view(node->worker[w].coord, &node->view, &node->index);
         handoff_set_view(node->worker[w].handoff, &node->view, &node->index);
-        site_gaps_follow(&node->worker[w], false);
+        dc_gaps_follow(&node->worker[w], false);
         worker_turn(&node->worker[w]);
     }
 }
@@ -766,8 +766,8 @@ void node_gossip(struct sim *s, unsigned about, enum member_state state)
 {
     sim_trace(s, "gossip", about, state, 0);
     s->node[about].trouble_at = s->now;
-    if (s->sites != NULL) {
-        site_gossip(s, about, state);
+    if (s->dcs != NULL) {
+        dc_gossip(s, about, state);
         return;
     }
     for (unsigned n = 0; n < s->nodes; n++) {

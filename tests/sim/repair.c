@@ -513,7 +513,7 @@ static void compare_remotely(struct repairer *r, unsigned partition)
 {
     const struct sim *s = r->sim;
 
-    if (s->sites == NULL || s->remote_repair_paused || compares_remotely(r, partition))
+    if (s->dcs == NULL || s->remote_repair_paused || compares_remotely(r, partition))
         return;
     uint16_t member = remote_next(&r->remote, partition, repair_now(r));
 
@@ -583,8 +583,8 @@ static void care_for_primary(struct repairer *r, unsigned partition)
                             v->late_ms > node->doubt_ms ? v->late_ms : node->doubt_ms,
                             &v->horizon_ms))
         v->purges = true;
-    if (s->sites != NULL && v->horizon_ms > before_ms)
-        site_check_watermark(s, r->node, partition, before_ms);
+    if (s->dcs != NULL && v->horizon_ms > before_ms)
+        dc_check_watermark(s, r->node, partition, before_ms);
     if (v->purges || COORD_BUG(LATE_IS_PURGED))
         purge(r, partition);
 }
@@ -669,7 +669,7 @@ static void expire_hints(struct repairer *r)
 
             if (!w->up || !image_has_hint(live, n, k) || !repair_hint_expired(s, r->node, n, k))
                 continue;
-            site_gaps_expired(w, n, k);
+            dc_gaps_expired(w, n, k);
             disk_hint(w, OP_HINT_REMOVE, k, n, &lsn);
             worker_turn(w);
         }
@@ -720,7 +720,7 @@ static void tick(struct sim *s, const struct event *e)
         else
             care_for_surplus(r, p);
     }
-    site_gaps_tick(s, r->node);
+    dc_gaps_tick(s, r->node);
     sim_after(s, TICK, tick, r, e->a, 0);
 }
 

@@ -89,7 +89,7 @@ static unsigned widen(struct sim *s, unsigned n)
 
 void sim_make_keys(struct sim *s, unsigned keys, unsigned n, bool strict)
 {
-    bool changes = s->ring != NULL || s->sites != NULL;
+    bool changes = s->ring != NULL || s->dcs != NULL;
 
     for (unsigned p = 0; p < SIM_PARTITIONS; p++)
         s->first_row[p] = NO_ROW;

@@ -650,44 +650,44 @@ static inline uint64_t site_id(unsigned site)
 }
 
 /* Was the data centre in the cluster from the start? */
-bool site_founds(const struct sim *s, unsigned site);
+bool dc_bootstraps(const struct sim *s, unsigned site);
 /* The other nodes of its data centre learn that this one is faulty, or alive. */
-void site_gossip(struct sim *s, unsigned about, enum member_state state);
+void dc_gossip(struct sim *s, unsigned about, enum member_state state);
 /* The node is down: what its gossipd had not saved is gone. */
-void site_node_gone(struct sim *s, unsigned node);
+void dc_node_gone(struct sim *s, unsigned node);
 /* A quorum, capped by the smallest ring that the data centre has had. */
-unsigned site_quorum(const struct sim *s, unsigned site, unsigned wanted);
+unsigned dc_quorum(const struct sim *s, unsigned site, unsigned wanted);
 /* A random node of the same data centre. */
-unsigned site_pick_node(struct sim *s, unsigned near);
+unsigned dc_pick_node(struct sim *s, unsigned near);
 /* The node through which a client tries again: seldom one of another data centre. */
-unsigned site_pick_retry(struct sim *s, unsigned home);
+unsigned dc_pick_retry(struct sim *s, unsigned home);
 /* Choose the data centre and the key of a client's next operation. false: there is none. */
-bool site_pick_key(struct sim *s, struct client *c);
+bool dc_pick_key(struct sim *s, struct client *c);
 /* The percentage of deletes among the writes of a key. */
-unsigned site_delete_percent(const struct sim *s, unsigned key);
+unsigned dc_delete_percent(const struct sim *s, unsigned key);
 
 /* A worker takes a client's request; it answers. */
-void site_check_request(struct sim *s, struct request *r);
-void site_check_reply(struct sim *s, const struct request *r, const struct coord_reply *reply);
+void dc_check_request(struct sim *s, struct request *r);
+void dc_check_reply(struct sim *s, const struct request *r, const struct coord_reply *reply);
 /* A node has coordinated the key's newest event. */
-void site_check_event(struct sim *s, unsigned node, unsigned key);
+void dc_check_event(struct sim *s, unsigned node, unsigned key);
 /* A message goes to another data centre. */
-void site_check_crossing(struct sim *s, unsigned from, unsigned to, const struct msg *m);
+void dc_check_crossing(struct sim *s, unsigned from, unsigned to, const struct msg *m);
 /* A node removes its hint for a data centre. */
-void site_check_shipped(struct sim *s, unsigned node, unsigned site, unsigned key);
+void dc_check_shipped(struct sim *s, unsigned node, unsigned site, unsigned key);
 /* Gaps in shipping: a worker has a new view, has lost hints, or meets an expired one; a node's anti-entropy ticks. */
-void site_gaps_follow(const struct worker *w, bool starts);
-void site_gaps_reset(const struct worker *w);
-void site_gaps_expired(const struct worker *w, unsigned target, unsigned key);
-void site_gaps_tick(struct sim *s, unsigned node);
+void dc_gaps_follow(const struct worker *w, bool starts);
+void dc_gaps_reset(const struct worker *w);
+void dc_gaps_expired(const struct worker *w, unsigned target, unsigned key);
+void dc_gaps_tick(struct sim *s, unsigned node);
 /* A vnode's watermark has risen by its own sync times. */
-void site_check_watermark(struct sim *s, unsigned node, unsigned partition, uint64_t before_ms);
+void dc_check_watermark(struct sim *s, unsigned node, unsigned partition, uint64_t before_ms);
 /* Does an event that this primary has now survive the forced removal of a data centre? */
-bool site_preserves(const struct sim *s, unsigned node, const struct write_event *event);
+bool dc_preserves(const struct sim *s, unsigned node, const struct write_event *event);
 /* Has a data centre been removed by force? */
-bool site_was_removed(const struct sim *s);
+bool dc_was_removed(const struct sim *s);
 /* Has a forced removal taken all primaries that had the event? */
-bool site_has_lost(const struct sim *s, const struct write_event *event);
+bool dc_has_lost(const struct sim *s, const struct write_event *event);
 
 /* --- run.c --- */
 
@@ -740,7 +740,7 @@ struct sim {
     unsigned fault_total, fault_weight[SIM_FAULTS];
     uint32_t amnesiacs;    /* bit per node: may lose its disk */
     struct ring_sim *ring; /* NULL: the ring does not change */
-    struct sites *sites;   /* NULL: there is one data centre */
+    struct dcs *dcs;       /* NULL: there is one data centre */
     bool aimed;            /* nothing breaks but what a change of the ring depends on */
     bool rivals;           /* changes are made without regard to others under way */
     unsigned spares;       /* nodes that are in no ring at first */
@@ -789,7 +789,7 @@ static inline unsigned node_primaries(const struct sim *s, unsigned node, unsign
 {
     unsigned primaries = s->node[node].index.walk[s->key[key].partition].primaries;
 
-    return s->sites != NULL ? primaries : s->key[key].n;
+    return s->dcs != NULL ? primaries : s->key[key].n;
 }
 
 static inline bool node_knows(const struct sim *s, unsigned node, unsigned other)

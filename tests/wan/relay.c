@@ -2,7 +2,7 @@
  *
  * usage: wan-relay PORT_TABLE PORT CONTROL_SOCKET ROUND_TRIP_US CUT_SITES
  *
- * A datagram "ROUND_TRIP_US CUT_SITES" to the control socket changes the last two. CUT_SITES has bit N set if site N is cut
+ * A datagram "ROUND_TRIP_US CUT_SITES" to the control socket changes the last two. CUT_SITES has bit N set if data centre N is cut
  * off from all others. The answer has a line "FROM TO BYTES" for each direction that has carried payload.
  *
  * During a cut, the relay's sockets drop every packet, so the nodes' TCP gets no acknowledgement and no
@@ -28,7 +28,7 @@
 
 enum socket_kind { SOCKET_CONTROL, SOCKET_LISTENER, SOCKET_DATAGRAMS, SOCKET_STREAM };
 
-/* One direction between two sites. */
+/* One direction between two data centres. */
 struct route {
     unsigned from, to;
     uint64_t bytes;
@@ -70,10 +70,10 @@ struct connection {
     uint16_t port;
 };
 
-static const uint8_t *site_of_port;
+static const uint8_t *dc_of_port;
 static int poller;
-static uint64_t now_us, one_way_us, cut_sites;
-static struct route routes[WAN_SITES + 1][WAN_SITES + 1];
+static uint64_t now_us, one_way_us, cut_dcs;
+static struct route routes[WAN_DCS + 1][WAN_DCS + 1];
 static struct packets travelling = STAILQ_HEAD_INITIALIZER(travelling);
 static LIST_HEAD(, connection) connections, finished;
 static uint8_t input[READ_BYTES];
@@ -103,7 +103,7 @@ static void watch(struct endpoint *s, uint32_t events)
 
 static bool is_cut(const struct route *r)
 {
-    return ((cut_sites >> r->from | cut_sites >> r->to) & 1) != 0;
+    return ((cut_dcs >> r->from | cut_dcs >> r->to) & 1) != 0;
 }
 
 /* TCP silently drops the packets whose TTL is below a socket's minimum, and the nodes send with 64. A socket filter would need
@@ -233,7 +233,7 @@ static uint16_t destination(const struct route *r, const struct sockaddr_in *sou
 {
     uint16_t port = wan_port_of_host(source);
 
-    return site_of_port[port] == r->to ? port : 0;
+    return dc_of_port[port] == r->to ? port : 0;
 }
 
 static void accept_connection(struct route *r)
@@ -311,8 +311,8 @@ static void deliver_due_packets(void)
 /* ---- control ---- */
 
 #define FOR_ROUTES(r)                                                                              \
-    for (unsigned i_ = 0; i_ < WAN_SITES * WAN_SITES; i_++)                                        \
-        if (((r) = &routes[1 + i_ / WAN_SITES][1 + i_ % WAN_SITES])->from != 0)
+    for (unsigned i_ = 0; i_ < WAN_DCS * WAN_DCS; i_++)                                            \
+        if (((r) = &routes[1 + i_ / WAN_DCS][1 + i_ % WAN_DCS])->from != 0)
 
 static void configure(uint64_t round_trip_us, uint64_t cut)
 {
@@ -320,7 +320,7 @@ static void configure(uint64_t round_trip_us, uint64_t cut)
     struct route *r;
 
     one_way_us = round_trip_us / 2;
-    cut_sites = cut;
+    cut_dcs = cut;
     FOR_ROUTES (r) {
         follow_cut(&r->listener);
     }
@@ -335,7 +335,7 @@ static void configure(uint64_t round_trip_us, uint64_t cut)
 
 static void answer_control(int fd)
 {
-    char request[64] = "", answer[WAN_SITES * WAN_SITES * 32], *rest;
+    char request[64] = "", answer[WAN_DCS * WAN_DCS * 32], *rest;
     struct sockaddr_un from;
     socklen_t from_len = sizeof from;
     const struct route *r;
@@ -371,8 +371,8 @@ static void open_socket(struct endpoint *s, enum socket_kind kind, struct route 
 
 static void open_routes(uint16_t port)
 {
-    for (unsigned from = 1; from <= WAN_SITES; from++) {
-        for (unsigned to = 1; to <= WAN_SITES; to++) {
+    for (unsigned from = 1; from <= WAN_DCS; from++) {
+        for (unsigned to = 1; to <= WAN_DCS; to++) {
             struct route *r = &routes[from][to];
 
             if (from == to)
@@ -437,7 +437,7 @@ int main(int argc, char **argv)
     }
     if (getrlimit(RLIMIT_NOFILE, &files) == 0)
         setrlimit(RLIMIT_NOFILE, &(struct rlimit){files.rlim_max, files.rlim_max});
-    require((site_of_port = wan_map_ports(argv[1])) != NULL, "read the port table");
+    require((dc_of_port = wan_map_ports(argv[1])) != NULL, "read the port table");
     require((poller = epoll_create1(0)) >= 0, "create an epoll instance");
     open_routes((uint16_t)strtoul(argv[2], NULL, 10));
     configure(strtoull(argv[4], NULL, 10), strtoull(argv[5], NULL, 10));

@@ -1,14 +1,14 @@
 /* Preloaded into a node, it diverts the traffic for other data centres to the relay: see wan.h.
  *
- * CLOCKWISE_WAN_PORTS names the port table, CLOCKWISE_WAN_SITE the node's site, and CLOCKWISE_WAN_RELAY the relay's port. */
+ * CLOCKWISE_WAN_PORTS names the port table, CLOCKWISE_WAN_SITE the node's data centre, and CLOCKWISE_WAN_RELAY the relay's port. */
 #include "tests/wan/wan.h"
 
 #include <dlfcn.h>
 #include <stdio.h>
 #include <stdlib.h>
 
-static const uint8_t *site_of_port;
-static unsigned own_site;
+static const uint8_t *dc_of_port;
+static unsigned own_dc;
 static uint16_t relay_port;
 static __typeof__(connect) *real_connect;
 static __typeof__(sendto) *real_sendto;
@@ -16,18 +16,18 @@ static __typeof__(recvfrom) *real_recvfrom;
 
 __attribute__((constructor)) static void start(void)
 {
-    const char *ports = getenv("CLOCKWISE_WAN_PORTS"), *site = getenv("CLOCKWISE_WAN_SITE"),
+    const char *ports = getenv("CLOCKWISE_WAN_PORTS"), *dc = getenv("CLOCKWISE_WAN_SITE"),
                *relay = getenv("CLOCKWISE_WAN_RELAY");
 
     real_connect = dlsym(RTLD_NEXT, "connect");
     real_sendto = dlsym(RTLD_NEXT, "sendto");
     real_recvfrom = dlsym(RTLD_NEXT, "recvfrom");
-    if (ports == NULL || site == NULL || relay == NULL ||
-        (site_of_port = wan_map_ports(ports)) == NULL) {
+    if (ports == NULL || dc == NULL || relay == NULL ||
+        (dc_of_port = wan_map_ports(ports)) == NULL) {
         fputs("wan-shim: no port table; start the node with scripts/cluster\n", stderr);
         _exit(1);
     }
-    own_site = (unsigned)strtoul(site, NULL, 10);
+    own_dc = (unsigned)strtoul(dc, NULL, 10);
     relay_port = (uint16_t)strtoul(relay, NULL, 10);
 }
 
@@ -39,12 +39,12 @@ static uint16_t remote_port(const struct sockaddr_in *a, socklen_t len)
         return 0;
     uint16_t port = ntohs(a->sin_port);
 
-    return site_of_port[port] != 0 && site_of_port[port] != own_site ? port : 0;
+    return dc_of_port[port] != 0 && dc_of_port[port] != own_dc ? port : 0;
 }
 
 static struct sockaddr_in relay_for(uint16_t port)
 {
-    return wan_address(wan_relay_host(own_site, site_of_port[port]), relay_port);
+    return wan_address(wan_relay_host(own_dc, dc_of_port[port]), relay_port);
 }
 
 int connect(int fd, __CONST_SOCKADDR_ARG to, socklen_t len)

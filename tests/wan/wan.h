@@ -3,10 +3,10 @@
  * All nodes listen on 127.0.0.1. shim.c is preloaded into them, and diverts what they send to a port of another data centre
  * to relay.c. Clients, and traffic within a data centre, never pass the relay. Loopback addresses carry the route:
  *
- *   127.0.1.XY   the relay, for traffic from site X to site Y (one hexadecimal digit each)
+ *   127.0.1.XY   the relay, for traffic from data centre X to data centre Y (one hexadecimal digit each)
  *   127.1.P.P    as a source address: the node's port P that the traffic is for, or that it came from
  *
- * The port table is a file with one byte for each port: the site that listens there, counted from 1, or 0. */
+ * The port table is a file with one byte for each port: the data centre that listens there, counted from 1, or 0. */
 #ifndef CLOCKWISE_TESTS_WAN_H
 #define CLOCKWISE_TESTS_WAN_H
 
@@ -20,7 +20,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#define WAN_SITES 8 /* a site that has been destroyed keeps its number */
+#define WAN_DCS   8 /* a data centre that has been destroyed keeps its number */
 #define WAN_PORTS 65536
 
 static inline struct sockaddr_in wan_address(uint32_t host, uint16_t port)

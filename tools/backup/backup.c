@@ -25,14 +25,14 @@ static bool copy_objects(void)
     return ok;
 }
 
-static bool note_skipped_sites(void)
+static bool note_skipped_dcs(void)
 {
-    job.archive.partial |= job.skipped_sites != 0;
-    job.archive.lacking |= job.skipped_sites != 0 && !job.db0_linearizable;
-    for (uint32_t site = 1; site < job.sites; site++)
-        if (job.skipped_sites & 1u << site &&
+    job.archive.partial |= job.skipped_dcs != 0;
+    job.archive.lacking |= job.skipped_dcs != 0 && !job.db0_linearizable;
+    for (uint32_t dc = 1; dc < job.dcs; dc++)
+        if (job.skipped_dcs & 1u << dc &&
             !job_note_missing(&job, "it may lack writes that data centre %s had acknowledged",
-                              job.site_names[site]))
+                              job.dc_names[dc]))
             return false;
     return true;
 }
@@ -40,12 +40,12 @@ static bool note_skipped_sites(void)
 /* Even without an available database 0, a silent data centre may have stored scripts, or taken a database over. */
 static bool copy_cluster(void)
 {
-    if (!key_scan_probe_sites(&job) || (!job.db0_linearizable && !copy_objects()))
+    if (!key_scan_probe_dcs(&job) || (!job.db0_linearizable && !copy_objects()))
         return false;
     for (uint32_t database = !job.db0_linearizable; database < job.databases; database++)
         if (!backup_rows_copy(&job, database))
             return false;
-    return scripts_copy(&job) && note_skipped_sites();
+    return scripts_copy(&job) && note_skipped_dcs();
 }
 
 static bool write_archive(void)

@@ -106,7 +106,7 @@ bool job_read(struct job *job, struct pipeline *p, const struct reply **reply)
     return true;
 }
 
-static void ask_info(struct job *job)
+static void request_info(struct job *job)
 {
     pipeline_command(&job->node, 2, (struct slice[]){slice_str("CW.BACKUP"), slice_str("INFO")});
 }
@@ -125,15 +125,15 @@ static bool take_shards(struct job *job, const struct reply *info)
 }
 
 /* A node of an earlier release does not send the names. */
-static bool take_sites(struct job *job, const struct reply *names)
+static bool take_dcs(struct job *job, const struct reply *names)
 {
     if (names->number > LIMIT_DATACENTERS)
         return job_unexpected_reply(job);
-    job->sites = names->number > 1 ? (uint32_t)names->number : 1;
-    for (uint32_t site = 0; site < names->number; site++) {
-        struct slice name = reply_at(names, site)->text;
+    job->dcs = names->number > 1 ? (uint32_t)names->number : 1;
+    for (uint32_t dc = 0; dc < names->number; dc++) {
+        struct slice name = reply_at(names, dc)->text;
 
-        snprintf(job->site_names[site], LIMIT_NAME, "%.*s", (int)name.len, (const char *)name.data);
+        snprintf(job->dc_names[dc], LIMIT_NAME, "%.*s", (int)name.len, (const char *)name.data);
     }
     return true;
 }
@@ -142,7 +142,7 @@ bool job_refresh_shards(struct job *job)
 {
     const struct reply *info;
 
-    ask_info(job);
+    request_info(job);
     if (pipeline_read(&job->node, &info) != 0)
         return job_lost_connection(job, &job->node);
     return info->type == REPLY_ERROR || take_shards(job, info);
@@ -171,7 +171,7 @@ bool job_connect(struct job *job, const struct resp_client_conf *conf)
     if (!job_open(job, &job->node))
         return false;
     do {
-        ask_info(job);
+        request_info(job);
         if (pipeline_read(&job->node, &info) != 0)
             return fail_to_connect(job, &job->node);
         if (info->type == REPLY_ERROR)
@@ -199,7 +199,7 @@ bool job_connect(struct job *job, const struct resp_client_conf *conf)
     job->started_ms = (uint64_t)reply_at(info, 5)->number;
     job->has_catalog = reply_at(info, 7)->number != 0;
     job->failing_since_us = 0;
-    return take_shards(job, info) && take_sites(job, reply_at(info, 8));
+    return take_shards(job, info) && take_dcs(job, reply_at(info, 8));
 }
 
 /* Retries. */

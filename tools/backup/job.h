@@ -40,9 +40,9 @@ struct job {
     bool has_catalog; /* its scripts belong to no database */
     uint8_t shard_bits[LIMIT_DATABASES];
     uint64_t started_ms; /* by the node's clock */
-    uint32_t sites;      /* its data centres; the node's own is site 0 */
-    char site_names[LIMIT_DATACENTERS][LIMIT_NAME];
-    uint32_t skipped_sites; /* a bit for each that --allow-partial has excused */
+    uint32_t dcs;        /* the node's own data centre is number 0 */
+    char dc_names[LIMIT_DATACENTERS][LIMIT_NAME];
+    uint32_t skipped_dcs; /* a bit for each that --allow-partial has excused */
 
     uint32_t
         flushed_scripts; /* a bit for each database of the backup whose rows of scripts are void */

@@ -22,7 +22,7 @@ enum purpose { FOR_BACKUP, FOR_RESTORE, FOR_PROBE };
 enum role { ROLE_FALLBACK, ROLE_MOVING, ROLE_PRIMARY };
 
 struct source {
-    uint32_t site;
+    uint32_t dc;
     uint16_t member; /* in its ring */
     char name[LIMIT_NAME];
     enum role role;
@@ -37,12 +37,12 @@ struct source {
 struct key_scan {
     struct job *job;
     enum purpose purpose;
-    uint32_t unread_sites; /* a bit for each */
-    struct site {
+    uint32_t unread_dcs; /* a bit for each */
+    struct dc {
         uint64_t epoch;
         bool ring_changed;
         uint8_t write_quorum;
-    } sites[LIMIT_DATACENTERS];
+    } dcs[LIMIT_DATACENTERS];
     uint32_t count;
     struct source sources[LIMIT_MEMBERS];
     uint64_t avoid_until_us[LIMIT_DATACENTERS][LIMIT_MEMBERS];
@@ -51,7 +51,7 @@ struct key_scan {
     struct buf result, spare, buried;
 };
 
-static struct key_scan *new_scan(struct job *job, enum purpose purpose, uint32_t unread_sites)
+static struct key_scan *new_scan(struct job *job, enum purpose purpose, uint32_t unread_dcs)
 {
     struct key_scan *scan = calloc(1, sizeof *scan);
 
@@ -61,9 +61,9 @@ static struct key_scan *new_scan(struct job *job, enum purpose purpose, uint32_t
     }
     scan->job = job;
     scan->purpose = purpose;
-    scan->unread_sites = unread_sites;
-    for (uint32_t site = 0; site < job->sites; site++)
-        scan->sites[site].write_quorum = LIMIT_REPLICAS;
+    scan->unread_dcs = unread_dcs;
+    for (uint32_t dc = 0; dc < job->dcs; dc++)
+        scan->dcs[dc].write_quorum = LIMIT_REPLICAS;
     return scan;
 }
 
@@ -90,33 +90,33 @@ void key_scan_close(struct key_scan *scan)
 
 /* Sources and their pages. */
 
-static bool add_sources(struct key_scan *scan, uint32_t site, uint32_t partition)
+static bool add_sources(struct key_scan *scan, uint32_t dc, uint32_t partition)
 {
     struct job *job = scan->job;
     const struct reply *reply;
 
     do {
-        pipeline_begin(&job->node, site > 0 ? 4 : 3);
+        pipeline_begin(&job->node, dc > 0 ? 4 : 3);
         pipeline_text(&job->node, "CW.BACKUP");
         pipeline_text(&job->node, "SOURCES");
         pipeline_number(&job->node, partition);
-        if (site > 0)
-            pipeline_text(&job->node, job->site_names[site]);
+        if (dc > 0)
+            pipeline_text(&job->node, job->dc_names[dc]);
         if (!job_read(job, &job->node, &reply) ||
             (reply->type == REPLY_ERROR && !job_retry(job, "database 0")))
             return false;
     } while (reply->type == REPLY_ERROR);
-    if (reply->type != REPLY_ARRAY || reply->number < (site > 0 ? 1 : 4) ||
+    if (reply->type != REPLY_ARRAY || reply->number < (dc > 0 ? 1 : 4) ||
         reply->number / 3 > LIMIT_MEMBERS - scan->count || reply->span != reply->number + 1 ||
         reply->number % 3 != 1)
         return job_unexpected_reply(job);
-    scan->sites[site].epoch = (uint64_t)reply[1].number;
-    scan->sites[site].ring_changed = false;
+    scan->dcs[dc].epoch = (uint64_t)reply[1].number;
+    scan->dcs[dc].ring_changed = false;
     for (int64_t i = 0; i < reply->number / 3; i++) {
         const struct reply *fields = reply + 2 + 3 * i;
         struct source *s = &scan->sources[scan->count++];
 
-        *s = (struct source){.site = site,
+        *s = (struct source){.dc = dc,
                              .member = (uint16_t)((uint64_t)fields[0].number % LIMIT_MEMBERS),
                              .bytes = s->bytes};
         snprintf(s->name, sizeof s->name, "%.*s", (int)fields[1].text.len,
@@ -124,7 +124,7 @@ static bool add_sources(struct key_scan *scan, uint32_t site, uint32_t partition
         s->role = slice_equal(fields[2].text, slice_str("primary"))  ? ROLE_PRIMARY
                   : slice_equal(fields[2].text, slice_str("moving")) ? ROLE_MOVING
                                                                      : ROLE_FALLBACK;
-        s->failed = scan->avoid_until_us[s->site][s->member] > clock_mono_us();
+        s->failed = scan->avoid_until_us[s->dc][s->member] > clock_mono_us();
     }
     return true;
 }
@@ -132,8 +132,8 @@ static bool add_sources(struct key_scan *scan, uint32_t site, uint32_t partition
 static bool load_sources(struct key_scan *scan, uint32_t partition)
 {
     scan->count = 0;
-    for (uint32_t site = 0; site < scan->job->sites; site++)
-        if (!(scan->unread_sites & 1u << site) && !add_sources(scan, site, partition))
+    for (uint32_t dc = 0; dc < scan->job->dcs; dc++)
+        if (!(scan->unread_dcs & 1u << dc) && !add_sources(scan, dc, partition))
             return false;
     return true;
 }
@@ -159,20 +159,20 @@ static bool take_page(struct key_scan *scan, struct source *s, const struct repl
                       const struct position *from)
 {
     struct slice rest = reply->text;
-    struct site *site = &scan->sites[s->site];
+    struct dc *dc = &scan->dcs[s->dc];
 
     s->object.len = 0;
     s->loaded = reply->type == REPLY_STRING && object_page_take(&rest, &s->page) &&
                 (!s->page.more || position_compare(&s->page.next, from) > 0);
     s->failed = !s->loaded;
     if (s->failed) {
-        scan->avoid_until_us[s->site][s->member] = clock_mono_us() + AVOID_US;
+        scan->avoid_until_us[s->dc][s->member] = clock_mono_us() + AVOID_US;
         return reply->type != REPLY_ERROR || job_error_is_transient(scan->job) ||
                job_fail(scan->job, "database 0: %s", scan->job->error);
     }
-    site->ring_changed |= s->page.epoch > site->epoch;
-    if (s->page.write_quorum < site->write_quorum)
-        site->write_quorum = s->page.write_quorum;
+    dc->ring_changed |= s->page.epoch > dc->epoch;
+    if (s->page.write_quorum < dc->write_quorum)
+        dc->write_quorum = s->page.write_quorum;
     buf_clear(&s->bytes);
     if (buf_append(&s->bytes, rest.data, rest.len) != 0)
         return fail_object(scan, s, -ERR_NOMEM);
@@ -193,13 +193,13 @@ static bool fetch(struct key_scan *scan, bool fallbacks, const struct position *
             (*renew || !s->loaded || (s->page.more && position_compare(&s->page.next, from) <= 0));
         if (!s->requested)
             continue;
-        pipeline_begin(node, s->site > 0 ? 5 : 4);
+        pipeline_begin(node, s->dc > 0 ? 5 : 4);
         pipeline_text(node, "CW.BACKUP");
         pipeline_text(node, "PAGE");
         pipeline_number(node, s->member);
         pipeline_word(node, slice_of(from->b, POSITION_BYTES));
-        if (s->site > 0)
-            pipeline_text(node, scan->job->site_names[s->site]);
+        if (s->dc > 0)
+            pipeline_text(node, scan->job->dc_names[s->dc]);
     }
     *renew = node->pending > 0;
     for (struct source *s = scan->sources; s < scan->sources + scan->count; s++)
@@ -209,17 +209,17 @@ static bool fetch(struct key_scan *scan, bool fallbacks, const struct position *
     return true;
 }
 
-/* On how many of a site's members is each write, at least? */
-static uint32_t fewest_copies(const struct key_scan *scan, uint32_t site, uint32_t replicas)
+/* On how many of a data centre's members is each write, at least? */
+static uint32_t fewest_copies(const struct key_scan *scan, uint32_t dc, uint32_t replicas)
 {
     /* A watermark promises a write quorum, or half of the primaries. */
-    if (site == 0 && scan->unread_sites != 0)
+    if (dc == 0 && scan->unread_dcs != 0)
         replicas = (replicas + 1) / 2;
-    return (uint32_t)min_u64(scan->sites[site].write_quorum, replicas);
+    return (uint32_t)min_u64(scan->dcs[dc].write_quorum, replicas);
 }
 
-/* Has every write that a site has acknowledged a copy among the pages? If not, `why` says which members are absent. */
-static bool has_every_write(const struct key_scan *scan, uint32_t site, char *why, size_t size)
+/* Has every write that a data centre has acknowledged a copy among the pages? If not, `why` says which members are absent. */
+static bool has_every_write(const struct key_scan *scan, uint32_t dc, char *why, size_t size)
 {
     uint32_t members = 0, primaries = 0, moving = 0, silent = 0, stale = 0, successors = 0;
     size_t len = 0;
@@ -227,7 +227,7 @@ static bool has_every_write(const struct key_scan *scan, uint32_t site, char *wh
     for (const struct source *s = scan->sources; s < scan->sources + scan->count; s++) {
         bool in_sync = !s->failed && s->page.standing == STANDING_WHOLE;
 
-        if (s->site != site)
+        if (s->dc != dc)
             continue;
         members++;
         primaries += s->role == ROLE_PRIMARY;
@@ -244,36 +244,35 @@ static bool has_every_write(const struct key_scan *scan, uint32_t site, char *wh
     if (members == 0 || scan->purpose == FOR_PROBE)
         return members == 0 || silent < members;
     /* The node does not know how far a remote ring change has got, so a primary there may have handed its replica over. */
-    if (site > 0)
+    if (dc > 0)
         stale -= (uint32_t)min_u64(stale, successors);
-    uint32_t copies = fewest_copies(scan, site, primaries > 0 ? primaries : moving);
+    uint32_t copies = fewest_copies(scan, dc, primaries > 0 ? primaries : moving);
 
-    if (scan->sites[site].ring_changed)
+    if (scan->dcs[dc].ring_changed)
         snprintf(why, size, "the nodes disagree about the ring");
     else if (len < size)
         snprintf(why + len, size - len, "; a write may be on only %u node%s", copies,
                  copies == 1 ? "" : "s");
-    return !scan->sites[site].ring_changed && silent + stale < copies;
+    return !scan->dcs[dc].ring_changed && silent + stale < copies;
 }
 
-/* The first site that is not excused and whose writes the pages may lack, or job->sites. */
-static uint32_t first_incomplete_site(const struct key_scan *scan, char *why, size_t size)
+/* The first data centre that is not excused and whose writes the pages may lack, or job->dcs. */
+static uint32_t first_incomplete_dc(const struct key_scan *scan, char *why, size_t size)
 {
     const struct job *job = scan->job;
-    uint32_t site = 0;
+    uint32_t dc = 0;
 
-    while (site < job->sites &&
-           (job->skipped_sites & 1u << site || has_every_write(scan, site, why, size)))
-        site++;
-    return site;
+    while (dc < job->dcs && (job->skipped_dcs & 1u << dc || has_every_write(scan, dc, why, size)))
+        dc++;
+    return dc;
 }
 
-/* Go on without some of a site's writes, if --allow-partial permits that. */
-static bool excuse_site(struct key_scan *scan, uint32_t site, uint32_t partition, const char *why)
+/* Go on without some of a data centre's writes, if --allow-partial permits that. */
+static bool excuse_dc(struct key_scan *scan, uint32_t dc, uint32_t partition, const char *why)
 {
     struct job *job = scan->job;
 
-    if (site == 0 && !(job->allow_partial && scan->purpose == FOR_BACKUP))
+    if (dc == 0 && !(job->allow_partial && scan->purpose == FOR_BACKUP))
         return job_fail(job,
                         "database 0: cannot read every acknowledged write of partition %u: %s. Run "
                         "clockwise health",
@@ -282,13 +281,13 @@ static bool excuse_site(struct key_scan *scan, uint32_t site, uint32_t partition
         return job_fail(job,
                         "cannot read data centre %s: %s. Run clockwise health, or pass "
                         "--allow-partial to go on without it",
-                        job->site_names[site], why);
-    if (site == 0)
+                        job->dc_names[dc], why);
+    if (dc == 0)
         job_warn(job, "database 0 may lack writes from partition %u on: %s", partition, why);
     else
-        job_warn(job, "the %s goes on without data centre %s: %s", job->name, job->site_names[site],
+        job_warn(job, "the %s goes on without data centre %s: %s", job->name, job->dc_names[dc],
                  why);
-    job->skipped_sites |= 1u << site;
+    job->skipped_dcs |= 1u << dc;
     return true;
 }
 
@@ -303,17 +302,17 @@ static bool load_pages(struct key_scan *scan, uint32_t partition, const struct p
 
         if (!fetch(scan, true, from, &renew) || !fetch(scan, false, from, &renew))
             return false;
-        uint32_t site = first_incomplete_site(scan, why, sizeof why);
+        uint32_t dc = first_incomplete_dc(scan, why, sizeof why);
 
-        if (site == job->sites) {
+        if (dc == job->dcs) {
             job->failing_since_us = 0;
             return true;
         }
-        if (site == 0 && scan->unread_sites != 0 && !scan->sites[0].ring_changed)
-            scan->unread_sites = 0; /* their writes may have arrived only on the absent members */
+        if (dc == 0 && scan->unread_dcs != 0 && !scan->dcs[0].ring_changed)
+            scan->unread_dcs = 0; /* their writes may have arrived only on the absent members */
         else if (job_may_retry(job))
             memset(scan->avoid_until_us, 0, sizeof scan->avoid_until_us);
-        else if (!excuse_site(scan, site, partition, why))
+        else if (!excuse_dc(scan, dc, partition, why))
             return false;
         if (!load_sources(scan, partition))
             return false;
@@ -440,9 +439,9 @@ bool key_scan_all(struct job *job, key_scan_fn *each, void *arg)
     return ok;
 }
 
-bool key_scan_probe_sites(struct job *job)
+bool key_scan_probe_dcs(struct job *job)
 {
-    struct key_scan *scan = new_scan(job, FOR_PROBE, job->skipped_sites | 1);
+    struct key_scan *scan = new_scan(job, FOR_PROBE, job->skipped_dcs | 1);
     bool ok = scan != NULL && load_sources(scan, 0) && load_pages(scan, 0, &(struct position){{0}});
 
     key_scan_close(scan);

@@ -26,13 +26,13 @@ struct key_scan *key_scan_open(struct job *job);
 void key_scan_close(struct key_scan *scan);
 
 /* Returns false after a failure, or if `each` did. With --allow-partial, too few members are no failure, and
- * set a bit of job->skipped_sites. */
+ * set a bit of job->skipped_dcs. */
 bool key_scan_partition(struct key_scan *scan, uint32_t partition, key_scan_fn *each, void *arg);
 
 /* For a restore: the same for all partitions. --allow-partial excuses only remote data centres. */
 bool key_scan_all(struct job *job, key_scan_fn *each, void *arg);
 
 /* Fail unless a node of each remote data centre answers, or excuse it likewise. It works in either db0_mode. */
-bool key_scan_probe_sites(struct job *job);
+bool key_scan_probe_dcs(struct job *job);
 
 #endif

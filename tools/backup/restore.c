@@ -91,7 +91,7 @@ static bool check_empty(const struct plan *plan)
 /* Writes nothing. */
 static bool make_plan(struct plan *plan)
 {
-    if (!match_databases(plan) || !key_scan_probe_sites(&job) ||
+    if (!match_databases(plan) || !key_scan_probe_dcs(&job) ||
         (!job.db0_linearizable && !restore_objects_run(&job, &plan->marker)))
         return false;
     adopt_run(plan, plan->marker);
@@ -143,21 +143,21 @@ static bool reconnect(void)
 }
 
 /* Replication carries the keys to the other data centres. */
-static bool await_sites(void)
+static bool await_dcs(void)
 {
     uint32_t confirmed;
 
     if (job.db0_linearizable)
-        return key_scan_probe_sites(&job);
+        return key_scan_probe_dcs(&job);
     if (!watermark_await(&job, WATERMARK_OUTBOUND, job.retry_for_us, &confirmed) ||
-        !key_scan_probe_sites(&job))
+        !key_scan_probe_dcs(&job))
         return false;
-    for (uint32_t site = 1; site < job.sites; site++)
-        if (!(confirmed & 1u << site))
+    for (uint32_t dc = 1; dc < job.dcs; dc++)
+        if (!(confirmed & 1u << dc))
             job_warn(&job,
                      "data centre %s may not have received all of database 0 yet: check clockwise "
                      "cluster status",
-                     job.site_names[site]);
+                     job.dc_names[dc]);
     return true;
 }
 
@@ -185,7 +185,7 @@ static bool carry_out(const struct plan *plan)
         if (needs_loading(plan, database) &&
             !restore_rows_load(&job, plan->run, &plan->sources[database]))
             return false;
-    return scripts_commit(&job) && await_sites() && (!available || restore_objects_mark(&job, 0));
+    return scripts_commit(&job) && await_dcs() && (!available || restore_objects_mark(&job, 0));
 }
 
 static int run(const struct subcommand_call *call)

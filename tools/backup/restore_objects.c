@@ -119,7 +119,7 @@ static bool delete_key(void *arg, const struct object *object)
         return true;
     begin_command(&d->node, "DEL", object->key, 0);
     /* A delete covers only the versions that have reached this data centre, so another pass must find the key gone. */
-    d->must_check |= d->job->sites > 1 && predates_restore(d->job, object);
+    d->must_check |= d->job->dcs > 1 && predates_restore(d->job, object);
     return true;
 }
 

@@ -64,7 +64,7 @@ bool watermark_await(struct job *job, enum watermark_direction direction, uint64
                      uint32_t *confirmed)
 {
     uint64_t goal_ms = 0, risen_us = clock_mono_us(), reached_ms[LIMIT_DATACENTERS] = {0};
-    uint32_t wanted = ((1u << job->sites) - 2) & ~job->skipped_sites;
+    uint32_t wanted = ((1u << job->dcs) - 2) & ~job->skipped_dcs;
     const struct reply *status;
 
     *confirmed = 0;
@@ -79,18 +79,18 @@ bool watermark_await(struct job *job, enum watermark_direction direction, uint64
         if (now_ms == 0)
             break;
         goal_ms = goal_ms != 0 ? goal_ms : max_u64(now_ms, job->started_ms);
-        for (uint32_t site = 1; site < job->sites; site++) {
-            const char *local = job->site_names[0], *remote = job->site_names[site];
+        for (uint32_t dc = 1; dc < job->dcs; dc++) {
+            const char *local = job->dc_names[0], *remote = job->dc_names[dc];
 
-            if (!(wanted & ~*confirmed & 1u << site))
+            if (!(wanted & ~*confirmed & 1u << dc))
                 continue;
             uint64_t ms = direction == WATERMARK_INBOUND
                               ? watermark_of(status->text, remote, local)
                               : watermark_of(status->text, local, remote);
 
-            *confirmed |= (uint32_t)(ms >= goal_ms) << site;
-            if (ms > reached_ms[site] + JITTER_MS) {
-                reached_ms[site] = ms;
+            *confirmed |= (uint32_t)(ms >= goal_ms) << dc;
+            if (ms > reached_ms[dc] + JITTER_MS) {
+                reached_ms[dc] = ms;
                 risen_us = clock_mono_us();
             }
         }

@@ -9,7 +9,7 @@
 enum watermark_direction { WATERMARK_INBOUND, WATERMARK_OUTBOUND };
 
 /* Wait for the writes so far, from each remote data centre to the local one or the other way. It gives up when no watermark
- * has risen for `timeout_us`. *confirmed gets a bit for each site that is done. After false, the reason has been printed. */
+ * has risen for `timeout_us`. *confirmed gets a bit for each data centre that is done. After false, the reason has been printed. */
 bool watermark_await(struct job *job, enum watermark_direction direction, uint64_t timeout_us,
                      uint32_t *confirmed);
 

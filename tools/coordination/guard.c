@@ -25,8 +25,8 @@ enum { CANNOT_RUN = 126, NOT_FOUND = 127, SIGNALED = 128 };
 #define POLL_MS 100
 
 /* From the parent to the guard. */
-struct order {
-    enum { ORDER_RUN, ORDER_EXTEND, ORDER_STOP } kind;
+struct request {
+    enum { REQUEST_RUN, REQUEST_EXTEND, REQUEST_STOP } kind;
     int64_t lease, token;
     uint64_t deadline_us;
 };
@@ -73,7 +73,7 @@ static bool set_number(const char *name, int64_t number)
     return setenv(name, text, 1) == 0;
 }
 
-static _Noreturn void execute(struct state *s, const struct order *order, pid_t guard)
+static _Noreturn void execute(struct state *s, const struct request *request, pid_t guard)
 {
     setpgid(0, 0);
     if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0 || getppid() != guard)
@@ -81,8 +81,8 @@ static _Noreturn void execute(struct state *s, const struct order *order, pid_t 
     s->report.group = getpid();
     send_report(s);
     sigprocmask(SIG_SETMASK, &s->command_mask, NULL);
-    if (set_number("CLOCKWISE_LOCK_TOKEN", order->token) &&
-        set_number("CLOCKWISE_LOCK_LEASE", order->lease) &&
+    if (set_number("CLOCKWISE_LOCK_TOKEN", request->token) &&
+        set_number("CLOCKWISE_LOCK_LEASE", request->lease) &&
         setenv("CLOCKWISE_LOCK_NAME", s->lock_name, 1) == 0)
         execvp(s->command[0], s->command);
     int error = errno;
@@ -90,19 +90,19 @@ static _Noreturn void execute(struct state *s, const struct order *order, pid_t 
     _exit(error == ENOENT ? NOT_FOUND : CANNOT_RUN);
 }
 
-static void start_command(struct state *s, const struct order *order)
+static void start_command(struct state *s, const struct request *request)
 {
     pid_t guard = getpid();
 
     ASSERT(s->report.group == 0);
-    s->deadline_us = order->deadline_us;
+    s->deadline_us = request->deadline_us;
     if (clock_mono_us() + s->grace_us >= s->deadline_us) {
         s->report.stopped = s->report.finished = true;
         return;
     }
     pid_t pid = fork();
     if (pid == 0)
-        execute(s, order, guard);
+        execute(s, request, guard);
     if (pid < 0) {
         fprintf(stderr, "clockwise: cannot run %s: %s\n", s->command[0], strerror(errno));
         s->report.status = CANNOT_RUN;
@@ -137,23 +137,23 @@ static void terminate(struct state *s)
     signal_command(s, SIGTERM);
 }
 
-static void take_orders(struct state *s)
+static void take_requests(struct state *s)
 {
     while (s->parent_fd >= 0 && !s->report.finished) {
-        struct order order;
-        ssize_t n = recv(s->parent_fd, &order, sizeof order, MSG_DONTWAIT);
+        struct request request;
+        ssize_t n = recv(s->parent_fd, &request, sizeof request, MSG_DONTWAIT);
 
         if (n < 0 && errno == EAGAIN)
             return;
-        if (n != sizeof order) {
+        if (n != sizeof request) {
             s->parent_fd = -1;
             terminate(s);
-        } else if (order.kind == ORDER_RUN) {
-            start_command(s, &order);
-        } else if (order.kind == ORDER_STOP) {
+        } else if (request.kind == REQUEST_RUN) {
+            start_command(s, &request);
+        } else if (request.kind == REQUEST_STOP) {
             terminate(s);
         } else if (!s->terminated) {
-            s->deadline_us = order.deadline_us;
+            s->deadline_us = request.deadline_us;
         }
     }
 }
@@ -245,7 +245,7 @@ static _Noreturn void guard_main(struct state *s)
 
         poll(fds, 2, timeout_ms);
         take_signals(s);
-        take_orders(s);
+        take_requests(s);
         if (s->report.group != 0)
             timeout_ms = supervise(s);
     }
@@ -322,9 +322,9 @@ int guard_start(struct guard *g, const char *lock_name, char **command, uint64_t
     return g->pid > 0 ? 0 : -ERR_IO;
 }
 
-static void send_order(const struct guard *g, struct order order)
+static void send_request(const struct guard *g, struct request request)
 {
-    send(g->fd, &order, sizeof order, MSG_NOSIGNAL | MSG_DONTWAIT);
+    send(g->fd, &request, sizeof request, MSG_NOSIGNAL | MSG_DONTWAIT);
 }
 
 void guard_run(struct guard *g, int64_t lease, int64_t token, uint64_t deadline_us)
@@ -333,17 +333,17 @@ void guard_run(struct guard *g, int64_t lease, int64_t token, uint64_t deadline_
     signal(SIGTSTP, SIG_IGN);
     signal(SIGTTIN, SIG_IGN);
     signal(SIGTTOU, SIG_IGN);
-    send_order(g, (struct order){ORDER_RUN, lease, token, deadline_us});
+    send_request(g, (struct request){REQUEST_RUN, lease, token, deadline_us});
 }
 
 void guard_extend(struct guard *g, uint64_t deadline_us)
 {
-    send_order(g, (struct order){.kind = ORDER_EXTEND, .deadline_us = deadline_us});
+    send_request(g, (struct request){.kind = REQUEST_EXTEND, .deadline_us = deadline_us});
 }
 
 void guard_stop(struct guard *g)
 {
-    send_order(g, (struct order){.kind = ORDER_STOP});
+    send_request(g, (struct request){.kind = REQUEST_STOP});
 }
 
 bool guard_finished(struct guard *g)
@@ -355,7 +355,7 @@ bool guard_finished(struct guard *g)
 
         if (n < 0 && errno == EAGAIN)
             return false;
-        /* If the guard has left an order unread, ECONNRESET comes once, before its reports. */
+        /* If the guard has left a request unread, ECONNRESET comes once, before its reports. */
         if (n < 0 && errno == ECONNRESET)
             continue;
         if (n != sizeof report)

@@ -390,7 +390,7 @@ static int serve_all(struct watch *w)
 
 /* The start. */
 
-static int ask_revision(struct watch *w, uint32_t shard, const struct reply **reply)
+static int request_revision(struct watch *w, uint32_t shard, const struct reply **reply)
 {
     char number[12];
     const char *const words[] = {"CW.REVISION", "SHARD", number};
@@ -411,7 +411,7 @@ static int find_horizons(struct watch *w)
     const struct reply *reply;
     int status;
 
-    while ((status = ask_revision(w, NO_SHARD, &reply)) == KEEP_WATCHING) {
+    while ((status = request_revision(w, NO_SHARD, &reply)) == KEEP_WATCHING) {
         if (reply->type == REPLY_INTEGER) {
             w->start_count = 1;
             w->shards[0].horizon = (uint64_t)reply->number;
@@ -423,7 +423,7 @@ static int find_horizons(struct watch *w)
             break;
         w->start_count = shards_in(reply);
         for (uint32_t i = 0; i < w->start_count; i++) {
-            if ((status = ask_revision(w, i, &reply)) != KEEP_WATCHING)
+            if ((status = request_revision(w, i, &reply)) != KEEP_WATCHING)
                 return status;
             if (reply->type != REPLY_INTEGER)
                 return refuse_reply(w);

@@ -19,7 +19,7 @@ struct job {
 };
 
 /* Ask until the answer is final. */
-static int ask(struct job *j, const char *verb, const struct reply **reply)
+static int send_request(struct job *j, const char *verb, const struct reply **reply)
 {
     const struct place_options *o = j->options;
     int status;
@@ -38,10 +38,10 @@ static int ask(struct job *j, const char *verb, const struct reply **reply)
     return status;
 }
 
-static int ask_and_print(struct job *j, const char *verb)
+static int request_and_print(struct job *j, const char *verb)
 {
     const struct reply *reply;
-    int status = ask(j, verb, &reply);
+    int status = send_request(j, verb, &reply);
 
     if (status == STATUS_OK)
         fwrite(reply->text.data, 1, reply->text.len, stdout);
@@ -106,11 +106,11 @@ static int set_staleness(struct job *j)
 static int carry_out(struct job *j)
 {
     const struct reply *reply;
-    int status = ask(j, "PLACE", &reply);
+    int status = send_request(j, "PLACE", &reply);
 
     if (status != STATUS_OK)
         return status;
-    status = ask_and_print(j, "PLACED");
+    status = request_and_print(j, "PLACED");
     if (status == STATUS_UNREACHABLE || (status != STATUS_OK && wait_is_stalled(&j->wait)))
         fprintf(stderr, "clockwise: the placement is stored, and the move goes on by itself: to "
                         "wait for it, repeat this command at any node\n");
@@ -144,7 +144,7 @@ int place_run(const struct subcommand_call *call, const struct place_options *op
     int status = node_open(&j.node, &call->node);
 
     if (status == STATUS_OK)
-        status = ask_and_print(&j, "CAN-PLACE");
+        status = request_and_print(&j, "CAN-PLACE");
     if (status == STATUS_OK && options->dry_run)
         printf("This was a dry run: nothing has changed.\n");
     else if (status == STATUS_OK)

@@ -62,7 +62,7 @@ static void queue_count(const struct job *j, struct pipeline *p)
         pipeline_text(p, "ORDERED");
 }
 
-static int ask_cluster(struct job *j, const char *verb, const struct reply **reply)
+static int query_cluster(struct job *j, const char *verb, const struct reply **reply)
 {
     pipeline_begin(&j->watch, 4u + j->options.ordered);
     pipeline_text(&j->watch, "CW.CLUSTER");
@@ -80,13 +80,13 @@ static int await_cluster(struct job *j, const char *verb, const struct reply **r
 {
     int status;
 
-    while ((status = ask_cluster(j, verb, reply)) == WAIT_AGAIN &&
+    while ((status = query_cluster(j, verb, reply)) == WAIT_AGAIN &&
            (status = pause_job(j)) == WAIT_AGAIN)
         continue;
     return status;
 }
 
-static int ask_progress(struct job *j)
+static int request_progress(struct job *j)
 {
     struct split *s = &j->split;
     uint64_t *const fields[] = {&s->shards,     &s->ordered,    &s->goal,       &s->stopped,
@@ -159,7 +159,7 @@ static int prepare(struct job *j)
     const struct reply *advice;
     int status;
 
-    while ((status = ask_progress(j)) == WAIT_AGAIN && (status = pause_job(j)) == WAIT_AGAIN)
+    while ((status = request_progress(j)) == WAIT_AGAIN && (status = pause_job(j)) == WAIT_AGAIN)
         continue;
     if (status == STATUS_OK)
         status = await_cluster(j, "CAN-SHARD", &advice);
@@ -176,13 +176,13 @@ static int show_progress(struct job *j)
 {
     const struct split *now = &j->split, before = j->split;
     const struct reply *reply;
-    int status = ask_progress(j);
+    int status = request_progress(j);
 
     if (status != STATUS_OK)
         return status;
     if (now->copying_to == 0) {
         progress_clear(&j->progress);
-        status = ask_cluster(j, "SHARDS-READY", &reply);
+        status = query_cluster(j, "SHARDS-READY", &reply);
         return status == STATUS_OK ? WAIT_AGAIN : status;
     }
     if (now->copying_to != before.copying_to || now->read_bytes < before.read_bytes ||

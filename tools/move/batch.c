@@ -113,7 +113,7 @@ static void copy_deferred(struct batch *b)
 static void read_types(struct batch *b, struct item *items, size_t count)
 {
     for (size_t i = 0; i < count; i++)
-        copy_ask(&b->copy->source.pipe, "TYPE", items[i].key.name);
+        copy_request(&b->copy->source.pipe, "TYPE", items[i].key.name);
     for (size_t i = 0; i < count; i++)
         settle(b, &items[i], copy_read_type(b->copy, &items[i].key));
 }
@@ -125,7 +125,7 @@ static void skip_existing(struct batch *b, struct item *items, size_t count)
 
     for (size_t i = 0; i < count; i++) {
         if (!items[i].done)
-            copy_ask(p, "EXISTS", items[i].key.name);
+            copy_request(p, "EXISTS", items[i].key.name);
     }
     for (size_t i = 0; i < count; i++) {
         if (items[i].done)
@@ -141,7 +141,8 @@ static void read_lengths(struct batch *b, struct item *items, size_t count)
 
     for (size_t i = 0; i < count; i++) {
         if (!items[i].done)
-            copy_ask(&c->source.pipe, copy_commands[items[i].key.type].length, items[i].key.name);
+            copy_request(&c->source.pipe, copy_commands[items[i].key.type].length,
+                         items[i].key.name);
     }
     for (struct item *item = items; item < items + count; item++) {
         uint64_t length;
@@ -161,14 +162,14 @@ static bool may_have_siblings(const struct copy *c, const struct key *key)
     return c->source.available && key->type == KEY_STRING;
 }
 
-static void ask_value(struct copy *c, const struct key *key)
+static void request_value(struct copy *c, const struct key *key)
 {
     const char *const *fetch = copy_commands[key->type].fetch;
     size_t words = 1;
 
     while (fetch[words] != NULL)
         words++;
-    copy_ask_expiry(c, key);
+    copy_request_expiry(c, key);
     pipeline_begin(&c->source.pipe, words + 1);
     pipeline_text(&c->source.pipe, may_have_siblings(c, key) ? "CW.GET" : fetch[0]);
     pipeline_word(&c->source.pipe, key->name);
@@ -176,7 +177,7 @@ static void ask_value(struct copy *c, const struct key *key)
         pipeline_text(&c->source.pipe, fetch[i]);
 }
 
-/* Reads the replies to ask_value(), and queues the write. */
+/* Reads the replies to request_value(), and queues the write. */
 static enum copy_result forward_value(struct batch *b, struct key *key)
 {
     struct copy *c = b->copy;
@@ -218,7 +219,7 @@ static size_t copy_round(struct batch *b, struct item *items, size_t count)
 
     for (; taken < count && weight <= limit; taken++) {
         if (!items[taken].done) {
-            ask_value(c, &items[taken].key);
+            request_value(c, &items[taken].key);
             weight += items[taken].weight;
         }
     }

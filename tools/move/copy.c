@@ -129,7 +129,7 @@ uint64_t copy_step_bytes(const struct copy *c, uint64_t most)
     return c->throttle.per_second != 0 && step < most ? step : most;
 }
 
-void copy_ask(struct pipeline *p, const char *command, struct slice key)
+void copy_request(struct pipeline *p, const char *command, struct slice key)
 {
     pipeline_command(p, 2, (const struct slice[]){slice_str(command), key});
 }
@@ -185,13 +185,13 @@ static bool needs_ttl(const struct server *source)
     return !source->expiretime || !source->clock_known;
 }
 
-void copy_ask_expiry(struct copy *c, const struct key *key)
+void copy_request_expiry(struct copy *c, const struct key *key)
 {
-    c->expiry_asked_ms = (int64_t)clock_wall_ms();
+    c->expiry_requested_ms = (int64_t)clock_wall_ms();
     if (c->source.expiretime)
-        copy_ask(&c->source.pipe, "PEXPIRETIME", key->name);
+        copy_request(&c->source.pipe, "PEXPIRETIME", key->name);
     if (needs_ttl(&c->source))
-        copy_ask(&c->source.pipe, "PTTL", key->name);
+        copy_request(&c->source.pipe, "PTTL", key->name);
 }
 
 /* Reads the reply to PEXPIRETIME or PTTL. -1: the key does not expire. */
@@ -223,7 +223,7 @@ enum copy_result copy_read_expiry(struct copy *c, struct key *key)
         ahead_ms = -(int64_t)clock_wall_ms(); /* a TTL counts from now */
         moment_ms = ttl_ms;
     } else if (!source->clock_known) {
-        ahead_ms = server_clock_ahead(moment_ms - ttl_ms, c->expiry_asked_ms);
+        ahead_ms = server_clock_ahead(moment_ms - ttl_ms, c->expiry_requested_ms);
     }
     result = write_learn_clock(c, key);
     if (result != COPY_OK)

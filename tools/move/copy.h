@@ -71,7 +71,7 @@ struct copy {
     char stop[1024];   /* why the copy ended early; empty while it runs */
     bool disconnected; /* it ended because a connection failed */
 
-    int64_t expiry_asked_ms; /* when copy_ask_expiry() was last called */
+    int64_t expiry_requested_ms; /* when copy_request_expiry() was last called */
 
     struct slice stage; /* the staging name of the current key */
     char stage_bytes[COPY_STAGE_BYTES];
@@ -102,13 +102,13 @@ bool copy_back_off(struct copy *c, uint64_t *since_us);
 uint64_t copy_step_bytes(const struct copy *c, uint64_t most);
 
 /* Queues "COMMAND key". */
-void copy_ask(struct pipeline *p, const char *command, struct slice key);
+void copy_request(struct pipeline *p, const char *command, struct slice key);
 
 /* Questions to the source. Each copy_read_*() consumes the replies to one, and rejects a key that the target
  * cannot hold. */
 enum copy_result copy_read_type(struct copy *c, struct key *key);
 enum copy_result copy_read_length(struct copy *c, const struct key *key, uint64_t *length);
-void copy_ask_expiry(struct copy *c, const struct key *key);
+void copy_request_expiry(struct copy *c, const struct key *key);
 enum copy_result copy_read_expiry(struct copy *c, struct key *key);
 
 /* Counts a key that is finished, and lists it if it was not moved. */

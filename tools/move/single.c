@@ -26,7 +26,7 @@ static enum copy_result has_siblings(struct copy *c, const struct key *key, bool
 {
     const struct reply *reply;
 
-    copy_ask(&c->source.pipe, "CW.GET", key->name);
+    copy_request(&c->source.pipe, "CW.GET", key->name);
     enum copy_result result = copy_read(c, &c->source.pipe, &reply);
     *siblings = result == COPY_TOO_LARGE || reply_at(reply, 3)->number > 1;
     return *siblings ? COPY_OK : result;
@@ -34,7 +34,7 @@ static enum copy_result has_siblings(struct copy *c, const struct key *key, bool
 
 static enum copy_result read_expiry(struct copy *c, struct key *key)
 {
-    copy_ask_expiry(c, key);
+    copy_request_expiry(c, key);
     return copy_read_expiry(c, key);
 }
 
@@ -47,7 +47,7 @@ static enum copy_result queue_string(struct copy *c, struct key *key, bool *sibl
         result = read_expiry(c, key);
     if (result != COPY_OK)
         return result;
-    copy_ask(&c->source.pipe, "GET", key->name);
+    copy_request(&c->source.pipe, "GET", key->name);
     c->source.pipe.max_reply = LIMIT_STRING + PIPELINE_MAX_REPLY;
     result = copy_read(c, &c->source.pipe, &reply);
     c->source.pipe.max_reply = PIPELINE_MAX_REPLY;
@@ -155,7 +155,7 @@ static enum copy_result stage_list(struct copy *c, struct key *key, uint64_t len
     struct position at = {.count = FIRST_COUNT}, again = {.count = FIRST_COUNT, .checking = true};
     const struct reply *reply;
 
-    copy_ask(&c->source.pipe, "WATCH", key->name);
+    copy_request(&c->source.pipe, "WATCH", key->name);
     bool watching = copy_read(c, &c->source.pipe, &reply) == COPY_OK;
     uint64_t reconnects = c->source.reconnects;
     enum copy_result result = copy_pieces(c, key, length, &at);
@@ -189,14 +189,14 @@ static enum copy_result queue_key(struct copy *c, struct key *key, bool *sibling
     const struct reply *reply;
     uint64_t length;
 
-    copy_ask(&c->source.pipe, "TYPE", key->name);
+    copy_request(&c->source.pipe, "TYPE", key->name);
     enum copy_result result = copy_read_type(c, key);
     if (result != COPY_OK)
         return result;
-    copy_ask(&c->source.pipe, copy_commands[key->type].length, key->name);
+    copy_request(&c->source.pipe, copy_commands[key->type].length, key->name);
     result = copy_read_length(c, key, &length);
     if (result == COPY_OK && c->check_existing && !key->replace) {
-        copy_ask(&c->target.pipe, "EXISTS", key->name);
+        copy_request(&c->target.pipe, "EXISTS", key->name);
         result = copy_read(c, &c->target.pipe, &reply);
         if (reply->number > 0)
             return COPY_EXISTS;

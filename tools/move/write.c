@@ -123,8 +123,8 @@ enum copy_result write_learn_clock(struct copy *c, const struct key *key)
     pipeline_text(p, "");
     pipeline_text(p, "PXAT");
     pipeline_number(p, expires_ms);
-    copy_ask(p, "PTTL", name);
-    copy_ask(p, "UNLINK", name);
+    copy_request(p, "PTTL", name);
+    copy_request(p, "UNLINK", name);
     enum copy_result result = copy_read(c, p, &reply);
     if (result == COPY_OK)
         result = copy_read(c, p, &reply);
@@ -174,7 +174,7 @@ void write_stage_elements(struct copy *c, struct key *key, const struct reply *e
 
     if (c->target.available && !c->staged) {
         pipeline_command(p, 1, (const struct slice[]){slice_str("MULTI")});
-        copy_ask(p, "DEL", c->stage);
+        copy_request(p, "DEL", c->stage);
         c->staged = true;
     }
     while (at < end) {
@@ -213,7 +213,7 @@ size_t write_collection(struct copy *c, struct key *key, const struct reply *ele
         pipeline_word(p, c->stage);
         pipeline_number(p, key->expires_ms);
     } else if (elements == NULL) {
-        copy_ask(p, "PERSIST", c->stage);
+        copy_request(p, "PERSIST", c->stage);
     }
     if (c->target.available) {
         c->staged = false; /* EXEC closes the transaction, even if it fails */
@@ -221,7 +221,7 @@ size_t write_collection(struct copy *c, struct key *key, const struct reply *ele
         pipeline_command(p, 3,
                          (const struct slice[]){slice_str(key->replace ? "RENAME" : "RENAMENX"),
                                                 c->stage, key->name});
-        copy_ask(p, "UNLINK", c->stage);
+        copy_request(p, "UNLINK", c->stage);
     }
     pipeline_command(p, 1, (const struct slice[]){slice_str("EXEC")});
     return p->pending - before;
@@ -275,7 +275,7 @@ enum copy_result write_stage_sync(struct copy *c)
     if (p->pending == 0 || c->target.available)
         return copy_stopped(c) ? COPY_STOP : COPY_OK;
     c->staged = true;
-    copy_ask(p, "PTTL", c->stage);
+    copy_request(p, "PTTL", c->stage);
     pipeline_command(
         p, 3, (const struct slice[]){slice_str("PEXPIRE"), c->stage, slice_str(STAGE_TTL_MS)});
     enum copy_result result = read_replies(c, p->pending - 1, &reply);
@@ -297,7 +297,7 @@ void write_stage_discard(struct copy *c)
     /* The pending commands have not been sent. */
     pipeline_cancel(p);
     if (!c->target.available && c->staged) {
-        copy_ask(p, "UNLINK", c->stage);
+        copy_request(p, "UNLINK", c->stage);
         pipeline_read(p, &reply);
     }
     c->staged = false;

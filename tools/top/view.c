@@ -45,9 +45,9 @@ void view_take_sample(const struct dump *d, struct view_sample *sample)
     struct group_status replica;
 
     sample->mono_us = d->now_mono_us;
-    sample->sites = dump_datacenters(d, sample->datacenters);
-    for (uint8_t site = 0; site < sample->sites; site++)
-        sample->datacenter_ids[site] = d->ring_view.datacenters[site].id;
+    sample->dcs = dump_datacenters(d, sample->datacenters);
+    for (uint8_t dc = 0; dc < sample->dcs; dc++)
+        sample->datacenter_ids[dc] = d->ring_view.datacenters[dc].id;
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
         for (uint32_t shard = 0; shard < shards_of(d, db); shard++)
             sample->requests[group_of_shard(db, shard).number] =
@@ -168,7 +168,7 @@ static void add_percentile(struct table *t, const struct hist *h, double share)
     table_add(t, "%s", h->count == 0 ? "-" : number_us(text, hist_percentile_us(h, share)));
 }
 
-static void add_load(const struct frame *f, const struct row *row, struct table *t)
+static void add_utilization(const struct frame *f, const struct row *row, struct table *t)
 {
     uint64_t busy = row->values.counters[CTR_loop_busy] * 100 / f->interval_us / row->workers;
 
@@ -383,14 +383,14 @@ static void print_sharded(const struct frame *f)
 }
 
 /* Shipped and repaired. A total that has fallen belongs to a restarted process. */
-static uint64_t bytes_sent(const struct frame *f, uint8_t site)
+static uint64_t bytes_sent(const struct frame *f, uint8_t dc)
 {
-    const struct datacenter_stats *now = &f->now->datacenters[site],
-                                  *before = &f->before->datacenters[site];
+    const struct datacenter_stats *now = &f->now->datacenters[dc],
+                                  *before = &f->before->datacenters[dc];
     uint64_t total = now->shipping.shipped_bytes + now->repair_bytes_out,
              earlier = before->shipping.shipped_bytes + before->repair_bytes_out;
 
-    if (f->before->datacenter_ids[site] != f->now->datacenter_ids[site] || total < earlier)
+    if (f->before->datacenter_ids[dc] != f->now->datacenter_ids[dc] || total < earlier)
         return 0;
     return total - earlier;
 }
@@ -400,12 +400,12 @@ static void print_datacenters(const struct frame *f)
     char text[TABLE_NUMBER];
     struct table t;
 
-    if (f->now->sites <= 1)
+    if (f->now->dcs <= 1)
         return;
     table_begin(&t, "to data centre|state|>nodes up|>lag|>objects|>backlog|>sent/s");
-    for (uint8_t site = 1; site < f->now->sites; site++) {
-        const struct ring_datacenter *d = &f->dump->ring_view.datacenters[site];
-        const struct datacenter_stats *s = &f->now->datacenters[site];
+    for (uint8_t dc = 1; dc < f->now->dcs; dc++) {
+        const struct ring_datacenter *d = &f->dump->ring_view.datacenters[dc];
+        const struct datacenter_stats *s = &f->now->datacenters[dc];
 
         table_add(&t, "%s", d->name);
         table_add(&t, "%s", datacenter_state_name(d->state));
@@ -413,7 +413,7 @@ static void print_datacenters(const struct frame *f)
         table_add(&t, "%s", s->lag_unknown ? "unknown" : number_duration(text, s->lag_ms));
         add_count(&t, s->shipping.objects);
         add_bytes(&t, s->shipping.bytes);
-        add_bytes(&t, per_second(f, bytes_sent(f, site)));
+        add_bytes(&t, per_second(f, bytes_sent(f, dc)));
     }
     fputc('\n', f->out);
     table_print(&t, f->out, NULL);
@@ -521,13 +521,13 @@ static void print_shard_problems(const struct frame *f, uint32_t db)
                 db, in_doubt);
 }
 
-static void print_datacenter_problems(const struct frame *f, uint8_t site)
+static void print_datacenter_problems(const struct frame *f, uint8_t dc)
 {
-    const struct ring_datacenter *d = &f->dump->ring_view.datacenters[site];
-    const struct datacenter_stats *s = &f->now->datacenters[site];
+    const struct ring_datacenter *d = &f->dump->ring_view.datacenters[dc];
+    const struct datacenter_stats *s = &f->now->datacenters[dc];
     char text[TABLE_NUMBER];
 
-    if (site == 0 && !datacenter_serves(d)) {
+    if (dc == 0 && !datacenter_serves(d)) {
         fprintf(f->out, VIEW_PROBLEM "this data centre is not active: %s",
                 datacenter_state_name(d->state));
         if (s->vnodes > 0)
@@ -559,8 +559,8 @@ static void print_problems(const struct frame *f)
     }
     print_absent_members(f, MEMBER_FAULTY, VIEW_PROBLEM "down: ");
     print_absent_members(f, MEMBER_SUSPECT, VIEW_PROBLEM "suspect: ");
-    for (uint8_t site = 0; site < f->now->sites; site++)
-        print_datacenter_problems(f, site);
+    for (uint8_t dc = 0; dc < f->now->dcs; dc++)
+        print_datacenter_problems(f, dc);
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
         if (shards_of(d, db) > 1)
             print_shard_problems(f, db);
@@ -591,7 +591,8 @@ void view_print(const struct dump *d, const struct view_sample *before,
     print_problems(&f);
     print_databases(&f);
     print_datacenters(&f);
-    print_table(&f, ">worker|state|>busy|>clients|>commands/s|>errors/s|>in/s|>out/s", add_load);
+    print_table(&f, ">worker|state|>busy|>clients|>commands/s|>errors/s|>in/s|>out/s",
+                add_utilization);
     print_table(&f, ">worker|>read p50|>read p99|>write p50|>write p99|>loop p99|>in flight",
                 add_latency);
     print_table(&f, ">worker|>write buf|>full|>journal|>client buf|>hints|>stored/s|>sent/s",

@@ -17,7 +17,7 @@ struct view_worker {
 struct view_sample {
     uint64_t mono_us;
     struct view_worker workers[LIMIT_WORKERS];
-    uint8_t sites; /* see dump_datacenters() */
+    uint8_t dcs; /* see dump_datacenters() */
     uint64_t datacenter_ids[LIMIT_DATACENTERS];
     struct datacenter_stats datacenters[LIMIT_DATACENTERS];
     uint64_t requests[GROUP_NUMBERS]; /* that this node's replica of each shard has executed */

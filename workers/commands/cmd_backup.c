@@ -132,8 +132,8 @@ static enum call_result reply_info(struct call *call)
         resp_integer(out, engine_shards(e, database));
     resp_integer(out, engine_has_catalog(e));
     resp_array(out, datacenter_count(e->view));
-    for (uint8_t site = 0; site < datacenter_count(e->view); site++)
-        resp_text(out, e->view->datacenters[site].name);
+    for (uint8_t dc = 0; dc < datacenter_count(e->view); dc++)
+        resp_text(out, e->view->datacenters[dc].name);
     return CALL_DONE;
 }
 
@@ -143,7 +143,7 @@ static bool may_hold_data(const struct member *m)
 }
 
 /* The members of one data centre. The tool counts them from `first`, which changes when another ring grows. */
-struct site {
+struct dc {
     uint8_t index;
     uint16_t first, count;
     uint64_t epoch;
@@ -151,17 +151,17 @@ struct site {
 
 /* The remote data centre in argument i, or the local one if there is no such argument. One that has gone has no members.
  * Returns false after an error reply. */
-static bool site_argument(struct call *call, uint32_t i, struct site *out)
+static bool dc_argument(struct call *call, uint32_t i, struct dc *out)
 {
     const struct ring_view *v = call->engine->view;
 
     if (i == call->argc) {
-        *out = (struct site){0, 0, v->member_count, v->epoch};
+        *out = (struct dc){0, 0, v->member_count, v->epoch};
         return !call_refused_by_datacenter(call);
     }
-    *out = (struct site){0};
-    for (uint8_t site = 1; site < datacenter_count(v); site++) {
-        const struct ring_datacenter *d = &v->datacenters[site];
+    *out = (struct dc){0};
+    for (uint8_t dc = 1; dc < datacenter_count(v); dc++) {
+        const struct ring_datacenter *d = &v->datacenters[dc];
 
         if (!slice_equal(call->argv[i], slice_str(d->name)))
             continue;
@@ -170,22 +170,22 @@ static bool site_argument(struct call *call, uint32_t i, struct site *out)
                         d->name);
             return false;
         }
-        *out = (struct site){site, d->first, d->count, d->epoch};
+        *out = (struct dc){dc, d->first, d->count, d->epoch};
     }
     return true;
 }
 
 /* The partition's walks in the table in force, and in the other one. */
-static void walks_of(const struct engine *e, uint8_t site, uint32_t partition,
+static void walks_of(const struct engine *e, uint8_t dc, uint32_t partition,
                      struct ring_walk walks[2])
 {
     struct ring_walker walker;
 
     walks[0] = e->index->walk[partition];
     walks[1] = e->index->other[partition];
-    for (int next = 0; site > 0 && next < 2; next++) {
-        datacenter_walker_init(&walker, e->view, site, next);
-        ring_walker_walk(&walker, partition, datacenter_replicas(e->view, site), &walks[next]);
+    for (int next = 0; dc > 0 && next < 2; next++) {
+        datacenter_walker_init(&walker, e->view, dc, next);
+        ring_walker_walk(&walker, partition, datacenter_replicas(e->view, dc), &walks[next]);
     }
 }
 
@@ -203,27 +203,27 @@ static enum call_result reply_sources(struct call *call)
 {
     const struct ring_view *v = call->engine->view;
     struct ring_walk walks[2];
-    struct site site;
+    struct dc dc;
     uint32_t partition;
     size_t count = 0;
 
-    if (!site_argument(call, 3, &site) ||
+    if (!dc_argument(call, 3, &dc) ||
         !index_argument(call, 2, call->engine->index->partitions, &partition))
         return CALL_DONE;
-    const struct member *members = v->members + site.first;
+    const struct member *members = v->members + dc.first;
     struct resp_out *out = call_out(call);
 
-    walks_of(call->engine, site.index, partition, walks);
-    for (uint16_t i = 0; i < site.count; i++)
+    walks_of(call->engine, dc.index, partition, walks);
+    for (uint16_t i = 0; i < dc.count; i++)
         count += may_hold_data(&members[i]);
     resp_array(out, 1 + 3 * count);
-    resp_integer(out, (int64_t)site.epoch);
-    for (uint16_t i = 0; i < site.count; i++) {
+    resp_integer(out, (int64_t)dc.epoch);
+    for (uint16_t i = 0; i < dc.count; i++) {
         if (!may_hold_data(&members[i]))
             continue;
         resp_integer(out, i);
         resp_text(out, members[i].name);
-        resp_text(out, role_of(&v->datacenters[site.index], walks, (uint16_t)(site.first + i)));
+        resp_text(out, role_of(&v->datacenters[dc.index], walks, (uint16_t)(dc.first + i)));
     }
     return CALL_DONE;
 }
@@ -242,18 +242,18 @@ static enum call_result request_page(struct call *call)
 {
     const struct engine *e = call->engine;
     struct engine_scan scan = {.objects = true};
-    struct site site;
+    struct dc dc;
     uint32_t member;
 
     if (call->argv[3].len != POSITION_BYTES)
         return call_syntax_error(call);
-    if (!site_argument(call, 4, &site))
+    if (!dc_argument(call, 4, &dc))
         return CALL_DONE;
-    if (site.count == 0)
+    if (dc.count == 0)
         return call_error(call, "CLUSTERDOWN the cluster has no such remote data centre");
-    if (!index_argument(call, 2, site.count, &member))
+    if (!index_argument(call, 2, dc.count, &member))
         return CALL_DONE;
-    scan.member = (uint16_t)(site.first + member);
+    scan.member = (uint16_t)(dc.first + member);
     memcpy(scan.from.b, call->argv[3].data, POSITION_BYTES);
     scan.partition = position_partition(&scan.from, e->view->q_bits);
     uint64_t token = call_wait(call, answer_page);

@@ -214,13 +214,13 @@ static void write_shipping(struct resp_out *out, const struct datacenter_stats *
 static void write_datacenter_lines(struct resp_out *out, const struct engine *e,
                                    const struct worker_info *info)
 {
-    for (uint8_t site = 0; site < datacenter_count(e->view); site++) {
-        const struct ring_datacenter *d = &e->view->datacenters[site];
-        const struct datacenter_stats *s = &info->datacenters[site];
+    for (uint8_t dc = 0; dc < datacenter_count(e->view); dc++) {
+        const struct ring_datacenter *d = &e->view->datacenters[dc];
+        const struct datacenter_stats *s = &info->datacenters[dc];
 
-        resp_printf(out, "datacenter%u:name=%s,state=%s,nodes=%u,nodes_up=%u", site, d->name,
+        resp_printf(out, "datacenter%u:name=%s,state=%s,nodes=%u,nodes_up=%u", dc, d->name,
                     datacenter_state_name(d->state), s->nodes, s->nodes_up);
-        if (site > 0)
+        if (dc > 0)
             write_shipping(out, s);
         else if (datacenter_stats_is_changing(d))
             resp_printf(out, ",replicas=%u,replicas_done=%u", s->vnodes, s->vnodes_done);
@@ -403,7 +403,7 @@ static bool has_leader(const struct call *call, struct group_id group)
 }
 
 /* INFO does not wait for a group that is known to have no leader. */
-static enum call_result ask_leaders(struct call *call, uint64_t wanted)
+static enum call_result query_leaders(struct call *call, uint64_t wanted)
 {
     const struct engine *e = call->engine;
     uint32_t database = call->conn->database;
@@ -427,7 +427,7 @@ enum call_result cmd_info(struct call *call)
 
     if (call->conn->port == CLIENTS_SENTINEL)
         return cmd_sentinel_info(call);
-    if (ask_leaders(call, wanted) == CALL_AGAIN)
+    if (query_leaders(call, wanted) == CALL_AGAIN)
         return CALL_AGAIN;
     if (wanted >> NODE_SECTION)
         return spread_begin(call, SPREAD_commandstats, NULL, 0, (int64_t)wanted, database,

@@ -38,8 +38,8 @@ static void finish(struct pending *p, struct resp_out *out)
 }
 
 /* Returns 0 if an answer comes or has come. */
-static int ask_worker(struct call *call, struct pending *p, uint16_t member, uint16_t worker,
-                      uint32_t database, uint32_t part)
+static int send_to_worker(struct call *call, struct pending *p, uint16_t member, uint16_t worker,
+                          uint32_t database, uint32_t part)
 {
     struct pending_table *table = &call->clients->pending;
 
@@ -57,34 +57,34 @@ static int ask_worker(struct call *call, struct pending *p, uint16_t member, uin
     return rc;
 }
 
-static void ask_member(struct call *call, struct pending *p, uint16_t member, uint32_t database,
-                       bool leads)
+static void send_to_member(struct call *call, struct pending *p, uint16_t member, uint32_t database,
+                           bool leads)
 {
     uint16_t worker =
         group_worker_of(group_of(database), call->engine->view->members[member].workers);
     uint32_t part = leads ? database : PART_FOLLOWER;
-    int rc = ask_worker(call, p, member, worker, database, part);
+    int rc = send_to_worker(call, p, member, worker, database, part);
 
     if (rc != 0)
         take_answer(p, part, &(struct coord_reply){.status = rc}, NULL);
 }
 
 /* A worker that sends no requests to a group may not know its leader, so the group's members are asked too. */
-static void ask_group(struct call *call, struct pending *p, uint32_t database)
+static void send_to_group(struct call *call, struct pending *p, uint32_t database)
 {
     const struct engine *e = call->engine;
     uint16_t members[LIMIT_REPLICAS], leader = e->leader(e->arg, group_of(database));
     uint32_t count = group_place(e->view, e->index, group_of(database), members);
 
     if (leader != RING_NO_OWNER)
-        ask_member(call, p, leader, database, true);
+        send_to_member(call, p, leader, database, true);
     for (uint32_t i = 0; i < count; i++)
         if (members[i] != leader)
-            ask_member(call, p, members[i], database, false);
+            send_to_member(call, p, members[i], database, false);
 }
 
 /* p->arg[1] is the next worker: member * LIMIT_WORKERS + its index. Returns false if that must wait for room. */
-static bool ask_all_workers(struct call *call, struct pending *p, uint32_t database)
+static bool send_to_all_workers(struct call *call, struct pending *p, uint32_t database)
 {
     const struct engine *e = call->engine;
 
@@ -94,7 +94,7 @@ static bool ask_all_workers(struct call *call, struct pending *p, uint32_t datab
         if (worker >= e->view->members[member].workers ||
             (member != e->view->self && !route_is_up(e, member)))
             p->arg[1] += LIMIT_WORKERS - worker;
-        else if (ask_worker(call, p, member, worker, database, database) != -ERR_BUSY)
+        else if (send_to_worker(call, p, member, worker, database, database) != -ERR_BUSY)
             p->arg[1]++;
         else
             return false;
@@ -131,8 +131,8 @@ enum call_result cmd_script_kill(struct call *call)
             continue;
         /* A split may have ended, although this worker has not heard of that yet. */
         if (group_announced_shards(e->view, database) == 1) {
-            ask_group(call, p, database);
-        } else if (!ask_all_workers(call, p, database)) {
+            send_to_group(call, p, database);
+        } else if (!send_to_all_workers(call, p, database)) {
             conn_stall(call->conn, CONN_BUSY);
             return CALL_AGAIN;
         }

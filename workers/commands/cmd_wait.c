@@ -147,7 +147,7 @@ static void answer_copies(struct pending *p, uint32_t database, const struct coo
     }
 }
 
-static enum call_result ask_leader(struct call *call, uint32_t database)
+static enum call_result query_leader(struct call *call, uint32_t database)
 {
     struct conn_wait *wait = &call->conn->wait;
     char index[24];
@@ -171,7 +171,7 @@ static void pause_due(void *arg)
     clients_dirty(conn->clients, conn);
 }
 
-static enum call_result pause_before_asking(struct call *call)
+static enum call_result pause_before_query(struct call *call)
 {
     struct conn *conn = call->conn;
     struct conn_wait *wait = &conn->wait;
@@ -221,12 +221,12 @@ static enum call_result wait_for_replicas(struct call *call, bool synced)
     if (wait->phase == WAIT_ASKED) {
         ASSERT(wait->databases != 0);
         if (!is_satisfied(call, &w))
-            return pause_before_asking(call);
+            return pause_before_query(call);
         end_shard(call);
     }
     if (wait->databases == 0)
         return reply(call, &w, wait->least);
-    return ask_leader(call, (uint32_t)__builtin_ctz(wait->databases));
+    return query_leader(call, (uint32_t)__builtin_ctz(wait->databases));
 }
 
 enum call_result cmd_wait(struct call *call)

@@ -176,8 +176,8 @@ void spread_invalidate(struct clients *c, uint64_t asker, struct slice words, st
         resp_raw(text, &target, sizeof target);
 }
 
-static int ask_worker(const struct engine *e, uint64_t token, uint64_t target,
-                      struct slice invalidations)
+static int send_to_worker(const struct engine *e, uint64_t token, uint64_t target,
+                          struct slice invalidations)
 {
     struct buf words = {0};
     int rc = e->run != NULL ? packed_add(&words, slice_str("invalidate")) : -ERR_UNAVAILABLE;
@@ -191,12 +191,12 @@ static int ask_worker(const struct engine *e, uint64_t token, uint64_t target,
 }
 
 /* Returns false, with p released, if no answer will come. */
-static bool ask_for(struct clients *c, struct pending *p, uint64_t target,
-                    struct slice invalidations)
+static bool send_request(struct clients *c, struct pending *p, uint64_t target,
+                         struct slice invalidations)
 {
     uint64_t token = pending_request(&c->pending, p, 0);
 
-    if (ask_worker(c->engine, token, target, invalidations) == 0)
+    if (send_to_worker(c->engine, token, target, invalidations) == 0)
         return true;
     pending_answered(&c->pending, token, &(uint32_t){0});
     pending_release(&c->pending, p);
@@ -226,7 +226,7 @@ bool tracking_find_target(struct call *call, uint64_t id, uint64_t *out)
 
         p->answer = answer_found;
         p->step = true;
-        if (!ask_for(call->clients, p, id, slice_of(NULL, 0)))
+        if (!send_request(call->clients, p, id, slice_of(NULL, 0)))
             return true;
         t->asked = true;
         t->found = *out;
@@ -279,7 +279,7 @@ static void deliver_to_worker(struct conn *conn)
     p->owner = c;
     p->arg[0] = (int64_t)conn->id;
     p->arg[1] = (int64_t)(all.len - rest.len);
-    if (ask_for(c, p, t->target, slice_of(all.data, all.len - rest.len)))
+    if (send_request(c, p, t->target, slice_of(all.data, all.len - rest.len)))
         t->delivery = p;
 }
 
@@ -358,7 +358,7 @@ void tracking_send_rest(struct conn *conn)
         if (worker_of(t->target) == c->engine->worker)
             push_to_target(c, t->target, bytes_of(&t->queue));
         else if (buf_len(&t->queue) > 0)
-            (void)ask_worker(c->engine, PENDING_NOBODY, t->target, bytes_of(&t->queue));
+            (void)send_to_worker(c->engine, PENDING_NOBODY, t->target, bytes_of(&t->queue));
     }
     t->delivery = NULL;
     buf_free(&t->queue);

@@ -11,7 +11,7 @@
 #include "base/rand.h"
 #include "core/linearizable/follower/group_reader.h"
 #include "core/linearizable/group/group_name.h"
-#include "ipc/recover_order.h"
+#include "ipc/recover_request.h"
 #include "store/group/group_store.h"
 #include "store/lmdb/read_pool.h"
 #include "store/lmdb/residency.h"
@@ -53,8 +53,8 @@ struct group_host {
 
     struct loop_hook hook;
     struct loop_timer timer;
-    struct loop_watch store_watch, order_watch, script_watch;
-    int order_fd;
+    struct loop_watch store_watch, recovery_watch, script_watch;
+    int recovery_fd;
     int script_fd;   /* the scripts' threads write it */
     uint64_t due_ms; /* what the timer is armed for */
     uint64_t hand_over_until_us;
@@ -470,20 +470,20 @@ static void on_store(void *arg, uint32_t events)
     }
 }
 
-static void on_order(void *arg, uint32_t events)
+static void on_recovery(void *arg, uint32_t events)
 {
     struct group_host *h = arg;
     struct control_FORCE_RECOVER recovery;
 
     (void)events;
-    if (!recover_order_receive(h->order_fd, &recovery))
+    if (!recover_request_receive(h->recovery_fd, &recovery))
         return;
     struct group_id group = group_id(recovery.group);
     uint32_t era = raft_rank_number(recovery.era);
     struct group_status status;
 
     group_set_status(h->set, group, &status);
-    /* gossipd repeats an order until it sees the result, so one that overtakes its view can be dropped. */
+    /* gossipd repeats a request until it sees the result, so one that overtakes its view can be dropped. */
     if (raft_rank(status.shards.failover, status.era) == recovery.era ||
         raft_rank_failover(recovery.era) != h->w->view.shards[group_database(group)].failover)
         return;
@@ -672,12 +672,12 @@ static int open_set(struct group_host *h)
     return group_set_open(&h->set, &options, &host, w->engine.now_us / 1000);
 }
 
-static int listen_for_orders(struct group_host *h)
+static int listen_for_recoveries(struct group_host *h)
 {
-    h->order_fd = recover_order_listen(h->w->conf.node.runtime_dir, h->w->index);
-    if (h->order_fd < 0)
-        return h->order_fd;
-    return loop_add(h->w->loop, &h->order_watch, h->order_fd, EPOLLIN, on_order, h);
+    h->recovery_fd = recover_request_listen(h->w->conf.node.runtime_dir, h->w->index);
+    if (h->recovery_fd < 0)
+        return h->recovery_fd;
+    return loop_add(h->w->loop, &h->recovery_watch, h->recovery_fd, EPOLLIN, on_recovery, h);
 }
 
 static int listen_for_scripts(struct group_host *h)
@@ -696,14 +696,14 @@ int group_host_open(struct worker *w)
         return -ERR_NOMEM;
     w->groups = h;
     h->w = w;
-    h->order_fd = h->script_fd = -1;
+    h->recovery_fd = h->script_fd = -1;
     h->due_ms = UINT64_MAX;
     int rc = open_store(h);
 
     if (rc == 0)
         rc = open_set(h);
     if (rc == 0)
-        rc = listen_for_orders(h);
+        rc = listen_for_recoveries(h);
     if (rc == 0)
         rc = listen_for_scripts(h);
     if (rc != 0) {
@@ -742,10 +742,10 @@ void group_host_close(struct worker *w)
 
     loop_disarm(w->loop, &h->timer);
     loop_remove(w->loop, &h->store_watch);
-    loop_remove(w->loop, &h->order_watch);
+    loop_remove(w->loop, &h->recovery_watch);
     loop_remove(w->loop, &h->script_watch);
-    if (h->order_fd >= 0)
-        close(h->order_fd);
+    if (h->recovery_fd >= 0)
+        close(h->recovery_fd);
     if (h->set != NULL)
         group_set_close(h->set);
     for (struct pooled_runner *p; (p = h->runners) != NULL; free(p)) {

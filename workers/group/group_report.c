@@ -91,7 +91,7 @@ void group_report_view(struct group_report *r)
 }
 
 /* The message may be lost, so every tick repeats it until gossipd's view agrees. */
-static void tell_shards(struct group_report *r)
+static void report_shards(struct group_report *r)
 {
     struct shard_map known = {.founding = r->shards.founding};
     uint8_t bytes[SHARD_MAP_BYTES];
@@ -109,7 +109,7 @@ void group_report_tick(struct group_report *r)
 {
     GROUP_FOR_DUE (group, &r->rows.schedule, 0, now_ms(r))
         group_schedule_set(&r->rows.schedule, group, 0);
-    tell_shards(r);
+    report_shards(r);
 }
 
 /* A database is in use from its first write on. The figures of later writes can wait for the tick. */
@@ -310,5 +310,5 @@ void group_report_flush(struct group_report *r)
     GROUP_FOR_DUE (group, &r->rows.schedule, 0, 0)
         new_shards |= flush_row(r, group);
     if (new_shards)
-        tell_shards(r);
+        report_shards(r);
 }

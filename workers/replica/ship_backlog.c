@@ -9,20 +9,20 @@
 
 #include <string.h>
 
-enum { SITES = LIMIT_DATACENTERS - 1, LOGGED_LAG_MS = 10000 };
+enum { DCS = LIMIT_DATACENTERS - 1, LOGGED_LAG_MS = 10000 };
 
 bool ship_backlog_follow(struct ship_backlog *backlogs, const struct ring_view *view)
 {
-    struct ship_backlog before[SITES];
+    struct ship_backlog before[DCS];
     bool changed = false;
 
     memcpy(before, backlogs, sizeof before);
-    for (int i = 0; i < SITES; i++) {
+    for (int i = 0; i < DCS; i++) {
         uint64_t id = i < view->remote_datacenters ? view->datacenters[i + 1].id : 0;
 
         changed |= before[i].datacenter != id;
         backlogs[i] = (struct ship_backlog){.datacenter = id};
-        for (int j = 0; j < SITES && id != 0; j++)
+        for (int j = 0; j < DCS && id != 0; j++)
             if (before[j].datacenter == id)
                 backlogs[i] = before[j];
         if (id != 0)
@@ -31,17 +31,17 @@ bool ship_backlog_follow(struct ship_backlog *backlogs, const struct ring_view *
     return changed;
 }
 
-void ship_backlog_add(struct ship_backlog *b, struct worker *w, uint8_t site)
+void ship_backlog_add(struct ship_backlog *b, struct worker *w, uint8_t dc)
 {
     if (b->oldest_ms != 0)
         return;
     b->oldest_ms = w->engine.wall_ms;
-    shipping_publish_oldest(w->seg.body, site, b->oldest_ms);
+    shipping_publish_oldest(w->seg.body, dc, b->oldest_ms);
 }
 
 void ship_backlog_reset(struct ship_backlog *backlogs)
 {
-    for (int i = 0; i < SITES; i++)
+    for (int i = 0; i < DCS; i++)
         ship_gaps_reset(&backlogs[i].gaps, clock_mono_us());
 }
 
@@ -87,14 +87,14 @@ static void log_lag(struct ship_backlog *b, const struct worker *w, const struct
     }
 }
 
-void ship_backlog_publish(struct ship_backlog *b, struct worker *w, uint8_t site,
+void ship_backlog_publish(struct ship_backlog *b, struct worker *w, uint8_t dc,
                           const struct hint_target *hints, const struct handoff *handoff,
                           bool counting)
 {
     struct handoff_remote_stats stats;
 
     if (b->datacenter == 0) {
-        shipping_publish(w->seg.body, site, 0, &(struct shipping){0});
+        shipping_publish(w->seg.body, dc, 0, &(struct shipping){0});
         return;
     }
     close_gaps(b, w);
@@ -113,6 +113,6 @@ void ship_backlog_publish(struct ship_backlog *b, struct worker *w, uint8_t site
                          .overflowed = b->gaps.dropped_ms != 0,
                          .counting = counting};
 
-    shipping_publish(w->seg.body, site, b->datacenter, &s);
+    shipping_publish(w->seg.body, dc, b->datacenter, &s);
     log_lag(b, w, &s);
 }

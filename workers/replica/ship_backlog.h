@@ -18,11 +18,11 @@ struct ship_backlog {
     bool lags;          /* the log has said so */
 };
 
-/* Order the LIMIT_DATACENTERS - 1 backlogs as the view's remote sites. Returns whether a data centre has come, gone or moved. */
+/* Order the LIMIT_DATACENTERS - 1 backlogs as the view's remote data centres. Returns whether a data centre has come, gone or moved. */
 bool ship_backlog_follow(struct ship_backlog *backlogs, const struct ring_view *view);
 
 /* A write is owed to the data centre, whether or not its hint is kept. */
-void ship_backlog_add(struct ship_backlog *b, struct worker *w, uint8_t site);
+void ship_backlog_add(struct ship_backlog *b, struct worker *w, uint8_t dc);
 
 /* Hints for any of the data centres may have been lost. */
 void ship_backlog_reset(struct ship_backlog *backlogs);
@@ -31,8 +31,8 @@ void ship_backlog_reset(struct ship_backlog *backlogs);
 void ship_backlog_drop(struct ship_backlog *b, const struct worker *w, uint64_t write_ms,
                        const char *limit);
 
-/* Every 100 ms or so, for each of the sites 1 to 3, used or not. */
-void ship_backlog_publish(struct ship_backlog *b, struct worker *w, uint8_t site,
+/* Every 100 ms or so, for each of the data centres 1 to 3, used or not. */
+void ship_backlog_publish(struct ship_backlog *b, struct worker *w, uint8_t dc,
                           const struct hint_target *hints, const struct handoff *handoff,
                           bool counting);
 

@@ -78,7 +78,7 @@ bool vnode_host_make(struct worker *w, const struct ring_view *v, bool first)
     }
     if (h->count == 0 && founded)
         return false;
-    store_set_founding(w->store, !founded && v->epoch == 1 && remote_founds_in_sync(v));
+    store_set_founding(w->store, !founded && v->epoch == 1 && remote_bootstraps_in_sync(v));
     if (aside_run(&h->maker, make, on_made, w) != 0)
         on_made(w, make(w)); /* without a thread the loop waits */
     return true;

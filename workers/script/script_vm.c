@@ -134,7 +134,7 @@ static void yield_to_loop(struct script_vm *vm)
 }
 
 /* The host sees the new allowance during the pause, and stops the script if its budget has no room. */
-static void ask_for_memory(struct script_vm *vm, size_t more)
+static void request_memory(struct script_vm *vm, size_t more)
 {
     size_t bytes =
         vm->used + vm->input.capacity + vm->bytes.capacity + resp_len(&vm->output) + more;
@@ -157,7 +157,7 @@ static void ask_for_memory(struct script_vm *vm, size_t more)
 static void keep_time(struct script_vm *vm)
 {
     if (vm->env.shares_memory)
-        ask_for_memory(vm, 0);
+        request_memory(vm, 0);
     vm->steps = 0;
     if (!script_task_on_thread(vm->task))
         yield_to_loop(vm);
@@ -185,7 +185,7 @@ static bool may_allocate(struct script_vm *vm, size_t old_size, size_t size)
     if (size > old_size && vm->end == SCRIPT_REPLIED && size - old_size + vm->used > vm->env.memory)
         vm->end = SCRIPT_NO_MEMORY;
     if (vm->env.shares_memory && size > old_size)
-        ask_for_memory(vm, size - old_size);
+        request_memory(vm, size - old_size);
     if (size > vm->largest)
         vm->largest = size;
     if (size > LARGE_STRING_BYTES)

@@ -330,7 +330,8 @@ static const struct follower_op *end_drill(const struct follower_op *op)
     return op;
 }
 
-const struct follower_op *follower_clients_ask(struct worker *w, uint32_t flags, const char *format)
+const struct follower_op *follower_clients_request(struct worker *w, uint32_t flags,
+                                                   const char *format)
 {
     struct follower_op *op = begin_drill(w);
     const char *tag = strstr(format, "%s");

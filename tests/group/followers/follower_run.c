@@ -30,7 +30,8 @@ void follower_run_choose(void)
 static const struct follower_op *write_somehow(const char *format)
 {
     for (int i = 0; i < ATTEMPTS; i++) {
-        const struct follower_op *op = follower_clients_ask(direct_worker(), GROUP_WRITE, format);
+        const struct follower_op *op =
+            follower_clients_request(direct_worker(), GROUP_WRITE, format);
 
         if (op->status == 0 && op->reply.data[0] != '-')
             return op;
@@ -106,16 +107,16 @@ static void drill_tokens(struct worker *w)
 static void drill_cut(struct worker *w)
 {
     world_run(3 * (uint64_t)DRILL_BOUND_MS);
-    expect(follower_clients_ask(w, 0, "GET %sanchor"), GROUP_FROM_REPLICA, "$1",
+    expect(follower_clients_request(w, 0, "GET %sanchor"), GROUP_FROM_REPLICA, "$1",
            "progress: no replica serves an idle database");
     write_somehow("PSETEX %sbrief 200 1");
     world_run(TTL_MS / 2);
     faults_isolate(w->node, true, true);
     world_run(TTL_MS);
-    expect(follower_clients_ask(w, 0, "GET %sbrief"), GROUP_FROM_REPLICA, "$-1",
+    expect(follower_clients_request(w, 0, "GET %sbrief"), GROUP_FROM_REPLICA, "$-1",
            "expiry: a replica that is cut off does not hide an expired key");
     world_run(DRILL_BOUND_MS);
-    const struct follower_op *op = follower_clients_ask(w, 0, "GET %sanchor");
+    const struct follower_op *op = follower_clients_request(w, 0, "GET %sanchor");
 
     if (op->status >= 0)
         world_fail("bounded staleness: a replica that is cut off serves beyond the bound");
@@ -129,7 +130,7 @@ static void drill_uses(struct worker *w)
     write_somehow("CW.DATABASE SET maxmemory-policy allkeys-lru");
     write_somehow("SET %sanchor 1");
     world_run(2 * (uint64_t)DRILL_BOUND_MS);
-    expect(follower_clients_ask(w, 0, "GET %sanchor"), GROUP_FROM_REPLICA, "$1",
+    expect(follower_clients_request(w, 0, "GET %sanchor"), GROUP_FROM_REPLICA, "$1",
            "progress: no replica serves a cache");
     world_run(ELECTION_MS);
     expect(write_somehow("OBJECT IDLETIME %sanchor"), 0, ":0",
@@ -150,13 +151,13 @@ static void drill(void)
         drill_cut(w);
     set_bound(0);
     world_run(DRILL_BOUND_MS);
-    expect(follower_clients_ask(w, 0, "GET %sanchor"), 0, "$1",
+    expect(follower_clients_request(w, 0, "GET %sanchor"), 0, "$1",
            "bounded staleness: without a bound, the leader does not serve a read");
 }
 
 void follower_run(void)
 {
-    world.founded = true;
+    world.bootstrapped = true;
     rings_gossip();
     if (world.shard_bits > 0) {
         sharding_start();
@@ -172,7 +173,7 @@ void follower_run(void)
     set_bound(bound_ms);
     endure_faults(CHAOS_MS);
     /* The rest takes a local network for granted. */
-    if (world.site_count > 0)
+    if (world.dc_count > 0)
         return;
     if (world.profile.disaster)
         endure_disaster();

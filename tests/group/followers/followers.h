@@ -43,8 +43,8 @@ bool follower_clients_idle(void);
 struct group_id follower_clients_group(uint32_t family);
 /* Each of these uses a new connection to this worker, and returns after the outcome. "%s" in `format` stands for the hash
  * tag of family 0. Without GROUP_WRITE, a replica may serve the command. */
-const struct follower_op *follower_clients_ask(struct worker *w, uint32_t flags,
-                                               const char *format);
+const struct follower_op *follower_clients_request(struct worker *w, uint32_t flags,
+                                                   const char *format);
 const struct follower_op *follower_clients_after(struct worker *w, const struct group_token *seen);
 /* Of the last such connection. */
 struct group_token follower_clients_token(void);

@@ -1,8 +1,8 @@
 /* The data centres of a run with --placement: their states, the databases' placements, and the faults that concern a whole
- * site. Each site has one of the world's rings. As with the rings, each worker learns of a change after a delay. */
+ * data centre. Each data centre has one of the world's rings. As with the rings, each worker learns of a change after a delay. */
 #include "tests/group/placement/datacenters.h"
 
-#define MOST_NODES 3 /* with which a site starts */
+#define MOST_NODES 3 /* with which a data centre starts */
 
 static uint32_t one_of(uint32_t a, uint32_t b, uint32_t c)
 {
@@ -11,32 +11,31 @@ static uint32_t one_of(uint32_t a, uint32_t b, uint32_t c)
 
 uint32_t datacenters_in_state(enum datacenter_state least, enum datacenter_state most)
 {
-    uint32_t sites = 0;
+    uint32_t dcs = 0;
 
-    FOR_SITES(site)
-    sites |= (uint32_t)(world.sites[site].state >= least && world.sites[site].state <= most)
-             << site;
-    return sites;
+    FOR_DCS(dc)
+    dcs |= (uint32_t)(world.dcs[dc].state >= least && world.dcs[dc].state <= most) << dc;
+    return dcs;
 }
 
-uint8_t datacenters_any_of(uint32_t sites)
+uint8_t datacenters_any_of(uint32_t dcs)
 {
-    ASSERT(sites != 0);
-    for (uint32_t skip = below((uint32_t)__builtin_popcount(sites)); skip > 0; skip--)
-        sites &= sites - 1;
-    return (uint8_t)__builtin_ctz(sites);
+    ASSERT(dcs != 0);
+    for (uint32_t skip = below((uint32_t)__builtin_popcount(dcs)); skip > 0; skip--)
+        dcs &= dcs - 1;
+    return (uint8_t)__builtin_ctz(dcs);
 }
 
-static void add_site(enum datacenter_state state)
+static void add_dc(enum datacenter_state state)
 {
-    uint8_t site = world.site_count++;
+    uint8_t dc = world.dc_count++;
 
-    world.sites[site] = (struct site){.id = rand_next(&world.rand) | 1, .state = state};
-    LOG("site %u begins", site);
-    rings_found(site, chance(60) ? 2 : 1 + below(MOST_NODES));
+    world.dcs[dc] = (struct dc){.id = rand_next(&world.rand) | 1, .state = state};
+    LOG("site %u begins", dc);
+    rings_bootstrap(dc, chance(60) ? 2 : 1 + below(MOST_NODES));
 }
 
-void datacenters_found(void)
+void datacenters_bootstrap(void)
 {
     struct profile *p = &world.profile;
 
@@ -44,16 +43,16 @@ void datacenters_found(void)
     p->disaster = !p->queues && world.shard_bits == 0 && chance(50);
     if (p->disaster)
         p->disk.flush_entries = 200;
-    /* Tiny batches and pieces would need a round trip between the sites for each row. */
+    /* Tiny batches and pieces would need a round trip between the data centres for each row. */
     if (p->batch_bytes == 1)
         p->batch_bytes = 200;
     p->disk.piece_rows = (uint32_t)max_u64(p->disk.piece_rows, world.distance_ms / 2);
     p->timeout_ms = world.timeout_ms = (uint32_t)max_u64(p->timeout_ms, 300);
     /* A ring does not shrink below three owners then, but these may begin with fewer. */
     p->destructive = false;
-    for (uint32_t sites = chance(60) ? 3 : 2 + below(3); sites > 0; sites--)
-        add_site(DATACENTER_ACTIVE);
-    LOG("%u sites, %lu ms apart", world.site_count, world.distance_ms);
+    for (uint32_t dcs = chance(60) ? 3 : 2 + below(3); dcs > 0; dcs--)
+        add_dc(DATACENTER_ACTIVE);
+    LOG("%u sites, %lu ms apart", world.dc_count, world.distance_ms);
 }
 
 void datacenters_place(uint32_t database, enum ring_survival survive)
@@ -62,7 +61,7 @@ void datacenters_place(uint32_t database, enum ring_survival survive)
 
     p->home = datacenters_any_of(datacenters_active());
     p->survive = (uint8_t)survive;
-    p->replicas_in = chance(30) ? 0 : (uint8_t)below(1u << world.site_count);
+    p->replicas_in = chance(30) ? 0 : (uint8_t)below(1u << world.dc_count);
     LOG("database %u is to be in site %u, survive a %s, and have replicas in sites 0x%x", database,
         p->home, survive == RING_SURVIVE_ZONE ? "zone" : "site", p->replicas_in);
     rings_gossip();
@@ -75,44 +74,44 @@ void datacenters_place_any(uint32_t database)
 
 /* The views. */
 
-static bool is_listed(uint8_t site)
+static bool is_listed(uint8_t dc)
 {
-    return world.sites[site].state <= DATACENTER_DRAINING;
+    return world.dcs[dc].state <= DATACENTER_DRAINING;
 }
 
-/* A home that has vanished is replaced by the active site with the lowest number. */
+/* A home that has vanished is replaced by the active data centre with the lowest number. */
 static struct ring_placement translate(struct ring_placement p, const uint8_t *index)
 {
     struct ring_placement out = {
         index[is_listed(p.home) ? p.home : __builtin_ctz(datacenters_active())], p.survive, 0, 0};
 
-    FOR_SITES(site)
-    if (is_listed(site) && (p.replicas_in >> site & 1))
-        out.replicas_in |= 1u << index[site];
+    FOR_DCS(dc)
+    if (is_listed(dc) && (p.replicas_in >> dc & 1))
+        out.replicas_in |= 1u << index[dc];
     return out;
 }
 
-/* Each site lists the others in an order of its own. Now and then a worker does not know a remote ring. */
+/* Each data centre lists the others in an order of its own. Now and then a worker does not know a remote ring. */
 void datacenters_fill_view(struct ring_view *v, const struct node *n)
 {
     uint8_t index[LIMIT_DATACENTERS] = {0};
 
-    for (uint8_t i = 0; i < world.site_count; i++) {
-        uint8_t site = (uint8_t)((n->side + i) % world.site_count);
+    for (uint8_t i = 0; i < world.dc_count; i++) {
+        uint8_t dc = (uint8_t)((n->side + i) % world.dc_count);
 
-        if (i > 0 && !is_listed(site))
+        if (i > 0 && !is_listed(dc))
             continue;
-        index[site] = i > 0 ? ++v->remote_datacenters : 0;
-        struct ring_datacenter *d = &v->datacenters[index[site]];
+        index[dc] = i > 0 ? ++v->remote_datacenters : 0;
+        struct ring_datacenter *d = &v->datacenters[index[dc]];
 
-        *d = (struct ring_datacenter){.id = world.sites[site].id,
-                                      .name = {'s', (char)('0' + site)},
-                                      .state = (uint8_t)world.sites[site].state,
+        *d = (struct ring_datacenter){.id = world.dcs[dc].id,
+                                      .name = {'s', (char)('0' + dc)},
+                                      .state = (uint8_t)world.dcs[dc].state,
                                       .n = v->n,
                                       .first = i > 0 ? ring_node_count(v) : 0,
                                       .count = i > 0 ? 0 : v->member_count};
         if (i > 0 && !(world.chaos && chance(3)))
-            rings_add_remote(v, n, site);
+            rings_add_remote(v, n, dc);
     }
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
         v->placement[database] = translate(world.placement[database], index);
@@ -120,32 +119,32 @@ void datacenters_fill_view(struct ring_view *v, const struct node *n)
 
 /* The faults. */
 
-void datacenters_cut(uint32_t sites, uint32_t others)
+void datacenters_cut(uint32_t dcs, uint32_t others)
 {
     FOR_NODES (a)
         FOR_NODES (b)
-            if (a->side != b->side && (sites >> a->side & 1) && (others >> b->side & 1))
+            if (a->side != b->side && (dcs >> a->side & 1) && (others >> b->side & 1))
                 world.cut[a->number][b->number] = world.cut[b->number][a->number] = true;
 }
 
-void datacenters_kill(uint8_t site, bool noticed)
+void datacenters_kill(uint8_t dc, bool noticed)
 {
     FOR_NODES (n)
-        if (n->side == site)
+        if (n->side == dc)
             faults_kill_node(n, noticed);
 }
 
-void datacenters_end(uint8_t site, enum datacenter_state state)
+void datacenters_end(uint8_t dc, enum datacenter_state state)
 {
-    LOG("site %u is %s", site, datacenter_state_name(state));
-    datacenters_kill(site, false);
+    LOG("site %u is %s", dc, datacenter_state_name(state));
+    datacenters_kill(dc, false);
     FOR_NODES (n) {
-        if (!n->used || n->side != site)
+        if (!n->used || n->side != dc)
             continue;
         n->retired = true;
         faults_wipe(n);
     }
-    world.sites[site].state = state;
+    world.dcs[dc].state = state;
     rings_gossip();
 }
 
@@ -164,11 +163,11 @@ static void mend(struct worker *unused)
     rings_gossip();
 }
 
-static bool has_replicas(uint8_t site)
+static bool has_replicas(uint8_t dc)
 {
     FOR_NODES (n)
         FOR_ALL_GROUPS (g)
-            if (n->side == site && n->replicas[g].disk != NULL)
+            if (n->side == dc && n->replicas[g].disk != NULL)
                 return true;
     return false;
 }
@@ -182,48 +181,48 @@ static uint32_t unused_nodes(void)
     return count;
 }
 
-/* One step in the life of a site. Even a home may leave, as it does if that races with a placement. */
-static void advance(uint8_t site)
+/* One step in the life of a data centre. Even a home may leave, as it does if that races with a placement. */
+static void advance(uint8_t dc)
 {
-    struct site *s = &world.sites[site];
+    struct dc *s = &world.dcs[dc];
 
-    if (s->state == DATACENTER_DRAINING && !has_replicas(site))
-        datacenters_end(site, DATACENTER_LEFT);
+    if (s->state == DATACENTER_DRAINING && !has_replicas(dc))
+        datacenters_end(dc, DATACENTER_LEFT);
     if (s->state >= DATACENTER_DRAINING ||
         (s->state == DATACENTER_ACTIVE &&
          (__builtin_popcount(datacenters_active()) <= 2 || chance(50))))
         return;
     s->state++;
-    LOG("site %u is %s", site, datacenter_state_name(s->state));
+    LOG("site %u is %s", dc, datacenter_state_name(s->state));
     rings_gossip();
 }
 
 static void inject(struct worker *unused)
 {
-    uint8_t site = (uint8_t)below(world.site_count);
+    uint8_t dc = (uint8_t)below(world.dc_count);
     uint32_t kind = below(10);
 
     (void)unused;
     world_later(inject, NULL, below(3 * (uint64_t)world.profile.fault_ms));
-    if (!world.founded)
+    if (!world.bootstrapped)
         return;
     if (kind < 2) {
-        LOG("site %u is cut off from %s", site, kind == 0 ? "all" : "one");
-        datacenters_cut(1u << site, kind == 0 ? UINT32_MAX : 1u << below(world.site_count));
+        LOG("site %u is cut off from %s", dc, kind == 0 ? "all" : "one");
+        datacenters_cut(1u << dc, kind == 0 ? UINT32_MAX : 1u << below(world.dc_count));
         rings_gossip();
         world_later(mend, NULL, below(2500));
     } else if (kind == 2) {
-        LOG("site %u fails", site);
-        datacenters_kill(site, chance(50));
+        LOG("site %u fails", dc);
+        datacenters_kill(dc, chance(50));
         world_later(start_all, NULL, below(2500));
     } else if (kind < 7) {
         datacenters_place_any(below(world.groups.databases));
-    } else if (kind == 7 && world.site_count < LIMIT_DATACENTERS && unused_nodes() >= MOST_NODES) {
-        add_site(DATACENTER_JOINING);
+    } else if (kind == 7 && world.dc_count < LIMIT_DATACENTERS && unused_nodes() >= MOST_NODES) {
+        add_dc(DATACENTER_JOINING);
         world_later(start_all, NULL, below(200));
         rings_gossip();
     } else {
-        advance(site);
+        advance(dc);
     }
 }
 
@@ -236,10 +235,10 @@ void datacenters_finish_leaving(void)
 {
     for (uint32_t left = datacenters_in_state(DATACENTER_LEAVING, DATACENTER_DRAINING); left != 0;
          left &= left - 1) {
-        uint8_t site = (uint8_t)__builtin_ctz(left);
+        uint8_t dc = (uint8_t)__builtin_ctz(left);
 
-        if (has_replicas(site))
-            world_fail("placement: site %u leaves, but keeps a replica", site);
-        datacenters_end(site, DATACENTER_LEFT);
+        if (has_replicas(dc))
+            world_fail("placement: site %u leaves, but keeps a replica", dc);
+        datacenters_end(dc, DATACENTER_LEFT);
     }
 }

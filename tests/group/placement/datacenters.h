@@ -1,11 +1,11 @@
-/* What the files about data centres share. Sites are numbered by the world, and a set of them is a mask. */
+/* What the files about data centres share. Data centres are numbered by the world, and a set of them is a mask. */
 #ifndef CLOCKWISE_TESTS_GROUP_PLACEMENT_DATACENTERS_H
 #define CLOCKWISE_TESTS_GROUP_PLACEMENT_DATACENTERS_H
 
 #include "base/number.h"
 #include "tests/group/world.h"
 
-#define FOR_SITES(site) for (uint8_t site = 0; (site) < world.site_count; (site)++)
+#define FOR_DCS(dc) for (uint8_t dc = 0; (dc) < world.dc_count; (dc)++)
 
 uint32_t datacenters_in_state(enum datacenter_state least, enum datacenter_state most);
 
@@ -14,17 +14,17 @@ static inline uint32_t datacenters_active(void)
     return datacenters_in_state(DATACENTER_ACTIVE, DATACENTER_ACTIVE);
 }
 
-uint8_t datacenters_any_of(uint32_t sites);
+uint8_t datacenters_any_of(uint32_t dcs);
 
 /* Give a database any home and any non-voting replicas. */
 void datacenters_place(uint32_t database, enum ring_survival survive);
 
-/* Lose all messages between these sites and the others. */
-void datacenters_cut(uint32_t sites, uint32_t others);
-void datacenters_kill(uint8_t site, bool noticed);
-/* The site loses its disks, and vanishes from the views. */
-void datacenters_end(uint8_t site, enum datacenter_state state);
-/* The groups have converged, so the sites that leave must have no replica. */
+/* Lose all messages between these data centres and the others. */
+void datacenters_cut(uint32_t dcs, uint32_t others);
+void datacenters_kill(uint8_t dc, bool noticed);
+/* The data centre loses its disks, and vanishes from the views. */
+void datacenters_end(uint8_t dc, enum datacenter_state state);
+/* The groups have converged, so the data centres that leave must have no replica. */
 void datacenters_finish_leaving(void);
 
 #endif

@@ -30,7 +30,7 @@ struct request {
 };
 
 static struct {
-    uint8_t home, standby; /* sites */
+    uint8_t home, standby; /* data centres */
     uint8_t winner;        /* the highest failover ID */
     bool home_wins;
     uint32_t writers; /* a bit for each node */
@@ -50,12 +50,12 @@ static uint8_t failover_of(const struct worker *w)
     return w->ring->view.shards[world.failing_database].failover;
 }
 
-static uint32_t nodes_of(uint8_t site)
+static uint32_t nodes_of(uint8_t dc)
 {
     uint32_t nodes = 0;
 
     FOR_NODES (n)
-        nodes |= (uint32_t)(rings_has(n) && n->side == site) << n->number;
+        nodes |= (uint32_t)(rings_has(n) && n->side == dc) << n->number;
     return nodes;
 }
 
@@ -196,14 +196,14 @@ static void place(uint8_t home, uint8_t standbys)
     progress_take_wishes();
 }
 
-static struct node *most_advanced(uint8_t site, uint32_t group)
+static struct node *most_advanced(uint8_t dc, uint32_t group)
 {
     struct group_status s, best = {0};
     struct node *survivor = NULL;
 
     FOR_NODES (n) {
         worker_status(n, group, &s);
-        if (n->side == site && s.recoverable &&
+        if (n->side == dc && s.recoverable &&
             (s.last_term != best.last_term ? s.last_term > best.last_term
                                            : s.last_index > best.last_index)) {
             best = s;
@@ -211,14 +211,14 @@ static struct node *most_advanced(uint8_t site, uint32_t group)
         }
     }
     if (survivor == NULL)
-        world_fail("failover: site %u has no copy of group %u", site, group);
+        world_fail("failover: site %u has no copy of group %u", dc, group);
     return survivor;
 }
 
-static void recover(uint8_t site, uint8_t failover, uint32_t eras)
+static void recover(uint8_t dc, uint8_t failover, uint32_t eras)
 {
     FOR_FAILING (g) {
-        struct worker *w = worker_owning(most_advanced(site, g), g);
+        struct worker *w = worker_owning(most_advanced(dc, g), g);
 
         while (failover_of(w) != failover)
             run(1);
@@ -230,30 +230,30 @@ static void recover(uint8_t site, uint8_t failover, uint32_t eras)
     }
 }
 
-static void fail_over(uint8_t site)
+static void fail_over(uint8_t dc)
 {
-    const struct worker *w = worker_among(nodes_of(site));
+    const struct worker *w = worker_among(nodes_of(dc));
     struct ring_shards map = w->node->shards;
 
     map.failover = group_failover_next(&w->ring->view, world.failing_database, 0);
-    drill.home_wins = site == drill.home && map.failover > drill.winner;
+    drill.home_wins = dc == drill.home && map.failover > drill.winner;
     drill.winner = (uint8_t)max_u64(drill.winner, map.failover);
     learn(w->node, map);
-    recover(site, map.failover, 1);
+    recover(dc, map.failover, 1);
 }
 
-static void split(uint8_t site)
+static void split(uint8_t dc)
 {
     drill.writers = 0;
     for (int tries = 0; tries < 10; tries++) {
-        const struct direct *d = direct_shard(worker_among(nodes_of(site)), world.shard_bits);
+        const struct direct *d = direct_shard(worker_among(nodes_of(dc)), world.shard_bits);
 
         while (!d->ended)
             run(1);
         if (d->status == 0 && d->reply.data[0] == '+')
             return;
     }
-    world_fail("failover: site %u cannot split the database", site);
+    world_fail("failover: site %u cannot split the database", dc);
 }
 
 /* The checkers. */
@@ -302,9 +302,9 @@ static uint32_t occurrences(struct slice text, struct slice word)
     return count;
 }
 
-static void check_writes(uint8_t site)
+static void check_writes(uint8_t dc)
 {
-    const struct request *read = insist(worker_among(nodes_of(site)), ALL_KEYS, false);
+    const struct request *read = insist(worker_among(nodes_of(dc)), ALL_KEYS, false);
 
     for (const struct request *r = drill.requests; r < drill.requests + drill.count; r++) {
         uint32_t found = occurrences(read->reply, name_of(r)),
@@ -396,7 +396,7 @@ void failover_drill(void)
     drill.gossip_speed = 50;
     drill.home = datacenters_any_of(datacenters_active());
     drill.standby = datacenters_any_of(datacenters_active() & ~(1u << drill.home));
-    place(drill.home, (uint8_t)(1u << drill.standby | below(1u << world.site_count)));
+    place(drill.home, (uint8_t)(1u << drill.standby | below(1u << world.dc_count)));
     await(progress_converged, "the standby is not placed");
     insist(direct_worker(), ALL_KEYS, true);
     run(QUIET_MS);

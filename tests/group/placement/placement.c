@@ -3,23 +3,23 @@
 #include "tests/group/placement/datacenters.h"
 
 #define LIMIT_MS 20000
-#define QUIET_MS (15 * (uint64_t)ELECTION_MS) /* outlasts a failover to another site */
+#define QUIET_MS (15 * (uint64_t)ELECTION_MS) /* outlasts a failover to another data centre */
 
-static uint32_t voters_in(uint32_t group, int site)
+static uint32_t voters_in(uint32_t group, int dc)
 {
     uint32_t voters = 0;
 
     for (uint32_t i = 0; i < wishes[group].count; i++)
-        voters += wishes[group].nodes[i]->side == site;
+        voters += wishes[group].nodes[i]->side == dc;
     return voters;
 }
 
-static bool survives(uint32_t group, int site)
+static bool survives(uint32_t group, int dc)
 {
-    return 2 * voters_in(group, site) < wishes[group].count;
+    return 2 * voters_in(group, dc) < wishes[group].count;
 }
 
-static bool should_survive_any_site(uint32_t group)
+static bool should_survive_any_dc(uint32_t group)
 {
     return world.placement[group % LIMIT_DATABASES].survive == RING_SURVIVE_DATACENTER &&
            __builtin_popcount(datacenters_active()) >= 3;
@@ -33,21 +33,21 @@ static void check_wish(uint32_t group)
 
     if (home != p->home && (datacenters_active() >> p->home & 1))
         world_fail("placement: group %u is to be led from site %d", group, home);
-    FOR_SITES(site)
+    FOR_DCS(dc)
     {
-        uint32_t voters = voters_in(group, site), learners = 0;
-        bool is_active = datacenters_active() >> site & 1;
+        uint32_t voters = voters_in(group, dc), learners = 0;
+        bool is_active = datacenters_active() >> dc & 1;
 
         for (uint32_t i = wish->count; i < wish->count + wish->learners; i++)
-            learners += wish->nodes[i]->side == site;
-        if (voters > 0 && (!is_active || (p->survive == RING_SURVIVE_ZONE && site != home)))
-            world_fail("placement: group %u is to have a voter in site %u", group, site);
-        if (should_survive_any_site(group) && !survives(group, site))
-            world_fail("placement: group %u would not survive site %u", group, site);
-        if (learners != ((p->replicas_in >> site & 1) && voters == 0 &&
-                         world.sites[site].state <= DATACENTER_ACTIVE))
+            learners += wish->nodes[i]->side == dc;
+        if (voters > 0 && (!is_active || (p->survive == RING_SURVIVE_ZONE && dc != home)))
+            world_fail("placement: group %u is to have a voter in site %u", group, dc);
+        if (should_survive_any_dc(group) && !survives(group, dc))
+            world_fail("placement: group %u would not survive site %u", group, dc);
+        if (learners !=
+            ((p->replicas_in >> dc & 1) && voters == 0 && world.dcs[dc].state <= DATACENTER_ACTIVE))
             world_fail("placement: group %u is to have %u non-voting replicas in site %u", group,
-                       learners, site);
+                       learners, dc);
     }
 }
 
@@ -87,7 +87,7 @@ static bool has_diverged(void)
 static void settle(void)
 {
     world.errors_forbidden = false;
-    memset(world.excused_sites, 0, sizeof world.excused_sites);
+    memset(world.excused_dcs, 0, sizeof world.excused_dcs);
     progress_heal();
     progress_pause_clients();
     /* A group whose members keep changing also passes through the wanted ones. */
@@ -106,7 +106,7 @@ static void run_without_errors(void)
 
 /* Moves. */
 
-static void check_no_site_has_majority(uint32_t group)
+static void check_no_dc_has_majority(uint32_t group)
 {
     uint32_t voters[LIMIT_DATACENTERS] = {0}, all = 0;
     struct group_status s;
@@ -117,51 +117,51 @@ static void check_no_site_has_majority(uint32_t group)
         voters[node_of(&s.members[i].node)->side] += !s.members[i].learner;
         all += !s.members[i].learner;
     }
-    FOR_SITES(site)
-    if (2 * voters[site] > all)
-        world_fail("placement: site %u has %u of the %u voters of group %u during a move", site,
-                   voters[site], all, group);
+    FOR_DCS(dc)
+    if (2 * voters[dc] > all)
+        world_fail("placement: site %u has %u of the %u voters of group %u during a move", dc,
+                   voters[dc], all, group);
 }
 
-/* The sites from which a forced recovery would bring back the entries up to this one. */
-static uint32_t sites_with_copy(uint32_t group, uint64_t index)
+/* The data centres from which a forced recovery would bring back the entries up to this one. */
+static uint32_t dcs_with_copy(uint32_t group, uint64_t index)
 {
     struct group_status s;
-    uint32_t sites = 0;
+    uint32_t dcs = 0;
 
     FOR_NODES (n) {
         worker_status(n, group, &s);
-        sites |= (uint32_t)(s.recoverable && s.last_index >= index) << n->side;
+        dcs |= (uint32_t)(s.recoverable && s.last_index >= index) << n->side;
     }
-    return sites;
+    return dcs;
 }
 
 /* Of each group, at the start of the move. */
 static struct {
     uint64_t commit;
-    uint32_t sites;
+    uint32_t dcs;
 } copies[GROUPS];
 
-/* A site loses its copy only if it is to have none, and only after all that are to have one have it. */
+/* A data centre loses its copy only if it is to have none, and only after all that are to have one have it. */
 static void check_copies_stay(uint32_t group)
 {
-    uint32_t now = sites_with_copy(group, copies[group].commit), wanted = 0;
+    uint32_t now = dcs_with_copy(group, copies[group].commit), wanted = 0;
 
     for (uint32_t i = 0; i < wishes[group].count + wishes[group].learners; i++)
         wanted |= 1u << wishes[group].nodes[i]->side;
-    if ((copies[group].sites & ~now) != 0 && (wanted & ~now) != 0)
+    if ((copies[group].dcs & ~now) != 0 && (wanted & ~now) != 0)
         world_fail("placement: group %u moves from sites 0x%x to 0x%x, and has copies only in 0x%x",
-                   group, copies[group].sites, wanted, now);
+                   group, copies[group].dcs, wanted, now);
 }
 
-/* The databases get other homes, or a site gets other nodes. */
+/* The databases get other homes, or a data centre gets other nodes. */
 static void start_move(void)
 {
     struct group_status s;
 
     FOR_ALL_GROUPS (g) {
         copies[g].commit = find_leader(g, &s) != NULL ? s.commit : 1;
-        copies[g].sites = sites_with_copy(g, copies[g].commit);
+        copies[g].dcs = dcs_with_copy(g, copies[g].commit);
     }
     if (chance(50))
         for (uint32_t database = 0; database < world.groups.databases; database++)
@@ -196,7 +196,7 @@ static void drill_move(void)
     bool stretched[GROUPS];
 
     FOR_ALL_GROUPS (g)
-        stretched[g] = should_survive_any_site(g);
+        stretched[g] = should_survive_any_dc(g);
     run_without_errors();
     start_move();
     /* Until then, leaders may follow the old placement. */
@@ -204,8 +204,8 @@ static void drill_move(void)
          world_run(5))
         FOR_ALL_GROUPS (g) {
             check_copies_stay(g);
-            if (stretched[g] && should_survive_any_site(g))
-                check_no_site_has_majority(g);
+            if (stretched[g] && should_survive_any_dc(g))
+                check_no_dc_has_majority(g);
         }
     progress_pause_clients();
     settle();
@@ -214,13 +214,13 @@ static void drill_move(void)
 /* Cuts. */
 
 /* A client needs a majority on its side of the cut. */
-static void excuse_minorities(uint8_t site)
+static void excuse_minorities(uint8_t dc)
 {
     FOR_ALL_GROUPS (g) {
-        if (2 * voters_in(g, site) <= wishes[g].count)
-            world.excused_sites[g] |= 1u << site;
-        if (!survives(g, site))
-            world.excused_sites[g] |= (uint8_t) ~(1u << site);
+        if (2 * voters_in(g, dc) <= wishes[g].count)
+            world.excused_dcs[g] |= 1u << dc;
+        if (!survives(g, dc))
+            world.excused_dcs[g] |= (uint8_t) ~(1u << dc);
     }
 }
 
@@ -233,15 +233,15 @@ static void check_voters_stay(uint32_t group)
         world_fail("placement: a cut has changed the members of group %u", group);
 }
 
-/* A site is cut off. Each side serves the databases of which it has a majority, and refuses the others in time. */
+/* A data centre is cut off. Each side serves the databases of which it has a majority, and refuses the others in time. */
 static void drill_cut(void)
 {
-    uint8_t site = datacenters_any_of(datacenters_active());
+    uint8_t dc = datacenters_any_of(datacenters_active());
 
     run_without_errors();
-    LOG("drill: site %u is cut off", site);
-    excuse_minorities(site);
-    datacenters_cut(1u << site, UINT32_MAX);
+    LOG("drill: site %u is cut off", dc);
+    excuse_minorities(dc);
+    datacenters_cut(1u << dc, UINT32_MAX);
     rings_gossip();
     world_run(QUIET_MS);
     progress_pause_clients();
@@ -250,7 +250,7 @@ static void drill_cut(void)
     settle();
 }
 
-/* Messages between the sites stop for a moment, as they do after a lost packet. That deposes no leader. */
+/* Messages between the data centres stop for a moment, as they do after a lost packet. That deposes no leader. */
 static void drill_hiccup(void)
 {
     uint64_t terms[GROUPS];
@@ -295,7 +295,7 @@ static void drill_preferred_leader(void)
     settle();
 }
 
-/* The loss of a site. */
+/* The loss of a data centre. */
 
 /* From the most advanced replica, which may be a non-voting or an empty one. */
 static void recover(uint32_t group)
@@ -316,10 +316,10 @@ static void recover(uint32_t group)
     disaster_force_recover(group, survivor);
 }
 
-static bool all_survive(uint8_t site)
+static bool all_survive(uint8_t dc)
 {
     FOR_ALL_GROUPS (g)
-        if (!survives(g, site))
+        if (!survives(g, dc))
             return false;
     return true;
 }
@@ -335,20 +335,20 @@ static void drill_destruction(void)
             datacenters_place(database, RING_SURVIVE_DATACENTER);
         settle();
     }
-    uint8_t site = (uint8_t)wishes[world.shard_bits > 0 ? world_any_shard() : world_any_group()]
-                       .nodes[0]
-                       ->side;
+    uint8_t dc = (uint8_t)wishes[world.shard_bits > 0 ? world_any_shard() : world_any_group()]
+                     .nodes[0]
+                     ->side;
 
-    if (!world.profile.disaster && !all_survive(site))
+    if (!world.profile.disaster && !all_survive(dc))
         return;
     run_without_errors();
-    LOG("drill: site %u is destroyed", site);
-    excuse_minorities(site);
-    datacenters_kill(site, chance(30));
+    LOG("drill: site %u is destroyed", dc);
+    excuse_minorities(dc);
+    datacenters_kill(dc, chance(30));
     world_run(QUIET_MS);
     FOR_ALL_GROUPS (g)
-        lost[g] = !survives(g, site);
-    datacenters_end(site, DATACENTER_REMOVED);
+        lost[g] = !survives(g, dc);
+    datacenters_end(dc, DATACENTER_REMOVED);
     world_run(2 * (uint64_t)ELECTION_MS);
     FOR_ALL_GROUPS (g)
         if (lost[g])
@@ -357,17 +357,17 @@ static void drill_destruction(void)
     settle();
 }
 
-/* A client of each site writes to each database. */
+/* A client of each data centre writes to each database. */
 static void check_service(void)
 {
     worker_set_timeouts(LONG_TIMEOUT_MS);
     world.errors_forbidden = world.profile.sessions == 0;
-    FOR_SITES(site)
+    FOR_DCS(dc)
     {
-        if (world.sites[site].state >= DATACENTER_LEFT)
+        if (world.dcs[dc].state >= DATACENTER_LEFT)
             continue;
         FOR_GROUPS (g) {
-            clients_run_script(world.nodes[world.rings[site].members[0]].workers, g);
+            clients_run_script(world.nodes[world.rings[dc].members[0]].workers, g);
             progress_pause_clients();
         }
     }

@@ -114,7 +114,7 @@ static void split_to(uint8_t bits, bool with_disaster)
     split_pace_choose();
     if (with_disaster)
         sharded_run_endure_disaster(lose_a_shard);
-    else if (world.site_count == 0 && chance(30))
+    else if (world.dc_count == 0 && chance(30))
         split_without_faults();
     else
         split_under_faults();
@@ -123,9 +123,9 @@ static void split_to(uint8_t bits, bool with_disaster)
 
 void split_run(void)
 {
-    bool with_disaster = world.profile.disaster && world.site_count == 0;
+    bool with_disaster = world.profile.disaster && world.dc_count == 0;
 
-    world.founded = true;
+    world.bootstrapped = true;
     rings_gossip();
     txn_clients_start();
     world_run(FILL_MS);

@@ -5,7 +5,7 @@
 
 #define BLOCKS (GROUP_WRITE | GROUP_FREES | GROUP_BLOCKS)
 
-/* A driver loses its leadership while its switch waits for locks. The next one logs another attempt, whose orders to found
+/* A driver loses its leadership while its switch waits for locks. The next one logs another attempt, whose requests to bootstrap
  * the shards may still arrive. So the first must not open those. Nor may it open the shards of the later attempt, because
  * it cannot know whether they have their voters. */
 
@@ -25,7 +25,7 @@ static bool has_taken_over(void)
            (w != NULL && split_rows_state(w->node, world.group_count).attempt > 1);
 }
 
-static bool is_founded_again(void)
+static bool is_bootstrapped_again(void)
 {
     FOR_SHARDS (g)
         if (g != world.group_count && world.era[g] < 2)
@@ -49,7 +49,7 @@ static void hold_all_switches(bool holds)
 
 void split_scenes_outlive_an_attempt(void)
 {
-    world.founded = true;
+    world.bootstrapped = true;
     rings_gossip();
     world_run(5 * (uint64_t)ELECTION_MS);
     progress_await(split_run_has_preferred_driver, "the preferred node does not lead shard 0");
@@ -63,16 +63,16 @@ void split_scenes_outlive_an_attempt(void)
     /* After a forced recovery, a worker can know of a switch that the new shard's node does not. */
     direct_expect(direct_send_to(first, 1, 0, (char[]){"GET key"}), "-TRYAGAIN",
                   "creation: a shard serves before it has opened");
-    world.founding_lost = true;
+    world.bootstrap_lost = true;
     set_stopping(first, true);
     progress_await(has_taken_over, "a new driver logs no attempt of its own");
     bool is_superseded = !sharding_is_open();
 
     if (is_superseded && world.seed / 10 % 2 == 1) {
         hold_all_switches(true);
-        world.founding_lost = false;
-        progress_await(is_founded_again, "the later attempt does not found its shards");
-        world.founding_lost = true; /* or the copies of the two drivers would restart each other */
+        world.bootstrap_lost = false;
+        progress_await(is_bootstrapped_again, "the later attempt does not found its shards");
+        world.bootstrap_lost = true; /* or the copies of the two drivers would restart each other */
         world_run(2 * (uint64_t)ELECTION_MS);
     }
     txn_steps_hold_switch(first, false);
@@ -80,7 +80,7 @@ void split_scenes_outlive_an_attempt(void)
     FOR_NODES (n)
         if (is_superseded && n->shards.bits > 0)
             world_fail("creation: an attempt has opened its shards after another was announced");
-    world.founding_lost = false;
+    world.bootstrap_lost = false;
     hold_all_switches(false);
     set_stopping(first, false);
 }
@@ -165,8 +165,8 @@ void split_scenes_carry_over(void)
             run_on(TXN_DO_DEL, k);
     }
     progress_await(sharding_is_open, "the database cannot be split");
-    direct_ask(GROUP_WRITE, "RPUSH", direct_key(last, 0), "x");
-    direct_ask(GROUP_WRITE, "RPUSH", direct_key(last - 1, 1), "x");
+    direct_request(GROUP_WRITE, "RPUSH", direct_key(last, 0), "x");
+    direct_request(GROUP_WRITE, "RPUSH", direct_key(last - 1, 1), "x");
     direct_expect(moved, "*2\r\n", "no lost wake-up: a waiter whose key has moved gets no element");
     direct_expect(across, "*2\r\n",
                   "no lost wake-up: a waiter across shards gets no element after a split");

@@ -283,7 +283,7 @@ static bool can_be_completed(uint32_t booking)
 
 static void check_report(uint32_t first, uint64_t complete, bool must_be_exact)
 {
-    struct slice report = direct_ask(0, "CW.DATABASE", "TORN", "");
+    struct slice report = direct_request(0, "CW.DATABASE", "TORN", "");
     bool is_exact = typed_contains(report, "exact\r\n:1");
     uint32_t torn = 0;
     char count[32];
@@ -304,7 +304,7 @@ static void check_report(uint32_t first, uint64_t complete, bool must_be_exact)
     if (is_exact ? !typed_contains(report, count) : must_be_exact)
         world_fail("torn transactions: they are %u, but the report is %s", torn,
                    history_printable(report));
-    direct_ask(GROUP_WRITE, "CW.DATABASE", "CLEAR-TORN", "");
+    direct_request(GROUP_WRITE, "CW.DATABASE", "CLEAR-TORN", "");
 }
 
 /* Scenes. */
@@ -315,7 +315,7 @@ static void delete_some_keys(void)
     typed_run(5 * (ELECTION_MS + 4 * world.distance_ms));
     FOR_TYPED_KEYS (k)
         if (chance(15))
-            direct_ask(GROUP_WRITE, "DEL", k->name, "");
+            direct_request(GROUP_WRITE, "DEL", k->name, "");
 }
 
 void typed_recovery_during_split(void)
@@ -370,13 +370,13 @@ static void set_new_shards_broken(bool broken)
 
 static void write_unsharded(void)
 {
-    struct slice lease = direct_ask(GROUP_WRITE, "CW.LEASE", "GRANT", "600000");
+    struct slice lease = direct_request(GROUP_WRITE, "CW.LEASE", "GRANT", "600000");
     char words[64];
 
     snprintf(words, sizeof words, "x LEASE %.*s", (int)lease.len - 3, (const char *)lease.data + 1);
     for (uint32_t shard = 0; shard >> world.shard_bits == 0; shard++) {
-        direct_ask(GROUP_WRITE, "SETRANGE", direct_key(shard, 0), "5000 late");
-        direct_ask(GROUP_WRITE, "SET", direct_key(shard, 1), words);
+        direct_request(GROUP_WRITE, "SETRANGE", direct_key(shard, 0), "5000 late");
+        direct_request(GROUP_WRITE, "SET", direct_key(shard, 1), words);
     }
 }
 
@@ -395,7 +395,7 @@ void typed_recovery_without_map(void)
     FOR_TYPED_KEYS (k) {
         if (data_shard_of_key(slice_str(k->name), world.shard_bits) == 0 || chance(80))
             continue;
-        direct_ask(GROUP_WRITE, "DEL", k->name, "");
+        direct_request(GROUP_WRITE, "DEL", k->name, "");
         k->deleted = true;
         k->least = k->most = 0;
     }
@@ -418,8 +418,8 @@ void typed_recovery_without_map(void)
     sharding_spread();
     repair();
     for (uint32_t shard = 0; shard >> world.shard_bits == 0; shard++)
-        if (!typed_contains(direct_ask(0, "GET", direct_key(shard, 0), ""), "late") ||
-            !typed_contains(direct_ask(0, "EXISTS", direct_key(shard, 1), ""), ":0"))
+        if (!typed_contains(direct_request(0, "GET", direct_key(shard, 0), ""), "late") ||
+            !typed_contains(direct_request(0, "EXISTS", direct_key(shard, 1), ""), ":0"))
             world_fail(KEEPS_KEYS ": shard %u lacks a later write, or has a key with a lease",
                        shard);
     check_report(0, 0, false);

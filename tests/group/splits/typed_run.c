@@ -27,7 +27,7 @@ static void start_eviction(void)
     char words[64];
 
     snprintf(words, sizeof words, "%u maxmemory-policy volatile-%s", MAXMEMORY, policies[below(4)]);
-    direct_ask(GROUP_WRITE, "CW.DATABASE SET", "maxmemory", words);
+    direct_request(GROUP_WRITE, "CW.DATABASE SET", "maxmemory", words);
     typed.evicts = typed.writes = true;
     for (uint32_t rounds = 0; state_of(world.group_count).evicted == 0; rounds++) {
         if (rounds == 1000)
@@ -41,8 +41,8 @@ static void aim_at(uint8_t bits)
     LOG("values of all types are to be split into %u shards", 1u << bits);
     world.shard_bits = bits;
     progress_take_wishes();
-    /* Tiny pages would need a round trip between the sites for each row. */
-    if (world.site_count == 0)
+    /* Tiny pages would need a round trip between the data centres for each row. */
+    if (world.dc_count == 0)
         split_pace_choose();
 }
 
@@ -77,7 +77,7 @@ void typed_split_run(void)
 {
     uint32_t timeout_ms = world.timeout_ms, kind = below(8);
 
-    world.founded = true;
+    world.bootstrapped = true;
     world.clients_run = false;
     rings_gossip();
     progress_take_wishes();
@@ -103,8 +103,8 @@ void typed_split_run(void)
         typed_recovery_during_split();
     if (!typed.evicts)
         typed_recovery_during_bookings();
-    direct_ask(GROUP_WRITE, "CW.DATABASE SET", "maxmemory", "0 maxmemory-policy noeviction");
-    direct_ask(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "", "");
+    direct_request(GROUP_WRITE, "CW.DATABASE SET", "maxmemory", "0 maxmemory-policy noeviction");
+    direct_request(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "", "");
     worker_set_timeouts(timeout_ms);
     txn_clients_start();
     sharding_repeat();

@@ -104,12 +104,12 @@ void typed_fill(void)
             typed_grow(k);
         k->expires = chance(30);
         if (k->expires)
-            direct_ask(GROUP_WRITE, "PEXPIREAT", k->name, EXPIRY);
+            direct_request(GROUP_WRITE, "PEXPIREAT", k->name, EXPIRY);
         if (k->type != DATA_STREAM)
             continue;
-        direct_ask(GROUP_WRITE, "XGROUP CREATE", k->name, "g 0");
+        direct_request(GROUP_WRITE, "XGROUP CREATE", k->name, "g 0");
         snprintf(words, sizeof words, "STREAMS %.20s >", k->name);
-        direct_ask(GROUP_WRITE, "XREADGROUP GROUP g reader", "COUNT 1", words);
+        direct_request(GROUP_WRITE, "XREADGROUP GROUP g reader", "COUNT 1", words);
     }
 }
 
@@ -185,7 +185,7 @@ uint32_t typed_count_booked(uint32_t booking)
 
     snprintf(rest, sizeof rest, "%s %s", typed_booking_key(booking, 1),
              typed_booking_key(booking, 2));
-    return leading_number(direct_ask(0, "EXISTS", typed_booking_key(booking, 0), rest));
+    return leading_number(direct_request(0, "EXISTS", typed_booking_key(booking, 0), rest));
 }
 
 static void check_key(struct typed_key *k, const char *property)
@@ -194,7 +194,7 @@ static void check_key(struct typed_key *k, const char *property)
         [DATA_STRING] = {"GET", ""},   [DATA_LIST] = {"LRANGE", "0 -1"},
         [DATA_SET] = {"SMEMBERS", ""}, [DATA_ZSET] = {"ZRANGE", "0 -1"},
         [DATA_HASH] = {"HVALS", ""},   [DATA_STREAM] = {"XRANGE", "- +"}};
-    struct slice reply = direct_ask(0, reads[k->type][0], k->name, reads[k->type][1]);
+    struct slice reply = direct_request(0, reads[k->type][0], k->name, reads[k->type][1]);
     uint32_t version = typed_version(k, &(struct data_head){.size = leading_number(reply)});
 
     if ((version < k->least || version > k->most) && !(version == 0 && k->expires && typed.evicts))
@@ -206,10 +206,10 @@ static void check_key(struct typed_key *k, const char *property)
     k->least = k->most = version;
     k->deleted = version == 0;
     if (version > 0 &&
-        typed_contains(direct_ask(0, "PEXPIRETIME", k->name, ""), EXPIRY) != k->expires)
+        typed_contains(direct_request(0, "PEXPIRETIME", k->name, ""), EXPIRY) != k->expires)
         world_fail("%s: %s has another TTL", property, k->name);
     if (version > 0 && k->type == DATA_STREAM &&
-        !typed_contains(direct_ask(0, "XPENDING", k->name, "g"), "reader"))
+        !typed_contains(direct_request(0, "XPENDING", k->name, "g"), "reader"))
         world_fail("%s: %s has lost its pending entry", property, k->name);
 }
 
@@ -217,8 +217,8 @@ void typed_check(const char *property)
 {
     FOR_TYPED_KEYS (k)
         check_key(k, property);
-    uint32_t counted = leading_number(direct_ask(0, "DBSIZE", "", ""));
-    uint32_t listed = leading_number(direct_ask(0, "KEYS", "*", ""));
+    uint32_t counted = leading_number(direct_request(0, "DBSIZE", "", ""));
+    uint32_t listed = leading_number(direct_request(0, "KEYS", "*", ""));
 
     if (counted != listed)
         world_fail("%s: DBSIZE is %u, but KEYS finds %u", property, counted, listed);

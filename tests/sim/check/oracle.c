@@ -225,8 +225,8 @@ static void siblings_of(struct sim *s, unsigned k, const struct object *o, const
             bits_add(&s->write[write].events, key->event_count);
             issued->key = (int32_t)k;
             issued->event = (int32_t)key->event_count++;
-            if (s->sites != NULL)
-                site_check_event(s, s->storing, k);
+            if (s->dcs != NULL)
+                dc_check_event(s, s->storing, k);
             if (s->options.log)
                 printf("           write %u of %s gets dot (%llx, %llu)\n", write, key->name,
                        (unsigned long long)x.dot.vnode, (unsigned long long)x.dot.n);
@@ -248,7 +248,7 @@ bool oracle_stranded(struct sim *s, unsigned k, unsigned e)
     const struct write_event *event = &key->event[e];
     /* Clocks differ by up to two seconds. */
     uint64_t patience_us = 1000 * s->conf.late_after_ms - SEC(2);
-    bool heard = event->primary_us != 0 && (s->sites == NULL || !site_has_lost(s, event));
+    bool heard = event->primary_us != 0 && (s->dcs == NULL || !dc_has_lost(s, event));
     uint64_t heard_us = heard ? event->primary_us : s->now;
 
     if (!s->repair || heard_us < event->at_us + patience_us)
@@ -392,7 +392,7 @@ static void note_primary(struct sim *s, unsigned node, unsigned k, const struct 
         if (!bits_has(siblings, e))
             continue;
         event->primaries |= (uint16_t)(1u << node);
-        if (s->sites != NULL && site_preserves(s, node, event))
+        if (s->dcs != NULL && dc_preserves(s, node, event))
             event->survivors |= (uint16_t)(1u << node);
         if (event->primary_us == 0)
             event->primary_us = s->now;
@@ -595,9 +595,9 @@ void oracle_write_replied(struct sim *s, struct request *r, const struct coord_r
         return;
     if (events_of(w) == 0)
         sim_fail(s, "%s: write %u was acknowledged and never stored", key->name, r->write);
-    if (s->sites != NULL)
-        needed = site_quorum(s, s->node[r->node].site, needed);
-    if (s->ring != NULL || s->sites != NULL) {
+    if (s->dcs != NULL)
+        needed = dc_quorum(s, s->node[r->node].site, needed);
+    if (s->ring != NULL || s->dcs != NULL) {
         /* Which of them counted depends on what the coordinator knew. */
         unsigned copies = 0;
 
@@ -640,7 +640,7 @@ void oracle_read_replied(struct sim *s, struct request *r, const struct coord_re
     if (reply->status != 0)
         return;
     oracle_seen(s, r->key, reply->object, &seen, &siblings, &covered);
-    if (!key->strict || r->r != 0 || s->sites != NULL)
+    if (!key->strict || r->r != 0 || s->dcs != NULL)
         return;
     bits_join(&seen, &key->buried);
     bits_join(&seen, &key->stranded);
@@ -837,7 +837,7 @@ static void check_key(struct sim *s, unsigned k)
             items |= s->write[key->event[e].write].items;
     bits_join(&seen, &key->buried);
     bits_join(&seen, &key->stranded);
-    if (s->sites != NULL && b != NULL && site_was_removed(s))
+    if (s->dcs != NULL && b != NULL && dc_was_removed(s))
         add_overwritten(key, slice_of(b->bytes, b->len), &seen);
     /* The write that collected a delete may have been discarded as a duplicate. The delete's effect remains. */
     for (unsigned e = 0; e < key->event_count; e++)

@@ -69,7 +69,7 @@ void oracle_read_done(struct sim *s, struct worker *to, unsigned from,
     unsigned i = 0, k = 0;
 
     /* Only full answers name their key. Those that come in time for the reader, whatever it does. */
-    if (s->ring != NULL || s->sites != NULL || m->status != 0 || m->object.len == 0 ||
+    if (s->ring != NULL || s->dcs != NULL || m->status != 0 || m->object.len == 0 ||
         s->net.loss > 0 || s->net.duplicate > 0 || object_peek_key(m->object, &key) != 0)
         return;
     while (i < 256 && (s->reads[i].worker != to || s->reads[i].request != m->request))

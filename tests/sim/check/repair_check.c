@@ -104,7 +104,7 @@ void check_begin(struct run *r)
 
     r->peer_vnode = vnode_of_peer(r);
     r->began_us = s->now;
-    bool whole = s->calm && s->sites == NULL && d->vnode[r->partition].standing == STANDING_WHOLE &&
+    bool whole = s->calm && s->dcs == NULL && d->vnode[r->partition].standing == STANDING_WHOLE &&
                  peer->vnode[r->partition].standing == STANDING_WHOLE;
     for (unsigned k = 0; k < s->keys; k++)
         r->same[k] = whole && d->flushed[k] != NULL && peer->flushed[k] != NULL &&

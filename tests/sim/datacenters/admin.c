@@ -2,14 +2,14 @@
  * destroyed. See datacenters.h. */
 #include "tests/sim/datacenters/datacenters.h"
 
-static unsigned any_site(struct sim *s)
+static unsigned any_dc(struct sim *s)
 {
-    return (unsigned)rand_below(&s->rand, s->sites->count);
+    return (unsigned)rand_below(&s->rand, s->dcs->count);
 }
 
-static unsigned node_in(struct sim *s, unsigned site)
+static unsigned node_in(struct sim *s, unsigned dc)
 {
-    return site_pick_node(s, s->sites->site[site].first);
+    return dc_pick_node(s, s->dcs->dc[dc].first);
 }
 
 /* --- cuts --- */
@@ -17,25 +17,25 @@ static unsigned node_in(struct sim *s, unsigned site)
 void admin_cut(struct sim *s, unsigned from, unsigned to, uint64_t duration)
 {
     sim_trace(s, "cut", from, to, duration);
-    FOR_SITE (s, from, a)
-        FOR_SITE (s, to, b)
+    FOR_DC_NODES (s, from, a)
+        FOR_DC_NODES (s, to, b)
             fault_sever(s, a, b, duration);
 }
 
-void admin_isolate(struct sim *s, unsigned site, uint64_t duration)
+void admin_isolate(struct sim *s, unsigned dc, uint64_t duration)
 {
-    for (unsigned other = 0; other < s->sites->count; other++) {
-        if (other == site)
+    for (unsigned other = 0; other < s->dcs->count; other++) {
+        if (other == dc)
             continue;
-        admin_cut(s, site, other, duration);
-        admin_cut(s, other, site, duration);
+        admin_cut(s, dc, other, duration);
+        admin_cut(s, other, dc, duration);
     }
 }
 
 static uint64_t draw_duration(struct sim *s)
 {
     return sim_percent(s, 50) ? sim_range(s, MS(50), MS(s->hint_age_ms))
-                              : sim_range(s, MS(s->hint_age_ms), site_long_us(s) + SEC(3));
+                              : sim_range(s, MS(s->hint_age_ms), dc_long_us(s) + SEC(3));
 }
 
 static void lose_wan(struct sim *s, unsigned n, uint64_t duration)
@@ -51,7 +51,7 @@ static void lose_wan(struct sim *s, unsigned n, uint64_t duration)
 static void deafen(struct sim *s, unsigned n, uint64_t duration)
 {
     sim_trace(s, "deaf", n, duration, 0);
-    s->sites->node[n].deaf_until = s->now + duration;
+    s->dcs->node[n].deaf_until = s->now + duration;
 }
 
 static void restart(struct sim *s, const struct event *e)
@@ -59,9 +59,9 @@ static void restart(struct sim *s, const struct event *e)
     node_start(s, (unsigned)e->a);
 }
 
-static void black_out(struct sim *s, unsigned site, uint64_t duration)
+static void black_out(struct sim *s, unsigned dc, uint64_t duration)
 {
-    FOR_SITE (s, site, n) {
+    FOR_DC_NODES (s, dc, n) {
         if (!s->node[n].up)
             continue;
         node_crash(s, n);
@@ -69,37 +69,37 @@ static void black_out(struct sim *s, unsigned site, uint64_t duration)
     }
 }
 
-static void disturb(struct sim *s, unsigned site)
+static void disturb(struct sim *s, unsigned dc)
 {
-    unsigned other = (site + (unsigned)sim_range(s, 1, s->sites->count - 1)) % s->sites->count;
+    unsigned other = (dc + (unsigned)sim_range(s, 1, s->dcs->count - 1)) % s->dcs->count;
     uint64_t duration = draw_duration(s);
 
     switch (sim_range(s, 0, s->calm ? 7 : 8)) {
     case 0:
-        admin_cut(s, site, other, duration);
+        admin_cut(s, dc, other, duration);
         break;
     case 1:
-        admin_cut(s, other, site, duration);
+        admin_cut(s, other, dc, duration);
         break;
     case 2:
-        admin_cut(s, site, other, duration);
-        admin_cut(s, other, site, duration);
+        admin_cut(s, dc, other, duration);
+        admin_cut(s, other, dc, duration);
         break;
     case 3:
-        lose_wan(s, node_in(s, site), duration);
+        lose_wan(s, node_in(s, dc), duration);
         break;
     case 4:
-        deafen(s, node_in(s, sim_percent(s, 50) ? site : other), duration);
+        deafen(s, node_in(s, sim_percent(s, 50) ? dc : other), duration);
         break;
     case 5:
-        FOR_SITE (s, other, n)
+        FOR_DC_NODES (s, other, n)
             deafen(s, n, duration);
         break;
     case 8:
-        black_out(s, site, duration);
+        black_out(s, dc, duration);
         break;
     default:
-        admin_isolate(s, site, duration);
+        admin_isolate(s, dc, duration);
     }
 }
 
@@ -109,39 +109,39 @@ static void strike(struct sim *s, const struct event *e)
         disturb(s, (unsigned)e->a);
 }
 
-void admin_aim(struct sim *s, unsigned site)
+void admin_aim(struct sim *s, unsigned dc)
 {
-    if (s->sites->aims && sim_percent(s, 50))
-        sim_after(s, sim_percent(s, 50) ? 0 : sim_range(s, 0, SEC(2)), strike, NULL, site, 0);
+    if (s->dcs->aims && sim_percent(s, 50))
+        sim_after(s, sim_percent(s, 50) ? 0 : sim_range(s, 0, SEC(2)), strike, NULL, dc, 0);
 }
 
 /* --- rings --- */
 
 static void change_ring(struct sim *s, const struct event *e)
 {
-    unsigned n = node_in(s, any_site(s));
+    unsigned n = node_in(s, any_dc(s));
 
     (void)e;
     if (s->chaos && !change_commit(s, n, (enum change_kind)rand_below(&s->rand, CHANGE_KINDS),
-                                   (unsigned)rand_below(&s->rand, site_of(s, n)->nodes)))
+                                   (unsigned)rand_below(&s->rand, dc_of(s, n)->nodes)))
         sim_after(s, MS(300), change_ring, NULL, 0, 0);
 }
 
 /* --- the list --- */
 
-void admin_switch_off(struct sim *s, unsigned site)
+void admin_switch_off(struct sim *s, unsigned dc)
 {
-    FOR_SITE (s, site, n) {
+    FOR_DC_NODES (s, dc, n) {
         if (s->node[n].up)
             node_crash(s, n);
         s->removed |= 1u << n;
     }
 }
 
-void admin_switch_on(struct sim *s, unsigned site)
+void admin_switch_on(struct sim *s, unsigned dc)
 {
-    FOR_SITE (s, site, n) {
-        if (site_own_ring(s, n)->epoch == 0 || n == s->sites->site[site].dead)
+    FOR_DC_NODES (s, dc, n) {
+        if (dc_own_ring(s, n)->epoch == 0 || n == s->dcs->dc[dc].dead)
             continue;
         s->removed &= ~(1u << n);
         node_start(s, n);
@@ -149,25 +149,24 @@ void admin_switch_on(struct sim *s, unsigned site)
 }
 
 /* As member_datacenter_plan(): each data centre that remains must answer. */
-static bool may_commit(const struct sim *s, unsigned n, unsigned site, uint8_t state)
+static bool may_commit(const struct sim *s, unsigned n, unsigned dc, uint8_t state)
 {
-    const struct site_node *node = &s->sites->node[n];
+    const struct dc_node *node = &s->dcs->node[n];
     const uint8_t *known = node->known.state;
 
-    if (!s->node[n].up || node_frozen(s, n) || !site_is_serving(known[s->node[n].site]) ||
-        site_of(s, n)->destroyed)
+    if (!s->node[n].up || node_frozen(s, n) || !dc_is_serving(known[s->node[n].site]) ||
+        dc_of(s, n)->destroyed)
         return false;
-    if (state != DATACENTER_JOINING && known[s->sites->anchor] != DATACENTER_ACTIVE)
+    if (state != DATACENTER_JOINING && known[s->dcs->anchor] != DATACENTER_ACTIVE)
         return false;
-    if (state == DATACENTER_LEAVING ? known[site] != DATACENTER_ACTIVE
-                                    : state == DATACENTER_REMOVED && !site_is_listed(known[site]))
+    if (state == DATACENTER_LEAVING ? known[dc] != DATACENTER_ACTIVE
+                                    : state == DATACENTER_REMOVED && !dc_is_listed(known[dc]))
         return false;
-    for (unsigned other = 0; other < s->sites->count; other++) {
-        uint32_t members = ((1u << node->known.ring[other].count) - 1)
-                           << s->sites->site[other].first;
+    for (unsigned other = 0; other < s->dcs->count; other++) {
+        uint32_t members = ((1u << node->known.ring[other].count) - 1) << s->dcs->dc[other].first;
 
-        if (site_is_listed(known[other]) && (members & ~node->faulty) == 0 &&
-            (other != site || state != DATACENTER_REMOVED))
+        if (dc_is_listed(known[other]) && (members & ~node->faulty) == 0 &&
+            (other != dc || state != DATACENTER_REMOVED))
             return false;
     }
     return true;
@@ -175,78 +174,77 @@ static bool may_commit(const struct sim *s, unsigned n, unsigned site, uint8_t s
 
 static void come_back(struct sim *s, const struct event *e)
 {
-    if (!s->sites->retired)
+    if (!s->dcs->retired)
         admin_switch_on(s, (unsigned)e->a);
 }
 
 /* Tries until it succeeds. A data centre may be destroyed before any other has heard that it has left. */
 static void commit(struct sim *s, const struct event *e)
 {
-    unsigned site = (unsigned)e->a, n = node_in(s, any_site(s));
+    unsigned dc = (unsigned)e->a, n = node_in(s, any_dc(s));
     uint8_t state = (uint8_t)e->b;
 
-    if (s->sites->retired || s->sites->site[site].state >= state ||
+    if (s->dcs->retired || s->dcs->dc[dc].state >= state ||
         (state == DATACENTER_LEAVING && !s->chaos))
         return;
-    if (!may_commit(s, n, site, state)) {
-        sim_after(s, MS(200), commit, NULL, site, state);
+    if (!may_commit(s, n, dc, state)) {
+        sim_after(s, MS(200), commit, NULL, dc, state);
         return;
     }
-    gossip_raise(s, n, site, (enum datacenter_state)state);
+    gossip_raise(s, n, dc, (enum datacenter_state)state);
     if (state == DATACENTER_REMOVED && sim_percent(s, 80))
-        sim_after(s, sim_range(s, 0, site_long_us(s) + SEC(3)), come_back, NULL, site, 0);
+        sim_after(s, sim_range(s, 0, dc_long_us(s) + SEC(3)), come_back, NULL, dc, 0);
 }
 
 /* A commit that only the destroyed data centre knows would have to be repeated. */
 static bool anchor_is_ready(const struct sim *s)
 {
-    const struct sites *sites = s->sites;
-    const uint8_t *known = sites->node[sites->site[sites->anchor].first].known.state;
+    const struct dcs *dcs = s->dcs;
+    const uint8_t *known = dcs->node[dcs->dc[dcs->anchor].first].known.state;
 
-    for (unsigned i = 0; i < sites->count; i++)
-        if (i != sites->doomed && known[i] != sites->site[i].state)
+    for (unsigned i = 0; i < dcs->count; i++)
+        if (i != dcs->doomed && known[i] != dcs->dc[i].state)
             return false;
-    return known[sites->anchor] == DATACENTER_ACTIVE;
+    return known[dcs->anchor] == DATACENTER_ACTIVE;
 }
 
 /* Some data centres only seem to be destroyed, and go on taking writes. */
 static void destroy(struct sim *s, const struct event *e)
 {
-    unsigned site = s->sites->doomed;
-    struct site *doomed = &s->sites->site[site];
+    unsigned dc = s->dcs->doomed;
+    struct dc *doomed = &s->dcs->dc[dc];
 
     (void)e;
-    if (!s->chaos || site_is_gone(doomed->state))
+    if (!s->chaos || dc_is_gone(doomed->state))
         return;
-    if (!site_is_listed(doomed->state) || !anchor_is_ready(s)) {
+    if (!dc_is_listed(doomed->state) || !anchor_is_ready(s)) {
         sim_after(s, MS(500), destroy, NULL, 0, 0);
         return;
     }
-    sim_trace(s, "destroy", site, 0, 0);
+    sim_trace(s, "destroy", dc, 0, 0);
     doomed->destroyed = true;
     if (sim_percent(s, 60))
-        admin_switch_off(s, site);
+        admin_switch_off(s, dc);
     else
-        admin_isolate(s, site, sim_range(s, SEC(2), 2 * site_long_us(s)));
-    sim_after(s, sim_range(s, MS(500), SEC(8)), commit, NULL, site, DATACENTER_REMOVED);
+        admin_isolate(s, dc, sim_range(s, SEC(2), 2 * dc_long_us(s)));
+    sim_after(s, sim_range(s, MS(500), SEC(8)), commit, NULL, dc, DATACENTER_REMOVED);
 }
 
 void admin_start(struct sim *s, uint64_t duration)
 {
-    const struct sites *sites = s->sites;
+    const struct dcs *dcs = s->dcs;
 
-    if (sites->faultless)
+    if (dcs->faultless)
         return;
     for (uint64_t left = sim_range(s, 1, 5); left > 0; left--)
-        sim_after(s, sim_range(s, 0, duration), strike, NULL, any_site(s), 0);
+        sim_after(s, sim_range(s, 0, duration), strike, NULL, any_dc(s), 0);
     for (uint64_t left = sim_percent(s, 60) ? sim_range(s, 1, 4) : 0; left > 0; left--)
         sim_after(s, sim_range(s, 0, duration), change_ring, NULL, 0, 0);
-    if (sites->joiner != SITE_NONE)
-        sim_after(s, sim_range(s, 0, duration / 2), commit, NULL, sites->joiner,
-                  DATACENTER_JOINING);
-    if (sites->leaver != SITE_NONE)
-        sim_after(s, sim_range(s, 0, duration * 3 / 4), commit, NULL, sites->leaver,
+    if (dcs->joiner != DC_NONE)
+        sim_after(s, sim_range(s, 0, duration / 2), commit, NULL, dcs->joiner, DATACENTER_JOINING);
+    if (dcs->leaver != DC_NONE)
+        sim_after(s, sim_range(s, 0, duration * 3 / 4), commit, NULL, dcs->leaver,
                   DATACENTER_LEAVING);
-    if (sites->doomed != SITE_NONE)
+    if (dcs->doomed != DC_NONE)
         sim_after(s, sim_range(s, 0, duration / 2), destroy, NULL, 0, 0);
 }

@@ -4,14 +4,14 @@
 
 #include "base/check.h"
 
-static struct ring_progress progress[SITE_NODES];
+static struct ring_progress progress[DC_NODES];
 static struct ring_view before, after;
 
-void change_adopt(struct sim *s, unsigned n, const struct site_ring *ring)
+void change_adopt(struct sim *s, unsigned n, const struct dc_ring *ring)
 {
-    struct site_node *node = &s->sites->node[n];
+    struct dc_node *node = &s->dcs->node[n];
 
-    *site_own_ring(s, n) = *ring;
+    *dc_own_ring(s, n) = *ring;
     memset(node->known.step, 0, sizeof node->known.step);
     memset(node->known.done, 0, sizeof node->known.done);
     memset(node->fenced_ms, 0, sizeof node->fenced_ms);
@@ -20,8 +20,8 @@ void change_adopt(struct sim *s, unsigned n, const struct site_ring *ring)
 
 bool change_set_phases(struct sim *s, unsigned n)
 {
-    for (unsigned i = 0; i < SITE_NODES; i++)
-        memcpy(progress[i].step, s->sites->node[n].known.step[i], SITE_PARTITIONS);
+    for (unsigned i = 0; i < DC_NODES; i++)
+        memcpy(progress[i].step, s->dcs->node[n].known.step[i], DC_PARTITIONS);
     return ring_change_phases(&s->node[n].view, progress, ring_strict_quorum(s));
 }
 
@@ -42,7 +42,7 @@ static bool is_filled(struct sim *s, unsigned n, unsigned p, uint64_t *since_ms)
 
 static uint8_t copied(struct sim *s, unsigned n, unsigned p)
 {
-    struct site_node *node = &s->sites->node[n];
+    struct dc_node *node = &s->dcs->node[n];
     const struct ring_view *v = &s->node[n].view;
 
     if (v->phase[p] != RING_MOVING && v->phase[p] != RING_FENCED)
@@ -57,7 +57,7 @@ static uint8_t copied(struct sim *s, unsigned n, unsigned p)
 void change_advance(struct sim *s, unsigned n)
 {
     const struct ring_view *v = &s->node[n].view;
-    uint8_t done[SITE_PARTITIONS];
+    uint8_t done[DC_PARTITIONS];
     bool rose = true;
 
     if (!ring_change_is_open(v))
@@ -65,33 +65,33 @@ void change_advance(struct sim *s, unsigned n)
     while (rose) {
         if (change_set_phases(s, n))
             view_publish(s, n);
-        for (unsigned p = 0; p < SITE_PARTITIONS; p++)
+        for (unsigned p = 0; p < DC_PARTITIONS; p++)
             done[p] = copied(s, n, p);
         rose = ring_change_announce(v, done, &progress[v->self]);
-        memcpy(s->sites->node[n].known.step[v->self], progress[v->self].step, SITE_PARTITIONS);
+        memcpy(s->dcs->node[n].known.step[v->self], progress[v->self].step, DC_PARTITIONS);
     }
     if (!ring_change_is_complete(v, progress, ring_strict_quorum(s)))
         return;
-    view_of_ring(s, n, site_own_ring(s, n), &before);
+    view_of_ring(s, n, dc_own_ring(s, n), &before);
     ring_change_complete(&before, &after);
-    struct site_ring complete = view_to_ring(&after);
+    struct dc_ring complete = view_to_ring(&after);
 
     change_adopt(s, n, &complete);
     view_publish(s, n);
 }
 
-bool change_is_settled(const struct sim *s, unsigned site)
+bool change_is_settled(const struct sim *s, unsigned dc)
 {
-    uint64_t epoch = site_own_ring(s, s->sites->site[site].first)->epoch;
+    uint64_t epoch = dc_own_ring(s, s->dcs->dc[dc].first)->epoch;
 
-    FOR_SITE (s, site, n)
-        if (!site_node_is_off(s, n) &&
-            (site_own_ring(s, n)->epoch != epoch || ring_change_is_open(&s->node[n].view)))
+    FOR_DC_NODES (s, dc, n)
+        if (!dc_node_is_off(s, n) &&
+            (dc_own_ring(s, n)->epoch != epoch || ring_change_is_open(&s->node[n].view)))
             return false;
     return true;
 }
 
-static unsigned count_owners(const struct site_ring *ring)
+static unsigned count_owners(const struct dc_ring *ring)
 {
     unsigned count = 0;
 
@@ -102,8 +102,8 @@ static unsigned count_owners(const struct site_ring *ring)
 
 static void start_spare(struct sim *s, unsigned spare, unsigned committer)
 {
-    s->sites->node[spare].known = s->sites->node[committer].known;
-    s->sites->node[spare].faulty = s->sites->node[committer].faulty & ~(1u << spare);
+    s->dcs->node[spare].known = s->dcs->node[committer].known;
+    s->dcs->node[spare].faulty = s->dcs->node[committer].faulty & ~(1u << spare);
     s->removed &= ~(1u << spare);
     view_publish(s, spare);
     node_start(s, spare);
@@ -112,32 +112,32 @@ static void start_spare(struct sim *s, unsigned spare, unsigned committer)
 /* Every acknowledged write must have a second copy. The first node stays, for the checks. */
 static bool may_die(const struct sim *s, unsigned committer, unsigned victim)
 {
-    const struct site *site = site_of(s, victim);
+    const struct dc *dc = dc_of(s, victim);
 
-    return !s->calm && !s->amnesia && s->rule[0].w > 1 && site->founders >= SITE_REPLICAS &&
-           site->dead == SIM_NODES && victim != committer && victim != site->first;
+    return !s->calm && !s->amnesia && s->rule[0].w > 1 && dc->initial_nodes >= DC_REPLICAS &&
+           dc->dead == SIM_NODES && victim != committer && victim != dc->first;
 }
 
 static bool is_possible(const struct sim *s, unsigned n, enum change_kind kind, unsigned member)
 {
-    const struct site *site = site_of(s, n);
-    const struct site_ring *ring = site_own_ring(s, n);
+    const struct dc *dc = dc_of(s, n);
+    const struct dc_ring *ring = dc_own_ring(s, n);
 
     if (s->wrong_clocks) /* the model does not restart a change's times when a clock is set */
         return false;
-    if (!s->node[n].up || node_frozen(s, n) || site->destroyed || site_is_gone(site->state) ||
-        !change_is_settled(s, s->node[n].site) || ring->left[n - site->first] ||
+    if (!s->node[n].up || node_frozen(s, n) || dc->destroyed || dc_is_gone(dc->state) ||
+        !change_is_settled(s, s->node[n].site) || ring->left[n - dc->first] ||
         member >= ring->count || ring->left[member])
         return false;
     if (kind == CHANGE_JOIN || kind == CHANGE_SWAP)
-        return ring->count < site->nodes;
-    return kind == CHANGE_WEIGHT || (count_owners(ring) > SITE_REPLICAS &&
-                                     (kind == CHANGE_LEAVE || may_die(s, n, site->first + member)));
+        return ring->count < dc->nodes;
+    return kind == CHANGE_WEIGHT || (count_owners(ring) > DC_REPLICAS &&
+                                     (kind == CHANGE_LEAVE || may_die(s, n, dc->first + member)));
 }
 
 static void kill_node(struct sim *s, unsigned n)
 {
-    site_of(s, n)->dead = n;
+    dc_of(s, n)->dead = n;
     if (s->node[n].up)
         node_crash(s, n);
     s->removed |= 1u << n;
@@ -150,7 +150,7 @@ bool change_commit(struct sim *s, unsigned n, enum change_kind kind, unsigned me
                                                     [CHANGE_SWAP] = RING_LEAVE,
                                                     [CHANGE_WEIGHT] = RING_WEIGHT,
                                                     [CHANGE_REMOVE] = RING_REMOVE};
-    unsigned first = site_of(s, n)->first, spare = first + site_own_ring(s, n)->count;
+    unsigned first = dc_of(s, n)->first, spare = first + dc_own_ring(s, n)->count;
     bool joins = kind == CHANGE_JOIN || kind == CHANGE_SWAP;
     struct member known = {.workers = (uint16_t)s->workers, .weight = 100, .protocol = s->protocol};
     struct ring_change list[2];
@@ -169,9 +169,9 @@ bool change_commit(struct sim *s, unsigned n, enum change_kind kind, unsigned me
             (struct ring_change){.kind = of_member[kind], .node = s->node[first + member].id};
     if (kind == CHANGE_WEIGHT)
         list[0].weight = (uint16_t)sim_range(s, 50, 200);
-    view_of_ring(s, n, site_own_ring(s, n), &before);
+    view_of_ring(s, n, dc_own_ring(s, n), &before);
     ASSERT(ring_change_plan(&before, list, count, &known, joins, &s->node[n].id, &after, &at) == 0);
-    struct site_ring planned = view_to_ring(&after);
+    struct dc_ring planned = view_to_ring(&after);
 
     sim_trace(s, "change", n, kind, first + member);
     change_adopt(s, n, &planned);

@@ -37,62 +37,62 @@ static int only_event(const struct key *key, const struct write *w)
     return found;
 }
 
-unsigned site_quorum(const struct sim *s, unsigned site, unsigned wanted)
+unsigned dc_quorum(const struct sim *s, unsigned dc, unsigned wanted)
 {
-    unsigned founders = s->sites->site[site].founders;
+    unsigned initial_nodes = s->dcs->dc[dc].initial_nodes;
 
-    return wanted < founders ? wanted : founders;
+    return wanted < initial_nodes ? wanted : initial_nodes;
 }
 
 /* --- a forced removal --- */
 
-bool site_was_removed(const struct sim *s)
+bool dc_was_removed(const struct sim *s)
 {
-    unsigned doomed = s->sites->doomed;
+    unsigned doomed = s->dcs->doomed;
 
-    return doomed != SITE_NONE && s->sites->site[doomed].state == DATACENTER_REMOVED;
+    return doomed != DC_NONE && s->dcs->dc[doomed].state == DATACENTER_REMOVED;
 }
 
 /* A node that still lists the removed data centre holds back all watermarks. */
-bool site_preserves(const struct sim *s, unsigned node, const struct write_event *event)
+bool dc_preserves(const struct sim *s, unsigned node, const struct write_event *event)
 {
-    unsigned doomed = s->sites->doomed;
+    unsigned doomed = s->dcs->doomed;
 
     return s->node[node].site != doomed &&
-           (doomed == SITE_NONE || s->sites->node[node].known.state[doomed] != DATACENTER_REMOVED ||
-            s->now < event->at_us + MS(s->conf.late_after_ms - 2 * SITE_SKEW_MS));
+           (doomed == DC_NONE || s->dcs->node[node].known.state[doomed] != DATACENTER_REMOVED ||
+            s->now < event->at_us + MS(s->conf.late_after_ms - 2 * DC_SKEW_MS));
 }
 
-bool site_has_lost(const struct sim *s, const struct write_event *event)
+bool dc_has_lost(const struct sim *s, const struct write_event *event)
 {
-    return site_was_removed(s) && event->survivors == 0;
+    return dc_was_removed(s) && event->survivors == 0;
 }
 
 /* --- requests --- */
 
-void site_check_request(struct sim *s, struct request *r)
+void dc_check_request(struct sim *s, struct request *r)
 {
-    struct sites *sites = s->sites;
-    const struct site *site = site_of(s, r->node);
+    struct dcs *dcs = s->dcs;
+    const struct dc *dc = dc_of(s, r->node);
 
-    for (unsigned i = 0; i < sites->count; i++)
-        sites->site[i].unshipped[r->key] += r->is_write && i != s->node[r->node].site;
+    for (unsigned i = 0; i < dcs->count; i++)
+        dcs->dc[i].unshipped[r->key] += r->is_write && i != s->node[r->node].site;
     r->buried = s->key[r->key].buried;
-    r->must_succeed = s->calm && !site->destroyed && r->r <= site->founders &&
-                      r->w <= site->founders && r->pw <= site->founders;
+    r->must_succeed = s->calm && !dc->destroyed && r->r <= dc->initial_nodes &&
+                      r->w <= dc->initial_nodes && r->pw <= dc->initial_nodes;
     r->must_succeed &=
-        r->node < site->first + site->founders; /* a new node may have no links yet */
+        r->node < dc->first + dc->initial_nodes; /* a new node may have no links yet */
     /* A node that has just left a ring fences writes, and a quorum of all nodes may still need it. */
-    r->must_succeed &= site->founders >= SITE_REPLICAS || s->node[r->node].view.epoch == 1;
-    FOR_SITE (s, s->node[r->node].site, n)
+    r->must_succeed &= dc->initial_nodes >= DC_REPLICAS || s->node[r->node].view.epoch == 1;
+    FOR_DC_NODES (s, s->node[r->node].site, n)
         r->must_succeed &=
-            site_own_ring(s, n)->epoch == 0 || datacenter_serves(&s->node[n].view.datacenters[0]);
+            dc_own_ring(s, n)->epoch == 0 || datacenter_serves(&s->node[n].view.datacenters[0]);
     if (!s->key[r->key].strict || (!r->is_write && r->r != 0))
         return;
-    bits_join(&r->due, &site->settled[r->key]);
-    for (unsigned i = 0; i < sites->count && s->node[r->node].site == sites->joiner; i++)
-        if (sites->site[i].state == DATACENTER_ACTIVE)
-            bits_join(&r->due, &sites->site[i].settled_at_join[r->key]);
+    bits_join(&r->due, &dc->settled[r->key]);
+    for (unsigned i = 0; i < dcs->count && s->node[r->node].site == dcs->joiner; i++)
+        if (dcs->dc[i].state == DATACENTER_ACTIVE)
+            bits_join(&r->due, &dcs->dc[i].settled_at_join[r->key]);
 }
 
 static void check_read(struct sim *s, const struct request *r, struct slice object)
@@ -105,7 +105,7 @@ static void check_read(struct sim *s, const struct request *r, struct slice obje
         sim_fail(s, "%s: %s at node %u (request %u) misses write %u", key->name,
                  r->context.len > 0 ? "a read with AFTER" : "a strict read", r->node, r->token,
                  key->event[missed].write);
-    if (!key->strict || s->mergeable || s->wrong_clocks || site_is_gone(site_of(s, r->node)->state))
+    if (!key->strict || s->mergeable || s->wrong_clocks || dc_is_gone(dc_of(s, r->node)->state))
         return;
     oracle_seen(s, r->key, object, &seen, &siblings, &covered);
     for (unsigned e = 0; e < key->event_count; e++)
@@ -134,10 +134,10 @@ static void check_write(struct sim *s, const struct request *r)
 
     if (!key->strict || !w->acked || e < 0 || node_is_remote(s, r->node, key->event[e].node))
         return;
-    bits_add(&site_of(s, r->node)->settled[r->key], (unsigned)e);
+    bits_add(&dc_of(s, r->node)->settled[r->key], (unsigned)e);
     /* With one data centre in its view, the first primary may skip the read. */
     if (w->kind == WRITE_UPDATE && s->node[key->event[e].node].view.remote_datacenters > 0 &&
-        s->sites->node[key->event[e].node].topology_us < r->accepted_at)
+        s->dcs->node[key->event[e].node].topology_us < r->accepted_at)
         check_update(s, r, &key->event[e]);
 }
 
@@ -147,15 +147,15 @@ static void check_failure(struct sim *s, const struct request *r, const struct c
 
     /* A context may name a write that has no quorum yet. */
     if (!r->must_succeed || reply->status == -ERR_SIBLINGS || uncovered ||
-        !site_is_serving(site_of(s, r->node)->state))
+        !dc_is_serving(dc_of(s, r->node)->state))
         return;
     sim_fail(s, "request %u failed with %s (need %u got %u) although its data centre is healthy",
              r->token, err_name(reply->status), reply->need, reply->got);
 }
 
-void site_check_reply(struct sim *s, const struct request *r, const struct coord_reply *reply)
+void dc_check_reply(struct sim *s, const struct request *r, const struct coord_reply *reply)
 {
-    uint8_t state = site_of(s, r->node)->state;
+    uint8_t state = dc_of(s, r->node)->state;
 
     if (reply->status != 0)
         check_failure(s, r, reply);
@@ -170,7 +170,7 @@ void site_check_reply(struct sim *s, const struct request *r, const struct coord
 
 /* --- shipping --- */
 
-void site_check_event(struct sim *s, unsigned node, unsigned k)
+void dc_check_event(struct sim *s, unsigned node, unsigned k)
 {
     const struct ring_view *v = &s->node[node].view;
 
@@ -178,16 +178,16 @@ void site_check_event(struct sim *s, unsigned node, unsigned k)
         sim_fail(s, "%s: node %u writes although its data centre is %s", s->key[k].name, node,
                  datacenter_state_name((enum datacenter_state)v->datacenters[0].state));
     for (uint8_t i = 1; i < datacenter_count(v); i++) {
-        unsigned site = (unsigned)(v->datacenters[i].id - site_id(0));
+        unsigned dc = (unsigned)(v->datacenters[i].id - site_id(0));
 
         if (v->datacenters[i].state != DATACENTER_DRAINING &&
-            !image_has_hint(&s->node[node].disk.live, SIM_NODES + site, k))
+            !image_has_hint(&s->node[node].disk.live, SIM_NODES + dc, k))
             sim_fail(s, "%s: node %u writes without a hint for data centre %u", s->key[k].name,
-                     node, site);
+                     node, dc);
     }
 }
 
-void site_check_crossing(struct sim *s, unsigned from, unsigned to, const struct msg *m)
+void dc_check_crossing(struct sim *s, unsigned from, unsigned to, const struct msg *m)
 {
     struct slice key;
 
@@ -200,16 +200,16 @@ void site_check_crossing(struct sim *s, unsigned from, unsigned to, const struct
     struct position pos = position_of(key);
     unsigned k = disk_row_at(s, &pos);
 
-    if (s->sites->faultless && k < s->keys && site_of(s, to)->unshipped[k]-- == 0)
+    if (s->dcs->faultless && k < s->keys && dc_of(s, to)->unshipped[k]-- == 0)
         sim_fail(s, "%s crosses to data centre %u more often than it is written", s->key[k].name,
                  s->node[to].site);
 }
 
-static unsigned count_copies(const struct sim *s, unsigned site, unsigned k, struct dot dot)
+static unsigned count_copies(const struct sim *s, unsigned dc, unsigned k, struct dot dot)
 {
     unsigned copies = 0;
 
-    FOR_SITE (s, site, n)
+    FOR_DC_NODES (s, dc, n)
         copies += (s->amnesiacs >> n & 1) != 0 || covers(s->node[n].disk.durable.object[k], dot);
     return copies;
 }
@@ -224,15 +224,15 @@ static bool is_entrusted(const struct sim *s, unsigned node, unsigned k, struct 
 }
 
 /* The node answers for the writes that it has coordinated. Others have hints of their own. */
-void site_check_shipped(struct sim *s, unsigned node, unsigned site, unsigned k)
+void dc_check_shipped(struct sim *s, unsigned node, unsigned dc, unsigned k)
 {
     const struct key *key = &s->key[k];
     const struct image *live = &s->node[node].disk.live;
     struct bits seen, siblings = siblings_in(s, k, live->object[k], &seen);
-    unsigned needed = site_quorum(s, site, s->rule[key->strict].w);
+    unsigned needed = dc_quorum(s, dc, s->rule[key->strict].w);
 
     /* A data centre that drains is owed no new writes. */
-    if ((s->amnesiacs >> node & 1) != 0 || s->sites->site[site].state >= DATACENTER_DRAINING)
+    if ((s->amnesiacs >> node & 1) != 0 || s->dcs->dc[dc].state >= DATACENTER_DRAINING)
         return;
     for (unsigned e = 0; e < key->event_count; e++) {
         const struct write_event *event = &key->event[e];
@@ -240,23 +240,23 @@ void site_check_shipped(struct sim *s, unsigned node, unsigned site, unsigned k)
         if (!bits_has(&siblings, e) || event->node != node || event->orphan ||
             bits_has(&key->buried, e))
             continue;
-        unsigned copies = count_copies(s, site, k, event->dot);
+        unsigned copies = count_copies(s, dc, k, event->dot);
 
         if (copies >= needed && key->strict)
-            bits_add(&s->sites->site[site].settled[k], e);
+            bits_add(&s->dcs->dc[dc].settled[k], e);
         if (copies < needed && !is_entrusted(s, node, k, event->dot) && !oracle_stranded(s, k, e))
             sim_fail(s,
                      "%s: node %u removes its hint, and data centre %u has %u copies of write %u",
-                     key->name, node, site, copies, event->write);
+                     key->name, node, dc, copies, event->write);
     }
 }
 
 /* A write that was superseded need not arrive itself. */
-void check_arrived(struct sim *s, unsigned node, unsigned site, uint64_t watermark_ms)
+void check_arrived(struct sim *s, unsigned node, unsigned dc, uint64_t watermark_ms)
 {
     for (unsigned k = 0; k < s->keys && watermark_ms != SHIP_WATERMARK_UNKNOWN; k++) {
         const struct key *key = &s->key[k];
-        struct bits *arrived = &s->sites->site[site].arrived[k];
+        struct bits *arrived = &s->dcs->dc[dc].arrived[k];
 
         for (unsigned e = 0; e < key->event_count; e++) {
             const struct write_event *event = &key->event[e];
@@ -266,11 +266,11 @@ void check_arrived(struct sim *s, unsigned node, unsigned site, uint64_t waterma
                 bits_has(&key->stranded, e) || !w->acked || node_is_remote(s, node, event->node) ||
                 WALL_START_MS + event->at_us / 1000 >= watermark_ms || only_event(key, w) < 0)
                 continue;
-            if (count_copies(s, site, k, event->dot) == 0 && !oracle_stranded(s, k, e))
+            if (count_copies(s, dc, k, event->dot) == 0 && !oracle_stranded(s, k, e))
                 sim_fail(s,
                          "%s: node %u reports that data centre %u has write %u of node %u, which "
                          "it lacks",
-                         key->name, node, site, event->write, event->node);
+                         key->name, node, dc, event->write, event->node);
             bits_add(arrived, e);
         }
     }
@@ -284,23 +284,23 @@ static void check_synced(struct sim *s, unsigned node, unsigned p, unsigned peer
         sim_fail(s, "the watermark of node %u in partition %u omits node %u", node, p, peer);
 }
 
-/* The node must have synced with a keeper, and with all that this keeper has known of since then. */
-static void check_keeper(struct sim *s, unsigned node, unsigned p, unsigned keeper,
-                         uint64_t since_us)
+/* The node must have synced with a replica, and with all that this replica has known of since then. */
+static void check_replica(struct sim *s, unsigned node, unsigned p, unsigned replica,
+                          uint64_t since_us)
 {
-    const struct ring_view *theirs = &s->node[keeper].view;
-    bool remote = node_is_remote(s, node, keeper);
+    const struct ring_view *theirs = &s->node[replica].view;
+    bool remote = node_is_remote(s, node, replica);
 
-    check_synced(s, node, p, keeper, since_us);
+    check_synced(s, node, p, replica, since_us);
     /* A local peer's OPEN does not say when it was sent. */
-    if (s->sites->node[keeper].topology_us + (remote ? 0 : SEC(4)) >= since_us)
+    if (s->dcs->node[replica].topology_us + (remote ? 0 : SEC(4)) >= since_us)
         return;
     if (datacenter_list_hash(theirs) != datacenter_list_hash(&s->node[node].view))
         sim_fail(s, "the watermark of node %u moves although node %u lists other data centres",
-                 node, keeper);
+                 node, replica);
     for (uint16_t member = 0; remote && member < theirs->member_count; member++)
-        if (ring_keeps(&s->node[keeper].index, p, member))
-            check_synced(s, node, p, node_at(s, keeper, member), since_us);
+        if (ring_keeps(&s->node[replica].index, p, member))
+            check_synced(s, node, p, node_at(s, replica, member), since_us);
 }
 
 static void check_passed_writes(struct sim *s, unsigned node, unsigned k, uint64_t before_ms,
@@ -310,7 +310,7 @@ static void check_passed_writes(struct sim *s, unsigned node, unsigned k, uint64
 
     for (unsigned e = 0; e < key->event_count; e++) {
         const struct write_event *event = &key->event[e];
-        uint64_t ms = WALL_START_MS + event->at_us / 1000 + SITE_SKEW_MS;
+        uint64_t ms = WALL_START_MS + event->at_us / 1000 + DC_SKEW_MS;
 
         if (ms > before_ms && ms <= horizon_ms && s->write[event->write].acked &&
             only_event(key, &s->write[event->write]) >= 0 && !bits_has(&key->buried, e) &&
@@ -321,23 +321,23 @@ static void check_passed_writes(struct sim *s, unsigned node, unsigned k, uint64
     }
 }
 
-void site_check_watermark(struct sim *s, unsigned node, unsigned p, uint64_t before_ms)
+void dc_check_watermark(struct sim *s, unsigned node, unsigned p, uint64_t before_ms)
 {
-    static struct datacenter_keepers keepers[SITE_PARTITIONS];
+    static struct datacenter_replica_list replicas[DC_PARTITIONS];
     const struct node *n = &s->node[node];
     uint64_t horizon_ms = n->disk.vnode[p].horizon_ms;
-    uint64_t synced_ms = horizon_ms + s->conf.late_after_ms - SITE_SKEW_MS;
+    uint64_t synced_ms = horizon_ms + s->conf.late_after_ms - DC_SKEW_MS;
     uint64_t since_us = synced_ms > WALL_START_MS ? MS(synced_ms - WALL_START_MS) : 0;
 
     sim_trace(s, "watermark", node, p, horizon_ms);
     if (s->wrong_clocks) /* the checks below convert wall times to true ones */
         return;
     for (uint8_t i = 0; i < n->index.walk[p].primaries; i++)
-        check_keeper(s, node, p, node_at(s, node, n->index.walk[p].member[i]), since_us);
-    for (uint8_t site = 1; site < datacenter_count(&n->view); site++) {
-        datacenter_list_keepers(&n->view, site, keepers);
-        for (uint8_t i = 0; i < keepers[p].count; i++)
-            check_keeper(s, node, p, node_at(s, node, keepers[p].member[i]), since_us);
+        check_replica(s, node, p, node_at(s, node, n->index.walk[p].member[i]), since_us);
+    for (uint8_t dc = 1; dc < datacenter_count(&n->view); dc++) {
+        datacenter_remote_replicas(&n->view, dc, replicas);
+        for (uint8_t i = 0; i < replicas[p].count; i++)
+            check_replica(s, node, p, node_at(s, node, replicas[p].member[i]), since_us);
     }
     FOR_ROWS (s, p, k)
         if (k < s->keys && (s->amnesiacs >> node & 1) == 0)
@@ -358,24 +358,23 @@ static void check_drained(struct sim *s, unsigned node, unsigned k)
         if (!bits_has(&siblings, e) || !s->write[key->event[e].write].acked ||
             bits_has(&key->buried, e))
             continue;
-        for (unsigned site = 0; site < s->sites->count; site++)
-            if (site != s->node[node].site)
-                copies += count_copies(s, site, k, key->event[e].dot);
+        for (unsigned dc = 0; dc < s->dcs->count; dc++)
+            if (dc != s->node[node].site)
+                copies += count_copies(s, dc, k, key->event[e].dot);
         if (copies == 0 && !oracle_stranded(s, k, e))
             sim_fail(s, "%s: the data centre of node %u leaves with write %u", key->name, node,
                      key->event[e].write);
     }
 }
 
-void check_site_state(struct sim *s, unsigned index)
+void check_dc_state(struct sim *s, unsigned index)
 {
-    struct sites *sites = s->sites;
-    uint8_t state = sites->site[index].state;
+    struct dcs *dcs = s->dcs;
+    uint8_t state = dcs->dc[index].state;
 
-    for (unsigned i = 0; i < sites->count && state == DATACENTER_JOINING; i++)
-        memcpy(sites->site[i].settled_at_join, sites->site[i].settled,
-               sizeof sites->site[i].settled);
-    FOR_SITE (s, index, n)
+    for (unsigned i = 0; i < dcs->count && state == DATACENTER_JOINING; i++)
+        memcpy(dcs->dc[i].settled_at_join, dcs->dc[i].settled, sizeof dcs->dc[i].settled);
+    FOR_DC_NODES (s, index, n)
         for (unsigned k = 0; k < s->keys && state == DATACENTER_LEFT; k++)
             check_drained(s, n, k);
 }
@@ -390,7 +389,7 @@ static uint64_t digest_at(const struct sim *s, unsigned node, unsigned k)
     return object_digest(&opened);
 }
 
-const char *check_sites_differ(struct sim *s)
+const char *check_dcs_differ(struct sim *s)
 {
     static char text[128];
 
@@ -398,7 +397,7 @@ const char *check_sites_differ(struct sim *s)
         unsigned first = SIM_NODES;
 
         for (unsigned n = 0; n < s->nodes; n++) {
-            if (site_node_is_off(s, n) || !repair_is_primary(s, n, s->key[k].partition))
+            if (dc_node_is_off(s, n) || !repair_is_primary(s, n, s->key[k].partition))
                 continue;
             if (first == SIM_NODES)
                 first = n;

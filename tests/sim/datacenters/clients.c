@@ -4,43 +4,42 @@
 
 #include "base/hash.h"
 
-unsigned site_pick_node(struct sim *s, unsigned near)
+unsigned dc_pick_node(struct sim *s, unsigned near)
 {
-    const struct site *site = site_of(s, near);
-    unsigned n = site->first + (unsigned)rand_below(&s->rand, site->nodes);
+    const struct dc *dc = dc_of(s, near);
+    unsigned n = dc->first + (unsigned)rand_below(&s->rand, dc->nodes);
 
-    return site_own_ring(s, n)->epoch != 0 && n != site->dead ? n : site->first;
+    return dc_own_ring(s, n)->epoch != 0 && n != dc->dead ? n : dc->first;
 }
 
 static unsigned any_node(struct sim *s)
 {
-    return site_pick_node(s, (unsigned)rand_below(&s->rand, s->nodes));
+    return dc_pick_node(s, (unsigned)rand_below(&s->rand, s->nodes));
 }
 
-unsigned site_pick_retry(struct sim *s, unsigned home)
+unsigned dc_pick_retry(struct sim *s, unsigned home)
 {
-    return sim_percent(s, 20) ? any_node(s) : site_pick_node(s, home);
+    return sim_percent(s, 20) ? any_node(s) : dc_pick_node(s, home);
 }
 
-static bool is_in_burst(const struct sim *s, unsigned site, unsigned k)
+static bool is_in_burst(const struct sim *s, unsigned dc, unsigned k)
 {
-    uint64_t words[3] = {s->now / SEC(1), site, k};
+    uint64_t words[3] = {s->now / SEC(1), dc, k};
 
-    return hash64_seed(words, sizeof words, s->options.seed) % (12 * s->sites->count) == 0;
+    return hash64_seed(words, sizeof words, s->options.seed) % (12 * s->dcs->count) == 0;
 }
 
 /* One hot strict key is used in a single data centre. */
 static bool may_use(const struct sim *s, const struct client *c, unsigned k)
 {
-    unsigned site = s->node[c->home].site;
+    unsigned dc = s->node[c->home].site;
 
     if (s->key[k].cart != (c->kind == CLIENT_CART) || s->key[k].event_count >= SIM_EVENTS - 100)
         return false;
-    return k < SITE_HOT_KEYS ? k != SITE_HOT_KEYS - 1 || site == s->sites->anchor
-                             : is_in_burst(s, site, k);
+    return k < DC_HOT_KEYS ? k != DC_HOT_KEYS - 1 || dc == s->dcs->anchor : is_in_burst(s, dc, k);
 }
 
-bool site_pick_key(struct sim *s, struct client *c)
+bool dc_pick_key(struct sim *s, struct client *c)
 {
     const struct node *home = &s->node[c->home];
     bool served = home->up && datacenter_serves(&home->view.datacenters[0]);
@@ -56,10 +55,10 @@ bool site_pick_key(struct sim *s, struct client *c)
     return count > 0;
 }
 
-unsigned site_delete_percent(const struct sim *s, unsigned key)
+unsigned dc_delete_percent(const struct sim *s, unsigned key)
 {
     (void)s;
-    return key < SITE_HOT_KEYS ? 15 : 50;
+    return key < DC_HOT_KEYS ? 15 : 50;
 }
 
 static void audit(struct sim *s, const struct event *e)
@@ -70,7 +69,7 @@ static void audit(struct sim *s, const struct event *e)
     const struct session *session = &c->session[k];
 
     (void)e;
-    if (s->sites->retired)
+    if (s->dcs->retired)
         return;
     sim_after(s, sim_range(s, 0, s->chaos ? MS(100) : MS(400)), audit, NULL, 0, 0);
     after = after && session->known;
@@ -81,9 +80,9 @@ static void audit(struct sim *s, const struct event *e)
         r->due = session->seen;
 }
 
-void site_start_clients(struct sim *s, uint64_t duration)
+void dc_start_clients(struct sim *s, uint64_t duration)
 {
-    s->clients = (unsigned)sim_range(s, 2 * s->sites->count, SIM_CLIENTS);
+    s->clients = (unsigned)sim_range(s, 2 * s->dcs->count, SIM_CLIENTS);
     s->ops_left = s->options.ops != 0 ? s->options.ops : (unsigned)sim_range(s, 400, 1000);
     s->think_us = 2 * duration * s->clients / s->ops_left;
     for (unsigned i = 0; i < s->clients; i++) {

@@ -18,61 +18,61 @@
 #include "tests/sim/repair.h"
 
 enum {
-    SITE_NONE = SIM_SITES,
-    SITE_NODES = 5, /* at most */
-    SITE_Q_BITS = 3,
-    SITE_PARTITIONS = 1 << SITE_Q_BITS,
-    SITE_REPLICAS = 3,
-    SITE_HOT_KEYS = 4,  /* the first keys are written all the time, and the others in rare bursts */
-    SITE_SKEW_MS = 1000 /* no clock is further from the true time */
+    DC_NONE = SIM_SITES,
+    DC_NODES = 5, /* at most */
+    DC_Q_BITS = 3,
+    DC_PARTITIONS = 1 << DC_Q_BITS,
+    DC_REPLICAS = 3,
+    DC_HOT_KEYS = 4,  /* the first keys are written all the time, and the others in rare bursts */
+    DC_SKEW_MS = 1000 /* no clock is further from the true time */
 };
 
 /* Member i is the data centre's node i. */
-struct site_ring {
+struct dc_ring {
     uint64_t epoch; /* 0: not known */
     uint8_t proposer, count;
-    uint8_t going[SITE_NODES];
-    bool left[SITE_NODES], written_off[SITE_NODES];
-    uint16_t weight[SITE_NODES];
-    uint16_t owner[SITE_PARTITIONS], next[SITE_PARTITIONS];
+    uint8_t going[DC_NODES];
+    bool left[DC_NODES], written_off[DC_NODES];
+    uint16_t weight[DC_NODES];
+    uint16_t owner[DC_PARTITIONS], next[DC_PARTITIONS];
 };
 
 /* What gossip carries. `step` and `done` are about the members and the ring of the sender's data centre. */
 struct knowledge {
     uint8_t state[SIM_SITES]; /* enum datacenter_state; WAITING: not listed */
-    struct site_ring ring[SIM_SITES];
-    uint8_t step[SITE_NODES][SITE_PARTITIONS];
-    uint8_t done[SITE_NODES]; /* the state that the member has finished */
+    struct dc_ring ring[SIM_SITES];
+    uint8_t step[DC_NODES][DC_PARTITIONS];
+    uint8_t done[DC_NODES]; /* the state that the member has finished */
 };
 
-struct site_node {
+struct dc_node {
     struct knowledge known;
     uint32_t faulty;              /* a bit for each node */
     uint64_t heard_us[SIM_NODES]; /* when a remote node was last reachable */
     uint64_t confirmed_us;        /* when an active data centre last had the same list */
     uint64_t deaf_until;          /* it hears nothing about other data centres */
-    uint64_t change_ms, fenced_ms[SITE_PARTITIONS]; /* wall times of the ring change in flight */
-    uint64_t topology_us;                           /* when its ring or its list last changed */
+    uint64_t change_ms, fenced_ms[DC_PARTITIONS]; /* wall times of the ring change in flight */
+    uint64_t topology_us;                         /* when its ring or its list last changed */
     struct ship_gaps gaps[SIM_WORKERS][SIM_SITES];
 };
 
-struct site {
+struct dc {
     unsigned first, nodes;
-    unsigned founders; /* of its ring; the other nodes are spares */
-    uint8_t state;     /* the highest that any node knows */
-    unsigned dead;     /* a node that has died for good, or SIM_NODES */
-    bool destroyed;    /* or cut off until it is removed */
+    unsigned initial_nodes; /* of its ring; the other nodes are spares */
+    uint8_t state;          /* the highest that any node knows */
+    unsigned dead;          /* a node that has died for good, or SIM_NODES */
+    bool destroyed;         /* or cut off until it is removed */
     /* The events of strict keys that a write quorum here has acknowledged; the same when a join was committed. */
     struct bits settled[SIM_KEYS], settled_at_join[SIM_KEYS];
     struct bits arrived[SIM_KEYS]; /* the events that check_arrived() has found here */
     uint32_t unshipped[SIM_KEYS];  /* write requests elsewhere, less the objects sent here */
 };
 
-struct sites {
+struct dcs {
     unsigned count;
-    struct site site[SIM_SITES];
-    struct site_node node[SIM_NODES];
-    /* The parts in this run, or SITE_NONE. The anchor never goes. */
+    struct dc dc[SIM_SITES];
+    struct dc_node node[SIM_NODES];
+    /* The parts in this run, or DC_NONE. The anchor never goes. */
     unsigned anchor, joiner, leaver, doomed;
     uint64_t gossip_us, detect_us;
     bool faultless; /* nothing at all goes wrong or changes */
@@ -80,53 +80,53 @@ struct sites {
     bool retired;   /* the data centres that are gone stay switched off */
 };
 
-static inline bool site_is_listed(uint8_t state)
+static inline bool dc_is_listed(uint8_t state)
 {
     return state >= DATACENTER_JOINING && state <= DATACENTER_DRAINING;
 }
 
-static inline bool site_is_gone(uint8_t state)
+static inline bool dc_is_gone(uint8_t state)
 {
     return state >= DATACENTER_LEFT;
 }
 
-static inline bool site_is_serving(uint8_t state)
+static inline bool dc_is_serving(uint8_t state)
 {
     return state == DATACENTER_ACTIVE_ALONE || state == DATACENTER_ACTIVE;
 }
 
-static inline struct site *site_of(const struct sim *s, unsigned node)
+static inline struct dc *dc_of(const struct sim *s, unsigned node)
 {
-    return &s->sites->site[s->node[node].site];
+    return &s->dcs->dc[s->node[node].site];
 }
 
-static inline struct site_ring *site_own_ring(const struct sim *s, unsigned node)
+static inline struct dc_ring *dc_own_ring(const struct sim *s, unsigned node)
 {
-    return &s->sites->node[node].known.ring[s->node[node].site];
+    return &s->dcs->node[node].known.ring[s->node[node].site];
 }
 
 /* A spare, or a node that has been destroyed or switched off. */
-static inline bool site_node_is_off(const struct sim *s, unsigned node)
+static inline bool dc_node_is_off(const struct sim *s, unsigned node)
 {
     return (s->removed >> node & 1) != 0;
 }
 
-#define FOR_SITE(s, index, n)                                                                      \
-    for (unsigned n = (s)->sites->site[index].first;                                               \
-         n < (s)->sites->site[index].first + (s)->sites->site[index].nodes; n++)
+#define FOR_DC_NODES(s, index, n)                                                                  \
+    for (unsigned n = (s)->dcs->dc[index].first;                                                   \
+         n < (s)->dcs->dc[index].first + (s)->dcs->dc[index].nodes; n++)
 
 /* After this long a watermark would have passed a write, if nothing held it back. */
-static inline uint64_t site_long_us(const struct sim *s)
+static inline uint64_t dc_long_us(const struct sim *s)
 {
-    return MS(s->conf.late_after_ms + 2 * SITE_SKEW_MS) + 2 * s->repair_interval_us;
+    return MS(s->conf.late_after_ms + 2 * DC_SKEW_MS) + 2 * s->repair_interval_us;
 }
 
 /* --- view.c --- */
 
 /* Make *v a view of this ring alone, as `self` would have it. */
-void view_of_ring(const struct sim *s, unsigned self, const struct site_ring *ring,
+void view_of_ring(const struct sim *s, unsigned self, const struct dc_ring *ring,
                   struct ring_view *v);
-struct site_ring view_to_ring(const struct ring_view *v);
+struct dc_ring view_to_ring(const struct ring_view *v);
 /* Rebuild the node's view from what it knows, and have its processes act on it. */
 void view_publish(struct sim *s, unsigned node);
 
@@ -134,7 +134,7 @@ void view_publish(struct sim *s, unsigned node);
 
 void gossip_start(struct sim *s);
 /* The node decides that a data centre has this state. */
-void gossip_raise(struct sim *s, unsigned node, unsigned site, enum datacenter_state state);
+void gossip_raise(struct sim *s, unsigned node, unsigned dc, enum datacenter_state state);
 
 /* --- change.c --- */
 
@@ -148,13 +148,13 @@ enum change_kind {
 };
 
 /* The node takes a newer ring of its own data centre. The caller publishes the view. */
-void change_adopt(struct sim *s, unsigned node, const struct site_ring *ring);
+void change_adopt(struct sim *s, unsigned node, const struct dc_ring *ring);
 /* Set the phases of the node's view. Returns whether one has changed. */
 bool change_set_phases(struct sim *s, unsigned node);
 /* Take the steps that the node's sync times and the other members' steps allow. */
 void change_advance(struct sim *s, unsigned node);
 /* Do all nodes of the data centre have one ring, without a change in flight? */
-bool change_is_settled(const struct sim *s, unsigned site);
+bool change_is_settled(const struct sim *s, unsigned dc);
 /* Commit a change at a node. `member` leaves, dies or gets another weight. false: it is not possible now. */
 bool change_commit(struct sim *s, unsigned node, enum change_kind kind, unsigned member);
 
@@ -162,27 +162,27 @@ bool change_commit(struct sim *s, unsigned node, enum change_kind kind, unsigned
 
 /* Nothing gets from one data centre to another; between one and all others. */
 void admin_cut(struct sim *s, unsigned from, unsigned to, uint64_t duration);
-void admin_isolate(struct sim *s, unsigned site, uint64_t duration);
+void admin_isolate(struct sim *s, unsigned dc, uint64_t duration);
 /* Switch all nodes of a data centre off for good; on again. */
-void admin_switch_off(struct sim *s, unsigned site);
-void admin_switch_on(struct sim *s, unsigned site);
+void admin_switch_off(struct sim *s, unsigned dc);
+void admin_switch_on(struct sim *s, unsigned dc);
 /* A data centre's ring or state has changed: perhaps a fault follows. */
-void admin_aim(struct sim *s, unsigned site);
+void admin_aim(struct sim *s, unsigned dc);
 /* Plan the cuts and changes of a chaos that lasts so long. */
 void admin_start(struct sim *s, uint64_t duration);
 
 /* --- clients.c --- */
 
-void site_start_clients(struct sim *s, uint64_t duration);
+void dc_start_clients(struct sim *s, uint64_t duration);
 
 /* --- check.c --- */
 
 /* A data centre has just reached this state at the first node. */
-void check_site_state(struct sim *s, unsigned site);
+void check_dc_state(struct sim *s, unsigned dc);
 /* A key whose replicas differ in the data centres that remain, as text; NULL: there is none. */
-const char *check_sites_differ(struct sim *s);
+const char *check_dcs_differ(struct sim *s);
 /* A node reports that a data centre has all writes of the node's own before this true wall time. */
-void check_arrived(struct sim *s, unsigned node, unsigned site, uint64_t watermark_ms);
+void check_arrived(struct sim *s, unsigned node, unsigned dc, uint64_t watermark_ms);
 
 /* --- loss.c --- */
 
@@ -192,16 +192,16 @@ const char *loss_find_gap(struct sim *s);
 /* --- run.c --- */
 
 struct layout {
-    unsigned count, founders[SIM_SITES], spares[SIM_SITES];
+    unsigned count, initial_nodes[SIM_SITES], spares[SIM_SITES];
     unsigned anchor, joiner, leaver, doomed;
 };
 
 /* The first half draws the settings, which the caller may change. The second starts the nodes. */
-struct sim *sites_create(const struct sim_options *options, const struct layout *layout,
-                         uint64_t stream);
-void sites_boot(struct sim *s);
+struct sim *dcs_create(const struct sim_options *options, const struct layout *layout,
+                       uint64_t stream);
+void dcs_boot(struct sim *s);
 /* Heal everything, and make the final checks. Returns the trace. */
-uint64_t sites_finish(struct sim *s);
+uint64_t dcs_finish(struct sim *s);
 
 /* --- scenes.c --- */
 

@@ -12,22 +12,22 @@ struct update {
     struct knowledge known;
 };
 
-bool site_founds(const struct sim *s, unsigned site)
+bool dc_bootstraps(const struct sim *s, unsigned dc)
 {
-    return site != s->sites->joiner;
+    return dc != s->dcs->joiner;
 }
 
 static bool set_faulty(struct sim *s, unsigned n, unsigned about, bool faulty)
 {
-    uint32_t *bits = &s->sites->node[n].faulty, before = *bits;
+    uint32_t *bits = &s->dcs->node[n].faulty, before = *bits;
 
     *bits = (before & ~(1u << about)) | (uint32_t)faulty << about;
     return *bits != before && node_knows(s, n, about);
 }
 
-void site_gossip(struct sim *s, unsigned about, enum member_state state)
+void dc_gossip(struct sim *s, unsigned about, enum member_state state)
 {
-    FOR_SITE (s, s->node[about].site, n)
+    FOR_DC_NODES (s, s->node[about].site, n)
         if (n != about && set_faulty(s, n, about, state == MEMBER_FAULTY))
             view_publish(s, n);
 }
@@ -35,7 +35,7 @@ void site_gossip(struct sim *s, unsigned about, enum member_state state)
 /* Returns whether the view has changed. */
 static bool probe_remote_nodes(struct sim *s, unsigned n)
 {
-    uint64_t *heard_us = s->sites->node[n].heard_us;
+    uint64_t *heard_us = s->dcs->node[n].heard_us;
     bool changed = false;
 
     for (unsigned m = 0; m < s->nodes; m++) {
@@ -44,17 +44,17 @@ static bool probe_remote_nodes(struct sim *s, unsigned n)
         if (s->node[m].up && !s->net.blocked[n][m] && !s->net.blocked[m][n])
             heard_us[m] = s->now;
         if (sim_percent(s, 50))
-            changed |= set_faulty(s, n, m, s->now > heard_us[m] + s->sites->detect_us);
+            changed |= set_faulty(s, n, m, s->now > heard_us[m] + s->dcs->detect_us);
     }
     return changed;
 }
 
-void site_node_gone(struct sim *s, unsigned n)
+void dc_node_gone(struct sim *s, unsigned n)
 {
-    struct site_node *node = &s->sites->node[n];
-    struct site_ring ring = *site_own_ring(s, n);
-    unsigned self = n - site_of(s, n)->first;
-    uint8_t own[SITE_PARTITIONS];
+    struct dc_node *node = &s->dcs->node[n];
+    struct dc_ring ring = *dc_own_ring(s, n);
+    unsigned self = n - dc_of(s, n)->first;
+    uint8_t own[DC_PARTITIONS];
 
     memcpy(own, node->known.step[self], sizeof own);
     change_adopt(s, n, &ring);
@@ -64,20 +64,20 @@ void site_node_gone(struct sim *s, unsigned n)
 
 /* --- the list --- */
 
-void gossip_raise(struct sim *s, unsigned n, unsigned site, enum datacenter_state state)
+void gossip_raise(struct sim *s, unsigned n, unsigned dc, enum datacenter_state state)
 {
-    uint8_t *known = s->sites->node[n].known.state;
-    struct site *own = site_of(s, n);
+    uint8_t *known = s->dcs->node[n].known.state;
+    struct dc *own = dc_of(s, n);
 
-    sim_trace(s, "datacenter", n, site, state);
-    ASSERT(state > known[site]);
+    sim_trace(s, "datacenter", n, dc, state);
+    ASSERT(state > known[dc]);
     if (known[s->node[n].site] == DATACENTER_ACTIVE_ALONE)
         known[s->node[n].site] = own->state = DATACENTER_ACTIVE;
-    known[site] = (uint8_t)state;
-    if (state > s->sites->site[site].state) {
-        s->sites->site[site].state = (uint8_t)state;
-        check_site_state(s, site);
-        admin_aim(s, site);
+    known[dc] = (uint8_t)state;
+    if (state > s->dcs->dc[dc].state) {
+        s->dcs->dc[dc].state = (uint8_t)state;
+        check_dc_state(s, dc);
+        admin_aim(s, dc);
     }
     view_publish(s, n);
 }
@@ -94,7 +94,7 @@ static bool is_done(struct sim *s, unsigned n, uint8_t state)
         node_wall_ms(s, n) <= remote_work_since_ms(remote) ||
         (state == DATACENTER_DRAINING && disk_hints(s, n) > 0))
         return false;
-    for (unsigned p = 0; p < SITE_PARTITIONS; p++) {
+    for (unsigned p = 0; p < DC_PARTITIONS; p++) {
         const struct vnode *v = &node->disk.vnode[p];
 
         if (!repair_is_primary(s, n, p) && (state == DATACENTER_JOINING || v->id == 0))
@@ -107,7 +107,7 @@ static bool is_done(struct sim *s, unsigned n, uint8_t state)
 
 static void step(struct sim *s, unsigned n)
 {
-    struct site_node *node = &s->sites->node[n];
+    struct dc_node *node = &s->dcs->node[n];
     const struct ring_view *v = &s->node[n].view;
     uint8_t state = v->datacenters[0].state;
     uint8_t done = is_done(s, n, state) ? state : 0;
@@ -123,7 +123,7 @@ static void step(struct sim *s, unsigned n)
         if (node->known.done[i] != state && (v->members[i].state != MEMBER_LEFT || !faulty))
             return;
     }
-    if (state != DATACENTER_DRAINING || s->now < node->confirmed_us + s->sites->detect_us)
+    if (state != DATACENTER_DRAINING || s->now < node->confirmed_us + s->dcs->detect_us)
         gossip_raise(s, n, s->node[n].site, (enum datacenter_state)(state + 1));
 }
 
@@ -131,17 +131,17 @@ static void step(struct sim *s, unsigned n)
 
 static bool merge_foreign(struct sim *s, unsigned n, const struct knowledge *theirs)
 {
-    struct knowledge *mine = &s->sites->node[n].known;
+    struct knowledge *mine = &s->dcs->node[n].known;
     bool changed = false;
 
-    for (unsigned site = 0; site < s->sites->count; site++) {
-        if (theirs->state[site] > mine->state[site]) {
-            mine->state[site] = theirs->state[site];
+    for (unsigned dc = 0; dc < s->dcs->count; dc++) {
+        if (theirs->state[dc] > mine->state[dc]) {
+            mine->state[dc] = theirs->state[dc];
             changed = true;
         }
-        if (site != s->node[n].site && site_is_listed(mine->state[site]) &&
-            theirs->ring[site].epoch > mine->ring[site].epoch) {
-            mine->ring[site] = theirs->ring[site];
+        if (dc != s->node[n].site && dc_is_listed(mine->state[dc]) &&
+            theirs->ring[dc].epoch > mine->ring[dc].epoch) {
+            mine->ring[dc] = theirs->ring[dc];
             changed = true;
         }
     }
@@ -151,29 +151,29 @@ static bool merge_foreign(struct sim *s, unsigned n, const struct knowledge *the
 /* A data centre commits one ring change at a time, so the epoch identifies a ring. */
 static bool merge_own_ring(struct sim *s, const struct update *u)
 {
-    struct knowledge *mine = &s->sites->node[u->to].known;
-    const struct site_ring *theirs = &u->known.ring[s->node[u->to].site];
-    bool newer = theirs->epoch > site_own_ring(s, u->to)->epoch;
-    unsigned first = site_of(s, u->to)->first;
+    struct knowledge *mine = &s->dcs->node[u->to].known;
+    const struct dc_ring *theirs = &u->known.ring[s->node[u->to].site];
+    bool newer = theirs->epoch > dc_own_ring(s, u->to)->epoch;
+    unsigned first = dc_of(s, u->to)->first;
 
     if (newer)
         change_adopt(s, u->to, theirs);
-    if (node_is_remote(s, u->from, u->to) || theirs->epoch != site_own_ring(s, u->to)->epoch)
+    if (node_is_remote(s, u->from, u->to) || theirs->epoch != dc_own_ring(s, u->to)->epoch)
         return newer;
     mine->done[u->from - first] = u->known.done[u->from - first];
     for (unsigned i = 0; i < theirs->count; i++)
-        for (unsigned p = 0; p < SITE_PARTITIONS && i != u->to - first; p++)
+        for (unsigned p = 0; p < DC_PARTITIONS && i != u->to - first; p++)
             if (u->known.step[i][p] > mine->step[i][p])
                 mine->step[i][p] = u->known.step[i][p];
     return newer;
 }
 
-static void readmit(struct sim *s, unsigned site)
+static void readmit(struct sim *s, unsigned dc)
 {
-    s->sites->site[site].state = DATACENTER_ACTIVE;
+    s->dcs->dc[dc].state = DATACENTER_ACTIVE;
     for (unsigned n = 0; n < s->nodes; n++) {
-        s->sites->node[n].known.state[site] = DATACENTER_ACTIVE;
-        if (site_own_ring(s, n)->epoch != 0)
+        s->dcs->node[n].known.state[dc] = DATACENTER_ACTIVE;
+        if (dc_own_ring(s, n)->epoch != 0)
             view_publish(s, n);
     }
 }
@@ -182,7 +182,7 @@ static void send_update(struct sim *s, unsigned from, unsigned to, bool is_reply
 
 static void receive(struct sim *s, const struct update *u)
 {
-    struct site_node *node = &s->sites->node[u->to];
+    struct dc_node *node = &s->dcs->node[u->to];
     unsigned sender = s->node[u->from].site;
     bool remote = node_is_remote(s, u->from, u->to), changed = false;
 
@@ -190,7 +190,7 @@ static void receive(struct sim *s, const struct update *u)
         send_update(s, u->to, u->from, true);
     if (remote && node->known.state[sender] == DATACENTER_REMOVED && COORD_BUG(REMOVED_RETURNS))
         readmit(s, sender);
-    if (remote && site_is_gone(node->known.state[sender]))
+    if (remote && dc_is_gone(node->known.state[sender]))
         return;
     if (s->now >= node->deaf_until)
         changed = merge_foreign(s, u->to, &u->known);
@@ -220,7 +220,7 @@ static void send_update(struct sim *s, unsigned from, unsigned to, bool is_reply
     struct update *u = malloc(sizeof *u);
 
     ASSERT(u != NULL);
-    *u = (struct update){from, to, is_reply, s->sites->node[from].known};
+    *u = (struct update){from, to, is_reply, s->dcs->node[from].known};
     sim_after(s, s->net.latency_us + net_wan_delay(s, from, to), arrive, u, 0, 0);
 }
 
@@ -228,10 +228,9 @@ static void tick(struct sim *s, const struct event *e)
 {
     unsigned n = (unsigned)e->a;
     unsigned to =
-        sim_percent(s, 70) ? site_pick_node(s, n) : (unsigned)rand_below(&s->rand, s->nodes);
+        sim_percent(s, 70) ? dc_pick_node(s, n) : (unsigned)rand_below(&s->rand, s->nodes);
 
-    sim_after(s, sim_range(s, s->sites->gossip_us / 2, s->sites->gossip_us * 3 / 2), tick, NULL, n,
-              0);
+    sim_after(s, sim_range(s, s->dcs->gossip_us / 2, s->dcs->gossip_us * 3 / 2), tick, NULL, n, 0);
     if (!s->node[n].up || node_frozen(s, n))
         return;
     if (probe_remote_nodes(s, n))
@@ -245,5 +244,5 @@ static void tick(struct sim *s, const struct event *e)
 void gossip_start(struct sim *s)
 {
     for (unsigned n = 0; n < s->nodes; n++)
-        sim_after(s, sim_range(s, 0, s->sites->gossip_us), tick, NULL, n, 0);
+        sim_after(s, sim_range(s, 0, s->dcs->gossip_us), tick, NULL, n, 0);
 }

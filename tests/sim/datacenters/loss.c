@@ -6,56 +6,56 @@
 #include "core/antientropy/remote_gaps.h"
 #include "core/coord/handoff.h"
 
-static struct ship_gaps *gaps_of(const struct worker *w, unsigned site)
+static struct ship_gaps *gaps_of(const struct worker *w, unsigned dc)
 {
-    return &w->sim->sites->node[w->node].gaps[w->index][site];
+    return &w->sim->dcs->node[w->node].gaps[w->index][dc];
 }
 
 /* The data centre's number in the node's view; DATACENTER_NONE unless it is a remote one there. */
-static uint8_t find_remote(const struct sim *s, unsigned node, unsigned site)
+static uint8_t find_remote(const struct sim *s, unsigned node, unsigned dc)
 {
-    return s->node[node].site == site ? DATACENTER_NONE
-                                      : datacenter_find(&s->node[node].view, site_id(site));
+    return s->node[node].site == dc ? DATACENTER_NONE
+                                    : datacenter_find(&s->node[node].view, site_id(dc));
 }
 
-static uint64_t oldest_pending_ms(const struct worker *w, unsigned site)
+static uint64_t oldest_pending_ms(const struct worker *w, unsigned dc)
 {
     struct handoff_remote_stats stats;
 
-    handoff_remote_stats(w->handoff, site_id(site), &stats);
+    handoff_remote_stats(w->handoff, site_id(dc), &stats);
     return stats.oldest_ms;
 }
 
 /* --- the host --- */
 
-void site_gaps_follow(const struct worker *w, bool starts)
+void dc_gaps_follow(const struct worker *w, bool starts)
 {
     struct sim *s = w->sim;
 
-    for (unsigned site = 0; s->sites != NULL && site < s->sites->count; site++) {
-        uint8_t remote = find_remote(s, w->node, site);
+    for (unsigned dc = 0; s->dcs != NULL && dc < s->dcs->count; dc++) {
+        uint8_t remote = find_remote(s, w->node, dc);
 
         if (starts || remote == DATACENTER_NONE)
-            *gaps_of(w, site) = (struct ship_gaps){0};
+            *gaps_of(w, dc) = (struct ship_gaps){0};
         if (remote != DATACENTER_NONE)
-            ship_gaps_follow(gaps_of(w, site), &s->node[w->node].view, remote, s->now);
+            ship_gaps_follow(gaps_of(w, dc), &s->node[w->node].view, remote, s->now);
     }
 }
 
-void site_gaps_reset(const struct worker *w)
+void dc_gaps_reset(const struct worker *w)
 {
-    for (unsigned site = 0; w->sim->sites != NULL && site < SIM_SITES; site++)
-        ship_gaps_reset(gaps_of(w, site), w->sim->now);
+    for (unsigned dc = 0; w->sim->dcs != NULL && dc < SIM_SITES; dc++)
+        ship_gaps_reset(gaps_of(w, dc), w->sim->now);
 }
 
-void site_gaps_expired(const struct worker *w, unsigned target, unsigned key)
+void dc_gaps_expired(const struct worker *w, unsigned target, unsigned key)
 {
     if (target < SIM_NODES)
         return;
     uint64_t hint_ms = w->sim->node[w->node].disk.hint_ms[key][target];
-    unsigned site = target - SIM_NODES;
+    unsigned dc = target - SIM_NODES;
 
-    ship_gaps_drop(gaps_of(w, site), ship_gaps_earlier(hint_ms, oldest_pending_ms(w, site)),
+    ship_gaps_drop(gaps_of(w, dc), ship_gaps_earlier(hint_ms, oldest_pending_ms(w, dc)),
                    w->sim->now);
 }
 
@@ -66,51 +66,50 @@ static bool holds_vnode(void *arg, uint32_t partition)
     return node->disk.vnode[partition].id != 0;
 }
 
-static void close_gaps(struct sim *s, unsigned n, unsigned site)
+static void close_gaps(struct sim *s, unsigned n, unsigned dc)
 {
     struct node *node = &s->node[n];
     struct remote *remote = &node->repairer->remote;
     uint64_t gap_us = 0;
 
     for (const struct worker *w = node->worker; w < node->worker + s->workers; w++) {
-        struct ship_gaps *g = gaps_of(w, site);
+        struct ship_gaps *g = gaps_of(w, dc);
 
-        ship_gaps_close(g, remote_gaps_closed(remote, find_remote(s, n, site)).mono_us);
+        ship_gaps_close(g, remote_gaps_closed(remote, find_remote(s, n, dc)).mono_us);
         gap_us = max_u64(gap_us, max_u64(g->reset_us, g->dropped_us));
     }
-    remote_gaps_tick(remote, find_remote(s, n, site), gap_us, holds_vnode, node,
+    remote_gaps_tick(remote, find_remote(s, n, dc), gap_us, holds_vnode, node,
                      repair_now(node->repairer));
 }
 
 /* --- the checker --- */
 
 /* No later than by the true clock. */
-static uint64_t node_watermark_ms(const struct sim *s, unsigned n, unsigned site)
+static uint64_t node_watermark_ms(const struct sim *s, unsigned n, unsigned dc)
 {
     const struct node *node = &s->node[n];
     uint64_t oldest_ms = 0, reset_us = 0;
 
-    if (!node->up || !node->repairer->up || find_remote(s, n, site) == DATACENTER_NONE)
+    if (!node->up || !node->repairer->up || find_remote(s, n, dc) == DATACENTER_NONE)
         return SHIP_WATERMARK_UNKNOWN;
     for (const struct worker *w = node->worker; w < node->worker + s->workers; w++) {
         if (!w->up)
             return SHIP_WATERMARK_UNKNOWN;
-        oldest_ms = ship_gaps_earlier(oldest_ms, oldest_pending_ms(w, site));
-        oldest_ms = ship_gaps_earlier(oldest_ms, gaps_of(w, site)->dropped_ms);
-        reset_us = max_u64(reset_us, gaps_of(w, site)->reset_us);
+        oldest_ms = ship_gaps_earlier(oldest_ms, oldest_pending_ms(w, dc));
+        oldest_ms = ship_gaps_earlier(oldest_ms, gaps_of(w, dc)->dropped_ms);
+        reset_us = max_u64(reset_us, gaps_of(w, dc)->reset_us);
     }
-    struct remote_time closed =
-        remote_gaps_closed(&node->repairer->remote, find_remote(s, n, site));
+    struct remote_time closed = remote_gaps_closed(&node->repairer->remote, find_remote(s, n, dc));
     uint64_t ms = ship_gaps_watermark(oldest_ms, reset_us, closed.mono_us, closed.wall_ms);
 
     if (ms == SHIP_WATERMARK_UNKNOWN || ms == SHIP_WATERMARK_NOW)
         return ms;
     /* After a clock has been set, only the claim that nothing is missing can be judged. */
-    return s->wrong_clocks ? SHIP_WATERMARK_UNKNOWN : ms - SITE_SKEW_MS;
+    return s->wrong_clocks ? SHIP_WATERMARK_UNKNOWN : ms - DC_SKEW_MS;
 }
 
 /* As a status request to this node combines the reports of its ring. */
-static uint64_t site_watermark_ms(const struct sim *s, unsigned n, unsigned site)
+static uint64_t dc_watermark_ms(const struct sim *s, unsigned n, unsigned dc)
 {
     const struct ring_view *v = &s->node[n].view;
     uint64_t ms = SHIP_WATERMARK_NOW;
@@ -122,28 +121,28 @@ static uint64_t site_watermark_ms(const struct sim *s, unsigned n, unsigned site
             continue;
         if (s->node[member].view.epoch != v->epoch)
             return SHIP_WATERMARK_UNKNOWN;
-        ms = min_u64(ms, node_watermark_ms(s, member, site));
+        ms = min_u64(ms, node_watermark_ms(s, member, dc));
     }
     return ms;
 }
 
-void site_gaps_tick(struct sim *s, unsigned node)
+void dc_gaps_tick(struct sim *s, unsigned node)
 {
-    for (unsigned site = 0; s->sites != NULL && site < s->sites->count; site++) {
-        if (find_remote(s, node, site) == DATACENTER_NONE)
+    for (unsigned dc = 0; s->dcs != NULL && dc < s->dcs->count; dc++) {
+        if (find_remote(s, node, dc) == DATACENTER_NONE)
             continue;
-        close_gaps(s, node, site);
-        if (site_is_serving(s->sites->site[site].state))
-            check_arrived(s, node, site, site_watermark_ms(s, node, site));
+        close_gaps(s, node, dc);
+        if (dc_is_serving(s->dcs->dc[dc].state))
+            check_arrived(s, node, dc, dc_watermark_ms(s, node, dc));
     }
 }
 
 const char *loss_find_gap(struct sim *s)
 {
     for (unsigned n = 0; n < s->nodes; n++)
-        for (unsigned site = 0; !site_node_is_off(s, n) && site < s->sites->count; site++)
-            if (find_remote(s, n, site) != DATACENTER_NONE &&
-                site_watermark_ms(s, n, site) != SHIP_WATERMARK_NOW)
+        for (unsigned dc = 0; !dc_node_is_off(s, n) && dc < s->dcs->count; dc++)
+            if (find_remote(s, n, dc) != DATACENTER_NONE &&
+                dc_watermark_ms(s, n, dc) != SHIP_WATERMARK_NOW)
                 return "a shipping watermark has not caught up";
     return NULL;
 }

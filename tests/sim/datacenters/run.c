@@ -13,12 +13,12 @@
 static void draw_settings(struct sim *s)
 {
     s->workers = sim_percent(s, 80) ? 1 : 2;
-    s->q_bits = SITE_Q_BITS;
+    s->q_bits = DC_Q_BITS;
     s->protocol = PROTOCOL_NEWEST;
     s->net.latency_us = sim_range(s, 30, 1000);
     s->net.jitter_us = sim_range(s, 10, 1000);
     s->net.wan_jitter_us = sim_range(s, 0, MS(20));
-    for (unsigned a = 0; a < s->sites->count; a++)
+    for (unsigned a = 0; a < s->dcs->count; a++)
         for (unsigned b = 0; b < a; b++)
             s->net.wan_us[a][b] = s->net.wan_us[b][a] = sim_range(s, MS(1), MS(100));
     s->sync_us = sim_range(s, 200, 20000);
@@ -27,12 +27,12 @@ static void draw_settings(struct sim *s)
     s->repair_interval_us = sim_range(s, MS(1500), MS(3000));
     s->hint_age_ms = sim_range(s, 2500, 3500);
     s->surplus_us = sim_range(s, SEC(2), SEC(5));
-    s->sites->gossip_us = sim_range(s, MS(100), MS(400));
-    s->sites->detect_us = sim_range(s, SEC(1), SEC(4));
+    s->dcs->gossip_us = sim_range(s, MS(100), MS(400));
+    s->dcs->detect_us = sim_range(s, SEC(1), SEC(4));
     s->rule[0] = (struct quorum_rule){
-        .prefix = slice_str(""), .n = SITE_REPLICAS, .r = 2, .w = 2, .sloppy = true};
+        .prefix = slice_str(""), .n = DC_REPLICAS, .r = 2, .w = 2, .sloppy = true};
     s->rule[1] =
-        (struct quorum_rule){.prefix = slice_str("strict"), .n = SITE_REPLICAS, .r = 2, .w = 2};
+        (struct quorum_rule){.prefix = slice_str("strict"), .n = DC_REPLICAS, .r = 2, .w = 2};
     s->conf = (struct coord_conf){.requests = 64,
                                   .timeout_ms = 1200, /* no client asks for more */
                                   .replica_ms = (uint32_t)sim_range(s, 40, 200),
@@ -44,87 +44,89 @@ static void draw_settings(struct sim *s)
                                   .rules = s->rule};
 }
 
-static void add_site(struct sim *s, unsigned index, unsigned founders, unsigned spares)
+static void add_dc(struct sim *s, unsigned index, unsigned initial_nodes, unsigned spares)
 {
-    struct site *site = &s->sites->site[index];
+    struct dc *dc = &s->dcs->dc[index];
 
-    *site = (struct site){
-        .first = s->nodes, .nodes = founders + spares, .founders = founders, .dead = SIM_NODES};
-    s->nodes += site->nodes;
-    ASSERT(site->nodes <= SITE_NODES && s->nodes <= SIM_NODES);
-    FOR_SITE (s, index, n) {
+    *dc = (struct dc){.first = s->nodes,
+                      .nodes = initial_nodes + spares,
+                      .initial_nodes = initial_nodes,
+                      .dead = SIM_NODES};
+    s->nodes += dc->nodes;
+    ASSERT(dc->nodes <= DC_NODES && s->nodes <= SIM_NODES);
+    FOR_DC_NODES (s, index, n) {
         struct node *node = &s->node[n];
 
         for (int i = 0; i < NODE_ID_BYTES; i++)
             node->id.b[i] = (uint8_t)rand_next(&s->rand);
         node->id.b[0] = (uint8_t)n;
         node->site = (uint8_t)index;
-        node->wall_offset_ms = (int64_t)sim_range(s, 0, 2 * SITE_SKEW_MS) - SITE_SKEW_MS;
+        node->wall_offset_ms = (int64_t)sim_range(s, 0, 2 * DC_SKEW_MS) - DC_SKEW_MS;
         for (unsigned other = 0; other < SIM_NODES; other++)
             node->member_of[other] = RING_NO_OWNER;
-        s->removed |= (uint32_t)(n >= site->first + founders) << n;
+        s->removed |= (uint32_t)(n >= dc->first + initial_nodes) << n;
     }
 }
 
-struct sim *sites_create(const struct sim_options *options, const struct layout *layout,
-                         uint64_t stream)
+struct sim *dcs_create(const struct sim_options *options, const struct layout *layout,
+                       uint64_t stream)
 {
     struct sim *s = calloc(1, sizeof *s);
 
     ASSERT(s != NULL);
-    s->sites = calloc(1, sizeof *s->sites);
-    ASSERT(s->sites != NULL);
+    s->dcs = calloc(1, sizeof *s->dcs);
+    ASSERT(s->dcs != NULL);
     s->options = (struct sim_options){
         .seed = options->seed, .ops = options->ops, .log = options->log, .cold = options->cold};
     rand_seed(&s->rand, options->seed * 0x9e3779b97f4a7c15ull + stream);
     s->current_write = UINT64_MAX;
     s->chaos = true;
-    s->sites->count = layout->count;
-    s->sites->anchor = layout->anchor;
-    s->sites->joiner = layout->joiner;
-    s->sites->leaver = layout->leaver;
-    s->sites->doomed = layout->doomed;
+    s->dcs->count = layout->count;
+    s->dcs->anchor = layout->anchor;
+    s->dcs->joiner = layout->joiner;
+    s->dcs->leaver = layout->leaver;
+    s->dcs->doomed = layout->doomed;
     for (unsigned i = 0; i < layout->count; i++)
-        add_site(s, i, layout->founders[i], layout->spares[i]);
+        add_dc(s, i, layout->initial_nodes[i], layout->spares[i]);
     draw_settings(s);
     return s;
 }
 
-static struct site_ring found_ring(struct sim *s, const struct site *site)
+static struct dc_ring bootstrap_ring(struct sim *s, const struct dc *dc)
 {
-    struct ring_view *v = &s->node[site->first].view;
-    struct site_ring ring = {.epoch = 1, .count = (uint8_t)site->founders};
+    struct ring_view *v = &s->node[dc->first].view;
+    struct dc_ring ring = {.epoch = 1, .count = (uint8_t)dc->initial_nodes};
 
     for (unsigned i = 0; i < ring.count; i++)
         ring.weight[i] = 100;
-    view_of_ring(s, site->first, &ring, v);
+    view_of_ring(s, dc->first, &ring, v);
     ASSERT(claim_found(v) == 0);
     memcpy(v->next, v->owner, sizeof ring.next);
     return view_to_ring(v);
 }
 
-void sites_boot(struct sim *s)
+void dcs_boot(struct sim *s)
 {
-    struct sites *sites = s->sites;
-    bool alone = sites->count == 2 && sites->joiner != SITE_NONE;
+    struct dcs *dcs = s->dcs;
+    bool alone = dcs->count == 2 && dcs->joiner != DC_NONE;
     struct knowledge all = {0};
 
-    for (unsigned i = 0; i < sites->count; i++) {
-        all.ring[i] = found_ring(s, &sites->site[i]);
-        all.state[i] = sites->site[i].state = !site_founds(s, i) ? DATACENTER_WAITING
-                                              : alone            ? DATACENTER_ACTIVE_ALONE
-                                                                 : DATACENTER_ACTIVE;
+    for (unsigned i = 0; i < dcs->count; i++) {
+        all.ring[i] = bootstrap_ring(s, &dcs->dc[i]);
+        all.state[i] = dcs->dc[i].state = !dc_bootstraps(s, i) ? DATACENTER_WAITING
+                                          : alone              ? DATACENTER_ACTIVE_ALONE
+                                                               : DATACENTER_ACTIVE;
     }
-    sim_make_keys(s, s->mergeable ? SIM_KEYS / 2 : SIM_KEYS, SITE_REPLICAS, !s->amnesia);
+    sim_make_keys(s, s->mergeable ? SIM_KEYS / 2 : SIM_KEYS, DC_REPLICAS, !s->amnesia);
     for (unsigned n = 0; n < s->nodes; n++) {
-        struct knowledge *known = &sites->node[n].known;
+        struct knowledge *known = &dcs->node[n].known;
 
         node_init(s, n);
-        if (site_node_is_off(s, n))
+        if (dc_node_is_off(s, n))
             continue;
         memcpy(known->state, all.state, sizeof all.state);
-        for (unsigned i = 0; i < sites->count; i++)
-            if (i == s->node[n].site || (site_founds(s, i) && site_founds(s, s->node[n].site)))
+        for (unsigned i = 0; i < dcs->count; i++)
+            if (i == s->node[n].site || (dc_bootstraps(s, i) && dc_bootstraps(s, s->node[n].site)))
                 known->ring[i] = all.ring[i];
         view_publish(s, n);
     }
@@ -141,23 +143,23 @@ static const char *find_change(struct sim *s)
 {
     static char text[128];
 
-    for (unsigned i = 0; i < s->sites->count; i++) {
-        const struct site *site = &s->sites->site[i];
-        bool gone = site_is_gone(site->state);
+    for (unsigned i = 0; i < s->dcs->count; i++) {
+        const struct dc *dc = &s->dcs->dc[i];
+        bool gone = dc_is_gone(dc->state);
 
         snprintf(text, sizeof text,
                  "data centre %u is %s, and its nodes or the others disagree or change", i,
-                 datacenter_state_name((enum datacenter_state)site->state));
-        if (!gone && (!site_is_serving(site->state) || site->destroyed || !change_is_settled(s, i)))
+                 datacenter_state_name((enum datacenter_state)dc->state));
+        if (!gone && (!dc_is_serving(dc->state) || dc->destroyed || !change_is_settled(s, i)))
             return text;
         for (unsigned n = 0; n < s->nodes; n++) {
-            const struct knowledge *known = &s->sites->node[n].known;
+            const struct knowledge *known = &s->dcs->node[n].known;
 
-            if (site_node_is_off(s, n) || site_is_gone(site_of(s, n)->state))
+            if (dc_node_is_off(s, n) || dc_is_gone(dc_of(s, n)->state))
                 continue;
-            if (gone ? !site_is_gone(known->state[i])
-                     : known->state[i] != site->state ||
-                           known->ring[i].epoch != site_own_ring(s, site->first)->epoch)
+            if (gone ? !dc_is_gone(known->state[i])
+                     : known->state[i] != dc->state ||
+                           known->ring[i].epoch != dc_own_ring(s, dc->first)->epoch)
                 return text;
         }
     }
@@ -168,7 +170,7 @@ static const char *find_change(struct sim *s)
 static const char *find_stopped_node(struct sim *s)
 {
     for (unsigned n = 0; n < s->nodes; n++)
-        if (!site_node_is_off(s, n) && (!s->node[n].up || s->node[n].stopping))
+        if (!dc_node_is_off(s, n) && (!s->node[n].up || s->node[n].stopping))
             return "a node is down";
     return NULL;
 }
@@ -183,10 +185,10 @@ static const char *find_hint(struct sim *s)
 
 static void read_everywhere(struct sim *s)
 {
-    for (unsigned i = 0; i < s->sites->count; i++) {
-        for (unsigned k = 0; k < s->keys && !site_is_gone(s->sites->site[i].state); k++) {
+    for (unsigned i = 0; i < s->dcs->count; i++) {
+        for (unsigned k = 0; k < s->keys && !dc_is_gone(s->dcs->dc[i].state); k++) {
             s->checks_failed = 0;
-            client_check_one(s, k, site_pick_node(s, s->sites->site[i].first), 0);
+            client_check_one(s, k, dc_pick_node(s, s->dcs->dc[i].first), 0);
             client_check_wait(s);
             if (s->checks_failed != 0)
                 sim_fail(s, "%s cannot be read in data centre %u after healing", s->key[k].name, i);
@@ -194,32 +196,32 @@ static void read_everywhere(struct sim *s)
     }
 }
 
-uint64_t sites_finish(struct sim *s)
+uint64_t dcs_finish(struct sim *s)
 {
-    struct sites *sites = s->sites;
+    struct dcs *dcs = s->dcs;
 
     s->clients_stopped = true;
     s->remote_repair_paused = s->repair_paused = false;
     for (unsigned n = 0; n < s->nodes; n++)
-        sites->node[n].deaf_until = 0;
+        dcs->node[n].deaf_until = 0;
     fault_stop(s);
     sim_run_until(s, s->now + SEC(3));
     check_wait_until_none(s, find_stopped_node, SETTLE_US);
     check_wait_until_none(s, find_change, SETTLE_US);
-    sites->retired = true;
-    for (unsigned i = 0; i < sites->count; i++)
-        if (site_is_gone(sites->site[i].state))
+    dcs->retired = true;
+    for (unsigned i = 0; i < dcs->count; i++)
+        if (dc_is_gone(dcs->dc[i].state))
             admin_switch_off(s, i);
-    s->reference = sites->site[sites->anchor].first;
+    s->reference = dcs->dc[dcs->anchor].first;
     check_wait_until_none(s, find_hint, SETTLE_US);
-    check_wait_until_none(s, check_sites_differ, SETTLE_US);
+    check_wait_until_none(s, check_dcs_differ, SETTLE_US);
     /* A tombstone from a clock that was ahead stays until its time. */
     check_wait_until_none(s, s->wrong_clocks ? check_vnodes : check_leftover, SETTLE_US);
-    check_wait_until_none(s, check_sites_differ, SETTLE_US);
+    check_wait_until_none(s, check_dcs_differ, SETTLE_US);
     check_wait_until_none(s, loss_find_gap, SETTLE_US);
     client_check_wait(s);
     read_everywhere(s);
-    sim_run_until(s, s->now + site_long_us(s) / 4);
+    sim_run_until(s, s->now + dc_long_us(s) / 4);
     oracle_final(s);
     if (s->mergeable)
         history_final(s);
@@ -228,7 +230,7 @@ uint64_t sites_finish(struct sim *s)
     if (s->options.log)
         printf("%u data centres, %u nodes, writes %llu ok %llu failed, reads %llu ok %llu failed, "
                "%llu exchanges, %.1f s\n",
-               sites->count, s->nodes, (unsigned long long)s->writes_ok,
+               dcs->count, s->nodes, (unsigned long long)s->writes_ok,
                (unsigned long long)s->writes_failed, (unsigned long long)s->reads_ok,
                (unsigned long long)s->reads_failed, (unsigned long long)s->exchanges,
                (double)s->now / 1e6);
@@ -241,21 +243,22 @@ static unsigned draw_part(struct rand *r, const struct layout *l, unsigned perce
 {
     unsigned other = (l->anchor + 1 + (unsigned)rand_below(r, l->count - 1)) % l->count;
 
-    return rand_below(r, 100) < percent ? other : SITE_NONE;
+    return rand_below(r, 100) < percent ? other : DC_NONE;
 }
 
 static struct layout draw_layout(struct rand *r, bool faultless)
 {
     static const unsigned counts[] = {2, 2, 2, 2, 3, 3, 3, 4};
     struct layout l = {.count = counts[rand_below(r, sizeof counts / sizeof counts[0])]};
-    unsigned most = l.count < SIM_SITES ? SITE_NODES : SIM_NODES / SIM_SITES;
+    unsigned most = l.count < SIM_SITES ? DC_NODES : SIM_NODES / SIM_SITES;
 
     for (unsigned i = 0; i < l.count; i++) {
-        l.founders[i] = (rand_below(r, 100) < 15 ? 1 : SITE_REPLICAS) + (unsigned)rand_below(r, 2);
-        l.spares[i] = (unsigned)rand_below(r, most - l.founders[i] + 1);
+        l.initial_nodes[i] =
+            (rand_below(r, 100) < 15 ? 1 : DC_REPLICAS) + (unsigned)rand_below(r, 2);
+        l.spares[i] = (unsigned)rand_below(r, most - l.initial_nodes[i] + 1);
     }
     l.anchor = (unsigned)rand_below(r, l.count);
-    l.joiner = !faultless && rand_below(r, 100) < 40 ? (unsigned)rand_below(r, l.count) : SITE_NONE;
+    l.joiner = !faultless && rand_below(r, 100) < 40 ? (unsigned)rand_below(r, l.count) : DC_NONE;
     l.leaver = draw_part(r, &l, faultless ? 0 : 30);
     l.doomed = draw_part(r, &l, faultless ? 0 : 30);
     return l;
@@ -268,33 +271,33 @@ static uint64_t run_chaos(const struct sim_options *options)
     rand_seed(&r, ~options->seed * 0x9e3779b97f4a7c15ull);
     bool faultless = rand_below(&r, 100) < 6;
     struct layout layout = draw_layout(&r, faultless);
-    struct sim *s = sites_create(options, &layout, 2);
+    struct sim *s = dcs_create(options, &layout, 2);
 
-    s->sites->faultless = s->remote_repair_paused = faultless;
-    s->sites->aims = sim_percent(s, 60);
+    s->dcs->faultless = s->remote_repair_paused = faultless;
+    s->dcs->aims = sim_percent(s, 60);
     s->calm = faultless || sim_percent(s, 30); /* only the links between data centres fail */
     s->mergeable = sim_percent(s, 25);
     unsigned forgetful = (unsigned)rand_below(&s->rand, layout.count);
 
-    s->amnesia = !s->calm && layout.founders[forgetful] >= SITE_REPLICAS && sim_percent(s, 20);
-    s->amnesiacs = (uint32_t)s->amnesia << s->sites->site[forgetful].first;
+    s->amnesia = !s->calm && layout.initial_nodes[forgetful] >= DC_REPLICAS && sim_percent(s, 20);
+    s->amnesiacs = (uint32_t)s->amnesia << s->dcs->dc[forgetful].first;
     s->backlog = sim_percent(s, 20) ? 2 : 0;
     if (!s->amnesia && sim_percent(s, 20))
         s->rule[0].w = 1;
     s->rule[0].blocking_repair = sim_percent(s, 20);
     s->rule[1].blocking_repair = sim_percent(s, 20);
     s->wrong_clocks = !s->calm && rand_below(&r, 100) < 12;
-    sites_boot(s);
-    site_start_clients(s, CHAOS_US);
+    dcs_boot(s);
+    dc_start_clients(s, CHAOS_US);
     fault_start(s);
     s->fault_gap_us *= 2;
     admin_start(s, CHAOS_US);
     sim_run_until(s, s->now + (faultless ? CHAOS_US / 3 : CHAOS_US));
     s->clients_stopped = true;
     sim_run_until(s, s->now + SEC(2));
-    if (faultless && check_sites_differ(s) != NULL)
-        sim_fail(s, "%s although shipping has had no fault", check_sites_differ(s));
-    return sites_finish(s);
+    if (faultless && check_dcs_differ(s) != NULL)
+        sim_fail(s, "%s although shipping has had no fault", check_dcs_differ(s));
+    return dcs_finish(s);
 }
 
 uint64_t sim_run_datacenters(const struct sim_options *options)

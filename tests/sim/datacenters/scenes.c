@@ -16,9 +16,9 @@ static void pass(struct sim *s, uint64_t duration)
 }
 
 /* The node at a place of the key's extended preference list in a data centre. */
-static unsigned replica(const struct sim *s, unsigned site, unsigned k, unsigned place)
+static unsigned replica(const struct sim *s, unsigned dc, unsigned k, unsigned place)
 {
-    unsigned first = s->sites->site[site].first;
+    unsigned first = s->dcs->dc[dc].first;
     const struct ring_walk *walk = &s->node[first].index.walk[s->key[k].partition];
 
     ASSERT(place < walk->count);
@@ -35,10 +35,10 @@ static void write_at(struct sim *s, unsigned node, unsigned k, bool delete)
 }
 
 /* check.c judges the replies. */
-static void keep_reading(struct sim *s, unsigned site, unsigned k, uint64_t duration)
+static void keep_reading(struct sim *s, unsigned dc, unsigned k, uint64_t duration)
 {
     for (uint64_t end = s->now + duration; s->now < end; pass(s, MS(100)))
-        client_check_one(s, k, site_pick_node(s, s->sites->site[site].first), 0);
+        client_check_one(s, k, dc_pick_node(s, s->dcs->dc[dc].first), 0);
     client_check_wait(s);
 }
 
@@ -53,10 +53,10 @@ static void sever(struct sim *s, unsigned node, bool remote, uint64_t duration)
     }
 }
 
-static void deafen(struct sim *s, unsigned site, uint64_t duration)
+static void deafen(struct sim *s, unsigned dc, uint64_t duration)
 {
-    FOR_SITE (s, site, n)
-        s->sites->node[n].deaf_until = s->now + duration;
+    FOR_DC_NODES (s, dc, n)
+        s->dcs->node[n].deaf_until = s->now + duration;
 }
 
 /* Both sides create, change and delete keys during a cut that outlasts hints and the watermark's distance. */
@@ -71,11 +71,11 @@ static void play_cut(struct sim *s)
     if (sim_percent(s, 70))
         admin_cut(s, 1, 0, FOREVER);
     write_at(s, replica(s, 1, STRICT, 1), STRICT, true);
-    for (unsigned site = 0; site < 2; site++) {
-        write_at(s, replica(s, site, LOOSE, 2), LOOSE, false);
-        write_at(s, replica(s, site, LOOSE, 0), site == 0 ? OTHER_STRICT : THIRD_STRICT, false);
+    for (unsigned dc = 0; dc < 2; dc++) {
+        write_at(s, replica(s, dc, LOOSE, 2), LOOSE, false);
+        write_at(s, replica(s, dc, LOOSE, 0), dc == 0 ? OTHER_STRICT : THIRD_STRICT, false);
     }
-    pass(s, s->sites->detect_us + site_long_us(s));
+    pass(s, s->dcs->detect_us + dc_long_us(s));
 }
 
 static void read_after(struct sim *s, unsigned node, const struct request *read, int expected)
@@ -101,7 +101,7 @@ static void read_after(struct sim *s, unsigned node, const struct request *read,
 /* AFTER fails during a cut, fetches what has not been shipped, and accepts the context of a purged key. */
 static void play_after(struct sim *s)
 {
-    unsigned writer = replica(s, 0, STRICT, 0), reader = site_pick_node(s, s->sites->site[1].first);
+    unsigned writer = replica(s, 0, STRICT, 0), reader = dc_pick_node(s, s->dcs->dc[1].first);
 
     s->remote_repair_paused = true;
     admin_isolate(s, 0, SEC(3));
@@ -127,14 +127,14 @@ static void play_join(struct sim *s)
     unsigned stale = replica(s, 0, STRICT, 0);
 
     sever(s, stale, false, SEC(12));
-    for (unsigned place = 1; place < SITE_REPLICAS; place++)
+    for (unsigned place = 1; place < DC_REPLICAS; place++)
         sever(s, replica(s, 0, STRICT, place), true, FOREVER);
     pass(s, SEC(2));
     write_at(s, replica(s, 0, STRICT, 1), STRICT, false);
     gossip_raise(s, stale, 1, DATACENTER_JOINING);
     keep_reading(s, 1, STRICT, SEC(10));
     admin_isolate(s, 1, FOREVER);
-    keep_reading(s, 1, STRICT, site_long_us(s));
+    keep_reading(s, 1, STRICT, dc_long_us(s));
     node_crash(s, replica(s, 1, STRICT, 2));
     node_gossip(s, replica(s, 1, STRICT, 2), MEMBER_FAULTY);
     net_heal(s);
@@ -144,14 +144,14 @@ static void play_join(struct sim *s)
 /* A node joins a ring and is cut off at once. The other data centre hears of that ring only much later. */
 static void play_ring(struct sim *s)
 {
-    const struct site *site = &s->sites->site[1];
+    const struct dc *dc = &s->dcs->dc[1];
 
-    deafen(s, 0, site_long_us(s));
-    ASSERT(change_commit(s, site->first, CHANGE_JOIN, 0));
-    sever(s, site->first + site->founders, false, FOREVER);
-    sever(s, site->first + site->founders, true, FOREVER);
+    deafen(s, 0, dc_long_us(s));
+    ASSERT(change_commit(s, dc->first, CHANGE_JOIN, 0));
+    sever(s, dc->first + dc->initial_nodes, false, FOREVER);
+    sever(s, dc->first + dc->initial_nodes, true, FOREVER);
     write_at(s, replica(s, 0, STRICT, 0), STRICT, false);
-    pass(s, site_long_us(s) + 3 * s->repair_interval_us + SEC(2));
+    pass(s, dc_long_us(s) + 3 * s->repair_interval_us + SEC(2));
 }
 
 /* A data centre is removed while another one still takes its writes. It returns with a value that has been purged. */
@@ -159,14 +159,14 @@ static void play_removal(struct sim *s)
 {
     write_at(s, replica(s, 0, STRICT, 0), STRICT, false);
     pass(s, SEC(1));
-    s->sites->site[2].destroyed = true;
+    s->dcs->dc[2].destroyed = true;
     admin_cut(s, 0, 2, FOREVER);
     admin_cut(s, 2, 0, FOREVER);
-    deafen(s, 1, site_long_us(s));
+    deafen(s, 1, dc_long_us(s));
     deafen(s, 2, FOREVER);
-    gossip_raise(s, s->sites->site[0].first, 2, DATACENTER_REMOVED);
+    gossip_raise(s, s->dcs->dc[0].first, 2, DATACENTER_REMOVED);
     write_at(s, replica(s, 2, OTHER_STRICT, 0), OTHER_STRICT, false);
-    pass(s, site_long_us(s) - SEC(1));
+    pass(s, dc_long_us(s) - SEC(1));
     admin_isolate(s, 2, FOREVER);
     write_at(s, replica(s, 0, STRICT, 0), STRICT, true);
     write_at(s, replica(s, 2, THIRD_STRICT, 0), THIRD_STRICT, false);
@@ -187,7 +187,7 @@ static void play_drain(struct sim *s)
     admin_isolate(s, 1, MS(s->hint_age_ms) + SEC(1));
     write_at(s, first, STRICT, false);
     pass(s, MS(s->hint_age_ms) + SEC(2));
-    s->sites->node[unaware].deaf_until = s->now + SEC(1);
+    s->dcs->node[unaware].deaf_until = s->now + SEC(1);
     gossip_raise(s, first, 1, DATACENTER_LEAVING);
     client_check_write(s, STRICT, unaware, true);
     pass(s, SEC(8));
@@ -196,7 +196,7 @@ static void play_drain(struct sim *s)
 /* A data centre leaves while only a fallback has a write, and no hint for it. */
 static void play_fallback(struct sim *s)
 {
-    unsigned fallback = replica(s, 1, LOOSE, SITE_REPLICAS);
+    unsigned fallback = replica(s, 1, LOOSE, DC_REPLICAS);
     uint64_t apart_us = MS(s->hint_age_ms) + SEC(3);
 
     sever(s, fallback, false, apart_us);
@@ -220,7 +220,7 @@ static void prepare_fallback(struct sim *s)
 /* During a cut, the hint of a write expires and its worker restarts. Or its node is removed with the hint. */
 static void play_gap(struct sim *s)
 {
-    unsigned writer = replica(s, 0, STRICT, 0), first = s->sites->site[0].first;
+    unsigned writer = replica(s, 0, STRICT, 0), first = s->dcs->dc[0].first;
 
     if (writer == first) /* the final checks need it */
         writer = replica(s, 0, STRICT, 1);
@@ -241,11 +241,11 @@ static void play_gap(struct sim *s)
 /* The hint of a fallback's write expires during a cut. Only the fallback's link returns, perhaps after its vnode is gone. */
 static void play_fallback_gap(struct sim *s)
 {
-    unsigned fallback = replica(s, 0, LOOSE, SITE_REPLICAS);
+    unsigned fallback = replica(s, 0, LOOSE, DC_REPLICAS);
     uint64_t cut_us = sim_percent(s, 50) ? MS(s->hint_age_ms) + SEC(4) : s->surplus_us + SEC(12);
 
     check_wait_until_none(s, loss_find_gap, SEC(60));
-    FOR_SITE (s, 0, n)
+    FOR_DC_NODES (s, 0, n)
         sever(s, n, true, n == fallback ? cut_us : FOREVER);
     sever(s, fallback, false, SEC(4));
     pass(s, SEC(2));
@@ -279,11 +279,11 @@ static void prepare_relay(struct sim *s)
     s->net.wan_us[0][1] = s->net.wan_us[1][0] = MS(10);
 }
 
-#define LAYOUT(sites, joins, goes, dies, ...)                                                      \
+#define LAYOUT(dcs, joins, goes, dies, ...)                                                        \
     {                                                                                              \
-        .count = sites, .joiner = joins, .leaver = goes, .doomed = dies, __VA_ARGS__               \
+        .count = dcs, .joiner = joins, .leaver = goes, .doomed = dies, __VA_ARGS__                 \
     }
-#define PLAIN(...) LAYOUT(2, SITE_NONE, SITE_NONE, SITE_NONE, __VA_ARGS__)
+#define PLAIN(...) LAYOUT(2, DC_NONE, DC_NONE, DC_NONE, __VA_ARGS__)
 
 static const struct scene {
     const char *name;
@@ -291,17 +291,17 @@ static const struct scene {
     void (*prepare)(struct sim *s);
     struct layout layout;
 } scenes[] = {
-    {"cut", play_cut, NULL, PLAIN(.founders = {3, 4})},
-    {"after", play_after, NULL, PLAIN(.founders = {3, 4})},
-    {"relay", play_relay, prepare_relay, PLAIN(.founders = {3, 3})},
-    {"ring", play_ring, NULL, PLAIN(.founders = {3, 3}, .spares = {0, 1})},
-    {"join", play_join, NULL, LAYOUT(2, 1, SITE_NONE, SITE_NONE, .founders = {3, 3})},
-    {"drain", play_drain, NULL, LAYOUT(2, SITE_NONE, 1, SITE_NONE, .founders = {3, 3})},
+    {"cut", play_cut, NULL, PLAIN(.initial_nodes = {3, 4})},
+    {"after", play_after, NULL, PLAIN(.initial_nodes = {3, 4})},
+    {"relay", play_relay, prepare_relay, PLAIN(.initial_nodes = {3, 3})},
+    {"ring", play_ring, NULL, PLAIN(.initial_nodes = {3, 3}, .spares = {0, 1})},
+    {"join", play_join, NULL, LAYOUT(2, 1, DC_NONE, DC_NONE, .initial_nodes = {3, 3})},
+    {"drain", play_drain, NULL, LAYOUT(2, DC_NONE, 1, DC_NONE, .initial_nodes = {3, 3})},
     {"fallback", play_fallback, prepare_fallback,
-     LAYOUT(2, SITE_NONE, 1, SITE_NONE, .founders = {3, 4})},
-    {"gap", play_gap, NULL, PLAIN(.founders = {4, 3})},
-    {"fallback-gap", play_fallback_gap, prepare_fallback, PLAIN(.founders = {4, 3})},
-    {"removal", play_removal, NULL, LAYOUT(3, SITE_NONE, SITE_NONE, 2, .founders = {3, 3, 3})},
+     LAYOUT(2, DC_NONE, 1, DC_NONE, .initial_nodes = {3, 4})},
+    {"gap", play_gap, NULL, PLAIN(.initial_nodes = {4, 3})},
+    {"fallback-gap", play_fallback_gap, prepare_fallback, PLAIN(.initial_nodes = {4, 3})},
+    {"removal", play_removal, NULL, LAYOUT(3, DC_NONE, DC_NONE, 2, .initial_nodes = {3, 3, 3})},
 };
 enum { SCENES = sizeof scenes / sizeof scenes[0] };
 
@@ -324,13 +324,13 @@ uint64_t scenes_run(const struct sim_options *options)
     uint64_t turn = options->seed + options->seed / SCENES;
     const struct scene *scene =
         options->scene != NULL ? find_scene(options->scene) : &scenes[turn % SCENES];
-    struct sim *s = sites_create(options, &scene->layout, 1);
+    struct sim *s = dcs_create(options, &scene->layout, 1);
 
     s->chaos = false;
     if (scene->prepare != NULL)
         scene->prepare(s);
-    sites_boot(s);
+    dcs_boot(s);
     sim_trace(s, scene->name, 0, 0, 0);
     scene->play(s);
-    return sites_finish(s);
+    return dcs_finish(s);
 }

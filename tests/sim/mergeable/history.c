@@ -344,7 +344,7 @@ static bool may_be_dropped(struct sim *s, unsigned k, unsigned e, const struct h
     const struct key *key = &s->key[k];
     uint64_t begun = 0; /* stays 0 if the key has been purged */
 
-    if (s->sites != NULL && site_has_lost(s, &key->event[e]))
+    if (s->dcs != NULL && dc_has_lost(s, &key->event[e]))
         return true;
     for (unsigned i = 0; i < key->event_count; i++)
         if (bits_has(&key_of(s, k)->beginnings, i) && bits_has(&final->events, i) &&
@@ -422,6 +422,6 @@ void history_final(struct sim *s)
 {
     for (unsigned k = 0; k < s->keys; k++)
         check_final(s, k);
-    if (s->sites == NULL)
+    if (s->dcs == NULL)
         check_long_split(s, 0);
 }

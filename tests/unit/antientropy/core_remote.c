@@ -1,5 +1,5 @@
 /* Anti-entropy between data centres: what counts, when a vnode is done, and who goes first. All trees are equal, so an
- * exchange is one OPEN and its answer. The tests look at partition 0, whose primaries are a site's first three nodes. */
+ * exchange is one OPEN and its answer. The tests look at partition 0, whose primaries are a data centre's first three nodes. */
 #include "core/antientropy/remote.h"
 
 #include "base/err.h"
@@ -11,15 +11,15 @@
 #include <cmocka.h>
 
 enum { A1, A2, A3, A4, B1, B2, B3, B4, C1, C2, C3, C4, NODES };
-enum { A, B, C, SITES, PER_SITE = 4, Q_BITS = 3, Q = 1 << Q_BITS };
+enum { A, B, C, DCS, PER_DC = 4, Q_BITS = 3, Q = 1 << Q_BITS };
 enum { INTERVAL_MS = 60000, HINT_AGE_MS = 1000, BACK_MS = 2 * HINT_AGE_MS, TIMEOUT_MS = 2000 };
 
 /* What gossip spreads. */
-static struct site {
+static struct dc {
     uint8_t state; /* DATACENTER_LEFT: not listed */
     uint64_t epoch;
     bool moves; /* the fourth node replaces the third */
-} sites[SITES];
+} dcs[DCS];
 
 static struct node {
     bool faulty;
@@ -46,24 +46,24 @@ static struct node_id id_of(int node)
     return (struct node_id){{(uint8_t)(node + 1)}};
 }
 
-static void list_site(struct ring_view *v, uint8_t index, int site)
+static void list_dc(struct ring_view *v, uint8_t index, int dc)
 {
     struct ring_datacenter *d = &v->datacenters[index];
     uint16_t first = ring_node_count(v);
     uint16_t *owner = index == 0 ? v->owner : d->owner, *next = index == 0 ? v->next : d->next;
 
-    *d = (struct ring_datacenter){.id = 100u + (unsigned)site,
-                                  .state = sites[site].state,
+    *d = (struct ring_datacenter){.id = 100u + (unsigned)dc,
+                                  .state = dcs[dc].state,
                                   .n = 3,
                                   .first = first,
-                                  .epoch = sites[site].epoch};
+                                  .epoch = dcs[dc].epoch};
     if (d->epoch == 0)
         return;
-    d->count = PER_SITE;
-    *(index == 0 ? &v->member_count : &v->remote_count) += PER_SITE;
-    for (int i = 0; i < PER_SITE; i++) {
+    d->count = PER_DC;
+    *(index == 0 ? &v->member_count : &v->remote_count) += PER_DC;
+    for (int i = 0; i < PER_DC; i++) {
         struct member *m = &v->members[first + i];
-        int node = site * PER_SITE + i;
+        int node = dc * PER_DC + i;
 
         *m = (struct member){.id = id_of(node),
                              .site = index,
@@ -71,7 +71,7 @@ static void list_site(struct ring_view *v, uint8_t index, int site)
     }
     for (int p = 0; p < Q; p++) {
         owner[p] = (uint16_t)(first + p % 3);
-        next[p] = (uint16_t)(owner[p] + (sites[site].moves && p % 3 == 2));
+        next[p] = (uint16_t)(owner[p] + (dcs[dc].moves && p % 3 == 2));
     }
 }
 
@@ -80,19 +80,19 @@ static void learn(int node)
 {
     struct node *n = &nodes[node];
     struct ring_view *v = &n->view;
-    int own = node / PER_SITE;
+    int own = node / PER_DC;
 
     memset(v, 0, sizeof *v);
-    v->epoch = sites[own].epoch;
+    v->epoch = dcs[own].epoch;
     v->q_bits = Q_BITS;
     v->n = 3;
-    v->self = (uint16_t)(node % PER_SITE);
-    list_site(v, 0, own);
-    for (int site = 0; site < SITES && sites[own].state != DATACENTER_WAITING; site++)
-        if (site != own && sites[site].state >= DATACENTER_JOINING &&
-            sites[site].state <= DATACENTER_DRAINING)
-            list_site(v, ++v->remote_datacenters, site);
-    memset(v->phase, sites[own].moves ? RING_MOVING : RING_SETTLED, Q);
+    v->self = (uint16_t)(node % PER_DC);
+    list_dc(v, 0, own);
+    for (int dc = 0; dc < DCS && dcs[own].state != DATACENTER_WAITING; dc++)
+        if (dc != own && dcs[dc].state >= DATACENTER_JOINING &&
+            dcs[dc].state <= DATACENTER_DRAINING)
+            list_dc(v, ++v->remote_datacenters, dc);
+    memset(v->phase, dcs[own].moves ? RING_MOVING : RING_SETTLED, Q);
     ring_index_build(v, 3, &n->index);
     if (remote_needs_table(&n->remote, v))
         remote_set_table(&n->remote, calloc(1, remote_table_size(&n->remote)));
@@ -113,10 +113,10 @@ static void set_standing(int node, enum standing standing)
     remote_heard(&nodes[node].remote, 0, nodes[node].vnode, standing);
 }
 
-static void set_faulty(int site, bool faulty)
+static void set_faulty(int dc, bool faulty)
 {
-    for (int i = 0; i < PER_SITE; i++)
-        nodes[site * PER_SITE + i].faulty = faulty;
+    for (int i = 0; i < PER_DC; i++)
+        nodes[dc * PER_DC + i].faulty = faulty;
 }
 
 static int keep_sent(void *arg, const struct repair *m)
@@ -149,7 +149,7 @@ static bool end(int node, int peer)
     struct node_id id = id_of(peer);
     bool counts = remote_ended(&n->remote, &id, n->x, now);
 
-    if (counts && node / PER_SITE == peer / PER_SITE)
+    if (counts && node / PER_DC == peer / PER_DC)
         horizon_agreed(&n->local, n->vnode, &id, exchange_as_of(n->x));
     return counts;
 }
@@ -173,9 +173,9 @@ static bool compare(int from, int to)
     return compare_delayed(from, to, 0);
 }
 
-static void compare_with_site(int node, int site)
+static void compare_with_dc(int node, int dc)
 {
-    for (int peer = site * PER_SITE; peer < site * PER_SITE + 3; peer++)
+    for (int peer = dc * PER_DC; peer < dc * PER_DC + 3; peer++)
         if (peer != node)
             compare(node, peer);
 }
@@ -226,8 +226,8 @@ static int begin(void **state)
     (void)state;
     now = (struct remote_time){.mono_us = 1000000, .wall_ms = 1700000000000};
     memset(nodes, 0, sizeof nodes);
-    sites[A] = sites[B] = (struct site){.state = DATACENTER_ACTIVE, .epoch = 1};
-    sites[C] = (struct site){.state = DATACENTER_WAITING, .epoch = 1};
+    dcs[A] = dcs[B] = (struct dc){.state = DATACENTER_ACTIVE, .epoch = 1};
+    dcs[C] = (struct dc){.state = DATACENTER_WAITING, .epoch = 1};
     for (int node = 0; node < NODES; node++) {
         struct node *n = &nodes[node];
         struct exchange_host host = {.arg = n, .send = keep_sent};
@@ -255,10 +255,10 @@ static int finish(void **state)
 
 /* ---- the watermark ---- */
 
-static void the_watermark_waits_for_every_remote_keeper_also_in_a_cut(void **state)
+static void the_watermark_waits_for_every_remote_replica_also_in_a_cut(void **state)
 {
     (void)state;
-    compare_with_site(A1, A);
+    compare_with_dc(A1, A);
     compare(A1, B1);
     compare(A1, B2);
     assert_int_equal(watermark(A1), 0);
@@ -268,7 +268,7 @@ static void the_watermark_waits_for_every_remote_keeper_also_in_a_cut(void **sta
     assert_int_equal(watermark(A1), before_ms);
     set_faulty(B, true);
     all_learn();
-    compare_with_site(A1, A);
+    compare_with_dc(A1, A);
     assert_int_equal(watermark(A1), before_ms);
     assert_int_equal(remote_oldest_sync_ms(&nodes[A1].remote, 1, now.wall_ms), now.wall_ms - 20000);
 }
@@ -276,38 +276,38 @@ static void the_watermark_waits_for_every_remote_keeper_also_in_a_cut(void **sta
 static void a_joining_data_centre_holds_the_watermark_even_before_its_ring_is_known(void **state)
 {
     (void)state;
-    sites[C] = (struct site){.state = DATACENTER_JOINING};
+    dcs[C] = (struct dc){.state = DATACENTER_JOINING};
     for (int node = A1; node <= B4; node++)
         learn(node);
     pass(10000);
-    compare_with_site(A1, A);
-    compare_with_site(A1, B);
+    compare_with_dc(A1, A);
+    compare_with_dc(A1, B);
     assert_int_equal(watermark(A1), 0);
-    sites[C].epoch = 1;
+    dcs[C].epoch = 1;
     all_learn();
     for (int node = C1; node <= C3; node++)
         compare(node, A1);
     assert_int_equal(watermark(A1), 0);
     for (int node = C1; node <= C3; node++)
         set_standing(node, STANDING_WHOLE);
-    compare_with_site(A1, C);
+    compare_with_dc(A1, C);
     assert_int_not_equal(watermark(A1), 0);
 }
 
 static void a_data_centre_outside_the_cluster_has_no_watermark(void **state)
 {
     (void)state;
-    compare_with_site(C1, C);
+    compare_with_dc(C1, C);
     assert_int_equal(watermark(C1), 0);
-    assert_false(remote_founds_in_sync(&nodes[C1].view));
+    assert_false(remote_bootstraps_in_sync(&nodes[C1].view));
     assert_false(remote_allows_in_sync(&nodes[C1].remote, 0));
-    assert_true(remote_founds_in_sync(&nodes[A1].view));
+    assert_true(remote_bootstraps_in_sync(&nodes[A1].view));
 }
 
 static void an_exchange_between_different_views_does_not_count(void **state)
 {
     (void)state;
-    sites[B].epoch = 3;
+    dcs[B].epoch = 3;
     learn(B1);
     pass(10);
     assert_false(compare(A1, B1));
@@ -315,25 +315,25 @@ static void an_exchange_between_different_views_does_not_count(void **state)
     learn(A1);
     assert_true(compare(A1, B1));
     assert_true(compare(A1, A2)); /* remote rings do not concern a local pair */
-    sites[C].state = DATACENTER_JOINING;
+    dcs[C].state = DATACENTER_JOINING;
     learn(A1);
     assert_false(compare(A1, A2));
     assert_false(compare(A2, A1));
     assert_false(compare(B1, A1));
 }
 
-static void a_remote_ring_change_adds_keepers_and_voids_sync_times(void **state)
+static void a_remote_ring_change_adds_replicas_and_voids_sync_times(void **state)
 {
     (void)state;
-    compare_with_site(A1, B);
-    sites[B] = (struct site){.state = DATACENTER_ACTIVE, .epoch = 3, .moves = true};
+    compare_with_dc(A1, B);
+    dcs[B] = (struct dc){.state = DATACENTER_ACTIVE, .epoch = 3, .moves = true};
     all_learn();
-    compare_with_site(A1, A);
-    compare_with_site(A1, B);
+    compare_with_dc(A1, A);
+    compare_with_dc(A1, B);
     assert_int_equal(watermark(A1), 0);
     compare(A1, B4);
     assert_int_not_equal(watermark(A1), 0);
-    sites[B] = (struct site){.state = DATACENTER_ACTIVE, .epoch = 4};
+    dcs[B] = (struct dc){.state = DATACENTER_ACTIVE, .epoch = 4};
     all_learn();
     assert_int_equal(watermark(A1), 0);
 }
@@ -341,13 +341,13 @@ static void a_remote_ring_change_adds_keepers_and_voids_sync_times(void **state)
 static void local_sync_times_from_before_a_removal_do_not_count(void **state)
 {
     (void)state;
-    compare_with_site(A1, A);
+    compare_with_dc(A1, A);
     pass(10);
-    sites[B].state = DATACENTER_REMOVED;
+    dcs[B].state = DATACENTER_REMOVED;
     all_learn();
     assert_int_equal(watermark(A1), 0);
     assert_int_equal(admit(A1, B1), -ERR_DENIED);
-    compare_with_site(A1, A);
+    compare_with_dc(A1, A);
     assert_int_equal(watermark(A1), now.wall_ms - BACK_MS);
 }
 
@@ -359,23 +359,23 @@ static void a_delayed_open_counts_as_of_when_it_was_sent(void **state)
     compare_delayed(B1, A1, 30000);
     compare(B2, A1);
     compare(B3, A1);
-    compare_with_site(A1, A);
+    compare_with_dc(A1, A);
     assert_int_equal(watermark(A1), sent_ms - BACK_MS);
 }
 
 static void a_new_vnode_id_or_a_set_clock_voids_sync_times(void **state)
 {
     (void)state;
-    compare_with_site(A1, B);
+    compare_with_dc(A1, B);
     horizon_reset(&nodes[A1].local, ++nodes[A1].vnode);
     set_standing(A1, STANDING_WHOLE);
-    compare_with_site(A1, A);
+    compare_with_dc(A1, A);
     assert_int_equal(watermark(A1), 0);
-    compare_with_site(A1, B);
+    compare_with_dc(A1, B);
     assert_int_not_equal(watermark(A1), 0);
     remote_clock_set(&nodes[A1].remote, now);
     pass(10);
-    compare_with_site(A1, A);
+    compare_with_dc(A1, A);
     assert_int_equal(watermark(A1), 0);
 }
 
@@ -395,19 +395,19 @@ static void a_replica_without_a_watermark_inherits_one(void **state)
 static void a_joining_replica_needs_every_serving_data_centre(void **state)
 {
     (void)state;
-    sites[C].state = DATACENTER_JOINING;
+    dcs[C].state = DATACENTER_JOINING;
     for (int node = 0; node < NODES; node++)
         learn(node);
     pass(TIMEOUT_MS / 2);
     assert_int_equal(next_of(C1), -1);
-    compare_with_site(C1, B); /* writes may be in flight */
+    compare_with_dc(C1, B); /* writes may be in flight */
     pass(TIMEOUT_MS);
     assert_int_equal(next_of(C1), A1);
-    compare_with_site(C1, A);
+    compare_with_dc(C1, A);
     assert_false(remote_allows_in_sync(&nodes[C1].remote, 0));
     set_standing(B3, STANDING_MISSING);
     assert_int_equal(admit(B3, C1), -ERR_NOTWHOLE);
-    compare_with_site(C1, B);
+    compare_with_dc(C1, B);
     assert_false(remote_allows_in_sync(&nodes[C1].remote, 0));
     nodes[B3].faulty = true;
     all_learn();
@@ -421,11 +421,11 @@ static void a_joining_replica_needs_every_serving_data_centre(void **state)
 static void one_of_three_primaries_does_not_fill_a_joining_replica(void **state)
 {
     (void)state;
-    sites[C].state = DATACENTER_JOINING;
+    dcs[C].state = DATACENTER_JOINING;
     nodes[A2].faulty = nodes[A3].faulty = true;
     all_learn();
     compare(C1, A1);
-    compare_with_site(C1, B);
+    compare_with_dc(C1, B);
     assert_false(remote_allows_in_sync(&nodes[C1].remote, 0));
 }
 
@@ -433,12 +433,12 @@ static void draining_needs_later_exchanges_of_every_vnode(void **state)
 {
     (void)state;
     assert_true(remote_allows_drop(&nodes[B4].remote, 0));
-    sites[B].state = DATACENTER_LEAVING;
+    dcs[B].state = DATACENTER_LEAVING;
     all_learn();
-    compare_with_site(B1, A);
+    compare_with_dc(B1, A);
     assert_false(remote_allows_drop(&nodes[B4].remote, 0));
     assert_int_equal(next_of(B4), -1);
-    sites[B].state = DATACENTER_DRAINING;
+    dcs[B].state = DATACENTER_DRAINING;
     all_learn();
     for (int node = B1; node <= B4; node += 3) {
         assert_false(is_done(node));
@@ -452,13 +452,13 @@ static void draining_needs_later_exchanges_of_every_vnode(void **state)
     assert_false(remote_is_done(&nodes[B1].remote, 0, nodes[B1].vnode + 1, STANDING_WHOLE));
 }
 
-static void draining_into_a_ring_change_needs_all_keepers(void **state)
+static void draining_into_a_ring_change_needs_all_replicas(void **state)
 {
     (void)state;
-    sites[B].state = DATACENTER_DRAINING;
-    sites[A] = (struct site){.state = DATACENTER_ACTIVE, .epoch = 3, .moves = true};
+    dcs[B].state = DATACENTER_DRAINING;
+    dcs[A] = (struct dc){.state = DATACENTER_ACTIVE, .epoch = 3, .moves = true};
     all_learn();
-    compare_with_site(B1, A);
+    compare_with_dc(B1, A);
     assert_false(is_done(B1));
     compare(B1, A4);
     assert_true(is_done(B1));
@@ -467,9 +467,9 @@ static void draining_into_a_ring_change_needs_all_keepers(void **state)
 static void the_last_data_centres_cannot_drain_into_each_other(void **state)
 {
     (void)state;
-    sites[A].state = sites[B].state = DATACENTER_DRAINING;
+    dcs[A].state = dcs[B].state = DATACENTER_DRAINING;
     all_learn();
-    compare_with_site(B1, A);
+    compare_with_dc(B1, A);
     assert_false(is_done(B1));
 }
 
@@ -478,13 +478,13 @@ static void the_last_data_centres_cannot_drain_into_each_other(void **state)
 static void cut_and_heal(void)
 {
     for (int node = A1; node <= A3; node++)
-        compare_with_site(node, B);
+        compare_with_dc(node, B);
     for (int heal = 0; heal < 2; heal++) {
-        for (int site = A; site <= B; site++) {
-            set_faulty(1 - site, !heal);
-            for (int i = 0; i < PER_SITE; i++)
-                learn(site * PER_SITE + i);
-            set_faulty(1 - site, false);
+        for (int dc = A; dc <= B; dc++) {
+            set_faulty(1 - dc, !heal);
+            for (int i = 0; i < PER_DC; i++)
+                learn(dc * PER_DC + i);
+            set_faulty(1 - dc, false);
         }
         pass(1000);
     }
@@ -566,7 +566,7 @@ static void one_end_of_a_pair_begins_once_in_an_interval(void **state)
 
     (void)state;
     for (int node = A1; node <= A3; node++)
-        compare_with_site(node, B);
+        compare_with_dc(node, B);
     for (int second = 0; second < 10 * INTERVAL_MS / 1000; second++) {
         pass(1000);
         for (int node = A1; node <= B4; node++)
@@ -575,7 +575,7 @@ static void one_end_of_a_pair_begins_once_in_an_interval(void **state)
     }
     for (int node = A1; node <= A3; node++) {
         assert_in_range(begun[node], 3 * 9, 3 * 10);
-        assert_int_equal(begun[node + PER_SITE], 0);
+        assert_int_equal(begun[node + PER_DC], 0);
     }
 }
 
@@ -583,11 +583,11 @@ int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, begin, finish)
     const struct CMUnitTest tests[] = {
-        TEST(the_watermark_waits_for_every_remote_keeper_also_in_a_cut),
+        TEST(the_watermark_waits_for_every_remote_replica_also_in_a_cut),
         TEST(a_joining_data_centre_holds_the_watermark_even_before_its_ring_is_known),
         TEST(a_data_centre_outside_the_cluster_has_no_watermark),
         TEST(an_exchange_between_different_views_does_not_count),
-        TEST(a_remote_ring_change_adds_keepers_and_voids_sync_times),
+        TEST(a_remote_ring_change_adds_replicas_and_voids_sync_times),
         TEST(local_sync_times_from_before_a_removal_do_not_count),
         TEST(a_delayed_open_counts_as_of_when_it_was_sent),
         TEST(a_new_vnode_id_or_a_set_clock_voids_sync_times),
@@ -595,7 +595,7 @@ int main(void)
         TEST(a_joining_replica_needs_every_serving_data_centre),
         TEST(one_of_three_primaries_does_not_fill_a_joining_replica),
         TEST(draining_needs_later_exchanges_of_every_vnode),
-        TEST(draining_into_a_ring_change_needs_all_keepers),
+        TEST(draining_into_a_ring_change_needs_all_replicas),
         TEST(the_last_data_centres_cannot_drain_into_each_other),
         TEST(a_backlog_crosses_between_the_first_primaries_and_then_locally),
         TEST(the_others_wait_only_while_the_first_primary_is_at_work),

@@ -26,7 +26,7 @@ static void set_state(struct kit *k, enum datacenter_state state)
     kit_views(k, views[k == west]);
 }
 
-static struct kit *new_site(uint64_t own, uint64_t other, struct quorum_rule rule)
+static struct kit *new_dc(uint64_t own, uint64_t other, struct quorum_rule rule)
 {
     struct kit *k = kit_new(NODES, 1, rule, views[own == WEST_ID], REPLIES);
     struct ring_view *v = &k->view;
@@ -53,8 +53,8 @@ static struct kit *new_site(uint64_t own, uint64_t other, struct quorum_rule rul
 
 static void start_with(struct quorum_rule rule)
 {
-    east = new_site(EAST_ID, WEST_ID, rule);
-    west = new_site(WEST_ID, EAST_ID, rule);
+    east = new_dc(EAST_ID, WEST_ID, rule);
+    west = new_dc(WEST_ID, EAST_ID, rule);
     set_state(east, DATACENTER_ACTIVE);
     set_state(west, DATACENTER_ACTIVE);
     acks = 0;

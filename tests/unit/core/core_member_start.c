@@ -38,7 +38,7 @@ static void test_upgrade_is_saved(void **state)
     kit_free(&k);
 }
 
-static void test_duplicate_founder(void **state)
+static void test_duplicate_seed(void **state)
 {
     struct kit k;
 
@@ -55,7 +55,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         {"a change of a member's protocol is saved", test_upgrade_is_saved, NULL, NULL, NULL},
-        {"two seeds that are one node found no ring", test_duplicate_founder, NULL, NULL, NULL},
+        {"two seeds that are one node found no ring", test_duplicate_seed, NULL, NULL, NULL},
     };
 
     return cmocka_run_group_tests_name("starting a member", tests, NULL, NULL);

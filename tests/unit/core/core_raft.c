@@ -204,7 +204,7 @@ static void contradictory_files_and_bad_options_are_refused(void **state)
 {
     struct raft_options options = kit_options(A);
     struct raft_host host = kit_host(A);
-    struct raft_stored stored = kit_founded(0);
+    struct raft_stored stored = kit_bootstrapped(0);
     struct raft_entry entry = {.index = 3, .term = 1, .kind = RAFT_ENTRY_DATA};
 
     (void)state;
@@ -226,7 +226,7 @@ static bool recoverable_with_mixed_state(bool flushed, uint64_t last)
 {
     struct raft_options options = kit_options(A);
     struct raft_host host = kit_host(A);
-    struct raft_stored stored = kit_founded(0);
+    struct raft_stored stored = kit_bootstrapped(0);
 
     stored.complete = 3;
     stored.complete_flushed = flushed;

@@ -56,7 +56,7 @@ static void an_append_cannot_replace_a_committed_entry(void **state)
 
 static void encodings_that_are_cut_short_are_refused(void **state)
 {
-    struct raft_config config = kit_founded(0).base.config, decoded;
+    struct raft_config config = kit_bootstrapped(0).base.config, decoded;
     uint8_t data[RAFT_CONFIG_BYTES], bytes[sizeof data + RAFT_ENTRY_OVERHEAD];
     struct raft_entry entry = {
         1, 1, 5, RAFT_ENTRY_CONFIG, {data, raft_config_encode(&config, data)}};

@@ -17,7 +17,7 @@
 
 #include <string.h>
 
-enum { SITES = 3, EACH = 3, NODES = SITES * EACH, Q_BITS = 3, DB = 1 };
+enum { DCS = 3, EACH = 3, NODES = DCS * EACH, Q_BITS = 3, DB = 1 };
 
 static struct health h;
 static struct report reports[NODES];
@@ -62,18 +62,18 @@ static int three_datacenters(void **state)
                             .n = EACH,
                             .member_count = EACH,
                             .remote_count = NODES - EACH,
-                            .remote_datacenters = SITES - 1,
+                            .remote_datacenters = DCS - 1,
                             .groups = {.founding = 1, .databases = DB + 1}};
-    for (unsigned site = 0; site < SITES; site++) {
-        struct ring_datacenter *d = &v->datacenters[site];
+    for (unsigned dc = 0; dc < DCS; dc++) {
+        struct ring_datacenter *d = &v->datacenters[dc];
 
-        *d = (struct ring_datacenter){.id = site + 1,
+        *d = (struct ring_datacenter){.id = dc + 1,
                                       .state = DATACENTER_ACTIVE,
                                       .n = EACH,
-                                      .first = site * EACH,
+                                      .first = dc * EACH,
                                       .count = EACH,
                                       .epoch = 1};
-        snprintf(d->name, sizeof d->name, "dc%u", site + 1);
+        snprintf(d->name, sizeof d->name, "dc%u", dc + 1);
         for (uint32_t p = 0; p < 1u << Q_BITS; p++) {
             d->owner[p] = d->next[p] = (uint16_t)(d->first + p % EACH);
             v->owner[p] = v->next[p] = p % EACH;
@@ -96,9 +96,9 @@ static void stop(unsigned member)
 }
 
 /* Only the links have noticed yet. */
-static void cut(unsigned site)
+static void cut(unsigned dc)
 {
-    for (unsigned i = site * EACH; i < (site + 1) * EACH; i++) {
+    for (unsigned i = dc * EACH; i < (dc + 1) * EACH; i++) {
         worker.peers[i].unreachable = 1;
         h.report[i] = h.group_report[i] = NULL;
     }
@@ -112,9 +112,9 @@ static void assert_health(enum health_verdict verdict, bool safe, const char *wo
     FILE *out = fmemopen(text, sizeof text - 1, "w");
 
     datacenter_stats_read(&from, stats);
-    for (unsigned site = 1; site < SITES; site++) {
-        reports[0].datacenters[site].cut_off = stats[site].cut_off;
-        reports[0].datacenters[site].suspends_tombstones = stats[site].suspends_tombstones;
+    for (unsigned dc = 1; dc < DCS; dc++) {
+        reports[0].datacenters[dc].cut_off = stats[dc].cut_off;
+        reports[0].datacenters[dc].suspends_tombstones = stats[dc].suspends_tombstones;
     }
     h.own = reports[0];
     h.members = h.members_up = EACH;
@@ -134,9 +134,9 @@ static void assert_health(enum health_verdict verdict, bool safe, const char *wo
         fail_msg("wanted '%s' in: %s(safe to stop: %d)", words, text, h.safe_to_stop);
 }
 
-static unsigned voter_in(unsigned site)
+static unsigned voter_in(unsigned dc)
 {
-    unsigned member = site * EACH;
+    unsigned member = dc * EACH;
 
     while (reports[member].replicas[DB].state == GROUP_ABSENT)
         member++;
@@ -299,8 +299,8 @@ static void a_report_is_translated_into_the_view_of_its_receiver(void **state)
 
     (void)state;
     theirs = h.view;
-    for (unsigned site = 0; site < SITES; site++)
-        theirs.datacenters[site].id = (site + 1) % SITES + 1;
+    for (unsigned dc = 0; dc < DCS; dc++)
+        theirs.datacenters[dc].id = (dc + 1) % DCS + 1;
     struct slice entries = slice_of(bytes, datacenter_report_encode(&theirs, sent, bits, bytes));
 
     datacenter_report_decode(&h.view, entries, got, mine);

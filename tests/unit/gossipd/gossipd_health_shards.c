@@ -162,7 +162,7 @@ static void busy_leaders_get_a_count_that_fits_the_workers(void **state)
     h.view.members[0].workers = 200;
     h.view.shards[0].ordered = true;
     assert_health(HEALTH_OK, "cores, run clockwise database shard 0 16 --ordered\n");
-    reports[1].crossing[0] = (struct load_crossing){.requests = 10, .across_shards = 6};
+    reports[1].crossing[0] = (struct crossing_utilization){.requests = 10, .across_shards = 6};
     assert_health(HEALTH_OK, "most requests cross shards");
 }
 

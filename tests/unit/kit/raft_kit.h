@@ -202,7 +202,7 @@ static inline struct raft_options kit_options(const struct kit_node *n)
 }
 
 /* Node i has the voter id 101 + i. */
-static inline struct raft_stored kit_founded(int i)
+static inline struct raft_stored kit_bootstrapped(int i)
 {
     struct raft_member members[KIT_NODES];
     struct raft_stored stored;
@@ -268,7 +268,7 @@ static inline int kit_start(void **state)
     kit.now_ms = 2 * KIT_ELECTION_MS + 1;
     for (int i = 0; i < KIT_NODES; i++) {
         struct kit_node *n = &kit.nodes[i];
-        struct raft_stored stored = kit_founded(i);
+        struct raft_stored stored = kit_bootstrapped(i);
 
         n->id = stored.base.config.members[i].node;
         n->disk_stalled = n->cut_off = false;

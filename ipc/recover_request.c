@@ -1,5 +1,5 @@
-/* Orders for a forced recovery. Runs in gossipd and in workers. */
-#include "ipc/recover_order.h"
+/* Requests for a forced recovery. Runs in gossipd and in workers. */
+#include "ipc/recover_request.h"
 
 #include "base/err.h"
 #include "core/limits.h"
@@ -11,7 +11,7 @@
 #include <sys/un.h>
 #include <unistd.h>
 
-#define ORDER_BYTES 128
+#define REQUEST_BYTES 128
 
 static int open_socket(const char *runtime_dir, uint16_t worker, struct sockaddr_un *address)
 {
@@ -26,11 +26,11 @@ static int open_socket(const char *runtime_dir, uint16_t worker, struct sockaddr
     return fd < 0 ? err_from_errno(errno) : fd;
 }
 
-int recover_order_send(const char *runtime_dir, uint16_t worker,
-                       const struct control_FORCE_RECOVER *order)
+int recover_request_send(const char *runtime_dir, uint16_t worker,
+                         const struct control_FORCE_RECOVER *request)
 {
-    const struct control message = {.kind = CONTROL_FORCE_RECOVER, .u.FORCE_RECOVER = *order};
-    uint8_t room[ORDER_BYTES];
+    const struct control message = {.kind = CONTROL_FORCE_RECOVER, .u.FORCE_RECOVER = *request};
+    uint8_t room[REQUEST_BYTES];
     struct buf bytes = {.data = room, .capacity = sizeof room, .limit = sizeof room};
     struct sockaddr_un address;
     int fd = open_socket(runtime_dir, worker, &address);
@@ -45,7 +45,7 @@ int recover_order_send(const char *runtime_dir, uint16_t worker,
     return sent ? 0 : -ERR_UNAVAILABLE;
 }
 
-int recover_order_listen(const char *runtime_dir, uint16_t worker)
+int recover_request_listen(const char *runtime_dir, uint16_t worker)
 {
     struct sockaddr_un address;
     int fd = open_socket(runtime_dir, worker, &address);
@@ -61,9 +61,9 @@ int recover_order_listen(const char *runtime_dir, uint16_t worker)
     return rc;
 }
 
-bool recover_order_receive(int fd, struct control_FORCE_RECOVER *order)
+bool recover_request_receive(int fd, struct control_FORCE_RECOVER *request)
 {
-    uint8_t room[ORDER_BYTES];
+    uint8_t room[REQUEST_BYTES];
     struct control message;
     ssize_t len = recv(fd, room, sizeof room, 0);
 
@@ -73,6 +73,6 @@ bool recover_order_receive(int fd, struct control_FORCE_RECOVER *order)
 
     if (rc != 0 || message.kind != CONTROL_FORCE_RECOVER)
         return false;
-    *order = message.u.FORCE_RECOVER;
-    return order->id != 0 && order->group < LIMIT_DATABASES * LIMIT_SHARDS;
+    *request = message.u.FORCE_RECOVER;
+    return request->id != 0 && request->group < LIMIT_DATABASES * LIMIT_SHARDS;
 }

@@ -1,6 +1,6 @@
-/* Founding messages that no member sends. tests/gossip/founding.c tests the protocol. */
+/* Bootstrap messages that no member sends. tests/gossip/group_bootstrap.c tests the protocol. */
 #include "base/err.h"
-#include "core/member/founding.h"
+#include "core/member/group_bootstrap.h"
 #include "tests/unit/kit/member_kit.h"
 
 #include <setjmp.h>
@@ -12,17 +12,18 @@
 /* Node 1 of a ring of three. Node 0 is the coordinator, and node 3 has not joined. */
 struct fixture {
     struct kit kit;
-    struct founding founding;
+    struct group_bootstrap founding;
     unsigned jobs, refusals;
 };
 
-static void start_job(void *arg, const struct founding_job *job)
+static void start_job(void *arg, const struct group_bootstrap_job *job)
 {
     (void)job;
     ((struct fixture *)arg)->jobs++;
 }
 
-static void refuse(void *arg, enum founding_refusal why, const struct founding_record *record)
+static void refuse(void *arg, enum group_bootstrap_refusal why,
+                   const struct founding_record *record)
 {
     (void)why;
     (void)record;
@@ -32,13 +33,13 @@ static void refuse(void *arg, enum founding_refusal why, const struct founding_r
 static int setup(void **state)
 {
     struct fixture *x = calloc(1, sizeof *x);
-    const struct founding_host host = {.arg = x, .start_job = start_job, .refuse = refuse};
+    const struct group_bootstrap_host host = {.arg = x, .start_job = start_job, .refuse = refuse};
 
     kit_init_sized(&x->kit, 4, 3, 1);
     kit_start_all(&x->kit, 4);
     kit_run(&x->kit, 10 * SECOND, NULL, NULL);
     assert_int_equal(x->kit.node[1].m.ring.count, 3);
-    founding_init(&x->founding, &x->kit.node[1].m, &host, 2, &(struct founding_saved){0}, 1);
+    group_bootstrap_init(&x->founding, &x->kit.node[1].m, &host, 2, &(struct founding_saved){0}, 1);
     *state = x;
     return 0;
 }
@@ -63,7 +64,7 @@ static struct gossip_FOUNDING order(const struct fixture *x)
                                     .echo = x->founding.nonce,
                                     .epoch = r->epoch,
                                     .proposer = slice_of(r->proposer.b, NODE_ID_BYTES),
-                                    .stage = FOUNDING_PROMISED,
+                                    .stage = BOOTSTRAP_PROMISED,
                                     .databases = 2,
                                     .id = 99,
                                     .id_epoch = r->epoch,
@@ -72,9 +73,9 @@ static struct gossip_FOUNDING order(const struct fixture *x)
 
 static int receive(struct fixture *x, unsigned sender, struct gossip_FOUNDING m)
 {
-    int rc = founding_receive(&x->founding, &x->kit.node[sender].self.id, &m);
+    int rc = group_bootstrap_receive(&x->founding, &x->kit.node[sender].self.id, &m);
 
-    founding_step(&x->founding, x->kit.now_us);
+    group_bootstrap_step(&x->founding, x->kit.now_us);
     return rc;
 }
 
@@ -87,8 +88,8 @@ static void impossible_fields_are_rejected(void **state)
         bad[i] = order(x);
     bad[0].nonce = 0;
     bad[1].proposer.len--;
-    bad[2].stage = FOUNDING_PUBLISHED + 1;
-    bad[3].stage = FOUNDING_NONE;
+    bad[2].stage = BOOTSTRAP_PUBLISHED + 1;
+    bad[3].stage = BOOTSTRAP_NONE;
     bad[4].id = 0;
     bad[5].databases = 0;
     bad[6].databases = LIMIT_DATABASES + 1;
@@ -147,7 +148,7 @@ static void a_node_outside_the_ring_neither_teaches_a_record_nor_stops_a_member(
     struct fixture *x = *state;
     struct gossip_FOUNDING m = order(x);
 
-    m.stage = FOUNDING_PUBLISHED;
+    m.stage = BOOTSTRAP_PUBLISHED;
     assert_int_equal(receive(x, 3, m), 0);
     m.databases++;
     assert_int_equal(receive(x, 3, m), 0);

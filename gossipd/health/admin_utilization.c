@@ -1,5 +1,5 @@
-/* Turns the workers' counters into recent load: see admin_load.h. Runs in gossipd. */
-#include "gossipd/health/admin_load.h"
+/* Turns the workers' counters into recent utilization: see admin_utilization.h. Runs in gossipd. */
+#include "gossipd/health/admin_utilization.h"
 
 #include "base/clock.h"
 #include "base/err.h"
@@ -17,7 +17,7 @@ enum { OLDER, NEWER, MARKS };
 static struct {
     struct loop_timer timer;
     uint64_t count, marked_us[MARKS];
-    struct load_crossing crossing[LIMIT_DATABASES][MARKS];
+    struct crossing_utilization crossing[LIMIT_DATABASES][MARKS];
     uint64_t requests[GROUP_NUMBERS][MARKS];
 } load;
 
@@ -26,7 +26,7 @@ static struct {
     struct aside aside;
     char dir[CONF_PATH]; /* a copy, because a reload rewrites the configuration */
     struct statvfs fs;   /* belongs to the thread while aside.busy */
-    struct load_disk measured;
+    struct disk_utilization measured;
 } disk;
 
 static int measure_disk(void *arg)
@@ -38,13 +38,13 @@ static int measure_disk(void *arg)
 static void on_disk_measured(void *arg, int rc)
 {
     (void)arg;
-    disk.measured = (struct load_disk){0};
+    disk.measured = (struct disk_utilization){0};
     if (rc == 0)
-        disk.measured = (struct load_disk){(uint64_t)disk.fs.f_blocks * disk.fs.f_frsize,
-                                           (uint64_t)disk.fs.f_bavail * disk.fs.f_frsize};
+        disk.measured = (struct disk_utilization){(uint64_t)disk.fs.f_blocks * disk.fs.f_frsize,
+                                                  (uint64_t)disk.fs.f_bavail * disk.fs.f_frsize};
 }
 
-struct load_disk admin_load_disk(void)
+struct disk_utilization admin_utilization_disk(void)
 {
     return disk.measured;
 }
@@ -55,7 +55,7 @@ static uint64_t growth(uint64_t now, uint64_t before)
     return now >= before ? now - before : now;
 }
 
-uint64_t admin_load_rate(struct group_id group, uint64_t requests, uint64_t now_us)
+uint64_t admin_utilization_rate(struct group_id group, uint64_t requests, uint64_t now_us)
 {
     uint64_t count = growth(requests, load.requests[group.number][OLDER]);
     uint64_t elapsed_ms = (now_us - load.marked_us[OLDER]) / 1000 + 1;
@@ -63,9 +63,9 @@ uint64_t admin_load_rate(struct group_id group, uint64_t requests, uint64_t now_
     return count * 1000000 / elapsed_ms;
 }
 
-static struct load_crossing count_crossing(const struct gossipd *g, uint32_t database)
+static struct crossing_utilization count_crossing(const struct gossipd *g, uint32_t database)
 {
-    struct load_crossing sum = {0};
+    struct crossing_utilization sum = {0};
 
     for (uint32_t i = 0; i < g->conf.node.workers; i++) {
         const struct worker_seg *w = &g->watch.workers[i];
@@ -78,15 +78,16 @@ static struct load_crossing count_crossing(const struct gossipd *g, uint32_t dat
     return sum;
 }
 
-struct load_crossing admin_load_crossing(const struct gossipd *g, uint32_t database)
+struct crossing_utilization admin_utilization_crossing(const struct gossipd *g, uint32_t database)
 {
-    const struct load_crossing now = count_crossing(g, database);
-    const struct load_crossing *before = &load.crossing[database][OLDER];
+    const struct crossing_utilization now = count_crossing(g, database);
+    const struct crossing_utilization *before = &load.crossing[database][OLDER];
 
     if (now.requests < before->requests || now.across_shards < before->across_shards)
         return now;
-    return (struct load_crossing){.requests = now.requests - before->requests,
-                                  .across_shards = now.across_shards - before->across_shards};
+    return (struct crossing_utilization){.requests = now.requests - before->requests,
+                                         .across_shards =
+                                             now.across_shards - before->across_shards};
 }
 
 static void mark_group(const struct gossipd *g, struct group_id group)
@@ -103,7 +104,7 @@ static void mark_group(const struct gossipd *g, struct group_id group)
 /* Requests from before a database was sharded would dilute its share. */
 static void mark_crossing(const struct gossipd *g, uint32_t database)
 {
-    struct load_crossing *marks = load.crossing[database];
+    struct crossing_utilization *marks = load.crossing[database];
     bool begins = load.count == 0 || group_shards(&g->view, database) == 1;
 
     if (!begins && load.count % CROSSING_MARKS != 0)
@@ -134,13 +135,13 @@ static void mark(void *arg)
     loop_arm(g->loop, &load.timer, now_us + MARK_US, mark, g);
 }
 
-void admin_load_start(struct gossipd *g)
+void admin_utilization_start(struct gossipd *g)
 {
     memcpy(disk.dir, g->conf.node.data_dir, sizeof disk.dir);
     loop_arm(g->loop, &load.timer, loop_now_us(g->loop), mark, g);
 }
 
-void admin_load_stop(struct gossipd *g)
+void admin_utilization_stop(struct gossipd *g)
 {
     loop_disarm(g->loop, &load.timer);
     if (disk.can_measure && !disk.aside.busy)

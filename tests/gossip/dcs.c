@@ -1,5 +1,5 @@
-/* Simulated data centres: see sites.h. */
-#include "tests/gossip/sites.h"
+/* Simulated data centres: see dcs.h. */
+#include "tests/gossip/dcs.h"
 
 #include "base/check.h"
 #include "base/number.h"
@@ -8,7 +8,7 @@
 
 #define STEP_US (SECOND / 4)
 
-static void require(struct sites *w, bool condition, const char *text)
+static void require(struct dcs *w, bool condition, const char *text)
 {
     if (!condition && w->failure == NULL)
         w->failure = text;
@@ -16,43 +16,43 @@ static void require(struct sites *w, bool condition, const char *text)
 
 /* ---- invariants ---- */
 
-static void check_suspicions(struct sites *w, unsigned i)
+static void check_suspicions(struct dcs *w, unsigned i)
 {
-    const struct site *own = &w->site[w->node[i].site];
+    const struct dc *own = &w->dc[w->node[i].dc];
 
     for (unsigned k = 0; k < w->nodes; k++) {
         int state = kit_state(&w->kit, i, k);
 
         if (!w->kit.node[k].up || (state != MEMBER_SUSPECT && state != MEMBER_FAULTY))
             continue;
-        require(w, w->node[k].site != w->node[i].site, "a running local node is suspected");
-        require(w, own->ever_cut >> w->node[k].site & 1,
+        require(w, w->node[k].dc != w->node[i].dc, "a running local node is suspected");
+        require(w, own->ever_cut >> w->node[k].dc & 1,
                 "a running remote node is suspected without a cut between the two data centres");
     }
 }
 
 static void on_changed(struct kit_node *n)
 {
-    struct sites *w = n->kit->user;
+    struct dcs *w = n->kit->user;
 
     if (w->strict)
         check_suspicions(w, (unsigned)(n - n->kit->node));
 }
 
-static bool site_has_done(const struct sites *w, unsigned site, enum datacenter_state state)
+static bool dc_has_done(const struct dcs *w, unsigned dc, enum datacenter_state state)
 {
-    FOR_NODES (i, w, site) {
+    FOR_NODES (i, w, dc) {
         if (!(w->node[i].done >> state & 1))
             return false;
     }
     return true;
 }
 
-static void check_own_state(struct sites *w, unsigned i, enum datacenter_state state)
+static void check_own_state(struct dcs *w, unsigned i, enum datacenter_state state)
 {
     const struct member_site *ring = &w->kit.node[i].m.ring.datacenter;
-    const struct site_node *n = &w->node[i];
-    struct site *own = &w->site[n->site];
+    const struct dc_node *n = &w->node[i];
+    struct dc *own = &w->dc[n->dc];
     bool rose = state == n->state + 1u;
 
     if (own->id == 0)
@@ -62,11 +62,11 @@ static void check_own_state(struct sites *w, unsigned i, enum datacenter_state s
             "a data centre obeys the list of one that was removed");
     if (rose &&
         (state == DATACENTER_ACTIVE || state == DATACENTER_DRAINING || state == DATACENTER_LEFT))
-        require(w, site_has_done(w, n->site, n->state),
+        require(w, dc_has_done(w, n->dc, n->state),
                 "a data centre's state rose before all its nodes were done");
 }
 
-static void check_view(struct sites *w, unsigned i)
+static void check_view(struct dcs *w, unsigned i)
 {
     static struct ring_view view;
     const struct membership *m = &w->kit.node[i].m;
@@ -74,9 +74,8 @@ static void check_view(struct sites *w, unsigned i)
     member_view(m, &view);
     require(w, ring_view_valid(&view), "a view is not valid");
     for (unsigned s = 0; s < w->count; s++) {
-        const struct datacenter_entry *e =
-            datacenter_list_find(&m->datacenters.list, w->site[s].id);
-        uint8_t at = w->site[s].id != 0 ? datacenter_find(&view, w->site[s].id) : DATACENTER_NONE;
+        const struct datacenter_entry *e = datacenter_list_find(&m->datacenters.list, w->dc[s].id);
+        uint8_t at = w->dc[s].id != 0 ? datacenter_find(&view, w->dc[s].id) : DATACENTER_NONE;
 
         if (e != NULL && datacenter_entry_is_gone(e))
             w->node[i].gone |= (uint8_t)(1u << s);
@@ -86,23 +85,23 @@ static void check_view(struct sites *w, unsigned i)
     for (uint16_t k = 0; k < view.member_count; k++)
         require(w,
                 view.members[k].datacenter[0] == 0 ||
-                    strcmp(view.members[k].datacenter, w->site[w->node[i].site].name) == 0,
+                    strcmp(view.members[k].datacenter, w->dc[w->node[i].dc].name) == 0,
                 "a ring has a node of another data centre");
 }
 
 /* ---- nodes ---- */
 
 /* What gossipd does. The node's part in a state takes a random time. */
-static void step_node(struct sites *w, unsigned i)
+static void step_node(struct dcs *w, unsigned i)
 {
     struct kit_node *k = &w->kit.node[i];
-    struct site_node *n = &w->node[i];
+    struct dc_node *n = &w->node[i];
     enum datacenter_state state = member_datacenter_state(&k->m);
     uint64_t now_us = w->kit.now_us;
 
     check_own_state(w, i, state);
     if (state != n->state)
-        n->done_at_us = now_us + sites_draw(w, 10 * SECOND);
+        n->done_at_us = now_us + dcs_draw(w, 10 * SECOND);
     n->state = (uint8_t)state;
     n->done |= (uint32_t)(now_us >= n->done_at_us) << state;
     member_datacenter_step(&k->m, now_us >= n->done_at_us, 0, now_us);
@@ -112,10 +111,10 @@ static void step_node(struct sites *w, unsigned i)
         state == DATACENTER_REMOVED || (state == DATACENTER_LEFT && now_us >= n->done_at_us &&
                                         member_datacenter_is_confirmed(&k->m));
     if (n->exited)
-        sites_stop(w, i);
+        dcs_stop(w, i);
 }
 
-void sites_run(struct sites *w, uint64_t us)
+void dcs_run(struct dcs *w, uint64_t us)
 {
     for (uint64_t end_us = w->kit.now_us + us; w->kit.now_us < end_us;) {
         kit_run(&w->kit, min_u64(STEP_US, end_us - w->kit.now_us), NULL, NULL);
@@ -129,21 +128,20 @@ void sites_run(struct sites *w, uint64_t us)
     }
 }
 
-bool sites_await(struct sites *w, uint64_t us, bool (*condition)(const struct sites *w))
+bool dcs_await(struct dcs *w, uint64_t us, bool (*condition)(const struct dcs *w))
 {
-    for (uint64_t end_us = w->kit.now_us + us; !condition(w); sites_run(w, STEP_US))
+    for (uint64_t end_us = w->kit.now_us + us; !condition(w); dcs_run(w, STEP_US))
         if (w->kit.now_us >= end_us)
             return false;
     return true;
 }
 
-unsigned sites_add(struct sites *w, const char *name, unsigned nodes)
+unsigned dcs_add(struct dcs *w, const char *name, unsigned nodes)
 {
-    ASSERT(w->count < SITES && nodes <= SITE_NODES);
-    struct site *s = &w->site[w->count];
+    ASSERT(w->count < DCS && nodes <= DC_NODES);
+    struct dc *s = &w->dc[w->count];
 
-    *s = (struct site){
-        .first = w->nodes, .count = nodes, .seeds = ((1ull << nodes) - 1) << w->nodes};
+    *s = (struct dc){.first = w->nodes, .count = nodes, .seeds = ((1ull << nodes) - 1) << w->nodes};
     if (name != NULL)
         memmove(s->name, name, sizeof s->name);
     else
@@ -154,12 +152,12 @@ unsigned sites_add(struct sites *w, const char *name, unsigned nodes)
         w->kit.node[i].up = false;
         w->kit.node[i].site = (uint8_t)w->count;
         memcpy(w->kit.node[i].self.datacenter, s->name, sizeof s->name);
-        w->node[i].site = w->count;
+        w->node[i].dc = w->count;
     }
     return w->count++;
 }
 
-void sites_start(struct sites *w, unsigned node)
+void dcs_start(struct dcs *w, unsigned node)
 {
     static const struct member_endpoint nowhere = {.address = "saved"};
     static const struct node_id nobody;
@@ -169,7 +167,7 @@ void sites_start(struct sites *w, unsigned node)
 
     k->conf.seed_count = 0;
     for (unsigned i = 0; i < w->nodes; i++) {
-        if (!(w->site[w->node[node].site].seeds >> i & 1))
+        if (!(w->dc[w->node[node].dc].seeds >> i & 1))
             continue;
         struct member_endpoint *seed = &k->conf.seeds[k->conf.seed_count++];
 
@@ -183,7 +181,7 @@ void sites_start(struct sites *w, unsigned node)
     member_split_begin_check(&k->node[node].m, false, k->now_us);
 }
 
-void sites_stop(struct sites *w, unsigned node)
+void dcs_stop(struct dcs *w, unsigned node)
 {
     struct kit_node *n = &w->kit.node[node];
 
@@ -194,7 +192,7 @@ void sites_stop(struct sites *w, unsigned node)
     n->up = false;
 }
 
-bool sites_commit(struct sites *w, unsigned node, enum ring_change_kind kind, unsigned site)
+bool dcs_commit(struct dcs *w, unsigned node, enum ring_change_kind kind, unsigned dc)
 {
     struct membership *m = &w->kit.node[node].m;
     struct datacenter_plan plan;
@@ -202,7 +200,7 @@ bool sites_commit(struct sites *w, unsigned node, enum ring_change_kind kind, un
     uint32_t at;
 
     if (!w->kit.node[node].up || m->ring.epoch == 0 ||
-        member_datacenter_change(m, kind, w->site[site].name, &change) != 0)
+        member_datacenter_change(m, kind, w->dc[dc].name, &change) != 0)
         return false;
     member_unstage(m);
     if (member_stage(m, &change, &at) != 0)
@@ -213,73 +211,73 @@ bool sites_commit(struct sites *w, unsigned node, enum ring_change_kind kind, un
 
 /* ---- faults ---- */
 
-void sites_cut_one_way(struct sites *w, unsigned from, unsigned to)
+void dcs_cut_one_way(struct dcs *w, unsigned from, unsigned to)
 {
     w->kit.cut[from] |= (uint8_t)(1u << to);
-    w->site[from].ever_cut |= (uint8_t)(1u << to);
-    w->site[to].ever_cut |= (uint8_t)(1u << from);
+    w->dc[from].ever_cut |= (uint8_t)(1u << to);
+    w->dc[to].ever_cut |= (uint8_t)(1u << from);
 }
 
-void sites_cut(struct sites *w, unsigned a, unsigned b)
+void dcs_cut(struct dcs *w, unsigned a, unsigned b)
 {
-    sites_cut_one_way(w, a, b);
-    sites_cut_one_way(w, b, a);
+    dcs_cut_one_way(w, a, b);
+    dcs_cut_one_way(w, b, a);
 }
 
-void sites_isolate(struct sites *w, unsigned site)
+void dcs_isolate(struct dcs *w, unsigned dc)
 {
     for (unsigned other = 0; other < w->count; other++)
-        if (other != site)
-            sites_cut(w, site, other);
+        if (other != dc)
+            dcs_cut(w, dc, other);
 }
 
-void sites_cut_at_random(struct sites *w)
+void dcs_cut_at_random(struct dcs *w)
 {
-    unsigned a = sites_draw(w, w->count), b = (a + 1 + sites_draw(w, w->count - 1)) % w->count;
-    unsigned how = sites_draw(w, 4);
+    unsigned a = dcs_draw(w, w->count), b = (a + 1 + dcs_draw(w, w->count - 1)) % w->count;
+    unsigned how = dcs_draw(w, 4);
 
     if (how == 0)
-        sites_cut_one_way(w, a, b);
+        dcs_cut_one_way(w, a, b);
     else if (how == 1)
-        sites_cut(w, a, b);
+        dcs_cut(w, a, b);
     else
-        sites_isolate(w, a);
+        dcs_isolate(w, a);
 }
 
-void sites_heal(struct sites *w)
+void dcs_heal(struct dcs *w)
 {
     memset(w->kit.cut, 0, sizeof w->kit.cut);
 }
 
-static bool should_run(const struct sites *w, unsigned i)
+static bool should_run(const struct dcs *w, unsigned i)
 {
-    return !w->node[i].exited && !w->site[w->node[i].site].stopped;
+    return !w->node[i].exited && !w->dc[w->node[i].dc].stopped;
 }
 
-void sites_disturb(struct sites *w, uint64_t us)
+void dcs_disturb(struct dcs *w, uint64_t us)
 {
     for (uint64_t end_us = w->kit.now_us + us; w->kit.now_us < end_us;) {
-        unsigned fault = sites_draw(w, 8), i = sites_draw(w, w->nodes);
+        unsigned fault = dcs_draw(w, 8), i = dcs_draw(w, w->nodes);
 
         if (fault == 0 && w->count > 1)
-            sites_cut_at_random(w);
+            dcs_cut_at_random(w);
         else if (fault == 1)
-            sites_heal(w);
+            dcs_heal(w);
         else if (fault == 2)
-            sites_stop(w, i);
+            dcs_stop(w, i);
         else if (!w->kit.node[i].up && should_run(w, i))
-            sites_start(w, i);
-        sites_run(w, sites_draw(w, sites_draw(w, 2) ? SECOND / 10 : 3 * SECOND));
+            dcs_start(w, i);
+        dcs_run(w, dcs_draw(w, dcs_draw(w, 2) ? SECOND / 10 : 3 * SECOND));
     }
-    sites_heal(w);
+    dcs_heal(w);
     for (unsigned i = 0; i < w->nodes; i++)
         if (!w->kit.node[i].up && should_run(w, i))
-            sites_start(w, i);
+            dcs_start(w, i);
 }
 
 /* ---- conditions ---- */
 
-bool sites_are_connected(const struct sites *w)
+bool dcs_are_connected(const struct dcs *w)
 {
     for (unsigned a = 0; a < w->nodes; a++) {
         for (unsigned b = 0; b < w->nodes && w->kit.node[a].up; b++) {
@@ -292,7 +290,7 @@ bool sites_are_connected(const struct sites *w)
     return true;
 }
 
-static bool is_settled(const struct sites *w, const struct membership *m)
+static bool is_settled(const struct dcs *w, const struct membership *m)
 {
     const struct datacenter_list *list = &m->datacenters.list;
 
@@ -310,15 +308,15 @@ static bool is_settled(const struct sites *w, const struct membership *m)
                                   member_datacenter_state(m) == DATACENTER_ACTIVE_ALONE);
 }
 
-bool sites_are_settled(const struct sites *w)
+bool dcs_are_settled(const struct dcs *w)
 {
     for (unsigned i = 0; i < w->nodes; i++)
         if (w->kit.node[i].up && !is_settled(w, &w->kit.node[i].m))
             return false;
-    return sites_are_connected(w);
+    return dcs_are_connected(w);
 }
 
-void sites_open(struct sites *w, uint64_t seed)
+void dcs_open(struct dcs *w, uint64_t seed)
 {
     static const uint64_t one_way_us[] = {1000, 40000, 150000, 450000};
 
@@ -326,12 +324,12 @@ void sites_open(struct sites *w, uint64_t seed)
     kit_init(&w->kit, 0, seed);
     w->kit.conf.q_bits = 3;
     w->kit.changes = true;
-    w->kit.distance_us = one_way_us[sites_draw(w, 4)];
+    w->kit.distance_us = one_way_us[dcs_draw(w, 4)];
     w->kit.user = w;
     w->kit.changed = on_changed;
 }
 
-void sites_close(struct sites *w)
+void dcs_close(struct dcs *w)
 {
     for (unsigned i = 0; i < w->nodes; i++)
         buf_free(&w->node[i].disk);

@@ -1,11 +1,11 @@
-/* Founding under faults. Membership runs on the kit's network. Founding messages have a worse one, which delays
+/* Bootstrap under faults. Membership runs on the kit's network. Bootstrap messages have a worse one, which delays
  * them for seconds and replays them to restarted nodes. Disks are modelled, and the checkers watch them. */
-#include "tests/gossip/founding.h"
+#include "tests/gossip/group_bootstrap.h"
 
 #include "base/check.h"
 #include "base/err.h"
 #include "core/linearizable/group/group_place.h"
-#include "core/member/founding.h"
+#include "core/member/group_bootstrap.h"
 #include "core/member/member_split.h"
 #include "tests/unit/kit/member_kit.h"
 
@@ -31,7 +31,7 @@ struct disk {
 
 struct node {
     struct world *world;
-    struct founding founding;
+    struct group_bootstrap bootstrap;
     struct disk disk, snapshot;
     struct buf ring; /* as saved */
     struct member_version saved_ring;
@@ -39,7 +39,7 @@ struct node {
     unsigned seeds;      /* one bit for each node */
     uint8_t databases;
     bool damaged; /* it has lost files under its present node id */
-    const struct founding_job *job;
+    const struct group_bootstrap_job *job;
     uint64_t job_us;
 };
 
@@ -69,9 +69,9 @@ struct world {
     struct voter voter[VOTERS];
     unsigned voter_count, jobs_done;
     uint64_t published; /* the cluster's id */
-    bool unmarked;      /* nodes with keys send rings as protocol 5 does: without the founding */
+    bool unmarked;      /* nodes with keys send rings as protocol 5 does: without the founding ID */
     bool forced;        /* an administrator has given up the groups */
-    unsigned stranger;  /* the node that may found groups of its own; NODES: none */
+    unsigned stranger;  /* the node that may bootstrap groups of its own; NODES: none */
     const char *failure;
     struct ring_view view;
     struct ring_index index;
@@ -149,7 +149,7 @@ static void check_published(struct node *n)
 {
     struct world *w = n->world;
     const struct kit_node *k = kit_of(n);
-    uint64_t id = founding_id(&n->founding);
+    uint64_t id = group_bootstrap_id(&n->bootstrap);
 
     if (id == 0 || (number_of(n) == w->stranger && member_ring_is_standalone(&k->m.ring)))
         return;
@@ -163,12 +163,12 @@ static void check_published(struct node *n)
 
 /* ---- the disk ---- */
 
-static int create_replicas(struct node *n, const struct founding_job *job)
+static int create_replicas(struct node *n, const struct group_bootstrap_job *job)
 {
     struct world *w = n->world;
     uint64_t id = job->saved.record.id;
 
-    REQUIRE(w, n->disk.saved.stage == FOUNDING_NONE,
+    REQUIRE(w, n->disk.saved.stage == BOOTSTRAP_NONE,
             "a member creates replicas although it has accepted a record");
     if (n->disk.keys)
         return -ERR_EXISTS;
@@ -191,9 +191,9 @@ static int create_replicas(struct node *n, const struct founding_job *job)
 
 static int do_job(struct node *n)
 {
-    if (n->job->kind == FOUNDING_CREATE)
+    if (n->job->kind == BOOTSTRAP_CREATE)
         return create_replicas(n, n->job);
-    if (n->job->kind == FOUNDING_DROP && n->disk.keys)
+    if (n->job->kind == BOOTSTRAP_DROP && n->disk.keys)
         return -ERR_EXISTS;
     n->disk.saved = n->job->saved;
     return 0;
@@ -208,14 +208,14 @@ static void finish_job(struct node *n)
 
     n->job = NULL;
     w->jobs_done++;
-    founding_job_done(&n->founding, fails ? -ERR_IO : status, w->kit.now_us);
+    group_bootstrap_job_done(&n->bootstrap, fails ? -ERR_IO : status, w->kit.now_us);
 }
 
 static void save_ring(struct node *n)
 {
     const struct membership *m = &kit_of(n)->m;
 
-    if (founding_is_foreign(&n->founding))
+    if (group_bootstrap_is_foreign(&n->bootstrap))
         return;
     buf_clear(&n->ring);
     member_tell_all(m, kit_append, &n->ring);
@@ -225,18 +225,18 @@ static void save_ring(struct node *n)
 
 /* ---- the host ---- */
 
-static void host_start_job(void *arg, const struct founding_job *job)
+static void host_start_job(void *arg, const struct group_bootstrap_job *job)
 {
     struct node *n = arg;
 
-    if (job->saved.stage == FOUNDING_PUBLISHED && job->saved.alone.epoch == 0 &&
-        !n->world->forced && n->disk.saved.stage != FOUNDING_PUBLISHED && n->world->published == 0)
+    if (job->saved.stage == BOOTSTRAP_PUBLISHED && job->saved.alone.epoch == 0 &&
+        !n->world->forced && n->disk.saved.stage != BOOTSTRAP_PUBLISHED && n->world->published == 0)
         check_first_publication(n->world, &kit_of(n)->m.ring, job->saved.record.id);
     n->job = job;
     n->job_us = n->world->kit.now_us + draw(n->world, n->world->job_us);
 }
 
-static void host_place(void *arg, struct founding_voters *out)
+static void host_place(void *arg, struct group_bootstrap_voters *out)
 {
     struct node *n = arg;
     struct world *w = n->world;
@@ -248,7 +248,8 @@ static void host_place(void *arg, struct founding_voters *out)
             (uint8_t)group_place_locally(&w->view, &w->index, group_id(group), out->member[group]);
 }
 
-static void host_refuse(void *arg, enum founding_refusal why, const struct founding_record *record)
+static void host_refuse(void *arg, enum group_bootstrap_refusal why,
+                        const struct founding_record *record)
 {
     (void)why;
     (void)record;
@@ -296,7 +297,8 @@ static void deliver(struct world *w, struct letter letter)
         return;
     letter.message.proposer.data = letter.proposer;
     letter.message.voters.data = letter.voters;
-    int rc = founding_receive(&w->node[letter.to].founding, &letter.sender, &letter.message);
+    int rc =
+        group_bootstrap_receive(&w->node[letter.to].bootstrap, &letter.sender, &letter.message);
 
     REQUIRE(w, rc == 0, "a member rejects a message of another");
 }
@@ -324,7 +326,7 @@ static void tick(struct world *w)
         if (k->m.ring.epoch != n->saved_ring.epoch || k->m.ring.founding.id != n->saved_mark ||
             !node_id_equal(&k->m.ring.proposer, &n->saved_ring.proposer))
             save_ring(n);
-        founding_step(&n->founding, w->kit.now_us);
+        group_bootstrap_step(&n->bootstrap, w->kit.now_us);
         if (w->unmarked && n->disk.keys)
             kit_of(n)->m.ring.founding = (struct member_founding){0};
         check_published(n);
@@ -338,7 +340,7 @@ static void run(struct world *w, uint64_t us)
 }
 
 /* Has every member of this node's ring published the same id? */
-static bool is_founded(struct world *w, unsigned i)
+static bool is_bootstrapped(struct world *w, unsigned i)
 {
     const struct member_ring *r = &w->kit.node[i].m.ring;
 
@@ -346,7 +348,7 @@ static bool is_founded(struct world *w, unsigned i)
         const struct node *n = node_with(w, &r->id[member]);
 
         if (takes_part(r, member) &&
-            (n == NULL || !kit_of(n)->up || founding_id(&n->founding) != w->published))
+            (n == NULL || !kit_of(n)->up || group_bootstrap_id(&n->bootstrap) != w->published))
             return false;
     }
     return r->epoch != 0 && w->published != 0;
@@ -359,14 +361,14 @@ static void heal(struct world *w)
         w->kit.node[i].side = 0;
 }
 
-static void require_founded(struct world *w, unsigned i)
+static void require_bootstrapped(struct world *w, unsigned i)
 {
     uint64_t end_us = w->kit.now_us + SETTLE_US;
 
     heal(w);
-    while (!is_founded(w, i) && w->kit.now_us < end_us && w->failure == NULL)
+    while (!is_bootstrapped(w, i) && w->kit.now_us < end_us && w->failure == NULL)
         tick(w);
-    REQUIRE(w, is_founded(w, i), "the founding does not complete");
+    REQUIRE(w, is_bootstrapped(w, i), "the founding does not complete");
 }
 
 /* ---- nodes and faults ---- */
@@ -390,7 +392,7 @@ static void start(struct world *w, unsigned i)
     static const struct node_id nobody;
     struct kit *k = &w->kit;
     struct node *n = &w->node[i];
-    const struct founding_host host = {
+    const struct group_bootstrap_host host = {
         .arg = n, .place = host_place, .start_job = host_start_job, .refuse = host_refuse};
     struct slice in = slice_of(buf_head(&n->ring), buf_len(&n->ring));
     struct gossip g;
@@ -409,8 +411,8 @@ static void start(struct world *w, unsigned i)
     while (in.len > 0 && msg_codec_next_gossip(&in, &g) == 0)
         member_receive(&k->node[i].m, &nobody, &nowhere, &g, k->now_us);
     n->job = NULL;
-    founding_init(&n->founding, &k->node[i].m, &host, n->databases, &n->disk.saved,
-                  rand_next(&k->rand));
+    group_bootstrap_init(&n->bootstrap, &k->node[i].m, &host, n->databases, &n->disk.saved,
+                         rand_next(&k->rand));
     for (unsigned s = 0; s < w->sent_count; s++)
         if (w->sent[s].to == i && draw(w, 4) == 0)
             post(w, w->sent[s], draw(w, w->delay_us));
@@ -454,7 +456,7 @@ static void join(struct world *w, unsigned by, unsigned i)
     REQUIRE(w, member_in_ring(&w->kit.node[by].m, &w->kit.node[i].self.id), "a node cannot join");
 }
 
-/* Let up to this many jobs finish, so that faults hit every step of the founding. */
+/* Let up to this many jobs finish, so that faults hit every step of the bootstrap. */
 static void run_jobs(struct world *w, unsigned most)
 {
     uint64_t end_us = w->kit.now_us + 10 * SECOND;
@@ -486,10 +488,10 @@ static void damage(struct world *w, unsigned i)
 
 /* ---- scenarios ---- */
 
-/* Any node is killed or cut off at any time. One node, the keeper, never loses files and is never removed. */
+/* Any node is killed or cut off at any time. One node, the survivor, never loses files and is never removed. */
 static void faults_at_birth(struct world *w)
 {
-    unsigned count = 2 + (unsigned)draw(w, 4), keeper = 1 + (unsigned)draw(w, count - 1);
+    unsigned count = 2 + (unsigned)draw(w, 4), survivor = 1 + (unsigned)draw(w, count - 1);
     unsigned removed = NODES;
 
     start_cluster(w, count);
@@ -499,7 +501,7 @@ static void faults_at_birth(struct world *w)
         uint64_t kind = draw(w, 8);
 
         run_jobs(w, 2 * count);
-        if (w->kit.node[keeper].m.ring.epoch == 0 || i == removed)
+        if (w->kit.node[survivor].m.ring.epoch == 0 || i == removed)
             continue;
         if (kind == 0) {
             stop(w, i);
@@ -510,18 +512,19 @@ static void faults_at_birth(struct world *w)
         } else if (kind == 2) {
             w->node[i].snapshot = w->node[i].disk;
         } else if (kind == 3) {
-            change_ring(w, keeper, draw(w, 2) ? RING_JOIN : RING_LEAVE, draw(w, 2) ? NODES - 1 : i);
-        } else if (kind == 4 && i != keeper && removed == NODES) {
-            w->kit.node[i].side = !w->kit.node[keeper].side; /* it goes on with the old ring */
-            removed = change_ring(w, keeper, RING_REMOVE, i) ? i : NODES;
-        } else if (i != keeper) {
+            change_ring(w, survivor, draw(w, 2) ? RING_JOIN : RING_LEAVE,
+                        draw(w, 2) ? NODES - 1 : i);
+        } else if (kind == 4 && i != survivor && removed == NODES) {
+            w->kit.node[i].side = !w->kit.node[survivor].side; /* it goes on with the old ring */
+            removed = change_ring(w, survivor, RING_REMOVE, i) ? i : NODES;
+        } else if (i != survivor) {
             damage(w, i);
         }
     }
     run_jobs(w, count);
     heal(w);
     run(w, 5 * SECOND);
-    require_founded(w, keeper);
+    require_bootstrapped(w, survivor);
 }
 
 static void power_cuts(struct world *w)
@@ -535,7 +538,7 @@ static void power_cuts(struct world *w)
             stop(w, i);
         start_cluster(w, count);
     }
-    require_founded(w, 0);
+    require_bootstrapped(w, 0);
 }
 
 static void upgrade(struct world *w)
@@ -556,10 +559,10 @@ static void upgrade(struct world *w)
         w->kit.node[i].self.protocol = PROTOCOL_GROUPS;
         start(w, i);
     }
-    require_founded(w, 0);
+    require_bootstrapped(w, 0);
 }
 
-/* The seed nodes found nothing while they disagree. A node that comes later and disagrees exits. */
+/* The seed nodes bootstrap nothing while they disagree. A node that comes later and disagrees exits. */
 static void other_databases(struct world *w)
 {
     unsigned odd = (unsigned)draw(w, 3);
@@ -571,7 +574,7 @@ static void other_databases(struct world *w)
     stop(w, odd);
     w->node[odd].databases = DATABASES;
     start(w, odd);
-    require_founded(w, 0);
+    require_bootstrapped(w, 0);
     start(w, 3);
     run(w, 20 * SECOND);
     REQUIRE(w, w->kit.node[3].refused, "a node with other settings keeps running");
@@ -581,7 +584,7 @@ static void start_alone_and_grow(struct world *w)
 {
     start(w, 0);
     if (draw(w, 2)) {
-        require_founded(w, 0);
+        require_bootstrapped(w, 0);
         w->node[0].disk.keys = true;
     }
     for (unsigned i = 1; i < 3; i++) {
@@ -594,10 +597,10 @@ static void start_alone_and_grow(struct world *w)
             start(w, 0);
         }
     }
-    require_founded(w, 0);
+    require_bootstrapped(w, 0);
 }
 
-/* The first node has no seeds. So after a wipe it founds a ring and groups of its own, until the others find it. */
+/* The first node has no seeds. So after a wipe it bootstraps a ring and groups of its own, until the others find it. */
 static void seedless_node_is_wiped(struct world *w)
 {
     struct node *n = &w->node[0];
@@ -609,11 +612,11 @@ static void seedless_node_is_wiped(struct world *w)
     w->kit.node[0].side = 1;
     start(w, 0);
     run_jobs(w, 2);
-    keys = keys && founding_id(&n->founding) != 0;
+    keys = keys && group_bootstrap_id(&n->bootstrap) != 0;
     n->disk.keys = keys;
     heal(w);
     if (!keys) {
-        require_founded(w, 1);
+        require_bootstrapped(w, 1);
         return;
     }
     run(w, 30 * SECOND);
@@ -621,7 +624,7 @@ static void seedless_node_is_wiped(struct world *w)
             "a node gives up groups that hold keys");
     w->kit.node[0].side = 1;
     start(w, 0);
-    REQUIRE(w, founding_id(&n->founding) == n->disk.replicas,
+    REQUIRE(w, group_bootstrap_id(&n->bootstrap) == n->disk.replicas,
             "a node that has refused a cluster cannot run alone");
 }
 
@@ -671,7 +674,7 @@ static bool replace_nodes(struct world *w, unsigned by, unsigned members, unsign
     return member_commit_list(&w->kit.node[by].m, list, length, &plan) == 0;
 }
 
-/* Start a founded cluster and as many spare nodes. The first of those may hear of the ring before the founding. */
+/* Start a bootstrapped cluster and as many spare nodes. The first of those may hear of the ring before the bootstrap. */
 static unsigned start_with_spares(struct world *w)
 {
     unsigned members = 1 + (unsigned)draw(w, NODES / 2);
@@ -679,7 +682,7 @@ static unsigned start_with_spares(struct world *w)
     start_cluster(w, members);
     if (draw(w, 2))
         start(w, members);
-    require_founded(w, 0);
+    require_bootstrapped(w, 0);
     for (unsigned i = 0; i < members; i++)
         w->node[i].disk.keys = true;
     w->loss = draw(w, 2) ? 0 : 1000000;
@@ -710,25 +713,25 @@ static void nodes_are_replaced(struct world *w)
         start(w, i);
     }
     run(w, 30 * SECOND);
-    if (founding_is_lost(&w->node[members].founding)) {
+    if (group_bootstrap_is_lost(&w->node[members].bootstrap)) {
         REQUIRE(w, die, "the record counts as lost although its holders run");
         if (draw(w, 2)) {
             w->forced = true;
-            founding_force(&w->node[members].founding, w->published = 7);
+            group_bootstrap_force(&w->node[members].bootstrap, w->published = 7);
         } else {
             start(w, (unsigned)draw(w, members));
         }
     }
-    require_founded(w, members);
+    require_bootstrapped(w, members);
 }
 
-/* The ring alone remembers the founding, after all members have lost their record and their replicas. */
+/* The ring alone remembers the founding ID, after all members have lost their record and their replicas. */
 static void all_records_are_lost(struct world *w)
 {
     unsigned members = 1 + (unsigned)draw(w, 3);
 
     start_cluster(w, members);
-    require_founded(w, 0);
+    require_bootstrapped(w, 0);
     run(w, SECOND);
     for (unsigned i = 0; i < members; i++) {
         stop(w, i);
@@ -736,10 +739,10 @@ static void all_records_are_lost(struct world *w)
         w->node[i].damaged = true;
     }
     start_cluster(w, members);
-    require_founded(w, 0);
+    require_bootstrapped(w, 0);
 }
 
-/* Releases before protocol 6 leave the founding out of their ring, and do not learn it from former members. */
+/* Releases before protocol 6 leave the founding ID out of their ring, and do not learn it from former members. */
 static void old_nodes_cannot_replace_all(struct world *w)
 {
     for (unsigned i = 0; i < NODES; i++) {
@@ -783,7 +786,7 @@ static const char *run_scenario(void (*scenario)(struct world *w), uint64_t seed
     return w->failure;
 }
 
-bool founding_check(uint64_t seed, unsigned runs)
+bool group_bootstrap_check(uint64_t seed, unsigned runs)
 {
     static const struct {
         const char *name;

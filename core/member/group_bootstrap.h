@@ -1,4 +1,4 @@
-/* Founds the Raft groups of the linearizable databases, all together and only once. Pure.
+/* Bootstraps the Raft groups of the linearizable databases, all together and only once. Pure.
  *
  * The members are those of the ring that have not left and are not being force-removed. The first of them is
  * the coordinator. It begins an attempt with a random id when all are alive and speak PROTOCOL_GROUPS. Each
@@ -17,28 +17,28 @@
  * and a member creates replicas only for a message that echoes its nonce. The nonce is never stored, and
  * changes with each promise. So neither a restored disk nor a delayed message repeats a creation.
  *
- * One plan can remove every member that has the record. These rules keep the new members from founding again:
+ * One plan can remove every member that has the record. These rules keep the new members from bootstrapping again:
  *
  *   1. Members that have left or are being removed still pass on a published record. The coordinator begins
  *      no attempt until each of them has answered or is faulty.
  *   2. The ring names the published record (struct member_founding), and no attempt begins in such a ring.
  *      A member takes the record from the ring if all live members have answered without one.
  *   3. A ring that removes all its owners at once and names no record is marked MEMBER_FOUNDING_UNKNOWN, and no
- *      attempt begins in it either. Only a former member's record or founding_force() ends that state.
+ *      attempt begins in it either. Only a former member's record or group_bootstrap_force() ends that state.
  *
- * A node that founded its groups alone drops its record if it is then taken into another ring. If those
+ * A node that bootstrapped its groups alone drops its record if it is then taken into another ring. If those
  * groups hold keys, it refuses that ring instead. */
-#ifndef CLOCKWISE_CORE_MEMBER_FOUNDING_H
-#define CLOCKWISE_CORE_MEMBER_FOUNDING_H
+#ifndef CLOCKWISE_CORE_MEMBER_GROUP_BOOTSTRAP_H
+#define CLOCKWISE_CORE_MEMBER_GROUP_BOOTSTRAP_H
 
 #include "core/member/member.h"
 
-enum founding_stage {
-    FOUNDING_NONE = 0,
-    FOUNDING_PROMISED = 1,
-    FOUNDING_CREATED = 2,
-    FOUNDING_ACCEPTED = 3,
-    FOUNDING_PUBLISHED = 4
+enum group_bootstrap_stage {
+    BOOTSTRAP_NONE = 0,
+    BOOTSTRAP_PROMISED = 1,
+    BOOTSTRAP_CREATED = 2,
+    BOOTSTRAP_ACCEPTED = 3,
+    BOOTSTRAP_PUBLISHED = 4
 };
 
 struct founding_record {
@@ -49,57 +49,58 @@ struct founding_record {
 
 /* What a node keeps on disk. All zero if it has accepted no record. */
 struct founding_saved {
-    uint8_t stage; /* FOUNDING_ACCEPTED or FOUNDING_PUBLISHED */
+    uint8_t stage; /* BOOTSTRAP_ACCEPTED or BOOTSTRAP_PUBLISHED */
     struct founding_record record;
     struct member_version alone; /* this node's ring, until that has had a second member */
 };
 
 /* The first voters of each database's first group, as indexes of ring members. Database 0 may have none. */
-struct founding_voters {
+struct group_bootstrap_voters {
     uint8_t count[LIMIT_DATABASES];
     uint16_t member[LIMIT_DATABASES][LIMIT_REPLICAS];
 };
 
 /* Work on the disk. It holds no pointer, so another thread can do it. */
-struct founding_job {
-    enum founding_job_kind {
-        FOUNDING_CREATE, /* create and sync this node's replicas; -ERR_EXISTS if others hold keys */
-        FOUNDING_SAVE,   /* replace the saved state and sync it */
-        FOUNDING_DROP    /* delete the saved state; -ERR_EXISTS instead if a replica holds keys */
+struct group_bootstrap_job {
+    enum group_bootstrap_job_kind {
+        BOOTSTRAP_CREATE, /* create and sync this node's replicas; -ERR_EXISTS if others hold keys */
+        BOOTSTRAP_SAVE,   /* replace the saved state and sync it */
+        BOOTSTRAP_DROP    /* delete the saved state; -ERR_EXISTS instead if a replica holds keys */
     } kind;
-    struct founding_saved saved; /* of FOUNDING_CREATE: only the record */
+    struct founding_saved saved; /* of BOOTSTRAP_CREATE: only the record */
     struct node_id self;
     uint8_t voter_count[LIMIT_DATABASES];
     struct node_id voters[LIMIT_DATABASES][LIMIT_REPLICAS];
 };
 
-enum founding_refusal {
-    FOUNDING_OTHER_DATABASES, /* the cluster's record contradicts this node's configuration */
-    FOUNDING_OWN_KEYS         /* the groups that this node founded alone hold keys */
+enum group_bootstrap_refusal {
+    BOOTSTRAP_OTHER_DATABASES, /* the cluster's record contradicts this node's configuration */
+    BOOTSTRAP_OWN_KEYS         /* the groups that this node bootstrapped alone hold keys */
 };
 
-/* No callback may call a founding_ function that changes the state. Messages go through member_host.send. */
-struct founding_host {
+/* No callback may call a group_bootstrap_ function that changes the state. Messages go through member_host.send. */
+struct group_bootstrap_host {
     void *arg;
     /* Fill in where the current ring wants the groups. `out` is all zero. */
-    void (*place)(void *arg, struct founding_voters *out);
-    /* Start a job, and call founding_job_done() later. The job stays valid until then. */
-    void (*start_job)(void *arg, const struct founding_job *job);
+    void (*place)(void *arg, struct group_bootstrap_voters *out);
+    /* Start a job, and call group_bootstrap_job_done() later. The job stays valid until then. */
+    void (*start_job)(void *arg, const struct group_bootstrap_job *job);
     /* The node must exit. `record` is the cluster's, or the node's own. */
-    void (*refuse)(void *arg, enum founding_refusal why, const struct founding_record *record);
+    void (*refuse)(void *arg, enum group_bootstrap_refusal why,
+                   const struct founding_record *record);
 };
 
 /* What a member has last said. */
-struct founding_peer {
+struct group_bootstrap_peer {
     uint64_t nonce; /* 0: nothing yet */
     uint64_t id;
     uint8_t stage, databases;
     bool answered; /* in this ring */
 };
 
-struct founding {
+struct group_bootstrap {
     struct membership *members;
-    struct founding_host host;
+    struct group_bootstrap_host host;
     struct rand rand;
     uint8_t databases; /* as configured */
     uint64_t nonce;
@@ -107,63 +108,65 @@ struct founding {
 
     /* All of this is reset when the ring changes. */
     struct member_version ring;
-    struct founding_peer peer[LIMIT_MEMBERS]; /* by index in the ring */
-    uint8_t attempt_stage;                    /* up to FOUNDING_CREATED */
+    struct group_bootstrap_peer peer[LIMIT_MEMBERS]; /* by index in the ring */
+    uint8_t attempt_stage;                           /* up to BOOTSTRAP_CREATED */
     struct founding_record attempt;
     bool has_voters; /* every member has promised */
-    struct founding_voters voters;
+    struct group_bootstrap_voters voters;
     struct node_id rival; /* a member that has published another record; zero if none */
 
     struct founding_saved learned; /* the best record that another member has reported */
-    struct founding_job job;
+    struct group_bootstrap_job job;
     bool busy;
     int job_error; /* of the last job */
     uint64_t job_at_us, send_at_us;
     uint16_t next_peer;
 };
 
-/* `members` is borrowed for good. `saved` is what the last FOUNDING_SAVE stored. The seed must differ in every
+/* `members` is borrowed for good. `saved` is what the last BOOTSTRAP_SAVE stored. The seed must differ in every
  * process. */
-void founding_init(struct founding *f, struct membership *members, const struct founding_host *host,
-                   uint8_t databases, const struct founding_saved *saved, uint64_t seed);
+void group_bootstrap_init(struct group_bootstrap *f, struct membership *members,
+                          const struct group_bootstrap_host *host, uint8_t databases,
+                          const struct founding_saved *saved, uint64_t seed);
 
 /* Do what is due, and return when to call again. Also call it after each of the next two functions, and
  * after the membership has changed. */
-uint64_t founding_step(struct founding *f, uint64_t now_us);
+uint64_t group_bootstrap_step(struct group_bootstrap *f, uint64_t now_us);
 
 /* -ERR_FORMAT for values that no member sends. */
-int founding_receive(struct founding *f, const struct node_id *sender,
-                     const struct gossip_FOUNDING *g);
+int group_bootstrap_receive(struct group_bootstrap *f, const struct node_id *sender,
+                            const struct gossip_FOUNDING *g);
 
 /* A job that failed is repeated after a while. */
-void founding_job_done(struct founding *f, int status, uint64_t now_us);
+void group_bootstrap_job_done(struct group_bootstrap *f, int status, uint64_t now_us);
 
 /* The id for the workers, or 0. */
-uint64_t founding_id(const struct founding *f);
+uint64_t group_bootstrap_id(const struct group_bootstrap *f);
 
-/* Has this node founded its groups alone, and is now in another ring? Until FOUNDING_DROP has succeeded, the
+/* Has this node bootstrapped its groups alone, and is now in another ring? Until BOOTSTRAP_DROP has succeeded, the
  * host neither saves nor publishes that ring. So a node that refuses it can still run alone. */
-bool founding_is_foreign(const struct founding *f);
+bool group_bootstrap_is_foreign(const struct group_bootstrap *f);
 
 /* May the cluster have had groups, although no live member has their record? */
-bool founding_is_lost(const struct founding *f);
+bool group_bootstrap_is_lost(const struct group_bootstrap *f);
 
 /* Publish a new record in place of a lost one. Its groups have no voters, so each needs a forced recovery.
  * `id` must be odd. */
-void founding_force(struct founding *f, uint64_t id);
+void group_bootstrap_force(struct group_bootstrap *f, uint64_t id);
 
 /* The id of a first voter. Never 0. */
-uint64_t founding_voter(uint64_t id, const struct node_id *node, uint32_t db);
+uint64_t group_bootstrap_voter(uint64_t id, const struct node_id *node, uint32_t db);
 
-enum founding_wait {
-    FOUNDING_WAITS_NOT = 0,
-    FOUNDING_WAITS_PROTOCOL,  /* it does not speak PROTOCOL_GROUPS */
-    FOUNDING_WAITS_DOWN,      /* it is faulty or unknown */
-    FOUNDING_WAITS_DATABASES, /* it is configured with another number of databases */
-    FOUNDING_WAITS_ANSWER     /* it has not reached the next stage, or it is the coordinator */
+enum group_bootstrap_wait {
+    BOOTSTRAP_WAITS_NOT = 0,
+    BOOTSTRAP_WAITS_PROTOCOL,  /* it does not speak PROTOCOL_GROUPS */
+    BOOTSTRAP_WAITS_DOWN,      /* it is faulty or unknown */
+    BOOTSTRAP_WAITS_DATABASES, /* it is configured with another number of databases */
+    BOOTSTRAP_WAITS_ANSWER     /* it has not reached the next stage, or it is the coordinator */
 };
 
 /* Why does this node wait for the ring member with this index? */
-enum founding_wait founding_waits_for(const struct founding *f, uint16_t member);
+enum group_bootstrap_wait group_bootstrap_waits_for(const struct group_bootstrap *f,
+                                                    uint16_t member);
 
 #endif

@@ -1,5 +1,5 @@
-/* Founds the Raft groups. The rules are in founding.h. */
-#include "core/member/founding.h"
+/* Bootstraps the Raft groups. The rules are in group_bootstrap.h. */
+#include "core/member/group_bootstrap.h"
 
 #include "base/check.h"
 #include "base/err.h"
@@ -14,22 +14,23 @@
 #define COMPARE_PROBES 10 /* probe intervals between two messages of a node that has its record */
 #define JOB_RETRY_US   1000000u
 
-static uint64_t random_id(struct founding *f)
+static uint64_t random_id(struct group_bootstrap *f)
 {
     return rand_next(&f->rand) | 1;
 }
 
-uint64_t founding_voter(uint64_t id, const struct node_id *node, uint32_t db)
+uint64_t group_bootstrap_voter(uint64_t id, const struct node_id *node, uint32_t db)
 {
     return hash64_seed(node->b, NODE_ID_BYTES, id + db) | 1;
 }
 
-void founding_init(struct founding *f, struct membership *members, const struct founding_host *host,
-                   uint8_t databases, const struct founding_saved *saved, uint64_t seed)
+void group_bootstrap_init(struct group_bootstrap *f, struct membership *members,
+                          const struct group_bootstrap_host *host, uint8_t databases,
+                          const struct founding_saved *saved, uint64_t seed)
 {
     ASSERT(databases >= 1 && databases <= LIMIT_DATABASES);
-    ASSERT(saved->stage == FOUNDING_NONE || saved->stage >= FOUNDING_ACCEPTED);
-    *f = (struct founding){
+    ASSERT(saved->stage == BOOTSTRAP_NONE || saved->stage >= BOOTSTRAP_ACCEPTED);
+    *f = (struct group_bootstrap){
         .members = members, .host = *host, .databases = databases, .saved = *saved};
     rand_seed(&f->rand, seed);
     f->nonce = random_id(f);
@@ -37,17 +38,17 @@ void founding_init(struct founding *f, struct membership *members, const struct 
 
 /* ---- the members ---- */
 
-static bool is_enabled(const struct founding *f)
+static bool is_enabled(const struct group_bootstrap *f)
 {
     return f->members->row[0].m.protocol >= PROTOCOL_GROUPS;
 }
 
-static const struct member_row *row_of(const struct founding *f, uint16_t member)
+static const struct member_row *row_of(const struct group_bootstrap *f, uint16_t member)
 {
     return member_find(f->members, &f->members->ring.id[member]);
 }
 
-static bool takes_part(const struct founding *f, uint16_t member)
+static bool takes_part(const struct group_bootstrap *f, uint16_t member)
 {
     const struct member_ring *r = &f->members->ring;
 
@@ -55,7 +56,7 @@ static bool takes_part(const struct founding *f, uint16_t member)
 }
 
 /* The ring also lists its former members. */
-static uint16_t index_of(const struct founding *f, const struct node_id *id)
+static uint16_t index_of(const struct group_bootstrap *f, const struct node_id *id)
 {
     const struct member_ring *r = &f->members->ring;
 
@@ -66,7 +67,7 @@ static uint16_t index_of(const struct founding *f, const struct node_id *id)
 }
 
 /* RING_NO_OWNER unless this node takes part. */
-static uint16_t own_index(const struct founding *f)
+static uint16_t own_index(const struct group_bootstrap *f)
 {
     uint16_t member = index_of(f, &f->members->row[0].m.id);
 
@@ -74,7 +75,7 @@ static uint16_t own_index(const struct founding *f)
 }
 
 /* Can another member, present or former, answer now? */
-static bool can_answer(const struct founding *f, uint16_t member)
+static bool can_answer(const struct group_bootstrap *f, uint16_t member)
 {
     const struct member_row *row = member < f->members->ring.count ? row_of(f, member) : NULL;
 
@@ -83,12 +84,12 @@ static bool can_answer(const struct founding *f, uint16_t member)
            (takes_part(f, member) || !COORD_BUG(FOUNDING_FORMER_IGNORED));
 }
 
-static bool owes_answer(const struct founding *f, uint16_t member)
+static bool owes_answer(const struct group_bootstrap *f, uint16_t member)
 {
     return can_answer(f, member) && !f->peer[member].answered;
 }
 
-static bool all_answered(const struct founding *f)
+static bool all_answered(const struct group_bootstrap *f)
 {
     for (uint16_t i = 0; i < f->members->ring.count; i++)
         if (owes_answer(f, i))
@@ -96,7 +97,7 @@ static bool all_answered(const struct founding *f)
     return true;
 }
 
-static uint16_t coordinator(const struct founding *f)
+static uint16_t coordinator(const struct group_bootstrap *f)
 {
     for (uint16_t i = 0; i < f->members->ring.count; i++)
         if (takes_part(f, i))
@@ -104,28 +105,28 @@ static uint16_t coordinator(const struct founding *f)
     return RING_NO_OWNER;
 }
 
-static bool coordinates(const struct founding *f)
+static bool coordinates(const struct group_bootstrap *f)
 {
     return own_index(f) != RING_NO_OWNER && own_index(f) == coordinator(f);
 }
 
-static bool is_current(const struct founding *f, const struct member_version *v)
+static bool is_current(const struct group_bootstrap *f, const struct member_version *v)
 {
     return member_ring_compare(f->members, v->epoch, v->proposer.b) == 0;
 }
 
-static struct member_version current_version(const struct founding *f)
+static struct member_version current_version(const struct group_bootstrap *f)
 {
     return (struct member_version){f->members->ring.epoch, f->members->ring.proposer};
 }
 
-static void follow_ring(struct founding *f)
+static void follow_ring(struct group_bootstrap *f)
 {
     if (is_current(f, &f->ring))
         return;
     f->ring = current_version(f);
     memset(f->peer, 0, sizeof f->peer);
-    f->attempt_stage = FOUNDING_NONE;
+    f->attempt_stage = BOOTSTRAP_NONE;
     f->attempt = (struct founding_record){0};
     f->has_voters = false;
     f->rival = (struct node_id){{0}};
@@ -135,17 +136,17 @@ static void follow_ring(struct founding *f)
 
 /* ---- this node's state ---- */
 
-static uint8_t own_stage(const struct founding *f)
+static uint8_t own_stage(const struct group_bootstrap *f)
 {
-    return f->saved.stage != FOUNDING_NONE ? f->saved.stage : f->attempt_stage;
+    return f->saved.stage != BOOTSTRAP_NONE ? f->saved.stage : f->attempt_stage;
 }
 
-static const struct founding_record *own_record(const struct founding *f)
+static const struct founding_record *own_record(const struct group_bootstrap *f)
 {
-    return f->saved.stage != FOUNDING_NONE ? &f->saved.record : &f->attempt;
+    return f->saved.stage != BOOTSTRAP_NONE ? &f->saved.record : &f->attempt;
 }
 
-bool founding_is_foreign(const struct founding *f)
+bool group_bootstrap_is_foreign(const struct group_bootstrap *f)
 {
     const struct member_ring *r = &f->members->ring;
     const struct member_version *alone = &f->saved.alone;
@@ -159,9 +160,10 @@ bool founding_is_foreign(const struct founding *f)
     return member_find_version(versions, count, alone->epoch, alone->proposer.b) == count;
 }
 
-uint64_t founding_id(const struct founding *f)
+uint64_t group_bootstrap_id(const struct group_bootstrap *f)
 {
-    bool usable = f->saved.stage == FOUNDING_PUBLISHED && is_enabled(f) && !founding_is_foreign(f);
+    bool usable =
+        f->saved.stage == BOOTSTRAP_PUBLISHED && is_enabled(f) && !group_bootstrap_is_foreign(f);
 
     return usable ? f->saved.record.id : 0;
 }
@@ -170,28 +172,28 @@ uint64_t founding_id(const struct founding *f)
  * partition force-remove each other's members. Then the later one wins, unless the other is published. */
 static bool supersedes(const struct founding_saved *a, const struct founding_saved *b)
 {
-    if (a->stage != b->stage || a->stage != FOUNDING_ACCEPTED)
+    if (a->stage != b->stage || a->stage != BOOTSTRAP_ACCEPTED)
         return a->stage > b->stage;
     return a->record.epoch != b->record.epoch ? a->record.epoch > b->record.epoch
                                               : a->record.id > b->record.id;
 }
 
 /* A write that has failed may be on disk nevertheless, so it is repeated before anything else. */
-static bool is_saving(const struct founding *f)
+static bool is_saving(const struct group_bootstrap *f)
 {
-    return f->job.kind == FOUNDING_SAVE && (f->busy || f->job_error != 0);
+    return f->job.kind == BOOTSTRAP_SAVE && (f->busy || f->job_error != 0);
 }
 
 /* May this node still take part in an attempt? */
-static bool is_undecided(const struct founding *f)
+static bool is_undecided(const struct group_bootstrap *f)
 {
-    return f->saved.stage == FOUNDING_NONE && f->learned.stage == FOUNDING_NONE && !is_saving(f);
+    return f->saved.stage == BOOTSTRAP_NONE && f->learned.stage == BOOTSTRAP_NONE && !is_saving(f);
 }
 
-static void promise(struct founding *f, const struct founding_record *attempt)
+static void promise(struct group_bootstrap *f, const struct founding_record *attempt)
 {
     f->attempt = *attempt;
-    f->attempt_stage = FOUNDING_PROMISED;
+    f->attempt_stage = BOOTSTRAP_PROMISED;
     f->has_voters = false;
     f->nonce = random_id(f);
 }
@@ -199,7 +201,7 @@ static void promise(struct founding *f, const struct founding_record *attempt)
 /* ---- what the ring says ---- */
 
 /* Every owner was a member when a record was published, or has joined members that had it. */
-static bool removes_all_witnesses(const struct founding *f)
+static bool removes_all_witnesses(const struct group_bootstrap *f)
 {
     const struct member_ring *r = &f->members->ring;
 
@@ -212,17 +214,17 @@ static bool removes_all_witnesses(const struct founding *f)
     return true;
 }
 
-static void mark_ring(struct founding *f)
+static void mark_ring(struct group_bootstrap *f)
 {
     struct membership *m = f->members;
     struct member_founding mark = m->ring.founding;
 
-    if (m->ring.epoch == 0 || founding_is_foreign(f))
+    if (m->ring.epoch == 0 || group_bootstrap_is_foreign(f))
         return;
     const struct founding_saved *best =
-        f->saved.stage == FOUNDING_PUBLISHED ? &f->saved : &f->learned;
+        f->saved.stage == BOOTSTRAP_PUBLISHED ? &f->saved : &f->learned;
 
-    if (best->stage == FOUNDING_PUBLISHED && !COORD_BUG(FOUNDING_RING_UNMARKED))
+    if (best->stage == BOOTSTRAP_PUBLISHED && !COORD_BUG(FOUNDING_RING_UNMARKED))
         mark = (struct member_founding){best->record.id, best->record.databases};
     else if (mark.id == 0 && removes_all_witnesses(f) && !COORD_BUG(FOUNDING_NO_WITNESS))
         mark.id = MEMBER_FOUNDING_UNKNOWN;
@@ -232,68 +234,68 @@ static void mark_ring(struct founding *f)
     m->host.changed(m->host.arg, MEMBER_CHANGED_RING);
 }
 
-static bool may_found(const struct founding *f)
+static bool may_bootstrap(const struct group_bootstrap *f)
 {
     const struct member_ring *r = &f->members->ring;
 
     return is_undecided(f) && r->founding.id == 0 && !r->datacenter.added;
 }
 
-bool founding_is_lost(const struct founding *f)
+bool group_bootstrap_is_lost(const struct group_bootstrap *f)
 {
     return f->members->ring.founding.id == MEMBER_FOUNDING_UNKNOWN && is_current(f, &f->ring) &&
            is_undecided(f) && all_answered(f);
 }
 
-void founding_force(struct founding *f, uint64_t id)
+void group_bootstrap_force(struct group_bootstrap *f, uint64_t id)
 {
-    ASSERT(founding_is_lost(f) && id % 2 == 1);
+    ASSERT(group_bootstrap_is_lost(f) && id % 2 == 1);
     f->learned = (struct founding_saved){
-        .stage = FOUNDING_PUBLISHED,
+        .stage = BOOTSTRAP_PUBLISHED,
         .record = {.id = id, .epoch = f->ring.epoch, .databases = f->databases}};
     mark_ring(f);
 }
 
 /* ---- whom it waits for ---- */
 
-static bool has_reached(const struct founding *f, uint16_t member, uint8_t stage)
+static bool has_reached(const struct group_bootstrap *f, uint16_t member, uint8_t stage)
 {
-    const struct founding_peer *p = &f->peer[member];
+    const struct group_bootstrap_peer *p = &f->peer[member];
 
     if (member == own_index(f))
         return own_stage(f) >= stage;
     return p->id == own_record(f)->id && p->stage >= stage;
 }
 
-static enum founding_wait obstacle(const struct founding *f, uint16_t member)
+static enum group_bootstrap_wait obstacle(const struct group_bootstrap *f, uint16_t member)
 {
     const struct member_row *row = row_of(f, member);
-    const struct founding_peer *p = &f->peer[member];
+    const struct group_bootstrap_peer *p = &f->peer[member];
 
     if (row != NULL && row->m.protocol < PROTOCOL_GROUPS)
-        return FOUNDING_WAITS_PROTOCOL;
+        return BOOTSTRAP_WAITS_PROTOCOL;
     if (row == NULL || row->m.state >= MEMBER_FAULTY)
-        return FOUNDING_WAITS_DOWN;
+        return BOOTSTRAP_WAITS_DOWN;
     if (p->nonce != 0 && p->databases != f->databases)
-        return FOUNDING_WAITS_DATABASES;
-    return FOUNDING_WAITS_NOT;
+        return BOOTSTRAP_WAITS_DATABASES;
+    return BOOTSTRAP_WAITS_NOT;
 }
 
-static bool is_required(const struct founding *f, uint16_t member)
+static bool is_required(const struct group_bootstrap *f, uint16_t member)
 {
     return takes_part(f, member) &&
-           !(COORD_BUG(FOUNDING_SKIPS_OLD) && obstacle(f, member) == FOUNDING_WAITS_PROTOCOL);
+           !(COORD_BUG(FOUNDING_SKIPS_OLD) && obstacle(f, member) == BOOTSTRAP_WAITS_PROTOCOL);
 }
 
-static bool all_ready(const struct founding *f)
+static bool all_ready(const struct group_bootstrap *f)
 {
     for (uint16_t i = 0; i < f->members->ring.count; i++)
-        if (is_required(f, i) && obstacle(f, i) != FOUNDING_WAITS_NOT)
+        if (is_required(f, i) && obstacle(f, i) != BOOTSTRAP_WAITS_NOT)
             return false;
     return true;
 }
 
-static bool all_reached(const struct founding *f, uint8_t stage)
+static bool all_reached(const struct group_bootstrap *f, uint8_t stage)
 {
     for (uint16_t i = 0; i < f->members->ring.count; i++)
         if (is_required(f, i) && !has_reached(f, i, stage))
@@ -301,28 +303,29 @@ static bool all_reached(const struct founding *f, uint8_t stage)
     return true;
 }
 
-enum founding_wait founding_waits_for(const struct founding *f, uint16_t member)
+enum group_bootstrap_wait group_bootstrap_waits_for(const struct group_bootstrap *f,
+                                                    uint16_t member)
 {
-    if (founding_id(f) != 0)
-        return FOUNDING_WAITS_NOT;
-    if (!takes_part(f, member) || (is_undecided(f) && !may_found(f))) {
-        bool asks = is_undecided(f) && (coordinates(f) || !may_found(f));
+    if (group_bootstrap_id(f) != 0)
+        return BOOTSTRAP_WAITS_NOT;
+    if (!takes_part(f, member) || (is_undecided(f) && !may_bootstrap(f))) {
+        bool asks = is_undecided(f) && (coordinates(f) || !may_bootstrap(f));
 
-        return asks && owes_answer(f, member) ? FOUNDING_WAITS_ANSWER : FOUNDING_WAITS_NOT;
+        return asks && owes_answer(f, member) ? BOOTSTRAP_WAITS_ANSWER : BOOTSTRAP_WAITS_NOT;
     }
-    if (obstacle(f, member) != FOUNDING_WAITS_NOT || !all_ready(f))
+    if (obstacle(f, member) != BOOTSTRAP_WAITS_NOT || !all_ready(f))
         return obstacle(f, member);
-    uint8_t stage = f->saved.stage != FOUNDING_NONE ? FOUNDING_ACCEPTED
-                    : f->has_voters                 ? FOUNDING_CREATED
-                                                    : FOUNDING_PROMISED;
+    uint8_t stage = f->saved.stage != BOOTSTRAP_NONE ? BOOTSTRAP_ACCEPTED
+                    : f->has_voters                  ? BOOTSTRAP_CREATED
+                                                     : BOOTSTRAP_PROMISED;
     bool waits = coordinates(f) ? !has_reached(f, member, stage) : member == coordinator(f);
 
-    return waits ? FOUNDING_WAITS_ANSWER : FOUNDING_WAITS_NOT;
+    return waits ? BOOTSTRAP_WAITS_ANSWER : BOOTSTRAP_WAITS_NOT;
 }
 
 /* ---- sending ---- */
 
-static size_t encode_voters(const struct founding_voters *v, uint8_t out[VOTERS_BYTES])
+static size_t encode_voters(const struct group_bootstrap_voters *v, uint8_t out[VOTERS_BYTES])
 {
     size_t len = 0;
 
@@ -336,7 +339,8 @@ static size_t encode_voters(const struct founding_voters *v, uint8_t out[VOTERS_
     return len;
 }
 
-static void send_state(struct founding *f, const struct member_row *to, uint64_t echo, bool answer)
+static void send_state(struct group_bootstrap *f, const struct member_row *to, uint64_t echo,
+                       bool answer)
 {
     const struct member_host *host = &f->members->host;
     const struct founding_record *record = own_record(f);
@@ -358,7 +362,7 @@ static void send_state(struct founding *f, const struct member_row *to, uint64_t
     host->send(host->arg, to->m.address, to->m.gossip_port, &m, 1, 1);
 }
 
-static bool ask(struct founding *f, uint16_t member)
+static bool send_request(struct group_bootstrap *f, uint16_t member)
 {
     if (!can_answer(f, member))
         return false;
@@ -368,25 +372,25 @@ static bool ask(struct founding *f, uint16_t member)
 
 /* The coordinator asks all members until it knows that they have the id. The others ask the coordinator,
  * and one more member in case the coordinator is down or lacks the record. */
-static void send_round(struct founding *f, uint64_t now_us)
+static void send_round(struct group_bootstrap *f, uint64_t now_us)
 {
     const struct member_conf *conf = &f->members->conf;
     uint16_t count = f->members->ring.count;
-    bool published = f->saved.stage == FOUNDING_PUBLISHED;
+    bool published = f->saved.stage == BOOTSTRAP_PUBLISHED;
 
     if (coordinates(f)) {
         for (uint16_t i = 0; i < count; i++)
-            if (!has_reached(f, i, FOUNDING_PUBLISHED))
-                ask(f, i);
+            if (!has_reached(f, i, BOOTSTRAP_PUBLISHED))
+                send_request(f, i);
     } else if (!published) {
-        ask(f, coordinator(f));
+        send_request(f, coordinator(f));
     }
     for (uint16_t tries = 0; tries < count && (published || !coordinates(f)); tries++) {
         f->next_peer = (uint16_t)((f->next_peer + 1) % count);
-        if ((published || f->next_peer != coordinator(f)) && ask(f, f->next_peer))
+        if ((published || f->next_peer != coordinator(f)) && send_request(f, f->next_peer))
             break;
     }
-    if (published || f->learned.stage == FOUNDING_PUBLISHED)
+    if (published || f->learned.stage == BOOTSTRAP_PUBLISHED)
         f->send_at_us = now_us + COMPARE_PROBES * conf->probe_interval_us;
     else
         f->send_at_us = now_us + (all_ready(f) ? conf->probe_timeout_us : conf->probe_interval_us);
@@ -394,7 +398,8 @@ static void send_round(struct founding *f, uint64_t now_us)
 
 /* ---- receiving ---- */
 
-static bool decode_voters(const struct founding *f, struct slice in, struct founding_voters *out)
+static bool decode_voters(const struct group_bootstrap *f, struct slice in,
+                          struct group_bootstrap_voters *out)
 {
     size_t at = 0;
 
@@ -417,44 +422,44 @@ static bool decode_voters(const struct founding *f, struct slice in, struct foun
     return at == in.len;
 }
 
-static void learn(struct founding *f, const struct founding_saved *theirs)
+static void learn(struct group_bootstrap *f, const struct founding_saved *theirs)
 {
-    if (f->saved.stage == FOUNDING_PUBLISHED)
+    if (f->saved.stage == BOOTSTRAP_PUBLISHED)
         return;
     if (theirs->record.databases != f->databases)
-        f->host.refuse(f->host.arg, FOUNDING_OTHER_DATABASES, &theirs->record);
+        f->host.refuse(f->host.arg, BOOTSTRAP_OTHER_DATABASES, &theirs->record);
     else if (supersedes(theirs, &f->learned))
         f->learned = *theirs;
 }
 
 /* A record from outside the members that take part. It must not compete with another that they may be publishing. */
-static void learn_published(struct founding *f, const struct founding_record *record)
+static void learn_published(struct group_bootstrap *f, const struct founding_record *record)
 {
-    const struct founding_saved theirs = {.stage = FOUNDING_PUBLISHED, .record = *record};
+    const struct founding_saved theirs = {.stage = BOOTSTRAP_PUBLISHED, .record = *record};
 
-    if (f->saved.stage == FOUNDING_NONE ? !is_saving(f) : f->saved.record.id == record->id)
+    if (f->saved.stage == BOOTSTRAP_NONE ? !is_saving(f) : f->saved.record.id == record->id)
         learn(f, &theirs);
 }
 
-static void learn_from_ring(struct founding *f)
+static void learn_from_ring(struct group_bootstrap *f)
 {
     const struct member_founding *mark = &f->members->ring.founding;
 
-    if (member_founding_is_known(mark) && f->saved.stage != FOUNDING_PUBLISHED &&
-        f->learned.stage != FOUNDING_PUBLISHED && all_answered(f))
+    if (member_founding_is_known(mark) && f->saved.stage != BOOTSTRAP_PUBLISHED &&
+        f->learned.stage != BOOTSTRAP_PUBLISHED && all_answered(f))
         learn_published(f, &(struct founding_record){.id = mark->id,
                                                      .epoch = f->ring.epoch,
                                                      .databases = mark->databases});
 }
 
 /* The coordinator of this node's ring asks for a promise, or orders the creation of the replicas. */
-static int join_attempt(struct founding *f, const struct founding_record *attempt,
+static int join_attempt(struct group_bootstrap *f, const struct founding_record *attempt,
                         struct slice voters)
 {
-    if (COORD_BUG(FOUNDING_SECOND_RECORD) && f->saved.stage == FOUNDING_ACCEPTED && !f->busy &&
+    if (COORD_BUG(FOUNDING_SECOND_RECORD) && f->saved.stage == BOOTSTRAP_ACCEPTED && !f->busy &&
         attempt->id != f->saved.record.id)
         f->saved = f->learned = (struct founding_saved){0};
-    if (!may_found(f) || attempt->databases != f->databases)
+    if (!may_bootstrap(f) || attempt->databases != f->databases)
         return 0;
     if (attempt->id != f->attempt.id)
         promise(f, attempt);
@@ -464,53 +469,54 @@ static int join_attempt(struct founding *f, const struct founding_record *attemp
     return f->has_voters ? 0 : -ERR_FORMAT;
 }
 
-static bool is_silent(const struct founding *f)
+static bool is_silent(const struct group_bootstrap *f)
 {
     return !is_enabled(f) || f->members->ring.epoch == 0 || f->members->split.checking ||
-           founding_is_foreign(f);
+           group_bootstrap_is_foreign(f);
 }
 
 /* Take note of what a member says. */
-static int take_state(struct founding *f, uint16_t member, const struct gossip_FOUNDING *g)
+static int take_state(struct group_bootstrap *f, uint16_t member, const struct gossip_FOUNDING *g)
 {
     const struct founding_saved theirs = {
         .stage = g->stage,
         .record = {.id = g->id, .epoch = g->id_epoch, .databases = g->databases}};
-    struct founding_peer *p = &f->peer[member];
+    struct group_bootstrap_peer *p = &f->peer[member];
     bool same_ring = member_ring_compare(f->members, g->epoch, g->proposer.data) == 0;
 
     p->nonce = g->nonce;
     p->databases = g->databases;
     if (g->echo != f->nonce && !COORD_BUG(FOUNDING_STALE_ECHO))
         return 0;
-    if (g->stage < FOUNDING_ACCEPTED && !same_ring)
+    if (g->stage < BOOTSTRAP_ACCEPTED && !same_ring)
         return 0;
     if (g->id != p->id || g->stage > p->stage)
         p->stage = g->stage;
     p->id = g->id;
     p->answered = true;
     if (!takes_part(f, member)) {
-        if (g->stage == FOUNDING_PUBLISHED && !COORD_BUG(FOUNDING_FORMER_IGNORED))
+        if (g->stage == BOOTSTRAP_PUBLISHED && !COORD_BUG(FOUNDING_FORMER_IGNORED))
             learn_published(f, &theirs.record);
         return 0;
     }
-    if (g->stage == FOUNDING_PUBLISHED && f->saved.stage == FOUNDING_PUBLISHED &&
+    if (g->stage == BOOTSTRAP_PUBLISHED && f->saved.stage == BOOTSTRAP_PUBLISHED &&
         g->id != f->saved.record.id)
         f->rival = f->members->ring.id[member];
-    if (g->stage >= FOUNDING_ACCEPTED)
+    if (g->stage >= BOOTSTRAP_ACCEPTED)
         learn(f, &theirs);
-    else if (g->stage != FOUNDING_NONE && member == coordinator(f) && own_index(f) != RING_NO_OWNER)
+    else if (g->stage != BOOTSTRAP_NONE && member == coordinator(f) &&
+             own_index(f) != RING_NO_OWNER)
         return join_attempt(f, &theirs.record, g->voters);
     return 0;
 }
 
-int founding_receive(struct founding *f, const struct node_id *sender,
-                     const struct gossip_FOUNDING *g)
+int group_bootstrap_receive(struct group_bootstrap *f, const struct node_id *sender,
+                            const struct gossip_FOUNDING *g)
 {
     const struct member_row *row = member_find(f->members, sender);
 
-    if (g->nonce == 0 || g->proposer.len != NODE_ID_BYTES || g->stage > FOUNDING_PUBLISHED ||
-        (g->stage == FOUNDING_NONE) != (g->id == 0) || g->databases < 1 ||
+    if (g->nonce == 0 || g->proposer.len != NODE_ID_BYTES || g->stage > BOOTSTRAP_PUBLISHED ||
+        (g->stage == BOOTSTRAP_NONE) != (g->id == 0) || g->databases < 1 ||
         g->databases > LIMIT_DATABASES)
         return -ERR_FORMAT;
     if (row == NULL || row == &f->members->row[0] || is_silent(f))
@@ -529,12 +535,13 @@ int founding_receive(struct founding *f, const struct node_id *sender,
 
 /* ---- the disk ---- */
 
-static void start_job(struct founding *f, enum founding_job_kind kind,
+static void start_job(struct group_bootstrap *f, enum group_bootstrap_job_kind kind,
                       const struct founding_saved *saved)
 {
     ASSERT(!f->busy);
-    f->job = (struct founding_job){.kind = kind, .saved = *saved, .self = f->members->row[0].m.id};
-    for (uint32_t db = 0; kind == FOUNDING_CREATE && db < LIMIT_DATABASES; db++) {
+    f->job = (struct group_bootstrap_job){
+        .kind = kind, .saved = *saved, .self = f->members->row[0].m.id};
+    for (uint32_t db = 0; kind == BOOTSTRAP_CREATE && db < LIMIT_DATABASES; db++) {
         f->job.voter_count[db] = f->voters.count[db];
         for (uint32_t i = 0; i < f->voters.count[db]; i++)
             f->job.voters[db][i] = f->members->ring.id[f->voters.member[db][i]];
@@ -543,13 +550,13 @@ static void start_job(struct founding *f, enum founding_job_kind kind,
     f->host.start_job(f->host.arg, &f->job);
 }
 
-void founding_job_done(struct founding *f, int status, uint64_t now_us)
+void group_bootstrap_job_done(struct group_bootstrap *f, int status, uint64_t now_us)
 {
     ASSERT(f->busy);
     f->busy = false;
-    if (f->job.kind == FOUNDING_DROP && status == -ERR_EXISTS) {
+    if (f->job.kind == BOOTSTRAP_DROP && status == -ERR_EXISTS) {
         if (!COORD_BUG(FOUNDING_DROPS_KEYS)) {
-            f->host.refuse(f->host.arg, FOUNDING_OWN_KEYS, &f->saved.record);
+            f->host.refuse(f->host.arg, BOOTSTRAP_OWN_KEYS, &f->saved.record);
             return;
         }
         status = 0;
@@ -559,28 +566,28 @@ void founding_job_done(struct founding *f, int status, uint64_t now_us)
         f->job_at_us = now_us + JOB_RETRY_US;
         return;
     }
-    if (f->job.kind != FOUNDING_CREATE)
+    if (f->job.kind != BOOTSTRAP_CREATE)
         f->saved = f->job.saved;
     else if (f->job.saved.record.id == f->attempt.id)
-        f->attempt_stage = FOUNDING_CREATED;
+        f->attempt_stage = BOOTSTRAP_CREATED;
     f->send_at_us = 0;
 }
 
 /* The state that this node should have on disk now. */
-static struct founding_saved next_saved(const struct founding *f)
+static struct founding_saved next_saved(const struct group_bootstrap *f)
 {
     struct founding_saved next = supersedes(&f->learned, &f->saved) ? f->learned : f->saved;
     bool standalone = member_ring_is_standalone(&f->members->ring);
 
-    if (coordinates(f) && next.stage == FOUNDING_NONE && f->attempt_stage == FOUNDING_CREATED &&
-        (all_reached(f, FOUNDING_CREATED) || COORD_BUG(FOUNDING_NO_REPLICAS))) {
+    if (coordinates(f) && next.stage == BOOTSTRAP_NONE && f->attempt_stage == BOOTSTRAP_CREATED &&
+        (all_reached(f, BOOTSTRAP_CREATED) || COORD_BUG(FOUNDING_NO_REPLICAS))) {
         next.record = f->attempt;
-        next.stage = standalone ? FOUNDING_PUBLISHED : FOUNDING_ACCEPTED;
+        next.stage = standalone ? BOOTSTRAP_PUBLISHED : BOOTSTRAP_ACCEPTED;
         next.alone = current_version(f);
-    } else if (coordinates(f) && f->saved.stage == FOUNDING_ACCEPTED &&
+    } else if (coordinates(f) && f->saved.stage == BOOTSTRAP_ACCEPTED &&
                next.record.id == f->saved.record.id &&
-               (all_reached(f, FOUNDING_ACCEPTED) || COORD_BUG(FOUNDING_PUBLISHED_EARLY))) {
-        next.stage = FOUNDING_PUBLISHED;
+               (all_reached(f, BOOTSTRAP_ACCEPTED) || COORD_BUG(FOUNDING_PUBLISHED_EARLY))) {
+        next.stage = BOOTSTRAP_PUBLISHED;
     }
     if (next.alone.epoch != 0)
         next.alone = standalone ? current_version(f) : (struct member_version){0};
@@ -594,16 +601,16 @@ static bool same_saved(const struct founding_saved *a, const struct founding_sav
            node_id_equal(&a->alone.proposer, &b->alone.proposer);
 }
 
-static void start_due_job(struct founding *f)
+static void start_due_job(struct group_bootstrap *f)
 {
     if (is_saving(f)) {
         const struct founding_saved again = f->job.saved;
 
-        start_job(f, FOUNDING_SAVE, &again);
+        start_job(f, BOOTSTRAP_SAVE, &again);
         return;
     }
-    if (founding_is_foreign(f)) {
-        start_job(f, FOUNDING_DROP, &(struct founding_saved){0});
+    if (group_bootstrap_is_foreign(f)) {
+        start_job(f, BOOTSTRAP_DROP, &(struct founding_saved){0});
         return;
     }
     if (is_silent(f) || index_of(f, &f->members->row[0].m.id) == RING_NO_OWNER)
@@ -611,17 +618,17 @@ static void start_due_job(struct founding *f)
     const struct founding_saved next = next_saved(f);
 
     /* A former member needs the id to hand its replicas over. */
-    if (own_index(f) == RING_NO_OWNER && next.stage != FOUNDING_PUBLISHED)
+    if (own_index(f) == RING_NO_OWNER && next.stage != BOOTSTRAP_PUBLISHED)
         return;
     if (!same_saved(&next, &f->saved))
-        start_job(f, FOUNDING_SAVE, &next);
-    else if (is_undecided(f) && f->has_voters && f->attempt_stage == FOUNDING_PROMISED)
-        start_job(f, FOUNDING_CREATE, &(struct founding_saved){.record = f->attempt});
+        start_job(f, BOOTSTRAP_SAVE, &next);
+    else if (is_undecided(f) && f->has_voters && f->attempt_stage == BOOTSTRAP_PROMISED)
+        start_job(f, BOOTSTRAP_CREATE, &(struct founding_saved){.record = f->attempt});
 }
 
 /* ---- the coordinator ---- */
 
-static bool all_former_answered(const struct founding *f)
+static bool all_former_answered(const struct group_bootstrap *f)
 {
     for (uint16_t i = 0; i < f->members->ring.count; i++)
         if (!takes_part(f, i) && owes_answer(f, i))
@@ -629,15 +636,15 @@ static bool all_former_answered(const struct founding *f)
     return true;
 }
 
-static void coordinate(struct founding *f)
+static void coordinate(struct group_bootstrap *f)
 {
-    if (f->attempt_stage == FOUNDING_NONE && all_ready(f) && all_former_answered(f)) {
+    if (f->attempt_stage == BOOTSTRAP_NONE && all_ready(f) && all_former_answered(f)) {
         promise(f, &(struct founding_record){
                        .id = random_id(f), .epoch = f->ring.epoch, .databases = f->databases});
         f->send_at_us = 0;
     }
-    if (f->attempt_stage == FOUNDING_PROMISED && !f->has_voters &&
-        (all_reached(f, FOUNDING_PROMISED) || COORD_BUG(FOUNDING_NO_PROMISES))) {
+    if (f->attempt_stage == BOOTSTRAP_PROMISED && !f->has_voters &&
+        (all_reached(f, BOOTSTRAP_PROMISED) || COORD_BUG(FOUNDING_NO_PROMISES))) {
         memset(&f->voters, 0, sizeof f->voters);
         f->host.place(f->host.arg, &f->voters);
         f->has_voters = true;
@@ -645,7 +652,7 @@ static void coordinate(struct founding *f)
     }
 }
 
-uint64_t founding_step(struct founding *f, uint64_t now_us)
+uint64_t group_bootstrap_step(struct group_bootstrap *f, uint64_t now_us)
 {
     uint64_t next_us = now_us + f->members->conf.probe_interval_us;
 
@@ -653,7 +660,7 @@ uint64_t founding_step(struct founding *f, uint64_t now_us)
     mark_ring(f);
     if (!is_silent(f))
         learn_from_ring(f);
-    if (!is_silent(f) && coordinates(f) && may_found(f))
+    if (!is_silent(f) && coordinates(f) && may_bootstrap(f))
         coordinate(f);
     if (!f->busy && now_us >= f->job_at_us)
         start_due_job(f);
