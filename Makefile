@@ -131,7 +131,7 @@ help:
 	@echo 'make test-differential  compare replies with redis-server for ROUNDS=N seeds, from SEED=N on'
 	@echo 'make test-monitoring  check the metrics, alert rules and dashboard with promtool'
 	@echo 'make test-page     test the status page in Chromium; make screenshot renews docs/status-page.png'
-	@echo 'make lint          check formatting and include rules; run clang-tidy, flake8 and mypy'
+	@echo 'make lint          check formatting and include rules; run clang-tidy, flake8, mypy, ShellCheck and ESLint'
 	@echo 'make sim           run the simulator over SEEDS=A-B (default $(SEEDS))'
 	@echo 'make crash         test the storage engine against STATES=N power cuts (default $(STATES))'
 	@echo 'make soak          inject random faults into one data centre, then two, each for SECONDS=N (default 60); SEED=N repeats it'
@@ -276,6 +276,7 @@ demo:
 	@scripts/demo
 
 lint:
+	@scripts/install-deps --lint
 	@scripts/lint --all
 
 format:

@@ -13,10 +13,10 @@ module.exports = async ({ url, id }) => {
   app.get('/logout', (q, r, next) => q.session.destroy((e) => (e ? next(e) : r.json('bye'))));
   const server = app.listen(0, '127.0.0.1');
   await require('node:events').once(server, 'listening');
-  let cookie = '';
+  const headers = new Map();
   const get = async (path) => {
-    const r = await fetch(`http://127.0.0.1:${server.address().port}${path}`, { headers: { cookie } });
-    cookie = r.headers.get('set-cookie')?.split(';')[0] ?? cookie;
+    const r = await fetch(`http://127.0.0.1:${server.address().port}${path}`, { headers });
+    if (r.headers.has('set-cookie')) headers.set('cookie', r.headers.get('set-cookie').split(';')[0]);
     return r.json();
   };
   await get('/add/tea');

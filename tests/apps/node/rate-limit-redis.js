@@ -8,6 +8,8 @@ module.exports = async ({ url, id, fail }) => {
   const store = new RedisStore({ prefix: `${id}:`, sendCommand: (...args) => client.sendCommand(args) });
   app.use(rateLimit({ windowMs: 600000, limit: 3, store }));
   app.get('/', (q, r) => r.send('hi'));
+  // Express recognises an error handler by its four parameters.
+  // eslint-disable-next-line no-unused-vars
   app.use((e, q, r, next) => fail(e));
   const server = app.listen(0, '127.0.0.1');
   await require('node:events').once(server, 'listening');
