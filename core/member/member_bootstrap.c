@@ -68,12 +68,12 @@ static bool are_spread(const struct seed_rows *seeds)
     return false;
 }
 
-static uint64_t datacenter_id(const struct seed_rows *founders)
+static uint64_t datacenter_id(const struct seed_rows *dc_seeds)
 {
     uint64_t hash = 0;
 
-    for (uint32_t i = 0; i < founders->count; i++)
-        hash = hash64_seed(founders->row[i]->m.id.b, NODE_ID_BYTES, hash);
+    for (uint32_t i = 0; i < dc_seeds->count; i++)
+        hash = hash64_seed(dc_seeds->row[i]->m.id.b, NODE_ID_BYTES, hash);
     return hash | 1;
 }
 
@@ -141,12 +141,12 @@ enum bootstrap {
 };
 
 /* Whoever knows this data centre's ring will tell it. Bootstrapping another would only lose against it. */
-static bool are_ready(const struct membership *m, const struct seed_rows *founders)
+static bool are_ready(const struct membership *m, const struct seed_rows *dc_seeds)
 {
     bool mine = false;
 
-    for (uint32_t i = 0; i < founders->count; i++) {
-        const struct member_row *row = founders->row[i];
+    for (uint32_t i = 0; i < dc_seeds->count; i++) {
+        const struct member_row *row = dc_seeds->row[i];
 
         mine |= row == &m->row[0];
         if (row != &m->row[0] &&
@@ -185,9 +185,9 @@ static void list_datacenters(struct membership *m, const struct seed_rows *seeds
     bool standbys = true;
 
     for (uint32_t i = 0; i < seeds->count; i++) {
-        const struct seed_rows founders = seeds_named(seeds, seeds->row[i]->m.datacenter);
+        const struct seed_rows dc_seeds = seeds_named(seeds, seeds->row[i]->m.datacenter);
         struct datacenter_entry e = {
-            .id = datacenter_id(&founders), .rank = list->count, .state = DATACENTER_ACTIVE};
+            .id = datacenter_id(&dc_seeds), .rank = list->count, .state = DATACENTER_ACTIVE};
 
         memcpy(e.name, seeds->row[i]->m.datacenter, sizeof e.name);
         if (i == 0)
@@ -214,7 +214,7 @@ static struct node_id bootstrap_proposer(const struct member_ring *r)
     return member_derived_proposer(from, (size_t)(at - from));
 }
 
-static bool claim_ring(struct membership *m, const struct seed_rows *founders)
+static bool claim_ring(struct membership *m, const struct seed_rows *dc_seeds)
 {
     struct ring_view *view = &m->scratch;
     struct member_ring *r = &m->ring;
@@ -223,20 +223,20 @@ static bool claim_ring(struct membership *m, const struct seed_rows *founders)
     view->q_bits = m->conf.q_bits;
     view->n = m->conf.n;
     view->self = RING_NO_OWNER;
-    view->member_count = (uint16_t)founders->count;
-    for (uint32_t i = 0; i < founders->count; i++)
-        view->members[i] = founders->row[i]->m;
+    view->member_count = (uint16_t)dc_seeds->count;
+    for (uint32_t i = 0; i < dc_seeds->count; i++)
+        view->members[i] = dc_seeds->row[i]->m;
     if (claim_found(view) != 0)
         return false;
     r->epoch = 1;
     r->q_bits = m->conf.q_bits;
     r->n = m->conf.n;
-    r->count = (uint16_t)founders->count;
-    for (uint32_t i = 0; i < founders->count; i++) {
-        r->id[i] = founders->row[i]->m.id;
+    r->count = (uint16_t)dc_seeds->count;
+    for (uint32_t i = 0; i < dc_seeds->count; i++) {
+        r->id[i] = dc_seeds->row[i]->m.id;
         r->left[i] = 0;
         r->going[i] = MEMBER_STAYS;
-        r->weight[i] = founders->row[i]->m.weight;
+        r->weight[i] = dc_seeds->row[i]->m.weight;
         r->written_off[i] = false;
     }
     memcpy(r->owner, view->owner, sizeof r->owner);
@@ -264,9 +264,9 @@ void member_try_bootstrap(struct membership *m)
     if (m->ring.epoch != 0 || m->conf.join_only || !meet_seeds(m, &seeds))
         return;
     enum bootstrap how = are_spread(&seeds) ? judge_remote_seeds(m, &seeds) : BOOTSTRAP_ALONE;
-    const struct seed_rows founders = how == BOOTSTRAP_ALONE ? seeds : seeds_named(&seeds, label);
+    const struct seed_rows dc_seeds = how == BOOTSTRAP_ALONE ? seeds : seeds_named(&seeds, label);
 
-    if (how == BOOTSTRAP_NOT_YET || !are_ready(m, &founders) || !claim_ring(m, &founders))
+    if (how == BOOTSTRAP_NOT_YET || !are_ready(m, &dc_seeds) || !claim_ring(m, &dc_seeds))
         return;
     /* A data centre that comes later takes the minimum from the rings of the others. */
     if (m->conf.auto_protocol_min && how != BOOTSTRAP_LATER)
@@ -276,7 +276,7 @@ void member_try_bootstrap(struct membership *m)
     if (how == BOOTSTRAP_ALONE) {
         memset(&m->datacenters.list, 0, sizeof m->datacenters.list);
     } else {
-        own->id = datacenter_id(&founders);
+        own->id = datacenter_id(&dc_seeds);
         own->added = own->id != m->datacenters.list.origin;
         memcpy(own->name, label, sizeof own->name);
     }

@@ -499,12 +499,12 @@ static void start(uint8_t first)
     const bool sharded = first == '#' || first == '%';
     const struct group_set_options options = {
         .election_ms = ELECTION_MS, .timeout_ms = TIMEOUT_MS, .sessions = 2, .batch_bytes = 256};
-    struct raft_member founders[NODES];
+    struct raft_member voters[NODES];
 
     world = (struct world){.now_ms = 1, .sharded = sharded};
     rand_seed(&world.random, 1);
     for (int i = 0; i < NODES; i++)
-        founders[i] = (struct raft_member){.node = views[0].members[i].id, .voter = i + 1u};
+        voters[i] = (struct raft_member){.node = views[0].members[i].id, .voter = i + 1u};
     for (int i = 0; i < NODES; i++) {
         struct node *n = &world.nodes[i];
         const struct group_set_host host = {.context = n,
@@ -519,7 +519,7 @@ static void start(uint8_t first)
                                             .suspend = sharded ? suspend_request : NULL};
         struct raft_stored stored;
 
-        ASSERT(raft_bootstrap(founders, NODES, founders[i].voter, &stored) == 0);
+        ASSERT(raft_bootstrap(voters, NODES, voters[i].voter, &stored) == 0);
         n->replicas[0].disk = new_disk(&stored);
         views[i].shards[DATABASE] = (struct ring_shards){0};
         for (int member = 0; member < NODES; member++)

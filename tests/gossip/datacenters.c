@@ -292,8 +292,8 @@ bool datacenters_check(uint64_t seed, unsigned runs)
         {"bootstrap", bootstrap},
         {"join and leave", join_and_leave},
         {"both leave", both_leave},
-        {"removed site returns", removed_dc_returns},
-        {"removed site removes another", removed_dc_removes},
+        {"removed DC returns", removed_dc_returns},
+        {"removed DC removes another", removed_dc_removes},
     };
     bool ok = true;
 

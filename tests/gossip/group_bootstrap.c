@@ -280,7 +280,7 @@ static unsigned host_send(void *arg, const char *address, uint16_t port, const s
     if (to < 0)
         return 1;
     REQUIRE(w, w->kit.node[to].m.row[0].m.protocol >= PROTOCOL_GROUPS,
-            "a founding message is sent to a node that does not speak protocol 3");
+            "a bootstrap message is sent to a node that does not speak protocol 3");
     ASSERT(letter.message.voters.len <= sizeof letter.voters);
     memcpy(letter.proposer, letter.message.proposer.data, NODE_ID_BYTES);
     memcpy(letter.voters, letter.message.voters.data, letter.message.voters.len);
@@ -368,7 +368,7 @@ static void require_bootstrapped(struct world *w, unsigned i)
     heal(w);
     while (!is_bootstrapped(w, i) && w->kit.now_us < end_us && w->failure == NULL)
         tick(w);
-    REQUIRE(w, is_bootstrapped(w, i), "the founding does not complete");
+    REQUIRE(w, is_bootstrapped(w, i), "the bootstrap does not complete");
 }
 
 /* ---- nodes and faults ---- */

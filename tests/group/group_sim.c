@@ -267,7 +267,7 @@ static void create(uint64_t seed, bool sharded, bool placed, bool log)
         sharded_run_choose();
     if (world.followers)
         follower_run_choose();
-    LOG("groups: %u nodes, N %u, %u groups, timeout %u ms, streams %u, batch %u bytes", nodes,
+    LOG("groups: %u nodes, N %u, %u groups, timeout %u ms, sessions %u, batch %u bytes", nodes,
         p->replicas, world.group_count, p->timeout_ms, p->sessions, p->batch_bytes);
     FOR_NODES (n) {
         n->number = (int)(n - world.nodes);

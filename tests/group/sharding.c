@@ -46,7 +46,8 @@ static struct ring_shards read_replicas(struct node *n)
     FOR_SHARDS (g) {
         worker_status(n, g, &s);
         if (s.era > world.era[g] && map.is_open[g])
-            world_fail("creation: an attempt has founded group %u again, although it was open", g);
+            world_fail("creation: an attempt has bootstrapped group %u again, although it was open",
+                       g);
         world.era[g] = (uint32_t)max_u64(world.era[g], s.era);
         map.is_open[g] |= s.shards.bits > 0 && s.era == world.era[g];
         if (s.shards.announced_bits > world.shard_bits || s.shards.bits > s.shards.announced_bits)

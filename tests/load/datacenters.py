@@ -24,14 +24,14 @@ DATABASE = 1
 FAULT_AT_S, LOAD_AFTER_FAULT_S = 1, 6
 
 
-class Sites(Clockwise):
+class Datacenters(Clockwise):
     """Data centres of equal size, with one worker in each node. The load goes to the first."""
 
     def __init__(self, count: int, size: int = 3) -> None:
         super().__init__("clockwise", count * size, 1, "databases=2",
                          up=("--datacenters", count, "--delay", ROUND_TRIP))
-        self.sites = [self.targets[first:first + size] for first in range(0, self.nodes, size)]
-        self.targets = self.sites[0]
+        self.dcs = [self.targets[first:first + size] for first in range(0, self.nodes, size)]
+        self.targets = self.dcs[0]
 
     def run(self, *words: object) -> str:
         code, text = self.script(*words)
@@ -55,7 +55,7 @@ class Sites(Clockwise):
     def fields(self, section: str, line: str) -> list[dict[str, str]]:
         """A line of INFO, from each node of the first data centre that has it."""
         found = []
-        for target in self.sites[0]:
+        for target in self.dcs[0]:
             with connect(target) as node:
                 if text := node.info(section).get(line):
                     found.append(dict(field.split("=") for field in text.split(",")))
@@ -66,7 +66,7 @@ class Sites(Clockwise):
             return all(remote["backlog_objects"] == "0" for remote in self.fields("datacenters", "datacenter1"))
 
         wait_for("the end of the backlog", has_shipped, PATIENCE_S)
-        with connect(self.sites[1][0]) as node:
+        with connect(self.dcs[1][0]) as node:
             wait_for(f"the arrival of {keys} keys", lambda: node("DBSIZE") >= keys, PATIENCE_S)
 
     def traffic(self) -> int:
@@ -77,16 +77,16 @@ class Sites(Clockwise):
         try:
             return self.load(args, *flags)
         finally:
-            self.targets = self.sites[0]
+            self.targets = self.dcs[0]
 
 
 def connect(target: str) -> Redis:
     return Redis(int(target.split(":")[1]))
 
 
-def compare_latency(args: Namespace, report: Report, state: str, two: Sites, alone: Sites) -> None:
+def compare_latency(args: Namespace, report: Report, state: str, two: Datacenters, alone: Datacenters) -> None:
     for name, (test, *flags) in LATENCY_TESTS.items():
-        results: dict[Sites, list[dict[str, int]]] = {two: [], alone: []}
+        results: dict[Datacenters, list[dict[str, int]]] = {two: [], alone: []}
         for _ in range(args.rounds):
             for system in random.sample(list(results), 2):
                 results[system].append(system.load(args, "--keys", LATENCY_KEYS, "--rate", LATENCY_RATE,
@@ -99,7 +99,7 @@ def compare_latency(args: Namespace, report: Report, state: str, two: Sites, alo
 
 
 def latency(args: Namespace, report: Report) -> None:
-    with running(Sites(2)) as two, running(Sites(1)) as alone:
+    with running(Datacenters(2)) as two, running(Datacenters(1)) as alone:
         for system in (two, alone):
             system.settle()
             system.load(args, "--keys", LATENCY_KEYS, "--unique")
@@ -111,9 +111,9 @@ def latency(args: Namespace, report: Report) -> None:
 
 def visibility(args: Namespace, report: Report) -> None:
     delays_ms = []
-    with running(Sites(2)) as system:
+    with running(Datacenters(2)) as system:
         system.settle()
-        with connect(system.sites[0][0]) as writer, connect(system.sites[1][0]) as reader:
+        with connect(system.dcs[0][0]) as writer, connect(system.dcs[1][0]) as reader:
             for number in range(VISIBILITY_SAMPLES):
                 began = time.monotonic()
                 writer("SET", f"key:{number}", b"v" * args.size)
@@ -127,7 +127,7 @@ def visibility(args: Namespace, report: Report) -> None:
 
 
 def traffic(args: Namespace, report: Report) -> None:
-    with running(Sites(2)) as system:
+    with running(Datacenters(2)) as system:
         system.settle()
         before = system.traffic()
         written = system.load(args, "--unique", "--keys", TRAFFIC_KEYS, "--size", TRAFFIC_BYTES, "--rate", TRAFFIC_RATE,
@@ -139,7 +139,7 @@ def traffic(args: Namespace, report: Report) -> None:
 
 
 def catchup(args: Namespace, report: Report) -> None:
-    with running(Sites(2)) as system:
+    with running(Datacenters(2)) as system:
         system.settle()
         system.run("cut")
         written = system.load(args, "--unique", "--depth", 16, "--seconds", PATIENCE_S)["set"]
@@ -147,12 +147,12 @@ def catchup(args: Namespace, report: Report) -> None:
                  lambda: all(remote["cut_off"] == "1" for remote in system.fields("datacenters", "datacenter1")))
         system.run("heal")
         began = time.monotonic()
-        with connect(system.sites[1][0]) as node:
+        with connect(system.dcs[1][0]) as node:
             wait_for("the arrival of a key", lambda: node("DBSIZE") > 0, PATIENCE_S)
         first = time.monotonic() - began
         system.await_shipped(written["ok"])
         took = time.monotonic() - began
-        lost = system.load_at(system.sites[1], args, "--verify", "--depth", 16)["lost"]
+        lost = system.load_at(system.dcs[1], args, "--verify", "--depth", 16)["lost"]
     show(report, f"catching up on {args.keys:,} keys", written["ok"] / took, "/s", 5000, 30000,
          f"{took:.1f} s, the first key after {first:.1f} s; {written['failed']} errors, {lost} lost",
          written["failed"] + lost, case=CASE)
@@ -160,7 +160,7 @@ def catchup(args: Namespace, report: Report) -> None:
 
 def pause(args: Namespace, report: Report) -> None:
     results = []
-    with running(Sites(3, size=2)) as system:
+    with running(Datacenters(3, size=2)) as system:
         system.settle()
         system.place("--survive", "datacenter")
         # The survivors cannot tell a cut from a loss, and only a cut can be repeated.
@@ -170,7 +170,7 @@ def pause(args: Namespace, report: Report) -> None:
             wait_for("a leader at home",
                      lambda: any(group["role"] == "leader" for group in system.fields("groups", f"group{DATABASE}")))
             results.append(system.load_at(
-                system.sites[1] + system.sites[2], args, "--database", DATABASE, "--unique", "--verify",
+                system.dcs[1] + system.dcs[2], args, "--database", DATABASE, "--unique", "--verify",
                 "--from", number * args.keys, "--keys", (number + 1) * args.keys, "--clients", 8,
                 "--seconds", FAULT_AT_S + LOAD_AFTER_FAULT_S,
                 "--at", f"{FAULT_AT_S}:{ROOT}/scripts/cluster {fault} dc1 -d {system.dir}"))
@@ -196,18 +196,18 @@ def pipeline_seconds(target: str) -> float:
 
 
 def pipeline(args: Namespace, report: Report) -> None:
-    with running(Sites(2, size=1)) as system:
+    with running(Datacenters(2, size=1)) as system:
         system.settle()
-        home, remote = (pipeline_seconds(site[0]) for site in system.sites)
+        home, remote = (pipeline_seconds(dc[0]) for dc in system.dcs)
     show(report, f"round trips for {PIPELINE:,} remote GETs", round((remote - home) / ROUND_TRIP_S, 1), "x", 6, 1,
          f"{1000 * remote:.0f} ms, at home {1000 * home:.0f} ms", case=CASE)
 
 
 def copy(args: Namespace, report: Report) -> None:
     seconds = []
-    with running(Sites(2, size=1)) as system, connect(system.sites[1][0]) as remote:
+    with running(Datacenters(2, size=1)) as system, connect(system.dcs[1][0]) as remote:
         system.settle()
-        with connect(system.sites[0][0]) as node:
+        with connect(system.dcs[0][0]) as node:
             node("SELECT", DATABASE)
             value, keys = os.urandom(COPY_VALUE_BYTES), (COPY_MIB << 20) // COPY_VALUE_BYTES
             errors = keys - node.pipeline([("SET", f"key:{number}", value) for number in range(keys)]).count("OK")

@@ -116,13 +116,13 @@ def a_shard_without_a_majority_looks_failed():
 
 @case
 def a_cut_between_data_centres_shows_its_lag():
-    sites = lib_http.Cluster(2, 1, ["partitions=8", "databases=3", "suspicion_timeout=2s"], datacenters=2)
-    browser.open(sites.http_port(2))
+    dcs = lib_http.Cluster(2, 1, ["partitions=8", "databases=3", "suspicion_timeout=2s"], datacenters=2)
+    browser.open(dcs.http_port(2))
     browser.wait_for("#reasons", "2 of 2 nodes are up in 2 data centres")
     equal(browser.texts(".datacenter b"), ["dc2", "dc1"])
     browser.wait_for(".loss", "nothing")
-    sites.cut()
-    sites.write(2, "value", range(100))
+    dcs.cut()
+    dcs.write(2, "value", range(100))
     browser.wait_for("#reasons", "dc1 lags by")
     browser.wait_for(".loss", "the writes of the last")
     browser.wait_for(".datacenter", "suspended for")

@@ -328,7 +328,7 @@ void database_follow_waiter(const struct clients *c, struct conn *conn, struct s
 
     ASSERT(pipeline.len == sizeof moved);
     memcpy(&moved, pipeline.data, sizeof moved);
-    /* The connection's request numbers are those of the old shard's stream. */
+    /* The connection's request numbers are those of the old shard's forwarding session. */
     if (conn != NULL)
         conn->order = (struct group_pipeline){
             .group = moved.group, .waiter = moved.waiter, .pipeline_id = conn->order.pipeline_id};

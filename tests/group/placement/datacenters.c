@@ -31,7 +31,7 @@ static void add_dc(enum datacenter_state state)
     uint8_t dc = world.dc_count++;
 
     world.dcs[dc] = (struct dc){.id = rand_next(&world.rand) | 1, .state = state};
-    LOG("site %u begins", dc);
+    LOG("DC %u begins", dc);
     rings_bootstrap(dc, chance(60) ? 2 : 1 + below(MOST_NODES));
 }
 
@@ -52,7 +52,7 @@ void datacenters_bootstrap(void)
     p->destructive = false;
     for (uint32_t dcs = chance(60) ? 3 : 2 + below(3); dcs > 0; dcs--)
         add_dc(DATACENTER_ACTIVE);
-    LOG("%u sites, %lu ms apart", world.dc_count, world.distance_ms);
+    LOG("%u DCs, %lu ms apart", world.dc_count, world.distance_ms);
 }
 
 void datacenters_place(uint32_t database, enum ring_survival survive)
@@ -62,8 +62,8 @@ void datacenters_place(uint32_t database, enum ring_survival survive)
     p->home = datacenters_any_of(datacenters_active());
     p->survive = (uint8_t)survive;
     p->replicas_in = chance(30) ? 0 : (uint8_t)below(1u << world.dc_count);
-    LOG("database %u is to be in site %u, survive a %s, and have replicas in sites 0x%x", database,
-        p->home, survive == RING_SURVIVE_ZONE ? "zone" : "site", p->replicas_in);
+    LOG("database %u is to be in DC %u, survive a %s, and have replicas in DCs 0x%x", database,
+        p->home, survive == RING_SURVIVE_ZONE ? "zone" : "DC", p->replicas_in);
     rings_gossip();
 }
 
@@ -136,7 +136,7 @@ void datacenters_kill(uint8_t dc, bool noticed)
 
 void datacenters_end(uint8_t dc, enum datacenter_state state)
 {
-    LOG("site %u is %s", dc, datacenter_state_name(state));
+    LOG("DC %u is %s", dc, datacenter_state_name(state));
     datacenters_kill(dc, false);
     FOR_NODES (n) {
         if (!n->used || n->side != dc)
@@ -158,7 +158,7 @@ static void start_all(struct worker *unused)
 static void mend(struct worker *unused)
 {
     (void)unused;
-    LOG("the sites are connected");
+    LOG("the DCs are connected");
     memset(world.cut, 0, sizeof world.cut);
     rings_gossip();
 }
@@ -193,7 +193,7 @@ static void advance(uint8_t dc)
          (__builtin_popcount(datacenters_active()) <= 2 || chance(50))))
         return;
     s->state++;
-    LOG("site %u is %s", dc, datacenter_state_name(s->state));
+    LOG("DC %u is %s", dc, datacenter_state_name(s->state));
     rings_gossip();
 }
 
@@ -207,12 +207,12 @@ static void inject(struct worker *unused)
     if (!world.bootstrapped)
         return;
     if (kind < 2) {
-        LOG("site %u is cut off from %s", dc, kind == 0 ? "all" : "one");
+        LOG("DC %u is cut off from %s", dc, kind == 0 ? "all" : "one");
         datacenters_cut(1u << dc, kind == 0 ? UINT32_MAX : 1u << below(world.dc_count));
         rings_gossip();
         world_later(mend, NULL, below(2500));
     } else if (kind == 2) {
-        LOG("site %u fails", dc);
+        LOG("DC %u fails", dc);
         datacenters_kill(dc, chance(50));
         world_later(start_all, NULL, below(2500));
     } else if (kind < 7) {
@@ -238,7 +238,7 @@ void datacenters_finish_leaving(void)
         uint8_t dc = (uint8_t)__builtin_ctz(left);
 
         if (has_replicas(dc))
-            world_fail("placement: site %u leaves, but keeps a replica", dc);
+            world_fail("placement: DC %u leaves, but keeps a replica", dc);
         datacenters_end(dc, DATACENTER_LEFT);
     }
 }

@@ -211,7 +211,7 @@ static struct node *most_advanced(uint8_t dc, uint32_t group)
         }
     }
     if (survivor == NULL)
-        world_fail("failover: site %u has no copy of group %u", dc, group);
+        world_fail("failover: DC %u has no copy of group %u", dc, group);
     return survivor;
 }
 
@@ -253,7 +253,7 @@ static void split(uint8_t dc)
         if (d->status == 0 && d->reply.data[0] == '+')
             return;
     }
-    world_fail("failover: site %u cannot split the database", dc);
+    world_fail("failover: DC %u cannot split the database", dc);
 }
 
 /* The checkers. */
@@ -343,7 +343,7 @@ static void lose_home(enum conduct conduct)
     drill.writers = UINT32_MAX;
     run(QUIET_MS / 2);
     await(copies_are_usable, "a replica never becomes usable");
-    LOG("drill: site %u falls silent, with conduct %d", drill.home, conduct);
+    LOG("drill: DC %u falls silent, with conduct %d", drill.home, conduct);
     datacenters_cut(1u << drill.home, UINT32_MAX);
     if (conduct == HOME_IS_DEAD)
         datacenters_kill(drill.home, false);
@@ -369,7 +369,7 @@ static void lose_home(enum conduct conduct)
 /* Messages between the workers flow before gossip does. */
 static void regain_home(void)
 {
-    LOG("drill: site %u returns", drill.home);
+    LOG("drill: DC %u returns", drill.home);
     memset(world.cut, 0, sizeof world.cut);
     if (chance(30))
         faults_kill_node(direct_worker()->node, true);

@@ -32,7 +32,7 @@ static void check_wish(uint32_t group)
     int home = wish->nodes[0]->side;
 
     if (home != p->home && (datacenters_active() >> p->home & 1))
-        world_fail("placement: group %u is to be led from site %d", group, home);
+        world_fail("placement: group %u is to be led from DC %d", group, home);
     FOR_DCS(dc)
     {
         uint32_t voters = voters_in(group, dc), learners = 0;
@@ -41,12 +41,12 @@ static void check_wish(uint32_t group)
         for (uint32_t i = wish->count; i < wish->count + wish->learners; i++)
             learners += wish->nodes[i]->side == dc;
         if (voters > 0 && (!is_active || (p->survive == RING_SURVIVE_ZONE && dc != home)))
-            world_fail("placement: group %u is to have a voter in site %u", group, dc);
+            world_fail("placement: group %u is to have a voter in DC %u", group, dc);
         if (should_survive_any_dc(group) && !survives(group, dc))
-            world_fail("placement: group %u would not survive site %u", group, dc);
+            world_fail("placement: group %u would not survive DC %u", group, dc);
         if (learners !=
             ((p->replicas_in >> dc & 1) && voters == 0 && world.dcs[dc].state <= DATACENTER_ACTIVE))
-            world_fail("placement: group %u is to have %u non-voting replicas in site %u", group,
+            world_fail("placement: group %u is to have %u non-voting replicas in DC %u", group,
                        learners, dc);
     }
 }
@@ -119,7 +119,7 @@ static void check_no_dc_has_majority(uint32_t group)
     }
     FOR_DCS(dc)
     if (2 * voters[dc] > all)
-        world_fail("placement: site %u has %u of the %u voters of group %u during a move", dc,
+        world_fail("placement: DC %u has %u of the %u voters of group %u during a move", dc,
                    voters[dc], all, group);
 }
 
@@ -150,7 +150,7 @@ static void check_copies_stay(uint32_t group)
     for (uint32_t i = 0; i < wishes[group].count + wishes[group].learners; i++)
         wanted |= 1u << wishes[group].nodes[i]->side;
     if ((copies[group].dcs & ~now) != 0 && (wanted & ~now) != 0)
-        world_fail("placement: group %u moves from sites 0x%x to 0x%x, and has copies only in 0x%x",
+        world_fail("placement: group %u moves from DCs 0x%x to 0x%x, and has copies only in 0x%x",
                    group, copies[group].dcs, wanted, now);
 }
 
@@ -239,7 +239,7 @@ static void drill_cut(void)
     uint8_t dc = datacenters_any_of(datacenters_active());
 
     run_without_errors();
-    LOG("drill: site %u is cut off", dc);
+    LOG("drill: DC %u is cut off", dc);
     excuse_minorities(dc);
     datacenters_cut(1u << dc, UINT32_MAX);
     rings_gossip();
@@ -264,7 +264,7 @@ static void drill_hiccup(void)
     world_run(5 * (uint64_t)ELECTION_MS);
     FOR_ALL_GROUPS (g)
         if (find_leader(g, &s) == NULL || s.term != terms[g])
-            world_fail("stability: a pause between the sites deposes the leader of group %u", g);
+            world_fail("stability: a pause between the DCs deposes the leader of group %u", g);
 }
 
 /* The preferred leader stays down. */
@@ -342,7 +342,7 @@ static void drill_destruction(void)
     if (!world.profile.disaster && !all_survive(dc))
         return;
     run_without_errors();
-    LOG("drill: site %u is destroyed", dc);
+    LOG("drill: DC %u is destroyed", dc);
     excuse_minorities(dc);
     datacenters_kill(dc, chance(30));
     world_run(QUIET_MS);

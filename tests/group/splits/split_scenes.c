@@ -71,7 +71,7 @@ void split_scenes_outlive_an_attempt(void)
     if (is_superseded && world.seed / 10 % 2 == 1) {
         hold_all_switches(true);
         world.bootstrap_lost = false;
-        progress_await(is_bootstrapped_again, "the later attempt does not found its shards");
+        progress_await(is_bootstrapped_again, "the later attempt does not bootstrap its shards");
         world.bootstrap_lost = true; /* or the copies of the two drivers would restart each other */
         world_run(2 * (uint64_t)ELECTION_MS);
     }
