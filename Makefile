@@ -259,7 +259,7 @@ test-asan-units:
 
 # Those whose code runs in several threads, or in processes that share memory. store_faults has its own malloc,
 # shm_dump starts a program.
-TSAN_TESTS := $(filter-out store_faults shm_dump,$(filter store_% shm_%,$(notdir $(UNIT))))
+TSAN_TESTS ?= $(filter-out store_faults shm_dump,$(filter store_% shm_%,$(notdir $(UNIT))))
 
 tsan-units:
 	@$(MAKE) --no-print-directory -j2 SAN=thread $(addprefix build/thread/tests/,$(TSAN_TESTS))
