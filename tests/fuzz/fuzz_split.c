@@ -11,7 +11,7 @@ enum step { BEGIN_COPY, INGEST, INSTALL, SWEEP, STEP_KINDS };
 #define STEPS 32
 #define ROWS  4 /* of a background step */
 
-/* The conditions are those of core/linearizable/shard/shard_source.c. */
+/* The conditions are those of core/linearizable/shard/shard_ingest.c. */
 static void ingest(struct data_txn *txn, bool begins, struct slice records)
 {
     struct data_split split = data_split_load(txn);

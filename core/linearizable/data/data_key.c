@@ -353,7 +353,7 @@ void data_key_flush(struct data_txn *txn)
     }
     state->keys = state->expiring = state->loading = 0;
     state->foreign_keys = state->foreign_expiring = 0;
-    state->splitting &= ~(uint64_t)DATA_SPLIT_TRIMS;
+    data_split_advance(txn, DATA_SPLIT_END_TRIM);
     data_count_restart(state);
     txn->first_bytes = 0;
     data_change_begin_named(txn, (struct hash128){0}, slice_str(""), DATA_OP_FLUSHDB);

@@ -10,6 +10,47 @@
 #include "base/varint_record.h"
 #include "core/linearizable/data/data_shard.h"
 
+/* A shard's stage is state.splitting without DATA_SPLIT_HAS_GOAL.
+ *
+ *             ◄──BEGIN_COPY──          ──BEGIN_TRIM──►
+ *   COPYING                   SETTLED                   TRIMMING
+ *             ───END_COPY───►   │ ▲    ◄───END_TRIM───    │ ▲
+ *                        FREEZE │ │ THAW           FREEZE │ │ THAW
+ *                               ▼ │    ──BEGIN_TRIM──►    ▼ │
+ *                             FROZEN                    FROZEN_UNTRIMMED
+ *                                      ◄───END_TRIM───
+ *
+ *   SETTLED           All its keys are its own, by the bits that it has.
+ *   COPYING           It is new, and has no key. A copy is under the next epoch, until that is opened or discarded.
+ *   TRIMMING          It serves, and may have *foreign keys*, which have moved to another shard. The state row counts
+ *                     them. Scans and backups skip them, and they expire and are evicted silently. Otherwise a key
+ *                     would appear twice, or have two events.
+ *   FROZEN            A forced recovery has left it behind the map. It serves no key. It reclaims no row, because the
+ *                     repair reads those of an earlier epoch.
+ *   FROZEN_UNTRIMMED  The same, with foreign keys.
+ *
+ * FREEZE, BEGIN_TRIM and END_TRIM may be repeated. */
+enum data_split_stage {
+    DATA_STAGE_SETTLED = 0,
+    DATA_STAGE_COPYING = DATA_SPLIT_COPIES,
+    DATA_STAGE_TRIMMING = DATA_SPLIT_TRIMS,
+    DATA_STAGE_FROZEN = DATA_SPLIT_MERGES,
+    DATA_STAGE_FROZEN_UNTRIMMED = DATA_SPLIT_MERGES | DATA_SPLIT_TRIMS
+};
+
+enum data_split_event {
+    DATA_SPLIT_BEGIN_COPY,
+    DATA_SPLIT_END_COPY,
+    DATA_SPLIT_BEGIN_TRIM,
+    DATA_SPLIT_END_TRIM,
+    DATA_SPLIT_FREEZE,
+    DATA_SPLIT_THAW
+};
+
+/* The only way to change the stage. The stage comes from the disk and most events from a peer. So a transition that the
+ * diagram lacks is no assertion: it fails the transaction with -ERR_FORMAT, or with -ERR_CORRUPT for an unknown stage. */
+void data_split_advance(struct data_txn *txn, enum data_split_event event);
+
 /* What an operator has asked for. Shard 0 keeps it. */
 struct data_split_goal {
     uint64_t bits; /* 0: no split is in progress */

@@ -50,6 +50,47 @@ void data_split_save(struct data_txn *txn, const struct data_split *split)
     data_txn_put(txn, data_split_row(&key), &value, 1);
 }
 
+/* Stages. */
+
+static const struct {
+    enum data_split_stage from;
+    enum data_split_event event;
+    enum data_split_stage to;
+} transitions[] = {
+    {DATA_STAGE_SETTLED, DATA_SPLIT_BEGIN_COPY, DATA_STAGE_COPYING},
+    {DATA_STAGE_SETTLED, DATA_SPLIT_BEGIN_TRIM, DATA_STAGE_TRIMMING},
+    {DATA_STAGE_SETTLED, DATA_SPLIT_END_TRIM, DATA_STAGE_SETTLED},
+    {DATA_STAGE_SETTLED, DATA_SPLIT_FREEZE, DATA_STAGE_FROZEN},
+    {DATA_STAGE_COPYING, DATA_SPLIT_END_COPY, DATA_STAGE_SETTLED},
+    {DATA_STAGE_TRIMMING, DATA_SPLIT_BEGIN_TRIM, DATA_STAGE_TRIMMING},
+    {DATA_STAGE_TRIMMING, DATA_SPLIT_END_TRIM, DATA_STAGE_SETTLED},
+    {DATA_STAGE_TRIMMING, DATA_SPLIT_FREEZE, DATA_STAGE_FROZEN_UNTRIMMED},
+    {DATA_STAGE_FROZEN, DATA_SPLIT_BEGIN_TRIM, DATA_STAGE_FROZEN_UNTRIMMED},
+    {DATA_STAGE_FROZEN, DATA_SPLIT_END_TRIM, DATA_STAGE_FROZEN},
+    {DATA_STAGE_FROZEN, DATA_SPLIT_FREEZE, DATA_STAGE_FROZEN},
+    {DATA_STAGE_FROZEN, DATA_SPLIT_THAW, DATA_STAGE_SETTLED},
+    {DATA_STAGE_FROZEN_UNTRIMMED, DATA_SPLIT_BEGIN_TRIM, DATA_STAGE_FROZEN_UNTRIMMED},
+    {DATA_STAGE_FROZEN_UNTRIMMED, DATA_SPLIT_END_TRIM, DATA_STAGE_FROZEN},
+    {DATA_STAGE_FROZEN_UNTRIMMED, DATA_SPLIT_FREEZE, DATA_STAGE_FROZEN_UNTRIMMED},
+    {DATA_STAGE_FROZEN_UNTRIMMED, DATA_SPLIT_THAW, DATA_STAGE_TRIMMING},
+};
+
+void data_split_advance(struct data_txn *txn, enum data_split_event event)
+{
+    uint64_t goal = txn->state.splitting & DATA_SPLIT_HAS_GOAL;
+    uint64_t stage = txn->state.splitting & ~goal;
+    bool is_known = false;
+
+    for (size_t i = 0; i < sizeof transitions / sizeof *transitions; i++) {
+        is_known |= transitions[i].from == stage;
+        if (transitions[i].from == stage && transitions[i].event == event) {
+            txn->state.splitting = goal | transitions[i].to;
+            return;
+        }
+    }
+    data_txn_fail(txn, is_known ? -ERR_FORMAT : -ERR_CORRUPT);
+}
+
 /* The copy. */
 
 static uint64_t staged_epoch(const struct data_txn *txn)
@@ -63,8 +104,11 @@ void data_split_discard_copy(struct data_txn *txn)
 
     if (!(state->splitting & DATA_SPLIT_COPIES))
         return;
-    ASSERT(state->keys == 0);
-    state->splitting &= ~(uint64_t)DATA_SPLIT_COPIES;
+    /* Only a malformed intent puts a key beside a copy. */
+    if (state->keys > 0)
+        data_txn_fail(txn, -ERR_FORMAT);
+    data_split_advance(txn, DATA_SPLIT_END_COPY);
+    /* Skip the copy's epoch. The next copy would otherwise inherit keys that have been deleted since. */
     if (!COORD_BUG(GROUP_SPLIT_KEEPS_OLD_COPY))
         state->epoch += 2;
     state->revision = max_u64(state->revision, state->epoch);
@@ -75,7 +119,7 @@ void data_split_begin_copy(struct data_txn *txn)
 {
     ASSERT(txn->state.shard_bits == 0 && txn->state.keys == 0 && !txn->state.loading);
     data_split_discard_copy(txn);
-    txn->state.splitting |= DATA_SPLIT_COPIES;
+    data_split_advance(txn, DATA_SPLIT_BEGIN_COPY);
 }
 
 static void remove_head(struct data_txn *txn, struct data_split_copy *copy, struct hash128 id,
@@ -164,7 +208,7 @@ void data_split_add_records(struct data_txn *txn, struct data_split_copy *copy,
 {
     struct data_effect record;
 
-    ASSERT(txn->state.splitting & DATA_SPLIT_COPIES);
+    ASSERT(txn->state.splitting & DATA_SPLIT_COPIES || txn->error != 0);
     while (records.len > 0 && txn->error == 0)
         if (data_effects_next(&records, &record) != 0 || !add_record(txn, copy, &record))
             data_txn_fail(txn, -ERR_FORMAT);
@@ -178,7 +222,7 @@ void data_split_begin_trim(struct data_txn *txn)
 
     split.trim_position = 0;
     data_split_save(txn, &split);
-    txn->state.splitting |= DATA_SPLIT_TRIMS;
+    data_split_advance(txn, DATA_SPLIT_BEGIN_TRIM);
     data_count_restart(&txn->state);
 }
 
@@ -222,7 +266,7 @@ bool data_split_trim_step(struct data_txn *txn, uint32_t most)
     split.trim_position = id.high;
     data_split_save(txn, &split);
     if (!more) {
-        state->splitting &= ~(uint64_t)DATA_SPLIT_TRIMS;
+        data_split_advance(txn, DATA_SPLIT_END_TRIM);
         state->foreign_keys = state->foreign_expiring = 0;
     }
     return more && txn->error == 0;

@@ -1,4 +1,8 @@
-/* The Raft groups of new shards: one empty replica of each starts an era, and its leader adds the other voters. */
+/* The Raft groups of new shards: one empty replica of each starts an era, and its leader adds the other voters.
+ *
+ * Two replicas that started the same era would give a shard two histories. So the era's number is an *attempt* that
+ * shard 0 has logged. Only the driver that has logged it chooses replicas for it, and only one for each shard. A later
+ * attempt supersedes an earlier one. */
 #include "core/linearizable/shard/shard_split.h"
 
 /* Any replica may bootstrap a shard if the preferred leader has not offered to within this many times election_timeout. A driver
@@ -7,6 +11,7 @@
 
 /* A replica. */
 
+/* A shard that opened before it had its voters would keep its keys on a single node. */
 static bool has_voters(const struct group_replica *r)
 {
     const struct ring_view *view = r->set->view;
@@ -24,7 +29,8 @@ static bool has_voters(const struct group_replica *r)
     return voters > r->wanted_count / 2 && config->index <= raft_committed(r->raft);
 }
 
-/* A forced recovery of shard 0 can forget the attempts, and this node may not have the map yet. */
+/* A new era would replace an open shard with an empty one. A forced recovery of shard 0 can forget the attempts,
+ * and this node may not have the map yet. */
 static bool has_opened(const struct group_replica *r)
 {
     struct group_status status;
@@ -48,6 +54,7 @@ void shard_bootstrap_on_request(struct group_replica *r, struct group_peer from,
     uint32_t era = raft_era_rank(status.vote.era);
     bool is_open = era < m->attempt && has_opened(r) && !GROUP_BUG(SHARD_BOOTSTRAPS_OPEN_SHARD);
 
+    /* The request names a voter ID, so a node that has lost its disk does not start the same era again. */
     if (era < m->attempt && !is_open && status.recoverable && m->voter == status.vote.voter)
         (void)group_set_force_recover(s, r->group, attempt);
     else if (era < m->attempt && !is_open && status.recoverable)

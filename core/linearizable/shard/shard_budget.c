@@ -24,6 +24,7 @@ static size_t held_bytes(const struct shard_reservation *r)
 
 static bool fits(const struct shard_budget *b, const struct shard_reservation *r, size_t bytes)
 {
+    /* Large transactions leave a quarter free, so that small ones do not wait behind them. */
     size_t limit = is_small(b, bytes) ? b->limit : b->limit - b->limit / 4;
 
     return bytes <= held_bytes(r) || b->used - held_bytes(r) + bytes <= limit;

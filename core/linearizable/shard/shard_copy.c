@@ -4,6 +4,24 @@
 /* So many pairs at a time pass their rows for the first time. The others have not begun, or only follow changes. */
 #define FIRST_PASSES 4
 
+/* Within a run. forget() ends the run in any state. */
+static const uint8_t may_follow[] = {
+    [PAIR_IDLE] = 1 << PAIR_READING,
+    [PAIR_READING] = 1 << PAIR_READ | 1 << PAIR_SKIPPED,
+    [PAIR_READ] = 1 << PAIR_INGESTING,
+    [PAIR_INGESTING] = 1 << PAIR_IDLE | 1 << PAIR_READ | 1 << PAIR_SKIPPED,
+    [PAIR_SKIPPED] = 0,
+};
+
+static void enter(struct shard_pair *pair, enum shard_pair_state next)
+{
+    ASSERT(may_follow[pair->state] & 1 << next);
+    INVARIANT(pair->run != 0 && pair->step <= pair->page);
+    INVARIANT(!pair->caught_up || pair->has_passed_end);
+    INVARIANT((next != PAIR_IDLE && next != PAIR_READING) || buf_len(&pair->records) == 0);
+    pair->state = next;
+}
+
 static uint32_t new_shard_of(const struct shard_split *split, const struct shard_pair *pair)
 {
     return (uint32_t)(pair - split->pairs) + shard_split_pairs(split);
@@ -62,9 +80,9 @@ static void request(struct shard_split *split, struct shard_pair *pair)
     if (!submit(split, pair, pair->state == PAIR_READ ? SHARD_INGEST : SHARD_PAGE)) {
         pair->due_ms = split->all->set->now_ms + group_retry_ms(split->all->set);
     } else if (pair->state == PAIR_READ) {
-        pair->state = PAIR_INGESTING;
+        enter(pair, PAIR_INGESTING);
     } else {
-        pair->state = PAIR_READING;
+        enter(pair, PAIR_READING);
         pair->lock = split->lock;
     }
 }
@@ -139,7 +157,7 @@ static bool on_page(struct shard_split *split, struct shard_pair *pair, struct s
     pair->read_bytes += info.read_bytes;
     pair->page++;
     pair->due_ms = 0;
-    pair->state = info.shard_bits < split->bits ? PAIR_READ : PAIR_SKIPPED;
+    enter(pair, info.shard_bits < split->bits ? PAIR_READ : PAIR_SKIPPED);
     throttle(split, info.read_bytes);
     return true;
 }
@@ -160,8 +178,8 @@ static bool on_ingested(struct shard_split *split, struct shard_pair *pair, stru
         pair->old_shard.complete != 0 &&
         (split->lock != 0 || bytes <= 4 * (size_t)s->options.slice_bytes || pair->page % 8 == 0);
     pair->due_ms = pair->caught_up ? s->now_ms + s->options.election_ms : 0;
-    pair->state = pair->new_shard.shard_bits == 0 ? PAIR_IDLE : PAIR_SKIPPED;
     buf_free(&pair->records);
+    enter(pair, pair->new_shard.shard_bits == 0 ? PAIR_IDLE : PAIR_SKIPPED);
     return true;
 }
 
@@ -179,8 +197,10 @@ static void on_answer(struct shard_split *split, struct shard_pair *pair, int st
         split->failure = DATA_SPLIT_NO_SPACE;
     if (kind == SHARD_WAIT)
         split->progress_ms = s->now_ms;
+    /* The new shard recognises a repeated INGEST. The old shard cannot repeat a PAGE, because it has forgotten the
+     * changes that were in it. */
     if (ingests && status == -ERR_UNAVAILABLE)
-        pair->state = PAIR_READ;
+        enter(pair, PAIR_READ);
     else
         start_again(split, pair);
 }
@@ -194,6 +214,7 @@ void shard_copy_on_reply(struct shard_router *all, uint64_t serial, uint32_t sha
                                       ? &split->pairs[shard % shard_split_pairs(split)]
                                       : NULL;
 
+        /* The answer may belong to a run that has ended. */
         if (pair == NULL || pair->run != serial)
             continue;
         ASSERT(pair->state == (shard == new_shard_of(split, pair) ? PAIR_INGESTING : PAIR_READING));

@@ -6,6 +6,7 @@
  *               logs. Until then, a forced recovery from one of them may need the foreign keys. */
 #include "core/linearizable/shard/shard_history.h"
 #include "core/linearizable/shard/shard_locks.h"
+#include "core/linearizable/shard/shard_source.h"
 #include "core/linearizable/shard/shard_split.h"
 
 static bool is_in_map(const struct group_replica *r)
@@ -50,6 +51,8 @@ void shard_inquiry_wake(struct group_set *s)
 bool shard_inquiry_sweep(struct group_batch *b, const struct data_txn *txn)
 {
     struct group_inquiry *q = &b->lead->inquiry;
+    /* If the trim did not wait for every voter and standby, a new shard's survivor could lack keys that this shard
+     * has deleted. */
     bool waits = txn->state.splitting & DATA_SPLIT_TRIMS && shard_router_recovers(b->set) &&
                  !GROUP_BUG(SPLIT_TRIMS_EARLY);
     uint8_t bits = waits ? (uint8_t)txn->state.shard_bits : 0;

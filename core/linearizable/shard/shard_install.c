@@ -98,7 +98,8 @@ static void set_goal(struct install *in, struct slice value)
     data_split_save(in->txn, &split);
 }
 
-/* The revisions go on from the old shard's, in its era, so that every WATCH holds. */
+/* The shard goes on from the old shard's revision, era of revisions and time, and the copy has brought the deletion
+ * table. Otherwise a WATCH would miss a change, or fail without one. */
 static void open_copy(struct install *in, struct slice value)
 {
     struct data_state *state = &in->txn->state;
@@ -112,7 +113,7 @@ static void open_copy(struct install *in, struct slice value)
         return;
     }
     in->opened = true;
-    state->splitting &= ~(uint64_t)DATA_SPLIT_COPIES;
+    data_split_advance(in->txn, DATA_SPLIT_END_COPY);
     state->epoch++;
     state->keys = split.copy.keys;
     state->expiring = split.copy.expiring;
@@ -128,6 +129,8 @@ static void open_copy(struct install *in, struct slice value)
     data_split_save(in->txn, &split);
 }
 
+/* The old shard keeps its deduplication table. So it still answers a repeated write to a key that has moved, which
+ * would otherwise run again in the new shard. */
 static void note_move(struct install *in, struct slice value)
 {
     struct data_txn *txn = in->txn;
@@ -143,6 +146,8 @@ static void note_move(struct install *in, struct slice value)
         state->foreign_keys += min_u64(m.keys, data_state_keys(state));
         state->foreign_expiring += min_u64(m.expiring, data_state_expiring(state));
     }
+    /* Without this record, a reader of the change stream would miss the later changes of the keys that have
+     * moved. */
     txn->changes.out = in->records;
     data_change_begin_named(txn, (struct hash128){0}, slice_str(""), DATA_OP_SPLIT);
     data_change_add_integer(txn, (int64_t)m.shard);
@@ -266,6 +271,7 @@ void shard_install(struct data_txn *txn, struct slice intent)
     /* The transaction holds the locks, and has seen its keys before they expired. */
     txn->guarded = false;
     txn->keeps_expired = !COORD_BUG(GROUP_SHARD_INSTALL_EXPIRES);
+    /* Other shards may have installed their intents already, so no limit may refuse this one. */
     txn->installs = !COORD_BUG(GROUP_SHARD_INSTALL_LIMITED);
     txn->changes.out = NULL;
     data_txn_start_command(txn);

@@ -17,9 +17,9 @@ struct parked {
 };
 
 /* Who asks for a lock, and what stands in the way. */
-struct verdict {
-    const struct shard_owner *asker; /* NULL: it is younger than all */
-    bool passive;                    /* it can neither queue nor wound */
+struct conflict {
+    const struct shard_owner *requester; /* NULL: it is younger than all */
+    bool passive;                        /* it can neither queue nor wound */
     bool waits, in_doubt;
     struct shard_owner *victim;
 };
@@ -44,7 +44,7 @@ struct shard_owner *shard_locks_add(struct group_replica *r, struct shard_id id,
 {
     struct group_lead *l = r->lead;
 
-    ASSERT((state == OWNER_SESSION) == (id.serial == 0));
+    ASSERT(state != OWNER_ENDED && (state == OWNER_SESSION) == (id.serial == 0));
     if (l->locks == NULL && (l->locks = calloc(1, sizeof *l->locks)) == NULL)
         return NULL;
     l->locks->replica = r;
@@ -68,25 +68,29 @@ bool shard_locks_is_older(const struct shard_owner *a, const struct shard_owner 
 {
     if (b == NULL || a->age_ms != b->age_ms)
         return b == NULL || a->age_ms < b->age_ms;
+    /* All shards must break a tie alike, or two transactions could wait for each other. */
     return a->id.coordinator != b->id.coordinator ? a->id.coordinator < b->id.coordinator
                                                   : a->id.serial < b->id.serial;
 }
 
-static void weigh(struct verdict *v, struct shard_owner *other, bool held)
+static void note_conflict(struct conflict *conflict, struct shard_owner *other, bool held)
 {
-    if (other == v->asker)
+    if (other == conflict->requester)
         return;
     ASSERT(!held || (other->state != OWNER_SESSION && other->state != OWNER_COMMITTED));
     if (!held) {
-        v->waits |=
-            !v->passive && shard_locks_is_older(other, v->asker) && !GROUP_BUG(SHARD_QUEUE_IGNORED);
-    } else if (v->passive || shard_locks_is_older(other, v->asker) ||
+        /* If younger owners could pass a queued one, a series of readers would starve a writer. */
+        conflict->waits |= !conflict->passive && shard_locks_is_older(other, conflict->requester) &&
+                           !GROUP_BUG(SHARD_QUEUE_IGNORED);
+    } else if (conflict->passive || shard_locks_is_older(other, conflict->requester) ||
                GROUP_BUG(SHARD_NEVER_WOUNDS) ||
                (other->state == OWNER_PREPARED && !GROUP_BUG(SHARD_WOUNDS_PREPARED))) {
-        v->waits = true;
-        v->in_doubt |= other->in_doubt;
+        /* Even a younger holder keeps its locks once it has prepared, because it may have committed. */
+        conflict->waits = true;
+        conflict->in_doubt |= other->in_doubt;
     } else {
-        v->victim = other;
+        /* The younger holder may wait for this owner in another shard, so waiting here could deadlock. */
+        conflict->victim = other;
     }
 }
 
@@ -98,31 +102,32 @@ static uint8_t conflicts_of(uint8_t mode)
                                        : SHARD_MODES;
 }
 
-static void weigh_modes(struct verdict *v, struct shard_owner *other, uint8_t conflicts)
+static void note_mode_conflicts(struct conflict *conflict, struct shard_owner *other,
+                                uint8_t conflicts)
 {
     if (other->held & conflicts)
-        weigh(v, other, true);
+        note_conflict(conflict, other, true);
     if (other->queued & conflicts)
-        weigh(v, other, false);
+        note_conflict(conflict, other, false);
 }
 
-static void judge_mode(struct shard_locks *locks, struct verdict *v, uint8_t mode)
+static void find_mode_conflicts(struct shard_locks *locks, struct conflict *conflict, uint8_t mode)
 {
     if (mode & WHOLE) {
         SHARD_FOR_OWNERS (other, locks)
-            weigh_modes(v, other, conflicts_of(mode));
+            note_mode_conflicts(conflict, other, conflicts_of(mode));
         return;
     }
     for (struct shard_owner *other = locks->first_whole; other != NULL; other = other->next_whole)
-        weigh_modes(v, other, conflicts_of(mode));
+        note_mode_conflicts(conflict, other, conflicts_of(mode));
 }
 
-static void judge_key(const struct shard_locks *locks, struct verdict *v, struct hash128 id,
-                      bool exclusive)
+static void find_key_conflicts(const struct shard_locks *locks, struct conflict *conflict,
+                               struct hash128 id, bool exclusive)
 {
     FOR_LOCK_REQUESTS (c, locks, id)
         if (exclusive || c->exclusive)
-            weigh(v, c->owner, c->held);
+            note_conflict(conflict, c->owner, c->held);
 }
 
 static void add_mode(struct shard_locks *locks, struct shard_owner *owner, uint8_t mode, bool held)
@@ -180,65 +185,69 @@ bool shard_locks_restore_key(struct shard_locks *locks, struct shard_owner *owne
 }
 
 /* A mode, or a key if `mode` is 0. */
-struct wish {
+struct lock_target {
     uint8_t mode;
     struct hash128 id;
     bool exclusive;
 };
 
 static bool is_granted(const struct shard_locks *locks, const struct shard_owner *owner,
-                       const struct wish *w)
+                       const struct lock_target *target)
 {
     if (owner->held & SHARD_WRITES_ALL)
         return true;
-    if (w->mode != 0)
-        return w->mode == SHARD_READS_SOME ? owner->held != 0 : (owner->held & w->mode) != 0;
-    if (!w->exclusive && owner->held & SHARD_READS_ALL)
+    if (target->mode != 0)
+        return target->mode == SHARD_READS_SOME ? owner->held != 0
+                                                : (owner->held & target->mode) != 0;
+    if (!target->exclusive && owner->held & SHARD_READS_ALL)
         return true;
-    const struct shard_lock_request *c = find_request(locks, owner, w->id, w->exclusive);
+    const struct shard_lock_request *c = find_request(locks, owner, target->id, target->exclusive);
 
     return c != NULL && c->held;
 }
 
-static bool record(struct shard_locks *locks, struct shard_owner *owner, const struct wish *w,
-                   bool held)
+static bool record(struct shard_locks *locks, struct shard_owner *owner,
+                   const struct lock_target *target, bool held)
 {
     ASSERT(owner->state == OWNER_ACTIVE || (owner->state == OWNER_SESSION && !held));
-    if (w->mode != 0)
-        add_mode(locks, owner, w->mode, held);
-    return w->mode != 0 || add_request(locks, owner, w->id, w->exclusive, held);
+    if (target->mode != 0)
+        add_mode(locks, owner, target->mode, held);
+    return target->mode != 0 || add_request(locks, owner, target->id, target->exclusive, held);
 }
 
 /* A waiter, a background step or a speculation only looks. So does a request that has left its session. */
-static int acquire(struct group_batch *b, const struct wish *w)
+static int acquire(struct group_batch *b, const struct lock_target *target)
 {
     struct shard_locks *locks = b->lead->locks;
     struct shard_owner *txn = b->owner;
     bool passive = txn == NULL && (!b->in_request || b->consumed);
     struct group_session *session = txn == NULL && !passive ? b->answers->session : NULL;
     struct shard_owner *owner = session != NULL ? session->lock_owner : txn;
-    struct verdict v;
+    struct conflict conflict;
 
-    if (txn != NULL && is_granted(locks, txn, w))
+    if (txn != NULL && is_granted(locks, txn, target))
         return 0;
     for (;;) {
-        v = (struct verdict){.asker = owner, .passive = passive};
-        if (w->mode != 0)
-            judge_mode(locks, &v, w->mode);
+        conflict = (struct conflict){.requester = owner, .passive = passive};
+        if (target->mode != 0)
+            find_mode_conflicts(locks, &conflict, target->mode);
         else
-            judge_key(locks, &v, w->id, w->exclusive);
-        if (v.waits || v.victim == NULL)
+            find_key_conflicts(locks, &conflict, target->id, target->exclusive);
+        if (conflict.waits || conflict.victim == NULL)
             break;
         /* A session holds nothing, and may yet wait for another key. Its place in the queue keeps the victim from
          * taking the lock back, only to be wounded again. */
-        if (session != NULL && !record(locks, owner, w, false))
+        if (session != NULL && !record(locks, owner, target, false))
             return -ERR_NOMEM;
-        shard_locks_wound(locks, v.victim);
+        shard_locks_wound(locks, conflict.victim);
     }
-    if (v.in_doubt)
+    /* The lock stays until the holder's primary shard has a majority again. Waiting would stall the whole
+     * session. */
+    if (conflict.in_doubt)
         return -ERR_UNAVAILABLE;
-    if (!v.waits)
-        return txn == NULL || record(locks, txn, w, true) ? 0 : -ERR_NOMEM;
+    if (!conflict.waits)
+        return txn == NULL || record(locks, txn, target, true) ? 0 : -ERR_NOMEM;
+    /* A single-shard request gets an age and a place in the queue, so that transactions cannot starve it. */
     if (session != NULL && owner == NULL) {
         owner = shard_locks_add(b->replica, (struct shard_id){session->id, 0}, OWNER_SESSION,
                                 b->time_ms);
@@ -251,7 +260,7 @@ static int acquire(struct group_batch *b, const struct wish *w)
         return -ERR_LOCKED;
     ASSERT(owner != NULL);
     owner->waits = true;
-    return record(locks, owner, w, false) ? -ERR_LOCKED : -ERR_NOMEM;
+    return record(locks, owner, target, false) ? -ERR_LOCKED : -ERR_NOMEM;
 }
 
 int shard_locks_request(void *batch, enum data_lock_request what, struct hash128 id)
@@ -268,23 +277,26 @@ int shard_locks_request(void *batch, enum data_lock_request what, struct hash128
         return 0;
     if (what == DATA_LOCK_READ_ALL && GROUP_BUG(SHARD_SCAN_PASSES_INTENT))
         what = DATA_LOCK_SCRIPTS;
-    int rc = acquire(b, &(struct wish){.mode = modes[what]});
+    /* The mode comes first: it is all that a request for the whole shard sees of a lock on a key. */
+    int rc = acquire(b, &(struct lock_target){.mode = modes[what]});
 
     if (rc != 0 || (what != DATA_LOCK_READ && what != DATA_LOCK_WRITE))
         return rc;
-    return acquire(b, &(struct wish){.id = id, .exclusive = what == DATA_LOCK_WRITE});
+    return acquire(b, &(struct lock_target){.id = id, .exclusive = what == DATA_LOCK_WRITE});
 }
 
+/* Expiry, eviction and other background steps skip a locked key, because a transaction relies on what it has
+ * read. */
 bool shard_locks_is_locked(void *batch, struct hash128 id)
 {
     struct shard_locks *locks = ((struct group_batch *)batch)->lead->locks;
-    struct verdict v = {.passive = true};
+    struct conflict conflict = {.passive = true};
 
     if (locks == NULL)
         return false;
-    judge_mode(locks, &v, SHARD_WRITES_SOME);
-    judge_key(locks, &v, id, true);
-    return v.waits;
+    find_mode_conflicts(locks, &conflict, SHARD_WRITES_SOME);
+    find_key_conflicts(locks, &conflict, id, true);
+    return conflict.waits;
 }
 
 /* A key reservation is the youngest of owners, so a transaction wounds it and never waits for it. */
@@ -294,13 +306,13 @@ int shard_locks_reserve_key(struct group_replica *r, struct hash128 id)
         FOR_LOCK_REQUESTS (c, r->lead->locks, id)
             if (c->held && (c->exclusive || c->owner->state == OWNER_KEY_RESERVATION))
                 return -ERR_LOCKED;
-    struct shard_owner *turn = shard_locks_add(r, (struct shard_id){id.low, UINT64_MAX},
-                                               OWNER_KEY_RESERVATION, UINT64_MAX);
+    struct shard_owner *reservation = shard_locks_add(r, (struct shard_id){id.low, UINT64_MAX},
+                                                      OWNER_KEY_RESERVATION, UINT64_MAX);
 
-    if (turn == NULL)
+    if (reservation == NULL)
         return -ERR_NOMEM;
-    add_mode(r->lead->locks, turn, SHARD_READS_SOME, true);
-    return add_request(r->lead->locks, turn, id, false, true) ? 0 : -ERR_NOMEM;
+    add_mode(r->lead->locks, reservation, SHARD_READS_SOME, true);
+    return add_request(r->lead->locks, reservation, id, false, true) ? 0 : -ERR_NOMEM;
 }
 
 /* Waking. A lost or missing wake-up only costs time, because owners also ask again by a timer. */
@@ -352,12 +364,12 @@ static void wake_key(struct shard_locks *locks, struct hash128 id)
 
 static void wake_if_free(struct shard_locks *locks, struct shard_owner *owner)
 {
-    struct verdict v = {.asker = owner};
+    struct conflict conflict = {.requester = owner};
 
     if (!owner->waits || owner->queued == 0)
         return;
-    judge_mode(locks, &v, (uint8_t)(1u << (31 - __builtin_clz(owner->queued))));
-    if (!v.waits)
+    find_mode_conflicts(locks, &conflict, (uint8_t)(1u << (31 - __builtin_clz(owner->queued))));
+    if (!conflict.waits)
         shard_locks_wake(locks, owner);
 }
 
@@ -390,9 +402,9 @@ void shard_locks_wake_parked(struct shard_locks *locks)
     group_replica_touch(r);
 }
 
-/* Releasing. */
+/* Changes of state. */
 
-void shard_locks_release(struct shard_locks *locks, struct shard_owner *owner)
+static void release(struct shard_locks *locks, struct shard_owner *owner)
 {
     bool was_whole = (owner->held | owner->queued) & WHOLE, has_held = owner->held != 0;
     struct shard_owner **link = &locks->first_whole;
@@ -413,21 +425,56 @@ void shard_locks_release(struct shard_locks *locks, struct shard_owner *owner)
     }
     for (struct shard_owner *o = locks->first_whole; !was_whole && o != NULL; o = o->next_whole)
         wake_if_free(locks, o);
+    /* A parked waiter is in no lock queue, and its key may never change again. */
     if (has_held && !GROUP_BUG(SHARD_WAITER_STAYS_PARKED))
         shard_locks_wake_parked(locks);
 }
 
-void shard_locks_drop(struct shard_locks *locks, struct shard_owner *owner)
+static void check_owner(const struct shard_locks *locks, const struct shard_owner *owner)
 {
-    ASSERT(locks->in_doubt >= owner->in_doubt);
-    shard_locks_release(locks, owner);
-    locks->in_doubt -= owner->in_doubt;
+    enum shard_owner_state state = owner->state;
+
+    INVARIANT((state == OWNER_SESSION) == (owner->session != NULL));
+    INVARIANT(state != OWNER_SESSION || owner->held == 0);
+    INVARIANT(state != OWNER_COMMITTED ||
+              ((owner->held | owner->queued) == 0 && owner->requests == NULL));
+    /* Older owners wait for a prepared one. If that waited too, there could be a cycle. */
+    INVARIANT(!owner->waits || state == OWNER_SESSION || state == OWNER_ACTIVE);
+    INVARIANT(owner->recovering_since_ms == 0 || state == OWNER_PREPARED ||
+              state == OWNER_COMMITTED);
+    INVARIANT(!owner->in_doubt || (state == OWNER_PREPARED && locks->in_doubt > 0));
+    INVARIANT(state != OWNER_PREPARED || owner->freed_bytes <= locks->freed_bytes);
+}
+
+static const uint8_t may_follow[] = {
+    [OWNER_SESSION] = 1 << OWNER_ENDED,
+    [OWNER_KEY_RESERVATION] = 1 << OWNER_ENDED,
+    [OWNER_ACTIVE] = 1 << OWNER_PREPARED | 1 << OWNER_COMMITTED | 1 << OWNER_ENDED,
+    [OWNER_PREPARED] = 1 << OWNER_ENDED,
+    [OWNER_COMMITTED] = 1 << OWNER_ENDED,
+    [OWNER_ENDED] = 0,
+};
+
+void shard_locks_enter(struct shard_locks *locks, struct shard_owner *owner,
+                       enum shard_owner_state next)
+{
+    ASSERT(may_follow[owner->state] & 1 << next);
+    check_owner(locks, owner);
     if (owner->state == OWNER_PREPARED) {
-        ASSERT(locks->freed_bytes >= owner->freed_bytes);
+        locks->in_doubt -= owner->in_doubt;
         locks->freed_bytes -= owner->freed_bytes;
     }
-    hashmap_remove(&locks->owners, &owner->node);
-    free(owner);
+    if (next == OWNER_PREPARED)
+        locks->freed_bytes += owner->freed_bytes;
+    else
+        release(locks, owner);
+    if (next == OWNER_ENDED) {
+        hashmap_remove(&locks->owners, &owner->node);
+        free(owner);
+        return;
+    }
+    owner->state = next;
+    check_owner(locks, owner);
 }
 
 void shard_locks_wound(struct shard_locks *locks, struct shard_owner *owner)
@@ -435,13 +482,13 @@ void shard_locks_wound(struct shard_locks *locks, struct shard_owner *owner)
     ASSERT(owner->state == OWNER_ACTIVE || owner->state == OWNER_KEY_RESERVATION ||
            GROUP_BUG(SHARD_WOUNDS_PREPARED));
     notify(locks, owner, true);
-    shard_locks_drop(locks, owner);
+    shard_locks_enter(locks, owner, OWNER_ENDED);
 }
 
 void shard_locks_end_wait(struct group_lead *l, struct group_session *session)
 {
     if (session->lock_owner != NULL)
-        shard_locks_drop(l->locks, session->lock_owner);
+        shard_locks_enter(l->locks, session->lock_owner, OWNER_ENDED);
     session->lock_owner = NULL;
     session->locked = false;
 }

@@ -18,12 +18,27 @@ enum shard_mode {
     SHARD_MODES = 15
 };
 
+/*   ACTIVE ──PREPARE──► PREPARED ──APPLY, ABORT──────────────────────────────┐
+ *     ├──COMMIT──► COMMITTED ──FORGET────────────────────────────────────────┤
+ *     └──RELEASE, ABORT, RESOLVE, a wound, COMMIT without a prepared shard───┼──► ENDED
+ *   SESSION ──its request ends───────────────────────────────────────────────┤
+ *   KEY_RESERVATION ──a wound────────────────────────────────────────────────┘
+ *
+ *   state            holds locks   can wait   can be wounded   in the shard's rows
+ *   SESSION          no            yes        no               nothing
+ *   KEY_RESERVATION  one, shared   no         yes              nothing
+ *   ACTIVE           yes           yes        yes              nothing
+ *   PREPARED         yes           no         no               its intent and its exclusive locks
+ *   COMMITTED        no            no         no               its commit record
+ *
+ * A transaction begins as ACTIVE. A new leader rebuilds the PREPARED and COMMITTED owners from the rows. */
 enum shard_owner_state {
-    OWNER_SESSION,         /* a single-shard request that waits; it never holds a lock */
-    OWNER_KEY_RESERVATION, /* it keeps a key for a woken client, until any transaction asks for it */
-    OWNER_ACTIVE,          /* an older owner may take its locks */
-    OWNER_PREPARED,        /* its intent is in the rows */
-    OWNER_COMMITTED /* this is its primary shard, and has its commit record; it has no locks */
+    OWNER_SESSION,         /* a single-shard request that waits at the head of its session */
+    OWNER_KEY_RESERVATION, /* see shard_locks_reserve_key() */
+    OWNER_ACTIVE,          /* a transaction that this shard may still abort */
+    OWNER_PREPARED,        /* only its primary shard can decide it */
+    OWNER_COMMITTED,       /* this is its primary shard, and others may not have applied it yet */
+    OWNER_ENDED            /* it is freed */
 };
 
 struct shard_lock_request {
@@ -46,12 +61,12 @@ struct shard_owner {
     struct group_session *session;  /* of OWNER_SESSION */
 
     /* A transaction. */
-    uint64_t ticket;
-    uint64_t time_ms;       /* 0 until a LOCK has succeeded */
+    uint64_t ticket;  /* random; differs if the transaction has lost its locks and begun again */
+    uint64_t time_ms; /* 0 until a LOCK has succeeded */
     struct group_peer peer; /* its coordinator; the member is RING_NO_OWNER if that is unknown */
     uint64_t heard_ms;
     uint64_t recovering_since_ms, recover_again_ms; /* 0 while the coordinator is heard */
-    bool in_doubt;
+    bool in_doubt; /* PREPARED, and its primary shard has not answered for long */
     uint32_t primary, primary_era;
     uint8_t prepared[SHARD_MAP_BYTES]; /* of OWNER_COMMITTED */
 
@@ -94,9 +109,10 @@ bool shard_locks_restore_key(struct shard_locks *locks, struct shard_owner *owne
  * its transaction comes. -ERR_LOCKED if another has reserved the key, or writes it. */
 int shard_locks_reserve_key(struct group_replica *r, struct hash128 id);
 
-/* Release an owner's locks. The second also forgets the owner, and the third tells its coordinator too. */
-void shard_locks_release(struct shard_locks *locks, struct shard_owner *owner);
-void shard_locks_drop(struct shard_locks *locks, struct shard_owner *owner);
+/* The only way to change an owner's state. COMMITTED and ENDED release its locks, and wake the owners that are next. */
+void shard_locks_enter(struct shard_locks *locks, struct shard_owner *owner,
+                       enum shard_owner_state next);
+/* Abort an owner that has not prepared, and notify its coordinator. */
 void shard_locks_wound(struct shard_locks *locks, struct shard_owner *owner);
 
 /* Have an owner that waits ask again. */

@@ -54,6 +54,8 @@ static size_t measure(const struct shard_txn *t)
         /* The control session keeps a copy of the intent. */
         results += 2 * buf_len(&participant->intent) + buf_len(&participant->records);
     }
+    /* A script pauses for a new reservation before its heap grows by half, so that many cannot grow unseen at
+     * once. */
     if (t->suspended && host->script_bytes != NULL)
         bytes += host->script_bytes(host->context, group_id(GROUP_NUMBERS + t->runner));
     /* A request that runs counts its results itself, with its temporary copies. */
@@ -86,6 +88,8 @@ void shard_memory_settle(struct shard_txn *t)
         shard_budget_settle(&t->all->budget, &t->reservation, measure(t));
 }
 
+/* A queued transaction keeps a copy of its request, which total_input does not count. So long requests must wait in
+ * their connections. */
 bool group_set_may_cross(const struct group_set *s, uint32_t database)
 {
     size_t bytes = 0;

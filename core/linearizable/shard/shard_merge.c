@@ -31,8 +31,10 @@ static uint64_t era_of(uint64_t revision)
     return revision >> DATA_COUNTER_BITS;
 }
 
-/* An open shard got all keys of its parent, and began in the parent's era of revisions. So it lacks only the keys that an
- * ancestor has written after a forced recovery, before that ancestor learned of the split again. */
+/* An open shard got all keys of its parent, and began in the parent's era of revisions. If it took those again, a
+ * key that it has deleted would return. It lacks only the keys that an ancestor has written after a forced
+ * recovery, before that ancestor learned of the split again. A shard that has not opened takes every key, because
+ * its sources lag by different amounts. */
 static uint64_t first_era(const struct data_txn *txn, const struct shard_merge *merge)
 {
     if (txn->state.shard_bits == 0 || merge->has_copy ||
@@ -137,7 +139,7 @@ static void freeze(struct data_txn *txn, const struct shard_step *step, struct r
         }
         set_rows_aside(txn, &merge, step->number);
         state->announced_bits = group_max(state->announced_bits, step->bits);
-        state->splitting |= DATA_SPLIT_MERGES;
+        data_split_advance(txn, DATA_SPLIT_FREEZE);
         save(txn, &merge);
     }
     const struct shard_holdings holdings = {first_era(txn, &merge), merge.has_copy,
@@ -220,6 +222,7 @@ static bool is_exported(struct export *e, const struct data_head *head, struct s
         e->own.expiring += head->expiry_ms != 0;
         return false;
     }
+    /* A copy whose last page was not complete may lack elements, so it gives no large value. */
     return era_of(head->revision) >= e->first_eras.data[owner] && head->lease == 0 &&
            (head->generation == 0 || e->has_elements);
 }
@@ -327,6 +330,7 @@ static bool is_newer(const struct data_txn *txn, struct shard_merge *merge,
         merge->fence_era = era_of(head->revision);
         merge->fence = txn->state.revision;
     }
+    /* The ancestor's acknowledged write replaces what the shard had before the repair, but no later write. */
     return present->head.revision <= merge->fence;
 }
 
@@ -479,11 +483,11 @@ void shard_merge_finish(struct data_txn *txn, struct slice value)
         shard_report_note_gap(txn);
     if (!(state->splitting & DATA_SPLIT_MERGES))
         return;
-    state->splitting &= ~(uint64_t)DATA_SPLIT_MERGES;
+    data_split_advance(txn, DATA_SPLIT_THAW);
     state->foreign_keys = state->keys - group_min(m.keys, state->keys);
     state->foreign_expiring = state->expiring - group_min(m.expiring, state->expiring);
     if (state->foreign_keys == 0)
-        state->splitting &= ~(uint64_t)DATA_SPLIT_TRIMS;
+        data_split_advance(txn, DATA_SPLIT_END_TRIM);
     if (m.revision != 0)
         open_shard(txn, &m);
     /* A reader gets no record of the keys that have moved. */

@@ -7,6 +7,14 @@
  *   AUDITING ◄─────────────────────┘
  *       └──► REPORTING ──► ENDED            any phase ──► ENDED
  *
+ *   SURVEYING  It notes the shards' eras and bits under locks. All earlier transactions have then ended.
+ *   FREEZING   Each shard that is behind logs that it serves no key, deletes its leased keys, and sets any copy aside.
+ *   EXPORTING  It reads a page of a copy, of a shard that is behind, or of another shard's foreign keys.
+ *   IMPORTING  Each key of that page goes to the shard that the map names.
+ *   OPENING    One transaction gives the frozen shards the bits, settings and scripts. They then trim.
+ *   AUDITING   All shards serve. It joins their histories to find the torn transactions (shard_audit.h).
+ *   REPORTING  Shard 0 stores those, and the eras that it has audited.
+ *
  * SURVEYING and OPENING lock all shards. The phases between them run only if a shard is behind the map (shard_merge.h). One
  * request is in flight at a time. Every step may be repeated, so a repair that meets a surprise just ends: the shards ask for
  * one until they need none (shard_inquiry.c). */

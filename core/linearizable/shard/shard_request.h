@@ -187,11 +187,16 @@ static inline void shard_answer(struct resp_out *reply, enum shard_answer kind,
     resp_raw(reply, payload.data, payload.len);
 }
 
+static inline void shard_answer_number(struct resp_out *reply, uint64_t number)
+{
+    uint8_t bytes[VARINT_MAX];
+
+    resp_raw(reply, bytes, (size_t)(varint_store(bytes, number) - bytes));
+}
+
 static inline void shard_answer_string(struct resp_out *reply, struct slice string)
 {
-    uint8_t length[VARINT_MAX];
-
-    resp_raw(reply, length, (size_t)(varint_store(length, string.len) - length));
+    shard_answer_number(reply, string.len);
     resp_raw(reply, string.data, string.len);
 }
 

@@ -1,5 +1,5 @@
 /* Sends a request to the shard of its keys or to a coordinator, and keeps a connection's requests in order.
- * docs/internals/shards.md has the rules. */
+ * must_wait() has the rules. */
 #include "core/linearizable/data/data_shard.h"
 #include "core/linearizable/shard/shard_txn.h"
 
@@ -205,6 +205,7 @@ static bool must_wait(const struct shard_pipeline *p, const struct target *to, u
 {
     if (p->sent == 0)
         return false;
+    /* A transaction uses the control sessions, so it could pass a request for one of its shards, or be passed. */
     if (to->shard == ACROSS || p->shard == ACROSS)
         return true;
     /* A key may have moved, and its earlier request is then rerouted. */
@@ -213,6 +214,8 @@ static bool must_wait(const struct shard_pipeline *p, const struct target *to, u
     /* Any long request may be rerouted, and a blocking command is not taken back with it. */
     if (flags & GROUP_BLOCKS && !GROUP_BUG(SHARD_BLOCK_OVERTAKES))
         return true;
+    /* A script or SORT may yet be rerouted to this request's shard, and would then run after it. With `ordered`, no
+     * two shards may run a pipeline out of order. */
     return p->stays && to->shard != p->shard && !GROUP_BUG(SHARD_PIPELINE_UNORDERED);
 }
 
@@ -334,6 +337,8 @@ bool shard_route_is_outdated(const struct group_set *s, uint32_t pipeline_id)
     return p->bits != s->open_bits[p->database];
 }
 
+/* Requests from before the first split have no pipeline. They need one to be rerouted in order: when their keys
+ * have moved, or when a long one meets the locks of the split and would otherwise fail. */
 uint64_t shard_route_adopt(struct group_set *s, uint32_t database, uint32_t pipeline_id,
                            bool counts)
 {

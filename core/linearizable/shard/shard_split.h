@@ -1,5 +1,26 @@
-/* A split at its driver, the worker that leads shard 0. For the files of this folder only. shard_split.c alone changes its
- * phase. shard_bootstrap.c starts the new groups, and shard_copy.c fills them. docs/internals/shards.md gives the reasons. */
+/* A split at its *driver*, the worker that leads shard 0. For the files of this folder only. The driver doubles the
+ * shards until the database has as many as its goal asks for. Each copy has all elements of its old shard, so a direct
+ * split into eight would copy them seven times.
+ *
+ *   IDLE ──► PLANNING ──► BOOTSTRAPPING ──► COPYING ◄──► SWITCHING
+ *
+ *   Any phase but IDLE ──► PLANNING   the shards are not as planned, or the outcome of a switch is unknown
+ *                      ──► FAILING    there is an obstacle, or no progress
+ *                      ──► IDLE       the goal is reached, withdrawn or changed, or the worker no longer leads
+ *
+ *   phase          file               what is true
+ *   PLANNING       shard_split_txn.c  The driver has no copy. It finds the next doubling, and may log a new attempt.
+ *   BOOTSTRAPPING  shard_bootstrap.c  `bits` and the attempt are chosen. The new groups are gaining their voters.
+ *   COPYING        shard_copy.c       Every new group has had its voters. The old shards serve all keys.
+ *   SWITCHING      shard_split_txn.c  Every copy has caught up once. Clients wait while the last pages move.
+ *   FAILING        shard_split_txn.c  `failure` is set, and is to replace the goal.
+ *
+ * SWITCHING returns to COPYING for the next doubling, or to try the same one again. shard_split.c alone changes the
+ * phase, and only between transactions. The phase is not stored: a new leader of shard 0 plans again.
+ *
+ * PLANNING, SWITCHING and FAILING are one transaction each. Only they change the goal or the map, and they check the goal
+ * under their locks. So an outdated driver does no harm. shard_source.h has the side of the shards' leaders, and
+ * core/linearizable/data/data_split.h what they store. */
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_SPLIT_H
 #define CLOCKWISE_CORE_SHARD_SHARD_SPLIT_H
 
@@ -23,10 +44,16 @@ struct shard_bootstrap {
     } shards[LIMIT_SHARDS];
 };
 
-/*   IDLE ──► READING ──► READ ──► INGESTING ──► IDLE
+/*   IDLE ──► READING ──► READ ◄──► INGESTING ──► IDLE
+ *               └──────► SKIPPED ◄─────┘
  *
- * Any failure but an INGEST without an answer starts a new run. A pair is SKIPPED if a forced recovery has left one of its shards
- * behind the other. */
+ *   IDLE       The new shard has every page of the run so far.
+ *   READING    A PAGE is in flight.
+ *   READ       `records` has a page that the new shard may lack.
+ *   INGESTING  An INGEST of that page is in flight. Without an answer, it is sent again.
+ *   SKIPPED    A forced recovery has left one of the two shards behind the other. Nothing is copied.
+ *
+ * Any other failure, or shard_copy_reset(), leads to IDLE and a new run. */
 enum shard_pair_state { PAIR_IDLE, PAIR_READING, PAIR_READ, PAIR_INGESTING, PAIR_SKIPPED };
 
 /* An old shard, and the new one that gets the upper half of its slots. */
@@ -75,6 +102,12 @@ static inline uint32_t shard_split_pairs(const struct shard_split *split)
     return 1u << (split->bits - 1);
 }
 
+static inline bool shard_split_has_goal(const struct shard_split *split,
+                                        struct data_split_goal goal)
+{
+    return goal.bits == split->goal.bits && goal.ordered == split->goal.ordered;
+}
+
 static inline void shard_split_wake(struct shard_split *split)
 {
     split->due_ms = split->all->set->due_ms = 0;
@@ -82,6 +115,13 @@ static inline void shard_split_wake(struct shard_split *split)
 
 /* shard_split.c. The leader of shard 0 has read this goal. */
 void shard_split_follow(struct group_replica *r, struct data_split_goal goal);
+
+/* shard_split_txn.c: the `run` of each phase's transaction. It may be repeated, and leaves its result in split->next. */
+void shard_split_run_plan(struct shard_txn *t, struct data_txn *txn);
+void shard_split_run_switch(struct shard_txn *t, struct data_txn *txn);
+void shard_split_run_fail(struct shard_txn *t, struct data_txn *txn);
+/* When a switch that has its locks gives up waiting for the last pages. */
+uint64_t shard_split_lock_deadline_ms(const struct shard_split *split);
 /* Why a database whose shards the transaction has locked cannot be split, or DATA_SPLIT_SUCCEEDED. */
 enum data_split_failure shard_split_obstacle(const struct shard_txn *t);
 
@@ -102,13 +142,5 @@ void shard_copy_reset(struct shard_split *split);
 uint64_t shard_copy_turn(struct shard_split *split);
 /* Have all new shards ingested a complete page that was requested under this lock? Any page will do for 0. */
 bool shard_copy_is_complete(const struct shard_split *split, uint64_t lock);
-
-/* shard_source.c: the steps PAGE and INGEST. */
-void shard_source_page(struct group_batch *b, struct data_txn *txn, const struct shard_step *step,
-                       struct resp_out *reply);
-void shard_source_ingest(struct group_batch *b, struct data_txn *txn, const struct shard_step *step,
-                         struct slice records, struct resp_out *reply);
-/* Is a driver reading this shard? It would have to follow each row that a trim deletes. */
-bool shard_source_is_copying(const struct group_batch *b);
 
 #endif

@@ -42,26 +42,46 @@ struct shard_participant *shard_step_participant(struct shard_txn *t, uint32_t s
     return *link = t->by_shard[shard] = participant;
 }
 
-void shard_step_set_state(struct shard_txn *t, struct shard_participant *participant,
-                          enum shard_participant_state state)
+static const uint8_t may_follow[] = {
+    [PARTICIPANT_IDLE] = 1 << PARTICIPANT_IDLE | 1 << PARTICIPANT_DUE,
+    [PARTICIPANT_DUE] = 1 << PARTICIPANT_IDLE | 1 << PARTICIPANT_SENT,
+    [PARTICIPANT_SENT] = 1 << PARTICIPANT_IDLE | 1 << PARTICIPANT_QUEUED,
+    [PARTICIPANT_QUEUED] = 1 << PARTICIPANT_IDLE | 1 << PARTICIPANT_DUE,
+};
+
+/* Two-phase locking: no LOCK follows a RELEASE. Two-phase commit: no APPLY precedes the answer to COMMIT. */
+static const uint32_t may_request[] = {
+    [SHARD_PROBING] = 1 << SHARD_PING,
+    [SHARD_LOCKING] = 1 << SHARD_LOCK,
+    [SHARD_EXECUTING] = 1 << SHARD_LOCK | 1 << SHARD_FETCH,
+    [SHARD_PREPARING] = 1 << SHARD_PREPARE | 1 << SHARD_RELEASE,
+    [SHARD_COMMITTING] = 1 << SHARD_COMMIT,
+    [SHARD_APPLYING] = 1 << SHARD_APPLY,
+    [SHARD_RESOLVING] = 1 << SHARD_RESOLVE,
+};
+
+void shard_step_enter(struct shard_txn *t, struct shard_participant *participant,
+                      enum shard_participant_state next)
 {
+    ASSERT(may_follow[participant->state] & 1 << next);
     t->busy_participants +=
-        (uint32_t)((state != PARTICIPANT_IDLE) - (participant->state != PARTICIPANT_IDLE));
+        (uint32_t)((next != PARTICIPANT_IDLE) - (participant->state != PARTICIPANT_IDLE));
     t->queued_participants +=
-        (uint32_t)((state == PARTICIPANT_QUEUED) - (participant->state == PARTICIPANT_QUEUED));
+        (uint32_t)((next == PARTICIPANT_QUEUED) - (participant->state == PARTICIPANT_QUEUED));
     ASSERT(t->queued_participants <= t->busy_participants && t->busy_participants <= LIMIT_SHARDS);
-    participant->state = state;
+    participant->state = next;
     participant->woken = false;
 }
 
 void shard_step_request(struct shard_txn *t, struct shard_participant *participant,
                         enum shard_op op)
 {
-    ASSERT(participant->state == PARTICIPANT_IDLE);
+    ASSERT(participant->state == PARTICIPANT_IDLE && may_request[t->phase] & 1u << op);
     ASSERT(participant->is_locked || op == SHARD_PING || op == SHARD_LOCK || op >= SHARD_APPLY);
     participant->op = op;
+    /* The answer is reserved before it is requested. Otherwise hundreds of transactions could grow at once. */
     participant->answer_bytes = shard_memory_of_answer(t, participant);
-    shard_step_set_state(t, participant, PARTICIPANT_DUE);
+    shard_step_enter(t, participant, PARTICIPANT_DUE);
 }
 
 /* Keys. */
@@ -199,8 +219,9 @@ static void send(struct shard_txn *t, struct shard_participant *participant)
             shard_token(t->serial, participant->shard),
             participant->op == SHARD_COMMIT ? GROUP_WRITE : 0, head, payload) != 0)
         return;
+    /* A LOCK may take effect although its answer never comes, so an abort must include this shard. */
     participant->may_hold |= participant->op == SHARD_LOCK;
-    shard_step_set_state(t, participant, PARTICIPANT_SENT);
+    shard_step_enter(t, participant, PARTICIPANT_SENT);
 }
 
 void shard_step_send_due(struct shard_txn *t)
@@ -390,16 +411,20 @@ void shard_step_on_answer(struct shard_txn *t, struct shard_participant *partici
     bool woken = participant->woken, valid = true;
 
     ASSERT(participant->state == PARTICIPANT_SENT && status <= 0 && (status != 0 || reply.len > 0));
-    shard_step_set_state(t, participant, PARTICIPANT_IDLE);
+    bool waits = status == 0 && reply.data[0] == SHARD_WAIT;
+
+    shard_step_enter(t, participant, waits ? PARTICIPANT_QUEUED : PARTICIPANT_IDLE);
     if (status != 0 && participant->op == SHARD_FETCH && GROUP_BUG(SHARD_FAILED_FETCH_AS_ABSENT)) {
         take_as_absent(t, participant);
     } else if (status != 0) {
         fail(t, status);
     } else if (reply.data[0] == SHARD_DONE) {
         valid = on_done(t, participant, payload);
-    } else if (reply.data[0] == SHARD_WAIT) {
+    } else if (waits) {
         valid = varint_take(&payload, &participant->grant.ticket) && participant->op <= SHARD_FETCH;
-        shard_step_set_state(t, participant, woken ? PARTICIPANT_DUE : PARTICIPANT_QUEUED);
+        /* The wake-up has passed this answer, and no second one will come. */
+        if (woken)
+            shard_step_enter(t, participant, PARTICIPANT_DUE);
     } else if (reply.data[0] == SHARD_LOST) {
         if (participant->op == SHARD_FETCH && GROUP_BUG(SHARD_FAILED_FETCH_AS_ABSENT))
             take_as_absent(t, participant);
@@ -412,6 +437,7 @@ void shard_step_on_answer(struct shard_txn *t, struct shard_participant *partici
     } else {
         valid = false;
     }
+    /* An answer to COMMIT that cannot be read does not prove an abort. */
     if (!valid)
         fail(t, participant->op == SHARD_COMMIT ? -ERR_UNKNOWN : -ERR_UNAVAILABLE);
 }

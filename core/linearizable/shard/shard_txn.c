@@ -5,9 +5,6 @@
 
 #include <stdlib.h>
 
-/* After so many runs that have missed a row, a request gets a runner, where it can wait instead. */
-#define DIRECT_MISSES 3
-
 /* Declaring or freeing so many keys takes milliseconds, in which the worker's leaders would send no pings. */
 #define PAUSING_KEYS 8192
 
@@ -25,11 +22,30 @@ static const uint8_t may_follow[] = {
     [SHARD_RESOLVING] = 0,
 };
 
+/* What must be true of each shard when the phase begins. */
+static void check_participant(const struct shard_txn *t, const struct shard_participant *p)
+{
+    bool writes = buf_len(&p->intent) > 0;
+
+    INVARIANT(p->state == PARTICIPANT_IDLE);
+    if (t->phase <= SHARD_LOCKING)
+        INVARIANT(!p->is_locked && !p->may_hold && !writes);
+    else if (t->phase <= SHARD_PREPARING)
+        INVARIANT(p->is_locked && p->may_hold);
+    else if (p == t->primary)
+        INVARIANT(writes && (p->op == SHARD_COMMIT) == (t->phase == SHARD_APPLYING));
+    else
+        INVARIANT(p->op == (writes ? SHARD_PREPARE : SHARD_RELEASE) && p->may_hold == writes);
+}
+
 static void enter(struct shard_txn *t, enum shard_phase next)
 {
     ASSERT(may_follow[t->phase] & 1 << next);
     ASSERT(t->busy_participants == 0 && t->runner == GROUP_RUNNERS && !t->lost && t->failure == 0);
+    ASSERT(next == SHARD_PREPARING || (t->primary != NULL) == (next >= SHARD_COMMITTING));
     t->phase = next;
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        check_participant(t, participant);
 }
 
 static void note_event(const struct shard_txn *t, enum group_event event)
@@ -50,7 +66,7 @@ static void unlist(struct shard_txn *t)
     t->list = NULL;
 }
 
-static void enlist(struct shard_txn *t, struct shard_txn_list *list)
+void shard_txn_enlist(struct shard_txn *t, struct shard_txn_list *list)
 {
     if (t->list == list)
         return;
@@ -62,52 +78,10 @@ static void enlist(struct shard_txn *t, struct shard_txn_list *list)
     list->last = t;
 }
 
-static void make_ready(struct shard_txn *t)
+void shard_txn_make_ready(struct shard_txn *t)
 {
-    enlist(t, &t->all->ready);
+    shard_txn_enlist(t, &t->all->ready);
     t->all->set->due_ms = 0;
-}
-
-/* Runners. One that waits for a lock gives way, because the lock's holder may need its runner. */
-
-static bool take_runner(struct shard_txn *t)
-{
-    struct shard_router *all = t->all;
-
-    for (t->runner = 0; t->runner < GROUP_RUNNERS; t->runner++) {
-        if (all->runners[t->runner] == NULL) {
-            all->runners[t->runner] = t;
-            return true;
-        }
-    }
-    enlist(t, &all->awaiting_runner);
-    for (uint32_t i = 0; i < GROUP_RUNNERS; i++)
-        if (all->runners[i]->queued_participants > 0)
-            make_ready(all->runners[i]);
-    return false;
-}
-
-static void leave_runner(struct shard_txn *t)
-{
-    const struct group_set_host *host = &t->all->set->host;
-
-    if (t->runner == GROUP_RUNNERS)
-        return;
-    if (t->suspended)
-        ASSERT(host->resume(host->context, group_id(GROUP_NUMBERS + t->runner), true) !=
-               GROUP_SUSPENDED);
-    t->suspended = false;
-    t->leader.memory = 0;
-    t->all->runners[t->runner] = NULL;
-    t->runner = GROUP_RUNNERS;
-    if (t->all->awaiting_runner.first != NULL)
-        make_ready(t->all->awaiting_runner.first);
-}
-
-void shard_txn_wake_runner(struct group_set *s, uint32_t runner)
-{
-    if (s->shards != NULL && runner < GROUP_RUNNERS && s->shards->runners[runner] != NULL)
-        make_ready(s->shards->runners[runner]);
 }
 
 /* Life. */
@@ -195,7 +169,7 @@ static void leave_client(struct shard_txn *t)
 
 static void destroy(struct shard_txn *t)
 {
-    leave_runner(t);
+    shard_runner_release(t);
     unlist(t);
     hashmap_remove(&t->all->txns, &t->node);
     leave_client(t);
@@ -253,7 +227,7 @@ static void answer_with_reply(struct shard_txn *t)
 static void abort_participants(struct shard_txn *t)
 {
     ASSERT(t->phase <= SHARD_COMMITTING);
-    leave_runner(t);
+    shard_runner_release(t);
     SHARD_FOR_PARTICIPANTS (participant, t)
         if (participant->may_hold)
             shard_step_notify(t, participant->shard, SHARD_ABORT);
@@ -264,6 +238,8 @@ static void fail(struct shard_txn *t)
     bool is_unknown = t->failure == -ERR_UNKNOWN;
 
     ASSERT(!is_unknown || t->phase == SHARD_COMMITTING);
+    /* A COMMIT without an answer may have taken effect, and an ABORT would then tear the transaction. The prepared
+     * shards resolve it instead. */
     if (!is_unknown || GROUP_BUG(SHARD_ABORTS_UNKNOWN_COMMIT))
         abort_participants(t);
     answer(t, t->failure, t->failure == 0 ? buf_slice(&t->error) : slice_of(NULL, 0));
@@ -277,7 +253,8 @@ static bool is_stalled(const struct shard_txn *t, const struct shard_participant
     return group_forwarder_is_stalled(t->all->set, shard_txn_forwarder(t, participant->shard));
 }
 
-/* Its locks and its reservation would hold up other requests while this transaction waits. */
+/* Wait for a stalled shard without locks and without a reservation. Otherwise one shard without a majority would
+ * hold up the other shards' keys, and the memory of all databases. */
 static void probe(struct shard_txn *t)
 {
     ASSERT(t->phase == SHARD_PROBING && t->participants != NULL);
@@ -287,7 +264,7 @@ static void probe(struct shard_txn *t)
     t->has_probed |= t->busy_participants > 0;
     if (t->busy_participants > 0)
         shard_budget_release(&t->all->budget, &t->reservation);
-    make_ready(t);
+    shard_txn_make_ready(t);
 }
 
 static int start(struct shard_txn *t)
@@ -350,7 +327,7 @@ void shard_txn_resume(struct shard_txn *t)
 {
     ASSERT(t->run != NULL);
     if (t->phase == SHARD_EXECUTING)
-        make_ready(t);
+        shard_txn_make_ready(t);
 }
 
 bool shard_txn_crosses_shards(const struct shard_txn *t)
@@ -363,7 +340,7 @@ bool shard_txn_crosses_shards(const struct shard_txn *t)
            (first != NULL && t->participants->next != NULL && !(t->lock_flags & SHARD_ALL));
 }
 
-/* Abort, and go back to the first phase under a new ID. */
+/* Abort, and go back to the first phase. The new ID keeps late answers and late ABORTs away from the next try. */
 static void roll_back(struct shard_txn *t)
 {
     abort_participants(t);
@@ -371,7 +348,7 @@ static void roll_back(struct shard_txn *t)
     hashmap_remove(&t->all->txns, &t->node);
     take_serial(t);
     SHARD_FOR_PARTICIPANTS (participant, t) {
-        shard_step_set_state(t, participant, PARTICIPANT_IDLE);
+        shard_step_enter(t, participant, PARTICIPANT_IDLE);
         *participant =
             (struct shard_participant){.next = participant->next, .shard = participant->shard};
     }
@@ -411,10 +388,11 @@ static void start_admitted(struct shard_txn *t)
 static void admit_queued(struct shard_router *all)
 {
     for (struct shard_reservation *r; (r = shard_budget_admit(&all->budget)) != NULL;)
-        make_ready((void *)((char *)r - offsetof(struct shard_txn, reservation)));
+        shard_txn_make_ready((void *)((char *)r - offsetof(struct shard_txn, reservation)));
 }
 
-/* It keeps its age, and locks at once all that it has found to need. */
+/* It keeps its age, so it eventually is the oldest and nobody wounds it. It locks at once all that it has found to
+ * need. */
 static void restart(struct shard_txn *t)
 {
     const struct group_set *s = t->all->set;
@@ -437,59 +415,6 @@ static void restart(struct shard_txn *t)
 
 /* Executing. */
 
-static int run_builtin(struct shard_txn *t)
-{
-    struct data_txn txn;
-
-    data_begin(&txn, &t->keyspace, &t->effects);
-    t->run(t, &txn);
-    if (t->reply.failed)
-        data_txn_fail(&txn, -ERR_NOMEM);
-    int rc = data_end(&txn);
-
-    if (rc != 0) {
-        resp_clear(&t->reply);
-        t->reply.failed = false;
-        resp_error(&t->reply, txn.failure);
-    }
-    return rc;
-}
-
-static void clear_wait(struct data_wait *wait)
-{
-    group_block_free_wait(wait);
-    *wait = (struct data_wait){.woken = wait->woken, .ready = wait->ready};
-}
-
-/* A blocking command that proves long has something to return, so its runner needs no `wait`. */
-static bool needs_runner(const struct shard_txn *t)
-{
-    if (t->run != NULL || t->all->set->host.suspend == NULL)
-        return false;
-    return t->flags & GROUP_SCRIPT || t->miss == SHARD_TOO_LONG ||
-           (t->misses >= DIRECT_MISSES && t->wait == NULL);
-}
-
-static int run(struct shard_txn *t)
-{
-    const struct group_set_host *host = &t->all->set->host;
-    struct group_id runner = group_id(GROUP_NUMBERS + t->runner);
-
-    if (t->suspended)
-        return host->resume(host->context, runner, false);
-    shard_view_begin(t);
-    if (t->wait != NULL)
-        clear_wait(t->wait);
-    if (t->runner != GROUP_RUNNERS)
-        return host->script(host->context, runner, &t->keyspace, &t->effects,
-                            buf_slice(&t->request), t->flags & (GROUP_WRITE | GROUP_SCRIPT),
-                            &t->reply);
-    if (t->run != NULL)
-        return run_builtin(t);
-    return data_request_execute_waiting(&t->keyspace, &t->effects, buf_slice(&t->request),
-                                        t->flags & GROUP_WRITE, &t->reply, t->wait);
-}
-
 /* Even an error depends on what the request has read, so no reply leaves before every shard has confirmed its locks. */
 static void prepare(struct shard_txn *t, int rc)
 {
@@ -502,7 +427,7 @@ static void prepare(struct shard_txn *t, int rc)
     if (rc != 0)
         buf_clear(&t->messages);
     if (rc != 0 && t->wait != NULL)
-        clear_wait(t->wait);
+        shard_runner_clear_wait(t->wait);
     /* A read that has to write, as PFCOUNT does. */
     if (t->primary != NULL && !(t->lock_flags & SHARD_EXCLUSIVE)) {
         t->lock_flags |= SHARD_EXCLUSIVE;
@@ -520,26 +445,26 @@ static void prepare(struct shard_txn *t, int rc)
         if (participant != t->primary)
             shard_step_request(t, participant,
                                buf_len(&participant->intent) > 0 ? SHARD_PREPARE : SHARD_RELEASE);
-    make_ready(t);
+    shard_txn_make_ready(t);
 }
 
 static void execute(struct shard_txn *t)
 {
     const struct group_set *s = t->all->set;
 
-    if (t->runner == GROUP_RUNNERS && needs_runner(t) && !take_runner(t))
+    if (!shard_runner_acquire(t))
         return;
-    int rc = run(t);
+    int rc = shard_runner_run(t);
 
     t->suspended = rc == GROUP_SUSPENDED;
     if (t->suspended) {
         if (!shard_memory_reserve(t, 0) || t->busy_participants > 0 || t->failure != 0 ||
             s->host.resume_ms == NULL ||
             s->host.resume_ms(s->host.context, group_id(GROUP_NUMBERS + t->runner)) <= s->now_ms)
-            make_ready(t);
+            shard_txn_make_ready(t);
         return;
     }
-    leave_runner(t);
+    shard_runner_release(t);
     t->leader.memory = 0;
     if (t->reply.failed && t->failure == 0)
         t->failure = -ERR_NOMEM;
@@ -549,7 +474,7 @@ static void execute(struct shard_txn *t)
     if (t->miss == SHARD_NOT_YET && t->failure == 0)
         return;
     if (!shard_memory_reserve(t, 0) || t->miss != SHARD_NO_MISS || t->failure != 0)
-        make_ready(t);
+        shard_txn_make_ready(t);
     else
         prepare(t, rc);
 }
@@ -575,13 +500,16 @@ static void apply(struct shard_txn *t)
     if (t->busy_participants > 0 && GROUP_BUG(SHARD_FORGETS_EARLY))
         shard_step_notify(t, t->primary->shard, SHARD_FORGET);
     shard_step_send_due(t);
+    /* The reply need not wait for APPLY: the prepared shards keep their locks, so nobody can read the old
+     * values. */
     if (t->busy_participants == 0 || (t->run == NULL && !awaits_invalidations(t)))
         answer_with_reply(t);
     if (t->busy_participants == 0)
         destroy(t);
 }
 
-/* If a shard has not applied, the primary shard's leader asks it again later. */
+/* A shard that has not applied would take a missing commit record for an abort. So the record then stays, and the
+ * primary shard's leader sends APPLY again later. */
 static void end_applying(struct shard_txn *t)
 {
     if (t->failure == 0 && buf_len(&t->error) == 0 && !t->lost)
@@ -590,6 +518,7 @@ static void end_applying(struct shard_txn *t)
     destroy(t);
 }
 
+/* A primary shard that does not answer may have committed. The intent then stays, and its leader tries again. */
 static void end_resolving(struct shard_txn *t)
 {
     if ((t->failure == 0 && buf_len(&t->error) == 0) || GROUP_BUG(SHARD_SILENCE_AS_ABORT))
@@ -637,6 +566,7 @@ static void advance(struct shard_txn *t)
 static void step(struct shard_txn *t)
 {
     ASSERT(t->reservation.state != RESERVATION_QUEUED);
+    /* The outcome is out of its hands, so no failure may abort it or start it again. */
     if (t->phase >= SHARD_APPLYING) {
         shard_step_send_due(t);
         if (t->busy_participants == 0)
@@ -654,8 +584,9 @@ static void step(struct shard_txn *t)
         await_room(t);
     } else {
         shard_step_send_due(t);
+        /* The holder of the lock may be waiting for this runner. */
         if (t->queued_participants > 0 && t->all->awaiting_runner.first != NULL)
-            leave_runner(t);
+            shard_runner_release(t);
     }
 }
 
@@ -688,7 +619,7 @@ void shard_txn_on_reply(struct shard_router *all, uint64_t serial, uint32_t shar
     shard_step_on_answer(t, t->by_shard[shard], status, reply);
     if (t->busy_participants == 0 || t->by_shard[shard]->state != PARTICIPANT_IDLE || t->lost ||
         t->failure != 0 || buf_len(&t->error) > 0)
-        make_ready(t);
+        shard_txn_make_ready(t);
 }
 
 void shard_txn_on_wake(struct group_set *s, const struct group_msg_WAKE *m)
@@ -706,12 +637,13 @@ void shard_txn_on_wake(struct group_set *s, const struct group_msg_WAKE *m)
 
     t->lost |= m->lost != 0;
     if (participant->state == PARTICIPANT_QUEUED)
-        shard_step_set_state(t, participant, PARTICIPANT_DUE);
+        shard_step_enter(t, participant, PARTICIPANT_DUE);
     else
         participant->woken = true;
-    make_ready(t);
+    shard_txn_make_ready(t);
 }
 
+/* Without heartbeats, the shards could not tell a long script from a crashed coordinator. */
 static void send_alive(struct shard_txn *t)
 {
     struct group_set *s = t->all->set;
@@ -737,9 +669,11 @@ static void tick(struct shard_txn *t)
         t->id.coordinator == t->all->coordinator)
         send_alive(t);
     SHARD_FOR_PARTICIPANTS (participant, t) {
+        /* The wake-up may have been lost. */
         if (participant->state == PARTICIPANT_QUEUED)
-            shard_step_set_state(t, participant, PARTICIPANT_DUE);
+            shard_step_enter(t, participant, PARTICIPANT_DUE);
         has_work |= participant->state == PARTICIPANT_DUE;
+        /* Give up the locks in the other shards, once, and wait for this one in probe(). */
         t->lost |= participant->state == PARTICIPANT_SENT && !t->has_probed &&
                    t->participants->next != NULL &&
                    (t->phase == SHARD_LOCKING || t->phase == SHARD_EXECUTING) &&
@@ -747,7 +681,7 @@ static void tick(struct shard_txn *t)
                    is_stalled(t, participant);
     }
     if (has_work || t->lost)
-        make_ready(t);
+        shard_txn_make_ready(t);
 }
 
 void shard_txn_tick(struct shard_router *all)
@@ -757,7 +691,7 @@ void shard_txn_tick(struct shard_router *all)
         tick(t);
     /* The transaction that was woken for a free runner may have ended instead. */
     if (all->awaiting_runner.first != NULL)
-        make_ready(all->awaiting_runner.first);
+        shard_txn_make_ready(all->awaiting_runner.first);
 }
 
 /* Recovery. */
@@ -774,6 +708,7 @@ static struct shard_txn *recover(struct group_set *s, struct group_id group, str
 
     if (t == NULL)
         return NULL;
+    ASSERT(phase == SHARD_RESOLVING || phase == SHARD_APPLYING);
     t->id = id;
     t->phase = phase;
     t->resolver = group_shard(group);
@@ -781,7 +716,7 @@ static struct shard_txn *recover(struct group_set *s, struct group_id group, str
         destroy(t);
         return NULL;
     }
-    make_ready(t);
+    shard_txn_make_ready(t);
     return t;
 }
 

@@ -1,5 +1,9 @@
-/* A transaction across shards at its coordinator. For the files of this folder only. shard_txn.c drives it, and alone
- * changes its phase. shard_step.c exchanges its requests, shard_view.c is its keyspace, and shard_writes.c makes intents. */
+/* A transaction across shards at its coordinator, the client's worker. For the files of this folder only.
+ * shard_txn.c drives it, and alone changes its phase. shard_step.c exchanges its requests, shard_runner.c runs its
+ * commands, shard_view.c is their keyspace, and shard_writes.c makes intents.
+ *
+ * The coordinator stores nothing, so its crash blocks nobody. The decision is an entry in the log of the *primary
+ * shard*, the lowest that the transaction writes. shard_participant.h has the shards' side. */
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_TXN_H
 #define CLOCKWISE_CORE_SHARD_SHARD_TXN_H
 
@@ -8,15 +12,24 @@
 #include "core/linearizable/shard/shard_router.h"
 #include "core/linearizable/shard/shard_rows.h"
 
-/*   PROBING ──► LOCKING ──► EXECUTING ──► PREPARING ──► COMMITTING ──► APPLYING
- *      ▲           ▲            │             │              │            ▲
- *      └───────────┴────────────┴─────────────┴──────────────┘        RESOLVING
- *                             it starts again
+/*   PROBING ──► LOCKING ──► EXECUTING ──► PREPARING ──► COMMITTING ──► APPLYING        RESOLVING
+ *    ▲   │         │            │             │              │
+ *    └───┴─────────┴────────────┴─────────────┴──────────────┘
+ *              it aborts, and starts again under a new ID
+ *
+ *   phase       awaits            what is true
+ *   PROBING     PING, or memory   It holds no lock.
+ *   LOCKING     LOCK              It has not run. Its locks are shared if the request only reads.
+ *   EXECUTING   LOCK, FETCH       Its declared keys were granted, and it locks others on first use. Its writes are private.
+ *   PREPARING   PREPARE, RELEASE  Its reply and intents are final. It takes no further lock.
+ *   COMMITTING  COMMIT            All other shards have prepared or released. Only the primary shard knows the outcome.
+ *   APPLYING    APPLY             It has committed.
+ *   RESOLVING   RESOLVE           It is prepared in the shard `resolver`, which does not know the outcome.
  *
  * It can end in any phase. One that writes nothing ends in PREPARING. A leader that recovers a transaction for a silent
- * coordinator begins in RESOLVING or APPLYING. */
+ * coordinator begins in RESOLVING or APPLYING, and ends in the same phase. */
 enum shard_phase {
-    SHARD_PROBING, /* it holds no lock, and waits for memory, or for a shard that has not answered lately */
+    SHARD_PROBING,
     SHARD_LOCKING,
     SHARD_EXECUTING,
     SHARD_PREPARING,
@@ -34,7 +47,12 @@ struct shard_key {
     uint8_t name[];
 };
 
-/* A shard has at most one request of a transaction at a time. */
+/*   IDLE ──► DUE ──► SENT ──any answer but WAIT──► IDLE
+ *             ▲       │ WAIT
+ *             │       ▼
+ *             └──── QUEUED        until a wake-up or the next tick
+ *
+ * A shard has at most one request of a transaction at a time. A restart leads from any state to IDLE. */
 enum shard_participant_state {
     PARTICIPANT_IDLE,
     PARTICIPANT_DUE, /* its request has yet to be submitted */
@@ -209,11 +227,23 @@ void shard_txn_on_reply(struct shard_router *all, uint64_t serial, uint32_t shar
 void shard_txn_turn(struct shard_router *all);
 void shard_txn_tick(struct shard_router *all);
 void shard_txn_close(struct shard_router *all);
+/* Move it to the end of a list, unless it is in that one. The second schedules its next step. */
+void shard_txn_enlist(struct shard_txn *t, struct shard_txn_list *list);
+void shard_txn_make_ready(struct shard_txn *t);
+
+/* shard_runner.c. Take a runner if the request needs one. If this returns false, the transaction waits for one. */
+bool shard_runner_acquire(struct shard_txn *t);
+/* Cancel a suspended run, and give the runner back, if it has one. */
+void shard_runner_release(struct shard_txn *t);
+/* Start or resume the request. Returns 0, the error that has failed it, or GROUP_SUSPENDED. */
+int shard_runner_run(struct shard_txn *t);
+/* Forget what the last run of a blocking command wanted to wait for. */
+void shard_runner_clear_wait(struct data_wait *wait);
 
 /* shard_step.c. A lack of memory is the transaction's `failure`, and the result is then NULL. */
 struct shard_participant *shard_step_participant(struct shard_txn *t, uint32_t shard);
-void shard_step_set_state(struct shard_txn *t, struct shard_participant *participant,
-                          enum shard_participant_state state);
+void shard_step_enter(struct shard_txn *t, struct shard_participant *participant,
+                      enum shard_participant_state next);
 /* Make a request due. */
 void shard_step_request(struct shard_txn *t, struct shard_participant *participant,
                         enum shard_op op);

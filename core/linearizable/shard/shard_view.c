@@ -476,6 +476,7 @@ void shard_view_begin(struct shard_txn *t)
     t->time_ms = t->work = 0;
     SHARD_FOR_PARTICIPANTS (participant, t) {
         ASSERT(participant->is_locked && participant->first_wanted == NULL);
+        /* The latest time, so that the transaction does not run before a write that it reads. */
         t->time_ms = group_max(t->time_ms, participant->grant.time_ms);
         if (t->reference == NULL || participant->grant.shard_bits > t->reference->grant.shard_bits)
             t->reference = participant;

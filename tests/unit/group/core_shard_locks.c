@@ -46,7 +46,7 @@ static int request_lock(uint64_t age, enum data_lock_request what, uint64_t key)
 
 static void finish(uint64_t age)
 {
-    shard_locks_drop(lead.locks, find(age));
+    shard_locks_enter(lead.locks, find(age), OWNER_ENDED);
 }
 
 /* The request has waited for the first key, so it has an age. An older transaction still reads the third. */
