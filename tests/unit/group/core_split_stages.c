@@ -14,6 +14,8 @@ static int begin(void **state)
 {
     database_init(&db, 1);
     *state = database_begin(&db);
+    db.txn.state.coordinates = db.txn.state.counts = true;
+    db.txn.state.announced_bits = 1;
     return 0;
 }
 
