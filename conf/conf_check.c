@@ -107,6 +107,9 @@ int conf_resolve(struct conf *c, unsigned *blame, char reason[CONF_ERROR])
     resolve_profile(c);
     resolve_cpus(c);
     resolve_memory(c);
+    /* An operator who sets only election_timeout has chosen the whole wait. */
+    if (c->line[CONF_cluster_election_timeout] != 0 && c->line[CONF_cluster_election_grace] == 0)
+        c->cluster.election_grace_ms = 0;
     if (c->node.worker_port == 0)
         c->node.worker_port = c->node.port + 1;
     if (c->node.peer_port == 0)

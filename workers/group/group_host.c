@@ -635,7 +635,9 @@ static int open_set(struct group_host *h)
     const struct group_set_options options = {
         .worker = w->index,
         .election_ms = w->conf.cluster.election_timeout_ms,
-        .quorum_ms = QUORUM_ELECTIONS * w->conf.cluster.election_timeout_ms,
+        .grace_ms = w->conf.cluster.election_grace_ms,
+        .quorum_ms = QUORUM_ELECTIONS * w->conf.cluster.election_timeout_ms +
+                     w->conf.cluster.election_grace_ms,
         .timeout_ms = w->conf.cluster.request_timeout_ms,
         .busy_ms = w->conf.limits.busy_leader_after_ms,
         .budget_bytes = set_budget(w),

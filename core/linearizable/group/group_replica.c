@@ -183,6 +183,7 @@ static int start_raft(struct group_replica *r)
         .backlog_bytes = 8 * s->options.batch_bytes,
         .entry_bytes = ENTRY_BYTES,
         .scratch = scratch,
+        .grace_ms = s->options.grace_ms,
         .quorum_ms = s->options.quorum_ms,
         .commit_delay_ms = COMMIT_DELAY_MS,
         .round_trip_ms = round_trip_ms,
@@ -201,8 +202,10 @@ static int start_raft(struct group_replica *r)
         disk->describe(disk->log.context, i, &entry);
         rc = raft_replay(r->raft, &entry);
     }
-    if (rc == 0 && (rc = raft_replay_end(r->raft)) == 0)
+    if (rc == 0 && (rc = raft_replay_end(r->raft)) == 0) {
         want_members(r);
+        raft_await_preferred(r->raft);
+    }
     return rc;
 }
 

@@ -163,6 +163,7 @@ struct group_set_host {
 struct group_set_options {
     uint16_t worker;      /* this worker's index */
     uint32_t election_ms; /* see struct raft_options; a leader pings four times as often */
+    uint32_t grace_ms;    /* see struct raft_options */
     uint32_t quorum_ms;   /* see struct raft_options */
     uint32_t timeout_ms;  /* of a request; it starts again whenever the leader makes progress. See
                            * also group_place_timeout_ms() */

@@ -85,6 +85,10 @@ bool raft_heartbeat(const struct raft *r, const struct node_id *to, struct raft_
 /* Would receiving this message only restart the election timer? It then needs no raft_flush(). */
 bool raft_is_idle_heartbeat(const struct raft *r, const struct raft_msg *m);
 
+/* Give the preferred leader a head start of grace_ms in the first election. Any other winner would soon hand over, which
+ * takes a second election. Call this once after opening, when raft_want() has named that node. */
+void raft_await_preferred(struct raft *r);
+
 /* When the election timer of a follower expires. */
 uint64_t raft_election_due_ms(const struct raft *r);
 

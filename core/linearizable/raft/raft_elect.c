@@ -48,14 +48,28 @@ uint64_t raft_elect_reset_timer(struct raft *r)
     uint64_t election_ms =
         raft_timing_election_ms(r, leader->voter != 0 ? raft_timing_round_trip_ms(r, &leader->node)
                                                       : raft_timing_farthest_ms(r));
+    uint64_t wait_ms = max_u64(election_ms, r->options.election_ms +
+                                                (leader->voter != 0 ? r->options.grace_ms : 0));
 
     ASSERT(r->role == RAFT_FOLLOWER);
     r->attempts = 0;
     if (raft_elect_is_voter(r) && raft_config_voters(&r->config) == 1)
         set_timer(r, 0, 1);
     else
-        set_timer(r, election_ms + handicap_ms(r), election_ms);
-    return election_ms;
+        set_timer(r, wait_ms + handicap_ms(r), election_ms);
+    return wait_ms;
+}
+
+void raft_await_preferred(struct raft *r)
+{
+    raft_check(r);
+    ASSERT(r->role == RAFT_FOLLOWER);
+    if (r->wanted_count == 0 || node_id_equal(&r->wanted[0], &r->options.node))
+        return;
+    const struct raft_member *preferred = raft_config_find(&r->config, &r->wanted[0]);
+
+    if (preferred != NULL && !preferred->learner)
+        r->election_due_ms += r->options.grace_ms;
 }
 
 void raft_elect_step_down(struct raft *r)
@@ -273,6 +287,12 @@ void raft_elect_flush(struct raft *r)
     ASSERT(r->role != RAFT_LEADER);
     if (f->grant_due.voter != 0 && (raft_log_vote_synced(r) || RAFT_BUG(VOTE_BEFORE_SYNC)))
         send_vote(r);
+    /* What has stalled this replica may have stalled its leader too, or the leader's messages may be unread. */
+    if (f->may_extend_timer && f->alive_until_ms != 0 &&
+        raft_timing_stalled_past(r, r->election_due_ms)) {
+        f->may_extend_timer = false;
+        postpone(r, r->options.grace_ms);
+    }
     if (r->now_ms >= r->election_due_ms && !elected) {
         if (!may_stand(r))
             set_timer(r, r->options.election_ms, r->options.election_ms);

@@ -12,6 +12,7 @@ int raft_follow_leader(struct raft *r, const struct raft_member *leader)
     raft_elect_step_down(r);
     f->leader = *leader;
     f->votes = 0;
+    f->may_extend_timer = true;
     f->alive_until_ms = r->now_ms + raft_elect_reset_timer(r);
     return 0;
 }

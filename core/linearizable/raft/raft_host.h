@@ -119,6 +119,9 @@ struct raft_options {
     /* The wait for an answer before asking again, and the longest random delay before an election
      * after a link-down notice. At least 1, at most election_ms. */
     uint32_t retry_ms;
+    /* The allowance for a busy host, on which any process may stall. It is added to a follower's election_ms while its
+     * leader is only silent. A replica that has itself stalled past a timeout waits this long before it acts. */
+    uint32_t grace_ms;
 
     /* Each of these three may be exceeded by one entry or message. The last two are RAFT_REMOTE_WINDOWS times as
      * large for members in another data centre. */

@@ -94,6 +94,7 @@ struct raft_follower {
     uint64_t round;
     uint64_t rejected, hint_index, hint_term;
     bool full, answer_due;
+    bool may_extend_timer; /* once for each message from the leader */
     uint64_t reported_synced;
     uint8_t reported_condition;
     struct raft_member grant_due; /* the candidate to answer once the vote is synced */
@@ -241,6 +242,8 @@ uint64_t raft_timing_farthest_ms(const struct raft *r);
 /* election_ms and retry_ms of struct raft_options, for a member at this distance. */
 uint64_t raft_timing_election_ms(const struct raft *r, uint64_t round_trip_ms);
 uint64_t raft_timing_retry_ms(const struct raft *r, uint64_t round_trip_ms);
+/* Was this replica's process not running when the timer expired? */
+bool raft_timing_stalled_past(const struct raft *r, uint64_t due_ms);
 /* How long a peer that keeps up may need to sync the log as it is now. */
 uint64_t raft_timing_catch_up_ms(const struct raft *r, const struct raft_peer *p);
 void raft_timing_start(const struct raft *r, struct raft_stopwatch *w, uint64_t goal);

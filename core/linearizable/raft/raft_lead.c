@@ -172,8 +172,12 @@ void raft_defer_quorum_check(struct raft *r, uint64_t until_ms)
 uint64_t raft_lead_flush(struct raft *r)
 {
     struct raft_leader *l = &r->leader;
-    uint64_t quorum_until_ms =
-        max_u64(raft_majority_heard_ms(r) + quorum_ms(r), l->quorum_deferred_ms);
+    uint64_t silent_at_ms = raft_majority_heard_ms(r) + quorum_ms(r);
+
+    /* A stalled leader has sent no pings, so its followers had nothing to answer. They get one more chance. */
+    if (l->quorum_deferred_ms <= silent_at_ms && raft_timing_stalled_past(r, silent_at_ms))
+        l->quorum_deferred_ms = r->now_ms + r->options.grace_ms;
+    uint64_t quorum_until_ms = max_u64(silent_at_ms, l->quorum_deferred_ms);
 
     /* Check-quorum (6.2). A leader that cannot hear would keep its followers from replacing it. */
     if (r->now_ms >= quorum_until_ms && !RAFT_BUG(NO_CHECK_QUORUM)) {

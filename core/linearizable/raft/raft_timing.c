@@ -40,6 +40,11 @@ uint64_t raft_timing_retry_ms(const struct raft *r, uint64_t round_trip_ms)
     return max_u64(r->options.retry_ms, round_trip_ms + round_trip_ms / 2);
 }
 
+bool raft_timing_stalled_past(const struct raft *r, uint64_t due_ms)
+{
+    return r->now_ms > due_ms + r->options.retry_ms;
+}
+
 /* An entry may have to wait for a sync that has just begun, and then for its own. */
 uint64_t raft_timing_catch_up_ms(const struct raft *r, const struct raft_peer *p)
 {

@@ -102,6 +102,17 @@ static void systemd_directories_are_used(void **state)
     unsetenv("RUNTIME_DIRECTORY");
 }
 
+static void an_election_timeout_that_is_set_gets_no_grace_by_default(void **state)
+{
+    (void)state;
+    assert_int_equal(load("[cluster]\n"), 0);
+    assert_int_equal(conf.cluster.election_grace_ms, 400);
+    assert_int_equal(load("[cluster]\nelection_timeout = 200ms\n"), 0);
+    assert_int_equal(conf.cluster.election_grace_ms, 0);
+    assert_int_equal(load("[cluster]\nelection_grace = 1s\nelection_timeout = 200ms\n"), 0);
+    assert_int_equal(conf.cluster.election_grace_ms, 1000);
+}
+
 static void values_of_every_type_are_read(void **state)
 {
     (void)state;
@@ -438,6 +449,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(defaults_are_a_working_configuration),
         cmocka_unit_test(systemd_directories_are_used),
+        cmocka_unit_test(an_election_timeout_that_is_set_gets_no_grace_by_default),
         cmocka_unit_test(values_of_every_type_are_read),
         cmocka_unit_test(unknown_names_are_refused_with_their_line),
         cmocka_unit_test(bad_numbers_are_refused),

@@ -45,7 +45,7 @@ static struct {
     uint64_t now_ms;
     uint8_t scratch[KIT_SCRATCH];
     void (*intercept)(struct kit_letter *letter); /* sees each message before it arrives */
-    uint32_t commit_delay_ms;
+    uint32_t commit_delay_ms, grace_ms;
     uint64_t last_piece;           /* of a snapshot */
     const struct kit_node *remote; /* it is in another data centre */
 } kit;
@@ -192,6 +192,7 @@ static inline struct raft_options kit_options(const struct kit_node *n)
                                  .seed = n->id.b[0],
                                  .election_ms = KIT_ELECTION_MS,
                                  .retry_ms = KIT_RETRY_MS,
+                                 .grace_ms = kit.grace_ms,
                                  .commit_delay_ms = kit.commit_delay_ms,
                                  .batch_bytes = KIT_BATCH,
                                  .window_bytes = KIT_WINDOW,
