@@ -513,11 +513,15 @@ static void on_handing_over(void *arg)
 {
     struct worker *w = arg;
     uint64_t now = loop_now_us(w->loop);
+    bool unfinished = group_host_leads(w) || !sentinel_is_settled(w->clients);
 
-    if (now < w->part_until_us && (group_host_leads(w) || !sentinel_is_settled(w->clients))) {
+    if (now < w->part_until_us && unfinished) {
         loop_arm(w->loop, &w->drain_timer, now + DRAIN_LOOK_US, on_handing_over, w);
         return;
     }
+    if (unfinished)
+        log_info("stopping before another node has taken over: clients may see a pause, or miss "
+                 "+switch-master");
     child_handed_over(&w->child);
     on_parting(w);
 }

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Every node is a Redis Sentinel: the replies, sentinel_port, and the switch when the master fails."""
 import contextlib
-import select
 
 from lib import Cluster, Error, Redis, case, equal, eventually, finish
+from lib_failover import healthy_leader, settled_leader
 
 NODES = (1, 2, 3)
 NAMES = [b"mymaster", b"local", b"harbor", b"jobs"]
@@ -190,18 +190,16 @@ def only_the_patterns_of_sentinel_clients_get_events():
 @case
 def without_sentinel_clients_a_bare_pattern_gets_no_events():
     plain = Cluster(workers=1, options=["partitions=8", "databases=2"])
-    with contextlib.ExitStack() as stack:
-        for k in NODES:
-            witness, application = (stack.enter_context(plain.redis(k % 3 + 1)) for _ in range(2))
-            witness("SUBSCRIBE", "+switch-master")
-            application("PSUBSCRIBE", "*")
-            plain.run("stop", k)
-            switched = select.select([witness.sock], [], [], 2)[0]
-            equal(application("PING")[0], b"pong")
-            if switched:
-                break
-            plain.run("start", k)
-        assert switched, "no node was the master"
+    healthy_leader(plain)
+    master = settled_leader(plain)
+    with plain.redis(master % 3 + 1) as witness, plain.redis(master % 3 + 1) as application:
+        # The worker learns the leader without a SENTINEL command.
+        equal(witness.pipeline([("SELECT", 1), ("GET", "a")]), ["OK", None])
+        witness("SUBSCRIBE", "+switch-master")
+        application("PSUBSCRIBE", "*")
+        plain.run("stop", master)
+        equal(witness.read()[:2], [b"message", b"+switch-master"])
+        equal(application("PING")[0], b"pong")
     plain.destroy()
 
 
@@ -225,20 +223,24 @@ def a_node_that_is_cut_off_names_no_master():
 
 @case
 def a_stopping_master_tells_its_subscribers_of_its_successor():
-    """The node waits only half a second for the successor, so a busy machine needs several attempts."""
+    """The node waits only half a second for the successor, and logs if that was too short."""
     def is_told():
         cluster.await_connected()
         victim = agreed_master()
+        logged = len(cluster.log(victim))
         with contextlib.ExitStack() as stack:
             subscribers = subscribe(stack, victim)
+            if not leads(victim, 1):
+                return False
             cluster.run("stop", victim)
             with contextlib.suppress(ConnectionError):
                 for subscriber in subscribers:
                     await_switch(subscriber, cluster.port(victim))
                 return True
+        assert "before another node has taken over" in cluster.log(victim)[logged:], "the switch was not announced"
         cluster.run("start", victim)
         return False
-    eventually("the subscribers are told", is_told)
+    assert any(is_told() for _ in range(5)), "no successor takes over in time"
 
 
 finish()
