@@ -57,8 +57,10 @@ def loop_faults() -> int:
 def fill_and_evict() -> None:
     """The kernel drops only pages that no process has touched through a map, so nothing may read the files before."""
     with connect(1) as r:
-        equal(r("SET", "large", LARGE), "OK")  # it fills the memory table, and the flush creates the file
+        equal(r("SET", "first", LARGE), "OK")  # it fills the memory table, and the flush creates the file
     eventually("database 1 has its files", lambda: len(glob.glob(cluster.dir + "/*/data/groups/1/*/data.mdb")) == 3)
+    with connect(1) as r:
+        equal(r("SET", "large", LARGE), "OK")
     eventually("the first scrub has ended", lambda: all("verified every record" in cluster.log(k) for k in NODES))
     for db in (0, 1):
         with connect(db) as r:
@@ -70,6 +72,10 @@ def fill_and_evict() -> None:
     for path in glob.glob(cluster.dir + "/**/data.mdb", recursive=True):
         with open(path, "rb") as f:
             os.posix_fadvise(f.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    # The leader's lookups have marked pages of "first" as resident. It learns of their eviction only by a fault, which
+    # clears all its marks.
+    with connect(1) as r:
+        assert r("GET", "first") == LARGE
 
 
 def is_cold_and_takes_no_faults(work: Callable[[], None]) -> None:
