@@ -18,7 +18,7 @@ ID_MAX = (1 << 64) - 1
 AGE_MS = 10 ** 9
 NOW_MS = int(time.time() * 1000)
 # Redis keeps a block that MINID has emptied if a deleted entry at its end is not below that ID. New entries would join
-# it, and `~` would then remove other entries than in Clockwise. Cases that cannot run this script omit `~`.
+# it, and `~` would then remove other entries than in Clockwise.
 DROP_EMPTY_BLOCK = "if redis.call('xlen', KEYS[1]) == 0 then redis.call('xtrim', KEYS[1], 'minid', ARGV[1]) end"
 STREAMS = ["x1", "x2", "x3"]
 ODD_IDS = ["", "x", "-", "+", "$", ">", "(", "1-", "-1", "1-2-3", "1-*", "01-02", "+1", "0", "0-0", "1.5", ID_MAX + 1,
@@ -345,9 +345,26 @@ def a_hyperloglog_of_redis_has_the_same_count_here() -> None:
     compare(restores + [[command, key] for key in names for command in ("PFCOUNT", "PFADD", "GET")], 2)
 
 
+def without_empty_blocks(commands: list[Words]) -> list[Words]:
+    """For the cases that send the same commands to both servers. Only XTRIM MINID can leave Redis an empty block. If
+    the stream is empty afterwards, one more XTRIM drops that block, and changes nothing else."""
+    def trims(words: Words) -> bool:
+        return words[0] == "XTRIM" and "minid" in words
+
+    probed = [[words, ["XLEN", words[1]]] if trims(words) else [words] for words in commands]
+    replies = iter(ask_driver(list(itertools.chain(*probed)), 2))
+    result = []
+    for words, sent in zip(commands, probed):
+        result.append(words)
+        if [next(replies) for _ in sent][1:] == [b":0\r\n"]:
+            result.append(["XTRIM", words[1], "MINID", f"{ID_MAX}-{ID_MAX}"])
+    return result
+
+
 def streams_with_history() -> list[Words]:
     """Commands that leave streams with groups, gaps, extreme IDs and each length of a listpack element."""
-    commands = [words for words in random_commands(STREAM_COMMANDS, COMMANDS // 4) if not {"BLOCK", "~"} & set(words)]
+    commands = without_empty_blocks(
+        [words for words in random_commands(STREAM_COMMANDS, COMMANDS // 4) if "BLOCK" not in words])
     commands += [["XADD", "long", f"{i * i * 7}-{i % 3 * 40_000}", f"f{i // 40}", i] for i in range(1, 350)]
     commands += [["XDEL", "long", "28-80000"], ["XTRIM", "long", "MAXLEN", 340], ["XGROUP", "CREATE", "long", "g", 0],
                  ["XREADGROUP", "GROUP", "g", "a", "COUNT", 150, "STREAMS", "long", ">"],
@@ -376,7 +393,7 @@ def each_server_restores_the_streams_of_the_other() -> None:
 
 def keyspace_events_equal_redis() -> None:
     commands = random_commands(STREAM_COMMANDS + COUNTER_COMMANDS + GEO_COMMANDS, COMMANDS // 2)
-    compare_events(PORT, [words for words in commands if not {"BLOCK", "auto", "~"} & set(words)])
+    compare_events(PORT, without_empty_blocks([words for words in commands if not {"BLOCK", "auto"} & set(words)]))
 
 
 with redis_7_0("streams, HyperLogLogs and geo indexes against Redis") as PORT:
