@@ -8,7 +8,9 @@ import time
 from lib import BUILD, Cluster, Error, case, equal, eventually, finish, kill
 from lib_failover import OPTIONS, connect, replica
 
-cluster = Cluster(nodes=2, workers=1, options=(*OPTIONS, "n=1", "r=1", "w=1", "script_timeout=60s"))
+# A renewal must wait for a leader that is paused for longer than the lease.
+cluster = Cluster(nodes=2, workers=1,
+                  options=(*OPTIONS, "n=1", "r=1", "w=1", "script_timeout=60s", "request_timeout=60s"))
 LEADER = eventually("a leader", lambda: next((k for k in (1, 2) if replica(cluster, k).get("role") == "leader"), 0))
 OTHER = 3 - LEADER
 TTL_MS = 2000

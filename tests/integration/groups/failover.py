@@ -5,7 +5,7 @@ import re
 import signal
 
 from lib import Cluster, Error, case, equal, eventually, finish, kill
-from lib_failover import NODES, OPTIONS, TIMEOUT_MS, connect, counter, healthy_leader, load, others, replica
+from lib_failover import NODES, OPTIONS, connect, counter, healthy_leader, load, others, replica
 
 cluster = Cluster(nodes=3, workers=2, options=[*OPTIONS, "r=1", "w=1"])
 
@@ -110,7 +110,7 @@ def without_a_majority_requests_fail_and_database_0_serves():
         reads = r.pipeline([("GET", "n")] * 500)
         equal({str(reply) for reply in reads}, {str(read)})
         assert counter(cluster, survivor, "group_unavailable") < 250
-        reload_timeout(survivor, TIMEOUT_MS)
+        reload_timeout(survivor, 60000)  # the next request waits for a node to start
         assert isinstance(write, Error) and str(write).split()[0] in ("UNKNOWN", "CLUSTERDOWN"), write
         assert isinstance(read, Error) and str(read).startswith("CLUSTERDOWN "), read
         equal(timed_out, 2)

@@ -1,14 +1,14 @@
 """What failover.py and disks.py share: a view of database 1's replicas, and a client that checks every reply."""
 import contextlib
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from lib import Cluster, Redis, equal, eventually
 
 NODES = (1, 2, 3)
 DATABASE = 1
-TIMEOUT_MS = 60000  # no stall of a busy machine may turn into an error reply
+TIMEOUT_MS = 2000  # the default, within which a failover must end
 OPTIONS = ("partitions=8", "databases=3", f"request_timeout={TIMEOUT_MS}ms")
 BATCH = 20
 
@@ -27,6 +27,30 @@ def replica(cluster: Cluster, k: int) -> dict[str, Any]:
 
 def counter(cluster: Cluster, k: int, name: str) -> int:
     return sum(worker["counters"][name] for worker in cluster.dump(k)["workers"])
+
+
+def total(cluster: Cluster, name: str) -> int:
+    return sum(counter(cluster, k, name) for k in NODES)
+
+
+def leader_changes(cluster: Cluster) -> int:
+    """It rises whenever a replica of any group starts or stops leading."""
+    return total(cluster, "group_elections_won") + total(cluster, "group_step_downs")
+
+
+def despite_failovers(cluster: Cluster, check: Callable[[], None]) -> None:
+    """Run a check that holds only under stable leaders. It is repeated only if a leader has changed meanwhile."""
+    def passes() -> bool:
+        before = leader_changes(cluster)
+        try:
+            check()
+        except (AssertionError, TimeoutError):
+            if leader_changes(cluster) == before:
+                raise
+            return False
+        return True
+
+    eventually(f"{check.__name__} runs without a failover", passes)
 
 
 def healthy_leader(cluster: Cluster) -> int:

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Counters, hashes, sets and sorted sets in database 0, on real nodes: races, refusals, limits and restarts."""
 from lib import Cluster, Error, case, equal, eventually, finish
+from lib_failover import counter
 
 cluster = Cluster(nodes=3, workers=2, options=("partitions=8", "databases=2", 'prefix "strict:".mergeable_types=no'))
 nodes = [cluster.redis(k) for k in (1, 2, 3)]
@@ -13,6 +14,16 @@ def refusal(*words):
     except Error as error:
         return str(error)
     raise AssertionError(f"{words[:4]} got {reply!r}")
+
+
+def known_refusal(*words):
+    """None if a link to the coordinator broke, as it does when a busy machine keeps that worker silent."""
+    before = counter(cluster, 1, "peer_link_downs")
+    error = refusal(*words)
+    if not error.startswith("UNKNOWN"):
+        return error
+    eventually(f"a broken link explains {error}", lambda: counter(cluster, 1, "peer_link_downs") > before, 10)
+    return None
 
 
 def scan(*options):
@@ -130,8 +141,7 @@ def a_prefix_switches_the_types_off():
 def a_key_stops_growing_at_its_limit():
     equal(r("HSET", "large", "a", b"v" * (1 << 20)), 1)
     for words in (("HSET", "large", "b", b"v" * (1 << 20)), ("SADD", "many", *range(70_000))):
-        # On a busy machine, the coordinator can be silent for so long that its link breaks.
-        error = eventually("the outcome is known", lambda: (text := refusal(*words))[:7] != "UNKNOWN" and text)
+        error = eventually("the outcome is known", lambda: known_refusal(*words))
         assert error.startswith("ERR value exceeds") and "linearizable database" in error, error
     equal([r("HLEN", "large"), r("EXISTS", "many"), r("DEL", "large")], [1, 0, 1])
 

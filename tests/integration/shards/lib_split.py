@@ -8,11 +8,12 @@ from pathlib import Path
 from typing import Any
 
 from lib import Cluster, Redis, equal, eventually, kill
-from lib_failover import NODES, OPTIONS, TIMEOUT_MS
+from lib_failover import NODES, OPTIONS
 from lib_shard_admin import replicas
 from lib_shard_clients import ACCOUNTS, QUEUE, RUNS, SUBMITTED, Client, Consumer, Producer, Teller
 from lib_shards import connect
 
+TIMEOUT_MS = 60000  # requests wait while a majority of the nodes restarts
 # Until hurry(), a copy takes a second for each MiB. So it is still running when a fault strikes.
 SLOW = ("split_bandwidth=1mb", "flush_age=500ms", "change_retention=0", "repair_interval=500ms")
 VALUE_BYTES, FIELD_BYTES, FIELDS = 20_000, 1000, 50
@@ -166,7 +167,8 @@ class Scene:
 @contextlib.contextmanager
 def scene(mib: int = 16, workers: int = 1) -> Iterator[Scene]:
     """After a failure the cluster stays, so that its logs are shown."""
-    cluster = Cluster(nodes=len(NODES), workers=workers, options=(*OPTIONS, "databases=2", *SLOW), spare=1)
+    cluster = Cluster(nodes=len(NODES), workers=workers, spare=1,
+                      options=(*OPTIONS, "databases=2", f"request_timeout={TIMEOUT_MS}ms", *SLOW))
     with contextlib.closing(Scene(cluster, mib)) as made:
         made.advance()
         yield made

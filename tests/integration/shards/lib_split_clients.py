@@ -17,16 +17,6 @@ def split(cluster: Cluster, database: int, count: int) -> None:
         equal(client("CW.SHARD", count), "OK")
 
 
-def split_under_flushes(cluster: Cluster, database: int, count: int) -> None:
-    """Each flush starts the copy again. After too many the split stops, and its error says to repeat the command."""
-    with connect(cluster, 1, database) as client:
-        def has_split() -> bool:
-            reply = outcome(client, "CW.SHARD", count)
-            assert reply == "OK" or "clients flushed" in str(reply), reply
-            return bool(reply == "OK")
-        eventually("a split ends between two flushes", has_split)
-
-
 def await_database(cluster: Cluster, database: int) -> None:
     for k in range(1, cluster.count + 1):
         with connect(cluster, k, database) as client:

@@ -4,15 +4,16 @@ import contextlib
 import itertools
 import select
 import threading
+import time
 from typing import Any
 
-from lib import Cluster, Error, Redis, case, equal, eventually, finish
-from lib_failover import OPTIONS
+from lib import PATIENCE_S, Cluster, Error, Redis, case, equal, eventually, finish
+from lib_failover import OPTIONS, despite_failovers, leader_changes
 from lib_shards import SLOTS, connect, keys, outcome, refused, shard, slot_of
 
-# A woken client keeps its turn for a quarter of election_timeout. A stall of a busy machine must not end it.
-cluster = Cluster(nodes=3, workers=2,
-                  options=(*OPTIONS, "db0_mode=linearizable", "allow_flush=yes", "election_timeout=2s"))
+TURN_S = 0.05  # a woken client keeps its place for a quarter of election_timeout
+
+cluster = Cluster(nodes=3, workers=2, options=(*OPTIONS, "db0_mode=linearizable", "allow_flush=yes"))
 
 
 def encoded(names: list[str]) -> list[bytes]:
@@ -127,12 +128,24 @@ def stored_scripts_are_in_every_shard() -> None:
 def script_kill_stops_a_script_in_one_shard_and_across_shards() -> None:
     _, b, c, _ = keys("killed")
     script = "for _, key in ipairs(KEYS) do redis.call('set', key, 1) end while #KEYS > 0 do end"
+
+    def kills() -> bool:
+        reply = outcome(admin, "SCRIPT", "KILL")
+        assert reply == "OK" or str(reply).startswith("NOTBUSY"), reply
+        return bool(reply == "OK")
+
+    def has_ended() -> bool:
+        if leader_changes(cluster) != changes:
+            kills()  # a new leader runs the script again
+        return bool(select.select([busy.sock], [], [], 0)[0])
+
     with connect(cluster, 1) as busy, connect(cluster, 2) as admin:
         sha = busy("SCRIPT", "LOAD", script)
         for names in ([b], [b, c]):
+            changes = leader_changes(cluster)
             busy.send("EVALSHA", sha, len(names), *names)
-            eventually("the script is killed",
-                       lambda: outcome(admin, "SCRIPT", "KILL") and select.select([busy.sock], [], [], 0.05)[0])
+            eventually("SCRIPT KILL finds the script", kills)
+            eventually("the script ends", has_ended)
             assert "Script killed" in str(busy.read_inner())
             equal(admin("EXISTS", b, c), 0)
         refused(admin, "NOTBUSY", "SCRIPT", "KILL")
@@ -252,17 +265,31 @@ def a_client_blocks_on_keys_of_several_shards() -> None:
 def clients_within_and_across_shards_get_elements_in_the_order_of_blocking() -> None:
     queue, *others = keys("turns")
     commands = [("BLPOP", queue, 0), *(("BLPOP", other, queue, 0) for other in others)]
-    with contextlib.ExitStack() as stack:
-        r, *clients = [stack.enter_context(connect(cluster, 1)) for _ in range(len(commands) + 1)]
-        for order in itertools.permutations(commands):
-            blocked(1, 0)
+
+    def is_kept(order: tuple[Any, ...]) -> bool:
+        blocked(1, 0)
+        changes = leader_changes(cluster)
+        with contextlib.ExitStack() as stack:
+            r, *clients = [stack.enter_context(connect(cluster, 1)) for _ in range(len(order) + 1)]
             for count, (client, command) in enumerate(zip(clients, order), 1):
                 client.send(*command)
                 blocked(1, count)
                 r("EXISTS", queue, *others)
-            for number, client in enumerate(clients):
+            kept = True
+            for number in range(len(order)):
+                pushed = time.monotonic()
                 r("RPUSH", queue, number)
-                equal(client.read(), [queue.encode(), b"%d" % number])
+                ready, = select.select([client.sock for client in clients], [], [], PATIENCE_S)[0]
+                stalled = time.monotonic() - pushed >= TURN_S
+                place = [client.sock for client in clients].index(ready)
+                equal(clients.pop(place).read(), [queue.encode(), b"%d" % number])
+                if kept and place != 0:
+                    assert stalled or leader_changes(cluster) != changes, f"client {number} was passed in {order}"
+                    kept = False
+            return kept
+
+    for order in itertools.permutations(commands):
+        assert any(is_kept(order) for _ in range(5)), f"a client always loses its place in {order}"
 
 
 @case
@@ -319,11 +346,10 @@ def commands_on_all_keys_cover_all_shards() -> None:
 def keys_expire_and_notify_in_every_shard() -> None:
     attempts = itertools.count()
 
-    def all_events_arrive() -> bool:
-        """A failover on a busy machine can lose some."""
+    def all_events_arrive() -> None:
         a, b, c, d = names = keys(f"expiring{next(attempts)}")
         missing = {("rename_from", a), ("rename_to", c), *itertools.product(("expire", "expired"), (b, c, d))}
-        with cluster.redis(3, timeout=10) as listener, contextlib.suppress(TimeoutError):
+        with cluster.redis(3, timeout=10) as listener:
             listener("PSUBSCRIBE", "__keyevent@1__:*")
             r.pipeline([("MSET", a, 1, b, 1), ("RENAME", a, c), ("SET", d, 1, "PX", 20),
                         ("MULTI",), ("PEXPIRE", b, 20), ("PEXPIRE", c, 20), ("EXEC",)])
@@ -332,11 +358,10 @@ def keys_expire_and_notify_in_every_shard() -> None:
                 if key.decode() in names:
                     missing.remove((channel.decode().split(":")[1], key.decode()))
             equal(r("EXISTS", *names), 0)
-        return not missing
 
     with connect(cluster, 1) as r:
         equal(r("CONFIG", "SET", "notify-keyspace-events", "Egx"), "OK")
-        eventually("each event arrives once", all_events_arrive)
+        despite_failovers(cluster, all_events_arrive)
         equal(r("CONFIG", "SET", "notify-keyspace-events", ""), "OK")
 
 

@@ -13,9 +13,7 @@ SHARDS = int(os.environ.get("SHARDS", 8))
 LIMIT, VALUE = 1000000, bytes(1000)
 TAGS = keys("t", SHARDS)
 
-# A stall of a busy machine must neither depose a leader nor make it give up on its ledger.
-cluster = Cluster(nodes=3, workers=2,
-                  options=(*OPTIONS, "allow_flush=yes", "election_timeout=2s", "request_timeout=20s"))
+cluster = Cluster(nodes=3, workers=2, options=(*OPTIONS, "allow_flush=yes"))
 
 
 def name(number, suffix):

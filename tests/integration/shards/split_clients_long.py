@@ -13,8 +13,9 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from lib import BUILD, PATIENCE_S, Cluster, Redis, case, equal, eventually, finish
-from lib_shards import SLOTS, connect, keys
-from lib_split_clients import across_split, await_database, repeating, split_under_flushes
+from lib_failover import total
+from lib_shards import SLOTS, connect, keys, outcome
+from lib_split_clients import across_split, await_database, repeating
 
 LARGE, CACHE, EVENTS, FOLLOWERS, LAGGING, FROZEN, FLUSHED = range(1, 8)
 WORKERS = 3
@@ -145,6 +146,7 @@ def each_key_expires_once(count: int) -> Iterator[None]:
         assert watch.stdout is not None and watch.stderr is not None and b"watching" in watch.stderr.readline()
         equal(r("CONFIG", "SET", "notify-keyspace-events", "Ex"), "OK")
         listener("SUBSCRIBE", f"__keyevent@{CACHE}__:expired")
+        step_downs = total(cluster, "group_step_downs")
         with repeating(lambda n: equal(r("SET", f"expiring{count}:{n}", 1, "PX", 1 + n % 200), "OK")) as calls:
             yield
         ops: dict[str, list[str]] = {f"expiring{count}:{n}": [] for n in range(1, calls[0] + 1)}
@@ -162,6 +164,8 @@ def each_key_expires_once(count: int) -> Iterator[None]:
                 events.append(listener.read()[2])
         equal(len(set(events)), len(events))
         assert events and {key.decode() for key in events} <= set(ops), events
+        if total(cluster, "group_step_downs") == step_downs:
+            equal([key for key, got in ops.items() if "expired" in got and key.encode() not in events], [], "lost:")
 
 
 class Cache(Redis):
@@ -294,6 +298,28 @@ def cluster_clients_miss_no_key(count: int) -> Iterator[None]:
     eventually("the new masters share the keys", lambda: len(masters()) > len(scanners) and shares_keys())
 
 
+class Flushes:
+    count = 0
+    pause_s = 0.0
+
+
+def split_under_flushes(_: Cluster, database: int, count: int) -> None:
+    """A flush sets back the copy of each pair of shards, and the switch. A split stops after 32 setbacks. The flushes
+    then slow down, so a split that stops for another reason soon lacks that excuse."""
+    with connect(cluster, 1, database) as client:
+        def has_split() -> bool:
+            before = Flushes.count
+            reply = outcome(client, "CW.SHARD", count)
+            if reply == "OK":
+                return True
+            flushes = Flushes.count - before + 1
+            assert "clients flushed" in str(reply) and flushes * (count // 2 + 1) > 32, (reply, flushes)
+            Flushes.pause_s = 2 * Flushes.pause_s + 0.05
+            return False
+        eventually("a split ends between two flushes", has_split)
+    Flushes.pause_s = 0
+
+
 def flushes_and_settings_reach_all_shards(count: int) -> Iterator[None]:
     names = keys("flushed", 8)
     with connect(cluster, 2, FLUSHED) as r:
@@ -301,6 +327,8 @@ def flushes_and_settings_reach_all_shards(count: int) -> Iterator[None]:
             equal(r.pipeline([("MSET", *(word for name in names for word in (name, 1))), ("FLUSHALL",),
                               ("EXISTS", *names), ("CONFIG", "SET", "maxmemory", 10**9 + n)]), ["OK", "OK", 0, "OK"])
             equal(r.info("memory")["maxmemory"], str(10**9 + n))
+            Flushes.count += 1
+            time.sleep(Flushes.pause_s)
         with repeating(step):
             yield
 
