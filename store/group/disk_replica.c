@@ -118,6 +118,8 @@ static void end_probe(struct disk_job *job)
 
     ASSERT(r->space.position <= r->probe.space.position &&
            r->probe.space.position <= r->log.synced);
+    /* A range that was too large for a merge may fit now. */
+    r->rows->reclaimed &= r->probe.space.free_bytes <= r->space.free_bytes;
     r->space = r->probe.space;
 }
 
@@ -529,6 +531,17 @@ static void advance_merge(struct disk_replica *r)
         disk_rows_merge(r->rows, flush_limits(r));
 }
 
+/* A flush that had no room for its merges has left the deleted rows in their runs. */
+static void advance_reclaim(struct disk_replica *r)
+{
+    struct disk_rows *rows = r->rows;
+
+    if ((r->short_of_space || r->low_on_space) && rows->runs.garbage_bytes > 0 &&
+        (rows->reclaiming || !rows->reclaimed) && !rows->job.busy &&
+        (rows->error == 0 || rows->error == -ERR_DISKFULL))
+        disk_rows_reclaim(rows, flush_limits(r), free_bytes(r) + slack_bytes(r));
+}
+
 /* A compaction needs room for a copy. Holes return the free pages to the file system without one. */
 static uint64_t advance_punch(struct disk_replica *r, uint64_t now_us)
 {
@@ -723,6 +736,7 @@ void disk_replica_advance(struct disk_replica *r)
     due_us = disk_min(due_us, advance_punch(r, now_us));
     due_us = disk_min(due_us, advance_compaction(r, now_us));
     due_us = disk_min(due_us, advance_flush(r, now_us));
+    advance_reclaim(r);
     advance_retired(r);
     disk_memory_trim_cache(r);
     disk_memory_trim_spares(r);

@@ -341,7 +341,12 @@ static int write_frozen(struct disk_rows *r)
                   : disk_table_begin_walk(&r->frozen, &r->work.flush.next, &r->work.walk_memory,
                                           disk_jobs_steps(r->jobs));
 
-    return err != 0 ? err : disk_flush_step(&r->work.tree, &r->work.flush);
+    if (err == 0)
+        err = disk_flush_step(&r->work.tree, &r->work.flush);
+    /* During the next job, the reader's snapshot would keep the pages of this one from being reused. */
+    int released = err == -ERR_DISKFULL ? runs_release_pages(r->work.tree.env) : 0;
+
+    return released != 0 ? released : err;
 }
 
 static void run_flush(struct disk_job *job)
@@ -368,13 +373,15 @@ static void end_flush(struct disk_job *job)
     ASSERT(r->flushing);
     note_job(r, r->work.status);
     /* A step that fails may have committed some pages. */
-    if (r->work.status == -ERR_DISKFULL && !created)
+    if (r->work.status == -ERR_DISKFULL && !created) {
         take_measures(r);
+        r->punched &= r->runs.runs == 0;
+    }
     if (r->work.status != 0)
         return;
     r->tree = r->work.tree;
     take_measures(r);
-    r->punched = false;
+    r->punched = r->reclaimed = false;
     uint64_t written = created ? 0 : r->frozen.count - r->work.flush.next.left;
 
     ASSERT(r->frozen_written <= written && written <= r->frozen.count);
@@ -421,10 +428,9 @@ void disk_rows_flush(struct disk_rows *r, struct disk_flush_limits limits)
 static void run_merge(struct disk_job *job)
 {
     struct disk_rows *r = rows_of(job);
-    const struct runs_options options = disk_flush_runs_options(&r->work.flush.limits);
 
     suspect_working(SUSPECT_GROUP + job->group.number);
-    r->work.status = runs_merge(r->work.tree.env, &options, &r->work.costly, &(uint64_t){0});
+    r->work.status = runs_merge(r->work.tree.env, &r->work.merge, &r->work.costly, &(uint64_t){0});
     if (r->work.status == 0 || err_is_shortage(r->work.status))
         measure_file(r, &r->work.tree);
     suspect_working(SUSPECT_NONE);
@@ -434,7 +440,7 @@ static void end_merge(struct disk_job *job)
 {
     struct disk_rows *r = rows_of(job);
 
-    if (r->work.status != 0 && !err_is_shortage(r->work.status))
+    if (r->work.status < 0 && !err_is_shortage(r->work.status))
         note_job(r, r->work.status);
     else
         take_measures(r);
@@ -446,9 +452,44 @@ void disk_rows_merge(struct disk_rows *r, struct disk_flush_limits limits)
     ASSERT(!r->job.busy && r->has_costly);
     r->has_costly = false;
     r->work.costly = r->costly;
-    r->work.flush.limits = limits;
+    r->work.merge = disk_flush_runs_options(&limits);
     make_room(r);
     start(r, run_merge, end_merge);
+}
+
+static void run_reclaim(struct disk_job *job)
+{
+    struct disk_rows *r = rows_of(job);
+
+    suspect_working(SUSPECT_GROUP + job->group.number);
+    r->work.status =
+        runs_reclaim(r->work.tree.env, &r->work.merge, r->work.room, &r->work.unreclaimed);
+    if (r->work.status >= 0 || err_is_shortage(r->work.status))
+        measure_file(r, &r->work.tree);
+    suspect_working(SUSPECT_NONE);
+}
+
+static void end_reclaim(struct disk_job *job)
+{
+    struct disk_rows *r = rows_of(job);
+
+    /* The freed pages may suffice for a range that this pass has skipped. */
+    r->reclaimed &= r->work.status <= 0;
+    r->reclaiming = (int)r->work.unreclaimed.table < RUNS_TABLES;
+    end_merge(job);
+}
+
+void disk_rows_reclaim(struct disk_rows *r, struct disk_flush_limits limits, uint64_t room)
+{
+    ASSERT(!r->job.busy && r->tree.env != NULL);
+    if (!r->reclaiming) {
+        r->reclaiming = r->reclaimed = true;
+        r->work.unreclaimed = (struct runs_place){0};
+    }
+    r->work.merge = disk_flush_runs_options(&limits);
+    r->work.room = room;
+    make_room(r);
+    start(r, run_reclaim, end_reclaim);
 }
 
 static void run_read(struct disk_job *job)

@@ -34,7 +34,9 @@ struct disk_rows {
     uint64_t file_bytes, reusable_bytes;
     uint64_t hole_bytes; /* the part of the reusable ones that takes no disk space */
     struct runs_stats runs;
-    bool punched; /* no flush has freed pages since disk_rows_punch() has ended */
+    bool punched;    /* no flush has freed pages since disk_rows_punch() has ended */
+    bool reclaiming; /* a pass of disk_rows_reclaim() has begun and not ended */
+    bool reclaimed;  /* no job has changed the runs since the last pass began */
 
     /* The first error of a read or a job. A shortage is cleared by the next job that succeeds. */
     int error;
@@ -61,7 +63,9 @@ struct disk_rows {
         struct disk_flush flush;
         void *walk_memory; /* NULL until a job of this flush has begun the walk */
         size_t largest;    /* the longest value of `frozen` */
-        struct runs_place costly;
+        struct runs_options merge;
+        struct runs_place costly, unreclaimed;
+        uint64_t room;
         struct runs_stats runs;
         struct disk_read *read;
         const struct compaction_conf *compaction;
@@ -109,6 +113,9 @@ void disk_rows_flush(struct disk_rows *r, struct disk_flush_limits limits);
 
 /* Start a job that merges the costly range. */
 void disk_rows_merge(struct disk_rows *r, struct disk_flush_limits limits);
+
+/* Start a job for runs_reclaim(). Call it until `reclaimed` is true and `reclaiming` is false. */
+void disk_rows_reclaim(struct disk_rows *r, struct disk_flush_limits limits, uint64_t room);
 
 /* Give up a flush between its jobs. Its rows and the newer ones become the live table. False without memory. */
 bool disk_rows_thaw(struct disk_rows *r);

@@ -40,6 +40,11 @@ static uint64_t draw_percent(const struct run *r, uint64_t least, uint64_t most)
            hash64_seed(&r->first_page, sizeof r->first_page, r->bytes + least) % (most - least + 1);
 }
 
+bool runs_policy_reclaims(uint64_t garbage, uint64_t bytes)
+{
+    return garbage > 0 && 100 * garbage >= bytes * GARBAGE_SHORT;
+}
+
 static bool needs_full_merge(const struct runs_range *range, uint64_t new_bytes, uint64_t garbage,
                              uint64_t table_bytes, enum runs_space space)
 {
@@ -51,9 +56,8 @@ static bool needs_full_merge(const struct runs_range *range, uint64_t new_bytes,
         return bytes <= garbage + new_bytes;
     return new_bytes >= range_bytes ||
            100 * bytes >= range_bytes * draw_percent(oldest, SPLIT_LEAST, SPLIT_MOST) ||
-           100 * garbage >= bytes * (space == RUNS_SPACE_SHORT
-                                         ? GARBAGE_SHORT
-                                         : draw_percent(oldest, GARBAGE_LEAST, GARBAGE_MOST));
+           100 * garbage >= bytes * draw_percent(oldest, GARBAGE_LEAST, GARBAGE_MOST) ||
+           (space == RUNS_SPACE_SHORT && runs_policy_reclaims(garbage, bytes));
 }
 
 uint32_t runs_policy_merged(const struct runs_range *range, uint64_t new_bytes, uint64_t garbage,

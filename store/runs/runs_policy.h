@@ -21,4 +21,7 @@ uint64_t runs_policy_merge_bytes(uint64_t table_bytes);
 uint32_t runs_policy_merged(const struct runs_range *range, uint64_t new_bytes, uint64_t garbage,
                             uint64_t table_bytes, enum runs_space space);
 
+/* On a disk that is filling up, is so much garbage worth a merge of so many bytes? */
+bool runs_policy_reclaims(uint64_t garbage, uint64_t bytes);
+
 #endif

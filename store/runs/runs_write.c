@@ -8,6 +8,7 @@
 enum {
     GARBAGE_SAMPLES = 32, /* of a range's changes are looked up, to estimate what all replace */
     JOINED_MAX = 64,      /* ranges in one merge */
+    SKIPPED_MAX = 256,    /* ranges in one runs_reclaim() */
 };
 
 /* In the list of changes. The key and the value follow. */
@@ -418,10 +419,9 @@ static int find_small_neighbour(struct runs_batch *b, uint64_t room, struct runs
     return err != 0 ? err : live_bytes(next) < room;
 }
 
-/* The last range that it has merged stays open. -ERR_NOTFOUND: there is nothing to gain. */
-static int merge_and_join(struct runs_batch *b)
+/* It joins ranges up to `room` bytes. The last one that it has merged stays open. -ERR_NOTFOUND: there is nothing to gain. */
+static int merge_and_join(struct runs_batch *b, uint64_t room)
 {
-    uint64_t room = range_bytes(b);
     struct runs_range next;
 
     begin_output(b, live_bytes(&b->range));
@@ -441,6 +441,14 @@ static int merge_and_join(struct runs_batch *b)
     }
 }
 
+static int finish_and_commit(struct runs_batch *b, int err)
+{
+    struct lmdb_env *e = b->edit.env;
+
+    err = runs_finish(b, err);
+    return err != 0 ? err : lmdb_write_commit(e);
+}
+
 int runs_merge(struct lmdb_env *e, const struct runs_options *options, struct runs_place *place,
                uint64_t *bytes)
 {
@@ -456,16 +464,63 @@ int runs_merge(struct lmdb_env *e, const struct runs_options *options, struct ru
     if (err != 0)
         return err;
     open_range(b, place->table, run_key_slice(&place->key));
-    err = b->error != 0 ? b->error : merge_and_join(b);
+    err = b->error != 0 ? b->error : merge_and_join(b, range_bytes(b));
     next.table += !runs_range_following(&b->range, &next.key);
     *bytes += b->edit.written_bytes;
-    err = runs_finish(b, err);
-    if (err == 0)
-        err = lmdb_write_commit(e);
+    err = finish_and_commit(b, err);
     if (err != 0 && err != -ERR_NOTFOUND)
         return err;
     *place = next;
     return 0;
+}
+
+/* LMDB reuses the pages that a transaction frees only after one more. */
+int runs_release_pages(struct lmdb_env *e)
+{
+    struct runs_batch *b;
+
+    if (!lmdb_write_has(e, LMDB_RANGES))
+        return 0;
+    int err = runs_begin(&b, e, &(struct runs_options){.txn_bytes = RUN_PAGE});
+
+    if (err == 0)
+        err = finish_and_commit(b, 0);
+    return err == -ERR_DISKFULL ? 0 : err;
+}
+
+/* Open a range for runs_reclaim(), or return -ERR_NOTFOUND. */
+static int find_garbage(struct runs_batch *b, uint64_t room, struct runs_place *place)
+{
+    for (int skipped = 0; skipped < SKIPPED_MAX && (int)place->table < RUNS_TABLES; skipped++) {
+        open_range(b, place->table, run_key_slice(&place->key));
+        if (b->error != 0)
+            return b->error;
+        place->table += !runs_range_following(&b->range, &place->key);
+        if (runs_policy_reclaims(b->range.garbage, runs_range_bytes(&b->range)) &&
+            live_bytes(&b->range) <= room)
+            return 0;
+    }
+    return -ERR_NOTFOUND;
+}
+
+int runs_reclaim(struct lmdb_env *e, const struct runs_options *options, uint64_t room,
+                 struct runs_place *place)
+{
+    struct runs_batch *b;
+    int err = lmdb_write_has(e, LMDB_RANGES) ? runs_begin(&b, e, options) : -ERR_NOTFOUND;
+
+    if (err == 0) {
+        err = find_garbage(b, room, place);
+        err = finish_and_commit(b, err != 0 ? err : merge_and_join(b, 0));
+    } else {
+        *place = (struct runs_place){.table = (enum lmdb_db)RUNS_TABLES};
+    }
+    if (err != 0 && err != -ERR_DISKFULL)
+        return err == -ERR_NOTFOUND ? 0 : err;
+    bool merged = err == 0;
+
+    err = runs_release_pages(e);
+    return err != 0 ? err : merged;
 }
 
 struct runs_stats runs_measure(struct lmdb_env *e)

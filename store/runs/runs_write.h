@@ -63,6 +63,16 @@ int runs_finish(struct runs_batch *b, int err);
 int runs_merge(struct lmdb_env *e, const struct runs_options *options, struct runs_place *place,
                uint64_t *bytes);
 
+/* The same for a disk that is filling up, whose refused writes bring no batch that would free the garbage. From *place on it
+ * skips some ranges, and merges at most one that has enough garbage and whose rows fit in `room` bytes. It returns 1 if it has
+ * freed pages. A lack of room is no error, and *place advances then too. */
+int runs_reclaim(struct lmdb_env *e, const struct runs_options *options, uint64_t room,
+                 struct runs_place *place);
+
+/* Outside of a transaction: let the next batch use the pages that the last one has replaced, or has left by its failure. The
+ * reader must give up its snapshot in between. A lack of room is no error. */
+int runs_release_pages(struct lmdb_env *e);
+
 /* Over all tables. */
 struct runs_stats {
     uint64_t runs, bytes;

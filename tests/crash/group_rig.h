@@ -10,7 +10,7 @@
 #include "base/varint.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_row.h"
-#include "store/group/group_store.h"
+#include "store/group/disk_replica.h"
 
 #include <poll.h>
 #include <stdio.h>
@@ -34,13 +34,13 @@ struct rig_image {
 
 struct rig {
     struct rig_history *history;
-    struct group_store_conf conf;
+    struct group_store_conf conf; /* sorted runs are allowed if it sets btree_bytes */
     struct group_store *store;
     const struct group_disk *disk;
     void *context;
     struct rig_image image;
     uint64_t applied, writes, log_needed;
-    bool receiving;
+    bool receiving, had_runs;
     struct group_disk_news news;
     struct buf effects;
     void (*wrote)(struct rig *r); /* after each write; may be NULL */
@@ -163,6 +163,7 @@ static inline int rig_open_as(struct rig *r, uint64_t founding, bool create)
     struct raft_entry entry;
 
     ASSERT(group_store_open(&r->store, &r->conf) == 0);
+    group_store_allow_runs(r->store, r->conf.btree_bytes != 0);
     group_store_open_replica(r->store, group_id(RIG_GROUP), founding, create);
     struct group_store_event event = rig_await(r->store, GROUP_STORE_OPENED);
 
@@ -206,6 +207,23 @@ static inline struct raft_base rig_base(struct raft_point point)
     return (struct raft_base){point, rig_founder(RIG_GROUP).stored.base.config};
 }
 
+static inline struct disk_rows *rig_rows(const struct rig *r)
+{
+    return ((const struct disk_replica *)r->context)->rows;
+}
+
+enum rig_layout { RIG_BTREE, RIG_CONVERTING, RIG_RUNS };
+
+static inline enum rig_layout rig_layout(const struct rig *r)
+{
+    struct runs_view *runs = NULL;
+
+    ASSERT(rig_rows(r)->tree.env == NULL || runs_reader(rig_rows(r)->tree.env, &runs) == 0);
+    return runs == NULL                            ? RIG_BTREE
+           : runs_table(runs, LMDB_DATA)->complete ? RIG_RUNS
+                                                   : RIG_CONVERTING;
+}
+
 static inline void rig_turn(struct rig *r)
 {
     struct group_store_event event;
@@ -213,6 +231,7 @@ static inline void rig_turn(struct rig *r)
     while (group_store_next(r->store, &event))
         ASSERT(event.kind == GROUP_STORE_NEWS);
     r->disk->turn(r->context, r->log_needed, r->receiving, &r->news);
+    r->had_runs |= rig_rows(r)->runs.runs > 0;
     if (r->turned != NULL)
         r->turned(r);
     const struct raft_base base = rig_base(r->news.discard);

@@ -320,7 +320,8 @@ static void an_interrupted_flush_has_stored_complete_but_not_applied(void **stat
     char key[16];
 
     start(a);
-    rig_write(a, 5);
+    rig_write(a, 2);
+    write_slowly(a, 3);
     rig_flush(a);
     for (int i = 100; i < 200; i++) {
         snprintf(key, sizeof key, "\x01%d", i);
@@ -344,7 +345,7 @@ static void start_with_rows(struct rig *r, char *path)
 {
     r->conf.keep_log_bytes = 1;
     start(r);
-    while (r->image.base == 1)
+    while (r->image.base == 1 || (r->conf.btree_bytes != 0 && rig_layout(r) != RIG_RUNS))
         write_slowly(r, 100);
     rig_flush(r);
     rig_close(r);
@@ -352,7 +353,7 @@ static void start_with_rows(struct rig *r, char *path)
 }
 
 /* Flip a bit in every copy of this text, old pages included. */
-static void flip_text(const char *path, struct slice text, size_t at)
+static void flip_text(const char *path, struct slice text, ptrdiff_t at)
 {
     struct buf bytes = load(path);
     uint8_t *p = buf_head(&bytes), *end = p + buf_len(&bytes);
@@ -363,15 +364,25 @@ static void flip_text(const char *path, struct slice text, size_t at)
     buf_free(&bytes);
 }
 
-static struct slice some_key(const struct rig *r, char key[RIG_KEY_BYTES])
+/* Flip a bit in the last byte of some row's key, and return that key. */
+static struct slice damage_key(const struct rig *r, const char *path, char text[RIG_KEY_BYTES])
 {
     uint64_t rows[RIG_KEYS] = {0};
     uint32_t k = RIG_KEYS / 2;
 
     rig_model(r->history, rows, 0, r->applied);
-    while (rows[k] == 0)
+    while (rows[k] == 0 ||
+           rig_effect(rows[k] >> 32, (uint32_t)rows[k] >> 4, rows[k] & 15).len > RUN_VALUE_MAX)
         k++;
-    return rig_key(k, key);
+    struct slice key = rig_key(k, text);
+    uint8_t value[8]; /* a run has only the end of the key, just before the value */
+
+    store_le64(value, rows[k]);
+    if (r->had_runs)
+        flip_text(path, slice_of(value, sizeof value), -1);
+    else
+        flip_text(path, key, (ptrdiff_t)key.len - 1);
+    return key;
 }
 
 static void a_damaged_key_is_not_absent_and_a_snapshot_repairs_it(void **state)
@@ -381,9 +392,8 @@ static void a_damaged_key_is_not_absent_and_a_snapshot_repairs_it(void **state)
     struct slice value;
 
     start_with_rows(&f->a, path);
-    struct slice key = some_key(&f->a, text);
+    struct slice key = damage_key(&f->a, path, text);
 
-    flip_text(path, key, key.len - 1);
     reopen_unchanged(&f->a);
     assert_int_equal(f->a.disk->get(f->a.context, key, &value), -ERR_CORRUPT);
     rig_turn(&f->a);
@@ -412,7 +422,7 @@ static void the_scrub_finds_damage_that_no_read_meets(void **state)
         rig_wait(a);
     assert_false(a->news.damaged);
     rig_close(a);
-    flip_text(path, some_key(a, key), 4);
+    damage_key(a, path, key);
     rig_open(a);
     for (rig_turn(a); !a->news.damaged;)
         rig_wait(a);
@@ -507,6 +517,10 @@ static void damaged_page_headers_give_no_wrong_answer_and_no_crash_loop(void **s
     f->a.conf.keep_log_bytes = 1;
     f->a.conf.flush_age_ms = UINT32_MAX;
     start(&f->a);
+    if (f->a.conf.btree_bytes != 0) {
+        rig_write(&f->a, 1);
+        rig_flush(&f->a);
+    }
     /* The children's few records must fit the last segment, because only that one is restored. */
     while (control_of(&f->a).segment < 4 || control_of(&f->a).offset > 32 << 10) {
         rig_write(&f->a, 1);
@@ -647,15 +661,15 @@ int main(void)
         TEST(a_failed_sync_is_not_acknowledged_and_gives_a_new_voter_id),
         TEST(a_stalled_sync_makes_the_replica_unfit_and_holds_back_the_flush),
         TEST(the_log_is_synced_while_a_flush_hangs),
-        TEST(an_interrupted_flush_has_stored_complete_but_not_applied),
-        TEST(a_damaged_key_is_not_absent_and_a_snapshot_repairs_it),
-        TEST(the_scrub_finds_damage_that_no_read_meets),
-        TEST(missing_or_older_rows_are_damaged),
+        TEST_BOTH_LAYOUTS(an_interrupted_flush_has_stored_complete_but_not_applied),
+        TEST_BOTH_LAYOUTS(a_damaged_key_is_not_absent_and_a_snapshot_repairs_it),
+        TEST_BOTH_LAYOUTS(the_scrub_finds_damage_that_no_read_meets),
+        TEST_BOTH_LAYOUTS(missing_or_older_rows_are_damaged),
         TEST(damaged_rows_are_rebuilt_from_a_whole_log),
-        TEST(damaged_page_headers_give_no_wrong_answer_and_no_crash_loop),
+        TEST_BOTH_LAYOUTS(damaged_page_headers_give_no_wrong_answer_and_no_crash_loop),
         TEST(a_nearly_full_disk_admits_only_deletes),
-        TEST(a_full_disk_keeps_room_for_votes_and_recovers),
-        TEST(a_flush_without_room_starts_over_with_the_newer_rows),
+        TEST_BOTH_LAYOUTS(a_full_disk_keeps_room_for_votes_and_recovers),
+        TEST_BOTH_LAYOUTS(a_flush_without_room_starts_over_with_the_newer_rows),
         TEST(a_disk_that_fills_without_warning_delays_the_sync),
     };
 

@@ -18,6 +18,11 @@
 #include <cmocka.h>
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
+#define TEST_WITH_RUNS(name)                                                                       \
+    {                                                                                              \
+#name "_with_runs", name, set_up_with_runs, tear_down, NULL                                \
+    }
+#define TEST_BOTH_LAYOUTS(name) TEST(name), TEST_WITH_RUNS(name)
 
 /* The program defines these calls itself. No test here cuts the power, so syncs need not reach the disk. */
 static int (*_Atomic on_sync)(int fd);
@@ -64,6 +69,16 @@ static inline int set_up(void **state)
     return 0;
 }
 
+/* The conversion begins with the second step of a flush. tear_down() checks that the test got that far. */
+static inline int set_up_with_runs(void **state)
+{
+    int rc = set_up(state);
+    struct fixture *f = *state;
+
+    f->a.conf.btree_bytes = f->b.conf.btree_bytes = 1;
+    return rc;
+}
+
 static inline int remove_entry(const char *path, const struct stat *st, int kind, struct FTW *at)
 {
     (void)st, (void)kind, (void)at;
@@ -79,6 +94,7 @@ static inline int tear_down(void **state)
     rig_close(&f->b);
     int rc = nftw(f->root, remove_entry, 8, FTW_DEPTH | FTW_PHYS);
 
+    assert_int_equal(f->a.had_runs, f->a.conf.btree_bytes != 0);
     free(f);
     return rc;
 }

@@ -1,0 +1,251 @@
+/* A replica whose rows are in sorted runs: the conversion, compaction, offline reads and full disks. */
+#include "tests/unit/store/store_group_fixture.h"
+
+#include "store/offline/offline_replica.h"
+
+#include <signal.h>
+#include <sys/resource.h>
+#include <sys/statvfs.h>
+
+enum { DISK_BYTES = 1 << 30, NEARLY_FULL = 60 << 20, ROWS = 24000, VALUE = 300, PARTS = 8 };
+
+static _Atomic uint64_t free_bytes = DISK_BYTES; /* what the file system reports */
+
+int fstatvfs(int fd, struct statvfs *out)
+{
+    (void)fd;
+    *out = (struct statvfs){.f_frsize = 1, .f_blocks = DISK_BYTES, .f_bavail = free_bytes};
+    return 0;
+}
+
+static void limit_files(rlim_t bytes)
+{
+    signal(SIGXFSZ, SIG_IGN);
+    assert_int_equal(setrlimit(RLIMIT_FSIZE, &(struct rlimit){bytes, RLIM_INFINITY}), 0);
+}
+
+static void compact(struct rig *r, bool under_writes)
+{
+    uint64_t before = stats_of(r).compaction.done;
+
+    group_store_set_compaction(
+        r->store, &(struct compaction_conf){.min_free_bytes = 4096, .step_bytes = 32 << 10});
+    group_store_compact(r->store);
+    rig_rows(r)->compaction.forced = true;
+    while (stats_of(r).compaction.pending > 0)
+        if (under_writes)
+            write_slowly(r, 5);
+        else
+            rig_wait(r);
+    assert_int_equal(stats_of(r).compaction.done, before + 1);
+}
+
+/* It closes the replica. */
+static void check_offline(struct rig *r)
+{
+    uint64_t rows[RIG_KEYS] = {0};
+    struct offline_replica *replica;
+    char key[RIG_KEY_BYTES];
+    struct data_row row;
+
+    rig_close(r);
+    rig_model(r->history, rows, 0, r->applied);
+    assert_int_equal(offline_replica_open(r->conf.data_dir, group_id(RIG_GROUP), &replica), 0);
+    const struct data_keyspace keyspace = offline_replica_keyspace(replica);
+    int rc = keyspace.seek(replica, rig_key(0, key), &row);
+
+    for (uint32_t k = 0; k < RIG_KEYS; k++) {
+        if (rows[k] == 0)
+            continue;
+        assert_true(rc == 0 && rig_content(row.value) == rows[k]);
+        rc = keyspace.next(replica, &row);
+    }
+    assert_int_equal(rc, -ERR_NOTFOUND);
+    offline_replica_close(replica);
+}
+
+static void a_btree_converts_in_steps_and_only_when_that_is_allowed(void **state)
+{
+    struct fixture *f = *state;
+    struct rig *a = &f->a;
+    int halfway = 0;
+
+    a->conf.memory_bytes = 128 << 10;
+    start(a);
+    start(&f->b);
+    group_store_allow_runs(a->store, false);
+    rig_write(a, 400);
+    rig_flush(a);
+    reopen_unchanged(a);
+    assert_int_equal(rig_layout(a), RIG_BTREE);
+    while (rig_layout(a) != RIG_RUNS) {
+        write_slowly(a, 1);
+        write_slowly(a, 1);
+        rig_flush(a);
+        halfway += rig_layout(a) == RIG_CONVERTING;
+        rig_snapshot(a, &f->b, 0);
+        compact(a, false);
+        check_offline(a);
+        rig_open(a);
+        rig_catch_up(a);
+    }
+    assert_true(halfway > 0);
+}
+
+static void the_conversion_may_begin_during_a_compaction(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+
+    start(a);
+    group_store_allow_runs(a->store, false);
+    rig_write(a, 400);
+    rig_flush(a);
+    group_store_allow_runs(a->store, true);
+    for (int i = 0; i < 3; i++) {
+        compact(a, true);
+        rig_check_rows(a, a->applied);
+    }
+    check_offline(a);
+}
+
+/* Full disks. Row number k belongs to part k % PARTS, so each part is spread over all ranges. */
+
+static void write_parts(struct rig *r, uint32_t parts, bool put)
+{
+    static const uint8_t bytes[VALUE];
+    char key[RIG_KEY_BYTES];
+
+    for (uint32_t k = 0; k < ROWS; k++) {
+        rig_key(k, key);
+        if (k % PARTS < parts)
+            add_effect(r, key, put ? &(struct slice){bytes, sizeof bytes} : NULL);
+        if (k % 1000 == 999)
+            commit_effects(r);
+    }
+}
+
+/* Clients go on reading, which keeps LMDB from reusing the pages of that snapshot. */
+static void read_a_row(struct rig *r)
+{
+    struct slice value;
+
+    assert_int_equal(r->disk->get(r->context, slice_str("\x01none"), &value), -ERR_NOTFOUND);
+    if (rig_rows(r)->retry_us != 0) { /* spares the test the pause before a retry */
+        rig_rows(r)->retry_us = 0;
+        disk_replica_wake(r->context);
+    }
+}
+
+static uint64_t used_bytes(const struct rig *r)
+{
+    return rig_rows(r)->file_bytes - rig_rows(r)->reusable_bytes;
+}
+
+static void start_compact_file(struct rig *r)
+{
+    free_bytes = DISK_BYTES;
+    limit_files(RLIM_INFINITY);
+    r->conf.memory_bytes = 8 << 20;
+    start(r);
+    write_parts(r, PARTS, true);
+    rig_flush(r);
+    compact(r, false);
+    assert_int_equal(rig_layout(r), RIG_RUNS);
+}
+
+static void fill_disk(struct rig *r, uint64_t room)
+{
+    free_bytes = NEARLY_FULL;
+    reopen(r);
+    limit_files(rig_rows(r)->file_bytes + room);
+    r->turned = read_a_row;
+    rig_turn(r);
+}
+
+static void await_flush(struct rig *r)
+{
+    const struct disk_rows *rows = rig_rows(r);
+
+    rig_turn(r);
+    for (int turns = 0; rows->job.busy || rows->flushed.applied.point.index < r->applied; turns++) {
+        assert_in_range(turns, 0, 1000);
+        rig_wait(r);
+    }
+}
+
+/* Three quarters of the deleted parts' pages must become free. */
+static void await_space(struct rig *r, uint64_t before, uint32_t parts)
+{
+    char key[RIG_KEY_BYTES];
+    struct slice value;
+
+    await_flush(r);
+    assert_in_range(used_bytes(r), 0, before - before * parts / PARTS * 3 / 4);
+    for (uint32_t k = 0; k < ROWS; k++)
+        assert_int_equal(r->disk->get(r->context, rig_key(k, key), &value),
+                         k % PARTS < parts ? -ERR_NOTFOUND : 0);
+}
+
+static void delete_on_full_disk(struct rig *r, uint32_t parts, uint64_t room)
+{
+    start_compact_file(r);
+    uint64_t before = used_bytes(r);
+
+    fill_disk(r, room);
+    write_parts(r, parts, false);
+    await_space(r, before, parts);
+}
+
+static void deleting_all_rows_needs_hardly_any_room(void **state)
+{
+    delete_on_full_disk(&((struct fixture *)*state)->a, PARTS, 128 << 10);
+}
+
+static void deleting_some_rows_needs_room_for_one_range(void **state)
+{
+    delete_on_full_disk(&((struct fixture *)*state)->a, PARTS / 4, 600 << 10);
+}
+
+/* A merge that fails takes all the room. The tombstones need it back. */
+static void deletes_are_flushed_without_room_for_any_merge(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+
+    start_compact_file(a);
+    uint64_t before = used_bytes(a);
+
+    a->conf.memory_bytes = 1 << 20;
+    fill_disk(a, 256 << 10);
+    write_parts(a, 1, false);
+    await_flush(a);
+    write_parts(a, PARTS - 1, false);
+    await_space(a, before, PARTS - 1);
+}
+
+static void rows_that_were_deleted_earlier_free_their_pages_when_the_disk_fills(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+
+    start_compact_file(a);
+    uint64_t before = used_bytes(a);
+
+    write_parts(a, 1, false);
+    rig_flush(a);
+    assert_true(used_bytes(a) > before - before / PARTS / 2);
+    fill_disk(a, 1 << 20);
+    await_space(a, before, 1);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        TEST_WITH_RUNS(a_btree_converts_in_steps_and_only_when_that_is_allowed),
+        TEST_WITH_RUNS(the_conversion_may_begin_during_a_compaction),
+        TEST_WITH_RUNS(deleting_all_rows_needs_hardly_any_room),
+        TEST_WITH_RUNS(deleting_some_rows_needs_room_for_one_range),
+        TEST_WITH_RUNS(deletes_are_flushed_without_room_for_any_merge),
+        TEST_WITH_RUNS(rows_that_were_deleted_earlier_free_their_pages_when_the_disk_fills),
+    };
+
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
