@@ -10,3 +10,4 @@ $(BUILD)/group-crash: $(call objects,tests/crash/group_crash.c tests/crash/recor
 crash: $(BUILD)/crash $(BUILD)/group-crash
 	$(BUILD)/crash --states $(STATES)
 	$(BUILD)/group-crash --states $(STATES)
+	$(BUILD)/group-crash --states $(STATES) --btree-bytes 0

@@ -2,9 +2,11 @@
  *
  * A round records random work of one replica. Then the power is cut after each write, sync and change of a
  * name, and the replica is opened on what remains. It must keep the three rules of core/linearizable/raft/raft_host.h
- * and its voter id. The next round starts from one of those states, so recovery is cut as well. */
+ * and its voter id. The next round starts from one of those states, so recovery is cut as well.
+ * The replica converts a B-tree above --btree-bytes to sorted runs. With 0 it keeps the B-tree. */
 #include "base/log.h"
 #include "store/fs/file.h"
+#include "store/runs/runs_view.h"
 #include "tests/crash/group_rig.h"
 #include "tests/crash/recorder.h"
 
@@ -13,7 +15,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-enum { STEPS = 150, WRITES_MAX = 4096, ROUNDS_PER_REPLICA = 3 };
+enum { EXTRA_STATES = 20000, STEPS = 150, WRITES_MAX = 4096, ROUNDS_PER_REPLICA = 3 };
 
 /* For each number of writes in this round. */
 static struct {
@@ -25,9 +27,11 @@ static char live_dir[FILE_PATH], other_dir[FILE_PATH], cut_dir[FILE_PATH];
 static struct rig_history history;
 static struct rig live, other;
 static size_t begun_at, founded_at;
+static uint64_t btree_bytes = 64 << 10;
 
 static struct {
     uint64_t states, lost_writes, mixed_rows, compacted, installed, file_compactions;
+    uint64_t layouts[RIG_RUNS + 1], in_merge;
 } seen;
 
 static void note_write(struct rig *r)
@@ -69,6 +73,7 @@ static void record(struct rand *rand, bool found)
 
     rig_init(&live, &history, live_dir);
     live.conf.keep_log_bytes = 64 << 10;
+    live.conf.btree_bytes = btree_bytes;
     live.wrote = note_write;
     live.turned = note_sync;
     recorder_begin(live_dir);
@@ -112,6 +117,20 @@ static const struct rig_image *find_prefix(const struct rig *r, size_t at)
                 most);
 }
 
+/* A batch has committed some of its pages, but not the ranges that refer to them. */
+static bool was_cut_in_merge(const struct rig *r)
+{
+    struct runs_view *runs;
+    struct slice page;
+    uint8_t id[8];
+
+    if (rig_layout(r) == RIG_BTREE || runs_reader(rig_rows(r)->tree.env, &runs) != 0)
+        return false;
+    store_be64(id, runs->state.next_page);
+    return lmdb_cursor_get(lmdb_run_cursor(runs->trees, LMDB_PAGES), slice_of(id, sizeof id),
+                           &page) == 0;
+}
+
 static void check(size_t at)
 {
     static struct rig_history copy;
@@ -119,6 +138,7 @@ static void check(size_t at)
 
     copy = history;
     rig_init(&r, &copy, cut_dir);
+    r.conf.btree_bytes = btree_bytes;
     bool has_keys = group_store_has_keys(cut_dir);
 
     if (at < founded_at)
@@ -126,6 +146,8 @@ static void check(size_t at)
     rig_open(&r);
     const struct raft_stored *stored = &r.disk->stored;
     const struct rig_image *image = find_prefix(&r, at);
+    enum rig_layout layout = rig_layout(&r);
+    bool in_merge = was_cut_in_merge(&r);
 
     ASSERT(!stored->damaged && (has_keys || r.image.last < 5));
     /* Rule 3: the rows hold only effects of entries that are on disk, or of a snapshot. */
@@ -134,6 +156,8 @@ static void check(size_t at)
     rig_check_rows(&r, stored->complete);
     rig_check_log(&r);
     seen.states++;
+    seen.layouts[layout]++;
+    seen.in_merge += in_merge;
     seen.mixed_rows += stored->complete > stored->applied;
     seen.compacted += r.image.base > 1;
     seen.installed += image->snapshot_end > writes[0].image.snapshot_end;
@@ -141,6 +165,10 @@ static void check(size_t at)
     if (copy.last > stored->complete + 10)
         copy.last = stored->complete + 10;
     rig_catch_up(&r);
+    if (in_merge || layout == RIG_CONVERTING) {
+        rig_flush(&r);
+        rig_check_rows(&r, r.applied);
+    }
     rig_close(&r);
 }
 
@@ -156,6 +184,15 @@ static void start_replica(void)
     rig_open(&other);
 }
 
+/* The background threads decide when a conversion or a merge comes, so it may take more states to cut each. */
+static bool goes_on(uint64_t states)
+{
+    ASSERT(seen.states < states + EXTRA_STATES);
+    return seen.states < states ||
+           (btree_bytes != 0 && (seen.layouts[RIG_CONVERTING] == 0 || seen.layouts[RIG_RUNS] == 0 ||
+                                 seen.in_merge == 0));
+}
+
 static void run_round(struct rand *rand, bool first, uint64_t states)
 {
     if (first)
@@ -163,7 +200,7 @@ static void run_round(struct rand *rand, bool first, uint64_t states)
     record(rand, first);
     size_t moments = recorder_now();
 
-    for (size_t at = begun_at; at <= moments && seen.states < states; at++) {
+    for (size_t at = begun_at; at <= moments && goes_on(states); at++) {
         recorder_make(cut_dir, at, rand);
         check(at);
         recorder_remove(cut_dir);
@@ -180,13 +217,16 @@ int main(int argc, char **argv)
     struct rand rand;
 
     for (int i = 1; i < argc; i += 2) {
-        bool is_seed = strcmp(argv[i], "--seed") == 0;
+        uint64_t *option = strcmp(argv[i], "--seed") == 0          ? &seed
+                           : strcmp(argv[i], "--states") == 0      ? &states
+                           : strcmp(argv[i], "--btree-bytes") == 0 ? &btree_bytes
+                                                                   : NULL;
 
-        if (i + 1 == argc || (!is_seed && strcmp(argv[i], "--states") != 0)) {
-            fprintf(stderr, "usage: group-crash [--states N] [--seed N]\n");
+        if (i + 1 == argc || option == NULL) {
+            fprintf(stderr, "usage: group-crash [--states N] [--seed N] [--btree-bytes N]\n");
             return 2;
         }
-        *(is_seed ? &seed : &states) = strtoull(argv[i + 1], NULL, 10);
+        *option = strtoull(argv[i + 1], NULL, 10);
     }
     log_setup("group-crash", LOG_WARN);
     file_path(root, "%s/group-crash-XXXXXX", tmp != NULL ? tmp : "/tmp");
@@ -197,14 +237,17 @@ int main(int argc, char **argv)
     printf("seed %" PRIu64 "; a state that fails remains in %s\n", seed, cut_dir);
     fflush(stdout);
     rand_seed(&rand, seed);
-    for (uint64_t round = 0; seen.states < states; round++)
+    for (uint64_t round = 0; goes_on(states); round++)
         run_round(&rand, round % ROUNDS_PER_REPLICA == 0, states);
     rig_close(&other);
     recorder_remove(root);
     printf("ok: %" PRIu64 " states; %" PRIu64 " lost unsynced writes, %" PRIu64
            " had a compacted log, %" PRIu64 " a snapshot, %" PRIu64
-           " rows of several moments; %" PRIu64 " files were compacted\n",
+           " rows of several moments; %" PRIu64 " files were compacted; %" PRIu64
+           " states had only sorted runs, %" PRIu64 " were in the conversion, %" PRIu64
+           " in a merge\n",
            seen.states, seen.lost_writes, seen.compacted, seen.installed, seen.mixed_rows,
-           seen.file_compactions);
+           seen.file_compactions, seen.layouts[RIG_RUNS], seen.layouts[RIG_CONVERTING],
+           seen.in_merge);
     return 0;
 }
