@@ -236,6 +236,29 @@ static void a_zeroed_or_misplaced_page_uncovers_no_older_row(void **state)
     assert_in_range(o.lost, 1, o.rounds * BLOCK_ROWS);
 }
 
+/* At some sizes, the last page of a run has only lines of its radix table, which have no checksums. */
+static void the_scrub_finds_that_the_last_page_of_a_run_is_missing(void **state)
+{
+    struct table *t = add_table(LMDB_DATA, KEYS_HASHED, KEYS, 30);
+    struct runs_batch *b;
+    struct runs_view *v;
+    uint8_t id[8];
+
+    (void)state;
+    for (uint32_t rows = 1; rows < KEYS; rows++) {
+        assert_int_equal(runs_begin(&b, kit.env, &kit.options), 0);
+        add_changes(b, t, &(struct changes){0, rows, 1, 0});
+        assert_int_equal(runs_finish(b, 0), 0);
+        assert_int_equal(runs_writer(kit.env, &v), 0);
+        store_be64(id, v->state.next_page - 1);
+        assert_int_equal(lmdb_write_del(kit.env, LMDB_PAGES, slice_of(id, sizeof id)), 0);
+        int err = scrub(v, t);
+
+        lmdb_write_abort(kit.env);
+        assert_int_equal(err, -ERR_CORRUPT);
+    }
+}
+
 static void a_merge_does_not_give_a_damaged_row_a_new_checksum(void **state)
 {
     const struct table *t = write_layers(KEYS_HASHED, 100);
@@ -289,6 +312,7 @@ int main(void)
         TEST(a_flipped_bit_in_a_large_value_costs_its_row),
         TEST(a_flipped_bit_in_a_leaf_of_lmdb_gives_no_wrong_answer),
         TEST(a_zeroed_or_misplaced_page_uncovers_no_older_row),
+        TEST(the_scrub_finds_that_the_last_page_of_a_run_is_missing),
         TEST(a_merge_does_not_give_a_damaged_row_a_new_checksum),
         TEST(a_salvage_ends_at_its_callers_error),
     };

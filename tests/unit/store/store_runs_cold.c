@@ -1,0 +1,85 @@
+/* Reads of sorted runs that are not in memory return -ERR_COLD, and end after a few fetches. */
+#include "tests/unit/kit/runs_kit.h"
+
+#include <fcntl.h>
+#include <sys/mman.h>
+#include <sys/resource.h>
+
+enum { KEYS = 8000, ROUNDS = 10, FETCHES_MAX = 12 };
+
+static struct table *write_layers(void)
+{
+    struct table *t = add_table(LMDB_DATA, KEYS_HASHED, KEYS, 0);
+
+    for (uint32_t stride = 1; stride < 30; stride += 9)
+        flush(t, (struct changes){0, KEYS, stride, 10});
+    assert_int_equal(fsync(lmdb_env_fd(kit.env)), 0);
+    return t;
+}
+
+/* The kernel takes all pages. The snapshot stays open. */
+static void evict(const struct runs_view *v)
+{
+    const struct residency *map = &v->trees->cursor.residency;
+
+    assert_int_equal(madvise((void *)map->map, map->bytes, MADV_DONTNEED), 0);
+    assert_int_equal(posix_fadvise(lmdb_env_fd(kit.env), 0, 0, POSIX_FADV_DONTNEED), 0);
+    residency_thread.epoch++;
+}
+
+static long major_faults(void)
+{
+    struct rusage usage;
+
+    getrusage(RUSAGE_THREAD, &usage);
+    return usage.ru_majflt;
+}
+
+static void fetch_misses(void)
+{
+    assert_true(residency_thread.miss_count > 0);
+    for (uint32_t i = 0; i < residency_thread.miss_count; i++)
+        for (size_t at = 0; at < residency_thread.misses[i].len; at += FILE_PAGE)
+            (void)*(const volatile uint8_t *)&residency_thread.misses[i].start[at];
+    residency_forget_misses();
+}
+
+static int try_read(struct runs_view *v, const struct table *t, uint32_t k, bool seeks)
+{
+    long faults = major_faults();
+
+    runs_prefetch(&v, &t->keys[k], 1);
+    assert_int_equal(residency_thread.miss_count, 0);
+    residency_defer(0);
+    int err = seeks ? check_scan(&(struct runs_cursor){.view = v}, t, k, 2) : check_get(v, t, k);
+
+    residency_block();
+    assert_int_equal(major_faults(), faults);
+    return err;
+}
+
+/* The second and third reads of a key find its pages and its prefetched row remembered. */
+static void a_cold_read_takes_no_page_fault(void **state)
+{
+    const struct table *t = write_layers();
+    struct runs_view *v = newest_view();
+
+    (void)state;
+    for (uint32_t round = 0, k = 0; round < 3 * ROUNDS; round++) {
+        int fetches = 0, err;
+
+        k = round % 3 == 0 ? draw(KEYS) : k;
+        evict(v);
+        for (; (err = try_read(v, t, k, round % 3 == 2)) == -ERR_COLD; fetch_misses())
+            assert_in_range(++fetches, 1, FETCHES_MAX);
+        assert_true(err == 0 && (fetches > 0 || t->versions[k] == 0));
+    }
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {TEST(a_cold_read_takes_no_page_fault)};
+
+    setenv("TMPDIR", "/var/tmp", 1); /* on a disk */
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
