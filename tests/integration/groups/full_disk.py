@@ -7,9 +7,11 @@ import time
 
 from lib import Error, case, equal, eventually, finish
 from lib_failover import connect, healthy_leader
+from lib_runs import run_bytes
 from lib_small_disks import DISK, cluster_with_small_disks, require_mounts
 
 VALUE = os.urandom(100000)
+SMALL = VALUE[:500]  # it lies within a page of a run
 JOBS = 200
 
 require_mounts()
@@ -21,11 +23,11 @@ def is_refused(r, *command):
     return isinstance(reply, Error)
 
 
-def fill(r, most):
+def fill(r, most, put=lambda key: ("SET", key, VALUE)):
     """Write until the refusals last: a flush or a shorter change stream makes room again. Returns the keys."""
     keys, accepted = [], time.monotonic()
     while len(keys) < most and time.monotonic() < accepted + 2:
-        if is_refused(r, "SET", f"key:{len(keys)}", VALUE):
+        if is_refused(r, *put(f"key:{len(keys)}")):
             time.sleep(0.05)
         else:
             keys.append(f"key:{len(keys)}")
@@ -70,6 +72,27 @@ def consumers_work_on_a_full_disk_and_deleting_some_keys_brings_the_node_back():
         with connect(cluster, 1) as again, cluster.redis(1) as database_0:
             equal([key for key in keys[1::2] if again("GET", key) != VALUE], [])
             equal(database_0("SET", "key", VALUE), "OK")
+
+
+@case
+def deleting_some_small_values_frees_a_disk_that_is_full_of_sorted_runs():
+    with cluster_with_small_disks(1, [1], ["write_buffer_total=8mb"]) as cluster, connect(cluster, 1) as r:
+        def members(group):
+            return [f"{group}:{i}" for i in range(len(VALUE) // len(SMALL))]
+
+        def put(group):
+            return "MSET", *(word for key in members(group) for word in (key, SMALL))
+
+        groups = fill(r, 2 * DISK // len(VALUE), put)
+        assert DISK / 3 < run_bytes(cluster.data_dir(1), 1)
+        with open(os.path.join(cluster.data_dir(1), "ballast"), "wb") as f, contextlib.suppress(OSError):
+            os.posix_fallocate(f.fileno(), 0, shutil.disk_usage(cluster.data_dir(1)).free - DISK // 32)
+        for group in groups[::2]:
+            eventually("a delete is accepted", lambda: not is_refused(r, "DEL", *members(group)))
+        for i in range(len(groups) // 8):
+            eventually("writes work", lambda: not is_refused(r, *put(f"new:{i}")))
+        for i, group in enumerate(groups):
+            equal(set(r("MGET", *members(group))), {SMALL if i % 2 else None})
 
 
 @case
