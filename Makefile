@@ -26,7 +26,7 @@ PKG_CONFIG ?= pkg-config
 # OPTIMIZE_HOT=1 asks for that in any case.
 OPTIMIZE_HOT := $(filter undefined,$(origin CFLAGS)$(SAN))
 HOT_CFLAGS := $(if $(OPTIMIZE_HOT),-O3 -fno-tree-vectorize -fomit-frame-pointer)
-HOT      := base core/catalog core/command $(addprefix core/linearizable/,data string collection rows group) store/group store/lmdb store/runs \
+HOT      := base core/catalog core/command $(addprefix core/linearizable/,data collection rows group dispatch) store/group store/lmdb store/runs \
             workers/catalog workers/client workers/database workers/group workers/resp
 CFLAGS   ?= -O2 -g
 WERROR   ?=

@@ -3,7 +3,7 @@ SIM_SRC := $(call folder,base core tests/sim tests/group) tests/raft/timeline.c 
 SIM_OBJ := $(patsubst %.c,$(BUILD)/obj-sim/%.o,$(SIM_SRC))
 
 # tests/group lets the allocations of these files fail.
-SIM_STARVED := $(call folder,core/linearizable/group core/linearizable/shard core/linearizable/rows core/linearizable/waiters core/linearizable/data core/linearizable/cache core/linearizable/tracking core/linearizable/follower core/linearizable/copy) base/buf.c base/hashmap.c base/resp_reply.c
+SIM_STARVED := $(call folder,$(addprefix core/linearizable/,data rows waiters group copy shard follower)) base/buf.c base/hashmap.c base/resp_reply.c
 $(SIM_STARVED:%.c=$(BUILD)/obj-sim/%.o): ALL_CPPFLAGS += $(foreach f,malloc calloc realloc,-D$(f)=world_$(f))
 
 $(BUILD)/obj-sim/%.o: %.c | check-headers

@@ -8,6 +8,7 @@
  * commands. The exit status is 1 if a replay of the effects gives other rows, or if the count
  * of bytes is wrong. That count starts late, as after an upgrade. */
 #include "core/linearizable/data/data_count.h"
+#include "core/linearizable/value/data_value.h"
 #include "tests/unit/kit/data_kit.h"
 
 #include <stdio.h>

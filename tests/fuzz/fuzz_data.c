@@ -2,6 +2,7 @@
  * separate its arguments. A backslash quotes the next byte. The clock advances with each command. */
 #include "core/linearizable/data/data_change.h"
 #include "core/linearizable/data/data_evict.h"
+#include "core/linearizable/lock/data_cmd_lease.h"
 #include "tests/fuzz/fuzz_database.h"
 
 #define MAX_WORDS    32

@@ -4,6 +4,7 @@
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_evict.h"
 #include "core/linearizable/shard/shard_intent.h"
+#include "core/linearizable/value/data_value.h"
 #include "tests/fuzz/fuzz_database.h"
 
 enum step { BEGIN_COPY, INGEST, INSTALL, SWEEP, STEP_KINDS };

@@ -5,7 +5,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "core/linearizable/data/data_effects.h"
-#include "core/linearizable/data/data_restore.h"
+#include "core/linearizable/value/data_restore.h"
 #include "core/object/object_backup.h"
 
 #include <errno.h>

@@ -2,7 +2,7 @@
 #ifndef CLOCKWISE_TOOLS_BACKUP_RESTORE_H
 #define CLOCKWISE_TOOLS_BACKUP_RESTORE_H
 
-#include "core/linearizable/data/data_restore.h"
+#include "core/linearizable/value/data_restore.h"
 #include "tools/backup/job.h"
 
 /* A run is one restore with all its repetitions. The cluster stores its number, which has bits of the

@@ -1,4 +1,4 @@
-/* Restores a linearizable database with the commands of core/linearizable/data/data_restore.h. After an error that can pass,
+/* Restores a linearizable database with the commands of core/linearizable/value/data_restore.h. After an error that can pass,
  * the database begins again. A failover alone causes no error.
  *
  * All shards are closed first, then loaded, then checked, and only then opened. An open shard may have taken writes, so a

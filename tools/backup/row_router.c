@@ -2,7 +2,7 @@
 #include "tools/backup/row_router.h"
 
 #include "base/err.h"
-#include "core/linearizable/data/data_restore.h"
+#include "core/linearizable/value/data_restore.h"
 #include "core/ring/position.h"
 
 struct generation {

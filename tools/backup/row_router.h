@@ -1,4 +1,4 @@
-/* Decides which shards of the cluster get a record of a backup (core/linearizable/data/data_restore.h).
+/* Decides which shards of the cluster get a record of a backup (core/linearizable/value/data_restore.h).
  *
  * A head goes to the shard of its key. An element row names only a generation, so it follows the last head that has had
  * that generation. RENAME during the backup can have given it to several. The generations of different files collide, so the

@@ -259,15 +259,19 @@ static struct slot slot_at(const struct data_keyspace *keyspace, uint64_t number
                          (uint64_t)1 << number};
 }
 
+static int store_slots(const struct data_keyspace *keyspace);
+
 static struct slot slot_for(const struct data_txn *txn, struct node_form form, uint64_t id)
 {
     const struct data_keyspace *keyspace = txn->keyspace;
 
     if (keyspace->shared == NULL || !txn->state.counts || keyspace->leader == NULL)
         return (struct slot){0};
-    if (keyspace->leader->slots == NULL &&
-        (keyspace->leader->slots = calloc(1, sizeof(struct rank_slots))) == NULL)
-        return (struct slot){0};
+    if (keyspace->leader->slots == NULL) {
+        if ((keyspace->leader->slots = calloc(1, sizeof(struct rank_slots))) == NULL)
+            return (struct slot){0};
+        keyspace->leader->store_slots = store_slots;
+    }
     return slot_at(keyspace, form.level < LOW_LEVELS
                                  ? (form.generation * LOW_LEVELS + form.level) % LOW_SLOTS
                                  : LOW_SLOTS + (form.generation * 13 + id) % (SLOTS - LOW_SLOTS));
@@ -320,24 +324,6 @@ static bool take_shared(const struct shared_node *shared, uint64_t level, uint64
     return true;
 }
 
-int data_store_shared_nodes(const struct data_keyspace *keyspace)
-{
-    struct data_shared_nodes *state = &keyspace->shared->nodes;
-    uint8_t bytes[NODE_BYTES_MAX + SCORES_MAX];
-    struct data_row_key key;
-    int rc = 0;
-
-    ASSERT((state->changed & ~state->used) == 0);
-    for (; state->changed != 0 && rc == 0; state->changed &= state->changed - 1) {
-        const struct shared_node *shared =
-            occupant(slot_at(keyspace, (uint64_t)__builtin_ctzll(state->changed)));
-
-        rc = keyspace->put(keyspace->context, node_key(&key, shared->form, shared->node.id),
-                           encode_node(bytes, shared->form, &shared->node));
-    }
-    return rc;
-}
-
 /* Rows. */
 
 static bool read_row(struct rank_tree *tree, uint64_t level, struct rank_entry entry,
@@ -376,6 +362,24 @@ static void put_row(struct data_txn *txn, struct node_form form, const struct ra
     struct data_row_key key;
 
     data_txn_put(txn, node_key(&key, form, node->id), &value, 1);
+}
+
+static int store_slots(const struct data_keyspace *keyspace)
+{
+    struct data_shared_nodes *state = &keyspace->shared->nodes;
+    uint8_t bytes[NODE_BYTES_MAX + SCORES_MAX];
+    struct data_row_key key;
+    int rc = 0;
+
+    ASSERT((state->changed & ~state->used) == 0);
+    for (; state->changed != 0 && rc == 0; state->changed &= state->changed - 1) {
+        const struct shared_node *shared =
+            occupant(slot_at(keyspace, (uint64_t)__builtin_ctzll(state->changed)));
+
+        rc = keyspace->put(keyspace->context, node_key(&key, shared->form, shared->node.id),
+                           encode_node(bytes, shared->form, &shared->node));
+    }
+    return rc;
 }
 
 void rank_node_write(struct rank_tree *tree, uint64_t level, struct rank_node *node)

@@ -12,16 +12,16 @@
  *
  * Each replies [records, bytes of them that are changes, complete?, revision, seed, keys]. If `complete` is 1, the
  * pages so far add up to the rows at that revision. Page 0 starts a backup. The records are effects on the keys of
- * core/linearizable/data/data_restore.h. Only shard 0 has the stored scripts and the settings among them. */
+ * core/linearizable/value/data_restore.h. Only shard 0 has the stored scripts and the settings among them. */
 #include "core/linearizable/group/group_batch.h"
 
 #include "base/number.h"
 #include "core/linearizable/copy/group_copy.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_effects.h"
-#include "core/linearizable/data/data_restore.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/group/group_shard.h"
+#include "core/linearizable/value/data_restore.h"
 
 #include <stdlib.h>
 

@@ -4,10 +4,10 @@
 #include "base/number.h"
 #include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_effects.h"
-#include "core/linearizable/data/data_restore.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/data/data_shard.h"
 #include "core/linearizable/group/group_impl.h"
+#include "core/linearizable/value/data_restore.h"
 
 #define PAGE_CHANGES 32768u
 

@@ -266,21 +266,8 @@ uint64_t data_expire_step(struct data_txn *txn, uint32_t most);
  * data_expire_step() must have found, in this transaction, that no more keys are due. */
 void data_rewind_time(struct data_txn *txn);
 
-/* End the leases whose time was up at `cutoff_ms` on the lease clock, until about `most` of them and their keys are gone.
- * Returns 0 if work is left, or the milliseconds from the cutoff to the next deadline, or UINT64_MAX. Any later write can
- * make that earlier. */
-uint64_t data_lease_step(struct data_txn *txn, uint32_t most, uint64_t cutoff_ms);
-
 /* Delete up to `most` rows that FLUSHDB or a deleted value left behind. Returns false once none
  * remain. It takes no revision, and clients see no change. */
 bool data_reclaim_step(struct data_txn *txn, uint32_t most);
-
-/* The same for the trimmed entries and destroyed groups of streams. core/linearizable/stream/ implements this step
- * and the next. Both do nothing unless the leader `lists_streams`. */
-bool data_stream_reclaim_step(struct data_txn *txn, uint32_t most);
-
-/* Search up to `most` keys for streams whose garbage is not listed: an earlier release or a restore has written them.
- * Returns false once it has seen all keys of the epoch. */
-bool data_stream_search_step(struct data_txn *txn, uint32_t most);
 
 #endif

@@ -106,7 +106,6 @@ static inline void data_change_defer(struct data_key *key)
     key->recorded = true;
     key->recorded_ms = key->head.expiry_ms;
 }
-void data_change_value(struct data_txn *txn, struct slice name, bool bounded);
 
 /* Record the changes and arguments among these tokens again, under the current command's revision. */
 void data_change_copy(struct data_txn *txn, struct slice tokens);

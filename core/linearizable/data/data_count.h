@@ -49,7 +49,4 @@ static inline void data_count_adjust(uint64_t *count, uint64_t removed, uint64_t
     *count = (*count > removed ? *count - removed : 0) + added;
 }
 
-/* A background step, like data_reclaim_step(). core/linearizable/value/ implements it, because it needs every type. */
-bool data_count_step(struct data_txn *txn, uint32_t most);
-
 #endif

@@ -59,6 +59,7 @@ enum data_lock_request {
     DATA_LOCK_WRITE_ALL
 };
 
+struct data_keyspace;
 struct data_txn;
 struct resp_out;
 
@@ -129,6 +130,8 @@ struct data_leader {
 
     struct data_evictor *evictor; /* NULL at first; the host calls data_evict_close() at the end */
     struct rank_slots *slots;     /* NULL at first; the host frees it at the end */
+    /* Set with `slots`. It stores the changed nodes among them (data.h), and returns 0 or the keyspace's error. */
+    int (*store_slots)(const struct data_keyspace *keyspace);
 };
 
 /* Each callback that returns int returns 0 or a negated enum err. An error other than the

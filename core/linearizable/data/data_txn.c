@@ -272,7 +272,7 @@ bool data_txn_seek(struct data_txn *txn, struct slice prefix, struct slice from,
     if (keyspace->shared != NULL && keyspace->shared->nodes.changed != 0 && txn->error == 0) {
         kept.len = 0;
         from = data_row_add_bytes(&kept, from);
-        found(txn, data_store_shared_nodes(keyspace));
+        found(txn, keyspace->leader->store_slots(keyspace));
     }
     txn->accesses++;
     return txn->error == 0 &&
@@ -446,7 +446,7 @@ int data_store_shared_state(const struct data_keyspace *keyspace)
     struct data_shared_state *shared = keyspace->shared;
     uint8_t bytes[DATA_STATE_MAX];
     struct data_row_key key;
-    int rc = data_store_shared_nodes(keyspace);
+    int rc = shared->nodes.changed != 0 ? keyspace->leader->store_slots(keyspace) : 0;
 
     shared->nodes =
         (struct data_shared_nodes){.sides = shared->nodes.sides, .flipped = shared->nodes.flipped};

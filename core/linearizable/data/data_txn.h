@@ -69,9 +69,6 @@ size_t data_txn_row_size(struct data_txn *txn, struct slice key);
 void data_txn_put(struct data_txn *txn, struct slice key, const struct slice *parts, size_t count);
 void data_txn_delete(struct data_txn *txn, struct slice key);
 
-/* Bring the rows of the shared nodes (data.h) up to date. 0 or the keyspace's error. rank_node.c implements it. */
-int data_store_shared_nodes(const struct data_keyspace *keyspace);
-
 /* Call this after a change of txn->state alone. data_end() saves the state only after other changes. */
 void data_txn_save_state(struct data_txn *txn);
 

@@ -171,7 +171,7 @@ void group_watch_settle(struct group_batch *b);
 /* Now and then, tell a session with watchers the leader's `progress`. */
 void group_watch_report(struct group_replica *r, struct group_session *session);
 
-/* ../tracking/group_track_lead.c: client tracking. */
+/* group_track_lead.c: client tracking. */
 /* Before a request with GROUP_TRACKED. Returns true if it is a heartbeat, whose reply is then in lead->reply. */
 bool group_track_begin(struct group_batch *b, struct group_session *session, struct slice request);
 /* The `track` of the batch's keyspace. */

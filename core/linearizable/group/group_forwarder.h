@@ -168,7 +168,7 @@ bool group_forwarder_is_stalled(const struct group_set *s, const struct group_fo
 void group_forwarder_reply(struct group_set *s, const struct group_forwarder *f, uint64_t token,
                            int status, struct slice reply);
 
-/* ../tracking/group_track_forwarder.c: client tracking. */
+/* group_track_forwarder.c: client tracking. */
 /* Call it before a new attempt sends anything. */
 void group_track_on_attempt(struct group_forwarder *f);
 /* The request below f->floor has ended, and was a heartbeat. */

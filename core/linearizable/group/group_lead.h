@@ -200,7 +200,7 @@ void group_lead_refuse_silent(struct group_replica *r);
 /* Let another leader of the worker grow its request, if this one has given its memory back. */
 void group_lead_end_growth(struct group_replica *r);
 
-/* ../tracking/group_track_lead.c. Report the key's next change to a forwarder. False if that does not track. */
+/* group_track_lead.c. Report the key's next change to a forwarder. False if that does not track. */
 bool group_track_add_key(struct group_lead *l, uint64_t session_id, struct slice key);
 /* The session may not be tracking. */
 void group_track_stop(struct group_lead *l, struct group_session *session);

@@ -11,6 +11,9 @@
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/data/data_split.h"
 #include "core/linearizable/group/group_shard.h"
+#include "core/linearizable/lock/data_cmd_lease.h"
+#include "core/linearizable/stream/stream_sweep.h"
+#include "core/linearizable/value/data_value.h"
 #include "core/protocol.h"
 
 #define SWEEP_AT_LEAST_MS 1000 /* while keys can expire, because the wall clock may jump */

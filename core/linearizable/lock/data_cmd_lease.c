@@ -1,4 +1,5 @@
 /* CW.LEASE, and the background step that ends leases. Pure. */
+#include "core/linearizable/lock/data_cmd_lease.h"
 #include "base/err.h"
 #include "core/limits.h"
 #include "core/linearizable/data/data_change.h"

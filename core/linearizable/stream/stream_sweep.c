@@ -1,4 +1,5 @@
 /* The background steps that find and delete the garbage of streams. data_row.h describes their rows. Pure. */
+#include "core/linearizable/stream/stream_sweep.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "core/limits.h"

@@ -8,6 +8,7 @@
 #include "core/linearizable/data/data_evict.h"
 #include "core/linearizable/data/rdb_string.h"
 #include "core/linearizable/stream/rdb_stream.h"
+#include "core/linearizable/value/data_value.h"
 
 /* An estimate of a row's bytes besides its payload: the row key, a head's fields, the checksum and LMDB's
  * node header. */

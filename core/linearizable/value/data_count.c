@@ -5,6 +5,7 @@
 #include "core/linearizable/collection/collection_row.h"
 #include "core/linearizable/data/data_split.h"
 #include "core/linearizable/stream/stream.h"
+#include "core/linearizable/value/data_value.h"
 
 /* A step that may delete one row may read this many. */
 #define READS_PER_DELETE 4

@@ -1,8 +1,8 @@
-/* Loads and checks the rows of a backup (core/linearizable/data/data_restore.h). Pure.
+/* Loads and checks the rows of a backup (core/linearizable/value/data_restore.h). Pure.
  *
  *   row       key    value
  *   restore   0x06   the fields of struct restore, each 8 bytes, little-endian */
-#include "core/linearizable/data/data_restore.h"
+#include "core/linearizable/value/data_restore.h"
 
 #include "base/err.h"
 #include "base/number.h"

@@ -1,5 +1,5 @@
-/* Loading the rows of a backup into a linearizable database (core/linearizable/data/data_restore.h). */
-#include "core/linearizable/data/data_restore.h"
+/* Loading the rows of a backup into a linearizable database (core/linearizable/value/data_restore.h). */
+#include "core/linearizable/value/data_restore.h"
 
 #include "base/number.h"
 #include "core/linearizable/data/data_shard.h"

@@ -2,7 +2,8 @@
 #include "core/linearizable/collection/collection.h"
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_request.h"
-#include "core/linearizable/data/data_restore.h"
+#include "core/linearizable/value/data_restore.h"
+#include "core/linearizable/value/data_value.h"
 #include "tests/unit/kit/data_test_kit.h"
 
 static struct data_leader leader;

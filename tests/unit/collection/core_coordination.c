@@ -3,6 +3,7 @@
 #include "base/glob.h"
 #include "core/command/command_keys.h"
 #include "core/linearizable/data/data_change.h"
+#include "core/linearizable/lock/data_cmd_lease.h"
 #include "core/linearizable/waiters/group_patterns.h"
 #include "tests/unit/kit/data_test_kit.h"
 

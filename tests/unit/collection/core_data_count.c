@@ -1,5 +1,6 @@
 /* The count of a database's bytes. The differential tests check it for random commands of every type. */
 #include "core/linearizable/data/data_count.h"
+#include "core/linearizable/value/data_value.h"
 #include "tests/unit/kit/data_test_kit.h"
 
 static struct data_leader leader;

@@ -1,7 +1,7 @@
 /* maxmemory and the policies of eviction, as pure commands. The simulator covers failovers. */
-#include "core/linearizable/cache/data_recency.h"
 #include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_evict.h"
+#include "core/linearizable/data/data_recency.h"
 #include "tests/unit/kit/data_test_kit.h"
 
 /* Each key of fill() has 100 bytes. */

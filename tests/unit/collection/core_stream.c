@@ -4,6 +4,7 @@
 #include "core/linearizable/hyperloglog/hyperloglog.h"
 #include "core/linearizable/stream/rdb_stream.h"
 #include "core/linearizable/stream/stream_group.h"
+#include "core/linearizable/stream/stream_sweep.h"
 #include "tests/unit/kit/data_test_kit.h"
 
 #define BYTES(literal) slice_of(literal, sizeof(literal) - 1)

@@ -1,5 +1,5 @@
 /* The bytes by which shards share maxmemory, and by which replicas report their reads. */
-#include "core/linearizable/cache/data_recency.h"
+#include "core/linearizable/data/data_recency.h"
 #include "core/linearizable/group/group_msg.h"
 
 #include <setjmp.h>

@@ -23,8 +23,8 @@
  *
  * The database's settings (data_config.h) are a put of DATA_RESTORE_CONFIG, followed by its delete. That key is an
  * element of generation 0, which no value has. So a release without settings loads the backup, and keeps nothing. */
-#ifndef CLOCKWISE_CORE_DATA_DATA_RESTORE_H
-#define CLOCKWISE_CORE_DATA_DATA_RESTORE_H
+#ifndef CLOCKWISE_CORE_VALUE_DATA_RESTORE_H
+#define CLOCKWISE_CORE_VALUE_DATA_RESTORE_H
 
 #include "core/linearizable/data/data.h"
 

@@ -1,5 +1,5 @@
 /* The leader's table of when and how often keys were used. Pure. */
-#include "core/linearizable/cache/data_recency.h"
+#include "core/linearizable/data/data_recency.h"
 
 #include <stdlib.h>
 

@@ -7,7 +7,7 @@
  *
  * Times are durations in milliseconds, so the leaders' clocks need not agree. */
 #include "base/number.h"
-#include "core/linearizable/cache/data_recency.h"
+#include "core/linearizable/data/data_recency.h"
 
 #define IDLE_BITS 48
 #define IDLE_MASK (((uint64_t)1 << IDLE_BITS) - 1)

@@ -6,6 +6,7 @@
 #include "core/linearizable/data/data_change.h"
 #include "core/linearizable/stream/stream_group.h"
 #include "core/linearizable/stream/stream_row.h"
+#include "core/linearizable/value/data_value.h"
 
 static bool goes_on(const struct data_txn *txn)
 {

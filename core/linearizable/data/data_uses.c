@@ -1,5 +1,5 @@
 /* The set of keys that a replica has read since its last report (struct data_uses). Pure. */
-#include "core/linearizable/cache/data_recency.h"
+#include "core/linearizable/data/data_recency.h"
 
 #include <stdlib.h>
 

@@ -4,8 +4,8 @@
  * It is a set-associative cache with 8 bytes per entry. A full set drops the entry that eviction values least, so a
  * key without an entry counts as unused. An entry has a 12-bit tag instead of the key's id, so about one key in a
  * thousand shares the entry of another. The table grows with the database, to at most 40 MiB. */
-#ifndef CLOCKWISE_CORE_CACHE_DATA_RECENCY_H
-#define CLOCKWISE_CORE_CACHE_DATA_RECENCY_H
+#ifndef CLOCKWISE_CORE_DATA_DATA_RECENCY_H
+#define CLOCKWISE_CORE_DATA_DATA_RECENCY_H
 
 #include "base/rand.h"
 #include "core/linearizable/data/data_evict.h"

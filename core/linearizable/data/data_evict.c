@@ -4,9 +4,9 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/number.h"
-#include "core/linearizable/cache/data_recency.h"
 #include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_key.h"
+#include "core/linearizable/data/data_recency.h"
 #include "core/linearizable/data/data_split.h"
 #include "core/planted.h"
 
