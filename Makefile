@@ -131,7 +131,7 @@ help:
 	@echo 'make test-differential  compare replies with redis-server for ROUNDS=N seeds, from SEED=N on'
 	@echo 'make test-monitoring  check the metrics, alert rules and dashboard with promtool'
 	@echo 'make test-page     test the status page in Chromium; make screenshot renews docs/status-page.png'
-	@echo 'make lint          check formatting and include rules; run clang-tidy, flake8, mypy, ShellCheck and ESLint'
+	@echo 'make lint          check formatting, includes and linked symbols; run clang-tidy, flake8, mypy, ShellCheck and ESLint'
 	@echo 'make sim           run the simulator over SEEDS=A-B (default $(SEEDS))'
 	@echo 'make crash         test the storage engine against STATES=N power cuts (default $(STATES))'
 	@echo 'make soak          inject random faults into one data centre, then two, each for SECONDS=N (default 60); SEED=N repeats it'
@@ -209,8 +209,11 @@ endef
 BODIES := supervisor workers gossipd antientropyd httpd
 $(foreach d,$(BODIES),$(eval $(call body_rule,$(d))))
 
+# This test shows that a group needs none of the folders above it, so it gets the other objects in place of the library.
+core_group_alone_LIB := $(call objects,$(filter-out $(patsubst %,core/linearizable/%/%,copy shard follower dispatch),$(call folder,base core)))
+
 define unit_rule
-$(BUILD)/tests/$(1): $(call objects,$(filter %/$(1).c,$(UNIT_SRC))) $(patsubst %,$(BUILD)/lib%.a,$(filter $(firstword $(subst _, ,$(1))),$(BODIES) tools)) $(LIB)
+$(BUILD)/tests/$(1): $(call objects,$(filter %/$(1).c,$(UNIT_SRC))) $(patsubst %,$(BUILD)/lib%.a,$(filter $(firstword $(subst _, ,$(1))),$(BODIES) tools)) $(or $($(1)_LIB),$(LIB))
 	@mkdir -p $$(@D)
 	$(if $(V),,@echo "  LD    $$@")
 	$(Q)$(CC) $$(ALL_LDFLAGS) -o $$@ $$^ $$(TEST_LIBS) $$(LIBS)

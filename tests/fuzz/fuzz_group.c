@@ -10,6 +10,7 @@
 #include "base/err.h"
 #include "base/rand.h"
 #include "core/linearizable/data/data_request.h"
+#include "core/linearizable/dispatch/group_dispatch.h"
 #include "core/linearizable/follower/group_reader.h"
 #include "core/linearizable/shard/shard_request.h"
 #include "core/protocol.h"
@@ -120,8 +121,8 @@ static void take_reply(void *context, uint64_t token, int status, struct slice r
     ASSERT(reply.len == sizeof world.waiters[token]);
     memcpy(&world.waiters[token], reply.data, reply.len);
     if (world.waiting_at[token] == NULL)
-        group_set_cancel(((struct node *)context)->set, world.waiters[token].group,
-                         world.waiters[token].waiter);
+        group_dispatch_cancel(((struct node *)context)->set, world.waiters[token].group,
+                              world.waiters[token].waiter);
 }
 
 static struct replica *replica_of(struct node *n, struct group_id group)
@@ -237,14 +238,14 @@ static void run_replica(struct node *n, struct group_id group)
                          r->disk != NULL ? memory_disk_open(r->disk) : NULL);
     }
     while (r->disk != NULL && memory_disk_work(r->disk))
-        group_set_wake(n->set, group);
+        group_dispatch_wake(n->set, group);
 }
 
 static void run_node(struct node *n)
 {
     for (uint32_t shard = 0; shard < group_announced_shards(views, DATABASE); shard++)
         run_replica(n, group_of_shard(DATABASE, shard));
-    group_set_turn(n->set);
+    group_dispatch_turn(n->set);
 }
 
 /* Gossip takes no time. An altered message may have logged more shards than there is room for. */
@@ -253,7 +254,7 @@ static void spread_map(void)
     struct group_status s;
 
     for (int from = 0; from < NODES; from++) {
-        group_set_status(world.nodes[from].set, group_of(DATABASE), &s);
+        group_dispatch_status(world.nodes[from].set, group_of(DATABASE), &s);
         for (int to = 0; to < NODES && s.shards.announced_bits <= __builtin_ctz(SHARDS); to++)
             if (ring_shards_merge(&views[to].shards[DATABASE], s.shards))
                 group_set_view(world.nodes[to].set, &views[to], &walks);
@@ -273,8 +274,9 @@ static void deliver(uint16_t from, uint16_t to, struct slice message)
             copy[at++] = change.data[i++];
         world.alteration.len = 0;
     }
-    if (group_set_receive(world.nodes[to].set, from, 0, slice_of(copy, message.len)) == -ERR_FORMAT)
-        group_set_link_down(world.nodes[to].set, from, 0);
+    if (group_dispatch_receive(world.nodes[to].set, from, 0, slice_of(copy, message.len)) ==
+        -ERR_FORMAT)
+        group_dispatch_link_down(world.nodes[to].set, from, 0);
     free(copy);
 }
 
@@ -324,8 +326,8 @@ static void cancel_waits(void)
 {
     for (uint32_t token = 0; token < world.submitted; token++) {
         if (world.waiting_at[token] != NULL && !world.answered[token])
-            group_set_cancel(world.waiting_at[token]->set, world.waiters[token].group,
-                             world.waiters[token].waiter);
+            group_dispatch_cancel(world.waiting_at[token]->set, world.waiters[token].group,
+                                  world.waiters[token].waiter);
         world.waiting_at[token] = NULL;
     }
 }
@@ -436,7 +438,7 @@ static void take_step(struct slice line)
         run(ELECTION_MS);
         break;
     case LINK_DOWN:
-        group_set_link_down(n->set, other, 0);
+        group_dispatch_link_down(n->set, other, 0);
         break;
     case ISOLATE:
         n->isolated = !n->isolated;
@@ -444,7 +446,7 @@ static void take_step(struct slice line)
     case DAMAGE:
         if (n->replicas[0].disk != NULL && memory_disk_damage(n->replicas[0].disk))
             memory_disk_scrub(n->replicas[0].disk);
-        group_set_wake(n->set, group_id(DATABASE));
+        group_dispatch_wake(n->set, group_id(DATABASE));
         break;
     case CONTROL:
         if (argument.len > 1)
@@ -524,7 +526,7 @@ static void start(uint8_t first)
         views[i].shards[DATABASE] = (struct ring_shards){0};
         for (int member = 0; member < NODES; member++)
             views[i].members[member].protocol = sharded ? PROTOCOL_SHARDS : PROTOCOL_GROUPS;
-        ASSERT(group_set_open(&n->set, &options, &host, world.now_ms) == 0);
+        ASSERT(group_dispatch_open(&n->set, &options, &host, world.now_ms) == 0);
         group_set_view(n->set, &views[i], &walks);
     }
     if (first == '#') {
@@ -556,7 +558,7 @@ static void finish(void)
     }
     run(TIMEOUT_MS + 1);
     for (struct node *n = world.nodes; n < world.nodes + NODES; n++) {
-        group_set_close(n->set);
+        group_dispatch_close(n->set);
         for (struct replica *r = n->replicas; r < n->replicas + SHARDS; r++)
             if (r->disk != NULL)
                 memory_disk_free(r->disk);

@@ -1,4 +1,5 @@
 /* Clients with pipelined connections through any worker, and the checks of single replies. */
+#include "core/linearizable/dispatch/group_dispatch.h"
 #include "tests/group/world.h"
 
 #include <stdio.h>
@@ -121,9 +122,10 @@ static void submit_as(struct client *c, struct op *op, bool script)
 
     buf_free(&request);
     c->blocked = err == -ERR_AGAIN;
-    bool justified = err == -ERR_AGAIN  ? c->pending > 0
-                     : err == -ERR_BUSY ? group_set_pending(c->worker->set) >= LIMIT_GROUP_PENDING
-                                        : world.starving;
+    bool justified = err == -ERR_AGAIN ? c->pending > 0
+                     : err == -ERR_BUSY
+                         ? group_dispatch_pending(c->worker->set) >= LIMIT_GROUP_PENDING
+                         : world.starving;
 
     if (err != 0 && !justified)
         world_fail("progress: %s is not accepted: %s", history_describe(op), err_text(err));

@@ -3,6 +3,7 @@
 
 #include "base/number.h"
 #include "core/linearizable/data/data_wait.h"
+#include "core/linearizable/dispatch/group_dispatch.h"
 
 #include <stdarg.h>
 #include <stdio.h>
@@ -151,7 +152,7 @@ void coordination_cancel(struct request *r)
     LOG("%d.%u cancels &%ld", r->worker->node->number, r->worker->index, r - requests);
     r->cancelled = true;
     worker_enter(r->worker);
-    group_set_cancel(r->worker->set, group_of(COORDINATION_GROUP), r->waiter);
+    group_dispatch_cancel(r->worker->set, group_of(COORDINATION_GROUP), r->waiter);
     worker_leave(r->worker);
 }
 

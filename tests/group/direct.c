@@ -1,6 +1,7 @@
 /* Requests to the sharded database that are outside its history. The cluster is healthy. */
 #include "tests/group/sharded.h"
 
+#include "core/linearizable/shard/shard_client.h"
 #include "core/ring/position.h"
 
 #include <stdarg.h>

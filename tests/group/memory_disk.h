@@ -8,7 +8,7 @@
  *     group_set_opened(set, group, 0, memory_disk_open(d));
  *     ...
  *     while (memory_disk_work(d))          in each iteration of the event loop
- *         group_set_wake(set, group);
+ *         group_dispatch_wake(set, group);
  */
 #ifndef CLOCKWISE_TESTS_GROUP_MEMORY_DISK_H
 #define CLOCKWISE_TESTS_GROUP_MEMORY_DISK_H

@@ -5,6 +5,7 @@
 #include "tests/group/world.h"
 
 #include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/dispatch/group_dispatch.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -114,7 +115,7 @@ static void cancel(struct call *c)
     LOG("%d.%u cancels $%u", c->worker->node->number, c->worker->index, number_of(c));
     c->cancelled = true;
     worker_enter(c->worker);
-    group_set_cancel(c->worker->set, group_of(c->group), c->waiter);
+    group_dispatch_cancel(c->worker->set, group_of(c->group), c->waiter);
     worker_leave(c->worker);
 }
 

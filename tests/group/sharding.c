@@ -1,4 +1,5 @@
 /* The operators who shard the database, and each node's gossipd, which spreads the map with delays. */
+#include "core/linearizable/shard/shard_client.h"
 #include "tests/group/sharded.h"
 
 #define OPERATORS 2

@@ -1,4 +1,5 @@
 /* The connections to the sharded database, and the checks of single replies. */
+#include "core/linearizable/dispatch/group_dispatch.h"
 #include "tests/group/sharded.h"
 
 #include <stdlib.h>
@@ -137,7 +138,7 @@ static void cancel(struct client *c)
 {
     LOG("%d.%u cancels @%u", c->worker->node->number, c->worker->index, c->alone->number);
     c->cancelled = true;
-    group_set_cancel(c->worker->set, c->waiter.group, c->waiter.waiter);
+    group_dispatch_cancel(c->worker->set, c->waiter.group, c->waiter.waiter);
 }
 
 static bool can_cancel(const struct client *c)

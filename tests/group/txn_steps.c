@@ -156,10 +156,10 @@ uint32_t txn_steps_count_owners(bool log)
             const struct group_lead *l =
                 s != NULL && group_is_known(s, group_id(g)) ? s->replicas[g].lead : NULL;
 
-            if (l == NULL || l->locks == NULL)
+            if (l == NULL || l->shard->locks == NULL)
                 continue;
-            count += (uint32_t)l->locks->owners.count;
-            SHARD_FOR_OWNERS (owner, l->locks)
+            count += (uint32_t)l->shard->locks->owners.count;
+            SHARD_FOR_OWNERS (owner, l->shard->locks)
                 if (log)
                     log_owner(g, owner);
         }

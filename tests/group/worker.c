@@ -2,6 +2,7 @@
  * delays and so reorders. The log names a worker as NODE.INDEX. */
 #include "tests/group/world.h"
 
+#include "core/linearizable/dispatch/group_dispatch.h"
 #include "core/linearizable/group/group_fragment.h"
 #include "core/linearizable/group/group_msg.h"
 #include "core/linearizable/group/group_place.h"
@@ -407,7 +408,7 @@ static void finish_disk_work(struct worker *w, uint32_t group)
     r->working = false;
     if (r->use == REPLICA_OPEN) {
         memory_disk_work(r->disk);
-        group_set_wake(w->set, group_id(group));
+        group_dispatch_wake(w->set, group_id(group));
     }
 }
 
@@ -489,7 +490,7 @@ void worker_enter(struct worker *w)
 
 static void turn(struct worker *w)
 {
-    uint64_t due_ms = group_set_turn(w->set);
+    uint64_t due_ms = group_dispatch_turn(w->set);
 
     if (due_ms != UINT64_MAX)
         due_ms = due_ms > clock_offset_ms(w) ? due_ms - clock_offset_ms(w) : 0;
@@ -571,7 +572,7 @@ void worker_launch(struct worker *w)
         return;
     LOG("%d.%u starts", w->node->number, w->index);
     world.starving = false;
-    ASSERT(group_set_open(&w->set, &options, &host, world.now_ms + clock_offset_ms(w)) == 0);
+    ASSERT(group_dispatch_open(&w->set, &options, &host, world.now_ms + clock_offset_ms(w)) == 0);
     w->wake_ms = UINT64_MAX;
     worker_enter(w);
     take_view(w);
@@ -589,7 +590,7 @@ void worker_kill(struct worker *w, bool noticed)
     tracking_disconnect(w);
     sharded_run_disconnect(w);
     follower_clients_disconnect(w);
-    group_set_close(w->set);
+    group_dispatch_close(w->set);
     FOR_ALL_GROUPS (g)
         if (w->scripts[g].suspended)
             world_fail("contract: %d.%u has not cancelled its script", w->node->number, w->index);
@@ -623,11 +624,11 @@ static void receive(struct worker *w, const struct event *e)
     if (member == RING_NO_OWNER)
         return;
     if (e->kind == EVENT_LINK_DOWN) {
-        group_set_link_down(w->set, member, e->from->index);
+        group_dispatch_link_down(w->set, member, e->from->index);
         return;
     }
     note_progress(w, slice_of(e->bytes, e->len));
-    int err = group_set_receive(w->set, member, e->from->index, slice_of(e->bytes, e->len));
+    int err = group_dispatch_receive(w->set, member, e->from->index, slice_of(e->bytes, e->len));
 
     if (err != 0)
         world_fail("protocol: %d.%u refuses a message from %d.%u: %s: %s", w->node->number,
@@ -662,7 +663,7 @@ bool worker_handle(struct event *e)
         finish_disk_work(w, e->number);
         break;
     case EVENT_FETCHED:
-        group_set_fetched(w->set, load_le64(e->bytes), e->flag);
+        group_dispatch_fetched(w->set, load_le64(e->bytes), e->flag);
         break;
     case EVENT_VIEW:
         change_view(w);
@@ -679,7 +680,7 @@ void worker_status(struct node *n, uint32_t group, struct group_status *out)
     struct worker *w = worker_owning(n, group);
 
     if (w->set != NULL)
-        group_set_status(w->set, group_id(group), out);
+        group_dispatch_status(w->set, group_id(group), out);
     else
         *out = (struct group_status){.state = GROUP_ABSENT};
 }

@@ -158,7 +158,7 @@ struct engine {
     /* group_reader_open(). NULL while the worker has no view. May be NULL: there are no groups. */
     struct group_reader *(*open_reader)(void *arg, uint64_t since_ms);
 
-    /* group_set_cancel(), for a request that `submit` or `route` has accepted. */
+    /* group_dispatch_cancel(), for a request that `submit` or `route` has accepted. */
     void (*cancel)(void *arg, struct group_id group, uint64_t waiter);
 
     /* group_set_track(). The accesses come through tracking_on_access(). May be NULL: no leader reports them. */

@@ -9,6 +9,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/rand.h"
+#include "core/linearizable/dispatch/group_dispatch.h"
 #include "core/linearizable/follower/group_reader.h"
 #include "core/linearizable/group/group_name.h"
 #include "ipc/recover_request.h"
@@ -275,7 +276,7 @@ static void block_reads(void *context)
 
 static void on_fetched(void *arg, uint64_t token, bool failed)
 {
-    group_set_fetched(((struct group_host *)arg)->set, token, failed);
+    group_dispatch_fetched(((struct group_host *)arg)->set, token, failed);
 }
 
 static int fetch_pages(void *context, uint64_t token, bool optional)
@@ -371,7 +372,7 @@ static struct group_reader *engine_open_reader(void *arg, uint64_t since_ms)
 
 static void engine_cancel(void *arg, struct group_id group, uint64_t waiter)
 {
-    group_set_cancel(((struct worker *)arg)->groups->set, group, waiter);
+    group_dispatch_cancel(((struct worker *)arg)->groups->set, group, waiter);
 }
 
 /* Connections may be closed after the set. */
@@ -455,7 +456,7 @@ static void on_store(void *arg, uint32_t events)
     (void)events;
     while (group_store_next(h->store, &e)) {
         if (e.kind == GROUP_STORE_NEWS) {
-            group_set_wake(h->set, e.group);
+            group_dispatch_wake(h->set, e.group);
             group_report_active(&h->report, e.group);
             continue;
         }
@@ -482,7 +483,7 @@ static void on_recovery(void *arg, uint32_t events)
     uint32_t era = raft_rank_number(recovery.era);
     struct group_status status;
 
-    group_set_status(h->set, group, &status);
+    group_dispatch_status(h->set, group, &status);
     /* gossipd repeats a request until it sees the result, so one that overtakes its view can be dropped. */
     if (raft_rank(status.shards.failover, status.era) == recovery.era ||
         raft_rank_failover(recovery.era) != h->w->view.shards[group_database(group)].failover)
@@ -508,7 +509,7 @@ static void on_script(void *arg, uint32_t events)
     if (eventfd_read(h->script_fd, &count) != 0)
         return;
     for (const struct pooled_runner *p = h->runners; p != NULL; p = p->next)
-        group_set_wake(h->set, p->group);
+        group_dispatch_wake(h->set, p->group);
 }
 
 /* The timer only ends the sleep. */
@@ -560,9 +561,9 @@ static bool before_sleep(void *arg)
     group_set_clock(h->set, now_us / 1000, h->w->engine.wall_ms);
     trim_heap(h, now_us);
     /* Read before the replies are out: a client may have more commands that wait for them. */
-    counter_set(&h->w->seg.body->counters, CTR_group_pending, group_set_pending(h->set));
+    counter_set(&h->w->seg.body->counters, CTR_group_pending, group_dispatch_pending(h->set));
 
-    uint64_t due_ms = group_set_turn(h->set);
+    uint64_t due_ms = group_dispatch_turn(h->set);
 
     if (group_schedule_earliest(&h->report.rows.schedule) == 0)
         group_report_flush(&h->report);
@@ -671,7 +672,7 @@ static int open_set(struct group_host *h)
         .track = track_key,
     };
 
-    return group_set_open(&h->set, &options, &host, w->engine.now_us / 1000);
+    return group_dispatch_open(&h->set, &options, &host, w->engine.now_us / 1000);
 }
 
 static int listen_for_recoveries(struct group_host *h)
@@ -749,7 +750,7 @@ void group_host_close(struct worker *w)
     if (h->recovery_fd >= 0)
         close(h->recovery_fd);
     if (h->set != NULL)
-        group_set_close(h->set);
+        group_dispatch_close(h->set);
     for (struct pooled_runner *p; (p = h->runners) != NULL; free(p)) {
         h->runners = p->next;
         script_runner_free(p->runner);
@@ -795,7 +796,7 @@ void group_host_reload(struct worker *w)
 
 int group_host_receive(struct worker *w, uint16_t member, uint16_t worker, struct slice message)
 {
-    int rc = group_set_receive(w->groups->set, member, worker, message);
+    int rc = group_dispatch_receive(w->groups->set, member, worker, message);
 
     if (rc == -ERR_FORMAT)
         log_limited(&w->groups->garbage_log, LOG_WARN,
@@ -807,7 +808,7 @@ int group_host_receive(struct worker *w, uint16_t member, uint16_t worker, struc
 void group_host_link_down(struct worker *w, uint16_t member, uint16_t worker)
 {
     if (member < ring_node_count(&w->view))
-        group_set_link_down(w->groups->set, member, worker);
+        group_dispatch_link_down(w->groups->set, member, worker);
 }
 
 void group_host_stop(struct worker *w)
@@ -825,6 +826,6 @@ bool group_host_drained(const struct worker *w)
 {
     const struct group_host *h = w->groups;
 
-    return group_set_pending(h->set) == 0 &&
+    return group_dispatch_pending(h->set) == 0 &&
            (loop_now_us(w->loop) >= h->hand_over_until_us || !group_set_leads_others(h->set));
 }

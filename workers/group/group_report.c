@@ -2,6 +2,7 @@
 #include "workers/group/group_report.h"
 
 #include "base/err.h"
+#include "core/linearizable/dispatch/group_dispatch.h"
 #include "core/linearizable/group/group_name.h"
 #include "core/linearizable/group/group_watermark.h"
 #include "core/protocol.h"
@@ -272,7 +273,7 @@ static bool flush_row(struct group_report *r, struct group_id group)
     struct group_report_row *row = group_table_get(&r->rows, group);
     struct group_status status = {0};
 
-    group_set_status(r->set, group, &status);
+    group_dispatch_status(r->set, group, &status);
     if (status.written)
         status.bytes = group_store_bytes(r->store, group);
     if (r->worker->view.remote_datacenters > 0 &&

@@ -13,14 +13,13 @@
  * Each replies [records, bytes of them that are changes, complete?, revision, seed, keys]. If `complete` is 1, the
  * pages so far add up to the rows at that revision. Page 0 starts a backup. The records are effects on the keys of
  * core/linearizable/value/data_restore.h. Only shard 0 has the stored scripts and the settings among them. */
-#include "core/linearizable/group/group_batch.h"
+#include "core/linearizable/copy/group_backup.h"
 
 #include "base/number.h"
 #include "core/linearizable/copy/group_copy.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_script.h"
-#include "core/linearizable/group/group_shard.h"
 #include "core/linearizable/value/data_restore.h"
 
 #include <stdlib.h>
@@ -55,9 +54,10 @@ struct group_backup {
     struct group_copy copy;
 };
 
-static void end_backup(struct group_backup **slot)
+static void end_backup(struct group_lead *l, struct group_backup **slot)
 {
     if (*slot != NULL) {
+        l->row_observers--;
         group_copy_free(&(*slot)->copy);
         buf_free(&(*slot)->cut.records);
     }
@@ -68,21 +68,16 @@ static void end_backup(struct group_backup **slot)
 void group_backup_end_all(struct group_lead *l)
 {
     for (size_t i = 0; i < GROUP_BACKUPS; i++)
-        end_backup(&l->backups[i]);
+        end_backup(l, &l->backups[i]);
 }
 
 void group_backup_note(struct group_batch *b, struct slice key, size_t value_len)
 {
     struct group_backup **slots = b->lead->backups;
 
-    if (b->lead->source != NULL)
-        shard_source_note(b, key, value_len);
-    if (memcmp((const void *)slots, (const void *)(struct group_backup *[GROUP_BACKUPS]){0},
-               sizeof b->lead->backups) == 0)
-        return;
     for (struct group_backup **slot = slots; slot < slots + GROUP_BACKUPS; slot++) {
         if (*slot != NULL && b->set->now_ms > (*slot)->used_ms + IDLE_MS)
-            end_backup(slot);
+            end_backup(b->lead, slot);
         if (*slot != NULL)
             group_copy_note(&(*slot)->copy, key, value_len);
     }
@@ -109,11 +104,12 @@ static struct group_backup **find_slot(struct group_lead *l, uint64_t id)
 static void start_backup(struct group_batch *b, struct data_txn *txn, struct group_backup **slot,
                          uint64_t id)
 {
-    end_backup(slot);
+    end_backup(b->lead, slot);
     if ((*slot = calloc(1, sizeof **slot)) == NULL) {
         data_txn_fail(txn, -ERR_NOMEM);
         return;
     }
+    b->lead->row_observers++;
     (*slot)->id = id;
     (*slot)->used_ms = b->set->now_ms;
     group_copy_start(&(*slot)->copy, txn, GROUP_COPY_BACKUP,
@@ -223,7 +219,7 @@ static void reply_page(struct group_batch *b, struct data_txn *txn, const struct
                         : reply_current_page(txn, backup, page_bytes(b, backup), reply);
 
     if (ends || txn->error != 0)
-        end_backup(slot);
+        end_backup(b->lead, slot);
 }
 
 /* The cut. */
@@ -275,10 +271,9 @@ static bool parse_page_request(uint32_t argc, const struct slice *argv, struct p
                           (r->last || number_parse_int64(argv[4], &r->cut))));
 }
 
-bool group_backup_run(void *batch, struct data_txn *txn, uint32_t argc, const struct slice *argv,
-                      struct resp_out *reply)
+bool group_backup_run(struct group_batch *b, struct data_txn *txn, uint32_t argc,
+                      const struct slice *argv, struct resp_out *reply)
 {
-    struct group_batch *b = batch;
     struct page_request request;
 
     ASSERT(!b->cold.deferring && b->cold.misses == 0);

@@ -1,5 +1,4 @@
-/* The settings that a database keeps in its state row (struct data_config), as text and in a backup. Pure.
- * core/linearizable/cache/ implements this. */
+/* The settings that a database keeps in its state row (struct data_config), as text and in a backup. Pure. */
 #ifndef CLOCKWISE_CORE_DATA_DATA_CONFIG_H
 #define CLOCKWISE_CORE_DATA_DATA_CONFIG_H
 

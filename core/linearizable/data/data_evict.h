@@ -1,4 +1,4 @@
-/* Keeps a database within its maxmemory. Pure. core/linearizable/cache/ implements this.
+/* Keeps a database within its maxmemory. Pure.
  *
  * A transaction that adds bytes beyond maxmemory evicts as many before it ends, so its entry holds both. What it cannot
  * evict, and what a lower maxmemory leaves over, is evicted by data_evict_step(). While nothing can be evicted,

@@ -5,10 +5,10 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "core/limits.h"
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_key.h"
-#include "core/linearizable/shard/shard_intent.h"
 #include "core/planted.h"
 
 #define TRIM_BYTES (256u << 10) /* that one step reads */
@@ -18,7 +18,8 @@
 
 struct slice data_split_row(struct data_row_key *key)
 {
-    return shard_intent_table(key, SHARD_TABLE_SPLIT);
+    data_row_space(key, DATA_SPACE_INTENTS);
+    return data_row_add_number(key, DATA_SPLIT_TABLE, 1);
 }
 
 bool data_split_decode(struct slice value, struct data_split *split)

@@ -10,6 +10,8 @@
 #include "base/varint_record.h"
 #include "core/linearizable/data/data_shard.h"
 
+#define DATA_SPLIT_TABLE 4 /* in DATA_SPACE_INTENTS */
+
 /* A shard's stage is state.splitting without DATA_SPLIT_HAS_GOAL.
  *
  *             ◄──BEGIN_COPY──          ──BEGIN_TRIM──►

@@ -5,7 +5,7 @@
  * ping. Its own monotonic clock measures the age from then on, so no delay and no other clock can shorten it. */
 #include "core/linearizable/follower/group_read.h"
 
-#include "core/linearizable/group/group_shard.h"
+#include "core/linearizable/shard/shard_impl.h"
 
 /* A replica pings this often within the bound, but keeps to these intervals. */
 #define PINGS_PER_BOUND   4

@@ -2,7 +2,7 @@
  * then for a moment. It keeps nothing about a connection. */
 #include "core/linearizable/follower/group_read.h"
 
-#include "core/linearizable/group/group_shard.h"
+#include "core/linearizable/shard/shard_impl.h"
 
 #include <stdlib.h>
 
@@ -61,8 +61,8 @@ static struct waiting *pop(struct line *line)
 
 static void free_waiting(struct group_set *s, struct waiting *w)
 {
-    ASSERT(s->read_bytes >= sizeof *w + w->len);
-    s->read_bytes -= sizeof *w + w->len;
+    ASSERT(s->followers->read_bytes >= sizeof *w + w->len);
+    s->followers->read_bytes -= sizeof *w + w->len;
     free(w);
 }
 
@@ -92,7 +92,7 @@ static bool start(struct group_replica *r)
     return r->reads != NULL;
 }
 
-void group_read_end(struct group_replica *r, bool notify)
+static void end_reads(struct group_replica *r, bool notify)
 {
     for (struct waiting *w; (w = pop(&r->reads->ready)) != NULL || (w = pop(&r->reads->parked));)
         if (notify)
@@ -102,6 +102,13 @@ void group_read_end(struct group_replica *r, bool notify)
     free(r->reads->uses.keys);
     free(r->reads);
     r->reads = NULL;
+}
+
+void group_read_close(struct group_replica *r, bool notify)
+{
+    if (r->reads != NULL)
+        end_reads(r, notify);
+    r->bound_ms = group_read_bound_check(r)->index = 0;
 }
 
 static void set_bound(struct group_replica *r, uint64_t bound_ms)
@@ -115,21 +122,22 @@ static void set_bound(struct group_replica *r, uint64_t bound_ms)
 
 void group_read_watch_bound(struct group_replica *r)
 {
+    struct group_bound_check *check = group_read_bound_check(r);
     struct data_row_key key;
     struct data_state state;
     struct slice row;
 
-    if (r->bound_index == r->applied || !raft_state_usable(r->raft))
+    if (check->index == r->applied || !raft_state_usable(r->raft))
         return;
-    r->bound_index = r->applied;
-    r->bound_due_ms = r->set->now_ms + r->set->options.election_ms;
+    check->index = r->applied;
+    check->due_ms = r->set->now_ms + r->set->options.election_ms;
     if (r->disk->get(r->disk->log.context, data_row_space(&key, DATA_SPACE_STATE), &row) != 0 ||
         data_row_decode_state(row, &state) != 0 || state.config.max_staleness_ms == r->bound_ms)
         return;
     if (start(r))
         set_bound(r, state.config.max_staleness_ms);
     else
-        r->bound_index = 0;
+        check->index = 0;
 }
 
 /* Serving. */
@@ -204,7 +212,9 @@ static bool fetch(struct group_replica *r, struct waiting *w)
     uint32_t number = ++r->reads->fetches << 1 | 1;
 
     if (w->fetches++ >= MOST_FETCHES ||
-        host->fetch(host->context, GROUP_FETCH_READ | (uint64_t)r->group.number << 51 | number,
+        host->fetch(host->context,
+                    GROUP_FETCH_READ | (uint64_t)r->group.number << GROUP_FETCH_GROUP_SHIFT |
+                        number,
                     false) != 0)
         return false;
     w->fetch = number;
@@ -325,7 +335,7 @@ void group_read_turn(struct group_replica *r)
     if (reads->uses.keys != NULL)
         group_uses_report(r, &reads->uses);
     if (r->bound_ms == 0 && reads->ready.first == NULL && reads->parked.first == NULL) {
-        group_read_end(r, false);
+        end_reads(r, false);
     } else if (r->set->now_ms >= reads->ping_due_ms) {
         raft_status(r->raft, &status);
         /* This lets go of the confirmations that it has applied. */
@@ -362,7 +372,8 @@ int group_read_on_read(struct group_replica *r, struct group_peer from,
     if (rest.len > 0 || len > 2 * (size_t)LIMIT_GROUP_READ + 1 + VARINT_MAX)
         return -ERR_FORMAT;
     if (r->life != LIFE_RUNNING || r->founding != s->founding ||
-        s->read_bytes >= LIMIT_GROUP_WINDOW || !start(r) || (w = malloc(sizeof *w + len)) == NULL) {
+        s->followers->read_bytes >= LIMIT_GROUP_WINDOW || !start(r) ||
+        (w = malloc(sizeof *w + len)) == NULL) {
         send_answer(
             r, from,
             (struct group_msg_READ_ANSWER){.serial = m->serial, .outcome = GROUP_READ_UNFIT});
@@ -376,7 +387,7 @@ int group_read_on_read(struct group_replica *r, struct group_peer from,
                           .len = len};
     if (len > 0)
         memcpy(w->requests, m->requests.data, len);
-    s->read_bytes += sizeof *w + len;
+    s->followers->read_bytes += sizeof *w + len;
     push(&r->reads->ready, w);
     return 0;
 }

@@ -1,4 +1,4 @@
-/* Reads from replicas, inside a group set. For the files of this folder only.
+/* Reads from replicas, inside a group set. For this folder and ../dispatch/.
  *
  *   group_reader.c ══ READ ══► group_read.c: queue ──► group_read_execute.c: the applied rows
  *        │ declined                  │
@@ -105,5 +105,51 @@ void group_execution_end(struct group_execution *x);
 /* group_reader.c: the leader has answered the ping for a token. `c` is NULL if it has failed. */
 void group_readers_on_ping(struct group_set *s, uint64_t serial,
                            const struct group_confirmation *c);
+
+/* The `followers` of a set. All zero at first. */
+struct group_followers {
+    struct group_readers *readers; /* NULL until a connection reads from replicas */
+    size_t read_bytes;             /* of the READs that wait at its replicas */
+    /* By group: the replica's bound_ms is as of this entry, and is looked up again after this time. */
+    struct group_bound_check {
+        uint64_t index, due_ms;
+    } checks[GROUP_NUMBERS];
+};
+
+static inline struct group_bound_check *group_read_bound_check(const struct group_replica *r)
+{
+    return &r->set->followers->checks[r->group.number];
+}
+
+/* group_read.c: a replica serves reads. */
+/* The tokens of its pings in a control session. The rest of one is the time of sending, or a lane's serial. */
+#define GROUP_PING_FRESH ((uint64_t)1 << 62)
+#define GROUP_PING_CHECK ((uint64_t)1 << 61)
+#define GROUP_PING_REST  (GROUP_PING_CHECK - 1)
+/* Look up the database's max-staleness, if the rows have changed. Call it once its check is due. */
+void group_read_watch_bound(struct group_replica *r);
+/* These need r->reads. The first comes after the entries of a turn are applied. */
+void group_read_turn(struct group_replica *r);
+uint64_t group_read_due_ms(const struct group_replica *r);
+/* The replica stops running. `notify`: decline the reads that wait. */
+void group_read_close(struct group_replica *r, bool notify);
+/* 0 or -ERR_FORMAT. */
+int group_read_on_read(struct group_replica *r, struct group_peer from,
+                       const struct group_msg_READ *m);
+void group_read_on_fetched(struct group_replica *r, uint32_t number, bool failed);
+/* The outcome of a control session's request with one of the tokens above. */
+void group_read_on_ping(struct group_set *s, struct group_id group, uint64_t token, int status,
+                        struct slice reply);
+
+/* group_uses.c. 0 or -ERR_FORMAT. */
+int group_uses_on_used(struct group_replica *r, const struct group_msg_USED *m);
+
+/* group_reader.c: the connections' side of that. All but the last need s->followers->readers. */
+uint64_t group_readers_turn(struct group_set *s);
+uint32_t group_readers_pending(const struct group_set *s);
+void group_readers_link_down(struct group_set *s, struct group_peer peer);
+void group_readers_close(struct group_set *s);
+/* 0 or -ERR_FORMAT. */
+int group_readers_on_answer(struct group_set *s, const struct group_msg_READ_ANSWER *m);
 
 #endif

@@ -5,7 +5,7 @@
 #include "core/linearizable/follower/group_read.h"
 
 #include "core/linearizable/data/data_request.h"
-#include "core/linearizable/group/group_shard.h"
+#include "core/linearizable/shard/shard_impl.h"
 #include "core/protocol.h"
 
 #define PAUSE_WORK (8u << 10)

@@ -3,7 +3,7 @@
 
 #include "base/hashmap.h"
 #include "core/linearizable/follower/group_read.h"
-#include "core/linearizable/group/group_shard.h"
+#include "core/linearizable/shard/shard_impl.h"
 #include "core/protocol.h"
 
 #include <stdlib.h>
@@ -90,9 +90,10 @@ struct group_readers {
 struct group_reader *group_reader_open(struct group_set *s, uint64_t since_ms)
 {
     ASSERT(s->view != NULL);
-    if (s->readers == NULL && (s->readers = calloc(1, sizeof *s->readers)) != NULL)
-        s->readers->serial = s->host.random_bits(s->host.context) & GROUP_PING_REST / 2;
-    struct group_reader *reader = s->readers != NULL ? calloc(1, sizeof *reader) : NULL;
+    if (s->followers->readers == NULL &&
+        (s->followers->readers = calloc(1, sizeof *s->followers->readers)) != NULL)
+        s->followers->readers->serial = s->host.random_bits(s->host.context) & GROUP_PING_REST / 2;
+    struct group_reader *reader = s->followers->readers != NULL ? calloc(1, sizeof *reader) : NULL;
 
     if (reader != NULL)
         *reader = (struct group_reader){.set = s, .since_ms = since_ms, .founding = s->founding};
@@ -214,7 +215,7 @@ static uint32_t count_wanted(const struct group_replica *r)
 static uint32_t choose_replica(const struct group_set *s, struct group_id group, uint16_t *member)
 {
     const struct group_replica *r = &s->replicas[group.number];
-    const uint64_t *avoided_until_ms = s->readers->avoided_until_ms[group.number];
+    const uint64_t *avoided_until_ms = s->followers->readers->avoided_until_ms[group.number];
     const struct ring_view *view = s->view;
     uint32_t count = count_wanted(r), chosen = NO_REPLICA;
 
@@ -264,7 +265,7 @@ static void unlink_lane(struct group_readers *all, struct lane *lane)
 
 static void link_lane(struct group_set *s, struct lane *lane, enum lane_state state)
 {
-    struct lane_list *list = &s->readers->in[state];
+    struct lane_list *list = &s->followers->readers->in[state];
 
     lane->state = state;
     lane->deadline_ms =
@@ -281,13 +282,13 @@ static void enter(struct group_set *s, struct lane *lane, enum lane_state state)
 {
     ASSERT(lane->state <= LANE_AT_REPLICA ? state != lane->state && state != LANE_AT_LEADER
                                           : state == LANE_AT_LEADER && lane->checks);
-    unlink_lane(s->readers, lane);
+    unlink_lane(s->followers->readers, lane);
     link_lane(s, lane, state);
 }
 
 static struct lane *new_lane(struct group_reader *reader, struct group_id group)
 {
-    struct group_readers *all = reader->set->readers;
+    struct group_readers *all = reader->set->followers->readers;
     struct lane *lane = malloc(sizeof *lane);
 
     if (lane == NULL)
@@ -341,7 +342,7 @@ static void answer_first(struct group_set *s, struct lane *lane, int status, str
 {
     uint64_t token = first_token(lane);
 
-    drop_first(s->readers, lane);
+    drop_first(s->followers->readers, lane);
     s->host.reply(s->host.context, token, status, reply);
 }
 
@@ -349,7 +350,7 @@ int group_reader_read(struct group_reader *reader, struct group_id group, uint64
                       struct slice request)
 {
     struct group_set *s = reader->set;
-    struct group_readers *all = s->readers;
+    struct group_readers *all = s->followers->readers;
     uint32_t database = group_database(group);
 
     ASSERT(!reader->closed && reader->checks == 0);
@@ -399,12 +400,12 @@ int group_reader_after(struct group_reader *reader, const struct group_token *se
 {
     ASSERT(!reader->closed && reader->checks == 0);
     ASSERT(group_reader_refusal(reader, seen->database, seen) == NULL);
-    if (reader->set->readers->bytes >= LIMIT_GROUP_WINDOW)
+    if (reader->set->followers->readers->bytes >= LIMIT_GROUP_WINDOW)
         return -ERR_BUSY;
     /* Shard 0 always has a check, so that even an empty token gets its outcome in a turn. */
     if (!add_check(reader, seen, 0))
         return -ERR_NOMEM;
-    reader->set->readers->pending++;
+    reader->set->followers->readers->pending++;
     reader->check_token = token;
     reader->check_error = NULL;
     reader->check_failed = false;
@@ -435,17 +436,17 @@ static void end_check(struct group_set *s, struct lane *lane, const struct group
                                                     : "+OK\r\n";
     bool last = --reader->checks == 0;
 
-    free_lane(s->readers, lane);
+    free_lane(s->followers->readers, lane);
     if (!last)
         return;
-    s->readers->pending--;
+    s->followers->readers->pending--;
     s->host.reply(s->host.context, token, reply != NULL ? GROUP_FROM_REPLICA : -ERR_UNAVAILABLE,
                   reply != NULL ? slice_str(reply) : slice_of(NULL, 0));
 }
 
 void group_readers_on_ping(struct group_set *s, uint64_t serial, const struct group_confirmation *c)
 {
-    struct lane *lane = hashmap_find(&s->readers->lanes, serial);
+    struct lane *lane = hashmap_find(&s->followers->readers->lanes, serial);
 
     ASSERT(lane != NULL && lane->state == LANE_AT_LEADER);
     end_check(s, lane, c != NULL ? &c->commit : NULL);
@@ -465,7 +466,7 @@ static struct slice next_requests(struct lane *lane)
 
 static void send_to_replica(struct group_set *s, struct lane *lane)
 {
-    struct group_readers *all = s->readers;
+    struct group_readers *all = s->followers->readers;
     uint16_t member;
 
     if (!may_request(lane->reader) ||
@@ -495,7 +496,7 @@ static void start(struct group_set *s, struct lane *lane)
     if (lane->checks && lane->checked.era == 0)
         end_check(s, lane, &(struct group_position){0});
     else if (!lane->checks && buf_len(&lane->tokens) == 0)
-        free_lane(s->readers, lane);
+        free_lane(s->followers->readers, lane);
     else
         send_to_replica(s, lane);
 }
@@ -505,7 +506,8 @@ static void start(struct group_set *s, struct lane *lane)
 static void try_next_replica(struct group_set *s, struct lane *lane, uint64_t avoid_ms)
 {
     ASSERT(lane->state == LANE_AT_REPLICA && lane->replica < LIMIT_RAFT_MEMBERS);
-    s->readers->avoided_until_ms[lane->group.number][lane->replica] = s->now_ms + avoid_ms;
+    s->followers->readers->avoided_until_ms[lane->group.number][lane->replica] =
+        s->now_ms + avoid_ms;
     lane->declined++;
     enter(s, lane, LANE_DUE);
 }
@@ -525,7 +527,9 @@ static bool is_valid(const struct lane *lane, const struct group_msg_READ_ANSWER
 
 int group_readers_on_answer(struct group_set *s, const struct group_msg_READ_ANSWER *m)
 {
-    struct lane *lane = s->readers != NULL ? hashmap_find(&s->readers->lanes, m->serial) : NULL;
+    struct lane *lane = s->followers->readers != NULL
+                            ? hashmap_find(&s->followers->readers->lanes, m->serial)
+                            : NULL;
     struct group_position at = {m->era, m->index};
     struct slice rest = m->replies;
     struct group_item reply;
@@ -549,9 +553,9 @@ int group_readers_on_answer(struct group_set *s, const struct group_msg_READ_ANS
         answer_first(s, lane, GROUP_FROM_REPLICA, reply.bytes);
     }
     for (uint32_t i = 0; m->outcome == GROUP_READ_OFF && i < LIMIT_RAFT_MEMBERS; i++)
-        s->readers->avoided_until_ms[m->group][i] = s->now_ms + s->options.election_ms;
+        s->followers->readers->avoided_until_ms[m->group][i] = s->now_ms + s->options.election_ms;
     if (!lane->checks && buf_len(&lane->tokens) == 0)
-        free_lane(s->readers, lane);
+        free_lane(s->followers->readers, lane);
     else if (m->outcome == GROUP_READ_UNFIT)
         try_next_replica(s, lane, s->options.election_ms);
     else
@@ -561,7 +565,7 @@ int group_readers_on_answer(struct group_set *s, const struct group_msg_READ_ANS
 
 void group_readers_link_down(struct group_set *s, struct group_peer peer)
 {
-    for (struct lane *lane = s->readers->in[LANE_AT_REPLICA].first, *next; lane != NULL;
+    for (struct lane *lane = s->followers->readers->in[LANE_AT_REPLICA].first, *next; lane != NULL;
          lane = next) {
         next = lane->next;
         if (group_peer_equal(lane->peer, peer))
@@ -604,7 +608,7 @@ static void pass_reads(struct group_set *s, struct lane *lane)
     while (buf_len(&lane->tokens) > 0) {
         if (!cut_off && pass_first(s, lane) == 0) {
             group_reader_note_passed(lane->reader, lane->group);
-            drop_first(s->readers, lane);
+            drop_first(s->followers->readers, lane);
             lane->deadline_ms = s->now_ms + s->options.timeout_ms;
         } else if (cut_off || s->now_ms >= lane->deadline_ms) {
             answer_first(s, lane, -ERR_UNAVAILABLE, slice_of(NULL, 0));
@@ -612,14 +616,14 @@ static void pass_reads(struct group_set *s, struct lane *lane)
             return;
         }
     }
-    free_lane(s->readers, lane);
+    free_lane(s->followers->readers, lane);
 }
 
 /* The set. */
 
 uint64_t group_readers_turn(struct group_set *s)
 {
-    struct lane_list *in = s->readers->in;
+    struct lane_list *in = s->followers->readers->in;
 
     while (in[LANE_AT_REPLICA].first != NULL && in[LANE_AT_REPLICA].first->deadline_ms <= s->now_ms)
         try_next_replica(s, in[LANE_AT_REPLICA].first, group_pause_ms(s));
@@ -640,16 +644,16 @@ uint64_t group_readers_turn(struct group_set *s)
 
 uint32_t group_readers_pending(const struct group_set *s)
 {
-    return s->readers->pending;
+    return s->followers->readers->pending;
 }
 
 void group_readers_close(struct group_set *s)
 {
     for (enum lane_state state = LANE_DUE; state <= LANE_AT_LEADER; state++)
-        while (s->readers->in[state].first != NULL)
-            free_lane(s->readers, s->readers->in[state].first);
-    ASSERT(s->readers->bytes == 0);
-    hashmap_free(&s->readers->lanes);
-    free(s->readers);
-    s->readers = NULL;
+        while (s->followers->readers->in[state].first != NULL)
+            free_lane(s->followers->readers, s->followers->readers->in[state].first);
+    ASSERT(s->followers->readers->bytes == 0);
+    hashmap_free(&s->followers->readers->lanes);
+    free(s->followers->readers);
+    s->followers->readers = NULL;
 }

@@ -3,7 +3,6 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_change.h"
-#include "core/linearizable/group/group_shard.h"
 #include "core/protocol.h"
 
 #include <stdlib.h>
@@ -226,7 +225,7 @@ static bool execute_request(struct machine *m, struct slice *items)
         b->overtime = true;
         return false;
     }
-    if (shard_quota_applies(b) && !shard_quota_admit(b, session, request))
+    if (group_batch_is_gated(b) && !b->set->hooks.gate.admit(b, session, request))
         return false;
     enum group_cold_action action = group_cold_begin(b, session, request.tag);
 
@@ -354,7 +353,7 @@ static void prepare_coordination(struct group_batch *b)
     /* A forced recovery can reset a new shard on a node that has not learned of the split. */
     l->data.shard_bits = group_max(s->open_bits[b->replica->database],
                                    l->data.shard != 0 && !GROUP_BUG(SHARD_SERVES_UNOPENED));
-    l->data.guarded = l->data.shard_bits != 0 || l->locks != NULL;
+    l->data.guarded = l->data.shard_bits != 0;
     if (l->data.clock == 0) {
         l->data.clock = (uint64_t)raft_era_number(l->era) << 48 | l->term;
         l->data.since_ms = l->data.now_ms - l->data.paused_ms;
@@ -374,8 +373,9 @@ static bool run_background_steps(struct group_batch *b)
     struct group_lead *l = b->lead;
 
     ASSERT(group_rows_savepoint(b->rows) == b->start);
-    if (!l->locks_recovered)
-        shard_participant_recover(b);
+    if (b->set->hooks.observer.batch_started != NULL)
+        b->set->hooks.observer.batch_started(b);
+    l->started = true;
     if (b->error == 0 && !l->era_checked)
         group_sweep_era(b);
     if (b->error == 0 && !group_sweep_rewind(b))
@@ -492,6 +492,12 @@ static void drop(struct machine *m)
     enter(m, BATCH_IDLE);
 }
 
+static void notify_ended(struct group_batch *b)
+{
+    if (b->set->hooks.observer.batch_ended != NULL)
+        b->set->hooks.observer.batch_ended(b);
+}
+
 static void abandon(struct machine *m)
 {
     struct group_batch *b = &m->batch;
@@ -499,8 +505,9 @@ static void abandon(struct machine *m)
     ASSERT(b->error != 0);
     drop(m);
     group_lead_refuse(b->replica, NULL);
-    shard_locks_close(
-        b->lead); /* the batch may have released the locks of an intent that is back now */
+    notify_ended(b);
+    group_block_forget_parked(b->lead);
+    b->lead->started = false;
     b->lead->retry_ms = b->set->now_ms + group_retry_ms(b->set);
     b->lead->latest_time_ms = GROUP_NEVER; /* the batch may have stepped it back */
     if (b->error == -ERR_CORRUPT)
@@ -514,13 +521,12 @@ static void note_shards(struct group_batch *b)
     struct group_lead *l = b->lead;
     struct raft_status status;
 
-    if (b->shared.phase == DATA_STATE_UNKNOWN || state->shard_bits == l->shards.bits)
+    if (!group_batch_has_new_map(b))
         return;
     raft_status(b->replica->raft, &status);
     l->shards = (struct ring_shards){.bits = (uint8_t)state->shard_bits,
                                      .ordered = (uint8_t)state->ordered};
     l->shards_index = status.last_index;
-    shard_source_end(l);
 }
 
 /* The leader sends the replies when Raft has settled their ticket. */
@@ -532,9 +538,8 @@ static void hand_over(struct machine *m)
     ASSERT(m->phase == BATCH_LOGGING && b->error == 0);
     ASSERT(m->proposal.logged_to == group_rows_savepoint(b->rows));
     group_watch_settle(b);
+    notify_ended(b);
     note_shards(b);
-    if (shard_quota_applies(b))
-        shard_quota_end_batch(b);
     l->era_checked = true;
     if (m->after_sweep != b->start)
         l->sweep_index = b->rows->index;
@@ -637,7 +642,7 @@ static uint64_t start_due_ms(const struct group_replica *r)
         return GROUP_NEVER;
     bool serves = !group_sweep_is_behind(r);
 
-    if ((serves && l->first_waiting != NULL) || has_new_protocol(l, r->set) || !l->locks_recovered)
+    if ((serves && l->first_waiting != NULL) || has_new_protocol(l, r->set) || !l->started)
         return l->retry_ms;
     uint64_t wake_ms = serves && l->waiters.first_ready != NULL ? l->wake_ms : GROUP_NEVER;
 

@@ -1,4 +1,4 @@
-/* A batch: the requests and background steps that a leader executes together. For the files of this folder only.
+/* A batch: the requests and background steps that a leader executes together. Not for the host.
  * group_batch.c drives it, and alone knows its phase. The other files each do one step. */
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_BATCH_H
 #define CLOCKWISE_CORE_GROUP_GROUP_BATCH_H
@@ -52,6 +52,7 @@ struct group_batch {
     uint64_t trial_work; /* not 0: it fails as `too_long` after this much more work */
     bool too_long;
     uint32_t stops_left; /* not 0: it fails at this many more results DATA_DELETED */
+    /* The gate's notes on the transaction. This folder only clears them. */
     uint8_t step; /* enum shard_op, if the request is a step of a transaction across shards, */
     struct shard_owner *owner; /* and that transaction, unless this shard does not know it */
 };
@@ -61,6 +62,19 @@ static inline void group_note_error(struct group_batch *b, int rc)
 {
     if (b->error == 0)
         b->error = rc;
+}
+
+/* Is the group a shard, or is it locked for its first split? The view and the rows can each be the first to show that. */
+static inline bool group_batch_is_gated(const struct group_batch *b)
+{
+    return b->lead->data.guarded || b->shared.state.shard_bits != 0 || b->lead->shards.bits != 0;
+}
+
+/* Do the rows have another shard map than after the previous batch? */
+static inline bool group_batch_has_new_map(const struct group_batch *b)
+{
+    return b->shared.phase != DATA_STATE_UNKNOWN &&
+           b->shared.state.shard_bits != b->lead->shards.bits;
 }
 
 /* group_batch.c: the state machine. A leader has one batch, which it uses again and again. */
@@ -109,6 +123,12 @@ size_t group_prefetch(struct group_batch *b, struct slice items);
 bool group_execute(struct group_batch *b, struct group_item *request, bool answered_early);
 /* Log and hold the reply of an execution that has returned `rc`. */
 void group_execute_end(struct group_batch *b, int rc);
+/* The two steps of that, for the gate. The first undoes a failed request, and returns what group_txn_reserve() does. The second
+ * takes that result. */
+int group_execute_reserve(struct group_batch *b, int rc);
+void group_execute_reply(struct group_batch *b, int rc);
+/* Undo the request instead. Its worker routes it again, and takes back its connection's later requests. */
+void group_execute_reroute(struct group_batch *b);
 /* Is a part of the request's undo, of its changes for the waiters, or of its reply left for later turns? */
 bool group_execute_has_rest(const struct group_batch *b);
 /* Do a slice of that. */
@@ -155,9 +175,9 @@ struct group_waiter *group_block_enroll(struct group_lead *l, const struct group
 /* Remove it again. Returns whether it was there. */
 bool group_block_forget_number(struct group_lead *l, struct group_session *session,
                                uint64_t number);
-/* Have the waiter with this number executed again, if the session still has it. */
-void group_block_recheck(struct group_lead *l, const struct group_session *session,
-                         uint64_t number);
+/* A lock is released: execute the waiters again that have met one. */
+void group_block_wake_parked(struct group_replica *r);
+void group_block_forget_parked(struct group_lead *l);
 void group_block_drop(struct group_lead *l, struct group_session *session);
 
 /* group_watch.c: a leader's watchers. The first is like group_block_execute(). */
@@ -197,16 +217,5 @@ uint64_t group_sweep(struct group_batch *b);
 void group_sweep_charge(struct group_batch *b);
 /* Must requests wait, because the sweeps have fallen too far behind them? */
 bool group_sweep_is_behind(const struct group_replica *r);
-
-/* ../copy/group_backup.c: backup and restore. */
-/* The `run` of a struct data_request_extension. */
-bool group_backup_run(void *batch, struct data_txn *txn, uint32_t argc, const struct slice *argv,
-                      struct resp_out *reply);
-/* All shards are locked: keep this shard's changed rows for the last pages of a backup. Reads must be neither deferred nor
- * limited. A later call replaces the result. False if there is no such backup, or if it has not caught up. */
-bool group_backup_cut(struct group_batch *b, struct data_txn *txn, uint64_t id);
-/* A data command puts or deletes a row. A split's copy learns it too. */
-void group_backup_note(struct group_batch *b, struct slice key, size_t value_len);
-void group_backup_end_all(struct group_lead *l);
 
 #endif

@@ -10,7 +10,6 @@
 
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_request.h"
-#include "core/linearizable/group/group_shard.h"
 #include "core/linearizable/stream/stream.h"
 
 enum { ROW_WAITING = 1, ROW_SERVED = 2, ROW_NUMBERS = 5 };
@@ -50,7 +49,7 @@ bool group_block_forget_number(struct group_lead *l, struct group_session *sessi
     return same;
 }
 
-void group_block_recheck(struct group_lead *l, const struct group_session *session, uint64_t number)
+static void recheck(struct group_lead *l, const struct group_session *session, uint64_t number)
 {
     size_t count, slot = number % LIMIT_GROUP_WAITERS;
     struct group_waiter **slots = slots_of(session, &count);
@@ -312,6 +311,48 @@ int group_block_execute(struct group_batch *b, struct group_session *session, st
     return failure;
 }
 
+/* Waiters that have met a lock. */
+
+#define PARKED_MOST 4096
+
+struct parked {
+    uint64_t session_id, attempt, number;
+};
+
+static void park(struct group_lead *l, const struct group_waiter *waiter)
+{
+    const struct parked p = {waiter->session->id, waiter->session->attempt, waiter->number};
+
+    l->all_parked |=
+        buf_len(&l->parked) == PARKED_MOST * sizeof p || buf_append(&l->parked, &p, sizeof p) != 0;
+}
+
+void group_block_wake_parked(struct group_replica *r)
+{
+    struct group_lead *l = r->lead;
+    struct parked p;
+
+    if (buf_len(&l->parked) == 0 && !l->all_parked)
+        return;
+    if (l->all_parked)
+        group_waiters_recheck_all(&l->waiters);
+    for (; buf_len(&l->parked) > 0; buf_consume(&l->parked, sizeof p)) {
+        memcpy(&p, buf_head(&l->parked), sizeof p);
+        const struct group_session *session = group_lead_find_session(r, p.session_id, p.attempt);
+
+        if (session != NULL)
+            recheck(l, session, p.number);
+    }
+    l->all_parked = false;
+    group_replica_touch(r);
+}
+
+void group_block_forget_parked(struct group_lead *l)
+{
+    buf_free(&l->parked);
+    l->all_parked = false;
+}
+
 /* Serving. */
 
 /* Execute a waiter's command again. */
@@ -389,7 +430,7 @@ static bool serve_waiter(struct group_batch *b, struct group_waiter *waiter,
     if (result == GROUP_RETRY_QUEUE_WAITS && (queue != key || waiter->type != DATA_STREAM))
         queue->cursor = NULL; /* consumers without a condition may be of different groups */
     if (result == GROUP_RETRY_LOCKED)
-        shard_locks_park(l, waiter);
+        park(l, waiter);
     if (result == GROUP_RETRY_WAITS || result == GROUP_RETRY_QUEUE_WAITS ||
         result == GROUP_RETRY_LOCKED || b->error != 0)
         return true;

@@ -12,7 +12,6 @@
  *
  * A watcher (GROUP_WATCHES) has no row. Each of its steps executes the read again, and it needs no RELEASE. */
 #include "core/linearizable/group/group_impl.h"
-#include "core/linearizable/group/group_shard.h"
 
 #include <stdlib.h>
 
@@ -31,7 +30,7 @@ struct group_blocked_client {
 
     bool watches;
     uint8_t flags;
-    uint64_t pipeline_id; /* see shard_route_move_waiter() */
+    uint64_t pipeline_id; /* for router.move_waiter */
     struct buf request;
     uint64_t since, mark; /* of struct data_wait */
 };
@@ -179,15 +178,6 @@ void group_blocked_client_cancel(struct group_set *s, struct group_forwarder *f,
     group_forwarder_wake(s, f);
 }
 
-void group_set_cancel(struct group_set *s, struct group_id id, uint64_t waiter)
-{
-    ASSERT(group_is_known(s, id));
-    if (waiter & SHARD_WAITER)
-        shard_wait_cancel(s, waiter);
-    else
-        group_blocked_client_cancel(s, &s->forwarders[id.number], waiter);
-}
-
 void group_blocked_client_set_pipeline(struct group_forwarder *f, uint64_t waiter,
                                        uint64_t pipeline_id)
 {
@@ -195,7 +185,9 @@ void group_blocked_client_set_pipeline(struct group_forwarder *f, uint64_t waite
 }
 
 /* A BLOCK without an answer must not pass its connection's earlier requests, which may be routed again. */
-void group_blocked_client_move_all(struct group_set *s, struct group_forwarder *f)
+void group_blocked_client_move_all(struct group_set *s, struct group_forwarder *f,
+                                   bool (*has_moved)(struct group_set *s, struct group_id group,
+                                                     uint32_t flags, struct slice request))
 {
     for (size_t slot = 0; slot < slot_count(&f->blocked) && !GROUP_BUG(SPLIT_WAITER_STAYS);
          slot++) {
@@ -203,7 +195,7 @@ void group_blocked_client_move_all(struct group_set *s, struct group_forwarder *
 
         if (!w->used || w->cancelled || w->ended ||
             (group_forwarder_is_answered(f, w->block) &&
-             !shard_route_has_moved(s, f->group, w->flags, group_bytes(&w->request))))
+             !has_moved(s, f->group, w->flags, group_bytes(&w->request))))
             continue;
         group_blocked_client_cancel(s, f, w->number);
         w->rerouted = true;
@@ -230,8 +222,8 @@ static void end(struct group_set *s, struct group_blocked_client *w, int status,
     w->ended = true;
     /* A watcher's answer to CANCEL may only say that it has found nothing. */
     if (w->rerouted && (status == GROUP_CANCELLED || status == -ERR_UNAVAILABLE || w->watches)) {
-        if (shard_route_move_waiter(s, w->forwarder->group, w->pipeline_id, w->token,
-                                    (struct group_item){w->flags, group_bytes(&w->request)}))
+        if (s->hooks.router.move_waiter(s, w->forwarder->group, w->pipeline_id, w->token,
+                                        (struct group_item){w->flags, group_bytes(&w->request)}))
             return;
         status = -ERR_NOMEM;
     }

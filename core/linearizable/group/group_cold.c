@@ -212,7 +212,7 @@ static void fetch(struct group_batch *b, struct group_session *session, size_t i
     const struct group_set_host *host = &b->set->host;
     struct group_speculations *list = &session->speculations;
     struct group_speculation *p = speculation_at(list, index);
-    uint64_t token = (uint64_t)b->replica->group.number << 51 |
+    uint64_t token = (uint64_t)b->replica->group.number << GROUP_FETCH_GROUP_SHIFT |
                      (uint64_t)(uint32_t)session->id << 19 | ((list->first + index) & TOKEN_NUMBER);
     uint64_t cost = p->cost + 1 + (b->accesses - b->cold.accesses_before) / COST_ROWS;
 
@@ -446,7 +446,8 @@ void group_cold_end_step(struct group_batch *b)
     } else {
         sweep->halvings += sweep->halvings < SWEEP_HALVINGS;
         sweep->fetches++;
-        if (host->fetch(host->context, TOKEN_SWEEP | (uint64_t)b->replica->group.number << 51,
+        if (host->fetch(host->context,
+                        TOKEN_SWEEP | (uint64_t)b->replica->group.number << GROUP_FETCH_GROUP_SHIFT,
                         false) != 0)
             sweep->fetches = SWEEP_FETCHES;
     }
@@ -475,15 +476,11 @@ static void wake_request(struct group_lead *l, struct group_session *session, ui
 
 void group_set_fetched(struct group_set *s, uint64_t token, bool failed)
 {
-    uint32_t group = (uint32_t)((token & ~TOKEN_SWEEP) >> 51), session_id = (uint32_t)(token >> 19);
+    uint32_t group = group_cold_group_of(token).number, session_id = (uint32_t)(token >> 19);
 
     ASSERT(group_is_known(s, group_id(group)));
     struct group_lead *l = s->replicas[group].lead;
 
-    if ((token & GROUP_FETCH_READ) == GROUP_FETCH_READ) {
-        group_read_on_fetched(&s->replicas[group], (uint32_t)token, failed);
-        return;
-    }
     if (l == NULL)
         return;
     group_replica_touch(&s->replicas[group]);

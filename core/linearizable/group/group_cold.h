@@ -11,6 +11,7 @@
 
 #include "base/buf.h"
 #include "core/linearizable/data/data_row.h"
+#include "core/linearizable/group/group_place.h"
 
 struct group_batch;
 struct group_session;
@@ -85,5 +86,15 @@ bool group_cold_is_idle(struct group_session *session);
 /* Around a background step. The first returns how many keys or rows the step may take. */
 uint32_t group_cold_begin_step(struct group_batch *b);
 void group_cold_end_step(struct group_batch *b);
+
+/* A token of host.fetch has its group's number from this bit on, below the top bit. */
+#define GROUP_FETCH_GROUP_SHIFT 51
+/* No leader uses a token with both of these bits. Its low half is the number of a follower's read. */
+#define GROUP_FETCH_READ ((uint64_t)1 << 63 | (uint64_t)1 << 50)
+
+static inline struct group_id group_cold_group_of(uint64_t token)
+{
+    return group_id((uint32_t)((token & INT64_MAX) >> GROUP_FETCH_GROUP_SHIFT));
+}
 
 #endif

@@ -2,7 +2,6 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_request.h"
-#include "core/linearizable/group/group_shard.h"
 
 /* A request is long if its work exceeds this many slices. The host cannot execute one that has missed a row without
  * waiting for the disk, so that one gets more. */
@@ -26,8 +25,7 @@ static void halt(struct group_batch *b)
         b->answers->session->halted = b->answers->ends_attempt = true;
 }
 
-/* The request is undone. Its worker sends it to a coordinator, and takes back its connection's later requests. */
-static void reroute(struct group_batch *b)
+void group_execute_reroute(struct group_batch *b)
 {
     const struct group_item outcome = {.tag = ERR_REROUTE};
 
@@ -39,67 +37,39 @@ static void reroute(struct group_batch *b)
     halt(b);
 }
 
-/* Returns false if the request has no reply yet, because it has met a lock or needs another shard. */
-static bool settle_shard(struct group_batch *b, int rc)
+/* Even a write without effects is logged, or a failed SET NX could succeed when it is repeated. */
+static bool logs_reply(const struct group_batch *b)
 {
-    if (b->lead->locks != NULL && shard_participant_settle(b, rc))
-        return true;
-    b->locked = rc == -ERR_LOCKED && !b->consumed;
-    b->answers->session->locked |= b->locked;
-    if (b->locked)
+    if (b->flags & GROUP_WRITE && buf_len(&b->lead->effects) == 0 && GROUP_BUG(NOOP_NOT_LOGGED))
         return false;
-    if (b->answers->attempt == b->answers->session->attempt)
-        shard_locks_end_wait(b->lead, b->answers->session);
-    /* The waiter has taken nothing. Its worker routes it again. */
-    if (rc == -ERR_REROUTE && b->flags & GROUP_BLOCKS) {
-        resp_clear(&b->lead->reply);
-        resp_raw(&b->lead->reply, &(uint8_t){GROUP_OUTCOME_GONE}, 1);
-    }
-    if ((rc != -ERR_LOCKED && rc != -ERR_REROUTE) || b->flags & GROUP_BLOCKS)
-        return true;
-    reroute(b);
-    return false;
+    return b->flags & (GROUP_WRITE | GROUP_KEEP);
 }
 
-void group_execute_end(struct group_batch *b, int rc)
+int group_execute_reserve(struct group_batch *b, int rc)
+{
+    size_t len = resp_len(&b->lead->reply);
+    size_t dedup_bytes = 1 + 2 * VARINT_MAX + (len <= LIMIT_GROUP_LOGGED ? len : 0);
+
+    b->replica->requests++;
+    if ((rc != 0 && !GROUP_BUG(NO_UNDO)) ||
+        (!(b->flags & GROUP_WRITE) && GROUP_BUG(EXPIRY_NOT_LOGGED)))
+        group_txn_undo(b, true);
+    /* A full disk refuses a request only after it has run, because the name of a script says nothing about its effects. */
+    return group_txn_reserve(b, logs_reply(b) ? dedup_bytes : 0, !b->lead->data.added);
+}
+
+void group_execute_reply(struct group_batch *b, int rc)
 {
     struct group_lead *l = b->lead;
     struct buf *replies = &b->answers->replies;
-    bool writes = b->flags & GROUP_WRITE, deduplicates = writes || b->flags & GROUP_KEEP;
-
-    ASSERT(rc != GROUP_SUSPENDED && b->piece_total == 0);
-    ASSERT(!b->cold.speculative && b->unnoted.len == 0);
-    if (b->cold.misses > 0)
-        return;
-    if (rc == -ERR_CORRUPT || l->reply.failed) {
-        group_note_error(b, rc == -ERR_CORRUPT ? rc : -ERR_NOMEM);
-        l->reply.failed = false;
-        return;
-    }
-    if (rc == 0 && l->quota != NULL && !shard_quota_confirm(b)) {
-        b->locked = true;
-        return;
-    }
-    if ((rc != 0 || b->step != 0 || b->answers->session->lock_owner != NULL) &&
-        !settle_shard(b, rc))
-        return;
-    b->replica->requests++;
-    if ((rc != 0 && !GROUP_BUG(NO_UNDO)) || (!writes && GROUP_BUG(EXPIRY_NOT_LOGGED)))
-        group_txn_undo(b, true);
-    if (writes && buf_len(&l->effects) == 0 && GROUP_BUG(NOOP_NOT_LOGGED))
-        deduplicates = false;
     bool whole = resp_len(&l->reply) <= LIMIT_GROUP_LOGGED;
-    size_t dedup_bytes = deduplicates ? 1 + 2 * VARINT_MAX + (whole ? resp_len(&l->reply) : 0) : 0;
 
-    rc = group_txn_reserve(b, dedup_bytes, !l->data.added);
-    if (b->owner != NULL)
-        shard_participant_end(b, rc == 0);
     if (rc != 0) {
         group_txn_undo(b, true);
         group_txn_add_item(b, replies, (struct group_item){.tag = (uint8_t)-rc});
         return;
     }
-    bool logged = deduplicates && b->number > b->dedup.done;
+    bool logged = logs_reply(b) && b->number > b->dedup.done;
     bool in_pieces = group_piece_start(b, logged && whole);
     struct group_item outcome = {0,
                                  in_pieces ? slice_of(NULL, 0) : group_txn_take_reply(b, replies)};
@@ -110,6 +80,25 @@ void group_execute_end(struct group_batch *b, int rc)
         group_note_error(
             b, group_dedup_add(&b->dedup, &l->run, b->number,
                                whole ? outcome : (struct group_item){.tag = ERR_UNKNOWN}));
+}
+
+void group_execute_end(struct group_batch *b, int rc)
+{
+    struct group_lead *l = b->lead;
+
+    ASSERT(rc != GROUP_SUSPENDED && b->piece_total == 0);
+    ASSERT(!b->cold.speculative && b->unnoted.len == 0);
+    if (b->cold.misses > 0)
+        return;
+    if (rc == -ERR_CORRUPT || l->reply.failed) {
+        group_note_error(b, rc == -ERR_CORRUPT ? rc : -ERR_NOMEM);
+        l->reply.failed = false;
+        return;
+    }
+    if (group_batch_is_gated(b) || rc == -ERR_REROUTE)
+        b->set->hooks.gate.settle(b, rc);
+    else
+        group_execute_reply(b, group_execute_reserve(b, rc));
 }
 
 bool group_execute_has_rest(const struct group_batch *b)
@@ -126,30 +115,31 @@ void group_execute_continue(struct group_batch *b)
     note_changes(b, b->unnoted);
 }
 
-/* A backup changes the leader's memory, so it cannot be executed again. */
-static bool run_backup(void *batch, struct data_txn *txn, uint32_t argc, const struct slice *argv,
-                       struct resp_out *reply)
+/* Such a command may change the leader's memory, so it cannot be executed again. */
+static bool run_extension(void *batch, struct data_txn *txn, uint32_t argc,
+                          const struct slice *argv, struct resp_out *reply)
 {
     struct group_batch *b = batch;
 
     ASSERT(!b->cold.speculative);
     b->cold.deferring = false;
     b->trial_work = 0;
-    return b->cold.misses == 0 && group_backup_run(b, txn, argc, argv, reply);
+    return b->cold.misses == 0 && b->set->hooks.command != NULL &&
+           b->set->hooks.command(b, txn, argc, argv, reply);
 }
 
 /* Most requests are short, and need no means to pause. Returns false, with the request undone, if it is long. */
 static bool execute_directly(struct group_batch *b, struct slice request)
 {
     ASSERT(!(b->flags & GROUP_BLOCKS) && request.len > 0);
-    const struct data_request_extension backup = {.arg = b, .run = run_backup};
+    const struct data_request_extension extension = {.arg = b, .run = run_extension};
     bool has_missed = b->cold.deferring && b->cold.reach != NULL;
 
     group_txn_limit(b, b->set->host.script == NULL ? 0
                        : has_missed                ? COLD_TRIAL_SLICES
                                                    : TRIAL_SLICES);
     int rc = data_request_execute_with(&b->keyspace, &b->lead->effects, request,
-                                       b->flags & GROUP_WRITE, &b->lead->reply, &backup);
+                                       b->flags & GROUP_WRITE, &b->lead->reply, &extension);
     bool again = b->too_long && b->cold.misses == 0;
 
     group_txn_limit(b, 0);
@@ -232,7 +222,7 @@ bool group_execute(struct group_batch *b, struct group_item *request, bool answe
     b->flags = request->tag;
     b->consumed = b->locked = false;
     if (b->lead->sample_in != 0 && --b->lead->sample_in == 0)
-        shard_utilization_sample(b->lead, request);
+        group_utilization_sample(b->lead, request);
     if (deduplicates && !b->has_dedup)
         group_note_error(b, group_dedup_load(b->rows, session->id, &b->dedup));
     b->has_dedup |= deduplicates;

@@ -5,7 +5,6 @@
  * After any loss a new attempt begins. */
 #include "base/varint.h"
 #include "core/linearizable/group/group_impl.h"
-#include "core/linearizable/group/group_shard.h"
 #include "core/protocol.h"
 
 /* Progress keeps a request alive for only so many attempts, because it may be what makes each of them fail. */
@@ -239,18 +238,21 @@ int group_forwarder_submit(struct group_set *s, struct group_forwarder *f,
     return 0;
 }
 
-uint8_t *group_forwarder_request(struct group_forwarder *f, uint64_t number)
+struct group_item group_forwarder_item(const struct group_forwarder *f, uint64_t number)
 {
+    size_t position = position_of(f, number);
+    struct slice rest =
+        slice_of(buf_head(&f->items) + position, position_of(f, number + 1) - position);
     struct group_item item;
-
-    if (number < f->floor)
-        return NULL;
-    uint8_t *first = buf_head(&f->items) + position_of(f, number);
-    struct slice rest = slice_of(first, position_of(f, number + 1) - position_of(f, number));
     bool taken = group_msg_take_item(&rest, &item);
 
     ASSERT(taken && rest.len == 0);
-    return first + (item.bytes.data - first);
+    return item;
+}
+
+uint8_t *group_forwarder_request(struct group_forwarder *f, uint64_t number)
+{
+    return number >= f->floor ? (uint8_t *)group_forwarder_item(f, number).bytes.data : NULL;
 }
 
 uint64_t group_forwarder_token(const struct group_forwarder *f, uint64_t number)
@@ -286,11 +288,6 @@ void group_set_throttle(struct group_set *s, struct group_id id)
         f->throttled_ms = s->now_ms + timeout_ms(s, f) / 4;
 }
 
-uint32_t group_set_pending(const struct group_set *s)
-{
-    return s->pending + shard_pending(s) + (s->readers != NULL ? group_readers_pending(s) : 0);
-}
-
 uint16_t group_set_leader(struct group_set *s, struct group_id id)
 {
     ASSERT(group_is_known(s, id));
@@ -315,30 +312,16 @@ struct group_leader group_set_probe_leader(struct group_set *s, struct group_id 
     return (struct group_leader){f->peer.member, active, f->term};
 }
 
-void group_forwarder_mark_last(struct group_forwarder *f, uint32_t pipeline_id)
+struct group_pending *group_forwarder_pending(const struct group_forwarder *f, uint64_t number)
 {
-    pending_at(f, f->end - 1)->pipeline_id = pipeline_id;
+    return pending_at(f, number);
 }
 
-void group_forwarder_adopt(struct group_set *s, struct group_forwarder *f)
+void group_forwarder_withdraw(struct group_forwarder *f, uint64_t number)
 {
-    for (uint64_t number = f->floor; number < f->end; number++) {
-        struct group_pending *p = pending_at(f, number);
-        bool blocks = buf_head(&f->items)[position_of(f, number)] & GROUP_BLOCKS;
-        uint32_t previous = p->behind != 0 && !is_answered(f, number - p->behind)
-                                ? pending_at(f, number - p->behind)->pipeline_id
-                                : 0;
-
-        if (p->answered || p->pipeline_id != 0 || p->token == GROUP_NO_TOKEN ||
-            (blocks && previous == 0))
-            continue;
-        uint64_t name = shard_route_adopt(s, group_database(f->group), previous, !blocks);
-
-        if (blocks)
-            group_blocked_client_set_pipeline(f, p->token, name);
-        else
-            p->pipeline_id = (uint32_t)name;
-    }
+    pending_at(f, number)->answered = true;
+    buf_head(&f->items)[position_of(f, number)] = 0;
+    *group_forwarder_request(f, number) = 0;
 }
 
 bool group_forwarder_is_answered(const struct group_forwarder *f, uint64_t number)
@@ -359,68 +342,17 @@ void group_forwarder_reply(struct group_set *s, const struct group_forwarder *f,
                            int status, struct slice reply)
 {
     if (f->is_control)
-        shard_on_reply(s, token, status, reply);
+        s->hooks.router.control_reply(s, f->group, token, status, reply);
     else
         s->host.reply(s->host.context, token, status, reply);
-}
-
-/* The leader has executed nothing of this attempt after the oldest request, and a connection's later writes have not
- * run in an earlier attempt either. So they can be taken back. What stays in the session is garbage. */
-static void take_back_pipeline(struct group_set *s, struct group_forwarder *f, uint64_t first)
-{
-    uint32_t pipeline_id = pending_at(f, first)->pipeline_id;
-
-    ASSERT(!f->is_control && pipeline_id != 0);
-    for (uint64_t number = first, end = f->end; number < end; number++) {
-        struct group_pending *p = pending_at(f, number);
-        struct slice rest = slice_of(buf_head(&f->items) + position_of(f, number),
-                                     position_of(f, number + 1) - position_of(f, number));
-        struct group_item request;
-
-        if (p->pipeline_id != pipeline_id || p->answered ||
-            (number > first && GROUP_BUG(SHARD_REROUTE_OVERTAKEN)))
-            continue;
-        ASSERT(group_msg_take_item(&rest, &request));
-        bool taken = shard_route_take_back(s, pipeline_id, group_shard(f->group), p->token, request,
-                                           number == first);
-
-        p->answered = true;
-        buf_head(&f->items)[position_of(f, number)] = 0;
-        *group_forwarder_request(f, number) = 0;
-        if (!taken)
-            s->host.reply(s->host.context, p->token, -ERR_NOMEM, slice_of(NULL, 0));
-    }
-}
-
-/* After a split, each connection would otherwise need an attempt of its own. If no earlier attempt has sent a request of the
- * session, none has been executed. */
-static void take_back(struct group_set *s, struct group_forwarder *f)
-{
-    bool takes_all = shard_route_is_outdated(s, pending_at(f, f->floor)->pipeline_id) &&
-                     (f->repeated <= f->floor || GROUP_BUG(SPLIT_TAKES_BACK_REPEATED));
-
-    take_back_pipeline(s, f, f->floor);
-    for (uint64_t number = f->floor + 1; takes_all && number < f->end; number++) {
-        const struct group_pending *p = pending_at(f, number);
-
-        if (p->pipeline_id != 0 && !p->answered && shard_route_is_outdated(s, p->pipeline_id))
-            take_back_pipeline(s, f, number);
-    }
 }
 
 /* End the oldest request. Only a write can have an unknown outcome. */
 static void finish(struct group_set *s, struct group_forwarder *f, int status, struct slice reply)
 {
-    /* A long request cannot wait for a lock at the leader. A split takes those before there are shards. */
-    if (status == -ERR_REROUTE && !f->is_control && s->open_bits[group_database(f->group)] == 0) {
-        group_forwarder_adopt(s, f);
-        group_blocked_client_move_all(s, f);
-    }
+    if (pending_at(f, f->floor)->pipeline_id != 0 || (status == -ERR_REROUTE && !f->is_control))
+        s->hooks.router.request_ending(s, f, f->floor, status);
     uint64_t token = pending_at(f, f->floor)->token;
-    uint32_t pipeline_id = pending_at(f, f->floor)->pipeline_id;
-
-    if (status == -ERR_REROUTE && pipeline_id != 0 && !is_answered(f, f->floor))
-        take_back(s, f);
     bool answered = is_answered(f, f->floor);
     size_t len = position_of(f, f->floor + 1);
     bool blocks = buf_head(&f->items)[0] & GROUP_BLOCKS, repeated = f->floor < f->repeated;
@@ -443,14 +375,10 @@ static void finish(struct group_set *s, struct group_forwarder *f, int status, s
     f->upload = (struct group_sending){0};
     f->unsent = group_max(f->unsent, f->floor);
     f->fresh = group_max(f->fresh, f->floor);
-    if (pipeline_id != 0 && !answered)
-        shard_route_on_reply(s, pipeline_id);
     if (blocks)
         group_blocked_client_on_answer(s, f, token, status, reply, repeated);
-    else if (f->is_control && token & (GROUP_PING_FRESH | GROUP_PING_CHECK))
-        group_read_on_ping(s, f->group, token, status, reply);
     else if (f->is_control)
-        shard_on_reply(s, token, status, reply);
+        s->hooks.router.control_reply(s, f->group, token, status, reply);
     else if (token == GROUP_NO_TOKEN)
         group_track_on_heartbeat(s, f, status == 0 && reply.data[0] == '+');
     else if (!answered && in_pieces && s->host.large_reply != NULL)
@@ -584,9 +512,9 @@ int group_forwarder_on_early(struct group_set *s, const struct group_msg_EARLY *
         if (f->is_control ||
             buf_head(&f->items)[position_of(f, number)] & (GROUP_WRITE | GROUP_BLOCKS))
             return -ERR_FORMAT;
-        pending_at(f, number)->answered = true;
         if (pending_at(f, number)->pipeline_id != 0)
-            shard_route_on_reply(s, pending_at(f, number)->pipeline_id);
+            s->hooks.router.request_ending(s, f, number, 0);
+        pending_at(f, number)->answered = true;
         s->host.reply(s->host.context, pending_at(f, number)->token, 0, reply.bytes);
     }
     return rest.len == 0 ? 0 : -ERR_FORMAT;

@@ -1,7 +1,8 @@
-/* The client's side of a group: forwarding, and the clients that are blocked. For the files of this folder only. */
+/* The client's side of a group: forwarding, and the clients that are blocked. Not for the host. */
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_FORWARDER_H
 #define CLOCKWISE_CORE_GROUP_GROUP_FORWARDER_H
 
+#include "base/check.h"
 #include "core/linearizable/group/group_msg.h"
 #include "core/linearizable/group/group_set.h"
 
@@ -130,6 +131,14 @@ struct group_forwarder {
     bool timed_out; /* the last request that has ended had no answer */
 };
 
+static inline bool group_forwarder_has_work(const struct group_forwarder *f)
+{
+    ASSERT(f->blocked.count > 0 || f->blocked.first_due == NULL);
+    return f->floor < f->end || f->requested || f->blocked.count > 0 ||
+           f->tracking.mode != GROUP_TRACK_OFF || f->backlog_since_ms != 0 ||
+           f->backlog_due_ms != 0;
+}
+
 /* group_forwarder.c: the client's side. */
 void group_forwarder_init(struct group_set *s, struct group_forwarder *f, struct group_id group);
 void group_forwarder_free(struct group_forwarder *f);
@@ -158,10 +167,10 @@ uint64_t group_forwarder_turn(struct group_set *s, struct group_forwarder *f);
 /* The host's token for any number. GROUP_NO_TOKEN if that request has ended, or has GROUP_BLOCKS. */
 uint64_t group_forwarder_token(const struct group_forwarder *f, uint64_t number);
 bool group_forwarder_is_answered(const struct group_forwarder *f, uint64_t number);
-/* Set the `pipeline_id` of the request that was just submitted. */
-void group_forwarder_mark_last(struct group_forwarder *f, uint32_t pipeline_id);
-/* Give the unanswered requests from before the first split pipelines, so that they can be routed again. */
-void group_forwarder_adopt(struct group_set *s, struct group_forwarder *f);
+/* These three take a request from `floor` on. A withdrawn one gets no outcome, and later attempts send garbage in its place. */
+struct group_pending *group_forwarder_pending(const struct group_forwarder *f, uint64_t number);
+struct group_item group_forwarder_item(const struct group_forwarder *f, uint64_t number);
+void group_forwarder_withdraw(struct group_forwarder *f, uint64_t number);
 /* Has the leader left a request unanswered for an election timeout? */
 bool group_forwarder_is_stalled(const struct group_set *s, const struct group_forwarder *f);
 /* Pass an outcome to the host, or from a control session to its transaction. */
@@ -188,7 +197,9 @@ void group_blocked_client_cancel(struct group_set *s, struct group_forwarder *f,
 void group_blocked_client_set_pipeline(struct group_forwarder *f, uint64_t waiter,
                                        uint64_t pipeline_id);
 /* The database has more shards now. Cancel the waiters that belong elsewhere, and route them again. */
-void group_blocked_client_move_all(struct group_set *s, struct group_forwarder *f);
+void group_blocked_client_move_all(struct group_set *s, struct group_forwarder *f,
+                                   bool (*has_moved)(struct group_set *s, struct group_id group,
+                                                     uint32_t flags, struct slice request));
 /* A new attempt has begun. */
 void group_blocked_client_resume_all(struct group_set *s, struct group_blocked_clients *all);
 /* `repeated`: an earlier attempt has sent the request too. */

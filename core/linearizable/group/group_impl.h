@@ -1,5 +1,5 @@
-/* The inside of a group set: its replicas and its links. For the files of this folder only, as are group_forwarder.h
- * (the client's side), group_lead.h (the leader's sessions) and group_batch.h (execution). */
+/* The inside of a group set: its replicas and its links. The host uses neither this, nor group_forwarder.h
+ * (the client's side), group_lead.h (the leader's sessions) or group_batch.h (execution). */
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_IMPL_H
 #define CLOCKWISE_CORE_GROUP_GROUP_IMPL_H
 
@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "core/linearizable/group/group_failover.h"
 #include "core/linearizable/group/group_forwarder.h"
+#include "core/linearizable/group/group_hooks.h"
 #include "core/linearizable/group/group_msg.h"
 #include "core/linearizable/group/group_place.h"
 #include "core/linearizable/group/group_rows.h"
@@ -104,16 +105,15 @@ struct group_replica {
     struct group_share share;
     uint64_t requests; /* that it has executed */
 
-    /* Reads from its applied rows (../follower/). */
+    /* ../follower/ keeps both. */
     struct group_reads *reads; /* NULL while it has no bound and no read */
-    uint64_t bound_ms;         /* the database's max-staleness, */
-    uint64_t bound_index,
-        bound_due_ms; /* as of this entry; it is looked up again after this time */
+    uint64_t bound_ms;         /* the database's max-staleness */
 };
 
 struct group_set {
     struct group_set_options options;
     struct group_set_host host;
+    struct group_hooks hooks;
     const struct ring_view *view;
     uint64_t founding;
     uint64_t now_ms, wall_ms;
@@ -149,13 +149,14 @@ struct group_set {
     uint64_t upload_bytes[2];     /* admitted, and not executed yet; [1] of control sessions */
     struct group_replica *grower; /* the one leader whose request may take much memory, or NULL */
 
-    struct shard_router *shards;        /* NULL until a sharded database is used */
+    /* The shard map, by database. */
     uint8_t open_bits[LIMIT_DATABASES]; /* the most that a view or a leader has told, */
     bool ordered[LIMIT_DATABASES];      /* and what came with them */
     uint8_t failover[LIMIT_DATABASES];  /* the IDs in the view */
 
-    struct group_readers *readers; /* NULL until a connection reads from replicas */
-    size_t read_bytes;             /* of the READs that wait at its replicas */
+    /* The state of the upper folders. */
+    struct shard_router *shards; /* NULL until a sharded database is used */
+    struct group_followers *followers;
 
     struct buf out;       /* the payload that is being built */
     struct buf to_self;   /* messages for this worker */
@@ -241,7 +242,22 @@ static inline void group_replica_touch(struct group_replica *r)
     r->set->due_ms = 0;
 }
 
-/* group_set.c. A leader has told this map. */
+/* The groups' own share of the functions with these names in ../dispatch/group_dispatch.h. */
+int group_set_open(struct group_set **out, const struct group_set_options *options,
+                   const struct group_set_host *host, const struct group_hooks *hooks,
+                   uint64_t now_ms);
+void group_set_close(struct group_set *s);
+void group_set_link_down(struct group_set *s, struct group_peer peer);
+void group_set_wake(struct group_set *s, struct group_id group);
+void group_set_fetched(struct group_set *s, uint64_t token, bool failed);
+void group_set_status(struct group_set *s, struct group_id group, struct group_status *out);
+
+/* group_receive.c. Handle a message of this founding about a known group. -ERR_FORMAT if it is garbage, or for an upper folder. */
+int group_receive_message(struct group_set *s, struct group_peer from, const struct group_msg *m);
+
+/* group_set.c. The running replica of the group with this number, with its clock set, or NULL. */
+struct group_replica *group_set_running(struct group_set *s, uint32_t number);
+/* A leader has told this map. */
 void group_set_learn_shards(struct group_set *s, uint32_t database, struct ring_shards shards);
 
 /* group_link.c: addresses, sending and pings. */
@@ -264,8 +280,6 @@ void group_link_keep_alive(struct group_set *s);
 bool group_link_speaks(const struct group_set *s, uint16_t member, uint8_t protocol);
 /* The members or the leader of a group may have changed. For a while its pings go to other nodes too. */
 void group_link_stir(struct group_replica *r);
-/* Give a running replica a message, and a turn if it needs one. Returns what raft_receive() does. */
-int group_link_receive_raft(struct group_replica *r, uint16_t member, const struct raft_msg *m);
 /* `running` is that of a PONG or TIMED_PONG about the groups from `first` on. */
 void group_link_on_pong(struct group_set *s, uint16_t member, uint32_t first, uint32_t running);
 /* Answer a PING or TIMED_PING. */
@@ -296,9 +310,25 @@ void group_time_on_time(struct group_replica *r, const struct group_msg_TIME *m)
 
 /* group_replica.c: a replica's life, and Raft's event loop. */
 void group_replica_place(struct group_replica *r, const struct ring_index *index);
-void group_replica_free(struct group_replica *r);
+/* `notify`: refuse the requests that wait. */
+void group_replica_free(struct group_replica *r, bool notify);
 void group_replica_damaged(struct group_replica *r);
-void group_replica_turn(struct group_replica *r);
+
+/* A replica's turn has three steps, and the upper folders work between them. A step that returns false ends the turn,
+ * because the replica does not run. */
+struct group_turn {
+    uint64_t flushed_rows;
+    bool blocked;     /* the next entry waits for the disk or for a commit */
+    bool has_replies; /* settled replies are left for the next turn */
+    uint64_t
+        lead_due_ms; /* of a leader's next turn; the caller may lower it before the last step */
+};
+/* Open or close the disk, take its news, and apply committed entries. */
+bool group_replica_apply(struct group_replica *r, struct group_turn *turn);
+/* Run a leader's batch, and send Raft's messages and the settled replies. */
+bool group_replica_execute(struct group_replica *r, struct group_turn *turn);
+void group_replica_schedule(struct group_replica *r, const struct group_turn *turn);
+
 /* Add a RELOAD message to the set's `out`, if the replica leads and that member is full. */
 void group_replica_offer_reload(struct group_replica *r, const struct node_id *to);
 void group_replica_on_reload(struct group_replica *r, const struct group_msg_RELOAD *m);
@@ -324,40 +354,6 @@ bool group_budget_waits(const struct group_replica *r);
 bool group_budget_is_holder(const struct group_replica *r);
 /* The replica has no batch to start any more. */
 void group_budget_leave(struct group_replica *r);
-
-/* ../follower/group_read.c: a replica serves reads. */
-/* The tokens of its pings in a control session. The rest of one is the time of sending, or a lane's serial. */
-#define GROUP_PING_FRESH ((uint64_t)1 << 62)
-#define GROUP_PING_CHECK ((uint64_t)1 << 61)
-#define GROUP_PING_REST  (GROUP_PING_CHECK - 1)
-/* Look up the database's max-staleness, if the rows have changed. Call it once r->bound_due_ms has come. */
-void group_read_watch_bound(struct group_replica *r);
-/* These need r->reads. The first comes after the entries of a turn are applied. */
-void group_read_turn(struct group_replica *r);
-uint64_t group_read_due_ms(const struct group_replica *r);
-/* `notify`: decline the reads that wait. */
-void group_read_end(struct group_replica *r, bool notify);
-/* 0 or -ERR_FORMAT. */
-int group_read_on_read(struct group_replica *r, struct group_peer from,
-                       const struct group_msg_READ *m);
-void group_read_on_fetched(struct group_replica *r, uint32_t number, bool failed);
-/* The outcome of a control session's request with one of the tokens above. */
-void group_read_on_ping(struct group_set *s, struct group_id group, uint64_t token, int status,
-                        struct slice reply);
-
-/* ../follower/group_uses.c. 0 or -ERR_FORMAT. */
-int group_uses_on_used(struct group_replica *r, const struct group_msg_USED *m);
-
-/* A token of host.fetch with these bits is a replica's read (group_cold.c). Its low half is a number. */
-#define GROUP_FETCH_READ ((uint64_t)1 << 63 | (uint64_t)1 << 50)
-
-/* ../follower/group_reader.c: the connections' side of that. All but the last need s->readers. */
-uint64_t group_readers_turn(struct group_set *s);
-uint32_t group_readers_pending(const struct group_set *s);
-void group_readers_link_down(struct group_set *s, struct group_peer peer);
-void group_readers_close(struct group_set *s);
-/* 0 or -ERR_FORMAT. */
-int group_readers_on_answer(struct group_set *s, const struct group_msg_READ_ANSWER *m);
 
 /* group_apply.c. Returns true if the next entry waits for the disk or for a commit, which wake the replica. */
 bool group_apply_committed(struct group_replica *r);

@@ -3,7 +3,6 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_evict.h"
-#include "core/linearizable/group/group_shard.h"
 #include "core/protocol.h"
 
 #include <stdlib.h>
@@ -32,6 +31,12 @@ static void end_transfers(struct group_set *s, struct group_session *session)
     }
 }
 
+static void cancel_oldest(struct group_replica *r, struct group_session *session)
+{
+    if (r->lead->data.guarded)
+        r->set->hooks.gate.cancel(r->lead, session);
+}
+
 static void refuse(struct group_replica *r, struct group_session *session, bool gap)
 {
     ASSERT(!session->broken);
@@ -41,7 +46,7 @@ static void refuse(struct group_replica *r, struct group_session *session, bool 
     buf_free(&session->items);
     group_block_drop(r->lead, session);
     group_track_stop(r->lead, session);
-    shard_locks_end_wait(r->lead, session);
+    cancel_oldest(r, session);
     end_transfers(r->set, session);
     send_refusal(r, session->peer, session->id, session->attempt, gap);
 }
@@ -103,14 +108,16 @@ void group_lead_drop_held(struct group_held *held)
     free(held);
 }
 
-static void free_session(struct group_lead *l, struct group_session *session)
+static void free_session(struct group_replica *r, struct group_session *session)
 {
+    struct group_lead *l = r->lead;
+
     ASSERT(session->held == 0);
     ASSERT(l->sessions.count > 0);
     hashmap_remove(&l->sessions, &session->node);
     group_block_drop(l, session);
     group_track_stop(l, session);
-    shard_locks_end_wait(l, session);
+    cancel_oldest(r, session);
     buf_free(&session->items);
     buf_free(&session->speculations.all);
     free(session);
@@ -135,11 +142,11 @@ void group_lead_end(struct group_replica *r, bool notify)
     struct group_lead *l = r->lead;
 
     group_batch_cancel(l->batch);
-    group_backup_end_all(l);
-    shard_source_end(l);
+    if (r->set->hooks.observer.stepped_down != NULL)
+        r->set->hooks.observer.stepped_down(l);
+    ASSERT(l->row_observers == 0);
     free(l->utilization);
-    free(l->quota);
-    shard_locks_close(l);
+    group_block_forget_parked(l);
     if (r->set->grower == r)
         wake_growers(r->set);
     GROUP_FOR_SESSIONS (l, session)
@@ -155,7 +162,7 @@ void group_lead_end(struct group_replica *r, bool notify)
     for (struct group_session *session = hashmap_next(&l->sessions, NULL), *next; session != NULL;
          session = next) {
         next = hashmap_next(&l->sessions, &session->node);
-        free_session(l, session);
+        free_session(r, session);
     }
     ASSERT(l->sessions.count == 0);
     hashmap_free(&l->sessions);
@@ -193,13 +200,15 @@ void group_lead_follow_role(struct group_replica *r)
         group_lead_end(r, true);
     /* Without memory it serves nothing, and tries again in its next turn. */
     if (r->lead != NULL || term == 0 ||
-        (r->lead = calloc(1, sizeof *r->lead + group_batch_size())) == NULL)
+        (r->lead = calloc(1, sizeof *r->lead + group_batch_size() + r->set->hooks.lead_bytes)) ==
+            NULL)
         return;
     struct raft_status status;
 
     raft_status(r->raft, &status);
     ASSERT(status.role == RAFT_LEADER && status.vote.term == term);
     r->lead->batch = (struct group_batch *)(r->lead + 1);
+    r->lead->shard = (void *)((char *)r->lead->batch + group_batch_size());
     r->lead->era = status.vote.era;
     r->lead->term = term;
     resp_init(&r->lead->reply);
@@ -278,8 +287,9 @@ struct group_session *group_lead_find_session(struct group_replica *r, uint64_t 
     return session != NULL && session->attempt == attempt && !session->broken ? session : NULL;
 }
 
-static bool forget_idle_session(struct group_lead *l)
+static bool forget_idle_session(struct group_replica *r)
 {
+    struct group_lead *l = r->lead;
     struct group_session *oldest = NULL;
 
     ASSERT(l->sessions.count == LIMIT_GROUP_STREAMS);
@@ -288,22 +298,24 @@ static bool forget_idle_session(struct group_lead *l)
             session->upload.total == 0 && (oldest == NULL || session->used_ms < oldest->used_ms))
             oldest = session;
     if (oldest != NULL)
-        free_session(l, oldest);
+        free_session(r, oldest);
     return oldest != NULL;
 }
 
 /* NULL if there is no room. */
-static struct group_session *session_of(struct group_lead *l, uint64_t session_id)
+static struct group_session *session_of(struct group_replica *r, uint64_t session_id)
 {
+    struct group_lead *l = r->lead;
     struct group_session *session = find_session(l, session_id);
 
     ASSERT(l->sessions.count <= LIMIT_GROUP_STREAMS);
     if (session != NULL)
         return session;
-    if (l->sessions.count == LIMIT_GROUP_STREAMS && !forget_idle_session(l))
+    if (l->sessions.count == LIMIT_GROUP_STREAMS && !forget_idle_session(r))
         return NULL;
-    if ((session = calloc(1, sizeof *session)) == NULL)
+    if ((session = calloc(1, sizeof *session + r->set->hooks.session_bytes)) == NULL)
         return NULL;
+    session->shard = (void *)(session + 1);
     session->id = session_id;
     hashmap_add(&l->sessions, &session->node, (uint32_t)session_id);
     return session;
@@ -323,9 +335,11 @@ void group_lead_wait(struct group_lead *l, struct group_session *session)
     l->last_waiting = session;
 }
 
-static void start_attempt(struct group_lead *l, struct group_session *session,
+static void start_attempt(struct group_replica *r, struct group_session *session,
                           struct group_peer from, const struct group_msg_FORWARD *m)
 {
+    struct group_lead *l = r->lead;
+
     ASSERT(m->attempt > session->attempt && m->floor > 0);
     session->broken = session->halted = session->throttled = false;
     session->peer = from;
@@ -336,7 +350,7 @@ static void start_attempt(struct group_lead *l, struct group_session *session,
     session->sent = session->produced = session->received = session->woken = 0;
     group_block_drop(l, session);
     group_track_stop(l, session);
-    shard_locks_end_wait(l, session);
+    cancel_oldest(r, session);
     session->cursor = (struct group_dedup_cursor){0};
     buf_clear(&session->items);
 }
@@ -522,12 +536,12 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
     /* A request that was sent to an earlier term may have been given up, and overtaken since. */
     if (group_lead_serves(r) && m->era == r->lead->era &&
         (m->term == r->lead->term || GROUP_BUG(OLD_FORWARD)))
-        session = session_of(r->lead, m->session_id);
+        session = session_of(r, m->session_id);
     /* An attempt that has had answers is new only if its session was forgotten, with its waiters. */
     if (session != NULL && m->attempt > session->attempt) {
         end_transfers(r->set, session);
         group_leases_on_dropped(r, group_bytes(&session->items));
-        start_attempt(r->lead, session, from, m);
+        start_attempt(r, session, from, m);
         session->broken = m->received > 0;
     }
     if (session == NULL || session->broken || m->attempt < session->attempt) {
@@ -539,7 +553,7 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
     group_leases_on_forward(r, session, m->backlog_ms);
     session->received = group_max(session->received, m->received);
     if (m->floor > session->first)
-        shard_locks_end_wait(r->lead, session);
+        cancel_oldest(r, session);
     raise_floor(r, session,
                 GROUP_BUG(GAP_ACCEPTED) && m->first > session->end ? m->first : m->floor);
     if (session->upload.total > 0 && session->floor > session->upload.number)

@@ -1,4 +1,4 @@
-/* A leader's state during one term: its sessions and the replies that it holds. For the files of this folder only. */
+/* A leader's state during one term: its sessions and the replies that it holds. Not for the host. */
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_LEAD_H
 #define CLOCKWISE_CORE_GROUP_GROUP_LEAD_H
 
@@ -56,15 +56,11 @@ struct group_session {
     uint32_t filter_bytes;
     struct group_session *next_tracking;
 
-    /* Shards. Both end with the attempt. */
-    struct shard_owner *lock_owner; /* its oldest request has met a lock */
-    bool locked;                    /* and waits */
-    bool halted;                    /* a request was rerouted, so no later one is executed */
-
-    /* Its oldest request waits for a part of maxmemory (../shard/shard_quota.c). */
-    bool throttled;
-    uint64_t throttled_number,
-        throttled_order; /* the last request that has, and its place in line */
+    /* The gate stops a session with these (group_hooks.h). They end with the attempt. */
+    bool locked;    /* its oldest request waits for a lock, */
+    bool throttled; /* or for a part of maxmemory */
+    bool halted;    /* a request was rerouted, so no later one is executed */
+    struct shard_session *shard;
 };
 
 /* Replies that wait for their ticket. Without a session they are messages for subscribers: for each, one
@@ -92,21 +88,11 @@ struct group_debt {
     uint64_t largest; /* the share of one batch */
 };
 
-/* A shard's questions to the other shards (../shard/shard_inquiry.c). */
-struct group_inquiry {
-    uint8_t op;      /* of the request in flight, or 0 */
-    uint64_t serial; /* likewise */
-    uint64_t due_ms;
-    bool is_audited;
-    uint8_t bits;        /* the shard's, while it has foreign keys; otherwise 0 */
-    uint32_t replicated; /* all replicas of the shards below this one have those bits */
-    uint64_t since_ms;
-};
-
 /* A replica's state as the leader of one term. */
 struct group_lead {
     uint64_t era, term;
     bool serving;        /* it has announced itself */
+    bool started;        /* a batch has started since the election or the last failed batch */
     bool era_checked;    /* the revisions are of this era */
     bool time_agreed;    /* a majority has reported its clocks in this term */
     bool open_fragments; /* the log ends with fragments, but not with the last one */
@@ -130,6 +116,8 @@ struct group_lead {
 
     struct group_waiters waiters;
     uint64_t waiter_serial;
+    struct buf parked;       /* the waiters that have met a lock (group_block.c) */
+    bool all_parked;         /* they were too many to list */
     uint64_t wake_ms;        /* no waiter is served before this time */
     uint64_t silence_due_ms; /* when to look for silent sessions with waiters */
     struct data_leader data;
@@ -141,20 +129,18 @@ struct group_lead {
     struct group_session *first_tracking;
     size_t filter_bytes; /* of all sessions */
     struct buf accesses; /* of this batch, while a session tracks */
+
+    /* The state of the upper folders. */
     struct group_backup *backups[GROUP_BACKUPS];
-    uint32_t sweep_retries;      /* consecutive steps that have given up among deleted rows */
-    struct shard_locks *locks;   /* NULL until the first one */
-    bool locks_recovered;        /* they have been rebuilt from the rows */
-    struct shard_source *source; /* NULL unless a split copies its rows */
-    struct shard_utilization *utilization; /* NULL until it has measured a turn */
-    struct shard_quota *quota;             /* NULL unless it shares a maxmemory with other shards */
-    uint64_t usage_serial;                 /* of its last USAGE message */
+    struct shard_lead *shard;
+    uint32_t row_observers; /* copies in progress, which need observer.row_changed */
+
+    uint32_t sweep_retries;          /* consecutive steps that have given up among deleted rows */
+    struct group_meter *utilization; /* NULL until it has measured a turn */
     uint64_t sample_in; /* requests until the next that is sampled for `utilization`; 0: none */
-    uint64_t ingest_heard_ms; /* in a new shard: of the last page */
     /* The map in its rows, and the one that it knows to be committed. They are equal once this entry is. */
     struct ring_shards shards, committed_shards;
     uint64_t shards_index;
-    struct group_inquiry inquiry;
     struct group_cold_sweep cold_sweep;
     uint64_t wary_until_ms;                    /* a row read has missed recently */
     struct group_batch *batch;                 /* in the same allocation */
@@ -208,5 +194,10 @@ void group_track_stop(struct group_lead *l, struct group_session *session);
 /* group_upload.c. 0 or -ERR_FORMAT. */
 int group_upload_receive(struct group_replica *r, const struct group_msg_UPLOAD *m);
 void group_upload_end(struct group_set *s, struct group_session *session);
+
+/* group_utilization.c. The replica leads. The first is called after each of its turns. */
+void group_utilization_note_turn(struct group_replica *r, uint64_t began_ms);
+void group_utilization_sample(struct group_lead *l, const struct group_item *request);
+void group_utilization_status(const struct group_replica *r, struct group_utilization *out);
 
 #endif

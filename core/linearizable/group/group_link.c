@@ -13,8 +13,6 @@
 /* That holds for a shard above 0 only in so many such rounds after a change, and later in one of so many. */
 #define EAGER_ROUNDS 20
 
-#define HEARTBEATS_PER_TURN 20
-
 /* The blocks of groups that pings are about. Block 0 has shard 0 of every database. */
 #define BLOCKS_PER_DATABASE (LIMIT_SHARDS / GROUP_PING_BITS)
 #define BLOCKS              (1 + LIMIT_DATABASES * BLOCKS_PER_DATABASE)
@@ -187,32 +185,6 @@ void group_link_on_pong(struct group_set *s, uint16_t member, uint32_t first, ui
             !r->lead->time_agreed)
             group_replica_touch(r);
     }
-}
-
-int group_link_receive_raft(struct group_replica *r, uint16_t member, const struct raft_msg *m)
-{
-    struct group_set *s = r->set;
-    const struct node_id *from = &s->view->members[member].id;
-
-    ASSERT(r->life == LIFE_RUNNING);
-    if (group_shard(r->group) == 0 || !raft_is_idle_heartbeat(r->raft, m) ||
-        ++r->heartbeats > HEARTBEATS_PER_TURN) {
-        r->heartbeats = 0;
-        group_replica_touch(r);
-        return raft_receive(r->raft, from, m);
-    }
-    if (s->now_ms >= r->bound_due_ms)
-        group_read_watch_bound(r);
-    uint64_t due_ms = group_schedule_get(&s->turns, r->group);
-
-    if (due_ms == raft_election_due_ms(r->raft))
-        due_ms = r->reads != NULL ? group_read_due_ms(r) : GROUP_NEVER;
-    int rc = raft_receive(r->raft, from, m);
-
-    due_ms = group_min(due_ms, raft_election_due_ms(r->raft));
-    group_replica_set_due(r, due_ms);
-    s->due_ms = group_min(s->due_ms, due_ms);
-    return rc;
 }
 
 /* One payload for each of the member's workers: the heartbeats of a block's groups, and a ping. */

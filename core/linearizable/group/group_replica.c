@@ -3,7 +3,6 @@
 
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_split.h"
-#include "core/linearizable/group/group_shard.h"
 #include "core/protocol.h"
 
 #include <stdlib.h>
@@ -107,14 +106,13 @@ void group_replica_place(struct group_replica *r, const struct ring_index *index
         group_replica_touch(r);
 }
 
-void group_replica_free(struct group_replica *r)
+void group_replica_free(struct group_replica *r, bool notify)
 {
     ASSERT(r->lead == NULL || r->life == LIFE_RUNNING);
     if (r->lead != NULL)
-        group_lead_end(r, false);
-    if (r->reads != NULL)
-        group_read_end(r, false);
-    r->bound_ms = r->bound_index = 0;
+        group_lead_end(r, notify);
+    if (r->set->hooks.observer.closing != NULL)
+        r->set->hooks.observer.closing(r, notify);
     group_rows_free(&r->rows);
     group_budget_count(r);
     free(r->raft);
@@ -126,11 +124,7 @@ static void close_disk(struct group_replica *r, enum group_close how, enum group
 {
     ASSERT(r->disk != NULL && (r->life == LIFE_OPENING || r->life == LIFE_RUNNING));
     ASSERT(how == GROUP_CLOSE_KEEP || then == LIFE_ABSENT);
-    if (r->lead != NULL)
-        group_lead_end(r, true);
-    if (r->reads != NULL)
-        group_read_end(r, true);
-    group_replica_free(r);
+    group_replica_free(r, true);
     r->life = LIFE_CLOSING;
     r->life_after_close = then;
     group_replica_set_due(r, GROUP_NEVER);
@@ -239,9 +233,7 @@ void group_set_opened(struct group_set *s, struct group_id group, int status,
 
 void group_set_wake(struct group_set *s, struct group_id group)
 {
-    if (group.number >= GROUP_NUMBERS)
-        shard_txn_wake_runner(s, group.number - GROUP_NUMBERS);
-    else if (group_is_known(s, group) && s->replicas[group.number].life == LIFE_RUNNING)
+    if (group_is_known(s, group) && s->replicas[group.number].life == LIFE_RUNNING)
         group_replica_touch(&s->replicas[group.number]);
 }
 
@@ -344,13 +336,14 @@ static bool collect_news(struct group_replica *r, uint64_t *flushed_rows)
     return true;
 }
 
-static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
+static void lead_turn(struct group_replica *r, struct group_turn *turn)
 {
     ASSERT(r->lead->term == raft_leading_term(r->raft));
     const struct group_set *s = r->set;
     uint64_t config_index = raft_members(r->raft)->index;
-    bool has_more = group_lead_release(r);
+    uint64_t raft_due_ms = group_schedule_get(&s->turns, r->group);
 
+    turn->has_replies = group_lead_release(r);
     group_leases_turn(r);
     if (!group_batch_is_open(r))
         group_budget_count(r);
@@ -365,11 +358,7 @@ static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
             raft_due_ms += ALONE_MS;
         raft_due_ms -= raft_due_ms % s->options.election_ms;
     }
-    if (r->lead->locks != NULL && !group_batch_is_open(r))
-        raft_due_ms = group_min(raft_due_ms, shard_participant_due_ms(r));
-    if (r->lead->quota != NULL)
-        raft_due_ms = group_min(raft_due_ms, shard_quota_turn(r));
-    return group_leases_schedule(r, has_more ? 0 : group_min(raft_due_ms, group_batch_due_ms(r)));
+    turn->lead_due_ms = raft_due_ms;
 }
 
 static bool awaits_last_fragment(const struct group_replica *r)
@@ -389,19 +378,43 @@ static void end_replica(struct group_replica *r)
     close_disk(r, GROUP_CLOSE_DELETE, LIFE_ABSENT);
 }
 
-static void run(struct group_replica *r)
+/* Open or close the disk as the view demands. Returns true if the replica runs. */
+static bool follow_placement(struct group_replica *r)
 {
-    ASSERT(r->life == LIFE_RUNNING && r->founding == r->set->founding);
-    uint64_t flushed_rows;
+    struct group_set *s = r->set;
+    bool owned = is_owned(r), same = r->founding == s->founding;
 
+    ASSERT((r->life == LIFE_RUNNING) == (r->raft != NULL));
+    group_replica_set_due(r, GROUP_NEVER);
+    if (r->life == LIFE_RUNNING && owned && same)
+        return true;
+    if (r->life == LIFE_RUNNING) {
+        close_disk(r, GROUP_CLOSE_KEEP, LIFE_UNKNOWN);
+    } else if (r->life == LIFE_OPENING || r->life == LIFE_CLOSING) {
+        return false;
+    } else if (!owned) {
+        r->life = LIFE_UNKNOWN;
+    } else if (r->life != LIFE_ABSENT || r->wanted_here || !same) {
+        r->life = LIFE_OPENING;
+        r->founding = s->founding;
+        if (s->host.open(s->host.context, r->group, s->founding, r->wanted_here) != 0)
+            rest(r, LIFE_BROKEN);
+    }
+    return false;
+}
+
+bool group_replica_apply(struct group_replica *r, struct group_turn *turn)
+{
+    *turn = (struct group_turn){0};
+    if (!follow_placement(r))
+        return false;
     group_time_update(r);
-    if (!collect_news(r, &flushed_rows)) {
+    if (!collect_news(r, &turn->flushed_rows)) {
         close_disk(r, GROUP_CLOSE_KEEP, LIFE_BROKEN);
-        return;
+        return false;
     }
     group_lead_follow_role(r);
-    bool blocked = group_apply_committed(r);
-
+    turn->blocked = group_apply_committed(r);
     if (!group_batch_is_open(r)) {
         group_rows_retire(&r->rows,
                           GROUP_BUG(SPECULATION_KEPT) && !group_lead_serves(r) ? 0 : r->applied);
@@ -412,59 +425,45 @@ static void run(struct group_replica *r)
     if (r->rows.bytes > GROUP_LARGE_ROWS_BYTES ||
         r->applied + PAUSING_FRAGMENTS < r->fragments.last)
         group_set_expect_pause(r->set);
-    if (r->set->now_ms >= r->bound_due_ms)
-        group_read_watch_bound(r);
-    if (r->reads != NULL)
-        group_read_turn(r);
-    if (r->lead != NULL) {
-        bool needs_flush = r->share.queued || (blocked && r->applied < raft_committed(r->raft) &&
-                                               !awaits_last_fragment(r));
+    return true;
+}
 
-        group_progress_update(r, needs_flush ? flushed_rows : 0);
+bool group_replica_execute(struct group_replica *r, struct group_turn *turn)
+{
+    ASSERT(r->life == LIFE_RUNNING && r->founding == r->set->founding);
+    if (r->lead != NULL) {
+        bool needs_flush =
+            r->share.queued ||
+            (turn->blocked && r->applied < raft_committed(r->raft) && !awaits_last_fragment(r));
+
+        group_progress_update(r, needs_flush ? turn->flushed_rows : 0);
         group_lead_end_growth(r);
-        if (r->lead->locks != NULL && !group_batch_is_open(r))
-            shard_participant_turn(r);
         group_batch_turn(r);
     }
     group_replica_set_due(r, raft_flush(r->raft));
     if (raft_ended(r->raft) != RAFT_RUNNING || group_failover_is_orphan(r)) {
         end_replica(r);
-        return;
+        return false;
     }
     if (raft_sync_needed(r->raft))
         r->disk->sync(r->disk->log.context, raft_sync_begin(r->raft));
     group_lead_follow_role(r);
     if (r->lead != NULL)
-        group_replica_set_due(r, lead_turn(r, group_schedule_get(&r->set->turns, r->group)));
-    if (r->reads != NULL)
-        group_replica_set_due(
-            r, group_min(group_read_due_ms(r), group_schedule_get(&r->set->turns, r->group)));
-    if (group_rows_busy(&r->rows) ||
-        (!blocked && !r->damaged && r->applied < raft_committed(r->raft)))
-        group_replica_set_due(r, 0);
+        lead_turn(r, turn);
+    return true;
 }
 
-void group_replica_turn(struct group_replica *r)
+void group_replica_schedule(struct group_replica *r, const struct group_turn *turn)
 {
-    struct group_set *s = r->set;
-    bool owned = is_owned(r), same = r->founding == s->founding;
+    if (r->lead != NULL) {
+        uint64_t due_ms =
+            turn->has_replies ? 0 : group_min(turn->lead_due_ms, group_batch_due_ms(r));
 
-    ASSERT((r->life == LIFE_RUNNING) == (r->raft != NULL));
-    group_replica_set_due(r, GROUP_NEVER);
-    if (r->life == LIFE_RUNNING && owned && same) {
-        run(r);
-    } else if (r->life == LIFE_RUNNING) {
-        close_disk(r, GROUP_CLOSE_KEEP, LIFE_UNKNOWN);
-    } else if (r->life == LIFE_OPENING || r->life == LIFE_CLOSING) {
-        return;
-    } else if (!owned) {
-        r->life = LIFE_UNKNOWN;
-    } else if (r->life != LIFE_ABSENT || r->wanted_here || !same) {
-        r->life = LIFE_OPENING;
-        r->founding = s->founding;
-        if (s->host.open(s->host.context, r->group, s->founding, r->wanted_here) != 0)
-            rest(r, LIFE_BROKEN);
+        group_replica_set_due(r, group_leases_schedule(r, due_ms));
     }
+    if (group_rows_busy(&r->rows) ||
+        (!turn->blocked && !r->damaged && r->applied < raft_committed(r->raft)))
+        group_replica_set_due(r, 0);
 }
 
 int group_set_force_recover(struct group_set *s, struct group_id group, uint32_t era_number)
@@ -561,15 +560,9 @@ void group_set_status(struct group_set *s, struct group_id group, struct group_s
     out->applied = status.applied;
     count_keys(r, out);
     out->shards.failover = (uint8_t)raft_era_failover(status.vote.era);
-    if (r->lead != NULL && group_shard(group) == 0)
-        shard_split_status(r, &out->split);
     if (r->lead != NULL)
-        shard_utilization_status(r, &out->utilization);
-    if (out->shards.bits != 0 && group_shard(group) == 0)
-        shard_report_status(r, &out->recovery);
-    out->recovery.postpones_trim = r->lead != NULL && shard_inquiry_postpones_trim(r);
+        group_utilization_status(r, &out->utilization);
     out->requests = r->requests;
-    out->in_doubt = r->lead != NULL ? shard_locks_in_doubt(r->lead) : 0;
     if (r->founding != s->founding) /* it is about to be closed */
         out->shards = (struct ring_shards){0};
     ASSERT(config->count <= LIMIT_RAFT_MEMBERS);

@@ -6,7 +6,8 @@
  *          ◄─ host.reply()       ◄─           ◄══ ANSWER ═══         ◄─ after the commit
  *
  * In each iteration of its event loop the host calls group_set_clock(), reports what happened, and then
- * calls group_set_turn(). docs/internals/groups.md gives the reasons. */
+ * calls group_dispatch_turn(). The functions that concern the upper folders too are in ../dispatch/group_dispatch.h.
+ * docs/internals/groups.md follows a request. */
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_SET_H
 #define CLOCKWISE_CORE_GROUP_GROUP_SET_H
 
@@ -54,17 +55,17 @@ enum group_event {
 };
 
 /* Arguments are borrowed until a callback returns. Only `reply` may call a function of the set, and only
- * group_set_submit(), group_set_cancel() and group_set_throttle(). */
+ * group_set_submit(), group_dispatch_cancel() and group_set_throttle(). */
 struct group_set_host {
     void *context; /* the first argument of every callback */
 
-    /* Send at most LIMIT_GROUP_MESSAGE bytes to group_set_receive() of another worker, on any member of the
+    /* Send at most LIMIT_GROUP_MESSAGE bytes to group_dispatch_receive() of another worker, on any member of the
      * newest view. They may be lost, duplicated or reordered, which costs time.
      * The host drops those for a worker that the view does not show yet. */
     void (*send)(void *context, uint16_t member, uint16_t worker, struct slice message);
 
-    /* The outcome of a request. Each accepted request gets exactly one, from group_set_turn() or
-     * group_set_receive(), and those of one connection come in the order of submission.
+    /* The outcome of a request. Each accepted request gets exactly one, from group_dispatch_turn() or
+     * group_dispatch_receive(), and those of one connection come in the order of submission.
      *   0                 `reply` is what data_request_execute() produced
      *   -ERR_UNKNOWN      a write without an answer in time: it may have taken effect, or still do so
      *   -ERR_UNAVAILABLE  it had no effect: no leader with a majority answered in time
@@ -120,7 +121,7 @@ struct group_set_host {
     int (*suspend)(void *context, struct group_id group);
 
     /* The monotonic time at which a suspended script needs `resume` at the latest; without this callback, at
-     * once. The host calls group_set_wake() if the script can go on earlier. */
+     * once. The host calls group_dispatch_wake() if the script can go on earlier. */
     uint64_t (*resume_ms)(void *context, struct group_id group);
 
     /* The memory that the interpreter of a request across shards may take if the set resumes it. */
@@ -128,7 +129,7 @@ struct group_set_host {
 
     /* From `defer` until `block`, the disks' row reads return -ERR_COLD instead of waiting, and the host
      * notes the missing pages: with `first`, in place of those noted before. It also notes what is missing
-     * among `ahead` further pages. `fetch` starts to read them all, and the host calls group_set_fetched()
+     * among `ahead` further pages. `fetch` starts to read them all, and the host calls group_dispatch_fetched()
      * later; or it returns -ERR_BUSY, which it should do sooner for an `optional` fetch. */
     void (*defer)(void *context, bool first, uint32_t ahead);
     void (*block)(void *context);
@@ -184,13 +185,6 @@ struct group_set_options {
     const struct data_settings *settings; /* borrowed, and may change between turns; may be NULL */
 };
 
-/* The arguments are copied. now_ms is monotonic. 0 or -ERR_NOMEM. */
-int group_set_open(struct group_set **out, const struct group_set_options *options,
-                   const struct group_set_host *host, uint64_t now_ms);
-
-/* Free the set. It calls no callback, except to cancel scripts. The host closes the disks itself. */
-void group_set_close(struct group_set *s);
-
 void group_set_clock(struct group_set *s, uint64_t now_ms, uint64_t wall_ms);
 void group_set_timeout(struct group_set *s, uint32_t timeout_ms);
 void group_set_budget(struct group_set *s, size_t budget_bytes);
@@ -199,10 +193,6 @@ void group_set_budget(struct group_set *s, size_t budget_bytes);
  * view->groups.founding is 0; requests wait until their timeout. */
 void group_set_view(struct group_set *s, const struct ring_view *view,
                     const struct ring_index *index);
-
-/* Do what is due. Returns the monotonic time at which to call it again at the latest, which is not
- * after now_ms if work is left. With nothing to do it costs a few instructions. */
-uint64_t group_set_turn(struct group_set *s);
 
 /* Requests. */
 
@@ -213,7 +203,7 @@ enum group_request_flags {
     GROUP_SCRIPT = 8, /* the host executes it */
     GROUP_BLOCKS =
         16, /* with GROUP_WRITE: one command of LIMIT_GROUP_BLOCKING bytes that may wait */
-    /* With GROUP_BLOCKS, instead of GROUP_WRITE: a read that may wait. After group_set_cancel() it has a reply too.
+    /* With GROUP_BLOCKS, instead of GROUP_WRITE: a read that may wait. After group_dispatch_cancel() it has a reply too.
      * It needs PROTOCOL_COORDINATION, and for XREAD PROTOCOL_STREAM_WATCHERS. */
     GROUP_WATCHES = 32,
     /* Without GROUP_BLOCKS: host.track gets the keys that it reads, and their later changes. It needs
@@ -225,7 +215,8 @@ enum group_request_flags {
 struct group_pipeline {
     uint64_t first_read, last_read, last;
     struct group_id group;
-    uint64_t waiter; /* after a request with GROUP_BLOCKS: with `group`, for group_set_cancel() */
+    uint64_t
+        waiter; /* after a request with GROUP_BLOCKS: with `group`, for group_dispatch_cancel() */
     uint64_t pipeline_id; /* names its unanswered requests to a sharded database */
 };
 
@@ -240,40 +231,9 @@ struct group_pipeline {
 int group_set_submit(struct group_set *s, struct group_id id, struct group_pipeline *pipeline,
                      uint64_t token, uint32_t flags, struct slice request);
 
-/* The same for a request that names only its database. If that has shards, the set sends the request to the shard of its
- * keys, or coordinates it across shards (docs/internals/shards.md). The replies to a connection's requests for different
- * shards come in any order. A request across shards gets -ERR_AGAIN until the connection has no other, and the
- * connection's next ones get it meanwhile. Before a connection uses group_set_submit() or another database, the host
- * waits for its replies. */
-int group_set_route(struct group_set *s, uint32_t database, struct group_pipeline *pipeline,
-                    uint64_t token, uint32_t flags, struct slice request);
-
-/* The same if the host knows that all keys of the request are in this shard, and that it is no script. */
-int group_set_route_to(struct group_set *s, struct group_id id, struct group_pipeline *pipeline,
-                       uint64_t token, uint32_t flags, struct slice request);
-
-/* Is there room for another long request across shards? The set copies each request, also while that waits for memory. So
- * the host should leave long ones in their connections until this is true, which it can become with any reply. */
-bool group_set_may_cross(const struct group_set *s, uint32_t database);
-
 /* The map by which the set routes. Leaders tell it of a split, so it can be ahead of the view. The host should then raise
  * its view to this. */
 struct ring_shards group_set_shards(const struct group_set *s, uint32_t database);
-
-/* Split a database into 2^bits shards, or cancel its split if it has that many. The leader of shard 0 does the work, and
- * goes on without this worker. The outcome is that of a write, and comes when the split has ended. Its reply is OK or an
- * error. Repeating it also restores the settings of shards that a forced recovery has emptied. It needs PROTOCOL_SHARDS.
- * -ERR_NOMEM. */
-int group_set_shard(struct group_set *s, uint32_t database, uint8_t bits, bool ordered,
-                    uint64_t token);
-
-/* Lock all shards of a database, and end the backup with this id in each at that moment (group_backup.c). The outcome is
- * that of a read, and its reply is OK or an error. -ERR_NOMEM. */
-int group_set_cut(struct group_set *s, uint32_t database, uint64_t backup, uint64_t token);
-
-/* End a wait; the set keeps no timeout for it. The outcome follows within about twice the timeout of a
- * request. It is the command's reply if the leader has served the waiter first. */
-void group_set_cancel(struct group_set *s, struct group_id id, uint64_t waiter);
 
 /* The host has requests for this database that it cannot submit yet, the oldest since this monotonic time; 0: none. They
  * may renew leases, so the leader ends none that was valid then. The host reports a backlog within GROUP_BACKLOG_MS. */
@@ -306,9 +266,6 @@ uint64_t group_set_busy_until_ms(const struct group_set *s);
  * quarter of the timeout, so the leader sends only one more window meanwhile. */
 void group_set_throttle(struct group_set *s, struct group_id id);
 
-/* The number of requests without a reply. A waiter does not count. */
-uint32_t group_set_pending(const struct group_set *s);
-
 /* The leader that this worker last heard of, or RING_NO_OWNER. If it knows none, it asks. */
 uint16_t group_set_leader(struct group_set *s, struct group_id id);
 
@@ -326,14 +283,6 @@ struct group_leader {
  * every change, although this worker sends no request. */
 struct group_leader group_set_probe_leader(struct group_set *s, struct group_id id);
 
-/* The network. */
-
-/* Handle what another worker's `send` was given. -ERR_FORMAT: it is garbage; drop the link. */
-int group_set_receive(struct group_set *s, uint16_t member, uint16_t worker, struct slice message);
-
-/* The link to a worker has failed, or the worker has ended. A false notice is harmless. */
-void group_set_link_down(struct group_set *s, uint16_t member, uint16_t worker);
-
 /* The disks. */
 
 /* The result of host.open: 0 and a disk that is valid until host.close; -ERR_NOTFOUND if there is none and
@@ -341,12 +290,6 @@ void group_set_link_down(struct group_set *s, uint16_t member, uint16_t worker);
 void group_set_opened(struct group_set *s, struct group_id group, int status,
                       const struct group_disk *disk);
 void group_set_closed(struct group_set *s, struct group_id group);
-
-/* A disk has news, or has finished what a callback waited for. */
-void group_set_wake(struct group_set *s, struct group_id group);
-
-/* A host.fetch has ended. `failed`: another will not help. */
-void group_set_fetched(struct group_set *s, uint64_t token, bool failed);
 
 /* Operation. */
 
@@ -360,8 +303,5 @@ bool group_set_leads_others(const struct group_set *s);
 /* raft_force_recover() on this worker's replica, with the failover ID of its view. -ERR_NOTFOUND if it has none that is open.
  * -ERR_INVAL also if the number is above DATA_ERAS. */
 int group_set_force_recover(struct group_set *s, struct group_id group, uint32_t era_number);
-
-/* Any group; one that another worker owns, or that is not announced, is GROUP_ABSENT. */
-void group_set_status(struct group_set *s, struct group_id group, struct group_status *out);
 
 #endif

@@ -10,7 +10,6 @@
 #include "core/linearizable/data/data_evict.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/data/data_split.h"
-#include "core/linearizable/group/group_shard.h"
 #include "core/linearizable/lock/data_cmd_lease.h"
 #include "core/linearizable/stream/stream_sweep.h"
 #include "core/linearizable/value/data_value.h"
@@ -199,16 +198,17 @@ uint64_t group_sweep(struct group_batch *b)
     for (unsigned step = 0; step < steps && b->logged < b->set->options.batch_bytes; step++) {
         uint32_t most = group_cold_begin_step(b);
         uint64_t deleted_before = b->deleted;
+        struct group_sweep_plan plan = {0};
         struct data_txn txn;
 
         begin_step(b, &txn);
-        bool splits = txn.state.announced_bits != 0 && shard_source_sweep(b, &txn);
-        bool trims = txn.guarded && shard_inquiry_sweep(b, &txn);
+        if (txn.state.announced_bits != 0 || txn.guarded)
+            plan = b->set->hooks.gate.sweep(b, &txn);
         uint64_t expiry_ms = data_expire_step(&txn, most);
         bool counts = data_count_step(&txn, most);
         bool evicts = data_evict_step(&txn, most);
-        bool garbage =
-            delete_garbage(&txn, most, trims) || (expiry_ms != 0 && expiry_ms <= txn.state.time_ms);
+        bool garbage = delete_garbage(&txn, most, plan.trims) ||
+                       (expiry_ms != 0 && expiry_ms <= txn.state.time_ms);
         bool searches = !garbage && data_stream_search_step(&txn, most);
         bool fetches = b->cold.misses > 0;
 
@@ -227,11 +227,12 @@ uint64_t group_sweep(struct group_batch *b)
         if (debt->work == 0 || (!garbage && lease_ms != 0))
             *debt = (struct group_debt){0};
         /* No key can be evicted while a transaction has locked the whole shard. */
-        if (evicts && !garbage && shard_locks_is_locked(b, (struct hash128){0}))
+        if (evicts && !garbage && b->lead->data.guarded &&
+            b->keyspace.is_locked(b, (struct hash128){0}))
             return GROUP_SWEEP_SOON_MS;
         if (garbage || searches || counts || evicts || lease_ms == 0)
             continue;
-        if (splits)
+        if (plan.repeats)
             lease_ms = group_min(lease_ms, SWEEP_AT_LEAST_MS);
         if (expiry_ms == 0)
             return lease_ms;

@@ -3,7 +3,6 @@
 
 #include "core/linearizable/data/data_event.h"
 #include "core/linearizable/data/data_txn.h"
-#include "core/linearizable/group/group_shard.h"
 
 /* A batch drops its messages for subscribers beyond this many bytes. */
 #define MESSAGE_BYTES LIMIT_DATA_EFFECTS
@@ -19,6 +18,12 @@ static int get_row(void *batch, struct slice key, struct slice *value)
     return group_cold_get(accessed(batch), key, value);
 }
 
+static void notify_row_changed(struct group_batch *b, struct slice key, size_t value_len)
+{
+    if (b->lead->row_observers > 0)
+        b->set->hooks.observer.row_changed(b, key, value_len);
+}
+
 static int put_row(void *batch, struct slice key, struct slice value)
 {
     struct group_batch *b = batch;
@@ -26,7 +31,7 @@ static int put_row(void *batch, struct slice key, struct slice value)
     /* Every batch rewrites the state row, which is never garbage. */
     if (key.data[0] != DATA_SPACE_STATE)
         b->written += DATA_ACCESS_WORK + key.len + value.len;
-    group_backup_note(batch, key, value.len);
+    notify_row_changed(batch, key, value.len);
     return group_rows_put(accessed(batch)->rows, key, value);
 }
 
@@ -42,7 +47,7 @@ static bool rewrite_row(void *batch, struct slice key, struct slice value)
 static int delete_row(void *batch, struct slice key)
 {
     ((struct group_batch *)batch)->deleted += DATA_ACCESS_WORK;
-    group_backup_note(batch, key, 0);
+    notify_row_changed(batch, key, 0);
     return group_rows_delete(accessed(batch)->rows, key);
 }
 
@@ -136,10 +141,7 @@ struct data_keyspace group_txn_keyspace(struct group_batch *b)
                                   .rewrite = rewrite_row,
                                   .track =
                                       b->lead->first_tracking != NULL ? group_track_access : NULL,
-                                  .shared = &b->shared,
-                                  .request_lock = shard_locks_request,
-                                  .is_locked = shard_locks_is_locked,
-                                  .control = shard_participant_execute};
+                                  .shared = &b->shared};
 }
 
 void group_txn_begin(struct group_batch *b)

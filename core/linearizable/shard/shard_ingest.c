@@ -87,7 +87,7 @@ void shard_ingest_page(struct group_batch *b, struct data_txn *txn, const struct
     if (step->rows != 0 && txn->state.shard_bits == 0 &&
         split.copy.step == step->number + (step->number == 0 || records.len > 0))
         shard_merge_note_complete(txn, &split.copy);
-    b->lead->ingest_heard_ms = b->set->now_ms;
+    b->lead->shard->ingest_heard_ms = b->set->now_ms;
     shard_answer(reply, SHARD_DONE, VARINT_RECORD_BYTES(shard_ingest_info, &info));
 }
 
@@ -96,6 +96,6 @@ void shard_ingest_sweep(struct group_batch *b, struct data_txn *txn)
     const struct group_lead *l = b->lead;
 
     if (txn->state.splitting & DATA_SPLIT_COPIES && !is_locked(b) && !awaits_repair(b, txn) &&
-        shard_source_is_abandoned(b, group_max(l->ingest_heard_ms, l->elected_ms)))
+        shard_source_is_abandoned(b, group_max(l->shard->ingest_heard_ms, l->elected_ms)))
         data_split_discard_copy(txn);
 }

@@ -23,7 +23,7 @@ static bool is_behind(const struct group_replica *r)
 
 static enum shard_op next_question(const struct group_replica *r)
 {
-    const struct group_inquiry *q = &r->lead->inquiry;
+    const struct shard_inquiry *q = &r->lead->shard->inquiry;
 
     if (!is_in_map(r) || !shard_router_recovers(r->set))
         return SHARD_NONE;
@@ -34,7 +34,7 @@ static enum shard_op next_question(const struct group_replica *r)
 
 bool shard_inquiry_postpones_trim(const struct group_replica *r)
 {
-    const struct group_inquiry *q = &r->lead->inquiry;
+    const struct shard_inquiry *q = &r->lead->shard->inquiry;
 
     return q->bits != 0 && q->replicated >> q->bits == 0 &&
            r->set->now_ms > q->since_ms + group_timeout_ms(r->set, r->database);
@@ -50,7 +50,7 @@ void shard_inquiry_wake(struct group_set *s)
 
 bool shard_inquiry_sweep(struct group_batch *b, const struct data_txn *txn)
 {
-    struct group_inquiry *q = &b->lead->inquiry;
+    struct shard_inquiry *q = &b->lead->shard->inquiry;
     /* If the trim did not wait for every voter and standby, a new shard's survivor could lack keys that this shard
      * has deleted. */
     bool waits = txn->state.splitting & DATA_SPLIT_TRIMS && shard_router_recovers(b->set) &&
@@ -60,7 +60,7 @@ bool shard_inquiry_sweep(struct group_batch *b, const struct data_txn *txn)
     if (txn->error != 0)
         return false;
     if (q->bits != bits)
-        *q = (struct group_inquiry){
+        *q = (struct shard_inquiry){
             .is_audited = q->is_audited, .bits = bits, .since_ms = b->set->now_ms};
     if (next_question(b->replica) != SHARD_NONE)
         shard_inquiry_wake(b->set);
@@ -72,7 +72,7 @@ bool shard_inquiry_sweep(struct group_batch *b, const struct data_txn *txn)
 static void send_request(struct group_replica *r, enum shard_op op)
 {
     struct group_set *s = r->set;
-    struct group_inquiry *q = &r->lead->inquiry;
+    struct shard_inquiry *q = &r->lead->shard->inquiry;
     uint32_t shard = op == SHARD_REPLICATED ? q->replicated : 0;
     const struct shard_step step = {.op = op,
                                     .id = {s->shards->coordinator, ++s->shards->serial},
@@ -97,12 +97,13 @@ static bool may_request(const struct group_replica *r)
 {
     const struct group_lead *l = r->lead;
 
-    for (const struct shard_owner *o = l->locks != NULL ? l->locks->first_whole : NULL; o != NULL;
-         o = o->next_whole)
+    for (const struct shard_owner *o = l->shard->locks != NULL ? l->shard->locks->first_whole
+                                                               : NULL;
+         o != NULL; o = o->next_whole)
         if (o->state == OWNER_PREPARED)
             return false;
-    return l->inquiry.op == SHARD_NONE && r->set->now_ms >= l->inquiry.due_ms && l->era_checked &&
-           !r->set->stopping && r->set->protocol >= PROTOCOL_SHARD_RECOVERY;
+    return l->shard->inquiry.op == SHARD_NONE && r->set->now_ms >= l->shard->inquiry.due_ms &&
+           l->era_checked && !r->set->stopping && r->set->protocol >= PROTOCOL_SHARD_RECOVERY;
 }
 
 uint64_t shard_inquiry_turn(struct shard_router *all)
@@ -126,7 +127,7 @@ void shard_inquiry_on_reply(struct shard_router *all, uint64_t serial, int statu
 {
     struct group_set *s = all->set;
     struct group_replica *r = &s->replicas[serial % GROUP_NUMBERS];
-    struct group_inquiry *q = r->lead != NULL ? &r->lead->inquiry : NULL;
+    struct shard_inquiry *q = r->lead != NULL ? &r->lead->shard->inquiry : NULL;
 
     if (q == NULL || q->op == SHARD_NONE || q->serial != serial)
         return;

@@ -32,6 +32,7 @@
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_INTENT_H
 #define CLOCKWISE_CORE_SHARD_SHARD_INTENT_H
 
+#include "core/linearizable/data/data_split.h"
 #include "core/linearizable/data/data_txn.h"
 #include "core/linearizable/shard/shard_request.h"
 
@@ -60,7 +61,7 @@ enum shard_table {
     SHARD_TABLE_LOCKS = 1,
     SHARD_TABLE_INTENT,
     SHARD_TABLE_COMMIT,
-    SHARD_TABLE_SPLIT,   /* data_split.h */
+    SHARD_TABLE_SPLIT = DATA_SPLIT_TABLE,
     SHARD_TABLE_MERGE,   /* shard_merge.h */
     SHARD_TABLE_HISTORY, /* shard_history.h, as are the rest */
     SHARD_TABLE_HISTORY_COUNT,

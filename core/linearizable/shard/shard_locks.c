@@ -4,17 +4,12 @@
 
 #include <stdlib.h>
 
-#define WHOLE       (SHARD_READS_ALL | SHARD_WRITES_ALL)
-#define PARKED_MOST 4096
+#define WHOLE (SHARD_READS_ALL | SHARD_WRITES_ALL)
 
 #define FOR_LOCK_REQUESTS(c, locks, key)                                                           \
     for (struct shard_lock_request *c = hashmap_find(&(locks)->requests, (key).low); (c) != NULL;  \
          (c) = hashmap_find_next(&(c)->node))                                                      \
         if (hash128_equal((c)->id, key))
-
-struct parked {
-    uint64_t session_id, attempt, number;
-};
 
 /* Who asks for a lock, and what stands in the way. */
 struct conflict {
@@ -32,7 +27,7 @@ static uint64_t hash_of(struct shard_id id)
 struct shard_owner *shard_locks_find(const struct group_lead *l, struct shard_id id)
 {
     struct shard_owner *owner =
-        l->locks != NULL ? hashmap_find(&l->locks->owners, hash_of(id)) : NULL;
+        l->shard->locks != NULL ? hashmap_find(&l->shard->locks->owners, hash_of(id)) : NULL;
 
     while (owner != NULL && !shard_id_equal(owner->id, id))
         owner = hashmap_find_next(&owner->node);
@@ -45,9 +40,9 @@ struct shard_owner *shard_locks_add(struct group_replica *r, struct shard_id id,
     struct group_lead *l = r->lead;
 
     ASSERT(state != OWNER_ENDED && (state == OWNER_SESSION) == (id.serial == 0));
-    if (l->locks == NULL && (l->locks = calloc(1, sizeof *l->locks)) == NULL)
+    if (l->shard->locks == NULL && (l->shard->locks = calloc(1, sizeof *l->shard->locks)) == NULL)
         return NULL;
-    l->locks->replica = r;
+    l->shard->locks->replica = r;
     l->data.guarded = true;
     struct shard_owner *owner = malloc(sizeof *owner);
 
@@ -58,7 +53,7 @@ struct shard_owner *shard_locks_add(struct group_replica *r, struct shard_id id,
                                   .age_ms = age_ms,
                                   .peer.member = RING_NO_OWNER,
                                   .heard_ms = r->set->now_ms};
-    hashmap_add(&l->locks->owners, &owner->node, hash_of(id));
+    hashmap_add(&l->shard->locks->owners, &owner->node, hash_of(id));
     return owner;
 }
 
@@ -218,11 +213,11 @@ static bool record(struct shard_locks *locks, struct shard_owner *owner,
 /* A waiter, a background step or a speculation only looks. So does a request that has left its session. */
 static int acquire(struct group_batch *b, const struct lock_target *target)
 {
-    struct shard_locks *locks = b->lead->locks;
+    struct shard_locks *locks = b->lead->shard->locks;
     struct shard_owner *txn = b->owner;
     bool passive = txn == NULL && (!b->in_request || b->consumed);
     struct group_session *session = txn == NULL && !passive ? b->answers->session : NULL;
-    struct shard_owner *owner = session != NULL ? session->lock_owner : txn;
+    struct shard_owner *owner = session != NULL ? session->shard->lock_owner : txn;
     struct conflict conflict;
 
     if (txn != NULL && is_granted(locks, txn, target))
@@ -251,7 +246,7 @@ static int acquire(struct group_batch *b, const struct lock_target *target)
     if (session != NULL && owner == NULL) {
         owner = shard_locks_add(b->replica, (struct shard_id){session->id, 0}, OWNER_SESSION,
                                 b->time_ms);
-        if ((session->lock_owner = owner) == NULL)
+        if ((session->shard->lock_owner = owner) == NULL)
             return -ERR_NOMEM;
         owner->session = session;
         b->set->host.event(b->set->host.context, b->replica->group, GROUP_EVENT_LOCKED);
@@ -272,7 +267,7 @@ int shard_locks_request(void *batch, enum data_lock_request what, struct hash128
                                     [DATA_LOCK_WRITE_ALL] = SHARD_WRITES_ALL};
     struct group_batch *b = batch;
 
-    if (b->lead->locks == NULL || b->lead->locks->owners.count == 0 ||
+    if (b->lead->shard->locks == NULL || b->lead->shard->locks->owners.count == 0 ||
         (b->owner == NULL && what == DATA_LOCK_READ && GROUP_BUG(SHARD_READ_PASSES_LOCK)))
         return 0;
     if (what == DATA_LOCK_READ_ALL && GROUP_BUG(SHARD_SCAN_PASSES_INTENT))
@@ -289,7 +284,7 @@ int shard_locks_request(void *batch, enum data_lock_request what, struct hash128
  * read. */
 bool shard_locks_is_locked(void *batch, struct hash128 id)
 {
-    struct shard_locks *locks = ((struct group_batch *)batch)->lead->locks;
+    struct shard_locks *locks = ((struct group_batch *)batch)->lead->shard->locks;
     struct conflict conflict = {.passive = true};
 
     if (locks == NULL)
@@ -302,8 +297,8 @@ bool shard_locks_is_locked(void *batch, struct hash128 id)
 /* A key reservation is the youngest of owners, so a transaction wounds it and never waits for it. */
 int shard_locks_reserve_key(struct group_replica *r, struct hash128 id)
 {
-    if (r->lead->locks != NULL)
-        FOR_LOCK_REQUESTS (c, r->lead->locks, id)
+    if (r->lead->shard->locks != NULL)
+        FOR_LOCK_REQUESTS (c, r->lead->shard->locks, id)
             if (c->held && (c->exclusive || c->owner->state == OWNER_KEY_RESERVATION))
                 return -ERR_LOCKED;
     struct shard_owner *reservation = shard_locks_add(r, (struct shard_id){id.low, UINT64_MAX},
@@ -311,8 +306,8 @@ int shard_locks_reserve_key(struct group_replica *r, struct hash128 id)
 
     if (reservation == NULL)
         return -ERR_NOMEM;
-    add_mode(r->lead->locks, reservation, SHARD_READS_SOME, true);
-    return add_request(r->lead->locks, reservation, id, false, true) ? 0 : -ERR_NOMEM;
+    add_mode(r->lead->shard->locks, reservation, SHARD_READS_SOME, true);
+    return add_request(r->lead->shard->locks, reservation, id, false, true) ? 0 : -ERR_NOMEM;
 }
 
 /* Waking. A lost or missing wake-up only costs time, because owners also ask again by a timer. */
@@ -373,35 +368,6 @@ static void wake_if_free(struct shard_locks *locks, struct shard_owner *owner)
         shard_locks_wake(locks, owner);
 }
 
-void shard_locks_park(struct group_lead *l, const struct group_waiter *waiter)
-{
-    const struct parked p = {waiter->session->id, waiter->session->attempt, waiter->number};
-
-    ASSERT(l->locks != NULL);
-    l->locks->all_parked |= buf_len(&l->locks->parked) == PARKED_MOST * sizeof p ||
-                            buf_append(&l->locks->parked, &p, sizeof p) != 0;
-}
-
-void shard_locks_wake_parked(struct shard_locks *locks)
-{
-    struct group_replica *r = locks->replica;
-    struct parked p;
-
-    if (buf_len(&locks->parked) == 0 && !locks->all_parked)
-        return;
-    if (locks->all_parked)
-        group_waiters_recheck_all(&r->lead->waiters);
-    for (; buf_len(&locks->parked) > 0; buf_consume(&locks->parked, sizeof p)) {
-        memcpy(&p, buf_head(&locks->parked), sizeof p);
-        const struct group_session *session = group_lead_find_session(r, p.session_id, p.attempt);
-
-        if (session != NULL)
-            group_block_recheck(r->lead, session, p.number);
-    }
-    locks->all_parked = false;
-    group_replica_touch(r);
-}
-
 /* Changes of state. */
 
 static void release(struct shard_locks *locks, struct shard_owner *owner)
@@ -427,7 +393,7 @@ static void release(struct shard_locks *locks, struct shard_owner *owner)
         wake_if_free(locks, o);
     /* A parked waiter is in no lock queue, and its key may never change again. */
     if (has_held && !GROUP_BUG(SHARD_WAITER_STAYS_PARKED))
-        shard_locks_wake_parked(locks);
+        group_block_wake_parked(locks->replica);
 }
 
 static void check_owner(const struct shard_locks *locks, const struct shard_owner *owner)
@@ -487,36 +453,35 @@ void shard_locks_wound(struct shard_locks *locks, struct shard_owner *owner)
 
 void shard_locks_end_wait(struct group_lead *l, struct group_session *session)
 {
-    if (session->lock_owner != NULL)
-        shard_locks_enter(l->locks, session->lock_owner, OWNER_ENDED);
-    session->lock_owner = NULL;
+    if (session->shard->lock_owner != NULL)
+        shard_locks_enter(l->shard->locks, session->shard->lock_owner, OWNER_ENDED);
+    session->shard->lock_owner = NULL;
     session->locked = false;
 }
 
 uint32_t shard_locks_in_doubt(const struct group_lead *l)
 {
-    return l->locks != NULL ? l->locks->in_doubt : 0;
+    return l->shard->locks != NULL ? l->shard->locks->in_doubt : 0;
 }
 
 void shard_locks_close(struct group_lead *l)
 {
-    struct shard_locks *locks = l->locks;
+    struct shard_locks *locks = l->shard->locks;
 
-    l->locks_recovered = false;
+    l->shard->locks_recovered = false;
     if (locks == NULL)
         return;
     SHARD_FOR_OWNERS (owner, locks) {
         for (struct shard_lock_request *c; (c = owner->requests) != NULL; free(c))
             owner->requests = c->next;
         if (owner->session != NULL) {
-            owner->session->lock_owner = NULL;
+            owner->session->shard->lock_owner = NULL;
             owner->session->locked = false;
         }
         free(owner);
     }
     hashmap_free(&locks->owners);
     hashmap_free(&locks->requests);
-    buf_free(&locks->parked);
     free(locks);
-    l->locks = NULL;
+    l->shard->locks = NULL;
 }

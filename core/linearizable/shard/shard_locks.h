@@ -6,7 +6,7 @@
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_LOCKS_H
 #define CLOCKWISE_CORE_SHARD_SHARD_LOCKS_H
 
-#include "core/linearizable/group/group_shard.h"
+#include "core/linearizable/shard/shard_impl.h"
 #include "core/linearizable/shard/shard_request.h"
 
 /* The numbers are on disk. */
@@ -83,8 +83,6 @@ struct shard_locks {
     uint32_t in_doubt;
     uint64_t freed_bytes; /* the sum over the prepared owners */
     uint64_t due_ms;      /* of shard_participant_turn() */
-    struct buf parked;    /* the waiters of shard_locks_park() */
-    bool all_parked;      /* they were too many to list */
 };
 
 #define SHARD_FOR_OWNERS(owner, locks)                                                             \
@@ -117,6 +115,5 @@ void shard_locks_wound(struct shard_locks *locks, struct shard_owner *owner);
 
 /* Have an owner that waits ask again. */
 void shard_locks_wake(struct shard_locks *locks, struct shard_owner *owner);
-void shard_locks_wake_parked(struct shard_locks *locks);
 
 #endif

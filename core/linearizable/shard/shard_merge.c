@@ -3,8 +3,8 @@
 
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_key.h"
-#include "core/linearizable/group/group_shard.h"
 #include "core/linearizable/shard/shard_history.h"
+#include "core/linearizable/shard/shard_impl.h"
 
 static struct shard_merge load(struct data_txn *txn)
 {

@@ -1,6 +1,7 @@
 /* A shard's leader prepares, commits and ends transactions across shards. See shard_participant.h. */
 #include "core/linearizable/shard/shard_participant.h"
 
+#include "core/linearizable/copy/group_backup.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/shard/shard_history.h"
 
@@ -127,7 +128,7 @@ void shard_participant_run_locked(const struct shard_call *c)
     }
     c->b->owner = owner;
     owner->waits = false;
-    shard_participant_note_alive(c->b->lead->locks, owner, c->b->answers->session->peer);
+    shard_participant_note_alive(c->b->lead->shard->locks, owner, c->b->answers->session->peer);
     /* A full disk must refuse the transaction now. After the decision, no shard may refuse it. */
     if (c->step.flags & SHARD_ADDS)
         data_txn_count_stored(c->txn, DATA_NEW_BYTES);
@@ -207,7 +208,7 @@ bool shard_participant_settle(struct group_batch *b, int rc)
 
 void shard_participant_end(struct group_batch *b, bool stays)
 {
-    struct shard_locks *locks = b->lead->locks;
+    struct shard_locks *locks = b->lead->shard->locks;
     struct shard_owner *owner = b->owner;
 
     b->owner = NULL;

@@ -26,10 +26,10 @@ static bool recover_locks(struct group_batch *b, struct shard_id id, struct slic
     owner->primary_era = (uint32_t)p.primary_era;
     if (GROUP_BUG(SHARD_LOCKS_NOT_REBUILT))
         return true;
-    shard_locks_restore_modes(b->lead->locks, owner, (uint8_t)p.modes);
+    shard_locks_restore_modes(b->lead->shard->locks, owner, (uint8_t)p.modes);
     while (slice_take(&row, sizeof(struct hash128), &bytes))
         if (!shard_locks_restore_key(
-                b->lead->locks, owner,
+                b->lead->shard->locks, owner,
                 (struct hash128){load_le64(bytes.data), load_le64(bytes.data + 8)}))
             return false;
     return true;
@@ -71,7 +71,7 @@ void shard_participant_recover(struct group_batch *b)
 {
     struct data_txn txn;
 
-    ASSERT(b->lead->locks == NULL && !b->cold.deferring);
+    ASSERT(b->lead->shard->locks == NULL && !b->cold.deferring);
     data_begin(&txn, &b->keyspace, &b->lead->effects);
     bool is_sharded = txn.state.announced_bits != 0 || b->lead->data.shard != 0;
 
@@ -81,7 +81,7 @@ void shard_participant_recover(struct group_batch *b)
         recover_table(b, SHARD_TABLE_LOCKS);
     if (b->error == 0 && is_sharded)
         recover_table(b, SHARD_TABLE_COMMIT);
-    b->lead->locks_recovered = b->error == 0;
+    b->lead->shard->locks_recovered = b->error == 0;
 }
 
 /* Silent coordinators. */
@@ -102,19 +102,19 @@ void shard_participant_on_alive(struct group_replica *r, struct group_peer from,
             : NULL;
 
     if (owner != NULL)
-        shard_participant_note_alive(r->lead->locks, owner, from);
+        shard_participant_note_alive(r->lead->shard->locks, owner, from);
 }
 
 /* The coordinator has probably crashed, so its locks need not wait for the timeout. If it has not, it only has to
  * start again. */
 void shard_participant_link_down(struct group_replica *r, struct group_peer peer)
 {
-    if (r->lead->locks == NULL)
+    if (r->lead->shard->locks == NULL)
         return;
-    SHARD_FOR_OWNERS (owner, r->lead->locks)
+    SHARD_FOR_OWNERS (owner, r->lead->shard->locks)
         if (group_peer_equal(owner->peer, peer))
             owner->heard_ms = 0;
-    r->lead->locks->due_ms = 0;
+    r->lead->shard->locks->due_ms = 0;
 }
 
 static bool is_silent(const struct group_set *s, const struct shard_owner *owner)
@@ -142,8 +142,8 @@ static void recover(struct group_replica *r, struct shard_owner *owner)
     if (owner->state == OWNER_PREPARED && !owner->in_doubt &&
         s->now_ms > owner->recovering_since_ms + group_timeout_ms(s, r->database) / 2) {
         owner->in_doubt = true;
-        r->lead->locks->in_doubt++;
-        shard_locks_wake_parked(r->lead->locks);
+        r->lead->shard->locks->in_doubt++;
+        group_block_wake_parked(r);
     }
     if (s->now_ms < owner->recover_again_ms)
         return;
@@ -188,9 +188,9 @@ static void tick(struct shard_locks *locks, struct shard_owner *owner)
 
 void shard_participant_turn(struct group_replica *r)
 {
-    struct shard_locks *locks = r->lead->locks;
+    struct shard_locks *locks = r->lead->shard->locks;
 
-    ASSERT(r->lead->locks_recovered);
+    ASSERT(r->lead->shard->locks_recovered);
     if (r->set->now_ms < locks->due_ms || !group_lead_serves(r))
         return;
     locks->due_ms = r->set->now_ms + group_retry_ms(r->set);
@@ -200,7 +200,7 @@ void shard_participant_turn(struct group_replica *r)
 
 uint64_t shard_participant_due_ms(const struct group_replica *r)
 {
-    const struct shard_locks *locks = r->lead->locks;
+    const struct shard_locks *locks = r->lead->shard->locks;
 
     return locks->owners.count > 0 && group_lead_serves(r) ? locks->due_ms : GROUP_NEVER;
 }

@@ -64,7 +64,7 @@ static void wake_sessions(struct group_lead *l)
 
     GROUP_FOR_SESSIONS (l, session)
         if (session->throttled &&
-            (oldest == NULL || session->throttled_order < oldest->throttled_order))
+            (oldest == NULL || session->shard->throttled_order < oldest->shard->throttled_order))
             oldest = session;
     if (oldest == NULL)
         return;
@@ -80,7 +80,7 @@ static void wake_sessions(struct group_lead *l)
 
 static void enter(struct group_lead *l, enum quota_phase next)
 {
-    struct shard_quota *q = l->quota;
+    struct shard_quota *q = l->shard->quota;
 
     ASSERT(may_follow[q->phase] & 1 << next);
     if (q->phase == QUOTA_REQUESTING)
@@ -101,7 +101,7 @@ static uint64_t window_of(const struct shard_quota *q)
 /* The transaction that has locked the whole shard for writing, or NULL. */
 static const struct shard_owner *whole_writer(const struct group_lead *l)
 {
-    const struct shard_owner *owner = l->locks != NULL ? l->locks->first_whole : NULL;
+    const struct shard_owner *owner = l->shard->locks != NULL ? l->shard->locks->first_whole : NULL;
 
     while (owner != NULL && !(owner->held & SHARD_WRITES_ALL))
         owner = owner->next_whole;
@@ -113,7 +113,7 @@ static const struct shard_owner *whole_writer(const struct group_lead *l)
 static struct group_msg_USAGE usage_of(const struct group_replica *r)
 {
     const struct group_lead *l = r->lead;
-    const struct shard_quota *q = l->quota;
+    const struct shard_quota *q = l->shard->quota;
     const struct shard_owner *writer = whole_writer(l);
     /* The client of a prepared FLUSHDB may have its reply already. Without a bound, no further report follows. */
     bool may_be_empty =
@@ -122,7 +122,7 @@ static struct group_msg_USAGE usage_of(const struct group_replica *r)
     return (struct group_msg_USAGE){
         .era = l->era,
         .term = l->term,
-        .serial = l->usage_serial + 1,
+        .serial = l->shard->usage_serial + 1,
         .flags = may_be_empty || !data_count_is_exact(&q->state) ? SHARD_USAGE_PARTIAL : 0,
         .shard_bits = (uint8_t)q->state.shard_bits,
         .policy = (uint8_t)q->state.config.policy,
@@ -144,10 +144,10 @@ static const struct group_replica *first_shard(const struct group_replica *r)
 static void send_usage(struct group_replica *r, struct group_msg_USAGE usage)
 {
     struct group_set *s = r->set;
-    struct shard_quota *q = r->lead->quota;
+    struct shard_quota *q = r->lead->shard->quota;
     const struct group_replica *first = first_shard(r);
 
-    r->lead->usage_serial = usage.serial;
+    r->lead->shard->usage_serial = usage.serial;
     q->sent = usage;
     q->sent_ms = s->now_ms;
     q->overdue_ms =
@@ -167,7 +167,7 @@ static void send_usage(struct group_replica *r, struct group_msg_USAGE usage)
 
 static bool is_urgent(const struct group_lead *l, const struct group_msg_USAGE *now)
 {
-    const struct shard_quota *q = l->quota;
+    const struct shard_quota *q = l->shard->quota;
     const struct group_msg_USAGE *sent = &q->sent;
     uint64_t step = window_of(q) / 2, freed = sent->bytes - group_min(sent->bytes, now->bytes);
     /* The client of a delete may write to another shard next, and expects room there. */
@@ -181,7 +181,7 @@ static bool is_urgent(const struct group_lead *l, const struct group_msg_USAGE *
 
 static uint64_t report_due_ms(const struct group_replica *r, const struct group_msg_USAGE *now)
 {
-    const struct shard_quota *q = r->lead->quota;
+    const struct shard_quota *q = r->lead->shard->quota;
     uint64_t heartbeat_ms = shard_ledger_heartbeat_ms(r->set);
 
     if (is_urgent(r->lead, now))
@@ -197,7 +197,7 @@ static uint64_t report_due_ms(const struct group_replica *r, const struct group_
 uint64_t shard_quota_turn(struct group_replica *r)
 {
     struct group_lead *l = r->lead;
-    struct shard_quota *q = l->quota;
+    struct shard_quota *q = l->shard->quota;
     uint64_t now_ms = r->set->now_ms;
 
     if (q->phase == QUOTA_REQUESTING && now_ms >= q->deadline_ms)
@@ -221,23 +221,23 @@ static void stop(struct group_replica *r)
 {
     struct group_lead *l = r->lead;
 
-    l->quota->state.config.maxmemory = 0;
+    l->shard->quota->state.config.maxmemory = 0;
     send_usage(r, usage_of(r));
     wake_sessions(l);
-    free(l->quota);
-    l->quota = NULL;
+    free(l->shard->quota);
+    l->shard->quota = NULL;
     l->data.quota = (struct data_quota){.shared = l->data.quota.shared};
 }
 
 /* After FLUSHDB, a split or new settings, all that the ledger has said is void. */
 static void start_over(struct group_lead *l)
 {
-    struct shard_quota *q = l->quota;
+    struct shard_quota *q = l->shard->quota;
 
     if (q->phase != QUOTA_STEADY)
         enter(l, QUOTA_STEADY);
     l->data.quota = (struct data_quota){.shared = true, .has_ledger = true};
-    q->valid_serial = l->usage_serial + 1;
+    q->valid_serial = l->shard->usage_serial + 1;
     q->grown_limit = 0;
     q->evict_number++; /* so the ledgers wait for no EVICT that is on its way */
     /* No grant comes while the shards count their keys after a split. */
@@ -254,28 +254,29 @@ static bool follow_state(struct group_batch *b)
     struct group_lead *l = b->lead;
 
     if (b->shared.phase == DATA_STATE_UNKNOWN)
-        return l->quota != NULL;
+        return l->shard->quota != NULL;
     if (state->config.maxmemory == 0 || state->shard_bits == 0 || !l->data.quota.shared) {
-        if (l->quota != NULL)
+        if (l->shard->quota != NULL)
             stop(b->replica);
         return false;
     }
-    if (l->quota == NULL && (l->quota = calloc(1, sizeof *l->quota)) == NULL)
+    if (l->shard->quota == NULL && (l->shard->quota = calloc(1, sizeof *l->shard->quota)) == NULL)
         return false;
-    struct shard_quota *q = l->quota;
+    struct shard_quota *q = l->shard->quota;
     bool same = state->epoch == q->state.epoch && state->shard_bits == q->state.shard_bits &&
                 state->config.maxmemory == q->state.config.maxmemory &&
                 state->config.policy == q->state.config.policy;
 
     q->state = *state;
     /* Another shard may already count what a prepared transaction moves there. */
-    q->bytes = state->bytes - group_min(state->bytes, l->locks != NULL ? l->locks->freed_bytes : 0);
+    q->bytes = state->bytes -
+               group_min(state->bytes, l->shard->locks != NULL ? l->shard->locks->freed_bytes : 0);
     if (!same)
         start_over(l);
     q->grown = l->data.quota.grown_bytes;
     if (l->data.quota.evict_bytes == 0 && q->evicted != q->evict_number) {
         q->evicted = q->evict_number;
-        q->evicted_serial = l->usage_serial + 1;
+        q->evicted_serial = l->shard->usage_serial + 1;
     }
     return true;
 }
@@ -284,8 +285,8 @@ void shard_quota_end_batch(struct group_batch *b)
 {
     struct group_lead *l = b->lead;
 
-    if (follow_state(b) && l->quota->phase == QUOTA_ANSWERED &&
-        (l->quota->has_tried || l->first_waiting == NULL))
+    if (follow_state(b) && l->shard->quota->phase == QUOTA_ANSWERED &&
+        (l->shard->quota->has_tried || l->first_waiting == NULL))
         enter(l, QUOTA_STEADY);
 }
 
@@ -294,7 +295,7 @@ void shard_quota_end_batch(struct group_batch *b)
 static void throttle(struct group_batch *b, struct group_session *session, uint64_t number,
                      uint64_t bytes)
 {
-    struct shard_quota *q = b->lead->quota;
+    struct shard_quota *q = b->lead->shard->quota;
     /* One grant should cover a pipeline. */
     uint64_t wanted = group_max(
         bytes, group_min(buf_len(&session->items), shard_ledger_slack(q->state.config.maxmemory)));
@@ -306,11 +307,11 @@ static void throttle(struct group_batch *b, struct group_session *session, uint6
     }
     if (bytes > q->wanted) {
         q->wanted = wanted;
-        q->requested_serial = b->lead->usage_serial + 1;
+        q->requested_serial = b->lead->shard->usage_serial + 1;
     }
-    if (session->throttled_number != number)
-        session->throttled_order = ++q->throttles;
-    session->throttled_number = number;
+    if (session->shard->throttled_number != number)
+        session->shard->throttled_order = ++q->throttles;
+    session->shard->throttled_number = number;
     session->throttled = true;
 }
 
@@ -318,7 +319,7 @@ static void throttle(struct group_batch *b, struct group_session *session, uint6
  * same room. One whose room is gone starts again, and is then refused like any other write. The oldest always goes on. */
 static void admit_intent(struct group_lead *l, struct shard_id id, uint64_t bytes)
 {
-    struct shard_quota *q = l->quota;
+    struct shard_quota *q = l->shard->quota;
     struct shard_owner *owner = shard_locks_find(l, id);
     uint64_t maxmemory = q->state.config.maxmemory, promised = 0;
     uint64_t free_bytes =
@@ -329,7 +330,7 @@ static void admit_intent(struct group_lead *l, struct shard_id id, uint64_t byte
         return;
     if (q->promised_most > room) {
         q->promised_most = 0;
-        SHARD_FOR_OWNERS (other, l->locks) {
+        SHARD_FOR_OWNERS (other, l->shard->locks) {
             uint64_t added = other->state == OWNER_PREPARED ? other->added_bytes : 0;
 
             q->promised_most += added;
@@ -339,17 +340,17 @@ static void admit_intent(struct group_lead *l, struct shard_id id, uint64_t byte
     owner->added_bytes = bytes;
     q->promised_most += bytes;
     if (q->was_full ? owner->had_room : promised > room)
-        shard_locks_wound(l->locks, owner);
+        shard_locks_wound(l->shard->locks, owner);
 }
 
 static void note_fullness(struct group_lead *l)
 {
-    bool full = data_evict_is_full(&l->data, &l->quota->state);
+    bool full = data_evict_is_full(&l->data, &l->shard->quota->state);
 
-    if (full && !l->quota->was_full && l->locks != NULL)
-        SHARD_FOR_OWNERS (owner, l->locks)
+    if (full && !l->shard->quota->was_full && l->shard->locks != NULL)
+        SHARD_FOR_OWNERS (owner, l->shard->locks)
             owner->had_room = true;
-    l->quota->was_full = full;
+    l->shard->quota->was_full = full;
 }
 
 /* Fills in *step if the request is a step of a transaction across shards. */
@@ -377,7 +378,7 @@ bool shard_quota_admit(struct group_batch *b, struct group_session *session,
     /* The ledger waits for a transaction that has locked all shards, so no step may wait ahead of its steps. */
     if (!may_add(request, &step) || !follow_state(b) || whole_writer(l) != NULL)
         return true;
-    struct shard_quota *q = l->quota;
+    struct shard_quota *q = l->shard->quota;
 
     q->has_tried = true;
     note_fullness(l);
@@ -402,7 +403,7 @@ bool shard_quota_admit(struct group_batch *b, struct group_session *session,
 /* A request that has paused has left its session, and steps change the leader's memory. Those make the next write wait. */
 bool shard_quota_confirm(struct group_batch *b)
 {
-    const struct shard_quota *q = b->lead->quota;
+    const struct shard_quota *q = b->lead->shard->quota;
     uint64_t *grown = &b->lead->data.quota.grown_bytes;
 
     if (*grown <= group_max(q->grown, q->grown_limit) || q->phase == QUOTA_ALONE || q->was_full ||
@@ -421,15 +422,15 @@ bool shard_quota_confirm(struct group_batch *b)
 
 static bool is_current(const struct group_lead *l, uint64_t era, uint64_t term, uint64_t serial)
 {
-    return l != NULL && l->quota != NULL && era == l->era && term == l->term &&
-           serial >= l->quota->valid_serial && serial <= l->usage_serial;
+    return l != NULL && l->shard->quota != NULL && era == l->era && term == l->term &&
+           serial >= l->shard->quota->valid_serial && serial <= l->shard->usage_serial;
 }
 
 /* All leaders should follow the same ledger: the first of those that hear the most shards. */
 static bool choose_ledger(struct group_replica *r, const struct node_id *node, uint32_t unheard)
 {
     const struct group_replica *first = first_shard(r);
-    struct shard_quota *q = r->lead->quota;
+    struct shard_quota *q = r->lead->shard->quota;
     uint32_t place = 0;
 
     while (place < first->wanted_count && !node_id_equal(&first->wanted[place], node))
@@ -459,9 +460,9 @@ int shard_quota_on_quota(struct group_replica *r, struct group_peer from,
         return -ERR_FORMAT;
     if (!is_current(l, m->era, m->term, m->serial) ||
         !choose_ledger(r, &r->set->view->members[from.member].id, m->unheard) ||
-        m->serial < l->quota->answered_serial)
+        m->serial < l->shard->quota->answered_serial)
         return 0;
-    struct shard_quota *q = l->quota;
+    struct shard_quota *q = l->shard->quota;
 
     q->answered_serial = m->serial;
     l->data.quota.other_bytes = m->other_bytes;
@@ -494,9 +495,9 @@ void shard_quota_on_evict(struct group_replica *r, const struct group_msg_EVICT 
     struct group_lead *l = r->lead;
 
     /* While leaders change their ledger, two ledgers can ask for the same excess. */
-    if (!is_current(l, m->era, m->term, m->serial) || m->serial < l->quota->evicted_serial)
+    if (!is_current(l, m->era, m->term, m->serial) || m->serial < l->shard->quota->evicted_serial)
         return;
-    struct shard_quota *q = l->quota;
+    struct shard_quota *q = l->shard->quota;
 
     /* Only a batch confirms it, even if it is empty or a duplicate. That shows the ledger that the shard works. */
     l->sweep_due_ms = 0;

@@ -1,7 +1,7 @@
 /* Shard 0's report of the transactions that forced recoveries have torn, and the commands for it. See shard_history.h. */
 #include "core/linearizable/data/data_call.h"
-#include "core/linearizable/group/group_shard.h"
 #include "core/linearizable/shard/shard_history.h"
+#include "core/linearizable/shard/shard_impl.h"
 
 struct slice shard_report_encode(const struct shard_report *report, uint8_t out[SHARD_REPORT_MAX])
 {

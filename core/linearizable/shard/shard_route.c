@@ -48,7 +48,7 @@ struct shard_pipeline {
 
 struct target {
     uint32_t bits, shard;
-    struct shard_reach reach;
+    struct group_key_use reach;
     uint32_t script_hash;
 };
 
@@ -133,7 +133,7 @@ static int find_target(struct shard_router *all, struct group_id group, uint32_t
     to->bits = all->set->open_bits[group_database(group)];
     to->shard = NO_SHARD;
     to->script_hash = 0;
-    int rc = shard_keys_visit(request, flags, add_key, to, &to->reach);
+    int rc = group_keys_visit(request, flags, add_key, to, &to->reach);
 
     if (to->bits == 0) {
         to->shard = 0;
@@ -226,6 +226,7 @@ static int send(struct shard_router *all, struct shard_pipeline *p, const struct
 {
     struct group_set *s = all->set;
     struct group_id group = group_of_shard(p->database, to->shard != ACROSS ? to->shard : 0);
+    struct group_forwarder *f = &s->forwarders[group.number];
     struct group_pipeline *pipeline = NULL;
 
     if (must_wait(p, to, flags))
@@ -244,7 +245,7 @@ static int send(struct shard_router *all, struct shard_pipeline *p, const struct
             (struct group_pipeline){0}; /* another connection may get it before the answer */
     } else if (rc == 0) {
         if (pipeline != NULL)
-            group_forwarder_mark_last(&s->forwarders[group.number], (uint32_t)p->name);
+            group_forwarder_pending(f, f->end - 1)->pipeline_id = (uint32_t)p->name;
         p->stays = (p->sent > 0 && p->stays) || to->reach.unforeseen || s->ordered[p->database];
         p->shard = to->shard;
         p->bits = to->bits;

@@ -2,8 +2,9 @@
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_ROUTER_H
 #define CLOCKWISE_CORE_SHARD_SHARD_ROUTER_H
 
-#include "core/linearizable/group/group_shard.h"
+#include "core/linearizable/group/group_keys.h"
 #include "core/linearizable/shard/shard_budget.h"
+#include "core/linearizable/shard/shard_impl.h"
 #include "core/linearizable/shard/shard_rows.h"
 #include "core/protocol.h"
 
@@ -87,20 +88,6 @@ static inline uint64_t shard_token(uint64_t serial, uint32_t shard)
 {
     return serial << LIMIT_SHARD_BITS | shard;
 }
-
-/* shard_keys.c: what a request names. It may be garbage. */
-struct shard_reach {
-    bool all;            /* a command uses all keys */
-    bool watches;        /* it has the watches of a transaction */
-    bool no_touch;       /* see DATA_REQUEST_NO_TOUCH */
-    bool values;         /* a command may use the value of a key */
-    bool unforeseen;     /* a command may use keys that it does not name */
-    struct slice script; /* the text or name of the last script, or the last pattern of SORT */
-};
-
-/* Calls `visit` for each key. 0 or -ERR_NOMEM. */
-int shard_keys_visit(struct slice request, uint32_t flags, void (*visit)(void *, struct slice),
-                     void *arg, struct shard_reach *reach);
 
 /* shard_route.c */
 void shard_route_turn(struct shard_router *all);

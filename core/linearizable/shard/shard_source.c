@@ -32,23 +32,26 @@ static void enter(struct shard_source *source, enum shard_source_state next)
 
 void shard_source_end(struct group_lead *l)
 {
-    if (l->source != NULL)
-        enter(l->source, SOURCE_IDLE);
-    free(l->source);
-    l->source = NULL;
+    if (l->shard->source != NULL) {
+        l->row_observers--;
+        enter(l->shard->source, SOURCE_IDLE);
+    }
+    free(l->shard->source);
+    l->shard->source = NULL;
 }
 
 void shard_source_note(struct group_batch *b, struct slice key, size_t value_len)
 {
-    if (shard_source_is_abandoned(b, b->lead->source->heard_ms))
+    if (shard_source_is_abandoned(b, b->lead->shard->source->heard_ms))
         shard_source_end(b->lead);
     else
-        group_copy_note(&b->lead->source->copy, key, value_len);
+        group_copy_note(&b->lead->shard->source->copy, key, value_len);
 }
 
 bool shard_source_is_copying(const struct group_batch *b)
 {
-    return b->lead->source != NULL && !shard_source_is_abandoned(b, b->lead->source->heard_ms);
+    return b->lead->shard->source != NULL &&
+           !shard_source_is_abandoned(b, b->lead->shard->source->heard_ms);
 }
 
 static void start_source(struct group_batch *b, struct data_txn *txn, const struct shard_step *step)
@@ -56,23 +59,24 @@ static void start_source(struct group_batch *b, struct data_txn *txn, const stru
     struct group_lead *l = b->lead;
 
     shard_source_end(l);
-    if ((l->source = malloc(sizeof *l->source)) == NULL) {
+    if ((l->shard->source = malloc(sizeof *l->shard->source)) == NULL) {
         data_txn_fail(txn, -ERR_NOMEM);
         return;
     }
-    l->source->state = SOURCE_IDLE;
-    l->source->run = step->id;
-    l->source->page = 0;
-    l->source->heard_ms = b->set->now_ms;
-    group_copy_start(&l->source->copy, txn, GROUP_COPY_SPLIT,
+    l->row_observers++;
+    l->shard->source->state = SOURCE_IDLE;
+    l->shard->source->run = step->id;
+    l->shard->source->page = 0;
+    l->shard->source->heard_ms = b->set->now_ms;
+    group_copy_start(&l->shard->source->copy, txn, GROUP_COPY_SPLIT,
                      l->data.shard | 1u << (step->bits - 1), (uint32_t)step->bits);
-    enter(l->source, SOURCE_SCANNING);
+    enter(l->shard->source, SOURCE_SCANNING);
 }
 
 static void send_page(struct group_batch *b, struct data_txn *txn, struct shard_page_info *info,
                       struct resp_out *reply)
 {
-    struct shard_source *source = b->lead->source;
+    struct shard_source *source = b->lead->shard->source;
     struct group_page page = {0};
 
     source->page++;
@@ -126,7 +130,7 @@ void shard_source_page(struct group_batch *b, struct data_txn *txn, const struct
     group_txn_store_shared_rows(b, txn);
     if (step->number == 0)
         start_source(b, txn, step);
-    const struct shard_source *source = b->lead->source;
+    const struct shard_source *source = b->lead->shard->source;
 
     /* A page of another run, after a lost page or after a flush would leave a change out of the copy. */
     if (source == NULL || !shard_id_equal(source->run, step->id) ||

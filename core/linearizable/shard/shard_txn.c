@@ -291,12 +291,12 @@ static void declare_key(void *txn, struct slice name)
 int shard_txn_start_request(struct shard_txn *t, uint64_t token, uint32_t flags,
                             struct slice request)
 {
-    struct shard_reach reach = {0};
+    struct group_key_use reach = {0};
 
     if (request.len > LIMIT_GROUP_REQUEST)
         group_set_expect_pause(t->all->set);
     if (buf_append(&t->request, request.data, request.len) != 0 ||
-        shard_keys_visit(request, flags, declare_key, t, &reach) != 0)
+        group_keys_visit(request, flags, declare_key, t, &reach) != 0)
         t->failure = -ERR_NOMEM;
     t->all->request_bytes[t->database] += buf_len(&t->request);
     t->token = token;
@@ -375,8 +375,8 @@ static void start_admitted(struct shard_txn *t)
     t->started_ms = t->all->set->now_ms;
     if (t->wait == NULL)
         t->age_ms = t->all->set->wall_ms;
-    if (shard_keys_visit(buf_slice(&t->request), t->flags, declare_key, t,
-                         &(struct shard_reach){0}) != 0)
+    if (group_keys_visit(buf_slice(&t->request), t->flags, declare_key, t,
+                         &(struct group_key_use){0}) != 0)
         t->failure = -ERR_NOMEM;
     if (t->lock_flags & SHARD_ALL)
         shard_step_want_all(t);

@@ -1,5 +1,4 @@
-/* Loads the rows of a backup into a linearizable database. Pure. core/linearizable/value/ implements this, because the
- * check needs every type.
+/* Loads the rows of a backup into a linearizable database. Pure.
  *
  * BEGIN empties the database and sets `loading` in the state row. Until COMMIT, every command but FLUSHDB
  * fails with LOADING. The rows arrive under the next epoch, where no command looks. COMMIT checks them, in as

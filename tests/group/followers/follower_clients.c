@@ -2,6 +2,7 @@
  * their tokens to each other. */
 #include "tests/group/followers/followers.h"
 
+#include "core/linearizable/shard/shard_client.h"
 #include "core/ring/position.h"
 
 #include <stdio.h>

@@ -5,6 +5,7 @@
 #include "tests/group/placement/datacenters.h"
 
 #include "core/linearizable/group/group_failover.h"
+#include "core/linearizable/shard/shard_client.h"
 #include "tests/group/sharded.h"
 
 #include <stdio.h>

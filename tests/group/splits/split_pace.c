@@ -4,7 +4,7 @@
 
 #include "core/linearizable/copy/group_copy.h"
 #include "core/linearizable/data/data_split.h"
-#include "core/linearizable/group/group_shard.h"
+#include "core/linearizable/shard/shard_impl.h"
 
 static struct {
     size_t page_bytes;   /* 0: as the product has them */

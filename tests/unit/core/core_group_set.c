@@ -2,6 +2,7 @@
 #include "core/linearizable/group/group_set.h"
 
 #include "core/linearizable/data/data_request.h"
+#include "core/linearizable/dispatch/group_dispatch.h"
 #include "core/linearizable/group/group_msg.h"
 #include "core/protocol.h"
 
@@ -103,7 +104,7 @@ static void turn(struct group_set *set, struct memory_disk *disk)
     host.now_ms++;
     group_set_clock(set, host.now_ms, host.now_ms + host.ahead_ms);
     host.appended_bytes = host.applied_rows = 0;
-    group_set_turn(set);
+    group_dispatch_turn(set);
     if (host.appended_bytes > host.most_bytes)
         host.most_bytes = host.appended_bytes;
     if (host.applied_rows > host.most_rows)
@@ -117,7 +118,7 @@ static void turn(struct group_set *set, struct memory_disk *disk)
     }
     host.opening = false;
     while (memory_disk_work(disk))
-        group_set_wake(set, group_id(1));
+        group_dispatch_wake(set, group_id(1));
 }
 
 /* The only voter of database 1, in a cluster of two nodes that speak this protocol. */
@@ -150,7 +151,7 @@ static struct group_set *start_leader(uint8_t protocol, struct memory_disk **dis
                                     1, 1, &stored),
                      0);
     *disk = memory_disk_new(&stored, &(struct memory_disk_options){0});
-    assert_int_equal(group_set_open(&set, &options, &hooks, 0), 0);
+    assert_int_equal(group_dispatch_open(&set, &options, &hooks, 0), 0);
     group_set_view(set, &view, &index);
     while (group_set_leader(set, group_of(1)) != 0 && host.now_ms < 1000)
         turn(set, *disk);
@@ -189,7 +190,7 @@ static void a_leader_pings_during_a_request_that_outlasts_the_election_timeout(v
     assert_true(host.replied);
     assert_true(host.now_ms - started_ms > ELECTION_MS);
     assert_in_range(host.longest_silence_ms, 1, ELECTION_MS / 2);
-    group_set_close(set);
+    group_dispatch_close(set);
     memory_disk_free(disk);
 }
 
@@ -212,9 +213,9 @@ static void push_many(uint8_t protocol)
     submit(set, 0, 2, argv, ":20000\r\n");
     for (int i = 0; i < 1000; i++)
         turn(set, disk);
-    group_set_status(set, group_id(1), &status);
+    group_dispatch_status(set, group_id(1), &status);
     assert_true(host.replied && status.applied == status.last_index && status.keys == 1);
-    group_set_close(set);
+    group_dispatch_close(set);
     memory_disk_free(disk);
 }
 
@@ -262,14 +263,14 @@ static void keys_that_a_scan_saw_expired_stay_gone_when_the_time_steps_back(void
     }
     host.ahead_ms = 200000000;
     call(set, disk, 0, (char[]){"keys *"}, "*0\r\n");
-    group_set_status(set, group_id(1), &status);
+    group_dispatch_status(set, group_id(1), &status);
     assert_true(status.keys > 2000);
     host.ahead_ms = 0;
     call(set, disk, GROUP_WRITE, (char[]){"set lock x ex 100"}, "+OK\r\n");
     call(set, disk, 0, (char[]){"keys *"}, "*1\r\n$4\r\nlock\r\n");
     host.ahead_ms = 200000;
     call(set, disk, 0, (char[]){"exists lock"}, ":0\r\n");
-    group_set_close(set);
+    group_dispatch_close(set);
     memory_disk_free(disk);
 }
 
@@ -283,7 +284,7 @@ static void the_time_does_not_step_back_while_a_member_would_refuse_that(void **
     call(set, disk, GROUP_WRITE, (char[]){"set lock x ex 100"}, "+OK\r\n");
     host.ahead_ms = 0;
     call(set, disk, 0, (char[]){"ttl lock"}, ":100\r\n");
-    group_set_close(set);
+    group_dispatch_close(set);
     memory_disk_free(disk);
 }
 
@@ -308,7 +309,7 @@ static void overwritten_values_are_freed_as_fast_as_they_are_written(void **stat
     for (unsigned turns = 0; turns < 1000; turns++)
         turn(set, disk);
     assert_true(disk->live.rows.count < sizeof value / DATA_CHUNK + 10);
-    group_set_close(set);
+    group_dispatch_close(set);
     memory_disk_free(disk);
 }
 
@@ -327,7 +328,7 @@ static void the_timeout_of_a_large_request_starts_when_it_has_been_copied(void *
         assert_true(turns < 10000);
         turn(set, disk);
     }
-    group_set_close(set);
+    group_dispatch_close(set);
     memory_disk_free(disk);
 }
 
@@ -352,13 +353,13 @@ static void an_empty_request_is_garbage_at_the_end_of_a_message_too(void **state
         buf_clear(&message);
         assert_int_equal(group_msg_encode(&message, &m), 0);
         assert_int_equal(
-            group_set_receive(set, 0, 0, slice_of(buf_head(&message), buf_len(&message))),
+            group_dispatch_receive(set, 0, 0, slice_of(buf_head(&message), buf_len(&message))),
             expected);
         assert_non_null(group_msg_add_item(&requests, 0, 0));
     }
     buf_free(&requests);
     buf_free(&message);
-    group_set_close(set);
+    group_dispatch_close(set);
     memory_disk_free(disk);
 }
 

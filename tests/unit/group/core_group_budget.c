@@ -2,6 +2,7 @@
 #include "core/linearizable/group/group_set.h"
 
 #include "core/linearizable/data/data_request.h"
+#include "core/linearizable/dispatch/group_dispatch.h"
 #include "core/protocol.h"
 
 /* NOLINTBEGIN(bugprone-suspicious-include) */
@@ -93,7 +94,7 @@ static void run(unsigned turns)
     while (turns-- > 0) {
         host.now_ms++;
         group_set_clock(host.set, host.now_ms, host.now_ms);
-        group_set_turn(host.set);
+        group_dispatch_turn(host.set);
         for (struct database *d = FIRST; d < END; d++) {
             if (d->opening) {
                 d->disk = *memory_disk_open(d->memory);
@@ -105,7 +106,7 @@ static void run(unsigned turns)
             }
             d->opening = false;
             while (memory_disk_work(d->memory))
-                group_set_wake(host.set, group_of(number_of(d)));
+                group_dispatch_wake(host.set, group_of(number_of(d)));
         }
     }
 }
@@ -128,7 +129,7 @@ static int submit_set(struct database *d, size_t bytes)
 static void resume_disk(struct database *d)
 {
     d->stuck = false;
-    group_set_wake(host.set, group_of(number_of(d)));
+    group_dispatch_wake(host.set, group_of(number_of(d)));
 }
 
 static unsigned all_replies(void)
@@ -167,7 +168,7 @@ static int begin(void **state)
     assert_int_equal(raft_bootstrap(&(struct raft_member){.node = view.members[0].id, .voter = 1},
                                     1, 1, &stored),
                      0);
-    assert_int_equal(group_set_open(&host.set, &options, &hooks, 0), 0);
+    assert_int_equal(group_dispatch_open(&host.set, &options, &hooks, 0), 0);
     group_set_view(host.set, &view, &index);
     for (struct database *d = FIRST; d < END; d++) {
         d->memory = memory_disk_new(&stored, &(struct memory_disk_options){0});
@@ -185,7 +186,7 @@ static int begin(void **state)
 static int end(void **state)
 {
     (void)state;
-    group_set_close(host.set);
+    group_dispatch_close(host.set);
     for (struct database *d = FIRST; d < END; d++) {
         memory_disk_free(d->memory);
     }

@@ -4,6 +4,7 @@
 #include "base/hash.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/data/data_row.h"
+#include "core/linearizable/dispatch/group_dispatch.h"
 #include "core/protocol.h"
 
 /* NOLINTBEGIN(bugprone-suspicious-include) */
@@ -120,7 +121,7 @@ static void run(unsigned ms)
     while (ms-- > 0) {
         host.now_ms++;
         group_set_clock(host.set, host.now_ms, host.now_ms);
-        group_set_turn(host.set);
+        group_dispatch_turn(host.set);
         if (host.opening) {
             host.disk = *memory_disk_open(host.memory);
             host.get = host.disk.get;
@@ -129,7 +130,7 @@ static void run(unsigned ms)
         }
         host.opening = false;
         while (memory_disk_work(host.memory))
-            group_set_wake(host.set, group_id(1));
+            group_dispatch_wake(host.set, group_id(1));
     }
 }
 
@@ -137,7 +138,7 @@ static void end_fetch(uint32_t i, bool evicted)
 {
     for (uint32_t m = host.fetches[i].first; m < host.fetches[i].end; m++)
         host.missed[m].resident = !evicted;
-    group_set_fetched(host.set, host.fetches[i].token, false);
+    group_dispatch_fetched(host.set, host.fetches[i].token, false);
     run(5);
 }
 
@@ -194,7 +195,7 @@ static int begin(void **state)
                                     1, 1, &stored),
                      0);
     host.memory = memory_disk_new(&stored, &(struct memory_disk_options){0});
-    assert_int_equal(group_set_open(&host.set, &options, &hooks, 0), 0);
+    assert_int_equal(group_dispatch_open(&host.set, &options, &hooks, 0), 0);
     group_set_view(host.set, &view, &index);
     for (unsigned n = 0; n < KEYS; n++)
         submit(0, GROUP_WRITE, "set k%u %u", n);
@@ -211,7 +212,7 @@ static int begin(void **state)
 static int end(void **state)
 {
     (void)state;
-    group_set_close(host.set);
+    group_dispatch_close(host.set);
     memory_disk_free(host.memory);
     return 0;
 }
@@ -308,7 +309,7 @@ static void cached_reads_pass_a_cold_request_of_another_connection_only(void **s
     expect("");
     end_fetch(0, false);
     expect("+OK $1 x :2 $2 xz ");
-    assert_int_equal(group_set_pending(host.set), 0);
+    assert_int_equal(group_dispatch_pending(host.set), 0);
 }
 
 static void a_write_takes_effect_once_however_often_it_is_executed(void **state)

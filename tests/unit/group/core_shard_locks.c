@@ -16,6 +16,8 @@ static struct group_set set;
 static struct group_lead lead;
 static struct group_replica replica;
 static struct group_session session;
+static struct shard_lead shard_lead;
+static struct shard_session shard_session;
 
 static void ignore_event(void *context, struct group_id group, enum group_event event)
 {
@@ -46,7 +48,7 @@ static int request_lock(uint64_t age, enum data_lock_request what, uint64_t key)
 
 static void finish(uint64_t age)
 {
-    shard_locks_enter(lead.locks, find(age), OWNER_ENDED);
+    shard_locks_enter(shard_lead.locks, find(age), OWNER_ENDED);
 }
 
 /* The request has waited for the first key, so it has an age. An older transaction still reads the third. */
@@ -54,14 +56,16 @@ static int begin(void **state)
 {
     (void)state;
     set = (struct group_set){.host.event = ignore_event, .turns = {1, due}};
-    lead = (struct group_lead){0};
+    shard_lead = (struct shard_lead){0};
+    shard_session = (struct shard_session){0};
+    lead = (struct group_lead){.shard = &shard_lead};
     replica = (struct group_replica){.set = &set, .lead = &lead};
-    session = (struct group_session){.id = 2};
+    session = (struct group_session){.id = 2, .shard = &shard_session};
     assert_int_equal(request_lock(OLDEST, DATA_LOCK_READ, FIRST), 0);
     assert_int_equal(request_lock(OLDER, DATA_LOCK_READ, THIRD), 0);
     assert_int_equal(request_lock(REQUEST, DATA_LOCK_WRITE, FIRST), -ERR_LOCKED);
     finish(OLDEST);
-    assert_false(session.lock_owner->waits);
+    assert_false(shard_session.lock_owner->waits);
     return 0;
 }
 
@@ -87,10 +91,10 @@ static void check_that_the_victim_waits(enum data_lock_request what)
     assert_int_equal(execute_request(), -ERR_LOCKED);
     assert_null(find(YOUNGER));
     assert_int_equal(request_lock(YOUNGER, what, SECOND), -ERR_LOCKED);
-    assert_true(session.lock_owner->waits);
+    assert_true(shard_session.lock_owner->waits);
 
     finish(OLDER);
-    assert_false(session.lock_owner->waits);
+    assert_false(shard_session.lock_owner->waits);
     assert_int_equal(execute_request(), 0);
     assert_true(find(YOUNGER)->waits);
 

@@ -4,7 +4,8 @@
  * right on average. Each turn that counts has one later request sampled. */
 #include "base/hash.h"
 #include "core/linearizable/data/data_request.h"
-#include "core/linearizable/shard/shard_router.h"
+#include "core/linearizable/group/group_batch.h"
+#include "core/linearizable/group/group_keys.h"
 #include "core/ring/position.h"
 
 #include <stdlib.h>
@@ -28,7 +29,7 @@ struct window {
     struct vote key, tag;
 };
 
-struct shard_utilization {
+struct group_meter {
     uint64_t turned_ms, requests; /* after the last turn */
     bool in_batch;                /* likewise: a batch was open, so that other requests waited */
     uint64_t busy_since_ms;       /* all finished windows since then were busy */
@@ -66,11 +67,11 @@ static void take_first(void *arg, struct slice key)
         *first = key;
 }
 
-void shard_utilization_sample(struct group_lead *l, const struct group_item *request)
+void group_utilization_sample(struct group_lead *l, const struct group_item *request)
 {
     struct window *w = &l->utilization->window;
     struct slice bytes = request->bytes, key = {0}, step;
-    struct shard_reach reach;
+    struct group_key_use reach;
 
     w->samples++;
     if (request->tag & GROUP_BLOCKS &&
@@ -80,7 +81,7 @@ void shard_utilization_sample(struct group_lead *l, const struct group_item *req
         return;
     if (bytes.len <= PARSED_BYTES && bytes.len > 0 &&
         (request->tag & GROUP_SCRIPT || bytes.data[0] != DATA_REQUEST_SHARD))
-        (void)shard_keys_visit(bytes, request->tag, take_first, &key, &reach);
+        (void)group_keys_visit(bytes, request->tag, take_first, &key, &reach);
     if (key.data == NULL)
         return;
     vote_for(&w->key, key, key);
@@ -99,8 +100,7 @@ static bool is_hot(const struct window *w, const struct vote *v)
     return w->samples >= SAMPLES_LEAST && 2 * v->hits > w->samples;
 }
 
-static void end_window(const struct group_set *s, struct shard_utilization *utilization,
-                       uint64_t now_ms)
+static void end_window(const struct group_set *s, struct group_meter *utilization, uint64_t now_ms)
 {
     const struct window *w = &utilization->window;
     const struct vote *hot = is_hot(w, &w->key) ? &w->key : &w->tag;
@@ -120,17 +120,17 @@ static void end_window(const struct group_set *s, struct shard_utilization *util
     utilization->window = (struct window){.began_ms = now_ms};
 }
 
-void shard_utilization_note_turn(struct group_replica *r, uint64_t began_ms)
+void group_utilization_note_turn(struct group_replica *r, uint64_t began_ms)
 {
     struct group_lead *l = r->lead;
-    struct shard_utilization *utilization = l->utilization;
+    struct group_meter *utilization = l->utilization;
     uint64_t now_ms = group_clock_ms(r->set);
 
     ASSERT(window_ms(r->set) > 0 && now_ms >= began_ms);
     if (utilization == NULL) {
         if ((l->utilization = utilization = malloc(sizeof *utilization)) == NULL)
             return;
-        *utilization = (struct shard_utilization){
+        *utilization = (struct group_meter){
             .requests = r->requests, .busy_since_ms = began_ms, .window.began_ms = began_ms};
     }
     uint64_t busy_ms = now_ms - (utilization->in_batch ? utilization->turned_ms : began_ms);
@@ -147,9 +147,9 @@ void shard_utilization_note_turn(struct group_replica *r, uint64_t began_ms)
         end_window(r->set, utilization, now_ms);
 }
 
-void shard_utilization_status(const struct group_replica *r, struct group_utilization *out)
+void group_utilization_status(const struct group_replica *r, struct group_utilization *out)
 {
-    const struct shard_utilization *utilization = r->lead->utilization;
+    const struct group_meter *utilization = r->lead->utilization;
 
     /* An idle leader may have no turn that would end its window. */
     if (utilization != NULL &&

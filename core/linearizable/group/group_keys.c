@@ -1,8 +1,9 @@
 /* The keys that an encoded request names (core/linearizable/data/data_request.h). Safety does not depend on the keys, because
  * shards and coordinators check each key that a command uses. */
+#include "core/linearizable/group/group_keys.h"
+#include "base/err.h"
 #include "core/command/command_keys.h"
 #include "core/linearizable/data/data_request.h"
-#include "core/linearizable/shard/shard_router.h"
 
 #define FEW_ARGUMENTS 16
 
@@ -10,7 +11,7 @@ struct visitor {
     void (*visit)(void *, struct slice);
     void *arg;
     bool writes;
-    struct shard_reach *reach;
+    struct group_key_use *reach;
 };
 
 static void visit_arguments(const struct visitor *v, uint32_t argc, const struct slice *argv)
@@ -69,15 +70,15 @@ static int visit_command(const struct visitor *v, struct slice *rest, bool only_
     return rc;
 }
 
-int shard_keys_visit(struct slice request, uint32_t flags, void (*visit)(void *, struct slice),
-                     void *arg, struct shard_reach *reach)
+int group_keys_visit(struct slice request, uint32_t flags, void (*visit)(void *, struct slice),
+                     void *arg, struct group_key_use *reach)
 {
     const struct visitor v = {visit, arg, flags & GROUP_WRITE, reach};
     struct slice head, key;
     uint64_t watches = 0;
     int rc = 0;
 
-    *reach = (struct shard_reach){.values = true};
+    *reach = (struct group_key_use){.values = true};
     if ((flags & GROUP_SCRIPT && !varint_take_string(&request, &head)) ||
         !slice_take(&request, 2, &head) ||
         (head.data[0] == DATA_REQUEST_EXEC && !varint_take(&request, &watches)))

@@ -1,8 +1,9 @@
-/* What a group set calls in ../shard/. For the files of these two folders only. */
-#ifndef CLOCKWISE_CORE_GROUP_GROUP_SHARD_H
-#define CLOCKWISE_CORE_GROUP_GROUP_SHARD_H
+/* The inside of this folder, as far as its own files, ../follower/ and ../dispatch/ share it. */
+#ifndef CLOCKWISE_CORE_SHARD_SHARD_IMPL_H
+#define CLOCKWISE_CORE_SHARD_SHARD_IMPL_H
 
-#include "core/linearizable/group/group_batch.h"
+#include "core/linearizable/shard/shard_client.h"
+#include "core/linearizable/shard/shard_lead.h"
 
 /* shard_router.c: the requests that this worker routes and coordinates. */
 void shard_close(struct group_set *s);
@@ -12,6 +13,11 @@ uint64_t shard_turn(struct group_set *s);
 uint32_t shard_pending(const struct group_set *s);
 /* The outcome of a request of a control session. */
 void shard_on_reply(struct group_set *s, uint64_t token, int status, struct slice reply);
+
+/* shard_reroute.c: hooks of struct group_router. */
+void shard_reroute_on_map_changed(struct group_set *s, uint32_t database, uint8_t old_bits);
+void shard_reroute_on_request_ending(struct group_set *s, struct group_forwarder *f,
+                                     uint64_t number, int status);
 
 /* shard_route.c. The first is called before the host gets the outcome of a request of a pipeline. */
 void shard_route_on_reply(struct group_set *s, uint32_t pipeline_id);
@@ -76,15 +82,10 @@ bool shard_inquiry_postpones_trim(const struct group_replica *r);
 /* shard_report.c. The replica is of shard 0, and its rows are usable. */
 void shard_report_status(const struct group_replica *r, struct group_recovery_status *out);
 
-/* shard_utilization.c. The replica leads. The first is called after each of its turns. */
-void shard_utilization_note_turn(struct group_replica *r, uint64_t began_ms);
-void shard_utilization_sample(struct group_lead *l, const struct group_item *request);
-void shard_utilization_status(const struct group_replica *r, struct group_utilization *out);
-
 /* shard_quota.c: a leader's part of maxmemory. The first three are needed only while this is true. */
 static inline bool shard_quota_applies(const struct group_batch *b)
 {
-    return b->lead->quota != NULL ||
+    return b->lead->shard->quota != NULL ||
            (b->shared.state.config.maxmemory != 0 && b->shared.state.shard_bits != 0);
 }
 /* May the session's oldest request run? If not, the session is woken later. */
@@ -93,7 +94,7 @@ bool shard_quota_admit(struct group_batch *b, struct group_session *session,
 /* The current request has succeeded. False if it has added too much: it must be undone, and wait likewise. */
 bool shard_quota_confirm(struct group_batch *b);
 void shard_quota_end_batch(struct group_batch *b);
-/* Needs lead->quota. Returns when to call it again. */
+/* Needs lead->shard->quota. Returns when to call it again. */
 uint64_t shard_quota_turn(struct group_replica *r);
 void shard_quota_on_evict(struct group_replica *r, const struct group_msg_EVICT *m);
 /* 0 or -ERR_FORMAT, as is the next. */
@@ -104,7 +105,7 @@ int shard_quota_on_quota(struct group_replica *r, struct group_peer from,
 int shard_ledger_on_usage(struct group_set *s, struct group_peer from,
                           const struct group_msg_USAGE *m);
 
-/* shard_source.c. The first needs lead->source. */
+/* shard_source.c. The first needs lead->shard->source. */
 void shard_source_note(struct group_batch *b, struct slice key, size_t value_len);
 void shard_source_end(struct group_lead *l);
 /* A part of a background step. Returns true while a split needs regular sweeps. */
@@ -115,8 +116,6 @@ int shard_locks_request(void *batch, enum data_lock_request what, struct hash128
 bool shard_locks_is_locked(void *batch, struct hash128 id);
 /* The session's oldest request has ended, or will not be executed. */
 void shard_locks_end_wait(struct group_lead *l, struct group_session *session);
-/* Execute the waiter again after the next release. */
-void shard_locks_park(struct group_lead *l, const struct group_waiter *waiter);
 uint32_t shard_locks_in_doubt(const struct group_lead *l);
 /* Forget all locks. The next batch rebuilds those of intents. */
 void shard_locks_close(struct group_lead *l);
@@ -125,7 +124,7 @@ void shard_locks_close(struct group_lead *l);
 void shard_participant_recover(struct group_batch *b);
 void shard_participant_execute(void *batch, struct data_txn *txn, struct slice body,
                                struct resp_out *reply);
-/* The current request has returned `rc`. Returns true if it is such a step. Needs lead->locks, as do the next three. */
+/* The current request has returned `rc`. Returns true if it is such a step. Needs lead->shard->locks, as do the next three. */
 bool shard_participant_settle(struct group_batch *b, int rc);
 /* A step that has an `owner` stays in the batch, or is undone. */
 void shard_participant_end(struct group_batch *b, bool stays);
