@@ -397,6 +397,7 @@ bool data_change_trim(struct data_txn *txn, uint32_t most)
         retention = retention >> state->shard_bits > SHARD_BYTES_MIN
                         ? retention >> state->shard_bits
                         : SHARD_BYTES_MIN;
+    /* The change stream holds the deleted values, so deletes would free no space. */
     if (is_short)
         retention = retention / SHORT_SHARE < SHORT_BYTES ? retention / SHORT_SHARE : SHORT_BYTES;
     if (is_short && txn->keyspace->leader->out_of_space)

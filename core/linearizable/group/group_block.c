@@ -5,7 +5,10 @@
  *             then those ids, then the request
  *   served    0x02, then the outcome
  *
- * The entry that serves a waiter also changes its row, so any later leader knows the outcome. */
+ * The entry that serves a waiter also changes its row, so any later leader knows the outcome.
+ *
+ * RESUME and CANCEL return that outcome, so no failover, lost message or timeout loses an element. The row stays until
+ * RELEASE, so no waiter is served twice. */
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_effects.h"
@@ -58,6 +61,7 @@ static void recheck(struct group_lead *l, const struct group_session *session, u
         group_waiters_recheck(&l->waiters, slots[slot]);
 }
 
+/* The session's worker may be dead, and must not go on taking elements. A live one resumes its waiters. */
 void group_block_drop(struct group_lead *l, struct group_session *session)
 {
     size_t count;

@@ -168,6 +168,7 @@ void group_blocked_client_cancel(struct group_set *s, struct group_forwarder *f,
     uint8_t *block = group_forwarder_request(f, w->block);
 
     ASSERT(block == NULL || w->busy);
+    /* Otherwise a client that has closed during a failover would take an element at the next leader. */
     if (block != NULL && !w->watches && !GROUP_BUG(CANCELLED_BLOCK_RESENT))
         block[0] = GROUP_STEP_CANCEL;
     w->cancelled = true;

@@ -1,9 +1,10 @@
 /* The leaders of a worker share one budget for what they have executed and not finished: rows that are not applied, and
  * replies that wait for a commit. A leader that finds no room starts no batch.
  *
- * A database that is stuck must not stop the others. So one leader counts with at most half of the budget, and a small
- * floor is always open to each. Beyond their floors, the leaders wait in the order of their arrival. A batch that has
- * started may exceed the budget by any amount. */
+ * A database that is stuck must not stop the others, so one leader counts with at most half of the budget. Two that are
+ * stuck must not stop small requests, so a floor is always open to each. Beyond their floors, the leaders wait in the order
+ * of their arrival. So they do not all hold a large value at once, and none starves. A batch that has started may exceed the
+ * budget, or a larger request would never run. */
 #include "core/linearizable/group/group_lead.h"
 
 #define FLOOR_SHARE 32

@@ -13,7 +13,9 @@
  * A full table forgets the session that wrote longest ago. `horizon` is the latest term in which a
  * forgotten session wrote.
  *
- * Functions return 0, -ERR_CORRUPT, or an error of group_rows.h. */
+ * Functions return 0, -ERR_CORRUPT, or an error of group_rows.h.
+ *
+ * The entry that holds a write also holds its reply. So a write that is repeated after a failover takes effect once. */
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_DEDUP_H
 #define CLOCKWISE_CORE_GROUP_GROUP_DEDUP_H
 

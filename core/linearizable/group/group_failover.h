@@ -5,8 +5,12 @@
  * So a failover has an ID. It travels in the shard map, and is the most significant part of every later era.
  *
  *   1. A worker uses only leaders, replicas and Raft messages whose era has the failover ID of its own map.
+ *      Otherwise a replica could also end before it is fenced, and be deleted like any of an earlier era.
  *   2. A replica with a lower ID is fenced: it does not lead, serve reads or send messages. A forced recovery can start from it.
- *   3. A fenced replica ends at the first message of the new history. Its files are kept for the operator. */
+ *      The old history must not change, or decide transactions of the new one. So a failover covers all shards, even
+ *      those with a majority.
+ *   3. A fenced replica ends at the first message of the new history. Its files are kept for the operator.
+ *      If it ended sooner, an interrupted failover would leave no replica to recover from. */
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_FAILOVER_H
 #define CLOCKWISE_CORE_GROUP_GROUP_FAILOVER_H
 

@@ -423,6 +423,7 @@ int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER
     struct group_item reply;
 
     ASSERT(f->reported <= f->received && f->fresh <= f->end);
+    /* With replies of an earlier attempt, or out of order, a connection's reads could see time run backward. */
     if (m->session_id != f->id || (m->attempt != f->attempt && !GROUP_BUG(OLD_ANSWER)))
         return 0;
     if (m->first > f->floor) {
@@ -456,6 +457,7 @@ int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER
     f->received += m->replies.len;
     f->heard_ms = s->now_ms;
     f->probing = false;
+    /* The count shows a lost WOKEN message, whose client would wait although it has been served. */
     f->restart |= m->woken > f->woken && !GROUP_BUG(WOKEN_NOT_COUNTED);
     group_forwarder_wake(s, f);
     return rest.len == 0 ? 0 : -ERR_FORMAT;

@@ -7,7 +7,10 @@
  *   fragment   0x80 (first), 0x81 (middle) or 0x82 (last), then effects
  *
  * Only configuration entries may lie between the fragments of a batch. Any other entry before the last fragment
- * aborts the batch, and then none of its fragments has an effect. */
+ * aborts the batch, and then none of its fragments has an effect.
+ *
+ * A new leader's first entry is such an entry, so a failover never leaves half of a script's changes. The store begins no
+ * flush between two fragments, or a snapshot, a restart or a forced recovery could start from half of a batch. */
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_FRAGMENT_H
 #define CLOCKWISE_CORE_GROUP_GROUP_FRAGMENT_H
 

@@ -559,6 +559,7 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
     if (session->upload.total > 0 && session->floor > session->upload.number)
         group_upload_end(r->set, session);
     if (m->first > session->end) {
+        /* A later command must not overtake one that was lost. */
         refuse(r, session, true);
     } else if (count == 0) {
         if (awaits_work(r->set, session))

@@ -323,6 +323,7 @@ uint64_t group_set_busy_until_ms(const struct group_set *s)
     return s->busy_until_ms;
 }
 
+/* Without the BUSY message, one long copy would depose the leaders of this worker. */
 void group_set_expect_pause(struct group_set *s)
 {
     if (s->view == NULL)

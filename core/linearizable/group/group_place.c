@@ -73,7 +73,8 @@ static bool rank_dcs(const struct ring_view *view, const struct ring_index *inde
     return true;
 }
 
-/* No data centre gets a majority, and of three none gets half. */
+/* No data centre gets a majority, and of three none gets half.
+ * So two get equally many voters. Otherwise a commit could reach only one, although the operator asked for no loss. */
 static void stretch(const struct ring_index *index, const struct dcs *ranked,
                     struct group_layout *out)
 {
@@ -92,6 +93,8 @@ static void stretch(const struct ring_index *index, const struct dcs *ranked,
     }
 }
 
+/* It ignores which nodes are up, or a cut would move voters. A data centre that joins or leaves gets no voter, because no
+ * quorum may depend on it. */
 void group_place_layout(const struct ring_view *view, const struct ring_index *index,
                         const struct ring_placement *placement, struct group_layout *out)
 {
@@ -104,6 +107,7 @@ void group_place_layout(const struct ring_view *view, const struct ring_index *i
         out->voters[0] = (uint8_t)group_place_locally(view, index, group_of(0), local);
         return;
     }
+    /* A leader that has restarted may not know the remote rings yet. It must not drop their voters. */
     if (home == DATACENTER_NONE || nodes_in(index, home) == 0 ||
         (placement->survive == RING_SURVIVE_DATACENTER && !rank_dcs(view, index, home, &ranked))) {
         *out = (struct group_layout){.home = DATACENTER_NONE};

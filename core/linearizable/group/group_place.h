@@ -98,7 +98,8 @@ static inline uint16_t group_worker_of(struct group_id group, uint16_t workers)
                : 0;
 }
 
-/* Data centres. Every node must come to the same result, so the choice between them goes by their IDs. */
+/* Data centres. Every node must come to the same result, so the choice between them goes by their sizes
+ * and IDs. Their numbers would not do, because each view counts from its own. */
 
 /* The data centre whose voters should lead a database. That is its home, unless the home is not active. DATACENTER_NONE if no
  * data centre is. */

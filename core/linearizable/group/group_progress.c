@@ -17,6 +17,8 @@ void group_progress_note(struct group_replica *r)
         r->set->budget.progress_ms = r->set->now_ms;
 }
 
+/* Only a commit, an applied entry, an undo or a flush that moves counts. Otherwise requests would wait for ever while the
+ * disks hang. */
 void group_progress_update(struct group_replica *r, uint64_t flushed_rows)
 {
     struct group_lead *l = r->lead;
@@ -50,10 +52,12 @@ void group_progress_report(struct group_replica *r, struct group_peer to, bool q
         return;
     uint64_t worked_ms = queued ? s->now_ms : l->progress_ms;
 
+    /* A leader that waits for memory reports the progress of its holders, or back-pressure would end in timeouts. */
     if (l->wants_to_grow && s->grower != NULL)
         worked_ms = group_max(worked_ms, s->grower->lead->progress_ms);
     if (r->share.queued)
         worked_ms = group_max(worked_ms, s->budget.progress_ms);
+    /* A leader that is cut off must not delay its clients' errors. */
     if (!GROUP_BUG(PROGRESS_WITHOUT_MAJORITY))
         worked_ms = group_min(worked_ms, raft_majority_heard_ms(r->raft));
     ASSERT(worked_ms <= s->now_ms);
@@ -68,6 +72,7 @@ void group_progress_announce(struct group_set *s)
     GROUP_FOR_DUE (g, &s->pinging, 0, 0) {
         struct group_replica *r = &s->replicas[g.number];
 
+        /* Its followers' answers wait in the sockets too. It must not step down before it has read them. */
         if (r->lead != NULL)
             raft_defer_quorum_check(r->raft, s->announced_ms + group_pause_ms(s));
         for (uint16_t member = 0; group_lead_serves(r) && member < ring_node_count(s->view);

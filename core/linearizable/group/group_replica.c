@@ -254,7 +254,8 @@ void group_replica_damaged(struct group_replica *r)
  *
  * A full follower cannot catch up by the log, even after clients have deleted all keys: it would have to store those
  * keys first. It has no room for a snapshot beside its rows either. So it deletes its rows once a snapshot would fit in
- * their place. It does so only while a majority without it holds all that it holds. */
+ * their place. It does so only while a majority without it holds all that it holds, because its
+ * rows could be the last copy of some writes. */
 
 static void update_room(struct group_replica *r, const struct group_disk_news *news)
 {

@@ -106,7 +106,8 @@ int group_rows_log(struct group_rows *rows, const struct group_change **logged, 
                    bool sliced, struct buf *effects);
 
 /* Forget the changes of entries up to this index, which the disk has applied. It does one slice of that,
- * or of an undo that has been started. After long seeks it waits until all present changes are applied. */
+ * or of an undo that has been started. After long seeks it waits until all present changes are applied.
+ * A row stays until it is applied, so that no command or backup sees only some fragments of a batch. */
 void group_rows_retire(struct group_rows *rows, uint64_t index);
 
 /* Is a part of an undo or a retirement left? group_rows_work() does the next slice. */

@@ -19,7 +19,7 @@
 #define SWEEP_STEPS       4
 #define REWIND_FETCH_MS   2 /* between two attempts to read pages that are not in memory */
 
-/* From a debt of this many full batches on, a sweep is due at once and has more steps. */
+/* From a debt of this many full batches on, a sweep is due at once and has more steps. Below that, small writes share a sweep. */
 #define DEBT_URGENT  4
 #define URGENT_STEPS 16
 /* Requests wait beyond this. The largest batch does not count, so that one large request delays no other. */
@@ -224,6 +224,7 @@ uint64_t group_sweep(struct group_batch *b)
         uint64_t lease_ms = txn.state.leases > 0 ? sweep_leases(b, most) : GROUP_NEVER;
 
         debt->work -= group_min(debt->work, b->deleted - deleted_before + txn.reclaimed_bytes);
+        /* Without garbage the debt ends, because a database may grow. */
         if (debt->work == 0 || (!garbage && lease_ms != 0))
             *debt = (struct group_debt){0};
         /* No key can be evicted while a transaction has locked the whole shard. */

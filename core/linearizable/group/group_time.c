@@ -5,7 +5,8 @@
  * that after a failover it can decide between two clocks that disagree. */
 #include "core/linearizable/group/group_lead.h"
 
-/* The leader's own clock needs no measurement. It is used if it is this close to the median. */
+/* The leader's own clock needs no measurement. It is used if it is this close to the median, so that errors of
+ * measurement do not show in TTLs. */
 #define OWN_CLOCK_MS 50
 
 struct clocks {
@@ -83,12 +84,14 @@ static void agree(struct group_replica *r)
     struct clocks c;
 
     collect_clocks(r, &c);
-    /* A leader that has lost touch keeps the time that it has. */
+    /* Without a majority, the leader's own clock could decide, and a wrong one would expire keys. So a new leader does not
+     * serve yet, and one that is cut off keeps the time that it has. */
     if (c.answered <= c.voters / 2 && (l->time_agreed || !GROUP_BUG(TIME_BEFORE_MAJORITY)))
         return;
     /* After a restart of all members, only the log knows a time, and that one has stood still. */
     int64_t known_ms = r->has_time ? r->time_offset_ms : offset_of(s, raft_entry_time(r->raft));
     int64_t low_ms = c.sorted_ms[(c.count - 1) / 2], high_ms = c.sorted_ms[c.count / 2];
+    /* While one node is down, one of the two middle clocks may be wrong. The earlier agreement decides. */
     int64_t median_ms =
         distance_ms(low_ms, known_ms) <= distance_ms(high_ms, known_ms) ? low_ms : high_ms;
     int64_t own_ms = offset_of(s, s->wall_ms);
@@ -115,6 +118,8 @@ void group_time_update(struct group_replica *r)
     raft_set_clock(r->raft, r->set->now_ms, group_time_ms(r));
 }
 
+/* The time of the last entry cannot replace this message. In an idle database, it would make a clock that is behind look
+ * right. */
 void group_time_encode(struct group_replica *r)
 {
     struct group_set *s = r->set;

@@ -51,6 +51,8 @@ static int delete_row(void *batch, struct slice key)
     return group_rows_delete(accessed(batch)->rows, key);
 }
 
+/* One seek after a large delete could stall the worker for seconds. So it stops now and then, and a background step gives up
+ * after a few stops. */
 static int count_stop(struct group_batch *b, int rc)
 {
     if (rc != DATA_DELETED || b->stops_left == 0 || --b->stops_left > 0)
