@@ -975,6 +975,15 @@ uint64_t lmdb_write_count(struct lmdb_env *e, enum lmdb_db db)
                                                                                : 0;
 }
 
+uint64_t lmdb_write_leaf_bytes(struct lmdb_env *e, enum lmdb_db db)
+{
+    MDB_stat stat_;
+
+    ASSERT(e->writer.txn != NULL && e->dbi[db] != 0);
+    return mdb_stat(e->writer.txn, e->dbi[db], &stat_) == 0 ? stat_.ms_leaf_pages * stat_.ms_psize
+                                                            : 0;
+}
+
 int lmdb_write_clear(struct lmdb_env *e, enum lmdb_db db)
 {
     note_change(e, db, (struct slice){0});

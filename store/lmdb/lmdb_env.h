@@ -186,6 +186,8 @@ int lmdb_write_del(struct lmdb_env *e, enum lmdb_db db, struct slice key);
 /* The row that seek or step has found, wherever it lies; step then finds the one after it. */
 int lmdb_write_del_here(struct lmdb_env *e, enum lmdb_db db);
 uint64_t lmdb_write_count(struct lmdb_env *e, enum lmdb_db db);
+/* Bytes of the pages that rows share, which leaves out those of large values. */
+uint64_t lmdb_write_leaf_bytes(struct lmdb_env *e, enum lmdb_db db);
 /* As lmdb_reader_check(), of what was committed last. Outside of a transaction. */
 int lmdb_write_check(struct lmdb_env *e);
 /* Remove all rows of a database. */
