@@ -77,7 +77,7 @@ void compact_turn(struct store *s)
     if (v == NULL || due_us(s, v) > s->now_us || (v->busy && v->work.todo & VNODE_REPLACE))
         return;
     compaction_start(&v->compaction, &c->conf, room_needed(s), false);
-    engine_submit(s, v, VNODE_COMPACT);
+    engine_submit_with_room(s, v, VNODE_COMPACT);
 }
 
 void compact_collect(struct store *s, struct vnode *v)

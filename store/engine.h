@@ -34,10 +34,9 @@ struct store {
     struct vnode **open;   /* the same without gaps: open_count of them, in no order */
     uint32_t partitions, open_count;
     struct wbuf_pool pool;
-    uint64_t flush_turn_us;  /* from then on the next buffer that has gathered may be flushed */
-    uint64_t trim_us;        /* then it gives back what has not been wanted */
-    uint64_t replayed_bytes; /* what the pool held when the journal had been replayed */
-    struct journal *journal; /* NULL while recovering */
+    uint64_t trim_us;             /* then it gives back what has not been wanted */
+    uint64_t replayed_bytes;      /* what the pool held when the journal had been replayed */
+    struct journal *journal;      /* NULL while recovering */
     struct commits_journal known; /* of the journal to be recovered */
     struct flusher *flusher;
     int event_fd;
@@ -114,6 +113,8 @@ void engine_collect(struct store *s, struct vnode *v);
 /* Have the map of its file hold what a flush may write. Only where readers have been reset
  * (lmdb_env_make_room()). */
 void engine_make_room(struct vnode *v);
+/* That and engine_submit(), for other work that may merge sorted runs. */
+void engine_submit_with_room(struct store *s, struct vnode *v, unsigned todo);
 
 /* Replay this worker's journal into live buffers, flushing when they are full; r describes the
  * journal afterwards and is the caller's to free. Used before the threads exist. */

@@ -38,24 +38,39 @@ void store_prefetch_at(const struct store *s, const struct position *positions, 
 {
     struct wanted wanted[LIMIT_PREFETCH];
     struct lmdb_descent descents[LIMIT_PREFETCH];
-    uint32_t in_files = 0;
+    struct runs_view *views[LIMIT_PREFETCH];
+    struct slice keys[LIMIT_PREFETCH];
+    uint32_t in_files = 0, in_runs = 0;
 
     ASSERT(count <= LIMIT_PREFETCH);
     if (count < WORTH_IT)
         return;
     count = find_vnodes(s, positions, count, wanted);
+    struct residency_mode mode = residency_begin_peek();
+
     for (const struct wanted *w = wanted; w < wanted + count; w++) {
         const struct vnode *v = w->vnode;
         struct lmdb_descent *d = &descents[in_files];
 
         if (wbuf_prefetch_entry(&v->live, &w->pos) || wbuf_prefetch_entry(&v->frozen, &w->pos) ||
-            !v->reading || !lmdb_reader_root(v->env, &d->root))
+            !v->reading)
+            continue;
+        keys[in_runs] = slice_of(w->pos.b, sizeof w->pos.b);
+        if (runs_reader(v->env, &views[in_runs]) == 0 &&
+            runs_hold(views[in_runs], LMDB_DATA, keys[in_runs])) {
+            in_runs++;
+            continue;
+        }
+        if (!lmdb_reader_root(v->env, &d->root))
             continue;
         memcpy(&d->prefix, w->pos.b, sizeof d->prefix);
         d->prefix = be64toh(d->prefix);
         in_files++;
     }
+    residency_end_peek(mode);
     lmdb_descent_run(descents, in_files);
+    if (in_runs > 0)
+        runs_prefetch(views, keys, in_runs);
 }
 
 void store_prefetch(const struct store *s, const struct slice *keys, uint32_t count)

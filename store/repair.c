@@ -240,7 +240,8 @@ int store_verify(struct store *s, uint32_t partition, const struct position *pos
         return 0;
     }
     engine_note_reader(s, v);
-    rc = lmdb_reader_get(v->env, LMDB_DATA, slice_of(pos->b, sizeof pos->b), &bucket);
+    rc = vnode_table_get(vnode_table_of(v->env, LMDB_DATA), slice_of(pos->b, sizeof pos->b),
+                         &bucket);
     if (engine_read_failed(s, v, rc) == -ERR_CORRUPT)
         return 0;
     while (rc == 0 && (rc = bucket_next(bucket, &at, &s->reader)) == 1)

@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "base/log.h"
+#include "base/number.h"
 
 #include <inttypes.h>
 #include <sys/statvfs.h>
@@ -37,8 +38,10 @@ static uint64_t needs(const struct vnode *v, size_t more)
 {
     uint64_t rows = buffered_bytes(v) + more;
     uint64_t copies = rows * COPIES < COPIES_MAX ? rows * COPIES : COPIES_MAX;
+    uint64_t merge =
+        min_u64(v->runs.bytes - v->runs.garbage_bytes, runs_policy_merge_bytes(v->runs.bytes));
 
-    return rows == 0 ? 0 : rows * GROWTH + copies + FEW;
+    return rows == 0 ? 0 : rows * GROWTH + copies + merge + FEW;
 }
 
 /* Bytes by which the files of all vnodes will grow. */
@@ -66,7 +69,8 @@ static bool ask(const struct store *s, size_t bytes)
         return true; /* it does not say */
     room = (uint64_t)disk.f_bavail * disk.f_frsize / workers;
     most = (s->conf.write_buffer_bytes + bytes) * 2 * (GROWTH + COPIES) +
-           (uint64_t)s->open_count * FEW + s->conf.segment_bytes * 2;
+           s->open_count * (FEW + runs_policy_merge_bytes(s->conf.map_bytes)) +
+           s->conf.segment_bytes * 2;
     return room > most || room >= growth(s) + bytes * COPIES + journal_wants(s->journal);
 }
 
@@ -98,13 +102,31 @@ bool room_for(struct store *s, const struct vnode *v, size_t bytes)
     return false;
 }
 
+/* A delete makes room as soon as it is flushed, although its pages are freed only by a merge. */
+static uint64_t used_bytes(const struct vnode *v)
+{
+    return v->file_bytes - min_u64(v->file_bytes, v->free_bytes + v->runs.garbage_bytes);
+}
+
+/* After a failure, a merge may free the pages that are missing, or may be what does not fit. So both ways take turns. */
+enum runs_space room_for_runs(const struct store *s, const struct vnode *v)
+{
+    if (v->retry_us != 0 && v->frozen_lsn != 0 && !(v->work.todo & VNODE_FLUSH))
+        return v->work.space; /* other work takes no turn from the flush */
+    if (v->retry_us != 0)
+        return v->work.space == RUNS_SPACE_NONE ? RUNS_SPACE_SHORT : RUNS_SPACE_NONE;
+    bool near_map_size = v->file_bytes - v->free_bytes > s->conf.map_bytes / 4 * 3;
+
+    return s->short_of_room || near_map_size ? RUNS_SPACE_SHORT : RUNS_SPACE_AMPLE;
+}
+
 /* Would the vnode be too large with so many bytes more than its file holds now? */
 static bool exceeds_map_size(const struct store *s, const struct vnode *v, size_t bytes)
 {
     uint64_t share = s->conf.map_bytes / HEADROOM_SHARE;
     uint64_t headroom = share < HEADROOM_MAX ? share : HEADROOM_MAX;
 
-    return v->file_bytes - v->free_bytes + bytes + headroom > s->conf.map_bytes;
+    return used_bytes(v) + bytes + headroom > s->conf.map_bytes;
 }
 
 bool room_partition_is_full(const struct store *s, const struct vnode *v)
@@ -114,7 +136,7 @@ bool room_partition_is_full(const struct store *s, const struct vnode *v)
 
 int room_in_partition(struct store *s, struct vnode *v, size_t bytes)
 {
-    uint64_t used = v->file_bytes - v->free_bytes, buffered = buffered_bytes(v);
+    uint64_t used = used_bytes(v), buffered = buffered_bytes(v);
 
     v->at_map_size = exceeds_map_size(s, v, bytes);
     if (!v->at_map_size && (buffered == 0 || used + GROWTH * buffered + bytes <= s->conf.map_bytes))

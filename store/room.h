@@ -22,6 +22,9 @@ int room_in_partition(struct store *s, struct vnode *v, size_t bytes);
 /* Does this vnode refuse writes because of storage.map_size? */
 bool room_partition_is_full(const struct store *s, const struct vnode *v);
 
+/* How the job in v->work, which is about to start, is to merge sorted runs. */
+enum runs_space room_for_runs(const struct store *s, const struct vnode *v);
+
 /* Free bytes of the disk below which the workers of this node refuse writes, as things are now. */
 uint64_t room_needed(const struct store *s);
 

@@ -9,7 +9,11 @@
 
 #include <stdlib.h>
 
-enum { PICK_MIN = 32, PICK_MAX = 4096 };
+enum {
+    PICK_MIN = 32,
+    PICK_MAX = 4096,
+    DELETED_MAX = 256, /* deleted rows of sorted runs that one move of the cursor passes */
+};
 
 /* One buffered entry and its age: live entries hide frozen ones. */
 struct pick {
@@ -166,23 +170,24 @@ struct merge {
     uint32_t emitted;
     bool row; /* a row is at hand */
     struct position row_pos;
-    struct slice row_value;
+    bool row_is_deleted;
+    struct vnode_cursor rows;
     bool damaged;
     int err;
 };
 
-static void take_row(struct merge *m, int err, struct slice key, struct slice value)
+static void take_row(struct merge *m, int rc)
 {
     size_t prefix = m->target != NULL ? 16 : 0;
+    struct slice key = m->rows.key;
 
-    m->row = err == 0 && key.len == prefix + POSITION_BYTES &&
+    m->row = rc >= 0 && key.len == prefix + POSITION_BYTES &&
              (m->target == NULL || memcmp(key.data, m->target, prefix) == 0);
-    if (err != 0 && err != -ERR_NOTFOUND)
-        m->err = err;
-    if (m->row) {
+    m->row_is_deleted = rc == RUNS_DELETED;
+    if (rc < 0 && rc != -ERR_NOTFOUND)
+        m->err = rc;
+    if (m->row)
         memcpy(m->row_pos.b, key.data + prefix, POSITION_BYTES);
-        m->row_value = value;
-    }
 }
 
 /* The position to emit next, or false at the end of what is known. */
@@ -219,18 +224,18 @@ static void emit_position(struct merge *m, const struct position *pos)
 {
     if (m->row && position_compare(&m->row_pos, pos) == 0) {
         struct bucket_reader *r = &m->s->reader;
-        struct slice key, value;
         size_t at = 0;
         int rc;
 
-        while ((rc = bucket_next(m->row_value, &at, r)) == 1)
+        while ((rc = bucket_next(m->rows.value, &at, r)) == 1)
             if (!is_buffered(m, pos, r->object.key)) {
                 m->each_object(m->arg, pos, r->object.encoded);
                 m->emitted++;
             }
         m->damaged |= rc == -ERR_CORRUPT; /* reported at the end: the walk still reads */
-        rc = lmdb_reader_step(m->v->env, LMDB_DATA, &key, &value);
-        take_row(m, rc, key, value);
+        if (m->row_is_deleted)
+            m->emitted += DELETED_MAX; /* they count against the bound of the call */
+        take_row(m, vnode_table_next(&m->rows));
     }
     for (; m->at < m->picks.count; m->at++) {
         const struct wbuf_entry *e = m->picks.items[m->at].entry;
@@ -257,31 +262,35 @@ static void emit_hint(struct merge *m, const struct position *pos)
         memcpy(&time_ms, e->data + 16, sizeof time_ms);
         m->each_hint(m->arg, pos, time_ms);
         m->emitted++;
-    } else if (row && wbuf_find(&m->v->hints_live, pos, slice_of(m->target, 16)) == NULL &&
+    } else if (row && !m->row_is_deleted &&
+               wbuf_find(&m->v->hints_live, pos, slice_of(m->target, 16)) == NULL &&
                wbuf_find(&m->v->hints_frozen, pos, slice_of(m->target, 16)) == NULL) {
         uint8_t key[INDEX_HINT_KEY];
 
         index_hint_key(m->target, pos, key);
-        if (index_hint_time(slice_of(key, sizeof key), m->row_value, &time_ms) == 0) {
+        if (index_hint_time(slice_of(key, sizeof key), m->rows.value, &time_ms) == 0) {
             m->each_hint(m->arg, pos, time_ms);
             m->emitted++;
         } else {
             m->damaged = true;
         }
     }
-    if (row) {
-        struct slice key, value;
-        int err = lmdb_reader_step(m->v->env, LMDB_HINTS, &key, &value);
+    if (row)
+        take_row(m, vnode_table_next(&m->rows));
+}
 
-        take_row(m, err, key, value);
-    }
+/* Hints are a queue, so each scan would pass the same deleted rows again. */
+static void merge_if_costly(struct store *s, struct vnode *v, const struct vnode_cursor *c)
+{
+    if (!v->busy && v->retry_us == 0 && runs_take_costly_range(c->runs.view, &v->work.costly))
+        engine_submit(s, v, VNODE_MERGE);
 }
 
 static int scan(struct merge *m, uint32_t partition, struct position *cursor, uint32_t max)
 {
     struct vnode *v = m->v = engine_vnode(m->s, partition);
     struct position pos = *cursor;
-    struct slice from = slice_of(cursor->b, sizeof cursor->b), key, value;
+    struct slice from = slice_of(cursor->b, sizeof cursor->b);
     uint8_t hint_key[INDEX_HINT_KEY];
     bool hints = m->target != NULL, more;
 
@@ -298,9 +307,9 @@ static int scan(struct merge *m, uint32_t partition, struct position *cursor, ui
         index_hint_key(m->target, cursor, hint_key);
         from = slice_of(hint_key, sizeof hint_key);
     }
-    int err = lmdb_reader_seek(v->env, hints ? LMDB_HINTS : LMDB_DATA, from, &key, &value);
-
-    take_row(m, err, key, value);
+    m->rows.table = vnode_table_of(v->env, hints ? LMDB_HINTS : LMDB_DATA);
+    m->rows.stop_every = DELETED_MAX;
+    take_row(m, vnode_table_seek(&m->rows, from));
     while ((more = merge_next(m, &pos)) && m->emitted < max) {
         if (hints)
             emit_hint(m, &pos);
@@ -319,6 +328,7 @@ static int scan(struct merge *m, uint32_t partition, struct position *cursor, ui
         engine_damaged(m->s, v, ENGINE_BAD_RECORD);
     if (m->err != 0)
         return engine_read_failed(m->s, v, m->err);
+    merge_if_costly(m->s, v, &m->rows);
     return !more && !m->picks.cut;
 }
 
@@ -355,7 +365,6 @@ int store_hint_target(struct store *s, uint32_t partition, uint8_t target[16])
 {
     struct vnode *v = engine_vnode(s, partition);
     uint8_t from[INDEX_HINT_KEY] = {0}, best[16];
-    struct slice key, value;
     bool found = false;
 
     if (v == NULL)
@@ -366,12 +375,14 @@ int store_hint_target(struct store *s, uint32_t partition, uint8_t target[16])
     find_target(&v->hints_frozen, target, best, &found);
     engine_note_reader(s, v);
     memcpy(from, target, 16);
-    int err = lmdb_reader_seek(v->env, LMDB_HINTS, slice_of(from, sizeof from), &key, &value);
+    struct vnode_cursor c = {.table = vnode_table_of(v->env, LMDB_HINTS),
+                             .stop_every = DELETED_MAX};
+    int rc = vnode_table_seek(&c, slice_of(from, sizeof from));
 
-    if (err != 0 && err != -ERR_NOTFOUND)
-        return engine_read_failed(s, v, err);
-    if (err == 0 && key.len == INDEX_HINT_KEY && (!found || memcmp(key.data, best, 16) < 0)) {
-        memcpy(best, key.data, 16);
+    if (rc < 0 && rc != -ERR_NOTFOUND)
+        return engine_read_failed(s, v, rc);
+    if (rc >= 0 && c.key.len == INDEX_HINT_KEY && (!found || memcmp(c.key.data, best, 16) < 0)) {
+        memcpy(best, c.key.data, 16);
         found = true;
     }
     if (found)
@@ -399,7 +410,8 @@ int store_get_at(struct store *s, uint32_t partition, const struct position *pos
     if (v->ruined)
         return -ERR_CORRUPT;
     engine_note_reader(s, v);
-    rc = lmdb_reader_get(v->env, LMDB_DATA, slice_of(pos->b, sizeof pos->b), &bucket);
+    rc = vnode_table_get(vnode_table_of(v->env, LMDB_DATA), slice_of(pos->b, sizeof pos->b),
+                         &bucket);
     if (rc != 0)
         return engine_read_failed(s, v, rc);
     rc = bucket_next(bucket, &at, &s->reader);
@@ -434,7 +446,7 @@ int store_hint_get(struct store *s, uint32_t partition, const uint8_t target[16]
         return -ERR_CORRUPT;
     engine_note_reader(s, v);
     index_hint_key(target, pos, row);
-    rc = lmdb_reader_get(v->env, LMDB_HINTS, slice_of(row, sizeof row), &value);
+    rc = vnode_table_get(vnode_table_of(v->env, LMDB_HINTS), slice_of(row, sizeof row), &value);
     if (rc != 0)
         return engine_read_failed(s, v, rc);
     if (index_hint_time(slice_of(row, sizeof row), value, time_ms) == 0)

@@ -19,6 +19,8 @@
 #include <sys/eventfd.h>
 #include <unistd.h>
 
+enum { BTREE_BYTES = 1 << 20 };
+
 /* Wake the loop if it asked for it. Called by both threads. */
 static void wake_loop(void *arg)
 {
@@ -77,8 +79,14 @@ int engine_init(struct store *s, const struct store_conf *conf)
         .pool = &s->pool,
         .fresh_standing = STANDING_MISSING,
     };
-    s->flush_conf =
-        (struct flush_conf){s->data_dir, conf->worker, &s->vnode_conf, !conf->no_leaves};
+    s->flush_conf = (struct flush_conf){
+        .data_dir = s->data_dir,
+        .worker = conf->worker,
+        .vnode = &s->vnode_conf,
+        .leaves = !conf->no_leaves,
+        .btree_bytes = conf->btree_bytes != 0 ? conf->btree_bytes : BTREE_BYTES,
+        .convert_bytes = conf->convert_bytes != 0 ? conf->convert_bytes : UINT64_MAX,
+    };
     s->vnodes = calloc(s->partitions, sizeof *s->vnodes);
     s->open = calloc(s->partitions, sizeof(struct vnode *));
     s->asked.partition = calloc(s->partitions, sizeof *s->asked.partition);
@@ -422,6 +430,8 @@ void store_stats(const struct store *s, struct store_stats *out)
         out->tombstones += v->tombs;
         out->timed += v->timed;
         out->file_bytes += v->file_bytes;
+        out->runs += v->runs.runs;
+        out->garbage_bytes += v->runs.garbage_bytes;
         out->compaction.reclaimable_bytes += v->free_bytes;
         out->compaction.pending += v->compaction.asked || v->compaction.running;
     }

@@ -45,8 +45,10 @@ struct store_conf {
     uint64_t segment_bytes;      /* journal segment size, preallocated */
     uint32_t flush_age_ms;       /* a buffer older than this is flushed */
     uint32_t workers;            /* that write to this disk; 0: one */
-    const char *boot_id;         /* NULL: of the running kernel; something else only for tests */
-    bool no_leaves;              /* keep no Merkle leaves: only to measure what they cost */
+    uint64_t btree_bytes;   /* a vnode with more data converts it to sorted runs; 0: the default */
+    uint64_t convert_bytes; /* for tests: the most that is converted after a commit; 0: no limit */
+    const char *boot_id;    /* NULL: of the running kernel; something else only for tests */
+    bool no_leaves;         /* keep no Merkle leaves: only to measure what they cost */
     void (*progress)(void *arg, const char *what, uint64_t done, uint64_t total); /* recovery */
     void *progress_arg; /* progress may be NULL */
 };
@@ -65,7 +67,8 @@ struct store_stats {
     uint64_t pressure_us; /* time spent with store_pressure() true */
     uint64_t disk_full;   /* writes refused with -ERR_DISKFULL */
     uint64_t expired_dropped;
-    uint64_t file_bytes; /* pages in use by all vnode files */
+    uint64_t file_bytes;          /* pages in use by all vnode files */
+    uint64_t runs, garbage_bytes; /* see struct runs_stats */
     struct compaction_stats compaction;
     uint32_t vnodes_open;
     uint32_t last_sync_us, max_sync_us;
@@ -189,7 +192,7 @@ uint64_t store_vnode_keys(const struct store *s, uint32_t partition);
 
 /* Walk the keys of one vnode in position order, buffers included: from *cursor (all zero: the
  * start) up to `max` objects are passed to `each` (encoded; valid during the call); *cursor is then
- * the position to go on from. Returns 1 at the end of the vnode, else 0, or an error. A damaged row
+ * the position to go on from. Returns 1 at the end of the vnode, else 0 (perhaps with no object), or an error. A damaged row
  * is reported like in store_get() and left out. `each` must not call the store. */
 int store_scan(struct store *s, uint32_t partition, struct position *cursor, uint32_t max,
                void (*each)(void *arg, const struct position *pos, struct slice object), void *arg);
@@ -241,7 +244,8 @@ int store_make_vnodes(struct store *s, const uint32_t *partitions, uint32_t coun
  * there is nothing that they could lack. Otherwise they are STANDING_MISSING. */
 void store_set_founding(struct store *s, bool founding);
 
-/* The protocol version that all members speak. It decides what an expired value leaves behind (core/object/object.h). */
+/* The protocol version that all members speak. It decides what an expired value leaves behind (core/object/object.h),
+ * and whether a file may get its first sorted run. */
 void store_set_protocol(struct store *s, uint8_t protocol);
 
 /* While this is set, expired values stay on disk. Dropping one by a wrong clock cannot be undone, and repair would not
@@ -297,7 +301,7 @@ int store_hint_scan(struct store *s, uint32_t partition, const uint8_t target[16
                     void (*each)(void *arg, const struct position *pos, uint64_t time_ms),
                     void *arg);
 /* The first target at or after this one, in the order of their bytes, that a vnode has rows for; they may be those of
- * hints that have been removed since the last flush. -ERR_NOTFOUND, or an error. */
+ * hints that have been removed. -ERR_NOTFOUND, or an error. */
 int store_hint_target(struct store *s, uint32_t partition, uint8_t target[16]);
 
 /* Merkle leaves of one vnode as of its newest flush: leaf i covers the positions whose top

@@ -4,7 +4,7 @@
 #include "base/err.h"
 #include "store/fs/file.h"
 #include "store/journal/journal_read.h"
-#include "store/lmdb/lmdb_env.h"
+#include "store/vnode/vnode_table.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -30,11 +30,9 @@ static bool is_number(const char *name)
 
 static bool has_no_rows(struct lmdb_env *env, enum lmdb_db db)
 {
-    static const uint8_t lowest[1] = {0};
-    struct slice key, value;
+    struct vnode_cursor c = {.table = vnode_table_of(env, db)};
 
-    return lmdb_reader_seek(env, db, slice_of(lowest, sizeof lowest), &key, &value) ==
-           -ERR_NOTFOUND;
+    return vnode_table_seek(&c, slice_str("")) == -ERR_NOTFOUND;
 }
 
 static bool vnode_is_empty(const char *path, const char *name)

@@ -6,7 +6,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "store/fs/file.h"
+#include "store/room.h"
 #include "store/stuck.h"
 
 #include <inttypes.h>
@@ -14,13 +14,8 @@
 #include <unistd.h>
 
 enum {
-    AT_ONCE = 4,      /* vnodes whose buffers are frozen, as long as the disk takes them */
-    FLUSH_AT = 60,    /* percent of the bound at which buffers are flushed */
-    FEW_ROWS = 64,    /* rows that are not worth waiting with */
-    ROWS_A_PAGE = 4,  /* so many for each page of the file are worth it */
-    GATHERS = 6,      /* times flush_age, until what is in between is flushed */
-    SPREAD = 3,       /* times flush_age, over which the flushes of those are spread */
-    TURN_US = 100000, /* between calls of store_turn(), at most */
+    AT_ONCE = 4,   /* vnodes whose buffers are frozen, as long as the disk takes them */
+    FLUSH_AT = 60, /* percent of the bound at which buffers are flushed */
     HURRY_AT =
         80, /* percent at which a flush is done in few transactions and competes for the CPU, */
     LEAVE_AT = 70,      /* ... and at which it leaves that to others again */
@@ -107,6 +102,7 @@ void engine_submit(struct store *s, struct vnode *v, unsigned todo)
     v->work.vnodes = s->open_count;
     v->work.preload_bytes = preload_share(s);
     v->work.hurry = s->pool.used > s->conf.write_buffer_bytes / 100 * HURRY_AT;
+    v->work.space = room_for_runs(s, v);
     v->work.tight = v->retry_us != 0;
     v->work.renewed = false;
     v->work.err = 0;
@@ -224,14 +220,7 @@ void engine_collect(struct store *s, struct vnode *v)
         s->stats.new_vnode_ids++;
     }
     v->reserved = w->meta.reserved;
-    v->keys = w->keys;
-    v->tombs = w->tombs;
-    v->timed = w->timed;
-    v->file_bytes = w->file_bytes;
-    v->free_bytes = w->free_bytes;
-    v->object_bytes = w->object_bytes;
-    v->next_expiry = w->next_expiry;
-    v->next_tomb = w->next_tomb;
+    vnode_publish_numbers(v);
     v->standing = w->meta.standing;
     v->horizon_ms = w->meta.horizon_ms;
     s->stats.tombstones_purged += w->purged;
@@ -260,43 +249,6 @@ static void release_journal(struct store *s)
     journal_release(s->journal, needed, engine_flush_is_stuck(s));
 }
 
-/* Rows lie anywhere in their vnode, and a flush rewrites the page of each. So a few are written back at
- * the age that is configured, and many when each page is rewritten for many; what is in between may
- * gather for longer, as long as more is coming. */
-static uint64_t age_of_flush_us(const struct store *s, const struct vnode *v)
-{
-    uint64_t age_us = (uint64_t)s->conf.flush_age_ms * 1000;
-    uint64_t rows = v->live.count + v->hints_live.count;
-    bool gathers = rows > FEW_ROWS && rows < v->file_bytes / FILE_PAGE * ROWS_A_PAGE &&
-                   s->now_ms < v->last_write_ms + s->conf.flush_age_ms;
-
-    return gathers ? age_us * GATHERS : age_us;
-}
-
-/* Vnodes that have gathered for long come of age together, and each rewrites most of its file. They take turns, or the
- * disk would do nothing else for seconds. */
-static bool takes_turns(const struct store *s, const struct vnode *v)
-{
-    uint64_t age_us = s->now_us - v->live_since_us, unit_us = 1000ull * s->conf.flush_age_ms;
-
-    return v->live.count > FEW_ROWS && age_us > 2 * unit_us &&
-           age_us < (GATHERS + SPREAD) * unit_us;
-}
-
-static bool is_of_age(const struct store *s, const struct vnode *v)
-{
-    return s->now_us - v->live_since_us >= age_of_flush_us(s, v) &&
-           (s->now_us >= s->flush_turn_us || !takes_turns(s, v));
-}
-
-static void note_turn(struct store *s)
-{
-    if (s->flush_turn_us + TURN_US < s->now_us)
-        s->flush_turn_us = s->now_us - TURN_US;
-    if (s->flush_turn_us <= s->now_us)
-        s->flush_turn_us += 1000ull * s->conf.flush_age_ms * SPREAD / s->open_count;
-}
-
 /* Is the vnode that holds back the journal most to be flushed now? */
 static bool flush_is_due(const struct store *s)
 {
@@ -305,7 +257,7 @@ static bool flush_is_due(const struct store *s)
     return live > s->conf.write_buffer_bytes / 100 * FLUSH_AT ||
            s->oldest->live_lsn < s->in_the_way_lsn ||
            (s->short_of_room && s->now_us - s->oldest->live_since_us >= RETRY_US) ||
-           is_of_age(s, s->oldest) ||
+           s->now_us - s->oldest->live_since_us >= 1000ull * s->conf.flush_age_ms ||
            journal_retained(s->journal) > s->conf.write_buffer_bytes * JOURNAL_SHARE ||
            journal_is_held(s->journal, s->oldest->live_lsn);
 }
@@ -318,8 +270,6 @@ static bool may_freeze(const struct store *s)
 
 static void flush_live(struct store *s, struct vnode *v)
 {
-    if (takes_turns(s, v))
-        note_turn(s);
     engine_freeze(s, v);
     engine_make_room(v);
     engine_submit(s, v, VNODE_FLUSH);
@@ -398,6 +348,13 @@ static void resume(struct store *s, struct vnode *v)
         engine_submit(s, v, VNODE_RESERVE);
 }
 
+void engine_submit_with_room(struct store *s, struct vnode *v, unsigned todo)
+{
+    if (!v->busy)
+        engine_make_room(v);
+    engine_submit(s, v, todo);
+}
+
 static void look_for_expired(struct store *s)
 {
     for (int i = 0; i < EXPIRY_LOOKS; i++) {
@@ -411,10 +368,10 @@ static void look_for_expired(struct store *s)
         if (v->frozen_lsn == 0 && s->now_us < v->retry_us)
             continue;
         if (!v->busy && !s->keeps_expired && v->next_expiry != 0 && v->next_expiry <= s->now_ms)
-            engine_submit(s, v, VNODE_EXPIRE);
+            engine_submit_with_room(s, v, VNODE_EXPIRE);
         if (!v->busy && v->purge && v->standing == STANDING_WHOLE && v->next_tomb != 0 &&
             v->next_tomb <= v->horizon_ms)
-            engine_submit(s, v, VNODE_PURGE);
+            engine_submit_with_room(s, v, VNODE_PURGE);
     }
 }
 

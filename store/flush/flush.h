@@ -11,6 +11,9 @@ struct flush_conf {
     uint32_t worker;
     const struct vnode_conf *vnode; /* to replace a damaged one */
     bool leaves;                    /* keep Merkle leaves; off only to measure what they cost */
+    uint64_t btree_bytes, convert_bytes; /* see struct store_conf */
+    void (*between)(void *arg);          /* called between the transactions of a job; may be NULL */
+    void *arg;
 };
 
 /* Do v->work.todo. Blocks for writes and syncs. A full disk is reported in v->work.err and leaves

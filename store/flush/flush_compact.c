@@ -32,11 +32,12 @@ void flush_compact(struct vnode *v, const struct flush_conf *conf)
     struct lmdb_env *fresh = compaction_run(
         &v->compaction, &(struct compaction_file){v->env, folder, conf->data_dir, seal, &meta});
 
+    if (v->work.err != -ERR_CORRUPT)
+        vnode_measure(v, fresh != NULL ? fresh : v->env);
     if (fresh == NULL)
         return;
     v->work.meta = meta;
-    v->work.file_bytes = lmdb_env_bytes(fresh);
-    v->work.free_bytes = lmdb_env_measure(fresh, &v->work.object_bytes);
+    v->work.synced_commits = lmdb_env_commits(fresh);
     if (!atomic_load(&v->unlinked))
         commits_note(conf->vnode->commits, v->partition, meta.id, lmdb_env_commits(fresh));
 }

@@ -2,19 +2,28 @@
  * (flush_impl.h). */
 #include "store/flush/flush_impl.h"
 
+#include "base/cpu.h"
 #include "base/err.h"
 #include "store/row/index_row.h"
 
 #include <stdlib.h>
 
-enum { EXPIRE_ROWS = 512 /* rows dropped in one transaction */ };
+/* Rows that one job drops. In a B-tree each costs a page. In sorted runs those of a range share their pages. */
+enum { DUE_IN_BTREE = 512, DUE_IN_RUNS = 8192, GIVE_WAY_ROWS = 32 };
+
+struct due {
+    struct position pos;
+    uint64_t time_ms;
+};
+
+typedef int due_fn(struct flush *f, const struct position *pos);
 
 /* Turn the expired values of one bucket into tombstones. */
 static int expire_row(struct flush *f, const struct position *pos)
 {
     struct slice before;
     size_t at = 0;
-    int rc, err = lmdb_write_get(f->v->env, LMDB_DATA, flush_position(pos), &before);
+    int rc, err = vnode_table_get(flush_table(f, LMDB_DATA), flush_position(pos), &before);
 
     if (err != 0)
         return err == -ERR_NOTFOUND ? 0 : err;
@@ -32,11 +41,8 @@ static int expire_row(struct flush *f, const struct position *pos)
     }
     if (err != 0)
         return err;
-    if (rc < 0) {
-        f->amnesia = f->rebuild = true;
-        f->v->work.corrupt++;
-        return lmdb_write_del(f->v->env, LMDB_DATA, flush_position(pos));
-    }
+    if (rc < 0)
+        buf_clear(&f->bucket);
     return flush_replace_bucket(f, pos, before, buf_slice(&f->bucket));
 }
 
@@ -45,24 +51,25 @@ static int compare_positions(const void *a, const void *b)
     return position_compare(a, b);
 }
 
-/* Take due rows out of an index by time, at most EXPIRE_ROWS, those up to now_ms. Sorts them by
- * position, as the leaf hashes want it. */
-static int take_due(struct flush *f, enum lmdb_db db, uint64_t now_ms, struct position *due,
+/* Find the first rows of an index by time, up to now_ms, and sort them by position. */
+static int find_due(struct flush *f, enum lmdb_db db, uint64_t now_ms, struct due *due,
                     uint32_t *count)
 {
-    struct slice key = {0}, row;
-    uint8_t first[INDEX_TIME_KEY];
-    int err = 0;
+    struct vnode_cursor c = {.table = flush_table(f, db)};
+    int err = lmdb_write_begin(f->v->env);
 
-    *count = 0;
-    while (*count < EXPIRE_ROWS && err == 0) {
-        err = lmdb_write_seek(f->v->env, db, (struct slice){0}, &key, &row);
-        if (err != 0 || key.len != INDEX_TIME_KEY || index_time_of(key) > now_ms)
-            break;
-        memcpy(first, key.data, sizeof first);
-        memcpy(due[(*count)++].b, first + 8, POSITION_BYTES);
-        err = lmdb_write_del(f->v->env, db, slice_of(first, sizeof first));
+    if (err != 0)
+        return err;
+    err = vnode_table_seek(&c, slice_str(""));
+    uint32_t most = runs_table(c.runs.view, LMDB_DATA)->complete ? DUE_IN_RUNS : DUE_IN_BTREE;
+
+    while (err == 0 && *count < most && c.key.len == INDEX_TIME_KEY &&
+           index_time_of(c.key) <= now_ms) {
+        due[*count].time_ms = index_time_of(c.key);
+        memcpy(due[(*count)++].pos.b, c.key.data + 8, POSITION_BYTES);
+        err = vnode_table_next(&c);
     }
+    lmdb_write_abort(f->v->env);
     qsort(due, *count, sizeof *due, compare_positions);
     return err == -ERR_NOTFOUND ? 0 : err;
 }
@@ -72,7 +79,7 @@ static int purge_row(struct flush *f, const struct position *pos)
 {
     struct slice before;
     size_t at = 0;
-    int rc, err = lmdb_write_get(f->v->env, LMDB_DATA, flush_position(pos), &before);
+    int rc, err = vnode_table_get(flush_table(f, LMDB_DATA), flush_position(pos), &before);
 
     if (err != 0)
         return err == -ERR_NOTFOUND ? 0 : err;
@@ -83,51 +90,57 @@ static int purge_row(struct flush *f, const struct position *pos)
     return flush_replace_bucket(f, pos, before, (struct slice){0});
 }
 
-/* Work off one transaction's worth of an index by time. */
-static int work_off(struct flush *f, enum lmdb_db db, uint64_t now_ms,
-                    int (*each)(struct flush *, const struct position *))
+/* Work off the first of the rows that are left in one transaction; *done is how many. */
+static int work_off_some(struct flush *f, enum lmdb_db db, due_fn *each, const struct due *due,
+                         uint32_t left, uint32_t *done)
 {
-    struct position *due = malloc(EXPIRE_ROWS * sizeof *due);
-    uint32_t count = 0;
-    int err;
+    uint8_t key[INDEX_TIME_KEY];
+    int err = flush_begin(f);
 
-    if (due == NULL)
-        return -ERR_NOMEM;
-    err = lmdb_write_begin(f->v->env);
-    if (err != 0) {
-        free(due);
-        return err;
+    for (*done = 0; err == 0 && *done < left; ++*done, due++) {
+        if (!flush_has_room(f, *done > 0 ? &due[-1].pos : NULL, &due->pos))
+            break;
+        if (*done % GIVE_WAY_ROWS == 0)
+            cpu_give_way();
+        index_time_key(due->time_ms, &due->pos, key);
+        err = vnode_txn_delete(&f->txn, db, slice_of(key, sizeof key), true);
+        if (err == 0)
+            err = each(f, &due->pos);
     }
-    f->change_count = 0;
-    err = take_due(f, db, now_ms, due, &count);
-    for (uint32_t i = 0; err == 0 && i < count; i++)
-        if (i == 0 || position_compare(&due[i], &due[i - 1]) != 0)
-            err = each(f, &due[i]);
+    f->early = *done < left;
+    err = flush_commit(f, err);
+    return err != 0 ? err : flush_convert(f, *done);
+}
+
+static int work_off(struct flush *f, enum lmdb_db db, uint64_t now_ms, due_fn *each)
+{
+    struct due *due = malloc(DUE_IN_RUNS * sizeof *due);
+    uint32_t count = 0, done;
+    int err = due == NULL ? -ERR_NOMEM : find_due(f, db, now_ms, due, &count);
+
+    for (uint32_t at = 0; err == 0 && at < count; at += done)
+        err = work_off_some(f, db, each, due + at, count - at, &done);
     free(due);
-    if (err != 0) {
-        lmdb_write_abort(f->v->env);
-        return err;
-    }
-    return flush_commit(f);
+    return err;
 }
 
-static uint64_t first_of(struct vnode *v, enum lmdb_db db)
+int flush_note_next_times(struct flush *f)
 {
-    struct slice key, row;
+    struct vnode *v = f->v;
+    struct runs_place range;
+    struct runs_view *runs;
 
-    return lmdb_write_seek(v->env, db, (struct slice){0}, &key, &row) == 0 ? index_time_of(key) : 0;
-}
-
-void flush_note_next_times(struct vnode *v)
-{
     if (lmdb_env_is_unlocked(v->env))
-        return; /* nothing has been written */
+        return 0; /* nothing has been written */
     v->work.next_expiry = v->work.next_tomb = 0;
     if (lmdb_write_begin(v->env) != 0)
-        return;
-    v->work.next_expiry = first_of(v, LMDB_EXPIRY);
-    v->work.next_tomb = first_of(v, LMDB_TOMBS);
+        return 0;
+    v->work.next_expiry = vnode_table_first_time(flush_table(f, LMDB_EXPIRY));
+    v->work.next_tomb = vnode_table_first_time(flush_table(f, LMDB_TOMBS));
+    bool is_costly = runs_writer(v->env, &runs) == 0 && runs_take_costly_range(runs, &range);
+
     lmdb_write_abort(v->env);
+    return is_costly ? flush_merge(f, &range) : 0;
 }
 
 int flush_expire(struct flush *f)

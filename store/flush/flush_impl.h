@@ -1,10 +1,13 @@
-/* Inside of a flush, shared by flush.c (transactions), flush_row.c (rows and their leaves), flush_due.c
- * (what time has made void) and flush_salvage.c (what is left of a damaged file) alone. All of it runs where flush_work() runs. */
+/* Inside of a flush, shared by the flush*.c files alone. All of it runs where flush_work() runs.
+ *
+ * -ERR_FORMAT means that a row is damaged. flush_work() then repairs the vnode, and does the work again. */
 #ifndef CLOCKWISE_STORE_FLUSH_IMPL_H
 #define CLOCKWISE_STORE_FLUSH_IMPL_H
 
 #include "store/flush/flush.h"
 #include "store/row/bucket.h"
+#include "store/row/index_row.h"
+#include "store/vnode/vnode_txn.h"
 
 struct leaf_change {
     uint32_t index;
@@ -20,12 +23,18 @@ struct flush {
     struct leaf_change *changes; /* leaves that the open transaction has rewritten */
     uint32_t change_count, change_capacity;
     uint64_t records, bytes;
-    bool fills;   /* most of what is in the buffer is new to the file */
-    bool amnesia; /* something is lost: a damaged record was met, say */
-    bool renew;   /* a new id is wanted, amnesia or not */
-    bool early;   /* more transactions of this flush follow, whose commits bring this one to disk */
-    bool rebuild; /* all leaf hashes must be made anew */
-    uint64_t *rebuilt; /* the new ones, until they are committed */
+    unsigned to_convert; /* flush_tables_to_convert() at the last commit */
+    bool fills;          /* most of what is in the buffer is new to the file */
+    bool repaired;       /* this job has dropped all damaged rows */
+
+    /* The open transaction. */
+    struct vnode_txn txn;
+    struct vnode_meta meta_before;
+    bool applied;
+    bool amnesia;      /* something is lost: a damaged record was met, say */
+    bool renew;        /* a new id is wanted, amnesia or not */
+    bool early;        /* a later commit, or the end of the job, brings this one to disk */
+    uint64_t *rebuilt; /* all leaf hashes, if it makes them anew */
     uint32_t timed; /* rows that belong to the indexes by time since the last commit, modulo 2^32 */
     bool recount;   /* the indexes were made anew: what they have is right */
 };
@@ -35,11 +44,43 @@ static inline struct slice flush_position(const struct position *pos)
     return slice_of(pos->b, sizeof pos->b);
 }
 
-/* flush.c: complete the open transaction and commit it. */
-int flush_commit(struct flush *f);
+static inline struct vnode_table flush_table(const struct flush *f, enum lmdb_db db)
+{
+    return (struct vnode_table){f->v->env, db, true};
+}
+
+/* flush_txn.c. */
+
+/* flush_commit() follows, also after an error. It takes the caller's error, and aborts unless that is 0. Between the two,
+ * the caller may change v->work.meta. */
+int flush_begin(struct flush *f);
+int flush_commit(struct flush *f, int err);
+/* Write the leaves, and call vnode_txn_apply(). Only needed before direct writes to LMDB. */
+int flush_apply(struct flush *f);
+/* Does the open transaction take this row of the data? `previous` is the one before it there, or NULL. */
+bool flush_has_room(struct flush *f, const struct position *previous, const struct position *pos);
+/* How many pages of a B-tree one transaction may rewrite. */
+uint64_t flush_pages_allowed(const struct flush *f);
+struct runs_options flush_runs_options(const struct flush *f);
+/* Make the early commits durable. */
+int flush_sync(struct flush *f);
 
 /* flush_row.c. All in the open transaction. */
 
+/* What a bucket adds to its leaf, and where it is in the indexes by time. */
+struct flush_weight {
+    bool exists;
+    uint32_t objects;
+    uint64_t sum;
+    struct index_times times;
+};
+
+/* A damaged object makes it -ERR_CORRUPT; the weight is then that of nothing. */
+int flush_weigh_bucket(struct flush *f, const struct position *pos, struct slice bucket,
+                       struct flush_weight *w);
+/* Move a row in the indexes by time. */
+int flush_move_times(struct flush *f, const struct position *pos, const struct index_times *before,
+                     const struct index_times *after);
 /* Write an entry of the frozen buffer. */
 int flush_write_entry(struct flush *f, const struct wbuf_entry *e);
 /* Does this entry leave nothing alive of its key? */
@@ -47,26 +88,38 @@ bool flush_is_dead(struct flush *f, const struct wbuf_entry *e);
 /* Replace a bucket; before is what was there (empty: nothing). */
 int flush_replace_bucket(struct flush *f, const struct position *pos, struct slice before,
                          struct slice after);
-/* Write a leaf hash. */
-int flush_put_leaf(struct vnode *v, uint32_t index, uint64_t hash);
-/* Make all leaf hashes anew from the data, and drop what is damaged of that. */
-int flush_rebuild_leaves(struct flush *f);
-/* Something is known to be wrong: make the indexes by time anew, which may speak of rows that are gone, or not of
- * those that are there. And would a reader find each row that a walk comes to? -ERR_CORRUPT: no, the tree is
- * damaged. */
-int flush_index_rows(struct flush *f);
+
+/* flush_rebuild.c. */
+
+/* As far as the row alone shows. */
+bool flush_row_is_sound(struct flush *f, enum lmdb_db db, struct slice key, struct slice value);
+/* Make more Merkle leaves if the vnode has outgrown them. */
+int flush_split_leaves(struct flush *f);
+/* Delete all rows. */
+int flush_wipe(struct flush *f);
+/* Rebuild the indexes by time, and drop damaged hints. With `data`, also drop damaged records, rebuild the leaves and take a
+ * new ID. -ERR_CORRUPT: the file must be replaced. */
+int flush_repair(struct flush *f, bool data);
+
+/* flush_runs.c. */
+
+/* In an applied transaction: a bit for each table whose B-tree is to become sorted runs. */
+unsigned flush_tables_to_convert(struct flush *f);
+/* After a commit of so many rows, convert a part of those tables in proportion. */
+int flush_convert(struct flush *f, uint64_t rows);
+int flush_merge(struct flush *f, struct runs_place *range);
 
 /* flush_salvage.c: bring what is sound of v->work.ruin into the new file. What cannot be saved, others bring. */
 void flush_salvage(struct flush *f);
 
 /* flush_due.c. */
 
-/* Drop the values that have expired: one transaction's worth. */
+/* Drop the values that have expired: one job's worth. */
 int flush_expire(struct flush *f);
-/* Remove the tombstones that the horizon has passed: one transaction's worth. */
+/* Remove the tombstones that the horizon has passed: one job's worth. */
 int flush_purge(struct flush *f);
-/* Note where the indexes by time begin, seen from a fresh transaction that changes nothing. */
-void flush_note_next_times(struct vnode *v);
+/* Note where the indexes by time begin. It merges a range if many deleted rows lie before that. */
+int flush_note_next_times(struct flush *f);
 
 /* flush_compact.c */
 void flush_compact(struct vnode *v, const struct flush_conf *conf);

@@ -10,22 +10,8 @@
 
 #include <stdlib.h>
 
-static void put_be32(uint8_t *out, uint32_t n)
-{
-    for (int i = 0; i < 4; i++)
-        out[i] = (uint8_t)(n >> (24 - 8 * i));
-}
-
-/* What a bucket adds to its leaf, and where it is in the indexes by time. */
-struct weight {
-    uint32_t objects;
-    uint64_t sum;
-    struct index_times times;
-};
-
-/* A damaged object makes it -ERR_CORRUPT; the weight is then that of nothing. */
-static int weigh_bucket(struct flush *f, const struct position *pos, struct slice bucket,
-                        struct weight *w)
+int flush_weigh_bucket(struct flush *f, const struct position *pos, struct slice bucket,
+                       struct flush_weight *w)
 {
     size_t at = 0;
     int rc;
@@ -40,6 +26,7 @@ static int weigh_bucket(struct flush *f, const struct position *pos, struct slic
     index_times_end(&w->times);
     if (rc != 0)
         memset(w, 0, sizeof *w);
+    w->exists = bucket.len > 0;
     return rc;
 }
 
@@ -50,7 +37,7 @@ static int add_to_leaf(struct flush *f, const struct position *pos, uint64_t del
     uint32_t index = merkle_leaf_index(pos, f->v->q_bits, f->v->work.meta.leaf_bits);
     struct leaf_change *change;
 
-    if (delta == 0 || f->rebuild)
+    if (delta == 0)
         return 0;
     if (f->change_count == 0 || f->changes[f->change_count - 1].index != index) {
         if (f->change_count == f->change_capacity &&
@@ -61,16 +48,6 @@ static int add_to_leaf(struct flush *f, const struct position *pos, uint64_t del
     change = &f->changes[f->change_count - 1];
     change->hash += delta;
     return 0;
-}
-
-int flush_put_leaf(struct vnode *v, uint32_t index, uint64_t hash)
-{
-    uint64_t pair[2] = {hash, merkle_leaf_check(index, hash)};
-    uint8_t key[4];
-
-    put_be32(key, index);
-    return lmdb_write_put(v->env, LMDB_LEAVES, slice_of(key, sizeof key),
-                          slice_of(pair, sizeof pair));
 }
 
 /* Move a row in an index by time. */
@@ -85,19 +62,17 @@ static int move_time(struct flush *f, enum lmdb_db db, const struct position *po
     f->timed += (uint32_t)(after != 0) - (uint32_t)(before != 0);
     if (before != 0) {
         index_time_key(before, pos, key);
-        err = lmdb_write_del(f->v->env, db, slice_of(key, sizeof key));
-        if (err == -ERR_NOTFOUND)
-            err = 0;
+        err = vnode_txn_delete(&f->txn, db, slice_of(key, sizeof key), true);
     }
     if (err == 0 && after != 0) {
         index_time_key(after, pos, key);
-        err = lmdb_write_put(f->v->env, db, slice_of(key, sizeof key), (struct slice){0});
+        err = vnode_txn_put(&f->txn, db, slice_of(key, sizeof key), slice_str(""), false);
     }
     return err;
 }
 
-static int move_times(struct flush *f, const struct position *pos, const struct index_times *before,
-                      const struct index_times *after)
+int flush_move_times(struct flush *f, const struct position *pos, const struct index_times *before,
+                     const struct index_times *after)
 {
     int err = move_time(f, LMDB_EXPIRY, pos, before->expiry, after->expiry);
 
@@ -105,42 +80,44 @@ static int move_times(struct flush *f, const struct position *pos, const struct 
 }
 
 /* Weigh the bucket that is about to be replaced. Its last object stays open in f->reader. */
-static void weigh_old(struct flush *f, const struct position *pos, struct slice before,
-                      struct weight *old)
+static int weigh_old(struct flush *f, const struct position *pos, struct slice before,
+                     struct flush_weight *old)
 {
-    if (weigh_bucket(f, pos, before, old) != 0) { /* its share of the leaf is unknown now */
-        f->amnesia = f->rebuild = true;
-        f->v->work.corrupt++;
-    }
+    if (flush_weigh_bucket(f, pos, before, old) == 0)
+        return 0;
+    if (!f->repaired)
+        return -ERR_FORMAT; /* its share of the leaf is unknown */
+    /* The repair has kept a row in a later format, and has given it no share. */
+    f->amnesia = true;
+    f->v->work.corrupt++;
+    return 0;
 }
 
-static int write_bucket(struct flush *f, const struct position *pos, const struct weight *old,
+static int write_bucket(struct flush *f, const struct position *pos, const struct flush_weight *old,
                         struct slice after)
 {
-    struct weight new;
-    int err = weigh_bucket(f, pos, after, &new);
+    struct flush_weight new;
+    int err = flush_weigh_bucket(f, pos, after, &new);
 
     if (err != 0)
         check_panic("an object in the write buffer is damaged; check the machine's memory");
     if (after.len > 0)
-        err = lmdb_write_put(f->v->env, LMDB_DATA, flush_position(pos),
-                             bucket_pack(after, &f->reader));
+        err = vnode_txn_put(&f->txn, LMDB_DATA, flush_position(pos), bucket_pack(after, &f->reader),
+                            old->exists);
     else
-        err = lmdb_write_del(f->v->env, LMDB_DATA, flush_position(pos));
-    if (err == -ERR_NOTFOUND)
-        err = 0;
+        err = vnode_txn_delete(&f->txn, LMDB_DATA, flush_position(pos), old->exists);
     if (err == 0)
-        err = move_times(f, pos, &old->times, &new.times);
+        err = flush_move_times(f, pos, &old->times, &new.times);
     return err == 0 ? add_to_leaf(f, pos, new.sum - old->sum) : err;
 }
 
 int flush_replace_bucket(struct flush *f, const struct position *pos, struct slice before,
                          struct slice after)
 {
-    struct weight old;
+    struct flush_weight old;
+    int err = weigh_old(f, pos, before, &old);
 
-    weigh_old(f, pos, before, &old);
-    return write_bucket(f, pos, &old, after);
+    return err != 0 ? err : write_bucket(f, pos, &old, after);
 }
 
 /* The bucket without the object of a key, into f->bucket. */
@@ -172,14 +149,15 @@ bool flush_is_dead(struct flush *f, const struct wbuf_entry *e)
 int flush_write_entry(struct flush *f, const struct wbuf_entry *e)
 {
     struct slice object = slice_of(e->data, e->len), before = {0}, after = object;
-    int err = lmdb_write_get(f->v->env, LMDB_DATA, flush_position(&e->pos), &before);
+    int err = vnode_table_get(flush_table(f, LMDB_DATA), flush_position(&e->pos), &before);
 
     struct slice key = slice_of(e->data + e->key_at, e->key_len);
-    struct weight old;
+    struct flush_weight old;
 
     if (err != 0 && err != -ERR_NOTFOUND)
         return err;
-    weigh_old(f, &e->pos, before, &old);
+    if ((err = weigh_old(f, &e->pos, before, &old)) != 0)
+        return err;
     if (bucket_is_void(object, key)) {
         err = bucket_without(f, before, key);
         if (err != 0 && err != -ERR_CORRUPT && err != -ERR_VERSION)
@@ -197,93 +175,4 @@ int flush_write_entry(struct flush *f, const struct wbuf_entry *e)
     f->records++;
     f->bytes += after.len;
     return write_bucket(f, &e->pos, &old, after);
-}
-
-/* Drop the row that the walk has come to, which is damaged or lies where it does not belong, and go on behind
- * it. Its position would not lead to it if that is what is damaged. */
-static int drop_damaged(struct flush *f, struct slice *key, struct slice *row)
-{
-    int err = lmdb_write_del_here(f->v->env, LMDB_DATA);
-
-    f->amnesia = true;
-    f->v->work.corrupt++;
-    return err == 0 ? lmdb_write_step(f->v->env, LMDB_DATA, key, row) : err;
-}
-
-int flush_index_rows(struct flush *f)
-{
-    static const struct index_times none;
-    struct slice key, row, found;
-    struct position pos;
-    struct weight w;
-    int err = lmdb_write_clear(f->v->env, LMDB_EXPIRY);
-
-    if (err == 0)
-        err = lmdb_write_clear(f->v->env, LMDB_TOMBS);
-    if (err == 0)
-        err = lmdb_write_seek(f->v->env, LMDB_DATA, (struct slice){0}, &key, &row);
-    while (err == 0) {
-        if (lmdb_write_find(f->v->env, LMDB_DATA, key, &found) != 0 || found.data != row.data)
-            return -ERR_CORRUPT;
-        memcpy(pos.b, key.data, sizeof pos.b);
-        weigh_bucket(f, &pos, row, &w); /* what cannot be read weighs nothing */
-        err = move_times(f, &pos, &none, &w.times);
-        if (err == 0)
-            err = lmdb_write_step(f->v->env, LMDB_DATA, &key, &row);
-    }
-    f->recount = true;
-    return err == -ERR_NOTFOUND ? 0 : err;
-}
-
-/* Add all rows to the leaves that they belong to, and drop those that are damaged. -ERR_CORRUPT: the others are
- * not in order, the tree is damaged. */
-static int sum_rows(struct flush *f, unsigned bits, uint64_t *leaves)
-{
-    struct position pos, last;
-    struct slice key, row;
-    struct weight w;
-    bool any = false;
-    int err = lmdb_write_seek(f->v->env, LMDB_DATA, (struct slice){0}, &key, &row);
-
-    while (err == 0) {
-        if (key.len != sizeof pos.b)
-            return -ERR_CORRUPT;
-        memcpy(pos.b, key.data, sizeof pos.b);
-        int rc = weigh_bucket(f, &pos, row, &w);
-
-        if (rc == -ERR_CORRUPT || (rc == 0 && !bucket_fits(&f->reader, &pos))) {
-            err = drop_damaged(f, &key, &row);
-            continue;
-        }
-        if (any && position_compare(&last, &pos) >= 0)
-            return -ERR_CORRUPT;
-        last = pos;
-        any = true;
-        leaves[merkle_leaf_index(&pos, f->v->q_bits, bits)] += w.sum;
-        err = lmdb_write_step(f->v->env, LMDB_DATA, &key, &row);
-    }
-    return err == -ERR_NOTFOUND ? 0 : err;
-}
-
-int flush_rebuild_leaves(struct flush *f)
-{
-    struct vnode *v = f->v;
-    struct vnode_meta *meta = &v->work.meta;
-    unsigned bits = merkle_leaf_bits(lmdb_write_count(v->env, LMDB_DATA), meta->leaf_bits);
-    uint64_t *leaves = calloc((size_t)1 << bits, sizeof *leaves);
-    int err;
-
-    if (leaves == NULL)
-        return -ERR_NOMEM;
-    err = sum_rows(f, bits, leaves);
-    if (err == 0 && (f->renew || f->amnesia))
-        err = flush_index_rows(f);
-    if (err == 0)
-        err = lmdb_write_clear(v->env, LMDB_LEAVES);
-    for (uint32_t i = 0; err == 0 && i < 1u << bits; i++)
-        if (leaves[i] != 0)
-            err = flush_put_leaf(v, i, leaves[i]);
-    meta->leaf_bits = bits;
-    f->rebuilt = leaves;
-    return err;
 }

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "store/runs/runs_salvage.h"
 
 #include <inttypes.h>
 
@@ -33,7 +34,7 @@ static bool is_sound(struct flush *f, const struct position *pos, struct slice b
 static int commit(struct salvage *s)
 {
     uint64_t rows = s->rows;
-    int err = flush_commit(s->f);
+    int err = flush_commit(s->f, 0);
 
     s->rows = s->bytes = 0;
     if (err != 0 && err != -ERR_DISKFULL) /* the new file must not be used any more */
@@ -58,13 +59,10 @@ static int save_row(void *arg, struct slice key, struct slice value)
         !is_sound(s->f, &pos, value))
         return 0;
     s->last = pos;
-    if (s->rows == 0) {
-        s->f->change_count = 0;
-        err = lmdb_write_begin(s->f->v->env);
-    }
+    if (s->rows++ == 0)
+        err = flush_begin(s->f);
     if (err != 0)
         return err;
-    s->rows++;
     s->bytes += value.len;
     err = flush_replace_bucket(s->f, &pos, (struct slice){0}, value);
     return err == 0 && (s->rows == TXN_ROWS || s->bytes >= TXN_BYTES) ? commit(s) : err;
@@ -74,12 +72,16 @@ void flush_salvage(struct flush *f)
 {
     struct salvage s = {.f = f};
     struct vnode *v = f->v;
-    int err = lmdb_ruin_rows(&v->work.ruin, save_row, &s);
+    int err = runs_salvage(&v->work.ruin, save_row, &s);
 
+    if (err == 0 || (err == -ERR_CORRUPT && s.rows + s.saved == 0))
+        err = lmdb_ruin_rows(&v->work.ruin, save_row, &s);
     if (err == 0 && s.rows > 0)
         err = commit(&s);
     else if (s.rows > 0)
-        lmdb_write_abort(v->env);
+        flush_commit(f, err);
+    if (flush_split_leaves(f) == -ERR_IO)
+        check_panic("vnode %" PRIu32 ": flush failed; check the disk", v->partition);
     lmdb_ruin_close(&v->work.ruin);
     log_notice("vnode %" PRIu32 ": %" PRIu64
                " intact records were salvaged from the damaged file%s%s",

@@ -136,7 +136,7 @@ static bool has_work(void *arg)
     struct flusher *f = arg;
 
     pthread_mutex_lock(&f->lock);
-    bool any = f->todo.first != NULL || f->stopping;
+    bool any = f->todo.first != NULL || f->working_us != 0 || f->stopping;
     pthread_mutex_unlock(&f->lock);
     return any;
 }
@@ -150,8 +150,19 @@ static void prepare_journal(struct flusher *f)
     f->look_us = clock_mono_us() + RETRY_US;
 }
 
-static void prepared(struct flusher *f)
+/* It also runs between the transactions of a job, so that writers do not wait for a segment until the job ends. */
+static void prepare_if_needed(void *arg)
 {
+    struct flusher *f = arg;
+
+    pthread_mutex_lock(&f->lock);
+    bool prepare = f->preparing = f->prepare && f->journal != NULL;
+
+    f->prepare = false;
+    pthread_mutex_unlock(&f->lock);
+    if (!prepare)
+        return;
+    prepare_journal(f);
     pthread_mutex_lock(&f->lock);
     f->preparing = false;
     choose_policy(f);
@@ -183,20 +194,13 @@ static void *flusher_main(void *arg)
     f->tid = cpu_thread();
     choose_policy(f);
     while (wait_for_work(f), !f->stopping) {
-        struct vnode *v;
-        bool prepare = f->prepare, last;
+        struct vnode *v = queue_pop(&f->todo);
+        bool last = f->todo.first == NULL;
 
-        f->prepare = false;
-        f->preparing = prepare;
-        v = queue_pop(&f->todo);
-        last = f->todo.first == NULL;
         f->working_us = v != NULL ? clock_mono_us() : 0;
         choose_policy(f);
         pthread_mutex_unlock(&f->lock);
-        if (prepare && f->journal != NULL)
-            prepare_journal(f);
-        if (prepare)
-            prepared(f);
+        prepare_if_needed(f);
         if (v != NULL)
             work_on(f, v);
         if (last && f->unsaved && f->journal != NULL)
@@ -223,6 +227,8 @@ int flusher_open(struct flusher **out, const struct flusher_conf *conf)
     if (f == NULL)
         return -ERR_NOMEM;
     f->conf = *conf;
+    f->conf.flush.between = prepare_if_needed;
+    f->conf.flush.arg = f;
     f->may_idle = cpu_can_idle();
     pthread_mutex_init(&f->lock, NULL);
     pthread_condattr_init(&attr);

@@ -8,6 +8,7 @@
 #include "store/journal/journal_file.h"
 #include "store/journal/journal_read.h"
 #include "store/row/bucket.h"
+#include "store/runs/runs_salvage.h"
 #include "store/vnode/vnode_file.h"
 
 #include <errno.h>
@@ -172,7 +173,8 @@ struct scan {
     offline_vnodes_fn *each;
     void *arg;
     const struct index *index;
-    size_t next; /* of its entries */
+    size_t next;          /* of its entries */
+    struct position last; /* of the file's rows that have been visited */
     bool damaged;
 };
 
@@ -232,20 +234,48 @@ static int visit_journal(struct scan *s, const struct position *end)
     return err;
 }
 
+static int visit_row(struct scan *s, struct slice key, struct slice bucket)
+{
+    if (key.len != POSITION_BYTES)
+        return -ERR_CORRUPT;
+    memcpy(s->last.b, key.data, POSITION_BYTES);
+    int err = visit_journal(s, &s->last);
+
+    return err != 0 ? err : visit_position(s, &s->last, bucket);
+}
+
+static int visit_salvaged(void *arg, struct slice key, struct slice bucket)
+{
+    struct scan *s = arg;
+
+    return slice_compare_short(key, slice_of(s->last.b, POSITION_BYTES)) > 0
+               ? visit_row(s, key, bucket)
+               : 0;
+}
+
+/* A cursor cannot pass a damaged row of a sorted run. */
+static int salvage_rest(struct scan *s, struct lmdb_env *env)
+{
+    struct lmdb_ruin ruin = {0};
+
+    s->damaged = true;
+    lmdb_env_leave(env, &ruin);
+    int err = runs_salvage(&ruin, visit_salvaged, s);
+
+    err = err != 0 ? err : lmdb_ruin_rows(&ruin, visit_salvaged, s);
+    lmdb_ruin_close(&ruin);
+    return err;
+}
+
 static int visit_rows(struct scan *s, struct lmdb_env *env)
 {
-    struct position position;
-    struct slice key, bucket;
-    int err = lmdb_reader_seek(env, LMDB_DATA, (struct slice){0}, &key, &bucket);
+    struct vnode_cursor c = {.table = vnode_table_of(env, LMDB_DATA)};
+    int err = vnode_table_seek(&c, slice_str(""));
 
-    while (err == 0) {
-        if (key.len != POSITION_BYTES)
-            return -ERR_CORRUPT;
-        memcpy(position.b, key.data, POSITION_BYTES);
-        err = visit_journal(s, &position);
-        err = err != 0 ? err : visit_position(s, &position, bucket);
-        err = err != 0 ? err : lmdb_reader_step(env, LMDB_DATA, &key, &bucket);
-    }
+    while (err == 0 && (err = visit_row(s, c.key, c.value)) == 0)
+        err = vnode_table_next(&c);
+    if (err == -ERR_CORRUPT && c.in_runs)
+        return salvage_rest(s, env);
     return err == -ERR_NOTFOUND ? 0 : err;
 }
 

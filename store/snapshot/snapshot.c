@@ -11,7 +11,7 @@
 #include "store/row/bucket.h"
 #include "store/row/index_row.h"
 #include "store/row/merkle_leaf.h"
-#include "store/vnode/vnode.h"
+#include "store/vnode/vnode_file.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -80,7 +80,7 @@ static int load_meta(struct snapshot *s, struct vnode_meta *meta)
     if (meta->leaf_bits < MERKLE_LEAF_BITS_MIN || meta->leaf_bits > MERKLE_LEAF_BITS_MAX ||
         meta->partition != s->partition)
         return -ERR_CORRUPT;
-    return meta->q_bits == s->q_bits ? 0 : -ERR_INVAL;
+    return meta->q_bits == s->q_bits ? vnode_check_format(s->env, meta) : -ERR_INVAL;
 }
 
 int snapshot_open(struct snapshot **out, const char *data_dir, uint32_t partition, uint8_t q_bits)
@@ -154,7 +154,7 @@ static int take_leaf(struct snapshot *s, struct slice key, struct slice row)
 
 static int read_leaves(struct snapshot *s)
 {
-    struct slice key = {0}, row;
+    struct vnode_cursor c = {.table = vnode_table_of(s->env, LMDB_LEAVES)};
     struct vnode_meta meta;
     int err = load_meta(s, &meta);
 
@@ -168,9 +168,8 @@ static int read_leaves(struct snapshot *s)
         s->leaf_bits = meta.leaf_bits;
     }
     memset(s->leaves, 0, sizeof *s->leaves << s->leaf_bits);
-    for (err = lmdb_reader_seek(s->env, LMDB_LEAVES, key, &key, &row); err == 0;
-         err = lmdb_reader_step(s->env, LMDB_LEAVES, &key, &row)) {
-        err = take_leaf(s, key, row);
+    for (err = vnode_table_seek(&c, slice_str("")); err == 0; err = vnode_table_next(&c)) {
+        err = take_leaf(s, c.key, c.value);
         if (err != 0)
             return err;
     }
@@ -232,14 +231,11 @@ static int weigh(struct snapshot *s, const struct position *pos, struct slice bu
     return rc == -ERR_VERSION ? -ERR_CORRUPT : rc;
 }
 
-/* The row at or after a position, or the one behind the last: 1 and its place, 0 beyond `last`. */
-static int next_row(struct snapshot *s, const struct position *from, bool first,
-                    const struct position *last, struct position *pos, struct slice *bucket)
+/* Complete a move of the cursor that has returned `err`: 1 and the row's place, 0 beyond `last`. */
+static int take_row(const struct vnode_cursor *c, int err, const struct position *last,
+                    struct position *pos)
 {
-    struct slice key;
-    int err =
-        first ? lmdb_reader_seek(s->env, LMDB_DATA, slice_of(from->b, sizeof from->b), &key, bucket)
-              : lmdb_reader_step(s->env, LMDB_DATA, &key, bucket);
+    struct slice key = c->key;
 
     if (err != 0)
         return err == -ERR_NOTFOUND ? 0 : err;
@@ -251,34 +247,34 @@ static int next_row(struct snapshot *s, const struct position *from, bool first,
 
 /* Through the rows of the file and of an overlay together. */
 struct walk {
-    struct snapshot *s;
     const struct position *last;
     const struct overlay *over; /* or NULL */
     uint32_t at;                /* its next row */
-    int found;                  /* what next_row() has said of the file's, */
+    int found;                  /* what take_row() has said of the file's, */
     bool taken;                 /* ... which is behind us */
     struct position pos;
-    struct slice bucket;
+    struct vnode_cursor rows;
 };
 
-static struct walk walk_from(struct snapshot *s, const struct overlay *over,
-                             const struct position *first, const struct position *last)
+static void walk_from(struct walk *w, struct snapshot *s, const struct overlay *over,
+                      const struct position *first, const struct position *last)
 {
-    struct walk w = {
-        .s = s, .last = last, .over = over, .at = over != NULL ? overlay_seek(over, first) : 0};
-
-    w.found = next_row(s, first, true, last, &w.pos, &w.bucket);
-    return w;
+    *w = (struct walk){.last = last,
+                       .over = over,
+                       .at = over != NULL ? overlay_seek(over, first) : 0,
+                       .rows.table = vnode_table_of(s->env, LMDB_DATA)};
+    w->found = take_row(&w->rows, vnode_table_seek(&w->rows, slice_of(first->b, sizeof first->b)),
+                        last, &w->pos);
 }
 
-/* As next_row(). */
+/* As take_row(). */
 static int walk_next(struct walk *w, struct position *pos, struct slice *bucket)
 {
     const struct overlay_row *row =
         w->over != NULL && w->at < w->over->count ? &w->over->rows[w->at] : NULL;
 
     if (w->taken)
-        w->found = next_row(w->s, NULL, false, w->last, &w->pos, &w->bucket);
+        w->found = take_row(&w->rows, vnode_table_next(&w->rows), w->last, &w->pos);
     if (w->found < 0)
         return w->found;
     int order = row != NULL ? position_compare(&row->pos, w->found == 1 ? &w->pos : w->last) : 1;
@@ -286,7 +282,7 @@ static int walk_next(struct walk *w, struct position *pos, struct slice *bucket)
     w->taken = w->found == 1 && order >= 0;
     w->at += order <= 0;
     *pos = order <= 0 ? row->pos : w->pos;
-    *bucket = order <= 0 ? row->object : w->bucket;
+    *bucket = order <= 0 ? row->object : w->rows.value;
     return order <= 0 ? 1 : w->found;
 }
 
@@ -298,10 +294,10 @@ int snapshot_rows(struct snapshot *s, const struct overlay *over, const struct p
     struct slice bucket;
     uint32_t count = 0;
     int rc = 0;
+    struct walk w;
 
     begin(s);
-    struct walk w = walk_from(s, over, first, last);
-
+    walk_from(&w, s, over, first, last);
     while (count < max && (rc = walk_next(&w, &pos, &bucket)) == 1) {
         rc = weigh(s, &pos, bucket, now_ms, &out[count]);
         if (rc < 0)
@@ -347,10 +343,10 @@ int snapshot_objects(struct snapshot *s, const struct overlay *over, struct posi
     struct position pos = *cursor;
     struct slice bucket;
     int rc = 1;
+    struct walk w;
 
     begin(s);
-    struct walk w = walk_from(s, over, cursor, last);
-
+    walk_from(&w, s, over, cursor, last);
     while (buf_len(out) < max_bytes && (rc = walk_next(&w, &pos, &bucket)) == 1) {
         rc = copy_row(s, &pos, bucket, out);
         if (rc < 0)
@@ -388,7 +384,8 @@ static int lay_row(struct snapshot *s, const struct overlay_row *row)
     int err = object_peek_key(row->object, &key);
 
     if (err == 0)
-        err = lmdb_reader_get(s->env, LMDB_DATA, slice_of(row->pos.b, POSITION_BYTES), &hidden);
+        err = vnode_table_get(vnode_table_of(s->env, LMDB_DATA),
+                              slice_of(row->pos.b, POSITION_BYTES), &hidden);
     if (err == 0)
         err = sum_of_key(s, &row->pos, hidden, key, &before);
     if (err == 0 || err == -ERR_NOTFOUND)
@@ -425,26 +422,55 @@ static bool has_time(struct snapshot *s, enum lmdb_db db, uint64_t ms, const str
     struct slice row;
 
     index_time_key(ms, pos, key);
-    return ms == 0 || lmdb_reader_get(s->env, db, slice_of(key, sizeof key), &row) == 0;
+    return ms == 0 ||
+           vnode_table_get(vnode_table_of(s->env, db), slice_of(key, sizeof key), &row) == 0;
+}
+
+/* Read a whole table, and add its rows to *rows. SNAPSHOT_END, SNAPSHOT_BAD_END or an error. */
+static int scrub_table(struct snapshot *s, enum lmdb_db db, uint64_t *rows)
+{
+    struct vnode_cursor c = {.table = vnode_table_of(s->env, db), .scrubs = true};
+    uint64_t time_ms;
+    int err;
+
+    for (err = vnode_table_seek(&c, slice_str("")); err == 0; err = vnode_table_next(&c)) {
+        if (db == LMDB_HINTS && index_hint_time(c.key, c.value, &time_ms) != 0)
+            return SNAPSHOT_BAD_END;
+        if (++*rows % GIVE_WAY_ROWS == 0)
+            cpu_give_way();
+    }
+    if (err == -ERR_CORRUPT && (db == LMDB_EXPIRY || db == LMDB_TOMBS))
+        return SNAPSHOT_BAD_END;
+    return err == -ERR_NOTFOUND ? SNAPSHOT_END : err;
 }
 
 /* What lies beside the records, as far as they do not tell. */
 static int verify_end(struct snapshot *s, const struct vnode_meta *meta)
 {
-    uint64_t timed = lmdb_reader_count(s->env, LMDB_EXPIRY) + lmdb_reader_count(s->env, LMDB_TOMBS);
-    struct slice key, value;
-    uint64_t time_ms;
-    int rc;
+    uint64_t rows[RUNS_TABLES] = {0};
+    int rc = lmdb_reader_check(s->env) == -ERR_CORRUPT ? -ERR_CORRUPT : SNAPSHOT_END;
 
-    if (lmdb_reader_check(s->env) == -ERR_CORRUPT)
-        return -ERR_CORRUPT;
-    if (meta->timed != 0 && meta->timed != VNODE_TIMED_NONE + (uint32_t)timed)
-        return SNAPSHOT_BAD_END;
-    for (rc = lmdb_reader_seek(s->env, LMDB_HINTS, (struct slice){0}, &key, &value); rc == 0;
-         rc = lmdb_reader_step(s->env, LMDB_HINTS, &key, &value))
-        if (index_hint_time(key, value, &time_ms) != 0)
-            return SNAPSHOT_BAD_END;
-    return rc == -ERR_NOTFOUND ? SNAPSHOT_END : rc;
+    for (enum lmdb_db db = LMDB_EXPIRY; rc == SNAPSHOT_END && db <= LMDB_HINTS; db++)
+        rc = scrub_table(s, db, &rows[db]);
+    if (rc != SNAPSHOT_END)
+        return rc;
+    uint64_t timed = rows[LMDB_EXPIRY] + rows[LMDB_TOMBS];
+    uint64_t counted = vnode_table_count(vnode_table_of(s->env, LMDB_EXPIRY)) +
+                       vnode_table_count(vnode_table_of(s->env, LMDB_TOMBS));
+
+    return timed != counted ||
+                   (meta->timed != 0 && meta->timed != VNODE_TIMED_NONE + (uint32_t)timed)
+               ? SNAPSHOT_BAD_END
+               : SNAPSHOT_END;
+}
+
+/* A B-tree may not lead to a row that a scan finds. In runs, the cursor has verified the index. */
+static bool lookup_finds(const struct vnode_cursor *c)
+{
+    struct slice found;
+
+    return c->in_runs ||
+           (vnode_table_get(c->table, c->key, &found) == 0 && found.data == c->value.data);
 }
 
 /* 0, SNAPSHOT_BAD_ROW; SNAPSHOT_BAD_TIME: the sum is right all the same. */
@@ -454,8 +480,8 @@ static int sum_leaf(struct snapshot *s, uint32_t index, uint64_t *sum, uint64_t 
     struct position from = merkle_leaf_start(s->partition, s->q_bits, index, s->leaf_bits), last,
                     pos;
     struct exchange_entry e;
-    struct slice bucket, found;
-    bool first = true, timed = true;
+    struct vnode_cursor c = {.table = vnode_table_of(s->env, LMDB_DATA), .scrubs = true};
+    bool timed = true;
     int rc;
 
     if (index + 1 < 1u << s->leaf_bits) {
@@ -465,12 +491,10 @@ static int sum_leaf(struct snapshot *s, uint32_t index, uint64_t *sum, uint64_t 
     } else {
         memset(last.b, 0xff, sizeof last.b);
     }
-    while ((rc = next_row(s, &from, first, &last, &pos, &bucket)) == 1) {
-        first = false;
-        /* What a walk comes to may not be found where the tree leads. */
-        if (weigh(s, &pos, bucket, 0, &e) != 0 ||
-            lmdb_reader_get(s->env, LMDB_DATA, slice_of(pos.b, sizeof pos.b), &found) != 0 ||
-            found.data != bucket.data) {
+    /* Only a seek to the empty key scrubs the first range. */
+    rc = vnode_table_seek(&c, slice_of(from.b, index > 0 ? sizeof from.b : 0));
+    for (; (rc = take_row(&c, rc, &last, &pos)) == 1; rc = vnode_table_next(&c)) {
+        if (weigh(s, &pos, c.value, 0, &e) != 0 || !lookup_finds(&c)) {
             *bad = pos;
             return SNAPSHOT_BAD_ROW;
         }
@@ -481,7 +505,7 @@ static int sum_leaf(struct snapshot *s, uint32_t index, uint64_t *sum, uint64_t 
         }
         *sum += e.sum;
         ++*rows;
-        *bytes += bucket.len;
+        *bytes += c.value.len;
     }
     if (timed)
         *bad = from;
@@ -511,7 +535,7 @@ static int verify(struct snapshot *s, uint32_t index, uint64_t *rows, uint64_t *
     s->leaf_bits = leaf_bits;
     if (found != 0 && found != SNAPSHOT_BAD_TIME)
         return found;
-    rc = lmdb_reader_get(s->env, LMDB_LEAVES, slice_of(key, sizeof key), &row);
+    rc = vnode_table_get(vnode_table_of(s->env, LMDB_LEAVES), slice_of(key, sizeof key), &row);
     if (rc == 0 && row.len == sizeof pair)
         memcpy(pair, row.data, sizeof pair);
     else if (rc != -ERR_NOTFOUND)

@@ -7,10 +7,10 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "store/fs/file.h"
 #include "store/fs/identity.h"
 #include "store/fs/starts.h"
-#include "store/row/index_row.h"
 #include "store/row/merkle_leaf.h"
 
 #include <errno.h>
@@ -37,6 +37,19 @@ int vnode_put_meta(struct vnode *v, struct vnode_meta *meta)
     return vnode_put_meta_in(v->env, meta);
 }
 
+int vnode_check_format(struct lmdb_env *env, const struct vnode_meta *meta)
+{
+    struct runs_view *runs;
+
+    if (meta->check != meta_check(meta))
+        return -ERR_CORRUPT;
+    if (meta->format != VNODE_FORMAT && meta->format != VNODE_FORMAT_RUNS)
+        return -ERR_VERSION;
+    int err = runs_reader(env, &runs);
+
+    return err == 0 && (runs != NULL) != (meta->format == VNODE_FORMAT_RUNS) ? -ERR_CORRUPT : err;
+}
+
 int vnode_read_meta(struct lmdb_env *env, uint32_t partition, struct vnode_meta *meta)
 {
     struct slice row;
@@ -47,13 +60,14 @@ int vnode_read_meta(struct lmdb_env *env, uint32_t partition, struct vnode_meta 
     if (row.len != sizeof *meta)
         return -ERR_CORRUPT;
     memcpy(meta, row.data, sizeof *meta);
+    err = vnode_check_format(env, meta);
     lmdb_reader_reset(env);
-    if (meta->check != meta_check(meta) || meta->partition != partition || meta->id == 0 ||
-        meta->leaf_bits < MERKLE_LEAF_BITS_MIN || meta->leaf_bits > MERKLE_LEAF_BITS_MAX ||
-        meta->standing > STANDING_AWAY)
-        return meta->check == meta_check(meta) && meta->format != VNODE_FORMAT ? -ERR_VERSION
-                                                                               : -ERR_CORRUPT;
-    return meta->format == VNODE_FORMAT ? 0 : -ERR_VERSION;
+    if (err != 0)
+        return err;
+    if (meta->partition != partition || meta->id == 0 || meta->leaf_bits < MERKLE_LEAF_BITS_MIN ||
+        meta->leaf_bits > MERKLE_LEAF_BITS_MAX || meta->standing > STANDING_AWAY)
+        return -ERR_CORRUPT;
+    return 0;
 }
 
 static int load_meta(struct vnode *v, const struct vnode_conf *conf)
@@ -68,15 +82,15 @@ static int load_meta(struct vnode *v, const struct vnode_conf *conf)
 static int load_leaves(struct vnode *v)
 {
     uint32_t count = 1u << v->work.meta.leaf_bits;
-    struct slice key = {0}, row;
+    struct vnode_cursor c = {.table = vnode_table_of(v->env, LMDB_LEAVES)};
     int err;
 
     v->work.leaves = calloc(count, sizeof *v->work.leaves);
     v->leaves = calloc(count, sizeof *v->leaves);
     if (v->work.leaves == NULL || v->leaves == NULL)
         return -ERR_NOMEM;
-    for (err = lmdb_reader_seek(v->env, LMDB_LEAVES, key, &key, &row); err == 0;
-         err = lmdb_reader_step(v->env, LMDB_LEAVES, &key, &row)) {
+    for (err = vnode_table_seek(&c, slice_str("")); err == 0; err = vnode_table_next(&c)) {
+        struct slice key = c.key, row = c.value;
         uint32_t index;
         uint64_t pair[2];
 
@@ -98,32 +112,42 @@ static int load_leaves(struct vnode *v)
     return 0;
 }
 
-/* The time that an index begins with, 0 if it is empty. */
-static uint64_t first_time(struct vnode *v, enum lmdb_db db)
+void vnode_measure(struct vnode *v, struct lmdb_env *env)
 {
-    struct slice key, row;
+    v->work.file_bytes = lmdb_env_bytes(env);
+    v->work.free_bytes = lmdb_env_measure(env, &v->work.object_bytes);
+    v->work.runs = runs_measure(env);
+}
 
-    return lmdb_reader_seek(v->env, db, (struct slice){0}, &key, &row) == 0 ? index_time_of(key)
-                                                                            : 0;
+void vnode_publish_numbers(struct vnode *v)
+{
+    const struct vnode_work *w = &v->work;
+
+    v->keys = w->keys;
+    v->tombs = w->tombs;
+    v->timed = w->timed;
+    v->next_expiry = w->next_expiry;
+    v->next_tomb = w->next_tomb;
+    v->file_bytes = w->file_bytes;
+    v->free_bytes = w->free_bytes;
+    v->object_bytes = w->object_bytes - min_u64(w->object_bytes, w->runs.garbage_bytes);
+    v->runs = w->runs;
+    v->compaction.garbage_bytes = w->runs.garbage_bytes;
 }
 
 static void load_numbers(struct vnode *v)
 {
-    v->next_expiry = first_time(v, LMDB_EXPIRY);
-    v->next_tomb = first_time(v, LMDB_TOMBS);
-    v->tombs = lmdb_reader_count(v->env, LMDB_TOMBS);
-    v->timed = lmdb_reader_count(v->env, LMDB_EXPIRY);
-    v->keys = lmdb_reader_count(v->env, LMDB_DATA) - v->tombs;
+    struct vnode_work *w = &v->work;
+
+    w->next_expiry = vnode_table_first_time(vnode_table_of(v->env, LMDB_EXPIRY));
+    w->next_tomb = vnode_table_first_time(vnode_table_of(v->env, LMDB_TOMBS));
+    w->tombs = vnode_table_count(vnode_table_of(v->env, LMDB_TOMBS));
+    w->timed = vnode_table_count(vnode_table_of(v->env, LMDB_EXPIRY));
+    w->keys = vnode_table_count(vnode_table_of(v->env, LMDB_DATA)) - w->tombs;
+    w->synced_commits = lmdb_env_commits(v->env);
     lmdb_reader_reset(v->env);
-    v->work.next_tomb = v->next_tomb;
-    v->work.tombs = v->tombs;
-    v->work.timed = v->timed;
-    v->file_bytes = lmdb_env_bytes(v->env);
-    v->work.next_expiry = v->next_expiry;
-    v->work.keys = v->keys;
-    v->work.file_bytes = v->file_bytes;
-    v->free_bytes = v->work.free_bytes = lmdb_env_measure(v->env, &v->work.object_bytes);
-    v->object_bytes = v->work.object_bytes;
+    vnode_measure(v, v->env);
+    vnode_publish_numbers(v);
 }
 
 static int quarantine(struct vnode *v, const struct vnode_conf *conf)
@@ -162,6 +186,7 @@ int vnode_replace(struct vnode *v, const struct vnode_conf *conf)
     w->keys = w->tombs = w->timed = w->next_expiry = w->next_tomb = 0;
     w->file_bytes = lmdb_env_bytes(v->env);
     w->free_bytes = w->object_bytes = 0;
+    w->synced_commits = lmdb_env_commits(v->env);
     w->renewed = true;
     return 0;
 }

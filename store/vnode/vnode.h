@@ -11,13 +11,14 @@
  *   quarantine/            folders that could not be read, kept for people to look at
  *
  * Row "vnode" of the meta database, 72 bytes, little-endian:
- *   0   4  format: 1          4   4  q_bits        8   4  partition     12  4  leaf_bits
+ *   0   4  format             4   4  q_bits        8   4  partition     12  4  leaf_bits
  *   16  8  vnode id           24  8  reserved: dot numbers up to this may be in use
  *   32  8  inode of data.mdb  40  8  its birth time, ns
  *   48  8  horizon, ms        56  4  standing (core/object/horizon.h)
  *   60  4  rows that the indexes by time should have, and one, modulo 2^32; 0: not counted yet. Builds that do not
  *          count leave it as it is: then the indexes are made anew once
  *   64  8  hash64 of bytes 0..63
+ * The format is 1, or 2 once the file has sorted runs. Releases before PROTOCOL_SORTED_RUNS refuse format 2.
  *
  * A new id is taken when: the folder is made; the folder is missing though it was expected (by the .id file
  * or by commits.h); the
@@ -38,6 +39,8 @@
 #include "store/compact/compaction.h"
 #include "store/fs/commits.h"
 #include "store/lmdb/lmdb_env.h"
+#include "store/runs/runs_write.h"
+#include "store/vnode/vnode_table.h"
 
 #include <stdatomic.h>
 
@@ -71,6 +74,7 @@ enum {
     VNODE_INDEX = 2048,   /* make the indexes by time anew, drop hints that are damaged */
     VNODE_PRELOAD = 4096, /* nothing but what follows all other work: lmdb_env_preload() */
     VNODE_COMPACT = 8192, /* one job of its compaction, after all other work */
+    VNODE_MERGE = 16384,  /* merge the sorted runs of the range `costly` */
 };
 
 /* What the flush thread works on and gives back. */
@@ -83,6 +87,10 @@ struct vnode_work {
     uint32_t vnodes;  /* open in this store */
     bool hurry;       /* the buffers of the store are filling up */
     bool tight;       /* the last flush found no room */
+    enum runs_space space;
+    struct runs_place costly;
+    struct runs_stats runs;
+    uint64_t synced_commits; /* lmdb_env_commits() at the last sync */
     uint64_t flushed_records, flushed_bytes, dropped, corrupt;
     uint64_t next_expiry; /* earliest in the environment, 0: none */
     uint64_t next_tomb;   /* oldest tombstone in the environment, 0: none */
@@ -147,6 +155,7 @@ struct vnode {
     uint32_t mark_standing;
     struct vnode *reading_next;
     struct compaction compaction;
+    struct runs_stats runs;
 };
 
 struct vnode_conf {
@@ -176,6 +185,11 @@ int vnode_open(struct vnode **out, const struct vnode_conf *conf, uint32_t parti
 int vnode_make_all(const struct vnode_conf *conf, const uint32_t *partitions, uint32_t count);
 /* The same with a few syncs for each. */
 int vnode_make_each(const struct vnode_conf *conf, const uint32_t *partitions, uint32_t count);
+
+/* Note the sizes of this file in v->work. Outside of a transaction. */
+void vnode_measure(struct vnode *v, struct lmdb_env *env);
+/* Copy the counts and sizes of v->work to where the loop reads them. */
+void vnode_publish_numbers(struct vnode *v);
 
 /* Close the environment, give buffers back, free. */
 void vnode_close(struct vnode *v);

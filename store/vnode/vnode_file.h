@@ -5,7 +5,7 @@
 
 #include "store/vnode/vnode.h"
 
-enum { VNODE_FORMAT = 1 };
+enum { VNODE_FORMAT = 1, VNODE_FORMAT_RUNS = 2 };
 
 /* What an .id file says. */
 struct vnode_expected {
@@ -36,5 +36,8 @@ int vnode_commit_meta(struct vnode *v);
 
 /* Read and verify it. -ERR_CORRUPT, -ERR_VERSION. */
 int vnode_read_meta(struct lmdb_env *env, uint32_t partition, struct vnode_meta *meta);
+
+/* Does the reader's snapshot have the format that its meta row names? -ERR_CORRUPT, -ERR_VERSION. */
+int vnode_check_format(struct lmdb_env *env, const struct vnode_meta *meta);
 
 #endif

@@ -7,7 +7,8 @@
  *   - a vnode that lost a write of which others can have heard has a new id, and keeps it from then on;
  *   - the same after a second power cut during the recovery from the first.
  *
- * The workload compacts its vnodes now and then, in small steps, while it writes.
+ * The workload compacts its vnodes now and then, in small steps, while it writes. Of four workloads one keeps B-trees,
+ * one converts them to sorted runs at once, and two convert them row by row.
  *
  * Of three workloads one runs on a store with `everysec` and one with `never`: there a write is acknowledged, now and
  * then, when it has been synced because somebody asked for that (DW).
@@ -22,6 +23,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "core/object/object.h"
+#include "core/protocol.h"
 #include "store/fs/file.h"
 #include "store/row/merkle_leaf.h"
 #include "store/store.h"
@@ -57,6 +59,7 @@ static struct event events[EVENTS];
 static size_t event_count, opened_at;
 static uint64_t ahead_us;
 static enum store_durability durability; /* of this workload */
+static bool has_runs, converts_slowly;   /* likewise */
 static bool planted;     /* acknowledge before the disk has it: the checks must notice */
 static bool planted_ids; /* say that it is the same boot: likewise */
 
@@ -77,6 +80,8 @@ static struct store_conf conf_for(const char *dir, const char *boot)
         .map_bytes = 64 << 20,
         .segment_bytes = 64 << 10,
         .flush_age_ms = 3600000,
+        .btree_bytes = 1,
+        .convert_bytes = converts_slowly,
     };
 }
 
@@ -97,6 +102,7 @@ static struct store *open_store(const char *dir, const char *boot)
             store_close(s);
             return NULL;
         }
+    store_set_protocol(s, has_runs ? PROTOCOL_SORTED_RUNS : 0);
     store_set_compaction(s, &(struct compaction_conf){.min_free_bytes = 4096, .step_bytes = 4096});
     return s;
 }
@@ -244,6 +250,7 @@ static void compact_under_writes(struct store *s, struct rand *r, uint64_t *vers
 
 static void run_workload(const char *dir, struct rand *r)
 {
+    struct store_stats stats;
     uint64_t version = 1;
     struct store *s;
 
@@ -267,6 +274,8 @@ static void run_workload(const char *dir, struct rand *r)
         }
     }
     flush(s);
+    store_stats(s, &stats);
+    ASSERT((stats.runs > 0) == has_runs);
     close_counting(s);
     recorder_end();
 }
@@ -516,6 +525,8 @@ static uint64_t run(const char *base, uint64_t seed, uint64_t states)
 
     rand_seed(&r, seed);
     durability = (enum store_durability)(seed % 3);
+    has_runs = seed % 4 != 0;
+    converts_slowly = seed % 2 != 0;
     file_path(live, "%s/live", base);
     file_path(made, "%s/made", base);
     file_path(again, "%s/again", base);

@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "core/object/object.h"
+#include "core/protocol.h"
 #include "store/fs/file.h"
 #include "store/store.h"
 
@@ -14,6 +15,7 @@
 #include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/mman.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -52,6 +54,25 @@ static inline void kit_remove(const char *path)
     rmdir(path);
 }
 
+/* How the kit's stores keep their tables. */
+static enum kit_layout { KIT_BTREES, KIT_CONVERTING, KIT_RUNS } kit_layout;
+static bool *kit_saw_runs; /* shared with child processes */
+
+/* Go on to the next layout: do { tests } while (kit_next_layout()). It fails if the tests have not reached sorted runs. */
+static inline bool kit_next_layout(void)
+{
+    if (kit_saw_runs == NULL)
+        kit_saw_runs = mmap(NULL, sizeof *kit_saw_runs, PROT_READ | PROT_WRITE,
+                            MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    ASSERT(kit_saw_runs != MAP_FAILED && *kit_saw_runs == (kit_layout != KIT_BTREES));
+    *kit_saw_runs = false;
+    kit_layout = kit_layout == KIT_RUNS ? KIT_BTREES : kit_layout + 1;
+    if (kit_layout != KIT_BTREES)
+        puts(kit_layout == KIT_RUNS ? "In sorted runs:" : "During the conversion to sorted runs:");
+    fflush(stdout);
+    return kit_layout != KIT_BTREES;
+}
+
 static inline struct store_conf kit_conf(const char *dir)
 {
     return (struct store_conf){
@@ -62,6 +83,8 @@ static inline struct store_conf kit_conf(const char *dir)
         .map_bytes = 256 << 20,
         .segment_bytes = 256 << 10,
         .flush_age_ms = 3600000,
+        .btree_bytes = kit_layout != KIT_BTREES,
+        .convert_bytes = kit_layout == KIT_CONVERTING ? 200 : 0,
     };
 }
 
@@ -69,7 +92,15 @@ static uint64_t kit_ahead_us; /* how far the time that stores are told is ahead 
 
 static inline void kit_turn(struct store *s)
 {
+    struct store_stats stats;
+
+    if (kit_layout != KIT_BTREES)
+        store_set_protocol(s, PROTOCOL_SORTED_RUNS);
     store_turn(s, clock_mono_us() + kit_ahead_us, clock_wall_ms());
+    if (kit_layout != KIT_BTREES && !*kit_saw_runs) {
+        store_stats(s, &stats);
+        *kit_saw_runs = stats.runs > 0;
+    }
 }
 
 /* Turns that take every buffer for old, until everything is flushed. */
@@ -78,7 +109,7 @@ static inline void kit_flush(struct store *s)
     struct store_stats stats;
 
     kit_turn(s);
-    kit_ahead_us += 10 * 3600000000ull; /* nine times flush_age, and more */
+    kit_ahead_us += 10 * 3600000000ull; /* well beyond flush_age */
     do {
         kit_turn(s);
         store_stats(s, &stats);

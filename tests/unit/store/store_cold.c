@@ -1,6 +1,7 @@
 /* Reads that miss the page cache return -ERR_COLD, and the read pool fetches their pages. The page cursor
  * that makes this possible finds what LMDB finds. */
 #include "base/rand.h"
+#include "store/engine.h"
 #include "store/lmdb/lmdb_cursor.h"
 #include "store/lmdb/lmdb_env.h"
 #include "store/lmdb/read_pool.h"
@@ -377,6 +378,61 @@ static void a_map_may_move_and_close_during_its_fetches(void **state)
     }
 }
 
+static void evict_vnode(struct store *s, struct vnode *v)
+{
+    struct lmdb_run_trees *trees;
+
+    engine_note_reader(s, v);
+    assert_int_equal(lmdb_reader_get(v->env, LMDB_DATA, slice_str("x"), &(struct slice){0}),
+                     -ERR_NOTFOUND);
+    assert_int_equal(lmdb_reader_run_trees(v->env, &trees), 0);
+    const struct residency *r = &trees->cursor.residency;
+
+    assert_int_equal(madvise((void *)r->map, r->bytes, MADV_DONTNEED), 0);
+    assert_int_equal(posix_fadvise(lmdb_env_fd(v->env), 0, 0, POSIX_FADV_DONTNEED), 0);
+    residency_thread.epoch++;
+}
+
+static void cold_reads_of_vnodes_with_sorted_runs_take_no_fault(void **state)
+{
+    char data_dir[256];
+
+    (void)state;
+    while (kit_next_layout()) {
+        kit_dir(data_dir, sizeof data_dir);
+        struct store *s = kit_open(data_dir);
+        unsigned fetches = 0;
+
+        for (unsigned n = 0; n < ROWS / 4; n++)
+            kit_put(s, n, n);
+        kit_flush(s);
+        for (uint32_t p = 0; p < 1u << KIT_Q; p++)
+            evict_vnode(s, engine_vnode(s, p));
+        long before = major_faults();
+
+        for (unsigned n = 0; n < ROWS / 4;) {
+            if (n % 50 == 0)
+                kit_prefetch(s, n);
+            residency_defer(0);
+            int64_t got = kit_get(s, n);
+
+            residency_block();
+            if (got == n) {
+                n++;
+                continue;
+            }
+            assert_int_equal(got, -ERR_COLD);
+            fetch();
+            await_fetches();
+            fetches++;
+        }
+        assert_true(fetches > 0);
+        assert_int_equal(major_faults(), before);
+        store_close(s);
+        kit_remove(data_dir);
+    }
+}
+
 static void garbage_leads_neither_out_of_the_file_nor_round_for_ever(void **state)
 {
     enum { PAGES = 4, BYTES = PAGES * PAGE, GUARD = 1 << 20, ALL = GUARD + BYTES + GUARD };
@@ -430,6 +486,7 @@ int main(void)
         cmocka_unit_test_setup(an_eviction_is_noticed_after_a_few_faults, start_cold),
         cmocka_unit_test_setup(the_queue_and_the_threads_are_bounded, start_cold),
         cmocka_unit_test(a_map_may_move_and_close_during_its_fetches),
+        cmocka_unit_test(cold_reads_of_vnodes_with_sorted_runs_take_no_fault),
         cmocka_unit_test(garbage_leads_neither_out_of_the_file_nor_round_for_ever),
     };
 

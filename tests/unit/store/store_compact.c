@@ -366,6 +366,10 @@ int main(void)
         TEST(a_disk_that_fills_ends_the_copy_and_loses_nothing),
         TEST(a_vnode_that_is_dropped_meanwhile_does_not_return),
     };
+    int failed = 0;
 
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    do
+        failed += cmocka_run_group_tests(tests, NULL, NULL);
+    while (kit_next_layout());
+    return failed;
 }

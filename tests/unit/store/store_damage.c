@@ -286,6 +286,10 @@ int main(void)
         cmocka_unit_test(a_page_that_claims_to_hold_only_keys_fails_the_write),
         cmocka_unit_test(a_damaged_page_count_does_not_grow_the_file),
     };
+    int failed = 0;
 
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    do
+        failed += cmocka_run_group_tests(tests, NULL, NULL);
+    while (kit_next_layout());
+    return failed;
 }

@@ -421,6 +421,11 @@ static void two_keys_of_one_position_live_side_by_side(void **state)
     uint64_t lsn;
 
     (void)state;
+    /* The conversion to sorted runs would take the invented position for damage, so it comes first. */
+    for (unsigned n = 0; store_vnode_keys(s, 1) == 0; n++) {
+        kit_put(s, n, n);
+        kit_flush(s);
+    }
     for (int round = 0; round < 3; round++) {
         const char *keys[] = {"alpha", "beta", "alphabet"};
 
@@ -678,6 +683,11 @@ int main(void)
         TEST(what_was_dropped_does_not_come_back_with_a_recovery_that_flushes),
         TEST(journals_of_all_workers_are_recovered_for_another_number_of_workers),
     };
+    int failed = 0;
 
-    return cmocka_run_group_tests_name("the engine keeps what it is given", tests, NULL, NULL);
+    do
+        failed +=
+            cmocka_run_group_tests_name("the engine keeps what it is given", tests, NULL, NULL);
+    while (kit_next_layout());
+    return failed;
 }

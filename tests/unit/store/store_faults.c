@@ -476,6 +476,21 @@ static void allocations_that_fail(void **state)
 #endif
 }
 
+static void calls_that_fail_with_sorted_runs(void **state)
+{
+    (void)state;
+    while (kit_next_layout()) {
+        bool again = kit_layout == KIT_RUNS; /* a new store also fails while it creates them */
+
+        every_call(WRITE_FULL, false, again, 4);
+        every_call(SYNC, false, again, 4);
+        every_call_of(upkeep, again ? WRITE : WRITE_FULL, false, true, 4);
+#ifndef __SANITIZE_ADDRESS__
+        every_call_of(upkeep, ALLOCATE, false, true, 4);
+#endif
+    }
+}
+
 static int setup(void **state)
 {
     (void)state;
@@ -489,9 +504,13 @@ static int setup(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(writes_that_fail),      cmocka_unit_test(writes_to_a_full_disk),
-        cmocka_unit_test(syncs_that_fail),       cmocka_unit_test(maps_that_fail),
-        cmocka_unit_test(allocations_that_fail), cmocka_unit_test(upkeep_with_calls_that_fail),
+        cmocka_unit_test(writes_that_fail),
+        cmocka_unit_test(writes_to_a_full_disk),
+        cmocka_unit_test(syncs_that_fail),
+        cmocka_unit_test(maps_that_fail),
+        cmocka_unit_test(allocations_that_fail),
+        cmocka_unit_test(upkeep_with_calls_that_fail),
+        cmocka_unit_test(calls_that_fail_with_sorted_runs),
     };
 
     return cmocka_run_group_tests_name("a call that fails gives an error or a restart", tests,

@@ -686,6 +686,53 @@ static void what_is_taken_can_be_written_back(void **state)
     kit_remove(dir);
 }
 
+static void flush_with_retries(struct store *s)
+{
+    struct store_stats stats;
+
+    for (int i = 0; store_stats(s, &stats), stats.buffer_bytes > 0; i++) {
+        assert_true(i < 30000);
+        kit_ahead_us += 3600000000ull;
+        usleep(1000);
+        kit_turn(s);
+    }
+}
+
+/* Small rows share their pages, so in sorted runs only a merge frees them. A quota gives no warning. */
+static void deletes_of_small_rows_make_room_under_a_quota(void **state)
+{
+    enum { KEYS = 8000 };
+    char dir[256];
+    uint64_t lsn;
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    struct store_conf conf = kit_conf(dir);
+
+    conf.segment_bytes = 4 << 20;
+    struct store *s = kit_open_conf(&conf);
+
+    put_patiently(s, 0);
+    wait_for_segments(dir);
+    for (unsigned n = 0; n < KEYS; n++)
+        assert_int_equal(kit_put_full(s, n, 1000 + n, 1000, 0, &lsn), 0);
+    kit_wait(s, lsn);
+    kit_flush(s);
+    crumbs = 64 << 10;
+    full = gives_back = true;
+    delete_all(s, 0, KEYS / 2);
+    flush_with_retries(s);
+    for (unsigned n = 0; n < KEYS / 4; n++)
+        put_patiently(s, n);
+    flush_with_retries(s);
+    for (unsigned n = 0; n < KEYS; n++)
+        assert_int_equal(kit_get(s, n),
+                         n < KEYS / 4 || n >= KEYS / 2 ? 1000 + (int)n : -ERR_INTERNAL);
+    full = gives_back = false;
+    store_close(s);
+    kit_remove(dir);
+}
+
 /* Not even in the reserve: it waits until there is room, and who deletes meanwhile is told so. */
 static void a_record_that_fits_nowhere_keeps_nobody_waiting(void **state)
 {
@@ -788,11 +835,16 @@ int main(void)
         cmocka_unit_test(deletes_make_room_for_other_writes),
         cmocka_unit_test(buffers_that_find_no_room_do_not_hold_up_the_journal),
         cmocka_unit_test(what_is_taken_can_be_written_back),
+        cmocka_unit_test(deletes_of_small_rows_make_room_under_a_quota),
         cmocka_unit_test(a_record_that_fits_nowhere_keeps_nobody_waiting),
         cmocka_unit_test(a_vnode_that_is_dropped_makes_room_at_once),
         cmocka_unit_test(all_journals_are_replayed_when_there_is_room_again),
     };
+    int failed = 0;
 
-    return cmocka_run_group_tests_name("a full disk refuses writes and loses nothing", tests, NULL,
-                                       NULL);
+    do
+        failed += cmocka_run_group_tests_name("a full disk refuses writes and loses nothing", tests,
+                                              NULL, NULL);
+    while (kit_next_layout());
+    return failed;
 }

@@ -145,6 +145,7 @@ static void nothing_acknowledged_is_lost(void **state)
     char dir[256];
 
     (void)state;
+    memset(&model, 0, sizeof model);
     rand_seed(&r, 11);
     kit_dir(dir, sizeof dir);
     for (int round = 0; round < rounds; round++) {
@@ -179,6 +180,10 @@ static void nothing_acknowledged_is_lost(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {cmocka_unit_test(nothing_acknowledged_is_lost)};
+    int failed = 0;
 
-    return cmocka_run_group_tests_name("kill -9 loses nothing", tests, NULL, NULL);
+    do
+        failed += cmocka_run_group_tests_name("kill -9 loses nothing", tests, NULL, NULL);
+    while (kit_next_layout());
+    return failed;
 }

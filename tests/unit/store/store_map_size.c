@@ -218,6 +218,10 @@ int main(void)
         TEST(a_journal_with_more_than_map_size_for_one_partition_is_flushed),
         TEST(a_reader_follows_a_file_that_outgrows_its_map),
     };
+    int failed = 0;
 
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    do
+        failed += cmocka_run_group_tests(tests, NULL, NULL);
+    while (kit_next_layout());
+    return failed;
 }

@@ -257,6 +257,10 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(flipped_bits_are_found_and_mended_and_nothing_comes_of_them_later),
     };
+    int failed = 0;
 
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    do
+        failed += cmocka_run_group_tests(tests, NULL, NULL);
+    while (kit_next_layout());
+    return failed;
 }

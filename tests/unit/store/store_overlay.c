@@ -139,27 +139,6 @@ static void a_buffer_that_is_large_or_removes_a_row_is_not_copied(void **state)
     buf_free(&out);
 }
 
-static void buffers_that_have_gathered_for_long_are_written_back_in_turns(void **state)
-{
-    const uint64_t age_us = 1000ull * kit_conf(dir).flush_age_ms;
-    struct store_stats stats;
-
-    (void)state;
-    kit_turn(store);
-    for (unsigned n = 0; n < KEYS; n++)
-        kit_put(store, n, n);
-    kit_ahead_us += 6 * age_us;
-    for (uint64_t turn = 1; turn <= 1u << KIT_Q; turn++) {
-        for (int more = 20; more > 0; more -= stats.flushes >= turn) {
-            usleep(1000);
-            kit_turn(store);
-            store_stats(store, &stats);
-        }
-        assert_int_equal(stats.flushes, turn);
-        kit_ahead_us += 3 * age_us >> KIT_Q;
-    }
-}
-
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -167,9 +146,11 @@ int main(void)
                                         setup, teardown),
         cmocka_unit_test_setup_teardown(a_buffer_that_is_large_or_removes_a_row_is_not_copied,
                                         setup, teardown),
-        cmocka_unit_test_setup_teardown(
-            buffers_that_have_gathered_for_long_are_written_back_in_turns, setup, teardown),
     };
+    int failed = 0;
 
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    do
+        failed += cmocka_run_group_tests(tests, NULL, NULL);
+    while (kit_next_layout());
+    return failed;
 }

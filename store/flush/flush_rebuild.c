@@ -1,0 +1,163 @@
+/* Work that reads all rows of a vnode: new Merkle leaves, new indexes, and dropping damaged rows. Part of a flush
+ * (flush_impl.h). Only a B-tree can drop a damaged row. In runs that could uncover an older one, so the file is replaced. */
+#include "store/flush/flush_impl.h"
+
+#include "base/cpu.h"
+#include "base/err.h"
+#include "store/row/merkle_leaf.h"
+
+enum { GIVE_WAY_ROWS = 128 };
+
+/* A row in a later format is not damaged, and weighs nothing. */
+static bool weigh_row(struct flush *f, struct slice key, struct slice bucket, struct position *pos,
+                      struct flush_weight *w)
+{
+    if (key.len != sizeof pos->b || bucket.len == 0)
+        return false;
+    memcpy(pos->b, key.data, sizeof pos->b);
+    int err = flush_weigh_bucket(f, pos, bucket, w);
+
+    return err == 0 ? bucket_fits(&f->reader, pos) : err != -ERR_CORRUPT;
+}
+
+bool flush_row_is_sound(struct flush *f, enum lmdb_db db, struct slice key, struct slice value)
+{
+    struct flush_weight weight;
+    struct position pos;
+    uint64_t time_ms;
+
+    switch (db) {
+    case LMDB_DATA:
+        return weigh_row(f, key, value, &pos, &weight);
+    case LMDB_HINTS:
+        return index_hint_time(key, value, &time_ms) == 0;
+    case LMDB_LEAVES:
+        return key.len == sizeof(uint32_t) && value.len == 2 * sizeof(uint64_t);
+    default:
+        return key.len == INDEX_TIME_KEY && value.len == 0;
+    }
+}
+
+/* Add all sound rows to f->rebuilt, if there is one, and to new indexes if f->recount. */
+static int add_rows(struct flush *f, bool *any_damaged)
+{
+    static const struct index_times none;
+    struct vnode_cursor c = {.table = flush_table(f, LMDB_DATA), .scrubs = true};
+    struct position pos, last;
+    struct flush_weight w;
+    uint64_t rows = 0;
+    int err;
+
+    for (err = vnode_table_seek(&c, slice_str("")); err == 0; err = vnode_table_next(&c)) {
+        if (!weigh_row(f, c.key, c.value, &pos, &w)) {
+            if (c.in_runs || c.key.len != sizeof pos.b)
+                return -ERR_CORRUPT;
+            *any_damaged = true;
+            continue;
+        }
+        if (rows > 0 && position_compare(&last, &pos) >= 0)
+            return -ERR_CORRUPT;
+        last = pos;
+        if (rows++ % GIVE_WAY_ROWS == 0)
+            cpu_give_way();
+        if (f->rebuilt != NULL)
+            f->rebuilt[merkle_leaf_index(&pos, f->v->q_bits, f->v->work.meta.leaf_bits)] += w.sum;
+        if (f->recount && (err = flush_move_times(f, &pos, &none, &w.times)) != 0)
+            return err;
+    }
+    return err == -ERR_NOTFOUND ? 0 : err;
+}
+
+static unsigned wanted_leaf_bits(const struct vnode_work *w)
+{
+    return merkle_leaf_bits(w->keys + w->tombs, w->meta.leaf_bits);
+}
+
+static int clear_leaves(struct flush *f, unsigned bits)
+{
+    f->v->work.meta.leaf_bits = bits;
+    f->rebuilt = calloc((size_t)1 << bits, sizeof *f->rebuilt);
+    return f->rebuilt == NULL ? -ERR_NOMEM : vnode_txn_clear(&f->txn, LMDB_LEAVES);
+}
+
+static int clear_indexes(struct flush *f)
+{
+    int err = vnode_txn_clear(&f->txn, LMDB_EXPIRY);
+
+    f->recount = true;
+    return err != 0 ? err : vnode_txn_clear(&f->txn, LMDB_TOMBS);
+}
+
+int flush_split_leaves(struct flush *f)
+{
+    unsigned bits = wanted_leaf_bits(&f->v->work);
+    bool any_damaged = false;
+
+    if (!f->conf->leaves || bits == f->v->work.meta.leaf_bits)
+        return 0;
+    int err = flush_begin(f);
+
+    err = err != 0 ? err : clear_leaves(f, bits);
+    err = err != 0 ? err : add_rows(f, &any_damaged);
+    err = flush_commit(f, err == 0 && any_damaged ? -ERR_FORMAT : err);
+    return err == -ERR_DISKFULL ? 0 : err; /* the next flush tries again */
+}
+
+int flush_wipe(struct flush *f)
+{
+    int err = flush_begin(f);
+
+    err = err != 0 ? err : vnode_txn_clear(&f->txn, LMDB_DATA);
+    err = err != 0 ? err : vnode_txn_clear(&f->txn, LMDB_HINTS);
+    err = err != 0 ? err : clear_indexes(f);
+    return flush_commit(f, err != 0 ? err : clear_leaves(f, f->v->work.meta.leaf_bits));
+}
+
+/* It deletes at the cursor, because a damaged key does not lead to its row. */
+static int drop_damaged(struct flush *f, enum lmdb_db db)
+{
+    struct vnode_cursor c = {.table = flush_table(f, db), .scrubs = true};
+    int err = vnode_table_seek(&c, slice_str(""));
+
+    while (err == 0) {
+        if (!flush_row_is_sound(f, db, c.key, c.value)) {
+            err = c.in_runs ? -ERR_CORRUPT : lmdb_write_del_here(f->v->env, db);
+            f->v->work.corrupt++;
+        }
+        err = err != 0 ? err : vnode_table_next(&c);
+    }
+    return err == -ERR_NOTFOUND ? 0 : err;
+}
+
+/* Does a lookup find each row of the B-tree that a scan finds? */
+static int check_lookups(struct lmdb_env *env)
+{
+    struct slice key, row, found;
+    int err = lmdb_write_seek(env, LMDB_DATA, slice_str(""), &key, &row);
+
+    for (; err == 0; err = lmdb_write_step(env, LMDB_DATA, &key, &row))
+        if (lmdb_write_find(env, LMDB_DATA, key, &found) != 0 || found.data != row.data)
+            return -ERR_CORRUPT;
+    return err == -ERR_NOTFOUND ? 0 : err;
+}
+
+int flush_repair(struct flush *f, bool data)
+{
+    bool any_damaged = false;
+    int err = lmdb_write_check(f->v->env); /* a write would spread damage between the rows */
+
+    if (err != 0)
+        return err;
+    err = flush_begin(f);
+    f->amnesia = data;
+    if (err == 0 && data)
+        err = clear_leaves(f, f->v->work.meta.leaf_bits);
+    err = err != 0 ? err : clear_indexes(f);
+    err = err != 0 ? err : add_rows(f, &any_damaged);
+    err = err != 0 ? err : flush_apply(f);
+    if (err == 0 && data && any_damaged)
+        err = drop_damaged(f, LMDB_DATA);
+    err = err != 0 ? err : drop_damaged(f, LMDB_HINTS);
+    f->repaired |= data;
+    return flush_commit(f, err != 0 ? err : check_lookups(f->v->env));
+}

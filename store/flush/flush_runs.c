@@ -1,0 +1,86 @@
+/* Upkeep of a vnode's sorted runs: converting B-trees, and merging ranges that are slow to scan. Part of a flush
+ * (flush_impl.h). Both can wait, so a full disk is no error here. */
+#include "store/flush/flush_impl.h"
+
+#include "base/err.h"
+#include "base/number.h"
+#include "core/protocol.h"
+#include "store/vnode/vnode_file.h"
+
+enum {
+    /* Each transaction of a flush may rewrite all of an index, but only its own part of the data. */
+    INDEX_SHARE = 16,
+    /* A row that is written to a large B-tree costs a page. Converting so many bytes costs less than that. */
+    CONVERTED_PER_ROW = 1024,
+};
+
+unsigned flush_tables_to_convert(struct flush *f)
+{
+    struct lmdb_env *env = f->v->env;
+    struct runs_view *runs;
+    unsigned tables = 0;
+
+    if (runs_writer(env, &runs) != 0 ||
+        (runs == NULL && f->v->work.protocol < PROTOCOL_SORTED_RUNS))
+        return 0;
+    for (enum lmdb_db db = 0; (int)db < RUNS_TABLES; db++) {
+        const struct runs_table *t = runs_table(runs, db);
+        uint64_t most = f->conf->btree_bytes / (db == LMDB_DATA ? 1 : INDEX_SHARE);
+
+        if (!t->complete && (t->boundary.len > 0 || lmdb_write_leaf_bytes(env, db) > most))
+            tables |= 1u << db;
+    }
+    return tables;
+}
+
+static int create_runs(struct flush *f)
+{
+    int err = flush_begin(f);
+
+    f->v->work.meta.format = VNODE_FORMAT_RUNS;
+    f->early = true;
+    return flush_commit(f, err != 0 ? err : runs_create(f->v->env));
+}
+
+static bool is_sound(void *f, enum lmdb_db db, struct slice key, struct slice value)
+{
+    return flush_row_is_sound(f, db, key, value);
+}
+
+static int convert_batch(struct flush *f, struct vnode_conversion *c)
+{
+    int err = flush_begin(f);
+
+    f->early = true;
+    return flush_commit(f, err != 0 ? err : vnode_txn_convert(&f->txn, c));
+}
+
+int flush_convert(struct flush *f, uint64_t rows)
+{
+    if (f->to_convert == 0 || f->v->work.space != RUNS_SPACE_AMPLE)
+        return 0;
+    int err = lmdb_write_has(f->v->env, LMDB_RANGES) ? 0 : create_runs(f);
+
+    for (enum lmdb_db db = 0; (int)db < RUNS_TABLES; db++) {
+        struct vnode_conversion c = {db, min_u64(rows * CONVERTED_PER_ROW, f->conf->convert_bytes),
+                                     is_sound, f};
+
+        while (err == 0 && c.bytes_left > 0 && f->to_convert & 1u << db)
+            err = convert_batch(f, &c);
+    }
+    /* A row that is unsound after a repair has come from the buffer, so a new file would get it too. */
+    if (err == -ERR_FORMAT && f->repaired)
+        return 0;
+    if (err != -ERR_DISKFULL)
+        return err;
+    f->v->work.space = RUNS_SPACE_SHORT;
+    return 0;
+}
+
+int flush_merge(struct flush *f, struct runs_place *range)
+{
+    const struct runs_options options = flush_runs_options(f);
+    int err = runs_merge(f->v->env, &options, range, &(uint64_t){0});
+
+    return err == -ERR_DISKFULL ? 0 : err;
+}

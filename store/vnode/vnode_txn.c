@@ -1,0 +1,247 @@
+/* One atomic change to the tables of a vnode. See vnode_txn.h. */
+#include "store/vnode/vnode_txn.h"
+
+#include "base/err.h"
+#include "base/number.h"
+
+struct vnode_change {
+    size_t at; /* of its key and value in `bytes`, so a later change has a higher one */
+    uint32_t value_len;
+    uint16_t key_len;
+    bool existed, exists;
+};
+
+struct row_change {
+    struct slice key, value;
+    bool existed, exists;
+};
+
+int vnode_txn_begin(struct vnode_txn *t, struct lmdb_env *env, const struct runs_options *options)
+{
+    *t = (struct vnode_txn){0};
+    int err = lmdb_write_has(env, LMDB_RANGES) ? runs_begin(&t->batch, env, options)
+                                               : lmdb_write_begin(env);
+
+    if (err != 0)
+        return err;
+    t->env = env;
+    return runs_writer(env, &t->runs);
+}
+
+/* After an error there is no transaction. */
+static int finish_batch(struct vnode_txn *t, int err)
+{
+    err = runs_finish(t->batch, err);
+    t->batch = NULL;
+    if (err != 0)
+        t->env = NULL;
+    return err;
+}
+
+static void free_waiting(struct vnode_txn *t)
+{
+    for (int db = 0; db < RUNS_TABLES; db++) {
+        free(t->waiting[db].items);
+        t->waiting[db] = (struct vnode_changes){0};
+    }
+    buf_free(&t->bytes);
+}
+
+int vnode_txn_commit(struct vnode_txn *t, bool early)
+{
+    struct lmdb_env *env = t->env;
+
+    ASSERT(env != NULL && t->batch == NULL);
+    t->env = NULL;
+    return early ? lmdb_write_commit_early(env) : lmdb_write_commit(env);
+}
+
+void vnode_txn_abort(struct vnode_txn *t)
+{
+    if (t->batch != NULL)
+        finish_batch(t, -ERR_AGAIN);
+    if (t->env != NULL)
+        lmdb_write_abort(t->env);
+    t->env = NULL;
+    free_waiting(t);
+}
+
+/* Changes. */
+
+/* Nobody asks how many leaves or hints there are, so their writers need no lookup. */
+static void write_runs(struct vnode_txn *t, enum lmdb_db db, const struct row_change *c)
+{
+    if (c->exists)
+        runs_put(t->batch, db, c->key, c->value);
+    else
+        runs_delete(t->batch, db, c->key);
+    if (db != LMDB_LEAVES && db != LMDB_HINTS)
+        runs_count(t->batch, db, c->exists - c->existed);
+}
+
+static int write_btree(struct vnode_txn *t, enum lmdb_db db, const struct row_change *c)
+{
+    int err = c->exists ? lmdb_write_put(t->env, db, c->key, c->value)
+                        : lmdb_write_del(t->env, db, c->key);
+
+    return err == -ERR_NOTFOUND ? 0 : err;
+}
+
+static int add_change(struct vnode_txn *t, enum lmdb_db db, const struct row_change *c)
+{
+    struct vnode_changes *list = &t->waiting[db];
+
+    if (t->batch == NULL) {
+        ASSERT(t->runs == NULL);
+        return write_btree(t, db, c);
+    }
+    if (db == LMDB_DATA && runs_hold(t->runs, db, c->key)) {
+        write_runs(t, db, c);
+        return 0;
+    }
+    if (list->count == list->capacity && !ARRAY_GROW(list->items, list->capacity, 256))
+        return -ERR_NOMEM;
+    list->items[list->count++] = (struct vnode_change){buf_len(&t->bytes), (uint32_t)c->value.len,
+                                                       (uint16_t)c->key.len, c->existed, c->exists};
+    int err = buf_append(&t->bytes, c->key.data, c->key.len);
+
+    return err != 0 ? err : buf_append(&t->bytes, c->value.data, c->value.len);
+}
+
+bool vnode_txn_has_room(struct vnode_txn *t, struct slice key)
+{
+    return !runs_hold(t->runs, LMDB_DATA, key) || runs_has_room(t->batch, LMDB_DATA, key);
+}
+
+int vnode_txn_put(struct vnode_txn *t, enum lmdb_db db, struct slice key, struct slice value,
+                  bool existed)
+{
+    return add_change(t, db, &(struct row_change){key, value, existed, true});
+}
+
+int vnode_txn_delete(struct vnode_txn *t, enum lmdb_db db, struct slice key, bool existed)
+{
+    return add_change(t, db, &(struct row_change){key, slice_str(""), existed, false});
+}
+
+int vnode_txn_clear(struct vnode_txn *t, enum lmdb_db db)
+{
+    ASSERT(t->waiting[db].count == 0);
+    t->waiting[db].clears = true;
+    return t->batch != NULL ? 0 : lmdb_write_clear(t->env, db);
+}
+
+/* Applying those that have waited. */
+
+static struct row_change load_change(const struct vnode_txn *t, const struct vnode_change *c)
+{
+    const uint8_t *key = buf_head(&t->bytes) + c->at;
+
+    return (struct row_change){slice_of(key, c->key_len), slice_of(key + c->key_len, c->value_len),
+                               c->existed, c->exists};
+}
+
+static int compare_changes(const void *a, const void *b, void *txn)
+{
+    const struct vnode_change *x = a, *y = b;
+    int order = slice_compare_short(load_change(txn, x).key, load_change(txn, y).key);
+
+    return order != 0 ? order : (x->at > y->at) - (x->at < y->at);
+}
+
+/* The changes of the B-tree stay in the list. */
+static void apply_to_runs(struct vnode_txn *t, enum lmdb_db db)
+{
+    struct vnode_changes *list = &t->waiting[db];
+    size_t kept = 0;
+
+    if (list->clears)
+        runs_clear(t->batch, db);
+    if (list->count > 1)
+        qsort_r(list->items, list->count, sizeof *list->items, compare_changes, t);
+    for (size_t i = 0; i < list->count; i++) {
+        struct row_change c = load_change(t, &list->items[i]);
+
+        if (i + 1 < list->count && slice_equal(c.key, load_change(t, &list->items[i + 1]).key))
+            list->items[i + 1].existed = c.existed;
+        else if (runs_hold(t->runs, db, c.key))
+            write_runs(t, db, &c);
+        else
+            list->items[kept++] = list->items[i];
+    }
+    list->count = kept;
+}
+
+static int apply_to_btree(struct vnode_txn *t, enum lmdb_db db)
+{
+    const struct vnode_changes *list = &t->waiting[db];
+    int err = list->clears ? lmdb_write_clear(t->env, db) : 0;
+
+    for (size_t i = 0; err == 0 && i < list->count; i++) {
+        struct row_change c = load_change(t, &list->items[i]);
+
+        err = write_btree(t, db, &c);
+    }
+    return err;
+}
+
+int vnode_txn_apply(struct vnode_txn *t)
+{
+    if (t->batch == NULL)
+        return 0;
+    for (enum lmdb_db db = 0; (int)db < RUNS_TABLES; db++)
+        apply_to_runs(t, db);
+    int err = finish_batch(t, 0);
+
+    for (enum lmdb_db db = 0; err == 0 && (int)db < RUNS_TABLES; db++)
+        err = apply_to_btree(t, db);
+    free_waiting(t);
+    return err;
+}
+
+/* Conversion. */
+
+/* Put the B-tree's first rows into the batch. *next is the first of the others, or empty. */
+static int copy_first_rows(struct vnode_txn *t, struct vnode_conversion *c, struct run_key *next,
+                           uint64_t *rows)
+{
+    struct slice key, value;
+    int err = lmdb_write_seek(t->env, c->db, slice_str(""), &key, &value);
+
+    for (; err == 0; err = lmdb_write_step(t->env, c->db, &key, &value)) {
+        uint64_t version = lmdb_write_version(t->env);
+
+        /* In a run, a damaged row would get a valid checksum. */
+        if (!c->is_sound(c->arg, c->db, key, value) || runs_hold(t->runs, c->db, key) ||
+            slice_compare_short(key, run_key_slice(next)) <= 0)
+            return -ERR_FORMAT;
+        run_key_set(next, key);
+        if (c->bytes_left == 0 || !runs_has_room(t->batch, c->db, run_key_slice(next)))
+            return 0;
+        /* The batch may have begun another transaction. */
+        if (version != lmdb_write_version(t->env) &&
+            (err = lmdb_write_get(t->env, c->db, run_key_slice(next), &value)) != 0)
+            return err == -ERR_NOTFOUND ? -ERR_FORMAT : err;
+        write_runs(t, c->db, &(struct row_change){run_key_slice(next), value, false, true});
+        c->bytes_left -= min_u64(c->bytes_left, next->len + value.len);
+        ++*rows;
+    }
+    next->len = 0;
+    return err == -ERR_NOTFOUND ? 0 : err;
+}
+
+int vnode_txn_convert(struct vnode_txn *t, struct vnode_conversion *c)
+{
+    struct run_key next = {0};
+    struct slice key, value;
+    uint64_t rows = 0;
+    int err = copy_first_rows(t, c, &next, &rows);
+
+    if (err == 0)
+        runs_raise_boundary(t->batch, c->db, run_key_slice(&next));
+    err = finish_batch(t, err);
+    for (; err == 0 && rows > 0; rows--)
+        if ((err = lmdb_write_seek(t->env, c->db, slice_str(""), &key, &value)) == 0)
+            err = lmdb_write_del_here(t->env, c->db);
+    return err == -ERR_NOTFOUND ? -ERR_CORRUPT : err;
+}
