@@ -1,6 +1,6 @@
-/* One LMDB environment. The only file that includes lmdb.h. Runs in the worker's loop thread
+/* One LMDB environment. lmdb_reader.c has its reader. Runs in the worker's loop thread
  * (reading) and flush thread (writing); it starts no thread and takes no lock of its own. */
-#include "store/lmdb/lmdb_env.h"
+#include "store/lmdb/lmdb_impl.h"
 
 #include "base/check.h"
 #include "base/err.h"
@@ -14,8 +14,6 @@
 #include <endian.h>
 #include <errno.h>
 #include <fcntl.h>
-#include <lmdb.h>
-#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -33,48 +31,12 @@ _Static_assert(sizeof(void *) == 8,
 #endif
 
 enum {
-    MAGIC = 0x4c454e56,
     MAX_READERS = 126,
-    MAIN_DB = 1,
     MAP_FIRST = 8 << 20,
-    MAP_TIMES = 4, /* of the file that is there */
-};
-
-/* A transaction and its cursors, opened when first needed. */
-struct side {
-    MDB_txn *txn;
-    MDB_cursor *cursors[LMDB_DBS];
-    bool live[LMDB_DBS]; /* the cursor belongs to the present snapshot */
-    void *memory;
-};
-
-struct lmdb_env {
-    uint32_t magic;
-    bool reading;       /* the reader holds a snapshot */
-    bool has_root;      /* `data` belongs to that snapshot */
-    bool has_run_roots; /* likewise `runs` */
-    MDB_env *env;
-    MDB_dbi dbi[LMDB_DBS]; /* 0: it does not exist */
-    unsigned created;      /* a bit for each that the open write transaction has created */
-    struct side reader, writer;
-    bool foreign; /* another process writes it */
-    uint32_t partition;
-    char *unlocked; /* its folder if it is open without its lock file, else NULL; owned */
-    struct lmdb_watcher *watcher;
-    uint64_t map_bytes;
-    uint64_t prepared;       /* bytes of the file up to which prepare_growth() has been */
-    uint64_t preloaded;      /* ... and lmdb_env_preload() */
-    struct lmdb_cursor data; /* the reader's cursor on LMDB_DATA */
-    uint64_t
-        runs_txn; /* the snapshot in which `runs` was last looked up; 0 after the map has moved */
-    struct lmdb_run_trees runs; /* its version is 0 if there are none */
-    uint64_t write_version;
 };
 
 static const char *const db_names[LMDB_DBS] = {LMDB_DATA_NAME, "expiry", "tombs", "leaves", "hints",
                                                "meta",         "ranges", "pages", "values"};
-
-static _Atomic uint64_t last_serial;
 
 const char *lmdb_db_name(enum lmdb_db db)
 {
@@ -110,7 +72,7 @@ bool lmdb_library_rejects(const char *folder)
     return rc == MDB_INVALID || rc == MDB_VERSION_MISMATCH;
 }
 
-static int err_from_lmdb(int rc)
+int err_from_lmdb(int rc)
 {
     switch (rc) {
     case MDB_SUCCESS:
@@ -145,16 +107,6 @@ static int err_from_lmdb(int rc)
         log_error("LMDB: %s (%d)", mdb_strerror(rc), rc);
         return rc > 0 ? err_from_errno(rc) : -ERR_IO;
     }
-}
-
-static MDB_val val_of(struct slice s)
-{
-    return (MDB_val){s.len, (void *)(uintptr_t)s.data};
-}
-
-static struct slice slice_of_val(const MDB_val *v)
-{
-    return slice_of(v->mv_data, v->mv_size);
 }
 
 /* LMDB holds what it reads for impossible. */
@@ -220,7 +172,7 @@ static bool follows_newest(struct lmdb_env *e, MDB_txn *txn)
 }
 
 /* Something has been written over the lock file. The next start makes another, which antientropyd then goes to. */
-static int lose_lock(const struct lmdb_env *e)
+int lmdb_lose_lock(const struct lmdb_env *e)
 {
     if (!e->foreign)
         check_panic("vnode %u: lock.mdb was overwritten and no longer matches data.mdb; the worker "
@@ -279,8 +231,6 @@ static int try_env(struct lmdb_env **out, const char *path, bool create, unsigne
         return -ERR_NOMEM;
     e->magic = MAGIC;
     e->partition = suspect_of_folder(path);
-    e->runs.partition = e->partition;
-    e->runs.file = ++last_serial;
     e->foreign = (flags & MDB_RDONLY) != 0;
     e->map_bytes = map_for(MAP_TIMES * lmdb_file_bytes(path));
     err = lmdb_file_check(path, (flags & MDB_RDONLY) != 0);
@@ -508,60 +458,6 @@ void lmdb_env_check_readers(struct lmdb_env *e)
         log_notice("freed %d reader slots of dead processes", dead);
 }
 
-static int take_snapshot(struct lmdb_env *e)
-{
-    return e->reader.txn == NULL ? mdb_txn_begin(e->env, NULL, MDB_RDONLY, &e->reader.txn)
-                                 : mdb_txn_renew(e->reader.txn);
-}
-
-/* Another process has let the file grow beyond the map of this one. */
-static int follow_growth(struct lmdb_env *e)
-{
-    uint64_t used = lmdb_env_bytes(e);
-    mdb_filehandle_t fd;
-    struct stat st;
-
-    if (mdb_env_get_fd(e->env, &fd) != 0 || fstat(fd, &st) != 0)
-        return EIO;
-    if (used > MAP_TIMES * (uint64_t)st.st_size)
-        return MDB_CORRUPTED; /* a damaged meta page */
-    lmdb_env_make_room(e, MAP_TIMES * used);
-    return take_snapshot(e);
-}
-
-/* The reader's transaction, renewed if it was reset. */
-static int reader_begin(struct lmdb_env *e)
-{
-    int rc;
-
-    CHECK_MAGIC(e, MAGIC);
-    suspect_reading(e->partition);
-    if (e->reading)
-        return 0;
-    rc = take_snapshot(e);
-    if (rc == MDB_MAP_RESIZED && e->foreign)
-        rc = follow_growth(e);
-    if (rc == 0 && mdb_txn_id(e->reader.txn) == 0) { /* there is none before the first commit */
-        mdb_txn_reset(e->reader.txn);
-        rc = MDB_BAD_RSLOT;
-    }
-    if (rc != 0)
-        return rc == MDB_BAD_RSLOT ? lose_lock(e) : err_from_lmdb(rc);
-    e->reading = true;
-    return 0;
-}
-
-bool lmdb_reader_reset(struct lmdb_env *e)
-{
-    if (!e->reading)
-        return false;
-    mdb_txn_reset(e->reader.txn);
-    memset(e->reader.live, 0, sizeof e->reader.live);
-    e->reading = false;
-    e->has_root = e->has_run_roots = false;
-    return true;
-}
-
 static int side_cursor(struct lmdb_env *e, struct side *side, enum lmdb_db db, MDB_cursor **out)
 {
     int rc = 0;
@@ -579,8 +475,8 @@ static int side_cursor(struct lmdb_env *e, struct side *side, enum lmdb_db db, M
     return 0;
 }
 
-static int side_fetch(struct lmdb_env *e, struct side *side, enum lmdb_db db, MDB_cursor_op op,
-                      struct slice from, struct slice *key, struct slice *value)
+int lmdb_side_fetch(struct lmdb_env *e, struct side *side, enum lmdb_db db, MDB_cursor_op op,
+                    struct slice from, struct slice *key, struct slice *value)
 {
     MDB_val k = val_of(from), v;
     MDB_cursor *cursor = NULL;
@@ -599,159 +495,16 @@ static int side_fetch(struct lmdb_env *e, struct side *side, enum lmdb_db db, MD
     return 0;
 }
 
-/* LMDB's main database has a row with the root of each named one. */
-static int open_tree(struct lmdb_env *e, enum lmdb_db db, struct lmdb_cursor *cursor)
-{
-    MDB_val name = val_of(slice_str(db_names[db])), row;
-    MDB_envinfo info;
-    MDB_stat stat_;
-    int rc = mdb_get(e->reader.txn, MAIN_DB, &name, &row);
-
-    if (rc == 0 && (rc = mdb_env_info(e->env, &info)) == 0)
-        rc = mdb_env_stat(e->env, &stat_);
-    if (rc != 0)
-        return err_from_lmdb(rc);
-    return lmdb_cursor_open(cursor, slice_of_val(&row), stat_.ms_psize, info.me_last_pgno + 1,
-                            info.me_mapsize);
-}
-
-static int find_root(struct lmdb_env *e)
-{
-    int err = open_tree(e, LMDB_DATA, &e->data);
-
-    e->has_root = err == 0;
-    return err == -ERR_NOTFOUND ? -ERR_CORRUPT : err;
-}
-
-static int find_run_roots(struct lmdb_env *e)
-{
-    for (enum lmdb_db db = LMDB_RANGES; db < LMDB_DBS; db++) {
-        int err = open_tree(e, db, &e->runs.cursor);
-
-        if (err == -ERR_NOTFOUND && db == LMDB_RANGES)
-            return e->runs.version == 0 ? 0 : -ERR_CORRUPT;
-        if (err != 0 && err != -ERR_NOTFOUND)
-            return err;
-        e->runs.roots[db - LMDB_RANGES] = err == 0 ? e->runs.cursor.root : LMDB_NO_ROOT;
-    }
-    e->runs.version = ++last_serial;
-    return 0;
-}
-
-int lmdb_reader_run_trees(struct lmdb_env *e, struct lmdb_run_trees **out)
-{
-    int err = reader_begin(e);
-
-    if (err == 0 && !e->has_run_roots) {
-        uint64_t txn = mdb_txn_id(e->reader.txn);
-
-        err = txn == e->runs_txn ? 0 : find_run_roots(e);
-        e->runs_txn = err == 0 ? txn : 0;
-        e->has_run_roots = err == 0;
-    }
-    *out = err == 0 && e->runs.version != 0 ? &e->runs : NULL;
-    return err;
-}
-
-void **lmdb_reader_memory(struct lmdb_env *e)
-{
-    return &e->reader.memory;
-}
-
 void **lmdb_write_memory(struct lmdb_env *e)
 {
     return &e->writer.memory;
-}
-
-static int reader_begin_in(struct lmdb_env *e, enum lmdb_db db)
-{
-    int err = reader_begin(e);
-
-    return err == 0 && db == LMDB_DATA && !e->has_root ? find_root(e) : err;
-}
-
-int lmdb_reader_get(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice *value)
-{
-    int err = reader_begin_in(e, db);
-
-    if (err != 0 || db == LMDB_DATA)
-        return err != 0 ? err : lmdb_cursor_get(&e->data, key, value);
-    MDB_val k = val_of(key), v;
-
-    err =
-        e->dbi[db] == 0 ? -ERR_NOTFOUND : err_from_lmdb(mdb_get(e->reader.txn, e->dbi[db], &k, &v));
-    if (err == 0)
-        *value = slice_of_val(&v);
-    return err;
-}
-
-bool lmdb_reader_root(const struct lmdb_env *e, struct lmdb_root *out)
-{
-    const struct lmdb_cursor *c = &e->data;
-
-    *out = (struct lmdb_root){&c->residency, c->root, c->pages, e->partition};
-    return e->has_root && c->root < c->pages && c->page_bytes == FILE_PAGE;
-}
-
-struct lmdb_cursor *lmdb_reader_cursor(struct lmdb_env *e)
-{
-    suspect_reading(e->partition);
-    return e->has_root ? &e->data : NULL;
-}
-
-int lmdb_reader_seek(struct lmdb_env *e, enum lmdb_db db, struct slice from, struct slice *key,
-                     struct slice *value)
-{
-    int err = reader_begin_in(e, db);
-
-    if (err != 0 || db == LMDB_DATA)
-        return err != 0 ? err : lmdb_cursor_seek(&e->data, from, key, value);
-    return side_fetch(e, &e->reader, db, MDB_SET_RANGE, from, key, value);
-}
-
-int lmdb_reader_step(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value)
-{
-    ASSERT(e->reading);
-    suspect_reading(e->partition);
-    return db == LMDB_DATA ? lmdb_cursor_step(&e->data, key, value)
-                           : side_fetch(e, &e->reader, db, MDB_NEXT, (struct slice){0}, key, value);
-}
-
-int lmdb_reader_back(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value)
-{
-    ASSERT(e->reading);
-    return db == LMDB_DATA ? lmdb_cursor_back(&e->data, key, value)
-                           : side_fetch(e, &e->reader, db, MDB_PREV, (struct slice){0}, key, value);
-}
-
-uint64_t lmdb_reader_count(struct lmdb_env *e, enum lmdb_db db)
-{
-    MDB_stat stat_;
-
-    if (e->dbi[db] == 0 || reader_begin(e) != 0 || mdb_stat(e->reader.txn, e->dbi[db], &stat_) != 0)
-        return 0;
-    return stat_.ms_entries;
-}
-
-static int check_trees(const struct lmdb_env *e, uint64_t txn)
-{
-    mdb_filehandle_t fd;
-
-    return mdb_env_get_fd(e->env, &fd) != 0 ? -ERR_IO : lmdb_tree_check(fd, txn);
-}
-
-int lmdb_reader_check(struct lmdb_env *e)
-{
-    int err = reader_begin(e);
-
-    return err != 0 ? err : check_trees(e, mdb_txn_id(e->reader.txn));
 }
 
 int lmdb_write_check(struct lmdb_env *e)
 {
     CHECK_MAGIC(e, MAGIC);
     ASSERT(e->writer.txn == NULL);
-    return check_trees(e, lmdb_env_commits(e));
+    return lmdb_tree_check(lmdb_env_fd(e), lmdb_env_commits(e));
 }
 
 int lmdb_env_fd(const struct lmdb_env *e)
@@ -836,7 +589,7 @@ int lmdb_write_begin(struct lmdb_env *e)
     e->write_version++;
     int err = err_from_lmdb(mdb_txn_begin(e->env, NULL, 0, &e->writer.txn));
 
-    return err == 0 && !follows_newest(e, e->writer.txn) ? lose_lock(e) : err;
+    return err == 0 && !follows_newest(e, e->writer.txn) ? lmdb_lose_lock(e) : err;
 }
 
 bool lmdb_write_has(const struct lmdb_env *e, enum lmdb_db db)
@@ -869,13 +622,13 @@ void lmdb_write_read_ahead(struct lmdb_env *e, enum lmdb_db db, struct slice fro
 int lmdb_write_last(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value)
 {
     ASSERT(e->writer.txn != NULL);
-    return side_fetch(e, &e->writer, db, MDB_LAST, (struct slice){0}, key, value);
+    return lmdb_side_fetch(e, &e->writer, db, MDB_LAST, (struct slice){0}, key, value);
 }
 
 int lmdb_write_get(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice *value)
 {
     ASSERT(e->writer.txn != NULL);
-    return side_fetch(e, &e->writer, db, MDB_SET, key, NULL, value);
+    return lmdb_side_fetch(e, &e->writer, db, MDB_SET, key, NULL, value);
 }
 
 int lmdb_write_find(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice *value)
@@ -895,19 +648,19 @@ int lmdb_write_seek(struct lmdb_env *e, enum lmdb_db db, struct slice from, stru
                     struct slice *value)
 {
     ASSERT(e->writer.txn != NULL);
-    return side_fetch(e, &e->writer, db, MDB_SET_RANGE, from, key, value);
+    return lmdb_side_fetch(e, &e->writer, db, MDB_SET_RANGE, from, key, value);
 }
 
 int lmdb_write_step(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value)
 {
     ASSERT(e->writer.txn != NULL);
-    return side_fetch(e, &e->writer, db, MDB_NEXT, (struct slice){0}, key, value);
+    return lmdb_side_fetch(e, &e->writer, db, MDB_NEXT, (struct slice){0}, key, value);
 }
 
 int lmdb_write_back(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value)
 {
     ASSERT(e->writer.txn != NULL);
-    return side_fetch(e, &e->writer, db, MDB_PREV, (struct slice){0}, key, value);
+    return lmdb_side_fetch(e, &e->writer, db, MDB_PREV, (struct slice){0}, key, value);
 }
 
 static int create_database(struct lmdb_env *e, enum lmdb_db db)
@@ -961,7 +714,7 @@ int lmdb_write_del_here(struct lmdb_env *e, enum lmdb_db db)
     struct slice key, value;
 
     ASSERT(e->writer.txn != NULL && e->writer.live[db]);
-    if (side_fetch(e, &e->writer, db, MDB_GET_CURRENT, (struct slice){0}, &key, &value) == 0)
+    if (lmdb_side_fetch(e, &e->writer, db, MDB_GET_CURRENT, (struct slice){0}, &key, &value) == 0)
         note_change(e, db, key);
     return err_from_lmdb(mdb_cursor_del(e->writer.cursors[db], 0));
 }

@@ -1,4 +1,4 @@
-/* One LMDB environment: the only file that knows lmdb.h is lmdb_env.c. Default sync mode, no
+/* One LMDB environment: the only file that knows lmdb.h is lmdb_impl.h. Default sync mode, no
  * WRITEMAP, no DUPSORT, a map that grows with the file, readers not bound to threads.
  *
  * Databases of an environment (keys are compared as bytes):

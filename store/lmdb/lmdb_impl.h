@@ -1,0 +1,64 @@
+/* Inside of an environment, for lmdb_env.c and lmdb_reader.c. No other file knows lmdb.h. */
+#ifndef CLOCKWISE_STORE_LMDB_LMDB_IMPL_H
+#define CLOCKWISE_STORE_LMDB_LMDB_IMPL_H
+
+#include "store/lmdb/lmdb_env.h"
+
+#include <lmdb.h>
+
+enum {
+    MAGIC = 0x4c454e56,
+    MAP_TIMES = 4, /* a map is so many times as large as its file */
+};
+
+/* A transaction and its cursors, opened when first needed. */
+struct side {
+    MDB_txn *txn;
+    MDB_cursor *cursors[LMDB_DBS];
+    bool live[LMDB_DBS]; /* the cursor belongs to the present snapshot */
+    void *memory;
+};
+
+struct lmdb_env {
+    uint32_t magic;
+    bool reading;       /* the reader holds a snapshot */
+    bool has_root;      /* `data` belongs to that snapshot */
+    bool has_run_roots; /* likewise `runs` */
+    MDB_env *env;
+    MDB_dbi dbi[LMDB_DBS]; /* 0: it does not exist */
+    unsigned created;      /* a bit for each that the open write transaction has created */
+    struct side reader, writer;
+    bool foreign; /* another process writes it */
+    uint32_t partition;
+    char *unlocked; /* its folder if it is open without its lock file, else NULL; owned */
+    struct lmdb_watcher *watcher;
+    uint64_t map_bytes;
+    uint64_t prepared;       /* bytes of the file up to which prepare_growth() has been */
+    uint64_t preloaded;      /* ... and lmdb_env_preload() */
+    struct lmdb_cursor data; /* the reader's cursor on LMDB_DATA */
+    uint64_t
+        runs_txn; /* the snapshot in which `runs` was last looked up; 0 after the map has moved */
+    struct lmdb_run_trees runs; /* its version is 0 if there are none */
+    uint64_t write_version;
+};
+
+static inline MDB_val val_of(struct slice s)
+{
+    return (MDB_val){s.len, (void *)(uintptr_t)s.data};
+}
+
+static inline struct slice slice_of_val(const MDB_val *v)
+{
+    return slice_of(v->mv_data, v->mv_size);
+}
+
+int err_from_lmdb(int rc);
+
+/* The lock file was overwritten. The process that writes panics, and any other gets -ERR_AGAIN. */
+int lmdb_lose_lock(const struct lmdb_env *e);
+
+/* Move a side's cursor. `key` may be NULL. */
+int lmdb_side_fetch(struct lmdb_env *e, struct side *side, enum lmdb_db db, MDB_cursor_op op,
+                    struct slice from, struct slice *key, struct slice *value);
+
+#endif

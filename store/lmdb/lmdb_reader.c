@@ -1,0 +1,209 @@
+/* The reader of an LMDB environment, and its snapshot. See lmdb_env.h. */
+#include "store/lmdb/lmdb_impl.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "store/fs/file.h"
+#include "store/fs/suspect.h"
+#include "store/lmdb/lmdb_tree.h"
+
+#include <errno.h>
+#include <sys/stat.h>
+
+enum { MAIN_DB = 1 };
+
+static _Atomic uint64_t last_serial;
+
+static int take_snapshot(struct lmdb_env *e)
+{
+    return e->reader.txn == NULL ? mdb_txn_begin(e->env, NULL, MDB_RDONLY, &e->reader.txn)
+                                 : mdb_txn_renew(e->reader.txn);
+}
+
+/* Another process has let the file grow beyond the map of this one. */
+static int follow_growth(struct lmdb_env *e)
+{
+    uint64_t used = lmdb_env_bytes(e);
+    mdb_filehandle_t fd;
+    struct stat st;
+
+    if (mdb_env_get_fd(e->env, &fd) != 0 || fstat(fd, &st) != 0)
+        return EIO;
+    if (used > MAP_TIMES * (uint64_t)st.st_size)
+        return MDB_CORRUPTED; /* a damaged meta page */
+    lmdb_env_make_room(e, MAP_TIMES * used);
+    return take_snapshot(e);
+}
+
+/* The reader's transaction, renewed if it was reset. */
+static int reader_begin(struct lmdb_env *e)
+{
+    int rc;
+
+    CHECK_MAGIC(e, MAGIC);
+    suspect_reading(e->partition);
+    if (e->reading)
+        return 0;
+    rc = take_snapshot(e);
+    if (rc == MDB_MAP_RESIZED && e->foreign)
+        rc = follow_growth(e);
+    if (rc == 0 && mdb_txn_id(e->reader.txn) == 0) { /* there is none before the first commit */
+        mdb_txn_reset(e->reader.txn);
+        rc = MDB_BAD_RSLOT;
+    }
+    if (rc != 0)
+        return rc == MDB_BAD_RSLOT ? lmdb_lose_lock(e) : err_from_lmdb(rc);
+    e->reading = true;
+    return 0;
+}
+
+bool lmdb_reader_reset(struct lmdb_env *e)
+{
+    if (!e->reading)
+        return false;
+    mdb_txn_reset(e->reader.txn);
+    memset(e->reader.live, 0, sizeof e->reader.live);
+    e->reading = false;
+    e->has_root = e->has_run_roots = false;
+    return true;
+}
+
+/* LMDB's main database has a row with the root of each named one. */
+static int open_tree(struct lmdb_env *e, enum lmdb_db db, struct lmdb_cursor *cursor)
+{
+    MDB_val name = val_of(slice_str(lmdb_db_name(db))), row;
+    MDB_envinfo info;
+    MDB_stat stat_;
+    int rc = mdb_get(e->reader.txn, MAIN_DB, &name, &row);
+
+    if (rc == 0 && (rc = mdb_env_info(e->env, &info)) == 0)
+        rc = mdb_env_stat(e->env, &stat_);
+    if (rc != 0)
+        return err_from_lmdb(rc);
+    return lmdb_cursor_open(cursor, slice_of_val(&row), stat_.ms_psize, info.me_last_pgno + 1,
+                            info.me_mapsize);
+}
+
+static int find_root(struct lmdb_env *e)
+{
+    int err = open_tree(e, LMDB_DATA, &e->data);
+
+    e->has_root = err == 0;
+    return err == -ERR_NOTFOUND ? -ERR_CORRUPT : err;
+}
+
+static int find_run_roots(struct lmdb_env *e)
+{
+    for (enum lmdb_db db = LMDB_RANGES; db < LMDB_DBS; db++) {
+        int err = open_tree(e, db, &e->runs.cursor);
+
+        if (err == -ERR_NOTFOUND && db == LMDB_RANGES)
+            return e->runs.version == 0 ? 0 : -ERR_CORRUPT;
+        if (err != 0 && err != -ERR_NOTFOUND)
+            return err;
+        e->runs.roots[db - LMDB_RANGES] = err == 0 ? e->runs.cursor.root : LMDB_NO_ROOT;
+    }
+    e->runs.version = ++last_serial;
+    e->runs.file = e->runs.file != 0 ? e->runs.file : e->runs.version;
+    e->runs.partition = e->partition;
+    return 0;
+}
+
+int lmdb_reader_run_trees(struct lmdb_env *e, struct lmdb_run_trees **out)
+{
+    int err = reader_begin(e);
+
+    if (err == 0 && !e->has_run_roots) {
+        uint64_t txn = mdb_txn_id(e->reader.txn);
+
+        err = txn == e->runs_txn ? 0 : find_run_roots(e);
+        e->runs_txn = err == 0 ? txn : 0;
+        e->has_run_roots = err == 0;
+    }
+    *out = err == 0 && e->runs.version != 0 ? &e->runs : NULL;
+    return err;
+}
+
+void **lmdb_reader_memory(struct lmdb_env *e)
+{
+    return &e->reader.memory;
+}
+
+static int reader_begin_in(struct lmdb_env *e, enum lmdb_db db)
+{
+    int err = reader_begin(e);
+
+    return err == 0 && db == LMDB_DATA && !e->has_root ? find_root(e) : err;
+}
+
+int lmdb_reader_get(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice *value)
+{
+    int err = reader_begin_in(e, db);
+
+    if (err != 0 || db == LMDB_DATA)
+        return err != 0 ? err : lmdb_cursor_get(&e->data, key, value);
+    MDB_val k = val_of(key), v;
+
+    err =
+        e->dbi[db] == 0 ? -ERR_NOTFOUND : err_from_lmdb(mdb_get(e->reader.txn, e->dbi[db], &k, &v));
+    if (err == 0)
+        *value = slice_of_val(&v);
+    return err;
+}
+
+bool lmdb_reader_root(const struct lmdb_env *e, struct lmdb_root *out)
+{
+    const struct lmdb_cursor *c = &e->data;
+
+    *out = (struct lmdb_root){&c->residency, c->root, c->pages, e->partition};
+    return e->has_root && c->root < c->pages && c->page_bytes == FILE_PAGE;
+}
+
+struct lmdb_cursor *lmdb_reader_cursor(struct lmdb_env *e)
+{
+    suspect_reading(e->partition);
+    return e->has_root ? &e->data : NULL;
+}
+
+int lmdb_reader_seek(struct lmdb_env *e, enum lmdb_db db, struct slice from, struct slice *key,
+                     struct slice *value)
+{
+    int err = reader_begin_in(e, db);
+
+    if (err != 0 || db == LMDB_DATA)
+        return err != 0 ? err : lmdb_cursor_seek(&e->data, from, key, value);
+    return lmdb_side_fetch(e, &e->reader, db, MDB_SET_RANGE, from, key, value);
+}
+
+int lmdb_reader_step(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value)
+{
+    ASSERT(e->reading);
+    suspect_reading(e->partition);
+    return db == LMDB_DATA
+               ? lmdb_cursor_step(&e->data, key, value)
+               : lmdb_side_fetch(e, &e->reader, db, MDB_NEXT, (struct slice){0}, key, value);
+}
+
+int lmdb_reader_back(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value)
+{
+    ASSERT(e->reading);
+    return db == LMDB_DATA
+               ? lmdb_cursor_back(&e->data, key, value)
+               : lmdb_side_fetch(e, &e->reader, db, MDB_PREV, (struct slice){0}, key, value);
+}
+
+uint64_t lmdb_reader_count(struct lmdb_env *e, enum lmdb_db db)
+{
+    MDB_stat stat_;
+
+    if (e->dbi[db] == 0 || reader_begin(e) != 0 || mdb_stat(e->reader.txn, e->dbi[db], &stat_) != 0)
+        return 0;
+    return stat_.ms_entries;
+}
+
+int lmdb_reader_check(struct lmdb_env *e)
+{
+    int err = reader_begin(e);
+
+    return err != 0 ? err : lmdb_tree_check(lmdb_env_fd(e), mdb_txn_id(e->reader.txn));
+}
