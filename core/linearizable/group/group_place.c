@@ -117,7 +117,7 @@ void group_place_layout(const struct ring_view *view, const struct ring_index *i
         stretch(index, &ranked, out);
     else
         out->voters[home] = index->sites[home][0].primaries;
-    for (uint8_t dc = 0; dc < datacenter_count(view); dc++)
+    for (uint8_t dc = 0; dc < LIMIT_DATACENTERS && dc < datacenter_count(view); dc++)
         out->learners[dc] = (placement->replicas_in >> dc & 1) && out->voters[dc] == 0 &&
                             nodes_in(index, dc) > 0 &&
                             view->datacenters[dc].state <= DATACENTER_ACTIVE;
