@@ -381,6 +381,10 @@ bool shard_quota_admit(struct group_batch *b, struct group_session *session,
     struct shard_quota *q = l->shard->quota;
 
     q->has_tried = true;
+    /* Restored rows count only from their COMMIT on, and other writes get LOADING. A grant would also wait for
+     * the shards that the restore has not yet told of maxmemory. */
+    if (q->state.loading)
+        return true;
     note_fullness(l);
     /* Eviction waits for locks, so the steps of their owners must not wait for eviction. */
     if (step.op != SHARD_NONE && (l->data.quota.others_evict ||

@@ -162,6 +162,17 @@ def replace_also_empties_a_sharded_database_that_the_backup_lacks() -> None:
 
 
 @case
+def a_loading_shard_does_not_wait_for_the_maxmemory_reports_of_the_others() -> None:
+    """The ledger would wait for a quarter of request_timeout, which is longer than the tool waits for a reply."""
+    fresh = Cluster(nodes=1, workers=1, options=[*OPTIONS, "request_timeout=600s"])
+    for database in SHARDS:
+        fresh.shard(database, 4)
+    tool(fresh.port(1), "restore", BACKUP)
+    write(fresh.port(1), 4, [("INCR", account) for account in ACCOUNTS])
+    fresh.destroy()
+
+
+@case
 def a_tool_that_names_no_shard_is_refused() -> None:
     for words in (("CW.BACKUP", "DATABASE", 1, 7, 0), ("CW.RESTORE", "DATABASE", 1, "STATUS")):
         assert "has 8 shards" in str(call(TO, 0, *words)), words
