@@ -2,17 +2,19 @@
 import atexit
 import contextlib
 import os
+import re
 import shutil
 import subprocess
 import tempfile
 import threading
 from typing import Any, Iterator, Sequence
 
-from lib import BUILD, Error, Redis, equal, eventually
+from lib import BUILD, Error, Redis, cluster_at, equal, eventually
 
 Command = Sequence[Any]
 MARKER = "clockwise:restore-in-progress"
 TRANSIENT = ("CLUSTERDOWN", "UNKNOWN", "TIMEOUT", "NOQUORUM", "BUSY", "TRYAGAIN")
+AFTER_SPLIT = re.compile("has just been sharded|shards has just changed")  # these errors name their own cause
 
 ROOT = tempfile.mkdtemp(prefix="cw-backup-")
 atexit.register(shutil.rmtree, ROOT, ignore_errors=True)
@@ -52,11 +54,14 @@ def connect(port: int, database: int) -> Redis:
 
 
 def run(port: int, database: int, commands: Sequence[Command]) -> list[Any]:
-    """The replies to commands that may be repeated. Other errors than those of a busy machine are replies."""
+    """The replies to commands that may be repeated after a fault. Errors that are not TRANSIENT are replies."""
     def attempt() -> list[list[Any]]:
         with connect(port, database) as client:
             replies = client.pipeline(commands)
-        return [] if any(isinstance(r, Error) and str(r).startswith(TRANSIENT) for r in replies) else [replies]
+        errors = [r for r in replies if isinstance(r, Error) and str(r).startswith(TRANSIENT)]
+        if unexplained := [error for error in errors if not AFTER_SPLIT.search(str(error))]:
+            cluster_at(port).require_fault(unexplained[0])
+        return [] if errors else [replies]
     replies: list[Any] = eventually(f"replies from database {database}", attempt)[0]
     return replies
 
@@ -72,8 +77,13 @@ def write(port: int, database: int, commands: Sequence[Command]) -> None:
 
 def shard(port: int, database: int, count: int) -> None:
     line = [os.path.join(BUILD, "clockwise"), "-p", str(port), "database", "shard", str(database), str(count)]
-    eventually(f"database {database} has {count} shards",
-               lambda: subprocess.run(line, capture_output=True, timeout=240).returncode == 0, 240)
+
+    def attempt() -> bool:
+        done = subprocess.run(line, capture_output=True, text=True, timeout=240)
+        if done.returncode != 0:
+            cluster_at(port).require_fault(done.stderr.strip())
+        return done.returncode == 0
+    eventually(f"database {database} has {count} shards", attempt, 240)
 
 
 def without_active_time(reply: Any) -> Any:

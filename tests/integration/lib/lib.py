@@ -20,6 +20,7 @@ ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.realpath(__file__))
 BUILD = os.environ.get("CLOCKWISE_BUILD", os.path.join(ROOT, "build"))
 SANITIZED = re.search("address|thread", os.path.basename(os.path.normpath(BUILD))) is not None
 PATIENCE_S = 120
+RECOVERY_S = 30  # a fault explains failed requests for so long
 PATIENT = "cluster.request_timeout=10s"  # a machine that is busy with other tests may stand still for seconds
 
 # A test may freeze a process for longer than the default, and expects to find it again.
@@ -287,10 +288,12 @@ class Cluster:
         datacenters: the nodes are divided among dc1, dc2, ..., with the round trip `delay`, such as "80ms"."""
         self.wan = ["--datacenters", datacenters, "--delay", delay] if datacenters else []  # words for `up`
         self.base = free_base(nodes + spare)
+        self.capacity = nodes + spare
         self.dir = tempfile.mkdtemp(prefix="cw-")
         self.count = nodes
         self.added = nodes  # the highest number of a node
         self.judged = {}  # {node: (start, end)}: the part of its log whose crashes a test has judged itself
+        self.known_faults, self.recovery_ends = set(), 0
         _clusters.append(self)
         atexit.register(self.destroy)
         self.up(nodes, workers, options)
@@ -459,17 +462,40 @@ class Cluster:
                               timeout=PATIENCE_S)
         equal(done.returncode, 0, f"clockwise database shard: {done.stderr.strip()}: exit status")
 
+    def faults(self):
+        """What the nodes show of restarts, joins and broken links. Each further event adds an element.
+        A new leader alone is no fault, because requests wait for it."""
+        found = set()
+        for k in filter(self.starts, range(1, self.capacity + 1)):
+            starts = self.starts(k)
+            if starts > 1 or k > self.count:
+                found.add((k, starts))
+            with contextlib.suppress(NoAnswer, subprocess.CalledProcessError):
+                found |= {(k, starts, i, downs) for i, worker in enumerate(self.dump(k)["workers"])
+                          if (downs := worker.get("counters", {}).get("peer_link_downs"))}
+        return found
+
+    def require_fault(self, failure):
+        """Call it before a retry. It fails unless the nodes show a fault that it has known for less than RECOVERY_S."""
+        def is_recovering():
+            if new := self.faults() - self.known_faults:
+                self.known_faults |= new
+                self.recovery_ends = time.monotonic() + RECOVERY_S
+            return time.monotonic() < self.recovery_ends
+        eventually(f"a restart, a join or a broken link explains: {failure}", is_recovering, 10)
+
     def write(self, k, value, numbers):
-        """SET key:N to value:N through a node, until all are acknowledged: a busy machine may take longer than
-        a request waits."""
+        """SET key:N to value:N through a node. After a fault, it repeats the writes that have failed."""
         left = list(numbers)
-        for _ in range(20):
+
+        def attempt():
             with self.redis(k) as r:
                 got = r.pipeline([("SET", f"key:{i}", f"{value}:{i}") for i in left])
-            left = [i for i, x in zip(left, got) if x != "OK"]
-            if not left:
-                return
-        raise AssertionError(f"{len(left)} writes are not acknowledged: {got[-1]}")
+            left[:] = [i for i, x in zip(left, got) if x != "OK"]
+            if left:
+                self.require_fault(next(x for x in got if x != "OK"))
+            return not left
+        eventually(f"node {k} acknowledges all writes", attempt)
 
     def dump(self, k, *words):
         """clockwise-shmdump --json of a node as a value."""
@@ -478,6 +504,11 @@ class Cluster:
         if done.returncode != 0:
             raise NoAnswer(f"shmdump: {done.stderr}")
         return json.loads(done.stdout)
+
+
+def cluster_at(port):
+    """The cluster that has this client port."""
+    return next(c for c in _clusters for k in range(1, c.capacity + 1) if 0 <= port - c.port(k) <= c.workers)
 
 
 def alive(pid):
