@@ -28,11 +28,15 @@ OPTIMIZE_HOT := $(filter undefined,$(origin CFLAGS)$(SAN))
 HOT_CFLAGS := $(if $(OPTIMIZE_HOT),-O3 -fno-tree-vectorize -fomit-frame-pointer)
 HOT      := base core/catalog core/command $(addprefix core/linearizable/,data collection rows group dispatch) store/group store/lmdb store/runs \
             workers/catalog workers/client workers/database workers/group workers/resp
-CFLAGS   ?= -O2 -g
+# With sanitizers, -O1 halves the compile time. -O2 pays only in the folders where the tests spend most of their time.
+OPTIMIZE  = $(if $(SAN),$(if $(filter base core/ring,$(<D)),-O2,-O1),-O2)
+DEBUG_INFO ?= -g
+CFLAGS   ?= $(OPTIMIZE) $(DEBUG_INFO)
 WERROR   ?=
 WARN     := -Wall -Wextra $(if $(filter-out 0,$(WERROR)),-Werror) -Wshadow -Wstrict-prototypes -Wmissing-prototypes -Wvla
 ifneq ($(SAN),)
-MODE_CFLAGS  := -fsanitize=$(SAN) -fno-sanitize-recover=all
+# Sanitizers cause false warnings, so WERROR applies only to the ordinary build.
+MODE_CFLAGS  := -fsanitize=$(SAN) -fno-sanitize-recover=all -Wno-error
 MODE_LDFLAGS := -fsanitize=$(SAN)
 else
 # The worker is optimised across files; LTO= turns that off. Objects keep their machine code as well,

@@ -1,5 +1,3 @@
 # The unit tests are nearly half of a full build. -Og compiles them four times faster than -O2.
 # The code that they test keeps its own flags.
-ifeq ($(SAN),)
 $(call objects,$(UNIT_SRC)): ALL_CFLAGS += -Og -fno-lto
-endif

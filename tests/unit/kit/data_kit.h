@@ -70,6 +70,25 @@ static inline size_t memory_find(const struct memory *m, struct slice key, bool 
     return low;
 }
 
+static inline void memory_move_rows(struct data_row *to, const struct data_row *from, size_t count)
+{
+#ifdef __SANITIZE_ADDRESS__
+    /* ASan's memmove() copies byte by byte, but its memcpy() is fast. */
+    enum { STEP = 256 };
+    struct data_row rows[STEP];
+
+    for (size_t done = 0; done < count; done += STEP) {
+        size_t n = count - done < STEP ? count - done : STEP;
+        size_t at = to < from ? done : count - done - n;
+
+        memcpy(rows, from + at, n * sizeof *rows);
+        memcpy(to + at, rows, n * sizeof *rows);
+    }
+#else
+    memmove(to, from, count * sizeof *to);
+#endif
+}
+
 /* Put a row, or delete it if value is NULL. Tests also call this to damage rows. */
 static inline void memory_set(struct memory *m, struct slice key, const struct slice *value)
 {
@@ -86,7 +105,7 @@ static inline void memory_set(struct memory *m, struct slice key, const struct s
     }
     size_t from = at + exists, to = at + (value != NULL);
     if (from != to)
-        memmove(m->rows + to, m->rows + from, (m->count - from) * sizeof *m->rows);
+        memory_move_rows(m->rows + to, m->rows + from, m->count - from);
     m->count = m->count + to - from;
     if (value != NULL)
         m->rows[at] = memory_copy(key, *value);
