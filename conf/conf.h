@@ -24,6 +24,10 @@
 #define CONF_ERROR        512  /* bytes of an error text, with the final 0 */
 #define CONF_VALUE        4000 /* bytes of any value as text, with the final 0 */
 
+/* The write buffers that one worker's engine gets at most, unless write_buffer_total gives each worker more. A restart
+ * refills them from the log, which takes a few seconds. */
+#define CONF_WORKER_BUFFER (UINT64_C(512) << 20)
+
 /* Exit status for a configuration that cannot be used (EX_CONFIG). */
 #define CONF_EXIT 78
 

@@ -58,20 +58,29 @@ static void lower_default(struct conf *c, unsigned key, uint64_t share, uint64_t
         *bytes = clamp_u64(share / MIB * MIB, least, *bytes);
 }
 
+/* The page cache needs most of a large host's memory. A small host spends a larger part on write buffers. */
+static void resolve_write_buffers(struct conf *c)
+{
+    uint64_t memory = cgroup_memory_bytes(""), *total = &c->storage.write_buffer_total_bytes;
+    uint64_t large = min_u64(memory / 32 / MIB * MIB, c->node.workers * CONF_WORKER_BUFFER);
+
+    lower_default(c, CONF_storage_segment_size, memory / 32, 4 * MIB);
+    lower_default(c, CONF_storage_write_buffer_total, memory / 8, 16 * MIB);
+    if (c->line[CONF_storage_write_buffer_total] == 0)
+        *total = max_u64(max_u64(*total, large), c->storage.segment_size_bytes);
+}
+
 /* The three buffer pools together default to at most half of a cgroup's memory limit. */
 static void resolve_memory(struct conf *c)
 {
-    uint64_t limit = cgroup_memory_limit(""), least_buffer = 16 * MIB;
+    uint64_t limit = cgroup_memory_limit("");
 
-    if (c->line[CONF_storage_segment_size] != 0 && c->storage.segment_size_bytes > least_buffer)
-        least_buffer = c->storage.segment_size_bytes;
     lower_default(c, CONF_limits_client_input, limit / 8, 9 * MIB);
     lower_default(c, CONF_limits_request_memory, limit / 4, 64 * MIB);
     lower_default(c, CONF_limits_script_memory, limit / 8, 64 * MIB);
     lower_default(c, CONF_limits_total_input, limit / 8, 32 * MIB);
     lower_default(c, CONF_limits_total_output, limit / 4, 32 * MIB);
-    lower_default(c, CONF_storage_write_buffer_total, limit / 8, least_buffer);
-    lower_default(c, CONF_storage_segment_size, limit / 32, 4 * MIB);
+    resolve_write_buffers(c);
 }
 
 static void resolve_profile(struct conf *c)

@@ -1,7 +1,7 @@
 /* The board: the only shared memory that all workers of a node write. Each word on it stands for a
  * question that a worker would otherwise have to ask of every other worker in every iteration of its loop.
  *
- * A word is changed by one atomic instruction, so a worker that dies leaves nothing half done. The words
+ * A word is changed by one atomic instruction, so a worker that dies leaves nothing half done. Most words
  * only say where to look: the data is in segments and files that have one writer. All zero is valid.
  *
  *   field            written by                                     a stale value costs
@@ -12,12 +12,14 @@
  *                    consumer c clears the bits before it reads
  *   bells[c].asleep  consumer c, around every wait; the first       one wake-up
  *                    producer that sees it clears it and wakes c
+ *   buffers[w]       worker w, every 100 ms (buffer_share.h)        a share that grows later
  *
  * The first worker creates the file, and the supervisor removes that of an earlier run. */
 #ifndef CLOCKWISE_SHM_BOARD_H
 #define CLOCKWISE_SHM_BOARD_H
 
 #include "core/worker_set.h"
+#include "shm/buffer_share.h"
 
 #include <stdatomic.h>
 
@@ -34,6 +36,7 @@ struct board {
     _Atomic uint64_t out_of_touch;
     _Atomic uint64_t client_serial;
     struct board_bell bells[LIMIT_WORKERS];
+    struct buffer_row buffers[LIMIT_WORKERS];
 };
 
 /* Map the board in the runtime directory, and create it if it is missing. Errors as of

@@ -60,14 +60,16 @@ static uint64_t growth(const struct store *s)
 }
 
 /* Is there room for all, and so many bytes more? The other workers of the node take about as much as this one. */
-static bool ask(const struct store *s, size_t bytes)
+static bool ask(struct store *s, size_t bytes)
 {
     uint64_t workers = s->conf.workers > 0 ? s->conf.workers : 1, room, most;
     struct statvfs disk;
 
+    s->stats.disk_free_bytes = UINT64_MAX;
     if (statvfs(s->data_dir, &disk) != 0 || disk.f_blocks == 0)
         return true; /* it does not say */
-    room = (uint64_t)disk.f_bavail * disk.f_frsize / workers;
+    s->stats.disk_free_bytes = (uint64_t)disk.f_bavail * disk.f_frsize;
+    room = s->stats.disk_free_bytes / workers;
     most = (s->conf.write_buffer_bytes + bytes) * 2 * (GROWTH + COPIES) +
            s->open_count * (FEW + runs_policy_merge_bytes(s->conf.map_bytes)) +
            s->conf.segment_bytes * 2;

@@ -416,6 +416,10 @@ void store_stats(const struct store *s, struct store_stats *out)
     *out = s->stats;
     out->buffer_bytes = s->pool.used;
     out->buffer_limit = s->conf.write_buffer_bytes;
+    out->allocated_bytes = wbuf_pool_allocated(&s->pool);
+    out->flushing_bytes = s->flushing_bytes;
+    out->disk_free_bytes = s->asked_us != 0 ? s->stats.disk_free_bytes : UINT64_MAX;
+    out->journal_written_bytes = j.written_bytes;
     out->journal_bytes = j.bytes;
     out->journal_segments = j.segments;
     out->journal_syncs = j.syncs;

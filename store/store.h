@@ -60,6 +60,10 @@ struct store_stats {
     uint64_t timed;      /* rows with a value that expires */
     uint64_t tombstones_purged;
     uint64_t buffer_bytes, buffer_limit;
+    uint64_t allocated_bytes; /* of the buffers, with what their pool keeps for reuse */
+    uint64_t flushing_bytes;  /* of the frozen buffers */
+    uint64_t disk_free_bytes; /* UINT64_MAX: unknown */
+    uint64_t journal_written_bytes;
     uint64_t journal_bytes, journal_segments, journal_syncs, journal_records;
     uint64_t flushes, flushed_records, flushed_bytes;
     uint64_t corrupt_records, quarantined_vnodes, new_vnode_ids;
@@ -180,6 +184,9 @@ bool store_kick(struct store *s);
 
 /* The CPU is short: the flush thread is not to be left with what nobody else wants of it. Does not block. */
 void store_set_cpu_short(struct store *s, bool cpu_short);
+
+/* Change conf->write_buffer_bytes. Each call returns some of the unused memory beyond it to the system. */
+void store_set_buffer_limit(struct store *s, uint64_t bytes);
 
 /* True while buffers are so full that clients must be slowed down. Not while they cannot be flushed to
  * a full disk: then reads and deletes go on, and writes are refused. */

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "store/room.h"
 #include "store/stuck.h"
 
@@ -27,6 +28,7 @@ enum {
     EXPIRY_LOOKS = 16,  /* vnodes looked at for expired values in one turn */
     ROOM_TIMES = 3,     /* a flush writes what is new, and anew what it touches */
     RETRY_ROOM_TIMES = 8,
+    REPLAY_BYTES = 512 << 20,
 };
 
 /* --- live writes --- */
@@ -249,6 +251,14 @@ static void release_journal(struct store *s)
     journal_release(s->journal, needed, engine_flush_is_stuck(s));
 }
 
+/* A restart replays the journal. Hot keys fill it, but not the buffers. */
+static uint64_t journal_limit(const struct store *s)
+{
+    uint64_t buffers = s->conf.write_buffer_bytes;
+
+    return clamp_u64(REPLAY_BYTES, buffers, buffers * JOURNAL_SHARE);
+}
+
 /* Is the vnode that holds back the journal most to be flushed now? */
 static bool flush_is_due(const struct store *s)
 {
@@ -258,7 +268,7 @@ static bool flush_is_due(const struct store *s)
            s->oldest->live_lsn < s->in_the_way_lsn ||
            (s->short_of_room && s->now_us - s->oldest->live_since_us >= RETRY_US) ||
            s->now_us - s->oldest->live_since_us >= 1000ull * s->conf.flush_age_ms ||
-           journal_retained(s->journal) > s->conf.write_buffer_bytes * JOURNAL_SHARE ||
+           journal_retained(s->journal) > journal_limit(s) ||
            journal_is_held(s->journal, s->oldest->live_lsn);
 }
 
@@ -461,6 +471,12 @@ void store_set_patient(struct store *s, bool patient)
 void store_set_cpu_short(struct store *s, bool cpu_short)
 {
     s->cpu_short = cpu_short;
+}
+
+void store_set_buffer_limit(struct store *s, uint64_t bytes)
+{
+    s->conf.write_buffer_bytes = bytes;
+    wbuf_pool_shrink(&s->pool, bytes);
 }
 
 bool store_pressure(const struct store *s)

@@ -382,6 +382,8 @@ static void open_store(struct worker *w)
 
     fill_store_conf(w, &conf);
     child_status(&w->child, "opening the store");
+    worker_buffers_open(w);
+    conf.write_buffer_bytes = w->buffers.shares[BUFFER_VNODES].limit_bytes;
     int rc = store_open(&w->store, &conf);
     if (rc == -ERR_VERSION)
         child_give_up(&w->child, CONF_EXIT, "this build cannot read the format of the data in %s",

@@ -87,6 +87,10 @@ struct worker {
         uint64_t used_us, group_syncs;
         struct roam roam;
     } cpu; /* see worker_cpu.c */
+    struct {
+        struct buffer_share shares[BUFFER_ENGINES];
+        uint64_t peak_bytes; /* allocated, since the heap was last trimmed */
+    } buffers;
     uint64_t clock_seen;
     struct {
         uint64_t journal, groups; /* the numbers of syncs when they were last published */
@@ -120,6 +124,10 @@ void worker_turn_drain(struct worker *w);
  * housekeeping. */
 void worker_cpu_open(struct worker *w);
 void worker_cpu_turn(struct worker *w);
+
+/* worker_buffers.c: the limits of the write buffers. The first needs the board, and the second runs every 100 ms. */
+void worker_buffers_open(struct worker *w);
+void worker_buffers_turn(struct worker *w);
 
 /* worker_files.c: divide the limit of open files anew; call it whenever the ring or the vnodes may have
  * changed. The second function is the clients' room_elsewhere. */

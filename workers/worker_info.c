@@ -6,6 +6,7 @@
 #include "core/linearizable/group/group_place.h"
 #include "core/ring/pairing.h"
 #include "store/group/group_store.h"
+#include "store/lmdb/lmdb_written.h"
 #include "workers/group/group_host.h"
 #include "workers/replica/handoff_host.h"
 #include "workers/worker.h"
@@ -234,11 +235,35 @@ static void publish_store(struct worker *w)
     counter_set(c, CTR_store_flushes, s.flushes);
     counter_set(c, CTR_store_flushed_records, s.flushed_records);
     counter_set(c, CTR_store_flushed_bytes, s.flushed_bytes);
+    counter_set(c, CTR_store_flushing_bytes, s.flushing_bytes);
+    counter_set(c, CTR_store_journal_written, s.journal_written_bytes);
+    counter_set(c, CTR_store_file_written, lmdb_written_bytes(LMDB_OF_VNODE));
+    counter_set(c, CTR_store_runs, s.runs);
+    counter_set(c, CTR_store_garbage_bytes, s.garbage_bytes);
     counter_set(c, CTR_store_pressure, s.pressure_us);
     counter_set(c, CTR_store_disk_full, s.disk_full);
     counter_set(c, CTR_store_corrupt_records, s.corrupt_records);
     counter_set(c, CTR_store_expired, s.expired_dropped);
     counter_set(c, CTR_store_recovered, s.recovered_records);
+}
+
+static void publish_group_store(struct worker *w)
+{
+    struct group_store_stats s;
+    struct counter_block *c = &w->seg.body->counters;
+
+    group_store_stats(group_host_store(w), &s);
+    counter_set(c, CTR_group_buffer_bytes, s.memory_bytes);
+    counter_set(c, CTR_group_buffer_limit, s.memory_limit);
+    counter_set(c, CTR_group_pressure, s.throttled_us);
+    counter_set(c, CTR_group_flushes, s.flushes);
+    counter_set(c, CTR_group_flushed_bytes, s.flushed_bytes);
+    counter_set(c, CTR_group_flushing_bytes, s.flushing_bytes);
+    counter_set(c, CTR_group_log_written, s.written_bytes);
+    counter_set(c, CTR_group_log_unflushed, s.replay_bytes);
+    counter_set(c, CTR_group_file_written, lmdb_written_bytes(LMDB_OF_GROUP));
+    counter_set(c, CTR_group_runs, s.runs);
+    counter_set(c, CTR_group_garbage_bytes, s.garbage_bytes);
 }
 
 static void publish_remotes(struct worker *w)
@@ -396,6 +421,8 @@ void worker_info_publish_clients(void *arg)
 void worker_info_publish(struct worker *w)
 {
     publish_store(w);
+    if (w->groups != NULL)
+        publish_group_store(w);
     worker_compact_publish(w);
     worker_cold_publish(w);
     if (w->links != NULL) {

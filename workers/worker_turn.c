@@ -420,6 +420,7 @@ static void on_slow_turn(void *arg)
     if (w->clients != NULL)
         listing_update(w->clients);
     watch_touch(w);
+    worker_buffers_turn(w);
     worker_info_publish(w);
     group_host_publish(w);
     worker_cpu_turn(w);

@@ -75,6 +75,7 @@ void *wbuf_pool_take(struct wbuf_pool *pool)
         memcpy(&slab->free_chunks, chunk, sizeof chunk);
     else
         chunk = (uint8_t *)slab + (size_t)slab->fresh++ * WBUF_CHUNK;
+    pool->taken++;
     if (++slab->taken == PER_SLAB - 1)
         pool->room[slab->index / WORD] &= ~(1ull << slab->index % WORD);
     if (slab->index >= pool->wanted)
@@ -90,6 +91,7 @@ void wbuf_pool_give(struct wbuf_pool *pool, void *chunk)
     memcpy(chunk, &slab->free_chunks, sizeof chunk);
     slab->free_chunks = chunk;
     slab->taken--;
+    pool->taken--;
     pool->room[slab->index / WORD] |= 1ull << slab->index % WORD;
 }
 
@@ -117,6 +119,16 @@ bool wbuf_pool_trim(struct wbuf_pool *pool)
     while (pool->wanted > 0 && pool->slabs[pool->wanted - 1]->taken == 0)
         pool->wanted--;
     return false;
+}
+
+void wbuf_pool_shrink(struct wbuf_pool *pool, uint64_t bytes)
+{
+    release(pool, (uint32_t)((bytes + SLAB - 1) / SLAB), TRIMMED);
+}
+
+uint64_t wbuf_pool_allocated(const struct wbuf_pool *pool)
+{
+    return pool->used + ((uint64_t)pool->slab_count * PER_SLAB - pool->taken) * WBUF_CHUNK;
 }
 
 void wbuf_pool_clear(struct wbuf_pool *pool)

@@ -16,6 +16,7 @@ struct wbuf_pool {
     struct wbuf_slab **slabs;
     uint64_t *room; /* a bit for each slab that has a chunk */
     uint32_t slab_count, slab_capacity;
+    uint32_t taken; /* chunks */
     uint32_t
         wanted;    /* slabs that chunks have been taken from since the last trim: up to this one */
     uint64_t used; /* bytes held by buffers: chunks, tables, big data; theirs to keep */
@@ -28,6 +29,12 @@ void wbuf_pool_give(struct wbuf_pool *pool, void *chunk);
 /* Give slabs back to the system that have not been wanted since this was last done: a few in each call, so that nobody
  * waits for long. true: there are more. */
 bool wbuf_pool_trim(struct wbuf_pool *pool);
+
+/* Likewise for a few empty slabs beyond this size, however recently they were used. */
+void wbuf_pool_shrink(struct wbuf_pool *pool, uint64_t bytes);
+
+/* The bytes in use, and those of the free chunks. */
+uint64_t wbuf_pool_allocated(const struct wbuf_pool *pool);
 
 /* Give everything back. No chunk may be in use; the pool is then empty and usable. */
 void wbuf_pool_clear(struct wbuf_pool *pool);

@@ -2,6 +2,7 @@
 #include "store/group/disk_replica.h"
 
 #include "base/check.h"
+#include "base/clock.h"
 #include "core/linearizable/group/group_fragment.h"
 
 enum {
@@ -21,7 +22,8 @@ static uint64_t table_bytes(const struct disk_replica *r)
 uint64_t disk_replica_memory(const struct disk_replica *r)
 {
     ASSERT(r->life == DISK_OPEN);
-    return table_bytes(r) + r->rows->live.spare_bytes + r->log.cached_bytes;
+    return table_bytes(r) + r->rows->live.spare_bytes + r->rows->live.unused_bytes +
+           r->log.cached_bytes;
 }
 
 static uint64_t cache_budget(const struct group_store *s)
@@ -65,7 +67,9 @@ static struct disk_usage usage_with(const struct disk_replica *r, struct disk_us
                                    r->rows->tree.env != NULL,
                                    is_sound(r) && r->rows->flushing,
                                    is_sound(r) && r->between_parts,
-                                   r->piece_bytes};
+                                   r->piece_bytes,
+                                   r->unflushed_bytes,
+                                   r->throttled};
     return (struct disk_usage){all->tables - old->tables + own->tables,
                                all->caches - old->caches + own->caches,
                                all->spares - old->spares + own->spares,
@@ -74,7 +78,9 @@ static struct disk_usage usage_with(const struct disk_replica *r, struct disk_us
                                all->files - old->files + own->files,
                                all->flushes - old->flushes + own->flushes,
                                all->batches - old->batches + own->batches,
-                               all->pieces - old->pieces + own->pieces};
+                               all->pieces - old->pieces + own->pieces,
+                               all->unflushed - old->unflushed + own->unflushed,
+                               all->throttled - old->throttled + own->throttled};
 }
 
 struct disk_usage disk_memory_usage(const struct disk_replica *r)
@@ -95,11 +101,36 @@ static void wake_starved(struct group_store *s)
     disk_jobs_wake(s->jobs);
 }
 
+static uint64_t throttled_us(const struct group_store *s)
+{
+    return s->stats.throttled_us +
+           (s->throttled_since_us != 0 ? clock_mono_us() - s->throttled_since_us : 0);
+}
+
+static void time_throttling(struct group_store *s)
+{
+    bool throttled = s->usage.throttled > 0 && s->usage.flushes + s->usage.batches > 0;
+
+    if (throttled == (s->throttled_since_us != 0))
+        return;
+    s->stats.throttled_us = throttled_us(s);
+    s->throttled_since_us = throttled ? clock_mono_us() : 0;
+}
+
+void disk_memory_stats(const struct group_store *s, struct group_store_stats *out)
+{
+    out->memory_limit = s->conf.memory_bytes;
+    out->needed_bytes = s->usage.tables * CACHE_SHARE / (CACHE_SHARE - 1);
+    out->replay_bytes = s->usage.unflushed;
+    out->throttled_us = throttled_us(s);
+}
+
 void disk_replica_account(struct disk_replica *r)
 {
     struct disk_usage own;
 
     r->store->usage = usage_with(r, &own);
+    time_throttling(r->store);
     if (r->store->has_starved &&
         (own.flushes < r->counted.flushes || own.batches < r->counted.batches))
         wake_starved(r->store);
@@ -169,14 +200,17 @@ void disk_memory_trim_cache(struct disk_replica *r)
                    disk_max(budget - disk_min(budget, others), floor_of(r, budget) + 1));
 }
 
-void disk_memory_trim_spares(struct disk_replica *r)
+bool disk_memory_trim_spares(struct disk_replica *r)
 {
-    if (r->rows->live.spare_bytes == 0)
-        return;
-    struct disk_usage u = disk_memory_usage(r);
+    if (r->rows->live.spare_bytes > 0) {
+        struct disk_usage u = disk_memory_usage(r);
 
-    if (u.tables + u.spares > disk_memory_table_budget(r->store))
-        disk_table_free_spares(&r->rows->live);
+        /* An idle replica has counted its keys. Other workers may wait for its memory. */
+        if (r->keys_counted || u.tables + u.spares > disk_memory_table_budget(r->store))
+            disk_table_drop_spares(&r->rows->live);
+    }
+    return disk_table_release(&r->rows->live) ||
+           (r->stage.rows != NULL && disk_table_release(&r->stage.rows->live));
 }
 
 /* The larger tables go first. Of two, that is one with half the other's size or more. */

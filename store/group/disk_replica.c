@@ -23,6 +23,7 @@ enum {
     TXN_FULL_MIN = 512 << 10, /* a transaction of a flush shrinks to this with the free space */
     WATCHED_BYTES = 8 << 20,  /* an idle replica of this size goes on measuring the free space */
     IDLE_FLUSH_ROWS = 256,    /* so many changed rows are worth a flush once the replica is idle */
+    TRIM_US = 1000,
     STALL_US = 2000000,
     PROBE_US = 1000000,
     IDLE_PROBE_US = 5000000,
@@ -353,19 +354,29 @@ uint64_t disk_replica_flush(const struct disk_replica *r, struct disk_rows *rows
     return DISK_NEVER;
 }
 
+/* A restart replays the log since the last flush. Hot keys fill it, but not the table. The limits are for all of the
+ * worker's replicas together, and those with little log need not flush. */
+static bool log_is_long(const struct disk_replica *r)
+{
+    const struct group_store *s = r->store;
+    uint64_t all = s->usage.unflushed - r->counted.unflushed + r->unflushed_bytes;
+    uint64_t limit = disk_max(disk_memory_table_budget(s), 4 * s->conf.segment_bytes);
+
+    if (all >= s->conf.replay_bytes &&
+        2 * r->unflushed_bytes * s->replica_count >= s->conf.replay_bytes)
+        return true;
+    return all >= limit && r->unflushed_bytes >= disk_share(r, limit, SHARD_LOG_MIN);
+}
+
 static uint64_t flush_due_us(const struct disk_replica *r)
 {
     const struct group_store *s = r->store;
     const struct disk_progress *flushed = &r->rows->flushed;
-    uint64_t budget = disk_memory_table_budget(s);
 
     ASSERT(!r->rows->flushing && !r->damaged);
     if (r->unflushed_bytes == 0 || r->between_parts)
         return DISK_NEVER;
-    /* The log since the last flush is replayed after a restart. Hot keys fill it, but not the table. */
-    if (r->flush_wanted ||
-        r->unflushed_bytes >=
-            disk_share(r, disk_max(budget, 4 * s->conf.segment_bytes), SHARD_LOG_MIN))
+    if (r->flush_wanted || log_is_long(r))
         return 0;
     /* Until this flush, a restart would leave rows from a snapshot that only a leader can complete. */
     if (flushed->applied.point.index < flushed->complete &&
@@ -419,13 +430,15 @@ static int apply(void *context, const struct raft_entry *entry)
 
     ASSERT(!r->damaged && entry->index == applied->point.index + 1);
     if (entry->kind == RAFT_ENTRY_DATA && !r->between_parts && disk_memory_must_yield(r, entry)) {
-        r->starved = r->store->has_starved = true;
+        r->throttled = r->starved = r->store->has_starved = true;
+        disk_replica_account(r);
         return -ERR_AGAIN;
     }
     if (entry->kind == RAFT_ENTRY_DATA)
         err = !r->between_parts && disk_replica_tables_full(r, r->rows)
                   ? -ERR_AGAIN
                   : disk_rows_apply(r->rows, group_fragment_effects(entry));
+    r->throttled = err == -ERR_AGAIN;
     if (err == -ERR_FORMAT)
         return err;
     if (err == 0) {
@@ -739,7 +752,8 @@ void disk_replica_advance(struct disk_replica *r)
     advance_reclaim(r);
     advance_retired(r);
     disk_memory_trim_cache(r);
-    disk_memory_trim_spares(r);
+    if (disk_memory_trim_spares(r))
+        due_us = disk_min(due_us, now_us + TRIM_US);
     r->stalled = r->log.sync.job.busy && now_us >= r->log.sync.started_us + STALL_US;
     if (r->log.sync.job.busy && !r->stalled)
         due_us = disk_min(due_us, r->log.sync.started_us + STALL_US);

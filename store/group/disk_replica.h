@@ -31,6 +31,8 @@ struct disk_usage {
     uint64_t files;                    /* LMDB environments */
     uint64_t flushes, batches;         /* in progress; a batch has been applied in part */
     uint64_t pieces;                   /* of snapshots, which have not arrived yet */
+    uint64_t unflushed;                /* bytes of log that are applied and in no flush yet */
+    uint64_t throttled;                /* replicas */
 };
 
 struct disk_replica {
@@ -77,6 +79,7 @@ struct disk_replica {
     uint64_t unflushed_bytes, first_applied_us;
     bool flush_wanted, flush_soon;
     bool starved;       /* apply() waits for the flushes of other replicas */
+    bool throttled;     /* the last apply() found no memory */
     bool between_parts; /* the rows hold only some parts of a batch, so no flush may begin */
     uint64_t last_applied_us;
     bool keys_counted; /* since then */
@@ -120,8 +123,9 @@ struct group_store {
     struct log_limit shortage_log, files_log;
     struct group_table replicas; /* of struct disk_replica; its times are in microseconds */
     struct disk_usage usage;
-    bool has_starved;     /* a replica may be */
-    uint64_t snapshot_us; /* no piece is read before this */
+    uint64_t throttled_since_us; /* 0: no replica waits for memory */
+    bool has_starved;            /* a replica may be */
+    uint64_t snapshot_us;        /* no piece is read before this */
 
     /* group_store_next() passes once over the due replicas. */
     uint64_t pass_us; /* when that began; 0 between two passes */
@@ -182,7 +186,12 @@ bool disk_memory_needs_flush(const struct disk_replica *r);
 /* The limit of a flush's transaction. */
 size_t disk_memory_txn_bytes(const struct disk_replica *r);
 void disk_memory_trim_cache(struct disk_replica *r);
-void disk_memory_trim_spares(struct disk_replica *r);
+
+/* Free some of the memory of flushed tables. Returns true if there is more. */
+bool disk_memory_trim_spares(struct disk_replica *r);
+
+/* Fill in the limit, the need, the log to replay and the time throttled. */
+void disk_memory_stats(const struct group_store *s, struct group_store_stats *out);
 
 /* disk_snapshot.c */
 

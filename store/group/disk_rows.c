@@ -124,6 +124,8 @@ int disk_rows_apply(struct disk_rows *r, struct slice effects)
     }
     if (err == -ERR_NOTFOUND)
         err = disk_table_reserve(&r->live, &room);
+    if (err == 0)
+        r->stats->applied_bytes += room.bytes;
     while (err == 0 && effects.len > 0)
         store_some(r, &effects, &queue);
     group_overlay_drain(&r->live.overlay, &queue);
@@ -307,9 +309,7 @@ void disk_rows_freeze(struct disk_rows *r)
     ASSERT(r->frozen.bytes == 0 && r->flushed.applied.point.index <= r->applied.point.index);
     r->frozen_written = 0;
     r->flushing = true;
-    disk_table_free_spares(&r->live);
-    r->frozen = r->live;
-    r->live = (struct disk_table){0};
+    disk_table_freeze(&r->live, &r->frozen);
     r->work.largest = r->largest;
     r->largest = 0;
     if (r->applied.point.index > r->flushed.complete)
@@ -393,10 +393,12 @@ static void end_flush(struct disk_job *job)
     free(r->work.walk_memory);
     r->work.walk_memory = NULL;
     /* Only writes that have gone on at a good rate will need as much memory again. */
-    if (r->live.bytes >= r->frozen.bytes / BUSY_SHARE)
-        disk_table_recycle(&r->frozen, &r->live);
-    else
-        disk_table_free(&r->frozen);
+    bool busy = r->live.bytes >= r->frozen.bytes / BUSY_SHARE;
+
+    r->stats->flushed_bytes += r->frozen.row_bytes;
+    disk_table_recycle(&r->frozen, &r->live);
+    if (!busy)
+        disk_table_drop_spares(&r->live);
     r->flushed = r->work.flush.after;
     r->flushing = false;
     r->stats->flushes++;
@@ -602,6 +604,8 @@ static void run_delete(struct disk_job *job)
 
     compaction_close(&r->compaction);
     lmdb_env_close(r->work.tree.env);
+    disk_table_free(&r->live);
+    disk_table_free(&r->frozen);
     disk_tree_path(path, r->dir, r->work.tree.id);
     file_remove_dir(path); /* what remains is deleted when the replica is next opened */
 }

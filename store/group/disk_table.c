@@ -19,7 +19,9 @@ enum {
     HUGE_FROM = 4 * HUGE_PAGE, /* bytes of a table */
     PREFETCH_BYTES = 256,      /* of a node, whose first value follows its key */
     SLOTS_MIN = 4,
-    BINS = 256,
+    RELEASE_BYTES = 4 << 20,
+    BIN_SHIFT = 6, /* of the first two bytes of an id */
+    BINS = 1 << (16 - BIN_SHIFT),
     BINS_FROM = 4096, /* rows of a table */
     BIN_ROWS = 1024,  /* at most; this bounds the work of a seek */
     YIELD_COMPARISONS = 16384,
@@ -53,20 +55,56 @@ struct disk_bins {
     struct disk_bin all[BINS];
 };
 
-static void free_arenas(struct disk_arena **newest)
+static struct disk_arena *pop_arena(struct disk_arena **newest)
 {
-    while (*newest != NULL) {
-        struct disk_arena *arena = *newest;
+    struct disk_arena *arena = *newest;
 
-        *newest = arena->older;
-        free(arena);
-    }
+    *newest = arena->older;
+    return arena;
 }
 
-void disk_table_free_spares(struct disk_table *t)
+static void free_arenas(struct disk_arena **newest)
 {
-    free_arenas(&t->spares);
+    while (*newest != NULL)
+        free(pop_arena(newest));
+}
+
+static void add_unused(struct disk_table *t, struct disk_arena *arena)
+{
+    arena->older = t->unused;
+    t->unused = arena;
+    t->unused_bytes += arena->capacity;
+}
+
+void disk_table_drop_spares(struct disk_table *t)
+{
+    while (t->spares != NULL)
+        add_unused(t, pop_arena(&t->spares));
     t->spare_bytes = 0;
+}
+
+bool disk_table_release(struct disk_table *t)
+{
+    for (size_t before = t->unused_bytes;
+         t->unused != NULL && before - t->unused_bytes < RELEASE_BYTES;) {
+        struct disk_arena *arena = pop_arena(&t->unused);
+
+        t->unused_bytes -= arena->capacity;
+        if (arena->huge)
+            madvise(arena, HUGE_PAGE, MADV_DONTNEED); /* the allocator may keep the addresses */
+        free(arena);
+    }
+    return t->unused != NULL;
+}
+
+void disk_table_freeze(struct disk_table *t, struct disk_table *frozen)
+{
+    ASSERT(frozen->bytes == 0 && frozen->unused == NULL);
+    disk_table_drop_spares(t);
+    *frozen = *t;
+    *t = (struct disk_table){.unused = frozen->unused, .unused_bytes = frozen->unused_bytes};
+    frozen->unused = NULL;
+    frozen->unused_bytes = 0;
 }
 
 void disk_table_free(struct disk_table *t)
@@ -74,6 +112,7 @@ void disk_table_free(struct disk_table *t)
     ASSERT(t->count == 0 || t->arena != NULL);
     free_arenas(&t->arena);
     free_arenas(&t->spares);
+    free_arenas(&t->unused);
     for (size_t i = 0; i < DISK_TABLE_SHARDS; i++)
         free(t->shards[i].slots);
     for (size_t i = 0; i < BINS && t->bins != NULL; i++)
@@ -82,15 +121,16 @@ void disk_table_free(struct disk_table *t)
     *t = (struct disk_table){0};
 }
 
-/* The table keeps an arena until the end, because its oldest is never a huge page. */
 void disk_table_recycle(struct disk_table *t, struct disk_table *next)
 {
-    for (struct disk_arena **link = &t->arena, *arena; (arena = *link) != NULL;) {
+    t->count = 0;
+    while (t->arena != NULL) {
+        struct disk_arena *arena = pop_arena(&t->arena);
+
         if (!arena->huge) {
-            link = &arena->older;
+            add_unused(next, arena);
             continue;
         }
-        *link = arena->older;
         arena->older = next->spares;
         next->spares = arena;
         next->spare_bytes += HUGE_PAGE;
@@ -224,6 +264,7 @@ static struct disk_node *insert(struct disk_table *t, struct slice key, uint64_t
 
     *n = (struct disk_node){0};
     group_overlay_init_row(&n->key, levels, key);
+    t->row_bytes += key.len;
     t->tombstones++;
     t->count++;
     t->shards[shard_number(hash)].count++;
@@ -231,6 +272,13 @@ static struct disk_node *insert(struct disk_table *t, struct slice key, uint64_t
 }
 
 /* Bins. */
+
+static int bin_of_id(struct slice key)
+{
+    const uint8_t *id = key.data + DATA_TABLE_PREFIX;
+
+    return (id[0] << 8 | (key.len > DATA_TABLE_PREFIX + 1 ? id[1] : 0)) >> BIN_SHIFT;
+}
 
 /* NULL if the key has none. */
 static struct disk_bin *bin_of(struct disk_table *t, struct slice key)
@@ -244,7 +292,7 @@ static struct disk_bin *bin_of(struct disk_table *t, struct slice key)
         t->bytes += sizeof *t->bins;
     }
     return t->bins != NULL && memcmp(t->bins->prefix, key.data, DATA_TABLE_PREFIX) == 0
-               ? &t->bins->all[key.data[DATA_TABLE_PREFIX]]
+               ? &t->bins->all[bin_of_id(key)]
                : NULL;
 }
 
@@ -296,7 +344,7 @@ static int bin_number(const struct disk_bins *bins, struct slice key)
 
     if (order != 0 || key.len == DATA_TABLE_PREFIX)
         return order > 0 ? BINS : -1;
-    return key.data[DATA_TABLE_PREFIX];
+    return bin_of_id(key);
 }
 
 static void look_ahead(struct disk_bins *bins, int from)
@@ -312,16 +360,19 @@ static int reach_bins(struct disk_table *t, struct group_overlay_cursor *c, int 
                       struct slice *found)
 {
     struct disk_bins *bins = t->bins;
-    uint8_t start[DATA_TABLE_PREFIX + 1];
+    uint8_t start[DATA_TABLE_PREFIX + 2];
 
     if (bins == NULL || bins->ahead == BINS ||
         (rc < 0 ? rc != -ERR_NOTFOUND : bin_number(bins, *found) < bins->ahead))
         return rc;
     memcpy(start, bins->prefix, DATA_TABLE_PREFIX);
-    start[DATA_TABLE_PREFIX] = (uint8_t)bins->ahead;
+    start[DATA_TABLE_PREFIX] = (uint8_t)(bins->ahead << BIN_SHIFT >> 8);
+    start[DATA_TABLE_PREFIX + 1] = (uint8_t)(bins->ahead << BIN_SHIFT);
     list_bin(t, &bins->all[bins->ahead]);
     look_ahead(bins, bins->ahead);
-    return group_overlay_seek(c, slice_of(start, sizeof start), found);
+    /* A key that ends after the first byte is in the same bin as one that goes on with 0. */
+    return group_overlay_seek(c, slice_of(start, sizeof start - (start[sizeof start - 1] == 0)),
+                              found);
 }
 
 int disk_table_seek(struct disk_table *t, struct group_overlay_cursor *c, struct slice key,
@@ -357,6 +408,7 @@ void disk_table_store(struct disk_table *t, const struct data_effect *effect, ui
     }
     if (value.len > 0)
         memcpy(n->value, value.data, value.len);
+    t->row_bytes = t->row_bytes - n->value_len + value.len;
     n->value_len = (uint32_t)value.len;
     if (n->exists == (effect->kind == DATA_EFFECT_PUT))
         return;

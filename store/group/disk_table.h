@@ -1,10 +1,10 @@
 /* A memory table: rows and tombstones that are applied but not flushed. A hash index serves lookups and
  * overwrites. An overlay keeps the order, so only a put or delete that changes a row's existence pays for it.
  *
- * Most head rows are flushed before any cursor comes near them. So a large table only notes a new head row in one of 256
- * bins, by the first byte of its id. A cursor that reaches the range of a bin has its rows listed in the overlay.
+ * Most head rows are flushed before any cursor comes near them. So a large table only notes a new head row in one of 1,024
+ * bins, by the first bits of its id. A cursor that reaches the range of a bin has its rows listed in the overlay.
  *
- * Memory is freed all at once. A flush may walk a table that no longer changes while the event loop reads it. */
+ * No row is freed before its table. A flush may walk a table that no longer changes while the event loop reads it. */
 #ifndef CLOCKWISE_STORE_GROUP_DISK_TABLE_H
 #define CLOCKWISE_STORE_GROUP_DISK_TABLE_H
 
@@ -36,6 +36,7 @@ struct disk_room {
 /* All zero is an empty table. */
 struct disk_table {
     size_t bytes;             /* allocated */
+    size_t row_bytes;         /* of the keys and their newest values */
     size_t count, tombstones; /* the first includes the second */
     struct group_overlay overlay;
     struct disk_shard shards[DISK_TABLE_SHARDS];
@@ -43,6 +44,8 @@ struct disk_table {
     struct disk_arena *arena;
     struct disk_arena *spares; /* of an earlier table; `bytes` does not count them */
     size_t spare_bytes;
+    struct disk_arena *unused; /* likewise, but they wait for disk_table_release() */
+    size_t unused_bytes;
 };
 
 static inline struct slice disk_node_key(const struct disk_node *n)
@@ -62,9 +65,18 @@ static inline struct slice disk_node_value(const struct disk_node *n)
 
 void disk_table_free(struct disk_table *t);
 
-/* Free a table, and keep its huge pages as the spares of another, because the kernel would clear new ones. */
+/* Move the rows to `frozen`, which is empty. The spares become unused. */
+void disk_table_freeze(struct disk_table *t, struct disk_table *frozen);
+
+/* Empty a table. Its huge pages become the spares of another, because the kernel would clear new ones. The rest of its
+ * rows' memory becomes unused memory of that table. */
 void disk_table_recycle(struct disk_table *t, struct disk_table *next);
-void disk_table_free_spares(struct disk_table *t);
+
+/* The spares become unused. */
+void disk_table_drop_spares(struct disk_table *t);
+
+/* Free a few megabytes of unused memory, so that the event loop does not pause. Returns true if there is more. */
+bool disk_table_release(struct disk_table *t);
 
 /* Add an effect to `room`, which starts as all zero. `hash` is a hash of its key. */
 void disk_table_plan(const struct data_effect *effect, uint64_t hash, struct disk_room *room);

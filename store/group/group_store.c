@@ -19,6 +19,7 @@ enum {
     SNAPSHOT_RATE = 64 << 20,
     SCRUB_RATE = 4 << 20,
     SCRUB_PAUSE_MS = 6 * 3600 * 1000,
+    REPLAY_BYTES = 192 << 20,
     BTREE_BYTES = 4 << 20,
     NAME_ROOM = 128 /* for the longest path below a directory of the configuration */
 };
@@ -53,6 +54,8 @@ int group_store_open(struct group_store **out, const struct group_store_conf *co
         .snapshot_rate = or_default(conf->snapshot_rate, SNAPSHOT_RATE),
         .scrub_rate = or_default(conf->scrub_rate, SCRUB_RATE),
         .scrub_pause_ms = (uint32_t)or_default(conf->scrub_pause_ms, SCRUB_PAUSE_MS),
+        .replay_bytes =
+            or_default(conf->replay_bytes, disk_max(REPLAY_BYTES, conf->memory_bytes / 4)),
         .btree_bytes = or_default(conf->btree_bytes, BTREE_BYTES),
     };
     s->most_replicas = UINT64_MAX;
@@ -243,10 +246,13 @@ void group_store_set_compaction(struct group_store *s, const struct compaction_c
             disk_replica_wake(r);
 }
 
-void group_store_set_budgets(struct group_store *s, uint64_t memory_bytes,
-                             const struct ring_shards shards[LIMIT_DATABASES])
+void group_store_set_memory(struct group_store *s, uint64_t memory_bytes)
 {
     s->conf.memory_bytes = memory_bytes;
+}
+
+void group_store_set_shards(struct group_store *s, const struct ring_shards shards[LIMIT_DATABASES])
+{
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
         s->shard_bits[database] = shards[database].bits;
 }
@@ -294,12 +300,13 @@ void group_store_shrink(struct group_store *s, struct group_id group, bool trimm
 void group_store_stats(const struct group_store *s, struct group_store_stats *out)
 {
     *out = s->stats;
-    out->memory_limit = s->conf.memory_bytes;
+    disk_memory_stats(s, out);
     GROUP_FOR_ROWS (const struct disk_replica, r, &s->replicas) {
         if (r->life != DISK_OPEN)
             continue;
         out->replicas++;
         out->memory_bytes += disk_replica_memory(r);
+        out->flushing_bytes += r->rows->frozen.bytes;
         out->log_bytes += disk_log_file_bytes(&r->log);
         out->rows_bytes += disk_rows_disk_bytes(r->rows);
         out->runs += r->rows->runs.runs;

@@ -27,6 +27,7 @@ struct group_store_conf {
     uint64_t scrub_rate;     /* bytes per second */
     uint32_t scrub_pause_ms; /* between two passes over a replica's rows */
     uint64_t btree_bytes;    /* a replica with more rows converts them to sorted runs */
+    uint64_t replay_bytes;   /* so much unflushed log of all replicas starts flushes */
 };
 
 /* The arguments are copied. It touches no file and starts no thread. -ERR_NOMEM, -ERR_NOFILES;
@@ -68,10 +69,12 @@ bool group_store_next(struct group_store *s, struct group_store_event *out);
 /* Compact the files of the rows in the background by these settings, which are copied. At first all are zero. */
 void group_store_set_compaction(struct group_store *s, const struct compaction_conf *conf);
 
-/* Change conf->memory_bytes, and say how many shards each database has. They divide its kept log, its segments and its
- * rate of scrubbing among them. */
-void group_store_set_budgets(struct group_store *s, uint64_t memory_bytes,
-                             const struct ring_shards shards[LIMIT_DATABASES]);
+/* Change conf->memory_bytes. Each replica adapts when it next has work. */
+void group_store_set_memory(struct group_store *s, uint64_t memory_bytes);
+
+/* Say how many shards each database has. They divide its kept log, its segments and its rate of scrubbing among them. */
+void group_store_set_shards(struct group_store *s,
+                            const struct ring_shards shards[LIMIT_DATABASES]);
 
 /* The replicas that have files open, or are being created. */
 uint32_t group_store_replicas(const struct group_store *s);
@@ -97,12 +100,17 @@ struct group_store_stats {
     /* Now, over the open replicas. */
     uint64_t replicas;
     uint64_t memory_bytes, memory_limit;
+    uint64_t needed_bytes;          /* the memory_limit that the tables would fill */
+    uint64_t flushing_bytes;        /* of the frozen tables */
+    uint64_t replay_bytes;          /* of the log that is applied and in no flush yet */
     uint64_t log_bytes, rows_bytes; /* of files */
     uint64_t runs, garbage_bytes;   /* see struct runs_stats */
 
     /* Since the store was opened. */
     uint64_t syncs, entries, written_bytes; /* of the logs */
     uint64_t flushes, flushed_rows;
+    uint64_t applied_bytes, flushed_bytes; /* of keys and values */
+    uint64_t throttled_us;                 /* during which an entry waited for memory */
     uint64_t scrubbed_rows;
     uint64_t cursor_moves;  /* seeks and steps of reads in the frozen tables and the files */
     uint64_t damaged;       /* times that a replica's rows were found damaged */

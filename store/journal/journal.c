@@ -228,6 +228,7 @@ bool journal_write_batch(struct journal *j)
     if (run > 0) {
         j->current.offset += run;
         j->current.last_lsn = last_lsn;
+        j->stats.written_bytes += run;
         j->stats.records += last_lsn - j->written_lsn;
         j->written_lsn = last_lsn;
         b->len -= run;

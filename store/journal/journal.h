@@ -31,7 +31,7 @@ struct journal_conf {
 };
 
 struct journal_stats {
-    uint64_t bytes, segments, syncs, records;
+    uint64_t bytes, segments, syncs, records, written_bytes;
     uint32_t last_sync_us, max_sync_us;
     bool full; /* no segment could be made */
 };

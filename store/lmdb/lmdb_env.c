@@ -10,6 +10,7 @@
 #include "store/lmdb/lmdb_cursor.h"
 #include "store/lmdb/lmdb_file.h"
 #include "store/lmdb/lmdb_tree.h"
+#include "store/lmdb/lmdb_written.h"
 
 #include <endian.h>
 #include <errno.h>
@@ -777,8 +778,10 @@ int lmdb_write_commit(struct lmdb_env *e)
     ASSERT(txn != NULL);
     side_close_cursors(&e->writer);
     e->writer.txn = NULL;
+    uint64_t before = lmdb_written_begin();
     int err = err_from_lmdb(commit_txn(txn));
 
+    lmdb_written_end(e->partition < SUSPECT_GROUP ? LMDB_OF_VNODE : LMDB_OF_GROUP, before);
     note_end(e, err == 0);
     return err;
 }

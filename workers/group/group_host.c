@@ -590,11 +590,6 @@ static uint64_t share_of(const struct worker *w, uint64_t bytes)
     return bytes / (w->workers < groups ? w->workers : groups);
 }
 
-static uint64_t store_memory(const struct worker *w)
-{
-    return share_of(w, w->conf.storage.write_buffer_total_bytes / 2);
-}
-
 static uint64_t set_budget(const struct worker *w)
 {
     uint64_t budget = share_of(w, w->conf.storage.write_buffer_total_bytes / 8);
@@ -617,7 +612,7 @@ static int open_store(struct group_host *h)
     const struct group_store_conf conf = {
         .data_dir = c->node.data_dir,
         .runtime_dir = c->node.runtime_dir,
-        .memory_bytes = store_memory(h->w),
+        .memory_bytes = h->w->buffers.shares[BUFFER_GROUPS].limit_bytes,
         .flush_age_ms = c->storage.flush_age_ms * 6,
         .segment_bytes = c->storage.segment_size_bytes / 4,
         .keep_log_bytes = c->storage.segment_size_bytes * 16,
@@ -775,7 +770,7 @@ void group_host_view(struct worker *w)
     h->has_view = true;
     group_host_publish(w);
     group_report_view(&h->report);
-    group_store_set_budgets(h->store, store_memory(w), w->view.shards);
+    group_store_set_shards(h->store, w->view.shards);
     group_store_allow_runs(h->store, ring_protocol(&w->view) >= PROTOCOL_SORTED_RUNS);
     group_set_budget(h->set, set_budget(w));
     group_set_view(h->set, &w->view, &w->ring_index);

@@ -1,4 +1,4 @@
-/* Defaults under cgroup limits. This file defines the two limit functions, so the linker leaves out the
+/* Defaults under cgroup limits. This file defines the limit functions, so the linker leaves out the
  * real ones, which conf_cgroup_files.c tests. */
 #include "conf/conf.h"
 
@@ -17,7 +17,7 @@
 
 #define MIB (UINT64_C(1) << 20)
 
-static uint64_t cpu_limit, memory_limit;
+static uint64_t cpu_limit, memory_limit, host_memory = 8192 * MIB;
 static struct conf conf;
 
 uint64_t cgroup_cpu_limit(const char *root)
@@ -30,6 +30,12 @@ uint64_t cgroup_memory_limit(const char *root)
 {
     (void)root;
     return memory_limit;
+}
+
+uint64_t cgroup_memory_bytes(const char *root)
+{
+    (void)root;
+    return memory_limit < host_memory ? memory_limit : host_memory;
 }
 
 static void load(uint64_t cpus, uint64_t memory, const char *text)
@@ -74,6 +80,22 @@ static void buffers_follow_the_memory_limit(void **state)
     }
 }
 
+static void write_buffers_follow_the_host(void **state)
+{
+    /* The host's memory and write_buffer_total, in MiB. */
+    static const uint64_t rows[][2] = {
+        {256, 32}, {1024, 128}, {4096, 256}, {24576, 768}, {1 << 20, 8192}};
+
+    (void)state;
+    for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
+        host_memory = rows[i][0] * MIB;
+        load(CGROUP_UNLIMITED, CGROUP_UNLIMITED, "[node]\nworkers = 16\n");
+        assert_int_equal(conf.storage.write_buffer_total_bytes, rows[i][1] * MIB);
+    }
+    load(CGROUP_UNLIMITED, CGROUP_UNLIMITED, "[storage]\nwrite_buffer_total = 256mb\n");
+    assert_int_equal(conf.storage.write_buffer_total_bytes, 256 * MIB);
+}
+
 static void values_in_the_file_win(void **state)
 {
     (void)state;
@@ -91,6 +113,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(workers_follow_the_cpu_quota),
         cmocka_unit_test(buffers_follow_the_memory_limit),
+        cmocka_unit_test(write_buffers_follow_the_host),
         cmocka_unit_test(values_in_the_file_win),
     };
 

@@ -85,7 +85,8 @@ static void defaults_are_a_working_configuration(void **state)
     assert_string_equal(conf.node.data_dir, "/home/someone/.local/state/clockwise");
     assert_int_equal(conf.cluster.partitions, 128);
     assert_int_equal(conf.q_bits, 7);
-    assert_int_equal(conf.storage.write_buffer_total_bytes, 256u << 20);
+    assert_in_range(conf.storage.write_buffer_total_bytes, 16u << 20,
+                    conf.node.workers * CONF_WORKER_BUFFER);
     assert_int_equal(conf.cluster.seeds.count, 0);
     assert_int_equal(conf_log_level(&conf), LOG_INFO);
 }

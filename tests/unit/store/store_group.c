@@ -43,6 +43,22 @@ static void memory_and_log_stay_within_their_bounds(void **state)
     rig_check_rows(a, a->applied);
 }
 
+static void a_long_log_is_flushed_however_large_the_memory(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+
+    a->conf.memory_bytes = UINT64_C(64) << 30;
+    a->conf.flush_age_ms = 3600000;
+    a->conf.replay_bytes = 256 << 10;
+    start(a);
+    while (stats_of(a).written_bytes < 4 * a->conf.replay_bytes) {
+        rig_write(a, 10);
+        assert_true(stats_of(a).replay_bytes < a->conf.replay_bytes ||
+                    stats_of(a).flushing_bytes > 0);
+    }
+    assert_true(stats_of(a).flushes + stats_of(a).flushing_bytes > 0);
+}
+
 static void the_log_is_kept_for_a_follower_that_needs_it(void **state)
 {
     struct rig *a = &((struct fixture *)*state)->a;
@@ -672,6 +688,7 @@ static void entries_above_the_floor_share_the_memory_of_all_replicas(void **stat
 
     f->a.conf.memory_bytes = 1 << 20;
     assert_in_range(apply_everywhere(f, 400 << 10, 2, false), 1, 2 << 20);
+    assert_true(stats_of(&f->a).throttled_us > 0);
 }
 
 static void batches_above_the_memory_are_applied_one_at_a_time(void **state)
@@ -759,6 +776,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST_BOTH_LAYOUTS(random_writes_match_the_model_across_restarts),
         TEST_BOTH_LAYOUTS(memory_and_log_stay_within_their_bounds),
+        TEST(a_long_log_is_flushed_however_large_the_memory),
         TEST(the_log_is_kept_for_a_follower_that_needs_it),
         TEST(the_only_member_keeps_one_segment_while_it_is_idle),
         TEST(configuration_entries_are_described_after_a_restart),

@@ -30,7 +30,7 @@ static void start(unsigned spread, struct rand *rand)
 
         if (n < HEADS)
             data_row_head(&m.keys[i], i / EPOCH_ROWS,
-                          (struct hash128){.high = n * spread / HEADS << 56 | n});
+                          (struct hash128){.high = n * spread / HEADS << 54 | n});
         else
             data_row_elements(&m.keys[i], i / EPOCH_ROWS, n / 4);
         /* Some keys are prefixes of others. */
@@ -219,12 +219,37 @@ static void a_table_grows_into_the_memory_of_the_last(void **state)
     disk_table_free(&m.table);
 }
 
+static void a_flushed_table_is_freed_in_steps(void **state)
+{
+    static const uint8_t value[2000];
+    struct disk_table frozen = {0};
+    struct rand rand;
+
+    (void)state;
+    rand_seed(&rand, 1);
+    start(256, &rand);
+    for (size_t i = 0; i < HEADS; i++)
+        store(&m.table, i, true, slice_of(value, sizeof value));
+    disk_table_freeze(&m.table, &frozen);
+    disk_table_recycle(&frozen, &m.table);
+    disk_table_drop_spares(&m.table);
+    assert_true(m.table.unused_bytes > HEADS * sizeof value);
+    for (bool more = true; more;) {
+        size_t before = m.table.unused_bytes;
+
+        more = disk_table_release(&m.table);
+        assert_in_range(before - m.table.unused_bytes, 1, 6 << 20);
+    }
+    assert_int_equal(m.table.unused_bytes, 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(cursors_and_walks_find_what_the_model_has),
         cmocka_unit_test(a_seek_orders_only_the_heads_near_it),
         cmocka_unit_test(a_table_grows_into_the_memory_of_the_last),
+        cmocka_unit_test(a_flushed_table_is_freed_in_steps),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
