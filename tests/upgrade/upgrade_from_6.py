@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """A rolling upgrade from release 0.2.0, which speaks protocol 6, and the way back, with shards, a cache and a second
-data centre. Another cluster is upgraded in the middle of a commit across shards and of a split.
+data centre. Another cluster is upgraded in the middle of a commit across shards and of a split. A third has
+files that are large enough for sorted runs.
 
 CLOCKWISE_RELEASE_6 names the release's source tree, with its programs in build/.
 """
@@ -16,7 +17,8 @@ sys.path += [os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "int
 from every_type import KEPT, Coordination, EveryType
 from features import Traffic
 from lib import BUILD, Cluster, case, equal, eventually, finish, kill
-from lib_backup import call, connect, contents, path, same, shard, tool, write
+from lib_backup import call, connect, contents, path, run, same, shard, tool, write
+from lib_runs import row_files, run_bytes
 from lib_shard_admin import replicas
 from lib_shard_clients import Teller
 from lib_shards import keys
@@ -246,6 +248,80 @@ def the_new_build_completes_the_split():
     eventually("database 2 has two shards", lambda: call(cluster.port(1), 2, "CW.SHARD")[0] == 2)
     same(dict(zip(PAGES, call(cluster.port(2), 2, "MGET", *PAGES))), PAGES)
     equal(call(cluster.port(3), 2, "DBSIZE"), len(PAGES))
+
+
+cluster.run("down")
+cluster = MixedCluster(RELEASE, ["partitions=8", "databases=2", "write_buffer_total=8mb", "flush_age=200ms",
+                                 "segment_size=1mb", "change_retention=0", "request_timeout=60s"])
+ROW_KEYS = [f"row:{i}" for i in range(8000)]
+rows = {0: {}, 1: {}}
+
+
+def write_rows(step, databases=(0, 1)):
+    """The compaction flushes them."""
+    for database in databases:
+        changed = {key: os.urandom(1500) for key in ROW_KEYS[::step]}
+        rows[database].update(changed)
+        write(cluster.port(1), database, [("SET", *pair) for pair in changed.items()])
+    succeeds(1, "compact")
+
+
+def compare_rows():
+    for database, expected in rows.items():
+        same(dict(zip(ROW_KEYS, run(cluster.port(1), database, [("GET", key) for key in ROW_KEYS]))), expected)
+
+
+def has_runs():
+    return [run_bytes(cluster.data_dir(1), database) > 0 for database in (0, 1)]
+
+
+def restart(k, current):
+    cluster.take_down(k, "kill")
+    cluster.bring_up(k, current)
+    cluster.settle()
+
+
+@case
+def large_files_get_no_runs_while_a_node_can_roll_back():
+    write_rows(1)
+    restart(1, True)
+    write_rows(3)
+    equal(has_runs(), [False, False])
+    restart(1, False)
+    compare_rows()
+
+
+def release_refuses(database, message):
+    def files():
+        return {file: Path(file).read_bytes() for file in row_files(cluster.data_dir(1), database)}
+
+    cluster.take_down(1, "stop")
+    before, logged = files(), len(cluster.log(1))
+    cluster.build[1] = cluster.released_build
+    cluster.run("start", 1, "--no-wait")
+    eventually("the release says why", lambda: message in cluster.log(1)[logged:])
+    cluster.take_down(1, "stop")
+    same(files(), before)
+    cluster.bring_up(1, True)
+    compare_rows()
+    equal(list(Path(cluster.data_dir(1)).glob("quarantine/*")), [])
+
+
+@case
+def after_the_upgrade_writes_convert_a_replica_which_the_release_then_leaves_alone():
+    for k in NODES:
+        restart(k, True)
+    eventually("the new protocol", lambda: cluster.protocol(1) > RELEASED_PROTOCOL)
+    write_rows(3, [1])
+    equal(has_runs(), [False, True])
+    release_refuses(1, "another release has written it")
+
+
+@case
+def writes_convert_vnodes_which_the_release_then_leaves_alone():
+    write_rows(3, [0])
+    equal(has_runs(), [True, True])
+    release_refuses(0, "unsupported version")
 
 
 finish()
