@@ -80,7 +80,7 @@ static void the_preferred_leader_stands_first(void **state)
     for (struct kit_node *preferred = A; preferred <= C; preferred++) {
         for (int i = 0; i < KIT_NODES; i++) {
             struct kit_node *n = &kit.nodes[i];
-            const struct raft_stored stored = kit_founded(i);
+            const struct raft_stored stored = kit_bootstrapped(i);
             const struct raft_options options = kit_options(n);
             const struct raft_host host = kit_host(n);
 
