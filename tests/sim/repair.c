@@ -620,6 +620,11 @@ static void care_for_surplus(struct repairer *r, unsigned partition)
     struct horizon *h = repair_agreements(r, partition);
     uint64_t wall_ms = node_wall_ms(s, r->node);
 
+    /* The store resets this time after a jump of the clock, and when it opens the vnode. */
+    if (v->written_ms > wall_ms + HORIZON_SLACK_MS) {
+        v->written_ms = wall_ms;
+        horizon_reset(h, v->id);
+    }
     for (unsigned i = 0; i < walk->primaries; i++) {
         uint64_t agreed = horizon_agreement(h, &node->view.members[walk->member[i]].id);
 

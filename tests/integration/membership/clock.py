@@ -171,4 +171,19 @@ def a_node_whose_clock_was_days_off_rejoins_once_it_is_right():
         equal(r.pipeline([("SET", "stamped", "now"), ("GET", "stamped")]), ["OK", b"now"])
 
 
+@case
+def a_fallback_drops_the_vnodes_that_it_wrote_while_its_clock_was_ahead():
+    cluster = Clocks(nodes=2, options=("n=1", "r=1", "w=1", "databases=1", "surplus_after=500ms", "hint_bytes=0"))
+    cluster.run("kill", 1)
+    cluster.run("stop", 2)
+    cluster.set_clock(3600)
+    cluster.start_node_2()
+    cluster.write(2, "value", range(KEYS))
+    cluster.set_clock(0)
+    cluster.run("start", 1)
+    eventually("node 2 drops the vnodes of node 1",
+               lambda: cluster.dump(2, "repair")["repair"]["counters"]["repair_vnodes_dropped"] >= PARTITIONS // 2)
+    cluster.all_there("key")
+
+
 finish()

@@ -314,8 +314,7 @@ const char *check_vnodes(struct sim *s)
         for (unsigned p = 0; p < 1u << s->q_bits; p++) {
             bool primary = repair_is_primary(s, n, p);
 
-            /* A surplus vnode that a clock has stamped ahead stays until that time. */
-            if (d->vnode[p].id != 0 && !primary && d->vnode[p].written_ms <= node_wall_ms(s, n)) {
+            if (d->vnode[p].id != 0 && !primary) {
                 snprintf(text, sizeof text, "node %u keeps a surplus vnode of partition %u", n, p);
                 return text;
             }
