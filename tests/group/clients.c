@@ -164,13 +164,14 @@ static void select_database(struct client *c)
     c->database = first + below(world.group_count - first);
     c->watch = NULL;
     c->writes = chance(world.profile.readers) ? 2 : world.profile.writes;
-    if (world.group_count < MANY_GROUPS || world.chaos)
+    if (!world.many_groups || world.chaos)
         return;
     /* By chance alone, the clients would take too long to show that each of many groups serves. */
     c->writes = 50;
     for (uint32_t i = 0;
-         i < MANY_GROUPS && world.writes[c->database] > 0 && world.reads[c->database] > 0; i++)
-        c->database = c->database + 1 < MANY_GROUPS ? c->database + 1 : first;
+         i < world.group_count && world.writes[c->database] > 0 && world.reads[c->database] > 0;
+         i++)
+        c->database = c->database + 1 < world.group_count ? c->database + 1 : first;
 }
 
 static void reconnect(struct client *c)

@@ -480,7 +480,7 @@ static void inject(uint32_t among, struct worker *w)
 static struct worker *choose_victim(void)
 {
     struct node *victim = &world.nodes[below((uint64_t)world.node_count)];
-    uint32_t group = world.shard_bits > 0 ? world_any_shard() : below(world.group_count);
+    uint32_t group = world.shard_bits > 0 ? world_any_shard() : below(world_groups_end());
     struct group_status status;
 
     if (chance(50)) {

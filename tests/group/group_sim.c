@@ -2,7 +2,6 @@
  * sharded_run.c has the course of a run with a sharded database. */
 #include "tests/group/group_sim.h"
 
-#include "core/planted.h"
 #include "tests/group/world.h"
 #include "tests/raft/timeline.h"
 
@@ -254,15 +253,13 @@ static void create(uint64_t seed, bool sharded, bool placed, bool log)
     world.timeout_ms = p->timeout_ms;
     world.groups.founding = rand_next(&world.rand) | 1;
     world.group_count = (uint32_t)one_of(2, 2, 4);
-    if (seed % MANY_GROUPS_EVERY == 0 && !sharded && !placed && sim_bug == BUG_NONE) {
-        world.group_count = MANY_GROUPS;
-        /* Most of these groups are shards that no split has opened, and they must serve anyway. */
-        sim_bug = BUG_GROUP_SHARD_SERVES_UNOPENED;
+    world.many_groups = seed % MANY_GROUPS_EVERY == 0 && !sharded && !placed && !world.followers;
+    if (world.many_groups) {
+        world.group_count = LIMIT_DATABASES;
         world.profile.clients = CLIENTS;
     }
-    world.groups.databases =
-        (uint8_t)(world.group_count == MANY_GROUPS ? LIMIT_DATABASES : world.group_count);
-    world.groups.db0_linearizable = chance(25) || world.group_count == MANY_GROUPS;
+    world.groups.databases = (uint8_t)world.group_count;
+    world.groups.db0_linearizable = chance(25) || world.many_groups;
     if (sharded)
         sharded_run_choose();
     if (world.followers)
@@ -375,7 +372,6 @@ static void run_placed(void)
 uint64_t group_sim_run(uint64_t seed, bool sharded, bool placed, bool log)
 {
     int64_t allocations = world_allocations();
-    int bug = sim_bug;
 
     sharded |=
         world.splits || (seed % SHARDS_PERIOD < SHARDS_SEEDS && seed % MANY_GROUPS_EVERY != 0);
@@ -391,7 +387,6 @@ uint64_t group_sim_run(uint64_t seed, bool sharded, bool placed, bool log)
     if (placed && !world.followers)
         failover_drill();
     destroy();
-    sim_bug = bug;
     if (world_allocations() != allocations)
         world_fail("memory: %ld blocks are not freed", world_allocations() - allocations);
     return world.hash;

@@ -133,8 +133,7 @@ struct publication *rings_publish(const struct node *n)
     v->self = (uint16_t)place_of(r, n);
     v->clock_ms = n->skew_ms % 2 != 0 ? -n->skew_ms : 0; /* half of the wrong clocks are noticed */
     v->groups = world.groups;
-    for (uint32_t database = 0; world.group_count == MANY_GROUPS && database < LIMIT_DATABASES;
-         database++)
+    for (uint32_t database = 0; world.many_groups && database < LIMIT_DATABASES; database++)
         v->shards[database].announced_bits = (uint8_t)__builtin_ctz(MANY_GROUPS / LIMIT_DATABASES);
     if (world.shard_bits > 0)
         v->shards[world.group_count] = n->shards;

@@ -209,7 +209,7 @@ void timing_drill_slow(uint32_t group, struct node *const *nodes, uint32_t count
     await(preferred_leads, 2 * (uint64_t)LIMIT_MS, "keeps another leader after a slow spell");
     world_run(4000);
     faults_kill_node(nodes[0], false);
-    await(has_leader, 3 * (uint64_t)ELECTION_MS,
+    await(has_leader, 3 * (uint64_t)ELECTION_MS + world_grace_ms(),
           "replaces a silent leader late after a slow spell");
 }
 

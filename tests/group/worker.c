@@ -544,6 +544,7 @@ void worker_launch(struct worker *w)
     const struct profile *p = &world.profile;
     struct group_set_options options = {.worker = w->index,
                                         .election_ms = ELECTION_MS,
+                                        .grace_ms = world_grace_ms(),
                                         .timeout_ms = world.timeout_ms,
                                         .sessions = p->sessions,
                                         .batch_bytes = p->batch_bytes,

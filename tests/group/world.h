@@ -169,7 +169,8 @@ struct world {
     uint32_t failing_database; /* and each node's `shards` is about this database */
     uint32_t timeout_ms;
     struct ring_groups groups;
-    uint32_t group_count; /* beyond LIMIT_DATABASES, they are further shards of the databases */
+    uint32_t group_count; /* of the unsharded databases */
+    bool many_groups;     /* each of 16 databases also has three shards that are not open */
     uint8_t shard_bits;   /* not 0: the database `group_count` is to have 2^shard_bits shards */
     uint8_t final_bits;   /* `shard_bits` after the last split */
     bool ordered;         /* of the sharded database */
@@ -200,11 +201,19 @@ extern struct world world;
     for (uint32_t g = world.group_count; g < world_groups_end(); g += LIMIT_DATABASES)
 #define FOR_ALL_GROUPS(g)                                                                          \
     for (uint32_t g = !world.groups.db0_linearizable; g < world_groups_end();                      \
-         g += g < world.group_count ? 1 : LIMIT_DATABASES)
+         g += g < world.group_count || world.many_groups ? 1 : LIMIT_DATABASES)
 
 static inline uint32_t world_groups_end(void)
 {
+    if (world.many_groups)
+        return MANY_GROUPS;
     return world.shard_bits > 0 ? (uint32_t)LIMIT_DATABASES << world.shard_bits : world.group_count;
+}
+
+/* Most runs have no election_grace, because their faults then cause more elections. */
+static inline uint32_t world_grace_ms(void)
+{
+    return world.seed % 19 == 15 || world.seed % 19 == 16 ? 2 * ELECTION_MS : 0;
 }
 
 static inline bool world_is_shard(uint32_t group)
