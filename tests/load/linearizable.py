@@ -23,6 +23,7 @@ SETTLE_S = 2
 FAILOVERS = 5
 FAULT_AT_S = 0.5
 LOAD_AFTER_FAULT_S = 1  # requests that are in flight then are still awaited
+HAND_BACK_S = 1.5  # a leader hands over to the preferred one no sooner than a second after its election
 PAUSE_LIMITS_MS = {"killed": (300, 50), "frozen": (700, 250)}  # floor and aim
 ETCD_ATTEMPT_MS = 100
 UNUSED_LIMIT_MIB = 16
@@ -296,6 +297,8 @@ def script_writes(args: Namespace, report: Report) -> None:
 
 def fail_leader(args: Namespace, system: Database1 | LinearEtcd, fault: str, *flags: object) -> dict[str, Any]:
     """Write through the other members while the leader fails. Then bring it back."""
+    await_leader(system)
+    time.sleep(HAND_BACK_S)
     leader = await_leader(system)
     pids, targets = system.processes(leader), system.targets
     system.targets = targets[:leader] + targets[leader + 1:]
