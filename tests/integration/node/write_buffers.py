@@ -7,7 +7,8 @@ from lib import SANITIZED, Cluster, case, equal, eventually, finish
 
 WORKERS, TOTAL, VALUE, BATCH = 4, 96 << 20, 2000, 2000
 cluster = Cluster(nodes=1, workers=WORKERS, options=[
-    "n=1", "r=1", "w=1", "partitions=8", "request_timeout=60s", "segment_size=4mb", f"write_buffer_total={TOTAL >> 20}mb"])
+    "n=1", "r=1", "w=1", "partitions=8", "request_timeout=60s", "segment_size=4mb",
+    f"write_buffer_total={TOTAL >> 20}mb"])
 numbers = itertools.count()
 
 
@@ -42,7 +43,8 @@ def each_engine_counts_its_own_bytes():
         eventually("the counters include the flush", lambda fields=fields: min(map(info, fields)) >= given)
         logged, flushed, written = map(info, fields)
         # The change stream of a linearizable database holds each value once more.
-        assert max(logged, flushed) < (1.5 + database) * given and flushed < written < 10 * given, (logged, flushed, written)
+        assert max(logged, flushed) < (1.5 + database) * given, (logged, flushed)
+        assert flushed < written < 10 * given, (flushed, written)
         eventually("no flush waits", lambda prefix=prefix: info(f"{prefix}flushing_bytes") == 0)
 
 
