@@ -97,7 +97,7 @@ void groups_force(struct gossipd *g)
 
 static int create_replicas(const char *data_dir, const struct group_bootstrap_job *job)
 {
-    struct group_store_founder founders[LIMIT_DATABASES];
+    struct group_store_initial founders[LIMIT_DATABASES];
     uint64_t id = job->saved.record.id;
     uint32_t count = 0;
 
@@ -124,7 +124,7 @@ static int create_replicas(const char *data_dir, const struct group_bootstrap_jo
         if (rc != 0)
             return rc;
     }
-    return group_store_found(data_dir, id, founders, count);
+    return group_store_bootstrap(data_dir, id, founders, count);
 }
 
 static int run_job(void *arg)

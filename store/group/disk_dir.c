@@ -346,7 +346,7 @@ static void close_draft(const struct draft *d, bool remove)
 }
 
 int disk_dir_create(const char *data_dir, uint64_t founding,
-                    const struct group_store_founder *founders, uint32_t count)
+                    const struct group_store_initial *replicas, uint32_t count)
 {
     struct draft drafts[LIMIT_DATABASES];
     uint32_t begun = 0, named = 0;
@@ -360,15 +360,15 @@ int disk_dir_create(const char *data_dir, uint64_t founding,
         struct draft *d = &drafts[begun];
 
         d->lock_fd = d->control_fd = d->segment_fd = -1;
-        path_with_suffix(d->dir, data_dir, founders[begun].group, "new");
-        err = write_draft(d, founding, &founders[begun].stored);
+        path_with_suffix(d->dir, data_dir, replicas[begun].group, "new");
+        err = write_draft(d, founding, &replicas[begun].stored);
     }
     for (uint32_t i = 0; err == 0 && i < count; i++)
         err = sync_draft(&drafts[i]);
     if (err == 0)
         err = file_sync_dir(data_dir);
     while (err == 0 && named < count) {
-        disk_dir_path(path, data_dir, founders[named].group);
+        disk_dir_path(path, data_dir, replicas[named].group);
         if (rename(drafts[named].dir, path) == 0)
             named++;
         else
@@ -382,7 +382,7 @@ int disk_dir_create(const char *data_dir, uint64_t founding,
     return err;
 }
 
-/* Make way for a founder's replica. -ERR_EXISTS if it is there already. */
+/* Make way for a bootstrapped replica. -ERR_EXISTS if it is there already. */
 static int make_way(const char *data_dir, struct group_id group, uint64_t founding)
 {
     struct disk_control control;
@@ -409,18 +409,18 @@ static int make_way(const char *data_dir, struct group_id group, uint64_t foundi
     return err;
 }
 
-int group_store_found(const char *data_dir, uint64_t founding,
-                      const struct group_store_founder *founders, uint32_t count)
+int group_store_bootstrap(const char *data_dir, uint64_t founding,
+                          const struct group_store_initial *replicas, uint32_t count)
 {
-    struct group_store_founder missing[LIMIT_DATABASES];
+    struct group_store_initial missing[LIMIT_DATABASES];
     uint32_t missing_count = 0;
 
     ASSERT(count <= LIMIT_DATABASES);
     for (uint32_t i = 0; i < count; i++) {
-        int err = make_way(data_dir, founders[i].group, founding);
+        int err = make_way(data_dir, replicas[i].group, founding);
 
         if (err == 0)
-            missing[missing_count++] = founders[i];
+            missing[missing_count++] = replicas[i];
         else if (err != -ERR_EXISTS)
             return err;
     }

@@ -46,10 +46,10 @@ int disk_dir_write_control(int fd, const struct disk_control *control);
  * queues behind many. */
 int disk_dir_fill(int fd, uint64_t offset, uint64_t end);
 
-/* Create replicas that do not exist, as group_store_found() describes. */
-struct group_store_founder;
+/* Create replicas that do not exist, as group_store_bootstrap() describes. */
+struct group_store_initial;
 int disk_dir_create(const char *data_dir, uint64_t founding,
-                    const struct group_store_founder *founders, uint32_t count);
+                    const struct group_store_initial *replicas, uint32_t count);
 
 /* The caller holds the lock for the remaining functions. */
 

@@ -66,7 +66,7 @@ static struct disk_usage usage_with(const struct disk_replica *r, struct disk_us
                                    large,
                                    r->rows->tree.env != NULL,
                                    is_sound(r) && r->rows->flushing,
-                                   is_sound(r) && r->between_parts,
+                                   is_sound(r) && r->between_fragments,
                                    r->piece_bytes,
                                    r->unflushed_bytes,
                                    r->throttled};
@@ -165,18 +165,18 @@ bool disk_replica_tables_full(const struct disk_replica *r, const struct disk_ro
 }
 
 /* Must an entry wait for other replicas? The floors of all replicas are a bound only for entries that fit into them. And
- * the size of a batch in parts is not known, so the replicas apply such batches one at a time. */
+ * the size of a batch in fragments is not known, so the replicas apply such batches one at a time. */
 bool disk_memory_must_yield(const struct disk_replica *r, const struct raft_entry *entry)
 {
     uint64_t budget = disk_memory_table_budget(r->store);
-    bool in_parts = group_fragment_continues(entry);
+    bool in_fragments = group_fragment_continues(entry);
 
-    ASSERT(!r->between_parts);
-    if (!in_parts && entry->data.len <= floor_of(r, budget))
+    ASSERT(!r->between_fragments);
+    if (!in_fragments && entry->data.len <= floor_of(r, budget))
         return false;
     struct disk_usage u = disk_memory_usage(r);
 
-    return (in_parts && u.batches > 0) || (u.tables >= budget && u.flushes + u.batches > 0);
+    return (in_fragments && u.batches > 0) || (u.tables >= budget && u.flushes + u.batches > 0);
 }
 
 /* LMDB keeps the page buffers of an environment's largest transaction until the environment is closed. */

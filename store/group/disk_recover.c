@@ -118,7 +118,7 @@ static int read_or_create_log(struct disk_replica *r, struct findings *f)
 
     if (err != -ERR_NOTFOUND || !r->create)
         return err;
-    const struct group_store_founder empty = {r->group, {.vote.voter = rand_id()}};
+    const struct group_store_initial empty = {r->group, {.vote.voter = rand_id()}};
 
     release(r);
     unlock(r);

@@ -99,7 +99,7 @@ static int admits(void *context, size_t bytes, bool frees)
     ASSERT(is_open(r));
     if (log_has_room(r, bytes, reserve_bytes(r, frees)) &&
         (frees || !lacks_space(r, margin_bytes(r) + FLUSH_GROWTH * bytes)))
-        return bytes <= LIMIT_RAFT_ENTRY ? disk_log_reserve(&r->log, bytes) : 0; /* in parts */
+        return bytes <= LIMIT_RAFT_ENTRY ? disk_log_reserve(&r->log, bytes) : 0; /* in fragments */
     r->store->stats.disk_full++;
     r->low_on_space = true;
     return -ERR_DISKFULL;
@@ -374,7 +374,7 @@ static uint64_t flush_due_us(const struct disk_replica *r)
     const struct disk_progress *flushed = &r->rows->flushed;
 
     ASSERT(!r->rows->flushing && !r->damaged);
-    if (r->unflushed_bytes == 0 || r->between_parts)
+    if (r->unflushed_bytes == 0 || r->between_fragments)
         return DISK_NEVER;
     if (r->flush_wanted || log_is_long(r))
         return 0;
@@ -401,7 +401,7 @@ static uint64_t advance_flush(struct disk_replica *r, uint64_t now_us)
         return DISK_NEVER;
     /* The rows for which a flush has found no room may have been deleted since. It starts again without them. */
     if (rows->flushing && rows->error == -ERR_DISKFULL && !rows->job.busy &&
-        now_us >= rows->retry_us && rows->live.tombstones > 0 && !r->between_parts &&
+        now_us >= rows->retry_us && rows->live.tombstones > 0 && !r->between_fragments &&
         disk_rows_thaw(rows))
         r->flush_wanted = true;
     if (!rows->flushing) {
@@ -409,7 +409,7 @@ static uint64_t advance_flush(struct disk_replica *r, uint64_t now_us)
 
         if (due_us > now_us)
             return due_us;
-        ASSERT(!r->between_parts && r->unflushed_bytes > 0);
+        ASSERT(!r->between_fragments && r->unflushed_bytes > 0);
         disk_rows_freeze(rows);
         r->unflushed_bytes = 0;
         r->flush_wanted = r->flush_soon = false;
@@ -429,13 +429,14 @@ static int apply(void *context, const struct raft_entry *entry)
     int err = 0;
 
     ASSERT(!r->damaged && entry->index == applied->point.index + 1);
-    if (entry->kind == RAFT_ENTRY_DATA && !r->between_parts && disk_memory_must_yield(r, entry)) {
+    if (entry->kind == RAFT_ENTRY_DATA && !r->between_fragments &&
+        disk_memory_must_yield(r, entry)) {
         r->throttled = r->starved = r->store->has_starved = true;
         disk_replica_account(r);
         return -ERR_AGAIN;
     }
     if (entry->kind == RAFT_ENTRY_DATA)
-        err = !r->between_parts && disk_replica_tables_full(r, r->rows)
+        err = !r->between_fragments && disk_replica_tables_full(r, r->rows)
                   ? -ERR_AGAIN
                   : disk_rows_apply(r->rows, group_fragment_effects(entry));
     r->throttled = err == -ERR_AGAIN;
@@ -444,7 +445,7 @@ static int apply(void *context, const struct raft_entry *entry)
     if (err == 0) {
         ASSERT(is_open(r) && entry->index <= r->log.state.last_index);
         if (entry->kind == RAFT_ENTRY_DATA)
-            r->between_parts = group_fragment_continues(entry);
+            r->between_fragments = group_fragment_continues(entry);
         if (entry->kind == RAFT_ENTRY_CONFIG && raft_config_decode(entry->data, &config) == 0 &&
             raft_config_newer(&config, &applied->config))
             applied->config = config;

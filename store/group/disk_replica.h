@@ -78,9 +78,10 @@ struct disk_replica {
     /* What was applied since the last flush began. */
     uint64_t unflushed_bytes, first_applied_us;
     bool flush_wanted, flush_soon;
-    bool starved;       /* apply() waits for the flushes of other replicas */
-    bool throttled;     /* the last apply() found no memory */
-    bool between_parts; /* the rows hold only some parts of a batch, so no flush may begin */
+    bool starved;   /* apply() waits for the flushes of other replicas */
+    bool throttled; /* the last apply() found no memory */
+    bool
+        between_fragments; /* the rows hold only some fragments of a batch, so no flush may begin */
     uint64_t last_applied_us;
     bool keys_counted; /* since then */
 

@@ -50,7 +50,7 @@ struct disk_sender {
     bool exact;
     struct raft_point point; /* the pieces hold the effects of all entries up to this one, */
     uint64_t complete;       /* and of none after this one; 0 unless it is exact */
-    bool between_parts;      /* at `point` */
+    bool between_fragments;  /* at `point` */
 };
 
 /* Sending. */
@@ -145,7 +145,7 @@ static struct raft_point snapshot_point(void *context, const struct node_id *to)
 {
     const struct disk_sender *s = find_sender(context, to);
 
-    ASSERT(s != NULL && s->exact && s->step == SENDER_ENDED && !s->between_parts);
+    ASSERT(s != NULL && s->exact && s->step == SENDER_ENDED && !s->between_fragments);
     return s->point;
 }
 
@@ -178,7 +178,7 @@ static void seal_piece(struct disk_replica *r, struct disk_sender *s, uint64_t n
         disk_max(store->snapshot_us, now_us - disk_min(now_us, BURST_US)) + len * 1000000 / rate;
 }
 
-/* No flush begins within a batch that takes effect, so parts without their first one are those of an aborted batch.
+/* No flush begins within a batch that takes effect, so fragments without their first one are those of an aborted batch.
  * -ERR_STALE: a batch proves to be aborted after its first part was added. The next snapshot starts beyond that. */
 static int add_entry(struct disk_sender *s, const struct raft_entry *entry)
 {
@@ -186,13 +186,13 @@ static int add_entry(struct disk_sender *s, const struct raft_entry *entry)
     bool follows = part == GROUP_FRAGMENT_MIDDLE || part == GROUP_FRAGMENT_LAST;
 
     s->point = (struct raft_point){entry->index, entry->term, entry->time_ms};
-    if (entry->kind == RAFT_ENTRY_CONFIG || (follows && !s->between_parts))
+    if (entry->kind == RAFT_ENTRY_CONFIG || (follows && !s->between_fragments))
         return 0;
-    if (s->between_parts && !follows)
+    if (s->between_fragments && !follows)
         return -ERR_STALE;
     struct slice effects = group_fragment_effects(entry);
 
-    s->between_parts = group_fragment_continues(entry);
+    s->between_fragments = group_fragment_continues(entry);
     return effects.len > 0 ? buf_append(piece_at(s, s->sealed), effects.data, effects.len) : 0;
 }
 
@@ -210,7 +210,7 @@ static int read_log(struct disk_replica *r, struct disk_sender *s)
         if (err == 0)
             err = add_entry(s, &entry);
     }
-    return err == 0 && s->point.index == s->complete && s->between_parts ? -ERR_STALE : err;
+    return err == 0 && s->point.index == s->complete && s->between_fragments ? -ERR_STALE : err;
 }
 
 static uint64_t advance_sender(struct disk_replica *r, struct disk_sender *s, uint64_t now_us)
@@ -393,7 +393,7 @@ static void install(void *context, const struct raft_base *base, uint64_t comple
     rows->flushed = (struct disk_progress){*base, complete};
     rows->error = whole ? 0 : -ERR_CORRUPT;
     r->rows = rows;
-    r->damaged = r->flush_wanted = r->between_parts = r->keys_counted = false;
+    r->damaged = r->flush_wanted = r->between_fragments = r->keys_counted = false;
     r->dropped = false;
     r->unflushed_bytes = r->refused_us = 0;
 }
@@ -414,7 +414,7 @@ static bool drop_rows(struct disk_replica *r)
     none->error = -ERR_CORRUPT;
     r->rows = none;
     r->damaged = r->dropped = true;
-    r->between_parts = false;
+    r->between_fragments = false;
     state.rows_damaged = true;
     disk_log_save(&r->log, &state);
     disk_replica_retire(r, old);

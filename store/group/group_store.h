@@ -137,7 +137,7 @@ static inline uint64_t group_store_margin_bytes(uint64_t disk_bytes)
 
 /* For any process. These functions block. */
 
-struct group_store_founder {
+struct group_store_initial {
     struct group_id group;
     struct raft_stored stored; /* from raft_bootstrap() */
 };
@@ -148,8 +148,8 @@ struct group_store_founder {
  *
  * A replica with another founding id moves to DATA_DIR/quarantine/, or is deleted if it has no keys.
  * Opening a replica does the same. -ERR_BUSY: a worker still has such a replica open. */
-int group_store_found(const char *data_dir, uint64_t founding,
-                      const struct group_store_founder *founders, uint32_t count);
+int group_store_bootstrap(const char *data_dir, uint64_t founding,
+                          const struct group_store_initial *replicas, uint32_t count);
 
 /* May any replica on this node hold a key or a lease? Workers may have them open. The answer is true from before
  * the first key is acknowledged until shortly after the last one is deleted, and if it is unknown. */

@@ -105,10 +105,10 @@ static inline struct raft_entry rig_entry(struct rig *r, uint64_t index, uint64_
                                slice_of(buf_head(&r->effects), buf_len(&r->effects))};
 }
 
-static inline struct group_store_founder rig_founder(uint32_t group)
+static inline struct group_store_initial rig_founder(uint32_t group)
 {
     const struct raft_member self = {.node = {{1}}, .voter = 1000 + group};
-    struct group_store_founder founder = {.group = {group}};
+    struct group_store_initial founder = {.group = {group}};
 
     ASSERT(raft_bootstrap(&self, 1, self.voter, &founder.stored) == 0);
     return founder;
@@ -129,9 +129,9 @@ static inline void rig_init(struct rig *r, struct rig_history *history, const ch
 
 static inline void rig_found(const struct rig *r)
 {
-    const struct group_store_founder founder = rig_founder(RIG_GROUP);
+    const struct group_store_initial founder = rig_founder(RIG_GROUP);
 
-    ASSERT(group_store_found(r->conf.data_dir, RIG_FOUNDING, &founder, 1) == 0);
+    ASSERT(group_store_bootstrap(r->conf.data_dir, RIG_FOUNDING, &founder, 1) == 0);
 }
 
 static inline struct group_store_event rig_await(struct group_store *s,

@@ -563,12 +563,13 @@ static void a_damaged_or_abandoned_snapshot_leaves_the_rows_alone(void **state)
 static void unused_databases_are_small(void **state)
 {
     struct fixture *f = *state;
-    struct group_store_founder founders[LIMIT_DATABASES - 1];
+    struct group_store_initial founders[LIMIT_DATABASES - 1];
     struct group_store_stats stats;
 
     for (uint32_t i = 0; i < LIMIT_DATABASES - 1; i++)
         founders[i] = rig_founder(i + 1);
-    assert_int_equal(group_store_found(f->dir_a, RIG_FOUNDING, founders, LIMIT_DATABASES - 1), 0);
+    assert_int_equal(group_store_bootstrap(f->dir_a, RIG_FOUNDING, founders, LIMIT_DATABASES - 1),
+                     0);
     assert_int_equal(group_store_open(&f->a.store, &f->a.conf), 0);
     for (uint32_t group = 1; group < LIMIT_DATABASES; group++) {
         group_store_open_replica(f->a.store, group_id(group), RIG_FOUNDING, false);
@@ -620,11 +621,12 @@ struct writer {
     bool waits; /* for an event of its group */
 };
 
-/* Each replica applies `entries` entries of this size, as one batch if `in_parts`. Returns the peak of the memory. */
-static uint64_t apply_everywhere(struct fixture *f, size_t bytes, uint64_t entries, bool in_parts)
+/* Each replica applies `entries` entries of this size, as one batch if `in_fragments`. Returns the peak of the memory. */
+static uint64_t apply_everywhere(struct fixture *f, size_t bytes, uint64_t entries,
+                                 bool in_fragments)
 {
     enum { WRITERS = LIMIT_DATABASES - 1 };
-    struct group_store_founder founders[WRITERS];
+    struct group_store_initial founders[WRITERS];
     struct writer writers[LIMIT_DATABASES] = {0};
     const struct slice value = slice_of(calloc(1, bytes), bytes);
     struct group_store_event event;
@@ -632,7 +634,7 @@ static uint64_t apply_everywhere(struct fixture *f, size_t bytes, uint64_t entri
 
     for (uint32_t i = 0; i < WRITERS; i++)
         founders[i] = rig_founder(i + 1);
-    assert_int_equal(group_store_found(f->dir_a, RIG_FOUNDING, founders, WRITERS), 0);
+    assert_int_equal(group_store_bootstrap(f->dir_a, RIG_FOUNDING, founders, WRITERS), 0);
     assert_int_equal(group_store_open(&f->a.store, &f->a.conf), 0);
     for (uint32_t group = 1; group <= WRITERS; group++) {
         assert_int_equal(group_store_open_replica(f->a.store, group_id(group), RIG_FOUNDING, false),
@@ -658,7 +660,7 @@ static uint64_t apply_everywhere(struct fixture *f, size_t bytes, uint64_t entri
             if (w->waits || w->applied == entries)
                 continue;
             buf_clear(&f->a.effects);
-            assert_int_equal(buf_append(&f->a.effects, &mark, in_parts), 0);
+            assert_int_equal(buf_append(&f->a.effects, &mark, in_fragments), 0);
             add_effect(&f->a, (char[]){3, (char)('a' + w->applied), 0}, &value);
             const struct raft_entry entry = {
                 w->applied + 2, 1, 1000, RAFT_ENTRY_DATA,
@@ -711,12 +713,12 @@ static void founding_again_changes_nothing(void **state)
 static void a_replica_is_open_only_once(void **state)
 {
     struct fixture *f = *state;
-    const struct group_store_founder founder = rig_founder(RIG_GROUP);
+    const struct group_store_initial founder = rig_founder(RIG_GROUP);
 
     start(&f->a);
     f->b.conf.data_dir = f->dir_a;
     assert_int_equal(rig_open_as(&f->b, RIG_FOUNDING, true), -ERR_BUSY);
-    assert_int_equal(group_store_found(f->dir_a, RIG_FOUNDING + 1, &founder, 1), -ERR_BUSY);
+    assert_int_equal(group_store_bootstrap(f->dir_a, RIG_FOUNDING + 1, &founder, 1), -ERR_BUSY);
     group_store_close_replica(f->a.store, group_id(RIG_GROUP), GROUP_CLOSE_KEEP);
     rig_await(f->a.store, GROUP_STORE_CLOSED);
     rig_open(&f->b);
