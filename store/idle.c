@@ -1,6 +1,7 @@
 /* Whether the store needs its periodic store_turn(). Each test mirrors a job that writeback.c, compact.c or
  * preload.c starts by the clock. */
 #include "store/engine.h"
+#include "store/room.h"
 
 static bool vnode_is_idle(const struct vnode *v, uint64_t until_ms)
 {
@@ -24,7 +25,8 @@ bool store_is_idle(const struct store *s, uint64_t for_us)
         s->trim_us <= s->now_us + for_us)
         return false;
     for (uint32_t i = 0; i < s->open_count; i++)
-        if (!vnode_is_idle(s->open[i], s->now_ms + for_us / 1000))
+        if (!vnode_is_idle(s->open[i], s->now_ms + for_us / 1000) ||
+            room_needs_reclaim(s, s->open[i]))
             return false;
     return true;
 }

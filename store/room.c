@@ -38,10 +38,8 @@ static uint64_t needs(const struct vnode *v, size_t more)
 {
     uint64_t rows = buffered_bytes(v) + more;
     uint64_t copies = rows * COPIES < COPIES_MAX ? rows * COPIES : COPIES_MAX;
-    uint64_t merge =
-        min_u64(v->runs.bytes - v->runs.garbage_bytes, runs_policy_merge_bytes(v->runs.bytes));
 
-    return rows == 0 ? 0 : rows * GROWTH + copies + merge + FEW;
+    return rows == 0 ? 0 : rows * GROWTH + copies + FEW;
 }
 
 /* Bytes by which the files of all vnodes will grow. */
@@ -53,6 +51,10 @@ static uint64_t growth(const struct store *s)
         const struct vnode *v = s->vnodes[p];
         uint64_t bytes = v == NULL ? 0 : needs(v, 0);
 
+        /* A flush can do without a merge, but then its deletes free nothing. */
+        if (bytes > 0)
+            bytes += min_u64(v->runs.bytes - v->runs.garbage_bytes,
+                             runs_policy_merge_bytes(v->runs.bytes));
         if (v != NULL && bytes > v->free_bytes)
             sum += bytes - v->free_bytes;
     }
@@ -120,6 +122,12 @@ enum runs_space room_for_runs(const struct store *s, const struct vnode *v)
     bool near_map_size = v->file_bytes - v->free_bytes > s->conf.map_bytes / 4 * 3;
 
     return s->short_of_room || near_map_size ? RUNS_SPACE_SHORT : RUNS_SPACE_AMPLE;
+}
+
+bool room_needs_reclaim(const struct store *s, const struct vnode *v)
+{
+    return s->short_of_room && v->frozen_lsn == 0 && v->runs.garbage_bytes > 0 &&
+           !v->work.reclaimed;
 }
 
 /* Would the vnode be too large with so many bytes more than its file holds now? */

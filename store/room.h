@@ -25,6 +25,9 @@ bool room_partition_is_full(const struct store *s, const struct vnode *v);
 /* How the job in v->work, which is about to start, is to merge sorted runs. */
 enum runs_space room_for_runs(const struct store *s, const struct vnode *v);
 
+/* A full disk refuses the writes whose flush would merge sorted runs. Does this vnode, which is not busy, need VNODE_RECLAIM? */
+bool room_needs_reclaim(const struct store *s, const struct vnode *v);
+
 /* Free bytes of the disk below which the workers of this node refuse writes, as things are now. */
 uint64_t room_needed(const struct store *s);
 

@@ -105,6 +105,7 @@ void engine_submit(struct store *s, struct vnode *v, unsigned todo)
     v->work.preload_bytes = preload_share(s);
     v->work.hurry = s->pool.used > s->conf.write_buffer_bytes / 100 * HURRY_AT;
     v->work.space = room_for_runs(s, v);
+    v->work.spare_bytes = s->stats.disk_free_bytes / max_u64(s->conf.workers, 1) / 2;
     v->work.tight = v->retry_us != 0;
     v->work.renewed = false;
     v->work.err = 0;
@@ -382,6 +383,8 @@ static void look_for_expired(struct store *s)
         if (!v->busy && v->purge && v->standing == STANDING_WHOLE && v->next_tomb != 0 &&
             v->next_tomb <= v->horizon_ms)
             engine_submit_with_room(s, v, VNODE_PURGE);
+        if (!v->busy && room_needs_reclaim(s, v))
+            engine_submit_with_room(s, v, VNODE_RECLAIM);
     }
 }
 

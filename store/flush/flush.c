@@ -239,6 +239,8 @@ static int write_all(struct flush *f)
         err = w->todo & VNODE_REBUILD ? flush_repair(f, true) : change_meta(f);
     if (err == 0 && w->todo & VNODE_INDEX)
         err = flush_repair(f, false);
+    if (err == 0 && (w->todo & VNODE_RECLAIM || (w->tight && !w->reclaimed)))
+        err = flush_reclaim(f);
     if (err == 0)
         err = write_rows(f);
     if (err == -ERR_FORMAT && (err = flush_repair(f, true)) == 0)
@@ -251,8 +253,10 @@ static int write_all(struct flush *f)
 /* On a full disk too, the job ends with what it has committed. */
 static int end_job(struct flush *f, int status)
 {
-    int err = flush_note_next_times(f);
+    int err = status == -ERR_DISKFULL ? runs_release_pages(f->v->env) : 0;
 
+    if (err == 0)
+        err = flush_note_next_times(f);
     if (err == 0)
         err = flush_sync(f);
     return err != 0 ? err : status;

@@ -108,6 +108,8 @@ unsigned flush_tables_to_convert(struct flush *f);
 /* After a commit of so many rows, convert a part of those tables in proportion. */
 int flush_convert(struct flush *f, uint64_t rows);
 int flush_merge(struct flush *f, struct runs_place *range);
+/* Merge the first range that has enough garbage and fits on the disk. */
+int flush_reclaim(struct flush *f);
 
 /* flush_salvage.c: bring what is sound of v->work.ruin into the new file. What cannot be saved, others bring. */
 void flush_salvage(struct flush *f);

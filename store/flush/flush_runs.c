@@ -1,5 +1,5 @@
-/* Upkeep of a vnode's sorted runs: converting B-trees, and merging ranges that are slow to scan. Part of a flush
- * (flush_impl.h). Both can wait, so a full disk is no error here. */
+/* Upkeep of a vnode's sorted runs: converting B-trees, and merging ranges that are slow to scan or hold garbage. Part of a
+ * flush (flush_impl.h). All of it can wait, so a full disk is no error here. */
 #include "store/flush/flush_impl.h"
 
 #include "base/err.h"
@@ -83,4 +83,17 @@ int flush_merge(struct flush *f, struct runs_place *range)
     int err = runs_merge(f->v->env, &options, range, &(uint64_t){0});
 
     return err == -ERR_DISKFULL ? 0 : err;
+}
+
+int flush_reclaim(struct flush *f)
+{
+    const struct runs_options options = flush_runs_options(f);
+    struct vnode_work *w = &f->v->work;
+    struct runs_place place = {0};
+    int rc = 0;
+
+    while (rc == 0 && (int)place.table < RUNS_TABLES)
+        rc = runs_reclaim(f->v->env, &options, w->free_bytes + w->spare_bytes, &place);
+    w->reclaimed = rc <= 0;
+    return rc < 0 ? rc : 0;
 }

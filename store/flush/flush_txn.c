@@ -146,6 +146,7 @@ static int commit_applied(struct flush *f)
     /* LMDB skips a commit without changes, and its sync. */
     if (!f->early && lmdb_env_commits(f->v->env) != commits)
         w->synced_commits = commits + 1;
+    w->reclaimed = false;
     w->keys = rows - tombs;
     w->tombs = tombs;
     w->timed = timed;

@@ -70,11 +70,12 @@ enum {
     VNODE_REBUILD = 256, /* drop rows that are damaged, make all leaf hashes anew */
     VNODE_REPLACE =
         1024, /* its file is damaged: set it aside, bring what is sound into a new one; alone */
-    VNODE_NEW_ID = 512,   /* take a new id, though nothing is lost that others were promised */
-    VNODE_INDEX = 2048,   /* make the indexes by time anew, drop hints that are damaged */
-    VNODE_PRELOAD = 4096, /* nothing but what follows all other work: lmdb_env_preload() */
-    VNODE_COMPACT = 8192, /* one job of its compaction, after all other work */
-    VNODE_MERGE = 16384,  /* merge the sorted runs of the range `costly` */
+    VNODE_NEW_ID = 512,    /* take a new id, though nothing is lost that others were promised */
+    VNODE_INDEX = 2048,    /* make the indexes by time anew, drop hints that are damaged */
+    VNODE_PRELOAD = 4096,  /* nothing but what follows all other work: lmdb_env_preload() */
+    VNODE_COMPACT = 8192,  /* one job of its compaction, after all other work */
+    VNODE_MERGE = 16384,   /* merge the sorted runs of the range `costly` */
+    VNODE_RECLAIM = 32768, /* free some garbage of its sorted runs, because the disk is full */
 };
 
 /* What the flush thread works on and gives back. */
@@ -89,6 +90,8 @@ struct vnode_work {
     bool tight;       /* the last flush found no room */
     enum runs_space space;
     struct runs_place costly;
+    uint64_t spare_bytes; /* by which the file may grow in order to free garbage */
+    bool reclaimed;       /* no more garbage can be freed before the rows change */
     struct runs_stats runs;
     uint64_t synced_commits; /* lmdb_env_commits() at the last sync */
     uint64_t flushed_records, flushed_bytes, dropped, corrupt;

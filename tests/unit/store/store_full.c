@@ -733,6 +733,38 @@ static void deletes_of_small_rows_make_room_under_a_quota(void **state)
     kit_remove(dir);
 }
 
+/* No write is accepted, so no flush follows that would merge it away. */
+static void garbage_is_freed_when_the_disk_fills(void **state)
+{
+    enum { KEYS = 4000, SIZE = 1000 };
+    struct store_stats stats;
+    char dir[256];
+    uint64_t lsn;
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    struct store *s = kit_open(dir);
+
+    for (unsigned n = 0; n < KEYS; n++)
+        assert_int_equal(kit_put_full(s, n, n, SIZE, 0, &lsn), 0);
+    kit_flush(s);
+    delete_all(s, 0, KEYS / 5);
+    kit_flush(s);
+    store_stats(s, &stats);
+    assert_true(kit_layout != KIT_RUNS || stats.garbage_bytes > KEYS * SIZE / 20);
+    crumbs = 600 << 10;
+    tells = true;
+    for (int i = 0; store_stats(s, &stats), stats.garbage_bytes > KEYS * SIZE / 20; i++) {
+        assert_true(i < 30000);
+        assert_int_equal(kit_try_put(s, 0, 0, 1 << 20, 0, &lsn), -ERR_DISKFULL);
+        usleep(1000);
+        kit_turn(s);
+    }
+    tells = false;
+    store_close(s);
+    kit_remove(dir);
+}
+
 /* Not even in the reserve: it waits until there is room, and who deletes meanwhile is told so. */
 static void a_record_that_fits_nowhere_keeps_nobody_waiting(void **state)
 {
@@ -835,6 +867,7 @@ int main(void)
         cmocka_unit_test(deletes_make_room_for_other_writes),
         cmocka_unit_test(buffers_that_find_no_room_do_not_hold_up_the_journal),
         cmocka_unit_test(what_is_taken_can_be_written_back),
+        cmocka_unit_test(garbage_is_freed_when_the_disk_fills),
         cmocka_unit_test(deletes_of_small_rows_make_room_under_a_quota),
         cmocka_unit_test(a_record_that_fits_nowhere_keeps_nobody_waiting),
         cmocka_unit_test(a_vnode_that_is_dropped_makes_room_at_once),
