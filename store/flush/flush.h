@@ -12,7 +12,7 @@ struct flush_conf {
     const struct vnode_conf *vnode; /* to replace a damaged one */
     bool leaves;                    /* keep Merkle leaves; off only to measure what they cost */
     uint64_t btree_bytes, convert_bytes; /* see struct store_conf */
-    void (*between)(void *arg);          /* called between the transactions of a job; may be NULL */
+    void (*between)(void *arg);          /* called between the steps of a job; may be NULL */
     void *arg;
 };
 

@@ -4,6 +4,7 @@
 #ifndef CLOCKWISE_STORE_FLUSH_IMPL_H
 #define CLOCKWISE_STORE_FLUSH_IMPL_H
 
+#include "base/cpu.h"
 #include "store/flush/flush.h"
 #include "store/row/bucket.h"
 #include "store/row/index_row.h"
@@ -47,6 +48,14 @@ static inline struct slice flush_position(const struct position *pos)
 static inline struct vnode_table flush_table(const struct flush *f, enum lmdb_db db)
 {
     return (struct vnode_table){f->v->env, db, true};
+}
+
+/* Let the loop have the CPU, and the thread do what cannot wait for the end of the job. */
+static inline void flush_yield(const struct flush *f)
+{
+    cpu_give_way();
+    if (f->conf->between != NULL)
+        f->conf->between(f->conf->arg);
 }
 
 /* flush_txn.c. */

@@ -2,7 +2,6 @@
  * (flush_impl.h). Only a B-tree can drop a damaged row. In runs that could uncover an older one, so the file is replaced. */
 #include "store/flush/flush_impl.h"
 
-#include "base/cpu.h"
 #include "base/err.h"
 #include "store/row/merkle_leaf.h"
 
@@ -59,7 +58,7 @@ static int add_rows(struct flush *f, bool *any_damaged)
             return -ERR_CORRUPT;
         last = pos;
         if (rows++ % GIVE_WAY_ROWS == 0)
-            cpu_give_way();
+            flush_yield(f);
         if (f->rebuilt != NULL)
             f->rebuilt[merkle_leaf_index(&pos, f->v->q_bits, f->v->work.meta.leaf_bits)] += w.sum;
         if (f->recount && (err = flush_move_times(f, &pos, &none, &w.times)) != 0)

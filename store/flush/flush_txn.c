@@ -55,8 +55,7 @@ int flush_begin(struct flush *f)
 {
     const struct runs_options options = flush_runs_options(f);
 
-    if (f->conf->between != NULL)
-        f->conf->between(f->conf->arg);
+    flush_yield(f);
     f->meta_before = f->v->work.meta;
     f->change_count = f->timed = 0;
     f->applied = f->amnesia = f->renew = f->early = f->recount = false;

@@ -12,6 +12,7 @@
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "base/err.h"
+#include "store/fs/suspect.h"
 #include "store/journal/journal_file.h"
 #include "store/vnode/vnode.h"
 
@@ -150,7 +151,7 @@ static void prepare_journal(struct flusher *f)
     f->look_us = clock_mono_us() + RETRY_US;
 }
 
-/* It also runs between the transactions of a job, so that writers do not wait for a segment until the job ends. */
+/* It also runs between the steps of a job, so that writers do not wait for a segment until the job ends. */
 static void prepare_if_needed(void *arg)
 {
     struct flusher *f = arg;
@@ -162,7 +163,10 @@ static void prepare_if_needed(void *arg)
     pthread_mutex_unlock(&f->lock);
     if (!prepare)
         return;
+    uint32_t partition = suspect_working(SUSPECT_NONE); /* a crash here says nothing of the vnode */
+
     prepare_journal(f);
+    suspect_working(partition);
     pthread_mutex_lock(&f->lock);
     f->preparing = false;
     choose_policy(f);
