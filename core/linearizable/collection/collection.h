@@ -149,4 +149,11 @@ static inline bool collection_prefers_copy(struct collection *c, uint64_t rank, 
     return kept * (1 + (sample.member.len + sample.value.len) / COLLECTION_DELETE_BYTES) < removed;
 }
 
+/* The keys of the two rows that a lookup of a member reads, in a collection with this head. The second follows from the
+ * value of the first, and is empty if that is malformed or has the member. */
+struct slice data_member_index_row(struct data_row_key *key, const struct data_state *state,
+                                   const struct data_head *head, struct slice member);
+struct slice data_member_item_row(struct data_row_key *key, const struct data_state *state,
+                                  const struct data_head *head, struct slice index_value);
+
 #endif

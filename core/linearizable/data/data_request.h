@@ -51,13 +51,6 @@ bool data_request_guess_member(struct slice request, bool scored, struct slice *
 /* The index row of a set holds a member of up to so many bytes. */
 #define DATA_INDEXED_MEMBER 40
 
-/* The keys of the two rows that a lookup of a member reads, in a collection with this head. The second follows from the
- * value of the first, and is empty if that is malformed or has the member. collection.c implements these. */
-struct slice data_member_index_row(struct data_row_key *key, const struct data_state *state,
-                                   const struct data_head *head, struct slice member);
-struct slice data_member_item_row(struct data_row_key *key, const struct data_state *state,
-                                  const struct data_head *head, struct slice index_value);
-
 /* Copy the reply to a WATCH into the `count` watches at `offset`, which were added before that reply was
  * known. False if the reply does not fit them. */
 bool data_request_fill_watches(struct buf *watches, size_t offset, uint32_t count,

@@ -3,6 +3,7 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "base/prefetch.h"
+#include "core/linearizable/collection/collection.h"
 #include "core/linearizable/data/data_request.h"
 
 /* Fewer keys or members stay in the CPU's caches, and fewer lookups gain too little from waiting together. */
