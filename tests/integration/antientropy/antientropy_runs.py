@@ -7,7 +7,8 @@ from lib import Cluster, Error, case, equal, eventually, finish
 
 KEYS, PARTITIONS = 16000, 8
 cluster = Cluster(nodes=2, workers=1, options=(
-    "n=2", "r=1", "w=1", f"partitions={PARTITIONS}", "databases=1", "repair_interval=1s", "flush_age=200ms", "request_timeout=30s"))
+    "n=2", "r=1", "w=1", f"partitions={PARTITIONS}", "databases=1", "repair_interval=1s", "flush_age=200ms",
+    "request_timeout=30s"))
 
 
 def counter(k, name):
