@@ -117,14 +117,6 @@ static void time_throttling(struct group_store *s)
     s->throttled_since_us = throttled ? clock_mono_us() : 0;
 }
 
-void disk_memory_stats(const struct group_store *s, struct group_store_stats *out)
-{
-    out->memory_limit = s->conf.memory_bytes;
-    out->needed_bytes = s->usage.tables * CACHE_SHARE / (CACHE_SHARE - 1);
-    out->replay_bytes = s->usage.unflushed;
-    out->throttled_us = throttled_us(s);
-}
-
 void disk_replica_account(struct disk_replica *r)
 {
     struct disk_usage own;
@@ -153,6 +145,20 @@ static uint64_t held_back(const struct disk_rows *rows, uint64_t budget)
         return 0;
     return (budget - frozen->bytes) * 3 / 4 * (frozen->count - rows->frozen_written) /
            frozen->count;
+}
+
+void disk_memory_stats(const struct group_store *s, struct group_store_stats *out)
+{
+    uint64_t budget = disk_memory_table_budget(s), held = 0;
+
+    /* A smaller limit would take what a flush releases, and the writers would wait for its end. */
+    GROUP_FOR_ROWS (const struct disk_replica, r, &s->replicas)
+        if (r->life == DISK_OPEN)
+            held = disk_max(held, held_back(r->rows, budget));
+    out->memory_limit = s->conf.memory_bytes;
+    out->needed_bytes = (s->usage.tables + held) * CACHE_SHARE / (CACHE_SHARE - 1);
+    out->replay_bytes = s->usage.unflushed;
+    out->throttled_us = throttled_us(s);
 }
 
 bool disk_replica_tables_full(const struct disk_replica *r, const struct disk_rows *rows)

@@ -212,6 +212,16 @@ static inline struct disk_rows *rig_rows(const struct rig *r)
     return ((const struct disk_replica *)r->context)->rows;
 }
 
+/* A store whose writers wait has no memory to give away. The figure may be rounded down. */
+static inline void rig_check_need(const struct rig *r)
+{
+    struct group_store_stats stats;
+
+    group_store_stats(r->store, &stats);
+    ASSERT(!disk_replica_tables_full(r->context, rig_rows(r)) ||
+           stats.needed_bytes + 2 >= stats.memory_limit);
+}
+
 enum rig_layout { RIG_BTREE, RIG_CONVERTING, RIG_RUNS };
 
 static inline enum rig_layout rig_layout(const struct rig *r)
@@ -340,6 +350,7 @@ static inline void rig_apply(struct rig *r, uint64_t last)
         int err = r->disk->apply(r->context, &entry);
 
         ASSERT(err == 0 || err == -ERR_AGAIN);
+        rig_check_need(r);
         if (err == 0)
             r->applied++;
         else
