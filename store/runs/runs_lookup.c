@@ -8,11 +8,11 @@
 #include "store/fs/suspect.h"
 #include "store/runs/page_cache.h"
 
-enum { SURE_HITS = 16, RESULTS = 256, RESULT_KEY_MAX = 56 };
+enum { FIRST_RANGES_BYTES = 640, SURE_HITS = 16, RESULTS = 256, RESULT_KEY_MAX = 56 };
 
 struct lookup {
     struct runs_view *view;
-    const struct runs_range *range;
+    struct run_list range;
     struct slice key;
     uint32_t run;      /* the newer runs lack the key */
     uint32_t filtered; /* the runs whose filters it tests */
@@ -36,15 +36,14 @@ static uint64_t hash_key(const struct runs_view *v, struct slice key)
     return hash64_seed(key.data, key.len, v->source.seed);
 }
 
-static void begin(struct lookup *l, struct runs_view *v, const struct runs_range *range,
-                  struct slice key)
+static void begin(struct lookup *l, struct runs_view *v, struct run_list range, struct slice key)
 {
     l->view = v;
     l->range = range;
     l->key = key;
     l->run = 0;
     /* A key that exists, and that no newer run has, is in the oldest. */
-    l->filtered = range->count - (range->count > 0 && v->hits >= SURE_HITS);
+    l->filtered = range.count - (range.count > 0 && v->hits >= SURE_HITS);
     l->searching = false;
     run_probe_init(&l->probe, hash_key(v, key));
 }
@@ -55,7 +54,7 @@ static int find_lines(struct lookup *l)
 
     /* It goes on after a cold page, so that those of all filters are fetched together. */
     for (uint32_t i = 0; i < l->filtered && (err == 0 || err == -ERR_COLD); i++) {
-        int rc = run_filter_line(&l->view->source, &l->range->runs[i], &l->probe, &l->lines[i]);
+        int rc = run_filter_line(&l->view->source, &l->range.runs[i], &l->probe, &l->lines[i]);
 
         err = rc != 0 ? rc : err;
     }
@@ -73,12 +72,12 @@ static int pass_filters(struct lookup *l)
 {
     for (; l->run < l->filtered; l->run++) {
         int rc =
-            run_filter_test(&l->view->source, &l->range->runs[l->run], &l->probe, l->lines[l->run]);
+            run_filter_test(&l->view->source, &l->range.runs[l->run], &l->probe, l->lines[l->run]);
 
         if (rc != 0)
             return rc;
     }
-    return l->run < l->range->count;
+    return l->run < l->range.count;
 }
 
 /* -ERR_AGAIN: call again. After 0, l->search has the row. */
@@ -93,7 +92,7 @@ static int step(struct lookup *l)
         l->searching = true;
         l->search.reads = RUN_SEARCH_ROOT;
     }
-    rc = run_search_step(&l->view->source, &l->range->runs[l->run], l->key, &l->search);
+    rc = run_search_step(&l->view->source, &l->range.runs[l->run], l->key, &l->search);
     if (rc != 0)
         return rc < 0 ? rc : 0;
     l->searching = false;
@@ -101,8 +100,8 @@ static int step(struct lookup *l)
     return -ERR_AGAIN;
 }
 
-int runs_lookup(struct runs_view *v, const struct runs_range *range, struct slice key,
-                struct run_row *row)
+static int look_up(struct runs_view *v, struct run_list range, struct slice key,
+                   struct run_row *row)
 {
     struct lookup l;
 
@@ -120,11 +119,22 @@ int runs_lookup(struct runs_view *v, const struct runs_range *range, struct slic
     return err;
 }
 
+static struct run_list list_of(const struct runs_range *range)
+{
+    return (struct run_list){range->runs, range->count};
+}
+
+int runs_lookup(struct runs_view *v, const struct runs_range *range, struct slice key,
+                struct run_row *row)
+{
+    return look_up(v, list_of(range), key, row);
+}
+
 int runs_lookup_filters(struct runs_view *v, const struct runs_range *range, struct slice key)
 {
     struct lookup l;
 
-    begin(&l, v, range, key);
+    begin(&l, v, list_of(range), key);
     l.filtered = range->count;
     int err = find_lines(&l);
 
@@ -177,7 +187,7 @@ static void prefetch_steps(struct lookup *const *going, uint32_t count)
         const struct lookup *l = going[i];
 
         if (l->search.reads == RUN_SEARCH_PAGE)
-            prefetch_place(l, &l->range->runs[l->run], l->search.offset);
+            prefetch_place(l, &l->range.runs[l->run], l->search.offset);
         else if (l->search.reads != RUN_SEARCH_ROWS)
             wanted[blocks++] = l->search.wanted;
     }
@@ -216,14 +226,23 @@ void runs_prefetch(struct runs_view *const *views, const struct slice *keys, uin
     uint32_t begun = 0, started = 0;
 
     ASSERT(count <= LIMIT_PREFETCH);
+    for (uint32_t i = 0; i < count; i++)
+        prefetch_bytes(&views[i]->ranges, FIRST_RANGES_BYTES);
     for (uint32_t i = 0; i < count; i++) {
-        suspect_reading(views[i]->trees->partition);
-        if (runs_view_range(views[i], LMDB_DATA, keys[i], &ranges[i]) != 0)
-            continue;
-        struct lookup *l = &lookups[begun++];
+        struct run_list range;
 
-        begin(l, views[i], &ranges[i], keys[i]);
-        for (const struct run *r = ranges[i].runs; r < ranges[i].runs + l->filtered; r++)
+        if (!range_cache_find(&views[i]->ranges, keys[i], &range)) {
+            suspect_reading(views[i]->trees->partition);
+            if (runs_view_range(views[i], LMDB_DATA, keys[i], &ranges[i]) != 0)
+                continue;
+            range_cache_add(&views[i]->ranges, keys[i], &ranges[i]);
+            range = list_of(&ranges[i]);
+        }
+        prefetch_bytes(range.runs, (range.count + 1) * sizeof *range.runs);
+        begin(&lookups[begun++], views[i], range, keys[i]);
+    }
+    for (const struct lookup *l = lookups; l < lookups + begun; l++) {
+        for (const struct run *r = l->range.runs; r < l->range.runs + l->filtered; r++)
             prefetch_place(l, r, run_line_offset(r, run_line_of(r, l->probe.hash)));
     }
     for (struct lookup *l = lookups; l < lookups + begun; l++) {
@@ -238,13 +257,19 @@ void runs_prefetch(struct runs_view *const *views, const struct slice *keys, uin
 static int search(struct runs_view *v, enum lmdb_db table, struct slice key, struct run_row *row)
 {
     uint64_t version = runs_view_version(v);
+    bool caches = v->trees != NULL && table == LMDB_DATA;
+    struct run_list cached;
     int err = 0;
 
+    if (caches && range_cache_find(&v->ranges, key, &cached))
+        return look_up(v, cached, key, row);
     if (v->range_version != version || v->range_table != table ||
         !runs_range_contains(&v->range, key))
         err = runs_view_range(v, table, key, &v->range);
     v->range_version = err == 0 ? version : 0;
     v->range_table = table;
+    if (err == 0 && caches)
+        range_cache_add(&v->ranges, key, &v->range);
     return err != 0 ? err : runs_lookup(v, &v->range, key, row);
 }
 

@@ -104,6 +104,8 @@ static int load_state(struct runs_view *v)
                     ? (struct run_source){reader_page, NULL, v->state.seed}
                     : (struct run_source){writer_page, writer_read_ahead, v->state.seed};
     v->version = runs_view_version(v);
+    if (v->trees != NULL)
+        range_cache_clear(&v->ranges);
     return 0;
 }
 
@@ -112,9 +114,9 @@ static int open_view(struct lmdb_env *e, struct lmdb_run_trees *trees, void **me
 {
     struct runs_view *v = *memory;
 
-    if (v == NULL)
-        v = *memory =
-            calloc(1, sizeof *v + (trees == NULL ? RUNS_WRITER_PAGES * sizeof *v->pages : 0));
+    /* Most of the cache of ranges is never touched. */
+    if (v == NULL && (v = *memory = malloc(sizeof *v)) != NULL)
+        memset(v, 0, offsetof(struct runs_view, pages) + sizeof v->pages);
     if (v == NULL)
         return -ERR_NOMEM;
     v->env = e;

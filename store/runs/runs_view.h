@@ -2,6 +2,7 @@
 #ifndef CLOCKWISE_STORE_RUNS_RUNS_VIEW_H
 #define CLOCKWISE_STORE_RUNS_RUNS_VIEW_H
 
+#include "store/runs/range_cache.h"
 #include "store/runs/runs.h"
 
 enum { RUNS_GAPS = 4, RUNS_WRITER_PAGES = 256 };
@@ -17,14 +18,13 @@ struct runs_view {
     struct lmdb_env *env;
     struct lmdb_run_trees *trees; /* NULL for the writer */
     uint64_t version;             /* of the snapshot or transaction from which `state` is */
+    uint64_t hits;                /* lookups since the last one that found no row */
     struct runs_state state;
 
     /* The range of the last runs_get(). */
     uint64_t range_version;
     enum lmdb_db range_table;
     struct runs_range range;
-
-    uint64_t hits; /* lookups since the last one that found no row */
 
     /* What cursors have learned about deleted keys. */
     uint32_t next_gap;
@@ -33,11 +33,13 @@ struct runs_view {
     bool has_costly;
     struct runs_place costly;
 
-    /* The writer's RUNS_WRITER_PAGES last pages. */
-    struct runs_page {
-        uint64_t id, version;
-        const uint8_t *bytes;
-    } pages[];
+    union {
+        struct range_cache ranges; /* the reader's */
+        struct runs_page {
+            uint64_t id, version;
+            const uint8_t *bytes;
+        } pages[RUNS_WRITER_PAGES]; /* the writer's last ones */
+    };
 };
 
 /* It changes whenever the rows or their addresses may have. */
