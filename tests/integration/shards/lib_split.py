@@ -132,7 +132,8 @@ class Scene:
         """Every job has run once, the sum is unchanged, and every key is there once."""
         names = sorted([*self.strings, *self.hashes, *ACCOUNTS, RUNS, SUBMITTED, *(f"transfers:{k}" for k in NODES)])
         with connect(self.cluster, self.nodes[-1]) as r:
-            equal(r("CW.SHARD")[0], shards)
+            # The reply comes from this node's ring view, which gossip updates.
+            eventually(f"the node knows of {shards} shards", lambda: r("CW.SHARD")[0] == shards)
             runs = r("HGETALL", RUNS)
             equal(dict(zip(map(int, runs[::2]), runs[1::2])), dict.fromkeys(range(1, self.producer.done + 1), b"1"))
             equal(sum(map(int, r("MGET", *ACCOUNTS))), 0, "the sum")
