@@ -144,6 +144,11 @@ static int write_filter(struct run_builder *b)
     r->lines = (r->rows + RUN_LINE_KEYS - 1) / RUN_LINE_KEYS;
     r->first_line =
         r->pages * RUN_PAGE_LINES + (uint32_t)(b->used + RUN_LINE - 1 - RUN_FIRST_LINE) / RUN_LINE;
+    uint32_t taken = r->first_line % RUN_PAGE_LINES;
+
+    /* The lines start a page if the run is no longer for it. Lookups then need one page less. */
+    if (taken + (r->lines + run_radix_lines(r) - 1) % RUN_PAGE_LINES >= RUN_PAGE_LINES)
+        r->first_line += RUN_PAGE_LINES - taken;
     uint64_t(*lines)[RUN_LINE / 8] = calloc(r->lines, sizeof *lines);
 
     if (lines == NULL)

@@ -20,6 +20,10 @@ enum {
     GARBAGE_SHORT = 6,
     TIER_LEAST = 200, /* of a run, which the newer runs must reach before they are merged with it */
     TIER_MOST = 400,
+
+    SMALL_RUN = 512 << 10,
+    FLUSHES_FEW = 8, /* that would fill a range */
+    FLUSHES_MANY = 64,
 };
 
 /* Each range costs a flush at least a page, so there must be few. Each is merged at once, so they must be small. */
@@ -60,11 +64,22 @@ static bool needs_full_merge(const struct runs_range *range, uint64_t new_bytes,
            (space == RUNS_SPACE_SHORT && runs_policy_reclaims(garbage, bytes));
 }
 
+/* Lookups need a page of each run's filter in memory, however small the run is. So small runs are merged up to eight times
+ * sooner, while the flushes are so large that each row is written only a few times in any case. */
+static uint64_t tier_percent(const struct run *r, uint64_t flushes)
+{
+    uint64_t percent = draw_percent(r, TIER_LEAST, TIER_MOST);
+
+    return r->bytes < SMALL_RUN
+               ? percent * clamp_u64(flushes, FLUSHES_FEW, FLUSHES_MANY) / FLUSHES_MANY
+               : percent;
+}
+
 uint32_t runs_policy_merged(const struct runs_range *range, uint64_t new_bytes, uint64_t garbage,
                             uint64_t table_bytes, enum runs_space space)
 {
     uint32_t merged = range->count == RUN_MERGE_MAX;
-    uint64_t newer = new_bytes;
+    uint64_t newer = new_bytes, flushes = runs_range_bytes(range) / max_u64(new_bytes, 1);
 
     if (range->count == 0 || needs_full_merge(range, new_bytes, garbage, table_bytes, space))
         return range->count;
@@ -73,8 +88,7 @@ uint32_t runs_policy_merged(const struct runs_range *range, uint64_t new_bytes, 
         const struct run *r = &range->runs[i];
 
         if (newer + r->bytes <= RUN_PAGE ||
-            (space != RUNS_SPACE_NONE &&
-             100 * newer >= r->bytes * draw_percent(r, TIER_LEAST, TIER_MOST)))
+            (space != RUNS_SPACE_NONE && 100 * newer >= r->bytes * tier_percent(r, flushes)))
             merged = i + 1;
         newer += r->bytes;
     }

@@ -56,6 +56,11 @@ static int reader_page(struct run_source *s, uint64_t id, const uint8_t **out)
         *out = map->map + offset + (FILE_PAGE - RUN_PAGE);
         return 0;
     }
+    /* The search might wait for a page of its own. Only a read-ahead needs it. */
+    if (offset != 0 && residency_thread.ahead == 0) {
+        residency_note_miss(map, offset, FILE_PAGE);
+        return -ERR_COLD;
+    }
     int err = search_page(v, id, out);
 
     if (err == 0 && entry != NULL && (*out - map->map) / FILE_PAGE <= UINT32_MAX)

@@ -63,12 +63,12 @@ static void a_run_and_its_range_keep_their_bytes(void **state)
     assert_int_equal(run_builder_finish(&builder, &range.runs[0]), 0);
     run_builder_free(&builder);
     assert_int_equal(range.runs[0].depth, 2);
-    assert_hex(digest, sizeof digest, "2574a9e4b4decb0f");
+    assert_hex(digest, sizeof digest, "a6168baebb8a81f7");
     runs_range_row_key(1, &range, &row_key);
     assert_hex(row_key.bytes, row_key.len, "027a");
     assert_hex(bytes, runs_range_encode(&range, SEED, run_key_slice(&row_key), bytes),
-               "975db468fc5bf05409000000010700000000000000160200000f02000057eb2000020000"
-               "0022820000fa000000040000000000000016fd530210270000a043210061");
+               "2c04833f8cba8fe009000000010700000000000000160200000f02000057eb2000020000"
+               "002f820000fa000000040000000000000016fd530210270000a043210061");
     runs_range_row_key(1, &(struct runs_range){0}, &row_key);
     assert_hex(row_key.bytes, row_key.len, "03");
 }
