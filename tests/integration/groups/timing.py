@@ -43,7 +43,8 @@ class Faulty(Cluster):
             os.replace(f"{self.dir}/new", f"{self.dir}/{fault}{k}")
 
 
-cluster = Faulty(nodes=3, workers=1, options=(*OPTIONS, "node.watchdog_timeout=60s"))
+# The last case waits out an election and a commit, with syncs of a second each.
+cluster = Faulty(nodes=3, workers=1, options=(*OPTIONS, "request_timeout=60s", "node.watchdog_timeout=60s"))
 
 
 def hours_ahead(client):

@@ -301,7 +301,8 @@ static void all_tables_follow_a_model_before_during_and_after_the_conversion(voi
     for (unsigned round = 1; round <= ROUNDS; round++) {
         uint64_t now_ms = start_ms + (uint64_t)(round + 1) * HOUR_MS;
 
-        conf.convert_bytes = round < 10 ? 1u << (round + 4) : 0;
+        /* The count of flushes varies. At one row each, they cannot finish a table in the first round. */
+        conf.convert_bytes = round <= 3 ? 1 : round < 10 ? 1u << (round + 4) : 0;
         open_store(PROTOCOL_SORTED_RUNS - (round < 3));
         for (unsigned i = 0; i < KEYS / 3; i++)
             change_row(&r, now_ms - HOUR_MS);
