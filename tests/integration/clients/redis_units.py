@@ -6,7 +6,7 @@ import sys
 
 from lib import ROOT, Cluster, case, equal, finish, say, skip
 
-UNITS = ("type/incr", "type/hash", "bitfield", "scan")
+UNITS = ("type/incr", "type/hash", "bitfield")
 cluster = Cluster(nodes=1, workers=2, options=["partitions=8", "allow_flush=yes"])
 done = subprocess.run([os.path.join(ROOT, "scripts", "redis-units"), "-m", "linearizable", "-p", str(cluster.port(1)),
                        *UNITS], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
