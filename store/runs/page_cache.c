@@ -5,7 +5,7 @@
 #include <stdlib.h>
 #include <sys/mman.h>
 
-enum { LINE_PAGES = 12, WAYS = 2, HUGE_PAGE = 2 << 20 };
+enum { LINE_PAGES = 12, WAYS = 2, HUGE_PAGE = 2 << 20, HUGE_FROM_LINES = 8192 };
 
 /* Consecutive ids share one of the CPU's cache lines. */
 struct line {
@@ -18,6 +18,7 @@ struct set {
 };
 
 static _Thread_local struct set *sets;
+static _Thread_local uint64_t added_lines;
 static pthread_key_t memory_key;
 static int key_error;
 
@@ -38,8 +39,14 @@ static struct set *allocate(void)
         return NULL;
     }
     memory += -(uintptr_t)memory % HUGE_PAGE;
-    madvise(memory, PAGE_CACHE_BYTES, MADV_HUGEPAGE); /* small pages do where there are none */
     return (void *)memory;
+}
+
+/* A large cache misses the TLB. It starts again in huge pages, where the kernel has them. */
+static void use_huge_pages(void)
+{
+    if (madvise(sets, PAGE_CACHE_BYTES, MADV_HUGEPAGE) == 0)
+        madvise(sets, PAGE_CACHE_BYTES, MADV_DONTNEED);
 }
 
 static struct set *set_of(uint64_t file, uint64_t id)
@@ -66,10 +73,13 @@ uint32_t *page_cache_entry(uint64_t file, uint64_t id)
     if (ways[0].file != file || ways[0].group != group) {
         struct line other = ways[1];
 
+        if (other.file != file || other.group != group) {
+            other = (struct line){.file = file, .group = group};
+            if (++added_lines == HUGE_FROM_LINES)
+                use_huge_pages();
+        }
         ways[1] = ways[0];
-        ways[0] = other.file == file && other.group == group
-                      ? other
-                      : (struct line){.file = file, .group = group};
+        ways[0] = other;
     }
     return &ways[0].pages[id % LINE_PAGES];
 }
