@@ -35,8 +35,7 @@ CFLAGS   ?= $(OPTIMIZE) $(DEBUG_INFO)
 WERROR   ?=
 WARN     := -Wall -Wextra $(if $(filter-out 0,$(WERROR)),-Werror) -Wshadow -Wstrict-prototypes -Wmissing-prototypes -Wvla
 ifneq ($(SAN),)
-# Sanitizers cause false warnings, so WERROR applies only to the ordinary build.
-MODE_CFLAGS  := -fsanitize=$(SAN) -fno-sanitize-recover=all -Wno-error
+MODE_CFLAGS  := -fsanitize=$(SAN) -fno-sanitize-recover=all
 MODE_LDFLAGS := -fsanitize=$(SAN)
 else
 # The worker is optimised across files; LTO= turns that off. Objects keep their machine code as well,
