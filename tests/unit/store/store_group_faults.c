@@ -9,6 +9,7 @@
 #include <stdatomic.h>
 #include <sys/statvfs.h>
 #include <sys/syscall.h>
+#include <sys/uio.h>
 #include <sys/wait.h>
 
 enum { DISK_BYTES = 1 << 30 };
@@ -48,6 +49,16 @@ ssize_t pwrite(int fd, const void *data, size_t len, off_t offset)
         return -1;
     }
     return syscall(SYS_pwrite64, fd, data, len, offset);
+}
+
+/* LMDB writes adjacent pages with this call. If it passed, the write of the meta page would be the first to fail. */
+ssize_t writev(int fd, const struct iovec *pieces, int count)
+{
+    if ((rows_full || no_growth) && fd_is(fd, "data.mdb")) {
+        errno = ENOSPC;
+        return -1;
+    }
+    return syscall(SYS_writev, fd, pieces, count);
 }
 
 static void flip(const char *path, uint64_t offset, int bit)
