@@ -63,6 +63,7 @@ struct group_host {
 
     /* The store's written_bytes when the heap was last trimmed, and when that was last considered. */
     uint64_t trimmed_bytes, checked_bytes, checked_us;
+    uint64_t trimmed_memory_bytes; /* what the store still held when the heap was trimmed */
 
     uint64_t random[RANDOM_WORDS];
     uint32_t random_left;
@@ -537,13 +538,16 @@ static void trim_heap(struct group_host *h, uint64_t now_us)
     group_store_stats(h->store, &stats);
     uint64_t busy_ms = group_set_busy_until_ms(h->set);
     bool after_large_request = busy_ms > h->trimmed_busy_ms && busy_ms < now_us / 1000;
+    bool after_last_flush = stats.memory_bytes < h->trimmed_memory_bytes / 4 * 3;
 
-    if ((after_large_request || stats.written_bytes >= h->trimmed_bytes + BURST_BYTES) &&
+    if ((after_large_request || after_last_flush ||
+         stats.written_bytes >= h->trimmed_bytes + BURST_BYTES) &&
         stats.written_bytes < h->checked_bytes + QUIET_BYTES) {
         /* Returning a gigabyte takes longer than an election timeout. */
         group_set_expect_pause(h->set);
         h->trimmed_busy_ms = group_set_busy_until_ms(h->set);
         h->trimmed_bytes = stats.written_bytes;
+        h->trimmed_memory_bytes = after_last_flush ? 0 : stats.memory_bytes;
         malloc_trim(0);
     }
     h->checked_bytes = stats.written_bytes;
