@@ -6,13 +6,13 @@
 #include "store/group/disk_btree.h"
 
 enum {
-    RUNS_TXNS = 4,       /* of a step, because a sync of the log may wait for a whole transaction */
-    CONVERTED_STEPS = 2, /* the conversion must outrun the B-tree's growth */
+    RUNS_TXN_BYTES = 512 << 10, /* a sync of the log may wait for this much */
+    CONVERTED_STEPS = 2,        /* the conversion must outrun the B-tree's growth */
 };
 
 struct runs_options disk_flush_runs_options(const struct disk_flush_limits *limits)
 {
-    return (struct runs_options){.txn_bytes = limits->step_bytes / RUNS_TXNS + 1,
+    return (struct runs_options){.txn_bytes = min_u64(limits->step_bytes, RUNS_TXN_BYTES),
                                  .batch_bytes = limits->step_bytes,
                                  .space = limits->space};
 }

@@ -8,7 +8,7 @@
 enum {
     CACHE_SHARE = 4,    /* of the memory is for the log caches; the rest is for the tables */
     FLOOR_SHARE = 32,   /* of a budget is open to each replica, whatever the others use */
-    TXN_SHARE = 16,     /* of the memory bounds a transaction of a flush */
+    TXN_SHARE = 8,      /* of the memory bounds a transaction of a flush */
     ALL_TXNS_SHARE = 8, /* likewise for one transaction of each replica together */
     TXN_MIN = 1 << 20,  /* unless that is more than TXN_SHARE */
     SHARD_TXN_MIN = 256 << 10,
