@@ -246,8 +246,7 @@ def a_failover_invalidates_everything_and_tracking_goes_on():
     first, second = others(leader)
     with Tracker(first) as reader, Tracker(second, "BCAST") as listener, connect(cluster, second) as writer:
         reader("GET", "f")
-        for pid in (cluster.supervisor(leader), *cluster.children(leader).values()):
-            kill(pid)
+        cluster.run("kill", leader)
         reader.until(EVERYTHING)
         listener.until(EVERYTHING)
         reader("GET", "f")
