@@ -3,6 +3,7 @@
 may fail, none that was acknowledged may be lost. Prints how long the longest gap between successes
 was, and latencies before and during; asserts nothing about them. OUTAGE_SECONDS, OUTAGE_RATE and
 OUTAGE_NODE (who is asked: 1) change the run."""
+import contextlib
 import os
 import select
 import signal
@@ -133,7 +134,8 @@ def no_write_fails_when_a_node_is_killed():
     # Not by scripts/cluster, which waits until it is gone: the load must not wait for that.
     def strike(cluster):
         for pid in [cluster.supervisor(VICTIM), *cluster.children(VICTIM).values()]:
-            kill(pid, signal.SIGKILL)
+            with contextlib.suppress(ProcessLookupError):  # a child exits when it loses its supervisor
+                kill(pid, signal.SIGKILL)
     def heal(cluster):
         starting[:] = [subprocess.Popen([os.path.join(ROOT, "scripts", "cluster"), "start", "-d", cluster.dir,
                                          str(VICTIM)])]
