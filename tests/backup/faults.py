@@ -132,11 +132,7 @@ def a_partial_backup_says_so_and_a_forced_recovery_after_a_restore_starts_a_new_
     three.run("kill", 3)
     tool(three.port(1), "backup", "--allow-partial", "--retry-for", "1s", path("partial"), says="1 is left out")
     tool(1, "backup", "--verify", path("partial"), says="this backup is partial")
-
-    def recovers() -> bool:
-        return bool(three.clockwise(1, "force-recover")[0] == 0 and
-                    three.clockwise(1, "force-recover", "commit", three.admin(1, "force-recover")["plan"])[0] == 0)
-    eventually("the recovery", recovers)
+    three.force_recover(1)
     assert revision(three.port(1), 1) >> 46 > before >> 46 > 0
     three.destroy()
 

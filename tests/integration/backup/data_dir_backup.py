@@ -7,7 +7,7 @@ import shutil
 import threading
 from pathlib import Path
 
-from lib import Cluster, Error, alive, case, equal, eventually, finish, kill
+from lib import Cluster, Error, alive, case, equal, eventually, finish, kill_together
 from lib_backup import call, connect, contents, path, run, same, shard, siblings, tool, write
 
 OPTIONS = ["partitions=8", "databases=4", "request_timeout=60s"]
@@ -37,9 +37,7 @@ def files():
 
 def crash():
     processes = [source.supervisor(1), *source.children(1).values()]
-    for pid in processes:
-        with contextlib.suppress(ProcessLookupError):
-            kill(pid)
+    kill_together(processes)
     eventually("the node is gone", lambda: not any(map(alive, processes)))
 
 

@@ -2,19 +2,16 @@
 import atexit
 import contextlib
 import os
-import re
 import shutil
 import subprocess
 import tempfile
 import threading
 from typing import Any, Iterator, Sequence
 
-from lib import BUILD, Error, Redis, cluster_at, equal, eventually
+from lib import BUILD, TRANSIENT, Error, Redis, cluster_at, equal, eventually
 
 Command = Sequence[Any]
 MARKER = "clockwise:restore-in-progress"
-TRANSIENT = ("CLUSTERDOWN", "UNKNOWN", "TIMEOUT", "NOQUORUM", "BUSY", "TRYAGAIN")
-AFTER_SPLIT = re.compile("has just been sharded|shards has just changed")  # these errors name their own cause
 
 ROOT = tempfile.mkdtemp(prefix="cw-backup-")
 atexit.register(shutil.rmtree, ROOT, ignore_errors=True)
@@ -59,8 +56,8 @@ def run(port: int, database: int, commands: Sequence[Command]) -> list[Any]:
         with connect(port, database) as client:
             replies = client.pipeline(commands)
         errors = [r for r in replies if isinstance(r, Error) and str(r).startswith(TRANSIENT)]
-        if unexplained := [error for error in errors if not AFTER_SPLIT.search(str(error))]:
-            cluster_at(port).require_fault(unexplained[0])
+        for error in set(map(str, errors)):
+            cluster_at(port).require_fault(error)
         return [] if errors else [replies]
     replies: list[Any] = eventually(f"replies from database {database}", attempt)[0]
     return replies

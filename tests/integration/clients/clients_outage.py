@@ -8,7 +8,7 @@ import subprocess
 import time
 
 from lib_npm import LIBRARIES, install, start, usable
-from lib import Cluster, alive, case, equal, eventually, finish, kill
+from lib import Cluster, alive, case, equal, eventually, finish, kill_together
 
 VICTIM = 3
 SECONDS = {signal.SIGTERM: 5, signal.SIGKILL: 8, signal.SIGSTOP: 10}  # until gossip is sure of a lost node, and everybody knows
@@ -26,8 +26,7 @@ def outage(number):
         for child in children.values():
             equal(child.stdout.readline().strip(), "going")
         time.sleep(1)
-        for pid in pids:
-            kill(pid, number)
+        kill_together(pids, number)
         time.sleep(SECONDS[number])
         for child in children.values():
             child.stdin.close()
@@ -38,8 +37,7 @@ def outage(number):
         for child in children.values():
             child.kill()
         if number == signal.SIGSTOP:
-            for pid in pids:
-                kill(pid, signal.SIGCONT)
+            kill_together(pids, signal.SIGCONT)
         else:
             eventually("the node has exited", lambda: not any(map(alive, pids)))
             cluster.run("start", VICTIM)

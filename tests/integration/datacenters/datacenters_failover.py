@@ -31,9 +31,8 @@ def says(k, status, reason, *words):
 
 
 def fail_over(k, *words):
-    plan = says(k, 0, "FAILOVER", "force-recover", *words)
-    status, text = cluster.clockwise(k, "force-recover", *words, "commit", plan.split()[-1])
-    assert status == 0 or "not yet confirmed" in text, text
+    says(k, 0, "FAILOVER", "force-recover", *words)
+    cluster.force_recover(k, *words)
 
 
 def await_standbys():

@@ -2,7 +2,6 @@
 """READONLY, max-staleness, CW.TOKEN and CW.AFTER in a cluster with one data centre."""
 import base64
 import contextlib
-import json
 import time
 
 from lib import Cluster, Error, case, equal, eventually, finish
@@ -193,13 +192,7 @@ def a_token_from_before_a_forced_recovery_is_refused():
     token = write(1, PLAIN, "SET", "k", 2)
     for k in (2, 3):
         cluster.run("kill", k)
-
-    def recover():
-        status, text = cluster.clockwise(1, "--json", "force-recover", PLAIN)
-        if status == 0:
-            cluster.clockwise(1, "force-recover", PLAIN, "commit", json.loads(text)["plan"])
-        return any(group["database"] == PLAIN and group["era"] > 1 for group in cluster.dump(1)["groups"])
-    eventually("a new era", recover)
+    cluster.force_recover(1, PLAIN)
     fresh = write(1, PLAIN, "SET", "k", 3)
     with connect(1) as client:
         assert refusal(client, "CW.AFTER", token).startswith("BADTOKEN the token is from before a forced recovery")

@@ -101,10 +101,10 @@ def the_loss_of_the_home_loses_no_write_of_a_stretched_database():
 
 @case
 def a_non_voting_replica_restarts_its_database():
-    plan = eventually("a plan", lambda: cluster.admin(3, "force-recover"))
+    plan = cluster.recovery_plan(3)
     equal([(g["database"], g["empty"]) for g in plan["groups"]], [(COPIED, False)])
     assert plan["groups"][0]["survivor"] in ("node5", "node6"), plan
-    cluster.admin(3, "force-recover", "commit", plan["plan"])
+    cluster.force_recover(3)
     equal(retry(4, COPIED, "GET", "copied"), b"yes")
 
 

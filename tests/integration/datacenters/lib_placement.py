@@ -32,14 +32,6 @@ class PlacedCluster(Cluster):
             r("SELECT", database)
             return r(*words)
 
-    def retry(self, k, database, *words):
-        def answer():
-            try:
-                return self.call(k, database, *words)
-            except Error as error:
-                raise NoAnswer(error) from error
-        return eventually(f"node {k} answers {words}", answer)
-
     def layout(self, database, shard=0):
         """{data centre: its replicas' roles}, by their own words: "L" leads, "v" votes, "n" does not."""
         found = {}

@@ -3,7 +3,6 @@
 docs/coordination.md."""
 import atexit
 import base64
-import contextlib
 import json
 import os
 import pty
@@ -437,14 +436,7 @@ def tokens_keep_rising_after_a_forced_recovery_that_loses_a_grant():
     for k in others(survivor):
         cluster.run("kill", k)
     cluster.run("start", survivor, "--no-wait")
-
-    def recover():
-        with contextlib.suppress(AssertionError):
-            cluster.admin(survivor, "force-recover", 1, "commit", cluster.admin(survivor, "force-recover", 1)["plan"])
-        return cluster.admin(survivor, "status")["groups"][0].get("era", 0) > era
-
-    era = cluster.dump(other)["groups"][0]["era"]
-    eventually("a new era", recover)
+    cluster.force_recover(survivor, 1)
     with connect(cluster, survivor) as r:
         refused(r, "NOLEASE", "CW.LEASE", "RENEW", lease)
         refused(r, "COMPACTED", "CW.CHANGES", token)

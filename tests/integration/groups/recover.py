@@ -1,26 +1,15 @@
 #!/usr/bin/env python3
 """clockwise cluster force-recover: its plan, its refusals, and the return of members of the old era."""
-import json
 import shutil
 
-from lib import Cluster, Error, case, equal, eventually, finish
+from lib import Cluster, case, equal, eventually, finish
 
 FAST = ["partitions=8", "databases=3", "r=1", "w=1", "suspicion_timeout=1s", "probe_interval=200ms"]
 cluster = Cluster(nodes=3, workers=2, options=FAST)
 
 
 def call(k, *command):
-    """Run an idempotent command in database 1, until it gets an answer."""
-    def attempt():
-        try:
-            with cluster.redis(k) as r:
-                r("SELECT", 1)
-                return [r(*command)]
-        except Error as error:
-            if not str(error).startswith(("CLUSTERDOWN", "UNKNOWN")):
-                raise
-        return None
-    return eventually(f"an answer to {command}", attempt)[0]
+    return cluster.retry(k, 1, *command)
 
 
 def status_when(k, what, wanted):
@@ -44,22 +33,7 @@ def refused(k, reason, *words):
 
 
 def plan(k, *words):
-    def attempt():
-        status, text = cluster.clockwise(k, "--json", "force-recover", *words)
-        return status == 0 and json.loads(text)
-    return eventually("a plan", attempt)
-
-
-def recover(k, era, *words):
-    """Plan and commit. On a busy machine a plan may lapse, or the commit may return before the groups serve."""
-    databases = [g["database"] for g in plan(k, *words)["groups"]]
-
-    def attempt():
-        status, text = cluster.clockwise(k, "--json", "force-recover", *words)
-        if status == 0 and cluster.clockwise(k, "force-recover", *words, "commit", json.loads(text)["plan"])[0] == 0:
-            return True
-        return all(g.get("era", 0) >= era for g in cluster.admin(k, "status")["groups"] if g["database"] in databases)
-    eventually(f"era {era}", attempt)
+    return cluster.recovery_plan(k, *words)
 
 
 def replica(k):
@@ -108,7 +82,7 @@ def a_plan_holds_only_for_its_own_arguments():
 
 @case
 def the_survivor_serves_what_it_had():
-    recover(1, 2, 1)
+    cluster.force_recover(1, 1)
     equal(call(1, "MGET", "kept", "lost"), [b"old", None])
     call(1, "SET", "new", "era 2")
 
@@ -148,7 +122,7 @@ def any_node_recovers_from_the_most_advanced_survivor_in_a_later_era():
     made = eventually("node 3 sees node 2", lambda: "node2" not in (p := plan(3))["must_be_stopped"] and p)
     equal((made["era"], [g["survivor"] for g in made["groups"]]), (3, ["node2", "node2"]))
     refused(3, "the new era must be above 2", "era", 2)
-    recover(3, 3)
+    cluster.force_recover(3)
     equal(call(3, "MGET", "kept", "new"), [b"old", b"era 2"])
 
 
@@ -170,7 +144,7 @@ def a_single_node_that_runs_on_a_copy_says_that_it_needs_recovery():
     equal(status["verdict"], "UNAVAILABLE")  # although the write may only be in the log
     reasons = "; ".join(status["reasons"])
     assert "force-recover" in reasons and "after a restore" in reasons, reasons
-    recover(1, 2)
+    cluster.force_recover(1)
     equal(call(1, "GET", "kept"), b"copied")
 
 

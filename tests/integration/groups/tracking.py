@@ -1,12 +1,21 @@
 #!/usr/bin/env python3
-"""CLIENT TRACKING through real nodes. A failover on a busy machine may add a null invalidation at any time."""
+"""CLIENT TRACKING through real nodes."""
 import subprocess
+import time
 
 from lib import BUILD, Cluster, Error, Redis, case, equal, eventually, finish, kill
-from lib_failover import OPTIONS, connect, healthy_leader, others
+from lib_failover import NODES, OPTIONS, connect, healthy_leader, others
 
 cluster = Cluster(nodes=3, workers=2, options=(*OPTIONS, "allow_flush=yes", "total_output=16mb"))
 EVERYTHING = None
+CONFIRM_S = 1  # a worker waits at least this long for a silent leader before it invalidates everything
+INTERRUPTIONS = ("group_elections_won", "group_step_downs", "group_resends", "group_messages_dropped",
+                 "peer_link_downs", "out_of_touch")
+
+
+def interruptions():
+    """The counts of the events after which a worker may have missed a change."""
+    return [worker["counters"][name] for k in NODES for worker in cluster.dump(k)["workers"] for name in INTERRUPTIONS]
 
 
 class Tracker(Redis):
@@ -15,6 +24,7 @@ class Tracker(Redis):
     def __init__(self, k, *options, database=1, worker=None, hello=()):
         super().__init__(cluster.port(k) + (0 if worker is None else 1 + worker), timeout=90)
         self.invalidated = []
+        self.started, self.interruptions = time.monotonic(), interruptions()
         self("HELLO", 3, *hello)
         equal(self.pipeline([("SELECT", database), ("CLIENT", "TRACKING", "ON", *options)]), ["OK", "OK"])
 
@@ -27,11 +37,18 @@ class Tracker(Redis):
             self.take_push()
         return super().read()
 
+    def require_interruption(self):
+        """Call it for a null invalidation that no flush explains."""
+        if time.monotonic() < self.started + CONFIRM_S:
+            eventually("an event explains the null invalidation", lambda: interruptions() != self.interruptions, 10)
+
     def until(self, key):
         """Wait until the key is invalidated. Returns all that has been so far."""
         while key not in self.invalidated and EVERYTHING not in self.invalidated:
             self.take_push()
         found, self.invalidated = self.invalidated, []
+        if key not in found:
+            self.require_interruption()
         return found
 
 
@@ -52,7 +69,7 @@ def every_kind_of_change_through_another_node_invalidates():
             reader("PING")
             reader.invalidated = [key for key in reader.invalidated if key is EVERYTHING]
             writer.pipeline(change)
-            reader.until(b"k")
+            reader.until(EVERYTHING if change == [("FLUSHDB",)] else b"k")
         writer("SET", "expiring", 1, "PX", 300)
         if reader("GET", "expiring"):
             reader.until(b"expiring")
@@ -147,7 +164,10 @@ def a_target_on_another_worker_gets_the_invalidations_until_it_has_gone():
         with Tracker(1, "REDIRECT", number, worker=1) as reader:
             reader("GET", "r")
             writer("SET", "r", 1)
-            assert target.read() in ([b"message", b"__redis__:invalidate", keys] for keys in ([b"r"], EVERYTHING))
+            message = target.read()
+            if message != [b"message", b"__redis__:invalidate", [b"r"]]:
+                equal(message, [b"message", b"__redis__:invalidate", EVERYTHING])
+                reader.require_interruption()
             equal(reader("CLIENT", "KILL", "ID", number), 1)
             reader("GET", "r")
             writer("SET", "r", 2)
@@ -168,6 +188,7 @@ def in_database_0_an_invalidation_follows_each_read():
                 assert b"z" not in reader.invalidated
                 reader("PING")
                 assert {b"z", EVERYTHING} & set(reader.invalidated), commands
+                reader.until(b"z")
 
 
 @case

@@ -22,6 +22,10 @@ SANITIZED = re.search("address|thread", os.path.basename(os.path.normpath(BUILD)
 PATIENCE_S = 120
 RECOVERY_S = 30  # a fault explains failed requests for so long
 PATIENT = "cluster.request_timeout=10s"  # a machine that is busy with other tests may stand still for seconds
+TRANSIENT = ("CLUSTERDOWN", "UNKNOWN", "TIMEOUT", "NOQUORUM", "BUSY", "TRYAGAIN")
+# These errors need no other evidence of their cause.
+NAMES_ITS_CAUSE = re.compile("has just been sharded|shards has just changed|after a forced recovery|is joining|"
+                             "is not bootstrapped yet|does not know the version of every member yet")
 
 # A test may freeze a process for longer than the default, and expects to find it again.
 SLOW_WATCHDOG = "node.watchdog_timeout=60s"
@@ -305,6 +309,8 @@ class Cluster:
             words += ["-o", option]
         self.run(*words)
         self.await_connected(nodes)
+        # That counter also counts a worker's start and its first links.
+        self.known_faults |= {fault for fault in self.faults() if "out_of_touch" in fault}
 
     def run(self, verb, *words):
         """scripts/cluster VERB WORDS. It returns when the workers of a new node serve. This also waits for the
@@ -463,16 +469,17 @@ class Cluster:
         equal(done.returncode, 0, f"clockwise database shard: {done.stderr.strip()}: exit status")
 
     def faults(self):
-        """What the nodes show of restarts, joins and broken links. Each further event adds an element.
-        A new leader alone is no fault, because requests wait for it."""
+        """What the nodes show of restarts, joins, broken links, stalls and slow disks. Each further event adds an
+        element. A new leader alone is no fault, because requests wait for it."""
         found = set()
         for k in filter(self.starts, range(1, self.capacity + 1)):
             starts = self.starts(k)
             if starts > 1 or k > self.count:
                 found.add((k, starts))
             with contextlib.suppress(NoAnswer, subprocess.CalledProcessError):
-                found |= {(k, starts, i, downs) for i, worker in enumerate(self.dump(k)["workers"])
-                          if (downs := worker.get("counters", {}).get("peer_link_downs"))}
+                dump = self.dump(k)
+                for i, process in enumerate([*dump["workers"], dump.get("gossip") or {}]):
+                    found |= {(k, starts, i, *event) for event in fault_counts(process.get("counters", {}))}
         return found
 
     def require_fault(self, failure):
@@ -482,7 +489,51 @@ class Cluster:
                 self.known_faults |= new
                 self.recovery_ends = time.monotonic() + RECOVERY_S
             return time.monotonic() < self.recovery_ends
-        eventually(f"a restart, a join or a broken link explains: {failure}", is_recovering, 10)
+        if not NAMES_ITS_CAUSE.search(str(failure)):
+            eventually(f"a restart, a join, a broken link or a stall explains: {failure}", is_recovering, 10)
+
+    def retry(self, k, database, *words):
+        """The reply to an idempotent command. After a fault, it repeats the command."""
+        def attempt():
+            try:
+                with self.redis(k, timeout=PATIENCE_S) as r:
+                    r("SELECT", database)
+                    return [r(*words)]
+            except Error as error:
+                if not str(error).startswith(TRANSIENT):
+                    raise
+                self.require_fault(error)
+                raise NoAnswer(error) from error
+        return eventually(f"node {k} answers {words[0]}", attempt)[0]
+
+    def recovery_plan(self, k, *words, wanted=bool):
+        """Wait until force-recover WORDS shows a wanted plan. The node may not know yet which members are down."""
+        def attempt():
+            if not wanted(plan := self.admin(k, "force-recover", *words)):
+                raise NoAnswer(plan)
+            return plan
+        return eventually("a plan to recover", attempt)
+
+    def force_recover(self, k, *words, wanted=bool):
+        """Commit a wanted plan. It commits again only if the plan has changed, or a node shows a new fault."""
+        faults, plan = self.faults(), self.recovery_plan(k, *words, wanted=wanted)
+        status, text = self.clockwise(k, "force-recover", *words, "commit", plan["plan"])
+
+        def has_begun(group):
+            return any((r["database"], r["shard"]) == (group["database"], group["shard"]) and r["era"] >= plan["era"]
+                       for r in self.dump(int(group["survivor"].removeprefix("node")))["groups"])
+
+        def is_done():
+            nonlocal faults, plan
+            waiting = [group for group in plan["groups"] if not has_begun(group)]
+            if waiting:
+                now, other = self.faults(), self.admin(k, "force-recover", *words)
+                if group_ids(other["groups"]) == group_ids(waiting) and (other["plan"] != plan["plan"] or now - faults):
+                    faults, plan = now, other
+                    self.clockwise(k, "force-recover", *words, "commit", plan["plan"])
+            return not waiting
+        if status != 0:
+            eventually(f"the recovery begins after: {text.strip()}", is_done)
 
     def write(self, k, value, numbers):
         """SET key:N to value:N through a node. After a fault, it repeats the writes that have failed."""
@@ -506,6 +557,19 @@ class Cluster:
         return json.loads(done.stdout)
 
 
+def fault_counts(counters):
+    """Pairs of a name and a number that rises with each such fault of one process."""
+    names = ("peer_link_downs", "out_of_touch", "gossip_own_pauses", "gossip_suspicions")
+    counts = {name: counters.get(name, 0) for name in names}
+    if counters.get("store_slow"):
+        counts["slow syncs"] = counters["store_journal_syncs"] + counters.get("group_log_syncs", 0)
+    return [(name, count) for name, count in counts.items() if count > 0]
+
+
+def group_ids(groups):
+    return {(group["database"], group["shard"]) for group in groups}
+
+
 def cluster_at(port):
     """The cluster that has this client port."""
     return next(c for c in _clusters for k in range(1, c.capacity + 1) if 0 <= port - c.port(k) <= c.workers)
@@ -523,3 +587,10 @@ def alive(pid):
 
 def kill(pid, number=signal.SIGKILL):
     os.kill(pid, number)
+
+
+def kill_together(pids, number=signal.SIGKILL):
+    """A child exits when it loses its supervisor, so it may be gone before its own signal."""
+    for pid in pids:
+        with contextlib.suppress(ProcessLookupError):
+            kill(pid, number)

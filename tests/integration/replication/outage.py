@@ -3,7 +3,6 @@
 may fail, none that was acknowledged may be lost. Prints how long the longest gap between successes
 was, and latencies before and during; asserts nothing about them. OUTAGE_SECONDS, OUTAGE_RATE and
 OUTAGE_NODE (who is asked: 1) change the run."""
-import contextlib
 import os
 import select
 import signal
@@ -11,7 +10,7 @@ import socket
 import subprocess
 import time
 
-from lib import ROOT, Cluster, Redis, case, equal, eventually, finish, kill
+from lib import ROOT, Cluster, Redis, case, equal, eventually, finish, kill, kill_together
 
 RATE = int(os.environ.get("OUTAGE_RATE", "2000"))
 SECONDS = float(os.environ.get("OUTAGE_SECONDS", "6"))
@@ -133,9 +132,7 @@ VICTIM = ASKED % 3 + 1
 def no_write_fails_when_a_node_is_killed():
     # Not by scripts/cluster, which waits until it is gone: the load must not wait for that.
     def strike(cluster):
-        for pid in [cluster.supervisor(VICTIM), *cluster.children(VICTIM).values()]:
-            with contextlib.suppress(ProcessLookupError):  # a child exits when it loses its supervisor
-                kill(pid, signal.SIGKILL)
+        kill_together([cluster.supervisor(VICTIM), *cluster.children(VICTIM).values()])
     def heal(cluster):
         starting[:] = [subprocess.Popen([os.path.join(ROOT, "scripts", "cluster"), "start", "-d", cluster.dir,
                                          str(VICTIM)])]

@@ -2,10 +2,9 @@
 import os
 import subprocess
 
-from lib import BUILD, PATIENCE_S, Error, eventually
+from lib import BUILD, PATIENCE_S, eventually
 
 FAST = ["r=1", "w=1", "suspicion_timeout=1s", "probe_interval=200ms"]
-MAY_PASS = ("CLUSTERDOWN", "UNKNOWN", "TRYAGAIN", "TIMEOUT")
 
 
 def tool_command(cluster, k, *words):
@@ -28,17 +27,7 @@ def finish_sharding(cluster, k, *words):
 
 
 def call(cluster, k, database, *command):
-    """Run an idempotent command until it gets an answer."""
-    def attempt():
-        try:
-            with cluster.redis(k) as r:
-                r("SELECT", database)
-                return [r(*command)]
-        except Error as error:
-            if not str(error).startswith(MAY_PASS):
-                raise
-        return None
-    return eventually(f"an answer to {command[0]}", attempt)[0]
+    return cluster.retry(k, database, *command)
 
 
 def shard_map(cluster, k):

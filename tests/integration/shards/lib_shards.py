@@ -26,12 +26,7 @@ def refused(client: Redis, part: str, *words: Any) -> None:
 
 def shard(cluster: Cluster, database: int, count: int, *options: str) -> None:
     """Shard a database, and wait until every worker knows it."""
-    with connect(cluster, 1, database) as client:
-        def done() -> bool:
-            reply = outcome(client, "CW.SHARD", count, *options)
-            assert reply == "OK" or str(reply).startswith(("CLUSTERDOWN", "UNKNOWN", "TRYAGAIN")), reply
-            return bool(reply == "OK")
-        eventually(f"database {database} is sharded", done)
+    equal(cluster.retry(1, database, "CW.SHARD", count, *options), "OK")
     for k, worker in itertools.product(range(1, cluster.count + 1), range(cluster.workers)):
         with connect(cluster, k, database, worker) as client:
             eventually(f"node {k} knows the shards", lambda: client("CW.SHARD")[0] == count)

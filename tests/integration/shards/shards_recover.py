@@ -1,6 +1,5 @@
 #!/usr/bin/env python3
 """clockwise cluster force-recover on a sharded database."""
-import json
 import os
 import shutil
 
@@ -12,21 +11,11 @@ KEYS = [f"key:{i}" for i in range(32)]
 SCRIPT = "return redis.call('get', KEYS[1])"
 
 
-def plan(*options):
+def plan():
     def attempt():
-        status, text = cluster.clockwise(1, *options, "force-recover")
+        status, text = cluster.clockwise(1, "force-recover")
         return status == 0 and text
     return eventually("a plan", attempt)
-
-
-def recover(era):
-    """On a busy machine a plan may lapse, or the commit may return before the groups serve."""
-    def attempt():
-        status, text = cluster.clockwise(1, "--json", "force-recover")
-        if status == 0:
-            cluster.clockwise(1, "force-recover", "commit", json.loads(text)["plan"])
-        return all(r["era"] >= era and r["role"] == "leader" for r in replicas(cluster, 1, 1))
-    eventually(f"era {era}", attempt)
 
 
 def await_copies():
@@ -57,18 +46,12 @@ def only_the_shard_without_a_majority_is_recovered():
         lose_replica(k, 2)
     for k in (2, 3):
         cluster.run("start", k)
-    made = eventually("one shard is planned", lambda: len((p := json.loads(plan("--json")))["groups"]) == 1 and p)
+    made = cluster.recovery_plan(1, wanted=lambda p: len(p["groups"]) == 1)
     equal([(g["database"], g["shard"], g["survivor"], g["empty"]) for g in made["groups"]], [(1, 2, "node1", False)])
     equal((made["may_be_half_applied"], made["next_steps"]), ([1], []))
     text = eventually("the same as text", lambda: "of shard 2 of database 1\n" in (got := plan()) and got)
     assert "across shards of database 1 may be left half applied" in text, text
-
-    def recovered():
-        status, text = cluster.clockwise(1, "--json", "force-recover")
-        if status == 0 and len(json.loads(text)["groups"]) == 1:
-            cluster.clockwise(1, "force-recover", "commit", json.loads(text)["plan"])
-        return any(r["era"] >= made["era"] for r in replicas(cluster, 1, 1))
-    eventually("the shard is recovered", recovered)
+    cluster.force_recover(1, wanted=lambda p: len(p["groups"]) == 1)
     equal(call(cluster, 2, 1, "MGET", *KEYS), [key.encode() for key in KEYS])
     equal([r["shard"] for r in replicas(cluster, 1, 1) if r["era"] >= made["era"]], [2])
     await_copies()
@@ -84,11 +67,11 @@ def recover_without(shard):
         cluster.run("kill", k)
     lose_replica(1, shard)
     cluster.run("start", 1)
-    made = json.loads(plan("--json"))
+    made = cluster.recovery_plan(1, wanted=lambda p: len(p["groups"]) == 4)
     equal([(g["shard"], g["empty"]) for g in made["groups"]], [(i, i == shard) for i in range(4)])
     equal(made["next_steps"], ["clockwise database shard 1 4"])
     assert f"shard {shard} of database 1 will be EMPTY" in plan()
-    recover(made["era"])
+    cluster.force_recover(1)
     equal(call(cluster, 1, 1, "MGET", *KEYS).count(None), lost)
     finish_sharding(cluster, 1, 1, 4)
     values = [call(cluster, 1, 1, "EVALSHA", sha, 1, key) for key in KEYS]

@@ -2,7 +2,7 @@
 """Faults during the copy of a split. Each leaves it done or undone, with all data, and the space comes back."""
 import subprocess
 
-from lib import Error, alive, case, equal, eventually, finish, kill
+from lib import Error, alive, case, equal, eventually, finish, kill, kill_together
 from lib_failover import NODES
 from lib_shard_admin import tool_command
 from lib_split import Scene, scene
@@ -82,8 +82,7 @@ def kill_all(s: Scene) -> None:
     """All processes get the signal before any node can react."""
     pids = [pid for k in NODES for pid in (*s.cluster.children(k).values(), s.cluster.supervisor(k))]
     s.victims.update(NODES)
-    for pid in pids:
-        kill(pid)
+    kill_together(pids)
     eventually("all processes have exited", lambda: not any(map(alive, pids)))
     for k in NODES:
         s.cluster.run("start", k)

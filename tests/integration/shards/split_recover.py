@@ -2,11 +2,10 @@
 """Forced recoveries from replicas that have missed a split, or some transactions across shards.
 
 Node 3 is stopped while the others work. A shard then loses its replicas on those, so that only node 3's is left."""
-import json
 import os
 import shutil
 
-from lib import Cluster, Error, case, equal, eventually, finish
+from lib import Cluster, Error, case, equal, eventually, finish, group_ids
 from lib_shard_admin import FAST, call, finish_sharding, replicas
 
 cluster = Cluster(nodes=3, workers=1, options=[*FAST, "partitions=8", "databases=4"])
@@ -64,14 +63,7 @@ def recover(lost):
             shutil.rmtree(os.path.join(cluster.data_dir(k), "groups", str(database + 16 * shard)))
     for k in (1, 2, 3):
         cluster.run("start", k)
-
-    def attempt():
-        status, text = cluster.clockwise(1, "--json", "force-recover")
-        if status == 0 and {(g["database"], g["shard"]) for g in json.loads(text)["groups"]} <= lost:
-            cluster.clockwise(1, "force-recover", "commit", json.loads(text)["plan"])
-        return all(any(r["shard"] == shard and r["role"] == "leader"
-                       for k in (1, 2, 3) for r in replicas(cluster, k, database)) for database, shard in lost)
-    eventually("the shards are recovered", attempt)
+    cluster.force_recover(1, wanted=lambda plan: group_ids(plan["groups"]) == lost)
 
 
 before = {}
