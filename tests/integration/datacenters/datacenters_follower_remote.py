@@ -67,6 +67,7 @@ def every_node_of_a_data_centre_reads_through_a_cut():
     with connect(REMOTE[0], PLAIN, ("READONLY",)) as client:
         assert str(client.pipeline([("CW.AFTER", newer)])[0]).startswith("CLUSTERDOWN")
     cluster.heal()
+    cluster.await_connected()
     reads_locally(REMOTE[1], PLAIN, b"new")
 
 

@@ -113,7 +113,8 @@ def a_cluster_takes_a_name_and_gains_and_loses_a_data_centre():
     change(a1, "join-datacenter", "west")
     a2.logs("data centre west is active")
     b1.logs("data centre west is active")
-    equal(eventually("west serves", lambda: b1("GET", "key") == b"value"), True)
+    with b1.connect() as r:  # the worker learns it after gossipd has logged it
+        eventually("west serves", lambda: r.pipeline([("GET", "key")]) == [b"value"])
     assert "east is the home of" in change(b1, "leave-datacenter", "east")
     equal([node.exit_status() for node in (a1, a2)], [0, 0])
     equal(b1("GET", "key"), b"value")

@@ -62,7 +62,7 @@ def wait_counts_the_replicas_of_all_data_centres():
 
 @case
 def a_cut_moves_only_the_leadership_and_that_returns():
-    before = layout(STRETCHED)
+    before = eventually("a leader at home", lambda: (now := layout(STRETCHED))["dc1"] == "Lv" and now)
     abroad, at_home = Writer(cluster, 3, STRETCHED), Writer(cluster, 1, COPIED)
     cluster.cut("dc1")
     abroad.advances()

@@ -31,7 +31,7 @@ def a_new_data_centre_gets_standbys_as_its_plan_says():
     for database in (DEFAULT, PLACED, UNUSED):
         cluster.has_layout(database, {"dc1": "L", "dc2": "n"})
     await_log(cluster, 1, "data centre dc2 is active")
-    assert "no copy outside" not in health()
+    eventually("the copies are complete", lambda: (text := health()).startswith("OK") and "no copy outside" not in text)
 
 
 @case

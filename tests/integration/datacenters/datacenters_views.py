@@ -75,9 +75,10 @@ def both_sides_show_both_data_centres_and_the_replicas_of_a_remote_home():
     equal([(d["name"], d["state"], d["local"], d["nodes_up"], d["cut_off"]) for d in status["datacenters"]],
           [("dc2", "active", True, 3, False), ("dc1", "active", False, 3, False)])
     equal({m["datacenter"] for m in status["groups"][0]["members"]}, {"dc1", "dc2"})
-    equal(database(4, 1)["placement"],
-          {"home": "dc1", "survive": "zone", "replicas_in": ["dc2"], "state": "reached", "reached": True})
-    assert re.search(r"1 +linearizable +ok +node[123] .* dc1 +zone +dc2 +reached", tool(4, "database", "list")[1])
+    until("the standby is in place", lambda: database(4, 1)["placement"] == {
+        "home": "dc1", "survive": "zone", "replicas_in": ["dc2"], "state": "reached", "reached": True})
+    until("the list says so", lambda: re.search(r"1 +linearizable +ok +node[123] .* dc1 +zone +dc2 +reached",
+                                                tool(4, "database", "list")[1]))
     assert re.search(r"\n +dc1 +active +3 of 3 .* hints +ok\n", cluster.clockwise(4, "status")[1])
     cluster.write(1, "first", range(50))
     until("the writes are shipped", lambda: sum(
@@ -87,8 +88,8 @@ def both_sides_show_both_data_centres_and_the_replicas_of_a_remote_home():
 @case
 def the_shards_of_a_remote_home_are_reported():
     cluster.shard(2, 4)
-    until("dc2 sees them serve", lambda: database(4, 2).get("shards_serving") == 4)
-    assert all(shard["leader"] for shard in database(4, 2)["shard_list"])
+    seen = until("dc2 sees them serve", lambda: (now := database(4, 2)).get("shards_serving") == 4 and now)
+    assert all(shard["leader"] for shard in seen["shard_list"])
 
 
 @case
@@ -97,6 +98,7 @@ def a_cut_shows_everywhere_and_leaves_every_node_ready():
     cluster.write(1, "cut", range(100))
     says(1, r"\ADEGRADED: data centre dc2 is cut off; dc2 lags by .*\nnote: tombstone removal is suspended since 2")
     says(4, r"\ADEGRADED: data centre dc1 is cut off;.* unavailable from here, because their home dc1 is cut off\n")
+    says(2, r"\ADEGRADED: data centre dc2 is cut off; dc2 lags by .*\nnote: tombstone removal is suspended")
     far = datacenter(2, "dc2")
     assert far["cut_off"] and far["lag_ms"] >= 5000 and far["tombstone_removal_suspended"], far
     assert far["backlog_overflowed"] or (far["backlog_objects"] == 100 and far["backlog_bytes"] > 0), far
@@ -104,7 +106,8 @@ def a_cut_shows_everywhere_and_leaves_every_node_ready():
     for k in (1, 4):
         is_safe(k)
         equal(cluster.get(k, "/readyz")[0], 200)
-        equal((cluster.metrics(k).sum("datacenter_cut_off"), info(k, "datacenter1")["cut_off"]), (1, "1"))
+        until("the cut is published", lambda: cluster.metrics(k).sum("datacenter_cut_off") == 1 and
+              info(k, "datacenter1")["cut_off"] == "1")
         equal([d.get("cut_off") for d in cluster.dump(k)["datacenters"]], [None, True])
     assert max(cluster.metrics(k).sum("datacenter_lag_seconds") for k in (1, 2, 3)) >= 5
     assert "! data centre dc2 is cut off" in run("clockwise", "top", "--batch", "--count", 1, cluster.run_dir(1))[1]
@@ -146,6 +149,7 @@ def a_new_data_centre_is_shown_from_waiting_until_it_is_gone():
     says(1, r"\AOK: 6 of 6 .*\nnote: data centre dc3 waits .* join-datacenter dc3, then plan and commit\n\Z")
     says(7, r"\AUNAVAILABLE: data centre dc3 has not joined the cluster: .* join-datacenter dc3, then plan and commit")
     equal((datacenter(1, "dc3")["state"], len(cluster.admin(1, "status")["members"])), ("waiting", 3))
+    until("its state is published", lambda: cluster.dump(7).get("datacenters"))
     equal((cluster.get(7, "/readyz")[0], info(7, "datacenter0")["state"]), (503, "waiting"))
     commit("join-datacenter", "dc3")
     is_safe(1)
@@ -161,6 +165,7 @@ def a_new_data_centre_is_shown_from_waiting_until_it_is_gone():
 @case
 def a_plan_moves_only_the_replicas_of_its_data_centre():
     equal(tool(1, "database", "place", "all", "--home", "dc1", "--survive", "zone")[0], 0)
+    until("dc2 knows it", lambda: not any(database(4, db)["placement"]["replicas_in"] for db in (1, 2)))
     cluster.run("add", "--datacenter", "dc2")
     says(4, "node8 runs outside the ring")
     assert "node8" not in cluster.health(1)

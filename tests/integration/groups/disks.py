@@ -49,6 +49,7 @@ def what_was_acknowledged_survives_a_kill_of_all_nodes():
     for k in NODES:
         cluster.run("start", k, "--no-wait")
     eventually("all nodes serve", lambda: all(cluster.ready(k) for k in NODES))
+    healthy_leader(cluster)
     with connect(cluster, 1) as r:
         for client in clients:
             found = int(r("GET", client.key))
@@ -73,6 +74,7 @@ def a_follower_that_has_missed_more_than_the_kept_log_gets_a_snapshot():
         eventually("the others discard their old log", log_is_truncated)
     finally:
         cluster.run("start", lagging)
+    cluster.await_connected()
     with load(cluster, [lagging]):
         eventually("a snapshot", lambda: counter(cluster, lagging, "group_snapshots") > 0)
 
@@ -117,6 +119,7 @@ def the_data_outlives_all_three_disks_if_they_are_wiped_one_at_a_time():
 def a_replica_moves_to_another_worker_when_their_number_changes():
     cluster.run("down")
     cluster.up(3, 2, SMALL)
+    healthy_leader(cluster)
     assert_intact(3)
     with load(cluster, list(NODES)):
         pass

@@ -117,6 +117,7 @@ def another_node_finishes_what_a_killed_one_began():
 @case
 def the_map_survives_a_restart_of_all_nodes_without_a_majority():
     wanted = {1: (16, 16, False), 2: (4, 4, True), 3: (4, 4, False)}
+    eventually("node 1 has learnt the map", lambda: shard_map(cluster, 1) == wanted)
     for k in (1, 2, 3):
         cluster.run("kill", k)
     os.remove(os.path.join(cluster.data_dir(3), "shards"))
