@@ -8,6 +8,9 @@
 /* The bytes of a key that decide a comparison mostly end this far into its row. */
 #define KEY_REACH 48
 
+/* Passing this many rows costs less than a search. */
+#define NEAR_ROWS 4
+
 /* The skip list. */
 
 static inline bool is_before(const struct group_overlay_row *row, struct slice key)
@@ -84,6 +87,7 @@ struct descent {
     struct slice key;
     struct group_overlay_row **next, *bound;
     unsigned levels; /* that are not finished */
+    bool follows;    /* the key is near that of the previous descent, so follow() finds it */
     struct group_overlay_row **links[GROUP_OVERLAY_LEVELS];
 };
 
@@ -110,7 +114,32 @@ static inline bool advance(struct descent *d)
     return aim(d);
 }
 
-/* The caller sets the keys. */
+/* The items of a list, a queue or a stream have consecutive numbers. */
+static bool is_near(struct slice earlier, struct slice key)
+{
+    size_t last = key.len - 1;
+
+    return earlier.len == key.len && (unsigned)(key.data[last] - earlier.data[last]) <= NEAR_ROWS &&
+           memcmp(earlier.data, key.data, last) == 0;
+}
+
+/* Find a key from the finished descent to an earlier one. */
+static void follow(struct group_overlay *o, const struct descent *earlier, struct descent *d)
+{
+    struct group_overlay_row *row;
+
+    memcpy((void *)d->links, (const void *)earlier->links, sizeof d->links);
+    for (unsigned passed = 0; (row = *d->links[0]) != NULL && is_before(row, d->key); passed++) {
+        if (passed == NEAR_ROWS) {
+            search(o, d->key, d->links);
+            return;
+        }
+        for (unsigned level = 0; level < row->levels; level++)
+            d->links[level] = &row->next[level];
+    }
+}
+
+/* The caller sets the keys. This skips the descents that can follow another. */
 static void descend_together(struct group_overlay *o, struct descent *descents, size_t count)
 {
     struct descent *going[GROUP_OVERLAY_PREFETCH];
@@ -120,7 +149,8 @@ static void descend_together(struct group_overlay *o, struct descent *descents, 
         d->next = o->heads;
         d->bound = NULL;
         d->levels = o->levels;
-        if (aim(d))
+        d->follows = d > descents && is_near(d[-1].key, d->key);
+        if (!d->follows && aim(d))
             going[left++] = d;
     }
     while ((count = left) > 0) {
@@ -167,6 +197,9 @@ void group_overlay_drain(struct group_overlay *o, struct group_overlay_queue *q)
             o->levels = q->rows[i]->levels;
     }
     descend_together(o, descents, q->count);
+    for (unsigned i = 1; i < q->count; i++)
+        if (descents[i].follows)
+            follow(o, &descents[i - 1], &descents[i]);
     /* The links of a descent belong to earlier rows. So they stay valid while later rows come and go. */
     for (; q->count > 0; q->count--) {
         struct group_overlay_row *row = q->rows[q->count - 1];
