@@ -39,26 +39,42 @@ static struct rank_entry root_entry(const struct rank_tree *tree)
     return (struct rank_entry){.id = tree->root.node, .count = tree->root.size};
 }
 
+/* The entry of a branch with `count` items that holds *rank, which becomes a rank within that entry. */
+static uint32_t find_child(const struct rank_node *node, uint64_t count, uint64_t *rank)
+{
+    uint32_t at = 0, last = node->len - 1;
+
+    /* Appends and pops would otherwise pass all entries. */
+    if (count - *rank <= node->entries[last].count) {
+        *rank = node->entries[last].count - (count - *rank);
+        return last;
+    }
+    while (at < last && *rank >= node->entries[at].count)
+        *rank -= node->entries[at++].count;
+    return at;
+}
+
 /* Set the path to a rank. For an append, the rank is the size and lies past the end of the last leaf. */
 static bool descend(struct rank_tree *tree, uint64_t rank, bool inserting)
 {
     struct rank_entry entry = root_entry(tree);
+    bool in_leaf = rank - tree->leaf_rank < tree->leaf_len;
 
     tree->leaf_len = 0;
     if (tree->txn->error != 0)
         return false;
     ASSERT(rank < tree->root.size + inserting);
+    if (in_leaf) {
+        tree->path[0].at = (uint32_t)(rank - tree->leaf_rank);
+        return true;
+    }
     for (uint64_t level = tree->root.height - 1; level > 0; level--) {
         struct rank_node *node = visit(tree, level, entry);
 
         if (node == NULL)
             return false;
-        uint32_t at = 0, last = node->len - 1;
-
-        while (at < last && rank >= node->entries[at].count)
-            rank -= node->entries[at++].count;
-        node->at = at;
-        entry = node->entries[at];
+        node->at = find_child(node, entry.count, &rank);
+        entry = node->entries[node->at];
     }
     struct rank_node *leaf = visit(tree, 0, entry);
     if (leaf == NULL || rank >= leaf->len + (uint64_t)inserting) {
@@ -101,6 +117,15 @@ static void set_entry(struct rank_node *parent, uint32_t at, struct rank_entry e
 static void update_entry(struct rank_node *parent, uint32_t at, const struct rank_node *child)
 {
     set_entry(parent, at, entry_for(child));
+}
+
+/* The same for the child on the path, if it has exchanged no entries with a neighbour. */
+static void adjust_entry(struct rank_node *parent, const struct rank_node *child, int64_t added)
+{
+    set_entry(parent, parent->at,
+              (struct rank_entry){child->id, child->entries[0].first,
+                                  parent->entries[parent->at].count + (uint64_t)added,
+                                  child->entries[0].score});
 }
 
 /* Move entries between two neighbours until the left one has `left_len`. */
@@ -252,10 +277,7 @@ void rank_tree_insert(struct rank_tree *tree, uint64_t rank, uint64_t item, doub
         if (splits)
             update_entry(parent, parent->at, &path[level]);
         else
-            set_entry(parent, parent->at,
-                      (struct rank_entry){path[level].id, path[level].entries[0].first,
-                                          parent->entries[parent->at].count + 1,
-                                          path[level].entries[0].score});
+            adjust_entry(parent, &path[level], 1);
     }
 }
 
@@ -272,9 +294,14 @@ static void remove_from_leaf(struct rank_tree *tree, uint32_t count)
     remove_entries(&path[0], path[0].at, count);
     tree->root.size -= count;
     for (uint64_t level = 0; level + 1 < tree->root.height; level++) {
-        if (path[level].len < fewest_entries(level))
+        struct rank_node *parent = &path[level + 1];
+
+        if (path[level].len < fewest_entries(level)) {
             rebalance(tree, level);
-        update_entry(&path[level + 1], path[level + 1].at, &path[level]);
+            update_entry(parent, parent->at, &path[level]);
+        } else {
+            adjust_entry(parent, &path[level], -(int64_t)count);
+        }
     }
     struct rank_node *root = &path[tree->root.height - 1];
     if (tree->root.height > 1 && root->len == 1) {
@@ -316,10 +343,17 @@ uint64_t rank_tree_search(struct rank_tree *tree, rank_before_fn *before, void *
             else
                 high = middle;
         }
-        for (uint32_t i = 0; i + is_branch < low; i++)
-            rank += node->entries[i].count;
-        if (is_branch)
-            entry = node->entries[low - 1];
+        if (is_branch) {
+            node->at = low - 1;
+            entry = node->entries[node->at];
+            for (uint32_t i = 0; i < node->at; i++)
+                rank += node->entries[i].count;
+        } else {
+            /* The caller mostly goes on in this leaf, and then needs no descent. */
+            tree->leaf_rank = rank;
+            tree->leaf_len = node->len;
+            rank += low;
+        }
     }
     /* A damaged branch can name a cached node, whose count visit() does not check again. */
     if (rank > tree->root.size)
