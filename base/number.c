@@ -67,10 +67,29 @@ struct slice number_format_float(long double value, char buffer[NUMBER_FLOAT_SIZ
     return slice_equal(text, slice_str("-0")) ? slice_str("0") : text;
 }
 
+/* Most scores are counts or timestamps, for which strtod() is slow. A double holds 15 digits exactly. */
+static bool parse_few_digits(struct slice text, double *value)
+{
+    int64_t number = 0;
+
+    if (text.len == 0 || text.len > 15)
+        return false;
+    for (size_t i = 0; i < text.len; i++) {
+        if (text.data[i] < '0' || text.data[i] > '9')
+            return false;
+        number = 10 * number + (text.data[i] - '0');
+    }
+    *value = (double)number;
+    return true;
+}
+
 bool number_parse_double_loosely(struct slice text, double *value, bool *out_of_range)
 {
     char copy[NUMBER_FLOAT_SIZE], *end;
 
+    *out_of_range = false;
+    if (parse_few_digits(text, value))
+        return true;
     if (text.len >= sizeof copy)
         return false;
     if (text.len > 0)

@@ -136,11 +136,13 @@ bool data_row_numbers(struct slice key, unsigned count, uint64_t *numbers)
 }
 
 /* Read `count` varints. Returns the position after them, or NULL. */
-static const uint8_t *load_varints(const uint8_t *p, const uint8_t *end, uint64_t *const *fields,
-                                   size_t count)
+static inline const uint8_t *load_varints(const uint8_t *p, const uint8_t *end,
+                                          uint64_t *const *fields, size_t count)
 {
-    for (size_t i = 0; i < count && p != NULL; i++)
-        p = varint_load(p, end, fields[i]);
+    /* Unrolled, the loop needs no array of pointers. Every request decodes a head. */
+#pragma GCC unroll 5
+    for (size_t i = 0; i < count; i++)
+        p = p != NULL ? varint_load(p, end, fields[i]) : NULL;
     return p;
 }
 
@@ -269,8 +271,8 @@ int data_row_decode_head(struct slice value, struct data_head *head, struct slic
                          struct slice *inline_value)
 {
     uint64_t name_len = 0;
-    uint64_t *const fields[] = {&head->revision, &head->expiry_ms, &head->generation,
-                                &head->size,     &name_len,        &head->lease};
+    uint64_t *const fields[] = {&head->revision, &head->expiry_ms, &head->generation, &head->size,
+                                &name_len};
 
     if (value.len == 0)
         return -ERR_CORRUPT;
@@ -278,8 +280,10 @@ int data_row_decode_head(struct slice value, struct data_head *head, struct slic
     const uint8_t *end = value.data + value.len;
 
     head->lease = 0;
-    const uint8_t *p =
-        load_varints(value.data + 1, end, fields, sizeof fields / sizeof *fields - !has_lease);
+    const uint8_t *p = load_varints(value.data + 1, end, fields, sizeof fields / sizeof *fields);
+
+    if (has_lease && p != NULL)
+        p = varint_load(p, end, &head->lease);
     head->type = value.data[0] & ~(HEAD_HAS_LEASE | HEAD_HAS_BYTES);
     head->bytes = 0;
     head->uncounted_item = p != NULL && data_head_has_items(head);
