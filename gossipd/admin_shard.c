@@ -307,14 +307,17 @@ bool admin_shard_check(struct gossipd *g, struct admin_request *r, FILE *out)
             return false;
     if (!check_space(g, h, &w, out))
         return false;
-    uint32_t workers = shard_advice_workers(&h->view, w.database);
+    uint32_t workers = shard_advice_workers(&h->view, w.database), enough = 1;
 
-    if (w.count > 2 * workers)
+    while (enough < workers)
+        enough *= 2;
+    if (w.count > enough)
         fprintf(out,
-                "note: the %s has %u worker%s. Busy shards on one worker do not share their "
-                "syncs, so more shards pay off only when the cluster grows\n",
-                h->view.remote_datacenters > 0 ? "database's home" : "cluster", workers,
-                workers == 1 ? "" : "s");
+                "note: %u shards are more than the %s can use: it has %u worker%s. Shards on one "
+                "worker do not share their syncs, so each write takes more CPU time. Choose more "
+                "than %u only to spread data evenly, or if the cluster will grow\n",
+                w.count, h->view.remote_datacenters > 0 ? "database's home" : "cluster", workers,
+                workers == 1 ? "" : "s", enough);
     return true;
 }
 

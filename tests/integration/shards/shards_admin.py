@@ -71,6 +71,14 @@ def a_dry_run_changes_nothing():
 
 
 @case
+def more_shards_than_the_workers_can_use_get_a_note():
+    text = tool(cluster, 1, 1, 16, "--dry-run")[1]
+    assert "16 shards are more than the cluster can use: it has 6 workers" in text and "more than 8 only" in text, text
+    status, text = tool(cluster, 1, 1, 8, "--dry-run")
+    assert status == 0 and "can use" not in text, text
+
+
+@case
 def every_node_serves_the_shards_when_the_tool_returns():
     assert "Database 1 serves with 16 shards" in finish_sharding(cluster, 2, 1, 16)
     for k in (1, 2, 3):
