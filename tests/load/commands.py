@@ -23,7 +23,7 @@ Result = dict[str, float]
 TESTS = {"SET": 1, "GET": 1, "INCR": 1, "LPUSH": 1, "RPOP": 1, "SADD": 1, "HSET": 1, "ZADD": 1, "LRANGE_100": 8,
          "MSET": 4}
 DEPTH = 16
-MEAN_LIMITS, LOWEST_LIMITS = (0.8, 1.25), (0.5, 1.0)  # floor and aim
+MEAN_LIMITS, LOWEST_LIMITS = (0.95, 1.3), (0.7, 1.0)  # floor and aim
 COUNTED_KEYS = 8000
 JOBS = 10000
 LONE_WRITES = 1000

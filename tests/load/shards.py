@@ -19,8 +19,7 @@ from systems import LOAD, Clockwise, command, have, wait_for
 
 WHOLE, SHARDED = 1, 2  # database numbers
 SCRIPT_US = 200
-# The load generator may wait some milliseconds for a core. The requests in flight must keep both workers busy.
-SCRIPT_CLIENTS = 256
+SCRIPT_CLIENTS = 16
 COMPUTE = "local n = 0 for i = 1, tonumber(ARGV[1]) do n = n + i % 7 end return n"
 TRANSFER = "redis.call('DECRBY', KEYS[1], 1) return redis.call('INCRBY', KEYS[2], 1)"
 # The tags {a} and {b} are in different halves of the slots.
@@ -28,7 +27,7 @@ TRANSFER_KEYS = {"transfers across two shards": "{a}KEY {b}KEY", "transfers, hal
 COUNTED_SHARDS, COUNTED_KEYS, COUNTED_REQUESTS = 64, 2048, 16384
 COUNTED_CONNECTIONS, COUNTED_DEPTH = 4, 16
 IDLE_SHARDS, IDLE_SETTLE_S = 256, 10
-BUSY_SHARDS = (1, 4, 16)
+BUSY_SHARDS = (1, 4, 32)
 SPLITS, SPLIT_RATE, SPLIT_KEYS_FACTOR = 5, 2000, 10
 SPLIT_PATIENCE_S = 600
 FLUSH_AGE_S = 10
@@ -43,8 +42,8 @@ def shard(port: int, database: int, count: int) -> None:
 class Databases(Clockwise):
     """Nodes with an unsharded database and sharded ones."""
 
-    def __init__(self, nodes: int, workers: int, databases: int = 3) -> None:
-        super().__init__("clockwise", nodes, workers, f"databases={databases}")
+    def __init__(self, nodes: int, workers: int) -> None:
+        super().__init__("clockwise", nodes, workers, "databases=3")
         self.port = int(self.targets[0].split(":")[1])
 
     def settle(self) -> None:
@@ -104,11 +103,11 @@ def iterations_for(system: Databases, digest: str, microseconds: int) -> int:
 
 
 def scaling(args: Namespace, report: Report) -> None:
-    args = Namespace(**{**vars(args), "clients": max(args.clients, SCRIPT_CLIENTS), "rounds": 2 * args.rounds + 1})
+    args = Namespace(**{**vars(args), "clients": SCRIPT_CLIENTS, "rounds": 2 * args.rounds + 1})
     with running(Databases(1, 2)) as system:
         system.shard(SHARDED, 2)
         digest = system.load_script(COMPUTE)
-        compare(args, report, f"scripts of {SCRIPT_US} us, two shards times one", (1.4, 1.9), system,
+        compare(args, report, f"scripts of {SCRIPT_US} us, two shards times one", (1.4, 1.8), system,
                 f"EVALSHA {digest} 1 KEY {iterations_for(system, digest, SCRIPT_US)}")
 
 
@@ -117,7 +116,7 @@ def transfers(args: Namespace, report: Report) -> None:
         system.shard(SHARDED, 2)
         digest = system.load_script(TRANSFER)
         for row, keys in TRANSFER_KEYS.items():
-            compare(args, report, row, (0.15, 0.4), system, f"EVALSHA {digest} 2 {keys}")
+            compare(args, report, row, (0.25, 0.5), system, f"EVALSHA {digest} 2 {keys}")
 
 
 def keys_by_shard() -> list[list[bytes]]:
@@ -191,17 +190,31 @@ def idle(args: Namespace, report: Report) -> None:
              f"the whole node: {old:.1f} {unit} before, {new:.1f} after", case="shards")
 
 
+def measure_sets(args: Namespace, system: Databases) -> dict[str, float]:
+    before = system.syncs()
+    result = system.load(args, "--database", SHARDED, "--seconds", args.seconds)
+    writes = max(result["set"]["ok"], 1)
+    return {**result["set"], "cpu_us": 1e6 * result["cpu_seconds"] / writes,
+            "syncs": (system.syncs() - before) / writes}
+
+
 def syncs(args: Namespace, report: Report) -> None:
-    with running(Databases(1, 1, 1 + len(BUSY_SHARDS))) as system:
-        for database, count in enumerate(BUSY_SHARDS, 1):
-            if count > 1:
-                system.shard(database, count)
-            before = system.syncs()
-            result = system.load(args, "--database", database, "--seconds", args.seconds)["set"]
-            per_write = (system.syncs() - before) / max(result["ok"], 1)
-            row = f"syncs per SET, {count} busy shard{'s' * (count > 1)}"
-            print(f"{row:42} {per_write:8.3f}      {result['ops']:,.0f}/s, {result['failed']} errors", flush=True)
-            report.append({"case": "shards", "row": row, "value": per_write, **result})
+    """Each count has a node of its own, so that the unsharded database pays nothing for the others' shards."""
+    results: dict[int, list[dict[str, float]]] = {count: [] for count in BUSY_SHARDS}
+    with contextlib.ExitStack() as stack:
+        systems = {count: stack.enter_context(running(Databases(1, 1))) for count in BUSY_SHARDS}
+        for count, system in systems.items():
+            system.shard(SHARDED, count)
+        for _ in range(args.rounds):
+            for count in random.sample(BUSY_SHARDS, len(BUSY_SHARDS)):
+                results[count].append(measure_sets(args, systems[count]))
+    for count, rounds in results.items():
+        ratio = statistics.median(a["cpu_us"] / b["cpu_us"] for a, b in zip(rounds, results[1]))
+        median = {key: statistics.median(result[key] for result in rounds) for key in ("cpu_us", "syncs", "ops")}
+        row = f"CPU time per SET, {count} shard{'s' * (count > 1)} on one worker"
+        print(f"{row:42} {ratio:8.2f} x    {median['cpu_us']:.1f} us, {median['syncs']:.2f} syncs, "
+              f"{median['ops']:,.0f}/s, {sum(result['failed'] for result in rounds)} errors", flush=True)
+        report.append({"case": "shards", "row": row, "ratio": ratio, **median})
 
 
 def split_under_load(args: Namespace, system: Databases, count: int) -> tuple[float, float, int]:
