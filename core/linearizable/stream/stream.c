@@ -307,24 +307,27 @@ void stream_append(struct stream *s, struct stream_id id, const struct slice *st
 }
 
 /* `position` counts the trimmed items too. */
-static void delete_item(struct stream *s, uint64_t position)
+static void delete_items(struct stream *s, uint64_t position, uint64_t count)
 {
-    uint64_t item = rank_tree_at(&s->tree, position);
     struct data_row_key key;
     struct slice body;
 
-    read_entry(s, item, &body);
-    if (body.len == 0)
-        data_txn_delete(s->txn, stream_row_key(&key, s, STREAM_ROW_BODY, item));
-    data_txn_delete(s->txn, stream_row_key(&key, s, STREAM_ROW_ENTRY, item));
-    rank_tree_remove(&s->tree, position, 1);
+    for (uint64_t i = 0; i < count && stream_ok(s); i++) {
+        uint64_t item = rank_tree_at(&s->tree, position + i);
+
+        read_entry(s, item, &body);
+        if (body.len == 0)
+            data_txn_delete(s->txn, stream_row_key(&key, s, STREAM_ROW_BODY, item));
+        data_txn_delete(s->txn, stream_row_key(&key, s, STREAM_ROW_ENTRY, item));
+    }
+    rank_tree_remove(&s->tree, position, count);
 }
 
 void stream_remove(struct stream *s, uint64_t rank)
 {
     ASSERT(rank < stream_length(s));
     uncount_entries(s, rank, 1);
-    delete_item(s, s->trimmed + rank);
+    delete_items(s, s->trimmed + rank, 1);
     data_txn_count_removed(s->txn, 1);
     s->key.head.size--;
 }
@@ -376,8 +379,11 @@ static void reclaim_group(struct stream *s)
 
 static void reclaim(struct stream *s)
 {
-    for (; s->trimmed > 0 && s->reclaim > 0 && stream_ok(s); s->trimmed--, s->reclaim--)
-        delete_item(s, 0);
+    uint64_t count = s->trimmed < s->reclaim ? s->trimmed : s->reclaim;
+
+    delete_items(s, 0, count);
+    s->trimmed -= count;
+    s->reclaim -= count;
     while (s->destroyed_groups > 0 && s->reclaim > 0 && stream_ok(s))
         reclaim_group(s);
 }
