@@ -77,6 +77,8 @@
 #define PROTOCOL_CATALOG 7
 /* The first version in which a worker tells the leader how long its unsent requests have waited. */
 #define PROTOCOL_BACKLOG 7
+/* The first version that deletes the trimmed items of a list in the background. */
+#define PROTOCOL_TRIMMED_LISTS 7
 /* The first version in which workers tell each other that clients use Sentinel. */
 #define PROTOCOL_SENTINEL_USE 7
 /* The first version in which a forced recovery completes splits and transactions across shards. */

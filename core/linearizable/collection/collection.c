@@ -172,8 +172,12 @@ static void delete_item(struct collection *c, uint64_t id)
 
 static void remove_rows(struct collection *c, uint64_t rank, uint64_t count)
 {
-    for (uint64_t i = 0; i < count && collection_ok(c); i++)
-        delete_item(c, rank_tree_at(&c->tree, rank + i));
+    if (collection_trimmed_applies(c, count)) {
+        collection_trimmed_add(c, rank, count);
+    } else {
+        for (uint64_t i = 0; i < count && collection_ok(c); i++)
+            delete_item(c, rank_tree_at(&c->tree, rank + i));
+    }
     rank_tree_remove(&c->tree, rank, count);
     c->key.head.size -= count;
     c->changed = true;

@@ -22,6 +22,8 @@
 #define COLLECTION_TINY_BYTES 512u
 #define COLLECTION_TINY_ITEMS 64u
 
+#define COLLECTION_DELETE_AT_ONCE 256u
+
 /* Like its key, it is stale once another struct for the same name is saved. It owns no memory. */
 struct collection {
     struct data_txn *txn;
@@ -93,9 +95,14 @@ void collection_append(struct collection *c, const struct item_batch *batch);
 void collection_insert(struct collection *c, uint64_t rank, struct item item);
 
 /* Keep only the items from `rank` on that number `count`, or remove just those. The work is proportional
- * to the removed items or to the remaining ones, whichever are fewer. */
+ * to the removed items or to the remaining ones, whichever are fewer. A list leaves the rows of more than
+ * COLLECTION_DELETE_AT_ONCE items to collection_reclaim(). */
 void collection_trim(struct collection *c, uint64_t rank, uint64_t count);
 void collection_remove(struct collection *c, uint64_t rank, uint64_t count);
+
+/* Delete up to *most trimmed items of the list with this name, and subtract them from *most. The key keeps its
+ * revision. Returns false if it had none. */
+bool collection_reclaim(struct data_txn *txn, struct slice name, uint64_t *most);
 
 /* Overwrite an element of a list. */
 void collection_replace(struct collection *c, uint64_t rank, struct slice member);
@@ -130,23 +137,6 @@ uint64_t collection_scan(struct collection *c, uint64_t cursor, uint64_t count,
 static inline void collection_count_stored(const struct collection *c, struct item item)
 {
     data_txn_count_stored(c->txn, item.member.len + item.value.len);
-}
-
-/* About what the deletion of an item logs. */
-#define COLLECTION_DELETE_BYTES 32
-
-/* Is it cheaper to copy the `kept` items from `rank` on than to delete the others? A disk that is filling up may have
- * no room for a copy, so then their bytes count too. */
-static inline bool collection_prefers_copy(struct collection *c, uint64_t rank, uint64_t kept)
-{
-    const struct data_leader *leader = c->txn->keyspace->leader;
-    uint64_t removed = collection_size(c) - kept;
-
-    if (kept >= removed || kept == 0 || leader == NULL || !leader->short_of_space)
-        return kept < removed;
-    struct item sample = collection_at(c, rank);
-
-    return kept * (1 + (sample.member.len + sample.value.len) / COLLECTION_DELETE_BYTES) < removed;
 }
 
 /* The keys of the two rows that a lookup of a member reads, in a collection with this head. The second follows from the

@@ -89,6 +89,34 @@ bool collection_inline_splice(struct collection *c, uint64_t rank, uint64_t coun
 /* Should a collection in element rows move into its head row? */
 bool collection_inline_has_room(const struct collection *c);
 
+/* collection_trimmed.c: items that a background step deletes. */
+
+/* Is the deletion of so many items left to that step? */
+bool collection_trimmed_applies(const struct collection *c, uint64_t count);
+
+/* Call this before the items leave the tree. */
+void collection_trimmed_add(struct collection *c, uint64_t rank, uint64_t count);
+
+/* About what the deletion of an item logs. */
+#define COLLECTION_DELETE_BYTES 32
+
+/* Is it cheaper to copy the `kept` items from `rank` on than to delete the others? A disk that is filling up may have
+ * no room for a copy, so then their bytes count too. */
+static inline bool collection_prefers_copy(struct collection *c, uint64_t rank, uint64_t kept)
+{
+    const struct data_leader *leader = c->txn->keyspace->leader;
+    uint64_t removed = collection_size(c) - kept;
+
+    /* Such a trim costs about one item for each leaf. A few items are still copied, because they may fit the head. */
+    if (kept > COLLECTION_INLINE_ITEMS && collection_trimmed_applies(c, removed))
+        removed /= RANK_TREE_LEAF;
+    if (kept >= removed || kept == 0 || leader == NULL || !leader->short_of_space)
+        return kept < removed;
+    struct item sample = collection_at(c, rank);
+
+    return kept * (1 + (sample.member.len + sample.value.len) / COLLECTION_DELETE_BYTES) < removed;
+}
+
 /* collection_record.c: the change stream. Call each before the change. */
 
 void collection_record_insertion(struct collection *c, uint64_t rank, struct item item);

@@ -16,6 +16,7 @@
  *   node    0x10 + n, node id(n)       see below
  *   item    0x20 + n, item id(n)       one item
  *   index   0x30, member hash(16)      item id; lists have no index
+ *   trimmed 0x40 + n, item id(n)       1 to 256 item ids
  *
  * An id is big-endian without leading zero bytes. Ids start at 1 and rise. No row key contains a member,
  * so members can have any length. The hash is XXH3-128 with the database's seed, and every lookup compares
@@ -23,6 +24,10 @@
  *
  * INDEX. Once all members speak PROTOCOL_CACHES, the item id in a set is followed by the member, if that has at most
  * DATA_INDEXED_MEMBER bytes. A lookup then needs no item row. Backups have only the id.
+ *
+ * TRIMMED. Once all members speak PROTOCOL_TRIMMED_LISTS, these rows name the items that have left a list's tree but
+ * still have rows. Those count in the head's bytes. The id in the key only makes it unique. An earlier release that
+ * restores such rows from a backup ignores them, and frees them with the list.
  *
  * NODE. The nodes form a counted B+ tree of item ids. A node is its number of entries, then the entries:
  *
@@ -44,7 +49,12 @@
 
 #include "core/linearizable/data/data_txn.h"
 
-enum collection_row { COLLECTION_NODE = 0x10, COLLECTION_ITEM = 0x20, COLLECTION_INDEX = 0x30 };
+enum collection_row {
+    COLLECTION_NODE = 0x10,
+    COLLECTION_ITEM = 0x20,
+    COLLECTION_INDEX = 0x30,
+    COLLECTION_TRIMMED = 0x40
+};
 
 /* The key of a node or an item. With COLLECTION_INDEX and id 0, the prefix of the index rows. */
 static inline struct slice collection_row_key_in(struct data_row_key *key, uint64_t epoch,

@@ -101,6 +101,7 @@ struct data_leader {
     bool out_of_space;    /* the leader's own has no room left, so the stream is emptied */
     bool follows;         /* the host is no leader, but a replica that serves a read */
     bool added;           /* data_adds() of the last transaction */
+    bool defers_trims;    /* all members speak PROTOCOL_TRIMMED_LISTS */
 
     uint32_t shard;      /* its number */
     uint32_t shard_bits; /* as the ring view has them, and at least 1 outside shard 0 */

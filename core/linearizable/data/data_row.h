@@ -56,7 +56,7 @@
  * GARBAGE. Deleting or replacing a value with a generation writes this one row. data_reclaim_step()
  * later deletes the generation's elements and then this row.
  *
- * LISTED. The key with this id may be a stream with garbage among its own elements. Backups and releases before
+ * LISTED. The key with this id may be a stream or list with garbage among its own elements. Backups and releases before
  * PROTOCOL_LISTED_STREAMS lack these rows, so the leader searches the heads of each epoch once. The search row holds
  * the id at which the search goes on, and is empty when it has ended.
  *
@@ -248,6 +248,12 @@ struct data_head {
 static inline bool data_head_has_items(const struct data_head *head)
 {
     return head->generation != 0 && head->type != DATA_STRING;
+}
+
+/* Can the value have garbage among its own elements? */
+static inline bool data_head_may_have_garbage(const struct data_head *head)
+{
+    return head->type == DATA_STREAM || (head->type == DATA_LIST && head->generation != 0);
 }
 
 /* Such a head has the form that formats before 0x83 know. */

@@ -380,7 +380,7 @@ static void put_head(struct data_txn *txn, struct shard_merge *merge, const stru
         txn->state.revision = group_max(txn->state.revision, r->head.revision);
         data_key_rewrite(txn, key);
     }
-    if (r->head.type == DATA_STREAM)
+    if (data_head_may_have_garbage(&key->head))
         data_key_list_stream(txn, key->id);
     /* The change stream has no record of this key, so its readers need a new copy. */
     txn->state.changes_floor = txn->state.revision;

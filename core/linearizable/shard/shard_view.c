@@ -498,6 +498,7 @@ void shard_view_begin(struct shard_txn *t)
                                      .stores_attempts = true,
                                      .counts = true,
                                      .lists_streams = true,
+                                     .defers_trims = s->protocol >= PROTOCOL_TRIMMED_LISTS,
                                      .quota.shared = s->protocol >= PROTOCOL_SHARED_MAXMEMORY,
                                      .changes = &t->records};
     t->keyspace = (struct data_keyspace){

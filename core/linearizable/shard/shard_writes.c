@@ -187,7 +187,7 @@ static void add_head(struct data_txn *txn, const struct shard_row *row, const st
     uint8_t fields[DATA_HEAD_MAX];
 
     ASSERT(!(t->lock_flags & SHARD_NO_VALUES));
-    if (h->fields.type == DATA_STREAM && is_listed(txn, row))
+    if (data_head_may_have_garbage(&h->fields) && is_listed(txn, row))
         flags |= SHARD_HEAD_LISTED;
     if (keeps_elements(txn, h))
         h->fields.generation = h->fields.generation >> LIMIT_SHARD_BITS << 1;

@@ -1,8 +1,9 @@
-/* The background steps that find and delete the garbage of streams. data_row.h describes their rows. Pure. */
+/* The background steps that find and delete the garbage of streams and lists. data_row.h describes their rows. Pure. */
 #include "core/linearizable/stream/stream_sweep.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "core/limits.h"
+#include "core/linearizable/collection/collection.h"
 #include "core/linearizable/data/data_split.h"
 #include "core/linearizable/stream/stream.h"
 
@@ -32,7 +33,7 @@ static bool reclaim_key(struct data_txn *txn, struct hash128 id, uint64_t *most)
     if (buf_append(&copy, name.data, name.len) != 0)
         data_txn_fail(txn, -ERR_NOMEM);
     name = buf_len(&copy) > 0 ? buf_slice(&copy) : slice_str("");
-    bool left = stream_reclaim(txn, name, most);
+    bool left = (head.type == DATA_LIST ? collection_reclaim : stream_reclaim)(txn, name, most);
 
     buf_free(&copy);
     return left;
@@ -92,7 +93,7 @@ bool data_stream_search_step(struct data_txn *txn, uint32_t most)
 
         if (seen == most || bytes >= SEARCH_BYTES)
             break;
-        if (data_key_decode(txn, id, row.value, &head, &name) && head.type == DATA_STREAM)
+        if (data_key_decode(txn, id, row.value, &head, &name) && data_head_may_have_garbage(&head))
             streams[count++] = id;
         bytes += row.value.len;
         more = data_txn_next(txn, prefix, &row);

@@ -16,7 +16,7 @@ static void copy_head(struct data_txn *txn, const struct data_key *from, struct 
     to->inline_len = from->inline_len;
     memcpy(to->inline_value, from->inline_value, from->inline_len);
     data_change_defer(to);
-    if (from->head.type == DATA_STREAM)
+    if (data_head_may_have_garbage(&from->head))
         data_key_list_stream(txn, to->id);
 }
 

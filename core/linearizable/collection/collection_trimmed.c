@@ -1,0 +1,88 @@
+/* The trimmed items of a list (collection_row.h). A large trim only notes their ids, which the leaves hold, and a
+ * background step deletes their rows. Pure. */
+#include "base/number.h"
+#include "core/linearizable/collection/collection_impl.h"
+#include "core/linearizable/collection/collection_row.h"
+#include "core/linearizable/data/data_count.h"
+
+#define IDS_PER_ROW   256
+#define RECLAIM_BYTES (256u << 10) /* that one step reads */
+
+bool collection_trimmed_applies(const struct collection *c, uint64_t count)
+{
+    const struct data_leader *leader = c->txn->keyspace->leader;
+
+    /* Trimmed items count toward maxmemory until they are deleted, but the next command may need their room. */
+    return count > COLLECTION_DELETE_AT_ONCE && has_type(c, DATA_LIST) && leader != NULL &&
+           leader->defers_trims && c->txn->state.config.maxmemory == 0;
+}
+
+void collection_trimmed_add(struct collection *c, uint64_t rank, uint64_t count)
+{
+    ASSERT(has_type(c, DATA_LIST) && !is_inline(c));
+    for (uint64_t end = rank + count; rank < end && collection_ok(c);) {
+        uint8_t ids[IDS_PER_ROW * VARINT_MAX], *p = ids;
+        struct data_row_key key;
+
+        collection_row_key(&key, c->txn, c->key.head.generation, COLLECTION_TRIMMED,
+                           rank_tree_at(&c->tree, rank));
+        for (uint64_t row_end = min_u64(rank + IDS_PER_ROW, end); rank < row_end; rank++)
+            p = varint_store(p, rank_tree_at(&c->tree, rank));
+        data_txn_put(c->txn, data_row_slice(&key), &(struct slice){ids, (size_t)(p - ids)}, 1);
+    }
+    data_key_list_stream(c->txn, c->key.id);
+}
+
+/* Returns the ids that are left. */
+static struct slice delete_items(struct data_txn *txn, struct data_head *head, struct slice ids,
+                                 uint64_t *most)
+{
+    for (uint64_t bytes = 0, id; ids.len > 0 && *most > 0 && bytes < RECLAIM_BYTES; --*most) {
+        struct data_row_key key;
+
+        if (!varint_take(&ids, &id)) {
+            data_txn_fail(txn, -ERR_CORRUPT);
+            break;
+        }
+        size_t len = data_txn_row_size(
+            txn, collection_row_key(&key, txn, head->generation, COLLECTION_ITEM, id));
+
+        if (data_count_has_item(head, id))
+            data_count_adjust(&head->bytes, len, 0);
+        data_txn_delete(txn, data_row_slice(&key));
+        txn->reclaimed_bytes += len;
+        bytes += len;
+    }
+    return ids;
+}
+
+bool collection_reclaim(struct data_txn *txn, struct slice name, uint64_t *most)
+{
+    uint8_t ids[IDS_PER_ROW * VARINT_MAX];
+    struct data_row_key elements, key;
+    struct data_key list;
+    struct data_row row;
+
+    if (!data_key_lookup(txn, name, &list) || list.head.generation == 0)
+        return false;
+    ASSERT(list.head.type == DATA_LIST);
+    if (!data_txn_seek(txn, data_row_elements(&elements, txn->state.epoch, list.head.generation),
+                       collection_row_key(&key, txn, list.head.generation, COLLECTION_TRIMMED, 0),
+                       &row))
+        return false;
+    if (row.value.len == 0 || row.value.len > sizeof ids) {
+        data_txn_fail(txn, -ERR_CORRUPT);
+        return false;
+    }
+    key.len = 0;
+    data_row_add_bytes(&key, row.key);
+    memcpy(ids, row.value.data, row.value.len);
+    struct slice left = delete_items(txn, &list.head, slice_of(ids, row.value.len), most);
+
+    if (left.len > 0)
+        data_txn_put(txn, data_row_slice(&key), &left, 1);
+    else
+        data_txn_delete(txn, data_row_slice(&key));
+    data_key_rewrite(txn, &list);
+    return txn->error == 0;
+}
