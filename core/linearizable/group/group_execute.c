@@ -11,6 +11,9 @@
 /* A blocking command gets this much work for each of its bytes, which is more than it needs to find its keys empty. */
 #define BLOCKING_WORK 2048
 
+/* From this length on, copying is much of a reply's cost. */
+#define LONG_REPLY_BYTES 1024
+
 /* Show the waiters the next slice of a request's changes. */
 static void note_changes(struct group_batch *b, struct slice effects)
 {
@@ -58,6 +61,23 @@ int group_execute_reserve(struct group_batch *b, int rc)
     return group_txn_reserve(b, logs_reply(b) ? dedup_bytes : 0, !b->lead->data.added);
 }
 
+/* A buffer that grew step by step would copy the replies of a pipeline once more. So it gets room for the session's
+ * other requests, at the mean length of the replies so far. */
+static void expect_replies(struct group_batch *b)
+{
+    struct group_held *held = b->answers;
+    size_t used = buf_len(&held->replies), most = b->set->options.batch_bytes;
+    size_t len = resp_len(&b->lead->reply);
+
+    if (len < LONG_REPLY_BYTES || used + len <= held->replies.capacity || used + len >= most ||
+        b->number <= held->first)
+        return;
+    uint64_t mean = used / (b->number - held->first);
+    uint64_t left = held->session->end - held->session->first;
+
+    (void)buf_reserve(&held->replies, len + group_min(left * mean, most - used));
+}
+
 void group_execute_reply(struct group_batch *b, int rc)
 {
     struct group_lead *l = b->lead;
@@ -69,6 +89,7 @@ void group_execute_reply(struct group_batch *b, int rc)
         group_txn_add_item(b, replies, (struct group_item){.tag = (uint8_t)-rc});
         return;
     }
+    expect_replies(b);
     bool logged = logs_reply(b) && b->number > b->dedup.done;
     bool in_pieces = group_piece_start(b, logged && whole);
     struct group_item outcome = {0,
