@@ -105,6 +105,38 @@ static void flood_with_transactions(void)
     flood(true);
 }
 
+/* A shard's replicas apply its entries at different times, so this takes the least that any of them has. */
+static uint64_t applied_bytes(uint32_t shard)
+{
+    uint32_t group = group_of_shard(world.group_count, shard).number;
+    uint64_t least = UINT64_MAX;
+
+    for (uint32_t i = 0; i < wishes[group].count; i++)
+        least = min_u64(least, split_rows_state(wishes[group].nodes[i], group).bytes);
+    return least;
+}
+
+/* Transactions wait for no eviction, so the check covers the whole flood. */
+static void flood_a_cache_with_transactions(void)
+{
+    struct direct *writes[2 * CAPACITY];
+
+    set_policy(DATA_ALLKEYS_LRU);
+    fill(0, CAPACITY / 2 - 1, 0);
+    fill(1, CAPACITY / 2 - 1, 0);
+    for (uint32_t i = 0; i < 2 * CAPACITY; i++)
+        writes[i] = direct_send(direct_worker(), GROUP_WRITE, "MSET {%s}m%u %0*d {%s}m%u %0*d",
+                                tag_of(0), i, VALUE_BYTES / 2, 0, tag_of(1), i, VALUE_BYTES / 2, 0);
+    for (uint32_t i = 0; i < 2 * CAPACITY; i++) {
+        direct_expect(writes[i], "+OK", "shared maxmemory: a cache refuses a transaction");
+        uint64_t bytes = applied_bytes(0) + applied_bytes(1);
+
+        if (bytes > 12 * MAXMEMORY / 10)
+            world_fail("shared maxmemory: transactions have taken a cache to %lu bytes", bytes);
+    }
+    check_bytes(3 * MAXMEMORY / 4, MAXMEMORY);
+}
+
 static void flood_with_short_requests(void)
 {
     struct worker *w = direct_worker();
@@ -212,11 +244,15 @@ static void return_to_the_bound_after_faults(void)
 
 void sharded_cache_play(void)
 {
-    static void (*const scenes[])(void) = {
-        flood_all_shards,           flood_with_short_requests,
-        flood_with_transactions,    use_the_room_that_another_shard_has_freed,
-        count_a_shard_that_is_down, evict_from_an_idle_shard,
-        keep_all_keys_under_faults, return_to_the_bound_after_faults};
+    static void (*const scenes[])(void) = {flood_all_shards,
+                                           flood_with_short_requests,
+                                           flood_with_transactions,
+                                           use_the_room_that_another_shard_has_freed,
+                                           count_a_shard_that_is_down,
+                                           evict_from_an_idle_shard,
+                                           keep_all_keys_under_faults,
+                                           return_to_the_bound_after_faults,
+                                           flood_a_cache_with_transactions};
 
     /* With a tiny deduplication table, a leader forgets sessions and reports unknown outcomes. */
     if (world.profile.sessions > 0)

@@ -513,7 +513,7 @@ void data_evict_growth(struct data_txn *txn)
     leader->quota.grown_bytes += txn->state.bytes - txn->first_bytes;
     if (leader->quota.has_ledger) {
         /* A transaction across shards does not wait for the ledger's evictions, and so could outrun them. */
-        uint64_t most = txn->state.config.maxmemory + txn->state.config.maxmemory / 4;
+        uint64_t most = data_evict_install_limit(&txn->state);
 
         room = txn->installs ? most - min_u64(most, leader->quota.other_bytes) : UINT64_MAX;
         /* Its own growth proves no excess, because other_bytes may still include a value that it has moved here. */

@@ -52,6 +52,12 @@ void data_evict_add_uses(struct data_leader *leader, struct slice keys, uint64_t
 /* Would the leader refuse a command with CMD_DENYOOM? */
 bool data_evict_is_full(const struct data_leader *leader, const struct data_state *state);
 
+/* From this sum over the shards on, a transaction across shards evicts what it adds. */
+static inline uint64_t data_evict_install_limit(const struct data_state *state)
+{
+    return state->config.maxmemory + state->config.maxmemory / 32;
+}
+
 /* For core/linearizable/data. */
 
 /* The most that one shard, and so one key, may hold. Until the shards share maxmemory, each has an equal part. */

@@ -43,6 +43,11 @@ struct shard_quota {
     uint64_t deadline_ms;
     uint64_t throttles; /* the last throttled_order */
 
+    /* See admit_install(). */
+    uint64_t install_limit; /* of `grown` */
+    uint64_t sum_serial;    /* steps wait for any answer to this report; 0: none waits */
+    bool has_new_sum;       /* that answer has woken them */
+
     struct group_msg_USAGE sent; /* the last report */
     uint64_t sent_ms;            /* 0: the next is due at once */
     uint64_t valid_serial;       /* messages about earlier reports are void */
@@ -174,9 +179,10 @@ static bool is_urgent(const struct group_lead *l, const struct group_msg_USAGE *
     bool was_full = data_evict_lacks_room(sent->bytes + l->data.quota.other_bytes, now->maxmemory);
 
     return q->sent_ms == 0 || sent->serial < group_max(q->requested_serial, q->valid_serial) ||
-           now->flags != sent->flags || now->evicted != sent->evicted ||
-           now->wanted != sent->wanted || (now->coldness == 0) != (sent->coldness == 0) ||
-           now->grown - sent->grown > step || freed > (was_full ? 0 : step);
+           sent->serial < q->sum_serial || now->flags != sent->flags ||
+           now->evicted != sent->evicted || now->wanted != sent->wanted ||
+           (now->coldness == 0) != (sent->coldness == 0) || now->grown - sent->grown > step ||
+           freed > (was_full ? 0 : step);
 }
 
 static uint64_t report_due_ms(const struct group_replica *r, const struct group_msg_USAGE *now)
@@ -238,7 +244,7 @@ static void start_over(struct group_lead *l)
         enter(l, QUOTA_STEADY);
     l->data.quota = (struct data_quota){.shared = true, .has_ledger = true};
     q->valid_serial = l->shard->usage_serial + 1;
-    q->grown_limit = 0;
+    q->grown_limit = q->install_limit = 0;
     q->evict_number++; /* so the ledgers wait for no EVICT that is on its way */
     /* No grant comes while the shards count their keys after a split. */
     if (!data_count_is_exact(&q->state)) {
@@ -285,8 +291,12 @@ void shard_quota_end_batch(struct group_batch *b)
 {
     struct group_lead *l = b->lead;
 
-    if (follow_state(b) && l->shard->quota->phase == QUOTA_ANSWERED &&
-        (l->shard->quota->has_tried || l->first_waiting == NULL))
+    if (!follow_state(b))
+        return;
+    struct shard_quota *q = l->shard->quota;
+
+    q->has_new_sum &= l->first_waiting != NULL;
+    if (q->phase == QUOTA_ANSWERED && (q->has_tried || l->first_waiting == NULL))
         enter(l, QUOTA_STEADY);
 }
 
@@ -343,6 +353,23 @@ static void admit_intent(struct group_lead *l, struct shard_id id, uint64_t byte
         shard_locks_wound(l->shard->locks, owner);
 }
 
+/* Eviction waits for locks, so the steps of their owners must not wait for a grant. They evict for themselves instead, which
+ * needs a recent sum. So they wait for one after each window, and before they evict. A ledger answers at once. */
+static bool admit_install(struct group_batch *b, struct group_session *session)
+{
+    struct group_lead *l = b->lead;
+    struct shard_quota *q = l->shard->quota;
+    bool evicts = q->state.bytes + l->data.quota.other_bytes >= data_evict_install_limit(&q->state);
+
+    if (q->phase == QUOTA_ALONE || GROUP_BUG(SHARD_QUOTA_NOT_AWAITED) ||
+        (q->grown <= group_max(q->grown_limit, q->install_limit) && (!evicts || q->has_new_sum)))
+        return true;
+    throttle(b, session, session->first, 0);
+    if (q->sum_serial == 0)
+        q->sum_serial = l->shard->usage_serial + 1;
+    return false;
+}
+
 static void note_fullness(struct group_lead *l)
 {
     bool full = data_evict_is_full(&l->data, &l->shard->quota->state);
@@ -363,6 +390,8 @@ static bool may_add(struct group_item request, struct shard_step *step)
         return (request.tag & (GROUP_WRITE | GROUP_FREES)) == GROUP_WRITE;
     if (!shard_step_unpack(&rest, step))
         return false;
+    if (step->op == SHARD_APPLY)
+        return true;
     return step->op == SHARD_LOCK ? step->flags & SHARD_EXCLUSIVE
                                   : (step->op == SHARD_PREPARE || step->op == SHARD_COMMIT) &&
                                         step->flags & SHARD_ADDS;
@@ -380,15 +409,16 @@ bool shard_quota_admit(struct group_batch *b, struct group_session *session,
         return true;
     struct shard_quota *q = l->shard->quota;
 
-    q->has_tried = true;
+    q->has_tried |= step.op != SHARD_APPLY;
     /* Restored rows count only from their COMMIT on, and other writes get LOADING. A grant would also wait for
      * the shards that the restore has not yet told of maxmemory. */
     if (q->state.loading)
         return true;
     note_fullness(l);
-    /* Eviction waits for locks, so the steps of their owners must not wait for eviction. */
     if (step.op != SHARD_NONE && (l->data.quota.others_evict ||
                                   data_evict_coldness(&l->data, &q->state, b->set->now_ms) != 0))
+        return step.op == SHARD_LOCK || step.op == SHARD_PREPARE || admit_install(b, session);
+    if (step.op == SHARD_APPLY)
         return true;
     bool may_run =
         q->was_full
@@ -455,6 +485,20 @@ static bool choose_ledger(struct group_replica *r, const struct node_id *node, u
     return true;
 }
 
+static void resume_installs(struct group_replica *r)
+{
+    struct shard_quota *q = r->lead->shard->quota;
+
+    q->sum_serial = 0;
+    q->install_limit = q->grown + window_of(q);
+    if (q->phase == QUOTA_REQUESTING && q->wanted == 0)
+        enter(r->lead, QUOTA_STEADY);
+    else
+        wake_sessions(r->lead);
+    q->has_new_sum = r->lead->first_waiting != NULL;
+    group_replica_touch(r);
+}
+
 int shard_quota_on_quota(struct group_replica *r, struct group_peer from,
                          const struct group_msg_QUOTA *m)
 {
@@ -470,6 +514,8 @@ int shard_quota_on_quota(struct group_replica *r, struct group_peer from,
 
     q->answered_serial = m->serial;
     l->data.quota.other_bytes = m->other_bytes;
+    if (q->sum_serial != 0 && m->serial >= q->sum_serial)
+        resume_installs(r);
     if (m->verdict == SHARD_DEFERRED) {
         /* The steps of transactions may go on now. */
         if (m->others_evict && !l->data.quota.others_evict && q->phase != QUOTA_ALONE) {

@@ -121,6 +121,27 @@ def no_path_writes_far_beyond_maxmemory():
 
 
 @case
+def transactions_do_not_outrun_eviction():
+    script = "for _, key in ipairs(KEYS) do redis.call('SETRANGE', key, 4000, 'x') end"
+
+    def flood(client):
+        peak = 0
+        with connect(cluster, 1 + client % 3) as c:
+            for i in range(3):
+                some = [name(number, f"{client}:{i}") for number in range(SHARDS)]
+                equal(*((c("EVAL", script, len(some), *some), None) if client % 2 else
+                        (c("MSET", *(word for key in some for word in (key, bytes(4000)))), "OK")))
+                if client % 8 == 0:
+                    peak = max(peak, info(c, "bytes"))
+        return peak
+    with emptied("allkeys-lru") as r, ThreadPoolExecutor(32) as pool:
+        write(r, [name(i, i) for i in range(950)])
+        peak = max(pool.map(flood, range(32)))
+        print(f"# at most {peak} bytes")
+        assert peak < 1.2 * LIMIT, peak
+
+
+@case
 def idle_shards_give_up_their_old_keys():
     for policy, options in (("allkeys-lru", ()), ("allkeys-lfu", ()), ("volatile-lru", ()),
                             ("volatile-ttl", ("EX", 9000))):
