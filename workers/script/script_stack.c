@@ -91,6 +91,8 @@ struct script_stack *script_stack_new(void (*run)(void *arg), void *arg)
         free(s);
         return NULL;
     }
+    /* The allocator may reuse the pages of a large value, which would stay resident for the life of the stack. */
+    (void)madvise(s->memory, GUARD_BYTES + STACK_BYTES, MADV_DONTNEED);
     s->run = run;
     s->arg = arg;
     s->finished = true;
