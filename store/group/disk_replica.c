@@ -92,6 +92,9 @@ static uint64_t reserve_bytes(const struct disk_replica *r, bool frees)
     return 2 * (uint64_t)VOTE_RESERVE + (frees ? 0 : for_deletes);
 }
 
+/* A larger batch is logged in fragments. One block for all of them could not leave the cache piece by piece. */
+#define RESERVED_ENTRY_MAX (4 * (size_t)DISK_BLOCK_BYTES)
+
 static int admits(void *context, size_t bytes, bool frees)
 {
     struct disk_replica *r = context;
@@ -99,7 +102,7 @@ static int admits(void *context, size_t bytes, bool frees)
     ASSERT(is_open(r));
     if (log_has_room(r, bytes, reserve_bytes(r, frees)) &&
         (frees || !lacks_space(r, margin_bytes(r) + FLUSH_GROWTH * bytes)))
-        return bytes <= LIMIT_RAFT_ENTRY ? disk_log_reserve(&r->log, bytes) : 0; /* in fragments */
+        return bytes <= RESERVED_ENTRY_MAX ? disk_log_reserve(&r->log, bytes) : 0;
     r->store->stats.disk_full++;
     r->low_on_space = true;
     return -ERR_DISKFULL;

@@ -174,6 +174,7 @@ static void execute_in_host(struct machine *m, struct slice request, bool keeps)
     ASSERT(m->phase == BATCH_EXECUTING && b->cold.misses == 0 && b->trial_work == 0);
     group_txn_begin(b);
     b->in_request = true;
+    l->data.memory = 0;
     buf_clear(&l->script);
     if (!keeps) {
         group_note_error(b, buf_append(&l->script, request.data, request.len));
@@ -448,7 +449,7 @@ static void continue_request(struct machine *m)
 
     ASSERT(b->answers->session->held > 0 && b->cold.misses == 0);
     if (m->phase == BATCH_IN_HOST) {
-        if (!may_grow(b->replica))
+        if (!may_grow(b->replica) || !group_budget_resume(b->replica, b->lead->data.memory))
             return;
         host_returned(m, host->resume(host->context, b->replica->group, false));
     } else {
@@ -475,6 +476,8 @@ static void end_execution(struct machine *m)
     }
     if (b->error == 0)
         b->error = data_store_shared_state(&b->keyspace);
+    /* The next phases copy the changes again, so a large request must be gone by then. */
+    group_buffer_reset(&b->lead->script);
     enter(m, BATCH_STORING);
 }
 
@@ -573,7 +576,6 @@ static void finish(struct machine *m)
     group_buffer_reset(&l->effects);
     group_buffer_reset(&l->run);
     group_buffer_reset(&l->messages);
-    group_buffer_reset(&l->script);
     resp_clear(&l->reply);
     buf_shrink(&l->reply.buf, GROUP_BUFFER_KEEP);
 }
@@ -660,7 +662,7 @@ uint64_t group_batch_due_ms(const struct group_replica *r)
     case BATCH_IDLE:
         return group_budget_waits(r) ? GROUP_NEVER : start_due_ms(r);
     case BATCH_IN_HOST:
-        if (r->lead->wants_to_grow && r->set->grower != NULL)
+        if ((r->lead->wants_to_grow && r->set->grower != NULL) || group_budget_waits(r))
             return GROUP_NEVER;
         return host->resume_ms != NULL ? host->resume_ms(host->context, r->group) : 0;
     case BATCH_ENDING:

@@ -4,8 +4,9 @@
  * A database that is stuck must not stop the others, so one leader counts with at most half of the budget. Two that are
  * stuck must not stop small requests, so a floor is always open to each. Beyond their floors, the leaders wait in the order
  * of their arrival. So they do not all hold a large value at once, and none starves. A batch that has started may exceed the
- * budget, or a larger request would never run. */
-#include "core/linearizable/group/group_lead.h"
+ * budget, or a larger request would never run. A short request such as COPY shows its size only while it runs, and joins the
+ * queue then. */
+#include "core/linearizable/group/group_batch.h"
 
 #define FLOOR_SHARE 32
 
@@ -17,6 +18,12 @@ static size_t floor_bytes(const struct group_set *s)
 static size_t most_bytes(const struct group_set *s)
 {
     return s->options.budget_bytes / 2;
+}
+
+/* A request takes this much before it counts as large. */
+static size_t small_bytes(const struct group_set *s)
+{
+    return group_max(floor_bytes(s), s->options.large_bytes / 2);
 }
 
 static size_t used_bytes(const struct group_replica *r)
@@ -94,12 +101,16 @@ static size_t longest_request(const struct group_lead *l)
     return longest;
 }
 
-static bool admits(const struct group_replica *r, size_t request_bytes)
+static bool is_next(const struct group_replica *r)
 {
     const struct group_set *s = r->set;
 
-    return used_bytes(r) + request_bytes <= floor_bytes(s) ||
-           (has_room(s) && (s->budget.first == NULL || s->budget.first == r));
+    return has_room(s) && (s->budget.first == NULL || s->budget.first == r);
+}
+
+static bool admits(const struct group_replica *r, size_t request_bytes)
+{
+    return used_bytes(r) + request_bytes <= floor_bytes(r->set) || is_next(r);
 }
 
 bool group_budget_exceeded(const struct group_replica *r)
@@ -114,7 +125,8 @@ bool group_budget_is_holder(const struct group_replica *r)
 
 bool group_budget_waits(const struct group_replica *r)
 {
-    return r->share.queued && !admits(r, longest_request(r->lead));
+    return r->share.queued &&
+           !(group_batch_is_open(r) ? is_next(r) : admits(r, longest_request(r->lead)));
 }
 
 bool group_budget_take(struct group_replica *r)
@@ -128,7 +140,29 @@ bool group_budget_take(struct group_replica *r)
         return false;
     }
     r->share.request_bytes = group_max(longest, floor_bytes(r->set));
+    r->share.admitted_large = longest > small_bytes(r->set);
     count(r, used_bytes(r) + longest);
+    group_budget_leave(r);
+    return true;
+}
+
+bool group_budget_resume(struct group_replica *r, size_t bytes)
+{
+    if (bytes <= small_bytes(r->set) && !r->share.queued)
+        return true;
+    /* The holders of the budget may be waiting for the grower. */
+    if (!r->share.admitted_large && r != r->set->grower) {
+        /* Suspended requests that counted could wait for each other. */
+        count(r, 0);
+        if (!is_next(r)) {
+            if (!r->share.queued)
+                join_queue(r);
+            return false;
+        }
+    }
+    /* Its final size is unknown. */
+    r->share.admitted_large = true;
+    count(r, most_bytes(r->set));
     group_budget_leave(r);
     return true;
 }

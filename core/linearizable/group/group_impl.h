@@ -74,7 +74,9 @@ struct group_fragments {
 struct group_share {
     size_t counted;
     size_t request_bytes; /* a longer request waits for the next batch */
-    bool queued;          /* only the budget keeps its next batch from starting */
+    bool
+        queued; /* only the budget keeps its next batch from starting, or its request from resuming */
+    bool admitted_large; /* its batch has waited its turn as a large one */
     struct group_replica *next;
 };
 
@@ -343,12 +345,14 @@ void group_progress_report(struct group_replica *r, struct group_peer to, bool q
 void group_progress_announce(struct group_set *s);
 
 /* group_budget.c: the memory that a worker's leaders share. */
-/* Count the replica's memory as it is now. An open batch stays counted as it was at its start. */
+/* Count the replica's memory as it is now. An open batch stays counted as it was admitted. */
 void group_budget_count(struct group_replica *r);
 /* Must the leader wait for its own commits or disk? */
 bool group_budget_exceeded(const struct group_replica *r);
 /* May the leader start a batch? If not, it is queued, and is woken in its turn. */
 bool group_budget_take(struct group_replica *r);
+/* The same for a suspended request that has taken so many bytes. */
+bool group_budget_resume(struct group_replica *r, size_t bytes);
 bool group_budget_waits(const struct group_replica *r);
 /* Can others be waiting for the memory that this leader has? */
 bool group_budget_is_holder(const struct group_replica *r);

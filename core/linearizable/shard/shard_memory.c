@@ -51,7 +51,7 @@ static size_t measure(const struct shard_txn *t)
     SHARD_FOR_PARTICIPANTS (participant, t) {
         bytes += sizeof *participant + participant->listed.entries.capacity +
                  (participant->state != PARTICIPANT_IDLE ? participant->answer_bytes : 0);
-        /* The control session keeps a copy of the intent. */
+        /* The control session and the leader's session will each have the intent. */
         results += 2 * buf_len(&participant->intent) + buf_len(&participant->records);
     }
     /* A script pauses for a new reservation before its heap grows by half, so that many cannot grow unseen at

@@ -219,6 +219,9 @@ static void send(struct shard_txn *t, struct shard_participant *participant)
             shard_token(t->serial, participant->shard),
             participant->op == SHARD_COMMIT ? GROUP_WRITE : 0, head, payload) != 0)
         return;
+    /* The control session has a copy, and repeats it after a failover. */
+    if (participant->op == SHARD_PREPARE || participant->op == SHARD_COMMIT)
+        buf_free(&participant->intent);
     /* A LOCK may take effect although its answer never comes, so an abort must include this shard. */
     participant->may_hold |= participant->op == SHARD_LOCK;
     shard_step_enter(t, participant, PARTICIPANT_SENT);

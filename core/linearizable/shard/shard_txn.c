@@ -25,7 +25,7 @@ static const uint8_t may_follow[] = {
 /* What must be true of each shard when the phase begins. */
 static void check_participant(const struct shard_txn *t, const struct shard_participant *p)
 {
-    bool writes = buf_len(&p->intent) > 0;
+    bool writes = buf_len(&p->intent) > 0 || p->op == SHARD_PREPARE || p->op == SHARD_COMMIT;
 
     INVARIANT(p->state == PARTICIPANT_IDLE);
     if (t->phase <= SHARD_LOCKING)

@@ -261,10 +261,13 @@ static void add_records(struct data_txn *txn)
         if (buf_append(&participant->records, before.data, before.len - rest.len) != 0)
             data_txn_fail(txn, -ERR_NOMEM);
     }
-    SHARD_FOR_PARTICIPANTS (each, t)
+    buf_free(&t->records);
+    SHARD_FOR_PARTICIPANTS (each, t) {
         if (buf_len(&each->records) > 0)
             shard_writes_add(txn, each, SHARD_CHANGE_RECORDS, slice_str(""),
                              &(struct slice){buf_head(&each->records), buf_len(&each->records)}, 1);
+        buf_free(&each->records);
+    }
 }
 
 /* What all shards have in common. */
@@ -378,6 +381,7 @@ void shard_writes_collect(struct data_txn *txn)
     t->adds = data_adds(txn);
     txn->row_memory /= 2; /* the effects, which are half of it, are not needed any more */
     buf_free(&t->effects);
+    buf_free(&txn->scratch);
     add_common_changes(txn);
     find_dropped_generations(txn);
     for (const struct shard_row *row = t->rows.first_written; row != NULL && txn->error == 0;
