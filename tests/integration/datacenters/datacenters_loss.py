@@ -84,8 +84,11 @@ def the_answer_is_nothing_only_when_the_writes_without_hints_have_arrived():
 
 
 def await_recovery_answer(k, words, *arguments):
-    lib.eventually(f"force-recover says {words}", lambda: words in cluster.clockwise(
-        k, "force-recover", *arguments)[1] or time.sleep(0.2))
+    def says_it():
+        if words not in (text := cluster.clockwise(k, "force-recover", *arguments)[1]):
+            raise lib.NoAnswer(text)
+        return True
+    lib.eventually(f"force-recover says {words}", says_it)
 
 
 @case
@@ -95,11 +98,18 @@ def a_home_that_has_only_lost_its_majority_needs_a_plain_recovery():
     cluster.run("start", 2)
 
 
+def has_replica(k, db):
+    with cluster.redis(k) as r:
+        return f"group{db}" in r.info("groups")
+
+
 @case
 def a_site_that_restarts_empty_lacks_everything():
     await_losses(1, "nothing", "nothing", "nothing")
     subprocess.run([f"{lib.BUILD}/clockwise", "-p", str(cluster.port(1)), "database", "place", "3", "--home", "dc2",
                     "--survive", "zone", "--replicas-in", "dc1"], check=True, capture_output=True)
+    # A former voter drops its replica later. Until then, the last case would find a second copy.
+    lib.eventually("dc1 has only the standby", lambda: has_replica(1, 3) != has_replica(2, 3))
     cluster.run("kill", 3)
     cluster.run("wipe", 3)
     cluster.run("start", 3, "--no-wait")
