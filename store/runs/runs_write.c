@@ -9,6 +9,7 @@ enum {
     GARBAGE_SAMPLES = 32, /* of a range's changes are looked up, to estimate what all replace */
     JOINED_MAX = 64,      /* ranges in one merge */
     SKIPPED_MAX = 256,    /* ranges in one runs_reclaim() */
+    DELETE_COST = 512,    /* bytes of a transaction's limit, for a large value */
 };
 
 /* In the list of changes. The key and the value follow. */
@@ -248,8 +249,8 @@ static void open_range(struct runs_batch *b, enum lmdb_db table, struct slice ke
     b->has_range = b->error == 0;
 }
 
-/* A large value is deleted with its row, so that its pages need not wait for a merge. */
-static int delete_large(struct runs_batch *b, struct slice key)
+/* 1 if the key has a large value. LMDB reads the first page of a value that it frees, and would wait for one after the other. */
+static int prefetch_large(struct runs_batch *b, struct slice key)
 {
     struct slice found, value;
 
@@ -265,8 +266,8 @@ static int delete_large(struct runs_batch *b, struct slice key)
     run_key_set(&b->next_large, found);
     if (!slice_equal(found, key))
         return 0;
-    b->large_bytes += run_row_bytes(key.len, RUNS_LARGE_ROW);
-    return runs_edit_set_large(&b->edit, key, slice_str(""));
+    lmdb_write_read_ahead(b->edit.env, LMDB_VALUES, key, 1);
+    return 1;
 }
 
 static int append_change(struct runs_batch *b, const struct run_row *row)
@@ -296,14 +297,20 @@ static int collect(struct runs_batch *b, struct run_row row)
     if (row.kind == RUN_TOMBSTONE &&
         (rc = runs_lookup_filters(b->edit.view, &b->range, row.key)) <= 0)
         return rc;
+    int had_large = b->table == LMDB_DATA ? prefetch_large(b, row.key) : 0;
+
+    if (had_large < 0)
+        return had_large;
     if (row.value.len > RUN_VALUE_MAX) {
         ASSERT(b->table == LMDB_DATA);
         b->large_bytes += max_u64(row.value.len, RUN_PAGE);
         rc = runs_edit_set_large(&b->edit, row.key, row.value);
         runs_large_describe(row.value, b->edit.state.seed, large);
         row = (struct run_row){row.key, slice_of(large, sizeof large), RUN_LARGE};
-    } else if (b->table == LMDB_DATA) {
-        rc = delete_large(b, row.key);
+    } else if (had_large) {
+        /* It is deleted with its row, so that its pages need not wait for a merge. */
+        b->large_bytes += DELETE_COST;
+        rc = runs_edit_set_large(&b->edit, row.key, slice_str(""));
     }
     return rc < 0 ? rc : append_change(b, &row);
 }
