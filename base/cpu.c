@@ -12,7 +12,7 @@
 #define SLICE_NS 100000 /* the least that is taken */
 
 static _Thread_local bool in_background;
-static _Atomic bool is_polite;
+static _Atomic bool is_polite, is_urgent;
 
 static bool set_policy(pid_t thread, int policy)
 {
@@ -79,8 +79,13 @@ void cpu_set_polite(bool polite)
         is_polite = polite;
 }
 
+void cpu_set_urgent(bool urgent)
+{
+    is_urgent = urgent;
+}
+
 void cpu_give_way(void)
 {
-    if (in_background && is_polite)
+    if (in_background && is_polite && !is_urgent)
         sched_yield();
 }

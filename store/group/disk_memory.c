@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/cpu.h"
 #include "core/linearizable/group/group_fragment.h"
 
 enum {
@@ -12,6 +13,7 @@ enum {
     ALL_TXNS_SHARE = 8, /* likewise for one transaction of each replica together */
     TXN_MIN = 1 << 20,  /* unless that is more than TXN_SHARE */
     SHARD_TXN_MIN = 256 << 10,
+    ROW_COST = 256, /* a flush takes as long for a row as for so many of its bytes */
 };
 
 static uint64_t table_bytes(const struct disk_replica *r)
@@ -115,6 +117,7 @@ static void time_throttling(struct group_store *s)
         return;
     s->stats.throttled_us = throttled_us(s);
     s->throttled_since_us = throttled ? clock_mono_us() : 0;
+    cpu_set_urgent(throttled);
 }
 
 void disk_replica_account(struct disk_replica *r)
@@ -134,7 +137,8 @@ void disk_replica_account(struct disk_replica *r)
 }
 
 /* A long flush releases the free part of the budget step by step. Otherwise writers would fill it at
- * once, and then wait for the rest of the flush. */
+ * once, and then wait for the rest of the flush. Rows alone do not measure its progress: those of the change stream
+ * are few and large, and come last. */
 static uint64_t held_back(const struct disk_rows *rows, uint64_t budget)
 {
     const struct disk_table *frozen = &rows->frozen;
@@ -143,8 +147,10 @@ static uint64_t held_back(const struct disk_rows *rows, uint64_t budget)
     if (frozen->bytes < budget / 4 || frozen->bytes >= budget ||
         rows->frozen_written >= frozen->count)
         return 0;
-    return (budget - frozen->bytes) * 3 / 4 * (frozen->count - rows->frozen_written) /
-           frozen->count;
+    uint64_t all = frozen->count * ROW_COST + frozen->row_bytes;
+    uint64_t done = rows->frozen_written * ROW_COST + rows->frozen_written_bytes;
+
+    return (uint64_t)(0.75 * (double)(budget - frozen->bytes) * (double)(all - done) / (double)all);
 }
 
 void disk_memory_stats(const struct group_store *s, struct group_store_stats *out)

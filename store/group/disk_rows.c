@@ -307,7 +307,7 @@ void disk_rows_freeze(struct disk_rows *r)
 {
     ASSERT(!r->flushing);
     ASSERT(r->frozen.bytes == 0 && r->flushed.applied.point.index <= r->applied.point.index);
-    r->frozen_written = 0;
+    r->frozen_written = r->frozen_written_bytes = 0;
     r->flushing = true;
     disk_table_freeze(&r->live, &r->frozen);
     r->work.largest = r->largest;
@@ -387,9 +387,10 @@ static void end_flush(struct disk_job *job)
     ASSERT(r->frozen_written <= written && written <= r->frozen.count);
     r->stats->flushed_rows += written - r->frozen_written;
     r->frozen_written = written;
+    r->frozen_written_bytes = created ? 0 : r->work.flush.next.passed_bytes;
     if (created || !disk_table_walk_ended(&r->work.flush.next))
         return;
-    ASSERT(r->frozen_written == r->frozen.count);
+    ASSERT(r->frozen_written == r->frozen.count && r->frozen_written_bytes == r->frozen.row_bytes);
     free(r->work.walk_memory);
     r->work.walk_memory = NULL;
     /* Only writes that have gone on at a good rate will need as much memory again. */

@@ -31,6 +31,7 @@ struct disk_rows {
     struct disk_progress flushed; /* what the file says */
     bool flushing;                /* `frozen` waits for its flush, even if it is empty */
     uint64_t frozen_written;      /* its rows that are in the file */
+    uint64_t frozen_written_bytes;
     uint64_t file_bytes, reusable_bytes;
     uint64_t hole_bytes; /* the part of the reusable ones that takes no disk space */
     struct runs_stats runs;

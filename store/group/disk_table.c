@@ -579,7 +579,7 @@ int disk_table_begin_walk(const struct disk_table *t, struct disk_walk *walk, vo
                 sorted[count++].node = shard->slots[i].node;
     ASSERT(count == t->count);
     sort_nodes(&(struct sorting){.steps = steps}, sorted, count, 0, false);
-    *walk = (struct disk_walk){sorted, count};
+    *walk = (struct disk_walk){.next = sorted, .left = count};
     *memory = sorted;
     return 0;
 }
@@ -589,5 +589,8 @@ const struct disk_node *disk_table_walk(struct disk_walk *walk)
     ASSERT(!disk_table_walk_ended(walk));
     if (--walk->left > 1)
         prefetch_bytes(walk->next[2].node, PREFETCH_BYTES);
-    return walk->next++->node;
+    const struct disk_node *n = walk->next++->node;
+
+    walk->passed_bytes += disk_node_key(n).len + n->value_len;
+    return n;
 }

@@ -106,6 +106,7 @@ int disk_table_next(struct disk_table *t, struct group_overlay_cursor *c, struct
 struct disk_walk {
     const struct disk_sorted *next;
     size_t left;
+    uint64_t passed_bytes; /* of keys and values */
 };
 
 /* Sort the nodes, and go to the first node. It blocks. The walk uses *memory, which the caller frees.
