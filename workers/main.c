@@ -11,6 +11,8 @@
 #include "workers/acl/acl_store.h"
 #include "workers/catalog/catalog_host.h"
 #include "workers/client/command.h"
+#include "workers/client/read_batch.h"
+#include "workers/client/read_share.h"
 #include "workers/group/group_host.h"
 #include "workers/replica/ask.h"
 #include "workers/replica/coord_host.h"
@@ -181,6 +183,15 @@ static bool can_wait(struct worker *w, const struct msg_MERGE *m)
            w->engine.now_us < w->filled_us + FILLING_US;
 }
 
+/* The other worker should not wait for the end of this iteration, if the share is worth a wake-up of its own. */
+static void push_large_share(struct worker *w, const struct msg_GET_BATCH *share)
+{
+    enum { LARGE_SHARE = 32 };
+
+    if (share->count >= LARGE_SHARE)
+        link_set_push_mail(w->links);
+}
+
 static void on_message(void *arg, uint16_t member, uint16_t worker, const struct msg *m)
 {
     struct worker *w = arg;
@@ -188,6 +199,11 @@ static void on_message(void *arg, uint16_t member, uint16_t worker, const struct
     if (m->kind == MSG_GET || m->kind == MSG_GET_DONE || m->kind == MSG_PUT ||
         m->kind == MSG_PUT_DONE) {
         coord_receive(w->coord, member, worker, m, w->engine.now_us, w->engine.wall_ms);
+    } else if (m->kind == MSG_GET_BATCH && member == w->view.self) {
+        read_share_serve(w->clients, worker, &m->u.GET_BATCH);
+        push_large_share(w, &m->u.GET_BATCH);
+    } else if (m->kind == MSG_GET_BATCH_DONE && member == w->view.self) {
+        read_batch_receive(w->clients, &m->u.GET_BATCH_DONE);
     } else if (m->kind == MSG_MERGED && handoff_owns(m->u.MERGED.request)) {
         handoff_host_receive(w, &m->u.MERGED);
     } else if (m->kind == MSG_PUBSUB) {
@@ -267,6 +283,21 @@ static int engine_get_after(void *arg, uint64_t token, const struct msg_GET *get
     if (w->engine.view == NULL)
         return -ERR_UNAVAILABLE;
     return coord_get_after(w->coord, token, get, context, w->engine.now_us, w->engine.wall_ms);
+}
+
+static int engine_send_batch(void *arg, uint16_t worker, const struct msg *m)
+{
+    struct worker *w = arg;
+
+    if (m->kind == MSG_GET_BATCH && !link_set_answers(w->links, w->view.self, worker))
+        return -ERR_UNAVAILABLE;
+    int rc = link_set_send(w->links, w->view.self, worker, m);
+
+    if (rc == 0 && m->kind == MSG_GET_BATCH) {
+        worker_seg_count(&w->seg, CTR_gets_forwarded, m->u.GET_BATCH.count);
+        push_large_share(w, &m->u.GET_BATCH);
+    }
+    return rc;
 }
 
 static void prefetch(void *arg, const struct slice *keys, uint32_t count)
@@ -497,6 +528,8 @@ static void open_clients(struct worker *w)
     w->engine.worker = w->index;
     w->engine.put = engine_put;
     w->engine.get = engine_get;
+    w->engine.send_batch = w->workers > 1 ? engine_send_batch : NULL;
+    w->engine.prefetch_at = prefetch_at;
     w->engine.get_after = engine_get_after;
     w->engine.answers = engine_answers;
     w->engine.ended = engine_ended;

@@ -98,6 +98,8 @@ void worker_fill_engine_conf(struct worker *w)
         .tls = w->client_tls,
         .handshake_ms = c->limits.handshake_timeout_ms,
         .queue_limit = c->limits.client_queue,
+        .batch_timeout_ms = CLIENTS_BATCH_WAITS * c->cluster.fallback_after_ms,
+        .coalesce_us = CLIENTS_COALESCE_US,
         .timeout_ms = c->cluster.request_timeout_ms,
         .read_quorum = read_quorum(c),
         .write_quorum = (uint8_t)c->cluster.w,

@@ -427,7 +427,10 @@ int coord_get(struct coord *c, uint64_t token, const struct msg_GET *get, uint64
     int rc;
 
     coord_enter(c, now_us, wall_ms);
-    if ((c->refuses_clients && !COORD_BUG(JOINING_SERVES)) || !coord_place(c, get->key, &place)) {
+    place.pos = (get->position_low | get->position_high) != 0
+                    ? position_from_words(get->position_low, get->position_high)
+                    : position_of(get->key);
+    if ((c->refuses_clients && !COORD_BUG(JOINING_SERVES)) || !locate(c, get->key, &place)) {
         coord_answer_get(c, &asker, &(struct coord_reply){.status = why_refused(c)});
         return 0;
     }

@@ -8,6 +8,7 @@
 #include "core/linearizable/data/data_call.h"
 #include "core/object/object_mergeable.h"
 #include "core/ring/datacenter.h"
+#include "workers/client/read_batch.h"
 
 #include <strings.h>
 
@@ -144,9 +145,37 @@ static struct pending *owe_one(struct call *call, bool write, pending_answer_fn 
     return p;
 }
 
+/* Reply at once if the connection's batch has the object. */
+static bool get_from_batch(struct call *call, const struct msg_GET *get, pending_answer_fn *answer,
+                           int64_t arg0, int64_t arg1)
+{
+    const struct engine *e = call->engine;
+    struct conn *conn = call->conn;
+    uint64_t errors = call->clients->stats.command_errors;
+    struct coord_reply reply;
+    struct pending p;
+
+    if (!read_batch_take(conn, get, &reply))
+        return false;
+    p.conn = conn;
+    p.finish = NULL;
+    p.write = p.blocks = p.step = false;
+    p.arg[0] = arg0;
+    p.arg[1] = arg1;
+    command_begun(call, &p);
+    p.started_us = read_batch_started_us(conn);
+    if (e->answered != NULL)
+        e->answered(e->arg, false, e->now_us - p.started_us);
+    answer(&p, 0, &reply, conn_out(conn));
+    command_ended(conn, &p, call->clients->stats.command_errors != errors);
+    return true;
+}
+
 enum call_result call_get(struct call *call, const struct msg_GET *get, pending_answer_fn *answer,
                           int64_t arg0, int64_t arg1)
 {
+    if (call->conn->batch != NULL && get_from_batch(call, get, answer, arg0, arg1))
+        return CALL_DONE;
     struct pending *p = owe_one(call, false, answer, arg0, arg1);
     uint64_t token = pending_request(&call->clients->pending, p, 0);
 
@@ -308,7 +337,15 @@ enum call_result call_part_get(struct call *call, struct pending *p, const struc
         return CALL_AGAIN;
     prefetch_parts(call, p);
     uint64_t token = pending_request(&call->clients->pending, p, p->issued);
-    int status = key_order_get(call->conn, p, token, get);
+    struct coord_reply reply;
+    int status = 0;
+
+    if (call->conn->batch != NULL && read_batch_take(call->conn, get, &reply)) {
+        p->started_us = read_batch_started_us(call->conn);
+        clients_reply(call->clients, token, &reply);
+    } else {
+        status = key_order_get(call->conn, p, token, get);
+    }
     if (status != 0 && refused(call, token, status) == CALL_AGAIN)
         return CALL_AGAIN;
     p->issued++;

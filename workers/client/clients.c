@@ -11,6 +11,7 @@
 #include "workers/client/conn.h"
 #include "workers/client/database.h"
 #include "workers/client/key_walk.h"
+#include "workers/client/read_share.h"
 
 #include <netinet/in.h>
 #include <netinet/tcp.h>
@@ -94,6 +95,7 @@ void clients_close(struct clients *c)
     while (c->idle.first != NULL)
         conn_close(c->idle.first);
     key_order_close(c);
+    read_share_close(c);
     sentinel_close(c);
     pubsub_free(c->engine->pubsub);
     c->engine->pubsub = NULL;
@@ -323,8 +325,10 @@ void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *
 {
     uint32_t part;
     struct pending *p = pending_answered(&c->pending, token, &part);
-    if (p == NULL)
+    if (p == NULL) {
+        read_share_answer(c, token, answer);
         return;
+    }
     key_order_ended(c, token);
     if (c->engine->answered != NULL && (p->read || p->write))
         c->engine->answered(c->engine->arg, p->write, c->engine->now_us - p->started_us);
@@ -696,7 +700,8 @@ static void tick_due(void *arg)
         if (timeout_us == 0 || now <= conn->active_us + timeout_us)
             break;
         if (conn->owed == 0 && conn->stall != CONN_WALK && conn->stall != CONN_GROUP &&
-            !monitor_is_watcher(c, conn) && conn->subscriber.total == 0)
+            conn->stall != CONN_BATCH && !monitor_is_watcher(c, conn) &&
+            conn->subscriber.total == 0)
             conn_doom(conn);
     }
     if (c->stats.connected > 0)
@@ -705,15 +710,23 @@ static void tick_due(void *arg)
 
 /* --- the end --- */
 
+/* Reads that wait for their batch are still answered, like any that are in flight. */
+static void drain(struct conn *conn)
+{
+    if (conn->stall == CONN_BATCH)
+        conn_resume(conn);
+    conn_finish(conn);
+}
+
 void clients_drain(struct clients *c)
 {
     conn_run_arrivals(c);
     c->draining = true;
     update_listeners(c);
     for (struct conn *conn = c->active.first; conn != NULL; conn = conn->next)
-        conn_finish(conn);
+        drain(conn);
     for (struct conn *conn = c->idle.first; conn != NULL; conn = conn->next)
-        conn_finish(conn);
+        drain(conn);
 }
 
 bool clients_drained(const struct clients *c)

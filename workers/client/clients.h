@@ -28,6 +28,8 @@
 #define CLIENTS_BUCKETS      4096        /* of the index by id */
 #define CLIENTS_LISTENERS    25
 #define CLIENTS_HANDSHAKE_MS 10000u
+#define CLIENTS_BATCH_WAITS  5 /* times fallback_after: the timeout of a batch of reads */
+#define CLIENTS_COALESCE_US  5000u
 
 /* Which listening socket a connection came through. */
 enum clients_port {
@@ -92,6 +94,10 @@ struct clients {
     struct resp_limits limits;
     struct pending_table pending;
     struct key_order order;
+
+    uint64_t last_batch;        /* the ID of the latest batch of reads */
+    uint32_t batched_reads;     /* in the connections' batches */
+    struct read_shares *shares; /* NULL until this worker serves one */
 
     struct acl acl;              /* the users as this worker knows them */
     struct acl_store *acl_store; /* how all workers agree on them; NULL: this one is alone */

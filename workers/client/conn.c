@@ -7,6 +7,7 @@
 #include "base/log.h"
 #include "ipc/sockaddr.h"
 #include "workers/client/database.h"
+#include "workers/client/read_batch.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -299,6 +300,9 @@ void conn_close(struct conn *conn)
     ASSERT(c->arrivals.count == 0);
     loop_remove(c->loop, &conn->watch);
     loop_disarm(c->loop, &conn->stuck);
+    loop_disarm(c->loop, &conn->coalesce);
+    if (conn->batch != NULL)
+        read_batch_end(conn);
     database_cancel_wait(conn, BLOCKING_CLOSE);
     database_end_wait(conn);
     database_end_session(conn);

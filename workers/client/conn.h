@@ -28,6 +28,7 @@ enum conn_stall {
     CONN_WALK,  /* a command over all keys: enough of them are at work */
     CONN_PAUSED, /* CLIENT PAUSE */
     CONN_GROUP,  /* a group takes no more requests */
+    CONN_BATCH,  /* its next reads are on their way as a batch */
     CONN_TIMER,  /* WAIT pauses until block.timer is due */
     CONN_MEMORY  /* all connections together hold too many bytes of unfinished commands */
 };
@@ -134,6 +135,9 @@ struct conn {
     struct key_waits waits; /* requests that wait for others of their key */
     struct pending *gather; /* the command of many keys that is being issued */
     const struct command *last_command;
+    struct read_batch *batch; /* for the commands at the start of `in`, or NULL */
+    uint64_t no_batch_until_us;
+    bool batches; /* its latest commands were batched, so the next ones probably will be */
 
     /* Replies. */
     struct resp_out out;         /* bytes to send now */
@@ -151,6 +155,11 @@ struct conn {
     bool skip_next;                 /* CLIENT REPLY SKIP: the next command is silent */
     bool silent;                    /* the command that runs now is */
     bool blocked;                   /* the socket takes no more; wait for EPOLLOUT */
+
+    /* Replies wait for the rest of their pipeline (conn_output.c). */
+    bool streams; /* its latest input arrived while replies were owed */
+    bool overdue; /* `coalesce` has fired since the last send */
+    struct loop_timer coalesce;
 
     struct acl_user *user; /* a reference; the default user until another logs in */
     bool authenticated;    /* it has logged in, or did not have to */

@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "workers/client/database.h"
+#include "workers/client/read_batch.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -79,7 +80,7 @@ void conn_stall(struct conn *conn, enum conn_stall why)
     struct loop *loop = conn->clients->loop;
 
     if (conn->stall == CONN_RUNS && why != CONN_RUNS)
-        conn->clients->stats.paused++, conn->clients->stats.pauses++;
+        conn->clients->stats.paused++, conn->clients->stats.pauses += why != CONN_BATCH;
     conn->clients->stats.blocked += (why == CONN_PAUSED) - (uint64_t)(conn->stall == CONN_PAUSED);
     conn->stall = why;
     conn->long_stall = false;
@@ -172,6 +173,8 @@ static void run_one(struct conn *conn, struct slice unread)
     conn->redo = command_run(conn, parser->argc, parser->argv) == CALL_AGAIN;
     conn->scripts.command_synced &= conn->redo;
     conn->unread = slice_of(NULL, 0);
+    if (conn->batch != NULL)
+        read_batch_advance(conn);
     if (conn_tracks(conn) && !conn->redo)
         tracking_end_command(conn);
     if (resp_has_memory(&conn->pushes))
@@ -203,6 +206,20 @@ static size_t look_ahead(const struct conn *conn, const uint8_t *data, size_t le
     return foreseen;
 }
 
+/* Have the keys of the commands from `at` on fetched. Returns false if the connection waits for them. */
+static bool prepare_commands(struct conn *conn, struct slice input, size_t at, size_t *foreseen)
+{
+    slice_skip(&input, at);
+    conn->batches = conn->clients->engine->send_batch != NULL && read_batch_begin(conn, input);
+    if (conn->batches) {
+        *foreseen = at;
+        return false;
+    }
+    if (at >= *foreseen)
+        *foreseen = at + look_ahead(conn, input.data, input.len);
+    return true;
+}
+
 /* Run the commands in data as far as they are complete and may run; those in its first `foreseen` bytes have been
  * prefetched for. Returns the bytes done with. */
 static size_t run_commands(struct conn *conn, uint8_t *data, size_t len, size_t foreseen)
@@ -214,13 +231,15 @@ static size_t run_commands(struct conn *conn, uint8_t *data, size_t len, size_t 
     while (conn->stall == CONN_RUNS && !conn->closing && !conn->doomed) {
         if (!conn->redo && at == len)
             break;
-        if (c->pressure || c->turn_over || !pending_room(&c->pending)) {
+        /* The commands of a batch have little left to do. */
+        if (((c->pressure || c->turn_over) && conn->batch == NULL) || !pending_room(&c->pending)) {
             conn_stall(conn, CONN_BUSY);
             break;
         }
         if (!conn->redo) {
-            if (at >= foreseen)
-                foreseen = at + look_ahead(conn, data + at, len - at);
+            if ((at == 0 || at >= foreseen) && conn->batch == NULL &&
+                !prepare_commands(conn, slice_of(data, len), at, &foreseen))
+                break;
             bool linearizable = database_is_linearizable(conn);
 
             c->limits.max_args = linearizable ? LIMIT_ARGS_LARGE : LIMIT_ARGS;
@@ -251,6 +270,9 @@ static size_t run_commands(struct conn *conn, uint8_t *data, size_t len, size_t 
         else if (conn_output_high(conn))
             conn_stall(conn, CONN_OUTPUT);
     }
+    /* A slow reader must not keep a batch's memory. */
+    if (conn->batch != NULL && conn->stall != CONN_BATCH)
+        read_batch_end(conn);
     if (conn->backlog.list != NULL && (at > 0 || conn->stall == CONN_RUNS))
         backlog_remove(conn);
     if (conn->stall != CONN_RUNS)
@@ -317,6 +339,9 @@ static ssize_t receive(struct conn *conn, void *to, size_t room)
     if (n > 0) {
         c->stats.input_bytes += (uint64_t)n;
         conn->scripts.input_synced = false;
+        conn->streams = conn->owed > 0;
+        if (conn->coalesce.armed)
+            clients_dirty(c, conn);
         conn->active_us = c->engine->now_us;
         clients_touch(c, conn);
         return n;
@@ -361,7 +386,8 @@ static void read_arrival(struct conn *conn)
 
     if (len == 0)
         return;
-    all->each[all->count++] = (struct arrival){conn, len, foresee(conn, &all->lookahead, to, len)};
+    all->each[all->count++] =
+        (struct arrival){conn, len, conn->batches ? 0 : foresee(conn, &all->lookahead, to, len)};
     all->len += len;
     if (all->count == LIMIT_PREFETCH || all->len > CLIENTS_ARRIVED ||
         lookahead_is_full(&all->lookahead))
@@ -465,6 +491,8 @@ bool conn_stall_is_over(const struct conn *conn)
                conn->in_flight <= conn_queue_limit(conn) / 2;
     if (conn->stall == CONN_ORDER)
         return conn->in_flight == 0;
+    if (conn->stall == CONN_BATCH)
+        return read_batch_is_ready(conn);
     if (conn->stall == CONN_TIMER)
         return !conn->block.timer.armed;
     if (conn->stall == CONN_PAUSED)

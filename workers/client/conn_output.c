@@ -24,6 +24,9 @@
 /* What still arrives from a throttled leader, in values: its window, and the reply that exceeds it. */
 #define THROTTLED_READS 2
 
+/* So many bytes of replies are worth a system call of their own. */
+#define COALESCE_BYTES ((size_t)16 << 10)
+
 uint64_t conn_output_limit(const struct conn *conn)
 {
     if (conn_is_stranger(conn))
@@ -408,6 +411,45 @@ bool conn_reads_too_slowly(struct conn *conn)
     return conn_unsent(conn) > most_kept(conn);
 }
 
+/* Will more replies follow soon, for which the client probably waits too? A client that streams its commands always has
+ * some in flight, and gets each reply at once unless this worker is behind. */
+static bool expects_more(const struct conn *conn)
+{
+    if (conn->gather != NULL || conn->waits.first != NULL) /* see conn_output_full() */
+        return false;
+    if (conn->stall == CONN_OUTPUT)
+        return conn->in_flight > 0 || !conn_output_high(conn);
+    return conn->stall == CONN_RUNS && conn->in_flight > 0 && !conn->streams;
+}
+
+static void coalesce_due(void *arg)
+{
+    struct conn *conn = arg;
+
+    conn->overdue = true;
+    clients_dirty(conn->clients, conn);
+}
+
+/* The answers to a pipeline come from several workers, in several iterations of the loop. A send for each would cost this
+ * worker and the client more than the commands do. Pushes never wait. */
+static bool coalesces(struct conn *conn)
+{
+    struct clients *c = conn->clients;
+    uint32_t most_us = c->engine->conf.coalesce_us;
+    size_t len = resp_len(&conn->out);
+
+    if (len == 0 || !expects_more(conn) || len >= COALESCE_BYTES || most_us == 0 || conn->overdue ||
+        conn->watch.events & EPOLLOUT || conn->block.active || conn_tracks(conn) ||
+        conn->subscriber.total > 0) {
+        conn->overdue = false;
+        loop_disarm(c->loop, &conn->coalesce);
+        return false;
+    }
+    if (!conn->coalesce.armed)
+        loop_arm(c->loop, &conn->coalesce, loop_now_us(c->loop) + most_us, coalesce_due, conn);
+    return true;
+}
+
 bool conn_send(struct conn *conn)
 {
     struct clients *c = conn->clients;
@@ -416,6 +458,8 @@ bool conn_send(struct conn *conn)
 
     if (!wire_ready(&conn->wire))
         return true; /* nothing can have been said yet */
+    if (coalesces(conn))
+        return true;
     /* A client that reads as fast as the worker writes gets the rest in the next turns. */
     while (resp_len(out) > 0 && !conn->blocked && sent < LIMIT_TURN_OUTPUT) {
         struct slice next = resp_head(out);

@@ -39,6 +39,8 @@ struct engine_conf {
     bool advertise_replicas; /* CLUSTER tells replicas, and they serve reads */
     bool allow_flush;        /* may clients delete everything? */
     uint32_t script_timeout_ms;
+    uint32_t batch_timeout_ms; /* how long a batch of reads waits for its shares */
+    uint32_t coalesce_us;      /* how long replies may wait for the rest of their pipeline */
     uint64_t script_memory;
     uint32_t keyspace_events; /* core/linearizable/data/data_event.h */
     struct data_settings data;
@@ -193,6 +195,10 @@ struct engine {
 
     /* Requests for these keys, at most LIMIT_PREFETCH, are likely to come next. May be NULL. */
     void (*prefetch)(void *arg, const struct slice *keys, uint32_t count);
+    void (*prefetch_at)(void *arg, const struct position *positions, uint32_t count);
+
+    /* Send GET_BATCH or GET_BATCH_DONE to another worker of this node. May be NULL: reads are not batched. */
+    int (*send_batch)(void *arg, uint16_t worker, const struct msg *m);
 
     /* Does this worker of a member answer, as far as can be told here and now? The ring view says it later.
      * May be NULL: all do. */

@@ -159,6 +159,16 @@ __attribute__((flatten, noinline)) static void flush_due(struct link_set *s, boo
     }
 }
 
+/* A mailbox that has a restart to report shows no room. */
+void link_set_push_mail(struct link_set *s)
+{
+    bool may_leave = s->mail_due_count > 0 && link_set_may_leave(s);
+
+    for (uint32_t i = 0; i < s->mail_due_count; i++)
+        if (mailbox_write_room(s->mail_out, s->mail_due[i]) > 0)
+            (void)flush(s, s->mail_due[i], may_leave);
+}
+
 bool link_mail_flushed(const struct link_set *s)
 {
     for (uint32_t i = 0; i < s->mail_due_count; i++)

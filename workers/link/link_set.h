@@ -140,6 +140,9 @@ bool link_set_connected(const struct link_set *s, uint16_t member, uint16_t work
 /* Write the queued GROUP messages for other nodes now. No callback is called. */
 void link_set_write_groups(struct link_set *s);
 
+/* Let the local workers see what has been sent to them, before this iteration ends. It calls no event but may_leave. */
+void link_set_push_mail(struct link_set *s);
+
 /* The bytes of PUBSUB messages, or of GROUP messages, that wait for this worker. */
 size_t link_set_pubsub_backlog(const struct link_set *s, uint16_t member, uint16_t worker);
 size_t link_set_group_backlog(const struct link_set *s, uint16_t member, uint16_t worker);

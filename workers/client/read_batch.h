@@ -1,0 +1,39 @@
+/* Pipelined reads of database 0 cross to the other workers of the node in batches. Used by workers; one thread.
+ *
+ * If a connection's input begins with a run of reads, the connection stalls, and each worker gets its share of the keys in
+ * one message (read_share.h). When all shares are back, the commands run as usual, with all their checks, and find their
+ * objects here. So no read needs a forwarded request, an ordering entry or a reply that waits for its turn.
+ *
+ * A batch begins only while the connection has nothing in flight, so it sees the connection's earlier writes. It handles no
+ * failure: the first read without an object ends the batch, and the remaining commands read for themselves. */
+#ifndef CLOCKWISE_WORKERS_READ_BATCH_H
+#define CLOCKWISE_WORKERS_READ_BATCH_H
+
+#include "core/coord/coord.h"
+
+#define READ_BATCH_KEYS      256  /* in one batch */
+#define READ_BATCH_IN_FLIGHT 8192 /* keys in all batches of a worker; likewise in all its shares */
+
+struct clients;
+struct conn;
+
+/* Stalls the connection and returns true if a batch begins. `input` must then become the start of conn->in. */
+bool read_batch_begin(struct conn *conn, struct slice input);
+
+/* A share has come back. One that is late is ignored. */
+void read_batch_receive(struct clients *c, const struct msg_GET_BATCH_DONE *m);
+
+/* The following need conn->batch. */
+
+bool read_batch_is_ready(const struct conn *conn);
+uint64_t read_batch_started_us(const struct conn *conn);
+
+/* The answer to the running command's read, valid until the command ends. False: it must ask the engine. */
+bool read_batch_take(struct conn *conn, const struct msg_GET *get, struct coord_reply *answer);
+
+/* After each command. It may end the batch. */
+void read_batch_advance(struct conn *conn);
+
+void read_batch_end(struct conn *conn);
+
+#endif
