@@ -265,6 +265,7 @@ def cores(args: argparse.Namespace, report: List[Dict[str, Any]]) -> None:
           f"workers  port    request  instructions  timers  system calls  wake-ups  iterations   syncs  "
           f"against {BASE_WORKERS} workers", flush=True)
     base: Dict[Tuple[str, str, int], float] = {}
+    alone: Dict[Tuple[str, str, int], float] = {}
     for workers in sorted(int(word) for word in args.workers.split(",")):
         for row in count_node(workers, args):
             load, verdict = (row["port"], row["test"], row["depth"]), ""
@@ -275,6 +276,11 @@ def cores(args: argparse.Namespace, report: List[Dict[str, Any]]) -> None:
                 verdict = f"{row['ratio']:.2f} x"
                 if workers == FLOOR_WORKERS:
                     verdict += f", floor {FLOOR} {'met' if row['ratio'] <= FLOOR else 'MISSED'}"
+            if workers == 1:
+                alone[load] = row["instructions"]
+            elif load in alone:
+                row["ratio_to_one"] = row["instructions"] / alone[load]
+                verdict += f" ({row['ratio_to_one']:.2f} x one worker)"
             print(f"{workers:7}  {row['port']:6}  {row['test'].upper()} x{row['depth']:<2}  "
                   f"{row['instructions']:12,.0f}  {row['timers']:6,.0f}  {row['syscalls']:12.3f}  "
                   f"{row['wakeups']:8.3f}  {row['iterations']:10.3f}  {row['syncs']:6.3f}  {verdict}", flush=True)
