@@ -30,6 +30,10 @@
 #define COORDINATOR_MIN (8u << 20) /* so that hundreds of small transactions run at once */
 #define BUDGET_MIN      (4u << 20) /* so that one database can fill its window of entries in flight */
 
+/* The scripts of shards run so long at a time, or so many times as long as the rest of the iteration took. */
+#define SLICE_US     250
+#define SLICE_FACTOR 4
+
 /* A leader outlasts its own long request, and its followers' work on the resulting entry. */
 #define QUORUM_ELECTIONS 5
 
@@ -59,6 +63,7 @@ struct group_host {
     int script_fd;   /* the scripts' threads write it */
     uint64_t due_ms; /* what the timer is armed for */
     uint64_t hand_over_until_us;
+    uint64_t yield_us; /* the end of this iteration's time slice for the scripts of shards */
     uint64_t trimmed_busy_ms;
 
     /* The store's written_bytes when the heap was last trimmed, and when that was last considered. */
@@ -176,6 +181,20 @@ static uint64_t now_ms(void *context)
 {
     (void)context;
     return clock_mono_us() / 1000;
+}
+
+/* While this worker executes, it passes on no request or reply of its clients, and the other shards' workers run dry. */
+static bool should_yield(void *context, struct group_id group)
+{
+    const struct group_host *h = context;
+
+    return h->w->workers > 1 && group_shards(&h->w->view, group_database(group)) > 1 &&
+           clock_mono_us() >= h->yield_us;
+}
+
+static void flush_local(void *context)
+{
+    link_set_push_mail(((struct group_host *)context)->w->links);
 }
 
 static void flush_messages(void *context)
@@ -554,6 +573,13 @@ static void trim_heap(struct group_host *h, uint64_t now_us)
     h->checked_us = now_us;
 }
 
+static void begin_slice(struct group_host *h)
+{
+    uint64_t now_us = clock_mono_us(), slice_us = SLICE_FACTOR * (now_us - h->w->engine.now_us);
+
+    h->yield_us = now_us + (slice_us > SLICE_US ? slice_us : SLICE_US);
+}
+
 static bool before_sleep(void *arg)
 {
     struct group_host *h = arg;
@@ -564,6 +590,8 @@ static bool before_sleep(void *arg)
     /* A timer may have advanced the clock. No reply may seem older than its connection (group_reader_open()). */
     group_set_clock(h->set, now_us / 1000, h->w->engine.wall_ms);
     trim_heap(h, now_us);
+    if (h->w->workers > 1)
+        begin_slice(h);
     /* Read before the replies are out: a client may have more commands that wait for them. */
     counter_set(&h->w->seg.body->counters, CTR_group_pending, group_dispatch_pending(h->set));
 
@@ -655,6 +683,8 @@ static int open_set(struct group_host *h)
         .event = note_event,
         .now_ms = now_ms,
         .flush = flush_messages,
+        .flush_local = flush_local,
+        .should_yield = should_yield,
         .connected = is_connected,
         .backlog = backlog,
         .script = start_script,

@@ -87,6 +87,8 @@ uint64_t group_dispatch_turn(struct group_set *s)
         if (s->followers->readers != NULL)
             group_readers_turn(s);
         turn_forwarders(s);
+        if (s->host.flush_local != NULL)
+            s->host.flush_local(s->host.context);
         group_dispatch_receive_local(s);
         turn_replicas(s);
         group_dispatch_receive_local(s);

@@ -185,8 +185,10 @@ static void execute_in_host(struct machine *m, struct slice request, bool keeps)
     enter(m, BATCH_IN_HOST);
     host_returned(m, host->script(host->context, b->replica->group, &b->keyspace, &l->effects,
                                   request, b->flags, &l->reply));
-    b->overtime = m->phase == BATCH_EXECUTING && !group_execute_has_rest(b) &&
-                  group_clock_ms(b->set) >= l->data.now_ms + GROUP_TURN_MS;
+    b->overtime =
+        m->phase == BATCH_EXECUTING && !group_execute_has_rest(b) &&
+        (group_clock_ms(b->set) >= l->data.now_ms + GROUP_TURN_MS ||
+         (host->should_yield != NULL && host->should_yield(host->context, b->replica->group)));
 }
 
 static void cancel_in_host(struct machine *m)

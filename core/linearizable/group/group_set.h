@@ -97,6 +97,12 @@ struct group_set_host {
 
     /* The rest may be NULL. */
 
+    /* Pass on what `send` has queued for this node's other workers, so that they execute while this one does. */
+    void (*flush_local)(void *context);
+
+    /* After a script: should the batch end early, because others wait for this worker? */
+    bool (*should_yield)(void *context, struct group_id group);
+
     /* Like `reply` with status 0, for a reply that has come in pieces. The host may take the buffer's memory. */
     void (*large_reply)(void *context, uint64_t token, struct buf *reply);
 
