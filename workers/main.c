@@ -520,6 +520,26 @@ static uint64_t other_workers_output(void *arg)
     return bytes;
 }
 
+static void wake_emptiest(void *arg)
+{
+    struct worker *w = arg;
+    uint64_t fewest = UINT64_MAX;
+    uint16_t emptiest = w->index;
+
+    for (uint16_t i = 0; i < w->workers; i++) {
+        if (i == w->index || w->sibling_restarts[i] || !segment_mapped(&w->sibling[i].segment))
+            continue;
+        uint64_t clients = counter_get(&w->sibling[i].body->counters, CTR_clients_current);
+
+        if (clients < fewest) {
+            fewest = clients;
+            emptiest = i;
+        }
+    }
+    if (emptiest != w->index && engine_has_ring(&w->engine))
+        (void)link_set_send(w->links, w->view.self, emptiest, &(struct msg){.kind = MSG_PING});
+}
+
 static void open_clients(struct worker *w)
 {
     char why[ACL_WHY] = "";
@@ -571,6 +591,7 @@ static void open_clients(struct worker *w)
         give_up("cannot serve clients", rc, NULL);
     w->clients->other_workers_output = other_workers_output;
     w->clients->room_elsewhere = worker_files_room_elsewhere;
+    w->clients->wake_emptiest = wake_emptiest;
     worker_files_update(w);
 }
 

@@ -26,6 +26,12 @@
 #define TRIM_US      2000000 /* a connection silent for so long gives memory back */
 #define TICK_BATCH   1000    /* connections looked at in one tick */
 
+/* A worker with more than its share of the clients stops accepting for at most BALANCE_US. If the others have not caught up
+ * by then, they may be stuck, and it accepts freely for BALANCE_BACKOFF_US. */
+#define BALANCE_US         5000
+#define BALANCE_BACKOFF_US 100000
+
+static void review_balance(struct clients *c);
 static void flush_turn(void *arg);
 static void retry_due(void *arg);
 static void tick_due(void *arg);
@@ -41,6 +47,8 @@ static bool before_sleep(void *arg)
     struct clients *c = arg;
 
     begin_turn(c);
+    if (c->balance.armed)
+        review_balance(c);
     c->pressure = c->engine->pressure(c->engine->arg);
     c->limits.max_command = c->engine->conf.input_limit != 0 ? (uint32_t)c->engine->conf.input_limit
                                                              : LIMIT_CLIENT_INPUT;
@@ -102,6 +110,7 @@ void clients_close(struct clients *c)
     loop_cancel(c->loop, &c->flush);
     loop_disarm(c->loop, &c->retry);
     loop_disarm(c->loop, &c->tick);
+    loop_disarm(c->loop, &c->balance);
     loop_disarm(c->loop, &c->backlog.timer);
     loop_disarm(c->loop, &c->pause_timer);
     pending_close(&c->pending);
@@ -236,6 +245,40 @@ struct conn *clients_adopt(struct clients *c, int fd, enum clients_port port)
     return conn;
 }
 
+static bool exceeds_share(struct clients *c)
+{
+    uint64_t share = (c->stats.connected + siblings_clients(c)) / c->engine->workers;
+
+    return c->stats.connected > share + share / 16 + 1;
+}
+
+static void balance_due(void *arg)
+{
+    struct clients *c = arg;
+
+    c->no_balance_until_us = loop_now_us(c->loop) + BALANCE_BACKOFF_US;
+    update_listeners(c);
+}
+
+/* A pool connects in one burst, and the worker that happens to run would keep most of its connections for good. */
+static void balance(struct clients *c)
+{
+    uint64_t now_us = loop_now_us(c->loop);
+
+    if (c->wake_emptiest == NULL || now_us < c->no_balance_until_us || !exceeds_share(c))
+        return;
+    loop_arm(c->loop, &c->balance, now_us + BALANCE_US, balance_due, c);
+    c->wake_emptiest(c->engine->arg); /* it may have stopped accepting too, and sleep */
+}
+
+static void review_balance(struct clients *c)
+{
+    if (exceeds_share(c))
+        return;
+    loop_disarm(c->loop, &c->balance);
+    update_listeners(c);
+}
+
 static void accept_ready(void *arg, uint32_t events)
 {
     struct clients_listener *l = arg;
@@ -254,6 +297,7 @@ static void accept_ready(void *arg, uint32_t events)
      * last, or it would get every connection while it has time to sleep. */
     if (l->port != CLIENTS_WORKER && c->engine->workers > 1) {
         loop_remove(c->loop, &l->watch);
+        balance(c);
         update_listeners(c);
     }
 }
@@ -267,7 +311,7 @@ static void update_listeners(struct clients *c)
     for (uint32_t i = 0; i < c->listener_count; i++) {
         struct clients_listener *l = &c->listeners[i];
 
-        if (c->draining || (c->yielding && l->port != CLIENTS_WORKER))
+        if (c->draining || ((c->yielding || c->balance.armed) && l->port != CLIENTS_WORKER))
             loop_remove(c->loop, &l->watch);
         else if (l->watch.events == 0) /* after a failure the next tick tries again */
             (void)loop_add(c->loop, &l->watch, l->fd, EPOLLIN | EPOLLEXCLUSIVE, accept_ready, l);

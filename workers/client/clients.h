@@ -118,6 +118,11 @@ struct clients {
     /* Is another worker of the node below its capacity? Called with engine->arg; may be NULL. */
     bool (*room_elsewhere)(void *arg);
     bool yielding; /* full: other workers accept on the shared listeners */
+    /* Wake the worker with the fewest clients. Called with engine->arg. May be NULL: connections are not balanced. */
+    void (*wake_emptiest)(void *arg);
+    struct loop_timer
+        balance; /* armed while the others accept, because this one has more than its share */
+    uint64_t no_balance_until_us;
     struct log_limit capacity_log, subscriber_log, read_ahead_log;
     bool draining;
     uint32_t cluster_clients; /* connections to worker ports */
