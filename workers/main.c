@@ -11,6 +11,7 @@
 #include "workers/acl/acl_store.h"
 #include "workers/catalog/catalog_host.h"
 #include "workers/client/command.h"
+#include "workers/client/database.h"
 #include "workers/client/read_batch.h"
 #include "workers/client/read_share.h"
 #include "workers/group/group_host.h"
@@ -520,6 +521,16 @@ static uint64_t other_workers_output(void *arg)
     return bytes;
 }
 
+/* The counter is of commands, and the group host has counted the batch as one. */
+static bool send_gets(struct conn *conn, const struct read_batch_gets *gets)
+{
+    struct worker *w = conn->clients->engine->arg;
+    bool sent = database_send_gets(conn, gets);
+
+    worker_seg_count(&w->seg, CTR_group_requests, sent ? gets->argc - 2 : 0);
+    return sent;
+}
+
 static void wake_emptiest(void *arg)
 {
     struct worker *w = arg;
@@ -592,6 +603,7 @@ static void open_clients(struct worker *w)
     w->clients->other_workers_output = other_workers_output;
     w->clients->room_elsewhere = worker_files_room_elsewhere;
     w->clients->wake_emptiest = wake_emptiest;
+    w->clients->send_gets = send_gets;
     worker_files_update(w);
 }
 

@@ -145,9 +145,8 @@ static struct pending *owe_one(struct call *call, bool write, pending_answer_fn 
     return p;
 }
 
-/* Reply at once if the connection's batch has the object. */
-static bool get_from_batch(struct call *call, const struct msg_GET *get, pending_answer_fn *answer,
-                           int64_t arg0, int64_t arg1)
+bool call_get_batched(struct call *call, const struct msg_GET *get, pending_answer_fn *answer,
+                      int64_t arg0, int64_t arg1)
 {
     const struct engine *e = call->engine;
     struct conn *conn = call->conn;
@@ -174,7 +173,7 @@ static bool get_from_batch(struct call *call, const struct msg_GET *get, pending
 enum call_result call_get(struct call *call, const struct msg_GET *get, pending_answer_fn *answer,
                           int64_t arg0, int64_t arg1)
 {
-    if (call->conn->batch != NULL && get_from_batch(call, get, answer, arg0, arg1))
+    if (call->conn->batch != NULL && call_get_batched(call, get, answer, arg0, arg1))
         return CALL_DONE;
     struct pending *p = owe_one(call, false, answer, arg0, arg1);
     uint64_t token = pending_request(&call->clients->pending, p, 0);

@@ -40,6 +40,7 @@ enum clients_port {
 
 struct acl_store;
 struct conn;
+struct read_batch_gets;
 
 struct conn_list {
     struct conn *first, *last;
@@ -98,6 +99,8 @@ struct clients {
     uint64_t last_batch;        /* the ID of the latest batch of reads */
     uint32_t batched_reads;     /* in the connections' batches */
     struct read_shares *shares; /* NULL until this worker serves one */
+    /* database_send_gets(). May be NULL: linearizable databases get no batches. */
+    bool (*send_gets)(struct conn *conn, const struct read_batch_gets *gets);
 
     struct acl acl;              /* the users as this worker knows them */
     struct acl_store *acl_store; /* how all workers agree on them; NULL: this one is alone */

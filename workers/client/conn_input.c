@@ -210,7 +210,7 @@ static size_t look_ahead(const struct conn *conn, const uint8_t *data, size_t le
 static bool prepare_commands(struct conn *conn, struct slice input, size_t at, size_t *foreseen)
 {
     slice_skip(&input, at);
-    conn->batches = conn->clients->engine->send_batch != NULL && read_batch_begin(conn, input);
+    conn->batches = read_batch_begin(conn, input);
     if (conn->batches) {
         *foreseen = at;
         return false;

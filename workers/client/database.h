@@ -198,4 +198,8 @@ enum call_result database_send_step(const struct call *call, const struct databa
 /* Does a member lack the protocol version that the command needs? Then `text` is the error. */
 bool database_needs_upgrade(const struct call *call, uint8_t protocol, char text[CALL_ERROR_SIZE]);
 
+/* database_gets.c. The outcome comes through read_batch_receive_replies(), perhaps at once. False: none will come, and the
+ * connection may have been stalled for another reason. */
+bool database_send_gets(struct conn *conn, const struct read_batch_gets *gets);
+
 #endif

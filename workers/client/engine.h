@@ -197,7 +197,7 @@ struct engine {
     void (*prefetch)(void *arg, const struct slice *keys, uint32_t count);
     void (*prefetch_at)(void *arg, const struct position *positions, uint32_t count);
 
-    /* Send GET_BATCH or GET_BATCH_DONE to another worker of this node. May be NULL: reads are not batched. */
+    /* Send GET_BATCH or GET_BATCH_DONE to another worker of this node. May be NULL: database 0 gets no batches. */
     int (*send_batch)(void *arg, uint16_t worker, const struct msg *m);
 
     /* Does this worker of a member answer, as far as can be told here and now? The ring view says it later.

@@ -3,6 +3,8 @@
 
 #include "base/check.h"
 #include "base/varint.h"
+#include "core/protocol.h"
+#include "ipc/resp_split.h"
 #include "workers/client/database.h"
 #include "workers/client/read_share.h"
 
@@ -13,6 +15,10 @@
 #define SHORTEST_INNER_RUN 32
 #define SHORTEST_READ      (sizeof "*2\r\n$3\r\nGET\r\n$0\r\n\r\n" - 1)
 
+/* A shard's share has so many keys on average. Its leader prefetches no more for one request. */
+#define SHARD_KEYS_LEAST 2
+#define SHARD_KEYS_MOST  128
+
 /* A run ends after so many bytes of input. */
 #define RUN_BYTES ((size_t)32 << 10)
 
@@ -20,10 +26,12 @@
 #define BACKOFF_US 1000000u
 
 #define NO_OBJECT UINT32_MAX
+#define NO_READ   UINT16_MAX
 
 struct batched_read {
     uint32_t key_at, key_len;       /* in the connection's input */
     uint32_t object_at, object_len; /* in `objects`; NO_OBJECT until it has come */
+    uint16_t next;                  /* of the same owner, or NO_READ */
 };
 
 struct read_batch {
@@ -38,21 +46,35 @@ struct read_batch {
 
 /* The reads at the start of an input. */
 struct run {
+    uint32_t shards; /* 0 in the available database */
     uint32_t count;
     size_t bytes;
     struct slice keys[READ_BATCH_KEYS];
     uint16_t owners[READ_BATCH_KEYS];
 };
 
+/* Followers, tracking and the order across shards work by single commands. To another data centre, more reads must be in
+ * flight than one batch has. A read that is repeated would announce its miss twice. */
+static bool leaders_take_batches(const struct conn *conn)
+{
+    const struct engine *e = conn->clients->engine;
+
+    return !conn->session.readonly && !conn_tracks(conn) &&
+           !e->view->shards[conn->database].ordered && !group_is_distant(e->view, conn->database) &&
+           !pubsub_wants(e->pubsub, 'm') && ring_protocol(e->view) >= PROTOCOL_BOUNDED_READS;
+}
+
 static bool may_begin(const struct conn *conn)
 {
     const struct clients *c = conn->clients;
     const struct engine *e = c->engine;
 
-    return conn->port == CLIENTS_FRONT && conn->in_flight == 0 &&
-           conn->transaction.state == TRANSACTION_NONE && e->now_us >= conn->no_batch_until_us &&
+    return conn->in_flight == 0 &&
+           (database_is_linearizable(conn) ? c->send_gets != NULL : e->send_batch != NULL) &&
+           conn->port == CLIENTS_FRONT && conn->transaction.state == TRANSACTION_NONE &&
+           e->now_us >= conn->no_batch_until_us &&
            c->batched_reads + READ_BATCH_KEYS <= READ_BATCH_IN_FLIGHT && !c->pausing &&
-           !c->draining && engine_has_ring(e) && !database_is_linearizable(conn) &&
+           !c->draining && engine_has_ring(e) && !conn_is_subscribed_mode(conn) &&
            !conn_is_stranger(conn);
 }
 
@@ -73,31 +95,65 @@ static bool has_local_replica(const struct engine *e, uint32_t partition, struct
     return false;
 }
 
-static void find_run(const struct conn *conn, struct slice input, struct run *run)
+/* A read has effects, such as on eviction. So a key that the user may not read is not even fetched. */
+static bool may_read(const struct conn *conn, const struct command *command,
+                     const struct slice words[2])
+{
+    return acl_check(conn->user, conn->database, command, 2, words, &(uint32_t){0}) == ACL_ALLOWED;
+}
+
+static bool add_key(const struct conn *conn, struct run *run, struct slice key)
 {
     const struct engine *e = conn->clients->engine;
-    uint32_t most = conn_queue_limit(conn);
+    uint32_t owner = 0;
+
+    if (run->shards > 1) {
+        owner =
+            data_row_shard_of_slot(position_slot_of_key(key), engine_shard_bits(e, conn->database));
+    } else if (run->shards == 0) {
+        uint32_t partition = position_slot_of_key(key) >> (14 - e->view->q_bits);
+
+        if (!has_local_replica(e, partition, key))
+            return false;
+        owner = ring_worker_of(partition, e->workers);
+    }
+    run->keys[run->count] = key;
+    run->owners[run->count++] = (uint16_t)owner;
+    return true;
+}
+
+/* Returns whether the run is worth a batch. */
+static bool find_run(const struct conn *conn, struct slice input, struct run *run)
+{
+    const struct command *command = NULL;
+    bool unlimited = acl_user_unlimited(conn->user);
     struct slice name = {0}, words[2];
 
+    run->shards =
+        database_is_linearizable(conn) ? engine_shards(conn->clients->engine, conn->database) : 0;
     run->count = run->bytes = 0;
-    while (run->count < READ_BATCH_KEYS && run->count < most && run->bytes < RUN_BYTES) {
+    uint32_t most = run->shards == 1 ? SHARD_KEYS_MOST : READ_BATCH_KEYS;
+
+    most = most < conn_queue_limit(conn) ? most : conn_queue_limit(conn);
+    while (run->count < most && run->bytes < RUN_BYTES) {
         size_t len = resp_parse_peek(input, words);
 
         if (len == 0 || words[1].len > LIMIT_KEY)
-            return;
-        if ((run->count == 0 || slice_compare_short(words[0], name) != 0) &&
-            !reads_one_key(command_find(words[0])))
-            return;
-        uint32_t partition = position_slot_of_key(words[1]) >> (14 - e->view->q_bits);
-
-        if (!has_local_replica(e, partition, words[1]))
-            return;
-        name = words[0];
-        run->keys[run->count] = words[1];
-        run->owners[run->count++] = ring_worker_of(partition, e->workers);
+            break;
+        if (command == NULL || slice_compare_short(words[0], name) != 0) {
+            name = words[0];
+            command = command_find(name);
+            if (!reads_one_key(command) ||
+                (run->shards > 0 && !(slice_is_word(name, "get") && leaders_take_batches(conn))))
+                break;
+        }
+        if (!(unlimited || may_read(conn, command, words)) || !add_key(conn, run, words[1]))
+            break;
         run->bytes += len;
         slice_skip(&input, len);
     }
+    return run->count >= (input.len == 0 ? SHORTEST_RUN : SHORTEST_INNER_RUN) &&
+           run->count >= SHARD_KEYS_LEAST * run->shards;
 }
 
 static void stop_waiting(void *arg)
@@ -108,9 +164,7 @@ static void stop_waiting(void *arg)
     clients_dirty(conn->clients, conn);
 }
 
-/* Send the keys of the list that begins at `first`, and is linked by `next`. */
-static void send_share(struct conn *conn, const struct run *run, const uint16_t *next,
-                       uint16_t first)
+static void send_to_worker(struct conn *conn, const struct run *run, uint16_t first)
 {
     struct clients *c = conn->clients;
     const struct engine *e = c->engine;
@@ -119,7 +173,7 @@ static void send_share(struct conn *conn, const struct run *run, const uint16_t 
     uint32_t count = 0;
     struct msg m;
 
-    for (uint16_t i = first; i != UINT16_MAX; i = next[i], count++)
+    for (uint16_t i = first; i != NO_READ; i = conn->batch->reads[i].next, count++)
         end = varint_store_string(varint_store(end, i), run->keys[i]);
     m.kind = MSG_GET_BATCH;
     m.u.GET_BATCH = (struct msg_GET_BATCH){.client = conn->id,
@@ -133,22 +187,44 @@ static void send_share(struct conn *conn, const struct run *run, const uint16_t 
         conn->batch->awaited--;
 }
 
+static void send_to_leader(struct conn *conn, const struct run *run, uint16_t first)
+{
+    struct read_batch *b = conn->batch;
+    struct read_batch_gets gets;
+
+    gets.batch = b->id;
+    gets.first = first;
+    gets.argc = 1;
+    gets.argv[0] = slice_str("mget");
+    for (uint16_t i = first; i != NO_READ; i = b->reads[i].next)
+        gets.argv[gets.argc++] = run->keys[i];
+    b->awaited++;
+    if (!conn->clients->send_gets(conn, &gets))
+        b->awaited--;
+}
+
 /* This worker's own share comes last, so that the others work meanwhile. */
 static void send_shares(struct conn *conn, const struct run *run)
 {
     const struct engine *e = conn->clients->engine;
-    uint16_t first[LIMIT_WORKERS], next[READ_BATCH_KEYS];
+    uint16_t first[LIMIT_WORKERS];
 
-    memset(first, 0xff, e->workers * sizeof *first);
+    _Static_assert(LIMIT_SHARDS <= LIMIT_WORKERS, "an owner is a worker or a shard");
+    memset(first, 0xff, sizeof first);
     for (uint32_t i = run->count; i-- > 0;) {
-        next[i] = first[run->owners[i]];
+        conn->batch->reads[i].next = first[run->owners[i]];
         first[run->owners[i]] = (uint16_t)i;
     }
-    for (uint32_t i = 0; i < run->count; i++)
-        if (first[run->owners[i]] == i && run->owners[i] != e->worker)
-            send_share(conn, run, next, (uint16_t)i);
-    if (first[e->worker] != UINT16_MAX)
-        send_share(conn, run, next, first[e->worker]);
+    for (uint32_t i = 0; i < run->count && conn->stall == CONN_BATCH; i++) {
+        if (first[run->owners[i]] != i)
+            continue;
+        if (run->shards > 0)
+            send_to_leader(conn, run, (uint16_t)i);
+        else if (run->owners[i] != e->worker)
+            send_to_worker(conn, run, (uint16_t)i);
+    }
+    if (run->shards == 0 && first[e->worker] != NO_READ)
+        send_to_worker(conn, run, first[e->worker]);
 }
 
 bool read_batch_begin(struct conn *conn, struct slice input)
@@ -159,8 +235,7 @@ bool read_batch_begin(struct conn *conn, struct slice input)
     ASSERT(conn->batch == NULL && conn->stall == CONN_RUNS);
     if (input.len < SHORTEST_RUN * SHORTEST_READ || !may_begin(conn))
         return false;
-    find_run(conn, input, &run);
-    if (run.count < (run.bytes == input.len ? SHORTEST_RUN : SHORTEST_INNER_RUN))
+    if (!find_run(conn, input, &run))
         return false;
     struct read_batch *b = malloc(sizeof *b + run.count * sizeof *b->reads);
 
@@ -185,27 +260,49 @@ bool read_batch_begin(struct conn *conn, struct slice input)
     return true;
 }
 
+/* Returns a copy of the share's bytes in the batch. It is empty if they are of no use. */
+static struct slice keep_share(struct conn *conn, uint64_t batch, struct slice bytes)
+{
+    struct read_batch *b = conn != NULL ? conn->batch : NULL;
+
+    if (b == NULL || b->id != batch || b->awaited == 0)
+        return slice_of(NULL, 0);
+    if (--b->awaited == 0)
+        stop_waiting(conn);
+    if (bytes.len == 0 || buf_append(&b->objects, bytes.data, bytes.len) != 0)
+        return slice_of(NULL, 0);
+    return slice_of(buf_head(&b->objects) + buf_len(&b->objects) - bytes.len, bytes.len);
+}
+
+static void set_object(struct read_batch *b, uint64_t i, struct slice object)
+{
+    ASSERT(i < b->count && b->reads[i].object_at == NO_OBJECT);
+    b->reads[i].object_at = (uint32_t)(object.data - buf_head(&b->objects));
+    b->reads[i].object_len = (uint32_t)object.len;
+}
+
 void read_batch_receive(struct clients *c, const struct msg_GET_BATCH_DONE *m)
 {
     struct conn *conn = clients_find(c, m->client);
-    struct read_batch *b = conn != NULL ? conn->batch : NULL;
-    struct slice rest = m->objects, object;
+    struct slice rest = keep_share(conn, m->batch, m->objects), object;
     uint64_t i;
 
-    if (b == NULL || b->id != m->batch || b->awaited == 0)
-        return;
-    if (--b->awaited == 0)
-        stop_waiting(conn);
-    size_t start = buf_len(&b->objects);
-
-    if (buf_append(&b->objects, rest.data, rest.len) != 0)
-        return;
-    while (varint_take(&rest, &i) && varint_take_string(&rest, &object)) {
-        ASSERT(i < b->count && b->reads[i].object_at == NO_OBJECT);
-        b->reads[i].object_at = (uint32_t)(start + m->objects.len - rest.len - object.len);
-        b->reads[i].object_len = (uint32_t)object.len;
-    }
+    while (varint_take(&rest, &i) && varint_take_string(&rest, &object))
+        set_object(conn->batch, i, object);
     ASSERT(rest.len == 0);
+}
+
+void read_batch_receive_replies(struct conn *conn, uint64_t batch, uint16_t first,
+                                struct slice array)
+{
+    struct slice rest = keep_share(conn, batch, array), reply;
+
+    if (!resp_split_array(&rest, &(uint64_t){0}))
+        return;
+    for (uint16_t i = first;
+         i != NO_READ && resp_split_reply(&rest, &reply) && reply.data[0] != ':';
+         i = conn->batch->reads[i].next)
+        set_object(conn->batch, i, reply);
 }
 
 bool read_batch_is_ready(const struct conn *conn)

@@ -1,8 +1,11 @@
-/* Pipelined reads of database 0 cross to the other workers of the node in batches. Used by workers; one thread.
+/* Pipelined reads go to the owners of their keys in batches. Used by workers; one thread.
  *
- * If a connection's input begins with a run of reads, the connection stalls, and each worker gets its share of the keys in
- * one message (read_share.h). When all shares are back, the commands run as usual, with all their checks, and find their
+ * If a connection's input begins with a run of reads, the connection stalls, and each owner gets its share of the keys in
+ * one message. When all shares are back, the commands run as usual, with all their checks, and find their
  * objects here. So no read needs a forwarded request, an ordering entry or a reply that waits for its turn.
+ *
+ * In the available database an owner is a worker of this node (read_share.h). In a linearizable one it is a shard's leader,
+ * only GET is batched, and an object is its finished reply.
  *
  * A batch begins only while the connection has nothing in flight, so it sees the connection's earlier writes. It handles no
  * failure: the first read without an object ends the batch, and the remaining commands read for themselves. */
@@ -17,11 +20,21 @@
 struct clients;
 struct conn;
 
+/* A shard's share, as an MGET. */
+struct read_batch_gets {
+    uint64_t batch;
+    uint16_t first; /* the index of its first read */
+    uint32_t argc;
+    struct slice argv[1 + READ_BATCH_KEYS];
+};
+
 /* Stalls the connection and returns true if a batch begins. `input` must then become the start of conn->in. */
 bool read_batch_begin(struct conn *conn, struct slice input);
 
 /* A share has come back. One that is late is ignored. */
 void read_batch_receive(struct clients *c, const struct msg_GET_BATCH_DONE *m);
+void read_batch_receive_replies(struct conn *conn, uint64_t batch, uint16_t first,
+                                struct slice array);
 
 /* The following need conn->batch. */
 

@@ -119,6 +119,7 @@ struct data_txn {
     /* The current command only inspects its keys, so eviction does not count them as used. */
     bool inspects;
     bool no_touch; /* every command starts as one that inspects */
+    bool as_gets;  /* see DATA_REQUEST_AS_GETS */
 
     /* The current command adds to a number. A lender may read this. */
     bool increments;

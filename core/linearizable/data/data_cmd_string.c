@@ -2,7 +2,9 @@
 #include "core/limits.h"
 #include "core/linearizable/data/data_bytes.h"
 #include "core/linearizable/data/data_call.h"
+#include "core/linearizable/data/data_event.h"
 #include "core/linearizable/data/data_lease.h"
+#include "core/linearizable/data/data_request.h"
 #include "core/planted.h"
 
 struct set_options {
@@ -170,11 +172,35 @@ void data_cmd_getex(struct data_call *call)
     }
 }
 
+/* The caller may discard these replies and read again, which would announce a miss twice. */
+static void reply_as_gets(struct data_call *call)
+{
+    uint64_t room = (uint64_t)(call->argc - 1) * DATA_REQUEST_GET_BYTES;
+    bool declines = call->txn->state.config.events & data_event_bit('m');
+    struct data_key key;
+
+    for (uint32_t i = 1; i < call->argc && call->txn->error == 0; i++) {
+        if (!declines && !data_call_lookup(call, i, DATA_STRING, &key))
+            continue;
+        declines = declines || key.head.size > room;
+        if (declines) {
+            resp_integer(call->reply, 0);
+        } else {
+            room -= key.head.size;
+            reply_value(call, &key);
+        }
+    }
+}
+
 void data_cmd_mget(struct data_call *call)
 {
     struct data_key key;
 
     resp_array(call->reply, call->argc - 1);
+    if (call->txn->as_gets) {
+        reply_as_gets(call);
+        return;
+    }
     for (uint32_t i = 1; i < call->argc && call->txn->error == 0; i++) {
         data_key_read(call->txn, call->argv[i], &key);
         reply_value(call, &key);

@@ -251,11 +251,12 @@ static int execute(const struct data_keyspace *keyspace, struct buf *effects, st
     txn.reply = reply;
     txn.extension = extension;
     uint8_t options = slice_take(&request, 2, &head) ? head.data[1] : 0;
-    uint8_t protocol = options & (uint8_t)~DATA_REQUEST_NO_TOUCH;
+    uint8_t protocol = options & (uint8_t) ~(DATA_REQUEST_NO_TOUCH | DATA_REQUEST_AS_GETS);
     bool valid = protocol == 2 || protocol == 3;
 
     reply->protocol = valid ? protocol : 2;
     txn.no_touch = options & DATA_REQUEST_NO_TOUCH;
+    txn.as_gets = options & DATA_REQUEST_AS_GETS;
     txn.alone = valid && head.data[0] == DATA_REQUEST_COMMAND;
     txn.wait = txn.alone ? wait : NULL;
     if (txn.alone)

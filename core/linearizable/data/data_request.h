@@ -29,6 +29,11 @@ enum data_request_kind {
 /* Added to the protocol: only TOUCH counts as a use of a key. It needs PROTOCOL_CACHES. */
 #define DATA_REQUEST_NO_TOUCH 0x80
 
+/* Likewise: MGET stands for pipelined GETs, and each element is what GET would reply. An integer means that the caller must
+ * send that GET itself. So the values stay within DATA_REQUEST_GET_BYTES on average. It needs PROTOCOL_BOUNDED_READS. */
+#define DATA_REQUEST_AS_GETS   0x40
+#define DATA_REQUEST_GET_BYTES 2048
+
 /* Each of these appends a part of a request, and returns 0 or the error of buf_append().
  * `watches` is ignored unless the kind is EXEC. */
 int data_request_begin(struct buf *out, enum data_request_kind kind, uint8_t protocol,
