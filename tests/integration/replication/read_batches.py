@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Pipelined reads cross to the other worker in batches, and survive that worker."""
+"""Pipelined reads go to the owners of their keys in batches, and survive a split and the loss of a worker."""
+import concurrent.futures
 import contextlib
 import signal
 
@@ -56,6 +57,29 @@ def every_type_and_size_is_read_as_it_is_alone():
         with cluster.redis(1) as r:
             commands = 5 * reads + [odd] + reads
             equal(repr(r.pipeline(commands)), repr([r.pipeline([command])[0] for command in commands]), odd[0])
+
+
+@case
+def gets_see_exactly_the_earlier_writes_while_their_database_splits():
+    def write(version):
+        return ("MSET", *(word for key in KEYS for word in (key, version)))
+
+    with cluster.redis(1) as r, concurrent.futures.ThreadPoolExecutor() as pool:
+        r("SELECT", 1)
+        cluster.retry(1, 1, *write(0))
+        split, version, is_last = pool.submit(cluster.shard, 1, 4), 0, False
+        while not is_last:
+            is_last = split.done()
+            *values, written = r.pipeline(READS + [write(version + 1)])
+            for reply, wanted in [*((value, b"%d" % version) for value in values), (written, "OK")]:
+                if not isinstance(reply, Error):
+                    equal(reply, wanted)
+                elif not str(reply).startswith("TRYAGAIN"):  # a split may cause that
+                    cluster.require_fault(reply)
+            version += 1
+            if written != "OK":
+                cluster.retry(1, 1, *write(version))
+        split.result()
 
 
 @case

@@ -1,7 +1,9 @@
-/* Pipelines on a node of two workers: batches of reads, and replies that leave together. */
+/* Pipelines on a node of two workers: batches of reads, replies that leave together, and who accepts. */
 #include "tests/unit/kit/cmd_kit.h"
 #include "workers/client/read_batch.h"
 #include "workers/client/read_share.h"
+
+#include <sys/un.h>
 
 #define NEVER_MS 3600000u
 
@@ -278,6 +280,45 @@ static void a_client_that_streams_gets_each_reply_at_once(void **state)
     assert_string_equal(got(fd), VALUE("B"));
 }
 
+static uint32_t wake_ups;
+
+static void wake_emptiest(void *arg)
+{
+    (void)arg;
+    wake_ups++;
+}
+
+static void a_crowded_worker_stops_accepting_but_not_for_good(void **state)
+{
+    struct sockaddr_un address = {.sun_family = AF_UNIX};
+    socklen_t len = sizeof address;
+    int listener = socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0), fds[8];
+
+    (void)state;
+    assert_int_equal(bind(listener, (struct sockaddr *)&address, sizeof address.sun_family), 0);
+    assert_int_equal(getsockname(listener, (struct sockaddr *)&address, &len), 0);
+    assert_int_equal(listen(listener, 8), 0);
+    assert_int_equal(clients_listen(fake->clients, listener, CLIENTS_FRONT), 0);
+    fake->clients->wake_emptiest = wake_emptiest;
+    for (int i = 0; i < 8; i++) {
+        fds[i] = socket(AF_UNIX, SOCK_STREAM, 0);
+        assert_int_equal(connect(fds[i], (struct sockaddr *)&address, len), 0);
+    }
+    loop_turn(loop, 0);
+    loop_turn(loop, 0);
+    assert_int_equal(fake->clients->stats.connected, 3);
+    assert_int_equal(wake_ups, 1);
+    assert_true(fake->clients->listeners[0].watch.events == 0 ||
+                fake->clients->no_balance_until_us != 0);
+    for (int i = 0; i < 100 && fake->clients->stats.connected < 9; i++)
+        loop_turn(loop, 10000);
+    assert_int_equal(fake->clients->stats.connected, 9);
+    clients_drain(fake->clients);
+    for (int i = 0; i < 8; i++)
+        close(fds[i]);
+    close(listener);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup_workers, teardown_workers)
 
 int main(void)
@@ -298,6 +339,7 @@ int main(void)
         TEST(the_replies_of_a_pipeline_leave_together),
         TEST(a_reply_does_not_wait_long_for_a_slow_one),
         TEST(a_client_that_streams_gets_each_reply_at_once),
+        TEST(a_crowded_worker_stops_accepting_but_not_for_good),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
