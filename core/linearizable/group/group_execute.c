@@ -1,6 +1,7 @@
 /* A leader executes one request, or answers it from the deduplication table, and logs its reply. */
 #include "core/linearizable/group/group_batch.h"
 
+#include "base/varint.h"
 #include "core/linearizable/data/data_request.h"
 
 /* A request is long if its work exceeds this many slices. The host cannot execute one that has missed a row without
@@ -149,6 +150,19 @@ static bool run_extension(void *batch, struct data_txn *txn, uint32_t argc,
            b->set->hooks.command(b, txn, argc, argv, reply);
 }
 
+/* For how many of the clients' requests it stands in the statistics. */
+static uint64_t weight_of(const struct group_batch *b, struct slice request)
+{
+    struct slice head;
+    uint64_t argc;
+    bool is_batch = slice_take(&request, 2, &head) && head.data[1] & DATA_REQUEST_AS_GETS &&
+                    head.data[0] == DATA_REQUEST_COMMAND &&
+                    !(b->flags & (GROUP_SCRIPT | GROUP_BLOCKS)) && varint_take(&request, &argc) &&
+                    argc > 1 && argc <= request.len;
+
+    return is_batch ? argc - 1 : 1;
+}
+
 /* Most requests are short, and need no means to pause. Returns false, with the request undone, if it is long. */
 static bool execute_directly(struct group_batch *b, struct slice request)
 {
@@ -166,6 +180,8 @@ static bool execute_directly(struct group_batch *b, struct slice request)
     group_txn_limit(b, 0);
     if (rc != 0 && !again && b->cold.misses == 0 && b->flags & GROUP_WRITE)
         group_leases_on_failed(b->replica, request);
+    if (rc == 0 && b->cold.misses == 0)
+        b->replica->requests += weight_of(b, request) - 1;
     if (!again)
         group_execute_end(b, rc);
     else if (!GROUP_BUG(TRIAL_NOT_UNDONE))
@@ -242,8 +258,11 @@ bool group_execute(struct group_batch *b, struct group_item *request, bool answe
     b->number = session->first++;
     b->flags = request->tag;
     b->consumed = b->locked = false;
-    if (b->lead->sample_in != 0 && --b->lead->sample_in == 0)
-        group_utilization_sample(b->lead, request);
+    if (b->lead->sample_in != 0) {
+        b->lead->sample_in -= group_min(b->lead->sample_in, weight_of(b, request->bytes));
+        if (b->lead->sample_in == 0)
+            group_utilization_sample(b->lead, request);
+    }
     if (deduplicates && !b->has_dedup)
         group_note_error(b, group_dedup_load(b->rows, session->id, &b->dedup));
     b->has_dedup |= deduplicates;
