@@ -180,8 +180,6 @@ void datacenters_tick(struct antientropyd *a);       /* every second */
 /* Remote exchanges that this node begins at a time, and the bytes a second that all remote ones may send now. */
 uint32_t datacenters_concurrency(const struct antientropyd *a);
 uint64_t datacenters_bandwidth(const struct antientropyd *a);
-/* The batch_bytes of an exchange with another data centre. */
-uint32_t datacenters_batch_bytes(const struct antientropyd *a);
 
 /* progress.c: is this node done with joining or draining? With each view, and every second. */
 void progress_view(struct antientropyd *a);

@@ -4,15 +4,12 @@
 
 #include "base/clock.h"
 #include "base/err.h"
-#include "base/number.h"
 #include "core/antientropy/remote_gaps.h"
-#include "core/protocol.h"
 
 #include <stdlib.h>
 
 enum {
     MANY_HINTS = 500,
-    WINDOW_BYTES = 8 << 20, /* of objects in flight, in the exchanges that this node begins */
     SESSION_BANDWIDTH = 128 << 10, /* of datacenter_bandwidth for each exchange at a time */
     LEAST_SHARE = 8,               /* shipping leaves repair this fraction of the limit, */
     LEAST_BYTES = 16 << 10,        /* ... and so much a second: less would time exchanges out */
@@ -135,17 +132,6 @@ uint64_t datacenters_bandwidth(const struct antientropyd *a)
     if (share < LEAST_BYTES)
         share = LEAST_BYTES;
     return limit == 0 || share > a->pace.budget ? a->pace.budget : share;
-}
-
-/* Each exchange has one batch in flight. Together they take at most half a second of the bandwidth. */
-uint32_t datacenters_batch_bytes(const struct antientropyd *a)
-{
-    uint64_t window = min_u64(WINDOW_BYTES, datacenters_bandwidth(a) / 2);
-    uint64_t exchanges = min_u64(datacenters_concurrency(a), a->vnodes.partitions);
-
-    if (ring_protocol(&a->view) < PROTOCOL_STANDBYS)
-        return EXCHANGE_BATCH;
-    return (uint32_t)min_u64(window / exchanges, EXCHANGE_REMOTE_BATCH);
 }
 
 /* ---- ticks ---- */

@@ -32,6 +32,7 @@ enum {
     BURST_MS = 20,         /* of the budget that may be spent at once */
     HELLO_US = 5000000,    /* time to prove oneself */
     STALLED_MS = 10000,    /* until a connection that delivers nothing is closed */
+    NEAR_US = 5000,        /* the longest round trip to a peer that is not far */
     READS = 4,             /* per connection and turn */
     PACE_US = 5000         /* between looks at an overdrawn budget */
 };
@@ -51,9 +52,12 @@ struct peer {
     enum peer_state state;
     bool ours, greeted, known; /* we called; they said HELLO; they proved it */
     uint64_t begun_us, bytes;
-    uint64_t message_bytes; /* of the last message, either way */
-    uint64_t incarnation;   /* that they claim */
-    uint8_t protocol;       /* that both speak; 0: not known yet */
+    bool near;
+    uint32_t timed_exchange; /* of the last request; 0: the HELLO */
+    uint64_t timed_us;       /* when that was queued */
+    uint64_t message_bytes;  /* of the last message, either way */
+    uint64_t incarnation;    /* that they claim */
+    uint8_t protocol;        /* that both speak; 0: not known yet */
     uint8_t nonce[NONCE], their_nonce[NONCE];
 };
 
@@ -162,6 +166,26 @@ void peer_drop(struct peer *p)
     loop_defer(s->loop, &s->reap_task, reap, s);
 }
 
+/* ---- distance ---- */
+
+static void start_timing(struct peer *p, const struct repair *request)
+{
+    p->timed_exchange = exchange_of(request);
+    p->timed_us = clock_mono_us();
+}
+
+/* Load delays many answers, but only distance delays all. A CLOSE may cross the request. */
+static void stop_timing(struct peer *p, const struct repair *answer)
+{
+    if (!p->near && answer->kind != REPAIR_CLOSE && exchange_of(answer) == p->timed_exchange)
+        p->near = clock_mono_us() - p->timed_us <= NEAR_US;
+}
+
+bool peer_is_far(const struct peer *p)
+{
+    return peer_is_remote(p) || !p->near;
+}
+
 /* ---- the handshake ---- */
 
 static void log_refusal(const struct peer *p, const char *step, const char *why)
@@ -209,6 +233,8 @@ static int say_hello(struct peer *p, bool with_proof)
                    p->ours ? p->nonce : p->their_nonce, p->ours ? p->their_nonce : p->nonce, proof);
         m.u.HELLO.proof = slice_of(proof, sizeof proof);
     }
+    if (!p->known)
+        start_timing(p, &m);
     return frame_append_repair(&p->hello, &m);
 }
 
@@ -323,6 +349,7 @@ static int take(struct peer *p, struct slice payload)
 
     if (rc != 0)
         return rc;
+    stop_timing(p, &m);
     if (p->known) {
         if (m.kind >= REPAIR_LOOK || m.kind == REPAIR_HELLO)
             return -ERR_FORMAT;
@@ -431,6 +458,8 @@ int peer_send(struct peer *p, const struct repair *m)
         return -ERR_CLOSED;
     size_t before = buf_len(&p->out);
 
+    if (p->known && m->kind != REPAIR_CLOSE)
+        start_timing(p, m);
     rc = frame_append_repair(&p->out, m);
     p->message_bytes = buf_len(&p->out) - before;
     if (rc == 0 && p->state == PEER_UP)
@@ -643,6 +672,11 @@ bool peer_is_ours(const struct peer *p)
 bool peer_is_remote(const struct peer *p)
 {
     return p->datacenter != 0;
+}
+
+uint8_t peer_protocol(const struct peer *p)
+{
+    return p->protocol;
 }
 
 uint64_t peer_bytes(const struct peer *p)

@@ -6,6 +6,7 @@
 #include "base/cpu.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/number.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -192,6 +193,7 @@ static void free_slot(struct session *s)
     local_forget(s->owner->local, s);
     loop_disarm(s->owner->loop, &s->again);
     overlay_clear(&s->overlay);
+    exchange_fini(s->exchange);
     s->state = SESSION_FREE;
     s->peer = NULL;
     round_soon(s->owner);
@@ -402,8 +404,6 @@ static void fill_side(struct session *s)
     if (standing_doubts_clocks(a))
         s->mine.flags |= EXCHANGE_CLOCKS;
     remote_describe(&a->remote, &s->peer_id, datacenters_now(), &s->mine);
-    if (s->mine.remote)
-        s->mine.batch_bytes = datacenters_batch_bytes(a);
 }
 
 /* What this node only keeps for others may still be written to, unless it has left the ring. A stale vnode
@@ -735,6 +735,22 @@ static int serve(struct antientropyd *a, struct peer *p, const struct repair_OPE
     return 0;
 }
 
+/* The exchanges with far peers share a window, which takes at most half a second of the bandwidth. */
+static uint64_t window_of(const struct session *s)
+{
+    const struct antientropyd *a = s->owner;
+    uint64_t bandwidth = s->remote ? datacenters_bandwidth(a) : a->pace.budget, sharers = 1;
+
+    if (!peer_is_far(s->peer) || peer_protocol(s->peer) < PROTOCOL_WIDE_REPAIR)
+        return 0;
+    for (int i = first_slot(s->remote); i < end_of_slots(s->remote); i++) {
+        const struct session *other = &a->sessions[i];
+
+        sharers += other != s && other->state == SESSION_RUNNING && other->ours == s->ours;
+    }
+    return min_u64(EXCHANGE_WIDE_BATCH, bandwidth / 2) / sharers;
+}
+
 int session_message(void *arg, struct peer *p, const struct repair *m)
 {
     struct antientropyd *a = arg;
@@ -752,6 +768,7 @@ int session_message(void *arg, struct peer *p, const struct repair *m)
         count_message(s);
         if (exchange_waits_for_worker(s->exchange) && m->kind != REPAIR_CLOSE)
             return -ERR_FORMAT;
+        exchange_set_window(s->exchange, window_of(s));
         int rc = exchange_receive(s->exchange, m);
 
         if (m->kind == REPAIR_OPENED)

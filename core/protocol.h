@@ -91,6 +91,10 @@
 #define PROTOCOL_FAILOVER 7
 /* The first version that keeps rows in sorted runs. */
 #define PROTOCOL_SORTED_RUNS 7
+/* The first version with wide anti-entropy exchanges. */
+#define PROTOCOL_WIDE_REPAIR 7
+/* The first version that sends a changed collection of database 0 as a delta. */
+#define PROTOCOL_DELTAS 7
 
 struct protocol_range {
     uint8_t oldest, newest;

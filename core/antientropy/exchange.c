@@ -163,7 +163,7 @@ bool exchange_objects_valid(struct slice bytes, const struct position *first,
     *count = 0;
     while (bytes.len > 0) {
         if (!object_cut(&bytes, &object) || object_peek_key(object, &key) != 0 ||
-            ++*count > COORD_REPAIR_MAX)
+            ++*count > EXCHANGE_OBJECTS)
             return false;
         struct position pos = position_of(key);
 
@@ -229,6 +229,10 @@ int exchange_collect(struct exchange *x, struct slice took, uint64_t *news)
         case REPAIR_TOOK_SAME:
             break;
         case REPAIR_TOOK_DEAD:
+            if (dead == COORD_REPAIR_MAX) { /* the next exchange drops the others */
+                x->partial = true;
+                break;
+            }
             if (put_drop(x, object) != 0)
                 return -1;
             dead++;
@@ -391,6 +395,11 @@ void exchange_serve(struct exchange *x, const struct exchange_side *mine,
         return;
     x->state = XSTATE_OVER;
     x->outcome = EXCHANGE_AGREEMENT;
+}
+
+void exchange_set_window(struct exchange *x, uint64_t bytes)
+{
+    x->window = bytes < EXCHANGE_WIDE_BATCH ? (uint32_t)bytes : EXCHANGE_WIDE_BATCH;
 }
 
 static bool is_initiator(const struct exchange *x)

@@ -25,6 +25,9 @@
  * exchange hold at most one batch of objects (and one object more). An exchange that is cut
  * off leaves nothing behind: the next one finds equal what is equal.
  *
+ * Distance. A round trip to a far peer costs more than a large message, so the host makes the exchange *wide*
+ * (exchange_set_window()). Its requests then take more nodes, longer lists and larger batches.
+ *
  * A row may be older than the tree it was found by (both grow while an exchange runs). That is
  * harmless: everything the side had at `as_of_ms` was compared, in that version or a newer one.
  *
@@ -62,12 +65,14 @@ enum {
     EXCHANGE_LISTED_ROWS = 32, /* a node with more rows at the responder is moved as a range */
     EXCHANGE_SPARSE =
         2, /* children that one side alone lacks, from which a node is moved as a range */
-    EXCHANGE_LIST = 2560,              /* entries in one LIST or LISTED */
-    EXCHANGE_BATCH = 64 << 10,         /* bytes of objects in one message; one object may pass it. A
+    EXCHANGE_LIST = 2560,          /* entries in one LIST or LISTED */
+    EXCHANGE_BATCH = 64 << 10,     /* bytes of objects in one message; one object may pass it. A
                                    worker merges a message in one go: clients wait for that */
-    EXCHANGE_REMOTE_BATCH = 512 << 10, /* the most between data centres */
-    REPAIR_ENTRY_BYTES = 33,           /* position 16, digest 8, time_ms 8, flags 1 */
-    REPAIR_DROP_BYTES = 24,            /* position 16, digest 8 */
+    EXCHANGE_WIDE_BATCH = 8 << 20, /* the largest batch of a wide exchange */
+    EXCHANGE_WIDE_NODES = 2048,    /* its EXCHANGE_NODES */
+    EXCHANGE_WIDE_ROWS = 255,      /* it moves a node as a range only if that has more rows */
+    REPAIR_ENTRY_BYTES = 33,       /* position 16, digest 8, time_ms 8, flags 1 */
+    REPAIR_DROP_BYTES = 24,        /* position 16, digest 8 */
     EXCHANGE_PROGRESS_ENTRY = 17,
     /* Memory for messages that is not given back after each. */
     EXCHANGE_KEEP = 4 * EXCHANGE_BATCH
@@ -113,11 +118,10 @@ struct exchange_side {
     uint64_t vnode; /* vnode id; an answer of the worker with another one ends the exchange */
     uint32_t flags; /* enum exchange_flags */
     uint64_t root;
-    uint64_t horizon_ms;  /* 0: none */
-    uint64_t now_ms;      /* wall time when all this was looked at */
-    uint64_t as_of_ms;    /* wall time: everything accepted before it is in the tree */
-    uint64_t needs_ms;    /* wall time: it may lack what others accepted before it; 0: nothing */
-    uint32_t batch_bytes; /* replaces EXCHANGE_BATCH if it is larger */
+    uint64_t horizon_ms; /* 0: none */
+    uint64_t now_ms;     /* wall time when all this was looked at */
+    uint64_t as_of_ms;   /* wall time: everything accepted before it is in the tree */
+    uint64_t needs_ms;   /* wall time: it may lack what others accepted before it; 0: nothing */
     /* Set by remote_describe(). All zero in a cluster with one data centre. */
     uint64_t topology;
     bool remote; /* the other end is in another data centre */
@@ -172,7 +176,7 @@ size_t exchange_size(void);
 /* memory: exchange_size() bytes, 16-byte aligned, owned by the caller, used for one exchange after the
  * other. host is copied. */
 struct exchange *exchange_init(void *memory, const struct exchange_host *host);
-/* Give back what its buffers hold. */
+/* Give back what its buffers hold. It can be used again. */
 void exchange_fini(struct exchange *x);
 
 /* Begin as the initiator, under a number that no other exchange of the connection has: sends OPEN. */
@@ -182,6 +186,10 @@ void exchange_begin(struct exchange *x, uint32_t number, const struct exchange_s
  * rings differ too much, the host answers OPENED with a status itself.) */
 void exchange_serve(struct exchange *x, const struct exchange_side *mine,
                     const struct repair_OPEN *open);
+
+/* The bytes of objects that the running exchange may have in flight from now on. Above EXCHANGE_BATCH it is wide, which
+ * needs PROTOCOL_WIDE_REPAIR. A responder never sends more than the initiator asks for. */
+void exchange_set_window(struct exchange *x, uint64_t bytes);
 
 /* A message of this exchange from the other end. 0, or -ERR_FORMAT: it broke the rules; the exchange has
  * failed. After the end messages are ignored. */

@@ -21,7 +21,7 @@ static bool take_nodes(struct exchange *x, struct slice bytes, size_t size, unsi
 {
     size_t count = bytes.len / size;
 
-    if (bytes.len % size != 0 || count == 0 || count > EXCHANGE_NODES)
+    if (bytes.len % size != 0 || count == 0 || count > EXCHANGE_WIDE_NODES)
         return false;
     x->asked_count = (uint32_t)count;
     for (size_t i = 0; i < count; i++) {
@@ -79,15 +79,20 @@ static void note_candidate(struct exchange *x, const struct position *pos, uint6
     x->mine_list[x->mine_count++] = (struct exchange_entry){.pos = *pos, .digest = digest};
 }
 
-/* Compare the initiator's entries [from, to) of a node with the rows here. false: too many rows. */
-static bool compare_rows(struct exchange *x, const struct node *n, uint32_t from, uint32_t to)
+/* Compare the initiator's entries [from, to) of a node with the rows here. false: more than `most` rows,
+ * or the list is full. */
+static bool compare_rows(struct exchange *x, const struct node *n, uint32_t from, uint32_t to,
+                         uint32_t most)
 {
     bool theirs_only = (x->theirs_flags & EXCHANGE_SURPLUS) != 0 || COORD_BUG(LISTED_ONLY_MINE);
     int rows = 0, at = 0;
 
     if (!theirs_only)
-        rows = exchange_rows(x, n, EXCHANGE_LISTED_ROWS + 1, x->chunk);
-    if (rows < 0 || rows > EXCHANGE_LISTED_ROWS)
+        rows = exchange_rows(x, n, most + 1, x->chunk);
+    if (rows < 0 || (uint32_t)rows > most)
+        return false;
+    x->list_full = x->mine_count + (uint32_t)rows + (to - from) > EXCHANGE_LIST;
+    if (x->list_full)
         return false;
     while (at < rows || from < to) {
         const struct exchange_entry *mine = at < rows ? &x->chunk[at] : NULL;
@@ -108,10 +113,11 @@ static bool compare_rows(struct exchange *x, const struct node *n, uint32_t from
 
 static void send_listed(struct exchange *x)
 {
-    answer(x,
-           &(struct repair){
-               .kind = REPAIR_LISTED,
-               .u.LISTED = {.exchange = x->number, .done = x->diff_count, .entries = wire_of(x)}});
+    answer(x, &(struct repair){.kind = REPAIR_LISTED,
+                               .u.LISTED = {.exchange = x->number,
+                                            .done = x->diff_count,
+                                            .entries = wire_of(x),
+                                            .full = x->list_full}});
 }
 
 static void look(struct exchange *x)
@@ -131,13 +137,15 @@ static void look(struct exchange *x)
 
 static int serve_list(struct exchange *x, const struct repair_LIST *m)
 {
-    int count =
-        exchange_entries(x, m->entries, x->theirs_list, EXCHANGE_NODES * EXCHANGE_LIST_ROWS);
+    int count = exchange_entries(x, m->entries, x->theirs_list, EXCHANGE_LIST);
+    uint32_t most_theirs = m->wide ? EXCHANGE_WIDE_ROWS : EXCHANGE_LIST_ROWS;
+    uint32_t most_mine = m->wide ? EXCHANGE_WIDE_ROWS : EXCHANGE_LISTED_ROWS;
     uint32_t from = 0, to = 0;
 
     if (count < 0 || m->bits > EXCHANGE_BITS || !take_nodes(x, m->nodes, 4, m->bits))
         return -ERR_FORMAT;
     x->mine_count = 0;
+    x->list_full = false;
     /* diff_count: nodes that are done. */
     x->diff_count = x->asked_count;
     for (uint32_t i = 0; i < x->asked_count; i++) {
@@ -151,9 +159,9 @@ static int serve_list(struct exchange *x, const struct repair_LIST *m)
                 x->theirs_list[to].digest == 0)
                 return -ERR_FORMAT;
         }
-        if (to - from > EXCHANGE_LIST_ROWS)
+        if (to - from > most_theirs)
             return -ERR_FORMAT;
-        if (i < x->diff_count && !compare_rows(x, &x->asked[i], from, to))
+        if (i < x->diff_count && !compare_rows(x, &x->asked[i], from, to, most_mine))
             x->diff_count = i; /* go on checking what was sent */
         if (x->state == XSTATE_OVER)
             return 0;
@@ -252,7 +260,7 @@ static int serve_push(struct exchange *x, const struct repair_PUSH *m)
 
     exchange_node_range(x, &root, &first, &last);
     if ((m->flags & ~(uint32_t)REPAIR_WANT_WHOLE) != 0 ||
-        m->objects.len > EXCHANGE_REMOTE_BATCH + (size_t)LIMIT_OBJECT ||
+        m->objects.len > EXCHANGE_WIDE_BATCH + (size_t)LIMIT_OBJECT ||
         !exchange_objects_valid(m->objects, &first, &last, &count) || count == 0)
         return -ERR_FORMAT;
     x->stats.pulled += count;

@@ -13,8 +13,9 @@ enum {
     EXCHANGE_MAGIC = 0x45584348,
     EXCHANGE_LEVELS = EXCHANGE_BITS / EXCHANGE_FAN + 1,
     /* Depth first: each level has at most the children of one batch on the stack. */
-    EXCHANGE_STACK = EXCHANGE_LEVELS * EXCHANGE_NODES * EXCHANGE_CHILDREN,
-    EXCHANGE_CHUNK = 256, /* rows read at once to make sums */
+    EXCHANGE_STACK = EXCHANGE_LEVELS * EXCHANGE_WIDE_NODES * EXCHANGE_CHILDREN,
+    EXCHANGE_CHUNK = EXCHANGE_WIDE_ROWS + 1,     /* rows read at once */
+    EXCHANGE_OBJECTS = EXCHANGE_WIDE_BATCH / 32, /* in one message; an object is larger than that */
     EXCHANGE_NODE_BYTES = 4 + EXCHANGE_CHILDREN * EXCHANGE_SUM_BYTES
 };
 
@@ -73,6 +74,7 @@ struct diff {
 /* A range that is moved without lists. */
 struct range {
     bool pull, push; /* still to do */
+    bool push_first;
     struct position pull_at, push_at, last;
 };
 
@@ -96,8 +98,8 @@ struct exchange {
 
     uint32_t stack_count;
     uint32_t asked_count; /* nodes of the COMPARE or LIST under way */
-    struct node asked[EXCHANGE_NODES];
-    uint16_t asked_empty[EXCHANGE_NODES]; /* children with nothing here */
+    uint32_t window;      /* see exchange_set_window() */
+    bool list_full;       /* of the LISTED in the making */
     struct range range;
     uint32_t diff_count;
     bool want_whole; /* of the push under way */
@@ -105,7 +107,9 @@ struct exchange {
     struct buf wire;  /* a message in the making */
     struct buf batch; /* the objects under way */
     struct node stack[EXCHANGE_STACK];
-    struct diff diff[EXCHANGE_LIST]; /* ascending by position */
+    struct node asked[EXCHANGE_WIDE_NODES];
+    uint16_t asked_empty[EXCHANGE_WIDE_NODES]; /* children with nothing here */
+    struct diff diff[EXCHANGE_LIST];           /* ascending by position */
     struct exchange_entry mine_list[EXCHANGE_LIST], theirs_list[EXCHANGE_LIST];
     struct exchange_entry chunk[EXCHANGE_CHUNK];
 };
@@ -132,7 +136,7 @@ int exchange_entries(const struct exchange *x, struct slice bytes, struct exchan
 /* Are these positions, ascending, within the partition, at most max? */
 bool exchange_positions_valid(const struct exchange *x, struct slice bytes, uint32_t max);
 bool exchange_drops_valid(const struct exchange *x, struct slice bytes, uint32_t max);
-/* Do bytes consist of encoded objects of this range, at most COORD_REPAIR_MAX? */
+/* Do bytes consist of encoded objects of this range, at most EXCHANGE_OBJECTS? */
 bool exchange_objects_valid(struct slice bytes, const struct position *first,
                             const struct position *last, uint32_t *count);
 /* The next encoded object of a batch; false at its end. The batch has been checked. */
@@ -176,9 +180,14 @@ int exchange_follow(struct exchange *x, const struct repair *m);
 void exchange_follow_answer(struct exchange *x, const struct repair *m);
 void exchange_follow_full(struct exchange *x);
 
+static inline bool exchange_is_wide(const struct exchange *x)
+{
+    return x->window > EXCHANGE_BATCH;
+}
+
 static inline uint32_t exchange_batch_bytes(const struct exchange *x)
 {
-    return x->mine.batch_bytes > EXCHANGE_BATCH ? x->mine.batch_bytes : EXCHANGE_BATCH;
+    return exchange_is_wide(x) ? x->window : EXCHANGE_BATCH;
 }
 
 #endif

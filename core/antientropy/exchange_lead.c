@@ -39,6 +39,8 @@ enum plan { PLAN_SKIP, PLAN_COMPARE, PLAN_LIST, PLAN_PUSH, PLAN_BOTH, PLAN_ERROR
 static enum plan plan_for(struct exchange *x, const struct node *n, unsigned leaf_bits, int *rows)
 {
     bool give_only = only_gives(x->mine.flags);
+    /* A range takes a round trip of its own, and a list shares one. */
+    int most = exchange_is_wide(x) && n->empty_there ? EXCHANGE_WIDE_ROWS : EXCHANGE_LIST_ROWS;
 
     *rows = 0;
     if (n->sparse && ((x->mine.flags | x->theirs_flags) & EXCHANGE_FULL) == 0)
@@ -50,12 +52,12 @@ static enum plan plan_for(struct exchange *x, const struct node *n, unsigned lea
     /* Counting rows is worth it where there may be few. */
     if (n->bits < leaf_bits && !n->empty_there)
         return PLAN_COMPARE;
-    *rows = exchange_rows(x, n, EXCHANGE_LIST_ROWS + 1, x->chunk);
+    *rows = exchange_rows(x, n, (uint32_t)most + 1, x->chunk);
     if (*rows < 0)
         return PLAN_ERROR;
     if (*rows == 0 && give_only)
         return PLAN_SKIP;
-    if (*rows <= EXCHANGE_LIST_ROWS)
+    if (*rows <= most)
         return PLAN_LIST;
     if (n->empty_there)
         return PLAN_PUSH;
@@ -98,8 +100,9 @@ static void send_compare(struct exchange *x)
 
 static void send_list(struct exchange *x)
 {
-    struct repair m = {.kind = REPAIR_LIST,
-                       .u.LIST = {.exchange = x->number, .bits = x->asked[0].bits}};
+    struct repair m = {
+        .kind = REPAIR_LIST,
+        .u.LIST = {.exchange = x->number, .bits = x->asked[0].bits, .wide = exchange_is_wide(x)}};
     size_t nodes = x->asked_count * 4u;
 
     buf_clear(&x->wire);
@@ -131,48 +134,101 @@ static void set_range(struct exchange *x, const struct node *n, bool pull, bool 
     r->push_at = r->pull_at;
     r->pull = pull && takes(x, x->mine.flags);
     r->push = push && !only_gives(x->theirs_flags);
+    /* The side that has less goes first. Once it has flushed the other's rows, it would send them back. */
+    r->push_first = !n->sparse || is_being_filled(x->mine.flags);
 }
 
-/* Take nodes of one depth that are to be treated alike from the stack, up to a message full, and ask.
- * Nothing is asked if all were to be skipped, or if a range comes first. */
+/* A wide exchange adds a node to the range that ends just before it. */
+static bool extend_range(struct exchange *x, const struct node *n)
+{
+    struct position next = x->range.last, first, last;
+
+    exchange_node_range(x, n, &first, &last);
+    if (!exchange_is_wide(x) || !position_next(&next) || position_compare(&next, &first) != 0)
+        return false;
+    x->range.last = last;
+    return true;
+}
+
+/* Make a range of the node on top of the stack, and of its neighbours with the same plan. */
+static void take_range(struct exchange *x, enum plan plan, unsigned leaf_bits)
+{
+    set_range(x, &x->stack[--x->stack_count], plan == PLAN_BOTH, true);
+    for (; exchange_is_wide(x) && x->stack_count > 0; x->stack_count--) {
+        const struct node *n = &x->stack[x->stack_count - 1];
+        int rows;
+
+        if (plan_for(x, n, leaf_bits, &rows) != plan || !extend_range(x, n))
+            break;
+    }
+}
+
+/* Add a node to the next COMPARE or LIST. false: that is full, or the exchange is over. */
+static bool add_node(struct exchange *x, const struct node *n, enum plan plan, int rows)
+{
+    if (plan == PLAN_LIST ? x->mine_count + (uint32_t)rows > EXCHANGE_LIST : !put_compared(x, n))
+        return false;
+    if (plan == PLAN_LIST)
+        keep_listed(x, rows);
+    x->asked[x->asked_count++] = *n;
+    return true;
+}
+
+/* Fill the request with further nodes of its depth and plan, in ascending order. A wide exchange passes over other
+ * nodes, which stay on the stack: plans alternate often, and each change would cost a round trip. */
+static void add_nodes(struct exchange *x, enum plan all, unsigned leaf_bits)
+{
+    uint32_t most = exchange_is_wide(x) ? EXCHANGE_WIDE_NODES : EXCHANGE_NODES;
+    uint32_t may_pass = exchange_is_wide(x) ? EXCHANGE_WIDE_NODES : 0;
+    uint32_t top = x->stack_count, passed = 0;
+
+    for (; x->stack_count > 0 && x->asked_count < most; x->stack_count--) {
+        struct node n = x->stack[x->stack_count - 1], last = x->asked[x->asked_count - 1];
+        int rows;
+
+        if (n.bits != last.bits && !n.sparse)
+            break;
+        enum plan plan = plan_for(x, &n, leaf_bits, &rows);
+
+        if (plan == all && n.bits == last.bits && n.index > last.index) {
+            if (!add_node(x, &n, plan, rows))
+                break;
+        } else if (plan != PLAN_SKIP) {
+            if (plan == PLAN_ERROR || passed == may_pass)
+                break;
+            x->stack[top - ++passed] = n;
+        }
+    }
+    memmove(x->stack + x->stack_count, x->stack + top - passed, passed * sizeof x->stack[0]);
+    x->stack_count += passed;
+}
+
+/* Deal with the node on top of the stack: skip it, make it a range, or ask about it and others like it. */
 static void ask_nodes(struct exchange *x)
 {
-    enum plan all = PLAN_SKIP;
+    struct node n = x->stack[x->stack_count - 1];
     unsigned leaf_bits;
+    int rows;
 
     x->asked_count = x->mine_count = 0;
     buf_clear(&x->wire);
     if (exchange_leaf_bits(x, &leaf_bits) != 0)
         return;
-    while (x->stack_count > 0 && x->asked_count < EXCHANGE_NODES) {
-        struct node n = x->stack[x->stack_count - 1];
-        int rows;
+    enum plan plan = plan_for(x, &n, leaf_bits, &rows);
 
-        if (x->asked_count > 0 && n.bits != x->asked[0].bits)
-            break;
-        enum plan plan = plan_for(x, &n, leaf_bits, &rows);
-
-        if (plan == PLAN_ERROR)
-            return;
-        if (plan != PLAN_SKIP && x->asked_count > 0 && plan != all)
-            break;
-        x->stack_count--;
-        if (plan == PLAN_SKIP)
-            continue;
-        if (plan == PLAN_PUSH || plan == PLAN_BOTH) {
-            set_range(x, &n, plan == PLAN_BOTH, true);
-            return;
-        }
-        all = plan;
-        if (plan == PLAN_LIST)
-            keep_listed(x, rows);
-        else if (!put_compared(x, &n))
-            return;
-        x->asked[x->asked_count++] = n;
+    if (plan == PLAN_PUSH || plan == PLAN_BOTH) {
+        take_range(x, plan, leaf_bits);
+        return;
     }
-    if (all == PLAN_COMPARE)
+    x->stack_count--;
+    if (plan == PLAN_SKIP || plan == PLAN_ERROR || !add_node(x, &n, plan, rows))
+        return;
+    add_nodes(x, plan, leaf_bits);
+    if (x->state == XSTATE_OVER)
+        return;
+    if (plan == PLAN_COMPARE)
         send_compare(x);
-    else if (all == PLAN_LIST)
+    else
         send_list(x);
 }
 
@@ -204,7 +260,9 @@ static int take_compared(struct exchange *x, const struct repair_COMPARED *m)
 
         if ((empty & ~differ) != 0)
             return -ERR_FORMAT;
-        if (is_sparse(x, x->asked_empty[i] & differ, empty)) {
+        /* A node with an equal child is too small to be worth a long round trip. */
+        if (is_sparse(x, x->asked_empty[i] & differ, empty) &&
+            (!exchange_is_wide(x) || differ == UINT16_MAX)) {
             x->asked[i].sparse = true;
             push_node(x, x->asked[i]);
             continue;
@@ -251,12 +309,31 @@ static void ask_look(struct exchange *x, enum exchange_state state)
                          .u.LOOK = {.partition = x->mine.partition, .positions = wire_of(x)}});
 }
 
+/* Deal with the nodes that the responder has left out. */
+static void take_unlisted(struct exchange *x, const struct repair_LISTED *m)
+{
+    uint32_t next = m->done;
+    bool too_large = next < x->asked_count && !m->full;
+
+    if (too_large) {
+        set_range(x, &x->asked[next++], true, true);
+        /* One side has few rows in each of these, so little moves in vain. */
+        while (next < x->asked_count && extend_range(x, &x->asked[next]))
+            next++;
+    }
+    for (uint32_t i = x->asked_count; i-- > next;) {
+        /* Where this side is being filled, the next ones are like the one that has too many rows there. */
+        x->asked[i].sparse = too_large && !exchange_is_wide(x) && is_being_filled(x->mine.flags);
+        push_node(x, x->asked[i]);
+    }
+}
+
 static int take_listed(struct exchange *x, const struct repair_LISTED *m)
 {
     int count = exchange_entries(x, m->entries, x->theirs_list, EXCHANGE_LIST);
     uint32_t at = 0;
 
-    if (count < 0 || m->done > x->asked_count)
+    if (count < 0 || m->done > x->asked_count || (m->full && m->done == 0))
         return -ERR_FORMAT;
     buf_clear(&x->wire);
     for (int i = 0; i < count; i++) {
@@ -267,13 +344,7 @@ static int take_listed(struct exchange *x, const struct repair_LISTED *m)
     }
     x->theirs_count = (uint32_t)count;
     x->stats.listed += (uint64_t)count;
-    for (uint32_t i = x->asked_count; i-- > m->done + 1;) {
-        /* Where this side is being filled, the next ones are like the one that has too many rows there. */
-        x->asked[i].sparse = is_being_filled(x->mine.flags);
-        push_node(x, x->asked[i]);
-    }
-    if (m->done < x->asked_count)
-        set_range(x, &x->asked[m->done], true, true);
+    take_unlisted(x, m);
     if (count == 0)
         go_on(x);
     else
@@ -740,7 +811,7 @@ static void go_on(struct exchange *x)
     while (x->state == XSTATE_IDLE) {
         if (mend(x) || x->state == XSTATE_OVER)
             return;
-        if (x->range.pull)
+        if (x->range.pull && !(x->range.push && x->range.push_first))
             send_pull(x);
         else if (x->range.push)
             push_range(x);

@@ -12,11 +12,13 @@
 #include <string.h>
 
 enum {
-    BATCH = 256,      /* positions taken at once: the store goes through its buffers each time */
-    SENDS = 64,       /* objects sent in one call, so that clients are served between two */
-    STEPS = 512,      /* pairs of target and partition looked at in one call */
-    BURST_US = 20000, /* unused rate is kept for so long */
-    GATHER_US = 3000  /* a portion of the rate: every packet costs the target a sync */
+    BATCH = 256,        /* positions taken at once: the store goes through its buffers each time */
+    SENDS = 64,         /* objects sent in one call, so that clients are served between two */
+    STEPS = 512,        /* pairs of target and partition looked at in one call */
+    WINDOW_MS = 200,    /* of the rate may be in flight, */
+    WINDOW_LEAST = 512, /* ... or so many objects */
+    BURST_US = 20000,   /* unused rate is kept for so long */
+    GATHER_US = 3000    /* a portion of the rate: every packet costs the target a sync */
 };
 #define RETRY_US 200000 /* a target that failed is left alone for so long */
 #define BUSY_US  10000  /* until a link that is backed up is tried again */
@@ -28,7 +30,7 @@ struct slot { /* one object in flight */
     uint64_t deadline_us;
     uint64_t digest;
     struct position pos;
-    uint32_t partition;
+    uint32_t partition, bytes;
     uint16_t member;     /* that it is owed to */
     uint16_t to, worker; /* that it was sent to */
     uint32_t generation; /* odd: in use */
@@ -44,6 +46,7 @@ struct handoff {
     struct ship *ship;  /* NULL without remote_in_flight */
     uint64_t credit_us; /* rate not yet used */
     uint64_t last_us;
+    uint64_t bytes_in_flight;
     uint64_t asleep_until_us;
     uint64_t expire_us; /* no slot expires earlier */
     /* Where the round is. */
@@ -166,6 +169,7 @@ static void release(struct handoff *h, struct slot *slot)
     slot->next_free = h->free;
     h->free = (uint32_t)(slot - h->slots);
     h->stats.in_flight--;
+    h->bytes_in_flight -= slot->bytes;
 }
 
 /* The object was not delivered: its hint stays, its target gets a rest. */
@@ -334,6 +338,7 @@ static int deliver(struct handoff *h, const struct position *pos, uint64_t now_u
                           .digest = digest,
                           .pos = *pos,
                           .partition = h->partition,
+                          .bytes = (uint32_t)object.len,
                           .member = h->member,
                           .to = to,
                           .worker = worker,
@@ -343,6 +348,7 @@ static int deliver(struct handoff *h, const struct position *pos, uint64_t now_u
     h->found = true;
     h->stats.sent++;
     h->stats.in_flight++;
+    h->bytes_in_flight += slot->bytes;
     if (COORD_BUG(HINT_BEFORE_ACK))
         h->host.remove(h->host.arg, h->partition, &target->id, pos);
     return 0;
@@ -430,6 +436,15 @@ static uint64_t cost_us(const struct handoff *h)
     return cost > BURST_US ? BURST_US : cost == 0 ? 1 : cost;
 }
 
+/* The window covers a long round trip. A larger one would only queue at a slow target, ahead of clients' writes. */
+static bool has_room(const struct handoff *h)
+{
+    uint64_t window = max_u64(WINDOW_LEAST, (uint64_t)h->conf.per_second * WINDOW_MS / 1000);
+
+    return h->free != NO_SLOT && h->stats.in_flight < window &&
+           h->bytes_in_flight < HANDOFF_WINDOW_BYTES;
+}
+
 static uint64_t tick_local(struct handoff *h, uint64_t now_us)
 {
     uint32_t steps = STEPS;
@@ -442,7 +457,7 @@ static uint64_t tick_local(struct handoff *h, uint64_t now_us)
         return h->expire_us;
     if (h->asleep_until_us > now_us)
         return h->asleep_until_us;
-    for (int sends = 0; h->free != NO_SLOT; sends++) {
+    for (int sends = 0; has_room(h); sends++) {
         if (sends == SENDS)
             return now_us + PAUSE_US;
         if (h->batch_at == h->batch_count && !next_batch(h, &steps, now_us))

@@ -28,8 +28,9 @@
 #include "core/ring/position.h"
 #include "core/ring/ring.h"
 
-#define HANDOFF_IN_FLIGHT        1024 /* at most */
-#define HANDOFF_REMOTE_IN_FLIGHT 4096 /* at most, for each data centre */
+#define HANDOFF_IN_FLIGHT        4096       /* at most */
+#define HANDOFF_REMOTE_IN_FLIGHT 32000      /* at most, for each data centre */
+#define HANDOFF_WINDOW_BYTES     (8u << 20) /* nothing more is sent while so much is in flight */
 #define HANDOFF_REQUEST_BIT      (1ull << 63)
 
 struct handoff;

@@ -18,13 +18,13 @@ enum {
     WINDOW_LEAST = 16, /* failures shrink the window no further */
     FRAME_BYTES = 32,  /* of a message, besides its object */
     BURST_US = 20000,  /* unused bandwidth is kept for so long */
-    PAUSE_US = 1000,   /* between two calls that have more to do */
+    PAUSE_US = 100,    /* between two calls that have more to do */
+    PACE_US = 1000,    /* at least, until an overdrawn bandwidth is looked at again */
     BUSY_US = 10000,   /* until a link that is backed up is tried again */
     RESCAN_US = 200000 /* between two scans */
 };
-#define LANES        (LIMIT_DATACENTERS - 1)
-#define WINDOW_BYTES (8u << 20) /* a lane sends nothing more while so much is in flight */
-#define NO_ENTRY     UINT16_MAX
+#define LANES    (LIMIT_DATACENTERS - 1)
+#define NO_ENTRY UINT16_MAX
 
 _Static_assert(2 * HANDOFF_REMOTE_IN_FLIGHT < NO_ENTRY, "entries are numbers of 16 bits");
 
@@ -63,6 +63,8 @@ struct lane {
     uint32_t halved_sequence; /* what was sent before it does not halve the window again */
     uint64_t bytes_in_flight;
     uint64_t expire_us; /* no entry expires earlier */
+    uint16_t
+        touched; /* so many entries have ever been used; the memory of the others is left alone */
     uint16_t used, free, queue_first, queue_last;
     struct entry *entries;
     uint16_t *buckets;
@@ -129,13 +131,11 @@ static void open_lane(struct ship *s, uint64_t datacenter)
     l->window = s->conf->remote_in_flight;
     l->halved_sequence = s->sequence;
     l->expire_us = UINT64_MAX;
-    l->queue_first = NO_ENTRY;
+    l->free = l->queue_first = NO_ENTRY;
     l->entries = (struct entry *)(l + 1);
     l->buckets = (uint16_t *)(l->entries + s->capacity);
-    for (uint16_t i = 0; i < s->capacity; i++) {
-        l->entries[i] = (struct entry){.next = i + 1 < s->capacity ? i + 1 : NO_ENTRY};
+    for (uint16_t i = 0; i < s->capacity; i++)
         l->buckets[i] = NO_ENTRY;
-    }
     s->lanes[at] = l;
 }
 
@@ -179,9 +179,14 @@ static void push(struct lane *l, struct entry *e)
     l->queue_last = at;
 }
 
-static void add(struct lane *l, uint16_t *link, const struct position *pos, uint64_t since_ms)
+static void add(const struct ship *s, struct lane *l, uint16_t *link, const struct position *pos,
+                uint64_t since_ms)
 {
-    ASSERT(*link == NO_ENTRY && l->free != NO_ENTRY);
+    ASSERT(*link == NO_ENTRY && l->used < s->capacity);
+    if (l->free == NO_ENTRY) {
+        l->free = l->touched++;
+        l->entries[l->free] = (struct entry){.next = NO_ENTRY};
+    }
     struct entry *e = &l->entries[l->free];
 
     ASSERT(e->state == ENTRY_FREE);
@@ -240,10 +245,10 @@ void ship_enqueue(struct ship *s, uint64_t datacenter, const struct position *po
 
     if (*link != NO_ENTRY)
         backdate(&l->entries[*link], wall_ms);
-    if (*link == NO_ENTRY && l->free == NO_ENTRY) {
+    if (*link == NO_ENTRY && l->used == s->capacity) {
         want_scan(l, wall_ms);
     } else if (*link == NO_ENTRY) {
-        add(l, link, pos, wall_ms);
+        add(s, l, link, pos, wall_ms);
     } else if (l->entries[*link].state == ENTRY_IN_FLIGHT && !COORD_BUG(SHIP_HINT_OF_CHANGED)) {
         l->entries[*link].state = ENTRY_OUTDATED;
         l->entries[*link].outdated_ms = wall_ms;
@@ -300,7 +305,7 @@ void ship_receive(struct ship *s, const struct msg_MERGED *m)
     uint64_t lane = ((m->request & ~HANDOFF_REQUEST_BIT) >> SHIP_LANE_SHIFT) - 1;
     uint16_t at = (uint16_t)m->request;
 
-    if (lane >= LANES || s->lanes[lane] == NULL || at >= s->capacity)
+    if (lane >= LANES || s->lanes[lane] == NULL || at >= s->lanes[lane]->touched)
         return;
     struct lane *l = s->lanes[lane];
     struct entry *e = &l->entries[at];
@@ -316,7 +321,7 @@ void ship_receive(struct ship *s, const struct msg_MERGED *m)
 /* Send again what is in flight to one worker, or with RING_NO_OWNER to any. */
 static void recall(const struct ship *s, struct lane *l, uint16_t member, uint16_t worker)
 {
-    for (uint16_t i = 0; i < s->capacity && l->stats.in_flight > 0; i++) {
+    for (uint16_t i = 0; i < l->touched && l->stats.in_flight > 0; i++) {
         struct entry *e = &l->entries[i];
 
         if (is_in_flight(e) &&
@@ -340,7 +345,7 @@ static void expire(const struct ship *s, struct lane *l, uint64_t now_us)
     if (now_us < l->expire_us)
         return;
     l->expire_us = UINT64_MAX;
-    for (uint16_t i = 0; i < s->capacity && l->stats.in_flight > 0; i++) {
+    for (uint16_t i = 0; i < l->touched && l->stats.in_flight > 0; i++) {
         struct entry *e = &l->entries[i];
 
         if (is_in_flight(e) && e->deadline_us <= now_us)
@@ -525,7 +530,7 @@ static bool scan_batch(struct ship *s, struct lane *l)
         uint16_t *link = find_link(s, l, &s->batch[i]);
 
         if (*link == NO_ENTRY)
-            add(l, link, &s->batch[i], scan->oldest_ms);
+            add(s, l, link, &s->batch[i], scan->oldest_ms);
         else
             backdate(&l->entries[*link], scan->oldest_ms);
     }
@@ -558,7 +563,7 @@ static uint64_t tick_lane(struct ship *s, uint8_t lane, uint64_t now_us)
 
     expire(s, l, now_us);
     for (int sends = 0; sends < SENDS; sends++) {
-        if (l->stats.in_flight >= l->window || l->bytes_in_flight >= WINDOW_BYTES)
+        if (l->stats.in_flight >= l->window || l->bytes_in_flight >= HANDOFF_WINDOW_BYTES)
             return UINT64_MAX;
         if (l->queue_first == NO_ENTRY)
             scan_on(s, l, &steps, now_us);
@@ -567,7 +572,7 @@ static uint64_t tick_lane(struct ship *s, uint8_t lane, uint64_t now_us)
         if (l->queue_first == NO_ENTRY)
             return l->scan.wanted ? max_u64(l->scan.not_before_us, now_us + 1) : UINT64_MAX;
         if (s->paid_until_ns / 1000 > now_us)
-            return max_u64(s->paid_until_ns / 1000, now_us + PAUSE_US);
+            return max_u64(s->paid_until_ns / 1000, now_us + PACE_US);
         if (!send_first(s, lane, now_us))
             return now_us + BUSY_US;
     }

@@ -424,6 +424,7 @@ void repair_deliver(struct sim *s, const struct letter *l)
             run->number != exchange_of(&l->m) || run->generation != l->generation)
             continue;
         run->active_at = s->now;
+        exchange_set_window(run->x, run->number % 2 == 0 ? EXCHANGE_WIDE_BATCH : 0);
         if (exchange_receive(run->x, &l->m) != 0)
             sim_fail(s, "node %u finds fault with %s of node %u", l->to,
                      repair_name((int)l->m.kind), l->from);

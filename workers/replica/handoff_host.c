@@ -20,7 +20,6 @@
 #include <string.h>
 
 enum {
-    IN_FLIGHT = 512,
     TIMEOUT_MS = 2000,
     REMOTE_TIMEOUT_MS = 10000, /* a link that fails says so sooner */
     IDLE_MS = 500,
@@ -643,7 +642,7 @@ int handoff_host_open(struct worker *w)
     struct handoff_state *st = calloc(1, sizeof *st);
     struct handoff_conf conf = {.worker = w->index,
                                 .workers = w->workers,
-                                .in_flight = IN_FLIGHT,
+                                .in_flight = HANDOFF_IN_FLIGHT,
                                 .per_second = share_of_rate(w),
                                 .timeout_ms = TIMEOUT_MS,
                                 .idle_ms = IDLE_MS,

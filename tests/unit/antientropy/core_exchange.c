@@ -70,6 +70,7 @@ static void random_differences_are_mended_both_ways(void **state)
         uint32_t rows = kit->side[0].count;
         uint64_t differ = rows == 0 ? 0 : rand_below(&kit->rand, 1 + rows / (1 + seed % 7));
 
+        kit->window = seed % 3 == 0 ? 2 * EXCHANGE_BATCH : 0;
         kit->side[0].leaf_bits = 6 + (unsigned)rand_below(&kit->rand, 8);
         kit->side[1].leaf_bits = 6 + (unsigned)rand_below(&kit->rand, 8);
         for (uint64_t i = 0; i < differ; i++)
@@ -89,6 +90,43 @@ static void random_differences_are_mended_both_ways(void **state)
         assert_int_equal(kit->side[0].messages + kit->side[1].messages, messages + 2);
         end(kit);
     }
+}
+
+/* One side lacks `percent` of the rows. Returns the round trips of their repair. */
+static uint64_t repair_widely(uint32_t rows, int lacking, uint32_t flags, unsigned percent)
+{
+    struct kit *kit = new_kit(percent, 0, 0, rows);
+    struct exchange_stats stats;
+
+    kit->window = EXCHANGE_WIDE_BATCH;
+    kit->side[0].leaf_bits = kit->side[1].leaf_bits = 10;
+    kit->side[lacking].flags = flags;
+    for (uint32_t r = 0; r < rows; r++)
+        if (rand_below(&kit->rand, 100) < percent)
+            kit_set(kit, lacking, r, 0);
+    assert_int_equal(kit_run(kit), EXCHANGE_AGREEMENT);
+    assert_true(kit_equal(kit));
+    exchange_stats(kit->side[0].x, &stats);
+    if (flags == EXCHANGE_WHOLE)
+        assert_in_range(stats.pushed + stats.pulled, 1, kit->side[lacking].merged * 5 / 4);
+    uint64_t round_trips = kit->side[1].messages;
+
+    end(kit);
+    return round_trips;
+}
+
+static void a_wide_exchange_takes_few_round_trips(void **state)
+{
+    static const unsigned percents[] = {2, 50, 99, 100};
+
+    (void)state;
+    for (int lacking = 0; lacking < 2; lacking++)
+        for (size_t i = 0; i < sizeof percents / sizeof percents[0]; i++) {
+            uint64_t most = percents[i] == 100 ? 4 : 50; /* a narrow one takes 100 to 8,000 */
+
+            assert_in_range(repair_widely(40000, lacking, EXCHANGE_WHOLE, percents[i]), 1, most);
+            assert_in_range(repair_widely(40000, lacking, 0, percents[i]), 1, most);
+        }
 }
 
 static void a_superseded_version_does_not_travel(void **state)
@@ -765,6 +803,7 @@ int main(void)
         cmocka_unit_test(equal_replicas_agree_within_64_bytes),
         cmocka_unit_test(an_agreement_is_as_old_as_the_oldest_buffer_of_the_two),
         cmocka_unit_test(random_differences_are_mended_both_ways),
+        cmocka_unit_test(a_wide_exchange_takes_few_round_trips),
         cmocka_unit_test(a_superseded_version_does_not_travel),
         cmocka_unit_test(an_empty_replica_is_filled_without_lists),
         cmocka_unit_test(a_replica_with_a_few_rows_everywhere_is_filled_without_lists),

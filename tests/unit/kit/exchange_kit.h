@@ -57,6 +57,7 @@ struct kit {
     uint32_t partition;
     struct kit_mail queue[8];
     uint32_t queued;
+    uint32_t window;         /* for exchange_set_window() */
     uint64_t steps, stop_at; /* cut the connection after so many steps; 0: never */
     void (*spoil)(struct kit *, struct repair *); /* change a message on its way; may be NULL */
     struct rand rand;
@@ -486,6 +487,7 @@ static bool kit_step(struct kit *kit)
         if (mail.m.u.OPEN.partition == mine.partition && mail.m.u.OPEN.exchange != 0)
             exchange_serve(mail.to->x, &mine, &mail.m.u.OPEN);
     } else if (exchange_of(&mail.m) == exchange_number(mail.to->x)) {
+        exchange_set_window(mail.to->x, kit->window);
         kit->bad |= exchange_receive(mail.to->x, &mail.m) != 0;
     }
     free(mail.bytes);
