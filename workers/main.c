@@ -6,6 +6,7 @@
 #include "base/log.h"
 #include "base/rand.h"
 #include "conf/cgroup.h"
+#include "core/coord/coord_delta.h"
 #include "core/coord/handoff.h"
 #include "store/fs/touch.h"
 #include "workers/acl/acl_store.h"
@@ -439,6 +440,8 @@ static void open_coord(struct worker *w)
         give_up("cannot start", -ERR_NOMEM, NULL);
     w->coord = coord_init(w->coord_memory, &conf, &host, &w->scratch_a, &w->scratch_b, w->index,
                           rand_id());
+    coord_delta_cache(w->coord)->conf = (struct delta_conf){
+        .memory_bytes = DELTA_MEMORY_BYTES, .least_bytes = DELTA_LEAST_BYTES, .seed = rand_id()};
 }
 
 /* A replica that hears of a write which its coordinator then forgets would be made to drop it, and what

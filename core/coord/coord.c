@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/number.h"
 #include "base/rand.h"
 #include "core/coord/coord_after.h"
 #include "core/coord/coord_change.h"
@@ -108,6 +109,7 @@ void coord_set_view(struct coord *c, const struct ring_view *view, const struct 
         c->protocol = 0;
     else if (ring_protocol(view) != 0)
         c->protocol = ring_protocol(view);
+    c->deltas.enabled = c->deltas.conf.memory_bytes > 0 && c->protocol >= PROTOCOL_DELTAS;
     coord_remote_set_view(c);
 }
 
@@ -522,14 +524,19 @@ static void serve_get_after(struct coord *c, const struct asker *asker,
         coord_answer_get(c, asker, &(struct coord_reply){.status = rc});
 }
 
-static void take_merged(struct coord *c, uint16_t member, const struct msg_MERGED *m)
+static void take_merged(struct coord *c, uint16_t member, uint16_t worker,
+                        const struct msg_MERGED *m)
 {
     struct request *r = table_find(&c->table, m->request);
 
     if (r != NULL && r->kind == REQUEST_PUT) {
         uint8_t target = coord_target_of(r, r->u.put.setup.count, member);
 
-        if (target < r->u.put.setup.count)
+        if (target == r->u.put.setup.count)
+            return;
+        if (m->status == ERR_BEHIND)
+            coord_put_send_whole(c, r, target);
+        else
             coord_put_event(c, r,
                             (struct put_event){.kind = m->status == 0 ? PUT_ON_ACK : PUT_ON_FAIL,
                                                .target = target});
@@ -537,12 +544,16 @@ static void take_merged(struct coord *c, uint16_t member, const struct msg_MERGE
         uint8_t target = coord_target_of(r, r->u.get.setup.count, member);
 
         /* What was found since an earlier repair is not in what that one brought. */
-        if (target < r->u.get.setup.count && (m->repair == 0 || m->repair == r->repair[target]))
+        if (target == r->u.get.setup.count || (m->repair != 0 && m->repair != r->repair[target]))
+            return;
+        if (m->status == ERR_BEHIND)
+            coord_get_repair_whole(c, r, target);
+        else
             coord_get_event(
                 c, r,
                 (struct get_event){.kind = m->status == 0 ? GET_ON_REPAIRED : GET_ON_FAIL,
                                    .target = target});
-    } else {
+    } else if (!coord_delta_repaired(c, member, worker, m)) {
         coord_count(c, COORD_LATE_ANSWER, 1);
     }
 }
@@ -550,6 +561,9 @@ static void take_merged(struct coord *c, uint16_t member, const struct msg_MERGE
 static void take_read(struct coord *c, uint16_t member, const struct msg_READ_DONE *m)
 {
     struct request *r = table_find(&c->table, m->request);
+    struct slice object = m->object;
+    /* Even a late answer is the base of its sender's next delta. */
+    bool lacks_base = object.len > 0 && coord_delta_receive(c, member, false, &object) != 0;
     uint8_t target;
 
     if (r == NULL || r->kind != REQUEST_GET) {
@@ -572,8 +586,12 @@ static void take_read(struct coord *c, uint16_t member, const struct msg_READ_DO
         uint64_t since = c->now_us - r->start_us;
 
         latency_add(&c->latency, since - (since < r->sent_us[target] ? since : r->sent_us[target]));
-        if (m->object.len > 0) {
-            coord_get_object(c, r, target, m->object);
+        if (lacks_base) {
+            coord_get_ask_whole(c, r, target);
+            return;
+        }
+        if (object.len > 0) {
+            coord_get_object(c, r, target, object);
             return;
         }
     }
@@ -630,7 +648,7 @@ void coord_receive(struct coord *c, uint16_t member, uint16_t worker, const stru
         coord_serve_read(c, &asker, &m->u.READ);
         break;
     case MSG_MERGED:
-        take_merged(c, member, &m->u.MERGED);
+        take_merged(c, member, worker, &m->u.MERGED);
         break;
     case MSG_READ_DONE:
         take_read(c, member, &m->u.READ_DONE);
@@ -737,7 +755,7 @@ uint64_t coord_tick(struct coord *c, uint64_t now_us, uint64_t wall_ms)
     uint64_t next;
 
     coord_enter(c, now_us, wall_ms);
-    next = ack_expire(c);
+    next = min_u64(ack_expire(c), delta_cache_expire(&c->deltas, now_us));
     while ((r = table_first(&c->table)) != NULL && r->due_us <= now_us) {
         if (r->kind == REQUEST_PUT)
             tick_put(c, r);

@@ -171,7 +171,7 @@ static struct slice key_of(struct coord *c, const struct request *r)
     return hold_bytes(&c->holds, &r->key, c->scratch_b);
 }
 
-static int ask(struct coord *c, struct request *r, const struct get_action *a)
+static int ask(struct coord *c, struct request *r, const struct get_action *a, bool whole)
 {
     uint16_t member = r->member[a->target];
     /* A copy that a power cut may still take is none that the next reader meets. */
@@ -192,7 +192,9 @@ static int ask(struct coord *c, struct request *r, const struct get_action *a)
     if (a->target >= r->u.get.setup.primaries)
         coord_count(c, COORD_FALLBACK_READ, 1);
     if (r->u.get.state[a->target] == GET_TARGET_FETCHING)
-        coord_count(c, COORD_MISMATCH, 1);
+        coord_count(c, COORD_MISMATCH, !whole);
+    if (a->full && !whole && c->deltas.enabled)
+        m.u.READ.flags |= READ_DELTA;
     m.u.READ.key = key_of(c, r);
     r->sent_us[a->target] = since < UINT32_MAX ? (uint32_t)since : UINT32_MAX;
     return c->host.send(c->host.arg, member, r->worker[a->target], &m);
@@ -223,7 +225,7 @@ static int have_whole(struct coord *c, struct request *r)
     return 0;
 }
 
-static int repair(struct coord *c, struct request *r, const struct get_action *a)
+static int repair(struct coord *c, struct request *r, const struct get_action *a, bool whole)
 {
     struct msg m = {.kind = MSG_MERGE,
                     .u.MERGE = {.request = a->full ? r->id : 0,
@@ -235,11 +237,31 @@ static int repair(struct coord *c, struct request *r, const struct get_action *a
         return rc;
     if (c->object.len == 0)
         return -ERR_NOTFOUND;
-    coord_count(c, COORD_READ_REPAIR, 1);
+    coord_count(c, COORD_READ_REPAIR, !whole);
     m.u.MERGE.object = c->object;
     if (a->full)
         m.u.MERGE.repair = r->repair[a->target] = ++c->repairs;
-    return coord_send(c, r->member[a->target], r->worker[a->target], &m);
+    uint16_t member = r->member[a->target], worker = r->worker[a->target];
+
+    if (delta_cache_takes(&c->deltas, c->object) && c->host.reachable(c->host.arg, member, worker))
+        return coord_delta_send(c, member, worker, &m, whole);
+    return coord_send(c, member, worker, &m);
+}
+
+void coord_get_ask_whole(struct coord *c, struct request *r, uint8_t target)
+{
+    struct get_action a = {.kind = GET_DO_ASK, .target = target, .full = true};
+
+    if (get_expects(&r->u.get, target) && ask(c, r, &a, true) != 0)
+        coord_get_event(c, r, (struct get_event){.kind = GET_ON_FAIL, .target = target});
+}
+
+void coord_get_repair_whole(struct coord *c, struct request *r, uint8_t target)
+{
+    struct get_action a = {.kind = GET_DO_REPAIR, .target = target, .full = true};
+
+    if (repair(c, r, &a, true) != 0)
+        coord_get_event(c, r, (struct get_event){.kind = GET_ON_FAIL, .target = target});
 }
 
 static void tell(struct coord *c, struct request *r, const struct get_action *a)
@@ -280,10 +302,10 @@ void coord_get_event(struct coord *c, struct request *r, struct get_event event)
 
             switch ((enum get_action_kind)a->kind) {
             case GET_DO_ASK:
-                rc = ask(c, r, a);
+                rc = ask(c, r, a, false);
                 break;
             case GET_DO_REPAIR:
-                rc = repair(c, r, a);
+                rc = repair(c, r, a, false);
                 break;
             case GET_DO_BLAME:
                 coord_blame(c, r, a->target);

@@ -9,6 +9,7 @@
  *   coord_cold.c     requests that wait for pages that are not in memory
  *   coord_change.c   both of them while the ring changes, and what replicas let count
  *   coord_replica.c  this worker as a replica: MERGE and READ of others, merging into the own vnode
+ *   coord_delta.c    large mergeable objects as deltas
  *   coord_remote.c   hints for other data centres, and the relay of their writes
  *   coord_after.c    reads that must cover a context
  *   coord_receipt.c  retried writes whose objects have forgotten them
@@ -21,6 +22,7 @@
 #define CLOCKWISE_CORE_COORD_IMPL_H
 
 #include "core/coord/coord.h"
+#include "core/coord/coord_delta.h"
 #include "core/coord/get.h"
 #include "core/coord/put.h"
 #include "core/planted.h"
@@ -112,7 +114,7 @@ struct ack {
     uint64_t request;     /* ACK_REQUEST */
     uint64_t digest;      /* ACK_READ */
     struct hold context, old;
-    uint32_t flags;  /* enum put_result_flags */
+    uint32_t flags;  /* enum put_result_flags; ACK_READ: enum read_flags */
     uint32_t repair; /* ACK_MERGE: its number */
     uint8_t kind;    /* enum ack_kind */
 };
@@ -354,6 +356,7 @@ struct coord {
     struct acks acks, syncs; /* what waits for the durable LSN, and for the synced one */
     struct holds holds;
     struct latency latency;
+    struct delta_cache deltas;
     struct suspicion suspicions[LIMIT_MEMBERS];
     struct suspicion lacking[LIMIT_MEMBERS]; /* said that they did not have all yet */
     uint64_t object_of; /* request whose object is at hand in `object`; 0: none */
@@ -474,11 +477,16 @@ int coord_put_after_read(struct coord *c, const struct asker *asker, const struc
 void coord_put_replicate(struct coord *c, const struct asker *asker, const struct place *place,
                          struct slice key, struct slice object, struct dot dot);
 void coord_put_event(struct coord *c, struct request *r, struct put_event event);
+/* The target lacks the base of its delta. */
+void coord_put_send_whole(struct coord *c, struct request *r, uint8_t target);
 
 /* coord_get.c. -ERR_BUSY likewise. */
 int coord_get_here(struct coord *c, const struct asker *asker, const struct place *place,
                    const struct msg_GET *get, uint64_t deadline_us);
 void coord_get_event(struct coord *c, struct request *r, struct get_event event);
+/* The base of a delta was missing: in the target's answer, or in its repair. */
+void coord_get_ask_whole(struct coord *c, struct request *r, uint8_t target);
+void coord_get_repair_whole(struct coord *c, struct request *r, uint8_t target);
 void coord_get_object(struct coord *c, struct request *r, uint8_t target, struct slice object);
 
 /* coord_forward.c. An error likewise. failed: why this worker cannot coordinate it, or 0 if that was
@@ -543,5 +551,8 @@ int coord_merge_with(struct coord *c, struct slice own, const struct slice *expe
                      struct slice incoming, struct merged *out);
 void coord_serve_merge(struct coord *c, const struct asker *asker, const struct msg_MERGE *m);
 void coord_serve_read(struct coord *c, const struct asker *asker, const struct msg_READ *m);
+/* Send the READ_DONE for a READ with these flags. */
+void coord_answer_read(struct coord *c, const struct asker *asker, uint32_t flags,
+                       const struct msg *m);
 
 #endif

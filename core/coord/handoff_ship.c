@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "base/varint.h"
+#include "core/coord/delta_cache.h"
 #include "core/coord/ship_gaps.h"
 #include "core/planted.h"
 #include "core/ring/datacenter.h"
@@ -40,6 +41,7 @@ struct entry {
     uint16_t next;           /* in the queue, or among the free ones */
     uint16_t next_in_bucket; /* of the index by position */
     uint8_t state;           /* enum entry_state */
+    bool whole;              /* the relay lacked the base of the last delta */
 };
 
 /* The search for hints that have no entry. */
@@ -293,11 +295,19 @@ static void acknowledge(const struct ship *s, struct lane *l, struct entry *e)
         l->halved_sequence = e->sequence; /* keeps up with a sequence that wraps around */
     if (e->state == ENTRY_OUTDATED) {
         e->since_ms = e->outdated_ms;
+        e->whole = false;
         push(l, e);
         return;
     }
     s->host->remove(s->host->arg, partition_of(s, e), &l->target, &e->pos);
     release(s, l, e);
+}
+
+static void queue_whole(struct lane *l, struct entry *e)
+{
+    leave_window(l, e);
+    e->whole = true;
+    push(l, e);
 }
 
 void ship_receive(struct ship *s, const struct msg_MERGED *m)
@@ -312,8 +322,10 @@ void ship_receive(struct ship *s, const struct msg_MERGED *m)
 
     if (!is_in_flight(e) || e->sequence != (uint32_t)(m->request >> 16))
         return;
-    if (m->status == 0)
+    if (m->status == 0 || (m->status == ERR_BEHIND && COORD_BUG(MISSED_DELTA_SHIPPED)))
         acknowledge(s, l, e);
+    else if (m->status == ERR_BEHIND && !e->whole)
+        queue_whole(l, e);
     else
         fail(s, l, e);
 }
@@ -466,12 +478,19 @@ static int send_entry(struct ship *s, uint8_t lane, struct entry *e, uint64_t no
         if (!COORD_BUG(ENTRUSTED_WITHOUT_HINT))
             m.u.MERGE.hint = slice_of(l->target.b, NODE_ID_BYTES);
     }
+    struct slice object = m.u.MERGE.object;
+    bool cached = host->deltas != NULL && delta_cache_takes(host->deltas, object) && !entrusts(s);
+
+    if (cached && !e->whole)
+        m.u.MERGE.object = delta_cache_pack(host->deltas, to, object);
     e->to = to;
     e->worker = ring_worker_of(partition, s->view->members[to].workers);
     e->bytes = (uint32_t)m.u.MERGE.object.len + FRAME_BYTES;
     rc = host->send(host->arg, to, e->worker, &m);
     if (rc != 0)
         return rc;
+    if (cached)
+        delta_cache_note_sent(host->deltas, to, object, now_us);
     e->state = ENTRY_IN_FLIGHT;
     e->sequence = s->sequence++;
     e->deadline_us = now_us + s->conf->remote_timeout_ms * UINT64_C(1000);

@@ -57,8 +57,9 @@ enum merge_flags {
 };
 
 enum read_flags {
-    READ_DIGEST = 1, /* the digest alone */
-    READ_DURABLE = 2 /* answered once what is told is on disk */
+    READ_DIGEST = 1,  /* the digest alone */
+    READ_DURABLE = 2, /* answered once what is told is on disk */
+    READ_DELTA = 4    /* the object may come as a delta (core/coord/coord_delta.h) */
 };
 
 /* "PUT_DONE" and its like; "?" for a number that is no message. */

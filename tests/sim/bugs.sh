@@ -138,6 +138,8 @@ DRAINED_WITHOUT_FALLBACKS 6 --scene fallback
 REMOVED_RETURNS 6 --scene removal
 SHIP_HINT_FORGOTTEN 6 --scene fallback
 SHIP_HINT_BEFORE_ACK 6 --scene cut
+MISSED_DELTA_SHIPPED 20 --datacenters
+MISSED_DELTA_COUNTS 40 --mergeable
 SHIP_HINT_OF_CHANGED 6 --scene cut
 RELAY_SKIPS_QUORUM 6 --scene cut
 REMOTE_COPY_COUNTS 6 --scene cut

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
+#include "core/coord/coord_delta.h"
 
 #include <stdlib.h>
 
@@ -227,6 +228,18 @@ static void host_reply(void *arg, uint64_t token, const struct coord_reply *repl
     sim_trace(s, "reply", token, (uint64_t)(int64_t)reply->status,
               hash64(reply->object.data, reply->object.len));
     client_reply(s, r, reply);
+}
+
+/* Every mergeable object travels as a delta, and some caches are so small that they lose bases. The runs that count how
+ * often a key crosses to another data centre must send none twice. */
+static struct delta_cache *open_deltas(const struct worker *w)
+{
+    struct delta_cache *d = coord_delta_cache(w->coord);
+    uint64_t draw = w->sim->options.seed / 4 + w->node + w->incarnation;
+
+    if (!w->sim->remote_repair_paused)
+        d->conf = (struct delta_conf){.memory_bytes = draw % 3 == 0 ? 2000 : 1 << 20, .seed = draw};
+    return d;
 }
 
 static bool handoff_away(void *arg, uint32_t partition)
@@ -555,6 +568,7 @@ void worker_start(struct sim *s, unsigned node, unsigned worker)
     disk_started(w);
     w->coord = coord_init(memory_for(&w->memory, coord_size(&s->conf)), &s->conf, &host,
                           &w->scratch_a, &w->scratch_b, (uint16_t)worker, rand_next(&s->rand));
+    handoff_host.deltas = open_deltas(w);
     handoff_conf.in_flight = (uint32_t)sim_range(s, 1, HANDOFFS);
     if (s->dcs != NULL)
         handoff_conf.remote_in_flight >>= sim_range(s, 0, 5);
@@ -591,6 +605,7 @@ static void stop(struct sim *s, unsigned node, unsigned worker, enum end end, bo
     repair_worker_gone(w);
     buf_free(&w->scratch_a);
     buf_free(&w->scratch_b);
+    delta_cache_free(coord_delta_cache(w->coord));
     w->coord = NULL;
     w->handoff = NULL;
     client_worker_gone(s, w);

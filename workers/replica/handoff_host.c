@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/rand.h"
+#include "core/coord/coord_delta.h"
 #include "core/coord/handoff.h"
 #include "core/object/object.h"
 #include "core/ring/datacenter.h"
@@ -650,6 +651,7 @@ int handoff_host_open(struct worker *w)
                                 .remote_in_flight = HANDOFF_REMOTE_IN_FLIGHT,
                                 .remote_timeout_ms = REMOTE_TIMEOUT_MS};
     struct handoff_host host = {.arg = w,
+                                .deltas = coord_delta_cache(w->coord),
                                 .send = host_send,
                                 .reachable = host_reachable,
                                 .away = host_away,

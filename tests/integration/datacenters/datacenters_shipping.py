@@ -93,6 +93,23 @@ def a_write_crosses_once():
 
 
 @case
+def changes_of_large_collections_cross_as_deltas():
+    names = [f"player:{i:040}" for i in range(2000)]
+    write(1, ("SADD", "players", *names), ("HSET", "levels", *(word for name in names for word in (name, 0))),
+          ("ZADD", "scores", *(word for name in names for word in (0, name))))
+    arrives(WEST, [("SCARD", "players"), ("HLEN", "levels"), ("ZCARD", "scores")], [2000] * 3)
+    before = sum(cluster.traffic().values())
+    for i in range(20):
+        for k in (EAST[i % 3], WEST[i % 3]):
+            write(k, ("SADD", "players", f"{k}:{i}"), ("HINCRBY", "levels", names[7], 1),
+                  ("ZINCRBY", "scores", 1, names[9]))
+        arrives((1, 4), [("SCARD", "players"), ("HGET", "levels", names[7]), ("ZSCORE", "scores", names[9])],
+                [2002 + 2 * i] + [b"%d" % (2 + 2 * i)] * 2)
+    crossed = sum(cluster.traffic().values()) - before
+    assert crossed < 120 * len("".join(names)) // 3, crossed
+
+
+@case
 def a_read_after_a_write_in_the_other_data_centre_sees_it():
     configure("datacenter_bandwidth", 1)  # shipping stalls after one object for each worker
     try:

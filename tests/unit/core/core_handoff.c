@@ -18,6 +18,7 @@ struct world {
     bool hint[HINTS]; /* for member 1, partition 0 */
     uint64_t digest[HINTS];
     bool up, away;
+    bool large;     /* two objects fill the window */
     bool owes_more; /* partition 5 has hints too */
     int scans_of_more;
     uint16_t down; /* this member cannot be reached; 0: all can */
@@ -27,6 +28,8 @@ struct world {
     _Alignas(16) uint8_t memory[1 << 16];
     struct handoff *h;
 };
+
+static uint8_t large_object[HANDOFF_WINDOW_BYTES / 2];
 
 static bool reachable(void *arg, uint16_t member, uint16_t worker)
 {
@@ -90,7 +93,7 @@ static int load(void *arg, uint32_t partition, const struct position *pos, struc
     struct world *w = arg;
 
     (void)partition;
-    *object = slice_str("object");
+    *object = w->large ? slice_of(large_object, sizeof large_object) : slice_str("object");
     *digest = w->digest[pos->b[0]];
     return *digest == 0 ? -ERR_NOTFOUND : 0;
 }
@@ -114,7 +117,7 @@ static struct world *world(uint32_t in_flight, uint32_t per_second)
                                 .per_second = per_second,
                                 .timeout_ms = 100,
                                 .idle_ms = 50};
-    struct handoff_host host = {&w, send, reachable, is_away, owes, scan, load, remove_hint};
+    struct handoff_host host = {&w, NULL, send, reachable, is_away, owes, scan, load, remove_hint};
 
     memset(&w, 0, sizeof w);
     w.view.epoch = 1;
@@ -357,9 +360,23 @@ static void test_one_that_has_left_passes_on_what_it_owes_to_a_faulty_one(void *
     assert_int_equal(left(w), HINTS);
 }
 
+static void the_window_counts_bytes(void **state)
+{
+    struct world *w = world(8, 100000);
+
+    (void)state;
+    w->large = true;
+    handoff_tick(w->h, 20000);
+    assert_int_equal(w->sent, 2);
+    handoff_receive(w->h, &(struct msg_MERGED){.request = w->last[0].request}, 21000);
+    handoff_tick(w->h, 21000);
+    assert_int_equal(w->sent, 3);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(the_window_counts_bytes),
         cmocka_unit_test(test_all_are_delivered_at_the_rate),
         cmocka_unit_test(test_the_store_is_asked_for_many_at_once),
         cmocka_unit_test(test_in_flight_is_bounded),
