@@ -268,13 +268,3 @@ void admin_failover_commit(struct gossipd *g, const struct ring_view *v,
     }
     shards_merge(g, &map);
 }
-
-bool admin_failover_is_known(const struct gossipd *g, const struct health *h, uint32_t database)
-{
-    if (h->view.shards[database].failover == 0)
-        return true;
-    for (uint16_t i = 0; i < ring_node_count(&h->view); i++)
-        if (h->report[i] != NULL && !shards_are_known_to(g, &h->view.members[i].id))
-            return false;
-    return true;
-}

@@ -30,7 +30,4 @@ void admin_failover_json(const struct ring_view *v, const struct failover_plan *
 void admin_failover_commit(struct gossipd *g, const struct ring_view *v,
                            const struct failover_plan *p);
 
-/* Have all nodes that answer stopped using the old history of this database? */
-bool admin_failover_is_known(const struct gossipd *g, const struct health *h, uint32_t database);
-
 #endif

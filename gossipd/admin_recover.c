@@ -7,11 +7,13 @@
 #include "base/table.h"
 #include "core/linearizable/data/data_row.h"
 #include "core/linearizable/group/group_name.h"
+#include "core/linearizable/group/group_recovery.h"
 #include "core/linearizable/raft/raft_format.h"
 #include "core/protocol.h"
 #include "gossipd/admin.h"
 #include "gossipd/admin_failover.h"
 #include "gossipd/health/recovery_summary.h"
+#include "gossipd/shards.h"
 #include "ipc/recover_request.h"
 
 #include <ctype.h>
@@ -40,6 +42,8 @@ struct arguments {
 struct plan {
     const struct health *health;
     const struct member_ring *ring;
+    struct ring_view view; /* with the shards after the recovery */
+    uint32_t split;        /* a bit for each database that gets more of them */
     uint64_t id;
     uint32_t era;
     struct group_mask groups;   /* that it recovers */
@@ -59,7 +63,7 @@ struct plan {
             group_shard(g) < group_shards(view, group_database(g)))
 
 #define FOR_PLANNED(g, p)                                                                          \
-    GROUP_FOR_ANNOUNCED (g, &(p)->health->view)                                                    \
+    GROUP_FOR_ANNOUNCED (g, &(p)->view)                                                            \
         if (group_mask_has(&(p)->groups, g))
 
 __attribute__((format(printf, 2, 3))) static bool fail(FILE *out, const char *format, ...)
@@ -230,7 +234,7 @@ static void add_stopped(struct plan *p, const struct node_id *node)
 
 static bool is_removed_by_force(const struct plan *p, uint16_t member)
 {
-    const struct ring_view *v = &p->health->view;
+    const struct ring_view *v = &p->view;
 
     return (datacenter_is_remote(v, member) ? v->members[member].going : p->ring->going[member]) ==
            MEMBER_GONE;
@@ -243,7 +247,7 @@ static const struct group_status *source_of(const struct plan *p, struct group_i
 
 static const struct node_id *survivor_of(const struct plan *p, struct group_id group)
 {
-    return &p->health->view.members[p->survivor[group.number]].id;
+    return &p->view.members[p->survivor[group.number]].id;
 }
 
 static void add_group(struct plan *p, struct group_id group)
@@ -287,16 +291,37 @@ static bool needs_recovery(const struct plan *p, struct group_id group)
     return is_lost(p->health, group) || (p->failover.databases >> group_database(group) & 1);
 }
 
+static void include_copies(struct plan *p, uint32_t databases)
+{
+    const struct health *h = p->health;
+    const struct group_reports reports = reports_of(h);
+
+    GROUP_FOR_ANNOUNCED (g, &h->view) {
+        uint32_t db = group_database(g), shard = group_shard(g), open = group_shards(&h->view, db);
+
+        if (!(databases >> db & 1) || shard < open ||
+            !needs_recovery(p, group_of_shard(db, shard % open)))
+            continue;
+        for (uint16_t i = 0; i < ring_node_count(&h->view); i++) {
+            const struct group_status *s = admin_group_replica(&reports, i, g);
+
+            if (s != NULL)
+                group_recovery_include_copy(&p->view.shards[db], shard, s, h->groups[db].best);
+        }
+        p->split |= (uint32_t)(group_shards(&p->view, db) > open) << db;
+    }
+}
+
 static void add_databases(struct plan *p, uint32_t databases)
 {
     const struct health *h = p->health;
 
-    FOR_OPEN_GROUPS (g, &h->view, databases) {
+    FOR_OPEN_GROUPS (g, &p->view, databases) {
         if (needs_recovery(p, g) &&
             (p->survivor[g.number] = find_survivor(h, g, p->failover.home)) == RING_NO_OWNER)
             group_mask_add(&p->hopeless, g);
     }
-    FOR_OPEN_GROUPS (g, &h->view, databases & ~p->hopeless.databases) {
+    FOR_OPEN_GROUPS (g, &p->view, databases & ~p->hopeless.databases) {
         if (needs_recovery(p, g))
             add_group(p, g);
     }
@@ -317,8 +342,10 @@ static bool make_plan(const struct gossipd *g, const struct health *h, const str
     uint32_t chosen = a->databases != 0 ? a->databases : lost, highest = highest_era(h);
     char list[GROUP_MASK_TEXT];
 
-    *p = (struct plan){
-        .health = h, .ring = &g->members.ring, .era = a->era != 0 ? a->era : highest + 1};
+    *p = (struct plan){.health = h,
+                       .view = h->view,
+                       .ring = &g->members.ring,
+                       .era = a->era != 0 ? a->era : highest + 1};
     if (h->view.epoch == 0 || h->view.self == RING_NO_OWNER || h->view.groups.founding == 0)
         return fail(out, "this node knows no linearizable databases: see clockwise health");
     if (chosen & ~all)
@@ -337,13 +364,19 @@ static bool make_plan(const struct gossipd *g, const struct health *h, const str
     if (p->era <= highest)
         return fail(out, "refused: the new era must be above %u", highest);
     p->id = hash64_seed(&p->era, sizeof p->era, h->view.groups.founding);
+    /* A node that has restarted may not know the version of those that are down. */
+    if (ring_protocol(&h->view) == 0 || ring_protocol(&h->view) >= PROTOCOL_SHARD_RECOVERY)
+        include_copies(p, chosen);
     add_databases(p, chosen);
+    p->split &= p->groups.databases;
+    if (p->split != 0)
+        p->id = hash64_seed(p->view.shards, sizeof p->view.shards, p->id);
     p->id = hash64_seed(p->stopped, p->stopped_count * sizeof p->stopped[0], p->id);
     if (p->groups.count == 0 || (a->databases & p->hopeless.databases) != 0)
         return fail(out,
                     "refused: no running node has a usable replica of %s: start one that has%s",
-                    group_mask_text(&p->hopeless, &h->view, list),
-                    sharded(&h->view, p->hopeless.databases) != 0
+                    group_mask_text(&p->hopeless, &p->view, list),
+                    sharded(&p->view, p->hopeless.databases) != 0
                         ? ", or force-remove the missing nodes to give up those shards' keys"
                         : "");
     return true;
@@ -353,7 +386,7 @@ static bool make_plan(const struct gossipd *g, const struct health *h, const str
 
 static void print_survivors(struct gossipd *g, const struct plan *p, FILE *out)
 {
-    bool has_shards = sharded(&p->health->view, p->groups.databases) != 0;
+    bool has_shards = sharded(&p->view, p->groups.databases) != 0;
     char name[LIMIT_NAME], text[TABLE_NUMBER];
     struct table t;
 
@@ -423,12 +456,18 @@ static bool has_unapplied_entries(const struct plan *p)
 static void print_plan(struct gossipd *g, const struct plan *p, const struct arguments *a,
                        FILE *out)
 {
-    const struct ring_view *view = &p->health->view;
+    const struct ring_view *view = &p->view;
     char list[GROUP_MASK_TEXT], name[LIMIT_NAME];
 
     fprintf(out, "plan %016llx: start era %u of %s\n", (unsigned long long)p->id, p->era,
             group_mask_text(&p->groups, view, list));
     print_survivors(g, p, out);
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (p->split >> db & 1)
+            fprintf(out,
+                    "note: database %u will have %u shards, so that it keeps the keys that its "
+                    "unfinished split has copied\n",
+                    db, group_shards(view, db));
     if (has_unapplied_entries(p))
         fputs("note: the keys do not include a survivor's unapplied log entries, which the "
               "recovery keeps\n",
@@ -478,7 +517,7 @@ static void print_plan(struct gossipd *g, const struct plan *p, const struct arg
 
 static void json_plan(struct gossipd *g, const struct plan *p, FILE *out)
 {
-    const struct ring_view *view = &p->health->view;
+    const struct ring_view *view = &p->view;
     char name[LIMIT_NAME];
     struct json j;
 
@@ -508,6 +547,7 @@ static void json_plan(struct gossipd *g, const struct plan *p, FILE *out)
         json_text(&j, NULL, admin_name(g, &p->stopped[i], name, sizeof name));
     json_end(&j);
     admin_failover_json(view, &p->failover, &j);
+    admin_health_json_databases(&j, "completes_split", p->split);
     admin_health_json_databases(&j, "unrecoverable", p->hopeless.databases);
     admin_health_json_databases(&j, "may_be_half_applied", sharded(view, p->groups.databases));
     json_repairs(view, sharded(view, p->empty.databases), &j);
@@ -608,11 +648,31 @@ static void print_done(const struct admin_request *r, const struct health *h,
     json_end(&j);
 }
 
+static void publish_map(struct gossipd *g, const struct plan *p)
+{
+    struct shard_map map = {.founding = p->view.groups.founding};
+
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (p->split >> db & 1)
+            map.databases[db] = p->view.shards[db];
+    shards_merge(g, &map);
+    admin_failover_commit(g, &p->view, &p->failover);
+}
+
+static bool all_have_map(const struct gossipd *g, const struct health *h)
+{
+    for (uint16_t i = 0; i < ring_node_count(&h->view); i++)
+        if (h->report[i] != NULL && !shards_are_known_to(g, &h->view.members[i].id))
+            return false;
+    return true;
+}
+
 static bool follow_requests(struct gossipd *g, struct admin_request *r, const struct health *h,
                             FILE *out)
 {
     uint32_t era = raft_rank_number(r->orders.list[0].message.era), sent = 0;
     struct group_mask all = {0}, waiting = {0};
+    bool has_spread = all_have_map(g, h);
     char list[GROUP_MASK_TEXT];
 
     for (const struct recover_request *o = r->orders.list; o < r->orders.list + r->orders.count;
@@ -620,13 +680,15 @@ static bool follow_requests(struct gossipd *g, struct admin_request *r, const st
         struct group_id group = group_of_request(&o->message);
         const struct group_status *best =
             group_is_announced(&h->view, group) ? h->groups[group.number].best : NULL;
+        struct ring_shards map = h->view.shards[o->message.group];
         bool has_begun =
             best != NULL && raft_rank(best->shards.failover, best->era) >= o->message.era;
 
         group_mask_add(&all, group);
-        if (!has_begun || !best->serving || !admin_failover_is_known(g, h, o->message.group))
+        if (!has_begun || !best->serving || (map.failover != 0 && !has_spread))
             group_mask_add(&waiting, group);
-        if (!has_begun && sent++ < REQUESTS_AT_ONCE)
+        /* See group_recovery.h. */
+        if (!has_begun && (map.announced_bits == 0 || has_spread) && sent++ < REQUESTS_AT_ONCE)
             send_request(g, o);
     }
     r->again = loop_now_us(g->loop) < r->arrived_us + CONFIRM_US &&
@@ -710,7 +772,8 @@ bool admin_recover_run(struct gossipd *g, struct admin_request *r, FILE *out)
         return fail(out, "out of memory");
     log_warn("committed plan %016llx: forced recovery of %s in era %u; acknowledged writes may be "
              "lost",
-             (unsigned long long)plan.id, group_mask_text(&plan.groups, &h->view, list), plan.era);
-    admin_failover_commit(g, &h->view, &plan.failover);
+             (unsigned long long)plan.id, group_mask_text(&plan.groups, &plan.view, list),
+             plan.era);
+    publish_map(g, &plan);
     return follow_requests(g, r, h, out);
 }

@@ -56,6 +56,8 @@ static bool raise_map(struct group_set *s, uint32_t database, struct ring_shards
 {
     uint8_t old_bits = s->open_bits[database];
 
+    /* A forced recovery can raise the bits before the repair finds this choice. */
+    s->ordered[database] |= shards.bits == old_bits && shards.ordered;
     if (shards.bits <= s->open_bits[database])
         return false;
     add_shards(s, database, shards.bits);

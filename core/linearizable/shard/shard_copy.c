@@ -56,12 +56,14 @@ static bool submit(struct shard_split *split, const struct shard_pair *pair, enu
     struct group_set *s = split->all->set;
     uint32_t shard =
         op == SHARD_INGEST ? new_shard_of(split, pair) : (uint32_t)(pair - split->pairs);
+    bool describes = op == SHARD_INGEST && s->protocol >= PROTOCOL_SHARD_RECOVERY;
     const struct shard_step step = {.op = op,
+                                    .flags = describes && split->goal.ordered ? SHARD_ORDERED : 0,
                                     .id = {split->all->coordinator, pair->run},
                                     .bits = split->bits,
                                     .number = op == SHARD_INGEST ? pair->step : pair->page,
-                                    .rows = op == SHARD_INGEST && pair->old_shard.complete &&
-                                            s->protocol >= PROTOCOL_SHARD_RECOVERY};
+                                    .rows = describes && pair->old_shard.complete,
+                                    .era = describes ? pair->source_era : 0};
     uint8_t bytes[SHARD_STEP_MAX];
 
     if (buf_len(&pair->records) > LIMIT_GROUP_REQUEST)
@@ -144,6 +146,7 @@ static void throttle(struct shard_split *split, uint64_t read_bytes)
 
 static bool on_page(struct shard_split *split, struct shard_pair *pair, struct slice rest)
 {
+    struct group_id source = group_of_shard(split->database, (uint32_t)(pair - split->pairs));
     struct shard_page_info info;
 
     if (!shard_page_info_unpack(&rest, &info) ||
@@ -154,6 +157,7 @@ static bool on_page(struct shard_split *split, struct shard_pair *pair, struct s
         return false;
     }
     pair->old_shard = info;
+    pair->source_era = raft_era_number(split->all->set->controls[source.number].era);
     pair->read_bytes += info.read_bytes;
     pair->page++;
     pair->due_ms = 0;

@@ -50,6 +50,8 @@ static enum shard_answer ingest(struct group_batch *b, struct data_txn *txn,
     if (begins) {
         txn->state.announced_bits = group_max(txn->state.announced_bits, step->bits);
         data_split_begin_copy(txn);
+        if (step->era != 0)
+            shard_merge_note_source(txn, step);
         *copy = (struct data_split_copy){.coordinator = step->id.coordinator,
                                          .serial = step->id.serial};
     }
@@ -94,8 +96,15 @@ void shard_ingest_page(struct group_batch *b, struct data_txn *txn, const struct
 void shard_ingest_sweep(struct group_batch *b, struct data_txn *txn)
 {
     const struct group_lead *l = b->lead;
+    struct shard_inquiry *q = &l->shard->inquiry;
+    bool is_abandoned =
+        txn->state.splitting & DATA_SPLIT_COPIES && !is_locked(b) && !awaits_repair(b, txn) &&
+        shard_source_is_abandoned(b, group_max(l->shard->ingest_heard_ms, l->elected_ms));
 
-    if (txn->state.splitting & DATA_SPLIT_COPIES && !is_locked(b) && !awaits_repair(b, txn) &&
-        shard_source_is_abandoned(b, group_max(l->shard->ingest_heard_ms, l->elected_ms)))
+    /* The driver is also silent if the old shard has lost its majority. A forced recovery then needs the copy. */
+    q->has_source &= is_abandoned;
+    q->awaits_source = is_abandoned && !q->has_source && l->data.shard != 0 &&
+                       shard_router_recovers(b->set) && !GROUP_BUG(SPLIT_DISCARDS_LAST_COPY);
+    if (is_abandoned && !q->awaits_source)
         data_split_discard_copy(txn);
 }

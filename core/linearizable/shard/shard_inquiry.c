@@ -3,7 +3,8 @@
  *   REPAIR      to shard 0, if the shard is behind the map, or of a later era than the first. Granted once shard 0 has
  *               audited that era.
  *   REPLICATED  to each shard in turn, before the shard trims. Granted once all replicas of that shard have the split in their
- *               logs. Until then, a forced recovery from one of them may need the foreign keys. */
+ *               logs. Until then, a forced recovery from one of them may need the foreign keys.
+ *   PING        to the old shard, before a new one discards an abandoned copy. */
 #include "core/linearizable/shard/shard_history.h"
 #include "core/linearizable/shard/shard_locks.h"
 #include "core/linearizable/shard/shard_source.h"
@@ -25,8 +26,10 @@ static enum shard_op next_question(const struct group_replica *r)
 {
     const struct shard_inquiry *q = &r->lead->shard->inquiry;
 
-    if (!is_in_map(r) || !shard_router_recovers(r->set))
+    if (!shard_router_recovers(r->set))
         return SHARD_NONE;
+    if (!is_in_map(r))
+        return q->awaits_source ? SHARD_PING : SHARD_NONE;
     if (is_behind(r) || (raft_era_number(r->lead->era) > 1 && !q->is_audited))
         return SHARD_REPAIR;
     return q->bits != 0 && q->replicated >> q->bits == 0 ? SHARD_REPLICATED : SHARD_NONE;
@@ -73,7 +76,9 @@ static void send_request(struct group_replica *r, enum shard_op op)
 {
     struct group_set *s = r->set;
     struct shard_inquiry *q = &r->lead->shard->inquiry;
-    uint32_t shard = op == SHARD_REPLICATED ? q->replicated : 0;
+    uint32_t shard = op == SHARD_REPLICATED ? q->replicated
+                     : op == SHARD_PING     ? shard_source_of(group_shard(r->group))
+                                            : 0;
     const struct shard_step step = {.op = op,
                                     .id = {s->shards->coordinator, ++s->shards->serial},
                                     .bits = op == SHARD_REPLICATED ? q->bits : r->lead->shards.bits,
@@ -136,6 +141,9 @@ void shard_inquiry_on_reply(struct shard_router *all, uint64_t serial, int statu
         q->due_ms = s->now_ms + (shard_inquiry_postpones_trim(r) ? group_timeout_ms(s, r->database)
                                                                  : group_retry_ms(s)) /
                                     2;
+    } else if (q->op == SHARD_PING) {
+        q->has_source = q->awaits_source;
+        q->awaits_source = false;
     } else if (q->op == SHARD_REPAIR) {
         q->is_audited = true;
     } else if (++q->replicated >> q->bits == 0) {

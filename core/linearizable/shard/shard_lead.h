@@ -10,8 +10,9 @@ struct shard_inquiry {
     uint64_t serial; /* likewise */
     uint64_t due_ms;
     bool is_audited;
-    uint8_t bits;        /* the shard's, while it has foreign keys; otherwise 0 */
-    uint32_t replicated; /* all replicas of the shards below this one have those bits */
+    bool awaits_source, has_source; /* of an abandoned copy: has the old shard answered? */
+    uint8_t bits;                   /* the shard's, while it has foreign keys; otherwise 0 */
+    uint32_t replicated;            /* all replicas of the shards below this one have those bits */
     uint64_t since_ms;
 };
 

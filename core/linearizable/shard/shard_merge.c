@@ -56,10 +56,20 @@ static uint64_t last_ingest(const struct data_split_copy *copy)
     return hash_numbers(copy->serial, copy->step, copy->coordinator);
 }
 
+void shard_merge_note_source(struct data_txn *txn, const struct shard_step *step)
+{
+    save(txn, &(struct shard_merge){.source_era = step->era,
+                                    .ordered = (step->flags & SHARD_ORDERED) != 0});
+}
+
 void shard_merge_note_complete(struct data_txn *txn, const struct data_split_copy *copy)
 {
-    if (load(txn).complete_ingest != last_ingest(copy))
-        save(txn, &(struct shard_merge){.complete_ingest = last_ingest(copy)});
+    struct shard_merge merge = load(txn);
+
+    if (merge.complete_ingest == last_ingest(copy))
+        return;
+    merge.complete_ingest = last_ingest(copy);
+    save(txn, &merge);
 }
 
 static void discard_generation(struct data_txn *txn, uint64_t generation)
@@ -113,6 +123,8 @@ static void set_rows_aside(struct data_txn *txn, struct shard_merge *merge, uint
 
         *merge = (struct shard_merge){.has_copy = !GROUP_BUG(SPLIT_REPAIR_IGNORES_COPY),
                                       .copy_epoch = state->epoch + 1,
+                                      .source_era = merge->source_era,
+                                      .ordered = merge->ordered,
                                       .copy_is_complete =
                                           merge->complete_ingest == last_ingest(&split.copy) ||
                                           GROUP_BUG(SPLIT_REPAIR_TRUSTS_PARTIAL_COPY)};
@@ -143,7 +155,8 @@ static void freeze(struct data_txn *txn, const struct shard_step *step, struct r
         save(txn, &merge);
     }
     const struct shard_holdings holdings = {first_era(txn, &merge), merge.has_copy,
-                                            (state->splitting & DATA_SPLIT_TRIMS) != 0};
+                                            (state->splitting & DATA_SPLIT_TRIMS) != 0,
+                                            merge.source_era, merge.ordered};
 
     shard_answer(reply, SHARD_DONE, VARINT_RECORD_BYTES(shard_holdings, &holdings));
 }

@@ -27,11 +27,13 @@ struct shard_merge {
     uint64_t value, generation, pieces; /* a hash that names a large value, and what has arrived */
     /* An open shard had this revision when the first key of this era came. It keeps the keys that it has written since. */
     uint64_t fence_era, fence;
+    uint64_t source_era, ordered; /* of a split's copy, as in its first INGEST */
 };
 
 struct shard_holdings {
     uint64_t first_era; /* it takes the keys whose revision is of this era or a later one */
     uint64_t has_copy, has_foreign_keys;
+    uint64_t source_era, ordered; /* as in struct shard_merge */
 };
 
 struct shard_cursor {
@@ -58,8 +60,8 @@ struct shard_merged {
 /* clang-format off */
 #define SHARD_MERGE_FIELDS(F) \
     F(complete_ingest) F(has_copy) F(copy_epoch) F(copy_is_complete) F(value) F(generation) \
-    F(pieces) F(fence_era) F(fence)
-#define SHARD_HOLDINGS_FIELDS(F) F(first_era) F(has_copy) F(has_foreign_keys)
+    F(pieces) F(fence_era) F(fence) F(source_era) F(ordered)
+#define SHARD_HOLDINGS_FIELDS(F) F(first_era) F(has_copy) F(has_foreign_keys) F(source_era) F(ordered)
 #define SHARD_CURSOR_FIELDS(F) F(high) F(low) F(revision) F(piece)
 #define SHARD_EXPORTED_FIELDS(F) F(keys) F(expiring)
 #define SHARD_PIECE_FIELDS(F) F(number) F(is_last)
@@ -84,6 +86,9 @@ bool shard_merge_decode(struct slice bytes, struct shard_record *out);
 /* FREEZE, EXPORT or IMPORT. Each may be executed twice. */
 void shard_merge_execute(struct group_batch *b, struct data_txn *txn, const struct shard_step *step,
                          struct slice payload, struct resp_out *reply);
+
+/* A new shard begins a copy with this INGEST. */
+void shard_merge_note_source(struct data_txn *txn, const struct shard_step *step);
 
 /* A new shard's copy is complete as it is now. */
 void shard_merge_note_complete(struct data_txn *txn, const struct data_split_copy *copy);

@@ -20,6 +20,7 @@
  * one until they need none (shard_inquiry.c). */
 #include "core/linearizable/shard/shard_audit.h"
 #include "core/linearizable/shard/shard_merge.h"
+#include "core/linearizable/shard/shard_source.h"
 #include "core/linearizable/shard/shard_split.h"
 
 #include <stdlib.h>
@@ -111,6 +112,18 @@ static uint64_t revision_of_ancestors(const struct shard_txn *t, uint32_t shard)
     return revision;
 }
 
+/* If no shard has the switch, the map may lack the operator's choice. */
+static bool is_ordered(const struct shard_txn *t)
+{
+    const struct shard_repair *r = t->arg;
+    bool requested = t->participants->grant.goal.ordered != 0;
+
+    for (uint32_t shard = 0; shard >> r->bits == 0; shard++)
+        requested |= r->shards[shard].holdings.has_copy && r->shards[shard].holdings.ordered;
+    return r->all->set->ordered[r->database] ||
+           (requested && t->reference->grant.shard_bits < r->bits);
+}
+
 static void open_shard(struct shard_txn *t, struct data_txn *txn,
                        struct shard_participant *participant)
 {
@@ -119,7 +132,7 @@ static void open_shard(struct shard_txn *t, struct data_txn *txn,
     const struct shard_settings settings = {.config = t->reference->grant.config,
                                             .seed = r->seed,
                                             .shard_bits = r->bits,
-                                            .ordered = r->all->set->ordered[r->database],
+                                            .ordered = is_ordered(t),
                                             .announced_bits = r->bits};
     struct shard_merged merged = {.keys = own->keys, .expiring = own->expiring};
 
@@ -183,12 +196,30 @@ static bool has_unopened_descendant(const struct shard_repair *r, uint32_t ances
     return false;
 }
 
+/* The nearest open ancestor of an unopened shard, if that has not given the shard's slots away. Otherwise the shard. */
+static uint32_t holder_of(const struct shard_repair *r, uint32_t shard)
+{
+    uint32_t open = shard;
+
+    while (is_unopened(r, open))
+        open = shard_source_of(open);
+    return shard % (1u << r->shards[open].bits) == open ? open : shard;
+}
+
+/* If the old shard has lost nothing, the copy could only bring back deleted keys. */
+static bool has_stale_copy(const struct shard_repair *r, uint32_t shard)
+{
+    return is_unopened(r, shard) && holder_of(r, shard) == shard_source_of(shard) &&
+           r->shards[shard].holdings.source_era == r->audit.report.eras[shard_source_of(shard)] &&
+           !GROUP_BUG(SPLIT_REPAIR_USES_STALE_COPY);
+}
+
 static bool is_needed(const struct shard_repair *r, uint32_t source)
 {
     uint32_t shard = source / 2;
 
     if (source % 2 == 0)
-        return r->shards[shard].holdings.has_copy;
+        return r->shards[shard].holdings.has_copy && !has_stale_copy(r, shard);
     if (is_behind(r, shard))
         return !is_unopened(r, shard);
     return r->shards[shard].holdings.has_foreign_keys && has_unopened_descendant(r, shard) &&
@@ -238,15 +269,19 @@ static bool append(struct buf *out, struct slice bytes)
     return bytes.len == 0 || buf_append(out, bytes.data, bytes.len) == 0;
 }
 
-/* A shard that is not behind has given its foreign keys to all open shards before. */
+/* A shard that is not behind has given its foreign keys to all open shards before. From the ancestors of its holder, a
+ * shard takes only what the holder would, because the holder may have deleted the rest. */
 static bool request_page(struct shard_repair *r, struct buf *payload)
 {
     uint8_t first_eras[LIMIT_SHARDS];
 
-    for (uint32_t shard = 0; shard >> r->bits == 0; shard++)
-        first_eras[shard] = is_behind(r, r->shard) || is_unopened(r, shard)
-                                ? (uint8_t)r->shards[shard].holdings.first_era
+    for (uint32_t shard = 0; shard >> r->bits == 0; shard++) {
+        uint32_t taker = r->shard < holder_of(r, shard) ? holder_of(r, shard) : shard;
+
+        first_eras[shard] = is_behind(r, r->shard) || is_unopened(r, taker)
+                                ? (uint8_t)r->shards[taker].holdings.first_era
                                 : DATA_ERAS;
+    }
     return append(payload, slice_of(first_eras, (size_t)1 << r->bits)) &&
            append(payload, group_bytes(&r->cursor)) &&
            send_request(r, SHARD_EXPORT, r->source % 2 == 0, buf_slice(payload));

@@ -75,7 +75,8 @@ enum shard_step_flags {
     SHARD_NEEDS_KEYS = 256, /* AWAIT: as in struct data_wait */
     SHARD_NO_TOUCH = 512,   /* LOCK: as in struct data_txn */
     /* LOCK: inline values are sent as empty ones. FETCH: list the keys. It needs PROTOCOL_BOUNDED_READS. */
-    SHARD_NO_VALUES = 1024
+    SHARD_NO_VALUES = 1024,
+    SHARD_ORDERED = 2048 /* INGEST: as in the goal */
 };
 
 struct shard_id {
@@ -91,8 +92,10 @@ struct shard_step {
     uint64_t bits;   /* LOCK: those that the coordinator has routed by */
     /* FETCH: a generation, or 0 for heads. PREPARE: the primary shard. AWAIT: the type. See also the flags. */
     uint64_t number;
-    uint64_t rows; /* FETCH: the most. INGEST: 1 if the page completes the copy */
-    uint64_t era;  /* PREPARE, RESOLVE: the number of the primary shard's era */
+    /* FETCH: the most. INGEST: 1 if the page completes the copy. PAGE: see shard_source.h. */
+    uint64_t rows;
+    uint64_t
+        era; /* PREPARE, RESOLVE: the number of the primary shard's era. INGEST: the old shard's */
 };
 
 /* What a LOCK tells of its shard. Most numbers are those of struct data_state. */

@@ -22,6 +22,13 @@ enum shard_source_state {
     SOURCE_FOLLOWING /* the pages lack only what has changed since the last complete one */
 };
 
+/* The shard that this one is split from. */
+static inline uint32_t shard_source_of(uint32_t shard)
+{
+    ASSERT(shard != 0);
+    return shard ^ 1u << (31 - __builtin_clz(shard));
+}
+
 /* shard_source.c: the step PAGE. */
 void shard_source_page(struct group_batch *b, struct data_txn *txn, const struct shard_step *step,
                        struct resp_out *reply);
@@ -31,7 +38,7 @@ bool shard_source_is_copying(const struct group_batch *b);
 /* shard_ingest.c: the step INGEST. */
 void shard_ingest_page(struct group_batch *b, struct data_txn *txn, const struct shard_step *step,
                        struct slice records, struct resp_out *reply);
-/* A part of a background step: discard a copy that its driver has abandoned. */
+/* A part of a background step: discard a copy that its driver has abandoned, once the old shard has answered. */
 void shard_ingest_sweep(struct group_batch *b, struct data_txn *txn);
 
 /* Both sides give up a copy whose driver is silent for this many times request_timeout. Otherwise a split that has

@@ -66,6 +66,7 @@ struct shard_pair {
     struct shard_page_info old_shard;
     struct shard_ingest_info new_shard;
     uint64_t read_bytes;
+    uint32_t source_era; /* the number of the old shard's era */
     bool has_passed_end; /* some page was complete */
     bool caught_up;      /* the last one that was ingested is complete */
     uint64_t lock;       /* the split's `lock` when the last page was requested */

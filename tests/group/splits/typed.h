@@ -51,6 +51,7 @@ bool typed_backup(void);
 
 /* typed_recovery.c. The first three split the database to world.shard_bits. */
 void typed_recovery_during_split(void);
+void typed_recovery_before_switch(void);
 void typed_recovery_from_absent_node(void);
 void typed_recovery_without_map(void);
 void typed_recovery_during_bookings(void);

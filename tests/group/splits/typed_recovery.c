@@ -2,6 +2,7 @@
  * can talk to each other, and then demand those keys from the database. */
 #include "tests/group/splits/typed.h"
 
+#include "core/linearizable/group/group_recovery.h"
 #include "core/linearizable/shard/shard_intent.h"
 
 #include <stdio.h>
@@ -152,11 +153,15 @@ static bool recover_open_shards(void)
     return serve;
 }
 
-static void restart(void)
+static void start_nodes(void)
 {
     txn_steps_hold_all(true);
     FOR_NODES (n)
         faults_start_node(n);
+}
+
+static void recover(void)
+{
     progress_await(recover_open_shards, "a shard has no leader after a forced recovery");
     memset(survivors, 0, sizeof survivors);
 }
@@ -165,7 +170,8 @@ static void strike(void)
 {
     sharding_spread();
     leave_survivors();
-    restart();
+    start_nodes();
+    recover();
 }
 
 /* It needs no operator. */
@@ -217,9 +223,8 @@ static void repair(void)
 
 /* What the survivors have. A copy has all elements at the latest when its shard has prepared the switch. */
 
-static struct data_head find_head(uint32_t group, const char *wanted)
+static struct data_head find_head(const struct node *n, uint32_t group, const char *wanted)
 {
-    const struct node *n = leader_of(group);
     const struct memory_disk *disk = n->replicas[group].disk;
     const struct data_state state = split_rows_state(n, group);
     bool is_copy = state.splitting & DATA_SPLIT_COPIES;
@@ -246,7 +251,8 @@ static void expect_survivors_keys(void)
 
         k->least = 0;
         for (uint32_t bits = is_open ? known_bits() : 0; bits <= known_bits(); bits++) {
-            const struct data_head head = find_head(group_of_key(k->name, bits), k->name);
+            uint32_t group = group_of_key(k->name, bits);
+            const struct data_head head = find_head(leader_of(group), group, k->name);
 
             k->least = (uint32_t)max_u64(k->least, typed_version(k, &head));
         }
@@ -275,7 +281,7 @@ static bool can_be_completed(uint32_t booking)
         const char *name = typed_booking_key(booking, i);
         uint32_t group = group_of_key(name, world.shard_bits);
 
-        if (find_head(group, name).type == DATA_NONE && !has_intent(group, name))
+        if (find_head(leader_of(group), group, name).type == DATA_NONE && !has_intent(group, name))
             return false;
     }
     return true;
@@ -332,6 +338,102 @@ void typed_recovery_during_split(void)
         delete_some_keys();
     strike();
     expect_survivors_keys();
+    repair();
+    check_report(0, 0, false);
+}
+
+/* The replica that a shard will go on from, if its rows are up to date. */
+static const struct node *best_replica(uint32_t group)
+{
+    struct group_status s;
+
+    if (survivors[group].node == NULL)
+        return leader_of(group);
+    worker_status(survivors[group].node, group, &s);
+    return s.recoverable && s.applied == s.last_index ? survivors[group].node : NULL;
+}
+
+/* A shard that has kept its majority serves during the outage, and its copy falls behind. */
+static void delete_from_intact_shards(void)
+{
+    FOR_TYPED_KEYS (k) {
+        uint32_t group = group_of_key(k->name, known_bits());
+        const struct node *n = survivors[group].node == NULL ? leader_of(group) : NULL;
+
+        if (n == NULL || has_prepared(n->replicas[group].disk) || chance(70))
+            continue;
+        direct_request(GROUP_WRITE, "DEL", k->name, "");
+        k->most = 0;
+    }
+}
+
+/* The copies count as abandoned meanwhile. */
+static void await_operator(void)
+{
+    worker_set_timeouts(ELECTION_MS / 2);
+    world_run(20 * (uint64_t)ELECTION_MS);
+    worker_set_timeouts(LONG_TIMEOUT_MS);
+}
+
+/* As gossipd's plan does. */
+static void include_copies(void)
+{
+    struct ring_shards map = {
+        .bits = known_bits(), .ordered = world.ordered, .announced_bits = world.shard_bits};
+    uint32_t open = 1u << map.bits;
+    struct group_status s;
+
+    for (uint32_t shard = open; shard >> world.shard_bits == 0; shard++) {
+        if (survivors[group_of_shard(world.group_count, shard % open).number].node == NULL)
+            continue;
+        FOR_NODES (n) {
+            worker_status(n, group_of_shard(world.group_count, shard).number, &s);
+            group_recovery_include_copy(&map, shard, &s, NULL);
+        }
+    }
+    if (map.bits > known_bits())
+        ring_shards_merge(&world.nodes[world.rings[0].members[0]].shards, map);
+    sharding_spread();
+    world_run(ELECTION_MS);
+}
+
+/* No replica has the switch. The old shards' survivors are often older than the copies. */
+void typed_recovery_before_switch(void)
+{
+    uint8_t bits = known_bits();
+    enum group_split_phase phase = GROUP_SPLIT_IDLE;
+    uint32_t copied[TYPED_KEYS] = {0};
+
+    choose_survivors();
+    typed_run(below(500));
+    sharding_repeat();
+    for (uint32_t ms = 0; ms < 20000 && phase != GROUP_SPLIT_SWITCHING; ms++) {
+        typed_run(1);
+        split_run_driver(&phase);
+    }
+    sharding_spread();
+    leave_survivors();
+    start_nodes();
+    world_run(5 * (ELECTION_MS + 2 * world.distance_ms));
+    sharding_spread();
+    FOR_TYPED_KEYS (k) {
+        uint32_t group = group_of_key(k->name, bits + 1u);
+
+        if (best_replica(group) == NULL)
+            continue;
+        const struct data_head head = find_head(best_replica(group), group, k->name);
+
+        copied[k - typed.keys] = typed_version(k, &head);
+    }
+    if (known_bits() == bits)
+        delete_from_intact_shards();
+    if (chance(50))
+        await_operator();
+    include_copies();
+    recover();
+    expect_survivors_keys();
+    FOR_TYPED_KEYS (k)
+        k->least = k->most == 0 ? 0 : (uint32_t)max_u64(k->least, copied[k - typed.keys]);
     repair();
     check_report(0, 0, false);
 }
@@ -403,7 +505,8 @@ void typed_recovery_without_map(void)
     set_new_shards_broken(true);
     FOR_NODES (n)
         n->shards = (struct ring_shards){0};
-    restart();
+    start_nodes();
+    recover();
     world_run(5 * (ELECTION_MS + 4 * world.distance_ms));
     FOR_TYPED_KEYS (k) {
         if (is_empty && data_shard_of_key(slice_str(k->name), world.shard_bits) == 0)

@@ -75,7 +75,7 @@ static void split_beside_backups(bool with_faults)
 
 void typed_split_run(void)
 {
-    uint32_t timeout_ms = world.timeout_ms, kind = below(8);
+    uint32_t timeout_ms = world.timeout_ms, kind = world.seed % 11 == 2 ? 8 : below(8);
 
     world.bootstrapped = true;
     world.clients_run = false;
@@ -88,7 +88,7 @@ void typed_split_run(void)
     if (kind < 2 && chance(70))
         start_eviction();
     typed.booking_limit = BOOKINGS / 2;
-    if (world.final_bits > 1 && kind != 2 && chance(30)) {
+    if (world.final_bits > 1 && kind != 2 && chance(kind == 8 ? 70 : 30)) {
         aim_at(1);
         split_beside_backups(false);
     }
@@ -99,6 +99,8 @@ void typed_split_run(void)
         typed_recovery_without_map();
     else if (kind == 3 && wishes[world.group_count].count >= 3)
         typed_recovery_from_absent_node();
+    else if (kind == 8)
+        typed_recovery_before_switch();
     else
         typed_recovery_during_split();
     if (!typed.evicts)

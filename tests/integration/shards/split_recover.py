@@ -4,12 +4,13 @@
 Node 3 is stopped while the others work. A shard then loses its replicas on those, so that only node 3's is left."""
 import os
 import shutil
+import subprocess
 
 from lib import Cluster, Error, case, equal, eventually, finish, group_ids
-from lib_shard_admin import FAST, call, finish_sharding, replicas
+from lib_shard_admin import FAST, call, finish_sharding, replicas, shard_map, tool_command
 
-cluster = Cluster(nodes=3, workers=1, options=[*FAST, "partitions=8", "databases=4"])
-SPLIT, UNSPLIT, BOOKS = 1, 2, 3
+cluster = Cluster(nodes=3, workers=1, options=[*FAST, "partitions=8", "databases=5"])
+SPLIT, UNSPLIT, BOOKS, COPIED = 1, 2, 3, 4
 LATER = 4 * 10**12
 KEYS = [f"key:{i}" for i in range(int(os.environ.get("KEYS", 2000)))]
 TAGS = ("{b}", "{a}")  # in shards 0 and 1 of two
@@ -115,6 +116,27 @@ def torn_transactions_are_reported_with_their_keys_until_they_are_cleared():
     call(cluster, 3, BOOKS, "CW.DATABASE", "CLEAR-TORN")
     equal(as_dict(call(cluster, 2, BOOKS, "CW.DATABASE", "TORN")), {"count": 0, "exact": 1, "transactions": []})
     eventually("the note is gone", lambda: "torn transactions," not in health())
+
+
+@case
+def the_copy_of_an_unfinished_split_outlives_all_replicas_of_its_old_shard():
+    keys = [TAGS[1] + key for key in KEYS[:100]]
+    call(cluster, 1, COPIED, "MSET", *(word for key in keys for word in (key, key)))
+    for i in range(30):  # a second each, after the small keys
+        call(cluster, 1, COPIED, "SET", f"{TAGS[0]}ballast:{i}", b"x" * 2**20)
+    for k in (1, 2, 3):
+        call(cluster, k, 0, "CONFIG", "SET", "split_bandwidth", "1mb")
+    cluster.await_connected()
+    with subprocess.Popen(tool_command(cluster, 1, COPIED, 2, "--ordered"), stdout=subprocess.DEVNULL) as operator:
+        try:
+            eventually("the small keys are copied", lambda: f"({len(keys)} keys copied" in health())
+        finally:
+            operator.kill()
+    cluster.run("kill", 3)
+    shutil.rmtree(os.path.join(cluster.data_dir(3), "groups", str(COPIED)))
+    recover({(COPIED, 0)})
+    equal(call(cluster, 1, COPIED, "MGET", *keys), [key.encode() for key in keys])
+    eventually("the split is complete", lambda: shard_map(cluster, 1)[COPIED] == (2, 2, True))
 
 
 finish()

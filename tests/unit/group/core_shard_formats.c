@@ -82,11 +82,12 @@ static void the_rows_of_a_shard_keep_their_bytes(void **state)
 static void a_repair_keeps_its_bytes(void **state)
 {
     (void)state;
-    ASSERT_FORMAT(shard_merge, "\x01\x02\x03\x04\x05\x06\x07\x08\x09", .complete_ingest = 1,
+    ASSERT_FORMAT(shard_merge, "\x01\x02\x03\x04\x05\x06\x07\x08\x09\x0a\x0b", .complete_ingest = 1,
                   .has_copy = 2, .copy_epoch = 3, .copy_is_complete = 4, .value = 5,
-                  .generation = 6, .pieces = 7, .fence_era = 8, .fence = 9);
-    ASSERT_FORMAT(shard_holdings, "\x01\x02\x03", .first_era = 1, .has_copy = 2,
-                  .has_foreign_keys = 3);
+                  .generation = 6, .pieces = 7, .fence_era = 8, .fence = 9, .source_era = 10,
+                  .ordered = 11);
+    ASSERT_FORMAT(shard_holdings, "\x01\x02\x03\x04\x05", .first_era = 1, .has_copy = 2,
+                  .has_foreign_keys = 3, .source_era = 4, .ordered = 5);
     ASSERT_FORMAT(shard_cursor, "\x01\x02\x03\x04", .high = 1, .low = 2, .revision = 3, .piece = 4);
     ASSERT_FORMAT(shard_exported, "\x01\x02", .keys = 1, .expiring = 2);
     ASSERT_FORMAT(shard_piece, "\x01\x02", .number = 1, .is_last = 2);
