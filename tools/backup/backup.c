@@ -11,18 +11,9 @@
 static struct job job = JOB_INIT("backup");
 static struct data_dir data_dir = {.lock_fd = -1};
 
-static bool read_partition(void *scan, uint32_t partition, key_scan_fn *each, void *arg)
+static bool read_objects(void *source, key_scan_fn *each, void *arg)
 {
-    return key_scan_partition(scan, partition, each, arg);
-}
-
-static bool copy_objects(void)
-{
-    struct key_scan *scan = key_scan_open(&job);
-    bool ok = scan != NULL && backup_objects_write(&job, read_partition, scan);
-
-    key_scan_close(scan);
-    return ok;
+    return key_scan_backup(source, each, arg);
 }
 
 static bool note_skipped_dcs(void)
@@ -40,7 +31,8 @@ static bool note_skipped_dcs(void)
 /* Even without an available database 0, a silent data centre may have stored scripts, or taken a database over. */
 static bool copy_cluster(void)
 {
-    if (!key_scan_probe_dcs(&job) || (!job.db0_linearizable && !copy_objects()))
+    if (!key_scan_probe_dcs(&job) ||
+        (!job.db0_linearizable && !backup_objects_write(&job, read_objects, &job)))
         return false;
     for (uint32_t database = !job.db0_linearizable; database < job.databases; database++)
         if (!backup_rows_copy(&job, database))

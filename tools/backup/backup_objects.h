@@ -4,10 +4,10 @@
 
 #include "tools/backup/key_scan.h"
 
-/* As key_scan_partition(). */
-typedef bool backup_objects_read_fn(void *source, uint32_t partition, key_scan_fn *each, void *arg);
+/* As key_scan_backup(). */
+typedef bool backup_objects_read_fn(void *source, key_scan_fn *each, void *arg);
 
 /* Add the files to job->archive. After false, the reason has been printed. */
-bool backup_objects_write(struct job *job, backup_objects_read_fn *read_partition, void *source);
+bool backup_objects_write(struct job *job, backup_objects_read_fn *read_objects, void *source);
 
 #endif

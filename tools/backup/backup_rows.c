@@ -1,12 +1,13 @@
 /* Copies a linearizable database with the requests of core/linearizable/copy/group_backup.c.
  *
- * The tool reads the shards in rounds, one page of each. After a round in which every shard has caught up, it requests the
+ * The tool reads the shards in turn, with a round trip's worth of pages in flight. After a round in which every shard has caught up, it requests the
  * cut, and then reads the last pages. A shard that fails starts again alone, while the others go on noting changes.
  * An unsharded database needs no cut. */
 #include "tools/backup/backup_rows.h"
 
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/number.h"
 #include "base/rand.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_row.h"
@@ -16,7 +17,9 @@
 /* How often a shard starts again after it has made progress, and how often a cut may fail. */
 #define RESTARTS 10
 
-#define WINDOW 8 /* pages that are requested at a time */
+#define PAGE_BYTES     ((size_t)256 << 10) /* as the leaders usually send them */
+#define WINDOW_MOST    (JOB_WINDOW_MOST / PAGE_BYTES)
+#define SHARDS_AT_ONCE 8 /* however short the round trip is */
 
 /* While other shards still have rows to send, one that has caught up is asked for its changes this often. */
 #define POLL_US 200000
@@ -30,10 +33,17 @@ enum outcome {
 
 struct shard {
     struct archive_stream stream;
-    int64_t page; /* the next one */
+    int64_t page, requested; /* the next one to take, and to request */
+    uint64_t requested_us;
     uint64_t heads;
     bool complete; /* the file adds up to the shard's rows as of its last page */
     unsigned restarts;
+};
+
+struct request {
+    uint32_t shard;
+    int64_t page;
+    uint64_t sent_us;
 };
 
 struct copy {
@@ -46,6 +56,8 @@ struct copy {
     bool refused; /* a request has failed since the last pause */
     bool hopeless;
     struct shard *shards;
+    struct request window[WINDOW_MOST]; /* a ring */
+    uint64_t sent, taken, round_trip_us;
 };
 
 static int64_t new_id(void)
@@ -80,13 +92,23 @@ static bool start_shard(struct copy *c, uint32_t index)
     return job_archive_ok(c->job, ok);
 }
 
+static bool has_room(const struct copy *c)
+{
+    return c->sent - c->taken < max_u64(min_u64(c->count, SHARDS_AT_ONCE),
+                                        job_window_bytes(c->job, c->round_trip_us) / PAGE_BYTES);
+}
+
 static void request_page(struct copy *c, uint32_t index, bool last)
 {
     struct pipeline *node = &c->job->node;
+    struct shard *s = &c->shards[index];
 
+    ASSERT(c->sent - c->taken < WINDOW_MOST);
+    s->requested_us = clock_mono_us();
+    c->window[c->sent++ % WINDOW_MOST] = (struct request){index, s->requested, s->requested_us};
     job_begin_command(c->job, "CW.BACKUP", c->database, index, c->count > 1 ? 4 : 2);
     pipeline_number(node, c->id);
-    pipeline_number(node, c->shards[index].page);
+    pipeline_number(node, s->requested++);
     if (c->count == 1)
         return;
     pipeline_number(node, c->count);
@@ -110,6 +132,7 @@ static bool take_refusal(struct copy *c, uint32_t index, const struct reply *rep
     struct shard *s = &c->shards[index];
 
     s->restarts += s->page > 0;
+    s->requested = 0;
     note_refusal(c, reply, s->restarts);
     if (s->page == 0)
         return true;
@@ -120,17 +143,22 @@ static bool take_refusal(struct copy *c, uint32_t index, const struct reply *rep
     return start_shard(c, index);
 }
 
-static bool take_page(struct copy *c, uint32_t index)
+static bool take_page(struct copy *c)
 {
     struct job *job = c->job;
-    struct shard *s = &c->shards[index];
+    const struct request request = c->window[c->taken++ % WINDOW_MOST];
+    struct shard *s = &c->shards[request.shard];
     struct archive_file *file = &s->stream.file;
     const struct reply *reply;
 
     if (pipeline_read(&job->node, &reply) != 0)
         return job_lost_connection(job, &job->node);
+    /* It was requested behind a page that has failed, or that has ended the backup. */
+    if (request.page != s->page || (c->count == 1 && s->complete))
+        return true;
     if (reply->type == REPLY_ERROR)
-        return take_refusal(c, index, reply);
+        return take_refusal(c, request.shard, reply);
+    job_note_round_trip(&c->round_trip_us, request.sent_us);
     struct slice records = reply_at(reply, 0)->text;
     size_t changes = (size_t)reply_at(reply, 1)->number;
 
@@ -165,23 +193,43 @@ static bool all_are_complete(const struct copy *c)
     return true;
 }
 
-enum round { ROUND_ALL, ROUND_INCOMPLETE, ROUND_LAST };
-
-/* Read one page of each shard, or of each that is not complete. */
-static bool read_round(struct copy *c, enum round round)
+static bool take_all_pages(struct copy *c)
 {
-    uint32_t order[LIMIT_SHARDS], count = 0, asked = 0;
-
-    for (uint32_t i = 0; i < c->count; i++)
-        if (round == ROUND_ALL || !c->shards[i].complete)
-            order[count++] = i;
-    for (uint32_t taken = 0; taken < count; taken++) {
-        for (; asked < count && asked < taken + WINDOW; asked++)
-            request_page(c, order[asked], round == ROUND_LAST);
-        if (!take_page(c, order[taken]))
+    while (c->taken < c->sent)
+        if (!take_page(c))
             return false;
-    }
     return true;
+}
+
+/* Read one page of each shard, or a last page of each that is not complete. */
+static bool read_round(struct copy *c, bool last)
+{
+    for (uint32_t i = 0; i < c->count; i++) {
+        while (!has_room(c))
+            if (!take_page(c))
+                return false;
+        if (!last || !c->shards[i].complete)
+            request_page(c, i, last);
+    }
+    return take_all_pages(c);
+}
+
+/* Read until every shard has caught up, or a request fails. */
+static bool catch_up(struct copy *c)
+{
+    for (uint32_t i = 0; !c->refused && !all_are_complete(c);) {
+        const struct shard *s = &c->shards[i];
+
+        if (!has_room(c)) {
+            if (!take_page(c))
+                return false;
+            continue;
+        }
+        if (!s->complete || clock_mono_us() >= s->requested_us + POLL_US)
+            request_page(c, i, false);
+        i = (i + 1) % c->count;
+    }
+    return take_all_pages(c);
 }
 
 /* Sets c->refused unless the files are then one consistent cut. */
@@ -206,7 +254,7 @@ static bool cut(struct copy *c)
     for (uint32_t i = 0; i < c->count; i++)
         c->shards[i].complete = false;
     while (!c->refused && !all_are_complete(c))
-        if (!read_round(c, ROUND_LAST))
+        if (!read_round(c, true))
             return false;
     /* The other shards have stopped noting changes. */
     for (uint32_t i = 0; c->refused && i < c->count; i++)
@@ -222,21 +270,17 @@ static enum outcome copy_shards(struct copy *c)
     for (uint32_t i = 0; i < c->count; i++)
         if (!start_shard(c, i))
             return FAILED;
-    for (uint64_t poll_us = 0;;) {
-        bool polls = all_are_complete(c) || clock_mono_us() >= poll_us;
-
+    for (;;) {
         c->refused = false;
-        if (!read_round(c, polls ? ROUND_ALL : ROUND_INCOMPLETE))
+        if (!read_round(c, false))
             return FAILED;
-        if (polls)
-            poll_us = clock_mono_us() + POLL_US;
         if (!c->refused)
             job->failing_since_us = 0;
-        if (!c->refused && !polls && c->count > 1)
-            continue;
-        if (all_are_complete(c) && c->count > 1 && !cut(c))
+        bool cuts = c->count > 1 && all_are_complete(c);
+
+        if (!(cuts ? cut(c) : catch_up(c)))
             return FAILED;
-        if (!c->refused && all_are_complete(c))
+        if (!c->refused && (cuts || c->count == 1))
             return COPIED;
         if (!c->refused)
             continue;

@@ -144,13 +144,9 @@ static bool pass_object(void *arg, const struct object *object)
     return p->each(p->arg, object);
 }
 
-static bool read_partition(void *source, uint32_t partition, key_scan_fn *each, void *arg)
+static bool read_partition(struct partitions *p, uint32_t partition)
 {
-    struct partitions *p = source;
     char subject[48];
-
-    p->each = each;
-    p->arg = arg;
     int err = offline_vnodes_scan(p->vnodes, partition, pass_object, p);
 
     p->lacking[partition] = err != 0;
@@ -160,12 +156,26 @@ static bool read_partition(void *source, uint32_t partition, key_scan_fn *each, 
     return err != -ERR_AGAIN && job_skip_damage(p->job, subject, err);
 }
 
+static bool read_objects(void *source, key_scan_fn *each, void *arg)
+{
+    struct partitions *p = source;
+
+    p->each = each;
+    p->arg = arg;
+    for (uint32_t partition = 0; partition < p->job->partitions; partition++) {
+        p->job->progress.done = partition;
+        if (!read_partition(p, partition))
+            return false;
+    }
+    return true;
+}
+
 static bool copy_objects(struct job *job, const struct data_dir *dir)
 {
     struct partitions p = {.job = job};
     int err = offline_vnodes_open(dir->path, &p.vnodes);
     bool ok = (err == 0 || job_skip_damage(job, "the journal of database 0", err)) &&
-              backup_objects_write(job, read_partition, &p);
+              backup_objects_write(job, read_objects, &p);
 
     offline_vnodes_close(p.vnodes);
     if (job->partitions == 0)

@@ -4,6 +4,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "base/table.h"
 
 #include <inttypes.h>
@@ -61,6 +62,23 @@ void job_warn(struct job *job, const char *format, ...)
 bool job_archive_ok(struct job *job, bool ok)
 {
     return ok || job_fail(job, "%s", job->archive.why);
+}
+
+void job_note_round_trip(uint64_t *least_us, uint64_t sent_us)
+{
+    uint64_t us = clock_mono_us() - sent_us;
+
+    if (*least_us == 0 || us < *least_us)
+        *least_us = us;
+}
+
+size_t job_window_bytes(const struct job *job, uint64_t round_trip_us)
+{
+    uint64_t rate = job->throttle.per_second;
+
+    if (rate == 0 || rate > JOB_DEFAULT_RATE)
+        rate = JOB_DEFAULT_RATE;
+    return min_u64(rate * round_trip_us / 1000000, JOB_WINDOW_MOST);
 }
 
 bool job_unexpected_reply(struct job *job)

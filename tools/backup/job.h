@@ -11,6 +11,9 @@
 /* This key exists in an available database 0 while a restore is unfinished. */
 #define JOB_MARKER "clockwise:restore-in-progress"
 
+#define JOB_DEFAULT_RATE (100u << 20)
+#define JOB_WINDOW_MOST  ((size_t)8 << 20)
+
 enum job_option {
     JOB_RATE = SUBCOMMAND_OPTION,
     JOB_RETRY_FOR,
@@ -53,8 +56,9 @@ struct job {
 
 #define JOB_INIT(subcommand)                                                                       \
     {                                                                                              \
-        .name = (subcommand), .retry_for_us = 20000000, .throttle = {.per_second = 100u << 20},    \
-        .archive = {.dir = -1}, .status = STATUS_FAILED                                            \
+        .name = (subcommand), .retry_for_us = 20000000,                                            \
+        .throttle = {.per_second = JOB_DEFAULT_RATE}, .archive = {.dir = -1},                      \
+        .status = STATUS_FAILED                                                                    \
     }
 
 #define JOB_OPTIONS_HELP                                                                           \
@@ -103,6 +107,12 @@ bool job_retry(struct job *job, const char *subject);
 
 /* Report that a step has succeeded, which has moved this many bytes. It may sleep for the rate limit. */
 void job_advance(struct job *job, uint64_t bytes);
+
+/* A request that was sent at `sent_us` has its reply. *least_us keeps the shortest round trip, and is 0 at first. */
+void job_note_round_trip(uint64_t *least_us, uint64_t sent_us);
+
+/* The bytes to keep in flight, at most JOB_WINDOW_MOST. More would only queue in front of the clients' requests. */
+size_t job_window_bytes(const struct job *job, uint64_t round_trip_us);
 
 bool job_unexpected_reply(struct job *job);
 

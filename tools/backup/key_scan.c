@@ -34,6 +34,7 @@ struct source {
     struct position position;
 };
 
+/* Of one part of the ring. */
 struct key_scan {
     struct job *job;
     enum purpose purpose;
@@ -41,51 +42,61 @@ struct key_scan {
     struct dc {
         uint64_t epoch;
         bool ring_changed;
-        uint8_t write_quorum;
     } dcs[LIMIT_DATACENTERS];
     uint32_t count;
     struct source sources[LIMIT_MEMBERS];
-    uint64_t avoid_until_us[LIMIT_DATACENTERS][LIMIT_MEMBERS];
+    struct parts *parts;
+    uint32_t partition, end_partition;
+    struct position from; /* the objects before it are merged */
+    bool has_sources;     /* those of `partition` */
+    bool renews;          /* a fallback has just been read, so the others' pages are too old */
 
     struct object merged, other;
     struct buf result, spare, buried;
 };
 
-static struct key_scan *new_scan(struct job *job, enum purpose purpose, uint32_t unread_dcs)
-{
-    struct key_scan *scan = calloc(1, sizeof *scan);
+struct parts {
+    struct key_scan scans[ARCHIVE_PARTS];
+    uint64_t avoid_until_us[LIMIT_DATACENTERS][LIMIT_MEMBERS];
+    uint8_t write_quorums[LIMIT_DATACENTERS]; /* the smallest that a member has reported */
+};
 
-    if (scan == NULL) {
+static struct parts *new_parts(struct job *job, enum purpose purpose, uint32_t unread_dcs)
+{
+    struct parts *parts = calloc(1, sizeof *parts);
+
+    if (parts == NULL) {
         job_fail(job, "out of memory");
         return NULL;
     }
-    scan->job = job;
-    scan->purpose = purpose;
-    scan->unread_dcs = unread_dcs;
-    for (uint32_t dc = 0; dc < job->dcs; dc++)
-        scan->dcs[dc].write_quorum = LIMIT_REPLICAS;
-    return scan;
+    for (uint32_t i = 0; i < ARCHIVE_PARTS; i++) {
+        struct key_scan *scan = &parts->scans[i];
+
+        scan->job = job;
+        scan->purpose = purpose;
+        scan->unread_dcs = unread_dcs;
+        scan->parts = parts;
+        scan->partition = i * job->partitions / ARCHIVE_PARTS;
+        scan->end_partition = (i + 1) * job->partitions / ARCHIVE_PARTS;
+    }
+    memset(parts->write_quorums, LIMIT_REPLICAS, sizeof parts->write_quorums);
+    return parts;
 }
 
-struct key_scan *key_scan_open(struct job *job)
+static void free_buffers(struct key_scan *scan)
 {
-    uint32_t arrived;
-
-    return watermark_await(job, WATERMARK_INBOUND, WATERMARK_US, &arrived)
-               ? new_scan(job, FOR_BACKUP, arrived)
-               : NULL;
-}
-
-void key_scan_close(struct key_scan *scan)
-{
-    if (scan == NULL)
-        return;
     for (size_t i = 0; i < LIMIT_MEMBERS; i++)
         buf_free(&scan->sources[i].bytes);
     buf_free(&scan->result);
     buf_free(&scan->spare);
     buf_free(&scan->buried);
-    free(scan);
+}
+
+static void free_parts(struct parts *parts)
+{
+    for (uint32_t i = 0; parts != NULL && i < ARCHIVE_PARTS; i++)
+        free_buffers(&parts->scans[i]);
+    free(parts);
 }
 
 /* Sources and their pages. */
@@ -124,7 +135,7 @@ static bool add_sources(struct key_scan *scan, uint32_t dc, uint32_t partition)
         s->role = slice_equal(fields[2].text, slice_str("primary"))  ? ROLE_PRIMARY
                   : slice_equal(fields[2].text, slice_str("moving")) ? ROLE_MOVING
                                                                      : ROLE_FALLBACK;
-        s->failed = scan->avoid_until_us[s->dc][s->member] > clock_mono_us();
+        s->failed = scan->parts->avoid_until_us[s->dc][s->member] > clock_mono_us();
     }
     return true;
 }
@@ -166,13 +177,13 @@ static bool take_page(struct key_scan *scan, struct source *s, const struct repl
                 (!s->page.more || position_compare(&s->page.next, from) > 0);
     s->failed = !s->loaded;
     if (s->failed) {
-        scan->avoid_until_us[s->dc][s->member] = clock_mono_us() + AVOID_US;
+        scan->parts->avoid_until_us[s->dc][s->member] = clock_mono_us() + AVOID_US;
         return reply->type != REPLY_ERROR || job_error_is_transient(scan->job) ||
                job_fail(scan->job, "database 0: %s", scan->job->error);
     }
     dc->ring_changed |= s->page.epoch > dc->epoch;
-    if (s->page.write_quorum < dc->write_quorum)
-        dc->write_quorum = s->page.write_quorum;
+    if (s->page.write_quorum < scan->parts->write_quorums[s->dc])
+        scan->parts->write_quorums[s->dc] = s->page.write_quorum;
     buf_clear(&s->bytes);
     if (buf_append(&s->bytes, rest.data, rest.len) != 0)
         return fail_object(scan, s, -ERR_NOMEM);
@@ -180,17 +191,17 @@ static bool take_page(struct key_scan *scan, struct source *s, const struct repl
     return next_object(scan, s);
 }
 
-/* Request a page from the fallbacks, or from the others. A source keeps a page that covers `from`, unless *renew
- * is set. Sets *renew if it requests any. */
-static bool fetch(struct key_scan *scan, bool fallbacks, const struct position *from, bool *renew)
+/* Request a page from the fallbacks, or from the others. A source keeps a page that covers scan->from. */
+static void request_pages(struct key_scan *scan, bool fallbacks)
 {
     struct pipeline *node = &scan->job->node;
-    const struct reply *reply;
+    const struct position *from = &scan->from;
+    size_t pending = node->pending;
 
     for (struct source *s = scan->sources; s < scan->sources + scan->count; s++) {
-        s->requested =
-            (s->role == ROLE_FALLBACK) == fallbacks && !s->failed &&
-            (*renew || !s->loaded || (s->page.more && position_compare(&s->page.next, from) <= 0));
+        s->requested = (s->role == ROLE_FALLBACK) == fallbacks && !s->failed &&
+                       (scan->renews || !s->loaded ||
+                        (s->page.more && position_compare(&s->page.next, from) <= 0));
         if (!s->requested)
             continue;
         pipeline_begin(node, s->dc > 0 ? 5 : 4);
@@ -201,11 +212,29 @@ static bool fetch(struct key_scan *scan, bool fallbacks, const struct position *
         if (s->dc > 0)
             pipeline_text(node, scan->job->dc_names[s->dc]);
     }
-    *renew = node->pending > 0;
+    scan->renews = fallbacks && node->pending > pending;
+}
+
+static bool take_pages(struct key_scan *scan)
+{
+    const struct reply *reply;
+
     for (struct source *s = scan->sources; s < scan->sources + scan->count; s++)
-        if (s->requested &&
-            (!job_read(scan->job, node, &reply) || !take_page(scan, s, reply, from)))
+        if (s->requested && (!job_read(scan->job, &scan->job->node, &reply) ||
+                             !take_page(scan, s, reply, &scan->from)))
             return false;
+    return true;
+}
+
+static bool fetch(struct key_scan *const *scans, uint32_t count)
+{
+    for (int fallbacks = 1; fallbacks >= 0; fallbacks--) {
+        for (uint32_t i = 0; i < count; i++)
+            request_pages(scans[i], fallbacks);
+        for (uint32_t i = 0; i < count; i++)
+            if (!take_pages(scans[i]))
+                return false;
+    }
     return true;
 }
 
@@ -215,7 +244,7 @@ static uint32_t fewest_copies(const struct key_scan *scan, uint32_t dc, uint32_t
     /* A watermark promises a write quorum, or half of the primaries. */
     if (dc == 0 && scan->unread_dcs != 0)
         replicas = (replicas + 1) / 2;
-    return (uint32_t)min_u64(scan->dcs[dc].write_quorum, replicas);
+    return (uint32_t)min_u64(scan->parts->write_quorums[dc], replicas);
 }
 
 /* Has every write that a data centre has acknowledged a copy among the pages? If not, `why` says which members are absent. */
@@ -291,16 +320,14 @@ static bool excuse_dc(struct key_scan *scan, uint32_t dc, uint32_t partition, co
     return true;
 }
 
-/* Have pages that cover `from`, from enough sources. */
-static bool load_pages(struct key_scan *scan, uint32_t partition, const struct position *from)
+/* Have pages that cover scan->from, from enough sources. */
+static bool load_pages(struct key_scan *scan)
 {
     struct job *job = scan->job;
     char why[512];
 
     for (;;) {
-        bool renew = false;
-
-        if (!fetch(scan, true, from, &renew) || !fetch(scan, false, from, &renew))
+        if (!fetch(&scan, 1))
             return false;
         uint32_t dc = first_incomplete_dc(scan, why, sizeof why);
 
@@ -311,10 +338,10 @@ static bool load_pages(struct key_scan *scan, uint32_t partition, const struct p
         if (dc == 0 && scan->unread_dcs != 0 && !scan->dcs[0].ring_changed)
             scan->unread_dcs = 0; /* their writes may have arrived only on the absent members */
         else if (job_may_retry(job))
-            memset(scan->avoid_until_us, 0, sizeof scan->avoid_until_us);
-        else if (!excuse_dc(scan, dc, partition, why))
+            memset(scan->parts->avoid_until_us, 0, sizeof scan->parts->avoid_until_us);
+        else if (!excuse_dc(scan, dc, scan->partition, why))
             return false;
-        if (!load_sources(scan, partition))
+        if (!load_sources(scan, scan->partition))
             return false;
     }
 }
@@ -404,46 +431,90 @@ static bool merge_pages(struct key_scan *scan, const struct position *end, key_s
     return true;
 }
 
-bool key_scan_partition(struct key_scan *scan, uint32_t partition, key_scan_fn *each, void *arg)
+/* The parts. */
+
+static bool begin_partition(struct key_scan *scan)
 {
-    uint32_t top_bits = partition * (65536 / scan->job->partitions);
-    struct position from = {{(uint8_t)(top_bits >> 8), (uint8_t)top_bits}};
+    uint32_t top_bits = scan->partition * (65536 / scan->job->partitions);
 
-    if (!load_sources(scan, partition))
+    scan->from = (struct position){{(uint8_t)(top_bits >> 8), (uint8_t)top_bits}};
+    scan->has_sources = true;
+    return load_sources(scan, scan->partition);
+}
+
+/* Merge the objects up to the end of the shortest page. */
+static bool advance(struct key_scan *scan, key_scan_fn *each, void *arg)
+{
+    const struct position *end = NULL;
+
+    if (!load_pages(scan))
         return false;
-    for (;;) {
-        const struct position *end = NULL;
-
-        if (!load_pages(scan, partition, &from))
-            return false;
-        for (const struct source *s = scan->sources; s < scan->sources + scan->count; s++)
-            if (s->loaded && s->page.more &&
-                (end == NULL || position_compare(&s->page.next, end) < 0))
-                end = &s->page.next;
-        if (!merge_pages(scan, end, each, arg))
-            return false;
-        if (end == NULL)
-            return true;
-        from = *end;
+    for (const struct source *s = scan->sources; s < scan->sources + scan->count; s++)
+        if (s->loaded && s->page.more && (end == NULL || position_compare(&s->page.next, end) < 0))
+            end = &s->page.next;
+    if (!merge_pages(scan, end, each, arg))
+        return false;
+    if (end != NULL) {
+        scan->from = *end;
+        return true;
     }
+    scan->has_sources = false;
+    scan->job->progress.done += scan->purpose == FOR_BACKUP;
+    if (++scan->partition == scan->end_partition)
+        free_buffers(scan);
+    return true;
+}
+
+/* A page names the start of the next, so only different parts can share a round trip. Within a data centre, more
+ * than one would only delay the clients. */
+static uint32_t choose_scans(struct parts *parts, struct key_scan *chosen[ARCHIVE_PARTS])
+{
+    uint32_t count = 0;
+
+    for (struct key_scan *scan = parts->scans; scan < parts->scans + ARCHIVE_PARTS; scan++) {
+        if (scan->partition == scan->end_partition)
+            continue;
+        chosen[count++] = scan;
+        if ((~chosen[0]->unread_dcs & ((1u << scan->job->dcs) - 2)) == 0)
+            break;
+    }
+    return count;
+}
+
+static bool scan_parts(struct parts *parts, key_scan_fn *each, void *arg)
+{
+    struct key_scan *scans[ARCHIVE_PARTS];
+    bool ok = parts != NULL;
+
+    for (uint32_t count; ok && (count = choose_scans(parts, scans)) > 0;) {
+        for (uint32_t i = 0; ok && i < count; i++)
+            ok = scans[i]->has_sources || begin_partition(scans[i]);
+        ok = ok && fetch(scans, count);
+        for (uint32_t i = 0; ok && i < count; i++)
+            ok = advance(scans[i], each, arg);
+    }
+    free_parts(parts);
+    return ok;
+}
+
+bool key_scan_backup(struct job *job, key_scan_fn *each, void *arg)
+{
+    uint32_t arrived;
+
+    return watermark_await(job, WATERMARK_INBOUND, WATERMARK_US, &arrived) &&
+           scan_parts(new_parts(job, FOR_BACKUP, arrived), each, arg);
 }
 
 bool key_scan_all(struct job *job, key_scan_fn *each, void *arg)
 {
-    struct key_scan *scan = new_scan(job, FOR_RESTORE, 0);
-    bool ok = scan != NULL;
-
-    for (uint32_t partition = 0; ok && partition < job->partitions; partition++)
-        ok = key_scan_partition(scan, partition, each, arg);
-    key_scan_close(scan);
-    return ok;
+    return scan_parts(new_parts(job, FOR_RESTORE, 0), each, arg);
 }
 
 bool key_scan_probe_dcs(struct job *job)
 {
-    struct key_scan *scan = new_scan(job, FOR_PROBE, job->skipped_dcs | 1);
-    bool ok = scan != NULL && load_sources(scan, 0) && load_pages(scan, 0, &(struct position){{0}});
+    struct parts *parts = new_parts(job, FOR_PROBE, job->skipped_dcs | 1);
+    bool ok = parts != NULL && begin_partition(parts->scans) && load_pages(parts->scans);
 
-    key_scan_close(scan);
+    free_parts(parts);
     return ok;
 }

@@ -8,28 +8,22 @@
  * each range from the fallbacks first and from the primaries afterwards. A new ring restarts the range.
  *
  * Each data centre acknowledges writes by itself, so these rules apply to each. A backup saves the transfer from one whose
- * watermark shows that its writes have arrived. */
+ * watermark shows that its writes have arrived. Otherwise the scan reads several parts of the ring in each round trip. */
 #ifndef CLOCKWISE_TOOLS_BACKUP_KEY_SCAN_H
 #define CLOCKWISE_TOOLS_BACKUP_KEY_SCAN_H
 
 #include "core/object/object.h"
 #include "tools/backup/job.h"
 
-struct key_scan;
-
-/* Receives each object with a live sibling, in the order of the ring. False ends the scan. It must not use
- * job->node. */
+/* Receives each object with a live sibling, in the order of the ring within each of its ARCHIVE_PARTS parts. False ends
+ * the scan. It must not use job->node. */
 typedef bool key_scan_fn(void *arg, const struct object *object);
 
-/* For a backup. NULL after a failure. */
-struct key_scan *key_scan_open(struct job *job);
-void key_scan_close(struct key_scan *scan);
-
-/* Returns false after a failure, or if `each` did. With --allow-partial, too few members are no failure, and
+/* For a backup. Returns false after a failure, or if `each` did. With --allow-partial, too few members are no failure, and
  * set a bit of job->skipped_dcs. */
-bool key_scan_partition(struct key_scan *scan, uint32_t partition, key_scan_fn *each, void *arg);
+bool key_scan_backup(struct job *job, key_scan_fn *each, void *arg);
 
-/* For a restore: the same for all partitions. --allow-partial excuses only remote data centres. */
+/* For a restore: the same. --allow-partial excuses only remote data centres. */
 bool key_scan_all(struct job *job, key_scan_fn *each, void *arg);
 
 /* Fail unless a node of each remote data centre answers, or excuse it likewise. It works in either db0_mode. */

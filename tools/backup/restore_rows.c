@@ -5,16 +5,20 @@
  * repetition leaves it alone. */
 #include "tools/backup/restore.h"
 
+#include "base/clock.h"
 #include "base/err.h"
+#include "base/number.h"
 #include "tools/backup/row_router.h"
 #include "tools/backup/scripts.h"
 
 #include <stdio.h>
 
-#define LOAD_BYTES  ((size_t)64 << 10)
-#define PIECE_BYTES ((size_t)4 << 20) /* a larger row is sent in pieces */
-#define WINDOW      8
-#define RESTARTS    10
+#define LOAD_BYTES    ((size_t)64 << 10)
+#define PIECE_BYTES   ((size_t)4 << 20) /* a larger row is sent in pieces */
+#define WINDOW_LEAST  (8 * LOAD_BYTES)
+#define REQUESTS_MOST (JOB_WINDOW_MOST / LOAD_BYTES)
+#define CHECK_BYTES   ((size_t)512 << 10) /* a step of the check counts as so many */
+#define RESTARTS      10
 
 struct target {
     bool open; /* this run has committed it */
@@ -30,6 +34,9 @@ struct loader {
     struct row_router router;
     uint32_t shards, open_shards;
     struct target targets[LIMIT_SHARDS];
+    uint64_t round_trip_us;
+    uint64_t requests, sent_bytes;
+    uint64_t sent_before[REQUESTS_MOST]; /* a ring: sent_bytes before each request */
 };
 
 static void begin_command(struct job *job, uint32_t database, uint32_t shard, const char *verb,
@@ -129,8 +136,12 @@ static bool begin_shard(struct loader *l, uint32_t shard)
     pipeline_number(&job->node, (int64_t)seed);
     pipeline_number(&job->node, (int64_t)revision);
     pipeline_number(&job->node, l->run & RESTORE_RUN_REPLACES);
+    uint64_t sent_us = clock_mono_us();
+
     if (!job_read(job, &job->node, &reply))
         return false;
+    if (reply->type != REPLY_ERROR)
+        job_note_round_trip(&l->round_trip_us, sent_us);
     l->refused = reply->type == REPLY_ERROR;
     l->targets[shard].token = reply->number;
     return true;
@@ -204,6 +215,23 @@ static bool await(struct loader *l, size_t pending, int64_t *number)
     return true;
 }
 
+/* Send the request that has just been queued, and wait until the window has room for another. */
+static bool send_request(struct loader *l, size_t bytes)
+{
+    struct pipeline *node = &l->job->node;
+    uint64_t window = max_u64(WINDOW_LEAST, job_window_bytes(l->job, l->round_trip_us));
+
+    l->sent_before[l->requests++ % REQUESTS_MOST] = l->sent_bytes;
+    l->sent_bytes += bytes;
+    pipeline_push(node);
+    while (node->pending >= REQUESTS_MOST ||
+           (node->pending > 0 &&
+            l->sent_bytes - l->sent_before[(l->requests - node->pending) % REQUESTS_MOST] > window))
+        if (!await(l, node->pending - 1, &(int64_t){0}))
+            return false;
+    return true;
+}
+
 static void begin_step(struct loader *l, uint32_t shard, const char *verb, size_t more)
 {
     ASSERT(shard < l->shards && !l->targets[shard].open);
@@ -216,16 +244,13 @@ static void begin_step(struct loader *l, uint32_t shard, const char *verb, size_
 static bool send_bytes(struct loader *l, uint32_t shard, const struct slice *key,
                        struct slice bytes)
 {
-    int64_t ignored;
-
     if (bytes.len == 0 || l->refused)
         return true;
     begin_step(l, shard, key != NULL ? "EXTEND" : "LOAD", key != NULL ? 2 : 1);
     if (key != NULL)
         pipeline_word(&l->job->node, *key);
     pipeline_word(&l->job->node, bytes);
-    pipeline_push(&l->job->node);
-    return await(l, bytes.len > 4 * LOAD_BYTES ? 0 : WINDOW, &ignored);
+    return send_request(l, bytes.len);
 }
 
 static bool send_records(struct loader *l, uint32_t shard)
@@ -288,7 +313,8 @@ static bool send_block(struct loader *l, struct slice rest)
 
         if (is_script && l->job->flushed_scripts >> l->source->database & 1)
             continue;
-        if (is_script && scripts_queue_row(l->job, &record) && !await(l, WINDOW, &(int64_t){0}))
+        if (is_script && scripts_queue_row(l->job, &record) &&
+            !send_request(l, record.row.value.len))
             return false;
         if (!routed(l, row_router_route(&l->router, &record, &route)))
             return false;
@@ -355,6 +381,31 @@ static bool send_files(struct loader *l)
 
 /* CHECK and COMMIT. */
 
+/* Repeat CHECK or COMMIT until it has a result. A surplus CHECK repeats the result, and a surplus COMMIT is
+ * refused. */
+static bool repeat_step(struct loader *l, uint32_t shard, bool commits, int64_t *result)
+{
+    struct pipeline *node = &l->job->node;
+    size_t most = 1 + job_window_bytes(l->job, l->round_trip_us) / CHECK_BYTES;
+    int64_t unfinished = commits ? 0 : -1;
+
+    *result = unfinished;
+    for (size_t window = 1; !l->refused && *result == unfinished; window = most) {
+        while (node->pending < window) {
+            begin_step(l, shard, commits ? "COMMIT" : "CHECK", commits);
+            if (commits)
+                pipeline_number(node, l->targets[shard].keys);
+        }
+        if (!await(l, node->pending - 1, result))
+            return false;
+        progress_show(&l->job->progress);
+    }
+    bool has_committed = commits && !l->refused, ok = await(l, 0, &(int64_t){0});
+
+    l->refused &= !has_committed;
+    return ok;
+}
+
 /* Learn how many keys each shard has. The only shard of a database has all, and its COMMIT checks them. */
 static bool check(struct loader *l)
 {
@@ -366,29 +417,13 @@ static bool check(struct loader *l)
     for (uint32_t i = 0; l->shards > 1 && i < l->shards; i++) {
         struct target *t = &l->targets[i];
 
-        for (t->keys = -1; !t->open && !l->refused && t->keys < 0;) {
-            begin_step(l, i, "CHECK", 0);
-            if (!await(l, 0, &t->keys))
-                return false;
-            progress_show(&l->job->progress);
-        }
+        if (!t->open && !repeat_step(l, i, false, &t->keys))
+            return false;
         missing -= t->keys;
     }
     /* If a shard is open, an earlier attempt has compared the sum. */
     return l->shards == 1 || l->open_shards > 0 || l->refused ||
            routed(l, missing == 0 ? 0 : -ERR_FORMAT);
-}
-
-static bool commit(struct loader *l, uint32_t shard)
-{
-    for (int64_t revision = 0; !l->refused && revision == 0;) {
-        begin_step(l, shard, "COMMIT", 1);
-        pipeline_number(&l->job->node, l->targets[shard].keys);
-        if (!await(l, 0, &revision))
-            return false;
-        progress_show(&l->job->progress);
-    }
-    return true;
 }
 
 static bool load(struct loader *l)
@@ -400,7 +435,7 @@ static bool load(struct loader *l)
     if (!send_files(l) || !check(l))
         return false;
     for (uint32_t i = 0; i < l->shards; i++)
-        if (!l->targets[i].open && !commit(l, i))
+        if (!l->targets[i].open && !repeat_step(l, i, true, &(int64_t){0}))
             return false;
     return true;
 }

@@ -57,8 +57,8 @@ enum call_result database_send(struct call *call, struct pending *p, uint32_t da
 struct pending *database_request_for(struct call *call, const struct database_target *target,
                                      pending_answer_fn *answer);
 
-/* Like database_request(), but database_send() then sends the request to this shard, whatever its keys are. It waits for the
- * connection's earlier requests to other shards, and later ones wait for it. A shard that is not announced is unavailable. */
+/* Like database_request(), but database_send() then sends the request to this shard, whatever its keys are. Such requests
+ * to different shards run concurrently, and in order with all others. A shard that is not announced is unavailable. */
 struct pending *database_request_shard(struct call *call, struct group_id group,
                                        pending_answer_fn *answer);
 

@@ -124,7 +124,9 @@ struct pending *database_request_shard(struct call *call, struct group_id group,
 {
     struct database_target target = database_target_direct(group);
 
-    return database_request_for(call, &target, answer);
+    /* With a path for each shard, a backup would wait for a round trip at each change of shard. */
+    return take_path(call->conn, CONN_PATH_DIRECT + GROUP_NUMBERS) ? admit(call, &target, answer)
+                                                                   : NULL;
 }
 
 /* A pipeline is admitted in batches. It waits for a missing leader once, not once for each batch. */

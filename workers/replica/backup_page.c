@@ -12,7 +12,7 @@ struct reader {
     struct object_page page;
     struct position last;
     uint32_t rows;
-    size_t bytes;
+    size_t bytes, most;
     int error;
 };
 
@@ -23,7 +23,7 @@ static void add_object(void *arg, const struct position *pos, struct slice objec
     if (r->page.more || r->error != 0)
         return;
     /* Objects with one position stay on one page, because the position is the cursor. */
-    if (r->rows > 0 && r->bytes + object.len > PAGE_BYTES && position_compare(pos, &r->last) != 0) {
+    if (r->rows > 0 && r->bytes + object.len > r->most && position_compare(pos, &r->last) != 0) {
         r->page.more = true;
         r->page.next = *pos;
         return;
@@ -43,11 +43,11 @@ static int read_rows(struct worker *w, uint32_t partition, struct position curso
         uint32_t before = r->rows;
 
         rc = store_scan(w->store, partition, &cursor, rows, add_object, r);
-        if (rc == 0 && !r->page.more && (r->rows == before || r->bytes >= PAGE_BYTES)) {
+        if (rc == 0 && !r->page.more && (r->rows == before || r->bytes >= r->most)) {
             r->page.more = true;
             r->page.next = cursor;
-        } else if (r->bytes > 0 && r->bytes < PAGE_BYTES) {
-            rows = (uint32_t)((PAGE_BYTES - r->bytes) * r->rows / r->bytes) + FIRST_ROWS;
+        } else if (r->bytes > 0 && r->bytes < r->most) {
+            rows = (uint32_t)((r->most - r->bytes) * r->rows / r->bytes) + FIRST_ROWS;
         }
     }
     return rc < 0 ? rc : r->error;
@@ -70,7 +70,9 @@ static uint8_t smallest_write_quorum(const struct worker *w)
 int backup_page_read(struct worker *w, uint32_t partition, const struct position *from,
                      struct buf *out)
 {
+    /* The tool reads only a few pages in a round trip between data centres. */
     struct reader r = {.out = out,
+                       .most = w->view.remote_datacenters > 0 ? 2 * PAGE_BYTES : PAGE_BYTES,
                        .page = {.epoch = w->view.epoch,
                                 .standing = STANDING_MISSING,
                                 .write_quorum = smallest_write_quorum(w)}};

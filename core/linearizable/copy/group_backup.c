@@ -154,11 +154,12 @@ static void forget_cut(struct group_backup *backup)
 static size_t page_bytes(const struct group_batch *b, const struct group_backup *backup)
 {
     const struct ring_view *view = b->set->view;
-    uint32_t factor = datacenter_is_remote(view, b->answers->session->peer.member)
-                          ? GROUP_DISTANT_PAGES
-                          : group_place_page_factor(view, b->replica->database);
 
-    return factor * group_min(PAGE_BYTES, PAGE_BYTES * ROUND_PAGES >> backup->copy.bits);
+    /* A connection has few reads in flight, so small pages would not fill a round trip. */
+    if (datacenter_is_remote(view, b->answers->session->peer.member) ||
+        group_is_distant(view, b->replica->database))
+        return PAGE_BYTES;
+    return group_min(PAGE_BYTES, PAGE_BYTES * ROUND_PAGES >> backup->copy.bits);
 }
 
 /* Both of these return true if the backup has ended. */

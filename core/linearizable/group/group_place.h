@@ -113,15 +113,6 @@ static inline bool group_is_distant(const struct ring_view *view, uint32_t datab
             group_place_home(view, database) != 0);
 }
 
-/* The pages of a split or a backup travel one at a time. They are so many times as large if each costs a round trip
- * between data centres. */
-#define GROUP_DISTANT_PAGES 16u
-
-static inline uint32_t group_place_page_factor(const struct ring_view *view, uint32_t database)
-{
-    return group_is_distant(view, database) ? GROUP_DISTANT_PAGES : 1;
-}
-
 /* request_timeout for this database. The longer one outlasts a failover to another data centre. */
 static inline uint32_t group_place_timeout_ms(const struct ring_view *view, uint32_t database,
                                               uint32_t timeout_ms)

@@ -1,35 +1,60 @@
-/* The driver of a split carries pages from each old shard to its new one. A pair has one request in flight. */
+/* The driver of a split carries pages from each old shard to its new one. A session answers in order, so counters
+ * tell which page an answer is for. */
+#include "core/linearizable/shard/shard_source.h"
 #include "core/linearizable/shard/shard_split.h"
 
 /* So many pairs at a time pass their rows for the first time. The others have not begun, or only follow changes. */
 #define FIRST_PASSES 4
 
+/* Between data centres, those pairs share a window of so many slices. A page stays in it for two round trips. */
+#define WINDOW_SLICES 48
+
+struct page {
+    struct buf records;
+    uint64_t step;
+    bool complete;
+    bool scans; /* no earlier page was complete */
+};
+
 /* Within a run. forget() ends the run in any state. */
 static const uint8_t may_follow[] = {
-    [PAIR_IDLE] = 1 << PAIR_READING,
-    [PAIR_READING] = 1 << PAIR_READ | 1 << PAIR_SKIPPED,
-    [PAIR_READ] = 1 << PAIR_INGESTING,
-    [PAIR_INGESTING] = 1 << PAIR_IDLE | 1 << PAIR_READ | 1 << PAIR_SKIPPED,
+    [PAIR_IDLE] = 1 << PAIR_SCANNING,
+    [PAIR_SCANNING] = 1 << PAIR_FOLLOWING | 1 << PAIR_SKIPPED,
+    [PAIR_FOLLOWING] = 1 << PAIR_FOLLOWING | 1 << PAIR_SKIPPED,
     [PAIR_SKIPPED] = 0,
 };
 
 static void enter(struct shard_pair *pair, enum shard_pair_state next)
 {
     ASSERT(may_follow[pair->state] & 1 << next);
-    INVARIANT(pair->run != 0 && pair->step <= pair->page);
-    INVARIANT(!pair->caught_up || pair->has_passed_end);
-    INVARIANT((next != PAIR_IDLE && next != PAIR_READING) || buf_len(&pair->records) == 0);
+    INVARIANT(pair->run != 0 && pair->step <= pair->read);
+    INVARIANT(!pair->caught_up || pair->state == PAIR_FOLLOWING);
     pair->state = next;
 }
 
-static uint32_t new_shard_of(const struct shard_split *split, const struct shard_pair *pair)
+static uint32_t old_shard_of(const struct shard_split *split, const struct shard_pair *pair)
 {
-    return (uint32_t)(pair - split->pairs) + shard_split_pairs(split);
+    return (uint32_t)(pair - split->pairs);
+}
+
+static struct page *page_at(const struct shard_pair *pair, uint64_t number)
+{
+    INVARIANT(pair->ingested <= pair->sent && pair->sent <= pair->read &&
+              pair->read <= pair->requested);
+    ASSERT(number >= pair->ingested && number < pair->read);
+    return (struct page *)(void *)buf_head(&pair->pages) + (number - pair->ingested);
+}
+
+static bool is_drained(const struct shard_pair *pair)
+{
+    return pair->ingested == pair->requested;
 }
 
 static void forget(struct shard_pair *pair)
 {
-    buf_free(&pair->records);
+    for (uint64_t number = pair->ingested; number < pair->read; number++)
+        buf_free(&page_at(pair, number)->records);
+    buf_free(&pair->pages);
     *pair = (struct shard_pair){0};
 }
 
@@ -44,61 +69,117 @@ bool shard_copy_is_complete(const struct shard_split *split, uint64_t lock)
     for (const struct shard_pair *pair = split->pairs;
          pair < split->pairs + shard_split_pairs(split); pair++)
         if (pair->state != PAIR_SKIPPED &&
-            !(pair->caught_up && (lock == 0 || (pair->state == PAIR_IDLE && pair->lock == lock))))
+            !(pair->caught_up && (lock == 0 || (is_drained(pair) && pair->lock == lock))))
             return false;
     return true;
 }
 
-/* Requests. One that finds no room in its session stays due. */
+/* Flow control. */
 
-static bool submit(struct shard_split *split, const struct shard_pair *pair, enum shard_op op)
+/* Of one pair. Within a data centre, more pages would only delay the clients. An older source ignores the credit. */
+static uint32_t window_slices(const struct shard_split *split)
 {
-    struct group_set *s = split->all->set;
-    uint32_t shard =
-        op == SHARD_INGEST ? new_shard_of(split, pair) : (uint32_t)(pair - split->pairs);
-    bool describes = op == SHARD_INGEST && s->protocol >= PROTOCOL_SHARD_RECOVERY;
-    const struct shard_step step = {.op = op,
-                                    .flags = describes && split->goal.ordered ? SHARD_ORDERED : 0,
-                                    .id = {split->all->coordinator, pair->run},
-                                    .bits = split->bits,
-                                    .number = op == SHARD_INGEST ? pair->step : pair->page,
-                                    .rows = describes && pair->old_shard.complete,
-                                    .era = describes ? pair->source_era : 0};
-    uint8_t bytes[SHARD_STEP_MAX];
+    const struct group_set *s = split->all->set;
 
-    if (buf_len(&pair->records) > LIMIT_GROUP_REQUEST)
-        group_set_expect_pause(s);
-    return group_forwarder_submit(
-               s, &s->controls[group_of_shard(split->database, shard).number],
-               &(struct group_pipeline){0}, SHARD_COPY_TOKEN | shard_token(pair->run, shard), 0,
-               shard_encode_step(&step, bytes), group_bytes(&pair->records)) == 0;
+    if (s->protocol < PROTOCOL_SHARD_RECOVERY || !group_is_distant(s->view, split->database))
+        return 1;
+    return WINDOW_SLICES / (uint32_t)group_min(shard_split_pairs(split), FIRST_PASSES);
 }
 
-static void request(struct shard_split *split, struct shard_pair *pair)
+static uint64_t window_bytes(const struct shard_split *split)
 {
-    ASSERT(pair->state == PAIR_IDLE || pair->state == PAIR_READ);
-    if (pair->run == 0)
-        pair->run = ++split->all->serial;
-    if (!submit(split, pair, pair->state == PAIR_READ ? SHARD_INGEST : SHARD_PAGE)) {
-        pair->due_ms = split->all->set->now_ms + group_retry_ms(split->all->set);
-    } else if (pair->state == PAIR_READ) {
-        enter(pair, PAIR_INGESTING);
-    } else {
-        enter(pair, PAIR_READING);
-        pair->lock = split->lock;
+    return (uint64_t)window_slices(split) * split->all->set->options.slice_bytes;
+}
+
+/* The first page may be refused, so it goes alone. */
+static bool has_room(const struct shard_split *split, const struct shard_pair *pair)
+{
+    return is_drained(pair) || (pair->state == PAIR_SCANNING && pair->read > 0 &&
+                                pair->requested - pair->ingested < window_slices(split) &&
+                                pair->queued_bytes < window_bytes(split));
+}
+
+/* The time that split_bandwidth allows for the rest of a page. What is read beyond a page makes up for the clients' writes. */
+static uint64_t unread_us(const struct shard_split *split, uint64_t read_bytes)
+{
+    const struct group_set *s = split->all->set;
+    uint64_t rate = s->options.settings != NULL ? s->options.settings->split_bandwidth : 0;
+    uint64_t bytes = shard_source_page_bytes(s, split->database, window_slices(split) > 1);
+
+    return rate != 0 ? (bytes - group_min(read_bytes, bytes)) * 1000000 / rate : 0;
+}
+
+/* Of the next PAGE. Clients wait while the shards are locked, so the last pages do not. */
+static uint64_t due_ms_of(const struct shard_split *split, const struct shard_pair *pair)
+{
+    if (!has_room(split, pair))
+        return GROUP_NEVER;
+    if (pair->state == PAIR_IDLE)
+        return group_max(pair->due_ms, split->throttled_us / 1000);
+    if (pair->state == PAIR_SCANNING)
+        return group_min(pair->due_ms, split->throttled_us / 1000);
+    return split->lock != 0 && pair->lock != split->lock ? 0 : pair->due_ms;
+}
+
+/* Requests. One that finds no room in its session is tried again in the next turn. */
+
+static bool submit(struct shard_split *split, const struct shard_pair *pair, uint32_t shard,
+                   struct shard_step step, struct slice records)
+{
+    struct group_set *s = split->all->set;
+    uint8_t bytes[SHARD_STEP_MAX];
+
+    step.id = (struct shard_id){split->all->coordinator, pair->run};
+    step.bits = split->bits;
+    if (records.len > LIMIT_GROUP_REQUEST)
+        group_set_expect_pause(s);
+    return group_forwarder_submit(s, &s->controls[group_of_shard(split->database, shard).number],
+                                  &(struct group_pipeline){0},
+                                  SHARD_COPY_TOKEN | shard_token(pair->run, shard), 0,
+                                  shard_encode_step(&step, bytes), records) == 0;
+}
+
+static void send_pages(struct shard_split *split, struct shard_pair *pair)
+{
+    for (; pair->sent < pair->read && pair->ignored == 0; pair->sent++) {
+        const struct page *page = page_at(pair, pair->sent);
+        struct shard_step step = {.op = SHARD_INGEST, .number = page->step};
+
+        if (split->all->set->protocol >= PROTOCOL_SHARD_RECOVERY) {
+            step.flags = split->goal.ordered ? SHARD_ORDERED : 0;
+            step.rows = page->complete;
+            step.era = pair->source_era;
+        }
+        if (!submit(split, pair, old_shard_of(split, pair) + shard_split_pairs(split), step,
+                    group_bytes(&page->records)))
+            return;
     }
 }
 
-/* Clients wait while the shards are locked, so the last pages do not. */
-static uint64_t due_ms_of(const struct shard_split *split, const struct shard_pair *pair)
+/* Returns when the next one is due. Each is charged as a full page, and its answer returns the difference. */
+static uint64_t request_pages(struct shard_split *split, struct shard_pair *pair)
 {
-    if (pair->state == PAIR_READ)
-        return pair->due_ms;
-    if (pair->state != PAIR_IDLE)
-        return GROUP_NEVER;
-    if (!pair->has_passed_end)
-        return group_max(pair->due_ms, split->throttled_us / 1000);
-    return split->lock != 0 && pair->lock != split->lock ? 0 : pair->due_ms;
+    const struct group_set *s = split->all->set;
+    uint64_t credit = window_slices(split) > 1 ? pair->ingested_bytes + window_bytes(split) : 0;
+    uint64_t earliest_us = (s->now_ms - group_min(s->now_ms, group_retry_ms(s))) * 1000;
+
+    while (due_ms_of(split, pair) <= s->now_ms) {
+        const struct shard_step step = {
+            .op = SHARD_PAGE, .number = pair->requested, .rows = credit};
+
+        if (pair->state == PAIR_IDLE) {
+            pair->run = ++split->all->serial;
+            enter(pair, PAIR_SCANNING);
+        }
+        if (!submit(split, pair, old_shard_of(split, pair), step, slice_of(NULL, 0)))
+            return s->now_ms + group_retry_ms(s);
+        pair->requested++;
+        pair->lock = split->lock;
+        split->throttled_us = group_max(split->throttled_us, earliest_us) + unread_us(split, 0);
+        /* The pair keeps this turn. If the others could take it, its shards would abandon the copy. */
+        pair->due_ms = split->throttled_us / 1000;
+    }
+    return due_ms_of(split, pair);
 }
 
 uint64_t shard_copy_turn(struct shard_split *split)
@@ -108,92 +189,99 @@ uint64_t shard_copy_turn(struct shard_split *split)
 
     for (struct shard_pair *pair = split->pairs; pair < split->pairs + shard_split_pairs(split);
          pair++) {
-        if (pair->state != PAIR_SKIPPED && !pair->has_passed_end && passes++ >= FIRST_PASSES &&
-            pair->run == 0)
+        if (pair->state == PAIR_SKIPPED || (pair->state == PAIR_IDLE && passes >= FIRST_PASSES))
             continue;
-        if (due_ms_of(split, pair) <= split->all->set->now_ms)
-            request(split, pair);
-        due_ms = group_min(due_ms, due_ms_of(split, pair));
+        passes += pair->state != PAIR_FOLLOWING || pair->requested - pair->ingested > 1;
+        send_pages(split, pair);
+        due_ms = group_min(due_ms, request_pages(split, pair));
     }
-    return due_ms == GROUP_NEVER ? due_ms : group_max(due_ms, split->all->set->now_ms + 1);
+    return due_ms;
 }
 
 /* Answers. */
 
 static void start_again(struct shard_split *split, struct shard_pair *pair)
 {
-    split->setbacks += pair->step > 0;
+    split->setbacks += pair->ingested > 0;
+    split->throttled_us -=
+        group_min(split->throttled_us, (pair->requested - pair->read) * unread_us(split, 0));
     forget(pair);
     pair->due_ms = split->all->set->now_ms + group_retry_ms(split->all->set);
-}
-
-static void throttle(struct shard_split *split, uint64_t read_bytes)
-{
-    const struct group_set *s = split->all->set;
-    uint64_t rate = s->options.settings != NULL ? s->options.settings->split_bandwidth : 0;
-    uint64_t page_bytes =
-        (uint64_t)s->options.slice_bytes * group_place_page_factor(s->view, split->database);
-
-    /* What is read beyond a page makes up for the clients' writes. A round trip counts toward the pause. */
-    if (rate != 0)
-        split->throttled_us =
-            group_max(split->throttled_us,
-                      (s->now_ms - group_min(s->now_ms, group_retry_ms(s))) * 1000) +
-            group_min(read_bytes, page_bytes) * 1000000 / rate;
 }
 
 /* These two return false if the run cannot go on. */
 
 static bool on_page(struct shard_split *split, struct shard_pair *pair, struct slice rest)
 {
-    struct group_id source = group_of_shard(split->database, (uint32_t)(pair - split->pairs));
+    const struct group_set *s = split->all->set;
+    struct group_id source = group_of_shard(split->database, old_shard_of(split, pair));
     struct shard_page_info info;
 
-    if (!shard_page_info_unpack(&rest, &info) ||
-        (rest.len > 0 && buf_append(&pair->records, rest.data, rest.len) != 0))
+    if (!shard_page_info_unpack(&rest, &info))
         return false;
     if (info.loading) {
         split->failure = DATA_SPLIT_RESTORING;
         return false;
     }
+    struct page page = {
+        .step = pair->step, .complete = info.complete != 0, .scans = pair->state == PAIR_SCANNING};
+
+    if ((rest.len > 0 && buf_append(&page.records, rest.data, rest.len) != 0) ||
+        buf_append(&pair->pages, &page, sizeof page) != 0) {
+        buf_free(&page.records);
+        return false;
+    }
+    pair->read++;
+    pair->step += pair->step == 0 || rest.len > 0;
+    pair->queued_bytes += rest.len;
     pair->old_shard = info;
-    pair->source_era = raft_era_number(split->all->set->controls[source.number].era);
+    pair->source_era = raft_era_number(s->controls[source.number].era);
     pair->read_bytes += info.read_bytes;
-    pair->page++;
-    pair->due_ms = 0;
-    enter(pair, info.shard_bits < split->bits ? PAIR_READ : PAIR_SKIPPED);
-    throttle(split, info.read_bytes);
+    split->throttled_us -= group_min(split->throttled_us, unread_us(split, info.read_bytes));
+    if (info.shard_bits >= split->bits)
+        enter(pair, PAIR_SKIPPED);
+    else if (info.complete)
+        enter(pair, PAIR_FOLLOWING);
     return true;
 }
 
 static bool on_ingested(struct shard_split *split, struct shard_pair *pair, struct slice rest)
 {
     const struct group_set *s = split->all->set;
-    size_t bytes = buf_len(&pair->records);
+    struct page *page = page_at(pair, pair->ingested);
+    size_t bytes = buf_len(&page->records);
 
     if (!shard_ingest_info_unpack(&rest, &pair->new_shard))
         return false;
-    if (!pair->has_passed_end)
+    if (page->scans)
         split->progress_ms = s->now_ms;
-    pair->step += pair->step == 0 || bytes > 0;
-    pair->has_passed_end |= pair->old_shard.complete != 0;
+    pair->ingested++;
+    pair->queued_bytes -= bytes;
+    pair->ingested_bytes += bytes;
     /* A long page took long, and so has left many changes behind. */
     pair->caught_up =
-        pair->old_shard.complete != 0 &&
-        (split->lock != 0 || bytes <= 4 * (size_t)s->options.slice_bytes || pair->page % 8 == 0);
-    pair->due_ms = pair->caught_up ? s->now_ms + s->options.election_ms : 0;
-    buf_free(&pair->records);
-    enter(pair, pair->new_shard.shard_bits == 0 ? PAIR_IDLE : PAIR_SKIPPED);
+        page->complete && is_drained(pair) &&
+        (split->lock != 0 || bytes <= 4 * (size_t)s->options.slice_bytes || pair->read % 8 == 0);
+    if (pair->state == PAIR_FOLLOWING)
+        pair->due_ms = pair->caught_up ? s->now_ms + s->options.election_ms : 0;
+    buf_free(&page->records);
+    buf_consume(&pair->pages, sizeof *page);
+    if (pair->new_shard.shard_bits != 0)
+        enter(pair, PAIR_SKIPPED);
     return true;
 }
 
-static void on_answer(struct shard_split *split, struct shard_pair *pair, int status,
+static void on_answer(struct shard_split *split, struct shard_pair *pair, bool ingests, int status,
                       struct slice reply)
 {
     const struct group_set *s = split->all->set;
-    bool ingests = pair->state == PAIR_INGESTING;
     uint8_t kind = status == 0 ? reply.data[0] : 0;
 
+    if (ingests && pair->ignored > 0) {
+        pair->ignored--;
+        return;
+    }
+    ASSERT(ingests ? pair->ingested < pair->sent : pair->read < pair->requested);
     if (kind == SHARD_DONE &&
         (ingests ? on_ingested : on_page)(split, pair, slice_of(reply.data + 1, reply.len - 1)))
         return;
@@ -203,10 +291,12 @@ static void on_answer(struct shard_split *split, struct shard_pair *pair, int st
         split->progress_ms = s->now_ms;
     /* The new shard recognises a repeated INGEST. The old shard cannot repeat a PAGE, because it has forgotten the
      * changes that were in it. */
-    if (ingests && status == -ERR_UNAVAILABLE)
-        enter(pair, PAIR_READ);
-    else
+    if (ingests && status == -ERR_UNAVAILABLE) {
+        pair->ignored = pair->sent - pair->ingested - 1;
+        pair->sent = pair->ingested;
+    } else {
         start_again(split, pair);
+    }
 }
 
 void shard_copy_on_reply(struct shard_router *all, uint64_t serial, uint32_t shard, int status,
@@ -219,10 +309,9 @@ void shard_copy_on_reply(struct shard_router *all, uint64_t serial, uint32_t sha
                                       : NULL;
 
         /* The answer may belong to a run that has ended. */
-        if (pair == NULL || pair->run != serial)
+        if (pair == NULL || pair->run != serial || pair->state == PAIR_SKIPPED)
             continue;
-        ASSERT(pair->state == (shard == new_shard_of(split, pair) ? PAIR_INGESTING : PAIR_READING));
-        on_answer(split, pair, status, reply);
+        on_answer(split, pair, shard != old_shard_of(split, pair), status, reply);
         shard_split_wake(split);
     }
 }

@@ -9,7 +9,8 @@
 struct shard_source {
     enum shard_source_state state;
     struct shard_id run;
-    uint64_t page; /* the next */
+    uint64_t page;       /* the next */
+    uint64_t sent_bytes; /* of records */
     uint64_t heard_ms;
     struct group_copy copy;
 };
@@ -66,15 +67,15 @@ static void start_source(struct group_batch *b, struct data_txn *txn, const stru
     l->row_observers++;
     l->shard->source->state = SOURCE_IDLE;
     l->shard->source->run = step->id;
-    l->shard->source->page = 0;
+    l->shard->source->page = l->shard->source->sent_bytes = 0;
     l->shard->source->heard_ms = b->set->now_ms;
     group_copy_start(&l->shard->source->copy, txn, GROUP_COPY_SPLIT,
                      l->data.shard | 1u << (step->bits - 1), (uint32_t)step->bits);
     enter(l->shard->source, SOURCE_SCANNING);
 }
 
-static void send_page(struct group_batch *b, struct data_txn *txn, struct shard_page_info *info,
-                      struct resp_out *reply)
+static void send_page(struct group_batch *b, struct data_txn *txn, uint64_t credit,
+                      struct shard_page_info *info, struct resp_out *reply)
 {
     struct shard_source *source = b->lead->shard->source;
     struct group_page page = {0};
@@ -82,10 +83,10 @@ static void send_page(struct group_batch *b, struct data_txn *txn, struct shard_
     source->page++;
     source->heard_ms = b->set->now_ms;
     txn->installs = true; /* a row that clients could write must also move */
-    group_copy_page(&source->copy, txn,
-                    (size_t)b->set->options.slice_bytes *
-                        group_place_page_factor(b->set->view, b->replica->database),
-                    &page);
+    if (credit == 0 || source->sent_bytes < credit)
+        group_copy_page(&source->copy, txn,
+                        shard_source_page_bytes(b->set, b->replica->database, credit != 0), &page);
+    source->sent_bytes += buf_len(&page.records);
     if (page.complete)
         enter(source, SOURCE_FOLLOWING);
     info->complete = page.complete;
@@ -138,7 +139,7 @@ void shard_source_page(struct group_batch *b, struct data_txn *txn, const struct
         group_copy_obstacle(&source->copy, txn) != NULL)
         shard_answer(reply, SHARD_LOST, slice_str(""));
     else
-        send_page(b, txn, &info, reply);
+        send_page(b, txn, step->rows, &info, reply);
 }
 
 bool shard_source_sweep(struct group_batch *b, struct data_txn *txn)

@@ -5,6 +5,9 @@
  * Pages are numbered within a *run*. A gap, a new leader of the old shard or FLUSHDB would leave a change out of the
  * copy. The answer is then SHARD_LOST, and the driver starts a new run with an empty copy.
  *
+ * The driver requests pages before it knows their sizes. So the `rows` of a PAGE are a credit: once the run's pages have so many
+ * bytes of records, the page is empty. A driver that requests one page at a time sends 0.
+ *
  * The source's state is in its leader's memory. The new shard's is in its rows (core/linearizable/data/data_split.h). */
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_SOURCE_H
 #define CLOCKWISE_CORE_SHARD_SHARD_SOURCE_H
@@ -27,6 +30,14 @@ static inline uint32_t shard_source_of(uint32_t shard)
 {
     ASSERT(shard != 0);
     return shard ^ 1u << (31 - __builtin_clz(shard));
+}
+
+/* The bytes of rows that a page reads. A single page in flight must make up for the distance. */
+static inline size_t shard_source_page_bytes(const struct group_set *s, uint32_t database,
+                                             bool has_credit)
+{
+    return (size_t)s->options.slice_bytes *
+           (has_credit || !group_is_distant(s->view, database) ? 1 : 16);
 }
 
 /* shard_source.c: the step PAGE. */

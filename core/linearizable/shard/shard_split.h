@@ -44,31 +44,33 @@ struct shard_bootstrap {
     } shards[LIMIT_SHARDS];
 };
 
-/*   IDLE ──► READING ──► READ ◄──► INGESTING ──► IDLE
- *               └──────► SKIPPED ◄─────┘
+/*   IDLE ──► SCANNING ──► FOLLOWING
+ *               └──► SKIPPED ◄──┘
  *
- *   IDLE       The new shard has every page of the run so far.
- *   READING    A PAGE is in flight.
- *   READ       `records` has a page that the new shard may lack.
- *   INGESTING  An INGEST of that page is in flight. Without an answer, it is sent again.
+ *   IDLE       The pair has no run.
+ *   SCANNING   No page has been complete. Several may be in flight.
+ *   FOLLOWING  The pages have only changes. The next is requested when all are ingested.
  *   SKIPPED    A forced recovery has left one of the two shards behind the other. Nothing is copied.
  *
- * Any other failure, or shard_copy_reset(), leads to IDLE and a new run. */
-enum shard_pair_state { PAIR_IDLE, PAIR_READING, PAIR_READ, PAIR_INGESTING, PAIR_SKIPPED };
+ * An INGEST without an answer is sent again. Any other failure, or shard_copy_reset(), leads to IDLE. */
+enum shard_pair_state { PAIR_IDLE, PAIR_SCANNING, PAIR_FOLLOWING, PAIR_SKIPPED };
 
 /* An old shard, and the new one that gets the upper half of its slots. */
 struct shard_pair {
     enum shard_pair_state state;
-    uint64_t run;        /* its serial, or 0 */
-    uint64_t page, step; /* the next PAGE and INGEST */
-    uint64_t due_ms;     /* while it is IDLE or READ */
-    struct buf records;  /* from READ to the end of INGESTING */
+    uint64_t run; /* its serial, or 0 */
+    /* Counts of pages. None exceeds the one before it. */
+    uint64_t requested, read, sent, ingested;
+    uint64_t ignored;                      /* INGESTs in flight behind one that has failed */
+    uint64_t step;                         /* of the INGEST of the next page to be read */
+    uint64_t due_ms;                       /* of the next PAGE */
+    struct buf pages;                      /* a queue of those that are read and not ingested */
+    uint64_t queued_bytes, ingested_bytes; /* of records */
     struct shard_page_info old_shard;
     struct shard_ingest_info new_shard;
     uint64_t read_bytes;
     uint32_t source_era; /* the number of the old shard's era */
-    bool has_passed_end; /* some page was complete */
-    bool caught_up;      /* the last one that was ingested is complete */
+    bool caught_up;      /* the last page that was ingested is complete */
     uint64_t lock;       /* the split's `lock` when the last page was requested */
 };
 
