@@ -405,6 +405,16 @@ void typed_recovery_before_switch(void)
     uint32_t copied[TYPED_KEYS] = {0};
 
     choose_survivors();
+    /* The old shards' survivors miss all writes, and the new shards keep their majorities. */
+    if (chance(50)) {
+        typed.each_ms = NULL;
+        FOR_SHARDS (g) {
+            if (group_shard(group_id(g)) >> bits == 0)
+                continue;
+            memory_disk_free(survivors[g].disk);
+            survivors[g] = (struct survivor){0};
+        }
+    }
     typed_run(below(500));
     sharding_repeat();
     for (uint32_t ms = 0; ms < 20000 && phase != GROUP_SPLIT_SWITCHING; ms++) {
@@ -427,8 +437,7 @@ void typed_recovery_before_switch(void)
     }
     if (known_bits() == bits)
         delete_from_intact_shards();
-    if (chance(50))
-        await_operator();
+    await_operator();
     include_copies();
     recover();
     expect_survivors_keys();
