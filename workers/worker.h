@@ -89,7 +89,9 @@ struct worker {
     } cpu; /* see worker_cpu.c */
     struct {
         struct buffer_share shares[BUFFER_ENGINES];
-        uint64_t peak_bytes; /* allocated, since the heap was last trimmed */
+        uint64_t peak_bytes;                /* allocated, since the heap was last trimmed */
+        uint64_t written_bytes, written_us; /* when the engines were last seen to be busy */
+        uint64_t trimmed_written_bytes, trimmed_busy_ms;
     } buffers;
     uint64_t clock_seen;
     struct {

@@ -1,14 +1,29 @@
-/* Gives this worker's two storage engines their shares of the write buffers (shm/buffer_share.h). */
+/* Gives this worker's two storage engines their shares of the write buffers (shm/buffer_share.h), and returns
+ * freed memory to the kernel. */
 #include "base/number.h"
+#include "core/linearizable/group/group_set.h"
 #include "store/group/group_store.h"
 #include "workers/group/group_host.h"
 
 #include <malloc.h>
 
-enum { TRIM_SHARE = 8, TRIM_MIN = 8 << 20 };
+enum {
+    MAPPED_BYTES = 2 << 20,
+    HEAP_TOP_BYTES =
+        16 << 20, /* stay with the allocator, so that a busy heap does not shrink and grow */
+    TRIM_BUSY_BYTES = 16 << 20,
+    TRIM_IDLE_BYTES = 1 << 20,
+    LONG_TRIM_BYTES = 128 << 20,
+    IDLE_BYTES = 1 << 20, /* an idle worker writes less in IDLE_US */
+    IDLE_US = 2000000,
+};
 
 void worker_buffers_open(struct worker *w)
 {
+    /* LMDB gets 2 MiB from calloc() for each file, and uses little of it. Only a new mapping is zero without taking memory,
+     * and by default glibc stops mapping blocks of a size once it has freed one. */
+    mallopt(M_MMAP_THRESHOLD, MAPPED_BYTES);
+    mallopt(M_TRIM_THRESHOLD, HEAP_TOP_BYTES);
     for (enum buffer_engine engine = 0; engine < BUFFER_ENGINES; engine++) {
         w->buffers.shares[engine] =
             (struct buffer_share){.rows = w->board->buffers,
@@ -21,15 +36,39 @@ void worker_buffers_open(struct worker *w)
     }
 }
 
-/* Large values come from the allocator, which keeps freed memory. Other workers are about to use as much. */
-static void return_memory(struct worker *w, uint64_t allocated, uint64_t limit)
+static bool note_idle(struct worker *w, uint64_t written)
 {
-    uint64_t reserved = max_u64(allocated, limit);
+    if (written >= w->buffers.written_bytes + IDLE_BYTES) {
+        w->buffers.written_bytes = written;
+        w->buffers.written_us = w->engine.now_us;
+    }
+    return w->engine.now_us >= w->buffers.written_us + IDLE_US;
+}
 
-    w->buffers.peak_bytes = max_u64(w->buffers.peak_bytes, allocated);
-    if (w->buffers.peak_bytes < reserved + max_u64(reserved / TRIM_SHARE, TRIM_MIN))
+/* By itself the allocator returns only mapped blocks and the end of its heap. A trim holds its lock, so another thread would
+ * stop the loop for just as long. Instead, the trims follow the shrinking buffers in small steps. A busy worker keeps
+ * what it will need again. */
+static void trim_heap(struct worker *w, uint64_t allocated, uint64_t limit, uint64_t written)
+{
+    struct group_set *set = group_host_set(w);
+    uint64_t peak = w->buffers.peak_bytes = max_u64(w->buffers.peak_bytes, allocated);
+    uint64_t busy_ms = group_set_busy_until_ms(set);
+    bool after_large_request =
+        busy_ms > w->buffers.trimmed_busy_ms && busy_ms < w->engine.now_us / 1000;
+    bool after_burst = written >= w->buffers.trimmed_written_bytes + TRIM_BUSY_BYTES;
+    bool is_due = note_idle(w, written)
+                      ? after_large_request || after_burst || peak >= allocated + TRIM_IDLE_BYTES
+                      : peak >= max_u64(allocated, limit) + TRIM_BUSY_BYTES;
+
+    if (!is_due)
         return;
+    /* Returning a gigabyte takes longer than an election timeout. */
+    if (after_large_request || peak >= allocated + LONG_TRIM_BYTES) {
+        group_set_expect_pause(set);
+        w->buffers.trimmed_busy_ms = group_set_busy_until_ms(set);
+    }
     w->buffers.peak_bytes = allocated;
+    w->buffers.trimmed_written_bytes = written;
     malloc_trim(0);
 }
 
@@ -57,6 +96,7 @@ void worker_buffers_turn(struct worker *w)
                         w->engine.now_us);
     store_set_buffer_limit(w->store, shares[BUFFER_VNODES].limit_bytes);
     group_store_set_memory(group_host_store(w), shares[BUFFER_GROUPS].limit_bytes);
-    return_memory(w, vnodes.allocated_bytes + groups.memory_bytes,
-                  shares[BUFFER_VNODES].limit_bytes + shares[BUFFER_GROUPS].limit_bytes);
+    trim_heap(w, vnodes.allocated_bytes + groups.memory_bytes,
+              shares[BUFFER_VNODES].limit_bytes + shares[BUFFER_GROUPS].limit_bytes,
+              vnodes.journal_written_bytes + groups.written_bytes);
 }

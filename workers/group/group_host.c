@@ -20,7 +20,6 @@
 #include "workers/script/script_runner.h"
 
 #include <errno.h>
-#include <malloc.h>
 #include <stdlib.h>
 #include <sys/eventfd.h>
 #include <unistd.h>
@@ -45,11 +44,6 @@ struct pooled_runner {
     uint32_t database;     /* of that request; a request across shards has no real group */
 };
 
-/* Free memory goes back to the kernel when a burst of this many logged bytes has ended. */
-#define BURST_BYTES (64u << 20)
-#define QUIET_BYTES (1u << 20) /* in QUIET_US */
-#define QUIET_US    2000000u
-
 struct group_host {
     struct worker *w;
     struct group_set *set;
@@ -64,11 +58,6 @@ struct group_host {
     uint64_t due_ms; /* what the timer is armed for */
     uint64_t hand_over_until_us;
     uint64_t yield_us; /* the end of this iteration's time slice for the scripts of shards */
-    uint64_t trimmed_busy_ms;
-
-    /* The store's written_bytes when the heap was last trimmed, and when that was last considered. */
-    uint64_t trimmed_bytes, checked_bytes, checked_us;
-    uint64_t trimmed_memory_bytes; /* what the store still held when the heap was trimmed */
 
     uint64_t random[RANDOM_WORDS];
     uint32_t random_left;
@@ -546,33 +535,6 @@ static void wake_at(struct group_host *h, uint64_t due_ms)
     loop_arm(h->w->loop, &h->timer, due_ms * 1000, on_timer, h);
 }
 
-/* By itself the allocator returns only the end of its heap. It holds its lock meanwhile, so another thread would stop the
- * loop for just as long. */
-static void trim_heap(struct group_host *h, uint64_t now_us)
-{
-    struct group_store_stats stats;
-
-    if (now_us < h->checked_us + QUIET_US)
-        return;
-    group_store_stats(h->store, &stats);
-    uint64_t busy_ms = group_set_busy_until_ms(h->set);
-    bool after_large_request = busy_ms > h->trimmed_busy_ms && busy_ms < now_us / 1000;
-    bool after_last_flush = stats.memory_bytes < h->trimmed_memory_bytes / 4 * 3;
-
-    if ((after_large_request || after_last_flush ||
-         stats.written_bytes >= h->trimmed_bytes + BURST_BYTES) &&
-        stats.written_bytes < h->checked_bytes + QUIET_BYTES) {
-        /* Returning a gigabyte takes longer than an election timeout. */
-        group_set_expect_pause(h->set);
-        h->trimmed_busy_ms = group_set_busy_until_ms(h->set);
-        h->trimmed_bytes = stats.written_bytes;
-        h->trimmed_memory_bytes = after_last_flush ? 0 : stats.memory_bytes;
-        malloc_trim(0);
-    }
-    h->checked_bytes = stats.written_bytes;
-    h->checked_us = now_us;
-}
-
 static void begin_slice(struct group_host *h)
 {
     uint64_t now_us = clock_mono_us(), slice_us = SLICE_FACTOR * (now_us - h->w->engine.now_us);
@@ -589,7 +551,6 @@ static bool before_sleep(void *arg)
         return false;
     /* A timer may have advanced the clock. No reply may seem older than its connection (group_reader_open()). */
     group_set_clock(h->set, now_us / 1000, h->w->engine.wall_ms);
-    trim_heap(h, now_us);
     if (h->w->workers > 1)
         begin_slice(h);
     /* Read before the replies are out: a client may have more commands that wait for them. */
@@ -790,6 +751,11 @@ void group_host_close(struct worker *w)
     group_store_close(h->store);
     free(h);
     w->groups = NULL;
+}
+
+struct group_set *group_host_set(const struct worker *w)
+{
+    return w->groups->set;
 }
 
 struct group_store *group_host_store(const struct worker *w)

@@ -15,6 +15,8 @@ void group_host_close(struct worker *w);
 /* The files of this worker's replicas. */
 struct group_store *group_host_store(const struct worker *w);
 
+struct group_set *group_host_set(const struct worker *w);
+
 /* w->view or w->ring_index has changed. */
 void group_host_view(struct worker *w);
 

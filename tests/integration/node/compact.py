@@ -7,7 +7,7 @@ import os
 import pathlib
 import subprocess
 
-from lib import BUILD, Cluster, Redis, case, equal, eventually, finish, kill
+from lib import BUILD, SANITIZED, Cluster, Redis, case, equal, eventually, finish, kill
 
 MIB = 1 << 20
 VALUE = os.urandom(20000)
@@ -34,8 +34,8 @@ def copies() -> list[str]:
     return glob.glob(DATA + "/vnodes/*/compact") + glob.glob(DATA + "/groups/*/*/compact")
 
 
-def tool(*words: str) -> "subprocess.CompletedProcess[str]":
-    return subprocess.run([os.path.join(BUILD, "clockwise"), "-p", str(cluster.port(1)), "compact", *words],
+def tool(*words: str, node: Cluster = cluster) -> "subprocess.CompletedProcess[str]":
+    return subprocess.run([os.path.join(BUILD, "clockwise"), "-p", str(node.port(1)), "compact", *words],
                           capture_output=True, text=True, timeout=120)
 
 
@@ -118,6 +118,29 @@ def workers_that_are_killed_during_a_compaction_lose_nothing_and_start_again_una
     for db in (0, 1):
         check_keys(db)
     equal(vnode_ids(), ids, "vnode IDs")
+
+
+@case
+def a_compacted_file_takes_no_more_memory_than_before() -> None:
+    files = 32
+    node = Cluster(nodes=1, workers=1, options=[
+        f"partitions={files}", "request_timeout=60s", "segment_size=1mb", "write_buffer_total=4mb",
+        "compact_threshold=0"])
+    status = pathlib.Path(f"/proc/{node.children(1)['worker-0']}/status")
+    keys = [f"key:{i}" for i in range(50 * files)]
+
+    def memory() -> int:
+        return int(status.read_text().split("RssAnon:")[1].split()[0]) << 10
+
+    with node.redis(1, timeout=120) as r:
+        equal(set(r.pipeline([("SET", key, VALUE) for key in keys], window=50)), {"OK"})
+        before = memory()
+        equal(r("DEL", *keys), len(keys))
+        equal(tool(node=node).returncode, 0)
+        eventually("the files are compacted",
+                   lambda: int(r.info("everything")["compaction_freed_bytes"]) > len(keys) * len(VALUE) / 2)
+    print(f"# {before // MIB} MiB before, {memory() // MIB} MiB after")
+    eventually("the memory is back", lambda: memory() < before + files * MIB / 2 or SANITIZED)
 
 
 finish()
