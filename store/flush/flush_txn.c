@@ -19,7 +19,7 @@ enum {
     TXN_PAGES_MAX = 128,   /* ... and at most so many, */
     TXN_PAGES_ALL = 12288, /* ... in one transaction of each vnode, together */
     TIGHT_PAGES = 8,       /* of sorted runs in a transaction on a full disk */
-    BATCH_FILE_SHARE = 16, /* a batch of sorted runs may replace this part of a file */
+    BATCH_FILE_SHARE = 32, /* a batch of sorted runs may replace this part of a file */
     BATCH_BYTES_MIN = 128 << 10,
     BATCH_BYTES_MAX = 8 << 20,
 };

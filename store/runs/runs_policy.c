@@ -15,8 +15,8 @@ enum {
     /* In percent, from least to most. */
     SPLIT_LEAST = 200, /* of a new range's size, at which a range is split */
     SPLIT_MOST = 350,
-    GARBAGE_LEAST = 25, /* of a range, at which all its runs are merged */
-    GARBAGE_MOST = 45,
+    GARBAGE_LEAST = 20, /* of a range, at which all its runs are merged */
+    GARBAGE_MOST = 36,
     GARBAGE_SHORT = 6,
     TIER_LEAST = 200, /* of a run, which the newer runs must reach before they are merged with it */
     TIER_MOST = 400,
