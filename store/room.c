@@ -16,7 +16,8 @@ enum {
     ENTRY = 64,              /* bytes that a row takes besides its object, at most */
     ASK_BYTES = 1 << 20,     /* taken between two questions, */
     ASK_US = 100000,         /* ... and time */
-    SAY_US = 60000000,       /* between two lines in the log */
+    PUNCH_US = 1000000,
+    SAY_US = 60000000,  /* between two lines in the log */
     HEADROOM_SHARE = 8, /* this part of storage.map_size is left for the pages that flushes copy, */
     HEADROOM_MAX = 64 << 20, /* ... but no more than this */
 };
@@ -42,6 +43,18 @@ static uint64_t needs(const struct vnode *v, size_t more)
     return rows == 0 ? 0 : rows * GROWTH + copies + FEW;
 }
 
+/* A flush can do without a merge, but then its deletes free nothing. */
+static uint64_t merge_bytes(const struct vnode *v)
+{
+    return min_u64(v->runs.bytes - v->runs.garbage_bytes, runs_policy_merge_bytes(v->runs.bytes));
+}
+
+/* The free pages that take disk space. */
+static uint64_t slack_bytes(const struct vnode *v)
+{
+    return v->free_bytes - v->hole_bytes;
+}
+
 /* Bytes by which the files of all vnodes will grow. */
 static uint64_t growth(const struct store *s)
 {
@@ -51,12 +64,10 @@ static uint64_t growth(const struct store *s)
         const struct vnode *v = s->vnodes[p];
         uint64_t bytes = v == NULL ? 0 : needs(v, 0);
 
-        /* A flush can do without a merge, but then its deletes free nothing. */
         if (bytes > 0)
-            bytes += min_u64(v->runs.bytes - v->runs.garbage_bytes,
-                             runs_policy_merge_bytes(v->runs.bytes));
-        if (v != NULL && bytes > v->free_bytes)
-            sum += bytes - v->free_bytes;
+            bytes += merge_bytes(v);
+        if (v != NULL && bytes > slack_bytes(v))
+            sum += bytes - slack_bytes(v);
     }
     return sum;
 }
@@ -96,7 +107,8 @@ bool room_for_any(struct store *s, size_t bytes)
 
 bool room_for(struct store *s, const struct vnode *v, size_t bytes)
 {
-    if (room_for_any(s, bytes) || needs(v, bytes) <= v->free_bytes)
+    /* The last free pages are for deletes. Their merges add no rows, so half the room suffices. */
+    if (room_for_any(s, bytes) || needs(v, bytes) + merge_bytes(v) / 2 <= slack_bytes(v))
         return true;
     if (s->said_us == 0 || s->now_us - s->said_us > SAY_US) {
         log_error("the disk is nearly full: refusing writes that could not be flushed; free some "
@@ -113,7 +125,7 @@ static uint64_t used_bytes(const struct vnode *v)
 }
 
 /* After a failure, a merge may free the pages that are missing, or may be what does not fit. So both ways take turns. */
-enum runs_space room_for_runs(const struct store *s, const struct vnode *v)
+static enum runs_space space_for_runs(const struct store *s, const struct vnode *v)
 {
     if (v->retry_us != 0 && v->frozen_lsn != 0 && !(v->work.todo & VNODE_FLUSH))
         return v->work.space; /* other work takes no turn from the flush */
@@ -124,10 +136,40 @@ enum runs_space room_for_runs(const struct store *s, const struct vnode *v)
     return s->short_of_room || near_map_size ? RUNS_SPACE_SHORT : RUNS_SPACE_AMPLE;
 }
 
+static uint64_t spare_bytes(const struct store *s)
+{
+    return s->stats.disk_free_bytes / max_u64(s->conf.workers, 1) / 2;
+}
+
+/* Another vnode may lack the room for its first merge, and a compaction of this one would need room for a copy.
+ * Returns the free pages that this one keeps, or 0 if it gives none away. */
+static uint64_t kept_bytes(const struct store *s, const struct vnode *v)
+{
+    uint64_t keep = merge_bytes(v) / 2 + FEW;
+    bool gives = s->short_of_room && v->retry_us == 0 && s->now_us >= v->punch_us &&
+                 slack_bytes(v) > keep + keep / 4;
+
+    return gives && engine_flush_is_stuck(s) ? keep : 0;
+}
+
+void room_plan_job(const struct store *s, struct vnode *v)
+{
+    /* A range that was too large for a merge may fit now. */
+    v->work.reclaimed &= spare_bytes(s) <= v->work.spare_bytes;
+    v->work.spare_bytes = spare_bytes(s);
+    v->work.space = space_for_runs(s, v);
+    v->work.keep_bytes = kept_bytes(s, v);
+    if (v->work.keep_bytes > 0)
+        v->punch_us = s->now_us + PUNCH_US;
+}
+
 bool room_needs_reclaim(const struct store *s, const struct vnode *v)
 {
-    return s->short_of_room && v->frozen_lsn == 0 && v->runs.garbage_bytes > 0 &&
-           !v->work.reclaimed;
+    if (!s->short_of_room || v->frozen_lsn != 0)
+        return false;
+    bool may_merge = !v->work.reclaimed || spare_bytes(s) > v->work.spare_bytes;
+
+    return (v->runs.garbage_bytes > 0 && may_merge) || kept_bytes(s, v) > 0;
 }
 
 /* Would the vnode be too large with so many bytes more than its file holds now? */

@@ -22,8 +22,8 @@ int room_in_partition(struct store *s, struct vnode *v, size_t bytes);
 /* Does this vnode refuse writes because of storage.map_size? */
 bool room_partition_is_full(const struct store *s, const struct vnode *v);
 
-/* How the job in v->work, which is about to start, is to merge sorted runs. */
-enum runs_space room_for_runs(const struct store *s, const struct vnode *v);
+/* Tell the next job of a vnode how much room it has, and how much it gives to others. */
+void room_plan_job(const struct store *s, struct vnode *v);
 
 /* A full disk refuses the writes whose flush would merge sorted runs. Does this vnode, which is not busy, need VNODE_RECLAIM? */
 bool room_needs_reclaim(const struct store *s, const struct vnode *v);

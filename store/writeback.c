@@ -104,8 +104,7 @@ void engine_submit(struct store *s, struct vnode *v, unsigned todo)
     v->work.vnodes = s->open_count;
     v->work.preload_bytes = preload_share(s);
     v->work.hurry = s->pool.used > s->conf.write_buffer_bytes / 100 * HURRY_AT;
-    v->work.space = room_for_runs(s, v);
-    v->work.spare_bytes = s->stats.disk_free_bytes / max_u64(s->conf.workers, 1) / 2;
+    room_plan_job(s, v);
     v->work.tight = v->retry_us != 0;
     v->work.renewed = false;
     v->work.err = 0;

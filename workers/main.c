@@ -8,6 +8,7 @@
 #include "conf/cgroup.h"
 #include "core/coord/coord_delta.h"
 #include "core/coord/handoff.h"
+#include "store/fs/reserve.h"
 #include "store/fs/touch.h"
 #include "workers/acl/acl_store.h"
 #include "workers/catalog/catalog_host.h"
@@ -415,6 +416,7 @@ static void open_store(struct worker *w)
 
     fill_store_conf(w, &conf);
     child_status(&w->child, "opening the store");
+    reserve_open(w->conf.node.data_dir, w->workers);
     worker_buffers_open(w);
     conf.write_buffer_bytes = w->buffers.shares[BUFFER_VNODES].limit_bytes;
     int rc = store_open(&w->store, &conf);

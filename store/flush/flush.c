@@ -7,7 +7,9 @@
 #include "base/cpu.h"
 #include "base/err.h"
 #include "store/fs/file.h"
+#include "store/fs/reserve.h"
 #include "store/fs/suspect.h"
+#include "store/lmdb/lmdb_holes.h"
 #include "store/row/index_row.h"
 
 #include <inttypes.h>
@@ -118,7 +120,7 @@ static int flush_objects(struct flush *f)
 {
     const struct wbuf *b = &f->v->frozen;
     uint32_t dead;
-    int err;
+    int err = 0;
 
     if (b->count == 0)
         return 0;
@@ -129,7 +131,11 @@ static int flush_objects(struct flush *f)
     cpu_give_way();
     wbuf_sort(b, f->sorted);
     dead = f->v->work.tight ? dead_first(f, b->count) : 0;
-    err = flush_entries(f, 0, dead);
+    if (dead > 0) {
+        reserve_begin_use();
+        err = flush_entries(f, 0, dead);
+        reserve_end_use();
+    }
     if (err == 0)
         err = flush_entries(f, dead, b->count);
     free(f->sorted);
@@ -259,6 +265,9 @@ static int end_job(struct flush *f, int status)
         err = flush_note_next_times(f);
     if (err == 0)
         err = flush_sync(f);
+    if (err == 0 && f->v->work.keep_bytes > 0 &&
+        lmdb_holes_punch(f->v->env, f->v->work.keep_bytes) == -ERR_CORRUPT)
+        err = -ERR_CORRUPT;
     return err != 0 ? err : status;
 }
 
@@ -296,6 +305,7 @@ void flush_work(struct vnode *v, const struct flush_conf *conf)
     v->work.flushed_records = f.records;
     v->work.flushed_bytes = f.bytes;
     v->work.file_bytes = lmdb_env_bytes(v->env);
+    reserve_fill(v->work.keys > 0 ? v->work.file_bytes * v->work.vnodes : 0);
     if (err != -ERR_CORRUPT) {
         vnode_measure(v, v->env);
         note_commits(v, conf);

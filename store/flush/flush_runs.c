@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "core/protocol.h"
+#include "store/fs/reserve.h"
 #include "store/vnode/vnode_file.h"
 
 enum {
@@ -90,10 +91,13 @@ int flush_reclaim(struct flush *f)
     const struct runs_options options = flush_runs_options(f);
     struct vnode_work *w = &f->v->work;
     struct runs_place place = {0};
+    uint64_t room = w->free_bytes - w->hole_bytes + w->spare_bytes + reserve_size();
     int rc = 0;
 
+    reserve_begin_use();
     while (rc == 0 && (int)place.table < RUNS_TABLES)
-        rc = runs_reclaim(f->v->env, &options, w->free_bytes + w->spare_bytes, &place);
+        rc = runs_reclaim(f->v->env, &options, room, &place);
+    reserve_end_use();
     w->reclaimed = rc <= 0;
     return rc < 0 ? rc : 0;
 }

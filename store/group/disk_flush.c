@@ -105,6 +105,15 @@ static bool continues_in_runs(const struct runs_view *runs, const struct disk_wa
            runs_hold(runs, LMDB_DATA, disk_node_key(disk_table_walk(&copy)));
 }
 
+/* A flush that starts over has no room for a second copy of what it has written. */
+static bool is_written(struct runs_view *runs, const struct disk_node *n)
+{
+    struct slice value;
+    int err = runs_get(runs, LMDB_DATA, disk_node_key(n), &value);
+
+    return n->exists ? err == 0 && slice_equal(value, disk_node_value(n)) : err == -ERR_NOTFOUND;
+}
+
 /* After 0 a transaction is open. */
 static int write_runs(const struct disk_tree *t, const struct disk_flush *f, struct disk_walk *walk)
 {
@@ -122,6 +131,8 @@ static int write_runs(const struct disk_tree *t, const struct disk_flush *f, str
 
         if (!runs_hold(runs, LMDB_DATA, key) || !runs_has_room(batch, LMDB_DATA, key))
             break;
+        if (f->retried && is_written(runs, n))
+            continue;
         if (n->exists)
             runs_put(batch, LMDB_DATA, key, disk_node_value(n));
         else
@@ -135,10 +146,13 @@ int disk_flush_step(const struct disk_tree *t, struct disk_flush *f)
     ASSERT(t->env != NULL && f->limits.step_bytes > 0);
     ASSERT(f->during.complete == f->after.complete &&
            f->during.applied.point.index <= f->after.applied.point.index);
+    /* The keys of one step must ascend. */
+    size_t later = f->tombstones > 0 ? f->next.left - f->tombstones : 0;
     struct disk_walk walk = f->next;
     struct runs_view *runs;
     int err = f->wrote_btree && f->limits.space == RUNS_SPACE_AMPLE ? convert_some(t, f) : 0;
 
+    walk.left -= later;
     f->wrote_btree = false;
     if (err != 0 || (err = lmdb_write_begin(t->env)) != 0)
         return err;
@@ -151,8 +165,11 @@ int disk_flush_step(const struct disk_tree *t, struct disk_flush *f)
         err = disk_btree_write(t, f->limits.step_bytes, &walk);
         f->wrote_btree = true;
     }
-    err = commit(t, f, err, disk_table_walk_ended(&walk));
-    if (err == 0)
-        f->next = walk;
-    return err;
+    err = commit(t, f, err, walk.left + later == 0);
+    if (err != 0)
+        return err;
+    f->tombstones = min_u64(f->tombstones, walk.left);
+    f->next = walk;
+    f->next.left += later;
+    return 0;
 }

@@ -23,7 +23,9 @@ struct disk_flush {
     struct disk_walk next;
     struct disk_progress during, after;
     struct disk_flush_limits limits;
-    bool wrote_btree; /* the last step, also of the flush before */
+    bool retried;      /* it has met a full disk, so its deletes go first */
+    size_t tombstones; /* that are left at the front of `next` for that reason */
+    bool wrote_btree;  /* the last step, also of the flush before */
 };
 
 struct runs_options disk_flush_runs_options(const struct disk_flush_limits *limits);

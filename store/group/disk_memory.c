@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/cpu.h"
+#include "base/err.h"
 #include "core/linearizable/group/group_fragment.h"
 
 enum {
@@ -14,6 +15,7 @@ enum {
     TXN_MIN = 1 << 20,  /* unless that is more than TXN_SHARE */
     SHARD_TXN_MIN = 256 << 10,
     ROW_COST = 256, /* a flush takes as long for a row as for so many of its bytes */
+    FULL_DISK_EXTRA = 16 << 20,
 };
 
 static uint64_t table_bytes(const struct disk_replica *r)
@@ -172,8 +174,12 @@ bool disk_replica_tables_full(const struct disk_replica *r, const struct disk_ro
     uint64_t budget = disk_memory_table_budget(r->store);
 
     ASSERT(rows == r->rows || rows == r->stage.rows);
-    return disk_rows_memory(rows) > floor_of(r, budget) &&
-           disk_memory_usage(r).tables + held_back(rows, budget) >= budget;
+    if (disk_rows_memory(rows) <= floor_of(r, budget))
+        return false;
+    /* This flush may end only after deletes that are not applied yet. */
+    if (rows == r->rows && rows->error == -ERR_DISKFULL)
+        return disk_memory_usage(r).tables >= budget + FULL_DISK_EXTRA;
+    return disk_memory_usage(r).tables + held_back(rows, budget) >= budget;
 }
 
 /* Must an entry wait for other replicas? The floors of all replicas are a bound only for entries that fit into them. And

@@ -8,6 +8,7 @@
 #include "core/linearizable/data/data_row.h"
 #include "core/linearizable/group/group_fragment.h"
 #include "core/linearizable/group/group_name.h"
+#include "store/fs/reserve.h"
 
 #include <inttypes.h>
 
@@ -20,6 +21,7 @@ enum {
     DELETE_RESERVE_MAX = 4 << 20,
     FLUSH_GROWTH = 3, /* bytes of file that one byte of a table may become */
     KEPT_SHARE = 8,   /* of the margin stays in the file as free pages, for the flush of deletes */
+    AMPLE_MARGINS = 6,
     TXN_FULL_MIN = 512 << 10, /* a transaction of a flush shrinks to this with the free space */
     WATCHED_BYTES = 8 << 20,  /* an idle replica of this size goes on measuring the free space */
     IDLE_FLUSH_ROWS = 256,    /* so many changed rows are worth a flush once the replica is idle */
@@ -72,6 +74,14 @@ static bool lacks_space(const struct disk_replica *r, uint64_t margin)
            free_bytes(r) + slack_bytes(r) < margin + FLUSH_GROWTH * disk_memory_usage(r).tables;
 }
 
+/* Writes are refused long before the last margin if the memory tables are large, and a shortage may end halfway through the
+ * flush of deletes. So the steps that cost clients nothing begin earlier than a shortage, and end later. */
+static bool returns_space(const struct disk_replica *r)
+{
+    return r->short_of_space || r->low_on_space ||
+           r->space.free_bytes < AMPLE_MARGINS * margin_bytes(r);
+}
+
 /* Can the log take an entry, and still have `reserve` bytes? */
 static bool log_has_room(const struct disk_replica *r, size_t data_bytes, uint64_t reserve)
 {
@@ -113,6 +123,7 @@ static void run_probe(struct disk_job *job)
     struct disk_replica *r = DISK_OWNER(job, struct disk_replica, probe.job);
 
     file_sync(r->log.sync.control_fd); /* a failure only leaves an older lower bound on disk */
+    reserve_fill(r->probe.data_bytes);
     disk_recover_measure(r, &r->probe.space);
 }
 
@@ -123,7 +134,8 @@ static void end_probe(struct disk_job *job)
     ASSERT(r->space.position <= r->probe.space.position &&
            r->probe.space.position <= r->log.synced);
     /* A range that was too large for a merge may fit now. */
-    r->rows->reclaimed &= r->probe.space.free_bytes <= r->space.free_bytes;
+    if (r->probe.space.free_bytes > r->space.free_bytes)
+        disk_rows_repeat_pass(&r->rows->reclaim);
     r->space = r->probe.space;
 }
 
@@ -149,6 +161,7 @@ static uint64_t advance_probe(struct disk_replica *r, uint64_t now_us)
     r->probe.at_us = now_us + PROBE_US;
     r->probe.space.position = r->log.synced;
     r->probe.space.file_bytes = disk_rows_disk_bytes(r->rows);
+    r->probe.data_bytes = r->rows->file_bytes + disk_log_file_bytes(&r->log);
     r->probe.job.run = run_probe;
     r->probe.job.done = end_probe;
     disk_jobs_start(r->store->jobs, DISK_LANE_BULK, &r->probe.job);
@@ -391,7 +404,7 @@ static uint64_t flush_due_us(const struct disk_replica *r)
         return DISK_NEVER;
     uint64_t age_us = s->conf.flush_age_ms * UINT64_C(1000);
 
-    if (r->short_of_space || r->flush_soon)
+    if (returns_space(r) || r->flush_soon)
         age_us = disk_min(age_us, SOON_US);
     return r->first_applied_us + (r->low_on_space ? 0 : age_us);
 }
@@ -553,9 +566,8 @@ static void advance_reclaim(struct disk_replica *r)
 {
     struct disk_rows *rows = r->rows;
 
-    if ((r->short_of_space || r->low_on_space) && rows->runs.garbage_bytes > 0 &&
-        (rows->reclaiming || !rows->reclaimed) && !rows->job.busy &&
-        (rows->error == 0 || rows->error == -ERR_DISKFULL))
+    if (returns_space(r) && rows->runs.garbage_bytes > 0 && rows->reclaim != DISK_PASS_DONE &&
+        !rows->job.busy && (rows->error == 0 || rows->error == -ERR_DISKFULL))
         disk_rows_reclaim(rows, flush_limits(r), free_bytes(r) + slack_bytes(r));
 }
 
@@ -565,8 +577,8 @@ static uint64_t advance_punch(struct disk_replica *r, uint64_t now_us)
     struct disk_rows *rows = r->rows;
     uint64_t keep = margin_bytes(r) / KEPT_SHARE;
 
-    if (!r->short_of_space || rows->punched || slack_bytes(r) <= 2 * keep || rows->job.busy ||
-        rows->compaction.running || r->damaged)
+    if (!returns_space(r) || rows->punch == DISK_PASS_DONE || slack_bytes(r) <= 2 * keep ||
+        rows->job.busy || rows->compaction.running || r->damaged)
         return DISK_NEVER;
     if (now_us < r->punch_us)
         return r->punch_us;

@@ -93,6 +93,7 @@ struct disk_replica {
     struct {
         struct disk_job job;
         struct disk_space space;
+        uint64_t data_bytes; /* of the rows and the log */
         uint64_t at_us;
     } probe;
 

@@ -7,7 +7,9 @@
 #include "base/hash.h"
 #include "core/linearizable/group/group_name.h"
 #include "store/fs/file.h"
+#include "store/fs/reserve.h"
 #include "store/fs/suspect.h"
+#include "store/lmdb/lmdb_holes.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -37,7 +39,7 @@ struct disk_rows *disk_rows_new(struct disk_jobs *jobs, struct group_store_stats
 static void measure_file(struct disk_rows *r, const struct disk_tree *tree)
 {
     r->work.reusable_bytes = lmdb_env_free_bytes(tree->env);
-    r->work.hole_bytes = disk_tree_holes(tree, r->work.reusable_bytes);
+    r->work.hole_bytes = lmdb_holes_bytes(tree->env, r->work.reusable_bytes);
     r->work.runs = runs_measure(tree->env);
 }
 
@@ -303,6 +305,49 @@ static void note_job(struct disk_rows *r, int err)
         r->retry_us = clock_mono_us() + RETRY_US;
 }
 
+/* The map can move only between jobs, while neither thread uses it. A relinked or converted row may be of any size. */
+static void make_room(struct disk_rows *r)
+{
+    lmdb_env_make_room(r->tree.env, r->file_bytes + DISK_FLUSH_GROWTH +
+                                        runs_policy_merge_bytes(r->file_bytes) + r->work.largest +
+                                        3 * (uint64_t)LIMIT_RAFT_ENTRY);
+}
+
+static void run_write(struct disk_job *job)
+{
+    struct disk_rows *r = rows_of(job);
+
+    suspect_working(SUSPECT_GROUP + job->group.number);
+    r->work.status = r->work.write(r);
+    if (r->work.tree.env != NULL && (r->work.status >= 0 || err_is_shortage(r->work.status)))
+        measure_file(r, &r->work.tree);
+    suspect_working(SUSPECT_NONE);
+}
+
+static void start_write(struct disk_rows *r, int (*write)(struct disk_rows *),
+                        void (*done)(struct disk_job *))
+{
+    ASSERT(!r->job.busy);
+    if (r->tree.env != NULL)
+        make_room(r);
+    r->work.write = write;
+    start(r, run_write, done);
+}
+
+void disk_rows_repeat_pass(enum disk_pass *pass)
+{
+    if (*pass == DISK_PASS_RUNNING)
+        *pass = DISK_PASS_OUTDATED;
+    else if (*pass == DISK_PASS_DONE)
+        *pass = DISK_PASS_DUE;
+}
+
+static void end_pass(enum disk_pass *pass)
+{
+    ASSERT(*pass == DISK_PASS_RUNNING || *pass == DISK_PASS_OUTDATED);
+    *pass = *pass == DISK_PASS_RUNNING ? DISK_PASS_DONE : DISK_PASS_DUE;
+}
+
 void disk_rows_freeze(struct disk_rows *r)
 {
     ASSERT(!r->flushing);
@@ -314,6 +359,8 @@ void disk_rows_freeze(struct disk_rows *r)
     r->largest = 0;
     if (r->applied.point.index > r->flushed.complete)
         r->flushed.complete = r->applied.point.index;
+    r->work.flush.retried = false;
+    r->work.flush.tombstones = 0;
     r->work.flush.during = r->flushed;
     r->work.flush.after = (struct disk_progress){r->applied, r->flushed.complete};
 }
@@ -334,35 +381,58 @@ bool disk_rows_thaw(struct disk_rows *r)
     return true;
 }
 
-static int write_frozen(struct disk_rows *r)
+static int create_file(struct disk_rows *r)
 {
-    int err = r->work.walk_memory != NULL
-                  ? 0
-                  : disk_table_begin_walk(&r->frozen, &r->work.flush.next, &r->work.walk_memory,
-                                          disk_jobs_steps(r->jobs));
+    return disk_tree_create(&r->work.tree, r->dir);
+}
 
-    if (err == 0)
-        err = disk_flush_step(&r->work.tree, &r->work.flush);
+static int write_nodes(struct disk_rows *r)
+{
+    int err = disk_flush_step(&r->work.tree, &r->work.flush);
     /* During the next job, the reader's snapshot would keep the pages of this one from being reused. */
     int released = err == -ERR_DISKFULL ? runs_release_pages(r->work.tree.env) : 0;
 
     return released != 0 ? released : err;
 }
 
-static void run_flush(struct disk_job *job)
+static int with_reserve(struct disk_rows *r, int (*write)(struct disk_rows *))
 {
-    struct disk_rows *r = rows_of(job);
-    struct disk_tree *tree = &r->work.tree;
+    reserve_begin_use();
+    int err = write(r);
 
-    suspect_working(SUSPECT_GROUP + job->group.number);
-    r->work.status = tree->env == NULL ? disk_tree_create(tree, r->dir) : write_frozen(r);
+    reserve_end_use();
+    return err;
+}
+
+static int write_step(struct disk_rows *r)
+{
+    struct disk_flush *f = &r->work.flush;
+    uint64_t bytes_left = r->frozen.row_bytes - f->next.passed_bytes;
+
+    if (r->work.disk_full && !f->retried) {
+        f->retried = true;
+        f->tombstones = disk_table_tombstones_first(&f->next, disk_jobs_steps(r->jobs));
+    }
+    /* The end of a flush frees the log for more deletes. But many new rows would only use the reserve up. */
+    if (f->retried && (f->tombstones > 0 || bytes_left <= reserve_size() / 2))
+        return with_reserve(r, write_nodes);
+    return write_nodes(r);
+}
+
+static int write_frozen(struct disk_rows *r)
+{
+    struct disk_tree *tree = &r->work.tree;
+    int err = 0;
+
+    if (tree->env == NULL)
+        return r->work.disk_full ? with_reserve(r, create_file) : create_file(r);
+    if (r->work.walk_memory == NULL)
+        err = disk_table_begin_walk(&r->frozen, &r->work.flush.next, &r->work.walk_memory,
+                                    disk_jobs_steps(r->jobs));
+    if (err == 0)
+        err = write_step(r);
     /* A damaged list of free pages makes LMDB ask for too much memory. */
-    if (r->work.status == -ERR_NOMEM && tree->env != NULL &&
-        lmdb_write_check(tree->env) == -ERR_CORRUPT)
-        r->work.status = -ERR_CORRUPT;
-    if (r->work.status == 0 || (r->work.status == -ERR_DISKFULL && tree->env != NULL))
-        measure_file(r, tree);
-    suspect_working(SUSPECT_NONE);
+    return err == -ERR_NOMEM && lmdb_write_check(tree->env) == -ERR_CORRUPT ? -ERR_CORRUPT : err;
 }
 
 static void end_flush(struct disk_job *job)
@@ -375,13 +445,15 @@ static void end_flush(struct disk_job *job)
     /* A step that fails may have committed some pages. */
     if (r->work.status == -ERR_DISKFULL && !created) {
         take_measures(r);
-        r->punched &= r->runs.runs == 0;
+        if (r->runs.runs > 0)
+            disk_rows_repeat_pass(&r->punch);
     }
     if (r->work.status != 0)
         return;
     r->tree = r->work.tree;
     take_measures(r);
-    r->punched = r->reclaimed = false;
+    disk_rows_repeat_pass(&r->punch);
+    disk_rows_repeat_pass(&r->reclaim);
     uint64_t written = created ? 0 : r->frozen.count - r->work.flush.next.left;
 
     ASSERT(r->frozen_written <= written && written <= r->frozen.count);
@@ -405,38 +477,23 @@ static void end_flush(struct disk_job *job)
     r->stats->flushes++;
 }
 
-/* The map can move only between jobs, while neither thread uses it. A relinked or converted row may be of any size. */
-static void make_room(struct disk_rows *r)
-{
-    lmdb_env_make_room(r->tree.env, r->file_bytes + DISK_FLUSH_GROWTH +
-                                        runs_policy_merge_bytes(r->file_bytes) + r->work.largest +
-                                        3 * (uint64_t)LIMIT_RAFT_ENTRY);
-}
-
 void disk_rows_flush(struct disk_rows *r, struct disk_flush_limits limits)
 {
     ASSERT(r->flushing && !r->job.busy);
     ASSERT(limits.step_bytes > 0 && limits.step_bytes <= DISK_FLUSH_STEP);
+    r->work.disk_full = r->error == -ERR_DISKFULL;
     /* Either may be the way out of a full disk: a merge frees pages, but needs more at first. */
-    if (r->error == -ERR_DISKFULL)
+    if (r->work.disk_full)
         limits.space =
             r->work.flush.limits.space == RUNS_SPACE_NONE ? RUNS_SPACE_SHORT : RUNS_SPACE_NONE;
     r->work.flush.limits = limits;
-    if (r->tree.env != NULL)
-        make_room(r);
     r->compacted_last = false;
-    start(r, run_flush, end_flush);
+    start_write(r, write_frozen, end_flush);
 }
 
-static void run_merge(struct disk_job *job)
+static int merge_costly(struct disk_rows *r)
 {
-    struct disk_rows *r = rows_of(job);
-
-    suspect_working(SUSPECT_GROUP + job->group.number);
-    r->work.status = runs_merge(r->work.tree.env, &r->work.merge, &r->work.costly, &(uint64_t){0});
-    if (r->work.status == 0 || err_is_shortage(r->work.status))
-        measure_file(r, &r->work.tree);
-    suspect_working(SUSPECT_NONE);
+    return runs_merge(r->work.tree.env, &r->work.merge, &r->work.costly, &(uint64_t){0});
 }
 
 static void end_merge(struct disk_job *job)
@@ -447,7 +504,7 @@ static void end_merge(struct disk_job *job)
         note_job(r, r->work.status);
     else
         take_measures(r);
-    r->punched = false;
+    disk_rows_repeat_pass(&r->punch);
 }
 
 void disk_rows_merge(struct disk_rows *r, struct disk_flush_limits limits)
@@ -456,20 +513,17 @@ void disk_rows_merge(struct disk_rows *r, struct disk_flush_limits limits)
     r->has_costly = false;
     r->work.costly = r->costly;
     r->work.merge = disk_flush_runs_options(&limits);
-    make_room(r);
-    start(r, run_merge, end_merge);
+    start_write(r, merge_costly, end_merge);
 }
 
-static void run_reclaim(struct disk_job *job)
+static int merge_garbage(struct disk_rows *r)
 {
-    struct disk_rows *r = rows_of(job);
+    reserve_begin_use();
+    int rc = runs_reclaim(r->work.tree.env, &r->work.merge, r->work.room + reserve_size(),
+                          &r->work.unreclaimed);
 
-    suspect_working(SUSPECT_GROUP + job->group.number);
-    r->work.status =
-        runs_reclaim(r->work.tree.env, &r->work.merge, r->work.room, &r->work.unreclaimed);
-    if (r->work.status >= 0 || err_is_shortage(r->work.status))
-        measure_file(r, &r->work.tree);
-    suspect_working(SUSPECT_NONE);
+    reserve_end_use();
+    return rc;
 }
 
 static void end_reclaim(struct disk_job *job)
@@ -477,22 +531,23 @@ static void end_reclaim(struct disk_job *job)
     struct disk_rows *r = rows_of(job);
 
     /* The freed pages may suffice for a range that this pass has skipped. */
-    r->reclaimed &= r->work.status <= 0;
-    r->reclaiming = (int)r->work.unreclaimed.table < RUNS_TABLES;
+    if (r->work.status > 0)
+        disk_rows_repeat_pass(&r->reclaim);
+    if ((int)r->work.unreclaimed.table == RUNS_TABLES)
+        end_pass(&r->reclaim);
     end_merge(job);
 }
 
 void disk_rows_reclaim(struct disk_rows *r, struct disk_flush_limits limits, uint64_t room)
 {
     ASSERT(!r->job.busy && r->tree.env != NULL);
-    if (!r->reclaiming) {
-        r->reclaiming = r->reclaimed = true;
+    if (r->reclaim == DISK_PASS_DUE) {
+        r->reclaim = DISK_PASS_RUNNING;
         r->work.unreclaimed = (struct runs_place){0};
     }
     r->work.merge = disk_flush_runs_options(&limits);
     r->work.room = room;
-    make_room(r);
-    start(r, run_reclaim, end_reclaim);
+    start_write(r, merge_garbage, end_reclaim);
 }
 
 static void run_read(struct disk_job *job)
@@ -567,15 +622,13 @@ void disk_rows_compact(struct disk_rows *r, const struct compaction_conf *conf,
     start(r, run_compact, end_compact);
 }
 
-static void run_punch(struct disk_job *job)
+static int punch_holes(struct disk_rows *r)
 {
-    struct disk_rows *r = rows_of(job);
+    reserve_begin_use();
+    int err = disk_tree_punch(&r->work.tree, r->work.keep_bytes, &r->work.punch_page);
 
-    suspect_working(SUSPECT_GROUP + job->group.number);
-    r->work.status = disk_tree_punch(&r->work.tree, r->work.keep_bytes, &r->work.punch_page);
-    if (r->work.status == 0)
-        measure_file(r, &r->work.tree);
-    suspect_working(SUSPECT_NONE);
+    reserve_end_use();
+    return err;
 }
 
 static void end_punch(struct disk_job *job)
@@ -587,15 +640,17 @@ static void end_punch(struct disk_job *job)
         return;
     }
     take_measures(r);
-    r->punched = r->work.punch_page == 0;
+    if (r->work.punch_page == 0)
+        end_pass(&r->punch);
 }
 
 void disk_rows_punch(struct disk_rows *r, uint64_t keep_bytes)
 {
     ASSERT(r->tree.env != NULL && !r->compaction.running);
-    make_room(r);
+    if (r->punch == DISK_PASS_DUE)
+        r->punch = DISK_PASS_RUNNING;
     r->work.keep_bytes = keep_bytes;
-    start(r, run_punch, end_punch);
+    start_write(r, punch_holes, end_punch);
 }
 
 static void run_delete(struct disk_job *job)

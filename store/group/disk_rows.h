@@ -20,6 +20,14 @@ struct disk_read {
     int status;
 };
 
+/* A pass over the file that frees space, in several jobs. */
+enum disk_pass {
+    DISK_PASS_DUE,
+    DISK_PASS_RUNNING,
+    DISK_PASS_OUTDATED, /* it runs, and another must follow because the file has changed */
+    DISK_PASS_DONE
+};
+
 struct disk_rows {
     struct disk_jobs *jobs;
     struct group_store_stats *stats;
@@ -35,9 +43,7 @@ struct disk_rows {
     uint64_t file_bytes, reusable_bytes;
     uint64_t hole_bytes; /* the part of the reusable ones that takes no disk space */
     struct runs_stats runs;
-    bool punched;    /* no flush has freed pages since disk_rows_punch() has ended */
-    bool reclaiming; /* a pass of disk_rows_reclaim() has begun and not ended */
-    bool reclaimed;  /* no job has changed the runs since the last pass began */
+    enum disk_pass punch, reclaim;
 
     /* The first error of a read or a job. A shortage is cleared by the next job that succeeds. */
     int error;
@@ -61,6 +67,8 @@ struct disk_rows {
     struct disk_job job;
     struct {
         struct disk_tree tree;
+        int (*write)(struct disk_rows *r); /* of a job that changes the file */
+        bool disk_full;                    /* the last step of a flush has found no room */
         struct disk_flush flush;
         void *walk_memory; /* NULL until a job of this flush has begun the walk */
         size_t largest;    /* the longest value of `frozen` */
@@ -115,8 +123,11 @@ void disk_rows_flush(struct disk_rows *r, struct disk_flush_limits limits);
 /* Start a job that merges the costly range. */
 void disk_rows_merge(struct disk_rows *r, struct disk_flush_limits limits);
 
-/* Start a job for runs_reclaim(). Call it until `reclaimed` is true and `reclaiming` is false. */
+/* Start a job for runs_reclaim(). Call it until the pass is done. */
 void disk_rows_reclaim(struct disk_rows *r, struct disk_flush_limits limits, uint64_t room);
+
+/* There may be more to free than the pass has seen. */
+void disk_rows_repeat_pass(enum disk_pass *pass);
 
 /* Give up a flush between its jobs. Its rows and the newer ones become the live table. False without memory. */
 bool disk_rows_thaw(struct disk_rows *r);
@@ -128,7 +139,7 @@ void disk_rows_read(struct disk_rows *r, struct disk_read *read);
 void disk_rows_compact(struct disk_rows *r, const struct compaction_conf *conf,
                        const char *data_dir);
 
-/* Start a job that turns free pages into holes, but for `keep_bytes` of them. Call it until `punched` is true. */
+/* Start a job that turns free pages into holes, but for `keep_bytes` of them. Call it until the pass is done. */
 void disk_rows_punch(struct disk_rows *r, uint64_t keep_bytes);
 
 /* Start a job that deletes the file. When it is no longer busy, the caller frees the rows. */

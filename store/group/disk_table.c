@@ -584,6 +584,19 @@ int disk_table_begin_walk(const struct disk_table *t, struct disk_walk *walk, vo
     return 0;
 }
 
+size_t disk_table_tombstones_first(struct disk_walk *walk, _Atomic uint64_t *steps)
+{
+    struct sorting sorting = {.steps = steps};
+
+    for (size_t i = 0; i < walk->left; i++)
+        walk->next[i].word = walk->next[i].node->exists;
+    size_t count = partition(&sorting, walk->next, walk->left, 1);
+
+    /* That has kept only the order of the front part. */
+    sort_nodes(&sorting, walk->next + count, walk->left - count, 0, false);
+    return count;
+}
+
 const struct disk_node *disk_table_walk(struct disk_walk *walk)
 {
     ASSERT(!disk_table_walk_ended(walk));

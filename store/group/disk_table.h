@@ -104,7 +104,7 @@ int disk_table_next(struct disk_table *t, struct group_overlay_cursor *c, struct
 
 /* A position in the order of all nodes, tombstones included. It may be copied. */
 struct disk_walk {
-    const struct disk_sorted *next;
+    struct disk_sorted *next;
     size_t left;
     uint64_t passed_bytes; /* of keys and values */
 };
@@ -113,6 +113,9 @@ struct disk_walk {
  * *steps rises during the sort. 0 or -ERR_NOMEM. */
 int disk_table_begin_walk(const struct disk_table *t, struct disk_walk *walk, void **memory,
                           _Atomic uint64_t *steps);
+
+/* Reorder the rest of a walk: first its tombstones, then the other nodes, both sorted. Returns the number of tombstones. */
+size_t disk_table_tombstones_first(struct disk_walk *walk, _Atomic uint64_t *steps);
 
 static inline bool disk_table_walk_ended(const struct disk_walk *walk)
 {

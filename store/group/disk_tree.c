@@ -13,7 +13,6 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
-#include <sys/stat.h>
 
 enum { VERSION_WITH_RUNS = 2, PROGRESS_HEAD = 24, ROW_OVERHEAD = 16, VERIFY_BYTES = 16 << 20 };
 
@@ -215,18 +214,6 @@ int disk_tree_punch(const struct disk_tree *t, uint64_t keep_bytes, uint64_t *pa
     if (err != -ERR_AGAIN)
         *page = 0;
     return err == -ERR_CORRUPT ? err : 0;
-}
-
-uint64_t disk_tree_holes(const struct disk_tree *t, uint64_t free_bytes)
-{
-    uint64_t all = lmdb_env_bytes(t->env);
-    struct stat st;
-
-    if (fstat(lmdb_env_fd(t->env), &st) != 0 || (uint64_t)st.st_blocks * 512 >= all)
-        return 0;
-    uint64_t holes = all - (uint64_t)st.st_blocks * 512;
-
-    return holes < free_bytes ? holes : free_bytes; /* the file system may also compress */
 }
 
 void disk_tree_path(char *out, const char *dir, uint64_t id)

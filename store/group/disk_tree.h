@@ -69,9 +69,6 @@ int disk_tree_put_progress(const struct disk_tree *t, const struct disk_progress
  * reader must have the newest snapshot or none. A file system without holes is no error. */
 int disk_tree_punch(const struct disk_tree *t, uint64_t keep_bytes, uint64_t *page);
 
-/* How many of the `free_bytes` in free pages take no disk space. */
-uint64_t disk_tree_holes(const struct disk_tree *t, uint64_t free_bytes);
-
 /* A pass over all rows, in steps that hold no transaction between them. All zero at the start. */
 struct disk_scan {
     struct run_key from;

@@ -11,6 +11,7 @@
 #include "store/fs/file.h"
 #include "store/fs/identity.h"
 #include "store/fs/starts.h"
+#include "store/lmdb/lmdb_holes.h"
 #include "store/row/merkle_leaf.h"
 
 #include <errno.h>
@@ -116,6 +117,7 @@ void vnode_measure(struct vnode *v, struct lmdb_env *env)
 {
     v->work.file_bytes = lmdb_env_bytes(env);
     v->work.free_bytes = lmdb_env_measure(env, &v->work.object_bytes);
+    v->work.hole_bytes = lmdb_holes_bytes(env, v->work.free_bytes);
     v->work.runs = runs_measure(env);
 }
 
@@ -130,6 +132,7 @@ void vnode_publish_numbers(struct vnode *v)
     v->next_tomb = w->next_tomb;
     v->file_bytes = w->file_bytes;
     v->free_bytes = w->free_bytes;
+    v->hole_bytes = w->hole_bytes;
     v->object_bytes = w->object_bytes - min_u64(w->object_bytes, w->runs.garbage_bytes);
     v->runs = w->runs;
     v->compaction.garbage_bytes = w->runs.garbage_bytes;
@@ -185,7 +188,7 @@ int vnode_replace(struct vnode *v, const struct vnode_conf *conf)
     w->leaves = leaves;
     w->keys = w->tombs = w->timed = w->next_expiry = w->next_tomb = 0;
     w->file_bytes = lmdb_env_bytes(v->env);
-    w->free_bytes = w->object_bytes = 0;
+    w->free_bytes = w->hole_bytes = w->object_bytes = 0;
     w->synced_commits = lmdb_env_commits(v->env);
     w->renewed = true;
     return 0;

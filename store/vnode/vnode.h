@@ -84,10 +84,11 @@ struct vnode_work {
     int err;      /* of the flush: 0 or -ERR_DISKFULL */
     bool renewed; /* the id changed */
     uint64_t now_ms;
-    uint8_t protocol; /* see store_set_protocol() */
-    uint32_t vnodes;  /* open in this store */
-    bool hurry;       /* the buffers of the store are filling up */
-    bool tight;       /* the last flush found no room */
+    uint8_t protocol;    /* see store_set_protocol() */
+    uint32_t vnodes;     /* open in this store */
+    bool hurry;          /* the buffers of the store are filling up */
+    bool tight;          /* the last flush found no room */
+    uint64_t keep_bytes; /* unless 0, the other free pages become holes */
     enum runs_space space;
     struct runs_place costly;
     uint64_t spare_bytes; /* by which the file may grow in order to free garbage */
@@ -98,6 +99,7 @@ struct vnode_work {
     uint64_t next_expiry; /* earliest in the environment, 0: none */
     uint64_t next_tomb;   /* oldest tombstone in the environment, 0: none */
     uint64_t keys, tombs, timed, file_bytes, free_bytes; /* timed: keys that expire */
+    uint64_t hole_bytes;
     uint64_t object_bytes;
     uint64_t purged;
     uint64_t preload_bytes; /* a larger file is not preloaded */
@@ -151,6 +153,8 @@ struct vnode {
     uint64_t root; /* sum of leaves */
     uint64_t keys, tombs, timed, file_bytes, next_expiry, next_tomb;
     uint64_t free_bytes;   /* of file_bytes, in pages that hold nothing */
+    uint64_t hole_bytes;   /* of free_bytes, which take no disk space */
+    uint64_t punch_us;     /* no job punches holes before this */
     uint64_t object_bytes; /* of file_bytes, in pages that hold objects */
     uint64_t late_ms;      /* wall time when something last came late; at first, of the opening */
     bool purge;            /* the horizon has been confirmed since */

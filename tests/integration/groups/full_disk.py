@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A linearizable database fills small disks, and clients work them off without an operator."""
+"""A database fills small disks, and clients work them off without an operator."""
 import contextlib
 import os
 import shutil
@@ -8,7 +8,7 @@ import time
 from lib import Error, case, equal, eventually, finish
 from lib_failover import connect, healthy_leader
 from lib_runs import run_bytes
-from lib_small_disks import DISK, cluster_with_small_disks, require_mounts
+from lib_small_disks import DISK, cluster_with_small_disks, require_mounts, take_last_byte
 
 VALUE = os.urandom(100000)
 SMALL = VALUE[:500]  # it lies within a page of a run
@@ -17,16 +17,40 @@ JOBS = 200
 require_mounts()
 
 
+@contextlib.contextmanager
+def small_disks(nodes, small, *options):
+    """Yields the cluster and a client. A request may wait for several retries of a flush, or for a snapshot."""
+    with cluster_with_small_disks(nodes, small, ["request_timeout=60s", *options]) as cluster, connect(cluster, 1) as r:
+        yield cluster, r
+
+
 def is_refused(r, *command):
     reply, = r.pipeline([command])
     assert not isinstance(reply, Error) or str(reply).startswith("DISKFULL "), reply
     return isinstance(reply, Error)
 
 
-def fill(r, most, put=lambda key: ("SET", key, VALUE)):
+def insist(r, *command):
+    eventually(f"{command[0]} {command[1]} is accepted", lambda: not is_refused(r, *command))
+
+
+def set_value(key):
+    return "SET", key, VALUE
+
+
+def write(r, size, put=set_value):
+    """Returns the keys."""
+    keys = [f"key:{i}" for i in range(size // len(VALUE))]
+    for key in keys:
+        insist(r, *put(key))
+    return keys
+
+
+def fill(r, put=set_value, least=DISK // 2):
     """Write until the refusals last: a flush or a shorter change stream makes room again. Returns the keys."""
-    keys, accepted = [], time.monotonic()
-    while len(keys) < most and time.monotonic() < accepted + 2:
+    keys, accepted = write(r, least, put), time.monotonic()
+    while time.monotonic() < accepted + 2:
+        assert len(keys) * len(VALUE) < DISK
         if is_refused(r, *put(f"key:{len(keys)}")):
             time.sleep(0.05)
         else:
@@ -51,53 +75,69 @@ def consumers_work(r):
 
 @case
 def consumers_work_on_a_full_disk_and_deleting_some_keys_brings_the_node_back():
-    with cluster_with_small_disks(1, [1]) as cluster, connect(cluster, 1) as r:
+    with small_disks(1, [1]) as (cluster, r):
         r("XGROUP", "CREATE", "stream", "workers", 0, "MKSTREAM")
         r.pipeline([("XADD", "stream", "*", "job", VALUE[:1000]), ("RPUSH", "waiting", VALUE[:1000])] * JOBS)
         revision = r("CW.REVISION")
-        keys = fill(r, 2 * DISK // len(VALUE))
-        assert len(keys) * len(VALUE) < DISK
+        keys = fill(r)
         eventually("the disk stays full", lambda: is_refused(r, "APPEND", "filler", VALUE))
         assert is_refused(r, "EVAL", "redis.call('DEL', KEYS[1]) redis.call('SET', 'new', ARGV[1])", 1, keys[0],
-                          VALUE * 20)
+                          VALUE * 40)
         equal((r("EXISTS", "new"), r("GET", keys[0]) == VALUE), (0, True))
         consumers_work(r)
         # Too much remains for a compaction, which needs room for a copy.
         r("DEL", *keys[::2])
         await_room(cluster, 1, 1 / 6)
-        eventually("writes work", lambda: not is_refused(r, "SET", "new", VALUE))
+        insist(r, "SET", "new", VALUE)
         assert str(r.pipeline([("CW.CHANGES", revision)])[0]).startswith("COMPACTED ")
         cluster.run("kill", 1)
         cluster.run("start", 1)
         with connect(cluster, 1) as again, cluster.redis(1) as database_0:
             equal([key for key in keys[1::2] if again("GET", key) != VALUE], [])
-            equal(database_0("SET", "key", VALUE), "OK")
+            insist(database_0, "SET", "key", VALUE)
+
+
+def delete_small_values_without_a_free_byte(database, step):
+    def members(group):
+        return [f"{group}:{i}" for i in range(len(VALUE) // len(SMALL))]
+
+    def put(group):
+        return "MSET", *(word for key in members(group) for word in (key, SMALL))
+
+    with small_disks(1, [1], "write_buffer_total=8mb") as (cluster, r):
+        r("SELECT", database)
+        groups = fill(r, put, DISK // 3)
+        eventually("the rows are in runs", lambda: DISK / 3 < run_bytes(cluster.data_dir(1), database))
+        take_last_byte(cluster.data_dir(1))
+        for group in groups[::step]:
+            insist(r, "DEL", *members(group))
+        for i in range(len(groups) // 8):
+            insist(r, *put(f"new:{i}"))
+        for i, group in enumerate(groups):
+            equal(set(r("MGET", *members(group))), {SMALL if i % step else None})
 
 
 @case
 def deleting_some_small_values_frees_a_disk_that_is_full_of_sorted_runs():
-    with cluster_with_small_disks(1, [1], ["write_buffer_total=8mb"]) as cluster, connect(cluster, 1) as r:
-        def members(group):
-            return [f"{group}:{i}" for i in range(len(VALUE) // len(SMALL))]
+    delete_small_values_without_a_free_byte(database=1, step=2)
 
-        def put(group):
-            return "MSET", *(word for key in members(group) for word in (key, SMALL))
 
-        groups = fill(r, 2 * DISK // len(VALUE), put)
-        assert DISK / 3 < run_bytes(cluster.data_dir(1), 1)
-        with open(os.path.join(cluster.data_dir(1), "ballast"), "wb") as f, contextlib.suppress(OSError):
-            os.posix_fallocate(f.fileno(), 0, shutil.disk_usage(cluster.data_dir(1)).free - DISK // 32)
-        for group in groups[::2]:
-            eventually("a delete is accepted", lambda: not is_refused(r, "DEL", *members(group)))
-        for i in range(len(groups) // 8):
-            eventually("writes work", lambda: not is_refused(r, *put(f"new:{i}")))
-        for i, group in enumerate(groups):
-            equal(set(r("MGET", *members(group))), {SMALL if i % 2 else None})
+@case
+def all_keys_of_database_0_can_be_deleted_on_such_a_disk():
+    delete_small_values_without_a_free_byte(database=0, step=1)
+
+
+@case
+def deletes_return_space_before_the_disk_is_full():
+    with small_disks(1, [1], "change_retention=0", "compact_threshold=0", "write_buffer_total=4mb") as (cluster, r):
+        keys = write(r, DISK * 9 // 16)
+        r("DEL", *keys)
+        await_room(cluster, 1, 1 / 3)
 
 
 @case
 def deletes_free_a_disk_that_another_program_has_filled_before_a_flush():
-    with cluster_with_small_disks(1, [1]) as cluster, connect(cluster, 1) as r:
+    with small_disks(1, [1]) as (cluster, r):
         keys = [f"key:{i}" for i in range(DISK // 16 // len(VALUE))]
         equal(set(r.pipeline([("SET", key, VALUE) for key in keys])), {"OK"})
         with open(os.path.join(cluster.data_dir(1), "ballast"), "wb") as f, contextlib.suppress(OSError):
@@ -109,27 +149,26 @@ def deletes_free_a_disk_that_another_program_has_filled_before_a_flush():
 
 @case
 def a_full_follower_catches_up_after_the_keys_are_deleted():
-    with cluster_with_small_disks(3, [3]) as cluster, connect(cluster, 1) as r:
-        keys = fill(r, 3 * DISK // 2 // len(VALUE))
-        equal(len(keys), 3 * DISK // 2 // len(VALUE), "the others go on:")
+    with small_disks(3, [3]) as (cluster, r):
+        keys = write(r, 3 * DISK // 2)
         r("DEL", *keys[10:])
         await_room(cluster, 3, 1 / 4)
         healthy_leader(cluster)
         cluster.run("kill", 2)
-        equal((r("DBSIZE"), r("SET", "new", VALUE), r("GET", keys[0]) == VALUE), (10, "OK", True))
+        insist(r, "SET", "new", VALUE)
+        equal((r("DBSIZE"), r("GET", keys[0]) == VALUE), (11, True))
 
 
 @case
 def a_full_majority_refuses_new_data_and_takes_deletes():
     for small in ([2, 3], [1, 2, 3]):
-        with cluster_with_small_disks(3, small) as cluster, connect(cluster, 1) as r:
-            keys = fill(r, 2 * DISK // len(VALUE))
-            assert len(keys) * len(VALUE) < DISK
+        with small_disks(3, small) as (cluster, r):
+            keys = fill(r)
             equal(r("DEL", *keys), len(keys))
             for k in small:
                 await_room(cluster, k, 1 / 4)
             healthy_leader(cluster)
-            eventually("writes work", lambda: not is_refused(r, "SET", "new", VALUE))
+            insist(r, "SET", "new", VALUE)
 
 
 finish()

@@ -22,6 +22,13 @@ def require_mounts() -> None:
         sys.exit(77)
 
 
+def take_last_byte(data_dir: str) -> None:
+    """Fill the disk as another program would."""
+    with open(os.path.join(data_dir, "ballast"), "ab", buffering=0) as f, contextlib.suppress(OSError):
+        while True:
+            f.write(bytes(1 << 20))
+
+
 @contextlib.contextmanager
 def cluster_with_small_disks(nodes: int, small: Sequence[int], options: Sequence[str] = (),
                              size: int = DISK) -> Iterator[Cluster]:

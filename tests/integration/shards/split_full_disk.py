@@ -1,12 +1,11 @@
 #!/usr/bin/env python3
 """Another program fills the disks during the copy of a split."""
 import contextlib
-import os
 import subprocess
 
 from lib import Error, case, eventually, finish
 from lib_failover import NODES
-from lib_small_disks import DISK, cluster_with_small_disks, require_mounts
+from lib_small_disks import DISK, cluster_with_small_disks, require_mounts, take_last_byte
 from lib_split import SLOW, Scene
 
 require_mounts()
@@ -24,10 +23,7 @@ def fill_during_the_copy(full: tuple[int, ...]) -> None:
         if len(full) > 1:  # a full majority refuses the clients' writes too
             s.check(1)
         for k in full:
-            with open(os.path.join(cluster.data_dir(k), "ballast"), "wb", buffering=0) as f:
-                with contextlib.suppress(OSError):
-                    while True:
-                        f.write(bytes(1 << 20))
+            take_last_byte(cluster.data_dir(k))
         reply = order.read_inner()
         assert isinstance(reply, Error) and str(reply).startswith("DISKFULL the split has stopped"), reply
         if len(full) == 1:
