@@ -18,10 +18,10 @@ def fill_during_the_copy(full: tuple[int, ...]) -> None:
     with (cluster_with_small_disks(len(NODES), NODES, ("databases=2", *SLOW), SIZE) as cluster,
           contextlib.closing(Scene(cluster, DATA_MIB)) as s):
         s.advance()
-        order = s.order(1, 2)
-        s.await_copy()
         if len(full) > 1:  # a full majority refuses the clients' writes too
             s.check(1)
+        order = s.order(1, 2)
+        s.await_copy()
         for k in full:
             take_last_byte(cluster.data_dir(k))
         reply = order.read_inner()
