@@ -1,4 +1,4 @@
-"""scripts/bench second-core: deep pipelines at the front port, two workers against one. README.md describes the method."""
+"""scripts/bench second-core: deep pipelines, two workers against one. README.md describes the method."""
 import contextlib
 import random
 import select

@@ -98,10 +98,11 @@ void read_share_answer(struct clients *c, uint64_t token, const struct coord_rep
     release(c, share);
 }
 
-static void start_read(struct clients *c, struct read_share *share, uint64_t index,
+static void start_read(struct clients *c, struct read_share *share, uint16_t index,
                        struct slice key, const struct position *position)
 {
-    uint64_t token = index << 32 | (FIRST_TOKEN + (uint32_t)(share - c->shares->slots));
+    uint64_t token =
+        index * (UINT64_C(1) << 32) + (FIRST_TOKEN + (uint32_t)(share - c->shares->slots));
     struct msg_GET get = {.key = key};
 
     memcpy(&get.position_low, position->b, sizeof get.position_low);
@@ -129,7 +130,7 @@ static void start_reads(struct clients *c, struct read_share *share, struct slic
     if (c->engine->prefetch_at != NULL)
         c->engine->prefetch_at(c->engine->arg, positions, count);
     for (uint32_t i = 0; i < count && share->room > 0; i++)
-        start_read(c, share, indexes[i], keys[i], &positions[i]);
+        start_read(c, share, (uint16_t)indexes[i], keys[i], &positions[i]);
 }
 
 void read_share_serve(struct clients *c, uint16_t worker, const struct msg_GET_BATCH *m)

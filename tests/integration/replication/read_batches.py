@@ -31,7 +31,8 @@ def batch_at_stopped_worker():
 
 with cluster.redis(1) as writer:
     for name in KEYS:
-        eventually("all primaries have the key", lambda: not isinstance(writer.pipeline([("CW.PUT", name, name, "PW", 3)])[0], Error))
+        eventually("all primaries have the key",
+                   lambda: not isinstance(writer.pipeline([("CW.PUT", name, name, "PW", 3)])[0], Error))
 
 
 @case
@@ -50,9 +51,10 @@ def a_pipeline_needs_fewer_messages_than_it_has_reads():
 @case
 def every_type_and_size_is_read_as_it_is_alone():
     with cluster.redis(1) as r:
-        r.pipeline([("HSET", "hash", "f", "v"), ("INCR", "counter"), ("SET", "large", "x" * 1000000), ("SET", "", "empty")])
-        reads = [("HGET", "hash", "f"), ("GET", "hash"), ("GET", "counter"), ("TYPE", "hash"), ("TTL", "counter"), ("GET", ""),
-                 ("GET", "none"), ("GETRANGE", KEYS[0], 1, 2), ("HGETALL", "hash")]
+        r.pipeline([("HSET", "hash", "f", "v"), ("INCR", "counter"), ("SET", "large", "x" * 1000000),
+                    ("SET", "", "empty")])
+        reads = [("HGET", "hash", "f"), ("GET", "hash"), ("GET", "counter"), ("TYPE", "hash"), ("TTL", "counter"),
+                 ("GET", ""), ("GET", "none"), ("GETRANGE", KEYS[0], 1, 2), ("HGETALL", "hash")]
     for odd in (("GET", "none"), ("GET", "large"), ("GET", "a", "b"), ("CW.GET", "none", "R", 1), ("GET", "k" * 65536)):
         with cluster.redis(1) as r:
             commands = 5 * reads + [odd] + reads
