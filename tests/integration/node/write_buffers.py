@@ -39,7 +39,6 @@ def each_engine_counts_its_own_bytes():
         fields = f"{log}_written_bytes", f"{prefix}flushed_bytes", f"{prefix}file_written_bytes"
         assert all(info(field) < given / 4 for field in fields)
         write(database)
-        cluster.clockwise(1, "compact")
         eventually("the counters include the flush", lambda fields=fields: min(map(info, fields)) >= given)
         logged, flushed, written = map(info, fields)
         # The change stream of a linearizable database holds each value once more.
