@@ -9,8 +9,7 @@
 
 enum {
     MAPPED_BYTES = 2 << 20,
-    HEAP_TOP_BYTES =
-        16 << 20, /* stay with the allocator, so that a busy heap does not shrink and grow */
+    HEAP_TOP_BYTES = 16 << 20, /* are kept, so that a busy heap does not shrink and grow */
     TRIM_BUSY_BYTES = 16 << 20,
     TRIM_IDLE_BYTES = 1 << 20,
     LONG_TRIM_BYTES = 128 << 20,
