@@ -163,15 +163,17 @@ static void look_at_self(struct gossipd *g)
         c->drained_us = 0;
         return;
     }
-    bool drained = c->drained_us != 0 && now > c->drained_us + DRAINED_US;
+    /* Each suspicion makes a new view. If that restarted the wait, one flapping member would keep this node running. */
+    bool follow = gossipd_workers_follow(g);
+    bool drained = follow && c->drained_us != 0 && now > c->drained_us + DRAINED_US;
 
     if (c->awaited_us != 0 && now < c->awaited_us + SPREAD_US)
         return;
     if (r->going[self] == MEMBER_GONE && (!c->replaced_alive || drained))
         gossipd_refuse_id(g, "was removed from the ring by an administrator");
-    if (!gossipd_workers_follow(g) || !gossipd_still_held(g, &held) || held.hints + held.vnodes > 0)
+    if (!gossipd_still_held(g, &held) || held.hints + held.vnodes > 0)
         c->drained_us = 0;
-    else if (c->drained_us == 0)
+    else if (follow && c->drained_us == 0)
         c->drained_us = now;
     else if (drained)
         gossipd_leave(g);

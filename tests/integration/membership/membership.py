@@ -4,7 +4,9 @@ that leave, are removed, or do not belong. With as many members as replicas anot
 and a member of little weight among fewer replicas owns nothing: what is tested here does not wait for
 data to be copied."""
 import os
+import signal
 import subprocess
+import time
 
 from lib import BUILD, Cluster, Error, alive, case, equal, eventually, finish, free_port, kill
 
@@ -172,6 +174,21 @@ def what_is_staged_at_one_node_is_planned_and_committed_at_another():
     equal(status(4)["last_change"], ["join node4"])
 
 
+def flap(k):
+    """Make the node a suspect for a moment, which gives every node a new ring view."""
+    def is_alive():
+        return any((m["name"], m["state"]) == (f"node{k}", "alive") for m in cluster.dump(1, "ring")["ring"]["members"])
+
+    gossipd = cluster.children(k)["gossipd"]
+    kill(gossipd, signal.SIGSTOP)
+    try:
+        eventually(f"node {k} is suspected", lambda: not is_alive())
+    finally:
+        kill(gossipd, signal.SIGCONT)
+    eventually(f"node {k} is back", is_alive)
+    time.sleep(1.5)
+
+
 @case
 def a_node_that_leaves_ends_by_itself_and_its_id_is_spent():
     cluster.run("stop", 4)
@@ -180,11 +197,12 @@ def a_node_that_leaves_ends_by_itself_and_its_id_is_spent():
     equal(cluster.clockwise(4, "leave")[0], 0)
     equal(status(4)["staged"], ["leave node4"])
     commit(4)
+    eventually("it exits although a member flaps", lambda: child.poll() is not None or flap(3))
     text = child.communicate(timeout=60)[0]
     equal(child.returncode, 0, text[-2000:])
     assert "has left the ring" in text
     assert not [line for line in text.splitlines() if "error" in line and "exited with" in line], text[-2000:]
-    equal(member("node4")["state"], "left")
+    eventually("node 1 knows that it has left", lambda: member("node4")["state"] == "left")
     again = supervise(4)
     text = again.communicate(timeout=60)[0]
     equal(again.returncode, 78)
