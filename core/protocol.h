@@ -73,6 +73,10 @@
 #define PROTOCOL_SHARED_MAXMEMORY 7
 /* The first version in which a shard filters and sizes the rows that a transaction reads. */
 #define PROTOCOL_BOUNDED_READS 7
+/* The first version in which a request waits for a lock outside its session. */
+#define PROTOCOL_DEFERRAL 7
+/* The first version in which a shard installs a large intent in several steps. */
+#define PROTOCOL_STAGING 7
 /* The first version with state that belongs to the whole cluster, such as loaded scripts. */
 #define PROTOCOL_CATALOG 7
 /* The first version in which a worker tells the leader how long its unsent requests have waited. */

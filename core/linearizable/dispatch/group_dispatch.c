@@ -34,6 +34,7 @@ static const struct group_hooks hooks = {
     .gate = {.admit = shard_lead_admit,
              .settle = shard_lead_settle,
              .cancel = shard_locks_end_wait,
+             .retried = shard_locks_leave,
              .sweep = shard_lead_sweep},
     .router = {.map_changed = shard_reroute_on_map_changed,
                .request_ending = shard_reroute_on_request_ending,

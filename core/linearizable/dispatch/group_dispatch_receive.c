@@ -83,7 +83,7 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
         shard_participant_on_alive(r, from, &m.u.ALIVE);
         return 0;
     case GROUP_MSG_WAKE:
-        shard_txn_on_wake(s, &m.u.WAKE);
+        shard_on_wake(s, &m.u.WAKE);
         return 0;
     case GROUP_MSG_BOOTSTRAP:
         shard_bootstrap_on_request(r, from, &m.u.BOOTSTRAP);

@@ -36,6 +36,7 @@ struct group_batch {
     /* Its current request. */
     uint64_t number;
     uint8_t flags;
+    struct group_label label;
     struct group_cold cold;
     struct slice unnoted; /* changes in lead->effects that the waiters have not seen */
     size_t piece_total;   /* not 0: its reply has this many bytes, and is handled in pieces */
@@ -47,9 +48,10 @@ struct group_batch {
     const struct group_change *savepoint;
     struct data_shared_state shared_before;
     size_t messages_before, changes_before, accesses_before;
-    bool in_request;     /* it executes the current request */
-    bool rewrote;        /* some rows have outgrown their effects */
-    uint64_t trial_work; /* not 0: it fails as `too_long` after this much more work */
+    bool in_request;                   /* it executes the current request */
+    const struct group_waiter *waiter; /* not NULL: it executes this one's command again */
+    bool rewrote;                      /* some rows have outgrown their effects */
+    uint64_t trial_work;               /* not 0: it fails as `too_long` after this much more work */
     bool too_long;
     uint32_t stops_left; /* not 0: it fails at this many more results DATA_DELETED */
     /* The gate's notes on the transaction. This folder only clears them. */
@@ -129,6 +131,8 @@ int group_execute_reserve(struct group_batch *b, int rc);
 void group_execute_reply(struct group_batch *b, int rc);
 /* Undo the request instead. Its worker routes it again, and takes back its connection's later requests. */
 void group_execute_reroute(struct group_batch *b);
+/* Undo it, and defer it (group_defer.h). Its label has a client. */
+void group_execute_defer(struct group_batch *b);
 /* Is a part of the request's undo, of its changes for the waiters, or of its reply left for later turns? */
 bool group_execute_has_rest(const struct group_batch *b);
 /* Do a slice of that. */

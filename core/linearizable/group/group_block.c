@@ -424,8 +424,12 @@ static bool serve_waiter(struct group_batch *b, struct group_waiter *waiter,
     ASSERT(queue->ready && waiter->session->waiter_count > 0);
     b->set->host.event(b->set->host.context, b->replica->group, GROUP_EVENT_RETRIED);
     group_txn_begin(b);
+    b->waiter = waiter;
     enum group_retry result = watches ? group_watch_retry(b, waiter) : retry(b, waiter, key->id);
 
+    if (l->data.guarded && result != GROUP_RETRY_LOCKED)
+        b->set->hooks.gate.retried(b);
+    b->waiter = NULL;
     if (l->reply.failed)
         group_note_error(b, -ERR_NOMEM);
     l->reply.failed = false;

@@ -10,6 +10,8 @@
  * A cancel turns an unanswered BLOCK into a CANCEL under the same request number. A leader that has logged the BLOCK
  * repeats its answer. Any other leader finds no row, so the command takes nothing.
  *
+ * A step that the leader has deferred (group_defer.h) has had no effect, and is submitted again.
+ *
  * A watcher (GROUP_WATCHES) has no row. Each of its steps executes the read again, and it needs no RELEASE. */
 #include "core/linearizable/group/group_impl.h"
 
@@ -23,10 +25,14 @@ struct group_blocked_client {
     struct group_blocked_client *next; /* among those that are due or free */
     enum group_step step;              /* of its last request */
     bool used;
-    bool busy;      /* it is due, or its request has no answer yet */
+    bool busy;      /* it is due or deferred, or its request has no answer yet */
     bool cancelled; /* by the host, */
     bool rerouted;  /* or because the database has more shards */
     bool ended;     /* the host has the outcome */
+
+    uint64_t age_ms; /* not 0: its last step was deferred */
+    bool deferred;   /* it waits for WAKE */
+    bool unlocked;   /* a WAKE may have passed the answer to its last step */
 
     bool watches;
     uint8_t flags;
@@ -158,6 +164,44 @@ static void schedule(struct group_set *s, struct group_blocked_clients *all,
     group_forwarder_wake(s, w->forwarder);
 }
 
+static void end_deferral(struct group_set *s, struct group_blocked_client *w)
+{
+    if (w->deferred)
+        schedule(s, &w->forwarder->blocked, w, 0);
+    w->deferred = false;
+}
+
+void group_blocked_client_on_unlocked(struct group_set *s, struct group_forwarder *f, size_t slot)
+{
+    if (slot >= slot_count(&f->blocked))
+        return;
+    slot_at(&f->blocked, slot)->unlocked = true;
+    end_deferral(s, slot_at(&f->blocked, slot));
+}
+
+static void on_deferred(struct group_set *s, struct group_blocked_clients *all,
+                        struct group_blocked_client *w, uint64_t time_ms)
+{
+    if (w->age_ms == 0)
+        w->age_ms = group_max(time_ms, 1);
+    if (all->retry_ms == 0)
+        all->retry_ms = s->now_ms + group_retry_ms(s);
+    w->deferred = true;
+    /* Only a watcher's CANCEL needs the lock. */
+    if (w->unlocked || (w->cancelled && !w->watches))
+        end_deferral(s, w);
+}
+
+/* Otherwise a client that has closed during a failover would take an element at the next leader. */
+static void cancel_block(const struct group_blocked_client *w)
+{
+    uint8_t *block = group_forwarder_request(w->forwarder, w->block);
+
+    ASSERT(block == NULL || w->busy);
+    if (block != NULL && !w->watches && !GROUP_BUG(CANCELLED_BLOCK_RESENT))
+        block[0] = GROUP_STEP_CANCEL;
+}
+
 void group_blocked_client_cancel(struct group_set *s, struct group_forwarder *f, uint64_t waiter)
 {
     struct group_blocked_clients *all = &f->blocked;
@@ -165,12 +209,8 @@ void group_blocked_client_cancel(struct group_set *s, struct group_forwarder *f,
 
     if (w == NULL || w->ended)
         return;
-    uint8_t *block = group_forwarder_request(f, w->block);
-
-    ASSERT(block == NULL || w->busy);
-    /* Otherwise a client that has closed during a failover would take an element at the next leader. */
-    if (block != NULL && !w->watches && !GROUP_BUG(CANCELLED_BLOCK_RESENT))
-        block[0] = GROUP_STEP_CANCEL;
+    cancel_block(w);
+    end_deferral(s, w);
     w->cancelled = true;
     w->rerouted = false;
     if (!w->busy)
@@ -341,6 +381,11 @@ void group_blocked_client_on_answer(struct group_set *s, struct group_forwarder 
 
     ASSERT(w != NULL && w->busy);
     ASSERT(status < 0 || outcome.len > 0);
+    if (status == -ERR_LOCKED) {
+        on_deferred(s, &f->blocked, w, load_le64(outcome.data));
+        return;
+    }
+    w->age_ms = 0;
     bool is_gone = status == 0 && outcome.data[0] == GROUP_OUTCOME_GONE;
 
     /* A leader says so unasked if the command's keys have moved. */
@@ -365,7 +410,32 @@ void group_blocked_client_on_answer(struct group_set *s, struct group_forwarder 
     }
 }
 
-uint64_t group_blocked_client_turn(struct group_set *s, struct group_forwarder *f)
+static int submit_next(struct group_set *s, struct group_blocked_client *w)
+{
+    struct group_pipeline pipeline = {0};
+    bool blocks = w->step == GROUP_STEP_BLOCK && w->age_ms != 0 && !w->ended;
+
+    w->step = blocks         ? GROUP_STEP_BLOCK
+              : w->ended     ? GROUP_STEP_RELEASE
+              : w->cancelled ? GROUP_STEP_CANCEL
+                             : GROUP_STEP_RESUME;
+    int rc = blocks ? submit(s, &pipeline, w, w->flags, group_bytes(&w->request))
+                    : submit(s, &pipeline, w,
+                             w->step == GROUP_STEP_RESUME ? 0 : GROUP_WRITE | GROUP_FREES,
+                             slice_of(NULL, 0));
+
+    if (rc != 0)
+        return rc;
+    group_forwarder_set_age(w->forwarder, w->age_ms);
+    w->unlocked = false;
+    if (blocks)
+        w->block = pipeline.last;
+    if (blocks && w->cancelled)
+        cancel_block(w);
+    return 0;
+}
+
+static uint64_t submit_due(struct group_set *s, struct group_forwarder *f)
 {
     struct group_blocked_clients *all = &f->blocked;
 
@@ -381,14 +451,21 @@ uint64_t group_blocked_client_turn(struct group_set *s, struct group_forwarder *
             free_slot(all, w);
             continue;
         }
-        w->step = w->ended       ? GROUP_STEP_RELEASE
-                  : w->cancelled ? GROUP_STEP_CANCEL
-                                 : GROUP_STEP_RESUME;
-        if (submit(s, &(struct group_pipeline){0}, w,
-                   w->step == GROUP_STEP_RESUME ? 0 : GROUP_WRITE | GROUP_FREES,
-                   slice_of(NULL, 0)) != 0)
+        if (submit_next(s, w) != 0)
             return s->now_ms + group_retry_ms(s);
         all->first_due = w->next;
     }
     return GROUP_NEVER;
+}
+
+uint64_t group_blocked_client_turn(struct group_set *s, struct group_forwarder *f)
+{
+    struct group_blocked_clients *all = &f->blocked;
+
+    if (all->retry_ms != 0 && s->now_ms >= all->retry_ms) {
+        all->retry_ms = 0;
+        for (size_t slot = 0; slot < slot_count(all); slot++)
+            end_deferral(s, slot_at(all, slot));
+    }
+    return group_min(submit_due(s, f), all->retry_ms != 0 ? all->retry_ms : GROUP_NEVER);
 }

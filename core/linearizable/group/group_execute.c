@@ -29,16 +29,33 @@ static void halt(struct group_batch *b)
         b->answers->session->halted = b->answers->ends_attempt = true;
 }
 
+/* The worker will submit the request again, so a later attempt must get the same outcome. */
+static void return_request(struct group_batch *b, struct group_item outcome)
+{
+    group_txn_add_item(b, &b->answers->replies, outcome);
+    if (b->flags & (GROUP_WRITE | GROUP_KEEP) && b->number > b->dedup.done && b->error == 0) {
+        b->logged += 1 + 2 * VARINT_MAX + outcome.bytes.len;
+        group_note_error(b, group_dedup_add(&b->dedup, &b->lead->run, b->number, outcome));
+    }
+}
+
 void group_execute_reroute(struct group_batch *b)
 {
-    const struct group_item outcome = {.tag = ERR_REROUTE};
-
     ASSERT(!(b->flags & GROUP_BLOCKS));
     group_txn_undo(b, true);
-    group_txn_add_item(b, &b->answers->replies, outcome);
-    if (b->flags & (GROUP_WRITE | GROUP_KEEP) && b->number > b->dedup.done && b->error == 0)
-        group_note_error(b, group_dedup_add(&b->dedup, &b->lead->run, b->number, outcome));
+    return_request(b, (struct group_item){.tag = ERR_REROUTE});
     halt(b);
+}
+
+void group_execute_defer(struct group_batch *b)
+{
+    uint8_t time[GROUP_DEFERRAL_BYTES];
+
+    ASSERT(b->label.client != 0 && !b->consumed);
+    group_txn_undo(b, true);
+    store_le64(time, b->time_ms);
+    return_request(b, (struct group_item){ERR_LOCKED, slice_of(time, sizeof time)});
+    group_defer_mark(&b->answers->session->deferrals, b->number);
 }
 
 /* Even a write without effects is logged, or a failed SET NX could succeed when it is repeated. */
@@ -245,6 +262,8 @@ static bool answer_again(struct group_batch *b, struct group_session *session)
     group_txn_add_item(b, &b->answers->replies, outcome);
     if (outcome.tag == ERR_REROUTE)
         halt(b);
+    if (outcome.tag == ERR_LOCKED && !GROUP_BUG(SHARD_DEFERRAL_NOT_REPEATED))
+        group_defer_mark(&session->deferrals, number);
     return true;
 }
 
@@ -258,6 +277,9 @@ bool group_execute(struct group_batch *b, struct group_item *request, bool answe
     b->number = session->first++;
     b->flags = request->tag;
     b->consumed = b->locked = false;
+    b->label = buf_len(&session->deferrals.labels) > 0
+                   ? group_defer_begin(&session->deferrals, b->number)
+                   : (struct group_label){0};
     if (b->lead->sample_in != 0) {
         b->lead->sample_in -= group_min(b->lead->sample_in, weight_of(b, request->bytes));
         if (b->lead->sample_in == 0)
@@ -273,6 +295,12 @@ bool group_execute(struct group_batch *b, struct group_item *request, bool answe
         return true;
     group_txn_begin(b);
     b->in_request = true;
+    if (b->label.client != 0 && group_defer_is_marked(&session->deferrals, b->number)) {
+        if ((b->flags & (GROUP_WRITE | GROUP_SCRIPT | GROUP_BLOCKS)) == GROUP_WRITE)
+            group_leases_on_failed(b->replica, request->bytes);
+        group_execute_defer(b);
+        return true;
+    }
     if (group_is_tracked(b->flags) && group_track_begin(b, session, request->bytes)) {
         group_execute_end(b, 0);
         return true;

@@ -324,6 +324,34 @@ void group_forwarder_withdraw(struct group_forwarder *f, uint64_t number)
     *group_forwarder_request(f, number) = 0;
 }
 
+/* The request must run at its turn, because an early reply would leave its place in the lock's queue behind. */
+void group_forwarder_set_age(struct group_forwarder *f, uint64_t age_ms)
+{
+    ASSERT(f->fresh < f->end);
+    if (age_ms == 0 || GROUP_BUG(SHARD_DEFERRED_LOSES_AGE))
+        return;
+    pending_at(f, f->end - 1)->age_ms = age_ms;
+    buf_head(&f->items)[position_of(f, f->end - 1)] &= (uint8_t) ~(GROUP_FIRST | GROUP_NEXT);
+}
+
+static struct group_label label_of(const struct group_forwarder *f, uint64_t number)
+{
+    const struct group_pending *p = pending_at(f, number);
+
+    if (buf_head(&f->items)[p->offset - f->items_offset] & GROUP_BLOCKS)
+        return (struct group_label){GROUP_BLOCKED_CLIENT | p->token % LIMIT_GROUP_WAITERS, 0,
+                                    p->age_ms};
+    if (p->answered)
+        return (struct group_label){0};
+    return (struct group_label){p->pipeline_id, is_answered(f, number - p->behind) ? 0 : p->behind,
+                                p->age_ms};
+}
+
+static bool may_be_deferred(const struct group_forwarder *f, uint64_t number)
+{
+    return f->has_labels && (is_answered(f, number) || label_of(f, number).client != 0);
+}
+
 bool group_forwarder_is_answered(const struct group_forwarder *f, uint64_t number)
 {
     return is_answered(f, number);
@@ -351,7 +379,7 @@ void group_forwarder_reply(struct group_set *s, const struct group_forwarder *f,
 static void finish(struct group_set *s, struct group_forwarder *f, int status, struct slice reply)
 {
     if (pending_at(f, f->floor)->pipeline_id != 0 || (status == -ERR_REROUTE && !f->is_control))
-        s->hooks.router.request_ending(s, f, f->floor, status);
+        s->hooks.router.request_ending(s, f, f->floor, status, reply);
     uint64_t token = pending_at(f, f->floor)->token;
     bool answered = is_answered(f, f->floor);
     size_t len = position_of(f, f->floor + 1);
@@ -412,6 +440,8 @@ static bool outcome_valid(struct group_item reply)
 {
     if (reply.tag == 0)
         return reply.bytes.len > 0;
+    if (reply.tag == ERR_LOCKED)
+        return reply.bytes.len == GROUP_DEFERRAL_BYTES;
     return reply.tag == ERR_UNKNOWN || reply.tag == ERR_DISKFULL || reply.tag == ERR_NOMEM ||
            reply.tag == ERR_COLD || reply.tag == ERR_REROUTE;
 }
@@ -439,7 +469,8 @@ int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER
                            (struct ring_shards){.bits = m->shard_bits, .ordered = m->ordered});
     note_commit(s, f, m->commit);
     for (uint64_t number = m->first; group_msg_take_item(&rest, &reply); number++) {
-        if (number >= f->fresh || !outcome_valid(reply))
+        if (number >= f->fresh || !outcome_valid(reply) ||
+            (reply.tag == ERR_LOCKED && !may_be_deferred(f, number)))
             return -ERR_FORMAT;
         if (number < f->floor)
             continue;
@@ -515,7 +546,7 @@ int group_forwarder_on_early(struct group_set *s, const struct group_msg_EARLY *
             buf_head(&f->items)[position_of(f, number)] & (GROUP_WRITE | GROUP_BLOCKS))
             return -ERR_FORMAT;
         if (pending_at(f, number)->pipeline_id != 0)
-            s->hooks.router.request_ending(s, f, number, 0);
+            s->hooks.router.request_ending(s, f, number, 0, reply.bytes);
         pending_at(f, number)->answered = true;
         s->host.reply(s->host.context, pending_at(f, number)->token, 0, reply.bytes);
     }
@@ -600,6 +631,8 @@ static uint32_t backlog_ms(const struct group_set *s, const struct group_forward
 {
     uint64_t since_ms = f->backlog_since_ms != 0 ? f->backlog_since_ms : GROUP_NEVER;
 
+    if (f->deferred_since_ms != 0)
+        since_ms = group_min(since_ms, f->deferred_since_ms);
     if (unsent < f->end && !f->is_control && group_shard(f->group) == 0) {
         uint64_t own_ms = pending_at(f, unsent)->deadline_ms;
 
@@ -608,6 +641,26 @@ static uint32_t backlog_ms(const struct group_set *s, const struct group_forward
     if (since_ms == GROUP_NEVER || s->protocol < PROTOCOL_BACKLOG)
         return 0;
     return (uint32_t)group_min(s->now_ms - group_min(since_ms, s->now_ms) + 1, UINT32_MAX);
+}
+
+/* Returns false without memory. A session that has had labels keeps them, because any leader may repeat a logged deferral. */
+static bool add_labels(struct group_set *s, struct group_forwarder *f, uint64_t end,
+                       struct slice *out)
+{
+    size_t len = (end - f->unsent) * GROUP_LABEL_BYTES;
+
+    f->has_labels |= s->open_bits[group_database(f->group)] != 0 && !f->is_control &&
+                     s->protocol >= PROTOCOL_DEFERRAL && !GROUP_BUG(SHARD_LOCK_STOPS_SESSION);
+    if (!f->has_labels || len == 0)
+        return true;
+    uint8_t *to = buf_reserve(&s->labels, len);
+
+    if (to == NULL)
+        return false;
+    *out = slice_of(to, len);
+    for (uint64_t number = f->unsent; number < end; number++, to += GROUP_LABEL_BYTES)
+        group_defer_store_label(label_of(f, number), to);
+    return true;
 }
 
 /* Send the requests from f->unsent up to `end`. */
@@ -642,8 +695,11 @@ static void forward(struct group_set *s, struct group_forwarder *f, uint64_t end
     if (f->unsent == f->floor)
         f->probe_due_ms = s->now_ms + 2 * (uint64_t)group_retry_ms(s);
     f->backlog_due_ms = m.u.FORWARD.backlog_ms != 0 ? s->now_ms + group_retry_ms(s) : 0;
+    bool complete = add_labels(s, f, end, &m.u.FORWARD.labels);
+
     f->unsent = end;
-    group_link_send(s, f->peer, f->group, &m);
+    if (complete) /* otherwise it counts as lost */
+        group_link_send(s, f->peer, f->group, &m);
 }
 
 static size_t item_bytes(const struct group_forwarder *f, uint64_t number)
@@ -777,7 +833,9 @@ uint64_t group_forwarder_turn(struct group_set *s, struct group_forwarder *f)
     }
     if (f->restart && knows_leader(f))
         start_attempt(s, f);
-    uint64_t due_ms = f->blocked.first_due != NULL ? group_blocked_client_turn(s, f) : GROUP_NEVER;
+    uint64_t due_ms = f->blocked.first_due != NULL || f->blocked.retry_ms != 0
+                          ? group_blocked_client_turn(s, f)
+                          : GROUP_NEVER;
 
     if (f->tracking.mode != GROUP_TRACK_OFF)
         due_ms = group_min(due_ms, group_track_turn(s, f->group));

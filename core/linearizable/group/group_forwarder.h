@@ -3,6 +3,7 @@
 #define CLOCKWISE_CORE_GROUP_GROUP_FORWARDER_H
 
 #include "base/check.h"
+#include "core/linearizable/group/group_defer.h"
 #include "core/linearizable/group/group_msg.h"
 #include "core/linearizable/group/group_set.h"
 
@@ -46,6 +47,7 @@ struct group_blocked_clients {
     struct group_blocked_client *free;
     struct group_blocked_client *first_due, *last_due; /* these need a request, */
     uint64_t due_ms;                                   /* at this time at the latest */
+    uint64_t retry_ms; /* not 0: the deferred ones are due then, even without a WAKE */
     uint32_t count;
     uint64_t
         progress; /* up to this revision, the watchers that wait at the leader have missed nothing */
@@ -78,6 +80,7 @@ struct group_pending {
     uint64_t offset;        /* of its item among all bytes that the session has had */
     uint64_t previous_read; /* of its connection, or 0 */
     uint64_t first_term;    /* in which it was first sent */
+    uint64_t age_ms;        /* as in struct group_label */
     uint32_t pipeline_id;   /* in a sharded database, names its connection; otherwise 0 */
     uint16_t behind;        /* how far back its connection's previous unanswered request is, or 0 */
     bool answered;          /* by an EARLY message, or it was taken back */
@@ -122,6 +125,11 @@ struct group_forwarder {
 
     uint64_t backlog_since_ms; /* from group_set_backlog() */
     uint64_t backlog_due_ms;   /* not 0: the last FORWARD had a backlog, so another is due then */
+
+    /* Deferred requests (group_defer.h). The router keeps the last two. */
+    bool has_labels;
+    uint32_t awaiting_room;     /* pipelines whose requests go before any new one */
+    uint64_t deferred_since_ms; /* like backlog_since_ms */
 
     struct group_blocked_clients blocked;
     struct group_tracking tracking;
@@ -171,6 +179,8 @@ bool group_forwarder_is_answered(const struct group_forwarder *f, uint64_t numbe
 struct group_pending *group_forwarder_pending(const struct group_forwarder *f, uint64_t number);
 struct group_item group_forwarder_item(const struct group_forwarder *f, uint64_t number);
 void group_forwarder_withdraw(struct group_forwarder *f, uint64_t number);
+/* The request that was just submitted has been deferred before, unless this is 0. */
+void group_forwarder_set_age(struct group_forwarder *f, uint64_t age_ms);
 /* Has the leader left a request unanswered for an election timeout? */
 bool group_forwarder_is_stalled(const struct group_set *s, const struct group_forwarder *f);
 /* Pass an outcome to the host, or from a control session to its transaction. */
@@ -207,6 +217,8 @@ void group_blocked_client_on_answer(struct group_set *s, struct group_forwarder 
                                     int status, struct slice outcome, bool repeated);
 void group_blocked_client_on_woken(struct group_set *s, struct group_forwarder *f, uint64_t number,
                                    struct slice outcome);
+/* The lock for which the leader has deferred a step may be free. Any slot is valid. */
+void group_blocked_client_on_unlocked(struct group_set *s, struct group_forwarder *f, size_t slot);
 /* Submit the requests that are due. Returns when to call it again. */
 uint64_t group_blocked_client_turn(struct group_set *s, struct group_forwarder *f);
 

@@ -39,11 +39,13 @@ struct group_sweep_plan {
 struct group_gate {
     /* May the session's oldest request run? If not, the gate calls group_lead_wait() later. */
     bool (*admit)(struct group_batch *b, struct group_session *session, struct group_item request);
-    /* The current request has returned `rc`. The gate sets b->locked to run it again later, or calls group_execute_reroute(),
-     * or accepts it with group_execute_reserve() and group_execute_reply(). */
+    /* The current request has returned `rc`. The gate sets b->locked to run it again later, or calls group_execute_reroute()
+     * or group_execute_defer(), or accepts it with group_execute_reserve() and group_execute_reply(). */
     void (*settle)(struct group_batch *b, int rc);
     /* The session's oldest request will not run. */
     void (*cancel)(struct group_lead *l, struct group_session *session);
+    /* b->waiter has been executed again, and has met no lock. */
+    void (*retried)(struct group_batch *b);
     /* A background step begins. The gate may add its own changes. */
     struct group_sweep_plan (*sweep)(struct group_batch *b, struct data_txn *txn);
 };
@@ -54,7 +56,7 @@ struct group_router {
     void (*map_changed)(struct group_set *s, uint32_t database, uint8_t old_bits);
     /* A request that has a pipeline_id, or the status -ERR_REROUTE, is about to end. The router may withdraw it. */
     void (*request_ending)(struct group_set *s, struct group_forwarder *f, uint64_t number,
-                           int status);
+                           int status, struct slice reply);
     /* Take over a blocking command that has taken nothing in this group. Returns false without memory. */
     bool (*move_waiter)(struct group_set *s, struct group_id group, uint64_t pipeline_id,
                         uint64_t token, struct group_item request);

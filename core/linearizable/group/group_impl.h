@@ -161,6 +161,7 @@ struct group_set {
     struct group_followers *followers;
 
     struct buf out;       /* the payload that is being built */
+    struct buf labels;    /* of the FORWARD that is being built */
     struct buf to_self;   /* messages for this worker */
     struct buf from_self; /* empty; takes the place of to_self while that is handled */
 };

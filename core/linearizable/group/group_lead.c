@@ -120,6 +120,7 @@ static void free_session(struct group_replica *r, struct group_session *session)
     cancel_oldest(r, session);
     buf_free(&session->items);
     buf_free(&session->speculations.all);
+    group_defer_reset(&session->deferrals);
     free(session);
 }
 
@@ -353,6 +354,7 @@ static void start_attempt(struct group_replica *r, struct group_session *session
     cancel_oldest(r, session);
     session->cursor = (struct group_dedup_cursor){0};
     buf_clear(&session->items);
+    group_defer_reset(&session->deferrals);
 }
 
 /* Requests that the forwarder has given up are not executed any more. */
@@ -364,7 +366,7 @@ static void raise_floor(struct group_replica *r, struct group_session *session, 
     ASSERT(!session->broken);
     session->floor = group_max(session->floor, floor);
     while (session->first < floor && group_msg_take_item(&rest, &item))
-        session->first++;
+        group_defer_begin(&session->deferrals, session->first++);
     struct slice dropped = slice_of(buf_head(&session->items), buf_len(&session->items) - rest.len);
 
     group_leases_on_dropped(r, dropped);
@@ -387,7 +389,8 @@ static int64_t count_requests(const struct group_msg_FORWARD *m)
             return -1;
     bool valid = m->attempt > 0 && m->floor > 0 && m->floor <= m->first &&
                  m->first < RAFT_NUMBER_LIMIT && m->received < RAFT_NUMBER_LIMIT &&
-                 m->first - m->floor + count <= LIMIT_GROUP_PENDING;
+                 m->first - m->floor + count <= LIMIT_GROUP_PENDING &&
+                 (m->labels.len == 0 || m->labels.len == count * GROUP_LABEL_BYTES);
 
     return valid ? (int64_t)count : -1;
 }
@@ -571,7 +574,8 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
     } else if (m->first == session->end) {
         if (buf_len(&session->items) + m->requests.len > SESSION_BYTES)
             return -ERR_FORMAT;
-        if (buf_append(&session->items, m->requests.data, m->requests.len) == 0)
+        if (group_defer_add_labels(&session->deferrals, session->first, m->first, m->labels) == 0 &&
+            buf_append(&session->items, m->requests.data, m->requests.len) == 0)
             session->end += (uint64_t)count;
         else
             refuse(r, session, false);

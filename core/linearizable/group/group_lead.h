@@ -57,10 +57,11 @@ struct group_session {
     struct group_session *next_tracking;
 
     /* The gate stops a session with these (group_hooks.h). They end with the attempt. */
-    bool locked;    /* its oldest request waits for a lock, */
+    bool locked;    /* its oldest request waits for a lock and cannot be deferred, */
     bool throttled; /* or for a part of maxmemory */
     bool halted;    /* a request was rerouted, so no later one is executed */
     struct shard_session *shard;
+    struct group_deferrals deferrals;
 };
 
 /* Replies that wait for their ticket. Without a session they are messages for subscribers: for each, one

@@ -101,7 +101,8 @@ int group_msg_encode(struct buf *out, const struct group_msg *m)
     else if (m->kind == GROUP_MSG_ANSWER)
         ends_with_commit = false;
     count -= ends_with_commit && number_of(&fields[count - 1]) == 0;
-    count -= m->kind == GROUP_MSG_FORWARD && m->u.FORWARD.backlog_ms == 0;
+    if (m->kind == GROUP_MSG_FORWARD && m->u.FORWARD.labels.len == 0)
+        count -= m->u.FORWARD.backlog_ms == 0 ? 2 : 1;
     return encode(out, (uint8_t)m->kind, fields, count);
 }
 

@@ -120,6 +120,7 @@ void group_set_close(struct group_set *s)
         group_replica_free(&s->replicas[g.number], false);
     }
     buf_free(&s->out);
+    buf_free(&s->labels);
     buf_free(&s->to_self);
     buf_free(&s->from_self);
     free(s);

@@ -13,18 +13,30 @@ uint64_t shard_turn(struct group_set *s);
 uint32_t shard_pending(const struct group_set *s);
 /* The outcome of a request of a control session. */
 void shard_on_reply(struct group_set *s, uint64_t token, int status, struct slice reply);
+void shard_on_wake(struct group_set *s, const struct group_msg_WAKE *m);
 
 /* shard_reroute.c: hooks of struct group_router. */
 void shard_reroute_on_map_changed(struct group_set *s, uint32_t database, uint8_t old_bits);
 void shard_reroute_on_request_ending(struct group_set *s, struct group_forwarder *f,
-                                     uint64_t number, int status);
+                                     uint64_t number, int status, struct slice reply);
 
 /* shard_route.c. The first is called before the host gets the outcome of a request of a pipeline. */
 void shard_route_on_reply(struct group_set *s, uint32_t pipeline_id);
-/* Route a request of this shard again, before its connection's later ones. `first`: no earlier one has just come back. Returns
- * false without memory. */
-bool shard_route_take_back(struct group_set *s, uint32_t pipeline_id, uint32_t shard,
-                           uint64_t token, struct group_item request, bool first);
+/* A request that has had no effect in its shard. */
+struct shard_returned {
+    uint32_t shard;
+    uint64_t token;
+    struct group_item request;
+    uint64_t age_ms; /* as in struct group_label */
+    int status;      /* -ERR_REROUTE, -ERR_LOCKED, or 0 if it only follows such a request */
+};
+/* Route it again, before its connection's later ones. Returns false without memory. */
+bool shard_route_take_back(struct group_set *s, uint32_t pipeline_id,
+                           const struct shard_returned *r);
+/* The lock for which a shard has deferred a pipeline may be free. Any pipeline_id is valid. */
+void shard_route_on_unlocked(struct group_set *s, struct group_id group, uint64_t pipeline_id);
+/* Is any request of the pipeline in a session? */
+bool shard_route_has_sent(const struct group_set *s, uint32_t pipeline_id);
 /* Were the pipeline's requests routed by an earlier map? */
 bool shard_route_is_outdated(const struct group_set *s, uint32_t pipeline_id);
 /* Count a request from before the database had shards in the pipeline of its connection, or in a new one for 0. Returns
@@ -116,6 +128,8 @@ int shard_locks_request(void *batch, enum data_lock_request what, struct hash128
 bool shard_locks_is_locked(void *batch, struct hash128 id);
 /* The session's oldest request has ended, or will not be executed. */
 void shard_locks_end_wait(struct group_lead *l, struct group_session *session);
+/* The current request or waiter needs its place in the queues no longer, if it has one. */
+void shard_locks_leave(struct group_batch *b);
 uint32_t shard_locks_in_doubt(const struct group_lead *l);
 /* Forget all locks. The next batch rebuilds those of intents. */
 void shard_locks_close(struct group_lead *l);

@@ -1,5 +1,5 @@
 /* Applies a shard's locks, its part of maxmemory and its splits to the work of its leader. */
-#include "core/linearizable/shard/shard_impl.h"
+#include "core/linearizable/shard/shard_locks.h"
 
 #include <stdlib.h>
 
@@ -56,10 +56,14 @@ static bool has_reply(struct group_batch *b, int rc)
 {
     if (b->lead->shard->locks != NULL && shard_participant_settle(b, rc))
         return true;
-    b->locked = rc == -ERR_LOCKED && !b->consumed;
-    b->answers->session->locked |= b->locked;
-    if (b->locked)
+    if (rc == -ERR_LOCKED && shard_lead_may_wait(b)) {
+        if (b->label.client != 0)
+            group_execute_defer(b);
+        else
+            b->locked = b->answers->session->locked = true;
         return false;
+    }
+    shard_locks_leave(b);
     if (b->answers->attempt == b->answers->session->attempt)
         shard_locks_end_wait(b->lead, b->answers->session);
     /* The waiter has taken nothing. Its worker routes it again. */
@@ -79,8 +83,7 @@ void shard_lead_settle(struct group_batch *b, int rc)
         b->locked = true;
         return;
     }
-    if ((rc != 0 || b->step != 0 || b->answers->session->shard->lock_owner != NULL) &&
-        !has_reply(b, rc))
+    if ((rc != 0 || b->step != 0 || shard_locks_has_places(b->lead)) && !has_reply(b, rc))
         return;
     rc = group_execute_reserve(b, rc);
     /* A step changes its transaction's state only if the disk has room for its rows. */

@@ -27,10 +27,20 @@ struct shard_lead {
 };
 
 struct shard_session {
-    struct shard_owner *lock_owner; /* not NULL: its oldest request has met a lock */
+    struct shard_owner *lock_owner; /* not NULL: its oldest request waits there for a lock */
     uint64_t throttled_number,
         throttled_order; /* the last request that has waited for maxmemory, and its place in line */
 };
+
+/* Can the current request wait for a lock? Otherwise its worker runs it as a transaction. An upload is too large to be sent
+ * again and again. */
+static inline bool shard_lead_may_wait(const struct group_batch *b)
+{
+    const struct group_upload *upload = &b->answers->session->upload;
+
+    return !b->consumed &&
+           (upload->total == 0 || upload->number != b->number || b->lead->data.shard_bits == 0);
+}
 
 /* Observer. */
 void shard_lead_on_batch_started(struct group_batch *b);

@@ -6,6 +6,13 @@
 
 #define WHOLE (SHARD_READS_ALL | SHARD_WRITES_ALL)
 
+/* Each use of a key visits its whole queue. Beyond this many places, a request only has its age and its worker's timer. Half
+ * of them are left to requests that have waited before. */
+#define PLACES_MOST 2048
+
+/* Tells the number of a waiter from the client of a label. */
+#define PARKED_SERIAL ((uint64_t)1 << 63)
+
 #define FOR_LOCK_REQUESTS(c, locks, key)                                                           \
     for (struct shard_lock_request *c = hashmap_find(&(locks)->requests, (key).low); (c) != NULL;  \
          (c) = hashmap_find_next(&(c)->node))                                                      \
@@ -13,9 +20,9 @@
 
 /* Who asks for a lock, and what stands in the way. */
 struct conflict {
-    const struct shard_owner *requester; /* NULL: it is younger than all */
-    bool passive;                        /* it can neither queue nor wound */
-    bool waits, in_doubt;
+    const struct shard_owner *requester; /* NULL: it only looks at the locks that are held */
+    bool wounds;
+    bool waits, in_doubt, reserved;
     struct shard_owner *victim;
 };
 
@@ -54,6 +61,7 @@ struct shard_owner *shard_locks_add(struct group_replica *r, struct shard_id id,
                                   .peer.member = RING_NO_OWNER,
                                   .heard_ms = r->set->now_ms};
     hashmap_add(&l->shard->locks->owners, &owner->node, hash_of(id));
+    l->shard->locks->places += shard_locks_is_place(owner);
     return owner;
 }
 
@@ -68,16 +76,33 @@ bool shard_locks_is_older(const struct shard_owner *a, const struct shard_owner 
                                                   : a->id.serial < b->id.serial;
 }
 
+/* If younger owners could pass a queued one, a series of readers would starve a writer. A waiter has had its turn already.
+ * If single-shard requests waited for each other's round trips, the queue of a hot key would never drain. */
+static bool queues_behind(const struct shard_owner *owner, const struct shard_owner *other)
+{
+    if (owner == NULL || owner->state == OWNER_PARKED ||
+        (shard_locks_is_place(owner) && shard_locks_is_place(other)))
+        return false;
+    if (GROUP_BUG(SHARD_QUEUE_IGNORED) ||
+        (other->state == OWNER_DEFERRED && GROUP_BUG(SHARD_DEFERRED_LOSES_PLACE)) ||
+        (other->state == OWNER_PARKED && GROUP_BUG(SHARD_PARKED_LOSES_PLACE)))
+        return false;
+    return shard_locks_is_older(other, owner);
+}
+
 static void note_conflict(struct conflict *conflict, struct shard_owner *other, bool held)
 {
-    if (other == conflict->requester)
+    const struct shard_owner *requester = conflict->requester;
+
+    if (other == requester)
         return;
-    ASSERT(!held || (other->state != OWNER_SESSION && other->state != OWNER_COMMITTED));
+    ASSERT(!held || (!shard_locks_is_place(other) && other->state != OWNER_COMMITTED));
     if (!held) {
-        /* If younger owners could pass a queued one, a series of readers would starve a writer. */
-        conflict->waits |= !conflict->passive && shard_locks_is_older(other, conflict->requester) &&
-                           !GROUP_BUG(SHARD_QUEUE_IGNORED);
-    } else if (conflict->passive || shard_locks_is_older(other, conflict->requester) ||
+        conflict->waits |= queues_behind(requester, other);
+    } else if (other->state == OWNER_KEY_RESERVATION && requester != NULL &&
+               requester->state == OWNER_PARKED) {
+        conflict->waits = conflict->reserved = true;
+    } else if (!conflict->wounds || shard_locks_is_older(other, requester) ||
                GROUP_BUG(SHARD_NEVER_WOUNDS) ||
                (other->state == OWNER_PREPARED && !GROUP_BUG(SHARD_WOUNDS_PREPARED))) {
         /* Even a younger holder keeps its locks once it has prepared, because it may have committed. */
@@ -204,58 +229,135 @@ static bool is_granted(const struct shard_locks *locks, const struct shard_owner
 static bool record(struct shard_locks *locks, struct shard_owner *owner,
                    const struct lock_target *target, bool held)
 {
-    ASSERT(owner->state == OWNER_ACTIVE || (owner->state == OWNER_SESSION && !held));
+    ASSERT(owner->state == OWNER_ACTIVE || (shard_locks_is_place(owner) && !held));
     if (target->mode != 0)
         add_mode(locks, owner, target->mode, held);
     return target->mode != 0 || add_request(locks, owner, target->id, target->exclusive, held);
 }
 
-/* A waiter, a background step or a speculation only looks. So does a request that has left its session. */
-static int acquire(struct group_batch *b, const struct lock_target *target)
+static struct conflict find_conflicts(struct shard_locks *locks,
+                                      const struct shard_owner *requester, bool wounds,
+                                      const struct lock_target *target)
 {
-    struct shard_locks *locks = b->lead->shard->locks;
-    struct shard_owner *txn = b->owner;
-    bool passive = txn == NULL && (!b->in_request || b->consumed);
-    struct group_session *session = txn == NULL && !passive ? b->answers->session : NULL;
-    struct shard_owner *owner = session != NULL ? session->shard->lock_owner : txn;
+    struct conflict conflict = {.requester = requester, .wounds = wounds};
+
+    if (target->mode != 0)
+        find_mode_conflicts(locks, &conflict, target->mode);
+    else
+        find_key_conflicts(locks, &conflict, target->id, target->exclusive);
+    return conflict;
+}
+
+/* A lock that is in doubt stays until its holder's primary shard has a majority again, so nobody waits for it. */
+static int status_of(struct conflict conflict)
+{
+    return conflict.in_doubt ? -ERR_UNAVAILABLE : conflict.waits ? -ERR_LOCKED : 0;
+}
+
+static int acquire_as(struct shard_locks *locks, struct shard_owner *owner, bool wounds,
+                      const struct lock_target *target)
+{
     struct conflict conflict;
 
-    if (txn != NULL && is_granted(locks, txn, target))
-        return 0;
-    for (;;) {
-        conflict = (struct conflict){.requester = owner, .passive = passive};
-        if (target->mode != 0)
-            find_mode_conflicts(locks, &conflict, target->mode);
-        else
-            find_key_conflicts(locks, &conflict, target->id, target->exclusive);
-        if (conflict.waits || conflict.victim == NULL)
-            break;
-        /* A session holds nothing, and may yet wait for another key. Its place in the queue keeps the victim from
-         * taking the lock back, only to be wounded again. */
-        if (session != NULL && !record(locks, owner, target, false))
+    owner->waits = false;
+    while (conflict = find_conflicts(locks, owner, wounds, target),
+           !conflict.waits && conflict.victim != NULL) {
+        /* A place holds nothing, and may yet wait for another key. Its lock request keeps the victim from taking the
+         * lock back, only to be wounded again. */
+        if (shard_locks_is_place(owner) && !record(locks, owner, target, false))
             return -ERR_NOMEM;
         shard_locks_wound(locks, conflict.victim);
     }
-    /* The lock stays until the holder's primary shard has a majority again. Waiting would stall the whole
-     * session. */
-    if (conflict.in_doubt)
-        return -ERR_UNAVAILABLE;
-    if (!conflict.waits)
-        return txn == NULL || record(locks, txn, target, true) ? 0 : -ERR_NOMEM;
-    /* A single-shard request gets an age and a place in the queue, so that transactions cannot starve it. */
-    if (session != NULL && owner == NULL) {
-        owner = shard_locks_add(b->replica, (struct shard_id){session->id, 0}, OWNER_SESSION,
-                                b->time_ms);
-        if ((session->shard->lock_owner = owner) == NULL)
-            return -ERR_NOMEM;
-        owner->session = session;
-        b->set->host.event(b->set->host.context, b->replica->group, GROUP_EVENT_LOCKED);
+    if (conflict.in_doubt || (!conflict.waits && shard_locks_is_place(owner)))
+        return status_of(conflict);
+    owner->waits = conflict.waits;
+    return record(locks, owner, target, !conflict.waits) ? status_of(conflict) : -ERR_NOMEM;
+}
+
+/* Places. */
+
+static enum shard_owner_state place_state(const struct group_batch *b)
+{
+    return b->waiter != NULL ? OWNER_PARKED : b->label.client != 0 ? OWNER_DEFERRED : OWNER_SESSION;
+}
+
+static struct shard_id place_id(const struct group_batch *b)
+{
+    if (b->waiter != NULL)
+        return (struct shard_id){b->waiter->session->id, b->waiter->number | PARKED_SERIAL};
+    return (struct shard_id){b->answers->session->id, b->label.client};
+}
+
+static struct shard_owner *find_place(const struct group_batch *b)
+{
+    struct shard_owner *owner =
+        shard_locks_has_places(b->lead) ? shard_locks_find(b->lead, place_id(b)) : NULL;
+
+    return owner != NULL && owner->state == place_state(b) ? owner : NULL;
+}
+
+static int acquire_with_place(struct group_batch *b, struct shard_owner *place, bool wounds,
+                              const struct lock_target *target)
+{
+    if (place->state == OWNER_DEFERRED) {
+        place->peer = b->answers->session->peer;
+        place->attempt = b->answers->attempt;
+        place->number = b->number;
+        place->heard_ms = b->set->now_ms;
+    } else if (place->state == OWNER_SESSION) {
+        place->session = b->answers->session;
+        place->session->shard->lock_owner = place;
     }
-    if (passive)
+    return acquire_as(b->lead->shard->locks, place, wounds, target);
+}
+
+/* A request that was deferred behind another has the age of that moment, so a pipeline that has waited passes as a whole.
+ * A new request is younger than all of this millisecond. It wounds nobody, because clocks differ. */
+static int acquire_without_place(struct group_batch *b, const struct lock_target *target)
+{
+    struct shard_locks *locks = b->lead->shard->locks;
+    bool has_waited = b->waiter == NULL && b->label.age_ms != 0;
+    const struct shard_owner asker = {.id = place_id(b),
+                                      .state = place_state(b),
+                                      .age_ms = (has_waited ? b->label.age_ms : b->time_ms) + 1};
+    struct conflict conflict = find_conflicts(locks, &asker, false, target);
+
+    if (status_of(conflict) != -ERR_LOCKED || conflict.reserved)
+        return status_of(conflict);
+    if (!has_waited && b->waiter == NULL)
+        b->set->host.event(b->set->host.context, b->replica->group, GROUP_EVENT_LOCKED);
+    if (asker.state != OWNER_SESSION &&
+        locks->places >= (has_waited ? PLACES_MOST : PLACES_MOST / 2))
         return -ERR_LOCKED;
-    ASSERT(owner != NULL);
-    owner->waits = true;
-    return record(locks, owner, target, false) ? -ERR_LOCKED : -ERR_NOMEM;
+    struct shard_owner *place = shard_locks_add(b->replica, asker.id, asker.state, asker.age_ms);
+
+    return place != NULL ? acquire_with_place(b, place, has_waited, target) : -ERR_NOMEM;
+}
+
+void shard_locks_leave(struct group_batch *b)
+{
+    struct shard_owner *place = find_place(b);
+
+    if (place != NULL && place->state != OWNER_SESSION)
+        shard_locks_enter(b->lead->shard->locks, place, OWNER_ENDED);
+}
+
+static int acquire(struct group_batch *b, const struct lock_target *target)
+{
+    struct shard_locks *locks = b->lead->shard->locks;
+
+    if (b->owner != NULL)
+        return is_granted(locks, b->owner, target) ? 0 : acquire_as(locks, b->owner, true, target);
+    if (target->mode == 0 ? hashmap_find(&locks->requests, target->id.low) == NULL
+                          : !(target->mode & WHOLE) && locks->first_whole == NULL)
+        return 0;
+    /* A background step, a speculation, or a request that cannot wait only looks. */
+    if (b->waiter == NULL && (!b->in_request || !shard_lead_may_wait(b)))
+        return status_of(find_conflicts(locks, NULL, false, target));
+    struct shard_owner *place = find_place(b);
+
+    return place != NULL ? acquire_with_place(b, place, true, target)
+                         : acquire_without_place(b, target);
 }
 
 int shard_locks_request(void *batch, enum data_lock_request what, struct hash128 id)
@@ -285,7 +387,7 @@ int shard_locks_request(void *batch, enum data_lock_request what, struct hash128
 bool shard_locks_is_locked(void *batch, struct hash128 id)
 {
     struct shard_locks *locks = ((struct group_batch *)batch)->lead->shard->locks;
-    struct conflict conflict = {.passive = true};
+    struct conflict conflict = {0};
 
     if (locks == NULL)
         return false;
@@ -326,7 +428,8 @@ static void notify(const struct shard_locks *locks, const struct shard_owner *ow
 
 void shard_locks_wake(struct shard_locks *locks, struct shard_owner *owner)
 {
-    if (!owner->waits)
+    /* Each release wakes the parked waiters. */
+    if (!owner->waits || owner->state == OWNER_PARKED)
         return;
     owner->waits = false;
     if (owner->state != OWNER_SESSION) {
@@ -338,28 +441,41 @@ void shard_locks_wake(struct shard_locks *locks, struct shard_owner *owner)
     group_replica_touch(locks->replica);
 }
 
-/* The oldest that waits to write, unless readers are older. */
+/* The oldest owners of a key's lock requests. */
+struct oldest {
+    const struct shard_owner *any, *writer;
+};
+
+static void note_oldest(struct oldest *oldest, const struct shard_lock_request *c)
+{
+    if (shard_locks_is_older(c->owner, oldest->any))
+        oldest->any = c->owner;
+    if (c->exclusive && shard_locks_is_older(c->owner, oldest->writer))
+        oldest->writer = c->owner;
+}
+
+/* Wake those that no older owner keeps from the key. */
 static void wake_key(struct shard_locks *locks, struct hash128 id)
 {
-    struct shard_owner *writer = NULL;
-    bool has_reader = false;
+    struct oldest of_all = {0}, of_txns = {0};
 
-    FOR_LOCK_REQUESTS (c, locks, id)
-        if (!c->held && c->exclusive && shard_locks_is_older(c->owner, writer))
-            writer = c->owner;
     FOR_LOCK_REQUESTS (c, locks, id) {
-        if (c->held || c->exclusive || !shard_locks_is_older(c->owner, writer))
-            continue;
-        has_reader = true;
-        shard_locks_wake(locks, c->owner);
+        note_oldest(&of_all, c);
+        if (!shard_locks_is_place(c->owner))
+            note_oldest(&of_txns, c);
     }
-    if (writer != NULL && !has_reader)
-        shard_locks_wake(locks, writer);
+    FOR_LOCK_REQUESTS (c, locks, id) {
+        const struct oldest *rivals = shard_locks_is_place(c->owner) ? &of_txns : &of_all;
+        const struct shard_owner *rival = c->exclusive ? rivals->any : rivals->writer;
+
+        if (!c->held && (rival == c->owner || shard_locks_is_older(c->owner, rival)))
+            shard_locks_wake(locks, c->owner);
+    }
 }
 
 static void wake_if_free(struct shard_locks *locks, struct shard_owner *owner)
 {
-    struct conflict conflict = {.requester = owner};
+    struct conflict conflict = {.requester = owner, .wounds = true};
 
     if (!owner->waits || owner->queued == 0)
         return;
@@ -391,7 +507,7 @@ static void release(struct shard_locks *locks, struct shard_owner *owner)
     }
     for (struct shard_owner *o = locks->first_whole; !was_whole && o != NULL; o = o->next_whole)
         wake_if_free(locks, o);
-    /* A parked waiter is in no lock queue, and its key may never change again. */
+    /* A parked waiter may have no place, and its key may never change again. */
     if (has_held && !GROUP_BUG(SHARD_WAITER_STAYS_PARKED))
         group_block_wake_parked(locks->replica);
 }
@@ -401,11 +517,11 @@ static void check_owner(const struct shard_locks *locks, const struct shard_owne
     enum shard_owner_state state = owner->state;
 
     INVARIANT((state == OWNER_SESSION) == (owner->session != NULL));
-    INVARIANT(state != OWNER_SESSION || owner->held == 0);
+    INVARIANT(!shard_locks_is_place(owner) || owner->held == 0);
     INVARIANT(state != OWNER_COMMITTED ||
               ((owner->held | owner->queued) == 0 && owner->requests == NULL));
     /* Older owners wait for a prepared one. If that waited too, there could be a cycle. */
-    INVARIANT(!owner->waits || state == OWNER_SESSION || state == OWNER_ACTIVE);
+    INVARIANT(!owner->waits || shard_locks_is_place(owner) || state == OWNER_ACTIVE);
     INVARIANT(owner->recovering_since_ms == 0 || state == OWNER_PREPARED ||
               state == OWNER_COMMITTED);
     INVARIANT(!owner->in_doubt || (state == OWNER_PREPARED && locks->in_doubt > 0));
@@ -413,6 +529,8 @@ static void check_owner(const struct shard_locks *locks, const struct shard_owne
 }
 
 static const uint8_t may_follow[] = {
+    [OWNER_DEFERRED] = 1 << OWNER_ENDED,
+    [OWNER_PARKED] = 1 << OWNER_ENDED,
     [OWNER_SESSION] = 1 << OWNER_ENDED,
     [OWNER_KEY_RESERVATION] = 1 << OWNER_ENDED,
     [OWNER_ACTIVE] = 1 << OWNER_PREPARED | 1 << OWNER_COMMITTED | 1 << OWNER_ENDED,
@@ -435,6 +553,7 @@ void shard_locks_enter(struct shard_locks *locks, struct shard_owner *owner,
     else
         release(locks, owner);
     if (next == OWNER_ENDED) {
+        locks->places -= shard_locks_is_place(owner);
         hashmap_remove(&locks->owners, &owner->node);
         free(owner);
         return;

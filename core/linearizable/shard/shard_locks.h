@@ -2,7 +2,10 @@
  *
  * An owner locks keys, or the shard as a whole. Its *modes* say which of the two, so that a lock on the whole shard need
  * not look at keys (Gray's intention locks). An owner that has to wait leaves a queued lock request, which keeps younger owners
- * away. It gets the lock only when it asks again. */
+ * away. It gets the lock only when it asks again.
+ *
+ * A single-shard request runs at once, so it never holds a lock. While it waits, its owner is only a *place* in the queues. A place
+ * keeps younger transactions away, but no other single-shard request. */
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_LOCKS_H
 #define CLOCKWISE_CORE_SHARD_SHARD_LOCKS_H
 
@@ -21,11 +24,11 @@ enum shard_mode {
 /*   ACTIVE ──PREPARE──► PREPARED ──APPLY, ABORT──────────────────────────────┐
  *     ├──COMMIT──► COMMITTED ──FORGET────────────────────────────────────────┤
  *     └──RELEASE, ABORT, RESOLVE, a wound, COMMIT without a prepared shard───┼──► ENDED
- *   SESSION ──its request ends───────────────────────────────────────────────┤
+ *   DEFERRED, PARKED, SESSION ──its request ends, or does not ask again──────┤
  *   KEY_RESERVATION ──a wound────────────────────────────────────────────────┘
  *
  *   state            holds locks   can wait   can be wounded   in the shard's rows
- *   SESSION          no            yes        no               nothing
+ *   a place          no            yes        no               nothing
  *   KEY_RESERVATION  one, shared   no         yes              nothing
  *   ACTIVE           yes           yes        yes              nothing
  *   PREPARED         yes           no         no               its intent and its exclusive locks
@@ -33,7 +36,9 @@ enum shard_mode {
  *
  * A transaction begins as ACTIVE. A new leader rebuilds the PREPARED and COMMITTED owners from the rows. */
 enum shard_owner_state {
-    OWNER_SESSION,         /* a single-shard request that waits at the head of its session */
+    OWNER_DEFERRED,        /* the place of a request that waits in its worker (group_defer.h) */
+    OWNER_PARKED,          /* that of a waiter whose key is ready (group_block.c) */
+    OWNER_SESSION,         /* that of a request without a label, which stops its session */
     OWNER_KEY_RESERVATION, /* see shard_locks_reserve_key() */
     OWNER_ACTIVE,          /* a transaction that this shard may still abort */
     OWNER_PREPARED,        /* only its primary shard can decide it */
@@ -59,6 +64,7 @@ struct shard_owner {
     struct shard_owner *next_whole; /* among those with a mode for the whole shard */
     bool waits;                     /* it has not been woken since it was last refused */
     struct group_session *session;  /* of OWNER_SESSION */
+    uint64_t attempt, number;       /* of OWNER_DEFERRED: its latest request */
 
     /* A transaction. */
     uint64_t ticket;  /* random; differs if the transaction has lost its locks and begun again */
@@ -80,7 +86,7 @@ struct shard_locks {
     struct group_replica *replica;
     struct hashmap owners, requests;
     struct shard_owner *first_whole;
-    uint32_t in_doubt;
+    uint32_t places, in_doubt;
     uint64_t freed_bytes; /* the sum over the prepared owners */
     uint64_t due_ms;      /* of shard_participant_turn() */
 };
@@ -89,6 +95,16 @@ struct shard_locks {
     for (struct shard_owner *owner = hashmap_next(&(locks)->owners, NULL), *next_;                 \
          (owner) != NULL && (next_ = hashmap_next(&(locks)->owners, &(owner)->node), true);        \
          (owner) = next_)
+
+static inline bool shard_locks_is_place(const struct shard_owner *owner)
+{
+    return owner->state <= OWNER_SESSION;
+}
+
+static inline bool shard_locks_has_places(const struct group_lead *l)
+{
+    return l->shard->locks != NULL && l->shard->locks->places > 0;
+}
 
 /* Both return NULL if there is none, or no memory. */
 struct shard_owner *shard_locks_find(const struct group_lead *l, struct shard_id id);

@@ -120,8 +120,9 @@ void shard_participant_link_down(struct group_replica *r, struct group_peer peer
 static bool is_silent(const struct group_set *s, const struct shard_owner *owner)
 {
     uint16_t member = owner->peer.member;
-    uint64_t timeout_ms = owner->state == OWNER_KEY_RESERVATION
-                              ? group_retry_ms(s)
+    uint64_t timeout_ms = owner->state == OWNER_KEY_RESERVATION ? group_retry_ms(s)
+                          : owner->state == OWNER_DEFERRED
+                              ? s->options.election_ms
                               : SILENT_ELECTIONS * (uint64_t)s->options.election_ms;
 
     if (member < ring_node_count(s->view))
@@ -155,11 +156,36 @@ static void recover(struct group_replica *r, struct shard_owner *owner)
     owner->recover_again_ms = s->now_ms + (started ? group_timeout_ms(s, r->database) / 2 : 0);
 }
 
+/* Its worker cannot ask again before the answer has left. */
+static bool awaits_answer(struct group_replica *r, const struct shard_owner *place)
+{
+    const struct group_session *session =
+        group_lead_find_session(r, place->id.coordinator, place->attempt);
+
+    return session != NULL && session->held > 0 && session->first_unsent == NULL &&
+           session->released <= place->number;
+}
+
 static void tick(struct shard_locks *locks, struct shard_owner *owner)
 {
     struct group_replica *r = locks->replica;
 
     switch (owner->state) {
+    case OWNER_DEFERRED:
+        /* A request that comes back later only has to queue again, with its old age. */
+        if (awaits_answer(r, owner))
+            owner->heard_ms = r->set->now_ms;
+        else if (is_silent(r->set, owner))
+            shard_locks_enter(locks, owner, OWNER_ENDED);
+        break;
+    case OWNER_PARKED:
+        /* A waiter that has not met the lock again since the last tick is gone, or has nothing to take. */
+        if (owner->waits)
+            owner->waits = false;
+        else
+            shard_locks_enter(locks, owner, OWNER_ENDED);
+        group_block_wake_parked(r);
+        break;
     case OWNER_SESSION:
         /* A request that was woken may have been answered without running, or its session may be stuck. Its place in
          * the queue would keep younger owners away for ever. */

@@ -1,4 +1,4 @@
-/* Takes requests out of the forwarders when their keys belong elsewhere, so that shard_route.c sends them again. */
+/* Takes requests out of the forwarders when their keys belong elsewhere or are locked, so that shard_route.c sends them again. */
 #include "core/linearizable/shard/shard_impl.h"
 
 /* Give the unanswered requests from before the first split pipelines, so that they can be routed again. */
@@ -23,21 +23,27 @@ static void adopt(struct group_set *s, struct group_forwarder *f)
     }
 }
 
-/* The leader has executed nothing of this attempt after the oldest request, and a connection's later writes have not
- * run in an earlier attempt either. So they can be taken back. What stays in the session is garbage. */
-static void take_back_pipeline(struct group_set *s, struct group_forwarder *f, uint64_t first)
+/* In this attempt the leader executes none of the connection's later requests, and its later writes have not run in an earlier
+ * attempt either. So they can be taken back. What stays in the session is garbage. */
+static void take_back_pipeline(struct group_set *s, struct group_forwarder *f, uint64_t first,
+                               int status, uint64_t age_ms)
 {
     uint32_t pipeline_id = group_forwarder_pending(f, first)->pipeline_id;
 
     ASSERT(!f->is_control && pipeline_id != 0);
-    for (uint64_t number = first, end = f->end; number < end; number++) {
+    for (uint64_t number = first, end = f->end;
+         number < end && shard_route_has_sent(s, pipeline_id); number++) {
         struct group_pending *p = group_forwarder_pending(f, number);
 
         if (p->pipeline_id != pipeline_id || p->answered ||
             (number > first && GROUP_BUG(SHARD_REROUTE_OVERTAKEN)))
             continue;
-        bool taken = shard_route_take_back(s, pipeline_id, group_shard(f->group), p->token,
-                                           group_forwarder_item(f, number), number == first);
+        const struct shard_returned returned = {.shard = group_shard(f->group),
+                                                .token = p->token,
+                                                .request = group_forwarder_item(f, number),
+                                                .age_ms = p->age_ms != 0 ? p->age_ms : age_ms,
+                                                .status = number == first ? status : 0};
+        bool taken = shard_route_take_back(s, pipeline_id, &returned);
 
         group_forwarder_withdraw(f, number);
         if (!taken)
@@ -53,17 +59,17 @@ static void take_back(struct group_set *s, struct group_forwarder *f)
         shard_route_is_outdated(s, group_forwarder_pending(f, f->floor)->pipeline_id) &&
         (f->repeated <= f->floor || GROUP_BUG(SPLIT_TAKES_BACK_REPEATED));
 
-    take_back_pipeline(s, f, f->floor);
+    take_back_pipeline(s, f, f->floor, -ERR_REROUTE, 0);
     for (uint64_t number = f->floor + 1; takes_all && number < f->end; number++) {
         const struct group_pending *p = group_forwarder_pending(f, number);
 
         if (p->pipeline_id != 0 && !p->answered && shard_route_is_outdated(s, p->pipeline_id))
-            take_back_pipeline(s, f, number);
+            take_back_pipeline(s, f, number, -ERR_REROUTE, 0);
     }
 }
 
 void shard_reroute_on_request_ending(struct group_set *s, struct group_forwarder *f,
-                                     uint64_t number, int status)
+                                     uint64_t number, int status, struct slice reply)
 {
     ASSERT(!f->is_control && (status == 0 || number == f->floor));
     /* A long request cannot wait for a lock at the leader. A split takes those before there are shards. */
@@ -77,6 +83,8 @@ void shard_reroute_on_request_ending(struct group_set *s, struct group_forwarder
         return;
     if (status == -ERR_REROUTE)
         take_back(s, f);
+    else if (status == -ERR_LOCKED)
+        take_back_pipeline(s, f, number, status, load_le64(reply.data));
     else
         shard_route_on_reply(s, p->pipeline_id);
 }

@@ -17,12 +17,28 @@
 /* A request that was taken back from its session. */
 struct queued {
     struct queued *next;
-    uint64_t token;
+    uint64_t token, age_ms;
     uint32_t flags;
     uint32_t shard; /* in which it was */
     bool rerouted;  /* it needs a coordinator */
     size_t len;
     uint8_t bytes[];
+};
+
+/*   READY ──a deferral──► DEFERRED ──the timer──► PROBING
+ *     ▲                    │    ▲                  │   │
+ *     ├────────WAKE────────┘    └────a deferral────┘   │
+ *     └────────────────WAKE, or a reply────────────────┘ */
+enum queue_state {
+    QUEUE_READY,    /* its requests are sent as soon as their order allows */
+    QUEUE_DEFERRED, /* they wait for a lock (group_defer.h) */
+    QUEUE_PROBING /* only the first is sent. It renews its place at the leader, and makes up for a lost WAKE */
+};
+
+/* A connection's requests in one shard. */
+struct lane {
+    struct group_pipeline pipeline;
+    bool unlocked; /* a WAKE may have passed the deferral that it ends */
 };
 
 /* The unanswered requests of one connection. It is free again when they have their replies. */
@@ -37,13 +53,18 @@ struct shard_pipeline {
     bool adopted;                       /* its connection does not know it */
     struct queued *queue, **taken_back; /* the second is where the next one is inserted */
     uint32_t returned; /* at the front of the queue: taken back since the last was sent */
+    enum queue_state state;
+    uint64_t probe_ms;          /* QUEUE_DEFERRED ends then */
+    uint64_t deferred_since_ms; /* not 0: shard 0 has deferred some of the queue */
+    struct group_id full; /* with `awaits_room`: the group whose session has refused the first */
+    bool awaits_room;
 
     /* A request across shards. */
     uint64_t token;
     uint32_t script_hash; /* 0 unless its declared keys are in one shard */
 
     uint32_t shard_count;
-    struct group_pipeline *by_shard; /* by shard */
+    struct lane *by_shard;
 };
 
 struct target {
@@ -100,7 +121,7 @@ static struct group_pipeline *pipeline_in(struct shard_pipeline *p, const struct
     uint32_t count = 1u << to->bits;
 
     if (to->shard >= p->shard_count) {
-        struct group_pipeline *by_shard = realloc(p->by_shard, count * sizeof *by_shard);
+        struct lane *by_shard = realloc(p->by_shard, count * sizeof *by_shard);
 
         if (by_shard == NULL)
             return NULL;
@@ -108,7 +129,7 @@ static struct group_pipeline *pipeline_in(struct shard_pipeline *p, const struct
         p->by_shard = by_shard;
         p->shard_count = count;
     }
-    return &p->by_shard[to->shard];
+    return &p->by_shard[to->shard].pipeline;
 }
 
 /* Targets. */
@@ -178,9 +199,12 @@ static void end_across(struct shard_txn *t, int status, struct slice reply)
 
     ASSERT(p->sent == 1 && p->shard == ACROSS);
     if (status == -ERR_REROUTE) {
-        if (!shard_route_take_back(all->set, (uint32_t)p->name, 0, token,
-                                   (struct group_item){(uint8_t)t->flags, buf_slice(&t->request)},
-                                   true))
+        const struct shard_returned returned = {
+            .token = token,
+            .request = {(uint8_t)t->flags, buf_slice(&t->request)},
+            .status = status};
+
+        if (!shard_route_take_back(all->set, (uint32_t)p->name, &returned))
             all->set->host.reply(all->set->host.context, token, -ERR_NOMEM, reply);
         return;
     }
@@ -291,6 +315,10 @@ static int route(struct group_set *s, uint32_t database, uint32_t shard,
                                request, false, &to)
                  : 0;
 
+    /* New requests would otherwise take all room that replies make, and starve those that were taken back. */
+    if (rc == 0 && all->queued > 0 && to.shard != ACROSS &&
+        s->forwarders[group_of_shard(database, to.shard).number].awaiting_room > 0)
+        rc = -ERR_BUSY;
     rc = rc != 0 ? rc : send(all, p, &to, token, flags, request, pipeline);
     release_if_idle(all, p);
     return rc;
@@ -327,6 +355,11 @@ void shard_route_on_reply(struct group_set *s, uint32_t pipeline_id)
     if (p->queue != NULL)
         s->due_ms = 0;
     release_if_idle(s->shards, p);
+}
+
+bool shard_route_has_sent(const struct group_set *s, uint32_t pipeline_id)
+{
+    return pipeline_at(s->shards, pipeline_id)->sent > 0;
 }
 
 /* A split. */
@@ -372,6 +405,8 @@ static bool enqueue(struct shard_router *all, struct shard_pipeline *p, struct q
     if (p->queue == NULL) {
         p->next = all->first_with_queue;
         all->first_with_queue = p;
+        p->state = QUEUE_READY;
+        p->deferred_since_ms = 0;
     }
     *q = *fields;
     q->next = *link;
@@ -380,6 +415,7 @@ static bool enqueue(struct shard_router *all, struct shard_pipeline *p, struct q
     memcpy(q->bytes, request.data, request.len);
     *link = q;
     all->queued++;
+    all->set->pending_bytes += request.len;
     all->set->due_ms = 0;
     return true;
 }
@@ -407,34 +443,110 @@ bool shard_route_move_waiter(struct group_set *s, struct group_id group, uint64_
     return added;
 }
 
-/* Requests that were taken back. They go before those that were left in the queue when these were sent. Several shards
- * may return some, because any long request is rerouted if it meets a lock. A script is in the last shard, and must stay
- * behind those of the others. */
+/* Deferrals. */
 
-bool shard_route_take_back(struct group_set *s, uint32_t pipeline_id, uint32_t shard,
-                           uint64_t token, struct group_item request, bool first)
+/* The queue is sent whole, so one shard's WAKE is enough. */
+static void defer(struct group_set *s, struct shard_pipeline *p, uint32_t shard)
+{
+    bool unlocked = shard < p->shard_count && p->by_shard[shard].unlocked;
+
+    if (unlocked) {
+        p->by_shard[shard].unlocked = false;
+        p->state = QUEUE_READY;
+    } else if (p->returned == 0) {
+        p->state = QUEUE_DEFERRED;
+        p->probe_ms = s->now_ms + group_retry_ms(s);
+    }
+    if (shard == 0 && p->deferred_since_ms == 0)
+        p->deferred_since_ms = s->now_ms;
+}
+
+void shard_route_on_unlocked(struct group_set *s, struct group_id group, uint64_t pipeline_id)
+{
+    if (pipeline_id == 0 ||
+        pipeline_id > buf_len(&s->shards->pipelines) / sizeof(struct shard_pipeline *))
+        return;
+    struct shard_pipeline *p = pipeline_at(s->shards, (uint32_t)pipeline_id);
+    uint32_t shard = group_shard(group);
+
+    if (p->database != group_database(group))
+        return;
+    if (shard < p->shard_count &&
+        !group_forwarder_is_answered(&s->forwarders[p->by_shard[shard].pipeline.group.number],
+                                     p->by_shard[shard].pipeline.last)) {
+        p->by_shard[shard].unlocked = true;
+        return;
+    }
+    p->state = QUEUE_READY;
+    s->due_ms = 0;
+}
+
+/* Requests that were taken back. They go before those that were left in the queue when these were sent. Several shards
+ * may return some. A script is in the last shard, and must stay behind those of the others. */
+
+bool shard_route_take_back(struct group_set *s, uint32_t pipeline_id,
+                           const struct shard_returned *r)
 {
     struct shard_router *all = s->shards;
     struct shard_pipeline *p = pipeline_at(all, pipeline_id);
-    const struct queued fields = {.token = token,
-                                  .flags = request.tag,
-                                  .shard = shard,
-                                  .rerouted = first && p->bits != 0 &&
+    bool first = r->status != 0;
+    const struct queued fields = {.token = r->token,
+                                  .age_ms = r->age_ms,
+                                  .flags = r->request.tag,
+                                  .shard = r->shard,
+                                  .rerouted = r->status == -ERR_REROUTE && p->bits != 0 &&
                                               !shard_route_is_outdated(s, pipeline_id)};
 
     if (first)
         p->taken_back = &p->queue;
-    for (uint32_t i = 0; first && shard == p->shard && i < p->returned; i++)
+    for (uint32_t i = 0; first && r->shard == p->shard && i < p->returned; i++)
         p->taken_back = &(*p->taken_back)->next;
-    ASSERT(p->taken_back != NULL && !(request.tag & GROUP_BLOCKS));
-    bool added = enqueue(all, p, p->taken_back, &fields, request.bytes);
+    ASSERT(p->taken_back != NULL && !(r->request.tag & GROUP_BLOCKS));
+    bool added = enqueue(all, p, p->taken_back, &fields, r->request.bytes);
 
+    if (r->status == -ERR_LOCKED)
+        defer(s, p, r->shard);
     if (added) {
         p->taken_back = &(*p->taken_back)->next;
         p->returned++;
     }
     shard_route_on_reply(s, pipeline_id);
     return added;
+}
+
+static bool may_send_queue(const struct group_set *s, const struct shard_pipeline *p)
+{
+    if (p->queue == NULL || (p->sent > 0 && (p->queue->rerouted || p->shard == ACROSS)))
+        return false;
+    return p->state == QUEUE_DEFERRED ? s->now_ms >= p->probe_ms
+                                      : p->state == QUEUE_READY || p->sent == 0;
+}
+
+static int send_first(struct shard_router *all, struct shard_pipeline *p,
+                      struct group_pipeline *moved)
+{
+    const struct queued *q = p->queue;
+    struct slice request = slice_of(q->bytes, q->len);
+    struct target to;
+    int rc = find_target(all, group_of_shard(p->database, q->shard), q->flags, request, q->rerouted,
+                         &to);
+
+    *moved = (struct group_pipeline){.group = group_of(p->database)};
+    if (rc != 0)
+        return rc;
+    rc = send(all, p, &to, q->token, q->flags, request, moved);
+    if (to.shard == ACROSS || q->flags & GROUP_BLOCKS)
+        return rc;
+    struct group_forwarder *f = &all->set->forwarders[group_of_shard(p->database, to.shard).number];
+
+    if (rc == 0)
+        group_forwarder_set_age(f, q->age_ms);
+    if (rc == -ERR_BUSY) {
+        p->full = f->group;
+        p->awaits_room = true;
+        f->awaiting_room++;
+    }
+    return rc;
 }
 
 /* Without memory a request stays in the queue, as it does without room in its session. Returns true, with *token and *moved
@@ -444,30 +556,40 @@ static bool send_queue(struct shard_router *all, struct shard_pipeline *p, uint6
 {
     bool blocks = false;
 
-    for (struct queued *q; (q = p->queue) != NULL && !(q->rerouted && p->sent > 0); free(q)) {
-        struct slice request = slice_of(q->bytes, q->len);
-        struct target to;
+    if (p->awaits_room)
+        all->set->forwarders[p->full.number].awaiting_room--;
+    p->awaits_room = false;
+    while (may_send_queue(all->set, p) && send_first(all, p, moved) == 0) {
+        struct queued *q = p->queue;
 
         ASSERT(!blocks);
-        *moved = (struct group_pipeline){.group = group_of(p->database)};
-        if ((p->sent > 0 && p->shard == ACROSS) ||
-            find_target(all, group_of_shard(p->database, q->shard), q->flags, request, q->rerouted,
-                        &to) != 0 ||
-            send(all, p, &to, q->token, q->flags, request, moved) != 0)
-            return false;
         blocks = q->flags & GROUP_BLOCKS;
         *token = q->token;
         p->queue = q->next;
         p->returned = 0;
+        p->state = p->state == QUEUE_DEFERRED ? QUEUE_PROBING : QUEUE_READY;
         all->queued--;
+        all->set->pending_bytes -= q->len;
+        free(q);
     }
     return blocks;
+}
+
+/* A deferred request may renew a lease, so shard 0 must end none that was valid when it came. */
+static void note_backlog(struct group_set *s, const struct shard_pipeline *p)
+{
+    uint64_t *since_ms = &s->forwarders[group_of(p->database).number].deferred_since_ms;
+
+    if (p->deferred_since_ms != 0 && (*since_ms == 0 || p->deferred_since_ms < *since_ms))
+        *since_ms = p->deferred_since_ms;
 }
 
 void shard_route_turn(struct shard_router *all)
 {
     const struct group_set_host *host = &all->set->host;
 
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
+        all->set->forwarders[group_of(database).number].deferred_since_ms = 0;
     for (struct shard_pipeline **link = &all->first_with_queue, *p; (p = *link) != NULL;) {
         struct group_pipeline moved;
         uint64_t token;
@@ -475,6 +597,7 @@ void shard_route_turn(struct shard_router *all)
 
         ASSERT(blocks || !is_idle(p));
         if (p->queue != NULL) {
+            note_backlog(all->set, p);
             link = &p->next;
             continue;
         }

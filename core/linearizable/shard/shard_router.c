@@ -58,6 +58,18 @@ void shard_on_reply(struct group_set *s, uint64_t token, int status, struct slic
         shard_txn_on_reply(s->shards, serial, token % LIMIT_SHARDS, status, reply);
 }
 
+void shard_on_wake(struct group_set *s, const struct group_msg_WAKE *m)
+{
+    struct group_forwarder *f = &s->forwarders[m->group];
+
+    if (m->coordinator != f->id)
+        shard_txn_on_wake(s, m);
+    else if (m->serial & GROUP_BLOCKED_CLIENT)
+        group_blocked_client_on_unlocked(s, f, m->serial - GROUP_BLOCKED_CLIENT);
+    else if (s->shards != NULL)
+        shard_route_on_unlocked(s, f->group, m->serial);
+}
+
 static bool needs_ticks(const struct shard_router *all)
 {
     return all->txns.count > 0 || all->lacks_watchers || all->admin_requests != NULL ||
