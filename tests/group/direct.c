@@ -13,6 +13,7 @@
 
 static struct direct requests[REQUESTS], *awaited;
 static uint32_t request_count;
+static struct group_pipeline *connection;
 
 const char *direct_key(uint32_t shard, uint32_t number)
 {
@@ -64,6 +65,11 @@ static uint64_t next_token(void)
     return SHARDED_TOKEN | DIRECT_TOKEN | request_count++;
 }
 
+void direct_use_connection(struct group_pipeline *pipeline)
+{
+    connection = pipeline;
+}
+
 struct direct *direct_send(struct worker *w, uint32_t flags, const char *format, ...)
 {
     char text[TEXT_BYTES];
@@ -76,8 +82,9 @@ struct direct *direct_send(struct worker *w, uint32_t flags, const char *format,
     LOG("%d.%u submits &%u %.80s", w->node->number, w->index, request_count, text);
     encode(text, &request);
     worker_enter(w);
-    int rc = group_set_route(w->set, world.group_count, &(struct group_pipeline){0}, next_token(),
-                             flags, buf_slice(&request));
+    int rc = group_set_route(w->set, world.group_count,
+                             connection != NULL ? connection : &(struct group_pipeline){0},
+                             next_token(), flags, buf_slice(&request));
 
     /* Under faults, an allocation can fail. */
     ASSERT(rc == 0 || world.chaos);

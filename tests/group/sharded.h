@@ -135,6 +135,8 @@ struct direct {
 /* One of DIRECT_KEYS keys in a shard. */
 const char *direct_key(uint32_t shard, uint32_t number);
 struct worker *direct_worker(void);
+/* direct_send() uses this connection from now on. NULL: a new one for each request. */
+void direct_use_connection(struct group_pipeline *pipeline);
 /* Spaces separate words, and semicolons the commands of a transaction. */
 struct direct *direct_send(struct worker *w, uint32_t flags, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
@@ -156,6 +158,11 @@ void sharded_cache_play(void);
 
 /* sharded_scenes.c */
 void sharded_scenes_play(void);
+/* It deletes its keys one by one, so that any elements without a key stay. */
+void sharded_scenes_move_a_large_value(void);
+
+/* fairness.c. The database is empty before and after, and the worker knows the leaders. */
+void fairness_play(struct worker *w);
 
 /* sharding.c */
 /* The map spreads from now on. The operators wait for sharding_repeat(). */

@@ -297,6 +297,9 @@ static bool is_clean(void)
             if (memory_disk_count_rows(disk, shard_intent_table(&(struct data_row_key){0}, table)) >
                 0)
                 return false;
+        if (memory_disk_count_rows(
+                disk, shard_intent_table(&(struct data_row_key){0}, SHARD_TABLE_STAGED)) > 0)
+            return false;
         /* Each epoch may have the row of the search for streams. */
         if (memory_disk_count_rows(disk, slice_of((uint8_t[]){DATA_SPACE_EPOCH}, 1)) > 1)
             return false;
@@ -339,6 +342,8 @@ void sharded_run(void)
     txn_record_check();
     for (uint32_t k = 0; k < TXN_KEYS; k++)
         direct_request(GROUP_WRITE | GROUP_FREES, "DEL", (const char *)txn_key_name(k).data, "");
+    if (world.dc_count == 0 && world.profile.slice_bytes > 0 && world.profile.sessions == 0)
+        sharded_scenes_move_a_large_value();
     progress_await(is_clean,
                    "a shard keeps a lock, an intent, a commit record, or rows of deleted keys");
     if (world.dc_count == 0) {

@@ -183,6 +183,47 @@ static void stay_in_doubt_without_the_primary(void)
     check_atomicity();
 }
 
+/* With small slices, the value is staged. Meanwhile its new shard makes another value, and its coordinator or leader may die. */
+void sharded_scenes_move_a_large_value(void)
+{
+    uint32_t to = below(2), group = group_of_shard(world.group_count, to).number;
+    const char *names[] = {direct_key(!to, 0), direct_key(to, 0), direct_key(to, 1)};
+    struct worker *w = prepare_worker();
+
+    direct_expect(direct_send(w, GROUP_WRITE, "SET %s a%015000d", names[0], 1), "+OK",
+                  "staging: SET fails");
+    set_sync_ms(GAP_MS);
+    struct direct *rename = direct_send(w, GROUP_WRITE, "RENAME %s %s", names[0], names[1]);
+
+    world_run(below(4 * (uint64_t)GAP_MS));
+    direct_send(w, GROUP_WRITE, "SET %s b%015000d", names[2], 2);
+    world_run(GAP_MS);
+    struct worker *victim = chance(40)   ? NULL
+                            : chance(50) ? w
+                                         : worker_owning(wishes[group].nodes[0], group);
+
+    set_sync_ms(0);
+    if (victim != NULL) {
+        worker_kill(victim, false);
+        faults_start_node(victim->node);
+        world_run(5 * (uint64_t)ELECTION_MS);
+        progress_await(progress_converged,
+                       "the groups have not reached the wanted members after a drill");
+    }
+    if (victim != w)
+        direct_expect(rename, "+OK", "staging: RENAME fails");
+    struct slice old = direct_request(0, "GET", names[0], ""),
+                 moved = direct_request(0, "GET", names[1], "");
+    struct slice value = old.len > moved.len ? old : moved;
+
+    if (!slice_equal(old.len > moved.len ? moved : old, slice_str("$-1\r\n")) ||
+        !slice_has_prefix(value, slice_str("$15001\r\na0")) ||
+        memchr(value.data, 0, value.len) != NULL || value.data[value.len - 3] != '1')
+        world_fail("staging: a renamed value is not whole under exactly one name");
+    for (size_t i = 0; i < sizeof names / sizeof *names; i++)
+        direct_request(GROUP_WRITE | GROUP_FREES, "DEL", names[i], "");
+}
+
 void sharded_scenes_play(void)
 {
     static void (*const scenes[])(void) = {queue_behind_a_waiting_transaction,
@@ -202,4 +243,5 @@ void sharded_scenes_play(void)
     scenes[below(sizeof scenes / sizeof *scenes)]();
     set_sync_ms(0);
     direct_request(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "", "");
+    fairness_play(prepare_worker());
 }

@@ -9,7 +9,7 @@
 static const char *const names[SHARD_OPS] = {
     "",       "PING",   "LOCK",    "FETCH",  "RELEASE", "PREPARE", "COMMIT", "APPLY",
     "ABORT",  "FORGET", "RESOLVE", "AWAIT",  "STATUS",  "PAGE",    "LOAD",   "REPLICATED",
-    "REPAIR", "FREEZE", "EXPORT",  "IMPORT", "HISTORY", "REPORT"};
+    "REPAIR", "FREEZE", "EXPORT",  "IMPORT", "HISTORY", "REPORT",  "STAGE"};
 
 static bool switch_held[NODES][WORKERS];
 static bool all_held;
@@ -39,7 +39,7 @@ static uint32_t odds_of(enum shard_op op, bool switches)
     static const enum shard_op favourites[] = {SHARD_FETCH, SHARD_RELEASE, SHARD_PREPARE,
                                                SHARD_COMMIT, SHARD_APPLY};
 
-    if (op == favourites[world.seed / 5 % 5] || op == SHARD_RESOLVE)
+    if (op == favourites[world.seed / 5 % 5] || op == SHARD_RESOLVE || op == SHARD_STAGE)
         return switches ? 600 : 150;
     if (switches)
         return op == SHARD_LOCK ? 50 : 200;

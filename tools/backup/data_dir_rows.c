@@ -105,6 +105,8 @@ static void resolve_intents(struct database *d, struct shard *s)
         else
             data_txn_fail(&s->txn, -ERR_CORRUPT);
     }
+    if (s->replica != NULL)
+        shard_intent_discard_staged(&s->txn, NULL, NULL);
 }
 
 /* The files. */

@@ -20,6 +20,7 @@ struct install {
     uint64_t first_generation; /* the last one before the intent */
     struct buf *records;       /* the change stream's, which saving and deleting must not add to */
     bool opened;               /* the shard's keys are a copy, and so all its own */
+    struct shard_staged staged;
 };
 
 static void malformed(struct install *in)
@@ -32,6 +33,8 @@ static uint64_t generation_of(struct install *in, uint64_t reference)
     struct data_state *state = &in->txn->state;
     uint64_t generation = reference & 1 ? in->first_generation + reference / 2 + 1 : reference / 2;
 
+    if (reference & 1 && reference / 2 < in->staged.count)
+        generation = in->staged.generation + reference / 2 + 1;
     if (reference & 1 ? reference > UINT32_MAX : generation > in->first_generation) {
         malformed(in);
         return 0;
@@ -219,6 +222,24 @@ static void delete_key(struct install *in, struct slice name)
         data_key_delete(in->txn, &key);
 }
 
+static void decode_staged(struct data_txn *txn, struct slice row, struct shard_staged *out)
+{
+    if (!shard_staged_unpack(&row, out) || out->count > SHARD_STAGED_MOST)
+        data_txn_fail(txn, -ERR_CORRUPT);
+}
+
+static void take_staged(struct install *in, struct shard_id id)
+{
+    struct data_row_key key;
+    struct slice row;
+
+    if (data_txn_get(in->txn, shard_intent_row(&key, SHARD_TABLE_STAGED, id), &row))
+        decode_staged(in->txn, row, &in->staged);
+    if (in->staged.count == 0 || in->staged.epoch != in->txn->state.epoch)
+        malformed(in);
+    data_txn_delete(in->txn, data_row_slice(&key));
+}
+
 static void install_change(struct install *in, const struct data_effect *change)
 {
     struct data_txn *txn = in->txn;
@@ -245,6 +266,8 @@ static void install_change(struct install *in, const struct data_effect *change)
                (rest.data[0] == DATA_SPACE_SCRIPTS ||
                 (rest.data[0] == DATA_SPACE_SCRIPT_EPOCH && value.len == 8))) {
         data_txn_put(txn, rest, &value, 1);
+    } else if (kind == SHARD_CHANGE_STAGED && rest.len == 16) {
+        take_staged(in, (struct shard_id){load_be64(rest.data), load_be64(rest.data + 8)});
     } else if (kind == SHARD_CHANGE_ELEMENT) {
         put_element(in, rest, change);
     } else if (kind == SHARD_CHANGE_DISCARD && rest.len == 8 &&
@@ -265,7 +288,7 @@ static void install_change(struct install *in, const struct data_effect *change)
 
 void shard_install(struct data_txn *txn, struct slice intent)
 {
-    struct install in = {txn, txn->state.generation, txn->changes.out, false};
+    struct install in = {txn, txn->state.generation, .records = txn->changes.out};
     struct data_effect change;
 
     /* The transaction holds the locks, and has seen its keys before they expired. */
@@ -305,6 +328,71 @@ uint64_t shard_intent_freed_bytes(struct data_txn *txn, struct slice intent)
             before += name.len + old.head.bytes;
     }
     return before - min_u64(before, after);
+}
+
+/* Staging. */
+
+bool shard_intent_may_stage(struct slice key, uint64_t count)
+{
+    uint64_t reference =
+        key.len > 8 && key.data[0] == SHARD_CHANGE_ELEMENT ? load_be64(key.data + 1) : 0;
+
+    return reference & 1 && reference / 2 < count;
+}
+
+void shard_intent_stage(struct data_txn *txn, struct shard_id id, uint64_t count,
+                        struct slice changes)
+{
+    struct install in = {txn, .staged = {txn->state.epoch, txn->state.generation, count}};
+    struct data_effect change;
+    struct data_row_key key;
+    struct slice row;
+
+    txn->installs = true;
+    if (count == 0 || count > SHARD_STAGED_MOST) {
+        malformed(&in);
+    } else if (data_txn_get(txn, shard_intent_row(&key, SHARD_TABLE_STAGED, id), &row)) {
+        decode_staged(txn, row, &in.staged);
+    } else {
+        row = VARINT_RECORD_BYTES(shard_staged, &in.staged);
+        data_txn_put(txn, data_row_slice(&key), &row, 1);
+        txn->state.generation += count;
+        data_txn_save_state(txn);
+    }
+    while (changes.len > 0 && txn->error == 0) {
+        if (data_effects_next(&changes, &change) == 0 &&
+            shard_intent_may_stage(change.row.key, in.staged.count))
+            install_change(&in, &change);
+        else
+            malformed(&in);
+    }
+    if (COORD_BUG(GROUP_SHARD_STAGES_UNRESERVED))
+        txn->state.generation = in.staged.generation;
+}
+
+bool shard_intent_discard_staged(struct data_txn *txn,
+                                 bool (*keeps)(const void *arg, struct shard_id id),
+                                 const void *arg)
+{
+    struct data_row_key table, at, garbage;
+    struct slice prefix = shard_intent_table(&table, SHARD_TABLE_STAGED), from = prefix;
+    struct shard_staged staged = {0};
+    struct shard_id id = {0};
+
+    for (struct data_row row; data_txn_seek(txn, prefix, from, &row);
+         from = data_row_add_number(&at, 0, 1)) {
+        if (row.key.len != ID_END || !shard_intent_id(row.key, &id))
+            data_txn_fail(txn, -ERR_CORRUPT);
+        decode_staged(txn, row.value, &staged);
+        shard_intent_row(&at, SHARD_TABLE_STAGED, id);
+        if (txn->error != 0 || (keeps != NULL && keeps(arg, id)))
+            continue;
+        for (uint64_t n = 1; n <= staged.count && staged.epoch == txn->state.epoch; n++)
+            data_txn_put(txn, data_row_garbage(&garbage, staged.epoch, staged.generation + n), NULL,
+                         0);
+        data_txn_delete(txn, data_row_slice(&at));
+    }
+    return from.len > prefix.len;
 }
 
 /* Rows. */

@@ -18,6 +18,7 @@
  *   MOVED                                those of struct shard_move; after SETTINGS
  *   MERGED                               those of struct shard_merged (shard_merge.h); after any SETTINGS
  *   HISTORY    the entry's place         an entry (shard_history.h)
+ *   STAGED     id(16)                    empty; it is the first change (shard_stage.h)
  *
  * A reference is twice a generation that the shard has, or 2n - 1 for the nth that the intent creates.
  *
@@ -27,6 +28,7 @@
  *   locks     0x09 0x01 id(16) chunk(4)  more(1), the varints of struct shard_prepared, the ids(16) of locked keys
  *   intent    0x09 0x02 id(16) chunk(4)  more(1), the next bytes of the intent
  *   commit    0x09 0x03 id(16)           a bit for each shard that has prepared
+ *   staged    0x09 0x0b id(16)           the varints of struct shard_staged
  *
  * `more` is 1 if another chunk follows. */
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_INTENT_H
@@ -49,7 +51,8 @@ enum shard_change {
     SHARD_CHANGE_OPEN,
     SHARD_CHANGE_MOVED,
     SHARD_CHANGE_MERGED, /* this and the next need PROTOCOL_SHARD_RECOVERY */
-    SHARD_CHANGE_HISTORY
+    SHARD_CHANGE_HISTORY,
+    SHARD_CHANGE_STAGED
 };
 
 enum shard_head_flags {
@@ -63,11 +66,12 @@ enum shard_table {
     SHARD_TABLE_COMMIT,
     SHARD_TABLE_SPLIT = DATA_SPLIT_TABLE,
     SHARD_TABLE_MERGE,   /* shard_merge.h */
-    SHARD_TABLE_HISTORY, /* shard_history.h, as are the rest */
+    SHARD_TABLE_HISTORY, /* shard_history.h, as are the next four */
     SHARD_TABLE_HISTORY_COUNT,
     SHARD_TABLE_HORIZON,
     SHARD_TABLE_REPORT,
-    SHARD_TABLE_TORN
+    SHARD_TABLE_TORN,
+    SHARD_TABLE_STAGED
 };
 
 /* As in struct data_state. announced_bits and attempt only rise. */
@@ -92,7 +96,15 @@ struct shard_prepared {
     uint64_t modes; /* enum shard_mode */
 };
 
+/* The first `count` generations that an intent creates are those after `generation`. */
+struct shard_staged {
+    uint64_t epoch, generation, count;
+};
+
+#define SHARD_STAGED_MOST 1024 /* of that count */
+
 /* clang-format off */
+#define SHARD_STAGED_FIELDS(F) F(epoch) F(generation) F(count)
 #define SHARD_SETTINGS_FIELDS(F) \
     F(config.maxmemory) F(config.policy) F(config.events) F(config.max_staleness_ms) F(seed) \
     F(shard_bits) F(ordered) F(announced_bits) F(attempt)
@@ -106,9 +118,20 @@ VARINT_RECORD(shard_settings, SHARD_SETTINGS_FIELDS);
 VARINT_RECORD(shard_opening, SHARD_OPENING_FIELDS);
 VARINT_RECORD(shard_move, SHARD_MOVE_FIELDS);
 VARINT_RECORD(shard_prepared, SHARD_PREPARED_FIELDS);
+VARINT_RECORD(shard_staged, SHARD_STAGED_FIELDS);
 
 /* shard_install.c. A malformed intent fails the transaction with -ERR_FORMAT. */
 void shard_install(struct data_txn *txn, struct slice intent);
+
+/* Is this the key of an ELEMENT in one of the first `count` new generations? */
+bool shard_intent_may_stage(struct slice key, uint64_t count);
+/* Install such changes ahead of their intent. It may be repeated. */
+void shard_intent_stage(struct data_txn *txn, struct shard_id id, uint64_t count,
+                        struct slice changes);
+/* Make garbage of the staged elements of all transactions for which `keeps` is NULL or false. Returns whether any had some. */
+bool shard_intent_discard_staged(struct data_txn *txn,
+                                 bool (*keeps)(const void *arg, struct shard_id id),
+                                 const void *arg);
 
 /* By how much the intent will lower the shard's count of bytes, apart from a flush. 0 if the count will grow. */
 uint64_t shard_intent_freed_bytes(struct data_txn *txn, struct slice intent);

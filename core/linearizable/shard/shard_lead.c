@@ -1,5 +1,6 @@
 /* Applies a shard's locks, its part of maxmemory and its splits to the work of its leader. */
 #include "core/linearizable/shard/shard_locks.h"
+#include "core/linearizable/shard/shard_stage.h"
 
 #include <stdlib.h>
 
@@ -56,7 +57,7 @@ static bool has_reply(struct group_batch *b, int rc)
 {
     if (b->lead->shard->locks != NULL && shard_participant_settle(b, rc))
         return true;
-    if (rc == -ERR_LOCKED && shard_lead_may_wait(b)) {
+    if (rc == -ERR_LOCKED && !b->consumed) {
         if (b->label.client != 0)
             group_execute_defer(b);
         else
@@ -97,6 +98,7 @@ struct group_sweep_plan shard_lead_sweep(struct group_batch *b, struct data_txn 
     struct group_sweep_plan plan;
 
     plan.repeats = txn->state.announced_bits != 0 && shard_source_sweep(b, txn);
+    plan.repeats |= shard_stage_discard_aborted(b, txn);
     plan.trims = txn->guarded && shard_inquiry_sweep(b, txn);
     return plan;
 }

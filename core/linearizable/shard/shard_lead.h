@@ -19,6 +19,7 @@ struct shard_inquiry {
 struct shard_lead {
     struct shard_locks *locks;   /* NULL until the first one */
     bool locks_recovered;        /* they have been rebuilt from the rows */
+    bool may_have_staged;        /* see shard_stage.h */
     struct shard_source *source; /* NULL unless a split copies its rows */
     struct shard_quota *quota;   /* NULL unless it shares a maxmemory with other shards */
     uint64_t usage_serial;       /* of its last USAGE message */
@@ -31,16 +32,6 @@ struct shard_session {
     uint64_t throttled_number,
         throttled_order; /* the last request that has waited for maxmemory, and its place in line */
 };
-
-/* Can the current request wait for a lock? Otherwise its worker runs it as a transaction. An upload is too large to be sent
- * again and again. */
-static inline bool shard_lead_may_wait(const struct group_batch *b)
-{
-    const struct group_upload *upload = &b->answers->session->upload;
-
-    return !b->consumed &&
-           (upload->total == 0 || upload->number != b->number || b->lead->data.shard_bits == 0);
-}
 
 /* Observer. */
 void shard_lead_on_batch_started(struct group_batch *b);

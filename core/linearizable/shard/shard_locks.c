@@ -311,6 +311,14 @@ static int acquire_with_place(struct group_batch *b, struct shard_owner *place, 
     return acquire_as(b->lead->shard->locks, place, wounds, target);
 }
 
+/* The session is about to stop, so its deferred requests cannot come back. The holder of the lock may be waiting for them. */
+static void end_places_of(struct shard_locks *locks, uint64_t session_id)
+{
+    SHARD_FOR_OWNERS (owner, locks)
+        if (owner->state == OWNER_DEFERRED && owner->id.coordinator == session_id)
+            shard_locks_enter(locks, owner, OWNER_ENDED);
+}
+
 /* A request that was deferred behind another has the age of that moment, so a pipeline that has waited passes as a whole.
  * A new request is younger than all of this millisecond. It wounds nobody, because clocks differ. */
 static int acquire_without_place(struct group_batch *b, const struct lock_target *target)
@@ -326,8 +334,9 @@ static int acquire_without_place(struct group_batch *b, const struct lock_target
         return status_of(conflict);
     if (!has_waited && b->waiter == NULL)
         b->set->host.event(b->set->host.context, b->replica->group, GROUP_EVENT_LOCKED);
-    if (asker.state != OWNER_SESSION &&
-        locks->places >= (has_waited ? PLACES_MOST : PLACES_MOST / 2))
+    if (asker.state == OWNER_SESSION)
+        end_places_of(locks, asker.id.coordinator);
+    else if (locks->places >= (has_waited ? PLACES_MOST : PLACES_MOST / 2))
         return -ERR_LOCKED;
     struct shard_owner *place = shard_locks_add(b->replica, asker.id, asker.state, asker.age_ms);
 
@@ -351,8 +360,8 @@ static int acquire(struct group_batch *b, const struct lock_target *target)
     if (target->mode == 0 ? hashmap_find(&locks->requests, target->id.low) == NULL
                           : !(target->mode & WHOLE) && locks->first_whole == NULL)
         return 0;
-    /* A background step, a speculation, or a request that cannot wait only looks. */
-    if (b->waiter == NULL && (!b->in_request || !shard_lead_may_wait(b)))
+    /* A background step, a speculation, or a request that has left its session only looks. */
+    if (b->waiter == NULL && (!b->in_request || b->consumed))
         return status_of(find_conflicts(locks, NULL, false, target));
     struct shard_owner *place = find_place(b);
 

@@ -83,7 +83,7 @@ bool shard_memory_reserve(struct shard_txn *t, size_t extra_bytes)
 
 void shard_memory_settle(struct shard_txn *t)
 {
-    ASSERT(t->phase == SHARD_PREPARING && !t->lacks_room);
+    ASSERT(t->phase == SHARD_STAGING && !t->lacks_room);
     if (!is_exempt(t))
         shard_budget_settle(&t->all->budget, &t->reservation, measure(t));
 }

@@ -40,6 +40,13 @@ static void release(const struct shard_call *c)
     shard_call_answer(c, SHARD_DONE);
 }
 
+static void stage(const struct shard_call *c)
+{
+    c->b->lead->shard->may_have_staged = true;
+    shard_intent_stage(c->txn, c->step.id, c->step.number, c->payload);
+    shard_call_answer(c, SHARD_DONE);
+}
+
 /* The next leader must keep others from the keys of the intent. Shared locks are not stored: a transaction that
  * prepares takes no further lock, so two-phase locking lets it lose those. */
 static void store_locks(const struct shard_call *c)
@@ -134,6 +141,8 @@ void shard_participant_run_locked(const struct shard_call *c)
         data_txn_count_stored(c->txn, DATA_NEW_BYTES);
     if (op == SHARD_RELEASE)
         release(c);
+    else if (op == SHARD_STAGE)
+        stage(c);
     else if (op == SHARD_PREPARE)
         prepare(c);
     else if (op == SHARD_COMMIT)
@@ -217,6 +226,7 @@ void shard_participant_end(struct group_batch *b, bool stays)
     switch (b->step) {
     case SHARD_LOCK:
     case SHARD_FETCH:
+    case SHARD_STAGE:
         ASSERT(owner->state == OWNER_ACTIVE);
         break;
     case SHARD_RELEASE:

@@ -7,6 +7,7 @@
  *   step          no owner   ACTIVE               PREPARED   COMMITTED
  *   first LOCK    ACTIVE     ACTIVE               lost       lost
  *   LOCK, FETCH   lost       ACTIVE *             lost       lost
+ *   STAGE         lost       ACTIVE *             lost       lost
  *   RELEASE       lost       ENDED *              lost       lost
  *   PREPARE       lost       PREPARED *           done       lost
  *   COMMIT        lost       COMMITTED, ENDED *   lost       lost
@@ -43,7 +44,7 @@ static inline void shard_call_answer(const struct shard_call *c, enum shard_answ
     resp_raw(c->reply, &(uint8_t){kind}, 1);
 }
 
-/* shard_participant.c: LOCK, FETCH, RELEASE, PREPARE or COMMIT, which need the transaction's locks. */
+/* shard_participant.c: LOCK, FETCH, STAGE, RELEASE, PREPARE or COMMIT, which need the transaction's locks. */
 void shard_participant_run_locked(const struct shard_call *c);
 /* APPLY, ABORT or FORGET. Whoever sends these knows the decision, and needs no ticket. */
 void shard_participant_run_decided(const struct shard_call *c);

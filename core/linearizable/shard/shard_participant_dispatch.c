@@ -30,6 +30,7 @@ static void dispatch(const struct shard_call *c)
         break;
     case SHARD_LOCK:
     case SHARD_FETCH:
+    case SHARD_STAGE:
     case SHARD_RELEASE:
     case SHARD_PREPARE:
     case SHARD_COMMIT:

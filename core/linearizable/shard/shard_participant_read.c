@@ -5,6 +5,7 @@
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/data/data_wait.h"
 #include "core/linearizable/shard/shard_participant.h"
+#include "core/linearizable/shard/shard_stage.h"
 
 /* LOCK. */
 
@@ -88,6 +89,9 @@ static void lock(const struct shard_call *c)
         shard_call_answer(c, SHARD_MOVED);
         return;
     }
+    /* The copy for a backup or a split ends under this lock, and must have no elements that belong to nobody. */
+    if (flags & SHARD_ALL)
+        shard_stage_discard_aborted(c->b, txn);
     shard_call_answer(c, SHARD_DONE);
     txn->reads = !(flags & SHARD_EXCLUSIVE);
     txn->inspects = txn->no_touch = flags & SHARD_NO_TOUCH;

@@ -81,6 +81,7 @@ void shard_participant_recover(struct group_batch *b)
         recover_table(b, SHARD_TABLE_LOCKS);
     if (b->error == 0 && is_sharded)
         recover_table(b, SHARD_TABLE_COMMIT);
+    b->lead->shard->may_have_staged = is_sharded;
     b->lead->shard->locks_recovered = b->error == 0;
 }
 

@@ -430,7 +430,7 @@ bool shard_quota_admit(struct group_batch *b, struct group_session *session,
         return false;
     }
     if (step.op == SHARD_PREPARE || step.op == SHARD_COMMIT)
-        admit_intent(l, step.id, request.bytes.len);
+        admit_intent(l, step.id, request.bytes.len + step.rows);
     return true;
 }
 

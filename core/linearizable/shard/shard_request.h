@@ -12,6 +12,7 @@
  *                                                          then one byte, which is 1 if more rows follow
  *   FETCH     with SHARD_NO_VALUES: shard_list_request,    for each key, its id(16), its type(1) and its name as a string;
  *             then its pattern and its type as strings     then the id(16) of the next key, and 1 if there is one
+ *   STAGE     changes of the kind ELEMENT
  *   PREPARE   the intent (shard_intent.h)
  *   COMMIT    a bit for each prepared shard, the intent
  *   AWAIT     for each key, its id(16) and a revision(8)   the id of one that is ready
@@ -51,6 +52,7 @@ enum shard_op {
     SHARD_IMPORT,
     SHARD_HISTORY, /* shard_history.h, as is the next */
     SHARD_REPORT,
+    SHARD_STAGE, /* shard_stage.h; `number` is that of the generations to reserve */
     SHARD_OPS
 };
 
@@ -70,7 +72,7 @@ enum shard_step_flags {
     SHARD_WATCHES = 8,      /* LOCK: `absent_since` is needed */
     SHARD_SCRIPTS = 16,     /* LOCK: `script_epoch` is needed. FETCH: stored scripts */
     SHARD_TRACKS = 32,      /* LOCK: the session `number` tracks the keys */
-    SHARD_ADDS = 64,        /* PREPARE, COMMIT: a full disk refuses it */
+    SHARD_ADDS = 64,        /* STAGE, PREPARE, COMMIT: a full disk refuses it */
     SHARD_CUTS = 128,       /* RELEASE: end the backup `number` here */
     SHARD_NEEDS_KEYS = 256, /* AWAIT: as in struct data_wait */
     SHARD_NO_TOUCH = 512,   /* LOCK: as in struct data_txn */
@@ -92,7 +94,8 @@ struct shard_step {
     uint64_t bits;   /* LOCK: those that the coordinator has routed by */
     /* FETCH: a generation, or 0 for heads. PREPARE: the primary shard. AWAIT: the type. See also the flags. */
     uint64_t number;
-    /* FETCH: the most. INGEST: 1 if the page completes the copy. PAGE: see shard_source.h. */
+    /* FETCH: the most. INGEST: 1 if the page completes the copy. PAGE: see shard_source.h.
+     * PREPARE, COMMIT: the bytes that were staged. */
     uint64_t rows;
     uint64_t
         era; /* PREPARE, RESOLVE: the number of the primary shard's era. INGEST: the old shard's */

@@ -54,6 +54,7 @@ static const uint32_t may_request[] = {
     [SHARD_PROBING] = 1 << SHARD_PING,
     [SHARD_LOCKING] = 1 << SHARD_LOCK,
     [SHARD_EXECUTING] = 1 << SHARD_LOCK | 1 << SHARD_FETCH,
+    [SHARD_STAGING] = 1 << SHARD_STAGE,
     [SHARD_PREPARING] = 1 << SHARD_PREPARE | 1 << SHARD_RELEASE,
     [SHARD_COMMITTING] = 1 << SHARD_COMMIT,
     [SHARD_APPLYING] = 1 << SHARD_APPLY,
@@ -183,11 +184,16 @@ static struct slice fill_step(struct shard_txn *t, struct shard_participant *par
         step->flags = t->lock_flags & SHARD_CUTS;
         step->number = t->backup;
         return slice_str("");
+    case SHARD_STAGE:
+        step->flags = t->adds ? SHARD_ADDS : 0;
+        step->number = participant->staging.generations;
+        return slice_of(buf_head(&participant->staging.rest), participant->staging.slice_bytes);
     case SHARD_PREPARE:
     case SHARD_COMMIT:
     case SHARD_RESOLVE:
         step->flags = t->adds ? SHARD_ADDS : 0;
         step->number = t->primary->shard;
+        step->rows = participant->staging.bytes;
         step->era = t->primary->grant.era;
         step->age_ms = participant->op == SHARD_RESOLVE ? t->age_ms : 0;
         return participant->op != SHARD_RESOLVE ? buf_slice(&participant->intent) : slice_str("");

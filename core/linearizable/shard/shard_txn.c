@@ -1,6 +1,7 @@
 /* The state machine of a transaction across shards. Answers only leave notes in it, and its next step acts on them. */
 #include "core/linearizable/shard/shard_txn.h"
 
+#include "core/linearizable/shard/shard_stage.h"
 #include "core/protocol.h"
 
 #include <stdlib.h>
@@ -15,7 +16,8 @@
 static const uint8_t may_follow[] = {
     [SHARD_PROBING] = 1 << SHARD_PROBING | 1 << SHARD_LOCKING,
     [SHARD_LOCKING] = 1 << SHARD_PROBING | 1 << SHARD_EXECUTING,
-    [SHARD_EXECUTING] = 1 << SHARD_PROBING | 1 << SHARD_PREPARING,
+    [SHARD_EXECUTING] = 1 << SHARD_PROBING | 1 << SHARD_STAGING,
+    [SHARD_STAGING] = 1 << SHARD_PROBING | 1 << SHARD_PREPARING,
     [SHARD_PREPARING] = 1 << SHARD_PROBING | 1 << SHARD_COMMITTING,
     [SHARD_COMMITTING] = 1 << SHARD_PROBING | 1 << SHARD_APPLYING,
     [SHARD_APPLYING] = 0,
@@ -42,7 +44,8 @@ static void enter(struct shard_txn *t, enum shard_phase next)
 {
     ASSERT(may_follow[t->phase] & 1 << next);
     ASSERT(t->busy_participants == 0 && t->runner == GROUP_RUNNERS && !t->lost && t->failure == 0);
-    ASSERT(next == SHARD_PREPARING || (t->primary != NULL) == (next >= SHARD_COMMITTING));
+    ASSERT(next == SHARD_STAGING || next == SHARD_PREPARING ||
+           (t->primary != NULL) == (next >= SHARD_COMMITTING));
     t->phase = next;
     SHARD_FOR_PARTICIPANTS (participant, t)
         check_participant(t, participant);
@@ -136,6 +139,7 @@ static void forget_run(struct shard_txn *t)
     t->reference = NULL;
     SHARD_FOR_PARTICIPANTS (participant, t) {
         buf_free(&participant->intent);
+        buf_free(&participant->staging.rest);
         buf_free(&participant->records);
     }
     buf_free(&t->messages);
@@ -415,8 +419,20 @@ static void restart(struct shard_txn *t)
 
 /* Executing. */
 
+static void stage_or_prepare(struct shard_txn *t)
+{
+    shard_txn_make_ready(t);
+    if (shard_stage_next(t))
+        return;
+    enter(t, SHARD_PREPARING);
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        if (participant != t->primary)
+            shard_step_request(t, participant,
+                               buf_len(&participant->intent) > 0 ? SHARD_PREPARE : SHARD_RELEASE);
+}
+
 /* Even an error depends on what the request has read, so no reply leaves before every shard has confirmed its locks. */
-static void prepare(struct shard_txn *t, int rc)
+static void end_execution(struct shard_txn *t, int rc)
 {
     SHARD_FOR_PARTICIPANTS (participant, t) {
         if (rc != 0)
@@ -434,18 +450,14 @@ static void prepare(struct shard_txn *t, int rc)
         restart(t);
         return;
     }
-    enter(t, SHARD_PREPARING);
+    enter(t, SHARD_STAGING);
     /* Only the callbacks of blocked clients and of built-in runs look at the rows again. */
     if (t->wait == NULL && t->run == NULL)
         forget_rows(t);
     shard_memory_settle(t);
     if (t->primary == NULL && GROUP_BUG(SHARD_REPLY_UNCONFIRMED))
         answer_with_reply(t);
-    SHARD_FOR_PARTICIPANTS (participant, t)
-        if (participant != t->primary)
-            shard_step_request(t, participant,
-                               buf_len(&participant->intent) > 0 ? SHARD_PREPARE : SHARD_RELEASE);
-    shard_txn_make_ready(t);
+    stage_or_prepare(t);
 }
 
 static void execute(struct shard_txn *t)
@@ -476,7 +488,7 @@ static void execute(struct shard_txn *t)
     if (!shard_memory_reserve(t, 0) || t->miss != SHARD_NO_MISS || t->failure != 0)
         shard_txn_make_ready(t);
     else
-        prepare(t, rc);
+        end_execution(t, rc);
 }
 
 /* Deciding. */
@@ -542,6 +554,9 @@ static void advance(struct shard_txn *t)
         return;
     case SHARD_EXECUTING:
         execute(t);
+        return;
+    case SHARD_STAGING:
+        stage_or_prepare(t);
         return;
     case SHARD_PREPARING:
         if (t->primary == NULL) {
@@ -629,7 +644,7 @@ void shard_txn_on_wake(struct group_set *s, const struct group_msg_WAKE *m)
                               : NULL;
     struct group_id group = group_id(m->group);
 
-    /* From PREPARING on, the answers tell. */
+    /* From STAGING on, the answers tell. */
     if (t == NULL || t->phase > SHARD_EXECUTING || group_database(group) != t->database ||
         group_shard(group) >> t->bits != 0 || t->by_shard[group_shard(group)] == NULL)
         return;

@@ -12,16 +12,17 @@
 #include "core/linearizable/shard/shard_router.h"
 #include "core/linearizable/shard/shard_rows.h"
 
-/*   PROBING ──► LOCKING ──► EXECUTING ──► PREPARING ──► COMMITTING ──► APPLYING        RESOLVING
- *    ▲   │         │            │             │              │
- *    └───┴─────────┴────────────┴─────────────┴──────────────┘
+/*   PROBING ──► LOCKING ──► EXECUTING ──► STAGING ──► PREPARING ──► COMMITTING ──► APPLYING        RESOLVING
+ *    ▲   │         │            │            │            │              │
+ *    └───┴─────────┴────────────┴────────────┴────────────┴──────────────┘
  *              it aborts, and starts again under a new ID
  *
  *   phase       awaits            what is true
  *   PROBING     PING, or memory   It holds no lock.
  *   LOCKING     LOCK              It has not run. Its locks are shared if the request only reads.
  *   EXECUTING   LOCK, FETCH       Its declared keys were granted, and it locks others on first use. Its writes are private.
- *   PREPARING   PREPARE, RELEASE  Its reply and intents are final. It takes no further lock.
+ *   STAGING     STAGE             Its reply and writes are final. It takes no further lock.
+ *   PREPARING   PREPARE, RELEASE  Its shards have the elements of its large values.
  *   COMMITTING  COMMIT            All other shards have prepared or released. Only the primary shard knows the outcome.
  *   APPLYING    APPLY             It has committed.
  *   RESOLVING   RESOLVE           It is prepared in the shard `resolver`, which does not know the outcome.
@@ -32,6 +33,7 @@ enum shard_phase {
     SHARD_PROBING,
     SHARD_LOCKING,
     SHARD_EXECUTING,
+    SHARD_STAGING,
     SHARD_PREPARING,
     SHARD_COMMITTING,
     SHARD_APPLYING,
@@ -60,6 +62,14 @@ enum shard_participant_state {
     PARTICIPANT_QUEUED /* it was told to wait for a lock */
 };
 
+/* See shard_stage.h. */
+struct shard_staging {
+    uint64_t generations; /* the last new one that is large; 0: nothing is left to stage */
+    struct buf rest;      /* of the intent */
+    size_t slice_bytes;   /* at its start: the payload of the current STAGE */
+    uint64_t bytes;       /* of all STAGEs so far */
+};
+
 /* What a transaction has in one shard. */
 struct shard_participant {
     struct shard_participant *next;
@@ -84,6 +94,7 @@ struct shard_participant {
 
     struct buf intent, records;
     uint64_t new_generations;
+    struct shard_staging staging;
 };
 
 /* The page of rows that the transaction waits for. Heads come from all shards. */

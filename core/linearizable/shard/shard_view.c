@@ -482,7 +482,7 @@ void shard_view_begin(struct shard_txn *t)
             t->reference = participant;
         buf_clear(&participant->intent);
         buf_clear(&participant->records);
-        participant->new_generations = 0;
+        participant->new_generations = participant->staging.generations = 0;
     }
     write_state(t);
     t->counts_all = false;

@@ -4,7 +4,7 @@
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/shard/shard_history.h"
-#include "core/linearizable/shard/shard_txn.h"
+#include "core/linearizable/shard/shard_stage.h"
 
 #define INTENT_BYTES (LIMIT_GROUP_LARGE - SHARD_STEP_MAX - SHARD_MAP_BYTES)
 #define TOO_LARGE                                                                                  \
@@ -83,11 +83,14 @@ static uint64_t copy_generation(struct data_txn *txn, struct shard_participant *
     uint64_t reference = 2 * ++participant->new_generations - 1;
     struct data_row_key table;
     struct slice prefix = data_row_elements(&table, txn->state.epoch, generation);
+    size_t before = buf_len(&participant->intent), rows = 0;
     struct data_row row;
 
     for (bool found = data_txn_seek(txn, prefix, prefix, &row); found;
-         found = data_txn_next(txn, prefix, &row))
+         found = data_txn_next(txn, prefix, &row), rows++)
         add_element(txn, participant, reference, row.key, &row.value);
+    shard_stage_note_value(txn->keyspace->context, participant,
+                           buf_len(&participant->intent) - before, rows);
     return reference;
 }
 

@@ -169,6 +169,22 @@ def large_values_move_between_shards() -> None:
 
 
 @case
+def pipelines_keep_their_order_beside_scans_and_a_large_rename() -> None:
+    names, fields = keys("beside"), 20000
+    large, counters = names[:2], [f"{{{name}}}:count" for name in names]
+    with connect(cluster, 1) as r, connect(cluster, 2) as mover, connect(cluster, 3) as scanner:
+        equal(r("HSET", large[0], *range(2 * fields)), fields)
+        mover.send("RENAME", *large)
+        scanner.sock.sendall(scanner.encode(("KEYS", "absent:*")) * 20)
+        replies = r.pipeline([("HLEN", large[1]), *[("INCR", key) for key in counters]] * 300)
+        assert replies[::5] == sorted(replies[::5]) and set(replies[::5]) <= {0, fields}
+        assert all(replies[i::5] == list(range(1, 301)) for i in range(1, 5))
+        equal((mover.read(), [scanner.read() for _ in range(20)]), ("OK", [[]] * 20))
+        assert sorted(map(int, r("HGETALL", large[1]))) == list(range(2 * fields))
+        equal(r("DEL", *large, *counters), 5)
+
+
+@case
 def a_request_may_name_so_many_keys_that_its_worker_announces_a_pause() -> None:
     names = [f"many:{i}" for i in range(9000)]
     with connect(cluster, 1) as r:

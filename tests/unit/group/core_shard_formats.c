@@ -34,6 +34,15 @@ static void a_step_keeps_its_bytes(void **state)
         .bits = 7, .number = 8, .rows = 9, .era = 10);
 }
 
+static void a_label_keeps_its_bytes(void **state)
+{
+    uint8_t bytes[GROUP_LABEL_BYTES];
+
+    (void)state;
+    group_defer_store_label((struct group_label){0x04030201, 0x0605, 0x0c0b0a090807}, bytes);
+    assert_memory_equal(bytes, "\x01\x02\x03\x04\x05\x06\x07\x08\x09\x0a\x0b\x0c", sizeof bytes);
+}
+
 static void the_answers_of_a_shard_keep_their_bytes(void **state)
 {
     (void)state;
@@ -71,6 +80,7 @@ static void the_changes_in_an_intent_keep_their_bytes(void **state)
 static void the_rows_of_a_shard_keep_their_bytes(void **state)
 {
     (void)state;
+    ASSERT_FORMAT(shard_staged, "\x01\x02\x03", .epoch = 1, .generation = 2, .count = 3);
     ASSERT_FORMAT(shard_prepared, "\x01\x02\x03\x04", .age_ms = 1, .primary = 2, .primary_era = 3,
                   .modes = 4);
     ASSERT_FORMAT(data_split, "\x01\x02\x03\x04\x05\x06\x07\x08\x09\x0a\x0b",
@@ -124,6 +134,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_step_keeps_its_bytes),
+        cmocka_unit_test(a_label_keeps_its_bytes),
         cmocka_unit_test(the_answers_of_a_shard_keep_their_bytes),
         cmocka_unit_test(the_changes_in_an_intent_keep_their_bytes),
         cmocka_unit_test(the_rows_of_a_shard_keep_their_bytes),

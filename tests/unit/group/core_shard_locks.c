@@ -8,8 +8,13 @@
 
 #include <cmocka.h>
 
-enum { FIRST = 1, SECOND, THIRD };            /* keys */
-enum { OLDEST = 1, OLDER, REQUEST, YOUNGER }; /* ages; a transaction's age is also its serial */
+enum { FIRST = 1, SECOND, THIRD }; /* keys */
+enum {
+    OLDEST = 1,
+    OLDER,
+    REQUEST,
+    YOUNGER = REQUEST + 2
+}; /* ages; a transaction's age is also its serial */
 
 static uint64_t due[2];
 static struct group_set set;
