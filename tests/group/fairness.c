@@ -89,7 +89,7 @@ static void pass_a_locked_key(struct worker *w)
     direct_expect(next, ":2", "order: a request has passed a deferred one, or has run twice");
 }
 
-/* A race of one request or pipeline against clients that never pause. */
+/* A race of one request or pipeline against clients that never pause. They share a worker, so none is nearer to a leader. */
 
 static struct direct *send_rival(struct worker *w, uint32_t kind)
 {
@@ -132,7 +132,6 @@ static struct direct *send_contender(struct worker *w, struct direct *waiter)
 static void race(struct worker *w)
 {
     struct {
-        struct worker *worker;
         uint32_t kind, overtakes;
         struct direct *request;
         bool is_later;
@@ -142,10 +141,8 @@ static void race(struct worker *w)
         chance(35) ? direct_send(w, BLOCKS, "BLMOVE %s %s LEFT LEFT 0", AWAY(2), AWAY(0)) : NULL;
 
     direct_request(GROUP_WRITE, "RPUSH", AWAY(0), "x");
-    for (uint32_t i = 0, usual = below(3); i < RIVALS; i++) {
-        rivals[i].worker = direct_worker();
+    for (uint32_t i = 0, usual = below(3); i < RIVALS; i++)
         rivals[i].kind = chance(75) ? usual : below(4);
-    }
     for (uint32_t ms = 0; contender == NULL || !contender->ended; ms++) {
         if (ms == ELECTION_MS)
             contender = send_contender(w, waiter);
@@ -159,7 +156,7 @@ static void race(struct worker *w)
                 ++rivals[i].overtakes > OVERTAKES_PER_RIVAL)
                 world_fail("starvation: one client has overtaken a request %u times",
                            rivals[i].overtakes);
-            rivals[i].request = send_rival(rivals[i].worker, rivals[i].kind);
+            rivals[i].request = send_rival(w, rivals[i].kind);
             rivals[i].is_later = contender != NULL;
         }
         world_run(1);

@@ -363,12 +363,13 @@ static void an_empty_request_is_garbage_at_the_end_of_a_message_too(void **state
     memory_disk_free(disk);
 }
 
-static void a_forward_has_its_last_field_only_with_a_backlog(void **state)
+static void a_forward_has_its_last_fields_only_if_they_are_set(void **state)
 {
     struct group_msg m = {GROUP_MSG_FORWARD,
-                          .u.FORWARD = {1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, slice_str("x"), 0}};
+                          .u.FORWARD = {1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, slice_str("x"), 0, {0}}};
     static const uint8_t released[] = {36, 12, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 1, 'x'};
     static const uint8_t backlog[] = {36, 13, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 1, 'x', 12};
+    static const uint8_t labels[] = {36, 14, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 1, 'x', 0, 1, 'y'};
     struct buf out = {0};
 
     (void)state;
@@ -378,6 +379,12 @@ static void a_forward_has_its_last_field_only_with_a_backlog(void **state)
     assert_int_equal(buf_len(&out), sizeof released + sizeof backlog);
     assert_memory_equal(buf_head(&out), released, sizeof released);
     assert_memory_equal(buf_head(&out) + sizeof released, backlog, sizeof backlog);
+
+    buf_clear(&out);
+    m.u.FORWARD.backlog_ms = 0;
+    m.u.FORWARD.labels = slice_str("y");
+    assert_int_equal(group_msg_encode(&out, &m), 0);
+    assert_true(slice_equal(buf_slice(&out), slice_of(labels, sizeof labels)));
     buf_free(&out);
 }
 
@@ -392,7 +399,7 @@ int main(void)
         cmocka_unit_test(overwritten_values_are_freed_as_fast_as_they_are_written),
         cmocka_unit_test(the_timeout_of_a_large_request_starts_when_it_has_been_copied),
         cmocka_unit_test(an_empty_request_is_garbage_at_the_end_of_a_message_too),
-        cmocka_unit_test(a_forward_has_its_last_field_only_with_a_backlog),
+        cmocka_unit_test(a_forward_has_its_last_fields_only_if_they_are_set),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
