@@ -10,6 +10,7 @@
 
 #define RIVALS   5
 #define PIPELINE 40
+#define SYNC_MS  10
 
 /* A rival can pass while the request is on its way to each queue, and while the reply is on its way back. */
 #define OVERTAKES_PER_RIVAL 4
@@ -53,9 +54,11 @@ int __wrap_shard_locks_request(void *batch, enum data_lock_request what, struct 
 
 /* A lock that stays. */
 
-static bool is_locked(void)
+static void await_new_owner(const struct direct *request)
 {
-    return txn_steps_count_owners(false) > 0;
+    for (uint32_t before = txn_steps_count_owners(false);
+         txn_steps_count_owners(false) <= before && !request->ended;)
+        world_run(1);
 }
 
 static void pass_a_locked_key(struct worker *w)
@@ -64,22 +67,25 @@ static void pass_a_locked_key(struct worker *w)
     struct direct *holder =
         direct_send(w, GROUP_WRITE, "RPUSH %s x;RPUSH %s x y", PRIMARY(0), AWAY(0));
 
-    while (!is_locked() && !holder->ended)
-        world_run(1);
+    FOR_NODES (n)
+        n->slow_disk_ms = SYNC_MS;
+    await_new_owner(holder);
     txn_steps_hold_all(true);
     world_run(ELECTION_MS / 2);
     direct_use_connection(&connection);
     struct direct *pop = direct_send(w, GROUP_WRITE, "LPOP %s", AWAY(0));
+
+    /* The answer is lost, so the leader repeats it before it sees the connection's next request. */
+    await_new_owner(pop);
+    w->set->forwarders[group_of_shard(world.group_count, 1).number].restart = chance(80);
     struct direct *next = direct_send(w, GROUP_WRITE, "APPEND %s b", AWAY(1));
 
     direct_use_connection(NULL);
     struct direct *blocked = direct_send(w, BLOCKS, "BLPOP %s 0", AWAY(0));
     struct direct *other = direct_send(w, GROUP_WRITE, "APPEND %s a", AWAY(1));
 
-    /* The answers may be lost, so that the leader has to repeat them. */
-    world_run(below(2 * (uint64_t)world.round_trip_ms));
-    w->set->forwarders[group_of_shard(world.group_count, 1).number].restart = true;
-    direct_send(w, 0, "GET %s", AWAY(2));
+    FOR_NODES (n)
+        n->slow_disk_ms = 0;
     world_run(2 * (uint64_t)ELECTION_MS);
     if (!other->ended)
         world_fail("isolation: a request waits for the lock of a key that it does not use");
@@ -129,7 +135,7 @@ static struct direct *send_contender(struct worker *w, struct direct *waiter)
                         : send_rival(w, below(4));
 }
 
-static void race(struct worker *w)
+static void race(struct worker *w, bool has_waiter)
 {
     struct {
         uint32_t kind, overtakes;
@@ -138,7 +144,7 @@ static void race(struct worker *w)
     } rivals[RIVALS] = {0};
     struct direct *contender = NULL;
     struct direct *waiter =
-        chance(35) ? direct_send(w, BLOCKS, "BLMOVE %s %s LEFT LEFT 0", AWAY(2), AWAY(0)) : NULL;
+        has_waiter ? direct_send(w, BLOCKS, "BLMOVE %s %s LEFT LEFT 0", AWAY(2), AWAY(0)) : NULL;
 
     direct_request(GROUP_WRITE, "RPUSH", AWAY(0), "x");
     for (uint32_t i = 0, usual = below(3); i < RIVALS; i++)
@@ -171,7 +177,8 @@ void fairness_play(struct worker *w)
     world.round_trip_ms = 4 + below(8);
     pass_a_locked_key(w);
     direct_request(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "", "");
-    race(w);
+    race(w, false);
+    race(w, true);
     world.round_trip_ms = 0;
     direct_request(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "", "");
 }

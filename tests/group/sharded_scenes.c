@@ -2,6 +2,8 @@
  * cluster is healthy. Shard 0 is the primary shard of each transaction, and shard 1 prepares. */
 #include "tests/group/sharded.h"
 
+#include "core/linearizable/shard/shard_intent.h"
+
 /* With such disks, a transaction is prepared after 5 ms, committed after 55, and applied after 105. */
 #define SYNC_MS 50
 #define GAP_MS  15 /* between two requests */
@@ -183,6 +185,13 @@ static void stay_in_doubt_without_the_primary(void)
     check_atomicity();
 }
 
+static bool has_staged(uint32_t group)
+{
+    return memory_disk_count_rows(
+               wishes[group].nodes[0]->replicas[group].disk,
+               shard_intent_table(&(struct data_row_key){0}, SHARD_TABLE_STAGED)) > 0;
+}
+
 /* With small slices, the value is staged. Meanwhile its new shard makes another value, and its coordinator or leader may die. */
 void sharded_scenes_move_a_large_value(void)
 {
@@ -195,9 +204,10 @@ void sharded_scenes_move_a_large_value(void)
     set_sync_ms(GAP_MS);
     struct direct *rename = direct_send(w, GROUP_WRITE, "RENAME %s %s", names[0], names[1]);
 
-    world_run(below(4 * (uint64_t)GAP_MS));
-    direct_send(w, GROUP_WRITE, "SET %s b%015000d", names[2], 2);
-    world_run(GAP_MS);
+    for (int ms = 0; ms < 10 * ELECTION_MS && !rename->ended && !has_staged(group); ms++)
+        world_run(1);
+    direct_send(w, GROUP_WRITE, "SETRANGE %s 9000 b", names[2]);
+    world_run(below(6 * (uint64_t)GAP_MS));
     struct worker *victim = chance(40)   ? NULL
                             : chance(50) ? w
                                          : worker_owning(wishes[group].nodes[0], group);
@@ -220,6 +230,8 @@ void sharded_scenes_move_a_large_value(void)
         !slice_has_prefix(value, slice_str("$15001\r\na0")) ||
         memchr(value.data, 0, value.len) != NULL || value.data[value.len - 3] != '1')
         world_fail("staging: a renamed value is not whole under exactly one name");
+    if (slice_equal(direct_request(0, "GETRANGE", names[2], "0 0"), slice_str("$1\r\na\r\n")))
+        world_fail("staging: another value has the staged elements");
     for (size_t i = 0; i < sizeof names / sizeof *names; i++)
         direct_request(GROUP_WRITE | GROUP_FREES, "DEL", names[i], "");
 }
