@@ -185,7 +185,8 @@ static void tick(struct shard_locks *locks, struct shard_owner *owner)
             owner->waits = false;
         else
             shard_locks_enter(locks, owner, OWNER_ENDED);
-        group_block_wake_parked(r);
+        if (!GROUP_BUG(SHARD_WAITER_STAYS_PARKED))
+            group_block_wake_parked(r);
         break;
     case OWNER_SESSION:
         /* A request that was woken may have been answered without running, or its session may be stuck. Its place in
