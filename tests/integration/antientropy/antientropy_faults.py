@@ -205,7 +205,7 @@ def misdeeds():
     yield "nodes that are not sorted", lambda p: [[COMPARE, 1, 4, node_at(2) + node_at(1)]]
     yield "a node beyond its level", lambda p: [[COMPARE, 1, 4, node_at(16)]]
     yield "half a node", lambda p: [[COMPARE, 1, 0, node_at(0)[:50]]]
-    yield "more nodes than allowed", lambda p: [[COMPARE, 1, 8, b"".join(map(node_at, range(65)))]]
+    yield "more nodes than allowed", lambda p: [[COMPARE, 1, 12, b"".join(map(node_at, range(2049)))]]
     yield "a list of another partition", lambda p: [[LIST, 1, 0, struct.pack("<I", 0), entry(elsewhere(p), 5)]]
     yield "a list that is not sorted", lambda p: [[LIST, 1, 0, struct.pack("<I", 0), entry(p, 9) + entry(p, 5)]]
     yield "a list longer than allowed", lambda p: [[LIST, 1, 0, struct.pack("<I", 0), b"".join(entry(p, i) for i in range(9))]]
