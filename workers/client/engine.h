@@ -154,6 +154,7 @@ struct engine {
     int (*route)(void *arg, struct group_id group, bool known, struct group_pipeline *order,
                  uint64_t token, uint32_t flags, struct slice request);
     bool (*may_cross)(void *arg, uint32_t database); /* may be NULL */
+    bool (*has_deferred)(void *arg);                 /* may be NULL */
     int (*shard)(void *arg, uint32_t database, uint8_t bits, bool ordered, uint64_t token);
     int (*cut)(void *arg, uint32_t database, uint64_t backup, uint64_t token);
 

@@ -13,6 +13,9 @@
 /* A connection has one request across shards at a time. Up to this size, its copy is of no weight beside the connection. */
 #define SHORT_REQUEST 1024
 
+/* A connection's requests in flight while may_exceed_share() admits them. */
+#define DEPTH_BEYOND_SHARE 16
+
 void database_clear_request(struct clients *c)
 {
     buf_clear(&c->request);
@@ -21,15 +24,31 @@ void database_clear_request(struct clients *c)
 
 /* Admission. */
 
+static bool has_used_its_share(const struct clients *c, struct group_id group)
+{
+    uint32_t database = group_database(group), requests = clients_group(c, group)->requests;
+
+    return requests >= PENDING_PER_GROUP ||
+           (c->database_requests[database] >= PENDING_PER_DATABASE / 2 &&
+            requests >= PENDING_PER_DATABASE / 2 / engine_shards(c->engine, database));
+}
+
+/* One deep pipeline that waits for a lock can hold a shard's whole share. The other connections must still get through. */
+static bool may_exceed_share(const struct clients *c, uint32_t database)
+{
+    const struct engine *e = c->engine;
+
+    return c->database_requests[database] < PENDING_PER_DATABASE / 4 * 3 &&
+           engine_shards(e, database) > 1 && e->has_deferred != NULL && e->has_deferred(e->arg);
+}
+
 bool clients_group_is_full(const struct clients *c, struct group_id group)
 {
-    const struct clients_group *g = clients_group(c, group);
-    uint32_t database = group_database(group), all = c->database_requests[database];
+    uint32_t database = group_database(group);
 
-    if (g->busy || g->requests >= PENDING_PER_GROUP || all >= PENDING_PER_DATABASE)
-        return true;
-    return all >= PENDING_PER_DATABASE / 2 &&
-           g->requests >= PENDING_PER_DATABASE / 2 / engine_shards(c->engine, database);
+    return clients_group(c, group)->busy ||
+           c->database_requests[database] >= PENDING_PER_DATABASE ||
+           (has_used_its_share(c, group) && !may_exceed_share(c, database));
 }
 
 static void wait_for_room(struct conn *conn, struct group_id group)
@@ -89,6 +108,10 @@ static struct pending *admit(struct call *call, const struct database_target *ta
     }
     if (clients_group_is_full(c, target->group)) {
         wait_for_room(call->conn, target->group);
+        return NULL;
+    }
+    if (call->conn->in_flight >= DEPTH_BEYOND_SHARE && has_used_its_share(c, target->group)) {
+        conn_stall(call->conn, CONN_ORDER);
         return NULL;
     }
     struct pending *p = pending_take(&c->pending);

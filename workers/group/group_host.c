@@ -346,6 +346,11 @@ static bool engine_may_cross(void *arg, uint32_t database)
     return group_set_may_cross(((struct worker *)arg)->groups->set, database);
 }
 
+static bool engine_has_deferred(void *arg)
+{
+    return group_set_has_deferred(((struct worker *)arg)->groups->set);
+}
+
 static int engine_route(void *arg, struct group_id group, bool known,
                         struct group_pipeline *pipeline, uint64_t token, uint32_t flags,
                         struct slice request)
@@ -716,6 +721,7 @@ int group_host_open(struct worker *w)
     w->engine.submit = engine_submit;
     w->engine.route = engine_route;
     w->engine.may_cross = engine_may_cross;
+    w->engine.has_deferred = engine_has_deferred;
     w->engine.shard = engine_shard;
     w->engine.cut = engine_cut;
     w->engine.open_reader = engine_open_reader;

@@ -20,6 +20,9 @@ int group_set_route_to(struct group_set *s, struct group_id id, struct group_pip
  * the host should leave long ones in their connections until this is true, which it can become with any reply. */
 bool group_set_may_cross(const struct group_set *s, uint32_t database);
 
+/* Have shards returned requests that still wait in this worker, for example for a lock? */
+bool group_set_has_deferred(const struct group_set *s);
+
 /* Split a database into 2^bits shards, or cancel its split if it has that many. The leader of shard 0 does the work, and
  * goes on without this worker. The outcome is that of a write, and comes when the split has ended. Its reply is OK or an
  * error. Repeating it also restores the settings of shards that a forced recovery has emptied. It needs PROTOCOL_SHARDS.

@@ -445,6 +445,11 @@ bool shard_route_move_waiter(struct group_set *s, struct group_id group, uint64_
 
 /* Deferrals. */
 
+bool group_set_has_deferred(const struct group_set *s)
+{
+    return s->shards != NULL && s->shards->queued > 0;
+}
+
 /* The queue is sent whole, so one shard's WAKE is enough. */
 static void defer(struct group_set *s, struct shard_pipeline *p, uint32_t shard)
 {

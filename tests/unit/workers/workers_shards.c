@@ -179,6 +179,39 @@ static void a_busy_shard_holds_up_no_other(void **state)
     close(other);
 }
 
+static bool has_deferred(void *arg)
+{
+    (void)arg;
+    return true;
+}
+
+static void deep_pipelines_behind_a_lock_leave_room_in_their_shard(void **state)
+{
+    char pipeline[8 * PENDING_PER_GROUP * 3 / 4 + 1];
+    int stuck[6];
+
+    (void)state;
+    fake->engine.has_deferred = has_deferred;
+    for (char *end = pipeline; end < pipeline + sizeof pipeline - 1;)
+        end = stpcpy(end, "INCR " KEY_0 "\r\n");
+    for (int i = 0; i < 6; i++) {
+        stuck[i] = client_of_database_1();
+        ask(stuck[i], "INCR " KEY_3);
+        answer_last(0, ":1\r\n");
+        ask(stuck[i], pipeline);
+    }
+    assert_int_equal(fake->clients->database_requests[1], PENDING_PER_GROUP + 4 * 16);
+    ASK("INCR " KEY_0, "");
+    answer_last(0, ":1\r\n");
+    assert_string_equal(got(fd), ":1\r\n");
+    while (fake->clients->database_requests[1] > 0) {
+        answer_all();
+        turn();
+    }
+    for (int i = 0; i < 6; i++)
+        close(stuck[i]);
+}
+
 static void shards_that_do_not_answer_leave_room_for_the_others(void **state)
 {
     static const char *const commands[] = {"INCR " KEY_0 "\r\n", "INCR " KEY_1 "\r\n",
@@ -362,6 +395,7 @@ int main(void)
         T(replies_leave_in_the_order_of_the_commands),
         T(an_error_names_the_shard_if_the_request_had_only_one),
         T(a_busy_shard_holds_up_no_other),
+        T(deep_pipelines_behind_a_lock_leave_room_in_their_shard),
         T(shards_that_do_not_answer_leave_room_for_the_others),
         T(a_timeout_fails_only_the_later_commands_for_that_shard),
         T(wait_replies_the_minimum_of_the_written_shards),
