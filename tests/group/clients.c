@@ -141,7 +141,8 @@ static void submit_as(struct client *c, struct op *op, bool script)
 
 static void submit(struct client *c, struct op *op)
 {
-    submit_as(c, op, world.profile.queues && chance(10));
+    /* Some runs write only with scripts, so that whole batches have no effect and no entry. */
+    submit_as(c, op, (world.profile.queues && chance(10)) || (world.seed % 17 == 3 && op->writes));
 }
 
 static void send_requests(struct client *c, uint32_t count)

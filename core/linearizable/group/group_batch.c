@@ -275,7 +275,7 @@ static void end_session(struct group_batch *b)
         group_upload_end(b->set, session);
     group_lead_wait(b->lead, session);
     if (b->error == 0 && buf_len(&b->lead->run) > 0)
-        group_note_error(b, group_execute_store_run(b));
+        group_note_error(b, group_execute_end_run(b));
 }
 
 static void execute_session(struct machine *m, struct group_session *session)
@@ -286,7 +286,7 @@ static void execute_session(struct machine *m, struct group_session *session)
 
     ASSERT(items.len > 0 && buf_len(&b->lead->run) == 0);
     ASSERT(session->first < session->end && !session->broken && !session->waiting);
-    b->has_dedup = false;
+    b->has_dedup = b->must_log = false;
     if ((b->answers = group_batch_hold(b, session)) == NULL)
         return;
     while (items.len > 0 && group_batch_has_room(b) && !session->halted &&

@@ -32,6 +32,7 @@ struct group_batch {
     struct group_held *answers;
     struct group_dedup dedup;
     bool has_dedup; /* it is loaded for the first request that needs it */
+    bool must_log;  /* lead->run has more than the replies of scripts */
 
     /* Its current request. */
     uint64_t number;
@@ -139,6 +140,8 @@ bool group_execute_has_rest(const struct group_batch *b);
 void group_execute_continue(struct group_batch *b);
 /* Store the logged replies that lead->run has collected. */
 int group_execute_store_run(struct group_batch *b);
+/* The same after the session's last request of the batch. It may keep the run for a later batch. */
+int group_execute_end_run(struct group_batch *b);
 
 /* group_propose.c: a batch's entry in the log, or its fragments. */
 struct group_proposal {

@@ -15,6 +15,9 @@
 /* From this length on, copying is much of a reply's cost. */
 #define LONG_REPLY_BYTES 1024
 
+/* A session keeps so many bytes of replies that are not logged yet. */
+#define UNLOGGED_BYTES 4096
+
 /* Show the waiters the next slice of a request's changes. */
 static void note_changes(struct group_batch *b, struct slice effects)
 {
@@ -35,6 +38,7 @@ static void return_request(struct group_batch *b, struct group_item outcome)
     group_txn_add_item(b, &b->answers->replies, outcome);
     if (b->flags & (GROUP_WRITE | GROUP_KEEP) && b->number > b->dedup.done && b->error == 0) {
         b->logged += 1 + 2 * VARINT_MAX + outcome.bytes.len;
+        b->must_log = true;
         group_note_error(b, group_dedup_add(&b->dedup, &b->lead->run, b->number, outcome));
     }
 }
@@ -267,6 +271,22 @@ static bool answer_again(struct group_batch *b, struct group_session *session)
     return true;
 }
 
+static int load_dedup(struct group_batch *b, struct group_session *session)
+{
+    struct slice unlogged = group_bytes(&session->unlogged);
+    int rc = group_dedup_load(b->rows, session->id, &b->dedup);
+
+    if (rc != 0 || unlogged.len == 0)
+        return rc;
+    ASSERT(b->dedup.done < session->unlogged_done && session->unlogged_done < b->number);
+    b->dedup.done = session->unlogged_done;
+    b->logged += unlogged.len;
+    if (!GROUP_BUG(UNLOGGED_REPLIES_DROPPED))
+        rc = buf_append(&b->lead->run, unlogged.data, unlogged.len);
+    buf_clear(&session->unlogged);
+    return rc;
+}
+
 bool group_execute(struct group_batch *b, struct group_item *request, bool answered_early)
 {
     struct group_session *session = b->answers->session;
@@ -286,8 +306,9 @@ bool group_execute(struct group_batch *b, struct group_item *request, bool answe
             group_utilization_sample(b->lead, request);
     }
     if (deduplicates && !b->has_dedup)
-        group_note_error(b, group_dedup_load(b->rows, session->id, &b->dedup));
+        group_note_error(b, load_dedup(b, session));
     b->has_dedup |= deduplicates;
+    b->must_log |= deduplicates && !(request->tag & GROUP_SCRIPT);
     if (answered_early)
         group_txn_add_item(b, &b->answers->replies, (struct group_item){.tag = ERR_COLD});
     if (answered_early || b->error != 0 ||
@@ -319,4 +340,30 @@ int group_execute_store_run(struct group_batch *b)
     b->dedup.time_ms = b->time_ms;
     return group_dedup_store(b->rows, &b->dedup, &b->lead->run, b->answers->session->floor,
                              b->set->options.sessions);
+}
+
+static bool has_effects(const struct group_batch *b)
+{
+    return group_rows_savepoint(b->rows) != b->start || b->shared.phase == DATA_STATE_CHANGED ||
+           b->shared.nodes.changed > 0 || buf_len(&b->lead->changes) > 0 ||
+           buf_len(&b->lead->messages) > 0;
+}
+
+/* A script counts as a write, but many only read. Their batch then needs no entry and no sync. The next attempt may execute
+ * them again, unless a later request of the session has taken effect. So their replies enter the log with the next run.
+ * Meanwhile only the session stops a delayed FORWARD from executing them, so the leader must not forget it. */
+int group_execute_end_run(struct group_batch *b)
+{
+    struct group_session *session = b->answers->session;
+    struct buf *run = &b->lead->run;
+
+    ASSERT(buf_len(&session->unlogged) == 0);
+    if (b->must_log || has_effects(b) || !b->dedup.exists ||
+        b->answers->attempt != session->attempt ||
+        b->lead->sessions.count > LIMIT_GROUP_STREAMS / 2 || buf_len(run) > UNLOGGED_BYTES ||
+        buf_append(&session->unlogged, buf_head(run), buf_len(run)) != 0)
+        return group_execute_store_run(b);
+    session->unlogged_done = b->dedup.done;
+    buf_clear(run);
+    return 0;
 }

@@ -120,6 +120,7 @@ static void free_session(struct group_replica *r, struct group_session *session)
     cancel_oldest(r, session);
     buf_free(&session->items);
     buf_free(&session->speculations.all);
+    buf_free(&session->unlogged);
     group_defer_reset(&session->deferrals);
     free(session);
 }
@@ -296,7 +297,8 @@ static bool forget_idle_session(struct group_replica *r)
     ASSERT(l->sessions.count == LIMIT_GROUP_STREAMS);
     GROUP_FOR_SESSIONS (l, session)
         if (!session->waiting && !session->locked && !session->throttled && session->held == 0 &&
-            session->upload.total == 0 && (oldest == NULL || session->used_ms < oldest->used_ms))
+            session->upload.total == 0 && session->unlogged_done == 0 &&
+            (oldest == NULL || session->used_ms < oldest->used_ms))
             oldest = session;
     if (oldest != NULL)
         free_session(r, oldest);
@@ -354,6 +356,7 @@ static void start_attempt(struct group_replica *r, struct group_session *session
     cancel_oldest(r, session);
     session->cursor = (struct group_dedup_cursor){0};
     buf_clear(&session->items);
+    buf_clear(&session->unlogged);
     group_defer_reset(&session->deferrals);
 }
 

@@ -42,6 +42,8 @@ struct group_session {
         *last_unsent; /* settled, but the forwarder has not taken the pieces before them */
     struct group_upload upload;
     struct group_dedup_cursor cursor;
+    struct buf unlogged;    /* a run of this attempt: see group_execute_end_run() */
+    uint64_t unlogged_done; /* its last request; not 0 from then on */
     struct group_speculations speculations;
     struct group_leases_session leases;
 

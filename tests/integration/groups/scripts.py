@@ -261,6 +261,20 @@ def databases_share_script_threads_and_run_scripts_side_by_side():
 
 
 @case
+def scripts_that_only_read_need_no_sync():
+    leader, runs = healthy_leader(cluster), 500
+
+    def syncs():
+        return cluster.dump(leader)["workers"][0]["counters"]["group_log_syncs"]
+    with connect(cluster, leader) as r:
+        r("SET", "read", "value")
+        before = syncs()
+        for _ in range(runs):
+            equal(r("EVAL", "return redis.call('get', KEYS[1])", 1, "read"), b"value")
+    assert syncs() - before < runs / 4
+
+
+@case
 def a_stored_script_and_its_effects_survive_the_leader():
     leader = healthy_leader(cluster)
     with connect(cluster, others(leader)[0]) as r:
