@@ -98,9 +98,11 @@ static void store_some(struct disk_rows *r, struct slice *effects,
 
     for (; count < LIMIT_PREFETCH && data_effects_next(effects, &some[count]) == 0; count++) {
         hashes[count] = hash_key(r, some[count].row.key);
-        disk_table_prefetch_node(&r->live, hashes[count]);
+        disk_table_prefetch_slot(&r->live, hashes[count]);
     }
     ASSERT(count > 0);
+    for (size_t i = 0; i < count; i++)
+        disk_table_prefetch_node(&r->live, hashes[i]);
     for (size_t i = 0; i < count; i++) {
         disk_table_store(&r->live, &some[i], hashes[i], queue);
         if (some[i].row.value.len > r->largest)
@@ -119,10 +121,7 @@ int disk_rows_apply(struct disk_rows *r, struct slice effects)
     while ((err = data_effects_next(&rest, &effect)) == 0) {
         if (slice_equal(effect.row.key, disk_tree_end()))
             return -ERR_FORMAT;
-        uint64_t hash = hash_key(r, effect.row.key);
-
-        disk_table_plan(&effect, hash, &room);
-        disk_table_prefetch_slot(&r->live, hash);
+        disk_table_plan(&effect, hash_key(r, effect.row.key), &room);
     }
     if (err == -ERR_NOTFOUND)
         err = disk_table_reserve(&r->live, &room);

@@ -11,6 +11,9 @@
 
 #define NODE_BYTES_MAX (1 + RANK_TREE_BRANCH * 3 * VARINT_MAX)
 
+/* A zero is a whole number, so a reader passes at most one for each number of a node. */
+#define PADDING_BYTES (3 * RANK_TREE_BRANCH + VARINT_MAX)
+
 #define NODE_HAS_SCORES 0x80
 #define SCORES_FIXED    10 /* bytes of base, shift and width */
 #define SCORES_MAX      (SCORES_FIXED + 8 * RANK_TREE_LEAF)
@@ -155,18 +158,20 @@ static struct slice encode_node(uint8_t bytes[NODE_BYTES_MAX + SCORES_MAX], stru
                                 const struct rank_node *node)
 {
     uint8_t *p = varint_store(bytes, node->len);
-    struct rank_entry previous = {0};
+    uint64_t id = 0, first = 0;
+    uint32_t len = node->len;
 
-    ASSERT(node->len > 0 && node->len <= rank_node_most(form.level));
-    for (uint32_t i = 0; i < node->len; i++) {
-        struct rank_entry entry = node->entries[i];
-
-        p = store_id(p, entry.id, previous.id);
-        if (form.level > 0 && form.searchable)
-            p = store_id(p, entry.first, previous.first);
-        if (form.level > 0 && i + 1 < node->len)
-            p = varint_store(p, entry.count);
-        previous = entry;
+    ASSERT(len > 0 && len <= rank_node_most(form.level));
+    for (uint32_t i = 0; i < len; i++) {
+        p = store_id(p, node->entries[i].id, id);
+        id = node->entries[i].id;
+        if (form.level == 0)
+            continue;
+        if (form.searchable)
+            p = store_id(p, node->entries[i].first, first);
+        first = node->entries[i].first;
+        if (i + 1 < len)
+            p = varint_store(p, node->entries[i].count);
     }
     if (form.scored) {
         bytes[0] += NODE_HAS_SCORES;
@@ -179,16 +184,16 @@ static struct slice encode_node(uint8_t bytes[NODE_BYTES_MAX + SCORES_MAX], stru
 static bool decode_entries(const struct rank_tree *tree, uint64_t level, struct slice value,
                            uint64_t count, struct rank_node *node)
 {
-    uint8_t bytes[NODE_BYTES_MAX];
+    uint8_t bytes[NODE_BYTES_MAX + PADDING_BYTES];
     struct reader in = {bytes, false};
     struct rank_entry entry = {.count = 1, .score = RANK_NO_SCORE};
     bool searchable = tree->searchable;
     uint32_t len = node->len;
 
-    if (value.len > sizeof bytes)
+    if (value.len > NODE_BYTES_MAX)
         return false;
     memcpy(bytes, value.data, value.len);
-    memset(bytes + value.len, 0, sizeof bytes - value.len);
+    memset(bytes + value.len, 0, PADDING_BYTES);
     if (level == 0) {
         for (uint32_t i = 0; i < len; i++) {
             entry.id = take_id(&in, entry.id);
