@@ -40,6 +40,7 @@ static bool waits_for_server(const struct conn *conn)
 {
     switch (conn->stall) {
     case CONN_GROUP:
+    case CONN_BATCH:
         return true;
     case CONN_ORDER:
     case CONN_PIPELINE:
