@@ -420,17 +420,18 @@ bool shard_quota_admit(struct group_batch *b, struct group_session *session,
         return step.op == SHARD_LOCK || step.op == SHARD_PREPARE || admit_install(b, session);
     if (step.op == SHARD_APPLY)
         return true;
-    bool may_run =
-        q->was_full
-            ? q->phase == QUOTA_ANSWERED || GROUP_BUG(SHARD_QUOTA_REFUSES_UNASKED)
-            : q->grown + request.bytes.len <= q->grown_limit || GROUP_BUG(SHARD_QUOTA_NOT_AWAITED);
+    bool has_intent = step.op == SHARD_PREPARE || step.op == SHARD_COMMIT;
+    uint64_t bytes = request.bytes.len + (has_intent ? step.rows : 0); /* with the staged ones */
+    bool may_run = q->was_full
+                       ? q->phase == QUOTA_ANSWERED || GROUP_BUG(SHARD_QUOTA_REFUSES_UNASKED)
+                       : q->grown + bytes <= q->grown_limit || GROUP_BUG(SHARD_QUOTA_NOT_AWAITED);
 
     if (!may_run && q->phase != QUOTA_ALONE) {
-        throttle(b, session, session->first, request.bytes.len);
+        throttle(b, session, session->first, bytes);
         return false;
     }
-    if (step.op == SHARD_PREPARE || step.op == SHARD_COMMIT)
-        admit_intent(l, step.id, request.bytes.len + step.rows);
+    if (has_intent)
+        admit_intent(l, step.id, bytes);
     return true;
 }
 
