@@ -118,6 +118,7 @@ void group_execute_reply(struct group_batch *b, int rc)
                                  in_pieces ? slice_of(NULL, 0) : group_txn_take_reply(b, replies)};
 
     ASSERT(!logged || b->has_dedup);
+    b->must_log |= logged && !(b->flags & GROUP_SCRIPT);
     note_changes(b, group_bytes(&l->effects));
     if (logged && b->error == 0 && !(in_pieces && whole))
         group_note_error(
@@ -308,7 +309,6 @@ bool group_execute(struct group_batch *b, struct group_item *request, bool answe
     if (deduplicates && !b->has_dedup)
         group_note_error(b, load_dedup(b, session));
     b->has_dedup |= deduplicates;
-    b->must_log |= deduplicates && !(request->tag & GROUP_SCRIPT);
     if (answered_early)
         group_txn_add_item(b, &b->answers->replies, (struct group_item){.tag = ERR_COLD});
     if (answered_early || b->error != 0 ||
