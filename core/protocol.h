@@ -99,6 +99,16 @@
 #define PROTOCOL_WIDE_REPAIR 7
 /* The first version that sends a changed collection of database 0 as a delta. */
 #define PROTOCOL_DELTAS 7
+/* The first version in which nodes report slow disks and bad links, and avoid a degraded node. */
+#define PROTOCOL_DEGRADED_NODES 7
+/* The first version in which every small state file has a checksum. */
+#define PROTOCOL_FILE_CHECKSUMS 7
+/* The first version in which nodes announce host names and ports for clients. */
+#define PROTOCOL_CLIENT_ENDPOINTS 7
+/* The first version with the commands of Redis 7.4, and with conditional SET and DEL. */
+#define PROTOCOL_REDIS_7_4 7
+/* The first version in which hash fields expire. */
+#define PROTOCOL_FIELD_EXPIRY 7
 
 struct protocol_range {
     uint8_t oldest, newest;
