@@ -248,7 +248,7 @@ struct shared_node {
 };
 
 struct rank_slots {
-    struct shared_node sides[SLOTS][2];
+    struct shared_node sides[DATA_NODE_WAYS][SLOTS][2];
 };
 
 struct slot {
@@ -257,29 +257,11 @@ struct slot {
     uint64_t bit;
 };
 
-static struct slot slot_at(const struct data_keyspace *keyspace, uint64_t number)
+static struct slot slot_at(const struct data_keyspace *keyspace, size_t way, uint64_t number)
 {
     ASSERT(number < SLOTS);
-    return (struct slot){&keyspace->shared->nodes, keyspace->leader->slots->sides[number],
+    return (struct slot){&keyspace->shared->nodes[way], keyspace->leader->slots->sides[way][number],
                          (uint64_t)1 << number};
-}
-
-static int store_slots(const struct data_keyspace *keyspace);
-
-static struct slot slot_for(const struct data_txn *txn, struct node_form form, uint64_t id)
-{
-    const struct data_keyspace *keyspace = txn->keyspace;
-
-    if (keyspace->shared == NULL || !txn->state.counts || keyspace->leader == NULL)
-        return (struct slot){0};
-    if (keyspace->leader->slots == NULL) {
-        if ((keyspace->leader->slots = calloc(1, sizeof(struct rank_slots))) == NULL)
-            return (struct slot){0};
-        keyspace->leader->store_slots = store_slots;
-    }
-    return slot_at(keyspace, form.level < LOW_LEVELS
-                                 ? (form.generation * LOW_LEVELS + form.level) % LOW_SLOTS
-                                 : LOW_SLOTS + (form.generation * 13 + id) % (SLOTS - LOW_SLOTS));
 }
 
 static struct shared_node *occupant(struct slot s)
@@ -295,6 +277,37 @@ static bool holds(struct slot s, struct node_form form, uint64_t id)
 
     return shared->node.id == id && shared->form.generation == form.generation &&
            shared->form.epoch == form.epoch;
+}
+
+static int store_slots(const struct data_keyspace *keyspace);
+
+/* The slot that holds the node, or else a free one. A full set gives up its last way. The others have the nodes that
+ * the run needed first, which are the highest. */
+static struct slot slot_for(const struct data_txn *txn, struct node_form form, uint64_t id)
+{
+    const struct data_keyspace *keyspace = txn->keyspace;
+
+    if (keyspace->shared == NULL || !txn->state.counts || keyspace->leader == NULL)
+        return (struct slot){0};
+    if (keyspace->leader->slots == NULL) {
+        if ((keyspace->leader->slots = calloc(1, sizeof(struct rank_slots))) == NULL)
+            return (struct slot){0};
+        keyspace->leader->store_slots = store_slots;
+    }
+    if (form.level < LOW_LEVELS)
+        return slot_at(keyspace, 0, (form.generation * LOW_LEVELS + form.level) % LOW_SLOTS);
+    uint64_t set = LOW_SLOTS + (form.generation * 13 + id) % (SLOTS - LOW_SLOTS);
+    size_t chosen = DATA_NODE_WAYS - 1;
+
+    for (size_t way = 0; way < DATA_NODE_WAYS; way++) {
+        struct slot s = slot_at(keyspace, way, set);
+
+        if (holds(s, form, id))
+            return s;
+        if (way < chosen && !(s.state->used & s.bit))
+            chosen = way;
+    }
+    return slot_at(keyspace, chosen, set);
 }
 
 static void copy_node(struct rank_node *to, const struct rank_node *from)
@@ -369,9 +382,9 @@ static void put_row(struct data_txn *txn, struct node_form form, const struct ra
     data_txn_put(txn, node_key(&key, form, node->id), &value, 1);
 }
 
-static int store_slots(const struct data_keyspace *keyspace)
+static int store_way(const struct data_keyspace *keyspace, size_t way)
 {
-    struct data_shared_nodes *state = &keyspace->shared->nodes;
+    struct data_shared_nodes *state = &keyspace->shared->nodes[way];
     uint8_t bytes[NODE_BYTES_MAX + SCORES_MAX];
     struct data_row_key key;
     int rc = 0;
@@ -379,11 +392,20 @@ static int store_slots(const struct data_keyspace *keyspace)
     ASSERT((state->changed & ~state->used) == 0);
     for (; state->changed != 0 && rc == 0; state->changed &= state->changed - 1) {
         const struct shared_node *shared =
-            occupant(slot_at(keyspace, (uint64_t)__builtin_ctzll(state->changed)));
+            occupant(slot_at(keyspace, way, (uint64_t)__builtin_ctzll(state->changed)));
 
         rc = keyspace->put(keyspace->context, node_key(&key, shared->form, shared->node.id),
                            encode_node(bytes, shared->form, &shared->node));
     }
+    return rc;
+}
+
+static int store_slots(const struct data_keyspace *keyspace)
+{
+    int rc = 0;
+
+    for (size_t way = 0; way < DATA_NODE_WAYS && rc == 0; way++)
+        rc = store_way(keyspace, way);
     return rc;
 }
 

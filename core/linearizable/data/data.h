@@ -149,7 +149,10 @@ struct data_txn {
     struct data_growth growth;
 };
 
-/* One bit for each slot of data_leader.slots, which hold decoded nodes of trees (rank_node.c). */
+/* data_leader.slots is a set-associative cache of decoded nodes of trees (rank_node.c). */
+#define DATA_NODE_WAYS 4
+
+/* One bit for each slot of a way. */
 struct data_shared_nodes {
     uint64_t used;
     uint64_t changed; /* the node is newer than its row */
@@ -169,13 +172,23 @@ struct data_shared_state {
     } phase;
     uint32_t row_bytes;
     struct data_state state;
-    struct data_shared_nodes nodes;
+    struct data_shared_nodes nodes[DATA_NODE_WAYS];
 };
+
+static inline bool data_shared_has_changed_nodes(const struct data_shared_state *shared)
+{
+    uint64_t changed = 0;
+
+    for (size_t way = 0; way < DATA_NODE_WAYS; way++)
+        changed |= shared->nodes[way].changed;
+    return changed != 0;
+}
 
 /* Call this before each transaction. To undo the transaction, the host also restores the result. */
 static inline struct data_shared_state data_shared_savepoint(struct data_shared_state *shared)
 {
-    shared->nodes.flipped = 0;
+    for (size_t way = 0; way < DATA_NODE_WAYS; way++)
+        shared->nodes[way].flipped = 0;
     return *shared;
 }
 

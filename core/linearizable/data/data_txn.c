@@ -269,7 +269,8 @@ bool data_txn_seek(struct data_txn *txn, struct slice prefix, struct slice from,
     struct data_row_key copy, kept;
 
     pause_with_key(txn, &from, &copy);
-    if (keyspace->shared != NULL && keyspace->shared->nodes.changed != 0 && txn->error == 0) {
+    if (keyspace->shared != NULL && data_shared_has_changed_nodes(keyspace->shared) &&
+        txn->error == 0) {
         kept.len = 0;
         from = data_row_add_bytes(&kept, from);
         found(txn, keyspace->leader->store_slots(keyspace));
@@ -398,8 +399,9 @@ static void load_state(struct data_txn *txn)
             txn->state = (struct data_state){0};
             data_txn_fail(txn, rc);
         } else if (shared != NULL) {
-            *shared = (struct data_shared_state){DATA_STATE_READ, (uint32_t)(key.len + value.len),
-                                                 txn->state, shared->nodes};
+            shared->phase = DATA_STATE_READ;
+            shared->row_bytes = (uint32_t)(key.len + value.len);
+            shared->state = txn->state;
         }
         return;
     }
@@ -418,11 +420,12 @@ void data_txn_save_state(struct data_txn *txn)
     struct data_row_key key;
 
     data_txn_put(txn, data_row_space(&key, DATA_SPACE_STATE), &value, 1);
+    if (shared == NULL)
+        return;
     /* An older format drops some fields, so the next transaction must decode it. */
-    if (shared != NULL)
-        *shared =
-            (struct data_shared_state){txn->state.counts ? DATA_STATE_WRITTEN : DATA_STATE_UNKNOWN,
-                                       (uint32_t)(key.len + value.len), txn->state, shared->nodes};
+    shared->phase = txn->state.counts ? DATA_STATE_WRITTEN : DATA_STATE_UNKNOWN;
+    shared->row_bytes = (uint32_t)(key.len + value.len);
+    shared->state = txn->state;
 }
 
 /* The host learns from the effects that a transaction has changed something, and from their state row that it has
@@ -446,10 +449,10 @@ int data_store_shared_state(const struct data_keyspace *keyspace)
     struct data_shared_state *shared = keyspace->shared;
     uint8_t bytes[DATA_STATE_MAX];
     struct data_row_key key;
-    int rc = shared->nodes.changed != 0 ? keyspace->leader->store_slots(keyspace) : 0;
+    int rc = data_shared_has_changed_nodes(shared) ? keyspace->leader->store_slots(keyspace) : 0;
 
-    shared->nodes =
-        (struct data_shared_nodes){.sides = shared->nodes.sides, .flipped = shared->nodes.flipped};
+    for (size_t way = 0; way < DATA_NODE_WAYS; way++)
+        shared->nodes[way].used = shared->nodes[way].changed = 0;
     if (rc != 0 || shared->phase != DATA_STATE_CHANGED)
         return rc;
     shared->phase = DATA_STATE_WRITTEN;

@@ -70,7 +70,7 @@ static void enter(struct machine *m, enum batch_phase next)
            (!b->rows->undoing && b->unnoted.len == 0));
     ASSERT(next != BATCH_IDLE || b->first_held == NULL);
     ASSERT(next != BATCH_LOGGING ||
-           (b->shared.phase != DATA_STATE_CHANGED && b->shared.nodes.changed == 0));
+           (b->shared.phase != DATA_STATE_CHANGED && !data_shared_has_changed_nodes(&b->shared)));
     m->phase = next;
 }
 

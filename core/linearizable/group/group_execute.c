@@ -345,7 +345,7 @@ int group_execute_store_run(struct group_batch *b)
 static bool has_effects(const struct group_batch *b)
 {
     return group_rows_savepoint(b->rows) != b->start || b->shared.phase == DATA_STATE_CHANGED ||
-           b->shared.nodes.changed > 0 || buf_len(&b->lead->changes) > 0 ||
+           data_shared_has_changed_nodes(&b->shared) || buf_len(&b->lead->changes) > 0 ||
            buf_len(&b->lead->messages) > 0;
 }
 
