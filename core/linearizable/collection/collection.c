@@ -85,6 +85,28 @@ struct slice data_member_item_row(struct data_row_key *key, const struct data_st
                : slice_of(NULL, 0);
 }
 
+double collection_guess_score(struct slice item_row)
+{
+    uint64_t bits =
+        item_row.len >= sizeof bits ? load_le64(item_row.data + item_row.len - sizeof bits) : 0;
+    double score;
+
+    memcpy(&score, &bits, sizeof score);
+    return score;
+}
+
+struct rank_root collection_guess_root(struct slice inline_value)
+{
+    struct rank_root root = {0};
+    uint64_t last_item;
+
+    return varint_take(&inline_value, &last_item) && varint_take(&inline_value, &root.last_node) &&
+                   varint_take(&inline_value, &root.node) &&
+                   varint_take(&inline_value, &root.height) && root.height <= RANK_TREE_HEIGHT
+               ? root
+               : (struct rank_root){0};
+}
+
 static struct slice index_key(struct data_row_key *key, const struct collection *c,
                               struct slice member)
 {
@@ -504,7 +526,7 @@ static uint64_t run_search(struct search *search)
     uint64_t low = 0, high = collection_size(c);
 
     if (!is_inline(c))
-        return rank_tree_search(&c->tree, entry_is_before, search);
+        return rank_tree_search(&c->tree, search->score, entry_is_before, search);
     /* Like Redis, search a few items from the start. That shows in a range of members whose scores differ. */
     bool linear = !is_lent(c) && high <= COLLECTION_TINY_ITEMS;
 
@@ -599,7 +621,7 @@ static uint64_t rank_of(struct collection *c, uint64_t id, struct slice member, 
     /* A search for the boundary after the item ends in the item's leaf. */
     uint64_t through = has_type(c, DATA_ZSET)
                            ? place_of(c, (struct item){.member = member, .score = score}, id)
-                           : rank_tree_search(&c->tree, id_is_at_most, &id);
+                           : rank_tree_search(&c->tree, RANK_NO_SCORE, id_is_at_most, &id);
     uint64_t rank = through - 1;
 
     if (rank >= collection_size(c) || rank_tree_at(&c->tree, rank) != id)

@@ -146,4 +146,8 @@ struct slice data_member_index_row(struct data_row_key *key, const struct data_s
 struct slice data_member_item_row(struct data_row_key *key, const struct data_state *state,
                                   const struct data_head *head, struct slice index_value);
 
+/* For prefetching in a sorted set with element rows. A malformed row gives any score, or an empty tree. */
+double collection_guess_score(struct slice item_row);
+struct rank_root collection_guess_root(struct slice inline_value);
+
 #endif

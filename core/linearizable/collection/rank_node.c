@@ -138,20 +138,36 @@ struct slice rank_tree_strip_scores(struct slice node, uint8_t *first)
     return rest;
 }
 
-/* rank_tree_strip_scores() has checked them. */
-static void load_scores(struct slice scores, struct rank_node *node)
+struct scores {
+    const uint8_t *bytes;
+    uint64_t base;
+    unsigned shift, width;
+};
+
+/* `entries` is the result of rank_tree_strip_scores(), which has checked the scores. */
+static struct scores scores_of(struct slice row, struct slice entries)
 {
-    unsigned shift = scores.data[scores.len - 2], width = scores.data[scores.len - 1];
-    uint64_t base = load_le64(scores.data);
+    const uint8_t *bytes = entries.data + entries.len;
 
-    /* Each load ends with its difference, so that it stays within the row. */
-    for (size_t i = 0; i < node->len; i++) {
-        uint64_t difference =
-            width == 0 ? 0 : load_le64(scores.data + (i + 1) * width) >> (64 - 8 * width);
-        uint64_t bits = base ^ difference << shift;
+    return (struct scores){bytes, load_le64(bytes), row.data[row.len - 2], row.data[row.len - 1]};
+}
 
-        memcpy(&node->entries[i].score, &bits, sizeof bits);
-    }
+/* Each load ends with its difference, so that it stays within the row. */
+static double score_at(struct scores s, size_t i)
+{
+    uint64_t difference =
+        s.width == 0 ? 0 : load_le64(s.bytes + (i + 1) * s.width) >> (64 - 8 * s.width);
+    uint64_t bits = s.base ^ difference << s.shift;
+    double score;
+
+    memcpy(&score, &bits, sizeof score);
+    return score;
+}
+
+static void load_scores(struct scores scores, struct rank_node *node)
+{
+    for (size_t i = 0; i < node->len; i++)
+        node->entries[i].score = score_at(scores, i);
 }
 
 static struct slice encode_node(uint8_t bytes[NODE_BYTES_MAX + SCORES_MAX], struct node_form form,
@@ -231,7 +247,7 @@ static bool decode_node(const struct rank_tree *tree, uint64_t level, struct sli
     if (!decode_entries(tree, level, entries, count, node))
         return false;
     if (len != value.data[0])
-        load_scores(slice_of(entries.data + entries.len, value.len - 1 - entries.len), node);
+        load_scores(scores_of(value, entries), node);
     return true;
 }
 
@@ -279,21 +295,11 @@ static bool holds(struct slot s, struct node_form form, uint64_t id)
            shared->form.epoch == form.epoch;
 }
 
-static int store_slots(const struct data_keyspace *keyspace);
-
 /* The slot that holds the node, or else a free one. A full set gives up its last way. The others have the nodes that
  * the run needed first, which are the highest. */
-static struct slot slot_for(const struct data_txn *txn, struct node_form form, uint64_t id)
+static struct slot find_slot(const struct data_keyspace *keyspace, struct node_form form,
+                             uint64_t id)
 {
-    const struct data_keyspace *keyspace = txn->keyspace;
-
-    if (keyspace->shared == NULL || !txn->state.counts || keyspace->leader == NULL)
-        return (struct slot){0};
-    if (keyspace->leader->slots == NULL) {
-        if ((keyspace->leader->slots = calloc(1, sizeof(struct rank_slots))) == NULL)
-            return (struct slot){0};
-        keyspace->leader->store_slots = store_slots;
-    }
     if (form.level < LOW_LEVELS)
         return slot_at(keyspace, 0, (form.generation * LOW_LEVELS + form.level) % LOW_SLOTS);
     uint64_t set = LOW_SLOTS + (form.generation * 13 + id) % (SLOTS - LOW_SLOTS);
@@ -308,6 +314,22 @@ static struct slot slot_for(const struct data_txn *txn, struct node_form form, u
             chosen = way;
     }
     return slot_at(keyspace, chosen, set);
+}
+
+static int store_slots(const struct data_keyspace *keyspace);
+
+static struct slot slot_for(const struct data_txn *txn, struct node_form form, uint64_t id)
+{
+    const struct data_keyspace *keyspace = txn->keyspace;
+
+    if (keyspace->shared == NULL || !txn->state.counts || keyspace->leader == NULL)
+        return (struct slot){0};
+    if (keyspace->leader->slots == NULL) {
+        if ((keyspace->leader->slots = calloc(1, sizeof(struct rank_slots))) == NULL)
+            return (struct slot){0};
+        keyspace->leader->store_slots = store_slots;
+    }
+    return find_slot(keyspace, form, id);
 }
 
 static void copy_node(struct rank_node *to, const struct rank_node *from)
@@ -440,4 +462,53 @@ void rank_node_delete(struct rank_tree *tree, uint64_t level, struct rank_node *
     data_txn_delete(tree->txn, node_key(&key, form, node->id));
     node->id = 0;
     node->dirty = false;
+}
+
+/* Guesses. */
+
+bool rank_node_guess_shared(const struct data_keyspace *keyspace, uint64_t generation,
+                            uint64_t level, struct rank_guess *guess)
+{
+    struct node_form form = {keyspace->shared->state.epoch, generation, (uint8_t)level, true, true};
+
+    if (level < LOW_LEVELS || keyspace->leader->slots == NULL)
+        return false;
+    struct slot s = find_slot(keyspace, form, guess->id);
+
+    if (!holds(s, form, guess->id))
+        return false;
+    const struct rank_node *node = &occupant(s)->node;
+    uint32_t at = 0;
+
+    for (uint32_t i = 1; i < node->len; i++)
+        at += node->entries[i].score < guess->score;
+    guess->id = node->entries[at].id;
+    return true;
+}
+
+void rank_node_guess(struct slice row, uint64_t level, struct rank_guess *guess)
+{
+    uint8_t len = 0;
+    struct slice entries = row.len > 0 ? rank_tree_strip_scores(row, &len) : row;
+    struct reader in = {entries.data, false};
+    uint64_t id = 0;
+    uint32_t at = 0;
+
+    guess->id = 0;
+    if (len == 0 || len == row.data[0])
+        return;
+    struct scores scores = scores_of(row, entries);
+
+    for (uint32_t i = level > 0; i < len; i++)
+        at += score_at(scores, i) < guess->score;
+    if (level == 0 && (at == len || score_at(scores, at) != guess->score))
+        return;
+    /* A number that starts among the entries ends within the row. */
+    _Static_assert(SCORES_FIXED >= VARINT_MAX, "the scores pad the entries");
+    for (uint32_t i = 0; i <= at && in.p < scores.bytes; i++) {
+        id = take_id(&in, id);
+        for (unsigned other = 0; level > 0 && other < 2 && in.p < scores.bytes; other++)
+            take_number(&in);
+    }
+    guess->id = id;
 }

@@ -321,7 +321,21 @@ void rank_tree_remove(struct rank_tree *tree, uint64_t rank, uint64_t count)
     }
 }
 
-uint64_t rank_tree_search(struct rank_tree *tree, rank_before_fn *before, void *context)
+/* Exclude the entries with other scores. Counting them takes no branch, so it is faster than a binary search. */
+static void narrow(const struct rank_node *node, double score, uint32_t *low, uint32_t *high)
+{
+    uint32_t lower = 0, higher = 0;
+
+    for (uint32_t i = *low; i < *high; i++) {
+        lower += node->entries[i].score < score;
+        higher += node->entries[i].score > score;
+    }
+    *low += lower;
+    *high -= higher;
+}
+
+uint64_t rank_tree_search(struct rank_tree *tree, double score, rank_before_fn *before,
+                          void *context)
 {
     struct rank_entry entry = root_entry(tree);
     uint64_t rank = 0;
@@ -335,6 +349,9 @@ uint64_t rank_tree_search(struct rank_tree *tree, rank_before_fn *before, void *
             break;
         /* In a branch, the boundary lies below the last entry that starts before it, or the first. */
         uint32_t is_branch = level > 0, low = is_branch, high = node->len;
+
+        if (!__builtin_isnan(score))
+            narrow(node, score, &low, &high);
         while (low < high) {
             uint32_t middle = (low + high) / 2;
 

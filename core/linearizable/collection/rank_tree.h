@@ -63,9 +63,11 @@ void rank_tree_remove(struct rank_tree *tree, uint64_t rank, uint64_t count);
 void rank_tree_insert(struct rank_tree *tree, uint64_t rank, uint64_t item, double score);
 
 /* Count the items for which before() is true, by binary search. They must precede all others. The callback is
- * asked about the entry's first item. It may read rows, and may fill in the score. The tree must be searchable. */
+ * asked about the entry's first item. It may read rows, and may fill in the score. The tree must be searchable.
+ * Unless `score` is NaN, the callback is true for lower scores and false for higher ones. */
 typedef bool rank_before_fn(void *context, struct rank_entry *entry);
-uint64_t rank_tree_search(struct rank_tree *tree, rank_before_fn *before, void *context);
+uint64_t rank_tree_search(struct rank_tree *tree, double score, rank_before_fn *before,
+                          void *context);
 
 /* The row of a node without its scores: the byte *first, and then the result. A malformed row stays as it is. */
 struct slice rank_tree_strip_scores(struct slice node, uint8_t *first);

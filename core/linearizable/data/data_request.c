@@ -3,13 +3,16 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/number.h"
 #include "core/limits.h"
+#include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_evict.h"
 
 #include <stdlib.h>
 
 #define PAUSE_ARGUMENTS 512 /* decoding this many counts as one row access */
 #define FEW_ARGUMENTS   16
+#define SCORE_TEXT      32
 
 int data_request_begin(struct buf *out, enum data_request_kind kind, uint8_t protocol,
                        uint32_t watches)
@@ -86,6 +89,23 @@ bool data_request_guess_member(struct slice request, bool scored, struct slice *
            varint_take_string(&request, member) &&
            (!scored || argc != 4 || varint_take_string(&request, member)) &&
            member->len <= DATA_CHUNK;
+}
+
+double data_request_guess_score(struct slice request, double old_score)
+{
+    struct slice name, key, text;
+    uint64_t argc;
+    double score;
+
+    if (take_name_and_key(&request, &argc, &name, &key) && argc == 4 &&
+        varint_take_string(&request, &text) && text.len <= SCORE_TEXT &&
+        number_parse_double(text, &score)) {
+        if (data_call_is(name, "zadd"))
+            return score;
+        if (data_call_is(name, "zincrby"))
+            return old_score + score;
+    }
+    return __builtin_nan("");
 }
 
 uint32_t data_request_guess_keys(struct slice request, struct slice *keys, uint32_t most)

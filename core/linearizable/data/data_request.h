@@ -53,6 +53,9 @@ uint32_t data_request_guess_keys(struct slice request, struct slice *keys, uint3
 /* Likewise the argument that is probably a member of the request's collection. With `scored`, a score may precede it. */
 bool data_request_guess_member(struct slice request, bool scored, struct slice *member);
 
+/* The score that a ZADD or ZINCRBY of one member gives it, or NaN for other requests. */
+double data_request_guess_score(struct slice request, double old_score);
+
 /* The index row of a set holds a member of up to so many bytes. */
 #define DATA_INDEXED_MEMBER 40
 

@@ -4,6 +4,8 @@
 
 #include "base/prefetch.h"
 #include "core/linearizable/collection/collection.h"
+#include "core/linearizable/collection/collection_row.h"
+#include "core/linearizable/collection/rank_node.h"
 #include "core/linearizable/data/data_request.h"
 
 /* Fewer keys or members stay in the CPU's caches, and fewer lookups gain too little from waiting together. */
@@ -30,48 +32,133 @@ static bool fetch(const struct group_batch *b, const struct guesses *g)
     return g->count >= FROM_LOOKUPS;
 }
 
-static bool has_large_index(struct group_batch *b, struct slice head_key, struct data_head *head)
+struct large_collection {
+    struct data_head head;
+    struct rank_root root;
+};
+
+static bool has_large_index(struct group_batch *b, struct slice head_key,
+                            struct large_collection *c)
 {
     struct slice value, name, inline_value;
 
-    return group_cold_peek(b, head_key, &value) &&
-           data_row_decode_head(value, head, &name, &inline_value) == 0 &&
-           head->size >= FROM_SIZE &&
-           (head->type == DATA_SET || head->type == DATA_ZSET || head->type == DATA_HASH);
+    if (!group_cold_peek(b, head_key, &value) ||
+        data_row_decode_head(value, &c->head, &name, &inline_value) != 0 ||
+        c->head.size < FROM_SIZE)
+        return false;
+    c->root = collection_guess_root(inline_value);
+    return c->head.type == DATA_SET || c->head.type == DATA_ZSET || c->head.type == DATA_HASH;
+}
+
+static void add_element(const struct group_batch *b, const struct large_collection *c, uint8_t kind,
+                        uint64_t id, struct guesses *g)
+{
+    g->keys[g->count] = collection_row_key_in(&g->bytes[g->count], b->shared.state.epoch,
+                                              c->head.generation, kind, id);
+    g->count++;
+}
+
+/* Descend the tree of a sorted set to several scores in step. An insertion also reads an item with the same score. */
+static void prefetch_paths(struct group_batch *b, const struct large_collection *c,
+                           struct rank_guess *paths, uint32_t count, bool inserts)
+{
+    struct rank_guess *waiting[LIMIT_PREFETCH];
+    struct guesses rows;
+    struct slice value;
+
+    for (uint64_t level = c->root.height; level-- > 0;) {
+        rows.count = 0;
+        for (struct rank_guess *p = paths; p < paths + count; p++) {
+            if (p->id == 0 || rank_node_guess_shared(&b->keyspace, c->head.generation, level, p))
+                continue;
+            /* Rising scores, such as times, all take one path, which is in the CPU's caches. */
+            if (level < 2 && rows.count > 0 && waiting[rows.count - 1]->id == p->id) {
+                p->id = 0;
+                continue;
+            }
+            waiting[rows.count] = p;
+            add_element(b, c, COLLECTION_NODE, p->id, &rows);
+        }
+        fetch(b, &rows);
+        if (level == 0 && !inserts)
+            return;
+        for (uint32_t i = 0; i < rows.count; i++)
+            rank_node_guess(group_cold_peek(b, rows.keys[i], &value) ? value : slice_of(NULL, 0),
+                            level, waiting[i]);
+    }
+    rows.count = 0;
+    for (const struct rank_guess *p = paths; p < paths + count; p++)
+        if (p->id != 0)
+            add_element(b, c, COLLECTION_ITEM, p->id, &rows);
+    fetch(b, &rows);
+}
+
+/* A request, and the key of its member's item row if that is known. */
+struct member_guess {
+    struct slice request, item;
+};
+
+/* A new score moves a member from one leaf to another. */
+static void prefetch_scores(struct group_batch *b, const struct large_collection *c,
+                            const struct member_guess *members, uint32_t count)
+{
+    struct rank_guess from[LIMIT_PREFETCH], to[LIMIT_PREFETCH];
+    uint32_t removed = 0, inserted = 0;
+    struct slice value;
+
+    if (__builtin_isnan(data_request_guess_score(members[0].request, 0)))
+        return;
+    for (const struct member_guess *m = members; m < members + count; m++) {
+        bool exists = m->item.len > 0 && group_cold_peek(b, m->item, &value);
+        double old = exists ? collection_guess_score(value) : 0;
+        double score = data_request_guess_score(m->request, old);
+
+        if (__builtin_isnan(score) || (exists && score == old))
+            continue;
+        if (exists)
+            from[removed++] = (struct rank_guess){old, c->root.node};
+        to[inserted++] = (struct rank_guess){score, c->root.node};
+    }
+    prefetch_paths(b, c, from, removed, false);
+    prefetch_paths(b, c, to, inserted, true);
 }
 
 /* The requests have one key. A member's index row names its item row, so there may be two rounds. */
 static void prefetch_members(struct group_batch *b, struct slice items, struct slice head_key)
 {
     const struct data_state *state = &b->shared.state;
+    struct member_guess members[LIMIT_PREFETCH];
     struct guesses index, found;
     struct group_item request;
-    struct data_head head;
+    struct large_collection c;
     struct slice member, value;
     bool needs_items = false;
 
-    if (!has_large_index(b, head_key, &head))
+    if (!has_large_index(b, head_key, &c))
         return;
     index.count = found.count = 0;
     while (group_msg_take_item(&items, &request)) {
         ASSERT(index.count < LIMIT_PREFETCH);
-        if (!data_request_guess_member(request.bytes, head.type == DATA_ZSET, &member))
+        if (!data_request_guess_member(request.bytes, c.head.type == DATA_ZSET, &member))
             continue;
+        members[index.count] = (struct member_guess){.request = request.bytes};
         index.keys[index.count] =
-            data_member_index_row(&index.bytes[index.count], state, &head, member);
+            data_member_index_row(&index.bytes[index.count], state, &c.head, member);
         index.count++;
-        needs_items |= head.type != DATA_SET || member.len > DATA_INDEXED_MEMBER;
+        needs_items |= c.head.type != DATA_SET || member.len > DATA_INDEXED_MEMBER;
     }
     if (!fetch(b, &index) || !needs_items)
         return;
     for (uint32_t i = 0; i < index.count; i++) {
         if (!group_cold_peek(b, index.keys[i], &value))
             continue;
-        found.keys[found.count] =
-            data_member_item_row(&found.bytes[found.count], state, &head, value);
+        members[i].item = found.keys[found.count] =
+            data_member_item_row(&found.bytes[found.count], state, &c.head, value);
         found.count += found.keys[found.count].len > 0;
     }
     fetch(b, &found);
+    if (c.head.type == DATA_ZSET)
+        prefetch_scores(b, &c, members, index.count);
 }
 
 size_t group_prefetch(struct group_batch *b, struct slice items)

@@ -135,7 +135,7 @@ static bool id_is_below(void *context, struct rank_entry *entry)
 
 static uint64_t search_rank(struct stream *s, rank_before_fn *before, void *context)
 {
-    uint64_t rank = rank_tree_search(&s->tree, before, context);
+    uint64_t rank = rank_tree_search(&s->tree, RANK_NO_SCORE, before, context);
 
     return rank > s->trimmed ? rank - s->trimmed : 0;
 }

@@ -216,12 +216,12 @@ static void a_search_finds_every_boundary(void **state)
 {
     (void)state;
     start(true, false);
-    assert_int_equal(rank_tree_search(&tree, is_below, &(uint64_t){1}), 0);
+    assert_int_equal(rank_tree_search(&tree, RANK_NO_SCORE, is_below, &(uint64_t){1}), 0);
     for (uint64_t rank = 0; rank < MOST_ITEMS; rank++)
         insert(rank);
     assert_int_equal(tree.root.height, 4);
     for (uint64_t item = 1; item <= MOST_ITEMS + 1; item++)
-        assert_int_equal(rank_tree_search(&tree, is_below, &item), item - 1);
+        assert_int_equal(rank_tree_search(&tree, RANK_NO_SCORE, is_below, &item), item - 1);
     commit_and_verify();
 }
 
