@@ -26,6 +26,11 @@ uint64_t clock_cpu_us(void)
     return read_us(CLOCK_PROCESS_CPUTIME_ID);
 }
 
+uint64_t clock_thread_cpu_us(void)
+{
+    return read_us(CLOCK_THREAD_CPUTIME_ID);
+}
+
 void clock_follow(int64_t ms)
 {
     atomic_store_explicit(&followed_ms, ms, memory_order_relaxed);

@@ -10,6 +10,9 @@ uint64_t clock_mono_us(void);
 /* Microseconds of CPU time that all threads of this process have used. */
 uint64_t clock_cpu_us(void);
 
+/* The same for the calling thread. */
+uint64_t clock_thread_cpu_us(void);
+
 /* Milliseconds since 1970 of the wall clock: for expiry and for people; may jump. */
 uint64_t clock_wall_ms(void);
 

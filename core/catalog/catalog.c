@@ -1,19 +1,12 @@
-/* The scripts of one replica, their merge, and their log. See catalog.h. */
-#include "core/catalog/catalog.h"
+/* The scripts of one replica, their merge, and the batches of all records. See catalog.h. */
+#include "core/catalog/catalog_impl.h"
 
 #include "base/err.h"
 #include "base/hash.h"
-#include "base/hashmap.h"
-#include "base/number.h"
 #include "base/varint.h"
 #include "core/planted.h"
 
-/* No clock gets here, so adding to a timestamp cannot overflow. */
-#define TIMESTAMP_MAX (UINT64_C(1) << 62)
-
 _Static_assert(LIMIT_DATABASES == 16, "the record of cutoffs has 16 databases");
-
-enum record_kind { RECORD_CUTOFFS = 1, RECORD_SCRIPT = 2, RECORD_NAME = 3 };
 
 struct entry {
     struct hashmap_node by_name, by_text;
@@ -23,34 +16,6 @@ struct entry {
     bool is_new;       /* `position` is its first */
     bool local;
     uint8_t text[];
-};
-
-struct slot {
-    uint64_t position;
-    struct entry *entry; /* NULL: it has moved on, or is gone */
-};
-
-/* They replace tombstones: each removes all scripts whose timestamp is not above it. */
-struct cutoffs {
-    uint64_t evicted, flushed[LIMIT_DATABASES];
-};
-
-struct catalog {
-    uint64_t seed;
-    void (*changed)(void *arg);
-    void *arg;
-
-    uint64_t clock; /* the highest timestamp that it has seen */
-    struct cutoffs cutoffs;
-    uint64_t flushed_everywhere; /* the lowest of cutoffs.flushed */
-
-    struct hashmap by_name, by_text;
-    size_t loaded_bytes, cached_bytes, text_bytes;
-    uint64_t turnover; /* the bytes of all scripts that it has ever cached */
-
-    struct slot *log; /* in the order of the positions */
-    size_t slots, capacity;
-    uint64_t head;
 };
 
 struct catalog *catalog_new(uint64_t seed, void (*changed)(void *arg), void *arg)
@@ -66,9 +31,12 @@ void catalog_free(struct catalog *c)
 {
     if (c == NULL)
         return;
-    for (size_t i = 0; i < c->slots; i++)
-        free(c->log[i].entry);
-    free(c->log);
+    for (size_t i = 0; i < CATALOG_KINDS; i++) {
+        catalog_log_free(&c->registers[i].log);
+        hashmap_free(&c->registers[i].by_name);
+    }
+    hashmap_free(&c->functions);
+    catalog_log_free(&c->scripts);
     hashmap_free(&c->by_name);
     hashmap_free(&c->by_text);
     free(c);
@@ -140,7 +108,7 @@ size_t catalog_loaded_bytes(const struct catalog *c)
 
 size_t catalog_encoded_bytes(const struct catalog *c)
 {
-    return c->text_bytes + c->by_name.count * CATALOG_REFERENCE_BYTES;
+    return c->text_bytes + c->by_name.count * CATALOG_REFERENCE_BYTES + c->register_bytes;
 }
 
 /* The log. */
@@ -150,29 +118,12 @@ uint64_t catalog_head(const struct catalog *c)
     return c->head;
 }
 
-static size_t first_slot_after(const struct catalog *c, uint64_t position)
+static struct entry *next_entry(const struct catalog *c, uint64_t *position)
 {
-    size_t low = 0, high = c->slots;
+    struct entry *e = catalog_log_after(&c->scripts, *position);
 
-    while (low < high) {
-        size_t middle = low + (high - low) / 2;
-
-        if (c->log[middle].position <= position)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low;
-}
-
-static const struct entry *next_entry(const struct catalog *c, uint64_t *position)
-{
-    size_t i = first_slot_after(c, *position);
-
-    while (i < c->slots && c->log[i].entry == NULL)
-        i++;
-    *position = i < c->slots ? c->log[i].position : c->head;
-    return i < c->slots ? c->log[i].entry : NULL;
+    *position = e != NULL ? e->position : c->head;
+    return e;
 }
 
 const struct catalog_script *catalog_next(const struct catalog *c, uint64_t *position)
@@ -182,43 +133,32 @@ const struct catalog_script *catalog_next(const struct catalog *c, uint64_t *pos
     return e != NULL ? &e->script : NULL;
 }
 
-static void compact_log(struct catalog *c)
+bool catalog_next_code(const struct catalog *c, uint64_t *position, struct catalog_code *code)
 {
-    size_t kept = 0;
+    const struct catalog_register *r =
+        catalog_register_next(c, CATALOG_LIBRARY, &(uint64_t){*position});
+    const struct catalog_script *s = catalog_next(c, position);
 
-    for (size_t i = 0; i < c->slots; i++)
-        if (c->log[i].entry != NULL)
-            c->log[kept++] = c->log[i];
-    c->slots = kept;
-    ASSERT(kept == c->by_name.count && kept == c->by_text.count);
-}
-
-static bool reserve_slot(struct catalog *c)
-{
-    if (c->slots > 2 * c->by_name.count)
-        compact_log(c);
-    return c->slots < c->capacity || ARRAY_GROW(c->log, c->capacity, 16);
-}
-
-static uint64_t advance_head(struct catalog *c)
-{
-    if (c->changed != NULL)
-        c->changed(c->arg);
-    return ++c->head;
+    if (r != NULL && r->position <= *position) {
+        *position = r->position;
+        *code = (struct catalog_code){CATALOG_CODE_LIBRARY, catalog_library_of(r->value).code};
+        return true;
+    }
+    if (s == NULL)
+        return false;
+    *code = (struct catalog_code){
+        s->reference.loaded != 0 ? CATALOG_CODE_LOADED : CATALOG_CODE_CACHED, s->text};
+    return true;
 }
 
 static void move_to_head(struct catalog *c, struct entry *e)
 {
-    ASSERT(c->slots < c->capacity);
     e->is_new = e->position == 0;
-    if (!e->is_new) {
-        struct slot *old = &c->log[first_slot_after(c, e->position - 1)];
-
-        ASSERT(old->entry == e);
-        old->entry = NULL;
-    }
-    e->position = advance_head(c);
-    c->log[c->slots++] = (struct slot){e->position, e};
+    if (!e->is_new)
+        catalog_log_remove(&c->scripts, e->position);
+    e->position = catalog_advance_head(c);
+    catalog_log_append(&c->scripts, e->position, e);
+    ASSERT(c->scripts.entries == c->by_name.count && c->scripts.entries == c->by_text.count);
 }
 
 /* Flushes and evictions. */
@@ -237,12 +177,10 @@ static size_t charge_of(const struct catalog *c, const struct entry *e)
 /* It counts anew, because a flush turns a loaded script that EVAL has added again into a cached one. */
 static void remove_dead_scripts(struct catalog *c)
 {
-    c->loaded_bytes = c->cached_bytes = 0;
-    for (size_t i = 0; i < c->slots; i++) {
-        struct entry *e = c->log[i].entry;
+    struct entry *e;
 
-        if (e == NULL)
-            continue;
+    c->loaded_bytes = c->cached_bytes = 0;
+    for (uint64_t position = 0; (e = next_entry(c, &position)) != NULL;) {
         if (survives(c, &e->script.reference, c->flushed_everywhere)) {
             *account_of(c, e) += charge_of(c, e);
             continue;
@@ -250,10 +188,9 @@ static void remove_dead_scripts(struct catalog *c)
         hashmap_remove(&c->by_name, &e->by_name);
         hashmap_remove(&c->by_text, &e->by_text);
         c->text_bytes -= e->script.text.len;
-        c->log[i].entry = NULL;
+        catalog_log_remove(&c->scripts, position);
         free(e);
     }
-    compact_log(c);
 }
 
 static void merge_cutoffs(struct catalog *c, const struct cutoffs *from)
@@ -271,7 +208,7 @@ static void merge_cutoffs(struct catalog *c, const struct cutoffs *from)
     if (memcmp(&before, own, sizeof before) == 0)
         return;
     remove_dead_scripts(c);
-    advance_head(c);
+    catalog_advance_head(c);
 }
 
 struct candidate {
@@ -295,8 +232,8 @@ static void evict_if_full(struct catalog *c)
     struct cutoffs cutoffs = {.evicted = c->clock};
     size_t count = 0, left = c->cached_bytes;
 
-    for (size_t i = 0; all != NULL && i < c->slots; i++) {
-        const struct entry *e = c->log[i].entry;
+    for (size_t i = 0; all != NULL && i < c->scripts.used; i++) {
+        const struct entry *e = c->scripts.slots[i].entry;
 
         if (e != NULL && !is_loaded(c, &e->script.reference))
             all[count++] = (struct candidate){e->script.reference.used, charge_of(c, e)};
@@ -312,18 +249,13 @@ static void evict_if_full(struct catalog *c)
     ASSERT(c->cached_bytes <= CATALOG_CACHED_BYTES);
 }
 
-static uint64_t next_timestamp(const struct catalog *c, uint64_t wall_ms)
-{
-    return max_u64(c->clock + 1, wall_ms * 1000);
-}
-
 void catalog_flush(struct catalog *c, uint32_t databases, uint64_t wall_ms)
 {
     struct cutoffs cutoffs = {0};
 
     for (uint32_t i = 0; i < LIMIT_DATABASES; i++)
         if (databases >> i & 1)
-            cutoffs.flushed[i] = next_timestamp(c, wall_ms);
+            cutoffs.flushed[i] = catalog_next_timestamp(c, wall_ms);
     merge_cutoffs(c, &cutoffs);
     evict_if_full(c);
 }
@@ -333,7 +265,7 @@ void catalog_flush(struct catalog *c, uint32_t databases, uint64_t wall_ms)
 static int insert_entry(struct catalog *c, const struct catalog_reference *r, struct slice text,
                         bool local)
 {
-    struct entry *e = reserve_slot(c) ? malloc(sizeof *e + text.len) : NULL;
+    struct entry *e = catalog_log_reserve(&c->scripts) ? malloc(sizeof *e + text.len) : NULL;
 
     if (e == NULL)
         return -ERR_NOMEM;
@@ -357,7 +289,7 @@ static int update_entry(struct catalog *c, struct entry *e, const struct catalog
 
     if (r->added <= own->added && r->loaded <= own->loaded && r->used <= own->used)
         return 0;
-    if (!reserve_slot(c))
+    if (!catalog_log_reserve(&c->scripts))
         return -ERR_NOMEM;
     if (r->used > own->used)
         e->turnover = c->turnover;
@@ -389,7 +321,7 @@ int catalog_add(struct catalog *c, const struct catalog_name *name, struct slice
                 enum catalog_origin origin, uint64_t wall_ms)
 {
     const struct entry *e = find_entry(c, name);
-    uint64_t now = next_timestamp(c, wall_ms);
+    uint64_t now = catalog_next_timestamp(c, wall_ms);
     const struct catalog_reference r = {.name = *name,
                                         .added = origin == CATALOG_FROM_ROW ? 1 : now,
                                         .loaded = origin == CATALOG_LOADED ? now : 0,
@@ -410,7 +342,7 @@ void catalog_touch(struct catalog *c, const struct catalog_script *script, uint6
         return;
     struct catalog_reference r = script->reference;
 
-    r.used = next_timestamp(c, wall_ms);
+    r.used = catalog_next_timestamp(c, wall_ms);
     (void)merge_script(c, &r, NULL, true); /* without memory, the next use tries again */
 }
 
@@ -432,7 +364,7 @@ bool catalog_unpack_reference(struct slice bytes, struct catalog_reference *r)
     r->added = load_le64(bytes.data + CATALOG_NAME_BYTES);
     r->loaded = load_le64(bytes.data + CATALOG_NAME_BYTES + 8);
     r->used = load_le64(bytes.data + CATALOG_NAME_BYTES + 16);
-    return r->loaded <= r->added && r->added <= r->used && r->used < TIMESTAMP_MAX;
+    return r->loaded <= r->added && r->added <= r->used && r->used < CATALOG_TIMESTAMP_MAX;
 }
 
 static int encode_cutoffs(const struct cutoffs *cutoffs, struct buf *out)
@@ -445,10 +377,14 @@ static int encode_cutoffs(const struct cutoffs *cutoffs, struct buf *out)
     return buf_append(out, bytes, (size_t)(end - bytes));
 }
 
+static bool sends_text(struct catalog_texts texts, uint64_t position, bool local)
+{
+    return texts.all || (position > texts.new_after && (local || !texts.only_local));
+}
+
 static int encode_entry(const struct entry *e, struct catalog_texts texts, struct buf *out)
 {
-    bool with_text = texts.all || (e->is_new && e->position > texts.new_after &&
-                                   (e->local || !texts.only_local));
+    bool with_text = sends_text(texts, e->is_new ? e->position : 0, e->local);
     uint8_t head[1 + CATALOG_REFERENCE_BYTES] = {with_text ? RECORD_SCRIPT : RECORD_NAME};
 
     catalog_pack_reference(&e->script.reference, head + 1);
@@ -457,26 +393,45 @@ static int encode_entry(const struct entry *e, struct catalog_texts texts, struc
     return rc == 0 && with_text ? buf_append_string(out, e->script.text) : rc;
 }
 
+/* It merges the logs by position. */
 int catalog_encode(const struct catalog *c, uint64_t *position, struct catalog_texts texts,
                    size_t bytes, struct buf *out)
 {
+    const struct entry *e = catalog_log_after(&c->scripts, *position);
+    const struct catalog_register *next[CATALOG_KINDS];
     int rc = encode_cutoffs(&c->cutoffs, out);
 
     ASSERT(*position <= c->head && bytes > 0);
-    for (size_t sum = 0; rc == 0 && sum < bytes;) {
-        const struct entry *e = next_entry(c, position);
+    for (enum catalog_kind kind = 0; kind < CATALOG_KINDS; kind++)
+        next[kind] = catalog_register_next(c, kind, &(uint64_t){*position});
+    for (size_t sum = 0; rc == 0 && sum < bytes && *position < c->head;) {
+        enum catalog_kind first = CATALOG_KINDS;
 
-        if (e == NULL)
-            break;
-        rc = encode_entry(e, texts, out);
-        sum += CATALOG_REFERENCE_BYTES + e->script.text.len;
+        *position = e != NULL ? e->position : c->head;
+        for (enum catalog_kind kind = 0; kind < CATALOG_KINDS; kind++) {
+            if (next[kind] != NULL && next[kind]->position <= *position) {
+                *position = next[kind]->position;
+                first = kind;
+            }
+        }
+        if (first != CATALOG_KINDS) {
+            const struct catalog_register *r = next[first];
+
+            rc = catalog_register_encode(r, first, sends_text(texts, r->position, r->local), out);
+            sum += catalog_register_size(r);
+            next[first] = catalog_register_next(c, first, &(uint64_t){*position});
+        } else if (e != NULL) {
+            rc = encode_entry(e, texts, out);
+            sum += CATALOG_REFERENCE_BYTES + e->script.text.len;
+            e = catalog_log_after(&c->scripts, *position);
+        }
     }
     return rc;
 }
 
 static bool take_timestamp(struct slice *rest, uint64_t *timestamp)
 {
-    return varint_take(rest, timestamp) && *timestamp < TIMESTAMP_MAX;
+    return varint_take(rest, timestamp) && *timestamp < CATALOG_TIMESTAMP_MAX;
 }
 
 static int take_cutoffs(struct catalog *c, struct slice *rest)
@@ -514,6 +469,8 @@ int catalog_merge(struct catalog *c, struct slice batch, bool local)
             rc = take_cutoffs(c, &batch);
         else if (kind.data[0] == RECORD_SCRIPT || kind.data[0] == RECORD_NAME)
             rc = take_script(c, &batch, kind.data[0] == RECORD_SCRIPT, local);
+        else if (kind.data[0] == RECORD_REGISTER || kind.data[0] == RECORD_OFFER)
+            rc = catalog_register_take(c, &batch, kind.data[0] == RECORD_REGISTER, local);
         else
             rc = -ERR_FORMAT;
     }

@@ -1,10 +1,10 @@
-/* One replica of the catalog: the stored scripts, which belong to the whole cluster. It is a state-based CRDT. A script is
- * immutable and named by its SHA-1, and all other state is timestamps that merge by maximum. So replicas may exchange
- * their records in any order, and any number of times. docs/internals/catalog.md gives the reasons. Pure.
+/* One replica of the catalog: the state that belongs to the whole cluster. It is a state-based CRDT. A script is
+ * immutable and named by its SHA-1, and its timestamps merge by maximum. All else is in registers (catalog_register.h).
+ * So replicas may exchange their records in any order, and any number of times. See docs/internals/catalog.md. Pure.
  *
- * Each change takes the next *position* of the replica's log, which keeps only the latest change of each script.
+ * Each change takes the next *position* of the replica's log, which keeps only the latest change of each script and register.
  *
- *   batch    cutoffs, then scripts and names
+ *   batch    cutoffs, then scripts, names, registers and offers
  *   cutoffs  0x01, `evicted`, and `flushed` of 16 databases
  *   script   0x02, a reference, the length of the text, the text
  *   name     0x03, a reference
@@ -68,7 +68,7 @@ uint32_t catalog_flushed_databases(const struct catalog *c);
 
 size_t catalog_loaded_bytes(const struct catalog *c);
 
-/* The bytes of a batch with all scripts, roughly. */
+/* The bytes of a batch with all records, roughly. */
 size_t catalog_encoded_bytes(const struct catalog *c);
 
 enum catalog_origin {
@@ -95,7 +95,7 @@ uint64_t catalog_head(const struct catalog *c);
 /* The first script after *position, which becomes that script's. At the end: NULL, and *position is the head. */
 const struct catalog_script *catalog_next(const struct catalog *c, uint64_t *position);
 
-/* Which scripts of a batch carry their texts. The others are only named. */
+/* Which scripts and registers of a batch carry their texts. The others are only named. */
 struct catalog_texts {
     bool all;
     uint64_t new_after; /* else those that were new to this replica at a later position, */
@@ -108,7 +108,7 @@ int catalog_encode(const struct catalog *c, uint64_t *position, struct catalog_t
                    size_t bytes, struct buf *out);
 
 /* Merge a batch, which may be garbage. `local`: its new scripts were added on this node. The records before an error are kept.
- * -ERR_NOTFOUND: it names a script whose text this replica lacks; -ERR_FORMAT; -ERR_NOMEM. */
+ * -ERR_NOTFOUND: it names a script or register whose text this replica lacks; -ERR_FORMAT; -ERR_NOMEM. */
 int catalog_merge(struct catalog *c, struct slice batch, bool local);
 
 struct slice catalog_pack_reference(const struct catalog_reference *r,

@@ -107,6 +107,10 @@ enum command_flags {
 #define KEY_DELETES_ALL    (1 << 16)
 #define KEY_DELETES_LEASED (1 << 17) /* only the leader knows them */
 
+/* A function uses keys with the rights of its caller. So changing a library can affect any key of any database. */
+#define KEY_VIA_FUNCTION  (1 << 24) /* argument 1 names the function that gets the keys */
+#define KEY_VIA_LIBRARIES (1 << 25) /* it changes libraries */
+
 #define COMMAND_NAME_SIZE 33 /* with the final 0 */
 
 /* The line of command.def with this name, counted from 0, or -1. Case is ignored. "client|id" finds a subcommand. */

@@ -22,8 +22,13 @@ enum archive_kind { ARCHIVE_OBJECTS = 1, ARCHIVE_ROWS = 2, ARCHIVE_SCRIPTS = 3 }
 /* The type of a record in a file of objects. It is the type byte of core/object/object.h. */
 enum { ARCHIVE_TYPE_SIBLINGS = 1 };
 
-/* The file of scripts has records like those of objects, with empty keys. The body of the last type is a database's number. */
-enum { ARCHIVE_SCRIPT_CACHED = 1, ARCHIVE_SCRIPT_LOADED = 2, ARCHIVE_SCRIPTS_FLUSHED = 3 };
+/* The file of scripts has records like those of objects, with empty keys. The body of type 3 is a database's number. */
+enum {
+    ARCHIVE_SCRIPT_CACHED = 1,
+    ARCHIVE_SCRIPT_LOADED = 2,
+    ARCHIVE_SCRIPTS_FLUSHED = 3,
+    ARCHIVE_LIBRARY = 4
+};
 
 struct archive_file {
     enum archive_kind kind;

@@ -213,7 +213,7 @@ static bool check_rows(struct archive_stream *s, struct slice records)
 static bool check_scripts(struct archive_stream *s, struct slice records)
 {
     for (struct archive_object r; archive_take_object(&records, &r);) {
-        if (r.type < ARCHIVE_SCRIPT_CACHED || r.type > ARCHIVE_SCRIPTS_FLUSHED)
+        if (r.type < ARCHIVE_SCRIPT_CACHED || r.type > ARCHIVE_LIBRARY)
             return fail_block(s, "has a kind of record that needs a newer version of clockwise");
         if (r.type == ARCHIVE_SCRIPTS_FLUSHED &&
             (r.body.len != 1 || r.body.data[0] >= LIMIT_DATABASES))

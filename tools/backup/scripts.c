@@ -1,7 +1,7 @@
-/* Copies and loads the stored scripts. See scripts.h. */
+/* Copies and loads the stored scripts and the libraries. See scripts.h. */
 #include "tools/backup/scripts.h"
 
-#include "core/catalog/catalog.h"
+#include "core/catalog/catalog_library.h"
 
 #define SUBJECT "the stored scripts"
 
@@ -40,6 +40,17 @@ static int encode_flushed(int64_t flushed, struct buf *records)
     return rc;
 }
 
+static int encode_code(int64_t kind, struct slice text, struct buf *records)
+{
+    uint8_t type = kind == CATALOG_CODE_LIBRARY  ? ARCHIVE_LIBRARY
+                   : kind == CATALOG_CODE_LOADED ? ARCHIVE_SCRIPT_LOADED
+                                                 : ARCHIVE_SCRIPT_CACHED;
+
+    if (type == ARCHIVE_LIBRARY && text.len == 0)
+        return 0;
+    return archive_add_object(records, &(struct archive_object){type, slice_str(""), text});
+}
+
 static int encode_page(const struct reply *page, struct buf *records)
 {
     const struct reply *at = reply_at(page, 1);
@@ -47,10 +58,10 @@ static int encode_page(const struct reply *page, struct buf *records)
     int rc = 0;
 
     for (int64_t i = 2; rc == 0 && i + 1 < page->number; i += 2) {
-        uint8_t type = reply_next(at)->number != 0 ? ARCHIVE_SCRIPT_LOADED : ARCHIVE_SCRIPT_CACHED;
+        int64_t kind = reply_next(at)->number;
 
         at = reply_next(reply_next(at));
-        rc = archive_add_object(records, &(struct archive_object){type, slice_str(""), at->text});
+        rc = encode_code(kind, at->text, records);
     }
     return rc != 0 ? rc : encode_flushed(flushed, records);
 }
@@ -78,23 +89,15 @@ static bool copy_script(struct job *job, const struct catalog *catalog,
                         struct archive_stream *stream, int64_t *cursor)
 {
     uint64_t position = (uint64_t)*cursor;
-    const struct catalog_script *script = catalog_next(catalog, &position);
+    struct catalog_code code;
     struct buf records = {0};
-    int rc;
-
-    if (script != NULL) {
-        uint8_t type =
-            script->reference.loaded != 0 ? ARCHIVE_SCRIPT_LOADED : ARCHIVE_SCRIPT_CACHED;
-
-        rc = archive_add_object(&records,
-                                &(struct archive_object){type, slice_str(""), script->text});
-    } else {
-        rc = encode_flushed(catalog_flushed_databases(catalog), &records);
-    }
+    bool found = catalog_next_code(catalog, &position, &code);
+    int rc = found ? encode_code(code.kind, code.text, &records)
+                   : encode_flushed(catalog_flushed_databases(catalog), &records);
     bool ok = rc == 0 ? job_archive_ok(job, archive_write(stream, buf_slice(&records)))
                       : job_fail(job, "out of memory");
 
-    *cursor = script != NULL ? (int64_t)position : 0;
+    *cursor = found ? (int64_t)position : 0;
     buf_free(&records);
     return ok;
 }
@@ -147,6 +150,8 @@ static bool load_block(struct job *job, struct slice records)
     for (struct archive_object r; archive_take_object(&records, &r);) {
         if (r.type == ARCHIVE_SCRIPTS_FLUSHED)
             job->flushed_scripts |= 1u << r.body.data[0];
+        else if (job->has_catalog && r.type == ARCHIVE_LIBRARY)
+            queue_script(job, "LIBRARY", r.body);
         else if (job->has_catalog)
             queue_script(job, r.type == ARCHIVE_SCRIPT_LOADED ? "LOADED" : "CACHED", r.body);
     }
@@ -168,8 +173,10 @@ bool scripts_load(struct job *job)
     if (file == NULL)
         return true;
     if (!job->has_catalog)
-        job_warn(job, "the backup's scripts are not restored, because the cluster's upgrade to "
-                      "release 0.3.0 is not complete: load them again with SCRIPT LOAD");
+        job_warn(
+            job,
+            "the backup's scripts and functions are not restored, because the cluster's upgrade to "
+            "release 0.3.0 is not complete: load them again with SCRIPT LOAD and FUNCTION LOAD");
     bool ok = job_archive_ok(job, archive_read_begin(&stream, &job->archive, file));
 
     while (ok && (ok = job_archive_ok(job, archive_read(&stream, &records))) && records.len > 0)

@@ -38,13 +38,25 @@ static bool may_touch_all(const struct acl_user *u, uint8_t access)
     return false;
 }
 
+static bool has_rule_for(const struct acl_user *u, const char *name)
+{
+    for (uint32_t i = 0; i < u->rule_count; i++)
+        if (u->rules[i][0] == '+' && strcmp(u->rules[i] + 1, name) == 0)
+            return true;
+    return false;
+}
+
 /* A rule that names the command can only mean all keys. A category does not. */
 static bool may_flush(const struct acl_user *u, const struct command *c)
 {
-    for (uint32_t i = 0; i < u->rule_count; i++)
-        if (u->rules[i][0] == '+' && strcmp(u->rules[i] + 1, c->name) == 0)
-            return true;
-    return may_touch_all(u, ACL_ACCESS_WRITE);
+    return has_rule_for(u, c->name) || may_touch_all(u, ACL_ACCESS_WRITE);
+}
+
+/* Other users run this code with their own rights. @write, @scripting or @slow alone must not grant that. */
+static bool may_change_libraries(const struct acl_user *u, const struct command *c)
+{
+    return u->all_keys && u->databases == ACL_ALL_DATABASES &&
+           (u->all_commands || has_rule_for(u, c->name) || has_rule_for(u, "function"));
 }
 
 static bool may_run(const struct acl_user *u, const struct command *c, uint32_t argc,
@@ -138,7 +150,8 @@ enum acl_verdict acl_check_rule_set(const struct acl_user *u, uint32_t database,
     *bad = 0;
     if (!may_use_database(u, database, c, argv, bad))
         return ACL_NO_DATABASE;
-    if (!may_run(u, c, argc, argv))
+    if (!may_run(u, c, argc, argv) ||
+        (c->key_flags & KEY_VIA_LIBRARIES && !may_change_libraries(u, c)))
         return ACL_NO_COMMAND;
     if (c->flags & CMD_PUBSUB && (*bad = forbidden_channel(u, c, argc, argv)) != 0)
         return ACL_NO_CHANNEL;

@@ -11,8 +11,6 @@ static const char *const commands[] = {
 #undef REFUSED
     /* Redis 6 */
     "stralgo post host: sentinel|debug sentinel|info-cache sentinel|simulate-failure",
-    "function|delete function|dump function|flush function|help function|kill function|list",
-    "function|load function|restore function|stats",
     /* Redis 7.4 and Valkey 9 */
     "hexpire hexpireat hexpiretime hpersist hpexpire hpexpireat hpexpiretime hpttl httl",
     "hgetdel hgetex hsetex",

@@ -142,9 +142,6 @@ static const char *change_command(struct acl_user *u, struct slice name, bool ye
     c = command_find(slice_of(name.data, at));
     if (c == NULL)
         return acl_foreign_command(name) ? NULL : UNKNOWN_NAME;
-    /* FUNCTION is no container here, and FLUSH is all that it does. */
-    if (!yes && slice_equal(name, slice_str("function|flush")))
-        allow_all_of(u, c, false);
     if ((command_is_container(c) || !yes) && acl_foreign_command(name))
         return NULL;
     bool deeper = memchr(argument.data, '|', argument.len) != NULL;

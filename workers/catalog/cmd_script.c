@@ -1,4 +1,4 @@
-/* EVAL, EVALSHA, SCRIPT LOAD, SCRIPT EXISTS and SCRIPT FLUSH in the client's worker. Until all members speak
+/* EVAL, EVALSHA, FCALL, SCRIPT LOAD, SCRIPT EXISTS and SCRIPT FLUSH in the client's worker. Until all members speak
  * PROTOCOL_CATALOG, the leader of the selected database does all their work. */
 #include "workers/catalog/scripts_impl.h"
 
@@ -8,102 +8,10 @@
 #include "workers/client/database.h"
 #include "workers/script/script_check.h"
 
-#define NOT_DURABLE                                                                                \
-    "UNKNOWN outcome unknown: no node has confirmed in time that it has saved the change of the "  \
-    "stored scripts; run clockwise health"
-
 static enum call_result stall(struct call *call, enum conn_stall why)
 {
     conn_stall(call->conn, why);
     return CALL_AGAIN;
-}
-
-/* Like call_wait(), for a step that is not the command's end. Replies leave in order, so all later ones wait for it. */
-static uint64_t begin_step(const struct call *call, pending_answer_fn *answer)
-{
-    struct call step = *call;
-    uint64_t token = call_wait(&step, answer);
-    struct pending *p = pending_of(&call->clients->pending, token);
-
-    p->step = true;
-    p->write = false;
-    return token;
-}
-
-/* A step that has failed at once leaves nothing in flight to wake the connection. */
-static enum call_result await_steps(struct call *call)
-{
-    return stall(call, call->conn->in_flight > 0 ? CONN_ORDER : CONN_BUSY);
-}
-
-/* Syncs. */
-
-static void ignore_answer(struct pending *p, uint32_t part, const struct coord_reply *answer,
-                          struct resp_out *out)
-{
-    (void)p;
-    (void)part;
-    (void)answer;
-    (void)out;
-}
-
-static void start_sync(const struct call *call, enum catalog_scope scope, uint64_t token)
-{
-    call->engine->scripts.sync(call->engine->arg, scope, token);
-}
-
-enum call_result scripts_sync(struct call *call)
-{
-    struct conn_scripts *state = &call->conn->scripts;
-    bool synced = state->input_synced || state->command_synced;
-
-    state->command_synced = true;
-    if (synced)
-        return CALL_DONE;
-    state->input_synced = true;
-    start_sync(call, CATALOG_CLUSTER, begin_step(call, ignore_answer));
-    return await_steps(call);
-}
-
-enum call_result scripts_catch_up(struct call *call)
-{
-    const struct engine_scripts *scripts = &call->engine->scripts;
-
-    if (scripts->home == SCRIPTS_IN_ROWS || (scripts->caught_up && !scripts_names_unknown(call)))
-        return CALL_DONE;
-    return scripts_sync(call);
-}
-
-/* p->index has the SHA-1 for SCRIPT LOAD. */
-static void answer_change(struct pending *p, uint32_t part, const struct coord_reply *answer,
-                          struct resp_out *out)
-{
-    (void)part;
-    if (answer->status != 0)
-        call_fail(p, out, NOT_DURABLE);
-    else if (buf_len(&p->index) > 0)
-        resp_bulk(out, buf_slice(&p->index));
-    else
-        resp_ok(out);
-}
-
-enum call_result scripts_confirm(struct call *call)
-{
-    start_sync(call, CATALOG_CLUSTER, call_wait(call, answer_change));
-    return CALL_DONE;
-}
-
-static enum call_result confirm_load(struct call *call, const struct catalog_name *name)
-{
-    uint64_t token = call_wait(call, answer_change);
-    char hex[2 * CATALOG_NAME_BYTES + 1];
-
-    number_format_hex(slice_of(name->b, sizeof name->b), hex);
-    if (buf_append(&pending_of(&call->clients->pending, token)->index, hex, sizeof hex - 1) == 0)
-        start_sync(call, CATALOG_CLUSTER, token);
-    else
-        clients_reply(call->clients, token, &(struct coord_reply){.status = -ERR_NOMEM});
-    return CALL_DONE;
 }
 
 /* Checks. Their result stays in conn->scripts until the command is done. */
@@ -137,16 +45,16 @@ static enum call_result check_script(struct call *call, struct slice text, bool 
     struct conn_scripts *state = &call->conn->scripts;
 
     if (state->check != SCRIPT_UNCHECKED)
-        return state->check == SCRIPT_CHECKING ? await_steps(call) : CALL_DONE;
+        return state->check == SCRIPT_CHECKING ? scripts_await_steps(call) : CALL_DONE;
     const struct catalog_script *known = catalog_find_text(scripts->catalog, text);
 
     if (known == NULL && text.len > SCRIPT_CHECK_SHORT) {
         if (!script_check_has_room(scripts->checker))
             return stall(call, CONN_BUSY);
         state->check = SCRIPT_CHECKING;
-        script_check_start(scripts->checker, text,
-                           begin_step(call, aloud ? answer_check_aloud : answer_check));
-        return await_steps(call);
+        script_check_start(scripts->checker, SCRIPT_CHECK_SCRIPT, text,
+                           scripts_begin_step(call, aloud ? answer_check_aloud : answer_check));
+        return scripts_await_steps(call);
     }
     conn_note_work(call->clients, text.len);
     state->check = known != NULL || scripts_compiles(call, text) ? SCRIPT_VALID : SCRIPT_INVALID;
@@ -188,7 +96,7 @@ static enum call_result cache_script(struct call *call)
         catalog_add(e->scripts.catalog, &state->name, text, CATALOG_CACHED, e->wall_ms) != 0)
         return CALL_DONE;
     state->check = SCRIPT_CACHED;
-    start_sync(call, CATALOG_NODE, begin_step(call, ignore_answer));
+    scripts_begin_sync(call, CATALOG_NODE);
     return pending_room(&call->clients->pending) ? CALL_DONE : stall(call, CONN_BUSY);
 }
 
@@ -231,8 +139,10 @@ static enum call_result load_script(struct call *call, struct slice text)
     if (state->check == SCRIPT_INVALID)
         return CALL_DONE;
     int rc = catalog_add(e->scripts.catalog, &state->name, text, CATALOG_LOADED, e->wall_ms);
+    char hex[2 * CATALOG_NAME_BYTES + 1];
 
-    return rc == 0 ? confirm_load(call, &state->name) : scripts_refuse(call, text, rc);
+    number_format_hex(slice_of(state->name.b, sizeof state->name.b), hex);
+    return rc == 0 ? scripts_confirm_with(call, slice_str(hex)) : scripts_refuse(call, text, rc);
 }
 
 enum call_result cmd_script_load(struct call *call)
@@ -264,16 +174,12 @@ enum call_result cmd_script_flush(struct call *call)
 {
     const struct engine *e = call->engine;
 
-    /* The sync puts the flush's timestamp above those of all reachable nodes, whatever their clocks say. */
-    if (e->scripts.home != SCRIPTS_IN_ROWS && scripts_sync(call) == CALL_AGAIN)
+    if (scripts_prepare_change(call) == CALL_AGAIN)
         return CALL_AGAIN;
     if (!engine_has_catalog(e))
         return database_is_linearizable(call->conn) ? run_at_leader(call) : cmd_ok(call);
     if (!scripts_flush_is_valid(call))
         return call_error(call, "ERR SCRIPT FLUSH only support SYNC|ASYNC option");
-    /* The flush could overtake an earlier EVALSHA on its way to the leader. */
-    if (call->conn->in_flight > 0)
-        return stall(call, CONN_ORDER);
     catalog_flush(e->scripts.catalog, scripts_flush_scope(call), e->wall_ms);
     return scripts_confirm(call);
 }

@@ -2,6 +2,7 @@
  * commands. */
 #include "workers/catalog/scripts_impl.h"
 
+#include "core/catalog/catalog_library.h"
 #include "core/protocol.h"
 #include "workers/client/database.h"
 
@@ -20,20 +21,18 @@ static bool has_catalog(struct call *call)
 
 static void reply_page(const struct catalog *catalog, uint64_t position, struct resp_out *out)
 {
-    const struct catalog_script *script;
+    struct catalog_code code;
     uint64_t end = position;
     size_t count = 0;
 
-    for (size_t bytes = 0; bytes < PAGE_BYTES && (script = catalog_next(catalog, &end)) != NULL;
-         count++)
-        bytes += CATALOG_LOADED_OVERHEAD + script->text.len;
+    for (size_t bytes = 0; bytes < PAGE_BYTES && catalog_next_code(catalog, &end, &code); count++)
+        bytes += CATALOG_LOADED_OVERHEAD + code.text.len;
     resp_array(out, 2 + 2 * count);
     resp_integer(out, end == catalog_head(catalog) ? 0 : (int64_t)end);
     resp_integer(out, catalog_flushed_databases(catalog));
-    for (; count > 0; count--) {
-        script = catalog_next(catalog, &position);
-        resp_integer(out, script->reference.loaded != 0);
-        resp_bulk(out, script->text);
+    for (; count > 0 && catalog_next_code(catalog, &position, &code); count--) {
+        resp_integer(out, code.kind);
+        resp_bulk(out, code.text);
     }
 }
 
@@ -55,6 +54,8 @@ enum call_result scripts_restore(struct call *call)
 {
     struct catalog *catalog = call->engine->scripts.catalog;
 
+    if (call->argc == 4 && call_is(call, 2, "library"))
+        return scripts_restore_library(call, call->argv[3]);
     if (!has_catalog(call))
         return CALL_DONE;
     if (call->argc == 3 && call_is(call, 2, "sync"))

@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "base/mac.h"
 #include "base/rand.h"
+#include "core/catalog/catalog_library.h"
 #include "core/linearizable/data/data_request.h"
 #include "workers/client/database.h"
 #include "workers/script/script_check.h"
@@ -75,10 +76,25 @@ const struct catalog_script *scripts_find_text(const struct call *call, struct s
     return use_if_live(call, catalog_find_text(call->engine->scripts.catalog, text));
 }
 
+static bool calls_function(const struct call *call)
+{
+    return call->command->key_flags & KEY_VIA_FUNCTION;
+}
+
+static const struct catalog_register *find_library(const struct call *call)
+{
+    const struct catalog *catalog = call->engine->scripts.catalog;
+    struct catalog_function f;
+
+    return catalog != NULL ? catalog_library_find(catalog, call->argv[1], &f) : NULL;
+}
+
 bool scripts_names_unknown(const struct call *call)
 {
     struct names names = names_of(call);
 
+    if (calls_function(call))
+        return find_library(call) == NULL;
     for (uint32_t i = names.first; i < names.end; i++)
         if (scripts_find(call, call->argv[i]) == NULL)
             return true;
@@ -96,8 +112,8 @@ bool scripts_is_cacheable(const struct call *call)
     int64_t keys;
 
     return (call->command->flags & (CMD_NUMKEYS_AT_2 | CMD_BY_SHA)) == CMD_NUMKEYS_AT_2 &&
-           call->argv[1].len <= CATALOG_TEXT_MAX && call_int64(call, 2, &keys) && keys >= 0 &&
-           keys <= call->argc - 3;
+           !calls_function(call) && call->argv[1].len <= CATALOG_TEXT_MAX &&
+           call_int64(call, 2, &keys) && keys >= 0 && keys <= call->argc - 3;
 }
 
 bool scripts_compiles(const struct call *call, struct slice text)
@@ -198,12 +214,32 @@ static struct slice resolve(const struct call *call, const struct scripts_overla
     return !overlay->flushed && scripts_may_be_in_rows(call) ? hex : slice_str("");
 }
 
+static int encode_function_call(const struct call *call, struct buf *request)
+{
+    const struct catalog_register *library = find_library(call);
+    uint8_t name[2 * (VARINT_MAX + CATALOG_REGISTER_NAME_MAX)];
+    struct slice resolved = slice_str("");
+    int rc = buf_append_varint(request, call->argc);
+
+    if (library != NULL) {
+        uint8_t *end = varint_store_string(varint_store(name, library->timestamp), library->name);
+
+        memcpy(end, call->argv[1].data, call->argv[1].len);
+        resolved = slice_of(name, (size_t)(end - name) + call->argv[1].len);
+    }
+    for (uint32_t i = 0; rc == 0 && i < call->argc; i++)
+        rc = buf_append_string(request, i == 1 ? resolved : call->argv[i]);
+    return rc;
+}
+
 int scripts_encode(const struct call *call, const struct scripts_overlay *overlay,
                    struct buf *request)
 {
     struct names names = names_of(call);
     uint32_t i = 0;
 
+    if (calls_function(call))
+        return encode_function_call(call, request);
     if (names.end == 0)
         return data_request_add_command(request, call->argc, call->argv);
     const struct catalog_script *added =

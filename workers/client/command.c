@@ -332,8 +332,12 @@ static enum call_result reject_denied(struct call *call, enum acl_verdict verdic
         return reject(
             call,
             "NOPERM this user has no permissions to access one of the channels used as arguments");
-    snprintf(text, sizeof text, "NOPERM User %s has no permissions to run the '%s' command",
-             call->conn->user->name, call->command->name);
+    snprintf(text, sizeof text, "NOPERM User %s has no permissions to run the '%s' command%s",
+             call->conn->user->name, call->command->name,
+             call->command->key_flags & KEY_VIA_LIBRARIES &&
+                     acl_user_may_run(call->conn->user, (uint32_t)command_line(call->command))
+                 ? ": it needs allkeys, alldbs, and +function or +@all"
+                 : "");
     return reject(call, text);
 }
 

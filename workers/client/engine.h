@@ -259,10 +259,10 @@ struct engine {
     /* Have a member's worker call stop_script(). The answer may come before the call returns. Its status
      * is -ERR_NOTFOUND if no script was running. Errors as of `show`. May be NULL. */
     int (*kill_script)(void *arg, uint64_t token, uint16_t member, uint16_t worker,
-                       uint32_t database);
+                       uint32_t database, bool only_functions);
 
     /* Stop and undo the scripts that this worker runs for a database. False if there is none. */
-    bool (*stop_script)(void *arg, uint32_t database);
+    bool (*stop_script)(void *arg, uint32_t database, bool only_functions);
 
     /* Ask gossipd on behalf of an administrator (workers/admin.h). The answer comes through
      * clients_reply(), in a later turn, as `object`. Errors as of admin_ask(). May be NULL. */

@@ -7,6 +7,9 @@
  *   40 hex digits                only the rows that the database stored before PROTOCOL_CATALOG can have it
  *   an empty string              it does not exist
  *
+ * The name in FCALL becomes an empty string if there is no such function. Otherwise the timestamp of its library and the length
+ * of the library's name precede it as varints, and then that name. The leader runs this version or a later one.
+ *
  * A function that returns CALL_AGAIN has stalled the connection, and must be called again. */
 #ifndef CLOCKWISE_WORKERS_CLIENT_SCRIPTS_H
 #define CLOCKWISE_WORKERS_CLIENT_SCRIPTS_H

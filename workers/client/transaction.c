@@ -90,7 +90,7 @@ void transaction_discard(struct transaction *t)
     buf_free(&t->queue);
     buf_free(&t->replies);
     t->state = TRANSACTION_NONE;
-    t->aborted = t->scripts = t->adds_scripts = t->writes = t->submitted = false;
+    t->aborted = t->scripts = t->adds_scripts = t->libraries = t->writes = t->submitted = false;
     t->count = t->local = 0;
     drop_watches(t);
 }
@@ -207,6 +207,9 @@ bool transaction_queue(struct call *call)
     if (!keys_fit(call))
         return false;
     const char *refusal = queue_refusal(call, text);
+    if (t->libraries && call->command->key_flags & KEY_VIA_FUNCTION)
+        refusal = "ERR FCALL after a change of libraries inside MULTI is not allowed: change them "
+                  "before MULTI";
     if (refusal != NULL) {
         call_refuse(call, refusal);
         return false;
@@ -222,6 +225,7 @@ bool transaction_queue(struct call *call)
         return false;
     }
     t->count++;
+    t->libraries |= (call->command->key_flags & KEY_VIA_LIBRARIES) != 0;
     t->writes |= command_may_write(call->command) || call->command->flags & CMD_PUBLISHES;
     resp_simple(call_out(call), "QUEUED");
     return true;

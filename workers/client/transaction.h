@@ -41,6 +41,7 @@ struct transaction {
     bool writes;        /* a queued command writes */
     bool scripts;       /* at EXEC: database_needs_rules() for a queued command */
     bool adds_scripts;  /* a queued command stores a new script after the commit */
+    bool libraries;     /* while queueing: a queued command changes libraries after the commit */
     bool submitted;     /* the leader got a request, whose reply ends EXEC in the statistics */
     uint32_t count;     /* commands in the queue */
     uint32_t local;     /* from CHECKED on: those that the leader does not get */

@@ -9,7 +9,6 @@ enum call_result cmd_ok(struct call *call)
     return CALL_DONE;
 }
 
-/* Whoever wants to begin with an empty server says FUNCTION FLUSH and SCRIPT FLUSH beside FLUSHALL. */
 enum call_result cmd_script_debug(struct call *call)
 {
     return call_is(call, 2, "no")

@@ -1,4 +1,4 @@
-/* SCRIPT KILL. A request to the database would wait behind the script, so the command asks the leader's worker
+/* SCRIPT KILL and FUNCTION KILL. A request to the database would wait behind the script, so the command asks the leader's worker
  * directly. A script across shards runs in its client's worker, so for a sharded database it asks all workers. Runs in workers. */
 #include "base/err.h"
 #include "workers/client/cmd.h"
@@ -9,11 +9,6 @@
 
 /* The part of a request to a member that is not known to lead. Any other part is the database. */
 #define PART_FOLLOWER UINT32_MAX
-
-enum call_result cmd_function_kill(struct call *call)
-{
-    return call_error(call, NOT_BUSY);
-}
 
 static void take_answer(struct pending *p, uint32_t part, const struct coord_reply *answer,
                         struct resp_out *out)
@@ -48,7 +43,8 @@ static int send_to_worker(struct call *call, struct pending *p, uint16_t member,
     uint64_t token = pending_request(table, p, part);
 
     conn_ask(call->conn, p);
-    int rc = call->engine->kill_script(call->engine->arg, token, member, worker, database);
+    int rc = call->engine->kill_script(call->engine->arg, token, member, worker, database,
+                                       call_is(call, 0, "function"));
 
     if (rc != 0) {
         conn_answered(call->conn, p);
@@ -138,4 +134,10 @@ enum call_result cmd_script_kill(struct call *call)
         }
     }
     return call_many_issued(call, p);
+}
+
+/* An older member would stop a script. */
+enum call_result cmd_function_kill(struct call *call)
+{
+    return engine_has_catalog(call->engine) ? cmd_script_kill(call) : call_error(call, NOT_BUSY);
 }

@@ -243,6 +243,8 @@ const char *database_refusal(const struct call *call, char text[CALL_ERROR_SIZE]
                  option);
         return text;
     }
+    if (c->key_flags & KEY_VIA_FUNCTION && database_needs_upgrade(call, PROTOCOL_CATALOG, text))
+        return text;
     if (c->flags & CMD_COORDINATION && database_needs_upgrade(call, PROTOCOL_COORDINATION, text))
         return text;
     if (c->flags & CMD_SETTINGS && database_needs_upgrade(call, PROTOCOL_CACHES, text))

@@ -438,7 +438,7 @@ static struct group_leader engine_probe_leader(void *arg, struct group_id group)
 }
 
 /* A short script across shards is suspended too, while it waits for rows. It is not what SCRIPT KILL means. */
-static bool engine_stop_script(void *arg, uint32_t database)
+static bool engine_stop_script(void *arg, uint32_t database, bool only_functions)
 {
     bool stopped = false;
 
@@ -446,7 +446,7 @@ static bool engine_stop_script(void *arg, uint32_t database)
          p = p->next) {
         if (p->database != database ||
             (p->group.number >= GROUP_NUMBERS && !script_runner_is_long(p->runner)) ||
-            !script_runner_kill(p->runner))
+            !script_runner_kill(p->runner, only_functions))
             continue;
         log_warn("database %u: SCRIPT KILL has stopped a script", database);
         stopped = true;

@@ -241,18 +241,20 @@ int ask_show(void *arg, uint64_t token, uint16_t member, struct slice key)
     return rc == -ERR_LIMIT ? -ERR_UNAVAILABLE : rc;
 }
 
-static int stop_own_script(struct worker *w, uint32_t database)
+static int stop_own_script(struct worker *w, uint32_t database, bool only_functions)
 {
-    return w->engine.stop_script(w, database) ? 0 : -ERR_NOTFOUND;
+    return w->engine.stop_script(w, database, only_functions) ? 0 : -ERR_NOTFOUND;
 }
 
-int ask_kill_script(void *arg, uint64_t token, uint16_t member, uint16_t worker, uint32_t database)
+int ask_kill_script(void *arg, uint64_t token, uint16_t member, uint16_t worker, uint32_t database,
+                    bool only_functions)
 {
     struct worker *w = arg;
 
     if (member == w->view.self && worker == w->index) {
-        clients_reply(w->clients, token,
-                      &(struct coord_reply){.status = stop_own_script(w, database)});
+        clients_reply(
+            w->clients, token,
+            &(struct coord_reply){.status = stop_own_script(w, database, only_functions)});
         return 0;
     }
     if (!link_set_reachable(w->links, member, worker))
@@ -260,7 +262,9 @@ int ask_kill_script(void *arg, uint64_t token, uint16_t member, uint16_t worker,
     struct ask *a = take(w->asks, ASK_OTHERS, token, member, worker);
     if (a == NULL)
         return -ERR_BUSY;
-    struct msg m = {.kind = MSG_KILL, .u.KILL = {.request = a->id, .database = database}};
+    struct msg m = {
+        .kind = MSG_KILL,
+        .u.KILL = {.request = a->id, .database = database, .only_functions = only_functions}};
     int rc = link_set_send(w->links, member, worker, &m);
     if (rc != 0)
         give(w->asks, a);
@@ -473,7 +477,7 @@ static void serve_show(struct worker *w, uint16_t member, uint16_t worker, const
 
 static void serve_kill(struct worker *w, uint16_t member, uint16_t worker, const struct msg_KILL *m)
 {
-    int rc = stop_own_script(w, m->database);
+    int rc = stop_own_script(w, m->database, m->only_functions);
 
     link_set_send(w->links, member, worker,
                   &(struct msg){.kind = MSG_KILLED,

@@ -6,6 +6,7 @@
 #include "base/mac.h"
 #include "ipc/aside.h"
 #include "workers/script/script_impl.h"
+#include "workers/script/script_load.h"
 #include "workers/script/script_shebang.h"
 
 #include <stdatomic.h>
@@ -26,7 +27,8 @@ struct job {
     struct clients *clients; /* NULL until `thread` is open */
     struct aside thread;
     uint64_t token;
-    struct buf text;
+    enum script_check_kind kind;
+    struct buf text, libraries;
     struct compilation compilation;
     struct resp_out error;
     uint8_t sha[MAC_SHA1_BYTES];
@@ -111,6 +113,7 @@ void script_check_close(struct script_checker *checker)
         j->compilation.deadline_us = 0;
         aside_close(&j->thread);
         buf_free(&j->text);
+        buf_free(&j->libraries);
         resp_free(&j->error);
     }
     free(checker);
@@ -133,22 +136,36 @@ bool script_check_has_room(const struct script_checker *checker)
 static int run_job(void *arg)
 {
     struct job *j = arg;
+    const struct script_load load = {j->compilation.memory_left, &j->compilation.deadline_us,
+                                     &j->libraries, &j->error};
+    struct slice text = buf_slice(&j->text);
+    bool valid;
 
-    mac_sha1(buf_slice(&j->text), NULL, NULL, j->sha);
-    return compile(&j->compilation, &j->error) ? 0 : j->error.failed ? -ERR_NOMEM : -ERR_INVAL;
+    if (j->kind == SCRIPT_CHECK_SCRIPT) {
+        mac_sha1(text, NULL, NULL, j->sha);
+        valid = compile(&j->compilation, &j->error);
+    } else {
+        valid = j->kind == SCRIPT_CHECK_LIBRARY ? script_load_code(&load, text)
+                                                : script_load_payload(&load, text);
+    }
+    return valid ? 0 : j->error.failed ? -ERR_NOMEM : -ERR_INVAL;
 }
 
 static void end_job(void *arg, int rc)
 {
     struct job *j = arg;
-    struct slice object = rc == 0 ? slice_of(j->sha, sizeof j->sha) : buf_slice(&j->error.buf);
+    struct slice object = rc != 0                          ? buf_slice(&j->error.buf)
+                          : j->kind == SCRIPT_CHECK_SCRIPT ? slice_of(j->sha, sizeof j->sha)
+                                                           : buf_slice(&j->libraries);
 
     clients_reply(j->clients, j->token, &(struct coord_reply){.status = rc, .object = object});
+    buf_free(&j->libraries);
     buf_free(&j->text);
     resp_free(&j->error);
 }
 
-void script_check_start(struct script_checker *checker, struct slice text, uint64_t token)
+void script_check_start(struct script_checker *checker, enum script_check_kind kind,
+                        struct slice text, uint64_t token)
 {
     ASSERT(script_check_has_room(checker));
     const struct engine_conf *conf = &checker->clients->engine->conf;
@@ -160,6 +177,7 @@ void script_check_start(struct script_checker *checker, struct slice text, uint6
         return;
     }
     j->clients = checker->clients;
+    j->kind = kind;
     j->token = token;
     resp_init(&j->error);
     rc = buf_append(&j->text, text.data, text.len);

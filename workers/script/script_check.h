@@ -10,7 +10,7 @@
 /* Has it a valid shebang, and does it compile? If not, this writes the error reply. The text must be short. */
 bool script_check_short(const struct engine *e, struct slice text, struct resp_out *reply);
 
-/* Checks longer scripts on background threads. */
+/* Checks longer scripts and all libraries on background threads. */
 struct script_checker;
 
 /* NULL without memory. */
@@ -21,8 +21,12 @@ void script_check_close(struct script_checker *checker);
 
 bool script_check_has_room(const struct script_checker *checker);
 
+enum script_check_kind { SCRIPT_CHECK_SCRIPT, SCRIPT_CHECK_LIBRARY, SCRIPT_CHECK_PAYLOAD };
+
 /* There must be room. The text is copied. clients_reply() gets the token, perhaps before this returns. The answer's status
- * is 0, with the SHA-1 as its object; -ERR_INVAL, with the error reply; or the error of a lack of resources. */
-void script_check_start(struct script_checker *checker, struct slice text, uint64_t token);
+ * is 0, with the SHA-1 or the libraries of script_load.h as its object; -ERR_INVAL, with the error reply;
+ * or the error of a lack of resources. */
+void script_check_start(struct script_checker *checker, enum script_check_kind kind,
+                        struct slice text, uint64_t token);
 
 #endif

@@ -21,9 +21,22 @@
 /* More bytes than this are never copied, collected or freed in one go on the event loop. */
 #define SCRIPT_LARGE_BYTES ((size_t)1 << 20)
 
+struct script_libraries {
+    int cache;   /* a reference in the registry: tables of functions, by library */
+    int loading; /* likewise the functions of the library that is loading, or 0 */
+    uint64_t generation;
+    const char *error;   /* of that library */
+    struct buf *listing; /* for script_vm_list_functions() */
+
+    /* What the idle interpreter held after its last load. It may keep that. */
+    bool unmeasured;
+    size_t bytes, string_orders;
+    uint32_t large_blocks;
+};
+
 struct script_vm {
-    struct script_task *task;
-    lua_State *lua; /* NULL until the next script needs it */
+    struct script_task *task; /* NULL in script_vm_list_functions() */
+    lua_State *lua;           /* NULL until the next script needs it */
 
     /* The current script. It may outlive its request, so it works on copies. */
     struct script_env env;
@@ -52,6 +65,7 @@ struct script_vm {
     uint32_t interval;             /* instructions or long steps between two checks of the time */
     uint32_t cached;               /* compiled scripts */
     int globals, sandbox, scripts; /* references in the registry */
+    struct script_libraries libraries;
     int error_line;
     struct log_limit log_limit; /* of redis.log() */
 
@@ -135,6 +149,19 @@ static inline int64_t script_to_int64(lua_Number n)
 
 /* Open the libraries, and set vm->globals and vm->sandbox. */
 void script_sandbox_open(lua_State *lua);
+
+/* Replace the table on top by a read-only view, in which a missing field is an error. */
+void script_sandbox_seal(lua_State *lua);
+
+/* Compile vm->run.body. Push the chunk, or push the message and return false. */
+bool script_vm_compile(lua_State *lua, const char *chunk_name);
+
+/* Push the table of a compiled library's functions, or nil. */
+void script_library_push_cached(lua_State *lua, const struct script_run *run);
+/* Run vm->run.body, and push such a table. False after an error reply, as with the next. */
+bool script_library_load(lua_State *lua);
+/* Push the function that vm->run names. This loads and caches its library if needed. */
+bool script_library_push_function(lua_State *lua);
 
 /* Each of these adds its functions to the table on top of the stack. */
 void script_pattern_open(lua_State *lua);

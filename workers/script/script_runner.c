@@ -1,10 +1,11 @@
-/* EVAL, EVALSHA and SCRIPT at the leader, and the commands that their scripts call. */
+/* EVAL, EVALSHA, FCALL and SCRIPT at the leader, and the commands that their scripts call. */
 #include "workers/script/script_runner.h"
 
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "core/catalog/catalog_library.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_evict.h"
 #include "core/linearizable/data/data_script.h"
@@ -29,7 +30,9 @@
 #define TEXT_WAIT_US  1000000
 #define TEXT_PAUSE_US 10000000
 
-#define KILLED            "ERR Script killed by user with SCRIPT KILL; nothing was changed"
+#define KILLED(command) "ERR Script killed by user with " command " KILL; nothing was changed"
+#define LIBRARY_MISSING                                                                            \
+    "CLUSTERDOWN the leader has not received the function's library yet; nothing was changed"
 #define TOO_MANY_MESSAGES "ERR the script publishes too much; nothing was changed or published"
 
 /* What a published message counts against LIMIT_PUBSUB_SCRIPT, besides its bytes. */
@@ -57,7 +60,7 @@ struct script_runner {
 
     /* The current script. */
     struct data_txn *txn; /* NULL outside EVAL, EVALSHA and SCRIPT */
-    bool read_only;
+    bool read_only, is_function;
     struct script_shebang shebang;
     bool awaits_text;
 };
@@ -329,15 +332,15 @@ static bool load(struct script_runner *r, struct slice text, struct script_run *
     run->body = text;
     if (!take_shebang(r, &run->body, reply))
         return false;
-    if (data_script_get(r->txn, slice_str(run->sha), &stored))
+    if (data_script_get(r->txn, slice_str(run->name), &stored))
         return true;
     size_t before = resp_len(reply);
 
-    run_in_vm(r, &(struct script_run){.sha = run->sha, .body = run->body, .compile_only = true},
+    run_in_vm(r, &(struct script_run){.name = run->name, .body = run->body, .compile_only = true},
               reply);
     if (resp_len(reply) > before)
         return false;
-    data_script_put(r->txn, slice_str(run->sha), text);
+    data_script_put(r->txn, slice_str(run->name), text);
     return r->txn->error == 0;
 }
 
@@ -373,6 +376,19 @@ static bool find_in_rows(struct script_runner *r, const char *sha, struct slice 
     return true;
 }
 
+/* Wait a moment. False if the time is up. */
+static bool await_text(struct script_runner *r, uint64_t deadline_us)
+{
+    if (r->slice_started_us > deadline_us)
+        r->no_wait_until_us = r->slice_started_us + TEXT_PAUSE_US;
+    if (r->slice_started_us < r->no_wait_until_us)
+        return false;
+    r->awaits_text = true;
+    suspend(r);
+    r->awaits_text = false;
+    return true;
+}
+
 /* A request can overtake its script. The timestamps tell that apart from a script that was flushed or evicted meanwhile. */
 static bool find_in_catalog(struct script_runner *r, const struct catalog_reference *wanted,
                             struct slice *text)
@@ -389,13 +405,8 @@ static bool find_in_catalog(struct script_runner *r, const struct catalog_refere
             *text = script->text;
             return live || catalog_is_live(catalog, &script->reference, database);
         }
-        if (r->slice_started_us > deadline_us)
-            r->no_wait_until_us = r->slice_started_us + TEXT_PAUSE_US;
-        if (!live || r->slice_started_us < r->no_wait_until_us)
+        if (!live || !await_text(r, deadline_us))
             break;
-        r->awaits_text = true;
-        suspend(r);
-        r->awaits_text = false;
     }
     return false;
 }
@@ -419,6 +430,18 @@ static bool find(struct script_runner *r, struct slice name, char sha[SCRIPT_SHA
     return find_in_rows(r, sha, text);
 }
 
+/* The text can move during a pause. */
+static void keep_body(struct script_runner *r, struct script_run *run)
+{
+    if (script_vm_has(r->vm, run)) {
+        run->body.data = NULL;
+        return;
+    }
+    if (buf_append(&r->text, run->body.data, run->body.len) != 0)
+        data_script_fail(r->txn, -ERR_NOMEM, SCRIPT_TOO_BIG);
+    run->body = buf_slice(&r->text);
+}
+
 static bool load_by_name(struct script_runner *r, struct slice name, char sha[SCRIPT_SHA_TEXT + 1],
                          struct script_run *run, struct resp_out *reply)
 {
@@ -430,14 +453,7 @@ static bool load_by_name(struct script_runner *r, struct slice name, char sha[SC
     }
     if (!take_shebang(r, &run->body, reply))
         return false;
-    if (script_vm_has(r->vm, sha)) {
-        run->body.data = NULL;
-        return true;
-    }
-    /* The text can move during a pause. */
-    if (buf_append(&r->text, run->body.data, run->body.len) != 0)
-        data_script_fail(r->txn, -ERR_NOMEM, SCRIPT_TOO_BIG);
-    run->body = buf_slice(&r->text);
+    keep_body(r, run);
     return true;
 }
 
@@ -456,26 +472,90 @@ static void run_admitted(struct script_runner *r, const struct script_run *run,
     r->txn->full = full;
 }
 
-static void eval(struct script_runner *r, bool by_name, uint32_t argc, const struct slice *argv,
-                 struct resp_out *reply)
+/* False after an error reply. */
+static bool take_arguments(uint32_t argc, const struct slice *argv, const char *not_integer,
+                           struct script_run *run, struct resp_out *reply)
 {
-    char sha[SCRIPT_SHA_TEXT + 1];
-    struct script_run run = {.sha = sha, .argc = argc - 3, .argv = argv + 3};
     int64_t keys = 0;
-    const char *error = !number_parse_int64(argv[2], &keys) ? DATA_NOT_INTEGER
-                        : keys > run.argc
+    const char *error = !number_parse_int64(argv[2], &keys) ? not_integer
+                        : keys > argc - 3
                             ? "ERR Number of keys can't be greater than number of args"
                         : keys < 0 ? "ERR Number of keys can't be negative"
                                    : NULL;
 
-    if (error != NULL) {
+    if (error != NULL)
         resp_error(reply, error);
+    run->keys = (uint32_t)keys;
+    run->argc = argc - 3;
+    run->argv = argv + 3;
+    return error == NULL;
+}
+
+static void eval(struct script_runner *r, bool by_name, uint32_t argc, const struct slice *argv,
+                 struct resp_out *reply)
+{
+    char sha[SCRIPT_SHA_TEXT + 1];
+    struct script_run run = {.name = sha};
+
+    if (take_arguments(argc, argv, DATA_NOT_INTEGER, &run, reply) &&
+        (by_name ? load_by_name(r, argv[1], sha, &run, reply)
+                 : load_by_text(r, argv[1], sha, &run, reply)))
+        run_admitted(r, &run, reply);
+    buf_free(&r->text);
+}
+
+/* `name` has the form of workers/client/scripts.h. The results are valid until the next pause. */
+static const struct catalog_register *find_function(struct script_runner *r, struct slice name,
+                                                    struct catalog_function *f)
+{
+    const struct catalog *catalog = r->engine->scripts.catalog;
+    struct slice library;
+    uint64_t timestamp;
+
+    if (catalog == NULL || !varint_take(&name, &timestamp) ||
+        !varint_take_string(&name, &library) || !await_vm(r))
+        return NULL;
+    for (uint64_t deadline_us = r->slice_started_us + TEXT_WAIT_US; r->txn->error == 0;) {
+        const struct catalog_register *own =
+            catalog_register_find(catalog, CATALOG_LIBRARY, library);
+
+        if (own != NULL && own->timestamp >= timestamp)
+            return catalog_library_find(catalog, name, f);
+        if (!await_text(r, deadline_us))
+            data_script_fail(r->txn, -ERR_TIMEOUT, LIBRARY_MISSING);
+    }
+    return NULL;
+}
+
+static void fcall(struct script_runner *r, uint32_t argc, const struct slice *argv,
+                  struct resp_out *reply)
+{
+    char name[CATALOG_REGISTER_NAME_MAX + 1], library_name[CATALOG_REGISTER_NAME_MAX];
+    struct script_run run = {.name = name};
+    struct catalog_function f;
+    const struct catalog_register *library = find_function(r, argv[1], &f);
+
+    if (library == NULL) {
+        resp_error(reply, "ERR Function not found");
         return;
     }
-    run.keys = (uint32_t)keys;
-    if (by_name ? load_by_name(r, argv[1], sha, &run, reply)
-                : load_by_text(r, argv[1], sha, &run, reply))
-        run_admitted(r, &run, reply);
+    run.body = catalog_library_of(library->value).code;
+    if (!take_arguments(argc, argv, "ERR Bad number of keys provided", &run, reply) ||
+        !script_shebang_take_library(&run.body, &run.library, reply))
+        return;
+    r->shebang = (struct script_shebang){true, f.flags & CATALOG_FUNCTION_NO_WRITES,
+                                         f.flags & CATALOG_FUNCTION_ALLOW_OOM};
+    if (r->read_only && !r->shebang.no_writes) {
+        resp_error(reply, "ERR Can not execute a script with write flag using *_ro command.");
+        return;
+    }
+    r->read_only = r->shebang.no_writes;
+    memcpy(name, f.name.data, f.name.len);
+    name[f.name.len] = '\0';
+    run.library.data = memcpy(library_name, run.library.data, run.library.len);
+    run.generation = catalog_register_usage(r->engine->scripts.catalog, CATALOG_LIBRARY).position;
+    keep_body(r, &run);
+    run_admitted(r, &run, reply);
     buf_free(&r->text);
 }
 
@@ -487,7 +567,7 @@ static void script(struct script_runner *r, uint32_t argc, const struct slice *a
 
     if (data_call_is(argv[1], "load")) {
         script_vm_sha(argv[2], pause_if_due, r, sha);
-        if (load(r, argv[2], &(struct script_run){.sha = sha}, reply))
+        if (load(r, argv[2], &(struct script_run){.name = sha}, reply))
             resp_text(reply, sha);
     } else if (data_call_is(argv[1], "exists")) {
         resp_array(reply, argc - 2);
@@ -513,7 +593,10 @@ static bool run_command(void *arg, struct data_txn *txn, uint32_t argc, const st
         return false;
     r->txn = txn;
     r->read_only = !(r->flags & GROUP_WRITE) || c->flags & CMD_READONLY;
-    if (command_is_sub(c))
+    r->is_function = c->key_flags & KEY_VIA_FUNCTION;
+    if (r->is_function)
+        fcall(r, argc, argv, reply);
+    else if (command_is_sub(c))
         script(r, argc, argv, reply);
     else
         eval(r, c->flags & CMD_BY_SHA, argc, argv, reply);
@@ -622,11 +705,11 @@ int script_runner_resume(struct script_runner *r, bool cancel)
     return r->suspended ? GROUP_SUSPENDED : r->result;
 }
 
-bool script_runner_kill(struct script_runner *r)
+bool script_runner_kill(struct script_runner *r, bool only_functions)
 {
-    if (r->txn == NULL)
+    if (r->txn == NULL || (only_functions && !r->is_function))
         return false;
-    data_script_fail(r->txn, -ERR_TIMEOUT, KILLED);
+    data_script_fail(r->txn, -ERR_TIMEOUT, only_functions ? KILLED("FUNCTION") : KILLED("SCRIPT"));
     return true;
 }
 

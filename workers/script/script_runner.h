@@ -30,7 +30,7 @@ bool script_runner_is_long(const struct script_runner *r);
 size_t script_runner_bytes(const struct script_runner *r);
 
 /* Fail the suspended script, which ends when it is resumed. False if there is none. */
-bool script_runner_kill(struct script_runner *r);
+bool script_runner_kill(struct script_runner *r, bool only_functions);
 
 /* The callbacks `script`, `resume`, `pause`, `suspend` and `resume_ms` of struct group_set_host. The time in
  * `suspend` does not count against script_timeout. */

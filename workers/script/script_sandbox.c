@@ -37,6 +37,20 @@ static void protect(lua_State *lua, int shown)
     lua_remove(lua, -2);
 }
 
+static void refuse_missing_fields(lua_State *lua)
+{
+    lua_newtable(lua);
+    lua_pushcfunction(lua, refuse_global);
+    lua_setfield(lua, -2, "__index");
+    lua_setmetatable(lua, -2);
+}
+
+void script_sandbox_seal(lua_State *lua)
+{
+    refuse_missing_fields(lua);
+    protect(lua, 0);
+}
+
 /* Wrappers. The original is a C function without upvalues, and is their first upvalue. */
 
 static int call_original(lua_State *lua)
@@ -357,6 +371,8 @@ void script_sandbox_open(lua_State *lua)
         protect(lua, shown);
         lua_rawset(lua, LUA_GLOBALSINDEX);
     }
+    lua_getglobal(lua, "redis");
+    lua_setglobal(lua, "server"); /* as in Valkey */
     lua_pushliteral(lua, "");
     lua_getmetatable(lua, -1);
     lua_pushvalue(lua, shown);
@@ -365,10 +381,7 @@ void script_sandbox_open(lua_State *lua)
     lua_getglobal(lua, "_G");
     vm->sandbox = luaL_ref(lua, LUA_REGISTRYINDEX);
     lua_pushvalue(lua, LUA_GLOBALSINDEX);
-    lua_newtable(lua);
-    lua_pushcfunction(lua, refuse_global);
-    lua_setfield(lua, -2, "__index");
-    lua_setmetatable(lua, -2);
+    refuse_missing_fields(lua);
     vm->globals = luaL_ref(lua, LUA_REGISTRYINDEX);
     lua_settop(lua, shown - 1);
 }

@@ -86,7 +86,8 @@ static bool must_collect(const struct script_vm *vm)
  * fails, so pcall() cannot keep it alive. */
 static void set_hook(struct script_vm *vm)
 {
-    size_t bytes = script_task_on_thread(vm->task) ? THREAD_HOOK_BYTES : LOOP_HOOK_BYTES;
+    size_t bytes =
+        vm->task == NULL || script_task_on_thread(vm->task) ? THREAD_HOOK_BYTES : LOOP_HOOK_BYTES;
     uint32_t interval = HOOK_INSTRUCTIONS;
 
     if (vm->end != SCRIPT_REPLIED || must_collect(vm) || vm->largest > bytes)
@@ -100,7 +101,8 @@ static void set_hook(struct script_vm *vm)
 
 void script_vm_leave_loop(struct script_vm *vm)
 {
-    script_task_move_to_thread(vm->task);
+    if (vm->task != NULL)
+        script_task_move_to_thread(vm->task);
 }
 
 void script_vm_enter_loop(lua_State *lua)
@@ -159,9 +161,10 @@ static void keep_time(struct script_vm *vm)
     if (vm->env.shares_memory)
         request_memory(vm, 0);
     vm->steps = 0;
-    if (!script_task_on_thread(vm->task))
+    if (vm->task != NULL && !script_task_on_thread(vm->task))
         yield_to_loop(vm);
-    if (vm->end == SCRIPT_REPLIED && script_task_is_detached(vm->task))
+    if (vm->end == SCRIPT_REPLIED &&
+        (vm->task != NULL ? script_task_is_detached(vm->task) : vm->env.must_pause(vm->env.arg)))
         vm->end = SCRIPT_STOPPED;
     set_hook(vm);
 }
@@ -258,6 +261,7 @@ static void close_lua(struct script_vm *vm)
     memset(vm->strings, 0, sizeof vm->strings);
     vm->string_orders = 0;
     vm->lua = NULL;
+    vm->libraries = (struct script_libraries){0};
     vm->spoiled = false;
     vm->collected = vm->cached = 0;
 }
@@ -282,7 +286,7 @@ static void push_cached(lua_State *lua, const char *sha)
 }
 
 struct lookup {
-    const char *sha;
+    const struct script_run *run;
     bool found;
 };
 
@@ -290,14 +294,17 @@ static int look_up(lua_State *lua)
 {
     struct lookup *l = lua_touserdata(lua, 1);
 
-    push_cached(lua, l->sha);
-    l->found = lua_isfunction(lua, -1);
+    if (l->run->library.len > 0)
+        script_library_push_cached(lua, l->run);
+    else
+        push_cached(lua, l->run->name);
+    l->found = !lua_isnil(lua, -1);
     return 0;
 }
 
-bool script_vm_has(struct script_vm *vm, const char *sha)
+bool script_vm_has(struct script_vm *vm, const struct script_run *run)
 {
-    struct lookup l = {sha, false};
+    struct lookup l = {run, false};
 
     ASSERT(script_task_is_finished(vm->task));
     if (vm->lua != NULL && lua_cpcall(vm->lua, look_up, &l) != 0)
@@ -311,6 +318,8 @@ static int open_libraries(lua_State *lua)
     script_sandbox_open(lua);
     lua_newtable(lua);
     script_vm_of(lua)->scripts = luaL_ref(lua, LUA_REGISTRYINDEX);
+    lua_newtable(lua);
+    script_vm_of(lua)->libraries.cache = luaL_ref(lua, LUA_REGISTRYINDEX);
     return 0;
 }
 
@@ -326,11 +335,9 @@ static const char *read_source(lua_State *lua, void *arg, size_t *size)
     return piece;
 }
 
-/* Pushes the function, or writes an error reply and returns false. */
-static bool compile(lua_State *lua)
+bool script_vm_compile(lua_State *lua, const char *chunk_name)
 {
-    struct script_vm *vm = script_vm_of(lua);
-    struct slice body = vm->run.body;
+    struct slice body = script_vm_of(lua)->run.body;
     int rc = LUA_ERRSYNTAX;
 
     ASSERT(body.data != NULL);
@@ -339,11 +346,23 @@ static bool compile(lua_State *lua)
         lua_pushliteral(lua, SCRIPT_IS_BYTECODE);
     } else {
         lua_gc(lua, LUA_GCSTOP, 0);
-        rc = lua_load(lua, read_source, &body, SCRIPT_CHUNK_NAME);
+        rc = lua_load(lua, read_source, &body, chunk_name);
         lua_gc(lua, LUA_GCRESTART, 0);
     }
-    if (rc != 0) {
+    if (rc != 0)
         script_vm_check(lua);
+    return rc == 0;
+}
+
+/* Pushes the function, or writes an error reply and returns false. */
+static bool push_script(lua_State *lua)
+{
+    struct script_vm *vm = script_vm_of(lua);
+
+    push_cached(lua, vm->run.name);
+    if (!lua_isnil(lua, -1))
+        return true;
+    if (!script_vm_compile(lua, SCRIPT_CHUNK_NAME)) {
         resp_errorf(&vm->output, SCRIPT_SYNTAX_ERROR, lua_tostring(lua, -1));
         return false;
     }
@@ -351,7 +370,7 @@ static bool compile(lua_State *lua)
     lua_setfenv(lua, -2);
     lua_rawgeti(lua, LUA_REGISTRYINDEX, vm->scripts);
     lua_pushvalue(lua, -2);
-    lua_setfield(lua, -2, vm->run.sha);
+    lua_setfield(lua, -2, vm->run.name);
     lua_pop(lua, 1);
     vm->spoiled |= ++vm->cached > CACHED_SCRIPTS;
     return true;
@@ -359,18 +378,28 @@ static bool compile(lua_State *lua)
 
 /* One run. These functions run in the task. */
 
-static void set_arguments(lua_State *lua, const char *name, const struct slice *argv,
-                          uint32_t count)
+static void push_arguments(lua_State *lua, const struct slice *argv, uint32_t count)
 {
-    lua_rawgeti(lua, LUA_REGISTRYINDEX, script_vm_of(lua)->globals);
     lua_createtable(lua, (int)count, 0);
     for (uint32_t i = 0; i < count; i++) {
         script_vm_step_bytes(lua, script_vm_of(lua), argv[i].len);
         script_push_slice(lua, argv[i]);
         lua_rawseti(lua, -2, (int)i + 1);
     }
-    lua_setfield(lua, -2, name);
-    lua_pop(lua, 1);
+}
+
+/* Pops two values. */
+static void set_arguments(lua_State *lua)
+{
+    lua_setglobal(lua, "ARGV");
+    lua_setglobal(lua, "KEYS");
+}
+
+static void clear_arguments(lua_State *lua)
+{
+    lua_pushnil(lua);
+    lua_pushnil(lua);
+    set_arguments(lua);
 }
 
 static int note_error_line(lua_State *lua)
@@ -395,22 +424,30 @@ static void reply_raised(lua_State *lua)
     else
         lua_pushfstring(lua, "ERR %s",
                         lua_isstring(lua, -1) ? lua_tostring(lua, -1) : "unknown error");
-    resp_error(&vm->output, lua_pushfstring(lua, "%s script: %s, on @user_script:%d.",
-                                            lua_tostring(lua, -1), vm->run.sha, vm->error_line));
+    resp_error(
+        &vm->output,
+        lua_pushfstring(lua, "%s script: %s, on %s:%d.", lua_tostring(lua, -1), vm->run.name,
+                        vm->run.library.len > 0 ? SCRIPT_LIBRARY_CHUNK_NAME : SCRIPT_CHUNK_NAME,
+                        vm->error_line));
 }
 
 static int run_job(lua_State *lua)
 {
     struct script_vm *vm = script_vm_of(lua);
     const struct script_run *run = &vm->run;
+    bool is_function = run->library.len > 0;
 
     lua_pushcfunction(lua, note_error_line);
-    push_cached(lua, run->sha);
-    if ((lua_isnil(lua, -1) && !compile(lua)) || run->compile_only)
+    if (!(is_function ? script_library_push_function(lua) : push_script(lua)) || run->compile_only)
         return 0;
-    set_arguments(lua, "KEYS", run->argv, run->keys);
-    set_arguments(lua, "ARGV", run->argv + run->keys, run->argc - run->keys);
-    int rc = lua_pcall(lua, 0, 1, 2);
+    push_arguments(lua, run->argv, run->keys);
+    push_arguments(lua, run->argv + run->keys, run->argc - run->keys);
+    /* A function must not see the arguments of another client's script. */
+    if (is_function)
+        clear_arguments(lua);
+    else
+        set_arguments(lua);
+    int rc = lua_pcall(lua, is_function ? 2 : 0, 1, 2);
 
     script_vm_check(lua);
     if (rc == 0)
@@ -422,13 +459,12 @@ static int run_job(lua_State *lua)
 
 static int collect_idle(lua_State *lua)
 {
-    set_arguments(lua, "KEYS", NULL, 0);
-    set_arguments(lua, "ARGV", NULL, 0);
+    clear_arguments(lua);
     collect(script_vm_of(lua));
     return 0;
 }
 
-static void execute(struct script_vm *vm)
+static void execute(struct script_vm *vm, lua_CFunction job)
 {
     int rc = 0;
 
@@ -446,7 +482,7 @@ static void execute(struct script_vm *vm)
     if (rc == 0) {
         set_hook(vm);
         vm->running = true;
-        rc = lua_cpcall(vm->lua, run_job, NULL);
+        rc = lua_cpcall(vm->lua, job, NULL);
         vm->running = false;
     }
     if (rc != 0 && vm->end == SCRIPT_REPLIED)
@@ -454,9 +490,47 @@ static void execute(struct script_vm *vm)
     vm->spoiled |= vm->end != SCRIPT_REPLIED;
 }
 
+static int load_library(lua_State *lua)
+{
+    (void)script_library_load(lua); /* the output has the error */
+    return 0;
+}
+
+enum script_end script_vm_list_functions(const struct script_env *env, struct slice body,
+                                         struct buf *functions, struct resp_out *error)
+{
+    struct script_vm vm = {.env = *env, .run.body = body, .libraries.listing = functions};
+
+    resp_init(&vm.output);
+    execute(&vm, load_library);
+    if (vm.end == SCRIPT_REPLIED)
+        resp_move(error, &vm.output);
+    close_lua(&vm);
+    buf_free(&vm.bytes);
+    resp_free(&vm.output);
+    return vm.end;
+}
+
+/* Without this allowance, a large library would be compiled for each call. */
+static void measure_libraries(struct script_vm *vm)
+{
+    struct script_libraries *l = &vm->libraries;
+
+    count_new_block(vm);
+    vm->spoiled |= vm->used > vm->env.memory / 4;
+    l->bytes = vm->used;
+    l->string_orders = vm->string_orders;
+    l->large_blocks = vm->large_blocks;
+    l->unmeasured = false;
+}
+
 static bool too_large_to_keep(struct script_vm *vm)
 {
-    return has_large_values(vm) || vm->used > IDLE_BYTES ||
+    const struct script_libraries *l = &vm->libraries;
+
+    count_new_block(vm);
+    return (vm->string_orders & ~l->string_orders) >= LARGE_STRING_BYTES ||
+           vm->large_blocks > l->large_blocks || vm->used > IDLE_BYTES + 2 * l->bytes ||
            (vm->env.shares_memory && vm->used > 2 * vm->collected + SMALL_SCRIPT_BYTES);
 }
 
@@ -485,15 +559,19 @@ static void run_task(void *arg)
 {
     struct script_vm *vm = arg;
 
-    execute(vm);
+    execute(vm, run_job);
     vm->ended = true;
     /* The loop takes the result and detaches the task, so the client does not wait for the cleanup. */
     if (cleanup_is_long(vm)) {
         script_task_pause(vm->task);
         reset_reply(&vm->output);
     }
-    if (!vm->spoiled && too_large_to_keep(vm))
-        vm->spoiled = lua_cpcall(vm->lua, collect_idle, NULL) != 0 || too_large_to_keep(vm);
+    if (!vm->spoiled && too_large_to_keep(vm)) {
+        vm->spoiled = lua_cpcall(vm->lua, collect_idle, NULL) != 0;
+        if (vm->libraries.unmeasured)
+            measure_libraries(vm);
+        vm->spoiled |= too_large_to_keep(vm);
+    }
     if (vm->spoiled)
         close_lua(vm);
     reset_buffer(&vm->input);
@@ -557,9 +635,10 @@ static bool copy_slice(struct script_vm *vm, struct slice from, struct slice *co
 
 static enum script_end copy_run(struct script_vm *vm, const struct script_run *run)
 {
-    struct slice sha = slice_of(run->sha, SCRIPT_SHA_TEXT + 1);
+    struct slice name = slice_of(run->name, strlen(run->name) + 1);
     size_t table = run->argc * sizeof *run->argv;
-    size_t bytes = table + sha.len + (run->body.data != NULL ? run->body.len : 0);
+    size_t bytes =
+        table + name.len + run->library.len + (run->body.data != NULL ? run->body.len : 0);
 
     for (uint32_t i = 0; i < run->argc; i++)
         bytes += run->argv[i].len;
@@ -569,12 +648,12 @@ static enum script_end copy_run(struct script_vm *vm, const struct script_run *r
         return SCRIPT_NO_MEMORY;
     buf_filled(&vm->input, table);
     vm->run = *run;
-    bool copied = copy_slice(vm, sha, &sha) &&
+    bool copied = copy_slice(vm, name, &name) && copy_slice(vm, run->library, &vm->run.library) &&
                   (run->body.data == NULL || copy_slice(vm, run->body, &vm->run.body));
 
     for (uint32_t i = 0; copied && i < run->argc; i++)
         copied = copy_slice(vm, run->argv[i], &argv[i]);
-    vm->run.sha = (const char *)sha.data;
+    vm->run.name = (const char *)name.data;
     vm->run.argv = argv;
     if (!copied)
         reset_buffer(&vm->input);

@@ -1,5 +1,5 @@
 /* A sandboxed Lua 5.1 interpreter with Redis's libraries, and its cache of compiled scripts. It knows
- * no keys, users or connections. Nothing that one script does is visible to the next.
+ * no keys, users or connections. Nothing that one script does is visible to the next, except in a library's local variables.
  *
  * A script starts on the event loop's thread. Work that may be long and cannot be interrupted runs on a
  * background thread (script_task.h). The loop's thread calls all functions here, and runs all callbacks. */
@@ -17,6 +17,11 @@
 #define SCRIPT_TOO_BIG                                                                             \
     "ERR the script needs more memory than limits.script_memory, or its reply is too large; "      \
     "nothing was changed"
+
+#define SCRIPT_LIBRARY_CHUNK_NAME "@user_function"
+#define SCRIPT_LIBRARY_FAILED     "ERR Error registering functions: "
+#define SCRIPT_LIBRARY_TOO_BIG                                                                     \
+    "ERR library exceeds maximum allowed size (8 MiB of code, function names and descriptions)"
 
 struct script_vm;
 
@@ -54,9 +59,11 @@ enum script_end {
 };
 
 struct script_run {
-    const char *sha;   /* in lower case, with a final 0 */
-    struct slice body; /* without a shebang line; only its length is needed if script_vm_has() */
-    bool compile_only; /* then no reply is written, except for a syntax error */
+    const char *name;     /* the SHA-1 in lower case, or the function */
+    struct slice library; /* empty for a script */
+    uint64_t generation;  /* of all libraries; another one drops those that are compiled */
+    struct slice body;    /* without a shebang line; only its length is needed if script_vm_has() */
+    bool compile_only;    /* then no reply is written, except for a syntax error */
     uint32_t keys, argc;
     const struct slice *argv; /* the keys, then the other arguments */
 };
@@ -78,12 +85,17 @@ size_t script_vm_allowance(const struct script_vm *vm);
 /* Does a script with large values run on the event loop, because it calls many commands? */
 bool script_vm_stays_on_loop(const struct script_vm *vm);
 
-/* Is the script compiled? The answer holds until the next script_vm_run(). */
-bool script_vm_has(struct script_vm *vm, const char *sha);
+/* Is the script or library compiled? The answer holds until the next script_vm_run(). */
+bool script_vm_has(struct script_vm *vm, const struct script_run *run);
 
 /* No argument is used after the return. */
 enum script_end script_vm_run(struct script_vm *vm, const struct script_env *env,
                               const struct script_run *run, struct resp_out *reply);
+
+/* Load a library in a temporary interpreter, and append its functions (core/catalog/catalog_library.h) or write an error reply.
+ * It blocks the calling thread, which may be any. Of the callbacks it uses only `must_pause`, which stops it. */
+enum script_end script_vm_list_functions(const struct script_env *env, struct slice body,
+                                         struct buf *functions, struct resp_out *error);
 
 /* The name of a script. The other arguments are those of mac_sha1(). */
 void script_vm_sha(struct slice body, void (*step)(void *arg), void *arg,

@@ -63,6 +63,7 @@ def a_killed_node_gives_all_its_writes_and_stays_unchanged():
     source.run("start", 1)
     shard(FROM, 2, 4)
     name = call(FROM, 1, "SCRIPT", "LOAD", SCRIPT)
+    call(FROM, 1, "FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function() return 43 end)")
     fill(KEYS[200:], "logged")
     write(FROM, 1, [("SET", "several entries", os.urandom(3 << 20))])
     for database in (0, 1, 2):
@@ -73,6 +74,7 @@ def a_killed_node_gives_all_its_writes_and_stays_unchanged():
     output = rescue("killed")
     assert "partial" not in output, output
     same(files(), before)
+    equal(call(TO, 1, "FCALL", "f", 0), 43)
     same(state(TO), wanted)
     equal(call(TO, 3, "EVALSHA", name, 0), 42)
 

@@ -19,6 +19,8 @@ def before_the_upgrade_a_script_belongs_to_its_database():
     equal(replies(PORT, 1, used.load, unused.load), [used.sha, unused.sha])
     equal(replies(PORT, 2, sharded.eval, used.evalsha), [sharded.number, NOSCRIPT])
     equal(replies(PORT, 0, used.load), ["ERR"])
+    equal(replies(PORT, 1, ("FUNCTION", "LOAD", "x"), ("FCALL", "f", 0), ("FUNCTION", "FLUSH"), ("FUNCTION", "LIST")),
+          ["CLUSTERDOWN", "CLUSTERDOWN", "OK", []])
     tool(PORT, "backup", path("old"))
     assert "catalog" not in os.listdir(cluster.data_dir(1))
 
@@ -54,6 +56,12 @@ def script_load_names_its_limits_and_eval_goes_on():
     large = [Script((8 << 20) - 2000) for _ in range(9)] + [Script(8 << 20)]
     equal(replies(PORT, 1, *(s.load for s in large)), [s.sha for s in large[:8]] + ["OOM", "ERR"])
     equal(replies(PORT, 1, large[8].exists, large[0].evalsha, large[9].eval), [[0], large[0].number, large[9].number])
+
+
+@case
+def function_load_names_its_limit():
+    code = "#!lua name=l{0}\nredis.register_function('f{0}', function() end) --" + "x" * (7 << 20)
+    equal(replies(PORT, 1, *(("FUNCTION", "LOAD", code.format(i)) for i in range(5)))[3:], [b"l3", "OOM"])
 
 
 finish()

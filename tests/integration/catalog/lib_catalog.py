@@ -2,7 +2,7 @@
 import hashlib
 import itertools
 
-from lib import Error, Redis, equal
+from lib import Error, Redis, equal, eventually
 from lib_backup import run
 
 OPTIONS = ["partitions=8", "databases=4", "script_timeout=100s"]
@@ -32,6 +32,12 @@ def replies(port, database, *commands):
     """A pipeline that is sent once."""
     with Redis(port) as r:
         return plain(r.pipeline([("SELECT", database), *commands])[1:])
+
+
+def await_workers(cluster, nodes, holds):
+    """A sync skips a worker that has stalled, so a change may reach it after the reply."""
+    for port in (cluster.port(k) + 1 + i for k in nodes for i in range(cluster.workers)):
+        eventually(f"the change reaches port {port}", lambda port=port: holds(port))
 
 
 def check(cluster, script, known, nodes, databases=(1, 2)):

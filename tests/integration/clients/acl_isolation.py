@@ -20,6 +20,7 @@ ALLOWED = {
     "writes keys": {"owner"},
     "reads keys": {"owner", "reader"},
     "writes keys in a script": set(),
+    "changes code that others run": set(),
     "reads keys outside @read": {"reader"},
     "database": {"owner", "app", "tenant", "reader"},
     "database outside @read and @write": {"tenant", "reader"},
@@ -28,7 +29,7 @@ ALLOWED = {
 }
 ARGUMENTS = {"xread": "STREAMS 1 1", "xreadgroup": "GROUP 1 1 STREAMS 1 1", "cw.revision": "1", "sort": "1 STORE 1",
              "bitfield": "1 SET u1 1 1", "georadius": "1 1 1 1 m STORE 1", "georadiusbymember": "1 1 1 m STORE 1",
-             **dict.fromkeys(("eval", "evalsha", "eval_ro", "evalsha_ro"), "1 1 1")}
+             **dict.fromkeys(("eval", "evalsha", "eval_ro", "evalsha_ro", "fcall", "fcall_ro"), "1 1 1")}
 
 
 def classes():

@@ -63,8 +63,7 @@ def compare(ours, theirs):
 INFO = {"arity": 1, "flags": 2, "first key": 3, "last key": 4, "step": 5, "categories": 6, "keys": 8}
 SINCE_7_2 = {("command|getkeys", "arity"), ("command|getkeysandflags", "arity"), ("cluster|shards", "flags"),
              ("cluster|slots", "flags"), ("zrank", "arity"), ("zrevrank", "arity"), ("wait", "flags")}
-OUR_WAY = {("exec", "flags"),  # no skip_slowlog: the slow log shows EXEC instead of its commands
-           ("function|flush", "flags"), ("function|flush", "categories")}  # it writes nothing, and ACLs rely on that
+OUR_WAY = {("exec", "flags")}  # no skip_slowlog: the slow log shows EXEC instead of its commands
 
 
 def in_any_order(value):

@@ -2,8 +2,10 @@
  * messages, cut nodes off, fail disks and crash workers. In the calm after each storm, syncs must be barriers, and all
  * replicas must converge and fall silent. SEEDS sets the number of runs. */
 #define CLOCKWISE_PLANTED_BUGS
-#include "core/catalog/catalog.c"      // NOLINT(bugprone-suspicious-include)
-#include "core/catalog/catalog_sync.c" // NOLINT(bugprone-suspicious-include)
+#include "core/catalog/catalog.c"          // NOLINT(bugprone-suspicious-include)
+#include "core/catalog/catalog_library.c"  // NOLINT(bugprone-suspicious-include)
+#include "core/catalog/catalog_register.c" // NOLINT(bugprone-suspicious-include)
+#include "core/catalog/catalog_sync.c"     // NOLINT(bugprone-suspicious-include)
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -12,11 +14,18 @@
 
 enum { NODES = 3, WORKERS = 2, REPLICAS = NODES * WORKERS, SCRIPTS = 24, PACKETS = 4096 };
 
+enum { NAMES = 4, REGISTERS = CATALOG_KINDS * NAMES, FUNCTIONS = 2 };
+
 int sim_bug;
+
+struct version {
+    uint64_t timestamp, digest;
+};
 
 /* What a replica has, or must have. A later flush makes up for a script. */
 struct knowledge {
     uint64_t added[SCRIPTS], flushed;
+    struct version registers[REGISTERS];
 };
 
 struct replica {
@@ -44,7 +53,7 @@ struct packet {
 static struct {
     struct rand rand;
     uint64_t now_ms;
-    bool storm;
+    bool storm, has_registers;
     struct replica replicas[REPLICAS];
     struct node nodes[NODES];
     struct packet packets[PACKETS];
@@ -64,10 +73,29 @@ static void require(bool holds, const char *violation)
         world.violation = violation;
 }
 
+static bool is_older(struct version a, struct version b)
+{
+    return a.timestamp != b.timestamp ? a.timestamp < b.timestamp : a.digest < b.digest;
+}
+
+static void raise_version(struct version *v, struct version to)
+{
+    if (is_older(*v, to))
+        *v = to;
+}
+
 static void learn(struct knowledge *k, const struct catalog *c)
 {
     const struct catalog_script *s;
 
+    for (size_t i = 0; i < REGISTERS; i++) {
+        const struct catalog_register *r =
+            catalog_register_find(c, i / NAMES, slice_of(&(uint8_t){i % NAMES}, 1));
+
+        if (r != NULL)
+            raise_version(&k->registers[i],
+                          (struct version){r->timestamp, hash64(r->value.data, r->value.len)});
+    }
     k->flushed = max_u64(k->flushed, c->flushed_everywhere);
     for (uint64_t position = 0; (s = catalog_next(c, &position)) != NULL;) {
         uint8_t i = s->reference.name.b[0];
@@ -85,6 +113,9 @@ static bool covers(const struct catalog *c, const struct knowledge *wanted)
     learn(&k, c);
     for (size_t i = 0; i < SCRIPTS; i++)
         if (max_u64(k.added[i], k.flushed) < wanted->added[i])
+            return false;
+    for (size_t i = 0; i < REGISTERS; i++)
+        if (is_older(k.registers[i], wanted->registers[i]))
             return false;
     return k.flushed >= wanted->flushed;
 }
@@ -194,11 +225,24 @@ static void restart(uint32_t i)
     catalog_sync_saved(r->sync, n->position = catalog_head(r->catalog));
 }
 
+static void write_register(struct catalog *c, uint64_t wall_ms)
+{
+    const uint8_t library[] = {1, (uint8_t)below(256), 1, (uint8_t)below(FUNCTIONS), 0, 0};
+    struct slice name = slice_of(&(uint8_t){(uint8_t)below(NAMES)}, 1);
+    struct slice value = slice_of(library, below(3) == 0 ? 0 : sizeof library);
+    enum catalog_kind kind = (enum catalog_kind)below(CATALOG_KINDS);
+
+    assert_int_equal(catalog_register_set(c, kind, name, value, wall_ms), 0);
+    require(slice_equal(catalog_register_value(c, kind, name), value), "a write has no effect");
+}
+
 static void act(uint32_t i)
 {
     struct replica *r = &world.replicas[i];
     uint64_t wall_ms = world.now_ms + world.nodes[i / WORKERS].skew_ms;
 
+    while (world.has_registers && below(3) != 0)
+        write_register(r->catalog, wall_ms);
     if (below(15) == 0)
         catalog_flush(r->catalog, CATALOG_ALL_DATABASES, wall_ms);
     for (uint64_t count = below(below(5) == 0 ? 12 : 2); count > 0; count--) {
@@ -227,6 +271,8 @@ static void check_sync(struct replica *r, bool durable)
     require(!durable || disks > 0, "no disk has what a sync calls durable");
     for (size_t i = 0; durable && i < SCRIPTS; i++)
         acknowledged->added[i] = max_u64(acknowledged->added[i], r->own.added[i]);
+    for (size_t i = 0; durable && i < REGISTERS; i++)
+        raise_version(&acknowledged->registers[i], r->own.registers[i]);
     acknowledged->flushed = max_u64(acknowledged->flushed, durable ? r->own.flushed : 0);
     if (!r->calm)
         return;
@@ -261,6 +307,17 @@ static void step(bool acts)
     }
 }
 
+static int library_of(const struct catalog *c, size_t function)
+{
+    struct catalog_function f;
+    const struct catalog_register *r =
+        catalog_library_find(c, slice_of(&(uint8_t){(uint8_t)function}, 1), &f);
+
+    require(catalog_library_total_functions(c) == catalog_register_usage(c, CATALOG_LIBRARY).values,
+            "the index of functions is wrong");
+    return r != NULL ? r->name.data[0] : -1;
+}
+
 static void settle(void)
 {
     world.storm = false;
@@ -273,6 +330,9 @@ static void settle(void)
     for (const struct replica *r = world.replicas; r < world.replicas + REPLICAS; r++) {
         require(covers(r->catalog, &world.acknowledged), "an acknowledged change is lost");
         require(covers(r->catalog, &all), "the replicas differ");
+        for (size_t f = 0; f < FUNCTIONS; f++)
+            require(library_of(r->catalog, f) == library_of(world.replicas[0].catalog, f),
+                    "the replicas run different functions");
         require(r->round == 0 && r->due_ms == CATALOG_NEVER && world.in_flight == 0,
                 "a replica stays busy");
     }
@@ -283,6 +343,7 @@ static const char *run(uint64_t seed)
 {
     memset(&world, 0, sizeof world);
     rand_seed(&world.rand, seed);
+    world.has_registers = seed % 3 != 0;
     for (size_t i = 0; i < NODES; i++)
         world.nodes[i] = (struct node){.disk = catalog_new(i, NULL, NULL), .skew_ms = below(500)};
     for (uint32_t i = 0; i < REPLICAS; i++)

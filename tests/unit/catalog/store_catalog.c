@@ -3,6 +3,7 @@
 #include "base/hash.h"
 #include "base/rand.h"
 #include "base/varint.h"
+#include "core/catalog/catalog_library.h"
 #include "core/catalog/catalog_sync.h"
 #include "store/fs/catalog_file.h"
 #include "store/fs/file.h"
@@ -116,6 +117,25 @@ static void a_batch_keeps_its_bytes(void **state)
     assert_true(slice_equal(encode(), BYTES(BATCH)));
 }
 
+#define LIBRARY_VERSION "\0\7\0\0\0\0\0\0\0a digest\3lib"
+#define LIBRARY_RECORD  "\4" LIBRARY_VERSION "\15\4code\1f\101\4text"
+
+static void a_library_keeps_its_bytes(void **state)
+{
+    struct catalog_function f;
+
+    (void)state;
+    for (size_t len = 1; len < sizeof LIBRARY_RECORD - 1; len++)
+        assert_int_equal(catalog_merge(catalog, slice_of(LIBRARY_RECORD, len), false), -ERR_FORMAT);
+    assert_int_equal(catalog_merge(catalog, BYTES("\5" LIBRARY_VERSION), false), -ERR_NOTFOUND);
+    assert_int_equal(
+        catalog_merge(catalog, BYTES(BATCH LIBRARY_RECORD "\5" LIBRARY_VERSION), false), 0);
+    assert_int_equal(catalog_library_find(catalog, slice_str("F"), &f)->timestamp, 7);
+    assert_int_equal(f.flags, CATALOG_FUNCTION_NO_WRITES | CATALOG_FUNCTION_DESCRIBED);
+    assert_true(slice_equal(f.description, slice_str("text")));
+    assert_true(slice_equal(encode(), BYTES(BATCH LIBRARY_RECORD)));
+}
+
 static int keep_message(void *context, uint32_t peer, struct slice message)
 {
     (void)context;
@@ -214,6 +234,7 @@ int main(void)
         TEST(loaded_scripts_are_refused_at_their_limit_until_a_flush),
         TEST(neither_a_use_nor_a_row_undoes_a_flush),
         TEST(a_batch_keeps_its_bytes),
+        TEST(a_library_keeps_its_bytes),
         TEST(a_message_keeps_its_bytes_and_may_be_garbage),
         TEST(the_file_keeps_its_bytes_and_its_undamaged_blocks),
     };

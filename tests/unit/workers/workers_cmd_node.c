@@ -127,7 +127,7 @@ static void there_are_no_functions_to_flush(void **state)
     assert_memory_equal(got(fd), "-ERR SCRIPT is not supported: ", 30);
     EXPECT("FUNCTION LIST", "*0\r\n");
     put_text(fd, "FUNCTION LOAD x\r\n");
-    assert_memory_equal(got(fd), "-ERR FUNCTION is not supported: ", 32);
+    assert_memory_equal(got(fd), "-CLUSTERDOWN ", 13);
 }
 
 static void what_a_client_sent_ends_no_error_with_line_ends(void **state)

@@ -1,0 +1,87 @@
+/* What the files of one replica share. */
+#ifndef CLOCKWISE_CORE_CATALOG_CATALOG_IMPL_H
+#define CLOCKWISE_CORE_CATALOG_CATALOG_IMPL_H
+
+#include "base/hashmap.h"
+#include "base/number.h"
+#include "core/catalog/catalog_library.h"
+#include "core/catalog/catalog_log.h"
+
+/* No clock gets here, so adding to a timestamp cannot overflow. */
+#define CATALOG_TIMESTAMP_MAX (UINT64_C(1) << 62)
+
+enum catalog_record {
+    RECORD_CUTOFFS = 1,
+    RECORD_SCRIPT = 2,
+    RECORD_NAME = 3,
+    RECORD_REGISTER = 4,
+    RECORD_OFFER = 5
+};
+
+/* They replace the tombstones of scripts: each removes all scripts whose timestamp is not above it. */
+struct cutoffs {
+    uint64_t evicted, flushed[LIMIT_DATABASES];
+};
+
+struct catalog_registers {
+    struct hashmap by_name;
+    struct catalog_log log;
+    struct catalog_usage usage;
+};
+
+/* The scripts and each kind of register have a log. No position is in two of them. */
+struct catalog {
+    uint64_t seed;
+    void (*changed)(void *arg);
+    void *arg;
+
+    uint64_t clock; /* the highest timestamp that it has seen */
+    uint64_t head;
+
+    struct cutoffs cutoffs;
+    uint64_t flushed_everywhere; /* the lowest of cutoffs.flushed */
+    struct hashmap by_name, by_text;
+    struct catalog_log scripts;
+    size_t loaded_bytes, cached_bytes, text_bytes;
+    uint64_t turnover; /* the bytes of all scripts that it has ever cached */
+
+    struct catalog_registers registers[CATALOG_KINDS];
+    size_t register_bytes;
+    struct hashmap functions;
+};
+
+static inline uint64_t catalog_advance_head(struct catalog *c)
+{
+    if (c->changed != NULL)
+        c->changed(c->arg);
+    return ++c->head;
+}
+
+static inline uint64_t catalog_next_timestamp(const struct catalog *c, uint64_t wall_ms)
+{
+    return max_u64(c->clock + 1, wall_ms * 1000);
+}
+
+/* catalog_register.c. */
+
+/* The bytes of its record, roughly. */
+size_t catalog_register_size(const struct catalog_register *r);
+int catalog_register_encode(const struct catalog_register *r, enum catalog_kind kind,
+                            bool with_value, struct buf *out);
+
+/* Merge a record, from after its first byte. The errors are those of catalog_merge(). */
+int catalog_register_take(struct catalog *c, struct slice *rest, bool with_value, bool local);
+
+/* catalog_library.c. */
+
+struct catalog_indexed {
+    struct hashmap_node node;
+    const struct catalog_register *library;
+    struct catalog_function function;
+};
+
+/* `entries` has room for each function of the library. */
+void catalog_library_index(struct catalog *c, const struct catalog_register *library,
+                           struct catalog_indexed *entries);
+
+#endif
