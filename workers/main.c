@@ -121,11 +121,10 @@ static bool on_reload(void *arg, char why[CHILD_WHY])
     if (conf_load(&fresh, w->child.config, why) != 0 ||
         conf_take_reloadable(&w->conf, &fresh, NULL, NULL, why) < 0)
         return false;
-    /* Only ACL LOAD applies the file, but an error in it would stop the next start. */
+    /* An error in the file would stop the next start. */
     if (w->index == 0 && w->conf.security.aclfile[0] != 0)
         good = acl_store_check(w->conf.security.aclfile, !conf_is_local(&w->conf), why) == 0;
-    if (strcmp(before.security.requirepass, w->conf.security.requirepass) != 0 &&
-        worker_acl_require(w, why) != 0) {
+    if (worker_acl_reload(w, before.security.requirepass, why) != 0) {
         /* The next reload must see the change again. */
         memcpy(w->conf.security.requirepass, before.security.requirepass,
                sizeof before.security.requirepass);
@@ -213,6 +212,7 @@ static void on_message(void *arg, uint16_t member, uint16_t worker, const struct
         worker_pubsub_receive(w, member, worker, &m->u.PUBSUB);
     } else if (m->kind == MSG_CATALOG) {
         catalog_host_receive(w, member, worker, m->u.CATALOG.message);
+        worker_acl_turn(w);
     } else if (!ask_receive(w, member, worker, m)) {
         store_set_patient(w->store, m->kind == MSG_MERGE && can_wait(w, &m->u.MERGE));
         coord_receive(w->coord, member, worker, m, w->engine.now_us, w->engine.wall_ms);
@@ -600,6 +600,8 @@ static void open_clients(struct worker *w)
         rc = sentinel_set_password(w->clients, w->conf.security.sentinel_password);
     if (rc == 0)
         rc = admin_open(&w->admin, w->loop, w->conf.node.runtime_dir, on_admin_answer, w);
+    if (rc == 0 && (rc = catalog_host_open(w)) != 0)
+        give_up("cannot load the stored scripts and users", rc, w->conf.node.data_dir);
     int users = rc == 0 ? worker_acl_open(w, why) : 0;
     if (users != 0)
         child_give_up(&w->child, err_is_shortage(users) ? EXIT_START : CONF_EXIT, "%s", why);
@@ -705,9 +707,6 @@ int main(int argc, char **argv)
         give_up("cannot create the socket for antientropyd", rc, w->conf.node.runtime_dir);
     open_clients(w);
     worker_pubsub_open(w);
-    rc = catalog_host_open(w);
-    if (rc != 0)
-        give_up("cannot load the stored scripts", rc, w->conf.node.data_dir);
     child_attach(&w->child, w->loop, &child_ops, w);
     child_status(&w->child, "waiting for the ring");
     on_ring_look(w);

@@ -152,11 +152,12 @@ void worker_config_reloaded(struct worker *w, const struct conf *before);
 int worker_config_set(void *arg, const struct engine_setting *pairs, uint32_t count, bool dry,
                       uint32_t *bad, char why[ENGINE_WHY]);
 
-/* worker_acl.c: the users. The first is called once the clients are open and before they are listened
- * for; errors come with a reason. Then every turn: what siblings have changed. Then on reload, when
- * requirepass is another one: it becomes the default user's password. */
+/* worker_acl.c: the users. The first is called once the clients and the catalog are open, and before anyone can connect.
+ * Errors come with a reason. Each turn applies what other workers and nodes have changed. worker_acl_require() gives the default
+ * user the requirepass in w->conf. */
 int worker_acl_open(struct worker *w, char why[ACL_WHY]);
 void worker_acl_turn(struct worker *w);
+int worker_acl_reload(struct worker *w, const char *old_password, char why[ACL_WHY]);
 int worker_acl_require(struct worker *w, char why[ACL_WHY]);
 void worker_acl_close(struct worker *w);
 

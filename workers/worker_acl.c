@@ -1,6 +1,7 @@
 /* The users of this worker and how its siblings hear of changes: a counter on the board
  * (shm/board.h). Runs in a worker. */
 #include "base/err.h"
+#include "base/log.h"
 #include "workers/acl/acl_store.h"
 #include "workers/worker.h"
 
@@ -30,7 +31,16 @@ static void saved(void *arg, uint64_t token, int rc)
     struct worker *w = arg;
     struct coord_reply reply = {.status = rc};
 
-    clients_reply(w->clients, token, &reply);
+    /* The digests of the file must be as durable as the file. */
+    if (rc == 0 && engine_has_catalog(&w->engine))
+        w->engine.scripts.sync(w, CATALOG_NODE, token);
+    else
+        clients_reply(w->clients, token, &reply);
+}
+
+static bool has_catalog(void *arg)
+{
+    return engine_has_catalog(&((const struct worker *)arg)->engine);
 }
 
 int worker_acl_open(struct worker *w, char why[ACL_WHY])
@@ -41,6 +51,9 @@ int worker_acl_open(struct worker *w, char why[ACL_WHY])
         .requirepass = w->conf.security.requirepass,
         .run = w->child.incarnation >> 20, /* the supervisor numbers its children from its start */
         .exposed = !conf_is_local(&w->conf),
+        .catalog = w->engine.scripts.catalog,
+        .node_id = slice_of(&w->node_id, sizeof w->node_id),
+        .has_catalog = has_catalog,
         .newest = newest,
         .announce = announce,
         .saved = saved,
@@ -58,10 +71,42 @@ int worker_acl_open(struct worker *w, char why[ACL_WHY])
     return rc;
 }
 
+static int read_files(struct worker *w, char why[ACL_WHY])
+{
+    int rc = acl_store_read_files(w->acl_store, why);
+
+    if (rc == -ERR_BUSY)
+        return 0;
+    clients_users_changed(w->clients, NULL);
+    return rc;
+}
+
 void worker_acl_turn(struct worker *w)
 {
-    if (w->acl_store != NULL && acl_store_refresh(w->acl_store))
+    char why[ACL_WHY];
+
+    if (w->acl_store == NULL)
+        return;
+    if (w->acl_store->files_due && has_catalog(w) && read_files(w, why) != 0)
+        log_error("%s", why);
+    if (acl_store_refresh(w->acl_store))
         clients_users_changed(w->clients, NULL);
+}
+
+int worker_acl_reload(struct worker *w, const char *old_password, char why[ACL_WHY])
+{
+    struct acl_store *s = w->acl_store;
+    char cause[ACL_WHY];
+
+    snprintf(s->requirepass, sizeof s->requirepass, "%s", w->conf.security.requirepass);
+    s->files_due = true;
+    if (!acl_store_tracks_files(s))
+        return strcmp(old_password, s->requirepass) != 0 ? worker_acl_require(w, why) : 0;
+    int rc = read_files(w, cause);
+
+    if (rc != 0)
+        snprintf(why, ACL_WHY, "the old users and passwords stay in force: %.400s", cause);
+    return rc;
 }
 
 int worker_acl_require(struct worker *w, char why[ACL_WHY])

@@ -173,6 +173,21 @@ int catalog_register_encode(const struct catalog_register *r, enum catalog_kind 
     return rc == 0 && with_value ? buf_append_string(out, r->value) : rc;
 }
 
+int catalog_register_encode_since(const struct catalog *c, enum catalog_kind kind, uint64_t wall_ms,
+                                  struct buf *out)
+{
+    const struct catalog_log *log = &c->registers[kind].log;
+    int rc = 0;
+
+    for (size_t i = 0; rc == 0 && i < log->used; i++) {
+        const struct stored *s = log->slots[i].entry;
+
+        if (s != NULL && s->r.timestamp >= wall_ms * 1000)
+            rc = catalog_register_encode(&s->r, kind, true, out);
+    }
+    return rc;
+}
+
 int catalog_register_take(struct catalog *c, struct slice *rest, bool with_value, bool local)
 {
     struct catalog_register r = {.local = local};

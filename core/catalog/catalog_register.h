@@ -17,8 +17,8 @@
 
 enum catalog_kind {
     CATALOG_LIBRARY,    /* catalog_library.h */
-    CATALOG_USER,       /* the catalog does not look into the other values */
-    CATALOG_FILE_USERS, /* by node: the users in its files */
+    CATALOG_USER,       /* workers/acl/acl_catalog.h */
+    CATALOG_FILE_USERS, /* likewise */
     CATALOG_KINDS
 };
 
@@ -52,5 +52,9 @@ struct slice catalog_register_value(const struct catalog *c, enum catalog_kind k
  * a merge must accept anything. -ERR_FORMAT: the name or value is too long or malformed; -ERR_NOMEM. */
 int catalog_register_set(struct catalog *c, enum catalog_kind kind, struct slice name,
                          struct slice value, uint64_t wall_ms);
+
+/* Append a batch of the registers that were written at `wall_ms` or later. 0, or the error of `out`. */
+int catalog_register_encode_since(const struct catalog *c, enum catalog_kind kind, uint64_t wall_ms,
+                                  struct buf *out);
 
 #endif

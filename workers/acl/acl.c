@@ -51,16 +51,13 @@ struct acl_user *acl_find(const struct acl *a, struct slice name)
     return found ? a->users[at] : NULL;
 }
 
-int acl_put(struct acl *a, struct acl_user *u)
+int acl_put_unlimited(struct acl *a, struct acl_user *u)
 {
     bool found;
     uint32_t at = place(a, slice_str(u->name), &found);
 
     if (found) {
         acl_user_unref(a->users[at]);
-    } else if (a->count == LIMIT_ACL_USERS) {
-        acl_user_unref(u);
-        return -ERR_LIMIT;
     } else {
         struct acl_user **more = realloc(a->users, (a->count + 1) * sizeof *more);
         if (more == NULL) {
@@ -75,6 +72,24 @@ int acl_put(struct acl *a, struct acl_user *u)
     if (strcmp(u->name, DEFAULT_NAME) == 0)
         a->standard = u;
     a->version++;
+    return 0;
+}
+
+int acl_put(struct acl *a, struct acl_user *u)
+{
+    if (a->count < LIMIT_ACL_USERS || acl_find(a, slice_str(u->name)) != NULL)
+        return acl_put_unlimited(a, u);
+    acl_user_unref(u);
+    return -ERR_LIMIT;
+}
+
+int acl_copy(const struct acl *a, struct acl *copy)
+{
+    *copy = (struct acl){.users = malloc(a->count * sizeof *a->users), .standard = a->standard};
+    if (copy->users == NULL)
+        return -ERR_NOMEM;
+    for (; copy->count < a->count; copy->count++)
+        copy->users[copy->count] = acl_user_ref(a->users[copy->count]);
     return 0;
 }
 
@@ -168,6 +183,17 @@ bool acl_require(struct acl *a, const char *password, int *rc)
     return *rc == 0;
 }
 
+int acl_set_password(struct acl *a, const char *password)
+{
+    int rc;
+
+    if (acl_require(a, password, &rc) || rc != 0)
+        return rc;
+    struct acl_user *u = acl_user_copy(a->standard);
+
+    return u != NULL ? acl_put(a, u) : -ERR_NOMEM;
+}
+
 /* ---- text ---- */
 
 static bool parse_birth(struct slice word, uint64_t *out)
@@ -224,7 +250,7 @@ static const char *parse_user(struct acl *fresh, struct slice line, uint64_t bir
                    : before != NULL && same_rights(before, u) ? before->birth
                                                               : rand_id();
     }
-    int rc = acl_put(fresh, u);
+    int rc = birth != 0 ? acl_put_unlimited(fresh, u) : acl_put(fresh, u);
     bad->data = NULL;
     return rc == 0 ? NULL : rc == -ERR_NOMEM ? ACL_NO_MEMORY : "Too many users";
 }

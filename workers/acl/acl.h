@@ -29,6 +29,12 @@ struct acl_user *acl_find(const struct acl *a, struct slice name);
  * -ERR_NOMEM. */
 int acl_put(struct acl *a, struct acl_user *u);
 
+/* The same without LIMIT_ACL_USERS, which the changes of several nodes can exceed together. */
+int acl_put_unlimited(struct acl *a, struct acl_user *u);
+
+/* Open a set that shares the users of another. 0 or -ERR_NOMEM. */
+int acl_copy(const struct acl *a, struct acl *copy);
+
 /* False if there is none of that name. The default user cannot go. */
 bool acl_remove(struct acl *a, struct slice name);
 
@@ -45,6 +51,9 @@ struct acl_user *acl_login(const struct acl *a, struct slice name, struct slice 
  * letters; NULL or "": no password. True if that changed anything;
  * *rc is 0 or -ERR_NOMEM. */
 bool acl_require(struct acl *a, const char *password, int *rc);
+
+/* The same, but it always puts a new default user, because other nodes may have another password. */
+int acl_set_password(struct acl *a, const char *password);
 
 /* All users from text, one "user NAME RULES..." in a line; '#' begins a comment. births: each line
  * begins with the user's number, as acl_print() writes them; otherwise users of other make than in

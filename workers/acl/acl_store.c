@@ -1,8 +1,10 @@
 /* Users in files: the one that the workers of a node share, and the aclfile. Runs in workers. */
 #include "workers/acl/acl_store.h"
 
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "store/fs/file.h"
 
 #include <errno.h>
@@ -17,6 +19,12 @@
 #define NEEDS_PASSWORD                                                                             \
     "the default user needs a password because the node listens on a non-loopback address"
 
+/* The users of several nodes can exceed LIMIT_ACL_TEXT together. That must not stop a start. */
+#define RUNTIME_BYTES ((size_t)8 * LIMIT_ACL_TEXT)
+
+#define RECENT    ".recent"
+#define RECENT_MS 600000
+
 /* ---- the shared file ---- */
 
 static void path_of(const struct acl_store *s, const char *suffix, char out[CONF_PATH])
@@ -25,12 +33,33 @@ static void path_of(const struct acl_store *s, const char *suffix, char out[CONF
 }
 
 /* The whole of a file; free *text. -ERR_NOTFOUND, -ERR_LIMIT, -ERR_IO, -ERR_NOMEM. */
-static int load_text(const char *path, char **text, size_t *len)
+static int load_text(const char *path, size_t most, char **text, size_t *len)
 {
-    *text = malloc(LIMIT_ACL_TEXT);
+    *text = malloc(most);
     if (*text == NULL)
         return -ERR_NOMEM;
-    return file_load(path, *text, LIMIT_ACL_TEXT, len);
+    return file_load(path, *text, most, len);
+}
+
+static int apply_catalog(struct acl_store *s, char why[ACL_WHY])
+{
+    int rc = acl_catalog_apply(s->acl, s->conf.catalog, s->conf.exposed, &s->position);
+
+    if (rc != 0)
+        snprintf(why, ACL_WHY, "cannot apply the cluster's users: %s", err_text(rc));
+    return rc;
+}
+
+/* After a failure, the catalog's replication still delivers the registers. */
+static void read_recent(struct acl_store *s)
+{
+    char path[CONF_PATH], *batch = NULL;
+    size_t len = 0;
+
+    path_of(s, RECENT, path);
+    if (load_text(path, RUNTIME_BYTES, &batch, &len) == 0)
+        (void)catalog_merge(s->conf.catalog, slice_of(batch, len), true);
+    free(batch);
 }
 
 /* Users of this run from the shared file. -ERR_NOTFOUND if there are none. */
@@ -42,7 +71,7 @@ static int read_shared(struct acl_store *s, char why[ACL_WHY])
     int used = 0;
 
     path_of(s, "", path);
-    int rc = load_text(path, &text, &len);
+    int rc = load_text(path, RUNTIME_BYTES, &text, &len);
     if (rc != 0) {
         snprintf(why, ACL_WHY, "%s: %s", path, err_text(rc));
         free(text);
@@ -64,10 +93,13 @@ static int read_shared(struct acl_store *s, char why[ACL_WHY])
     } else {
         snprintf(why, ACL_WHY, "%s: %s", path, err_text(rc));
     }
-    if (rc == 0)
-        s->generation = generation;
     free(text);
-    return rc;
+    if (rc != 0)
+        return rc;
+    s->generation = generation;
+    s->position = 0;
+    read_recent(s);
+    return apply_catalog(s, why);
 }
 
 static int write_whole(const char *path, struct slice content)
@@ -82,26 +114,88 @@ static int write_whole(const char *path, struct slice content)
 }
 
 /* Not synced: after a power cut there is another run. */
-static int write_shared(struct acl_store *s, uint64_t generation)
+static int replace_file(const struct acl_store *s, const char *suffix, struct slice content)
 {
     char path[CONF_PATH], fresh[CONF_PATH];
-    struct buf text = {.limit = LIMIT_ACL_TEXT};
 
-    path_of(s, "", path);
+    path_of(s, suffix, path);
     path_of(s, ".new", fresh);
+    int rc = write_whole(fresh, content);
+
+    return rc == 0 && rename(fresh, path) != 0 ? err_from_errno(errno) : rc;
+}
+
+static int write_shared(struct acl_store *s, uint64_t generation, size_t most)
+{
+    struct buf text = {.limit = most};
     int rc = buf_printf(&text, HEAD " %llu %llu\n", (unsigned long long)generation,
                         (unsigned long long)s->conf.run);
     if (rc == 0)
         rc = acl_print(s->acl, true, &text);
     if (rc == 0)
-        rc = write_whole(fresh, buf_slice(&text));
-    if (rc == 0 && rename(fresh, path) != 0)
-        rc = err_from_errno(errno);
+        rc = replace_file(s, "", buf_slice(&text));
     buf_free(&text);
     return rc;
 }
 
-static int publish(struct acl_store *s, char why[ACL_WHY])
+static void write_recent(const struct acl_store *s, uint64_t wall_ms)
+{
+    struct buf batch = {.limit = RUNTIME_BYTES};
+    uint64_t since_ms = wall_ms - min_u64(wall_ms, RECENT_MS);
+    int rc = catalog_register_encode_since(s->conf.catalog, CATALOG_USER, since_ms, &batch);
+
+    rc = rc != 0
+             ? rc
+             : catalog_register_encode_since(s->conf.catalog, CATALOG_FILE_USERS, since_ms, &batch);
+    rc = rc != 0 ? rc : replace_file(s, RECENT, buf_slice(&batch));
+    if (rc != 0)
+        log_warn("cannot write %s/" SHARED_NAME RECENT
+                 ": %s; the other workers get the change from worker 0",
+                 s->dir, err_text(rc));
+    buf_free(&batch);
+}
+
+static struct slice known_digests(const struct acl_store *s)
+{
+    return catalog_register_value(s->conf.catalog, CATALOG_FILE_USERS, s->conf.node_id);
+}
+
+bool acl_store_tracks_files(const struct acl_store *s)
+{
+    return known_digests(s).len > 0;
+}
+
+static bool uses_catalog(const struct acl_store *s)
+{
+    return acl_store_tracks_files(s) || s->conf.has_catalog(s->conf.arg);
+}
+
+static bool files_changed(const struct acl_store *s)
+{
+    return buf_len(&s->digests) > 0 && !slice_equal(buf_slice(&s->digests), known_digests(s));
+}
+
+static int record_digests(const struct acl_store *s, uint64_t wall_ms)
+{
+    return files_changed(s) ? catalog_register_set(s->conf.catalog, CATALOG_FILE_USERS,
+                                                   s->conf.node_id, buf_slice(&s->digests), wall_ms)
+                            : 0;
+}
+
+/* The digests go last, so that a crash repeats an edit instead of losing it. */
+static int record_change(struct acl_store *s, char why[ACL_WHY])
+{
+    uint64_t wall_ms = clock_wall_ms();
+    int rc = acl_catalog_record(s->conf.catalog, &s->before, s->acl, wall_ms);
+
+    rc = rc != 0 ? rc : record_digests(s, wall_ms);
+    if (rc != 0)
+        snprintf(why, ACL_WHY, "the change may not reach all nodes: %s", err_text(rc));
+    write_recent(s, wall_ms);
+    return rc;
+}
+
+static int publish(struct acl_store *s, size_t most, char why[ACL_WHY])
 {
     int rc;
 
@@ -109,14 +203,21 @@ static int publish(struct acl_store *s, char why[ACL_WHY])
         snprintf(why, ACL_WHY, NEEDS_PASSWORD);
         return -ERR_DENIED;
     }
-    if ((rc = write_shared(s, s->generation + 1)) != 0) {
+    if (!acl_catalog_has_room(s->conf.catalog, &s->before, s->acl)) {
+        snprintf(why, ACL_WHY, "the cluster has used its %d user names: reuse a name",
+                 CATALOG_REGISTERS_MAX);
+        return -ERR_LIMIT;
+    }
+    if ((rc = write_shared(s, s->generation + 1, most)) != 0) {
         snprintf(why, ACL_WHY, "cannot write the ACL users to the runtime directory: %s",
                  err_text(rc));
         return rc;
     }
+    if (uses_catalog(s))
+        rc = record_change(s, why);
     s->generation++;
     s->conf.announce(s->conf.arg, s->generation);
-    return 0;
+    return rc;
 }
 
 /* ---- changes ---- */
@@ -126,15 +227,31 @@ bool acl_store_refresh(struct acl_store *s)
     char why[ACL_WHY];
     uint64_t newest = s->conf.newest(s->conf.arg);
 
-    if (newest <= s->generation)
-        return false;
-    if (read_shared(s, why) != 0) {
+    if (newest <= s->generation) {
+        if (s->position == catalog_register_usage(s->conf.catalog, CATALOG_USER).position)
+            return false;
+        (void)apply_catalog(s, why); /* without memory, the next turn continues */
+    } else if (read_shared(s, why) == 0) {
+        s->conf.announce(s->conf.arg, s->generation);
+    } else {
         log_error("users: %s", why);
         s->generation = newest; /* once for each announcement */
-        return false;
     }
-    s->conf.announce(s->conf.arg, s->generation);
     return true;
+}
+
+static int explain(int rc, char why[ACL_WHY])
+{
+    if (rc != 0)
+        snprintf(why, ACL_WHY, "cannot change the users: %s", err_text(rc));
+    return rc;
+}
+
+static void unlock(struct acl_store *s)
+{
+    acl_close(&s->before);
+    buf_free(&s->digests);
+    flock(s->lock_fd, LOCK_UN);
 }
 
 int acl_store_begin(struct acl_store *s, char why[ACL_WHY])
@@ -142,19 +259,21 @@ int acl_store_begin(struct acl_store *s, char why[ACL_WHY])
     if (flock(s->lock_fd, LOCK_EX | LOCK_NB) != 0)
         return -ERR_BUSY;
     int rc = read_shared(s, why);
+    if (rc == 0)
+        rc = explain(acl_copy(s->acl, &s->before), why);
     if (rc != 0)
-        flock(s->lock_fd, LOCK_UN);
+        unlock(s);
     return rc;
 }
 
 int acl_store_end(struct acl_store *s, bool keep, char why[ACL_WHY])
 {
     char ignored[ACL_WHY];
-    int rc = keep ? publish(s, why) : 0;
+    int rc = keep ? publish(s, LIMIT_ACL_TEXT, why) : 0;
 
     if ((rc != 0 || !keep) && read_shared(s, ignored) != 0)
         log_error("users: %s", ignored);
-    flock(s->lock_fd, LOCK_UN);
+    unlock(s);
     return rc;
 }
 
@@ -162,7 +281,7 @@ static int read_file(struct acl *a, const char *file, char why[ACL_WHY])
 {
     char *text = NULL;
     size_t len = 0;
-    int rc = load_text(file, &text, &len);
+    int rc = load_text(file, LIMIT_ACL_TEXT, &text, &len);
 
     if (rc != 0)
         snprintf(why, ACL_WHY, "%s: %s", file, err_text(rc));
@@ -172,9 +291,60 @@ static int read_file(struct acl *a, const char *file, char why[ACL_WHY])
     return rc;
 }
 
+/* The aclfile now has these users. An edit of requirepass may still be waiting, so its digest stays. */
+static int digest_aclfile(struct acl_store *s, const struct acl *users, bool names_default)
+{
+    const struct acl_files files = {NULL, users, names_default};
+
+    return acl_store_tracks_files(s)
+               ? acl_catalog_digest_files(&files, known_digests(s), &s->digests)
+               : 0;
+}
+
 int acl_store_load(struct acl_store *s, char why[ACL_WHY])
 {
-    return read_file(s->acl, s->file, why);
+    int rc = read_file(s->acl, s->file, why);
+
+    return rc != 0
+               ? rc
+               : explain(digest_aclfile(s, s->acl, s->acl->standard != s->before.standard), why);
+}
+
+/* The first reading finds no edits. So a new node with an old file changes nothing. */
+static int apply_edits(struct acl_store *s, bool at_start, char why[ACL_WHY])
+{
+    struct slice known = known_digests(s);
+    struct acl users;
+    int rc = acl_copy(s->acl, &users);
+    bool valid = rc == 0 &&
+                 (s->file[0] != 0 ? read_file(&users, s->file, why)
+                                  : acl_parse(&users, slice_str(""), "", false, why)) == 0 &&
+                 (!s->conf.exposed || acl_closed(&users));
+    const struct acl_files files = {s->requirepass, valid ? &users : NULL,
+                                    users.standard != s->acl->standard};
+
+    if (rc == 0 && (valid || known.len > 0))
+        rc = acl_catalog_digest_files(&files, known, &s->digests);
+    if (rc == 0 && known.len > 0 && files_changed(s)) {
+        log_info(
+            "requirepass or the ACL file has changed; applying the changed users to the cluster");
+        rc = acl_catalog_apply_edits(s->acl, &files, known, buf_slice(&s->digests), at_start);
+    }
+    acl_close(&users);
+    return explain(rc, why);
+}
+
+int acl_store_read_files(struct acl_store *s, char why[ACL_WHY])
+{
+    int rc = acl_store_begin(s, why);
+
+    s->files_due = rc == -ERR_BUSY;
+    if (rc != 0)
+        return rc;
+    rc = apply_edits(s, false, why);
+    int ended = acl_store_end(s, rc == 0 && files_changed(s), why);
+
+    return rc != 0 ? rc : ended;
 }
 
 int acl_store_check(const char *file, bool exposed, char why[ACL_WHY])
@@ -218,6 +388,11 @@ static void on_saved(void *arg, int rc)
 {
     struct acl_store *s = arg;
 
+    /* Otherwise the next start would take the saved users for edits, and undo later changes. */
+    rc = rc != 0 ? rc : digest_aclfile(s, &s->saving, true);
+    rc = rc != 0 ? rc : record_digests(s, clock_wall_ms());
+    buf_free(&s->digests);
+    acl_close(&s->saving);
     buf_free(&s->text);
     if (rc != 0)
         log_error("%s: %s", s->file, err_text(rc));
@@ -232,9 +407,13 @@ int acl_store_save(struct acl_store *s, uint64_t token)
     int rc = acl_print(s->acl, false, &s->text);
     s->token = token;
     if (rc == 0)
+        rc = acl_copy(s->acl, &s->saving);
+    if (rc == 0)
         rc = aside_run(&s->saver, save, on_saved, s);
-    if (rc != 0)
+    if (rc != 0) {
+        acl_close(&s->saving);
         buf_free(&s->text);
+    }
     return rc;
 }
 
@@ -252,9 +431,18 @@ static int begin_run(struct acl_store *s, char why[ACL_WHY])
     if (rc != -ERR_NOTFOUND && rc != -ERR_CORRUPT && rc != -ERR_INVAL)
         return rc;
     s->generation = s->conf.newest(s->conf.arg);
-    if (s->file[0] != 0 && (rc = acl_store_load(s, why)) != 0)
+    if (s->file[0] != 0 && (rc = read_file(s->acl, s->file, why)) != 0)
         return rc;
-    return publish(s, why);
+    char path[CONF_PATH];
+
+    /* The last run may have belonged to another cluster. */
+    path_of(s, RECENT, path);
+    unlink(path);
+    rc = apply_catalog(s, why);
+    rc = rc != 0 ? rc : explain(acl_copy(s->acl, &s->before), why);
+    if (rc == 0 && acl_store_tracks_files(s))
+        rc = apply_edits(s, true, why);
+    return rc != 0 ? rc : publish(s, RUNTIME_BYTES, why);
 }
 
 int acl_store_open(struct acl_store *s, struct acl *a, const struct acl_store_conf *conf,
@@ -267,6 +455,7 @@ int acl_store_open(struct acl_store *s, struct acl *a, const struct acl_store_co
     s->acl = a;
     snprintf(s->file, sizeof s->file, "%s", conf->file);
     snprintf(s->dir, sizeof s->dir, "%s", conf->runtime_dir);
+    snprintf(s->requirepass, sizeof s->requirepass, "%s", conf->requirepass);
     s->conf.file = s->file;
     s->conf.runtime_dir = s->dir;
     path_of(s, ".lock", path);
@@ -282,13 +471,15 @@ int acl_store_open(struct acl_store *s, struct acl *a, const struct acl_store_co
         return rc;
     }
     rc = begin_run(s, why);
-    flock(s->lock_fd, LOCK_UN);
+    s->files_due = !acl_store_tracks_files(s);
+    unlock(s);
     return rc;
 }
 
 void acl_store_close(struct acl_store *s)
 {
     aside_close(&s->saver);
+    acl_close(&s->saving);
     buf_free(&s->text);
     close(s->lock_fd);
 }

@@ -7,6 +7,9 @@
  * is judged by what was before. The file is of one run of the supervisor; a new run begins with the
  * configured aclfile and requirepass. ACL SAVE writes the aclfile, by a thread, because that syncs.
  *
+ * The registers of the catalog override all this (acl_catalog.h), and each change also writes them. The latest ones go into
+ * `users.recent`, so that the other workers have them before the catalog's replication, and even while worker 0 is down.
+ *
  * Used by workers; one thread. Blocks for small files: to read them, and to write one that is not
  * synced. */
 #ifndef CLOCKWISE_WORKERS_ACL_STORE_H
@@ -14,7 +17,7 @@
 
 #include "conf/conf.h"
 #include "ipc/aside.h"
-#include "workers/acl/acl.h"
+#include "workers/acl/acl_catalog.h"
 
 struct acl_store_conf {
     const char *file;        /* users in Redis's format, or "" */
@@ -22,6 +25,9 @@ struct acl_store_conf {
     const char *requirepass; /* of the default user, if the file does not name it */
     uint64_t run;            /* names the supervisor's run */
     bool exposed;            /* not on loopback alone: the default user needs a password */
+    struct catalog *catalog;
+    struct slice node_id;
+    bool (*has_catalog)(void *arg); /* may the catalog be written? */
     /* The newest generation that another worker announces; announce one. */
     uint64_t (*newest)(void *arg);
     void (*announce)(void *arg, uint64_t generation);
@@ -33,12 +39,18 @@ struct acl_store_conf {
 struct acl_store {
     struct acl_store_conf conf; /* strings are copied below */
     char file[CONF_PATH], dir[CONF_RUNTIME_PATH];
+    char requirepass[CONF_SECRET]; /* in the files; CONFIG SET does not change it */
     struct acl *acl;
+    struct acl before;   /* the change in progress */
+    struct buf digests;  /* of the files, if that change has read them */
+    uint64_t position;   /* `acl` has the catalog's changes up to here */
+    bool files_due;      /* acl_store_read_files() has to run */
     uint64_t generation; /* of what `acl` holds */
     int lock_fd;
     struct aside saver;
-    uint64_t token;  /* of who waits for it */
-    struct buf text; /* being saved */
+    uint64_t token;    /* of who waits for it */
+    struct buf text;   /* being saved */
+    struct acl saving; /* the users in it */
 };
 
 /* Fill *a, which is open, with the node's users. Errors come with a reason, "file:line:
@@ -49,7 +61,7 @@ int acl_store_open(struct acl_store *s, struct acl *a, const struct acl_store_co
 /* Waits for a thread that still saves. */
 void acl_store_close(struct acl_store *s);
 
-/* Take over what another worker has announced. True if the users have changed. */
+/* Take over what another worker has announced, and the changes of the catalog. True if the users have changed. */
 bool acl_store_refresh(struct acl_store *s);
 
 /* Before a change: 0 with the lock held and the newest users, or -ERR_BUSY: try again in a later
@@ -62,6 +74,12 @@ int acl_store_end(struct acl_store *s, bool keep, char why[ACL_WHY]);
 
 /* Within a change: replace the users by those of the aclfile. */
 int acl_store_load(struct acl_store *s, char why[ACL_WHY]);
+
+/* Does the catalog know what this node's files said? From then on, each edit of them is a change for the cluster. */
+bool acl_store_tracks_files(const struct acl_store *s);
+
+/* A whole change: apply those edits. After -ERR_BUSY, `files_due` is set. An aclfile with an error is left out. */
+int acl_store_read_files(struct acl_store *s, char why[ACL_WHY]);
 
 /* Would a node start with this aclfile? Changes nothing. Errors come with a reason. */
 int acl_store_check(const char *file, bool exposed, char why[ACL_WHY]);

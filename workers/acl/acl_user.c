@@ -368,8 +368,14 @@ static int describe_selector(const struct acl_user *selector, bool databases, st
 
 int acl_user_describe(const struct acl_user *u, struct buf *out)
 {
-    int rc =
-        buf_printf(out, "user %s %s%s", u->name, u->on ? "on" : "off", u->nopass ? " nopass" : "");
+    int rc = buf_printf(out, "user %s ", u->name);
+
+    return rc != 0 ? rc : acl_user_describe_rules(u, out);
+}
+
+int acl_user_describe_rules(const struct acl_user *u, struct buf *out)
+{
+    int rc = buf_printf(out, "%s%s", u->on ? "on" : "off", u->nopass ? " nopass" : "");
 
     if (rc == 0)
         rc = describe_passwords(u, out);

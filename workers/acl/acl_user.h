@@ -67,6 +67,7 @@ const char *acl_user_apply_text(struct acl_user *u, struct slice text, struct sl
 
 /* Append "user NAME RULES..." without an end of line; or the parts of it. */
 int acl_user_describe(const struct acl_user *u, struct buf *out);
+int acl_user_describe_rules(const struct acl_user *u, struct buf *out);
 int acl_user_describe_commands(const struct acl_user *u, struct buf *out);
 int acl_user_describe_patterns(const struct acl_user *u, bool channels, struct buf *out);
 int acl_user_describe_databases(const struct acl_user *u, struct buf *out);

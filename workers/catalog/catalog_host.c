@@ -185,7 +185,12 @@ int catalog_host_open(struct worker *w)
                                       .sync = h->sync,
                                       .wake = schedule_turn,
                                       .arg = h};
-    return is_hub ? catalog_saver_open(&h->saver) : 0;
+    if (is_hub)
+        return catalog_saver_open(&h->saver);
+    /* A worker must know the stored users before its first client, and its hub may be down. The hub reports any damage. */
+    int rc = catalog_file_load(w->conf.node.data_dir, h->catalog, &(uint64_t){0});
+
+    return err_is_shortage(rc) && rc != -ERR_DISKFULL ? rc : 0;
 }
 
 void catalog_host_close(struct worker *w)

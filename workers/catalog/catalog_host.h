@@ -4,7 +4,7 @@
 
 #include "workers/worker.h"
 
-/* Call it before the first ring view. In worker 0 it blocks to read the file. The worker exits after an error. */
+/* Call it before the first ring view. It blocks to read the file. The worker exits after an error. */
 int catalog_host_open(struct worker *w);
 void catalog_host_close(struct worker *w);
 

@@ -21,7 +21,7 @@ int catalog_saver_open(struct catalog_saver *s)
         return rc;
     if (rc != 0 && rc != -ERR_NOTFOUND)
         log_warn("cannot read all of %s/" CATALOG_FILE
-                 ": %s; this node fetches the missing scripts from the other members",
+                 ": %s; this node fetches the missing scripts and users from the other members",
                  s->dir, err_text(rc));
     s->step = CATALOG_FILE_APPEND;
     s->position = catalog_head(s->catalog);
@@ -53,7 +53,8 @@ static void end_write(void *arg, int rc)
     buf_free(&s->batch);
     if (rc != 0) {
         log_limited(&failure_log, LOG_WARN,
-                    "cannot save the stored scripts in %s/" CATALOG_FILE ": %s; trying again",
+                    "cannot save the stored scripts and users in %s/" CATALOG_FILE
+                    ": %s; trying again",
                     s->dir, err_text(rc));
         catalog_sync_save_failed(s->sync);
         start_successor(s);

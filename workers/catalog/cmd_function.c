@@ -38,7 +38,7 @@ static enum call_result start_load(struct call *call, enum script_check_kind kin
     struct script_checker *checker = call->engine->scripts.checker;
     char text[CALL_ERROR_SIZE];
 
-    if (scripts_prepare_change(call) == CALL_AGAIN)
+    if (catalog_wait_prepare_change(call) == CALL_AGAIN)
         return CALL_AGAIN;
     if (!engine_has_catalog(call->engine))
         return call_refuse(call, database_needs_upgrade(call, PROTOCOL_CATALOG, text)
@@ -56,12 +56,12 @@ static enum call_result start_load(struct call *call, enum script_check_kind kin
             return call_error(call, "ERR DUMP payload version or checksum are wrong");
         input.len -= RDB_FOOTER;
     }
-    uint64_t token = scripts_begin_step(call, install_checked);
+    uint64_t token = catalog_wait_begin_step(call, install_checked);
 
     pending_of(&call->clients->pending, token)->arg[0] = policy;
     call->conn->scripts.check = SCRIPT_CHECKING;
     script_check_start(checker, kind, input, token);
-    return scripts_await_steps(call);
+    return catalog_wait_for_steps(call);
 }
 
 /*  UNCHECKED ─sync─► CHECKING ─► VALID: installed here; the reply follows a second sync
@@ -76,7 +76,7 @@ static enum call_result load(struct call *call, enum script_check_kind kind, str
     if (state->check == SCRIPT_UNCHECKED)
         return start_load(call, kind, input, policy);
     if (state->check == SCRIPT_CHECKING)
-        return scripts_await_steps(call);
+        return catalog_wait_for_steps(call);
     state->check = SCRIPT_UNCHECKED;
     if (!installed)
         return CALL_DONE;
@@ -87,8 +87,8 @@ static enum call_result load(struct call *call, enum script_check_kind kind, str
     }
     return kind == SCRIPT_CHECK_LIBRARY &&
                    script_shebang_take_library(&input, &name, &call->clients->discard)
-               ? scripts_confirm_with(call, name)
-               : scripts_confirm(call);
+               ? catalog_wait_confirm_with(call, name)
+               : catalog_wait_confirm(call);
 }
 
 enum call_result cmd_function_load(struct call *call)
@@ -130,7 +130,7 @@ enum call_result cmd_function_delete(struct call *call)
     const struct engine *e = call->engine;
     struct slice name = call->argv[2];
 
-    if (scripts_prepare_change(call) == CALL_AGAIN)
+    if (catalog_wait_prepare_change(call) == CALL_AGAIN)
         return CALL_AGAIN;
     if (!engine_has_catalog(e) ||
         catalog_register_value(e->scripts.catalog, CATALOG_LIBRARY, name).len == 0)
@@ -138,7 +138,7 @@ enum call_result cmd_function_delete(struct call *call)
     if (catalog_register_set(e->scripts.catalog, CATALOG_LIBRARY, name, slice_str(""),
                              e->wall_ms) != 0)
         return call_error(call, "ERR out of memory");
-    return scripts_confirm(call);
+    return catalog_wait_confirm(call);
 }
 
 enum call_result cmd_function_flush(struct call *call)
@@ -149,14 +149,14 @@ enum call_result cmd_function_flush(struct call *call)
         return command_too_many_arguments(call);
     if (!scripts_flush_is_valid(call))
         return call_error(call, "ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
-    if (scripts_prepare_change(call) == CALL_AGAIN)
+    if (catalog_wait_prepare_change(call) == CALL_AGAIN)
         return CALL_AGAIN;
     if (!engine_has_catalog(call->engine)) {
         resp_ok(call_out(call));
         return CALL_DONE;
     }
     return functions_install(call->engine, slice_str(""), FUNCTIONS_FLUSH, error)
-               ? scripts_confirm(call)
+               ? catalog_wait_confirm(call)
                : call_error(call, error);
 }
 

@@ -14,6 +14,15 @@ static enum call_result stall(struct call *call, enum conn_stall why)
     return CALL_AGAIN;
 }
 
+enum call_result scripts_catch_up(struct call *call)
+{
+    const struct engine_scripts *scripts = &call->engine->scripts;
+
+    if (scripts->home == SCRIPTS_IN_ROWS || (scripts->caught_up && !scripts_names_unknown(call)))
+        return CALL_DONE;
+    return catalog_wait_sync(call);
+}
+
 /* Checks. Their result stays in conn->scripts until the command is done. */
 
 static void answer_check(struct pending *p, uint32_t part, const struct coord_reply *answer,
@@ -45,16 +54,17 @@ static enum call_result check_script(struct call *call, struct slice text, bool 
     struct conn_scripts *state = &call->conn->scripts;
 
     if (state->check != SCRIPT_UNCHECKED)
-        return state->check == SCRIPT_CHECKING ? scripts_await_steps(call) : CALL_DONE;
+        return state->check == SCRIPT_CHECKING ? catalog_wait_for_steps(call) : CALL_DONE;
     const struct catalog_script *known = catalog_find_text(scripts->catalog, text);
 
     if (known == NULL && text.len > SCRIPT_CHECK_SHORT) {
         if (!script_check_has_room(scripts->checker))
             return stall(call, CONN_BUSY);
         state->check = SCRIPT_CHECKING;
-        script_check_start(scripts->checker, SCRIPT_CHECK_SCRIPT, text,
-                           scripts_begin_step(call, aloud ? answer_check_aloud : answer_check));
-        return scripts_await_steps(call);
+        script_check_start(
+            scripts->checker, SCRIPT_CHECK_SCRIPT, text,
+            catalog_wait_begin_step(call, aloud ? answer_check_aloud : answer_check));
+        return catalog_wait_for_steps(call);
     }
     conn_note_work(call->clients, text.len);
     state->check = known != NULL || scripts_compiles(call, text) ? SCRIPT_VALID : SCRIPT_INVALID;
@@ -96,7 +106,7 @@ static enum call_result cache_script(struct call *call)
         catalog_add(e->scripts.catalog, &state->name, text, CATALOG_CACHED, e->wall_ms) != 0)
         return CALL_DONE;
     state->check = SCRIPT_CACHED;
-    scripts_begin_sync(call, CATALOG_NODE);
+    catalog_wait_begin_sync(call, CATALOG_NODE);
     return pending_room(&call->clients->pending) ? CALL_DONE : stall(call, CONN_BUSY);
 }
 
@@ -142,7 +152,8 @@ static enum call_result load_script(struct call *call, struct slice text)
     char hex[2 * CATALOG_NAME_BYTES + 1];
 
     number_format_hex(slice_of(state->name.b, sizeof state->name.b), hex);
-    return rc == 0 ? scripts_confirm_with(call, slice_str(hex)) : scripts_refuse(call, text, rc);
+    return rc == 0 ? catalog_wait_confirm_with(call, slice_str(hex))
+                   : scripts_refuse(call, text, rc);
 }
 
 enum call_result cmd_script_load(struct call *call)
@@ -174,12 +185,12 @@ enum call_result cmd_script_flush(struct call *call)
 {
     const struct engine *e = call->engine;
 
-    if (scripts_prepare_change(call) == CALL_AGAIN)
+    if (catalog_wait_prepare_change(call) == CALL_AGAIN)
         return CALL_AGAIN;
     if (!engine_has_catalog(e))
         return database_is_linearizable(call->conn) ? run_at_leader(call) : cmd_ok(call);
     if (!scripts_flush_is_valid(call))
         return call_error(call, "ERR SCRIPT FLUSH only support SYNC|ASYNC option");
     catalog_flush(e->scripts.catalog, scripts_flush_scope(call), e->wall_ms);
-    return scripts_confirm(call);
+    return catalog_wait_confirm(call);
 }

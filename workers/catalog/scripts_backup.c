@@ -44,7 +44,7 @@ enum call_result scripts_backup(struct call *call)
         return CALL_DONE;
     if (!call_int64(call, 2, &cursor) || cursor < 0)
         return call_not_integer(call);
-    if (cursor == 0 && scripts_sync(call) == CALL_AGAIN)
+    if (cursor == 0 && catalog_wait_sync(call) == CALL_AGAIN)
         return CALL_AGAIN;
     reply_page(call->engine->scripts.catalog, (uint64_t)cursor, call_out(call));
     return CALL_DONE;
@@ -59,7 +59,7 @@ enum call_result scripts_restore(struct call *call)
     if (!has_catalog(call))
         return CALL_DONE;
     if (call->argc == 3 && call_is(call, 2, "sync"))
-        return scripts_confirm(call);
+        return catalog_wait_confirm(call);
     bool loaded = call_is(call, 2, "loaded"), row = call_is(call, 2, "row");
 
     if (call->argc != 4 || !(loaded || row || call_is(call, 2, "cached")))

@@ -2,6 +2,7 @@
 #ifndef CLOCKWISE_WORKERS_CATALOG_SCRIPTS_IMPL_H
 #define CLOCKWISE_WORKERS_CATALOG_SCRIPTS_IMPL_H
 
+#include "workers/client/catalog_wait.h"
 #include "workers/client/scripts.h"
 
 /* scripts_request.c. */
@@ -27,25 +28,6 @@ struct catalog_name scripts_name_of(struct slice text);
 /* For SCRIPT FLUSH: are its arguments valid, and which databases may the user flush? */
 bool scripts_flush_is_valid(const struct call *call);
 uint32_t scripts_flush_scope(const struct call *call);
-
-/* scripts_sync.c. */
-
-/* Like call_wait(), for a step that is not the command's end. Replies leave in order, so all later ones wait for it. */
-uint64_t scripts_begin_step(const struct call *call, pending_answer_fn *answer);
-enum call_result scripts_await_steps(struct call *call);
-
-/* Start a sync as a step. */
-void scripts_begin_sync(const struct call *call, enum catalog_scope scope);
-
-/* Sync with the cluster, unless that has happened since the command arrived. It replies nothing. */
-enum call_result scripts_sync(struct call *call);
-
-/* The same before a change. It also waits for the connection's earlier commands. */
-enum call_result scripts_prepare_change(struct call *call);
-
-/* Reply OK, or this string, after a sync with the cluster. */
-enum call_result scripts_confirm(struct call *call);
-enum call_result scripts_confirm_with(struct call *call, struct slice text);
 
 /* cmd_function.c: load a library from a backup. */
 enum call_result scripts_restore_library(struct call *call, struct slice code);

@@ -4,6 +4,7 @@
 #include "base/rand.h"
 #include "workers/acl/acl_category.h"
 #include "workers/acl/acl_store.h"
+#include "workers/client/catalog_wait.h"
 #include "workers/client/cmd.h"
 #include "workers/client/spread.h"
 
@@ -16,14 +17,16 @@
     "via the ACL SETUSER command and then issue a CONFIG REWRITE (assuming you have a Redis "      \
     "configuration file set) in order to store users in the Redis configuration."
 
-/* ---- changes, which all workers of the node have to hear of ---- */
+/* ---- changes, which all workers of the cluster have to hear of ---- */
 
-/* CALL_AGAIN: another worker is changing something. Otherwise *rc says whether the change may be
+/* CALL_AGAIN: it waits for a sync or for another worker. Otherwise *rc says whether the change may be
  * made; if not, the error has been replied. */
 static enum call_result begin(struct call *call, int *rc)
 {
     char why[ACL_WHY] = "";
 
+    if (catalog_wait_prepare_change(call) == CALL_AGAIN)
+        return CALL_AGAIN;
     *rc = call->clients->acl_store == NULL ? 0 : acl_store_begin(call->clients->acl_store, why);
     if (*rc == -ERR_BUSY) {
         conn_stall(call->conn, CONN_BUSY);
@@ -45,6 +48,25 @@ static bool end(struct call *call, bool keep)
     if (rc != 0)
         call_errorf(call, "ERR %s", why);
     return rc == 0;
+}
+
+static enum call_result confirm(struct call *call)
+{
+    return engine_has_catalog(call->engine) ? catalog_wait_confirm(call) : cmd_ok(call);
+}
+
+enum call_result cmd_acl_set_password(struct call *call, const char *password, bool *done)
+{
+    int rc;
+
+    *done = false;
+    if (begin(call, &rc) == CALL_AGAIN)
+        return CALL_AGAIN;
+    if (rc != 0)
+        return CALL_DONE;
+    rc = acl_set_password(&call->clients->acl, password);
+    *done = end(call, rc == 0) && rc == 0;
+    return rc == 0 ? CALL_DONE : call_error(call, "ERR out of memory");
 }
 
 /* The rule at argument *at, which moves past it. A selector may span arguments, which are joined in
@@ -112,7 +134,7 @@ enum call_result cmd_acl_setuser(struct call *call)
         end(call, false);
         return call_errorf(call, "ERR cannot add the user: %s", err_text(rc));
     }
-    return end(call, true) ? cmd_ok(call) : CALL_DONE;
+    return end(call, true) ? confirm(call) : CALL_DONE;
 }
 
 enum call_result cmd_acl_deluser(struct call *call)
@@ -129,8 +151,11 @@ enum call_result cmd_acl_deluser(struct call *call)
         return CALL_DONE;
     for (uint32_t i = 2; i < call->argc; i++)
         removed += acl_remove(&call->clients->acl, call->argv[i]);
-    if (end(call, removed > 0))
-        resp_integer(call_out(call), removed);
+    if (!end(call, removed > 0))
+        return CALL_DONE;
+    if (engine_has_catalog(call->engine))
+        return catalog_wait_confirm_count(call, (uint32_t)removed);
+    resp_integer(call_out(call), removed);
     return CALL_DONE;
 }
 
@@ -152,7 +177,7 @@ enum call_result cmd_acl_load(struct call *call)
         return CALL_DONE;
     rc = acl_store_load(call->clients->acl_store, why);
     if (rc == 0)
-        return end(call, true) ? cmd_ok(call) : CALL_DONE;
+        return end(call, true) ? confirm(call) : CALL_DONE;
     end(call, false);
     return call_errorf(call,
                        "ERR %s. WARNING: ACL errors detected, no change to the previously active "

@@ -6,6 +6,7 @@
 #include "base/glob.h"
 #include "base/mac.h"
 #include "base/number.h"
+#include "workers/client/catalog_wait.h"
 #include "workers/client/database.h"
 #include "workers/client/database_info.h"
 #include "workers/client/spread.h"
@@ -503,11 +504,38 @@ static uint32_t set_step(const struct call *call, const void *request, struct gr
     return argc > 2 && call_may_change(call, 1ull << group_database(group)) ? argc : 0;
 }
 
+/* With a catalog, the password belongs to the cluster's default user, and is no setting of this node. */
 static enum call_result set_in_node(struct call *call, const struct request *r)
 {
-    if (r->count == 0)
+    struct slice words[2 * MOST_PAIRS];
+    const char *password = NULL;
+    uint32_t count = 0;
+    bool done;
+
+    for (uint32_t i = 0; i < r->count; i++) {
+        if (is_password(r->words[2 * i]) && catalog_wait_prepare_change(call) == CALL_AGAIN)
+            return CALL_AGAIN;
+        if (is_password(r->words[2 * i]) && engine_has_catalog(call->engine)) {
+            password = r->pairs[i].value;
+        } else {
+            words[count++] = r->words[2 * i];
+            words[count++] = r->words[2 * i + 1];
+        }
+    }
+    if (password != NULL) {
+        enum call_result result = cmd_acl_set_password(call, password, &done);
+
+        if (!done)
+            return result;
+        if (count == 0)
+            return catalog_wait_confirm(call);
+        catalog_wait_begin_sync(call, CATALOG_CLUSTER);
+        if (!pending_room(&call->clients->pending))
+            return catalog_wait_for_steps(call);
+    }
+    if (count == 0)
         return cmd_ok(call);
-    return spread_begin(call, SPREAD_config_set, r->words, 2 * r->count, 0, 0, spread_finish_ok);
+    return spread_begin(call, SPREAD_config_set, words, count, 0, 0, spread_finish_ok);
 }
 
 static enum call_result set_in_databases(struct call *call, const struct request *r)

@@ -319,11 +319,11 @@ def a_killed_worker_comes_back_with_users_that_were_never_saved():
 
 
 @case
-def a_restart_of_the_node_begins_with_the_file():
+def a_restart_of_the_node_keeps_users_that_were_never_saved():
     cluster.run("stop", 1)
     cluster.run("start", 1)
     with on(W0) as r:
-        equal(r("ACL", "GETUSER", "unsaved"), None)
+        assert r("ACL", "GETUSER", "unsaved")
         assert r("ACL", "GETUSER", "kept")
 
 

@@ -1,6 +1,8 @@
 /* Users and their rules: what is allowed, how it is shown, copied, written and read again. */
 #include "base/err.h"
-#include "workers/acl/acl.h"
+#include "base/hash.h"
+#include "base/varint.h"
+#include "workers/acl/acl_catalog.h"
 #include "workers/acl/acl_log.h"
 #include "workers/client/command.h"
 
@@ -408,6 +410,58 @@ static void the_log_keeps_the_newest_and_counts_what_is_alike(void **state)
     acl_log_clear(&log);
 }
 
+#define BYTES(literal) slice_of(literal, sizeof(literal) - 1)
+
+static void the_registers_of_users_keep_their_bytes(void **state)
+{
+    struct slice first = slice_str("user default on nopass ~* &* +@all");
+    struct slice second = slice_str("user app off resetchannels -@all");
+    uint8_t digests[20] = {[8] = 3, 'a', 'p', 'p'};
+    struct catalog *c = catalog_new(1, NULL, NULL);
+    struct buf out = {0};
+    struct acl a, before;
+
+    (void)state;
+    assert_int_equal(acl_open(&a, NULL), 0);
+    assert_int_equal(acl_copy(&a, &before), 0);
+    assert_int_equal(acl_put(&a, acl_user_new(slice_str("app"), 7)), 0);
+    assert_int_equal(acl_catalog_record(c, &before, &a, 1), 0);
+    assert_int_equal(catalog_head(c), 1);
+    assert_true(slice_equal(catalog_register_value(c, 1, slice_str("app")),
+                            BYTES("\7\0\0\0\0\0\0\0off resetchannels -@all")));
+    store_le64(digests, hash64(first.data, first.len));
+    store_le64(digests + 12, hash64(second.data, second.len));
+    assert_int_equal(
+        acl_catalog_digest_files(&(struct acl_files){"", &a, false}, slice_str(""), &out), 0);
+    assert_true(slice_equal(buf_slice(&out), slice_of(digests, sizeof digests)));
+    buf_free(&out);
+    acl_close(&a);
+    acl_close(&before);
+    catalog_free(c);
+}
+
+static void another_node_opens_neither_an_exposed_node_nor_an_unreadable_user(void **state)
+{
+    struct catalog *c = catalog_new(1, NULL, NULL);
+    struct acl a;
+
+    (void)state;
+    assert_int_equal(acl_open(&a, "password"), 0);
+    assert_int_equal(catalog_register_set(c, CATALOG_USER, slice_str("default"),
+                                          BYTES("\0\0\0\0\0\0\0\0on nopass"), 1),
+                     0);
+    assert_int_equal(catalog_register_set(c, CATALOG_USER, slice_str("app"),
+                                          BYTES("\0\0\0\0\0\0\0\0on nopass +@all -future"), 1),
+                     0);
+    assert_int_equal(acl_catalog_apply(&a, c, true, &(uint64_t){0}), 0);
+    assert_true(acl_closed(&a));
+    assert_false(acl_find(&a, slice_str("app"))->on);
+    assert_int_equal(acl_catalog_apply(&a, c, false, &(uint64_t){0}), 0);
+    assert_false(acl_closed(&a));
+    acl_close(&a);
+    catalog_free(c);
+}
+
 #define T(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 
 int main(void)
@@ -427,6 +481,8 @@ int main(void)
         T(files_load_as_other_servers_and_editors_save_them),
         T(an_error_names_the_word_but_no_password),
         T(a_password_may_be_given_as_its_hash),
+        T(the_registers_of_users_keep_their_bytes),
+        T(another_node_opens_neither_an_exposed_node_nor_an_unreadable_user),
         T(there_are_only_so_many_users),
         T(the_log_keeps_the_newest_and_counts_what_is_alike),
     };

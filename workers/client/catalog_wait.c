@@ -1,5 +1,5 @@
-/* How a command waits for a sync of the catalog. Runs in workers. */
-#include "workers/catalog/scripts_impl.h"
+/* See catalog_wait.h. Runs in workers. */
+#include "workers/client/catalog_wait.h"
 
 #include "base/err.h"
 #include "workers/client/conn_impl.h"
@@ -8,7 +8,7 @@
     "UNKNOWN outcome unknown: no node has confirmed in time that it has saved the change; run "    \
     "clockwise health"
 
-uint64_t scripts_begin_step(const struct call *call, pending_answer_fn *answer)
+uint64_t catalog_wait_begin_step(const struct call *call, pending_answer_fn *answer)
 {
     struct call step = *call;
     uint64_t token = call_wait(&step, answer);
@@ -20,7 +20,7 @@ uint64_t scripts_begin_step(const struct call *call, pending_answer_fn *answer)
 }
 
 /* A step that has failed at once leaves nothing in flight to wake the connection. */
-enum call_result scripts_await_steps(struct call *call)
+enum call_result catalog_wait_for_steps(struct call *call)
 {
     conn_stall(call->conn, call->conn->in_flight > 0 ? CONN_ORDER : CONN_BUSY);
     return CALL_AGAIN;
@@ -40,12 +40,12 @@ static void start_sync(const struct call *call, enum catalog_scope scope, uint64
     call->engine->scripts.sync(call->engine->arg, scope, token);
 }
 
-void scripts_begin_sync(const struct call *call, enum catalog_scope scope)
+void catalog_wait_begin_sync(const struct call *call, enum catalog_scope scope)
 {
-    start_sync(call, scope, scripts_begin_step(call, ignore_answer));
+    start_sync(call, scope, catalog_wait_begin_step(call, ignore_answer));
 }
 
-enum call_result scripts_sync(struct call *call)
+enum call_result catalog_wait_sync(struct call *call)
 {
     struct conn_scripts *state = &call->conn->scripts;
     bool synced = state->input_synced || state->command_synced;
@@ -54,31 +54,22 @@ enum call_result scripts_sync(struct call *call)
     if (synced)
         return CALL_DONE;
     state->input_synced = true;
-    scripts_begin_sync(call, CATALOG_CLUSTER);
-    return scripts_await_steps(call);
+    catalog_wait_begin_sync(call, CATALOG_CLUSTER);
+    return catalog_wait_for_steps(call);
 }
 
-enum call_result scripts_catch_up(struct call *call)
-{
-    const struct engine_scripts *scripts = &call->engine->scripts;
-
-    if (scripts->home == SCRIPTS_IN_ROWS || (scripts->caught_up && !scripts_names_unknown(call)))
-        return CALL_DONE;
-    return scripts_sync(call);
-}
-
-enum call_result scripts_prepare_change(struct call *call)
+enum call_result catalog_wait_prepare_change(struct call *call)
 {
     if (call->engine->scripts.home == SCRIPTS_IN_ROWS)
         return CALL_DONE;
     /* The sync puts the change's timestamp above those of all reachable nodes, whatever their clocks say. */
-    if (scripts_sync(call) == CALL_AGAIN)
+    if (catalog_wait_sync(call) == CALL_AGAIN)
         return CALL_AGAIN;
     /* The change could overtake an earlier EVALSHA or FCALL on its way to the leader. */
-    return call->conn->in_flight > 0 ? scripts_await_steps(call) : CALL_DONE;
+    return call->conn->in_flight > 0 ? catalog_wait_for_steps(call) : CALL_DONE;
 }
 
-/* p->index has the string to reply. */
+/* p->index has the string to reply, or p->arg[0] the count plus 1. */
 static void answer_change(struct pending *p, uint32_t part, const struct coord_reply *answer,
                           struct resp_out *out)
 {
@@ -87,17 +78,19 @@ static void answer_change(struct pending *p, uint32_t part, const struct coord_r
         call_fail(p, out, NOT_DURABLE);
     else if (buf_len(&p->index) > 0)
         resp_bulk(out, buf_slice(&p->index));
+    else if (p->arg[0] > 0)
+        resp_integer(out, p->arg[0] - 1);
     else
         resp_ok(out);
 }
 
-enum call_result scripts_confirm(struct call *call)
+enum call_result catalog_wait_confirm(struct call *call)
 {
     start_sync(call, CATALOG_CLUSTER, call_wait(call, answer_change));
     return CALL_DONE;
 }
 
-enum call_result scripts_confirm_with(struct call *call, struct slice text)
+enum call_result catalog_wait_confirm_with(struct call *call, struct slice text)
 {
     uint64_t token = call_wait(call, answer_change);
 
@@ -105,5 +98,14 @@ enum call_result scripts_confirm_with(struct call *call, struct slice text)
         start_sync(call, CATALOG_CLUSTER, token);
     else
         clients_reply(call->clients, token, &(struct coord_reply){.status = -ERR_NOMEM});
+    return CALL_DONE;
+}
+
+enum call_result catalog_wait_confirm_count(struct call *call, uint32_t count)
+{
+    uint64_t token = call_wait(call, answer_change);
+
+    pending_of(&call->clients->pending, token)->arg[0] = (int64_t)count + 1;
+    start_sync(call, CATALOG_CLUSTER, token);
     return CALL_DONE;
 }

@@ -1,0 +1,130 @@
+#!/usr/bin/env python3
+"""Users belong to the cluster, and the latest change wins over the nodes' files."""
+import os
+import subprocess
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from lib import BUILD, Cluster, Redis, case, equal, eventually, finish
+from lib_catalog import await_workers, plain, replies
+
+FOLDER = tempfile.TemporaryDirectory()
+FILES = {k: Path(FOLDER.name, str(k)) for k in (1, 2, 3, 4)}
+for file in FILES.values():
+    file.write_text("user app on >old +ping\nuser gone on >old +ping\nuser root on >root ~* +@all\n")
+cluster = Cluster(nodes=3, workers=2, spare=1,
+                  options=["partitions=8", "databases=1", "request_timeout=60s", f"aclfile={FOLDER.name}/{{k}}"])
+NODES = (1, 2, 3)
+
+
+def admin(k, *words, worker=1):
+    return replies(cluster.port(k) + 1 + worker, 0, ("AUTH", "root", "root"), words)[1]
+
+
+def accepts(port, user, password):
+    with Redis(port) as r:
+        return plain(r.pipeline([("AUTH", user, password)])) == ["OK"]
+
+
+def await_password(nodes, user, new, old):
+    await_workers(cluster, nodes, lambda port: accepts(port, user, new) and not accepts(port, user, old))
+
+
+def reload(k):
+    subprocess.run([os.path.join(BUILD, "clockwised"), "--reload", str(cluster.supervisor(k))], check=True, timeout=100)
+
+
+def restart(k, requirepass=None):
+    cluster.run("kill", k)
+    if requirepass:
+        conf = Path(cluster.dir, "cluster.json")
+        conf.write_text(conf.read_text().replace('"databases=1"', f'"databases=1", "requirepass={requirepass}"'))
+    cluster.run("start", k)
+
+
+def check_first_change(nodes):
+    await_password(nodes, "app", "first secret", "old")
+    await_workers(cluster, nodes, lambda port: not accepts(port, "gone", "old"))
+
+
+@case
+def a_change_reaches_all_nodes_and_closes_only_a_deleted_users_connections():
+    cluster.await_connected()
+    cluster.run("kill", 3)
+    with Redis(cluster.port(2) + 2) as stays, Redis(cluster.port(2) + 2) as goes:
+        equal([stays("AUTH", "app", "old"), goes("AUTH", "gone", "old")], ["OK", "OK"])
+        equal(admin(1, "ACL", "SETUSER", "app", "resetpass", ">first secret"), "OK")
+        equal(admin(1, "ACL", "DELUSER", "gone", "nobody"), 1)
+        check_first_change((1, 2))
+        equal([goes.sock.recv(1), stays("PING")], [b"", "PONG"])
+    assert b"first secret" not in Path(cluster.data_dir(1), "catalog").read_bytes()
+
+
+@case
+def a_lone_node_applies_its_stored_users_before_its_first_client():
+    cluster.run("kill", 2)
+    equal(admin(1, "ACL", "SETUSER", "app", "+echo"), "OK")
+    cluster.run("kill", 1)
+    cluster.run("start", 1, "--no-wait")
+    for port in (cluster.port(1) + 2, cluster.port(1) + 1):
+        equal(eventually("a reply", lambda port=port: [accepts(port, "app", "old")]), [False])
+    for k in (3, 2):
+        cluster.run("start", k)
+    check_first_change(NODES)
+
+
+@case
+def neither_a_reload_nor_a_new_node_brings_an_old_file_back():
+    FILES[2].write_text(FILES[2].read_text() + "user extra on >extra\n")
+    reload(2)
+    cluster.run("add")
+    eventually("node4 is staged", lambda: cluster.clockwise(1, "join", "node4")[0] == 0)
+    cluster.admin(1, "commit", eventually("a plan", lambda: cluster.admin(1, "plan")["plan"]))
+    await_password((4, *NODES), "extra", "extra", "")
+    check_first_change((4, *NODES))
+
+
+@case
+def an_edit_of_one_file_is_a_change():
+    FILES[2].write_text(FILES[2].read_text().replace("app on >old", "app on >edited").replace("user extra", "#"))
+    reload(2)
+    await_password(NODES, "app", "edited", "first secret")
+    await_workers(cluster, NODES, lambda port: not accepts(port, "extra", "extra"))
+
+
+@case
+def acl_save_is_no_edit_but_acl_load_applies_the_whole_file():
+    equal([admin(1, "ACL", "SAVE"), admin(1, "ACL", "SETUSER", "app", "resetpass", ">unsaved")], ["OK", "OK"])
+    await_password(NODES, "app", "unsaved", "edited")
+    restart(1)
+    await_password(NODES, "app", "unsaved", "edited")
+    equal(admin(1, "ACL", "LOAD"), "OK")
+    await_password(NODES, "app", "edited", "unsaved")
+
+
+@case
+def concurrent_changes_of_one_user_on_one_node_all_apply():
+    with ThreadPoolExecutor(4) as pool:
+        equal(set(pool.map(lambda i: admin(1, "ACL", "SETUSER", "busy", f"~{i}", worker=i % 2), range(60))), {"OK"})
+    equal(admin(1, "ACL", "GETUSER", "busy")[7].count(b"~"), 60)
+
+
+@case
+def config_set_changes_the_password_of_all_nodes_for_good():
+    equal(admin(1, "CONFIG", "SET", "requirepass", "one", "maxclients", 500), "OK")
+    await_password(NODES, "default", "one", "")
+    equal(admin(2, "CONFIG", "SET", "requirepass", "two"), "OK")
+    reload(2)
+    await_password(NODES, "default", "two", "one")
+
+
+@case
+def a_restart_with_a_new_requirepass_ends_a_lockout():
+    equal([admin(3, "ACL", "SETUSER", "default", "reset"), admin(3, "ACL", "DELUSER", "root")], ["OK", 1])
+    await_workers(cluster, NODES, lambda port: not accepts(port, "root", "root"))
+    restart(3, "rescue")
+    await_password(NODES, "default", "rescue", "two")
+
+
+finish()

@@ -1,0 +1,26 @@
+/* How a command waits for a sync of the catalog (core/catalog/catalog_sync.h). A function that returns CALL_AGAIN has stalled
+ * the connection, and must be called again. */
+#ifndef CLOCKWISE_WORKERS_CLIENT_CATALOG_WAIT_H
+#define CLOCKWISE_WORKERS_CLIENT_CATALOG_WAIT_H
+
+#include "workers/client/call.h"
+
+/* Like call_wait(), for a step that is not the command's end. Replies leave in order, so all later ones wait for it. */
+uint64_t catalog_wait_begin_step(const struct call *call, pending_answer_fn *answer);
+enum call_result catalog_wait_for_steps(struct call *call);
+
+/* Start a sync as a step. */
+void catalog_wait_begin_sync(const struct call *call, enum catalog_scope scope);
+
+/* Sync with the cluster, unless that has happened since the command arrived. It replies nothing. */
+enum call_result catalog_wait_sync(struct call *call);
+
+/* The same before a change. It also waits for the connection's earlier commands. */
+enum call_result catalog_wait_prepare_change(struct call *call);
+
+/* Reply OK, a string or a number after a sync with the cluster. */
+enum call_result catalog_wait_confirm(struct call *call);
+enum call_result catalog_wait_confirm_with(struct call *call, struct slice text);
+enum call_result catalog_wait_confirm_count(struct call *call, uint32_t count);
+
+#endif
