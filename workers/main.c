@@ -582,7 +582,7 @@ static void open_clients(struct worker *w)
     w->engine.client_serial = &w->board->client_serial;
     w->engine.first_refusal = worker_info_first_refusal;
     w->engine.show = ask_show;
-    w->engine.kill_script = ask_kill_script;
+    w->engine.request_script_control = ask_script_control;
     w->engine.replicas = engine_replicas;
     w->engine.check_mergeable = engine_check_mergeable;
     w->engine.next_coordinator = engine_next_coordinator;

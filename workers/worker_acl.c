@@ -1,12 +1,18 @@
 /* The users of this worker and how its siblings hear of changes: a counter on the board
  * (shm/board.h). Runs in a worker. */
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "workers/acl/acl_store.h"
 #include "workers/worker.h"
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/stat.h>
+
+/* File times are coarse, and the nodes' clocks differ. In doubt, an edit counts as the later change. */
+#define EDIT_MARGIN_MS 1000
 
 static uint64_t newest(void *arg)
 {
@@ -43,6 +49,35 @@ static bool has_catalog(void *arg)
     return engine_has_catalog(&((const struct worker *)arg)->engine);
 }
 
+/* Unlike mtime, ctime also shows when an old file was put back. 0 if the age is unknown. */
+static uint64_t file_age_ms(const char *path)
+{
+    struct stat st[2];
+    uint64_t now_ms = clock_machine_ms(), changed_ms = 0;
+
+    if (path[0] == 0)
+        return UINT64_MAX;
+    if (stat(path, &st[0]) != 0 || lstat(path, &st[1]) != 0)
+        return 0;
+    for (size_t i = 0; i < 2; i++)
+        changed_ms = max_u64(changed_ms, (uint64_t)st[i].st_ctim.tv_sec * 1000 +
+                                             (uint64_t)st[i].st_ctim.tv_nsec / 1000000);
+    return now_ms - min_u64(now_ms, changed_ms + EDIT_MARGIN_MS);
+}
+
+static uint64_t files_age_ms(const struct worker *w)
+{
+    static struct node_view view;
+    const char *password_file = w->conf.security.requirepass_file;
+
+    /* systemd copies a credential at each start. */
+    if (node_seg_read(&w->node, &view) != 0 || view.config_file[0] == 0 ||
+        (password_file[0] != 0 && password_file[0] != '/'))
+        return 0;
+    return min_u64(file_age_ms(view.config_file),
+                   min_u64(file_age_ms(password_file), file_age_ms(w->conf.security.aclfile)));
+}
+
 int worker_acl_open(struct worker *w, char why[ACL_WHY])
 {
     struct acl_store_conf conf = {
@@ -51,6 +86,7 @@ int worker_acl_open(struct worker *w, char why[ACL_WHY])
         .requirepass = w->conf.security.requirepass,
         .run = w->child.incarnation >> 20, /* the supervisor numbers its children from its start */
         .exposed = !conf_is_local(&w->conf),
+        .files_age_ms = files_age_ms(w),
         .catalog = w->engine.scripts.catalog,
         .node_id = slice_of(&w->node_id, sizeof w->node_id),
         .has_catalog = has_catalog,

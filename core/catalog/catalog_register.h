@@ -53,6 +53,10 @@ struct slice catalog_register_value(const struct catalog *c, enum catalog_kind k
 int catalog_register_set(struct catalog *c, enum catalog_kind kind, struct slice name,
                          struct slice value, uint64_t wall_ms);
 
+/* The same for a change that was made `age_ms` ago. It loses against the versions that were written since. */
+int catalog_register_backdate(struct catalog *c, enum catalog_kind kind, struct slice name,
+                              struct slice value, uint64_t wall_ms, uint64_t age_ms);
+
 /* Append a batch of the registers that were written at `wall_ms` or later. 0, or the error of `out`. */
 int catalog_register_encode_since(const struct catalog *c, enum catalog_kind kind, uint64_t wall_ms,
                                   struct buf *out);

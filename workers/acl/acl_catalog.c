@@ -74,7 +74,7 @@ int acl_catalog_apply(struct acl *a, const struct catalog *c, bool exposed, uint
 /* Into the catalog. */
 
 static int record_user(struct catalog *c, const struct acl_user *old, const struct acl_user *u,
-                       uint64_t wall_ms)
+                       uint64_t wall_ms, uint64_t age_ms)
 {
     struct slice name = slice_str(u->name), stored = catalog_register_value(c, CATALOG_USER, name);
     struct buf value = {0};
@@ -82,13 +82,15 @@ static int record_user(struct catalog *c, const struct acl_user *old, const stru
         add_number(&value, old != NULL && old->birth == u->birth ? take_number(&stored) : u->birth);
 
     rc = rc != 0 ? rc : acl_user_describe_rules(u, &value);
-    rc = rc != 0 ? rc : catalog_register_set(c, CATALOG_USER, name, buf_slice(&value), wall_ms);
+    rc = rc != 0
+             ? rc
+             : catalog_register_backdate(c, CATALOG_USER, name, buf_slice(&value), wall_ms, age_ms);
     buf_free(&value);
     return rc;
 }
 
 int acl_catalog_record(struct catalog *c, const struct acl *before, const struct acl *a,
-                       uint64_t wall_ms)
+                       uint64_t wall_ms, uint64_t age_ms)
 {
     int rc = 0;
 
@@ -96,13 +98,13 @@ int acl_catalog_record(struct catalog *c, const struct acl *before, const struct
         struct slice name = slice_str(before->users[i]->name);
 
         if (acl_find(a, name) == NULL)
-            rc = catalog_register_set(c, CATALOG_USER, name, slice_str(""), wall_ms);
+            rc = catalog_register_backdate(c, CATALOG_USER, name, slice_str(""), wall_ms, age_ms);
     }
     for (uint32_t i = 0; rc == 0 && i < a->count; i++) {
         const struct acl_user *old = acl_find(before, slice_str(a->users[i]->name));
 
         if (old != a->users[i])
-            rc = record_user(c, old, a->users[i], wall_ms);
+            rc = record_user(c, old, a->users[i], wall_ms, age_ms);
     }
     return rc;
 }

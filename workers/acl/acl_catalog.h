@@ -16,9 +16,10 @@
  * After -ERR_NOMEM, call it again. */
 int acl_catalog_apply(struct acl *a, const struct catalog *c, bool exposed, uint64_t *position);
 
-/* Write a register for each user that was put or removed since `before`, a result of acl_copy(). 0 or -ERR_NOMEM. */
+/* Write a register for each user that was put or removed since `before`, a result of acl_copy(). The times are those of
+ * catalog_register_backdate(). 0 or -ERR_NOMEM. */
 int acl_catalog_record(struct catalog *c, const struct acl *before, const struct acl *a,
-                       uint64_t wall_ms);
+                       uint64_t wall_ms, uint64_t age_ms);
 
 /* Would that stay within CATALOG_REGISTERS_MAX? Removals always do. */
 bool acl_catalog_has_room(const struct catalog *c, const struct acl *before, const struct acl *a);
@@ -26,9 +27,8 @@ bool acl_catalog_has_room(const struct catalog *c, const struct acl *before, con
 /* What a node's files say. */
 struct acl_files {
     const char *requirepass; /* NULL: it counts as unchanged */
-    const struct acl
-        *users;         /* of the aclfile; NULL if that has an error, and so counts as unchanged */
-    bool names_default; /* otherwise the default user in `users` is not from the file */
+    const struct acl *users; /* of the aclfile; NULL: likewise */
+    bool names_default;      /* otherwise the default user in `users` is not from the file */
 };
 
 /* `known` is the node's last value of CATALOG_FILE_USERS. Append the next one. */

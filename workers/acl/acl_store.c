@@ -183,19 +183,19 @@ static int record_digests(const struct acl_store *s, uint64_t wall_ms)
 }
 
 /* The digests go last, so that a crash repeats an edit instead of losing it. */
-static int record_change(struct acl_store *s, char why[ACL_WHY])
+static int record_change(struct acl_store *s, uint64_t age_ms, char why[ACL_WHY])
 {
     uint64_t wall_ms = clock_wall_ms();
-    int rc = acl_catalog_record(s->conf.catalog, &s->before, s->acl, wall_ms);
+    int rc = acl_catalog_record(s->conf.catalog, &s->before, s->acl, wall_ms, age_ms);
 
     rc = rc != 0 ? rc : record_digests(s, wall_ms);
     if (rc != 0)
         snprintf(why, ACL_WHY, "the change may not reach all nodes: %s", err_text(rc));
-    write_recent(s, wall_ms);
+    write_recent(s, wall_ms - min_u64(wall_ms, age_ms));
     return rc;
 }
 
-static int publish(struct acl_store *s, size_t most, char why[ACL_WHY])
+static int publish(struct acl_store *s, bool at_start, char why[ACL_WHY])
 {
     int rc;
 
@@ -208,13 +208,13 @@ static int publish(struct acl_store *s, size_t most, char why[ACL_WHY])
                  CATALOG_REGISTERS_MAX);
         return -ERR_LIMIT;
     }
-    if ((rc = write_shared(s, s->generation + 1, most)) != 0) {
+    if ((rc = write_shared(s, s->generation + 1, at_start ? RUNTIME_BYTES : LIMIT_ACL_TEXT)) != 0) {
         snprintf(why, ACL_WHY, "cannot write the ACL users to the runtime directory: %s",
                  err_text(rc));
         return rc;
     }
     if (uses_catalog(s))
-        rc = record_change(s, why);
+        rc = record_change(s, at_start ? s->conf.files_age_ms : 0, why);
     s->generation++;
     s->conf.announce(s->conf.arg, s->generation);
     return rc;
@@ -269,7 +269,7 @@ int acl_store_begin(struct acl_store *s, char why[ACL_WHY])
 int acl_store_end(struct acl_store *s, bool keep, char why[ACL_WHY])
 {
     char ignored[ACL_WHY];
-    int rc = keep ? publish(s, LIMIT_ACL_TEXT, why) : 0;
+    int rc = keep ? publish(s, false, why) : 0;
 
     if ((rc != 0 || !keep) && read_shared(s, ignored) != 0)
         log_error("users: %s", ignored);
@@ -327,7 +327,8 @@ static int apply_edits(struct acl_store *s, bool at_start, char why[ACL_WHY])
         rc = acl_catalog_digest_files(&files, known, &s->digests);
     if (rc == 0 && known.len > 0 && files_changed(s)) {
         log_info(
-            "requirepass or the ACL file has changed; applying the changed users to the cluster");
+            "requirepass or the ACL file has changed; applying the changed users to the cluster%s",
+            at_start ? ", unless it has changed them since" : "");
         rc = acl_catalog_apply_edits(s->acl, &files, known, buf_slice(&s->digests), at_start);
     }
     acl_close(&users);
@@ -442,7 +443,10 @@ static int begin_run(struct acl_store *s, char why[ACL_WHY])
     rc = rc != 0 ? rc : explain(acl_copy(s->acl, &s->before), why);
     if (rc == 0 && acl_store_tracks_files(s))
         rc = apply_edits(s, true, why);
-    return rc != 0 ? rc : publish(s, RUNTIME_BYTES, why);
+    rc = rc != 0 ? rc : publish(s, true, why);
+    /* An edit may have lost against a later change. */
+    s->position = 0;
+    return rc != 0 ? rc : apply_catalog(s, why);
 }
 
 int acl_store_open(struct acl_store *s, struct acl *a, const struct acl_store_conf *conf,

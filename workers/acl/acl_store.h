@@ -25,6 +25,7 @@ struct acl_store_conf {
     const char *requirepass; /* of the default user, if the file does not name it */
     uint64_t run;            /* names the supervisor's run */
     bool exposed;            /* not on loopback alone: the default user needs a password */
+    uint64_t files_age_ms;   /* at the start, the files have been unchanged for at least so long */
     struct catalog *catalog;
     struct slice node_id;
     bool (*has_catalog)(void *arg); /* may the catalog be written? */

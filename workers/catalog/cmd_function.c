@@ -297,25 +297,3 @@ enum call_result cmd_function_dump(struct call *call)
     buf_free(&payload);
     return CALL_DONE;
 }
-
-enum call_result cmd_function_stats(struct call *call)
-{
-    const struct catalog *c = call->engine->scripts.catalog;
-
-    if (scripts_catch_up(call) == CALL_AGAIN)
-        return CALL_AGAIN;
-    struct resp_out *out = call_out(call);
-
-    resp_map(out, 2);
-    resp_text(out, "running_script");
-    resp_null(out);
-    resp_text(out, "engines");
-    resp_map(out, 1);
-    resp_text(out, "LUA");
-    resp_map(out, 2);
-    resp_text(out, "libraries_count");
-    resp_integer(out, c != NULL ? (int64_t)catalog_register_usage(c, CATALOG_LIBRARY).values : 0);
-    resp_text(out, "functions_count");
-    resp_integer(out, c != NULL ? (int64_t)catalog_library_total_functions(c) : 0);
-    return CALL_DONE;
-}

@@ -58,6 +58,14 @@ enum call_result catalog_wait_sync(struct call *call)
     return catalog_wait_for_steps(call);
 }
 
+enum call_result catalog_wait_first_sync(struct call *call)
+{
+    const struct engine_scripts *scripts = &call->engine->scripts;
+
+    return scripts->home == SCRIPTS_IN_ROWS || scripts->caught_up ? CALL_DONE
+                                                                  : catalog_wait_sync(call);
+}
+
 enum call_result catalog_wait_prepare_change(struct call *call)
 {
     if (call->engine->scripts.home == SCRIPTS_IN_ROWS)

@@ -15,7 +15,10 @@ void catalog_wait_begin_sync(const struct call *call, enum catalog_scope scope);
 /* Sync with the cluster, unless that has happened since the command arrived. It replies nothing. */
 enum call_result catalog_wait_sync(struct call *call);
 
-/* The same before a change. It also waits for the connection's earlier commands. */
+/* The same, but only if this worker has never synced. Its node may have missed changes while it was down. */
+enum call_result catalog_wait_first_sync(struct call *call);
+
+/* Sync before a change. It also waits for the connection's earlier commands. */
 enum call_result catalog_wait_prepare_change(struct call *call);
 
 /* Reply OK, a string or a number after a sync with the cluster. */

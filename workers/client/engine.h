@@ -16,6 +16,9 @@
 #include "workers/client/info.h"
 #include "workers/pubsub/pubsub.h"
 
+/* The numbers are part of the message KILL. */
+enum engine_script_action { ENGINE_KILL_SCRIPT, ENGINE_KILL_FUNCTION, ENGINE_SHOW_FUNCTION };
+
 /* Settings of the client side. Strings are borrowed; all may change between two turns (reload). */
 struct engine_conf {
     uint32_t max_clients;    /* of all workers of the node */
@@ -256,13 +259,15 @@ struct engine {
      * reached; -ERR_BUSY. May be NULL. */
     int (*show)(void *arg, uint64_t token, uint16_t member, struct slice key);
 
-    /* Have a member's worker call stop_script(). The answer may come before the call returns. Its status
+    /* Have a member's worker call control_script(). The answer may come before the call returns. Its status
      * is -ERR_NOTFOUND if no script was running. Errors as of `show`. May be NULL. */
-    int (*kill_script)(void *arg, uint64_t token, uint16_t member, uint16_t worker,
-                       uint32_t database, bool only_functions);
+    int (*request_script_control)(void *arg, uint64_t token, uint16_t member, uint16_t worker,
+                                  uint32_t database, enum engine_script_action action);
 
-    /* Stop and undo the scripts that this worker runs for a database. False if there is none. */
-    bool (*stop_script)(void *arg, uint32_t database, bool only_functions);
+    /* Stop and undo the scripts that this worker runs for a database, or describe a function: its milliseconds as a varint, its
+     * command after its length, and its name. False if there is none. */
+    bool (*control_script)(void *arg, uint32_t database, enum engine_script_action action,
+                           struct buf *function);
 
     /* Ask gossipd on behalf of an administrator (workers/admin.h). The answer comes through
      * clients_reply(), in a later turn, as `object`. Errors as of admin_ask(). May be NULL. */

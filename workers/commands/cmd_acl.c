@@ -132,6 +132,9 @@ enum call_result cmd_acl_setuser(struct call *call)
     rc = acl_put(&call->clients->acl, u);
     if (rc != 0) {
         end(call, false);
+        if (rc == -ERR_LIMIT)
+            return call_errorf(call, "ERR cannot add the user: a limit was reached (%d users)",
+                               LIMIT_ACL_USERS);
         return call_errorf(call, "ERR cannot add the user: %s", err_text(rc));
     }
     return end(call, true) ? confirm(call) : CALL_DONE;

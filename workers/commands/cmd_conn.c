@@ -1,4 +1,5 @@
 /* Commands about the connection itself: PING, HELLO, AUTH and the like. Runs in workers. */
+#include "workers/client/catalog_wait.h"
 #include "workers/client/cmd.h"
 
 #include <stdio.h>
@@ -93,6 +94,8 @@ enum call_result cmd_auth(struct call *call)
 {
     if (call->argc > 3)
         return call_syntax_error(call);
+    if (catalog_wait_first_sync(call) == CALL_AGAIN)
+        return CALL_AGAIN;
     struct slice user = call->argc == 3 ? call->argv[1] : slice_str("default");
     if (call->argc == 2 && conn_users(call->conn, user)->standard->nopass)
         return call_error(call,
@@ -177,6 +180,8 @@ enum call_result cmd_hello(struct call *call)
                                call_shown(call->argv[i]), call->argv[i].data);
         }
     }
+    if (user.data != NULL && catalog_wait_first_sync(call) == CALL_AGAIN)
+        return CALL_AGAIN;
     if (user.data != NULL && !authenticate(call, user, password))
         return CALL_DONE;
     if (conn_is_stranger(call->conn))

@@ -438,17 +438,23 @@ static struct group_leader engine_probe_leader(void *arg, struct group_id group)
 }
 
 /* A short script across shards is suspended too, while it waits for rows. It is not what SCRIPT KILL means. */
-static bool engine_stop_script(void *arg, uint32_t database, bool only_functions)
+static bool engine_control_script(void *arg, uint32_t database, enum engine_script_action action,
+                                  struct buf *function)
 {
     bool stopped = false;
 
     for (const struct pooled_runner *p = ((struct worker *)arg)->groups->runners; p != NULL;
          p = p->next) {
         if (p->database != database ||
-            (p->group.number >= GROUP_NUMBERS && !script_runner_is_long(p->runner)) ||
-            !script_runner_kill(p->runner, only_functions))
+            (p->group.number >= GROUP_NUMBERS && !script_runner_is_long(p->runner)))
             continue;
-        log_warn("database %u: SCRIPT KILL has stopped a script", database);
+        if (action == ENGINE_SHOW_FUNCTION && script_runner_describe_function(p->runner, function))
+            return true;
+        if (action >= ENGINE_SHOW_FUNCTION ||
+            !script_runner_kill(p->runner, action == ENGINE_KILL_FUNCTION))
+            continue;
+        log_warn("database %u: %s KILL has stopped a script", database,
+                 action == ENGINE_KILL_FUNCTION ? "FUNCTION" : "SCRIPT");
         stopped = true;
     }
     return stopped;
@@ -731,7 +737,7 @@ int group_host_open(struct worker *w)
     w->engine.backlog = engine_backlog;
     w->engine.leader = engine_leader;
     w->engine.replica = engine_replica;
-    w->engine.stop_script = engine_stop_script;
+    w->engine.control_script = engine_control_script;
     w->engine.expect_pause = engine_expect_pause;
     w->engine.is_cut_off = engine_is_cut_off;
     w->engine.throttle = engine_throttle;

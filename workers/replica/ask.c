@@ -241,20 +241,24 @@ int ask_show(void *arg, uint64_t token, uint16_t member, struct slice key)
     return rc == -ERR_LIMIT ? -ERR_UNAVAILABLE : rc;
 }
 
-static int stop_own_script(struct worker *w, uint32_t database, bool only_functions)
+static int control_own_script(struct worker *w, uint32_t database, enum engine_script_action action,
+                              struct buf *function)
 {
-    return w->engine.stop_script(w, database, only_functions) ? 0 : -ERR_NOTFOUND;
+    return w->engine.control_script(w, database, action, function) ? 0 : -ERR_NOTFOUND;
 }
 
-int ask_kill_script(void *arg, uint64_t token, uint16_t member, uint16_t worker, uint32_t database,
-                    bool only_functions)
+int ask_script_control(void *arg, uint64_t token, uint16_t member, uint16_t worker,
+                       uint32_t database, enum engine_script_action action)
 {
     struct worker *w = arg;
 
     if (member == w->view.self && worker == w->index) {
-        clients_reply(
-            w->clients, token,
-            &(struct coord_reply){.status = stop_own_script(w, database, only_functions)});
+        struct buf function = {0};
+        int status = control_own_script(w, database, action, &function);
+
+        clients_reply(w->clients, token,
+                      &(struct coord_reply){.status = status, .object = buf_slice(&function)});
+        buf_free(&function);
         return 0;
     }
     if (!link_set_reachable(w->links, member, worker))
@@ -262,9 +266,8 @@ int ask_kill_script(void *arg, uint64_t token, uint16_t member, uint16_t worker,
     struct ask *a = take(w->asks, ASK_OTHERS, token, member, worker);
     if (a == NULL)
         return -ERR_BUSY;
-    struct msg m = {
-        .kind = MSG_KILL,
-        .u.KILL = {.request = a->id, .database = database, .only_functions = only_functions}};
+    struct msg m = {.kind = MSG_KILL,
+                    .u.KILL = {.request = a->id, .database = database, .action = (uint8_t)action}};
     int rc = link_set_send(w->links, member, worker, &m);
     if (rc != 0)
         give(w->asks, a);
@@ -477,11 +480,15 @@ static void serve_show(struct worker *w, uint16_t member, uint16_t worker, const
 
 static void serve_kill(struct worker *w, uint16_t member, uint16_t worker, const struct msg_KILL *m)
 {
-    int rc = stop_own_script(w, m->database, m->only_functions);
+    struct buf function = {0};
+    int rc = control_own_script(w, m->database, m->action, &function);
 
     link_set_send(w->links, member, worker,
                   &(struct msg){.kind = MSG_KILLED,
-                                .u.KILLED = {.request = m->request, .status = (uint32_t)-rc}});
+                                .u.KILLED = {.request = m->request,
+                                             .status = (uint32_t)-rc,
+                                             .function = buf_slice(&function)}});
+    buf_free(&function);
 }
 
 static void take_shown(struct worker *w, struct ask *a, const struct msg_SHOWN *m)
@@ -539,7 +546,9 @@ bool ask_receive(struct worker *w, uint16_t member, uint16_t worker, const struc
     case MSG_KILLED:
         a = find(w->asks, m->u.KILLED.request, member, worker);
         if (a != NULL)
-            answer(w->asks, a, &(struct coord_reply){.status = -(int)m->u.KILLED.status});
+            answer(w->asks, a,
+                   &(struct coord_reply){.status = -(int)m->u.KILLED.status,
+                                         .object = m->u.KILLED.function});
         return true;
     case MSG_RUN:
         serve_run(w, member, worker, &m->u.RUN);

@@ -16,12 +16,12 @@ struct ask_table;
 int ask_open(struct worker *w);
 void ask_close(struct worker *w);
 
-/* The engine's scan, show, run and kill_script; see engine.h. */
+/* The engine's scan, show, run and request_script_control; see engine.h. */
 int ask_scan(void *arg, uint64_t token, const struct engine_scan *scan);
 int ask_show(void *arg, uint64_t token, uint16_t member, struct slice key);
 int ask_run(void *arg, uint64_t token, uint16_t worker, struct slice words);
-int ask_kill_script(void *arg, uint64_t token, uint16_t member, uint16_t worker, uint32_t database,
-                    bool only_functions);
+int ask_script_control(void *arg, uint64_t token, uint16_t member, uint16_t worker,
+                       uint32_t database, enum engine_script_action action);
 
 /* Is this message a question or an answer of ours? Then it is dealt with. */
 bool ask_receive(struct worker *w, uint16_t member, uint16_t worker, const struct msg *m);

@@ -60,7 +60,8 @@ struct script_runner {
 
     /* The current script. */
     struct data_txn *txn; /* NULL outside EVAL, EVALSHA and SCRIPT */
-    bool read_only, is_function;
+    bool read_only;
+    const char *command, *function; /* `function` is NULL unless FCALL has found it */
     struct script_shebang shebang;
     bool awaits_text;
 };
@@ -555,7 +556,9 @@ static void fcall(struct script_runner *r, uint32_t argc, const struct slice *ar
     run.library.data = memcpy(library_name, run.library.data, run.library.len);
     run.generation = catalog_register_usage(r->engine->scripts.catalog, CATALOG_LIBRARY).position;
     keep_body(r, &run);
+    r->function = name;
     run_admitted(r, &run, reply);
+    r->function = NULL;
     buf_free(&r->text);
 }
 
@@ -593,8 +596,8 @@ static bool run_command(void *arg, struct data_txn *txn, uint32_t argc, const st
         return false;
     r->txn = txn;
     r->read_only = !(r->flags & GROUP_WRITE) || c->flags & CMD_READONLY;
-    r->is_function = c->key_flags & KEY_VIA_FUNCTION;
-    if (r->is_function)
+    r->command = c->name;
+    if (c->key_flags & KEY_VIA_FUNCTION)
         fcall(r, argc, argv, reply);
     else if (command_is_sub(c))
         script(r, argc, argv, reply);
@@ -705,9 +708,17 @@ int script_runner_resume(struct script_runner *r, bool cancel)
     return r->suspended ? GROUP_SUSPENDED : r->result;
 }
 
+bool script_runner_describe_function(const struct script_runner *r, struct buf *out)
+{
+    buf_clear(out);
+    return r->function != NULL && buf_append_varint(out, r->used_us / 1000) == 0 &&
+           buf_append_string(out, slice_str(r->command)) == 0 &&
+           buf_append(out, r->function, strlen(r->function)) == 0;
+}
+
 bool script_runner_kill(struct script_runner *r, bool only_functions)
 {
-    if (r->txn == NULL || (only_functions && !r->is_function))
+    if (r->txn == NULL || (only_functions && r->function == NULL))
         return false;
     data_script_fail(r->txn, -ERR_TIMEOUT, only_functions ? KILLED("FUNCTION") : KILLED("SCRIPT"));
     return true;

@@ -32,6 +32,9 @@ size_t script_runner_bytes(const struct script_runner *r);
 /* Fail the suspended script, which ends when it is resumed. False if there is none. */
 bool script_runner_kill(struct script_runner *r, bool only_functions);
 
+/* For `control_script` of struct engine. False if no function is suspended, or without memory. */
+bool script_runner_describe_function(const struct script_runner *r, struct buf *out);
+
 /* The callbacks `script`, `resume`, `pause`, `suspend` and `resume_ms` of struct group_set_host. The time in
  * `suspend` does not count against script_timeout. */
 int script_runner_start(struct script_runner *r, const struct data_keyspace *keyspace,

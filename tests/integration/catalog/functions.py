@@ -10,7 +10,8 @@ PORT = cluster.port(1) + 2
 FLUSH, DUMP, FCALL = ("FUNCTION", "FLUSH"), ("FUNCTION", "DUMP"), ("FCALL", "f", 0)
 # From Valkey 9.1, with compression: a library whose function returns "a" * 40.
 VALKEY_PAYLOAD = bytes.fromhex(
-@PAYLOAD@)
+    "f5c3404c40721f23216c7561206e616d653d76616c6b65790a72656469732e72656769737465720d5f66756e6374696f6e282766272ce0"
+    "000c0d6b2c61292072657475726e202761e01e00052720656e642950002a3a12a3918a9cd8")
 call(PORT, 1, "SET", "key", 1)
 cluster.shard(2, 4)
 
@@ -97,7 +98,10 @@ def function_kill_undoes_a_function_and_spares_scripts():
     body = "redis.call('DEL', 'key') while true do end"
     call(PORT, 0, *load(body))
     with connect(PORT, 1) as busy:
-        busy.send(*FCALL)
+        busy.send(*FCALL, "secret")
+        for k in NODES:
+            running = eventually("it runs", lambda k=k: call(cluster.port(k), 1, "FUNCTION", "STATS")[1])
+            equal(running[:5], [b"name", b"f", b"command", [b"fcall", b"f"], b"duration_ms"])
         eventually("it is killed", lambda: replies(cluster.port(2), 1, ("FUNCTION", "KILL")) == ["OK"])
         assert "FUNCTION KILL" in str(busy.read_inner())
         busy.send("EVAL", body, 0)

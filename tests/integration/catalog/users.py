@@ -1,8 +1,10 @@
 #!/usr/bin/env python3
 """Users belong to the cluster, and the latest change wins over the nodes' files."""
+import contextlib
 import os
 import subprocess
 import tempfile
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -25,6 +27,11 @@ def admin(k, *words, worker=1):
 def accepts(port, user, password):
     with Redis(port) as r:
         return plain(r.pipeline([("AUTH", user, password)])) == ["OK"]
+
+
+def try_old_password(port):
+    with contextlib.suppress(ConnectionRefusedError):
+        return [accepts(port, "app", "old")]
 
 
 def await_password(nodes, user, new, old):
@@ -68,7 +75,7 @@ def a_lone_node_applies_its_stored_users_before_its_first_client():
     cluster.run("kill", 1)
     cluster.run("start", 1, "--no-wait")
     for port in (cluster.port(1) + 2, cluster.port(1) + 1):
-        equal(eventually("a reply", lambda port=port: [accepts(port, "app", "old")]), [False])
+        equal(eventually("a reply", lambda port=port: try_old_password(port)), [False])
     for k in (3, 2):
         cluster.run("start", k)
     check_first_change(NODES)
@@ -101,6 +108,20 @@ def acl_save_is_no_edit_but_acl_load_applies_the_whole_file():
     await_password(NODES, "app", "unsaved", "edited")
     equal(admin(1, "ACL", "LOAD"), "OK")
     await_password(NODES, "app", "edited", "unsaved")
+
+
+@case
+def a_restart_applies_an_old_edit_unless_the_user_has_changed_since():
+    for k in (2, 3):
+        FILES[k].write_text(f"user app on >leaked +ping\nuser late{k} on >late\nuser root on >root ~* +@all\n")
+    cluster.run("kill", 3)
+    time.sleep(1.1)  # an edit wins against the changes of the next second
+    equal(admin(1, "ACL", "SETUSER", "app", "resetpass", ">latest"), "OK")
+    restart(2)
+    cluster.run("start", 3)
+    for k in (2, 3):
+        await_password(NODES, f"late{k}", "late", "")
+    await_password(NODES, "app", "latest", "leaked")
 
 
 @case

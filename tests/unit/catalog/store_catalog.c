@@ -136,6 +136,24 @@ static void a_library_keeps_its_bytes(void **state)
     assert_true(slice_equal(encode(), BYTES(BATCH LIBRARY_RECORD)));
 }
 
+static uint8_t write_user(const char *value, uint64_t wall_ms, uint64_t age_ms)
+{
+    assert_int_equal(catalog_register_backdate(catalog, CATALOG_USER, slice_str("app"),
+                                               slice_str(value), wall_ms, age_ms),
+                     0);
+    return catalog_register_value(catalog, CATALOG_USER, slice_str("app")).data[0];
+}
+
+static void an_old_edit_loses_against_a_later_change_but_not_against_a_wrong_clock(void **state)
+{
+    (void)state;
+    assert_int_equal(write_user("a", 100, 0), 'a');
+    assert_int_equal(write_user("b", 200, 150), 'a');
+    assert_int_equal(write_user("c", 200, 50), 'c');
+    assert_int_equal(write_user("d", 9000, 0), 'd');
+    assert_int_equal(write_user("e", 300, 50), 'e');
+}
+
 static int keep_message(void *context, uint32_t peer, struct slice message)
 {
     (void)context;
@@ -235,6 +253,7 @@ int main(void)
         TEST(neither_a_use_nor_a_row_undoes_a_flush),
         TEST(a_batch_keeps_its_bytes),
         TEST(a_library_keeps_its_bytes),
+        TEST(an_old_edit_loses_against_a_later_change_but_not_against_a_wrong_clock),
         TEST(a_message_keeps_its_bytes_and_may_be_garbage),
         TEST(the_file_keeps_its_bytes_and_its_undamaged_blocks),
     };

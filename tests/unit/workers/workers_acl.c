@@ -425,7 +425,7 @@ static void the_registers_of_users_keep_their_bytes(void **state)
     assert_int_equal(acl_open(&a, NULL), 0);
     assert_int_equal(acl_copy(&a, &before), 0);
     assert_int_equal(acl_put(&a, acl_user_new(slice_str("app"), 7)), 0);
-    assert_int_equal(acl_catalog_record(c, &before, &a, 1), 0);
+    assert_int_equal(acl_catalog_record(c, &before, &a, 1, 0), 0);
     assert_int_equal(catalog_head(c), 1);
     assert_true(slice_equal(catalog_register_value(c, 1, slice_str("app")),
                             BYTES("\7\0\0\0\0\0\0\0off resetchannels -@all")));

@@ -87,7 +87,7 @@ static enum script_end run_with(const char *text, struct slice argument)
     loop.checks = loop.pauses = loop.calls = 0;
     enum script_end end = script_vm_run(
         vm, &env,
-        &(struct script_run){.sha = sha, .body = slice_str(body), .argc = 1, .argv = &argument},
+        &(struct script_run){.name = sha, .body = slice_str(body), .argc = 1, .argv = &argument},
         &reply);
     struct slice head = resp_len(&reply) > 0 ? resp_head(&reply) : slice_str("");
 

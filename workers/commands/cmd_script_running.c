@@ -1,9 +1,12 @@
-/* SCRIPT KILL and FUNCTION KILL. A request to the database would wait behind the script, so the command asks the leader's worker
+/* SCRIPT KILL, FUNCTION KILL and FUNCTION STATS. A request to the database would wait behind the script, so the command asks the leader's worker
  * directly. A script across shards runs in its client's worker, so for a sharded database it asks all workers. Runs in workers. */
 #include "base/err.h"
+#include "base/varint.h"
+#include "core/catalog/catalog_library.h"
 #include "workers/client/cmd.h"
 #include "workers/client/conn_impl.h"
 #include "workers/client/database.h"
+#include "workers/client/scripts.h"
 
 #define NOT_BUSY "NOTBUSY No scripts in execution right now."
 
@@ -15,13 +18,16 @@ static void take_answer(struct pending *p, uint32_t part, const struct coord_rep
 {
     (void)out;
     p->sum += answer->status == 0;
+    /* Without memory, FUNCTION STATS shows no function. */
+    if (answer->status == 0 && answer->object.len > 0 && buf_len(&p->index) == 0)
+        (void)buf_append(&p->index, answer->object.data, answer->object.len);
     if (answer->status != 0 && answer->status != -ERR_NOTFOUND && part != PART_FOLLOWER) {
         p->failed = true;
         p->arg[0] = part;
     }
 }
 
-static void finish(struct pending *p, struct resp_out *out)
+static void finish_kill(struct pending *p, struct resp_out *out)
 {
     if (p->sum > 0)
         resp_ok(out);
@@ -30,6 +36,13 @@ static void finish(struct pending *p, struct resp_out *out)
                   (unsigned)p->arg[0]);
     else
         call_fail(p, out, NOT_BUSY);
+}
+
+static enum engine_script_action action_of(const struct call *call)
+{
+    if (call_is(call, 1, "stats"))
+        return ENGINE_SHOW_FUNCTION;
+    return call_is(call, 0, "function") ? ENGINE_KILL_FUNCTION : ENGINE_KILL_SCRIPT;
 }
 
 /* Returns 0 if an answer comes or has come. */
@@ -43,8 +56,8 @@ static int send_to_worker(struct call *call, struct pending *p, uint16_t member,
     uint64_t token = pending_request(table, p, part);
 
     conn_ask(call->conn, p);
-    int rc = call->engine->kill_script(call->engine->arg, token, member, worker, database,
-                                       call_is(call, 0, "function"));
+    int rc = call->engine->request_script_control(call->engine->arg, token, member, worker,
+                                                  database, action_of(call));
 
     if (rc != 0) {
         conn_answered(call->conn, p);
@@ -105,14 +118,19 @@ static bool concerns(const struct conn *conn, uint32_t database)
            acl_user_may_use(conn->user, database);
 }
 
-enum call_result cmd_script_kill(struct call *call)
+static bool can_reach_scripts(const struct call *call)
+{
+    const struct engine *e = call->engine;
+
+    return e->request_script_control != NULL && e->index != NULL &&
+           engine_groups(e).founding != 0 && call->conn->transaction.state == TRANSACTION_NONE;
+}
+
+static enum call_result send_to_databases(struct call *call, pending_finish_fn *finish)
 {
     const struct engine *e = call->engine;
     struct ring_groups groups = engine_groups(e);
 
-    if (e->kill_script == NULL || e->index == NULL || groups.founding == 0 ||
-        call->conn->transaction.state != TRANSACTION_NONE)
-        return call_error(call, NOT_BUSY);
     /* As in Redis, the scripts that precede it in a pipeline run to their end. */
     if (call->conn->in_flight > 0 && call->conn->gather == NULL) {
         conn_stall(call->conn, CONN_ORDER);
@@ -136,8 +154,72 @@ enum call_result cmd_script_kill(struct call *call)
     return call_many_issued(call, p);
 }
 
+enum call_result cmd_script_kill(struct call *call)
+{
+    return can_reach_scripts(call) ? send_to_databases(call, finish_kill)
+                                   : call_error(call, NOT_BUSY);
+}
+
 /* An older member would stop a script. */
 enum call_result cmd_function_kill(struct call *call)
 {
     return engine_has_catalog(call->engine) ? cmd_script_kill(call) : call_error(call, NOT_BUSY);
+}
+
+/* The command lacks its keys and arguments, which may belong to another user. */
+static void reply_running(struct slice function, struct resp_out *out)
+{
+    struct slice command;
+    uint64_t duration_ms;
+
+    if (function.len == 0 || !varint_take(&function, &duration_ms) ||
+        !varint_take_string(&function, &command)) {
+        resp_null(out);
+        return;
+    }
+    resp_map(out, 3);
+    resp_text(out, "name");
+    resp_bulk(out, function);
+    resp_text(out, "command");
+    resp_array(out, 2);
+    resp_bulk(out, command);
+    resp_bulk(out, function);
+    resp_text(out, "duration_ms");
+    resp_integer(out, (int64_t)duration_ms);
+}
+
+static void reply_stats(const struct catalog *c, struct slice function, struct resp_out *out)
+{
+    resp_map(out, 2);
+    resp_text(out, "running_script");
+    reply_running(function, out);
+    resp_text(out, "engines");
+    resp_map(out, 1);
+    resp_text(out, "LUA");
+    resp_map(out, 2);
+    resp_text(out, "libraries_count");
+    resp_integer(out, c != NULL ? (int64_t)catalog_register_usage(c, CATALOG_LIBRARY).values : 0);
+    resp_text(out, "functions_count");
+    resp_integer(out, c != NULL ? (int64_t)catalog_library_total_functions(c) : 0);
+}
+
+static void finish_stats(struct pending *p, struct resp_out *out)
+{
+    p->failed = false; /* the counts need no leader */
+    reply_stats(p->conn->clients->engine->scripts.catalog, buf_slice(&p->index), out);
+}
+
+enum call_result cmd_function_stats(struct call *call)
+{
+    const struct catalog *c = call->engine->scripts.catalog;
+
+    if (call->conn->gather != NULL)
+        return send_to_databases(call, finish_stats);
+    if (scripts_catch_up(call) == CALL_AGAIN)
+        return CALL_AGAIN;
+    if (engine_has_catalog(call->engine) &&
+        catalog_register_usage(c, CATALOG_LIBRARY).registers > 0 && can_reach_scripts(call))
+        return send_to_databases(call, finish_stats);
+    reply_stats(c, slice_str(""), call_out(call));
+    return CALL_DONE;
 }
