@@ -262,6 +262,20 @@ static int set_prefix_key(struct loading *l, const char *key)
     return unknown_key(l, "prefix", key);
 }
 
+/* A master's name may have any punctuation, so what looks like another syntax for lists gets only a warning. */
+static const char *master_names(struct loading *l, const char *key)
+{
+    char *names = conf_text_bare(l->value, false);
+
+    if (strstr(names, "\",") != NULL || strstr(names, "',") != NULL)
+        names = conf_text_bare(names, true); /* each name is quoted */
+    if (strpbrk(names, ";=[$\"") != NULL)
+        warn_at(
+            l, l->line, key,
+            "punctuation is taken literally, as part of a name; write a list as in jobs:2, cache");
+    return names;
+}
+
 /* The value of this line for a key: free text as it stands, anything else without quotes and comment. */
 static const char *value_for(struct loading *l, unsigned index)
 {
@@ -278,6 +292,8 @@ static const char *value_for(struct loading *l, unsigned index)
             warn_at(l, l->line, k->key, conf_text_suspicion(l->value, CONF_TEXT_PATH));
         return l->value;
     }
+    if (index == CONF_cluster_sentinel_names)
+        return master_names(l, k->key);
     const char *comment = list ? conf_text_comment(l->value) : NULL;
     if (comment != NULL && comment[0] == ';' && strpbrk(comment, ".:") != NULL)
         warn_at(l, l->line, k->key, "';' starts a comment; separate addresses with commas");

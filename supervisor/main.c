@@ -7,6 +7,7 @@
 #include "base/cpus.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "conf/conf_redis.h"
 #include "conf/conf_sizing.h"
 #include "ipc/tls.h"
 #include "store/format.h"
@@ -328,8 +329,12 @@ static int configure(enum mode mode)
     char error[CONF_ERROR];
 
     if (conf_load_user(&node.conf, node.config_file, mode == MODE_RUN ? log_warning : print_warning,
-                       error) != 0 ||
-        !tls_usable(&node.conf, error) ||
+                       error) != 0) {
+        if (node.config_file == NULL || !conf_redis_advise(node.config_file, stderr))
+            fprintf(stderr, "%s\n", error);
+        return CONF_EXIT;
+    }
+    if (!tls_usable(&node.conf, error) ||
         store_format_check(node.conf.node.data_dir, error, sizeof error) != 0) {
         fprintf(stderr, "%s\n", error);
         return CONF_EXIT;

@@ -62,6 +62,43 @@ def typed_values_are_read_as_meant():
 
 
 @case
+def a_master_name_may_have_punctuation():
+    for typed, names, warns in (("{jobs}:2, bob's", ["{jobs}:2", "bob's"], False), ("a;b=2", ["a;b=2"], True),
+                                ('"jobs:2", "cache"', ["jobs:2", "cache"], False)):
+        status, out, messages = run(f"[cluster]\nsentinel_names = {typed}")
+        read = re.search("sentinel_names = (.*)", out)[1].replace(",", " ").split()
+        equal((status, read, "taken literally" in messages), (0, names, warns), typed)
+
+
+@case
+def a_redis_conf_gets_our_lines_for_its_settings():
+    status, _, advice = run(f"""# Redis
+        bind 127.0.0.1 -::1
+        port 1
+        PORT "6380"
+        timeout 300
+        appendfsync no
+        appendonly yes
+        databases 99
+        maxmemory 2gb
+        lazyfree-lazy-expire yes
+        requirepass "#{SECRET}=x"
+        {SECRET} spilled
+        masterauth {SECRET}
+        tls-key-file-pass {SECRET}
+        user app on >{SECRET} ~*""", "-t")
+    first, lines = advice.split("\n", 1)
+    equal((status, "format of Redis" in first), (78, True), advice)
+    for remark in ("databases does not take", "CONFIG SET maxmemory 2gb", "no equivalent: lazyfree-lazy-expire"):
+        assert remark in lines, advice
+    status, out, messages = run(lines.replace("/etc/clockwise/password", save("password", SECRET)))
+    equal({"bind = 127.0.0.1", "port = 6380", "client_idle = 5m", "durability = never", "db0_mode = linearizable"} -
+          set(out.splitlines()), set(), messages)
+    says("tls-port 6380\nport 0", 78, r"(?s)port = 6380\n.*tls = yes\ntls_auth_clients = yes")
+    says("port = 6380", 78, r"belongs in section \[node]")
+
+
+@case
 def the_example_means_the_same_however_it_is_saved():
     with open(os.path.join(ROOT, "packaging", "clockwise.conf.example")) as f:
         text = re.sub(r"^;", "", f.read(), flags=re.M)
