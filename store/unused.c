@@ -2,8 +2,10 @@
 #include "store/unused.h"
 
 #include "base/err.h"
+#include "core/linearizable/data/data_row.h"
 #include "store/fs/file.h"
 #include "store/journal/journal_read.h"
+#include "store/offline/offline_replica.h"
 #include "store/vnode/vnode_table.h"
 
 #include <stdlib.h>
@@ -83,4 +85,37 @@ bool unused_data_dir(const char *data_dir)
     return all_entries(data_dir, "quarantine", never) &&
            all_entries(data_dir, "vnodes", vnode_is_empty) &&
            all_entries(data_dir, "journal", journal_is_empty);
+}
+
+static bool replica_is_unused(const char *data_dir, struct group_id group)
+{
+    struct offline_replica *replica = NULL;
+    struct data_state state = {0};
+    struct data_row_key key;
+    struct slice row;
+
+    if (offline_replica_open(data_dir, group, &replica) != 0)
+        return false;
+    struct data_keyspace rows = offline_replica_keyspace(replica);
+    int rc = rows.get(rows.context, data_row_space(&key, DATA_SPACE_STATE), &row);
+    bool unused = (rc == -ERR_NOTFOUND || (rc == 0 && data_row_decode_state(row, &state) == 0)) &&
+                  state.revision == 0 && !offline_replica_lost_entries(replica);
+
+    offline_replica_close(replica);
+    return unused;
+}
+
+bool unused_groups(const char *data_dir)
+{
+    struct file_list list = {0};
+
+    file_path(list.folder, "%s/groups", data_dir);
+    while (file_list_next(&list)) {
+        unsigned long number = strtoul(list.name, NULL, 10);
+
+        if (is_number(list.name) &&
+            (number >= GROUP_NUMBERS || !replica_is_unused(data_dir, group_id((uint32_t)number))))
+            list.err = -ERR_EXISTS;
+    }
+    return list.err == 0;
 }

@@ -9,4 +9,8 @@
  * or unreadable counts as data. Blocks. */
 bool unused_data_dir(const char *data_dir);
 
+/* True only if no linearizable database here has ever taken a revision, for a key, a lease or a lock. Unlike
+ * group_store_has_keys(), it reads each replica's log. Blocks. */
+bool unused_groups(const char *data_dir);
+
 #endif

@@ -63,6 +63,36 @@ static enum past read_past(const struct conf *c)
     return past;
 }
 
+/* Has the saved ring never had another member, and must it be made again for this configuration? */
+static bool lone_ring_is_outdated(const struct conf *c)
+{
+    struct buf content = {0};
+    struct slice in = {0};
+    struct gossip m;
+    char id[FILE_PATH];
+    uint32_t nodes = 0;
+    bool alone = ring_file_load(c->node.data_dir, &content, &in) == 0 &&
+                 judge_messages(c, in) == PAST_STANDALONE;
+
+    /* A reset that was interrupted is completed even if the old configuration is back. */
+    file_path(id, "%s/node-id", c->node.data_dir);
+    bool outdated = file_find(id) == -ERR_NOTFOUND;
+
+    while (alone && in.len > 0 && msg_codec_next_gossip(&in, &m) == 0) {
+        const struct gossip_RING *ring = &m.u.RING;
+
+        nodes += m.kind == GOSSIP_NEWS;
+        if (m.kind != GOSSIP_RING)
+            continue;
+        alone = ring->changed == 0;
+        outdated |=
+            (ring->db0_linearizable != 0) != (c->cluster.db0_mode == CONF_DB0_LINEARIZABLE) ||
+            (ring->founding != 0 && ring->databases != c->cluster.databases);
+    }
+    buf_free(&content);
+    return alone && nodes == 1 && outdated;
+}
+
 /* A single seed that cannot be resolved may be this node. */
 static bool seeds_name_another_node(const struct conf *c)
 {
@@ -93,12 +123,12 @@ static int move_entry(const char *from_dir, const char *to_dir, const char *name
     return rename(from, to) == 0 || errno == ENOENT ? 0 : err_from_errno(errno);
 }
 
-/* The ring goes last: after a crash, the next start finds it and finishes the job. */
-static int set_aside(const char *data_dir, char *target)
+/* The ID goes first and the ring last: after a crash, the next start finds only the ring and finishes the job. */
+static int set_aside(const char *data_dir, bool keeps_catalog, char *target)
 {
-    static const char *const names[] = {
-        "node-id",  "vnodes", "journal", "founded", "in-touch",           "workers",
-        "founding", "groups", "shards",  "catalog", RING_FILE_SPLIT_BRAIN};
+    static const char *const names[] = {"vnodes",   "journal", "founded",
+                                        "in-touch", "workers", "founding",
+                                        "groups",   "shards",  RING_FILE_SPLIT_BRAIN};
 
     file_path(target, "%s/" RING_FILE_STANDALONE, data_dir);
     int rc = file_make_dir(target);
@@ -106,6 +136,12 @@ static int set_aside(const char *data_dir, char *target)
     file_path(target, "%s/" RING_FILE_STANDALONE "/%" PRIu64, data_dir, clock_wall_ms());
     if (rc == 0)
         rc = file_make_dir(target);
+    if (rc == 0)
+        rc = move_entry(data_dir, target, "node-id");
+    if (rc == 0)
+        rc = file_sync_dir(data_dir);
+    if (rc == 0 && !keeps_catalog)
+        rc = move_entry(data_dir, target, "catalog");
     for (size_t i = 0; rc == 0 && i < sizeof names / sizeof names[0]; i++)
         rc = move_entry(data_dir, target, names[i]);
     if (rc == 0)
@@ -132,16 +168,24 @@ int standalone_reset(const struct conf *c, char *error, size_t error_size)
 {
     const char *dir = c->node.data_dir;
     enum past past = c->cluster.seeds.count == 0 ? PAST_KEEP : read_past(c);
+    bool joins = past != PAST_KEEP && seeds_name_another_node(c);
     char target[FILE_PATH];
 
-    if (past == PAST_KEEP || !seeds_name_another_node(c) || !unused_data_dir(dir) ||
-        group_store_has_keys(dir))
+    if (!(joins || lone_ring_is_outdated(c)) || group_store_has_keys(dir) || !unused_data_dir(dir))
         return 0;
-    int rc = past == PAST_STANDALONE ? set_aside(dir, target) : drop_id(dir);
+    /* New groups would give out the same fencing tokens again. */
+    if (!joins && !unused_groups(dir))
+        return 0;
+    int rc = past == PAST_RENAMED ? drop_id(dir) : set_aside(dir, !joins, target);
 
     if (rc != 0)
         snprintf(error, error_size, "cannot reset the empty data directory %s: %s", dir,
                  err_text(rc));
+    else if (!joins)
+        log_notice("this node runs alone and has never held a key: it creates its databases again, "
+                   "with the configured db0_mode and default settings. Its old files are in %s, "
+                   "which you can delete",
+                   target);
     else if (past == PAST_STANDALONE)
         log_notice("this node ran alone, holds no data and now has seeds: it starts as a new node. "
                    "Its old files are in %s, which you can delete once it has joined",

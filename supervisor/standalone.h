@@ -8,6 +8,8 @@
 /* If the seeds name another node and the data directory holds no data:
  *   - a node that has only ever run alone moves its ID, ring and empty store to DATA_DIR/standalone;
  *   - a node outside any ring whose name has changed drops its ID, because it may be a clone.
+ * A node that has never had a key or a peer also starts anew if its db0_mode or databases have changed. It keeps its
+ * catalog.
  * Returns 0, also if there is nothing to do, or a file system error with a reason in `error`. */
 int standalone_reset(const struct conf *c, char *error, size_t error_size);
 

@@ -285,11 +285,13 @@ static const char *contradiction(const struct membership *m, const struct gossip
         return "the ring has another number of partitions than the configuration: correct "
                "[cluster] partitions";
     if (g->db0_linearizable != 0 && !m->conf.db0_linearizable)
-        return "the cluster was bootstrapped with db0_mode = linearizable, which cannot change: "
-               "correct [cluster] db0_mode or profile";
+        return "the cluster was bootstrapped with db0_mode = linearizable, which cannot change "
+               "once it has had a key or a second node: correct [cluster] db0_mode or profile, "
+               "or start a new cluster with an empty data_dir";
     if (g->db0_linearizable == 0 && m->conf.db0_linearizable)
-        return "the cluster was bootstrapped with db0_mode = available, which cannot change: "
-               "correct [cluster] db0_mode or profile";
+        return "the cluster was bootstrapped with db0_mode = available, which cannot change "
+               "once it has had a key or a second node: correct [cluster] db0_mode or profile, "
+               "or start a new cluster with an empty data_dir";
     return NULL;
 }
 

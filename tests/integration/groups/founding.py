@@ -58,6 +58,28 @@ def a_node_whose_file_contradicts_the_founded_settings_exits():
 
 
 @case
+def a_single_node_takes_another_profile_until_it_has_had_a_key():
+    def mode_after_start(settings):
+        founding_id(db4.start(cluster=settings).serves(1))
+        with db4.connect() as client:
+            return client.info("groups")["db0_mode"]
+    profile = SETTINGS + "profile = redis\n"
+    equal(mode_after_start(SETTINGS), "available")
+    script = call(db4, "SCRIPT", "LOAD", "return 7")
+    db4.stop()
+    equal(mode_after_start(profile), "linearizable")
+    equal(call(db4, "SCRIPT", "EXISTS", script), [1])
+    db4.stop()
+    for name in ("node-id", "journal", "founding"):  # as a crash during a reset leaves it
+        shutil.move(os.path.join(db4.data, name), os.path.join(db4.data, "standalone", name))
+    equal(mode_after_start(profile), "linearizable")
+    equal([call(db4, "RPUSH", "jobs", 1), call(db4, "DEL", "jobs")], [1, 1])
+    db4.stop()
+    exits_with(db4.start(cluster=SETTINGS), "empty data_dir")
+    db4.wipe()
+
+
+@case
 def of_nodes_that_ran_alone_the_empty_ones_adopt_the_groups_of_the_one_with_keys():
     founded = founding_id(db1)
     for node in (db2, db3):
