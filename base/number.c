@@ -2,6 +2,7 @@
 #include "base/number.h"
 
 #include "base/check.h"
+#include "base/decimal.h"
 
 #include <ctype.h>
 #include <errno.h>
@@ -110,16 +111,51 @@ bool number_parse_double(struct slice text, double *value)
            !(out_of_range && (isinf(*value) || *value == 0));
 }
 
+static char *put_text(char *to, struct slice text)
+{
+    memcpy(to, text.data, text.len);
+    return to + text.len;
+}
+
+/* `whole` digits stand before the point. Zeros fill the places between the point and the digits. */
+static char *put_digits(char *to, struct slice digits, int whole)
+{
+    int count = (int)digits.len;
+
+    for (int i = whole > 0 ? 0 : whole - 1; i < count || i < whole; i++) {
+        if (i == whole)
+            *to++ = '.';
+        *to++ = (char)(i >= 0 && i < count ? digits.data[i] : '0');
+    }
+    return to;
+}
+
 struct slice number_format_double(double value, char buffer[NUMBER_DOUBLE_SIZE])
 {
+    char scratch[NUMBER_INT64_SIZE], *to = buffer;
+
     if (isnan(value))
         return slice_str("nan");
     if (isinf(value))
         return slice_str(value > 0 ? "inf" : "-inf");
-    /* Most scores are integers, for which snprintf() is slow. Zero is left to it because of its sign. */
-    if (value != 0 && fabs(value) < 1e17 && value == (double)(int64_t)value)
+    if (value == 0)
+        return slice_str(signbit(value) ? "-0" : "0");
+    if (fabs(value) <= 0x1p62 && value == (double)(int64_t)value)
         return number_format_int64((int64_t)value, buffer);
-    return slice_of(buffer, (size_t)snprintf(buffer, NUMBER_DOUBLE_SIZE, "%.17g", value));
+    struct decimal d = decimal_of_double(fabs(value));
+    struct slice digits = number_format_int64((int64_t)d.digits, scratch);
+    int magnitude = d.exponent + (int)digits.len - 1;
+
+    if (value < 0)
+        *to++ = '-';
+    /* These are Valkey's bounds for a number without an exponent. */
+    if ((d.exponent >= -6 && d.exponent <= 7) || abs(magnitude) <= 3) {
+        to = put_digits(to, digits, magnitude + 1);
+    } else {
+        to = put_text(put_digits(to, digits, 1), slice_str(magnitude < 0 ? "e" : "e+"));
+        to = put_text(to, number_format_int64(magnitude, scratch));
+    }
+    return slice_of(buffer, (size_t)(to - buffer));
 }
 
 void number_format_hex(struct slice bytes, char *text)

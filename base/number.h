@@ -46,7 +46,7 @@ bool number_parse_double(struct slice text, double *value);
  * number that overflows or underflows. *out_of_range says whether it did. */
 bool number_parse_double_loosely(struct slice text, double *value, bool *out_of_range);
 
-/* Format with 17 significant digits, as Redis 7.0 does. The result has no final 0 and is valid as long
+/* Format in the short form of Valkey, which reads back exactly. The result has no final 0 and is valid as long
  * as `buffer` is. */
 struct slice number_format_double(double value, char buffer[NUMBER_DOUBLE_SIZE]);
 

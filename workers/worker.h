@@ -65,7 +65,8 @@ struct worker {
     struct ring_index ring_index;
     /* The shard maps as gossipd has published them. A leader's answer can raise those of `view` earlier. */
     struct ring_shards published_shards[LIMIT_DATABASES];
-    bool shards_raised; /* since worker_turn_ring() last took over a view */
+    uint64_t expired_keys; /* that it has deleted as a leader */
+    bool shards_raised;    /* since worker_turn_ring() last took over a view */
     /* When cluster clients are told of the loss of each member. 0: it is there; UINT64_MAX: they have been. And is that
      * since gossip is sure? */
     uint64_t tell_us[LIMIT_MEMBERS];

@@ -243,7 +243,7 @@ static void publish_store(struct worker *w)
     counter_set(c, CTR_store_pressure, s.pressure_us);
     counter_set(c, CTR_store_disk_full, s.disk_full);
     counter_set(c, CTR_store_corrupt_records, s.corrupt_records);
-    counter_set(c, CTR_store_expired, s.expired_dropped);
+    counter_set(c, CTR_store_expired, s.expired_dropped + w->expired_keys);
     counter_set(c, CTR_store_recovered, s.recovered_records);
 }
 
@@ -346,6 +346,8 @@ static void publish_clients(struct worker *w)
     counter_set(c, CTR_clients_accepted, s->accepted);
     counter_set(c, CTR_clients_current, s->connected);
     counter_set(c, CTR_clients_blocked, s->blocked);
+    counter_set(c, CTR_clients_watching, s->watching);
+    counter_set(c, CTR_watched_keys, s->watched_keys);
     counter_set(c, CTR_clients_tracking, w->clients->tracking.client_count);
     counter_set(c, CTR_tracking_keys, w->clients->tracking.table.keys.count);
     counter_set(c, CTR_tracking_items, w->clients->tracking.table.items.count);

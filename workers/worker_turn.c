@@ -162,6 +162,7 @@ bool worker_turn_ring(struct worker *w)
         ring_index_build(&w->view, w->view.n, &w->ring_index);
     w->engine.view = &w->view;
     w->engine.index = &w->ring_index;
+    w->engine.protocol = ring_protocol(&w->view);
     if (other || new_shards || other_sites || other_places)
         worker_files_update(w);
     store_set_protocol(w->store, ring_protocol(&w->view));

@@ -15,10 +15,10 @@ static const char *const commands[] = {
     "hexpire hexpireat hexpiretime hpersist hpexpire hpexpireat hpexpiretime hpttl httl",
     "hgetdel hgetex hsetex",
     /* Redis 8 */
-    "delex digest msetex sflush trimslots xackdel xdelex cluster|migration",
+    "digest msetex sflush trimslots xackdel xdelex cluster|migration",
     "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim",
     /* Valkey 8 and 9 */
-    "clusterscan commandlog delifeq client|capa client|import-source script|show",
+    "clusterscan commandlog client|capa client|import-source script|show",
     "cluster|cancelslotmigrations cluster|flushslot cluster|getslotmigrations",
     "cluster|migrateslots cluster|slot-stats cluster|syncslots",
 };

@@ -158,7 +158,7 @@ bool call_get_batched(struct call *call, const struct msg_GET *get, pending_answ
         return false;
     p.conn = conn;
     p.finish = NULL;
-    p.write = p.blocks = p.step = false;
+    p.write = p.blocks = p.counted = p.step = false;
     p.arg[0] = arg0;
     p.arg[1] = arg1;
     command_begun(call, &p);
@@ -499,6 +499,17 @@ bool call_winner(struct pending *p, const struct coord_reply *answer, struct sib
     return *status == 0 && object_winner(&c->object, c->engine->wall_ms, winner, NULL);
 }
 
+bool call_read(struct pending *p, const struct coord_reply *answer, struct sibling *winner,
+               int *status)
+{
+    struct client_stats *stats = &p->conn->clients->stats;
+    bool found = call_winner(p, answer, winner, status);
+
+    stats->hits += found;
+    stats->misses += !found && *status == 0;
+    return found;
+}
+
 int call_counter(struct clients *c, struct mergeable *state, struct slice *value)
 {
     struct slice text;
@@ -519,7 +530,7 @@ bool call_string(struct pending *p, const struct coord_reply *answer, struct sib
     struct clients *c = p->conn->clients;
     struct mergeable state;
 
-    if (!call_winner(p, answer, winner, status))
+    if (!call_read(p, answer, winner, status))
         return false;
     if (winner->type != MERGEABLE_STRING) {
         *status = -ERR_WRONGTYPE;
@@ -549,14 +560,12 @@ void call_value(struct pending *p, uint32_t part, const struct coord_reply *answ
 
     (void)part;
     if (call_string(p, answer, &winner, &status)) {
-        p->conn->clients->stats.hits++;
         resp_bulk(out, winner.value);
     } else if (status != 0) {
         struct coord_reply error = *answer;
         error.status = status;
         call_status(p, &error, out);
     } else {
-        p->conn->clients->stats.misses++;
         resp_null(out);
     }
 }

@@ -98,6 +98,10 @@ void call_status(struct pending *p, const struct coord_reply *answer, struct res
 bool call_winner(struct pending *p, const struct coord_reply *answer, struct sibling *winner,
                  int *status);
 
+/* The same for a key that the client reads: it counts as a hit or a miss. */
+bool call_read(struct pending *p, const struct coord_reply *answer, struct sibling *winner,
+               int *status);
+
 /* The same with the value of a counter too. For a collection, *status is -ERR_WRONGTYPE. */
 bool call_string(struct pending *p, const struct coord_reply *answer, struct sibling *winner,
                  int *status);

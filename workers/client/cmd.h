@@ -5,7 +5,7 @@
 #include "workers/client/call.h"
 
 /* The Redis whose command set and replies clients may expect. */
-#define CMD_REDIS_VERSION "7.2.0"
+#define CMD_REDIS_VERSION "7.4.0"
 
 /* The line of CLIENT INFO about a connection. */
 void cmd_client_describe(const struct conn *conn, struct resp_out *to);

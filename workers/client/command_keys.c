@@ -21,10 +21,12 @@ uint64_t command_spec_flags(const struct command *c, bool rest)
     return c->flags & CMD_WRITE ? KEY_RW | KEY_UPDATE : KEY_RO | KEY_ACCESS;
 }
 
+/* A comparison reveals the value to a user who guesses it, so it needs read access too. */
 static uint64_t flags_of_set(uint32_t argc, const struct slice *argv)
 {
     for (uint32_t i = 3; i < argc; i++)
-        if (slice_is_word(argv[i], "get"))
+        if (slice_is_word(argv[i], "get") || slice_is_word(argv[i], "ifeq") ||
+            slice_is_word(argv[i], "ifne"))
             return KEY_RW | KEY_ACCESS | KEY_UPDATE;
     return KEY_OW | KEY_UPDATE;
 }

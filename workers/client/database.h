@@ -112,8 +112,12 @@ void database_error(const struct engine *e, uint32_t database, bool write, int s
 /* The same as the reply to a request. It names the shard if that is known. */
 void database_fail(struct pending *p, int status, struct resp_out *out);
 
-/* Count the leader's reply to one command: errors, hits and misses. Returns true for an error. */
-bool database_count_reply(struct clients *c, const struct command *command, uint32_t argc,
+/* Remove the trailer of DATA_REQUEST_COUNTS from a reply, and count it. False if there is none. */
+bool database_take_lookups(struct clients *c, struct slice *reply);
+
+/* Count the leader's reply to one command: errors, and unless p->counted, the hits and misses that it shows. Returns true
+ * for an error. */
+bool database_count_reply(const struct pending *p, const struct command *command, uint32_t argc,
                           struct slice reply);
 
 /* Append the leader's whole reply to a connection's output. */
@@ -142,6 +146,12 @@ bool database_has_settings(const struct engine *e);
 
 /* The `protocol` of data_request_begin() for the commands of a client. */
 uint8_t database_request_protocol(const struct call *call);
+
+/* DATA_REQUEST_COUNTS, or 0 while a member does not know it. */
+uint8_t database_counts_option(const struct engine *e);
+
+/* Both together, for a request to a leader. p->answer gets the reply without its trailer. */
+uint8_t database_counted_protocol(const struct call *call, struct pending *p);
 
 /* Is it a FLUSHDB without allow_flush? The leader allows that in a database that evicts. */
 static inline bool database_flushes_only_cache(const struct call *call)

@@ -130,6 +130,7 @@ struct engine {
     /* The ring as this worker sees it; NULL before the first view. Replaced between turns. */
     const struct ring_view *view;
     const struct ring_index *index;
+    uint8_t protocol; /* ring_protocol() of the view, which is too slow for every request */
     uint16_t worker;  /* this worker's index */
     uint16_t workers; /* of this node; 0 means 1 */
 

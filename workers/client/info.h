@@ -15,6 +15,7 @@ struct client_stats {
     uint64_t connected; /* now */
     uint64_t paused;    /* now: not read from, for back-pressure */
     uint64_t blocked;   /* now: in a blocking command, or waiting for the end of CLIENT PAUSE */
+    uint64_t watching, watched_keys; /* now: connections with a WATCH, and their keys */
     uint64_t accepted;
     uint64_t rejected; /* over max_clients */
     uint64_t commands;

@@ -77,10 +77,21 @@ static bool cursor_close(struct cursor *at)
     return !at->failed;
 }
 
+static void set_watch_count(struct transaction *t, uint32_t count)
+{
+    const struct conn *conn = (void *)((char *)t - offsetof(struct conn, transaction));
+    struct client_stats *stats = &conn->clients->stats;
+
+    stats->watching += (uint64_t)(count > 0) - (t->watch_count > 0);
+    stats->watched_keys += (uint64_t)count - t->watch_count;
+    t->watch_count = count;
+}
+
 static void drop_watches(struct transaction *t)
 {
     buf_free(&t->watches);
-    t->watch_count = t->watches_pending = 0;
+    set_watch_count(t, 0);
+    t->watches_pending = 0;
     t->watch_generation++;
     t->watch = WATCH_INTACT;
 }
@@ -265,7 +276,6 @@ static void spoil_watch(struct transaction *t, enum transaction_watch how)
 static void answer_watch(struct pending *p, uint32_t database, const struct coord_reply *answer,
                          struct resp_out *out)
 {
-    struct clients *c = p->conn->clients;
     struct transaction *t = &p->conn->transaction;
     struct slice reply = answer->object;
     bool wanted = p->arg[0] == t->watch_generation;
@@ -274,7 +284,7 @@ static void answer_watch(struct pending *p, uint32_t database, const struct coor
     (void)database;
     if (answer->status != 0) {
         database_fail(p, answer->status, out);
-    } else if (database_count_reply(c, command_at(p->command), p->argc, reply)) {
+    } else if (database_count_reply(p, command_at(p->command), p->argc, reply)) {
         resp_raw(out, reply.data, reply.len);
     } else {
         ok = !wanted ||
@@ -338,7 +348,7 @@ enum call_result cmd_watch(struct call *call)
     if (t->watch_count > 0 && t->watch_database != call->conn->database)
         spoil_watch(t, WATCH_MIXED);
     t->watch_database = call->conn->database;
-    t->watch_count += call->argc - 1;
+    set_watch_count(t, t->watch_count + call->argc - 1);
     return CALL_DONE;
 }
 
@@ -470,7 +480,7 @@ static bool count_replies(const struct pending *p, struct slice elements)
             return false;
         activity_note(&c->activity, sent.command, c->engine->now_us - p->started_us);
         c->activity.commands[sent.command].failed +=
-            database_count_reply(c, command_at(sent.command), sent.argc, reply);
+            database_count_reply(p, command_at(sent.command), sent.argc, reply);
     }
     return elements.len == 0;
 }
@@ -488,7 +498,7 @@ static void answer_exec(struct pending *p, uint32_t database, const struct coord
     if (answer->status != 0) {
         database_fail(p, answer->status, out);
     } else if (!resp_split_array(&elements, &count)) {
-        database_count_reply(conn->clients, command_at(p->command), p->argc, answer->object);
+        database_count_reply(p, command_at(p->command), p->argc, answer->object);
         database_note_refusal(p, answer->object);
         resp_raw(out, answer->object.data, answer->object.len);
     } else if (buf_len(&p->index) > 0 && !count_replies(p, elements)) {
@@ -530,7 +540,7 @@ static int encode_exec(struct call *call, struct pending *p, uint32_t *flags)
     int rc = t->scripts ? database_add_rules(call) : 0;
 
     if (rc == 0)
-        rc = data_request_begin(request, DATA_REQUEST_EXEC, database_request_protocol(call),
+        rc = data_request_begin(request, DATA_REQUEST_EXEC, database_counted_protocol(call, p),
                                 t->watch_count);
     if (rc == 0 && t->watch_count > 0)
         rc = buf_append(request, buf_head(&t->watches), buf_len(&t->watches));
@@ -620,11 +630,15 @@ static enum call_result submit(struct call *call)
 static void answer_update(struct pending *p, uint32_t part, const struct coord_reply *answer,
                           struct resp_out *out)
 {
+    struct slice reply = answer->context;
+
     (void)part;
-    if (answer->status != 0)
+    if (answer->status != 0) {
         call_status(p, answer, out);
-    else
-        answer_exec(p, 0, &(struct coord_reply){.object = answer->context}, out);
+        return;
+    }
+    p->counted = database_take_lookups(p->conn->clients, &reply);
+    answer_exec(p, 0, &(struct coord_reply){.object = reply}, out);
 }
 
 static enum call_result submit_update(struct call *call)
@@ -634,7 +648,8 @@ static enum call_result submit_update(struct call *call)
     struct cursor at = cursor_open(call);
     struct slice key = {0};
     struct buf index = {0};
-    int rc = data_request_begin(request, DATA_REQUEST_EXEC, call->conn->out.protocol, 0);
+    int rc = data_request_begin(request, DATA_REQUEST_EXEC,
+                                call->conn->out.protocol | database_counts_option(call->engine), 0);
 
     while (rc == 0 && cursor_next(&at)) {
         struct sent sent = {(uint32_t)(at.call.command - command_at(0)), at.call.argc};

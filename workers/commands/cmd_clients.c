@@ -93,6 +93,7 @@ enum call_result cmd_client_list(struct call *call)
 
 struct kill_filter {
     uint64_t id;
+    int64_t max_age_s; /* younger connections stay */
     struct slice addr, laddr, user, type;
     bool skip_me;
 };
@@ -102,6 +103,8 @@ static bool matches(const struct kill_filter *f, uint64_t asker, const struct co
     char local[CONN_ADDRESS];
 
     if ((f->skip_me && conn->id == asker) || (f->id != 0 && conn->id != f->id))
+        return false;
+    if ((conn->clients->engine->now_us - conn->created_us) / 1000000 < (uint64_t)f->max_age_s)
         return false;
     if (f->type.data != NULL && !has_type(conn, f->type))
         return false;
@@ -123,6 +126,11 @@ static const char *kill_option(struct kill_filter *f, struct slice option, struc
     if (slice_is_word(option, "id")) {
         if (!read_id(value, &f->id))
             return "ERR client-id should be greater than 0";
+    } else if (slice_is_word(option, "maxage")) {
+        if (!number_parse_int64(value, &f->max_age_s))
+            return "ERR maxage is not an integer or out of range";
+        if (f->max_age_s <= 0)
+            return "ERR maxage should be greater than 0";
     } else if (slice_is_word(option, "addr")) {
         f->addr = value;
     } else if (slice_is_word(option, "laddr")) {

@@ -28,16 +28,13 @@ static void part_exists(struct pending *p, uint32_t part, const struct coord_rep
 {
     struct coord_reply error = *answer;
     struct sibling winner;
-    struct client_stats *stats = &p->conn->clients->stats;
 
     (void)part;
     (void)out;
-    bool found = call_winner(p, answer, &winner, &error.status);
+    bool found = call_read(p, answer, &winner, &error.status);
     if (call_part_failed(p, &error))
         return;
     p->sum += found;
-    stats->hits += found;
-    stats->misses += !found;
 }
 
 static void finish_sum(struct pending *p, struct resp_out *out)
@@ -88,7 +85,7 @@ static void answer_type(struct pending *p, uint32_t part, const struct coord_rep
     struct sibling winner;
 
     (void)part;
-    bool found = call_winner(p, answer, &winner, &error.status);
+    bool found = call_read(p, answer, &winner, &error.status);
     if (error.status != 0)
         call_status(p, &error, out);
     else
@@ -163,7 +160,7 @@ static void answer_ttl(struct pending *p, uint32_t part, const struct coord_repl
     int64_t ms;
 
     (void)part;
-    bool found = call_winner(p, answer, &winner, &error.status);
+    bool found = call_read(p, answer, &winner, &error.status);
     if (error.status != 0) {
         call_status(p, &error, out);
         return;

@@ -27,7 +27,7 @@ static uint32_t condition_of(const struct call *call)
     for (uint32_t i = zadd ? 2 : 3;
          i < call->argc && (zadd || call->command->flags & CMD_SET_OPTIONS); i++) {
         if (call_is(call, i, "nx") || call_is(call, i, "xx") ||
-            (zadd && (call_is(call, i, "gt") || call_is(call, i, "lt"))))
+            call_is(call, i, zadd ? "gt" : "ifeq") || call_is(call, i, zadd ? "lt" : "ifne"))
             return i;
         if (zadd && !call_is(call, i, "ch") && !call_is(call, i, "incr"))
             break;
@@ -75,16 +75,18 @@ bool cmd_mergeable_runs(const struct call *call)
 
 /* Writes. */
 
-static int encode(const struct call *call, struct buf *request)
+static int encode(const struct call *call, uint8_t options, struct buf *request)
 {
-    int rc = data_request_begin(request, DATA_REQUEST_COMMAND, call->conn->out.protocol, 0);
+    int rc =
+        data_request_begin(request, DATA_REQUEST_COMMAND, call->conn->out.protocol | options, 0);
 
     return rc != 0 ? rc : data_request_add_command(request, call->argc, call->argv);
 }
 
 static void pass_reply(struct pending *p, struct slice reply, struct resp_out *out)
 {
-    database_count_reply(p->conn->clients, command_at(p->command), p->argc, reply);
+    p->counted = database_take_lookups(p->conn->clients, &reply);
+    database_count_reply(p, command_at(p->command), p->argc, reply);
     resp_raw(out, reply.data, reply.len);
 }
 
@@ -127,8 +129,10 @@ enum call_result cmd_mergeable_write(struct call *call)
         return call_refuse(call, refusal);
     if (!call_key_ok(call, call->argv[1]))
         return CALL_DONE;
-    return cmd_mergeable_send(call, call->argv[1], encode(call, &call->clients->request),
-                              answer_update, 0, &(struct buf){0});
+    return cmd_mergeable_send(
+        call, call->argv[1],
+        encode(call, database_counts_option(call->engine), &call->clients->request), answer_update,
+        0, &(struct buf){0});
 }
 
 /* Reads. p->index is the request, and p->parts has the objects that were found. */
@@ -242,7 +246,8 @@ enum call_result cmd_mergeable_read(struct call *call)
     struct pending *p = call_many(call, count, false, take_object, finish_read);
 
     if (first)
-        call_part_failed(p, &(struct coord_reply){.status = encode(call, &p->index)});
+        call_part_failed(
+            p, &(struct coord_reply){.status = encode(call, DATA_REQUEST_COUNTS, &p->index)});
     for (uint32_t i = 0; !p->failed && (i = command_next_key(c, call->argc, call->argv, i)) != 0;)
         if (k++ == p->issued &&
             call_part_get(call, p, &(struct msg_GET){.key = call->argv[i]}) == CALL_AGAIN)

@@ -73,7 +73,6 @@ static void append_early(struct pending *p, struct resp_out *out)
 static void take_value(struct pending *p, uint32_t part, const struct coord_reply *answer,
                        struct resp_out *out)
 {
-    struct client_stats *stats = &p->conn->clients->stats;
     struct coord_reply error = *answer;
     struct sibling winner;
 
@@ -84,7 +83,6 @@ static void take_value(struct pending *p, uint32_t part, const struct coord_repl
         error.status = 0;
     if (call_part_failed(p, &error))
         return;
-    *(found ? &stats->hits : &stats->misses) += 1;
     if (part != p->sum) {
         keep_early(p, &early_of(p)[part], found ? &winner : NULL);
     } else {

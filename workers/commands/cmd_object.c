@@ -14,10 +14,10 @@
 
 /* The winner, or a null reply or an error; false: replied. */
 static bool found(struct pending *p, const struct coord_reply *answer, struct resp_out *out,
-                  struct sibling *winner)
+                  bool counts, struct sibling *winner)
 {
     struct coord_reply error = *answer;
-    bool there = call_winner(p, answer, winner, &error.status);
+    bool there = (counts ? call_read : call_winner)(p, answer, winner, &error.status);
 
     if (error.status != 0)
         call_status(p, &error, out);
@@ -35,7 +35,7 @@ static void answer_known(struct pending *p, uint32_t part, const struct coord_re
     struct sibling winner;
 
     (void)part;
-    if (!found(p, answer, out, &winner))
+    if (!found(p, answer, out, true, &winner))
         return;
     if (p->arg[0] >= 0) {
         resp_integer(out, p->arg[0]);
@@ -80,7 +80,7 @@ static void answer_usage(struct pending *p, uint32_t part, const struct coord_re
     struct sibling winner;
 
     (void)part;
-    if (found(p, answer, out, &winner))
+    if (found(p, answer, out, false, &winner))
         resp_integer(out, (int64_t)(answer->object.len + ROW_BYTES));
 }
 

@@ -48,6 +48,8 @@ void spread_stats_reset(struct clients *c, uint64_t asker, struct slice words,
     struct client_stats fresh = {.connected = c->stats.connected,
                                  .paused = c->stats.paused,
                                  .blocked = c->stats.blocked,
+                                 .watching = c->stats.watching,
+                                 .watched_keys = c->stats.watched_keys,
                                  .buffer_bytes = c->stats.buffer_bytes};
 
     (void)asker;

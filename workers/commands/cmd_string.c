@@ -27,6 +27,15 @@ static bool replicas_option(struct call *call, uint32_t i, uint8_t *out)
     return true;
 }
 
+static bool refuse_condition(struct call *call, const char *options)
+{
+    call_refusef(call,
+                 "ERR SET with %s is not supported: in database 0 it could succeed on "
+                 "both sides of a network partition; %s",
+                 options, database_advice(call->engine));
+    return false;
+}
+
 /* SET's options from argument 3 on. Replies the error and returns false. */
 static bool set_options(struct call *call, struct msg_PUT *put)
 {
@@ -48,12 +57,9 @@ static bool set_options(struct call *call, struct msg_PUT *put)
                 return false;
             }
         } else if (call_is(call, i, "nx") || call_is(call, i, "xx")) {
-            call_refusef(
-                call,
-                "ERR SET with NX or XX is not supported: in database 0 it could succeed on "
-                "both sides of a network partition; %s",
-                database_advice(call->engine));
-            return false;
+            return refuse_condition(call, "NX or XX");
+        } else if (call_is(call, i, "ifeq") || call_is(call, i, "ifne")) {
+            return refuse_condition(call, "IFEQ or IFNE");
         } else if (call_is(call, i, "ifrev") || call_is(call, i, "lease")) {
             call_errorf(
                 call,

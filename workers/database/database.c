@@ -87,6 +87,19 @@ uint8_t database_request_protocol(const struct call *call)
     return call->conn->out.protocol | (no_touch ? DATA_REQUEST_NO_TOUCH : 0);
 }
 
+uint8_t database_counts_option(const struct engine *e)
+{
+    return e->protocol >= PROTOCOL_REDIS_7_4 ? DATA_REQUEST_COUNTS : 0;
+}
+
+uint8_t database_counted_protocol(const struct call *call, struct pending *p)
+{
+    uint8_t option = database_counts_option(call->engine);
+
+    p->counted = option != 0;
+    return database_request_protocol(call) | option;
+}
+
 static void unavailable(const struct engine *e, uint32_t database, const char *subject,
                         const char *end, char *text)
 {
@@ -204,6 +217,7 @@ static const char *quorum_option(const struct call *call)
             return "W";
         if (call_is(call, i, "ctx"))
             return "CTX";
+        i += call_is(call, i, "ifeq") || call_is(call, i, "ifne"); /* any word may follow */
     }
     return NULL;
 }
@@ -229,6 +243,12 @@ static bool exceeds_size(const struct call *call, char text[CALL_ERROR_SIZE])
     return false;
 }
 
+/* An older leader would fail the whole request as malformed. It answers an option that it lacks with a syntax error. */
+static bool is_after_redis_7_2(const struct command *c)
+{
+    return c->flags & CMD_DATA && strverscmp(c->since, "7.4.0") >= 0;
+}
+
 const char *database_refusal(const struct call *call, char text[CALL_ERROR_SIZE])
 {
     const struct command *c = call->command;
@@ -248,6 +268,9 @@ const char *database_refusal(const struct call *call, char text[CALL_ERROR_SIZE]
     if (c->flags & CMD_COORDINATION && database_needs_upgrade(call, PROTOCOL_COORDINATION, text))
         return text;
     if (c->flags & CMD_SETTINGS && database_needs_upgrade(call, PROTOCOL_CACHES, text))
+        return text;
+    if (call->engine->protocol < PROTOCOL_REDIS_7_4 && is_after_redis_7_2(c) &&
+        database_needs_upgrade(call, PROTOCOL_REDIS_7_4, text))
         return text;
     if (database_flushes_only_cache(call) && !database_has_settings(call->engine))
         return CALL_FLUSH_DISABLED;
@@ -384,6 +407,7 @@ void database_pass_reply(struct conn *conn, struct slice reply, struct resp_out 
         resp_raw(out, reply.data, reply.len);
         return;
     }
+    buf_truncate(large, reply.len);
     struct resp_out whole = {.buf = *large};
 
     resp_move(out, &whole);
@@ -441,8 +465,9 @@ bool database_reply_is_large(const struct call *call)
 {
     const struct command *c = call->command;
 
-    if (c->flags & CMD_SET_OPTIONS)
-        return command_key_flags(c, call->argc, call->argv, 1) & KEY_ACCESS;
+    for (uint32_t i = 3; c->flags & CMD_SET_OPTIONS && i < call->argc; i++)
+        if (call_is(call, i, "get"))
+            return true;
     return c->flags & (CMD_SCRIPT | CMD_READONLY | CMD_FETCH | CMD_TAKES);
 }
 
@@ -453,7 +478,19 @@ static void count_value(struct client_stats *stats, struct slice value)
     *(resp_split_is_null(value) ? &stats->misses : &stats->hits) += 1;
 }
 
-bool database_count_reply(struct clients *c, const struct command *command, uint32_t argc,
+bool database_take_lookups(struct clients *c, struct slice *reply)
+{
+    struct data_lookups lookups;
+
+    if (!data_request_take_lookups(reply, &lookups))
+        return false;
+    c->stats.hits += lookups.hits;
+    c->stats.misses += lookups.misses;
+    return true;
+}
+
+/* For the GETs of a batch, which may be discarded, and for leaders before PROTOCOL_REDIS_7_4. */
+static void infer_lookups(struct client_stats *stats, const struct command *command, uint32_t argc,
                           struct slice reply)
 {
     struct slice value;
@@ -461,24 +498,34 @@ bool database_count_reply(struct clients *c, const struct command *command, uint
     int64_t found;
 
     if (reply.len > 0 && reply.data[0] == '-') {
-        char prefix[ACTIVITY_KIND + 1] = "";
-
-        memcpy(prefix, reply.data + 1,
-               reply.len - 1 < ACTIVITY_KIND ? reply.len - 1 : ACTIVITY_KIND);
-        clients_count_error(c, prefix);
-        return true;
-    }
-    if (command->flags & CMD_COUNTS_KEYS && resp_split_integer(reply, &found)) {
-        c->stats.hits += (uint64_t)found;
-        c->stats.misses += argc - 1 - (uint64_t)found;
+        stats->hits +=
+            command->flags & CMD_FETCH && slice_equal(reply, slice_str("-" DATA_WRONG_TYPE "\r\n"));
+    } else if (command->flags & CMD_COUNTS_KEYS && resp_split_integer(reply, &found)) {
+        stats->hits += (uint64_t)found;
+        stats->misses += argc - 1 - (uint64_t)found;
     } else if (command->flags & CMD_FETCH && command->last < 0 &&
                resp_split_array(&reply, &count)) {
         while (resp_split_reply(&reply, &value))
-            count_value(&c->stats, value);
+            count_value(stats, value);
     } else if (command->flags & CMD_FETCH) {
-        count_value(&c->stats, reply);
+        count_value(stats, reply);
     }
-    return false;
+}
+
+bool database_count_reply(const struct pending *p, const struct command *command, uint32_t argc,
+                          struct slice reply)
+{
+    struct clients *c = p->conn->clients;
+
+    if (!p->counted)
+        infer_lookups(&c->stats, command, argc, reply);
+    if (reply.len == 0 || reply.data[0] != '-')
+        return false;
+    char prefix[ACTIVITY_KIND + 1] = "";
+
+    memcpy(prefix, reply.data + 1, reply.len - 1 < ACTIVITY_KIND ? reply.len - 1 : ACTIVITY_KIND);
+    clients_count_error(c, prefix);
+    return true;
 }
 
 void database_note_refusal(const struct pending *p, struct slice reply)
@@ -490,8 +537,6 @@ void database_note_refusal(const struct pending *p, struct slice reply)
 void database_answer_command(struct pending *p, uint32_t database, const struct coord_reply *answer,
                              struct resp_out *out)
 {
-    struct clients *c = p->conn->clients;
-
     (void)database;
     /* A read that waits has a reply even after it was cancelled. */
     if (answer->status == GROUP_CANCELLED ||
@@ -504,7 +549,7 @@ void database_answer_command(struct pending *p, uint32_t database, const struct 
         database_fail(p, answer->status, out);
         return;
     }
-    if (database_count_reply(c, command_at(p->command), p->argc, answer->object))
+    if (database_count_reply(p, command_at(p->command), p->argc, answer->object))
         database_note_refusal(p, answer->object);
     database_pass_reply(p->conn, answer->object, out);
 }
@@ -552,21 +597,21 @@ int database_add_cache_flush(const struct call *call, struct buf *request)
     return data_request_add_command(request, argc + 1, argv);
 }
 
-static int encode_command(struct call *call, uint32_t argc, const struct slice *argv)
+static int encode_command(struct call *call, struct pending *p)
 {
     struct buf *request = &call->clients->request;
     int rc = database_needs_rules(call) ? database_add_rules(call) : 0;
 
     rc = rc != 0 ? rc
                  : data_request_begin(request, DATA_REQUEST_COMMAND,
-                                      database_request_protocol(call), 0);
+                                      database_counted_protocol(call, p), 0);
     if (rc == 0 && call->command->flags & CMD_SCRIPT)
         return scripts_encode(call, &(struct scripts_overlay){0}, request);
     if (rc == 0 && call->command->flags & CMD_FILTERS_KEYS)
         return add_filtered_command(call, request);
     if (rc == 0 && database_flushes_only_cache(call))
         return database_add_cache_flush(call, request);
-    return rc != 0 ? rc : data_request_add_command(request, argc, argv);
+    return rc != 0 ? rc : data_request_add_command(request, call->argc, call->argv);
 }
 
 /* An older leader can only log XREAD like a write. */
@@ -597,7 +642,7 @@ static enum call_result run_blocking(struct call *call, const struct database_ta
     struct pending *p = database_request_for(call, target, database_answer_command);
     if (p == NULL)
         return CALL_AGAIN;
-    int rc = encode_command(call, call->argc, call->argv);
+    int rc = encode_command(call, p);
 
     if (rc == -ERR_LIMIT || buf_len(&c->request) > LIMIT_GROUP_BLOCKING) {
         pending_release(&c->pending, p);
@@ -624,8 +669,7 @@ static enum call_result run_in_group(struct call *call, const struct database_ta
 
     if (conn_tracks(call->conn) && call->command->flags & (CMD_READONLY | CMD_SCRIPT))
         flags |= tracking_request_flags(call->conn);
-    return database_send(call, p, call->conn->database, flags,
-                         encode_command(call, call->argc, call->argv));
+    return database_send(call, p, call->conn->database, flags, encode_command(call, p));
 }
 
 enum call_result database_run_in_shard(struct call *call, uint32_t shard)

@@ -455,5 +455,7 @@ void clients_group_reply(struct clients *c, uint64_t token, int status, struct s
         if (p->conn != NULL && p->conn->stall != CONN_RUNS)
             note_timeout(p->conn, database, c->engine->now_us);
     }
+    if (status == 0 && p->counted)
+        database_take_lookups(c, &reply);
     clients_reply(c, token, &(struct coord_reply){.status = status, .object = reply});
 }

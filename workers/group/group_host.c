@@ -161,6 +161,8 @@ static void note_event(void *context, struct group_id group, enum group_event ev
         worker_seg_count(&h->w->seg, CTR_group_follower_reads, 1);
     } else if (event == GROUP_EVENT_READ_PASSED) {
         worker_seg_count(&h->w->seg, CTR_group_follower_reads_passed, 1);
+    } else if (event == GROUP_EVENT_EXPIRED) {
+        h->w->expired_keys++;
     } else if (event == GROUP_EVENT_SPLIT) {
         raise_view(h, group_database(group));
     } else {

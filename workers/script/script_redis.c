@@ -17,12 +17,9 @@ static int raise_error(lua_State *lua, const char *text)
 static void number_to_string(lua_State *lua, int at)
 {
     lua_Number n = lua_tonumber(lua, at);
-    char text[32];
+    char text[NUMBER_DOUBLE_SIZE];
 
-    if (n != 0 && n > -1e15 && n < 1e15 && (lua_Number)(int64_t)n == n)
-        script_push_slice(lua, number_format_int64((int64_t)n, text));
-    else
-        lua_pushlstring(lua, text, (size_t)snprintf(text, sizeof text, "%.17g", n));
+    script_push_slice(lua, number_format_double(n == 0 ? 0 : n, text));
     lua_replace(lua, at);
 }
 
@@ -262,7 +259,7 @@ void script_redis_open(lua_State *lua)
         {"LOG_NOTICE", 2},   {"LOG_WARNING", 3},
         {"REPL_NONE", 0},    {"REPL_AOF", 1},
         {"REPL_REPLICA", 2}, {"REPL_SLAVE", 2},
-        {"REPL_ALL", 3},     {"REDIS_VERSION_NUM", 0x070200},
+        {"REPL_ALL", 3},     {"REDIS_VERSION_NUM", 0x070400},
     };
 
     luaL_register(lua, NULL, functions);
@@ -270,6 +267,6 @@ void script_redis_open(lua_State *lua)
         lua_pushinteger(lua, numbers[i].value);
         lua_setfield(lua, -2, numbers[i].name);
     }
-    lua_pushliteral(lua, "7.2.0");
+    lua_pushliteral(lua, "7.4.0");
     lua_setfield(lua, -2, "REDIS_VERSION");
 }

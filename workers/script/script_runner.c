@@ -154,19 +154,6 @@ static const char *acl_refusal(const struct script_runner *r, const struct comma
     }
 }
 
-/* Is it XREAD or XREADGROUP with the option BLOCK? */
-static bool reads_with_block(const struct command *c, uint32_t argc, const struct slice *argv)
-{
-    if (!(c->flags & CMD_READS_STREAMS))
-        return false;
-    for (uint32_t i = 1; i < argc && !data_call_is(argv[i], "streams"); i++) {
-        if (data_call_is(argv[i], "block"))
-            return true;
-        i += data_call_is(argv[i], "group") ? 2 : 0;
-    }
-    return false;
-}
-
 static const char *refusal(const struct script_runner *r, const struct command *c, uint32_t argc,
                            const struct slice *argv)
 {
@@ -180,10 +167,6 @@ static const char *refusal(const struct script_runner *r, const struct command *
 
     if (denied != NULL)
         return denied;
-    if (reads_with_block(c, argc, argv))
-        return c->flags & CMD_READONLY
-                   ? "ERR xread command is not allowed with BLOCK option from scripts"
-                   : "ERR xreadgroup command is not allowed with BLOCK option from scripts";
     if (c->flags & (CMD_WRITE | CMD_PUBLISHES) && r->read_only)
         return "ERR Write commands are not allowed from read-only scripts.";
     bool may_flush = r->engine->conf.allow_flush ||
@@ -199,6 +182,15 @@ static void reply_time(uint64_t ms, struct resp_out *reply)
     resp_array(reply, 2);
     resp_bulk(reply, number_format_int64((int64_t)(ms / 1000), text));
     resp_bulk(reply, number_format_int64((int64_t)(ms % 1000 * 1000), text));
+}
+
+/* No replica has a script's writes yet. WAIT asks for one count, and WAITAOF for two. */
+static void reply_wait(uint32_t counts, struct resp_out *reply)
+{
+    if (counts > 1)
+        resp_array(reply, counts);
+    for (uint32_t i = 0; i < counts; i++)
+        resp_integer(reply, 0);
 }
 
 static void reply_select(const struct data_keyspace *keyspace, struct slice index,
@@ -283,7 +275,7 @@ static void call_command(void *arg, uint32_t argc, const struct slice *argv, str
     else if (c->flags & CMD_SCRIPT_TIME)
         reply_time(r->txn->state.time_ms, reply);
     else if (c->flags & CMD_SCRIPT_WAIT)
-        resp_integer(reply, 0);
+        reply_wait(argc - 2, reply);
     else if (c->flags & CMD_SELECTS)
         reply_select(r->keyspace, argv[1], reply);
     else

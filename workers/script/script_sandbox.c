@@ -3,6 +3,8 @@
  * table that refuses changes. */
 #include "workers/script/script_impl.h"
 
+#include "base/clock.h"
+
 #include <lua-bitop.h>
 #include <lualib.h>
 #include <math.h>
@@ -276,6 +278,19 @@ static int random_seed(lua_State *lua)
     return 0;
 }
 
+static int cpu_seconds(lua_State *lua)
+{
+    lua_pushnumber(lua, (lua_Number)clock_cpu_us() / 1e6);
+    return 1;
+}
+
+/* Lua's own library would also reach files and processes. */
+static void open_os(lua_State *lua)
+{
+    lua_pushcfunction(lua, cpu_seconds);
+    lua_setfield(lua, -2, "clock");
+}
+
 static const struct {
     const char *library, *name;
     lua_CFunction wrapper; /* NULL removes the function */
@@ -333,6 +348,7 @@ static void open_all(lua_State *lua)
     add_library(lua, script_redis_open, "redis");
     add_library(lua, script_msgpack_open, "cmsgpack");
     add_library(lua, script_struct_open, "struct");
+    add_library(lua, open_os, "os");
     script_json_open(lua);
     lua_setglobal(lua, "cjson");
     lua_getglobal(lua, LUA_STRLIBNAME);

@@ -284,19 +284,18 @@ enum data_type collection_open_any(struct data_txn *txn, struct slice name, stru
 
 enum data_type collection_read_any(struct data_txn *txn, struct slice name, struct collection *c)
 {
-    if (collection_open_any(txn, name, c) == DATA_NONE)
-        data_key_notify(txn, 'm', "keymiss", name);
+    collection_open_any(txn, name, c);
+    data_key_note_read(txn, &c->key);
     return c->key.head.type;
 }
 
 bool collection_open(struct data_call *call, uint32_t i, enum data_type type, struct collection *c)
 {
     ASSERT(i < call->argc);
-    if (collection_open_any(call->txn, call->argv[i], c) == DATA_NONE) {
+    if (collection_open_any(call->txn, call->argv[i], c) == DATA_NONE)
         c->key.head.type = type;
-        if (!call->command->writes)
-            data_key_notify(call->txn, 'm', "keymiss", c->key.name);
-    }
+    if (!call->command->writes)
+        data_key_note_read(call->txn, &c->key);
     return data_call_check_type(call, &c->key, type) && collection_ok(c);
 }
 

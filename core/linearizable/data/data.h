@@ -86,11 +86,18 @@ struct data_growth {
     uint64_t deleted_bytes; /* of deleted keys; an element counts as one */
 };
 
+/* The keys that a transaction's commands have looked up in order to read them. */
+struct data_lookups {
+    uint64_t hits, misses;
+};
+
 struct data_txn {
     /* The host may read these, also after data_end(). After a failure, `state` has no meaning. */
     struct data_state state; /* with this transaction's changes; time_ms is its time */
     int error;               /* 0, or the first failure */
     const char *failure;     /* the error reply for that failure; static */
+
+    struct data_lookups lookups;
 
     /* The bytes of the rows that background steps have deleted. It counts only rows whose size they know. */
     uint64_t reclaimed_bytes;
@@ -118,8 +125,9 @@ struct data_txn {
 
     /* The current command only inspects its keys, so eviction does not count them as used. */
     bool inspects;
-    bool no_touch; /* every command starts as one that inspects */
-    bool as_gets;  /* see DATA_REQUEST_AS_GETS */
+    bool no_touch;        /* every command starts as one that inspects */
+    bool as_gets;         /* see DATA_REQUEST_AS_GETS */
+    bool reports_lookups; /* see DATA_REQUEST_COUNTS */
 
     /* The current command adds to a number. A lender may read this. */
     bool increments;

@@ -87,6 +87,20 @@ struct slice data_bytes_view(struct data_txn *txn, const struct data_key *key, s
     return slice_of(copy, txn->error == 0 ? len : 0);
 }
 
+bool data_bytes_equal(struct data_txn *txn, const struct data_key *key, struct slice bytes)
+{
+    uint8_t chunk[DATA_CHUNK];
+    bool equal = key->head.size == bytes.len;
+
+    for (size_t at = 0; equal && at < bytes.len; at += DATA_CHUNK) {
+        size_t len = min_u64(DATA_CHUNK, bytes.len - at);
+
+        data_bytes_read(txn, key, at, len, chunk);
+        equal = txn->error == 0 && memcmp(chunk, bytes.data + at, len) == 0;
+    }
+    return equal;
+}
+
 void data_bytes_reply(struct data_txn *txn, const struct data_key *key, size_t offset, size_t len,
                       struct resp_out *reply)
 {

@@ -13,6 +13,9 @@ void data_bytes_read(struct data_txn *txn, const struct data_key *key, size_t of
 struct slice data_bytes_view(struct data_txn *txn, const struct data_key *key, size_t offset,
                              size_t len);
 
+/* Does the string have exactly these bytes? */
+bool data_bytes_equal(struct data_txn *txn, const struct data_key *key, struct slice bytes);
+
 /* Reply a range within the string. */
 void data_bytes_reply(struct data_txn *txn, const struct data_key *key, size_t offset, size_t len,
                       struct resp_out *reply);

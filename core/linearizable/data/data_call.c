@@ -244,8 +244,8 @@ bool data_call_lookup(struct data_call *call, uint32_t i, enum data_type type, s
 
 void data_call_note_read(struct data_call *call, const struct data_key *key)
 {
-    if (call->command->writes && !key->stored)
-        data_key_notify(call->txn, 'm', "keymiss", key->name);
+    if (call->command->writes)
+        data_key_note_read(call->txn, key);
 }
 
 static int64_t from_start(int64_t len, int64_t index)

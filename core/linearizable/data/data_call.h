@@ -107,7 +107,7 @@ bool data_call_check_key(struct data_call *call, uint32_t i);
 bool data_call_lookup(struct data_call *call, uint32_t i, enum data_type type,
                       struct data_key *key);
 
-/* A lookup emits "keymiss" for an absent key only in a command that does not write. A command that writes
+/* A lookup counts as a read (data_key_note_read()) only in a command that does not write. A command that writes
  * calls this after it has looked up a key that Redis counts as read. */
 void data_call_note_read(struct data_call *call, const struct data_key *key);
 

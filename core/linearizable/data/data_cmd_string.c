@@ -7,8 +7,33 @@
 #include "core/linearizable/data/data_request.h"
 #include "core/planted.h"
 
+/* IFEQ or IFNE. */
+struct comparison {
+    const struct slice *value; /* NULL: none */
+    bool wants_equal;
+};
+
+/* Is argument i one of the two words, with a value behind it? */
+static bool parse_comparison(const struct data_call *call, uint32_t i, struct comparison *c)
+{
+    bool wants_equal = data_call_is(call->argv[i], "ifeq");
+
+    if (i + 1 == call->argc || !(wants_equal || data_call_is(call->argv[i], "ifne")))
+        return false;
+    *c = (struct comparison){&call->argv[i + 1], wants_equal};
+    return true;
+}
+
+/* An absent key equals no value. */
+static bool holds(struct data_call *call, const struct data_key *key, struct comparison c)
+{
+    return c.value == NULL ||
+           c.wants_equal == (key->stored && data_bytes_equal(call->txn, key, *c.value));
+}
+
 struct set_options {
     bool nx, xx, get;
+    struct comparison comparison;
     struct data_expiry_options expiry;
     uint32_t revision_arg, lease_arg; /* those of IFREV and LEASE, or 0 */
 };
@@ -28,10 +53,14 @@ static bool parse_set_options(struct data_call *call, struct set_options *option
             options->revision_arg = ++i;
         else if (i + 1 < call->argc && data_call_is(word, "lease"))
             options->lease_arg = ++i;
+        else if (options->comparison.value == NULL &&
+                 parse_comparison(call, i, &options->comparison))
+            i++;
         else if (!data_options_take_expiry(call->argc, call->argv, "keepttl", &i, &options->expiry))
             return data_call_error(call, DATA_SYNTAX_ERROR);
     }
-    return true;
+    return options->comparison.value == NULL || !(options->nx || options->xx) ||
+           data_call_error(call, DATA_SYNTAX_ERROR);
 }
 
 /* Reply the whole string, or null if the key holds none. */
@@ -74,8 +103,10 @@ static void set_with(struct data_call *call, struct slice value, struct set_opti
     if (options.revision_arg != 0 && revision != key.head.revision &&
         !COORD_BUG(GROUP_IFREV_IGNORED))
         allowed = false;
-    if (options.get && !data_call_check_type(call, &key, DATA_STRING))
+    if ((options.get || options.comparison.value != NULL) &&
+        !data_call_check_type(call, &key, DATA_STRING))
         return;
+    allowed = allowed && holds(call, &key, options.comparison);
     if (options.get)
         reply_value(call, &key);
     else if (allowed)
@@ -142,6 +173,44 @@ void data_cmd_getdel(struct data_call *call)
         data_key_delete(call->txn, &key);
         data_key_notify(call->txn, 'g', "del", key.name);
     }
+}
+
+static void delete_if(struct data_call *call, struct data_key *key, struct comparison c)
+{
+    bool deletes = key->stored && holds(call, key, c);
+
+    if (deletes) {
+        data_key_delete(call->txn, key);
+        data_key_notify(call->txn, 'g', "del", key->name);
+    }
+    resp_integer(call->reply, deletes);
+}
+
+void data_cmd_delifeq(struct data_call *call)
+{
+    struct data_key key;
+
+    if (data_call_lookup(call, 1, DATA_STRING, &key))
+        delete_if(call, &key, (struct comparison){&call->argv[2], true});
+}
+
+void data_cmd_delex(struct data_call *call)
+{
+    struct comparison c = {0};
+    struct data_key key;
+
+    if (call->argc != 2 && call->argc != 4) {
+        data_call_wrong_arity(call);
+        return;
+    }
+    bool compares = data_key_lookup(call->txn, call->argv[1], &key) && call->argc == 4;
+
+    if (compares && key.head.type != DATA_STRING)
+        data_call_error(call, "ERR Key should be of string type if conditions are specified");
+    else if (compares && !parse_comparison(call, 2, &c))
+        data_call_error(call, "ERR Invalid condition. Use IFEQ or IFNE");
+    else
+        delete_if(call, &key, c);
 }
 
 void data_cmd_getex(struct data_call *call)

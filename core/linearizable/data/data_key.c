@@ -126,10 +126,20 @@ bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *k
     return true;
 }
 
+void data_key_note_read(struct data_txn *txn, const struct data_key *key)
+{
+    if (key->stored) {
+        txn->lookups.hits++;
+    } else {
+        txn->lookups.misses++;
+        data_key_notify(txn, 'm', "keymiss", key->name);
+    }
+}
+
 bool data_key_read(struct data_txn *txn, struct slice name, struct data_key *key)
 {
-    if (!data_key_lookup(txn, name, key))
-        data_key_notify(txn, 'm', "keymiss", name);
+    data_key_lookup(txn, name, key);
+    data_key_note_read(txn, key);
     return key->stored;
 }
 

@@ -34,7 +34,10 @@ static inline bool data_key_is_expired(const struct data_txn *txn, uint64_t expi
 /* Fill *key and return whether the key exists. Deletes the key if it has expired. */
 bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *key);
 
-/* The same for a key that a command reads: it emits "keymiss" if the key is absent. */
+/* Count a lookup as a hit, or as a miss, which emits "keymiss". A command does so once for each key that it reads. */
+void data_key_note_read(struct data_txn *txn, const struct data_key *key);
+
+/* Both of the above. */
 bool data_key_read(struct data_txn *txn, struct slice name, struct data_key *key);
 
 /* After a lookup has found the key absent: it has not existed after this revision. */

@@ -13,6 +13,7 @@
 #define PAUSE_ARGUMENTS 512 /* decoding this many counts as one row access */
 #define FEW_ARGUMENTS   16
 #define SCORE_TEXT      32
+#define TRAILER_MARK    0x80
 
 int data_request_begin(struct buf *out, enum data_request_kind kind, uint8_t protocol,
                        uint32_t watches)
@@ -258,6 +259,30 @@ static void run_control(struct data_txn *txn, struct slice *rest, struct data_wa
     rest->len = 0;
 }
 
+static void add_lookups(const struct data_txn *txn, struct resp_out *reply)
+{
+    uint8_t trailer[2 * VARINT_MAX + 1];
+    uint8_t *end = varint_store(varint_store(trailer, txn->lookups.hits), txn->lookups.misses);
+    size_t len = (size_t)(end - trailer);
+
+    *end = (uint8_t)(TRAILER_MARK + len);
+    /* A statistic must not make a reply too long. */
+    if (resp_len(reply) + len < data_reply_limit(txn))
+        resp_raw(reply, trailer, len + 1);
+}
+
+bool data_request_take_lookups(struct slice *reply, struct data_lookups *lookups)
+{
+    size_t last = reply->len > 0 ? reply->data[reply->len - 1] : 0;
+
+    if (last < TRAILER_MARK || last - TRAILER_MARK >= reply->len)
+        return false;
+    reply->len -= last - TRAILER_MARK + 1;
+    struct slice numbers = slice_of(reply->data + reply->len, last - TRAILER_MARK);
+
+    return varint_take(&numbers, &lookups->hits) && varint_take(&numbers, &lookups->misses);
+}
+
 static int execute(const struct data_keyspace *keyspace, struct buf *effects, struct slice request,
                    bool may_write, struct resp_out *reply,
                    const struct data_request_extension *extension, struct data_wait *wait)
@@ -271,12 +296,14 @@ static int execute(const struct data_keyspace *keyspace, struct buf *effects, st
     txn.reply = reply;
     txn.extension = extension;
     uint8_t options = slice_take(&request, 2, &head) ? head.data[1] : 0;
-    uint8_t protocol = options & (uint8_t) ~(DATA_REQUEST_NO_TOUCH | DATA_REQUEST_AS_GETS);
+    uint8_t protocol =
+        options & (uint8_t) ~(DATA_REQUEST_NO_TOUCH | DATA_REQUEST_AS_GETS | DATA_REQUEST_COUNTS);
     bool valid = protocol == 2 || protocol == 3;
 
     reply->protocol = valid ? protocol : 2;
     txn.no_touch = options & DATA_REQUEST_NO_TOUCH;
     txn.as_gets = options & DATA_REQUEST_AS_GETS;
+    txn.reports_lookups = options & DATA_REQUEST_COUNTS;
     txn.alone = valid && head.data[0] == DATA_REQUEST_COMMAND;
     txn.wait = txn.alone ? wait : NULL;
     if (txn.alone)
@@ -290,6 +317,8 @@ static int execute(const struct data_keyspace *keyspace, struct buf *effects, st
     else
         data_txn_fail(&txn, -ERR_FORMAT);
 
+    if (txn.reports_lookups && txn.lookups.hits + txn.lookups.misses > 0)
+        add_lookups(&txn, reply);
     if (reply->failed)
         data_txn_fail(&txn, -ERR_NOMEM);
     data_admit(&txn, 0);

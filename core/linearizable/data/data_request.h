@@ -34,6 +34,15 @@ enum data_request_kind {
 #define DATA_REQUEST_AS_GETS   0x40
 #define DATA_REQUEST_GET_BYTES 2048
 
+/* Likewise: if the request has read keys, a trailer follows its RESP reply. The counts thus reach the client's node
+ * once, however often and wherever the request was executed. It needs PROTOCOL_REDIS_7_4.
+ *
+ *   trailer   hits, misses, then one byte: 0x80 plus the length of those two. RESP never ends in such a byte. */
+#define DATA_REQUEST_COUNTS 0x20
+
+/* Remove the trailer from a reply. False if it has none. */
+bool data_request_take_lookups(struct slice *reply, struct data_lookups *lookups);
+
 /* Each of these appends a part of a request, and returns 0 or the error of buf_append().
  * `watches` is ignored unless the kind is EXEC. */
 int data_request_begin(struct buf *out, enum data_request_kind kind, uint8_t protocol,

@@ -70,9 +70,11 @@ void data_call_wait_pattern(struct data_call *call, struct slice pattern)
 void data_call_wait_as(struct data_call *call, const struct slice *argv)
 {
     struct data_wait *wait = call->txn->wait;
+    uint8_t protocol =
+        call->reply->protocol | (call->txn->reports_lookups ? DATA_REQUEST_COUNTS : 0);
 
     if (wait != NULL &&
-        (data_request_begin(&wait->request, DATA_REQUEST_COMMAND, call->reply->protocol, 0) != 0 ||
+        (data_request_begin(&wait->request, DATA_REQUEST_COMMAND, protocol, 0) != 0 ||
          data_request_add_command(&wait->request, call->argc, argv) != 0))
         data_txn_fail(call->txn, -ERR_NOMEM);
 }

@@ -572,6 +572,8 @@ static void finish(struct machine *m)
     if (b->error != 0 || l->open_fragments || group_rows_savepoint(b->rows) != m->after_sweep)
         l->sweep_due_ms = group_min(l->sweep_due_ms, b->set->now_ms + GROUP_SWEEP_SOON_MS);
     group_sweep_charge(b);
+    for (uint32_t i = 0; b->error == 0 && i < b->expired; i++)
+        b->set->host.event(b->set->host.context, b->replica->group, GROUP_EVENT_EXPIRED);
     (b->error == 0 ? hand_over : abandon)(m);
     group_buffer_reset(&l->changes);
     group_buffer_reset(&l->accesses);

@@ -82,6 +82,13 @@ void data_cmd_pfadd(struct data_call *call)
     resp_integer(call->reply, changed);
 }
 
+static void merge_counter(struct data_txn *txn, struct counter *c,
+                          uint8_t registers[HYPERLOGLOG_REGISTERS])
+{
+    if (c->key.stored && data_txn_charge(txn, HYPERLOGLOG_REGISTERS))
+        hyperloglog_merge_into(&c->h, registers);
+}
+
 /* The union of all keys of the command. `c` is working memory. */
 static bool merge_keys(struct data_call *call, struct counter *c,
                        uint8_t registers[HYPERLOGLOG_REGISTERS], bool *any_dense)
@@ -90,8 +97,7 @@ static bool merge_keys(struct data_call *call, struct counter *c,
         if (!open_counter(call, i, c))
             return false;
         data_call_note_read(call, &c->key);
-        if (c->key.stored && data_txn_charge(call->txn, HYPERLOGLOG_REGISTERS))
-            hyperloglog_merge_into(&c->h, registers);
+        merge_counter(call->txn, c, registers);
         *any_dense |= hyperloglog_is_dense(&c->h);
     }
     return true;
@@ -105,16 +111,17 @@ void data_cmd_pfcount(struct data_call *call)
     struct counter c;
     uint64_t count;
 
-    if (single && !open_header(call, 1, &c))
+    if (single ? !open_header(call, 1, &c) : !merge_keys(call, &c, registers, &any_dense))
         return;
-    if (!single || !hyperloglog_cached_count(&c.h, &count)) {
-        if (!merge_keys(call, &c, registers, &any_dense))
-            return;
+    if (!single) {
         count = hyperloglog_estimate(registers);
-        if (single) {
-            hyperloglog_cache_count(&c.h, count);
-            save(call->txn, &c);
-        }
+    } else if (!hyperloglog_cached_count(&c.h, &count)) {
+        if (!read_registers(call, &c))
+            return;
+        merge_counter(call->txn, &c, registers);
+        count = hyperloglog_estimate(registers);
+        hyperloglog_cache_count(&c.h, count);
+        save(call->txn, &c);
     }
     resp_integer(call->reply, (int64_t)count);
 }

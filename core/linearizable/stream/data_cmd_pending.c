@@ -10,10 +10,12 @@
 
 static bool open_group(struct data_call *call, struct stream *s, struct stream_group *group)
 {
-    return stream_open(call, 1, s) &&
-           (stream_group_find(s, call->argv[2], group) ||
-            stream_group_error(call, "NOGROUP No such key '%' or consumer group '%'", call->argv[1],
-                               call->argv[2]));
+    if (!stream_open(call, 1, s))
+        return false;
+    data_call_note_read(call, &s->key);
+    return stream_group_find(s, call->argv[2], group) ||
+           stream_group_error(call, "NOGROUP No such key '%' or consumer group '%'", call->argv[1],
+                              call->argv[2]);
 }
 
 void data_cmd_xack(struct data_call *call)

@@ -11,6 +11,7 @@ struct xread {
     uint64_t most;
     struct resp_out served; /* a name and an array for each of `served_count` streams */
     uint32_t served_count;
+    uint32_t last_read; /* the last key argument that has counted as a hit or a miss */
 };
 
 static bool parse_timeout(struct xread *x, uint32_t i)
@@ -93,13 +94,21 @@ static bool open_stream(struct xread *x, uint32_t key, struct source *source)
     struct data_call *call = x->call;
     bool woken = data_call_is_woken(call);
 
+    if (!data_call_check_key(call, key))
+        return false;
+    data_key_lookup(call->txn, call->argv[key], &source->stream.key);
+    /* A waiter has already announced its misses. */
+    if (key > x->last_read && (!woken || source->stream.key.stored)) {
+        x->last_read = key;
+        data_key_note_read(call->txn, &source->stream.key);
+    }
     /* While a client waits, its keys can change their type. XREAD then keeps waiting. */
-    if (woken && (!data_key_lookup(call->txn, call->argv[key], &source->stream.key) ||
-                  source->stream.key.head.type != DATA_STREAM)) {
+    if (woken && source->stream.key.head.type != DATA_STREAM) {
         source->stream.key.stored = false;
         return !x->in_group || data_call_error(call, "UNBLOCKED the stream key no longer exists");
     }
-    if (!data_call_check_key(call, key) || !stream_open(call, key, &source->stream))
+    if (!data_call_check_type(call, &source->stream.key, DATA_STREAM) ||
+        !stream_open_head(call->txn, &source->stream))
         return false;
     if (!x->in_group || stream_group_find(&source->stream, call->argv[x->group], &source->group))
         return true;
@@ -111,6 +120,33 @@ static bool open_stream(struct xread *x, uint32_t key, struct source *source)
         call->argv[key], call->argv[x->group]);
 }
 
+static bool is_relative(struct slice id)
+{
+    return data_call_is(id, "$") || data_call_is(id, "+");
+}
+
+/* "$" reads after the last ID. "+" reads the last entry, and is like "$" if there is none. */
+static bool resolve_relative(struct xread *x, char sign, struct source *source)
+{
+    struct stream *s = &source->stream;
+
+    if (x->in_group) {
+        resp_errorf(
+            x->call->reply,
+            "ERR The %c ID is meaningless in the context of XREADGROUP: you want to read the "
+            "history of this consumer by specifying a proper ID, or use the > ID to get new "
+            "messages. The %c ID would just return an empty result set.",
+            sign, sign);
+        return false;
+    }
+    source->after = s->key.stored ? s->last_id : STREAM_ID_MIN;
+    if (sign == '+' && s->key.stored && stream_length(s) > 0) {
+        source->after = stream_id_at(s, stream_length(s) - 1);
+        stream_id_decrement(&source->after);
+    }
+    return true;
+}
+
 static bool open_source(struct xread *x, uint32_t index, struct source *source)
 {
     struct data_call *call = x->call;
@@ -118,15 +154,8 @@ static bool open_source(struct xread *x, uint32_t index, struct source *source)
 
     if (!open_stream(x, x->first_key + index, source))
         return false;
-    if (data_call_is(call->argv[id], "$")) {
-        source->after = source->stream.key.stored ? source->stream.last_id : STREAM_ID_MIN;
-        return !x->in_group ||
-               data_call_error(call,
-                               "ERR The $ ID is meaningless in the context of XREADGROUP: you want "
-                               "to read the history of this consumer by specifying a proper ID, or "
-                               "use the > ID to get new messages. The $ ID would just return an "
-                               "empty result set.");
-    }
+    if (is_relative(call->argv[id]))
+        return resolve_relative(x, (char)call->argv[id].data[0], source);
     if (data_call_is(call->argv[id], ">")) {
         source->after = STREAM_ID_MAX;
         return x->in_group ||
@@ -227,16 +256,16 @@ static void deliver_history(struct xread *x, struct stream_group *group, struct 
     resp_take(&x->served, &entries);
 }
 
-/* The ID after which XREAD reads a stream. Only "$" needs the stream. */
+/* The ID after which XREAD reads a stream. Only a relative ID needs the stream. */
 static bool awaited_id(struct xread *x, uint32_t index, struct source *source)
 {
     uint32_t id = x->first_key + x->keys + index;
 
-    return data_call_is(x->call->argv[id], "$") ? open_source(x, index, source)
-                                                : stream_id_argument(x->call, id, &source->after);
+    return is_relative(x->call->argv[id]) ? open_source(x, index, source)
+                                          : stream_id_argument(x->call, id, &source->after);
 }
 
-/* Later executions must not resolve "$" again, or they would skip the entries that they wait for. */
+/* Later executions must not resolve "$" or "+" again, or they would skip the entries that they wait for. */
 static void wait_with_fixed_ids(struct xread *x)
 {
     struct data_call *call = x->call;

@@ -62,7 +62,7 @@ void data_cmd_object(struct data_call *call)
     struct collection c;
 
     call->txn->inspects = true;
-    collection_open_any(call->txn, call->argv[2], &c);
+    collection_read_any(call->txn, call->argv[2], &c);
     if (!c.key.stored)
         resp_null(call->reply);
     else if (data_call_is(subcommand, "refcount"))
@@ -103,13 +103,13 @@ static uint64_t element_bytes(struct collection *c)
     return size * (sampled / count + (type == DATA_LIST ? ROW_OVERHEAD : 2 * ROW_OVERHEAD));
 }
 
-/* An estimate of the bytes in the entries of the stream in argument 2. */
-static uint64_t stream_bytes(struct data_call *call)
+/* An estimate of the bytes in the entries of a stream. */
+static uint64_t stream_bytes(struct data_txn *txn, const struct data_key *key)
 {
     uint64_t sampled = 0, count = 0;
-    struct stream s;
+    struct stream s = {.key = *key};
 
-    if (!stream_open(call, 2, &s))
+    if (!stream_open_head(txn, &s))
         return 0;
     for (; count < stream_length(&s) && count < USAGE_SAMPLES; count++)
         sampled += stream_entry_bytes(&s, count);
@@ -132,7 +132,7 @@ void data_cmd_memory(struct data_call *call)
     uint64_t bytes = c.key.name.len + c.key.inline_len + rows * ROW_OVERHEAD;
 
     if (c.key.head.type == DATA_STREAM)
-        bytes += stream_bytes(call);
+        bytes += stream_bytes(call->txn, &c.key);
     else if (c.key.head.generation != 0)
         bytes += element_bytes(&c);
     resp_integer(call->reply, (int64_t)bytes);
@@ -162,11 +162,12 @@ void data_cmd_dump(struct data_call *call)
         resp_null(call->reply);
         return;
     }
+    s.key = c.key;
     if (c.key.head.type == DATA_STRING)
         rc = rdb_string_write(call->txn, &c.key, &payload);
     else if (collection_is_type(c.key.head.type))
         rc = rdb_collection_write(&payload, &c);
-    else if (c.key.head.type == DATA_STREAM && stream_open(call, 1, &s))
+    else if (c.key.head.type == DATA_STREAM && stream_open_head(call->txn, &s))
         rdb_stream_write(&payload, &s);
     if (rc == 0 && data_admit(call->txn, buf_len(&payload)))
         reply_payload(call, &payload);

@@ -5,7 +5,7 @@ import lib_redis_server
 from lib import Cluster, Redis, case, equal, finish, skip
 
 # What the two sides may differ in: arguments of ours that Redis has not.
-OURS = {"set": ["revision", "id", "context", "replicas"],
+OURS = {"set": ["revision", "id", "context", "replicas", "ifeq-value", "ifne-value"], "client|kill": ["maxage"],
         "command|getkeys": ["command", "arg"],  # told by Redis 7.2
         "command|getkeysandflags": ["command", "arg"], "zrank": ["withscore"], "zrevrank": ["withscore"]}
 FIELDS = ("name", "type", "token", "flags", "key_spec_index")
@@ -46,7 +46,8 @@ def documented(r):
 
 
 def without(described, names):
-    return [one for one in described if one["name"] not in names]
+    return [{**one, "arguments": without(one["arguments"], names)} if "arguments" in one else one
+            for one in described if one["name"] not in names]
 
 
 def compare(ours, theirs):
@@ -63,6 +64,7 @@ def compare(ours, theirs):
 INFO = {"arity": 1, "flags": 2, "first key": 3, "last key": 4, "step": 5, "categories": 6, "keys": 8}
 SINCE_7_2 = {("command|getkeys", "arity"), ("command|getkeysandflags", "arity"), ("cluster|shards", "flags"),
              ("cluster|slots", "flags"), ("zrank", "arity"), ("zrevrank", "arity"), ("wait", "flags")}
+SINCE_7_2 |= {(name, "flags") for name in ("blmove", "blpop", "brpop", "brpoplpush", "bzpopmax", "bzpopmin")}
 OUR_WAY = {("exec", "flags")}  # no skip_slowlog: the slow log shows EXEC instead of its commands
 
 

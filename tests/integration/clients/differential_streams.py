@@ -9,7 +9,7 @@ from typing import Any, Callable, Iterable
 
 from lib import Redis, case, equal, finish
 from lib_data_driver import (INT_MAX, NOT_INTEGERS, SHARDS, ask_driver, ask_redis, commands_in, compare_events, dice,
-                             joined, maybe, mismatch, pick, rarely, redis_7_0, several, text_of)
+                             joined, maybe, mismatch, pick, rarely, redis_7_0, several, text_of, with_short_scores)
 
 COMMANDS = int(os.environ.get("COMMANDS", 4000))
 Words = list[Any]
@@ -287,7 +287,7 @@ def compare(commands: list[Words], protocol: int) -> list[Any]:
     answers = iter(ask_redis(PORT, list(itertools.chain(*groups)), protocol))
     for at, (words, ours, sent) in enumerate(zip(commands, replies, groups)):
         theirs = [next(answers) for _ in sent][-1]
-        theirs = theirs[1] if len(sent) > 1 else theirs
+        theirs = with_short_scores(words, ours, theirs[1] if len(sent) > 1 else theirs)
         if ours != theirs and (words[0] not in ("XINFO", "XPENDING") or
                                without_times(words, ours) != without_times(words, theirs)):
             raise mismatch(commands, at, ours, theirs)

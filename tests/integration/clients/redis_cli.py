@@ -75,7 +75,7 @@ def run():
     def info_has_what_tools_read():
         eventually("the first flush, whose keys INFO counts", lambda: "db0:keys=" in cli("INFO", "keyspace"))
         text = cli("INFO", "everything")
-        has(text, "cluster_enabled:1", "loading:0", "redis_version:7.2", "# Commandstats", "# Errorstats",
+        has(text, "cluster_enabled:1", "loading:0", "redis_version:7.4", "# Commandstats", "# Errorstats",
             "used_memory:", "maxmemory_policy:", "mem_fragmentation_ratio:", "instantaneous_ops_per_sec:",
             "total_commands_processed:", "connected_slaves:0", "used_cpu_sys:", "rdb_last_save_time:", "db0:keys=",
             "allocator_frag_ratio:", "sync_full:0", "latest_fork_usec:0", "connected_clients:", "uptime_in_seconds:")

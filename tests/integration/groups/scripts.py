@@ -22,7 +22,7 @@ SCRIPTS = [
     "return {verbatim_string = {format = 'txt', string = 'hi'}}",
     "error('raised')", "error({err = 'MINE raised'})", "\n\nreturn missing", "x = 1", "redis.call = 1",
     "rawset(_G, 'x', 1)", "setmetatable(string, {})", "table.insert(cjson, 1)", "return 1 +",
-    "return redis.call('set', KEYS[1], 0.1) and redis.call('get', KEYS[1])",
+    "return redis.call('set', KEYS[1], 0.1 + 0.2) and redis.call('get', KEYS[1])",
     "redis.call('set', KEYS[1], 2^53) return redis.call('get', KEYS[1])",
     "redis.call('set', KEYS[1], 'x') return redis.call('incr', KEYS[1])",
     "return redis.pcall('incr', KEYS[1])", "return {pcall(redis.call, 'incr', KEYS[1])}",
@@ -149,9 +149,10 @@ def libraries_refuse_what_they_cannot_bound():
             ("too complex", "return (('a'):rep(5000)):find(('a?'):rep(5000))"),
             ("precompiled", "\x1bLua"),
             *(("nonexistent global", f"return {name}") for name in
-              "loadstring load dofile require package io os debug setfenv getfenv newproxy coroutine".split()),
+              "loadstring load dofile require package io debug setfenv getfenv newproxy coroutine".split()),
         ]:
             refused(r, text, "EVAL", script, 0)
+        equal(r("EVAL", "local t = {} for name in pairs(os) do t[#t + 1] = name end return t", 0), [b"clock"])
         equal(r("EVAL", "return bit.tohex(65535, -2^31)", 0), b"0000FFFF")
 
 

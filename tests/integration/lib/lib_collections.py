@@ -1,7 +1,8 @@
 """Random commands on hashes, sets, lists and sorted sets, and when two servers' replies to them agree."""
 import re
 
-from lib_data_driver import INT_MAX, INT_MIN, NOT_INTEGERS, dice, joined, maybe, pick, rarely, several, text_of
+from lib_data_driver import (INT_MAX, INT_MIN, NOT_INTEGERS, dice, joined, maybe, pick, rarely, several, text_of,
+                             with_short_scores)
 
 # Keys by their usual type. The last of each grows large. Ranges by member need equal scores, so only "lex" gets them.
 KEYS = {kind: [f"{kind}1", f"{kind}2", f"{kind}3"] for kind in "hslz"}
@@ -257,7 +258,7 @@ def same_members(ours, theirs):
 
 def agree(words, ours, theirs, previous):
     name = words[0]
-    if ours == theirs:
+    if ours == with_short_scores(words, ours, theirs):
         return True
     if type(ours) is not type(theirs):
         return False

@@ -1,4 +1,4 @@
-"""Send commands to build/data-driver and to redis-server 7.0, and read their replies as bytes.
+"""Send commands to build/data-driver and to redis-server 7.0 or Valkey, and read their replies as bytes.
 
 With SHARDS=N, a node whose database 0 has N shards takes the driver's place."""
 import contextlib
@@ -45,8 +45,9 @@ def text_of(bulk):
     return bulk[bulk.index(b"\n") + 1:-2]
 
 
-def commands_in(folder):
-    """The names of the data commands whose handlers are in a folder of core/linearizable/."""
+def commands_in(folder, newer=False):
+    """The names of the data commands whose handlers are in a folder of core/linearizable/: those of Redis 7.0, or
+    else the newer ones."""
     sources = ""
     for path in glob.glob(os.path.join(ROOT, "core", "linearizable", folder, "*.c")):
         with open(path) as f:
@@ -54,8 +55,9 @@ def commands_in(folder):
     table = []
     for path in glob.glob(os.path.join(ROOT, "core", "command", "*.def")):
         with open(path) as f:
-            table += re.findall(r'^D\w+_COMMAND\("(\w+)(?:\|\w+)?",.*? (data_cmd_\w+)', f.read(), re.M)
-    return {name for name, handler in table if f"void {handler}(" in sources}
+            table += re.findall(r'^D\w+_COMMAND\("(\w+)(?:\|\w+)?",.*? (data_cmd_\w+)[\s\S]*?"(\d+\.\d)\.\d+"',
+                                f.read(), re.M)
+    return {name for name, handler, since in table if f"void {handler}(" in sources and (float(since) > 7) == newer}
 
 
 def read_reply(stream):
@@ -125,6 +127,16 @@ def ask_redis(port, commands, protocol, window=200):
     return replies
 
 
+def with_short_scores(words, ours, theirs):
+    """The reply of Redis 7.0, with our text wherever it has the same score in 17 digits."""
+    if ours == theirs or not words[0].upper().startswith(("Z", "BZ")) or type(ours) is not type(theirs):
+        return theirs
+    if isinstance(ours, list):
+        return [with_short_scores(words, *pair) for pair in zip(ours, theirs)] + theirs[len(ours):]
+    mine, other = (re.fullmatch(rb"(,|\$\d+\r\n)(-?\d+(\.\d+)?(e[-+]\d+)?)\r\n", reply) for reply in (ours, theirs))
+    return ours if mine and other and ours[0] == theirs[0] and b"%.17g" % float(mine[2]) == other[2] else theirs
+
+
 def short(words):
     return [w if len(str(w)) < 40 else f"{str(w)[:20]}...({len(str(w))})" for w in words[:16]]
 
@@ -177,15 +189,24 @@ def compare_events(port, commands):
 
 
 @contextlib.contextmanager
-def redis_7_0(subject, *options):
-    """The port of a redis-server with Clockwise's limit on strings. Skips the test if there is no such server."""
-    if not lib_redis_server.installed():
-        skip(subject, "redis-server is not installed")
+def reference(name, versions, subject, options):
+    """The port of a server with Clockwise's limit on strings. Skips the test if there is no such server."""
+    program = f"{name}-server"
+    if not lib_redis_server.installed(program):
+        skip(subject, f"{program} is not installed")
         raise SystemExit(77)
-    with lib_redis_server.running("--proto-max-bulk-len", str(MAX_VALUE), *options) as port:
+    with lib_redis_server.running("--proto-max-bulk-len", str(MAX_VALUE), *options, program=program) as port:
         with Redis(port) as server:
-            version = server.info("server")["redis_version"]
-        if not version.startswith("7.0."):
-            skip(subject, f"the replies are those of Redis 7.0, and {version} is installed")
+            version = server.info("server")[f"{name}_version"]
+        if not version.startswith(versions + "."):
+            skip(subject, f"the replies are those of {program} {versions}, and {version} is installed")
             raise SystemExit(77)
         yield port
+
+
+def redis_7_0(subject, *options):
+    return reference("redis", "7.0", subject, options)
+
+
+def valkey(subject, *options):
+    return reference("valkey", "9", subject, options)

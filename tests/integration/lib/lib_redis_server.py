@@ -15,8 +15,8 @@ def _answers(port):
         return False
 
 
-def installed():
-    return shutil.which("redis-server") is not None
+def installed(program="redis-server"):
+    return shutil.which(program) is not None
 
 
 def as_cluster():
@@ -25,15 +25,15 @@ def as_cluster():
 
 
 @contextlib.contextmanager
-def running(*options):
+def running(*options, program="redis-server"):
     """The port of a server without persistence, while the block runs."""
     folder = tempfile.mkdtemp(prefix="cw-redis-")
     port = free_port()
-    server = subprocess.Popen(["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", "",
+    server = subprocess.Popen([program, "--port", str(port), "--bind", "127.0.0.1", "--save", "",
                                "--databases", "1", "--dir", folder, *options],
                               stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
-        eventually("redis-server answers", lambda: _answers(port))
+        eventually(f"{program} answers", lambda: _answers(port))
         yield port
     finally:
         server.kill()

@@ -187,7 +187,7 @@ static void commands_describe_themselves(void **state)
     put_text(fd, "COMMAND DOCS\r\n");
     assert_memory_equal(got(fd), "*", 1);
     put_text(fd, "INFO\r\n");
-    assert_non_null(strstr(got(fd), "redis_version:7.2.0"));
+    assert_non_null(strstr(got(fd), "redis_version:7.4.0"));
     EXPECT("INFO nosuch", "$0\r\n\r\n");
 }
 

@@ -92,7 +92,7 @@ static void a_run_crosses_in_one_message_each_way_and_is_counted_once(void **sta
     assert_int_equal(fake->gets, 2);
     assert_int_equal(other->gets, 4);
     assert_int_equal(fake->clients->stats.commands, 1 + 6);
-    assert_int_equal(fake->clients->stats.hits, 4);
+    assert_int_equal(fake->clients->stats.hits, 5);
     assert_int_equal(fake->clients->stats.misses, 1);
 }
 

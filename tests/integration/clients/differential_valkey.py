@@ -1,0 +1,85 @@
+#!/usr/bin/env python3
+"""Compare with Valkey what Redis 7.0 lacks: conditional writes, XREAD with "+", and the text of doubles. Also compare
+hits and misses. SEED chooses another run. COMMANDS sets the length of each case."""
+import math
+import os
+import struct
+
+import lib_collections
+from lib import Cluster, Error, Redis, case, equal, finish
+from lib_data_driver import (BLOCKING, ask_driver, ask_redis, compare_events, dice, joined, mismatch, pick, rarely,
+                             several, shard_if_selected, valkey)
+
+COMMANDS = int(os.environ.get("COMMANDS", 2000))
+
+
+def key():
+    return pick("abc")
+
+
+def value():
+    return pick(["", 1, "01", "w", "get", "nx", "x" * 9000, "x" * 8999 + "y"])
+
+
+def conditional():
+    def option():
+        return pick([["IFEQ", value()]] * 4 + [["GET"], ["KEEPTTL"], ["EXAT", 1 << 33], [pick(["NX", "XX", "ifeq"])]])
+    if rarely():
+        return pick([["SADD", key(), 1], ["DELIFEQ", key()], ["SETRANGE", key(), 8999, "y"]])
+    return pick([["SET", key(), value()], ["SET", key(), value(), *joined(option, 2)], ["DELIFEQ", key(), value()],
+                 [pick(["GET", "EXPIRETIME"]), key()]])
+
+
+def compare(commands):
+    for protocol in (2, 3):
+        for at, (ours, theirs) in enumerate(zip(ask_driver(commands, protocol), ask_redis(PORT, commands, protocol))):
+            if ours != theirs:
+                raise mismatch(commands, at, ours, theirs)
+
+
+def conditional_writes_equal_valkey():
+    commands = [conditional() for _ in range(COMMANDS)]
+    compare(commands)
+    compare_events(PORT, commands[:COMMANDS // 4])
+
+
+def xread_gives_the_last_entry_as_in_valkey():
+    def command(n):
+        names = several(key, 3)
+        read = ["STREAMS", *names, *(pick(["+", "+", "$", n // 2]) for _ in names)]
+        return pick([["XADD", key(), f"{n}-{n % 2}", "f", n], ["XREAD", *read], ["XREAD", "COUNT", 2, *read],
+                     pick([["DEL", key()], ["XTRIM", key(), "MAXLEN", n % 2], ["XGROUP", "CREATE", key(), "g", 0]]),
+                     ["XREADGROUP", "GROUP", "g", "c", "STREAMS", key(), "+"]])
+    compare([command(n) for n in range(1, COMMANDS)])
+
+
+def doubles_have_the_text_of_valkey():
+    def double():
+        return pick([struct.unpack("d", dice.randbytes(8))[0], dice.uniform(-1000, 1000),
+                     float(f"{dice.randrange(10 ** dice.randint(1, 17))}e{dice.randint(-25, 25)}")])
+    numbers = [2.0 ** n for n in range(-1074, 1024)] + [double() for _ in range(COMMANDS)]
+    compare([words for n in numbers if not math.isnan(n) for words in (["ZADD", "z", n, "m"], ["ZSCORE", "z", "m"])])
+
+
+def hits_and_misses_equal_valkey():
+    def counted(client, words):
+        client("CONFIG", "RESETSTAT")
+        reply = client.pipeline([words])[0]
+        stats = client.info("stats")
+        return None if isinstance(reply, Error) else (stats["keyspace_hits"], stats["keyspace_misses"])
+    cluster = shard_if_selected(Cluster(1, 1, ["partitions=8", "databases=1", "profile=redis"]), 0)
+    with cluster.redis(1) as ours, Redis(PORT) as theirs:
+        theirs("FLUSHALL")
+        for _ in range(COMMANDS // 2):
+            words = conditional() if rarely(0.2) else lib_collections.command()
+            # A command that fails changes nothing. Valkey refuses some that Redis takes, such as a hexadecimal score.
+            if words[0] not in BLOCKING | {"SPOP"} and (wanted := counted(theirs, words)):
+                equal(counted(ours, words), wanted, str(words)[:200])
+
+
+with valkey("newer commands against Valkey") as PORT:
+    case(conditional_writes_equal_valkey)
+    case(xread_gives_the_last_entry_as_in_valkey)
+    case(doubles_have_the_text_of_valkey)
+    case(hits_and_misses_equal_valkey)
+finish()
