@@ -67,6 +67,8 @@ def contents(r):
         items = r(READS[kind][0], key, *READS[kind][1:])
         if kind in ("set", "hash"):
             items = sorted(items) if kind == "set" else sorted(zip(items[::2], items[1::2]))
+        if kind == "zset":  # Redis 7.0 gives scores with more digits
+            items[1::2] = map(float, items[1::2])
         groups = [group[1] for group in r("XINFO", "GROUPS", key)] if kind == "stream" else None
         result[key] = (kind, r("PEXPIRETIME", key), groups, items)
     return result
