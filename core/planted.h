@@ -9,6 +9,7 @@ enum planted_bug {
 #include "core/planted.def"
 #include "core/planted_catalog.def"
 #include "core/planted_datacenters.def"
+#include "core/planted_degraded.def"
 #include "core/planted_gossip.def"
 #include "core/planted_group.def"
 #include "core/planted_mergeable.def"

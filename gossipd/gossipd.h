@@ -5,6 +5,7 @@
 #include "conf/conf.h"
 #include "core/member/member_change.h"
 #include "gossipd/datacenters.h"
+#include "gossipd/degraded_host.h"
 #include "gossipd/groups.h"
 #include "gossipd/member_log.h"
 #include "gossipd/packet.h"
@@ -54,6 +55,7 @@ struct gossipd {
     struct member_change *change;
     struct change_watch watch;
     struct datacenter_watch datacenters;
+    struct degraded_watch degraded;
     struct admin_set *admin;
     struct verdict_table verdicts;
     struct stream_set *streams;
@@ -112,6 +114,8 @@ void gossipd_judge_clock(struct gossipd *g);
 
 /* Publish a new ring view at once, of a ring that has been saved. */
 void gossipd_publish_ring(struct gossipd *g);
+/* Publish g->view as it is, under a new version. */
+void gossipd_publish_view(struct gossipd *g);
 
 /* Is there something of the ring, or of how far this node has come in its change, that is not on the disk? Then
  * nobody else may hear of it, and no view is published. */

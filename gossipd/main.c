@@ -119,6 +119,8 @@ int gossipd_take(struct gossipd *g, const struct node_id *sender,
             rc = groups_receive(g, sender, &m.u.FOUNDING);
         else if (rc == 0 && m.kind == GOSSIP_SHARDS)
             rc = shards_receive(g, sender, &m.u.SHARDS);
+        else if (rc == 0 && m.kind == GOSSIP_HEARTBEAT)
+            rc = degraded_host_receive(g, sender, &m.u.HEARTBEAT);
         else if (rc == 0 && !admin_report_receive(g, sender, from, &m))
             rc = member_receive(&g->members, sender, from, &m, clock_mono_us());
         if (rc != 0) {
@@ -198,6 +200,7 @@ static void tick(void *arg)
 
     seeds_tick(g);
     settings_tick(g);
+    degraded_host_wake(g);
     log_members(g);
     warnings_log(g);
     loop_arm(g->loop, &g->tick_timer, clock_mono_us() + TICK_US, tick, g);
@@ -493,6 +496,7 @@ int main(int argc, char **argv)
     if (address == NULL)
         return 0;
     g->udp_fd = -1; /* nothing is sent while members and ring of earlier runs are read */
+    degraded_host_open(g);
     open_members(g, address);
     gossipd_open_segments(g);
     open_sockets(g);
@@ -510,6 +514,7 @@ int main(int argc, char **argv)
     stream_close(g->streams);
     ring_seg_close(&g->ring_seg);
     segment_close(&g->gossip_seg.segment);
+    degraded_host_close(g);
     settings_close(g);
     shards_close(g);
     groups_close(g);

@@ -140,6 +140,7 @@ static void fill_ring_view(struct gossipd *g)
     member_view(&g->members, &g->view);
     groups_fill_view(g, &g->view.groups);
     shards_fill_view(g, &g->view);
+    degraded_host_fill_view(g);
     bool alone = count_members(&g->view) == 1;
 
     g->view.trusted_ms = alone ? 0 : g->trusted_ms;
@@ -157,6 +158,14 @@ static void wake_workers(const struct gossipd *g)
     }
 }
 
+void gossipd_publish_view(struct gossipd *g)
+{
+    g->view.version++;
+    ring_seg_publish(&g->ring_seg, &g->view);
+    wake_workers(g);
+    counter_add(g->counters, CTR_ring_publications, 1);
+}
+
 void gossipd_publish_ring(struct gossipd *g)
 {
     uint64_t epoch = g->view.epoch;
@@ -164,11 +173,8 @@ void gossipd_publish_ring(struct gossipd *g)
     fill_ring_view(g);
     tls_context_raise_protocol(g->tls, g->view.protocol_min);
     g->view.clock_ms = g->clock_ms;
-    g->view.version++;
-    ring_seg_publish(&g->ring_seg, &g->view);
-    wake_workers(g);
+    gossipd_publish_view(g);
     shards_published(g, &g->view);
-    counter_add(g->counters, CTR_ring_publications, 1);
     say_replicas(g);
     if (g->view.epoch != epoch)
         log_notice("ring epoch %llu: %u members, %u partitions%s",

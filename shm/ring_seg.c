@@ -41,6 +41,7 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct member, repair_port),
     SEGMENT_FIELD(struct member, incarnation),
     SEGMENT_FIELD(struct member, going),
+    SEGMENT_FIELD(struct member, degraded),
     SEGMENT_FIELD(struct member, sentinel_port),
 };
 

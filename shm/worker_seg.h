@@ -11,6 +11,7 @@
  *   24     ring_version   the worker, after it has taken a new ring view; gossipd announces a step of
  *                         a ring change when all workers act by it: a stale one delays that
  *   32     idle_until_us  the worker, before it sleeps for longer than 100 ms; see worker_seg_silence_us()
+ *   40     sync_ms        the worker's loop, every 100 ms; gossipd ignores that of a stalled worker
  *   64     sleeping       the worker, around every wait; for people (a line of its own)
  *   128    inbox[]     -> the worker, as it takes mail from producer j: one line per producer
  *                         {head, producer_incarnation, bytes, resets}; see mailbox.h. A stale head
@@ -100,6 +101,7 @@ struct worker_vnode {
 struct worker_peer {
     _Atomic uint32_t hints;       /* held for it */
     _Atomic uint32_t unreachable; /* 1: the link to at least one of its workers is down */
+    _Atomic uint32_t mute;        /* 1: at least one of its workers cannot answer */
 };
 
 /* This worker's links to one other data centre. */
@@ -127,7 +129,8 @@ struct worker_body {
     uint32_t workers;               /* of this node */
     _Atomic uint64_t ring_version;  /* of the ring view that this worker acts by, 0: none yet */
     _Atomic uint64_t idle_until_us; /* the heartbeat may pause until then */
-    uint64_t zero0[3];
+    _Atomic uint64_t sync_ms; /* of its oldest unfinished sync, or of one that has just ended */
+    uint64_t zero0[2];
     _Atomic uint32_t sleeping;
     uint32_t zero1[15];
     struct worker_inbox inbox[LIMIT_WORKERS];

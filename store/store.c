@@ -426,6 +426,7 @@ void store_stats(const struct store *s, struct store_stats *out)
     out->journal_records = j.records;
     out->last_sync_us = j.last_sync_us;
     out->max_sync_us = j.max_sync_us;
+    out->sync_started_us = j.sync_started_us;
     out->vnodes_open = s->open_count;
     for (uint32_t i = 0; i < s->open_count; i++) {
         const struct vnode *v = s->open[i];

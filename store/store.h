@@ -76,6 +76,7 @@ struct store_stats {
     struct compaction_stats compaction;
     uint32_t vnodes_open;
     uint32_t last_sync_us, max_sync_us;
+    uint64_t sync_started_us; /* of the unfinished sync, or 0 */
 };
 
 /* Open the engine: replays this worker's journal first (blocks; progress is reported). -ERR_IO,

@@ -58,6 +58,15 @@ void worker_fill_coord_conf(struct worker *w, struct coord_conf *conf)
     };
 }
 
+static uint8_t fewest_replicas(const struct conf *c)
+{
+    uint32_t fewest = c->cluster.n;
+
+    for (uint32_t i = 0; i < c->prefix_count; i++)
+        fewest = c->prefix[i].n < fewest ? c->prefix[i].n : fewest;
+    return (uint8_t)fewest;
+}
+
 /* Of all rules: who looks at all keys meets those of each. */
 static uint8_t read_quorum(const struct conf *c)
 {
@@ -102,6 +111,7 @@ void worker_fill_engine_conf(struct worker *w)
         .coalesce_us = CLIENTS_COALESCE_US,
         .timeout_ms = c->cluster.request_timeout_ms,
         .read_quorum = read_quorum(c),
+        .fewest_replicas = fewest_replicas(c),
         .write_quorum = (uint8_t)c->cluster.w,
         .synced_copies = synced_copies(c),
         .advertise_replicas = c->cluster.advertise_replicas,

@@ -119,11 +119,13 @@ void worker_health_publish(struct worker *w)
     if (w->view.epoch == 0)
         return;
     for (uint16_t i = 0; i < ring_node_count(&w->view); i++) {
+        bool unreachable = is_unreachable(w, i, false), unusable = is_unreachable(w, i, true);
+
         /* The report names the direction that fails. A mute member reports the other one. */
-        atomic_store_explicit(&body->peers[i].unreachable, is_unreachable(w, i, false),
-                              memory_order_relaxed);
+        atomic_store_explicit(&body->peers[i].unreachable, unreachable, memory_order_relaxed);
+        atomic_store_explicit(&body->peers[i].mute, unusable && !unreachable, memory_order_relaxed);
         if (i < w->view.member_count || w->view.groups.db0_linearizable)
-            any_unreachable |= is_unreachable(w, i, true);
+            any_unreachable |= unusable;
     }
     if (any_unreachable && w->view.groups.db0_linearizable)
         a = group_availability(w);

@@ -2,6 +2,7 @@
  * Runs in a worker; reads the segments of its siblings. */
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/number.h"
 #include "base/paths.h"
 #include "core/linearizable/group/group_place.h"
 #include "core/ring/pairing.h"
@@ -191,6 +192,12 @@ bool worker_info_config(void *arg, unsigned i, const char **name, char *value, s
     return true;
 }
 
+static uint64_t current_sync_us(uint64_t started_us, bool has_ended, uint64_t last_us,
+                                uint64_t now_us)
+{
+    return max_u64(started_us != 0 ? now_us - started_us : 0, has_ended ? last_us : 0);
+}
+
 /* An idle disk makes no sync that would prove it fast again, so the verdict ends by itself. */
 static void publish_slow_syncs(struct worker *w, const struct store_stats *s)
 {
@@ -205,6 +212,13 @@ static void publish_slow_syncs(struct worker *w, const struct store_stats *s)
          s->journal_syncs != w->syncs.journal && s->last_sync_us >= limit_us) ||
         (groups.syncs != w->syncs.groups && groups.last_sync_us >= limit_us))
         w->syncs.slow_until_us = now_us + SLOW_DISK_US;
+    uint64_t journal_us = current_sync_us(s->sync_started_us, s->journal_syncs != w->syncs.journal,
+                                          s->last_sync_us, now_us);
+    uint64_t logs_us = current_sync_us(groups.sync_started_us, groups.syncs != w->syncs.groups,
+                                       groups.last_sync_us, now_us);
+
+    atomic_store_explicit(&w->seg.body->sync_ms, max_u64(journal_us, logs_us) / 1000,
+                          memory_order_relaxed);
     w->syncs.journal = s->journal_syncs;
     w->syncs.groups = groups.syncs;
     counter_set(&w->seg.body->counters, CTR_group_log_syncs, groups.syncs);

@@ -153,6 +153,8 @@ bool worker_turn_ring(struct worker *w)
         memcmp(w->view.datacenters, fresh.datacenters, sizeof fresh.datacenters) != 0;
     bool other_places = memcmp(w->view.placement, fresh.placement, sizeof fresh.placement) != 0;
 
+    if (!first && w->view.members[w->view.self].degraded != DEGRADED_NO)
+        note_lacking(w); /* other coordinators have not waited for this node */
     tell_change(&w->view, &fresh);
     listing_prepare_view(w->clients, &fresh);
     link_set_prepare_view(w->links, &fresh);
@@ -326,7 +328,8 @@ static void tell_losses(struct worker *w)
         uint64_t *tell_us = &w->tell_us[i];
         bool sure = w->view.members[i].state > MEMBER_SUSPECT;
 
-        if (i == w->view.self || (!sure && !link_set_ended(w->links, i)))
+        if (i == w->view.self ||
+            (!sure && !link_set_ended(w->links, i) && !ring_is_degraded(&w->view, i)))
             *tell_us = 0;
         else if (*tell_us == 0 || (sure && !w->tell_sure[i]))
             *tell_us = now + known_after_us(w, i);

@@ -10,6 +10,7 @@
 #include "core/coord/coord_after.h"
 #include "core/coord/coord_change.h"
 #include "core/coord/coord_cold.h"
+#include "core/coord/coord_degraded.h"
 #include "core/coord/coord_event.h"
 #include "core/coord/coord_remote.h"
 #include "core/coord/coord_rmw.h"
@@ -111,6 +112,7 @@ void coord_set_view(struct coord *c, const struct ring_view *view, const struct 
         c->protocol = ring_protocol(view);
     c->deltas.enabled = c->deltas.conf.memory_bytes > 0 && c->protocol >= PROTOCOL_DELTAS;
     coord_remote_set_view(c);
+    coord_degraded_set_view(c);
 }
 
 void coord_set_stale_until(struct coord *c, uint64_t until_us)
@@ -359,11 +361,16 @@ void coord_answer_held(struct coord *c, const struct asker *asker, struct coord_
 
 /* ---- Requests of clients. */
 
+static bool coordinates_here(const struct coord *c, const struct place *place)
+{
+    return place->mine && place->self < place->n && c->degraded <= DEGRADED_LINK;
+}
+
 int coord_route_put(struct coord *c, const struct asker *asker, const struct place *place,
                     const struct msg_PUT *put)
 {
-    int rc = place->mine && place->self < place->n ? coord_put_here(c, asker, place, put)
-                                                   : coord_forward_put(c, asker, place, put, 0);
+    int rc = coordinates_here(c, place) ? coord_put_here(c, asker, place, put)
+                                        : coord_forward_put(c, asker, place, put, 0);
 
     /* Nothing has happened yet, and others may have a disk that works. */
     return rc == 0 || rc == -ERR_BUSY ? rc : coord_forward_put(c, asker, place, put, rc);
@@ -413,7 +420,7 @@ uint32_t coord_next_coordinator(const struct coord *c, const struct msg_PUT *put
         return COORD_ITSELF;
     if (coord_rmw_applies(c, &place, put))
         return COORD_UNORDERED;
-    return place.mine && place.self < place.n ? COORD_ITSELF : coord_forward_target(c, &place);
+    return coordinates_here(c, &place) ? COORD_ITSELF : coord_forward_target(c, &place);
 }
 
 uint32_t coord_last_coordinator(const struct coord *c)
@@ -436,7 +443,7 @@ int coord_get(struct coord *c, uint64_t token, const struct msg_GET *get, uint64
         coord_answer_get(c, &asker, &(struct coord_reply){.status = why_refused(c)});
         return 0;
     }
-    if (place.mine && place.self < place.n)
+    if (coordinates_here(c, &place))
         rc = coord_get_here(c, &asker, &place, get, coord_deadline(c, get->timeout_ms));
     else
         rc = coord_forward_get(c, &asker, &place, get);
@@ -459,7 +466,7 @@ int coord_get_after(struct coord *c, uint64_t token, const struct msg_GET *get,
         coord_answer_get(
             c, &asker,
             &(struct coord_reply){.status = c->protocol == 0 ? -ERR_UNAVAILABLE : -ERR_VERSION});
-    else if (context.len > LIMIT_CONTEXT_TEXT || (place.mine && place.self < place.n))
+    else if (context.len > LIMIT_CONTEXT_TEXT || coordinates_here(c, &place))
         rc = coord_after_begin(c, &asker, &place, get, context, coord_deadline(c, get->timeout_ms));
     else
         rc = coord_forward_get_after(c, &asker, &place, get, context);
@@ -491,6 +498,9 @@ static void serve_put(struct coord *c, const struct asker *asker, const struct m
     struct place place;
     int rc = check_place(c, asker, put->key, put->position_low, put->position_high, &place);
 
+    if (rc == 0 && c->has_degraded && !(put->flags & PUT_LAST_RESORT) &&
+        coord_degraded_refuses(c, &place))
+        rc = -ERR_UNAVAILABLE;
     if (rc == 0)
         rc = coord_park_waits(c, &place.pos) ? -ERR_BUSY : coord_put_here(c, asker, &place, put);
     if (rc == -ERR_BUSY)

@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/coord/coord_after.h"
+#include "core/coord/coord_degraded.h"
 #include "core/coord/coord_event.h"
 
 /* A write with PUT_READ_FIRST waits at most so long for a coordinator that owes a sign of life. A silent link is given
@@ -68,11 +69,20 @@ static void put_off_silent(const struct coord *c, struct request *r, uint8_t pri
     }
 }
 
+/* They go even behind the silent ones, which are usually just busy. */
+static void put_off_degraded(const struct coord *c, struct request *r, uint8_t primaries,
+                             bool shared)
+{
+    if (c->has_degraded)
+        coord_degraded_sort(c, r, primaries, shared);
+}
+
 static uint8_t line_up(const struct coord *c, const struct place *p, struct request *r)
 {
     uint8_t count = candidates(c, p, true, r);
 
     put_off_silent(c, r, p->n);
+    put_off_degraded(c, r, p->n, false);
     return count;
 }
 
@@ -138,6 +148,7 @@ static void line_up_put(const struct coord *c, const struct place *p, const stru
     if ((put->flags & PUT_REDIRECTED) != 0) { /* it is never held: the next SET would overtake it */
         r->u.forward.count = candidates(c, p, false, r);
         put_off_silent(c, r, p->n);
+        put_off_degraded(c, r, p->n, true);
         return;
     }
     if ((put->flags & PUT_READ_FIRST) == 0 || COORD_BUG(ANY_PRIMARY_COORDINATES)) {
@@ -145,6 +156,7 @@ static void line_up_put(const struct coord *c, const struct place *p, const stru
         return;
     }
     r->u.forward.count = candidates(c, p, false, r);
+    put_off_degraded(c, r, p->n, true);
     r->u.forward.hold_us = c->now_us + (half_us < HOLD_US ? half_us : HOLD_US);
 }
 
@@ -213,6 +225,8 @@ static enum passed pass_put(struct coord *c, struct request *r, uint8_t from,
             table_schedule(&c->table, r, coord_forward_due(r));
             return PASSED_LATER;
         }
+        if (c->has_degraded && ring_is_degraded(c->view, r->member[i]))
+            m.u.PUT.flags |= PUT_LAST_RESORT;
         tell_position(c, r, i, &m.u.PUT.position_low, &m.u.PUT.position_high);
         if (here || coord_send(c, r->member[i], r->worker[i], &m) != 0)
             continue;
@@ -344,8 +358,10 @@ static void put_held(struct coord *c, struct request *r)
 {
     ASSERT(r->u.forward.again);
     r->u.forward.held = false;
-    if (c->now_us >= r->u.forward.hold_us)
+    if (c->now_us >= r->u.forward.hold_us) {
         put_off_silent(c, r, r->u.forward.primaries);
+        put_off_degraded(c, r, r->u.forward.primaries, false);
+    }
     put_again(c, r, 0, -ERR_UNAVAILABLE);
 }
 

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/coord/coord_cold.h"
+#include "core/coord/coord_degraded.h"
 #include "core/coord/coord_event.h"
 #include "core/coord/coord_rmw.h"
 
@@ -82,6 +83,8 @@ static bool is_current(struct coord *c, const struct place *place, bool stale)
 
     if (c->has_remote_sites && !COORD_BUG(FIRST_PRIMARY_IGNORES_REMOTE))
         return false;
+    if (c->degraded != DEGRADED_NO) /* other coordinators do not wait for it */
+        return false;
     if (c->in_touch_ms == 0)
         c->in_touch_ms = c->wall_ms + IN_TOUCH_MS;
     return place->self == 0 && place->other == NULL && object_is_mergeable(&c->mine) &&
@@ -156,6 +159,9 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
     setup.linger_us = coord_linger(c, setup.replica_us);
     setup.suspects = stale ? 0 : coord_suspects(c, r, setup.count);
     setup.lacking = coord_lacking(c, r, setup.count);
+    /* Any replica may have the only idempotency record. */
+    if (c->has_degraded && get->request_id == 0)
+        setup.avoided = coord_degraded_targets(c, r, setup.count, DEGRADED_LINK);
     setup.hedge_us = 1000ull * c->conf.hedge_min_ms;
     if (c->latency.p99_us > setup.hedge_us)
         setup.hedge_us = c->latency.p99_us;

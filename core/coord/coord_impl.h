@@ -332,6 +332,8 @@ struct coord {
     const struct ring_index *index;
     uint8_t protocol; /* ring_protocol() of the last ring that knew it */
     bool has_remote_sites;
+    bool has_degraded;            /* some member has a cause */
+    uint8_t degraded;             /* this node's enum degraded_cause */
     bool refuses_clients;         /* the local data centre does not serve database 0 */
     uint16_t local_members;       /* higher indices are those of other data centres */
     uint32_t relays;              /* shipped objects that have no answer yet */

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/coord/coord_cold.h"
+#include "core/coord/coord_degraded.h"
 #include "core/coord/coord_event.h"
 #include "core/coord/coord_receipt.h"
 #include "core/coord/coord_remote.h"
@@ -240,7 +241,7 @@ static bool changes_expiry_in_place(const struct coord *c, const struct job *job
 /* A SET resets the increments that it sees, so it must take its turn among them at the first primary. */
 static bool is_redirected(const struct coord *c, const struct job *job)
 {
-    return job->put->op == PUT_SET && job->place->self != 0 &&
+    return job->put->op == PUT_SET && (job->place->self != 0 || c->degraded != DEGRADED_NO) &&
            !(job->put->flags & (PUT_READ_FIRST | PUT_REDIRECTED)) &&
            coord_update_applies(&c->mine, job->put) && !COORD_BUG(SET_STAYS_HERE);
 }
@@ -420,6 +421,11 @@ __attribute__((always_inline)) static inline void replicate(struct coord *c, con
     setup.replica_us = coord_replica_us(c, r, setup.primaries);
     setup.linger_us = coord_linger(c, setup.replica_us);
     setup.suspects = coord_suspects(c, r, setup.count);
+    if (c->has_degraded) {
+        setup.avoided = coord_degraded_targets(c, r, setup.count, DEGRADED_LINK);
+        /* Such a replica answers pings, so it would never be replaced by a fallback in time. */
+        setup.suspects |= coord_degraded_targets(c, r, setup.count, DEGRADED_DISK);
+    }
     r->asker = *job->asker;
     r->dot = job->write.dot;
     r->pos = p->pos;

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "core/coord/coord_after.h"
+#include "core/coord/coord_degraded.h"
 #include "core/coord/coord_event.h"
 #include "core/coord/handoff.h"
 #include "core/ring/datacenter.h"
@@ -89,6 +90,8 @@ int coord_remote_admit(const struct coord *c, const struct place *place)
 {
     if (!ring_keeps(c->index, place->partition, c->view->self))
         return -ERR_STALE;
+    if (coord_degraded_refuses(c, place))
+        return -ERR_UNAVAILABLE;
     bool has_room = c->relays <= c->table.count / RELAY_SHARE &&
                     c->table.first_free != COORD_NOWHERE && !acks_full(&c->acks) &&
                     !acks_full(&c->syncs) && hold_blocks(LIMIT_KEY) <= c->holds.free;

@@ -166,7 +166,8 @@ static uint8_t next_target(const struct get *g)
 {
     uint8_t none = g->setup.count;
     uint32_t suspects = g->setup.suspects;
-    uint8_t i = first_idle(g, 0, g->setup.primaries, suspects | g->setup.lacking);
+    uint8_t i =
+        first_idle(g, 0, g->setup.primaries, suspects | g->setup.lacking | g->setup.avoided);
 
     if (i == none)
         i = first_idle(g, 0, g->setup.primaries, suspects);
@@ -310,7 +311,7 @@ static bool hears_out(struct get *g, uint64_t now_us)
 {
     g->setup.thorough &= now_us < g->linger_us;
     for (uint8_t i = 0; g->setup.thorough && i < g->setup.count; i++)
-        if (is_waiting(g, i) && !is_suspect(g, i))
+        if (is_waiting(g, i) && !is_suspect(g, i) && (g->setup.avoided >> i & 1) == 0)
             return true;
     return false;
 }

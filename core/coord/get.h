@@ -56,6 +56,7 @@ struct get_setup {
     bool before_write;   /* a write depends on the result */
     uint32_t suspects;   /* bits of indices silent lately: asked when nobody else is left */
     uint32_t lacking;    /* likewise of those being filled: asked when no other primary is left */
+    uint32_t avoided;    /* degraded: asked like those, and not awaited beyond the quorum */
     uint64_t hedge_us, replica_us;
     uint64_t again_us, patience_us; /* as in put.h: those who failed are asked again for a while */
     uint64_t linger_us; /* from the start: how long late answers are waited for, to repair */

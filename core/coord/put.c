@@ -266,7 +266,8 @@ static bool awaits_more(const struct put *p, uint64_t now_us)
     if (!p->setup.awaits_all || now_us >= p->linger_us || now_us >= p->setup.deadline_us)
         return false;
     for (uint8_t i = 0; i < p->setup.primaries; i++)
-        if (p->state[i] == PUT_TARGET_SENT || p->state[i] == PUT_TARGET_LATE)
+        if ((p->state[i] == PUT_TARGET_SENT || p->state[i] == PUT_TARGET_LATE) &&
+            (p->setup.avoided >> i & 1) == 0)
             return true;
     return false;
 }
@@ -414,7 +415,7 @@ bool put_can_spare(const struct put *p, uint8_t target, uint32_t unreachable)
     for (uint8_t i = 0; i < s->primaries; i++)
         if (i != target && p->state[i] != PUT_TARGET_LATE && p->state[i] != PUT_TARGET_FAILED)
             sure |= 1u << i;
-    sure &= ~(s->suspects | unreachable);
+    sure &= ~(s->suspects | s->avoided | unreachable);
     int count = __builtin_popcount(sure & first_list(p));
 
     return !s->awaits_all && s->also == 0 && count >= s->w && count >= s->pw;

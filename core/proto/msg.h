@@ -31,7 +31,8 @@ enum put_flags {
     PUT_WANT_CONTEXT = 256, /* answer a context (costs time; CW.* commands) */
     PUT_FULL_ANYHOW = 512,  /* the disks of all others are full as well: go by what is there */
     PUT_READ_FIRST = 1024,  /* the coordinator reads R replicas first (core/coord/coord_rmw.h) */
-    PUT_REDIRECTED = 2048 /* a SET of a mergeable key, sent on to the coordinator of its updates */
+    PUT_REDIRECTED = 2048, /* a SET of a mergeable key, sent on to the coordinator of its updates */
+    PUT_LAST_RESORT = 4096 /* the sender knows that the receiver is degraded */
 };
 
 enum put_result_flags {

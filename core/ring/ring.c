@@ -65,7 +65,8 @@ bool ring_view_valid(const struct ring_view *v)
         if (!text_ends(m->name, sizeof m->name) || !text_ends(m->zone, sizeof m->zone) ||
             !text_ends(m->datacenter, sizeof m->datacenter) || m->site > v->remote_datacenters ||
             !text_ends(m->address, sizeof m->address) || m->workers < 1 ||
-            m->workers > LIMIT_WORKERS || m->state > MEMBER_LEFT || m->going > MEMBER_GONE)
+            m->workers > LIMIT_WORKERS || m->state > MEMBER_LEFT || m->going > MEMBER_GONE ||
+            m->degraded > DEGRADED_DISK)
             return false;
     }
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++)

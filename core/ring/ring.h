@@ -29,6 +29,14 @@ enum member_state {
     MEMBER_LEFT = 3     /* owns nothing any more */
 };
 
+/* Why a member that is up should be avoided, from best to worst (core/degraded/degraded.h). */
+enum degraded_cause {
+    DEGRADED_NO = 0,
+    DEGRADED_LINK = 1,    /* it is an end of a bad link, so it should not lead */
+    DEGRADED_NETWORK = 2, /* most of its links are bad */
+    DEGRADED_DISK = 3
+};
+
 /* What is to become of a member; part of the ring document. */
 enum member_going {
     MEMBER_STAYS = 0,
@@ -71,8 +79,9 @@ struct member {
     uint8_t lingers; /* MEMBER_LEFT, but it is still there, to hand on what it owes to others */
     /* MEMBER_GONE, and it was faulty when that was decided: what it alone has is not waited for */
     uint8_t written_off;
-    uint8_t site; /* in a view: the index of its data centre; 0 is the local one */
-    uint8_t spare[2];
+    uint8_t site;     /* in a view: the index of its data centre; 0 is the local one */
+    uint8_t degraded; /* in a view, for the local data centre: enum degraded_cause */
+    uint8_t spare[1];
     uint16_t sentinel_port; /* 0: none */
 };
 
@@ -275,6 +284,20 @@ static inline uint16_t ring_worker_of(uint32_t partition, uint16_t workers)
 static inline uint16_t ring_node_count(const struct ring_view *v)
 {
     return (uint16_t)(v->member_count + v->remote_count);
+}
+
+/* Is the member itself at fault, and not just one of its links? That holds for a minority at most. */
+static inline bool ring_is_degraded(const struct ring_view *v, uint16_t member)
+{
+    return v->members[member].degraded > DEGRADED_LINK;
+}
+
+/* Should this node's requests do without the member if they can? Two ends of bad links probably share one. */
+static inline bool ring_avoids(const struct ring_view *v, uint16_t member)
+{
+    return ring_is_degraded(v, member) ||
+           (v->members[member].degraded == DEGRADED_LINK && member != v->self &&
+            v->self != RING_NO_OWNER && v->members[v->self].degraded == DEGRADED_LINK);
 }
 
 /* Index of the local ring's member with this id, or RING_NO_OWNER. */

@@ -48,9 +48,11 @@ static bool is_cut_off(const struct sentinel_facts *f)
 
 static uint16_t first_up(const struct sentinel_facts *f)
 {
-    for (uint32_t i = 0; i < f->replica_count; i++)
-        if (sentinel_choice_is_up(f, f->replicas[i]))
-            return f->replicas[i];
+    for (enum degraded_cause cause = DEGRADED_NO; cause <= DEGRADED_DISK; cause++)
+        for (uint32_t i = 0; i < f->replica_count; i++)
+            if (sentinel_choice_is_up(f, f->replicas[i]) &&
+                f->view->members[f->replicas[i]].degraded == cause)
+                return f->replicas[i];
     for (uint16_t member = 0; member < f->view->member_count; member++)
         if (sentinel_choice_is_up(f, member))
             return member;

@@ -3,7 +3,7 @@
  * Every front port serves every database, so any node that runs would do. The choice follows the leader of the
  * database's group: all nodes agree on it without a protocol of their own, it has a majority, and its clients save a
  * hop. An election leaves the choice pending, so that one failure causes one switch. Without a leader, the choice is the
- * first reachable node in an order that follows from the ring.
+ * first reachable node in an order that follows from the ring, with degraded nodes last.
  *
  * The master is always in this data centre. Where the leader is in another one, the choice is that without a group. */
 #ifndef CLOCKWISE_CORE_SENTINEL_SENTINEL_CHOICE_H

@@ -305,6 +305,9 @@ void group_store_stats(const struct group_store *s, struct group_store_stats *ou
         if (r->life != DISK_OPEN)
             continue;
         out->replicas++;
+        if (r->log.sync.job.busy &&
+            (out->sync_started_us == 0 || r->log.sync.started_us < out->sync_started_us))
+            out->sync_started_us = r->log.sync.started_us;
         out->memory_bytes += disk_replica_memory(r);
         out->flushing_bytes += r->rows->frozen.bytes;
         out->log_bytes += disk_log_file_bytes(&r->log);

@@ -117,6 +117,7 @@ struct group_store_stats {
     uint64_t new_voter_ids; /* replicas that may have lost a synced write */
     uint64_t disk_full;     /* entries that admits() refused */
     uint64_t last_sync_us, max_sync_us;
+    uint64_t sync_started_us; /* of the oldest unfinished sync, or 0 */
 
     struct compaction_stats compaction;
 };

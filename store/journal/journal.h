@@ -33,7 +33,8 @@ struct journal_conf {
 struct journal_stats {
     uint64_t bytes, segments, syncs, records, written_bytes;
     uint32_t last_sync_us, max_sync_us;
-    bool full; /* no segment could be made */
+    uint64_t sync_started_us; /* of the unfinished sync, or 0 */
+    bool full;                /* no segment could be made */
 };
 
 /* Make the first segment and the thread. */

@@ -73,6 +73,7 @@ static void sync_current(struct journal *j)
     uint64_t begin = clock_mono_us(), upto = j->written_lsn, records = upto - j->synced_lsn, took;
     int err, fd = j->current.fd;
 
+    j->stats.sync_started_us = begin;
     pthread_mutex_unlock(&j->lock);
     if (j->conf.durability == STORE_NEVER)
         sync_left(j);
@@ -90,6 +91,7 @@ static void sync_current(struct journal *j)
     j->told |= j->asked_lsn > j->synced_lsn;
     j->synced_lsn = upto;
     j->stats.syncs++;
+    j->stats.sync_started_us = 0;
     j->stats.last_sync_us = (uint32_t)took;
     if (took > j->stats.max_sync_us)
         j->stats.max_sync_us = (uint32_t)took;

@@ -539,6 +539,7 @@ void faults_heal(void)
         n->starving = false;
         n->skew_ms = 0;
         n->slow_disk_ms = 0;
+        n->loss = 0;
         n->disk_faults = (struct memory_disk_faults){0};
         FOR_ALL_GROUPS (g)
             if (n->replicas[g].disk != NULL)

@@ -346,6 +346,8 @@ static void run_unsharded(uint64_t seed)
         check_timing(timing_drill_slow);
     else
         check_timing(timing_drill_long);
+    if (seed % DEGRADED_DRILL_EVERY == 2)
+        degraded_drill(world_any_group());
     progress_check_replicas();
     FOR_GROUPS (g)
         history_check(g);

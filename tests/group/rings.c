@@ -94,6 +94,10 @@ static void fill_member(struct member *m, const struct ring *r, int at, const st
 
     m->state = r->left[at] ? MEMBER_LEFT : reachable || !is_noticed ? MEMBER_ALIVE : MEMBER_FAULTY;
     m->lingers = r->left[at] && !n->retired;
+    m->degraded = self->degraded[n->number];
+    /* Nodes take any others for degraded, and disagree. Safety must not depend on that. */
+    if (world.chaos && world.seed % 11 == 8 && n->side == self->side && chance(30))
+        m->degraded = (uint8_t)(DEGRADED_LINK + below(DEGRADED_DISK));
 }
 
 void rings_add_remote(struct ring_view *v, const struct node *n, int dc)

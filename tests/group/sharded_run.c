@@ -339,6 +339,8 @@ void sharded_run(void)
         drill_placement();
     else
         drill();
+    if (world.dc_count == 0 && world.seed % DEGRADED_DRILL_EVERY == 2)
+        degraded_drill(world_any_shard());
     txn_record_check();
     for (uint32_t k = 0; k < TXN_KEYS; k++)
         direct_request(GROUP_WRITE | GROUP_FREES, "DEL", (const char *)txn_key_name(k).data, "");

@@ -232,7 +232,7 @@ static void check_progress(const struct call *call, int status, struct slice rep
     uint64_t waited_ms = world.now_ms - call->submitted_ms;
 
     if (!world.errors_forbidden || call->needs & load.excused_shards ||
-        (world.excused_dcs[world.group_count] >> world.running->node->side & 1))
+        world_is_excused(world.running->node, world.group_count))
         return;
     if (call->txn->outcome != TXN_ANSWERED && status != GROUP_CANCELLED)
         world_fail("progress: %s fails although its shards have majorities: %s",

@@ -73,7 +73,8 @@ static void host_send(void *context, uint16_t member, uint16_t worker, struct sl
     /* The view may not show yet that a node has more workers. There is no link to them. */
     if (worker >= view->members[member].workers)
         return;
-    if (world.cut[w->node->number][to->node->number] || (world.chaos && chance(p->loss))) {
+    if (world.cut[w->node->number][to->node->number] || (world.chaos && chance(p->loss)) ||
+        (to->node != w->node && chance(w->node->loss + to->node->loss))) {
         lose(w, to, message);
         return;
     }

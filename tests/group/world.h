@@ -81,7 +81,9 @@ struct node {
     uint16_t worker_count;
     bool old; /* it speaks the protocol before PROTOCOL_GROUP_TIME */
     int64_t skew_ms;
-    uint64_t slow_disk_ms; /* added to all work of its disks */
+    uint64_t slow_disk_ms;   /* added to all work of its disks */
+    uint32_t loss;           /* per cent of the messages between it and other nodes */
+    uint8_t degraded[NODES]; /* the enum degraded_cause of each node, in its view */
     struct memory_disk_faults disk_faults;
     struct ring_shards shards; /* what its gossipd knows of the sharded database */
     struct worker workers[WORKERS];
@@ -449,6 +451,10 @@ void timing_drill_clocks(uint32_t group, struct node *const *nodes, uint32_t cou
 void timing_drill_slow(uint32_t group, struct node *const *nodes, uint32_t count);
 
 void timing_drill_long(uint32_t group, struct node *const *nodes, uint32_t count);
+
+/* degraded.c. The drill needs a healthy cluster with one data centre. It finds and leaves the clients paused. */
+#define DEGRADED_DRILL_EVERY 5 /* seeds */
+void degraded_drill(uint32_t group);
 
 /* faults.c */
 uint32_t faults_choose(void);

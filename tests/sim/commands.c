@@ -165,5 +165,6 @@ uint64_t sim_run_commands(const struct sim_options *options)
         check_races(s, k);
     check_faults(s, RACE_KEYS);
     check_distance(s, SIM_KEYS - 1);
+    check_degraded(s, 0);
     return s->trace;
 }

@@ -4,7 +4,8 @@
  *   commands.c         the cluster, and how a checker sends a command
  *   commands_race.c    concurrent commands in a healthy cluster must be linearizable
  *   commands_faults.c  what must hold across partitions, restarts and slow primaries
- *   commands_distance.c  what must hold at two data centres and with slow disks */
+ *   commands_distance.c  what must hold at two data centres and with slow disks
+ *   commands_degraded.c  what must hold beside a node with a bad disk or bad links */
 #ifndef CLOCKWISE_TESTS_SIM_COMMANDS_H
 #define CLOCKWISE_TESTS_SIM_COMMANDS_H
 
@@ -71,6 +72,9 @@ void command_separate(struct sim *s, unsigned key);
 
 void check_distance(struct sim *s, unsigned key);
 void check_races(struct sim *s, unsigned key);
+/* Like check_races(), with only read-modify-write commands and no further fault. */
+void check_one_coordinator(struct sim *s, unsigned key);
+void check_degraded(struct sim *s, unsigned key);
 /* Uses the keys from `key` on, one for each fault. */
 void check_faults(struct sim *s, unsigned key);
 

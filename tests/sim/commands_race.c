@@ -135,6 +135,20 @@ static void race(struct sim *s, struct history *h)
     sim_run_until(s, s->now + (pause ? SEC(2) : MS(50)));
 }
 
+static void check_history(struct sim *s, const struct history *h, struct key_state start)
+{
+    for (unsigned i = 0; i < h->count; i++)
+        if (!h->command[i].request->replied || h->command[i].request->status != 0)
+            sim_fail(s, "%s: %s failed with %s in a healthy cluster", s->key[h->key].name,
+                     command_name(h->command[i].kind), err_name(h->command[i].request->status));
+    if (is_linearizable(s, h, 0, start))
+        return;
+    if (s->options.log)
+        print_history(s, h);
+    sim_fail(s, "%s: no order of %u concurrent commands on value %u explains their replies",
+             s->key[h->key].name, h->count, start.value);
+}
+
 void check_races(struct sim *s, unsigned key)
 {
     for (unsigned round = 0; round < ROUNDS; round++) {
@@ -144,15 +158,20 @@ void check_races(struct sim *s, unsigned key)
 
         command_reset_key(s, key, start);
         race(s, &h);
-        for (unsigned i = 0; i < h.count; i++)
-            if (!h.command[i].request->replied || h.command[i].request->status != 0)
-                sim_fail(s, "%s: %s failed with %s in a healthy cluster", s->key[key].name,
-                         command_name(h.command[i].kind), err_name(h.command[i].request->status));
-        if (is_linearizable(s, &h, 0, start))
-            continue;
-        if (s->options.log)
-            print_history(s, &h);
-        sim_fail(s, "%s: no order of %u concurrent commands on value %u explains their replies",
-                 s->key[key].name, h.count, start.value);
+        check_history(s, &h, start);
+    }
+}
+
+void check_one_coordinator(struct sim *s, unsigned key)
+{
+    for (unsigned round = 0; round < ROUNDS / 3; round++) {
+        struct command first = {.kind = COMMAND_GETSET, .to.value = s->request_count + 1};
+        struct history h = {.key = key};
+
+        command_must_run(s, &first, key, 0);
+        for (unsigned i = 0; i < RACERS; i++)
+            add_command(s, &h, sim_range(s, COMMAND_GETSET, COMMAND_GETDEL));
+        client_check_wait(s);
+        check_history(s, &h, first.to);
     }
 }

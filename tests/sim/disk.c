@@ -415,7 +415,7 @@ void disk_kick(struct worker *w)
     if ((COORD_BUG(SYNC_LIES) || s->options.early) && j->count > 0 &&
         w->durable < j->first_lsn + j->count - 1)
         sim_after(s, 1, early, w, j->first_lsn + j->count - 1, w->incarnation);
-    if (j->syncing != 0 || j->count == 0 || !sync_is_due(w))
+    if (j->syncing != 0 || j->count == 0 || s->node[w->node].disk_hangs || !sync_is_due(w))
         return;
     j->next_us = 0;
     j->syncing = j->first_lsn + j->count - 1;

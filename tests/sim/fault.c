@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/hash.h"
+#include "core/protocol.h"
 
 #include <stdlib.h>
 
@@ -255,6 +256,25 @@ static void move_apart(struct sim *s, const struct event *e)
     sim_after(s, sim_range(s, MS(200), SEC(4)), move_apart, NULL, 0, 0);
 }
 
+/* Nodes take any others for degraded, and disagree. Safety must not depend on that. */
+static void misjudge(struct sim *s, const struct event *e)
+{
+    (void)e;
+    for (unsigned n = 0; n < s->nodes; n++) {
+        struct ring_view *v = &s->node[n].view;
+
+        for (uint16_t i = 0; i < v->member_count; i++)
+            v->members[i].degraded = s->chaos && sim_percent(s, 30)
+                                         ? (uint8_t)sim_range(s, DEGRADED_LINK, DEGRADED_DISK)
+                                         : DEGRADED_NO;
+        for (unsigned w = 0; w < s->workers; w++)
+            if (s->node[n].worker[w].up)
+                coord_set_view(s->node[n].worker[w].coord, v, &s->node[n].index);
+    }
+    if (s->chaos)
+        sim_after(s, sim_range(s, MS(50), SEC(1)), misjudge, NULL, 0, 0);
+}
+
 void fault_start(struct sim *s)
 {
     _Static_assert((int)FAULT_KINDS <= (int)SIM_FAULTS, "a weight for each kind");
@@ -281,6 +301,8 @@ void fault_start(struct sim *s)
     /* Drawn apart, so that the other runs keep their faults. */
     if (hash64_seed(&s->options.seed, sizeof s->options.seed, 2) % 6 == 0 && s->dcs == NULL)
         sim_after(s, SEC(1), move_apart, NULL, 0, 0);
+    if (s->options.seed % 11 == 8 && s->protocol >= PROTOCOL_DEGRADED_NODES)
+        sim_after(s, SEC(1), misjudge, NULL, 0, 0);
     if (sim_percent(s, 30)) {
         s->net.loss = (unsigned)sim_range(s, 0, 30);
         s->net.duplicate = (unsigned)sim_range(s, 0, 50);

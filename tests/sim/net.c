@@ -136,9 +136,12 @@ void net_separate(struct sim *s, uint32_t site)
 static uint64_t travel_time(struct sim *s, const struct flight *f)
 {
     uint64_t slow = s->node[f->from_node].slow_us + s->node[f->to_node].slow_us;
+    unsigned loss = s->node[f->from_node].loss_percent + s->node[f->to_node].loss_percent;
 
     if (f->from_node == f->to_node)
         return sim_range(s, 3, 60);
+    if (loss > 0 && sim_percent(s, loss))
+        return MS(200); /* the shortest retransmission timeout */
     return s->net.latency_us + sim_range(s, 0, s->net.jitter_us) +
            (slow > 0 ? sim_range(s, 0, slow) : 0) + draw_distance(s, f->from_node, f->to_node);
 }

@@ -270,6 +270,8 @@ struct node {
     bool unnoticed;        /* restored from a backup in a way that its own files do not tell */
     uint64_t slow_us;      /* added to what it sends, receives and syncs */
     uint64_t slow_sync_us; /* at most so much is added to its syncs alone */
+    bool disk_hangs;       /* no sync starts */
+    unsigned loss_percent; /* of the packets of its connections, which TCP then retransmits */
     struct repairer *repairer;
     int64_t wall_offset_ms;
     bool clock_jumped;           /* that has changed */

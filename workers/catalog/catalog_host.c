@@ -73,6 +73,9 @@ static void run_turn(void *arg)
 
     if (w->index == HUB)
         catalog_saver_turn(&h->saver);
+    /* Syncs then go by the disks of the other nodes. */
+    if (engine_has_ring(&w->engine) && w->view.members[w->view.self].degraded == DEGRADED_DISK)
+        catalog_sync_save_failed(h->sync);
     uint64_t due_ms = catalog_sync_turn(h->sync, loop_now_us(w->loop) / 1000);
 
     if (due_ms == CATALOG_NEVER)

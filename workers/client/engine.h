@@ -36,6 +36,7 @@ struct engine_conf {
     uint32_t tracked_keys;   /* of all workers of the node; 0: LIMIT_TRACKING_KEYS */
     uint32_t timeout_ms;     /* of a request that names none; for messages only */
     uint8_t read_quorum;     /* replicas that a read waits for, at most; 0 means 1 */
+    uint8_t fewest_replicas; /* the smallest N of any prefix */
     uint8_t write_quorum;    /* replicas that an ordinary write waits for */
     uint8_t
         synced_copies; /* of a write's acknowledgements, at most so many are sure to be synced */

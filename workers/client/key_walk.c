@@ -33,10 +33,10 @@ struct lane {
     struct position at;
     uint32_t partition;
     enum phase phase;
-    bool open;       /* there is something left from `at` on */
-    bool late;       /* somebody has not answered in time */
-    uint8_t replica; /* the next one to ask */
-    uint32_t waits;  /* requests not yet answered */
+    bool open;      /* there is something left from `at` on */
+    bool late;      /* somebody has not answered in time */
+    uint32_t asked; /* a bit for each replica */
+    uint32_t waits; /* requests not yet answered */
     uint32_t read;
     struct slice reads[READS]; /* keys that are being read; they lie in `told` */
     struct key_merge told;
@@ -179,25 +179,38 @@ static void take_back(struct pending *p, struct lane *lane, uint64_t token)
     lane->waits--;
 }
 
-static int ask(struct pending *p, struct key_walk *walk, struct lane *lane)
+/* A degraded replica yields only to one that has all keys too: a prefix may have fewer replicas than the ring. */
+static uint8_t next_replica(const struct engine *e, const struct lane *lane)
+{
+    for (uint8_t i = 0; e->index != NULL && i < e->conf.fewest_replicas; i++) {
+        const struct ring_walk *list = &e->index->walk[lane->partition];
+
+        if (i < list->primaries && (lane->asked >> i & 1) == 0 &&
+            !ring_avoids(e->view, list->member[i]))
+            return i;
+    }
+    return (uint8_t)__builtin_ctz(~lane->asked);
+}
+
+static int ask(struct pending *p, struct key_walk *walk, struct lane *lane, uint8_t replica)
 {
     struct engine *e = engine_of(p);
     uint32_t rows = walk->setup.resumable && walk->setup.rows < MOST_ROWS ? walk->setup.rows
                     : p->write                                            ? STEP_ROWS
                                                                           : MOST_ROWS;
     struct engine_scan scan = {.partition = lane->partition,
-                               .replica = lane->replica,
+                               .replica = replica,
                                .from = lane->at,
                                .to = walk->to,
                                .type = walk->setup.type,
                                .rows = rows > 0 ? rows : 1,
                                .pattern = slice_of((uint8_t *)(walk + 1), walk->setup.pattern.len)};
 
-    if (lane->replica == LIMIT_REPLICAS)
+    if (replica == LIMIT_REPLICAS)
         return -ERR_NOTFOUND;
     if (!pending_room(&p->conn->clients->pending))
         return -ERR_BUSY;
-    uint64_t token = begin(p, walk, lane, PART_ASK + lane->replica);
+    uint64_t token = begin(p, walk, lane, PART_ASK + replica);
     int rc = e->scan(e->arg, token, &scan);
     if (rc != 0)
         take_back(p, lane, token);
@@ -212,13 +225,14 @@ static bool gather(struct pending *p, struct key_walk *walk, struct lane *lane)
 
     while (lane->waits + (uint32_t)__builtin_popcount(lane->told.heard) <
            (wanted > 0 ? wanted : 1)) {
-        int rc = ask(p, walk, lane);
+        uint8_t replica = next_replica(engine_of(p), lane);
+        int rc = ask(p, walk, lane, replica);
 
         if (rc == -ERR_BUSY) /* an answer that is still to come tries again */
             return false;
         if (rc != 0 && rc != -ERR_UNAVAILABLE)
             break;
-        lane->replica++;
+        lane->asked |= 1u << replica;
     }
     if (lane->waits == 0 && lane->told.heard == 0)
         fail(p, lane->late ? -ERR_TIMEOUT : -ERR_UNAVAILABLE);
@@ -339,7 +353,7 @@ static void go_on(struct pending *p, struct key_walk *walk, struct lane *lane)
             if (enough(p, walk) || !(lane->open || claim(p, walk, lane)))
                 return;
             key_merge_begin(&lane->told);
-            lane->replica = 0;
+            lane->asked = 0;
             lane->late = false;
             lane->phase = ASKING;
         }

@@ -34,7 +34,7 @@ static bool is_preferred(const struct engine *e, uint32_t range, const struct ri
         uint16_t member = is_shard ? replicas[i] : e->index->walk[range].member[i];
 
         if (member == e->view->self)
-            return true;
+            return is_shard || !ring_is_degraded(e->view, member);
         if (stays_up(e, member, next))
             break;
     }

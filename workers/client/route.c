@@ -25,19 +25,23 @@ static uint16_t worker_at(const struct engine *e, uint16_t slot, uint16_t member
     return ring_worker_of(partition_of(e, slot), e->view->members[member].workers);
 }
 
+/* The first member that is up. A degraded one yields to a later primary. */
+static uint16_t first_up(const struct engine *e, const struct ring_walk *walk)
+{
+    for (unsigned i = 0; i < walk->primaries; i++)
+        if (route_is_up(e, walk->member[i]) && !ring_is_degraded(e->view, walk->member[i]))
+            return walk->member[i];
+    for (unsigned i = 0; i < walk->count; i++)
+        if (route_is_up(e, walk->member[i]))
+            return walk->member[i];
+    return e->view->self;
+}
+
 bool route_slot(const struct engine *e, uint16_t slot, uint16_t *member, uint16_t *worker)
 {
     if (e->view == NULL || e->index == NULL || e->view->epoch == 0)
         return false;
-    const struct ring_walk *walk = &e->index->walk[partition_of(e, slot)];
-
-    *member = e->view->self;
-    for (unsigned i = 0; i < walk->count; i++) {
-        if (route_is_up(e, walk->member[i])) {
-            *member = walk->member[i];
-            break;
-        }
-    }
+    *member = first_up(e, &e->index->walk[partition_of(e, slot)]);
     if (*member >= e->view->member_count)
         return false;
     *worker = worker_at(e, slot, *member);
@@ -58,7 +62,7 @@ static bool can_serve(const struct engine *e, uint16_t member)
            route_is_up(e, member);
 }
 
-/* A replica follows its leader for free. Elsewhere the preferred leader is right unless it is down, so only then does this
+/* A replica follows its leader for free. Elsewhere the preferred leader is right unless it is down or degraded, so only then does this
  * worker ask. */
 static uint16_t master_of(const struct engine *e, struct group_id group)
 {
@@ -76,7 +80,8 @@ static uint16_t master_of(const struct engine *e, struct group_id group)
     /* Clients stay in their data centre, where any node can forward for them. */
     if (count == 0 || datacenter_is_remote(e->view, members[0]))
         count = group_place_locally(e->view, e->index, group, members);
-    else if (!can_serve(e, members[0]) && e->probe_leader != NULL &&
+    else if ((!can_serve(e, members[0]) || e->view->members[members[0]].degraded != DEGRADED_NO) &&
+             e->probe_leader != NULL &&
              can_serve(e, leader = e->probe_leader(e->arg, group).member))
         return leader;
     for (uint32_t i = 0; i < count; i++)
@@ -146,7 +151,8 @@ static bool find_other(const struct engine *e, uint16_t slot, uint16_t *member, 
     for (unsigned i = 0; i < walk->primaries; i++) {
         *member = walk->member[i];
         *worker = worker_at(e, slot, *member);
-        if (*member != e->view->self && route_is_up(e, *member) && answers(e, *member, *worker))
+        if (*member != e->view->self && route_is_up(e, *member) &&
+            !ring_is_degraded(e->view, *member) && answers(e, *member, *worker))
             return true;
     }
     return false;

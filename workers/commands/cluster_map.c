@@ -129,7 +129,8 @@ bool cluster_map_next_replica(const struct engine *e, const struct cluster_map *
 
     while (*i < walk->primaries) {
         *member = walk->member[(*i)++];
-        if (*member == map->member[p] || !cluster_map_is_up(&map->view->members[*member]))
+        if (*member == map->member[p] || ring_is_degraded(map->view, *member) ||
+            !cluster_map_is_up(&map->view->members[*member]))
             continue;
         *worker = ring_worker_of(p, map->view->members[*member].workers);
         return true;

@@ -231,7 +231,8 @@ static uint32_t choose_replica(const struct group_set *s, struct group_id group,
 
         if (s->now_ms >= avoided_until_ms[i] &&
             (*member = ring_find(view, &r->wanted[i])) != RING_NO_OWNER &&
-            view->members[*member].state != MEMBER_FAULTY && group_link_present(s, *member))
+            view->members[*member].state != MEMBER_FAULTY && !ring_avoids(view, *member) &&
+            group_link_present(s, *member))
             return i;
     }
     return NO_REPLICA;

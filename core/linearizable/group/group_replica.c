@@ -333,6 +333,9 @@ static bool collect_news(struct group_replica *r, uint64_t *flushed_rows)
     raft_set_upgraded(r->raft, s->protocol >= PROTOCOL_GROUP_TIME && s->protocol >= PROTOCOL_ROOM);
     raft_snapshot_set_upgraded(r->raft, s->protocol >= PROTOCOL_STANDBYS);
     raft_set_unfit(r->raft, news.unfit || s->stopping || s->view->clock_ms != 0);
+    raft_set_degraded(r->raft, s->protocol >= PROTOCOL_DEGRADED_NODES
+                                   ? s->view->members[s->view->self].degraded
+                                   : DEGRADED_NO);
     update_room(r, &news);
     return true;
 }

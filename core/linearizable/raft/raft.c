@@ -228,7 +228,7 @@ uint8_t raft_condition(const struct raft *r)
 
     return (r->damaged ? RAFT_DAMAGED : 0) | (replaying ? RAFT_REPLAYING : 0) |
            (r->unfit ? RAFT_UNFIT : 0) | (r->upgraded && r->short_of_space ? RAFT_SHORT : 0) |
-           (r->upgraded && raft_timing_disk_is_slow(r) ? RAFT_SLOW : 0);
+           (r->upgraded && raft_timing_disk_is_slow(r) ? RAFT_SLOW : 0) | r->degraded;
 }
 
 void raft_status(const struct raft *r, struct raft_status *out)
@@ -243,7 +243,7 @@ void raft_status(const struct raft *r, struct raft_status *out)
         .synced = r->synced,
         .commit = r->commit,
         .applied = r->applied,
-        .condition = raft_condition(r) & ~(RAFT_SLOW | RAFT_SHORT),
+        .condition = raft_condition(r) & (RAFT_DAMAGED | RAFT_REPLAYING | RAFT_UNFIT),
         .recoverable = raft_change_recoverable(r),
         .receiving = r->follower.receiving,
     };

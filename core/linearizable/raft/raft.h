@@ -191,6 +191,10 @@ int raft_want_learners(struct raft *r, const struct node_id *nodes, uint32_t cou
  * leads if no other member can. */
 void raft_set_unfit(struct raft *r, bool unfit);
 
+/* A leader with a cause hands over to a voter that is better off, and no leader that can stay hands over to one that is
+ * worse off. Any cause needs PROTOCOL_DEGRADED_NODES on all nodes. */
+void raft_set_degraded(struct raft *r, enum degraded_cause cause);
+
 /* Hand leadership to the voter on this node (3.10). The attempt is abandoned after an election timeout and
  * the time that the voter needs for two syncs. Leadership later returns to the preferred leader. -ERR_UNAVAILABLE: this replica does not lead.
  * -ERR_NOTFOUND: the node has no other voter. -ERR_BUSY: a transfer is in progress. */
@@ -242,7 +246,7 @@ struct raft_status {
     struct raft_vote vote;
     struct node_id leader; /* zero if none is known */
     uint64_t base_index, last_index, last_term, synced, commit, applied;
-    uint8_t condition; /* enum raft_condition, without RAFT_SLOW and RAFT_SHORT */
+    uint8_t condition; /* enum raft_condition, up to RAFT_UNFIT */
     bool recoverable;  /* raft_force_recover() would accept this replica */
     bool receiving;    /* false: staged snapshot pieces may be deleted */
 };

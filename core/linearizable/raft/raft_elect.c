@@ -39,7 +39,7 @@ static void postpone(struct raft *r, uint64_t least_ms)
 /* A member that should not lead gives the others a head start. */
 static uint64_t handicap_ms(const struct raft *r)
 {
-    return r->damaged || r->unfit ? r->options.election_ms : 0;
+    return r->damaged || r->unfit || r->degraded == RAFT_DEGRADED ? r->options.election_ms : 0;
 }
 
 uint64_t raft_elect_reset_timer(struct raft *r)

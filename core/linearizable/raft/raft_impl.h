@@ -118,6 +118,7 @@ struct raft {
     uint64_t synced, commit, applied, complete;
     bool complete_flushed; /* as in struct raft_stored */
     bool damaged, unfit, short_of_space, upgraded, snapshots_upgraded;
+    uint8_t degraded; /* 0, RAFT_BAD_LINK or RAFT_DEGRADED; more is worse */
 
     /* Writes are numbered from 1. Number 1 stands for all that raft_open() was given. */
     uint64_t writes, marked_writes, synced_writes;

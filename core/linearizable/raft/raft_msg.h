@@ -23,7 +23,9 @@ enum raft_condition {
     RAFT_SLOW = 8,      /* its latest sync took longer than election_ms; see raft_set_upgraded() */
     RAFT_SHORT =
         16, /* its disk is filling up: raft_room_set_short(); alone, this is no such reason */
-    RAFT_CONDITIONS = 31
+    RAFT_BAD_LINK = 32, /* see raft_set_degraded() */
+    RAFT_DEGRADED = 64,
+    RAFT_CONDITIONS = 127
 };
 
 /* The host routes a message by the group in its header. */

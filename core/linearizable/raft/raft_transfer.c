@@ -5,7 +5,10 @@
  * leader, to any voter in that one's data centre if it is elsewhere, or to any wanted voter if it is not wanted itself.
  * It tries seldom, because every attempt
  * pauses clients. A member with a slow disk would pause them for three syncs, so it succeeds only a leader that
- * is damaged or not wanted. */
+ * is damaged or not wanted.
+ *
+ * A degraded leader hands over like an unfit one, but only to a voter that is better off. Each member reports its own
+ * condition, so nodes with different views cannot pass leadership back and forth. */
 #include "core/linearizable/raft/raft_impl.h"
 
 /* The pauses between attempts, in multiples of election_ms. */
@@ -16,6 +19,12 @@ void raft_set_unfit(struct raft *r, bool unfit)
 {
     CHECK_MAGIC(r, RAFT_MAGIC);
     r->unfit = unfit;
+}
+
+void raft_set_degraded(struct raft *r, enum degraded_cause cause)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    r->degraded = cause == DEGRADED_NO ? 0 : cause == DEGRADED_LINK ? RAFT_BAD_LINK : RAFT_DEGRADED;
 }
 
 static void begin(struct raft *r, const struct raft_peer *p)
@@ -68,7 +77,7 @@ static bool is_at_home(const struct raft *r)
 static const struct raft_peer *choose_successor(const struct raft *r, uint8_t tolerated)
 {
     const struct raft_leader *l = &r->leader;
-    bool ailing = r->damaged || r->unfit;
+    bool ailing = r->damaged || r->unfit || (r->degraded != 0 && !COORD_BUG(GROUP_DEGRADED_LEADS));
     uint32_t choices = r->wanted_count;
 
     ASSERT(l->successor == 0);
@@ -89,6 +98,20 @@ static const struct raft_peer *choose_successor(const struct raft *r, uint8_t to
     return NULL;
 }
 
+static const struct raft_peer *best_successor(const struct raft *r)
+{
+    uint8_t tolerated = RAFT_BUG(SLOW_SUCCESSOR)             ? RAFT_SLOW
+                        : COORD_BUG(GROUP_DEGRADED_SUCCEEDS) ? RAFT_BAD_LINK | RAFT_DEGRADED
+                                                             : 0;
+    const struct raft_peer *p = choose_successor(r, tolerated);
+
+    if (p == NULL && (r->unfit || r->degraded == RAFT_DEGRADED))
+        p = choose_successor(r, RAFT_BAD_LINK);
+    if (p == NULL && !raft_change_wanted(r, &r->options.node))
+        p = choose_successor(r, RAFT_SLOW | RAFT_BAD_LINK | RAFT_DEGRADED);
+    return p;
+}
+
 /* A damaged leader sends no snapshot, so its last entries may commit only under its successor. */
 static bool owes_snapshot(const struct raft *r)
 {
@@ -107,9 +130,7 @@ uint64_t raft_transfer_flush(struct raft *r)
     if (r->now_ms >= l->transfer_until_ms)
         l->successor = 0;
     if (l->successor == 0) {
-        p = choose_successor(r, RAFT_BUG(SLOW_SUCCESSOR) ? RAFT_SLOW : 0);
-        if (p == NULL && !raft_change_wanted(r, &r->options.node))
-            p = choose_successor(r, RAFT_SLOW);
+        p = best_successor(r);
         if (p == NULL)
             return RAFT_NEVER;
         begin(r, p);

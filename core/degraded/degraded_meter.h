@@ -1,0 +1,30 @@
+/* Measures the loss and the delay of one link, from the heartbeats that arrive on it. Pure. */
+#ifndef CLOCKWISE_CORE_DEGRADED_DEGRADED_METER_H
+#define CLOCKWISE_CORE_DEGRADED_DEGRADED_METER_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#define DEGRADED_LOSS_WINDOW 512 /* heartbeats */
+#define DEGRADED_ROUND_TRIPS 10
+
+/* All zero: nothing has arrived. */
+struct degraded_meter {
+    uint64_t sequence; /* the highest that has arrived */
+    uint64_t
+        missing[DEGRADED_LOSS_WINDOW / 64]; /* a bit for each sequence number, modulo the window */
+    uint64_t round_trips;                   /* measured so far */
+    uint32_t round_trip_ms[DEGRADED_ROUND_TRIPS], best_ms;
+};
+
+/* Sequence numbers are above 0, and may arrive out of order. */
+void degraded_meter_add_arrival(struct degraded_meter *m, uint64_t sequence);
+void degraded_meter_add_round_trip(struct degraded_meter *m, uint32_t round_trip_ms);
+
+/* The runs of missing heartbeats in the window. An outage or a full socket buffer thus counts as one loss. */
+uint32_t degraded_meter_losses(const struct degraded_meter *m);
+
+/* By how much the shortest recent round trip exceeds the shortest ever. Distance alone is no fault. */
+uint32_t degraded_meter_delay_ms(const struct degraded_meter *m);
+
+#endif
