@@ -83,6 +83,10 @@ int degraded_host_receive(struct gossipd *g, const struct node_id *sender,
 static void sample_worker(const struct gossipd *g, const struct worker_body *w, uint64_t now_us,
                           struct degraded_sample *s)
 {
+    for (uint16_t i = 0; i < g->view.member_count; i++) {
+        s->segments[i].lost += atomic_load(&w->peers[i].segments_lost);
+        s->segments[i].sent += atomic_load(&w->peers[i].segments_sent);
+    }
     if (atomic_load(&w->state) != WORKER_SERVING)
         return;
     if (worker_seg_silence_us(w, now_us) > WORKER_STALLED_US) {

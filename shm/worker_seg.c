@@ -37,6 +37,7 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct traffic, buckets),
     SEGMENT_FIELD(struct worker_body, hint_dropped_us),
     SEGMENT_FIELD(struct worker_body, peers),
+    SEGMENT_FIELD(struct worker_peer, segments_lost),
     SEGMENT_FIELD(struct worker_peer, hints),
     SEGMENT_FIELD(struct worker_peer, unreachable),
     SEGMENT_FIELD(struct worker_peer, mute),

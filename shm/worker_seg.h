@@ -99,6 +99,8 @@ struct worker_vnode {
 
 /* How this worker stands with one member of the ring view. */
 struct worker_peer {
+    _Atomic uint32_t segments_sent, segments_lost; /* by TCP, to the partner worker; they wrap */
+
     _Atomic uint32_t hints;       /* held for it */
     _Atomic uint32_t unreachable; /* 1: the link to at least one of its workers is down */
     _Atomic uint32_t mute;        /* 1: at least one of its workers cannot answer */

@@ -233,7 +233,7 @@ static void on_link_down(void *arg, uint16_t member, uint16_t worker)
     handoff_host_link_down(w, member, worker);
     ask_link_down(w, member, worker);
     group_host_link_down(w, member, worker);
-    pubsub_link_down(w->engine.pubsub, member, worker);
+    worker_pubsub_link_down(w, member, worker);
 }
 
 /* Requests have turned to others already, and take its answers if they come. */

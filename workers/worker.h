@@ -164,6 +164,7 @@ void worker_acl_close(struct worker *w);
 
 /* worker_pubsub.c: call the first once the links and the clients are open. */
 void worker_pubsub_open(struct worker *w);
+void worker_pubsub_link_down(struct worker *w, uint16_t member, uint16_t worker);
 void worker_pubsub_receive(struct worker *w, uint16_t member, uint16_t worker,
                            const struct msg_PUBSUB *m);
 

@@ -72,6 +72,17 @@ static struct availability group_availability(const struct worker *w)
         .unreadable = failing, .unwritable = failing, .unavailable = failing};
 }
 
+static void publish_segments(struct worker *w)
+{
+    for (uint16_t i = 0; w->conf.cluster.avoid_degraded && i < w->view.member_count; i++) {
+        struct worker_peer *peer = &w->seg.body->peers[i];
+        struct link_segments fresh = link_set_take_segments(w->links, i);
+
+        atomic_fetch_add(&peer->segments_sent, fresh.sent);
+        atomic_fetch_add(&peer->segments_lost, fresh.lost);
+    }
+}
+
 static void log_loss(const struct worker *w, const struct availability *a)
 {
     char names[512] = "";
@@ -134,6 +145,7 @@ void worker_health_publish(struct worker *w)
     counter_set(&body->counters, CTR_partitions_unreadable, a.unreadable);
     counter_set(&body->counters, CTR_partitions_unwritable, a.unwritable);
     counter_set(&body->counters, CTR_partitions_unavailable, a.unavailable);
+    publish_segments(w);
     if (w->index == 0 && !w->draining)
         log_quorum(w, &a);
 }

@@ -103,6 +103,9 @@ void degraded_tick(struct degraded *d, const struct degraded_sample *sample, uin
     d->now_ms += elapsed_ms;
     d->lag_ms = (uint32_t)clamp_u64(passed_ms - elapsed_ms, d->lag_ms * 7 / 8, LAG_MAX_MS);
     choose_neighbours(d);
+    for (uint16_t i = 0; i < d->neighbour_count; i++)
+        degraded_meter_add_segments(&d->peers[d->neighbours[i]].meter,
+                                    sample->segments[d->neighbours[i]]);
     degraded_judge_self(d, sample, elapsed_ms);
     degraded_heartbeat_send_all(d);
     decide(d);

@@ -19,12 +19,11 @@
 
 /* What the host observes on its own node. The time of a sync is its age while it is unfinished. */
 struct degraded_sample {
-    uint32_t log_sync_ms; /* the longest current sync of a journal or group log */
-    uint32_t
-        probe_sync_ms; /* the longer of the last two probes, if one is unfinished; otherwise the last */
-    bool worker_stalled; /* a worker is not running its event loop */
-    bool
-        unreachable[LIMIT_MEMBERS]; /* a running worker cannot exchange messages with this member */
+    uint32_t log_sync_ms;            /* the longest current sync of a journal or group log */
+    uint32_t probe_sync_ms;          /* the last probe, or an unfinished one if that is longer */
+    bool worker_stalled;             /* a worker is not running its event loop */
+    bool unreachable[LIMIT_MEMBERS]; /* for some worker that runs */
+    struct degraded_segments segments[LIMIT_MEMBERS];
 };
 
 struct degraded_host {

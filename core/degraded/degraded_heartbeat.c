@@ -158,7 +158,7 @@ int degraded_heartbeat_take(struct degraded *d, uint16_t member, const struct go
             return -ERR_FORMAT;
     degraded_meter_add_arrival(&p->meter, m->sequence);
     /* An overtaken heartbeat, and the rest of a burst, only measure the loss. */
-    if (m->sequence != p->meter.sequence || m->sent_ms == p->last.sent_ms)
+    if (m->sequence != p->meter.heartbeats.sequence || m->sent_ms == p->last.sent_ms)
         return 0;
     p->last = *m;
     p->last.reports = slice_of(NULL, 0);

@@ -9,7 +9,15 @@
 
 #define WORDS (DEGRADED_LOSS_WINDOW / 64)
 
-void degraded_meter_add_arrival(struct degraded_meter *m, uint64_t sequence)
+/* A tick counts as so many segments. So an idle link forgets its losses, and a busy one remembers them for seconds. */
+#define TICK_SEGMENTS_MIN 4
+#define TICK_SEGMENTS_MAX 16
+
+/* TCP finds a link's capacity by losing segments. That is no fault if few are lost, or if a tick still carries many. */
+#define LOSSY_ONE_IN       50
+#define CONGESTED_SEGMENTS 2000
+
+static void advance(struct degraded_window *m, uint64_t sequence)
 {
     uint64_t distance = max_u64(sequence, m->sequence) - min_u64(sequence, m->sequence);
 
@@ -26,7 +34,23 @@ void degraded_meter_add_arrival(struct degraded_meter *m, uint64_t sequence)
     m->missing[sequence / 64 % WORDS] &= ~(UINT64_C(1) << sequence % 64);
 }
 
-uint32_t degraded_meter_losses(const struct degraded_meter *m)
+void degraded_meter_add_arrival(struct degraded_meter *m, uint64_t sequence)
+{
+    advance(&m->heartbeats, sequence);
+}
+
+void degraded_meter_add_segments(struct degraded_meter *m, struct degraded_segments totals)
+{
+    uint32_t sent = totals.sent - m->totals.sent, lost = totals.lost - m->totals.lost;
+    bool is_lossy = lost > sent / LOSSY_ONE_IN &&
+                    (sent < CONGESTED_SEGMENTS || COORD_BUG(DEGRADED_BY_CONGESTION));
+
+    m->totals = totals;
+    for (uint64_t i = 0; i < clamp_u64(sent, TICK_SEGMENTS_MIN, TICK_SEGMENTS_MAX); i++)
+        advance(&m->segments, m->segments.sequence + (i == 0 && is_lossy ? 2 : 1));
+}
+
+static uint32_t count_gaps(const struct degraded_window *m)
 {
     uint32_t runs = 0;
 
@@ -37,6 +61,11 @@ uint32_t degraded_meter_losses(const struct degraded_meter *m)
             m->missing[i] & ~(COORD_BUG(DEGRADED_OUTAGE_IS_LOSS) ? 0 : previous));
     }
     return runs;
+}
+
+uint32_t degraded_meter_losses(const struct degraded_meter *m)
+{
+    return (uint32_t)max_u64(count_gaps(&m->heartbeats), count_gaps(&m->segments));
 }
 
 void degraded_meter_add_round_trip(struct degraded_meter *m, uint32_t round_trip_ms)

@@ -1,19 +1,28 @@
-/* Measures the loss and the delay of one link, from the heartbeats that arrive on it. Pure. */
+/* Measures the loss and the delay of one link, from its heartbeats and TCP retransmissions. Pure. */
 #ifndef CLOCKWISE_CORE_DEGRADED_DEGRADED_METER_H
 #define CLOCKWISE_CORE_DEGRADED_DEGRADED_METER_H
 
 #include <stdbool.h>
 #include <stdint.h>
 
-#define DEGRADED_LOSS_WINDOW 512 /* heartbeats */
+#define DEGRADED_LOSS_WINDOW 512 /* packets */
 #define DEGRADED_ROUND_TRIPS 10
+
+/* Running totals of the workers' TCP segments to one member. They wrap, and they fall when a worker restarts. */
+struct degraded_segments {
+    uint32_t sent, lost;
+};
+
+struct degraded_window {
+    uint64_t sequence;                           /* the highest that has arrived */
+    uint64_t missing[DEGRADED_LOSS_WINDOW / 64]; /* a bit for each sequence number */
+};
 
 /* All zero: nothing has arrived. */
 struct degraded_meter {
-    uint64_t sequence; /* the highest that has arrived */
-    uint64_t
-        missing[DEGRADED_LOSS_WINDOW / 64]; /* a bit for each sequence number, modulo the window */
-    uint64_t round_trips;                   /* measured so far */
+    struct degraded_window heartbeats, segments;
+    struct degraded_segments totals;
+    uint64_t round_trips; /* measured so far */
     uint32_t round_trip_ms[DEGRADED_ROUND_TRIPS], best_ms;
 };
 
@@ -21,7 +30,10 @@ struct degraded_meter {
 void degraded_meter_add_arrival(struct degraded_meter *m, uint64_t sequence);
 void degraded_meter_add_round_trip(struct degraded_meter *m, uint32_t round_trip_ms);
 
-/* The runs of missing heartbeats in the window. An outage or a full socket buffer thus counts as one loss. */
+/* Call it once a tick. */
+void degraded_meter_add_segments(struct degraded_meter *m, struct degraded_segments totals);
+
+/* The runs of missing packets in the worse window. An outage or a full socket buffer thus counts as one loss. */
 uint32_t degraded_meter_losses(const struct degraded_meter *m);
 
 /* By how much the shortest recent round trip exceeds the shortest ever. Distance alone is no fault. */

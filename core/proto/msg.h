@@ -35,6 +35,8 @@ enum put_flags {
     PUT_LAST_RESORT = 4096 /* the sender knows that the receiver is degraded */
 };
 
+enum pubsub_relay { PUBSUB_DIRECT = 0, PUBSUB_TO_RELAY = 1, PUBSUB_FROM_RELAY = 2 };
+
 enum put_result_flags {
     PUT_EXISTED = 1, /* there was a live value before */
     PUT_APPLIED = 2, /* something was written (conditions held) */

@@ -142,6 +142,9 @@ static void tick_node(struct detectors *all, struct detector_node *n)
             n->down_until_ms[i] = peer->down_until_ms[self] =
                 all->now_ms + rand_below(&all->rand, WORKERS_RECONNECT_MS);
         sample.unreachable[i] = all->now_ms <= n->down_until_ms[i] || peer->faults.frozen;
+        n->segments[i].sent += f->to[i].per_tick.sent;
+        n->segments[i].lost += f->to[i].per_tick.lost;
+        sample.segments[i] = n->segments[i];
     }
     degraded_tick(&n->detector, &sample, clock_of(n));
     n->tick_ms = all->now_ms + DEGRADED_TICK_MS + f->lag_ms;

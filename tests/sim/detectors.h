@@ -17,8 +17,9 @@ struct detector_faults {
     uint32_t lag_ms; /* the wait for a CPU before each tick; datagrams are read only then */
     bool frozen;
     struct {
-        uint32_t loss_percent, delay_ms; /* of datagrams */
-        bool refused;                    /* the workers' connections fail */
+        uint32_t loss_percent, delay_ms;   /* of datagrams */
+        bool refused;                      /* the workers' connections fail */
+        struct degraded_segments per_tick; /* on these connections */
     } to[DETECTORS_MAX];
 };
 
@@ -33,6 +34,7 @@ struct detector_node {
     struct ring_view view;
     struct degraded detector;
     struct detector_sync log, probe;
+    struct degraded_segments segments[DETECTORS_MAX];
     uint64_t tick_ms, down_until_ms[DETECTORS_MAX];
     struct detector_packet *inbox, **inbox_end;
 };

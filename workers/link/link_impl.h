@@ -74,6 +74,8 @@ struct link {
     uint64_t waiting_us; /* first thing sent since then; 0: nothing */
     uint64_t pinged_us;  /* last PING */
     uint64_t doubted_us; /* since when it is doubted, 0: it is not */
+    struct link_segments taken; /* of this connection, by link_set_take_segments() */
+    bool written;               /* since then */
     struct link *next_dirty;
 };
 

@@ -106,6 +106,7 @@ static void hang_up(struct link *l)
     wire_close(&l->wire);
     l->state = LINK_WAITING;
     l->closing = false;
+    l->taken = (struct link_segments){0};
     buf_clear(&l->hello);
     frame_reader_free(&l->in);
     frame_reader_init(&l->in, 4096);
@@ -429,6 +430,7 @@ static int write_lanes(struct link *l, bool may_leave)
         if (n <= 0)
             return n < 0 && errno == EAGAIN ? 0 : -1;
         link_queue_consume(&l->out, (size_t)n);
+        l->written = true;
         l->set->stats.writes++;
         l->set->stats.bytes_out += (uint64_t)n;
         link_member_count_bytes(l->member, (uint64_t)n, 0);

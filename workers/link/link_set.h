@@ -153,6 +153,13 @@ bool link_set_reachable(const struct link_set *s, uint16_t member, uint16_t work
 /* Is it unreachable only because its own link to this worker, which carries its answers, has failed? */
 bool link_set_mute(const struct link_set *s, uint16_t member, uint16_t worker);
 
+struct link_segments {
+    uint32_t sent, lost;
+};
+
+/* The TCP segments on the link to the member's partner worker since the last call. One system call, if it was used. */
+struct link_segments link_set_take_segments(struct link_set *s, uint16_t member);
+
 /* Does it answer? Not if it is unreachable, has ended, or was asked for a sign of life (link_set_doubt()) and
  * has let more than a round trip pass. */
 bool link_set_answers(const struct link_set *s, uint16_t member, uint16_t worker);

@@ -15,7 +15,7 @@
 
 #include <cmocka.h>
 
-#define RETURN_MS 15000 /* the window of losses, and the first wait */
+#define RETURN_MS 21000 /* the window of losses, and the first wait */
 #define NOBODY    DETECTORS_MAX
 
 int sim_bug;
@@ -130,6 +130,15 @@ static void lossy_link(void)
     expect(DEGRADED_LINK, 2 * (uint64_t)GRAY_DETECTION_MS);
 }
 
+static void lossy_connections(void)
+{
+    uint32_t sent = 12 + below(1000);
+
+    FOR_NODES (i)
+        FAULTS(victim).to[i].per_tick = (struct degraded_segments){sent, sent / 12};
+    expect(DEGRADED_NETWORK, GRAY_DETECTION_MS);
+}
+
 static void relapses(void)
 {
     for (uint64_t wait_ms = DEGRADED_FIRST_WAIT_MS; wait_ms <= 20000; wait_ms *= 2) {
@@ -204,6 +213,14 @@ static void busy_host(void)
     stay(5000);
 }
 
+static void congestion(void)
+{
+    FOR_NODES (i)
+        FAULTS(victim).to[i].per_tick =
+            below(2) ? (struct degraded_segments){8000, 400} : (struct degraded_segments){500, 5};
+    stay(6000);
+}
+
 static void far_node(void)
 {
     FOR_NODES (i)
@@ -238,11 +255,12 @@ static void blocked_datagrams(void)
 static const struct scene {
     const char *name;
     void (*play)(void);
-} scenes[] = {SCENE(bad_disk),     SCENE(hung_journal), SCENE(lossy_node),
-              SCENE(delayed_node), SCENE(broken_link),  SCENE(refused_connections),
-              SCENE(lossy_link),   SCENE(relapses),     SCENE(wandering_fault),
-              SCENE(equally_bad),  SCENE(hiccups),      SCENE(busy_host),
-              SCENE(far_node),     SCENE(outage),       SCENE(blocked_datagrams)};
+} scenes[] = {SCENE(bad_disk),          SCENE(hung_journal), SCENE(lossy_node),
+              SCENE(delayed_node),      SCENE(broken_link),  SCENE(refused_connections),
+              SCENE(lossy_link),        SCENE(relapses),     SCENE(wandering_fault),
+              SCENE(equally_bad),       SCENE(hiccups),      SCENE(busy_host),
+              SCENE(far_node),          SCENE(outage),       SCENE(blocked_datagrams),
+              SCENE(lossy_connections), SCENE(congestion)};
 
 static bool play(const struct scene *scene, unsigned nodes, uint64_t seed)
 {
