@@ -15,8 +15,9 @@ static void publish(struct sim *s, const struct detectors *all, unsigned node)
     node_publish(s, node);
 }
 
-/* Run until each detector avoids exactly these nodes. */
-static void await_agreement(struct sim *s, struct detectors *all, uint32_t avoided)
+/* Run until each detector avoids exactly these nodes, for this cause. */
+static void await_agreement(struct sim *s, struct detectors *all, uint32_t avoided,
+                            enum degraded_cause cause)
 {
     for (uint64_t end_ms = all->now_ms + SETTLING_MS; all->now_ms < end_ms;) {
         bool agreed = true;
@@ -25,7 +26,7 @@ static void await_agreement(struct sim *s, struct detectors *all, uint32_t avoid
         sim_run_until(s, s->now + MS(DEGRADED_TICK_MS));
         for (unsigned at = 0; at < s->nodes; at++)
             for (unsigned of = 0; of < s->nodes; of++)
-                agreed &= (detectors_cause(all, at, of) != DEGRADED_NO) == (avoided >> of & 1);
+                agreed &= detectors_cause(all, at, of) == (avoided >> of & 1 ? cause : DEGRADED_NO);
         if (agreed)
             return;
     }
@@ -63,7 +64,11 @@ void check_degraded(struct sim *s, unsigned key)
         fault_sever(s, victim, other, FAULT_US);
     if (fault == GRAY_BROKEN_LINK)
         fault_sever(s, other, victim, FAULT_US);
-    await_agreement(s, all, 1u << victim | (fault >= GRAY_BROKEN_LINK ? 1u << other : 0));
+    if (fault >= GRAY_BROKEN_LINK)
+        await_agreement(s, all, 1u << victim | 1u << other, DEGRADED_LINK);
+    else
+        await_agreement(s, all, 1u << victim,
+                        fault == GRAY_LOSS ? DEGRADED_NETWORK : DEGRADED_DISK);
 
     /* The victim knows first, and must refuse the writes of the others. */
     publish(s, all, victim);
@@ -80,7 +85,7 @@ void check_degraded(struct sim *s, unsigned key)
     n->slow_sync_us = n->loss_percent = 0;
     net_heal(s);
     detectors_heal(all);
-    await_agreement(s, all, 0);
+    await_agreement(s, all, 0, DEGRADED_NO);
     for (unsigned node = 0; node < s->nodes; node++)
         publish(s, all, node);
     sim_run_until(s, s->now + SEC(2));
