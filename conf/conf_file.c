@@ -265,11 +265,15 @@ static int set_prefix_key(struct loading *l, const char *key)
 /* A master's name may have any punctuation, so what looks like another syntax for lists gets only a warning. */
 static const char *master_names(struct loading *l, const char *key)
 {
+    const char *comment = conf_text_comment(l->value);
+
+    if (comment != NULL && comment[0] == ';')
+        warn_at(l, l->line, key, "';' starts a comment; separate names with commas");
     char *names = conf_text_bare(l->value, false);
 
     if (strstr(names, "\",") != NULL || strstr(names, "',") != NULL)
         names = conf_text_bare(names, true); /* each name is quoted */
-    if (strpbrk(names, ";=[$\"") != NULL)
+    if (strpbrk(names, ";=[$\"'") != NULL)
         warn_at(
             l, l->line, key,
             "punctuation is taken literally, as part of a name; write a list as in jobs:2, cache");
@@ -297,7 +301,11 @@ static const char *value_for(struct loading *l, unsigned index)
     const char *comment = list ? conf_text_comment(l->value) : NULL;
     if (comment != NULL && comment[0] == ';' && strpbrk(comment, ".:") != NULL)
         warn_at(l, l->line, k->key, "';' starts a comment; separate addresses with commas");
-    return conf_text_bare(l->value, list);
+    const char *bare = conf_text_bare(l->value, list);
+
+    if (index == CONF_limits_change_retention && strcmp(bare + strcspn(bare, "m"), "m") == 0)
+        warn_at(l, l->line, k->key, "this is a size, so m does not mean minutes; write mb");
+    return bare;
 }
 
 static int set_key(struct loading *l, const char *section, const char *key)

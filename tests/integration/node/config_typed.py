@@ -63,11 +63,17 @@ def typed_values_are_read_as_meant():
 
 @case
 def a_master_name_may_have_punctuation():
-    for typed, names, warns in (("{jobs}:2, bob's", ["{jobs}:2", "bob's"], False), ("a;b=2", ["a;b=2"], True),
+    for typed, names, warns in (("{jobs}:2", ["{jobs}:2"], False), ("a;b=2, bob's", ["a;b=2", "bob's"], True),
                                 ('"jobs:2", "cache"', ["jobs:2", "cache"], False)):
         status, out, messages = run(f"[cluster]\nsentinel_names = {typed}")
         read = re.search("sentinel_names = (.*)", out)[1].replace(",", " ").split()
         equal((status, read, "taken literally" in messages), (0, names, warns), typed)
+
+
+@case
+def a_value_with_a_second_reading_draws_a_warning():
+    says("[cluster]\nsentinel_names = jobs ; cache", 0, "starts a comment")
+    says("[limits]\nchange_retention = 10m", 0, "not mean minutes")
 
 
 @case
