@@ -66,9 +66,11 @@ def a_single_node_takes_another_profile_until_it_has_had_a_key():
     profile = SETTINGS + "profile = redis\n"
     equal(mode_after_start(SETTINGS), "available")
     script = call(db4, "SCRIPT", "LOAD", "return 7")
+    call(db4, "ACL", "SETUSER", "app", "on", ">word")
     db4.stop()
     equal(mode_after_start(profile), "linearizable")
     equal(call(db4, "SCRIPT", "EXISTS", script), [1])
+    equal(call(db4, "AUTH", "app", "word"), "OK")
     db4.stop()
     for name in ("node-id", "journal", "founding"):  # as a crash during a reset leaves it
         shutil.move(os.path.join(db4.data, name), os.path.join(db4.data, "standalone", name))
