@@ -10,7 +10,7 @@
 
 struct report_replica {
     uint64_t requests_per_ks; /* see admin_utilization_rate() */
-    /* If it was sent, it lacks `expiring`, `evicted`, `config`, `requests` and `load.name`. */
+    /* If it was sent, it lacks the counts of expiries, `evicted`, `config`, `requests` and `load.name`. */
     struct group_status status;
 };
 

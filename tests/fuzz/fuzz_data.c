@@ -1,5 +1,6 @@
 /* Fuzz target: data commands with arbitrary arguments. Each line of the input is one command, and spaces
  * separate its arguments. A backslash quotes the next byte. The clock advances with each command. */
+#include "core/linearizable/collection/hash_expiry.h"
 #include "core/linearizable/data/data_change.h"
 #include "core/linearizable/data/data_evict.h"
 #include "core/linearizable/lock/data_cmd_lease.h"
@@ -60,6 +61,7 @@ static void sweep(struct database *db)
     data_change_trim(&db->txn, 10);
     ASSERT(database_end(db) == 0);
     data_expire_step(database_begin(db), 1);
+    hash_expiry_step(&db->txn, 1);
     ASSERT(database_end(db) == 0);
     data_reclaim_step(database_begin(db), 10);
     data_evict_step(&db->txn, 2);

@@ -156,6 +156,9 @@ void direct_reply(uint64_t token, int status, struct slice reply);
 /* sharded_cache.c */
 void sharded_cache_play(void);
 
+/* sharded_fields.c */
+void sharded_fields_play(void);
+
 /* sharded_scenes.c */
 void sharded_scenes_play(void);
 /* It deletes its keys one by one, so that any elements without a key stay. */

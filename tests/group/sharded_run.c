@@ -351,6 +351,8 @@ void sharded_run(void)
     if (world.dc_count == 0) {
         sharded_scenes_play();
         sharded_cache_play();
+        if (world.seed % 3 != 2)
+            sharded_fields_play();
     }
     progress_check_replicas();
     FOR_GROUPS (g)

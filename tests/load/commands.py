@@ -13,7 +13,7 @@ from argparse import Namespace
 
 import apps
 from cores import CountedNode, read_profile
-from lib import BUILD
+from lib import BUILD, Redis
 from linearizable import AOF_ALWAYS, SETTLE_S, Database1, Report, await_leader, running, show
 from systems import Clockwise, RedisServer, System, command, have, wait_for
 
@@ -21,9 +21,10 @@ Result = dict[str, float]
 
 # The tests of redis-benchmark, and how many times fewer requests each sends. GET reads what SET has written.
 TESTS = {"SET": 1, "GET": 1, "INCR": 1, "LPUSH": 1, "RPOP": 1, "SADD": 1, "HSET": 1, "ZADD": 1, "LRANGE_100": 8,
-         "MSET": 4}
+         "MSET": 4, "HSETEX": 1}
 DEPTH = 16
 MEAN_LIMITS, LOWEST_LIMITS = (0.95, 1.3), (0.7, 1.0)  # floor and aim
+HSETEX_LIMITS = (0.5, 1.0)  # it is not one of redis-benchmark's ten, and does not count in their mean
 COUNTED_KEYS = 8000
 JOBS = 10000
 LONE_WRITES = 1000
@@ -42,6 +43,8 @@ def send(port: object, args: Namespace, test: str, keys: int, requests: int) -> 
     """Run one test of redis-benchmark, which exits at the first error reply. Returns its requests per second."""
     # Its own test of LRANGE would fill the list first.
     words = ["LRANGE", "mylist", 0, 99] if test == "LRANGE_100" else ["-t", test]
+    if test == "HSETEX":
+        words = [test, "sessions", "EX", 3600, "FIELDS", 1, "element:__rand_int__", "x" * args.size]
     code, text = command("redis-benchmark", "-p", port, "--dbnum", 1, "--csv", "-c", args.clients, "-P", DEPTH,
                          "-d", args.size, "-r", keys, "-n", requests, *words)
     rows = [row for row in csv.reader(text.splitlines()) if row and row[0].startswith(test.split("_")[0])]
@@ -61,6 +64,11 @@ def measure(system: System, args: Namespace, test: str) -> Result:
     return {"ops": rate, "cpu_us": 1e6 * (system.cpu() - before) / requests}
 
 
+def knows(system: System, name: str) -> bool:
+    with Redis(int(system.targets[0].split(":")[1])) as server:
+        return server("COMMAND", "INFO", name) != [None]
+
+
 def median(rounds: list[Result], key: str) -> float:
     return statistics.median(result[key] for result in rounds)
 
@@ -72,6 +80,9 @@ def pipelines(args: Namespace, report: Report) -> None:
     peer = Clockwise("baseline", 1, 1, build=args.baseline) if args.baseline else start_peer(args)
     with running(peer), running(Database1(1)) as ours:
         for test in TESTS:
+            if test == "HSETEX" and not knows(peer, test):
+                print(f"# {peer.name} has no {test}", flush=True)
+                continue
             rounds: dict[System, list[Result]] = {ours: [], peer: []}
             for _ in range(args.rounds):
                 for system in random.sample([ours, peer], 2):
@@ -82,6 +93,7 @@ def pipelines(args: Namespace, report: Report) -> None:
                 for system, results in rounds.items()), flush=True)
             report.append({"case": "commands", "row": test, "ratio": ratios[test],
                            "rounds": {system.name: results for system, results in rounds.items()}})
+    hsetex = ratios.pop("HSETEX", None)
     lowest = min(ratios, key=ratios.__getitem__)
     mean = statistics.geometric_mean(ratios.values())
     if args.baseline:
@@ -90,6 +102,8 @@ def pipelines(args: Namespace, report: Report) -> None:
         return
     show(report, f"geometric mean, times {peer.name}", mean, "x", *MEAN_LIMITS, "")
     show(report, f"lowest, times {peer.name}", ratios[lowest], "x", *LOWEST_LIMITS, lowest)
+    if hsetex is not None:
+        show(report, f"HSETEX, times {peer.name}", hsetex, "x", *HSETEX_LIMITS, "")
 
 
 def instructions(args: Namespace, report: Report) -> None:

@@ -6,9 +6,10 @@
 #include "base/buf.h"
 #include "core/limits.h"
 
-/* Only a backup with shards has the second format, so that older tools read all others. */
+/* A backup has the oldest format that can hold it, so that older tools read it if they can. */
 #define ARCHIVE_VERSION        1
 #define ARCHIVE_VERSION_SHARDS 2
+#define ARCHIVE_VERSION_FIELDS 3 /* a hash field has an expiry */
 
 #define ARCHIVE_MANIFEST "MANIFEST"
 #define ARCHIVE_NAME     32 /* bytes of a file's name, with the final 0 */
@@ -51,6 +52,7 @@ struct archive {
     uint32_t databases;
     bool db0_linearizable;
     bool partial; /* acknowledged writes may be missing */
+    bool has_field_expiry;
     uint32_t count;
     struct archive_file *files; /* the shards of a database follow each other, in their order */
 

@@ -75,6 +75,20 @@ uint64_t backup_rows_count_heads(struct slice records)
     return heads;
 }
 
+bool backup_rows_write(struct archive_stream *stream, struct slice records)
+{
+    struct slice rest = records, name, inline_value;
+    struct data_effect record;
+    struct data_head head;
+
+    while (!stream->archive->has_field_expiry && data_effects_next(&rest, &record) == 0)
+        stream->archive->has_field_expiry =
+            record.row.key.data[0] == DATA_TABLE_HEAD && record.kind == DATA_EFFECT_PUT &&
+            data_row_decode_head(record.row.value, &head, &name, &inline_value) == 0 &&
+            head.first_field_ms != 0;
+    return archive_write(stream, records);
+}
+
 static bool start_shard(struct copy *c, uint32_t index)
 {
     struct shard *s = &c->shards[index];
@@ -164,7 +178,7 @@ static bool take_page(struct copy *c)
 
     if (reply_at(reply, 0)->type != REPLY_STRING || reply->number < 6 || changes > records.len)
         return job_unexpected_reply(job);
-    if (!job_archive_ok(job, archive_write(&s->stream, records)))
+    if (!job_archive_ok(job, backup_rows_write(&s->stream, records)))
         return false;
     uint64_t heads =
         backup_rows_count_heads(slice_of(records.data + changes, records.len - changes));

@@ -11,4 +11,7 @@ bool backup_rows_copy(struct job *job, uint32_t database);
 /* How many of these records are the heads of keys? */
 uint64_t backup_rows_count_heads(struct slice records);
 
+/* archive_write() for a page of rows. It notes which format they need. */
+bool backup_rows_write(struct archive_stream *stream, struct slice records);
+
 #endif

@@ -158,7 +158,7 @@ static bool write_pages(struct job *job, struct shard *s, struct archive_stream 
         struct slice records = buf_slice(&page.records);
         uint64_t heads = backup_rows_count_heads(records);
 
-        ok = job_archive_ok(job, archive_write(stream, records));
+        ok = job_archive_ok(job, backup_rows_write(stream, records));
         complete = page.complete;
         stream->file.keys += heads;
         job->progress.keys += heads;

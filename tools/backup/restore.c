@@ -34,6 +34,10 @@ static bool match_databases(struct plan *plan)
 {
     const struct archive *a = &job.archive;
 
+    /* The catalog came with the same protocol version. */
+    if (a->has_field_expiry && !job.has_catalog)
+        return job_fail(&job, "the backup has hash fields with TTLs, which need protocol 7 on "
+                              "every member: finish the upgrade");
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
         plan->sources[database] = (struct restore_source){.database = database};
     for (const struct archive_file *f = a->files; f < a->files + a->count; f++) {

@@ -11,9 +11,6 @@ static const char *const commands[] = {
 #undef REFUSED
     /* Redis 6 */
     "stralgo post host: sentinel|debug sentinel|info-cache sentinel|simulate-failure",
-    /* Redis 7.4 and Valkey 9 */
-    "hexpire hexpireat hexpiretime hpersist hpexpire hpexpireat hpexpiretime hpttl httl",
-    "hgetdel hgetex hsetex",
     /* Redis 8 */
     "digest msetex sflush trimslots xackdel xdelex cluster|migration",
     "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim",

@@ -38,7 +38,7 @@ struct client_stats {
 /* A linearizable database as a cache. The numbers are sums over its shards. */
 struct database_info {
     struct data_config config;
-    uint64_t bytes, evicted, keys, expiring;
+    uint64_t bytes, evicted, keys, expiring, expiring_hashes;
 };
 
 struct worker_info {

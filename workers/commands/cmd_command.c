@@ -150,6 +150,8 @@ static const char *const *tips_of(const struct command *c)
         {"pttl", {"nondeterministic_output"}},
         {"unlink", {"request_policy:multi_shard", "response_policy:agg_sum"}},
         {"hrandfield", {"nondeterministic_output"}},
+        {"hpttl", {"nondeterministic_output"}},
+        {"httl", {"nondeterministic_output"}},
         {"hscan", {"nondeterministic_output"}},
         {"sdiff", {"nondeterministic_output_order"}},
         {"sinter", {"nondeterministic_output_order"}},

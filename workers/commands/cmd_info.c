@@ -121,8 +121,8 @@ static void write_group_keys(struct resp_out *out, const struct engine *e,
                                        : database_info_get(e, NULL, info, db);
 
         if (sum.keys > 0)
-            resp_printf(out, "db%u:keys=%llu,expires=%llu,avg_ttl=0\r\n", db, (ull)sum.keys,
-                        (ull)sum.expiring);
+            resp_printf(out, "db%u:keys=%llu,expires=%llu,avg_ttl=0,subexpiry=%llu\r\n", db,
+                        (ull)sum.keys, (ull)sum.expiring, (ull)sum.expiring_hashes);
     }
 }
 
@@ -245,7 +245,7 @@ static void write_datacenter_lines(struct resp_out *out, const struct engine *e,
 #define FIXED(field, value) resp_printf(out, #field ":" value "\r\n");
 #define KEYSPACE(field, keys, expires, text)                                                       \
     if ((keys) > 0)                                                                                \
-        resp_printf(out, #field ":keys=%llu,expires=%llu,avg_ttl=0\r\n", (ull)(keys),              \
+        resp_printf(out, #field ":keys=%llu,expires=%llu,avg_ttl=0,subexpiry=0\r\n", (ull)(keys),  \
                     (ull)(expires));
 #define LINES(field, write, text) write(out, e, i);
 #define END(name)                 }

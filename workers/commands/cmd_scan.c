@@ -111,7 +111,7 @@ static bool has_mergeable_types(const struct engine *e)
 static bool scan_options(struct call *call, struct key_walk_setup *setup, bool *nothing)
 {
     struct data_scan_options options;
-    const char *error = data_options_scan(call->argc, call->argv, 2, true, &options);
+    const char *error = data_options_scan(call->argc, call->argv, 2, DATA_SCAN_KEYS, &options);
 
     if (error != NULL) {
         call_error(call, error);

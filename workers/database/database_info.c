@@ -52,6 +52,7 @@ static bool take_number(struct slice *rest, uint64_t *number)
     return true;
 }
 
+/* Release 0.2.0 lacks the last field. */
 static bool parse_info(struct slice rest, struct database_info *info)
 {
     bool valid = resp_split_array(&rest, &(uint64_t){0});
@@ -60,7 +61,8 @@ static bool parse_info(struct slice rest, struct database_info *info)
         valid = take_setting(&rest, key, &info->config);
     return valid && take_number(&rest, &info->bytes) && take_number(&rest, &info->evicted) &&
            take_number(&rest, &(uint64_t){0}) && take_number(&rest, &info->keys) &&
-           take_number(&rest, &info->expiring);
+           take_number(&rest, &info->expiring) &&
+           (rest.len == 0 || take_number(&rest, &info->expiring_hashes));
 }
 
 static void add_numbers(struct database_info *sum, const struct database_info *shard)
@@ -69,6 +71,7 @@ static void add_numbers(struct database_info *sum, const struct database_info *s
     sum->evicted += shard->evicted;
     sum->keys += shard->keys;
     sum->expiring += shard->expiring;
+    sum->expiring_hashes += shard->expiring_hashes;
 }
 
 static void answer_info(struct pending *p, uint32_t database, const struct coord_reply *answer,
@@ -181,7 +184,8 @@ struct database_info database_info_get(const struct engine *e, const struct conn
             sum.database_info.config = s.config;
         sum.valid |= s.state >= GROUP_FOLLOWER;
         add_numbers(&sum.database_info,
-                    &(struct database_info){s.config, s.data_bytes, s.evicted, s.keys, s.expiring});
+                    &(struct database_info){s.config, s.data_bytes, s.evicted, s.keys, s.expiring,
+                                            s.expiring_hashes});
     }
     return sum.database_info;
 }

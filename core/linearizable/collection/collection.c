@@ -113,7 +113,7 @@ static struct slice index_key(struct data_row_key *key, const struct collection 
     return data_member_index_row(key, &c->txn->state, &c->key.head, member);
 }
 
-static struct item read_item(struct collection *c, uint64_t id)
+struct item collection_read_row(struct collection *c, uint64_t id)
 {
     struct data_row_key key;
     struct slice value;
@@ -178,7 +178,7 @@ static void insert_row(struct collection *c, uint64_t rank, struct item item)
 
         data_txn_put(c->txn, index_key(&key, c, item.member), parts, 1 + with_member);
     }
-    rank_tree_insert(&c->tree, rank, id, item.score);
+    rank_tree_insert(&c->tree, rank, id, tree_score(c, &item));
     c->key.head.size++;
 }
 
@@ -187,7 +187,7 @@ static void delete_item(struct collection *c, uint64_t id)
     struct data_row_key key;
 
     if (!has_type(c, DATA_LIST))
-        data_txn_delete(c->txn, index_key(&key, c, read_item(c, id).member));
+        data_txn_delete(c->txn, index_key(&key, c, collection_read_row(c, id).member));
     uncount_item(c, id);
     data_txn_delete(c->txn, item_key(&key, c, id));
 }
@@ -209,7 +209,7 @@ static void open_tree(struct collection *c, struct rank_root root)
 {
     rank_tree_open(&c->tree, c->txn, c->key.head.generation, !has_type(c, DATA_LIST), root);
     c->read_id = 0;
-    c->tree.scored = has_type(c, DATA_ZSET) && c->txn->state.counts;
+    c->tree.scored = has_type(c, DATA_ZSET) ? c->txn->state.counts : collection_has_expiries(c);
 }
 
 /* Move the inline items to rows. The item of rank r gets the id r + 1. */
@@ -222,10 +222,10 @@ static void spill(struct collection *c)
     c->key.head.size = c->last_item = 0;
     open_tree(c, (struct rank_root){0});
     while (take_item(c, &rest, &item))
-        insert_row(c, collection_size(c), item);
+        insert_row(c, stored_size(c), item);
 }
 
-static void insert_item(struct collection *c, uint64_t rank, struct item item)
+void collection_insert_item(struct collection *c, uint64_t rank, struct item item)
 {
     if (is_lent(c)) {
         lent_put(c, item);
@@ -241,14 +241,18 @@ static void insert_item(struct collection *c, uint64_t rank, struct item item)
 /* Start over with `count` items from `rank` on and the last `tail` items. The old rows are reclaimed in the background. */
 static void rebuild(struct collection *c, uint64_t rank, uint64_t count, uint64_t tail)
 {
+    const struct data_head old = c->key.head;
     struct item_batch kept = {0};
 
     collection_copy(c, rank, count, &kept);
-    collection_copy(c, collection_size(c) - tail, tail, &kept);
-    data_key_reset(c->txn, &c->key, c->key.head.type);
+    collection_copy(c, stored_size(c) - tail, tail, &kept);
+    data_key_reset(c->txn, &c->key, old.type);
+    c->key.head.first_field_ms = old.first_field_ms;
+    c->key.head.last_field_ms = old.last_field_ms;
+    c->key.head.has_expired_fields = old.has_expired_fields;
     c->changed = true;
     for (size_t i = 0; i < kept.len && collection_ok(c); i++)
-        insert_item(c, i, kept.items[i]);
+        collection_insert_item(c, i, kept.items[i]);
     item_batch_free(&kept);
 }
 
@@ -258,7 +262,7 @@ static bool load(struct collection *c)
 {
     if (is_inline(c))
         return collection_inline_load(c);
-    struct rank_root root = {.size = collection_size(c)};
+    struct rank_root root = {.size = stored_size(c)};
     uint64_t *const fields[] = {&c->last_item, &root.last_node, &root.node, &root.height};
     const uint8_t *p = c->key.inline_value, *end = p + c->key.inline_len;
 
@@ -272,12 +276,15 @@ enum data_type collection_open_any(struct data_txn *txn, struct slice name, stru
 {
     c->txn = txn;
     c->changed = c->unrecorded = false;
-    c->offsets[0] = 0;
+    c->stale_times = false;
+    c->expired = c->offsets[0] = 0;
     data_key_lookup(txn, name, &c->key);
     enum data_type type = c->key.head.type;
     if (collection_is_type(type) && !is_lent(c) && !load(c)) {
         fail_corrupt(c);
         c->key.head.size = 0;
+    } else if (c->key.head.has_expired_fields) {
+        hash_expiry_open(c);
     }
     return type;
 }
@@ -305,7 +312,8 @@ void collection_create(struct data_txn *txn, struct slice name, enum data_type t
     c->txn = txn;
     c->changed = true;
     c->unrecorded = false;
-    c->offsets[0] = 0;
+    c->stale_times = false;
+    c->expired = c->offsets[0] = 0;
     if (data_key_lookup(txn, name, &c->key))
         data_change_begin(txn, &c->key, DATA_OP_DEL);
     data_key_reset(txn, &c->key, type);
@@ -324,8 +332,10 @@ static void notify(const struct collection *c, const char *event)
 
 void collection_save(struct collection *c, const char *event)
 {
+    if (c->stale_times)
+        hash_expiry_save(c);
     if (c->changed && !is_inline(c) && collection_inline_has_room(c))
-        rebuild(c, 0, collection_size(c), 0);
+        rebuild(c, 0, stored_size(c), 0);
     if (!c->changed || !collection_ok(c))
         return;
     c->changed = false;
@@ -343,7 +353,7 @@ void collection_save(struct collection *c, const char *event)
         const uint64_t fields[] = {c->last_item, root->last_node, root->node, root->height};
         uint8_t *p = c->key.inline_value;
 
-        ASSERT(root->size == collection_size(c));
+        ASSERT(root->size == stored_size(c));
         rank_tree_flush(&c->tree);
         for (size_t i = 0; i < sizeof fields / sizeof *fields; i++)
             p = varint_store(p, fields[i]);
@@ -385,7 +395,7 @@ struct item collection_at(struct collection *c, uint64_t rank)
     if (is_lent(c))
         return lent_at(c, rank);
     if (!is_inline(c))
-        return read_item(c, rank_tree_at(&c->tree, rank));
+        return collection_read_row(c, rank_tree_at(&c->tree, rank));
     item = collection_inline_at(c, rank);
     data_txn_charge(c->txn, INLINE_READ_COST + item.member.len + item.value.len);
     data_txn_pause(c->txn);
@@ -411,12 +421,12 @@ void collection_insert(struct collection *c, uint64_t rank, struct item item)
     collection_count_stored(c, item);
     if (is_recorded(c))
         collection_record_insertion(c, rank, item);
-    insert_item(c, rank, item);
+    collection_insert_item(c, rank, item);
 }
 
-static void remove_items(struct collection *c, uint64_t rank, uint64_t count)
+void collection_remove_items(struct collection *c, uint64_t rank, uint64_t count)
 {
-    uint64_t size = collection_size(c);
+    uint64_t size = stored_size(c);
 
     if (count == 0 || !collection_ok(c))
         return;
@@ -441,7 +451,7 @@ void collection_remove(struct collection *c, uint64_t rank, uint64_t count)
     if (count > 0 && is_recorded(c))
         collection_record_removal(c, rank, count);
     data_txn_count_removed(c->txn, count);
-    remove_items(c, rank, count);
+    collection_remove_items(c, rank, count);
 }
 
 void collection_trim(struct collection *c, uint64_t rank, uint64_t count)
@@ -454,8 +464,8 @@ void collection_trim(struct collection *c, uint64_t rank, uint64_t count)
     if (collection_prefers_copy(c, rank, count)) {
         rebuild(c, rank, count, 0);
     } else {
-        remove_items(c, rank + count, size - rank - count);
-        remove_items(c, 0, rank);
+        collection_remove_items(c, rank + count, size - rank - count);
+        collection_remove_items(c, 0, rank);
     }
 }
 
@@ -466,7 +476,7 @@ static uint64_t id_at(struct collection *c, uint64_t rank)
 }
 
 /* The item keeps its rank. */
-static void overwrite(struct collection *c, uint64_t id, struct item item)
+void collection_overwrite(struct collection *c, uint64_t id, struct item item)
 {
     if (!collection_ok(c) || (is_inline(c) && collection_inline_splice(c, id - 1, 1, &item)))
         return;
@@ -483,7 +493,7 @@ void collection_replace(struct collection *c, uint64_t rank, struct slice member
     data_change_add_integer(c->txn, (int64_t)rank);
     data_change_add(c->txn, member);
     data_txn_count_stored(c->txn, member.len);
-    overwrite(c, id_at(c, rank), (struct item){.member = member});
+    collection_overwrite(c, id_at(c, rank), (struct item){.member = member});
 }
 
 /* Searches in a sorted set. */
@@ -513,7 +523,7 @@ static bool entry_is_before(void *context, struct rank_entry *entry)
         return true;
     if (__builtin_isnan(item.score) ||
         (search->before != NULL && !__builtin_islessgreater(item.score, search->score))) {
-        item = read_item(search->c, entry->first);
+        item = collection_read_row(search->c, entry->first);
         entry->score = item.score;
     }
     return item_is_before(search, &item);
@@ -564,8 +574,7 @@ static uint64_t place_of(struct collection *c, struct item item, uint64_t id)
 
 /* Access by member. */
 
-/* Returns the id as id_at() does, or 0 if the member is absent. */
-static uint64_t find_id(struct collection *c, struct slice member, struct item *item)
+uint64_t collection_find_id(struct collection *c, struct slice member, struct item *item)
 {
     struct data_row_key key, other;
     struct slice value;
@@ -580,7 +589,7 @@ static uint64_t find_id(struct collection *c, struct slice member, struct item *
         !data_txn_read(c->txn, index_key(&key, c, member), &value))
         return 0;
     uint64_t id = take_id(c, &value);
-    *item = value.len > 0 ? (struct item){.member = value} : read_item(c, id);
+    *item = value.len > 0 ? (struct item){.member = value} : collection_read_row(c, id);
     if (!slice_equal(item->member, member)) {
         bool collision = slice_equal(index_key(&other, c, item->member), data_row_slice(&key));
 
@@ -595,8 +604,8 @@ bool collection_find(struct collection *c, struct slice member, struct item *ite
         return data_txn_charge(c->txn, INLINE_READ_COST + member.len) &&
                lender(c)->find(c->key.lent, member, item) &&
                data_txn_charge(c->txn, item->value.len);
-    c->found = find_id(c, member, item);
-    return c->found != 0;
+    c->found = collection_find_id(c, member, item);
+    return c->found != 0 && !is_expired(c, item);
 }
 
 static bool id_is_at_most(void *context, struct rank_entry *entry)
@@ -604,7 +613,7 @@ static bool id_is_at_most(void *context, struct rank_entry *entry)
     return entry->first <= *(const uint64_t *)context;
 }
 
-/* The rank of an item that find_id() has found. */
+/* The rank of an item that collection_find_id() has found. */
 static uint64_t rank_of(struct collection *c, uint64_t id, struct slice member, double score)
 {
     if (is_inline(c))
@@ -638,7 +647,7 @@ bool collection_rank(struct collection *c, struct slice member, uint64_t *rank)
         *rank = place_of(c, item, 0);
         return true;
     }
-    uint64_t id = find_id(c, member, &item);
+    uint64_t id = collection_find_id(c, member, &item);
 
     if (id != 0)
         *rank = rank_of(c, id, member, item.score);
@@ -651,11 +660,13 @@ bool collection_delete(struct collection *c, struct slice member)
 
     if (is_lent(c))
         return lent_delete(c, member);
+    if (collection_has_expiries(c))
+        return hash_expiry_delete(c, member);
     if (!collection_rank(c, member, &rank))
         return false;
     collection_record_deletion(c, member);
     data_txn_count_removed(c->txn, 1);
-    remove_items(c, rank, 1);
+    collection_remove_items(c, rank, 1);
     return true;
 }
 
@@ -675,8 +686,8 @@ void collection_rescore(struct collection *c, double old_score, struct item item
 
     collection_record(c, item);
     if (is_inline(c)) {
-        remove_items(c, from, 1);
-        insert_item(c, place_of(c, item, 0), item);
+        collection_remove_items(c, from, 1);
+        collection_insert_item(c, place_of(c, item, 0), item);
         return;
     }
     rank_tree_remove(&c->tree, from, 1);
@@ -694,7 +705,8 @@ void collection_add(struct collection *c, struct item item)
     }
     collection_record(c, item);
     collection_count_stored(c, item);
-    insert_item(c, has_type(c, DATA_ZSET) ? place_of(c, item, 0) : collection_size(c), item);
+    collection_insert_item(c, has_type(c, DATA_ZSET) ? place_of(c, item, 0) : collection_size(c),
+                           item);
 }
 
 bool collection_put(struct collection *c, struct item item)
@@ -703,14 +715,16 @@ bool collection_put(struct collection *c, struct item item)
 
     if (is_lent(c))
         return lent_put(c, item);
-    uint64_t id = c->found = find_id(c, item.member, &old);
+    if (has_type(c, DATA_HASH) && (item.expiry_ms != 0 || collection_has_expiries(c)))
+        return hash_expiry_put(c, item);
+    uint64_t id = c->found = collection_find_id(c, item.member, &old);
 
     if (id == 0) {
         collection_add(c, item);
     } else if (has_type(c, DATA_HASH)) {
         collection_record(c, item);
         collection_count_stored(c, item);
-        overwrite(c, id, item);
+        collection_overwrite(c, id, item);
     } else if (has_type(c, DATA_ZSET) && old.score != item.score) {
         collection_rescore(c, old.score, item);
     }
@@ -795,7 +809,10 @@ uint64_t collection_scan(struct collection *c, uint64_t cursor, uint64_t count,
         from.len = 0;
         data_row_add_bytes(&from, row.key);
         data_row_add_number(&from, 0, 1);
-        item_batch_add(c->txn, batch, read_item(c, take_id(c, &row.value)));
+        struct item item = collection_read_row(c, take_id(c, &row.value));
+
+        if (!is_expired(c, &item))
+            item_batch_add(c->txn, batch, item);
     }
     return 0;
 }

@@ -28,8 +28,10 @@
 struct collection {
     struct data_txn *txn;
     struct data_key key;
-    bool changed;    /* collection_save() will write the key, which breaks a WATCH */
-    bool unrecorded; /* the caller records its changes in the change stream itself */
+    bool changed;     /* collection_save() will write the key, which breaks a WATCH */
+    bool unrecorded;  /* the caller records its changes in the change stream itself */
+    bool stale_times; /* collection_save() must find the first and the last expiry of the fields */
+    uint64_t expired; /* fields that are stored after the last rank (hash_expiry.h) */
     uint64_t last_item;
     uint64_t found;               /* the id of the item that collection_find() has found last */
     uint64_t read_id, read_bytes; /* of the item row that was read last, or 0 */
@@ -61,7 +63,12 @@ void collection_store(struct data_txn *txn, struct slice name, enum data_type ty
 
 static inline uint64_t collection_size(const struct collection *c)
 {
-    return c->key.head.size;
+    return c->key.head.size - c->expired;
+}
+
+static inline bool collection_has_expiries(const struct collection *c)
+{
+    return c->key.head.first_field_ms != 0;
 }
 
 static inline bool collection_is_type(enum data_type type)
@@ -91,7 +98,7 @@ void collection_reply(struct collection *c, uint64_t rank, uint64_t count, bool 
 /* Append a whole batch. The rules of collection_insert() apply. */
 void collection_append(struct collection *c, const struct item_batch *batch);
 
-/* The item must belong at this rank, and its member must be new unless this is a list. */
+/* The item must belong at this rank, and its member must be new unless this is a list. Not for fields that expire. */
 void collection_insert(struct collection *c, uint64_t rank, struct item item);
 
 /* Keep only the items from `rank` on that number `count`, or remove just those. The work is proportional
@@ -120,7 +127,7 @@ bool collection_find(struct collection *c, struct slice member, struct item *ite
 bool collection_rank(struct collection *c, struct slice member, uint64_t *rank);
 bool collection_delete(struct collection *c, struct slice member);
 
-/* Add a member, or change its value or score. */
+/* Add a member, or change its value and expiry, or its score. hash_expiry_has_passed() must be false for an expiry. */
 bool collection_put(struct collection *c, struct item item);
 
 /* Add a member that collection_find() has not found. It saves the second lookup. */

@@ -30,10 +30,15 @@ struct span collection_call_end(const struct collection *c, bool from_end, uint6
 
 void collection_call_size(struct data_call *call, enum data_type type)
 {
-    struct data_key key;
+    struct collection c;
 
-    if (data_call_lookup(call, 1, type, &key))
-        resp_integer(call->reply, (int64_t)key.head.size);
+    if (!data_call_lookup(call, 1, type, &c.key))
+        return;
+    /* Only expired fields make it necessary to look at the items. */
+    c.expired = 0;
+    if (c.key.head.has_expired_fields)
+        collection_open_any(call->txn, call->argv[1], &c);
+    resp_integer(call->reply, (int64_t)collection_size(&c));
 }
 
 void collection_call_delete(struct data_call *call, enum data_type type)
@@ -228,12 +233,14 @@ void collection_call_scan(struct data_call *call, enum data_type type)
 
     /* Redis 7.0 does not check the options for an absent key. */
     if (!data_scan_parse_cursor(call, 2, &cursor) || !collection_open(call, 1, type, &c) ||
-        (c.key.stored && !data_scan_parse_options(call, 3, false, &options)))
+        (c.key.stored &&
+         !data_scan_parse_options(call, 3, type == DATA_HASH ? DATA_SCAN_FIELDS : DATA_SCAN_MEMBERS,
+                                  &options)))
         return;
     if (cursor != 0 || !copy_small(&c, &page))
         cursor = collection_scan(&c, cursor, (uint64_t)options.count, &page);
     data_scan_reply_cursor(call->reply, cursor);
-    reply_page(call, type, options.pattern, &page);
+    reply_page(call, options.no_values ? DATA_SET : type, options.pattern, &page);
     item_batch_free(&page);
 }
 

@@ -26,10 +26,29 @@ static inline bool is_lent(const struct collection *c)
     return c->key.lent != NULL;
 }
 
+/* With the expired fields. */
+static inline uint64_t stored_size(const struct collection *c)
+{
+    return c->key.head.size;
+}
+
+static inline bool is_expired(const struct collection *c, const struct item *item)
+{
+    return c->expired > 0 && item->expiry_ms != 0 && item->expiry_ms < c->key.head.first_field_ms;
+}
+
+static inline double tree_score(const struct collection *c, const struct item *item)
+{
+    return has_type(c, DATA_HASH) ? (double)(int64_t)item->expiry_ms : item->score;
+}
+
 /* Items as bytes. */
 
+/* No value is this long, so a field without an expiry needs no flag. */
+#define EXPIRY_OFFSET ((uint64_t)1 << 32)
+
 struct encoded {
-    uint8_t member_len[VARINT_MAX], tail[VARINT_MAX];
+    uint8_t member_len[VARINT_MAX], tail[2 * VARINT_MAX];
     struct slice parts[4];
     size_t len;
 };
@@ -40,7 +59,9 @@ static inline void encode(const struct collection *c, struct item item, struct e
     uint64_t bits;
 
     if (has_type(c, DATA_HASH)) {
-        tail_end = varint_store(out->tail, item.value.len);
+        if (item.expiry_ms != 0)
+            tail_end = varint_store(tail_end, EXPIRY_OFFSET + item.expiry_ms);
+        tail_end = varint_store(tail_end, item.value.len);
     } else if (has_type(c, DATA_ZSET)) {
         ASSERT(!__builtin_isnan(item.score));
         memcpy(&bits, &item.score, sizeof bits);
@@ -54,6 +75,19 @@ static inline void encode(const struct collection *c, struct item item, struct e
     out->len = out->parts[0].len + out->parts[1].len + out->parts[2].len + out->parts[3].len;
 }
 
+static inline bool take_value(const struct collection *c, struct slice *rest, struct item *item)
+{
+    uint64_t number;
+
+    if (!varint_take(rest, &number))
+        return false;
+    if (__builtin_expect(number <= rest->len, true))
+        return slice_take(rest, number, &item->value);
+    item->expiry_ms = number - EXPIRY_OFFSET;
+    return number > EXPIRY_OFFSET && item->expiry_ms <= INT64_MAX && collection_has_expiries(c) &&
+           varint_take_string(rest, &item->value);
+}
+
 /* Decode the first item of *rest and advance *rest. False if there is none or it is malformed. */
 static inline bool take_item(const struct collection *c, struct slice *rest, struct item *item)
 {
@@ -61,7 +95,7 @@ static inline bool take_item(const struct collection *c, struct slice *rest, str
     if (!varint_take_string(rest, &item->member))
         return false;
     if (has_type(c, DATA_HASH))
-        return varint_take_string(rest, &item->value);
+        return take_value(c, rest, item);
     if (!has_type(c, DATA_ZSET))
         return true;
     if (rest->len < sizeof item->score)
@@ -71,6 +105,23 @@ static inline bool take_item(const struct collection *c, struct slice *rest, str
     *rest = slice_of(rest->data + sizeof bits, rest->len - sizeof bits);
     return !__builtin_isnan(item->score);
 }
+
+/* collection.c: the stored items. These see expired fields, and record nothing. In an inline collection, an item's id is
+ * its rank + 1. */
+
+/* Returns 0 if the member is absent. */
+uint64_t collection_find_id(struct collection *c, struct slice member, struct item *item);
+struct item collection_read_row(struct collection *c, uint64_t id);
+void collection_insert_item(struct collection *c, uint64_t rank, struct item item);
+void collection_remove_items(struct collection *c, uint64_t rank, uint64_t count);
+void collection_overwrite(struct collection *c, uint64_t id, struct item item);
+
+/* hash_expiry.c: the parts of opening, saving, putting and deleting for a hash with expiries. */
+
+void hash_expiry_open(struct collection *c);
+void hash_expiry_save(struct collection *c);
+bool hash_expiry_put(struct collection *c, struct item item);
+bool hash_expiry_delete(struct collection *c, struct slice field);
 
 /* collection_inline.c: the items in the head row. */
 
@@ -105,7 +156,7 @@ void collection_trimmed_add(struct collection *c, uint64_t rank, uint64_t count)
 static inline bool collection_prefers_copy(struct collection *c, uint64_t rank, uint64_t kept)
 {
     const struct data_leader *leader = c->txn->keyspace->leader;
-    uint64_t removed = collection_size(c) - kept;
+    uint64_t removed = stored_size(c) - kept;
 
     /* Such a trim costs about one item for each leaf. A few items are still copied, because they may fit the head. */
     if (kept > COLLECTION_INLINE_ITEMS && collection_trimmed_applies(c, removed))
@@ -121,6 +172,7 @@ static inline bool collection_prefers_copy(struct collection *c, uint64_t rank, 
 
 void collection_record_insertion(struct collection *c, uint64_t rank, struct item item);
 void collection_record_deletion(struct collection *c, struct slice member);
+void collection_record_expiry(struct collection *c, struct slice field, uint64_t expiry_ms);
 void collection_record_removal(struct collection *c, uint64_t rank, uint64_t count);
 void collection_record_ranks(struct collection *c, enum data_op op, uint64_t rank, uint64_t count);
 

@@ -6,7 +6,7 @@ _Static_assert(COLLECTION_INLINE_BYTES <= DATA_CHUNK, "the items fit an inline v
 bool collection_inline_load(struct collection *c)
 {
     struct slice rest = slice_of(c->key.inline_value, c->key.inline_len);
-    uint64_t size = collection_size(c);
+    uint64_t size = stored_size(c);
     struct item item;
 
     if (size == 0 || size > COLLECTION_INLINE_ITEMS)
@@ -27,7 +27,7 @@ static struct slice bytes_at(const struct collection *c, uint64_t rank)
 
 struct item collection_inline_at(const struct collection *c, uint64_t rank)
 {
-    ASSERT(rank < collection_size(c));
+    ASSERT(rank < stored_size(c));
     struct slice bytes = bytes_at(c, rank);
     struct item item;
 
@@ -39,7 +39,7 @@ uint64_t collection_inline_find(const struct collection *c, struct slice member,
 {
     size_t last = varint_size(member.len) + member.len - 1;
 
-    for (uint64_t rank = 0; rank < collection_size(c); rank++) {
+    for (uint64_t rank = 0; rank < stored_size(c); rank++) {
         struct slice bytes = bytes_at(c, rank);
 
         /* Members often share a prefix, so the last byte rules most of them out. */
@@ -64,7 +64,7 @@ static bool fits(const struct collection *c, uint64_t bytes, uint64_t items)
 bool collection_inline_splice(struct collection *c, uint64_t rank, uint64_t count,
                               const struct item *item)
 {
-    uint64_t old_size = collection_size(c), added = item != NULL;
+    uint64_t old_size = stored_size(c), added = item != NULL;
     struct encoded encoded = {0};
 
     ASSERT(rank + count <= old_size);

@@ -4,6 +4,22 @@
 /* A removal of more items does not name their members, if another command can express it. */
 #define NAMED_REMOVALS 64
 
+/* These commands count their fields, so each change names one. */
+static void add_field(struct collection *c, struct slice field, uint64_t expiry_ms)
+{
+    if (expiry_ms != 0)
+        data_change_add_integer(c->txn, (int64_t)expiry_ms);
+    data_change_add(c->txn, slice_str("fields"));
+    data_change_add(c->txn, slice_str("1"));
+    data_change_add(c->txn, field);
+}
+
+void collection_record_expiry(struct collection *c, struct slice field, uint64_t expiry_ms)
+{
+    data_change_begin(c->txn, &c->key, expiry_ms != 0 ? DATA_OP_HPEXPIREAT : DATA_OP_HPERSIST);
+    add_field(c, field, expiry_ms);
+}
+
 void collection_record(struct collection *c, struct item item)
 {
     static const enum data_op ops[] = {[DATA_LIST] = DATA_OP_RPUSH,
@@ -11,6 +27,13 @@ void collection_record(struct collection *c, struct item item)
                                        [DATA_ZSET] = DATA_OP_ZADD,
                                        [DATA_HASH] = DATA_OP_HSET};
 
+    if (has_type(c, DATA_HASH) && item.expiry_ms != 0) {
+        data_change_begin(c->txn, &c->key, DATA_OP_HSETEX);
+        data_change_add(c->txn, slice_str("pxat"));
+        add_field(c, item.member, item.expiry_ms);
+        data_change_add(c->txn, item.value);
+        return;
+    }
     data_change_begin(c->txn, &c->key, ops[c->key.head.type]);
     if (has_type(c, DATA_ZSET))
         data_change_add_score(c->txn, item.score);

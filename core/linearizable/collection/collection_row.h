@@ -5,7 +5,7 @@
  * in insertion order. Sorted sets are ordered by score and then by member. An item is
  *
  *   list, set    length, member
- *   hash         length, field, length, value
+ *   hash         length, field, 2^32 + expiry_ms (only if it has one), length, value
  *   sorted set   length, member, score(8, IEEE 754, little-endian)
  *
  * A small collection has generation 0, and its inline value is its items in order. The inline value of
@@ -24,6 +24,9 @@
  *
  * INDEX. Once all members speak PROTOCOL_CACHES, the item id in a set is followed by the member, if that has at most
  * DATA_INDEXED_MEMBER bytes. A lookup then needs no item row. Backups have only the id.
+ *
+ * EXPIRY. Once all members speak PROTOCOL_FIELD_EXPIRY, a field may have an expiry. Such fields follow the others, the
+ * latest first, and equal ones by item id. The nodes of that hash may have the expiries as their scores, with 0 for none.
  *
  * TRIMMED. Once all members speak PROTOCOL_TRIMMED_LISTS, these rows name the items that have left a list's tree but
  * still have rows. Those count in the head's bytes. The id in the key only makes it unique. An earlier release that

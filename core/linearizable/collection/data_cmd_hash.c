@@ -9,9 +9,10 @@ static bool open_hash(struct data_call *call, struct collection *hash)
 
 /* Set the field in argument 2, and save. */
 static void set_field(struct data_call *call, struct collection *hash, struct slice value,
-                      const char *event)
+                      uint64_t expiry_ms, const char *event)
 {
-    collection_put(hash, (struct item){.member = call->argv[2], .value = value});
+    collection_put(hash,
+                   (struct item){.member = call->argv[2], .value = value, .expiry_ms = expiry_ms});
     collection_save(hash, event);
 }
 
@@ -55,7 +56,7 @@ void data_cmd_hsetnx(struct data_call *call)
         return;
     bool exists = collection_find(&hash, call->argv[2], &item);
     if (!exists)
-        set_field(call, &hash, call->argv[3], "hset");
+        set_field(call, &hash, call->argv[3], 0, "hset");
     resp_integer(call->reply, !exists);
 }
 
@@ -142,12 +143,13 @@ void data_cmd_hvals(struct data_call *call)
     reply_all(call, false, true);
 }
 
-/* The text of the counter in argument 2. An absent field counts as 0. */
-static struct slice counter_text(struct data_call *call, struct collection *hash)
+/* The counter in argument 2. An absent field counts as 0. */
+static struct item find_counter(struct data_call *call, struct collection *hash)
 {
     struct item item;
 
-    return collection_find(hash, call->argv[2], &item) ? item.value : slice_str("0");
+    return collection_find(hash, call->argv[2], &item) ? item
+                                                       : (struct item){.value = slice_str("0")};
 }
 
 void data_cmd_hincrby(struct data_call *call)
@@ -158,13 +160,15 @@ void data_cmd_hincrby(struct data_call *call)
 
     if (!data_call_integer(call, 3, &increment) || !open_hash(call, &hash))
         return;
-    if (!number_parse_int64(counter_text(call, &hash), &value)) {
+    struct item counter = find_counter(call, &hash);
+
+    if (!number_parse_int64(counter.value, &value)) {
         data_call_error(call, "ERR hash value is not an integer");
     } else if (__builtin_add_overflow(value, increment, &value)) {
         data_call_error(call, "ERR increment or decrement would overflow");
     } else {
         call->txn->increments = true;
-        set_field(call, &hash, number_format_int64(value, text), "hincrby");
+        set_field(call, &hash, number_format_int64(value, text), counter.expiry_ms, "hincrby");
         resp_integer(call->reply, value);
     }
 }
@@ -184,7 +188,9 @@ void data_cmd_hincrbyfloat(struct data_call *call)
 
     if (!parse_float_increment(call, &increment) || !open_hash(call, &hash))
         return;
-    if (!number_parse_float(counter_text(call, &hash), &value)) {
+    struct item counter = find_counter(call, &hash);
+
+    if (!number_parse_float(counter.value, &value)) {
         data_call_error(call, "ERR hash value is not a float");
     } else if (!__builtin_isfinite(value + increment)) {
         data_call_error(call, "ERR increment would produce NaN or Infinity");
@@ -192,7 +198,7 @@ void data_cmd_hincrbyfloat(struct data_call *call)
         struct slice result = number_format_float(value + increment, text);
 
         call->txn->increments = true;
-        set_field(call, &hash, result, "hincrbyfloat");
+        set_field(call, &hash, result, counter.expiry_ms, "hincrbyfloat");
         resp_bulk(call->reply, result);
     }
 }

@@ -10,7 +10,10 @@
 struct item {
     struct slice member; /* a list's element, a hash's field */
     struct slice value;  /* hashes only */
-    double score;        /* sorted sets only */
+    union {
+        double score;       /* sorted sets only */
+        uint64_t expiry_ms; /* hashes only: the last millisecond of the field; 0: no expiry */
+    };
 };
 
 /* The order of a sorted set: by score, then by member. */

@@ -22,6 +22,17 @@ enum layout {
 
 enum quicklist_node { QUICKLIST_ELEMENT = 1, QUICKLIST_LISTPACK = 2 };
 
+/* How a hash has the expiries of its fields. Both forms of Redis start with the earliest expiry, in 8 bytes. */
+enum expiries {
+    EXPIRIES_NONE,
+    EXPIRIES_VALKEY,   /* 8 bytes after each value; -1: none */
+    EXPIRIES_RELATIVE, /* a length before each field, which is 1 for the earliest expiry; 0: none */
+    EXPIRIES_PACKED    /* an element after each value; 0: none */
+};
+
+/* Release candidates of Redis 7.4 gave the first number another meaning. */
+enum { TYPE_VALKEY_HASH = 22, TYPE_REDIS_HASH = 24, TYPE_REDIS_PACKED_HASH = 25 };
+
 /* By RDB's type byte. */
 static const struct {
     enum data_type type;
@@ -32,7 +43,9 @@ static const struct {
                  [11] = {DATA_SET, LAYOUT_INTSET},      [12] = {DATA_ZSET, LAYOUT_ZIPLIST},
                  [13] = {DATA_HASH, LAYOUT_ZIPLIST},    [14] = {DATA_LIST, LAYOUT_ZIPLISTS},
                  [16] = {DATA_HASH, LAYOUT_LISTPACK},   [17] = {DATA_ZSET, LAYOUT_LISTPACK},
-                 [18] = {DATA_LIST, LAYOUT_QUICKLIST},  [20] = {DATA_SET, LAYOUT_LISTPACK}};
+                 [18] = {DATA_LIST, LAYOUT_QUICKLIST},  [20] = {DATA_SET, LAYOUT_LISTPACK},
+                 [22] = {DATA_HASH, LAYOUT_PLAIN},      [24] = {DATA_HASH, LAYOUT_PLAIN},
+                 [25] = {DATA_HASH, LAYOUT_LISTPACK}};
 
 int rdb_collection_write(struct buf *out, struct collection *c)
 {
@@ -41,6 +54,8 @@ int rdb_collection_write(struct buf *out, struct collection *c)
 
     while (encodings[type_byte].type != type || encodings[type_byte].layout != LAYOUT_PLAIN)
         type_byte++;
+    if (collection_has_expiries(c))
+        type_byte = TYPE_VALKEY_HASH;
     int rc = buf_append(out, &type_byte, 1);
     rc = rc != 0 ? rc : rdb_write_length(out, collection_size(c));
     for (uint64_t rank = 0; rc == 0 && rank < collection_size(c) && collection_ok(c); rank++) {
@@ -56,8 +71,17 @@ int rdb_collection_write(struct buf *out, struct collection *c)
             store_le64(score, bits);
             rc = buf_append(out, score, sizeof score);
         }
+        if (rc == 0 && type_byte == TYPE_VALKEY_HASH) {
+            uint8_t expiry[8];
+
+            store_le64(expiry, item.expiry_ms != 0 ? item.expiry_ms : UINT64_MAX);
+            rc = buf_append(out, expiry, sizeof expiry);
+        }
     }
-    return rc != 0 ? rc : rdb_write_footer(c->txn, out, RDB_VERSION);
+    return rc != 0
+               ? rc
+               : rdb_write_footer(c->txn, out,
+                                  type_byte == TYPE_VALKEY_HASH ? RDB_VERSION_VALKEY : RDB_VERSION);
 }
 
 /* Reading. The first error is kept, and later reads give zeros and empty strings. */
@@ -69,6 +93,9 @@ struct reader {
     struct buf string; /* the last one read */
     struct buf member; /* of an item whose value or score comes next */
     bool has_member;
+    enum expiries expiries;
+    uint64_t earliest_ms;
+    bool needs_expiry; /* the next element of the listpack belongs to the last item */
     int error;
 };
 
@@ -128,11 +155,29 @@ static struct slice take_string(struct reader *r, struct slice *rest)
 static void complete_item(struct reader *r, struct slice value, double score)
 {
     require(r, !__builtin_isnan(score));
-    item_batch_add(r->txn, r->batch, (struct item){buf_slice(&r->member), value, score});
+    item_batch_add(r->txn, r->batch, (struct item){buf_slice(&r->member), value, .score = score});
     r->has_member = false;
 }
 
-/* Take the next member, value or score. */
+/* For the last item. The time 0 has passed like any other, but would mean no expiry. */
+static void set_expiry(struct reader *r, uint64_t base_ms, uint64_t offset_ms)
+{
+    require(r, base_ms <= INT64_MAX && offset_ms <= INT64_MAX - base_ms);
+    if (reading(r))
+        r->batch->items[r->batch->len - 1].expiry_ms = max_u64(base_ms + offset_ms, 1);
+}
+
+static void add_packed_expiry(struct reader *r, struct slice text)
+{
+    int64_t expiry_ms = 0;
+
+    require(r, number_parse_int64(text, &expiry_ms));
+    if (expiry_ms != 0)
+        set_expiry(r, 0, (uint64_t)expiry_ms);
+    r->needs_expiry = false;
+}
+
+/* Take the next member, value, expiry or score. */
 static void add_text(struct reader *r, struct slice text)
 {
     double score = 0;
@@ -141,12 +186,15 @@ static void add_text(struct reader *r, struct slice text)
         return;
     if (r->type == DATA_LIST || r->type == DATA_SET) {
         item_batch_add(r->txn, r->batch, (struct item){.member = text});
+    } else if (r->needs_expiry) {
+        add_packed_expiry(r, text);
     } else if (!r->has_member) {
         buf_clear(&r->member);
         r->error = buf_append(&r->member, text.data, text.len);
         r->has_member = true;
     } else if (r->type == DATA_HASH) {
         complete_item(r, text, 0);
+        r->needs_expiry = r->expiries == EXPIRIES_PACKED;
     } else {
         require(r, number_parse_double(text, &score));
         complete_item(r, slice_of(NULL, 0), score);
@@ -272,9 +320,28 @@ static void read_score(struct reader *r, struct slice *rest, enum layout layout)
     add_text(r, len >= 254 ? slice_str(len == 254 ? "inf" : "-inf") : take_bytes(r, rest, len));
 }
 
+static void read_field(struct reader *r, struct slice *rest)
+{
+    uint64_t relative = r->expiries == EXPIRIES_RELATIVE ? take_length(r, rest) : 0;
+
+    add_text(r, take_string(r, rest));
+    add_text(r, take_string(r, rest));
+    uint64_t absolute =
+        r->expiries == EXPIRIES_VALKEY ? take_little_endian(r, rest, 8) : UINT64_MAX;
+
+    if (relative != 0)
+        set_expiry(r, r->earliest_ms, relative - 1);
+    if (absolute != UINT64_MAX)
+        set_expiry(r, 0, absolute);
+}
+
 /* One of the parts that a count announces. */
 static void read_part(struct reader *r, struct slice *rest, enum layout layout)
 {
+    if (r->type == DATA_HASH) {
+        read_field(r, rest);
+        return;
+    }
     uint64_t kind = layout == LAYOUT_QUICKLIST ? take_length(r, rest) : QUICKLIST_ELEMENT;
     struct slice string = take_string(r, rest);
 
@@ -283,9 +350,7 @@ static void read_part(struct reader *r, struct slice *rest, enum layout layout)
         read_pack(r, string, layout == LAYOUT_ZIPLISTS);
     else
         add_text(r, string);
-    if (r->type == DATA_HASH)
-        add_text(r, take_string(r, rest));
-    else if (r->type == DATA_ZSET)
+    if (r->type == DATA_ZSET)
         read_score(r, rest, layout);
 }
 
@@ -314,6 +379,14 @@ int rdb_collection_read(struct data_txn *txn, struct slice payload, enum data_ty
 
     if (type_byte >= sizeof encodings / sizeof *encodings || encodings[type_byte].type == DATA_NONE)
         return r.error != 0 ? r.error : -ERR_VERSION;
+    if (type_byte == TYPE_VALKEY_HASH) {
+        if (load_le(payload.data + payload.len - RDB_FOOTER, 2) != RDB_VERSION_VALKEY)
+            return -ERR_VERSION;
+        r.expiries = EXPIRIES_VALKEY;
+    } else if (type_byte == TYPE_REDIS_HASH || type_byte == TYPE_REDIS_PACKED_HASH) {
+        r.expiries = type_byte == TYPE_REDIS_HASH ? EXPIRIES_RELATIVE : EXPIRIES_PACKED;
+        r.earliest_ms = take_little_endian(&r, &rest, 8);
+    }
     enum layout layout = encodings[type_byte].layout;
     *type = r.type = encodings[type_byte].type;
     if (layout == LAYOUT_INTSET) {
@@ -326,7 +399,7 @@ int rdb_collection_read(struct data_txn *txn, struct slice payload, enum data_ty
     }
     buf_free(&r.string);
     buf_free(&r.member);
-    require(&r, rest.len == 0 && !r.has_member && batch->len > 0);
+    require(&r, rest.len == 0 && !r.has_member && !r.needs_expiry && batch->len > 0);
     if (reading(&r) && r.type != DATA_LIST && batch->len > 1)
         require_distinct(&r);
     if (reading(&r) && r.type == DATA_ZSET)

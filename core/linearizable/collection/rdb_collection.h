@@ -5,11 +5,11 @@
 #include "core/linearizable/collection/collection.h"
 
 /* Write the payload of a collection that exists into an empty buffer. It uses RDB's plain encodings,
- * which every Redis since 5.0 reads. Returns 0 or the error of buf_append(). */
+ * which every Redis since 5.0 reads. A hash with expiries has the encoding of Valkey 9. Returns 0 or the error of buf_append(). */
 int rdb_collection_write(struct buf *out, struct collection *c);
 
 /* Read an intact payload into a batch, in the order of *type. It may also use the ziplists, listpacks,
- * quicklists and intsets of Redis 2.6 to 8 and of Valkey. Returns 0, or
+ * quicklists and intsets of Redis 2.6 to 8 and of Valkey. Fields that have expired are included. Returns 0, or
  *
  *   -ERR_FORMAT    it is malformed or empty, or repeats a member
  *   -ERR_VERSION   it holds another type

@@ -137,8 +137,9 @@ struct data_txn {
     bool keeps_expired; /* a lookup finds a key that has expired */
 
     /* Private. */
-    bool guarded; /* see data_shard.h */
-    bool alone;   /* the command is a request by itself */
+    bool guarded;   /* see data_shard.h */
+    bool logs_time; /* it has hidden expired fields, so it saves the state even without a change */
+    bool alone;     /* the command is a request by itself */
     const struct data_keyspace *keyspace;
     struct buf *effects;
     size_t effects_start;    /* the length of *effects at data_begin() */
@@ -285,7 +286,7 @@ void data_start_era(struct data_txn *txn, uint32_t era);
 uint64_t data_expire_step(struct data_txn *txn, uint32_t most);
 
 /* Step the database's time back to the host's clock. A scan may have skipped an expired key without deleting it, so
- * data_expire_step() must have found, in this transaction, that no more keys are due. */
+ * data_expire_step() and hash_expiry_step() must have found, in this transaction, that nothing more is due. */
 void data_rewind_time(struct data_txn *txn);
 
 /* Delete up to `most` rows that FLUSHDB or a deleted value left behind. Returns false once none

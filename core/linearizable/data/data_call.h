@@ -122,6 +122,10 @@ bool data_call_clamp_range(int64_t len, int64_t *start, int64_t *end);
 bool data_call_expiry(struct data_call *call, uint32_t i, enum data_time_unit unit, bool positive,
                       int64_t *expiry_ms);
 
+/* Parse NX, XX, GT and LT, from argument 3 to the one before `end`. */
+bool data_call_expire_conditions(struct data_call *call, uint32_t end,
+                                 struct data_expire_conditions *c);
+
 /* Set the expiry of a key that exists and save it. If the time is not in the future, delete it. */
 void data_call_set_expiry(struct data_call *call, struct data_key *key, int64_t expiry_ms);
 

@@ -53,7 +53,10 @@
     X(XGROUP_CREATE, "xgroup-create", false)                                                       \
     X(XGROUP_DESTROY, "xgroup-destroy", false)                                                     \
     X(EVICTED, "evicted", false)                                                                   \
-    X(SPLIT, "split", false)
+    X(SPLIT, "split", false)                                                                       \
+    X(HSETEX, "hsetex", false)                                                                     \
+    X(HPEXPIREAT, "hpexpireat", false)                                                             \
+    X(HPERSIST, "hpersist", false)
 
 enum data_op {
 #define X(name, text, merges) DATA_OP_##name,

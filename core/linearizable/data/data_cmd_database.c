@@ -32,7 +32,8 @@ void data_cmd_database_info(struct data_call *call)
                    {"evicted_keys", state->evicted},
                    {"counting", !data_count_is_exact(state)},
                    {"keys", data_state_keys(state)},
-                   {"expires", data_state_expiring(state)}};
+                   {"expires", data_state_expiring(state)},
+                   {"subexpiry", state->expiring_hashes}};
     char text[DATA_CONFIG_TEXT];
 
     if (!has_config(call))

@@ -4,9 +4,10 @@
 /* Bytes of an unknown option that its error repeats. */
 #define OPTION_SHOWN 128
 
-static bool parse_conditions(struct data_call *call, struct data_expire_conditions *c)
+bool data_call_expire_conditions(struct data_call *call, uint32_t end,
+                                 struct data_expire_conditions *c)
 {
-    const char *error = data_options_expire(call->argc, call->argv, c);
+    const char *error = data_options_expire(end, call->argv, c);
 
     if (c->unknown == NULL)
         return data_call_accept(call, error);
@@ -16,24 +17,17 @@ static bool parse_conditions(struct data_call *call, struct data_expire_conditio
     return false;
 }
 
-/* For GT and LT, a key without an expiry lives forever. */
-static bool conditions_hold(struct data_expire_conditions c, int64_t old_ms, int64_t new_ms)
-{
-    if (old_ms == 0)
-        return !c.xx && !c.gt;
-    return !c.nx && (!c.gt || new_ms > old_ms) && (!c.lt || new_ms < old_ms);
-}
-
 static void expire(struct data_call *call, enum data_time_unit unit)
 {
     struct data_expire_conditions conditions;
     struct data_key key;
     int64_t expiry_ms;
 
-    if (!parse_conditions(call, &conditions) || !data_call_expiry(call, 2, unit, false, &expiry_ms))
+    if (!data_call_expire_conditions(call, call->argc, &conditions) ||
+        !data_call_expiry(call, 2, unit, false, &expiry_ms))
         return;
     bool applies = data_key_lookup(call->txn, call->argv[1], &key) &&
-                   conditions_hold(conditions, (int64_t)key.head.expiry_ms, expiry_ms);
+                   data_options_allow_expiry(conditions, (int64_t)key.head.expiry_ms, expiry_ms);
     if (applies)
         data_call_set_expiry(call, &key, expiry_ms);
     resp_integer(call->reply, applies);

@@ -79,7 +79,7 @@ static void start(struct iterator *it, struct data_txn *txn, uint64_t high,
 
 static bool is_live(const struct iterator *it)
 {
-    return !data_key_is_expired(it->txn, it->head.expiry_ms);
+    return !data_key_has_ended(it->txn, &it->head);
 }
 
 /* Move on, and delete the current key if it has expired. Past LIMIT_DATA_STEP deletions, an expired
@@ -172,11 +172,10 @@ bool data_scan_parse_cursor(struct data_call *call, uint32_t i, uint64_t *cursor
     return parse_cursor(call->argv[i], cursor) || data_call_error(call, "ERR invalid cursor");
 }
 
-bool data_scan_parse_options(struct data_call *call, uint32_t i, bool allow_type,
+bool data_scan_parse_options(struct data_call *call, uint32_t i, enum data_scan_kind kind,
                              struct data_scan_options *options)
 {
-    return data_call_accept(call,
-                            data_options_scan(call->argc, call->argv, i, allow_type, options));
+    return data_call_accept(call, data_options_scan(call->argc, call->argv, i, kind, options));
 }
 
 bool data_scan_is_full(const struct data_txn *txn, uint64_t seen, uint64_t count,
@@ -219,7 +218,7 @@ void data_cmd_scan(struct data_call *call)
     uint64_t cursor;
 
     if (!data_scan_parse_cursor(call, 1, &cursor) ||
-        !data_scan_parse_options(call, 2, true, &filter.options))
+        !data_scan_parse_options(call, 2, DATA_SCAN_KEYS, &filter.options))
         return;
     resp_init(&filter.names);
     cursor = cursor < DATA_SCAN_END ? scan_page(call->txn, cursor, &filter) : 0;

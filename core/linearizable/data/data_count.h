@@ -28,7 +28,7 @@ static inline bool data_count_is_exact(const struct data_state *state)
 /* Begin to count all keys anew. */
 static inline void data_count_restart(struct data_state *state)
 {
-    state->bytes = state->count_position = 0;
+    state->bytes = state->expiring_hashes = state->count_position = 0;
     state->count_phase = state->counts && state->keys > 0 ? DATA_COUNT_HEADS : DATA_COUNT_DONE;
 }
 

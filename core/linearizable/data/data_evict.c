@@ -188,7 +188,7 @@ static uint64_t coldness_of(const struct data_txn *txn, const struct data_evicto
     const struct data_leader *leader = txn->keyspace->leader;
     struct data_use use = data_recency_get(&e->recency, id, leader->now_ms);
 
-    if (data_key_is_expired(txn, head->expiry_ms))
+    if (data_key_has_ended(txn, head))
         return DATA_COLDEST;
     if (use.rank != 0 || !tracks_use(e->policy))
         return data_coldness_of(e->policy, use, head->expiry_ms - txn->state.time_ms);
@@ -276,7 +276,7 @@ static uint64_t rank_of(struct data_txn *txn, struct data_evictor *e, struct has
 {
     /* Evicting other keys for such a value would not help. */
     if (head->bytes > data_evict_limit(txn->keyspace->leader, &txn->state) ||
-        data_key_is_expired(txn, head->expiry_ms))
+        data_key_has_ended(txn, head))
         return 0;
     if (e->policy == DATA_VOLATILE_TTL)
         return head->expiry_ms;
@@ -451,7 +451,7 @@ static enum verdict evict_candidate(struct data_txn *txn, struct data_evictor *e
         e->next--;
         return CANDIDATE_TOO_WARM;
     }
-    bool expired = data_key_is_expired(txn, head.expiry_ms);
+    bool expired = data_key_has_ended(txn, &head);
 
     round->coldness = max_u64(round->coldness, coldness);
     round->name_bytes += name.len;

@@ -58,6 +58,7 @@ static void set_absent(struct data_key *key)
     key->head = (struct data_head){.type = DATA_NONE};
     key->stored = false;
     key->indexed_ms = key->indexed_lease = key->recorded_ms = key->stored_bytes = 0;
+    key->indexed_fields_ms = 0;
     key->recorded = key->inline_changed = false;
     key->inline_len = 0;
 }
@@ -87,6 +88,17 @@ static bool borrow(struct data_txn *txn, struct data_key *key)
     return key->stored;
 }
 
+/* Hiding a field stands for its deletion. So it needs the same lock, and it logs the time: a later leader's clock may be
+ * behind. */
+void data_key_expire_fields(struct data_txn *txn, struct hash128 id, struct data_head *head)
+{
+    if (!data_key_is_expired(txn, head->first_field_ms) || txn->keeps_expired ||
+        txn->keyspace->remote != NULL || (txn->guarded && !data_shard_change_key(txn, id)))
+        return;
+    data_head_expire_fields(head, txn->state.time_ms);
+    txn->logs_time = !COORD_BUG(GROUP_SHARD_FIELDS_HIDDEN_UNLOGGED);
+}
+
 bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *key)
 {
     struct slice value, stored_name, inline_value;
@@ -110,7 +122,7 @@ bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *k
         data_txn_fail(txn, name_has_id(txn, stored_name, key->id) ? -ERR_EXISTS : -ERR_CORRUPT);
         return false;
     }
-    if (data_key_is_expired(txn, head.expiry_ms) && !txn->keeps_expired) {
+    if (data_key_has_ended(txn, &head) && !txn->keeps_expired) {
         data_key_remove(txn, key->id, &head, name, DATA_KEY_EXPIRED);
         return false;
     }
@@ -119,6 +131,10 @@ bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *k
     key->indexed_ms = key->recorded_ms = head.expiry_ms;
     key->indexed_lease = head.lease;
     key->stored_bytes = head.bytes;
+    if (head.first_field_ms != 0) {
+        key->indexed_fields_ms = data_head_fields_due_ms(&head);
+        data_key_expire_fields(txn, key->id, &key->head);
+    }
     key->inline_len = inline_value.len;
     memcpy(key->inline_value, inline_value.data, inline_value.len);
     if (txn->state.config.policy != DATA_NOEVICTION && !txn->inspects)
@@ -157,6 +173,45 @@ static void move_expiry(struct data_txn *txn, struct hash128 id, uint64_t old_ms
         data_txn_put(txn, data_row_expiry(&row_key, txn->state.epoch, new_ms, id), NULL, 0);
         txn->state.expiring++;
     }
+}
+
+static void move_field_expiry(struct data_txn *txn, uint64_t epoch, struct hash128 id,
+                              uint64_t old_ms, uint64_t new_ms)
+{
+    struct data_row_key row_key;
+
+    if (old_ms == new_ms)
+        return;
+    if (old_ms != 0)
+        data_txn_delete(txn, data_row_field_expiry(&row_key, epoch, old_ms, id));
+    if (new_ms != 0)
+        data_txn_put(txn, data_row_field_expiry(&row_key, epoch, new_ms, id), NULL, 0);
+}
+
+void data_key_index_staged(struct data_txn *txn, uint64_t epoch, struct hash128 id,
+                           const struct data_head *head)
+{
+    struct data_row_key row_key;
+
+    if (head->expiry_ms != 0)
+        data_txn_put(txn, data_row_expiry(&row_key, epoch, head->expiry_ms, id), NULL, 0);
+    move_field_expiry(txn, epoch, id, 0, data_head_fields_due_ms(head));
+}
+
+void data_key_unindex_staged(struct data_txn *txn, uint64_t epoch, struct hash128 id,
+                             const struct data_head *head)
+{
+    struct data_row_key row_key;
+
+    if (head->expiry_ms != 0)
+        data_txn_delete(txn, data_row_expiry(&row_key, epoch, head->expiry_ms, id));
+    move_field_expiry(txn, epoch, id, data_head_fields_due_ms(head), 0);
+}
+
+static void unindex(struct data_txn *txn, struct hash128 id, const struct data_head *head)
+{
+    move_expiry(txn, id, head->expiry_ms, 0);
+    move_field_expiry(txn, txn->state.epoch, id, data_head_fields_due_ms(head), 0);
 }
 
 void data_key_list_stream(struct data_txn *txn, struct hash128 id)
@@ -201,6 +256,15 @@ void data_key_rewrite(struct data_txn *txn, struct data_key *key)
             data_key_note_uncounted(txn, key->id);
     }
     key->stored_bytes = head->bytes;
+    if ((key->indexed_fields_ms | head->first_field_ms) != 0) {
+        uint64_t due_ms = data_head_fields_due_ms(head);
+
+        move_field_expiry(txn, txn->state.epoch, key->id, key->indexed_fields_ms, due_ms);
+        if (data_count_has_key(&txn->state, key->id))
+            data_count_adjust(&txn->state.expiring_hashes, key->indexed_fields_ms != 0,
+                              due_ms != 0);
+        key->indexed_fields_ms = due_ms;
+    }
 }
 
 /* A cache would evict all other keys for a value that cannot fit, and then that one too. Without eviction, Redis refuses
@@ -286,19 +350,20 @@ static void delete_head(struct data_txn *txn, struct hash128 id, const struct da
         data_change_begin_named(txn, id, name, op);
     data_txn_delete(txn, data_row_head(&row_key, txn->state.epoch, id));
     note_deletion(txn, id, head, op == DATA_OP_EVICTED);
-    move_expiry(txn, id, head->expiry_ms, 0);
+    unindex(txn, id, head);
     data_lease_move_key(txn, id, name.len, head->lease, 0);
     discard_generation(txn, head->generation);
     txn->state.keys--;
-    if (data_count_has_key(&txn->state, id))
+    if (data_count_has_key(&txn->state, id)) {
         data_count_adjust(&txn->state.bytes, name.len + head->bytes, 0);
+        data_count_adjust(&txn->state.expiring_hashes, head->first_field_ms != 0, 0);
+    }
     if (txn->state.config.policy != DATA_NOEVICTION && txn->error == 0)
         data_evict_note_delete(txn, id);
 }
 
 /* After a forced recovery, the counts of foreign keys can be too low. */
-void data_key_drop_foreign(struct data_txn *txn, struct hash128 id, uint64_t expiry_ms,
-                           uint64_t generation)
+void data_key_drop_foreign(struct data_txn *txn, struct hash128 id, const struct data_head *head)
 {
     struct data_state *state = &txn->state;
     struct data_row_key row_key;
@@ -307,11 +372,11 @@ void data_key_drop_foreign(struct data_txn *txn, struct hash128 id, uint64_t exp
         return;
     ASSERT(state->splitting & DATA_SPLIT_TRIMS && state->keys > 0);
     data_txn_delete(txn, data_row_head(&row_key, state->epoch, id));
-    move_expiry(txn, id, expiry_ms, 0);
-    discard_generation(txn, generation);
+    unindex(txn, id, head);
+    discard_generation(txn, head->generation);
     state->keys--;
     data_count_adjust(&state->foreign_keys, 1, 0);
-    data_count_adjust(&state->foreign_expiring, expiry_ms != 0, 0);
+    data_count_adjust(&state->foreign_expiring, head->expiry_ms != 0, 0);
     if (state->config.policy != DATA_NOEVICTION && txn->error == 0)
         data_evict_note_delete(txn, id);
 }
@@ -327,10 +392,16 @@ void data_key_remove(struct data_txn *txn, struct hash128 id, const struct data_
                 [DATA_KEY_EVICTED] = {'e', DATA_OP_EVICTED}};
 
     if (data_split_is_foreign(txn, name) && !COORD_BUG(GROUP_SPLIT_EXPIRES_FOREIGN_KEY)) {
-        data_key_drop_foreign(txn, id, head->expiry_ms, head->generation);
+        data_key_drop_foreign(txn, id, head);
         return;
     }
-    data_key_notify(txn, ends[end].event_class, data_change_name(ends[end].op), name);
+    if (end == DATA_KEY_EXPIRED && data_key_is_expired(txn, head->last_field_ms) &&
+        !data_key_is_expired(txn, head->expiry_ms)) {
+        data_key_notify(txn, 'h', "hexpired", name);
+        data_key_notify(txn, 'g', "del", name);
+    } else {
+        data_key_notify(txn, ends[end].event_class, data_change_name(ends[end].op), name);
+    }
     delete_head(txn, id, head, name, ends[end].op);
 }
 
@@ -340,6 +411,8 @@ void data_key_delete(struct data_txn *txn, struct data_key *key)
     data_txn_count_removed(txn, 1);
     txn->growth.deleted_bytes += key->head.size;
     key->head.expiry_ms = key->indexed_ms;
+    key->head.first_field_ms = key->indexed_fields_ms;
+    key->head.has_expired_fields = false;
     key->head.lease = key->indexed_lease;
     key->head.bytes = key->stored_bytes;
     if (key->lent != NULL)
@@ -442,8 +515,9 @@ bool data_watch_holds(struct data_txn *txn, struct slice name, struct data_watch
     if (watch.revision > revision ||
         watch.revision >> DATA_COUNTER_BITS != revision >> DATA_COUNTER_BITS)
         return false;
+    /* An expired field raises the revision only when it is deleted. */
     if (exists)
-        return key.head.revision <= watch.revision;
+        return key.head.revision <= watch.revision && !key.head.has_expired_fields;
     /* The key may have been created after WATCH and then deleted or flushed. */
     return !watch.existed && data_key_absent_since(txn, &key) <= watch.revision && txn->error == 0;
 }

@@ -12,15 +12,16 @@
 struct data_key {
     struct slice name; /* borrowed from the caller of data_key_lookup() */
     struct hash128 id;
-    struct data_head head;  /* all zero if the key does not exist */
-    bool stored;            /* a head row exists */
-    uint64_t indexed_ms;    /* the time in its expiry row, or 0 */
-    uint64_t indexed_lease; /* the lease that counts it, or 0 */
-    uint64_t stored_bytes;  /* of the value in the head row */
-    uint64_t recorded_ms;   /* the expiry that the recorded changes leave it with (data_change.h) */
-    bool recorded;          /* a change of it has been recorded */
-    bool inline_changed;    /* its inline string has changed since */
-    void *lent;             /* the lender's value, or NULL if the key is in rows */
+    struct data_head head;      /* all zero if the key does not exist */
+    bool stored;                /* a head row exists */
+    uint64_t indexed_ms;        /* the time in its expiry row, or 0 */
+    uint64_t indexed_fields_ms; /* likewise for its fields */
+    uint64_t indexed_lease;     /* the lease that counts it, or 0 */
+    uint64_t stored_bytes;      /* of the value in the head row */
+    uint64_t recorded_ms; /* the expiry that the recorded changes leave it with (data_change.h) */
+    bool recorded;        /* a change of it has been recorded */
+    bool inline_changed;  /* its inline string has changed since */
+    void *lent;           /* the lender's value, or NULL if the key is in rows */
     struct slice lent_string;
     size_t inline_len;
     uint8_t inline_value[DATA_CHUNK];
@@ -30,6 +31,22 @@ static inline bool data_key_is_expired(const struct data_txn *txn, uint64_t expi
 {
     return expiry_ms != 0 && expiry_ms < txn->state.time_ms;
 }
+
+/* Has the key expired, or its last field? A coordinator leaves the fields to the clock of their shard. */
+static inline bool data_key_has_ended(const struct data_txn *txn, const struct data_head *head)
+{
+    return data_key_is_expired(txn, head->expiry_ms) ||
+           (data_key_is_expired(txn, head->last_field_ms) && txn->keyspace->remote == NULL);
+}
+
+/* Hide the expired fields of a head that has just been decoded. It accesses no row. */
+void data_key_expire_fields(struct data_txn *txn, struct hash128 id, struct data_head *head);
+
+/* Add or remove the rows of the expiry index for a head that is staged under another epoch. No count changes. */
+void data_key_index_staged(struct data_txn *txn, uint64_t epoch, struct hash128 id,
+                           const struct data_head *head);
+void data_key_unindex_staged(struct data_txn *txn, uint64_t epoch, struct hash128 id,
+                             const struct data_head *head);
 
 /* Fill *key and return whether the key exists. Deletes the key if it has expired. */
 bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *key);
@@ -64,14 +81,13 @@ void data_key_delete(struct data_txn *txn, struct data_key *key);
 
 enum data_key_end { DATA_KEY_DELETED, DATA_KEY_EXPIRED, DATA_KEY_EVICTED };
 
-/* The same for a head row that has just been decoded. It emits "del", "expired" or "evicted". A foreign key is only
- * dropped. */
+/* The same for a head row that has just been decoded. It emits "del", "expired" or "evicted", and "hexpired" and "del"
+ * for a hash whose last field has expired. A foreign key is only dropped. */
 void data_key_remove(struct data_txn *txn, struct hash128 id, const struct data_head *head,
                      struct slice name, enum data_key_end end);
 
 /* Delete a key that another shard has now (data_split.h). It takes no revision, and clients see no change. */
-void data_key_drop_foreign(struct data_txn *txn, struct hash128 id, uint64_t expiry_ms,
-                           uint64_t generation);
+void data_key_drop_foreign(struct data_txn *txn, struct hash128 id, const struct data_head *head);
 
 /* Delete all keys, and the rows of an unfinished restore or copy, by starting a new epoch. */
 void data_key_flush(struct data_txn *txn);

@@ -102,6 +102,7 @@ struct data_leader {
     bool follows;         /* the host is no leader, but a replica that serves a read */
     bool added;           /* data_adds() of the last transaction */
     bool defers_trims;    /* all members speak PROTOCOL_TRIMMED_LISTS */
+    bool old_hashes;      /* a member does not speak PROTOCOL_FIELD_EXPIRY */
 
     uint32_t shard;      /* its number */
     uint32_t shard_bits; /* as the ring view has them, and at least 1 outside shard 0 */

@@ -75,23 +75,38 @@ const char *data_options_expire(uint32_t argc, const struct slice *argv,
     return c->gt && c->lt ? "ERR GT and LT options at the same time are not compatible" : NULL;
 }
 
-const char *data_options_scan(uint32_t argc, const struct slice *argv, uint32_t i, bool allow_type,
-                              struct data_scan_options *options)
+bool data_options_allow_expiry(struct data_expire_conditions c, int64_t old_ms, int64_t new_ms)
+{
+    if (old_ms == 0)
+        return !c.xx && !c.gt;
+    return !c.nx && (!c.gt || new_ms > old_ms) && (!c.lt || new_ms < old_ms);
+}
+
+const char *data_options_scan(uint32_t argc, const struct slice *argv, uint32_t i,
+                              enum data_scan_kind kind, struct data_scan_options *options)
 {
     *options = (struct data_scan_options){.count = SCAN_COUNT};
-    for (; i + 1 < argc; i += 2) {
-        if (data_call_is(argv[i], "match"))
-            options->pattern = &argv[i + 1];
-        else if (allow_type && data_call_is(argv[i], "type"))
-            options->type = &argv[i + 1];
-        else if (!data_call_is(argv[i], "count"))
-            break;
-        else if (!number_parse_int64(argv[i + 1], &options->count))
-            return DATA_NOT_INTEGER;
-        else if (options->count < 1)
+    for (; i < argc; i++) {
+        bool more = i + 1 < argc;
+
+        if (data_call_is(argv[i], "novalues")) {
+            if (kind != DATA_SCAN_FIELDS)
+                return "ERR NOVALUES option can only be used in HSCAN";
+            options->no_values = true;
+        } else if (more && data_call_is(argv[i], "match")) {
+            options->pattern = &argv[++i];
+        } else if (more && kind == DATA_SCAN_KEYS && data_call_is(argv[i], "type")) {
+            options->type = &argv[++i];
+        } else if (more && data_call_is(argv[i], "count")) {
+            if (!number_parse_int64(argv[++i], &options->count))
+                return DATA_NOT_INTEGER;
+            if (options->count < 1)
+                return DATA_SYNTAX_ERROR;
+        } else {
             return DATA_SYNTAX_ERROR;
+        }
     }
-    return i < argc ? DATA_SYNTAX_ERROR : NULL;
+    return NULL;
 }
 
 const char *data_options_restore(uint32_t argc, const struct slice *argv,

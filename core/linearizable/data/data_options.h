@@ -21,9 +21,12 @@ struct data_expire_conditions {
     const struct slice *unknown; /* the argument that is none of these, or NULL */
 };
 
+enum data_scan_kind { DATA_SCAN_KEYS, DATA_SCAN_FIELDS, DATA_SCAN_MEMBERS };
+
 struct data_scan_options {
     const struct slice *pattern, *type; /* NULL: any */
     int64_t count;
+    bool no_values;
 };
 
 struct data_restore_options {
@@ -47,9 +50,12 @@ bool data_options_take_expiry(uint32_t argc, const struct slice *argv, const cha
 const char *data_options_expire(uint32_t argc, const struct slice *argv,
                                 struct data_expire_conditions *c);
 
+/* May an expiry change? For GT and LT, the old expiry 0 means never. */
+bool data_options_allow_expiry(struct data_expire_conditions c, int64_t old_ms, int64_t new_ms);
+
 /* The options of SCAN and its variants, from argument i on. */
-const char *data_options_scan(uint32_t argc, const struct slice *argv, uint32_t i, bool allow_type,
-                              struct data_scan_options *options);
+const char *data_options_scan(uint32_t argc, const struct slice *argv, uint32_t i,
+                              enum data_scan_kind kind, struct data_scan_options *options);
 
 /* The options of RESTORE. IDLETIME and FREQ are checked, and have no effect. */
 const char *data_options_restore(uint32_t argc, const struct slice *argv,

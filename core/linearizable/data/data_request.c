@@ -86,10 +86,17 @@ bool data_request_guess_member(struct slice request, bool scored, struct slice *
     struct slice name, key;
     uint64_t argc;
 
-    return take_name_and_key(&request, &argc, &name, &key) &&
-           varint_take_string(&request, member) &&
-           (!scored || argc != 4 || varint_take_string(&request, member)) &&
-           member->len <= DATA_CHUNK;
+    if (!take_name_and_key(&request, &argc, &name, &key))
+        return false;
+    uint64_t at = scored && argc == 4 ? 3 : 2;
+
+    /* Its options vary, but it ends with a field and a value. */
+    if (argc > 4 && argc <= FEW_ARGUMENTS && data_call_is(name, "hsetex"))
+        at = argc - 2;
+    for (uint64_t i = 2; i <= at; i++)
+        if (!varint_take_string(&request, member))
+            return false;
+    return member->len <= DATA_CHUNK;
 }
 
 double data_request_guess_score(struct slice request, double old_score)

@@ -10,15 +10,17 @@
 #define FORMAT_RESTORED    0x81
 #define FORMAT_COORDINATES 0x82
 #define FORMAT_COUNTS      0x83
+#define FORMAT_FIELDS      0x84
 
-#define HEAD_HAS_LEASE 0x80
-#define HEAD_HAS_BYTES 0x40
+#define HEAD_HAS_LEASE       0x80
+#define HEAD_HAS_BYTES       0x40
+#define HEAD_HAS_FIELD_TIMES 0x20
 
 #define STATE_FIELDS(s)                                                                            \
     {                                                                                              \
         &(s)->time_ms, &(s)->revision, &(s)->flushed_revision, &(s)->epoch, &(s)->generation,      \
             &(s)->keys, &(s)->expiring, &(s)->loading, &(s)->restore_eras, &(s)->leases,           \
-            &(s)->changes_floor, &(s)->changes_bytes, &(s)->bytes                                  \
+            &(s)->changes_floor, &(s)->changes_bytes, &(s)->bytes, &(s)->expiring_hashes           \
     }
 
 #define SHARD_FIELDS(s)                                                                            \
@@ -42,6 +44,7 @@
 static size_t state_fields(uint8_t format)
 {
     return format == FORMAT_COUNTS        ? 13
+           : format == FORMAT_FIELDS      ? 14
            : format == FORMAT             ? 7
            : format == FORMAT_RESTORED    ? 9
            : format == FORMAT_COORDINATES ? 12
@@ -112,6 +115,14 @@ struct slice data_row_expiry(struct data_row_key *key, uint64_t epoch, uint64_t 
     return data_row_add_id(key, id);
 }
 
+struct slice data_row_field_expiry(struct data_row_key *key, uint64_t epoch, uint64_t due_ms,
+                                   struct hash128 id)
+{
+    data_row_table(key, epoch, DATA_TABLE_FIELD_EXPIRY);
+    data_row_add_number(key, due_ms, 8);
+    return data_row_add_id(key, id);
+}
+
 struct slice data_row_elements(struct data_row_key *key, uint64_t epoch, uint64_t generation)
 {
     data_row_table(key, epoch, DATA_TABLE_ELEMENT);
@@ -166,7 +177,7 @@ size_t data_row_encode_state(const struct data_state *state, uint8_t out[DATA_ST
     bool restored = state->loading != 0 || state->restore_eras != 0;
 
     ASSERT(state->coordinates || !state->counts);
-    out[0] = state->counts        ? FORMAT_COUNTS
+    out[0] = state->counts        ? (state->expiring_hashes != 0 ? FORMAT_FIELDS : FORMAT_COUNTS)
              : state->coordinates ? FORMAT_COORDINATES
              : restored           ? FORMAT_RESTORED
                                   : FORMAT;
@@ -210,7 +221,7 @@ int data_row_decode_state(struct slice value, struct data_state *state)
     const uint8_t *end = value.data + value.len;
     *state = (struct data_state){.seed = load_le64(value.data + 1),
                                  .coordinates = value.data[0] >= FORMAT_COORDINATES,
-                                 .counts = value.data[0] == FORMAT_COUNTS};
+                                 .counts = value.data[0] >= FORMAT_COUNTS};
     const uint8_t *p = load_varints(value.data + 9, end, fields, state_fields(value.data[0]));
 
     if (p != end && state->counts) {
@@ -264,7 +275,23 @@ size_t data_row_encode_head(const struct data_head *head, size_t name_len,
         out[0] |= HEAD_HAS_BYTES;
         p = varint_store(varint_store(p, head->bytes), head->uncounted_item);
     }
+    if (head->first_field_ms != 0) {
+        ASSERT(head->type == DATA_HASH && head->first_field_ms <= INT64_MAX);
+        out[0] |= HEAD_HAS_FIELD_TIMES;
+        p = varint_store(p, 2 * head->first_field_ms + head->has_expired_fields);
+        p = varint_store(p, head->last_field_ms);
+    }
     return (size_t)(p - out);
+}
+
+static const uint8_t *load_field_times(const uint8_t *p, const uint8_t *end, struct data_head *head)
+{
+    p = load_varints(p, end, (uint64_t *const[]){&head->first_field_ms, &head->last_field_ms}, 2);
+    head->has_expired_fields = head->first_field_ms % 2;
+    head->first_field_ms /= 2;
+    return head->type == DATA_HASH && head->first_field_ms != 0 && head->last_field_ms <= INT64_MAX
+               ? p
+               : NULL;
 }
 
 int data_row_decode_head(struct slice value, struct data_head *head, struct slice *name,
@@ -284,13 +311,16 @@ int data_row_decode_head(struct slice value, struct data_head *head, struct slic
 
     if (has_lease && p != NULL)
         p = varint_load(p, end, &head->lease);
-    head->type = value.data[0] & ~(HEAD_HAS_LEASE | HEAD_HAS_BYTES);
-    head->bytes = 0;
+    head->type = value.data[0] & ~(HEAD_HAS_LEASE | HEAD_HAS_BYTES | HEAD_HAS_FIELD_TIMES);
+    head->has_expired_fields = false;
+    head->bytes = head->first_field_ms = head->last_field_ms = 0;
     head->uncounted_item = p != NULL && data_head_has_items(head);
     if (value.data[0] & HEAD_HAS_BYTES)
         p = head->uncounted_item
                 ? load_varints(p, end, (uint64_t *const[]){&head->bytes, &head->uncounted_item}, 2)
                 : NULL;
+    if (value.data[0] & HEAD_HAS_FIELD_TIMES)
+        p = load_field_times(p, end, head);
     if (p == NULL || has_lease != (head->lease != 0) || !head_is_valid(head) ||
         name_len > LIMIT_KEY || name_len > (size_t)(end - p))
         return -ERR_CORRUPT;

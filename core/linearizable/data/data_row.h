@@ -13,6 +13,7 @@
  *   search     0x03 epoch(8) 0x06                            id(16), or empty
  *   listed     0x03 epoch(8) 0x06 id(16)                     empty
  *   uncounted  0x03 epoch(8) 0x07 id(16)                     empty
+ *   fields     0x03 epoch(8) 0x08 due_ms(8) id(16)           empty
  *
  * First bytes 0x04 to 0x7f are reserved: data_script.c uses 0x04 and 0x05, a restore 0x06, data_lease.h 0x07
  * and table 0x05, data_change.h 0x08, and core/linearizable/shard/shard_intent.h and data_split.h 0x09.
@@ -36,6 +37,8 @@
  *   For a key with a lease, 0x80 is added to the type, and the varint lease follows the name length.
  *   For a collection or stream with a generation, 0x40 is added to the type, and the varints bytes and
  *   uncounted_item follow. Without that flag, none of its items is counted yet.
+ *   For a hash with a field that has an expiry, 0x20 is added to the type, and the varints
+ *   2 * first_field_ms + has_expired_fields and last_field_ms follow. This needs PROTOCOL_FIELD_EXPIRY.
  *
  * The id is XXH3-128 of the name with the database's seed: the high half, then the low half. The
  * name is in the value, so LMDB's limit on row keys does not apply to it. Every lookup compares the
@@ -43,6 +46,10 @@
  * first key's value. The top 53 bits of the id are the key's SCAN position.
  *
  * EXPIRY. One row per head whose expiry_ms is not 0. The first row is the next key to expire.
+ *
+ * FIELDS. The second table of the expiry index, with one row per head whose data_head_fields_due_ms() is not 0. It is
+ * separate because such a key does not count as expiring, and a volatile policy must not sample it. While the state
+ * counts such heads, its format is 0x84, and expiring_hashes directly follows bytes.
  *
  * ELEMENT. A value that is not inline has a generation, and its rows are under that generation.
  * Generations start at 1 and are never reused. RENAME moves only the head.
@@ -89,8 +96,8 @@
 #define DATA_TABLE_PREFIX 10u
 
 /* Bytes of an encoded state, and of an encoded head before its name. */
-#define DATA_STATE_MAX (9 + 27 * VARINT_MAX)
-#define DATA_HEAD_MAX  (1 + 8 * VARINT_MAX)
+#define DATA_STATE_MAX (9 + 28 * VARINT_MAX)
+#define DATA_HEAD_MAX  (1 + 10 * VARINT_MAX)
 
 enum data_space {
     DATA_SPACE_STATE = 1,
@@ -110,7 +117,8 @@ enum data_table {
     DATA_TABLE_GARBAGE = 4,
     DATA_TABLE_ATTACHED = 5,
     DATA_TABLE_LISTED = 6,
-    DATA_TABLE_UNCOUNTED = 7
+    DATA_TABLE_UNCOUNTED = 7,
+    DATA_TABLE_FIELD_EXPIRY = 8
 };
 
 /* The commands on keys handle every type: they treat its inline value and its element suffixes as opaque
@@ -193,8 +201,9 @@ struct data_state {
     uint64_t changes_floor; /* the change stream is complete after this revision */
     uint64_t changes_bytes; /* of its segments */
 
-    bool counts;    /* the format is 0x83; otherwise the fields below are 0 */
-    uint64_t bytes; /* of the names and values of all keys (data_count.h) */
+    bool counts;              /* the format is 0x83 or 0x84; otherwise the fields below are 0 */
+    uint64_t bytes;           /* of the names and values of all keys (data_count.h) */
+    uint64_t expiring_hashes; /* that have a field with an expiry; counted along with `bytes` */
     struct data_config config;
     uint64_t evicted;     /* keys, since the database was created */
     uint64_t count_phase; /* enum data_count_phase */
@@ -234,15 +243,36 @@ static inline uint32_t data_row_shard_of_slot(uint32_t slot, uint32_t bits)
 
 struct data_head {
     enum data_type type;
-    uint64_t revision;   /* of the key's last change */
-    uint64_t expiry_ms;  /* the last millisecond in which the key exists; 0: no expiry */
-    uint64_t generation; /* 0: the value has no element rows */
-    uint64_t size;       /* bytes of a string; elements of a collection */
-    uint64_t lease;      /* 0: none */
+    bool has_expired_fields; /* the fields that expire before first_field_ms are still stored */
+    uint64_t revision;       /* of the key's last change */
+    uint64_t expiry_ms;      /* the last millisecond in which the key exists; 0: no expiry */
+    uint64_t generation;     /* 0: the value has no element rows */
+    uint64_t size;           /* bytes of a string; elements of a collection */
+    uint64_t lease;          /* 0: none */
 
     /* The bytes of the value. They lack the items from this id on, unless it is 0. */
     uint64_t bytes, uncounted_item;
+
+    /* No live field of a hash expires before the first, or after the last. The first is 0 if no field has an expiry, and
+     * the last is 0 unless all have one. */
+    uint64_t first_field_ms, last_field_ms;
 };
+
+/* Hide the fields that have expired by this time. Returns whether that has changed the head. */
+static inline bool data_head_expire_fields(struct data_head *head, uint64_t time_ms)
+{
+    if (head->first_field_ms == 0 || head->first_field_ms >= time_ms)
+        return false;
+    head->first_field_ms = time_ms;
+    head->has_expired_fields = true;
+    return true;
+}
+
+/* The time after which the hash has a field to delete, or 0. Hidden fields are due by any shard's clock. */
+static inline uint64_t data_head_fields_due_ms(const struct data_head *head)
+{
+    return head->has_expired_fields ? 1 : head->first_field_ms;
+}
 
 /* Is the value's size the sum of item rows? Otherwise the head row alone gives it. */
 static inline bool data_head_has_items(const struct data_head *head)
@@ -287,6 +317,8 @@ struct slice data_row_deletion(struct data_row_key *key, struct hash128 id);
 struct slice data_row_head(struct data_row_key *key, uint64_t epoch, struct hash128 id);
 struct slice data_row_expiry(struct data_row_key *key, uint64_t epoch, uint64_t expiry_ms,
                              struct hash128 id);
+struct slice data_row_field_expiry(struct data_row_key *key, uint64_t epoch, uint64_t due_ms,
+                                   struct hash128 id);
 struct slice data_row_elements(struct data_row_key *key, uint64_t epoch, uint64_t generation);
 struct slice data_row_garbage(struct data_row_key *key, uint64_t epoch, uint64_t generation);
 

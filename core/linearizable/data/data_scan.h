@@ -10,7 +10,7 @@
 
 /* Parse argument i, and the options from argument i on. As in data_call.h, false means an error reply. */
 bool data_scan_parse_cursor(struct data_call *call, uint32_t i, uint64_t *cursor);
-bool data_scan_parse_options(struct data_call *call, uint32_t i, bool allow_type,
+bool data_scan_parse_options(struct data_call *call, uint32_t i, enum data_scan_kind kind,
                              struct data_scan_options *options);
 
 /* Does the name match the pattern? Too slow a pattern fails the transaction. */

@@ -138,8 +138,7 @@ static void remove_head(struct data_txn *txn, struct data_split_copy *copy, stru
     }
     if (deletes)
         data_txn_delete(txn, data_row_slice(&key));
-    if (head.expiry_ms != 0)
-        data_txn_delete(txn, data_row_expiry(&key, staged_epoch(txn), head.expiry_ms, id));
+    data_key_unindex_staged(txn, staged_epoch(txn), id, &head);
     copy->keys--;
     copy->expiring -= head.expiry_ms != 0;
 }
@@ -155,8 +154,7 @@ static bool put_head(struct data_txn *txn, struct data_split_copy *copy, struct 
     if (data_row_decode_head(value, &head, &name, &inline_value) != 0)
         return false;
     data_txn_put(txn, data_row_head(&key, staged_epoch(txn), id), &value, 1);
-    if (head.expiry_ms != 0)
-        data_txn_put(txn, data_row_expiry(&key, staged_epoch(txn), head.expiry_ms, id), NULL, 0);
+    data_key_index_staged(txn, staged_epoch(txn), id, &head);
     if (head.generation != 0 && !COORD_BUG(GROUP_SPLIT_RENAMED_STAYS_GARBAGE) &&
         data_txn_get(txn, data_row_garbage(&key, staged_epoch(txn), head.generation), &garbage))
         data_txn_delete(txn, data_row_slice(&key));
@@ -229,7 +227,7 @@ void data_split_begin_trim(struct data_txn *txn)
 
 struct foreign_key {
     struct hash128 id;
-    uint64_t expiry_ms, generation;
+    struct data_head head;
 };
 
 bool data_split_trim_step(struct data_txn *txn, uint32_t most)
@@ -259,11 +257,11 @@ bool data_split_trim_step(struct data_txn *txn, uint32_t most)
         bytes += row.value.len;
         if (!data_split_is_foreign(txn, name))
             continue;
-        foreign[count++] = (struct foreign_key){id, head.expiry_ms, head.generation};
+        foreign[count++] = (struct foreign_key){id, head};
         txn->reclaimed_bytes += row.value.len;
     }
     for (size_t i = 0; i < count; i++)
-        data_key_drop_foreign(txn, foreign[i].id, foreign[i].expiry_ms, foreign[i].generation);
+        data_key_drop_foreign(txn, foreign[i].id, &foreign[i].head);
     split.trim_position = id.high;
     data_split_save(txn, &split);
     if (!more) {

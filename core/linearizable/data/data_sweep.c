@@ -1,57 +1,89 @@
 /* The background steps: active expiry, and reclaiming rows that no key refers to. Pure. Neither
  * keeps a position, because each deletes from the front of an ordered table. */
+#include "core/linearizable/data/data_sweep.h"
+
 #include "base/err.h"
+#include "base/number.h"
 #include "core/limits.h"
+#include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_key.h"
 #include "core/linearizable/data/data_shard.h"
+#include "core/linearizable/data/data_split.h"
 
 #define RECLAIM_BYTES (256u << 10) /* that one step reads */
 
-static void expire_key(struct data_txn *txn, struct hash128 id, uint64_t expiry_ms)
+/* Returns the work done. */
+static uint32_t expire_head(struct data_txn *txn, struct hash128 id, uint64_t due_ms, uint32_t most,
+                            data_sweep_fields_fn *delete_fields)
 {
     struct data_row_key row_key;
     struct data_head head;
     struct slice value, name;
 
-    if (data_txn_get(txn, data_row_head(&row_key, txn->state.epoch, id), &value) &&
-        data_key_decode(txn, id, value, &head, &name) && head.expiry_ms == expiry_ms) {
-        txn->reclaimed_bytes += value.len;
-        data_key_remove(txn, id, &head, name, DATA_KEY_EXPIRED);
-    } else {
+    if (!data_txn_get(txn, data_row_head(&row_key, txn->state.epoch, id), &value) ||
+        !data_key_decode(txn, id, value, &head, &name) ||
+        due_ms != (delete_fields != NULL ? data_head_fields_due_ms(&head) : head.expiry_ms)) {
         data_txn_fail(txn, -ERR_CORRUPT);
+        return most;
     }
+    if (delete_fields != NULL && !data_key_has_ended(txn, &head) &&
+        !data_split_is_foreign(txn, name))
+        return delete_fields(txn, name, most);
+    txn->reclaimed_bytes += value.len;
+    data_key_remove(txn, id, &head, name, DATA_KEY_EXPIRED);
+    return 1;
 }
 
-uint64_t data_expire_step(struct data_txn *txn, uint32_t most)
+/* Only the number of keys' rows is always exact. A split deletes the rows of foreign hashes itself. */
+static uint64_t most_rows(const struct data_state *state, bool of_keys)
 {
+    return of_keys                      ? state->expiring
+           : data_count_is_exact(state) ? state->expiring_hashes
+                                        : state->keys;
+}
+
+uint64_t data_sweep_expiry(struct data_txn *txn, uint32_t most, data_sweep_fields_fn *delete_fields)
+{
+    bool of_keys = delete_fields == NULL;
     struct data_row_key table;
-    struct slice prefix = data_row_table(&table, txn->state.epoch, DATA_TABLE_EXPIRY);
+    struct slice prefix = data_row_table(&table, txn->state.epoch,
+                                         of_keys ? DATA_TABLE_EXPIRY : DATA_TABLE_FIELD_EXPIRY);
     struct data_row_key from = table;
     struct data_row row;
     uint64_t skipped = 0; /* locked keys, which are due again in a moment */
 
+    most = (uint32_t)min_u64(most, LIMIT_DATA_STEP);
     data_txn_start_command(txn);
-    for (uint32_t done = 0; txn->state.expiring > skipped; done++) {
-        uint64_t numbers[3]; /* the expiry and the two halves of the id */
+    for (uint32_t done = 0; most_rows(&txn->state, of_keys) > skipped;) {
+        bool found = data_txn_seek(txn, prefix, data_row_slice(&from), &row);
+        uint64_t numbers[3]; /* the time and the two halves of the id */
 
-        if (!data_txn_seek(txn, prefix, data_row_slice(&from), &row) ||
-            !data_row_numbers(row.key, 3, numbers)) {
+        if (!found && !of_keys)
+            break;
+        if (!found || !data_row_numbers(row.key, 3, numbers)) {
             data_txn_fail(txn, -ERR_CORRUPT);
             return 0;
         }
         struct hash128 id = {numbers[1], numbers[2]};
 
-        if (done == most || done == LIMIT_DATA_STEP || !data_key_is_expired(txn, numbers[0]))
+        if (done >= most || !data_key_is_expired(txn, numbers[0]))
             return (skipped > 0 ? txn->state.time_ms : numbers[0]) + 1;
         if (data_shard_is_locked(txn, id)) {
-            data_row_expiry(&from, txn->state.epoch, numbers[0], id);
+            from.len = 0;
+            data_row_add_bytes(&from, row.key);
             data_row_add_number(&from, 0, 1);
             skipped++;
+            done++;
         } else {
-            expire_key(txn, id, numbers[0]);
+            done += expire_head(txn, id, numbers[0], most - done, delete_fields);
         }
     }
     return skipped > 0 ? txn->state.time_ms + 1 : 0;
+}
+
+uint64_t data_expire_step(struct data_txn *txn, uint32_t most)
+{
+    return data_sweep_expiry(txn, most, NULL);
 }
 
 /* Reclaiming. A delete would move the cursor, so rows are listed before they are deleted. No seek starts before a row

@@ -524,7 +524,8 @@ int data_end(struct data_txn *txn)
         txn->keyspace->remote->end(txn);
     if (txn->state.config.maxmemory != 0 && txn->state.bytes > txn->first_bytes)
         data_evict_growth(txn);
-    if (buf_len(txn->effects) > txn->effects_start || txn->state.revision != txn->first_revision) {
+    if (buf_len(txn->effects) > txn->effects_start || txn->state.revision != txn->first_revision ||
+        txn->logs_time) {
         data_change_close(txn);
         save_or_share_state(txn);
     }

@@ -207,7 +207,7 @@ static void find_matches(struct search *s, struct item_batch *matches)
             if (geo_contains(&s->shape, geo_point_of(item.score), &distance_m))
                 item_batch_add(s->call->txn, matches,
                                (struct item){item.member, slice_of(&item.score, sizeof item.score),
-                                             distance_m});
+                                             .score = distance_m});
         }
     }
 }

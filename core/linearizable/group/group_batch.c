@@ -349,6 +349,7 @@ static void prepare_coordination(struct group_batch *b)
     l->data.stores_attempts = s->protocol >= PROTOCOL_ATTEMPTS;
     l->data.lists_streams = s->protocol >= PROTOCOL_LISTED_STREAMS;
     l->data.defers_trims = s->protocol >= PROTOCOL_TRIMMED_LISTS;
+    l->data.old_hashes = s->protocol < PROTOCOL_FIELD_EXPIRY;
     if (has_new_protocol(l, s))
         l->sweep_due_ms = 0;
     l->data.quota.shared = s->protocol >= PROTOCOL_SHARED_MAXMEMORY;

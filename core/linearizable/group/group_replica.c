@@ -498,6 +498,7 @@ static void count_keys(struct group_replica *r, struct group_status *out)
     if (rc == 0 && raft_state_usable(r->raft) && data_row_decode_state(value, &state) == 0) {
         out->keys = data_state_keys(&state);
         out->expiring = data_state_expiring(&state);
+        out->expiring_hashes = state.expiring_hashes;
         out->data_bytes = state.bytes;
         out->counting = !data_count_is_exact(&state);
         out->time_ms = state.time_ms;

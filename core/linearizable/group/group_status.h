@@ -90,7 +90,8 @@ struct group_status {
     uint64_t voter, term;
     struct node_id leader; /* zero if none is known */
     uint64_t last_index, last_term, synced, commit, applied;
-    uint64_t keys, expiring;   /* as of `applied`; 0 while the rows are unusable */
+    uint64_t keys, expiring; /* as of `applied`; 0 while the rows are unusable */
+    uint64_t expiring_hashes;
     uint64_t data_bytes;       /* of the keys' names and values (data_count.h); likewise */
     uint64_t time_ms;          /* of the last transaction with effects; likewise */
     uint64_t evicted;          /* keys; likewise */

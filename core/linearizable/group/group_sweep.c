@@ -5,6 +5,7 @@
  * while the debt is high. The rows therefore grow by at most that debt while any garbage is left. */
 #include "core/linearizable/group/group_batch.h"
 
+#include "core/linearizable/collection/hash_expiry.h"
 #include "core/linearizable/data/data_change.h"
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_evict.h"
@@ -75,6 +76,14 @@ void group_sweep_era(struct group_batch *b)
         group_note_error(b, -ERR_AGAIN);
 }
 
+/* Returns the time at which the next key or field counts as expired, or 0. */
+static uint64_t expire_step(struct data_txn *txn, uint32_t most)
+{
+    uint64_t key_ms = data_expire_step(txn, most), field_ms = hash_expiry_step(txn, most);
+
+    return key_ms == 0 || (field_ms != 0 && field_ms < key_ms) ? field_ms : key_ms;
+}
+
 static bool is_ahead(const struct group_batch *b, uint64_t time_ms)
 {
     return time_ms > b->time_ms + GROUP_TIME_SLACK_MS;
@@ -91,7 +100,7 @@ static enum rewind_step rewind_step(struct group_batch *b)
 
     begin_step(b, &txn);
     bool ahead = is_ahead(b, txn.state.time_ms);
-    uint64_t expiry_ms = ahead ? data_expire_step(&txn, most) : 0;
+    uint64_t expiry_ms = ahead ? expire_step(&txn, most) : 0;
     bool more = expiry_ms != 0 && expiry_ms <= txn.state.time_ms, missed = b->cold.misses > 0;
 
     if (ahead && !more)
@@ -204,7 +213,7 @@ uint64_t group_sweep(struct group_batch *b)
         begin_step(b, &txn);
         if (txn.state.announced_bits != 0 || txn.guarded)
             plan = b->set->hooks.gate.sweep(b, &txn);
-        uint64_t expiry_ms = data_expire_step(&txn, most);
+        uint64_t expiry_ms = expire_step(&txn, most);
         bool counts = data_count_step(&txn, most);
         bool evicts = data_evict_step(&txn, most);
         bool garbage = delete_garbage(&txn, most, plan.trims) ||

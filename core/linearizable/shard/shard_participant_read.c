@@ -119,6 +119,8 @@ static void lock(const struct shard_call *c)
         grant.goal = data_split_load(txn).goal;
     }
     resp_raw(c->reply, bytes, shard_grant_pack(&grant, bytes).len);
+    if (state->expiring_hashes != 0)
+        shard_answer_number(c->reply, state->expiring_hashes);
     /* An execution that is undone has shown the coordinator nothing, so it does not fix the time. */
     if (txn->error == 0 && c->b->cold.misses == 0)
         c->b->owner->time_ms = state->time_ms;
@@ -133,10 +135,13 @@ static bool expires(struct data_txn *txn, const struct data_row *row)
     struct hash128 id;
     struct slice name;
 
-    if (!data_txn_row_id(txn, row->key, &id) ||
-        !data_key_decode(txn, id, row->value, &head, &name) ||
-        !data_key_is_expired(txn, head.expiry_ms))
+    if (!data_txn_row_id(txn, row->key, &id) || !data_key_decode(txn, id, row->value, &head, &name))
         return false;
+    if (!data_key_has_ended(txn, &head)) {
+        /* The coordinator gets the stored row, and hides the same fields. */
+        data_key_expire_fields(txn, id, &head);
+        return false;
+    }
     data_key_remove(txn, id, &head, name, DATA_KEY_EXPIRED);
     return true;
 }
@@ -243,7 +248,7 @@ static void list(const struct shard_call *c)
         if (count > 0 && (count >= group_min(c->step.rows, SHARD_PAGE_ROWS) ||
                           resp_len(c->reply) >= r.bytes || txn->bytes_read >= SHARD_PAGE_BYTES))
             break;
-        bool deleted = data_key_is_expired(txn, head.expiry_ms) && expires(txn, &row);
+        bool deleted = data_key_has_ended(txn, &head) && expires(txn, &row);
 
         key.type = deleted ? DATA_NONE : head.type;
         list_key(c, &filter, r.counts, &key);

@@ -107,6 +107,7 @@ struct shard_grant {
     uint64_t time_ms; /* of the transaction's first lock in this shard */
     uint64_t era;
     uint64_t seed, revision, keys, expiring, bytes, evicted, loading;
+    uint64_t expiring_hashes; /* a varint after the record, unless it is 0 */
     struct data_config config;
     uint64_t shard_bits, ordered, attempt;
     uint64_t script_epoch;

@@ -151,7 +151,17 @@ static int fetch(struct shard_txn *t, const struct region *r, struct slice from)
 
 /* Rows. */
 
-/* Only a key's owner says that it has expired. So a head that it has sent lasts at least for the transaction's time. */
+static uint64_t time_of_owner(const struct shard_txn *t, struct slice name)
+{
+    const struct shard_participant *owner = t->by_shard[data_shard_of_key(name, t->bits)];
+
+    if (GROUP_BUG(SHARD_FIELDS_BY_COORDINATOR))
+        return t->time_ms;
+    return owner != NULL ? owner->grant.time_ms : 0;
+}
+
+/* Only a key's owner says that it has expired. So a head that it has sent lasts at least for the transaction's time.
+ * Fields expire by the owner's time too. */
 static int translate_head(struct shard_txn *t, struct slice stored, struct slice *value)
 {
     struct slice name, inline_value;
@@ -161,7 +171,9 @@ static int translate_head(struct shard_txn *t, struct slice stored, struct slice
         head.generation >= SHARD_NEW_GENERATIONS >> LIMIT_SHARD_BITS)
         return -ERR_CORRUPT;
     *value = stored;
-    if (head.generation == 0 && (head.expiry_ms == 0 || head.expiry_ms >= t->time_ms))
+    bool hides = head.first_field_ms != 0 && data_head_expire_fields(&head, time_of_owner(t, name));
+
+    if (!hides && head.generation == 0 && (head.expiry_ms == 0 || head.expiry_ms >= t->time_ms))
         return 0;
     if (head.generation != 0)
         head.generation = head.generation << LIMIT_SHARD_BITS | data_shard_of_key(name, t->bits);
@@ -280,6 +292,7 @@ static bool is_derived(struct slice key)
     return key.data[0] == DATA_SPACE_DELETION ||
            (key.data[0] == DATA_SPACE_EPOCH &&
             (key.data[DATA_TABLE_PREFIX - 1] == DATA_TABLE_EXPIRY ||
+             key.data[DATA_TABLE_PREFIX - 1] == DATA_TABLE_FIELD_EXPIRY ||
              key.data[DATA_TABLE_PREFIX - 1] == DATA_TABLE_GARBAGE));
 }
 
@@ -400,6 +413,7 @@ static void open_all(struct data_txn *txn)
         ASSERT(participant->has_all);
         state->keys += participant->grant.keys;
         state->expiring += participant->grant.expiring;
+        state->expiring_hashes += participant->grant.expiring_hashes;
         state->bytes += participant->grant.bytes;
         state->evicted += participant->grant.evicted;
     }
@@ -499,6 +513,7 @@ void shard_view_begin(struct shard_txn *t)
                                      .counts = true,
                                      .lists_streams = true,
                                      .defers_trims = s->protocol >= PROTOCOL_TRIMMED_LISTS,
+                                     .old_hashes = s->protocol < PROTOCOL_FIELD_EXPIRY,
                                      .quota.shared = s->protocol >= PROTOCOL_SHARED_MAXMEMORY,
                                      .changes = &t->records};
     t->keyspace = (struct data_keyspace){

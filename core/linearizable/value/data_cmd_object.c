@@ -3,6 +3,7 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "core/linearizable/collection/collection_call.h"
+#include "core/linearizable/collection/hash_expiry.h"
 #include "core/linearizable/collection/rdb_collection.h"
 #include "core/linearizable/data/data_bytes.h"
 #include "core/linearizable/data/data_evict.h"
@@ -48,7 +49,9 @@ static const char *encoding_of(struct collection *c)
     case DATA_ZSET:
         return is_compact(c, COLLECTION_LISTPACK_MEMBERS) ? "listpack" : "skiplist";
     case DATA_HASH:
-        return is_compact(c, COLLECTION_LISTPACK_FIELDS) ? "listpack" : "hashtable";
+        return !collection_has_expiries(c) && is_compact(c, COLLECTION_LISTPACK_FIELDS)
+                   ? "listpack"
+                   : "hashtable";
     default:
         return rdb_string_encoding(
             size, data_bytes_view(c->txn, &c->key, 0, size <= NUMBER_INT64_SIZE ? size : 0));
@@ -128,7 +131,7 @@ void data_cmd_memory(struct data_call *call)
         resp_null(call->reply);
         return;
     }
-    uint64_t rows = c.key.head.expiry_ms != 0 ? 2 : 1;
+    uint64_t rows = 1u + (c.key.head.expiry_ms != 0) + collection_has_expiries(&c);
     uint64_t bytes = c.key.name.len + c.key.inline_len + rows * ROW_OVERHEAD;
 
     if (c.key.head.type == DATA_STREAM)
@@ -193,7 +196,21 @@ struct value {
     enum data_type type;
     struct buf string;
     struct item_batch items;
+    bool has_expiries;
 };
+
+static void drop_expired_fields(const struct data_txn *txn, struct value *value)
+{
+    struct item_batch *fields = &value->items;
+    size_t kept = 0;
+
+    for (size_t i = 0; i < fields->len; i++) {
+        value->has_expiries |= fields->items[i].expiry_ms != 0;
+        if (!data_key_is_expired(txn, fields->items[i].expiry_ms))
+            fields->items[kept++] = fields->items[i];
+    }
+    fields->len = kept;
+}
 
 static int parse_payload(struct data_txn *txn, struct slice payload, struct value *value)
 {
@@ -204,6 +221,8 @@ static int parse_payload(struct data_txn *txn, struct slice payload, struct valu
     data_txn_hold(txn, buf_len(&value->string));
     if (rc == -ERR_VERSION)
         rc = rdb_collection_read(txn, payload, &value->type, &value->items);
+    if (rc == 0 && value->type == DATA_HASH)
+        drop_expired_fields(txn, value);
     if (rc != -ERR_VERSION)
         return rc;
     value->type = DATA_STREAM;
@@ -217,7 +236,8 @@ static void restore_value(struct data_call *call, struct data_key *key, const st
     struct collection c;
     struct stream s;
 
-    if (expiry_ms != 0 && expiry_ms <= (int64_t)txn->state.time_ms) {
+    if ((expiry_ms != 0 && expiry_ms <= (int64_t)txn->state.time_ms) ||
+        (value->has_expiries && value->items.len == 0)) {
         if (key->stored) {
             data_key_delete(txn, key);
             data_key_notify(txn, 'g', "del", key->name);
@@ -243,7 +263,12 @@ static void restore_value(struct data_call *call, struct data_key *key, const st
         data_key_save(txn, key);
     } else {
         collection_create(txn, key->name, value->type, &c);
-        collection_append(&c, &value->items);
+        if (value->has_expiries) {
+            for (size_t i = 0; i < value->items.len && collection_ok(&c); i++)
+                collection_put(&c, value->items.items[i]);
+        } else {
+            collection_append(&c, &value->items);
+        }
         c.key.head.expiry_ms = (uint64_t)expiry_ms;
         collection_save(&c, NULL);
     }
@@ -273,11 +298,11 @@ void data_cmd_restore(struct data_call *call)
     if (rc == -ERR_NOMEM) {
         data_txn_fail(call->txn, rc);
     } else if (rc == -ERR_VERSION) {
-        data_call_error(call, "ERR Bad data format: RESTORE takes the types of Redis 7.2, without "
-                              "modules or expiring hash fields");
+        data_call_error(call, "ERR Bad data format: RESTORE takes the types of Redis 7.4 and "
+                              "Valkey 9, without modules");
     } else if (rc != 0) {
         data_call_error(call, "ERR Bad data format");
-    } else {
+    } else if (!value.has_expiries || data_call_accept(call, hash_expiry_refusal(call->txn))) {
         restore_value(call, &key, &value, expiry_ms);
         resp_ok(call->reply);
     }

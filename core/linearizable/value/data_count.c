@@ -45,6 +45,7 @@ static void count_heads(struct data_txn *txn, struct budget *budget)
         bool is_own = !data_split_is_foreign(txn, name);
 
         state->bytes += is_own ? name.len + head.bytes : 0;
+        state->expiring_hashes += is_own && head.first_field_ms != 0;
         if (head.uncounted_item == 0 || !is_own) {
             found = data_txn_next(txn, prefix, &row);
             continue;

@@ -9,6 +9,7 @@
 #include "core/limits.h"
 #include "core/linearizable/collection/collection.h"
 #include "core/linearizable/collection/collection_row.h"
+#include "core/linearizable/collection/hash_expiry.h"
 #include "core/linearizable/data/data_bytes.h"
 #include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_count.h"
@@ -163,8 +164,7 @@ static void remove_head(struct data_txn *txn, struct restore *r, struct hash128 
     }
     if (deletes)
         data_txn_delete(txn, data_row_slice(&key));
-    if (head.expiry_ms != 0)
-        data_txn_delete(txn, data_row_expiry(&key, staged_epoch(txn), head.expiry_ms, id));
+    data_key_unindex_staged(txn, staged_epoch(txn), id, &head);
     r->keys--;
     r->expiring -= head.expiry_ms != 0;
 }
@@ -195,12 +195,15 @@ static bool put_head(struct data_txn *txn, struct restore *r, struct hash128 id,
         refuse(txn, "ERR the backup has a key of another shard");
         return false;
     }
+    if (head.first_field_ms != 0 && hash_expiry_refusal(txn) != NULL) {
+        refuse(txn, hash_expiry_refusal(txn));
+        return false;
+    }
     head.revision = r->revision;
     data_head_forget_bytes(&head);
     parts[0] = slice_of(fields, data_row_encode_head(&head, parts[1].len, fields));
     data_txn_put(txn, data_row_head(&key, staged_epoch(txn), id), parts, 3);
-    if (head.expiry_ms != 0)
-        data_txn_put(txn, data_row_expiry(&key, staged_epoch(txn), head.expiry_ms, id), NULL, 0);
+    data_key_index_staged(txn, staged_epoch(txn), id, &head);
     r->keys++;
     r->expiring += head.expiry_ms != 0;
     return true;
@@ -318,10 +321,13 @@ static bool check_collection(struct collection *c, uint64_t *rank)
         if (member == NULL)
             continue;
         memcpy(member, item.member.data, item.member.len);
-        if (!collection_find(c, slice_of(member, item.member.len), &item))
+        struct slice copy = slice_of(member, item.member.len);
+
+        if (collection_has_expiries(c) ? !hash_expiry_verify(c, *rank, copy)
+                                       : !collection_find(c, copy, &item))
             data_txn_fail(txn, -ERR_CORRUPT);
-    } while (++*rank < collection_size(c) && !step_is_over(txn));
-    return *rank < collection_size(c);
+    } while (++*rank < c->key.head.size && !step_is_over(txn));
+    return *rank < c->key.head.size;
 }
 
 static bool check_stream(struct data_txn *txn, struct slice name, uint64_t *rank)
@@ -367,7 +373,7 @@ static bool check_value(struct data_txn *txn, struct slice row_name, uint64_t *r
         more = check_string(txn, &c.key, rank);
     else if (txn->error == 0 && type == DATA_STREAM)
         more = check_stream(txn, name, rank);
-    else if (txn->error == 0 && *rank < collection_size(&c))
+    else if (txn->error == 0 && *rank < c.key.head.size)
         more = check_collection(&c, rank);
     buf_free(&copy);
     return more;

@@ -11,6 +11,7 @@
 
 struct tally {
     uint64_t keys, expiring, expiry_rows, bytes;
+    uint64_t with_field_expiry, field_expiry_rows;
     uint64_t generations[HEADS_MOST];
 };
 
@@ -32,6 +33,7 @@ static const char *add_head(struct tally *t, struct slice row, uint32_t shard, u
     ASSERT(t->keys < HEADS_MOST && data_row_decode_head(row, &head, &name, &inline_value) == 0);
     t->generations[t->keys++] = head.generation;
     t->expiring += head.expiry_ms != 0;
+    t->with_field_expiry += head.first_field_ms != 0;
     t->bytes += name.len + head.bytes;
     return data_shard_of_key(name, bits) != shard ? "a foreign key" : NULL;
 }
@@ -61,6 +63,7 @@ static const char *find_leftover(const struct node *n, uint32_t group)
         uint8_t table = row->key.data[DATA_TABLE_PREFIX - 1];
 
         t.expiry_rows += table == DATA_TABLE_EXPIRY;
+        t.field_expiry_rows += table == DATA_TABLE_FIELD_EXPIRY;
         if (load_be64(row->key.data + 1) != state.epoch)
             found = "a row of another epoch";
         else if (table == DATA_TABLE_HEAD)
@@ -72,8 +75,10 @@ static const char *find_leftover(const struct node *n, uint32_t group)
                  !has_generation(&t, load_be64(row->key.data + DATA_TABLE_PREFIX)))
             found = "an element without a key";
     }
-    if (found == NULL && (t.keys != state.keys || t.expiring != state.expiring ||
-                          t.expiry_rows != state.expiring || t.bytes != state.bytes))
+    if (found == NULL &&
+        (t.keys != state.keys || t.expiring != state.expiring || t.expiry_rows != state.expiring ||
+         t.bytes != state.bytes || t.field_expiry_rows != t.with_field_expiry ||
+         t.with_field_expiry != state.expiring_hashes))
         return "counts that do not match its rows";
     return found;
 }

@@ -62,7 +62,8 @@ static struct direct *add_member(struct worker *w, struct typed_key *k)
     case DATA_ZSET:
         return direct_send(w, GROUP_WRITE, "ZADD %s %u %s", k->name, n, member);
     case DATA_HASH:
-        return direct_send(w, GROUP_WRITE, "HSET %s %u %s", k->name, n, member);
+        return direct_send(w, GROUP_WRITE, "HSETEX %s %s FIELDS 1 %u %s", k->name,
+                           n % 2 == 0 ? "PXAT " EXPIRY : "", n, member);
     default:
         return direct_send(w, GROUP_WRITE, "XADD %s %u-1 f %s", k->name, n, member);
     }
@@ -208,6 +209,9 @@ static void check_key(struct typed_key *k, const char *property)
     if (version > 0 &&
         typed_contains(direct_request(0, "PEXPIRETIME", k->name, ""), EXPIRY) != k->expires)
         world_fail("%s: %s has another TTL", property, k->name);
+    if (version > 0 && k->type == DATA_HASH &&
+        !typed_contains(direct_request(0, "HPEXPIRETIME", k->name, "FIELDS 1 0"), EXPIRY))
+        world_fail("%s: a field of %s has lost its TTL", property, k->name);
     if (version > 0 && k->type == DATA_STREAM &&
         !typed_contains(direct_request(0, "XPENDING", k->name, "g"), "reader"))
         world_fail("%s: %s has lost its pending entry", property, k->name);

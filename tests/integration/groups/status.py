@@ -97,7 +97,8 @@ def a_written_database_shows_its_keys_everywhere():
     write(2, ("SET", "a", 1), ("SET", "b", 2, "EX", 10000))
     until("its own row", lambda: healthy_rows(3), lambda rows: (rows[1][0], rows[1][5]) == ("1", "2"))
     for k in (1, 2, 3):
-        until("INFO keyspace", lambda: info(k, "keyspace"), lambda got: got == {"db1": "keys=2,expires=1,avg_ttl=0"})
+        until("INFO keyspace", lambda: info(k, "keyspace"),
+              lambda got: got == {"db1": "keys=2,expires=1,avg_ttl=0,subexpiry=0"})
     groups = until("INFO groups", lambda: info(1, "groups"), lambda got: got["groups_leaderless"] == "0")
     equal((groups["groups_founded"], groups["group_replicas"], groups["db0_mode"]), ("1", "15", "available"))
     assert re.fullmatch(r"db=1,role=(leader|follower),condition=\w+,leader=node\d,era=1,term=\d+,voters=3,learners=0,"

@@ -352,7 +352,8 @@ def commands_on_all_keys_cover_all_shards() -> None:
         equal(scan(other, "COUNT", 30), encoded(names))
         equal(scan(other, "MATCH", "all:7?", "COUNT", 100), encoded(names[70:80]))
         assert other("RANDOMKEY").decode() in names
-        eventually("INFO counts all", lambda: other.info("keyspace").get("db1") == "keys=200,expires=10,avg_ttl=0")
+        eventually("INFO counts all",
+                   lambda: other.info("keyspace").get("db1") == "keys=200,expires=10,avg_ttl=0,subexpiry=0")
         assert ",shards=4,cross_shard_requests=" in other.info("databases")["database1"]
         equal(other.info("groups")["group_replicas"], "10")
         equal(r.pipeline([("FLUSHALL",), ("DBSIZE",), ("SELECT", 2), ("DBSIZE",)]), ["OK", 0, "OK", 0])

@@ -151,7 +151,8 @@ static void fill(const char *name, enum data_type type, unsigned size)
         for (unsigned end = i + FILL_BATCH; i < end; i++) {
             struct slice member = slice_of(text, (size_t)snprintf(text, sizeof text, "%u", i));
 
-            collection_insert(&c, i, (struct item){member, member, i});
+            collection_insert(&c, i,
+                              (struct item){member, member, .score = type == DATA_ZSET ? i : 0});
         }
         collection_save(&c, NULL);
         assert_int_equal(data_end(&db.txn), 0);

@@ -263,7 +263,7 @@ static void names_that_only_other_servers_have_allow_nothing(void **state)
     static const char *const typos[] = {"-flushal", "+@raed", "-cw.putt", "-client|capaa", "+."};
 
     (void)state;
-    apply("~* +hexpire +json.get +@search +client|capa +commandlog|get +debug|sleep");
+    apply("~* +vadd +json.get +@search +client|capa +commandlog|get +debug|sleep");
     for (uint32_t i = 0; i < command_count(); i++)
         assert_false(acl_user_may_run(user, i));
     apply("+@all -hsetex -@json -script|show -function|load");
