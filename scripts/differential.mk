@@ -5,7 +5,7 @@
 DIFFERENTIAL_TESTS := differential_data differential_collections differential_streams differential_changes \
                       differential_pipelines differential
 # Only these may be skipped, because Debian 12 has no Valkey 9.
-VALKEY_TESTS := differential_valkey
+VALKEY_TESTS := differential_valkey differential_fields
 ROUNDS   ?= 10
 COMMANDS ?= 30000
 SHARDS   ?= 0 4

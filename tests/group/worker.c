@@ -236,8 +236,7 @@ static void host_event(void *context, struct group_id group, enum group_event ev
                                         "learns of a split",
                                         "has a request wait for a lock",
                                         "gets a read served by a replica",
-                                        "passes a read to the leader",
-                                        "deletes an expired key"};
+                                        "passes a read to the leader"};
     struct worker *w = context;
 
     LOG("%d.%u, group %u: %s", w->node->number, w->index, group.number,

@@ -161,13 +161,19 @@ static void note_event(void *context, struct group_id group, enum group_event ev
         worker_seg_count(&h->w->seg, CTR_group_follower_reads, 1);
     } else if (event == GROUP_EVENT_READ_PASSED) {
         worker_seg_count(&h->w->seg, CTR_group_follower_reads_passed, 1);
-    } else if (event == GROUP_EVENT_EXPIRED) {
-        h->w->expired_keys++;
     } else if (event == GROUP_EVENT_SPLIT) {
         raise_view(h, group_database(group));
     } else {
         group_report_event(&h->report, group, event);
     }
+}
+
+static void count_expired(void *context, uint64_t keys, uint64_t fields)
+{
+    struct group_host *h = context;
+
+    h->w->expired_keys += keys;
+    worker_seg_count(&h->w->seg, CTR_group_expired_fields, fields);
 }
 
 static uint64_t now_ms(void *context)
@@ -659,6 +665,7 @@ static int open_set(struct group_host *h)
         .close = close_replica,
         .random_bits = random_bits,
         .event = note_event,
+        .expired = count_expired,
         .now_ms = now_ms,
         .flush = flush_messages,
         .flush_local = flush_local,

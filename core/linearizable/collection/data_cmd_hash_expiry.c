@@ -67,6 +67,7 @@ static int change_expiry(struct collection *hash, struct slice field, struct ite
         return FIELD_HAS_NO_EXPIRY;
     if (expiry_ms != 0 && hash_expiry_has_passed(hash, expiry_ms)) {
         collection_delete(hash, field);
+        data_key_count_expired_fields(hash->txn, 1);
         return FIELD_DELETED;
     }
     hash_expiry_set(hash, field, found, expiry_ms);
@@ -298,6 +299,7 @@ static void set_expired_fields(struct data_call *call, struct collection *hash, 
 
     for (uint32_t i = at + 2; i < call->argc; i += 2)
         collection_delete(hash, call->argv[i]);
+    data_key_count_expired_fields(call->txn, (call->argc - at - 2) / 2);
     if (is_new)
         data_key_notify(call->txn, 'n', "new", hash->key.name);
     data_key_notify(call->txn, 'h', "hset", hash->key.name);

@@ -122,7 +122,10 @@ static void note_removed(struct collection *c, const struct item *item)
 
     c->stale_times |= c->expired > 0 || item->expiry_ms == head->first_field_ms ||
                       item->expiry_ms == head->last_field_ms;
-    c->expired -= is_expired(c, item);
+    if (is_expired(c, item)) {
+        c->expired--;
+        data_key_count_expired_fields(c->txn, 1);
+    }
 }
 
 void hash_expiry_save(struct collection *c)
@@ -134,6 +137,7 @@ void hash_expiry_save(struct collection *c)
         return;
     if (collection_size(c) == 0) {
         data_key_reset(c->txn, &c->key, DATA_HASH);
+        data_key_count_expired_fields(c->txn, c->expired);
         c->expired = 0;
         return;
     }

@@ -397,6 +397,7 @@ void data_key_remove(struct data_txn *txn, struct hash128 id, const struct data_
     }
     if (end == DATA_KEY_EXPIRED && data_key_is_expired(txn, head->last_field_ms) &&
         !data_key_is_expired(txn, head->expiry_ms)) {
+        data_key_count_expired_fields(txn, head->size);
         data_key_notify(txn, 'h', "hexpired", name);
         data_key_notify(txn, 'g', "del", name);
     } else {

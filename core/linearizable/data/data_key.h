@@ -39,6 +39,12 @@ static inline bool data_key_has_ended(const struct data_txn *txn, const struct d
            (data_key_is_expired(txn, head->last_field_ms) && txn->keyspace->remote == NULL);
 }
 
+static inline void data_key_count_expired_fields(struct data_txn *txn, uint64_t count)
+{
+    if (txn->keyspace->leader != NULL)
+        txn->keyspace->leader->expired.fields += count;
+}
+
 /* Hide the expired fields of a head that has just been decoded. It accesses no row. */
 void data_key_expire_fields(struct data_txn *txn, struct hash128 id, struct data_head *head);
 

@@ -90,6 +90,11 @@ struct data_quota {
     uint64_t evict_bytes, evict_coldness;
 };
 
+/* What transactions have deleted because it had expired. */
+struct data_expired {
+    uint64_t keys, fields;
+};
+
 /* What leases, the change stream and a few other commands need from the host. */
 struct data_leader {
     bool upgraded;        /* every replica understands their rows */
@@ -103,6 +108,8 @@ struct data_leader {
     bool added;           /* data_adds() of the last transaction */
     bool defers_trims;    /* all members speak PROTOCOL_TRIMMED_LISTS */
     bool old_hashes;      /* a member does not speak PROTOCOL_FIELD_EXPIRY */
+
+    struct data_expired expired; /* the host resets it, and undoes it with a transaction */
 
     uint32_t shard;      /* its number */
     uint32_t shard_bits; /* as the ring view has them, and at least 1 outside shard 0 */

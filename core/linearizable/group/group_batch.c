@@ -573,8 +573,9 @@ static void finish(struct machine *m)
     if (b->error != 0 || l->open_fragments || group_rows_savepoint(b->rows) != m->after_sweep)
         l->sweep_due_ms = group_min(l->sweep_due_ms, b->set->now_ms + GROUP_SWEEP_SOON_MS);
     group_sweep_charge(b);
-    for (uint32_t i = 0; b->error == 0 && i < b->expired; i++)
-        b->set->host.event(b->set->host.context, b->replica->group, GROUP_EVENT_EXPIRED);
+    if (b->error == 0 && b->set->host.expired != NULL)
+        b->set->host.expired(b->set->host.context, l->data.expired.keys, l->data.expired.fields);
+    l->data.expired = (struct data_expired){0};
     (b->error == 0 ? hand_over : abandon)(m);
     group_buffer_reset(&l->changes);
     group_buffer_reset(&l->accesses);

@@ -49,7 +49,7 @@ struct group_batch {
     const struct group_change *savepoint;
     struct data_shared_state shared_before;
     size_t messages_before, changes_before, accesses_before;
-    uint32_t expired, expired_before;  /* keys, in the whole batch */
+    struct data_expired expired_before;
     bool in_request;                   /* it executes the current request */
     const struct group_waiter *waiter; /* not NULL: it executes this one's command again */
     bool rewrote;                      /* some rows have outgrown their effects */

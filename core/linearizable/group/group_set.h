@@ -51,8 +51,7 @@ enum group_event {
     GROUP_EVENT_SPLIT,        /* of shard 0: group_set_shards() is ahead of the view */
     GROUP_EVENT_LOCKED,       /* as the leader, it has a request wait for a lock */
     GROUP_EVENT_REPLICA_READ, /* a replica has served a read of this worker (group_reader.h) */
-    GROUP_EVENT_READ_PASSED,  /* none has, so this worker passes the read to the leader */
-    GROUP_EVENT_EXPIRED       /* as the leader, it has deleted one expired key */
+    GROUP_EVENT_READ_PASSED   /* none has, so this worker passes the read to the leader */
 };
 
 /* Arguments are borrowed until a callback returns. Only `reply` may call a function of the set, and only
@@ -90,6 +89,9 @@ struct group_set_host {
 
     uint64_t (*random_bits)(void *context); /* unpredictable, and different in every process */
     void (*event)(void *context, struct group_id group, enum group_event event);
+
+    /* As a leader, it has deleted so many expired keys and fields. It may be NULL. */
+    void (*expired)(void *context, uint64_t keys, uint64_t fields);
 
     /* Both may be NULL. With them a leader goes on pinging during a long request, which would otherwise
      * depose one leader after another. `flush` writes what `send` has queued. */

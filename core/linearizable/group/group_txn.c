@@ -120,7 +120,7 @@ static void emit(void *batch, uint8_t kind, struct slice subject, struct slice b
 {
     struct group_batch *b = batch;
 
-    b->expired += kind == 'x';
+    b->lead->data.expired.keys += kind == 'x';
     group_txn_hold_message(b->set, &b->lead->messages, b->lead->data.events, kind, subject, body);
 }
 
@@ -157,7 +157,7 @@ void group_txn_begin(struct group_batch *b)
     b->messages_before = buf_len(&b->lead->messages);
     b->changes_before = buf_len(&b->lead->changes);
     b->accesses_before = buf_len(&b->lead->accesses);
-    b->expired_before = b->expired;
+    b->expired_before = b->lead->data.expired;
     b->in_request = false;
     b->step = 0;
     b->owner = NULL;
@@ -175,7 +175,7 @@ void group_txn_undo(struct group_batch *b, bool sliced)
         b->shared = b->shared_before;
     buf_truncate(&b->lead->messages, b->messages_before);
     buf_truncate(&b->lead->accesses, b->accesses_before);
-    b->expired = b->expired_before;
+    b->lead->data.expired = b->expired_before;
     if (!GROUP_BUG(CHANGES_NOT_UNDONE))
         buf_truncate(&b->lead->changes, b->changes_before);
 }

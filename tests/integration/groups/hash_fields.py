@@ -82,6 +82,7 @@ def many_fields_expire_at_once_and_give_their_bytes_back():
         eventually("the fields have expired", lambda: not r("HEXISTS", "many", 0))
         equal([r("HLEN", "many"), r("HRANDFIELD", "many"), r("HKEYS", "many")], [1, b"kept", [b"kept"]])
         eventually("the bytes are free", lambda: r("CW.DATABASE", "INFO") == before)
+        eventually("INFO counts the fields", lambda: r.info("stats")["expired_subkeys"] == str(FIELDS + 2))
 
 
 @case
