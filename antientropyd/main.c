@@ -118,16 +118,15 @@ static void on_look(void *arg)
 
 static int read_tls(struct antientropyd *a, struct tls_context **out, char why[TLS_WHY])
 {
-    struct tls_conf conf = {.cert = a->conf.security.tls_cert,
-                            .key = a->conf.security.tls_key,
-                            .ca = a->conf.security.tls_ca,
-                            .verify = TLS_VERIFY_REQUIRED,
+    struct tls_conf conf = {.verify = TLS_VERIFY_REQUIRED,
                             .secret = a->conf.cluster.secret,
                             .alternate = a->conf.cluster.secret_alternate,
                             .protocol = conf_protocol(&a->conf)};
 
     *out = NULL;
-    return a->conf.security.tls_cluster ? tls_context_new(out, &conf, why) : 0;
+    return a->conf.security.tls_cluster
+               ? tls_context_from_copies(out, &conf, a->conf.node.runtime_dir, why)
+               : 0;
 }
 
 static bool on_reload(void *arg, char why[CHILD_WHY])

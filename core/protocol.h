@@ -101,8 +101,8 @@
 #define PROTOCOL_DELTAS 7
 /* The first version in which nodes report slow disks and bad links, and avoid a degraded node. */
 #define PROTOCOL_DEGRADED_NODES 7
-/* The first version in which every small state file has a checksum. */
-#define PROTOCOL_FILE_CHECKSUMS 7
+/* The first version in which nodes report expiring certificates. */
+#define PROTOCOL_CERTIFICATES 7
 /* The first version in which nodes announce host names and ports for clients. */
 #define PROTOCOL_CLIENT_ENDPOINTS 7
 /* The first version with the commands of Redis 7.4, and with conditional SET and DEL. */

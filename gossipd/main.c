@@ -430,15 +430,14 @@ static void open_sockets(struct gossipd *g)
 /* The node's certificate, if nodes speak TLS. What cannot be used leaves the old one in force. */
 static int load_tls(struct gossipd *g, char why[TLS_WHY])
 {
-    struct tls_conf conf = {.cert = g->conf.security.tls_cert,
-                            .key = g->conf.security.tls_key,
-                            .ca = g->conf.security.tls_ca,
-                            .verify = TLS_VERIFY_REQUIRED,
+    struct tls_conf conf = {.verify = TLS_VERIFY_REQUIRED,
                             .secret = g->conf.cluster.secret,
                             .alternate = g->conf.cluster.secret_alternate,
                             .protocol = conf_protocol(&g->conf)};
     struct tls_context *fresh = NULL;
-    int rc = g->conf.security.tls_cluster ? tls_context_new(&fresh, &conf, why) : 0;
+    int rc = g->conf.security.tls_cluster
+                 ? tls_context_from_copies(&fresh, &conf, g->conf.node.runtime_dir, why)
+                 : 0;
 
     if (rc != 0)
         return rc;

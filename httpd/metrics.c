@@ -39,6 +39,17 @@ static void single(struct exposition *e, const char *name, const char *help, boo
 
 /* ---- this node ---- */
 
+static void print_certificates(struct exposition *e, const struct node_view *n)
+{
+    static const char *const kinds[NODE_CERTIFICATES] = {"node", "chain", "ca"};
+
+    gauge(e, "tls_certificate_expiry_time_seconds",
+          "when the first certificate in use expires, as Unix time, by kind: node, chain or ca");
+    for (size_t i = 0; i < NODE_CERTIFICATES; i++)
+        if (n->certificates[i].expires_s != 0)
+            exposition_sample(e, LABELS("kind", kinds[i]), n->certificates[i].expires_s);
+}
+
 static void print_node(struct exposition *e, const struct snapshot *s)
 {
     const struct node_view *n = &s->node;
@@ -50,6 +61,7 @@ static void print_node(struct exposition *e, const struct snapshot *s)
                       1);
     single(e, "start_time_seconds", "when the node started, as Unix time", true,
            n->started_ms / 1000);
+    print_certificates(e, n);
     single(e, "live", "1 if /healthz succeeds", true, snapshot_is_live(s, NULL));
     single(e, "ready", "1 if /readyz succeeds", true, snapshot_is_ready(s, NULL));
     gauge(e, "worker_up", "1 if the worker serves and its event loop has run within a second");

@@ -7,6 +7,7 @@
 #include "base/mac.h"
 
 #include <errno.h>
+#include <limits.h>
 #include <openssl/err.h>
 #include <openssl/ssl.h>
 #include <openssl/x509v3.h>
@@ -14,7 +15,9 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
+#include <time.h>
 
+#define CIPHERS_1_2   "ECDHE+AESGCM:ECDHE+CHACHA20:!aNULL:!PSK"
 #define BINDING_LABEL "EXPORTER-clockwise-cluster-secret"
 
 /* In ALPN's wire format: a length, then the name. */
@@ -181,6 +184,15 @@ static int offer_binding(struct tls_context *c, const struct tls_conf *conf, cha
     return 0;
 }
 
+static bool set_versions(SSL_CTX *ssl, const struct tls_conf *conf)
+{
+    ASSERT(!conf->allows_1_2 || conf->role != TLS_ROLE_NODE);
+    SSL_CTX_set_options(ssl, SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
+    return SSL_CTX_set_min_proto_version(ssl, conf->allows_1_2 ? TLS1_2_VERSION : TLS1_3_VERSION) ==
+               1 &&
+           SSL_CTX_set_cipher_list(ssl, CIPHERS_1_2) == 1;
+}
+
 int tls_context_new(struct tls_context **out, const struct tls_conf *conf, char why[TLS_WHY])
 {
     struct tls_context *c = calloc(1, sizeof *c);
@@ -188,7 +200,7 @@ int tls_context_new(struct tls_context **out, const struct tls_conf *conf, char 
     *out = NULL;
     if (c != NULL)
         c->ssl = SSL_CTX_new(TLS_method());
-    if (c == NULL || c->ssl == NULL || SSL_CTX_set_min_proto_version(c->ssl, TLS1_3_VERSION) != 1) {
+    if (c == NULL || c->ssl == NULL || !set_versions(c->ssl, conf)) {
         snprintf(why, TLS_WHY, "out of memory while setting up TLS");
         tls_context_free(c);
         return -ERR_NOMEM;
@@ -212,12 +224,136 @@ int tls_context_new(struct tls_context **out, const struct tls_conf *conf, char 
     return 0;
 }
 
+int tls_context_from_copies(struct tls_context **out, const struct tls_conf *conf,
+                            const char *runtime_dir, char why[TLS_WHY])
+{
+    char cert[PATH_MAX], key[PATH_MAX], ca[PATH_MAX];
+    struct tls_conf copies = *conf;
+
+    snprintf(cert, sizeof cert, "%s/" TLS_COPY_CERT, runtime_dir);
+    snprintf(key, sizeof key, "%s/" TLS_COPY_KEY, runtime_dir);
+    snprintf(ca, sizeof ca, "%s/" TLS_COPY_CA, runtime_dir);
+    copies.cert = cert;
+    copies.key = key;
+    copies.ca = ca;
+    return tls_context_new(out, &copies, why);
+}
+
 void tls_context_free(struct tls_context *c)
 {
     if (c == NULL)
         return;
     SSL_CTX_free(c->ssl);
     free(c);
+}
+
+/* ---- verifying a node's own files ---- */
+
+static uint64_t unix_time(const ASN1_TIME *time)
+{
+    struct tm fields;
+    time_t seconds = ASN1_TIME_to_tm(time, &fields) == 1 ? timegm(&fields) : 0;
+
+    return seconds > 0 ? (uint64_t)seconds : 0;
+}
+
+static void note_validity(struct tls_validity *first, const X509 *certificate)
+{
+    uint64_t expires_s = unix_time(X509_get0_notAfter(certificate));
+
+    if (first->expires_s == 0 || expires_s < first->expires_s)
+        *first = (struct tls_validity){unix_time(X509_get0_notBefore(certificate)), expires_s};
+}
+
+/* Any authority may have signed a peer. A bundle often keeps some that expired long ago, so those do not count. */
+static int check_authorities(SSL_CTX *ssl, const char *ca, struct tls_validity *first,
+                             char why[TLS_WHY])
+{
+    STACK_OF(X509) *all = X509_STORE_get1_all_certs(SSL_CTX_get_cert_store(ssl));
+
+    for (int i = 0; i < sk_X509_num(all); i++)
+        if (X509_cmp_current_time(X509_get0_notAfter(sk_X509_value(all, i))) > 0)
+            note_validity(first, sk_X509_value(all, i));
+    sk_X509_pop_free(all, X509_free);
+    if (first->expires_s != 0)
+        return 0;
+    snprintf(why, TLS_WHY, "%s: every certificate in it has expired", ca);
+    return -ERR_INVAL;
+}
+
+/* Clients may trust an authority that the node does not know. */
+static int accept_unknown_root(int ok, X509_STORE_CTX *check)
+{
+    int error = X509_STORE_CTX_get_error(check);
+
+    return ok || error == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT ||
+           error == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY ||
+           error == X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE ||
+           error == X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT ||
+           error == X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN;
+}
+
+static int explain_chain(X509_STORE_CTX *check, const struct tls_conf *conf, char why[TLS_WHY])
+{
+    const X509 *culprit = X509_STORE_CTX_get_current_cert(check);
+    int error = X509_STORE_CTX_get_error(check);
+    char subject[64] = "";
+
+    if (culprit != NULL)
+        X509_NAME_oneline(X509_get_subject_name(culprit), subject, sizeof subject);
+    snprintf(why, TLS_WHY, "%s: %s would reject the certificate %s: %s", conf->cert,
+             conf->role == TLS_ROLE_NODE ? "nodes with this tls_ca" : "clients", subject,
+             X509_verify_cert_error_string(error));
+    return error == X509_V_ERR_CERT_NOT_YET_VALID ? -ERR_AGAIN : -ERR_INVAL;
+}
+
+static int check_chain(SSL_CTX *ssl, const struct tls_conf *conf, X509_STORE_CTX *check,
+                       struct tls_validity out[TLS_CERTIFICATES], char why[TLS_WHY])
+{
+    STACK_OF(X509) *chain = NULL;
+
+    SSL_CTX_get0_chain_certs(ssl, &chain);
+    if (check == NULL || X509_STORE_CTX_init(check, SSL_CTX_get_cert_store(ssl),
+                                             SSL_CTX_get0_certificate(ssl), chain) != 1)
+        return explain(why, conf->cert);
+    X509_STORE_CTX_set_purpose(check, X509_PURPOSE_SSL_SERVER);
+    if (conf->role == TLS_ROLE_SERVER) {
+        /* The known roots end the chain where a client would end it. */
+        SSL_CTX_set_default_verify_dir(ssl);
+        SSL_CTX_load_verify_file(ssl, conf->ca);
+        X509_STORE_CTX_set_verify_cb(check, accept_unknown_root);
+    }
+    if (X509_verify_cert(check) != 1)
+        return explain_chain(check, conf, why);
+    chain = X509_STORE_CTX_get0_chain(check);
+    for (int i = 0; i < sk_X509_num(chain); i++) {
+        X509 *certificate = sk_X509_value(chain, i);
+        bool is_root = X509_self_signed(certificate, 0) == 1;
+
+        note_validity(&out[i == 0    ? TLS_LEAF
+                           : is_root ? TLS_AUTHORITY
+                                     : TLS_INTERMEDIATE],
+                      certificate);
+    }
+    return 0;
+}
+
+int tls_verify_files(const struct tls_conf *conf, struct tls_validity out[TLS_CERTIFICATES],
+                     char why[TLS_WHY])
+{
+    X509_STORE_CTX *check = X509_STORE_CTX_new();
+    struct tls_context *c;
+    int rc = tls_context_new(&c, conf, why);
+
+    memset(out, 0, TLS_CERTIFICATES * sizeof *out);
+    if (rc == 0 && conf->verify != TLS_VERIFY_NONE)
+        rc = check_authorities(c->ssl, conf->ca, &out[TLS_AUTHORITY], why);
+    if (rc == 0)
+        rc = check_chain(c->ssl, conf, check, out, why);
+    X509_STORE_CTX_free(check);
+    tls_context_free(c);
+    ERR_clear_error();
+    return rc;
 }
 
 /* ---- streams ---- */
@@ -360,7 +496,7 @@ bool tls_binding_declined(const struct tls *t)
     return t->binding.offered && !t->bound;
 }
 
-/* What recv() or send() would have said. After the handshake TLS 1.3 reads without having to write
+/* What recv() or send() would have said. Without renegotiation TLS reads without having to write
  * and the other way round; a stream that wants it otherwise is given up. */
 static ssize_t failed(SSL *s, int rc, int expected)
 {

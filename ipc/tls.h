@@ -1,9 +1,9 @@
-/* TLS 1.3 by OpenSSL: contexts (certificate, key, whom to trust) and the streams made from them. Only
+/* TLS by OpenSSL: contexts (certificate, key, whom to trust) and the streams made from them. Only
  * ipc/wire.h uses the streams: it gives a connected socket, plain or encrypted, one face. Used by
  * every process that speaks TCP, and by the supervisor to check files before anything starts.
  *
- * Nothing older than TLS 1.3, no resumption, no early data (RFC 8446): nothing of one connection is
- * good for another.
+ * Nodes speak TLS 1.3. Client connections may also use TLS 1.2, with ECDHE and an AEAD cipher. There is no
+ * renegotiation, resumption or early data: nothing of one connection is good for another.
  *
  * Channel binding. Between nodes that speak protocol 3 and have a cluster secret, the handshake has one
  * more step. The nodes agree on it by ALPN (RFC 7301). Each then sends one record: an HMAC, keyed by the
@@ -44,6 +44,7 @@ struct tls_conf {
     const char *cert, *key, *ca;
     enum tls_verify verify;
     enum tls_role role;
+    bool allows_1_2; /* never between nodes */
     /* Between nodes. With a secret, channel binding is offered if the range includes
      * PROTOCOL_TLS_BINDING, and required if the range has no older version. */
     const char *secret;    /* may be NULL */
@@ -57,6 +58,27 @@ struct tls;
 /* Read the files, and check that the key matches the certificate and that the certificate suits its role.
  * 0; -ERR_INVAL with a reason that names the file; -ERR_NOMEM, -ERR_NOFILES. Blocks for the files. */
 int tls_context_new(struct tls_context **out, const struct tls_conf *conf, char why[TLS_WHY]);
+
+/* The supervisor keeps a verified copy of each file in the runtime directory, and its children read only those. */
+#define TLS_COPY_CERT "effective.crt"
+#define TLS_COPY_KEY  "effective.key"
+#define TLS_COPY_CA   "effective-ca.crt"
+
+/* As tls_context_new(), with those copies in place of the paths in `conf`. */
+int tls_context_from_copies(struct tls_context **out, const struct tls_conf *conf,
+                            const char *runtime_dir, char why[TLS_WHY]);
+
+enum tls_certificate { TLS_LEAF, TLS_INTERMEDIATE, TLS_AUTHORITY, TLS_CERTIFICATES };
+
+/* Unix times. All zero: there is no such certificate. */
+struct tls_validity {
+    uint64_t starts_s, expires_s;
+};
+
+/* Load the files, and verify the certificate as a peer would now. `out` gets the first certificate of each kind to expire.
+ * Errors are those of tls_context_new(), and -ERR_AGAIN if a certificate is not valid yet. */
+int tls_verify_files(const struct tls_conf *conf, struct tls_validity out[TLS_CERTIFICATES],
+                     char why[TLS_WHY]);
 
 /* From now on every peer speaks at least this version of the node protocol. NULL is fine. */
 void tls_context_raise_protocol(struct tls_context *c, uint8_t oldest);

@@ -44,6 +44,18 @@ struct node_child {
     char last_exit[NODE_SEG_REASON]; /* how it ended last, with its obituary; empty: never */
 };
 
+enum node_certificate_kind {
+    NODE_CERTIFICATE_OWN,
+    NODE_CERTIFICATE_CHAIN,
+    NODE_CERTIFICATE_CA,
+    NODE_CERTIFICATES
+};
+
+/* The first TLS certificate of its kind to expire, in Unix time. All zero: there is none. */
+struct node_certificate {
+    uint64_t starts_s, expires_s;
+};
+
 struct node_view {
     struct node_id id;
     char name[LIMIT_NAME];
@@ -63,6 +75,7 @@ struct node_view {
     int32_t supervisor_pid;
     uint32_t child_count;
     uint64_t started_ms; /* wall time */
+    struct node_certificate certificates[NODE_CERTIFICATES];
     struct node_child children[NODE_SEG_CHILDREN];
 };
 

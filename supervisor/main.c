@@ -13,6 +13,7 @@
 #include "store/format.h"
 #include "supervisor/addresses.h"
 #include "supervisor/auto_workers.h"
+#include "supervisor/certificates.h"
 #include "supervisor/descriptors.h"
 #include "supervisor/moved.h"
 #include "supervisor/node.h"
@@ -181,24 +182,6 @@ static void print_warning(const char *text)
     fprintf(stderr, "%s\n", text);
 }
 
-/* Can the files be used that every process will read? */
-static bool tls_usable(const struct conf *c, char why[TLS_WHY])
-{
-    bool judges = c->security.tls_cluster || c->security.tls_auth_clients != CONF_AUTH_NO;
-    struct tls_conf files = {.cert = c->security.tls_cert,
-                             .key = c->security.tls_key,
-                             .ca = c->security.tls_ca,
-                             .role = c->security.tls_cluster ? TLS_ROLE_NODE : TLS_ROLE_SERVER,
-                             .verify = judges ? TLS_VERIFY_REQUIRED : TLS_VERIFY_NONE};
-    struct tls_context *context = NULL;
-
-    if (!c->security.tls && !c->security.tls_cluster)
-        return true;
-    int rc = tls_context_new(&context, &files, why);
-    tls_context_free(context);
-    return rc == 0;
-}
-
 /* Read the file again and adopt it, or change nothing: see reload_adopt_fn. */
 static int adopt_config(char error[CONF_ERROR])
 {
@@ -213,7 +196,7 @@ static int adopt_config(char error[CONF_ERROR])
     }
     if (taken < 0)
         return taken;
-    if (!tls_usable(&merged, why)) {
+    if (certificates_install(&merged, &node.view, why) != 0) {
         snprintf(error, CONF_ERROR, "the certificates in use stay: %s", why);
         return -ERR_INVAL;
     }
@@ -308,7 +291,8 @@ static int prepare(const struct moved_plan *plan, bool *recover, char *error, si
     if (workers == 0 &&
         (rc = node_id_write_workers(c->node.data_dir, c->node.workers, error, size)) != 0)
         return rc;
-    if ((rc = listeners_open(&node.listeners, c, error, size)) != 0)
+    if ((rc = listeners_open(&node.listeners, c, error, size)) != 0 ||
+        (rc = certificates_install(c, &node.view, error)) != 0)
         return rc;
     snprintf(node.effective, sizeof node.effective, "%s/effective.conf", c->node.runtime_dir);
     if ((rc = conf_write_effective(c, node.effective)) != 0) {
@@ -334,14 +318,21 @@ static int configure(enum mode mode)
             fprintf(stderr, "%s\n", error);
         return CONF_EXIT;
     }
-    if (!tls_usable(&node.conf, error) ||
-        store_format_check(node.conf.node.data_dir, error, sizeof error) != 0) {
+    if (store_format_check(node.conf.node.data_dir, error, sizeof error) != 0) {
         fprintf(stderr, "%s\n", error);
         return CONF_EXIT;
     }
+    int rc = certificates_check(&node.conf, error);
+
+    if (rc != 0) {
+        fprintf(stderr, "%s\n", error);
+        /* The clock may be wrong just after a boot, so systemd should try again. */
+        return rc == -ERR_AGAIN && mode == MODE_RUN ? 1 : CONF_EXIT;
+    }
     auto_workers_resolve(&node.conf);
     unsigned key = CONF_node_bind;
-    int rc = addresses_resolve(&node.conf, error);
+
+    rc = addresses_resolve(&node.conf, error);
     if (rc == 0) {
         key = CONF_node_http_bind;
         rc = addresses_resolve_http(&node.conf, error);
@@ -465,6 +456,7 @@ int main(int argc, char **argv)
     report_now(&node);
     segment_close(&node.seg.segment);
     listeners_close(&node.listeners);
+    certificates_remove(&node.conf);
     log_notice("stopped");
     return node.exit_status;
 }

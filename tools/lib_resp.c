@@ -63,7 +63,8 @@ static int shake(struct resp_client *c, const struct resp_client_conf *conf)
                              .key = conf->key,
                              .ca = conf->ca,
                              .verify = conf->insecure ? TLS_VERIFY_NONE : TLS_VERIFY_REQUIRED,
-                             .role = TLS_ROLE_CLIENT};
+                             .role = TLS_ROLE_CLIENT,
+                             .allows_1_2 = true};
     const char *name = conf->server_name != NULL ? conf->server_name : conf->host;
     int rc = tls_context_new(&c->tls, &files, c->why);
 

@@ -165,6 +165,7 @@ static bool belongs_elsewhere(const char *name)
         "tls_ca",
         "tls_key",
         "tls_auth_clients",
+        "tls_min_version",
         "requirepass_file",
         "sentinel_password_file",
         "datacenter_bandwidth",

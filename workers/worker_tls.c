@@ -7,16 +7,15 @@
 static int read_files(const struct worker *w, enum tls_role role, enum tls_verify verify,
                       struct tls_context **out, char why[TLS_WHY])
 {
-    struct tls_conf conf = {.cert = w->conf.security.tls_cert,
-                            .key = w->conf.security.tls_key,
-                            .ca = w->conf.security.tls_ca,
-                            .verify = verify,
+    struct tls_conf conf = {.verify = verify,
                             .role = role,
+                            .allows_1_2 = role == TLS_ROLE_SERVER &&
+                                          w->conf.security.tls_min_version == CONF_TLS_1_2,
                             .secret = role == TLS_ROLE_NODE ? w->conf.cluster.secret : NULL,
                             .alternate = w->conf.cluster.secret_alternate,
                             .protocol = conf_protocol(&w->conf)};
 
-    return tls_context_new(out, &conf, why);
+    return tls_context_from_copies(out, &conf, w->conf.node.runtime_dir, why);
 }
 
 /* Both or none. */

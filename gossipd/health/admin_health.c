@@ -7,6 +7,7 @@
 #include "core/member/member_datacenter.h"
 #include "core/protocol.h"
 #include "gossipd/groups.h"
+#include "gossipd/health/admin_certificates.h"
 #include "gossipd/health/admin_finding.h"
 #include "gossipd/health/admin_health_datacenters.h"
 #include "gossipd/health/admin_health_groups.h"
@@ -112,7 +113,7 @@ static void check_problems(struct health *h)
 /* A restart may be the cure, so a failed reload does not hold up a rolling restart. */
 static void check_reloads(const struct gossipd *g, struct health *h)
 {
-    const char *error = admin_report_reload_error(g);
+    const char *error = admin_report_node(g)->reload_error;
     struct names others = {0};
 
     if (error[0] != 0)
@@ -466,6 +467,7 @@ const struct health *admin_health_assess(struct gossipd *g, struct report_poll *
     else
         check_ring(g, poll, &h);
     check_reloads(g, &h);
+    admin_certificates_check(admin_report_node(g), &h);
     warnings_each(g, add_warning, &h);
     return &h;
 }

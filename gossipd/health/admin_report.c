@@ -9,6 +9,7 @@
 #include "core/protocol.h"
 #include "core/ring/pairing.h"
 #include "gossipd/admin_recover.h"
+#include "gossipd/health/admin_certificates.h"
 #include "gossipd/superseded.h"
 
 #include <string.h>
@@ -163,14 +164,16 @@ static void add_datacenters(const struct gossipd *g, const struct ring_view *vie
     }
 }
 
-const char *admin_report_reload_error(const struct gossipd *g)
+const struct node_view *admin_report_node(const struct gossipd *g)
 {
     static struct node_seg seg; /* the supervisor never replaces it */
     static struct node_view node;
 
     if (!segment_mapped(&seg.segment))
         node_seg_attach(&seg, g->conf.node.runtime_dir);
-    return node_seg_read(&seg, &node) == 0 ? node.reload_error : "";
+    if (node_seg_read(&seg, &node) != 0)
+        memset(&node, 0, sizeof node);
+    return &node;
 }
 
 /* All but `shards`. */
@@ -208,7 +211,10 @@ static void make_report(struct gossipd *g, const struct ring_view *view,
         out->problems |= REPORT_DISK_SLOW;
     if (sums[CTR_commands_refused_recently] != 0)
         out->problems |= REPORT_REFUSED;
-    if (admin_report_reload_error(g)[0] != 0)
+    const struct node_view *node = admin_report_node(g);
+
+    out->problems |= admin_certificates_problems(node);
+    if (node->reload_error[0] != 0)
         out->problems |= REPORT_RELOAD_FAILED;
     /* By subtraction, so that a replica that no worker has opened yet counts as out of sync. */
     if (replicas > sums[CTR_store_whole])
@@ -306,6 +312,8 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
     if (g->view.epoch != 0)
         ring_index_build(&g->view, g->view.n, &index);
     make_report(g, &g->view, &index, &r);
+    if (to->protocol < PROTOCOL_CERTIFICATES)
+        r.problems &= ~(uint32_t)REPORT_CERTIFICATES;
     if (to->protocol < PROTOCOL_SHARDS)
         r.sharded = 0;
     if (to->protocol < PROTOCOL_RELOAD_REPORT ||

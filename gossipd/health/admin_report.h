@@ -12,6 +12,7 @@
 #include "gossipd/health/admin_utilization.h"
 #include "gossipd/health/datacenter_report.h"
 #include "shm/datacenter_stats.h"
+#include "shm/node_seg.h"
 
 #define REPORT_NEVER UINT32_MAX
 
@@ -25,7 +26,12 @@ enum report_problem {
     /* The rest are sent from PROTOCOL_RELOAD_REPORT on. */
     REPORT_RELOAD_FAILED = 1 << 5, /* the last reload */
     REPORT_DISK_SLOW = 1 << 6,     /* a recent sync has outlasted request_timeout */
-    REPORT_REFUSED = 1 << 7        /* it has recently refused a command that Redis would run */
+    REPORT_REFUSED = 1 << 7,       /* it has recently refused a command that Redis would run */
+    /* From PROTOCOL_CERTIFICATES on. */
+    REPORT_CERTIFICATE_EXPIRES = 1 << 13, /* within four weeks */
+    REPORT_CERTIFICATE_OVERDUE = 1 << 14, /* it should have been renewed by now */
+    REPORT_CERTIFICATE_EXPIRED = 1 << 15,
+    REPORT_CERTIFICATES = 7 << 13
 };
 
 struct report {
@@ -124,8 +130,8 @@ void admin_report_datacenters(const struct gossipd *g, const struct ring_view *v
 /* This node's worst lag to any data centre, for its digests. UINT32_MAX: it is unknown. */
 uint32_t admin_report_unshipped_ms(struct gossipd *g);
 
-/* Why this node's last reload failed, or "". Valid until the next call. */
-const char *admin_report_reload_error(const struct gossipd *g);
+/* What the supervisor last published, or all zero. It is valid until the next call. */
+const struct node_view *admin_report_node(const struct gossipd *g);
 
 /* Handles REPORT_REQUEST, the parts of a report, RECOVER and DELETE_SUPERSEDED from a verified sender. false: `m` is another
  * message. */

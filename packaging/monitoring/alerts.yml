@@ -203,6 +203,12 @@ groups:
         annotations:
           summary: "The join or leave of data centre {{ $labels.name }} has synced no replica on this node for an hour."
 
+      - alert: ClockwiseCertificateExpiring
+        expr: clockwise_tls_certificate_expiry_time_seconds - time() < 21 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "A TLS certificate ({{ $labels.kind }}) expires within three weeks, or has expired."
+
       - alert: ClockwiseSiblingLimit
         expr: sum without (worker) (increase(clockwise_sibling_limit_rejections_total[15m])) > 0
         labels: {severity: warning}

@@ -103,7 +103,7 @@ int file_make_dir(const char *path)
 
 static void temporary_path(char *out, const char *dir, const char *name)
 {
-    file_path(out, "%s/%s.tmp", dir, name);
+    file_path(out, "%s/%s" FILE_STAGED, dir, name);
 }
 
 int file_begin(const char *dir, const char *name, int *fd)

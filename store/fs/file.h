@@ -39,6 +39,7 @@ int file_finish(const char *dir, const char *name, int fd, struct slice content)
 
 /* The same for many files at once: each is written under its other name, file_sync_all() makes them durable,
  * and then each takes its own, which the directory's sync makes durable. */
+#define FILE_STAGED ".tmp" /* ends the other name */
 int file_stage(const char *dir, const char *name, struct slice content);
 int file_take(const char *dir, const char *name);
 

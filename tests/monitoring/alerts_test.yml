@@ -58,6 +58,8 @@ tests:
         values: 0x180
       - series: 'clockwise_client_connections_rejected_total{job="clockwise", instance="db1", worker="0"}'
         values: 7x180
+      - series: 'clockwise_tls_certificate_expiry_time_seconds{job="clockwise", instance="db1", kind="ca"}'
+        values: 2000000x180
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 3h
@@ -118,6 +120,8 @@ tests:
         values: 0+1x180
       - series: 'clockwise_client_connections_rejected_total{job="clockwise", instance="db1", worker="0"}'
         values: 0+1x180
+      - series: 'clockwise_tls_certificate_expiry_time_seconds{job="clockwise", instance="db1", kind="ca"}'
+        values: 1800000x180
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 3h
@@ -142,6 +146,7 @@ tests:
           - {labels: '{alertname="ClockwiseFrequentElections"}', value: 1}
           - {labels: '{alertname="ClockwiseSiblingLimit"}', value: 1}
           - {labels: '{alertname="ClockwiseClientsRejected"}', value: 1}
+          - {labels: '{alertname="ClockwiseCertificateExpiring"}', value: 1}
 
   - name: a ring change that advances raises no alert
     interval: 1m

@@ -12,8 +12,9 @@ import ssl
 import subprocess
 import sys
 import tempfile
+import time
 
-from lib import BUILD, ROOT, Cluster, Redis, case, equal, eventually, finish, kill, skip
+from lib import BUILD, ROOT, Cluster, Redis, case, equal, eventually, finish, free_port, kill, skip
 
 sys.path.append("/usr/lib/python3/dist-packages")  # python3-redis, also for another python3
 try:
@@ -22,6 +23,7 @@ try:
 except ImportError:
     redis = None
 
+AUTHORITY = "basicConstraints=CA:TRUE"
 CERTS = tempfile.mkdtemp(prefix="cw-tls-")
 subprocess.run([os.path.join(ROOT, "tests", "certificates"), CERTS], check=True)
 
@@ -49,6 +51,13 @@ def context(ca="ca", certificate=None):
     made.load_verify_locations(path(ca + ".crt"))
     if certificate:
         made.load_cert_chain(path(certificate + ".crt"), path(certificate + ".key"))
+    return made
+
+
+def tls_1_2(ciphers="ALL"):
+    made = context(certificate="node")
+    made.maximum_version = ssl.TLSVersion.TLSv1_2
+    made.set_ciphers(ciphers)
     return made
 
 
@@ -185,12 +194,24 @@ def a_plain_client_at_the_tls_port_is_disconnected_without_a_word_of_ours():
 
 
 @case
-def nothing_older_than_tls_1_3_is_spoken():
-    old = context()
-    old.maximum_version = ssl.TLSVersion.TLSv1_2
-    refused(lambda: secure(made=old))
+def clients_may_use_tls_1_2_with_forward_secret_aead_ciphers_but_nodes_may_not():
+    for ciphers in ("ECDHE+AESGCM", "ECDHE+CHACHA20"):
+        with Secure(made=tls_1_2(ciphers)) as r:
+            equal((r("ECHO", "x" * 100_000), r.sock.version()), (b"x" * 100_000, "TLSv1.2"))
+    refused(lambda: secure(made=tls_1_2("ALL:!AESGCM:!CHACHA20")))
+    for port in (PEER_PORT, PORT + 10000, PORT + 9999):
+        refused(lambda: secure(port, tls_1_2()))
     with secure() as s:
         equal(s.version(), "TLSv1.3")
+
+
+@case
+def renegotiation_is_refused():
+    with subprocess.Popen(["openssl", "s_client", "-tls1_2", "-connect", f"127.0.0.1:{PORT}"], text=True,
+                          stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) as client:
+        print("R", file=client.stdin, flush=True)
+        client.wait(60)
+        assert "no renegotiation" in client.stderr.read()
 
 
 @case
@@ -274,10 +295,11 @@ def a_certificate_is_asked_of_clients_once_sighup_says_so():
     def ping(certificate):
         return same_everywhere(lambda port: ping_at(port, certificate))
 
-    reload("tls_auth_clients = yes\n")
+    reload("tls_auth_clients = yes\ntls_min_version = 1.3\n")
     eventually("clients without a certificate are refused", lambda: ping(None) is None)
     equal(ping("client"), "PONG")
     equal(ping("stranger"), None)
+    refused(lambda: secure(made=tls_1_2()))
     reload("tls_auth_clients = optional\n")
     eventually("clients without a certificate are taken", lambda: ping(None) == "PONG")
     equal(ping("client"), "PONG")
@@ -407,6 +429,77 @@ def a_bad_certificate_stops_the_start_with_its_name():
     equal((done.returncode, done.stderr.strip()), (78, f"{conf}:3: tls: needs tls_cert"))
 
 
+def issue(name, starts, expires, signer="ca", extension="subjectAltName=IP:127.0.0.1"):
+    """NAME.crt, followed by its signer's chain, and NAME.key. Times are days from now."""
+    def openssl(words):
+        subprocess.run(["openssl", *words.split()], cwd=CERTS, check=True, capture_output=True)
+
+    start, end = (time.strftime("%y%m%d%H%M%SZ", time.gmtime(time.time() + days * 86400)) for days in (starts, expires))
+    with open(path("index"), "w"), open(path("ca.conf"), "w") as f:
+        f.write("[ca]\ndefault_ca=own\n[own]\ndatabase=index\nserial=serial\nnew_certs_dir=.\ndefault_md=sha256\n"
+                "copy_extensions=copy\npolicy=names\n[names]\ncommonName=supplied\n")
+    openssl(f"req -newkey ed25519 -nodes -keyout {name}.key -subj /CN={name} -addext {extension} -out request")
+    openssl(f"ca -batch -notext -rand_serial -config ca.conf -keyfile {signer}.key -startdate {start} -enddate {end} "
+            f"-in request -out {name}.crt " + ("-selfsign" if signer == name else f"-cert {signer}.crt"))
+    with open(path(name + ".crt"), "a") as f, open(path(signer + ".crt")) as chain:
+        f.write(chain.read())
+
+
+def health(k):
+    return subprocess.run([os.path.join(BUILD, "clockwise"), "-p", str(cluster.port(k)), "--insecure", "health"],
+                          capture_output=True, text=True, timeout=60).stdout
+
+
+@case
+def the_configuration_check_verifies_dates_usage_and_chain():
+    issue("expired", -9, -1)
+    issue("early", 1, 9)
+    issue("for-clients", -1, 9, extension="extendedKeyUsage=clientAuth")
+    issue("old-issuer", -9, -1, extension=AUTHORITY)
+    issue("orphan", -9, 9, "old-issuer")
+    for key, name, ca, reason in (("tls", "expired", "ca", "has expired"), ("tls", "early", "ca", "not yet valid"),
+                                  ("tls", "for-clients", "ca", "purpose"),
+                                  ("tls", "orphan", "other", "old-issuer: certificate has expired"),
+                                  ("tls_cluster", "stranger", "ca", "issuer"), ("tls", "stranger", "ca", ""),
+                                  ("tls_cluster", "other", "other", "")):
+        with open(path("check.conf"), "w") as f:
+            f.write(f"[security]\n{key} = yes\ntls_cert = {path(name)}.crt\ntls_key = {path(name)}.key\n"
+                    f"tls_ca = {path(ca)}.crt\n")
+        done = subprocess.run([os.path.join(BUILD, "clockwised"), "-t", "-c", path("check.conf")],
+                              capture_output=True, text=True, timeout=60)
+        equal((done.returncode, reason in done.stderr), (78 if reason else 0, True), f"{name}: {done.stderr}")
+
+
+@case
+def health_warns_of_each_kind_of_certificate_and_on_every_node():
+    issue("issuer", -300, 20.5, extension=AUTHORITY)
+    issue("aging", -80, 10.5, "issuer")
+    issue("root", -300, 25.5, "root", AUTHORITY)
+    with open(path("ca.crt"), "a") as bundle, open(path("root.crt")) as root:
+        bundle.write(root.read())
+    replace("aging.crt", "aging.key")
+    for k, text in ((1, "DEGRADED"), (1, "the TLS certificate of node1 expires in 10 days"),
+                    (1, "intermediate TLS certificate of node1 expires in 20 days"),
+                    (1, "CA certificate of node1 expires in 25 days"), (2, "of node1 expires within 2 weeks")):
+        eventually(f"node {k} says: {text}", lambda: text in health(k))
+    replace("node.crt", "node.key")
+    eventually("the warning ends", lambda: (text := health(1)) and "TLS certificate of node1" not in text)
+
+
+@case
+def the_admin_tool_reaches_a_server_that_has_only_tls_1_2():
+    made = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    made.maximum_version = ssl.TLSVersion.TLSv1_2
+    made.load_cert_chain(path("node.crt"), path("node.key"))
+    port = free_port()
+    with socket.create_server(("127.0.0.1", port)) as server, subprocess.Popen(
+            [os.path.join(BUILD, "clockwise"), "-p", str(port), "--cacert", path("ca.crt"), "cluster", "status"],
+            stderr=subprocess.DEVNULL):
+        server.settimeout(60)
+        with made.wrap_socket(server.accept()[0], server_side=True) as s:
+            equal(s.recv(1), b"*")
+
+
 def starts_of_worker_0():
     return len(re.findall(r"worker 0 \(pid \d+\) is ready", cluster.log(1)))
 
@@ -421,19 +514,17 @@ def a_killed_worker_comes_back_with_its_certificate_and_links():
 
 
 @case
-def a_worker_killed_while_the_certificate_is_bad_costs_nobody_else():
-    with open(path("used.crt"), "w") as f:
-        f.write("rubbish")
-    starts = starts_of_worker_0()
-    before = cluster.children(1)
-    kill(before["worker-0"])
-    eventually("the reason is told with the successor's end",
-               lambda: re.search(rf"exited with 78 after \S+ s: {path('used.crt')}: ", cluster.log(1)))
-    serves()
+def processes_that_restart_after_a_failed_reload_use_the_old_certificate():
+    first, starts, before = certificate_now(), starts_of_worker_0(), cluster.children(1)
+    replace("stranger.crt", "stranger.key")
+    eventually("the reload fails", lambda: "would reject the certificate /CN=stranger" in cluster.log(1))
+    for name in ("worker-0", "gossipd"):
+        kill(before[name])
+    eventually("the successor is ready", lambda: starts_of_worker_0() > starts)
+    eventually("gossipd answers", lambda: "the last reload of node1 failed" in health(1))
+    equal(certificate_now() == first, True)
     replace("node.crt", "node.key")
-    eventually("the successor is ready", lambda: starts_of_worker_0() == starts + 1)
-    now = cluster.children(1)
-    equal({name for name in before if before[name] != now[name]}, {"worker-0"})
+    cluster.await_connected()
 
 
 @case

@@ -182,7 +182,8 @@ def metrics_with_every_family():
 
     def complete():
         m = node.metrics(1)
-        return all(any(name == m.names_of(family)[0] for name, _ in m.samples) for family in m.types) and m
+        return all(any(name == m.names_of(family)[0] for name, _ in m.samples) for family in m.types
+                   if "tls_certificate" not in family) and m
     return until("every family has a sample", complete)
 
 

@@ -1,0 +1,104 @@
+/* The verified copies of the node's TLS files. See certificates.h. */
+#include "supervisor/certificates.h"
+
+#include "base/err.h"
+#include "store/fs/file.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+enum { CERT, KEY, CA, FILES };
+
+static const char *const copy_names[FILES] = {TLS_COPY_CERT, TLS_COPY_KEY, TLS_COPY_CA};
+
+_Static_assert((int)NODE_CERTIFICATES == (int)TLS_CERTIFICATES, "the kinds are the same");
+
+static bool uses_tls(const struct conf *c)
+{
+    return c->security.tls || c->security.tls_cluster;
+}
+
+static struct tls_conf originals(const struct conf *c)
+{
+    bool verifies = c->security.tls_cluster || c->security.tls_auth_clients != CONF_AUTH_NO;
+
+    return (struct tls_conf){.cert = c->security.tls_cert,
+                             .key = c->security.tls_key,
+                             .ca = c->security.tls_ca,
+                             .role = c->security.tls_cluster ? TLS_ROLE_NODE : TLS_ROLE_SERVER,
+                             .verify = verifies ? TLS_VERIFY_REQUIRED : TLS_VERIFY_NONE};
+}
+
+int certificates_check(const struct conf *c, char why[TLS_WHY])
+{
+    struct tls_validity validity[TLS_CERTIFICATES];
+    const struct tls_conf files = originals(c);
+
+    return uses_tls(c) ? tls_verify_files(&files, validity, why) : 0;
+}
+
+static int stage_copy(const char *from, const char *dir, const char *name)
+{
+    size_t len = file_size(from), size = len + 1;
+    uint8_t *bytes = malloc(size);
+
+    if (bytes == NULL)
+        return -ERR_NOMEM;
+    int rc = file_load(from, bytes, size, &len);
+
+    if (rc == 0)
+        rc = file_stage(dir, name, slice_of(bytes, len));
+    explicit_bzero(bytes, size);
+    free(bytes);
+    return rc;
+}
+
+static int explain_copy(int rc, const char *dir, char why[TLS_WHY])
+{
+    if (rc != 0)
+        snprintf(why, TLS_WHY, "cannot copy the TLS files to %.160s: %s", dir, err_text(rc));
+    return rc;
+}
+
+int certificates_install(const struct conf *c, struct node_view *view, char why[TLS_WHY])
+{
+    struct tls_validity validity[TLS_CERTIFICATES];
+    struct tls_conf files = originals(c);
+    const char **paths[FILES] = {&files.cert, &files.key, &files.ca}, *dir = c->node.runtime_dir;
+    size_t count = files.verify == TLS_VERIFY_NONE ? CA : FILES;
+    char staged[FILES][FILE_PATH];
+    int rc = certificates_check(c, why);
+
+    if (rc != 0 || !uses_tls(c))
+        return rc;
+    for (size_t i = 0; i < count; i++) {
+        if (rc == 0)
+            rc = explain_copy(stage_copy(*paths[i], dir, copy_names[i]), dir, why);
+        file_path(staged[i], "%s/%s" FILE_STAGED, dir, copy_names[i]);
+        *paths[i] = staged[i];
+    }
+    /* A renewal may have replaced one of the originals since their check. */
+    if (rc == 0)
+        rc = tls_verify_files(&files, validity, why);
+    for (size_t i = 0; i < count; i++) {
+        if (rc == 0)
+            rc = explain_copy(file_take(dir, copy_names[i]), dir, why);
+        unlink(staged[i]);
+    }
+    for (size_t i = 0; rc == 0 && i < NODE_CERTIFICATES; i++)
+        view->certificates[i] =
+            (struct node_certificate){validity[i].starts_s, validity[i].expires_s};
+    return rc;
+}
+
+void certificates_remove(const struct conf *c)
+{
+    char path[FILE_PATH];
+
+    for (size_t i = 0; uses_tls(c) && i < FILES; i++) {
+        file_path(path, "%s/%s", c->node.runtime_dir, copy_names[i]);
+        unlink(path);
+    }
+}
