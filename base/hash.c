@@ -3,6 +3,7 @@
 #include <xxhash.h>
 
 #include "base/hash.h"
+#include "base/hash_secret.h"
 
 uint64_t hash64(const void *data, size_t len)
 {
@@ -12,6 +13,11 @@ uint64_t hash64(const void *data, size_t len)
 uint64_t hash64_seed(const void *data, size_t len, uint64_t seed)
 {
     return XXH3_64bits_withSeed(data, len, seed);
+}
+
+void hash_secret(uint64_t seed, uint8_t out[HASH_SECRET_BYTES])
+{
+    XXH3_generateSecret_fromSeed(out, seed);
 }
 
 struct hash128 hash128(const void *data, size_t len)

@@ -9,6 +9,7 @@
 #include "core/linearizable/group/group_place.h"
 #include "gossipd/gossipd.h"
 #include "store/fs/file.h"
+#include "store/fs/state_file.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -43,8 +44,7 @@ static int load(const char *data_dir, struct shard_map *out)
 
     if (rc != 0)
         return rc == -ERR_LIMIT ? -ERR_CORRUPT : rc;
-    if (len < AT_MAP || memcmp(b, magic, sizeof magic) != 0 ||
-        load_le64(b + sizeof magic) != hash64(b + AT_BOOTSTRAP, len - AT_BOOTSTRAP) ||
+    if (len < AT_MAP || !state_file_verify_framed(path, b, len, magic) ||
         shard_map_decode(load_le64(b + AT_BOOTSTRAP), slice_of(b + AT_MAP, len - AT_MAP), out) != 0)
         return -ERR_CORRUPT;
     return 0;

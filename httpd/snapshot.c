@@ -227,6 +227,8 @@ bool snapshot_is_ready(const struct snapshot *s, FILE *why)
 
     for (uint32_t i = 0; i < s->node.workers; i++)
         ready = is_worker_ready(s, i, why) && ready;
+    if (s->node.clients_tls_ends_s != 0 && clock_wall_ms() / 1000 >= s->node.clients_tls_ends_s)
+        ready = fail(why, "the TLS certificate has expired");
     /* A verdict from before the workers served does not include their view of the quorums. */
     if (ready && s->status != NULL && s->status->starting)
         ready = fail(why, "this node is starting");

@@ -26,6 +26,7 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct node_view, config_file),
     SEGMENT_FIELD(struct node_view, status),
     SEGMENT_FIELD(struct node_view, reload_error),
+    SEGMENT_FIELD(struct node_view, clients_tls_ends_s),
     SEGMENT_FIELD(struct node_view, certificates),
     SEGMENT_FIELD(struct node_view, supervisor_pid),
     SEGMENT_FIELD(struct node_view, child_count),

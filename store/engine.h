@@ -120,6 +120,9 @@ void engine_submit_with_room(struct store *s, struct vnode *v, unsigned todo);
  * journal afterwards and is the caller's to free. Used before the threads exist. */
 int recover_journal(struct store *s, const char *dir, uint32_t worker, struct journal_replay *r);
 
+/* Copy the sound rows of v->work.ruin into a vnode that has just been made. */
+void recover_ruin(struct store *s, struct vnode *v);
+
 /* Let go of the snapshots of vnodes that the flush thread has. */
 void engine_reset_readers(struct store *s);
 /* Note that a snapshot of v is held. */

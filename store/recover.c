@@ -19,6 +19,9 @@
 
 enum { FULL_AT = 75 /* percent of the buffer bound at which a vnode is flushed */ };
 
+/* Copying so many bytes takes about as long as making the vnode. */
+#define SMALL_RUIN (2u << 20)
+
 static int work_once(struct store *s, struct vnode *v, unsigned todo)
 {
     v->work.todo = todo;
@@ -46,6 +49,16 @@ static int work_now(struct store *s, struct vnode *v, unsigned todo)
     v->want = 0;
     err = work_once(s, v, VNODE_REPLACE);
     return err == 0 && todo & VNODE_FLUSH ? work_once(s, v, VNODE_FLUSH) : err;
+}
+
+void recover_ruin(struct store *s, struct vnode *v)
+{
+    if (s->flusher == NULL || v->work.ruin.bytes <= SMALL_RUIN) {
+        work_once(s, v, VNODE_REPLACE);
+        return;
+    }
+    v->ruined = v->renewing = true;
+    engine_submit(s, v, VNODE_REPLACE);
 }
 
 static int flush_oldest(struct store *s)
@@ -123,6 +136,27 @@ static int apply(void *arg, const struct journal_record *record, struct slice pa
         err = flush_oldest(s);
     /* On a full disk the rest stays in memory: it was there before the restart, too. */
     return err == -ERR_DISKFULL ? 0 : err;
+}
+
+/* The key would otherwise return to an older value. */
+static int drop_key(void *arg, const struct journal_record *record, struct slice payload)
+{
+    struct store *s = arg;
+    struct slice position, key;
+
+    if (!slice_take(&payload, POSITION_BYTES, &position) ||
+        !bucket_peek_key(payload, position, &key))
+        return 0;
+    const struct position pos = position_of(key);
+    struct journal_record removal = *record;
+
+    removal.partition = (uint16_t)position_partition(&pos, s->conf.q_bits);
+    log_error("vnode %u: dropping the key of the damaged journal record %" PRIu64,
+              removal.partition, record->lsn);
+    buf_clear(&s->nothing);
+    if (buf_append(&s->nothing, pos.b, sizeof pos.b) != 0 || bucket_void(key, &s->nothing) != 0)
+        return -ERR_NOMEM;
+    return apply(s, &removal, buf_slice(&s->nothing));
 }
 
 static void report(void *arg, uint64_t done, uint64_t total)
@@ -293,6 +327,7 @@ int recover_journal(struct store *s, const char *dir, uint32_t worker, struct jo
     r->rewrite = !suspect ? 0 : early ? UINT32_MAX : 1;
     r->failed = state == JOURNAL_GUARD_FAILED;
     r->each = apply;
+    r->lost = drop_key;
     r->progress = report;
     r->arg = s;
     r->worker = worker;
@@ -351,7 +386,7 @@ static int recover_and_remove(struct store *s, const char *name, uint64_t *recor
     file_path(dir, "%s/journal/%s", s->data_dir, name);
     err = commits_load(s->vnode_conf.commits, s->data_dir, dir, &s->known);
     if (err == 0)
-        err = suspect_take(dir, s->data_dir, &s->stats.quarantined_vnodes);
+        err = suspect_take(dir, &s->vnode_conf, &s->stats.quarantined_vnodes);
     if (err == 0)
         err = recover_journal(s, dir, worker, &r);
     if (err == 0 && s->unrenewed)

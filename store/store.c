@@ -91,8 +91,10 @@ int engine_init(struct store *s, const struct store_conf *conf)
     s->open = calloc(s->partitions, sizeof(struct vnode *));
     s->asked.partition = calloc(s->partitions, sizeof *s->asked.partition);
     s->asked.has = calloc(s->partitions, sizeof *s->asked.has);
-    if (s->vnodes == NULL || s->open == NULL || s->asked.partition == NULL ||
-        s->asked.has == NULL || commits_open(&s->vnode_conf.commits, s->partitions) != 0)
+    s->vnode_conf.ruins = calloc(s->partitions, sizeof *s->vnode_conf.ruins);
+    if (s->vnodes == NULL || s->vnode_conf.ruins == NULL || s->open == NULL ||
+        s->asked.partition == NULL || s->asked.has == NULL ||
+        commits_open(&s->vnode_conf.commits, s->partitions) != 0)
         return -ERR_NOMEM;
     file_path(path, "%s/vnodes", s->data_dir);
     err = file_make_dir(path);
@@ -113,6 +115,9 @@ void engine_fini(struct store *s)
             s->vnodes[p]->listed = false;
             vnode_close(s->vnodes[p]);
         }
+    for (uint32_t p = 0; s->vnode_conf.ruins != NULL && p < s->partitions; p++)
+        lmdb_ruin_close(&s->vnode_conf.ruins[p]);
+    free(s->vnode_conf.ruins);
     free(s->vnodes);
     free(s->open);
     free(s->asked.partition);
@@ -242,7 +247,7 @@ int store_open(struct store **out, const struct store_conf *conf)
     if (err == 0)
         err = commits_load(s->vnode_conf.commits, s->data_dir, s->journal_dir, &s->known);
     if (err == 0)
-        err = suspect_take(s->journal_dir, s->data_dir, &s->stats.quarantined_vnodes);
+        err = suspect_take(s->journal_dir, &s->vnode_conf, &s->stats.quarantined_vnodes);
     if (err == 0)
         err = recover_journal(s, s->journal_dir, conf->worker, &replay);
     s->replayed_bytes = s->pool.used;
@@ -280,6 +285,8 @@ int engine_open_vnode(struct store *s, uint32_t partition, bool create)
     s->stats.new_vnode_ids += found.lost || found.quarantined || found.renewed;
     s->vnodes[partition] = v;
     s->open[s->open_count++] = v;
+    if (v->work.ruin.fd != 0)
+        recover_ruin(s, v);
     return 0;
 }
 

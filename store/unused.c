@@ -99,7 +99,7 @@ static bool replica_is_unused(const char *data_dir, struct group_id group)
     struct data_keyspace rows = offline_replica_keyspace(replica);
     int rc = rows.get(rows.context, data_row_space(&key, DATA_SPACE_STATE), &row);
     bool unused = (rc == -ERR_NOTFOUND || (rc == 0 && data_row_decode_state(row, &state) == 0)) &&
-                  state.revision == 0 && !offline_replica_lost_entries(replica);
+                  state.revision == 0;
 
     offline_replica_close(replica);
     return unused;

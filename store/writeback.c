@@ -212,8 +212,8 @@ void engine_collect(struct store *s, struct vnode *v)
     s->stats.corrupt_records += w->corrupt;
     s->stats.expired_dropped += w->dropped;
     if (w->todo & VNODE_REPLACE && w->err == 0) {
-        v->ruined = false;
-        s->stats.quarantined_vnodes++;
+        v->ruined = v->renewing = false;
+        s->stats.quarantined_vnodes += w->renewed;
     }
     if (w->renewed) {
         v->id = w->meta.id;

@@ -90,6 +90,8 @@ int certificates_install(const struct conf *c, struct node_view *view, char why[
     for (size_t i = 0; rc == 0 && i < NODE_CERTIFICATES; i++)
         view->certificates[i] =
             (struct node_certificate){validity[i].starts_s, validity[i].expires_s};
+    if (rc == 0 && c->security.tls)
+        view->clients_tls_ends_s = validity[TLS_LEAF].expires_s;
     return rc;
 }
 

@@ -1,6 +1,7 @@
 /* Adoption of a data directory. See moved.h. */
 #include "supervisor/moved.h"
 
+#include "base/bitflip.h"
 #include "base/err.h"
 #include "base/log.h"
 #include "core/limits.h"
@@ -16,6 +17,7 @@
 
 enum { WHY_BYTES = 128 };
 
+/* The words differ in many bits, so they need no checksum. */
 static const char *const mark_texts[] = {
     [MOVED_RUNNING] = "running\n", [MOVED_STOPPED] = "stopped\n", [MOVED_KEPT] = "kept\n"};
 
@@ -28,7 +30,7 @@ static enum moved_mark read_mark(const char *data_dir)
     int rc = file_load(path, text, sizeof text, &len);
 
     for (enum moved_mark mark = MOVED_RUNNING; rc == 0 && mark < MOVED_KEPT; mark++)
-        if (slice_equal(slice_of(text, len), slice_str(mark_texts[mark])))
+        if (bitflip_is_near(slice_of(text, len), slice_str(mark_texts[mark])))
             return mark;
     return rc == -ERR_NOTFOUND ? MOVED_UNUSED : MOVED_KEPT;
 }

@@ -3,9 +3,11 @@
 #include "supervisor/node_id.h"
 
 #include "base/err.h"
+#include "base/log.h"
 #include "base/paths.h"
 #include "base/rand.h"
 #include "store/fs/file.h"
+#include "store/fs/state_file.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -19,7 +21,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#define PATH_BYTES 320
+#define PATH_BYTES   320
+#define NODE_ID_COPY "node-id.copy"
 
 static int fail(char *error, size_t size, const char *what, const char *path, int errno_value)
 {
@@ -80,17 +83,17 @@ int node_id_make_dir(const char *path, char *error, size_t error_size)
 int node_id_lock(const char *dir, const char *what, int *fd, uint64_t *started_ms, char *error,
                  size_t error_size)
 {
-    char path[PATH_BYTES], text[64];
+    char path[PATH_BYTES], text[STATE_FILE_TEXT];
 
     snprintf(path, sizeof path, "%s/lock", dir);
     *fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (*fd < 0)
         return fail(error, error_size, "open", path, errno);
     bool free = flock(*fd, LOCK_EX | LOCK_NB) == 0;
-    ssize_t n = pread(*fd, text, sizeof text - 1, 0);
 
     /* The pid and the start of the holder, or of the run before. */
-    text[n > 0 ? n : 0] = 0;
+    if (state_file_load_text(path, text) != 0)
+        text[0] = 0;
     char *end = text;
     unsigned long pid = strtoul(text, &end, 10);
     if (!free) {
@@ -102,7 +105,9 @@ int node_id_lock(const char *dir, const char *what, int *fd, uint64_t *started_m
     uint64_t before_ms = strtoull(end, NULL, 10);
     if (before_ms < UINT64_MAX >> 22 && *started_ms <= before_ms)
         *started_ms = before_ms + 1;
-    int len = snprintf(text, sizeof text, "%d %" PRIu64 "\n", (int)getpid(), *started_ms);
+    snprintf(text, sizeof text, "%d %" PRIu64 "\n", (int)getpid(), *started_ms);
+    int len = (int)state_file_seal_text(text).len;
+
     /* The text only serves the next start and error messages. On a full disk the lock works without it. */
     if ((pwrite(*fd, text, (size_t)len, 0) != len || ftruncate(*fd, len) != 0) && errno != ENOSPC &&
         errno != EDQUOT)
@@ -123,18 +128,37 @@ static int write_small(const char *dir, const char *name, const char *text, char
     return rc;
 }
 
-int node_id_load(const char *dir, struct node_id *out, char *error, size_t error_size)
+/* Scripts read node-id, and its change time is evidence (identity.h), so its checksum is in a copy. An ID that has little in
+ * common with the copy was replaced on purpose. */
+static bool is_damaged_form_of(const char *text, size_t len, const char *copy)
+{
+    size_t same = 0;
+
+    for (size_t i = 0; i < len && copy[i] != 0; i++)
+        same += text[i] == copy[i];
+    return len == strlen(copy) && same < len && same > len * 3 / 4;
+}
+
+static int load_or_make(const char *dir, const char *copy, struct node_id *out, char *error,
+                        size_t error_size)
 {
     char path[PATH_BYTES], text[64];
 
     snprintf(path, sizeof path, "%s/node-id", dir);
     ssize_t n = paths_read_text(AT_FDCWD, path, text, sizeof text);
     if (n >= 0) {
+        if (is_damaged_form_of(text, (size_t)n, copy)) {
+            log_warn("%s is damaged, so the ID in %s/" NODE_ID_COPY " applies: check the disk",
+                     path, dir);
+            memcpy(text, copy, (size_t)n);
+        }
         text[strcspn(text, "\n")] = 0;
         if (node_id_parse(out, text) == 0 && !node_id_is_zero(out))
             return 0;
         snprintf(error, error_size,
-                 "%s is damaged: it must hold the node ID as 32 hexadecimal digits", path);
+                 "%s is damaged: it must hold the node ID as 32 hexadecimal digits, as in the "
+                 "first line of " NODE_ID_COPY,
+                 path);
         return -ERR_CORRUPT;
     }
     if (errno != ENOENT)
@@ -147,15 +171,38 @@ int node_id_load(const char *dir, struct node_id *out, char *error, size_t error
     return write_small(dir, "node-id", text, error, error_size);
 }
 
+int node_id_load(const char *dir, struct node_id *out, char *error, size_t error_size)
+{
+    char path[PATH_BYTES], id[64], copy[STATE_FILE_TEXT], text[STATE_FILE_TEXT];
+
+    snprintf(path, sizeof path, "%s/" NODE_ID_COPY, dir);
+    if (state_file_load_text(path, copy) != 0)
+        copy[0] = 0;
+    int rc = load_or_make(dir, copy, out, error, error_size);
+
+    if (rc != 0)
+        return rc;
+    node_id_format(out, id);
+    snprintf(text, sizeof text, "%s\n", id);
+    /* A node must start on a full disk too. */
+    if (strcmp(text, copy) != 0 && file_replace(dir, NODE_ID_COPY, state_file_seal_text(text)) != 0)
+        log_warn("cannot write %s", path);
+    return 0;
+}
+
 /* The number that was written, 0 if there is none that says anything. */
 static int read_workers(const char *dir, uint32_t *out, char *error, size_t error_size)
 {
-    char path[PATH_BYTES], text[16], *end;
+    char path[PATH_BYTES], text[STATE_FILE_TEXT], *end;
 
     *out = 0;
     snprintf(path, sizeof path, "%s/workers", dir);
-    if (paths_read_text(AT_FDCWD, path, text, sizeof text) < 0)
-        return errno == ENOENT ? 0 : fail(error, error_size, "read", path, errno);
+    int rc = state_file_load_text(path, text);
+
+    if (rc != 0)
+        return rc == -ERR_NOTFOUND || rc == -ERR_CORRUPT
+                   ? 0
+                   : fail(error, error_size, "read", path, errno);
     unsigned long count = strtoul(text, &end, 10);
     if (end != text && *end == '\n' && count <= LIMIT_WORKERS)
         *out = (uint32_t)count;
@@ -201,8 +248,9 @@ int node_id_read_workers(const char *dir, uint32_t *out, char *error, size_t err
 
 int node_id_write_workers(const char *dir, uint32_t workers, char *error, size_t error_size)
 {
-    char text[16];
+    char text[STATE_FILE_TEXT];
 
     snprintf(text, sizeof text, "%u\n", workers);
+    state_file_seal_text(text);
     return write_small(dir, "workers", text, error, error_size);
 }

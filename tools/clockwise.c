@@ -66,6 +66,7 @@ static void help(FILE *out)
         "  import URL          copy a database of a running Redis or Valkey into the cluster\n"
         "  export URL          copy a database of the cluster into Redis or Valkey\n"
         "  compact             return a node's free disk space to the file system now\n"
+        "  salvage             repair the damaged files of a stopped node\n"
         "  database VERB       list the databases, change their settings, shard or place one\n"
         "  lock NAME -- CMD    run a command while holding a lock, with a fencing token\n"
         "  watch [PATTERN]     print the changes of a linearizable database as JSON lines\n"

@@ -2,6 +2,7 @@
 #include "gossipd/health/admin_certificates.h"
 
 #include "base/clock.h"
+#include "base/number.h"
 #include "gossipd/health/admin_finding.h"
 
 #include <inttypes.h>

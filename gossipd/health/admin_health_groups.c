@@ -418,7 +418,7 @@ void admin_health_groups_check(const struct gossipd *g, struct report_poll *poll
          home++)
         check_isolated(h, home);
     check_service(h, SERVICE_NO_MAJORITY, "no majority");
-    check_service(h, SERVICE_DAMAGED, "only damaged replicas");
+    check_service(h, SERVICE_DAMAGED, "only damaged replicas: see clockwise salvage --help");
     check_service(h, SERVICE_CUT, "no leader, because the voters cannot reach each other");
     check_service(h, SERVICE_ELECTING, "no leader yet");
     check_leader_links(h);

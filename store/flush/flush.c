@@ -193,15 +193,17 @@ static void note_commits(struct vnode *v, const struct flush_conf *conf)
 static void replace(struct flush *f)
 {
     struct vnode *v = f->v;
-    uint64_t bytes = v->work.file_bytes;
-    int err = vnode_replace(v, f->conf->vnode);
+    /* Nothing has checked whether a file that was never open is an old copy. */
+    bool may_be_stale = v->work.ruin.fd != 0 || v->work.meta.standing == STANDING_AWAY;
+    /* A file that could not be opened has its empty successor already. */
+    int err = v->env != NULL && v->work.ruin.fd != 0 ? 0 : vnode_replace(v, f->conf->vnode);
 
     if (err != 0 && err != -ERR_DISKFULL)
         check_panic("vnode %" PRIu32 " is damaged and cannot be replaced: %s", v->partition,
                     err_text(err));
     if (err == 0 && v->env != NULL) {
-        lmdb_env_make_room(v->env, SALVAGE_ROOM * bytes); /* nobody reads it yet */
-        flush_salvage(f);
+        lmdb_env_make_room(v->env, SALVAGE_ROOM * v->work.ruin.bytes); /* nobody reads it yet */
+        flush_salvage(f, may_be_stale);
         flush_note_next_times(f);
         vnode_measure(v, v->env);
     }

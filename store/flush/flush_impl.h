@@ -121,7 +121,7 @@ int flush_merge(struct flush *f, struct runs_place *range);
 int flush_reclaim(struct flush *f);
 
 /* flush_salvage.c: bring what is sound of v->work.ruin into the new file. What cannot be saved, others bring. */
-void flush_salvage(struct flush *f);
+void flush_salvage(struct flush *f, bool may_be_stale);
 
 /* flush_due.c. */
 

@@ -4,6 +4,7 @@
 #include "base/log.h"
 #include "base/paths.h"
 #include "store/fs/file.h"
+#include "store/fs/state_file.h"
 
 #include <fcntl.h>
 #include <inttypes.h>
@@ -19,8 +20,6 @@ struct noted {
     bool early, guarded;
 };
 
-enum { TEXT = 2 * BOOT_ID + 96 };
-
 void boot_read_id(char out[BOOT_ID])
 {
     paths_read_text(AT_FDCWD, source, out, BOOT_ID);
@@ -33,15 +32,13 @@ void boot_read_id(char out[BOOT_ID])
 /* What the file says; false if there is none that says anything. */
 static bool load(const char *journal_dir, struct noted *out)
 {
-    char path[FILE_PATH], text[TEXT], how[8] = "";
-    size_t got;
+    char path[FILE_PATH], text[STATE_FILE_TEXT], how[8] = "";
     int n;
 
     *out = (struct noted){0};
     file_path(path, "%s/boot", journal_dir);
-    if (file_load(path, text, sizeof text - 1, &got) != 0)
+    if (state_file_load_text(path, text) != 0)
         return false;
-    text[got] = 0;
     n = sscanf(text, "clockwise-boot %63[^\n] folder %" SCNu64 " %" SCNu64 " acknowledged %7s",
                out->id, &out->inode, &out->birth_ns, how);
     out->folder = n >= 3;
@@ -78,8 +75,9 @@ bool boot_is_copy(const char *data_dir, const char *journal_dir)
 int boot_mark_copy(const char *journal_dir)
 {
     /* No folder has inode 0. */
-    return file_replace(journal_dir, "boot",
-                        slice_str("clockwise-boot rolled-back\nfolder 0 0\nacknowledged early\n"));
+    char text[STATE_FILE_TEXT] = "clockwise-boot rolled-back\nfolder 0 0\nacknowledged early\n";
+
+    return file_replace(journal_dir, "boot", state_file_seal_text(text));
 }
 
 bool boot_was_early(const char *journal_dir)
@@ -98,10 +96,10 @@ bool boot_was_guarded(const char *journal_dir)
 
 int boot_note(const char *journal_dir, const char *id, bool early, bool guarded)
 {
-    char text[TEXT];
+    char text[STATE_FILE_TEXT];
     uint64_t inode, birth_ns;
     struct noted noted;
-    int n, err = file_identity(AT_FDCWD, journal_dir, &inode, &birth_ns);
+    int err = file_identity(AT_FDCWD, journal_dir, &inode, &birth_ns);
 
     if (err != 0)
         return err;
@@ -111,8 +109,8 @@ int boot_note(const char *journal_dir, const char *id, bool early, bool guarded)
             early == noted.early && guarded == noted.guarded)
             return 0;
     }
-    n = snprintf(text, sizeof text,
-                 "clockwise-boot %s\nfolder %" PRIu64 " %" PRIu64 "\nacknowledged %s\n%s", id,
-                 inode, birth_ns, early ? "early" : "synced", guarded ? "guarded\n" : "");
-    return file_replace(journal_dir, "boot", slice_of(text, (size_t)n));
+    snprintf(text, sizeof text,
+             "clockwise-boot %s\nfolder %" PRIu64 " %" PRIu64 "\nacknowledged %s\n%s", id, inode,
+             birth_ns, early ? "early" : "synced", guarded ? "guarded\n" : "");
+    return file_replace(journal_dir, "boot", state_file_seal_text(text));
 }

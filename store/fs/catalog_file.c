@@ -1,10 +1,12 @@
 /* Reads and writes the catalog's file. See catalog_file.h. */
 #include "store/fs/catalog_file.h"
 
+#include "base/bitflip.h"
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/varint.h"
 #include "store/fs/file.h"
+#include "store/fs/state_file.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -29,26 +31,43 @@ static int read_exactly(int fd, void *data, size_t len, uint64_t *offset)
     return rc == 0 && got < len ? -ERR_CORRUPT : rc;
 }
 
+struct block {
+    int fd, status;
+    uint64_t offset; /* of the batch */
+    uint8_t head[BLOCK_HEAD], *batch;
+};
+
+/* True if the batch matches the head. */
+static bool read_batch(void *arg)
+{
+    struct block *b = arg;
+    size_t len = load_le32(b->head);
+
+    b->status = len == 0 || len > BATCH_MAX
+                    ? -ERR_CORRUPT
+                    : read_exactly(b->fd, b->batch, len, &(uint64_t){b->offset});
+    return b->status == 0 && hash64(b->batch, len) == load_le64(b->head + 4);
+}
+
 /* Batches do not depend on each other, so a wrong checksum only sets *damaged. */
 static int load_block(int fd, struct catalog *catalog, uint64_t *offset, bool *damaged)
 {
-    uint8_t head[BLOCK_HEAD];
-    int rc = read_exactly(fd, head, sizeof head, offset);
+    struct block b = {.fd = fd};
+    int rc = read_exactly(fd, b.head, sizeof b.head, offset);
 
-    if (rc != 0)
-        return rc;
-    size_t len = load_le32(head);
+    if (rc != 0 || (b.batch = malloc(BATCH_MAX)) == NULL)
+        return rc != 0 ? rc : -ERR_NOMEM;
+    b.offset = *offset;
+    bool sound = read_batch(&b);
 
-    if (len == 0 || len > BATCH_MAX)
-        return -ERR_CORRUPT;
-    uint8_t *batch = malloc(len);
-
-    rc = batch != NULL ? read_exactly(fd, batch, len, offset) : -ERR_NOMEM;
-    if (rc == 0 && hash64(batch, len) != load_le64(head + 4))
-        *damaged = true;
-    else if (rc == 0)
-        rc = catalog_merge(catalog, slice_of(batch, len), false);
-    free(batch);
+    rc = b.status;
+    *damaged |= !sound;
+    if (sound ||
+        (rc == 0 && state_file_verify(CATALOG_FILE, b.batch, load_le32(b.head), b.head + 4)) ||
+        bitflip_correct(b.head, 4, read_batch, &b))
+        rc = catalog_merge(catalog, slice_of(b.batch, load_le32(b.head)), false);
+    *offset += load_le32(b.head);
+    free(b.batch);
     return rc == -ERR_FORMAT || rc == -ERR_NOTFOUND ? -ERR_CORRUPT : rc;
 }
 

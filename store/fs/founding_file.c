@@ -5,6 +5,7 @@
 #include "base/hash.h"
 #include "base/varint.h"
 #include "store/fs/file.h"
+#include "store/fs/state_file.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -27,8 +28,7 @@ int founding_file_load(const char *data_dir, struct founding_saved *out)
 
     if (rc != 0)
         return rc == -ERR_LIMIT ? -ERR_CORRUPT : rc;
-    if (len != BYTES || memcmp(b, magic, sizeof magic) != 0 ||
-        load_le64(b + 8) != hash64(b + BODY, BYTES - BODY) || load_le64(b + 16) == 0 ||
+    if (len != BYTES || !state_file_verify_framed(path, b, len, magic) || load_le64(b + 16) == 0 ||
         b[56] < BOOTSTRAP_ACCEPTED || b[56] > BOOTSTRAP_PUBLISHED)
         return -ERR_CORRUPT;
     out->record.id = load_le64(b + 16);

@@ -5,6 +5,7 @@
 #include "base/hash.h"
 #include "base/varint.h"
 #include "store/fs/file.h"
+#include "store/fs/state_file.h"
 
 #define HEADER_BYTES 16
 #define MAX_BYTES    (1u << 20)
@@ -39,8 +40,7 @@ int ring_file_load(const char *data_dir, struct buf *content, struct slice *mess
     int rc = bytes == NULL ? -ERR_NOMEM : file_load(path, bytes, MAX_BYTES, &len);
     if (rc != 0)
         return rc;
-    if (len < HEADER_BYTES || memcmp(bytes, magic, sizeof magic) != 0 ||
-        load_le64(bytes + 8) != hash64(bytes + HEADER_BYTES, len - HEADER_BYTES))
+    if (!state_file_verify_framed(path, bytes, len, magic))
         return -ERR_CORRUPT;
     *messages = slice_of(bytes + HEADER_BYTES, len - HEADER_BYTES);
     return 0;

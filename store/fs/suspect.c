@@ -54,7 +54,8 @@ void suspect_note(uint32_t partition)
 {
     if (partition == SUSPECT_NONE || notes_fd < 0)
         return;
-    ssize_t ignored = write(notes_fd, &partition, sizeof partition);
+    const uint32_t note[] = {partition, ~partition};
+    ssize_t ignored = write(notes_fd, note, sizeof note);
     (void)ignored;
 }
 
@@ -147,6 +148,22 @@ static void on_crash(const void *address)
         suspect_note(read_last | UNSURE);
 }
 
+/* A damaged note would blame a sound vnode. Without it, the process only crashes once more. */
+static size_t keep_sound_notes(uint32_t notes[SUSPECTS], size_t words)
+{
+    size_t count = 0;
+
+    for (size_t i = 0; i < words; i++) {
+        int wrong_bits = i + 1 < words ? __builtin_popcount(notes[i] ^ ~notes[i + 1]) : 32;
+        bool has_check = wrong_bits < 8; /* two notes agree in bits 21 to 30 */
+
+        if (!has_check || wrong_bits == 0)
+            notes[count++] = notes[i];
+        i += has_check;
+    }
+    return count;
+}
+
 /* Read the notes in a folder, and take notes there from now on. */
 static int open_notes(const char *dir, uint32_t notes[SUSPECTS], size_t *count)
 {
@@ -164,7 +181,7 @@ static int open_notes(const char *dir, uint32_t notes[SUSPECTS], size_t *count)
         return err == -ERR_DISKFULL ? 0 : err; /* it did not exist, so there are no notes */
     }
     err = file_read_at(notes_fd, notes, SUSPECTS * sizeof notes[0], 0, &got);
-    *count = got / sizeof notes[0];
+    *count = keep_sound_notes(notes, got / sizeof notes[0]);
     check_on_crash(on_crash);
     return err;
 }
@@ -174,8 +191,9 @@ static int forget_notes(void)
     return ftruncate(notes_fd, 0) != 0 || file_sync(notes_fd) != 0 ? err_from_errno(errno) : 0;
 }
 
-static int take_note(const char *data_dir, uint32_t note, uint64_t *count)
+static int take_note(const struct vnode_conf *conf, uint32_t note, uint64_t *count)
 {
+    const char *data_dir = conf->data_dir;
     char path[FILE_PATH];
     uint32_t partition = note & ~UNSURE;
 
@@ -186,23 +204,23 @@ static int take_note(const char *data_dir, uint32_t note, uint64_t *count)
         if (fd >= 0)
             close(fd);
     }
-    if (partition > UINT16_MAX)
+    if (partition >> conf->q_bits != 0)
         return 0;
     file_path(path, "%s/vnodes/%" PRIu32, data_dir, partition);
     if (note & UNSURE && lmdb_env_inspect(path) != -ERR_CORRUPT)
         return 0;
     (*count)++;
-    return vnode_set_aside(data_dir, partition);
+    return vnode_set_aside(data_dir, partition, &conf->ruins[partition]);
 }
 
-int suspect_take(const char *journal_dir, const char *data_dir, uint64_t *count)
+int suspect_take(const char *journal_dir, const struct vnode_conf *conf, uint64_t *count)
 {
     uint32_t notes[SUSPECTS];
     size_t noted = 0;
     int err = open_notes(journal_dir, notes, &noted);
 
     for (size_t i = 0; err == 0 && i < noted; i++)
-        err = take_note(data_dir, notes[i], count);
+        err = take_note(conf, notes[i], count);
     return err == 0 && noted > 0 ? forget_notes() : err;
 }
 

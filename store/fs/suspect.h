@@ -7,7 +7,8 @@
  *
  * DATA_DIR/journal/<worker>/suspects: partitions, 4 bytes each, little-endian, the highest bit set
  * where it is to be looked at first. DATA_DIR/suspects: likewise,
- * from antientropyd, which reads them only: the worker is asked to look at those. */
+ * from antientropyd, which reads them only: the worker is asked to look at those.
+ * Each note is followed by its complement. Older releases write none, and skip it as an unknown partition. */
 #ifndef CLOCKWISE_STORE_SUSPECT_H
 #define CLOCKWISE_STORE_SUSPECT_H
 
@@ -20,10 +21,12 @@
  * DATA_DIR/groups/<g>/suspect, and the rows are verified before they are used again. */
 #define SUSPECT_GROUP (1u << 20)
 
+struct vnode_conf;
+
 /* Move the vnodes noted in this journal folder to quarantine, adding their number to *count, forget the
  * notes, and take notes there from now on (the process must have called check_install_handlers()).
  * Before any vnode is opened. Blocks. -ERR_IO, -ERR_DISKFULL. */
-int suspect_take(const char *journal_dir, const char *data_dir, uint64_t *count);
+int suspect_take(const char *journal_dir, const struct vnode_conf *conf, uint64_t *count);
 
 enum { SUSPECTS = 64 /* notes that are read; more are not needed: each is followed by a start */ };
 

@@ -1,6 +1,7 @@
 /* Rows with checksums and links in LMDB. See disk_btree.h. */
 #include "store/group/disk_btree.h"
 
+#include "base/bitflip.h"
 #include "base/check.h"
 #include "base/cpu.h"
 #include "base/err.h"
@@ -309,5 +310,81 @@ int disk_btree_delete_before(const struct disk_tree *t, struct slice key)
     set_after(&m, &row);
     err = end_stretch(&m);
     buf_free(&m.copy);
+    return err;
+}
+
+/* Reading a damaged file. */
+
+struct salvage {
+    const struct disk_tree *tree;
+    struct salvage_sink *sink;
+    struct slice boundary;
+    struct run_key before, key; /* `before` is the last key that is certain */
+    struct buf value;
+};
+
+static bool copy_is_sound(void *arg)
+{
+    const struct salvage *s = arg;
+
+    return disk_btree_value(s->tree,
+                            &(struct data_row){run_key_slice(&s->key), buf_slice(&s->value)},
+                            &(struct slice){0}) == 0;
+}
+
+static bool correct_copy(struct salvage *s)
+{
+    uint8_t *row = buf_head(&s->value);
+
+    s->sink->damaged = true;
+    return bitflip_correct(s->key.bytes, s->key.len, copy_is_sound, s) ||
+           bitflip_correct_hashed(row + ROW_HEAD, buf_len(&s->value) - ROW_HEAD,
+                                  hash64_seed(s->key.bytes, s->key.len, s->tree->id), row + 8);
+}
+
+static void note_gap_before(struct salvage *s, struct slice key)
+{
+    salvage_note_gap(s->sink, s->before.len > 0 ? run_key_slice(&s->before) : s->boundary, key);
+}
+
+static int salvage_row(void *arg, struct slice key, struct slice value)
+{
+    struct salvage *s = arg;
+
+    if (key.len == 0 || key.len > DATA_ROW_KEY_MAX || value.len < ROW_HEAD)
+        return 0; /* the next link shows the gap */
+    run_key_set(&s->key, key);
+    buf_clear(&s->value);
+    if (buf_append(&s->value, value.data, value.len) != 0)
+        return -ERR_NOMEM;
+    bool sound = copy_is_sound(s) || correct_copy(s);
+
+    key = run_key_slice(&s->key);
+    int wrong_link_bits = __builtin_popcount(load_le32(value.data) ^
+                                             link_of(s->tree, run_key_slice(&s->before), key));
+
+    s->sink->damaged |= wrong_link_bits > 0 || load_le32(value.data + 4) != value.len - ROW_HEAD;
+    value = slice_of(buf_head(&s->value) + ROW_HEAD, value.len - ROW_HEAD);
+    if (!sound)
+        salvage_note_remains(s->sink, key, value);
+    if ((!sound && wrong_link_bits > 0) || slice_compare(key, run_key_slice(&s->before)) <= 0)
+        return 0;
+    if (!sound)
+        salvage_note_gap(s->sink, key, key);
+    else if (wrong_link_bits > 1)
+        note_gap_before(s, key);
+    run_key_set(&s->before, key);
+    return sound && !slice_equal(key, disk_tree_end()) ? s->sink->row(s->sink->arg, key, value) : 0;
+}
+
+int disk_btree_salvage(const struct disk_tree *t, struct lmdb_salvage *file, struct slice boundary,
+                       struct salvage_sink *sink)
+{
+    struct salvage s = {.tree = t, .sink = sink, .boundary = boundary};
+    int err = lmdb_salvage_scan(file, LMDB_DATA, salvage_row, &s);
+
+    if (err == 0 && !slice_equal(run_key_slice(&s.before), disk_tree_end()))
+        note_gap_before(&s, disk_tree_end());
+    buf_free(&s.value);
     return err;
 }

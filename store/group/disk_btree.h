@@ -21,6 +21,10 @@ int disk_btree_seek(const struct disk_tree *t, enum disk_side side, struct slice
 int disk_btree_next(const struct disk_tree *t, enum disk_side side, struct data_row *row);
 int disk_btree_value(const struct disk_tree *t, const struct data_row *row, struct slice *value);
 
+/* As runs_salvage(), for the rows from the boundary on. t->env is not used. */
+int disk_btree_salvage(const struct disk_tree *t, struct lmdb_salvage *file, struct slice boundary,
+                       struct salvage_sink *sink);
+
 /* These work in the open transaction. */
 
 /* Write the sentinel of a new file. */

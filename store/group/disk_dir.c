@@ -9,6 +9,7 @@
 #include "base/rand.h"
 #include "base/varint.h"
 #include "core/linearizable/group/group_name.h"
+#include "store/fs/state_file.h"
 #include "store/group/group_store.h"
 
 #include <dirent.h>
@@ -40,6 +41,11 @@ static void path_with_suffix(char *out, const char *data_dir, struct group_id gr
 void disk_dir_segment_path(char *out, const char *dir, uint64_t number)
 {
     file_path(out, "%s/%012" PRIu64 ".log", dir, number);
+}
+
+int disk_dir_is_segment(const struct dirent *e)
+{
+    return strspn(e->d_name, "0123456789") == 12 && strcmp(e->d_name + 12, ".log") == 0;
 }
 
 void disk_dir_spare_path(char *out, const char *dir, uint32_t slot)
@@ -74,9 +80,10 @@ int disk_dir_lock(const char *dir, int *fd)
     return err;
 }
 
-static int decode_control(const uint8_t *p, size_t len, struct disk_control *out)
+static int decode_control(const char *path, uint8_t *p, size_t len, struct disk_control *out)
 {
-    if (len < 24 || memcmp(p + 8, control_magic, 8) != 0 || load_le64(p) != hash64(p + 8, len - 8))
+    if (len < 24 || !state_file_verify(path, p + 8, len - 8, p) ||
+        memcmp(p + 8, control_magic, 8) != 0)
         return -ERR_CORRUPT;
     if (load_le64(p + 16) != DISK_VERSION || len != CONTROL_BYTES)
         return -ERR_VERSION;
@@ -102,7 +109,7 @@ int disk_dir_read_control(const char *dir, struct disk_control *out)
 
         err = file_load(path, bytes, sizeof bytes, &len);
         if (err == 0)
-            err = decode_control(bytes, len, out);
+            err = decode_control(path, bytes, len, out);
     }
     return err == -ERR_NOTFOUND || err == -ERR_LIMIT || err == -ERR_IO ? -ERR_CORRUPT : err;
 }
@@ -181,8 +188,8 @@ int disk_dir_remove(const char *data_dir, struct group_id group)
     return err;
 }
 
-/* Create DATA_DIR/quarantine, and find an unused name in it. */
-static int quarantine_path(char *out, const char *data_dir, struct group_id group, const char *what)
+int disk_dir_quarantine_path(char *out, const char *data_dir, struct group_id group,
+                             const char *what)
 {
     uint64_t stamp = clock_wall_ms();
 
@@ -199,7 +206,7 @@ static int quarantine_path(char *out, const char *data_dir, struct group_id grou
 int disk_dir_set_aside(const char *data_dir, struct group_id group, const char *why)
 {
     char dir[FILE_PATH], to[FILE_PATH];
-    int err = quarantine_path(to, data_dir, group, "replica");
+    int err = disk_dir_quarantine_path(to, data_dir, group, "replica");
 
     disk_dir_path(dir, data_dir, group);
     if (err == 0 && rename(dir, to) != 0)
@@ -252,18 +259,19 @@ void disk_dir_copy_log(const char *data_dir, struct group_id group)
     bool room = true;
 
     disk_dir_path(dir, data_dir, group);
-    if (quarantine_path(to, data_dir, group, "log") != 0 || file_make_dir(to) != 0)
+    if (disk_dir_quarantine_path(to, data_dir, group, "log") != 0 || file_make_dir(to) != 0)
         return;
     DIR *d = opendir(dir);
 
     if (d == NULL)
         return;
     for (const struct dirent *e; room && (e = readdir(d)) != NULL;)
-        if (strlen(e->d_name) == 16 && strcmp(e->d_name + 12, ".log") == 0)
+        if (disk_dir_is_segment(e) || strcmp(e->d_name, "control") == 0)
             room = copy_file(dir, to, e->d_name);
     closedir(d);
     if (room)
-        log_notice("%s: a copy of the damaged log is in %s", group_name(group).text, to);
+        log_notice("%s: a copy of the damaged log is in %s; " DISK_SALVAGE_ADVICE,
+                   group_name(group).text, to, data_dir);
     else
         file_remove_dir(to);
 }

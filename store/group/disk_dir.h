@@ -30,6 +30,17 @@ void disk_dir_path(char *out, const char *data_dir, struct group_id group);
 void disk_dir_segment_path(char *out, const char *dir, uint64_t number);
 void disk_dir_spare_path(char *out, const char *dir, uint32_t slot);
 
+/* A filter for scandir(). */
+struct dirent;
+int disk_dir_is_segment(const struct dirent *e);
+
+/* Create DATA_DIR/quarantine, and find an unused name in it: group-<group>-<what>-<time>. */
+int disk_dir_quarantine_path(char *out, const char *data_dir, struct group_id group,
+                             const char *what);
+
+#define DISK_SALVAGE_ADVICE                                                                        \
+    "if there is no other replica, stop the node and run clockwise salvage --data-dir %s"
+
 /* Make the entries of DATA_DIR/groups durable. */
 int disk_dir_sync_groups(const char *data_dir);
 
@@ -65,7 +76,7 @@ int disk_dir_set_aside(const char *data_dir, struct group_id group, const char *
 int disk_dir_displace(const char *data_dir, struct group_id group,
                       const struct disk_control *control);
 
-/* Copy the segments to DATA_DIR/quarantine/ if there is room. */
+/* Copy the segments and the control file to DATA_DIR/quarantine/ if there is room. */
 void disk_dir_copy_log(const char *data_dir, struct group_id group);
 
 /* Delete the directories of all rows but these. */

@@ -188,7 +188,7 @@ void disk_log_sync(struct disk_log *l);
 /* Start the jobs that are due. Returns when to call it again. A log that is `resting` expects no writes. */
 uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, uint64_t free_bytes, bool resting);
 
-/* Start the load job. A log without `jobs` runs it at once, and blocks. */
+/* Start the load job. */
 void disk_log_load(struct disk_log *l, struct disk_block *block);
 
 /* Write and sync all records, and then the control file. It blocks, and no job may be busy. */

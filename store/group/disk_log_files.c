@@ -305,12 +305,7 @@ void disk_log_load(struct disk_log *l, struct disk_block *block)
     l->load.copy = *block;
     l->load.job.run = run_load;
     l->load.job.done = end_load;
-    if (l->jobs != NULL) {
-        disk_jobs_start(l->jobs, DISK_LANE_LOAD, &l->load.job);
-    } else {
-        run_load(&l->load.job);
-        end_load(&l->load.job);
-    }
+    disk_jobs_start(l->jobs, DISK_LANE_LOAD, &l->load.job);
 }
 
 /* Upkeep. A sync of blocks that were written before changes no metadata, so a spare is either filled with

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/log.h"
 #include "base/number.h"
 
 #include <dirent.h>
@@ -125,16 +126,30 @@ static int replay_segment(struct disk_log *l, uint64_t number, struct disk_repla
     return err;
 }
 
-static int is_segment(const struct dirent *e)
+/* A replica without any state record would be set aside whole. */
+static void correct_first_record(const struct disk_log *l, uint64_t number)
 {
-    return strspn(e->d_name, "0123456789") == 12 && strcmp(e->d_name + 12, ".log") == 0;
+    uint8_t record[DISK_STATE_MAX];
+    char path[FILE_PATH];
+    size_t len = 0;
+
+    disk_dir_segment_path(path, l->dir, number);
+    int fd = open(path, O_RDWR | O_CLOEXEC);
+
+    if (fd < 0)
+        return;
+    if (file_read_at(fd, record, sizeof record, 0, &len) == 0 &&
+        disk_record_correct(record, len, 0) &&
+        file_write_at(fd, record, disk_record_length(record), 0) == 0)
+        log_warn("corrected a flipped bit in %s: check the disk", path);
+    close(fd);
 }
 
 int disk_log_replay(struct disk_log *l, struct disk_replay *out)
 {
     ASSERT(l->end == 0 && disk_log_segment_count(l) == 0);
     struct dirent **names;
-    int count = scandir(l->dir, &names, is_segment, alphasort), err = 0;
+    int count = scandir(l->dir, &names, disk_dir_is_segment, alphasort), err = 0;
 
     *out = (struct disk_replay){0};
     if (count < 0)
@@ -145,6 +160,11 @@ int disk_log_replay(struct disk_log *l, struct disk_replay *out)
         free(names[i]);
     }
     free((void *)names);
+    if (err == 0 && count == 1 && buf_len(&l->segments) == 0) {
+        correct_first_record(l, out->newest);
+        buf_clear(&out->unusable);
+        err = replay_segment(l, out->newest, out);
+    }
     l->synced = l->end;
     return err == 0 && buf_len(&l->segments) == 0 ? -ERR_CORRUPT : err;
 }

@@ -1,6 +1,7 @@
 /* The records of a replica's log. See disk_record.h. */
 #include "store/group/disk_record.h"
 
+#include "base/bitflip.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
@@ -49,6 +50,28 @@ bool disk_record_verify(struct slice bytes, uint64_t *chain)
         return false;
     *chain = checksum;
     return true;
+}
+
+struct trial {
+    struct slice bytes;
+    uint64_t chain;
+};
+
+static bool continues_chain(void *arg)
+{
+    struct trial *t = arg;
+
+    return disk_record_verify(t->bytes, &t->chain);
+}
+
+bool disk_record_correct(uint8_t *bytes, size_t len, uint64_t chain)
+{
+    if (len < DISK_RECORD_HEAD)
+        return false;
+    return bitflip_correct(bytes + 8, 8, continues_chain,
+                           &(struct trial){slice_of(bytes, len), chain}) ||
+           (disk_record_length(bytes) <= len && load_le32(bytes + 12) <= TYPE_ENTRY &&
+            bitflip_correct_hashed(bytes + 8, disk_record_length(bytes) - 8, chain, bytes));
 }
 
 size_t disk_record_encode_entry(const struct raft_entry *entry, uint8_t *out)

@@ -55,6 +55,9 @@ size_t disk_record_length(const uint8_t *record);
 /* Does `bytes` begin with a whole record that continues the chain? If so, *chain becomes its checksum. */
 bool disk_record_verify(struct slice bytes, uint64_t *chain);
 
+/* Correct one flipped bit in the record with which the bytes begin. False if it then does not continue the chain. */
+bool disk_record_correct(uint8_t *bytes, size_t len, uint64_t chain);
+
 /* Decode a verified record. The first returns false if it is no entry. The second returns -ERR_CORRUPT
  * if it is no state, or -ERR_VERSION. */
 bool disk_record_decode_entry(const uint8_t *record, struct raft_entry *out);

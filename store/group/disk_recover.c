@@ -188,11 +188,12 @@ static int open_rows(struct disk_replica *r, struct disk_state *state)
     r->damaged = err != 0 || flushed->applied.point.index < state->base.point.index;
     if (r->damaged) {
         log_error("%s: the rows in %s are %s; this replica needs a snapshot from "
-                  "another node",
+                  "another node; " DISK_SALVAGE_ADVICE,
                   group_name(r->group).text, r->dir,
                   err == -ERR_NOTFOUND ? "missing"
                   : err != 0           ? "damaged"
-                                       : "older than the log");
+                                       : "older than the log",
+                  r->store->data_dir);
         r->rows->error = -ERR_CORRUPT;
     }
     r->rows->applied = flushed->applied;

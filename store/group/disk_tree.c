@@ -1,6 +1,7 @@
 /* The file of a replica's rows, and reading it. See disk_tree.h. */
 #include "store/group/disk_tree.h"
 
+#include "base/bitflip.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
@@ -9,6 +10,7 @@
 #include "store/group/disk_btree.h"
 #include "store/lmdb/lmdb_copy.h"
 #include "store/lmdb/lmdb_tree.h"
+#include "store/runs/runs_salvage.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -314,5 +316,43 @@ int disk_tree_open_offline(struct disk_tree *t, const char *dir, struct disk_pro
         lmdb_env_close(t->env);
         t->env = NULL;
     }
+    return err;
+}
+
+struct progress_search {
+    const struct disk_tree *tree;
+    struct disk_progress *out;
+    bool intact;
+};
+
+static int salvage_progress(void *arg, struct slice key, struct slice value)
+{
+    struct progress_search *s = arg;
+    uint8_t copy[PROGRESS_HEAD + DISK_BASE_MAX];
+
+    if (value.len < PROGRESS_HEAD || value.len > sizeof copy)
+        return 0;
+    memcpy(copy, value.data, value.len);
+    if (!bitflip_correct_hashed(copy + 8, value.len - 8, s->tree->id, copy))
+        return 0;
+    if (load_le64(copy + 8) > VERSION_WITH_RUNS)
+        return -ERR_VERSION;
+    s->intact =
+        slice_equal(key, slice_str(progress_key)) && memcmp(copy, value.data, value.len) == 0;
+    s->out->complete = load_le64(copy + 16);
+    return disk_record_decode_base(slice_of(copy + PROGRESS_HEAD, value.len - PROGRESS_HEAD),
+                                   &s->out->applied);
+}
+
+int disk_tree_salvage(const struct disk_tree *t, struct lmdb_salvage *file,
+                      struct salvage_sink *sink, struct disk_progress *out)
+{
+    struct progress_search search = {.tree = t, .out = out};
+    struct run_key boundary;
+    int err = lmdb_salvage_scan(file, LMDB_META, salvage_progress, &search);
+
+    err = err != 0 ? err : runs_salvage(file, sink, &boundary);
+    err = err != 0 ? err : disk_btree_salvage(t, file, run_key_slice(&boundary), sink);
+    sink->damaged |= !search.intact || lmdb_salvage_is_damaged(file);
     return err;
 }

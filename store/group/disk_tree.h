@@ -10,6 +10,7 @@
 #include "base/buf.h"
 #include "store/group/disk_record.h"
 #include "store/group/disk_table.h"
+#include "store/lmdb/lmdb_salvage.h"
 #include "store/runs/runs.h"
 
 struct disk_tree {
@@ -61,6 +62,10 @@ int disk_tree_open(struct disk_tree *t, const char *dir, bool verify, struct dis
 
 /* The same for reading only, as lmdb_env_open_offline(). */
 int disk_tree_open_offline(struct disk_tree *t, const char *dir, struct disk_progress *out);
+
+/* Read a file that may be damaged, as runs_salvage() does. t->env is not used. *out stays as it is if its row is lost. */
+int disk_tree_salvage(const struct disk_tree *t, struct lmdb_salvage *file,
+                      struct salvage_sink *sink, struct disk_progress *out);
 
 /* In the open transaction. */
 int disk_tree_put_progress(const struct disk_tree *t, const struct disk_progress *progress);

@@ -8,6 +8,7 @@
 #include "store/fs/file.h"
 #include "store/journal/journal_file.h"
 #include "store/journal/journal_guard.h"
+#include "store/journal/journal_salvage.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -138,6 +139,7 @@ static int look_at_headers(const char *dir, struct journal_replay *r)
         if (!journal_good_header(header, got)) {
             log_error("journal %s: segment %" PRIu64 " has a damaged header", dir,
                       r->segments[i].sequence);
+            r->lost_unknown |= !journal_correct_header(header, got);
             r->segments[i].damaged = true;
             continue;
         }
@@ -182,6 +184,12 @@ static int replay_record(struct journal_walker *w, struct journal_record *record
         log_error("journal %s: records %" PRIu64 " to %" PRIu64 " are damaged", w->dir, r->next_lsn,
                   record->lsn - 1);
         mark_gap(r, w->index);
+        r->skipped += record->lsn - r->next_lsn;
+        /* The first of them may end the segment before this one. */
+        bool is_earlier = w->index > 0 && w->first_lsn > r->next_lsn;
+
+        if ((rc = journal_salvage_record(w->dir, &r->segments[w->index - is_earlier], r)) != 0)
+            return rc;
     }
     r->payload_segment = r->segments[w->index].sequence;
     r->payload_offset = w->found + JOURNAL_RECORD;
@@ -200,7 +208,7 @@ static int replay_record(struct journal_walker *w, struct journal_record *record
 
 /* A segment that has become shorter than it was made was trimmed to its last record, or somebody has
  * cut it. Then the beginning of a record is left at its end, unless it was cut where one ended. */
-static int look_for_cuts(const char *dir, const struct journal_replay *r)
+static int look_for_cuts(const char *dir, struct journal_replay *r)
 {
     for (uint32_t i = 0; i < r->segment_count; i++) {
         struct journal_segment *segment = &r->segments[i];
@@ -221,6 +229,7 @@ static int look_for_cuts(const char *dir, const struct journal_replay *r)
         if (journal_all_zero(start, got))
             continue;
         log_error("journal %s: segment %" PRIu64 " was cut short", dir, segment->sequence);
+        r->lost_unknown = true;
         segment->damaged = true;
     }
     return 0;
@@ -269,8 +278,8 @@ int journal_replay(const char *dir, struct journal_replay *r)
     uint32_t reported = 0;
     int rc;
 
-    r->records = r->next_lsn = r->damaged = r->torn = 0;
-    r->write_failed = false;
+    r->records = r->next_lsn = r->damaged = r->skipped = r->corrected = r->torn = 0;
+    r->write_failed = r->lost_unknown = false;
     r->next_sequence = 1;
     r->segments = NULL;
     r->segment_count = 0;

@@ -17,6 +17,8 @@ struct journal_replay {
     /* Given by the caller. A segment of another worker counts as damage. `each` gets every good record in order of LSN; an error from it ends the
      * replay. progress may be NULL. */
     int (*each)(void *arg, const struct journal_record *record, struct slice payload);
+    /* Gets the unverified payload of a PUT that is damaged in more than one bit. May be NULL. */
+    int (*lost)(void *arg, const struct journal_record *record, struct slice payload);
     void (*progress)(void *arg, uint64_t done_bytes, uint64_t total_bytes);
     void *arg;
     uint32_t worker;
@@ -33,7 +35,10 @@ struct journal_replay {
     uint64_t next_lsn;      /* after the newest good record; 1 for an empty journal */
     uint64_t next_sequence; /* free segment number */
     uint64_t damaged;       /* places where durable records cannot be read */
-    bool clean;             /* it was closed in an orderly way, or there is none */
+    uint64_t skipped;       /* damaged records between good ones */
+    uint64_t corrected;     /* those of them that `each` got */
+    bool lost_unknown; /* a segment has lost its header or its end, and so any number of records */
+    bool clean;        /* it was closed in an orderly way, or there is none */
     bool
         write_failed; /* a write or sync failed during the replay; on a full disk that is no error */
     uint64_t torn;    /* records of an unfinished batch that were cut off */

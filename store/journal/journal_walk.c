@@ -1,6 +1,7 @@
 /* Walking over the good records of a journal. See journal_format.h. */
 #include "store/journal/journal_walk.h"
 
+#include "base/bitflip.h"
 #include "base/err.h"
 #include "base/log.h"
 #include "store/fs/file.h"
@@ -22,6 +23,14 @@ bool journal_good_header(const uint8_t *data, size_t len)
     memcpy(&h, data, sizeof h);
     return memcmp(h.magic, JOURNAL_MAGIC, sizeof h.magic) == 0 &&
            h.checksum == journal_header_checksum(&h);
+}
+
+bool journal_correct_header(uint8_t *data, size_t len)
+{
+    const size_t checked = offsetof(struct journal_header, checksum);
+
+    return len >= JOURNAL_HEADER && bitflip_correct_hashed(data, checked, 0, data + checked) &&
+           journal_good_header(data, len);
 }
 
 bool journal_all_zero(const uint8_t *data, size_t len)
@@ -87,7 +96,7 @@ static int load_segment(struct journal_walker *w)
         log_error("cannot read %s: %s", path, err_text(err));
         return err;
     }
-    if (!journal_good_header(w->data, got))
+    if (!journal_correct_header(w->data, got))
         return 0;
     memcpy(&h, w->data, sizeof h);
     if (h.version != JOURNAL_VERSION)

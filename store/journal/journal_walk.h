@@ -30,6 +30,9 @@ int journal_walk(struct journal_walker *w, struct journal_record *out);
 /* Is it the header of a segment, of whichever? */
 bool journal_good_header(const uint8_t *data, size_t len);
 
+/* The same after correcting a flipped bit. */
+bool journal_correct_header(uint8_t *data, size_t len);
+
 bool journal_all_zero(const uint8_t *data, size_t len);
 
 #endif

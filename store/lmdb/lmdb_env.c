@@ -403,18 +403,6 @@ int lmdb_env_identity(const struct lmdb_env *e, uint64_t *inode, uint64_t *birth
     return mdb_env_get_fd(e->env, &fd) != 0 ? -ERR_IO : file_identity(fd, "", inode, birth_ns);
 }
 
-void lmdb_env_leave(struct lmdb_env *e, struct lmdb_ruin *out)
-{
-    mdb_filehandle_t fd;
-
-    lmdb_ruin_close(out);
-    out->commits = lmdb_env_commits(e);
-    if (mdb_env_get_fd(e->env, &fd) == 0)
-        out->fd = fcntl(fd, F_DUPFD_CLOEXEC, 1);
-    if (out->fd < 0)
-        out->fd = 0;
-}
-
 uint64_t lmdb_env_bytes(struct lmdb_env *e)
 {
     MDB_envinfo info;

@@ -78,14 +78,10 @@ int lmdb_env_inspect(const char *path);
 /* What is left of a damaged file when its environment has been closed, and the file perhaps renamed. */
 struct lmdb_ruin {
     int fd; /* 0: nothing */
-    uint64_t commits;
+    uint64_t bytes;
 };
-void lmdb_env_leave(struct lmdb_env *e, struct lmdb_ruin *out);
+int lmdb_ruin_open(struct lmdb_ruin *r, const char *folder);
 void lmdb_ruin_close(struct lmdb_ruin *r);
-/* The rows of `data` that can still be read there, mostly in order; any may be damaged. Ends when `each` returns
- * anything but 0, and returns that; else -ERR_CORRUPT (nothing can be read), -ERR_NOMEM, -ERR_IO. */
-int lmdb_ruin_rows(const struct lmdb_ruin *r,
-                   int (*each)(void *arg, struct slice key, struct slice value), void *arg);
 
 /* Make sure that the file can grow to so many bytes. Where all slices that reading
  * has returned are forgotten, and nobody writes: the map moves. */

@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "store/fs/file.h"
 #include "store/lmdb/lmdb_page.h"
+#include "store/lmdb/lmdb_salvage.h"
 #include "store/lmdb/lmdb_tree.h"
 
 #include <errno.h>
@@ -122,7 +123,8 @@ static int check_metas(int fd, bool live)
     err = file_read_at(fd, &meta[1], sizeof meta[1], meta[0].page_bytes, &got);
     if (err != 0)
         return err;
-    if (got < sizeof meta[1] || meta[1].page_bytes != meta[0].page_bytes)
+    if (got < sizeof meta[1] || meta[1].page_bytes != meta[0].page_bytes ||
+        (!live && lmdb_salvage_misleads(fd)))
         return -ERR_CORRUPT;
     const struct meta_page *newest = &meta[meta[1].txn > meta[0].txn];
     if (fstat(fd, &st) != 0)

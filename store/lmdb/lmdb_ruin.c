@@ -47,8 +47,18 @@ void lmdb_ruin_close(struct lmdb_ruin *r)
     r->fd = 0;
 }
 
-int lmdb_ruin_rows(const struct lmdb_ruin *r,
-                   int (*each)(void *arg, struct slice key, struct slice value), void *arg)
+int lmdb_ruin_open(struct lmdb_ruin *r, const char *folder)
 {
-    return r->fd == 0 ? 0 : lmdb_tree_salvage(r->fd, r->commits, LMDB_DATA_NAME, each, arg);
+    char file[FILE_PATH];
+
+    lmdb_ruin_close(r);
+    file_path(file, "%s/data.mdb", folder);
+    int fd = open(file, O_RDONLY | O_CLOEXEC);
+
+    if (fd == 0) /* standard input was closed */
+        fd = fcntl(fd, F_DUPFD_CLOEXEC, 1);
+    if (fd < 0)
+        return err_from_errno(errno);
+    *r = (struct lmdb_ruin){fd, file_size(file)};
+    return 0;
 }

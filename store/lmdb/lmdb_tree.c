@@ -8,6 +8,7 @@
 #include "base/buf.h"
 #include "base/err.h"
 #include "store/fs/file.h"
+#include "store/lmdb/lmdb_entry.h"
 #include "store/lmdb/lmdb_page.h"
 
 #include <fcntl.h>
@@ -18,37 +19,14 @@
 #include <unistd.h>
 
 enum {
-    BIG_VALUE = 1, /* flags of an entry: its value is the number of a page */
-    SUB_TREE = 2,  /* its value is a tree */
-    TREE = 48,
-    META_TREES = HEADER + 24, /* the free pages' and the main one, in a meta page */
-    META_END = META_TREES + 2 * TREE + 16,
-    METAS = 2, /* pages at the beginning of the file */
-    PAGE_MOST = 1 << 16,
     TREES = 16,
     PUNCHES_MOST = 8192, /* in one call */
 };
-
-struct tree {
-    uint32_t pad;
-    uint16_t flags, depth;
-    uint64_t branches, leaves, large, entries, root;
-};
-_Static_assert(sizeof(struct tree) == TREE, "LMDB's tree");
 
 /* A page that is still to be looked at. */
 struct todo {
     uint64_t number;
     uint32_t depth; /* 1: a leaf */
-};
-
-struct entry {
-    uint16_t flags;
-    uint64_t below; /* branch: the page */
-    struct slice key;
-    const uint8_t *value;
-    uint32_t bytes; /* of the value, wherever it lies */
-    uint32_t room;  /* taken of the page */
 };
 
 struct check {
@@ -70,12 +48,6 @@ struct check {
     uint64_t keep;   /* so many further free pages may not */
     uint64_t newest; /* the last transaction, */
     uint64_t freer;  /* and the one that has freed the pages of the present row */
-};
-
-/* A tree that is looked for by its name. */
-struct wanted {
-    struct slice name;
-    struct tree tree;
 };
 
 /* Nobody else may have any of these pages. */
@@ -110,28 +82,6 @@ static int add(struct check *c, uint64_t number, uint32_t depth)
     if (err == 0)
         c->todo[c->count++] = (struct todo){number, depth};
     return err;
-}
-
-/* The entry at this place of the page. -ERR_CORRUPT: it would not fit. */
-static int entry_at(const struct check *c, uint32_t at, bool leaf, struct entry *out)
-{
-    const uint8_t *e = c->page + at;
-
-    if (at < HEADER || at % 2 != 0 || at + ENTRY > c->page_bytes)
-        return -ERR_CORRUPT;
-    uint32_t low = load32(e), key_bytes = load16(e + 6);
-    uint16_t flags = load16(e + 4);
-    uint64_t inside = !leaf ? 0 : flags & BIG_VALUE ? 8 : low;
-
-    if (at + ENTRY + key_bytes + inside > c->page_bytes)
-        return -ERR_CORRUPT;
-    *out = (struct entry){.flags = flags,
-                          .below = low | (uint64_t)flags << 32,
-                          .key = slice_of(e + ENTRY, key_bytes),
-                          .value = e + ENTRY + key_bytes,
-                          .bytes = low,
-                          .room = (uint32_t)(ENTRY + key_bytes + inside + 1) & ~1u};
-    return 0;
 }
 
 /* ---- is it sound? ---- */
@@ -222,7 +172,7 @@ static int check_page(struct check *c, struct todo t)
         uint32_t at = load16(c->page + (leaf ? place : HEADER + end - 2 - place));
         struct entry e = {0};
 
-        err = at < begin ? -ERR_CORRUPT : entry_at(c, at, leaf, &e);
+        err = at < begin ? -ERR_CORRUPT : entry_at(c->page, c->page_bytes, at, leaf, &e);
         if (err == 0)
             err = leaf ? check_value(c, &e) : add(c, e.below, t.depth - 1);
         c->found.entries += leaf;
@@ -362,138 +312,6 @@ int lmdb_tree_punch(int fd, uint64_t keep_bytes, uint64_t *page)
     }
     if (err == 0)
         err = punch_runs(&c, page);
-    end(&c);
-    return err;
-}
-
-/* ---- what can still be read? ---- */
-
-/* Hand on a row. What is damaged of it, its owner will see. */
-static int tell_row(const struct check *c, const struct entry *e, lmdb_tree_row_fn *each, void *arg)
-{
-    uint8_t *value;
-    size_t got = 0;
-    int err;
-
-    if ((e->flags & BIG_VALUE) == 0)
-        return each(arg, e->key, slice_of(e->value, e->bytes));
-    uint64_t number = load64(e->value);
-
-    if (number >= c->pages || e->bytes > (c->pages - number) * c->page_bytes)
-        return 0;
-    value = malloc(e->bytes);
-    if (value == NULL)
-        return -ERR_NOMEM;
-    err = file_read_at(c->fd, value, e->bytes, number * c->page_bytes + HEADER, &got);
-    err = err == 0 && got == e->bytes ? each(arg, e->key, slice_of(value, got)) : 0;
-    free(value);
-    return err;
-}
-
-/* Read a page, and return the number of its entries: 0 if its header is damaged. */
-static uint32_t read_entries(struct check *c, struct todo t)
-{
-    if (t.number >= c->pages || read_at(c, c->page, c->page_bytes, t.number) != 0 ||
-        load16(c->page + 10) != (t.depth == 1 ? LEAF : BRANCH))
-        return 0;
-    uint32_t count = load16(c->page + 12) < HEADER ? 0 : (load16(c->page + 12) - HEADER) / 2u;
-
-    return HEADER + 2 * count > c->page_bytes ? 0 : count;
-}
-
-/* The pages below a branch are put on the stack backwards, so that rows come in order. */
-static int tell_page(struct check *c, struct todo t, lmdb_tree_row_fn *each, void *arg)
-{
-    uint32_t count = read_entries(c, t);
-    bool leaf = t.depth == 1;
-    struct entry e;
-    int err = 0;
-
-    for (uint32_t i = 0; i < count && err == 0; i++) {
-        uint32_t place = HEADER + 2 * (leaf ? i : count - 1 - i);
-
-        if (entry_at(c, load16(c->page + place), leaf, &e) != 0)
-            continue;
-        err = leaf ? tell_row(c, &e, each, arg) : add(c, e.below, t.depth - 1);
-        if (!leaf && err == -ERR_CORRUPT)
-            err = 0; /* it leads nowhere */
-    }
-    return err;
-}
-
-/* The root of the tree with this name. */
-static int find_tree(void *arg, struct slice key, struct slice value)
-{
-    struct wanted *w = arg;
-
-    if (value.len == TREE && slice_equal(key, w->name))
-        memcpy(&w->tree, value.data, TREE);
-    return 0;
-}
-
-static int tell_tree(struct check *c, const struct tree *t, lmdb_tree_row_fn *each, void *arg)
-{
-    int err = 0;
-
-    c->count = 0;
-    if (t->depth > 0 && t->depth <= DEPTH)
-        err = add(c, t->root, t->depth);
-    if (err == -ERR_CORRUPT)
-        return 0;
-    while (err == 0 && c->count > 0)
-        err = tell_page(c, c->todo[--c->count], each, arg);
-    return err;
-}
-
-int lmdb_tree_salvage(int fd, uint64_t txn, const char *name, lmdb_tree_row_fn *each, void *arg)
-{
-    struct check c = {.fd = fd};
-    struct wanted w = {.name = slice_str(name)};
-    int err = begin(&c, txn);
-
-    if (err == 0)
-        err = tell_tree(&c, &c.trees[1], find_tree, &w);
-    if (err == 0)
-        err = tell_tree(&c, &w.tree, each, arg);
-    end(&c);
-    return err;
-}
-
-/* It compares all keys of a page, because one damaged key would mislead a binary search for many others. */
-static int tell_key(struct check *c, const struct tree *t, struct slice key, lmdb_tree_row_fn *each,
-                    void *arg)
-{
-    for (struct todo at = {t->root, t->depth}; at.depth > 0 && at.depth <= DEPTH; at.depth--) {
-        uint32_t count = read_entries(c, at);
-        struct entry e, nearest = {.below = UINT64_MAX};
-
-        for (size_t i = 0; i < count; i++) {
-            if (entry_at(c, load16(c->page + HEADER + 2 * i), at.depth == 1, &e) != 0)
-                continue;
-            if (at.depth == 1 && slice_equal(e.key, key))
-                return tell_row(c, &e, each, arg);
-            if (i == 0) /* the first key of a branch does not count */
-                nearest.below = e.below;
-            else if (slice_compare_short(e.key, key) <= 0 &&
-                     slice_compare_short(e.key, nearest.key) > 0)
-                nearest = e;
-        }
-        at.number = nearest.below;
-    }
-    return 0;
-}
-
-int lmdb_tree_salvage_key(int fd, uint64_t txn, const char *name, struct slice key,
-                          lmdb_tree_row_fn *each, void *arg)
-{
-    struct check c = {.fd = fd};
-    struct wanted w = {.name = slice_str(name)};
-    int err = read_meta(&c, txn);
-
-    if (err == 0)
-        err = tell_key(&c, &c.trees[1], w.name, find_tree, &w);
-    if (err == 0)
-        err = tell_key(&c, &w.tree, key, each, arg);
     end(&c);
     return err;
 }

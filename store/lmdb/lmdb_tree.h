@@ -23,14 +23,4 @@ int lmdb_tree_check(int fd, uint64_t txn);
  * Blocks for reading the list of free pages. */
 int lmdb_tree_punch(int fd, uint64_t keep_bytes, uint64_t *page);
 
-/* Tell the rows of a database that can still be reached in a damaged file, in the order of its tree. They may be
- * damaged themselves, and some of them older than the snapshot. Anything but 0 from `each` ends it and is
- * returned; else as above. The slices are valid during the call. */
-typedef int lmdb_tree_row_fn(void *arg, struct slice key, struct slice value);
-int lmdb_tree_salvage(int fd, uint64_t txn, const char *name, lmdb_tree_row_fn *each, void *arg);
-
-/* The same for the row with one key. It is no error if that cannot be reached. */
-int lmdb_tree_salvage_key(int fd, uint64_t txn, const char *name, struct slice key,
-                          lmdb_tree_row_fn *each, void *arg);
-
 #endif

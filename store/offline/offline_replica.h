@@ -15,11 +15,12 @@ struct offline_replica;
  * -ERR_CORRUPT, -ERR_VERSION, and errors of the system */
 int offline_replica_open(const char *data_dir, struct group_id group, struct offline_replica **out);
 
+/* The same, but of a damaged replica it opens the whole keys. They are copied into the folder `scratch` until it is closed. */
+int offline_replica_salvage(const char *data_dir, struct group_id group, const char *scratch,
+                            struct offline_replica **out, bool *damaged);
+
 /* NULL is fine. */
 void offline_replica_close(struct offline_replica *r);
-
-/* Has damage cost synced entries of the log? The rows are then those of an earlier moment. */
-bool offline_replica_lost_entries(const struct offline_replica *r);
 
 /* The rows. Writes to them stay in memory, and the clock stands at the last write. */
 struct data_keyspace offline_replica_keyspace(struct offline_replica *r);

@@ -8,8 +8,8 @@
 #include "store/journal/journal_file.h"
 #include "store/journal/journal_read.h"
 #include "store/row/bucket.h"
-#include "store/runs/runs_salvage.h"
 #include "store/vnode/vnode_file.h"
+#include "store/vnode/vnode_salvage.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -20,7 +20,9 @@
 struct entry {
     struct position position;
     uint64_t segment, offset;
-    uint32_t len, worker;
+    uint32_t len;
+    uint16_t worker;
+    bool lost;
 };
 
 struct offline_vnodes {
@@ -32,6 +34,9 @@ struct offline_vnodes {
     } index[LIMIT_PARTITIONS];
     bool has_journal[LIMIT_WORKERS];
 
+    bool lost_writes;
+    uint64_t named_records; /* among the current journal's lost ones */
+    struct offline_damage damage;
     struct buf object, bucket, spare;
     struct bucket_reader reader;
 };
@@ -60,9 +65,26 @@ static int index_record(void *arg, const struct journal_record *record, struct s
     *e = (struct entry){.segment = v->replay.payload_segment,
                         .offset = v->replay.payload_offset + POSITION_BYTES,
                         .len = (uint32_t)(payload.len - POSITION_BYTES),
-                        .worker = v->replay.worker};
+                        .worker = (uint16_t)v->replay.worker};
     memcpy(e->position.b, payload.data, POSITION_BYTES);
     return 0;
+}
+
+static int index_lost_record(void *arg, const struct journal_record *record, struct slice payload)
+{
+    struct offline_vnodes *v = arg;
+    struct slice object = payload, position, key;
+
+    if (record->partition >= LIMIT_PARTITIONS || !slice_take(&object, POSITION_BYTES, &position) ||
+        !bucket_peek_key(object, position, &key))
+        return 0;
+    int err = index_record(v, record, payload);
+    struct index *index = &v->index[record->partition];
+
+    if (err == 0)
+        index->entries[index->count - 1].lost = true;
+    v->named_records++;
+    return err;
 }
 
 int offline_vnodes_open(const char *data_dir, struct offline_vnodes **out)
@@ -80,17 +102,23 @@ int offline_vnodes_open(const char *data_dir, struct offline_vnodes **out)
 
         if (worker >= LIMIT_WORKERS)
             continue;
-        v->replay = (struct journal_replay){
-            .each = index_record, .arg = v, .worker = (uint32_t)worker, .read_only = true};
+        v->replay = (struct journal_replay){.each = index_record,
+                                            .lost = index_lost_record,
+                                            .arg = v,
+                                            .worker = (uint32_t)worker,
+                                            .read_only = true};
         journals.err = journal_replay(journals.path, &v->replay);
         damaged |= v->replay.damaged > 0;
+        v->lost_writes |=
+            v->replay.skipped > v->replay.corrected + v->named_records || v->replay.lost_unknown;
+        v->named_records = 0;
         v->has_journal[worker] = v->replay.segment_count > 0;
         journal_replay_free(&v->replay);
     }
     for (uint32_t partition = 0, worker; partition < LIMIT_PARTITIONS; partition++)
-        damaged |= vnode_peek_worker(data_dir, partition, &worker) == 0 && worker < LIMIT_WORKERS &&
-                   !v->has_journal[worker];
-    return journals.err == 0 && damaged ? -ERR_CORRUPT : journals.err;
+        v->lost_writes |= vnode_peek_worker(data_dir, partition, &worker) == 0 &&
+                          worker < LIMIT_WORKERS && !v->has_journal[worker];
+    return journals.err == 0 && (damaged || v->lost_writes) ? -ERR_CORRUPT : journals.err;
 }
 
 void offline_vnodes_close(struct offline_vnodes *v)
@@ -99,6 +127,7 @@ void offline_vnodes_close(struct offline_vnodes *v)
         return;
     for (size_t i = 0; i < LIMIT_PARTITIONS; i++)
         free(v->index[i].entries);
+    offline_damage_free(&v->damage);
     buf_free(&v->object);
     buf_free(&v->bucket);
     buf_free(&v->spare);
@@ -133,6 +162,10 @@ static int read_entry(struct offline_vnodes *v, const struct entry *e, struct sl
     int err = file_read_at(fd, room, e->len, e->offset, &object->len);
 
     close(fd);
+    /* The replay has corrected only its own copy. */
+    if (err == 0 && !e->lost && !bucket_is_sound(*object, &v->reader) &&
+        !bucket_correct(room, object->len, &v->reader))
+        return -ERR_IO;
     return err;
 }
 
@@ -173,9 +206,7 @@ struct scan {
     offline_vnodes_fn *each;
     void *arg;
     const struct index *index;
-    size_t next;          /* of its entries */
-    struct position last; /* of the file's rows that have been visited */
-    bool damaged;
+    size_t next; /* of its entries */
 };
 
 /* The position of the next entry, or NULL. */
@@ -190,16 +221,19 @@ static int apply_entry(struct scan *s, struct slice *bucket)
     struct offline_vnodes *v = s->vnodes;
     struct buf previous = v->bucket;
     struct slice object, key;
-    int err = read_entry(v, &s->index->entries[s->next++], &object);
+    const struct entry *e = &s->index->entries[s->next++];
+    int err = read_entry(v, e, &object);
 
     err = err != 0 ? err : object_peek_key(object, &key);
     if (err != 0)
         return err;
+    if (e->lost) {
+        offline_damage_drop(&v->damage, e->position.b, key);
+        *bucket = slice_str("");
+        return 0;
+    }
     buf_clear(&v->spare);
     err = bucket_replace(*bucket, key, object, &v->reader, &v->spare);
-    /* The journal has the whole object, so it replaces a damaged row. */
-    if (err == -ERR_CORRUPT)
-        err = buf_append(&v->spare, object.data, object.len);
     v->bucket = v->spare;
     v->spare = previous;
     *bucket = buf_slice(&v->bucket);
@@ -216,11 +250,12 @@ static int visit_position(struct scan *s, const struct position *position, struc
         rc = apply_entry(s, &bucket);
     if (rc != 0)
         return rc;
-    while ((rc = bucket_next(bucket, &at, reader)) == 1 && bucket_fits(reader, position))
+    if (bucket.len > 0)
+        offline_damage_keep(&s->vnodes->damage, position->b);
+    while ((rc = bucket_next(bucket, &at, reader)) == 1)
         if (!s->each(s->arg, &reader->object))
             return -ERR_AGAIN;
-    s->damaged |= rc != 0;
-    return 0;
+    return rc;
 }
 
 /* Visit the positions that only the journal has: those before `end`, or all if it is NULL. */
@@ -234,49 +269,45 @@ static int visit_journal(struct scan *s, const struct position *end)
     return err;
 }
 
-static int visit_row(struct scan *s, struct slice key, struct slice bucket)
+static int visit_row(void *arg, struct slice key, struct slice bucket)
 {
-    if (key.len != POSITION_BYTES)
-        return -ERR_CORRUPT;
-    memcpy(s->last.b, key.data, POSITION_BYTES);
-    int err = visit_journal(s, &s->last);
+    struct position position;
 
-    return err != 0 ? err : visit_position(s, &s->last, bucket);
+    memcpy(position.b, key.data, POSITION_BYTES);
+    int err = visit_journal(arg, &position);
+
+    return err != 0 ? err : visit_position(arg, &position, bucket);
 }
 
-static int visit_salvaged(void *arg, struct slice key, struct slice bucket)
+static void note_remains(void *arg, struct slice position, struct slice bucket)
 {
-    struct scan *s = arg;
+    struct offline_damage *damage = &((struct scan *)arg)->vnodes->damage;
+    struct slice key;
 
-    return slice_compare_short(key, slice_of(s->last.b, POSITION_BYTES)) > 0
-               ? visit_row(s, key, bucket)
-               : 0;
+    if (bucket_peek_key(bucket, position, &key))
+        offline_damage_drop(damage, position.data, key);
+    else
+        damage->has_unnamed = true;
 }
 
-/* A cursor cannot pass a damaged row of a sorted run. */
-static int salvage_rest(struct scan *s, struct lmdb_env *env)
+static int visit_file(struct scan *s, uint32_t partition, struct vnode_meta *meta)
 {
+    struct salvage_sink sink = {.row = visit_row, .remains = note_remains, .arg = s};
     struct lmdb_ruin ruin = {0};
+    struct lmdb_env *env = NULL;
+    char folder[FILE_PATH];
 
-    s->damaged = true;
-    lmdb_env_leave(env, &ruin);
-    int err = runs_salvage(&ruin, visit_salvaged, s);
+    vnode_folder(folder, s->vnodes->data_dir, partition);
+    int err = file_find(folder);
 
-    err = err != 0 ? err : lmdb_ruin_rows(&ruin, visit_salvaged, s);
+    if (err == 0 && ((err = lmdb_ruin_open(&ruin, folder)) == 0 || err == -ERR_NOTFOUND))
+        err = vnode_salvage_rows(&ruin, &sink);
     lmdb_ruin_close(&ruin);
+    if (err == 0)
+        err = sink.damaged ? -ERR_CORRUPT : offline_damage_check_file(folder);
+    err = err != 0 ? err : open_vnode(s->vnodes->data_dir, partition, &env, meta);
+    lmdb_env_close(env);
     return err;
-}
-
-static int visit_rows(struct scan *s, struct lmdb_env *env)
-{
-    struct vnode_cursor c = {.table = vnode_table_of(env, LMDB_DATA)};
-    int err = vnode_table_seek(&c, slice_str(""));
-
-    while (err == 0 && (err = visit_row(s, c.key, c.value)) == 0)
-        err = vnode_table_next(&c);
-    if (err == -ERR_CORRUPT && c.in_runs)
-        return salvage_rest(s, env);
-    return err == -ERR_NOTFOUND ? 0 : err;
 }
 
 int offline_vnodes_scan(struct offline_vnodes *v, uint32_t partition, offline_vnodes_fn *each,
@@ -285,19 +316,27 @@ int offline_vnodes_scan(struct offline_vnodes *v, uint32_t partition, offline_vn
     ASSERT(partition < LIMIT_PARTITIONS);
     struct index *index = &v->index[partition];
     struct scan s = {.vnodes = v, .each = each, .arg = arg, .index = index};
-    struct lmdb_env *env = NULL;
     struct vnode_meta meta = {0};
 
+    offline_damage_free(&v->damage);
     if (index->count > 0)
         qsort(index->entries, index->count, sizeof *index->entries, compare_entries);
-    int err = open_vnode(v->data_dir, partition, &env, &meta);
+    int err = visit_file(&s, partition, &meta);
 
-    err = err != 0 ? err : visit_rows(&s, env);
-    lmdb_env_close(env);
-    s.damaged |= err == -ERR_CORRUPT;
-    if (err == 0 || err == -ERR_CORRUPT)
+    v->damage.found = err == -ERR_CORRUPT;
+    if (err == 0 || v->damage.found)
         err = visit_journal(&s, NULL);
     if (err != 0)
         return err;
-    return s.damaged ? -ERR_CORRUPT : meta.standing != STANDING_WHOLE ? -ERR_NOTWHOLE : 0;
+    return v->damage.found ? -ERR_CORRUPT : meta.standing != STANDING_WHOLE ? -ERR_NOTWHOLE : 0;
+}
+
+const struct offline_damage *offline_vnodes_damage(const struct offline_vnodes *v)
+{
+    return &v->damage;
+}
+
+bool offline_vnodes_lost_writes(const struct offline_vnodes *v)
+{
+    return v->lost_writes;
 }

@@ -5,6 +5,7 @@
 #define CLOCKWISE_STORE_OFFLINE_OFFLINE_VNODES_H
 
 #include "core/object/object.h"
+#include "store/offline/offline_damage.h"
 
 struct offline_vnodes;
 
@@ -27,5 +28,11 @@ typedef bool offline_vnodes_fn(void *arg, const struct object *object);
  * -ERR_VERSION, and errors of the system */
 int offline_vnodes_scan(struct offline_vnodes *v, uint32_t partition, offline_vnodes_fn *each,
                         void *arg);
+
+/* What the last scan has found, in the file and in the journal. `found` is set only for the file. */
+const struct offline_damage *offline_vnodes_damage(const struct offline_vnodes *v);
+
+/* Have the journals lost records whose keys are unknown? */
+bool offline_vnodes_lost_writes(const struct offline_vnodes *v);
 
 #endif

@@ -1,10 +1,13 @@
 /* What is stored under one position. See bucket.h. Pure; allocates only through the given buf. */
 #include "store/row/bucket.h"
 
+#include "base/bitflip.h"
 #include "base/err.h"
+#include "base/varint.h"
 #include "core/object/object_codec.h"
 
 enum { LENGTH_AT = 4, FIXED = 16 }; /* where an encoded object says how long it is */
+enum { CHECKSUM_AT = 8, PACKED_FIXED = 9 };
 
 int bucket_next(struct slice bucket, size_t *at, struct bucket_reader *r)
 {
@@ -36,6 +39,51 @@ bool bucket_fits(const struct bucket_reader *r, const struct position *pos)
     struct position where = position_of(r->object.key);
 
     return position_compare(&where, pos) == 0;
+}
+
+bool bucket_is_sound(struct slice bucket, struct bucket_reader *r)
+{
+    size_t at = 0;
+    int rc;
+
+    do
+        rc = bucket_next(bucket, &at, r);
+    while (rc == 1);
+    return rc == 0 && bucket.len > 0;
+}
+
+struct trial {
+    struct slice bucket;
+    struct bucket_reader *reader;
+};
+
+static bool trial_is_sound(void *arg)
+{
+    const struct trial *t = arg;
+
+    return bucket_is_sound(t->bucket, t->reader);
+}
+
+bool bucket_correct(uint8_t *bucket, size_t len, struct bucket_reader *r)
+{
+    struct trial t = {slice_of(bucket, len), r};
+
+    if (len <= OBJECT_PACK_MAX)
+        return bitflip_correct(bucket, len, trial_is_sound, &t);
+    return bitflip_correct(bucket, FIXED, trial_is_sound, &t) ||
+           (bitflip_correct_hashed(bucket + FIXED, len - FIXED, load_le64(bucket),
+                                   bucket + CHECKSUM_AT) &&
+            trial_is_sound(&t));
+}
+
+bool bucket_peek_key(struct slice bucket, struct slice position, struct slice *key)
+{
+    if (!slice_take(&bucket, object_is_packed(bucket) ? PACKED_FIXED : FIXED, key) ||
+        !varint_take_string(&bucket, key))
+        return false;
+    const struct position actual = position_of(*key);
+
+    return slice_equal(position, slice_of(actual.b, sizeof actual.b));
 }
 
 int bucket_find(struct slice bucket, struct slice key, struct bucket_reader *r)

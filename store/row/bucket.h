@@ -22,6 +22,15 @@ int bucket_next(struct slice bucket, size_t *at, struct bucket_reader *r);
  * where a bit has flipped in one, a sound record lies in the wrong place. */
 bool bucket_fits(const struct bucket_reader *r, const struct position *pos);
 
+/* Does it consist of sound objects? r then holds the last one. */
+bool bucket_is_sound(struct slice bucket, struct bucket_reader *r);
+
+/* The same after correcting one flipped bit. */
+bool bucket_correct(uint8_t *bucket, size_t len, struct bucket_reader *r);
+
+/* The first key of a damaged bucket. False unless its position confirms it. */
+bool bucket_peek_key(struct slice bucket, struct slice position, struct slice *key);
+
 /* The object of a key, opened into r. -ERR_NOTFOUND, -ERR_CORRUPT, -ERR_VERSION. */
 int bucket_find(struct slice bucket, struct slice key, struct bucket_reader *r);
 

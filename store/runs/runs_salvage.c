@@ -1,9 +1,9 @@
 /* The rows that are left in damaged runs. See runs_salvage.h. */
 #include "store/runs/runs_salvage.h"
 
+#include "base/bitflip.h"
 #include "base/err.h"
 #include "base/hash.h"
-#include "store/lmdb/lmdb_tree.h"
 #include "store/runs/runs_format.h"
 
 #include <stdlib.h>
@@ -13,90 +13,136 @@ struct sound_cursor {
     const struct run *run;
     uint32_t next_page;
     int32_t next_index;
+    int32_t failed_index; /* of the last row that block_is_sound() has rejected */
+    uint64_t seed;        /* of the block */
     bool ended;
     bool skipped; /* damaged rows lie directly before this row, or before the end */
     struct run_row row;
     struct run_block block;
-    uint8_t key[RUN_KEY_MAX], page[RUN_PAGE];
+    struct run_key key;
+    uint8_t page[RUN_PAGE];
 };
 
 struct salvage {
     struct run_source source; /* first, so that its callback finds the rest */
-    const struct lmdb_ruin *ruin;
-    lmdb_tree_row_fn *each;
-    void *arg;
-    int error; /* of `each`, or one that is not due to damage */
-    bool has_ranges, has_seed, has_page;
+    struct lmdb_salvage *file;
+    struct salvage_sink *sink;
+    int error; /* of the sink, or one that is not due to damage */
+    bool has_state;
+    struct runs_state state;
+    uint64_t runs_found;
+    struct run_key covered; /* the upper bound of the last range */
     uint8_t page[RUN_PAGE];
-
     struct runs_range range;
     struct sound_cursor cursors[RUN_MERGE_MAX];
     struct run_key last;
-    struct slice description; /* of the large value that is being read */
+    /* A copy of the row of LMDB_RANGES, or the large value, that is being verified. */
+    struct slice key, value;
+    struct slice description; /* of that large value */
 };
 
-static void find_row(struct salvage *s, enum lmdb_db db, struct slice key, lmdb_tree_row_fn *found)
+static struct slice end_of_runs(const struct salvage *s)
 {
-    if (s->error == 0)
-        s->error =
-            lmdb_tree_salvage_key(s->ruin->fd, s->ruin->commits, lmdb_db_name(db), key, found, s);
+    const struct runs_table *t = &s->state.tables[LMDB_DATA];
+
+    return t->complete ? SALVAGE_END : run_key_slice(&t->boundary);
+}
+
+static struct slice end_of_range(const struct salvage *s)
+{
+    return s->range.upper.len > 0 ? run_key_slice(&s->range.upper) : end_of_runs(s);
 }
 
 /* One run. */
 
-static int keep_page(void *arg, struct slice key, struct slice value)
+static bool find_page(struct salvage *s, uint64_t id, uint8_t *out, bool (*verify)(void *),
+                      void *arg)
 {
-    struct salvage *s = arg;
-
-    (void)key;
-    s->has_page = value.len == RUN_PAGE;
-    if (s->has_page)
-        memcpy(s->page, value.data, RUN_PAGE);
-    return 0;
-}
-
-/* The page is valid until the next call. */
-static int read_page(struct run_source *source, uint64_t id, const uint8_t **out)
-{
-    struct salvage *s = (struct salvage *)source;
     uint8_t key[8];
 
     store_be64(key, id);
-    s->has_page = false;
-    find_row(s, LMDB_PAGES, slice_of(key, sizeof key), keep_page);
-    *out = s->page;
-    return s->has_page ? 0 : -ERR_CORRUPT;
+    return lmdb_salvage_find(s->file, LMDB_PAGES, slice_of(key, sizeof key), out, RUN_PAGE, verify,
+                             arg);
 }
 
-static int enter_next_page(struct salvage *s, struct sound_cursor *c)
+static bool accept_any(void *arg)
+{
+    (void)arg;
+    return true;
+}
+
+/* For filters, whose lines have checksums of their own. The page is valid until the next call. */
+static int read_page(struct run_source *source, uint64_t id, const uint8_t **out)
+{
+    struct salvage *s = (struct salvage *)source;
+
+    *out = s->page;
+    return find_page(s, id, s->page, accept_any, NULL) ? 0 : -ERR_CORRUPT;
+}
+
+static bool open_block(struct sound_cursor *c)
+{
+    c->next_index = c->block.count = 0;
+    return run_block_open(&c->block, slice_of(c->page, RUN_PAGE), c->seed) == 0;
+}
+
+/* It starts at the row that failed last, which rejects most trials of a correction at once. */
+static bool block_is_sound(void *arg)
+{
+    struct sound_cursor *c = arg;
+
+    if (!open_block(c))
+        return false;
+    for (int32_t i = 0; i < c->block.count; i++, c->failed_index++)
+        if (run_block_row(&c->block, c->failed_index %= c->block.count, &c->row) != 0)
+            return false;
+    return true;
+}
+
+static bool enter_next_page(struct salvage *s, struct sound_cursor *c)
 {
     uint32_t page = c->next_page++;
-    const uint8_t *bytes;
-    int err = read_page(&s->source, c->run->first_page + page, &bytes);
 
-    c->next_index = c->block.count = 0;
-    if (err != 0)
-        return err;
-    memcpy(c->page, bytes, RUN_PAGE);
-    return run_block_open(&c->block, slice_of(c->page, RUN_PAGE),
-                          run_seed_at(s->source.seed, c->run, page * RUN_PAGE));
+    c->seed = run_seed_at(s->source.seed, c->run, page * RUN_PAGE);
+    if (find_page(s, c->run->first_page + page, c->page, block_is_sound, c))
+        return true;
+    s->sink->damaged = true;
+    return bitflip_correct(c->page, RUN_PAGE, block_is_sound, c) || open_block(c);
+}
+
+/* After false, the row is whatever could be parsed. */
+static bool read_row(struct salvage *s, struct sound_cursor *c, struct run_key *key)
+{
+    bool in_block = c->next_index < c->block.count || enter_next_page(s, c);
+
+    c->row = (struct run_row){.key = slice_str(""), .value = slice_str("")};
+    key->len = 0;
+    if (!in_block)
+        return false;
+    int err = run_block_row(&c->block, c->next_index++, &c->row);
+
+    memcpy(mempcpy(key->bytes, c->block.prefix.data, c->block.prefix.len), c->row.key.data,
+           c->row.key.len);
+    key->len = c->block.prefix.len + c->row.key.len;
+    return err == 0;
 }
 
 static void advance(struct salvage *s, struct sound_cursor *c)
 {
-    for (c->skipped = false;; c->skipped = true) {
-        bool in_block = c->next_index < c->block.count;
+    struct run_key key;
 
-        c->ended = !in_block && c->next_page == c->run->data_pages;
-        if (c->ended)
-            return;
-        if ((in_block || enter_next_page(s, c) == 0) &&
-            run_block_row(&c->block, c->next_index++, &c->row) == 0)
+    for (c->skipped = false;; c->skipped = true) {
+        c->ended = c->next_index >= c->block.count && c->next_page == c->run->data_pages;
+        if (c->ended || read_row(s, c, &key))
             break;
+        salvage_note_remains(s->sink, run_key_slice(&key), c->row.value);
     }
-    memcpy(mempcpy(c->key, c->block.prefix.data, c->block.prefix.len), c->row.key.data,
-           c->row.key.len);
-    c->row.key = slice_of(c->key, c->block.prefix.len + c->row.key.len);
+    if (c->ended)
+        run_key_set(&key, end_of_range(s));
+    if (c->skipped)
+        salvage_note_gap(s->sink, run_key_slice(&c->key), run_key_slice(&key));
+    run_key_set(&c->key, run_key_slice(&key));
+    c->row.key = run_key_slice(&c->key);
 }
 
 /* The key lies between the cursor's row and the sound one before it. */
@@ -114,28 +160,56 @@ static bool may_have_lost(struct salvage *s, const struct sound_cursor *c, struc
 
 /* One range. */
 
-static int pass_large(void *arg, struct slice key, struct slice value)
+static void drop_row(struct salvage *s, struct slice key, struct slice remains)
 {
-    struct salvage *s = arg;
+    salvage_note_remains(s->sink, key, remains);
+    salvage_note_gap(s->sink, key, key);
+}
 
-    return runs_large_matches(s->description, value, s->source.seed) ? s->each(s->arg, key, value)
-                                                                     : 0;
+static bool large_is_sound(void *arg)
+{
+    const struct salvage *s = arg;
+
+    return runs_large_matches(s->description, s->value, s->source.seed);
+}
+
+static int pass_large(struct salvage *s, const struct run_row *row, bool may_be_replaced)
+{
+    size_t len = load_le32(row->value.data);
+    uint8_t *value = malloc(len), checksum[8];
+    int err = 0;
+
+    if (value == NULL)
+        return -ERR_NOMEM;
+    s->description = row->value;
+    s->value = slice_of(value, len);
+    store_le64(checksum, load_le64(row->value.data + 4) ^ s->source.seed);
+    bool sound = lmdb_salvage_find(s->file, LMDB_VALUES, row->key, value, len, large_is_sound, s);
+
+    s->sink->damaged |= !sound;
+    if (!may_be_replaced && (sound || bitflip_correct_hashed(value, len, 0, checksum)))
+        err = s->sink->row(s->sink->arg, row->key, s->value);
+    else
+        drop_row(s, row->key, s->value);
+    free(value);
+    return err;
 }
 
 static void pass_row(struct salvage *s, const struct sound_cursor *c)
 {
-    /* A damaged branch of LMDB may lead to a range twice. */
+    bool may_be_replaced = false;
+
     if (c->row.kind == RUN_TOMBSTONE || slice_compare(c->row.key, run_key_slice(&s->last)) <= 0)
         return;
     for (const struct sound_cursor *newer = s->cursors; newer < c; newer++)
-        if (may_have_lost(s, newer, c->row.key))
-            return;
+        may_be_replaced |= may_have_lost(s, newer, c->row.key);
     run_key_set(&s->last, c->row.key);
-    s->description = c->row.value;
     if (c->row.kind == RUN_LARGE)
-        find_row(s, LMDB_VALUES, c->row.key, pass_large);
+        s->error = pass_large(s, &c->row, may_be_replaced);
+    else if (may_be_replaced)
+        drop_row(s, c->row.key, c->row.value);
     else
-        s->error = s->each(s->arg, c->row.key, c->row.value);
+        s->error = s->sink->row(s->sink->arg, c->row.key, c->row.value);
 }
 
 /* The newest of the cursors at the least key, or NULL. */
@@ -152,7 +226,7 @@ static struct sound_cursor *least_cursor(struct salvage *s)
 static void merge_range(struct salvage *s)
 {
     for (uint32_t i = 0; i < s->range.count; i++) {
-        s->cursors[i] = (struct sound_cursor){.run = &s->range.runs[i]};
+        s->cursors[i] = (struct sound_cursor){.run = &s->range.runs[i], .key = s->range.lower};
         advance(s, &s->cursors[i]);
     }
     for (struct sound_cursor *c; s->error == 0 && (c = least_cursor(s)) != NULL; advance(s, c)) {
@@ -165,82 +239,85 @@ static void merge_range(struct salvage *s)
 
 /* The rows of LMDB_RANGES. */
 
-static bool decode_state(struct salvage *s, struct slice key, struct slice value)
-{
-    struct runs_state state;
-
-    if (!slice_equal(key, RUNS_STATE_KEY) || runs_state_decode(value, &state) != 0)
-        return false;
-    s->source.seed = state.seed;
-    return true;
-}
-
-/* A range of another table counts as empty. */
-static bool decode_range(struct salvage *s, struct slice key, struct slice value)
-{
-    if (runs_range_decode(key, value, s->source.seed, &s->range) != 0)
-        return false;
-    if (key.data[0] / 2 != LMDB_DATA)
-        s->range.count = 0;
-    return true;
-}
-
-/* Many rows depend on such a row, and its checksum of 64 bits is long enough to locate one flipped bit. */
-static bool decode_or_correct(struct salvage *s, struct slice key, struct slice value,
-                              bool (*decode)(struct salvage *, struct slice, struct slice))
-{
-    uint8_t copy[RUN_PAGE];
-    bool sound = decode(s, key, value);
-
-    if (sound || key.len + value.len > sizeof copy)
-        return sound;
-    memcpy(mempcpy(copy, key.data, key.len), value.data, value.len);
-    for (size_t bit = 0; !sound && bit < 8 * (key.len + value.len); bit++) {
-        copy[bit / 8] ^= (uint8_t)(1 << bit % 8);
-        sound = decode(s, slice_of(copy, key.len), slice_of(copy + key.len, value.len));
-        copy[bit / 8] ^= (uint8_t)(1 << bit % 8);
-    }
-    return sound;
-}
-
-static int find_seed(void *arg, struct slice key, struct slice value)
+static bool decode_state(void *arg)
 {
     struct salvage *s = arg;
 
-    s->has_ranges = true;
-    s->has_seed |= key.len == RUNS_STATE_KEY.len && decode_or_correct(s, key, value, decode_state);
+    return slice_equal(s->key, RUNS_STATE_KEY) && runs_state_decode(s->value, &s->state) == 0;
+}
+
+static bool decode_range(void *arg)
+{
+    struct salvage *s = arg;
+
+    return runs_range_decode(s->key, s->value, s->source.seed, &s->range) == 0;
+}
+
+static bool decode_or_correct(struct salvage *s, struct slice key, struct slice value,
+                              bool (*decode)(void *))
+{
+    if (key.len == 0 || key.len + value.len > sizeof s->page)
+        return false;
+    memcpy(mempcpy(s->page, key.data, key.len), value.data, value.len);
+    s->key = slice_of(s->page, key.len);
+    s->value = slice_of(s->page + key.len, value.len);
+    if (decode(s))
+        return true;
+    s->sink->damaged = true;
+    return bitflip_correct(s->page, key.len + value.len, decode, s);
+}
+
+static int find_state(void *arg, struct slice key, struct slice value)
+{
+    struct salvage *s = arg;
+
+    if (!s->has_state && bitflip_is_near(key, RUNS_STATE_KEY))
+        s->has_state = decode_or_correct(s, key, value, decode_state);
     return 0;
+}
+
+static void lose_ranges(struct salvage *s, struct slice up_to)
+{
+    if (slice_compare(run_key_slice(&s->covered), up_to) >= 0)
+        return;
+    salvage_note_remains(s->sink, slice_str(""), slice_str(""));
+    salvage_note_gap(s->sink, run_key_slice(&s->covered), up_to);
 }
 
 static int salvage_range(void *arg, struct slice key, struct slice value)
 {
     struct salvage *s = arg;
 
-    if (decode_or_correct(s, key, value, decode_range))
-        merge_range(s);
+    if (slice_equal(key, RUNS_STATE_KEY) || !decode_or_correct(s, key, value, decode_range) ||
+        s->key.data[0] / 2 != LMDB_DATA)
+        return 0;
+    lose_ranges(s, run_key_slice(&s->range.lower));
+    run_key_set(&s->covered, end_of_range(s));
+    s->runs_found += s->range.count;
+    merge_range(s);
     return s->error;
 }
 
-int runs_salvage(const struct lmdb_ruin *r,
-                 int (*each)(void *arg, struct slice key, struct slice value), void *arg)
+int runs_salvage(struct lmdb_salvage *file, struct salvage_sink *sink, struct run_key *boundary)
 {
-    const char *ranges = lmdb_db_name(LMDB_RANGES);
-
-    if (r->fd == 0)
+    boundary->len = 0;
+    if (!lmdb_salvage_has(file, LMDB_RANGES) && !lmdb_salvage_has(file, LMDB_PAGES))
         return 0;
     struct salvage *s = calloc(1, sizeof *s);
 
     if (s == NULL)
         return -ERR_NOMEM;
-    s->source.page = read_page;
-    s->ruin = r;
-    s->each = each;
-    s->arg = arg;
-    int err = lmdb_tree_salvage(r->fd, r->commits, ranges, find_seed, s);
+    s->file = file;
+    s->sink = sink;
+    int err = lmdb_salvage_scan(file, LMDB_RANGES, find_state, s);
 
-    if (err == 0 && s->has_ranges)
-        err = s->has_seed ? lmdb_tree_salvage(r->fd, r->commits, ranges, salvage_range, s)
-                          : -ERR_CORRUPT;
+    s->source = (struct run_source){.page = read_page, .seed = s->state.seed};
+    if (err == 0)
+        err = s->has_state ? lmdb_salvage_scan(file, LMDB_RANGES, salvage_range, s) : -ERR_CORRUPT;
+    if (err == 0 && s->runs_found != s->state.tables[LMDB_DATA].runs)
+        lose_ranges(s, end_of_runs(s));
+    if (err == 0)
+        run_key_set(boundary, end_of_runs(s));
     free(s);
     return err;
 }

@@ -2,15 +2,14 @@
 #ifndef CLOCKWISE_STORE_RUNS_RUNS_SALVAGE_H
 #define CLOCKWISE_STORE_RUNS_RUNS_SALVAGE_H
 
-#include "store/lmdb/lmdb_env.h"
+#include "store/lmdb/lmdb_salvage.h"
+#include "store/runs/run_block.h"
 
-/* Pass the sound rows of LMDB_DATA that are in runs to `each`, in key order. They precede those of lmdb_ruin_rows(). It leaves out
- * a row if damage may hide a newer one with its key. The slices are valid during the call. It blocks, and holds a page of each
- * run of one range and one value in memory.
+/* Pass the rows of LMDB_DATA that are in runs to the sink, and set *boundary to the key from which on rows are in the B-tree. It
+ * corrects one flipped bit in a block or value. It leaves out a row if other damage may hide a newer one with its key. It blocks,
+ * and holds a page of each run of one range and one value in memory.
  *
- * It ends when `each` returns anything but 0, and returns that. Otherwise: 0, also if the file has no runs; -ERR_CORRUPT if
- * nothing can be read; -ERR_NOMEM, -ERR_IO. */
-int runs_salvage(const struct lmdb_ruin *r,
-                 int (*each)(void *arg, struct slice key, struct slice value), void *arg);
+ * 0, also if the file has no runs; -ERR_CORRUPT if nothing can be read; -ERR_NOMEM; or the sink's error. */
+int runs_salvage(struct lmdb_salvage *file, struct salvage_sink *sink, struct run_key *boundary);
 
 #endif

@@ -157,7 +157,7 @@ static int quarantine(struct vnode *v, const struct vnode_conf *conf)
 {
     lmdb_env_close(v->env);
     v->env = NULL;
-    return vnode_set_aside(conf->data_dir, v->partition);
+    return vnode_set_aside(conf->data_dir, v->partition, &conf->ruins[v->partition]);
 }
 
 int vnode_replace(struct vnode *v, const struct vnode_conf *conf)
@@ -169,11 +169,10 @@ int vnode_replace(struct vnode *v, const struct vnode_conf *conf)
     if (leaves == NULL)
         return -ERR_NOMEM;
     compaction_close(&v->compaction);
-    if (v->env != NULL) /* it is where there was no room the last time */
-        lmdb_env_leave(v->env, &w->ruin);
     lmdb_env_close(v->env);
     v->env = NULL;
-    err = atomic_load(&v->unlinked) ? -ERR_NOTFOUND : vnode_set_aside(conf->data_dir, v->partition);
+    err = atomic_load(&v->unlinked) ? -ERR_NOTFOUND
+                                    : vnode_set_aside(conf->data_dir, v->partition, &w->ruin);
     if (err == 0)
         err = vnode_make(v, conf, STANDING_MISSING);
     if (err == 0)
@@ -368,6 +367,8 @@ int vnode_open(struct vnode **out, const struct vnode_conf *conf, uint32_t parti
     v->horizon_ms = v->work.meta.horizon_ms;
     v->last_write_ms = v->late_ms = clock_wall_ms();
     load_numbers(v);
+    v->work.ruin = conf->ruins[partition];
+    conf->ruins[partition] = (struct lmdb_ruin){0};
     *out = v;
     return 0;
 }

@@ -108,6 +108,7 @@ struct vnode_work {
     uint64_t mark_horizon_ms;
     uint32_t mark_standing;
     struct lmdb_ruin ruin; /* VNODE_REPLACE: what was there before */
+    int salvage_err;       /* why not all of its sound rows were copied */
     struct vnode_meta meta;
     uint64_t *leaves; /* 1 << meta.leaf_bits hashes as of the newest commit; owned */
 };
@@ -174,6 +175,8 @@ struct vnode_conf {
     uint32_t fresh_standing; /* enum standing of vnodes made where nothing was before */
     struct wbuf_pool *pool;
     struct commits *commits;
+    /* By partition: files that were set aside before their vnode was open. */
+    struct lmdb_ruin *ruins;
 };
 
 struct vnode_opened {
@@ -220,8 +223,8 @@ void vnode_sweep(const char *data_dir);
  * v->work; v->work.ruin is what can be read of the old one. Nobody else may use v->env. -ERR_DISKFULL (try again), -ERR_IO, -ERR_NOMEM. Blocks. */
 int vnode_replace(struct vnode *v, const struct vnode_conf *conf);
 
-/* Move a vnode's folder to quarantine; the vnode is then missing. It must not be open. */
-int vnode_set_aside(const char *data_dir, uint32_t partition);
+/* Move a vnode's folder to quarantine; the vnode is then missing. It must not be open. *ruin becomes its file. */
+int vnode_set_aside(const char *data_dir, uint32_t partition, struct lmdb_ruin *ruin);
 
 /* Seal and write the meta row inside the present write transaction. */
 int vnode_put_meta(struct vnode *v, struct vnode_meta *meta);

@@ -6,13 +6,12 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "store/fs/file.h"
+#include "store/fs/state_file.h"
 
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <unistd.h>
-
-enum { ID_LINE = 128 };
 
 static void id_path(char *out, const char *data_dir, uint32_t partition)
 {
@@ -26,17 +25,15 @@ void vnode_folder(char *out, const char *data_dir, uint32_t partition)
 
 int vnode_load_id(const char *data_dir, uint32_t partition, struct vnode_expected *out)
 {
-    char path[FILE_PATH], line[ID_LINE];
+    char path[FILE_PATH], line[STATE_FILE_TEXT];
     uint32_t named;
-    size_t got;
     int err;
 
     id_path(path, data_dir, partition);
     *out = (struct vnode_expected){0}; /* older files do not say how many commits */
-    err = file_load(path, line, sizeof line - 1, &got);
+    err = state_file_load_text(path, line);
     if (err != 0)
-        return err == -ERR_LIMIT || err == -ERR_IO ? -ERR_CORRUPT : err;
-    line[got] = 0;
+        return err == -ERR_IO ? -ERR_CORRUPT : err;
     if (sscanf(line,
                "clockwise-vnode %" SCNu32 " id %" SCNx64 " worker %" SCNu32 " commits %" SCNu64,
                &named, &out->id, &out->worker, &out->commits) < 3 ||
@@ -49,7 +46,7 @@ int vnode_load_id(const char *data_dir, uint32_t partition, struct vnode_expecte
 
 /* An .id file's folder, name and text. */
 struct id_file {
-    char dir[FILE_PATH], name[32], line[ID_LINE];
+    char dir[FILE_PATH], name[32], line[STATE_FILE_TEXT];
 };
 
 static void id_names(struct id_file *out, const char *data_dir, uint32_t partition)
@@ -75,7 +72,7 @@ int vnode_write_id(const char *data_dir, const struct vnode *v, uint32_t worker)
     struct id_file id;
 
     id_file(&id, data_dir, v, worker);
-    return file_replace(id.dir, id.name, slice_str(id.line));
+    return file_replace(id.dir, id.name, state_file_seal_text(id.line));
 }
 
 int vnode_stage_id(const char *data_dir, const struct vnode *v, uint32_t worker)
@@ -83,7 +80,7 @@ int vnode_stage_id(const char *data_dir, const struct vnode *v, uint32_t worker)
     struct id_file id;
 
     id_file(&id, data_dir, v, worker);
-    return file_stage(id.dir, id.name, slice_str(id.line));
+    return file_stage(id.dir, id.name, state_file_seal_text(id.line));
 }
 
 int vnode_take_id(const char *data_dir, uint32_t partition)
@@ -117,7 +114,7 @@ int vnode_find(const char *data_dir, uint32_t partition)
     return file_find(path);
 }
 
-int vnode_set_aside(const char *data_dir, uint32_t partition)
+int vnode_set_aside(const char *data_dir, uint32_t partition, struct lmdb_ruin *ruin)
 {
     char from[FILE_PATH], to[FILE_PATH], dir[FILE_PATH];
 
@@ -132,6 +129,7 @@ int vnode_set_aside(const char *data_dir, uint32_t partition)
         return -ERR_IO;
     file_path(to, "%s/%" PRIu32 "-%" PRIu64, dir, partition, clock_wall_us());
     log_error("vnode %" PRIu32 " is damaged: moved to %s", partition, to);
+    lmdb_ruin_open(ruin, from);
     return rename(from, to) == 0 ? 0 : err_from_errno(errno);
 }
 

@@ -59,7 +59,7 @@ static bool take_backup(const struct subcommand_call *call)
     /* A limit on the size of files is then an error like a full disk. */
     signal(SIGXFSZ, SIG_IGN);
     bool opened =
-        data_dir.path != NULL ? data_dir_open(&job, &data_dir) : job_connect(&job, &call->node);
+        data_dir.path != NULL ? data_dir_begin(&job, &data_dir) : job_connect(&job, &call->node);
     bool created = opened && job_archive_ok(&job, archive_create(&job.archive, call->args[0]));
     bool ok = created && write_archive();
 

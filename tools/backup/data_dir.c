@@ -1,123 +1,28 @@
-/* Finds out what a data directory holds, and copies its database 0 and its scripts. See data_dir.h. */
+/* Copies database 0 and the scripts of a data directory. See data_dir.h. */
 #include "tools/backup/data_dir.h"
 
 #include "base/clock.h"
 #include "base/err.h"
-#include "base/log.h"
 #include "base/rand.h"
-#include "core/linearizable/group/group_place.h"
-#include "ipc/msg_codec.h"
-#include "store/format.h"
 #include "store/fs/catalog_file.h"
 #include "store/fs/file.h"
-#include "store/fs/founding_file.h"
-#include "store/fs/ring_file.h"
 #include "store/offline/offline_vnodes.h"
 #include "tools/backup/backup_objects.h"
 #include "tools/backup/scripts.h"
 
-#include <errno.h>
-#include <fcntl.h>
 #include <stdio.h>
-#include <stdlib.h>
-#include <sys/file.h>
-#include <unistd.h>
 
-/* It leaves room in FILE_PATH for the names below the directory. */
-#define PATH_MOST (FILE_PATH - 320)
-
-/* A superseded copy has no lock file. */
-static bool lock_directory(struct job *job, struct data_dir *dir)
+bool data_dir_begin(struct job *job, struct data_dir *dir)
 {
-    char path[FILE_PATH];
-
-    file_path(path, "%s/lock", dir->path);
-    dir->lock_fd = open(path, O_RDONLY | O_CLOEXEC);
-    if (dir->lock_fd < 0 ? errno == ENOENT : flock(dir->lock_fd, LOCK_EX | LOCK_NB) == 0)
-        return true;
-    if (errno != EWOULDBLOCK)
-        return job_fail(job, "cannot lock %s: %s", path, strerror(errno));
-    return job_fail(
-        job,
-        "a running node or another backup uses %s: stop it, or take the backup without --data-dir",
-        dir->path);
-}
-
-/* The data can be read without this file. Its first ring is the local one. */
-static void read_ring(struct job *job, struct data_dir *dir)
-{
-    struct buf content = {0};
-    struct slice messages = {0};
-    bool found = false, has_others = false;
-    int err = ring_file_load(dir->path, &content, &messages);
-
-    for (struct gossip m; err == 0 && msg_codec_next_gossip(&messages, &m) == 0;) {
-        has_others |= m.kind == GOSSIP_DATACENTERS;
-        if (m.kind != GOSSIP_RING || found)
-            continue;
-        found = true;
-        has_others |= m.u.RING.members.len != NODE_ID_BYTES;
-        job->db0_linearizable = m.u.RING.db0_linearizable != 0;
-        job->partitions = (uint32_t)(m.u.RING.owner.len / sizeof(uint16_t));
-    }
-    dir->is_whole_cluster = found && !has_others;
-    buf_free(&content);
-}
-
-static bool count_databases(struct job *job, const struct data_dir *dir)
-{
-    struct file_list groups = {.numbered = true};
-    struct founding_saved founding;
-
-    if (founding_file_load(dir->path, &founding) == 0 &&
-        founding.record.databases <= LIMIT_DATABASES)
-        job->databases = founding.record.databases;
-    file_path(groups.folder, "%s/groups", dir->path);
-    while (file_list_next(&groups)) {
-        uint32_t database = group_database(group_id((uint32_t)strtoul(groups.name, NULL, 10)));
-
-        job->db0_linearizable |= database == 0;
-        if (database >= job->databases)
-            job->databases = database + 1;
-    }
-    return groups.err == 0 ||
-           job_fail(job, "cannot list %s: %s", groups.folder, err_text(groups.err));
-}
-
-bool data_dir_open(struct job *job, struct data_dir *dir)
-{
-    char why[2 * FILE_PATH];
-
-    log_setup("clockwise", LOG_WARN);
-    if (strlen(dir->path) > PATH_MOST)
-        return job_fail(job, "the path of --data-dir is longer than %d bytes", PATH_MOST);
-    if (access(dir->path, R_OK) != 0)
-        return job_fail(job, "cannot read %s: %s", dir->path, strerror(errno));
-    if (!lock_directory(job, dir))
-        return false;
-    if (store_format_check(dir->path, why, sizeof why) != 0)
-        return job_fail(job, "%s", why);
-    read_ring(job, dir);
-    if (job->partitions == 0)
-        job->partitions = offline_vnodes_partitions(dir->path);
-    if (!count_databases(job, dir))
-        return false;
-    if ((job->partitions == 0 && job->databases == 0) || job->partitions > LIMIT_PARTITIONS)
-        return job_fail(job,
-                        "%s is not a data directory: it has no readable ring, vnodes or groups",
-                        dir->path);
-    job->databases += job->databases == 0;
+    if (!data_dir_open(dir))
+        return job_fail(job, "%s", dir->why);
+    job->db0_linearizable = dir->db0_linearizable;
+    job->partitions = dir->partitions;
+    job->databases = dir->databases;
     job->started_ms = clock_wall_ms();
-    snprintf(job->cluster, sizeof job->cluster,
-             "unknown"); /* only the configuration has the name */
+    /* Only the configuration has the name. */
+    snprintf(job->cluster, sizeof job->cluster, "unknown");
     return true;
-}
-
-void data_dir_close(struct data_dir *dir)
-{
-    if (dir->lock_fd >= 0)
-        close(dir->lock_fd);
-    dir->lock_fd = -1;
 }
 
 /* An available database 0. */

@@ -4,16 +4,10 @@
 #define CLOCKWISE_TOOLS_BACKUP_DATA_DIR_H
 
 #include "tools/backup/job.h"
-
-struct data_dir {
-    const char *path;
-    int lock_fd;           /* keeps the node from starting; -1: none */
-    bool is_whole_cluster; /* the ring has no other node */
-};
+#include "tools/lib_data_dir.h"
 
 /* Lock dir->path, and set the job's properties of the cluster. Close it in either case. */
-bool data_dir_open(struct job *job, struct data_dir *dir);
-void data_dir_close(struct data_dir *dir);
+bool data_dir_begin(struct job *job, struct data_dir *dir);
 
 /* Write all data files of job->archive, and record what they lack. */
 bool data_dir_copy(struct job *job, const struct data_dir *dir);

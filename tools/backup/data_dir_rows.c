@@ -64,7 +64,11 @@ static bool drop_if_failed(struct database *d, struct shard *s)
 static bool open_shard(struct database *d, const char *path, uint32_t index)
 {
     struct shard *s = &d->shards[index];
-    int err = offline_replica_open(path, group_of_shard(d->number, index), &s->replica);
+    struct group_id group = group_of_shard(d->number, index);
+    bool damaged = false;
+    int err = d->job->allow_partial ? offline_replica_salvage(path, group, d->job->archive.path,
+                                                              &s->replica, &damaged)
+                                    : offline_replica_open(path, group, &s->replica);
 
     if (err != 0)
         return err == -ERR_NOTFOUND || skip_damage(d, s, err);
@@ -73,7 +77,7 @@ static bool open_shard(struct database *d, const char *path, uint32_t index)
     /* An intent needs the shard's number. Setting it only now keeps the change stream off. */
     s->leader.shard = index;
     s->keyspace.leader = &s->leader;
-    return !offline_replica_lost_entries(s->replica) || skip_damage(d, s, -ERR_CORRUPT);
+    return !damaged || skip_damage(d, s, -ERR_CORRUPT);
 }
 
 /* Transactions across shards. */

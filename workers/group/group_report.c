@@ -189,7 +189,8 @@ static void log_replica(const struct ring_view *view, struct group_report_row *r
     if (happened(row, GROUP_EVENT_DAMAGED))
         log_limited(limit, LOG_ERROR,
                     "%s: this node's replica is damaged, and executes no commands until "
-                    "another member has sent a snapshot: check the disk",
+                    "another member has sent a snapshot: check the disk. Without another member, "
+                    "stop the node and run clockwise salvage",
                     name);
     if (happened(row, GROUP_EVENT_RELOADED))
         log_limited(limit, routine_level(row), "%s: installed a snapshot from the leader", name);

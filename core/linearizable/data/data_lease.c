@@ -55,15 +55,28 @@ bool data_lease_load(struct data_txn *txn, uint64_t id, struct data_lease *lease
     return txn->error == 0;
 }
 
-void data_lease_save(struct data_txn *txn, const struct data_lease *lease)
+struct slice data_lease_deadline(struct data_row_key *key, const struct data_lease *lease)
+{
+    data_lease_row(key, DATA_LEASE_DEADLINE, lease->clock);
+    data_row_add_number(key, lease->deadline_ms, 8);
+    return data_row_add_number(key, lease->id, 8);
+}
+
+struct slice data_lease_encode(const struct data_lease *lease, uint8_t out[DATA_LEASE_MAX])
 {
     const uint64_t *const fields[FIELD_COUNT] = FIELDS(lease);
-    uint8_t bytes[FIELD_COUNT * VARINT_MAX], *p = bytes;
-    struct data_row_key key;
+    uint8_t *p = out;
 
     for (size_t i = 0; i < FIELD_COUNT; i++)
         p = varint_store(p, *fields[i]);
-    struct slice value = slice_of(bytes, (size_t)(p - bytes));
+    return slice_of(out, (size_t)(p - out));
+}
+
+void data_lease_save(struct data_txn *txn, const struct data_lease *lease)
+{
+    uint8_t bytes[DATA_LEASE_MAX];
+    struct data_row_key key;
+    struct slice value = data_lease_encode(lease, bytes);
 
     data_txn_put(txn, data_lease_row(&key, DATA_LEASE, lease->id), &value, 1);
 }

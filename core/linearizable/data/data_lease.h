@@ -30,6 +30,12 @@ struct data_lease {
 struct slice data_lease_table(struct data_row_key *key, enum data_lease_table table);
 struct slice data_lease_row(struct data_row_key *key, enum data_lease_table table, uint64_t number);
 struct slice data_lease_attached(struct data_row_key *key, uint64_t epoch, uint64_t lease);
+struct slice data_lease_deadline(struct data_row_key *key, const struct data_lease *lease);
+
+#define DATA_LEASE_MAX (7 * VARINT_MAX)
+
+/* The value of a lease's row. */
+struct slice data_lease_encode(const struct data_lease *lease, uint8_t out[DATA_LEASE_MAX]);
 
 /* False if there is no such lease. */
 bool data_lease_load(struct data_txn *txn, uint64_t id, struct data_lease *lease);

@@ -8,13 +8,6 @@
 #include "core/linearizable/lock/data_lease_access.h"
 #include "core/planted.h"
 
-static struct slice deadline_key(struct data_row_key *key, const struct data_lease *lease)
-{
-    data_lease_row(key, DATA_LEASE_DEADLINE, lease->clock);
-    data_row_add_number(key, lease->deadline_ms, 8);
-    return data_row_add_number(key, lease->id, 8);
-}
-
 /* The first time at which the lease may end. The clock is rounded down, so one more millisecond must pass. */
 static uint64_t deadline_from(uint64_t start_ms, const struct data_lease *lease)
 {
@@ -46,10 +39,10 @@ static void set_deadline(struct data_txn *txn, struct data_lease *lease, uint64_
     struct data_row_key key;
 
     if (lease->deadline_ms != 0)
-        data_txn_delete(txn, deadline_key(&key, lease));
+        data_txn_delete(txn, data_lease_deadline(&key, lease));
     lease->clock = txn->keyspace->leader->clock;
     lease->deadline_ms = deadline_ms;
-    data_txn_put(txn, deadline_key(&key, lease), NULL, 0);
+    data_txn_put(txn, data_lease_deadline(&key, lease), NULL, 0);
     data_lease_save(txn, lease);
 }
 
@@ -102,7 +95,7 @@ static void end_lease(struct data_txn *txn, const struct data_lease *lease, bool
         data_lease_table(&key, DATA_LEASE_LOCK);
         data_txn_delete(txn, data_row_add_id(&key, id));
     }
-    data_txn_delete(txn, deadline_key(&key, lease));
+    data_txn_delete(txn, data_lease_deadline(&key, lease));
     data_txn_delete(txn, data_lease_row(&key, DATA_LEASE, lease->id));
     if (txn->keyspace->leader->renewals != NULL)
         data_renewals_remove(txn->keyspace->leader->renewals, lease->id);
@@ -123,7 +116,7 @@ static bool first_lease(struct data_txn *txn, struct slice from, struct data_lea
 
     if (key.len < 8 ||
         !data_lease_load(txn, __builtin_bswap64(load_le64(key.data + key.len - 8)), lease) ||
-        !slice_equal(key, deadline_key(&expected, lease)))
+        !slice_equal(key, data_lease_deadline(&expected, lease)))
         data_txn_fail(txn, -ERR_CORRUPT);
     return txn->error == 0;
 }
@@ -140,7 +133,7 @@ static bool adopt_leases(struct data_txn *txn, uint32_t most)
          first_lease(txn, data_row_slice(&from), &lease) && lease.clock != leader->clock; done++) {
         if (done == most)
             return true;
-        deadline_key(&from, &lease);
+        data_lease_deadline(&from, &lease);
         set_deadline(txn, &lease, deadline_of(leader, &lease));
     }
     return false;
@@ -163,7 +156,7 @@ uint64_t data_lease_step(struct data_txn *txn, uint32_t most, uint64_t cutoff_ms
             return adopting ? 0 : lease.deadline_ms - cutoff_ms;
         if (done > 0 && done + 1 + lease.keys + lease.locks > most)
             return 0;
-        deadline_key(&from, &lease);
+        data_lease_deadline(&from, &lease);
         uint64_t deadline_ms = deadline_of(leader, &lease);
 
         if (deadline_ms > cutoff_ms) {

@@ -173,7 +173,14 @@ static void test_damage(void **state)
     for (size_t i = 0; i < len; i += 3) {
         bytes[i] ^= 0x10;
         write_all(p->file, bytes, len);
-        bytes[i] ^= 0x10;
+        begin(&p->b, p->dir);
+        gossipd_load(&p->b);
+        assert_int_equal(p->b.members.ring.epoch, p->a.members.ring.epoch);
+        assert_int_equal(p->b.members.count, p->a.members.count);
+        finish(&p->b);
+        bytes[i] ^= 0x20; /* a second bit cannot be corrected */
+        write_all(p->file, bytes, len);
+        bytes[i] ^= 0x30;
         begin(&p->b, p->dir);
         gossipd_load(&p->b);
         assert_int_equal(p->b.members.ring.epoch, 0);

@@ -299,11 +299,22 @@ static inline int check_salvaged(void *arg, struct slice key, struct slice value
     return 0;
 }
 
+static inline int salvage(lmdb_salvage_fn *each, void *arg)
+{
+    struct lmdb_salvage *file;
+    int err = lmdb_salvage_open(&(struct lmdb_ruin){.fd = lmdb_env_fd(kit.env)}, &file);
+
+    if (err == 0)
+        err = runs_salvage(file, &(struct salvage_sink){.row = each, .arg = arg},
+                           &(struct run_key){0});
+    lmdb_salvage_close(file);
+    return err;
+}
+
 static inline uint64_t rows_lost_in_salvage(void)
 {
-    const struct lmdb_ruin ruin = {lmdb_env_fd(kit.env), lmdb_env_commits(kit.env)};
     struct salvaged s = {0};
-    int err = runs_salvage(&ruin, check_salvaged, &s);
+    int err = salvage(check_salvaged, &s);
 
     ASSERT(err == 0 || (err == -ERR_CORRUPT && s.rows == 0));
     return live_rows(&kit.tables[LMDB_DATA]) - s.rows;

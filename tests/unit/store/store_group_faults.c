@@ -4,6 +4,7 @@
 #include "store/fs/suspect.h"
 #include "store/group/disk_dir.h"
 #include "store/group/disk_replica.h"
+#include "store/vnode/vnode.h"
 
 #include <errno.h>
 #include <stdatomic.h>
@@ -192,6 +193,7 @@ static void a_copy_keeps_its_data_under_a_new_voter_id(void **state)
     expect_new_voter(&f->a);
     rig_close(&f->a);
     flip(path, 30, 0);
+    flip(path, 30, 1); /* one bit alone would be corrected */
     expect_new_voter(&f->a);
     assert_int_equal(group_store_renew_voters(f->dir_a), 0);
     expect_new_voter(&f->a);
@@ -207,6 +209,10 @@ static void a_replica_without_a_log_is_set_aside(void **state)
     rig_close(&f->a);
     find_files(f->dir_a, "groups/1/*.log", 0, path);
     flip(path, 0, 0);
+    assert_int_equal(rig_open_as(&f->a, RIG_FOUNDING, false), 0);
+    rig_close(&f->a);
+    flip(path, 0, 0);
+    flip(path, 0, 1);
     assert_int_equal(rig_open_as(&f->a, RIG_FOUNDING, true), 0);
     assert_int_equal(f->a.image.last, 0);
     assert_int_equal(count_files(f->dir_a, "quarantine/group-1-replica-*"), 1);
@@ -485,7 +491,8 @@ static void read_all_or_report(struct rig *r)
 
     close(STDERR_FILENO);
     check_install_handlers();
-    if (suspect_take(r->conf.data_dir, r->conf.data_dir, &count) != 0)
+    if (suspect_take(r->conf.data_dir, &(struct vnode_conf){.data_dir = r->conf.data_dir},
+                     &count) != 0)
         _exit(1);
     rig_model(r->history, rows, 0, r->applied);
     if (rig_open_as(r, RIG_FOUNDING, false) != 0)

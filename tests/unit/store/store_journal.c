@@ -434,8 +434,7 @@ static void every_flipped_bit_before_the_end_mark_is_reported(void **state)
         int err = journal_replay(dir, &r);
         if (err == 0 && !padding)
             assert_true(r.damaged > 0);
-        if (padding)
-            assert_int_equal(seen.count, 30);
+        assert_int_equal(seen.count, 30);
         journal_replay_free(&r);
         bytes[bit / 8] ^= (uint8_t)(1 << bit % 8);
     }

@@ -94,6 +94,7 @@ static bool read_all(const struct table *t)
 
 struct outcome {
     uint64_t rounds, detected, lost, most_lost;
+    bool two_bits; /* the salvage must correct the first alone */
 };
 
 static void try_flip(const struct table *t, struct extent e, struct outcome *o)
@@ -101,13 +102,22 @@ static void try_flip(const struct table *t, struct extent e, struct outcome *o)
     uint64_t bit = 8 * e.at + draw(8 * e.len);
 
     flip(bit);
+    bool detected = read_all(t);
+
+    if (o->two_bits) {
+        assert_int_equal(rows_lost_in_salvage(), 0);
+        flip(bit ^ 1);
+        detected &= read_all(t);
+    }
     uint64_t lost = rows_lost_in_salvage();
 
     o->rounds++;
-    o->detected += read_all(t);
+    o->detected += detected;
     o->lost += lost;
     o->most_lost = max_u64(o->most_lost, lost);
     flip(bit);
+    if (o->two_bits)
+        flip(bit ^ 1);
 }
 
 static bool goes_on(const struct outcome *o)
@@ -115,10 +125,10 @@ static bool goes_on(const struct outcome *o)
     return o->rounds < UINT64_C(120) * number_from_env("SCALE");
 }
 
-static void a_flipped_bit_in_a_page_costs_about_one_row(void **state)
+static void two_flipped_bits_in_a_page_cost_about_one_row(void **state)
 {
     const struct table *t = write_layers(KEYS_HASHED, 100);
-    struct outcome o = {0};
+    struct outcome o = {.two_bits = true};
 
     (void)state;
     while (goes_on(&o))
@@ -127,10 +137,10 @@ static void a_flipped_bit_in_a_page_costs_about_one_row(void **state)
     assert_in_range(o.lost, 1, 3 * o.rounds / 2);
 }
 
-static void a_flipped_bit_in_a_head_or_a_slot_costs_at_most_its_block(void **state)
+static void two_flipped_bits_in_a_head_or_a_slot_cost_at_most_its_block(void **state)
 {
     const struct table *t = write_layers(KEYS_SEQUENTIAL, 100);
-    struct outcome o = {0};
+    struct outcome o = {.two_bits = true};
 
     (void)state;
     while (goes_on(&o))
@@ -186,10 +196,10 @@ static void a_flipped_bit_in_a_range_or_the_state_costs_no_row(void **state)
     assert_int_equal(o.lost, 0);
 }
 
-static void a_flipped_bit_in_a_large_value_costs_its_row(void **state)
+static void two_flipped_bits_in_a_large_value_cost_its_row(void **state)
 {
     const struct table *t = write_layers(KEYS_HASHED, 0);
-    struct outcome o = {0};
+    struct outcome o = {.two_bits = true};
 
     (void)state;
     while (goes_on(&o))
@@ -280,6 +290,105 @@ static void a_merge_does_not_give_a_damaged_row_a_new_checksum(void **state)
     assert_false(read_all(t));
 }
 
+/* A byte in use of a meta page, a branch or a leaf, those of the free list included. */
+static uint64_t draw_structure(void)
+{
+    for (uint8_t header[16];;) {
+        uint64_t page = draw((uint32_t)(lmdb_env_bytes(kit.env) / FILE_PAGE)), at = draw(FILE_PAGE);
+
+        read_bytes((struct extent){page * FILE_PAGE, sizeof header}, header);
+        if (page < 2 ? at < 152
+                     : load_le64(header) == page && header[10] <= 2 &&
+                           (at < run_load_le16(header + 12) || at >= run_load_le16(header + 14)))
+            return page * FILE_PAGE + at;
+    }
+}
+
+/* LMDB must not see this damage, so the file is not opened again. */
+static void flip_unseen(uint64_t bit)
+{
+    uint8_t byte;
+
+    read_bytes((struct extent){bit / 8, 1}, &byte);
+    byte ^= (uint8_t)(1 << bit % 8);
+    assert_int_equal(file_write_at(lmdb_env_fd(kit.env), &byte, 1, bit / 8), 0);
+}
+
+static uint64_t rows_lost_to(uint64_t bit)
+{
+    flip_unseen(bit);
+    uint64_t lost = rows_lost_in_salvage();
+
+    flip_unseen(bit);
+    return lost;
+}
+
+static void a_flipped_bit_in_the_structure_of_lmdb_is_corrected(void **state)
+{
+    struct outcome o = {0};
+
+    (void)state;
+    write_layers(KEYS_HASHED, 100);
+    for (uint64_t page = 0; page < 2; page++)
+        for (uint64_t field = 8; field < 152; field += 8)
+            for (uint64_t bit = 0; bit < 2; bit++)
+                assert_int_equal(rows_lost_to(8 * (page * FILE_PAGE + field) + bit), 0);
+    for (; goes_on(&o); o.rounds++)
+        o.lost += rows_lost_to(8 * draw_structure() + draw(8)) > 0;
+    assert_in_range(o.lost, 0, o.rounds / 40); /* a few flips have two explanations */
+}
+
+enum { TREE_ROWS = 300 };
+
+static int expect_next_row(void *arg, struct slice key, struct slice value)
+{
+    (void)value;
+    assert_true(key.len > 0);
+    assert_int_equal(load_be64(key.data), (*(uint64_t *)arg)++);
+    return 0;
+}
+
+static void flip_link(uint64_t at)
+{
+    for (uint64_t bit = 8 * at; bit < 8 * at + 7; flip_unseen(bit++)) {
+        struct lmdb_salvage *file;
+        uint64_t rows = 0;
+
+        flip_unseen(bit);
+        assert_int_equal(lmdb_salvage_open(&(struct lmdb_ruin){.fd = lmdb_env_fd(kit.env)}, &file),
+                         0);
+        assert_int_equal(lmdb_salvage_scan(file, LMDB_DATA, expect_next_row, &rows), 0);
+        assert_int_equal(rows, TREE_ROWS);
+        lmdb_salvage_close(file);
+    }
+}
+
+static void a_flipped_bit_in_any_link_of_a_deep_tree_is_corrected(void **state)
+{
+    uint8_t key[400] = {0}, page[FILE_PAGE];
+
+    (void)state;
+    assert_int_equal(lmdb_write_begin(kit.env), 0);
+    for (uint64_t i = 0; i < TREE_ROWS; i++) {
+        store_be64(key, i);
+        assert_int_equal(
+            lmdb_write_put(kit.env, LMDB_DATA, slice_of(key, sizeof key), slice_str("v")), 0);
+    }
+    assert_int_equal(lmdb_write_commit(kit.env), 0);
+    for (uint64_t at = 0; at < lmdb_env_bytes(kit.env); at += FILE_PAGE) {
+        read_bytes((struct extent){at, FILE_PAGE}, page);
+        const uint8_t *table = memmem(page, FILE_PAGE, "data", 4);
+        bool is_branch = page[10] == 1;
+
+        if (at / FILE_PAGE < 2)
+            flip_link(at + 128); /* the main root in a meta page */
+        if (table != NULL)
+            flip_link(at + (uint64_t)(table - page) + 44); /* its root */
+        for (size_t slot = 16; is_branch && slot < run_load_le16(page + 12); slot += 2)
+            flip_link(at + run_load_le16(page + slot));
+    }
+}
+
 static int refuse_row(void *arg, struct slice key, struct slice value)
 {
     (void)key, (void)value;
@@ -289,31 +398,29 @@ static int refuse_row(void *arg, struct slice key, struct slice value)
 
 static void a_salvage_ends_at_its_callers_error(void **state)
 {
-    struct lmdb_ruin ruin = {0};
     int calls = 0;
 
     (void)state;
-    lmdb_env_leave(kit.env, &ruin);
-    assert_int_equal(runs_salvage(&ruin, refuse_row, &calls), 0);
+    assert_int_equal(salvage(refuse_row, &calls), 0);
     write_layers(KEYS_HASHED, 800);
-    lmdb_env_leave(kit.env, &ruin);
-    assert_int_equal(runs_salvage(&ruin, refuse_row, &calls), -ERR_DISKFULL);
+    assert_int_equal(salvage(refuse_row, &calls), -ERR_DISKFULL);
     assert_int_equal(calls, 1);
-    lmdb_ruin_close(&ruin);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        TEST(a_flipped_bit_in_a_page_costs_about_one_row),
-        TEST(a_flipped_bit_in_a_head_or_a_slot_costs_at_most_its_block),
+        TEST(two_flipped_bits_in_a_page_cost_about_one_row),
+        TEST(two_flipped_bits_in_a_head_or_a_slot_cost_at_most_its_block),
         TEST(a_flipped_bit_in_an_index_or_a_filter_is_found_and_costs_no_row),
         TEST(a_flipped_bit_in_a_range_or_the_state_costs_no_row),
-        TEST(a_flipped_bit_in_a_large_value_costs_its_row),
+        TEST(two_flipped_bits_in_a_large_value_cost_its_row),
         TEST(a_flipped_bit_in_a_leaf_of_lmdb_gives_no_wrong_answer),
         TEST(a_zeroed_or_misplaced_page_uncovers_no_older_row),
         TEST(the_scrub_finds_that_the_last_page_of_a_run_is_missing),
         TEST(a_merge_does_not_give_a_damaged_row_a_new_checksum),
+        TEST(a_flipped_bit_in_the_structure_of_lmdb_is_corrected),
+        TEST(a_flipped_bit_in_any_link_of_a_deep_tree_is_corrected),
         TEST(a_salvage_ends_at_its_callers_error),
     };
 

@@ -332,7 +332,7 @@ static void a_file_that_cannot_be_read_is_quarantined_and_the_others_serve(void 
         struct found found = look();
         assert_int_equal(found.quarantined, 1);
         assert_int_equal(found.new_ids, 1);
-        if (kind % 2 == 0)
+        if (kind % 2 == 0 && (kind / 2 < 4 || kind / 2 > 6)) /* flipped bits cost no key */
             assert_true(found.keys > KEYS / 2 && found.keys < KEYS);
         else
             assert_int_equal(found.keys, KEYS);

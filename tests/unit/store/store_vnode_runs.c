@@ -418,7 +418,7 @@ static void damage_victim(void)
 
     assert_true(file != MAP_FAILED);
     for (uint8_t *found; (found = memmem(file, size, value, len)) != NULL;)
-        *found ^= 1;
+        *found ^= 3;
     munmap(file, size);
     close(fd);
 }

@@ -2,6 +2,7 @@
 #include "supervisor/node_id.h"
 
 #include "base/err.h"
+#include "base/log.h"
 
 #include <fcntl.h>
 #include <setjmp.h>
@@ -174,6 +175,43 @@ static void starts_rise_when_the_clock_is_set_back(void **state)
     close(fd);
 }
 
+/* False beyond the end of the file. */
+static bool flip(const char *name, off_t bit)
+{
+    int fd = open(in_dir(name), O_RDWR);
+    uint8_t byte = 0;
+    bool inside = pread(fd, &byte, 1, bit / 8) == 1;
+
+    byte ^= (uint8_t)(1 << bit % 8);
+    assert_true(fd >= 0 && (!inside || pwrite(fd, &byte, 1, bit / 8) == 1));
+    close(fd);
+    return inside;
+}
+
+static void no_flipped_bit_changes_the_identity_or_the_last_start(void **state)
+{
+    struct node_id first, id;
+    uint64_t last_ms = 7000;
+    off_t bit = 0;
+    int fd;
+
+    (void)state;
+    log_setup("test", LOG_ERROR);
+    put("lock", "1 7000\n");
+    do {
+        uint64_t started_ms = 0;
+
+        assert_int_equal(node_id_lock(dir, "data", &fd, &started_ms, error, sizeof error), 0);
+        assert_int_equal(started_ms, ++last_ms);
+        close(fd);
+    } while (flip("lock", bit += 7));
+    assert_int_equal(node_id_load(dir, &first, error, sizeof error), 0);
+    for (bit = 0; flip("node-id", bit); flip("node-id", bit++)) {
+        assert_int_equal(node_id_load(dir, &id, error, sizeof error), 0);
+        assert_true(node_id_equal(&first, &id));
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -184,6 +222,7 @@ int main(void)
         cmocka_unit_test(directories_are_made_and_must_be_ours),
         cmocka_unit_test(the_lock_has_one_holder_and_names_it),
         cmocka_unit_test(starts_rise_when_the_clock_is_set_back),
+        cmocka_unit_test(no_flipped_bit_changes_the_identity_or_the_last_start),
     };
 
     return cmocka_run_group_tests_name("the identity of a node", tests, make, clean);

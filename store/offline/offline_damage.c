@@ -1,0 +1,83 @@
+/* Lists dropped keys, and verifies whole files. See offline_damage.h. */
+#include "store/offline/offline_damage.h"
+
+#include "base/err.h"
+#include "base/hash.h"
+#include "store/vnode/vnode_table.h"
+
+#include <stdlib.h>
+
+void offline_damage_keep(struct offline_damage *d, const uint8_t id[OFFLINE_ID_BYTES])
+{
+    struct offline_dropped *key = hashmap_find(&d->dropped, hash64(id, OFFLINE_ID_BYTES));
+
+    while (key != NULL && memcmp(key->id, id, sizeof key->id) != 0)
+        key = hashmap_find_next(&key->node);
+    if (key != NULL)
+        hashmap_remove(&d->dropped, &key->node);
+    free(key);
+}
+
+void offline_damage_drop(struct offline_damage *d, const uint8_t id[OFFLINE_ID_BYTES],
+                         struct slice name)
+{
+    struct offline_dropped *key = malloc(sizeof *key + name.len);
+
+    d->has_unnamed |= key == NULL;
+    if (key == NULL)
+        return;
+    offline_damage_keep(d, id);
+    memcpy(key->id, id, sizeof key->id);
+    memcpy(key->name, name.data, key->len = name.len);
+    hashmap_add(&d->dropped, &key->node, hash64(id, OFFLINE_ID_BYTES));
+}
+
+void *offline_find_or_add(struct hashmap *map, uint64_t number, size_t size)
+{
+    struct hashmap_node *node = hashmap_find(map, number);
+
+    if (node == NULL && (node = calloc(1, size)) != NULL)
+        hashmap_add(map, node, number);
+    return node;
+}
+
+void offline_free_entries(struct hashmap *map)
+{
+    for (struct hashmap_node *node = hashmap_next(map, NULL), *next; node != NULL; node = next) {
+        next = hashmap_next(map, node);
+        free(node);
+    }
+    hashmap_free(map);
+}
+
+void offline_damage_free(struct offline_damage *d)
+{
+    offline_free_entries(&d->dropped);
+    *d = (struct offline_damage){0};
+}
+
+/* A scan does not use the keys in a B-tree's branches, so it also looks each row up. */
+static int check_table(struct lmdb_env *env, enum lmdb_db db)
+{
+    struct vnode_cursor c = {.table = vnode_table_of(env, db), .scrubs = true};
+    int err = vnode_table_seek(&c, slice_str(""));
+
+    for (; err == 0; err = vnode_table_next(&c)) {
+        struct slice key = c.key;
+
+        if (!c.in_runs && (vnode_table_seek(&c, key) != 0 || c.key.data != key.data))
+            return -ERR_CORRUPT;
+    }
+    return err == -ERR_NOTFOUND ? 0 : err;
+}
+
+int offline_damage_check_file(const char *folder)
+{
+    struct lmdb_env *env = NULL;
+    int err = lmdb_env_open_offline(&env, folder);
+
+    for (enum lmdb_db db = 0; err == 0 && (int)db < RUNS_TABLES; db++)
+        err = check_table(env, db);
+    lmdb_env_close(env);
+    return err == -ERR_AGAIN || err == -ERR_IO ? -ERR_CORRUPT : err;
+}
