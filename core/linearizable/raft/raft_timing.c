@@ -7,8 +7,9 @@
 /* A timeout outlasts a lost packet and its retransmission. */
 #define ELECTION_ROUND_TRIPS 3
 
-/* A slow disk is measured again after this many times the duration of its last sync. */
-#define SYNC_PROBE_PAUSE 4
+/* A slow disk is measured again after this many times the duration of its last sync. That sync may have hung for hours. */
+#define SYNC_PROBE_PAUSE        4
+#define SYNC_PROBE_PAUSE_MAX_MS 5000
 
 uint64_t raft_timing_round_trip_ms(const struct raft *r, const struct node_id *node)
 {
@@ -83,7 +84,8 @@ uint64_t raft_timing_probe_disk(struct raft *r)
     if (!raft_timing_disk_is_slow(r) || r->synced_writes < r->writes || r->vote.era == 0 ||
         RAFT_BUG(SLOW_FOR_GOOD))
         return RAFT_NEVER;
-    uint64_t due_ms = r->sync.started_ms + (1 + SYNC_PROBE_PAUSE) * r->sync.last_ms;
+    uint64_t due_ms = r->sync.started_ms + r->sync.last_ms +
+                      min_u64(SYNC_PROBE_PAUSE * r->sync.last_ms, SYNC_PROBE_PAUSE_MAX_MS);
 
     if (r->now_ms < due_ms)
         return due_ms;
