@@ -263,6 +263,8 @@ static void misjudge(struct sim *s, const struct event *e)
     for (unsigned n = 0; n < s->nodes; n++) {
         struct ring_view *v = &s->node[n].view;
 
+        if (v->self != RING_NO_OWNER && ring_is_degraded(v, v->self))
+            s->node[n].degraded_at = s->now;
         for (uint16_t i = 0; i < v->member_count; i++)
             v->members[i].degraded = s->chaos && sim_percent(s, 30)
                                          ? (uint8_t)sim_range(s, DEGRADED_LINK, DEGRADED_DISK)

@@ -270,6 +270,7 @@ struct node {
     bool unnoticed;        /* restored from a backup in a way that its own files do not tell */
     uint64_t slow_us;      /* added to what it sends, receives and syncs */
     uint64_t slow_sync_us; /* at most so much is added to its syncs alone */
+    uint64_t degraded_at;  /* until then at least, it took itself for degraded */
     bool disk_hangs;       /* no sync starts */
     unsigned loss_percent; /* of the packets of its connections, which TCP then retransmits */
     struct repairer *repairer;

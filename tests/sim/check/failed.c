@@ -54,8 +54,10 @@ static bool is_asked(const struct sim *s, unsigned node, const struct request *r
 
     for (unsigned n = 0; n < s->nodes; n++)
         asked &= n == node || s->node[n].view.members[node].state < MEMBER_FAULTY;
-    /* A SET of a mergeable key goes to the first primary too. */
-    bool forwarded = reads_first(s, r) || (r->is_write && s->mergeable);
+    /* A SET of a mergeable key goes to the first primary too. A degraded node forwards everything. */
+    bool forwarded = reads_first(s, r) || (r->is_write && s->mergeable) ||
+                     ring_is_degraded(&s->node[node].view, (uint16_t)node) ||
+                     s->node[node].degraded_at >= r->accepted_at;
 
     return asked || (primary && node == r->node && !forwarded);
 }
