@@ -8,6 +8,7 @@
 #include "gossipd/health/admin_database.h"
 #include "gossipd/health/loss.h"
 #include "gossipd/health/placement_summary.h"
+#include "gossipd/health/readiness.h"
 #include "gossipd/health/shard_summary.h"
 #include "gossipd/health/split_summary.h"
 
@@ -32,6 +33,7 @@ static struct publisher {
     struct status_view view;
     struct loop_timer timer;
     struct report_poll poll;
+    struct readiness readiness;
     uint64_t began_us; /* the first poll for this publication */
     struct log_limit failure_limit;
 
@@ -166,6 +168,9 @@ static void publish(struct publisher *p, const struct health *h, uint64_t pause_
         return;
     }
     fill_numbers(g, h, v);
+    readiness_update(&p->readiness, h, clock_mono_us());
+    v->ready = p->readiness.ready;
+    v->ready_databases = p->readiness.databases;
     capture(print_text, h, v->text, sizeof v->text);
     if (!capture(print_json, h, v->json, sizeof v->json)) {
         log_limited(&p->failure_limit, LOG_WARN, "the cluster's status does not fit in status.seg");

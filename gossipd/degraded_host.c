@@ -95,8 +95,7 @@ static void sample_worker(const struct gossipd *g, const struct worker_body *w, 
     }
     s->log_sync_ms = (uint32_t)max_u64(s->log_sync_ms, atomic_load(&w->sync_ms));
     for (uint16_t i = 0; i < g->view.member_count; i++)
-        s->unreachable[i] |=
-            atomic_load(&w->peers[i].unreachable) || atomic_load(&w->peers[i].mute);
+        s->unreachable[i] |= atomic_load(&w->peers[i].contact) != WORKER_PEER_REACHED;
 }
 
 static bool is_wanted(const struct gossipd *g)

@@ -2,6 +2,7 @@
  * writes nothing, and talks to no process but the supervisor. */
 #include "base/err.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "conf/conf.h"
 #include "httpd/metrics.h"
 #include "httpd/server.h"
@@ -46,7 +47,7 @@ static bool get_liveness(FILE *out)
 
 static bool get_readiness(FILE *out)
 {
-    return status_readiness(&snapshot, out);
+    return status_readiness(&snapshot, SNAPSHOT_ANY_DATABASE, out);
 }
 
 static const struct route {
@@ -60,10 +61,23 @@ static const struct route {
     {"/readyz", "text/plain; charset=utf-8", get_readiness},
 };
 
+/* The number in /readyz/DB. */
+static bool parse_database(const char *path, int64_t *database)
+{
+    static const char prefix[] = "/readyz/";
+
+    return strncmp(path, prefix, strlen(prefix)) == 0 &&
+           number_parse_int64(slice_str(path + strlen(prefix)), database) && *database >= 0 &&
+           *database < LIMIT_DATABASES;
+}
+
 static enum server_status answer(const char *path, const char **content_type, FILE *body)
 {
+    int64_t database;
+    bool names_database = parse_database(path, &database);
+
     for (const struct route *r = routes; r < routes + sizeof routes / sizeof routes[0]; r++) {
-        if (strcmp(path, r->path) != 0)
+        if (strcmp(names_database ? "/readyz" : path, r->path) != 0)
             continue;
         int rc = snapshot_take(&snapshot);
         if (rc != 0) {
@@ -71,7 +85,10 @@ static enum server_status answer(const char *path, const char **content_type, FI
             return SERVER_UNAVAILABLE;
         }
         *content_type = r->content_type;
-        return r->print(body) ? SERVER_OK : SERVER_UNAVAILABLE;
+        bool ok =
+            names_database ? status_readiness(&snapshot, (uint32_t)database, body) : r->print(body);
+
+        return ok ? SERVER_OK : SERVER_UNAVAILABLE;
     }
     fputs("not found: use /, /metrics, /status.json, /healthz or /readyz\n", body);
     return SERVER_NOT_FOUND;

@@ -63,7 +63,8 @@ static void print_node(struct exposition *e, const struct snapshot *s)
            n->started_ms / 1000);
     print_certificates(e, n);
     single(e, "live", "1 if /healthz succeeds", true, snapshot_is_live(s, NULL));
-    single(e, "ready", "1 if /readyz succeeds", true, snapshot_is_ready(s, NULL));
+    single(e, "ready", "1 if /readyz succeeds", true,
+           snapshot_is_ready(s, SNAPSHOT_ANY_DATABASE, NULL));
     gauge(e, "worker_up", "1 if the worker serves and its event loop has run within a second");
     for (uint32_t i = 0; i < n->workers; i++)
         exposition_sample(e, LABELS("worker", number(i).text), snapshot_worker_up(s, i));

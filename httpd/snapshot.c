@@ -221,7 +221,7 @@ static bool is_worker_ready(const struct snapshot *s, uint32_t i, FILE *why)
     return snapshot_worker_up(s, i) || fail_silent(s, i, why);
 }
 
-bool snapshot_is_ready(const struct snapshot *s, FILE *why)
+bool snapshot_is_ready(const struct snapshot *s, uint32_t database, FILE *why)
 {
     bool ready = true;
 
@@ -232,5 +232,11 @@ bool snapshot_is_ready(const struct snapshot *s, FILE *why)
     /* A verdict from before the workers served does not include their view of the quorums. */
     if (ready && s->status != NULL && s->status->starting)
         ready = fail(why, "this node is starting");
-    return ready && snapshot_verdict(s) <= HEALTH_DEGRADED;
+    if (!ready || s->status == NULL)
+        return false;
+    if (database == SNAPSHOT_ANY_DATABASE)
+        return s->status->ready;
+    if (database > 0 && !(s->status->groups >> database & 1))
+        return fail(why, "this node has no database %" PRIu32, database);
+    return s->status->ready_databases >> database & 1;
 }

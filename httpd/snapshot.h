@@ -47,10 +47,12 @@ bool snapshot_worker_up(const struct snapshot *s, uint32_t worker);
 /* This node's replica of a group. False if there is none, or if its worker is not up. */
 bool snapshot_replica(const struct snapshot *s, struct group_id group, struct group_status *out);
 
+#define SNAPSHOT_ANY_DATABASE LIMIT_DATABASES
+
 /* Liveness: no process of this node hangs or keeps crashing. Other nodes do not count.
- * Readiness: every worker is up, and the verdict is OK or DEGRADED.
+ * Readiness: every worker is up, and gossipd finds the node ready for `database`, or for SNAPSHOT_ANY_DATABASE.
  * Both print a line for each local reason against it to `why`, unless that is NULL. */
 bool snapshot_is_live(const struct snapshot *s, FILE *why);
-bool snapshot_is_ready(const struct snapshot *s, FILE *why);
+bool snapshot_is_ready(const struct snapshot *s, uint32_t database, FILE *why);
 
 #endif

@@ -75,7 +75,7 @@ static void json_node(const struct snapshot *s, const struct history *h, struct 
     json_number(j, "uptime_s",
                 now_ms > s->node.started_ms ? (now_ms - s->node.started_ms) / 1000 : 0);
     json_bool(j, "live", snapshot_is_live(s, NULL));
-    json_bool(j, "ready", snapshot_is_ready(s, NULL));
+    json_bool(j, "ready", snapshot_is_ready(s, SNAPSHOT_ANY_DATABASE, NULL));
     json_number(j, "r", s->node.r);
     json_number(j, "w", s->node.w);
     json_number(j, "clients", sums[CTR_clients_current]);
@@ -165,13 +165,13 @@ bool status_liveness(const struct snapshot *s, FILE *out)
     return live;
 }
 
-bool status_readiness(const struct snapshot *s, FILE *out)
+bool status_readiness(const struct snapshot *s, uint32_t database, FILE *out)
 {
-    bool ready = snapshot_is_ready(s, NULL);
+    bool ready = snapshot_is_ready(s, database, NULL);
 
     fputs(ready ? "ready\n" : "not ready\n", out);
     if (!ready)
-        snapshot_is_ready(s, out);
+        snapshot_is_ready(s, database, out);
     if (s->status != NULL)
         fputs(s->status->text, out);
     else

@@ -10,6 +10,6 @@ void status_json(const struct snapshot *s, const struct history *h, FILE *out);
 
 /* Both print the answer and return whether the check has passed. */
 bool status_liveness(const struct snapshot *s, FILE *out);
-bool status_readiness(const struct snapshot *s, FILE *out);
+bool status_readiness(const struct snapshot *s, uint32_t database, FILE *out);
 
 #endif

@@ -40,7 +40,7 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct worker_peer, segments_lost),
     SEGMENT_FIELD(struct worker_peer, hints),
     SEGMENT_FIELD(struct worker_peer, unreachable),
-    SEGMENT_FIELD(struct worker_peer, mute),
+    SEGMENT_FIELD(struct worker_peer, contact),
     SEGMENT_FIELD(struct worker_body, shipping),
     SEGMENT_FIELD(struct shipping_row, overflowed),
     SEGMENT_FIELD(struct worker_body, remotes),

@@ -97,13 +97,19 @@ struct worker_vnode {
     _Atomic uint64_t buffered_bytes; /* of write buffers: what a flush has not seen yet */
 };
 
+enum worker_contact {
+    WORKER_PEER_REACHED,
+    WORKER_PEER_SILENT, /* a link fails in either direction, and the node may still run */
+    WORKER_PEER_EXITED  /* its host refuses connections, and gossip misses it too */
+};
+
 /* How this worker stands with one member of the ring view. */
 struct worker_peer {
     _Atomic uint32_t segments_sent, segments_lost; /* by TCP, to the partner worker; they wrap */
 
     _Atomic uint32_t hints;       /* held for it */
     _Atomic uint32_t unreachable; /* 1: the link to at least one of its workers is down */
-    _Atomic uint32_t mute;        /* 1: at least one of its workers cannot answer */
+    _Atomic uint32_t contact;     /* enum worker_contact */
 };
 
 /* This worker's links to one other data centre. */

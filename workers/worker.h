@@ -107,6 +107,12 @@ struct worker {
         bool just_began;              /* in this iteration of the loop */
         uint64_t activity, active_us; /* a sum of counters, and when it last changed */
     } idle;
+    uint8_t silent_turns[LIMIT_MEMBERS]; /* see worker_health.c */
+    struct {
+        uint64_t due_us;
+        uint8_t minority_checks, group_checks[GROUP_NUMBERS]; /* that have failed in a row */
+        struct log_limit log;
+    } cut_off;
     uint64_t part_until_us, drained_from_us, drain_deadline_us;
     bool draining, listens;
 };
@@ -127,6 +133,9 @@ void worker_turn_drain(struct worker *w);
  * housekeeping. */
 void worker_cpu_open(struct worker *w);
 void worker_cpu_turn(struct worker *w);
+
+/* worker_cut_off.c: call it with the housekeeping, after worker_info_publish(). */
+void worker_cut_off_turn(struct worker *w);
 
 /* worker_buffers.c: the limits of the write buffers. The first needs the board, and the second runs every 100 ms. */
 void worker_buffers_open(struct worker *w);

@@ -14,6 +14,8 @@
 #define SETTLE_US        1000000u
 #define LOSS_INTERVAL_US 10000000u
 
+#define SILENT_TURNS 8 /* of housekeeping; an exit shows sooner */
+
 /* Requests for a local worker that is being restarted wait in its mailbox, so it counts. */
 static bool reaches(const struct worker *w, uint16_t member, uint16_t worker)
 {
@@ -40,6 +42,22 @@ static bool is_unreachable(const struct worker *w, uint16_t member, bool mute)
         if (!reaches(w, member, i) && (mute || !link_set_mute(w->links, member, i)))
             return true;
     return m->state == MEMBER_FAULTY;
+}
+
+/* A firewall that rejects packets also refuses connections, but the open ones fall silent first. */
+static enum worker_contact update_contact(struct worker *w, uint16_t member)
+{
+    uint8_t *turns = &w->silent_turns[member];
+
+    if (!is_unreachable(w, member, true)) {
+        *turns = 0;
+        return WORKER_PEER_REACHED;
+    }
+    if (*turns < SILENT_TURNS && link_set_ended(w->links, member))
+        return w->view.members[member].state == MEMBER_ALIVE ? WORKER_PEER_SILENT
+                                                             : WORKER_PEER_EXITED;
+    *turns += *turns < SILENT_TURNS;
+    return WORKER_PEER_SILENT;
 }
 
 static bool group_serves(const struct worker *w, struct group_id group)
@@ -130,13 +148,14 @@ void worker_health_publish(struct worker *w)
     if (w->view.epoch == 0)
         return;
     for (uint16_t i = 0; i < ring_node_count(&w->view); i++) {
-        bool unreachable = is_unreachable(w, i, false), unusable = is_unreachable(w, i, true);
+        enum worker_contact contact = update_contact(w, i);
 
         /* The report names the direction that fails. A mute member reports the other one. */
-        atomic_store_explicit(&body->peers[i].unreachable, unreachable, memory_order_relaxed);
-        atomic_store_explicit(&body->peers[i].mute, unusable && !unreachable, memory_order_relaxed);
+        atomic_store_explicit(&body->peers[i].unreachable, is_unreachable(w, i, false),
+                              memory_order_relaxed);
+        atomic_store_explicit(&body->peers[i].contact, contact, memory_order_relaxed);
         if (i < w->view.member_count || w->view.groups.db0_linearizable)
-            any_unreachable |= unusable;
+            any_unreachable |= contact != WORKER_PEER_REACHED;
     }
     if (any_unreachable && w->view.groups.db0_linearizable)
         a = group_availability(w);

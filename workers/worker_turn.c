@@ -426,6 +426,7 @@ static void on_slow_turn(void *arg)
     watch_touch(w);
     worker_buffers_turn(w);
     worker_info_publish(w);
+    worker_cut_off_turn(w);
     group_host_publish(w);
     worker_cpu_turn(w);
     if (w->engine.now_us - refreshed_us >= SLOWER_TURN_US) {

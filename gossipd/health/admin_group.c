@@ -36,7 +36,10 @@ static bool is_better(const struct group_status *a, const struct group_status *b
     if (a->shards.failover == b->shards.failover && a->era == b->era &&
         a->last_term == b->last_term && a_leads != b_leads)
         return a_leads;
-    return admin_group_is_ahead(a, b);
+    if (admin_group_is_ahead(a, b) || admin_group_is_ahead(b, a))
+        return admin_group_is_ahead(a, b);
+    /* A replica that is cut off from an idle leader has the whole log, but knows no leader. */
+    return node_id_is_zero(&b->leader) && !node_id_is_zero(&a->leader) && a->term >= b->term;
 }
 
 static void find_best(const struct group_reports *r, struct group_id group, struct group_health *h)
@@ -167,7 +170,8 @@ static bool is_linked_with_majority(const struct group_reports *r, const struct 
     uint32_t linked = 0;
 
     for (const struct group_seat *s = h->seats; s < h->seats + h->seat_count; s++)
-        linked += is_voter(s) && s->present && admin_group_linked(r, member, s->member);
+        linked += is_voter(s) &&
+                  (s->member == member || (s->present && admin_group_linked(r, member, s->member)));
     return 2 * linked > h->voters;
 }
 
@@ -175,9 +179,13 @@ static bool is_linked_with_majority(const struct group_reports *r, const struct 
  * node's fault. */
 static bool is_cut_off(const struct group_reports *r, const struct group_health *h)
 {
-    return h->service == SERVICE_OK && h->leader != RING_NO_OWNER &&
-           r->view->self != RING_NO_OWNER && r->report[h->leader] != NULL &&
-           !report_explains_lost_links(r->report[h->leader]) &&
+    if (h->service != SERVICE_OK || h->leader == RING_NO_OWNER || r->view->self == RING_NO_OWNER)
+        return false;
+    /* A broken link stops the leader's report too. Its followers have reported after that link failed. */
+    if (r->report[h->leader] == NULL)
+        return r->contact != NULL && r->contact[h->leader] == WORKER_PEER_SILENT &&
+               is_linked_with_majority(r, h, h->leader);
+    return !report_explains_lost_links(r->report[h->leader]) &&
            !admin_group_linked(r, r->view->self, h->leader) &&
            is_linked_with_majority(r, h, h->leader);
 }

@@ -75,6 +75,7 @@ struct group_reports {
     const struct ring_view *view;
     const struct ring_index *index;
     const struct report *const *report;
+    const uint8_t *contact; /* of struct report_poll; may be NULL */
 };
 
 static inline bool admin_group_seat_is_remote(const struct ring_view *v, const struct group_seat *s)

@@ -46,6 +46,7 @@ static void collect_reports(struct gossipd *g, const struct report_poll *poll, s
 
     admin_report_local(g, v, &h->index, &h->own);
     admin_report_datacenters(g, v, stats);
+    memcpy(h->contact, poll->contact, sizeof h->contact);
     h->members = stats[0].nodes;
     h->members_up = stats[0].nodes_up;
     for (uint16_t i = 0; i < ring_node_count(v); i++) {

@@ -53,6 +53,7 @@ struct health {
     const struct report *group_report[LIMIT_MEMBERS];
     uint64_t digest_lag_ms[LIMIT_MEMBERS]; /* see loss_read_digests(); 0: unknown */
     struct report own;
+    uint8_t contact[LIMIT_MEMBERS];    /* of the poll */
     uint64_t hints_for[LIMIT_MEMBERS]; /* summed over all reports */
     uint16_t members, members_up;      /* of the local ring, without those that have left */
     uint8_t copies;                    /* that a key without a prefix rule really has */

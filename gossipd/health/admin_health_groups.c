@@ -48,7 +48,7 @@ static void check_bootstrap(const struct gossipd *g, struct health *h, uint32_t 
 }
 
 /* A database of which no replica reports counts as in use if any other is, or if it has no replica left. */
-static uint32_t databases_in_use(const struct health *h)
+uint32_t admin_health_groups_in_use(const struct health *h)
 {
     uint32_t written = h->view.groups.db0_linearizable, unknown = 0;
 
@@ -64,7 +64,7 @@ static uint32_t databases_in_use(const struct health *h)
 
 /* Groups that do not serve for one reason. */
 struct failure {
-    uint32_t in_use; /* databases_in_use() */
+    uint32_t in_use; /* admin_health_groups_in_use() */
     struct group_mask used, unused;
     struct group_mask remote; /* used or not, they fail because of another data centre */
 };
@@ -120,7 +120,7 @@ static void check_isolated(struct health *h, uint8_t home)
 
 static void check_service(struct health *h, enum group_service service, const char *why)
 {
-    struct failure f = {.in_use = databases_in_use(h)};
+    struct failure f = {.in_use = admin_health_groups_in_use(h)};
     bool passes = service == SERVICE_ELECTING;
     char list[GROUP_MASK_TEXT];
 
@@ -143,7 +143,7 @@ static void check_service(struct health *h, enum group_service service, const ch
 
 static void check_leader_links(struct health *h)
 {
-    struct failure f = {.in_use = databases_in_use(h)};
+    struct failure f = {.in_use = admin_health_groups_in_use(h)};
     char list[GROUP_MASK_TEXT];
 
     GROUP_FOR_OPEN (group, &h->view) {
@@ -180,7 +180,7 @@ static bool is_slow(const struct health *h, const struct group_health *gh)
 
 static void check_slow_voters(struct health *h)
 {
-    struct failure f = {.in_use = databases_in_use(h)};
+    struct failure f = {.in_use = admin_health_groups_in_use(h)};
     char list[GROUP_MASK_TEXT];
 
     GROUP_FOR_OPEN (group, &h->view)
@@ -331,7 +331,7 @@ static void check_second_copies(struct health *h, uint8_t home)
         if (group_place_home(v, db) == home && v->placement[db].survive == RING_SURVIVE_ZONE &&
             (v->placement[db].replicas_in & ~(1u << home)) == 0)
             alone |= 1u << db;
-    alone &= databases_in_use(h);
+    alone &= admin_health_groups_in_use(h);
     if (alone != 0)
         admin_finding_add(h, HEALTH_OK, SAFE,
                           "%s %s no copy outside data centre %s: run clockwise database place %d "
@@ -352,7 +352,7 @@ static void check_voters(struct health *h)
 
         fragile |= (uint32_t)(gh->service == SERVICE_OK && gh->voters < 3) << group_database(group);
     }
-    fragile &= databases_in_use(h);
+    fragile &= admin_health_groups_in_use(h);
     if (fragile != 0)
         admin_finding_add(h, HEALTH_OK, SAFE,
                           "%s %s fewer than 3 voters: requests fail while one of them is stopped",
@@ -402,7 +402,7 @@ void admin_health_groups_prepare(struct health *h)
 void admin_health_groups_check(const struct gossipd *g, struct report_poll *poll, struct health *h)
 {
     const struct group_reports reports = {
-        .view = &h->view, .index = &h->index, .report = h->group_report};
+        .view = &h->view, .index = &h->index, .report = h->group_report, .contact = h->contact};
     uint32_t all = admin_group_all(&h->view);
 
     if (all != 0 && h->view.groups.founding == 0) {

@@ -10,4 +10,7 @@ void admin_health_groups_prepare(struct health *h);
 /* Fill h->groups, and add the findings. This node is in the ring. */
 void admin_health_groups_check(const struct gossipd *g, struct report_poll *poll, struct health *h);
 
+/* A bit for each linearizable database that clients use. */
+uint32_t admin_health_groups_in_use(const struct health *h);
+
 #endif

@@ -470,11 +470,25 @@ static bool is_awaited(const struct gossipd *g, const struct report_poll *poll, 
            g->members.row[0].m.protocol >= PROTOCOL_REPORT && admin_report_of(poll, &m->id) == NULL;
 }
 
+/* The worst that any worker has with each member. */
+static void read_contacts(struct gossipd *g, uint8_t contact[LIMIT_MEMBERS])
+{
+    memset(contact, WORKER_PEER_REACHED, LIMIT_MEMBERS);
+    gossipd_map_workers(g);
+    for (uint32_t i = 0; i < g->conf.node.workers; i++) {
+        const struct worker_seg *w = &g->watch.workers[i];
+
+        for (uint16_t k = 0; segment_mapped(&w->segment) && k < ring_node_count(&g->view); k++)
+            contact[k] = (uint8_t)max_u64(contact[k], atomic_load(&w->body->peers[k].contact));
+    }
+}
+
 void admin_report_begin(struct gossipd *g, struct report_poll *poll)
 {
     poll->sequence = admin_shard_report_sequence();
     poll->started_us = loop_now_us(g->loop);
     poll->attempts = 0;
+    read_contacts(g, poll->contact);
 }
 
 bool admin_report_continue(struct gossipd *g, struct report_poll *poll)

@@ -107,6 +107,7 @@ struct report_poll {
     uint64_t sequence;
     uint64_t started_us;
     unsigned attempts;
+    uint8_t contact[LIMIT_MEMBERS]; /* enum worker_contact, at the start of the round */
     bool names_keys; /* its result goes to an administrator, and not to the status page */
     uint64_t targets[GROUP_NUMBERS]; /* of admin_group_assess(); they outlast the round */
 };

@@ -190,7 +190,8 @@ def shards_without_a_majority_are_named_and_look_failed():
     assert len(text.splitlines()) < 60, text
     until("the metrics", lambda: cluster.metrics(2), lambda m: m.values("shard_available", database="1")
           == [shard not in lost[1] for shard in range(FEW)] and m.values("raft_group_available", database="1") == [0])
-    until("not ready", lambda: cluster.get(2, "/readyz"), lambda got: got[0] == 503 and "of database 1" in got[1])
+    until("not ready", lambda: cluster.get(2, "/readyz/1"), lambda got: got[0] == 503 and "of database 1" in got[1])
+    until("ready for the other shards", lambda: cluster.get(2, "/readyz"), lambda got: got[0] == 200)
     text_with(1, f"top {cluster.run_dir(1)} --count 1 --interval 100ms", r"^! shards of db2 without a leader: \d+, ")
 
 

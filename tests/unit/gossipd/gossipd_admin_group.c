@@ -20,6 +20,7 @@ static struct report reports[NODES];
 static const struct report *arrived[NODES];
 static struct group_health health;
 static uint64_t target;
+static uint8_t contact[NODES];
 
 static struct group_status *replica(unsigned node)
 {
@@ -31,6 +32,7 @@ static int healthy_group(void **state)
 {
     (void)state;
     memset(reports, 0, sizeof reports);
+    memset(contact, 0, sizeof contact);
     target = 0;
     view.member_count = NODES;
     ring_index.partitions = 1;
@@ -59,7 +61,8 @@ static int healthy_group(void **state)
 
 static enum group_service assess(void)
 {
-    const struct group_reports r = {.view = &view, .index = &ring_index, .report = arrived};
+    const struct group_reports r = {
+        .view = &view, .index = &ring_index, .report = arrived, .contact = contact};
 
     admin_group_assess(&r, group_of(GROUP), &target, &health);
     return health.service;
@@ -201,6 +204,19 @@ static void a_node_is_cut_off_only_from_a_leader_that_will_stay(void **state)
     assert_false(is_cut_off(3));
 }
 
+static void a_broken_link_hides_the_report_of_the_leader_but_not_the_cut(void **state)
+{
+    (void)state;
+    arrived[0] = NULL;
+    replica(1)->leader = (struct node_id){0};
+    assert_false(is_cut_off(1));
+    contact[0] = WORKER_PEER_SILENT;
+    assert_true(is_cut_off(1));
+    replica(2)->leader = (struct node_id){0};
+    assert_false(is_cut_off(1));
+    assert_int_equal(health.service, SERVICE_ELECTING);
+}
+
 static void databases_are_listed_as_ranges(void **state)
 {
     char text[GROUP_LIST_TEXT];
@@ -226,6 +242,7 @@ int main(void)
         TEST(a_leader_that_sends_no_report_is_known_through_its_followers),
         TEST(a_link_in_one_direction_elects_nobody),
         TEST(a_node_is_cut_off_only_from_a_leader_that_will_stay),
+        TEST(a_broken_link_hides_the_report_of_the_leader_but_not_the_cut),
         TEST(databases_are_listed_as_ranges),
     };
 

@@ -1,0 +1,87 @@
+/* Judges readiness: see readiness.h. Runs in gossipd. */
+#include "gossipd/health/readiness.h"
+
+#include "gossipd/health/admin_health_groups.h"
+
+/* A bit for each linearizable database that has failed beyond its grace period. */
+static uint32_t update_failing(struct readiness *r, const struct health *h, uint64_t now_us)
+{
+    uint32_t failing = 0;
+
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        if (!(h->groups_failing >> db & 1))
+            r->grace_until_us[db] = UINT64_MAX;
+        else if (r->grace_until_us[db] == UINT64_MAX)
+            r->grace_until_us[db] = now_us + READINESS_GRACE_US;
+        failing |= (uint32_t)(now_us >= r->grace_until_us[db]) << db;
+    }
+    return failing;
+}
+
+static bool fails_remotely(const struct health *h, const struct group_health *gh)
+{
+    return gh->isolated || (gh->cut_off ? datacenter_is_remote(&h->view, gh->leader) : gh->remote);
+}
+
+/* Voters that do not report, and are not known to have exited, may serve beyond a network partition. */
+static bool may_serve_elsewhere(const struct health *h, const struct group_health *gh)
+{
+    uint32_t unknown = 0;
+
+    for (const struct group_seat *s = gh->seats; s < gh->seats + gh->seat_count; s++) {
+        if ((s->state != SEAT_DOWN && s->state != SEAT_SILENT) || s->non_voting ||
+            h->contact[s->member] == WORKER_PEER_EXITED)
+            continue;
+        if (gh->best != NULL && node_id_equal(&gh->best->leader, &s->node))
+            return true;
+        unknown++;
+    }
+    return gh->cut_off || 2 * unknown > (gh->best != NULL ? gh->voters : gh->seat_count);
+}
+
+static bool has_available_keys(const struct health *h)
+{
+    for (uint16_t i = 0; i < h->view.member_count; i++)
+        if (h->report[i] != NULL && h->report[i]->keys > 0)
+            return true;
+    return false;
+}
+
+static bool are_excused(const struct health *h, uint32_t failing)
+{
+    uint32_t in_use = admin_health_groups_in_use(h);
+    bool serves_some = has_available_keys(h), fails_locally = false;
+
+    GROUP_FOR_OPEN (group, &h->view) {
+        const struct group_health *gh = &h->groups[group.number];
+        uint32_t database = 1u << group_database(group);
+
+        if (!(in_use & database))
+            continue;
+        if (!(failing & database) || !group_mask_has(&h->failing, group))
+            serves_some = true;
+        else if (gh->best != NULL && gh->best->loading)
+            return false; /* clients must stay away from a cluster that is being restored */
+        else if (!fails_remotely(h, gh)) {
+            if (may_serve_elsewhere(h, gh))
+                return false;
+            fails_locally = true;
+        }
+    }
+    return serves_some || !fails_locally;
+}
+
+void readiness_update(struct readiness *r, const struct health *h, uint64_t now_us)
+{
+    if (!health_is_joined(h)) {
+        *r = (struct readiness){0};
+        return;
+    }
+    uint32_t failing = update_failing(r, h, now_us);
+
+    if (!h->view.groups.db0_linearizable)
+        failing |= h->availability.unreadable > 0 || h->availability.unwritable > 0;
+    r->databases = (admin_group_all(&h->view) | 1) & ~failing;
+    r->ready = (r->databases & 1) && (h->view.groups.founding != 0 ? are_excused(h, failing)
+                                                                   : h->verdict <= HEALTH_DEGRADED);
+}

@@ -1,0 +1,22 @@
+/* Should a load balancer send clients to this node? Runs in gossipd.
+ *
+ * A node is ready if requests succeed through it. A failing database other than 0 is excused if no other node of the data
+ * centre could serve it either, because taking all nodes out would stop the other databases too. */
+#ifndef CLOCKWISE_GOSSIPD_HEALTH_READINESS_H
+#define CLOCKWISE_GOSSIPD_HEALTH_READINESS_H
+
+#include "gossipd/health/admin_health.h"
+
+/* A database that has served may fail for this long, so that an election takes no node out. */
+#define READINESS_GRACE_US 2000000u
+
+/* All zero at first. */
+struct readiness {
+    bool ready;
+    uint32_t databases; /* a bit for each database for whose clients the node is ready */
+    uint64_t grace_until_us[LIMIT_DATABASES]; /* UINT64_MAX: it served at the last update */
+};
+
+void readiness_update(struct readiness *r, const struct health *h, uint64_t now_us);
+
+#endif
