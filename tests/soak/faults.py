@@ -1,4 +1,4 @@
-"""What goes wrong in a run, and when: processes are killed or stopped, disks are lost, nodes are cut off.
+"""What goes wrong in a run, and when: processes are killed or stopped, disks are lost, nodes are cut off or sick.
 
 The seed decides what is tried in which order; what it meets depends on the machine. At most two nodes are away at a
 time, unless all are killed at once. A disk is lost only when everybody has everything: no more than one copy is ever taken from the cluster.
@@ -11,6 +11,7 @@ import random
 import signal
 import time
 
+import gray
 from lib import Error, eventually, kill
 
 MOST_AWAY = 2
@@ -39,7 +40,8 @@ class Faults:
         # What may happen, and how often.
         self.kinds = {self.kill_worker: 4, self.kill_daemon: 2, self.kill_node: 3, self.pause_node: 3,
                       self.pause_worker: 2, self.cut_off: 5 if nodes.net else 0, self.change_ring: 3 if changes else 0,
-                      self.kill_supervisor: 1, self.kill_all: 2, self.kill_datacenter: 2 if wan else 0}
+                      self.kill_supervisor: 1, self.kill_all: 2, self.kill_datacenter: 2 if wan else 0,
+                      self.gray_failure: 6}
 
     def run(self, seconds):
         end = time.monotonic() + seconds
@@ -190,6 +192,11 @@ class Faults:
         self.nodes.net.link_of(k, "down")
         self.send_away(k, self.random.choice((1, 4, 12, 20)), f"cut off node {k}",
                        lambda: self.nodes.net.link_of(k, "up"))
+
+    def gray_failure(self, k):
+        failure = self.random.choice(gray.failures(self.nodes, k, self.random))
+        failure.begin()
+        self.send_away(k, self.random.choice((1, 4, 12)), failure.text, failure.end)
 
     def wipe(self, k):
         self.nodes.run("kill", k)

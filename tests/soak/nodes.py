@@ -8,6 +8,7 @@ import subprocess
 
 import lib_net
 from lib import BUILD, CRASH, PATIENCE_S, Cluster, Error, Redis, alive
+from lib_gray import Disks, Firewall, cluster_ports
 
 PASSWORD = "soak-password"
 SECRET = "soak-between-nodes"
@@ -28,12 +29,17 @@ class Nodes(Cluster):
         self.datacenter_of = {k: f"dc{(k - 1) // self.ring_size + 1}" if datacenters > 1 else ""
                               for k in range(1, nodes + 1)}
         self.net = lib_net.Net(nodes + SPARE) if cut else None
+        self.firewall, self.no_firewall = None, "--cut has its own network"
+        try:
+            self.firewall = None if cut else Firewall(lambda k: cluster_ports(self.port(k)))
+        except OSError as error:
+            self.no_firewall = str(error)
         self.members = list(range(1, nodes + 1))  # replaced nodes stay here until they have exited
         super().__init__(nodes, workers, options, spare=SPARE, datacenters=datacenters if datacenters > 1 else 0,
                          delay=ROUND_TRIP)
 
     def up(self, nodes, workers, options=()):
-        self.workers = workers
+        self.workers, self.disks = workers, Disks(self.dir)
         words = ["up", "--no-start", "-n", nodes, "-w", workers, "-b", self.base, *self.wan]
         for option in (*OPTIONS, *(self.addresses(nodes) if self.net else ()), *options):
             words += ["-o", option]
@@ -81,7 +87,7 @@ class Nodes(Cluster):
         name = self.datacenter_of[self.added + 1] = self.datacenter_of[beside]
         host = lib_net.address if self.net else lambda _: "127.0.0.1"
         seeds = ", ".join(f"{host(k)}:{self.port(k) + 10000}" for k in self.ring_of(beside))
-        with self.place(self.added + 1):
+        with self.starting(self.added + 1):
             self.run("add", "-o", f"seeds={seeds}", *(("--datacenter", name) if name else ()))
         return self.added
 
@@ -94,8 +100,13 @@ class Nodes(Cluster):
         """Where a node and its clients are."""
         return lib_net.inside(k) if self.net else contextlib.nullcontext()
 
+    @contextlib.contextmanager
+    def starting(self, k):
+        with self.place(k), self.disks.starting(k), self.firewall.starting(k) if self.firewall else contextlib.nullcontext():
+            yield
+
     def start(self, k):
-        with self.place(k):
+        with self.starting(k):
             self.run("start", k, "--no-wait")
 
     def connect(self, k, timeout):

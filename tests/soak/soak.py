@@ -8,6 +8,7 @@ The last database also gets transactions and replies of many megabytes: none may
 One more database is split meanwhile. Transactions, scripts with undeclared keys and blocking pops cross its shards.
 Database 0 also holds mergeable hashes: every acknowledged update must count, and only once.
 Meanwhile, plans replace any number of nodes at once.
+Disks hang or are slow, and with root, links lose packets or break. The clients of the healthy majority must succeed then.
 
 All of this runs twice: in one data centre, and then in two with clients on both sides. Cuts part these, also for longer
 than hint_age. Both sides must serve database 0 meanwhile, and must converge afterwards.
@@ -27,6 +28,7 @@ import time
 
 sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "integration/lib"))
 
+import gray
 import lib_net
 from carts import CartLoad
 from changes import ChangeLoad
@@ -105,12 +107,13 @@ def soak(nodes, args, report):
         each.start()
     time.sleep(QUIET_S)
     Faults(nodes, report, args.seed, args.changes, wan).run(args.seconds)
+    gray.check_progress(nodes, report, args.seed, range(args.databases + bool(args.shards) + 1))
     time.sleep(QUIET_S)
     for each in (*loads, load, carts):
         each.stop()
     for linear in loads:
         linear.check()
-    check(nodes, load, report, carts.keys + (wan.keys if wan else []))
+    check(nodes, load, report, gray.KEYS + carts.keys + (wan.keys if wan else []))
     carts.check()
     if wan:
         wan.check()
@@ -129,6 +132,8 @@ def run(args):
     report.say(command(args))
     options = ["sloppy=no"] * args.strict + [f"hint_age={HINT_AGE_S}s"] * (args.datacenters > 1) + args.option
     nodes = Nodes(args.nodes, args.workers, options, args.cut, args.datacenters)
+    if not nodes.firewall:
+        report.say(f"no packet loss or broken links: {nodes.no_firewall}")
     passed = False
     try:
         soak(nodes, args, report)

@@ -8,17 +8,27 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-static void delay(void)
+enum { STEP_MS = 100 };
+
+static unsigned delay_ms(void)
 {
     const char *path = getenv("SYNC_DELAY");
     FILE *f = path == NULL ? NULL : fopen(path, "re");
     unsigned ms = 0;
 
     if (f == NULL)
-        return;
-    if (fscanf(f, "%u", &ms) == 1)
-        usleep(ms * 1000);
+        return 0;
+    if (fscanf(f, "%u", &ms) != 1)
+        ms = 0;
     fclose(f);
+    return ms;
+}
+
+/* The file is read again and again, so that a test can end a hang. */
+static void delay(void)
+{
+    for (unsigned waited = 0, ms; waited < (ms = delay_ms()); waited += STEP_MS)
+        usleep((ms - waited < STEP_MS ? ms - waited : STEP_MS) * 1000);
 }
 
 static void note(const char *call, int fd)

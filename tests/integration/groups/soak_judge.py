@@ -12,6 +12,7 @@ from lib import ROOT, Error, case, equal, finish
 sys.path.append(os.path.join(ROOT, "tests", "soak"))
 
 import carts  # noqa: E402
+import gray  # noqa: E402
 import locks  # noqa: E402
 from changes import COUNTER, HASH, LEFT, LIST, RIGHT, Replay  # noqa: E402
 from linear_history import Judge, Operation, Outcome, Step  # noqa: E402
@@ -355,6 +356,15 @@ def a_replay_must_give_the_stored_keys():
     equal(replay.differences(state), [])
     for wrong in ({**state, b"gone": b"v"}, {**state, LIST: [b"a", b"b"]}, {LIST: [b"b"]}):
         equal(len(replay.differences(wrong)), 1, wrong)
+
+
+@case
+def progress_must_begin_in_time_and_last():
+    def judged(failures):
+        return gray.await_progress(iter(failures).__next__, 5, 3, itertools.count().__next__)
+    equal(judged(["down", "", "down", "", "", ""]), (3, ""))
+    equal(judged(itertools.repeat("down")), (6, "down"))
+    equal(judged(itertools.cycle(["", "", "down"])), (6, "down"))
 
 
 finish()
