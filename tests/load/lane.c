@@ -282,6 +282,8 @@ static void succeeded(struct op *op, uint64_t now)
         return;
     note_gap(l, (struct gap){l->last_success_us - l->start_us, now - l->last_success_us});
     l->last_success_us = now;
+    if ((now - l->start_us) / LOAD_STEP_US < LOAD_STEPS)
+        l->timeline[(now - l->start_us) / LOAD_STEP_US]++;
     if (now - op->lane->last_success_us > op->lane->longest_gap_us)
         op->lane->longest_gap_us = now - op->lane->last_success_us;
     op->lane->last_success_us = now;

@@ -9,7 +9,7 @@ import signal
 import statistics
 import time
 from argparse import Namespace
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from lib import Error, Redis
@@ -87,8 +87,8 @@ SCRIPT_DELAY_LIMITS_MS = (10, 5)
 class Database1(Clockwise):
     """Nodes of one worker, whose clients select database 1."""
 
-    def __init__(self, nodes: int, *options: str) -> None:
-        super().__init__("clockwise", nodes, 1, *options)
+    def __init__(self, nodes: int, *options: str, up: Sequence[str] = ()) -> None:
+        super().__init__("clockwise", nodes, 1, *options, up=up)
         self.flags += ["--database", 1]
 
     def connect(self, i: int) -> Redis:

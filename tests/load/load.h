@@ -75,7 +75,7 @@ struct lane {
     struct op ops[LOAD_DEPTH + 1];
 };
 
-enum { LOAD_GAPS = 128 };
+enum { LOAD_GAPS = 128, LOAD_STEPS = 1200, LOAD_STEP_US = 100000 };
 
 /* A time in which no write succeeded. */
 struct gap {
@@ -144,7 +144,8 @@ struct load {
     bool filling, verifying, stopping;
     volatile sig_atomic_t enough; /* the load is to end now; what is verified after it is not */
     uint64_t last_success_us;
-    struct gap gaps[LOAD_GAPS]; /* the longest first */
+    struct gap gaps[LOAD_GAPS];    /* the longest first */
+    uint32_t timeline[LOAD_STEPS]; /* successful writes in each LOAD_STEP_US from the start */
     struct counts set, get;
     struct reason reasons[LOAD_REASONS];
     uint64_t broken;       /* connections closed by the other side or after a timeout */

@@ -177,6 +177,9 @@ static void report(const struct load *l, double seconds, double cpu)
     for (uint32_t i = 0; i < LOAD_GAPS && l->gaps[i].us > 0; i++)
         printf("%s[%llu, %llu]", i > 0 ? ", " : "", (unsigned long long)l->gaps[i].at_us,
                (unsigned long long)l->gaps[i].us);
+    printf("], \"timeline\": [");
+    for (uint32_t i = 0; i < LOAD_STEPS && i < seconds * 1e6 / LOAD_STEP_US; i++)
+        printf("%s%u", i > 0 ? ", " : "", l->timeline[i]);
     printf("]");
     printf(", \"broken\": %llu, \"reasons\": {", (unsigned long long)l->broken);
     for (int i = 0, said = 0; i < LOAD_REASONS; i++)

@@ -233,7 +233,7 @@ class Etcd(System):
         super().__init__(name, ["--protocol", "etcd"])
         ports = free_ports(6)
         cluster = ",".join(f"m{i}=http://127.0.0.1:{ports[3 + i]}" for i in range(3))
-        self.clients = ports[:3]
+        self.clients, self.peers = ports[:3], ports[3:]
         for i in range(3):
             self.spawn("etcd", "--name", f"m{i}", "--data-dir", os.path.join(self.dir, f"m{i}"), "--listen-client-urls",
                        f"http://127.0.0.1:{ports[i]}", "--advertise-client-urls", f"http://127.0.0.1:{ports[i]}",
@@ -242,12 +242,15 @@ class Etcd(System):
         self.targets = [f"127.0.0.1:{p}" for p in self.clients]
         wait_for("etcd's leader", lambda: self.leader() is not None)
 
+    def status(self, i):
+        text = command("etcdctl", "--endpoints", f"http://127.0.0.1:{self.clients[i]}", "endpoint", "status",
+                       "-w", "json", env=dict(os.environ, ETCDCTL_API="3"))[1]
+        return json.loads(text)[0]["Status"]
+
     def leader(self):
-        for i, port in enumerate(self.clients):
-            code, text = command("etcdctl", "--endpoints", f"http://127.0.0.1:{port}", "endpoint", "status",
-                                 "-w", "json", env=dict(os.environ, ETCDCTL_API="3"))
+        for i in range(len(self.clients)):
             with contextlib.suppress(ValueError, KeyError, IndexError):
-                status = json.loads(text)[0]["Status"]
+                status = self.status(i)
                 if status.get("leader") and status["leader"] == status["header"]["member_id"]:
                     return self.children[i].pid
         return None
@@ -266,7 +269,7 @@ class Clockwise(System):
         """`options` are configuration keys, and `up` has more words for scripts/cluster up."""
         super().__init__(name, ["--cluster"] if cluster else [])
         self.nodes, self.build = nodes, os.path.abspath(build)
-        Clockwise.base -= 1000
+        Clockwise.base = Clockwise.base - 1000 if Clockwise.base > 2000 else 20000
         while any(listens(Clockwise.base + 100 * k) for k in range(1, nodes + 2)):
             Clockwise.base -= 1000
         words = ["up", "-b", Clockwise.base, "-n", nodes, "-w", workers, *up]
