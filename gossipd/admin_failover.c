@@ -117,7 +117,8 @@ bool admin_failover_plan(const struct health *h, uint32_t databases, bool named,
 /* A bit for each data centre. An empty replica is no copy. */
 static uint8_t dcs_with_copy(const struct health *h, struct group_id group)
 {
-    const struct group_reports r = {&h->view, &h->index, h->group_report};
+    const struct group_reports r = {
+        .view = &h->view, .index = &h->index, .report = h->group_report};
     uint8_t dcs = 0;
 
     for (uint16_t i = 0; i < ring_node_count(&h->view); i++) {

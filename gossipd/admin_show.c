@@ -551,8 +551,9 @@ static void print_members(struct gossipd *g, const struct health *h, const struc
         table_add(&t, "%s%s", m->name, i == v->self ? " (this node)" : "");
         table_add(&t, "%s", place);
         table_add(&t, "%s", m->zone);
-        table_add(&t, m->going == MEMBER_STAYS ? "%s" : "%s, %s", admin_state_label(m->state),
-                  going_name(m->going));
+        table_add(&t, m->degraded == DEGRADED_NO ? "%s%s%s" : "%s%s%s, bad %s",
+                  admin_state_label(m->state), m->going == MEMBER_STAYS ? "" : ", ",
+                  going_name(m->going), degraded_cause_name(m->degraded));
         table_add(&t, "%u", m->weight);
         table_add(&t, "%u", moves.before[i]);
         table_add(&t, "%u", moves.after[i]);
@@ -690,6 +691,7 @@ static void json_members(struct gossipd *g, struct json *j, const struct health 
         json_text(j, "zone", m->zone);
         json_text(j, "state", admin_state_name(m->state));
         json_text(j, "going", going_name(m->going));
+        json_text(j, "degraded", degraded_cause_name(m->degraded));
         json_bool(j, "in_ring", m->state != MEMBER_LEFT);
         json_number(j, "weight", m->weight);
         json_number(j, "protocol", m->protocol);

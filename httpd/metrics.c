@@ -4,6 +4,7 @@
  * restarts, and Prometheus would take the remainder for new events. */
 #include "httpd/metrics.h"
 
+#include "core/degraded/degraded.h"
 #include "httpd/exposition.h"
 #include "httpd/metrics_datacenters.h"
 #include "shm/group_text.h"
@@ -148,6 +149,17 @@ static void print_member(struct exposition *e, const struct member *m, uint64_t 
         exposition_sample(e, LABELS("member", m->name, "member_id", id), value);
 }
 
+static void print_degraded(struct exposition *e, const struct member *m)
+{
+    char id[2 * NODE_ID_BYTES + 1];
+
+    node_id_format(&m->id, id);
+    for (enum degraded_cause c = DEGRADED_LINK; m->state != MEMBER_LEFT && c <= DEGRADED_DISK; c++)
+        exposition_sample(
+            e, LABELS("member", m->name, "member_id", id, "cause", degraded_cause_name(c)),
+            m->degraded == c);
+}
+
 static void print_ring(struct exposition *e, const struct snapshot *s)
 {
     const struct ring_view *v = &s->ring_copy;
@@ -160,6 +172,9 @@ static void print_ring(struct exposition *e, const struct snapshot *s)
     gauge(e, "member_up", "1 if this node's failure detector holds the member alive or suspect");
     for (uint16_t i = 0; known && s->status != NULL && i < v->member_count; i++)
         print_member(e, &v->members[i], v->members[i].state < MEMBER_FAULTY);
+    gauge(e, "member_degraded", "1 if the member is avoided for this cause: disk, network or link");
+    for (uint16_t i = 0; known && s->status != NULL && i < v->member_count; i++)
+        print_degraded(e, &v->members[i]);
     gauge(e, "member_hints_pending", "hints that this node holds for the member");
     for (uint16_t i = 0; known && i < v->member_count; i++)
         print_member(e, &v->members[i], hints_for(s, i));

@@ -208,10 +208,6 @@ static void publish_slow_syncs(struct worker *w, const struct store_stats *s)
         limit_us = SLOW_SYNC_MIN_US;
     if (w->groups != NULL)
         group_store_stats(group_host_store(w), &groups);
-    if ((w->conf.storage.durability == CONF_DURABILITY_ALWAYS &&
-         s->journal_syncs != w->syncs.journal && s->last_sync_us >= limit_us) ||
-        (groups.syncs != w->syncs.groups && groups.last_sync_us >= limit_us))
-        w->syncs.slow_until_us = now_us + SLOW_DISK_US;
     uint64_t journal_us = current_sync_us(s->sync_started_us, s->journal_syncs != w->syncs.journal,
                                           s->last_sync_us, now_us);
     uint64_t logs_us = current_sync_us(groups.sync_started_us, groups.syncs != w->syncs.groups,
@@ -219,6 +215,9 @@ static void publish_slow_syncs(struct worker *w, const struct store_stats *s)
 
     atomic_store_explicit(&w->seg.body->sync_ms, max_u64(journal_us, logs_us) / 1000,
                           memory_order_relaxed);
+    if (logs_us >= limit_us ||
+        (w->conf.storage.durability == CONF_DURABILITY_ALWAYS && journal_us >= limit_us))
+        w->syncs.slow_until_us = now_us + SLOW_DISK_US;
     w->syncs.journal = s->journal_syncs;
     w->syncs.groups = groups.syncs;
     counter_set(&w->seg.body->counters, CTR_group_log_syncs, groups.syncs);

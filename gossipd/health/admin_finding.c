@@ -42,3 +42,11 @@ const char *admin_finding_names(struct names *n)
         snprintf(n->text + len, sizeof n->text - len, " and %u more", n->count - NAMES_SHOWN);
     return n->text;
 }
+
+void admin_finding_add_members(struct health *h, struct names *n, const char *singular,
+                               const char *plural)
+{
+    if (n->count > 0)
+        admin_finding_add(h, HEALTH_DEGRADED, UNSAFE, "%s %s", admin_finding_names(n),
+                          n->count == 1 ? singular : plural);
+}

@@ -27,4 +27,8 @@ void admin_finding_name(struct names *n, const char *name);
 /* "a", "a and b", "a, b and c", "a, b, c and 4 more". */
 const char *admin_finding_names(struct names *n);
 
+/* A reason that applies to the named members, if there are any. */
+void admin_finding_add_members(struct health *h, struct names *n, const char *singular,
+                               const char *plural);
+
 #endif

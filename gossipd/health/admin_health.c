@@ -10,6 +10,7 @@
 #include "gossipd/health/admin_certificates.h"
 #include "gossipd/health/admin_finding.h"
 #include "gossipd/health/admin_health_datacenters.h"
+#include "gossipd/health/admin_health_degraded.h"
 #include "gossipd/health/admin_health_groups.h"
 #include "gossipd/health/datacenter_show.h"
 #include "gossipd/health/loss.h"
@@ -18,14 +19,6 @@
 #include <string.h>
 
 #define OUTSIDERS_SHOWN 8
-
-/* A reason that applies to the named members, if there are any. */
-static void add_members(struct health *h, struct names *n, const char *singular, const char *plural)
-{
-    if (n->count > 0)
-        admin_finding_add(h, HEALTH_DEGRADED, UNSAFE, "%s %s", admin_finding_names(n),
-                          n->count == 1 ? singular : plural);
-}
 
 /* ---- members ---- */
 
@@ -76,15 +69,17 @@ static void check_members(const struct gossipd *g, struct health *h)
             admin_finding_name(&down, m->name);
         else if (m->state == MEMBER_SUSPECT)
             admin_finding_name(&suspect, m->name);
-        else if (m->state == MEMBER_ALIVE && h->report[i] == NULL && can_report(g, m))
+        else if (m->state == MEMBER_ALIVE && h->report[i] == NULL && can_report(g, m) &&
+                 !admin_health_degraded_names_link(&g->degraded.detector, h, h->view.self, i))
             admin_finding_name(&silent, m->name);
         else if (h->report[i] != NULL && h->report[i]->epoch != h->view.epoch)
             admin_finding_name(&other_ring, m->name);
     }
-    add_members(h, &down, "is down", "are down");
-    add_members(h, &suspect, "is suspected to be down", "are suspected to be down");
-    add_members(h, &silent, "does not answer", "do not answer");
-    add_members(h, &other_ring, "has a different ring epoch", "have a different ring epoch");
+    admin_finding_add_members(h, &down, "is down", "are down");
+    admin_finding_add_members(h, &suspect, "is suspected to be down", "are suspected to be down");
+    admin_finding_add_members(h, &silent, "does not answer", "do not answer");
+    admin_finding_add_members(h, &other_ring, "has a different ring epoch",
+                              "have a different ring epoch");
 }
 
 static void check_problems(struct health *h)
@@ -107,7 +102,7 @@ static void check_problems(struct health *h)
         for (uint16_t i = 0; i < h->view.member_count; i++)
             if (h->report[i] != NULL && (h->report[i]->problems & kinds[k].problem) != 0)
                 admin_finding_name(&names, h->view.members[i].name);
-        add_members(h, &names, kinds[k].singular, kinds[k].plural);
+        admin_finding_add_members(h, &names, kinds[k].singular, kinds[k].plural);
     }
 }
 
@@ -191,7 +186,8 @@ static void check_links(const struct gossipd *g, struct health *h)
 
         for (uint16_t i = 0; seems_well(g, h, to) && i < h->view.member_count; i++)
             if (h->report[i] != NULL && seems_well(g, h, i) &&
-                report_cannot_reach(h->report[i], to))
+                report_cannot_reach(h->report[i], to) &&
+                !admin_health_degraded_names_link(&g->degraded.detector, h, i, to))
                 is_target = is_source[i] = true;
         if (is_target)
             admin_finding_name(&targets, h->view.members[to].name);
@@ -206,8 +202,8 @@ static void check_links(const struct gossipd *g, struct health *h)
         admin_finding_add(h, HEALTH_DEGRADED, UNSAFE, "%s cannot reach the peer ports of %s",
                           admin_finding_names(&sources), admin_finding_names(&targets));
     else if (h->safe_to_stop)
-        add_members(h, &connecting, "is still connecting to other members",
-                    "are still connecting to other members");
+        admin_finding_add_members(h, &connecting, "is still connecting to other members",
+                                  "are still connecting to other members");
 }
 
 /* ---- quorums ---- */
@@ -430,6 +426,7 @@ static void check_ring(struct gossipd *g, struct report_poll *poll, struct healt
                           g->conf.node.name);
         h->availability.unreadable = h->availability.unwritable = h->index.partitions;
     }
+    admin_health_degraded_check(&g->degraded.detector, h);
     check_members(g, h);
     check_problems(h);
     check_links(g, h);

@@ -319,6 +319,9 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
     if (to->protocol < PROTOCOL_RELOAD_REPORT ||
         g->members.row[0].m.protocol < PROTOCOL_RELOAD_REPORT)
         r.problems &= ~(uint32_t)(REPORT_RELOAD_FAILED | REPORT_DISK_SLOW | REPORT_REFUSED);
+    if (to->protocol >= PROTOCOL_DEGRADED_NODES && g->view.self < g->view.member_count &&
+        g->view.members[g->view.self].degraded != DEGRADED_NO)
+        r.problems |= REPORT_DEGRADED;
     for (uint8_t dc = 1; dc < datacenter_count(&g->view); dc++)
         r.datacenters[dc].lag_unknown &= to->protocol >= PROTOCOL_WATERMARKS;
     size_t datacenter_bytes =

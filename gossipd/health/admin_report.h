@@ -27,6 +27,8 @@ enum report_problem {
     REPORT_RELOAD_FAILED = 1 << 5, /* the last reload */
     REPORT_DISK_SLOW = 1 << 6,     /* a recent sync has outlasted request_timeout */
     REPORT_REFUSED = 1 << 7,       /* it has recently refused a command that Redis would run */
+    /* From PROTOCOL_DEGRADED_NODES on. */
+    REPORT_DEGRADED = 1 << 8, /* it has a bad disk, network or link; for other data centres */
     /* From PROTOCOL_CERTIFICATES on. */
     REPORT_CERTIFICATE_EXPIRES = 1 << 13, /* within four weeks */
     REPORT_CERTIFICATE_OVERDUE = 1 << 14, /* it should have been renewed by now */

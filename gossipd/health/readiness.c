@@ -73,7 +73,7 @@ static bool are_excused(const struct health *h, uint32_t failing)
 
 void readiness_update(struct readiness *r, const struct health *h, uint64_t now_us)
 {
-    if (!health_is_joined(h)) {
+    if (!health_is_joined(h) || ring_is_degraded(&h->view, h->view.self)) {
         *r = (struct readiness){0};
         return;
     }

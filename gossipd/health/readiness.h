@@ -1,6 +1,7 @@
 /* Should a load balancer send clients to this node? Runs in gossipd.
  *
- * A node is ready if requests succeed through it. A failing database other than 0 is excused if no other node of the data
+ * A node is ready if requests succeed through it, and it is not avoided for its disk or network.
+ * A failing database other than 0 is excused if no other node of the data
  * centre could serve it either, because taking all nodes out would stop the other databases too. */
 #ifndef CLOCKWISE_GOSSIPD_HEALTH_READINESS_H
 #define CLOCKWISE_GOSSIPD_HEALTH_READINESS_H

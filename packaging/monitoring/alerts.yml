@@ -40,6 +40,13 @@ groups:
         annotations:
           summary: "This node has declared member {{ $labels.member }} down."
 
+      - alert: ClockwiseMemberDegraded
+        expr: clockwise_member_degraded == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ $labels.member }} has a bad {{ $labels.cause }}."
+
       - alert: ClockwiseWorkerDown
         expr: clockwise_worker_up == 0
         for: 2m

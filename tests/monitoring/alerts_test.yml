@@ -16,6 +16,8 @@ tests:
         values: 0x180
       - series: 'clockwise_member_up{job="clockwise", instance="db1", member="db2"}'
         values: 1x177 0x3
+      - series: 'clockwise_member_degraded{job="clockwise", instance="db1", member="db2", cause="disk"}'
+        values: 0x179 1
       - series: 'clockwise_worker_up{job="clockwise", instance="db1", worker="0"}'
         values: 1x179 0
       - series: 'clockwise_process_restarts_total{job="clockwise", instance="db1", role="worker"}'
@@ -78,6 +80,8 @@ tests:
         values: 1x180
       - series: 'clockwise_member_up{job="clockwise", instance="db1", member="db2"}'
         values: 0x180
+      - series: 'clockwise_member_degraded{job="clockwise", instance="db1", member="db2", cause="disk"}'
+        values: 1x180
       - series: 'clockwise_worker_up{job="clockwise", instance="db1", worker="0"}'
         values: 0x180
       - series: 'clockwise_process_restarts_total{job="clockwise", instance="db1", role="worker"}'
@@ -131,6 +135,7 @@ tests:
           - {labels: '{alertname="ClockwiseClusterDegraded"}', value: 1}
           - {labels: '{alertname="ClockwiseHealthUnknown"}', value: 1}
           - {labels: '{alertname="ClockwiseMemberDown"}', value: 1}
+          - {labels: '{alertname="ClockwiseMemberDegraded"}', value: 1}
           - {labels: '{alertname="ClockwiseWorkerDown"}', value: 1}
           - {labels: '{alertname="ClockwiseProcessRestarting"}', value: 1}
           - {labels: '{alertname="ClockwiseQuorumFailures"}', value: 1}

@@ -11,6 +11,7 @@ from lib import ROOT
 
 CLONE_NEWNET = 0x40000000
 FIRST_GID = 73000
+MAX_NODES = 256
 HUNG_MS = 3_600_000
 _starting = threading.RLock()  # all threads share the environment and the group ID
 
@@ -59,8 +60,10 @@ class Firewall:
         if not all(map(shutil.which, ("ip", "nft"))) or ctypes.CDLL(None).unshare(CLONE_NEWNET) != 0:
             raise OSError("network faults need root, ip and nft")
         subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+        marks = ", ".join(f"{gid}: {gid}" for gid in range(FIRST_GID, FIRST_GID + MAX_NODES))  # nft cannot convert types
         try:
-            nft("table ip owners { chain c { type filter hook output priority 0; ct state new ct mark set meta skgid; }; }")
+            nft("table ip owners { chain c { type filter hook output priority 0; "
+                f"ct state new ct mark set meta skgid map {{ {marks} }}; }}; }}")
         except subprocess.CalledProcessError as error:
             raise OSError(f"network faults need connection tracking: {error.stderr.splitlines()[0]}") from error
 

@@ -113,6 +113,15 @@ static void database_0_and_a_restore_are_never_excused(void **state)
     assert_false(is_ready_after(READINESS_GRACE_US));
 }
 
+static void a_bad_disk_or_network_takes_a_node_out_but_one_bad_link_does_not(void **state)
+{
+    (void)state;
+    for (enum degraded_cause cause = DEGRADED_LINK; cause <= DEGRADED_DISK; cause++) {
+        h.view.members[0].degraded = (uint8_t)cause;
+        assert_int_equal(is_ready_after(0), cause == DEGRADED_LINK);
+    }
+}
+
 #define TEST(name) cmocka_unit_test_setup(name, healthy_cluster)
 
 int main(void)
@@ -124,6 +133,7 @@ int main(void)
         TEST(a_database_is_excused_only_if_it_is_known_to_be_down_everywhere),
         TEST(databases_beyond_a_cut_between_data_centres_are_excused),
         TEST(database_0_and_a_restore_are_never_excused),
+        TEST(a_bad_disk_or_network_takes_a_node_out_but_one_bad_link_does_not),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
