@@ -101,6 +101,8 @@
 #define PROTOCOL_DELTAS 7
 /* The first version in which nodes report slow disks and bad links, and avoid a degraded node. */
 #define PROTOCOL_DEGRADED_NODES 7
+/* The first version in which a database stores the position of an import. */
+#define PROTOCOL_IMPORT 7
 /* The first version in which nodes report expiring certificates. */
 #define PROTOCOL_CERTIFICATES 7
 /* The first version in which nodes announce host names and ports for clients. */

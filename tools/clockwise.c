@@ -63,7 +63,7 @@ static void help(FILE *out)
         "\n"
         "  backup DIR          copy the whole cluster into DIR while it serves\n"
         "  restore DIR         load a backup into a cluster\n"
-        "  import URL          copy a database of a running Redis or Valkey into the cluster\n"
+        "  import URL|FILE     copy or follow a running Redis or Valkey, or load an RDB file\n"
         "  export URL          copy a database of the cluster into Redis or Valkey\n"
         "  compact             return a node's free disk space to the file system now\n"
         "  salvage             repair the damaged files of a stopped node\n"

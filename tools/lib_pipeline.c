@@ -44,6 +44,16 @@ const struct reply *reply_at(const struct reply *array, size_t index)
     return element;
 }
 
+const struct reply *reply_field(const struct reply *map, const char *name)
+{
+    size_t i = 0;
+
+    while (map->type == REPLY_ARRAY && (int64_t)i < map->number &&
+           !slice_equal(reply_at(map, i)->text, slice_str(name)))
+        i += 2;
+    return reply_at(map, i + 1);
+}
+
 bool reply_is_error(const struct reply *reply, const char *prefix)
 {
     return reply->type == REPLY_ERROR && slice_has_prefix(reply->text, slice_str(prefix));
@@ -127,18 +137,15 @@ void pipeline_close(struct pipeline *p)
 
 /* ---- requests ---- */
 
-static void append(struct pipeline *p, char type, size_t length, const struct slice *body)
+static int encode(struct buf *out, char type, size_t length, const struct slice *body)
 {
     char digits[NUMBER_INT64_SIZE];
     struct slice number = number_format_int64((int64_t)length, digits);
     size_t head_len = number.len + 3;
     size_t total = head_len + (body != NULL ? length + 2 : 0);
-    uint8_t *at = p->error == 0 || p->revive != NULL ? buf_reserve(&p->out, total) : NULL;
-    if (at == NULL) {
-        if (p->error == 0 || p->revive != NULL)
-            pipeline_abort(p, -ERR_NOMEM, err_text(-ERR_NOMEM));
-        return;
-    }
+    uint8_t *at = buf_reserve(out, total);
+    if (at == NULL)
+        return -ERR_NOMEM;
     at[0] = (uint8_t)type;
     memcpy(at + 1, number.data, number.len);
     at[head_len - 2] = '\r';
@@ -147,7 +154,31 @@ static void append(struct pipeline *p, char type, size_t length, const struct sl
         memcpy(at + head_len, body->data, length);
     at[total - 2] = '\r';
     at[total - 1] = '\n';
-    buf_filled(&p->out, total);
+    buf_filled(out, total);
+    return 0;
+}
+
+static void append(struct pipeline *p, char type, size_t length, const struct slice *body)
+{
+    if ((p->error == 0 || p->revive != NULL) && encode(&p->out, type, length, body) != 0)
+        pipeline_abort(p, -ERR_NOMEM, err_text(-ERR_NOMEM));
+}
+
+int pipeline_encode(struct buf *out, size_t count, const struct slice *words)
+{
+    int rc = encode(out, '*', count, NULL);
+
+    for (size_t i = 0; rc == 0 && i < count; i++)
+        rc = encode(out, '$', words[i].len, &words[i]);
+    return rc;
+}
+
+void pipeline_add_encoded(struct pipeline *p, size_t count, struct slice commands)
+{
+    ASSERT(p->pending > 0);
+    p->pending += count;
+    if (commands.len > 0 && buf_append(&p->out, commands.data, commands.len) != 0)
+        pipeline_abort(p, -ERR_NOMEM, err_text(-ERR_NOMEM));
 }
 
 void pipeline_begin(struct pipeline *p, size_t count)
@@ -207,12 +238,17 @@ void pipeline_cancel(struct pipeline *p)
     p->pending = 0;
 }
 
+bool pipeline_revives_after(const struct pipeline *p, int rc)
+{
+    return rc == -ERR_CLOSED || (p->reconnects && rc != -ERR_DENIED && rc != -ERR_NOMEM);
+}
+
 /* The queued commands wait aside while `revive` runs. */
 static void start_sending(struct pipeline *p)
 {
     if (p->in_flight || p->pending == 0)
         return;
-    if (p->revive != NULL && (p->error == 0 ? is_idle(p) : p->error == -ERR_CLOSED)) {
+    if (p->revive != NULL && (p->error == 0 ? is_idle(p) : pipeline_revives_after(p, p->error))) {
         const struct pipeline before = *p;
 
         p->out = (struct buf){0};
@@ -224,6 +260,7 @@ static void start_sending(struct pipeline *p)
         p->pending = before.pending;
         p->revive = before.revive;
         p->revive_arg = before.revive_arg;
+        p->reconnects = before.reconnects;
     }
     p->in_flight = true;
 }

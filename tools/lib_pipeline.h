@@ -39,6 +39,9 @@ static inline const struct reply *reply_next(const struct reply *element)
 /* An array's element. Returns a nil reply if `array` is no array or is too short. */
 const struct reply *reply_at(const struct reply *array, size_t index);
 
+/* The value after a name in a flat array of names and values, or a nil reply. */
+const struct reply *reply_field(const struct reply *map, const char *name);
+
 /* Is this an error whose text starts with `prefix`? */
 bool reply_is_error(const struct reply *reply, const char *prefix);
 
@@ -54,6 +57,7 @@ struct pipeline {
      * finds the pipeline empty, and may use pipeline_call() and pipeline_reopen(). */
     void (*revive)(struct pipeline *p, void *arg);
     void *revive_arg;
+    bool reconnects; /* `revive` also runs after a timeout, or after it has failed to connect */
 
     /* Private. */
     int error;
@@ -96,6 +100,14 @@ void pipeline_begin(struct pipeline *p, size_t count);
 void pipeline_word(struct pipeline *p, struct slice word);
 void pipeline_text(struct pipeline *p, const char *word);
 void pipeline_number(struct pipeline *p, int64_t word);
+
+/* For commands that the caller keeps. The first appends one to `out`, and returns 0 or -ERR_NOMEM. The second queues `count` of
+ * them behind a pending command. */
+int pipeline_encode(struct buf *out, size_t count, const struct slice *words);
+void pipeline_add_encoded(struct pipeline *p, size_t count, struct slice commands);
+
+/* Will `revive` run after this error? */
+bool pipeline_revives_after(const struct pipeline *p, int rc);
 
 /* Should the caller read a reply before it queues more? */
 bool pipeline_full(const struct pipeline *p);

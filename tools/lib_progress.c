@@ -53,7 +53,9 @@ static void describe(const struct progress *p, double share, bool with_rate, cha
     }
     const char *size_text = number_bytes(bytes, p->bytes), *keys_text = number_count(keys, p->keys);
 
-    if (p->bytes_only != NULL)
+    if (p->text != NULL)
+        snprintf(out, size, "%s", p->text);
+    else if (p->bytes_only != NULL)
         snprintf(out, size, "%s%s %s%s", percent, size_text, p->bytes_only, left);
     else if (with_rate)
         snprintf(out, size, "%s%s keys, %s, %s keys/s%s", percent, keys_text, size_text,
@@ -75,7 +77,7 @@ static void draw(const struct progress *p, double share)
 
     width += with_rate ? 0 : RATE_ROOM;
     describe(p, share, with_rate, text, sizeof text);
-    if (p->total > 0 && width >= BAR_MIN) {
+    if (p->text == NULL && p->total > 0 && width >= BAR_MIN) {
         width = width < BAR_MAX ? width : BAR_MAX;
         bar[0] = '[';
         for (int i = 0; i < width; i++)

@@ -10,6 +10,7 @@ struct progress {
     /* The caller updates these, then calls progress_show(). */
     const char *label;
     const char *bytes_only; /* for work without keys: the word after the bytes, such as "freed" */
+    const char *text;       /* if set, it replaces the figures and the bar */
     uint64_t keys, bytes;
     uint64_t done, total; /* in any one unit; total 0: unknown */
     uint64_t done_before; /* of `done`, when the reports began */

@@ -55,7 +55,8 @@ void cache_start(void)
 {
     char text[DATA_CONFIG_TEXT];
 
-    config = (struct data_config){MAXMEMORY, 1 + below(DATA_POLICY_COUNT - 1), 0, 0};
+    config =
+        (struct data_config){.maxmemory = MAXMEMORY, .policy = 1 + below(DATA_POLICY_COUNT - 1)};
     world.profile.settings = DATA_SETTINGS_DEFAULT;
     coordination_request(GROUP_WRITE, "FLUSHDB");
     coordination_request(GROUP_WRITE, "CW.DATABASE SET maxmemory %d maxmemory-policy %s", MAXMEMORY,

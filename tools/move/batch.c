@@ -7,7 +7,6 @@
 
 #include <stdio.h>
 
-#define SCAN_COUNT     1000
 #define SMALL_ELEMENTS 1024
 #define ELEMENT_BYTES  256               /* assumed size of an element that has not been read yet */
 #define ROUND_BYTES    ((size_t)4 << 20) /* of the values that are asked for at once */
@@ -18,8 +17,9 @@
 
 struct item {
     struct key key;
-    uint64_t weight; /* expected bytes of the value */
-    bool done;       /* reported or deferred */
+    uint64_t weight;    /* expected bytes of the value */
+    struct reply *hash; /* owned: the value, while its field TTLs are on their way */
+    bool done;          /* reported or deferred */
 };
 
 /* A queue entry. The bytes of the key's name follow it. */
@@ -33,13 +33,8 @@ struct batch {
     struct buf names, items;
     struct buf writes;   /* keys whose replies the target has yet to send */
     struct buf deferred; /* keys for single_copy() */
+    size_t hash_bytes;   /* of the items' hashes */
 };
-
-static void append(struct batch *b, struct buf *to, const void *data, size_t len)
-{
-    if (len > 0 && buf_append(to, data, len) != 0)
-        copy_fail(b->copy, COPY_STOP, "%s", err_text(-ERR_NOMEM));
-}
 
 static void enqueue(struct batch *b, struct buf *queue, const struct key *key, size_t commands)
 {
@@ -49,8 +44,8 @@ static void enqueue(struct batch *b, struct buf *queue, const struct key *key, s
         copy_fail(b->copy, COPY_STOP, "%s", err_text(-ERR_NOMEM));
         return;
     }
-    append(b, queue, &entry, sizeof entry);
-    append(b, queue, key->name.data, key->name.len);
+    copy_append(b->copy, queue, &entry, sizeof entry);
+    copy_append(b->copy, queue, key->name.data, key->name.len);
 }
 
 /* The name stays valid until the queue is changed. */
@@ -177,9 +172,59 @@ static void request_value(struct copy *c, const struct key *key)
         pipeline_text(&c->source.pipe, fetch[i]);
 }
 
-/* Reads the replies to request_value(), and queues the write. */
-static enum copy_result forward_value(struct batch *b, struct key *key)
+static void queue_write(struct batch *b, struct key *key, const struct reply *value)
 {
+    struct copy *c = b->copy;
+
+    while (buf_len(&b->writes) > 0 &&
+           (pipeline_full(&c->target.pipe) || buf_len(&b->writes) > WRITE_NAMES))
+        finish_oldest_write(b);
+    if (pipeline_lingers(&c->target.pipe))
+        finish_writes(b);
+    size_t commands = key->type == KEY_STRING ? write_string(c, key, value->text)
+                                              : write_collection(c, key, value);
+    enqueue(b, &b->writes, key, commands);
+}
+
+/* The question for the TTLs must name the fields. Keeping the hash saves a round trip for each one. */
+static void keep_hash(struct batch *b, struct item *item, const struct reply *value)
+{
+    size_t size = value->span * sizeof *value;
+
+    for (uint32_t i = 0; i < value->span; i++)
+        size += value[i].text.len;
+    if ((item->hash = malloc(size)) == NULL) {
+        copy_fail(b->copy, COPY_STOP, "%s", err_text(-ERR_NOMEM));
+        return;
+    }
+    uint8_t *text = (uint8_t *)(item->hash + value->span);
+
+    for (uint32_t i = 0; i < value->span; text += value[i++].text.len) {
+        item->hash[i] = value[i];
+        item->hash[i].text.data = memcpy(text, value[i].text.data, value[i].text.len);
+    }
+    b->hash_bytes += size;
+    fields_request(&b->copy->source, item->key.name, value);
+}
+
+static void forward_hashes(struct batch *b, struct item *items, size_t count)
+{
+    for (struct item *item = items; item < items + count; item++) {
+        if (item->hash == NULL)
+            continue;
+        settle(b, item, fields_read(b->copy, &item->key, item->hash));
+        if (!item->done)
+            queue_write(b, &item->key, item->hash);
+        free(item->hash);
+        item->hash = NULL;
+    }
+    b->hash_bytes = 0;
+}
+
+/* Reads the replies to request_value(), and queues the write. */
+static enum copy_result forward_value(struct batch *b, struct item *item)
+{
+    struct key *key = &item->key;
     struct copy *c = b->copy;
     const struct reply *value;
     enum copy_result result = copy_read_expiry(c, key);
@@ -202,11 +247,10 @@ static enum copy_result forward_value(struct batch *b, struct key *key)
         result = write_check_elements(c, key, value);
     if (result != COPY_OK || c->stop[0] != 0)
         return result;
-    if (pipeline_lingers(&c->target.pipe))
-        finish_writes(b);
-    size_t commands = key->type == KEY_STRING ? write_string(c, key, value->text)
-                                              : write_collection(c, key, value);
-    enqueue(b, &b->writes, key, commands);
+    if (fields_may_expire(&c->source, key->type))
+        keep_hash(b, item, value);
+    else
+        queue_write(b, key, value);
     return COPY_OK;
 }
 
@@ -225,12 +269,10 @@ static size_t copy_round(struct batch *b, struct item *items, size_t count)
     }
     c->source.pipe.max_reply = SMALL_REPLY;
     for (size_t i = 0; i < taken; i++) {
-        while (buf_len(&b->writes) > 0 &&
-               (pipeline_full(&c->target.pipe) || buf_len(&b->writes) > WRITE_NAMES))
-            finish_oldest_write(b);
         if (!items[i].done)
-            settle(b, &items[i], forward_value(b, &items[i].key));
-        bytes += items[i].key.bytes;
+            settle(b, &items[i], forward_value(b, &items[i]));
+        if (b->hash_bytes > ROUND_BYTES || i + 1 == taken)
+            forward_hashes(b, items, i + 1);
         if (i % PUSH_EVERY == PUSH_EVERY - 1)
             pipeline_push(&c->target.pipe);
     }
@@ -238,6 +280,8 @@ static size_t copy_round(struct batch *b, struct item *items, size_t count)
     pipeline_push(&c->target.pipe);
     if (c->throttle.per_second != 0 && weight > limit)
         finish_writes(b);
+    for (size_t i = 0; i < taken; i++)
+        bytes += items[i].key.bytes;
     throttle_charge(&c->throttle, bytes);
     return taken;
 }
@@ -252,8 +296,8 @@ static void copy_batch(struct batch *b, const struct reply *keys)
     for (size_t i = 1; i <= count; i++) {
         const struct item item = {.key = {.name = keys[i].text, .replace = c->replace}};
 
-        append(b, &b->names, item.key.name.data, item.key.name.len);
-        append(b, &b->items, &item, sizeof item);
+        copy_append(b->copy, &b->names, item.key.name.data, item.key.name.len);
+        copy_append(b->copy, &b->items, &item, sizeof item);
     }
     if (count == 0 || copy_stopped(c))
         return;
@@ -270,47 +314,16 @@ static void copy_batch(struct batch *b, const struct reply *keys)
         done += copy_round(b, items + done, count - done);
 }
 
-static enum copy_result scan(struct copy *c, const char *cursor, const struct reply **reply)
-{
-    struct pipeline *p = &c->source.pipe;
-    uint64_t failing_since_us = 0;
-    int64_t count = SCAN_COUNT;
-    enum copy_result result;
-
-    do {
-        pipeline_begin(p, c->match != NULL ? 6 : 4);
-        pipeline_text(p, "SCAN");
-        pipeline_text(p, cursor);
-        pipeline_text(p, "COUNT");
-        pipeline_number(p, count);
-        if (c->match != NULL) {
-            pipeline_text(p, "MATCH");
-            pipeline_text(p, c->match);
-        }
-        result = copy_read(c, p, reply);
-        count /= result == COPY_TOO_LARGE ? 10 : 1;
-    } while ((result == COPY_TOO_LARGE && count > 0) ||
-             (result == COPY_RETRY && copy_back_off(c, &failing_since_us)));
-    if (result == COPY_OK && reply_at(*reply, 1)->type != REPLY_ARRAY)
-        result = copy_fail(c, COPY_REJECTED, "the source sent an unexpected reply");
-    return result == COPY_OK ? result : copy_fail(c, COPY_STOP, "cannot scan the keys: %s", c->why);
-}
-
 void batch_copy_all(struct copy *c)
 {
     struct batch b = {.copy = c};
-    const struct reply *reply;
-    char cursor[64] = "0";
+    struct copy_scan scan = {.pipe = &c->source.pipe};
+    const struct reply *keys;
 
     c->target.pipe.window = WRITE_WINDOW;
-    while (!copy_stopped(c) && scan(c, cursor, &reply) == COPY_OK) {
-        struct slice next = reply_at(reply, 0)->text;
-
-        snprintf(cursor, sizeof cursor, "%.*s", (int)next.len, (const char *)next.data);
-        copy_batch(&b, reply_at(reply, 1));
+    while (copy_scan(c, &scan, &keys)) {
+        copy_batch(&b, keys);
         copy_deferred(&b);
-        if (strcmp(cursor, "0") == 0)
-            break;
     }
     finish_writes(&b);
     copy_deferred(&b);

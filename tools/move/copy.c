@@ -3,14 +3,16 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/glob.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "core/limits.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 #include <unistd.h>
 
-#define RETRY_FOR_US  30000000u
+#define SCAN_COUNT    1000
 #define RETRY_STEP_US 250000u
 #define SKEW_MS       1000 /* clocks that differ by less count as equal */
 
@@ -36,9 +38,24 @@ enum copy_result copy_fail(struct copy *c, enum copy_result result, const char *
     return result;
 }
 
+void copy_note(struct copy *c, const char *format, ...)
+{
+    char text[sizeof c->stop];
+
+    FORMAT_ARGUMENTS(text, sizeof text, format);
+    progress_clear(&c->progress);
+    fprintf(stderr, "note: %s\n", text);
+}
+
+void copy_append(struct copy *c, struct buf *to, const void *data, size_t len)
+{
+    if (len > 0 && buf_append(to, data, len) != 0)
+        copy_fail(c, COPY_STOP, "%s", err_text(-ERR_NOMEM));
+}
+
 bool copy_stopped(struct copy *c)
 {
-    if (copy_interrupted)
+    if (copy_interrupted && !c->drains)
         copy_fail(c, COPY_STOP, "interrupted");
     progress_show(&c->progress);
     return c->stop[0] != 0;
@@ -84,6 +101,8 @@ enum copy_result copy_classify(struct copy *c, const struct pipeline *p, const s
         if (reply_is_error(reply, errors[i].prefix))
             result = errors[i].result;
     }
+    if (server_needs_upgrade(reply))
+        result = COPY_REJECTED;
     return copy_fail(c, result, "the %s replied: %.*s", side_of(c, p), (int)reply->text.len,
                      (const char *)reply->text.data);
 }
@@ -98,7 +117,7 @@ enum copy_result copy_read(struct copy *c, struct pipeline *p, const struct repl
     *reply = &nil;
     if (rc == -ERR_LIMIT)
         return copy_fail(c, COPY_TOO_LARGE, "an element is too large: %s", p->client.why);
-    if (rc == -ERR_CLOSED && c->stop[0] == 0) {
+    if (pipeline_revives_after(p, rc) && c->stop[0] == 0) {
         copy_fail(c, COPY_RETRY, "lost the %s, %s: %s", side_of(c, p), p->address, p->client.why);
         c->why_closed = true;
         return COPY_RETRY;
@@ -110,16 +129,73 @@ enum copy_result copy_read(struct copy *c, struct pipeline *p, const struct repl
 bool copy_back_off(struct copy *c, uint64_t *since_us)
 {
     uint64_t now_us = clock_mono_us();
+    uint64_t most_us = copy_interrupted ? COPY_RETRY_US : c->retry_us;
 
+    if (*since_us == 0 && c->drains)
+        copy_note(c, "%s; trying again", c->why);
     if (*since_us == 0)
         *since_us = now_us;
-    if (now_us - *since_us >= RETRY_FOR_US) {
+    if (now_us - *since_us >= most_us) {
         c->disconnected = c->disconnected || c->why_closed;
-        copy_fail(c, COPY_STOP, "gave up after %u s: %s", RETRY_FOR_US / 1000000, c->why);
+        copy_fail(c, COPY_STOP, "gave up after %u s: %s", (unsigned)(most_us / 1000000), c->why);
     } else {
         usleep(RETRY_STEP_US);
     }
     return !copy_stopped(c);
+}
+
+enum copy_result copy_call(struct copy *c, struct pipeline *p, size_t count,
+                           const struct slice *words, const struct reply **reply)
+{
+    uint64_t failing_since_us = 0;
+    enum copy_result result;
+
+    do {
+        pipeline_command(p, count, words);
+        result = copy_read(c, p, reply);
+    } while (result == COPY_RETRY && copy_back_off(c, &failing_since_us));
+    return result == COPY_RETRY ? COPY_STOP : result;
+}
+
+bool copy_scan(struct copy *c, struct copy_scan *scan, const struct reply **keys)
+{
+    enum copy_result result = COPY_TOO_LARGE;
+    const struct reply *reply;
+    char digits[NUMBER_INT64_SIZE];
+
+    if (copy_stopped(c) || strcmp(scan->cursor, "0") == 0)
+        return false;
+    for (int64_t count = SCAN_COUNT; result == COPY_TOO_LARGE && count > 0; count /= 10) {
+        const struct slice words[] = {
+            slice_str("SCAN"),  slice_str(scan->cursor[0] != 0 ? scan->cursor : "0"),
+            slice_str("COUNT"), number_format_int64(count, digits),
+            slice_str("MATCH"), slice_str(c->match != NULL ? c->match : "")};
+
+        result = copy_call(c, scan->pipe, c->match != NULL ? 6 : 4, words, &reply);
+    }
+    struct slice next = reply_at(reply, 0)->text;
+
+    *keys = reply_at(reply, 1);
+    if (result == COPY_OK && ((*keys)->type != REPLY_ARRAY || next.len == 0))
+        result =
+            copy_fail(c, COPY_REJECTED, "the %s sent an unexpected reply", side_of(c, scan->pipe));
+    if (result == COPY_OK)
+        snprintf(scan->cursor, sizeof scan->cursor, "%.*s", (int)next.len, (const char *)next.data);
+    else
+        copy_fail(c, COPY_STOP, "cannot scan the keys: %s", c->why);
+    return result == COPY_OK;
+}
+
+bool copy_matches(const struct copy *c, struct slice key)
+{
+    return c->match == NULL || glob_match(slice_str(c->match), key, false);
+}
+
+int64_t copy_clock_shift(const struct copy *c)
+{
+    int64_t shift = c->target.ahead_ms - c->source.ahead_ms;
+
+    return shift > -SKEW_MS && shift < SKEW_MS ? 0 : shift;
 }
 
 uint64_t copy_step_bytes(const struct copy *c, uint64_t most)
@@ -134,6 +210,15 @@ void copy_request(struct pipeline *p, const char *command, struct slice key)
     pipeline_command(p, 2, (const struct slice[]){slice_str(command), key});
 }
 
+enum key_type copy_type_named(struct slice name)
+{
+    enum key_type type = 0;
+
+    while (type < KEY_TYPES && !slice_equal(name, slice_str(copy_commands[type].type)))
+        type++;
+    return type;
+}
+
 enum copy_result copy_read_type(struct copy *c, struct key *key)
 {
     const struct reply *reply;
@@ -143,13 +228,15 @@ enum copy_result copy_read_type(struct copy *c, struct key *key)
         return result;
     if (slice_equal(reply->text, slice_str("none")))
         return COPY_GONE;
-    for (key->type = 0; key->type < KEY_TYPES; key->type++) {
-        if (slice_equal(reply->text, slice_str(copy_commands[key->type].type)))
-            break;
-    }
+    key->type = copy_type_named(reply->text);
     if (key->type == KEY_TYPES)
         return copy_fail(c, COPY_REJECTED, "Clockwise has no type %.*s", (int)reply->text.len,
                          (const char *)reply->text.data);
+    return copy_check_key(c, key);
+}
+
+enum copy_result copy_check_key(struct copy *c, const struct key *key)
+{
     if ((key->type == KEY_LIST || key->type == KEY_STREAM) && c->target.available)
         return copy_fail(c, COPY_REJECTED,
                          "it is a %s, and database 0 has no such type; use --db 1 or higher",
@@ -166,17 +253,22 @@ enum copy_result copy_read_length(struct copy *c, const struct key *key, uint64_
     enum copy_result result = copy_read(c, &c->source.pipe, &reply);
 
     *length = (uint64_t)reply->number;
-    if (key->type == KEY_STRING && *length > LIMIT_VALUE && c->target.available)
+    return result != COPY_OK ? result : copy_check_length(c, key, *length);
+}
+
+enum copy_result copy_check_length(struct copy *c, const struct key *key, uint64_t length)
+{
+    if (key->type == KEY_STRING && length > LIMIT_VALUE && c->target.available)
         return copy_fail(c, COPY_REJECTED,
                          "the value has %" PRIu64
                          " bytes; the limit is %u in database 0; use --db 1 or higher",
-                         *length, LIMIT_VALUE);
-    if (key->type != KEY_STRING && *length > LIMIT_MERGEABLE_CELLS && c->target.available)
+                         length, LIMIT_VALUE);
+    if (key->type != KEY_STRING && length > LIMIT_MERGEABLE_CELLS && c->target.available)
         return copy_fail(c, COPY_REJECTED,
                          "it has %" PRIu64
                          " members; the limit in database 0 is %u; use --db 1 or higher",
-                         *length, LIMIT_MERGEABLE_CELLS);
-    return result;
+                         length, LIMIT_MERGEABLE_CELLS);
+    return COPY_OK;
 }
 
 /* If the source refuses TIME, the moment of expiry minus the TTL reveals its clock. */
@@ -251,17 +343,23 @@ static void print_escaped(struct slice text, bool quoted)
     }
 }
 
-static void list_key(struct copy *c, const char *label, const struct key *key, const char *reason)
+void copy_list(struct copy *c, const char *label, struct slice name, const char *reason)
 {
     progress_clear(&c->progress);
-    printf("%s: ", label);
-    if (c->all_databases)
-        printf("database %u: ", c->source.database);
-    putchar('"');
-    print_escaped(key->name, true);
+    printf("%s \"", label);
+    print_escaped(name, true);
     fputs("\": ", stdout);
     print_escaped(slice_str(reason), false);
     putchar('\n');
+}
+
+void copy_list_key(struct copy *c, const char *label, struct slice name, const char *reason)
+{
+    char text[64];
+
+    snprintf(text, sizeof text, c->all_databases ? "%s: database %u:" : "%s:", label,
+             c->listed_database);
+    copy_list(c, text, name, reason);
 }
 
 void copy_report(struct copy *c, const struct key *key, enum copy_result result)
@@ -276,16 +374,17 @@ void copy_report(struct copy *c, const struct key *key, enum copy_result result)
         c->gone++;
     } else if (result == COPY_EXISTS) {
         c->existing++;
-        list_key(c, "not moved", key, "the target has this key; --replace overwrites it");
+        copy_list_key(c, "not moved", key->name,
+                      "the target has this key; --replace overwrites it");
     } else {
         c->rejected++;
-        list_key(c, "not moved", key, c->why);
+        copy_list_key(c, "not moved", key->name, c->why);
     }
 }
 
 void copy_report_siblings(struct copy *c, const struct key *key)
 {
     c->with_siblings++;
-    list_key(c, "partly moved", key,
-             "it has siblings; only the newest, which GET returns, was copied");
+    copy_list_key(c, "partly moved", key->name,
+                  "it has siblings; only the newest, which GET returns, was copied");
 }

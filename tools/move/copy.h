@@ -4,6 +4,8 @@
  *   batch.c   scans the source and copies small keys, thousands at a time
  *   single.c  copies one key alone: a large one, a stream, or one that needs another attempt
  *   stream.c  reads a stream for single.c
+ *   fields.c  the TTLs of hash fields
+ *   load.c    takes the keys from an RDB file instead
  *   write.c   writes to the target
  *   copy.c    classifies replies, and reports what became of each key
  *
@@ -24,6 +26,9 @@
 
 #define COPY_PIECE_BYTES ((size_t)1 << 20) /* the aim for one request or reply */
 #define COPY_STAGE_BYTES 320
+#define COPY_RETRY_US    30000000u
+
+#define COPY_WITHOUT_FOLLOW "pause the writers and import without --follow"
 
 enum key_type { KEY_STRING, KEY_LIST, KEY_SET, KEY_HASH, KEY_ZSET, KEY_STREAM, KEY_TYPES };
 
@@ -57,21 +62,27 @@ struct key {
 
 struct copy {
     struct server source, target;
-    const char *match;   /* NULL: all keys */
-    bool replace;        /* overwrite keys that the target has */
-    bool check_existing; /* ask the target for each key before reading its value */
-    bool all_databases;  /* so the report names each key's database */
-    uint64_t run_id;     /* makes the staging names unique */
+    const char *match;        /* NULL: all keys */
+    bool replace;             /* overwrite keys that the target has */
+    bool check_existing;      /* ask the target for each key before reading its value */
+    bool all_databases;       /* so the report names each key's database */
+    uint32_t listed_database; /* which is this one */
+    bool drains;              /* a signal does not stop the copy at once */
+    uint64_t retry_us;        /* for how long failures may last */
+    uint64_t run_id;          /* makes the staging names unique */
     struct throttle throttle;
     struct progress progress;
 
     uint64_t moved[KEY_TYPES], gone, existing, rejected, with_siblings;
+    uint64_t libraries, followed, different;
+    uint32_t databases_left; /* that the target cannot take */
     char why[512];
     bool why_closed;   /* `why` is about a closed connection */
     char stop[1024];   /* why the copy ended early; empty while it runs */
     bool disconnected; /* it ended because a connection failed */
 
     int64_t expiry_requested_ms; /* when copy_request_expiry() was last called */
+    struct buf field_expiries;   /* int64_t[], from fields_read() */
 
     struct slice stage; /* the staging name of the current key */
     char stage_bytes[COPY_STAGE_BYTES];
@@ -86,6 +97,12 @@ extern volatile sig_atomic_t copy_interrupted;
 enum copy_result copy_fail(struct copy *c, enum copy_result result, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 
+/* Prints a line on standard error. */
+void copy_note(struct copy *c, const char *format, ...) __attribute__((format(printf, 2, 3)));
+
+/* Stops the copy without memory. */
+void copy_append(struct copy *c, struct buf *to, const void *data, size_t len);
+
 /* Has the copy been stopped or interrupted? Also shows the progress. */
 bool copy_stopped(struct copy *c);
 
@@ -97,6 +114,30 @@ enum copy_result copy_classify(struct copy *c, const struct pipeline *p, const s
 /* Pauses after COPY_RETRY. *since_us is 0 at the first failure. Stops the copy and returns false if
  * the failures have lasted too long. */
 bool copy_back_off(struct copy *c, uint64_t *since_us);
+
+/* Sends a command that may be repeated, until it has no passing problem. No other reply may be pending. */
+enum copy_result copy_call(struct copy *c, struct pipeline *p, size_t count,
+                           const struct slice *words, const struct reply **reply);
+
+/* Initialize it as {.pipe = P}. */
+struct copy_scan {
+    struct pipeline *pipe;
+    char cursor[64];
+};
+
+/* Reads the next array of keys that match. False at the end, or if the copy is stopped. */
+bool copy_scan(struct copy *c, struct copy_scan *scan, const struct reply **keys);
+bool copy_matches(const struct copy *c, struct slice key);
+
+/* The target's clock minus the source's, or 0 if they nearly agree. */
+int64_t copy_clock_shift(const struct copy *c);
+
+/* From the reply to TYPE. KEY_TYPES: Clockwise lacks it. */
+enum key_type copy_type_named(struct slice name);
+
+/* These reject a key whose type, name or length the target cannot hold. */
+enum copy_result copy_check_key(struct copy *c, const struct key *key);
+enum copy_result copy_check_length(struct copy *c, const struct key *key, uint64_t length);
 
 /* Returns how many bytes to move between two pauses: `most`, or less under a low rate limit. */
 uint64_t copy_step_bytes(const struct copy *c, uint64_t most);
@@ -111,6 +152,10 @@ enum copy_result copy_read_length(struct copy *c, const struct key *key, uint64_
 void copy_request_expiry(struct copy *c, const struct key *key);
 enum copy_result copy_read_expiry(struct copy *c, struct key *key);
 
+/* These print a line of the report. */
+void copy_list(struct copy *c, const char *label, struct slice name, const char *reason);
+void copy_list_key(struct copy *c, const char *label, struct slice name, const char *reason);
+
 /* Counts a key that is finished, and lists it if it was not moved. */
 void copy_report(struct copy *c, const struct key *key, enum copy_result result);
 void copy_report_siblings(struct copy *c, const struct key *key);
@@ -119,6 +164,9 @@ void copy_report_siblings(struct copy *c, const struct key *key);
 
 /* Rejects a request with these words if it exceeds Clockwise's limits. */
 enum copy_result write_check_size(struct copy *c, const struct reply *words, size_t count);
+
+/* Rejects a collection of so many bytes if the target is an available database. */
+enum copy_result write_check_mergeable(struct copy *c, uint64_t bytes);
 
 /* Rejects elements, in the order of the source's reply, that the target cannot hold. */
 enum copy_result write_check_elements(struct copy *c, const struct key *key,
@@ -138,9 +186,41 @@ enum copy_result write_read_result(struct copy *c, const struct key *key, size_t
 /* Staging: name the key, queue commands on c->stage, and call write_stage_sync() after each piece. It
  * waits for the replies and renews the staging key's TTL. */
 void write_stage_name(struct copy *c, const struct key *key);
+void write_stage_begin(struct copy *c); /* before a command of the caller's own */
 void write_stage_elements(struct copy *c, struct key *key, const struct reply *elements);
 enum copy_result write_stage_sync(struct copy *c);
 void write_stage_discard(struct copy *c);
+
+/* ---- fields.c ---- */
+
+/* If so, call the next two for a hash's fields and values before they are written. They use the lookup connection. */
+bool fields_may_expire(const struct server *s, enum key_type type);
+void fields_request(struct server *s, struct slice key, const struct reply *elements);
+enum copy_result fields_read(struct copy *c, const struct key *key, const struct reply *elements);
+
+/* Queues the commands that give the staged fields the expiries of the last fields_read(). */
+void fields_stage(struct copy *c, const struct reply *elements);
+
+/* ---- functions.c ---- */
+
+struct rdb_file;
+
+enum functions_action { FUNCTIONS_ADD, FUNCTIONS_REPLACE, FUNCTIONS_VERIFY };
+
+bool functions_may_exist(struct copy *c); /* at the target */
+
+/* Each reports the libraries that fail. */
+void functions_load(struct copy *c, struct slice code, bool replace);
+void functions_from_file(struct copy *c, struct rdb_file *file, enum functions_action action);
+void functions_from_server(struct copy *c, enum functions_action action);
+
+/* ---- load.c, verify.c: for the database c->source.database ---- */
+
+void load_database(struct copy *c, struct rdb_file *file);
+void verify_file(struct copy *c, struct rdb_file *file);
+
+/* Unless `owners` is NULL, c->source is this primary of a Redis Cluster. */
+void verify_server(struct copy *c, const uint16_t *owners, size_t primary);
 
 /* ---- single.c, stream.c, batch.c ---- */
 

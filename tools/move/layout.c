@@ -128,7 +128,7 @@ int layout_read_slots(struct server *s, struct buf *primaries, uint16_t *owners)
 
 /* Databases. */
 
-static int add_database(struct server *s, struct buf *databases, uint32_t number, uint64_t keys)
+int layout_add_database(struct server *s, struct buf *databases, uint32_t number, uint64_t keys)
 {
     const struct layout_database added = {.number = number, .keys = keys};
     struct layout_database *all = (struct layout_database *)buf_head(databases);
@@ -159,7 +159,7 @@ static int read_keyspace(struct server *s, const char *info, struct buf *databas
         uint64_t keys = strncmp(end, ":keys=", 6) == 0 ? strtoull(end + 6, NULL, 10) : 0;
 
         if (keys > 0)
-            rc = add_database(s, databases, number, keys);
+            rc = layout_add_database(s, databases, number, keys);
     }
     return rc;
 }
@@ -170,7 +170,9 @@ static int add_selected(struct server *s, struct buf *databases, uint32_t number
     enum answer answer = server_has_keys(s);
 
     if (answer != ANSWER_UNKNOWN)
-        return answer == ANSWER_YES ? add_database(s, databases, number, server_count_keys(s)) : 0;
+        return answer == ANSWER_YES
+                   ? layout_add_database(s, databases, number, server_count_keys(s))
+                   : 0;
     if (s->pipe.error != 0)
         return s->pipe.error;
     memcpy(why, s->pipe.client.why, sizeof why);

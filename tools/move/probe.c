@@ -134,6 +134,19 @@ static void probe_mode(struct server *s)
     free(groups);
 }
 
+bool probe_is_one_group(struct server *s)
+{
+    char *info = probe_info(s, "databases"), name[32];
+
+    snprintf(name, sizeof name, "\ndatabase%u:", s->database);
+    const char *line = text_after(info != NULL ? info : "", name);
+    bool is_one =
+        line[0] != 0 && memmem(line, strcspn(line, "\n"), "shards=", strlen("shards=")) == NULL;
+
+    free(info);
+    return is_one && !s->available;
+}
+
 /* The port on which the node has accepted our connection, or 0. */
 static uint64_t local_port(struct server *s)
 {
@@ -203,7 +216,7 @@ static enum access try_command(struct server *s, const char *command)
     if (pipeline_call(&s->pipe, &reply, command, probe_key(s, 0, key),
                       command[0] == 'H' ? "FIELDS" : NULL, "1", "f", NULL) != 0)
         return ACCESS_REFUSED;
-    if (reply_is_error(reply, "ERR unknown command"))
+    if (reply_is_error(reply, "ERR unknown command") || server_needs_upgrade(reply))
         return ACCESS_ABSENT;
     /* The server checks the key only after it has accepted the command. */
     if (reply_is_error(reply, "NOPERM"))
@@ -254,19 +267,18 @@ static enum answer counts_field_ttls(const struct server *s, const char *info)
 /* An unknown command may have been renamed, so the server's version counts too. */
 static void probe_field_ttls(struct server *s, const char *info, bool version_has_them)
 {
-    static const char *const commands[] = {"HPTTL", "HTTL", "HPEXPIRETIME", "HEXPIRETIME"};
+    static const char *const commands[] = {"HPEXPIRETIME", "HPTTL", "HEXPIRETIME", "HTTL"};
     enum answer counted = counts_field_ttls(s, info);
 
-    if (counted == ANSWER_NO)
-        return;
-    s->field_ttls = counted == ANSWER_YES || version_has_them;
+    s->knows_field_ttls = counted == ANSWER_YES || version_has_them;
     for (size_t i = 0; i < sizeof commands / sizeof *commands && !s->field_ttl_command; i++) {
         enum access access = try_command(s, commands[i]);
 
-        s->field_ttls = s->field_ttls || access != ACCESS_ABSENT;
+        s->knows_field_ttls = s->knows_field_ttls || access != ACCESS_ABSENT;
         if (access == ACCESS_GRANTED)
             s->field_ttl_command = commands[i];
     }
+    s->field_ttls = s->knows_field_ttls && counted != ANSWER_NO;
 }
 
 static void probe_redis(struct server *s, const char *info, const struct hello *hello)
@@ -318,6 +330,8 @@ int probe_server(struct server *s)
         rc = server_fail(s, -ERR_INVAL, "this is a Sentinel; give the address of the primary");
     } else if (s->clockwise) {
         rc = probe_clockwise(s, info, &hello);
+        if (!s->available)
+            probe_field_ttls(s, "", false);
     } else {
         probe_redis(s, info, &hello);
     }

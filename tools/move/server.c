@@ -89,6 +89,14 @@ bool server_refuses(const struct reply *reply)
             memmem(reply->text.data, reply->text.len, "NOPERM", strlen("NOPERM")) != NULL);
 }
 
+bool server_needs_upgrade(const struct reply *reply)
+{
+    static const char text[] = "every member speaks protocol";
+
+    return reply->type == REPLY_ERROR &&
+           memmem(reply->text.data, reply->text.len, text, strlen(text)) != NULL;
+}
+
 static int wait_until_loaded(struct server *s)
 {
     const struct reply *reply;

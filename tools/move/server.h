@@ -44,6 +44,7 @@ struct server {
     enum answer cluster;    /* a node of a Redis Cluster */
     enum answer shard_port; /* a worker port, where SCAN covers a part of an available database */
     enum answer stale;      /* a replica that has lost its primary */
+    bool knows_field_ttls;  /* it has HPEXPIREAT */
     bool field_ttls;        /* some fields of its hashes may have TTLs */
     const char *field_ttl_command; /* reads those TTLs; NULL: the user may not */
     unsigned version;              /* of Redis, as SERVER_VERSION() */
@@ -68,6 +69,9 @@ int server_fail(struct server *s, int rc, const char *format, ...)
 /* Does this reply say that the command is unknown or forbidden? */
 bool server_refuses(const struct reply *reply);
 
+/* Does it say that the command waits for the upgrade of a Clockwise cluster? */
+bool server_needs_upgrade(const struct reply *reply);
+
 /* Returns the number of keys, or 0 if the server does not say. Clockwise may estimate it. */
 uint64_t server_count_keys(struct server *s);
 
@@ -84,6 +88,9 @@ int64_t server_clock_ahead(int64_t theirs_ms, int64_t before_ms);
 
 int probe_server(struct server *s);
 struct server_run probe_run(struct server *s);
+
+/* Is the database known to be linearizable and without shards? */
+bool probe_is_one_group(struct server *s);
 
 /* Returns a section of INFO, which the caller frees. It is empty if the server refuses it. NULL: the
  * connection has failed. */
@@ -107,6 +114,8 @@ struct layout_database {
 /* Asks a node of a Redis Cluster for the primary of each slot. `owners` gets the primary's index in
  * `primaries`, an array of struct layout_address that is extended as needed. */
 int layout_read_slots(struct server *s, struct buf *primaries, uint16_t *owners);
+
+int layout_add_database(struct server *s, struct buf *databases, uint32_t number, uint64_t keys);
 
 /* Adds the databases that have keys to `databases`, a sorted array of struct layout_database. It may
  * leave out s->database unless `with_own` is set. -ERR_AGAIN: the failure may pass. */

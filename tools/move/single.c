@@ -98,6 +98,10 @@ static enum copy_result copy_piece(struct copy *c, struct key *key, struct posit
     const struct reply *elements = scan != NULL ? reply_at(reply, 1) : reply;
     if (result == COPY_OK)
         result = write_check_elements(c, key, elements);
+    if (result == COPY_OK && fields_may_expire(&c->source, key->type) && elements->number > 0) {
+        fields_request(&c->source, key->name, elements);
+        result = fields_read(c, key, elements);
+    }
     if (result != COPY_OK)
         return result;
     for (const struct reply *word = elements + 1; word < reply_next(elements); word++) {

@@ -86,16 +86,6 @@ static void begin(struct pipeline *p, const char *command, const char *subcomman
     pipeline_word(p, key);
 }
 
-/* Looks a name up in a flat list of names and values. */
-static const struct reply *field(const struct reply *map, const char *name)
-{
-    size_t i = 0;
-
-    while ((int64_t)i < map->number && !slice_equal(reply_at(map, i)->text, slice_str(name)))
-        i += 2;
-    return reply_at(map, i + 1);
-}
-
 static int64_t number_or_unknown(const struct reply *reply)
 {
     return reply->type == REPLY_INTEGER ? reply->number : -1;
@@ -122,11 +112,12 @@ static enum copy_result read_description(struct stream *s)
     if (result != COPY_OK)
         return result;
     for (const struct reply *at = reply + 1; at < reply_next(reply); at = reply_next(at)) {
-        struct slice name = field(at, "name")->text;
+        struct slice name = reply_field(at, "name")->text;
         uint8_t *bytes = malloc(name.len + 1);
         const struct group group = {.name = slice_of(bytes, name.len),
-                                    .last = parse_id(field(at, "last-delivered-id")),
-                                    .entries_read = number_or_unknown(field(at, "entries-read"))};
+                                    .last = parse_id(reply_field(at, "last-delivered-id")),
+                                    .entries_read =
+                                        number_or_unknown(reply_field(at, "entries-read"))};
 
         if (bytes == NULL || buf_append(&s->groups, &group, sizeof group) != 0) {
             free(bytes);
@@ -137,9 +128,9 @@ static enum copy_result read_description(struct stream *s)
     }
     begin(p, "XINFO", "STREAM", s->key->name, 0);
     result = copy_read(s->copy, p, &reply);
-    s->last = parse_id(field(reply, "last-generated-id"));
-    s->max_deleted = parse_id(field(reply, "max-deleted-entry-id"));
-    s->entries_added = number_or_unknown(field(reply, "entries-added"));
+    s->last = parse_id(reply_field(reply, "last-generated-id"));
+    s->max_deleted = parse_id(reply_field(reply, "max-deleted-entry-id"));
+    s->entries_added = number_or_unknown(reply_field(reply, "entries-added"));
     return result;
 }
 
@@ -344,7 +335,7 @@ static enum copy_result add_group(struct stream *s, const struct group *group)
          at = reply_next(at)) {
         begin(&c->target.pipe, "XGROUP", "CREATECONSUMER", c->stage, 2);
         pipeline_word(&c->target.pipe, group->name);
-        pipeline_word(&c->target.pipe, field(at, "name")->text);
+        pipeline_word(&c->target.pipe, reply_field(at, "name")->text);
         result = sync_if_full(s);
     }
     return result == COPY_OK ? each_pending(s, group, claim_pending) : result;

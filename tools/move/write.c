@@ -33,34 +33,14 @@ enum copy_result write_check_size(struct copy *c, const struct reply *words, siz
     return COPY_OK;
 }
 
-/* Without their TTLs, such fields would live for ever. */
-static enum copy_result check_field_ttls(struct copy *c, const struct key *key,
-                                         const struct reply *elements)
+/* The target decides on the exact size. This only keeps the transaction within its limit. */
+enum copy_result write_check_mergeable(struct copy *c, uint64_t bytes)
 {
-    struct pipeline *p = &c->source.lookup;
-    int64_t fields = elements->number / 2;
-    const struct reply *reply;
-
-    if (c->source.field_ttl_command == NULL)
-        return copy_fail(
-            c, COPY_REJECTED,
-            "cannot tell whether its fields have TTLs; the source's user needs +hpttl");
-    pipeline_begin(p, 4 + (size_t)fields);
-    pipeline_text(p, c->source.field_ttl_command);
-    pipeline_word(p, key->name);
-    pipeline_text(p, "FIELDS");
-    pipeline_number(p, fields);
-    for (int64_t i = 0; i < fields; i++)
-        pipeline_word(p, elements[1 + 2 * i].text);
-    enum copy_result result = copy_read(c, p, &reply);
-    for (uint32_t i = 1; result == COPY_OK && i < reply->span; i++) {
-        if (reply[i].number == -2)
-            return copy_fail(c, COPY_CHANGED, "a field expired or was deleted");
-        if (reply[i].number >= 0)
-            return copy_fail(c, COPY_REJECTED,
-                             "the hash has fields with TTLs, which Clockwise does not support");
-    }
-    return result;
+    if (c->target.available && bytes > 2 * LIMIT_MERGEABLE)
+        return copy_fail(c, COPY_REJECTED,
+                         "it has over %u bytes, the limit in database 0; use --db 1 or higher",
+                         LIMIT_MERGEABLE);
+    return COPY_OK;
 }
 
 static size_t element_bytes(const struct reply *element, unsigned words)
@@ -82,14 +62,12 @@ enum copy_result write_check_elements(struct copy *c, const struct key *key,
         result = write_check_size(c, elements + 1 + i, words);
         bytes += element_bytes(elements + 1 + i, words);
     }
-    /* The target decides on the exact size. This only keeps the transaction within its limit. */
-    if (result == COPY_OK && c->target.available && bytes > 2 * LIMIT_MERGEABLE)
-        return copy_fail(c, COPY_REJECTED,
-                         "it has over %u bytes, the limit in database 0; use --db 1 or higher",
-                         LIMIT_MERGEABLE);
-    if (result == COPY_OK && key->type == KEY_HASH && c->source.field_ttls && elements->number > 0)
-        result = check_field_ttls(c, key, elements);
-    return result;
+    /* Without their TTLs, such fields would live for ever. */
+    if (fields_may_expire(&c->source, key->type) && c->source.field_ttl_command == NULL)
+        return copy_fail(
+            c, COPY_REJECTED,
+            "cannot tell whether its fields have TTLs; the source's user needs +hpttl");
+    return result != COPY_OK ? result : write_check_mergeable(c, bytes);
 }
 
 /* A command that timed out may still run, so no name is used twice. */
@@ -164,6 +142,15 @@ void write_stage_name(struct copy *c, const struct key *key)
     c->staged = false;
 }
 
+void write_stage_begin(struct copy *c)
+{
+    if (c->target.available && !c->staged) {
+        pipeline_command(&c->target.pipe, 1, (const struct slice[]){slice_str("MULTI")});
+        copy_request(&c->target.pipe, "DEL", c->stage);
+        c->staged = true;
+    }
+}
+
 void write_stage_elements(struct copy *c, struct key *key, const struct reply *elements)
 {
     const struct key_commands *commands = &copy_commands[key->type];
@@ -172,11 +159,7 @@ void write_stage_elements(struct copy *c, struct key *key, const struct reply *e
     /* ZADD takes the score first, and the source sends it second. */
     size_t swap = key->type == KEY_ZSET;
 
-    if (c->target.available && !c->staged) {
-        pipeline_command(p, 1, (const struct slice[]){slice_str("MULTI")});
-        copy_request(p, "DEL", c->stage);
-        c->staged = true;
-    }
+    write_stage_begin(c);
     while (at < end) {
         size_t count = 0, bytes = 0;
 
@@ -193,6 +176,8 @@ void write_stage_elements(struct copy *c, struct key *key, const struct reply *e
         key->bytes += bytes;
         at += count;
     }
+    if (fields_may_expire(&c->source, key->type))
+        fields_stage(c, elements);
 }
 
 size_t write_collection(struct copy *c, struct key *key, const struct reply *elements)
@@ -248,7 +233,7 @@ enum copy_result write_read_result(struct copy *c, const struct key *key, size_t
 
     if (result != COPY_OK || reply == NULL)
         return result;
-    if (key->type == KEY_STRING)
+    if (key->type == KEY_STRING && commands == 1)
         return reply->type == REPLY_NIL ? COPY_EXISTS : COPY_OK;
     if (reply->type != REPLY_ARRAY || reply->number < 2)
         return copy_fail(c, COPY_REJECTED, "the target did not run the transaction");

@@ -26,7 +26,7 @@ const char *hash_expiry_refusal(const struct data_txn *txn)
 /* A hash that has come from another shard may have hidden fields by a later clock. */
 bool hash_expiry_has_passed(const struct collection *c, uint64_t expiry_ms)
 {
-    return expiry_ms <= c->txn->state.time_ms ||
+    return expiry_ms <= data_key_expiry_time(c->txn) ||
            is_expired(c, &(struct item){.expiry_ms = expiry_ms});
 }
 

@@ -136,6 +136,9 @@ struct data_txn {
     bool installs;
     bool keeps_expired; /* a lookup finds a key that has expired */
 
+    /* The transaction has advanced an import, so the error of any command fails all of it. */
+    bool imports;
+
     /* Private. */
     bool guarded;   /* see data_shard.h */
     bool logs_time; /* it has hidden expired fields, so it saves the state even without a change */

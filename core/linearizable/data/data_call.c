@@ -280,7 +280,7 @@ bool data_call_expiry(struct data_call *call, uint32_t i, enum data_time_unit un
 void data_call_set_expiry(struct data_call *call, struct data_key *key, int64_t expiry_ms)
 {
     ASSERT(key->stored);
-    if (expiry_ms <= (int64_t)call->txn->state.time_ms) {
+    if (expiry_ms <= (int64_t)data_key_expiry_time(call->txn)) {
         data_key_delete(call->txn, key);
         data_key_notify(call->txn, 'g', "del", key->name);
         return;

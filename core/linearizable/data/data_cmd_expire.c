@@ -63,6 +63,8 @@ static void reply_expiry(struct data_call *call, uint64_t since_ms, uint64_t uni
         resp_integer(call->reply, -2);
     else if (key.head.expiry_ms == 0)
         resp_integer(call->reply, -1);
+    else if (key.head.expiry_ms < since_ms) /* an import keeps it */
+        resp_integer(call->reply, 0);
     else
         resp_integer(call->reply,
                      (int64_t)((key.head.expiry_ms - since_ms + unit_ms / 2) / unit_ms));

@@ -76,6 +76,11 @@ void data_cmd_flushdb(struct data_call *call)
     }
     if (!data_shard_use_all(call->txn))
         return;
+    /* The import's position would no longer describe the keys. */
+    if (data_state_is_importing(state) && !call->txn->imports) {
+        state->config.import.until_ms = 0;
+        data_txn_save_state(call->txn);
+    }
     if (state->keys > 0 || state->loading)
         data_key_flush(call->txn);
     else

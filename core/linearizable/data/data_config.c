@@ -179,6 +179,7 @@ bool data_config_decode(struct slice bytes, struct data_config *config)
     for (size_t i = 0; i < sizeof fields / sizeof *fields && p != NULL; i++)
         p = varint_load(p, bytes.data + bytes.len, fields[i]);
     config->max_staleness_ms = 0;
+    config->import = (struct data_import){0};
     if (p != NULL && p != bytes.data + bytes.len)
         p = varint_load(p, bytes.data + bytes.len, &config->max_staleness_ms);
     return p != NULL && config->max_staleness_ms <= DATA_STALENESS_MAX_MS &&

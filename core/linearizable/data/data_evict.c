@@ -188,7 +188,9 @@ static uint64_t coldness_of(const struct data_txn *txn, const struct data_evicto
     const struct data_leader *leader = txn->keyspace->leader;
     struct data_use use = data_recency_get(&e->recency, id, leader->now_ms);
 
-    if (data_key_has_ended(txn, head))
+    /* An import keeps a key beyond its expiry. */
+    if (data_key_has_ended(txn, head) ||
+        (head->expiry_ms != 0 && head->expiry_ms < txn->state.time_ms))
         return DATA_COLDEST;
     if (use.rank != 0 || !tracks_use(e->policy))
         return data_coldness_of(e->policy, use, head->expiry_ms - txn->state.time_ms);
@@ -388,9 +390,10 @@ static uint32_t sample_window(struct data_txn *txn, struct data_evictor *e)
 
 /* Evicting. */
 
+/* An import evicts nothing, because a later write of its source would create a part of the key again. */
 static bool has_population(const struct data_state *state)
 {
-    return data_config_evicts(&state->config) &&
+    return data_config_evicts(&state->config) && !data_state_is_importing(state) &&
            (is_volatile(state->config.policy) ? state->expiring : state->keys) > 0;
 }
 

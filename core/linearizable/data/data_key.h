@@ -27,9 +27,15 @@ struct data_key {
     uint8_t inline_value[DATA_CHUNK];
 };
 
+/* The time that decides what has expired. During an import only the source decides that, because a renewal may be on the way. */
+static inline uint64_t data_key_expiry_time(const struct data_txn *txn)
+{
+    return data_state_is_importing(&txn->state) ? 0 : txn->state.time_ms;
+}
+
 static inline bool data_key_is_expired(const struct data_txn *txn, uint64_t expiry_ms)
 {
-    return expiry_ms != 0 && expiry_ms < txn->state.time_ms;
+    return expiry_ms != 0 && expiry_ms < data_key_expiry_time(txn);
 }
 
 /* Has the key expired, or its last field? A coordinator leaves the fields to the clock of their shard. */

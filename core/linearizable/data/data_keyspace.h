@@ -106,6 +106,7 @@ struct data_leader {
     bool out_of_space;    /* the leader's own has no room left, so the stream is emptied */
     bool follows;         /* the host is no leader, but a replica that serves a read */
     bool added;           /* data_adds() of the last transaction */
+    bool allows_imports;  /* all nodes speak PROTOCOL_IMPORT */
     bool defers_trims;    /* all members speak PROTOCOL_TRIMMED_LISTS */
     bool old_hashes;      /* a member does not speak PROTOCOL_FIELD_EXPIRY */
 

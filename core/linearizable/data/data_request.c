@@ -7,6 +7,7 @@
 #include "core/limits.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_evict.h"
+#include "core/linearizable/data/data_script.h"
 
 #include <stdlib.h>
 
@@ -14,6 +15,7 @@
 #define FEW_ARGUMENTS   16
 #define SCORE_TEXT      32
 #define TRAILER_MARK    0x80
+#define FAILURE_BYTES   256
 
 int data_request_begin(struct buf *out, enum data_request_kind kind, uint8_t protocol,
                        uint32_t watches)
@@ -243,8 +245,33 @@ static size_t count_commands(struct slice rest)
     return count;
 }
 
+/* If the last reply, which begins at `start`, is an error, fail the transaction with that error and the command's name. */
+static void fail_on_error(struct data_txn *txn, struct slice command, size_t start,
+                          char failure[FAILURE_BYTES])
+{
+    struct slice reply = buf_slice(&txn->reply->buf), name;
+    size_t len = 0;
+
+    if (txn->error != 0 || reply.data[start] != '-' || !take_count(&command, &(uint64_t){0}) ||
+        !varint_take_string(&command, &name))
+        return;
+    const struct slice parts[] = {slice_str("EXECABORT Transaction discarded because of "), name,
+                                  slice_str(": "),
+                                  slice_of(reply.data + start + 1, reply.len - start - 3)};
+
+    for (size_t i = 0; i < sizeof parts / sizeof *parts; i++) {
+        size_t fitting = min_u64(parts[i].len, FAILURE_BYTES - 1 - len);
+
+        memcpy(failure + len, parts[i].data, fitting);
+        len += fitting;
+    }
+    failure[len] = 0;
+    data_script_fail(txn, -ERR_DENIED, failure);
+}
+
 static void run_exec(struct data_txn *txn, struct slice *rest, bool may_write,
-                     struct resp_out *reply, const struct data_request_extension *extension)
+                     struct resp_out *reply, const struct data_request_extension *extension,
+                     char failure[FAILURE_BYTES])
 {
     if (!watches_hold(txn, rest)) {
         resp_null_array(reply);
@@ -252,8 +279,14 @@ static void run_exec(struct data_txn *txn, struct slice *rest, bool may_write,
         return;
     }
     resp_array(reply, count_commands(*rest));
-    while (rest->len > 0 && data_txn_pause(txn))
+    while (rest->len > 0 && data_txn_pause(txn)) {
+        struct slice command = *rest;
+        size_t start = buf_len(&reply->buf);
+
         run_command(txn, rest, may_write, reply, extension);
+        if (txn->imports && buf_len(&reply->buf) > start)
+            fail_on_error(txn, command, start, failure);
+    }
     if (txn->error == -ERR_DENIED && strcmp(txn->failure, DATA_OOM) == 0)
         txn->failure = "EXECABORT Transaction discarded because of: " DATA_OOM;
 }
@@ -294,6 +327,7 @@ static int execute(const struct data_keyspace *keyspace, struct buf *effects, st
                    bool may_write, struct resp_out *reply,
                    const struct data_request_extension *extension, struct data_wait *wait)
 {
+    char failure[FAILURE_BYTES];
     struct data_txn txn;
     struct slice head;
 
@@ -318,7 +352,7 @@ static int execute(const struct data_keyspace *keyspace, struct buf *effects, st
     else if (valid && head.data[0] == DATA_REQUEST_WATCH)
         run_watch(&txn, &request, reply);
     else if (valid && head.data[0] == DATA_REQUEST_EXEC)
-        run_exec(&txn, &request, may_write, reply, extension);
+        run_exec(&txn, &request, may_write, reply, extension, failure);
     else if (valid && head.data[0] == DATA_REQUEST_SHARD && keyspace->control != NULL)
         run_control(&txn, &request, wait, reply);
     else

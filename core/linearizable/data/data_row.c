@@ -168,6 +168,7 @@ static bool state_is_valid(const struct data_state *state)
            state->shard_bits <= state->announced_bits &&
            state->announced_bits <= LIMIT_SHARD_BITS && state->ordered <= 1 &&
            state->attempt < DATA_ERAS && state->splitting <= DATA_SPLIT_PARTS &&
+           (state->splitting == 0 || state->announced_bits != 0) &&
            (state->keys == 0 || !(state->splitting & DATA_SPLIT_COPIES));
 }
 
@@ -175,6 +176,7 @@ size_t data_row_encode_state(const struct data_state *state, uint8_t out[DATA_ST
 {
     const uint64_t *const fields[] = STATE_FIELDS(state);
     bool restored = state->loading != 0 || state->restore_eras != 0;
+    uint64_t imported = state->config.import.token;
 
     ASSERT(state->coordinates || !state->counts);
     out[0] = state->counts        ? (state->expiring_hashes != 0 ? FORMAT_FIELDS : FORMAT_COUNTS)
@@ -185,28 +187,31 @@ size_t data_row_encode_state(const struct data_state *state, uint8_t out[DATA_ST
     for (size_t i = 0, count = state_fields(out[0]); i < count; i++)
         p = varint_store(p, *fields[i]);
     if ((state->config.maxmemory | state->config.policy | state->config.events | state->evicted |
-         state->count_phase | state->announced_bits | state->config.max_staleness_ms) != 0) {
+         state->count_phase | state->announced_bits | state->config.max_staleness_ms | imported) !=
+        0) {
         const uint64_t *const optional[] = OPTIONAL_FIELDS(state);
 
         ASSERT(state->counts);
         for (size_t i = 0; i < sizeof optional / sizeof *optional; i++)
             p = varint_store(p, *optional[i]);
     }
-    if ((state->announced_bits | state->config.max_staleness_ms) != 0) {
+    if ((state->announced_bits | state->config.max_staleness_ms | imported) != 0) {
         const uint64_t *const shards[] = SHARD_FIELDS(state);
 
         for (size_t i = 0; i < sizeof shards / sizeof *shards; i++)
             p = varint_store(p, *shards[i]);
-        if ((state->config.max_staleness_ms | state->splitting) != 0)
+        if ((state->config.max_staleness_ms | state->splitting | imported) != 0)
             p = varint_store(p, state->config.max_staleness_ms);
     }
-    if (state->splitting != 0) {
+    if ((state->splitting | imported) != 0) {
         const uint64_t *const split[] = SPLIT_FIELDS(state);
 
-        ASSERT(state->announced_bits != 0);
+        ASSERT(state->announced_bits != 0 || state->splitting == 0);
         for (size_t i = 0; i < sizeof split / sizeof *split; i++)
             p = varint_store(p, *split[i]);
     }
+    if (imported != 0)
+        p += data_import_pack(&state->config.import, p).len;
     return (size_t)(p - out);
 }
 
@@ -236,13 +241,18 @@ int data_row_decode_state(struct slice value, struct data_state *state)
         if (p != end && p != NULL)
             p = varint_load(p, end, &state->config.max_staleness_ms);
     }
-    if (p != end && state->announced_bits != 0) {
+    if (p != end && state->counts) {
         uint64_t *const split[] = SPLIT_FIELDS(state);
 
         p = load_varints(p, end, split, sizeof split / sizeof *split);
         /* Another shard has counted these. A wrong count must not make this one unreadable. */
         state->foreign_keys = min_u64(state->foreign_keys, state->keys);
         state->foreign_expiring = min_u64(state->foreign_expiring, state->expiring);
+    }
+    if (p != end && p != NULL && state->counts) {
+        struct slice rest = slice_of(p, (size_t)(end - p));
+
+        p = data_import_unpack(&rest, &state->config.import) ? rest.data : NULL;
     }
     return p == end && state_is_valid(state) ? 0 : -ERR_CORRUPT;
 }

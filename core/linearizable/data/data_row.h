@@ -17,7 +17,7 @@
  *
  * First bytes 0x04 to 0x7f are reserved: data_script.c uses 0x04 and 0x05, a restore 0x06, data_lease.h 0x07
  * and table 0x05, data_change.h 0x08, and core/linearizable/shard/shard_intent.h and data_split.h 0x09.
- * First bytes from 0x80 belong to the host.
+ * data_cmd_import.c uses 0x0a. First bytes from 0x80 belong to the host.
  *
  * STATE. The first write creates this row, and every log entry with changes rewrites it.
  *
@@ -29,6 +29,7 @@
  *   count_position, unless all six are 0. A database that was ever to be sharded has those six in any case, and then
  *   shard_bits, ordered, announced_bits and attempt. One with max-staleness has all ten, and then max_staleness_ms.
  * A shard that takes part in a split has all eleven, and then splitting, foreign_keys and foreign_expiring.
+ * A database that has followed a Redis has all fourteen, and then the record data_import.
  *
  * HEAD. One row per user key.
  *
@@ -79,7 +80,7 @@
 #define CLOCKWISE_CORE_DATA_DATA_ROW_H
 
 #include "base/hash.h"
-#include "base/varint.h"
+#include "base/varint_record.h"
 #include "core/limits.h"
 #include "core/linearizable/data/data_keyspace.h"
 
@@ -96,7 +97,7 @@
 #define DATA_TABLE_PREFIX 10u
 
 /* Bytes of an encoded state, and of an encoded head before its name. */
-#define DATA_STATE_MAX (9 + 28 * VARINT_MAX)
+#define DATA_STATE_MAX (9 + 30 * VARINT_MAX)
 #define DATA_HEAD_MAX  (1 + 10 * VARINT_MAX)
 
 enum data_space {
@@ -107,7 +108,8 @@ enum data_space {
     DATA_SPACE_SCRIPTS = 5,
     DATA_SPACE_LEASES = 7,
     DATA_SPACE_CHANGES = 8,
-    DATA_SPACE_INTENTS = 9
+    DATA_SPACE_INTENTS = 9,
+    DATA_SPACE_IMPORT = 10
 };
 
 enum data_table {
@@ -146,12 +148,22 @@ enum data_policy {
     DATA_POLICY_COUNT
 };
 
+/* An import that follows a Redis (data_cmd_import.c). Formats omit it while the token is 0, as it is before PROTOCOL_IMPORT. */
+struct data_import {
+    uint64_t token;    /* of its last transaction */
+    uint64_t until_ms; /* it is active before this time */
+};
+
+#define DATA_IMPORT_FIELDS(F) F(token) F(until_ms)
+VARINT_RECORD(data_import, DATA_IMPORT_FIELDS);
+
 /* The settings that a database keeps in its log. All zero is the default. */
 struct data_config {
     uint64_t maxmemory;        /* bounds data_state.bytes; 0: no bound */
     uint64_t policy;           /* enum data_policy */
     uint64_t events;           /* notify-keyspace-events (data_event.h) */
     uint64_t max_staleness_ms; /* of reads from followers; 0: they serve none */
+    struct data_import import; /* backups lack it */
 };
 
 /* What data_state.bytes still lacks. */
@@ -217,6 +229,11 @@ struct data_state {
     uint64_t splitting;                      /* enum data_splitting */
     uint64_t foreign_keys, foreign_expiring; /* among `keys` and `expiring`; `bytes` lacks them */
 };
+
+static inline bool data_state_is_importing(const struct data_state *state)
+{
+    return state->time_ms < state->config.import.until_ms;
+}
 
 /* The counts that clients see. */
 static inline uint64_t data_state_keys(const struct data_state *state)

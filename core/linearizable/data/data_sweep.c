@@ -52,6 +52,8 @@ uint64_t data_sweep_expiry(struct data_txn *txn, uint32_t most, data_sweep_field
     struct data_row row;
     uint64_t skipped = 0; /* locked keys, which are due again in a moment */
 
+    if (data_state_is_importing(&txn->state))
+        return txn->state.config.import.until_ms;
     most = (uint32_t)min_u64(most, LIMIT_DATA_STEP);
     data_txn_start_command(txn);
     for (uint32_t done = 0; most_rows(&txn->state, of_keys) > skipped;) {

@@ -549,6 +549,9 @@ void data_rewind_time(struct data_txn *txn)
     uint64_t now_ms = txn->keyspace->now_ms(txn->keyspace->context);
 
     ASSERT(now_ms <= txn->state.time_ms);
+    /* An import that has lapsed must not become active again, because keys may have expired. */
+    if (!data_state_is_importing(&txn->state))
+        txn->state.config.import.until_ms = 0;
     txn->state.time_ms = now_ms;
     data_txn_save_state(txn);
 }

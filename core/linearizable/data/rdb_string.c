@@ -28,11 +28,10 @@ const char *rdb_string_encoding(size_t size, struct slice value)
 #define POLYNOMIAL 0x95ac9329ac4bc9b5ull /* 0xad93d23594c935a9, reflected */
 
 /* A transaction, if there is one, pauses meanwhile. */
-static uint64_t checksum(struct data_txn *txn, struct slice bytes)
+static uint64_t checksum(struct data_txn *txn, uint64_t crc, struct slice bytes)
 {
     static uint64_t table[256];
     static bool ready;
-    uint64_t crc = 0;
 
     for (unsigned byte = 0; !ready && byte < 256; byte++) {
         uint64_t c = byte;
@@ -53,7 +52,12 @@ static uint64_t checksum(struct data_txn *txn, struct slice bytes)
 
 uint64_t rdb_crc64(struct slice bytes)
 {
-    return checksum(NULL, bytes);
+    return checksum(NULL, 0, bytes);
+}
+
+uint64_t rdb_crc64_extend(uint64_t crc, struct slice bytes)
+{
+    return checksum(NULL, crc, bytes);
 }
 
 /* --- writing --- */
@@ -104,7 +108,7 @@ int rdb_write_footer(struct data_txn *txn, struct buf *out, uint8_t rdb_version)
 
     if (rc != 0)
         return rc;
-    uint64_t crc = checksum(txn, buf_slice(out));
+    uint64_t crc = checksum(txn, 0, buf_slice(out));
     for (int i = 0; i < 8; i++)
         sum[i] = (uint8_t)(crc >> 8 * i);
     return buf_append(out, sum, sizeof sum);
@@ -135,7 +139,7 @@ bool rdb_string_intact(struct data_txn *txn, struct slice p)
     uint64_t version = load_le(footer, 2), sum = load_le(footer + 2, 8);
 
     return (version <= RDB_VERSION_NEWEST || version == RDB_VERSION_VALKEY) &&
-           (sum == 0 || sum == checksum(txn, slice_of(p.data, p.len - 8)));
+           (sum == 0 || sum == checksum(txn, 0, slice_of(p.data, p.len - 8)));
 }
 
 /* A length, or with *special set the number of an encoding. */
@@ -258,6 +262,11 @@ static int read_string(struct slice *p, size_t most, struct buf *out)
 int rdb_read_string(struct slice *p, struct buf *out)
 {
     return read_string(p, LIMIT_VALUE, out);
+}
+
+int rdb_read_long_string(struct slice *p, struct buf *out)
+{
+    return read_string(p, LIMIT_STRING, out);
 }
 
 int rdb_string_read(struct slice payload, size_t most, struct buf *out)

@@ -10,7 +10,7 @@
 /* The version that is written, which every Redis since 5.0 reads. */
 #define RDB_VERSION 9
 /* Versions that are read; all encode strings alike. Valkey 9 began a numbering of its own at 80. */
-#define RDB_VERSION_NEWEST 14
+#define RDB_VERSION_NEWEST 15
 #define RDB_VERSION_VALKEY 80
 
 /* Bytes of the version and the checksum. */
@@ -46,6 +46,7 @@ int rdb_write_string(struct buf *out, struct slice value);
 int rdb_write_footer(struct data_txn *txn, struct buf *out, uint8_t rdb_version);
 int rdb_read_length(struct slice *p, uint64_t *len);
 int rdb_read_string(struct slice *p, struct buf *out);
+int rdb_read_long_string(struct slice *p, struct buf *out); /* up to LIMIT_STRING */
 
 /* A listpack repeats the size of each element after it, in groups of seven bits. Redis 7 gives the sizes
  * 2^14 - 1 and 2^21 - 1 a leading group of zeros. Redis 8.8 and Valkey 9.1 do not, and the payload's version
@@ -57,5 +58,6 @@ size_t rdb_listpack_trailer(size_t size, bool as_redis_7, uint8_t out[RDB_LISTPA
 
 /* CRC-64/Jones of bytes. */
 uint64_t rdb_crc64(struct slice bytes);
+uint64_t rdb_crc64_extend(uint64_t crc, struct slice bytes);
 
 #endif

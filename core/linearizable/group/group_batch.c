@@ -348,6 +348,7 @@ static void prepare_coordination(struct group_batch *b)
     l->data.old_limits = s->protocol < PROTOCOL_LARGE;
     l->data.stores_attempts = s->protocol >= PROTOCOL_ATTEMPTS;
     l->data.lists_streams = s->protocol >= PROTOCOL_LISTED_STREAMS;
+    l->data.allows_imports = s->protocol >= PROTOCOL_IMPORT;
     l->data.defers_trims = s->protocol >= PROTOCOL_TRIMMED_LISTS;
     l->data.old_hashes = s->protocol < PROTOCOL_FIELD_EXPIRY;
     if (has_new_protocol(l, s))

@@ -66,7 +66,8 @@ static void set_settings(struct install *in, struct slice value)
     struct data_state *state = &in->txn->state;
     struct shard_settings s;
 
-    if (!shard_settings_unpack(&value, &s) || !state->counts ||
+    if (!shard_settings_unpack(&value, &s) ||
+        (value.len > 0 && !data_import_unpack(&value, &s.config.import)) || !state->counts ||
         s.config.policy >= DATA_POLICY_COUNT || s.announced_bits > LIMIT_SHARD_BITS ||
         s.shard_bits > s.announced_bits || s.ordered > 1 || s.attempt >= DATA_ERAS ||
         (s.seed != state->seed && state->keys > 0)) {
@@ -266,6 +267,8 @@ static void install_change(struct install *in, const struct data_effect *change)
                (rest.data[0] == DATA_SPACE_SCRIPTS ||
                 (rest.data[0] == DATA_SPACE_SCRIPT_EPOCH && value.len == 8))) {
         data_txn_put(txn, rest, &value, 1);
+    } else if (kind == SHARD_CHANGE_IMPORT) {
+        data_txn_put(txn, data_row_space(&key, DATA_SPACE_IMPORT), &value, 1);
     } else if (kind == SHARD_CHANGE_STAGED && rest.len == 16) {
         take_staged(in, (struct shard_id){load_be64(rest.data), load_be64(rest.data + 8)});
     } else if (kind == SHARD_CHANGE_ELEMENT) {

@@ -6,7 +6,7 @@
  *
  *   change     rest of the key           value
  *   FLUSH      1 if keys changed before  the seed(8, little-endian)
- *   SETTINGS                             the varints of struct shard_settings
+ *   SETTINGS                             the varints of struct shard_settings, and any data_import
  *   SCRIPT     the row's key             its value
  *   ELEMENT    reference(8) suffix       the row's value; or the effect is a delete
  *   DISCARD    generation(8)             empty
@@ -19,6 +19,7 @@
  *   MERGED                               those of struct shard_merged (shard_merge.h); after any SETTINGS
  *   HISTORY    the entry's place         an entry (shard_history.h)
  *   STAGED     id(16)                    empty; it is the first change (shard_stage.h)
+ *   IMPORT                               the position of an import; only in shard 0
  *
  * A reference is twice a generation that the shard has, or 2n - 1 for the nth that the intent creates.
  *
@@ -52,7 +53,8 @@ enum shard_change {
     SHARD_CHANGE_MOVED,
     SHARD_CHANGE_MERGED, /* this and the next need PROTOCOL_SHARD_RECOVERY */
     SHARD_CHANGE_HISTORY,
-    SHARD_CHANGE_STAGED
+    SHARD_CHANGE_STAGED,
+    SHARD_CHANGE_IMPORT /* needs PROTOCOL_IMPORT */
 };
 
 enum shard_head_flags {

@@ -119,8 +119,10 @@ static void lock(const struct shard_call *c)
         grant.goal = data_split_load(txn).goal;
     }
     resp_raw(c->reply, bytes, shard_grant_pack(&grant, bytes).len);
-    if (state->expiring_hashes != 0)
+    if ((state->expiring_hashes | grant.config.import.token) != 0)
         shard_answer_number(c->reply, state->expiring_hashes);
+    if (grant.config.import.token != 0)
+        resp_raw(c->reply, bytes, data_import_pack(&grant.config.import, bytes).len);
     /* An execution that is undone has shown the coordinator nothing, so it does not fix the time. */
     if (txn->error == 0 && c->b->cold.misses == 0)
         c->b->owner->time_ms = state->time_ms;

@@ -101,13 +101,13 @@ struct shard_step {
         era; /* PREPARE, RESOLVE: the number of the primary shard's era. INGEST: the old shard's */
 };
 
-/* What a LOCK tells of its shard. Most numbers are those of struct data_state. */
+/* What a LOCK tells of its shard. Most numbers are those of struct data_state. The record data_import may follow. */
 struct shard_grant {
     uint64_t ticket;
     uint64_t time_ms; /* of the transaction's first lock in this shard */
     uint64_t era;
     uint64_t seed, revision, keys, expiring, bytes, evicted, loading;
-    uint64_t expiring_hashes; /* a varint after the record, unless it is 0 */
+    uint64_t expiring_hashes; /* a varint after the record, unless it is 0 and last */
     struct data_config config;
     uint64_t shard_bits, ordered, attempt;
     uint64_t script_epoch;

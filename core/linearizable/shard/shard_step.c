@@ -323,7 +323,8 @@ static bool on_grant(struct shard_txn *t, struct shard_participant *participant,
         if (!take_head(&rest, &absent_since, &head))
             return false;
     if (!shard_grant_unpack(&rest, &grant) || !is_valid(&grant) ||
-        (rest.len > 0 && !varint_take(&rest, &grant.expiring_hashes)))
+        (rest.len > 0 && !varint_take(&rest, &grant.expiring_hashes)) ||
+        (rest.len > 0 && !data_import_unpack(&rest, &grant.config.import)))
         return false;
     /* The counts are those of the moment at which the whole shard was locked. */
     if (!participant->has_all)

@@ -157,7 +157,9 @@ static uint64_t time_of_owner(const struct shard_txn *t, struct slice name)
 
     if (GROUP_BUG(SHARD_FIELDS_BY_COORDINATOR))
         return t->time_ms;
-    return owner != NULL ? owner->grant.time_ms : 0;
+    if (owner == NULL || owner->grant.time_ms < owner->grant.config.import.until_ms)
+        return 0;
+    return owner->grant.time_ms;
 }
 
 /* Only a key's owner says that it has expired. So a head that it has sent lasts at least for the transaction's time.
@@ -177,7 +179,7 @@ static int translate_head(struct shard_txn *t, struct slice stored, struct slice
         return 0;
     if (head.generation != 0)
         head.generation = head.generation << LIMIT_SHARD_BITS | data_shard_of_key(name, t->bits);
-    if (head.expiry_ms != 0)
+    if (head.expiry_ms != 0 && t->time_ms >= t->reference->grant.config.import.until_ms)
         head.expiry_ms = group_max(head.expiry_ms, t->time_ms);
     buf_clear(&t->scratch);
     uint8_t *out = buf_reserve(&t->scratch, DATA_HEAD_MAX + name.len + inline_value.len);
@@ -511,6 +513,7 @@ void shard_view_begin(struct shard_txn *t)
     t->leader = (struct data_leader){.upgraded = true,
                                      .stores_attempts = true,
                                      .counts = true,
+                                     .allows_imports = s->protocol >= PROTOCOL_IMPORT,
                                      .lists_streams = true,
                                      .defers_trims = s->protocol >= PROTOCOL_TRIMMED_LISTS,
                                      .old_hashes = s->protocol < PROTOCOL_FIELD_EXPIRY,

@@ -40,8 +40,11 @@ void shard_writes_add_record(struct data_txn *txn, struct shard_participant *par
 void shard_writes_add_settings(struct data_txn *txn, struct shard_participant *participant,
                                const struct shard_settings *settings)
 {
-    shard_writes_add_record(txn, participant, SHARD_CHANGE_SETTINGS,
-                            VARINT_RECORD_BYTES(shard_settings, settings));
+    const struct slice records[] = {VARINT_RECORD_BYTES(shard_settings, settings),
+                                    VARINT_RECORD_BYTES(data_import, &settings->config.import)};
+
+    shard_writes_add(txn, participant, SHARD_CHANGE_SETTINGS, slice_str(""), records,
+                     settings->config.import.token != 0 ? 2 : 1);
 }
 
 static struct shard_participant *participant_of(struct data_txn *txn, struct slice name)
@@ -397,6 +400,9 @@ void shard_writes_collect(struct data_txn *txn)
             add_written_element(txn, row);
         else if (space == DATA_SPACE_SCRIPTS || space == DATA_SPACE_SCRIPT_EPOCH)
             add_script(txn, row);
+        else if (space == DATA_SPACE_IMPORT)
+            shard_writes_add_record(txn, t->by_shard[0], SHARD_CHANGE_IMPORT,
+                                    shard_row_written(row));
     }
     add_records(txn);
     add_history(txn);

@@ -48,4 +48,12 @@ int rdb_stream_check(struct data_txn *txn, struct slice payload);
  * stream. An error fails the transaction. */
 void rdb_stream_load(struct stream *s, struct slice payload);
 
+/* `strings` are the entry's fields and values. */
+typedef void rdb_stream_entry_fn(void *arg, struct stream_id id, const struct slice *strings,
+                                 size_t count);
+
+/* Check one block, and pass each live entry to `visit`. Returns what rdb_stream_check() does. */
+int rdb_stream_visit_block(struct data_txn *txn, struct slice block, rdb_stream_entry_fn *visit,
+                           void *arg);
+
 #endif

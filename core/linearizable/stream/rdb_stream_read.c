@@ -11,7 +11,9 @@
 /* The first error is kept, and later reads give zeros and empty strings. */
 struct reader {
     struct data_txn *txn;
-    struct stream *target; /* NULL during the check */
+    struct stream *target;      /* NULL during the check */
+    rdb_stream_entry_fn *visit; /* or NULL */
+    void *visit_arg;
     enum rdb_stream_type type;
     struct slice rest;
     int error;
@@ -151,6 +153,8 @@ static bool read_entry(struct reader *r, struct block *b)
     if (loading(r))
         stream_append(r->target, id, (const struct slice *)(void *)buf_head(&r->strings),
                       (uint32_t)(2 * fields));
+    else if (reading(r) && r->visit != NULL)
+        r->visit(r->visit_arg, id, (const struct slice *)(void *)buf_head(&r->strings), 2 * fields);
     return true;
 }
 
@@ -177,6 +181,18 @@ static void read_block(struct reader *r)
         found += read_entry(r, &b);
     require(r, found == live && b.next == b.elements.len);
     item_batch_free(&b.elements);
+}
+
+int rdb_stream_visit_block(struct data_txn *txn, struct slice block, rdb_stream_entry_fn *visit,
+                           void *arg)
+{
+    struct reader r = {.txn = txn, .rest = block, .visit = visit, .visit_arg = arg};
+
+    read_block(&r);
+    require(&r, r.rest.len == 0);
+    buf_free(&r.string);
+    buf_free(&r.strings);
+    return r.error;
 }
 
 /* Groups. */

@@ -236,7 +236,7 @@ static void restore_value(struct data_call *call, struct data_key *key, const st
     struct collection c;
     struct stream s;
 
-    if ((expiry_ms != 0 && expiry_ms <= (int64_t)txn->state.time_ms) ||
+    if ((expiry_ms != 0 && expiry_ms <= (int64_t)data_key_expiry_time(txn)) ||
         (value->has_expiries && value->items.len == 0)) {
         if (key->stored) {
             data_key_delete(txn, key);

@@ -116,6 +116,7 @@ static void begin(struct data_txn *txn, const int64_t n[4], struct resp_out *rep
     data_key_flush(txn);
     state->seed = (uint64_t)n[1];
     state->loading = true;
+    state->config.import = (struct data_import){0};
     save_restore(txn, &(struct restore){.run = (uint64_t)n[0], .revision = state->revision + 1});
     resp_integer(reply, (int64_t)staged_epoch(txn));
 }

@@ -3,50 +3,17 @@
 
 REDIS_SERVERS may list other redis-server or valkey-server programs, separated by colons. The round trips
 then run against each of them too."""
-import contextlib
 import os
 import re
-import select
 import signal
-import socket
 import subprocess
-import tempfile
-import threading
 
-from lib import BUILD, ROOT, Cluster, Error, Redis, case, equal, eventually, finish, free_base
-
-FAR = 4102444800123  # an expiry in the year 2100
-MIB = 1 << 20
-BINARY = b"\x00\xff\r\n \"key\""
-FILES = tempfile.TemporaryDirectory(prefix="cw-move-")
-PROGRAMS = ["redis-server", *filter(None, os.environ.get("REDIS_SERVERS", "").split(":"))]
+from lib import ROOT, Cluster, Redis, case, equal, eventually, finish, free_base
+from lib_move import (BINARY, FAR, FILES, MIB, PROGRAMS, Proxy, contents, database, every_type, fill, knows, launch, library,
+                      once_each, outcome, same, server, url)
 
 cluster = Cluster(nodes=1, workers=2, options=["n=1", "r=1", "w=1", "partitions=8", "allow_flush=yes",
                                                'prefix "strict:".mergeable_types=no'])
-
-
-@contextlib.contextmanager
-def server(*options, program="redis-server", port=None):
-    port = port or free_base(1) + 100
-    with tempfile.TemporaryDirectory(dir=FILES.name) as folder:
-        process = subprocess.Popen([program, "--port", str(port), "--bind", "127.0.0.1", "--save", "", "--dir", folder,
-                                    *map(str, options)], stdout=subprocess.DEVNULL)
-
-        def answers():
-            with contextlib.suppress(OSError, Error), Redis(port) as r:
-                return r("PING")
-        try:
-            eventually(f"{program} answers", answers)
-            yield port
-        finally:
-            process.kill()
-            process.wait()
-
-
-def database(port, number):
-    r = Redis(port, timeout=60)
-    r("SELECT", number)
-    return r
 
 
 def ours(number):
@@ -56,96 +23,12 @@ def ours(number):
     return r
 
 
-def url(port, number=0, login=""):
-    return f"redis://{login}127.0.0.1:{port}/{number}"
-
-
 def start(*words, **options):
-    return subprocess.Popen([os.path.join(BUILD, "clockwise"), "-p", str(cluster.port(1)), *map(str, words)],
-                            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, **options)
-
-
-def outcome(process, status, *expected):
-    text = process.communicate(timeout=240)[0]
-    equal(process.returncode, status, text[:2000])
-    for part in expected:
-        assert part in text, f"no {part!r} in {text[:2000]!r}"
-    return text
+    return launch(cluster.port(1), *words, **options)
 
 
 def tool(status, words, *expected, **options):
     return outcome(start(*words, **options), status, *expected)
-
-
-def fill(r, commands):
-    errors = [reply for reply in r.pipeline(commands) if isinstance(reply, Error)]
-    equal(errors, [])
-
-
-def pairs(flat):
-    return dict(zip(flat[::2], flat[1::2]))
-
-
-def stream_of(r, key, counters):
-    def pick(flat, *names):
-        return [pairs(flat)[name] for name in names]
-    groups = [(pick(group, b"name", b"last-delivered-id", *[b"entries-read"] * counters),
-               [pick(consumer, b"name", b"pending") for consumer in r("XINFO", "CONSUMERS", key, group[1])],
-               [(entry, owner, idle >= 3600000, count)
-                for entry, owner, idle, count in r("XPENDING", key, group[1], "-", "+", 100000)])
-              for group in r("XINFO", "GROUPS", key)]
-    names = [b"length", b"last-generated-id"] + [b"entries-added", b"max-deleted-entry-id"] * counters
-    return r("XRANGE", key, "-", "+"), pick(r("XINFO", "STREAM", key), *names), groups
-
-
-def contents(r, modern=True):
-    """Everything in a database. Redis 6 has no stream counters and no exact expiry times."""
-    readers = {"string": lambda key: r("GET", key),
-               "list": lambda key: r("LRANGE", key, 0, -1),
-               "set": lambda key: sorted(r("SMEMBERS", key)),
-               "hash": lambda key: pairs(r("HGETALL", key)),
-               "zset": lambda key: {m: float(s) for m, s in pairs(r("ZRANGE", key, 0, -1, "WITHSCORES")).items()},
-               "stream": lambda key: stream_of(r, key, modern)}
-    keys = r("KEYS", "*")
-    kinds = r.pipeline([("TYPE", key) for key in keys])
-    expiries = r.pipeline([("PEXPIRETIME" if modern else "PTTL", key) for key in keys])
-    return {key: (kind, readers[kind](key), expiry if modern else expiry > 0)
-            for key, kind, expiry in zip(keys, kinds, expiries)}
-
-
-def same(got, want):
-    different = [key for key in {*got, *want} if got.get(key) != want.get(key)]
-    for key in different:
-        raise AssertionError(f"{len(different)} keys differ; {key!r}: got {str(got.get(key))[-700:]}, "
-                             f"want {str(want.get(key))[-700:]}")
-
-
-def every_type():
-    many = range(1500)
-    commands = [("SET", f"plain:{i}", i) for i in range(1100)]
-    commands += [("SET", BINARY, bytes(range(256))), ("SET", "", ""), ("SET", "large", b"v" * (2 * MIB + 1)),
-                 ("PFADD", "hll", "a", "b"), ("GEOADD", "geo", 13.361389, 38.115556, "Palermo"),
-                 ("RPUSH", "list", "b", "", "a", "b", BINARY), ("SADD", "set", 1, 2, 3), ("HSET", "hash", "", BINARY),
-                 ("ZADD", "zset", "-inf", "a", "inf", "b", 0.1, "c", "1e-300", "d", 2 ** 53 - 1, BINARY),
-                 ("RPUSH", "long list", *many), ("SADD", "long set", *many),
-                 ("HSET", "long hash", *(word for i in many for word in (f"f{i}", i))),
-                 ("ZADD", "long zset", *(word for i in many for word in (i / 7, f"m{i}"))),
-                 ("RPUSH", "wide list", *(bytes([i]) * MIB for i in range(10))),
-                 ("XGROUP", "CREATE", "new stream", "g", "$", "MKSTREAM"),
-                 ("XADD", "drained stream", "MAXLEN", 0, "5-5", "f", "v"),
-                 ("XADD", "full stream", f"{2 ** 64 - 1}-{2 ** 64 - 1}", "f", "v")]
-    commands += [("XADD", "stream", f"{i // 3 + 1}-{i % 3}", "n", i, BINARY, "") for i in range(600)]
-    commands += [("XGROUP", "CREATE", "stream", group, 0) for group in ("workers", BINARY, "unused")]
-    commands += [("XREADGROUP", "GROUP", "workers", "ann", "COUNT", 300, "STREAMS", "stream", ">"),
-                 ("XREADGROUP", "GROUP", BINARY, BINARY, "STREAMS", "stream", ">"),
-                 ("XGROUP", "CREATECONSUMER", "stream", "workers", "idle"), ("XACK", "stream", "workers", "20-0"),
-                 ("XCLAIM", "stream", "workers", "bob", 0, "30-1", "IDLE", 7200000, "RETRYCOUNT", 7),
-                 # These leave pending entries without stream entries: first, in the middle and last.
-                 ("XTRIM", "stream", "MAXLEN", 590), ("XDEL", "stream", "50-0", "200-2"),
-                 ("XADD", "trimmed stream", "1-1", "f", "v"), ("XGROUP", "CREATE", "trimmed stream", "g", 0),
-                 ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "trimmed stream", ">"),
-                 ("XTRIM", "trimmed stream", "MAXLEN", 0)]
-    return commands + [("PEXPIREAT", key, FAR) for key in (BINARY, "large", "hash", "long list", "stream")]
 
 
 def round_trip(program):
@@ -153,19 +36,22 @@ def round_trip(program):
         modern = not source.info("server")["redis_version"].startswith("6.")
         target("FLUSHDB")
         fill(source, every_type())
+        if knows(source, "HPEXPIREAT"):
+            fill(source, [("HPEXPIREAT", "long hash", FAR, "FIELDS", 1, "f700"), ("HPEXPIREAT", "hash", FAR, "FIELDS", 1, "")])
         want = contents(source, modern)
         tool(0, ["import", url(port, 2), "--db", 1], f"imported {len(want):,} keys", "; 0 not moved", "stream: 5")
         same(contents(target, modern), want)
         tool(0, ["export", url(port, 3), "--db", 1], f"exported {len(want):,} keys")
         same(contents(back, modern), want)
-        if not isinstance(source.pipeline([("HEXPIRE", "long hash", 9999, "FIELDS", 1, "f700")])[0], Error):
-            tool(1, ["import", url(port, 2), "--db", 1, "--replace", "--match", "*hash"], "imported 1 key ",
-                 'not moved: "long hash": the hash has fields with TTLs')
+        tool(0, ["import", url(port, 2), "--db", 1, "--verify"], f"compared {len(want):,} keys", "0 differ")
+        if knows(source, "HPEXPIREAT"):
+            again = ["import", url(port, 2, "narrow:pw@"), "--db", 1, "--replace", "--match", "long h*"]
             source("ACL", "SETUSER", "narrow", "on", ">pw", "~long*", "+@read", "+select")
-            for rules, reason in ((["-hpttl"], "the hash has fields with TTLs"),
-                                  (["-httl", "-hpexpiretime", "-hexpiretime"], "the source's user needs +hpttl")):
-                source("ACL", "SETUSER", "narrow", *rules)
-                tool(1, ["import", url(port, 2, "narrow:pw@"), "--db", 1, "--replace", "--match", "long h*"], reason)
+            for command in ("hpexpiretime", "hpttl", "hexpiretime", "httl"):
+                tool(0, again)
+                assert abs(target("HPEXPIRETIME", "long hash", "FIELDS", 1, "f700")[0] - FAR) < 600000, command
+                source("ACL", "SETUSER", "narrow", "-" + command)
+            tool(1, again, "the source's user needs +hpttl")
 
 
 @case
@@ -215,66 +101,6 @@ def dump_and_restore_agree_with_the_servers_at_every_boundary_of_the_encodings()
             restore_all(node, back, list(want))
             same(contents(back, modern), want)
             node("FLUSHDB")
-
-
-class Proxy:
-    """Passes connections on to the port `upstream`. `on_request(data)` may return the bytes that the client gets
-    instead of the next reply; with CUT, the proxy closes the connection instead. The server runs the request in
-    any case. A connection that is silent for `idle` seconds is closed."""
-    CUT = b"cut"
-
-    def __init__(self, upstream, on_request=lambda data: None, idle=None, rewrite=lambda data: data):
-        self.upstream, self.on_request, self.idle, self.rewrite = upstream, on_request, idle, rewrite
-        self.listener = socket.create_server(("127.0.0.1", 0))
-        self.port = self.listener.getsockname()[1]
-        self.clients, self.timeouts = [], 0
-        threading.Thread(target=self.accept, daemon=True).start()
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.cut(listener=True)
-        self.listener.close()
-
-    def cut(self, listener=False):
-        for connection in [self.listener] * listener + self.clients:
-            with contextlib.suppress(OSError):
-                connection.shutdown(socket.SHUT_RDWR)
-
-    def accept(self):
-        with contextlib.suppress(OSError):
-            while True:
-                self.clients.append(self.listener.accept()[0])
-                threading.Thread(target=self.serve, args=(self.clients[-1],), daemon=True).start()
-
-    def serve(self, client):
-        with contextlib.suppress(OSError), client, socket.create_connection(("127.0.0.1", self.upstream)) as node:
-            for connection in (client, node):
-                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            substitute, waiting = None, False
-            while ready := select.select([client, node], [], [], None if waiting else self.idle)[0]:
-                data = ready[0].recv(1 << 20)
-                waiting = ready[0] is client
-                if not data or (not waiting and substitute == self.CUT):
-                    return
-                if waiting:
-                    substitute = substitute or self.on_request(data)
-                    node.sendall(data)
-                else:
-                    client.sendall(substitute or self.rewrite(data))
-                    substitute = None
-            self.timeouts += 1
-
-
-def once_each(markers, substitute):
-    """For a Proxy: substitutes the reply to the first request with each marker, and removes that marker."""
-    def on_request(data):
-        for marker in markers:
-            if marker in data:
-                markers.remove(marker)
-                return substitute
-    return on_request
 
 
 with server() as PORT:
@@ -609,6 +435,44 @@ def one_run_copies_all_databases_and_lists_those_that_the_target_lacks():
             with database(port, number) as r, ours(number) as node:
                 equal(r("GET", "string"), b"%d" % number)
                 same(contents(r), contents(node))
+
+
+@case
+def field_ttls_and_functions_come_along():
+    with server() as port, Redis(port) as other, ours(1) as source, ours(2) as target:
+        fill(source, [("FLUSHALL",), ("HSET", "plain", "a", 1), ("HSET", "short", "a", 1, "b", 2), ("HSET", "long", *range(3000)),
+                      ("HPEXPIREAT", "short", FAR, "FIELDS", 1, "b"), ("HPEXPIREAT", "long", FAR, "FIELDS", 2, 0, 2998)])
+        own = ["import", url(cluster.port(1), 1)]
+        tool(0, [*own, "--db", 2], "imported 3 keys")
+        same(contents(target), contents(source))
+        target("HPEXPIREAT", "long", FAR + 1, "FIELDS", 1, 0)
+        tool(1, [*own, "--db", 2, "--verify"], 'differs: "long": the TTLs of fields differ', "1 differs")
+        tool(1, [*own, "--db", 0], "imported 1 key ", '"short": the hash has fields with TTLs, which database 0 lacks')
+        source("FUNCTION", "LOAD", library("both", 1))
+        for _ in range(2):
+            tool(0, ["export", url(port), "--db", 3], "function libraries: 1")
+        equal(other("FCALL", "both", 0), 1)
+        other("FUNCTION", "LOAD", "REPLACE", library("both", 2))
+        tool(1, ["import", url(port), "--db", 3], 'not moved: function library "#!lua name=both"', "--replace")
+        tool(1, ["import", url(port), "--db", 3, "--verify"], "differs: function library")
+        tool(0, ["import", url(port), "--db", 3, "--replace"])
+        equal(source("FCALL", "both", 0), 2)
+
+
+@case
+def verify_lists_each_kind_of_difference_and_writes_nothing():
+    with server() as port, Redis(port) as source, ours(4) as target:
+        fill(source, every_type())
+        tool(0, ["import", url(port), "--db", 4])
+        fill(target, [("DEL", "plain:1"), ("SET", "extra", 1), ("SET", "set", 1), ("SETRANGE", "large", 2 * MIB, "w"),
+                      ("LMOVE", "long list", "long list", "LEFT", "RIGHT"), ("ZINCRBY", "long zset", 1, "m9"),
+                      ("HSET", "long hash", "f1", 2, "f2", 1), ("PERSIST", "hash"), ("XACK", "stream", "workers", "21-0"),
+                      ("XADD", "drained stream", "MAXLEN", 0, "6-6", "f", "v"), ("PFCOUNT", "hll")])
+        revision = target("CW.REVISION")
+        tool(1, ["import", url(port), "--db", 4, "--verify"], "; 10 differ", '"plain:1": the target lacks it',
+             '"extra": only the target has it', '"set": the types differ', '"hash": the TTLs differ',
+             '"stream": the consumer groups differ', '"large": the values differ')
+        equal(target("CW.REVISION"), revision)
 
 
 finish()

@@ -1,0 +1,140 @@
+#!/usr/bin/env python3
+"""clockwise import FILE: the files of real servers, and files that this script writes."""
+import os
+import struct
+
+from lib import ROOT, Cluster, case, equal, finish
+from lib_move import (FAR, FILES, MIB, PROGRAMS, Proxy, contents, database, fill, knows, launch, once_each, outcome, populate,
+                      same, server, version_of)
+
+cluster = Cluster(nodes=1, workers=1, options=["n=1", "r=1", "w=1", "partitions=8", "databases=3", "allow_flush=yes"])
+PATH = os.path.join(FILES.name, "dump.rdb")
+MODULE_ID = b"\x81" + bytes.fromhex("45e25238df912c03")  # ReJSON-RL
+MODULE_DATA = b"\x02\x05\x04" + bytes(8) + b"\x05\x02{}\x00"
+
+
+def empty(number):
+    cluster.retry(1, number, "FLUSHDB")
+    return database(cluster.port(1), number)
+
+
+def load(status, data, words, *expected, port=cluster.port(1)):
+    with open(PATH, "wb") as f:
+        f.write(data)
+    return outcome(launch(port, "import", PATH, *words), status, *expected)
+
+
+def saved(r):
+    r("SAVE")
+    with open(os.path.join(r("CONFIG", "GET", "dir")[1], b"dump.rdb"), "rb") as f:
+        return f.read()
+
+
+def number(n):
+    return bytes([n]) if n < 64 else b"\x80" + struct.pack(">I", n)
+
+
+def strings(*texts):
+    return b"".join(number(len(text)) + text for text in texts)
+
+
+def file_of(*records, header=b"REDIS0012"):
+    return header + b"".join(records) + b"\xff" + bytes(8)
+
+
+def set_of(key, members):
+    return b"\x02" + strings(key) + number(len(members)) + strings(*members)
+
+
+@case
+def every_type_arrives_from_a_file_although_connections_break():
+    cluster.retry(1, 2, "DBSIZE")
+    cluster.shard(2, 2)
+    for program in PROGRAMS:
+        print(f"# {program}")
+        with server("--maxmemory-policy", "allkeys-lfu", program=program) as port, database(port, 5) as source:
+            populate(source)
+            modern = version_of(source) >= (7, 0)
+            data, want = saved(source), contents(source, modern)
+            markers = [b"plain:7\r", b"APPEND", b"RPUSH", b"XSETID", b"RENAME"]
+            with empty(2) as target, Proxy(cluster.port(1), once_each(markers, Proxy.CUT)) as proxy:
+                load(0, data, ["--file-db", 5, "--db", 2], f"imported {len(want):,} keys", port=proxy.port)
+                same(contents(target, modern), want)
+                if knows(source, "FUNCTION"):
+                    equal(target("FCALL", "moved", 0), 7)
+                fill(target, [("SADD", "wide set", 1), ("SET", "extra", 1)])
+                load(1, data, ["--file-db", 5, "--db", 2, "--verify"], '"wide set": the values differ',
+                     "only the target has: 1", "; 2 differ")
+
+
+@case
+def a_file_takes_the_options_of_a_server():
+    wide = [b"%01000d" % i for i in range(300)]
+    keys = b"\x00" + strings(b"string", b"new") + set_of(b"small", [b"a"]) + set_of(b"wide", wide)
+    data = file_of(keys, b"\x01" + strings(b"list") + b"\x01\x01a", b"\xfe\x01", keys, b"\xfe\x09", keys)
+    with empty(0) as available, empty(1) as linearizable:
+        load(0, data, ["--db", 1, "--match", "s*", "--rate", "1mb"], "imported 2 keys", "other databases: 6 (in 1, 9)")
+        for r in (available, linearizable):
+            r("MSET", "string", "old", "small", "old", "wide", "old")
+        load(1, data, ["--all-databases"], "imported 0 keys", "because the target has them: 6", "not moved: database 9: ",
+             'not moved: database 0: "list": it is a list')
+        load(1, data, ["--all-databases", "--replace"], "imported 6 keys")
+        for r in (available, linearizable):
+            same(contents(r), {b"string": ("string", b"new", -1), b"small": ("set", [b"a"], -1), b"wide": ("set", wide, -1)})
+    load(64, data, ["--follow"], "--follow needs a URL")
+
+
+@case
+def modules_and_oversized_elements_are_listed_and_expired_keys_are_left_out():
+    data = file_of(b"\xf7" + MODULE_ID + b"\x02\x02" + MODULE_DATA, b"\x07" + strings(b"json") + MODULE_ID + MODULE_DATA,
+                   b"\xfc" + struct.pack("<q", 5) + set_of(b"expired", [b"a"]), set_of(b"empty", []),
+                   set_of(b"oversized", [bytes(MIB), bytes(8 * MIB + 1)]),
+                   b"\xfc" + struct.pack("<q", FAR) + b"\xf8\x05\xf3\x01meta" + MODULE_DATA + set_of(b"kept", [b"a"]))
+    with empty(1) as target:
+        load(1, data, ["--db", 1], "imported 1 key ", '"json": Clockwise has no type ReJSON-RL', '"oversized": an element exceeds')
+        same(contents(target), {b"kept": ("set", [b"a"], FAR)})
+
+
+@case
+def field_ttls_arrive_in_the_formats_of_redis_and_valkey():
+    for value in (b"small", bytes(100000)):
+        times = {b"past": 5, b"never": 0, b"far": FAR}
+        redis = struct.pack("<q", 5) + b"\x03" + b"".join(
+            b"\x81" + struct.pack(">q", time and time - 4) + strings(field, value) for field, time in times.items())
+        valkey = b"\x03" + b"".join(strings(field, value) + struct.pack("<q", time or -1) for field, time in times.items())
+        for data in (file_of(b"\x18\x01h" + redis), file_of(b"\x16\x01h" + valkey, header=b"VALKEY080")):
+            with empty(1) as target:
+                load(0, data, ["--db", 1])
+                same(contents(target), {b"h": ("hash", {b"never": value, b"far": (value, FAR)}, -1)})
+                load(0, data, ["--db", 1, "--verify"])
+
+
+@case
+def the_saved_files_of_other_versions_are_read():
+    foreign = ['"arr": Clockwise has no type array', '"v": Clockwise has no type vectorset']
+    for name, expiry, listed in (("redis-6.2", -1, []), ("redis-8.8", FAR, foreign), ("valkey-9.1", FAR, [])):
+        with open(os.path.join(ROOT, "tests", "fuzz", "corpus", "rdb_file", name), "rb") as f, empty(1) as target:
+            data = f.read()
+            load(0, data, ["--db", 1], "imported 9 keys")
+            load(0, data, ["--db", 1, "--verify"])
+            load(1 if listed else 0, data, ["--file-db", 1], "imported 1 key ", *listed)
+            equal([target("HPEXPIRETIME", key, "FIELDS", 2, "a", "b") for key in "hH"], [[expiry, -1]] * 2)
+            equal(target("XPENDING", "x", "g")[0], 1)
+
+
+@case
+def a_damaged_file_is_refused_with_its_offset_and_writes_nothing():
+    with server() as port, database(port, 0) as source, empty(1) as target:
+        fill(source, [("MSET", *range(20)), ("RPUSH", "list", "a" * 100, 1), ("XADD", "stream", "1-1", "f", "v")])
+        data = saved(source)
+        places = [*range(0, len(data), 23), len(data) - 9, len(data) - 1]
+        for bad in (*(data[:at] for at in places), *(data[:at] + bytes([data[at] ^ 0x41]) + data[at + 1:] for at in places),
+                    data + b"*1\r\n", file_of(header=b"REDIS0099")):
+            load(1, bad, ["--db", 1], "offset ", "nothing was written")
+        load(1, file_of(set_of(b"a", [b"x"]), set_of(b"b", [b"x", b"x"])), ["--db", 1], "damaged at offset 19")
+        for path, reason in ((FILES.name, "not a regular file"), (PATH + ".absent", "No such file")):
+            outcome(launch(cluster.port(1), "import", path), 1, reason)
+        equal(target("DBSIZE"), 0)
+
+
+finish()

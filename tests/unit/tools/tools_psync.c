@@ -1,0 +1,102 @@
+/* The replication stream of Redis, and the stored position of an import. */
+#include "base/err.h"
+#include "tools/move/psync.h"
+
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stdio.h>
+
+#include <cmocka.h>
+
+#define ID "0123456789012345678901234567890123456789"
+
+static void a_transaction_is_taken_only_when_it_is_complete(void **state)
+{
+    static const char text[] =
+        "*1\r\n$5\r\nMULTI\r\n*2\r\n$3\r\nDEL\r\n$4\r\nEXEC\r\n*1\r\n$4\r\nexec\r\n";
+    struct buf words = {0};
+    struct slice taken;
+
+    (void)state;
+    for (size_t len = 0; len < sizeof text; len++) {
+        struct slice rest = slice_of(text, len);
+        bool whole = len == strlen(text);
+
+        assert_int_equal(psync_take_transaction(&rest, &words, &taken), whole ? 0 : -ERR_AGAIN);
+        assert_int_equal(rest.len, whole ? 0 : len);
+    }
+    buf_free(&words);
+}
+
+static void commands_are_rewritten_filtered_or_refused(void **state)
+{
+    static const char *const cases[][2] = {
+        {"XADD a NOMKSTREAM KEEPREF MAXLEN = 5 LIMIT 9 IDMP p 1 1-1 limit 2",
+         "XADD a NOMKSTREAM MAXLEN = 5 1-1 limit 2"},
+        {"XTRIM a MINID = 5-0 LIMIT 9", "XTRIM a MINID = 5-0"},
+        {"COPY a ab DB 3 REPLACE", "COPY a ab REPLACE"},
+        {"MSET b a a b", "MSET a b"},
+        {"DEL b a c ab", "DEL a ab"},
+        {"DEL b", "ignored"},
+        {"LMOVE b c LEFT LEFT", "ignored"},
+        {"SPUBLISH a b", "ignored"},
+        {"RENAME b a", "refused"},
+        {"SORT a BY w* STORE ab", "refused"},
+        {"COPY a ab DB 4", "refused"},
+        {"MOVE a 4", "refused"},
+        {"EVAL x 1 a", "refused"},
+        {"CONFIG SET a b", "refused"},
+        {"CW.DATABASE SET maxmemory 1", "refused"},
+        {"JSON.SET a $ 1", "refused"}};
+
+    (void)state;
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        struct slice words[16];
+        struct psync_command c = {.words = words};
+        char text[128] = "";
+
+        for (const char *at = cases[i][0]; *at != 0; at += strspn(at, " ")) {
+            words[c.count] = slice_of(at, strcspn(at, " "));
+            at += words[c.count++].len;
+        }
+        enum psync_action action = psync_classify(&c, 3, "a*");
+
+        for (size_t k = 0, len = 0; k < c.count; k++)
+            len += (size_t)snprintf(text + len, sizeof text - len, " %.*s", (int)words[k].len,
+                                    (const char *)words[k].data);
+        assert_string_equal(action == PSYNC_IGNORE    ? "ignored"
+                            : action == PSYNC_REFUSED ? "refused"
+                                                      : text + 1,
+                            cases[i][1]);
+    }
+}
+
+static void a_position_has_the_documented_bytes_and_belongs_to_one_source(void **state)
+{
+    static const char bytes[] = "\1\7\0\0\0\0\0\0\0\x28" ID "\xac\2\5\0\0\0";
+    struct source_position positions[2] = {{ID, 300, 5}, {"", 0, 0}}, decoded[2];
+    struct buf out = {0};
+
+    (void)state;
+    assert_int_equal(source_position_begin(&out, 7), 0);
+    for (size_t i = 0; i < 2; i++)
+        assert_int_equal(source_position_add(&out, &positions[i]), 0);
+    assert_true(slice_equal(buf_slice(&out), slice_of(bytes, sizeof bytes - 1)));
+    assert_false(source_position_decode(buf_slice(&out), 8, 2, decoded));
+    assert_false(source_position_decode(buf_slice(&out), 7, 1, decoded));
+    assert_true(source_position_decode(buf_slice(&out), 7, 2, decoded));
+    assert_string_equal(decoded[0].id, ID);
+    assert_true(decoded[0].offset == 300 && decoded[0].database == 5 && decoded[1].id[0] == 0);
+    buf_free(&out);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_transaction_is_taken_only_when_it_is_complete),
+        cmocka_unit_test(commands_are_rewritten_filtered_or_refused),
+        cmocka_unit_test(a_position_has_the_documented_bytes_and_belongs_to_one_source),
+    };
+
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

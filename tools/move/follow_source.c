@@ -1,0 +1,260 @@
+/* The primaries that are followed: their addresses, their slots and their offsets. */
+#include "tools/move/follow.h"
+
+#include "base/clock.h"
+#include "base/err.h"
+#include "base/hash.h"
+#include "base/number.h"
+#include "core/ring/position.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <unistd.h>
+
+#define TIMEOUT_MS     5000
+#define PROBE_EVERY_US 250000
+
+static struct resp_client_conf conf_of(const struct follow *f, const struct follow_source *s)
+{
+    struct resp_client_conf conf = f->copy->source.conf;
+
+    conf.host = s->address.host;
+    conf.port = s->address.port;
+    conf.timeout_ms = TIMEOUT_MS;
+    return conf;
+}
+
+bool follow_source_owns(const struct follow *f, const struct follow_source *s, struct slice key)
+{
+    return !f->is_cluster || f->owners[position_slot_of_key(key)] == s->index;
+}
+
+/* Slots. */
+
+/* Numbers the primaries in the order of their first slots, which a failover does not change. */
+static int read_slots(struct server *node, struct buf *primaries, uint16_t *owners)
+{
+    uint16_t numbers[LIMIT_SLOTS] = {0}, count = 0; /* from 1 */
+    struct buf listed = {.limit = LIMIT_SLOTS * sizeof(struct layout_address)};
+    int rc = layout_read_slots(node, &listed, owners);
+
+    for (size_t slot = 0; rc == 0 && slot < LIMIT_SLOTS; slot++) {
+        const struct layout_address *address =
+            (struct layout_address *)buf_head(&listed) + owners[slot];
+
+        if (numbers[owners[slot]] == 0) {
+            numbers[owners[slot]] = ++count;
+            rc = buf_append(primaries, address, sizeof *address);
+        }
+        owners[slot] = numbers[owners[slot]] - 1;
+    }
+    buf_free(&listed);
+    return rc;
+}
+
+static void follow_failovers(struct follow *f, const struct layout_address *primaries)
+{
+    for (struct follow_source *s = f->sources; s < f->sources + f->source_count; s++) {
+        if (memcmp(&s->address, &primaries[s->index], sizeof s->address) == 0)
+            continue;
+        s->address = primaries[s->index];
+        copy_note(f->copy, "%s:%s has replaced the primary %s", s->address.host, s->address.port,
+                  s->control.address);
+        struct resp_client_conf conf = conf_of(f, s);
+
+        pipeline_close(&s->control);
+        pipeline_init(&s->control, &conf);
+        receiver_redirect(s->receiver, &s->address);
+        s->probe = (struct follow_probe){0};
+        s->drained = false;
+    }
+}
+
+bool follow_source_check_slots(struct follow *f)
+{
+    bool checked = !f->is_cluster;
+
+    for (size_t i = 0; i < f->source_count && !checked; i++) {
+        struct server node = {.conf = conf_of(f, &f->sources[i]), .match = f->copy->match};
+        uint16_t owners[LIMIT_SLOTS];
+        struct buf primaries = {0};
+
+        if (f->sources[i].status.state == RECEIVER_CONNECTING)
+            continue;
+        checked = server_open(&node) == 0 && read_slots(&node, &primaries, owners) == 0;
+        server_close(&node);
+        if (checked && memcmp(owners, f->owners, sizeof owners) != 0)
+            copy_fail(f->copy, COPY_STOP,
+                      "slots of the Redis Cluster changed their owner during the copy");
+        else if (checked)
+            follow_failovers(f, (struct layout_address *)buf_head(&primaries));
+        buf_free(&primaries);
+    }
+    return checked;
+}
+
+/* Offsets. */
+
+static struct slice info_field(struct slice info, const char *name)
+{
+    const uint8_t *at = info.len > 0 ? memmem(info.data, info.len, name, strlen(name)) : NULL;
+
+    if (at == NULL)
+        return slice_str("");
+    slice_skip(&info, (size_t)(at - info.data) + strlen(name));
+    at = memchr(info.data, '\r', info.len);
+    return slice_of(info.data, at != NULL ? (size_t)(at - info.data) : info.len);
+}
+
+static bool take_probe(struct follow *f, struct follow_source *s)
+{
+    struct follow_probe probe = {.taken_us = clock_mono_us(), .is_last = copy_interrupted};
+    struct resp_client_conf conf = conf_of(f, s);
+    const struct reply *reply;
+    int64_t offset;
+
+    if ((s->control.error != 0 && pipeline_reopen(&s->control, &conf) != 0) ||
+        pipeline_call(&s->control, &reply, "INFO", "replication", NULL) != 0)
+        return false;
+    struct slice id = info_field(reply->text, "\nmaster_replid:");
+    bool valid = id.len == POSITION_ID_BYTES &&
+                 number_parse_int64(info_field(reply->text, "\nmaster_repl_offset:"), &offset);
+
+    if (!valid && (reply->type != REPLY_ERROR || server_refuses(reply)))
+        copy_fail(f->copy, COPY_STOP,
+                  "%s (source) does not show its replication offset, which needs "
+                  "+info; " COPY_WITHOUT_FOLLOW,
+                  s->control.address);
+    if (!valid || (f->is_cluster && !slice_is_word(info_field(reply->text, "\nrole:"), "master")))
+        return false;
+    memcpy(probe.id, id.data, id.len);
+    probe.offset = (uint64_t)offset;
+    s->probe = probe;
+    return true;
+}
+
+/* A probe of another history is never reached. After a promotion or a new snapshot, the next one is. */
+static bool has_probe(const struct follow_source *s)
+{
+    return s->probe.id[0] != 0 && strcmp(s->probe.id, s->applied.id) == 0 &&
+           s->probe.is_last == (copy_interrupted != 0);
+}
+
+void follow_source_note_commit(struct follow *f, struct follow_source *s)
+{
+    bool is_lost = s->status.state == RECEIVER_CONNECTING;
+
+    if (s->generation != 0)
+        receiver_acknowledge(s->receiver, &s->status.spool, s->applied.offset);
+    if (s->drained)
+        return;
+    if (clock_mono_us() >= s->next_probe_us || (copy_interrupted && !s->probe.is_last)) {
+        is_lost = is_lost || (!has_probe(s) && !take_probe(f, s));
+        if (is_lost)
+            follow_source_check_slots(f);
+        if (!is_lost || !copy_interrupted || s->lost_us == 0)
+            s->lost_us = is_lost && copy_interrupted ? clock_mono_us() : 0;
+        s->next_probe_us = clock_mono_us() + PROBE_EVERY_US;
+    }
+    uint64_t now_us = clock_mono_us();
+
+    if (has_probe(s) && s->generation != 0 && s->applied.offset >= s->probe.offset) {
+        s->lag_us = now_us - s->probe.taken_us;
+        s->has_reached_probe = true;
+        s->drained = s->probe.is_last;
+        s->probe.id[0] = 0;
+    } else if (s->lost_us != 0 && now_us - s->lost_us > COPY_RETRY_US &&
+               s->applied.offset + buf_len(&s->input) >= s->status.spool.end) {
+        f->copy->disconnected = true;
+        copy_fail(
+            f->copy, COPY_STOP,
+            "lost the source, %s; the target has all that has arrived, but that may not be all",
+            s->control.address);
+    } else if (has_probe(s)) {
+        s->lag_us = max_u64(s->lag_us, now_us - s->probe.taken_us);
+    }
+}
+
+void follow_source_poll(struct follow *f, struct follow_source *s)
+{
+    enum receiver_state before = s->status.state;
+    bool had_failed = s->status.why[0] != 0;
+    const char *address = s->control.address;
+
+    receiver_poll(s->receiver, &s->status);
+    if (s->status.state == RECEIVER_FAILED)
+        copy_fail(f->copy, COPY_STOP, "cannot follow %s: %s; " COPY_WITHOUT_FOLLOW, address,
+                  s->status.why);
+    else if (s->status.state == RECEIVER_CONNECTING && s->status.why[0] != 0 &&
+             (before != RECEIVER_CONNECTING || !had_failed))
+        copy_note(f->copy, "lost the source, %s: %s; connecting again", address, s->status.why);
+    else if (s->status.state == RECEIVER_STREAMING && before == RECEIVER_CONNECTING &&
+             (s->status.spool.generation == s->generation || !s->status.spool.has_snapshot))
+        copy_note(f->copy, "%s continues from offset %" PRIu64, address, s->applied.offset);
+}
+
+/* The start and the end. */
+
+static uint64_t identity_of(const struct follow *f)
+{
+    const struct copy *c = f->copy;
+    const char *match = c->match != NULL ? c->match : "*";
+    uint64_t hash = hash64(c->source.pipe.address, strlen(c->source.pipe.address));
+
+    return hash64_seed(f->owners, sizeof f->owners, hash64_seed(match, strlen(match), hash));
+}
+
+bool follow_source_find_all(struct follow *f)
+{
+    struct copy *c = f->copy;
+    struct layout_address only = {0};
+    struct buf primaries = {0};
+
+    snprintf(only.host, sizeof only.host, "%s", c->source.conf.host);
+    snprintf(only.port, sizeof only.port, "%s", c->source.conf.port);
+    f->is_cluster = c->source.cluster == ANSWER_YES;
+    if (!f->is_cluster)
+        copy_append(c, &primaries, &only, sizeof only);
+    else if (read_slots(&c->source, &primaries, f->owners) != 0)
+        copy_fail(c, COPY_STOP, "%s (source): %s", c->source.pipe.address,
+                  c->source.pipe.client.why);
+    size_t count = buf_len(&primaries) / sizeof only;
+
+    if (count > 0 && (f->sources = calloc(count, sizeof *f->sources)) == NULL)
+        copy_fail(c, COPY_STOP, "%s", err_text(-ERR_NOMEM));
+    for (; f->sources != NULL && f->source_count < count && c->stop[0] == 0; f->source_count++) {
+        struct follow_source *s = &f->sources[f->source_count];
+
+        *s = (struct follow_source){
+            .index = (uint16_t)f->source_count,
+            .status.spool.fd = -1,
+            .address = ((struct layout_address *)buf_head(&primaries))[f->source_count]};
+        struct resp_client_conf conf = conf_of(f, s);
+
+        pipeline_init(&s->control, &conf);
+        take_probe(f, s);
+    }
+    buf_free(&primaries);
+    f->identity = identity_of(f);
+    return c->stop[0] == 0;
+}
+
+void follow_source_start(struct follow *f, struct follow_source *s, const char *spool_directory)
+{
+    struct receiver_options options = {conf_of(f, s), spool_directory, f->wake_fd, s->applied, 0};
+
+    for (size_t i = 0; i < f->target_count; i++)
+        options.furthest_offset =
+            max_u64(options.furthest_offset, f->targets[i].stored[s->index].offset);
+    if ((s->receiver = receiver_start(&options)) == NULL)
+        copy_fail(f->copy, COPY_STOP, "cannot start a thread for %s", s->control.address);
+}
+
+void follow_source_close(struct follow_source *s)
+{
+    receiver_stop(s->receiver);
+    if (s->status.spool.fd >= 0)
+        close(s->status.spool.fd);
+    pipeline_close(&s->control);
+    buf_free(&s->input);
+}

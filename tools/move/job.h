@@ -1,0 +1,30 @@
+/* One run of `clockwise import` or `clockwise export`. */
+#ifndef CLOCKWISE_TOOLS_MOVE_JOB_H
+#define CLOCKWISE_TOOLS_MOVE_JOB_H
+
+#include "tools/move/rdb_file.h"
+#include "tools/move/url.h"
+
+struct job {
+    /* From the command line. */
+    const char *name;
+    struct url url;
+    const char *path; /* of the RDB file that is the source, or NULL */
+    const char *spool_directory;
+    bool follow, verify, quiet;
+    struct copy copy;
+    struct server *node, *remote; /* the copy's source and target, in either order */
+
+    struct rdb_file file;
+    struct buf databases; /* struct layout_database[]: those of the source that have keys */
+
+    /* Of a Redis Cluster source. */
+    struct resp_client_conf seed; /* the node in the URL */
+    struct buf primaries;         /* struct layout_address[] */
+    uint16_t owners[LIMIT_SLOTS];
+};
+
+/* Returns the exit status. */
+int job_run(struct job *job);
+
+#endif

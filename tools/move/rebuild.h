@@ -1,0 +1,34 @@
+/* Turns a key of an RDB file into the commands that create it. */
+#ifndef CLOCKWISE_TOOLS_MOVE_REBUILD_H
+#define CLOCKWISE_TOOLS_MOVE_REBUILD_H
+
+#include "tools/move/rdb_file.h"
+
+struct rebuild {
+    struct copy *copy;
+    struct rdb_file *file;
+    int64_t now_ms; /* keys and fields that have expired by then are left out */
+    void (*send)(void *arg, size_t count, const struct slice *words);
+    void *arg;
+};
+
+/* Fills *key, whose name is valid until the file's next name is read. Rejects a key that the target cannot hold. */
+enum copy_result rebuild_describe(const struct rebuild *r, const struct rdb_record *record,
+                                  struct key *key);
+
+/* Does one command suffice? */
+bool rebuild_is_small(const struct rdb_record *record);
+
+/* Sends that command, which includes the expiry. Without key->replace, a linearizable database that has the key replies nil
+ * or BUSYKEY. */
+enum copy_result rebuild_small(const struct rebuild *r, const struct rdb_record *record,
+                               const struct key *key);
+
+/* Sends the commands that build the value under a name that does not exist. They set no expiry of the key. */
+enum copy_result rebuild_large(const struct rebuild *r, const struct rdb_record *record,
+                               struct slice name);
+
+/* Stops the copy if the file has failed. */
+enum copy_result rebuild_check_file(const struct rebuild *r);
+
+#endif
