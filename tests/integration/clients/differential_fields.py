@@ -4,7 +4,7 @@
 No field expires by the clock meanwhile: each time has passed already, or is years ahead."""
 import os
 
-from lib import case, equal, finish
+from lib import Cluster, Redis, case, equal, eventually, finish
 from lib_data_driver import (INT_MAX, NOT_INTEGERS, ask_driver, ask_redis, commands_in, compare_events, dice, maybe,
                              mismatch, pick, rarely, several, text_of, valkey)
 
@@ -130,9 +130,30 @@ def each_server_restores_the_dumps_of_the_other():
         equal(compare(restores + reads, 2)[len(restores):], expected)
 
 
+def contents(r):
+    hashes = {name: sorted(r("HKEYS", name)) for name in KEYS}
+    return {name: (names, r("HMGET", name, *names), r("HPEXPIRETIME", name, "FIELDS", len(names), *names))
+            for name, names in hashes.items() if names}
+
+
+def valkey_replays_the_change_stream():
+    with Cluster(1, 1, ["partitions=8", "databases=2", "request_timeout=60s"]).redis(1) as node, Redis(PORT) as copy:
+        node("SELECT", 1)
+        eventually("the database serves", lambda: node.pipeline([("GET", "absent")]) == [None])
+        copy("FLUSHALL")
+        revision = node("CW.REVISION")
+        for _ in range(COMMANDS // 200):
+            node.pipeline(some_commands(100))
+            while (page := node("CW.CHANGES", revision))[0] != revision:
+                copy.pipeline([(operation, name, *arguments) for _, name, operation, *arguments in page[1]])
+                revision = page[0]
+            equal(contents(copy), contents(node))
+
+
 with valkey("hash fields against Valkey") as PORT:
     case(replies_equal_valkey)
     case(the_same_commands_break_a_watch)
     case(keyspace_events_equal_valkey)
     case(each_server_restores_the_dumps_of_the_other)
+    case(valkey_replays_the_change_stream)
 finish()

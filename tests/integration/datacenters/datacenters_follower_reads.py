@@ -163,6 +163,7 @@ def a_damaged_or_foreign_token_is_refused():
 
 @case
 def a_replica_without_a_majority_serves_within_the_bound_and_hides_expired_keys():
+    write(1, PLAIN, "HSETEX", "h", "PX", 3000, "FIELDS", 1, "brief", 1)
     token = write(1, PLAIN, "SET", "brief", 1, "PX", 3000)
     with connect(1) as client:
         equal(client("CW.AFTER", token), "OK")
@@ -171,6 +172,7 @@ def a_replica_without_a_majority_serves_within_the_bound_and_hides_expired_keys(
         equal(client("CW.AFTER", token), "OK")
         equal(from_replica(1, client, "GET", "s"), b"text")
         eventually("the key expires", lambda: client.pipeline([("GET", "brief")]) == [None])
+        equal(from_replica(1, client, "HKEYS", "h"), [b"f"])
         assert refusal(client, "SET", "s", "text").startswith(("CLUSTERDOWN", "UNKNOWN"))
         equal(from_replica(1, client, "GET", "s"), b"text")
 
