@@ -21,7 +21,7 @@ static struct knowledge known;
 static uint64_t lasting; /* these do not expire within the run */
 static uint32_t field_count;
 
-static struct call {
+static struct operation {
     const struct direct *request; /* NULL once it is checked */
     enum { WRITE, READ_ONE, READ_BOTH } kind;
     uint64_t field;
@@ -38,7 +38,7 @@ static uint64_t fields_in(struct slice reply)
     return fields;
 }
 
-static void check_read(const struct call *c, struct slice reply)
+static void check_read(const struct operation *c, struct slice reply)
 {
     uint64_t seen = fields_in(reply), missing = c->before.written & ~seen;
 
@@ -59,7 +59,7 @@ static void check_read(const struct call *c, struct slice reply)
 
 static void check_replies(void)
 {
-    for (struct call *c = calls; c < calls + CALLS; c++) {
+    for (struct operation *c = calls; c < calls + CALLS; c++) {
         const struct direct *d = c->request;
 
         if (d == NULL || !d->ended)
@@ -74,11 +74,11 @@ static void check_replies(void)
     }
 }
 
-static void send_call(struct call *c, struct worker *w, int value_bytes)
+static void send_call(struct operation *c, struct worker *w, int value_bytes)
 {
     const char *key = chance(50) ? FIRST : SECOND, *spare = direct_key(0, 1);
 
-    *c = (struct call){.kind = WRITE, .before = known};
+    *c = (struct operation){.kind = WRITE, .before = known};
     if (chance(16) && field_count < FIELDS) {
         char expiry[32];
 
@@ -134,7 +134,7 @@ void sharded_fields_play(void)
     direct_request(GROUP_WRITE, "HSET", SECOND, "anchor 1");
     if (with_faults)
         faults_start();
-    for (struct call *c = calls; c < calls + CALLS; c++) {
+    for (struct operation *c = calls; c < calls + CALLS; c++) {
         struct worker *w = world_any_worker();
 
         if (chance(20))
