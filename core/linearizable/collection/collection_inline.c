@@ -3,7 +3,21 @@
 
 _Static_assert(COLLECTION_INLINE_BYTES <= DATA_CHUNK, "the items fit an inline value");
 
-bool collection_inline_load(struct collection *c)
+/* Skip a field without an expiry whose two lengths take one byte each, as most do. */
+static bool skip_short_field(struct slice *rest)
+{
+    if (rest->len == 0 || rest->data[0] >= 0x80)
+        return false;
+    size_t at = 1u + rest->data[0];
+
+    if (at >= rest->len || rest->data[at] >= 0x80 || at + rest->data[at] >= rest->len)
+        return false;
+    slice_skip(rest, at + 1 + rest->data[at]);
+    return true;
+}
+
+/* Every command passes all items, so the loop must make no calls. */
+__attribute__((flatten)) bool collection_inline_load(struct collection *c)
 {
     struct slice rest = slice_of(c->key.inline_value, c->key.inline_len);
     uint64_t size = stored_size(c);
@@ -12,7 +26,7 @@ bool collection_inline_load(struct collection *c)
     if (size == 0 || size > COLLECTION_INLINE_ITEMS)
         return false;
     for (uint64_t rank = 1; rank <= size; rank++) {
-        if (!take_item(c, &rest, &item))
+        if (!(has_type(c, DATA_HASH) && skip_short_field(&rest)) && !take_item(c, &rest, &item))
             return false;
         c->offsets[rank] = (uint16_t)(rest.data - c->key.inline_value);
     }
