@@ -17,7 +17,8 @@ cluster.shard(2, 4)
 
 
 def load(body, library="lib", function="f", flags="", before=""):
-    return ("FUNCTION", "LOAD", "REPLACE", f"#!lua name={library}\n{before} server.register_function{{flags={{{flags}}}, "
+    return ("FUNCTION", "LOAD", "REPLACE",
+            f"#!lua name={library}\n{before} server.register_function{{flags={{{flags}}}, "
             f"function_name='{function}', callback=function(keys, args) {body} end}}")
 
 
@@ -51,7 +52,8 @@ def pipelines_and_transactions_keep_their_order():
         equal(replies(PORT, database, *(step[0] for step in steps)), [step[1] for step in steps])
         equal(replies(PORT, database, ("MULTI",), FCALL, load("+"), load("return 4"), ("EXEC",), FCALL)[-2:],
               [[3, "ERR", b"lib"], 4])
-        equal(replies(PORT, database, ("MULTI",), load("return 5"), FCALL, ("EXEC",), FCALL)[2:], ["ERR", "EXECABORT", 4])
+        equal(replies(PORT, database, ("MULTI",), load("return 5"), FCALL, ("EXEC",), FCALL)[2:],
+              ["ERR", "EXECABORT", 4])
 
 
 @case
@@ -89,7 +91,8 @@ def a_function_has_its_flags_and_the_rights_of_its_caller():
 @case
 def not_even_a_large_library_is_loaded_for_each_call():
     for size in (1, 5 << 20):
-        call(PORT, 0, *load("calls = calls + 1 return big and calls", before=f"local calls, big = 0, ('x'):rep({size})"))
+        call(PORT, 0, *load("calls = calls + 1 return big and calls",
+                            before=f"local calls, big = 0, ('x'):rep({size})"))
         eventually("its variables last", lambda: call(PORT, 1, *FCALL) > 3)
 
 
@@ -105,7 +108,8 @@ def function_kill_undoes_a_function_and_spares_scripts():
         eventually("it is killed", lambda: replies(cluster.port(2), 1, ("FUNCTION", "KILL")) == ["OK"])
         assert "FUNCTION KILL" in str(busy.read_inner())
         busy.send("EVAL", body, 0)
-        eventually("it is killed", lambda: "OK" in replies(cluster.port(3), 1, ("FUNCTION", "KILL"), ("SCRIPT", "KILL")))
+        eventually("it is killed",
+                   lambda: "OK" in replies(cluster.port(3), 1, ("FUNCTION", "KILL"), ("SCRIPT", "KILL")))
         assert "SCRIPT KILL" in str(busy.read_inner())
     equal(call(PORT, 1, "GET", "key"), b"1")
 
