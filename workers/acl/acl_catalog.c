@@ -33,6 +33,15 @@ static void remove_unless_default(struct acl *a, struct slice name)
 
 /* From the catalog. */
 
+static bool has_rules(const struct acl_user *u, struct slice rules)
+{
+    struct buf own = {0};
+    bool same = acl_user_describe_rules(u, &own) == 0 && slice_equal(buf_slice(&own), rules);
+
+    buf_free(&own);
+    return same;
+}
+
 static int apply_user(struct acl *a, struct slice name, struct slice value, bool exposed)
 {
     const struct acl_user *old = acl_find(a, name);
@@ -40,6 +49,9 @@ static int apply_user(struct acl *a, struct slice name, struct slice value, bool
 
     if (birth == 0)
         birth = old != NULL ? old->birth : FOREIGN_BIRTH;
+    /* Each change on this node applies all registers again, and parsing costs far more than this. */
+    if (old != NULL && old->birth == birth && has_rules(old, value))
+        return 0;
     struct acl_user *u = acl_user_new(name, birth);
     const char *error = u != NULL ? acl_user_apply_text(u, value, &(struct slice){0}) : NULL;
 

@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/number.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -314,9 +315,10 @@ static int describe_passwords(const struct acl_user *u, struct buf *out)
     int rc = 0;
 
     for (uint32_t i = 0; rc == 0 && i < u->password_count; i++) {
-        rc = buf_printf(out, " #");
-        for (size_t k = 0; rc == 0 && k < MAC_BYTES; k++)
-            rc = buf_printf(out, "%02x", u->passwords[i][k]);
+        char hex[2 * MAC_BYTES + 1];
+
+        number_format_hex(slice_of(u->passwords[i], MAC_BYTES), hex);
+        rc = buf_printf(out, " #%s", hex);
     }
     return rc;
 }
