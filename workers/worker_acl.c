@@ -89,6 +89,7 @@ int worker_acl_open(struct worker *w, char why[ACL_WHY])
         .files_age_ms = files_age_ms(w),
         .catalog = w->engine.scripts.catalog,
         .node_id = slice_of(&w->node_id, sizeof w->node_id),
+        .standalone = w->conf.cluster.seeds.count == 0,
         .has_catalog = has_catalog,
         .newest = newest,
         .announce = announce,

@@ -335,6 +335,20 @@ static int apply_edits(struct acl_store *s, bool at_start, char why[ACL_WHY])
     return explain(rc, why);
 }
 
+/* A standalone node can take a new ID and keep its catalog (supervisor/standalone.h). An edit must still count. */
+static int inherit_digests(const struct acl_store *s)
+{
+    const struct catalog_register *r, *last = NULL;
+
+    for (uint64_t at = 0;
+         (r = catalog_register_next(s->conf.catalog, CATALOG_FILE_USERS, &at)) != NULL;)
+        last = r;
+    if (last == NULL)
+        return 0;
+    return catalog_register_set(s->conf.catalog, CATALOG_FILE_USERS, s->conf.node_id, last->value,
+                                clock_wall_ms());
+}
+
 int acl_store_read_files(struct acl_store *s, char why[ACL_WHY])
 {
     int rc = acl_store_begin(s, why);
@@ -441,6 +455,8 @@ static int begin_run(struct acl_store *s, char why[ACL_WHY])
     unlink(path);
     rc = apply_catalog(s, why);
     rc = rc != 0 ? rc : explain(acl_copy(s->acl, &s->before), why);
+    if (rc == 0 && s->conf.standalone && !acl_store_tracks_files(s))
+        rc = explain(inherit_digests(s), why);
     if (rc == 0 && acl_store_tracks_files(s))
         rc = apply_edits(s, true, why);
     rc = rc != 0 ? rc : publish(s, true, why);

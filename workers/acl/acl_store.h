@@ -28,6 +28,7 @@ struct acl_store_conf {
     uint64_t files_age_ms;   /* at the start, the files have been unchanged for at least so long */
     struct catalog *catalog;
     struct slice node_id;
+    bool standalone;                /* the node has no seeds */
     bool (*has_catalog)(void *arg); /* may the catalog be written? */
     /* The newest generation that another worker announces; announce one. */
     uint64_t (*newest)(void *arg);

@@ -67,8 +67,12 @@ def a_single_node_takes_another_profile_until_it_has_had_a_key():
     equal(mode_after_start(SETTINGS), "available")
     script = call(db4, "SCRIPT", "LOAD", "return 7")
     call(db4, "ACL", "SETUSER", "app", "on", ">word")
+    call(db4, "ACL", "SETUSER", "edited", "on", ">old")
     db4.stop()
-    equal(mode_after_start(profile), "linearizable")
+    with open(os.path.join(db4.home, "users"), "w") as users:
+        users.write("user edited on >new\n")
+    equal(mode_after_start(f"{profile}[security]\naclfile = {users.name}\n"), "linearizable")
+    equal(call(db4, "AUTH", "edited", "new"), "OK")
     equal(call(db4, "SCRIPT", "EXISTS", script), [1])
     equal(call(db4, "AUTH", "app", "word"), "OK")
     db4.stop()
