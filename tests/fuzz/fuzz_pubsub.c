@@ -69,7 +69,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     static const struct ring_view view = {.member_count = 1};
-    struct pubsub *ps = pubsub_new(&(struct pubsub_clients){NULL, deliver, disconnect, confirm}, 1);
+    struct pubsub *ps =
+        pubsub_new(&(struct pubsub_clients){NULL, deliver, disconnect, confirm, NULL}, 1);
     struct pubsub_subscriber subscriber = {0};
 
     pubsub_attach(ps, &(struct pubsub_links){NULL, send_message, backlog}, 0, WORKERS);

@@ -315,6 +315,18 @@ bool conn_is_stranger(const struct conn *conn);
 void conn_login(struct conn *conn, struct acl_user *user);
 void conn_logout(struct conn *conn);
 
+/* Does this client take the worker for one node of a Redis Cluster? That has only database 0. */
+static inline bool conn_is_cluster_client(const struct conn *conn)
+{
+    return conn->port == CLIENTS_WORKER && conn->database == 0;
+}
+
+/* A cluster client adds up the subscribers of all workers itself. */
+static inline enum pubsub_scope conn_pubsub_scope(const struct conn *conn)
+{
+    return conn_is_cluster_client(conn) ? PUBSUB_THIS_WORKER : PUBSUB_ALL_WORKERS;
+}
+
 /* Does the node tell this client that cluster mode is off? */
 static inline bool conn_announces_standalone(const struct conn *conn)
 {

@@ -42,7 +42,8 @@ struct database_info {
 };
 
 struct worker_info {
-    bool standalone; /* set by INFO: the client is to see a server without cluster mode */
+    bool standalone;     /* set by INFO: the client is to see a server without cluster mode */
+    bool cluster_client; /* set by INFO: the client adds up the workers of the slot map */
     uint64_t counters[COUNTER_COUNT]; /* of all workers and of antientropyd: see counter_sum() */
     uint32_t workers;                 /* of this node */
     uint32_t node_pid;                /* of the supervisor */

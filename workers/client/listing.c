@@ -143,6 +143,16 @@ bool listing_covers(const struct conn *conn, uint32_t range)
     return until_us == STILL || until_us + MAP_AGE_US > conn->created_us;
 }
 
+bool listing_is_master(const struct conn *conn, uint32_t range)
+{
+    return conn->clients->listing.is_master[range];
+}
+
+bool listing_was_master(const struct conn *conn, uint32_t range)
+{
+    return conn->clients->listing.until_us[range] > conn->created_us;
+}
+
 bool listing_confirm_count(struct conn *conn)
 {
     if (conn->port != CLIENTS_WORKER)

@@ -47,6 +47,10 @@ void listing_note_shard(struct conn *conn, uint32_t shard);
 /* May the slot map of this client give the range to this worker? False on other ports than the worker port. */
 bool listing_covers(const struct conn *conn, uint32_t range);
 
+/* Is this worker the range's master? Has it been since the client connected? */
+bool listing_is_master(const struct conn *conn, uint32_t range);
+bool listing_was_master(const struct conn *conn, uint32_t range);
+
 /* Call it after counting this worker's keys. False, once for each change: reply LISTING_OLD_MAP instead. */
 bool listing_confirm_count(struct conn *conn);
 

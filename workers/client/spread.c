@@ -58,6 +58,12 @@ static void take_text(struct pending *p, uint32_t part, const struct coord_reply
         resp_raw(out, answer->object.data, answer->object.len);
 }
 
+/* A cluster client asks every worker for these lists, and joins them. */
+static bool is_joined_by_client(const struct conn *conn, enum spread_op op)
+{
+    return conn_is_cluster_client(conn) && (op == SPREAD_client_list || op == SPREAD_slowlog_get);
+}
+
 /* Ask the siblings. One that cannot be asked takes no part. */
 static void ask_siblings(struct call *call, struct pending *p, struct slice words)
 {
@@ -104,10 +110,10 @@ enum call_result spread_begin(struct call *call, enum spread_op op, const struct
     struct slice all = buf_slice(&list);
     if (rc == 0)
         rc = clients_run(call->clients, all, &p->parts.buf);
-    if (rc == 0)
-        ask_siblings(call, p, all);
-    else
+    if (rc != 0)
         call_part_failed(p, &(struct coord_reply){.status = rc});
+    else if (!is_joined_by_client(call->conn, op))
+        ask_siblings(call, p, all);
     buf_free(&list);
     return call_many_issued(call, p);
 }

@@ -113,6 +113,28 @@ static unsigned count_leaderless(const struct engine *e, const struct worker_inf
     return count;
 }
 
+static uint32_t count_topics(const struct engine *e, const struct worker_info *info,
+                             enum pubsub_kind kind)
+{
+    return pubsub_topics(e->pubsub, info->cluster_client ? PUBSUB_THIS_WORKER : PUBSUB_ALL_WORKERS,
+                         kind);
+}
+
+static struct database_info count_own_keys(const struct engine *e, const struct worker_info *info)
+{
+    struct database_info sum = {0};
+
+    for (uint32_t shard = 0; shard < engine_shards(e, 0); shard++) {
+        if (!route_shard_is_here(e, shard))
+            continue;
+        struct group_status s = database_info_replica(e, info, group_of_shard(0, shard));
+
+        sum.keys += s.keys;
+        sum.expiring += s.expiring;
+    }
+    return sum;
+}
+
 static void write_group_keys(struct resp_out *out, const struct engine *e,
                              const struct worker_info *info)
 {
@@ -121,6 +143,8 @@ static void write_group_keys(struct resp_out *out, const struct engine *e,
                                        ? info->selected
                                        : database_info_get(e, NULL, info, db);
 
+        if (db == 0 && info->cluster_client && route_has_shards(e))
+            sum = count_own_keys(e, info);
         if (sum.keys > 0)
             resp_printf(out, "db%u:keys=%llu,expires=%llu,avg_ttl=0,subexpiry=%llu\r\n", db,
                         (ull)sum.keys, (ull)sum.expiring, (ull)sum.expiring_hashes);
@@ -343,6 +367,7 @@ static void write_sections(struct call *call, uint32_t database, uint64_t wanted
     if (database == 0 && !engine_groups(call->engine).db0_linearizable)
         for (unsigned other = 1; other < LIMIT_DATABASES; other++)
             info.selected.evicted += database_info_get(call->engine, NULL, &info, other).evicted;
+    info.cluster_client = call->conn != NULL && conn_is_cluster_client(call->conn);
     info.standalone = (call->conn == NULL || call->conn->port == CLIENTS_FRONT) &&
                       call->engine->conf.announce_standalone;
     for (size_t i = 0; i < sizeof info_sections / sizeof *info_sections; i++) {

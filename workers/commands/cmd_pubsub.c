@@ -20,10 +20,33 @@ static void begin_push(struct resp_out *out, size_t count)
 
 /* The broker's callbacks. */
 
+static bool find_master(void *context, uint16_t slot, uint16_t *member, uint16_t *worker)
+{
+    const struct engine *e = ((const struct clients *)context)->engine;
+
+    if (!route_has_shards(e))
+        return false;
+    route_shard(e, data_row_shard_of_slot(slot, engine_shard_bits(e, 0)), member, worker);
+    return true;
+}
+
+static bool is_in_audience(const struct conn *conn, const struct pubsub_message *m)
+{
+    if (m->audience == PUBSUB_EVERYONE || !conn_is_cluster_client(conn))
+        return true;
+    uint32_t shard = data_row_shard_of_slot(m->slot, engine_shard_bits(conn->clients->engine, 0));
+
+    return (m->audience == PUBSUB_IF_MASTER && listing_is_master(conn, shard)) ||
+           (m->audience == PUBSUB_IF_FORMER_MASTER && listing_was_master(conn, shard));
+}
+
 static void deliver(struct pubsub_subscriber *s, const struct pubsub_message *m)
 {
     static const char *const words[PUBSUB_KINDS] = {"message", "pmessage", "smessage"};
     struct conn *conn = conn_of_subscriber(s);
+
+    if (!is_in_audience(conn, m))
+        return;
     struct resp_out *out =
         conn_begin_push(conn, m->pattern.len + m->channel.len + m->body.len + PUSH_FRAMING);
 
@@ -61,7 +84,8 @@ static void confirm(void *context, uint64_t token)
 
 struct pubsub *cmd_pubsub_open(struct clients *c)
 {
-    return pubsub_new(&(struct pubsub_clients){c, deliver, disconnect, confirm}, rand_id());
+    return pubsub_new(&(struct pubsub_clients){c, deliver, disconnect, confirm, find_master},
+                      rand_id());
 }
 
 bool cmd_pubsub_is_allowed(const struct conn *conn)
@@ -221,7 +245,11 @@ enum call_result cmd_publish(struct call *call)
         conn_stall(call->conn, CONN_ORDER);
         return CALL_AGAIN;
     }
-    int64_t count = pubsub_publish(ps, kind_of(call->command), call->argv[1], call->argv[2], &work);
+    /* In Redis Cluster, the node that takes SPUBLISH has all subscribers of the channel. */
+    enum pubsub_kind kind = kind_of(call->command);
+    enum pubsub_scope scope =
+        kind == PUBSUB_SHARD ? PUBSUB_ALL_WORKERS : conn_pubsub_scope(call->conn);
+    int64_t count = pubsub_publish(ps, kind, call->argv[1], call->argv[2], scope, &work);
 
     conn_note_work(call->clients, work);
     if (count == -ERR_BUSY) {
@@ -242,7 +270,8 @@ enum call_result cmd_pubsub(struct call *call)
     if (strstr(name, "channels") != NULL && call->argc > 3)
         return command_too_many_arguments(call);
     resp_init(&reply);
-    const char *error = pubsub_inspect(call->engine->pubsub, name, call->argc, call->argv, &reply);
+    const char *error = pubsub_inspect(call->engine->pubsub, conn_pubsub_scope(call->conn), name,
+                                       call->argc, call->argv, &reply);
 
     if (error != NULL)
         return call_error(call, error);

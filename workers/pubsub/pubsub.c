@@ -59,6 +59,7 @@ int pubsub_subscribe(struct pubsub *ps, struct pubsub_subscriber *s, enum pubsub
 
     if (sub == NULL)
         return -ERR_NOMEM;
+    ps->local_topic_count[kind] += sub->topic->local_count == 1;
     pubsub_peer_note(ps, sub->topic, sub->topic->local_count);
     s->last_version = ps->version;
     if (s->total == 1) {
@@ -73,6 +74,7 @@ static void remove_local(struct pubsub *ps, struct pubsub_subscription *sub)
 {
     struct pubsub_subscriber *s = sub->subscriber;
 
+    ps->local_topic_count[sub->topic->kind] -= sub->topic->local_count == 1;
     pubsub_peer_note(ps, sub->topic, sub->topic->local_count - 1);
     pubsub_table_remove(ps, sub);
     if (s->total == 0) {
@@ -108,9 +110,9 @@ const struct pubsub_subscription *pubsub_next(const struct pubsub_subscriber *s,
     return at;
 }
 
-uint32_t pubsub_topics(const struct pubsub *ps, enum pubsub_kind kind)
+uint32_t pubsub_topics(const struct pubsub *ps, enum pubsub_scope scope, enum pubsub_kind kind)
 {
-    return ps->topic_count[kind];
+    return scope == PUBSUB_THIS_WORKER ? ps->local_topic_count[kind] : ps->topic_count[kind];
 }
 
 uint32_t pubsub_subscribers(const struct pubsub *ps)
@@ -120,7 +122,8 @@ uint32_t pubsub_subscribers(const struct pubsub *ps)
 
 /* PUBSUB. */
 
-static int64_t subscribers_of(const struct pubsub *ps, const struct pubsub_topic *topic)
+static int64_t subscribers_of(const struct pubsub *ps, enum pubsub_scope scope,
+                              const struct pubsub_topic *topic)
 {
     const struct pubsub_subscription *sub;
 
@@ -128,13 +131,15 @@ static int64_t subscribers_of(const struct pubsub *ps, const struct pubsub_topic
         return 0;
     int64_t count = topic->local_count;
 
+    if (scope == PUBSUB_THIS_WORKER)
+        return count;
     LIST_FOREACH (sub, &topic->remote, by_topic)
         count += pubsub_is_responsive(ps, sub->peer) ? sub->count : 0;
     return count;
 }
 
-static const char *reply_channels(const struct pubsub *ps, enum pubsub_kind kind,
-                                  struct slice pattern, struct resp_out *out)
+static const char *reply_channels(const struct pubsub *ps, enum pubsub_scope scope,
+                                  enum pubsub_kind kind, struct slice pattern, struct resp_out *out)
 {
     const struct pubsub_topic *topic;
     size_t count = 0, work = 0, steps;
@@ -143,7 +148,7 @@ static const char *reply_channels(const struct pubsub *ps, enum pubsub_kind kind
     resp_init(&names);
     LIST_FOREACH (topic, &ps->topics[kind], link) {
         if (glob_match_counted(pattern, pubsub_name(topic), false, &steps) &&
-            subscribers_of(ps, topic) > 0) {
+            subscribers_of(ps, scope, topic) > 0) {
             resp_bulk(&names, pubsub_name(topic));
             count++;
         }
@@ -160,25 +165,25 @@ static const char *reply_channels(const struct pubsub *ps, enum pubsub_kind kind
     return NULL;
 }
 
-const char *pubsub_inspect(const struct pubsub *ps, const char *name, uint32_t argc,
-                           const struct slice *argv, struct resp_out *out)
+const char *pubsub_inspect(const struct pubsub *ps, enum pubsub_scope scope, const char *name,
+                           uint32_t argc, const struct slice *argv, struct resp_out *out)
 {
     enum pubsub_kind kind = strncmp(name, "shard", 5) == 0 ? PUBSUB_SHARD : PUBSUB_CHANNEL;
     const struct pubsub_topic *topic;
     int64_t patterns = 0;
 
     if (strstr(name, "channels") != NULL)
-        return reply_channels(ps, kind, argc > 2 ? argv[2] : slice_str("*"), out);
+        return reply_channels(ps, scope, kind, argc > 2 ? argv[2] : slice_str("*"), out);
     if (strstr(name, "numsub") != NULL) {
         resp_array(out, (size_t)(argc - 2) * 2);
         for (uint32_t i = 2; i < argc; i++) {
             resp_bulk(out, argv[i]);
-            resp_integer(out, subscribers_of(ps, pubsub_table_topic(ps, kind, argv[i])));
+            resp_integer(out, subscribers_of(ps, scope, pubsub_table_topic(ps, kind, argv[i])));
         }
         return NULL;
     }
     LIST_FOREACH (topic, &ps->topics[PUBSUB_PATTERN], link)
-        patterns += subscribers_of(ps, topic) > 0;
+        patterns += subscribers_of(ps, scope, topic) > 0;
     resp_integer(out, patterns);
     return NULL;
 }

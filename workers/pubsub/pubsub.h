@@ -25,10 +25,24 @@ struct pubsub_subscriber {
     uint64_t first_version, last_version; /* of the broker, when it subscribed */
 };
 
+/* A cluster client subscribes to keyspace events at every master of the slot map, and must get each once. So the worker that
+ * emits an event tells each receiver which cluster clients get it. All other subscribers always do. On the wire. */
+enum pubsub_audience {
+    PUBSUB_EVERYONE = 0,
+    PUBSUB_NO_CLUSTER_CLIENTS = 1, /* the key's master delivers it */
+    PUBSUB_IF_FORMER_MASTER = 2, /* nobody listens at the master, so the clients' maps may be old */
+    PUBSUB_IF_MASTER = 3         /* the receiver's data centre has a slot map of its own */
+};
+
+/* Whose subscribers a reply counts. */
+enum pubsub_scope { PUBSUB_ALL_WORKERS, PUBSUB_THIS_WORKER };
+
 struct pubsub_message {
     enum pubsub_kind kind;
     struct slice pattern; /* only for PUBSUB_PATTERN */
     struct slice channel, body;
+    enum pubsub_audience audience;
+    uint16_t slot; /* of the key, unless the message is for everyone */
 };
 
 /* The worker's client side. */
@@ -39,6 +53,8 @@ struct pubsub_clients {
     void (*disconnect)(struct pubsub_subscriber *s);
     /* The wait that pubsub_await() started is over. */
     void (*confirm)(void *context, uint64_t token);
+    /* The master of a slot of database 0. False unless that database has shards. May be NULL. */
+    bool (*find_master)(void *context, uint16_t slot, uint16_t *member, uint16_t *worker);
 };
 
 /* The links to other workers. They keep the order of messages, but may lose some. */
@@ -82,13 +98,13 @@ void pubsub_await(struct pubsub *ps, uint64_t token);
 
 /* Publishers. `kind` is PUBSUB_CHANNEL or PUBSUB_SHARD. */
 
-/* Returns the number of receivers, and adds the steps of pattern matching and the bytes copied to *work.
+/* Returns the number of receivers in `scope`, and adds the steps of pattern matching and the bytes copied to *work.
  * Nothing is sent after an error:
  *
  *   -ERR_BUSY    a local link is backed up, or this worker is still learning the subscriptions; try again
  *   -ERR_LIMIT   matching the channel against all patterns takes more than LIMIT_PUBSUB_STEPS */
 int64_t pubsub_publish(struct pubsub *ps, enum pubsub_kind kind, struct slice channel,
-                       struct slice body, size_t *work);
+                       struct slice body, enum pubsub_scope scope, size_t *work);
 
 /* Deliver a message to this worker's subscribers only. */
 void pubsub_publish_here(struct pubsub *ps, enum pubsub_kind kind, struct slice channel,
@@ -99,7 +115,7 @@ typedef bool pubsub_filter(struct pubsub_subscriber *s, const struct pubsub_mess
 void pubsub_publish_to(struct pubsub *ps, pubsub_filter *filter, struct slice channel,
                        struct slice body);
 
-/* What pubsub_publish() would return, apart from -ERR_BUSY. */
+/* What pubsub_publish() would return for all workers, apart from -ERR_BUSY. */
 int64_t pubsub_count(struct pubsub *ps, enum pubsub_kind kind, struct slice channel);
 
 /* The callbacks `wants` and `emit` of struct group_set_host. A committed message cannot wait or fail, so
@@ -116,15 +132,15 @@ void pubsub_set_events(struct pubsub *ps, uint32_t events);
 void pubsub_note_sentinel(struct pubsub *ps);
 bool pubsub_is_sentinel_used(const struct pubsub *ps);
 
-/* Introspection, for the whole cluster. */
+/* Introspection. */
 
 /* Reply to PUBSUB CHANNELS, NUMPAT, NUMSUB, SHARDCHANNELS or SHARDNUMSUB. `name` is the subcommand in lower
  * case. Returns NULL, or the error to reply. */
-const char *pubsub_inspect(const struct pubsub *ps, const char *name, uint32_t argc,
-                           const struct slice *argv, struct resp_out *out);
+const char *pubsub_inspect(const struct pubsub *ps, enum pubsub_scope scope, const char *name,
+                           uint32_t argc, const struct slice *argv, struct resp_out *out);
 
 /* The channels or patterns with a subscriber, including those of unresponsive workers. */
-uint32_t pubsub_topics(const struct pubsub *ps, enum pubsub_kind kind);
+uint32_t pubsub_topics(const struct pubsub *ps, enum pubsub_scope scope, enum pubsub_kind kind);
 
 /* This worker's clients that have a subscription. */
 uint32_t pubsub_subscribers(const struct pubsub *ps);

@@ -94,7 +94,7 @@ struct pubsub {
 
     struct hashmap topic_index, subscription_index;
     LIST_HEAD(, pubsub_topic) topics[PUBSUB_KINDS];
-    uint32_t topic_count[PUBSUB_KINDS];
+    uint32_t topic_count[PUBSUB_KINDS], local_topic_count[PUBSUB_KINDS];
 
     /* Local subscribers. */
     LIST_HEAD(, pubsub_subscriber) subscribers;
@@ -169,12 +169,15 @@ void pubsub_table_remove(struct pubsub *ps, struct pubsub_subscription *sub);
 void pubsub_peer_note(struct pubsub *ps, const struct pubsub_topic *topic, uint32_t count);
 
 /* Send a published message. False if the link did not take it. */
-bool pubsub_peer_forward(struct pubsub *ps, struct pubsub_peer *peer, enum pubsub_kind kind,
-                         struct slice channel, struct slice body);
+bool pubsub_peer_forward(struct pubsub *ps, struct pubsub_peer *peer,
+                         const struct pubsub_message *m);
 
 void pubsub_peer_close_all(struct pubsub *ps);
 
 /* pubsub_publish.c */
+
+/* Deliver another worker's message. */
+void pubsub_publish_received(struct pubsub *ps, const struct pubsub_message *m);
 
 /* Some worker's `events` have changed. */
 void pubsub_publish_merge_events(struct pubsub *ps);

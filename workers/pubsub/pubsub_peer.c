@@ -108,16 +108,21 @@ static bool send_to(struct pubsub *ps, struct pubsub_peer *peer, struct msg_PUBS
     return rc == 0;
 }
 
-bool pubsub_peer_forward(struct pubsub *ps, struct pubsub_peer *peer, enum pubsub_kind kind,
-                         struct slice channel, struct slice body)
+bool pubsub_peer_forward(struct pubsub *ps, struct pubsub_peer *peer,
+                         const struct pubsub_message *m)
 {
-    uint8_t type = kind == PUBSUB_SHARD ? PUBSUB_SPUBLISH : PUBSUB_PUBLISH;
+    uint8_t type = m->kind == PUBSUB_SHARD ? PUBSUB_SPUBLISH : PUBSUB_PUBLISH;
 
     peer->sent++; /* also if the link refuses it: the peer then sees a gap */
     if (peer->remote &&
         ps->links.backlog(ps->links.context, peer->member, peer->worker) > PUBSUB_REMOTE_BACKLOG)
         return false;
-    return send_to(ps, peer, (struct msg_PUBSUB){.type = type, .channel = channel, .body = body});
+    return send_to(ps, peer,
+                   (struct msg_PUBSUB){.type = type,
+                                       .channel = m->channel,
+                                       .body = m->body,
+                                       .audience = (uint8_t)m->audience,
+                                       .slot = m->slot});
 }
 
 static void send_changes(struct pubsub *ps, struct pubsub_peer *peer, uint64_t base,
@@ -443,7 +448,8 @@ static bool in_view(const struct pubsub *ps, uint16_t member, uint16_t worker)
 
 int pubsub_receive(struct pubsub *ps, uint16_t member, uint16_t worker, const struct msg_PUBSUB *m)
 {
-    if (m->type < PUBSUB_CHANGES || m->type > PUBSUB_SPUBLISH || m->session == 0)
+    if (m->type < PUBSUB_CHANGES || m->type > PUBSUB_SPUBLISH || m->session == 0 ||
+        m->audience > PUBSUB_IF_MASTER || m->slot >= LIMIT_SLOTS)
         return -ERR_FORMAT;
     struct pubsub_peer *peer = in_view(ps, member, worker) ? meet(ps, member, worker) : NULL;
 
@@ -465,8 +471,14 @@ int pubsub_receive(struct pubsub *ps, uint16_t member, uint16_t worker, const st
     } else if (m->type == PUBSUB_RESEND) {
         request_snapshot(ps, peer);
     } else {
-        pubsub_publish_here(ps, m->type == PUBSUB_SPUBLISH ? PUBSUB_SHARD : PUBSUB_CHANNEL,
-                            m->channel, m->body);
+        const struct pubsub_message message = {.kind = m->type == PUBSUB_SPUBLISH ? PUBSUB_SHARD
+                                                                                  : PUBSUB_CHANNEL,
+                                               .channel = m->channel,
+                                               .body = m->body,
+                                               .audience = m->audience,
+                                               .slot = (uint16_t)m->slot};
+
+        pubsub_publish_received(ps, &message);
     }
     return 0;
 }

@@ -4,6 +4,7 @@
 #include "base/glob.h"
 #include "core/linearizable/data/data_event.h"
 #include "core/linearizable/data/data_keyspace.h"
+#include "core/ring/position.h"
 #include "workers/pubsub/pubsub_impl.h"
 
 /* An ordinary pattern takes a few steps for each byte of the channel. One that takes more than this is
@@ -15,6 +16,12 @@ struct route {
     struct pubsub_topic *topics; /* linked by next_match */
     size_t steps;
     pubsub_filter *filter; /* or NULL */
+
+    /* Only for a keyspace event of the sharded database 0. */
+    enum pubsub_audience audience;    /* in this worker */
+    enum pubsub_audience others;      /* in the other workers of this data centre, */
+    const struct pubsub_peer *master; /* except this one; may be NULL */
+    uint16_t slot;
 };
 
 /* Patterns are undecided once the message has used up LIMIT_PUBSUB_STEPS. */
@@ -55,7 +62,8 @@ static int64_t deliver(struct pubsub *ps, struct route route, struct slice chann
     int64_t count = 0;
 
     for (const struct pubsub_topic *topic = route.topics; topic; topic = topic->next_match) {
-        const struct pubsub_message message = {topic->kind, pubsub_name(topic), channel, body};
+        const struct pubsub_message message = {topic->kind, pubsub_name(topic), channel,
+                                               body,        route.audience,     route.slot};
 
         LIST_FOREACH (sub, &topic->local, by_topic) {
             if (route.filter != NULL && !route.filter(sub->subscriber, &message))
@@ -74,6 +82,15 @@ void pubsub_publish_here(struct pubsub *ps, enum pubsub_kind kind, struct slice 
                          struct slice body)
 {
     deliver(ps, find_topics(ps, kind, channel, true), channel, body);
+}
+
+void pubsub_publish_received(struct pubsub *ps, const struct pubsub_message *m)
+{
+    struct route route = find_topics(ps, m->kind, m->channel, true);
+
+    route.audience = m->audience;
+    route.slot = m->slot;
+    deliver(ps, route, m->channel, m->body);
 }
 
 void pubsub_publish_to(struct pubsub *ps, pubsub_filter *filter, struct slice channel,
@@ -119,21 +136,31 @@ static bool is_backed_up(const struct pubsub *ps, const struct pubsub_peer *targ
     return false;
 }
 
-/* Returns the number of receivers. */
-static int64_t forward(struct pubsub *ps, struct pubsub_peer *targets, enum pubsub_kind kind,
-                       struct slice channel, struct slice body)
+static enum pubsub_audience audience_at(const struct route *route, const struct pubsub_peer *peer)
 {
+    if (route->others == PUBSUB_EVERYONE || peer == route->master)
+        return PUBSUB_EVERYONE;
+    return peer->remote ? PUBSUB_IF_MASTER : route->others;
+}
+
+/* Returns the number of receivers. */
+static int64_t forward(struct pubsub *ps, const struct route *route, struct pubsub_peer *targets,
+                       enum pubsub_kind kind, struct slice channel, struct slice body)
+{
+    struct pubsub_message m = {.kind = kind, .channel = channel, .body = body, .slot = route->slot};
     uint64_t count = 0;
 
     ps->published++;
-    for (struct pubsub_peer *peer = targets; peer != NULL; peer = peer->next_target)
-        if (pubsub_peer_forward(ps, peer, kind, channel, body) && pubsub_is_responsive(ps, peer))
+    for (struct pubsub_peer *peer = targets; peer != NULL; peer = peer->next_target) {
+        m.audience = audience_at(route, peer);
+        if (pubsub_peer_forward(ps, peer, &m) && pubsub_is_responsive(ps, peer))
             count += peer->receivers;
+    }
     return (int64_t)count;
 }
 
 int64_t pubsub_publish(struct pubsub *ps, enum pubsub_kind kind, struct slice channel,
-                       struct slice body, size_t *work)
+                       struct slice body, enum pubsub_scope scope, size_t *work)
 {
     if (ps->learning)
         return -ERR_BUSY;
@@ -145,10 +172,11 @@ int64_t pubsub_publish(struct pubsub *ps, enum pubsub_kind kind, struct slice ch
         return -ERR_LIMIT;
     if (is_backed_up(ps, targets))
         return -ERR_BUSY;
-    int64_t count = forward(ps, targets, kind, channel, body) + deliver(ps, route, channel, body);
+    int64_t elsewhere = forward(ps, &route, targets, kind, channel, body);
+    int64_t here = deliver(ps, route, channel, body);
 
-    *work += (size_t)count * (channel.len + body.len);
-    return count;
+    *work += (size_t)(here + elsewhere) * (channel.len + body.len);
+    return scope == PUBSUB_THIS_WORKER ? here : here + elsewhere;
 }
 
 int64_t pubsub_count(struct pubsub *ps, enum pubsub_kind kind, struct slice channel)
@@ -167,24 +195,51 @@ int64_t pubsub_count(struct pubsub *ps, enum pubsub_kind kind, struct slice chan
 
 /* Messages of committed transactions. */
 
+/* One worker decides for all, because their slot maps differ while a leader moves. */
+static void choose_audiences(const struct pubsub *ps, const struct pubsub_peer *targets,
+                             struct slice key, struct route *route)
+{
+    uint16_t member, worker;
+
+    route->slot = position_slot_of_key(key);
+    if (!ps->clients.find_master(ps->clients.context, route->slot, &member, &worker))
+        return;
+    bool is_here = member == ps->self && worker == ps->worker;
+
+    for (const struct pubsub_peer *peer = targets; peer != NULL; peer = peer->next_target)
+        if (peer->member == member && peer->worker == worker)
+            route->master = peer;
+    bool has_subscriber = route->master != NULL;
+
+    for (const struct pubsub_topic *topic = route->topics; topic; topic = topic->next_match)
+        has_subscriber |= is_here && topic->local_count > 0;
+    route->others = has_subscriber ? PUBSUB_NO_CLUSTER_CLIENTS : PUBSUB_IF_FORMER_MASTER;
+    route->audience = is_here ? PUBSUB_EVERYONE : route->others;
+}
+
+/* `key` is NULL unless the message is a keyspace event of database 0. */
 static void publish_committed(struct pubsub *ps, enum pubsub_kind kind, struct slice channel,
-                              struct slice body)
+                              struct slice body, const struct slice *key)
 {
     struct route route = find_topics(ps, kind, channel, false);
+    struct pubsub_peer *targets = find_targets(route);
 
-    forward(ps, find_targets(route), kind, channel, body);
+    if (key != NULL && route.topics != NULL && ps->clients.find_master != NULL)
+        choose_audiences(ps, targets, *key, &route);
+    forward(ps, &route, targets, kind, channel, body);
     deliver(ps, route, channel, body);
 }
 
 static void publish_event(struct pubsub *ps, const char *prefix, uint32_t database,
-                          struct slice suffix, struct slice body)
+                          struct slice suffix, struct slice body, struct slice key)
 {
     struct buf *channel = &ps->channel;
 
     buf_clear(channel);
     if (buf_printf(channel, "__%s@%u__:", prefix, database) == 0 &&
         buf_append(channel, suffix.data, suffix.len) == 0)
-        publish_committed(ps, PUBSUB_CHANNEL, buf_slice(channel), body);
+        publish_committed(ps, PUBSUB_CHANNEL, buf_slice(channel), body,
+                          database == 0 ? &key : NULL);
 }
 
 bool pubsub_wants(const struct pubsub *ps, uint8_t kind)
@@ -199,13 +254,14 @@ void pubsub_emit(struct pubsub *ps, uint32_t database, uint8_t kind, uint8_t cha
                  struct slice subject, struct slice body)
 {
     if (kind == DATA_PUBLISH || kind == DATA_SPUBLISH) {
-        publish_committed(ps, kind == DATA_PUBLISH ? PUBSUB_CHANNEL : PUBSUB_SHARD, subject, body);
+        publish_committed(ps, kind == DATA_PUBLISH ? PUBSUB_CHANNEL : PUBSUB_SHARD, subject, body,
+                          NULL);
         return;
     }
     if (channels & DATA_EVENT_KEYSPACE || ps->keyspace_classes & data_event_bit((char)kind))
-        publish_event(ps, "keyspace", database, body, subject);
+        publish_event(ps, "keyspace", database, body, subject, body);
     if (channels & DATA_EVENT_KEYEVENT || ps->keyevent_classes & data_event_bit((char)kind))
-        publish_event(ps, "keyevent", database, subject, body);
+        publish_event(ps, "keyevent", database, subject, body, body);
 }
 
 static void merge_events(struct pubsub *ps, uint32_t events)

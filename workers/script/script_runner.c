@@ -234,8 +234,8 @@ static void publish(struct script_runner *r, bool sharded, const struct slice *a
 static void inspect_subscriptions(const struct script_runner *r, const struct command *c,
                                   uint32_t argc, const struct slice *argv, struct resp_out *reply)
 {
-    const char *error =
-        pubsub_inspect(r->engine->pubsub, strchr(c->name, '|') + 1, argc, argv, reply);
+    const char *error = pubsub_inspect(r->engine->pubsub, PUBSUB_ALL_WORKERS,
+                                       strchr(c->name, '|') + 1, argc, argv, reply);
 
     if (error != NULL)
         resp_error(reply, error);

@@ -1,8 +1,10 @@
 #!/usr/bin/env python3
-"""A cluster client keeps its slot map while the masters change. Its listings are complete, or fail."""
+"""A cluster client keeps its slot map while the masters change. Its listings are complete or fail, and it gets
+each keyspace event once."""
 import contextlib
 
 from lib import Cluster, Error, Redis, case, equal, eventually, finish
+from lib_failover import despite_failovers
 
 KEYS = 200
 WANTED = {b"key:%d" % i for i in range(KEYS)}
@@ -57,6 +59,24 @@ def check_outage(cluster):
     return old
 
 
+def subscribe(port):
+    r = Redis(port)
+    r("SUBSCRIBE", "__keyevent@0__:set")
+    return r
+
+
+def check_events(*clients):
+    """A client is a list of subscribers. MSET crosses shards, so the client's worker emits its events."""
+    keys = sorted(WANTED)
+    with sharded.redis(2) as r:
+        r.pipeline([*(("SET", key, "v") for key in keys[50:]), ("MSET", *(w for key in keys[:50] for w in (key, "v")))])
+    for k in 1, 2, 3:  # a node's own message follows the events that it has emitted
+        sharded.retry(k, 0, "PUBLISH", "__keyevent@0__:set", "end")
+    heard = [[key for r in client for _ in range(3) for key in iter(lambda: r.read()[2], b"end")] for client in clients]
+    for events in heard:
+        equal(sorted(events), keys)
+
+
 @case
 def the_available_database_is_listed_and_flushed_by_the_map_of_an_outage():
     cluster = Cluster(workers=1, options=OPTIONS)
@@ -68,17 +88,30 @@ def the_available_database_is_listed_and_flushed_by_the_map_of_an_outage():
     cluster.destroy()
 
 
-sharded = Cluster(workers=1, options=[*OPTIONS, "db0_mode=linearizable"])
+sharded = Cluster(workers=1, options=[*OPTIONS, "db0_mode=linearizable", "notify_keyspace_events=E$"])
 
 
 @case
 def shards_are_listed_by_the_map_from_before_a_split():
     sharded.write(1, "v", range(KEYS))
     old = [Redis(port) for port in await_masters(sharded, (1, 2, 3), 1)]
-    sharded.shard(0, 4)
-    await_masters(sharded, (1, 2, 3), 3)
-    check_listings(old)
-    check_count_fails(old)
+    with subscribe(old[0].sock.getpeername()[1]) as subscriber:
+        sharded.shard(0, 4)
+        await_masters(sharded, (1, 2, 3), 3)
+        check_listings(old)
+        check_count_fails(old)
+        despite_failovers(sharded, lambda: check_events([subscriber]))
+
+
+@case
+def the_masters_together_report_each_event_and_each_key_once():
+    ports = [sharded.port(k) + 1 for k in (1, 2, 3)]
+    with contextlib.ExitStack() as stack:
+        front, *subscribers = (stack.enter_context(subscribe(port)) for port in (sharded.port(1), *ports))
+        despite_failovers(sharded, lambda: check_events(subscribers, [front]))
+        masters = [stack.enter_context(Redis(port)) for port in ports]
+        eventually("INFO adds up", lambda: KEYS == sum(
+            int(r.info("keyspace").get("db0", "keys=0").split(",")[0].removeprefix("keys=")) for r in masters))
 
 
 @case

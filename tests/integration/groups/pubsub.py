@@ -46,7 +46,7 @@ def every_worker_reaches_every_subscriber_in_order():
         sharded = stack.enter_context(subscriber(2, 1, "SSUBSCRIBE", "news"))
         everyone_counts("news", 6)
         for k, i in WORKERS:
-            with Redis(cluster.port(k) + 1 + i) as r:
+            with connect(cluster, k, i) as r:
                 equal(r.pipeline([("PUBLISH", "news", n) for n in range(200)]), [7] * 200)
                 equal(r("SPUBLISH", "news", k), 1)
             for listener in listeners:
@@ -54,6 +54,26 @@ def every_worker_reaches_every_subscriber_in_order():
             equal([patterned.read() for _ in range(200)][-1], [b"pmessage", b"n?ws", b"news", b"199"])
             equal(sharded.read(), [b"smessage", b"news", b"%d" % k])
     everyone_counts("news", 0)
+
+
+@case
+def a_cluster_client_counts_each_subscriber_once():
+    with contextlib.ExitStack() as stack:
+        listeners, nodes = ([stack.enter_context(Redis(cluster.port(k) + 1 + i)) for k, i in WORKERS] for _ in range(2))
+        for r in listeners[:3]:
+            r.pipeline([("SUBSCRIBE", "sum"), ("PSUBSCRIBE", "su?"), ("SSUBSCRIBE", "sum")])
+        everyone_counts("sum", 3)
+        for r, own in zip(nodes, (1, 1, 1, 0, 0, 0)):
+            for kind in "", "SHARD":
+                equal(r("PUBSUB", kind + "NUMSUB", "sum")[1], own)
+                equal(r("PUBSUB", kind + "CHANNELS", "sum"), [b"sum"] * own)
+            eventually("only its own pattern", lambda: r("PUBSUB", "NUMPAT") == own)
+            equal(r.info("stats")["pubsub_patterns"], str(own))
+            eventually("only its own client", lambda: len(r("CLIENT", "LIST", "TYPE", "pubsub").splitlines()) == own)
+            equal(r.pipeline([("PUBLISH", "sum", "x"), ("SPUBLISH", "sum", "x")]), [2 * own, 3])
+            equal([listeners[0].read()[0] for _ in range(3)], [b"message", b"pmessage", b"smessage"])
+        with cluster.redis(3) as front:
+            equal(front.pipeline([("PUBSUB", "NUMSUB", "sum"), ("PUBLISH", "sum", "x")]), [[b"sum", 3], 6])
 
 
 @case

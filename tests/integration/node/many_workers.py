@@ -59,6 +59,7 @@ with LoneNode(WORKERS, cluster="partitions = 512\ndatabases = 2\nn = 1\nr = 1\nw
         for r in subscribers:
             r("SUBSCRIBE", "news")
         with node.worker(LAST - 1) as r:
+            r("SELECT", 1)  # in database 0, a worker port counts only its own clients
             equal(r("PUBLISH", "news", "hello"), len(SOME))
         for r in subscribers:
             equal(r.read(), [b"message", b"news", b"hello"])
@@ -68,6 +69,7 @@ with LoneNode(WORKERS, cluster="partitions = 512\ndatabases = 2\nn = 1\nr = 1\nw
     def client_list_shows_and_client_kill_finds_the_clients_of_all_workers():
         clients = [node.worker(index) for index in range(WORKERS)]
         ids = [r("CLIENT", "ID") for r in clients]
+        clients[0]("SELECT", 1)
         listed = {int(number) for number in re.findall(rb"^id=(\d+) ", clients[0]("CLIENT", "LIST"), re.M)}
         equal(len(listed & set(ids)), WORKERS)
         equal(clients[0]("CLIENT", "KILL", "ID", ids[LAST]), 1)

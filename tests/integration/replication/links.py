@@ -46,7 +46,7 @@ def an_idle_subscriber_keeps_no_link_open_and_misses_nothing():
         for worker in (0, 2, 3):
             await_only_permanent_links()
             with Redis(cluster.port(2) + 1 + worker) as r:
-                equal(r("PUBLISH", "news", worker), 1)
+                equal(r("PUBLISH", "news", worker), 0)  # a worker port counts only its own subscribers
             equal(subscriber.read(), [b"message", b"news", b"%d" % worker])
 
 

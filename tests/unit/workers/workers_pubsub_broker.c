@@ -86,7 +86,7 @@ static void start(uint16_t i)
     struct node *node = &nodes[i];
 
     node->broker =
-        pubsub_new(&(struct pubsub_clients){node, deliver, disconnect, confirm}, ++starts);
+        pubsub_new(&(struct pubsub_clients){node, deliver, disconnect, confirm, NULL}, ++starts);
     pubsub_attach(node->broker, &(struct pubsub_links){node, send_message, backlog}, 0, 1);
     view.self = i;
     pubsub_view(node->broker, &view);
@@ -176,7 +176,7 @@ static int64_t publish(int i, const char *channel)
     size_t work = 0;
 
     return pubsub_publish(nodes[i].broker, PUBSUB_CHANNEL, slice_str(channel), slice_str("x"),
-                          &work);
+                          PUBSUB_ALL_WORKERS, &work);
 }
 
 static void a_message_goes_once_to_each_worker_with_a_subscriber_and_to_no_other(void **state)
@@ -200,7 +200,7 @@ static void a_message_goes_once_to_each_worker_with_a_subscriber_and_to_no_other
     leave(1, &a);
     leave(1, &b);
     settle();
-    assert_int_equal(pubsub_topics(nodes[0].broker, PUBSUB_CHANNEL), 0);
+    assert_int_equal(pubsub_topics(nodes[0].broker, PUBSUB_ALL_WORKERS, PUBSUB_CHANNEL), 0);
 }
 
 static void nothing_is_sent_while_no_client_subscribes(void **state)
@@ -316,9 +316,9 @@ static void a_pathological_pattern_costs_only_its_own_subscriber(void **state)
     subscribe(1, &slow, PUBSUB_PATTERN, pattern);
     subscribe(1, &plain, PUBSUB_PATTERN, "*a");
     settle();
-    assert_int_equal(
-        pubsub_publish(nodes[0].broker, PUBSUB_CHANNEL, slice_str(channel), slice_str("x"), &work),
-        1);
+    assert_int_equal(pubsub_publish(nodes[0].broker, PUBSUB_CHANNEL, slice_str(channel),
+                                    slice_str("x"), PUBSUB_ALL_WORKERS, &work),
+                     1);
     assert_in_range(work, 1, LIMIT_PUBSUB_STEPS);
     settle();
     assert_true(slow.disconnected && !plain.disconnected && plain.messages == 1);
@@ -459,7 +459,7 @@ static void subscriptions_follow_a_remote_member_to_its_new_index(void **state)
     assert_true(nodes[0].to[1].sent == 1 && nodes[0].to[2].sent == 0);
     view.remote_count = 0;
     pubsub_view(nodes[0].broker, &view);
-    assert_int_equal(pubsub_topics(nodes[0].broker, PUBSUB_CHANNEL), 0);
+    assert_int_equal(pubsub_topics(nodes[0].broker, PUBSUB_ALL_WORKERS, PUBSUB_CHANNEL), 0);
     leave(2, &far);
 }
 

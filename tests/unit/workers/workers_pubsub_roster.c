@@ -83,7 +83,7 @@ static void start(unsigned i)
 
     if (b->ps != NULL)
         pubsub_free(b->ps);
-    b->ps = pubsub_new(&(struct pubsub_clients){b, deliver, disconnect, confirm}, ++starts);
+    b->ps = pubsub_new(&(struct pubsub_clients){b, deliver, disconnect, confirm, NULL}, ++starts);
     pubsub_attach(b->ps, &(struct pubsub_links){b, send_message, backlog}, i % WORKERS, WORKERS);
     view.self = (uint16_t)(i / WORKERS);
     pubsub_view(b->ps, &view);
@@ -176,8 +176,8 @@ static int64_t publish(unsigned i)
     size_t work = 0;
 
     for (unsigned tries = 0; tries < 1000 && count == -ERR_BUSY; tries++) {
-        count =
-            pubsub_publish(brokers[i].ps, PUBSUB_CHANNEL, slice_str("news"), slice_str("x"), &work);
+        count = pubsub_publish(brokers[i].ps, PUBSUB_CHANNEL, slice_str("news"), slice_str("x"),
+                               PUBSUB_ALL_WORKERS, &work);
         step();
     }
     return count;
@@ -255,7 +255,7 @@ static void the_subscriptions_of_a_restarted_worker_are_forgotten_everywhere(voi
     start(6);
     settle();
     for (unsigned i = 0; i < BROKERS; i++)
-        assert_int_equal(pubsub_topics(brokers[i].ps, PUBSUB_CHANNEL), 0);
+        assert_int_equal(pubsub_topics(brokers[i].ps, PUBSUB_ALL_WORKERS, PUBSUB_CHANNEL), 0);
 }
 
 static void the_loss_of_the_last_message_is_detected(void **state)
