@@ -139,6 +139,15 @@ struct protocol_range conf_protocol(const struct conf *c);
 /* Let workers = auto exceed the limit of early releases, unless other keys forbid that. */
 void conf_use_all_cpus(struct conf *c);
 
+/* If no key asks for a replica port, it is 0 after loading, and the supervisor decides. */
+static inline bool conf_replica_port_is_optional(const struct conf *c)
+{
+    return c->line[CONF_node_replica_port] == 0 && c->node.client_replica_port == 0;
+}
+
+/* Make it port - 1, unless another key has that port. */
+void conf_use_replica_port(struct conf *c);
+
 /* Is this a host name rather than a numeric address? */
 bool conf_host_is_name(const char *host);
 

@@ -127,6 +127,8 @@ int conf_resolve(struct conf *c, unsigned *blame, char reason[CONF_ERROR])
         c->node.gossip_port = c->node.port + 10000;
     if (c->node.repair_port == 0)
         c->node.repair_port = c->node.port + 9999;
+    if (c->line[CONF_node_replica_port] == 0) /* see conf_use_replica_port() */
+        c->node.replica_port = c->node.client_replica_port != 0 ? c->node.port - 1 : 0;
     if (c->cluster.protocol_max == 0)
         c->cluster.protocol_max = PROTOCOL_NEWEST;
     struct conf_hosts announced = {.count = 1};
@@ -166,20 +168,25 @@ void conf_use_all_cpus(struct conf *c)
         c->node.workers = before;
 }
 
-static int check_ports(const struct conf *c, unsigned *blame, char reason[CONF_ERROR])
+void conf_use_replica_port(struct conf *c)
 {
-    const struct {
-        unsigned key;
-        uint32_t first, count;
-    } ranges[] = {{CONF_node_port, c->node.port, 1},
-                  {CONF_node_worker_port, c->node.worker_port, c->node.workers},
-                  {CONF_node_peer_port, c->node.peer_port, c->node.workers},
-                  {CONF_node_gossip_port, c->node.gossip_port, 1},
-                  {CONF_node_repair_port, c->node.repair_port, 1},
-                  {CONF_node_sentinel_port, c->node.sentinel_port, c->node.sentinel_port != 0},
-                  {CONF_node_http_port, c->node.http_port, c->node.http_port != 0}};
+    char reason[CONF_ERROR];
+    unsigned blame = 0;
 
-    for (unsigned i = 0; i < sizeof ranges / sizeof ranges[0]; i++) {
+    c->node.replica_port = c->node.port - 1;
+    if (conf_check(c, &blame, reason) != 0)
+        c->node.replica_port = 0;
+}
+
+struct port_range {
+    unsigned key;
+    uint32_t first, count;
+};
+
+static int check_ranges(const struct conf *c, const struct port_range *ranges, size_t count,
+                        unsigned *blame, char reason[CONF_ERROR])
+{
+    for (unsigned i = 0; i < count; i++) {
         uint32_t end = ranges[i].first + ranges[i].count;
 
         if (end > 65536)
@@ -194,6 +201,39 @@ static int check_ports(const struct conf *c, unsigned *blame, char reason[CONF_E
                                  ranges[j].first + ranges[j].count - 1);
     }
     return 0;
+}
+
+static int check_ports(const struct conf *c, unsigned *blame, char reason[CONF_ERROR])
+{
+    const struct port_range bound[] = {
+        {CONF_node_port, c->node.port, 1},
+        {CONF_node_worker_port, c->node.worker_port, c->node.workers},
+        {CONF_node_peer_port, c->node.peer_port, c->node.workers},
+        {CONF_node_gossip_port, c->node.gossip_port, 1},
+        {CONF_node_repair_port, c->node.repair_port, 1},
+        {CONF_node_sentinel_port, c->node.sentinel_port, c->node.sentinel_port != 0},
+        {CONF_node_replica_port, c->node.replica_port, c->node.replica_port != 0},
+        {CONF_node_http_port, c->node.http_port, c->node.http_port != 0}};
+    const struct port_range translated[] = {
+        {CONF_node_client_port, c->node.client_port, c->node.client_port != 0},
+        {CONF_node_client_worker_port, c->node.client_worker_port,
+         c->node.client_worker_port != 0 ? c->node.workers : 0},
+        {CONF_node_client_sentinel_port, c->node.client_sentinel_port,
+         c->node.client_sentinel_port != 0},
+        {CONF_node_client_replica_port, c->node.client_replica_port,
+         c->node.client_replica_port != 0}};
+
+    if (c->node.client_sentinel_port != 0 && c->node.sentinel_port == 0)
+        return blame_key(blame, CONF_node_client_sentinel_port, reason,
+                         "this node has no such port: set sentinel_port too");
+    if (c->node.client_replica_port != 0 && c->node.replica_port == 0)
+        return blame_key(blame, CONF_node_client_replica_port, reason,
+                         "this node has no such port: set replica_port too");
+    int rc = check_ranges(c, bound, sizeof bound / sizeof *bound, blame, reason);
+
+    return rc != 0
+               ? rc
+               : check_ranges(c, translated, sizeof translated / sizeof *translated, blame, reason);
 }
 
 static int check_quorums(const struct conf *c, unsigned *blame, char reason[CONF_ERROR])
@@ -224,6 +264,10 @@ static int check_addresses(const struct conf *c, unsigned *blame, char reason[CO
             if (i != j && conf_address_covers(l->at[i], l->at[j]))
                 return blame_key(blame, CONF_node_bind, reason,
                                  "%s already includes %s; remove one", l->at[i], l->at[j]);
+    if (conf_address_wildcard(c->node.client_host))
+        return blame_key(blame, CONF_node_client_host, reason,
+                         "%s is a wildcard: set it to the address at which clients reach this node",
+                         c->node.client_host);
     if (conf_address_wildcard(conf_announced(c)))
         return blame_key(blame, c->node.announce[0] == 0 ? CONF_node_bind : CONF_node_announce,
                          reason, "%s is a wildcard: set announce to an address of this node",

@@ -16,6 +16,7 @@
 #define LIMIT_WALK           20  /* primaries, also those to come, and fallbacks of one key */
 #define LIMIT_NAME           64  /* bytes of a node's, cluster's or zone's name, with the final 0 */
 #define LIMIT_ADDR           64  /* bytes of a numeric address as text, with the final 0 */
+#define LIMIT_HOST           256 /* bytes of a host name, with the final 0 */
 
 /* In build/gossip-sim thousands of members each know thousands: it counts how often they speak and how
  * soon they know, and its names are short. */
@@ -24,10 +25,12 @@
 #undef LIMIT_MEMBERS
 #undef LIMIT_NAME
 #undef LIMIT_ADDR
+#undef LIMIT_HOST
 #define LIMIT_PARTITIONS 64
 #define LIMIT_MEMBERS    64
 #define LIMIT_NAME       12
 #define LIMIT_ADDR       16
+#define LIMIT_HOST       8
 #endif
 
 /* Keys, values, versions. */

@@ -107,6 +107,8 @@
 #define PROTOCOL_CERTIFICATES 7
 /* The first version in which nodes announce host names and ports for clients. */
 #define PROTOCOL_CLIENT_ENDPOINTS 7
+/* The first version in which SENTINEL FAILOVER changes a database's preferred leader. */
+#define PROTOCOL_LEADER_ROTATION 7
 /* The first version with the commands of Redis 7.4, and with conditional SET and DEL. */
 #define PROTOCOL_REDIS_7_4 7
 /* The first version in which hash fields expire. */

@@ -3,6 +3,7 @@
 #include "base/err.h"
 #include "base/json.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "core/ring/datacenter.h"
 #include "gossipd/admin.h"
 #include "gossipd/admin_datacenter.h"
@@ -610,6 +611,29 @@ static bool verb_placed(const struct request *r)
     return admin_place_ready(r->g, r->call, r->out);
 }
 
+/* For SENTINEL FAILOVER. The rotation is absolute, so two requests at once move the leader once. */
+static bool verb_rotate_leader(const struct request *r)
+{
+    const struct ring_view *v = &r->g->view;
+    struct shard_map map = {.founding = v->groups.founding};
+    int64_t database, rotation;
+
+    if (ring_protocol(v) < PROTOCOL_LEADER_ROTATION)
+        return fail(r, "the master cannot be moved until every node runs 0.3.0 or later");
+    if (map.founding == 0)
+        return fail(r, "the databases are not bootstrapped yet");
+    if (!number_parse_int64(slice_str(r->words->at[1]), &database) || database < 0 ||
+        database >= v->groups.databases)
+        return fail(r, "no such database");
+    if (!number_parse_int64(slice_str(r->words->at[2]), &rotation) || rotation < 0 ||
+        rotation > UINT32_MAX || rotation - v->rotation[database] > LIMIT_REPLICAS)
+        return fail(r, "the rotation is out of range: use SENTINEL FAILOVER");
+    map.rotation[database] = (uint32_t)rotation;
+    shards_merge(r->g, &map);
+    log_notice("an administrator moves the master of database %d to another node", (int)database);
+    return say(r, "the master is moving");
+}
+
 static const struct verb {
     const char *name;
     unsigned least, most; /* words */
@@ -639,6 +663,7 @@ static const struct verb {
     {"can-place", 4, 5, verb_can_place, true},
     {"place", 4, 5, verb_place, true},
     {"placed", 4, 5, verb_placed, true},
+    {"rotate-leader", 3, 3, verb_rotate_leader, false},
 };
 
 static const struct verb *find_verb(const struct admin_words *w)

@@ -314,6 +314,24 @@ static void stream_done(void *arg, bool ok)
 
 /* ---- coming up ---- */
 
+static void fill_client(const struct conf *c, struct member_client *out)
+{
+    /* Behind NAT, a port without a translation is probably unreachable. */
+    bool translated = c->node.client_port != 0 && c->node.client_port != c->node.port;
+
+    _Static_assert(LIMIT_HOST >= CONF_HOST, "every configured name fits");
+    if (c->node.client_host[0] != 0)
+        snprintf(out->host, sizeof out->host, "%s", c->node.client_host);
+    else if (conf_host_is_name(conf_announced(c)))
+        snprintf(out->host, sizeof out->host, "%s", conf_announced(c));
+    out->port = (uint16_t)c->node.client_port;
+    out->worker_port = (uint16_t)c->node.client_worker_port;
+    out->sentinel_port = (uint16_t)c->node.client_sentinel_port;
+    out->replica_port = (uint16_t)c->node.client_replica_port;
+    if (out->replica_port == 0 && !translated)
+        out->replica_port = (uint16_t)c->node.replica_port;
+}
+
 static void fill_self(struct gossipd *g, const struct node_view *node, const char *address,
                       struct member *self)
 {
@@ -335,6 +353,8 @@ static void fill_self(struct gossipd *g, const struct node_view *node, const cha
     self->weight = (uint16_t)c->node.weight;
     self->protocol = (uint8_t)c->cluster.protocol_max;
     self->protocol_oldest = conf_protocol(c).oldest;
+    if (self->protocol >= PROTOCOL_CLIENT_ENDPOINTS)
+        fill_client(c, &self->client);
 }
 
 static void fill_conf(const struct conf *c, struct member_conf *out)

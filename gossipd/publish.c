@@ -135,9 +135,22 @@ static unsigned count_members(const struct ring_view *v)
     return members;
 }
 
+/* An older node gives numeric addresses. A client that asks several nodes would take two spellings for two masters. */
+static void hide_endpoints_during_upgrade(struct ring_view *v)
+{
+    bool has_older = false;
+
+    for (const struct member *m = v->members; m < v->members + v->member_count; m++)
+        has_older |=
+            m->state != MEMBER_LEFT && m->protocol != 0 && m->protocol < PROTOCOL_CLIENT_ENDPOINTS;
+    for (uint16_t i = 0; has_older && i < v->member_count; i++)
+        v->members[i].client = (struct member_client){0};
+}
+
 static void fill_ring_view(struct gossipd *g)
 {
     member_view(&g->members, &g->view);
+    hide_endpoints_during_upgrade(&g->view);
     groups_fill_view(g, &g->view.groups);
     shards_fill_view(g, &g->view);
     degraded_host_fill_view(g);

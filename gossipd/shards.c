@@ -221,6 +221,7 @@ void shards_fill_view(const struct gossipd *g, struct ring_view *view)
         bool applies = map->founding == view->groups.founding && group_exists(&view->groups, db);
 
         view->shards[db] = applies ? map->databases[db] : (struct ring_shards){0};
+        view->rotation[db] = map->founding == view->groups.founding ? map->rotation[db] : 0;
     }
 }
 

@@ -1,13 +1,13 @@
 /* The shard map, in gossipd. The rules are in core/member/shard_map.h. This module saves the map, and then publishes
  * it in the ring view. So a node remembers every group for which it has created a replica.
  *
- * DATA_DIR/shards exists once a database has had shards or a failover:
+ * DATA_DIR/shards exists once a database has had shards, a failover or a rotation:
  *
  *   offset size field (numbers are little-endian)
  *   0      8    "CWSHARD1"
  *   8      8    hash64 of the rest
  *   16     8    the founding id
- *   24     48   the map, as in the message SHARDS; 64 bytes after a failover */
+ *   24     48   the map, as in the message SHARDS; 64 bytes after a failover, 128 after a rotation */
 #ifndef CLOCKWISE_GOSSIPD_SHARDS_H
 #define CLOCKWISE_GOSSIPD_SHARDS_H
 

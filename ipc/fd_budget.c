@@ -6,7 +6,7 @@
 enum {
     PER_VNODE = 3,   /* LMDB: the file, the file again for synchronous writes, the lock file */
     PER_GROUP = 7,   /* LMDB's three, the lock, the log, the control file and one to spare */
-    PER_ADDRESS = 3, /* the front port, sentinel_port and the worker's own port */
+    PER_ADDRESS = 4, /* the front port, replica_port, sentinel_port and the worker's own port */
     PER_PEER = 2,    /* a connection in each direction */
     PERMANENT = 22,  /* standard streams, event loop, journal, control channel, other listeners */
     TEMPORARY = 12,  /* the next journal segment, directories being synced, files being replaced */

@@ -19,6 +19,7 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct ring_view, trusted_ms),
     SEGMENT_FIELD(struct ring_view, clock_ms),
     SEGMENT_FIELD(struct ring_view, shards),
+    SEGMENT_FIELD(struct ring_view, rotation),
     SEGMENT_FIELD(struct ring_view, remote_count),
     SEGMENT_FIELD(struct ring_view, placement),
     SEGMENT_FIELD(struct ring_view, datacenters),
@@ -43,6 +44,7 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct member, going),
     SEGMENT_FIELD(struct member, degraded),
     SEGMENT_FIELD(struct member, sentinel_port),
+    SEGMENT_FIELD(struct member, client),
 };
 
 static const struct segment_view layout = {

@@ -131,7 +131,8 @@ int descriptors_raise(const struct conf *c, char *error, size_t error_size)
     struct fd_budget budget = expected_budget(c, have);
     uint64_t needed = fd_budget_minimum(&budget);
     uint64_t own = (uint64_t)c->node.workers * (PER_WORKER + c->listen.count) + BESIDES_WORKERS +
-                   (c->node.sentinel_port != 0 ? c->listen.count : 0);
+                   (c->node.sentinel_port != 0 ? c->listen.count : 0) +
+                   (c->node.replica_port != 0 ? c->listen.count : 0);
 
     if (have >= needed && have < own) {
         snprintf(error, error_size,

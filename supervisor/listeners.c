@@ -2,6 +2,7 @@
 #include "supervisor/listeners.h"
 
 #include "base/err.h"
+#include "base/log.h"
 #include "ipc/sockaddr.h"
 
 #include <errno.h>
@@ -144,6 +145,29 @@ static int open_client_ports(struct listeners *l, const struct conf *c, uint32_t
     return rc;
 }
 
+static void close_fd(int *fd)
+{
+    if (*fd >= 0)
+        close(*fd);
+    *fd = -1;
+}
+
+static int open_replica_port(struct listeners *l, const struct conf *c, char *error,
+                             size_t error_size)
+{
+    int rc = 0;
+
+    for (uint32_t at = 0; rc == 0 && c->node.replica_port != 0 && at < l->addresses; at++)
+        rc = open_inet(&c->listen, c->listen.at[at], SOCK_STREAM, c->node.replica_port,
+                       &l->replica[at], error, error_size);
+    if (rc == 0 || !conf_replica_port_is_optional(c))
+        return rc;
+    log_warn("%s. Sentinel will list no replicas: set replica_port to a free port, or to 0", error);
+    for (uint32_t at = 0; at < l->addresses; at++)
+        close_fd(&l->replica[at]);
+    return 0;
+}
+
 int listeners_open(struct listeners *l, const struct conf *c, char *error, size_t error_size)
 {
     int rc;
@@ -185,17 +209,12 @@ int listeners_open(struct listeners *l, const struct conf *c, char *error, size_
     rc = open_unix(c, SOCK_STREAM, "admin.sock", &l->admin, error, error_size);
     if (rc == 0 && c->node.unixsocket[0] != 0)
         rc = open_local(l, c, error, error_size);
+    if (rc == 0)
+        rc = open_replica_port(l, c, error, error_size);
 out:
     if (rc != 0)
         listeners_close(l);
     return rc;
-}
-
-static void close_fd(int *fd)
-{
-    if (*fd >= 0)
-        close(*fd);
-    *fd = -1;
 }
 
 void listeners_refuse_clients(struct listeners *l)
@@ -203,6 +222,8 @@ void listeners_refuse_clients(struct listeners *l)
     for (uint32_t at = 0; at < l->addresses; at++)
         for (uint32_t i = 0; i < l->workers; i++)
             shutdown(l->client[i][at], SHUT_RDWR);
+    for (uint32_t at = 0; at < l->addresses && l->replica[at] >= 0; at++)
+        shutdown(l->replica[at], SHUT_RDWR);
     for (uint32_t at = 0; at < l->http_addresses; at++)
         shutdown(l->http[at], SHUT_RDWR);
     /* A Unix listener that is shut down stays readable, and accept() says EAGAIN: workers would spin. */
@@ -228,6 +249,7 @@ void listeners_close(struct listeners *l)
     for (uint32_t at = 0; at < l->addresses; at++) {
         close_fd(&l->front[at]);
         close_fd(&l->sentinel[at]);
+        close_fd(&l->replica[at]);
         for (uint32_t i = 0; i < l->workers; i++)
             close_fd(&l->client[i][at]);
     }

@@ -20,6 +20,7 @@
 #include "supervisor/node_id.h"
 #include "supervisor/process.h"
 #include "supervisor/reload_socket.h"
+#include "supervisor/replica_port.h"
 #include "supervisor/report.h"
 #include "supervisor/rolled_back.h"
 #include "supervisor/runtime_space.h"
@@ -192,6 +193,8 @@ static int adopt_config(char error[CONF_ERROR])
     merged = node.conf;
     if (taken == 0) {
         auto_workers_resolve(&fresh);
+        if (conf_replica_port_is_optional(&fresh))
+            fresh.node.replica_port = node.conf.node.replica_port;
         taken = conf_take_reloadable(&merged, &fresh, name_ignored, NULL, error);
     }
     if (taken < 0)
@@ -294,6 +297,8 @@ static int prepare(const struct moved_plan *plan, bool *recover, char *error, si
     if ((rc = listeners_open(&node.listeners, c, error, size)) != 0 ||
         (rc = certificates_install(c, &node.view, error)) != 0)
         return rc;
+    if (node.listeners.replica[0] < 0)
+        node.conf.node.replica_port = 0;
     snprintf(node.effective, sizeof node.effective, "%s/effective.conf", c->node.runtime_dir);
     if ((rc = conf_write_effective(c, node.effective)) != 0) {
         snprintf(error, size, "cannot write %s: %s", node.effective, err_text(rc));
@@ -330,6 +335,7 @@ static int configure(enum mode mode)
         return rc == -ERR_AGAIN && mode == MODE_RUN ? 1 : CONF_EXIT;
     }
     auto_workers_resolve(&node.conf);
+    replica_port_resolve(&node.conf);
     unsigned key = CONF_node_bind;
 
     rc = addresses_resolve(&node.conf, error);

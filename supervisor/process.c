@@ -193,6 +193,8 @@ static void collect(struct process *p, int channel, int panic, struct heirloom *
         bequeath(h, "front", at, at > 0, l->front[at]);
     for (uint32_t at = 0; (fds & ROLE_FRONT) && at < l->addresses && l->sentinel[at] >= 0; at++)
         bequeath(h, "sentinel", at, at > 0, l->sentinel[at]);
+    for (uint32_t at = 0; (fds & ROLE_FRONT) && at < l->addresses && l->replica[at] >= 0; at++)
+        bequeath(h, "replica", at, at > 0, l->replica[at]);
     if ((fds & ROLE_FRONT) && l->local >= 0)
         bequeath(h, "unix", 0, false, l->local);
     for (uint32_t at = 0; (fds & ROLE_CLIENT) && at < l->addresses; at++)

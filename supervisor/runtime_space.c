@@ -16,7 +16,7 @@
 #define MIB ((uint64_t)1 << 20)
 
 /* node.seg, ring.seg, gossip.seg, the fixed part of repair.seg, and small files. */
-#define FIXED_BYTES MIB
+#define FIXED_BYTES (MIB + MIB / 4)
 
 /* For each worker: rounding to pages, and its small files. */
 #define WORKER_SLACK_BYTES ((uint64_t)16 << 10)

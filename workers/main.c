@@ -618,12 +618,14 @@ static void listen_for_clients(struct worker *w)
 {
     int rc = 0, local = child_fd(&w->child, "unix");
 
-    _Static_assert(CLIENTS_LISTENERS >= 3 * CONF_BINDS + 1,
-                   "three for each address, and the Unix socket");
+    _Static_assert(CLIENTS_LISTENERS >= 4 * CONF_BINDS + 1,
+                   "four for each address, and the Unix socket");
     for (unsigned i = 0; rc == 0 && child_fd_at(&w->child, "front", i) >= 0; i++) {
         rc = clients_listen(w->clients, child_fd_at(&w->child, "front", i), CLIENTS_FRONT);
         if (rc == 0)
             rc = clients_listen(w->clients, child_fd_at(&w->child, "client", i), CLIENTS_WORKER);
+        if (rc == 0 && child_fd_at(&w->child, "replica", i) >= 0)
+            rc = clients_listen(w->clients, child_fd_at(&w->child, "replica", i), CLIENTS_REPLICA);
         if (rc == 0 && child_fd_at(&w->child, "sentinel", i) >= 0)
             rc =
                 clients_listen(w->clients, child_fd_at(&w->child, "sentinel", i), CLIENTS_SENTINEL);

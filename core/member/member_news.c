@@ -65,7 +65,12 @@ struct gossip member_news_of(const struct membership *all, const struct member_r
                    .by = accuser_of(all, row),
                    .repair_port = m->repair_port,
                    .sentinel_port = m->sentinel_port,
-                   .datacenter = slice_str(m->datacenter)},
+                   .datacenter = slice_str(m->datacenter),
+                   .client_host = slice_str(m->client.host),
+                   .client_port = m->client.port,
+                   .client_worker_port = m->client.worker_port,
+                   .client_sentinel_port = m->client.sentinel_port,
+                   .client_replica_port = m->client.replica_port},
     };
 }
 
@@ -77,6 +82,24 @@ static bool take_text(char *out, size_t size, struct slice s)
         memcpy(out, s.data, s.len);
     out[s.len] = 0;
     return true;
+}
+
+static int read_client(const struct gossip_NEWS *g, struct member_client *out)
+{
+    if ((g->client_port | g->client_worker_port | g->client_sentinel_port |
+         g->client_replica_port) > UINT16_MAX ||
+        !take_text(out->host, sizeof out->host, g->client_host))
+        return -ERR_FORMAT;
+    out->port = (uint16_t)g->client_port;
+    out->worker_port = (uint16_t)g->client_worker_port;
+    out->sentinel_port = (uint16_t)g->client_sentinel_port;
+    out->replica_port = (uint16_t)g->client_replica_port;
+    return 0;
+}
+
+static bool same_client(const struct member_client *a, const struct member_client *b)
+{
+    return memcmp(a, b, sizeof *a) == 0;
 }
 
 static int read_news(const struct gossip_NEWS *g, struct member *out)
@@ -109,7 +132,7 @@ static int read_news(const struct gossip_NEWS *g, struct member *out)
     out->protocol = g->protocol;
     out->protocol_oldest = g->protocol_oldest > 0 ? g->protocol_oldest : 1;
     out->incarnation = g->incarnation;
-    return 0;
+    return read_client(g, &out->client);
 }
 
 /* Does (state, incarnation) override what is known? (SWIM §4.2; left overrides like faulty.) */
@@ -299,6 +322,7 @@ static void take_newer_news(struct membership *m, struct member_row *row, const 
     bool moved = !member_same_place(&row->m, news) || strcmp(row->m.name, news->name) != 0 ||
                  row->m.workers != news->workers || row->m.peer_port != news->peer_port ||
                  row->m.sentinel_port != news->sentinel_port ||
+                 !same_client(&row->m.client, &news->client) ||
                  strcmp(row->m.datacenter, news->datacenter) != 0;
     bool upgraded =
         row->m.protocol != news->protocol || row->m.protocol_oldest != news->protocol_oldest;
@@ -351,6 +375,12 @@ static void take_news_of_known(struct membership *m, struct member_row *row,
         row->m.datacenter[0] == 0 && (news->sentinel_port != 0 || news->datacenter[0] != 0)) {
         row->m.sentinel_port = news->sentinel_port;
         memcpy(row->m.datacenter, news->datacenter, sizeof row->m.datacenter);
+        m->host.changed(m->host.arg, MEMBER_CHANGED_RING);
+    }
+    /* So does a node older than PROTOCOL_CLIENT_ENDPOINTS with these. */
+    if (news->incarnation == row->m.incarnation && !same_client(&row->m.client, &news->client) &&
+        same_client(&row->m.client, &(struct member_client){0})) {
+        row->m.client = news->client;
         m->host.changed(m->host.arg, MEMBER_CHANGED_RING);
     }
     /* The other side of an exchange need not be told what it has just said. */

@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/varint.h"
 #include "core/member/member_datacenter.h"
 
 #define SENT_PER_ROUND 8
@@ -15,8 +16,18 @@ static bool has_failover(const struct shard_map *map)
     return false;
 }
 
+static bool has_rotation(const struct shard_map *map)
+{
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (map->rotation[db] != 0)
+            return true;
+    return false;
+}
+
 static uint8_t protocol_of(const struct shard_map *map)
 {
+    if (has_rotation(map))
+        return PROTOCOL_LEADER_ROTATION;
     return has_failover(map) ? PROTOCOL_FAILOVER : PROTOCOL_SHARDS;
 }
 
@@ -25,7 +36,7 @@ bool shard_map_is_sharded(const struct shard_map *map)
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
         if (map->databases[db].announced_bits > 0)
             return true;
-    return has_failover(map);
+    return has_failover(map) || has_rotation(map);
 }
 
 bool shard_map_merge(struct shard_map *into, const struct shard_map *from)
@@ -33,8 +44,13 @@ bool shard_map_merge(struct shard_map *into, const struct shard_map *from)
     bool changed = false;
 
     ASSERT(into->founding == from->founding);
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
         changed |= ring_shards_merge(&into->databases[db], from->databases[db]);
+        if (from->rotation[db] > into->rotation[db]) {
+            into->rotation[db] = from->rotation[db];
+            changed = true;
+        }
+    }
     return changed;
 }
 
@@ -48,21 +64,28 @@ struct slice shard_map_encode(const struct shard_map *map, uint8_t out[SHARD_MAP
         *p++ = map->databases[db].ordered;
         *p++ = map->databases[db].announced_bits;
         out[SHARD_MAP_SHORT_BYTES + db] = map->databases[db].failover;
+        store_le32(out + SHARD_MAP_FAILOVER_BYTES + sizeof(uint32_t) * db, map->rotation[db]);
     }
-    return slice_of(out, has_failover(map) ? SHARD_MAP_BYTES : SHARD_MAP_SHORT_BYTES);
+    if (has_rotation(map))
+        return slice_of(out, SHARD_MAP_BYTES);
+    return slice_of(out, has_failover(map) ? SHARD_MAP_FAILOVER_BYTES : SHARD_MAP_SHORT_BYTES);
 }
 
 int shard_map_decode(uint64_t founding, struct slice bytes, struct shard_map *out)
 {
     const uint8_t *p = bytes.data;
 
-    if (founding == 0 || (bytes.len != SHARD_MAP_BYTES && bytes.len != SHARD_MAP_SHORT_BYTES))
+    if (founding == 0 || (bytes.len != SHARD_MAP_BYTES && bytes.len != SHARD_MAP_FAILOVER_BYTES &&
+                          bytes.len != SHARD_MAP_SHORT_BYTES))
         return -ERR_FORMAT;
-    out->founding = founding;
+    *out = (struct shard_map){.founding = founding};
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++, p += 3) {
         out->databases[db] =
             (struct ring_shards){.bits = p[0], .ordered = p[1], .announced_bits = p[2]};
         if (bytes.len == SHARD_MAP_BYTES)
+            out->rotation[db] =
+                load_le32(bytes.data + SHARD_MAP_FAILOVER_BYTES + sizeof(uint32_t) * db);
+        if (bytes.len >= SHARD_MAP_FAILOVER_BYTES)
             out->databases[db].failover = bytes.data[SHARD_MAP_SHORT_BYTES + db];
         if (!ring_shards_valid(out->databases[db]))
             return -ERR_FORMAT;

@@ -11,16 +11,18 @@
 
 #include "core/member/member.h"
 
-/* The failover IDs follow the rest, unless all are 0. */
-#define SHARD_MAP_SHORT_BYTES ((size_t)3 * LIMIT_DATABASES)
-#define SHARD_MAP_BYTES       (SHARD_MAP_SHORT_BYTES + LIMIT_DATABASES)
+/* The failover IDs follow the rest, and the rotations follow them. The encoding ends where only zeros are left. */
+#define SHARD_MAP_SHORT_BYTES    ((size_t)3 * LIMIT_DATABASES)
+#define SHARD_MAP_FAILOVER_BYTES (SHARD_MAP_SHORT_BYTES + LIMIT_DATABASES)
+#define SHARD_MAP_BYTES          (SHARD_MAP_FAILOVER_BYTES + sizeof(uint32_t) * LIMIT_DATABASES)
 
 struct shard_map {
     uint64_t founding;
     struct ring_shards databases[LIMIT_DATABASES];
+    uint32_t rotation[LIMIT_DATABASES]; /* as in struct ring_view; the greater one wins */
 };
 
-/* Has any database more than one announced shard, or a failover ID? */
+/* Has any database more than one announced shard, a failover ID or a rotation? */
 bool shard_map_is_sharded(const struct shard_map *map);
 
 /* Both belong to the same bootstrap. Returns whether *into has changed. */

@@ -59,12 +59,19 @@ struct node_id {
     uint8_t b[NODE_ID_BYTES];
 };
 
+/* Where clients reach a member, if that differs from its own address and ports. Read it with core/ring/endpoint.h. */
+struct member_client {
+    char host[LIMIT_HOST];
+    uint16_t port, worker_port, sentinel_port;
+    uint16_t replica_port; /* 0: none */
+};
+
 struct member {
     struct node_id id;
     char name[LIMIT_NAME];
     char zone[LIMIT_NAME];
     char datacenter[LIMIT_NAME]; /* as configured; may be empty in a cluster with one */
-    char address[LIMIT_ADDR];    /* numeric, as announced to clients and peers */
+    char address[LIMIT_ADDR];    /* numeric, as announced to peers */
     uint16_t port;               /* front port */
     uint16_t worker_port;        /* worker i's client port is worker_port + i */
     uint16_t peer_port;          /* worker i's peer port is peer_port + i */
@@ -83,6 +90,7 @@ struct member {
     uint8_t degraded; /* in a view, for the local data centre: enum degraded_cause */
     uint8_t spare[1];
     uint16_t sentinel_port; /* 0: none */
+    struct member_client client;
 };
 
 /* The linearizable databases of a cluster. */
@@ -181,6 +189,7 @@ struct ring_view {
     int64_t clock_ms;   /* for clock_follow(): this node's wall clock is wrong; 0: it is not */
     struct ring_groups groups;
     struct ring_shards shards[LIMIT_DATABASES];
+    uint32_t rotation[LIMIT_DATABASES]; /* of the preferred leader: see group_place_rotate() */
     struct ring_placement placement[LIMIT_DATABASES];
     struct ring_datacenter datacenters[LIMIT_DATACENTERS];
     struct member members[LIMIT_MEMBERS];

@@ -109,4 +109,17 @@ def libraries_survive_the_kill_of_their_master_through_sentinel_port():
     survive("kill", "start", SENTINEL_OFFSET)
 
 
+@case
+def libraries_follow_a_rehearsed_failover():
+    before = eventually("a steady master", steady_master, PATIENCE_S)
+    with contextlib.ExitStack() as stack, cluster.redis(1) as r:
+        programs = [stack.enter_context(contextlib.closing(Program(path, [*map(cluster.port, NODES)]))) for path in PATHS]
+        for program in programs:
+            program.advance()
+        r("SENTINEL", "FAILOVER", "mymaster")
+        eventually("another steady master", lambda: steady_master() in set(NODES) - {before}, PATIENCE_S)
+        for program in programs:
+            program.advance()
+
+
 finish()

@@ -171,6 +171,13 @@ def the_cluster_moves_to_the_new_protocol_and_keeps_its_minimum_and_its_placemen
 
 
 @case
+def an_upgraded_node_opens_no_replica_port():
+    with cluster.redis(1) as r:
+        equal(r("CONFIG", "GET", "replica_port")[1], b"0")
+        equal(r("SENTINEL", "REPLICAS", "mymaster"), [])
+
+
+@case
 def everything_survives_a_crash_of_the_whole_upgraded_cluster():
     for load in (transfers, traffic):
         load.stop()

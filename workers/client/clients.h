@@ -26,7 +26,7 @@
 #define CLIENTS_SCRATCH      (64u << 10) /* bytes of one read */
 #define CLIENTS_ARRIVED      (16u << 10) /* bytes of earlier reads that may wait for it */
 #define CLIENTS_BUCKETS      4096        /* of the index by id */
-#define CLIENTS_LISTENERS    25
+#define CLIENTS_LISTENERS    33
 #define CLIENTS_HANDSHAKE_MS 10000u
 #define CLIENTS_BATCH_WAITS  5 /* times fallback_after: the timeout of a batch of reads */
 #define CLIENTS_COALESCE_US  5000u
@@ -35,6 +35,7 @@
 enum clients_port {
     CLIENTS_FRONT,   /* any key is served */
     CLIENTS_WORKER,  /* keys of other workers are answered with MOVED, a few times */
+    CLIENTS_REPLICA, /* of a listener only: its connections are CLIENTS_FRONT, with `as_replica` */
     CLIENTS_SENTINEL /* only the commands with CMD_SENTINEL */
 };
 

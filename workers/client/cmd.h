@@ -43,6 +43,15 @@ const char *cmd_publish_refusal(const struct slice *argv);
 /* cmd_sentinel.c: INFO and ROLE on sentinel_port. */
 command_fn cmd_sentinel_info, cmd_sentinel_role;
 
+/* ROLE on replica_port, and what that port adds to INFO replication. */
+command_fn cmd_sentinel_replica_role;
+void cmd_sentinel_write_link(struct resp_out *text, const struct engine *e,
+                             const struct worker_info *info);
+
+/* cmd_admin.c: send a request to gossipd (gossipd/admin.h). If that has failed, cmd_admin_failed() replies the error. */
+enum call_result cmd_admin_send(struct call *call, struct slice words, pending_answer_fn *answer);
+bool cmd_admin_failed(struct pending *p, const struct coord_reply *answer, struct resp_out *out);
+
 /* cmd_mergeable.c */
 
 /* Run a command of core/linearizable/data in the available database, on the keys' values or on its first key. */

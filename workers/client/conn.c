@@ -255,7 +255,8 @@ struct conn *conn_open(struct clients *c, int fd, enum clients_port port, uint64
     if (!conn->unix_socket)
         address_of(fd, getpeername, conn->peer);
     conn->clients = c;
-    conn->port = port;
+    conn->as_replica = port == CLIENTS_REPLICA;
+    conn->port = conn->as_replica ? CLIENTS_FRONT : port;
     conn->id = id;
     resp_parse_init(&conn->parser);
     resp_init(&conn->out);

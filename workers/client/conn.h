@@ -120,6 +120,7 @@ struct conn {
     struct loop_timer stuck; /* runs during the handshake, and during most stalls */
     uint64_t id;
     enum clients_port port;
+    bool as_replica;         /* it came through replica_port, which reports that role */
     bool unix_socket;        /* never under TLS, as in Redis */
     char peer[CONN_ADDRESS]; /* "address:port" of the client */
 

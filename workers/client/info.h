@@ -1,4 +1,4 @@
-/* What INFO, MEMORY and DBSIZE report about this node. The engine fills it. Values only. */
+/* What INFO, MEMORY and DBSIZE report about this node. The engine fills it. */
 #ifndef CLOCKWISE_WORKERS_INFO_H
 #define CLOCKWISE_WORKERS_INFO_H
 
@@ -44,6 +44,8 @@ struct database_info {
 struct worker_info {
     bool standalone;     /* set by INFO: the client is to see a server without cluster mode */
     bool cluster_client; /* set by INFO: the client adds up the workers of the slot map */
+    bool as_replica;     /* set by INFO: the client uses replica_port, */
+    const struct member *master;      /* which reports this master, or NULL */
     uint64_t counters[COUNTER_COUNT]; /* of all workers and of antientropyd: see counter_sum() */
     uint32_t workers;                 /* of this node */
     uint32_t node_pid;                /* of the supervisor */

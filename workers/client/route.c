@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/hash.h"
+#include "core/ring/endpoint.h"
 #include "workers/client/call.h"
 
 /* The ring view says it seconds later where a node has ended. */
@@ -64,7 +65,7 @@ static bool can_serve(const struct engine *e, uint16_t member)
 
 /* A replica follows its leader for free. Elsewhere the preferred leader is right unless it is down or degraded, so only then does this
  * worker ask. */
-static uint16_t master_of(const struct engine *e, struct group_id group)
+uint16_t route_master_of(const struct engine *e, struct group_id group)
 {
     struct group_status replica = {0};
     uint16_t members[LIMIT_REPLICAS];
@@ -81,7 +82,7 @@ static uint16_t master_of(const struct engine *e, struct group_id group)
     if (count == 0 || datacenter_is_remote(e->view, members[0]))
         count = group_place_locally(e->view, e->index, group, members);
     else if ((!can_serve(e, members[0]) || e->view->members[members[0]].degraded != DEGRADED_NO) &&
-             e->probe_leader != NULL &&
+             e->probe_leader != NULL && group_exists(&e->view->groups, group_database(group)) &&
              can_serve(e, leader = e->probe_leader(e->arg, group).member))
         return leader;
     for (uint32_t i = 0; i < count; i++)
@@ -99,7 +100,7 @@ void route_shard(const struct engine *e, uint32_t shard, uint16_t *member, uint1
 {
     struct group_id group = group_of_shard(0, shard);
 
-    *member = master_of(e, group);
+    *member = route_master_of(e, group);
     *worker = group_worker_of(group, e->view->members[*member].workers);
 }
 
@@ -270,6 +271,6 @@ bool route_moved(struct call *call)
         return false;
     call->clients->stats.moved++;
     const struct member *m = &e->view->members[member];
-    call_errorf(call, "MOVED %u %s:%u", slot, m->address, m->worker_port + worker);
+    call_errorf(call, "MOVED %u %s:%u", slot, endpoint_host(m), endpoint_worker_port(m, worker));
     return true;
 }

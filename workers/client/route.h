@@ -40,6 +40,9 @@ bool route_slot(const struct engine *e, uint16_t slot, uint16_t *member, uint16_
 /* Are they to send the slots of a partition to this worker? */
 bool route_is_here(const struct engine *e, uint32_t partition);
 
+/* The local member that leads a group, as far as this node knows, or else one that can forward to the leader. */
+uint16_t route_master_of(const struct engine *e, struct group_id group);
+
 /* Do the shards of a linearizable database 0 make up the slot map? */
 static inline bool route_has_shards(const struct engine *e)
 {

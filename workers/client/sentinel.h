@@ -5,7 +5,7 @@
 #ifndef CLOCKWISE_WORKERS_CLIENT_SENTINEL_H
 #define CLOCKWISE_WORKERS_CLIENT_SENTINEL_H
 
-#include "core/sentinel/sentinel_choice.h"
+#include "core/sentinel/sentinel_replicas.h"
 #include "ipc/loop.h"
 #include "workers/acl/acl.h"
 #include "workers/client/engine.h"
@@ -20,9 +20,11 @@ struct sentinel_master {
     uint64_t unconfirmed_us; /* since when the choice is pending or presumed, or 0 */
 
     /* What subscribers know. */
-    char address[LIMIT_ADDR];
+    char address[LIMIT_HOST];
     uint16_t port; /* 0: there has been no master yet */
     bool down;
+    uint16_t demoted_port; /* at which clients find this node once it is a replica */
+    struct sentinel_replicas replicas;
 };
 
 struct sentinel {
@@ -45,6 +47,15 @@ int sentinel_set_password(struct clients *c, const char *password);
 
 /* Choose the master of a name now, and publish a change. choice.master is an index into the present view. */
 const struct sentinel_master *sentinel_locate(struct conn *conn, const struct sentinel_name *name);
+
+/* The database whose leader a name follows. */
+uint32_t sentinel_database_of(const struct engine *e, const struct sentinel_name *name);
+
+/* sentinel_replicas_promote() for a master that has just been located. */
+int sentinel_promote(struct clients *c, uint32_t database);
+
+/* The master that replica_port reports: that of mymaster. It never waits, so it may be a guess. NULL without a ring. */
+const struct member *sentinel_reported_master(const struct clients *c);
 
 /* Can this member of the view take clients? */
 bool sentinel_is_up(const struct engine *e, uint16_t member);

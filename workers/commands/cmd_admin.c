@@ -4,19 +4,40 @@
 
 #define WORDS_MAX 1024
 
-static void answer_admin(struct pending *p, uint32_t part, const struct coord_reply *answer,
-                         struct resp_out *out)
+enum call_result cmd_admin_send(struct call *call, struct slice words, pending_answer_fn *answer)
+{
+    const struct engine *e = call->engine;
+
+    if (e->admin == NULL)
+        return call_error(call, "ERR this worker has no gossipd");
+    uint64_t token = call_wait(call, answer);
+    int rc = e->admin(e->arg, token, words);
+
+    if (rc != 0)
+        clients_reply(call->clients, token, &(struct coord_reply){.status = rc});
+    return CALL_DONE;
+}
+
+bool cmd_admin_failed(struct pending *p, const struct coord_reply *answer, struct resp_out *out)
 {
     struct slice text = answer->object;
 
-    (void)part;
     if (answer->status != 0 || text.len == 0)
         call_fail(p, out, "ERR gossipd did not answer: %s",
                   err_text(answer->status != 0 ? answer->status : -ERR_FORMAT));
     else if (text.data[0] == '-')
         call_fail(p, out, "ERR %.*s", (int)(text.len - 1), (const char *)text.data + 1);
     else
-        resp_verbatim(out, "txt", slice_of(text.data + 1, text.len - 1));
+        return false;
+    return true;
+}
+
+static void answer_admin(struct pending *p, uint32_t part, const struct coord_reply *answer,
+                         struct resp_out *out)
+{
+    (void)part;
+    if (!cmd_admin_failed(p, answer, out))
+        resp_verbatim(out, "txt", slice_of(answer->object.data + 1, answer->object.len - 1));
 }
 
 /* The databases that the verb can change. A verb that is not listed here counts as changing all. */
@@ -38,7 +59,6 @@ static uint64_t changed_databases(struct call *call)
 
 enum call_result cmd_cw_cluster(struct call *call)
 {
-    const struct engine *e = call->engine;
     char words[WORDS_MAX];
     size_t len = 0;
 
@@ -53,14 +73,5 @@ enum call_result cmd_cw_cluster(struct call *call)
         len += word.len;
         words[len++] = 0;
     }
-    if (e->admin == NULL)
-        return call_error(call, "ERR this worker has no gossipd");
-    uint64_t token = call_wait(call, answer_admin);
-    int rc = e->admin(e->arg, token, slice_of(words, len));
-    if (rc != 0) {
-        struct coord_reply failed = {.status = rc};
-
-        clients_reply(call->clients, token, &failed);
-    }
-    return CALL_DONE;
+    return cmd_admin_send(call, slice_of(words, len), answer_admin);
 }

@@ -1,6 +1,7 @@
 /* CLUSTER: the ring in the words of Redis Cluster, where each worker of each node is a master of the
  * slots whose first replica it holds. Where replicas are advertised, a worker is told of once more, by
  * another id, for each master of which it holds slots. Runs in workers; only reads the ring view. */
+#include "core/ring/endpoint.h"
 #include "workers/client/cmd.h"
 #include "workers/commands/cluster_map.h"
 
@@ -33,8 +34,8 @@ static void write_worker(struct resp_out *out, const struct member *m, uint16_t 
                          const char *id)
 {
     resp_array(out, 3);
-    resp_text(out, m->address);
-    resp_integer(out, m->worker_port + worker);
+    resp_text(out, endpoint_host(m));
+    resp_integer(out, endpoint_worker_port(m, worker));
     resp_text(out, id);
 }
 
@@ -120,15 +121,15 @@ static void write_shard_node(struct resp_out *out, const struct member *m, uint1
     resp_text(out, "id");
     resp_text(out, id);
     resp_text(out, "port");
-    resp_integer(out, m->worker_port + worker);
+    resp_integer(out, endpoint_worker_port(m, worker));
     if (tls) {
         resp_text(out, "tls-port");
-        resp_integer(out, m->worker_port + worker);
+        resp_integer(out, endpoint_worker_port(m, worker));
     }
     resp_text(out, "ip");
-    resp_text(out, m->address);
+    resp_text(out, endpoint_host(m));
     resp_text(out, "endpoint");
-    resp_text(out, m->address);
+    resp_text(out, endpoint_host(m));
     resp_text(out, "role");
     resp_text(out, role);
     resp_text(out, "replication-offset");
@@ -248,8 +249,8 @@ static void describe_replica(struct resp_out *text, const struct cluster_map *ma
 
     cluster_map_replica_id(map, p, m, worker, id);
     cluster_map_worker_id(&map->view->members[map->member[p]], map->worker[p], master);
-    resp_printf(text, "%s %s:%u@%u slave %s 0 0 %llu connected", id, m->address,
-                m->worker_port + worker, m->peer_port + worker, master,
+    resp_printf(text, "%s %s:%u@%u slave %s 0 0 %llu connected", id, endpoint_host(m),
+                endpoint_worker_port(m, worker), m->peer_port + worker, master,
                 (unsigned long long)map->view->epoch);
 }
 
@@ -271,8 +272,8 @@ static void describe_shard_node(struct resp_out *text, const struct engine *e,
 
     cluster_map_worker_id(m, worker, id);
     cluster_map_worker_id(&e->view->members[shard->node[0].member], shard->node[0].worker, master);
-    resp_printf(text, "%s %s:%u@%u %s%s %s 0 0 %llu connected", id, m->address,
-                m->worker_port + worker, m->peer_port + worker, myself ? "myself," : "",
+    resp_printf(text, "%s %s:%u@%u %s%s %s 0 0 %llu connected", id, endpoint_host(m),
+                endpoint_worker_port(m, worker), m->peer_port + worker, myself ? "myself," : "",
                 i == 0 ? "master" : "slave", i == 0 ? "-" : master,
                 (unsigned long long)e->view->epoch);
     if (i == 0)
@@ -304,8 +305,8 @@ enum call_result cmd_cluster_nodes(struct call *call)
             char id[CLUSTER_MAP_ID];
 
             cluster_map_worker_id(m, w, id);
-            resp_printf(&text, "%s %s:%u@%u %smaster - 0 0 %llu connected", id, m->address,
-                        m->worker_port + w, m->peer_port + w, myself ? "myself," : "",
+            resp_printf(&text, "%s %s:%u@%u %smaster - 0 0 %llu connected", id, endpoint_host(m),
+                        endpoint_worker_port(m, w), m->peer_port + w, myself ? "myself," : "",
                         (unsigned long long)map->view->epoch);
             while (cluster_map_next_run(map, &p, &start, &end))
                 resp_printf(&text, start == end ? " %u" : " %u-%u", start, end);

@@ -151,7 +151,7 @@ static void introduce(struct call *call)
     } else {
         resp_text(out, conn_announces_standalone(call->conn) ? "standalone" : "cluster");
         resp_text(out, "role");
-        resp_text(out, "master");
+        resp_text(out, call->conn->as_replica ? "replica" : "master");
     }
     resp_text(out, "modules");
     resp_array(out, 0);

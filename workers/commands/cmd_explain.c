@@ -1,6 +1,7 @@
 /* CW.EXPLAIN: where a key lives, what each node of its preference list holds of it, and which hints are
  * held for whom. Every worker that may know is asked, and whoever does not answer soon is said not to
  * have. Runs in workers. */
+#include "core/ring/endpoint.h"
 #include "workers/client/cmd.h"
 
 #include "base/check.h"
@@ -13,7 +14,7 @@
  * was when they were asked. */
 struct explained {
     struct node_id id;
-    char name[LIMIT_NAME], address[LIMIT_ADDR + 8];
+    char name[LIMIT_NAME], address[LIMIT_HOST + 8];
     uint16_t worker;
     uint8_t state;
     bool primary;
@@ -186,7 +187,8 @@ static void fill(const struct engine *e, const struct ring_walk *walk, uint32_t 
     out->primary = i < primaries;
     out->status = -ERR_UNAVAILABLE;
     snprintf(out->name, sizeof out->name, "%s", m->name);
-    snprintf(out->address, sizeof out->address, "%s:%u", m->address, m->worker_port + out->worker);
+    snprintf(out->address, sizeof out->address, "%s:%u", endpoint_host(m),
+             endpoint_worker_port(m, out->worker));
 }
 
 /* Have p->parts filled with what is known without asking. -ERR_NOMEM. */

@@ -368,6 +368,8 @@ static void write_sections(struct call *call, uint32_t database, uint64_t wanted
         for (unsigned other = 1; other < LIMIT_DATABASES; other++)
             info.selected.evicted += database_info_get(call->engine, NULL, &info, other).evicted;
     info.cluster_client = call->conn != NULL && conn_is_cluster_client(call->conn);
+    info.as_replica = call->conn != NULL && call->conn->as_replica;
+    info.master = info.as_replica ? sentinel_reported_master(call->clients) : NULL;
     info.standalone = (call->conn == NULL || call->conn->port == CLIENTS_FRONT) &&
                       call->engine->conf.announce_standalone;
     for (size_t i = 0; i < sizeof info_sections / sizeof *info_sections; i++) {

@@ -1,7 +1,9 @@
-/* The SENTINEL commands, and INFO and ROLE on sentinel_port. Some clients read the fields of a reply by position, so
+/* The SENTINEL commands, and INFO and ROLE on sentinel_port and replica_port. Some clients read the fields of a reply by position, so
  * their order is that of Redis Sentinel. Runs in workers. */
+#include "base/err.h"
 #include "base/glob.h"
 #include "core/protocol.h"
+#include "core/ring/endpoint.h"
 #include "workers/client/cmd.h"
 #include "workers/commands/cluster_map.h"
 
@@ -10,6 +12,8 @@
 typedef unsigned long long ull;
 
 #define NO_SUCH_MASTER "ERR No such master with that name"
+#define NO_MAJORITY                                                                                \
+    "CLUSTERDOWN this node reaches no majority of a cluster: ask another node for the master"
 
 #define COMMON_FIELDS 11
 
@@ -41,7 +45,8 @@ static uint16_t sentinel_port_of(const struct call *call, uint16_t member)
     if (member == call->engine->view->self || m->state == MEMBER_LEFT ||
         m->protocol < PROTOCOL_SENTINEL)
         return 0;
-    return call->conn->port == CLIENTS_SENTINEL ? m->sentinel_port : m->port;
+    return call->conn->port == CLIENTS_SENTINEL ? endpoint_sentinel_port(m)
+                                                : endpoint_front_port(m);
 }
 
 static struct quorum count_quorum(const struct call *call)
@@ -81,7 +86,7 @@ static void write_common_fields(struct resp_out *out, const char *name, const st
 
     cluster_map_worker_id(m, 0, id);
     write_text(out, "name", name != NULL ? name : id);
-    write_text(out, "ip", m->address);
+    write_text(out, "ip", endpoint_host(m));
     write_number(out, "port", port);
     write_text(out, "runid", id);
     write_text(out, "flags", flags);
@@ -100,16 +105,41 @@ static void write_master(const struct call *call, const char *name,
     struct quorum q = count_quorum(call);
 
     resp_map(out, COMMON_FIELDS + 9);
-    write_common_fields(out, name, m, m->port, "master");
+    write_common_fields(out, name, m, master->port, "master");
     write_number(out, "info-refresh", 0);
     write_text(out, "role-reported", "master");
     write_number(out, "role-reported-time", 0);
     write_number(out, "config-epoch", master->epoch);
-    write_number(out, "num-slaves", 0);
+    write_number(out, "num-slaves", master->replicas.count);
     write_number(out, "num-other-sentinels", q.others);
     write_number(out, "quorum", q.members / 2 + 1);
     write_number(out, "failover-timeout", SENTINEL_PENDING_MS);
     write_number(out, "parallel-syncs", 1);
+}
+
+/* Redisson ignores a replica whose master-host or master-link-status is wrong. rueidis looks for s-down-time. */
+static void write_replica(const struct call *call, const struct sentinel_master *master,
+                          struct sentinel_replica replica, struct resp_out *out)
+{
+    const struct member *m = &call->engine->view->members[replica.member];
+    char name[LIMIT_HOST + 8];
+
+    snprintf(name, sizeof name, "%s:%u", endpoint_host(m), endpoint_replica_port(m));
+    resp_map(out, COMMON_FIELDS + 10 + !replica.up);
+    write_common_fields(out, name, m, endpoint_replica_port(m),
+                        replica.up ? "slave" : "s_down,slave,disconnected");
+    if (!replica.up)
+        write_number(out, "s-down-time", 0);
+    write_number(out, "info-refresh", 0);
+    write_text(out, "role-reported", "slave");
+    write_number(out, "role-reported-time", 0);
+    write_number(out, "master-link-down-time", 0);
+    write_text(out, "master-link-status", replica.up ? "ok" : "err");
+    write_text(out, "master-host", master->address);
+    write_number(out, "master-port", master->port);
+    write_number(out, "slave-priority", 100);
+    write_number(out, "slave-repl-offset", 0);
+    write_number(out, "replica-announced", 1);
 }
 
 /* During an election no node could serve the client, and any answer might have to be taken back. */
@@ -165,8 +195,7 @@ enum call_result cmd_sentinel_master(struct call *call)
     if (m->choice.verdict == SENTINEL_PENDING)
         return await_choice(call);
     if (m->choice.verdict == SENTINEL_NO_MASTER)
-        return call_error(call, "CLUSTERDOWN this node reaches no majority of a cluster: ask "
-                                "another node for the master");
+        return call_error(call, NO_MAJORITY);
     write_master(call, name->text, m, call_out(call));
     return CALL_DONE;
 }
@@ -190,12 +219,22 @@ enum call_result cmd_sentinel_masters(struct call *call)
     return CALL_DONE;
 }
 
-/* Clients check that a replica has that role, and would refuse every node. Without replicas they read from the master. */
 enum call_result cmd_sentinel_replicas(struct call *call)
 {
-    if (named(call) == NULL)
+    const struct sentinel_name *name = named(call);
+
+    if (name == NULL)
         return call_error(call, NO_SUCH_MASTER);
-    resp_array(call_out(call), 0);
+    const struct sentinel_master *m = sentinel_locate(call->conn, name);
+
+    if (m->choice.verdict == SENTINEL_PENDING)
+        return await_choice(call);
+    uint32_t count = m->choice.verdict != SENTINEL_NO_MASTER ? m->replicas.count : 0;
+    struct resp_out *out = call_out(call);
+
+    resp_array(out, count);
+    for (uint32_t i = 0; i < count; i++)
+        write_replica(call, m, m->replicas.at[i], out);
     return CALL_DONE;
 }
 
@@ -264,8 +303,8 @@ enum call_result cmd_sentinel_is_down(struct call *call)
     for (uint16_t member = 0; member < member_count(e); member++) {
         const struct member *m = &e->view->members[member];
 
-        if (m->state != MEMBER_LEFT && m->port == port &&
-            slice_equal(slice_str(m->address), call->argv[2]))
+        if (m->state != MEMBER_LEFT && endpoint_front_port(m) == port &&
+            slice_equal(slice_str(endpoint_host(m)), call->argv[2]))
             down = !sentinel_is_up(e, member);
     }
     struct resp_out *out = call_out(call);
@@ -290,12 +329,63 @@ enum call_result cmd_sentinel_reset(struct call *call)
     return CALL_DONE;
 }
 
+/* Applications have +sentinel and sentinel_password, so neither may suffice. The default user of sentinel_port counts as a
+ * client of the front port that has not logged in. */
+static bool is_administrator(const struct call *call, uint32_t database)
+{
+    const struct slice words[] = {slice_str("cw.cluster"), slice_str("rotate-leader")};
+    const struct acl *users = &call->clients->acl;
+    const struct acl_user *user = call->conn->user;
+
+    if (conn_users(call->conn, slice_str(user->name)) != users) {
+        if (acl_closed(users))
+            return false;
+        user = users->standard;
+    }
+    return acl_check_databases(user, 1ull << database, command_find(words[0]), 2, words);
+}
+
+static void answer_failover(struct pending *p, uint32_t part, const struct coord_reply *answer,
+                            struct resp_out *out)
+{
+    (void)part;
+    if (!cmd_admin_failed(p, answer, out))
+        resp_ok(out);
+}
+
+/* As in Redis, OK means that the failover has begun. */
 enum call_result cmd_sentinel_failover(struct call *call)
 {
-    if (named(call) == NULL)
+    const struct sentinel_name *name = named(call);
+    char words[64];
+
+    if (name == NULL)
         return call_error(call, NO_SUCH_MASTER);
-    return call_error(call, "ERR SENTINEL FAILOVER is not supported: the master follows the "
-                            "database's leader; stop its node to move it");
+    uint32_t database = sentinel_database_of(call->engine, name);
+
+    if (!is_administrator(call, database)) {
+        call->clients->stats.denied_commands++;
+        call_note_refusal(call, ACL_REFUSED_COMMAND, slice_str(call->command->name),
+                          slice_str(call->conn->user->name));
+        return call_errorf(
+            call, "NOPERM SENTINEL FAILOVER needs a user who may run 'cw.cluster' for database %u",
+            database);
+    }
+    enum sentinel_verdict verdict = sentinel_locate(call->conn, name)->choice.verdict;
+
+    if (verdict == SENTINEL_PENDING)
+        return await_choice(call);
+    if (verdict == SENTINEL_NO_MASTER)
+        return call_error(call, NO_MAJORITY);
+    int places = sentinel_promote(call->clients, database);
+
+    if (places < 0)
+        return call_error(call, places == -ERR_BUSY ? "INPROG Failover already in progress"
+                                                    : "NOGOODSLAVE No suitable replica to promote");
+    int len = snprintf(words, sizeof words, "rotate-leader%c%u%c%llu", 0, database, 0,
+                       (ull)call->engine->view->rotation[database] + (ull)places);
+
+    return cmd_admin_send(call, slice_of(words, (size_t)len + 1), answer_failover);
 }
 
 enum call_result cmd_sentinel_managed(struct call *call)
@@ -306,6 +396,37 @@ enum call_result cmd_sentinel_managed(struct call *call)
                        "ERR %s is not supported: a node monitors only its own cluster; set "
                        "sentinel_names in the configuration file",
                        command_title(call->command, title));
+}
+
+/* On replica_port. */
+
+enum call_result cmd_sentinel_replica_role(struct call *call)
+{
+    const struct member *master = sentinel_reported_master(call->clients);
+    struct resp_out *out = call_out(call);
+
+    resp_array(out, 5);
+    resp_text(out, "slave");
+    resp_text(out, master != NULL ? endpoint_host(master) : "?");
+    resp_integer(out, master != NULL ? endpoint_front_port(master) : 0);
+    resp_text(out, master != NULL ? "connected" : "connect");
+    resp_integer(out, 0);
+    return CALL_DONE;
+}
+
+void cmd_sentinel_write_link(struct resp_out *text, const struct engine *e,
+                             const struct worker_info *info)
+{
+    const struct member *master = info->master;
+
+    (void)e;
+    if (!info->as_replica)
+        return;
+    resp_printf(text, "master_host:%s\r\nmaster_port:%u\r\nmaster_link_status:%s\r\n",
+                master != NULL ? endpoint_host(master) : "?",
+                master != NULL ? endpoint_front_port(master) : 0, master != NULL ? "up" : "down");
+    resp_printf(text, "master_last_io_seconds_ago:0\r\nmaster_sync_in_progress:0\r\n"
+                      "slave_repl_offset:0\r\nslave_priority:100\r\nslave_read_only:0\r\n");
 }
 
 /* On sentinel_port. */
@@ -358,9 +479,9 @@ static void write_sentinel_section(const struct call *call, const struct sentine
                       "sentinel_running_scripts:0\r\nsentinel_scripts_queue_length:0\r\n"
                       "sentinel_simulate_failure_flags:0\r\n");
     for (uint32_t i = 0; i < names->count; i++)
-        resp_printf(text, "master%u:name=%s,status=%s,address=%s:%u,slaves=0,sentinels=%u\r\n", i,
+        resp_printf(text, "master%u:name=%s,status=%s,address=%s:%u,slaves=%u,sentinels=%u\r\n", i,
                     names->at[i].text, masters[i].choice.master != RING_NO_OWNER ? "ok" : "sdown",
-                    masters[i].address, masters[i].port, sentinels);
+                    masters[i].address, masters[i].port, masters[i].replicas.count, sentinels);
 }
 
 /* The port may have no password, so it shows nothing of the data, the clients or the machine. */

@@ -45,6 +45,8 @@ enum call_result cmd_role(struct call *call)
 {
     if (call->conn->port == CLIENTS_SENTINEL)
         return cmd_sentinel_role(call);
+    if (call->conn->as_replica)
+        return cmd_sentinel_replica_role(call);
     struct resp_out *out = call_out(call);
 
     resp_array(out, 3);

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/glob.h"
+#include "core/ring/endpoint.h"
 #include "workers/client/conn.h"
 
 #include <stdio.h>
@@ -12,9 +13,9 @@
 #define CHECK_PENDING_US 5000u
 #define FOLLOW_US        10000000u /* after a client has asked */
 #define MATCH_STEPS      4096      /* of a pattern against the name of an event */
-#define EVENT_BYTES      (LIMIT_NAME + 3 * LIMIT_ADDR + 64)
+#define EVENT_BYTES      (LIMIT_NAME + 3 * LIMIT_HOST + 64)
 
-enum event { EVENT_SWITCH, EVENT_DEMOTED, EVENT_DOWN, EVENT_UP, EVENTS };
+enum event { EVENT_SWITCH, EVENT_REPLICA, EVENT_DOWN, EVENT_UP, EVENTS };
 
 static const char *const channels[EVENTS] = {"+switch-master", "+slave", "+sdown", "-sdown"};
 
@@ -52,7 +53,7 @@ int sentinel_set_password(struct clients *c, const char *password)
 
 /* Choosing. */
 
-static uint32_t database_of(const struct engine *e, const struct sentinel_name *name)
+uint32_t sentinel_database_of(const struct engine *e, const struct sentinel_name *name)
 {
     struct ring_groups groups = engine_groups(e);
 
@@ -93,13 +94,15 @@ static void gather(const struct engine *e, uint32_t database, struct sentinel_ma
         m->epoch = leader.term;
     }
     f->replica_count = group_place_leader_first(e->view, e->index, group, f->replicas);
-    sentinel_choice_keep_local(f, local, group_place_locally(e->view, e->index, group, local));
+    uint32_t local_count = group_place_locally(e->view, e->index, group, local);
+
+    group_place_rotate(e->view, group, local, local_count);
+    sentinel_choice_keep_local(f, local, local_count);
     /* While the choice is pending, this node has to find out soon whether it is the one that is cut off. */
     for (uint16_t member = 0; member < e->view->member_count; member++)
         f->reach[member] = (uint8_t)reach_of(e, member, m->choice.verdict == SENTINEL_PENDING);
     for (uint32_t i = 0; i < f->replica_count; i++) /* some may be remote */
-        f->reach[f->replicas[i]] =
-            (uint8_t)reach_of(e, f->replicas[i], !f->has_group || f->leader == e->view->self);
+        f->reach[f->replicas[i]] = (uint8_t)reach_of(e, f->replicas[i], !f->has_group || f->leader == e->view->self);
 }
 
 /* Events. Their texts are those of Redis Sentinel. */
@@ -136,7 +139,7 @@ static bool wants_events(const struct conn *conn, enum pubsub_kind kind, struct 
 {
     if (conn->port == CLIENTS_SENTINEL || kind != PUBSUB_PATTERN || names_event(name))
         return true;
-    return !conn->is_application && conn->database == 0 &&
+    return !conn->is_application && !conn->as_replica && conn->database == 0 &&
            (conn->asked_sentinel || (expects_lettuce && may_be_lettuce(conn, name)));
 }
 
@@ -157,40 +160,78 @@ static void publish(struct clients *c, enum event event, const char *text)
     pubsub_publish_here(c->sentinel.pubsub, PUBSUB_CHANNEL, channel, slice_str(text));
 }
 
-/* `to` is NULL if there is no master now. */
-static void publish_change(struct clients *c, const char *name, const struct sentinel_master *from,
-                           const struct member *to)
+static void publish_replica(struct clients *c, enum event event, const char *host, uint16_t port,
+                            const char *name, const struct sentinel_master *master)
 {
     char text[EVENT_BYTES];
 
-    if (from->down != (to == NULL)) {
+    snprintf(text, sizeof text, "slave %s:%u %s %u @ %s %s %u", host, port, host, port, name,
+             master->address, master->port);
+    publish(c, event, text);
+}
+
+static void publish_master_change(struct clients *c, const char *name,
+                                  const struct sentinel_master *from,
+                                  const struct sentinel_master *to)
+{
+    char text[EVENT_BYTES];
+
+    if (from->down != to->down) {
         snprintf(text, sizeof text, "master %s %s %u", name, from->address, from->port);
-        publish(c, to == NULL ? EVENT_DOWN : EVENT_UP, text);
+        publish(c, to->down ? EVENT_DOWN : EVENT_UP, text);
     }
-    if (to == NULL || (to->port == from->port && strcmp(to->address, from->address) == 0))
+    if (to->port == from->port && strcmp(to->address, from->address) == 0)
         return;
     snprintf(text, sizeof text, "%s %s %u %s %u", name, from->address, from->port, to->address,
              to->port);
     publish(c, EVENT_SWITCH, text);
     /* Redis Sentinel follows a switch with this event, and node-redis reacts only to the latter. */
-    snprintf(text, sizeof text, "slave %s:%u %s %u @ %s %s %u", from->address, from->port,
-             from->address, from->port, name, to->address, to->port);
-    publish(c, EVENT_DEMOTED, text);
+    publish_replica(c, EVENT_REPLICA, from->address, from->demoted_port, name, to);
 }
 
-static void announce(struct clients *c, uint32_t database, const struct member *to)
+/* Lettuce lists the replicas again only after one of these events. */
+static void publish_replica_changes(struct clients *c, const char *name,
+                                    const struct sentinel_master *from,
+                                    const struct sentinel_master *to)
+{
+    for (uint32_t i = 0; i < to->replicas.count; i++) {
+        const struct sentinel_replica *now = &to->replicas.at[i];
+        const struct sentinel_replica *before =
+            sentinel_replicas_find(&from->replicas, now->member);
+        const struct member *m = &c->engine->view->members[now->member];
+        const char *host = endpoint_host(m);
+        uint16_t port = endpoint_replica_port(m);
+
+        if (before == NULL && (port != from->demoted_port || strcmp(host, from->address) != 0))
+            publish_replica(c, EVENT_REPLICA, host, port, name, to);
+        if (now->up != (before == NULL || before->up))
+            publish_replica(c, now->up ? EVENT_UP : EVENT_DOWN, host, port, name, to);
+    }
+}
+
+static void announce(struct clients *c, uint32_t database, const struct sentinel_facts *facts)
 {
     const struct sentinel_names *names = &c->engine->conf.sentinel_names;
     struct sentinel_master *m = &c->sentinel.masters[database];
+    const struct sentinel_master before = *m;
 
-    for (uint32_t i = 0; i < names->count && m->port != 0; i++)
-        if (database_of(c->engine, &names->at[i]) == database)
-            publish_change(c, names->at[i].text, m, to);
-    m->down = to == NULL;
-    if (to == NULL)
-        return;
-    memcpy(m->address, to->address, sizeof m->address);
-    m->port = to->port;
+    m->down = m->choice.master == RING_NO_OWNER;
+    if (!m->down) {
+        const struct member *master = &facts->view->members[m->choice.master];
+
+        snprintf(m->address, sizeof m->address, "%s", endpoint_host(master));
+        m->port = endpoint_front_port(master);
+        m->replicas = sentinel_replicas_list(facts, m->choice.master);
+        m->demoted_port = m->replicas.count > 0 && endpoint_replica_port(master) != 0
+                              ? endpoint_replica_port(master)
+                              : m->port;
+    }
+    for (uint32_t i = 0; i < names->count && before.port != 0; i++) {
+        if (sentinel_database_of(c->engine, &names->at[i]) != database)
+            continue;
+        publish_master_change(c, names->at[i].text, &before, m);
+        publish_replica_changes(c, names->at[i].text, &before, m);
+    }
 }
 
 /* Following. */
@@ -213,8 +254,7 @@ static void update(struct clients *c, uint32_t database)
     else if (m->unconfirmed_us == 0)
         m->unconfirmed_us = e->now_us;
     if (m->choice.verdict != SENTINEL_PENDING)
-        announce(c, database,
-                 m->choice.master != RING_NO_OWNER ? &e->view->members[m->choice.master] : NULL);
+        announce(c, database, &facts);
 }
 
 /* Returns false if a choice is pending. */
@@ -225,7 +265,7 @@ static bool update_all(struct clients *c)
     bool settled = true;
 
     for (uint32_t i = 0; i < names->count; i++)
-        named |= 1u << database_of(c->engine, &names->at[i]);
+        named |= 1u << sentinel_database_of(c->engine, &names->at[i]);
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
         if (named & 1u << database)
             update(c, database);
@@ -259,7 +299,7 @@ static void follow(struct clients *c)
 const struct sentinel_master *sentinel_locate(struct conn *conn, const struct sentinel_name *name)
 {
     struct clients *c = conn->clients;
-    uint32_t database = database_of(c->engine, name);
+    uint32_t database = sentinel_database_of(c->engine, name);
 
     conn->asked_sentinel = true;
     if (conn->port != CLIENTS_SENTINEL)
@@ -268,6 +308,28 @@ const struct sentinel_master *sentinel_locate(struct conn *conn, const struct se
     follow(c);
     update(c, database);
     return &c->sentinel.masters[database];
+}
+
+int sentinel_promote(struct clients *c, uint32_t database)
+{
+    struct sentinel_master *m = &c->sentinel.masters[database];
+    struct sentinel_facts facts;
+
+    gather(c->engine, database, m, &facts);
+    return sentinel_replicas_promote(&facts, m->choice.master);
+}
+
+const struct member *sentinel_reported_master(const struct clients *c)
+{
+    const struct engine *e = c->engine;
+    uint32_t database = sentinel_database_of(e, &e->conf.sentinel_names.at[0]);
+    const struct sentinel_master *m = &c->sentinel.masters[database];
+
+    if (!engine_has_ring(e) || e->index == NULL)
+        return NULL;
+    if (m->port != 0 && m->choice.master < e->view->member_count)
+        return &e->view->members[m->choice.master];
+    return &e->view->members[route_master_of(e, group_of(database))];
 }
 
 static bool selects_event(enum pubsub_kind kind, struct slice name)

@@ -330,6 +330,19 @@ static uint32_t leader_of_shard(const struct ring_view *view, const struct ring_
     return leader;
 }
 
+void group_place_rotate(const struct ring_view *view, struct group_id group, uint16_t *members,
+                        uint32_t count)
+{
+    uint32_t rotation = group_shard(group) == 0 ? view->rotation[group_database(group)] : 0;
+    uint16_t before[LIMIT_REPLICAS];
+
+    ASSERT(count <= LIMIT_REPLICAS);
+    for (uint32_t i = 0; i < count; i++)
+        before[i] = members[i];
+    for (uint32_t i = 0; i < count; i++)
+        members[i] = before[(rotation % count + i) % count];
+}
+
 uint32_t group_place_leader_first(const struct ring_view *view, const struct ring_index *index,
                                   struct group_id group, uint16_t members[LIMIT_REPLICAS])
 {
@@ -342,5 +355,6 @@ uint32_t group_place_leader_first(const struct ring_view *view, const struct rin
 
     for (uint32_t i = 0; i < count; i++)
         members[i] = placed[i < at_home ? (leader + i) % at_home : i];
+    group_place_rotate(view, group, members, at_home);
     return count;
 }

@@ -171,11 +171,16 @@ uint32_t group_place_learners(const struct ring_view *view, const struct ring_in
 bool group_is_placed_on(const struct ring_view *view, const struct ring_index *index,
                         struct group_id group, uint16_t member);
 
+/* SENTINEL FAILOVER rotates the candidates for the leader of shard 0. All nodes then prefer the same new leader, so the
+ * leadership does not return. */
+void group_place_rotate(const struct ring_view *view, struct group_id group, uint16_t *members,
+                        uint32_t count);
+
 /* The members of group_place(), the preferred leader first. That is the first primary at home, unless another voter there leads fewer groups on
  * the group's worker, or as many there and fewer in all. Older nodes always prefer the first primary, so this does too
  * until every member speaks PROTOCOL_EVEN_LEADERS. It does not depend on which members are up.
  * Shard 0 is compared with shard 0 of the other databases, and any other shard with the lower shards of its own. So a new
- * shard moves no other leader. */
+ * shard moves no other leader. Nor does a rotation, which is applied last. */
 uint32_t group_place_leader_first(const struct ring_view *view, const struct ring_index *index,
                                   struct group_id group, uint16_t members[LIMIT_REPLICAS]);
 

@@ -1,5 +1,5 @@
 <?php
-// For sentinel.py: Predis increments a counter.
+// For sentinel.py: Predis increments a counter. It reads from a replica until its first write, and checks that role.
 require __DIR__ . '/../php/harness.php';
 require 'Predis/Autoloader.php';
 Predis\Autoloader::register();
@@ -9,6 +9,7 @@ $sentinels = array_map(fn($port) => "tcp://$host:$port?read_write_timeout=0.5", 
 $client = new Predis\Client($sentinels, [
     'replication' => 'sentinel', 'service' => 'mymaster', 'parameters' => ['database' => $db, 'read_write_timeout' => 1],
 ]);
+$client->get($id);
 for (;;) {
     try {
         $client->incr($id);

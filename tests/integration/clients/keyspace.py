@@ -196,12 +196,14 @@ def clients_of_all_workers_are_listed_and_killed():
     connections = on_both_workers(1, 12)
     for i, r in enumerate(connections):
         r("CLIENT", "SETNAME", f"c{i}")
-    text = connections[0]("CLIENT", "LIST").decode()
+    front = cluster.redis(1)
+    text = front("CLIENT", "LIST").decode()
     rows = [dict(word.partition("=")[::2] for word in line.split(" ")) for line in text.splitlines()]
     equal({row["name"] for row in rows} >= {f"c{i}" for i in range(12)}, True)
     equal(len({int(row["id"]) % 64 for row in rows}), 2, "workers that have connections")
     wanted = [int(row["id"]) for row in rows if row["name"] in ("c3", "c4")]
-    text = connections[0]("CLIENT", "LIST", "ID", *wanted).decode()
+    text = front("CLIENT", "LIST", "ID", *wanted).decode()
+    front.close()
     equal(len(text.splitlines()), 2)
     for row in rows:
         if row["name"] in ("c5", "c6", "c7", "c8"):

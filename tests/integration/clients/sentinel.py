@@ -76,7 +76,7 @@ def replies_have_the_form_of_redis_sentinel():
         masters = eventually("masters", lambda: r("SENTINEL", "MASTERS"))
         equal([master[1] for master in masters], NAMES)
         equal(masters[0][:10:2], [b"name", b"ip", b"port", b"runid", b"flags"])
-        equal(r("SENTINEL", "REPLICAS", "local"), [])
+        equal(eventually("replicas", lambda: r("SENTINEL", "REPLICAS", "local"))[0][:10:2], masters[0][:10:2])
         equal(r("SENTINEL", "get-master-addr-by-name", "other"), None)
         for subcommand in "MASTER", "SLAVES", "SENTINELS", "CKQUORUM", "FAILOVER":
             equal(refusal(r, "SENTINEL", subcommand, "other"), "ERR No such master with that name")
@@ -125,6 +125,78 @@ def sentinel_port_has_its_own_password():
         equal(len(r("SENTINEL", "MYID")), 40)
         assert refusal(r, "SENTINEL", "MASTERS").startswith("NOPERM")
         front("CONFIG", "SET", "requirepass", "", "sentinel_password", "guard")
+
+
+def replicas_by(r):
+    """{node: fields}, over RESP3."""
+    listed = {int(replica[b"port"]): replica for replica in r("SENTINEL", "REPLICAS", "mymaster")}
+    return {k: listed[cluster.port(k) - 1] for k in NODES if cluster.port(k) - 1 in listed}
+
+
+@case
+def the_other_nodes_are_replicas_that_report_this_role_and_serve_reads():
+    def check():
+        master = agreed_master()
+        wanted = {k: (b"slave", b"ok", b"%d" % cluster.port(master)) for k in NODES if k != master}
+        return wanted == {k: (f[b"flags"], f[b"master-link-status"], f[b"master-port"]) for k, f in replicas_by(r).items()}
+    with sentinel(1) as r:
+        r("HELLO", 3)
+        eventually("two healthy replicas", check)
+        equal(r("SENTINEL", "MASTER", "mymaster")[b"num-slaves"], b"2")
+    cluster.retry(1, 1, "SET", "greeting", "hello")
+    for k in NODES:
+        with Redis(cluster.port(k) - 1) as r:
+            eventually("its master", lambda: r("ROLE") == [b"slave", b"127.0.0.1", cluster.port(agreed_master()),
+                                                           b"connected", 0])
+            equal([r.info("replication")[field] for field in ("role", "master_link_status")], ["slave", "up"])
+            equal(r("HELLO", 3)[b"role"], b"replica")
+            equal(r.pipeline([("SELECT", 1), ("GET", "greeting")]), ["OK", b"hello"])
+
+
+@case
+def only_an_administrator_may_fail_over():
+    with cluster.redis(1) as front, sentinel(1) as r:
+        front("CONFIG", "SET", "requirepass", "data")
+        assert refusal(r, "SENTINEL", "FAILOVER", "mymaster").startswith("NOPERM")
+        front("CONFIG", "SET", "requirepass", "")
+        for user, *rules in ("asks", "+sentinel"), ("plain", "+@all", "-@admin"), ("tenant", "+@all", "db=2"):
+            front("ACL", "SETUSER", user, "on", ">own", *rules)
+            eventually("the user is known", lambda: refusal(r, "AUTH", user, "own") == "OK")
+            assert refusal(r, "SENTINEL", "FAILOVER", "mymaster").startswith("NOPERM"), user
+
+
+def settled_master():
+    """The master, once every node prefers it as the leader. Nothing but a fault then moves it."""
+    def settled():
+        preferred = {group["members"][0]["name"] for k in NODES for group in cluster.admin(k, "status")["groups"]
+                     if group["database"] == 1}
+        return preferred == {f"node{(master := agreed_master())}"} and master
+    return eventually("the preferred leader is the master", settled)
+
+
+@case
+def a_failover_changes_the_preferred_leader_on_all_nodes_and_outlasts_a_restart():
+    before = settled_master()
+    with contextlib.ExitStack() as stack:
+        subscribers = [r for k in NODES for r in subscribe(stack, k)]
+        r = stack.enter_context(sentinel(2))
+        eventually("a successor is up", lambda: refusal(r, "SENTINEL", "FAILOVER", "mymaster") == "OK")
+        for subscriber in subscribers:
+            await_switch(subscriber, cluster.port(before))
+    eventually("another node is preferred", lambda: settled_master() != before)
+    after = settled_master()
+    with sentinel(after) as r, sentinel(after) as subscriber:
+        r("HELLO", 3)
+        subscriber("HELLO", 3)
+        eventually("a healthy replica", lambda: replicas_by(subscriber).get(before, {}).get(b"flags") == b"slave")
+        subscriber("PSUBSCRIBE", "?sdown")
+        for verb, channel, flags in ("kill", b"+sdown", b"s_down,slave,disconnected"), ("start", b"-sdown", b"slave"):
+            cluster.run(verb, before)
+            wanted = channel + b" slave 127.0.0.1:%d " % (cluster.port(before) - 1)
+            while not b" ".join(subscriber.read()[2:]).startswith(wanted):
+                pass
+            eventually(f"the flags {flags}", lambda: replicas_by(r).get(before, {}).get(b"flags") == flags)
+    equal(settled_master(), after)
 
 
 def switches_after(fault, recovery):

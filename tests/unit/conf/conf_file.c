@@ -234,6 +234,16 @@ static void keys_that_contradict_each_other_are_refused(void **state)
             "peer_port: ports 7103 to 7106 overlap those of worker_port (7100 to 7103)");
     refused("[node]\nworkers=8\nport=7000\nworker_port = 65530\n", 4,
             "worker_port: ports 65530 to 65537 for 8 workers exceed 65535; choose a lower port");
+    refused(
+        "[node]\nworkers=8\nclient_worker_port = 65530\n", 3,
+        "client_worker_port: ports 65530 to 65537 for 8 workers exceed 65535; choose a lower port");
+    refused("[node]\nclient_port=443\nclient_replica_port=443\n", 3,
+            "client_replica_port: ports 443 to 443 overlap those of client_port (443 to 443)");
+    refused("[node]\nclient_sentinel_port=443\n", 2,
+            "client_sentinel_port: this node has no such port: set sentinel_port too");
+    refused(
+        "[node]\nclient_host=::\n", 2,
+        "client_host: :: is a wildcard: set it to the address at which clients reach this node");
     refused("[node]\ndata_dir = /a\nruntime_dir = /a\n", 3,
             "runtime_dir: must differ from data_dir");
     refused("[prefix \"a:\"]\nn = 1\n", 1, "prefix \"a:\": r (2) is more than n (1)");

@@ -229,6 +229,48 @@ static void test_limit(void **state)
         text, function, setup, teardown, NULL                                                      \
     }
 
+/* What member_send() must get into one datagram. */
+static void test_longest_names(void **state)
+{
+    static const char text[LIMIT_HOST];
+    const struct slice id = slice_of(text, NODE_ID_BYTES), name = slice_of(text, LIMIT_NAME - 1);
+    struct gossip news = {.kind = GOSSIP_NEWS}, digest = {.kind = GOSSIP_DIGEST};
+    const struct gossip probe = {.kind = GOSSIP_PROBE, .u.PROBE = {UINT64_MAX, id}};
+    struct gossip_NEWS *n = &news.u.NEWS;
+    struct pair *p = *state;
+
+    memset(&digest.u.DIGEST, 0xff, sizeof digest.u.DIGEST);
+    digest.u.DIGEST.proposer = n->id = n->by = id;
+    n->name = n->zone = n->datacenter = name;
+    n->address = slice_str("ffff:ffff:ffff:ffff:ffff:ffff:255.255.255.255");
+    n->client_host = slice_of(text, LIMIT_HOST - 1);
+    n->port = n->worker_port = n->peer_port = n->gossip_port = n->repair_port = UINT16_MAX;
+    n->sentinel_port = n->weight = n->more_workers = n->client_port = UINT16_MAX;
+    n->client_worker_port = n->client_sentinel_port = n->client_replica_port = UINT16_MAX;
+    n->incarnation = UINT64_MAX;
+    assert_int_equal(packet_begin(&p->a, &p->out), 0);
+    assert_int_equal(packet_append(&p->out, &news, LIMIT_DATAGRAM), 0);
+    assert_int_equal(packet_append(&p->out, &probe, LIMIT_DATAGRAM), 0);
+    assert_int_equal(packet_append(&p->out, &digest, LIMIT_DATAGRAM), 0);
+    assert_int_equal(packet_append(&p->out, &news, LIMIT_DATAGRAM), 0);
+}
+
+static void test_endpoint_bytes(void **state)
+{
+    const struct gossip news = {.kind = GOSSIP_NEWS,
+                                .u.NEWS = {.client_host = slice_str("h"),
+                                           .client_port = 1,
+                                           .client_worker_port = 2,
+                                           .client_sentinel_port = 3,
+                                           .client_replica_port = 4}};
+    const uint8_t pinned[] = {0xc4, 1, 'h', 1, 2, 3, 4};
+    struct pair *p = *state;
+
+    msg_codec_encode_gossip(&news, &p->out);
+    assert_memory_equal(buf_head(&p->out) + buf_len(&p->out) - sizeof pinned, pinned,
+                        sizeof pinned);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -240,6 +282,8 @@ int main(void)
         TEST("two processes with one id are both heard", test_two_of_one_id),
         TEST("more senders than slots are all heard", test_many_senders),
         TEST("what does not fit is left out", test_limit),
+        TEST("a probe fits with the longest names", test_longest_names),
+        TEST("the endpoints for clients end a member's update", test_endpoint_bytes),
     };
 
     return cmocka_run_group_tests_name("gossip packets", tests, NULL, NULL);

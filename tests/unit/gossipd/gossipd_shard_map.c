@@ -214,8 +214,10 @@ static void impossible_maps_are_rejected(void **state)
 static void a_failover_replaces_the_map_and_adds_its_id_to_the_bytes(void **state)
 {
     const uint8_t pinned[64] = {[3] = 1, [5] = 3, [49] = 5};
-    struct shard_map old = {1, {[1] = {.bits = 3, .ordered = 1, .announced_bits = 3}}};
-    struct shard_map next = {1, {[1] = {.bits = 1, .announced_bits = 1, .failover = 5}}};
+    struct shard_map old = {.founding = 1,
+                            .databases = {[1] = {.bits = 3, .ordered = 1, .announced_bits = 3}}};
+    struct shard_map next = {.founding = 1,
+                             .databases = {[1] = {.bits = 1, .announced_bits = 1, .failover = 5}}};
     struct shard_map merged = old;
     uint8_t bytes[SHARD_MAP_BYTES];
 
@@ -244,6 +246,22 @@ static void a_failover_counts_only_if_a_member_reports_it(void **state)
     assert_int_equal(member_protocol_floor(&x.kit.node[0].m), PROTOCOL_FAILOVER);
 }
 
+static void the_greatest_rotation_reaches_everybody_and_ends_the_bytes(void **state)
+{
+    const uint8_t pinned[128] = {[68] = 2, [69] = 1};
+    uint8_t bytes[SHARD_MAP_BYTES];
+
+    (void)state;
+    shard_map_report(&x.gossip[0], &(struct shard_map){.founding = FOUNDING, .rotation[1] = 258});
+    shard_map_report(&x.gossip[1], &(struct shard_map){.founding = FOUNDING, .rotation[1] = 257});
+    run(20);
+    for (unsigned i = 0; i < NODES; i++) {
+        assert_int_equal(shard_map_encode(&x.gossip[i].map, bytes).len, sizeof pinned);
+        assert_memory_equal(bytes, pinned, sizeof pinned);
+        assert_int_equal(member_protocol_floor(&x.kit.node[i].m), PROTOCOL_LEADER_ROTATION);
+    }
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 
 int main(void)
@@ -254,6 +272,7 @@ int main(void)
         TEST(maps_converge_although_most_messages_are_lost),
         TEST(a_node_that_restarts_without_a_map_keeps_it_until_it_has_the_founding),
         TEST(a_failover_counts_only_if_a_member_reports_it),
+        TEST(the_greatest_rotation_reaches_everybody_and_ends_the_bytes),
         TEST(a_map_ends_with_its_founding),
         TEST(an_older_node_gets_no_map_and_cannot_come_later),
         cmocka_unit_test(a_failover_replaces_the_map_and_adds_its_id_to_the_bytes),

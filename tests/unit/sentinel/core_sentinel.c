@@ -6,8 +6,9 @@
 
 #include <cmocka.h>
 
-#include "core/sentinel/sentinel_choice.h"
+#include "base/err.h"
 #include "core/sentinel/sentinel_names.h"
+#include "core/sentinel/sentinel_replicas.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -235,6 +236,39 @@ static void bad_names_are_refused(void **state)
     }
 }
 
+static void replicas_are_the_other_local_nodes_of_the_group_once_all_have_the_port(void **state)
+{
+    (void)state;
+    struct sentinel_facts f = healthy(5, 0);
+
+    view.remote_count = 1;
+    f.replicas[f.replica_count++] = 5;
+    f.reach[1] = SENTINEL_DOWN;
+    for (uint16_t member = 0; member < 3; member++) {
+        assert_int_equal(sentinel_replicas_list(&f, 2).count, 0);
+        view.members[member].client.replica_port = 7378;
+    }
+    struct sentinel_replicas list = sentinel_replicas_list(&f, 2);
+
+    assert_int_equal(list.count, 2);
+    assert_true(sentinel_replicas_find(&list, 0)->up);
+    assert_false(sentinel_replicas_find(&list, 1)->up);
+}
+
+static void a_failover_promotes_the_next_replica_that_is_up(void **state)
+{
+    (void)state;
+    struct sentinel_facts f = healthy(5, 4);
+
+    assert_int_equal(sentinel_replicas_promote(&f, 2), 1);
+    assert_int_equal(sentinel_replicas_promote(&f, 0), 2);
+    f.reach[0] = SENTINEL_DOWN;
+    assert_int_equal(sentinel_replicas_promote(&f, 2), 2);
+    assert_int_equal(sentinel_replicas_promote(&f, 1), -ERR_BUSY);
+    f.reach[1] = SENTINEL_DOWN;
+    assert_int_equal(sentinel_replicas_promote(&f, 2), -ERR_NOTFOUND);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -248,6 +282,8 @@ int main(void)
         cmocka_unit_test(without_a_group_the_first_node_that_answers_is_the_master),
         cmocka_unit_test(a_node_alone_names_itself_until_it_stops),
         cmocka_unit_test(no_state_names_a_node_that_is_down_stopping_or_alone),
+        cmocka_unit_test(replicas_are_the_other_local_nodes_of_the_group_once_all_have_the_port),
+        cmocka_unit_test(a_failover_promotes_the_next_replica_that_is_up),
         cmocka_unit_test(names_are_listed_once_and_may_name_a_database),
         cmocka_unit_test(bad_names_are_refused),
     };
