@@ -173,6 +173,10 @@ void conf_use_replica_port(struct conf *c)
     char reason[CONF_ERROR];
     unsigned blame = 0;
 
+    /* Nodes that share a host may have adjacent ports. With the default offsets, a node that had port - 1 would also need
+     * this node's repair_port, so there is none. */
+    if (c->node.worker_port != c->node.port + 1 || c->node.repair_port != c->node.port + 9999)
+        return;
     c->node.replica_port = c->node.port - 1;
     if (conf_check(c, &blame, reason) != 0)
         c->node.replica_port = 0;

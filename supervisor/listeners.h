@@ -10,8 +10,7 @@
 struct listeners {
     int front[CONF_BINDS];    /* one for each listen address */
     int sentinel[CONF_BINDS]; /* likewise, or -1 without sentinel_port */
-    int replica
-        [CONF_BINDS]; /* likewise, or -1 without replica_port, or if it is optional and taken */
+    int replica[CONF_BINDS];  /* likewise, or -1 without replica_port */
     int client[LIMIT_WORKERS][CONF_BINDS];
     int local; /* the clients' Unix socket, or -1 */
     int peer[LIMIT_WORKERS];

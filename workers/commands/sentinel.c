@@ -102,7 +102,8 @@ static void gather(const struct engine *e, uint32_t database, struct sentinel_ma
     for (uint16_t member = 0; member < e->view->member_count; member++)
         f->reach[member] = (uint8_t)reach_of(e, member, m->choice.verdict == SENTINEL_PENDING);
     for (uint32_t i = 0; i < f->replica_count; i++) /* some may be remote */
-        f->reach[f->replicas[i]] = (uint8_t)reach_of(e, f->replicas[i], !f->has_group || f->leader == e->view->self);
+        f->reach[f->replicas[i]] =
+            (uint8_t)reach_of(e, f->replicas[i], !f->has_group || f->leader == e->view->self);
 }
 
 /* Events. Their texts are those of Redis Sentinel. */

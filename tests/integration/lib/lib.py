@@ -152,7 +152,7 @@ def equal(got, want, what=""):
 def ports_free(base, nodes):
     """Could nodes listen there now? Connections that have ended do not hinder them, so nor do they here."""
     for k in range(1, nodes + 1):
-        for offset in (0, 1, 2, 3, 4, 9999, 10000, 10001, 10002, 10003, 10004):
+        for offset in (-1, 0, 1, 2, 3, 4, 9999, 10000, 10001, 10002, 10003, 10004):
             for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
                 with socket.socket(socket.AF_INET, kind) as s:
                     if kind == socket.SOCK_STREAM:
@@ -185,7 +185,7 @@ def reserve(base, nodes):
 
 
 def free_base(nodes):
-    """Where the ports of some nodes begin, as scripts/cluster counts them. A node takes less than twenty."""
+    """Where the ports of some nodes begin, as scripts/cluster counts them. A node may use its front port - 1 to + 18."""
     for _ in range(1000):
         # Peers' ports are 10000 above: nobody's clients' ports may lie among them.
         base = random.randrange(10000, 20000 - 100 * (nodes + 1), 10)

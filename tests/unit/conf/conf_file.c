@@ -455,6 +455,23 @@ static void reloading_takes_over_what_may_change(void **state)
     assert_int_equal(running.cluster.r, 1);
 }
 
+static uint32_t default_replica_port(const char *text)
+{
+    assert_int_equal(load(text), 0);
+    assert_true(conf_replica_port_is_optional(&conf));
+    conf_use_replica_port(&conf);
+    return conf.node.replica_port;
+}
+
+static void the_default_replica_port_yields_to_other_keys_and_to_adjacent_nodes(void **state)
+{
+    (void)state;
+    assert_int_equal(default_replica_port("[node]\nport=7001\n"), 7000);
+    assert_int_equal(default_replica_port("[node]\nport=7001\nhttp_port=7000\n"), 0);
+    assert_int_equal(default_replica_port("[node]\nport=7001\nworker_port=8000\n"), 0);
+    assert_int_equal(default_replica_port("[node]\nport=7001\nrepair_port=8000\n"), 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -467,6 +484,7 @@ int main(void)
         cmocka_unit_test(impossible_addresses_are_refused),
         cmocka_unit_test(a_profile_sets_defaults_and_explicit_keys_win),
         cmocka_unit_test(keys_that_contradict_each_other_are_refused),
+        cmocka_unit_test(the_default_replica_port_yields_to_other_keys_and_to_adjacent_nodes),
         cmocka_unit_test(an_open_address_needs_password_and_secret),
         cmocka_unit_test(every_kind_of_address_is_judged),
         cmocka_unit_test(tls_needs_the_files_that_it_works_with),
