@@ -268,6 +268,10 @@ static int check_addresses(const struct conf *c, unsigned *blame, char reason[CO
             if (i != j && conf_address_covers(l->at[i], l->at[j]))
                 return blame_key(blame, CONF_node_bind, reason,
                                  "%s already includes %s; remove one", l->at[i], l->at[j]);
+    /* The ports beside it take this word, and no lookup would reveal the mistake. */
+    if (strcmp(c->node.client_host, "auto") == 0)
+        return blame_key(blame, CONF_node_client_host, reason,
+                         "auto is not a host: leave the value empty to use announce");
     if (conf_address_wildcard(c->node.client_host))
         return blame_key(blame, CONF_node_client_host, reason,
                          "%s is a wildcard: set it to the address at which clients reach this node",

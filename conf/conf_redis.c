@@ -44,6 +44,7 @@ static const struct rule {
     {"maxclients", AS_IS, CONF_node_max_clients, NULL},
     {"loglevel", LOG_LEVEL, CONF_node_log_level, NULL},
     {"cluster-announce-ip|replica-announce-ip", AS_IS, CONF_node_announce, NULL},
+    {"cluster-announce-hostname", AS_IS, CONF_node_client_host, NULL},
     {"shutdown-timeout", SECONDS, CONF_node_drain_timeout, NULL},
     {"databases", AS_IS, CONF_cluster_databases, NULL},
     {"notify-keyspace-events", AS_IS, CONF_cluster_notify_keyspace_events, NULL},

@@ -459,6 +459,7 @@ const struct health *admin_health_assess(struct gossipd *g, struct report_poll *
     member_view(&g->members, &h.view);
     groups_fill_view(g, &h.view.groups);
     memcpy(h.view.shards, g->view.shards, sizeof h.view.shards);
+    memcpy(h.view.rotation, g->view.rotation, sizeof h.view.rotation);
     if (h.view.epoch == 0)
         admin_finding_add(&h, HEALTH_UNAVAILABLE, UNSAFE,
                           "there is no ring yet: this node is waiting for its seeds");

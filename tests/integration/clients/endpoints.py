@@ -80,7 +80,7 @@ def sentinel_has_the_names():
 @case
 def the_admin_tool_works_at_the_inner_address():
     subprocess.run([os.path.join(BUILD, "clockwise"), "-h", "localhost", "-p", str(cluster.port(1)), "--tls", "--cacert", CERT,
-                    "cluster", "wait"], check=True, capture_output=True)
+                    "wait", "--timeout", "2m"], check=True, capture_output=True)
 
 
 @case

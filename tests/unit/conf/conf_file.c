@@ -239,6 +239,8 @@ static void keys_that_contradict_each_other_are_refused(void **state)
         "client_worker_port: ports 65530 to 65537 for 8 workers exceed 65535; choose a lower port");
     refused("[node]\nclient_port=443\nclient_replica_port=443\n", 3,
             "client_replica_port: ports 443 to 443 overlap those of client_port (443 to 443)");
+    refused("[node]\nclient_host=auto\n", 2,
+            "client_host: auto is not a host: leave the value empty to use announce");
     refused("[node]\nclient_sentinel_port=443\n", 2,
             "client_sentinel_port: this node has no such port: set sentinel_port too");
     refused(
