@@ -19,8 +19,8 @@ struct sentinel_replicas sentinel_replicas_list(const struct sentinel_facts *f, 
         if (endpoint_replica_port(&f->view->members[member]) == 0)
             return (struct sentinel_replicas){0};
         if (member != master)
-            list.at[list.count++] =
-                (struct sentinel_replica){member, sentinel_choice_is_up(f, member)};
+            list.at[list.count++] = (struct sentinel_replica){
+                member, sentinel_choice_is_up(f, member) && !ring_is_degraded(f->view, member)};
     }
     return list;
 }
@@ -39,7 +39,11 @@ int sentinel_replicas_promote(const struct sentinel_facts *f, uint16_t master)
     int rc = -ERR_NOTFOUND;
 
     for (uint32_t i = 0; i < f->replica_count; i++) {
-        if (f->replicas[i] == master || !sentinel_choice_is_up(f, f->replicas[i]))
+        uint16_t member = f->replicas[i];
+
+        /* Raft would not hand the leadership to a degraded member. */
+        if (member == master || !sentinel_choice_is_up(f, member) ||
+            f->view->members[member].degraded != DEGRADED_NO)
             continue;
         if (i > 0)
             return (int)i;

@@ -269,6 +269,23 @@ static void a_failover_promotes_the_next_replica_that_is_up(void **state)
     assert_int_equal(sentinel_replicas_promote(&f, 2), -ERR_NOTFOUND);
 }
 
+static void a_degraded_replica_is_not_promoted_and_is_down_unless_only_a_link_is_bad(void **state)
+{
+    (void)state;
+    struct sentinel_facts f = healthy(5, 4);
+
+    for (uint16_t member = 0; member < 3; member++)
+        view.members[member].client.replica_port = 7378;
+    view.members[0].degraded = DEGRADED_LINK;
+    assert_int_equal(sentinel_replicas_promote(&f, 2), 2);
+    view.members[1].degraded = DEGRADED_DISK;
+    assert_int_equal(sentinel_replicas_promote(&f, 2), -ERR_NOTFOUND);
+    struct sentinel_replicas list = sentinel_replicas_list(&f, 2);
+
+    assert_true(sentinel_replicas_find(&list, 0)->up);
+    assert_false(sentinel_replicas_find(&list, 1)->up);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -284,6 +301,7 @@ int main(void)
         cmocka_unit_test(no_state_names_a_node_that_is_down_stopping_or_alone),
         cmocka_unit_test(replicas_are_the_other_local_nodes_of_the_group_once_all_have_the_port),
         cmocka_unit_test(a_failover_promotes_the_next_replica_that_is_up),
+        cmocka_unit_test(a_degraded_replica_is_not_promoted_and_is_down_unless_only_a_link_is_bad),
         cmocka_unit_test(names_are_listed_once_and_may_name_a_database),
         cmocka_unit_test(bad_names_are_refused),
     };
