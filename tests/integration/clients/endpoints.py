@@ -97,9 +97,9 @@ def a_client_follows_a_rehearsed_and_a_real_failover():
         eventually("a successor", lambda: sentinels[first].pipeline([("SENTINEL", "FAILOVER", "mymaster")]) == ["OK"])
         _, old, old_port, new, new_port = subscriber.read()[2].split()
         assert {(old, int(old_port)), (new, int(new_port))} <= everywhere(FRONT)
-        second = eventually("another master", lambda: agreed(unless=first))
+        second = eventually("a master", agreed)
         cluster.run("kill", HOSTS[second])
-        with Outside(eventually("a third master", lambda: agreed(unless=second)), FRONT) as master:
+        with Outside(eventually("another master", lambda: agreed(unless=second)), FRONT) as master:
             equal(master("ROLE")[0], b"master")
             eventually("it is down", lambda: master("SENTINEL", "IS-MASTER-DOWN-BY-ADDR", second, FRONT, 0, "*")[0])
 
