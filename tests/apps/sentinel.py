@@ -113,7 +113,8 @@ def libraries_survive_the_kill_of_their_master_through_sentinel_port():
 def libraries_follow_a_rehearsed_failover():
     before = eventually("a steady master", steady_master, PATIENCE_S)
     with contextlib.ExitStack() as stack, cluster.redis(1) as r:
-        programs = [stack.enter_context(contextlib.closing(Program(path, [*map(cluster.port, NODES)]))) for path in PATHS]
+        ports = [cluster.port(k) for k in NODES]
+        programs = [stack.enter_context(contextlib.closing(Program(path, ports))) for path in PATHS]
         for program in programs:
             program.advance()
         r("SENTINEL", "FAILOVER", "mymaster")

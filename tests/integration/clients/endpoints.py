@@ -19,9 +19,9 @@ assert all(len(host) == 253 for host in HOSTS), "the longest name that DNS allow
 
 folder = tempfile.TemporaryDirectory(prefix="cw-tls-")
 CERT, KEY = (os.path.join(folder.name, name) for name in ("crt", "key"))
-subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=db",
+subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
                 "-addext", "subjectAltName=DNS:localhost" + "".join(f",DNS:{host.decode()}" for host in HOSTS),
-                "-keyout", KEY, "-out", CERT], check=True, capture_output=True)
+                "-subj", "/CN=db", "-keyout", KEY, "-out", CERT], check=True, capture_output=True)
 cluster = Cluster(workers=1, options=[
     "partitions=8", "databases=1", "advertise_replicas=yes", "tls=yes", f"tls_cert={CERT}", f"tls_key={KEY}",
     "sentinel_port={port+4}", f"client_host={HOST}", f"client_port={FRONT}", f"client_worker_port={WORKER}",
@@ -79,8 +79,8 @@ def sentinel_has_the_names():
 
 @case
 def the_admin_tool_works_at_the_inner_address():
-    subprocess.run([os.path.join(BUILD, "clockwise"), "-h", "localhost", "-p", str(cluster.port(1)), "--tls", "--cacert", CERT,
-                    "wait", "--timeout", "2m"], check=True, capture_output=True)
+    subprocess.run([os.path.join(BUILD, "clockwise"), "-h", "localhost", "-p", str(cluster.port(1)), "--tls",
+                    "--cacert", CERT, "wait", "--timeout", "2m"], check=True, capture_output=True)
 
 
 @case

@@ -138,7 +138,8 @@ def the_other_nodes_are_replicas_that_report_this_role_and_serve_reads():
     def check():
         master = agreed_master()
         wanted = {k: (b"slave", b"ok", b"%d" % cluster.port(master)) for k in NODES if k != master}
-        return wanted == {k: (f[b"flags"], f[b"master-link-status"], f[b"master-port"]) for k, f in replicas_by(r).items()}
+        return wanted == {k: (f[b"flags"], f[b"master-link-status"], f[b"master-port"])
+                          for k, f in replicas_by(r).items()}
     with sentinel(1) as r:
         r("HELLO", 3)
         eventually("two healthy replicas", check)
