@@ -22,7 +22,6 @@ MEMBERS = range(3)
 STEP_S = 0.1  # of bench-load's timeline
 WINDOW = 5  # steps
 BEFORE_S = 1
-KILLED_S = 1.5
 
 
 class Ours(Database1):
@@ -83,14 +82,25 @@ def recovery_s(steps: list[int], usual: float) -> float:
                 math.inf)
 
 
+def split_timeline(result: Any, began: float, seconds: float) -> tuple[float, list[int]]:
+    """The rate before the fault, and the steps during it."""
+    first, steps = math.ceil((began - result["began_us"] / 1e6) / STEP_S), result["timeline"]
+    return statistics.mean(steps[:first - 1]) / STEP_S, steps[first:][:int(seconds / STEP_S) - 1]
+
+
 def measure(args: Namespace, system: Ours | Theirs, fault: str) -> tuple[float, float, str]:
     """The seconds until recovery, the later rate as a multiple of that with the node killed, and details."""
-    with running(system), ThreadPoolExecutor(1) as pool:
+    def start_loads(*words: object) -> Iterator[Any]:
+        """One for each healthy node. In a common rate, the clients of one would hide that those of the other wait."""
+        clients = max(args.clients // len(well), 1)
+        return pool.map(lambda i: system.load(args, "--clients", clients, "--seed", i + 1, *words,
+                                              targets=[system.targets[i]]), well)
+
+    with running(system), ThreadPoolExecutor(len(MEMBERS)) as pool:
         time.sleep(HAND_BACK_S)
         sick = await_leader(system)
         well, pids = [i for i in MEMBERS if i != sick], system.processes(sick)
-        del system.targets[sick]
-        load = pool.submit(system.load, args, "--seconds", BEFORE_S + 2 * args.seconds)
+        loads = start_loads("--seconds", BEFORE_S + 2 * args.seconds)
         time.sleep(BEFORE_S)
         with system.slow_syncs(sick, DELAYS_MS[fault]) if fault in DELAYS_MS else contextlib.nullcontext():
             if fault not in DELAYS_MS:
@@ -100,16 +110,16 @@ def measure(args: Namespace, system: Ours | Theirs, fault: str) -> tuple[float, 
         for pid in pids:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
-        result = load.result()
-        system.load(args, "--requests", args.clients)  # until there is a leader
-        killed = system.load(args, "--seconds", KILLED_S)["set"]["ops"]
+        results = list(loads)
+        list(start_loads("--requests", args.clients))  # until there is a leader
+        killed = [result["set"]["ops"] for result in start_loads("--seconds", args.seconds / 2)]
         system.kill_all()
-    first = math.ceil((began - result["began_us"] / 1e6) / STEP_S)
-    before, during = statistics.mean(result["timeline"][:first - 1]), result["timeline"][first:][:int(2 * args.seconds / STEP_S) - 1]
-    seconds = recovery_s(during, min(before, killed * STEP_S))
-    rate = statistics.mean(during[round(seconds / STEP_S) if seconds < math.inf else len(during) // 2:]) / STEP_S
-    return seconds, rate / killed, (f"{before / STEP_S:,.0f}/s before, {rate:,.0f}/s sick, {killed:,.0f}/s killed, "
-                                    f"{result['set']['failed']} failed")
+    before, during = zip(*(split_timeline(result, began, 2 * args.seconds) for result in results))
+    seconds = max(recovery_s(steps, min(*before, *killed) * STEP_S) for steps in during)
+    rate = sum(statistics.mean(steps[round(seconds / STEP_S) if seconds < math.inf else len(steps) // 2:])
+               for steps in during) / STEP_S
+    return seconds, rate / sum(killed), (f"{sum(before):,.0f}/s before, {rate:,.0f}/s sick, {sum(killed):,.0f}/s killed, "
+                                         f"{sum(result['set']['failed'] for result in results)} failed")
 
 
 def leader_changes(args: Namespace, system: Ours | Theirs) -> int:

@@ -110,10 +110,10 @@ class System:
         counts = self.io()
         return counts["write_bytes"] - counts["cancelled_write_bytes"]
 
-    def load(self, args, *more):
+    def load(self, args, *more, targets=None):
         before = self.cpu()
         code, text = command(LOAD, "--json", "--clients", args.clients, "--size", args.size, "--keys", args.keys,
-                             *self.flags, *more, *self.targets)
+                             *self.flags, *more, *(targets or self.targets))
         try:
             result = json.loads(text.strip().splitlines()[-1])
         except (ValueError, IndexError):
