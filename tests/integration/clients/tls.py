@@ -14,7 +14,8 @@ import sys
 import tempfile
 import time
 
-from lib import BUILD, ROOT, Cluster, Redis, case, equal, eventually, finish, free_port, kill, skip
+from lib import BUILD, ROOT, Redis, case, equal, eventually, finish, free_port, kill, skip
+from lib_http import Cluster
 
 sys.path.append("/usr/lib/python3/dist-packages")  # python3-redis, also for another python3
 try:
@@ -482,6 +483,8 @@ def health_warns_of_each_kind_of_certificate_and_on_every_node():
                     (1, "intermediate TLS certificate of node1 expires in 20 days"),
                     (1, "CA certificate of node1 expires in 25 days"), (2, "of node1 expires within 2 weeks")):
         eventually(f"node {k} says: {text}", lambda: text in health(k))
+    expiries = cluster.metrics(1).values("tls_certificate_expiry_time_seconds")
+    equal([(expiry - time.time()) // 86400 for expiry in expiries], [10, 20, 25])
     replace("node.crt", "node.key")
     eventually("the warning ends", lambda: (text := health(1)) and "TLS certificate of node1" not in text)
 
