@@ -209,6 +209,7 @@ static void index_head(struct selection *s, struct hash128 id, const struct data
     struct data_state *state = &s->after;
     bool foreign = state->splitting & DATA_SPLIT_TRIMS &&
                    data_shard_of_key(name, (uint32_t)state->shard_bits) != s->shard;
+    uint64_t fields_due_ms = data_head_fields_due_ms(head);
     struct data_row_key key;
 
     state->keys++;
@@ -218,6 +219,8 @@ static void index_head(struct selection *s, struct hash128 id, const struct data
         state->foreign_expiring += foreign;
         put_row(s, data_row_expiry(&key, state->epoch, head->expiry_ms, id), slice_str(""));
     }
+    if (fields_due_ms != 0)
+        put_row(s, data_row_field_expiry(&key, state->epoch, fields_due_ms, id), slice_str(""));
     if (lease != NULL) {
         lease->fields.keys++;
         lease->fields.name_bytes += name.len;

@@ -156,12 +156,16 @@ def a_lost_record_uncovers_no_older_value_and_later_ones_stay():
         write(PORT, db, [("SET", "key:10", "after the loss")])
     write(PORT, 1, [("RPUSH", "list", "may build on the loss"), ("SET", "new", "x" * 9000)])
     wanted = state()
+    write(PORT, 1, [("HSETEX", "brief", "PX", 2000, "FIELDS", 1, "field", "value")])
     crash()
     damage("journal/0/*.wal", b"<lost>")
     damage("groups/1/*.log", b"<lost>")
     dropped = {(0, b"key:9"), (1, b"key:9"), (1, b"list")}
     equal(listed(salvage("--yes")), dropped)
-    start_without(wanted, dropped)
+    node.run("start", 1)
+    kept = {key: value for key, value in wanted.items() if key not in dropped}
+    eventually("the field expires unread", lambda: call(PORT, 1, "DBSIZE") == sum(db == 1 for db, _ in kept))
+    same(state(), kept)
 
 
 @case
