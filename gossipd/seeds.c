@@ -160,6 +160,8 @@ static void apply(struct seeds *s)
     for (uint32_t i = 0; i < s->count; i++) {
         snprintf(conf->seeds[i].address, LIMIT_ADDR, "%s", choose_address(s, &s->seed[i]));
         conf->seeds[i].port = s->seed[i].port;
+        snprintf(conf->seed_names[i], LIMIT_HOST, "%s",
+                 conf_host_is_name(s->seed[i].host.name) ? s->seed[i].host.name : "");
         conf->join_only |= is_ambiguous(s, &s->seed[i]);
     }
     split_configure(s->g);
@@ -434,6 +436,8 @@ static const char *bootstrap_obstacle(const struct seeds *s, uint32_t index)
 
     if (is_ambiguous(s, &s->seed[index]))
         return "has several addresses";
+    if (member_seed_is_stale(&s->g->members, index))
+        return "resolves to a node that announces another name";
     for (uint32_t k = 0; k < index && at[index].address[0] != 0; k++)
         if (at[k].port == at[index].port && strcmp(at[k].address, at[index].address) == 0)
             return "is the same node as an earlier seed";

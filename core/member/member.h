@@ -23,7 +23,7 @@
  * himself bears a hash of what it is derived from. A ring that neither names this node nor has any
  * version in common with its own is that of another cluster: core/member/member_split.h. How it is changed is in core/member/member_change.h. A cluster is founded when every founder
  * of the seed list has been met and none knows a ring: all compute the same document. A member that comes back with a new id, under the
- * name and address of an old one and with a newer incarnation, has lost its disk: it takes the old
+ * name and the address or host name of an old one and with a newer incarnation, has lost its disk: it takes the old
  * one's place in the ring.
  *
  * Two members compare what they know by hashes over groups of members, and exchange the groups that
@@ -76,6 +76,7 @@ struct member_conf {
     uint32_t seed_count;
     /* Founders, gossip addresses, in order. An empty address is a host name that has not been resolved. */
     struct member_endpoint seeds[MEMBER_SEEDS];
+    char seed_names[MEMBER_SEEDS][LIMIT_HOST]; /* empty for a seed that is listed by its address */
     bool join_only;         /* never found a ring: the seeds may not be all the founders */
     bool auto_protocol_min; /* the ring gives the oldest protocol version, not the configuration */
     bool was_standalone; /* the node gave up an empty ring of its own in order to join its seeds */
@@ -387,6 +388,10 @@ void member_tell_all(const struct membership *m, void (*emit)(void *arg, const s
 /* The row of the member, not left, whose gossipd is at this address; or NULL. */
 struct member_row *member_find_place(const struct membership *m, const char *address,
                                      uint16_t port);
+
+/* Does this seed's name lead to another host? A stale DNS record may lead to an empty node while the real seed has the
+ * only ring, so no ring is bootstrapped then. */
+bool member_seed_is_stale(const struct membership *m, uint32_t seed);
 
 /* The row of a member, or NULL. */
 struct member_row *member_find(const struct membership *m, const struct node_id *id);

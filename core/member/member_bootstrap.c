@@ -3,6 +3,7 @@
 #include "base/varint.h"
 #include "core/member/member_datacenter.h"
 #include "core/member/member_impl.h"
+#include "core/planted.h"
 #include "core/ring/claim.h"
 
 #include <string.h>
@@ -24,6 +25,37 @@ uint64_t member_seeds_digest(const struct membership *m)
     return hash;
 }
 
+static const char *announced_name(const struct membership *m, uint32_t seed)
+{
+    const struct member_endpoint *at = &m->conf.seeds[seed];
+    const struct member_row *row = member_find_place(m, at->address, at->port);
+
+    return row != NULL ? row->m.client.host : "";
+}
+
+/* A seed's name may be an alias. So this needs two signs: its node announces another name of the same domain, and
+ * another seed's node announces a name from the list. */
+bool member_seed_is_stale(const struct membership *m, uint32_t seed)
+{
+    const char *listed = m->conf.seed_names[seed], *announced = announced_name(m, seed);
+    const char *domain = strchr(listed, '.'), *their_domain = strchr(announced, '.');
+
+    if (domain == NULL || their_domain == NULL || strcmp(domain, their_domain) != 0 ||
+        strcmp(listed, announced) == 0)
+        return false;
+    for (uint32_t i = 0; i < m->conf.seed_count; i++) {
+        const char *other = announced_name(m, i);
+
+        /* Nodes behind one gateway share a name. */
+        if (other[0] == 0 || strcmp(other, announced) == 0)
+            continue;
+        for (uint32_t k = 0; k < m->conf.seed_count; k++)
+            if (strcmp(m->conf.seed_names[k], other) == 0)
+                return !COORD_BUG(STALE_SEED_COUNTS);
+    }
+    return false;
+}
+
 /* False until every seed has said which ring it knows. A node without seeds is its own. */
 static bool meet_seeds(const struct membership *m, struct seed_rows *out)
 {
@@ -33,7 +65,7 @@ static bool meet_seeds(const struct membership *m, struct seed_rows *out)
         const struct member_endpoint *seed = &m->conf.seeds[i];
         const struct member_row *row = member_find_place(m, seed->address, seed->port);
 
-        if (row == NULL || (row != &m->row[0] && !row->ring_heard))
+        if (row == NULL || (row != &m->row[0] && !row->ring_heard) || member_seed_is_stale(m, i))
             return false;
         for (uint32_t k = 0; k < i; k++)
             if (out->row[k] == row)

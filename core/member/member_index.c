@@ -88,14 +88,17 @@ struct member_row *member_find_name(const struct membership *m, const char *name
 struct member_row *member_find_place(const struct membership *m, const char *address, uint16_t port)
 {
     uint16_t i = m->bucket[BY_PLACE][hash_place(address, port) & m->bucket_mask];
+    struct member_row *latest = NULL;
 
-    for (; i != MEMBER_NO_ROW; i = m->row[i].chain[BY_PLACE]) {
+    /* A member that is down keeps its last address, which another node may have by now. */
+    for (; i != MEMBER_NO_ROW && latest != &m->row[0]; i = m->row[i].chain[BY_PLACE]) {
         const struct member *a = &m->row[i].m;
 
-        if (a->state != MEMBER_LEFT && a->gossip_port == port && strcmp(a->address, address) == 0)
-            return &m->row[i];
+        if (a->state != MEMBER_LEFT && a->gossip_port == port && strcmp(a->address, address) == 0 &&
+            (latest == NULL || i == 0 || a->incarnation > latest->m.incarnation))
+            latest = &m->row[i];
     }
-    return NULL;
+    return latest;
 }
 
 /* ---- rows by state ---- */

@@ -245,6 +245,58 @@ static struct member_row *make_room(struct membership *m, const struct member *n
     return gone;
 }
 
+/* A host name outlasts an address: a container gets a new address at each start, possibly that of another member. */
+static bool have_host_names(const struct member *a, const struct member *b)
+{
+    return a->client.host[0] != 0 && b->client.host[0] != 0;
+}
+
+/* Both have the same node name. */
+static bool is_same_host(const struct membership *m, const struct member *known,
+                         const struct member *news)
+{
+    if (COORD_BUG(HOST_NAME_IGNORED))
+        return false;
+    return have_host_names(known, news) && strcmp(known->client.host, news->client.host) == 0 &&
+           strcmp(known->datacenter, news->datacenter) == 0 &&
+           member_common_protocol(m) >= PROTOCOL_CLIENT_ENDPOINTS;
+}
+
+/* Does one ID of a host replace another? `direct`: the node sent the update itself. */
+static bool supersedes(const struct membership *m, const struct member *news,
+                       const struct member *known, bool direct)
+{
+    bool later = news->incarnation > known->incarnation;
+    bool is_down = known->state >= MEMBER_FAULTY || COORD_BUG(LIVE_HOST_REPLACED);
+
+    /* Gossip cannot claim a place in the ring, because it may describe a node that was refused since. */
+    if (member_in_any_ring(m, &known->id))
+        return later && is_down && direct;
+    if (member_in_any_ring(m, &news->id))
+        return later || direct;
+    return later && is_down;
+}
+
+/* A new ID has the name and host name of `named`, at another address: the node has lost its disk and moved, or it runs twice.
+ * Returns the row if the new ID takes it over. */
+static struct member_row *take_host(struct membership *m, const struct node_id *sender,
+                                    const struct member_endpoint *from, struct member_row *named,
+                                    const struct member *news, uint64_t now_us)
+{
+    bool direct = node_id_equal(sender, &news->id), is_self = named == &m->row[0];
+    bool later = news->incarnation > named->m.incarnation;
+    bool answers = named->checked_us != 0 && now_us < named->checked_us + m->conf.suspicion_us;
+
+    if (!is_self && supersedes(m, news, &named->m, direct))
+        return named;
+    if (direct)
+        member_refuse(m, is_self || answers || !later ? from : NULL, news, GOSSIP_REFUSED_NAME,
+                      named->m.name);
+    if (!is_self && later && named->m.state < MEMBER_FAULTY)
+        member_check(m, named, now_us);
+    return NULL;
+}
+
 /* News of a member that is not known by its id. Returns the row that it goes to, or NULL. */
 static struct member_row *admit(struct membership *m, const struct node_id *sender,
                                 const struct member_endpoint *from, const struct member *news,
@@ -255,7 +307,14 @@ static struct member_row *admit(struct membership *m, const struct node_id *send
 
     if (news->state == MEMBER_LEFT)
         return NULL;
-    if (named != NULL && !member_same_place(&named->m, news)) {
+    if (named != NULL && member_same_place(&named->m, news))
+        return take_place(m, named, named, news);
+    if (placed != NULL && have_host_names(&placed->m, news) &&
+        strcmp(placed->m.client.host, news->client.host) != 0 && !COORD_BUG(REUSED_ADDRESS_HIDES))
+        placed = NULL;
+    if (named != NULL && is_same_host(m, &named->m, news))
+        return take_host(m, sender, from, named, news, now_us);
+    if (named != NULL) {
         if (!has_precedence(m, news, named)) {
             if (node_id_equal(sender, &news->id))
                 member_refuse(m, from, news, GOSSIP_REFUSED_NAME, named->m.name);
@@ -350,13 +409,22 @@ static void take_newer_news(struct membership *m, struct member_row *row, const 
         m->host.changed(m->host.arg, MEMBER_CHANGED_RING);
 }
 
+/* If a node's known address has never answered in this run, it may only be a saved one. A member that has accepted the
+ * node at another address knows better. Waiting would take a whole suspicion, because no other member confirms it. */
+static bool is_move_confirmed(const struct membership *m, const struct member_row *row,
+                              const struct node_id *sender)
+{
+    return row->rtt_us == 0 && row->checked_us == 0 && !node_id_equal(sender, &row->m.id) &&
+           member_in_ring(m, sender) && !COORD_BUG(SAVED_ADDRESS_KEPT);
+}
+
 /* What is known of a member, in the light of news of it. */
 static void take_news_of_known(struct membership *m, struct member_row *row,
                                const struct node_id *sender, const struct member_endpoint *from,
                                const struct member *news, uint16_t by, bool direct, uint64_t now_us)
 {
     if (!member_same_place(&row->m, news) && row->m.state < MEMBER_FAULTY &&
-        news->incarnation > row->m.incarnation) {
+        news->incarnation > row->m.incarnation && !is_move_confirmed(m, row, sender)) {
         /* It has moved, or there are two of it: the address that answers is the one that counts. */
         bool answers = row->checked_us != 0 && now_us < row->checked_us + m->conf.suspicion_us;
 

@@ -387,6 +387,124 @@ static const char *all_members_move(struct world *w)
     return NULL;
 }
 
+/* Starts a node at a free address of a small pool. The names of the seeds then resolve to it. */
+static void start_pod(struct world *w, unsigned i)
+{
+    struct member *self = &w->kit.node[i].self;
+
+    snprintf(self->client.host, LIMIT_HOST, "%c.pods", self->name[strlen("node-")]);
+    for (unsigned k = 0; k < 3; k++)
+        snprintf(w->kit.conf.seed_names[k], LIMIT_HOST, "%c.pods", '0' + k);
+    self->gossip_port = 1000;
+    do
+        snprintf(self->address, sizeof self->address, "10.0.1.%u", (uint8_t)draw(w, NODES));
+    while (kit_find(&w->kit, self->address, self->gossip_port) >= 0);
+    start(w, i, 7);
+    pause_a_while(w);
+    for (unsigned k = 0; k < NODES; k++)
+        memcpy(w->kit.node[k].m.conf.seeds, w->kit.conf.seeds, sizeof w->kit.conf.seeds);
+}
+
+static bool knows_all_members(const struct membership *m)
+{
+    for (uint16_t i = 0; i < m->ring.count; i++)
+        if (member_find(m, &m->ring.id[i]) == NULL)
+            return false;
+    return true;
+}
+
+/* Any of the pods restart, and up to two members lose their volumes. Pod 3 waits to be joined. */
+static const char *pods_lose_volumes(struct world *w)
+{
+    for (unsigned i = 0; i < 4; i++)
+        start_pod(w, i);
+    run(w, SETTLE_US);
+    for (unsigned round = 0; round < 4; round++) {
+        unsigned restarts = 1 + (unsigned)draw(w, 15), first = (unsigned)draw(w, 4);
+        unsigned wiped = restarts & (unsigned)draw(w, 16) & ~(1u << draw(w, 3));
+
+        for (unsigned i = 0; i < 4; i++) {
+            if (restarts >> i & 1)
+                stop(w, i);
+            if (wiped >> i & 1)
+                wipe(w, i);
+        }
+        for (unsigned k = 0; k < 4; k++) {
+            unsigned i = (first + k) % 4;
+
+            if (restarts >> i & 1)
+                start_pod(w, i);
+            REQUIRE(wiped != 0 || knows_all_members(&w->kit.node[i].m),
+                    "a node has dropped a member");
+        }
+        run(w, 2 * SETTLE_US);
+        REQUIRE(is_one_cluster(w) && w->kit.node[3].up, "a pod has not taken its place");
+        for (unsigned a = 0; a < 4; a++)
+            REQUIRE(w->kit.node[a].m.count == 4 &&
+                        w->kit.node[a].m.who_hash == w->kit.node[0].m.who_hash,
+                    "the nodes know different members");
+    }
+    return NULL;
+}
+
+static const char *pod_moved_meanwhile(struct world *w)
+{
+    for (unsigned i = 0; i < 3; i++)
+        start_pod(w, i);
+    run(w, SETTLE_US);
+    stop(w, 1);
+    stop(w, 2);
+    start_pod(w, 1);
+    run(w, SETTLE_US);
+    w->kit.loss = 0;
+    start_pod(w, 2);
+    run(w, 2 * w->kit.conf.probe_interval_us);
+    const struct member *moved = &w->kit.node[1].self;
+    const struct member_row *row = member_find(&w->kit.node[2].m, &moved->id);
+
+    REQUIRE(row != NULL && strcmp(row->m.address, moved->address) == 0,
+            "a node still uses a saved address");
+    return NULL;
+}
+
+/* Seed 2 is down, and its name leads to pod 3. */
+static const char *stale_seed_name(struct world *w)
+{
+    start_pod(w, 3);
+    memcpy(w->kit.node[2].self.address, w->kit.node[3].self.address, LIMIT_ADDR);
+    w->kit.node[2].self.gossip_port = w->kit.node[3].self.gossip_port;
+    start_pod(w, 0);
+    start_pod(w, 1);
+    run(w, 2 * SECOND);
+    REQUIRE(!serves(w, 0) && !serves(w, 3), "a ring was bootstrapped without a seed");
+    start_pod(w, 2);
+    run(w, SETTLE_US);
+    REQUIRE(is_one_cluster(w), "the seeds did not bootstrap a ring");
+    return NULL;
+}
+
+/* Node 3 has the names of node 2. It replaces node 2 only if that is cut off, and one of the two must then stop. */
+static const char *pod_runs_twice(struct world *w)
+{
+    bool cut_off = draw(w, 2);
+
+    for (unsigned i = 0; i < 3; i++)
+        start_pod(w, i);
+    run(w, SETTLE_US);
+    w->kit.node[2].side = cut_off;
+    memcpy(w->kit.node[3].self.name, w->kit.node[2].self.name, LIMIT_NAME);
+    start_pod(w, 3);
+    start_pod(w, 4); /* may hear of either first */
+    run(w, SETTLE_US);
+    w->kit.node[2].side = 0;
+    run(w, 2 * SETTLE_US);
+    REQUIRE(serves(w, 0) && serves(w, 1) && serves(w, cut_off ? 3 : 2),
+            "the wrong node has the place");
+    REQUIRE(w->kit.node[cut_off ? 2 : 3].refused, "both nodes keep running");
+    REQUIRE(knows_all_members(&w->kit.node[4].m), "a new node does not know the member");
+    return NULL;
+}
+
 /* Some clocks are days off, from a start or by a jump. Nodes restart meanwhile, and as the clocks are corrected. The
  * seeds may lead nowhere, so that a node has only its saved members. */
 static const char *clocks_days_off(struct world *w)
@@ -462,6 +580,10 @@ bool split_check(uint64_t seed, unsigned runs)
         {"clone of a member", clone_of_a_member},
         {"two clusters", two_clusters},
         {"all members move", all_members_move},
+        {"pods lose volumes", pods_lose_volumes},
+        {"pod moved meanwhile", pod_moved_meanwhile},
+        {"stale seed name", stale_seed_name},
+        {"pod runs twice", pod_runs_twice},
         {"clocks days off", clocks_days_off},
     };
     bool ok = true;

@@ -72,6 +72,13 @@ def injected_split_brain_bugs_are_found():
 
 
 @case
+def injected_bugs_about_changing_addresses_are_found():
+    for bug in ("HOST_NAME_IGNORED", "LIVE_HOST_REPLACED", "REUSED_ADDRESS_HIDES", "SAVED_ADDRESS_KEPT",
+                "STALE_SEED_COUNTS"):
+        found(bug, "--split", "10")
+
+
+@case
 def injected_bugs_that_keep_a_node_out_after_a_wrong_clock_are_found():
     for bug in ("OWN_INCARNATION_STAYS_AHEAD", "INCARNATIONS_STAY_AHEAD", "SAVED_AHEAD_DROPPED"):
         found(bug, "--split", "30")
