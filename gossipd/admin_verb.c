@@ -8,6 +8,7 @@
 #include "gossipd/admin.h"
 #include "gossipd/admin_datacenter.h"
 #include "gossipd/admin_place.h"
+#include "gossipd/admin_scale.h"
 #include "gossipd/admin_shard.h"
 #include "gossipd/health/admin_database.h"
 #include "gossipd/health/admin_group_show.h"
@@ -423,6 +424,34 @@ static unsigned lowest_protocol(const struct ring_view *v)
     return lowest;
 }
 
+static bool explain_commit(const struct request *r, int rc, const struct ring_change *list,
+                           uint32_t count, const struct member_plan *plan)
+{
+    if (rc == -ERR_VERSION && member_plan_forgets_groups(&r->g->members, plan))
+        return fail(r,
+                    "refused: nodes that do not speak protocol %u would lose the linearizable "
+                    "databases if they replaced all members at once: replace them in two plans",
+                    PROTOCOL_FOUNDED_RING);
+    if (rc == -ERR_VERSION && lowest_protocol(plan->then) < r->g->members.protocol_floor)
+        return fail(r,
+                    "a node of the plan speaks protocol version %u, which does not support sharded "
+                    "databases: upgrade it first",
+                    lowest_protocol(plan->then));
+    if (rc == -ERR_VERSION && lowest_protocol(plan->then) < member_protocol_min(&r->g->members))
+        return fail(r,
+                    "a node of the plan speaks protocol version %u, but the cluster's minimum is "
+                    "%u: upgrade it first",
+                    lowest_protocol(plan->then), member_protocol_min(&r->g->members));
+    if (rc == -ERR_VERSION)
+        return fail(r,
+                    "a member speaks protocol version %u, which does not support ring changes: "
+                    "upgrade it first",
+                    lowest_protocol(plan->then));
+    if (rc == -ERR_DENIED && plan->then != NULL)
+        return explain_unsound(r, &plan->proof);
+    return explain(r, rc, list, count, plan->at);
+}
+
 static bool verb_commit(const struct request *r)
 {
     const struct member_staged before = r->g->change->staged;
@@ -440,30 +469,8 @@ static bool verb_commit(const struct request *r)
                     "plan %s does not match the current ring and staged changes, whose plan is "
                     "%016llx: review the plan again",
                     r->words->at[1], (unsigned long long)plan.id);
-    if (rc == -ERR_VERSION && member_plan_forgets_groups(&r->g->members, &plan))
-        return fail(r,
-                    "refused: nodes that do not speak protocol %u would lose the linearizable "
-                    "databases if they replaced all members at once: replace them in two plans",
-                    PROTOCOL_FOUNDED_RING);
-    if (rc == -ERR_VERSION && lowest_protocol(plan.then) < r->g->members.protocol_floor)
-        return fail(r,
-                    "a node of the plan speaks protocol version %u, which does not support sharded "
-                    "databases: upgrade it first",
-                    lowest_protocol(plan.then));
-    if (rc == -ERR_VERSION && lowest_protocol(plan.then) < member_protocol_min(&r->g->members))
-        return fail(r,
-                    "a node of the plan speaks protocol version %u, but the cluster's minimum is "
-                    "%u: upgrade it first",
-                    lowest_protocol(plan.then), member_protocol_min(&r->g->members));
-    if (rc == -ERR_VERSION)
-        return fail(r,
-                    "a member speaks protocol version %u, which does not support ring changes: "
-                    "upgrade it first",
-                    lowest_protocol(plan.then));
-    if (rc == -ERR_DENIED && plan.then != NULL)
-        return explain_unsound(r, &plan.proof);
     if (rc != 0)
-        return explain(r, rc, before.list, before.count, plan.at);
+        return explain_commit(r, rc, before.list, before.count, &plan);
     log_notice("committed plan %s: ring epoch %llu", r->words->at[1],
                (unsigned long long)r->g->members.ring.epoch);
     return say(
@@ -576,6 +583,42 @@ static bool verb_safe_to_stop(const struct request *r)
     return false;
 }
 
+static bool commit_step(const struct request *r, const struct scale_step *step)
+{
+    struct member_plan plan;
+    int rc = member_commit_list(&r->g->members, step->list, step->count, &plan);
+
+    if (rc != 0)
+        return explain_commit(r, rc, step->list, step->count, &plan);
+    log_notice("committed %s %s %s: ring epoch %llu", r->words->at[0], r->words->at[1],
+               r->words->at[2], (unsigned long long)r->g->members.ring.epoch);
+    return fail(r, "TRYAGAIN committed a plan that moves %u partitions", plan.moves.moving);
+}
+
+static bool verb_grow(const struct request *r)
+{
+    const struct health *h = admin_health_assess(r->g, &r->call->poll);
+    struct scale_step step;
+
+    if (!admin_scale_grow(&r->g->members, h, r->words, &step, r->out))
+        return false;
+    return step.count > 0
+               ? commit_step(r, &step)
+               : say(r, "the ring has every node below %s%s", r->words->at[1], r->words->at[2]);
+}
+
+static bool verb_shrink(const struct request *r)
+{
+    const struct health *h = admin_health_assess(r->g, &r->call->poll);
+    struct scale_step step;
+
+    if (!admin_scale_shrink(h, r->words, &step, r->out))
+        return false;
+    return step.count > 0 ? commit_step(r, &step)
+                          : say(r, "the nodes from %s%s on can be switched off", r->words->at[1],
+                                r->words->at[2]);
+}
+
 static bool verb_superseded(const struct request *r)
 {
     return superseded_run(r->g, r->call, r->out);
@@ -651,6 +694,8 @@ static const struct verb {
     {"plan", 1, 1, verb_plan, true},
     {"commit", 2, 2, verb_commit, false},
     {"clear", 1, 1, verb_clear, false},
+    {"grow", 3, 3, verb_grow, true},
+    {"shrink", 3, 3, verb_shrink, true},
     {"force-recover", 1, 8, verb_recover, true},
     {"superseded", 1, 3, verb_superseded, true},
     {"status", 1, 1, verb_status, true},
@@ -691,7 +736,8 @@ bool admin_run(struct gossipd *g, struct admin_request *request, FILE *out)
         return fail(&r,
                     "unknown verb '%s': use join, leave, replace, force-remove, weight, "
                     "join-datacenter, leave-datacenter, force-remove-datacenter, plan, commit, "
-                    "clear, force-recover, superseded, status, databases, health or safe-to-stop",
+                    "clear, grow, shrink, force-recover, superseded, status, "
+                    "databases, health or safe-to-stop",
                     w->at[0]);
     if (w->count < verb->least || w->count > verb->most)
         return fail(&r, "wrong number of arguments for %s", verb->name);

@@ -7,6 +7,7 @@
 #include "base/log.h"
 #include "gossipd/admin.h"
 #include "store/fs/file.h"
+#include "store/fs/ring_file.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -85,8 +86,6 @@ bool gossipd_still_held(struct gossipd *g, struct gossipd_burden *out)
 
 /* ---- going ---- */
 
-#define LEFT_NAME "left" /* a file in the data directory */
-
 _Noreturn void gossipd_refuse_id(struct gossipd *g, const char *how)
 {
     groups_warn_of_keys(g);
@@ -104,17 +103,17 @@ void gossipd_refuse_spent_id(struct gossipd *g)
 {
     char path[FILE_PATH];
 
-    file_path(path, "%s/" LEFT_NAME, g->conf.node.data_dir);
+    file_path(path, "%s/" RING_FILE_LEFT, g->conf.node.data_dir);
     if (file_exists(path))
         gossipd_refuse_id(g, "has left the ring");
 }
 
 _Noreturn void gossipd_leave(struct gossipd *g)
 {
-    int rc = file_replace(g->conf.node.data_dir, LEFT_NAME, slice_str(""));
+    int rc = file_replace(g->conf.node.data_dir, RING_FILE_LEFT, slice_str(""));
 
     if (rc != 0)
-        log_warn("cannot write %s/" LEFT_NAME ": %s", g->conf.node.data_dir, err_text(rc));
+        log_warn("cannot write %s/" RING_FILE_LEFT ": %s", g->conf.node.data_dir, err_text(rc));
     groups_warn_of_keys(g);
     log_notice("this node has left the ring and handed off all its data: shutting down");
     child_status(&g->child, "left the ring");

@@ -43,12 +43,13 @@
 #define TICK_US 1000000u
 
 static struct node node;
-static bool moved; /* --moved */
+static bool moved;         /* --moved */
+static bool reset_if_left; /* --reset-if-left */
 
 static _Noreturn void usage(int status)
 {
     fprintf(status == 0 ? stdout : stderr,
-            "Usage: clockwised [-c FILE] [-t | -T | --moved | --rolled-back]\n"
+            "Usage: clockwised [-c FILE] [-t | -T | --moved | --rolled-back] [--reset-if-left]\n"
             "       clockwised --reload PID\n"
             "Run one node of a Clockwise cluster in the foreground.\n\n"
             "  -c, --config FILE   read this configuration file\n"
@@ -61,6 +62,7 @@ static _Noreturn void usage(int status)
             "                      original again\n"
             "      --rolled-back   record that the disk was restored from a block-level\n"
             "                      snapshot, and exit; run it before the node starts\n"
+            "      --reset-if-left start as a new node if this one has left the ring\n"
             "      --reload PID    make the node whose clockwised has this process ID reload,\n"
             "                      wait for the result, and fail if the reload fails\n"
             "  -h, --help          print this help\n"
@@ -75,15 +77,12 @@ enum mode { MODE_RUN, MODE_TEST, MODE_PRINT, MODE_ROLLED_BACK };
 
 static enum mode parse_arguments(int argc, char **argv)
 {
-    static const struct option options[] = {{"config", required_argument, NULL, 'c'},
-                                            {"test", no_argument, NULL, 't'},
-                                            {"print-config", no_argument, NULL, 'T'},
-                                            {"help", no_argument, NULL, 'h'},
-                                            {"version", no_argument, NULL, 'V'},
-                                            {"moved", no_argument, NULL, 'M'},
-                                            {"rolled-back", no_argument, NULL, 'R'},
-                                            {"reload", required_argument, NULL, 'L'},
-                                            {NULL, 0, NULL, 0}};
+    static const struct option options[] = {
+        {"config", required_argument, NULL, 'c'}, {"test", no_argument, NULL, 't'},
+        {"print-config", no_argument, NULL, 'T'}, {"help", no_argument, NULL, 'h'},
+        {"version", no_argument, NULL, 'V'},      {"moved", no_argument, NULL, 'M'},
+        {"rolled-back", no_argument, NULL, 'R'},  {"reset-if-left", no_argument, NULL, 'N'},
+        {"reload", required_argument, NULL, 'L'}, {NULL, 0, NULL, 0}};
     enum mode mode = MODE_RUN;
     bool rolled_back = false;
     const char *reload_pid = NULL;
@@ -105,6 +104,9 @@ static enum mode parse_arguments(int argc, char **argv)
             break;
         case 'R':
             rolled_back = true;
+            break;
+        case 'N':
+            reset_if_left = true;
             break;
         case 'L':
             reload_pid = optarg;
@@ -274,6 +276,8 @@ static int prepare(const struct moved_plan *plan, bool *recover, char *error, si
     const struct conf *c = &node.conf;
     /* It rises with every start, so it stays in the future after a run with a wrong clock. */
     uint64_t run_ms = node.started_ms;
+    /* A new node without other seeds would serve an empty cluster of its own. */
+    bool resets = reset_if_left && c->cluster.seeds.count > 1;
     uint32_t workers;
     int rc;
 
@@ -283,6 +287,7 @@ static int prepare(const struct moved_plan *plan, bool *recover, char *error, si
         (rc = node_id_lock(c->node.runtime_dir, "runtime", &node.runtime_lock, &run_ms, error,
                            size)) != 0 ||
         (rc = runtime_space_prepare(c, error, size)) != 0 ||
+        (resets && (rc = standalone_reset_left(c->node.data_dir, error, size)) != 0) ||
         (rc = standalone_reset(c, error, size)) != 0 ||
         (rc = node_id_load(c->node.data_dir, &node.id, error, size)) != 0 ||
         (rc = moved_start(c->node.data_dir, plan, error, size)) != 0 ||

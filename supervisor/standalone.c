@@ -1,4 +1,4 @@
-/* Resets a node that ran alone and holds no data. See standalone.h. */
+/* Resets a node that holds no data, because it ran alone or has left its ring. See standalone.h. */
 #include "supervisor/standalone.h"
 
 #include "base/clock.h"
@@ -124,16 +124,16 @@ static int move_entry(const char *from_dir, const char *to_dir, const char *name
 }
 
 /* The ID goes first and the ring last: after a crash, the next start finds only the ring and finishes the job. */
-static int set_aside(const char *data_dir, bool keeps_catalog, char *target)
+static int set_aside(const char *data_dir, const char *folder, bool keeps_catalog, char *target)
 {
     static const char *const names[] = {"vnodes",   "journal", "founded",
                                         "in-touch", "workers", "founding",
                                         "groups",   "shards",  RING_FILE_SPLIT_BRAIN};
 
-    file_path(target, "%s/" RING_FILE_STANDALONE, data_dir);
+    file_path(target, "%s/%s", data_dir, folder);
     int rc = file_make_dir(target);
 
-    file_path(target, "%s/" RING_FILE_STANDALONE "/%" PRIu64, data_dir, clock_wall_ms());
+    file_path(target, "%s/%s/%" PRIu64, data_dir, folder, clock_wall_ms());
     if (rc == 0)
         rc = file_make_dir(target);
     if (rc == 0)
@@ -176,7 +176,8 @@ int standalone_reset(const struct conf *c, char *error, size_t error_size)
     /* New groups would give out the same fencing tokens again. */
     if (!joins && !unused_groups(dir))
         return 0;
-    int rc = past == PAST_RENAMED ? drop_id(dir) : set_aside(dir, !joins, target);
+    int rc =
+        past == PAST_RENAMED ? drop_id(dir) : set_aside(dir, RING_FILE_STANDALONE, !joins, target);
 
     if (rc != 0)
         snprintf(error, error_size, "cannot reset the empty data directory %s: %s", dir,
@@ -193,5 +194,29 @@ int standalone_reset(const struct conf *c, char *error, size_t error_size)
     else
         log_notice(
             "%s was used under another node name and holds no data: this node takes a new ID", dir);
+    return rc;
+}
+
+int standalone_reset_left(const char *data_dir, char *error, size_t error_size)
+{
+    char path[FILE_PATH];
+
+    file_path(path, "%s/" RING_FILE_LEFT, data_dir);
+    if (!file_exists(path))
+        return 0;
+    int rc = set_aside(data_dir, RING_FILE_FORMER, false, path);
+
+    /* The marker goes last, and durably: a crash repeats the reset, but never resets the new node. */
+    if (rc == 0)
+        rc = move_entry(data_dir, path, RING_FILE_LEFT);
+    if (rc == 0)
+        rc = file_sync_dir(data_dir);
+    if (rc != 0)
+        snprintf(error, error_size, "cannot reset the data directory %s: %s", data_dir,
+                 err_text(rc));
+    else
+        log_notice("this node has left the ring: it starts as a new node. Its old files are in %s, "
+                   "which you can delete",
+                   path);
     return rc;
 }

@@ -13,4 +13,8 @@
  * Returns 0, also if there is nothing to do, or a file system error with a reason in `error`. */
 int standalone_reset(const struct conf *c, char *error, size_t error_size);
 
+/* If the node has left its ring and handed off all its data, move its files to DATA_DIR/former. A force-removed node is
+ * not reset, because it may have the last copy of a write. Returns the same. */
+int standalone_reset_left(const char *data_dir, char *error, size_t error_size);
+
 #endif

@@ -37,6 +37,7 @@ struct wish {
     struct resp_client_conf conn;
     bool conn_given; /* the command line has a connection option */
     bool json;
+    bool scales;         /* cluster grow or shrink */
     uint64_t timeout_us; /* of wait; UINT64_MAX: none */
     unsigned count;      /* words behind "cluster" */
     char **words;
@@ -92,6 +93,9 @@ static void help(FILE *out)
         "  plan                show the effect of the staged changes, and the plan's ID\n"
         "  commit PLAN         carry out the plan with this ID\n"
         "  clear               discard the staged changes\n"
+        "  grow PREFIX COUNT   join the nodes PREFIX0 to PREFIX<COUNT-1> when all of them run\n"
+        "  shrink PREFIX COUNT make the nodes from PREFIX<COUNT> on leave, and wait for that.\n"
+        "                      Both commit their own plan, and are safe to repeat\n"
         "  force-recover [DATABASES [to DATACENTER]] [era NUMBER] [commit PLAN]\n"
         "                      restart linearizable databases that have lost their majority from\n"
         "                      one survivor: DATA LOSS. Without commit, only show the plan.\n"
@@ -118,7 +122,7 @@ static void help(FILE *out)
         "Exit status:\n"
         "  health    0 OK, 1 DEGRADED, 2 UNAVAILABLE or no answer\n"
         "  wait      0 safe, 1 timed out, 2 cannot connect or log in\n"
-        "  cluster   0 done, 1 request rejected, 2 cannot connect or log in\n"
+        "  cluster   0 done, 1 rejected or timed out, 2 cannot connect or log in\n"
         "  64 for a usage error\n",
         out);
 }
@@ -288,7 +292,7 @@ static int wait_step(const struct wish *w, struct pipeline *c, struct waiting *s
     describe_failure(w, c, outcome, text, reason);
     if (!may_pass(outcome, text)) {
         fprintf(stderr, "clockwise: %s\n", reason);
-        return UNREACHABLE;
+        return outcome == REJECTED && w->scales ? REFUSED : UNREACHABLE;
     }
     if (now_us - state->started_us >= w->timeout_us) {
         fprintf(stderr, "clockwise: timed out: %s\n", reason);
@@ -304,11 +308,9 @@ static int wait_step(const struct wish *w, struct pipeline *c, struct waiting *s
 
 static int run_wait(struct wish *w)
 {
-    static char *words[] = {"safe-to-stop"};
     const struct timespec pause = {.tv_nsec = TRY_NS};
     struct waiting state = {.started_us = clock_mono_us()};
 
-    w->words = words;
     w->conn.timeout_ms = WAIT_STEP_MS;
     for (;;) {
         struct pipeline c;
@@ -350,20 +352,23 @@ static int run_subcommand(const struct subcommand *sub, const struct wish *w, ch
 
 static int run(const struct subcommand *sub, struct wish *w, char **words, unsigned count)
 {
+    static char *safe_to_stop[] = {"safe-to-stop"};
     bool wait = count > 0 && strcmp(words[0], "wait") == 0;
+    bool scales = count > 1 && strcmp(words[0], "cluster") == 0 &&
+                  (strcasecmp(words[1], "grow") == 0 || strcasecmp(words[1], "shrink") == 0);
 
     if ((w->conn.cert[0] != 0) != (w->conn.key[0] != 0))
         return wrong("--cert and --key must be given together");
     if (w->conn.socket != NULL && w->conn.tls)
         return wrong("a Unix socket does not use TLS");
-    if (w->timeout_us != UINT64_MAX && !wait)
-        return wrong("--timeout applies only to wait");
+    if (w->timeout_us != UINT64_MAX && !wait && !scales)
+        return wrong("--timeout applies only to wait, cluster grow and cluster shrink");
     if (sub != NULL)
         return run_subcommand(sub, w, words + 1, count - 1);
     if (wait || (count > 0 && strcmp(words[0], "health") == 0)) {
         if (count > 1)
             return wrong("health and wait take no arguments");
-        w->words = words;
+        w->words = wait ? safe_to_stop : words;
         w->count = 1;
         return wait ? run_wait(w) : run_once(w);
     }
@@ -373,7 +378,8 @@ static int run(const struct subcommand *sub, struct wish *w, char **words, unsig
     w->count = count - 1;
     if (w->count == 0 || w->count > WORDS)
         return wrong(w->count == 0 ? "cluster needs a verb" : "too many arguments");
-    return run_once(w);
+    w->scales = scales;
+    return scales ? run_wait(w) : run_once(w);
 }
 
 enum { JSON = 256, HELP, USER, TLS, CACERT, CERT, KEY, SNI, INSECURE, TIMEOUT };

@@ -18,6 +18,11 @@
 #define RING_FILE_SPLIT_BRAIN "split-brain"
 #define RING_FILE_STANDALONE  "standalone"
 
+/* A file that gossipd leaves when the node has left the ring and handed off its data, and the directory into which
+ * --reset-if-left moves that node's files. */
+#define RING_FILE_LEFT   "left"
+#define RING_FILE_FORMER "former"
+
 /* Start the content in an empty buffer (-ERR_NOMEM), append the messages, then seal it. */
 int ring_file_begin(struct buf *content);
 void ring_file_seal(struct buf *content);
