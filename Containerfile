@@ -1,10 +1,13 @@
 # An image of one Clockwise node, installed from the Debian package. See docs/install.md.
-FROM docker.io/library/debian:12-slim AS build
+ARG BASE=docker.io/library/debian:12-slim
+
+FROM $BASE AS build
+ARG DEB_BUILD_OPTIONS
 COPY . /src
 WORKDIR /src
 RUN scripts/install-deps --deb && make deb
 
-FROM docker.io/library/debian:12-slim
+FROM $BASE
 COPY --from=build /src/build/clockwise_*.deb /tmp/
 COPY packaging/container/entrypoint /usr/local/bin/clockwise-entrypoint
 # The user has a fixed ID, so that every image can open the volumes of the one before.

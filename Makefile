@@ -145,7 +145,8 @@ help:
 	@echo 'make install       install into DESTDIR and PREFIX (default $(PREFIX)); make uninstall removes it again'
 	@echo 'make deb           install missing packages, build the Debian package into build/'
 	@echo 'make dist          pack the sources into build/clockwise-$(VERSION).tar.gz'
-	@echo 'make test-package  test the package and the operations manual under systemd (needs root and a Debian mirror)'
+	@echo 'make test-package  test the package, the operations manual and the image (needs root and a Debian mirror)'
+	@echo 'make test-kubernetes  test the Helm chart (also needs Helm and the servers of Kubernetes)'
 	@echo 'Variables: CC, CFLAGS, CPPFLAGS, LDFLAGS, LDLIBS, PKG_CONFIG; WERROR=1 makes warnings errors; V=1 shows commands'
 
 # $(call require,HEADER:PACKAGE...) names the Debian package of every header that the compiler cannot find.

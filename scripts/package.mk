@@ -1,4 +1,4 @@
-# make dist, make deb and make test-package. None of them needs git.
+# make dist, make deb, make test-package and make test-kubernetes. None of them needs git.
 DIST_NAME := clockwise-$(VERSION)
 DIST      := build/$(DIST_NAME).tar.gz
 DEB_WORK  := build/deb
@@ -8,7 +8,7 @@ list_sources = { [ -e .git ] && git ls-files -z; } || \
   find . \( -path ./build -o -path ./.git -o -path ./.demo -o -name __pycache__ -o -name node_modules -o -name .env \) -prune -o \
     ! -type d -printf '%P\0'
 
-.PHONY: dist deb test-package
+.PHONY: dist deb test-package test-kubernetes
 # The tarball depends only on the files' contents: owners, modes, order and times are fixed.
 dist:
 	@mkdir -p build
@@ -31,4 +31,13 @@ deb: dist
 test-package: deb
 	@scripts/install-deps --package
 	@export PYTHONPATH=tests/integration/lib; tests/package/package.py build/clockwise_*.deb $(DIST); status=$$?; \
-	  tests/package/operations.py build/clockwise_*.deb && exit $$status
+	  tests/package/operations.py build/clockwise_*.deb || status=1; \
+	  tests/package/build_image.py build/clockwise_*.deb && tests/package/image.py && exit $$status
+
+# Debian lacks these. conda-forge has them in kubernetes-helm, kubernetes-client and kubernetes-server.
+KUBERNETES_PROGRAMS := helm kubectl kube-apiserver kube-controller-manager kube-scheduler
+
+test-kubernetes:
+	@for p in $(KUBERNETES_PROGRAMS); do command -v $$p >/dev/null || { echo "put $$p on PATH: see CONTRIBUTING.md" >&2; exit 1; }; done
+	@scripts/install-deps --kubernetes
+	@export PYTHONPATH=tests/integration/lib; tests/package/build_image.py && tests/package/chart.py

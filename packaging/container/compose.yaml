@@ -8,6 +8,7 @@ x-node: &node
   environment:
     CLOCKWISE_PASSWORD: ${CLOCKWISE_PASSWORD:?set the password for clients}
     CLOCKWISE_SECRET: ${CLOCKWISE_SECRET:?set the secret that the nodes share}
+    CLOCKWISE_PROFILE: ${CLOCKWISE_PROFILE:-dynamo}
     CLOCKWISE_SEEDS: db1:17379, db2:17379, db3:17379
     # The nodes share the machine's CPUs.
     CLOCKWISE_CONFIG: |

@@ -22,25 +22,31 @@ NAMES = ["db1", "db2", "db3", "db4"]
 COMMAND_S = 900
 
 
-def run(*command, **options):
+def run(*command, timeout=COMMAND_S, detach=True, **options):
     """The command's output. A failure raises an error that quotes its last lines."""
     done = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                          text=True, errors="replace", timeout=COMMAND_S, start_new_session=True, **options)
+                          text=True, errors="replace", timeout=timeout, start_new_session=detach, **options)
     if done.returncode:
         last = " | ".join(done.stdout.splitlines()[-12:])
         raise AssertionError(f"{command[-1]!r} exited with status {done.returncode}: {last}")
     return done.stdout.strip()
 
 
+def debootstrap(root, *options):
+    """Make a Debian root, unless an earlier run has."""
+    if os.path.exists(root + ".done"):
+        return
+    print("# running debootstrap", flush=True)
+    shutil.rmtree(root, ignore_errors=True)
+    os.makedirs(root)
+    run("unshare", "--mount", "debootstrap", "--variant=minbase", *options, "bookworm", root,
+        os.environ.get("DEBIAN_MIRROR", "http://deb.debian.org/debian"))
+    open(root + ".done", "w").close()
+
+
 def prepare_base(deb):
-    """Make the root once, and download the package's dependencies into it: the hosts have no route to a mirror."""
-    if not os.path.exists(BASE + ".done"):
-        print("# running debootstrap", flush=True)
-        shutil.rmtree(BASE, ignore_errors=True)
-        os.makedirs(BASE)
-        run("unshare", "--mount", "debootstrap", "--variant=minbase", f"--include={PACKAGES}", "bookworm", BASE,
-            os.environ.get("DEBIAN_MIRROR", "http://deb.debian.org/debian"))
-        open(BASE + ".done", "w").close()
+    """Download the package's dependencies into the root: the hosts have no route to a mirror."""
+    debootstrap(BASE, f"--include={PACKAGES}")
     run(*NSPAWN, f"--directory={BASE}", f"--bind-ro={os.path.abspath(deb)}:/tmp/clockwise.deb", "sh", "-c",
         "apt-get update && apt-get install -y --download-only /tmp/clockwise.deb")
 
@@ -53,6 +59,10 @@ def enter(deb):
         prepare_base(deb)
         os.environ["CLOCKWISE_ISOLATED"] = "1"
         os.execvp("unshare", ["unshare", "--mount", "--net", sys.executable, *sys.argv])
+    set_up_namespaces()
+
+
+def set_up_namespaces():
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     os.makedirs(HOSTS, exist_ok=True)
     for folder in ("/run", HOSTS):
@@ -72,6 +82,15 @@ def address(name):
     return f"192.0.2.{NAMES.index(name) + 1}"
 
 
+def connect(name, ip):
+    """Make a network namespace with a link to the switch."""
+    run("ip", "netns", "add", name)
+    run("ip", "link", "add", name, "up", "master", "switch", "type", "veth", "peer", "name", "eth0", "netns", name)
+    run("ip", "-n", name, "address", "add", ip + "/24", "dev", "eth0")
+    for device in ("lo", "eth0"):
+        run("ip", "-n", name, "link", "set", device, "up")
+
+
 class Host:
     def __init__(self, name):
         self.name = name
@@ -87,11 +106,7 @@ class Host:
         others = "".join(f"{address(n)} {n}.example.net {n}\n" for n in NAMES)
         self.write("/etc/hosts", "127.0.0.1 localhost\n" + others)
         self.write("/etc/resolv.conf", "")
-        run("ip", "netns", "add", name)
-        run("ip", "link", "add", name, "up", "master", "switch", "type", "veth", "peer", "name", "eth0", "netns", name)
-        run("ip", "-n", name, "address", "add", address(name) + "/24", "dev", "eth0")
-        for device in ("lo", "eth0"):
-            run("ip", "-n", name, "link", "set", device, "up")
+        connect(name, address(name))
         atexit.register(self.power_off)
         self.boot()
 

@@ -1,16 +1,14 @@
 #!/usr/bin/env python3
 """The procedures of docs/operations.md as they are printed, on Debian hosts behind firewalls. Each case starts from the
-cluster that the one before has left. Also the entry script of the container image.
+cluster that the one before has left.
 
 usage: operations.py DEB"""
 import re
-import shlex
 import sys
-import textwrap
 
 import hosts
 from lib import case, equal, eventually, finish
-from manual_steps import source, steps
+from manual_steps import steps
 
 DEB, = sys.argv[1:]
 KEYS = 200
@@ -65,25 +63,6 @@ def the_package_installs_behind_a_firewall_that_opens_only_the_listed_ports():
         host.sh(FIREWALL + steps("Ports")[0])
         host.receive(DEB)
         host.sh(INSTALL)
-
-
-@case
-def the_entry_script_of_the_image_forms_a_cluster_with_the_settings_of_the_compose_file():
-    compose = source("packaging/container/compose.yaml")
-    settings = [*re.search(r"^ENV (.*)", source("Containerfile"), re.M)[1].split(),
-                "CLOCKWISE_PASSWORD=password", "CLOCKWISE_SECRET=secret",
-                "CLOCKWISE_SEEDS=" + re.search(r"CLOCKWISE_SEEDS: (.*)", compose)[1],
-                "CLOCKWISE_CONFIG=" + textwrap.dedent(re.search(r"CLOCKWISE_CONFIG: \|\n((?: {6}.*\n)+)", compose)[1])]
-    for host in seeds:
-        host.write("/opt/entrypoint", source("packaging/container/entrypoint"))
-        host.sh("install -d -o clockwise /var/lib/clockwise; systemd-run --unit=image --uid=clockwise "
-                f"-p KillMode=mixed env {shlex.join(settings)} sh /opt/entrypoint")
-    try:
-        eventually("three healthy nodes", lambda: db1.succeeds("clockwise -a password health | grep 'OK: 3 of 3'"), 300)
-        equal(db2.sh("REDISCLI_AUTH=password redis-cli -h db3 -p 7379 -n 1 INCR visits"), "1")
-    finally:
-        for host in seeds:
-            host.sh("systemctl stop image; rm -r /var/lib/clockwise")
 
 
 @case

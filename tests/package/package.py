@@ -221,6 +221,16 @@ def the_steps_that_make_install_prints_give_a_serving_node():
 
 
 @case
+def a_node_that_never_held_a_key_takes_another_profile():
+    set_profile, = (line for line in steps("The Debian package", "docs/install.md")[0].splitlines()
+                    if "profile" in line)
+    restart = f"systemctl restart {UNIT}; clockwise wait --timeout 5m"
+    host.sh(f"systemctl stop {UNIT}; rm -r /var/lib/clockwise/main; sed -i /^profile/d /etc/clockwise/main.conf")
+    host.sh("\n".join((restart, set_profile, restart)))
+    equal(host.redis("RPUSH jobs first"), "1")
+
+
+@case
 def make_uninstall_removes_every_installed_file():
     host.sh(f"systemctl disable --now {UNIT}")
     make("uninstall")

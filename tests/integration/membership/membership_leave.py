@@ -77,10 +77,12 @@ def grow_and_shrink_change_nothing_for_a_goal_that_is_wrong_or_reached():
     epoch = status(3)["epoch"]
     for words, reason in ((("shrink", "nod", "3"), "no member's name"), (("shrink", "node", "0"), "the count"),
                           (("grow", "node", "99999"), "the count"), (("grow", "node"), "number of arguments"),
-                          (("shrink", "node", "4"), "fewer than now"), (("shrink", "node", "1"), "no node would remain")):
+                          (("shrink", "node", "4"), "fewer than now"),
+                          (("shrink", "node", "1"), "no node would remain")):
         code, text = scale(*words)
         assert code == 1 and reason in text, (words, code, text)
-    eventually("grow names the missing node", lambda: "node0 is not running" in scale("grow", "node", "5", "--timeout=0")[1])
+    eventually("grow names the missing node",
+               lambda: "node0 is not running" in scale("grow", "node", "5", "--timeout=0")[1])
     equal(scale("shrink", "node", "5")[0], 0)
     equal(status(3)["epoch"], epoch)
 

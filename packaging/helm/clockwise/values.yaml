@@ -1,0 +1,67 @@
+# See docs/kubernetes.md.
+
+image:
+  # Required: where you have pushed the image that the Containerfile builds.
+  repository: ""
+  # Empty: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# 1, or at least 3. Change it with helm upgrade, which also moves the data.
+replicas: 3
+
+# redis: every database is linearizable, and a client for one Redis server works. dynamo: database 0 is leaderless.
+# It cannot change after the installation.
+profile: redis
+
+# Worker processes in each pod. Request one CPU for each.
+workers: 1
+
+# Further lines of configuration, with their section headers. A change restarts the pods one at a time.
+config: ""
+
+# A Secret with the keys password (for clients) and secret (for nodes). Empty: the chart generates one.
+existingSecret: ""
+
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt. It turns on TLS for clients and between nodes.
+  existingSecret: ""
+
+persistence:
+  size: 10Gi
+  # Empty: the default class.
+  storageClass: ""
+
+# The sizes of the buffers follow the memory limit.
+resources:
+  requests:
+    cpu: 1
+    memory: 2Gi
+  limits:
+    memory: 2Gi
+
+# How strictly the pods are spread: DoNotSchedule or ScheduleAnyway.
+spread:
+  hosts: ScheduleAnyway
+  zones: ScheduleAnyway
+
+# How long a deleted pod keeps serving while the other nodes are not yet in sync.
+safeStopSeconds: 120
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+# Needs the Prometheus operator.
+serviceMonitor:
+  enabled: false
+  interval: 15s
+  labels: {}
+
+clusterDomain: cluster.local
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+affinity: {}
+priorityClassName: ""

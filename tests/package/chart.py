@@ -1,0 +1,327 @@
+#!/usr/bin/python3
+"""The Helm chart under a real control plane, with kubelet.py running its pods. Each case starts from the cluster that
+the one before has left."""
+import contextlib
+import itertools
+import json
+import random
+import threading
+import time
+import urllib.error
+from concurrent.futures import ThreadPoolExecutor
+
+import yaml
+
+import containers
+import control_plane
+from containers import REPOSITORY, log
+from control_plane import CERTIFICATES, CORE, ZONE, api
+from hosts import run
+from kubelet import DOMAIN, Kubelet, http_status, secret
+from lib import CRASH, ROOT, Error, Redis, case, equal, eventually, finish
+from manual_steps import steps
+
+CHART = f"{ROOT}/packaging/helm/clockwise"
+IMAGE = f"--set=image.repository={REPOSITORY}"
+NAME = "db-clockwise"
+# The volumes are in memory, and the machine may stall.
+CONFIG = "[cluster]\npartitions = 32\nrequest_timeout = 20s\n[storage]\nsegment_size = 4mb\n"
+DATABASES = (0, 1)
+SLOW_S = 300
+
+containers.enter()
+control_plane.start()
+kubelet = Kubelet()
+kubelet.start()
+numbers = itertools.count()
+acknowledged = {database: [] for database in DATABASES}
+
+
+def follow(heading, old="", new=""):
+    """Run the last commands that the manual prints under a heading."""
+    return run("sh", "-ec", steps(heading, "docs/kubernetes.md")[-1].replace(old, new), cwd=ROOT)
+
+
+def refusal(*command):
+    try:
+        run(*command)
+    except AssertionError as error:
+        return str(error)
+    raise AssertionError(f"{command} succeeded")
+
+
+def pod(number, name=NAME):
+    return kubelet.pods[f"{name}-{number}"]
+
+
+def clockwise(*words, name=NAME):
+    return pod(0, name).container.execute("clockwise", "--socket=/dev/shm/clockwise.sock", *words)
+
+
+def members():
+    return {m["name"]: m for m in json.loads(clockwise("--json", "cluster", "status"))["members"] if m["in_ring"]}
+
+
+def await_pods(count, name=NAME):
+    eventually(f"{count} ready pods", lambda: len(kubelet.endpoints.get(name, [])) == count and all(
+        pod(k, name).ready and not pod(k, name).deleted.is_set() for k in range(count)), SLOW_S)
+
+
+def await_cluster(count, name=NAME):
+    await_pods(count, name)
+    verdict = clockwise("wait", f"--timeout={SLOW_S}", name=name)
+    assert f"OK: {count} of {count} node" in verdict, verdict
+
+
+def connect(ip, database=0):
+    r = Redis(7379, host=ip)
+    r("AUTH", secret(NAME)["password"])
+    r("SELECT", database)
+    return r
+
+
+def nothing_is_lost():
+    for ip, (database, keys) in itertools.product(kubelet.endpoints[NAME], acknowledged.items()):
+        with connect(ip, database) as r:
+            values = r.pipeline([("GET", key) for key in keys])
+        equal([(key, value) for key, value in zip(keys, values) if value != b"%d" % key][:5], [], f"{ip}/{database}:")
+
+
+@contextlib.contextmanager
+def load():
+    """Writes through the client Service. A connection may close, but no request may get an error."""
+    def write(database):
+        before = len(acknowledged[database])
+        while not done.wait(0.1):
+            assert kubelet.endpoints.get(NAME), "the Service has no ready pod"
+            ip = random.choice(kubelet.endpoints[NAME])
+            with contextlib.suppress(OSError), connect(ip, database) as r:
+                for key in itertools.islice(numbers, 200):
+                    try:
+                        equal(r("SET", key, key), "OK")
+                        acknowledged[database].append(key)
+                    except Error as error:
+                        errors.append(f"{time.strftime('%T')}, {ip}, database {database}: {error}")
+                    done.wait(0.01)
+        return len(acknowledged[database]) - before
+
+    done, errors = threading.Event(), []
+    with ThreadPoolExecutor() as pool:
+        writers = pool.map(write, DATABASES)
+        try:
+            yield
+        finally:
+            done.set()
+        counts = list(writers)
+    print(f"# acknowledged writes by database: {counts}", flush=True)
+    assert all(counts)
+    nothing_is_lost()
+    equal(errors[:5], [])
+
+
+def kill_and_delete(*victims):
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda victim: victim.kill(), victims))
+    eventually("the pods are not ready", lambda: not any(victim.ready for victim in victims))
+    run("kubectl", "delete", "pod", *(victim.name for victim in victims))
+
+
+def may_evict(number):
+    name = pod(number).name
+    try:
+        return api(f"{CORE}/pods/{name}/eviction?dryRun=All", "POST",
+                   {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}})
+    except urllib.error.HTTPError as error:
+        equal(error.code, 429)
+        return False
+
+
+def await_unready_pods():
+    for k in range(3):
+        eventually(f"pod {k} is alive, but not ready", lambda: f"{NAME}-{k}" in kubelet.pods and [
+            http_status(pod(k).ip, 9379, path, 5) for path in ("/healthz", "/readyz")] == [200, 503], SLOW_S)
+
+
+@case
+def helm_lint_accepts_the_chart_and_wrong_values_are_refused():
+    run("helm", "lint", "--strict", CHART, IMAGE)
+    run("helm", "lint", "--strict", CHART, IMAGE, "--set=tls.existingSecret=t,serviceMonitor.enabled=true,replicas=50")
+    for value, reason in (("replicas=2", "two nodes"), ("profile=reddis", "dynamo"), ("replica=5", "not allowed"),
+                          ("image.repository=", "pushed")):
+        assert reason in refusal("helm", "template", CHART, IMAGE, f"--set={value}"), value
+
+
+@case
+def pods_that_start_in_parallel_wait_for_late_dns():
+    values = containers.write("values.json", json.dumps({"profile": "dynamo", "config": CONFIG}))
+    kubelet.dns_is_stale = True
+    with ThreadPoolExecutor() as pool:
+        installation = pool.submit(follow, "Install", "registry.example.net/clockwise", f"{REPOSITORY} -f {values}")
+        try:
+            eventually("pods", lambda: kubelet.pods or (installation.done() and installation.result()))
+            await_unready_pods()
+            eventually("a warning", lambda: "cannot resolve" in log(pod(0).name))
+        finally:
+            kubelet.dns_is_stale = False
+        equal(installation.result().splitlines()[-1], secret(NAME)["password"])
+    await_cluster(3)
+
+
+@case
+def the_nodes_are_in_three_zones_and_know_them():
+    zones = {pod(k).name: api("/api/v1/nodes/" + pod(k).spec["nodeName"])["metadata"]["labels"][ZONE] for k in range(3)}
+    equal(sorted(zones.values()), ["a", "b", "c"])
+    equal({name: member["zone"] for name, member in members().items()}, zones)
+
+
+@case
+def clients_are_sent_to_the_names_of_pods():
+    names = {name.encode() for name, _ in kubelet.dns.records if name.endswith(f".{NAME}-nodes.{DOMAIN}")}
+    with connect(pod(0).ip) as r:
+        equal({entry[2][0] for entry in r("CLUSTER", "SLOTS")}, names)
+        assert r("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")[0] in names
+
+
+@case
+def a_rolling_update_under_load_fails_no_request():
+    before, secrets = [pod(k) for k in range(3)], secret(NAME)
+    with load():
+        follow("Update")
+        await_cluster(3)
+    equal([old.reported[0] for old in before], ["Succeeded"] * 3)
+    equal(secret(NAME), secrets)
+
+
+@case
+def all_pods_return_at_once_with_new_addresses_while_dns_has_the_old_ones():
+    kubelet.dns_is_stale = True
+    try:
+        kill_and_delete(*map(pod, range(3)))
+        await_unready_pods()
+        eventually("pod 0 gives up on the old addresses", lambda: list(
+            member["state"] for member in members().values()).count("faulty") == 2)
+    finally:
+        kubelet.dns_is_stale = False
+    await_cluster(3)
+    nothing_is_lost()
+
+
+@case
+def two_pods_serve_at_the_addresses_of_others_and_cannot_be_evicted_until_the_third_is_back():
+    kubelet.next_address = {pod(k).name: pod((k + 1) % 3).ip for k in range(3)}
+    kubelet.pending = {pod(2).name}
+    try:
+        kill_and_delete(*map(pod, range(3)))
+        await_pods(2)
+        nothing_is_lost()
+        assert not may_evict(0)
+    finally:
+        kubelet.pending = set()
+    await_cluster(3)
+    eventually("the budget allows an eviction", lambda: may_evict(0))
+    nothing_is_lost()
+
+
+@case
+def a_pod_that_has_lost_its_volume_is_rebuilt():
+    before = members()
+    with load():
+        follow("A lost volume")
+        await_cluster(3)
+    equal([name for name, member in members().items() if member["id"] != before[name]["id"]], [pod(1).name])
+
+
+@case
+def the_cluster_grows_to_five_and_shrinks_to_three_under_load():
+    first = [pod(k) for k in range(3)]
+    with load():
+        follow("Scale")
+        await_cluster(5)
+        follow("Scale", "replicas=5", "replicas=3")
+        equal(sorted(members()), [old.name for old in first])
+        await_cluster(3)
+    equal([pod(k) for k in range(3)], first)
+    eventually("pod 4 is gone", lambda: not pod(4).is_alive(), SLOW_S)
+    with connect(pod(0).ip) as r:
+        equal(r("ACL", "SETUSER", "app", "on", ">password", "+ping"), "OK")
+
+
+@case
+def it_grows_again_on_the_old_volumes_and_a_rollback_shrinks_it():
+    with load():
+        follow("Scale")
+        await_cluster(5)
+        with connect(pod(4).ip) as r:
+            eventually("a new node has the user", lambda: b"app" in r("ACL", "USERS"))
+        run("helm", "rollback", "db", "--wait")
+        await_cluster(3)
+    assert "below three" in refusal("helm", "upgrade", "db", CHART, "--reuse-values", "--set=replicas=1")
+
+
+@case
+def shrink_refuses_to_drop_pods_that_kubectl_has_removed_and_scaling_up_brings_them_back():
+    def scale(count):
+        run("kubectl", "scale", "statefulset", NAME, f"--replicas={count}")
+
+    def shrink_names_the_pod():
+        return f"{NAME}-3 is down" in refusal(*containers.PODMAN, "exec", pod(0).name, "clockwise", "cluster", "shrink",
+                                              f"{NAME}-", "3", "--timeout=0")
+
+    scale(5)
+    clockwise("cluster", "grow", f"{NAME}-", "5")
+    await_cluster(5)
+    scale(3)
+    eventually("pod 3 is down", lambda: members()[f"{NAME}-3"]["state"] == "faulty", SLOW_S)
+    eventually("shrink names the pod", shrink_names_the_pod)
+    scale(5)
+    await_cluster(5)
+    nothing_is_lost()
+
+
+@case
+def an_uninstallation_keeps_the_volumes_and_the_secret():
+    run("helm", "uninstall", "db")
+    eventually("no pods", lambda: not api(f"{CORE}/pods")["items"], SLOW_S)
+    equal(len(api(f"{CORE}/persistentvolumeclaims")["items"]), 5)
+    assert secret(NAME)
+
+
+@case
+def one_pod_with_tls_and_its_own_secret_grows_to_three():
+    def redis(number, *words):
+        return pod(number, name).container.execute(
+            "redis-cli", "--tls", "--cacert", "/etc/clockwise/tls/ca.crt", "-p", "7379", "--no-auth-warning",
+            "-a", "password", *words)
+
+    name = "tls-clockwise"
+    run("openssl", "req", "-x509", "-key", "node.key", "-CA", "ca.crt", "-CAkey", "ca.key", "-subj", "/CN=pod",
+        "-addext", f"subjectAltName=DNS:{name}.{DOMAIN},DNS:*.{name}-nodes.{DOMAIN}", "-out", "tls.crt",
+        cwd=CERTIFICATES)
+    run("kubectl", "create", "secret", "generic", "own", "--from-file=tls.crt,ca.crt,tls.key=node.key",
+        "--from-literal=password=password", "--from-literal=secret=secret", cwd=CERTIFICATES)
+    run("helm", "install", "tls", CHART, IMAGE, "--wait", "--set=replicas=1,existingSecret=own,tls.existingSecret=own")
+    equal(redis(0, "RPUSH", "jobs", "first"), "1")
+    run("helm", "upgrade", "tls", CHART, "--reuse-values", "--wait", "--set=replicas=3")
+    await_cluster(3, name)
+    equal(redis(2, "LPOP", "jobs"), "first")
+
+
+@case
+def the_service_monitor_selects_the_metrics_of_each_pod_once():
+    monitor = yaml.safe_load(run("helm", "template", "tls", CHART, IMAGE, "--set=serviceMonitor.enabled=true",
+                                 "--show-only=templates/servicemonitor.yaml"))["spec"]
+    selector = ",".join(map("=".join, monitor["selector"]["matchLabels"].items()))
+    service, = api(f"{CORE}/services?labelSelector={selector}")["items"]
+    endpoint, = monitor["endpoints"]
+    port, = (port["port"] for port in service["spec"]["ports"] if port["name"] == endpoint["port"])
+    equal(service["metadata"]["labels"][monitor["jobLabel"]], "clockwise")
+    equal([http_status(ip, port, endpoint["path"]) for ip in kubelet.endpoints[service["metadata"]["name"]]], [200] * 3)
+
+
+@case
+def no_container_has_failed():
+    equal([(old.name, old.exits) for old in kubelet.history if any(old.exits) and not old.killed], [])
+    equal([line for name in kubelet.pods for line in CRASH.findall(log(name))], [])
+
+
+finish()
