@@ -73,7 +73,9 @@ static bool are_excused(const struct health *h, uint32_t failing)
 
 void readiness_update(struct readiness *r, const struct health *h, uint64_t now_us)
 {
-    if (!health_is_joined(h) || ring_is_degraded(&h->view, h->view.self)) {
+    /* A node that has left still serves, but exits in a few seconds. */
+    if (!health_is_joined(h) || ring_is_degraded(&h->view, h->view.self) ||
+        h->view.members[h->view.self].state == MEMBER_LEFT) {
         *r = (struct readiness){0};
         return;
     }

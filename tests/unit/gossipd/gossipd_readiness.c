@@ -122,12 +122,20 @@ static void a_bad_disk_or_network_takes_a_node_out_but_one_bad_link_does_not(voi
     }
 }
 
+static void a_node_that_has_left_is_not_ready(void **state)
+{
+    (void)state;
+    h.view.members[0].state = MEMBER_LEFT;
+    assert_false(is_ready_after(0));
+}
+
 #define TEST(name) cmocka_unit_test_setup(name, healthy_cluster)
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         TEST(only_a_long_election_takes_a_node_out),
+        TEST(a_node_that_has_left_is_not_ready),
         TEST(a_starting_node_gets_no_grace_period),
         TEST(a_node_that_misses_the_leader_of_a_used_database_is_not_ready),
         TEST(a_database_is_excused_only_if_it_is_known_to_be_down_everywhere),
