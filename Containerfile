@@ -20,7 +20,7 @@ RUN groupadd --gid 7379 clockwise \
 ENV STATE_DIRECTORY=/var/lib/clockwise/main RUNTIME_DIRECTORY=/dev/shm/clockwise
 USER 7379:7379
 VOLUME /var/lib/clockwise
-EXPOSE 7379
+EXPOSE 7378 7379
 # Exit status 1 means DEGRADED: the node still serves.
 HEALTHCHECK --interval=10s --start-period=60s CMD clockwise health || [ $? = 1 ]
 ENTRYPOINT ["clockwise-entrypoint"]

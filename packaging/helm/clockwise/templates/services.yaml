@@ -25,4 +25,5 @@ spec:
   selector: {{- include "clockwise.selector" . | nindent 4 }}
   ports:
     - {name: redis, port: 7379, targetPort: redis}
+    - {name: replica, port: 7378, targetPort: replica}
     - {name: http, port: 9379, targetPort: http}

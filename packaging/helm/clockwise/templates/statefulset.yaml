@@ -76,6 +76,7 @@ spec:
                 {{- .Values.config | nindent 16 }}
           ports:
             - {name: redis, containerPort: 7379}
+            - {name: replica, containerPort: 7378}
             - {name: http, containerPort: 9379}
           # After a change of workers, the node replays its journals before it answers.
           startupProbe:
