@@ -14,8 +14,8 @@ printf '%s\\n' "${COMPREPLY[@]}"
 """
 COMMANDS = ["backup", "cluster", "compact", "database", "export", "health", "import", "lock", "restore", "top",
             "wait", "watch"]
-VERBS = ["clear", "commit", "force-recover", "force-remove", "force-remove-datacenter", "join", "join-datacenter",
-         "leave", "leave-datacenter", "plan", "replace", "status", "superseded", "weight"]
+VERBS = ["clear", "commit", "force-recover", "force-remove", "force-remove-datacenter", "grow", "join",
+         "join-datacenter", "leave", "leave-datacenter", "plan", "replace", "shrink", "status", "superseded", "weight"]
 
 
 def offered(line, cwd=None):
