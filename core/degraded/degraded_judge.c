@@ -189,10 +189,23 @@ static void judge_links(struct degraded *d, uint32_t elapsed_ms, struct degraded
     degraded_state_advance(&d->link, is_end ? EVIDENCE_BAD : EVIDENCE_GOOD, elapsed_ms);
 }
 
+/* Beside a bad link between two others, this node may be the only voter that both reach. */
+static bool is_needed(const struct degraded *d)
+{
+    unsigned ends = 0;
+
+    for (uint16_t i = 0; i < d->view->member_count; i++) {
+        const struct degraded_report *r = degraded_report_of(d, i);
+
+        ends += i != d->view->self && r->cause == DEGRADED_LINK && !r->recovering;
+    }
+    return ends >= 2;
+}
+
 void degraded_judge_self(struct degraded *d, const struct degraded_sample *sample,
                          uint32_t elapsed_ms)
 {
-    const struct degraded_state *states[] = {
+    struct degraded_state *states[] = {
         [DEGRADED_LINK] = &d->link, [DEGRADED_NETWORK] = &d->network, [DEGRADED_DISK] = &d->disk};
     struct degraded_report own = {.version = d->first_version + d->ticks};
 
@@ -201,6 +214,8 @@ void degraded_judge_self(struct degraded *d, const struct degraded_sample *sampl
     find_broken_links(d, sample, elapsed_ms, &own);
     judge_links(d, elapsed_ms, &own);
     for (enum degraded_cause cause = DEGRADED_LINK; cause <= DEGRADED_DISK; cause++) {
+        if (states[cause]->stage == DEGRADED_RECOVERING && is_needed(d))
+            states[cause]->wait_ms = DEGRADED_FIRST_WAIT_MS;
         if (!degraded_state_is_avoided(states[cause]))
             continue;
         own.cause = cause;

@@ -58,12 +58,12 @@ struct detectors *detectors_new(unsigned count, uint64_t seed)
     ASSERT(all != NULL && count <= DETECTORS_MAX);
     rand_seed(&all->rand, seed);
     all->count = count;
-    for (uint16_t i = 0; i < count; i++) {
+    for (unsigned i = 0; i < count; i++) {
         struct detector_node *n = &all->nodes[i];
 
         n->all = all;
         n->inbox_end = &n->inbox;
-        n->view.self = i;
+        n->view.self = (uint16_t)i;
         n->view.member_count = (uint16_t)count;
         for (unsigned m = 0; m < count; m++)
             n->view.members[m] =
@@ -164,8 +164,8 @@ static bool step_node(struct detectors *all, struct detector_node *n)
     n->inbox_end = &n->inbox;
     if (is_due)
         tick_node(all, n);
-    for (uint16_t i = 0; i < all->count; i++) {
-        uint8_t cause = (uint8_t)degraded_cause_of(&n->detector, i);
+    for (unsigned i = 0; i < all->count; i++) {
+        uint8_t cause = (uint8_t)degraded_cause_of(&n->detector, (uint16_t)i);
 
         changed |= cause != n->view.members[i].degraded;
         n->view.members[i].degraded = cause;

@@ -167,6 +167,17 @@ static void wandering_fault(void)
     }
 }
 
+/* Each break is a relapse for its ends, whose waits grow. */
+static void wandering_broken_link(void)
+{
+    stay(1000);
+    for (unsigned i = 0; i < 6; i++) {
+        detectors_heal(cluster);
+        detectors_inject(cluster, GRAY_BROKEN_LINK, i % 3, (i + 1) % 3);
+        await(DEGRADED_LINK, i % 3, (i + 1) % 3, 9000);
+    }
+}
+
 /* No faults of one node. */
 
 static void equally_bad(void)
@@ -260,7 +271,7 @@ static const struct scene {
               SCENE(lossy_link),        SCENE(relapses),     SCENE(wandering_fault),
               SCENE(equally_bad),       SCENE(hiccups),      SCENE(busy_host),
               SCENE(far_node),          SCENE(outage),       SCENE(blocked_datagrams),
-              SCENE(lossy_connections), SCENE(congestion)};
+              SCENE(lossy_connections), SCENE(congestion),   SCENE(wandering_broken_link)};
 
 static bool play(const struct scene *scene, unsigned nodes, uint64_t seed)
 {
