@@ -57,6 +57,12 @@ class Gray(lib_http.Cluster):
                         raise reply
         return True
 
+    def delivers(self, source, target):
+        with self.client(target, 0, "SUBSCRIBE", f"to{target}") as subscriber, self.redis(source) as r:
+            subscriber.read()
+            r("PUBLISH", f"to{target}", "hello")
+            return select.select([subscriber.sock], [], [], 1)[0] and subscriber.read()[-1] == b"hello"
+
     def master(self, nodes=NODES):
         """The node that all of these name, or None."""
         ports = set()
@@ -160,6 +166,7 @@ def every_node_serves_despite_a_broken_link():
         until("all name the link", lambda: all(cluster.says(k, 200, finding) for k in NODES))
         cluster.recovers()
         until("all name the third node", lambda: cluster.master() == third)
+        until("published messages go around it", lambda: cluster.delivers(a, b) and cluster.delivers(b, a))
         cluster.firewall.heal(a)
 
 
