@@ -78,8 +78,8 @@ def recovery_s(steps: list[int], usual: float) -> float:
     """The start of the first two seconds in which every window has half of the usual rate."""
     fast = [statistics.mean(steps[i:i + WINDOW]) >= usual / 2 for i in range(len(steps) - WINDOW + 1)]
     needed = round(2 / STEP_S) - WINDOW + 1
-    return next((i * STEP_S for i in range(len(fast) - needed + 1) if steps[i] >= usual / 2 and all(fast[i:i + needed])),
-                math.inf)
+    return next((i * STEP_S for i in range(len(fast) - needed + 1)
+                 if steps[i] >= usual / 2 and all(fast[i:i + needed])), math.inf)
 
 
 def split_timeline(result: Any, began: float, seconds: float) -> tuple[float, list[int]]:
@@ -118,8 +118,9 @@ def measure(args: Namespace, system: Ours | Theirs, fault: str) -> tuple[float, 
     seconds = max(recovery_s(steps, min(*before, *killed) * STEP_S) for steps in during)
     rate = sum(statistics.mean(steps[round(seconds / STEP_S) if seconds < math.inf else len(steps) // 2:])
                for steps in during) / STEP_S
-    return seconds, rate / sum(killed), (f"{sum(before):,.0f}/s before, {rate:,.0f}/s sick, {sum(killed):,.0f}/s killed, "
-                                         f"{sum(result['set']['failed'] for result in results)} failed")
+    failed = sum(result["set"]["failed"] for result in results)
+    return seconds, rate / sum(killed), (f"{sum(before):,.0f}/s before, {rate:,.0f}/s sick, "
+                                         f"{sum(killed):,.0f}/s killed, {failed} failed")
 
 
 def leader_changes(args: Namespace, system: Ours | Theirs) -> int:

@@ -102,7 +102,8 @@ class Nodes(Cluster):
 
     @contextlib.contextmanager
     def starting(self, k):
-        with self.place(k), self.disks.starting(k), self.firewall.starting(k) if self.firewall else contextlib.nullcontext():
+        marked = self.firewall.starting(k) if self.firewall else contextlib.nullcontext()
+        with self.place(k), self.disks.starting(k), marked:
             yield
 
     def start(self, k):

@@ -8,7 +8,7 @@ The last database also gets transactions and replies of many megabytes: none may
 One more database is split meanwhile. Transactions, scripts with undeclared keys and blocking pops cross its shards.
 Database 0 also holds mergeable hashes: every acknowledged update must count, and only once.
 Meanwhile, plans replace any number of nodes at once.
-Disks hang or are slow, and with root, links lose packets or break. The clients of the healthy majority must succeed then.
+Disks hang or are slow, and with root, links lose packets or break. Clients of the healthy majority must succeed.
 
 All of this runs twice: in one data centre, and then in two with clients on both sides. Cuts part these, also for longer
 than hint_age. Both sides must serve database 0 meanwhile, and must converge afterwards.

@@ -52,7 +52,7 @@ def cluster_ports(front_port: int) -> str:
 
 
 class Firewall:
-    """Moves this thread into a new network namespace, or raises OSError. ports(k) is where node k listens for its peers.
+    """Moves this thread into a new network namespace, or raises OSError. ports(k) are the peer ports of node k.
     Each node runs under its own group ID, which marks the connections that it opens."""
 
     def __init__(self, ports: Callable[[int], object]) -> None:
@@ -60,7 +60,7 @@ class Firewall:
         if not all(map(shutil.which, ("ip", "nft"))) or ctypes.CDLL(None).unshare(CLONE_NEWNET) != 0:
             raise OSError("network faults need root, ip and nft")
         subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-        marks = ", ".join(f"{gid}: {gid}" for gid in range(FIRST_GID, FIRST_GID + MAX_NODES))  # nft cannot convert types
+        marks = ", ".join(f"{gid}: {gid}" for gid in range(FIRST_GID, FIRST_GID + MAX_NODES))  # nft has no casts
         try:
             nft("table ip owners { chain c { type filter hook output priority 0; "
                 f"ct state new ct mark set meta skgid map {{ {marks} }}; }}; }}")
@@ -78,7 +78,8 @@ class Firewall:
             finally:
                 os.setgid(before)
 
-    def drop(self, k: int, peers: Iterable[int], percent: int = 100, one_way: bool = False, action: str = "drop") -> None:
+    def drop(self, k: int, peers: Iterable[int], percent: int = 100, one_way: bool = False,
+             action: str = "drop") -> None:
         """Drop packets between node k and the peers, or only those that k sends."""
         share = f"numgen random mod 100 < {percent}" if percent < 100 else ""
         pairs = [pair for peer in peers for pair in ([(k, peer)] if one_way else [(k, peer), (peer, k)])]

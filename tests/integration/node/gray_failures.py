@@ -87,7 +87,8 @@ class Gray(lib_http.Cluster):
         until("another node is the master", lambda: self.master(well) in well)
         until("it is not ready", lambda: self.says(sick, 503, finding))
         until("INFO has the cause", lambda: self.info(sick, "clockwise")["degraded"] == cause)
-        until("the metric has it", lambda: self.metrics(well[0]).sum("member_degraded", member=f"node{sick}", cause=cause))
+        until("the metric has it",
+              lambda: self.metrics(well[0]).sum("member_degraded", member=f"node{sick}", cause=cause))
         until("the status has it", lambda: any((m["name"], m.get("degraded")) == (f"node{sick}", cause)
                                                for m in self.admin(well[0], "status")["members"]))
 
@@ -190,8 +191,9 @@ def a_node_that_is_cut_off_disconnects_only_the_clients_that_wait():
 
     equal([words for words, client in leaving.items() if not is_closed(client)], [])
     equal(idle("PING"), "PONG")
-    until("it is not ready", lambda: all(cluster.says(cut, 503, "UNAVAILABLE", path) for path in ("/readyz", "/readyz/1")))
-    until("the others are", lambda: all(cluster.says(other, 200, "DEGRADED", path) for path in ("/readyz", "/readyz/1")))
+    paths = ("/readyz", "/readyz/1")
+    until("it is not ready", lambda: all(cluster.says(cut, 503, "UNAVAILABLE", path) for path in paths))
+    until("the others are", lambda: all(cluster.says(other, 200, "DEGRADED", path) for path in paths))
     equal([cluster.get(other, f"/readyz/{name}")[0] for name in (3, 16, -1, "")], [503, 404, 404, 404])
     cluster.retry(other, 1, "RPUSH", "other", "job")
     try:
