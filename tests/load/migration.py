@@ -78,8 +78,8 @@ def filled_source(args, hashes=False):
     try:
         with Redis(int(source.targets[0].split(":")[1]), timeout=600) as r:
             if hashes:
-                r("EVAL", "for i = 1, ARGV[1] do redis.call('HSET', 'user:' .. i, 'id', i, 'name', 'n' .. i, 'text', ARGV[2]) end",
-                  0, args.keys, "x" * 50)
+                r("EVAL", "for i = 1, ARGV[1] do redis.call('HSET', 'user:' .. i, "
+                          "'id', i, 'name', 'n' .. i, 'text', ARGV[2]) end", 0, args.keys, "x" * 50)
             else:
                 source.load(args, "--fill", "--depth", 16, "--requests", 1)
             yield source, r
@@ -92,13 +92,14 @@ def tenth(args):
 
 
 def show(report, name, rate, base_name, base, bounds):
-    print(f"move             {name:18} {rate:>9,.0f}/s  {rate / base:.2f} x {base_name} at {base:,.0f}/s ({bounds})", flush=True)
+    print(f"move             {name:18} {rate:>9,.0f}/s  {rate / base:.2f} x {base_name} at {base:,.0f}/s ({bounds})",
+          flush=True)
     report.append({"case": "move", "test": name, "ops": rate, "base_ops": base, "ratio": rate / base})
 
 
 def show_memory(report, name, peak, small_peak):
-    print(f"move             {name + ' memory':18} {peak / 1e6:9.1f} MB  {peak / small_peak:.2f} x that of a tenth of the keys "
-          "(at most 1.2, aim 1)", flush=True)
+    print(f"move             {name + ' memory':18} {peak / 1e6:9.1f} MB  {peak / small_peak:.2f} x that of a tenth "
+          "of the keys (at most 1.2, aim 1)", flush=True)
     report.append({"case": "move", "test": name + " memory", "memory": peak, "ratio": peak / small_peak})
 
 

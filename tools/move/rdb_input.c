@@ -159,8 +159,10 @@ static void skip_array(struct rdb_file *f)
 
 static const char *closing_bracket(const char *at)
 {
-    for (int depth = 1; depth > 0; depth += (*at == '(') - (*at == ')'))
+    for (int depth = 1; depth > 0; depth += (*at == '(') - (*at == ')')) {
+        ASSERT(*at != 0);
         at++;
+    }
     return at;
 }
 

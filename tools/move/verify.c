@@ -53,6 +53,7 @@ static const char *difference(const struct batch *b, const struct digest *source
 {
     const struct copy *c = b->copy;
 
+    ASSERT(c != NULL);
     if (source->result > COPY_GONE || target->result > COPY_GONE)
         return c->why;
     if (source->result == COPY_GONE)

@@ -9,8 +9,8 @@ import signal
 import subprocess
 
 from lib import ROOT, Cluster, Redis, case, equal, eventually, finish, free_base
-from lib_move import (BINARY, FAR, FILES, MIB, PROGRAMS, Proxy, contents, database, every_type, fill, knows, launch, library,
-                      once_each, outcome, same, server, url)
+from lib_move import (BINARY, FAR, FILES, MIB, PROGRAMS, Proxy, contents, database, every_type, fill, knows, launch,
+                      library, once_each, outcome, same, server, url)
 
 cluster = Cluster(nodes=1, workers=2, options=["n=1", "r=1", "w=1", "partitions=8", "allow_flush=yes",
                                                'prefix "strict:".mergeable_types=no'])
@@ -37,7 +37,8 @@ def round_trip(program):
         target("FLUSHDB")
         fill(source, every_type())
         if knows(source, "HPEXPIREAT"):
-            fill(source, [("HPEXPIREAT", "long hash", FAR, "FIELDS", 1, "f700"), ("HPEXPIREAT", "hash", FAR, "FIELDS", 1, "")])
+            fill(source,
+                 [("HPEXPIREAT", "long hash", FAR, "FIELDS", 1, "f700"), ("HPEXPIREAT", "hash", FAR, "FIELDS", 1, "")])
         want = contents(source, modern)
         tool(0, ["import", url(port, 2), "--db", 1], f"imported {len(want):,} keys", "; 0 not moved", "stream: 5")
         same(contents(target, modern), want)
@@ -440,8 +441,10 @@ def one_run_copies_all_databases_and_lists_those_that_the_target_lacks():
 @case
 def field_ttls_and_functions_come_along():
     with server() as port, Redis(port) as other, ours(1) as source, ours(2) as target:
-        fill(source, [("FLUSHALL",), ("HSET", "plain", "a", 1), ("HSET", "short", "a", 1, "b", 2), ("HSET", "long", *range(3000)),
-                      ("HPEXPIREAT", "short", FAR, "FIELDS", 1, "b"), ("HPEXPIREAT", "long", FAR, "FIELDS", 2, 0, 2998)])
+        fill(source, [("FLUSHALL",), ("HSET", "plain", "a", 1), ("HSET", "short", "a", 1, "b", 2),
+                      ("HSET", "long", *range(3000)),
+                      ("HPEXPIREAT", "short", FAR, "FIELDS", 1, "b"),
+                      ("HPEXPIREAT", "long", FAR, "FIELDS", 2, 0, 2998)])
         own = ["import", url(cluster.port(1), 1)]
         tool(0, [*own, "--db", 2], "imported 3 keys")
         same(contents(target), contents(source))
@@ -466,7 +469,8 @@ def verify_lists_each_kind_of_difference_and_writes_nothing():
         tool(0, ["import", url(port), "--db", 4])
         fill(target, [("DEL", "plain:1"), ("SET", "extra", 1), ("SET", "set", 1), ("SETRANGE", "large", 2 * MIB, "w"),
                       ("LMOVE", "long list", "long list", "LEFT", "RIGHT"), ("ZINCRBY", "long zset", 1, "m9"),
-                      ("HSET", "long hash", "f1", 2, "f2", 1), ("PERSIST", "hash"), ("XACK", "stream", "workers", "21-0"),
+                      ("HSET", "long hash", "f1", 2, "f2", 1), ("PERSIST", "hash"),
+                      ("XACK", "stream", "workers", "21-0"),
                       ("XADD", "drained stream", "MAXLEN", 0, "6-6", "f", "v"), ("PFCOUNT", "hll")])
         revision = target("CW.REVISION")
         tool(1, ["import", url(port), "--db", 4, "--verify"], "; 10 differ", '"plain:1": the target lacks it',

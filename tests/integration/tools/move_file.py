@@ -4,8 +4,8 @@ import os
 import struct
 
 from lib import ROOT, Cluster, case, equal, finish
-from lib_move import (FAR, FILES, MIB, PROGRAMS, Proxy, contents, database, fill, knows, launch, once_each, outcome, populate,
-                      same, server, version_of)
+from lib_move import (FAR, FILES, MIB, PROGRAMS, Proxy, contents, database, fill, knows, launch, once_each, outcome,
+                      populate, same, server, version_of)
 
 cluster = Cluster(nodes=1, workers=1, options=["n=1", "r=1", "w=1", "partitions=8", "databases=3", "allow_flush=yes"])
 PATH = os.path.join(FILES.name, "dump.rdb")
@@ -76,22 +76,25 @@ def a_file_takes_the_options_of_a_server():
         load(0, data, ["--db", 1, "--match", "s*", "--rate", "1mb"], "imported 2 keys", "other databases: 6 (in 1, 9)")
         for r in (available, linearizable):
             r("MSET", "string", "old", "small", "old", "wide", "old")
-        load(1, data, ["--all-databases"], "imported 0 keys", "because the target has them: 6", "not moved: database 9: ",
-             'not moved: database 0: "list": it is a list')
+        load(1, data, ["--all-databases"], "imported 0 keys", "because the target has them: 6",
+             "not moved: database 9: ", 'not moved: database 0: "list": it is a list')
         load(1, data, ["--all-databases", "--replace"], "imported 6 keys")
         for r in (available, linearizable):
-            same(contents(r), {b"string": ("string", b"new", -1), b"small": ("set", [b"a"], -1), b"wide": ("set", wide, -1)})
+            same(contents(r),
+                 {b"string": ("string", b"new", -1), b"small": ("set", [b"a"], -1), b"wide": ("set", wide, -1)})
     load(64, data, ["--follow"], "--follow needs a URL")
 
 
 @case
 def modules_and_oversized_elements_are_listed_and_expired_keys_are_left_out():
-    data = file_of(b"\xf7" + MODULE_ID + b"\x02\x02" + MODULE_DATA, b"\x07" + strings(b"json") + MODULE_ID + MODULE_DATA,
+    data = file_of(b"\xf7" + MODULE_ID + b"\x02\x02" + MODULE_DATA,
+                   b"\x07" + strings(b"json") + MODULE_ID + MODULE_DATA,
                    b"\xfc" + struct.pack("<q", 5) + set_of(b"expired", [b"a"]), set_of(b"empty", []),
                    set_of(b"oversized", [bytes(MIB), bytes(8 * MIB + 1)]),
                    b"\xfc" + struct.pack("<q", FAR) + b"\xf8\x05\xf3\x01meta" + MODULE_DATA + set_of(b"kept", [b"a"]))
     with empty(1) as target:
-        load(1, data, ["--db", 1], "imported 1 key ", '"json": Clockwise has no type ReJSON-RL', '"oversized": an element exceeds')
+        load(1, data, ["--db", 1], "imported 1 key ", '"json": Clockwise has no type ReJSON-RL',
+             '"oversized": an element exceeds')
         same(contents(target), {b"kept": ("set", [b"a"], FAR)})
 
 
@@ -101,7 +104,8 @@ def field_ttls_arrive_in_the_formats_of_redis_and_valkey():
         times = {b"past": 5, b"never": 0, b"far": FAR}
         redis = struct.pack("<q", 5) + b"\x03" + b"".join(
             b"\x81" + struct.pack(">q", time and time - 4) + strings(field, value) for field, time in times.items())
-        valkey = b"\x03" + b"".join(strings(field, value) + struct.pack("<q", time or -1) for field, time in times.items())
+        valkey = b"\x03" + b"".join(strings(field, value) + struct.pack("<q", time or -1)
+                                    for field, time in times.items())
         for data in (file_of(b"\x18\x01h" + redis), file_of(b"\x16\x01h" + valkey, header=b"VALKEY080")):
             with empty(1) as target:
                 load(0, data, ["--db", 1])
@@ -128,7 +132,8 @@ def a_damaged_file_is_refused_with_its_offset_and_writes_nothing():
         fill(source, [("MSET", *range(20)), ("RPUSH", "list", "a" * 100, 1), ("XADD", "stream", "1-1", "f", "v")])
         data = saved(source)
         places = [*range(0, len(data), 23), len(data) - 9, len(data) - 1]
-        for bad in (*(data[:at] for at in places), *(data[:at] + bytes([data[at] ^ 0x41]) + data[at + 1:] for at in places),
+        for bad in (*(data[:at] for at in places),
+                    *(data[:at] + bytes([data[at] ^ 0x41]) + data[at + 1:] for at in places),
                     data + b"*1\r\n", file_of(header=b"REDIS0099")):
             load(1, bad, ["--db", 1], "offset ", "nothing was written")
         load(1, file_of(set_of(b"a", [b"x"]), set_of(b"b", [b"x", b"x"])), ["--db", 1], "damaged at offset 19")

@@ -10,8 +10,8 @@ import threading
 import time
 
 from lib import Cluster, Error, Redis, case, equal, eventually, finish
-from lib_move import (FAR, FILES, PROGRAMS, Proxy, contents, database, fill, knows, launch, library, outcome, populate, same,
-                      server, url, version_of)
+from lib_move import (FAR, FILES, PROGRAMS, Proxy, contents, database, fill, knows, launch, library, outcome, populate,
+                      same, server, url, version_of)
 
 cluster = Cluster(nodes=1, workers=2, options=["n=1", "r=1", "w=1", "partitions=8", "databases=3", "allow_flush=yes"])
 PRIMARY = ("--repl-diskless-sync-delay", 0, "--repl-backlog-size", "64mb", "--hz", 100)
@@ -81,8 +81,8 @@ def writing(port, numbers):
         with Redis(port) as r:
             for i in itertools.takewhile(lambda _: not done.wait(0.01), itertools.count()):
                 fill(r, [words for number in numbers if i % number == 0 for words in (
-                    ("SELECT", number), ("RPUSH", f"log:{i % 7}", i), ("MULTI",), ("INCR", "a"), ("DECR", "b"), ("EXEC",),
-                    ("EVAL", "redis.call('INCRBY', 'a', 5) redis.call('DECRBY', 'b', 5)", 0))])
+                    ("SELECT", number), ("RPUSH", f"log:{i % 7}", i), ("MULTI",), ("INCR", "a"), ("DECR", "b"),
+                    ("EXEC",), ("EVAL", "redis.call('INCRBY', 'a', 5) redis.call('DECRBY', 'b', 5)", 0))])
     done, thread = threading.Event(), threading.Thread(target=run)
     thread.start()
     try:
@@ -99,9 +99,11 @@ def snapshots(source):
 def rewritten_commands(source):
     """Those that a primary sends in another form, or with options of its own."""
     commands = [("SPOP", "long set", 3), ("INCRBYFLOAT", "plain:1", 0.1), ("HINCRBYFLOAT", "long hash", "f1", 0.1),
-                ("SETEX", "plain:2", 9999, "v"), ("EXPIRE", "plain:3", 9999), ("EXPIRE", "plain:4", -1), ("GETSET", "plain:5", 1),
+                ("SETEX", "plain:2", 9999, "v"), ("EXPIRE", "plain:3", 9999), ("EXPIRE", "plain:4", -1),
+                ("GETSET", "plain:5", 1),
                 ("BRPOPLPUSH", "long list", "list", 1), ("BZPOPMIN", "long zset", 1), ("PUBLISH", "channel", 1),
-                ("PFADD", "hll", "c"), ("PFCOUNT", "hll"), ("SORT", "long set", "STORE", "sorted"), ("SCRIPT", "LOAD", "return 1"),
+                ("PFADD", "hll", "c"), ("PFCOUNT", "hll"), ("SORT", "long set", "STORE", "sorted"),
+                ("SCRIPT", "LOAD", "return 1"),
                 ("RENAME", "wide set", "renamed"), ("RESTORE", "restored", 9999999, source("DUMP", "zset")),
                 ("XADD", "wide stream", "MAXLEN", "~", 1000, "*", "f", "v"), ("XACK", "stream", "workers", "21-0")]
     if version_of(source) >= (7, 0):
@@ -109,7 +111,8 @@ def rewritten_commands(source):
                      ("COPY", "list", "copied", "DB", 3), ("XAUTOCLAIM", "stream", "workers", "eve", 0, 0, "COUNT", 20),
                      ("LMPOP", 1, "long list", "LEFT", "COUNT", 2), ("FUNCTION", "LOAD", library("later", 8)),
                      ("FUNCTION", "DELETE", "moved")]
-    newer = [("HEXPIRE", "long hash", 9999, "FIELDS", 2, "f2", "absent"), ("HSETEX", "hash", "EX", 9999, "FIELDS", 1, "x", 1),
+    newer = [("HEXPIRE", "long hash", 9999, "FIELDS", 2, "f2", "absent"),
+             ("HSETEX", "hash", "EX", 9999, "FIELDS", 1, "x", 1),
              ("HGETEX", "long hash", "PERSIST", "FIELDS", 1, "f700"), ("HGETDEL", "long hash", "FIELDS", 1, "f3"),
              ("HINCRBYFLOAT", "long hash", "f2", 0.5), ("DELIFEQ", "plain:7", 7), ("DELEX", "plain:8", "IFEQ", 8)]
     return commands + [words for words in newer if knows(source, words[0])]
@@ -153,7 +156,8 @@ def each_write_takes_effect_once_across_broken_links_restarts_and_a_split():
         tool.kill()
         tool.start()
     with (server(*PRIMARY) as port, database(port, 1) as one, database(port, 2) as two, Proxy(port) as link,
-          Proxy(cluster.port(1), lose_reply) as node, Follower(url(link.port), "--all-databases", port=node.port) as tool):
+          Proxy(cluster.port(1), lose_reply) as node,
+          Follower(url(link.port), "--all-databases", port=node.port) as tool):
         with writing(port, (1, 2)):
             tool.catch_up(one, 1)
             tool.catch_up(two, 2)
@@ -185,7 +189,8 @@ def no_key_expires_while_its_renewal_is_on_the_way():
         tool.catch_up(source, 2)
         source("SET", "afterwards", 1, "PX", 300)
         tool.finish()
-        eventually("keys expire again", lambda: not source("EXISTS", "afterwards") and target("DBSIZE") == len(source("KEYS", "*")))
+        eventually("keys expire again",
+                   lambda: not source("EXISTS", "afterwards") and target("DBSIZE") == len(source("KEYS", "*")))
         same(contents(target), contents(source))
 
 
@@ -193,7 +198,8 @@ def no_key_expires_while_its_renewal_is_on_the_way():
 def a_batch_keeps_expired_fields_and_fails_whole_with_one_command():
     def batch(lease_ms, *commands):
         token = target("CW.IMPORT", "STATUS")[0]
-        return target.pipeline([("MULTI",), ("CW.IMPORT", "ADVANCE", token, token + 1, lease_ms, "", "NEW"), *commands, ("EXEC",)])[-1]
+        return target.pipeline([("MULTI",), ("CW.IMPORT", "ADVANCE", token, token + 1, lease_ms, "", "NEW"), *commands,
+                                ("EXEC",)])[-1]
     for number, size in itertools.product((1, 2), (4, 2000)):
         with ours(number) as target:
             batch(600000, ("DEL", "h"), ("HSET", "h", *range(size)), ("HPEXPIREAT", "h", 5, "FIELDS", 1, 0),
@@ -266,7 +272,8 @@ def a_redis_cluster_is_followed_through_a_failover_but_not_a_resharding():
         low, high, spare = nodes = [stack.enter_context(Redis(port)) for port in ports]
         for i, r in enumerate(nodes):
             r("CLUSTER", "SET-CONFIG-EPOCH", i + 1)
-        fill(low, [("CLUSTER", "ADDSLOTSRANGE", 0, 8191), *(("CLUSTER", "MEET", "127.0.0.1", port) for port in ports[1:])])
+        fill(low,
+             [("CLUSTER", "ADDSLOTSRANGE", 0, 8191), *(("CLUSTER", "MEET", "127.0.0.1", port) for port in ports[1:])])
         fill(high, [("CLUSTER", "ADDSLOTSRANGE", 8192, 16383), ("CLUSTER", "MEET", "127.0.0.1", ports[2])])
         eventually("the cluster serves", lambda: all(b"cluster_state:ok" in r("CLUSTER", "INFO") for r in nodes))
         spare("CLUSTER", "REPLICATE", high("CLUSTER", "MYID"))
@@ -304,7 +311,8 @@ def what_cannot_be_followed_ends_with_the_cause_and_the_alternative():
         outcome(launch(cluster.port(1), "import", url(port, 0, login), "--follow", *words), 1, *expected)
         equal([contents(target), target("CW.IMPORT", "STATUS")[1]], [before, 0])
     with server(*PRIMARY) as port, Redis(port) as source, ours(1) as target:
-        fill(target, [("SET", "kept", 1), ("ACL", "SETUSER", "writer", "on", ">pw", "~*", "+@read", "+@write", "+@transaction", "+select")])
+        fill(target, [("SET", "kept", 1),
+                      ("ACL", "SETUSER", "writer", "on", ">pw", "~*", "+@read", "+@write", "+@transaction", "+select")])
         again, login = ["--db", 1, "--replace"], ["--user", "writer", "--password", "pw"]
         refused("", [], "needs a linearizable database")
         refused("", again, "database 1 is not empty", "FLUSHDB")
@@ -333,7 +341,8 @@ def a_cache_stops_the_import_instead_of_evicting_and_evicts_again_afterwards():
             target("CW.DATABASE", "SET", "maxmemory", "1mb", "maxmemory-policy", "allkeys-lru")
             tool.catch_up(source, number)
             eventually("the tool stops",
-                       lambda: fill(source, [("SET", next(marks), bytes(10000)) for _ in range(30)]) or tool.process.poll())
+                       lambda: fill(source, [("SET", next(marks), bytes(10000)) for _ in range(30)])
+                       or tool.process.poll())
             tool.ends(1, "raise its maxmemory")
             eventually("the cache takes writes", lambda: target.pipeline([("SET", "new", bytes(10000))]) == ["OK"])
             target("CW.DATABASE", "SET", "maxmemory", 0, "maxmemory-policy", "noeviction")

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Follows "In ten minutes" of docs/migration.md as printed, while a job queue runs. Only ports and paths are replaced."""
+"""Follows "In ten minutes" of docs/migration.md as printed, while a job queue runs. Only ports and paths differ."""
 import contextlib
 import os
 import re
@@ -13,8 +13,10 @@ from lib_move import FILES, server
 BASE = free_base(3)
 ENVIRONMENT = {**os.environ, "CLOCKWISE_CLUSTER": os.path.join(FILES.name, "cluster")}
 
-# Each script may be repeated after an unknown outcome. A repeated write of the import would still show in the list "done".
-ENQUEUE = "if redis.call('HSETNX', 'job:' .. ARGV[1], 'state', 'new') == 1 then redis.call('RPUSH', 'waiting', ARGV[1]) end"
+# Each script may be repeated after an unknown outcome. A repeated write of the import still shows in "done".
+ENQUEUE = """if redis.call('HSETNX', 'job:' .. ARGV[1], 'state', 'new') == 1 then
+    redis.call('RPUSH', 'waiting', ARGV[1])
+end"""
 TAKE = "return redis.call('LINDEX', 'active', 0) or redis.call('LMOVE', 'waiting', 'active', 'LEFT', 'RIGHT')"
 COMPLETE = """if redis.call('LREM', 'active', 1, ARGV[1]) == 1 then
     redis.call('RPUSH', 'done', ARGV[1])
@@ -71,7 +73,8 @@ def steps_of_the_manual(redis_port):
     local = {"6379": redis_port, "7100": BASE + 100, "build/": BUILD + "/",
              "cluster up": f"cluster up -b {BASE} -w 1 -o {PATIENT} -o {SLOW_WATCHDOG}"}
     parts = re.split(r"^\*\*([\w ]+)\.?\*\*", re.sub("|".join(local), lambda m: str(local[m[0]]), text), flags=re.M)
-    return {title: [(command, output.splitlines()) for command, output in re.findall(r"^\$ (.*)\n((?:[^$`].*\n)*)", body, re.M)]
+    return {title: [(command, output.splitlines())
+                    for command, output in re.findall(r"^\$ (.*)\n((?:[^$`].*\n)*)", body, re.M)]
             for title, body in zip(parts[1::2], parts[2::2])}
 
 
