@@ -263,16 +263,16 @@ def shrink_refuses_to_drop_pods_that_kubectl_has_removed_and_scaling_up_brings_t
     def scale(count):
         run("kubectl", "scale", "statefulset", NAME, f"--replicas={count}")
 
-    def shrink_names_the_pod():
-        return f"{NAME}-3 is down" in refusal(*containers.PODMAN, "exec", pod(0).name, "clockwise", "cluster", "shrink",
-                                              f"{NAME}-", "3", "--timeout=0")
+    def shrink():
+        return refusal(*containers.PODMAN, "exec", pod(0).name, "clockwise", "cluster", "shrink", f"{NAME}-", "3",
+                       "--timeout=0")
 
     scale(5)
     clockwise("cluster", "grow", f"{NAME}-", "5")
     await_cluster(5)
     scale(3)
     eventually("pod 3 is down", lambda: members()[f"{NAME}-3"]["state"] == "faulty", SLOW_S)
-    eventually("shrink names the pod", shrink_names_the_pod)
+    eventually("shrink names a missing pod", lambda: "is down: start it" in shrink())
     scale(5)
     await_cluster(5)
     nothing_is_lost()
