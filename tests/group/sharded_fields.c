@@ -74,6 +74,15 @@ static void check_replies(void)
     }
 }
 
+static bool all_calls_have_ended(void)
+{
+    check_replies();
+    for (const struct operation *c = calls; c < calls + CALLS; c++)
+        if (c->request != NULL)
+            return false;
+    return true;
+}
+
 static void send_call(struct operation *c, struct worker *w, int value_bytes)
 {
     const char *key = chance(50) ? FIRST : SECOND, *spare = direct_key(0, 1);
@@ -145,9 +154,14 @@ void sharded_fields_play(void)
         world_run(1 + below(10));
         check_replies();
     }
+    /* Healing starts the other clients. */
+    txn_clients_set_mix(TXN_MIX_NO_FLUSH);
     if (with_faults)
         progress_heal();
     world.clients_run = false;
+    /* The requests of a worker that has crashed never end. */
+    if (!world_run_until(all_calls_have_ended, 2 * (uint64_t)world.timeout_ms) && !with_faults)
+        progress_await(all_calls_have_ended, "a request on expiring fields gets no reply");
     /* A clock that a fault has put ahead has given some fields late expiries. */
     set_clocks((int64_t)(world.latest_time_ms - WALL_START_MS - world.now_ms));
     progress_await(has_only_lasting_fields, "expired fields stay without a read");
