@@ -91,6 +91,9 @@ void follow_source_note_commit(struct follow *f, struct follow_source *s);
 /* Follows a failover in a Redis Cluster, and stops the copy if slots have moved. False if no node answers. */
 bool follow_source_check_slots(struct follow *f);
 
+/* Is the server known to have read its keys from disk at its start? */
+bool follow_source_has_loaded_data(struct follow *f, struct follow_source *s);
+
 /* ---- follow_apply.c ---- */
 
 /* Applies a new snapshot, or the next part of the stream. Returns false if the spool has nothing new. */

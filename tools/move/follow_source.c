@@ -106,15 +106,38 @@ static struct slice info_field(struct slice info, const char *name)
     return slice_of(info.data, at != NULL ? (size_t)(at - info.data) : info.len);
 }
 
+static bool ask_info(struct follow *f, struct follow_source *s, const char *section,
+                     const struct reply **reply)
+{
+    struct resp_client_conf conf = conf_of(f, s);
+
+    return (s->control.error == 0 || pipeline_reopen(&s->control, &conf) == 0) &&
+           pipeline_call(&s->control, reply, "INFO", section, NULL) == 0;
+}
+
+bool follow_source_has_loaded_data(struct follow *f, struct follow_source *s)
+{
+    const struct reply *reply;
+    int64_t keys;
+
+    /* The first attempt may find that the restart has broken the connection. */
+    for (int attempt = 0; attempt < 2; attempt++) {
+        if (ask_info(f, s, "persistence", &reply))
+            return slice_is_word(info_field(reply->text, "\naof_enabled:"), "1") ||
+                   (number_parse_int64(info_field(reply->text, "\nrdb_last_load_keys_loaded:"),
+                                       &keys) &&
+                    keys > 0);
+    }
+    return false;
+}
+
 static bool take_probe(struct follow *f, struct follow_source *s)
 {
     struct follow_probe probe = {.taken_us = clock_mono_us(), .is_last = copy_interrupted};
-    struct resp_client_conf conf = conf_of(f, s);
     const struct reply *reply;
     int64_t offset;
 
-    if ((s->control.error != 0 && pipeline_reopen(&s->control, &conf) != 0) ||
-        pipeline_call(&s->control, &reply, "INFO", "replication", NULL) != 0)
+    if (!ask_info(f, s, "replication", &reply))
         return false;
     struct slice id = info_field(reply->text, "\nmaster_replid:");
     bool valid = id.len == POSITION_ID_BYTES &&

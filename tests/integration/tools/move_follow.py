@@ -245,8 +245,11 @@ def neither_a_flush_nor_an_empty_restart_deletes_what_only_the_target_has():
             fill(source, [("FLUSHALL",), ("FUNCTION", "FLUSH")])
             tool.catch_up(source, 1)
             first.close()
-            with server(*PRIMARY, port=port):
-                tool.ends(1, "keeps its libraries", "has restarted without its data")
+            # The application writes before the tool gets its snapshot.
+            with server(*PRIMARY) as other, database(other, 1) as restarted:
+                restarted("SET", "heartbeat", 1)
+                restarted("CONFIG", "SET", "port", port)
+                tool.ends(1, "keeps its libraries", "has restarted, and may have lost its data")
         equal([target("KEYS", "*"), unused("KEYS", "*"), target("FCALL", "own", 0)], [[b"mark"], [b"own"], 1])
 
 
