@@ -24,6 +24,8 @@ static uint32_t field_count;
 static struct operation {
     const struct direct *request; /* NULL once it is checked */
     enum { WRITE, READ_ONE, READ_BOTH } kind;
+    const struct worker *worker;
+    uint64_t life; /* of the worker; a request does not outlive it */
     uint64_t field;
     struct knowledge before;
 } calls[CALLS];
@@ -78,7 +80,7 @@ static bool all_calls_have_ended(void)
 {
     check_replies();
     for (const struct operation *c = calls; c < calls + CALLS; c++)
-        if (c->request != NULL)
+        if (c->request != NULL && c->worker->life == c->life)
             return false;
     return true;
 }
@@ -87,7 +89,7 @@ static void send_call(struct operation *c, struct worker *w, int value_bytes)
 {
     const char *key = chance(50) ? FIRST : SECOND, *spare = direct_key(0, 1);
 
-    *c = (struct operation){.kind = WRITE, .before = known};
+    *c = (struct operation){.kind = WRITE, .worker = w, .life = w->life, .before = known};
     if (chance(16) && field_count < FIELDS) {
         char expiry[32];
 
@@ -159,9 +161,7 @@ void sharded_fields_play(void)
     if (with_faults)
         progress_heal();
     world.clients_run = false;
-    /* The requests of a worker that has crashed never end. */
-    if (!world_run_until(all_calls_have_ended, 2 * (uint64_t)world.timeout_ms) && !with_faults)
-        progress_await(all_calls_have_ended, "a request on expiring fields gets no reply");
+    progress_await(all_calls_have_ended, "a request on expiring fields gets no reply");
     /* A clock that a fault has put ahead has given some fields late expiries. */
     set_clocks((int64_t)(world.latest_time_ms - WALL_START_MS - world.now_ms));
     progress_await(has_only_lasting_fields, "expired fields stay without a read");

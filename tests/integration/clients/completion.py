@@ -12,8 +12,8 @@ COMP_WORDS=("$@") COMP_CWORD=$(($# - 1))
 _clockwise "$1" "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"
 printf '%s\\n' "${COMPREPLY[@]}"
 """
-COMMANDS = ["backup", "cluster", "compact", "database", "export", "health", "import", "lock", "restore", "top",
-            "wait", "watch"]
+COMMANDS = ["backup", "cluster", "compact", "database", "export", "health", "import", "lock", "restore",
+            "salvage", "top", "wait", "watch"]
 VERBS = ["clear", "commit", "force-recover", "force-remove", "force-remove-datacenter", "grow", "join",
          "join-datacenter", "leave", "leave-datacenter", "plan", "replace", "shrink", "status", "superseded", "weight"]
 
