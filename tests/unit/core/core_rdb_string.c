@@ -18,7 +18,7 @@ static void strings_of_redis_8_and_valkey_9_are_read(void **state)
         struct buf value = {0};
 
         store_le64(bytes + 6, rdb_crc64(slice_of(bytes, 6)));
-        assert_int_equal(rdb_string_intact(NULL, payload), version <= 14 || version == 80);
+        assert_int_equal(rdb_string_intact(NULL, payload), version <= 15 || version == 80);
         if (!rdb_string_intact(NULL, payload))
             continue;
         assert_int_equal(rdb_string_read(payload, LIMIT_VALUE, &value), 0);
