@@ -9,6 +9,9 @@
 #define CALLS  400
 #define FAR_MS "1900000000000"
 
+/* Some profiles serve only a few such requests a second, so an unbounded queue would outlast the run. */
+#define MOST_PENDING 24
+
 #define FIRST  direct_key(0, 0)
 #define SECOND direct_key(1, 0)
 
@@ -76,13 +79,19 @@ static void check_replies(void)
     }
 }
 
+static uint32_t pending_calls(void)
+{
+    uint32_t count = 0;
+
+    for (const struct operation *c = calls; c < calls + CALLS; c++)
+        count += c->request != NULL && c->worker->life == c->life;
+    return count;
+}
+
 static bool all_calls_have_ended(void)
 {
     check_replies();
-    for (const struct operation *c = calls; c < calls + CALLS; c++)
-        if (c->request != NULL && c->worker->life == c->life)
-            return false;
-    return true;
+    return pending_calls() == 0;
 }
 
 static void send_call(struct operation *c, struct worker *w, int value_bytes)
@@ -151,7 +160,7 @@ void sharded_fields_play(void)
         if (chance(20))
             set_clocks(below(500));
         if (w != NULL && worker_runs(w) && w->ring != NULL && !w->node->starving &&
-            !w->node->stopping)
+            !w->node->stopping && pending_calls() < MOST_PENDING)
             send_call(c, w, value_bytes);
         world_run(1 + below(10));
         check_replies();
