@@ -288,6 +288,7 @@ static int prepare(const struct moved_plan *plan, bool *recover, char *error, si
                            size)) != 0 ||
         (rc = runtime_space_prepare(c, error, size)) != 0 ||
         (resets && (rc = standalone_reset_left(c->node.data_dir, error, size)) != 0) ||
+        (rc = standalone_check_catalog(c, error, size)) != 0 ||
         (rc = standalone_reset(c, error, size)) != 0 ||
         (rc = node_id_load(c->node.data_dir, &node.id, error, size)) != 0 ||
         (rc = moved_start(c->node.data_dir, plan, error, size)) != 0 ||

@@ -7,6 +7,7 @@
 #include "core/ring/ring.h"
 #include "ipc/msg_codec.h"
 #include "ipc/sockaddr.h"
+#include "store/fs/catalog_file.h"
 #include "store/fs/file.h"
 #include "store/fs/ring_file.h"
 #include "store/group/group_store.h"
@@ -219,4 +220,18 @@ int standalone_reset_left(const char *data_dir, char *error, size_t error_size)
                    "which you can delete",
                    path);
     return rc;
+}
+
+int standalone_check_catalog(const struct conf *c, char *error, size_t error_size)
+{
+    const char *dir = c->node.data_dir;
+
+    if (read_past(c) != PAST_STANDALONE ||
+        catalog_file_load(dir, NULL, &(uint64_t){0}) != -ERR_NOTWHOLE)
+        return 0;
+    snprintf(error, error_size,
+             "%s/" CATALOG_FILE " is damaged, and no other node has the users and functions: run "
+                                "clockwise salvage --data-dir %s",
+             dir, dir);
+    return -ERR_CORRUPT;
 }

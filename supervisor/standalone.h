@@ -17,4 +17,7 @@ int standalone_reset(const struct conf *c, char *error, size_t error_size);
  * not reset, because it may have the last copy of a write. Returns the same. */
 int standalone_reset_left(const char *data_dir, char *error, size_t error_size);
 
+/* -ERR_CORRUPT if the node runs alone and has lost a part of its catalog. It might then accept an old password, or none. */
+int standalone_check_catalog(const struct conf *c, char *error, size_t error_size);
+
 #endif

@@ -2,6 +2,7 @@
 #include "store/fs/catalog_file.h"
 
 #include "base/bitflip.h"
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/varint.h"
@@ -10,12 +11,14 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <inttypes.h>
 #include <stdio.h>
 #include <unistd.h>
 
-#define SUCCESSOR  CATALOG_FILE ".new"
-#define BLOCK_HEAD 12
-#define BATCH_MAX  (2 * CATALOG_FILE_BATCH + CATALOG_TEXT_MAX)
+#define SUCCESSOR    CATALOG_FILE ".new"
+#define BLOCK_HEAD   12
+#define SECTOR_BYTES 512
+#define BATCH_MAX    (2 * CATALOG_FILE_BATCH + CATALOG_TEXT_MAX)
 
 /* The clients that are to drain a full disk may have to load their scripts first. */
 #define RESERVE_BYTES (1 << 20)
@@ -49,8 +52,27 @@ static bool read_batch(void *arg)
     return b->status == 0 && hash64(b->batch, len) == load_le64(b->head + 4);
 }
 
-/* Batches do not depend on each other, so a wrong checksum only sets *damaged. */
-static int load_block(int fd, struct catalog *catalog, uint64_t *offset, bool *damaged)
+/* A power cut leaves zeros in the sectors that it has kept from the disk. */
+static bool has_unwritten_sector(const struct block *b)
+{
+    uint64_t start = b->offset - BLOCK_HEAD, bytes = BLOCK_HEAD + load_le32(b->head);
+    uint8_t bits = 0;
+
+    for (uint64_t i = 0; i < bytes; i++) {
+        bits |= i < BLOCK_HEAD ? b->head[i] : b->batch[i - BLOCK_HEAD];
+        if (i + 1 == bytes || (start + i + 1) % SECTOR_BYTES == 0) {
+            if (bits == 0)
+                return true;
+            bits = 0;
+        }
+    }
+    return false;
+}
+
+enum damage { DAMAGE_NONE, DAMAGE_CORRECTED, DAMAGE_TORN, DAMAGE_LOST };
+
+/* Batches do not depend on each other, so a wrong checksum only raises *damage. */
+static int load_block(int fd, struct catalog *catalog, uint64_t *offset, enum damage *damage)
 {
     struct block b = {.fd = fd};
     int rc = read_exactly(fd, b.head, sizeof b.head, offset);
@@ -61,11 +83,19 @@ static int load_block(int fd, struct catalog *catalog, uint64_t *offset, bool *d
     bool sound = read_batch(&b);
 
     rc = b.status;
-    *damaged |= !sound;
+    /* The first block was synced before the file got its name, and every other one before the next. */
+    bool may_be_torn =
+        !sound && b.offset > sizeof magic + BLOCK_HEAD && (rc != 0 || has_unwritten_sector(&b));
+    enum damage found = may_be_torn ? DAMAGE_TORN : DAMAGE_LOST;
+
     if (sound ||
         (rc == 0 && state_file_verify(CATALOG_FILE, b.batch, load_le32(b.head), b.head + 4)) ||
-        bitflip_correct(b.head, 4, read_batch, &b))
-        rc = catalog_merge(catalog, slice_of(b.batch, load_le32(b.head)), false);
+        bitflip_correct(b.head, 4, read_batch, &b)) {
+        found = *damage == DAMAGE_TORN ? DAMAGE_LOST : sound ? DAMAGE_NONE : DAMAGE_CORRECTED;
+        rc = catalog != NULL ? catalog_merge(catalog, slice_of(b.batch, load_le32(b.head)), false)
+                             : 0;
+    }
+    *damage = found > *damage ? found : *damage;
     *offset += load_le32(b.head);
     free(b.batch);
     return rc == -ERR_FORMAT || rc == -ERR_NOTFOUND ? -ERR_CORRUPT : rc;
@@ -83,16 +113,21 @@ int catalog_file_load(const char *dir, struct catalog *catalog, uint64_t *bytes)
     if (fd < 0)
         return errno == ENOENT ? -ERR_NOTFOUND : err_from_errno(errno);
     int rc = read_exactly(fd, start, sizeof start, &offset);
-    bool damaged = rc == 0 && memcmp(start, magic, sizeof magic) != 0;
+    enum damage damage =
+        rc == 0 && memcmp(start, magic, sizeof magic) != 0 ? DAMAGE_CORRECTED : DAMAGE_NONE;
 
     *bytes = file_size(path);
     while (rc == 0 && offset < *bytes)
-        rc = load_block(fd, catalog, &offset, &damaged);
+        rc = load_block(fd, catalog, &offset, &damage);
     /* The last writer may have crashed before its syncs. */
     rc = rc != 0 ? rc : file_sync(fd);
     rc = rc != 0 ? rc : file_sync_dir(dir);
     close(fd);
-    return rc == 0 && damaged ? -ERR_CORRUPT : rc;
+    if (rc != 0 && rc != -ERR_CORRUPT)
+        return rc;
+    if (damage == DAMAGE_LOST || *bytes <= sizeof magic + BLOCK_HEAD)
+        return -ERR_NOTWHOLE;
+    return damage != DAMAGE_NONE ? -ERR_CORRUPT : rc;
 }
 
 static int write_block(int fd, struct slice batch, uint64_t *offset)
@@ -132,5 +167,33 @@ int catalog_file_write(const char *dir, enum catalog_file_step step, struct slic
         rc = rename(successor, current) == 0 ? file_sync_dir(dir) : err_from_errno(errno);
     if (rc != 0)
         unlink(successor);
+    return rc;
+}
+
+int catalog_file_rebuild(const char *dir, const struct catalog *catalog, char original[FILE_PATH])
+{
+    char current[FILE_PATH], quarantine[FILE_PATH];
+    uint64_t position = 0, offset = 0, head = catalog_head(catalog);
+
+    file_path(current, "%s/" CATALOG_FILE, dir);
+    file_path(quarantine, "%s/quarantine", dir);
+    file_path(original, "%s/" CATALOG_FILE "-%" PRIu64, quarantine, clock_wall_ms());
+    int rc = file_make_dir(quarantine);
+
+    if (rc == 0)
+        rc = link(current, original) == 0 ? file_sync_dir(quarantine) : err_from_errno(errno);
+    if (rc == 0 && head == 0)
+        return unlink(current) == 0 ? file_sync_dir(dir) : err_from_errno(errno);
+    while (rc == 0 && position != head) {
+        struct buf batch = {0};
+
+        rc = catalog_encode(catalog, &position, (struct catalog_texts){.all = true},
+                            CATALOG_FILE_BATCH, &batch);
+        if (rc == 0)
+            rc = catalog_file_write(dir,
+                                    position == head ? CATALOG_FILE_REPLACE : CATALOG_FILE_STAGE,
+                                    buf_slice(&batch), &offset);
+        buf_free(&batch);
+    }
     return rc;
 }

@@ -7,14 +7,15 @@
 #define CLOCKWISE_STORE_FS_CATALOG_FILE_H
 
 #include "core/catalog/catalog.h"
+#include "store/fs/file.h"
 
 #define CATALOG_FILE "catalog"
 
 /* A writer's batches end at this many bytes, plus one script. */
 #define CATALOG_FILE_BATCH ((size_t)1 << 20)
 
-/* Merge the file into a catalog, and set *bytes to its size. -ERR_NOTFOUND; -ERR_CORRUPT: blocks are torn or damaged, and
- * the others that could be found are merged; -ERR_IO; -ERR_NOMEM. */
+/* Merge the sound blocks into a catalog, unless that is NULL, and set *bytes to the file's size. -ERR_CORRUPT: its end is torn,
+ * or a bit was corrected; -ERR_NOTWHOLE: a block that was durable is lost; -ERR_NOTFOUND; -ERR_IO; -ERR_NOMEM. */
 int catalog_file_load(const char *dir, struct catalog *catalog, uint64_t *bytes);
 
 enum catalog_file_step {
@@ -26,5 +27,8 @@ enum catalog_file_step {
 /* Write a block at *offset, sync it, and advance *offset. After an error, the next write must start a successor. */
 int catalog_file_write(const char *dir, enum catalog_file_step step, struct slice batch,
                        uint64_t *offset);
+
+/* Replace the file of a stopped node by this catalog. The old file stays in DATA_DIR/quarantine, as `original`. */
+int catalog_file_rebuild(const char *dir, const struct catalog *catalog, char original[FILE_PATH]);
 
 #endif

@@ -102,7 +102,7 @@ static bool copy_scripts(struct job *job, const struct data_dir *dir)
         ok = job_note_missing(job,
                               "it may lack stored scripts, because their file is torn or damaged");
     else if (err != 0 && err != -ERR_NOTFOUND)
-        ok = job_skip_damage(job, "the stored scripts", err);
+        ok = job_skip_damage(job, "the stored scripts", err == -ERR_NOTWHOLE ? -ERR_CORRUPT : err);
     ok = ok && scripts_copy_catalog(job, catalog);
     catalog_free(catalog);
     return ok;

@@ -1,6 +1,8 @@
 /* `clockwise salvage`: verifies the files of a stopped node, and rebuilds the damaged ones from their sound keys. */
 #include "base/err.h"
+#include "base/rand.h"
 #include "core/linearizable/group/group_name.h"
+#include "store/fs/catalog_file.h"
 #include "store/offline/offline_salvage.h"
 #include "store/offline/offline_vnode_salvage.h"
 #include "store/offline/offline_vnodes.h"
@@ -191,6 +193,30 @@ static void salvage_replicas(void)
              "clockwise cluster force-recover.");
 }
 
+/* The scripts, functions and users. A node with other members fetches them by itself. */
+static void salvage_catalog(void)
+{
+    static const char part[] = "catalog";
+    struct catalog *catalog = catalog_new(rand_id(), NULL, NULL);
+    char original[FILE_PATH];
+    int err = catalog != NULL ? catalog_file_load(dir.path, catalog, &(uint64_t){0}) : -ERR_NOMEM;
+
+    if (err == -ERR_NOTWHOLE) {
+        damaged_parts++;
+        printf("%s: damaged; %s\n", part,
+               dir.is_whole_cluster ? "scripts and functions may be lost, and so may changes to "
+                                      "users and passwords: check ACL LIST before clients connect"
+                                    : "once the node runs, it fetches the scripts, functions and "
+                                      "users from the other members");
+        err = confirmed ? catalog_file_rebuild(dir.path, catalog, original) : 0;
+        if (err == 0 && confirmed)
+            printf("%s: rebuilt; the original is in %s\n", part, original);
+    }
+    if (err != 0 && err != -ERR_NOTFOUND && err != -ERR_CORRUPT)
+        fail(part, err);
+    catalog_free(catalog);
+}
+
 /* The command. */
 
 /* The node could not open the files of another user. */
@@ -215,6 +241,7 @@ static int salvage(void)
     if (dir.partitions > 0)
         salvage_vnodes();
     salvage_replicas();
+    salvage_catalog();
     if (damaged_parts + failed_parts == 0)
         puts("No damage found.");
     else if (!confirmed)

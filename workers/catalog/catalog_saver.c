@@ -22,7 +22,7 @@ int catalog_saver_open(struct catalog_saver *s)
     if (rc != 0 && rc != -ERR_NOTFOUND)
         log_warn("cannot read all of %s/" CATALOG_FILE
                  ": %s; this node fetches the missing scripts and users from the other members",
-                 s->dir, err_text(rc));
+                 s->dir, err_text(rc == -ERR_NOTWHOLE ? -ERR_CORRUPT : rc));
     s->step = CATALOG_FILE_APPEND;
     s->position = catalog_head(s->catalog);
     if (rc != 0)

@@ -227,6 +227,24 @@ def a_bit_flips_in_each_file():
 
 
 @case
+def a_lone_node_does_not_start_with_lost_users():
+    write(PORT, 0, [("ACL", "SETUSER", "<lost>")])
+    write(PORT, 0, [("ACL", "SETUSER", "kept")])
+    wanted = state()
+    node.run("stop", 1)
+    damage("catalog", b"<lost>")
+    original = (DATA / "catalog").read_bytes()
+    refused = subprocess.run([os.path.join(BUILD, "clockwised"), "-c", DATA.parent / "node.conf"],
+                             capture_output=True, text=True, timeout=60)
+    assert refused.returncode == 1 and "run clockwise salvage" in refused.stderr, refused
+    assert "check ACL LIST" in salvage() and (DATA / "catalog").read_bytes() == original
+    assert "catalog: rebuilt" in salvage("--yes")
+    equal([p.read_bytes() for p in DATA.glob("quarantine/catalog-*")], [original])
+    start_without(wanted, ())
+    equal(call(PORT, 0, "ACL", "USERS"), [b"default", b"kept"])
+
+
+@case
 def a_replica_with_others_is_left_to_its_leader():
     three = Cluster(nodes=3, workers=1, options=OPTIONS)
     data = Path(three.data_dir(3))

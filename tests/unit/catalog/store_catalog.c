@@ -242,8 +242,15 @@ static void the_file_keeps_its_bytes_and_its_undamaged_blocks(void **state)
     assert_true(find(7) != NULL && catalog_find_text(catalog, slice_str("return 1")) != NULL);
     bytes[first - 1] ^= 2; /* a second bit cannot be corrected */
     assert_int_equal(file_replace(dir, "catalog", slice_of(bytes, len)), 0);
-    assert_int_equal(reload(dir), -ERR_CORRUPT);
+    assert_int_equal(reload(dir), -ERR_NOTWHOLE);
     assert_true(find(7) != NULL && catalog_head(catalog) == 1);
+    bytes[first - 1] ^= 3;
+    bytes[len - 1] ^= 3; /* no power cut does this to the last block */
+    assert_int_equal(file_replace(dir, "catalog", slice_of(bytes, len)), 0);
+    assert_int_equal(reload(dir), -ERR_NOTWHOLE);
+    memset(bytes + first, 0, len - first);
+    assert_int_equal(file_replace(dir, "catalog", slice_of(bytes, len)), 0);
+    assert_int_equal(reload(dir), -ERR_CORRUPT);
     assert_int_equal(file_remove_dir(dir), 0);
 }
 
