@@ -298,6 +298,21 @@ def large_files_get_no_runs_while_a_node_can_roll_back():
     compare_rows()
 
 
+FIELDS = [f"field{i}" for i in range(1000)]
+NEW_COMMANDS = [("HEXPIREAT", "hash", 4 * 10**9, "FIELDS", 1, FIELDS[500]),
+                ("FUNCTION", "LOAD", "REPLACE",
+                 "#!lua name=one\nredis.register_function('one', function() return 1 end)")]
+
+
+@case
+def field_ttls_and_functions_wait_for_the_new_protocol():
+    write(cluster.port(1), 1, [("HSET", "hash", field, field) for field in FIELDS])
+    restart(1, True)
+    with connect(cluster.port(1), 1) as r:
+        for reply in r.pipeline(NEW_COMMANDS):
+            assert "protocol 7" in str(reply), reply
+
+
 def release_refuses(database, message):
     def files():
         return {file: Path(file).read_bytes() for file in row_files(cluster.data_dir(1), database)}
@@ -329,6 +344,14 @@ def writes_convert_vnodes_which_the_release_then_leaves_alone():
     write_rows(3, [0])
     equal(has_runs(), [True, True])
     release_refuses(0, "unsupported version")
+
+
+@case
+def a_hash_of_the_release_gets_a_field_ttl_and_functions_run():
+    write(cluster.port(1), 1, NEW_COMMANDS)
+    equal(call(cluster.port(2), 1, "HEXPIRETIME", "hash", "FIELDS", 2, *FIELDS[499:501]), [-1, 4 * 10**9])
+    equal(sorted(call(cluster.port(2), 1, "HKEYS", "hash")), sorted(field.encode() for field in FIELDS))
+    equal(call(cluster.port(1), 1, "FCALL", "one", 0), 1)
 
 
 finish()
