@@ -231,7 +231,7 @@ int standalone_check_catalog(const struct conf *c, char *error, size_t error_siz
         return 0;
     snprintf(error, error_size,
              "%s/" CATALOG_FILE " is damaged, and no other node has the users and functions: run "
-                                "clockwise salvage --data-dir %s",
+             "clockwise salvage --data-dir %s",
              dir, dir);
     return -ERR_CORRUPT;
 }
