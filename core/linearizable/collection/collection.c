@@ -95,14 +95,18 @@ double collection_guess_score(struct slice item_row)
     return score;
 }
 
+static inline bool take_root(struct slice *rest, uint64_t *last_item, struct rank_root *root)
+{
+    return varint_take(rest, last_item) && varint_take(rest, &root->last_node) &&
+           varint_take(rest, &root->node) && varint_take(rest, &root->height);
+}
+
 struct rank_root collection_guess_root(struct slice inline_value)
 {
     struct rank_root root = {0};
     uint64_t last_item;
 
-    return varint_take(&inline_value, &last_item) && varint_take(&inline_value, &root.last_node) &&
-                   varint_take(&inline_value, &root.node) &&
-                   varint_take(&inline_value, &root.height) && root.height <= RANK_TREE_HEIGHT
+    return take_root(&inline_value, &last_item, &root) && root.height <= RANK_TREE_HEIGHT
                ? root
                : (struct rank_root){0};
 }
@@ -263,13 +267,11 @@ static bool load(struct collection *c)
     if (is_inline(c))
         return collection_inline_load(c);
     struct rank_root root = {.size = stored_size(c)};
-    uint64_t *const fields[] = {&c->last_item, &root.last_node, &root.node, &root.height};
-    const uint8_t *p = c->key.inline_value, *end = p + c->key.inline_len;
+    struct slice rest = slice_of(c->key.inline_value, c->key.inline_len);
+    bool whole = take_root(&rest, &c->last_item, &root) && rest.len == 0;
 
-    for (size_t i = 0; i < sizeof fields / sizeof *fields && p != NULL; i++)
-        p = varint_load(p, end, fields[i]);
     open_tree(c, root);
-    return p == end && root.size > 0 && root.size <= c->last_item && c->last_item <= INT64_MAX;
+    return whole && root.size > 0 && root.size <= c->last_item && c->last_item <= INT64_MAX;
 }
 
 enum data_type collection_open_any(struct data_txn *txn, struct slice name, struct collection *c)
