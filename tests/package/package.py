@@ -17,6 +17,7 @@ DEB, TARBALL = sys.argv[1:]
 UNIT = "clockwised@main"
 UNIT_FILE = "/lib/systemd/system/clockwised@.service"
 WORKER = "pgrep -f '^[^ ]*clockwise-worker .*--index 0 '"
+SET_PROFILE, = (line for line in steps("The Debian package", "docs/install.md")[0].splitlines() if "profile" in line)
 
 hosts.enter(DEB)
 NEXT = hosts.next_version(DEB)
@@ -201,7 +202,7 @@ def purging_disables_the_node_and_keeps_its_data():
     assert "/var/lib/clockwise is kept" in host.sh("apt-get purge -y clockwise")
     equal(host.sh("find /etc /usr /lib/ -name '*clockwise*' -o -path '/etc/clockwise/*' | sort").split(),
           ["/etc/clockwise", "/etc/clockwise/spare.conf", "/etc/clockwise/wrong.conf"])
-    host.sh(f"apt-get install -y ./clockwise_*.deb; systemctl start {UNIT}")
+    host.sh(f"apt-get install -y ./clockwise_*.deb\n{SET_PROFILE}\nsystemctl start {UNIT}")
     keys_are_there()
 
 
@@ -222,11 +223,9 @@ def the_steps_that_make_install_prints_give_a_serving_node():
 
 @case
 def a_node_that_never_held_a_key_takes_another_profile():
-    set_profile, = (line for line in steps("The Debian package", "docs/install.md")[0].splitlines()
-                    if "profile" in line)
     restart = f"systemctl restart {UNIT}; clockwise wait --timeout 5m"
     host.sh(f"systemctl stop {UNIT}; rm -r /var/lib/clockwise/main; sed -i /^profile/d /etc/clockwise/main.conf")
-    host.sh("\n".join((restart, set_profile, restart)))
+    host.sh("\n".join((restart, SET_PROFILE, restart)))
     equal(host.redis("RPUSH jobs first"), "1")
 
 
