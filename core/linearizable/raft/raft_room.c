@@ -1,6 +1,9 @@
 /* What a leader knows of its members' disk space. They report it in their conditions. */
 #include "core/linearizable/raft/raft_impl.h"
 
+#define LAG_BYTES   (1u << 20)
+#define LAG_ENTRIES 8
+
 static bool is_full(const struct raft_peer *p)
 {
     return (p->condition & RAFT_SHORT) && (p->condition & RAFT_UNFIT);
@@ -9,6 +12,20 @@ static bool is_full(const struct raft_peer *p)
 static bool is_reachable(const struct raft_peer *p)
 {
     return !p->down && !p->replaced;
+}
+
+/* Does it lack much of the committed log? The window has the sizes of the entries that were sent. */
+static bool lags(const struct raft *r, const struct raft_peer *p)
+{
+    const struct raft_window *w = &p->window;
+    uint64_t bytes = 0;
+
+    for (uint32_t i = 0; i < w->count; i++) {
+        uint32_t at = (w->first + i) % LIMIT_RAFT_IN_FLIGHT;
+
+        bytes += w->runs[at].last_index <= r->commit ? w->runs[at].bytes : 0;
+    }
+    return bytes >= LAG_BYTES || p->next + LAG_ENTRIES <= r->commit;
 }
 
 void raft_room_set_short(struct raft *r, bool short_of_space)
@@ -35,7 +52,8 @@ bool raft_room_lacks_majority(const struct raft *r)
     for (uint32_t i = 0; i < r->leader.peer_count; i++) {
         const struct raft_peer *p = &r->leader.peers[i];
 
-        if (!p->member.learner && is_reachable(p))
+        /* A lagging voter may be full once it has caught up. Meanwhile the full ones would use up their last bytes. */
+        if (!p->member.learner && is_reachable(p) && (is_full(p) || !lags(r, p)))
             ++*(is_full(p) ? &full : &with_room);
     }
     return full > 0 && with_room <= raft_config_voters(&r->config) / 2;
