@@ -62,7 +62,7 @@ static void add_element(const struct group_batch *b, const struct large_collecti
 static void prefetch_paths(struct group_batch *b, const struct large_collection *c,
                            struct rank_guess *paths, uint32_t count, bool inserts)
 {
-    struct rank_guess *waiting[LIMIT_PREFETCH];
+    struct rank_guess *waiting[LIMIT_PREFETCH] = {NULL};
     struct guesses rows;
     struct slice value;
 
