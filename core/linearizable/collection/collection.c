@@ -95,7 +95,8 @@ double collection_guess_score(struct slice item_row)
     return score;
 }
 
-static inline bool take_root(struct slice *rest, uint64_t *last_item, struct rank_root *root)
+__attribute__((flatten)) static inline bool take_root(struct slice *rest, uint64_t *last_item,
+                                                      struct rank_root *root)
 {
     return varint_take(rest, last_item) && varint_take(rest, &root->last_node) &&
            varint_take(rest, &root->node) && varint_take(rest, &root->height);

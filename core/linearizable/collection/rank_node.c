@@ -355,6 +355,7 @@ static bool take_shared(const struct shared_node *shared, uint64_t level, uint64
     copy_node(node, &shared->node);
     if (level == 0 || level != shared->form.level)
         return level == shared->form.level && count == node->len;
+#pragma GCC unroll 4
     for (uint32_t i = 0; i + 1 < node->len; i++) {
         if (node->entries[i].count >= count)
             return false;

@@ -196,12 +196,13 @@ static inline bool data_shared_has_changed_nodes(const struct data_shared_state 
     return changed != 0;
 }
 
-/* Call this before each transaction. To undo the transaction, the host also restores the result. */
-static inline struct data_shared_state data_shared_savepoint(struct data_shared_state *shared)
+/* Call this before each transaction. To undo the transaction, the host also restores *saved. */
+static inline void data_shared_savepoint(struct data_shared_state *shared,
+                                         struct data_shared_state *saved)
 {
     for (size_t way = 0; way < DATA_NODE_WAYS; way++)
         shared->nodes[way].flipped = 0;
-    return *shared;
+    *saved = *shared;
 }
 
 /* Bring the shared rows up to date, and forget the nodes. The host calls this at the end of the run, and before it

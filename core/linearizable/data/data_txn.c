@@ -392,6 +392,7 @@ static void load_state(struct data_txn *txn)
         data_txn_charge(txn, shared->row_bytes);
         return;
     }
+    txn->state = (struct data_state){0};
     if (data_txn_get(txn, data_row_space(&key, DATA_SPACE_STATE), &value)) {
         int rc = data_row_decode_state(value, &txn->state);
 
@@ -465,10 +466,12 @@ void data_begin(struct data_txn *txn, const struct data_keyspace *keyspace, stru
     uint64_t now_ms = keyspace->now_ms(keyspace->context);
 
     ASSERT(now_ms <= INT64_MAX);
-    *txn = (struct data_txn){.read_limit = keyspace->lender != NULL ? LIMIT_DATA_READ : UINT64_MAX,
-                             .keyspace = keyspace,
-                             .effects = effects,
-                             .effects_start = buf_len(effects)};
+    _Static_assert(offsetof(struct data_txn, state) == 0, "load_state() sets the first member");
+    memset((char *)txn + sizeof txn->state, 0, sizeof *txn - sizeof txn->state);
+    txn->read_limit = keyspace->lender != NULL ? LIMIT_DATA_READ : UINT64_MAX;
+    txn->keyspace = keyspace;
+    txn->effects = effects;
+    txn->effects_start = buf_len(effects);
     load_state(txn);
     txn->first_revision = txn->state.revision;
     data_change_open(txn);

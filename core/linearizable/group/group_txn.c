@@ -151,7 +151,7 @@ void group_txn_begin(struct group_batch *b)
 {
     ASSERT(!b->rows->undoing && b->unnoted.len == 0);
     b->savepoint = group_rows_savepoint(b->rows);
-    b->shared_before = data_shared_savepoint(&b->shared);
+    data_shared_savepoint(&b->shared, &b->shared_before);
     b->rewrote = false;
     group_rows_begin(b->rows);
     b->messages_before = buf_len(&b->lead->messages);

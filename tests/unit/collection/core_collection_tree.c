@@ -288,7 +288,9 @@ static void end_run(void)
 static void change_or_undo(struct rand *rand, bool grows)
 {
     static uint64_t model_before[MOST_ITEMS];
-    struct data_shared_state savepoint = data_shared_savepoint(&shared);
+    struct data_shared_state savepoint;
+
+    data_shared_savepoint(&shared, &savepoint);
     struct rank_root root = tree.root;
     enum place place = rand_below(rand, PLACES);
     bool keep = rand_below(rand, 3) > 0;
@@ -343,7 +345,7 @@ static void the_pushes_of_a_run_read_and_write_their_path_once(void **state)
     uint64_t calls = db.leader.calls;
 
     for (unsigned i = 0; i < 200; i++) {
-        data_shared_savepoint(&shared);
+        data_shared_savepoint(&shared, &(struct data_shared_state){0});
         reopen();
         insert(0);
         rank_tree_flush(&tree);
