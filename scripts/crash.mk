@@ -2,10 +2,12 @@
 extra: $(BUILD)/crash $(BUILD)/group-crash
 
 $(BUILD)/crash: $(call objects,tests/crash/crash.c tests/crash/recorder.c) $(LIB)
-	$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS)
+	$(if $(V),,@echo "  LD    $@")
+	$(Q)$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS)
 
 $(BUILD)/group-crash: $(call objects,tests/crash/group_crash.c tests/crash/recorder.c) $(LIB)
-	$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS)
+	$(if $(V),,@echo "  LD    $@")
+	$(Q)$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS)
 
 crash: $(BUILD)/crash $(BUILD)/group-crash
 	$(BUILD)/crash --states $(STATES)

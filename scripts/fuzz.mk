@@ -45,4 +45,5 @@ fuzz: $(addprefix build/fuzz/,$(FUZZ_TARGETS))
 
 # The bench of the client side needs the workers' files.
 $(BUILD)/bench-resp: $(BUILD)/obj/tests/bench/bench-resp.o $(call objects,$(call body,workers)) $(LIB)
-	$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS)
+	$(if $(V),,@echo "  LD    $@")
+	$(Q)$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS)
