@@ -138,7 +138,10 @@ struct group_lead {
     struct shard_lead *shard;
     uint32_t row_observers; /* copies in progress, which need observer.row_changed */
 
-    uint32_t sweep_retries;          /* consecutive steps that have given up among deleted rows */
+    /* Consecutive steps that have given up among deleted rows. A later one counts only if it came no further. */
+    uint32_t sweep_retries;
+    struct data_row_key sweep_stop; /* where the last of them gave up */
+
     struct group_meter *utilization; /* NULL until it has measured a turn */
     uint64_t sample_in; /* requests until the next that is sampled for `utilization`; 0: none */
     /* The map in its rows, and the one that it knows to be committed. They are equal once this entry is. */

@@ -27,14 +27,14 @@
 #define DEBT_MOST 64
 
 /* A step gives up after so many results DATA_DELETED, and is repeated in the next turn. Its seeks then jump over the rows
- * that it has passed. The bound grows with each retry, because the leader's own runs of tombstones may not last. */
-#define STEP_STOPS 32
+ * that it has passed. The bound grows if a retry comes no further, because runs of tombstones may not last. */
+#define STEP_STOPS 4
 
 static void begin_step(struct group_batch *b, struct data_txn *txn)
 {
     ASSERT(b->answers == NULL && b->first_held == NULL);
     group_txn_begin(b);
-    b->stops_left = b->lead->era_checked ? STEP_STOPS + b->lead->sweep_retries : 0;
+    b->stops_left = b->lead->era_checked ? STEP_STOPS * (1 + b->lead->sweep_retries) : 0;
     data_begin(txn, &b->keyspace, &b->lead->effects);
 }
 

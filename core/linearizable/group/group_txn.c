@@ -53,22 +53,27 @@ static int delete_row(void *batch, struct slice key)
 
 /* One seek after a large delete could stall the worker for seconds. So it stops now and then, and a background step gives up
  * after a few stops. */
-static int count_stop(struct group_batch *b, int rc)
+static int count_stop(struct group_batch *b, const struct data_row *row, int rc)
 {
+    struct group_lead *l = b->lead;
+
     if (rc != DATA_DELETED || b->stops_left == 0 || --b->stops_left > 0)
         return rc;
-    b->lead->sweep_retries++;
+    if (l->sweep_retries == 0 || slice_compare(row->key, data_row_slice(&l->sweep_stop)) <= 0)
+        l->sweep_retries++;
+    l->sweep_stop.len = 0;
+    data_row_add_bytes(&l->sweep_stop, row->key);
     return -ERR_AGAIN;
 }
 
 static int seek_row(void *batch, struct slice key, struct data_row *row)
 {
-    return count_stop(batch, group_cold_seek(accessed(batch), key, row));
+    return count_stop(batch, row, group_cold_seek(accessed(batch), key, row));
 }
 
 static int next_row(void *batch, struct data_row *row)
 {
-    return count_stop(batch, group_cold_next(accessed(batch), row));
+    return count_stop(batch, row, group_cold_next(accessed(batch), row));
 }
 
 static uint64_t now_ms(void *batch)

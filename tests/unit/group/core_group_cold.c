@@ -220,8 +220,9 @@ static int end(void **state)
 /* A disk whose cursor stops at a deleted row so many times. */
 static struct {
     struct group_disk disk;
-    struct data_row_key at;
+    struct data_row_key at, deleted;
     uint32_t stops;
+    uint32_t stops_of_a_seek; /* not 0: each seek starts over, until one has passed all */
 } littered;
 
 static int littered_next(void *context, struct data_row *row)
@@ -230,7 +231,8 @@ static int littered_next(void *context, struct data_row *row)
         return littered.disk.next(context, row);
     struct data_row_key from = littered.at;
 
-    row->key = data_row_slice(&littered.at);
+    littered.deleted = from;
+    row->key = data_row_add_number(&littered.deleted, UINT32_MAX - littered.stops, 4);
     if (littered.stops > 0 && littered.stops-- > 1)
         return DATA_DELETED;
     littered.at.len = 0;
@@ -241,28 +243,49 @@ static int littered_seek(void *context, struct slice key, struct data_row *row)
 {
     littered.at.len = 0;
     data_row_add_bytes(&littered.at, key);
+    if (littered.stops > 0 && littered.stops_of_a_seek != 0)
+        littered.stops = littered.stops_of_a_seek;
     return littered_next(context, row);
 }
 
-static void a_background_step_gives_up_among_deleted_rows_and_goes_on_soon(void **state)
+static void start_expiry_among_deleted_rows(uint32_t stops, bool remembered)
 {
-    enum { STOPS = 1000 };
-
-    (void)state;
     host.cold = false;
     submit(0, GROUP_WRITE, "pexpire k%u 50", 1);
     expect(":1 ");
     littered.disk = host.disk;
-    littered.stops = STOPS;
+    littered.stops = stops;
+    littered.stops_of_a_seek = remembered ? 0 : stops;
     host.disk.seek = littered_seek;
     host.disk.next = littered_next;
-    for (unsigned ms = 0; littered.stops == STOPS; ms++, run(1))
+    for (unsigned ms = 0; littered.stops == stops; ms++, run(1))
         assert_true(ms < 2000);
-    assert_in_range(littered.stops, STOPS - 100, STOPS);
+    assert_in_range(littered.stops, stops - 16, stops);
+}
+
+static void a_background_step_gives_up_among_deleted_rows_and_goes_on_soon(void **state)
+{
+    (void)state;
+    start_expiry_among_deleted_rows(1000, true);
     submit(0, 0, "get k%u", 2);
     expect("$1 2 ");
     assert_true(littered.stops > 0);
-    run(100);
+    for (unsigned ms = 0; ms < 200; ms++) {
+        uint32_t before = littered.stops;
+
+        run(1);
+        assert_in_range(before - littered.stops, 0, 16);
+    }
+    submit(0, 0, "dbsize", 0);
+    expect(":19 ");
+}
+
+static void a_background_step_passes_deleted_rows_that_no_seek_remembers(void **state)
+{
+    (void)state;
+    start_expiry_among_deleted_rows(100, false);
+    run(200);
+    assert_int_equal(littered.stops, 0);
     submit(0, 0, "dbsize", 0);
     expect(":19 ");
 }
@@ -363,6 +386,7 @@ int main(void)
         TEST(the_reads_of_a_pipeline_are_in_flight_together_and_answered_in_order),
         TEST(an_mget_needs_one_fetch),
         TEST(a_background_step_gives_up_among_deleted_rows_and_goes_on_soon),
+        TEST(a_background_step_passes_deleted_rows_that_no_seek_remembers),
         TEST(cached_reads_pass_a_cold_request_of_another_connection_only),
         TEST(a_write_takes_effect_once_however_often_it_is_executed),
         TEST(a_request_blocks_at_last_if_its_page_is_always_evicted),
