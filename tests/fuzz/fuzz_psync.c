@@ -25,6 +25,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct psync_line line;
     struct buf words = {0};
 
+    psync_parse_history(rest);
     source_position_decode(rest, 0, 2, positions);
     while (psync_take_line(&rest, &line) == 0)
         ASSERT(line.kind == PSYNC_ERROR || line.text.len <= POSITION_ID_BYTES);

@@ -91,8 +91,8 @@ void follow_source_note_commit(struct follow *f, struct follow_source *s);
 /* Follows a failover in a Redis Cluster, and stops the copy if slots have moved. False if no node answers. */
 bool follow_source_check_slots(struct follow *f);
 
-/* Is the server known to have read its keys from disk at its start? */
-bool follow_source_has_loaded_data(struct follow *f, struct follow_source *s);
+/* Stops the copy, because the primary's new snapshot may be older than the target. */
+void follow_source_refuse_snapshot(struct follow *f, const struct follow_source *s);
 
 /* ---- follow_apply.c ---- */
 

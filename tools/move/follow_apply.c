@@ -135,26 +135,19 @@ static void count_keys(struct follow *f, const struct rdb_file *file)
     }
 }
 
-/* After a primary has restarted without its data, the target may have the last copy. */
+/* A killed run may have stored no position, with which the receiver could detect a restart. Its keys may still be the last copy. */
 static void refuse_empty_restart(struct follow *f, struct follow_source *s,
                                  const struct rdb_file *file)
 {
     size_t sections;
 
     rdb_file_sections(file, &sections);
-    if (!s->has_keys || strcmp(s->applied.id, s->status.spool.id) == 0)
-        return;
-    /* Clients may have written since the restart, but the offset has begun again. */
-    bool restarted = s->applied.id[0] != 0 && s->status.spool.start < max_u64(s->applied.offset, 1);
-
-    if (sections > 0 && (!restarted || follow_source_has_loaded_data(f, s)))
+    if (!s->has_keys || s->applied.id[0] != 0 || sections > 0)
         return;
     follow_target_commit_all(f);
     for (struct follow_target *t = f->targets; t < f->targets + f->target_count; t++) {
         if (t->is_used && follow_target_has_keys(f, t, s))
-            copy_fail(f->copy, COPY_STOP,
-                      "%s has restarted, and may have lost its data; the target keeps its keys",
-                      s->control.address);
+            follow_source_refuse_snapshot(f, s);
     }
 }
 

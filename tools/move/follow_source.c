@@ -6,6 +6,7 @@
 #include "base/hash.h"
 #include "base/number.h"
 #include "core/ring/position.h"
+#include "tools/move/psync.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -95,60 +96,28 @@ bool follow_source_check_slots(struct follow *f)
 
 /* Offsets. */
 
-static struct slice info_field(struct slice info, const char *name)
-{
-    const uint8_t *at = info.len > 0 ? memmem(info.data, info.len, name, strlen(name)) : NULL;
-
-    if (at == NULL)
-        return slice_str("");
-    slice_skip(&info, (size_t)(at - info.data) + strlen(name));
-    at = memchr(info.data, '\r', info.len);
-    return slice_of(info.data, at != NULL ? (size_t)(at - info.data) : info.len);
-}
-
-static bool ask_info(struct follow *f, struct follow_source *s, const char *section,
-                     const struct reply **reply)
-{
-    struct resp_client_conf conf = conf_of(f, s);
-
-    return (s->control.error == 0 || pipeline_reopen(&s->control, &conf) == 0) &&
-           pipeline_call(&s->control, reply, "INFO", section, NULL) == 0;
-}
-
-bool follow_source_has_loaded_data(struct follow *f, struct follow_source *s)
-{
-    const struct reply *reply;
-    int64_t keys;
-
-    /* The first attempt may find that the restart has broken the connection. */
-    for (int attempt = 0; attempt < 2; attempt++) {
-        if (ask_info(f, s, "persistence", &reply))
-            return slice_is_word(info_field(reply->text, "\naof_enabled:"), "1") ||
-                   (number_parse_int64(info_field(reply->text, "\nrdb_last_load_keys_loaded:"),
-                                       &keys) &&
-                    keys > 0);
-    }
-    return false;
-}
-
 static bool take_probe(struct follow *f, struct follow_source *s)
 {
     struct follow_probe probe = {.taken_us = clock_mono_us(), .is_last = copy_interrupted};
+    struct resp_client_conf conf = conf_of(f, s);
     const struct reply *reply;
     int64_t offset;
 
-    if (!ask_info(f, s, "replication", &reply))
+    if ((s->control.error != 0 && pipeline_reopen(&s->control, &conf) != 0) ||
+        pipeline_call(&s->control, &reply, "INFO", "replication", NULL) != 0)
         return false;
-    struct slice id = info_field(reply->text, "\nmaster_replid:");
-    bool valid = id.len == POSITION_ID_BYTES &&
-                 number_parse_int64(info_field(reply->text, "\nmaster_repl_offset:"), &offset);
+    struct slice id = psync_info_field(reply->text, "\nmaster_replid:");
+    bool valid =
+        id.len == POSITION_ID_BYTES &&
+        number_parse_int64(psync_info_field(reply->text, "\nmaster_repl_offset:"), &offset);
 
     if (!valid && (reply->type != REPLY_ERROR || server_refuses(reply)))
         copy_fail(f->copy, COPY_STOP,
                   "%s (source) does not show its replication offset, which needs "
                   "+info; " COPY_WITHOUT_FOLLOW,
                   s->control.address);
-    if (!valid || (f->is_cluster && !slice_is_word(info_field(reply->text, "\nrole:"), "master")))
+    if (!valid ||
+        (f->is_cluster && !slice_is_word(psync_info_field(reply->text, "\nrole:"), "master")))
         return false;
     memcpy(probe.id, id.data, id.len);
     probe.offset = (uint64_t)offset;
@@ -163,14 +132,29 @@ static bool has_probe(const struct follow_source *s)
            s->probe.is_last == (copy_interrupted != 0);
 }
 
+void follow_source_refuse_snapshot(struct follow *f, const struct follow_source *s)
+{
+    copy_fail(f->copy, COPY_STOP,
+              "%s has restarted or failed over, and may have lost writes; the target keeps its "
+              "keys, which may be newer: compare both sides with --verify before you empty either",
+              s->control.address);
+}
+
 void follow_source_note_commit(struct follow *f, struct follow_source *s)
 {
     bool is_lost = s->status.state == RECEIVER_CONNECTING;
+    bool is_spool_applied = s->applied.offset + buf_len(&s->input) >= s->status.spool.end;
 
     if (s->generation != 0)
         receiver_acknowledge(s->receiver, &s->status.spool, s->applied.offset);
     if (s->drained)
         return;
+    if (s->status.state == RECEIVER_DIVERGED) {
+        /* The spool may have the last copy of the latest writes. */
+        if (is_spool_applied)
+            follow_source_refuse_snapshot(f, s);
+        return;
+    }
     if (clock_mono_us() >= s->next_probe_us || (copy_interrupted && !s->probe.is_last)) {
         is_lost = is_lost || (!has_probe(s) && !take_probe(f, s));
         if (is_lost)
@@ -186,8 +170,7 @@ void follow_source_note_commit(struct follow *f, struct follow_source *s)
         s->has_reached_probe = true;
         s->drained = s->probe.is_last;
         s->probe.id[0] = 0;
-    } else if (s->lost_us != 0 && now_us - s->lost_us > COPY_RETRY_US &&
-               s->applied.offset + buf_len(&s->input) >= s->status.spool.end) {
+    } else if (s->lost_us != 0 && now_us - s->lost_us > COPY_RETRY_US && is_spool_applied) {
         f->copy->disconnected = true;
         copy_fail(
             f->copy, COPY_STOP,

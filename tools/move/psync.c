@@ -68,6 +68,47 @@ int psync_take_line(struct slice *rest, struct psync_line *line)
     return parse_line(text, line) ? 0 : -ERR_FORMAT;
 }
 
+/* Histories. */
+
+struct slice psync_info_field(struct slice info, const char *name)
+{
+    const uint8_t *at = info.len > 0 ? memmem(info.data, info.len, name, strlen(name)) : NULL;
+
+    if (at == NULL)
+        return slice_str("");
+    slice_skip(&info, (size_t)(at - info.data) + strlen(name));
+    at = memchr(info.data, '\r', info.len);
+    return slice_of(info.data, at != NULL ? (size_t)(at - info.data) : info.len);
+}
+
+struct psync_history psync_parse_history(struct slice info)
+{
+    struct slice run = psync_info_field(info, "\nrun_id:");
+    struct slice previous = psync_info_field(info, "\nmaster_replid2:");
+    struct psync_history history = {.is_primary =
+                                        slice_is_word(psync_info_field(info, "\nrole:"), "master")};
+
+    memcpy(history.run_id, run.data, min_u64(run.len, POSITION_ID_BYTES));
+    if (number_parse_int64(psync_info_field(info, "\nsecond_repl_offset:"), &history.branch_offset))
+        memcpy(history.previous_id, previous.data, min_u64(previous.len, POSITION_ID_BYTES));
+    return history;
+}
+
+bool psync_snapshot_covers(const struct psync_line *full, const struct psync_history *now,
+                           const struct source_position *received,
+                           const struct psync_history *sender)
+{
+    if (full->number < received->offset)
+        return false;
+    if (slice_equal(full->text, slice_str(received->id)))
+        return true;
+    if (strcmp(now->previous_id, received->id) == 0)
+        return now->branch_offset > (int64_t)received->offset;
+    /* A primary that has had no replica for repl-backlog-ttl takes a new ID, but keeps its data. */
+    return sender->is_primary && now->is_primary && now->branch_offset < 0 && now->run_id[0] != 0 &&
+           strcmp(now->run_id, sender->run_id) == 0;
+}
+
 /* The stream. */
 
 static int take_header(struct slice *rest, uint8_t type, uint64_t *number)

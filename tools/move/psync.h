@@ -31,6 +31,27 @@ int psync_take_command(struct slice *rest, struct buf *words);
 /* What must be applied atomically: one command, or all from MULTI to EXEC. `words` has the last command. */
 int psync_take_transaction(struct slice *rest, struct buf *words, struct slice *transaction);
 
+/* `name` has the form "\nrole:". The result is empty if INFO lacks the field. */
+struct slice psync_info_field(struct slice info, const char *name);
+
+/* What a server's INFO says about the origin of its data. An ID is empty if INFO lacks it. */
+struct psync_history {
+    char run_id[POSITION_ID_BYTES + 1];
+    bool is_primary;
+
+    /* The history that it continues after a promotion, or after a restart from an RDB file. */
+    char previous_id[POSITION_ID_BYTES + 1];
+    int64_t branch_offset; /* of the first byte that it lacks of that one; -1: there is none */
+};
+
+struct psync_history psync_parse_history(struct slice info);
+
+/* Is the snapshot that `full` announces sure to have every write up to `received`? `sender` describes the server when it sent
+ * those writes, and is zeroed if that is unknown. */
+bool psync_snapshot_covers(const struct psync_line *full, const struct psync_history *now,
+                           const struct source_position *received,
+                           const struct psync_history *sender);
+
 enum psync_action {
     PSYNC_IGNORE,
     PSYNC_SELECT,

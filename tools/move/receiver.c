@@ -1,7 +1,8 @@
 /* The thread that receives a primary's snapshot and stream.
  *
  *   CONNECTING ──FULLRESYNC──► SNAPSHOT ──► STREAMING       A broken connection leads back to CONNECTING.
- *        └────────────CONTINUE─────────────────▲            A refusal, or a full disk, leads to FAILED. */
+ *        └────────────CONTINUE─────────────────▲            A refusal, or a full disk, leads to FAILED.
+ *                                                         A snapshot that may be older than the spool leads to DIVERGED. */
 #include "tools/move/receiver.h"
 
 #include "base/clock.h"
@@ -42,7 +43,9 @@ struct receiver {
 
     /* The thread's own. */
     struct receiver_options options;
-    struct receiver_status next; /* to be published */
+    struct receiver_status next;  /* to be published */
+    struct psync_history history; /* of the server on this connection */
+    struct psync_history sender;  /* of the server that the spool has come from */
     bool needs_snapshot;
     unsigned snapshot_attempts;
     struct pipeline pipe;
@@ -211,6 +214,14 @@ static bool request_stream(struct receiver *r, const struct resp_client_conf *co
         return give_up(r, RECEIVER_CONNECTING, "%s", p->client.why);
     if (reply->type == REPLY_ERROR)
         return refused(r, reply->text);
+    /* On another connection, INFO could describe another process than the one that answers PSYNC. */
+    if (pipeline_call(p, &reply, "INFO", NULL) != 0)
+        return give_up(r, RECEIVER_CONNECTING, "%s", p->client.why);
+    if (reply_is_error(reply, "BUSY"))
+        return refused(r, reply->text);
+    if (slice_is_word(psync_info_field(reply->text, "\nloading:"), "1"))
+        return give_up(r, RECEIVER_CONNECTING, "it is loading its data");
+    r->history = psync_parse_history(reply->text);
     pipeline_begin(p, 3);
     pipeline_text(p, "PSYNC");
     pipeline_text(p, r->needs_snapshot ? "?" : r->next.spool.id);
@@ -249,11 +260,24 @@ static bool receive_marked(struct receiver *r, int fd, struct slice text)
     return false;
 }
 
+static bool may_lose_writes(const struct receiver *r, const struct psync_line *full)
+{
+    struct source_position received = {.offset =
+                                           max_u64(r->next.spool.end, r->options.furthest_offset)};
+
+    memcpy(received.id, r->next.spool.id, sizeof received.id);
+    return received.id[0] != 0 && !psync_snapshot_covers(full, &r->history, &received, &r->sender);
+}
+
 /* The old spool stays until the new one has its whole snapshot. */
 static bool receive_snapshot(struct receiver *r, struct psync_line line)
 {
     struct spool spool = {.has_snapshot = true, .start = line.number, .end = line.number};
 
+    if (may_lose_writes(r, &line)) {
+        publish(r, RECEIVER_DIVERGED);
+        return false;
+    }
     memcpy(spool.id, line.text.data, line.text.len);
     r->snapshot_attempts++;
     r->next.snapshot_bytes = 0;
@@ -297,6 +321,7 @@ static void run_connection(struct receiver *r, const struct resp_client_conf *co
           : line.kind == PSYNC_CONTINUE && !r->needs_snapshot ? continue_stream(r, line.text)
                                                               : violates_protocol(r)))
         return;
+    r->sender = r->history;
     r->acknowledged_us = 0;
     while (write_spool(r, r->next.spool.fd, buf_len(&r->in), &r->next.spool.end)) {
         publish(r, RECEIVER_STREAMING);
@@ -314,7 +339,7 @@ static bool take_address(struct receiver *r, struct layout_address *address)
     *address = r->address;
     r->redirected = false;
     pthread_mutex_unlock(&r->lock);
-    return !stopping && r->next.state != RECEIVER_FAILED;
+    return !stopping && r->next.state != RECEIVER_FAILED && r->next.state != RECEIVER_DIVERGED;
 }
 
 static void *run(void *receiver)

@@ -32,7 +32,8 @@ enum receiver_state {
     RECEIVER_CONNECTING, /* `why` has the last failure, if any */
     RECEIVER_SNAPSHOT,   /* it awaits or receives a snapshot */
     RECEIVER_STREAMING,
-    RECEIVER_FAILED /* for good; see `why` */
+    RECEIVER_DIVERGED, /* for good: the primary may lack writes that it has sent. The spool stays. */
+    RECEIVER_FAILED    /* for good; see `why` */
 };
 
 struct receiver_status {

@@ -249,8 +249,36 @@ def neither_a_flush_nor_an_empty_restart_deletes_what_only_the_target_has():
             with server(*PRIMARY) as other, database(other, 1) as restarted:
                 restarted("SET", "heartbeat", 1)
                 restarted("CONFIG", "SET", "port", port)
-                tool.ends(1, "keeps its libraries", "has restarted, and may have lost its data")
+                tool.ends(1, "keeps its libraries", "may have lost writes")
         equal([target("KEYS", "*"), unused("KEYS", "*"), target("FCALL", "own", 0)], [[b"mark"], [b"own"], 1])
+
+
+@case
+def a_source_that_restarts_from_an_older_file_does_not_replace_newer_keys():
+    with tempfile.TemporaryDirectory(dir=FILES.name) as folder, contextlib.ExitStack() as running, ours(1) as target:
+        def restart():
+            """The application overruns the backlog and passes the old offset before the tool connects."""
+            running.close()
+            port = running.enter_context(server(*PRIMARY, "--dir", folder, "--repl-backlog-size", "16kb"))
+            r = running.enter_context(Redis(port))
+            fill(r, [("SET", "filler", "x" * 20000)] * 20)
+            return port, r
+        port, source = restart()
+        with Follower(url(port), "--db", 1) as tool:
+            tool.catch_up(source, 1)
+            with contextlib.suppress(OSError):
+                source("SHUTDOWN", "SAVE")
+            source = restart()[1]
+            source("CONFIG", "SET", "port", port)
+            tool.catch_up(source, 1)
+            fill(source, [("SAVE",), ("SET", "unsaved", 1)])
+            tool.catch_up(source, 1)
+            want = contents(source)
+            source = restart()[1]
+            source("CONFIG", "SET", "port", port)
+            eventually("the tool asks for a snapshot", lambda: snapshots(source))
+            tool.finish("a new snapshot replaces its keys", "may have lost writes", "--verify", status=1)
+        same(contents(target), want)
 
 
 @case
@@ -269,7 +297,9 @@ def a_replica_is_followed_through_its_promotion():
 
 @case
 def a_redis_cluster_is_followed_through_a_failover_but_not_a_resharding():
-    options = (*PRIMARY, "--cluster-enabled", "yes", "--cluster-node-timeout", 60000)
+    # A ping of the old primary after the takeover would count as a write that the new one lacks.
+    options = (*PRIMARY, "--cluster-enabled", "yes", "--cluster-node-timeout", 60000,
+               "--repl-ping-replica-period", 3600, "--repl-timeout", 7200)
     with contextlib.ExitStack() as stack, ours(1) as target:
         ports = [stack.enter_context(server(*options)) for _ in range(3)]
         low, high, spare = nodes = [stack.enter_context(Redis(port)) for port in ports]

@@ -71,6 +71,39 @@ static void commands_are_rewritten_filtered_or_refused(void **state)
     }
 }
 
+#define INFO(run, role, previous, branch)                                                          \
+    "\nrun_id:" run "\r\nrole:" role "\r\nmaster_replid2:" previous                                \
+    "\r\nsecond_repl_offset:" branch "\r\n"
+
+static void a_snapshot_is_trusted_only_if_it_continues_the_received_history(void **state)
+{
+    static const struct {
+        const char *id, *info;
+        uint64_t offset;
+        bool covers;
+    } cases[] = {
+        {ID, "", 100, true},
+        {ID, INFO("b", "slave", "0", "-1"), 99, false},       /* a replica with an old file */
+        {"new", INFO("b", "master", ID, "101"), 500, true},   /* a restart or promotion */
+        {"new", INFO("b", "master", ID, "100"), 500, false},  /* one that has lost a byte */
+        {"new", INFO("b", "master", "0", "-1"), 500, false},  /* a restart without the ID */
+        {"new", INFO("a", "master", "0", "-1"), 100, true},   /* the backlog has expired */
+        {"new", INFO("a", "slave", "0", "-1"), 500, false},   /* it copies another server */
+        {"new", INFO("a", "master", "c", "400"), 500, false}, /* it has done so meanwhile */
+        {"new", "", 500, false}};
+    const struct psync_history sender =
+        psync_parse_history(slice_str(INFO("a", "master", "0", "-1")));
+    const struct source_position received = {ID, 100, 0};
+
+    (void)state;
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        struct psync_line full = {PSYNC_FULL, slice_str(cases[i].id), cases[i].offset};
+        struct psync_history now = psync_parse_history(slice_str(cases[i].info));
+
+        assert_int_equal(psync_snapshot_covers(&full, &now, &received, &sender), cases[i].covers);
+    }
+}
+
 static void a_position_has_the_documented_bytes_and_belongs_to_one_source(void **state)
 {
     static const char bytes[] = "\1\7\0\0\0\0\0\0\0\x28" ID "\xac\2\5\0\0\0";
@@ -95,6 +128,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_transaction_is_taken_only_when_it_is_complete),
         cmocka_unit_test(commands_are_rewritten_filtered_or_refused),
+        cmocka_unit_test(a_snapshot_is_trusted_only_if_it_continues_the_received_history),
         cmocka_unit_test(a_position_has_the_documented_bytes_and_belongs_to_one_source),
     };
 
