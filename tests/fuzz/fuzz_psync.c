@@ -5,6 +5,15 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
+static void classify_steps(const struct psync_command *c)
+{
+    struct slice words[PSYNC_STEP_WORDS];
+    struct psync_command step = {.words = words};
+
+    for (uint32_t i = 0; (step.count = psync_step(c, i, words)) > 0; i++)
+        ASSERT(psync_classify(&step, 0, NULL) == PSYNC_WRITE);
+}
+
 static void classify_all(struct slice transaction, struct buf *words, const char *match)
 {
     while (transaction.len > 0) {
@@ -15,6 +24,8 @@ static void classify_all(struct slice transaction, struct buf *words, const char
 
         ASSERT(c.count > 0 && (action == PSYNC_REFUSED) == (c.why != NULL));
         ASSERT(action != PSYNC_WRITE || command_keys_next(c.line, c.count, c.words, 0) != 0);
+        if (action == PSYNC_STEPS)
+            classify_steps(&c);
     }
 }
 

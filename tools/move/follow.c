@@ -134,6 +134,7 @@ void follow_run(struct copy *c, const char *spool_directory)
     close(f.wake_fd);
     free(f.sources);
     buf_free(&f.unfollowed);
+    buf_free(&f.lacked);
     buf_free(&f.words);
     buf_free(&f.position);
 }

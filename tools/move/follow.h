@@ -67,6 +67,7 @@ struct follow {
     bool had_libraries;    /* the target had function libraries before this run */
     uint64_t renewed_us;   /* when every database last got a batch */
     struct buf unfollowed; /* uint32_t[]: the databases that have been reported */
+    struct buf lacked;     /* const char *[]: likewise the translated commands */
 
     struct buf words, position; /* scratch */
 };

@@ -247,6 +247,37 @@ static void apply_write(struct follow *f, const struct follow_source *s,
     f->copy->followed++;
 }
 
+static void apply_steps(struct follow *f, const struct follow_source *s,
+                        const struct psync_command *command)
+{
+    struct slice words[PSYNC_STEP_WORDS];
+    struct psync_command step = {.words = words};
+
+    for (uint32_t i = 0; (step.count = psync_step(command, i, words)) > 0; i++) {
+        enum psync_action action = psync_classify(&step, s->applied.database, f->copy->match);
+
+        ASSERT(action == PSYNC_WRITE || action == PSYNC_IGNORE);
+        if (action == PSYNC_WRITE)
+            apply_write(f, s, &step);
+    }
+}
+
+/* The copy is exact, but the application would get an error after the switch. */
+static void report_lacked(struct follow *f, const char *what)
+{
+    const char *const *reported = (const char *const *)buf_head(&f->lacked);
+
+    for (size_t i = 0; i < buf_len(&f->lacked) / sizeof *reported; i++) {
+        if (strcmp(reported[i], what) == 0)
+            return;
+    }
+    copy_append(f->copy, &f->lacked, &what, sizeof what);
+    copy_note(f->copy,
+              "a client of the source uses %s, which Clockwise lacks; the tool translates it, but "
+              "change that client before the switch",
+              what);
+}
+
 /* The command is in f->words. */
 static void apply_command(struct follow *f, struct follow_source *s)
 {
@@ -254,6 +285,9 @@ static void apply_command(struct follow *f, struct follow_source *s)
                                     .count = (uint32_t)(buf_len(&f->words) / sizeof(struct slice))};
     enum psync_action action = psync_classify(&command, s->applied.database, f->copy->match);
 
+    if (command.lacked != NULL && action != PSYNC_REFUSED &&
+        follow_target_of(f, s->applied.database) != NULL)
+        report_lacked(f, command.lacked);
     switch (action) {
     case PSYNC_IGNORE:
         break;
@@ -262,6 +296,9 @@ static void apply_command(struct follow *f, struct follow_source *s)
         break;
     case PSYNC_WRITE:
         apply_write(f, s, &command);
+        break;
+    case PSYNC_STEPS:
+        apply_steps(f, s, &command);
         break;
     case PSYNC_FLUSHDB:
     case PSYNC_FLUSHALL:

@@ -9,6 +9,7 @@
 
 #define LINE_BYTES   4096
 #define HEADER_BYTES 32 /* of an array or a string */
+#define MOST_OPTIONS 4  /* words after a list of fields or IDs */
 
 static bool take_prefix(struct slice *text, const char *prefix)
 {
@@ -189,23 +190,148 @@ static uint32_t database_at(const struct psync_command *c, uint32_t i)
                                                                         : PSYNC_NO_DATABASE;
 }
 
-/* The primary makes an approximate trim exact, but leaves its LIMIT. It has also decided already that an entry is no duplicate. */
-static void remove_stream_options(struct psync_command *c)
+/* The primary makes an approximate trim exact, but leaves its LIMIT. It gives each entry an ID, except one that IDMP has
+ * discarded as a duplicate. */
+static enum psync_action remove_stream_options(struct psync_command *c)
 {
-    for (uint32_t i = 2; i < c->count;) {
-        if (is(c, i, "nomkstream"))
+    uint32_t i = 2;
+
+    while (i < c->count) {
+        if (is(c, i, "delref") || is(c, i, "acked"))
+            return refuse(c, "Clockwise has neither DELREF nor ACKED");
+        if (is(c, i, "nomkstream")) {
             i++;
-        else if (is(c, i, "maxlen") || is(c, i, "minid"))
+        } else if (is(c, i, "maxlen") || is(c, i, "minid")) {
             i += is(c, i + 1, "=") || is(c, i + 1, "~") ? 3 : 2;
-        else if (is(c, i, "keepref"))
-            remove_words(c, i, 1);
-        else if (is(c, i, "limit") || is(c, i, "idmpauto"))
+        } else if (is(c, i, "limit")) {
             remove_words(c, i, 2);
-        else if (is(c, i, "idmp"))
-            remove_words(c, i, 3);
-        else
-            return;
+        } else if (is(c, i, "keepref")) {
+            c->lacked = "KEEPREF of XADD or XTRIM";
+            remove_words(c, i, 1);
+        } else if (is(c, i, "idmp") || is(c, i, "idmpauto")) {
+            c->lacked = "IDMP of XADD";
+            remove_words(c, i, is(c, i, "idmp") ? 3 : 2);
+        } else {
+            break;
+        }
     }
+    return is(c, i, "*") ? PSYNC_IGNORE : PSYNC_WRITE;
+}
+
+/* The primary sends a SET only if its comparison has held. */
+static void remove_comparisons(struct psync_command *c)
+{
+    for (uint32_t i = 3; i < c->count;) {
+        bool has_digest = is(c, i, "ifdeq") || is(c, i, "ifdne");
+
+        if (has_digest)
+            c->lacked = "IFDEQ or IFDNE of SET";
+        if (has_digest || is(c, i, "ifeq") || is(c, i, "ifne"))
+            remove_words(c, i, 2);
+        else
+            i++;
+    }
+}
+
+/* The index after a list whose length is word `i`, and whose items have `step` words. 0 if it is malformed. */
+static uint32_t list_end(const struct psync_command *c, uint32_t i, uint32_t step)
+{
+    uint64_t items;
+
+    if (i >= c->count || !parse_count(c->words[i], (c->count - i - 1) / step, &items))
+        return 0;
+    return i + 1 + (uint32_t)items * step;
+}
+
+/* Redis 8 also takes options after the list that `keyword` starts. Returns the keyword's index afterwards, or 0. */
+static uint32_t move_list_last(struct psync_command *c, uint32_t first, const char *keyword,
+                               uint32_t step)
+{
+    struct slice options[MOST_OPTIONS];
+
+    while (first < c->count && !is(c, first, keyword))
+        first++;
+    uint32_t end = list_end(c, first + 1, step), count = c->count - end;
+
+    if (end == 0 || count > MOST_OPTIONS)
+        return 0;
+    memcpy(options, c->words + end, count * sizeof *options);
+    memmove(c->words + first + count, c->words + first, (end - first) * sizeof *options);
+    memcpy(c->words + first, options, count * sizeof *options);
+    return first + count;
+}
+
+static enum psync_action rewrite_options(struct psync_command *c)
+{
+    if (is(c, 0, "set")) {
+        remove_comparisons(c);
+    } else if (is(c, 0, "xadd") || is(c, 0, "xtrim")) {
+        return remove_stream_options(c);
+    } else if (is(c, 0, "hsetex") || is(c, 0, "hpexpireat")) {
+        const uint8_t *last = c->words[c->count - 1].data;
+
+        move_list_last(c, 2, "fields", is(c, 0, "hsetex") ? 2 : 1);
+        if (last != c->words[c->count - 1].data)
+            c->lacked = "an option after FIELDS";
+    }
+    return PSYNC_WRITE;
+}
+
+/* Leaves only the option for the TTL after the keys. The primary sends the command only if NX or XX has held. */
+static enum psync_action classify_msetex(struct psync_command *c)
+{
+    uint32_t end = list_end(c, 1, 2);
+
+    for (uint32_t i = c->count - 1; end != 0 && i >= end; i--) {
+        if (is(c, i, "nx") || is(c, i, "xx"))
+            remove_words(c, i, 1);
+    }
+    c->lacked = "MSETEX";
+    return end != 0 && c->count - end <= 2 ? PSYNC_STEPS : refuse(c, "its options are unknown");
+}
+
+/* Leaves the words of XDEL, or for XACKDEL those of XACK. XACKDEL deletes only the entries that were pending, and the primary
+ * sends it if any was. So its effect is known only for one ID. */
+static enum psync_action classify_stream_deletion(struct psync_command *c)
+{
+    bool acknowledges = is(c, 0, "xackdel");
+    uint32_t first = 2 + acknowledges, list = move_list_last(c, first, "ids", 1);
+
+    if (list != first + is(c, first, "keepref"))
+        return refuse(c, "Clockwise has neither DELREF nor ACKED");
+    remove_words(c, first, list + 2 - first);
+    if (acknowledges && c->count != first + 1)
+        return refuse(c,
+                      "Clockwise has no such command, and the tool translates it only for one ID");
+    c->lacked = acknowledges ? "XACKDEL" : "XDELEX";
+    return PSYNC_STEPS;
+}
+
+uint32_t psync_step(const struct psync_command *c, uint32_t index,
+                    struct slice words[PSYNC_STEP_WORDS])
+{
+    if (is(c, 0, "msetex")) {
+        uint32_t end = list_end(c, 1, 2), key = 2 + 2 * index;
+
+        if (key >= end)
+            return 0;
+        ASSERT(3 + c->count - end <= PSYNC_STEP_WORDS);
+        words[0] = slice_str("SET");
+        memcpy(words + 1, c->words + key, 2 * sizeof *words);
+        memcpy(words + 3, c->words + end, (c->count - end) * sizeof *words);
+        return 3 + c->count - end;
+    }
+    if (is(c, 0, "xackdel") && index == 0) {
+        words[0] = slice_str("XACK");
+        memcpy(words + 1, c->words + 1, 3 * sizeof *words);
+        return 4;
+    }
+    if (2 + index >= c->count)
+        return 0;
+    words[0] = slice_str("XDEL");
+    words[1] = c->words[1];
+    words[2] = c->words[2 + index];
+    return 3;
 }
 
 /* Does the command use two databases? The target may have another number for one, so COPY loses its option. */
@@ -273,6 +399,15 @@ static enum psync_action classify_other(struct psync_command *c)
         return is(c, 0, "flushdb") ? PSYNC_FLUSHDB : PSYNC_FLUSHALL;
     if (is(c, 0, "function") && c->count > 1)
         return PSYNC_FUNCTION;
+    if (is(c, 0, "msetex"))
+        return classify_msetex(c);
+    if (is(c, 0, "xdelex") || is(c, 0, "xackdel"))
+        return classify_stream_deletion(c);
+    /* These change only the state of IDMP, which a snapshot drops too. */
+    if (is(c, 0, "xcfgset") || is(c, 0, "xidmprecord")) {
+        c->lacked = "XCFGSET or XIDMPRECORD";
+        return PSYNC_IGNORE;
+    }
     if (is(c, 0, "eval") || is(c, 0, "evalsha"))
         return refuse(c, "the source sends scripts instead of their effects; it needs "
                          "lua-replicate-commands yes");
@@ -293,7 +428,7 @@ enum psync_action psync_classify(struct psync_command *c, uint32_t database, con
         (command_keys_flags(c->line) & (CMD_DATA | CMD_SCRIPT | CMD_COORDINATION)) != CMD_DATA ||
         command_keys_next(c->line, c->count, c->words, 0) == 0)
         return classify_other(c);
-    if (is(c, 0, "xadd") || is(c, 0, "xtrim"))
-        remove_stream_options(c);
-    return match != NULL ? filter(c, slice_str(match)) : PSYNC_WRITE;
+    enum psync_action action = match != NULL ? filter(c, slice_str(match)) : PSYNC_WRITE;
+
+    return action == PSYNC_WRITE ? rewrite_options(c) : action;
 }

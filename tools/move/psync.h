@@ -59,6 +59,7 @@ enum psync_action {
     PSYNC_FLUSHALL,
     PSYNC_FUNCTION,
     PSYNC_WRITE,  /* Clockwise has this command */
+    PSYNC_STEPS,  /* it equals several commands; see psync_step() */
     PSYNC_REFUSED /* it cannot be followed */
 };
 
@@ -72,11 +73,18 @@ struct psync_command {
     int line;              /* of a write, in the command table */
     uint32_t databases[2]; /* that it selects, or uses; the second may be PSYNC_NO_DATABASE */
     const char *why;       /* of a refusal */
+    const char *lacked; /* the command or option that was translated, because Clockwise lacks it */
 };
+
+#define PSYNC_STEP_WORDS 5
 
 /* Says what to do with a command while the stream has selected this database. It may rewrite the words: it removes the options
  * that only a replica accepts, and the keys that do not match the pattern, which may be NULL. */
 enum psync_action psync_classify(struct psync_command *command, uint32_t database,
                                  const char *match);
+
+/* One of the commands that replace a PSYNC_STEPS. Returns its number of words, or 0 after the last. Classify it in turn. */
+uint32_t psync_step(const struct psync_command *command, uint32_t index,
+                    struct slice words[PSYNC_STEP_WORDS]);
 
 #endif

@@ -114,7 +114,11 @@ def rewritten_commands(source):
     newer = [("HEXPIRE", "long hash", 9999, "FIELDS", 2, "f2", "absent"),
              ("HSETEX", "hash", "EX", 9999, "FIELDS", 1, "x", 1),
              ("HGETEX", "long hash", "PERSIST", "FIELDS", 1, "f700"), ("HGETDEL", "long hash", "FIELDS", 1, "f3"),
-             ("HINCRBYFLOAT", "long hash", "f2", 0.5), ("DELIFEQ", "plain:7", 7), ("DELEX", "plain:8", "IFEQ", 8)]
+             ("HINCRBYFLOAT", "long hash", "f2", 0.5), ("DELIFEQ", "plain:7", 7), ("DELEX", "plain:8", "IFEQ", 8),
+             ("MSETEX", 2, "new:1", 1, "new:2", 2, "NX", "EX", 9999), ("INCREX", "plain:9", "EX", 9999),
+             ("XDELEX", "stream", "IDS", 2, "60-0", "60-1"), ("XACKDEL", "stream", "workers", "IDS", 1, "61-0")]
+    if knows(source, "XCFGSET"):
+        commands += [("XADD", "wide stream", "IDMP", "producer", 1, "*", "f", "v")] * 2
     return commands + [words for words in newer if knows(source, words[0])]
 
 

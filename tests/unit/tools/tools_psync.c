@@ -28,12 +28,36 @@ static void a_transaction_is_taken_only_when_it_is_complete(void **state)
     buf_free(&words);
 }
 
+#define TEXT_BYTES 128
+
+static void append_words(const struct slice *words, size_t count, char text[TEXT_BYTES])
+{
+    for (size_t i = 0, len = strlen(text); i < count; i++)
+        len += (size_t)snprintf(text + len, TEXT_BYTES - len, " %.*s", (int)words[i].len,
+                                (const char *)words[i].data);
+}
+
 static void commands_are_rewritten_filtered_or_refused(void **state)
 {
     static const char *const cases[][2] = {
         {"XADD a NOMKSTREAM KEEPREF MAXLEN = 5 LIMIT 9 IDMP p 1 1-1 limit 2",
          "XADD a NOMKSTREAM MAXLEN = 5 1-1 limit 2"},
         {"XTRIM a MINID = 5-0 LIMIT 9", "XTRIM a MINID = 5-0"},
+        {"XADD a IDMP p 1 MAXLEN ~ 5 * f v", "ignored"},
+        {"XADD a ACKED MAXLEN 5 1-1 f v", "refused"},
+        {"XTRIM b MAXLEN 5 DELREF", "ignored"},
+        {"XCFGSET a IDMP-DURATION 5", "ignored"},
+        {"SET a ifeq IFDEQ 00 KEEPTTL", "SET a ifeq KEEPTTL"},
+        {"SET a v IFEQ ifdne KEEPTTL", "SET a v KEEPTTL"},
+        {"HSETEX a FXX FIELDS 1 fields v PXAT 5", "HSETEX a FXX PXAT 5 FIELDS 1 fields v"},
+        {"HPEXPIREAT a 5 FIELDS 2 f g NX", "HPEXPIREAT a 5 NX FIELDS 2 f g"},
+        {"MSETEX 2 a nx ab xx NX PXAT 5", "SET a nx PXAT 5 SET ab xx PXAT 5"},
+        {"MSETEX 1 a 1 KEEPTTL XX", "SET a 1 KEEPTTL"},
+        {"MSETEX 2 a 1", "refused"},
+        {"XDELEX a IDS 2 1-1 2-1 KEEPREF", "XDEL a 1-1 XDEL a 2-1"},
+        {"XDELEX a IDS 1 1-1 DELREF", "refused"},
+        {"XACKDEL a ids IDS 1 1-1", "XACK a ids 1-1 XDEL a 1-1"},
+        {"XACKDEL a g IDS 2 1-1 2-1", "refused"},
         {"COPY a ab DB 3 REPLACE", "COPY a ab REPLACE"},
         {"MSET b a a b", "MSET a b"},
         {"DEL b a c ab", "DEL a ab"},
@@ -51,9 +75,9 @@ static void commands_are_rewritten_filtered_or_refused(void **state)
 
     (void)state;
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
-        struct slice words[16];
+        struct slice words[16], step[PSYNC_STEP_WORDS];
         struct psync_command c = {.words = words};
-        char text[128] = "";
+        char text[TEXT_BYTES] = "";
 
         for (const char *at = cases[i][0]; *at != 0; at += strspn(at, " ")) {
             words[c.count] = slice_of(at, strcspn(at, " "));
@@ -61,9 +85,11 @@ static void commands_are_rewritten_filtered_or_refused(void **state)
         }
         enum psync_action action = psync_classify(&c, 3, "a*");
 
-        for (size_t k = 0, len = 0; k < c.count; k++)
-            len += (size_t)snprintf(text + len, sizeof text - len, " %.*s", (int)words[k].len,
-                                    (const char *)words[k].data);
+        if (action == PSYNC_WRITE)
+            append_words(words, c.count, text);
+        for (uint32_t k = 0, count; action == PSYNC_STEPS && (count = psync_step(&c, k, step)) > 0;
+             k++)
+            append_words(step, count, text);
         assert_string_equal(action == PSYNC_IGNORE    ? "ignored"
                             : action == PSYNC_REFUSED ? "refused"
                                                       : text + 1,
