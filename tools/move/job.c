@@ -260,6 +260,12 @@ static bool open_file(struct job *job)
     }
     if (file->failed)
         copy_fail(c, COPY_STOP, "%s: %s; nothing was written", job->path, file->why);
+    else if (file->is_aof_base)
+        copy_note(
+            c,
+            "%s is only the base of an append-only file, and lacks the writes in its .incr.aof "
+            "files; to get those too, import from a running server, or the file that SAVE writes",
+            job->path);
     file->proceed = is_running;
     file->proceed_arg = c;
     return !file->failed;

@@ -89,7 +89,12 @@ static void read_header(struct rdb_file *f)
         valid = header.data[i] >= '0' && header.data[i] <= '9';
         version = 10 * version + (header.data[i] & 0xf);
     }
-    if (!valid)
+    if (slice_has_prefix(header, slice_str("*")) || slice_has_prefix(header, slice_str("#TS:")) ||
+        slice_has_prefix(header, slice_str("file ")))
+        rdb_input_fail(
+            f,
+            "not an RDB file: an append-only file or its manifest starts at offset 0" ALTERNATIVE);
+    else if (!valid)
         rdb_input_fail(f, "not an RDB file: it has no such header at offset 0");
     else if (valkey ? version != RDB_VERSION_VALKEY : version == 0 || version > RDB_VERSION_NEWEST)
         rdb_input_fail(f, "unknown RDB version %u at offset 0" ALTERNATIVE, version);
@@ -99,9 +104,12 @@ static void read_header(struct rdb_file *f)
 
 static void read_auxiliary(struct rdb_file *f)
 {
+    struct slice name = rdb_input_string(f, &f->value);
     int64_t number;
 
-    if (!slice_equal(rdb_input_string(f, &f->value), slice_str("repl-stream-db")))
+    if (slice_equal(name, slice_str("aof-base")))
+        f->is_aof_base = slice_equal(rdb_input_string(f, &f->value), slice_str("1"));
+    else if (!slice_equal(name, slice_str("repl-stream-db")))
         rdb_input_skip(f, "s");
     else if (number_parse_int64(rdb_input_string(f, &f->value), &number) && number >= 0)
         f->stream_database = (uint32_t)number;

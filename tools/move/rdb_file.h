@@ -47,6 +47,7 @@ struct rdb_file {
 
     /* Set by rdb_file_check(). */
     uint8_t version;
+    bool is_aof_base;         /* other files have the writes that came after it */
     uint32_t stream_database; /* that the replication stream has selected */
     struct buf sections;      /* struct rdb_section[] */
 

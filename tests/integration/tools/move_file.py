@@ -127,6 +127,15 @@ def the_saved_files_of_other_versions_are_read():
 
 
 @case
+def the_parts_of_an_append_only_file_are_not_taken_for_the_whole():
+    for flag in (0, 1):
+        data = file_of(b"\xfa" + strings(b"aof-base") + bytes([0xc0, flag]), set_of(b"a", [b"x"]))
+        equal("lacks the writes" in load(0, data, ["--db", 1, "--replace"], "imported 1 key "), bool(flag))
+    for data in (b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n", b"file appendonly.aof.1.base.rdb seq 1 type b\n"):
+        load(1, data, ["--db", 1], "append-only file", "import from a running server")
+
+
+@case
 def a_damaged_file_is_refused_with_its_offset_and_writes_nothing():
     with server() as port, database(port, 0) as source, empty(1) as target:
         fill(source, [("MSET", *range(20)), ("RPUSH", "list", "a" * 100, 1), ("XADD", "stream", "1-1", "f", "v")])
