@@ -135,26 +135,19 @@ static void count_keys(struct follow *f, const struct rdb_file *file)
     }
 }
 
-/* After a primary has restarted without its data, the target may have the last copy. */
+/* A killed run may have stored no position, with which the receiver could detect a restart. Its keys may still be the last copy. */
 static void refuse_empty_restart(struct follow *f, struct follow_source *s,
                                  const struct rdb_file *file)
 {
     size_t sections;
 
     rdb_file_sections(file, &sections);
-    if (!s->has_keys || strcmp(s->applied.id, s->status.spool.id) == 0)
-        return;
-    /* Clients may have written since the restart, but the offset has begun again. */
-    bool restarted = s->applied.id[0] != 0 && s->status.spool.start < max_u64(s->applied.offset, 1);
-
-    if (sections > 0 && (!restarted || follow_source_has_loaded_data(f, s)))
+    if (!s->has_keys || s->applied.id[0] != 0 || sections > 0)
         return;
     follow_target_commit_all(f);
     for (struct follow_target *t = f->targets; t < f->targets + f->target_count; t++) {
         if (t->is_used && follow_target_has_keys(f, t, s))
-            copy_fail(f->copy, COPY_STOP,
-                      "%s has restarted, and may have lost its data; the target keeps its keys",
-                      s->control.address);
+            follow_source_refuse_snapshot(f, s);
     }
 }
 
@@ -254,6 +247,37 @@ static void apply_write(struct follow *f, const struct follow_source *s,
     f->copy->followed++;
 }
 
+static void apply_steps(struct follow *f, const struct follow_source *s,
+                        const struct psync_command *command)
+{
+    struct slice words[PSYNC_STEP_WORDS];
+    struct psync_command step = {.words = words};
+
+    for (uint32_t i = 0; (step.count = psync_step(command, i, words)) > 0; i++) {
+        enum psync_action action = psync_classify(&step, s->applied.database, f->copy->match);
+
+        ASSERT(action == PSYNC_WRITE || action == PSYNC_IGNORE);
+        if (action == PSYNC_WRITE)
+            apply_write(f, s, &step);
+    }
+}
+
+/* The copy is exact, but the application would get an error after the switch. */
+static void report_lacked(struct follow *f, const char *what)
+{
+    const char *const *reported = (const char *const *)buf_head(&f->lacked);
+
+    for (size_t i = 0; i < buf_len(&f->lacked) / sizeof *reported; i++) {
+        if (strcmp(reported[i], what) == 0)
+            return;
+    }
+    copy_append(f->copy, &f->lacked, &what, sizeof what);
+    copy_note(f->copy,
+              "a client of the source uses %s, which Clockwise lacks; the tool translates it, but "
+              "change that client before the switch",
+              what);
+}
+
 /* The command is in f->words. */
 static void apply_command(struct follow *f, struct follow_source *s)
 {
@@ -261,6 +285,9 @@ static void apply_command(struct follow *f, struct follow_source *s)
                                     .count = (uint32_t)(buf_len(&f->words) / sizeof(struct slice))};
     enum psync_action action = psync_classify(&command, s->applied.database, f->copy->match);
 
+    if (command.lacked != NULL && action != PSYNC_REFUSED &&
+        follow_target_of(f, s->applied.database) != NULL)
+        report_lacked(f, command.lacked);
     switch (action) {
     case PSYNC_IGNORE:
         break;
@@ -269,6 +296,9 @@ static void apply_command(struct follow *f, struct follow_source *s)
         break;
     case PSYNC_WRITE:
         apply_write(f, s, &command);
+        break;
+    case PSYNC_STEPS:
+        apply_steps(f, s, &command);
         break;
     case PSYNC_FLUSHDB:
     case PSYNC_FLUSHALL:
