@@ -19,7 +19,8 @@ void buf_init(struct buf *b, size_t limit)
 
 void buf_free(struct buf *b)
 {
-    free(b->data);
+    if (b->data != NULL) /* most requests never use their scratch buffers */
+        free(b->data);
     b->data = NULL;
     b->start = b->end = b->capacity = 0;
 }

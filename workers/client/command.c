@@ -29,6 +29,14 @@ _Static_assert(sizeof commands / sizeof *commands <= ACTIVITY_COMMANDS, "too man
 _Static_assert(ACTIVITY_COMMANDS + COMMAND_REFUSED_MOST <= LIMIT_REFUSAL_KINDS, "too few bits");
 _Static_assert(PENDING_TEXT == ACTIVITY_TEXT, "both hold the beginning of an argument");
 
+static bool is_sub[sizeof commands / sizeof *commands];
+
+__attribute__((constructor)) static void find_subcommands(void)
+{
+    for (size_t i = 0; i < command_count(); i++)
+        is_sub[i] = strchr(commands[i].name, '|') != NULL;
+}
+
 void command_setup(void)
 {
     command_refused_setup();
@@ -82,7 +90,7 @@ const char *command_title(const struct command *c, char title[COMMAND_NAME_SIZE]
 
 bool command_is_sub(const struct command *c)
 {
-    return strchr(c->name, '|') != NULL;
+    return is_sub[command_line(c)];
 }
 
 bool command_is_container(const struct command *c)

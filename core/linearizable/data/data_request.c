@@ -15,6 +15,8 @@
 #define FEW_ARGUMENTS   16
 #define SCORE_TEXT      32
 #define TRAILER_MARK    0x80
+#define SHORT_MARK      0xc0
+#define SHORT_COUNTS    8
 #define FAILURE_BYTES   256
 
 int data_request_begin(struct buf *out, enum data_request_kind kind, uint8_t protocol,
@@ -302,12 +304,17 @@ static void run_control(struct data_txn *txn, struct slice *rest, struct data_wa
 static void add_lookups(const struct data_txn *txn, struct resp_out *reply)
 {
     uint8_t trailer[2 * VARINT_MAX + 1];
-    uint8_t *end = varint_store(varint_store(trailer, txn->lookups.hits), txn->lookups.misses);
-    size_t len = (size_t)(end - trailer);
+    uint64_t hits = txn->lookups.hits, misses = txn->lookups.misses;
+    size_t len = 0;
 
-    *end = (uint8_t)(TRAILER_MARK + len);
+    if (hits < SHORT_COUNTS && misses < SHORT_COUNTS) {
+        trailer[0] = (uint8_t)(SHORT_MARK + hits * SHORT_COUNTS + misses);
+    } else {
+        len = (size_t)(varint_store(varint_store(trailer, hits), misses) - trailer);
+        trailer[len] = (uint8_t)(TRAILER_MARK + len);
+    }
     /* A statistic must not make a reply too long. */
-    if (resp_len(reply) + len < data_reply_limit(txn))
+    if (resp_len(reply) + len < LIMIT_GROUP_REPLY || resp_len(reply) + len < data_reply_limit(txn))
         resp_raw(reply, trailer, len + 1);
 }
 
@@ -315,6 +322,12 @@ bool data_request_take_lookups(struct slice *reply, struct data_lookups *lookups
 {
     size_t last = reply->len > 0 ? reply->data[reply->len - 1] : 0;
 
+    if (last >= SHORT_MARK) {
+        lookups->hits = (last - SHORT_MARK) / SHORT_COUNTS;
+        lookups->misses = (last - SHORT_MARK) % SHORT_COUNTS;
+        reply->len--;
+        return true;
+    }
     if (last < TRAILER_MARK || last - TRAILER_MARK >= reply->len)
         return false;
     reply->len -= last - TRAILER_MARK + 1;

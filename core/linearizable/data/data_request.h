@@ -37,7 +37,8 @@ enum data_request_kind {
 /* Likewise: if the request has read keys, a trailer follows its RESP reply. The counts thus reach the client's node
  * once, however often and wherever the request was executed. It needs PROTOCOL_REDIS_7_4.
  *
- *   trailer   hits, misses, then one byte: 0x80 plus the length of those two. RESP never ends in such a byte. */
+ *   trailer   hits, misses, then one byte: 0x80 plus the length of those two. RESP never ends in such a byte.
+ *             If both are below 8, it is the single byte 0xc0 + 8 * hits + misses. */
 #define DATA_REQUEST_COUNTS 0x20
 
 /* Remove the trailer from a reply. False if it has none. */

@@ -132,7 +132,8 @@ bool data_admit(struct data_txn *txn, uint64_t bytes)
     most = most != 0 ? most : LIMIT_DATA_MEMORY;
     if ((bytes > most || memory_of(txn) > most - bytes) && !txn->installs)
         fail_with(txn, -ERR_LIMIT, txn->keyspace->lender != NULL ? DATA_TOO_MUCH : TOO_MUCH_MEMORY);
-    if (txn->reply != NULL && resp_len(txn->reply) > data_reply_limit(txn))
+    if (txn->reply != NULL && resp_len(txn->reply) > LIMIT_GROUP_REPLY &&
+        resp_len(txn->reply) > data_reply_limit(txn))
         fail_with(txn, -ERR_LIMIT, long_reply_text(txn));
     return txn->error == 0;
 }

@@ -295,7 +295,8 @@ static void execute_session(struct machine *m, struct group_session *session)
             unforeseen = items.len - group_prefetch(b, items);
         if (!execute_request(m, &items))
             break;
-        group_block_serve(b);
+        if (b->lead->waiters.first_ready != NULL)
+            group_block_serve(b);
     }
     b->number = session->first - 1;
     buf_consume(&session->items, buf_len(&session->items) - items.len);

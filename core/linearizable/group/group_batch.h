@@ -119,7 +119,8 @@ void group_txn_hold_message(const struct group_set *s, struct buf *messages, uin
 /* Move lead->reply to the end of `replies`, and return it there. */
 struct slice group_txn_take_reply(struct group_batch *b, struct buf *replies);
 
-/* group_prefetch.c: have the CPU fetch the rows of the first requests in `items`. Returns the bytes of those requests. */
+/* group_prefetch.c: have the CPU fetch the rows of the first requests in `items`. Returns the bytes to execute before the
+ * next call. */
 size_t group_prefetch(struct group_batch *b, struct slice items);
 
 /* group_execute.c: one request. */

@@ -186,11 +186,13 @@ bool group_msg_take_item(struct slice *rest, struct group_item *item)
 {
     if (rest->len == 0)
         return false;
-    struct slice after = slice_of(rest->data + 1, rest->len - 1);
+    struct slice bytes;
+    const uint8_t *start = rest->data, *end = start + rest->len;
+    const uint8_t *after = varint_load_string(start + 1, end, &bytes);
 
-    if (!varint_take_string(&after, &item->bytes))
+    if (after == NULL)
         return false;
-    item->tag = rest->data[0];
-    *rest = after;
+    *item = (struct group_item){*start, bytes};
+    *rest = slice_of(after, (size_t)(end - after));
     return true;
 }

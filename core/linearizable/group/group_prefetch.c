@@ -183,6 +183,9 @@ size_t group_prefetch(struct group_batch *b, struct slice items)
                                           i == 0 ? REQUEST_KEYS : LIMIT_PREFETCH - named);
 
         named += added;
+        /* Few keys are in the CPU's caches. Only the members of one collection may not be. */
+        if (state->keys < FROM_SIZE && named == 2 && !slice_equal(names[0], names[1]))
+            return group_min(items.len, (items.len - rest.len) * (LIMIT_PREFETCH / 2));
         if (named + added > LIMIT_PREFETCH) /* the next request probably has as many */
             break;
     }

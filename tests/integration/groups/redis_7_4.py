@@ -40,6 +40,8 @@ def each_read_counts_once_at_the_node_of_its_client():
                     absent = " ".join("no" if word in "abhz" else word for word in line.split())
                     counts(client, [line, line, absent], 2, 1)
                 counts(client, ["MGET a b no", "SUNION b no", "KEYS *", "MEMORY USAGE a"], 3, 2)
+                for hits, misses in ((7, 7), (8, 0), (0, 8), (200, 1)):
+                    counts(client, ["EXISTS" + " a" * hits + " no" * misses], hits, misses)
                 counts(client, ["MULTI", "HGET h f", "HSET h f 2", "PING", "EXISTS h", "EXEC"], 2, 0)
                 counts(client, ["GET a", "GET b", "GET no"] * 20, 40, 20)
                 client("SET", "large", "x" * 300_000)  # a batch leaves it to a GET of its own
