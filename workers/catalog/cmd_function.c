@@ -25,8 +25,7 @@ static void install_checked(struct pending *p, uint32_t part, const struct coord
         database_answer_command(p, part, &(struct coord_reply){.object = answer->object}, out);
     else if (answer->status != 0)
         call_fail(p, out, "ERR cannot compile the library: %s", err_text(answer->status));
-    else if (!functions_install(p->conn->clients->engine, answer->object,
-                                (enum functions_policy)p->arg[0], error))
+    else if (!functions_install(p->conn, answer->object, (enum functions_policy)p->arg[0], error))
         call_fail(p, out, "%s", error);
     else
         p->conn->scripts.check = SCRIPT_VALID;
@@ -132,8 +131,12 @@ enum call_result cmd_function_delete(struct call *call)
 
     if (catalog_wait_prepare_change(call) == CALL_AGAIN)
         return CALL_AGAIN;
-    if (!engine_has_catalog(e) ||
-        catalog_register_value(e->scripts.catalog, CATALOG_LIBRARY, name).len == 0)
+    const struct catalog_register *library =
+        engine_has_catalog(e) ? catalog_register_find(e->scripts.catalog, CATALOG_LIBRARY, name)
+                              : NULL;
+
+    if (library == NULL ||
+        (library->value.len == 0 && !functions_install_is_repeatable(call->conn)))
         return call_error(call, "ERR Library not found");
     if (catalog_register_set(e->scripts.catalog, CATALOG_LIBRARY, name, slice_str(""),
                              e->wall_ms) != 0)
@@ -155,7 +158,7 @@ enum call_result cmd_function_flush(struct call *call)
         resp_ok(call_out(call));
         return CALL_DONE;
     }
-    return functions_install(call->engine, slice_str(""), FUNCTIONS_FLUSH, error)
+    return functions_install(call->conn, slice_str(""), FUNCTIONS_FLUSH, error)
                ? catalog_wait_confirm(call)
                : call_error(call, error);
 }

@@ -3,6 +3,7 @@
 
 #include "base/rand.h"
 #include "base/varint.h"
+#include "workers/client/conn.h"
 #include "workers/script/script_load.h"
 
 #include <stdio.h>
@@ -12,6 +13,7 @@
 struct install {
     struct catalog *current, *incoming;
     enum functions_policy policy;
+    bool repeatable;
     char *error;
 };
 
@@ -73,7 +75,10 @@ static bool check_conflicts(const struct install *in)
         return true;
     for (uint64_t at = 0;
          (r = catalog_register_next(in->incoming, CATALOG_LIBRARY, &at)) != NULL;) {
-        if (in->policy != FUNCTIONS_REPLACE && value_in(in->current, r->name).len > 0)
+        struct slice old = catalog_library_of(value_in(in->current, r->name)).code;
+        bool repeated = in->repeatable && slice_equal(old, catalog_library_of(r->value).code);
+
+        if (in->policy != FUNCTIONS_REPLACE && old.len > 0 && !repeated)
             return fail_exists(in, "Library", r->name, in->policy == FUNCTIONS_CREATE);
         if (!check_functions(in, in->current, r->value))
             return false;
@@ -122,11 +127,17 @@ static bool commit(const struct install *in, uint64_t wall_ms)
     return rc == 0 || fail(in, NO_MEMORY "; some libraries may have changed");
 }
 
-bool functions_install(const struct engine *e, struct slice libraries, enum functions_policy policy,
-                       char error[CALL_ERROR_SIZE])
+bool functions_install_is_repeatable(const struct conn *conn)
 {
+    return conn->port == CLIENTS_WORKER || conn->knows_nodes;
+}
+
+bool functions_install(const struct conn *conn, struct slice libraries,
+                       enum functions_policy policy, char error[CALL_ERROR_SIZE])
+{
+    const struct engine *e = conn->clients->engine;
     const struct install in = {e->scripts.catalog, catalog_new(rand_id(), NULL, NULL), policy,
-                               error};
+                               functions_install_is_repeatable(conn), error};
 
     error[0] = '\0';
     if (in.incoming == NULL)

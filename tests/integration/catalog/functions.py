@@ -22,8 +22,8 @@ def load(body, library="lib", function="f", flags="", before=""):
             f"function_name='{function}', callback=function(keys, args) {body} end}}")
 
 
-def refused(error, *words):
-    reply = str(call(PORT, 1, *words))
+def refused(error, *words, port=PORT):
+    reply = str(call(port, 1, *words))
     assert error in reply, reply
 
 
@@ -66,11 +66,26 @@ def bad_input_changes_nothing():
     refused("Function F already exists", *load("", "other", "F"))
     refused("1024 bytes", *load("", function="f" * 1025))
     refused("unknown flag", *load("", flags="'fast'"))
-    refused("Library lib already exists", "FUNCTION", "RESTORE", before)
+    refused("Library lib already exists", "FUNCTION", "RESTORE", before, port=cluster.port(1))
     refused("checksum", "FUNCTION", "RESTORE", before[1:], "FLUSH")
     for error, tail in (("not a function", b"\0"), ("metadata", b"\xf5\1x"), ("payload", b"\xf5\2x")):
         refused(error, "FUNCTION", "RESTORE", VALKEY_PAYLOAD[:-10] + tail + b"\x0a" + bytes(9), "FLUSH")
     equal(call(PORT, 0, *DUMP), before)
+
+
+@case
+def a_cluster_client_may_send_a_change_to_every_master():
+    create, delete = ("FUNCTION", "LOAD", load("return 6")[-1]), ("FUNCTION", "DELETE", "lib")
+    restore = ("FUNCTION", "RESTORE", call(PORT, 0, *DUMP))
+    front = cluster.port(1)
+    for change, reply in ((delete, "OK"), (create, b"lib"), (delete, "OK"), (restore, "OK")):
+        for k in NODES:
+            for worker in (1, 2):
+                equal(replies(cluster.port(k) + worker, 0, change), [reply])
+        # redis-cli --cluster call takes the front port for one of the masters.
+        equal(replies(front, 0, change, ("CLUSTER", "NODES"), change)[::2], ["ERR", reply])
+    refused("Library 'lib' already exists", *create)
+    refused("Library not found", "FUNCTION", "DELETE", "misspelt")
 
 
 @case
