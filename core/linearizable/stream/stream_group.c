@@ -207,8 +207,11 @@ void stream_group_advance(struct stream_group *group, struct stream_id first_id,
                           struct stream_id id)
 {
     const struct stream *s = group->stream;
+    /* Entries that were trimmed or deleted unread must count too, or the lag never returns to 0. */
+    bool may_skip = stream_id_compare(group->last_id, first_id) < 0 ||
+                    has_gap_from(s, first_id, group->last_id);
 
-    if (group->entries_read != STREAM_READ_UNKNOWN && !has_gap_from(s, first_id, id))
+    if (group->entries_read != STREAM_READ_UNKNOWN && !may_skip)
         group->entries_read = (int64_t)((uint64_t)group->entries_read + 1);
     else
         group->entries_read = added_through(s, first_id, id);

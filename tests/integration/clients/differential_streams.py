@@ -122,7 +122,7 @@ STREAM_COMMANDS: list[Callable[[], Words]] = [xadd] * 8 + [
     lambda: ["XREVRANGE", stream(), bound("+"), bound("-")] + maybe(["COUNT", count()]),
     lambda: ["XDEL", stream()] + several(entry_id, 2) if rarely(0.5) else ["XLEN", stream()],
     lambda: ["XTRIM", stream()] + trimming() if rarely(0.3) else key_command(STREAMS),
-    lambda: xread("XREAD"),
+    lambda: ["$" if word == "+" else word for word in xread("XREAD")],  # Redis 7.0 lacks "+"
     lambda: xread("XREADGROUP"),
     lambda: xread("XREADGROUP"),
     xgroup,
@@ -240,6 +240,39 @@ def create_consumers(words: Words) -> list[Words]:
     return []
 
 
+def resets_of_counts(name: str, info: Any, words: Words) -> Iterable[Words]:
+    def field(reply: Any, title: bytes) -> Any:
+        return reply[reply.index(b"$%d\r\n%s\r\n" % (len(title), title)) + 1]
+
+    def id_of(reply: Any, title: bytes) -> tuple[int, ...]:
+        return tuple(map(int, text_of(field(reply, title)).split(b"-")))
+
+    groups = field(info, b"groups") if isinstance(info, list) else None
+    for group in groups[1:] if isinstance(groups, list) else []:
+        group_name, last = text_of(field(group, b"name")).decode(), id_of(group, b"last-delivered-id")
+        # The IDs of "auto" differ in the next run.
+        if group_name in words and (name == "auto" or last < id_of(info, b"recorded-first-entry-id") or
+                                    last <= id_of(info, b"max-deleted-entry-id")):
+            yield ["XGROUP", "SETID", name, group_name, "%d-%d" % last]
+
+
+def without_missed_entries(commands: list[Words]) -> list[Words]:
+    """Redis 7.0 miscounts entries-read when a group reads past removed entries, unless SETID has reset the count.
+    differential_valkey.py compares such reads without the reset."""
+    probes = [[["XINFO", "STREAM", name, "FULL", "COUNT", 1] for name in STREAMS + ["auto"]
+               if words[0] == "XREADGROUP" and name in words] for words in commands]
+    if not any(probes):
+        return commands
+    replies = iter(ask_driver([sent for words, before in zip(commands, probes) for sent in (*before, words)], 2))
+    result: list[Words] = []
+    for words, before in zip(commands, probes):
+        for probe in before:
+            result += resets_of_counts(str(probe[2]), next(replies), words)
+        next(replies)
+        result.append(words)
+    return result
+
+
 def random_commands(generators: list[Callable[[], Words]], length: int = COMMANDS) -> list[Words]:
     commands = []
     for _ in range(length):
@@ -296,7 +329,7 @@ def compare(commands: list[Words], protocol: int) -> list[Any]:
 
 def compare_random(folder: str, generators: list[Callable[[], Words]], untried: Iterable[str] = ()) -> None:
     for protocol in (2, 3):
-        commands = random_commands(generators)
+        commands = without_missed_entries(random_commands(generators))
         succeeded = {words[0].lower() for words, reply in zip(commands, compare(commands, protocol))
                      if reply[:1] != b"-"}
         equal(commands_in(folder) - succeeded, set(untried), "commands that never succeeded")
@@ -363,8 +396,8 @@ def without_empty_blocks(commands: list[Words]) -> list[Words]:
 
 def streams_with_history() -> list[Words]:
     """Commands that leave streams with groups, gaps, extreme IDs and each length of a listpack element."""
-    commands = without_empty_blocks(
-        [words for words in random_commands(STREAM_COMMANDS, COMMANDS // 4) if "BLOCK" not in words])
+    commands = without_missed_entries(without_empty_blocks(
+        [words for words in random_commands(STREAM_COMMANDS, COMMANDS // 4) if "BLOCK" not in words]))
     commands += [["XADD", "long", f"{i * i * 7}-{i % 3 * 40_000}", f"f{i // 40}", i] for i in range(1, 350)]
     commands += [["XDEL", "long", "28-80000"], ["XTRIM", "long", "MAXLEN", 340], ["XGROUP", "CREATE", "long", "g", 0],
                  ["XREADGROUP", "GROUP", "g", "a", "COUNT", 150, "STREAMS", "long", ">"],

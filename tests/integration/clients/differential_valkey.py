@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Compare with Valkey what Redis 7.0 lacks: conditional writes, XREAD with "+", and the text of doubles. Also compare
-hits and misses. SEED chooses another run. COMMANDS sets the length of each case."""
+hits, misses and the lag of groups. SEED chooses another run. COMMANDS sets the length of each case."""
 import math
 import os
 import struct
@@ -53,12 +53,33 @@ def xread_gives_the_last_entry_as_in_valkey():
     compare([command(n) for n in range(1, COMMANDS)])
 
 
+def a_group_counts_the_entries_that_it_missed_as_in_valkey():
+    commands = [["XGROUP", "CREATE", "x", "g", 0, "MKSTREAM"]]
+    for n in range(1, COMMANDS):
+        near = max(0, n - dice.randrange(6))
+        commands.append(["XADD", "x", n, "f", n])
+        if rarely(0.3):
+            commands.append(pick([["XDEL", "x", near], ["XTRIM", "x", "MAXLEN", n % 5],
+                                  ["XGROUP", "SETID", "x", "g", near, *pick([[], ["ENTRIESREAD", near]])]]))
+        if rarely(0.3):
+            commands += [["XREADGROUP", "GROUP", "g", "c", "COUNT", dice.randrange(5), "STREAMS", "x", ">"],
+                         ["XGROUP", "DELCONSUMER", "x", "g", "c"], ["XINFO", "GROUPS", "x"]]
+    compare(commands)
+
+
 def doubles_have_the_text_of_valkey():
     def double():
         return pick([struct.unpack("d", dice.randbytes(8))[0], dice.uniform(-1000, 1000),
                      float(f"{dice.randrange(10 ** dice.randint(1, 17))}e{dice.randint(-25, 25)}")])
     numbers = [2.0 ** n for n in range(-1074, 1024)] + [double() for _ in range(COMMANDS)]
     compare([words for n in numbers if not math.isnan(n) for words in (["ZADD", "z", n, "m"], ["ZSCORE", "z", "m"])])
+
+
+def valkey_differs_from_redis(words):
+    """Valkey 9.1 stores members despite a negative offset, and accepts the lowest integer as a list's index."""
+    if words[0] == "ZRANGESTORE":
+        return any(str(word).upper() == "LIMIT" and str(offset)[:1] == "-" for word, offset in zip(words, words[1:]))
+    return words[0] == "LSET" and words[2:3] == [-1 << 63]
 
 
 def hits_and_misses_equal_valkey():
@@ -72,6 +93,8 @@ def hits_and_misses_equal_valkey():
         theirs("FLUSHALL")
         for _ in range(COMMANDS // 2):
             words = conditional() if rarely(0.2) else lib_collections.command()
+            if valkey_differs_from_redis(words):
+                continue
             # A command that fails changes nothing. Valkey refuses some that Redis takes, such as a hexadecimal score.
             if words[0] not in BLOCKING | {"SPOP"} and (wanted := counted(theirs, words)):
                 equal(counted(ours, words), wanted, str(words)[:200])
@@ -80,6 +103,7 @@ def hits_and_misses_equal_valkey():
 with valkey("newer commands against Valkey") as PORT:
     case(conditional_writes_equal_valkey)
     case(xread_gives_the_last_entry_as_in_valkey)
+    case(a_group_counts_the_entries_that_it_missed_as_in_valkey)
     case(doubles_have_the_text_of_valkey)
     case(hits_and_misses_equal_valkey)
 finish()
