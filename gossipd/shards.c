@@ -22,8 +22,6 @@
 #define FILE_BYTES   (AT_MAP + SHARD_MAP_BYTES)
 #define RETRY_US     1000000u
 
-static const uint8_t magic[8] = {'C', 'W', 'S', 'H', 'A', 'R', 'D', '1'};
-
 struct shards {
     struct shard_gossip gossip;
     struct aside disk;
@@ -44,7 +42,7 @@ static int load(const char *data_dir, struct shard_map *out)
 
     if (rc != 0)
         return rc == -ERR_LIMIT ? -ERR_CORRUPT : rc;
-    if (len < AT_MAP || !state_file_verify_framed(path, b, len, magic) ||
+    if (len < AT_MAP || !state_file_verify_framed(path, b, len, STATE_FILE_SHARDS_MAGIC) ||
         shard_map_decode(load_le64(b + AT_BOOTSTRAP), slice_of(b + AT_MAP, len - AT_MAP), out) != 0)
         return -ERR_CORRUPT;
     return 0;
@@ -56,11 +54,11 @@ static int save(void *arg)
     const struct gossipd *g = arg;
     uint8_t b[FILE_BYTES];
 
-    memcpy(b, magic, sizeof magic);
+    memcpy(b, STATE_FILE_SHARDS_MAGIC, STATE_FILE_MAGIC_BYTES);
     store_le64(b + AT_BOOTSTRAP, g->shards->saving.founding);
     size_t len = AT_MAP + shard_map_encode(&g->shards->saving, b + AT_MAP).len;
 
-    store_le64(b + sizeof magic, hash64(b + AT_BOOTSTRAP, len - AT_BOOTSTRAP));
+    store_le64(b + STATE_FILE_MAGIC_BYTES, hash64(b + AT_BOOTSTRAP, len - AT_BOOTSTRAP));
     return file_replace(g->conf.node.data_dir, SHARDS_FILE, slice_of(b, len));
 }
 

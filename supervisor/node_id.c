@@ -21,8 +21,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#define PATH_BYTES   320
-#define NODE_ID_COPY "node-id.copy"
+#define PATH_BYTES 320
 
 static int fail(char *error, size_t size, const char *what, const char *path, int errno_value)
 {
@@ -128,17 +127,6 @@ static int write_small(const char *dir, const char *name, const char *text, char
     return rc;
 }
 
-/* Scripts read node-id, and its change time is evidence (identity.h), so its checksum is in a copy. An ID that has little in
- * common with the copy was replaced on purpose. */
-static bool is_damaged_form_of(const char *text, size_t len, const char *copy)
-{
-    size_t same = 0;
-
-    for (size_t i = 0; i < len && copy[i] != 0; i++)
-        same += text[i] == copy[i];
-    return len == strlen(copy) && same < len && same > len * 3 / 4;
-}
-
 static int load_or_make(const char *dir, const char *copy, struct node_id *out, char *error,
                         size_t error_size)
 {
@@ -147,8 +135,9 @@ static int load_or_make(const char *dir, const char *copy, struct node_id *out, 
     snprintf(path, sizeof path, "%s/node-id", dir);
     ssize_t n = paths_read_text(AT_FDCWD, path, text, sizeof text);
     if (n >= 0) {
-        if (is_damaged_form_of(text, (size_t)n, copy)) {
-            log_warn("%s is damaged, so the ID in %s/" NODE_ID_COPY " applies: check the disk",
+        if (state_file_is_damaged_id(slice_of(text, (size_t)n), copy)) {
+            log_warn("%s is damaged, so the ID in %s/" STATE_FILE_NODE_ID_COPY
+                     " applies: check the disk",
                      path, dir);
             memcpy(text, copy, (size_t)n);
         }
@@ -156,9 +145,9 @@ static int load_or_make(const char *dir, const char *copy, struct node_id *out, 
         if (node_id_parse(out, text) == 0 && !node_id_is_zero(out))
             return 0;
         snprintf(error, error_size,
-                 "%s is damaged: it must hold the node ID as 32 hexadecimal digits, as in the "
-                 "first line of " NODE_ID_COPY,
-                 path);
+                 "%s is damaged: it must hold the node ID as 32 hexadecimal digits; run "
+                 "clockwise salvage --data-dir %s",
+                 path, dir);
         return -ERR_CORRUPT;
     }
     if (errno != ENOENT)
@@ -175,7 +164,7 @@ int node_id_load(const char *dir, struct node_id *out, char *error, size_t error
 {
     char path[PATH_BYTES], id[64], copy[STATE_FILE_TEXT], text[STATE_FILE_TEXT];
 
-    snprintf(path, sizeof path, "%s/" NODE_ID_COPY, dir);
+    snprintf(path, sizeof path, "%s/" STATE_FILE_NODE_ID_COPY, dir);
     if (state_file_load_text(path, copy) != 0)
         copy[0] = 0;
     int rc = load_or_make(dir, copy, out, error, error_size);
@@ -185,7 +174,8 @@ int node_id_load(const char *dir, struct node_id *out, char *error, size_t error
     node_id_format(out, id);
     snprintf(text, sizeof text, "%s\n", id);
     /* A node must start on a full disk too. */
-    if (strcmp(text, copy) != 0 && file_replace(dir, NODE_ID_COPY, state_file_seal_text(text)) != 0)
+    if (strcmp(text, copy) != 0 &&
+        file_replace(dir, STATE_FILE_NODE_ID_COPY, state_file_seal_text(text)) != 0)
         log_warn("cannot write %s", path);
     return 0;
 }

@@ -101,7 +101,7 @@ static int load_block(int fd, struct catalog *catalog, uint64_t *offset, enum da
     return rc == -ERR_FORMAT || rc == -ERR_NOTFOUND ? -ERR_CORRUPT : rc;
 }
 
-int catalog_file_load(const char *dir, struct catalog *catalog, uint64_t *bytes)
+static int load(const char *dir, struct catalog *catalog, uint64_t *bytes, bool *corrected)
 {
     char path[FILE_PATH];
     uint8_t start[sizeof magic];
@@ -123,11 +123,25 @@ int catalog_file_load(const char *dir, struct catalog *catalog, uint64_t *bytes)
     rc = rc != 0 ? rc : file_sync(fd);
     rc = rc != 0 ? rc : file_sync_dir(dir);
     close(fd);
+    *corrected = damage == DAMAGE_CORRECTED;
     if (rc != 0 && rc != -ERR_CORRUPT)
         return rc;
     if (damage == DAMAGE_LOST || *bytes <= sizeof magic + BLOCK_HEAD)
         return -ERR_NOTWHOLE;
     return damage != DAMAGE_NONE ? -ERR_CORRUPT : rc;
+}
+
+int catalog_file_load(const char *dir, struct catalog *catalog, uint64_t *bytes)
+{
+    return load(dir, catalog, bytes, &(bool){false});
+}
+
+int catalog_file_verify(const char *dir, struct catalog *catalog)
+{
+    bool corrected = false;
+    int rc = load(dir, catalog, &(uint64_t){0}, &corrected);
+
+    return rc == -ERR_CORRUPT && !corrected ? 0 : rc;
 }
 
 static int write_block(int fd, struct slice batch, uint64_t *offset)

@@ -18,6 +18,9 @@
  * or a bit was corrected; -ERR_NOTWHOLE: a block that was durable is lost; -ERR_NOTFOUND; -ERR_IO; -ERR_NOMEM. */
 int catalog_file_load(const char *dir, struct catalog *catalog, uint64_t *bytes);
 
+/* The same, but a torn end is no error, because any crash can leave one. */
+int catalog_file_verify(const char *dir, struct catalog *catalog);
+
 enum catalog_file_step {
     CATALOG_FILE_APPEND,  /* to the file in force */
     CATALOG_FILE_STAGE,   /* to its successor, which starts at offset 0 */

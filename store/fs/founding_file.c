@@ -14,8 +14,6 @@
 #define BYTES 58
 #define BODY  16 /* offset of what the checksum covers */
 
-static const uint8_t magic[8] = {'C', 'W', 'F', 'O', 'U', 'N', 'D', '1'};
-
 int founding_file_load(const char *data_dir, struct founding_saved *out)
 {
     uint8_t b[BYTES];
@@ -28,8 +26,8 @@ int founding_file_load(const char *data_dir, struct founding_saved *out)
 
     if (rc != 0)
         return rc == -ERR_LIMIT ? -ERR_CORRUPT : rc;
-    if (len != BYTES || !state_file_verify_framed(path, b, len, magic) || load_le64(b + 16) == 0 ||
-        b[56] < BOOTSTRAP_ACCEPTED || b[56] > BOOTSTRAP_PUBLISHED)
+    if (len != BYTES || !state_file_verify_framed(path, b, len, STATE_FILE_FOUNDING_MAGIC) ||
+        load_le64(b + 16) == 0 || b[56] < BOOTSTRAP_ACCEPTED || b[56] > BOOTSTRAP_PUBLISHED)
         return -ERR_CORRUPT;
     out->record.id = load_le64(b + 16);
     out->record.epoch = load_le64(b + 24);
@@ -44,7 +42,7 @@ int founding_file_save(const char *data_dir, const struct founding_saved *saved)
 {
     uint8_t b[BYTES];
 
-    memcpy(b, magic, sizeof magic);
+    memcpy(b, STATE_FILE_FOUNDING_MAGIC, STATE_FILE_MAGIC_BYTES);
     store_le64(b + 16, saved->record.id);
     store_le64(b + 24, saved->record.epoch);
     store_le64(b + 32, saved->alone.epoch);

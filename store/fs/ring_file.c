@@ -10,15 +10,13 @@
 #define HEADER_BYTES 16
 #define MAX_BYTES    (1u << 20)
 
-static const char magic[8] = {'C', 'W', 'R', 'I', 'N', 'G', '1', '\n'};
-
 int ring_file_begin(struct buf *content)
 {
     uint8_t *header = buf_reserve(content, HEADER_BYTES);
 
     if (header == NULL)
         return -ERR_NOMEM;
-    memcpy(header, magic, sizeof magic);
+    memcpy(header, STATE_FILE_RING_MAGIC, STATE_FILE_MAGIC_BYTES);
     buf_filled(content, HEADER_BYTES);
     return 0;
 }
@@ -40,7 +38,7 @@ int ring_file_load(const char *data_dir, struct buf *content, struct slice *mess
     int rc = bytes == NULL ? -ERR_NOMEM : file_load(path, bytes, MAX_BYTES, &len);
     if (rc != 0)
         return rc;
-    if (!state_file_verify_framed(path, bytes, len, magic))
+    if (!state_file_verify_framed(path, bytes, len, STATE_FILE_RING_MAGIC))
         return -ERR_CORRUPT;
     *messages = slice_of(bytes + HEADER_BYTES, len - HEADER_BYTES);
     return 0;

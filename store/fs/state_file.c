@@ -60,20 +60,47 @@ static bool is_sealed(void *arg)
     return memcmp(file->data + file->len - LINE_BYTES, line, LINE_BYTES) == 0;
 }
 
+static bool has_checksum(struct slice file)
+{
+    const struct slice label = slice_str(LABEL);
+
+    return file.len >= LINE_BYTES &&
+           bitflip_is_near(slice_of(file.data + file.len - LINE_BYTES, label.len), label);
+}
+
+bool state_file_correct_text(uint8_t *bytes, size_t len)
+{
+    struct slice file = slice_of(bytes, len);
+
+    if (len >= STATE_FILE_TEXT)
+        return false;
+    if (!has_checksum(file))
+        return len == 0 || bytes[len - 1] == '\n';
+    return is_sealed(&file) || bitflip_correct(bytes, len, is_sealed, &file);
+}
+
 int state_file_load_text(const char *path, char text[STATE_FILE_TEXT])
 {
-    struct slice file = slice_of(text, 0), label = slice_str(LABEL);
+    struct slice file = slice_of(text, 0);
     int err = file_load(path, text, STATE_FILE_TEXT - 1, &file.len);
 
     if (err != 0)
         return err == -ERR_LIMIT ? -ERR_CORRUPT : err;
     text[file.len] = 0;
-    if (file.len < LINE_BYTES ||
-        !bitflip_is_near(slice_of(text + file.len - LINE_BYTES, label.len), label))
+    if (!has_checksum(file))
         return 0;
     if (!is_sealed(&file) &&
-        !log_if_corrected(path, bitflip_correct((uint8_t *)text, file.len, is_sealed, &file)))
+        !log_if_corrected(path, state_file_correct_text((uint8_t *)text, file.len)))
         return -ERR_CORRUPT;
     text[file.len - LINE_BYTES] = 0;
     return 0;
+}
+
+bool state_file_is_damaged_id(struct slice file, const char *copy)
+{
+    size_t same = 0;
+
+    for (size_t i = 0; i < file.len && copy[i] != 0; i++)
+        same += file.data[i] == (uint8_t)copy[i];
+    return file.len == strlen(copy) && same < file.len && same > file.len * 3 / 4;
 }

@@ -4,6 +4,7 @@
 #include "core/linearizable/group/group_name.h"
 #include "store/fs/catalog_file.h"
 #include "store/offline/offline_salvage.h"
+#include "store/offline/offline_state.h"
 #include "store/offline/offline_vnode_salvage.h"
 #include "store/offline/offline_vnodes.h"
 #include "store/store.h"
@@ -72,6 +73,34 @@ static int report(const char *part, const struct offline_damage *d)
     return fflush(stdout) == 0 ? 0 : -ERR_IO;
 }
 
+/* The small state files. */
+
+static void salvage_state_file(const struct offline_state_file *f)
+{
+    char original[FILE_PATH];
+    int err = f->err;
+
+    damaged_parts++;
+    if (err == -ERR_CORRUPT && !f->is_needed) {
+        printf("%s: damaged beyond repair; the node will treat it as lost\n", f->name);
+        return;
+    }
+    if (err == 0)
+        printf("%s: damaged; nothing is lost\n", f->name);
+    if (err == 0 && confirmed && (err = offline_state_repair(f, original)) == 0)
+        printf("%s: repaired; the original is in %s\n", f->name, original);
+    if (err != 0)
+        fail(f->name, err);
+}
+
+static void salvage_state_files(void)
+{
+    int err = offline_state_scan(dir.path, salvage_state_file);
+
+    if (err != 0)
+        fail("the state files", err);
+}
+
 /* An available database 0. */
 
 static uint8_t q_bits(void)
@@ -117,6 +146,7 @@ static void salvage_vnodes(void)
 {
     static const char part[] = "database 0 journal";
     struct offline_vnodes *vnodes;
+    uint64_t damaged_before = damaged_parts;
     int err = offline_vnodes_open(dir.path, &vnodes);
     bool journal_damaged = err == -ERR_CORRUPT;
 
@@ -133,7 +163,7 @@ static void salvage_vnodes(void)
         err = flush_journals();
     if (err != 0)
         fail(part, err);
-    if (damaged_parts > 0 && !dir.is_whole_cluster)
+    if (damaged_parts > damaged_before && !dir.is_whole_cluster)
         puts("database 0: once the node runs, anti-entropy reloads what other replicas have");
 }
 
@@ -199,20 +229,21 @@ static void salvage_catalog(void)
     static const char part[] = "catalog";
     struct catalog *catalog = catalog_new(rand_id(), NULL, NULL);
     char original[FILE_PATH];
-    int err = catalog != NULL ? catalog_file_load(dir.path, catalog, &(uint64_t){0}) : -ERR_NOMEM;
+    int err = catalog != NULL ? catalog_file_verify(dir.path, catalog) : -ERR_NOMEM;
 
-    if (err == -ERR_NOTWHOLE) {
+    if (err == -ERR_NOTWHOLE || err == -ERR_CORRUPT) {
         damaged_parts++;
         printf("%s: damaged; %s\n", part,
-               dir.is_whole_cluster ? "scripts and functions may be lost, and so may changes to "
-                                      "users and passwords: check ACL LIST before clients connect"
-                                    : "once the node runs, it fetches the scripts, functions and "
-                                      "users from the other members");
+               err == -ERR_CORRUPT    ? "nothing is lost"
+               : dir.is_whole_cluster ? "scripts and functions may be lost, and so may changes to "
+                                        "users and passwords: check ACL LIST before clients connect"
+                                      : "once the node runs, it fetches the scripts, functions and "
+                                        "users from the other members");
         err = confirmed ? catalog_file_rebuild(dir.path, catalog, original) : 0;
         if (err == 0 && confirmed)
             printf("%s: rebuilt; the original is in %s\n", part, original);
     }
-    if (err != 0 && err != -ERR_NOTFOUND && err != -ERR_CORRUPT)
+    if (err != 0 && err != -ERR_NOTFOUND)
         fail(part, err);
     catalog_free(catalog);
 }
@@ -238,6 +269,7 @@ static int salvage(void)
     }
     umask(077);
     signal(SIGXFSZ, SIG_IGN);
+    salvage_state_files();
     if (dir.partitions > 0)
         salvage_vnodes();
     salvage_replicas();

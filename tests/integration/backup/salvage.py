@@ -197,6 +197,31 @@ def a_killed_salvage_can_be_repeated_also_after_a_start():
 
 
 @case
+def small_files_are_reported_and_repaired():
+    wanted = state()
+    node.run("stop", 1)
+    sound = files()
+    small = [p for p, content in sound.items() if content and p.suffix not in (".wal", ".log", ".mdb") and
+             not p.name.startswith(("founded", "reserve", "spare-"))]
+    for file in small:
+        flip(file, dice.randrange(len(sound[file])), 1 << dice.randrange(8))
+    flipped = files()
+    equal({DATA / name for name in re.findall(r"(.*): damaged; nothing is lost", salvage())} ^ set(small), set())
+    same(files(), flipped)
+    originals = [Path(p) for p in re.findall(r"the original is in (.*)", salvage("--yes"))]
+    equal(sorted(p.read_bytes() for p in originals), sorted(flipped[p] for p in small))
+    for original in originals:
+        original.unlink()
+    equal(salvage(), "No damage found.\n")
+    (DATA / "node-id").write_bytes(bytes(512))
+    assert "node-id: repaired" in salvage("--yes")
+    equal([p for p in small if p.name != "catalog" and p.read_bytes() != sound[p]], [])
+    flip(DATA / "workers", 0, 0xff)
+    assert "workers: damaged beyond repair" in salvage("--yes")
+    start_without(wanted, ())
+
+
+@case
 def a_bit_flips_in_each_file():
     for _ in range(ROUNDS):
         fill()
@@ -238,8 +263,8 @@ def a_lone_node_does_not_start_with_lost_users():
                              capture_output=True, text=True, timeout=60)
     assert refused.returncode == 1 and "run clockwise salvage" in refused.stderr, refused
     assert "check ACL LIST" in salvage() and (DATA / "catalog").read_bytes() == original
-    assert "catalog: rebuilt" in salvage("--yes")
-    equal([p.read_bytes() for p in DATA.glob("quarantine/catalog-*")], [original])
+    kept = re.findall(r"catalog: rebuilt; the original is in (.*)", salvage("--yes"))
+    equal([Path(p).read_bytes() for p in kept], [original])
     start_without(wanted, ())
     equal(call(PORT, 0, "ACL", "USERS"), [b"default", b"kept"])
 
