@@ -44,7 +44,7 @@ static bool is_unreachable(const struct worker *w, uint16_t member, bool mute)
     return m->state == MEMBER_FAULTY;
 }
 
-/* A firewall that rejects packets also refuses connections, but the open ones fall silent first. */
+/* A FIN after a silence proves no exit: the peer may have given up a link that a firewall blocks in one direction. */
 static enum worker_contact update_contact(struct worker *w, uint16_t member)
 {
     uint8_t *turns = &w->silent_turns[member];
@@ -53,7 +53,7 @@ static enum worker_contact update_contact(struct worker *w, uint16_t member)
         *turns = 0;
         return WORKER_PEER_REACHED;
     }
-    if (*turns < SILENT_TURNS && link_set_ended(w->links, member))
+    if (*turns < SILENT_TURNS && link_set_exited(w->links, member))
         return w->view.members[member].state == MEMBER_ALIVE ? WORKER_PEER_SILENT
                                                              : WORKER_PEER_EXITED;
     *turns += *turns < SILENT_TURNS;

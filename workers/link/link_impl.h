@@ -54,9 +54,10 @@ struct link {
     bool ever_up;   /* since made_us */
     bool mute;    /* its last PONG said that it cannot answer, and nothing has come from it since */
     bool refused; /* nobody listens there */
-    bool leaving; /* it is about to end: no more writes are given to it to coordinate */
-    bool queued;  /* in set->dirty */
-    bool asked;   /* something that it answers has been sent since waiting_us was 0 */
+    bool awaits_fin; /* that worker has closed no connection since the last handshake */
+    bool leaving;    /* it is about to end: no more writes are given to it to coordinate */
+    bool queued;     /* in set->dirty */
+    bool asked;      /* something that it answers has been sent since waiting_us was 0 */
     struct loop_timer timer;
     struct wire wire;
     struct loop_watch watch;

@@ -246,6 +246,15 @@ static bool shake(struct inlink *i)
     return false;
 }
 
+static void note_fin(struct inlink *i)
+{
+    struct link *l =
+        i->known && member_of(i) != NULL ? link_set_find(i->set, i->member, i->worker) : NULL;
+
+    if (l != NULL)
+        l->awaits_fin = false;
+}
+
 /* Take in what has come; `all` of it if nothing will follow. Returns false if that has ended the link. */
 static bool hear(struct inlink *i, bool all)
 {
@@ -262,6 +271,8 @@ static bool hear(struct inlink *i, bool all)
             /* The caller checks our proof first, and hangs up if it is wrong. */
             if (i->greeted && !i->known && i->set->conf.secret[0] != 0)
                 log_refusal(i, "authentication", WIRE_WHY_HUNG_UP);
+            if (n == -ERR_CLOSED)
+                note_fin(i);
             lose(i);
             return false;
         }

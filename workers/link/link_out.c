@@ -273,6 +273,7 @@ void link_out_retry(struct link *l)
 void link_out_expect(struct link *l)
 {
     l->mute = false;
+    l->awaits_fin = true;
     if (l->silent)
         l->waiting_us = loop_now_us(l->set->loop);
     if (l->failed)
@@ -373,7 +374,7 @@ static int finish_greeting(struct link *l, const struct msg *m)
     bool returns = l->permanent || l->broken || l->failed;
 
     l->state = LINK_UP;
-    l->ever_up = true;
+    l->ever_up = l->awaits_fin = true;
     l->leaving = l->member->lost = false; /* this is its successor */
     l->protocol = protocol_common(s->conf.protocol, protocol_unpack(h->protocol));
     l->member->protocol = l->protocol;
@@ -618,6 +619,7 @@ static void on_input(struct link *l)
         if (n == 0)
             return;
         if (n < 0) {
+            l->awaits_fin &= n != -ERR_CLOSED;
             link_out_fail(l);
             return;
         }

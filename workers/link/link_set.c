@@ -140,6 +140,14 @@ bool link_set_ended(const struct link_set *s, uint16_t member)
     return link_member_ended(&s->member[member]);
 }
 
+bool link_set_exited(const struct link_set *s, uint16_t member)
+{
+    const struct link_member *m = &s->member[member];
+
+    return link_member_ended(m) &&
+           (m->links[m->partner]->leaving || !m->links[m->partner]->awaits_fin);
+}
+
 bool link_set_lost(const struct link_set *s, uint16_t member)
 {
     return s->member[member].workers == 0 || s->member[member].lost;

@@ -171,6 +171,10 @@ uint32_t link_set_round_trip_us(const struct link_set *s, uint16_t member);
  * long as it runs. So all who can reach its machine know at once; of a machine that has gone nobody does. */
 bool link_set_ended(const struct link_set *s, uint16_t member);
 
+/* The same, unless a firewall may be what refuses the connections. A firewall resets the open ones or lets them time out, but
+ * the host of a process that exits closes them with a FIN. */
+bool link_set_exited(const struct link_set *s, uint16_t member);
+
 /* Are all workers of another node unreachable? */
 bool link_set_lost(const struct link_set *s, uint16_t member);
 

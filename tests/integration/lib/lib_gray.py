@@ -13,6 +13,7 @@ CLONE_NEWNET = 0x40000000
 FIRST_GID = 73000
 MAX_NODES = 256
 HUNG_MS = 3_600_000
+RESET = "reject with tcp reset"
 _starting = threading.RLock()  # all threads share the environment and the group ID
 
 
@@ -83,9 +84,11 @@ class Firewall:
         """Drop packets between node k and the peers, or only those that k sends."""
         share = f"numgen random mod 100 < {percent}" if percent < 100 else ""
         pairs = [pair for peer in peers for pair in ([(k, peer)] if one_way else [(k, peer), (peer, k)])]
-        rules = "".join(f"{match} {share} {action}; " for a, b in pairs for match in (
-            f"ct mark {FIRST_GID + a} tcp dport {self.ports(b)}", f"ct mark {FIRST_GID + b} tcp sport {self.ports(a)}",
-            f"udp sport {self.ports(a)} udp dport {self.ports(b)}"))
+        rules, udp_action = ("tcp flags rst accept; ", "reject") if action == RESET else ("", action)
+        for a, b in pairs:
+            rules += (f"ct mark {FIRST_GID + a} tcp dport {self.ports(b)} {share} {action}; "
+                      f"ct mark {FIRST_GID + b} tcp sport {self.ports(a)} {share} {action}; "
+                      f"udp sport {self.ports(a)} udp dport {self.ports(b)} {share} {udp_action}; ")
         # The output hook would tell the sender of each loss.
         nft(f"table ip node{k} {{ chain c {{ type filter hook input priority 0; {rules}}}; }}")
 

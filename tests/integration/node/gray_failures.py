@@ -7,7 +7,7 @@ import time
 
 import lib_http
 from lib import PATIENCE_S, SLOW_WATCHDOG, Error, NoAnswer, background_case, case, equal, eventually, finish, skip
-from lib_gray import HUNG_MS, Disks, Firewall, cluster_ports
+from lib_gray import HUNG_MS, RESET, Disks, Firewall, cluster_ports
 
 NODES = (1, 2, 3)
 DATABASES = (0, 1, 2)
@@ -171,22 +171,20 @@ def every_node_serves_despite_a_broken_link():
         cluster.firewall.heal(a)
 
 
-@case
-def a_node_that_is_cut_off_disconnects_only_the_clients_that_wait():
-    cluster = Gray()
+def cut_off_master(cluster, action):
     cut = until("one master", cluster.master)
     holder, waiter = (cluster.retry(cut, 1, "CW.LEASE", "GRANT", HUNG_MS) for _ in range(2))
-    cluster.retry(cut, 1, "CW.LOCK", "lock", holder)
+    cluster.retry(cut, 1, "CW.LOCK", action, holder)
     leaving = {words: blocked(cluster, cut, *words) for words in (
         (1, "BLPOP", "list", 0), (1, "XREAD", "BLOCK", 0, "STREAMS", "stream", "$"),
-        (1, "CW.LOCK", "lock", waiter, "WAIT", 0),
+        (1, "CW.LOCK", action, waiter, "WAIT", 0),
         (1, "CW.CHANGES", cluster.retry(cut, 1, "CW.REVISION"), "MATCH", "none", "BLOCK", 0),
         (SHARDED, "BLPOP", "list", 0), (SHARDED, "BLPOP", *"abcdef", 0))}
     for words in ((0, "SUBSCRIBE", "news"), (1, "CLIENT", "TRACKING", "ON"), (0, "CLIENT", "TRACKING", "ON", "BCAST")):
         leaving[words] = cluster.client(cut, *words)
         leaving[words].read()
     idle, other = cluster.client(cut, 1), others(cut)[0]
-    cluster.firewall.drop(cut, others(cut), action="reject")
+    cluster.firewall.drop(cut, others(cut), action=action)
     staying = blocked(cluster, other, 1, "BLPOP", "other", 0)
 
     equal([words for words, client in leaving.items() if not is_closed(client)], [])
@@ -200,6 +198,16 @@ def a_node_that_is_cut_off_disconnects_only_the_clients_that_wait():
         equal(staying.read(), [b"other", b"job"])
     except ConnectionError:  # the machine has stalled the last other voter
         assert "this node is cut off from" in cluster.log(other) and "quorum lost" in cluster.log(other)
+    cluster.firewall.heal(cut)
+
+
+@case
+def a_node_that_is_cut_off_disconnects_only_the_clients_that_wait():
+    cluster = Gray()
+    cut_off_master(cluster, RESET)
+    cluster.recovers()
+    cluster.retry(1, 1, "DEL", "other")
+    cut_off_master(cluster, "reject")
 
 
 finish()
