@@ -36,7 +36,7 @@ void degraded_host_close(struct gossipd *g)
 
 void degraded_host_fill_view(struct gossipd *g)
 {
-    for (uint16_t i = 0; i < g->view.member_count; i++)
+    for (uint16_t i = 0; i < ring_node_count(&g->view); i++)
         g->view.members[i].degraded = (uint8_t)degraded_cause_of(&g->degraded.detector, i);
 }
 
@@ -54,21 +54,33 @@ static void log_change(const struct member *m)
         log_notice("%s is no longer degraded", m->name);
 }
 
+static void log_remote_change(const struct member *m)
+{
+    if (m->degraded != DEGRADED_NO)
+        log_warn("the link to %s is broken, but other nodes of this data centre reach it", m->name);
+    else if (m->state < MEMBER_FAULTY)
+        log_notice("the link to %s is no longer avoided", m->name);
+}
+
 /* A new view may be waiting for the very disk that hangs, so this changes the published one. The log may be on that disk too,
  * so it comes last. */
 static void publish_changes(struct gossipd *g)
 {
     uint16_t changed[LIMIT_MEMBERS], count = 0;
 
-    for (uint16_t i = 0; i < g->view.member_count; i++)
+    for (uint16_t i = 0; i < ring_node_count(&g->view); i++)
         if (g->view.members[i].degraded != degraded_cause_of(&g->degraded.detector, i))
             changed[count++] = i;
     if (count == 0)
         return;
     degraded_host_fill_view(g);
     gossipd_publish_view(g);
-    for (uint16_t i = 0; i < count; i++)
-        log_change(&g->view.members[changed[i]]);
+    for (uint16_t i = 0; i < count; i++) {
+        if (changed[i] < g->view.member_count)
+            log_change(&g->view.members[changed[i]]);
+        else
+            log_remote_change(&g->view.members[changed[i]]);
+    }
 }
 
 int degraded_host_receive(struct gossipd *g, const struct node_id *sender,
@@ -93,8 +105,9 @@ static void sample_worker(const struct gossipd *g, const struct worker_body *w, 
         s->worker_stalled = true;
         return;
     }
+    s->no_worker_runs = false;
     s->log_sync_ms = (uint32_t)max_u64(s->log_sync_ms, atomic_load(&w->sync_ms));
-    for (uint16_t i = 0; i < g->view.member_count; i++)
+    for (uint16_t i = 0; i < ring_node_count(&g->view); i++)
         s->unreachable[i] |= atomic_load(&w->peers[i].contact) != WORKER_PEER_REACHED;
 }
 
@@ -108,7 +121,8 @@ static void on_tick(void *arg)
     struct gossipd *g = arg;
     struct degraded_watch *d = &g->degraded;
     uint64_t now_us = clock_mono_us();
-    struct degraded_sample sample = {.probe_sync_ms = disk_probe_sync_ms(&d->probe, now_us)};
+    struct degraded_sample sample = {.probe_sync_ms = disk_probe_sync_ms(&d->probe, now_us),
+                                     .no_worker_runs = true};
 
     if (is_wanted(g)) {
         if (d->detector.ticks % REMAP_TICKS == 0)

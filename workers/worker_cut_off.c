@@ -15,17 +15,40 @@ static bool is_cut_off_from(const struct worker *w, uint16_t member)
            WORKER_PEER_SILENT;
 }
 
+static bool is_reached(const struct worker *w, uint16_t member)
+{
+    return w->view.members[member].state != MEMBER_LEFT &&
+           atomic_load(&w->seg.body->peers[member].contact) == WORKER_PEER_REACHED;
+}
+
 /* Might more nodes of this data centre run beyond the cut than on this side? */
 static bool is_in_minority(const struct worker *w)
 {
     uint32_t here = 0, beyond = 0;
 
     for (uint16_t i = 0; i < w->view.member_count; i++) {
-        here += w->view.members[i].state != MEMBER_LEFT &&
-                atomic_load(&w->seg.body->peers[i].contact) == WORKER_PEER_REACHED;
+        here += is_reached(w, i);
         beyond += is_cut_off_from(w, i);
     }
     return beyond > here;
+}
+
+/* Does this node miss a whole data centre that its neighbours reach? No node there can relay messages to it. */
+static bool misses_datacenter(const struct worker *w)
+{
+    for (uint8_t dc = 1; dc <= w->view.remote_datacenters; dc++) {
+        const struct ring_datacenter *d = &w->view.datacenters[dc];
+        bool any_reached = false, any_bad_link = false;
+
+        for (uint16_t i = d->first; i < d->first + d->count; i++) {
+            any_reached |= is_reached(w, i);
+            any_bad_link |= w->view.members[i].degraded == DEGRADED_LINK &&
+                            w->view.members[i].state == MEMBER_ALIVE;
+        }
+        if (any_bad_link && !any_reached)
+            return true;
+    }
+    return false;
 }
 
 /* Might the group have a leader that this worker does not reach? */
@@ -100,15 +123,18 @@ static void disconnect_stranded(struct worker *w, const struct cut *cut)
     worker_seg_count(&w->seg, CTR_clients_cut_off, count);
     log_limited(&w->cut_off.log, LOG_WARN,
                 "this node is cut off from %s: disconnecting %u waiting %s; run clockwise health",
-                cut->minority ? "most other nodes" : "a leader", count,
-                count == 1 ? "client" : "clients");
+                !cut->minority      ? "a leader"
+                : is_in_minority(w) ? "most other nodes"
+                                    : "a data centre",
+                count, count == 1 ? "client" : "clients");
 }
 
 void worker_cut_off_turn(struct worker *w)
 {
     if (w->view.epoch == 0 || w->clients == NULL || w->engine.now_us < w->cut_off.due_us)
         return;
-    struct cut cut = {.minority = persists(&w->cut_off.minority_checks, is_in_minority(w))};
+    struct cut cut = {.minority = persists(&w->cut_off.minority_checks,
+                                           is_in_minority(w) || misses_datacenter(w))};
     bool any_silent = false;
 
     w->cut_off.due_us = w->engine.now_us + CHECK_US;

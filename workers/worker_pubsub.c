@@ -17,7 +17,8 @@ static struct hop next_hop(const struct worker *w, uint16_t member, uint16_t wor
 {
     const struct ring_view *v = &w->view;
 
-    if (v->members[member].degraded != DEGRADED_LINK || !ring_avoids(v, member))
+    if (v->members[member].degraded != DEGRADED_LINK || !ring_avoids(v, member) ||
+        v->members[member].protocol < PROTOCOL_DEGRADED_NODES)
         return (struct hop){member, worker};
     for (uint16_t i = 0; i < v->member_count; i++) {
         const struct member *m = &v->members[i];
@@ -70,7 +71,7 @@ void worker_pubsub_open(struct worker *w)
 
 void worker_pubsub_link_down(struct worker *w, uint16_t member, uint16_t worker)
 {
-    if (member >= w->view.member_count || next_hop(w, member, worker).member == member)
+    if (member >= ring_node_count(&w->view) || next_hop(w, member, worker).member == member)
         pubsub_link_down(w->engine.pubsub, member, worker);
 }
 
@@ -83,7 +84,7 @@ static int receive_relayed(struct worker *w, struct hop from, const struct msg_P
         m->far_worker >= LIMIT_WORKERS)
         return -ERR_FORMAT;
     memcpy(id.b, m->far_node.data, sizeof id.b);
-    struct hop far = {ring_find(&w->view, &id), (uint16_t)m->far_worker};
+    struct hop far = {ring_find_anywhere(&w->view, &id), (uint16_t)m->far_worker};
 
     if (far.member == RING_NO_OWNER || far.member == w->view.self)
         return 0;

@@ -53,9 +53,10 @@ static void choose_neighbours(struct degraded *d)
     const struct ring_view *v = d->view;
     uint16_t present[LIMIT_MEMBERS], count = 0, own = 0;
 
-    for (uint16_t i = 0; i < v->member_count; i++) {
+    for (uint16_t i = 0; i < ring_node_count(v); i++)
         if (!node_id_equal(&d->peers[i].id, &v->members[i].id))
             d->peers[i] = (struct degraded_peer){.id = v->members[i].id};
+    for (uint16_t i = 0; i < v->member_count; i++) {
         if (i == v->self)
             own = count;
         if (v->members[i].state != MEMBER_LEFT)
@@ -79,6 +80,9 @@ static void decide(struct degraded *d)
     for (uint16_t i = 0; i < d->view->member_count; i++)
         d->causes[i] =
             degraded_report_of(d, i)->cause == DEGRADED_LINK ? DEGRADED_LINK : DEGRADED_NO;
+    for (uint16_t i = d->view->member_count; i < ring_node_count(d->view); i++)
+        d->causes[i] =
+            degraded_state_is_avoided(&d->peers[i].remote_link) ? DEGRADED_LINK : DEGRADED_NO;
     for (int recovering = 0; recovering <= 1; recovering++) {
         for (enum degraded_cause cause = DEGRADED_DISK; cause > DEGRADED_LINK; cause--) {
             for (uint16_t i = 0; i < d->view->member_count && room > 0; i++) {
@@ -132,7 +136,7 @@ bool degraded_wants_probe(const struct degraded *d)
 
 enum degraded_cause degraded_cause_of(const struct degraded *d, uint16_t member)
 {
-    ASSERT(member < d->view->member_count);
+    ASSERT(member < ring_node_count(d->view));
     return node_id_equal(&d->peers[member].id, &d->view->members[member].id) ? d->causes[member]
                                                                              : DEGRADED_NO;
 }
@@ -145,6 +149,14 @@ bool degraded_is_recovering(const struct degraded *d, uint16_t member)
 bool degraded_link_is_bad(const struct degraded *d, uint16_t a, uint16_t b)
 {
     return degraded_link_is_reported(d, a, b) && degraded_link_is_reported(d, b, a);
+}
+
+bool degraded_remote_link_is_bad(const struct degraded *d, uint16_t local, uint16_t remote)
+{
+    return degraded_link_is_reported(d, local, remote) &&
+           d->view->members[remote].state < MEMBER_FAULTY &&
+           (!degraded_link_is_reported(d, d->view->self, remote) ||
+            degraded_neighbour_reaches(d, remote));
 }
 
 const char *degraded_cause_name(enum degraded_cause cause)

@@ -5,7 +5,7 @@
  * puts the result into its *report*. Heartbeats relay the reports, so all nodes reach the same result, also across a
  * broken link. The result is advice: it orders choices that are all safe.
  *
- * Members are indices of the local ring. */
+ * Members are indices of the view. Of a member in another data centre, a node judges only its own link to it. */
 #ifndef CLOCKWISE_CORE_DEGRADED_DEGRADED_H
 #define CLOCKWISE_CORE_DEGRADED_DEGRADED_H
 
@@ -22,6 +22,7 @@ struct degraded_sample {
     uint32_t log_sync_ms;            /* the longest current sync of a journal or group log */
     uint32_t probe_sync_ms;          /* the last probe, or an unfinished one if that is longer */
     bool worker_stalled;             /* a worker is not running its event loop */
+    bool no_worker_runs;             /* so `unreachable` says nothing */
     bool unreachable[LIMIT_MEMBERS]; /* for some worker that runs */
     struct degraded_segments segments[LIMIT_MEMBERS];
 };
@@ -46,6 +47,7 @@ struct degraded_peer {
     struct degraded_report report;
     uint64_t report_ms, relay_until_ms;
     uint32_t unreachable_ms; /* a leaky bucket */
+    struct degraded_state remote_link;
 
     /* Only for a neighbour. */
     struct degraded_meter meter;
@@ -102,6 +104,9 @@ bool degraded_is_recovering(const struct degraded *d, uint16_t member);
 
 /* Do both ends report their link as broken, lossy or slow? */
 bool degraded_link_is_bad(const struct degraded *d, uint16_t a, uint16_t b);
+
+/* Does a local member miss a remote one that this node or a neighbour reaches? */
+bool degraded_remote_link_is_bad(const struct degraded *d, uint16_t local, uint16_t remote);
 
 /* "no", "link", "network" or "disk". */
 const char *degraded_cause_name(enum degraded_cause cause);

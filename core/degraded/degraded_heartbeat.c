@@ -106,9 +106,17 @@ void degraded_heartbeat_send_all(struct degraded *d)
     }
 }
 
+/* Only its neighbours need to know which remote members a node misses. */
+static bool names_local_link(const struct degraded *d, const struct degraded_report *r)
+{
+    for (uint16_t i = 0; i < d->view->member_count; i++)
+        if (degraded_report_has_link(r, i))
+            return true;
+    return false;
+}
+
 static void take_report(struct degraded *d, const uint8_t in[REPORT_BYTES])
 {
-    static const uint8_t no_links[REPORT_BYTES - AT_LINKS];
     uint64_t version = load_le64(in + AT_VERSION);
 
     if (in[AT_MEMBER] >= d->view->member_count || in[AT_MEMBER] == d->view->self)
@@ -124,11 +132,10 @@ static void take_report(struct degraded *d, const uint8_t in[REPORT_BYTES])
                                          .cause = in[AT_CAUSE],
                                          .recovering = in[AT_FLAGS] & FLAG_RECOVERING,
                                          .isolated = in[AT_FLAGS] & FLAG_ISOLATED};
-    memcpy(p->report.bad_links, in + AT_LINKS, sizeof no_links);
+    memcpy(p->report.bad_links, in + AT_LINKS, sizeof p->report.bad_links);
     p->report_ms = d->now_ms;
     /* A report without a fault is relayed only to replace one with a fault. */
-    if (p->report.cause != DEGRADED_NO ||
-        memcmp(p->report.bad_links, no_links, sizeof no_links) != 0)
+    if (p->report.cause != DEGRADED_NO || names_local_link(d, &p->report))
         p->relay_until_ms = d->now_ms + DEGRADED_REPORT_MS;
 }
 

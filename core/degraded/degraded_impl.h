@@ -42,6 +42,8 @@ static inline bool degraded_link_is_reported(const struct degraded *d, uint16_t 
     return degraded_report_has_link(degraded_report_of(d, by), to);
 }
 
+bool degraded_neighbour_reaches(const struct degraded *d, uint16_t remote);
+
 /* Advance this node's states, and renew its report. */
 void degraded_judge_self(struct degraded *d, const struct degraded_sample *sample,
                          uint32_t elapsed_ms);

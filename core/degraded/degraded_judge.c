@@ -160,6 +160,52 @@ static void find_broken_links(struct degraded *d, const struct degraded_sample *
     }
 }
 
+bool degraded_neighbour_reaches(const struct degraded *d, uint16_t remote)
+{
+    for (uint16_t i = 0; i < d->neighbour_count; i++) {
+        const struct degraded_peer *p = &d->peers[d->neighbours[i]];
+
+        if (degraded_within(d, p->report_ms, DEGRADED_SILENT_MS) &&
+            !degraded_report_has_link(&p->report, remote))
+            return true;
+    }
+    return false;
+}
+
+/* No heartbeats cross between data centres. A neighbour that reaches the remote member shows that only the link is broken.
+ * That evidence is weak, because nodes notice the start and the end of a cut seconds apart. */
+static void judge_remote_links(struct degraded *d, const struct degraded_sample *s,
+                               uint32_t elapsed_ms, struct degraded_report *own)
+{
+    for (uint16_t i = d->view->member_count; i < ring_node_count(d->view); i++) {
+        enum member_state state = d->view->members[i].state;
+        bool is_broken =
+            s->unreachable[i] && state < MEMBER_FAULTY && degraded_neighbour_reaches(d, i);
+
+        if (state != MEMBER_LEFT && (s->unreachable[i] || s->no_worker_runs))
+            report_link(own, i);
+        degraded_state_advance(&d->peers[i].remote_link, is_broken ? EVIDENCE_WEAK : EVIDENCE_GOOD,
+                               elapsed_ms);
+    }
+}
+
+static bool has_bad_remote_link(const struct degraded *d)
+{
+    for (uint16_t i = d->view->member_count; i < ring_node_count(d->view); i++)
+        if (d->peers[i].remote_link.stage == DEGRADED_CONFIRMED)
+            return true;
+    return false;
+}
+
+static bool any_local_link_is_bad(const struct degraded *d)
+{
+    for (uint16_t a = 0; a < d->view->member_count; a++)
+        for (uint16_t b = 0; d->causes[a] == DEGRADED_LINK && b < a; b++)
+            if (d->causes[b] == DEGRADED_LINK && degraded_link_is_bad(d, a, b))
+                return true;
+    return false;
+}
+
 /* A node that is dead, frozen or cut off cannot agree. So such a node does not make the others look bad. */
 static bool is_agreed(const struct degraded *d, const struct degraded_report *own, uint16_t member)
 {
@@ -171,7 +217,8 @@ static bool is_agreed(const struct degraded *d, const struct degraded_report *ow
 static void judge_links(struct degraded *d, uint32_t elapsed_ms, struct degraded_report *own)
 {
     unsigned unusable = 0, agreed = 0;
-    bool is_end = false;
+    /* Local clients go first: this node may be the only voter that both ends of a local link reach. */
+    bool is_end = has_bad_remote_link(d) && !any_local_link_is_bad(d);
 
     for (uint16_t i = 0; i < d->neighbour_count; i++) {
         uint16_t member = d->neighbours[i];
@@ -212,6 +259,7 @@ void degraded_judge_self(struct degraded *d, const struct degraded_sample *sampl
     judge_disk(d, sample, elapsed_ms);
     find_poor_links(d, &own);
     find_broken_links(d, sample, elapsed_ms, &own);
+    judge_remote_links(d, sample, elapsed_ms, &own);
     judge_links(d, elapsed_ms, &own);
     for (enum degraded_cause cause = DEGRADED_LINK; cause <= DEGRADED_DISK; cause++) {
         if (states[cause]->stage == DEGRADED_RECOVERING && is_needed(d))

@@ -23,6 +23,17 @@ static bool fails_remotely(const struct health *h, const struct group_health *gh
     return gh->isolated || (gh->cut_off ? datacenter_is_remote(&h->view, gh->leader) : gh->remote);
 }
 
+/* Do other local nodes reach a remote voter that this one misses? */
+static bool misses_remote_voter(const struct health *h, const struct group_health *gh)
+{
+    for (const struct group_seat *s = gh->seats; s < gh->seats + gh->seat_count; s++)
+        if (!s->non_voting && s->member != RING_NO_OWNER &&
+            datacenter_is_remote(&h->view, s->member) &&
+            h->view.members[s->member].degraded == DEGRADED_LINK)
+            return true;
+    return false;
+}
+
 /* Voters that do not report, and are not known to have exited, may serve beyond a network partition. */
 static bool may_serve_elsewhere(const struct health *h, const struct group_health *gh)
 {
@@ -66,6 +77,8 @@ static bool are_excused(const struct health *h, uint32_t failing)
             if (may_serve_elsewhere(h, gh))
                 return false;
             fails_locally = true;
+        } else if (misses_remote_voter(h, gh)) {
+            return false;
         }
     }
     return serves_some || !fails_locally;

@@ -146,6 +146,7 @@ static void tick_node(struct detectors *all, struct detector_node *n)
         n->segments[i].lost += f->to[i].per_tick.lost;
         sample.segments[i] = n->segments[i];
     }
+    sample.unreachable[all->count] = f->misses_remote;
     degraded_tick(&n->detector, &sample, clock_of(n));
     n->tick_ms = all->now_ms + DEGRADED_TICK_MS + f->lag_ms;
 }

@@ -16,6 +16,7 @@ struct detector_faults {
     uint32_t sync_ms, log_sync_ms; /* of all syncs; of the workers' alone */
     uint32_t lag_ms; /* the wait for a CPU before each tick; datagrams are read only then */
     bool frozen;
+    bool misses_remote; /* the first member of another data centre, if the view has one */
     struct {
         uint32_t loss_percent, delay_ms;   /* of datagrams */
         bool refused;                      /* the workers' connections fail */

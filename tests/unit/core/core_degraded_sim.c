@@ -117,6 +117,48 @@ static void broken_link(void)
     expect(DEGRADED_LINK, cluster->count <= DEGRADED_NEIGHBOURS + 1 ? 3000 : 7000);
 }
 
+static void add_remote_member(void)
+{
+    FOR_NODES (i) {
+        cluster->nodes[i].view.remote_count = 1;
+        cluster->nodes[i].view.members[cluster->count] =
+            (struct member){.id = {{0xff}}, .state = MEMBER_ALIVE};
+    }
+}
+
+static void broken_remote_link(void)
+{
+    add_remote_member();
+    FAULTS(victim).misses_remote = true;
+    await(DEGRADED_LINK, victim, NOBODY, 8000);
+    stay(4000);
+    FOR_NODES (i) {
+        const struct degraded *d = &cluster->nodes[i].detector;
+        uint16_t remote = (uint16_t)cluster->count;
+
+        require(degraded_remote_link_is_bad(d, (uint16_t)victim, remote) &&
+                    (degraded_cause_of(d, remote) == DEGRADED_LINK) == (i == victim),
+                "the remote link is not named");
+    }
+    unsigned a = (victim + 1) % cluster->count, b = (victim + 2) % cluster->count;
+
+    /* A local link goes first. */
+    detectors_inject(cluster, GRAY_BROKEN_LINK, a, b);
+    await(DEGRADED_LINK, a, b, RETURN_MS);
+    heal(RETURN_MS);
+}
+
+/* One node notices it first, and reconnects last. */
+static void cut_between_datacenters(void)
+{
+    add_remote_member();
+    for (unsigned step = 0; step < 4; step++) {
+        FOR_NODES (i)
+            FAULTS(i).misses_remote = i == victim ? step < 3 : step == 1;
+        stay(step == 1 ? 8000 : 4000);
+    }
+}
+
 static void refused_connections(void)
 {
     FAULTS(victim).to[partner].refused = true;
@@ -266,12 +308,26 @@ static void blocked_datagrams(void)
 static const struct scene {
     const char *name;
     void (*play)(void);
-} scenes[] = {SCENE(bad_disk),          SCENE(hung_journal), SCENE(lossy_node),
-              SCENE(delayed_node),      SCENE(broken_link),  SCENE(refused_connections),
-              SCENE(lossy_link),        SCENE(relapses),     SCENE(wandering_fault),
-              SCENE(equally_bad),       SCENE(hiccups),      SCENE(busy_host),
-              SCENE(far_node),          SCENE(outage),       SCENE(blocked_datagrams),
-              SCENE(lossy_connections), SCENE(congestion),   SCENE(wandering_broken_link)};
+} scenes[] = {SCENE(bad_disk),
+              SCENE(hung_journal),
+              SCENE(lossy_node),
+              SCENE(delayed_node),
+              SCENE(broken_link),
+              SCENE(refused_connections),
+              SCENE(broken_remote_link),
+              SCENE(cut_between_datacenters),
+              SCENE(lossy_link),
+              SCENE(relapses),
+              SCENE(wandering_fault),
+              SCENE(equally_bad),
+              SCENE(hiccups),
+              SCENE(busy_host),
+              SCENE(far_node),
+              SCENE(outage),
+              SCENE(blocked_datagrams),
+              SCENE(lossy_connections),
+              SCENE(congestion),
+              SCENE(wandering_broken_link)};
 
 static bool play(const struct scene *scene, unsigned nodes, uint64_t seed)
 {

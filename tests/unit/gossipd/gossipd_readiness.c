@@ -101,6 +101,17 @@ static void databases_beyond_a_cut_between_data_centres_are_excused(void **state
     assert_int_equal(readiness.databases, 0x9);
 }
 
+static void a_remote_leader_that_other_local_nodes_reach_is_no_excuse(void **state)
+{
+    (void)state;
+    h.view.member_count = 1;
+    h.view.remote_count = 3;
+    fail_database(1, SERVICE_OK)->cut_off = true;
+    assert_true(is_ready_after(READINESS_GRACE_US));
+    h.view.members[1].degraded = DEGRADED_LINK;
+    assert_false(is_ready_after(0));
+}
+
 static void database_0_and_a_restore_are_never_excused(void **state)
 {
     (void)state;
@@ -140,6 +151,7 @@ int main(void)
         TEST(a_node_that_misses_the_leader_of_a_used_database_is_not_ready),
         TEST(a_database_is_excused_only_if_it_is_known_to_be_down_everywhere),
         TEST(databases_beyond_a_cut_between_data_centres_are_excused),
+        TEST(a_remote_leader_that_other_local_nodes_reach_is_no_excuse),
         TEST(database_0_and_a_restore_are_never_excused),
         TEST(a_bad_disk_or_network_takes_a_node_out_but_one_bad_link_does_not),
     };
