@@ -2,6 +2,7 @@
 #include "supervisor/certificates.h"
 
 #include "base/err.h"
+#include "base/log.h"
 #include "store/fs/file.h"
 
 #include <stdio.h>
@@ -62,6 +63,21 @@ static int explain_copy(int rc, const char *dir, char why[TLS_WHY])
     return rc;
 }
 
+/* Open links keep their certificates, so a node that changes its CA alone fails only much later. All nodes may be changing it. */
+static void warn_of_new_authority(const struct conf *c, struct tls_conf files)
+{
+    struct tls_validity validity[TLS_CERTIFICATES];
+    char in_use[FILE_PATH], why[TLS_WHY];
+
+    file_path(in_use, "%s/" TLS_COPY_CA, c->node.runtime_dir);
+    files.ca = in_use;
+    if (c->security.tls_cluster && file_exists(in_use) &&
+        tls_verify_files(&files, validity, why) != 0)
+        log_warn("nodes with the previous tls_ca will reject new connections with %s: give all "
+                 "nodes the new CA, and reload them",
+                 c->security.tls_cert);
+}
+
 int certificates_install(const struct conf *c, struct node_view *view, char why[TLS_WHY])
 {
     struct tls_validity validity[TLS_CERTIFICATES];
@@ -82,6 +98,8 @@ int certificates_install(const struct conf *c, struct node_view *view, char why[
     /* A renewal may have replaced one of the originals since their check. */
     if (rc == 0)
         rc = tls_verify_files(&files, validity, why);
+    if (rc == 0)
+        warn_of_new_authority(c, files);
     for (size_t i = 0; i < count; i++) {
         if (rc == 0)
             rc = explain_copy(file_take(dir, copy_names[i]), dir, why);

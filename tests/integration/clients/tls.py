@@ -531,6 +531,25 @@ def processes_that_restart_after_a_failed_reload_use_the_old_certificate():
 
 
 @case
+def a_reload_warns_if_the_previous_authority_rejects_the_certificate():
+    def is_trusted():
+        try:
+            return certificate_now()
+        except ssl.SSLCertVerificationError:
+            return False
+
+    warning = "nodes with the previous tls_ca will reject"
+    shutil.copy(path("ca.crt"), path("first-ca.crt"))
+    for warnings, (authority, name) in enumerate((("other", "stranger"), ("first-ca", "node"))):
+        equal(cluster.log(1).count(warning), warnings)
+        shutil.copy(path(f"{authority}.crt"), path("ca.crt"))
+        replace(f"{name}.crt", f"{name}.key")
+        eventually("the log warns", lambda: cluster.log(1).count(warning) > warnings)
+        eventually("the certificate is in use", is_trusted)
+    cluster.await_connected()
+
+
+@case
 def a_wiped_node_is_filled_again_through_tls():
     with Secure() as r:
         for i in range(300):
