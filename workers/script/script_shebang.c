@@ -88,6 +88,19 @@ static struct slice unquote(struct slice s)
     return quoted ? slice_of(s.data + 1, s.len - 2) : s;
 }
 
+static bool has_open_quote(struct slice line)
+{
+    uint8_t quote = 0;
+
+    for (size_t i = 0; i < line.len; i++) {
+        if (line.data[i] == quote)
+            quote = 0;
+        else if (quote == 0 && (line.data[i] == '"' || line.data[i] == '\''))
+            quote = line.data[i];
+    }
+    return quote != 0;
+}
+
 static struct slice take_option(struct slice *line)
 {
     struct slice word = slice_of(line->data, 0);
@@ -112,7 +125,7 @@ bool script_shebang_take_library(struct slice *text, struct slice *name, struct 
         return refuse(reply, "ERR Missing library metadata");
     const uint8_t *end = memchr(text->data, '\n', text->len);
 
-    if (end == NULL)
+    if (end == NULL || has_open_quote(slice_of(text->data, (size_t)(end - text->data))))
         return refuse(reply, "ERR Invalid library metadata");
     struct slice line = slice_of(text->data + 2, (size_t)(end - text->data) - 2);
 

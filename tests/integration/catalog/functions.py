@@ -65,6 +65,8 @@ def bad_input_changes_nothing():
         refused(error, *load("", before=code))
     refused("Function F already exists", *load("", "other", "F"))
     refused("1024 bytes", *load("", function="f" * 1025))
+    for name in ('"other', "it's"):
+        refused("Invalid library metadata", *load("", name, "g"))
     refused("unknown flag", *load("", flags="'fast'"))
     refused("Library lib already exists", "FUNCTION", "RESTORE", before, port=cluster.port(1))
     refused("checksum", "FUNCTION", "RESTORE", before[1:], "FLUSH")
