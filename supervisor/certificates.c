@@ -63,19 +63,35 @@ static int explain_copy(int rc, const char *dir, char why[TLS_WHY])
     return rc;
 }
 
+static bool accepts(const char *ca, struct tls_conf files)
+{
+    struct tls_validity validity[TLS_CERTIFICATES];
+    char why[TLS_WHY];
+
+    files.ca = ca;
+    return tls_verify_files(&files, validity, why) == 0;
+}
+
 /* Open links keep their certificates, so a node that changes its CA alone fails only much later. All nodes may be changing it. */
 static void warn_of_new_authority(const struct conf *c, struct tls_conf files)
 {
-    struct tls_validity validity[TLS_CERTIFICATES];
-    char in_use[FILE_PATH], why[TLS_WHY];
+    struct tls_conf previous = files;
+    char in_use[FILES][FILE_PATH];
 
-    file_path(in_use, "%s/" TLS_COPY_CA, c->node.runtime_dir);
-    files.ca = in_use;
-    if (c->security.tls_cluster && file_exists(in_use) &&
-        tls_verify_files(&files, validity, why) != 0)
+    for (size_t i = 0; i < FILES; i++)
+        file_path(in_use[i], "%s/%s", c->node.runtime_dir, copy_names[i]);
+    if (!c->security.tls_cluster || !file_exists(in_use[CA]))
+        return;
+    previous.cert = in_use[CERT];
+    previous.key = in_use[KEY];
+    if (!accepts(in_use[CA], files))
         log_warn("nodes with the previous tls_ca will reject new connections with %s: give all "
                  "nodes the new CA, and reload them",
                  c->security.tls_cert);
+    if (accepts(in_use[CA], previous) && !accepts(files.ca, previous))
+        log_warn("this node will reject new connections with nodes whose certificates are from "
+                 "the previous CA: keep that CA in %s until all nodes have new certificates",
+                 c->security.tls_ca);
 }
 
 int certificates_install(const struct conf *c, struct node_view *view, char why[TLS_WHY])

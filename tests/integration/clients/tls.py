@@ -531,21 +531,27 @@ def processes_that_restart_after_a_failed_reload_use_the_old_certificate():
 
 
 @case
-def a_reload_warns_if_the_previous_authority_rejects_the_certificate():
+def a_reload_warns_if_the_previous_and_the_new_files_reject_each_other():
     def is_trusted():
         try:
             return certificate_now()
         except ssl.SSLCertVerificationError:
             return False
 
-    warning = "nodes with the previous tls_ca will reject"
+    def warnings():
+        return [cluster.log(1).count(f"{who} will reject") for who in ("nodes with the previous tls_ca", "this node")]
+
     shutil.copy(path("ca.crt"), path("first-ca.crt"))
-    for warnings, (authority, name) in enumerate((("other", "stranger"), ("first-ca", "node"))):
-        equal(cluster.log(1).count(warning), warnings)
-        shutil.copy(path(f"{authority}.crt"), path("ca.crt"))
+    for authorities, name, wanted in ((["other"], "stranger", [1, 1]), (["other", "first-ca"], "node", [2, 1]),
+                                      (["other", "first-ca"], "stranger", [2, 1]), (["first-ca"], "node", [2, 2])):
+        previous = certificate_now()
+        with open(path("ca.crt"), "w") as bundle:
+            for authority in authorities:
+                with open(path(f"{authority}.crt")) as f:
+                    bundle.write(f.read())
         replace(f"{name}.crt", f"{name}.key")
-        eventually("the log warns", lambda: cluster.log(1).count(warning) > warnings)
-        eventually("the certificate is in use", is_trusted)
+        eventually("the certificate is in use", lambda: is_trusted() not in (False, previous))
+        equal(warnings(), wanted)
     cluster.await_connected()
 
 
