@@ -72,8 +72,10 @@ static void count_group(const struct health *h, bool bootstrapped, const struct 
     move->shards++;
     move->keys += keys;
     move->bytes += bytes;
-    if (health.service == SERVICE_NO_MAJORITY)
-        group_mask_add(&out->stopped, group);
+    if (health.service != SERVICE_NO_MAJORITY)
+        return;
+    group_mask_add(&out->stopped, group);
+    out->lacks_voters |= !health.isolated;
 }
 
 /* A plan has only the local ring. Append the other data centres, which it does not change. */
@@ -135,7 +137,10 @@ void admin_moves_print(const struct group_moves *moves, FILE *out)
         if ((databases >> db & 1) && group_shards(moves->view, db) > 1)
             fprintf(out, "database %u: %u of %u shards move\n", db, moves->database[db].shards,
                     group_shards(moves->view, db));
-    if (moves->stopped.count > 0)
+    if (moves->stopped.count > 0 && !moves->lacks_voters)
+        fprintf(out, "warning: %s cannot move until this data centre reaches the voters again\n",
+                group_mask_text(&moves->stopped, moves->view, list));
+    else if (moves->stopped.count > 0)
         fprintf(out,
                 "warning: %s cannot move without a majority. Start the missing nodes, also after "
                 "the commit, or accept DATA LOSS with clockwise cluster force-recover\n",

@@ -17,7 +17,8 @@ struct group_moves {
     struct group_move database[LIMIT_DATABASES];
     uint64_t keys[LIMIT_MEMBERS], bytes[LIMIT_MEMBERS]; /* that each member receives */
     struct group_mask moving, stopped; /* `stopped` should move, but have no majority */
-    const struct ring_view *view;      /* the present one, borrowed */
+    bool lacks_voters;            /* a cut between data centres does not explain all of these */
+    const struct ring_view *view; /* the present one, borrowed */
 };
 
 /* `bootstrapped`: the ring says that the groups exist, or may exist. */

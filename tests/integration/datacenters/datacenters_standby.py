@@ -57,7 +57,9 @@ def a_join_leaves_explicit_placements_alone():
 def a_replaced_standby_follows_the_log_until_its_successor_is_complete():
     successor = cluster.run("add", "--datacenter", "dc2").strip()
     cluster.cut()
-    change(cluster, 2, "replace", "node2", successor)
+    eventually("the cut is known", lambda: "cut off" in cluster.tool(2, "health")[1])
+    plan = change(cluster, 2, "replace", "node2", successor)
+    assert "until this data centre reaches the voters" in plan and "DATA LOSS" not in plan, plan
     cluster.run("kill", 4)
     cluster.heal()
     eventually("the leader's node knows of the change", lambda: "node4 in dc2 is down" in health())
