@@ -125,7 +125,10 @@ static bool check_member(const struct health *h, const struct wish *w, uint16_t 
     if (m->state == MEMBER_FAULTY ||
         count_replicas(h, w, group_shards(&h->view, w->database), member, &busiest) == 0)
         return true;
-    if (report == NULL || report_explains_lost_links(report))
+    if (report == NULL)
+        return fail(out, "TRYAGAIN %s does not answer this node: wait, or use another node",
+                    m->name);
+    if (report_explains_lost_links(report))
         return fail(out, "TRYAGAIN %s is not ready", m->name);
     /* Its budget includes the shards that are announced. */
     count_replicas(h, w, group_announced_shards(&h->view, w->database), member, &busiest);
