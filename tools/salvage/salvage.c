@@ -219,8 +219,9 @@ static void salvage_replicas(void)
         for (uint32_t shard = 0; shard < LIMIT_SHARDS; shard++)
             lacks_vote |= salvage_replica(group_of_shard(database, shard));
     if (lacks_vote)
-        puts("Replicas have no vote, as after a copy. Start the node with --moved, or then run "
-             "clockwise cluster force-recover.");
+        puts(
+            "Replicas have no vote. If you have moved or copied the directory, start the node with "
+            "--moved. Otherwise start it, and run clockwise cluster force-recover.");
 }
 
 /* The scripts, functions and users. A node with other members fetches them by itself. */
