@@ -2,6 +2,8 @@
  * field is written once, so one that a client has seen as expired must never come back. */
 #include "tests/group/sharded.h"
 
+#include "core/linearizable/shard/shard_intent.h"
+
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -134,6 +136,10 @@ static bool has_only_lasting_fields(void)
         const struct memory_disk *disk = wishes[g].nodes[0]->replicas[g].disk;
         const struct data_row *row;
 
+        /* A renamed hash may still be in an intent. */
+        if (memory_disk_count_rows(
+                disk, shard_intent_table(&(struct data_row_key){0}, SHARD_TABLE_LOCKS)) > 0)
+            return false;
         for (size_t i = 0; (row = memory_disk_row(disk, i)) != NULL; i++)
             if (row->key.data[0] == DATA_SPACE_EPOCH &&
                 row->key.data[DATA_TABLE_PREFIX - 1] == DATA_TABLE_FIELD_EXPIRY &&
