@@ -159,6 +159,28 @@ static void resolve_before_the_commit(void)
     check_atomicity();
 }
 
+/* Only the primary shard's leader has the commit record when it takes the coordinator for dead. It is then replaced. */
+static void lose_the_commit_record(void)
+{
+    struct worker *w = prepare_worker();
+    struct worker *leader = worker_owning(wishes[world.group_count].nodes[0], world.group_count);
+
+    set_sync_ms(SYNC_MS);
+    struct direct *write =
+        then(direct_send(w, GROUP_WRITE, "INCR %s;INCR %s", PRIMARY(0), AWAY(0)));
+
+    leader->loses_raft = true;
+    world_run(SYNC_MS);
+    worker_report_down(w, leader);
+    world_run(8 * (uint64_t)ELECTION_MS);
+    leader->loses_raft = false;
+    set_sync_ms(0);
+    direct_await(write);
+    progress_await(progress_converged,
+                   "the groups have not reached the wanted members after a drill");
+    check_atomicity();
+}
+
 /* The coordinator dies after it has sent COMMIT, and the primary shard then loses its majority. */
 static void stay_in_doubt_without_the_primary(void)
 {
@@ -245,6 +267,7 @@ void sharded_scenes_play(void)
                                            persist_a_key_that_expires_under_its_lock,
                                            apply_after_a_limit_is_lowered,
                                            resolve_before_the_commit,
+                                           lose_the_commit_record,
                                            stay_in_doubt_without_the_primary};
     const struct profile *p = &world.profile;
 

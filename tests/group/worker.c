@@ -85,6 +85,8 @@ static void host_send(void *context, uint16_t member, uint16_t worker, struct sl
         w->loses_answer = false;
         return;
     }
+    if (w->loses_raft && group_msg_is_raft(message))
+        return;
     if (world.bootstrap_lost && message.data[0] == GROUP_MSG_BOOTSTRAP)
         return;
     if (to->set == NULL && chance(10))

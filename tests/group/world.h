@@ -52,6 +52,7 @@ struct worker {
     uint32_t spins;                 /* turns in a row that left work */
     uint32_t last_answered[GROUPS]; /* not counting reads that may pass others */
     bool loses_answer;              /* the network loses its next one to a forwarder */
+    bool loses_raft;                /* the network loses its messages to other replicas */
     bool deferring;                 /* row reads may miss */
     struct {
         bool suspended;

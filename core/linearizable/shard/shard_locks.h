@@ -72,7 +72,8 @@ struct shard_owner {
     struct group_peer peer; /* its coordinator; the member is RING_NO_OWNER if that is unknown */
     uint64_t heard_ms;
     uint64_t recovering_since_ms, recover_again_ms; /* 0 while the coordinator is heard */
-    bool in_doubt; /* PREPARED, and its primary shard has not answered for long */
+    uint64_t logged_index; /* while it is recovered: its rows are committed once this entry is */
+    bool in_doubt;         /* PREPARED, and its primary shard has not answered for long */
     uint32_t primary, primary_era;
     uint8_t prepared[SHARD_MAP_BYTES]; /* of OWNER_COMMITTED */
 

@@ -132,13 +132,28 @@ static bool is_silent(const struct group_set *s, const struct shard_owner *owner
     return owner->heard_ms == 0 || s->now_ms > owner->heard_ms + timeout_ms;
 }
 
+static void begin_recovery(const struct group_replica *r, struct shard_owner *owner)
+{
+    struct raft_status status;
+
+    ASSERT(!group_batch_is_open(r)); /* so the log has all of the owner's rows */
+    raft_status(r->raft, &status);
+    owner->logged_index = status.last_index;
+    owner->recovering_since_ms = r->set->now_ms;
+}
+
 static void recover(struct group_replica *r, struct shard_owner *owner)
 {
     struct group_set *s = r->set;
 
     ASSERT(owner->state == OWNER_PREPARED || owner->state == OWNER_COMMITTED);
     if (owner->recovering_since_ms == 0)
-        owner->recovering_since_ms = s->now_ms;
+        begin_recovery(r, owner);
+    /* The next leader may lack a commit record that no majority has stored. It would abort the transaction, while
+     * the other shards have applied it. */
+    if (owner->state == OWNER_COMMITTED && raft_committed(r->raft) < owner->logged_index &&
+        !GROUP_BUG(SHARD_APPLIES_EARLY))
+        return;
     /* The primary shard probably has no majority. Requests for the locked keys now fail with TRYAGAIN, before they
      * time out with an unknown outcome. */
     if (owner->state == OWNER_PREPARED && !owner->in_doubt &&
