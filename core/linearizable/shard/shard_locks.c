@@ -351,12 +351,22 @@ void shard_locks_leave(struct group_batch *b)
         shard_locks_enter(b->lead->shard->locks, place, OWNER_ENDED);
 }
 
+/* After a lost message, the control session repeats its steps, also those of a try that the coordinator has aborted. That try
+ * is older than its successor, and would wound it at every loss. A live transaction asks again at its next tick. */
+static bool step_wounds(const struct group_batch *b)
+{
+    return b->step != SHARD_LOCK || b->number >= b->answers->session->repeated ||
+           GROUP_BUG(SHARD_REPEATED_STEP_WOUNDS);
+}
+
 static int acquire(struct group_batch *b, const struct lock_target *target)
 {
     struct shard_locks *locks = b->lead->shard->locks;
 
     if (b->owner != NULL)
-        return is_granted(locks, b->owner, target) ? 0 : acquire_as(locks, b->owner, true, target);
+        return is_granted(locks, b->owner, target)
+                   ? 0
+                   : acquire_as(locks, b->owner, step_wounds(b), target);
     if (target->mode == 0 ? hashmap_find(&locks->requests, target->id.low) == NULL
                           : !(target->mode & WHOLE) && locks->first_whole == NULL)
         return 0;

@@ -16,7 +16,7 @@ enum {
     YOUNGER = REQUEST + 2
 }; /* ages; a transaction's age is also its serial */
 
-static uint64_t due[2];
+static uint64_t due[2], steps;
 static struct group_set set;
 static struct group_lead lead;
 static struct group_replica replica;
@@ -44,6 +44,8 @@ static int request_lock(uint64_t age, enum data_lock_request what, uint64_t key)
                                 .lead = &lead,
                                 .answers = &answers,
                                 .time_ms = age,
+                                .step = age != REQUEST ? SHARD_LOCK : SHARD_NONE,
+                                .number = steps++,
                                 .in_request = true};
 
     if (age != REQUEST && (batch.owner = find(age)) == NULL)
@@ -127,12 +129,38 @@ static void a_key_without_a_victim_stays_free(void **state)
     assert_int_equal(request_lock(YOUNGER, DATA_LOCK_WRITE, SECOND), 0);
 }
 
+static void repeat_lock_of_older(void)
+{
+    assert_int_equal(request_lock(YOUNGER, DATA_LOCK_WRITE, SECOND), 0);
+    session.repeated = steps + 1;
+    assert_int_equal(request_lock(OLDER, DATA_LOCK_WRITE, SECOND), -ERR_LOCKED);
+}
+
+static void the_repeated_lock_of_an_aborted_try_wounds_nobody(void **state)
+{
+    (void)state;
+    repeat_lock_of_older();
+    finish(OLDER);
+    assert_non_null(find(YOUNGER));
+}
+
+static void a_live_transaction_wounds_when_it_asks_again(void **state)
+{
+    (void)state;
+    repeat_lock_of_older();
+    assert_int_equal(request_lock(OLDER, DATA_LOCK_WRITE, SECOND), 0);
+    assert_null(find(YOUNGER));
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(a_victim_does_not_take_its_key_back, begin, end),
         cmocka_unit_test_setup_teardown(a_victim_does_not_take_the_whole_shard_back, begin, end),
         cmocka_unit_test_setup_teardown(a_key_without_a_victim_stays_free, begin, end),
+        cmocka_unit_test_setup_teardown(the_repeated_lock_of_an_aborted_try_wounds_nobody, begin,
+                                        end),
+        cmocka_unit_test_setup_teardown(a_live_transaction_wounds_when_it_asks_again, begin, end),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
