@@ -5,7 +5,7 @@ RAFT_OBJ := $(patsubst %.c,$(BUILD)/obj-raft/%.o,$(RAFT_SRC)) $(call objects,$(c
 $(BUILD)/obj-raft/%.o: %.c | check-headers
 	@mkdir -p $(@D)
 	$(if $(V),,@echo "  CC    $< (raft-sim)")
-	$(Q)$(CC) $(ALL_CPPFLAGS) $(ALL_CFLAGS) -DCLOCKWISE_PLANTED_BUGS -MMD -MP -c -o $@ $<
+	$(Q)$(CC) $(ALL_CPPFLAGS) $(ALL_CFLAGS) -fno-lto -DCLOCKWISE_PLANTED_BUGS -MMD -MP -c -o $@ $<
 
 $(BUILD)/raft-sim: $(RAFT_OBJ)
 	$(if $(V),,@echo "  LD    $@")
