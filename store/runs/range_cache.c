@@ -1,31 +1,30 @@
 /* Verified ranges. See range_cache.h. */
 #include "store/runs/range_cache.h"
 
-/* If one key's prefix is below another's, so is the key. */
-static inline void load_prefix(struct slice key, uint64_t out[2])
+/* If one key's prefix is below another's, so is the key. A short key is padded with zeros. */
+static inline void load_prefix(struct slice key, uint64_t out[RANGE_CACHE_WORDS])
 {
-    uint8_t padded[16] = {0};
-
-    for (size_t i = 0; key.len < sizeof padded && i < key.len; i++)
-        padded[i] = key.data[i];
-    const uint8_t *bytes = key.len < sizeof padded ? padded : key.data;
-
-    out[0] = load_be64(bytes);
-    out[1] = load_be64(bytes + 8);
+    for (size_t i = 0, at = 0; i < RANGE_CACHE_WORDS; i++, at += 8) {
+        if (key.len >= at + 8)
+            out[i] = load_be64(key.data + at);
+        else
+            out[i] = key.len > at ? __builtin_bswap64(load_le(key.data + at, key.len - at)) : 0;
+    }
 }
 
-static inline bool is_below(const uint64_t a[2], const uint64_t b[2])
+static inline bool is_below(const uint64_t a[RANGE_CACHE_WORDS],
+                            const uint64_t b[RANGE_CACHE_WORDS])
 {
-    return (a[0] < b[0]) | ((a[0] == b[0]) & (a[1] < b[1]));
+    return (a[0] < b[0]) | ((a[0] == b[0]) & ((a[1] < b[1]) | ((a[1] == b[1]) & (a[2] < b[2]))));
 }
 
-static bool contains(const struct range_cache_entry *e, const uint64_t prefix[2])
+static bool contains(const struct range_cache_entry *e, const uint64_t prefix[RANGE_CACHE_WORDS])
 {
     return is_below(e->lower, prefix) && is_below(prefix, e->upper);
 }
 
 /* The count of the ranges that begin below the prefix. */
-static uint32_t count_below(const struct range_cache *c, const uint64_t prefix[2])
+static uint32_t count_below(const struct range_cache *c, const uint64_t prefix[RANGE_CACHE_WORDS])
 {
     uint32_t low = 0;
 
@@ -36,7 +35,7 @@ static uint32_t count_below(const struct range_cache *c, const uint64_t prefix[2
 
 bool range_cache_find(const struct range_cache *c, struct slice key, struct run_list *out)
 {
-    uint64_t prefix[2];
+    uint64_t prefix[RANGE_CACHE_WORDS];
 
     load_prefix(key, prefix);
     uint32_t below = count_below(c, prefix);
@@ -50,9 +49,10 @@ bool range_cache_find(const struct range_cache *c, struct slice key, struct run_
 
 void range_cache_add(struct range_cache *c, struct slice key, const struct runs_range *range)
 {
-    struct range_cache_entry e = {
-        .upper = {UINT64_MAX, UINT64_MAX}, .first_run = c->run_count, .run_count = range->count};
-    uint64_t prefix[2];
+    struct range_cache_entry e = {.upper = {UINT64_MAX, UINT64_MAX, UINT64_MAX},
+                                  .first_run = c->run_count,
+                                  .run_count = range->count};
+    uint64_t prefix[RANGE_CACHE_WORDS];
 
     load_prefix(key, prefix);
     load_prefix(run_key_slice(&range->lower), e.lower);

@@ -1,11 +1,12 @@
 /* The ranges of LMDB_DATA that a reader has verified in one snapshot, so that a lookup neither searches LMDB_RANGES nor
- * decodes a row. It compares only the first 16 bytes of keys, and misses where those do not decide. Pure. */
+ * decodes a row. It compares only the first 24 bytes of keys, and misses where those do not decide. The elements of one
+ * collection share 18 of them. Pure. */
 #ifndef CLOCKWISE_STORE_RUNS_RANGE_CACHE_H
 #define CLOCKWISE_STORE_RUNS_RANGE_CACHE_H
 
 #include "store/runs/runs_format.h"
 
-enum { RANGE_CACHE_RANGES = 512, RANGE_CACHE_RUNS = 4 * RANGE_CACHE_RANGES };
+enum { RANGE_CACHE_RANGES = 512, RANGE_CACHE_RUNS = 4 * RANGE_CACHE_RANGES, RANGE_CACHE_WORDS = 3 };
 
 /* The runs of a range, the newest first. */
 struct run_list {
@@ -17,7 +18,7 @@ struct run_list {
 struct range_cache {
     uint32_t range_count, run_count;
     struct range_cache_entry {
-        uint64_t lower[2], upper[2];
+        uint64_t lower[RANGE_CACHE_WORDS], upper[RANGE_CACHE_WORDS];
         uint32_t first_run, run_count;
     } ranges[RANGE_CACHE_RANGES]; /* in key order */
     struct run runs[RANGE_CACHE_RUNS];

@@ -113,6 +113,13 @@ static int read_page(struct run_source *s, const struct run *r, struct run_searc
     return -ERR_AGAIN;
 }
 
+static int read_slots(struct slice key, struct run_search *search)
+{
+    search->span = run_block_narrow(&search->block, key);
+    search->reads = RUN_SEARCH_ROWS;
+    return -ERR_AGAIN;
+}
+
 static int read_rows(const struct run *r, struct slice key, struct run_search *search)
 {
     int rc = run_block_find(&search->block, key, search->span, &search->index, &search->row);
@@ -152,9 +159,14 @@ int run_search_step(struct run_source *s, const struct run *r, struct slice key,
     case RUN_SEARCH_SLOTS:
         if (open_block(s, r, search->page, search->offset, &search->block) != 0)
             return -ERR_CORRUPT;
-        search->span = run_block_narrow(&search->block, key);
-        search->reads = RUN_SEARCH_ROWS;
+        search->wanted.len = (size_t)(search->block.rows.data - search->wanted.data);
+        if (search->wanted.len <= SLOTS_BYTES)
+            return read_slots(key, search);
+        slice_skip(&search->wanted, SLOTS_BYTES);
+        search->reads = RUN_SEARCH_MORE_SLOTS;
         return -ERR_AGAIN;
+    case RUN_SEARCH_MORE_SLOTS:
+        return read_slots(key, search);
     case RUN_SEARCH_ROWS:
         break;
     }

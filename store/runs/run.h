@@ -95,12 +95,13 @@ struct run_search {
         RUN_SEARCH_PAGE,
         RUN_SEARCH_LINE,
         RUN_SEARCH_SLOTS,
+        RUN_SEARCH_MORE_SLOTS, /* follows SLOTS in a block of many small rows */
         RUN_SEARCH_ROWS
     } reads; /* ROOT at first */
     enum { RUN_SEARCH_RADIX, RUN_SEARCH_GUESS, RUN_SEARCH_INDEX } path;
     uint32_t offset, depth, position;
     const uint8_t *page;
-    struct slice wanted; /* about what LINE or SLOTS will read, for prefetching */
+    struct slice wanted; /* about the line or the slots that the next step reads, for prefetching */
     struct run_span span;
 
     /* As run_block_find() has left them. */
