@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/prefetch.h"
 #include "core/linearizable/group/group_name.h"
 #include "store/fs/file.h"
 #include "store/fs/reserve.h"
@@ -16,6 +17,7 @@
 
 enum {
     READ_BYTES = 256 << 10, /* of one step of a scan */
+    EFFECTS_AHEAD = 1024,   /* bytes */
     BUSY_SHARE = 8,
     RETRY_US = 500000
 };
@@ -121,6 +123,9 @@ int disk_rows_apply(struct disk_rows *r, struct slice effects)
     while ((err = data_effects_next(&rest, &effect)) == 0) {
         if (slice_equal(effect.row.key, disk_tree_end()))
             return -ERR_FORMAT;
+        /* The entry has left the CPU's cache during its sync, and each effect tells where the next one starts. */
+        prefetch_bytes((const void *)((uintptr_t)rest.data + EFFECTS_AHEAD),
+                       (size_t)3 * PREFETCH_LINE);
         disk_table_plan(&effect, hash_key(r, effect.row.key), &room);
     }
     if (err == -ERR_NOTFOUND)
@@ -162,6 +167,7 @@ int disk_rows_get(struct disk_rows *r, struct slice key, struct slice *value)
 void disk_rows_prefetch(struct disk_rows *r, const struct slice *keys, uint32_t count)
 {
     uint64_t hashes[LIMIT_PREFETCH];
+    const struct disk_node *nodes[LIMIT_PREFETCH];
     struct slice flushed[LIMIT_PREFETCH];
     uint32_t flushed_count = 0;
 
@@ -172,11 +178,14 @@ void disk_rows_prefetch(struct disk_rows *r, const struct slice *keys, uint32_t 
         disk_table_prefetch_slot(&r->frozen, hashes[i]);
     }
     for (uint32_t i = 0; i < count; i++)
-        if (!disk_table_prefetch_node(&r->live, hashes[i]) &&
-            !disk_table_prefetch_node(&r->frozen, hashes[i]))
+        if ((nodes[i] = disk_table_prefetch_node(&r->live, hashes[i])) == NULL &&
+            (nodes[i] = disk_table_prefetch_node(&r->frozen, hashes[i])) == NULL)
             flushed[flushed_count++] = keys[i];
     if (flushed_count > 0 && r->error != -ERR_CORRUPT)
         disk_tree_prefetch(&r->tree, flushed, flushed_count);
+    for (uint32_t i = 0; i < count; i++)
+        if (nodes[i] != NULL)
+            disk_table_prefetch_value(nodes[i]);
 }
 
 /* The cursor. The live table is an overlay of the frozen one, and that of the tree. A flush changes the tree only at

@@ -468,7 +468,7 @@ void disk_table_prefetch_slot(const struct disk_table *t, uint64_t hash)
         __builtin_prefetch(&shard->slots[hash & (shard->slot_count - 1)]);
 }
 
-bool disk_table_prefetch_node(const struct disk_table *t, uint64_t hash)
+const struct disk_node *disk_table_prefetch_node(const struct disk_table *t, uint64_t hash)
 {
     const struct disk_shard *shard = &t->shards[shard_number(hash)];
 
@@ -479,10 +479,17 @@ bool disk_table_prefetch_node(const struct disk_table *t, uint64_t hash)
             break;
         if (slot->hash == hash) {
             prefetch_bytes(slot->node, PREFETCH_BYTES);
-            return true;
+            return slot->node;
         }
     }
-    return false;
+    return NULL;
+}
+
+/* A value that has grown no longer follows its key. The nodes of trees mostly have. */
+void disk_table_prefetch_value(const struct disk_node *n)
+{
+    if ((uintptr_t)n->value - (uintptr_t)n >= PREFETCH_BYTES)
+        prefetch_bytes(n->value, PREFETCH_BYTES);
 }
 
 /* The sort compares a few bytes of the keys at a time, and keeps those beside the pointers. So it reads a node once for

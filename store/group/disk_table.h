@@ -93,9 +93,10 @@ int disk_table_merge(struct disk_table *t, const struct disk_table *newer);
 
 struct disk_node *disk_table_find(const struct disk_table *t, struct slice key, uint64_t hash);
 
-/* The two steps of prefetching a row. The second returns whether the table probably has it. */
+/* The three steps of prefetching a row. The second returns the node that probably is the row's, or NULL. */
 void disk_table_prefetch_slot(const struct disk_table *t, uint64_t hash);
-bool disk_table_prefetch_node(const struct disk_table *t, uint64_t hash);
+const struct disk_node *disk_table_prefetch_node(const struct disk_table *t, uint64_t hash);
+void disk_table_prefetch_value(const struct disk_node *n);
 
 /* As group_overlay_seek() and group_overlay_next(), for a cursor on t->overlay. They list the rows of a few bins. */
 int disk_table_seek(struct disk_table *t, struct group_overlay_cursor *c, struct slice key,

@@ -74,8 +74,8 @@ static void reach_further(struct group_reach *reach, bool rising)
         rising ? (uint32_t)group_min(2 * reach->pages + 1, LIMIT_COLD_MISSES) : reach->pages / 4;
 }
 
-/* A cursor moves in key order, so its misses count as rising. */
-static int end_read(struct group_batch *b, int rc, const struct slice *key)
+/* A cursor passes an empty key. It moves in key order, so its misses count as rising. */
+static int end_read(struct group_batch *b, int rc, struct slice key)
 {
     struct group_reach *reach = b->cold.reach;
 
@@ -86,20 +86,20 @@ static int end_read(struct group_batch *b, int rc, const struct slice *key)
     ASSERT(b->cold.deferring);
     b->cold.misses++;
     b->lead->wary_until_ms = b->set->now_ms + WARY_MS;
-    if (key != NULL && key->len > DATA_TABLE_PREFIX && key->data[0] == DATA_SPACE_EPOCH &&
-        key->data[DATA_TABLE_PREFIX - 1] == DATA_TABLE_HEAD) {
+    if (key.len > DATA_TABLE_PREFIX && key.data[0] == DATA_SPACE_EPOCH &&
+        key.data[DATA_TABLE_PREFIX - 1] == DATA_TABLE_HEAD) {
         if (reach != NULL)
             reach->pages = 0;
         return b->cold.assumes_absent && b->cold.misses < LIMIT_COLD_MISSES ? -ERR_NOTFOUND : rc;
     }
     if (reach == NULL)
         return rc;
-    reach_further(reach, key == NULL || (reach->missed.len > 0 &&
-                                         memcmp(key->data, reach->missed.bytes,
-                                                group_min(key->len, reach->missed.len)) > 0));
-    if (key != NULL) {
+    reach_further(reach, key.len == 0 || (reach->missed.len > 0 &&
+                                          memcmp(key.data, reach->missed.bytes,
+                                                 group_min(key.len, reach->missed.len)) > 0));
+    if (key.len > 0) {
         reach->missed.len = 0;
-        data_row_add_bytes(&reach->missed, *key);
+        data_row_add_bytes(&reach->missed, key);
     }
     return rc;
 }
@@ -111,19 +111,21 @@ int group_cold_get(struct group_batch *b, struct slice key, struct slice *value)
 
     if (rc != GROUP_ROWS_NOT_CACHED)
         return speculation_is_over(b) ? -ERR_AGAIN : rc;
-    return begin_read(b) ? end_read(b, group_rows_get_stored(b->rows, key, hash, value), &key)
+    return begin_read(b) ? end_read(b, group_rows_get_stored(b->rows, key, hash, value), key)
                          : -ERR_AGAIN;
 }
 
 int group_cold_seek(struct group_batch *b, struct slice key, struct data_row *row)
 {
-    return begin_read(b) ? end_read(b, group_rows_seek_bounded(b->rows, key, row), NULL)
-                         : -ERR_AGAIN;
+    return begin_read(b)
+               ? end_read(b, group_rows_seek_bounded(b->rows, key, row), slice_of(NULL, 0))
+               : -ERR_AGAIN;
 }
 
 int group_cold_next(struct group_batch *b, struct data_row *row)
 {
-    return begin_read(b) ? end_read(b, group_rows_next_bounded(b->rows, row), NULL) : -ERR_AGAIN;
+    return begin_read(b) ? end_read(b, group_rows_next_bounded(b->rows, row), slice_of(NULL, 0))
+                         : -ERR_AGAIN;
 }
 
 bool group_cold_peek(struct group_batch *b, struct slice key, struct slice *value)
@@ -135,7 +137,7 @@ bool group_cold_peek(struct group_batch *b, struct slice key, struct slice *valu
 
     /* The cache would take the request's own read for a repeated one. */
     if (rc == GROUP_ROWS_NOT_CACHED && begin_read(b))
-        rc = end_read(b, disk->get(disk->log.context, key, value), &key);
+        rc = end_read(b, disk->get(disk->log.context, key, value), key);
     b->cold = (struct group_cold){0};
     return rc == 0;
 }

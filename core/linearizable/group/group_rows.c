@@ -19,6 +19,9 @@
 #define MANY_BUCKETS ((size_t)1 << 17)
 #define MOST_BUCKETS ((size_t)1 << 22)
 
+/* Most lookups are for rows without a change, and each row in their bucket costs a miss of the CPU's cache. */
+#define FEW_ROWS (FEW_BUCKETS / 4)
+
 /* A seek sorts at most about this many rows, and passes at most about this many changes. */
 #define UNSORTED_ROWS    16384
 #define UNSORTED_CHANGES 32768
@@ -227,7 +230,7 @@ static struct group_row *add_row(struct group_rows *rows, struct slice key, uint
     rows->bytes += row_size(levels, key.len);
     if (++rows->row_count > rows->most_rows)
         rows->most_rows = rows->row_count;
-    if (rows->row_count > FEW_BUCKETS && rows->bucket_count == FEW_BUCKETS)
+    if (rows->row_count > FEW_ROWS && rows->bucket_count == FEW_BUCKETS)
         resize_index(rows, SOME_BUCKETS);
     if (rows->row_count > SOME_BUCKETS && rows->bucket_count == SOME_BUCKETS)
         resize_index(rows, MANY_BUCKETS);
@@ -251,9 +254,8 @@ static void remove_row(struct group_rows *rows, struct group_row *row)
     if (rows->bucket_count == MOST_BUCKETS ? rows->row_count > 0 : ++rows->removed < MANY_BUCKETS)
         return;
     /* A load that needs a large index keeps it from one batch to the next. */
-    size_t needed = rows->bucket_count == MOST_BUCKETS || rows->most_rows <= FEW_BUCKETS
-                        ? FEW_BUCKETS
-                    : rows->most_rows <= SOME_BUCKETS ? SOME_BUCKETS
+    size_t needed = rows->bucket_count == MOST_BUCKETS || rows->most_rows <= FEW_ROWS ? FEW_BUCKETS
+                    : rows->most_rows <= SOME_BUCKETS                                 ? SOME_BUCKETS
                                                       : MANY_BUCKETS;
 
     if (needed < rows->bucket_count)
@@ -446,13 +448,21 @@ int group_rows_get_in_memory(struct group_rows *rows, struct slice key, uint32_t
 
 void group_rows_prefetch(const struct group_rows *rows, const struct slice *keys, uint32_t count)
 {
-    for (uint32_t i = 0; i < count && rows->buckets != NULL; i++) {
-        uint32_t hash = hash_of(rows, keys[i]);
+    uint32_t hashes[LIMIT_PREFETCH], indexed = rows->buckets != NULL ? count : 0;
 
-        __builtin_prefetch(bucket_of(rows, hash));
-        group_cache_prefetch(&rows->cache, hash);
+    ASSERT(count <= LIMIT_PREFETCH);
+    for (uint32_t i = 0; i < indexed; i++) {
+        hashes[i] = hash_of(rows, keys[i]);
+        __builtin_prefetch(bucket_of(rows, hashes[i]));
+        group_cache_prefetch(&rows->cache, hashes[i]);
     }
     rows->disk->prefetch(rows->disk->log.context, keys, count);
+    for (uint32_t i = 0; i < indexed; i++) {
+        const struct group_row *row = *bucket_of(rows, hashes[i]);
+
+        if (row != NULL && row->hash == hashes[i])
+            prefetch_bytes(row->change, (size_t)4 * PREFETCH_LINE);
+    }
 }
 
 int group_rows_get_stored(struct group_rows *rows, struct slice key, uint32_t hash,
