@@ -117,7 +117,9 @@ void group_dispatch_receive_local(struct group_set *s)
     s->to_self = s->from_self;
     /* Only a peer that speaks for this worker's sessions can make these invalid. */
     (void)receive(s, (struct group_peer){s->view->self, s->options.worker}, group_bytes(&messages));
-    group_buffer_reset(&messages);
+    /* The replies of a full batch exceed GROUP_BUFFER_KEEP, and a worker has only two of these buffers. */
+    buf_clear(&messages);
+    buf_shrink(&messages, 2 * GROUP_BUFFER_KEEP);
     s->from_self = messages;
 }
 
