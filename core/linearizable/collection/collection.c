@@ -118,20 +118,27 @@ static struct slice index_key(struct data_row_key *key, const struct collection 
     return data_member_index_row(key, &c->txn->state, &c->key.head, member);
 }
 
-struct item collection_read_row(struct collection *c, uint64_t id)
+static inline void read_item(struct collection *c, uint64_t id, struct item *item)
 {
     struct data_row_key key;
     struct slice value;
-    struct item item;
 
     if (data_txn_read(c->txn, item_key(&key, c, id), &value)) {
         c->read_id = id;
         c->read_bytes = value.len;
-        if (take_item(c, &value, &item) && value.len == 0)
-            return item;
+        if (take_item(c, &value, item) && value.len == 0)
+            return;
     }
     fail_corrupt(c);
-    return (struct item){0};
+    *item = (struct item){0};
+}
+
+struct item collection_read_row(struct collection *c, uint64_t id)
+{
+    struct item item;
+
+    read_item(c, id, &item);
+    return item;
 }
 
 /* Before an item row is deleted or replaced. */
@@ -168,7 +175,8 @@ static uint64_t take_id(struct collection *c, struct slice *value)
     return id;
 }
 
-static void insert_row(struct collection *c, uint64_t rank, struct item item)
+/* Write the rows of a new item, and return its id. The caller puts that into the tree. */
+static uint64_t add_item(struct collection *c, struct item item)
 {
     uint64_t id = ++c->last_item;
 
@@ -183,8 +191,13 @@ static void insert_row(struct collection *c, uint64_t rank, struct item item)
 
         data_txn_put(c->txn, index_key(&key, c, item.member), parts, 1 + with_member);
     }
-    rank_tree_insert(&c->tree, rank, id, tree_score(c, &item));
     c->key.head.size++;
+    return id;
+}
+
+static void insert_row(struct collection *c, uint64_t rank, struct item item)
+{
+    rank_tree_insert(&c->tree, rank, add_item(c, item), tree_score(c, &item));
 }
 
 static void delete_item(struct collection *c, uint64_t id)
@@ -415,8 +428,19 @@ void collection_reply(struct collection *c, uint64_t rank, uint64_t count, bool 
                       enum item_form form, struct resp_out *reply)
 {
     item_reply_array(reply, form, count);
-    for (uint64_t i = 0; i < count && collection_ok(c); i++)
-        item_reply(reply, form, collection_at(c, reverse ? rank + count - 1 - i : rank + i));
+    for (uint64_t i = 0; i < count && collection_ok(c); i++) {
+        uint64_t at = reverse ? rank + count - 1 - i : rank + i;
+        struct item item;
+
+        if (is_inline(c))
+            item = collection_at(c, at);
+        else
+            read_item(c, rank_tree_at(&c->tree, at), &item);
+        if (form == ITEM_MEMBER)
+            resp_bulk(reply, item.member);
+        else
+            item_reply(reply, form, item);
+    }
 }
 
 void collection_insert(struct collection *c, uint64_t rank, struct item item)
@@ -526,7 +550,7 @@ static bool entry_is_before(void *context, struct rank_entry *entry)
         return true;
     if (__builtin_isnan(item.score) ||
         (search->before != NULL && !__builtin_islessgreater(item.score, search->score))) {
-        item = collection_read_row(search->c, entry->first);
+        read_item(search->c, entry->first, &item);
         entry->score = item.score;
     }
     return item_is_before(search, &item);
@@ -575,6 +599,14 @@ static uint64_t place_of(struct collection *c, struct item item, uint64_t id)
     return run_search(&(struct search){c, item.score, sorts_before, &item, .last_id = id});
 }
 
+static void insert_by_score(struct collection *c, uint64_t id, struct item item)
+{
+    struct search search = {c, item.score, sorts_before, .context = &item};
+
+    if (!rank_tree_edit(&c->tree, &(struct rank_edit){1, id, item.score, entry_is_before, &search}))
+        rank_tree_insert(&c->tree, run_search(&search), id, item.score);
+}
+
 /* Access by member. */
 
 uint64_t collection_find_id(struct collection *c, struct slice member, struct item *item)
@@ -592,7 +624,10 @@ uint64_t collection_find_id(struct collection *c, struct slice member, struct it
         !data_txn_read(c->txn, index_key(&key, c, member), &value))
         return 0;
     uint64_t id = take_id(c, &value);
-    *item = value.len > 0 ? (struct item){.member = value} : collection_read_row(c, id);
+    if (value.len > 0)
+        *item = (struct item){.member = slice_of(value.data, value.len)};
+    else
+        read_item(c, id, item);
     if (!slice_equal(item->member, member)) {
         bool collision = slice_equal(index_key(&other, c, item->member), data_row_slice(&key));
 
@@ -682,19 +717,17 @@ void collection_rescore(struct collection *c, double old_score, struct item item
     }
     uint64_t id = c->found;
 
-    /* The searches read other items. */
-    if (!is_inline(c))
-        uncount_item(c, id);
-    uint64_t from = rank_of(c, id, item.member, old_score);
-
     collection_record(c, item);
     if (is_inline(c)) {
-        collection_remove_items(c, from, 1);
+        collection_remove_items(c, id - 1, 1);
         collection_insert_item(c, place_of(c, item, 0), item);
         return;
     }
-    rank_tree_remove(&c->tree, from, 1);
-    rank_tree_insert(&c->tree, place_of(c, item, 0), id, item.score);
+    /* The searches read other items. */
+    uncount_item(c, id);
+    if (!rank_tree_edit(&c->tree, &(struct rank_edit){-1, id, .score = old_score}))
+        rank_tree_remove(&c->tree, rank_of(c, id, item.member, old_score), 1);
+    insert_by_score(c, id, item);
     write_item(c, id, item);
 }
 
@@ -708,8 +741,12 @@ void collection_add(struct collection *c, struct item item)
     }
     collection_record(c, item);
     collection_count_stored(c, item);
-    collection_insert_item(c, has_type(c, DATA_ZSET) ? place_of(c, item, 0) : collection_size(c),
-                           item);
+    if (!has_type(c, DATA_ZSET))
+        collection_insert_item(c, collection_size(c), item);
+    else if (is_inline(c))
+        collection_insert_item(c, place_of(c, item, 0), item);
+    else
+        insert_by_score(c, add_item(c, item), item);
 }
 
 bool collection_put(struct collection *c, struct item item)

@@ -6,6 +6,9 @@
 #include "base/number.h"
 #include "core/linearizable/collection/rank_node.h"
 
+/* rank_tree_edit() does not decode the nodes of so many levels. */
+#define EDITED_LEVELS 2
+
 static uint32_t fewest_entries(uint64_t level)
 {
     return rank_node_most(level) / 4;
@@ -321,17 +324,17 @@ void rank_tree_remove(struct rank_tree *tree, uint64_t rank, uint64_t count)
     }
 }
 
-/* Exclude the entries with other scores. Counting them takes no branch, so it is faster than a binary search. */
+/* Exclude the entries with other scores. A node is so small that one pass is faster than a binary search. */
 static void narrow(const struct rank_node *node, double score, uint32_t *low, uint32_t *high)
 {
-    uint32_t lower = 0, higher = 0;
+    uint32_t at = *low;
 
-    for (uint32_t i = *low; i < *high; i++) {
-        lower += node->entries[i].score < score;
-        higher += node->entries[i].score > score;
-    }
-    *low += lower;
-    *high -= higher;
+    while (at < *high && node->entries[at].score < score)
+        at++;
+    *low = at;
+    while (at < *high && !(node->entries[at].score > score))
+        at++;
+    *high = at;
 }
 
 uint64_t rank_tree_search(struct rank_tree *tree, double score, rank_before_fn *before,
@@ -376,4 +379,66 @@ uint64_t rank_tree_search(struct rank_tree *tree, double score, rank_before_fn *
     if (rank > tree->root.size)
         data_txn_fail(tree->txn, -ERR_CORRUPT);
     return tree->txn->error == 0 ? rank : 0;
+}
+
+/* Set the path down to level 2, and *entry to its next step. False if the scores alone do not decide that. */
+static bool descend_by_score(struct rank_tree *tree, double score, struct rank_entry *entry)
+{
+    *entry = root_entry(tree);
+    tree->leaf_len = 0;
+    for (uint64_t level = tree->root.height - 1; level >= EDITED_LEVELS; level--) {
+        struct rank_node *node = visit(tree, level, *entry);
+
+        if (node == NULL)
+            return false;
+        uint32_t low = 1, high = node->len;
+
+        narrow(node, score, &low, &high);
+        if (low < high)
+            return false;
+        node->at = low - 1;
+        *entry = node->entries[node->at];
+    }
+    return true;
+}
+
+/* Rising or falling scores, such as times, change one leaf again and again. A run decodes that leaf only once. */
+static bool leads_to_an_end(const struct rank_tree *tree)
+{
+    bool first = true, last = true;
+
+    for (uint64_t level = EDITED_LEVELS; level < tree->root.height; level++) {
+        first &= tree->path[level].at == 0;
+        last &= tree->path[level].at + 1 == tree->path[level].len;
+    }
+    return first || last;
+}
+
+bool rank_tree_edit(struct rank_tree *tree, const struct rank_edit *edit)
+{
+    uint64_t added = (uint64_t)edit->added;
+    struct rank_row branch, leaf;
+    struct rank_entry entry;
+
+    ASSERT(tree->searchable && (edit->added == 1 || edit->added == -1));
+    if (tree->txn->error != 0 || !tree->scored || tree->root.height <= EDITED_LEVELS ||
+        !descend_by_score(tree, edit->score, &entry) || leads_to_an_end(tree))
+        return false;
+    if (!rank_node_copy_row(tree, 1, entry.id, &branch) ||
+        !rank_row_edit_branch(&branch, edit, &entry))
+        return false;
+    if (entry.count + added < fewest_entries(0) || entry.count + added > RANK_TREE_LEAF ||
+        !rank_node_copy_row(tree, 0, entry.id, &leaf) ||
+        !rank_row_edit_leaf(&leaf, edit, entry.count))
+        return false;
+    rank_node_put_row(tree, &leaf);
+    rank_node_put_row(tree, &branch);
+    for (uint64_t level = EDITED_LEVELS; level < tree->root.height; level++) {
+        struct rank_node *node = &tree->path[level];
+
+        node->entries[node->at].count += added;
+        node->dirty |= node->at + 1 < node->len;
+    }
+    tree->root.size += added;
+    return true;
 }

@@ -69,6 +69,20 @@ typedef bool rank_before_fn(void *context, struct rank_entry *entry);
 uint64_t rank_tree_search(struct rank_tree *tree, double score, rank_before_fn *before,
                           void *context);
 
+/* The insertion or removal of an item in a tree that is ordered by score. */
+struct rank_edit {
+    int added; /* 1 or -1 */
+    uint64_t item;
+    double score;
+    rank_before_fn *before; /* an insertion asks it about items with the same score */
+    void *context;
+};
+
+/* Scattered changes of a large tree use each low node only once, so decoding and encoding it would be most of their work.
+ * This edits the rows of the leaf and its parent instead. It handles only the usual case, in which the branches change
+ * nothing but a count. Otherwise it changes nothing and returns false, and the caller goes by rank. */
+bool rank_tree_edit(struct rank_tree *tree, const struct rank_edit *edit);
+
 /* The row of a node without its scores: the byte *first, and then the result. A malformed row stays as it is. */
 struct slice rank_tree_strip_scores(struct slice node, uint8_t *first);
 

@@ -120,6 +120,17 @@ double data_request_guess_score(struct slice request, double old_score)
     return __builtin_nan("");
 }
 
+bool data_request_guess_pop(struct slice request, bool *right)
+{
+    struct slice name, key;
+    uint64_t argc;
+
+    if (!take_name_and_key(&request, &argc, &name, &key) || argc != 2)
+        return false;
+    *right = data_call_is(name, "rpop");
+    return *right || data_call_is(name, "lpop");
+}
+
 uint32_t data_request_guess_keys(struct slice request, struct slice *keys, uint32_t most)
 {
     struct slice name, argument;

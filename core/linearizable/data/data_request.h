@@ -66,6 +66,9 @@ bool data_request_guess_member(struct slice request, bool scored, struct slice *
 /* The score that a ZADD or ZINCRBY of one member gives it, or NaN for other requests. */
 double data_request_guess_score(struct slice request, double old_score);
 
+/* Is the request an LPOP or an RPOP of one element? */
+bool data_request_guess_pop(struct slice request, bool *right);
+
 /* The index row of a set holds a member of up to so many bytes. */
 #define DATA_INDEXED_MEMBER 40
 

@@ -37,8 +37,8 @@ struct large_collection {
     struct rank_root root;
 };
 
-static bool has_large_index(struct group_batch *b, struct slice head_key,
-                            struct large_collection *c)
+static bool is_large_collection(struct group_batch *b, struct slice head_key,
+                                struct large_collection *c)
 {
     struct slice value, name, inline_value;
 
@@ -47,7 +47,7 @@ static bool has_large_index(struct group_batch *b, struct slice head_key,
         c->head.size < FROM_SIZE)
         return false;
     c->root = collection_guess_root(inline_value);
-    return c->head.type == DATA_SET || c->head.type == DATA_ZSET || c->head.type == DATA_HASH;
+    return collection_is_type(c->head.type);
 }
 
 static void add_element(const struct group_batch *b, const struct large_collection *c, uint8_t kind,
@@ -58,13 +58,40 @@ static void add_element(const struct group_batch *b, const struct large_collecti
     g->count++;
 }
 
-/* Descend the tree of a sorted set to several scores in step. An insertion also reads an item with the same score. */
+static struct slice peek(struct group_batch *b, struct slice key)
+{
+    struct slice value;
+
+    return group_cold_peek(b, key, &value) ? value : slice_of(NULL, 0);
+}
+
+/* An insertion compares its member with those that have the same score. */
+static void prefetch_ties(struct group_batch *b, const struct large_collection *c,
+                          const struct guesses *leaves, struct rank_guess *const *paths)
+{
+    uint64_t ids[RANK_ROW_TIES];
+    struct guesses items;
+
+    items.count = 0;
+    for (uint32_t i = 0; i < leaves->count; i++) {
+        uint32_t count = rank_row_guess_ties(peek(b, leaves->keys[i]), paths[i]->score, ids);
+
+        if (items.count + count > LIMIT_PREFETCH) {
+            fetch(b, &items);
+            items.count = 0;
+        }
+        for (uint32_t tie = 0; tie < count; tie++)
+            add_element(b, c, COLLECTION_ITEM, ids[tie], &items);
+    }
+    fetch(b, &items);
+}
+
+/* Descend the tree of a sorted set to several scores in step. */
 static void prefetch_paths(struct group_batch *b, const struct large_collection *c,
                            struct rank_guess *paths, uint32_t count, bool inserts)
 {
     struct rank_guess *waiting[LIMIT_PREFETCH] = {NULL};
     struct guesses rows;
-    struct slice value;
 
     for (uint64_t level = c->root.height; level-- > 0;) {
         rows.count = 0;
@@ -80,17 +107,11 @@ static void prefetch_paths(struct group_batch *b, const struct large_collection 
             add_element(b, c, COLLECTION_NODE, p->id, &rows);
         }
         fetch(b, &rows);
-        if (level == 0 && !inserts)
-            return;
-        for (uint32_t i = 0; i < rows.count; i++)
-            rank_node_guess(group_cold_peek(b, rows.keys[i], &value) ? value : slice_of(NULL, 0),
-                            level, waiting[i]);
+        if (level == 0 && inserts)
+            prefetch_ties(b, c, &rows, waiting);
+        for (uint32_t i = 0; level > 0 && i < rows.count; i++)
+            waiting[i]->id = rank_row_guess_child(peek(b, rows.keys[i]), waiting[i]->score);
     }
-    rows.count = 0;
-    for (const struct rank_guess *p = paths; p < paths + count; p++)
-        if (p->id != 0)
-            add_element(b, c, COLLECTION_ITEM, p->id, &rows);
-    fetch(b, &rows);
 }
 
 /* A request, and the key of its member's item row if that is known. */
@@ -123,29 +144,27 @@ static void prefetch_scores(struct group_batch *b, const struct large_collection
     prefetch_paths(b, c, to, inserted, true);
 }
 
-/* The requests have one key. A member's index row names its item row, so there may be two rounds. */
-static void prefetch_members(struct group_batch *b, struct slice items, struct slice head_key)
+/* A member's index row names its item row, so there may be two rounds. */
+static void prefetch_members(struct group_batch *b, const struct large_collection *c,
+                             struct slice items)
 {
     const struct data_state *state = &b->shared.state;
     struct member_guess members[LIMIT_PREFETCH];
     struct guesses index, found;
     struct group_item request;
-    struct large_collection c;
     struct slice member, value;
     bool needs_items = false;
 
-    if (!has_large_index(b, head_key, &c))
-        return;
     index.count = found.count = 0;
     while (group_msg_take_item(&items, &request)) {
         ASSERT(index.count < LIMIT_PREFETCH);
-        if (!data_request_guess_member(request.bytes, c.head.type == DATA_ZSET, &member))
+        if (!data_request_guess_member(request.bytes, c->head.type == DATA_ZSET, &member))
             continue;
         members[index.count] = (struct member_guess){.request = request.bytes};
         index.keys[index.count] =
-            data_member_index_row(&index.bytes[index.count], state, &c.head, member);
+            data_member_index_row(&index.bytes[index.count], state, &c->head, member);
         index.count++;
-        needs_items |= c.head.type != DATA_SET || member.len > DATA_INDEXED_MEMBER;
+        needs_items |= c->head.type != DATA_SET || member.len > DATA_INDEXED_MEMBER;
     }
     if (!fetch(b, &index) || !needs_items)
         return;
@@ -153,12 +172,43 @@ static void prefetch_members(struct group_batch *b, struct slice items, struct s
         if (!group_cold_peek(b, index.keys[i], &value))
             continue;
         members[i].item = found.keys[found.count] =
-            data_member_item_row(&found.bytes[found.count], state, &c.head, value);
+            data_member_item_row(&found.bytes[found.count], state, &c->head, value);
         found.count += found.keys[found.count].len > 0;
     }
     fetch(b, &found);
-    if (c.head.type == DATA_ZSET)
-        prefetch_scores(b, &c, members, index.count);
+    if (c->head.type == DATA_ZSET)
+        prefetch_scores(b, c, members, index.count);
+}
+
+/* Pops go on in the leaf of the last one. The items of a queue or a stack have consecutive ids. */
+static void prefetch_pops(struct group_batch *b, const struct large_collection *c,
+                          struct slice items, uint32_t count)
+{
+    struct group_item request;
+    struct guesses rows;
+    uint64_t id, step;
+    bool right;
+
+    if (!group_msg_take_item(&items, &request) || !data_request_guess_pop(request.bytes, &right) ||
+        (id = rank_node_guess_end(&b->keyspace, c->head.generation, right, &step)) == 0)
+        return;
+    for (rows.count = 0; rows.count < count; id += step)
+        add_element(b, c, COLLECTION_ITEM, id, &rows);
+    fetch(b, &rows);
+}
+
+/* So many requests have this one key. */
+static void prefetch_elements(struct group_batch *b, struct slice items, uint32_t count,
+                              struct slice head_key)
+{
+    struct large_collection c;
+
+    if (!is_large_collection(b, head_key, &c))
+        return;
+    if (c.head.type == DATA_LIST)
+        prefetch_pops(b, &c, items, count);
+    else
+        prefetch_members(b, &c, items);
 }
 
 size_t group_prefetch(struct group_batch *b, struct slice items)
@@ -203,7 +253,7 @@ size_t group_prefetch(struct group_batch *b, struct slice items)
     }
     items.len -= rest.len;
     if (heads.count == 1 && named >= FROM_LOOKUPS && named <= LIMIT_PREFETCH)
-        prefetch_members(b, items, heads.keys[0]);
+        prefetch_elements(b, items, named, heads.keys[0]);
     else
         fetch(b, &heads);
     return items.len;

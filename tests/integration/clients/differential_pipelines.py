@@ -36,6 +36,14 @@ def on_list():
                  ["LSET", "list", dice.randrange(20), member()], ["RPOPLPUSH", "list", "list"]])
 
 
+def on_queue():
+    return [pick(["LPOP", "RPOP"]), "list"]
+
+
+def on_scores():
+    return ["ZADD", "zset", score() / pick([1, 1, 8]), f"{dice.randrange(4 * SIZE):05}"]
+
+
 def on_zset():
     return pick([["ZADD", "zset", score(), member()], ["ZINCRBY", "zset", 7, member()], ["ZREM", "zset", member()],
                  ["ZRANK", "zset", member()], ["ZCOUNT", "zset", 5, score()], ["ZPOPMIN", "zset"]])
@@ -75,7 +83,7 @@ def pipelines_give_the_replies_of_redis_around_transactions_that_are_undone():
     undone = [["MULTI"], ["LPUSH", "list", *range(50)], ["ZPOPMIN", "zset", 50], ["SPOP", "set", 50],
               ["MGET", *["large"] * 20], ["EXEC"]]
     node("SET", "large", bytes(1 << 20))
-    kinds = [on_list, on_zset, on_hash, on_set, on_stream]
+    kinds = [on_list, on_queue, on_scores, on_zset, on_hash, on_set, on_stream]
     for _ in range(COMMANDS // DEPTH):
         chosen = pick([kinds, [pick(kinds)]])
         commands, at = [pick(chosen)() for _ in range(DEPTH)], dice.randrange(DEPTH)

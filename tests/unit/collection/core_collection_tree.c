@@ -1,6 +1,6 @@
 /* The counted B+ tree against an array, and the invariants of its rows. */
 #include "core/linearizable/collection/collection_row.h"
-#include "core/linearizable/collection/rank_tree.h"
+#include "core/linearizable/collection/rank_row.h"
 #include "tests/unit/kit/data_test_kit.h"
 
 #define GENERATION 1
@@ -32,9 +32,14 @@ static uint64_t take_id(struct slice *rest, uint64_t previous)
     return zigzag % 2 == 0 ? previous + zigzag / 2 : previous - zigzag / 2 - 1;
 }
 
+/* If it is not NULL, the tree is ordered by these scores, and then by id. */
+static const double *scores;
+
 /* Neighbours differ in few bits or in all. Some scores are not known. */
 static double score_of(uint64_t item)
 {
+    if (scores != NULL)
+        return scores[item];
     return item % 97 == 0 ? RANK_NO_SCORE : item % 89 == 0 ? -1 / (double)item : (double)item;
 }
 
@@ -99,6 +104,7 @@ static void start(bool searchable, bool with_scores)
     scored = with_scores;
     tree = (struct rank_tree){.searchable = searchable};
     last_item = 0;
+    scores = NULL;
     reopen();
 }
 
@@ -358,6 +364,120 @@ static void the_pushes_of_a_run_read_and_write_their_path_once(void **state)
     leader.slots = NULL;
 }
 
+/* Edits of rows. */
+
+#define EDITED_ITEMS 8000
+
+static bool sorts_before(void *context, struct rank_entry *entry)
+{
+    uint64_t item = *(uint64_t *)context;
+
+    return scores[entry->first] != scores[item] ? scores[entry->first] < scores[item]
+                                                : entry->first < item;
+}
+
+/* Returns whether rank_tree_edit() has done it. */
+static bool edit(int added, uint64_t item)
+{
+    uint64_t rank = 0;
+
+    for (uint64_t step = 1 << 14; step > 0; step /= 2)
+        if (rank + step <= tree.root.size &&
+            sorts_before(&item, &(struct rank_entry){.first = model[rank + step - 1]}))
+            rank += step;
+    memmove(model + rank + (added > 0), model + rank + (added < 0),
+            (tree.root.size - rank) * sizeof *model);
+    if (added > 0)
+        model[rank] = item;
+    if (rank_tree_edit(&tree, &(struct rank_edit){added, item, scores[item], sorts_before, &item}))
+        return true;
+    if (added > 0)
+        rank_tree_insert(&tree, rank, item, scores[item]);
+    else
+        rank_tree_remove(&tree, rank, 1);
+    return false;
+}
+
+/* Fill a tree, and move its items among so many scores. Returns the percentage of edits. */
+static unsigned move_items(uint64_t distinct, double divisor)
+{
+    static double table[EDITED_ITEMS + 1];
+    unsigned edits = 0;
+    struct rand rand;
+
+    rand_seed(&rand, distinct);
+    start_run(true, true);
+    reopen();
+    remove_at(0, tree.root.size);
+    scores = table;
+    for (uint64_t i = 1; i <= (uint64_t)2 * EDITED_ITEMS; i++) {
+        uint64_t item = i <= EDITED_ITEMS ? i : 1 + rand_below(&rand, EDITED_ITEMS);
+
+        if (i > EDITED_ITEMS)
+            edits += edit(-1, item);
+        table[item] = ((double)rand_below(&rand, distinct) - (double)distinct / 4) / divisor;
+        edits += edit(1, item);
+        uint64_t rank = rand_below(&rand, tree.root.size);
+
+        if (rand_below(&rand, 4) == 0)
+            assert_int_equal(rank_tree_at(&tree, rank), model[rank]);
+        if (i % 5 != 0)
+            continue;
+        rank_tree_flush(&tree);
+        assert_int_equal(database_end(&db), 0);
+        if (i % 200 == 0)
+            end_run();
+        data_shared_savepoint(&shared, &(struct data_shared_state){0});
+        reopen();
+    }
+    assert_int_equal(tree.root.height, 4);
+    remove_at(0, tree.root.size);
+    assert_int_equal(database_end(&db), 0);
+    free(leader.slots);
+    leader.slots = NULL;
+    return 100 * edits / (3 * EDITED_ITEMS);
+}
+
+static void most_scattered_changes_edit_rows_and_give_the_same_tree(void **state)
+{
+    (void)state;
+    assert_in_range(move_items(EDITED_ITEMS, 1), 50, 95);
+    assert_in_range(move_items((uint64_t)1 << 50, 7), 50, 95);
+    assert_in_range(move_items(EDITED_ITEMS / 5, 1), 10, 95);
+    assert_int_equal(move_items(1, 1), 0);
+}
+
+/* Assertions and the sanitizers judge the damaged rows. */
+static void an_edit_stays_within_a_damaged_row(void **state)
+{
+    struct rank_node node = {.len = RANK_TREE_BRANCH};
+    unsigned refused = 0;
+    struct rand rand;
+
+    (void)state;
+    rand_seed(&rand, 1);
+    for (unsigned round = 0; round < 50000; round++) {
+        uint64_t level = round % 2, damage = round / 2 % 4;
+        struct rank_row row;
+
+        for (uint32_t i = 0; i < node.len; i++)
+            node.entries[i] =
+                (struct rank_entry){rand_next(&rand) >> rand_below(&rand, 64) | 1, 1, 9, 32 + i};
+        row.len = rank_row_encode(&node, level, true, true, row.bytes).len;
+        for (uint64_t i = 0; i < damage; i++)
+            row.bytes[rand_below(&rand, row.len)] = (uint8_t)rand_next(&rand);
+        struct rank_entry at = node.entries[1 + rand_below(&rand, node.len - 1)];
+        struct rank_edit change = {rand_below(&rand, 2) ? 1 : -1, at.id,
+                                   at.score + (double)level / 2, is_below, &at.id};
+        bool done = level == 0 ? rank_row_edit_leaf(&row, &change, node.len)
+                               : rank_row_edit_branch(&row, &change, &at);
+
+        assert_true(done || damage > 0);
+        refused += !done;
+    }
+    assert_true(refused > 1000);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -369,6 +489,8 @@ int main(void)
         DATA_TEST(an_append_that_splits_nothing_writes_only_its_leaf),
         DATA_TEST(shared_nodes_follow_undos_and_are_stored_before_a_seek_and_at_the_end),
         DATA_TEST(the_pushes_of_a_run_read_and_write_their_path_once),
+        DATA_TEST(most_scattered_changes_edit_rows_and_give_the_same_tree),
+        DATA_TEST(an_edit_stays_within_a_damaged_row),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
