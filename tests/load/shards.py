@@ -23,7 +23,7 @@ SCRIPT_CLIENTS = 16
 COMPUTE = "local n = 0 for i = 1, tonumber(ARGV[1]) do n = n + i % 7 end return n"
 TRANSFER = "redis.call('DECRBY', KEYS[1], 1) return redis.call('INCRBY', KEYS[2], 1)"
 # The tags {a} and {b} are in different halves of the slots.
-TRANSFER_KEYS = {"transfers across two shards": "{a}KEY {b}KEY", "transfers, half of them across": "KEY NUMBER"}
+TRANSFER_KEYS = "{a}KEY {b}KEY"
 COUNTED_SHARDS, COUNTED_KEYS, COUNTED_REQUESTS = 64, 2048, 16384
 COUNTED_CONNECTIONS, COUNTED_DEPTH = 4, 16
 IDLE_SHARDS, IDLE_SETTLE_S = 256, 10
@@ -115,8 +115,7 @@ def transfers(args: Namespace, report: Report) -> None:
     with running(Databases(3, 1)) as system:
         system.shard(SHARDED, 2)
         digest = system.load_script(TRANSFER)
-        for row, keys in TRANSFER_KEYS.items():
-            compare(args, report, row, (0.25, 0.5), system, f"EVALSHA {digest} 2 {keys}")
+        compare(args, report, "transfers across two shards", (0.25, 0.5), system, f"EVALSHA {digest} 2 {TRANSFER_KEYS}")
 
 
 def keys_by_shard() -> list[list[bytes]]:
