@@ -5,6 +5,7 @@
 #include "core/coord/coord_impl.h"
 
 #include "base/check.h"
+#include "base/prefetch.h"
 
 #define SLOT_BITS 16
 
@@ -38,6 +39,9 @@ struct request *table_take(struct table *t, enum request_kind kind)
 
     ASSERT(r->kind == REQUEST_FREE && r->heap_at == COORD_NOWHERE);
     t->first_free = r->next_free;
+    /* With deep pipelines, the free slots have left the CPU's caches. */
+    if (t->first_free != COORD_NOWHERE)
+        prefetch_bytes(&t->slots[t->first_free], (size_t)3 * PREFETCH_LINE);
     t->used++;
     r->id += 1u << SLOT_BITS;
     if (r->id >> SLOT_BITS == 0) /* 0 means "no answer wanted" in messages */

@@ -417,7 +417,6 @@ void clients_group_reply(struct clients *c, uint64_t token, int status, struct s
     struct pending *p = pending_of(&c->pending, token);
     struct clients_group *g = clients_group(c, p->group);
 
-    pending_prefetch(p->next);
     ASSERT(p->blocks ? c->pending.blocking > 0 : g->requests > 0);
     g->busy = false;
     if (status == GROUP_MOVED) {
