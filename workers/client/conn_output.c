@@ -27,10 +27,6 @@
 /* So many bytes of replies are worth a system call of their own. */
 #define COALESCE_BYTES ((size_t)16 << 10)
 
-/* A pipeline of replies of the first length gets its buffer at once, up to the second. */
-#define LONG_REPLY_BYTES 1024
-#define EXPECTED_BYTES   ((size_t)256 << 10)
-
 uint64_t conn_output_limit(const struct conn *conn)
 {
     if (conn_is_stranger(conn))
@@ -329,15 +325,6 @@ void conn_disown(struct conn *conn, struct pending *p)
     pending_release(&conn->clients->pending, p);
 }
 
-/* A buffer that grew step by step would copy the replies of a pipeline once more. */
-static void expect_replies(struct conn *conn)
-{
-    uint64_t bytes = (conn->in_flight + 1) * (uint64_t)conn->expected;
-
-    if (conn->in_flight > 0 && bytes <= EXPECTED_BYTES)
-        (void)buf_reserve(&conn->out.buf, bytes);
-}
-
 struct resp_out *conn_answer_out(struct conn *conn, struct pending *p)
 {
     /* RESET or HELLO may have come since, and hold for what is behind them alone. */
@@ -349,8 +336,6 @@ struct resp_out *conn_answer_out(struct conn *conn, struct pending *p)
         resp_clear(out);
     }
     resp_seal_if_large(out);
-    if (out == &conn->out && conn->expected >= LONG_REPLY_BYTES && buf_len(&out->buf) == 0)
-        expect_replies(conn);
     return out;
 }
 
