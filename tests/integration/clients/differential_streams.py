@@ -259,8 +259,8 @@ def resets_of_counts(name: str, info: Any, words: Words) -> Iterable[Words]:
 def without_missed_entries(commands: list[Words]) -> list[Words]:
     """Redis 7.0 miscounts entries-read when a group reads past removed entries, unless SETID has reset the count.
     differential_valkey.py compares such reads without the reset."""
-    probes = [[["XINFO", "STREAM", name, "FULL", "COUNT", 1] for name in STREAMS + ["auto"]
-               if words[0] == "XREADGROUP" and name in words] for words in commands]
+    probes = [[["XINFO", "STREAM", name, "FULL", "COUNT", 1] for name in words[words.index("STREAMS") + 1:]]
+              if words[0] == "XREADGROUP" and "STREAMS" in words else [] for words in commands]
     if not any(probes):
         return commands
     replies = iter(ask_driver([sent for words, before in zip(commands, probes) for sent in (*before, words)], 2))
