@@ -67,13 +67,14 @@ static struct slice peek(struct group_batch *b, struct slice key)
 
 /* An insertion compares its member with those that have the same score. */
 static void prefetch_ties(struct group_batch *b, const struct large_collection *c,
-                          const struct guesses *leaves, struct rank_guess *const *paths)
+                          const struct guesses *leaves, struct rank_guess *const *paths,
+                          uint32_t path_count)
 {
     uint64_t ids[RANK_ROW_TIES];
     struct guesses items;
 
     items.count = 0;
-    for (uint32_t i = 0; i < leaves->count; i++) {
+    for (uint32_t i = 0; i < path_count; i++) {
         uint32_t count = rank_row_guess_ties(peek(b, leaves->keys[i]), paths[i]->score, ids);
 
         if (items.count + count > LIMIT_PREFETCH) {
@@ -94,22 +95,24 @@ static void prefetch_paths(struct group_batch *b, const struct large_collection 
     struct guesses rows;
 
     for (uint64_t level = c->root.height; level-- > 0;) {
+        uint32_t waits = 0;
+
         rows.count = 0;
         for (struct rank_guess *p = paths; p < paths + count; p++) {
             if (p->id == 0 || rank_node_guess_shared(&b->keyspace, c->head.generation, level, p))
                 continue;
             /* Rising scores, such as times, all take one path, which is in the CPU's caches. */
-            if (level < 2 && rows.count > 0 && waiting[rows.count - 1]->id == p->id) {
+            if (level < 2 && waits > 0 && waiting[waits - 1]->id == p->id) {
                 p->id = 0;
                 continue;
             }
-            waiting[rows.count] = p;
+            waiting[waits++] = p;
             add_element(b, c, COLLECTION_NODE, p->id, &rows);
         }
         fetch(b, &rows);
         if (level == 0 && inserts)
-            prefetch_ties(b, c, &rows, waiting);
-        for (uint32_t i = 0; level > 0 && i < rows.count; i++)
+            prefetch_ties(b, c, &rows, waiting, waits);
+        for (uint32_t i = 0; level > 0 && i < waits; i++)
             waiting[i]->id = rank_row_guess_child(peek(b, rows.keys[i]), waiting[i]->score);
     }
 }
