@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Failure detection, publish/subscribe, tracking and Sentinel in two data centres that are 80 ms apart."""
 import contextlib
+import select
 import time
 
 from lib import case, equal, eventually, finish
@@ -42,6 +43,23 @@ def subscriber(k, channel):
 
 def await_subscribers(k, channel, count):
     eventually("the subscriptions are known", lambda: ask(k, "PUBSUB", "NUMSUB", channel) == [channel, count])
+
+
+def await_reports_of_losses(k, publishers):
+    """After a cut, node k learns what it has missed with each publisher's next message at the latest. It then also
+    disconnects subscribers that came after the cut."""
+    def hears(publisher):
+        def publish_and_poll():
+            ask(publisher, "PUBLISH", channel, "")
+            return select.select([r.sock], [], [], 0.2)[0]
+
+        channel = b"healed:%d" % publisher
+        with contextlib.suppress(ConnectionError), subscriber(k, channel) as r:
+            eventually("a message or the end of the connection", publish_and_poll)
+            return r.read()[0] == b"message"
+
+    for publisher in publishers:
+        eventually(f"node {k} hears node {publisher}", lambda: hears(publisher))
 
 
 def agreed_master(nodes):
@@ -131,6 +149,7 @@ def each_side_of_a_cut_stays_ready_and_serves_its_own_subscribers():
 
 @case
 def links_and_subscriptions_survive_the_growth_of_a_ring():
+    await_reports_of_losses(DC2[2], DC1)
     with subscriber(DC2[2], b"growth") as far:
         await_subscribers(DC1[0], b"growth", 1)
         equal(ask(DC1[0], "PUBLISH", "growth", "before"), 1)
