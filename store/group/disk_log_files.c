@@ -433,8 +433,11 @@ static bool plan_upkeep(struct disk_log *l, uint64_t free_bytes, bool resting)
         return true;
     }
     l->upkeep.bytes = bytes / FILE_PAGE * FILE_PAGE;
+    /* After a failure the log must not grow, and only a success shows that it may again. */
+    bool can_wait = resting && has_room_for_deletes(l) && l->upkeep_us == 0;
+
     return !ready && l->upkeep.slot != DISK_NO_SLOT && tail->used >= tail->capacity / 2 &&
-           bytes >= 4 * (uint64_t)FILE_PAGE && !(resting && has_room_for_deletes(l));
+           bytes >= 4 * (uint64_t)FILE_PAGE && !can_wait;
 }
 
 /* One flush can free more segments than there are spares. A busy log would soon have to fill as many with zeros. */

@@ -620,6 +620,26 @@ static void a_full_disk_keeps_room_for_votes_and_recovers(void **state)
     rig_catch_up(a);
 }
 
+static void an_idle_log_notices_that_it_can_grow_again(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+
+    start(a);
+    struct disk_replica *replica = a->context;
+
+    no_growth = true;
+    while (disk_log_tail(&replica->log)->used < disk_log_tail(&replica->log)->capacity / 2)
+        rig_write(a, 1);
+    while (replica->log.upkeep_us == 0 || !replica->keys_counted || disk_log_busy(&replica->log))
+        rig_wait(a);
+    replica->last_applied_us = 0; /* as after a long pause */
+    assert_int_equal(a->disk->admits(a->context, 100000, false), -ERR_DISKFULL);
+    no_growth = false;
+    while (replica->log.upkeep_us != 0)
+        rig_wait(a);
+    assert_int_equal(a->disk->admits(a->context, 100000, false), 0);
+}
+
 static void a_flush_without_room_starts_over_with_the_newer_rows(void **state)
 {
     struct rig *a = &((struct fixture *)*state)->a;
@@ -686,6 +706,7 @@ int main(void)
         TEST(damaged_rows_are_rebuilt_from_a_whole_log),
         TEST_BOTH_LAYOUTS(damaged_page_headers_give_no_wrong_answer_and_no_crash_loop),
         TEST(a_nearly_full_disk_admits_only_deletes),
+        TEST(an_idle_log_notices_that_it_can_grow_again),
         TEST_BOTH_LAYOUTS(a_full_disk_keeps_room_for_votes_and_recovers),
         TEST_BOTH_LAYOUTS(a_flush_without_room_starts_over_with_the_newer_rows),
         TEST(a_disk_that_fills_without_warning_delays_the_sync),
