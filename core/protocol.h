@@ -113,6 +113,8 @@
 #define PROTOCOL_REDIS_7_4 7
 /* The first version in which hash fields expire. */
 #define PROTOCOL_FIELD_EXPIRY 7
+/* The first version in which a follower reports that its flushes need the rest of its disk. */
+#define PROTOCOL_FULL_FOLLOWERS 7
 
 struct protocol_range {
     uint8_t oldest, newest;

@@ -792,6 +792,7 @@ static void turn(void *context, uint64_t log_needed, bool receiving, struct grou
                                      .damaged = r->damaged,
                                      .unfit = r->warned || r->stuck_us != 0 || r->stalled,
                                      .short_of_space = r->short_of_space,
+                                     .full = r->low_on_space,
                                      .out_of_space = r->rows->error == -ERR_DISKFULL,
                                      .failed = r->log.error != 0};
 }

@@ -175,6 +175,7 @@ static void fill_disks(struct worker *w)
         if (n != w->node && !all)
             continue;
         n->disk_faults.nearly_full = true;
+        n->disk_faults.slow_flush = world.seed % 4 == 1;
         n->disk_faults.full = full;
         n->disk_faults.drops_rows = drops_rows;
         worker_disks_changed(n);

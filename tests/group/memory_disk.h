@@ -29,9 +29,11 @@ struct memory_disk_options {
 struct memory_disk_faults {
     uint32_t again;   /* per cent of the calls that may answer -ERR_AGAIN and do */
     bool nearly_full; /* admits() accepts only entries that free space */
-    bool full;        /* the reserve is used up too */
-    bool stalled;     /* the disk reports that, and finishes no background work */
-    bool failed;      /* likewise, until it is opened again with a new voter id */
+    bool
+        slow_flush; /* it is nearly full only with its unflushed rows, so it is not short of space */
+    bool full;      /* the reserve is used up too */
+    bool stalled;   /* the disk reports that, and finishes no background work */
+    bool failed;    /* likewise, until it is opened again with a new voter id */
 
     /* While it is full: does drop_rows() delete the rows, which ends this fault? NULL: never. */
     bool (*drops_rows)(const struct memory_disk *d);

@@ -159,6 +159,9 @@ void sharded_cache_play(void);
 /* sharded_fields.c */
 void sharded_fields_play(void);
 
+/* sharded_room.c */
+void sharded_room_play(void);
+
 /* sharded_scenes.c */
 void sharded_scenes_play(void);
 /* It deletes its keys one by one, so that any elements without a key stay. */

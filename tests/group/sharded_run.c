@@ -353,6 +353,8 @@ void sharded_run(void)
         sharded_cache_play();
         if (world.seed % 3 != 2)
             sharded_fields_play();
+        else
+            sharded_room_play();
     }
     progress_check_replicas();
     FOR_GROUPS (g)

@@ -260,6 +260,8 @@ void group_replica_damaged(struct group_replica *r)
 static void update_room(struct group_replica *r, const struct group_disk_news *news)
 {
     raft_room_set_short(r->raft, news->short_of_space);
+    raft_room_set_full(r->raft, news->full && r->set->protocol >= PROTOCOL_FULL_FOLLOWERS &&
+                                    !GROUP_BUG(SHARD_FULL_FOLLOWER_SILENT));
     if (r->lead == NULL)
         return;
     bool is_short = raft_room_is_short(r->raft);

@@ -215,8 +215,9 @@ int group_txn_reserve(struct group_batch *b, size_t extra_bytes, bool frees)
 
     ASSERT(b->changes_before <= buf_len(&l->changes));
     ASSERT(b->cold.misses == 0 && !b->cold.speculative);
-    /* Entries that no majority can store would keep the deletes behind them from being committed. */
-    if (!frees && l->data.short_of_space && raft_room_lacks_majority(b->replica->raft))
+    /* Entries that no majority can store would keep the deletes behind them from being committed. A follower
+     * discards log only after a flush, so a log that takes the room of that flush stays for good. */
+    if (!frees && raft_room_lacks_majority(b->replica->raft))
         return -ERR_DISKFULL;
     size_t bytes = buf_len(&l->effects) + buf_len(&l->changes) - b->changes_before + extra_bytes;
 

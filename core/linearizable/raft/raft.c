@@ -228,7 +228,8 @@ uint8_t raft_condition(const struct raft *r)
 
     return (r->damaged ? RAFT_DAMAGED : 0) | (replaying ? RAFT_REPLAYING : 0) |
            (r->unfit ? RAFT_UNFIT : 0) | (r->upgraded && r->short_of_space ? RAFT_SHORT : 0) |
-           (r->upgraded && raft_timing_disk_is_slow(r) ? RAFT_SLOW : 0) | r->degraded;
+           (r->upgraded && raft_timing_disk_is_slow(r) ? RAFT_SLOW : 0) |
+           (r->full ? RAFT_FULL : 0) | r->degraded;
 }
 
 void raft_status(const struct raft *r, struct raft_status *out)

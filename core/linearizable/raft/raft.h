@@ -220,9 +220,13 @@ enum raft_end {
  * if the node is wanted. Nothing else permits deleting a replica. */
 enum raft_end raft_ended(const struct raft *r);
 
-/* Disk space. A member that is both short of space and unfit counts as full. */
+/* Disk space. */
 
 void raft_room_set_short(struct raft *r, bool short_of_space);
+
+/* The host needs the rest of its disk to flush the entries that it has. It need not be short of space yet. Only with
+ * PROTOCOL_FULL_FOLLOWERS. In any version, a member that is both short of space and unfit counts as full. */
+void raft_room_set_full(struct raft *r, bool full);
 
 /* Is this replica short of space, or a member that it leads and can reach? A non-voting replica does not count. */
 bool raft_room_is_short(const struct raft *r);

@@ -72,7 +72,7 @@ static bool append_done_valid(const struct raft_msg_APPEND_DONE *m)
 {
     return in_range(m->received) && m->synced <= m->received && in_range(m->rejected) &&
            (m->rejected == 0 || m->hint_index < m->rejected) && m->hint_term <= m->term &&
-           in_range(m->base_index) && m->condition <= RAFT_CONDITIONS && m->full <= 1;
+           in_range(m->base_index) && m->full <= 1;
 }
 
 static bool snapshot_valid(const struct raft_msg_SNAPSHOT *m)
@@ -89,7 +89,7 @@ static bool body_valid(const struct raft_msg *m)
     switch (m->kind) {
     case RAFT_MSG_HEARTBEAT:
         return m->u.HEARTBEAT.term > 0 && in_range(m->u.HEARTBEAT.commit) &&
-               m->u.HEARTBEAT.condition <= RAFT_CONDITIONS && m->u.HEARTBEAT.invited <= 1;
+               m->u.HEARTBEAT.invited <= 1;
     case RAFT_MSG_VOTE:
         return m->u.VOTE.pre <= 1 &&
                entry_possible(m->u.VOTE.last_index, m->u.VOTE.last_term, m->u.VOTE.term);

@@ -25,7 +25,8 @@ enum raft_condition {
         16, /* its disk is filling up: raft_room_set_short(); alone, this is no such reason */
     RAFT_BAD_LINK = 32, /* see raft_set_degraded() */
     RAFT_DEGRADED = 64,
-    RAFT_CONDITIONS = 127
+    RAFT_FULL = 128, /* see raft_room_set_full() */
+    RAFT_CONDITIONS = 255
 };
 
 /* The host routes a message by the group in its header. */

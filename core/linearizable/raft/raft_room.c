@@ -6,7 +6,8 @@
 
 static bool is_full(const struct raft_peer *p)
 {
-    return (p->condition & RAFT_SHORT) && (p->condition & RAFT_UNFIT);
+    return (p->condition & RAFT_FULL) ||
+           ((p->condition & RAFT_SHORT) && (p->condition & RAFT_UNFIT));
 }
 
 static bool is_reachable(const struct raft_peer *p)
@@ -34,6 +35,12 @@ void raft_room_set_short(struct raft *r, bool short_of_space)
     r->short_of_space = short_of_space;
 }
 
+void raft_room_set_full(struct raft *r, bool full)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    r->full = full;
+}
+
 bool raft_room_is_short(const struct raft *r)
 {
     CHECK_MAGIC(r, RAFT_MAGIC);
@@ -44,19 +51,29 @@ bool raft_room_is_short(const struct raft *r)
     return r->short_of_space;
 }
 
+static bool has_full_voter(const struct raft *r)
+{
+    for (const struct raft_peer *p = r->leader.peers; p < r->leader.peers + r->leader.peer_count;
+         p++)
+        if (is_full(p) && !p->member.learner && is_reachable(p))
+            return true;
+    return false;
+}
+
 bool raft_room_lacks_majority(const struct raft *r)
 {
-    uint32_t with_room = 1, full = 0;
+    uint32_t with_room = 1;
 
     CHECK_MAGIC(r, RAFT_MAGIC);
+    if (!has_full_voter(r))
+        return false;
     for (uint32_t i = 0; i < r->leader.peer_count; i++) {
         const struct raft_peer *p = &r->leader.peers[i];
 
         /* A lagging voter may be full once it has caught up. Meanwhile the full ones would use up their last bytes. */
-        if (!p->member.learner && is_reachable(p) && (is_full(p) || !lags(r, p)))
-            ++*(is_full(p) ? &full : &with_room);
+        with_room += !p->member.learner && is_reachable(p) && !is_full(p) && !lags(r, p);
     }
-    return full > 0 && with_room <= raft_config_voters(&r->config) / 2;
+    return with_room <= raft_config_voters(&r->config) / 2;
 }
 
 bool raft_room_can_reload(const struct raft *r, const struct node_id *node)

@@ -1,10 +1,13 @@
 /* To be preloaded: every sync takes as many milliseconds longer as the file SYNC_DELAY says, and if the file SYNC_NOTES
- * is there, a line of it tells of each that the first thread of a process has waited for: the one with the event loop. */
+ * is there, a line of it tells of each that the first thread of a process has waited for: the one with the event loop.
+ * With SYNC_THREAD, only the threads of that name are delayed. */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
+#include <sys/prctl.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
@@ -27,6 +30,11 @@ static unsigned delay_ms(void)
 /* The file is read again and again, so that a test can end a hang. */
 static void delay(void)
 {
+    const char *only = getenv("SYNC_THREAD");
+    char name[16];
+
+    if (only != NULL && (prctl(PR_GET_NAME, name) != 0 || strcmp(name, only) != 0))
+        return;
     for (unsigned waited = 0, ms; waited < (ms = delay_ms()); waited += STEP_MS)
         usleep((ms - waited < STEP_MS ? ms - waited : STEP_MS) * 1000);
 }

@@ -3,10 +3,13 @@
 import contextlib
 import os
 import shutil
+import tempfile
 import time
+from unittest import mock
 
 from lib import Error, case, equal, eventually, finish
 from lib_failover import connect, healthy_leader
+from lib_gray import HUNG_MS, Disks
 from lib_runs import run_bytes
 from lib_small_disks import DISK, cluster_with_small_disks, require_mounts, take_last_byte
 
@@ -169,6 +172,20 @@ def a_full_majority_refuses_new_data_and_takes_deletes():
                 await_room(cluster, k, 1 / 4)
             healthy_leader(cluster)
             insist(r, "SET", "new", VALUE)
+
+
+@case
+def followers_with_slow_flushes_keep_the_room_that_those_need():
+    with tempfile.TemporaryDirectory() as folder, mock.patch.dict(os.environ, SYNC_THREAD="group-bulk"):
+        disks, all_nodes = Disks(folder), 0
+        with disks.starting(all_nodes), small_disks(3, [2, 3]) as (cluster, r):
+            healthy_leader(cluster)
+            disks.delay(all_nodes, HUNG_MS)
+            try:
+                fill(r, least=0)
+            finally:
+                disks.heal(all_nodes)
+            write(r, DISK // 2)
 
 
 finish()
