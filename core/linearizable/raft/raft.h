@@ -234,7 +234,7 @@ bool raft_room_is_short(const struct raft *r);
 /* On the leader: is a voter full, and do the others that it can reach lack a majority? */
 bool raft_room_lacks_majority(const struct raft *r);
 
-/* On the leader: is the member on this node full, while the other voters have an intact majority? Never for a
+/* On the leader: is the member on this node short of space and full, while the other voters have an intact majority? Never for a
  * non-voting replica, whose rows are its data centre's only copy. */
 bool raft_room_can_reload(const struct raft *r, const struct node_id *node);
 

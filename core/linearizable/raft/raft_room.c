@@ -4,10 +4,14 @@
 #define LAG_BYTES   (1u << 20)
 #define LAG_ENTRIES 8
 
+static bool is_short_and_full(const struct raft_peer *p)
+{
+    return (p->condition & RAFT_SHORT) && (p->condition & RAFT_UNFIT);
+}
+
 static bool is_full(const struct raft_peer *p)
 {
-    return (p->condition & RAFT_FULL) ||
-           ((p->condition & RAFT_SHORT) && (p->condition & RAFT_UNFIT));
+    return (p->condition & RAFT_FULL) || is_short_and_full(p);
 }
 
 static bool is_reachable(const struct raft_peer *p)
@@ -51,11 +55,11 @@ bool raft_room_is_short(const struct raft *r)
     return r->short_of_space;
 }
 
-static bool has_full_voter(const struct raft *r)
+static bool any_voter(const struct raft *r, bool (*matches)(const struct raft_peer *))
 {
     for (const struct raft_peer *p = r->leader.peers; p < r->leader.peers + r->leader.peer_count;
          p++)
-        if (is_full(p) && !p->member.learner && is_reachable(p))
+        if (matches(p) && !p->member.learner && is_reachable(p))
             return true;
     return false;
 }
@@ -65,13 +69,17 @@ bool raft_room_lacks_majority(const struct raft *r)
     uint32_t with_room = 1;
 
     CHECK_MAGIC(r, RAFT_MAGIC);
-    if (!has_full_voter(r))
+    if (!any_voter(r, is_full))
         return false;
+    /* A lagging voter may be full once it has caught up. Meanwhile those that are also short of space would use up their
+     * last bytes. Otherwise lag is no reason to refuse writes, because a healthy voter often lags under load. */
+    bool lag_counts = any_voter(r, is_short_and_full);
+
     for (uint32_t i = 0; i < r->leader.peer_count; i++) {
         const struct raft_peer *p = &r->leader.peers[i];
 
-        /* A lagging voter may be full once it has caught up. Meanwhile the full ones would use up their last bytes. */
-        with_room += !p->member.learner && is_reachable(p) && !is_full(p) && !lags(r, p);
+        with_room +=
+            !p->member.learner && is_reachable(p) && !is_full(p) && !(lag_counts && lags(r, p));
     }
     return with_room <= raft_config_voters(&r->config) / 2;
 }
@@ -81,7 +89,7 @@ bool raft_room_can_reload(const struct raft *r, const struct node_id *node)
     int at = raft_lead_peer_at(r, node);
     uint32_t intact = 1;
 
-    if (at < 0 || !is_full(&r->leader.peers[at]) || r->damaged ||
+    if (at < 0 || !is_short_and_full(&r->leader.peers[at]) || r->damaged ||
         raft_change_is_non_voting(r, &r->leader.peers[at]))
         return false;
     for (uint32_t i = 0; i < r->leader.peer_count; i++) {

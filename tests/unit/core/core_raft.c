@@ -313,6 +313,24 @@ static void a_lagging_voter_does_not_make_up_for_a_full_one(void **state)
     assert_false(raft_room_lacks_majority(A->raft));
 }
 
+static void a_lagging_voter_makes_up_for_one_that_only_awaits_its_flush(void **state)
+{
+    (void)state;
+    raft_room_set_full(B->raft, true);
+    raft_set_unfit(B->raft, true);
+    C->disk_stalled = true;
+    for (int i = 0; i < 2 * LIMIT_RAFT_IN_FLIGHT; i++) {
+        propose(A, 10);
+        kit_exchange(3);
+    }
+    assert_false(raft_room_lacks_majority(A->raft));
+    assert_false(raft_room_can_reload(A->raft, &B->id));
+    C->disk_stalled = false;
+    raft_room_set_full(C->raft, true);
+    kit_exchange(30);
+    assert_true(raft_room_lacks_majority(A->raft));
+}
+
 static void a_remote_voter_gets_larger_windows(void **state)
 {
     struct raft_ticket ticket;
@@ -402,6 +420,7 @@ int main(void)
         TEST(a_non_voting_replica_holds_back_no_commit_and_at_last_no_log),
         TEST(the_disk_of_a_non_voting_replica_does_not_limit_the_leader),
         TEST(a_lagging_voter_does_not_make_up_for_a_full_one),
+        TEST(a_lagging_voter_makes_up_for_one_that_only_awaits_its_flush),
         TEST(a_remote_voter_gets_larger_windows),
         TEST(contradictory_files_and_bad_options_are_refused),
     };
