@@ -16,7 +16,7 @@ void reserve_fill(uint64_t data_bytes);
 /* Its size when it is full. */
 uint64_t reserve_size(void);
 
-/* The space is free between these two calls. The work between them should free more than it takes. */
+/* The space is free between these two calls. The work between them should lead to more free space than it takes. */
 void reserve_begin_use(void);
 void reserve_end_use(void);
 

@@ -100,7 +100,7 @@ struct disk_log {
         struct disk_control control; /* as last written */
         uint64_t segment, offset, end;
         int slot;
-        bool has_keys;
+        bool has_keys, uses_reserve;
         struct slice parts[DISK_SYNC_PARTS];
         uint32_t part_count;
         uint64_t started_us, took_us;

@@ -8,6 +8,7 @@
 #include "base/number.h"
 #include "base/varint.h"
 #include "core/linearizable/group/group_name.h"
+#include "store/fs/reserve.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -51,6 +52,8 @@ static void prepare_sync(struct disk_log *l)
     l->sync.slot = segment->slot;
     l->sync.offset = l->synced - segment->position;
     l->sync.has_keys = l->has_keys;
+    /* Until its log is synced, a replica can neither flush deletes nor give up its rows. */
+    l->sync.uses_reserve = l->no_room;
     l->sync.end = l->synced;
     l->sync.part_count = 0;
     for (; i < disk_log_block_count(l) && l->sync.part_count < DISK_SYNC_PARTS; i++) {
@@ -144,7 +147,11 @@ static void run_sync(struct disk_job *job)
     uint64_t started_us = clock_mono_us();
 
     ASSERT(!l->sync.failed);
+    if (l->sync.uses_reserve)
+        reserve_begin_use();
     l->sync.status = write_and_sync(l);
+    if (l->sync.uses_reserve)
+        reserve_end_use();
     l->sync.took_us = clock_mono_us() - started_us;
     if (l->sync.failed)
         journal_guard_trip(&l->guard);

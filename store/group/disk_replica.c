@@ -82,6 +82,18 @@ static bool returns_space(const struct disk_replica *r)
            r->space.free_bytes < AMPLE_MARGINS * margin_bytes(r);
 }
 
+/* What a running flush will still take from the file system. A log that grew into this room could not be synced. */
+static uint64_t flush_room_bytes(const struct disk_replica *r)
+{
+    const struct disk_rows *rows = r->rows;
+
+    if (!rows->flushing || rows->error != 0)
+        return 0;
+    uint64_t unwritten = rows->frozen.row_bytes - rows->frozen_written_bytes;
+
+    return unwritten - disk_min(unwritten, slack_bytes(r));
+}
+
 /* Can the log take an entry, and still have `reserve` bytes? */
 static bool log_has_room(const struct disk_replica *r, size_t data_bytes, uint64_t reserve)
 {
@@ -89,7 +101,8 @@ static bool log_has_room(const struct disk_replica *r, size_t data_bytes, uint64
 
     if (r->log.no_room)
         return false;
-    if (r->log.upkeep_us == 0 && free_bytes(r) >= len + reserve + margin_bytes(r) / 4)
+    if (r->log.upkeep_us == 0 &&
+        free_bytes(r) >= len + reserve + margin_bytes(r) / 4 + flush_room_bytes(r))
         return true;
     return disk_log_fits(&r->log, len, reserve);
 }

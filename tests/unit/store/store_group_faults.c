@@ -1,6 +1,7 @@
 /* The store of linearizable databases with damaged files, failing syncs and a full disk. */
 #include "tests/unit/store/store_group_fixture.h"
 
+#include "store/fs/reserve.h"
 #include "store/fs/suspect.h"
 #include "store/group/disk_dir.h"
 #include "store/group/disk_replica.h"
@@ -18,6 +19,7 @@ enum { DISK_BYTES = 1 << 30 };
 static _Atomic uint64_t free_bytes = DISK_BYTES; /* what the file system reports */
 static _Atomic bool no_growth;                   /* writes beyond the end of a file fail */
 static _Atomic bool rows_full;                   /* only those to the rows fail */
+static _Atomic bool has_reserve;                 /* emptying a file ends `no_growth` */
 static _Atomic bool hold;
 static _Atomic int held, rows_syncs_left;
 
@@ -60,6 +62,13 @@ ssize_t writev(int fd, const struct iovec *pieces, int count)
         return -1;
     }
     return syscall(SYS_writev, fd, pieces, count);
+}
+
+int ftruncate(int fd, off_t length)
+{
+    if (has_reserve && length == 0)
+        no_growth = false;
+    return (int)syscall(SYS_ftruncate, fd, length);
 }
 
 static void flip(const char *path, uint64_t offset, int bit)
@@ -687,6 +696,47 @@ static void a_disk_that_fills_without_warning_delays_the_sync(void **state)
     rig_check_log(a);
 }
 
+static void the_log_does_not_grow_into_the_room_of_a_flush(void **state)
+{
+    enum { ROOM = 4 << 20, FOR_VOTES = 16 << 10 };
+    struct rig *a = &((struct fixture *)*state)->a;
+
+    a->conf.memory_bytes = 16 << 20;
+    free_bytes = group_store_margin_bytes(DISK_BYTES) / 4 + FOR_VOTES + DISK_ENTRY_HEAD + ROOM;
+    start(a);
+    const struct disk_replica *replica = a->context;
+
+    held = 0;
+    hold = true;
+    on_sync = hold_rows_sync;
+    for (rig_write(a, 100); held == 0 || replica->space.position < replica->log.end; usleep(1000))
+        rig_turn(a);
+    uint64_t unwritten = replica->rows->frozen.row_bytes;
+    int beside = a->disk->admits(a->context, ROOM - unwritten, true);
+    int overlapping = a->disk->admits(a->context, ROOM - unwritten / 2, true);
+
+    hold = false;
+    free_bytes = DISK_BYTES;
+    assert_int_equal(beside, 0);
+    assert_int_equal(overlapping, -ERR_DISKFULL);
+}
+
+static void a_log_write_without_room_uses_the_reserve(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+
+    start(a);
+    reserve_open(a->conf.data_dir, 1);
+    reserve_fill(8 << 20);
+    has_reserve = no_growth = true;
+    rig_append(a, 200);
+    rig_sync(a);
+    has_reserve = false;
+    assert_false(no_growth);
+    reopen_unchanged(a);
+    rig_check_log(a);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -710,6 +760,8 @@ int main(void)
         TEST_BOTH_LAYOUTS(a_full_disk_keeps_room_for_votes_and_recovers),
         TEST_BOTH_LAYOUTS(a_flush_without_room_starts_over_with_the_newer_rows),
         TEST(a_disk_that_fills_without_warning_delays_the_sync),
+        TEST(the_log_does_not_grow_into_the_room_of_a_flush),
+        TEST(a_log_write_without_room_uses_the_reserve),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
