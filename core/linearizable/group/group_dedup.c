@@ -183,6 +183,22 @@ int group_dedup_add(struct group_dedup *dedup, struct buf *run, uint64_t number,
     return 0;
 }
 
+void group_dedup_trim(struct buf *run, uint64_t floor)
+{
+    ASSERT(buf_len(run) > RUN_HEADER);
+    struct slice rest = slice_of(buf_head(run) + RUN_HEADER, buf_len(run) - RUN_HEADER);
+    struct group_item reply;
+    uint64_t number;
+    size_t kept;
+
+    do {
+        kept = rest.len;
+        ASSERT(varint_take(&rest, &number) && group_msg_take_item(&rest, &reply));
+    } while (rest.len > 0 && (number < floor || COORD_BUG(GROUP_UNANSWERED_REPLIES_TRIMMED)));
+    /* The header has no content before group_dedup_store(). */
+    buf_consume(run, buf_len(run) - RUN_HEADER - kept);
+}
+
 /* A scan is cheap enough: a session is new only after a worker process has started. */
 static int find_oldest(struct group_rows *rows, struct group_dedup *oldest)
 {

@@ -59,6 +59,9 @@ int group_dedup_join(struct group_rows *rows, const struct group_dedup *dedup,
 int group_dedup_add(struct group_dedup *dedup, struct buf *run, uint64_t number,
                     struct group_item reply);
 
+/* Remove the replies below `floor` from a run that is not stored yet. The last reply stays. */
+void group_dedup_trim(struct buf *run, uint64_t floor);
+
 /* Store the session's row and its new run, and delete its runs below `floor`. It empties `run`. The table has
  * at most `most` sessions. */
 int group_dedup_store(struct group_rows *rows, struct group_dedup *dedup, struct buf *run,

@@ -274,11 +274,13 @@ static bool answer_again(struct group_batch *b, struct group_session *session)
 
 static int load_dedup(struct group_batch *b, struct group_session *session)
 {
-    struct slice unlogged = group_bytes(&session->unlogged);
     int rc = group_dedup_load(b->rows, session->id, &b->dedup);
 
-    if (rc != 0 || unlogged.len == 0)
+    if (rc != 0 || buf_len(&session->unlogged) == 0)
         return rc;
+    group_dedup_trim(&session->unlogged, session->floor);
+    struct slice unlogged = group_bytes(&session->unlogged);
+
     ASSERT(b->dedup.done < session->unlogged_done && session->unlogged_done < b->number);
     b->dedup.done = session->unlogged_done;
     b->logged += unlogged.len;

@@ -263,15 +263,15 @@ def databases_share_script_threads_and_run_scripts_side_by_side():
 
 @case
 def scripts_that_only_read_need_no_sync():
-    leader, runs = healthy_leader(cluster), 500
+    leader, runs, value = healthy_leader(cluster), 500, b"v" * 1500
 
     def syncs():
         return cluster.dump(leader)["workers"][0]["counters"]["group_log_syncs"]
     with connect(cluster, leader) as r:
-        r("SET", "read", "value")
+        r("SET", "read", value)
         before = syncs()
         for _ in range(runs):
-            equal(r("EVAL", "return redis.call('get', KEYS[1])", 1, "read"), b"value")
+            equal(r("EVAL", "return redis.call('get', KEYS[1])", 1, "read"), value)
     assert syncs() - before < runs / 4
 
 
