@@ -31,6 +31,20 @@ static uint32_t slot_of(const struct request *r)
     return (uint32_t)(r->id & ((1u << SLOT_BITS) - 1));
 }
 
+/* With deep pipelines, a slot leaves the CPU's caches between two uses. This fetches what a forwarded request needs. */
+__attribute__((always_inline)) static inline void prefetch_slot(const struct table *t,
+                                                                uint32_t slot)
+{
+    if (slot == COORD_NOWHERE)
+        return;
+    const struct request *r = &t->slots[slot];
+
+    prefetch_bytes(r, (size_t)3 * PREFETCH_LINE);
+    __builtin_prefetch(r->member);
+    __builtin_prefetch(r->worker);
+    prefetch_bytes(&r->u.forward, (size_t)2 * PREFETCH_LINE);
+}
+
 struct request *table_take(struct table *t, enum request_kind kind)
 {
     if (t->first_free == COORD_NOWHERE)
@@ -39,9 +53,7 @@ struct request *table_take(struct table *t, enum request_kind kind)
 
     ASSERT(r->kind == REQUEST_FREE && r->heap_at == COORD_NOWHERE);
     t->first_free = r->next_free;
-    /* With deep pipelines, the free slots have left the CPU's caches. */
-    if (t->first_free != COORD_NOWHERE)
-        prefetch_bytes(&t->slots[t->first_free], (size_t)3 * PREFETCH_LINE);
+    prefetch_slot(t, t->first_free);
     t->used++;
     r->id += 1u << SLOT_BITS;
     if (r->id >> SLOT_BITS == 0) /* 0 means "no answer wanted" in messages */
@@ -108,6 +120,7 @@ static void sift_down(struct table *t, uint32_t at)
 
 static void leave_line(struct table *t, const struct request *r)
 {
+    prefetch_slot(t, r->later); /* answers mostly come in order */
     *(r->earlier == COORD_NOWHERE ? &t->line_first : &t->slots[r->earlier].later) = r->later;
     *(r->later == COORD_NOWHERE ? &t->line_last : &t->slots[r->later].earlier) = r->earlier;
 }

@@ -8,13 +8,21 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/prefetch.h"
 #include "ipc/mail_codec.h"
 #include "workers/link/link_impl.h"
 
 #include <string.h>
 #include <unistd.h>
 
-#define RETRY_US 1000000u /* after a sibling's segments could not be mapped */
+#define RETRY_US    1000000u /* after a sibling's segments could not be mapped */
+#define AHEAD_BYTES 512
+
+/* Another CPU has used the ring last, so each of its lines is a cache miss. An address beyond the ring is harmless. */
+__attribute__((always_inline)) static inline void prefetch_ahead(const uint8_t *frame)
+{
+    prefetch_bytes(frame + AHEAD_BYTES, (size_t)2 * PREFETCH_LINE);
+}
 
 /* The eventfd only ends the sleep. Its watch is edge-triggered, so it is never read. */
 static void on_wake(void *arg, uint32_t events)
@@ -181,8 +189,10 @@ static inline bool put_in_ring(struct mail_link *l, const struct msg *m)
 {
     size_t size = frame_put_mail(l->next, (size_t)(l->end - l->next), m);
 
-    if (size > 0)
+    if (size > 0) {
         l->next += size;
+        prefetch_ahead(l->next);
+    }
     return size > 0;
 }
 
@@ -328,6 +338,7 @@ static struct slice take_whole(struct link_set *s, struct mail_batch *b, uint16_
 {
     for (size_t size;
          bytes.len >= FRAME_HEADER && (size = frame_size(worker, bytes)) <= bytes.len;) {
+        prefetch_ahead(bytes.data);
         add_frame(s, b, worker, bytes.data, size);
         bytes = slice_of(bytes.data + size, bytes.len - size);
     }
