@@ -19,6 +19,7 @@
 
 #define AMPLE_PERCENT 30u /* of the time, waited for a CPU: it is not short any more */
 #define FULL_PERCENT  80u /* of one CPU, used by all threads together */
+#define BUSY_PERCENT  50u /* likewise: other workers stay off its CPU */
 
 /* The supervisor pins a worker before it executes, so the kernel's default already allocates locally. An explicit policy
  * keeps it so while the worker is unpinned, and exempts the worker from the page faults of automatic NUMA balancing. */
@@ -57,16 +58,26 @@ static bool read_waited(int fd, uint64_t *ns)
 
 /* Do the loop and the threads that sync and flush linearizable databases fill a CPU together? The loop hardly waits for
  * it then. It waits for a flush that runs only while the loop sleeps. */
-static bool crowds_itself(struct worker *w, uint64_t past_us)
+static bool crowds_itself(struct worker *w, uint64_t used_percent)
 {
     struct group_store_stats stats;
-    uint64_t before_us = w->cpu.used_us;
+    uint64_t syncs_before = w->cpu.group_syncs;
 
     group_store_stats(group_host_store(w), &stats);
-    w->cpu.used_us = stats.syncs != w->cpu.group_syncs ? clock_cpu_us() : 0;
     w->cpu.group_syncs = stats.syncs;
-    return before_us != 0 && w->cpu.used_us != 0 &&
-           (w->cpu.used_us - before_us) * 100 >= FULL_PERCENT * past_us;
+    return stats.syncs != syncs_before && used_percent >= FULL_PERCENT;
+}
+
+static void choose_cpus(struct worker *w, uint64_t waited_percent)
+{
+    cpu_set_t busy;
+
+    CPU_ZERO(&busy);
+    for (uint16_t i = 0; i < w->workers && roam_needs_busy_cpus(&w->cpu.roam); i++)
+        if (i != w->index && segment_mapped(&w->sibling[i].segment) &&
+            counter_get(&w->sibling[i].body->counters, CTR_cpu_used_percent) >= BUSY_PERCENT)
+            CPU_SET(w->sibling[i].body->cpu, &busy);
+    roam_look(&w->cpu.roam, getppid(), waited_percent, &busy, w->engine.now_us);
 }
 
 void worker_cpu_turn(struct worker *w)
@@ -76,18 +87,21 @@ void worker_cpu_turn(struct worker *w)
     if (!read_waited(w->cpu.fd, &waited_ns))
         return;
     uint64_t waited_us = (waited_ns - w->cpu.waited_ns) / 1000;
-    uint64_t past_us = now_us - w->cpu.seen_us;
+    uint64_t past_us = now_us - w->cpu.seen_us, used_us = clock_cpu_us();
 
     if (w->cpu.seen_us != 0 && past_us != 0) {
         uint64_t percent = waited_us * 100 / past_us;
+        uint64_t used_percent = (used_us - w->cpu.used_us) * 100 / past_us;
 
+        counter_set(&w->seg.body->counters, CTR_cpu_used_percent, used_percent);
         counter_set(&w->seg.body->counters, CTR_cpu_wait_percent, percent);
         if (percent >= WORKER_CPU_SHORT_PERCENT || percent < AMPLE_PERCENT)
             store_set_cpu_short(w->store, percent >= WORKER_CPU_SHORT_PERCENT);
         if (w->conf.node.cpu_pin)
-            roam_look(&w->cpu.roam, getppid(), crowds_itself(w, past_us) ? 100 : percent, now_us);
+            choose_cpus(w, crowds_itself(w, used_percent) ? 100 : percent);
         counter_set(&w->seg.body->counters, CTR_cpu_roaming, roam_is_away(&w->cpu.roam));
     }
     w->cpu.seen_us = now_us;
+    w->cpu.used_us = used_us;
     w->cpu.waited_ns = waited_ns;
 }
