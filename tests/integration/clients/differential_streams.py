@@ -77,6 +77,11 @@ def xadd() -> Words:
         new_id] + fields()
 
 
+def without_last_id(words: Words) -> Words:
+    """Redis 7.0 lacks the ID "+", and the error with which XREADGROUP refuses it."""
+    return ["$" if word == "+" else word for word in words]
+
+
 def xread(name: str) -> Words:
     def position() -> Any:
         return pick([">", ">", ">", 0, entry_id()] if name == "XREADGROUP" else ["$", entry_id(), entry_id()])
@@ -122,9 +127,9 @@ STREAM_COMMANDS: list[Callable[[], Words]] = [xadd] * 8 + [
     lambda: ["XREVRANGE", stream(), bound("+"), bound("-")] + maybe(["COUNT", count()]),
     lambda: ["XDEL", stream()] + several(entry_id, 2) if rarely(0.5) else ["XLEN", stream()],
     lambda: ["XTRIM", stream()] + trimming() if rarely(0.3) else key_command(STREAMS),
-    lambda: ["$" if word == "+" else word for word in xread("XREAD")],  # Redis 7.0 lacks "+"
-    lambda: xread("XREADGROUP"),
-    lambda: xread("XREADGROUP"),
+    lambda: without_last_id(xread("XREAD")),
+    lambda: without_last_id(xread("XREADGROUP")),
+    lambda: without_last_id(xread("XREADGROUP")),
     xgroup,
     lambda: ["XACK", stream(), group()] + several(entry_id),
     lambda: ["XPENDING", stream(), group()] + maybe(
