@@ -76,10 +76,10 @@ def doubles_have_the_text_of_valkey():
 
 
 def valkey_differs_from_redis(words):
-    """Valkey 9.1 stores members despite a negative offset, and accepts the lowest integer as a list's index."""
+    """Valkey 9.1 stores members despite a negative offset, and accepts the extreme integers as a list's index."""
     if words[0] == "ZRANGESTORE":
         return any(str(word).upper() == "LIMIT" and str(offset)[:1] == "-" for word, offset in zip(words, words[1:]))
-    return words[0] == "LSET" and words[2:3] == [-1 << 63]
+    return words[0] == "LSET" and words[2:3] in ([-1 << 63], [(1 << 63) - 1])
 
 
 def hits_and_misses_equal_valkey():
