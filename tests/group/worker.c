@@ -297,7 +297,7 @@ static bool misses(void)
     if (w == NULL || !w->deferring)
         world_fail("contract: a read that is not deferred would wait for the disk");
     if (w->warm_reads == 0)
-        return world.chaos && chance(world.profile.cold);
+        return world.chaos && world.profile.cold > 0 && chance(world.profile.cold);
     w->warm_reads--;
     return false;
 }
