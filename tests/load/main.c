@@ -160,7 +160,7 @@ static void report(const struct load *l, double seconds, double cpu)
     print_counts("set", &l->set, seconds);
     print_counts("get", &l->get, seconds);
     printf(
-        json ? "\"seconds\": %.3f, \"client_cpu\": %.3f, \"gap_us\": %llu, \"gap_at_us\": %llu, "
+        json ? "\"seconds\": %.6f, \"client_cpu\": %.3f, \"gap_us\": %llu, \"gap_at_us\": %llu, "
                "\"lane_gap_us\": %llu, \"lost\": %lld"
              : "%.3f s, client CPU %.3f s; longest gap between successful writes %llu us (at %llu "
                "us), of one client %llu us; acknowledged writes lost: %lld\n",
