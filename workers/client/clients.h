@@ -149,10 +149,11 @@ struct clients {
 
     uint64_t next_id;
     struct conn *buckets[CLIENTS_BUCKETS];
-    struct conn_list active;  /* by last activity, newest last */
-    struct conn_list idle;    /* silent for long: they hold no memory; also by last activity */
-    struct conn_list stalled; /* waiting for the engine to take requests, or for memory */
-    struct conn *dirty;       /* have something to do at the end of this turn */
+    struct conn_list active;    /* by last activity, newest last */
+    struct conn_list idle;      /* silent for long: they hold no memory; also by last activity */
+    struct conn_list stalled;   /* waiting for the engine to take requests, or for memory */
+    struct conn_list throttled; /* waiting for room in the write buffers of database 0 */
+    struct conn *dirty;         /* have something to do at the end of this turn */
 
     struct walkers walkers[2]; /* short walks, and long ones */
     struct conn *called;       /* the first of their line, whose turn it is now, or NULL */

@@ -6,8 +6,9 @@
 
 bool clients_any_waits(const struct clients *c)
 {
-    return c->stalled.first != NULL || c->crossing_lines != 0 || c->walkers[0].line.first != NULL ||
-           c->walkers[1].line.first != NULL || group_schedule_earliest(&c->groups.schedule) == 0;
+    return c->stalled.first != NULL || c->throttled.first != NULL || c->crossing_lines != 0 ||
+           c->walkers[0].line.first != NULL || c->walkers[1].line.first != NULL ||
+           group_schedule_earliest(&c->groups.schedule) == 0;
 }
 
 void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *answer)

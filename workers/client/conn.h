@@ -139,7 +139,7 @@ struct conn {
     uint32_t foreseen;   /* bytes at the start of `in` whose keys have been prefetched */
     bool redo;           /* the parser's command could not be run yet: run it again */
     bool
-        postponed; /* nothing of that command has run: it waits for a pause or a blocking command */
+        postponed; /* nothing of that command has run: it waits for a pause, a flush or a blocking command */
     bool awaits_pause;  /* that command is CLIENT PAUSE or UNPAUSE, and waits for the cluster */
     bool rules_changed; /* the user has changed since that command was checked */
     enum conn_stall stall;

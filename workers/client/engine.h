@@ -275,7 +275,7 @@ struct engine {
     struct traffic *traffic;
     void (*sum_traffic)(void *arg, uint32_t database, struct traffic *sum);
 
-    /* True while clients must not be read from (store_pressure). Asked once per turn. */
+    /* True while writes to the available database 0 must wait (store_pressure). Asked once per turn. */
     bool (*pressure)(void *arg);
 
     /* Fill what the client side does not know. *info comes zeroed but for `clients`. */

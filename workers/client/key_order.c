@@ -280,7 +280,7 @@ static int advance(struct conn *conn, struct key_use *use)
     struct key_wait *w;
 
     while ((w = use->first) != NULL && is_free_for(c->engine, use, w->write ? &w->put : NULL)) {
-        if (c->pressure || c->turn_over)
+        if ((c->pressure && w->write) || c->turn_over)
             return -ERR_BUSY;
         if (w->pending->read && conn_output_full(conn, w->pending))
             return -ERR_AGAIN;

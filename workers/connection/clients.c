@@ -370,7 +370,7 @@ static void resume_walkers(struct clients *c, struct walkers *w)
 {
     struct conn *conn;
 
-    while (!c->pressure && !c->turn_over && (conn = w->line.first) != NULL && key_walk_room(c, w)) {
+    while (!c->turn_over && (conn = w->line.first) != NULL && key_walk_room(c, w)) {
         clients_unstall(conn);
         c->called = conn;
         conn_resume(conn);
@@ -384,8 +384,7 @@ static void resume_group(struct clients *c, struct group_id group)
     struct clients_group *g = clients_group(c, group);
     struct conn *conn;
 
-    while (!c->pressure && !c->turn_over && !clients_group_is_full(c, group) &&
-           (conn = g->line.first) != NULL) {
+    while (!c->turn_over && !clients_group_is_full(c, group) && (conn = g->line.first) != NULL) {
         clients_unstall(conn);
         conn_resume(conn);
         if (conn->stall == CONN_GROUP)
@@ -400,7 +399,7 @@ static void resume_crossing(struct clients *c, uint32_t database)
     struct conn_list *line = &c->crossing[database];
     struct conn *conn;
 
-    while (!c->pressure && !c->turn_over && (conn = line->first) != NULL &&
+    while (!c->turn_over && (conn = line->first) != NULL &&
            c->engine->may_cross(c->engine->arg, database)) {
         clients_unstall(conn);
         c->called = conn;
@@ -411,12 +410,21 @@ static void resume_crossing(struct clients *c, uint32_t database)
         c->crossing_lines &= ~(1u << database);
 }
 
+static void resume_line(struct clients *c, struct conn_list *line)
+{
+    struct conn *conn;
+
+    while (!c->turn_over && (conn = line->first) != NULL) {
+        clients_unstall(conn);
+        if (!conn_try_again(conn) && conn->stalled != &c->throttled)
+            break;
+    }
+}
+
 /* Give stalled connections another chance, the one that waits longest first, until the engine has
  * enough again. */
 static void resume_stalled(struct clients *c)
 {
-    struct conn *conn;
-
     c->pressure = c->engine->pressure(c->engine->arg);
     /* Walks come first, for they are few: the others could leave them no room for ever. */
     resume_walkers(c, &c->walkers[0]);
@@ -425,11 +433,9 @@ static void resume_stalled(struct clients *c)
         resume_group(c, group);
     for (uint32_t lines = c->crossing_lines; lines != 0; lines &= lines - 1)
         resume_crossing(c, (uint32_t)__builtin_ctz(lines));
-    while (!c->pressure && !c->turn_over && (conn = c->stalled.first) != NULL) {
-        clients_unstall(conn);
-        if (!conn_try_again(conn))
-            break;
-    }
+    if (!c->pressure)
+        resume_line(c, &c->throttled);
+    resume_line(c, &c->stalled);
 }
 
 /* The memory that replies may take in this worker: its share of total_output, or more while the other

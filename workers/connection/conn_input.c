@@ -142,7 +142,7 @@ static size_t run_commands(struct conn *conn, uint8_t *data, size_t len, size_t 
         if (!conn->redo && at == len)
             break;
         /* The commands of a batch have little left to do. */
-        if (((c->pressure || c->turn_over) && conn->batch == NULL) || !pending_room(&c->pending)) {
+        if ((c->turn_over && conn->batch == NULL) || !pending_room(&c->pending)) {
             conn_stall(conn, CONN_BUSY);
             break;
         }
@@ -430,10 +430,11 @@ bool conn_resume(struct conn *conn)
 
 bool conn_go_on(struct conn *conn)
 {
+    struct clients *c = conn->clients;
     bool taken = conn->waits.first == NULL || key_order_go_on(conn);
 
     if (!taken)
-        clients_stall(conn->clients, conn, &conn->clients->stalled);
+        clients_stall(c, conn, c->pressure ? &c->throttled : &c->stalled);
     return taken;
 }
 

@@ -149,6 +149,22 @@ static enum call_result postpone(struct conn *conn)
     return CALL_AGAIN;
 }
 
+/* Full write buffers stop only the commands that would fill them further. */
+static bool needs_write_buffers(const struct call *call)
+{
+    return !database_is_linearizable(call->conn) &&
+           (command_may_write(call->command) ||
+            (call->command->flags & CMD_ENDS_MULTI && call->conn->transaction.writes));
+}
+
+static enum call_result throttle(struct conn *conn)
+{
+    conn->postponed |= !conn->redo;
+    clients_stall(conn->clients, conn, &conn->clients->throttled);
+    conn_stall(conn, CONN_BUSY);
+    return CALL_AGAIN;
+}
+
 /* A command that could not be taken before has passed the checks, but perhaps under other rules, or before a pause. */
 static enum call_result run_again(struct call *call)
 {
@@ -165,6 +181,8 @@ static enum call_result run_again(struct call *call)
     if (verdict == ACL_ALLOWED && clients_paused(call->clients, call) &&
         command_has_not_begun(conn))
         return postpone(conn);
+    if (verdict == ACL_ALLOWED && call->clients->pressure && needs_write_buffers(call))
+        return throttle(conn);
     conn->postponed = false;
     if (verdict == ACL_ALLOWED)
         return execute_or_queue(call);
@@ -219,5 +237,7 @@ enum call_result command_run(struct conn *conn, uint32_t argc, const struct slic
         return rejected(&call);
     if (clients_paused(c, &call))
         return postpone(conn);
+    if (c->pressure && needs_write_buffers(&call))
+        return throttle(conn);
     return execute_or_queue(&call);
 }

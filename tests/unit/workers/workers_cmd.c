@@ -269,16 +269,23 @@ static void more_keys_than_the_pipeline_holds_are_served(void **state)
     assert_int_equal(fake->puts, 5000);
 }
 
-static void store_pressure_stops_reading(void **state)
+static void store_pressure_stops_only_writers(void **state)
 {
+    int writer = client();
+
     (void)state;
     fake->pressure = true;
     turn();
-    put_text(fd, "PING\r\n");
-    assert_string_equal(got(fd), "");
+    put_text(writer, "SET a 1\r\nGET a\r\n");
+    assert_string_equal(got(writer), "");
+    EXPECT("PING", "+PONG\r\n");
+    usleep(3000);
+    EXPECT("GET a", "$-1\r\n");
+    assert_int_equal(fake->puts, 0);
     fake->pressure = false;
     usleep(3000);
-    assert_string_equal(got(fd), "+PONG\r\n");
+    assert_string_equal(got(writer), "+OK\r\n$1\r\n1\r\n");
+    close(writer);
 }
 
 static void errors_of_the_engine_have_words(void **state)
@@ -789,7 +796,7 @@ int main(void)
         T(a_busy_engine_stops_the_connection_until_it_has_room),
         T(a_command_of_many_keys_survives_a_busy_engine),
         T(more_keys_than_the_pipeline_holds_are_served),
-        T(store_pressure_stops_reading),
+        T(store_pressure_stops_only_writers),
         T(errors_of_the_engine_have_words),
         T(a_reply_speaks_the_protocol_of_its_command),
         T(resp3_is_spoken_after_hello),
