@@ -84,6 +84,11 @@ void cpu_set_urgent(bool urgent)
     is_urgent = urgent;
 }
 
+bool cpu_is_hurried(void)
+{
+    return in_background && (!is_polite || is_urgent);
+}
+
 void cpu_give_way(void)
 {
     if (in_background && is_polite && !is_urgent)

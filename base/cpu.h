@@ -32,6 +32,9 @@ void cpu_set_polite(bool polite);
 /* While clients wait for background work, no thread gives way. On a busy host, only other processes would gain. */
 void cpu_set_urgent(bool urgent);
 
+/* Is this a background thread that clients may be waiting for? */
+bool cpu_is_hurried(void);
+
 /* To be called every 0.1 ms or so by code that may run in the background: if it does, and is to be polite, whoever waits
  * for this CPU goes on. A batch task that has woken up would get it only when the slice is over, after milliseconds. */
 void cpu_give_way(void);

@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "store/group/disk_btree.h"
+#include "store/runs/runs_fetch.h"
 
 enum {
     RUNS_TXN_BYTES = 512 << 10, /* a sync of the log may wait for this much */
@@ -84,12 +85,22 @@ static bool is_written(struct runs_view *runs, const struct disk_node *n)
     return n->exists ? err == 0 && slice_equal(value, disk_node_value(n)) : err == -ERR_NOTFOUND;
 }
 
+static void fetch_ranges(struct runs_view *runs, enum runs_space space, struct disk_walk walk)
+{
+    struct runs_fetch fetch = {.view = runs, .space = space};
+
+    while (fetch.count < RUNS_FETCH_KEYS && !disk_table_walk_ended(&walk))
+        fetch.keys[fetch.count++] = disk_node_key(disk_table_walk(&walk));
+    runs_fetch_ranges(&fetch);
+}
+
 /* After 0 a transaction is open. */
 static int write_runs(const struct disk_tree *t, const struct disk_flush *f, struct disk_walk *walk)
 {
     const struct runs_options options = disk_flush_runs_options(&f->limits);
     struct runs_batch *batch;
     struct runs_view *runs;
+    size_t count = 0;
     int err = runs_begin(&batch, t->env, &options);
 
     if (err != 0)
@@ -101,6 +112,8 @@ static int write_runs(const struct disk_tree *t, const struct disk_flush *f, str
 
         if (!runs_hold(runs, LMDB_DATA, key) || !runs_has_room(batch, LMDB_DATA, key))
             break;
+        if (count++ % RUNS_FETCH_KEYS == 0 && residency_has_missed_lately())
+            fetch_ranges(runs, options.space, *walk);
         if (f->retried && is_written(runs, n))
             continue;
         if (n->exists)

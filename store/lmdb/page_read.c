@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/cpu.h"
 #include "base/err.h"
 #include "base/number.h"
 
@@ -396,13 +397,21 @@ static uint32_t join_adjacent(struct page_range *ranges, uint32_t count)
     return (uint32_t)(last - ranges) + 1;
 }
 
+/* When writers wait for a flush, the reads of its merges are theirs. */
+static uint32_t bulk_window(void)
+{
+    bool shares = clock_mono_us() < client_fetch_us + SHARED_US;
+
+    return shares && !(guarded != NULL && cpu_is_hurried()) ? BULK_READS_SHARED : BULK_READS;
+}
+
 bool page_read_fetch(struct page_range *ranges, uint32_t count, bool bulk, struct page_wait *wait)
 {
     uint32_t window = count, started = 0, missing = 0, most = wait != NULL ? FETCH_FAILURES : 1;
 
     ASSERT(count > 0);
     if (bulk)
-        window = clock_mono_us() < client_fetch_us + SHARED_US ? BULK_READS_SHARED : BULK_READS;
+        window = bulk_window();
     else if (wait != NULL)
         client_fetch_us = clock_mono_us();
     count = join_adjacent(ranges, count);

@@ -148,7 +148,7 @@ void residency_end_read_ahead(void)
 bool residency_has_missed_lately(void)
 {
     residency_check_faults();
-    return residency_thread.check_us < residency_thread.cold_until_us;
+    return residency_was_cold();
 }
 
 void residency_fetch_together(void (*look_up)(void *arg), void *arg)

@@ -139,6 +139,12 @@ void residency_end_read_ahead(void);
 /* Has this thread met a missing page within the last second or so? If not, looking for more is seldom worth its cost. */
 bool residency_has_missed_lately(void);
 
+/* The same as of the last check, without a look at the clock. */
+static inline bool residency_was_cold(void)
+{
+    return residency_thread.check_us < residency_thread.cold_until_us;
+}
+
 /* For a thread that may block, before it reads scattered rows. `look_up` reads them all, and ignores the results. It is called
  * with deferred reads, once for each level of missing pages. It is not called unless the thread has missed lately. */
 void residency_fetch_together(void (*look_up)(void *arg), void *arg);

@@ -1,4 +1,5 @@
 /* Reads of sorted runs that are not in memory return -ERR_COLD, and end after a few fetches. */
+#include "store/runs/runs_fetch.h"
 #include "tests/unit/kit/runs_kit.h"
 
 #include <fcntl.h>
@@ -76,9 +77,43 @@ static void a_cold_read_takes_no_page_fault(void **state)
     }
 }
 
+static int filter_without_waiting(struct runs_view *v, struct slice key)
+{
+    struct runs_range range;
+    struct residency_mode mode = residency_begin_peek();
+    int rc = runs_view_range(v, LMDB_DATA, key, &range);
+
+    if (rc == 0)
+        rc = runs_lookup_filters(v, &range, key);
+    residency_end_peek(mode);
+    return rc;
+}
+
+static void a_flush_fetches_the_filters_of_its_next_ranges(void **state)
+{
+    const struct table *t = write_layers();
+    struct runs_fetch fetch = {.count = 4};
+
+    (void)state;
+    for (size_t i = 0; i < fetch.count; i++)
+        fetch.keys[i] = t->keys[i * KEYS / fetch.count];
+    evict(newest_view());
+    assert_int_equal(lmdb_write_begin(kit.env), 0);
+    assert_int_equal(runs_writer(kit.env, &fetch.view), 0);
+    assert_int_equal(filter_without_waiting(fetch.view, fetch.keys[1]), -ERR_COLD);
+    residency_thread.check_us = UINT64_MAX - 1;
+    residency_thread.cold_until_us = UINT64_MAX;
+    runs_fetch_ranges(&fetch);
+    for (size_t i = 0; i < fetch.count; i++)
+        assert_in_range(filter_without_waiting(fetch.view, fetch.keys[i]), 0, 1);
+    residency_thread.check_us = 0;
+    lmdb_write_abort(kit.env);
+}
+
 int main(void)
 {
-    const struct CMUnitTest tests[] = {TEST(a_cold_read_takes_no_page_fault)};
+    const struct CMUnitTest tests[] = {TEST(a_cold_read_takes_no_page_fault),
+                                       TEST(a_flush_fetches_the_filters_of_its_next_ranges)};
 
     setenv("TMPDIR", "/var/tmp", 1); /* on a disk */
     return cmocka_run_group_tests(tests, NULL, NULL);
