@@ -5,6 +5,7 @@
 
 #include "base/log.h"
 #include "core/space_state.h"
+#include "store/buffer/old_rows.h"
 #include "store/compact.h"
 #include "store/flush/flusher.h"
 #include "store/fs/boot.h"
@@ -51,6 +52,8 @@ struct store {
     _Atomic bool armed; /* the loop wants the event descriptor written */
 
     struct vnode *oldest, *newest; /* vnodes with live writes */
+    uint32_t listed_count;         /* of those */
+    uint64_t paced_us;             /* no flush starts early before this time */
     struct vnode *flushing[ENGINE_FLUSHING];
     uint32_t flushing_count;
     uint64_t flushing_bytes;
@@ -83,7 +86,12 @@ struct store {
     struct log_limit map_size_log;
     struct store_stats stats;
     struct bucket_reader reader; /* scratch */
-    struct buf nothing;          /* scratch: a row to be removed */
+
+    /* The row that store_get() has last read from a file in this turn, if it can have a note. */
+    const struct vnode *last_read_vnode;
+    struct old_row last_read;
+    uint64_t last_read_key_hash;
+    struct buf nothing; /* scratch: a row to be removed */
 };
 
 /* The open vnode of a partition, or NULL. */

@@ -3,8 +3,10 @@
 #include "store/engine.h"
 
 #include "base/err.h"
+#include "base/hash.h"
 #include "base/log.h"
 #include "store/room.h"
+#include "store/row/index_row.h"
 
 enum {
     OVERDRAFT = 110, /* percent of the bound of buffers beyond which writes are refused, */
@@ -69,6 +71,7 @@ void engine_note_reader(struct store *s, struct vnode *v)
 
 void engine_reset_readers(struct store *s)
 {
+    s->last_read_vnode = NULL;
     while (s->readers != NULL) {
         struct vnode *v = s->readers;
 
@@ -83,6 +86,22 @@ int engine_show(const struct wbuf_entry *e, struct slice *out)
 {
     *out = slice_of(e->data, e->len);
     return bucket_is_void(*out, slice_of(e->data + e->key_at, e->key_len)) ? -ERR_NOTFOUND : 0;
+}
+
+/* An object of the bucket is open in s->reader. */
+static void remember_read(struct store *s, const struct vnode *v, const struct position *pos,
+                          struct slice bucket)
+{
+    const struct object *o = &s->reader.object;
+    struct index_times times = {0};
+
+    index_times_add(&times, o);
+    if (!times.alive || times.expiry != 0 ||
+        !(object_is_packed(bucket) || o->encoded.len == bucket.len))
+        return;
+    s->last_read_vnode = v;
+    s->last_read = (struct old_row){*pos, NULL, object_digest(o), (uint32_t)bucket.len};
+    s->last_read_key_hash = hash64(o->key.data, o->key.len);
 }
 
 int store_get(struct store *s, uint32_t partition, const struct position *pos, struct slice key,
@@ -112,6 +131,8 @@ int store_get(struct store *s, uint32_t partition, const struct position *pos, s
         engine_damaged(s, v, ENGINE_BAD_RECORD);
     if (err == 0)
         *out = s->reader.object.encoded;
+    if (err == 0 && residency_was_cold())
+        remember_read(s, v, pos, bucket);
     return err;
 }
 
@@ -187,6 +208,23 @@ bool store_vnode_has_room(struct store *s, uint32_t partition)
     return store_has_room(s) && (v == NULL || !room_partition_is_full(s, v));
 }
 
+/* Another key may share the position, and change the row first. */
+static int buffer_with_note(struct store *s, struct vnode *v, const struct position *pos,
+                            struct slice object)
+{
+    bool is_first = position_compare(pos, &s->last_read.pos) == 0 &&
+                    wbuf_find_at(&v->live, pos) == NULL && wbuf_find_at(&v->frozen, pos) == NULL;
+    int err = engine_buffer_object(v, pos, object);
+
+    if (err != 0 || !is_first)
+        return err;
+    const struct wbuf_entry *e = s->last_read.entry = wbuf_find_at(&v->live, pos);
+
+    if (hash64(e->data + e->key_at, e->key_len) == s->last_read_key_hash)
+        old_rows_add(&v->live, &s->last_read);
+    return 0;
+}
+
 int store_put(struct store *s, uint32_t partition, const struct position *pos, struct slice object,
               bool shrinks, uint64_t *lsn)
 {
@@ -197,7 +235,8 @@ int store_put(struct store *s, uint32_t partition, const struct position *pos, s
         return -ERR_NOTFOUND;
     err = admit(s, v, object.len + sizeof *pos, shrinks);
     if (err == 0)
-        err = engine_buffer_object(v, pos, object);
+        err = v == s->last_read_vnode ? buffer_with_note(s, v, pos, object)
+                                      : engine_buffer_object(v, pos, object);
     if (err != 0)
         return err;
     *lsn = journal_append(s->journal, JOURNAL_PUT, partition, slice_of(pos->b, sizeof pos->b),

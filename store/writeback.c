@@ -44,6 +44,7 @@ static void unlist(struct store *s, struct vnode *v)
     *(v->newer != NULL ? &v->newer->older : &s->newest) = v->older;
     v->older = v->newer = NULL;
     v->listed = false;
+    s->listed_count--;
     v->live_lsn = 0;
 }
 
@@ -54,6 +55,7 @@ void engine_note_write(struct store *s, struct vnode *v, uint64_t lsn)
     if (v->listed)
         return;
     v->listed = true;
+    s->listed_count++;
     v->live_lsn = lsn;
     v->live_since_us = s->now_us;
     v->older = s->newest;
@@ -195,6 +197,10 @@ void engine_collect(struct store *s, struct vnode *v)
     struct vnode_work *w = &v->work;
 
     v->busy = false;
+    if (w->err != 0 || w->renewed || w->todo & (VNODE_WIPE | VNODE_REPLACE)) {
+        old_rows_discard(&v->live);
+        old_rows_discard(&v->frozen);
+    }
     if (w->space != RUNS_SPACE_AMPLE)
         v->wants_backfill = false; /* the next key scan asks again */
     if (w->todo & VNODE_COMPACT)
@@ -284,6 +290,22 @@ static uint64_t journal_limit(const struct store *s)
     return clamp_u64(REPLAY_BYTES, buffers, buffers * JOURNAL_SHARE);
 }
 
+static uint64_t pace_us(const struct store *s)
+{
+    return 1000ull * s->conf.flush_age_ms / max_u64(s->open_count, 1);
+}
+
+/* Hashed keys make all buffers equally old, and the journal's syncs would queue behind all their flushes. So flushes begin
+ * early, at an even pace, if the last would otherwise be late. */
+static bool is_old(const struct store *s)
+{
+    uint64_t most_us = 1000ull * s->conf.flush_age_ms,
+             age_us = s->now_us - s->oldest->live_since_us;
+
+    return age_us >= most_us || (age_us >= most_us / 2 && s->now_us >= s->paced_us &&
+                                 age_us + (s->listed_count - 1) * pace_us(s) >= most_us);
+}
+
 /* Is the vnode that holds back the journal most to be flushed now? */
 static bool flush_is_due(const struct store *s)
 {
@@ -292,8 +314,7 @@ static bool flush_is_due(const struct store *s)
     return live > s->conf.write_buffer_bytes / 100 * FLUSH_AT ||
            s->oldest->live_lsn < s->in_the_way_lsn || s->admission == SPACE_THROTTLED ||
            (s->admission == SPACE_FULL && s->now_us - s->oldest->live_since_us >= RETRY_US) ||
-           s->now_us - s->oldest->live_since_us >= 1000ull * s->conf.flush_age_ms ||
-           journal_retained(s->journal) > journal_limit(s) ||
+           is_old(s) || journal_retained(s->journal) > journal_limit(s) ||
            journal_is_held(s->journal, s->oldest->live_lsn);
 }
 
@@ -305,6 +326,7 @@ static bool may_freeze(const struct store *s)
 
 static void flush_live(struct store *s, struct vnode *v)
 {
+    s->paced_us = s->now_us + pace_us(s);
     engine_freeze(s, v);
     engine_make_room(v);
     engine_submit(s, v, VNODE_FLUSH);

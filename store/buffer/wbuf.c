@@ -55,6 +55,7 @@ void wbuf_clear(struct wbuf *b)
     for (uint32_t i = 0; i < b->chunk_count; i++)
         wbuf_pool_give(b->pool, b->chunks[i]);
     free(b->chunks);
+    free(b->old_rows);
     free(b->slots);
     account(b, -(int64_t)b->bytes);
     wbuf_init(b, b->pool);

@@ -33,9 +33,11 @@ struct wbuf {
     uint32_t count, big_count; /* entries; of these with data of their own allocation */
     uint8_t **chunks;
     uint32_t chunk_count, chunk_capacity;
-    uint32_t fill;       /* bytes used of the newest chunk */
-    uint64_t bytes;      /* this buffer's share of pool->used */
-    uint64_t data_bytes; /* of the data of its entries: less, where they have become shorter */
+    uint32_t fill;            /* bytes used of the newest chunk */
+    uint64_t bytes;           /* this buffer's share of pool->used */
+    uint64_t data_bytes;      /* of the data of its entries: less, where they have become shorter */
+    struct old_row *old_rows; /* see old_rows.h */
+    uint32_t old_row_count, old_row_capacity;
 };
 
 void wbuf_init(struct wbuf *b, struct wbuf_pool *pool);

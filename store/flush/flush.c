@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/cpu.h"
 #include "base/err.h"
+#include "store/buffer/old_rows.h"
 #include "store/fs/file.h"
 #include "store/fs/reserve.h"
 #include "store/fs/suspect.h"
@@ -53,7 +54,7 @@ static uint32_t chunk_of(const struct flush *f, uint32_t count)
 
 static void fetch_entries(struct flush *f, const struct wbuf_sorted *entries, uint32_t left)
 {
-    struct flush_rows rows = {.flush = f};
+    struct flush_rows rows = {.flush = f, .has_notes = true};
 
     for (; rows.count < left && rows.count < FLUSH_FETCH_ROWS; rows.count++)
         rows.positions[rows.count] = &entries[rows.count].entry->pos;
@@ -141,6 +142,7 @@ static int flush_objects(struct flush *f)
         return -ERR_NOMEM;
     cpu_give_way();
     wbuf_sort(b, f->sorted);
+    old_rows_sort(b);
     dead = f->v->work.tight ? dead_first(f, b->count) : 0;
     if (dead > 0) {
         reserve_begin_use();

@@ -8,6 +8,7 @@
 #include "store/flush/flush.h"
 #include "store/row/bucket.h"
 #include "store/row/index_row.h"
+#include "store/runs/runs_fetch.h"
 #include "store/vnode/vnode_txn.h"
 
 struct leaf_change {
@@ -146,10 +147,11 @@ int flush_note_next_times(struct flush *f);
 /* flush_compact.c */
 void flush_compact(struct vnode *v, const struct flush_conf *conf);
 
-#define FLUSH_FETCH_ROWS LIMIT_COLD_MISSES
+#define FLUSH_FETCH_ROWS RUNS_FETCH_KEYS
 
 struct flush_rows {
     struct flush *flush;
+    bool has_notes; /* they are entries of the frozen buffer (old_rows.h) */
     uint32_t count;
     const struct position *positions[FLUSH_FETCH_ROWS];
 };

@@ -5,6 +5,7 @@
 #include "base/buf.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "store/buffer/old_rows.h"
 #include "store/row/index_row.h"
 #include "store/row/merkle_leaf.h"
 #include "store/row/summary_row.h"
@@ -131,14 +132,20 @@ int flush_replace_bucket(struct flush *f, const struct position *pos, struct sli
     return err != 0 ? err : write_bucket(f, pos, &old, after);
 }
 
+/* A write to a B-tree touches the page of the old row in any case. */
 static void look_up_rows(void *arg)
 {
     const struct flush_rows *rows = arg;
+    const struct flush *f = rows->flush;
     struct slice bucket = {0};
 
     for (size_t i = 0, bytes = 0; i < rows->count && bytes < RESIDENCY_BATCH_BYTES; i++) {
-        int rc = mixed_table_get(flush_table(rows->flush, LMDB_DATA),
-                                 flush_position(rows->positions[i]), &bucket);
+        struct slice key = flush_position(rows->positions[i]);
+
+        if (rows->has_notes && runs_hold(f->txn.runs, LMDB_DATA, key) &&
+            old_rows_find(&f->v->frozen, rows->positions[i]) != NULL)
+            continue;
+        int rc = mixed_table_get(flush_table(f, LMDB_DATA), key, &bucket);
 
         bytes += residency_bytes_of(rc, bucket);
     }
@@ -146,6 +153,13 @@ static void look_up_rows(void *arg)
 
 void flush_fetch_rows(struct flush_rows *rows)
 {
+    if (!residency_has_missed_lately())
+        return;
+    struct runs_fetch fetch = {.view = rows->flush->txn.runs, .space = rows->flush->v->work.space};
+
+    for (; fetch.count < rows->count; fetch.count++)
+        fetch.keys[fetch.count] = flush_position(rows->positions[fetch.count]);
+    runs_fetch_ranges(&fetch);
     residency_fetch_together(look_up_rows, rows);
 }
 
@@ -175,8 +189,41 @@ bool flush_is_dead(struct flush *f, const struct wbuf_entry *e)
     return tombstone;
 }
 
+/* The note on the row that an entry replaces, or NULL. It does not hold for a later entry at the same position. */
+static const struct old_row *take_note(const struct flush *f, const struct wbuf_entry *e)
+{
+    struct old_row *row = old_rows_find(&f->v->frozen, &e->pos);
+
+    if (row == NULL)
+        return NULL;
+    bool holds = row->entry == e && !f->repaired && !(f->v->work.todo & VNODE_WIPE);
+
+    row->entry = NULL;
+    return holds ? row : NULL;
+}
+
+static int replace_noted(struct flush *f, const struct wbuf_entry *e, const struct old_row *row)
+{
+    struct flush_weight old = {.exists = true, .is_large = row->stored_bytes > SUMMARY_ROW_ABOVE};
+    struct slice after = slice_of(e->data, e->len);
+
+    if (f->conf->leaves) {
+        old.sum = merkle_leaf_mix(&e->pos, row->digest);
+        old.live = merkle_leaf_live_row(&e->pos, f->v->q_bits, f->v->work.meta.leaf_bits);
+    }
+    if (bucket_is_void(after, slice_of(e->data + e->key_at, e->key_len)))
+        after.len = 0;
+    f->records++;
+    f->bytes += after.len;
+    return write_bucket(f, &e->pos, &old, after);
+}
+
 int flush_write_entry(struct flush *f, const struct wbuf_entry *e)
 {
+    const struct old_row *noted = take_note(f, e);
+
+    if (noted != NULL)
+        return replace_noted(f, e, noted);
     struct slice object = slice_of(e->data, e->len), before = {0}, after = object;
     int err = mixed_table_get(flush_table(f, LMDB_DATA), flush_position(&e->pos), &before);
 
