@@ -65,12 +65,13 @@ PC_OPENSSL := $(call module,openssl)
 PC_LUA     := $(strip $(call module,lua5.1-cjson) $(call module,lua5.1-bitop) $(call module,lua5.1))
 PC_EVENT   := $(call module,libevent)
 PC_ZLIB    := $(call module,zlib)
+PC_ZSTD    := $(call module,libzstd)
 PC_CMOCKA  := $(call module,cmocka)
 PC_NGHTTP2 := $(call module,libnghttp2)
 PC_ALL     := $(strip $(PC_LMDB) $(PC_MSGPACK) $(PC_INIH) $(PC_OPENSSL) $(PC_LUA) $(PC_EVENT) $(PC_CMOCKA) $(PC_NGHTTP2) \
-              $(PC_ZLIB) $(call module,libxxhash))
+              $(PC_ZLIB) $(PC_ZSTD) $(call module,libxxhash))
 PC_CFLAGS  := $(if $(PC_ALL),$(shell $(PKG_CONFIG) --cflags $(PC_ALL)))
-BASE_LIBS  := $(call libraries,$(PC_LMDB),-llmdb) $(call libraries,$(PC_MSGPACK),-lmsgpackc) \
+BASE_LIBS  := $(call libraries,$(PC_LMDB),-llmdb) $(call libraries,$(PC_MSGPACK),-lmsgpackc) $(call libraries,$(PC_ZSTD),-lzstd) \
               $(call libraries,$(PC_INIH),-linih) $(call libraries,$(PC_OPENSSL),-lssl -lcrypto)
 LUA_LIBS   := $(call libraries,$(PC_LUA),-llua5.1-cjson -llua5.1-bitop -llua5.1)
 # Only a static Lua can be made to hash whole strings (workers/script/script_string.h).
@@ -92,7 +93,7 @@ ALL_LDFLAGS  = -pthread $(CFLAGS) $(MODE_LDFLAGS) $(LDFLAGS)
 SHARED   := base core ipc shm conf store
 LIB      := $(BUILD)/libclockwise.a
 HEADERS  := ini.h:libinih-dev lmdb.h:liblmdb-dev msgpack.h:libmsgpack-dev xxhash.h:libxxhash-dev openssl/evp.h:libssl-dev \
-            lua.h:liblua5.1-0-dev lua-cjson.h:lua-cjson-dev lua-bitop.h:lua-bitop-dev event2/http.h:libevent-dev zlib.h:zlib1g-dev
+            lua.h:liblua5.1-0-dev lua-cjson.h:lua-cjson-dev lua-bitop.h:lua-bitop-dev event2/http.h:libevent-dev zlib.h:zlib1g-dev zstd.h:libzstd-dev
 
 objects   = $(patsubst %.c,$(BUILD)/obj/%.o,$(1))
 folder    = $(sort $(foreach d,$(1),$(wildcard $(d)/*.c $(d)/*/*.c $(d)/*/*/*.c)))

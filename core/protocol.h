@@ -118,6 +118,8 @@
 
 /* The first version in which a majority orders the changes to users and function libraries. */
 #define PROTOCOL_ORDERED_CATALOG 8
+/* The first version that compresses values, and lets them continue on another page. */
+#define PROTOCOL_PACKED_VALUES 8
 /* The first version that defers requests that wait for the disk, also in unsharded databases. */
 #define PROTOCOL_COLD_DEFERRAL 8
 /* The first version in which a node fetches the cluster's users before it joins. */

@@ -301,6 +301,16 @@ static void print_sizes(struct exposition *e, const struct snapshot *s)
     for (uint32_t db = 0; s->status != NULL && db < LIMIT_DATABASES; db++)
         if (sizes[db].knows_bytes)
             exposition_sample(e, LABELS("database", number(db).text), sizes[db].bytes);
+    gauge(e, "database_uncompressed_bytes",
+          "estimated size of one copy of the database's rows before compression");
+    for (uint32_t db = 0; s->status != NULL && db < LIMIT_DATABASES; db++)
+        if (sizes[db].knows_keys)
+            exposition_sample(e, LABELS("database", number(db).text), sizes[db].uncompressed_bytes);
+    gauge(e, "database_stored_bytes",
+          "estimated size of one copy of the database's rows after compression");
+    for (uint32_t db = 0; s->status != NULL && db < LIMIT_DATABASES; db++)
+        if (sizes[db].knows_keys)
+            exposition_sample(e, LABELS("database", number(db).text), sizes[db].stored_bytes);
 }
 
 static void print_shard_counts(struct exposition *e, const struct snapshot *s)

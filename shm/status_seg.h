@@ -42,6 +42,7 @@ struct status_disk {
 struct status_database {
     uint32_t knows_keys, knows_bytes;
     uint64_t keys, bytes;
+    uint64_t uncompressed_bytes, stored_bytes; /* of the rows; known along with `keys` */
 };
 
 /* The split of a linearizable database. All zero: none runs or has stopped. */

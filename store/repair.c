@@ -29,6 +29,7 @@ int store_vnode_state(const struct store *s, uint32_t partition, struct store_vn
         .root = v->root,
         .keys = v->keys,
         .tombstones = v->tombs,
+        .saved_bytes = v->keys > 0 ? v->runs.saved_bytes : 0,
         .object_bytes =
             (v->keys > 0 ? v->object_bytes : 0) + v->live.data_bytes + v->frozen.data_bytes,
         .buffered_keys =

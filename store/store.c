@@ -19,8 +19,6 @@
 #include <sys/eventfd.h>
 #include <unistd.h>
 
-enum { BTREE_BYTES = 1 << 20 };
-
 /* Wake the loop if it asked for it. Called by both threads. */
 static void wake_loop(void *arg)
 {
@@ -84,7 +82,8 @@ int engine_init(struct store *s, const struct store_conf *conf)
         .worker = conf->worker,
         .vnode = &s->vnode_conf,
         .leaves = !conf->no_leaves,
-        .btree_bytes = conf->btree_bytes != 0 ? conf->btree_bytes : BTREE_BYTES,
+        .no_compression = conf->no_compression,
+        .btree_bytes = conf->btree_bytes != 0 ? conf->btree_bytes : FLUSH_BTREE_BYTES,
         .convert_bytes = conf->convert_bytes != 0 ? conf->convert_bytes : UINT64_MAX,
     };
     s->vnodes = calloc(s->partitions, sizeof *s->vnodes);

@@ -48,7 +48,8 @@ struct store_conf {
     uint64_t btree_bytes;   /* a vnode with more data converts it to sorted runs; 0: the default */
     uint64_t convert_bytes; /* for tests: the most that is converted after a commit; 0: no limit */
     const char *boot_id;    /* NULL: of the running kernel; something else only for tests */
-    bool no_leaves;         /* keep no Merkle leaves: only to measure what they cost */
+    bool no_compression;
+    bool no_leaves; /* keep no Merkle leaves: only to measure what they cost */
     void (*progress)(void *arg, const char *what, uint64_t done, uint64_t total); /* recovery */
     void *progress_arg; /* progress may be NULL */
 };
@@ -118,7 +119,7 @@ int store_next_dot(struct store *s, uint32_t partition, struct dot *out);
 int store_witness_dot(struct store *s, uint32_t partition, struct dot seen);
 
 /* The stored object of a key (encoded, see core/object/object.h). *out stays valid until the next call on
- * this store. -ERR_NOTFOUND; -ERR_CORRUPT if the record failed its checksum (the vnode has then
+ * this store, or the next read from another. -ERR_NOTFOUND; -ERR_CORRUPT if the record failed its checksum (the vnode has then
  * reported itself and is taking a new id: until store_next_dot() stops saying -ERR_BUSY). The
  * record is removed, so that a later get says -ERR_NOTFOUND. The record's key is compared in full.
  * -ERR_COLD instead of a page fault, while the thread defers reads (store/lmdb/residency.h). */
@@ -233,6 +234,7 @@ struct store_vnode_state {
     uint64_t root;           /* sum of the leaves */
     uint64_t keys, tombstones; /* in the tree */
     uint64_t object_bytes;     /* of their pages, unless no key is live, and of buffered objects */
+    uint64_t saved_bytes;      /* by which compression has reduced that */
     uint64_t buffered_keys, buffered_bytes; /* and what is not in it yet, hints included */
     uint8_t standing;                       /* enum standing */
     bool flushing; /* what was buffered when store_flush() was called is not all in the tree */

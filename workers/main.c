@@ -72,6 +72,7 @@ static void fill_store_conf(struct worker *w, struct store_conf *conf)
         .durability = (enum store_durability)c->storage.durability,
         .write_buffer_bytes = c->storage.write_buffer_total_bytes / w->workers,
         .preload_bytes = preload_total(c) / w->workers,
+        .no_compression = !c->storage.compression,
         .map_bytes = c->storage.map_size_bytes,
         .segment_bytes = c->storage.segment_size_bytes,
         .flush_age_ms = c->storage.flush_age_ms,

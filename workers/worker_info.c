@@ -395,7 +395,7 @@ static void publish_clients(struct worker *w)
 
 static void publish_vnodes(struct worker *w)
 {
-    uint64_t whole = 0, whole_keys = 0, whole_bytes = 0, not_whole = 0;
+    uint64_t whole = 0, whole_keys = 0, whole_bytes = 0, saved_bytes = 0, not_whole = 0;
 
     for (uint32_t p = 0; p < w->ring_index.partitions; p++) {
         struct store_vnode_state s;
@@ -417,7 +417,8 @@ static void publish_vnodes(struct worker *w)
         if (s.standing == STANDING_WHOLE) {
             whole++;
             whole_keys += s.keys;
-            whole_bytes += s.object_bytes;
+            whole_bytes += s.object_bytes + s.saved_bytes;
+            saved_bytes += s.saved_bytes;
         } else {
             not_whole++;
         }
@@ -425,6 +426,7 @@ static void publish_vnodes(struct worker *w)
     counter_set(&w->seg.body->counters, CTR_store_whole, whole);
     counter_set(&w->seg.body->counters, CTR_store_whole_keys, whole_keys);
     counter_set(&w->seg.body->counters, CTR_store_whole_bytes, whole_bytes);
+    counter_set(&w->seg.body->counters, CTR_store_whole_saved_bytes, saved_bytes);
     counter_set(&w->seg.body->counters, CTR_store_not_whole, not_whole);
 }
 

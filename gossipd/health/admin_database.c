@@ -1,6 +1,7 @@
 /* Lists the databases: see admin_database.h. Runs in gossipd. */
 #include "gossipd/health/admin_database.h"
 
+#include "base/number.h"
 #include "base/table.h"
 #include "core/linearizable/group/group_place.h"
 #include "gossipd/health/admin_group_show.h"
@@ -9,7 +10,7 @@
 #include "gossipd/health/split_summary.h"
 
 #define LEADERS_SHOWN 8
-#define COLUMNS       ">db|mode|state|leader|>shards|>keys|>bytes"
+#define COLUMNS       ">db|mode|state|leader|>shards|>keys|>bytes|>uncompressed|>stored"
 
 static bool is_linearizable(const struct health *h, uint32_t db)
 {
@@ -23,7 +24,7 @@ bool admin_database_exists(const struct health *h, uint32_t db)
 
 static struct status_database available_size(const struct health *h)
 {
-    uint64_t replicas = 0, keys = 0, bytes = 0;
+    uint64_t replicas = 0, keys = 0, bytes = 0, saved = 0;
 
     for (uint16_t i = 0; i < h->view.member_count; i++) {
         if (h->report[i] == NULL)
@@ -31,15 +32,20 @@ static struct status_database available_size(const struct health *h)
         replicas += h->report[i]->in_sync;
         keys += h->report[i]->keys;
         bytes += h->report[i]->bytes;
+        saved += min_u64(h->report[i]->saved_bytes, h->report[i]->bytes);
     }
     if (replicas == 0)
         return (struct status_database){0};
     double scale = (double)h->index.partitions / (double)replicas;
+    uint64_t uncompressed = (uint64_t)((double)bytes * scale + 0.5);
 
     return (struct status_database){.knows_keys = true,
                                     .knows_bytes = true,
                                     .keys = (uint64_t)((double)keys * scale + 0.5),
-                                    .bytes = (uint64_t)((double)bytes * scale + 0.5)};
+                                    .bytes = uncompressed,
+                                    .uncompressed_bytes = uncompressed,
+                                    .stored_bytes =
+                                        (uint64_t)((double)(bytes - saved) * scale + 0.5)};
 }
 
 void admin_database_sizes(const struct health *h, struct status_database *sizes)
@@ -140,6 +146,14 @@ static void add_size(struct table *t, const struct status_database *size)
 
     table_add(t, "%s", size->knows_keys ? number_count(text, size->keys) : "?");
     table_add(t, "%s", size->knows_bytes ? number_bytes(text, size->bytes) : "?");
+}
+
+static void add_compression(struct table *t, const struct status_database *size)
+{
+    char text[TABLE_NUMBER];
+
+    table_add(t, "%s", size->knows_keys ? number_bytes(text, size->uncompressed_bytes) : "?");
+    table_add(t, "%s", size->knows_keys ? number_bytes(text, size->stored_bytes) : "?");
 }
 
 static void print_utilization(const struct entry *e, FILE *out)
@@ -275,6 +289,7 @@ void admin_database_print(struct gossipd *g, const struct health *h,
                                                 : shard_summary_leader_text(h, &e.sum, leader));
         table_add(&t, "%u", shards_of(&e));
         add_size(&t, &sizes[db]);
+        add_compression(&t, &sizes[db]);
         if (placed)
             placement_summary_add_cells(h, db, &t);
     }
@@ -329,6 +344,10 @@ void admin_database_json(const struct health *h, const struct status_database *s
             json_number(j, "keys", sizes[db].keys);
         if (sizes[db].knows_bytes)
             json_number(j, "bytes", sizes[db].bytes);
+        if (sizes[db].knows_keys) {
+            json_number(j, "uncompressed_bytes", sizes[db].uncompressed_bytes);
+            json_number(j, "stored_bytes", sizes[db].stored_bytes);
+        }
         json_text(j, "mode", mode_of(&e));
         json_text(j, "state", state_of(&e));
         json_bool(j, "serving", serves(&e));

@@ -197,6 +197,7 @@ static void make_report(struct gossipd *g, const struct ring_view *view,
     out->in_sync = (uint32_t)sums[CTR_store_whole];
     out->keys = sums[CTR_store_whole_keys];
     out->bytes = sums[CTR_store_whole_bytes];
+    out->saved_bytes = sums[CTR_store_whole_saved_bytes];
     out->superseded = superseded_databases(g);
     add_groups(g, view, out);
     if (view->remote_datacenters > 0)
@@ -337,6 +338,7 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
                                      .spare_files = r.spare_files,
                                      .keys = r.keys,
                                      .bytes = r.bytes,
+                                     .saved_bytes = r.saved_bytes,
                                      .sharded = r.sharded,
                                      .superseded = r.superseded,
                                      .mono_ms = r.mono_ms,
@@ -378,6 +380,7 @@ static void store_report(struct gossipd *g, const struct node_id *sender,
                          .disk = {m->disk_bytes, m->disk_free},
                          .keys = m->keys,
                          .bytes = m->bytes,
+                         .saved_bytes = m->saved_bytes,
                          .repair_age_s = m->repair_age,
                          .dropped_age_s = m->dropped_age,
                          .vnodes = m->vnodes,

@@ -31,7 +31,9 @@ static struct status_database size_of(const struct group_status *best)
     return (struct status_database){.knows_keys = true,
                                     .knows_bytes = !best->counting || best->keys == 0,
                                     .keys = best->keys,
-                                    .bytes = best->data_bytes};
+                                    .bytes = best->data_bytes,
+                                    .uncompressed_bytes = best->bytes + best->saved_bytes,
+                                    .stored_bytes = best->bytes};
 }
 
 static bool has_leader(const struct group_health *gh)
@@ -75,6 +77,8 @@ void shard_summary_make(const struct health *h, uint32_t database, struct shard_
         out->size.knows_bytes &= size.knows_bytes;
         out->size.keys += size.keys;
         out->size.bytes += size.bytes;
+        out->size.uncompressed_bytes += size.uncompressed_bytes;
+        out->size.stored_bytes += size.stored_bytes;
         out->requests_per_ks += gh->requests_per_ks;
         if (gh->requests_per_ks > shard_of(h, database, out->busiest)->requests_per_ks)
             out->busiest = shard;

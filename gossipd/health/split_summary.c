@@ -13,12 +13,14 @@
 /* Without large values, the counts give the size of the rows. Otherwise only the file does, and all element rows are copied.
  *
  * Sorted runs fill their pages, but a value with pages of its own may leave half of them unused. So a copy takes as much as its
- * rows do in the source, and a third more for the pages that its merges free. */
+ * rows do in the source, and a third more for the pages that its merges free. The estimate leaves compression out, because a
+ * node may have it turned off. */
 struct split_size split_summary_size(const struct group_status *replica)
 {
     const struct group_split_status *split = &replica->split;
     uint64_t heads = replica->keys * HEAD_BYTES, counted = replica->data_bytes + heads;
-    uint64_t stored = replica->bytes - min_u64(replica->bytes, split->changes_bytes);
+    uint64_t uncompressed = replica->bytes + replica->saved_bytes;
+    uint64_t stored = uncompressed - min_u64(uncompressed, split->changes_bytes);
 
     if (replica->keys == 0)
         return (struct split_size){0};

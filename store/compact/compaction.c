@@ -21,6 +21,7 @@ enum {
     ASKED_PERCENT = 10, /* ... and so much of the file */
     STEP_BYTES = 1 << 20,
     MERGE_TXN_BYTES = 256 << 10,
+    CONVERTED_STEPS = 2,     /* a conversion reads more than it writes */
     MERGE_RANGES = 64,       /* that a job looks at */
     STEPS_A_SECOND = 8,      /* at least, so that a full disk is noticed soon at any rate */
     SLACK_SHARE = 8,         /* a copy may be larger than the source's used pages by this part, */
@@ -31,7 +32,27 @@ enum {
     REST_US = 60000000  /* after a failure, and for a file that has grown again */
 };
 
+static bool has_btree_to_convert(struct compaction_format format, const struct runs_stats *file)
+{
+    return format.encoding != RUNS_UNPACKED && !file->is_complete &&
+           (file->is_converting ||
+            runs_policy_converts(file->btree.rows, file->btree.bytes, format.btree_bytes));
+}
+
+static bool is_outdated(struct compaction_format format, const struct runs_stats *file)
+{
+    return (file->runs > 0 && file->least_encoding < format.encoding) ||
+           has_btree_to_convert(format, file);
+}
+
 /* The loop. */
+
+void compaction_set_format(struct compaction *c, struct compaction_format format,
+                           const struct runs_stats *file)
+{
+    c->format = format;
+    c->is_outdated = is_outdated(format, file);
+}
 
 uint64_t compaction_due(struct compaction *c, const struct compaction_conf *conf, uint64_t now_us,
                         uint64_t file_bytes, uint64_t free_bytes)
@@ -41,8 +62,9 @@ uint64_t compaction_due(struct compaction *c, const struct compaction_conf *conf
 
     if (c->running)
         return c->next_us;
-    if (c->forced ? file_bytes < least
-                  : unused < least / ASKED_SHARE || unused * 100 < file_bytes * ASKED_PERCENT)
+    if (!c->is_outdated &&
+        (c->forced ? file_bytes < least
+                   : unused < least / ASKED_SHARE || unused * 100 < file_bytes * ASKED_PERCENT))
         c->asked = c->forced = false;
     if (c->asked)
         return c->next_us > now_us + LOCK_RETRY_US ? now_us : c->next_us;
@@ -68,6 +90,12 @@ void compaction_start(struct compaction *c, const struct compaction_conf *conf,
     c->job.step_bytes = conf->rate != 0 ? min_u64(step, conf->rate / STEPS_A_SECOND + 1) : step;
     c->job.reserve_bytes = reserve_bytes;
     c->job.cancel = cancel;
+    if (c->running)
+        return;
+    /* An automatic compaction only frees space, which may be urgent. */
+    c->job.is_converted = !c->asked;
+    c->job.format = c->format;
+    c->job.unrecoded.len = 0;
 }
 
 static void note_failure(struct compaction *c, bool asked, const char *kind, uint32_t number)
@@ -156,6 +184,27 @@ static int check_room(struct compaction_job *job, const struct compaction_file *
     return 0;
 }
 
+/* -ERR_AGAIN: this job has done enough. */
+static int convert(struct compaction_job *job, const struct compaction_file *file)
+{
+    const struct runs_options options = {.txn_bytes = MERGE_TXN_BYTES,
+                                         .batch_bytes = CONVERTED_STEPS * job->step_bytes,
+                                         .encoding = job->format.encoding};
+    const struct runs_stats stats = runs_measure(file->env);
+    int err;
+
+    job->is_converted = !is_outdated(job->format, &stats);
+    if (job->is_converted)
+        return 0;
+    if (has_btree_to_convert(job->format, &stats)) {
+        job->copied = min_u64(options.batch_bytes, stats.btree.bytes);
+        err = file->convert(file->arg, options.batch_bytes);
+    } else {
+        err = runs_recode(file->env, &options, &job->unrecoded, &job->copied);
+    }
+    return err != 0 ? err : -ERR_AGAIN;
+}
+
 /* A copy would keep the garbage of sorted runs. -ERR_AGAIN: this job has done enough. */
 static int merge_runs(struct compaction_job *job, struct lmdb_env *env)
 {
@@ -175,6 +224,8 @@ static int advance(struct compaction_job *job, const struct compaction_file *fil
         return -ERR_DISKFULL;
     int err = job->locked ? 0 : lock_node(job, file->data_dir);
 
+    if (err == 0 && !job->is_converted && (err = convert(job, file)) != 0)
+        return err;
     if (err == 0 && (err = merge_runs(job, file->env)) != 0)
         return err;
     if (err == 0)

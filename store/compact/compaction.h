@@ -3,17 +3,23 @@
  *   loop: compaction_due() ─► compaction_start() ─► thread: compaction_run() ─► loop: compaction_collect()
  *
  * Each round is one short job of the thread that writes the file, so flushes go on between them. The first
- * job takes a lock on the data directory, which makes a node compact one file at a time. The next ones merge the
- * sorted runs, so the owner treats each job as a flush: it makes room in the map, and resets its reader afterwards. The next to last
+ * job takes a lock on the data directory, which makes a node compact one file at a time. The next ones convert
+ * old formats and merge the sorted runs, so the owner treats each job as a flush: it makes room in the map, and resets its reader afterwards. The next to last
  * switches files (store/lmdb/lmdb_copy.h). The last closes the old file, which frees its blocks. */
 #ifndef CLOCKWISE_STORE_COMPACT_COMPACTION_H
 #define CLOCKWISE_STORE_COMPACT_COMPACTION_H
 
 #include "store/compact/compaction_conf.h"
 #include "store/lmdb/lmdb_copy.h"
-#include "store/runs/runs.h"
+#include "store/runs/runs_write.h"
 
 #define COMPACTION_NEVER UINT64_MAX
+
+/* How the owner's flushes write. */
+struct compaction_format {
+    enum runs_encoding encoding;
+    uint64_t btree_bytes; /* the limit of runs_policy_converts() */
+};
 
 /* All zero at first. */
 struct compaction {
@@ -23,6 +29,8 @@ struct compaction {
     bool running; /* it has the node's lock */
     bool failing; /* the last attempt failed, and the log says so */
     uint64_t garbage_bytes; /* in the file's runs; the owner keeps it up to date */
+    struct compaction_format format;
+    bool is_outdated;
     uint64_t next_us;
     uint64_t sparse_us;           /* since when the file has been mostly free pages; 0: it is not */
     uint64_t done_us, done_bytes; /* the last compaction, and the file's size after it */
@@ -32,11 +40,14 @@ struct compaction {
         size_t step_bytes;
         uint64_t reserve_bytes;
         bool cancel;
+        struct compaction_format format;
 
         int status; /* -ERR_AGAIN: more jobs follow; -ERR_BUSY: another file has the lock */
         uint64_t copied, freed;
         struct lmdb_env *fresh; /* after the switch */
 
+        bool is_converted;
+        struct run_key unrecoded;
         struct runs_place unmerged;
         struct lmdb_copy *copy;
         struct lmdb_env *retired;
@@ -44,6 +55,10 @@ struct compaction {
         int lock_fd;
     } job;
 };
+
+/* Call it before compaction_due(). An operator's request then converts a file in an older format, also without free pages. */
+void compaction_set_format(struct compaction *c, struct compaction_format format,
+                           const struct runs_stats *file);
 
 /* When is the next job due, for a file of this size with so many bytes of free pages? It drops an operator's
  * request if there is too little to free. */
@@ -60,6 +75,8 @@ struct compaction_file {
     /* Changes the complete copy before the switch. May be NULL. */
     int (*seal)(void *arg, struct lmdb_env *copy);
     void *arg;
+    /* Moves about so many bytes from the B-tree of LMDB_DATA into runs, and syncs. */
+    int (*convert)(void *arg, uint64_t bytes);
 };
 
 /* Do the job. It blocks. Returns the new environment if this job has switched files, else NULL. */

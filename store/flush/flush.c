@@ -134,8 +134,8 @@ static int flush_objects(struct flush *f)
     uint32_t dead;
     int err = 0;
 
-    if (b->count == 0)
-        return 0;
+    if (b->count == 0 || (err = flush_convert_ahead(f)) != 0)
+        return err;
     f->fills = b->count > 2 * f->v->work.keys;
     f->sorted = malloc(b->count * sizeof *f->sorted);
     if (f->sorted == NULL)
@@ -330,7 +330,7 @@ void flush_work(struct vnode *v, const struct flush_conf *conf)
         preload(v);
     }
     if (v->work.todo & VNODE_COMPACT)
-        flush_compact(v, conf);
+        flush_compact(&f);
     buf_free(&f.bucket);
     free(f.changes);
     f.changes = NULL;

@@ -6,11 +6,14 @@
 
 #include "store/vnode/vnode.h"
 
+#define FLUSH_BTREE_BYTES (1u << 20) /* the default */
+
 struct flush_conf {
     const char *data_dir;
     uint32_t worker;
     const struct vnode_conf *vnode; /* to replace a damaged one */
     bool leaves;                    /* keep Merkle leaves; off only to measure what they cost */
+    bool no_compression;
     uint64_t btree_bytes, convert_bytes; /* see struct store_conf */
     void (*between)(void *arg);          /* called between the steps of a job; may be NULL */
     void *arg;

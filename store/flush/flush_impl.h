@@ -5,6 +5,7 @@
 #define CLOCKWISE_STORE_FLUSH_IMPL_H
 
 #include "base/cpu.h"
+#include "core/protocol.h"
 #include "store/flush/flush.h"
 #include "store/row/bucket.h"
 #include "store/row/index_row.h"
@@ -49,6 +50,12 @@ static inline struct slice flush_position(const struct position *pos)
 static inline struct mixed_table flush_table(const struct flush *f, enum lmdb_db db)
 {
     return (struct mixed_table){f->v->env, db, true};
+}
+
+static inline enum runs_encoding flush_encoding(const struct flush *f)
+{
+    return runs_choose_encoding(&f->v->work.runs, f->v->work.protocol >= PROTOCOL_PACKED_VALUES,
+                                !f->conf->no_compression);
 }
 
 /* Let the loop have the CPU, and the thread do what cannot wait for the end of the job. */
@@ -128,6 +135,10 @@ int flush_backfill(struct flush *f);
 unsigned flush_tables_to_convert(struct flush *f);
 /* After a commit of so many rows, convert a part of those tables in proportion. */
 int flush_convert(struct flush *f, uint64_t rows);
+/* Convert about so many bytes of the data, whatever its size. */
+int flush_convert_data(struct flush *f, uint64_t bytes);
+/* Before the frozen buffer is written: start the conversion that its rows would cause, so that they are written only once. */
+int flush_convert_ahead(struct flush *f);
 int flush_merge(struct flush *f, struct runs_place *range);
 /* Merge the first range that has enough garbage and fits on the disk. */
 int flush_reclaim(struct flush *f);
@@ -145,7 +156,7 @@ int flush_purge(struct flush *f);
 int flush_note_next_times(struct flush *f);
 
 /* flush_compact.c */
-void flush_compact(struct vnode *v, const struct flush_conf *conf);
+void flush_compact(struct flush *f);
 
 #define FLUSH_FETCH_ROWS RUNS_FETCH_KEYS
 

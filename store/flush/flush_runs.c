@@ -13,6 +13,9 @@ enum {
     INDEX_SHARE = 16,
     /* A row that is written to a large B-tree costs a page. Converting so many bytes costs less than that. */
     CONVERTED_PER_ROW = 1024,
+    /* The conversion must also outrun a B-tree of large values. */
+    CONVERTED_PER_BYTE = 2,
+    CONVERTED_MIN = 128 << 10,
 };
 
 unsigned flush_tables_to_convert(struct flush *f)
@@ -56,22 +59,26 @@ static int convert_batch(struct flush *f, struct mixed_conversion *c)
     return flush_commit(f, err != 0 ? err : vnode_txn_convert(&f->txn, c));
 }
 
-int flush_convert(struct flush *f, uint64_t rows)
+static int convert_table(struct flush *f, enum lmdb_db db, uint64_t bytes)
 {
-    if (f->to_convert == 0 || f->v->work.space != RUNS_SPACE_AMPLE)
-        return 0;
+    struct mixed_conversion c = {
+        .cursor.table = flush_table(f, db), .bytes_left = bytes, .is_sound = is_sound, .arg = f};
     int err = lmdb_write_has(f->v->env, LMDB_RANGES) ? 0 : create_runs(f);
 
-    for (enum lmdb_db db = 0; (int)db < RUNS_TABLES; db++) {
-        struct mixed_conversion c = {.cursor.table = flush_table(f, db),
-                                     .bytes_left =
-                                         min_u64(rows * CONVERTED_PER_ROW, f->conf->convert_bytes),
-                                     .is_sound = is_sound,
-                                     .arg = f};
+    for (bool has_more = true; err == 0 && c.bytes_left > 0 && has_more;
+         has_more = c.boundary.len > 0)
+        err = convert_batch(f, &c);
+    return err;
+}
 
-        while (err == 0 && c.bytes_left > 0 && f->to_convert & 1u << db)
-            err = convert_batch(f, &c);
-    }
+int flush_convert_data(struct flush *f, uint64_t bytes)
+{
+    return convert_table(f, LMDB_DATA, bytes);
+}
+
+/* The result of a conversion for the flush that has paid for it. */
+static int end_conversion(struct flush *f, int err)
+{
     /* A row that is unsound after a repair has come from the buffer, so a new file would get it too. */
     if (err == -ERR_FORMAT && f->repaired)
         return 0;
@@ -79,6 +86,35 @@ int flush_convert(struct flush *f, uint64_t rows)
         return err;
     f->v->work.space = RUNS_SPACE_SHORT;
     return 0;
+}
+
+int flush_convert(struct flush *f, uint64_t rows)
+{
+    int err = 0;
+
+    if (f->v->work.space != RUNS_SPACE_AMPLE)
+        return 0;
+    for (enum lmdb_db db = 0; err == 0 && (int)db < RUNS_TABLES; db++)
+        if (f->to_convert & 1u << db)
+            err = convert_table(f, db, min_u64(rows * CONVERTED_PER_ROW, f->conf->convert_bytes));
+    return end_conversion(f, err);
+}
+
+int flush_convert_ahead(struct flush *f)
+{
+    const struct runs_stats *file = &f->v->work.runs;
+    const struct wbuf *b = &f->v->frozen;
+    /* The buffer may replace the rows of the file, so their sizes do not add up. */
+    bool is_due = file->is_converting ||
+                  runs_policy_converts(b->count, b->data_bytes, f->conf->btree_bytes) ||
+                  runs_policy_converts(file->btree.rows, file->btree.bytes, f->conf->btree_bytes);
+
+    if (!is_due || file->is_complete || flush_encoding(f) == RUNS_UNPACKED ||
+        f->v->work.space != RUNS_SPACE_AMPLE)
+        return 0;
+    uint64_t bytes = max_u64(CONVERTED_PER_BYTE * b->data_bytes, CONVERTED_MIN);
+
+    return end_conversion(f, flush_convert_data(f, min_u64(bytes, f->conf->convert_bytes)));
 }
 
 int flush_merge(struct flush *f, struct runs_place *range)

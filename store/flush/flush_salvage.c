@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "store/vnode/vnode_salvage.h"
 
 #include <inttypes.h>
@@ -12,10 +13,12 @@
 enum {
     TXN_ROWS = 4096, /* in one transaction */
     TXN_BYTES = 4 << 20,
+    ROOM_TIMES = 2,
 };
 
 struct salvage {
     struct flush *f;
+    struct salvage_sink sink;
     bool may_be_stale;           /* the other replicas may have deleted and purged these rows */
     uint64_t rows, bytes, saved; /* rows and bytes: of the open transaction */
 };
@@ -33,6 +36,20 @@ static int commit(struct salvage *s)
     return err;
 }
 
+/* The rows of a packed file may not fit on the disk, or in the map, unless they are packed again. */
+static int begin(struct salvage *s, size_t value_len)
+{
+    struct vnode *v = s->f->v;
+    int err = 0;
+
+    lmdb_env_make_room(v->env, ROOM_TIMES * (lmdb_env_bytes(v->env) + TXN_BYTES + value_len));
+    if (s->sink.is_packed && s->saved == 0) {
+        v->work.protocol = (uint8_t)max_u64(v->work.protocol, PROTOCOL_PACKED_VALUES);
+        err = flush_convert_data(s->f, UINT64_MAX);
+    }
+    return err != 0 ? err : flush_begin(s->f);
+}
+
 static int save_row(void *arg, struct slice key, struct slice value)
 {
     struct salvage *s = arg;
@@ -42,8 +59,10 @@ static int save_row(void *arg, struct slice key, struct slice value)
     memcpy(pos.b, key.data, sizeof pos.b);
     if (position_partition(&pos, s->f->v->q_bits) != s->f->v->partition)
         return 0;
-    if (s->rows++ == 0)
-        err = flush_begin(s->f);
+    if (s->rows > 0 && (value.len > TXN_BYTES || !flush_has_room(s->f, NULL, &pos)))
+        err = commit(s);
+    if (err == 0 && s->rows++ == 0)
+        err = begin(s, value.len);
     if (err != 0)
         return err;
     if (s->may_be_stale)
@@ -55,9 +74,9 @@ static int save_row(void *arg, struct slice key, struct slice value)
 
 void flush_salvage(struct flush *f, bool may_be_stale)
 {
-    struct salvage s = {.f = f, .may_be_stale = may_be_stale};
+    struct salvage s = {.f = f, .sink = {.row = save_row, .arg = &s}, .may_be_stale = may_be_stale};
     struct vnode *v = f->v;
-    int err = vnode_salvage_rows(&v->work.ruin, &(struct salvage_sink){.row = save_row, .arg = &s});
+    int err = vnode_salvage_rows(&v->work.ruin, &s.sink);
 
     if (err == 0 && s.rows > 0)
         err = commit(&s);

@@ -50,7 +50,8 @@ struct runs_options flush_runs_options(const struct flush *f)
     return (struct runs_options){.txn_bytes =
                                      (w->tight ? TIGHT_PAGES : pages_in_memory(w)) * FILE_PAGE,
                                  .batch_bytes = w->tight ? 0 : share,
-                                 .space = w->space};
+                                 .space = w->space,
+                                 .encoding = flush_encoding(f)};
 }
 
 int flush_begin(struct flush *f)

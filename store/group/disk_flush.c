@@ -15,7 +15,8 @@ struct runs_options disk_flush_runs_options(const struct disk_flush_limits *limi
 {
     return (struct runs_options){.txn_bytes = min_u64(limits->step_bytes, RUNS_TXN_BYTES),
                                  .batch_bytes = limits->step_bytes,
-                                 .space = limits->space};
+                                 .space = limits->space,
+                                 .encoding = limits->encoding};
 }
 
 /* End the open transaction, whose writes have returned `err`. */
@@ -31,10 +32,28 @@ static int commit(const struct disk_tree *t, const struct disk_flush *f, int err
 
 /* The conversion. */
 
-static int convert_batch(const struct disk_tree *t, const struct disk_flush *f,
+static int commit_conversion(const struct disk_tree *t, int err)
+{
+    if (err == 0)
+        return lmdb_write_commit_early(t->env);
+    lmdb_write_abort(t->env);
+    return err;
+}
+
+static int create_runs(const struct disk_tree *t)
+{
+    int err = lmdb_write_begin(t->env);
+
+    if (err != 0)
+        return err;
+    err = runs_create(t->env);
+    return commit_conversion(t, err != 0 ? err : disk_tree_rewrite_progress(t));
+}
+
+static int convert_batch(const struct disk_tree *t, const struct disk_flush_limits *limits,
                          struct mixed_conversion *c)
 {
-    const struct runs_options options = disk_flush_runs_options(&f->limits);
+    const struct runs_options options = disk_flush_runs_options(limits);
     struct runs_batch *batch;
     int err = runs_begin(&batch, t->env, &options);
 
@@ -42,28 +61,43 @@ static int convert_batch(const struct disk_tree *t, const struct disk_flush *f,
         return err == -ERR_FORMAT ? -ERR_CORRUPT : err;
     if (c->boundary.len == 0)
         c->bytes_left = 0;
-    return commit(t, f, disk_btree_link_first(t, run_key_slice(&c->boundary)), false);
+    return commit_conversion(t, disk_btree_link_first(t, run_key_slice(&c->boundary)));
 }
 
-static int convert_some(const struct disk_tree *t, const struct disk_flush *f)
+static int convert(const struct disk_tree *t, const struct disk_flush_limits *limits,
+                   uint64_t bytes)
 {
     struct mixed_conversion c = {
         .cursor = {{t->env, LMDB_DATA, true}, .format = &disk_btree_format, .arg = t},
-        .bytes_left = CONVERTED_STEPS * f->limits.step_bytes};
-    uint64_t btree_bytes = 0;
-    int err = 0;
+        .bytes_left = bytes};
+    int err = lmdb_write_has(t->env, LMDB_RANGES) ? 0 : create_runs(t);
 
-    if (!lmdb_write_has(t->env, LMDB_RANGES)) {
-        lmdb_env_measure(t->env, &btree_bytes);
-        if (btree_bytes <= f->limits.btree_bytes)
-            return 0;
-        err = lmdb_write_begin(t->env);
-        if (err == 0)
-            err = commit(t, f, runs_create(t->env), false);
-    }
     while (err == 0 && c.bytes_left > 0)
-        err = convert_batch(t, f, &c);
+        err = convert_batch(t, limits, &c);
     return err;
+}
+
+int disk_flush_convert(const struct disk_tree *t, const struct disk_flush_limits *limits)
+{
+    int err = convert(t, limits, limits->step_bytes);
+
+    return err != 0 ? err : lmdb_write_sync(t->env);
+}
+
+static bool is_conversion_due(const struct disk_tree *t, const struct disk_flush *f)
+{
+    if (f->limits.space != RUNS_SPACE_AMPLE)
+        return false;
+    if (lmdb_write_has(t->env, LMDB_RANGES))
+        return f->wrote_btree;
+    struct lmdb_size btree = lmdb_write_size(t->env, LMDB_DATA);
+    uint64_t bytes_left = f->row_bytes - min_u64(f->row_bytes, f->next.passed_bytes);
+
+    if (f->limits.encoding == RUNS_UNPACKED)
+        return f->wrote_btree && btree.bytes > f->limits.btree_bytes;
+    /* Rows that would cause the conversion go straight into runs. */
+    return runs_policy_converts(btree.rows, btree.bytes, f->limits.btree_bytes) ||
+           runs_policy_converts(f->next.left, bytes_left, f->limits.btree_bytes);
 }
 
 /* Writing nodes. */
@@ -133,7 +167,9 @@ int disk_flush_step(const struct disk_tree *t, struct disk_flush *f)
     size_t later = f->tombstones > 0 ? f->next.left - f->tombstones : 0;
     struct disk_walk walk = f->next;
     struct runs_view *runs;
-    int err = f->wrote_btree && f->limits.space == RUNS_SPACE_AMPLE ? convert_some(t, f) : 0;
+    int err = is_conversion_due(t, f)
+                  ? convert(t, &f->limits, CONVERTED_STEPS * f->limits.step_bytes)
+                  : 0;
 
     walk.left -= later;
     f->wrote_btree = false;

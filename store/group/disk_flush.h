@@ -17,10 +17,12 @@ struct disk_flush_limits {
     uint64_t
         btree_bytes; /* a larger B-tree is converted; UINT64_MAX: an older release may still need the file */
     enum runs_space space;
+    enum runs_encoding encoding;
 };
 
 struct disk_flush {
     struct disk_walk next;
+    uint64_t row_bytes; /* of the whole table; may be 0 */
     struct disk_progress during, after;
     struct disk_flush_limits limits;
     bool retried;      /* it has met a full disk, so its deletes go first */
@@ -29,6 +31,9 @@ struct disk_flush {
 };
 
 struct runs_options disk_flush_runs_options(const struct disk_flush_limits *limits);
+
+/* Convert about `step_bytes` of the B-tree, whatever its size, and sync. The progress stays as it is. */
+int disk_flush_convert(const struct disk_tree *t, const struct disk_flush_limits *limits);
 
 /* Write nodes, and advance f->next. The step that writes the last node stores `after` and is synced. Others store `during`. */
 int disk_flush_step(const struct disk_tree *t, struct disk_flush *f);

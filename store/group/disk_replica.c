@@ -333,6 +333,12 @@ static void mark_damaged(void *context)
     disk_log_sync(&r->log);
 }
 
+static enum runs_encoding encoding_of(const struct disk_replica *r)
+{
+    return runs_choose_encoding(&r->rows->runs, r->store->allows_packing,
+                                !r->store->conf.no_compression);
+}
+
 static struct disk_flush_limits flush_limits(const struct disk_replica *r)
 {
     uint64_t fitting = space_available(&r->space, SPACE_FOR_FLUSH);
@@ -341,6 +347,7 @@ static struct disk_flush_limits flush_limits(const struct disk_replica *r)
     return (struct disk_flush_limits){
         .step_bytes = disk_min(disk_min(disk_memory_txn_bytes(r), DISK_FLUSH_STEP), fitting),
         .btree_bytes = r->store->allows_runs ? r->store->conf.btree_bytes : UINT64_MAX,
+        .encoding = encoding_of(r),
         .space = is_short ? RUNS_SPACE_SHORT : RUNS_SPACE_AMPLE};
 }
 
@@ -600,6 +607,8 @@ static uint64_t advance_compaction(struct disk_replica *r, uint64_t now_us)
 
     if (now_us < r->shrinking_until_us && conf.threshold > SHRINKING_PERCENT)
         conf.threshold = SHRINKING_PERCENT;
+    compaction_set_format(c, (struct compaction_format){encoding_of(r), s->conf.btree_bytes},
+                          &rows->runs);
     uint64_t due_us = compaction_due(c, &conf, now_us, rows->file_bytes, rows->reusable_bytes);
 
     if (r->damaged ? !c->running : rows->flushing && rows->compacted_last)

@@ -403,6 +403,7 @@ void disk_rows_freeze(struct disk_rows *r)
     r->largest = 0;
     if (r->applied.point.index > r->flushed.complete)
         r->flushed.complete = r->applied.point.index;
+    r->work.flush.row_bytes = r->frozen.row_bytes;
     r->work.flush.retried = false;
     r->work.flush.tombstones = 0;
     r->work.flush.during = r->flushed;
@@ -639,6 +640,15 @@ void disk_rows_read(struct disk_rows *r, struct disk_read *read)
     start(r, run_read, end_read);
 }
 
+static int convert_for_compaction(void *rows, uint64_t bytes)
+{
+    struct disk_rows *r = rows;
+    const struct disk_flush_limits limits = {.step_bytes = bytes,
+                                             .encoding = r->compaction.job.format.encoding};
+
+    return disk_flush_convert(&r->work.tree, &limits);
+}
+
 static void run_compact(struct disk_job *job)
 {
     struct disk_rows *r = rows_of(job);
@@ -647,8 +657,11 @@ static void run_compact(struct disk_job *job)
     disk_tree_path(path, r->dir, r->work.tree.id);
     suspect_working(SUSPECT_GROUP + job->group.number);
     struct lmdb_env *fresh = compaction_run(
-        &r->compaction, &(struct compaction_file){
-                            .env = r->work.tree.env, .folder = path, .data_dir = r->work.data_dir});
+        &r->compaction, &(struct compaction_file){.env = r->work.tree.env,
+                                                  .folder = path,
+                                                  .data_dir = r->work.data_dir,
+                                                  .arg = r,
+                                                  .convert = convert_for_compaction});
 
     if (!r->compaction.job.cancel)
         measure_file(r, fresh != NULL ? &(struct disk_tree){.env = fresh} : &r->work.tree);

@@ -134,15 +134,27 @@ static uint64_t version_of(const struct disk_tree *t)
     return lmdb_write_has(t->env, LMDB_RANGES) ? VERSION_WITH_RUNS : DISK_VERSION;
 }
 
+/* Add the version and the checksum, and write the row. */
+static int seal_progress(const struct disk_tree *t, uint8_t *bytes, size_t len)
+{
+    store_le64(bytes + 8, version_of(t));
+    store_le64(bytes, hash64_seed(bytes + 8, len - 8, t->id));
+    return lmdb_write_put(t->env, LMDB_META, slice_str(progress_key), slice_of(bytes, len));
+}
+
+static bool is_sound_progress(const struct disk_tree *t, struct slice v)
+{
+    return v.len >= PROGRESS_HEAD && v.len <= PROGRESS_HEAD + DISK_BASE_MAX &&
+           load_le64(v.data) == hash64_seed(v.data + 8, v.len - 8, t->id);
+}
+
 int disk_tree_put_progress(const struct disk_tree *t, const struct disk_progress *progress)
 {
     ASSERT(progress->applied.point.index <= progress->complete);
     uint8_t bytes[PROGRESS_HEAD + DISK_BASE_MAX];
-    uint8_t *p = store_le64(store_le64(bytes + 8, version_of(t)), progress->complete);
-    size_t len = PROGRESS_HEAD + disk_record_encode_base(&progress->applied, p);
+    uint8_t *p = store_le64(bytes + 16, progress->complete);
 
-    store_le64(bytes, hash64_seed(bytes + 8, len - 8, t->id));
-    return lmdb_write_put(t->env, LMDB_META, slice_str(progress_key), slice_of(bytes, len));
+    return seal_progress(t, bytes, PROGRESS_HEAD + disk_record_encode_base(&progress->applied, p));
 }
 
 static int get_progress(const struct disk_tree *t, struct disk_progress *out)
@@ -152,8 +164,7 @@ static int get_progress(const struct disk_tree *t, struct disk_progress *out)
 
     if (err != 0)
         return err == -ERR_NOTFOUND ? -ERR_CORRUPT : err;
-    if (v.len < PROGRESS_HEAD || v.len > PROGRESS_HEAD + DISK_BASE_MAX ||
-        load_le64(v.data) != hash64_seed(v.data + 8, v.len - 8, t->id))
+    if (!is_sound_progress(t, v))
         return -ERR_CORRUPT;
     if (load_le64(v.data + 8) > VERSION_WITH_RUNS)
         return -ERR_VERSION;
@@ -166,24 +177,30 @@ static int get_progress(const struct disk_tree *t, struct disk_progress *out)
                                    &out->applied);
 }
 
+int disk_tree_rewrite_progress(const struct disk_tree *t)
+{
+    uint8_t copy[PROGRESS_HEAD + DISK_BASE_MAX];
+    struct slice value;
+    int err = lmdb_write_find(t->env, LMDB_META, slice_str(progress_key), &value);
+
+    if (err != 0)
+        return err == -ERR_NOTFOUND ? -ERR_CORRUPT : err;
+    if (!is_sound_progress(t, value))
+        return -ERR_CORRUPT;
+    memcpy(copy, value.data, value.len);
+    return seal_progress(t, copy, value.len);
+}
+
 /* The file. */
 
 /* LMDB frees the pages of a transaction only with the next one. */
 static int commit_nothing(const struct disk_tree *t)
 {
-    uint8_t copy[PROGRESS_HEAD + DISK_BASE_MAX];
-    struct slice value;
     int err = lmdb_write_begin(t->env);
 
     if (err != 0)
         return err;
-    err = lmdb_write_find(t->env, LMDB_META, slice_str(progress_key), &value);
-    if (err == -ERR_NOTFOUND || (err == 0 && value.len > sizeof copy))
-        err = -ERR_CORRUPT;
-    if (err == 0) {
-        memcpy(copy, value.data, value.len);
-        err = lmdb_write_put(t->env, LMDB_META, slice_str(progress_key), slice_of(copy, value.len));
-    }
+    err = disk_tree_rewrite_progress(t);
     if (err == 0)
         return lmdb_write_commit(t->env);
     lmdb_write_abort(t->env);

@@ -63,6 +63,9 @@ void disk_tree_visit_pinned(const struct disk_tree *t,
 /* In the open transaction. */
 int disk_tree_put_progress(const struct disk_tree *t, const struct disk_progress *progress);
 
+/* Likewise. It keeps the progress, and brings the version up to date. */
+int disk_tree_rewrite_progress(const struct disk_tree *t);
+
 /* One step of lmdb_tree_punch(). *page is 0 before the first step and after the last. The first step commits, so the
  * reader must have the newest snapshot or none. A file system without holes is no error. */
 int disk_tree_punch(const struct disk_tree *t, uint64_t keep_bytes, uint64_t *page);

@@ -48,6 +48,7 @@ int group_store_open(struct group_store **out, const struct group_store_conf *co
         .data_dir = s->data_dir,
         .runtime_dir = conf->runtime_dir != NULL ? s->runtime_dir : NULL,
         .memory_bytes = conf->memory_bytes,
+        .no_compression = conf->no_compression,
         .flush_age_ms = (uint32_t)or_default(conf->flush_age_ms, FLUSH_AGE_MS),
         .segment_bytes = or_default(conf->segment_bytes, SEGMENT_BYTES),
         .keep_log_bytes = or_default(conf->keep_log_bytes, KEEP_LOG_BYTES),
@@ -272,6 +273,11 @@ void group_store_allow_runs(struct group_store *s, bool allowed)
     s->allows_runs = allowed;
 }
 
+void group_store_allow_packing(struct group_store *s, bool allowed)
+{
+    s->allows_packing = allowed;
+}
+
 void group_store_set_vnodes_full(struct group_store *s, bool full)
 {
     if (s->vnodes_full == full)
@@ -324,4 +330,11 @@ uint64_t group_store_bytes(const struct group_store *s, struct group_id group)
     const struct disk_replica *r = group_table_get(&s->replicas, group);
 
     return r != NULL && r->life == DISK_OPEN ? disk_snapshot_bytes(r) : 0;
+}
+
+uint64_t group_store_saved_bytes(const struct group_store *s, struct group_id group)
+{
+    const struct disk_replica *r = group_table_get(&s->replicas, group);
+
+    return r != NULL && r->life == DISK_OPEN ? r->rows->runs.saved_bytes : 0;
 }

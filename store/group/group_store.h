@@ -18,6 +18,7 @@ struct group_store_conf {
     const char *data_dir;    /* must exist */
     const char *runtime_dir; /* records failed syncs (store/journal/journal_guard.h); may be NULL */
     uint64_t memory_bytes;   /* for the memory tables and log caches of all its replicas */
+    bool no_compression;
 
     /* 0 selects the default. Other values let a test reach the bounds. */
     uint32_t flush_age_ms;   /* rows that were applied this long ago are flushed */
@@ -85,6 +86,9 @@ void group_store_set_most_replicas(struct group_store *s, uint64_t most);
 /* Do all members speak PROTOCOL_SORTED_RUNS? Until then no file gets its first run. */
 void group_store_allow_runs(struct group_store *s, bool allowed);
 
+/* Likewise for PROTOCOL_PACKED_VALUES. */
+void group_store_allow_packing(struct group_store *s, bool allowed);
+
 /* Does database 0 refuse writes for lack of disk space? The replicas then free what they can. */
 void group_store_set_vnodes_full(struct group_store *s, bool full);
 
@@ -126,6 +130,9 @@ void group_store_stats(const struct group_store *s, struct group_store_stats *ou
 
 /* An estimate of the bytes that a snapshot of this replica would have. 0 unless it is open. */
 uint64_t group_store_bytes(const struct group_store *s, struct group_id group);
+
+/* About how much larger that would be without compression. */
+uint64_t group_store_saved_bytes(const struct group_store *s, struct group_id group);
 
 /* For any process. These functions block. */
 

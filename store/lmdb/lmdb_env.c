@@ -35,8 +35,9 @@ enum {
     MAP_FIRST = 8 << 20,
 };
 
-static const char *const db_names[LMDB_DBS] = {LMDB_DATA_NAME, "expiry", "tombs", "leaves", "hints",
-                                               "meta",         "ranges", "pages", "values"};
+static const char *const db_names[LMDB_DBS] = {LMDB_DATA_NAME, "expiry",     "tombs",  "leaves",
+                                               "hints",        "meta",       "ranges", "pages",
+                                               "values",       "value_pages"};
 
 const char *lmdb_db_name(enum lmdb_db db)
 {
@@ -695,6 +696,23 @@ uint64_t lmdb_write_leaf_bytes(struct lmdb_env *e, enum lmdb_db db)
     ASSERT(e->writer.txn != NULL && e->dbi[db] != 0);
     return mdb_stat(e->writer.txn, e->dbi[db], &stat_) == 0 ? stat_.ms_leaf_pages * stat_.ms_psize
                                                             : 0;
+}
+
+struct lmdb_size lmdb_write_size(struct lmdb_env *e, enum lmdb_db db)
+{
+    MDB_txn *txn = e->writer.txn;
+    MDB_stat stat_ = {0};
+
+    if (txn != NULL) {
+        mdb_stat(txn, e->dbi[db], &stat_);
+    } else if (mdb_txn_begin(e->env, NULL, MDB_RDONLY, &txn) == 0) {
+        page_read_guard(&e->file);
+        mdb_stat(txn, e->dbi[db], &stat_);
+        page_read_unguard(&e->file);
+        mdb_txn_abort(txn);
+    }
+    return (struct lmdb_size){stat_.ms_entries,
+                              (stat_.ms_leaf_pages + stat_.ms_overflow_pages) * stat_.ms_psize};
 }
 
 int lmdb_write_clear(struct lmdb_env *e, enum lmdb_db db)

@@ -9,7 +9,7 @@
  *            0xff, position (16)                 -> see store/row/summary_row.h
  *   hints    target (16), position (16)          -> time (8), check (8; store/row/index_row.h)
  *   meta     name                                -> see store/vnode/vnode.h
- *   ranges, pages, values                        -> sorted runs (store/runs/runs_format.h). The first put creates each,
+ *   ranges, pages, values, value_pages           -> sorted runs (store/runs/runs_format.h). The first put creates each,
  *                                                   and until then it reads as empty.
  *
  * One thread writes (flush thread) and one reads (loop thread) at any time; each may do so without
@@ -37,6 +37,7 @@ enum lmdb_db {
     LMDB_RANGES,
     LMDB_PAGES,
     LMDB_VALUES,
+    LMDB_VALUE_PAGES,
     LMDB_DBS
 };
 #define LMDB_DATA_NAME "data"
@@ -106,6 +107,12 @@ static inline uint64_t lmdb_env_free_bytes(struct lmdb_env *e)
 {
     return lmdb_env_measure(e, &(uint64_t){0});
 }
+
+/* The rows of a database, and the bytes of its pages. For the writer, also outside of a transaction. All zero after an error. */
+struct lmdb_size {
+    uint64_t rows, bytes;
+};
+struct lmdb_size lmdb_write_size(struct lmdb_env *e, enum lmdb_db db);
 
 /* The descriptor of the data file. */
 int lmdb_env_fd(const struct lmdb_env *e);

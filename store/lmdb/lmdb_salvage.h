@@ -46,7 +46,8 @@ struct salvage_sink {
     /* Rows may be missing from `first` to `last`, inclusive. May be NULL. */
     void (*gap)(void *arg, struct slice first, struct slice last);
     void *arg;
-    bool damaged; /* set also if nothing is lost */
+    bool damaged;   /* set also if nothing is lost */
+    bool is_packed; /* set before the first row if the file needs PROTOCOL_PACKED_VALUES */
 };
 
 /* Above every key. */

@@ -131,6 +131,7 @@ static int flush_table(struct writer *w)
     void *memory = NULL;
     int err = disk_table_begin_walk(&w->rows->live, &w->flush.next, &memory, &steps);
 
+    w->flush.row_bytes = w->rows->live.row_bytes;
     while (err == 0 && !disk_table_walk_ended(&w->flush.next)) {
         lmdb_env_make_room(env, 2 * lmdb_env_bytes(env) + DISK_FLUSH_GROWTH +
                                     4 * (uint64_t)LIMIT_RAFT_ENTRY);
@@ -156,9 +157,9 @@ static int write_row(void *arg, struct slice key, struct slice value)
 int offline_salvage_build(struct offline_salvage *s, const char *folder)
 {
     /* An older release can open the new file if it could open the old one. */
-    struct writer w = {.flush.limits = {DISK_FLUSH_STEP,
-                                        s->rows.has_runs ? DISK_FLUSH_STEP : UINT64_MAX,
-                                        RUNS_SPACE_AMPLE}};
+    struct writer w = {
+        .flush.limits = {DISK_FLUSH_STEP, s->rows.has_runs ? DISK_FLUSH_STEP : UINT64_MAX,
+                         RUNS_SPACE_AMPLE, s->rows.is_packed ? RUNS_COMPRESSED : RUNS_UNPACKED}};
     char path[FILE_PATH];
 
     ASSERT(!s->is_built);

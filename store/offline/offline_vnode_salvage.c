@@ -30,8 +30,11 @@ void offline_vnode_salvage_remove_draft(const char *data_dir)
 
 static int build(const char *folder, uint32_t partition, struct vnode_conf *conf)
 {
-    const struct flush_conf flush = {
-        .data_dir = conf->data_dir, .worker = conf->worker, .vnode = conf, .leaves = true};
+    const struct flush_conf flush = {.data_dir = conf->data_dir,
+                                     .worker = conf->worker,
+                                     .vnode = conf,
+                                     .leaves = true,
+                                     .btree_bytes = FLUSH_BTREE_BYTES};
     struct vnode v = {.partition = partition,
                       .q_bits = conf->q_bits,
                       .work = {.todo = VNODE_REPLACE, .now_ms = clock_wall_ms()}};

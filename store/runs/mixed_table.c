@@ -97,10 +97,14 @@ static int copy_row(struct mixed_conversion *c, struct runs_batch *batch, uint64
         return -ERR_FORMAT;
     if (err != 0 || (row->format != NULL && (err = row->format->value(row, &value)) != 0))
         return err;
+    version = lmdb_write_version(row->table.env);
     runs_put(batch, row->table.db, key, value);
     runs_count(batch, row->table.db, c->counts_rows);
     c->bytes_left -= min_u64(c->bytes_left, key.len + row->value.len);
-    return 0;
+    err = runs_error(batch);
+    if (err == 0 && version != lmdb_write_version(row->table.env))
+        err = seek_btree(row, key);
+    return err == -ERR_NOTFOUND ? -ERR_FORMAT : err;
 }
 
 static int copy_first_rows(struct mixed_conversion *c, struct runs_batch *batch, uint64_t *rows)

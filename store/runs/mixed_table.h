@@ -1,7 +1,7 @@
 /* A table of either engine. It has its first keys in sorted runs and the others in a B-tree (runs.h). These functions hide
  * which is where, and move rows from the B-tree into runs.
  *
- * Errors, and how long a value stays valid, are as in lmdb_env.h. */
+ * Errors, and how long a value stays valid, are as in lmdb_env.h and runs.h. */
 #ifndef CLOCKWISE_STORE_RUNS_MIXED_TABLE_H
 #define CLOCKWISE_STORE_RUNS_MIXED_TABLE_H
 

@@ -28,13 +28,16 @@ struct run {
     uint32_t first_line, lines;     /* of the filter */
     uint32_t prefix_len, low, high; /* of the radix table */
     uint32_t rows;
-    uint32_t bytes; /* the sum of run_row_bytes() */
+    uint32_t bytes; /* the sum of run_row_bytes(), and its spilled tails (packed_value.h) */
 };
 
 static inline size_t run_row_bytes(size_t key_len, size_t value_len)
 {
     return RUN_ROW_OVERHEAD + key_len + value_len;
 }
+
+/* Added to the number of a value page (packed_value.h), this gives its id. */
+#define RUN_VALUE_PAGE (UINT64_C(1) << 63)
 
 /* Where pages come from. The functions below pass on the errors of `page`, and add -ERR_CORRUPT. */
 struct run_source {

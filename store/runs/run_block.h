@@ -50,7 +50,8 @@ size_t run_key_shared(struct slice a, struct slice b);
 enum run_kind {
     RUN_VALUE,
     RUN_TOMBSTONE,
-    RUN_LARGE, /* the value is in LMDB_VALUES, and the row has its length(4) and its hash(8) */
+    RUN_LARGE,  /* the value is in LMDB_VALUES, and the row has its length(4) and its hash(8) */
+    RUN_PACKED, /* see packed_value.h */
 };
 
 struct run_row {

@@ -58,13 +58,11 @@ static int commit_and_go_on(struct runs_edit *edit)
 }
 
 /* LMDB holds a transaction's pages in memory, and a sync of the log waits for all of them. */
-static int store_page(void *context, uint64_t id, const uint8_t page[RUN_PAGE])
+static int put_page(struct runs_edit *edit, uint64_t id, const uint8_t page[RUN_PAGE])
 {
-    struct runs_edit *edit = context;
     uint8_t key[8];
 
-    /* A lower id would overwrite a live page, and delete_orphans() stops at the first gap. */
-    ASSERT(edit->in_txn && id == edit->state.next_page + edit->written_bytes / RUN_PAGE);
+    ASSERT(edit->in_txn);
     int err = edit->txn_bytes < edit->txn_limit ? 0 : commit_and_go_on(edit);
 
     if (err != 0)
@@ -72,10 +70,24 @@ static int store_page(void *context, uint64_t id, const uint8_t page[RUN_PAGE])
     if (id % YIELD_PAGES == 0)
         cpu_give_way();
     edit->txn_bytes += RUN_PAGE;
-    edit->written_bytes += RUN_PAGE;
     store_be64(key, id);
-    return lmdb_write_put(edit->env, LMDB_PAGES, slice_of(key, sizeof key),
+    return lmdb_write_put(edit->env, runs_view_page_db(id), slice_of(key, sizeof key),
                           slice_of(page, RUN_PAGE));
+}
+
+static int store_page(void *context, uint64_t id, const uint8_t page[RUN_PAGE])
+{
+    struct runs_edit *edit = context;
+
+    /* A lower id would overwrite a live page, and delete_orphans() stops at the first gap. */
+    ASSERT(id == edit->next_page);
+    edit->written_bytes += RUN_PAGE;
+    return put_page(edit, edit->next_page++, page);
+}
+
+int runs_edit_store_value_page(struct runs_edit *edit, const uint8_t page[RUN_PAGE])
+{
+    return put_page(edit, RUN_VALUE_PAGE + edit->next_value_page++, page);
 }
 
 static int delete_page(struct runs_edit *edit, uint64_t id)
@@ -85,19 +97,28 @@ static int delete_page(struct runs_edit *edit, uint64_t id)
     if (id % YIELD_DELETES == 0)
         cpu_give_way();
     store_be64(key, id);
-    return lmdb_write_del(edit->env, LMDB_PAGES, slice_of(key, sizeof key));
+    return lmdb_write_del(edit->env, runs_view_page_db(id), slice_of(key, sizeof key));
+}
+
+static int delete_from(struct runs_edit *edit, uint64_t id, bool *found)
+{
+    int err;
+
+    while ((err = delete_page(edit, id++)) == 0)
+        *found = true;
+    return err == -ERR_NOTFOUND ? 0 : err;
 }
 
 /* An edit that has failed may have left pages. A full disk needs them back, and LMDB reuses a page only after two commits. */
 static int delete_orphans(struct runs_edit *edit)
 {
-    uint64_t id = edit->state.next_page;
-    int err;
+    bool found = false;
+    int err = delete_from(edit, edit->state.next_page, &found);
 
-    while ((err = delete_page(edit, id)) == 0)
-        id++;
-    if (err != -ERR_NOTFOUND || id == edit->state.next_page)
-        return err == -ERR_NOTFOUND ? 0 : err;
+    if (err == 0)
+        err = delete_from(edit, RUN_VALUE_PAGE + edit->state.next_value_page, &found);
+    if (err != 0 || !found)
+        return err;
     err = commit_and_go_on(edit);
     if (err == 0)
         err = put_state(edit->env, &edit->state);
@@ -119,7 +140,8 @@ int runs_edit_begin(struct runs_edit *edit, struct lmdb_env *e, size_t txn_limit
     edit->builder.store = store_page;
     edit->builder.context = edit;
     edit->builder.seed = edit->state.seed;
-    edit->builder.run.first_page = edit->state.next_page;
+    edit->builder.run.first_page = edit->next_page = edit->state.next_page;
+    edit->next_value_page = edit->state.next_value_page;
     /* A gap may be from a transaction that was aborted, whose page ids this one uses again. */
     for (int i = 0; i < RUNS_GAPS; i++)
         edit->view->gaps[i].last.len = 0;
@@ -142,6 +164,13 @@ static int defer_row(struct runs_edit *edit, enum lmdb_db db, struct slice key, 
     return err != 0 ? err : buf_append_string(&edit->rows, value);
 }
 
+int runs_edit_retire(struct runs_edit *edit, uint64_t first_id, uint64_t count)
+{
+    int err = buf_append_varint(&edit->retired, first_id);
+
+    return err != 0 ? err : buf_append_varint(&edit->retired, count);
+}
+
 int runs_edit_remove_range(struct runs_edit *edit, enum lmdb_db table, const struct runs_range *r,
                            uint32_t retired)
 {
@@ -152,14 +181,16 @@ int runs_edit_remove_range(struct runs_edit *edit, enum lmdb_db table, const str
     t->runs -= r->count;
     t->bytes -= runs_range_bytes(r);
     t->garbage -= r->garbage;
+    edit->state.saved_in_runs -= runs_range_values(r).saved_bytes;
     runs_range_row_key(table, r, &key);
     int err = defer_row(edit, LMDB_RANGES, run_key_slice(&key), slice_str(""));
 
     for (uint32_t i = 0; err == 0 && i < retired; i++) {
-        edit->retired_bytes += (uint64_t)r->runs[i].pages * RUN_PAGE;
-        err = buf_append_varint(&edit->retired, r->runs[i].first_page);
-        if (err == 0)
-            err = buf_append_varint(&edit->retired, r->runs[i].pages);
+        edit->retired_bytes += ((uint64_t)r->runs[i].pages + r->values[i].pages) * RUN_PAGE;
+        err = runs_edit_retire(edit, r->runs[i].first_page, r->runs[i].pages);
+        if (err == 0 && r->values[i].pages > 0)
+            err = runs_edit_retire(edit, RUN_VALUE_PAGE + r->values[i].first_page,
+                                   r->values[i].pages);
     }
     return err;
 }
@@ -174,6 +205,7 @@ int runs_edit_add_range(struct runs_edit *edit, enum lmdb_db table, const struct
     t->runs += r->count;
     t->bytes += runs_range_bytes(r);
     t->garbage += r->garbage;
+    edit->state.saved_in_runs += runs_range_values(r).saved_bytes;
     runs_range_row_key(table, r, &key);
     size_t len = runs_range_encode(r, edit->state.seed, run_key_slice(&key), value);
     int err = defer_row(edit, LMDB_RANGES, run_key_slice(&key), slice_of(value, len));
@@ -186,6 +218,13 @@ int runs_edit_add_range(struct runs_edit *edit, enum lmdb_db table, const struct
 int runs_edit_set_large(struct runs_edit *edit, struct slice key, struct slice value)
 {
     return defer_row(edit, LMDB_VALUES, key, value);
+}
+
+int runs_edit_clear_values(struct runs_edit *edit)
+{
+    edit->clears_values = true;
+    edit->state.saved_in_long_values = 0;
+    return defer_row(edit, LMDB_VALUES, slice_str(""), slice_str(""));
 }
 
 /* Applying them. */
@@ -210,7 +249,7 @@ static void fetch_retired(struct runs_edit *edit, uint64_t id, uint64_t followin
     uint8_t key[8];
 
     store_be64(key, id);
-    (void)lmdb_write_get_large(edit->env, LMDB_PAGES, slice_of(key, sizeof key),
+    (void)lmdb_write_get_large(edit->env, runs_view_page_db(id), slice_of(key, sizeof key),
                                (uint32_t)min_u64(following, LIMIT_COLD_MISSES), &(struct slice){0});
 }
 
@@ -227,6 +266,21 @@ static int delete_retired(struct runs_edit *edit)
             err = delete_page(edit, id);
         }
     return err;
+}
+
+static int delete_older_value_pages(struct runs_edit *edit)
+{
+    struct slice key, page;
+    int err;
+
+    while ((err = lmdb_write_seek(edit->env, LMDB_VALUE_PAGES, slice_str(""), &key, &page)) == 0) {
+        if (key.len == sizeof(uint64_t) &&
+            load_be64(key.data) >= RUN_VALUE_PAGE + edit->state.next_value_page)
+            return 0;
+        if ((err = lmdb_write_del_here(edit->env, LMDB_VALUE_PAGES)) != 0)
+            return err;
+    }
+    return err == -ERR_NOTFOUND ? 0 : err;
 }
 
 /* The following range takes over the keys of an empty one. A queue would otherwise leave a trail of them. */
@@ -254,14 +308,17 @@ int runs_edit_apply(struct runs_edit *edit)
     uint64_t table;
 
     ASSERT(edit->in_txn && edit->builder.run.rows == 0);
-    ASSERT(edit->builder.run.first_page == edit->state.next_page + edit->written_bytes / RUN_PAGE);
+    ASSERT(edit->builder.run.first_page == edit->next_page);
     int err = apply_rows(edit);
 
     if (err == 0)
         err = delete_retired(edit);
+    if (err == 0 && edit->clears_values)
+        err = delete_older_value_pages(edit);
     while (err == 0 && varint_take(&rest, &table) && varint_take_string(&rest, &upper))
         err = drop_empty_range(edit, (enum lmdb_db)table, upper);
-    edit->state.next_page = edit->builder.run.first_page;
+    edit->state.next_page = edit->next_page;
+    edit->state.next_value_page = edit->next_value_page;
     if (err == 0)
         err = put_state(edit->env, &edit->state);
     return err == -ERR_NOTFOUND ? -ERR_CORRUPT : err;

@@ -12,10 +12,13 @@ struct runs_edit {
     struct runs_state state; /* after it */
     bool in_txn;
     size_t txn_limit, txn_bytes;
-    uint64_t written_bytes, retired_bytes; /* of pages */
+    uint64_t written_bytes, retired_bytes; /* of the pages of runs */
+    uint64_t next_page, next_value_page;   /* `state` gets them at the end */
+    bool clears_values;
 
-    struct buf rows;    /* varint database, string key, string value; an empty value deletes */
-    struct buf retired; /* the first page and the count of pages of each replaced run, as varints */
+    struct buf rows; /* varint database, string key, string value; an empty value deletes */
+    struct buf
+        retired; /* the first page and the count of pages of each replaced run or body, as varints */
     struct buf emptied; /* varint table and string upper bound of each range without runs */
     struct run_builder builder;
 };
@@ -28,8 +31,17 @@ int runs_edit_remove_range(struct runs_edit *edit, enum lmdb_db table, const str
                            uint32_t retired);
 int runs_edit_add_range(struct runs_edit *edit, enum lmdb_db table, const struct runs_range *r);
 
-/* An empty value deletes the key's large value, and an empty key those of all keys. */
+/* An empty value deletes the key's large value. */
 int runs_edit_set_large(struct runs_edit *edit, struct slice key, struct slice value);
+
+/* Delete all large values and bodies from before the edit. */
+int runs_edit_clear_values(struct runs_edit *edit);
+
+/* Store the page with the number `next_value_page`. */
+int runs_edit_store_value_page(struct runs_edit *edit, const uint8_t page[RUN_PAGE]);
+
+/* Delete consecutive pages. */
+int runs_edit_retire(struct runs_edit *edit, uint64_t first_id, uint64_t count);
 
 /* Make the change in the open transaction. */
 int runs_edit_apply(struct runs_edit *edit);

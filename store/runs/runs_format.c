@@ -5,7 +5,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 
-enum { VERSION = 1, CHECKSUM = 8, STATE_HEAD = 25 };
+enum { VERSION = 1, VERSION_PACKED = 2, HAS_VALUES = 0x80, CHECKSUM = 8, STATE_HEAD = 25 };
 
 #define RUN_FIELDS(X)                                                                              \
     X(pages)                                                                                       \
@@ -25,6 +25,11 @@ enum { VERSION = 1, CHECKSUM = 8, STATE_HEAD = 25 };
     X(bytes)                                                                                       \
     X(garbage)                                                                                     \
     X(rows)
+#define PACKED_FIELDS(X)                                                                           \
+    X(next_value_page)                                                                             \
+    X(saved_in_runs)                                                                               \
+    X(saved_in_long_values)                                                                        \
+    X(least_encoding)
 
 bool runs_range_contains(const struct runs_range *r, struct slice key)
 {
@@ -52,6 +57,18 @@ uint64_t runs_range_bytes(const struct runs_range *r)
     for (uint32_t i = 0; i < r->count; i++)
         bytes += r->runs[i].bytes;
     return bytes;
+}
+
+struct runs_values runs_range_values(const struct runs_range *r)
+{
+    struct runs_values sum = {0};
+
+    for (uint32_t i = 0; i < r->count; i++) {
+        sum.saved_bytes += r->values[i].saved_bytes;
+        sum.pages += r->values[i].pages;
+        sum.long_values += r->values[i].long_values;
+    }
+    return sum;
 }
 
 void runs_range_search_key(unsigned table, struct slice key, struct run_key *out)
@@ -84,18 +101,37 @@ static size_t seal(struct slice key, uint8_t *value, const uint8_t *end, uint64_
     return len;
 }
 
+static uint8_t *store_values(uint8_t *p, const struct runs_values *v)
+{
+    p = store_le64(store_le64(p, v->first_page), v->saved_bytes);
+    return store_le32(store_le32(p, v->pages), v->long_values);
+}
+
+static struct runs_values take_values(struct slice *rest)
+{
+    const uint8_t *p = rest->data;
+
+    slice_skip(rest, RUNS_VALUES_ENCODED);
+    return (struct runs_values){load_le64(p), load_le64(p + 8), load_le32(p + 16),
+                                load_le32(p + 20)};
+}
+
 size_t runs_range_encode(const struct runs_range *r, uint64_t seed, struct slice row_key,
                          uint8_t out[RUNS_RANGE_ENCODED_MAX])
 {
     ASSERT(r->count <= RUN_MERGE_MAX && r->lower.len <= RUNS_BOUND_MAX);
     uint8_t *p = store_le32(out + CHECKSUM, r->garbage);
+    struct runs_values sum = runs_range_values(r);
+    bool has_values = sum.saved_bytes > 0 || sum.pages > 0 || sum.long_values > 0;
 
-    *p++ = (uint8_t)r->count;
+    *p++ = (uint8_t)(r->count + (has_values ? HAS_VALUES : 0));
     for (const struct run *run = r->runs; run < r->runs + r->count; run++) {
         p = store_le64(p, run->first_page);
 #define X(field) p = store_le32(p, run->field);
         RUN_FIELDS(X)
 #undef X
+        if (has_values)
+            p = store_values(p, &r->values[run - r->runs]);
     }
     return seal(row_key, out, mempcpy(p, r->lower.bytes, r->lower.len), seed);
 }
@@ -109,12 +145,15 @@ int runs_range_decode(struct slice row_key, struct slice value, uint64_t seed,
         value.len > RUNS_RANGE_ENCODED_MAX ||
         load_le64(value.data) != checksum_of(row_key, value, seed))
         return -ERR_CORRUPT;
+    bool has_values = value.data[RUNS_RANGE_HEAD - 1] & HAS_VALUES;
+    size_t run_len = RUN_ENCODED + (has_values ? RUNS_VALUES_ENCODED : 0);
+
     out->checksum = load_le64(value.data);
     out->garbage = load_le32(value.data + CHECKSUM);
-    out->count = value.data[RUNS_RANGE_HEAD - 1];
+    out->count = value.data[RUNS_RANGE_HEAD - 1] % HAS_VALUES;
     slice_skip(&value, RUNS_RANGE_HEAD);
-    if (out->count > RUN_MERGE_MAX ||
-        !slice_take(&value, (size_t)out->count * RUN_ENCODED, &runs) || value.len > RUNS_BOUND_MAX)
+    if (out->count > RUN_MERGE_MAX || !slice_take(&value, out->count * run_len, &runs) ||
+        value.len > RUNS_BOUND_MAX)
         return -ERR_CORRUPT;
     for (struct run *run = out->runs; runs.len > 0; run++) {
         run->first_page = load_le64(runs.data);
@@ -122,6 +161,7 @@ int runs_range_decode(struct slice row_key, struct slice value, uint64_t seed,
 #define X(field) run->field = load_le32(runs.data), slice_skip(&runs, 4);
         RUN_FIELDS(X)
 #undef X
+        out->values[run - out->runs] = has_values ? take_values(&runs) : (struct runs_values){0};
     }
     run_key_set(&out->lower, value);
     run_key_set(&out->upper, slice_of(row_key.data + 1, row_key.len - 1));
@@ -132,12 +172,17 @@ size_t runs_state_encode(const struct runs_state *s, uint8_t out[RUNS_STATE_ENCO
 {
     uint8_t *p = store_le64(store_le64(out + CHECKSUM + 1, s->seed), s->next_page);
 
-    out[CHECKSUM] = VERSION;
+    out[CHECKSUM] = s->is_packed ? VERSION_PACKED : VERSION;
     for (const struct runs_table *t = s->tables; t < s->tables + RUNS_TABLES; t++) {
 #define X(field) p = varint_store(p, t->field);
         TABLE_FIELDS(X)
 #undef X
         p = varint_store_string(p, run_key_slice(&t->boundary));
+    }
+    if (s->is_packed) {
+#define X(field) p = varint_store(p, s->field);
+        PACKED_FIELDS(X)
+#undef X
     }
     return seal(RUNS_STATE_KEY, out, p, 0);
 }
@@ -151,7 +196,8 @@ int runs_state_decode(struct slice value, struct runs_state *out)
     if (value.len < STATE_HEAD || value.len > RUNS_STATE_ENCODED_MAX ||
         load_le64(value.data) != checksum_of(RUNS_STATE_KEY, value, 0))
         return -ERR_CORRUPT;
-    if (value.data[CHECKSUM] != VERSION)
+    out->is_packed = value.data[CHECKSUM] == VERSION_PACKED;
+    if (value.data[CHECKSUM] != VERSION && !out->is_packed)
         return -ERR_VERSION;
     out->seed = load_le64(value.data + CHECKSUM + 1);
     out->next_page = load_le64(value.data + CHECKSUM + 9);
@@ -164,7 +210,10 @@ int runs_state_decode(struct slice value, struct runs_state *out)
             return -ERR_CORRUPT;
         run_key_set(&t->boundary, boundary);
     }
-    return value.len == 0 ? 0 : -ERR_CORRUPT;
+#define X(field) out->field = 0, whole &= !out->is_packed || varint_take(&value, &out->field);
+    PACKED_FIELDS(X)
+#undef X
+    return whole && value.len == 0 && out->least_encoding <= RUNS_COMPRESSED ? 0 : -ERR_CORRUPT;
 }
 
 void runs_large_describe(struct slice value, uint64_t seed, uint8_t out[RUNS_LARGE_ROW])

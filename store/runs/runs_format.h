@@ -5,10 +5,15 @@
  *                 0xff               -> checksum(8) version(1) seed(8) next_page(8), and for each table the varints
  *                                       complete, runs, bytes, garbage and rows, and the string boundary
  *   LMDB_PAGES    page id (8, big-endian) -> a page of a run (run.h)
- *   LMDB_VALUES   key                -> a value of LMDB_DATA above RUN_VALUE_MAX bytes
+ *   LMDB_VALUES   key                -> a value of LMDB_DATA above RUN_VALUE_MAX bytes, or a body (packed_value.h)
+ *   LMDB_VALUE_PAGES   page id      -> a value page (packed_value.h)
  *
  *   run   first_page(8), then 4 bytes each of pages, data_pages, root, depth, first_line, lines, prefix_len, low, high, rows
  *         and bytes
+ *
+ * Version 2 needs PROTOCOL_PACKED_VALUES. Its state ends with the varints next_value_page, saved_in_runs, saved_in_long_values and
+ * least_encoding. A range with packed values has 0x80 added to its count, and each run is followed by first_page(8),
+ * saved_bytes(8), pages(4) and long_values(4).
  *
  * A range holds the keys whose first RUNS_BOUND_MAX bytes are above `lower` and at most `upper`. Its checksum covers both,
  * so a missing range shows. */
@@ -21,10 +26,12 @@ enum {
     RUNS_TABLES = 5,
     RUNS_BOUND_MAX = RUN_KEY_MAX - 1, /* LMDB's keys have no more room beside the table */
     RUN_ENCODED = 52,
+    RUNS_VALUES_ENCODED = 24,
     RUNS_LARGE_ROW = 12,
     RUNS_RANGE_HEAD = 13,
-    RUNS_RANGE_ENCODED_MAX = RUNS_RANGE_HEAD + RUN_MERGE_MAX * RUN_ENCODED + RUNS_BOUND_MAX,
-    RUNS_STATE_ENCODED_MAX = 25 + RUNS_TABLES * (6 * VARINT_MAX + RUN_KEY_MAX),
+    RUNS_RANGE_ENCODED_MAX =
+        RUNS_RANGE_HEAD + RUN_MERGE_MAX * (RUN_ENCODED + RUNS_VALUES_ENCODED) + RUNS_BOUND_MAX,
+    RUNS_STATE_ENCODED_MAX = 25 + 4 * VARINT_MAX + RUNS_TABLES * (6 * VARINT_MAX + RUN_KEY_MAX),
 };
 
 #define RUNS_STATE_KEY slice_of("\xff", 1)
@@ -36,18 +43,40 @@ struct runs_table {
     struct run_key boundary;
 };
 
+/* How values are written. The numbers are on disk. */
+enum runs_encoding {
+    RUNS_UNPACKED, /* as before PROTOCOL_PACKED_VALUES */
+    RUNS_PACKED,
+    RUNS_COMPRESSED, /* and packed */
+};
+
 struct runs_state {
     uint64_t seed;      /* of all hashes */
     uint64_t next_page; /* an id that a range has used is never used again */
     struct runs_table tables[RUNS_TABLES];
+
+    bool is_packed; /* the version is 2; otherwise the rest is 0 */
+    uint64_t next_value_page;
+    /* The bytes that compression saves. The first counts replaced rows too. The second is for the values with a long body. */
+    uint64_t saved_in_runs, saved_in_long_values;
+    uint64_t least_encoding; /* with which a value may have been written */
+};
+
+/* The packed values of one run. Lookups do not need this. */
+struct runs_values {
+    uint64_t first_page;  /* of its spilled tails */
+    uint64_t saved_bytes; /* its part of saved_in_runs */
+    uint32_t pages;
+    uint32_t long_values; /* its rows with a long body */
 };
 
 struct runs_range {
     uint64_t checksum; /* it differs in each version of the range */
     uint32_t garbage;  /* an estimate of the bytes of tombstones and of replaced rows */
     uint32_t count;
-    struct run runs[RUN_MERGE_MAX]; /* the newest first */
-    struct run_key lower, upper;    /* empty in the first and in the last range */
+    struct run runs[RUN_MERGE_MAX];           /* the newest first */
+    struct run_key lower, upper;              /* empty in the first and in the last range */
+    struct runs_values values[RUN_MERGE_MAX]; /* of each run */
 };
 
 /* The part of a key that decides its range. */
@@ -63,6 +92,9 @@ bool runs_range_contains(const struct runs_range *r, struct slice key);
 bool runs_range_following(const struct runs_range *r, struct run_key *out);
 
 uint64_t runs_range_bytes(const struct runs_range *r);
+
+/* The sums over its runs. */
+struct runs_values runs_range_values(const struct runs_range *r);
 
 /* The row of a key's range is the first at or after this one. */
 void runs_range_search_key(unsigned table, struct slice key, struct run_key *out);

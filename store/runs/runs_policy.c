@@ -24,7 +24,16 @@ enum {
     SMALL_RUN = 512 << 10,
     FLUSHES_FEW = 8, /* that would fill a range */
     FLUSHES_MANY = 64,
+
+    LONG_ROW = 512,
+    LONG_ROWS_SHARE = 16,
 };
+
+/* Only runs pack their values, and a node has hundreds of files. So long rows move as soon as they outweigh the fixed pages of runs. */
+bool runs_policy_converts(uint64_t rows, uint64_t bytes, uint64_t limit)
+{
+    return bytes > (bytes >= rows * LONG_ROW ? limit / LONG_ROWS_SHARE : limit);
+}
 
 /* Each range costs a flush at least a page, so there must be few. Each is merged at once, so they must be small. */
 uint64_t runs_policy_range_bytes(uint64_t table_bytes)

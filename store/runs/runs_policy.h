@@ -10,6 +10,9 @@ enum runs_space {
     RUNS_SPACE_NONE,  /* a batch has found no room: write as little as possible */
 };
 
+/* Where values can be packed: should a B-tree of LMDB_DATA become runs? `limit` is the size up to which small rows stay. */
+bool runs_policy_converts(uint64_t rows, uint64_t bytes, uint64_t limit);
+
 /* The size of a new range, in a table whose runs have so many bytes. */
 uint64_t runs_policy_range_bytes(uint64_t table_bytes);
 

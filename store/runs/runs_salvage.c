@@ -5,7 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
-#include "store/runs/runs_format.h"
+#include "store/runs/runs_view.h"
 
 #include <stdlib.h>
 
@@ -39,7 +39,9 @@ struct salvage {
     struct run_key last;
     /* A copy of the row of LMDB_RANGES, or the large value, that is being verified. */
     struct slice key, value;
-    struct slice description; /* of that large value */
+    struct slice description;   /* of that large value */
+    struct packed_value packed; /* or this */
+    uint64_t page_id;
 };
 
 static struct slice end_of_runs(const struct salvage *s)
@@ -62,23 +64,87 @@ static bool find_page(struct salvage *s, uint64_t id, uint8_t *out, bool (*verif
     uint8_t key[8];
 
     store_be64(key, id);
-    return lmdb_salvage_find(s->file, LMDB_PAGES, slice_of(key, sizeof key), out, RUN_PAGE, verify,
-                             arg);
+    return lmdb_salvage_find(s->file, runs_view_page_db(id), slice_of(key, sizeof key), out,
+                             RUN_PAGE, verify, arg);
 }
 
-static bool accept_any(void *arg)
+static bool page_has_id(void *arg)
 {
-    (void)arg;
-    return true;
+    const struct salvage *s = arg;
+
+    return s->page_id < RUN_VALUE_PAGE || load_le64(s->page) == s->page_id;
 }
 
-/* For filters, whose lines have checksums of their own. The page is valid until the next call. */
+/* For filters and values, which have checksums of their own. So the likeliest value page will do. The page is valid until the next call. */
 static int read_page(struct run_source *source, uint64_t id, const uint8_t **out)
 {
     struct salvage *s = (struct salvage *)source;
 
     *out = s->page;
-    return find_page(s, id, s->page, accept_any, NULL) ? 0 : -ERR_CORRUPT;
+    s->page_id = id;
+    return find_page(s, id, s->page, page_has_id, s) || id >= RUN_VALUE_PAGE ? 0 : -ERR_CORRUPT;
+}
+
+static bool packed_is_sound(void *arg)
+{
+    const struct salvage *s = arg;
+
+    return !packed_value_has_hash(&s->packed) ||
+           packed_value_hash(s->value, s->source.seed) == s->packed.hash;
+}
+
+/* Read the stored bytes of s->packed, and return whether they are sound. */
+static bool read_stored(struct salvage *s, struct slice key, uint8_t *out)
+{
+    const struct packed_value *p = &s->packed;
+
+    s->value = slice_of(out, packed_value_stored_len(p));
+    if (p->tail != NULL)
+        memcpy(out + p->body_len, p->tail, p->tail_len);
+    else
+        packed_value_copy(&s->source, p->tail_address, p->tail_len, out + p->body_len);
+    if (packed_value_body_pages(p) > 0)
+        packed_value_copy(&s->source, p->body_page * PACKED_PAGE, p->body_len, out);
+    else if (p->body_len > 0)
+        return lmdb_salvage_find(s->file, LMDB_VALUES, key, out, p->body_len, packed_is_sound, s);
+    return packed_is_sound(s);
+}
+
+/* Append the value of a RUN_PACKED row. After -ERR_CORRUPT, `out` has what is left of it. */
+static int unpack(struct salvage *s, struct slice key, struct slice row, bool corrects,
+                  struct buf *out)
+{
+    const struct packed_value *p = &s->packed;
+    uint8_t checksum[8];
+
+    if (packed_value_decode(row, &s->packed) != 0)
+        return -ERR_CORRUPT;
+    uint8_t *plain = buf_reserve(out, p->plain_len);
+    uint8_t *stored = plain != NULL ? malloc(packed_value_stored_len(p)) : NULL;
+
+    if (stored == NULL)
+        return -ERR_NOMEM;
+    bool sound = read_stored(s, key, stored);
+
+    s->sink->damaged |= !sound;
+    store_le64(checksum, p->hash ^ s->source.seed);
+    sound = sound || (corrects && bitflip_correct_hashed(stored, s->value.len, 0, checksum));
+    memset(mempcpy(plain, stored, s->value.len), 0, packed_value_saved_bytes(p));
+    buf_filled(out, p->plain_len);
+    int err = p->is_compressed ? packed_value_decompress(p, stored, plain) : 0;
+
+    free(stored);
+    return sound ? err : -ERR_CORRUPT;
+}
+
+static void note_damaged_row(struct salvage *s, struct slice key, const struct run_row *row)
+{
+    struct buf value = {0};
+
+    if (row->kind == RUN_PACKED)
+        unpack(s, key, row->value, false, &value);
+    salvage_note_remains(s->sink, key, buf_len(&value) > 0 ? buf_slice(&value) : row->value);
+    buf_free(&value);
 }
 
 static bool open_block(struct sound_cursor *c)
@@ -136,7 +202,7 @@ static void advance(struct salvage *s, struct sound_cursor *c)
         c->ended = c->next_index >= c->block.count && c->next_page == c->run->data_pages;
         if (c->ended || read_row(s, c, &key))
             break;
-        salvage_note_remains(s->sink, run_key_slice(&key), c->row.value);
+        note_damaged_row(s, run_key_slice(&key), &c->row);
     }
     if (c->ended)
         run_key_set(&key, end_of_range(s));
@@ -196,6 +262,21 @@ static int pass_large(struct salvage *s, const struct run_row *row, bool may_be_
     return err;
 }
 
+static int pass_packed(struct salvage *s, const struct run_row *row, bool may_be_replaced)
+{
+    struct buf value = {0};
+    int err = unpack(s, row->key, row->value, !may_be_replaced, &value);
+
+    if (err == 0 && !may_be_replaced) {
+        err = s->sink->row(s->sink->arg, row->key, buf_slice(&value));
+    } else if (err != -ERR_NOMEM) {
+        drop_row(s, row->key, buf_len(&value) > 0 ? buf_slice(&value) : row->value);
+        err = 0;
+    }
+    buf_free(&value);
+    return err;
+}
+
 static void pass_row(struct salvage *s, const struct sound_cursor *c)
 {
     bool may_be_replaced = false;
@@ -207,6 +288,8 @@ static void pass_row(struct salvage *s, const struct sound_cursor *c)
     run_key_set(&s->last, c->row.key);
     if (c->row.kind == RUN_LARGE)
         s->error = pass_large(s, &c->row, may_be_replaced);
+    else if (c->row.kind == RUN_PACKED)
+        s->error = pass_packed(s, &c->row, may_be_replaced);
     else if (may_be_replaced)
         drop_row(s, c->row.key, c->row.value);
     else
@@ -313,6 +396,7 @@ int runs_salvage(struct lmdb_salvage *file, struct salvage_sink *sink, struct ru
     s->sink = sink;
     int err = lmdb_salvage_scan(file, LMDB_RANGES, find_state, s);
 
+    sink->is_packed = s->has_state && s->state.is_packed;
     s->source = (struct run_source){.page = read_page, .seed = s->state.seed};
     if (err == 0)
         err = s->has_state ? lmdb_salvage_scan(file, LMDB_RANGES, salvage_range, s) : -ERR_CORRUPT;

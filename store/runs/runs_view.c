@@ -37,7 +37,7 @@ static int search_page(struct runs_view *v, uint64_t id, const uint8_t **out)
     uint8_t key[8];
 
     store_be64(key, id);
-    int err = get_row(v, LMDB_PAGES, slice_of(key, sizeof key), &value);
+    int err = get_row(v, runs_view_page_db(id), slice_of(key, sizeof key), &value);
 
     *out = value.data;
     return err == 0 && value.len != RUN_PAGE ? -ERR_CORRUPT : err;
@@ -161,19 +161,26 @@ int runs_view_range(struct runs_view *v, enum lmdb_db table, struct slice key,
     return err;
 }
 
+int runs_view_large(struct runs_view *v, struct slice key, struct slice *value)
+{
+    return get_row(v, LMDB_VALUES, key, value);
+}
+
 int runs_view_value(struct runs_view *v, struct slice key, const struct run_row *row,
                     struct slice *value)
 {
     *value = row->value;
     if (row->kind == RUN_VALUE)
         return 0;
+    if (row->kind == RUN_PACKED)
+        return packed_read_value(v, key, row->value, value);
     ASSERT(row->kind != RUN_TOMBSTONE);
     if (v->trees != NULL && row->value.len == RUNS_LARGE_ROW &&
         lmdb_reader_skips_value(v->env, load_le32(row->value.data))) {
         *value = (struct slice){.len = load_le32(row->value.data)};
         return 0;
     }
-    int err = get_row(v, LMDB_VALUES, key, value);
+    int err = runs_view_large(v, key, value);
 
     if (err != 0)
         return err;

@@ -2,6 +2,7 @@
 #ifndef CLOCKWISE_STORE_RUNS_RUNS_VIEW_H
 #define CLOCKWISE_STORE_RUNS_RUNS_VIEW_H
 
+#include "store/runs/packed_plan.h"
 #include "store/runs/range_cache.h"
 #include "store/runs/runs.h"
 
@@ -33,6 +34,8 @@ struct runs_view {
     bool has_costly;
     struct runs_place costly;
 
+    struct packed_history history; /* the writer's */
+
     union {
         struct range_cache ranges; /* the reader's */
         struct runs_page {
@@ -48,6 +51,11 @@ static inline uint64_t runs_view_version(const struct runs_view *v)
     return v->trees != NULL ? v->trees->version : lmdb_write_version(v->env);
 }
 
+static inline enum lmdb_db runs_view_page_db(uint64_t id)
+{
+    return id >= RUN_VALUE_PAGE ? LMDB_VALUE_PAGES : LMDB_PAGES;
+}
+
 /* Load the range of a key, which must not lie in *out. */
 int runs_view_range(struct runs_view *v, enum lmdb_db table, struct slice key,
                     struct runs_range *out);
@@ -55,6 +63,12 @@ int runs_view_range(struct runs_view *v, enum lmdb_db table, struct slice key,
 /* The value of a row that is no tombstone. */
 int runs_view_value(struct runs_view *v, struct slice key, const struct run_row *row,
                     struct slice *value);
+
+/* A key's row of LMDB_VALUES, which must exist. It is not verified. */
+int runs_view_large(struct runs_view *v, struct slice key, struct slice *value);
+
+/* packed_read.c. runs_view_value() for the bytes of a RUN_PACKED row. */
+int packed_read_value(struct runs_view *v, struct slice key, struct slice row, struct slice *value);
 
 /* runs_lookup.c. The newest row of a key in a range, also a tombstone, or -ERR_NOTFOUND. */
 int runs_lookup(struct runs_view *v, const struct runs_range *range, struct slice key,

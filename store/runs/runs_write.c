@@ -3,13 +3,15 @@
 
 #include "base/err.h"
 #include "base/number.h"
-#include "store/runs/runs_edit.h"
+#include "store/runs/packed_write.h"
 
 enum {
-    GARBAGE_SAMPLES = 32, /* of a range's changes are looked up, to estimate what all replace */
-    JOINED_MAX = 64,      /* ranges in one merge */
-    SKIPPED_MAX = 256,    /* ranges in one runs_reclaim() */
-    DELETE_COST = 512,    /* bytes of a transaction's limit, for a large value */
+    GARBAGE_SAMPLES = 32,  /* of a range's changes are looked up, to estimate what all replace */
+    JOINED_MAX = 64,       /* ranges in one merge */
+    SKIPPED_MAX = 256,     /* ranges in one runs_reclaim() */
+    DELETE_COST = 512,     /* bytes of a transaction's limit, for a large value */
+    DELETE_PAGE_COST = 64, /* and for each page of a long body */
+    BODY_TXNS = 8,         /* that long bodies may fill in one batch */
 };
 
 /* In the list of changes. The key and the value follow. */
@@ -24,7 +26,7 @@ struct runs_batch {
     uint64_t large_bytes;
 
     /* The open range, and its changes. */
-    bool has_range;
+    bool has_range, has_long_values;
     bool is_cleared; /* the range replaces a whole table, and is not in the file */
     enum lmdb_db table;
     struct runs_range range;
@@ -35,6 +37,7 @@ struct runs_batch {
     /* No key after the last change and before this one has a large value. */
     struct run_key next_large;
     bool has_no_more_large;
+    uint8_t large_row[RUNS_LARGE_ROW];
 
     /* The merge. It ends a range after `part_bytes`. */
     struct runs_range output;
@@ -42,6 +45,7 @@ struct runs_batch {
     struct run_merge input;
     uint8_t pages[RUN_MERGE_MAX][RUN_PAGE];
 
+    struct packed_writer packed;
     struct runs_edit edit;
 };
 
@@ -73,6 +77,22 @@ static uint64_t live_bytes(const struct runs_range *r)
     return runs_range_bytes(r) - r->garbage;
 }
 
+static int add_row(struct runs_batch *b, const struct run_row *row)
+{
+    return row->kind == RUN_PACKED ? packed_write_row(&b->packed, &b->range, row)
+                                   : run_builder_add(&b->edit.builder, row);
+}
+
+/* What a row of a run adds to its bytes. */
+static size_t stored_row_bytes(struct slice key, const struct run_row *row)
+{
+    struct packed_value p;
+    bool is_spilled =
+        row->kind == RUN_PACKED && packed_value_decode(row->value, &p) == 0 && p.is_spilled;
+
+    return run_row_bytes(key.len, row->value.len) + (is_spilled ? p.tail_len : 0);
+}
+
 /* The output of a merge of all runs: ranges of one run each. */
 
 /* The bytes are an estimate, so the last part takes some more. */
@@ -100,7 +120,7 @@ static int end_part(struct runs_batch *b, struct slice upper)
     run_key_set(&out->upper, upper);
     out->garbage = 0;
     out->count = b->edit.builder.run.rows > 0;
-    int err = out->count > 0 ? run_builder_finish(&b->edit.builder, &out->runs[0]) : 0;
+    int err = out->count > 0 ? packed_write_finish(&b->packed, out) : 0;
 
     if (err == 0)
         err = runs_edit_add_range(&b->edit, b->table, out);
@@ -123,7 +143,7 @@ static int add_to_part(struct runs_batch *b, const struct run_row *row)
         if (!slice_equal(upper, runs_bound_of(row->key)))
             err = end_part(b, upper);
     }
-    return err != 0 ? err : run_builder_add(builder, row);
+    return err != 0 ? err : add_row(b, row);
 }
 
 /* Merging. */
@@ -163,7 +183,7 @@ static int merge_rows(struct runs_batch *b, uint32_t runs)
         int order = old == NULL ? -1 : !has_change ? 1 : slice_compare_short(change.key, old->key);
         const struct run_row *row = order <= 0 ? &change : old;
 
-        err = runs == b->range.count ? add_to_part(b, row) : run_builder_add(&b->edit.builder, row);
+        err = runs == b->range.count ? add_to_part(b, row) : add_row(b, row);
         merged_changes += order <= 0;
         if (order <= 0)
             has_change = take_change(&changes, &change);
@@ -184,8 +204,9 @@ static int merge_newest(struct runs_batch *b, uint32_t runs, uint64_t garbage)
     out->count = b->range.count - runs + 1;
     ASSERT(runs < b->range.count && out->count <= RUN_MERGE_MAX);
     memcpy(out->runs + 1, b->range.runs + runs, (out->count - 1) * sizeof *out->runs);
+    memcpy(out->values + 1, b->range.values + runs, (out->count - 1) * sizeof *out->values);
     if (err == 0)
-        err = run_builder_finish(&b->edit.builder, &out->runs[0]);
+        err = packed_write_finish(&b->packed, out);
     if (err != 0)
         return err;
     uint64_t dropped = runs_range_bytes(&b->range) + b->change_bytes - runs_range_bytes(out);
@@ -208,7 +229,7 @@ static int64_t replaced_bytes(struct runs_batch *b, struct slice key, bool may_b
     if (may_be_cold)
         residency_end_peek(mode);
     if (rc == 0)
-        return old.kind != RUN_TOMBSTONE ? (int64_t)run_row_bytes(key.len, old.value.len) : 0;
+        return old.kind != RUN_TOMBSTONE ? (int64_t)stored_row_bytes(key, &old) : 0;
     if ((rc == -ERR_COLD || rc == -ERR_IO) &&
         (rc = runs_lookup_filters(b->edit.view, &b->range, key)) == 1) {
         const struct run *oldest = &b->range.runs[b->range.count - 1];
@@ -307,6 +328,7 @@ static void open_range(struct runs_batch *b, enum lmdb_db table, struct slice ke
     b->table = table;
     b->error = runs_view_range(b->edit.view, table, key, &b->range);
     b->has_range = b->error == 0;
+    b->has_long_values = b->has_range && runs_range_values(&b->range).long_values > 0;
 }
 
 /* 1 if the key has a large value. LMDB reads the first page of a value that it frees, and would wait for one after the other. */
@@ -348,30 +370,55 @@ static int append_change(struct runs_batch *b, const struct run_row *row)
     return 0;
 }
 
+/* Replace the value of a row by what its run will hold. *large becomes its row of LMDB_VALUES, if it needs one. */
+static int encode_value(struct runs_batch *b, struct run_row *row, struct slice *large)
+{
+    struct runs_state *state = &b->edit.state;
+
+    if (state->is_packed && packed_plan_covers(row->value.len)) {
+        state->least_encoding = min_u64(state->least_encoding, b->options.encoding);
+        return packed_write_value(&b->packed, b->options.encoding == RUNS_COMPRESSED, row, large);
+    }
+    if (row->value.len > RUN_VALUE_MAX) {
+        *large = row->value;
+        runs_large_describe(*large, state->seed, b->large_row);
+        *row = (struct run_row){row->key, slice_of(b->large_row, RUNS_LARGE_ROW), RUN_LARGE};
+    }
+    return 0;
+}
+
+/* The old value's own pages are deleted with its row, so that they need not wait for a merge. */
+static int replace_value(struct runs_batch *b, struct run_row *row)
+{
+    struct slice large = slice_str("");
+    int had_large = prefetch_large(b, row->key);
+
+    if (had_large < 0)
+        return had_large;
+    int pages =
+        !had_large && b->has_long_values ? packed_write_retire(&b->packed, &b->range, row->key) : 0;
+    int err = pages < 0 ? pages : encode_value(b, row, &large);
+
+    if (pages > 0)
+        b->large_bytes += DELETE_COST + (uint64_t)pages * DELETE_PAGE_COST;
+    if (err != 0 || (large.len == 0 && !had_large))
+        return err;
+    b->large_bytes += large.len > 0 ? max_u64(large.len, RUN_PAGE) : DELETE_COST;
+    return runs_edit_set_large(&b->edit, row->key, large);
+}
+
 static int collect(struct runs_batch *b, struct run_row row)
 {
-    uint8_t large[RUNS_LARGE_ROW];
     int rc = 0;
 
     /* A row that came and went between two flushes needs no tombstone. */
     if (row.kind == RUN_TOMBSTONE &&
         (rc = runs_lookup_filters(b->edit.view, &b->range, row.key)) <= 0)
         return rc;
-    int had_large = b->table == LMDB_DATA ? prefetch_large(b, row.key) : 0;
-
-    if (had_large < 0)
-        return had_large;
-    if (row.value.len > RUN_VALUE_MAX) {
-        ASSERT(b->table == LMDB_DATA);
-        b->large_bytes += max_u64(row.value.len, RUN_PAGE);
-        rc = runs_edit_set_large(&b->edit, row.key, row.value);
-        runs_large_describe(row.value, b->edit.state.seed, large);
-        row = (struct run_row){row.key, slice_of(large, sizeof large), RUN_LARGE};
-    } else if (had_large) {
-        /* It is deleted with its row, so that its pages need not wait for a merge. */
-        b->large_bytes += DELETE_COST;
-        rc = runs_edit_set_large(&b->edit, row.key, slice_str(""));
-    }
+    if (b->table == LMDB_DATA)
+        rc = replace_value(b, &row);
+    else
+        ASSERT(row.value.len <= RUN_VALUE_MAX);
     return rc < 0 ? rc : append_change(b, &row);
 }
 
@@ -402,13 +449,37 @@ int runs_begin(struct runs_batch **out, struct lmdb_env *e, const struct runs_op
         runs_finish(b, err);
         return err;
     }
+    b->packed.edit = &b->edit;
+    if (options->encoding != RUNS_UNPACKED && !b->edit.state.is_packed) {
+        b->edit.state.is_packed = true;
+        if (b->edit.state.tables[LMDB_DATA].runs == 0)
+            runs_mark_recoded(b);
+    }
     *out = b;
     return 0;
 }
 
+int runs_error(const struct runs_batch *b)
+{
+    return b->error;
+}
+
+void runs_mark_recoded(struct runs_batch *b)
+{
+    b->edit.state.least_encoding = b->options.encoding;
+}
+
+static bool has_room_for_bodies(const struct runs_batch *b)
+{
+    bool is_ample = b->options.space == RUNS_SPACE_AMPLE;
+
+    return b->large_bytes + b->packed.body_bytes / (is_ample ? BODY_TXNS : 1) <
+           b->options.txn_bytes;
+}
+
 bool runs_has_room(struct runs_batch *b, enum lmdb_db table, struct slice key)
 {
-    if (b->error != 0 || b->large_bytes >= b->options.txn_bytes)
+    if (b->error != 0 || !has_room_for_bodies(b))
         return false;
     if (is_in_range(b, table, key))
         return b->change_bytes < range_bytes(b);
@@ -439,7 +510,7 @@ void runs_clear(struct runs_batch *b, enum lmdb_db table)
             break;
     }
     if (b->error == 0 && table == LMDB_DATA) {
-        b->error = runs_edit_set_large(&b->edit, slice_str(""), slice_str(""));
+        b->error = runs_edit_clear_values(&b->edit);
         b->has_no_more_large = true;
     }
     b->edit.state.tables[table].rows = 0;
@@ -470,6 +541,7 @@ int runs_finish(struct runs_batch *b, int err)
     close_range(b);
     err = runs_edit_end(&b->edit, b->error != 0 ? b->error : runs_edit_apply(&b->edit));
     buf_free(&b->changes);
+    buf_free(&b->packed.compressed);
     free(b);
     return err;
 }
@@ -591,9 +663,23 @@ int runs_reclaim(struct lmdb_env *e, const struct runs_options *options, uint64_
     return err != 0 ? err : merged;
 }
 
+static void measure_values(const struct runs_state *s, struct runs_stats *out)
+{
+    const struct runs_table *t = &s->tables[LMDB_DATA];
+    double live = t->garbage < t->bytes ? 1 - (double)t->garbage / (double)t->bytes : 0;
+
+    out->saved_bytes = s->saved_in_long_values + (uint64_t)((double)s->saved_in_runs * live);
+    out->is_packed = s->is_packed;
+    if (t->runs > 0)
+        out->least_encoding = (enum runs_encoding)s->least_encoding;
+    out->is_converting = t->boundary.len > 0;
+    out->is_complete = t->complete;
+}
+
 struct runs_stats runs_measure(struct lmdb_env *e)
 {
-    struct runs_stats sum = {0};
+    struct runs_stats sum = {.least_encoding = RUNS_COMPRESSED,
+                             .btree = lmdb_write_size(e, LMDB_DATA)};
     struct runs_view *v;
 
     if (!lmdb_write_has(e, LMDB_RANGES) || lmdb_write_begin(e) != 0)
@@ -602,6 +688,8 @@ struct runs_stats runs_measure(struct lmdb_env *e)
         sum.runs += runs_table(v, table)->runs;
         sum.bytes += runs_table(v, table)->bytes;
         sum.garbage_bytes += runs_table(v, table)->garbage;
+        if (table == LMDB_DATA)
+            measure_values(&v->state, &sum);
     }
     lmdb_write_abort(e);
     return sum;

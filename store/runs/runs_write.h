@@ -24,6 +24,8 @@ struct runs_options {
     size_t
         batch_bytes; /* of new or of replaced pages, after which a batch has no room for another range */
     enum runs_space space;
+    enum runs_encoding
+        encoding; /* after one batch with more than RUNS_UNPACKED, earlier releases refuse the file */
 };
 
 struct runs_batch;
@@ -31,11 +33,15 @@ struct runs_batch;
 /* Begin a batch and a write transaction. Until runs_finish(), the caller may read but not write, and sees the rows from
  * before the batch. Each call below may commit and begin another transaction, which ends the caller's cursors and the
  * values that it has from runs. They keep their first error for runs_finish(), and after one there may be no transaction: read
- * only after runs_has_room() has returned true. The change of that key then commits nothing. */
+ * only after runs_has_room() has returned true. The change of that key then commits only to store a value of several pages. */
 int runs_begin(struct runs_batch **out, struct lmdb_env *e, const struct runs_options *options);
 
+/* The first error so far. While it is 0, a transaction is open. */
+int runs_error(const struct runs_batch *b);
+
 /* Should the batch take a change of this key, or end before it? True for the first change, and false after an error. A batch
- * that heeds this grows the file by at most batch_bytes, txn_bytes, runs_policy_merge_bytes() and its last value. */
+ * that heeds this grows the file by at most batch_bytes, txn_bytes, runs_policy_merge_bytes() and its last value. While
+ * space is ample, values of several pages may add eight times txn_bytes. */
 bool runs_has_room(struct runs_batch *b, enum lmdb_db table, struct slice key);
 
 /* The changes of a table come together, in rising order of their keys, and below its new boundary. They are copied.
@@ -52,6 +58,9 @@ void runs_count(struct runs_batch *b, enum lmdb_db table, int64_t rows);
 /* Raise a table's boundary. An empty key makes the table complete. The caller puts the B-tree's rows below that key into
  * this batch, and deletes them from the B-tree after runs_finish(). */
 void runs_raise_boundary(struct runs_batch *b, enum lmdb_db table, struct slice key);
+
+/* For runs_recode(): all values now have the encoding of this batch. */
+void runs_mark_recoded(struct runs_batch *b);
 
 /* Free the batch. `err` is the caller's own error, or 0. After 0 the transaction is open, and the caller commits or aborts
  * it. After an error there is no transaction, and no row has changed. */
@@ -73,13 +82,32 @@ int runs_reclaim(struct lmdb_env *e, const struct runs_options *options, uint64_
  * reader must give up its snapshot in between. A lack of room is no error. */
 int runs_release_pages(struct lmdb_env *e);
 
+/* Outside of a transaction: read about batch_bytes of LMDB_DATA from a key on, and write the values again that the options' encoding
+ * may shrink. No row changes. It advances *from, and adds the bytes read to *bytes. The last step raises `least_encoding`. */
+int runs_recode(struct lmdb_env *e, const struct runs_options *options, struct run_key *from,
+                uint64_t *bytes);
+
 /* Over all tables. */
 struct runs_stats {
     uint64_t runs, bytes;
     uint64_t garbage_bytes; /* the part of `bytes` that merges will free: an estimate */
+    uint64_t saved_bytes;   /* by compression: an estimate */
+    bool is_packed;
+    enum runs_encoding least_encoding; /* as in struct runs_state */
+    bool is_converting, is_complete;   /* LMDB_DATA is partly or wholly in runs */
+    struct lmdb_size btree;            /* the rest of it */
 };
 
-/* Outside of a transaction. All zero if the file has no runs or cannot be read. */
+/* Outside of a transaction. What cannot be read counts as 0. */
 struct runs_stats runs_measure(struct lmdb_env *e);
+
+/* The encoding for a file. A packed one proves that all members speak PROTOCOL_PACKED_VALUES, also while a start does not know that yet. */
+static inline enum runs_encoding runs_choose_encoding(const struct runs_stats *file, bool may_pack,
+                                                      bool compresses)
+{
+    if (!may_pack && !file->is_packed)
+        return RUNS_UNPACKED;
+    return compresses ? RUNS_COMPRESSED : RUNS_PACKED;
+}
 
 #endif

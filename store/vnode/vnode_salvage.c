@@ -9,7 +9,7 @@
 #include <stdlib.h>
 
 struct salvage {
-    struct salvage_sink *sink;
+    struct salvage_sink *sink, of_runs;
     struct position last;
     struct buf copy;
     struct bucket_reader reader;
@@ -42,6 +42,7 @@ static int verify_row(void *arg, struct slice key, struct slice bucket)
         return 0;
     }
     s->sink->damaged |= !slice_equal(key, right_key);
+    s->sink->is_packed = s->of_runs.is_packed;
     s->last = position;
     return s->sink->row(s->sink->arg, right_key, bucket);
 }
@@ -49,21 +50,21 @@ static int verify_row(void *arg, struct slice key, struct slice bucket)
 int vnode_salvage_rows(const struct lmdb_ruin *ruin, struct salvage_sink *sink)
 {
     struct salvage *s = calloc(1, sizeof *s);
-    struct salvage_sink of_runs = {.row = verify_row, .remains = pass_remains, .arg = s};
     struct lmdb_salvage *file;
 
     if (s == NULL)
         return -ERR_NOMEM;
     s->sink = sink;
+    s->of_runs = (struct salvage_sink){.row = verify_row, .remains = pass_remains, .arg = s};
     int err = lmdb_salvage_open(ruin, &file);
 
     if (err == 0)
-        err = runs_salvage(file, &of_runs, &(struct run_key){0});
+        err = runs_salvage(file, &s->of_runs, &(struct run_key){0});
     if (err == -ERR_CORRUPT || (err == 0 && lmdb_salvage_may_be_older(file)))
         pass_remains(s, slice_str(""), slice_str(""));
     if (err == 0 || err == -ERR_CORRUPT) {
         err = lmdb_salvage_scan(file, LMDB_DATA, verify_row, s);
-        sink->damaged |= of_runs.damaged || lmdb_salvage_is_damaged(file);
+        sink->damaged |= s->of_runs.damaged || lmdb_salvage_is_damaged(file);
     }
     lmdb_salvage_close(file);
     buf_free(&s->copy);

@@ -101,7 +101,7 @@ static int add_change(struct vnode_txn *t, enum lmdb_db db, const struct row_cha
     }
     if (db == LMDB_DATA && runs_hold(t->runs, db, c->key)) {
         write_runs(t, db, c);
-        return 0;
+        return runs_error(t->batch);
     }
     if (list->count == list->capacity && !ARRAY_GROW(list->items, list->capacity, 256))
         return -ERR_NOMEM;

@@ -197,6 +197,22 @@ static void write_linearizable_size(struct resp_out *out, const struct engine *e
         resp_printf(out, "keys=%llu,bytes=%llu,", (ull)sum.keys, (ull)sum.bytes);
 }
 
+static void write_compression(struct resp_out *out, const struct engine *e,
+                              const struct worker_info *info, uint32_t db, bool linearizable)
+{
+    uint64_t uncompressed = linearizable ? 0 : info->counters[CTR_store_whole_bytes];
+    uint64_t saved = linearizable ? 0 : info->counters[CTR_store_whole_saved_bytes];
+
+    for (uint32_t shard = 0; linearizable && shard < engine_shards(e, db); shard++) {
+        const struct group_status s = database_info_replica(e, info, group_of_shard(db, shard));
+
+        uncompressed += s.bytes + s.saved_bytes;
+        saved += s.saved_bytes;
+    }
+    resp_printf(out, ",uncompressed_bytes=%llu,stored_bytes=%llu", (ull)uncompressed,
+                (ull)(saved < uncompressed ? uncompressed - saved : 0));
+}
+
 static void write_database_lines(struct resp_out *out, const struct engine *e,
                                  const struct worker_info *info)
 {
@@ -222,6 +238,7 @@ static void write_database_lines(struct resp_out *out, const struct engine *e,
         if (engine_shards(e, db) > 1)
             resp_printf(out, ",shards=%u,cross_shard_requests=%llu", engine_shards(e, db),
                         (ull)t.crossed);
+        write_compression(out, e, info, db, linearizable);
         resp_printf(out, "\r\n");
     }
 }

@@ -664,6 +664,7 @@ static int open_store(struct group_host *h)
         .data_dir = c->node.data_dir,
         .runtime_dir = c->node.runtime_dir,
         .memory_bytes = h->w->buffers.shares[BUFFER_GROUPS].limit_bytes,
+        .no_compression = !c->storage.compression,
         .flush_age_ms = c->storage.flush_age_ms * 6,
         .segment_bytes = c->storage.segment_size_bytes / 4,
         .keep_log_bytes = c->storage.segment_size_bytes * 16,
@@ -835,6 +836,7 @@ void group_host_view(struct worker *w)
     group_report_view(&h->report);
     group_store_set_shards(h->store, w->view.shards);
     group_store_allow_runs(h->store, ring_protocol(&w->view) >= PROTOCOL_SORTED_RUNS);
+    group_store_allow_packing(h->store, ring_protocol(&w->view) >= PROTOCOL_PACKED_VALUES);
     group_set_budget(h->set, set_budget(w));
     group_set_view(h->set, &w->view, &w->ring_index);
 }

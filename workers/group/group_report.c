@@ -300,8 +300,10 @@ static bool flush_row(struct group_report *r, struct group_id group)
     struct group_status status = {0};
 
     group_dispatch_status(r->set, group, &status);
-    if (status.written)
+    if (status.written) {
         status.bytes = group_store_bytes(r->store, group);
+        status.saved_bytes = group_store_saved_bytes(r->store, group);
+    }
     add_times(r, row, &status);
     if (memcmp(&status, &row->status, sizeof status) != 0) {
         follow_split(r, group, &row->status, &status);

@@ -63,7 +63,8 @@ struct group_disk {
     int (*apply)(void *context, const struct raft_entry *entry);
 
     /* The applied rows, with the meanings of core/linearizable/data/data_keyspace.h. A returned slice, and the cursor,
-     * are valid until the next callback of this disk. -ERR_COLD: see `defer` in group_set.h. */
+     * are valid until the next callback of this disk. A value also ends with a read from any other disk.
+     * -ERR_COLD: see `defer` in group_set.h. */
     int (*get)(void *context, struct slice key, struct slice *value);
     int (*seek)(void *context, struct slice key, struct data_row *row);
     int (*next)(void *context, struct data_row *row);

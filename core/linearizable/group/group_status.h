@@ -98,6 +98,7 @@ struct group_status {
     uint64_t evicted;          /* keys, as of `applied` */
     struct data_config config; /* likewise */
     uint64_t bytes;            /* an estimate of the rows' size; the host fills it in */
+    uint64_t saved_bytes;      /* by which compression has reduced that; likewise */
     uint32_t member_count;     /* 0 in an empty replica */
     uint8_t written; /* the applied entries have changed the database, or its rows are damaged */
     uint8_t loading; /* a restore is unfinished, as of `applied` */

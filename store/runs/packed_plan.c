@@ -1,0 +1,78 @@
+/* The policy of packed values. See packed_plan.h. */
+#include "store/runs/packed_plan.h"
+
+#include "base/compress.h"
+#include "base/number.h"
+
+enum {
+    SAVED_SHARE = 8,
+    UNUSED_SHARE = 8, /* a body may leave this part of its size unused in its last page */
+
+    TAIL_IN_ROW = 950,       /* four such rows fit in a block */
+    LARGE_TAIL_IN_ROW = 128, /* for a value that key scans skip */
+
+    SAMPLES = 96,
+    RANDOM_DISTINCT =
+        68, /* different bytes among the samples: random data has about 80, and text under 60 */
+    TEXT_FAILURES = 16,
+    RANDOM_FAILURES = 2,
+    RETRY_EVERY = 64,
+};
+
+static bool looks_random(struct slice bytes)
+{
+    uint8_t seen[256] = {0};
+    unsigned distinct = 0;
+
+    for (size_t i = 0; i < SAMPLES; i++) {
+        uint8_t byte = bytes.data[i * bytes.len / SAMPLES];
+
+        distinct += !seen[byte];
+        seen[byte] = 1;
+    }
+    return distinct >= RANDOM_DISTINCT;
+}
+
+static size_t size_class(size_t len)
+{
+    return min_u64((uint64_t)(63 - __builtin_clzll(len / PACKED_VALUE_MIN)),
+                   PACKED_SIZE_CLASSES - 1);
+}
+
+/* After some failures it tries only a sample of the similar values. So images do not keep the text among them from shrinking. */
+struct slice packed_plan_compress(struct packed_history *h, struct slice value, struct buf *scratch)
+{
+    ASSERT(packed_plan_covers(value.len));
+    struct slice rest = slice_of(value.data + PACKED_PLAIN_PREFIX, value.len - PACKED_PLAIN_PREFIX);
+    bool is_random = looks_random(rest);
+    uint32_t *failures = &h->failures[is_random][size_class(value.len)];
+
+    if (++*failures > (is_random ? RANDOM_FAILURES : TEXT_FAILURES) && *failures % RETRY_EVERY != 0)
+        return value;
+    uint8_t *out = buf_reserve(scratch, value.len);
+    size_t len = out != NULL ? compress_encode(rest, out + PACKED_PLAIN_PREFIX, rest.len) : 0;
+
+    if (len == 0 || rest.len - len < value.len / SAVED_SHARE)
+        return value;
+    *failures = 0;
+    return slice_of(memcpy(out, value.data, PACKED_PLAIN_PREFIX), PACKED_PLAIN_PREFIX + len);
+}
+
+bool packed_plan_layout(size_t plain_len, struct slice stored, uint64_t seed,
+                        struct packed_value *out)
+{
+    size_t tail_len = stored.len % PACKED_PAGE;
+
+    /* Merges copy a tail, but no body. */
+    if (PACKED_PAGE - tail_len <= stored.len / UNUSED_SHARE)
+        tail_len = 0;
+    *out = (struct packed_value){.is_compressed = stored.len<plain_len, .is_spilled = tail_len>(
+                                     plain_len > RUN_VALUE_MAX ? LARGE_TAIL_IN_ROW : TAIL_IN_ROW),
+                                 .plain_len = plain_len,
+                                 .body_len = stored.len - tail_len,
+                                 .tail_len = tail_len,
+                                 .tail = stored.data + stored.len - tail_len};
+    if (packed_value_has_hash(out))
+        out->hash = packed_value_hash(stored, seed);
+    return out->is_compressed || packed_value_has_hash(out);
+}

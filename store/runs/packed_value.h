@@ -1,0 +1,75 @@
+/* The format of a value that is compressed, or too long to fill blocks well. Its row has the kind RUN_PACKED. Pure.
+ *
+ * The stored bytes are the value itself, or its first PACKED_PLAIN_PREFIX bytes and a Zstandard frame of the rest. They are a body,
+ * which fills pages of its own, and then a tail. Either may be empty.
+ *
+ *   a body of one page   is a row of LMDB_VALUES under the same key
+ *   a long body          has consecutive value pages
+ *   a short tail         ends the row
+ *   a spilled tail       lies in the value pages of the row's run, directly after the previous tail
+ *
+ *   row          flags(1), then those of these fields that apply:
+ *                plain length (varint), hash of the stored bytes(8), length of the body (varint), its first page (varint),
+ *                length of the spilled tail (varint), its address(8), the short tail
+ *   value page   id(8), PACKED_PAGE bytes
+ *
+ * An address counts the bytes of all value pages. Integers are little-endian. */
+#ifndef CLOCKWISE_STORE_RUNS_PACKED_VALUE_H
+#define CLOCKWISE_STORE_RUNS_PACKED_VALUE_H
+
+#include "core/limits.h"
+#include "store/runs/run.h"
+
+enum {
+    PACKED_PAGE_HEAD = 8,
+    PACKED_PAGE = RUN_PAGE - PACKED_PAGE_HEAD,
+    PACKED_VALUE_MAX = LIMIT_OBJECT,
+    PACKED_ROW_MAX = 17 + 4 * VARINT_MAX + PACKED_PAGE,
+    /* Both engines begin a value with the user's key. A salvage can thus name the key of a value that it has lost. */
+    PACKED_PLAIN_PREFIX = 64,
+};
+
+struct packed_value {
+    bool is_compressed, is_spilled;
+    size_t plain_len, body_len, tail_len;
+    uint64_t hash; /* unless the row has all bytes */
+    uint64_t body_page, tail_address;
+    const uint8_t *
+        tail; /* NULL unless the row has it. A new row carries even a spilled tail, until it enters a run. */
+};
+
+static inline size_t packed_value_stored_len(const struct packed_value *p)
+{
+    return p->body_len + p->tail_len;
+}
+
+static inline size_t packed_value_saved_bytes(const struct packed_value *p)
+{
+    return p->plain_len - packed_value_stored_len(p);
+}
+
+static inline bool packed_value_has_hash(const struct packed_value *p)
+{
+    return p->body_len > 0 || p->is_spilled;
+}
+
+/* The value pages of a long body, or 0. */
+static inline size_t packed_value_body_pages(const struct packed_value *p)
+{
+    return p->body_len > PACKED_PAGE ? (p->body_len + PACKED_PAGE - 1) / PACKED_PAGE : 0;
+}
+
+struct slice packed_value_encode(const struct packed_value *p, uint8_t out[PACKED_ROW_MAX]);
+
+/* The row may hold anything. After 0, no length exceeds PACKED_VALUE_MAX. Otherwise -ERR_CORRUPT. */
+int packed_value_decode(struct slice row, struct packed_value *out);
+
+uint64_t packed_value_hash(struct slice stored, uint64_t seed);
+
+/* Copy bytes from value pages. It does not verify them. */
+int packed_value_copy(struct run_source *s, uint64_t address, size_t len, uint8_t *out);
+
+/* Turn the stored bytes of a compressed value into p->plain_len bytes. Errors as of compress_decode(). */
+int packed_value_decompress(const struct packed_value *p, const uint8_t *stored, uint8_t *out);
+
+#endif
