@@ -131,9 +131,17 @@ static struct slice key_text(uint32_t n, char out[16])
     return slice_of(out, (size_t)snprintf(out, 16, "key%u", n));
 }
 
+/* Every other version shrinks to about half. */
+static uint8_t value_byte(uint64_t version, size_t at)
+{
+    uint64_t x = (version << 16 | at) * 0x9e3779b97f4a7c15u;
+
+    return (uint8_t)(x * x >> (version % 2 == 0 ? 56 : 60));
+}
+
 static uint64_t put(struct store *s, struct rand *r, uint32_t n, uint64_t version)
 {
-    static uint8_t value[6000];
+    static uint8_t value[18000];
     static struct buf object;
     struct object empty;
     char text[16];
@@ -147,10 +155,12 @@ static uint64_t put(struct store *s, struct rand *r, uint32_t n, uint64_t versio
     while (store_next_dot(s, partition, &w.dot) == -ERR_BUSY)
         turn(s);
     note(DOT, partition, w.dot.n, w.dot.vnode);
-    memset(value, (int)version, sizeof value);
+    w.value = slice_of(value, rand_chance(r, 50000)
+                                  ? 3000 + rand_below(r, version % 3 == 0 ? 15000 : 3000)
+                                  : 8 + rand_below(r, 400));
     memcpy(value, &version, sizeof version);
-    w.value = slice_of(value,
-                       rand_chance(r, 50000) ? 3000 + rand_below(r, 3000) : 8 + rand_below(r, 400));
+    for (size_t i = sizeof version; i < w.value.len; i++)
+        value[i] = value_byte(version, i);
     object_empty(&empty, key);
     buf_clear(&object);
     ASSERT(object_put(&empty, &w, &object, NULL) == 0);
@@ -335,7 +345,7 @@ static uint64_t version_of(struct store *s, uint32_t n)
         return UINT64_MAX;
     memcpy(&version, sibling.value.data, 8);
     for (size_t i = 8; i < sibling.value.len; i++)
-        if (sibling.value.data[i] != (uint8_t)version)
+        if (sibling.value.data[i] != value_byte(version, i))
             return UINT64_MAX;
     return version;
 }

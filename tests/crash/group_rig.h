@@ -70,6 +70,9 @@ static inline struct slice rig_key(uint32_t key, char out[RIG_KEY_BYTES])
 static inline struct slice rig_value(struct rig_effect e, uint8_t out[RIG_VALUE_MAX])
 {
     memset(out, (int)(e.content >> 32), e.len);
+    /* The value shrinks much, by half, or not at all. */
+    for (uint64_t at = 8, x = e.content; at + 8 <= e.len * (e.content % 3) / 2; at += 8)
+        store_le64(out + at, x = x * 6364136223846793005u + 1);
     store_le64(out, e.content);
     return slice_of(out, e.len);
 }
@@ -561,6 +564,8 @@ static inline void rig_step(struct rig *r, struct rig *other, struct rand *rand)
         rig_catch_up(r);
     }
     rig_turn(r);
+    /* The next upgrade comes when the conversion has ended. */
+    group_store_allow_packing(r->store, rig_layout(r) == RIG_RUNS);
 }
 
 static inline bool rig_images_equal(const struct rig_image *a, const struct rig_image *b)

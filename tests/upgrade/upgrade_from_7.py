@@ -26,6 +26,7 @@ RELEASED_PROTOCOL = 7
 DATABASES = "databases=5"
 BACKUP, ACL_FILE = path("release"), path("users.acl")
 CONVERTED, HALF_CONVERTED = 1, 4  # linearizable databases
+DOCUMENTS, ZEROS = 100, 3000
 STAGES = {0: {"all", "part"}, CONVERTED: {"all"}, HALF_CONVERTED: {"part"}}
 
 
@@ -36,9 +37,9 @@ class Rows:
         self.values = {database: {} for database in STAGES}
         self.random = random.Random(int(os.environ.get("SEED", 1)))
 
-    def add(self, database, tag, count, size):
+    def add(self, database, tag, count, size, zeros=0):
         values = self.values[database]
-        added = {f"{{{tag}}}:{len(values) + i}": self.random.randbytes(size) for i in range(count)}
+        added = {f"{{{tag}}}:{len(values) + i}": self.random.randbytes(size) + bytes(zeros) for i in range(count)}
         values.update(added)
         write(cluster.port(1), database, [("SET", *pair) for pair in added.items()])
 
@@ -127,6 +128,9 @@ load_keys = []
 
 @case
 def the_release_has_converted_and_half_converted_tables_in_both_engines():
+    # The vnode of "large" stays a B-tree, because its values have pages of their own.
+    for database, tag in (0, "converted"), (0, "large"), (CONVERTED, "converted"):
+        rows.add(database, tag, DOCUMENTS, 500, ZEROS)
     rows.add_until({"all"}, 0, "converted", 800, 500)
     # A vnode converts 1 KiB for each row that it flushes. So the large rows outlast the load of the upgrade.
     rows.add(0, "half", 400, 10_000)
@@ -194,6 +198,18 @@ def users_and_functions_of_the_release_are_withdrawn_after_the_upgrade():
 def the_new_build_completes_the_conversions():
     rows.add_until({"all"}, 0, "half", 2000, 10)
     rows.add_until({"all"}, HALF_CONVERTED, "half", 500, 1500)
+
+
+@case
+def a_compaction_compresses_the_values_of_the_release():
+    def saved_bytes(database):
+        with cluster.redis(1) as r:
+            fields = dict(pair.split("=") for pair in r.info("databases")[f"database{database}"].split(","))
+        return int(fields["uncompressed_bytes"]) - int(fields["stored_bytes"])
+    tool(cluster.port(1), "compact")
+    for database, tags in (0, 2), (CONVERTED, 1):
+        eventually("the zeros take no space", lambda: saved_bytes(database) > 0.9 * tags * DOCUMENTS * ZEROS)
+    rows.compare(cluster.port(1))
 
 
 @case

@@ -4,6 +4,7 @@ import glob
 import os
 
 from lib import Cluster, Error, case, equal, eventually, finish
+from lib_runs import padded
 
 KEYS, PARTITIONS = 16000, 8
 cluster = Cluster(nodes=2, workers=1, options=(
@@ -23,7 +24,7 @@ def run(k, commands):
 
 
 def value(i, version):
-    return (b"%d:%d" % (i, version)).ljust(800, b".")
+    return padded(b"%d:%d" % (i, version), 800)
 
 
 def files_with_runs(k):

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from lib import BUILD, Cluster, alive, case, equal, eventually, finish, kill_together
 from lib_backup import call, contents, path, run, same, shard, tool, write
-from lib_runs import run_bytes
+from lib_runs import padded, run_bytes
 
 SEED = int(os.environ.get("SEED", 1))
 dice = random.Random(SEED)
@@ -92,7 +92,7 @@ def a_running_node_is_refused_and_a_sound_one_stays_unchanged():
         write(PORT, db, [command for i in range(300) for command in (
             ("HSET", "hash", i, f"<field {i}>"), ("RPUSH", "list", f"<item {i}>"), ("ZADD", "zset", i, f"<rank {i}>"),
             ("SADD", "set", f"<member {i}>"))])
-        write(PORT, db, [("SET", "long", b"x" * 9000 + b"<chunk>"), ("SET", "timed", "<timed>", "PXAT", FAR)])
+        write(PORT, db, [("SET", "long", padded(b"", 8500) + b"<chunk>"), ("SET", "timed", "<timed>", "PXAT", FAR)])
     write(PORT, 1, [("CW.LOCK", "lock", lease), *(("SET", f"bulk:{i}", dice.randbytes(60_000)) for i in range(40))])
     eventually("database 1 has sorted runs", lambda: fill() or run_bytes(DATA, 1))
     dice.seed(SEED)  # the number of fills depends on the machine

@@ -266,10 +266,11 @@ def files_that_may_not_grow_are_like_a_full_disk():
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
     worker = small.children(1)["worker-0"]
+    noise = os.urandom(LARGE)
     with small.redis(1) as r:
         def put(i):
             try:
-                return r("SET", f"k:{i}", b"%d" % i + bytes(LARGE))
+                return r("SET", f"k:{i}", b"%d" % i + noise)
             except Error as error:
                 return str(error)
 
@@ -277,7 +278,7 @@ def files_that_may_not_grow_are_like_a_full_disk():
         assert refused is not None, "all was taken"
         equal(put(refused)[:8], "DISKFULL")
         for i in range(0, refused, 50):
-            equal(r("GET", f"k:{i}"), b"%d" % i + bytes(LARGE), i)
+            equal(r("GET", f"k:{i}"), b"%d" % i + noise, i)
     equal(small.children(1)["worker-0"], worker, "the worker")
     equal(re.findall(".* E .*(?:damaged|new id).*", small.log(1)), [], "complaints")
 

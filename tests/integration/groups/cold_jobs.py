@@ -6,6 +6,7 @@ import subprocess
 
 from lib import BUILD, PATIENCE_S, Cluster, case, equal, eventually, finish
 from lib_failover import DATABASE, NODES, connect, counter, healthy_leader, others, replica, total
+from lib_runs import padded
 
 OPTIONS = ["partitions=8", "databases=2", "request_timeout=60s", "segment_size=4mb", "flush_age=100ms"]
 KEYS = [b"key:%d" % i for i in range(600)]
@@ -17,7 +18,7 @@ cluster = Cluster(nodes=3, workers=1, options=OPTIONS)
 
 
 def value(key):
-    return key.ljust(1500, b".")
+    return padded(key, 1500)
 
 
 def call(*words, k=1):

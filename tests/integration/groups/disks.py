@@ -15,7 +15,7 @@ from lib_failover import (BATCH, DATABASE, NODES, OPTIONS, Incrementer, connect,
 # With these, at most 16 MiB of log are kept for a follower.
 SMALL = [*OPTIONS, "segment_size=1mb", "flush_age=100ms"]
 MARK = b"a value that the test finds in the file"
-VALUES = {f"key:{i}": MARK + b" %d" % i * 50 for i in range(500)}
+VALUES = {f"key:{i}": MARK + os.urandom(200) for i in range(500)}
 HERE = os.path.dirname(os.path.abspath(__file__))
 
 cluster = Cluster(nodes=3, workers=1, options=SMALL)

@@ -1,10 +1,16 @@
 """Finds the sorted runs in a node's files, whichever release runs on them."""
 import contextlib
 import glob
+import hashlib
 import os
 import struct
 
 PAGE = 4096
+
+
+def padded(start: bytes, size: int) -> bytes:
+    """A value that follows from its start, and that compression cannot shrink."""
+    return start + hashlib.shake_128(start).digest(size - len(start))
 
 
 def row_files(data_dir: str, database: int) -> list[str]:
@@ -23,7 +29,7 @@ def find_tree(fd: int, name: bytes) -> tuple[int, ...]:
 
 
 def run_pages(fd: int) -> int:
-    return find_tree(fd, b"pages")[1]
+    return find_tree(fd, b"pages")[1] + find_tree(fd, b"value_pages")[1]
 
 
 def conversion(fd: int) -> str:

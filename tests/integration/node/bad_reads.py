@@ -13,6 +13,7 @@ import time
 
 from lib import BUILD, ROOT, Cluster, Error, case, equal, eventually, finish, skip
 from lib_evict import evict_files
+from lib_runs import padded
 
 sys.path.append(os.path.join(ROOT, "tests", "load"))
 from cold import SlowDisk  # noqa: E402
@@ -35,7 +36,8 @@ worker = cluster.children(1)["worker-0"]
 
 
 def value(key):
-    return (b"value of " + key).ljust(3000 if key < KEYS[200] else 800, b".")
+    """The larger ones have a page each."""
+    return padded(b"value of " + key, 3900 if key < KEYS[200] else 800)
 
 
 def pipeline(db, commands):

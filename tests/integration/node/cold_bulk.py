@@ -10,6 +10,7 @@ import time
 
 from lib import BUILD, Cluster, case, equal, eventually, finish
 from lib_evict import evict_files
+from lib_runs import padded
 
 COUNT = 3000
 KEYS = [b"key:%d" % i for i in range(COUNT)]
@@ -22,7 +23,7 @@ cluster = Cluster(nodes=2, workers=1, options=[
 
 
 def page(key):
-    return key.ljust(3000, b".")
+    return padded(key, 3000)
 
 
 def call(db, *words):

@@ -8,6 +8,7 @@ import subprocess
 from pathlib import Path
 
 from lib import BUILD, Cluster, Error, alive, case, equal, eventually, finish, kill
+from lib_runs import padded
 
 KEYS = [f"key:{i}" for i in range(600)]
 SAMPLE = KEYS[::20]
@@ -19,7 +20,7 @@ cluster = Cluster(nodes=2, workers=1, datacenters=1, spare=2, options=[
 
 
 def value(version, key):
-    return f"{version}:{key}".encode().ljust(3000, b".")
+    return padded(f"{version}:{key}".encode(), 3000)
 
 
 def ask(k, commands):

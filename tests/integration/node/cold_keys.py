@@ -8,7 +8,7 @@ from lib import BUILD, Cluster, case, equal, eventually, finish
 
 NODES = (1, 2)
 EXPIRY = 4000000000
-VALUE = b"." * 500000
+VALUE = os.urandom(500000)
 STRINGS = [b"string:%d" % i for i in range(32)]
 HASHES = [b"hash:%d" % i for i in range(32)]
 KEYS = STRINGS + HASHES

@@ -9,10 +9,11 @@ import time
 from collections.abc import Callable
 
 from lib import BUILD, Cluster, Redis, case, equal, eventually, finish
+from lib_runs import padded
 
 NODES = (1, 2, 3)
 KEYS = 200
-LARGE = b"x" * (7 << 20)
+LARGE = os.urandom(7 << 20)
 CASES = ("get", "mget", "write", "order", "script")
 SCRUB_AT = time.monotonic() + 60  # from then on, database 1 may read all its rows into memory
 
@@ -24,7 +25,7 @@ WORKERS = [cluster.children(node)["worker-0"] for node in NODES]
 
 
 def value(key: str) -> bytes:
-    return key.encode().ljust(3000, b".")
+    return padded(key.encode(), 3900)
 
 
 def keys_of(name: str) -> list[str]:

@@ -96,7 +96,7 @@ def flushed(r):
 # Buffers stay in the journal here.
 one = Cluster(nodes=1, workers=2, options=("partitions=16", "flush_age=1h", "segment_size=1mb"))
 DATA = values("a", b"one")
-FILL = {f"fill:{i}": b"x" * 4000 for i in range(2000)}
+FILL = {f"fill:{i}": os.urandom(4000) for i in range(2000)}
 
 
 def of_worker(worker):

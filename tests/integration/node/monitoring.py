@@ -135,6 +135,8 @@ def each_database_shows_its_own_size_requests_and_errors():
         until("the bytes", lambda: databases(k)[1].get("bytes")
               == cluster.metrics(k).sum("database_bytes", database="1") == 90)
     assert databases(1)[0]["bytes"] > 0
+    until("the rows' sizes", lambda: all(cluster.metrics(1).sum(f"database_{size}_bytes", database="1") > 0
+                                         for size in ("uncompressed", "stored")))
     with cluster.redis(2) as r:
         r.pipeline([("SELECT", 1), ("CONFIG", "RESETSTAT")])
         assert ",errors=0," in r.info("databases")["database1"]

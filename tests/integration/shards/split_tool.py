@@ -21,7 +21,7 @@ from lib_shard_admin import FAST, call, finish_sharding, shard_map, tool, tool_c
 CLONE_NEWNS = 0x20000
 MIB = 1 << 20
 KEYS = 24000
-VALUE = "v" * 300
+VALUE = os.urandom(300)
 OPTIONS = [*FAST, "partitions=8", "databases=4", "split_bandwidth=1mb", "change_retention=1mb", "segment_size=4mb",
            "repair_interval=500ms"]
 

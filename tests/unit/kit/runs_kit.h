@@ -24,7 +24,7 @@
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
-enum { VALUE_MAX = 12000, MAP_BYTES = 1 << 30 };
+enum { LARGE_MAX = 12000, VALUE_MAX = 40000, MAP_BYTES = 1 << 30 };
 
 enum key_shape { KEYS_HASHED, KEYS_SEQUENTIAL, KEYS_LONG, KEYS_SHORT };
 
@@ -43,6 +43,7 @@ static struct runs_kit {
     struct runs_options options;
     struct table tables[RUNS_TABLES];
     uint32_t last_version;
+    bool has_documents; /* more values are long, and they shrink by different amounts */
 } kit;
 
 /* The program defines these calls itself, so that a file's seed replays and no sync waits for the disk. */
@@ -107,6 +108,12 @@ static inline void reopen(void)
     lmdb_env_make_room(kit.env, MAP_BYTES);
 }
 
+static inline void use_compression(void)
+{
+    kit.has_documents = true;
+    kit.options.encoding = RUNS_COMPRESSED;
+}
+
 /* Keys and values. */
 
 /* Long keys differ only at the start and around RUNS_BOUND_MAX. Many short ones are prefixes of others. */
@@ -162,11 +169,13 @@ static inline struct table *add_table(enum lmdb_db db, enum key_shape shape, uin
 static inline size_t value_len_of(const struct table *t, uint32_t version)
 {
     uint64_t h = hash64(&version, sizeof version), size = h >> 8;
-    size_t len = h % 64 == 0   ? size % VALUE_MAX
+    size_t len = h % 64 == 0   ? size % LARGE_MAX
                  : h % 64 <= 2 ? RUN_VALUE_MAX + size % 2
                  : h % 64 <= 6 ? 0
                                : size % 250;
 
+    if (kit.has_documents && t->db == LMDB_DATA && h % 64 >= 48)
+        len = size % (VALUE_MAX >> h % 4 * 3 / 2);
     return t->value_len != 0    ? t->value_len
            : t->db == LMDB_DATA ? len
                                 : min_u64(len, RUN_VALUE_MAX);
@@ -179,6 +188,13 @@ static inline struct slice value_of(const struct table *t, uint32_t version)
     size_t len = value_len_of(t, version);
 
     memset(bytes, (int)version, len);
+    size_t noise = kit.has_documents ? len * (version % 3) / 2 : 0;
+    struct rand r;
+
+    if (noise > 0)
+        rand_seed(&r, version);
+    for (size_t at = 0; at + 8 <= noise; at += 8)
+        store_le64(bytes + at, rand_next(&r));
     store_le32(bytes, version);
     return slice_of(bytes, len);
 }

@@ -5,6 +5,7 @@
 
 struct shape {
     uint64_t ranges, pages, most_runs, most_depth;
+    uint64_t large, value_pages, saved_bytes;
 };
 
 /* The ranges must cover all keys, and add up to the table's sizes. */
@@ -23,6 +24,8 @@ static void check_ranges(struct runs_view *v, enum lmdb_db db, struct shape *sha
         rest.bytes -= runs_range_bytes(&r);
         rest.garbage -= r.garbage;
         shape->ranges++;
+        shape->value_pages += runs_range_values(&r).pages;
+        shape->saved_bytes += runs_range_values(&r).saved_bytes;
         shape->most_runs = max_u64(shape->most_runs, r.count);
         for (uint32_t i = 0; i < r.count; i++) {
             shape->pages += r.runs[i].pages;
@@ -33,23 +36,47 @@ static void check_ranges(struct runs_view *v, enum lmdb_db db, struct shape *sha
     assert_int_equal(rest.rows, live_rows(&kit.tables[db]));
 }
 
+static void count_bodies(struct runs_view *v, struct shape *shape)
+{
+    struct runs_cursor c = {.view = v, .table = LMDB_DATA, .scrubs = true};
+    uint64_t saved = 0;
+    struct slice key;
+
+    for (int rc = runs_seek(&c, slice_str(""), &key); rc == 0; rc = runs_next(&c, &key)) {
+        const struct run_row *row = run_merge_row(&c.merge);
+        struct packed_value p = {0};
+
+        ASSERT(row->kind != RUN_PACKED || packed_value_decode(row->value, &p) == 0);
+        size_t pages = packed_value_body_pages(&p);
+
+        shape->large += row->kind == RUN_LARGE || (p.body_len > 0 && pages == 0);
+        shape->value_pages += pages;
+        saved += pages > 0 ? packed_value_saved_bytes(&p) : 0;
+    }
+    assert_int_equal(v->state.saved_in_long_values, saved);
+}
+
 /* After a batch that has succeeded, the file has no row that nothing refers to. */
 static struct shape check_no_leak(void)
 {
     const struct table *data = &kit.tables[LMDB_DATA];
     struct shape shape = {0};
     struct runs_view *v;
-    uint64_t large = 0;
 
     assert_int_equal(lmdb_write_begin(kit.env), 0);
     assert_int_equal(runs_writer(kit.env, &v), 0);
     for (enum lmdb_db db = 0; (int)db < RUNS_TABLES; db++)
         check_ranges(v, db, &shape);
-    for (uint32_t k = 0; k < data->count; k++)
-        large += data->versions[k] != 0 && value_len_of(data, data->versions[k]) > RUN_VALUE_MAX;
+    if (v->state.is_packed)
+        count_bodies(v, &shape);
+    for (uint32_t k = 0; !v->state.is_packed && k < data->count; k++)
+        shape.large +=
+            data->versions[k] != 0 && value_len_of(data, data->versions[k]) > RUN_VALUE_MAX;
     assert_int_equal(lmdb_write_count(kit.env, LMDB_RANGES), shape.ranges + 1);
     assert_int_equal(lmdb_write_count(kit.env, LMDB_PAGES), shape.pages);
-    assert_int_equal(lmdb_write_count(kit.env, LMDB_VALUES), large);
+    assert_int_equal(lmdb_write_count(kit.env, LMDB_VALUES), shape.large);
+    assert_int_equal(lmdb_write_count(kit.env, LMDB_VALUE_PAGES), shape.value_pages);
+    assert_int_equal(v->state.saved_in_runs, shape.saved_bytes);
     lmdb_write_abort(kit.env);
     return shape;
 }
@@ -218,6 +245,8 @@ static void run_model(enum key_shape data_keys)
         add_table((enum lmdb_db)(1 + keys), keys, keys == KEYS_LONG ? 2000 : 5000, 0);
     for (uint32_t round = 0; round < 90 * number_from_env("SCALE") || copy != NULL; round++) {
         kit.options.space = (enum runs_space)(round / 15 % 2 * (1 + round / 30 % 2));
+        if (kit.has_documents && round >= 10)
+            kit.options.encoding = draw(4) == 0 ? RUNS_PACKED : RUNS_COMPRESSED;
         write_under_a_reader(&most);
         if (copy != NULL || round % 50 == 20) {
             if (advance_copy(&copy))
@@ -240,6 +269,30 @@ static void random_batches_of_the_longest_keys_match_the_model(void **state)
 {
     (void)state;
     run_model(KEYS_LONG);
+}
+
+static void random_batches_of_compressible_values_match_the_model(void **state)
+{
+    (void)state;
+    kit.has_documents = true;
+    run_model(KEYS_HASHED);
+}
+
+static void clearing_a_table_keeps_only_the_packed_values_of_its_own_batch(void **state)
+{
+    struct table *t = add_table(LMDB_DATA, KEYS_LONG, 300, 0);
+    struct runs_batch *b;
+
+    (void)state;
+    use_compression();
+    flush(t, (struct changes){0, t->count, 1, 0});
+    assert_int_equal(runs_begin(&b, kit.env, &kit.options), 0);
+    runs_clear(b, t->db);
+    memset(t->versions, 0, t->count * sizeof *t->versions);
+    add_changes(b, t, &(struct changes){0, t->count, 2, 0});
+    assert_true(runs_finish(b, 0) == 0 && lmdb_write_commit(kit.env) == 0);
+    assert_true(check_no_leak().value_pages > 0);
+    check_everything();
 }
 
 static void a_range_with_the_most_runs_still_takes_changes(void **state)
@@ -380,6 +433,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(random_batches_of_hashed_keys_match_the_model),
         TEST(random_batches_of_the_longest_keys_match_the_model),
+        TEST(random_batches_of_compressible_values_match_the_model),
+        TEST(clearing_a_table_keeps_only_the_packed_values_of_its_own_batch),
         TEST(a_range_with_the_most_runs_still_takes_changes),
         TEST(an_aborted_creation_leaves_a_file_without_runs),
         TEST(write_amplification_grows_slowly_with_the_table),

@@ -110,9 +110,33 @@ static void a_flush_fetches_the_filters_of_its_next_ranges(void **state)
     lmdb_write_abort(kit.env);
 }
 
+static void the_pages_of_a_packed_value_are_fetched_together(void **state)
+{
+    struct table *t = add_table(LMDB_DATA, KEYS_HASHED, 6, 0);
+
+    (void)state;
+    use_compression();
+    for (t->value_len = 1000; t->value_len <= VALUE_MAX; t->value_len *= 3) {
+        flush(t, (struct changes){0, t->count, 1, 0});
+        assert_int_equal(fsync(lmdb_env_fd(kit.env)), 0);
+        struct runs_view *v = newest_view();
+
+        for (uint32_t k = 0; k < t->count; k++) {
+            int fetches = 0;
+
+            assert_int_equal(scrub(v, t), 0);
+            evict(v);
+            /* The range, the block, a leaf of LMDB and the value. */
+            for (; try_read(v, t, k, false) != 0; fetch_misses())
+                assert_in_range(++fetches, 1, 4);
+        }
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {TEST(a_cold_read_takes_no_page_fault),
+                                       TEST(the_pages_of_a_packed_value_are_fetched_together),
                                        TEST(a_flush_fetches_the_filters_of_its_next_ranges)};
 
     setenv("TMPDIR", "/var/tmp", 1); /* on a disk */

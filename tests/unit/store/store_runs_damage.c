@@ -207,6 +207,35 @@ static void two_flipped_bits_in_a_large_value_cost_its_row(void **state)
     assert_true(o.detected == o.rounds && o.lost == o.rounds);
 }
 
+static void two_flipped_bits_in_a_packed_value_cost_at_most_its_row(void **state)
+{
+    use_compression();
+    const struct table *t = write_layers(KEYS_HASHED, 0);
+    struct outcome o = {.two_bits = true};
+
+    (void)state;
+    while (goes_on(&o))
+        try_flip(t, draw_row(draw(4) == 0 ? LMDB_VALUES : LMDB_VALUE_PAGES, NULL), &o);
+    assert_true(o.detected > o.rounds / 2 && o.lost == o.detected && o.most_lost == 1);
+}
+
+static void a_flipped_bit_in_a_packed_row_or_the_id_of_a_value_page_costs_no_row(void **state)
+{
+    use_compression();
+    const struct table *t = write_layers(KEYS_HASHED, 0);
+    struct outcome o = {0};
+
+    (void)state;
+    while (goes_on(&o)) {
+        struct extent key = {0};
+
+        try_flip(t, draw_row(LMDB_PAGES, NULL), &o);
+        try_flip(t, (struct extent){draw_row(LMDB_VALUE_PAGES, &key).at, PACKED_PAGE_HEAD}, &o);
+        try_flip(t, key, &o);
+    }
+    assert_int_equal(o.lost, 0);
+}
+
 static void a_flipped_bit_in_a_leaf_of_lmdb_gives_no_wrong_answer(void **state)
 {
     const struct table *t = write_layers(KEYS_HASHED, 0);
@@ -415,6 +444,8 @@ int main(void)
         TEST(a_flipped_bit_in_an_index_or_a_filter_is_found_and_costs_no_row),
         TEST(a_flipped_bit_in_a_range_or_the_state_costs_no_row),
         TEST(two_flipped_bits_in_a_large_value_cost_its_row),
+        TEST(two_flipped_bits_in_a_packed_value_cost_at_most_its_row),
+        TEST(a_flipped_bit_in_a_packed_row_or_the_id_of_a_value_page_costs_no_row),
         TEST(a_flipped_bit_in_a_leaf_of_lmdb_gives_no_wrong_answer),
         TEST(a_zeroed_or_misplaced_page_uncovers_no_older_row),
         TEST(the_scrub_finds_that_the_last_page_of_a_run_is_missing),

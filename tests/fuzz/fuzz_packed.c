@@ -1,0 +1,105 @@
+/* Fuzz target: the rows of packed values, as if their checksums were right. The input serves as a row, as all value pages, as a
+ * range and as a state. It also serves as a value, which must survive being packed. */
+#include "base/err.h"
+#include "base/hash.h"
+#include "base/number.h"
+#include "store/runs/runs_view.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+enum { PAGES = 8, STORED_MAX = PAGES * PACKED_PAGE };
+
+static uint8_t pages[PAGES][RUN_PAGE];
+
+static int find_page(struct run_source *s, uint64_t id, const uint8_t **out)
+{
+    (void)s;
+    ASSERT(id >= RUN_VALUE_PAGE);
+    *out = pages[id % PAGES];
+    return id - RUN_VALUE_PAGE < PAGES ? 0 : -ERR_CORRUPT;
+}
+
+static struct runs_view view = {.source.page = find_page};
+
+static void fill_pages(struct slice bytes)
+{
+    memset(pages, 0, sizeof pages);
+    for (size_t at = 0; at < bytes.len; at += PACKED_PAGE)
+        memcpy(pages[at / PACKED_PAGE] + PACKED_PAGE_HEAD, bytes.data + at,
+               min_u64(bytes.len - at, PACKED_PAGE));
+}
+
+/* Such a body is a row of LMDB. */
+static bool needs_file(const struct packed_value *p)
+{
+    return p->body_len > 0 && packed_value_body_pages(p) == 0;
+}
+
+static void read_row(struct slice row)
+{
+    struct packed_value p;
+    struct slice value;
+
+    if (packed_value_decode(row, &p) != 0 || needs_file(&p))
+        return;
+    ASSERT(p.plain_len <= PACKED_VALUE_MAX && packed_value_stored_len(&p) <= p.plain_len);
+    fill_pages(row);
+    int err = packed_read_value(&view, slice_str("key"), row, &value);
+
+    ASSERT(err == -ERR_CORRUPT || (err == 0 && value.len == p.plain_len));
+}
+
+static int read_stored(size_t plain_len, struct slice stored, struct slice *value)
+{
+    uint8_t room[PACKED_ROW_MAX];
+    struct packed_value p;
+
+    if (!packed_plan_layout(plain_len, stored, 0, &p) || needs_file(&p))
+        return -ERR_NOTFOUND;
+    fill_pages(stored);
+    p.tail_address = p.body_len;
+    if (p.is_spilled)
+        p.tail = NULL;
+    return packed_read_value(&view, slice_str("key"), packed_value_encode(&p, room), value);
+}
+
+static void pack_and_forge(struct slice value)
+{
+    struct buf scratch = {0};
+    struct slice found, stored = packed_plan_compress(&(struct packed_history){0}, value, &scratch);
+    int err = read_stored(value.len, stored, &found);
+
+    ASSERT(err == -ERR_NOTFOUND || (err == 0 && slice_equal(found, value)));
+    if (err == 0 && stored.len < value.len) {
+        buf_head(&scratch)[load_le32(value.data) % stored.len] ^= value.data[4];
+        err = read_stored(value.len, stored, &found);
+        ASSERT(err == -ERR_CORRUPT || (err == 0 && found.len == value.len));
+    }
+    buf_free(&scratch);
+}
+
+static void read_range_and_state(struct slice bytes)
+{
+    struct slice key = RUNS_STATE_KEY;
+    uint8_t *row = malloc(sizeof(uint64_t) + bytes.len);
+
+    ASSERT(row != NULL);
+    memcpy(store_le64(row, hash64_seed(key.data, key.len, hash64(bytes.data, bytes.len))),
+           bytes.data, bytes.len);
+    runs_range_decode(key, slice_of(row, sizeof(uint64_t) + bytes.len), 0, &(struct runs_range){0});
+    runs_state_decode(slice_of(row, sizeof(uint64_t) + bytes.len), &(struct runs_state){0});
+    free(row);
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    struct slice input = slice_of(data, min_u64(size, STORED_MAX));
+
+    if (size == 0)
+        return 0;
+    read_row(input);
+    read_range_and_state(input);
+    if (packed_plan_covers(input.len))
+        pack_and_forge(input);
+    return 0;
+}
