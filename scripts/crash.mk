@@ -13,3 +13,4 @@ crash: $(BUILD)/crash $(BUILD)/group-crash
 	$(BUILD)/crash --states $(STATES)
 	$(BUILD)/group-crash --states $(STATES)
 	$(BUILD)/group-crash --states $(STATES) --btree-bytes 0
+	$(BUILD)/group-crash --states $(STATES) --replicas 3

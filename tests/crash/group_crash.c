@@ -1,11 +1,13 @@
 /* Power cuts for the store of linearizable databases.
  *
- * A round records random work of one replica. Then the power is cut after each write, sync and change of a
- * name, and the replica is opened on what remains. It must keep the three rules of core/linearizable/raft/raft_host.h
- * and its voter id. The next round starts from one of those states, so recovery is cut as well.
+ * A round records random work of one worker's --replicas. Then the power is cut after each write, sync and change of a
+ * name. Each replica is opened on what remains, in a store of its own, as after a change of `workers`. It must keep the three
+ * rules of core/linearizable/raft/raft_host.h and its voter id, and the offline tools must read the same log.
+ * The next round starts from one of those states, so recovery is cut as well.
  * The replica converts a B-tree above --btree-bytes to sorted runs. With 0 it keeps the B-tree. */
 #include "base/log.h"
 #include "store/fs/file.h"
+#include "store/offline/offline_log.h"
 #include "store/runs/runs_view.h"
 #include "tests/crash/group_rig.h"
 #include "tests/crash/recorder.h"
@@ -16,18 +18,22 @@
 #include <unistd.h>
 
 enum { EXTRA_STATES = 20000, STEPS = 150, WRITES_MAX = 4096, ROUNDS_PER_REPLICA = 3 };
+enum { REPLICAS_MAX = 8 };
 
-/* For each number of writes in this round. */
-static struct {
+struct write {
     struct rig_image image;
     size_t issued_at, synced_at; /* moments of the recorder */
-} writes[WRITES_MAX];
+};
+
+static struct replica {
+    struct rig_history history;
+    struct rig live, other;
+    struct write *writes; /* for each number of writes in this round */
+} replicas[REPLICAS_MAX];
 
 static char live_dir[FILE_PATH], other_dir[FILE_PATH], cut_dir[FILE_PATH];
-static struct rig_history history;
-static struct rig live, other;
 static size_t begun_at, founded_at;
-static uint64_t btree_bytes = 64 << 10;
+static uint64_t btree_bytes = 64 << 10, replica_count = 1;
 
 static struct {
     uint64_t states, lost_writes, mixed_rows, compacted, installed, file_compactions;
@@ -36,6 +42,8 @@ static struct {
 
 static void note_write(struct rig *r)
 {
+    struct write *writes = replicas[r->group - RIG_GROUP].writes;
+
     ASSERT(r->writes < WRITES_MAX);
     writes[r->writes].image = r->image;
     writes[r->writes].issued_at = recorder_now();
@@ -44,69 +52,113 @@ static void note_write(struct rig *r)
 
 static void note_sync(struct rig *r)
 {
+    struct write *writes = replicas[r->group - RIG_GROUP].writes;
+
     for (uint64_t w = r->news.synced.writes; w > 0 && writes[w].synced_at == SIZE_MAX; w--)
         writes[w].synced_at = recorder_now();
 }
 
-static void compact_under_writes(void)
+static void compact_under_writes(struct rig *live)
 {
     struct group_store_stats before, now;
 
-    group_store_stats(live.store, &before);
-    group_store_compact(live.store);
-    for (int i = 0; group_store_stats(live.store, &now), now.compaction.pending > 0; i++) {
+    group_store_stats(live->store, &before);
+    group_store_compact(live->store);
+    for (int i = 0; group_store_stats(live->store, &now), now.compaction.pending > 0; i++) {
         if (i < 6 && i % 2 == 1) {
-            rig_append(&live, 3);
-            rig_apply(&live, live.image.last);
-            rig_flush(&live);
+            rig_append(live, 3);
+            rig_apply(live, live->image.last);
+            rig_flush(live);
         }
         usleep(200);
-        rig_turn(&live);
+        rig_turn(live);
     }
     ASSERT(now.compaction.failed == 0);
     seen.file_compactions += now.compaction.done - before.compaction.done;
 }
 
+static void init_rig(struct rig *r, struct replica *p, const char *dir)
+{
+    rig_init(r, &p->history, dir);
+    r->group = RIG_GROUP + (uint32_t)(p - replicas);
+}
+
+static void open_live(struct replica *p, bool found)
+{
+    struct rig *live = &p->live;
+
+    live->conf.keep_log_bytes = 64 << 10;
+    live->conf.btree_bytes = btree_bytes;
+    live->conf.memory_bytes *= replica_count;
+    live->wrote = note_write;
+    live->turned = note_sync;
+    live->store = replicas->live.store;
+    if (p == replicas)
+        rig_open(live);
+    else
+        ASSERT(rig_open_replica(live, RIG_FOUNDING, false) == 0);
+    live->image.snapshot_end = found ? 0 : disk_min(p->history.last, live->disk->stored.complete);
+    note_write(live);
+    rig_catch_up(live);
+}
+
+/* Most replicas ask for a sync in one iteration of the event loop. Now and then one is closed before it has ended. */
+static void write_together(struct rig *chosen, struct rand *rand)
+{
+    for (struct replica *p = replicas; p < replicas + replica_count; p++) {
+        rig_append(&p->live, rand_below(rand, 4));
+        rig_begin_sync(&p->live);
+    }
+    if (rand_chance(rand, 30000)) {
+        rig_close_replica(chosen, GROUP_CLOSE_KEEP);
+        ASSERT(rig_open_replica(chosen, RIG_FOUNDING, false) == 0);
+        rig_catch_up(chosen);
+    }
+    for (struct replica *p = replicas; p < replicas + replica_count; p++)
+        rig_sync(&p->live);
+}
+
 static void record(struct rand *rand, bool found)
 {
-    uint64_t snapshot_end = found ? 0 : history.last;
-
-    rig_init(&live, &history, live_dir);
-    live.conf.keep_log_bytes = 64 << 10;
-    live.conf.btree_bytes = btree_bytes;
-    live.wrote = note_write;
-    live.turned = note_sync;
     recorder_begin(live_dir);
     begun_at = recorder_now();
-    if (found)
-        rig_found(&live);
-    founded_at = recorder_now();
-    rig_open(&live);
-    if (live.disk->stored.complete < snapshot_end)
-        snapshot_end = live.disk->stored.complete;
-    live.image.snapshot_end = snapshot_end;
-    note_write(&live);
-    rig_catch_up(&live);
-    group_store_set_compaction(
-        live.store, &(struct compaction_conf){.min_free_bytes = 4096, .step_bytes = 16 << 10});
-    for (int i = 0; i < STEPS; i++) {
-        rig_step(&live, &other, rand);
-        if (rand_chance(rand, 15000))
-            compact_under_writes();
+    for (struct replica *p = replicas; p < replicas + replica_count; p++) {
+        init_rig(&p->live, p, live_dir);
+        if (found)
+            rig_found(&p->live);
     }
-    rig_close(&live);
+    founded_at = recorder_now();
+    for (struct replica *p = replicas; p < replicas + replica_count; p++)
+        open_live(p, found);
+    group_store_set_compaction(
+        replicas->live.store,
+        &(struct compaction_conf){.min_free_bytes = 4096, .step_bytes = 16 << 10});
+    for (int i = 0; i < STEPS; i++) {
+        struct replica *p = &replicas[replica_count > 1 ? rand_below(rand, replica_count) : 0];
+
+        if (replica_count > 1 && rand_chance(rand, 400000))
+            write_together(&p->live, rand);
+        else
+            rig_step(&p->live, &p->other, rand);
+        if (rand_chance(rand, 15000))
+            compact_under_writes(&p->live);
+    }
+    rig_close(&replicas->live);
+    for (struct replica *p = replicas; p < replicas + replica_count; p++)
+        buf_free(&p->live.effects);
     recorder_end();
 }
 
 /* Rules 1 and 2: the replica is as it was after some write, and no synced write is missing. */
-static const struct rig_image *find_prefix(const struct rig *r, size_t at)
+static const struct rig_image *find_prefix(const struct replica *p, const struct rig *r, size_t at)
 {
+    const struct write *writes = p->writes;
     uint64_t least = 0, most = 0;
 
-    while (least < live.writes && writes[least + 1].synced_at <= at)
+    while (least < p->live.writes && writes[least + 1].synced_at <= at)
         least++;
     /* A write is noted after it returns, when it may be on disk already. */
-    while (most < live.writes && writes[most].issued_at <= at)
+    while (most < p->live.writes && writes[most].issued_at <= at)
         most++;
     for (uint64_t w = most + 1; w-- > least;)
         if (rig_images_equal(&r->image, &writes[w].image)) {
@@ -131,36 +183,50 @@ static bool was_cut_in_merge(const struct rig *r)
                            &page) == 0;
 }
 
-static void check(size_t at)
+static struct disk_state read_offline(const struct rig *r)
+{
+    struct offline_log log;
+    char dir[FILE_PATH];
+
+    disk_dir_path(dir, cut_dir, group_id(r->group));
+    ASSERT(offline_log_open(&log, dir) == 0 && !log.damaged);
+    offline_log_close(&log);
+    return log.state;
+}
+
+static void check(struct replica *p, size_t at)
 {
     static struct rig_history copy;
     static struct rig r;
 
-    copy = history;
-    rig_init(&r, &copy, cut_dir);
+    copy = p->history;
+    init_rig(&r, p, cut_dir);
+    r.history = &copy;
     r.conf.btree_bytes = btree_bytes;
     bool has_keys = group_store_has_keys(cut_dir);
 
     if (at < founded_at)
         rig_found(&r);
+    const struct disk_state offline = read_offline(&r);
+
     rig_open(&r);
+    ASSERT(offline.last_index == r.image.last && offline.vote.term == r.image.vote.term);
     const struct raft_stored *stored = &r.disk->stored;
-    const struct rig_image *image = find_prefix(&r, at);
+    const struct rig_image *image = find_prefix(p, &r, at);
     enum rig_layout layout = rig_layout(&r);
     bool in_merge = was_cut_in_merge(&r);
 
     ASSERT(!stored->damaged && (has_keys || r.image.last < 5));
     /* Rule 3: the rows hold only effects of entries that are on disk, or of a snapshot. */
     for (uint64_t i = image->snapshot_end + 1; i <= stored->complete; i++)
-        ASSERT(i <= r.image.base || (i <= r.image.last && r.image.terms[i] == history.terms[i]));
+        ASSERT(i <= r.image.base || (i <= r.image.last && r.image.terms[i] == copy.terms[i]));
     rig_check_rows(&r, stored->complete);
     rig_check_log(&r);
-    seen.states++;
     seen.layouts[layout]++;
     seen.in_merge += in_merge;
     seen.mixed_rows += stored->complete > stored->applied;
     seen.compacted += r.image.base > 1;
-    seen.installed += image->snapshot_end > writes[0].image.snapshot_end;
+    seen.installed += image->snapshot_end > p->writes[0].image.snapshot_end;
     /* Replay must turn a mixture into exact rows. More of the history adds only time. */
     if (copy.last > stored->complete + 10)
         copy.last = stored->complete + 10;
@@ -172,16 +238,19 @@ static void check(size_t at)
     rig_close(&r);
 }
 
-static void start_replica(void)
+static void start_replicas(void)
 {
-    rig_close(&other);
+    for (struct replica *p = replicas; p < replicas + replica_count; p++)
+        rig_close(&p->other);
     recorder_remove(live_dir);
     recorder_remove(other_dir);
     ASSERT(mkdir(live_dir, 0700) == 0 && mkdir(other_dir, 0700) == 0);
-    memset(&history, 0, sizeof history);
-    rig_init(&other, &history, other_dir);
-    rig_found(&other);
-    rig_open(&other);
+    for (struct replica *p = replicas; p < replicas + replica_count; p++) {
+        memset(&p->history, 0, sizeof p->history);
+        init_rig(&p->other, p, other_dir);
+        rig_found(&p->other);
+        rig_open(&p->other);
+    }
 }
 
 /* The background threads decide when a conversion or a merge comes, so it may take more states to cut each. */
@@ -196,13 +265,15 @@ static bool goes_on(uint64_t states)
 static void run_round(struct rand *rand, bool first, uint64_t states)
 {
     if (first)
-        start_replica();
+        start_replicas();
     record(rand, first);
     size_t moments = recorder_now();
 
     for (size_t at = begun_at; at <= moments && goes_on(states); at++) {
         recorder_make(cut_dir, at, rand);
-        check(at);
+        for (struct replica *p = replicas; p < replicas + replica_count; p++)
+            check(p, at);
+        seen.states++;
         recorder_remove(cut_dir);
     }
     recorder_remove(live_dir);
@@ -220,13 +291,21 @@ int main(int argc, char **argv)
         uint64_t *option = strcmp(argv[i], "--seed") == 0          ? &seed
                            : strcmp(argv[i], "--states") == 0      ? &states
                            : strcmp(argv[i], "--btree-bytes") == 0 ? &btree_bytes
+                           : strcmp(argv[i], "--replicas") == 0    ? &replica_count
                                                                    : NULL;
 
         if (i + 1 == argc || option == NULL) {
-            fprintf(stderr, "usage: group-crash [--states N] [--seed N] [--btree-bytes N]\n");
+            fprintf(
+                stderr,
+                "usage: group-crash [--states N] [--seed N] [--btree-bytes N] [--replicas N]\n");
             return 2;
         }
         *option = strtoull(argv[i + 1], NULL, 10);
+    }
+    ASSERT(replica_count >= 1 && replica_count <= REPLICAS_MAX);
+    for (struct replica *p = replicas; p < replicas + replica_count; p++) {
+        p->writes = calloc(WRITES_MAX, sizeof *p->writes);
+        ASSERT(p->writes != NULL);
     }
     log_setup("group-crash", LOG_WARN);
     file_path(root, "%s/group-crash-XXXXXX", tmp != NULL ? tmp : "/tmp");
@@ -239,7 +318,10 @@ int main(int argc, char **argv)
     rand_seed(&rand, seed);
     for (uint64_t round = 0; goes_on(states); round++)
         run_round(&rand, round % ROUNDS_PER_REPLICA == 0, states);
-    rig_close(&other);
+    for (struct replica *p = replicas; p < replicas + replica_count; p++) {
+        rig_close(&p->other);
+        free(p->writes);
+    }
     recorder_remove(root);
     printf("ok: %" PRIu64 " states; %" PRIu64 " lost unsynced writes, %" PRIu64
            " had a compacted log, %" PRIu64 " a snapshot, %" PRIu64

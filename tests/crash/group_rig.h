@@ -34,6 +34,7 @@ struct rig_image {
 
 struct rig {
     struct rig_history *history;
+    uint32_t group;
     struct group_store_conf conf; /* sorted runs are allowed if it sets btree_bytes */
     struct group_store *store;
     const struct group_disk *disk;
@@ -121,6 +122,7 @@ static inline struct group_store_initial rig_founder(uint32_t group)
 static inline void rig_init(struct rig *r, struct rig_history *history, const char *data_dir)
 {
     *r = (struct rig){.history = history,
+                      .group = RIG_GROUP,
                       .log_needed = UINT64_MAX,
                       .conf = {.data_dir = data_dir,
                                .memory_bytes = 256 << 10,
@@ -132,7 +134,7 @@ static inline void rig_init(struct rig *r, struct rig_history *history, const ch
 
 static inline void rig_found(const struct rig *r)
 {
-    const struct group_store_initial founder = rig_founder(RIG_GROUP);
+    const struct group_store_initial founder = rig_founder(r->group);
 
     ASSERT(group_store_bootstrap(r->conf.data_dir, RIG_FOUNDING, &founder, 1) == 0);
 }
@@ -160,20 +162,16 @@ static inline void rig_close(struct rig *r)
     r->disk = NULL;
 }
 
-/* Open the replica, and take the image from what it has stored. */
-static inline int rig_open_as(struct rig *r, uint64_t founding, bool create)
+/* Open the replica in r->store, which other rigs may use too. Take the image from what it has stored. */
+static inline int rig_open_replica(struct rig *r, uint64_t founding, bool create)
 {
     struct raft_entry entry;
 
-    ASSERT(group_store_open(&r->store, &r->conf) == 0);
-    group_store_allow_runs(r->store, r->conf.btree_bytes != 0);
-    group_store_open_replica(r->store, group_id(RIG_GROUP), founding, create);
+    group_store_open_replica(r->store, group_id(r->group), founding, create);
     struct group_store_event event = rig_await(r->store, GROUP_STORE_OPENED);
 
-    if (event.status != 0) {
-        rig_close(r);
+    if (event.status != 0)
         return event.status;
-    }
     const struct raft_stored *stored = &event.disk->stored;
 
     r->disk = event.disk;
@@ -191,6 +189,24 @@ static inline int rig_open_as(struct rig *r, uint64_t founding, bool create)
         r->image.terms[i] = (uint32_t)entry.term;
     }
     return 0;
+}
+
+static inline void rig_close_replica(struct rig *r, enum group_close how)
+{
+    group_store_close_replica(r->store, group_id(r->group), how);
+    rig_await(r->store, GROUP_STORE_CLOSED);
+}
+
+/* Open the replica in a store of its own. */
+static inline int rig_open_as(struct rig *r, uint64_t founding, bool create)
+{
+    ASSERT(group_store_open(&r->store, &r->conf) == 0);
+    group_store_allow_runs(r->store, r->conf.btree_bytes != 0);
+    int err = rig_open_replica(r, founding, create);
+
+    if (err != 0)
+        rig_close(r);
+    return err;
 }
 
 static inline void rig_open(struct rig *r)
