@@ -124,6 +124,8 @@
 #define PROTOCOL_COLD_DEFERRAL 8
 /* The first version in which a node fetches the cluster's users before it joins. */
 #define PROTOCOL_USERS_COPY 8
+/* The first version in which a worker's replicas sync through one shared log. */
+#define PROTOCOL_SHARED_LOG 8
 /* The first version that records in which databases a script was loaded. */
 #define PROTOCOL_SCRIPT_LOADERS 8
 /* The first version in which CLIENT PAUSE can cover the cluster. */

@@ -272,6 +272,7 @@ static void publish_group_store(struct worker *w)
     counter_set(c, CTR_group_flushes, s.flushes);
     counter_set(c, CTR_group_flushed_bytes, s.flushed_bytes);
     counter_set(c, CTR_group_flushing_bytes, s.flushing_bytes);
+    counter_set(c, CTR_group_shared_log_syncs, s.shared_syncs);
     counter_set(c, CTR_group_log_written, s.written_bytes);
     counter_set(c, CTR_group_log_unflushed, s.replay_bytes);
     counter_set(c, CTR_group_file_written, lmdb_written_bytes(LMDB_OF_GROUP));

@@ -106,14 +106,15 @@ static int decode_control(const char *path, uint8_t *p, size_t len, struct disk_
     if (len < 24 || !state_file_verify(path, p + 8, len - 8, p) ||
         memcmp(p + 8, control_magic, 8) != 0)
         return -ERR_CORRUPT;
-    if (load_le64(p + 16) != DISK_VERSION || len != CONTROL_BYTES)
+    if (p[16] != DISK_VERSION || len != CONTROL_BYTES)
         return -ERR_VERSION;
     *out = (struct disk_control){.founding = load_le64(p + 24),
                                  .inode = load_le64(p + 32),
                                  .birth_ns = load_le64(p + 40),
                                  .segment = load_le64(p + 48),
                                  .offset = load_le64(p + 56),
-                                 .has_keys = load_le64(p + 64) != 0};
+                                 .has_keys = p[64] != 0,
+                                 .shared = {load_le64(p + 16) >> 8, load_le64(p + 64) >> 8}};
     return 0;
 }
 
@@ -139,14 +140,32 @@ int disk_dir_write_control(int fd, const struct disk_control *control)
 {
     uint8_t bytes[CONTROL_BYTES], *p = bytes + 16;
 
-    ASSERT(control->founding != 0);
+    ASSERT(control->founding != 0 && (control->shared.id | control->shared.member) >> 56 == 0);
     memcpy(bytes + 8, control_magic, 8);
-    p = store_le64(store_le64(p, DISK_VERSION), control->founding);
+    p = store_le64(store_le64(p, DISK_VERSION | control->shared.id << 8), control->founding);
     p = store_le64(store_le64(p, control->inode), control->birth_ns);
     p = store_le64(store_le64(p, control->segment), control->offset);
-    store_le64(p, control->has_keys);
+    store_le64(p, (uint64_t)control->has_keys | control->shared.member << 8);
     store_le64(bytes, hash64(bytes + 8, sizeof bytes - 8));
     return file_write_at(fd, bytes, sizeof bytes, 0);
+}
+
+int disk_dir_forget_shared(const char *dir, struct disk_control *control)
+{
+    char path[FILE_PATH];
+
+    file_path(path, "%s/control", dir);
+    int fd = open(path, O_WRONLY | O_CLOEXEC);
+
+    if (fd < 0)
+        return err_from_errno(errno);
+    control->shared = (struct disk_membership){0};
+    int err = disk_dir_write_control(fd, control);
+
+    if (err == 0)
+        err = file_sync(fd);
+    close(fd);
+    return err;
 }
 
 int disk_dir_fill(int fd, uint64_t offset, uint64_t end)

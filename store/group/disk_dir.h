@@ -1,8 +1,9 @@
 /* The directory of a replica, DATA_DIR/groups/<group>/: locking, creating and removing it, and its
  * control file. All functions block.
  *
- *   control          checksum(8) "CWGROUP\n" version(8) founding(8) inode(8) birth_ns(8)
- *                    segment(8) offset(8) has_keys(8); little-endian, rewritten in place
+ *   control          checksum(8) "CWGROUP\n" version(1) shared_id(7) founding(8) inode(8) birth_ns(8)
+ *                    segment(8) offset(8) has_keys(1) shared_member(7); little-endian, rewritten in place.
+ *                    Releases without PROTOCOL_SHARED_LOG read a version of 8 bytes, so they refuse a member.
  *   <number>.log     segments of the log (disk_record.h)
  *   spare-<slot>     segments that wait for use
  *   rows-<id>/       the rows (disk_tree.h)
@@ -19,11 +20,19 @@
 /* The size of a new replica's only segment. */
 #define DISK_FIRST_SEGMENT (64u << 10)
 
+/* The shared log that may have the only synced copy of a replica's last entries (disk_shared.h), or all zero. */
+struct disk_membership {
+    uint64_t id;
+    uint64_t
+        member; /* marks the replica's records there; it is new each time that a replica joins */
+};
+
 struct disk_control {
     uint64_t founding;
     uint64_t inode, birth_ns; /* of the control file; a copy has others */
     uint64_t segment, offset; /* the log was synced at least up to here */
     bool has_keys;            /* see group_store_has_keys() */
+    struct disk_membership shared;
 };
 
 void disk_dir_path(char *out, const char *data_dir, struct group_id group);
@@ -65,6 +74,9 @@ int disk_dir_create(const char *data_dir, uint64_t founding,
                     const struct group_store_initial *replicas, uint32_t count);
 
 /* The caller holds the lock for the remaining functions. */
+
+/* Remove the shared log from *control, and write and sync the control file. */
+int disk_dir_forget_shared(const char *dir, struct disk_control *control);
 
 int disk_dir_remove(const char *data_dir, struct group_id group);
 

@@ -19,6 +19,7 @@ struct disk_jobs {
     int poll_fd, timer_fd; /* the first watches the second and the pool */
     uint64_t timer_us;
     _Atomic uint64_t steps;
+    struct thread_task *collected;           /* whose done() is yet to be called */
     struct thread_task *refused[DISK_LANES]; /* for lack of a thread; the timer queues them again */
 };
 
@@ -33,6 +34,7 @@ static void run(struct thread_task *task)
 /* A sync may share the loop's CPU, and the disk should start at once. */
 static const struct thread_lane lanes[DISK_LANES] = {
     {"group-sync", 4, THREAD_POOL_FOREVER, run, .priority = THREAD_PROMPT},
+    {"group-sync", 1, THREAD_POOL_FOREVER, run, .priority = THREAD_PROMPT},
     {"group-load", 1, THREAD_POOL_FOREVER, run, .priority = THREAD_INHERITS},
     {"group-open", 2, THREAD_POOL_FOREVER, run, .priority = THREAD_INHERITS},
     {"group-bulk", 2, THREAD_POOL_FOREVER, run, .priority = THREAD_BACKGROUND}};
@@ -92,19 +94,26 @@ static void take_timer(struct disk_jobs *j)
         }
 }
 
+void disk_jobs_finish(struct disk_jobs *j, struct disk_job *job)
+{
+    job->task.next = j->collected;
+    j->collected = &job->task;
+}
+
 void disk_jobs_collect(struct disk_jobs *j, void (*finished)(void *context, struct group_id group),
                        void *context)
 {
     take_timer(j);
-    for (struct thread_task *next = thread_pool_collect(j->pool); next != NULL;) {
-        struct disk_job *job = (struct disk_job *)next;
+    for (j->collected = thread_pool_collect(j->pool); j->collected != NULL;) {
+        struct disk_job *job = (struct disk_job *)j->collected;
         struct group_id group = job->group;
 
-        next = next->next;
+        j->collected = job->task.next;
         ASSERT(job->busy);
         job->busy = false;
         job->done(job);
-        finished(context, group);
+        if (group.number != DISK_NO_GROUP)
+            finished(context, group);
     }
 }
 

@@ -8,7 +8,8 @@
 #include "base/thread_pool.h"
 #include "core/linearizable/group/group_place.h"
 
-#define DISK_NEVER UINT64_MAX
+#define DISK_NEVER    UINT64_MAX
+#define DISK_NO_GROUP UINT32_MAX
 
 /* The struct of this type whose `member` is at `pointer`. */
 #define DISK_OWNER(pointer, type, member)                                                          \
@@ -16,10 +17,11 @@
 
 /* Each lane has its own threads, so a job never waits for a job of another lane. */
 enum disk_lane {
-    DISK_LANE_SYNC, /* log syncs */
-    DISK_LANE_LOAD, /* reading old entries */
-    DISK_LANE_OPEN, /* opening and closing */
-    DISK_LANE_BULK, /* flushes, snapshots, scrubbing, preparing and deleting files */
+    DISK_LANE_SYNC,   /* log syncs */
+    DISK_LANE_SHARED, /* the shared log */
+    DISK_LANE_LOAD,   /* reading old entries */
+    DISK_LANE_OPEN,   /* opening and closing */
+    DISK_LANE_BULK,   /* flushes, snapshots, scrubbing, preparing and deleting files */
     DISK_LANES
 };
 
@@ -50,7 +52,10 @@ _Atomic uint64_t *disk_jobs_steps(struct disk_jobs *j);
 /* Set the timer to this monotonic time, unless it is set to an earlier one. */
 void disk_jobs_timer(struct disk_jobs *j, uint64_t at_us);
 
-/* For each finished job, call done(), and then `finished` with its group. A timer that was due is now unset. */
+/* For done(): its job has also done the work of this one, which is busy but was never started. It is collected next. */
+void disk_jobs_finish(struct disk_jobs *j, struct disk_job *job);
+
+/* For each finished job, call done(), and then `finished` with its group, if it has one. A timer that was due is now unset. */
 void disk_jobs_collect(struct disk_jobs *j, void (*finished)(void *context, struct group_id group),
                        void *context);
 

@@ -4,17 +4,21 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/varint.h"
+#include "store/group/disk_shared.h"
 
 #include <stdlib.h>
 #include <unistd.h>
 
 enum { BLOCK_MIN = 4096, OFFSET_BYTES = 4 };
 
-void disk_log_init(struct disk_log *l, struct disk_jobs *jobs, struct group_store_stats *stats,
-                   const char *dir, struct group_id group, uint64_t segment_bytes)
+void disk_log_init(struct disk_log *l, struct disk_shared *shared, const char *dir,
+                   struct group_id group, uint64_t segment_bytes)
 {
-    *l =
-        (struct disk_log){.jobs = jobs, .stats = stats, .dir = dir, .segment_bytes = segment_bytes};
+    *l = (struct disk_log){.jobs = shared->jobs,
+                           .shared = shared,
+                           .stats = shared->stats,
+                           .dir = dir,
+                           .segment_bytes = segment_bytes};
     TAILQ_INIT(&l->cache);
     rand_seed(&l->salts, rand_id());
     l->sync.fd = l->sync.control_fd = -1;
@@ -23,7 +27,7 @@ void disk_log_init(struct disk_log *l, struct disk_jobs *jobs, struct group_stor
 
 void disk_log_free(struct disk_log *l)
 {
-    ASSERT(!disk_log_busy(l));
+    ASSERT(!disk_log_busy(l) && l->member.number == 0);
     for (size_t i = 0; i < disk_log_block_count(l); i++) {
         free(disk_log_block(l, i)->data);
         free(disk_log_block(l, i));

@@ -58,8 +58,24 @@ struct disk_config {
     uint8_t bytes[RAFT_CONFIG_BYTES];
 };
 
+/* See disk_shared.h. */
+enum disk_sync_kind { DISK_SYNC_DIRECT, DISK_SYNC_SHARED, DISK_SYNC_CHECKPOINT };
+
+/* What the shared log knows of a member. All zero for another log. */
+struct disk_member {
+    uint64_t number;
+    bool needs_checkpoint, leaves;
+    bool is_pinned; /* it needs the shared log from the position `oldest` on */
+    uint64_t oldest;
+    TAILQ_ENTRY(disk_log) link, pin;
+    struct disk_log *next; /* in its batch */
+};
+
 struct disk_log {
     struct disk_jobs *jobs;
+    struct disk_shared *shared;
+    struct disk_member member;
+    bool has_ample_space; /* enough for a shared log */
     struct group_store_stats *stats;
     const char *dir;
     uint64_t segment_bytes;
@@ -82,7 +98,8 @@ struct disk_log {
 
     uint64_t end, synced; /* positions */
     uint64_t state_end;   /* the position after the last state record */
-    uint64_t sync_wanted;
+    uint64_t stored; /* up to here the segments are synced, and beyond it only the shared log */
+    uint64_t sync_wanted, store_wanted;
     int error;          /* the log cannot be used any more */
     uint64_t retry_us;  /* of the last write, which found the disk full; otherwise 0 */
     uint64_t upkeep_us; /* no upkeep job starts before this, after an error */
@@ -96,7 +113,10 @@ struct disk_log {
     /* The jobs, each with its input and output. */
     struct {
         struct disk_job job;
+        enum disk_sync_kind kind;
+        struct disk_membership shared; /* for the control file */
         int fd, control_fd;
+        bool dirty;                  /* `fd` has writes without a sync */
         struct disk_control control; /* as last written */
         uint64_t segment, offset, end;
         int slot;
@@ -153,8 +173,8 @@ static inline struct disk_segment *disk_log_tail(const struct disk_log *l)
 
 /* In memory (disk_log.c). */
 
-void disk_log_init(struct disk_log *l, struct disk_jobs *jobs, struct group_store_stats *stats,
-                   const char *dir, struct group_id group, uint64_t segment_bytes);
+void disk_log_init(struct disk_log *l, struct disk_shared *shared, const char *dir,
+                   struct group_id group, uint64_t segment_bytes);
 void disk_log_free(struct disk_log *l);
 
 /* 0, or -ERR_NOMEM with the log unchanged. It allocates nothing after disk_log_reserve() for its size. */
@@ -185,6 +205,16 @@ int disk_log_index(struct disk_log *l, const struct raft_entry *entry,
 /* Start a sync of all writes so far, or let it follow the one in flight. */
 void disk_log_sync(struct disk_log *l);
 
+/* The same, but the writes reach the log's own segments: wait for l->stored. */
+void disk_log_store(struct disk_log *l);
+
+/* For the shared log: start a sync if one is needed and none is in flight; fill in the input of the sync job; do a shared sync's
+ * write to the segment, in the thread of its batch; count a sync. */
+void disk_log_start_sync(struct disk_log *l);
+void disk_log_prepare_sync(struct disk_log *l);
+void disk_log_write_unsynced(struct disk_log *l);
+void disk_log_count_sync(struct group_store_stats *stats, uint64_t took_us);
+
 /* Start the jobs that are due. Returns when to call it again. A log that is `resting` expects no writes. */
 uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, const struct space *space,
                           bool resting);
@@ -192,7 +222,7 @@ uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, const struct spac
 /* Start the load job. */
 void disk_log_load(struct disk_log *l, struct disk_block *block);
 
-/* Write and sync all records, and then the control file. It blocks, and no job may be busy. */
+/* Write and sync all records, and then the control file, which no longer names a shared log. It blocks, and no job may be busy. */
 int disk_log_sync_now(struct disk_log *l);
 
 bool disk_log_busy(const struct disk_log *l);

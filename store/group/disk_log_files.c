@@ -9,6 +9,7 @@
 #include "base/varint.h"
 #include "core/linearizable/group/group_name.h"
 #include "store/fs/reserve.h"
+#include "store/group/disk_shared.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -33,20 +34,23 @@ bool disk_log_busy(const struct disk_log *l)
 
 static bool sync_needed(const struct disk_log *l)
 {
-    return l->synced < l->sync_wanted || l->has_keys != l->synced_has_keys;
+    return l->synced < l->sync_wanted || l->stored < l->store_wanted ||
+           l->has_keys != l->synced_has_keys || l->member.needs_checkpoint;
 }
 
-static void prepare_sync(struct disk_log *l)
+void disk_log_prepare_sync(struct disk_log *l)
 {
     size_t i = disk_log_block_count(l) - 1, s = disk_log_segment_count(l) - 1;
 
-    ASSERT(!l->sync.job.busy && l->error == 0 && l->synced <= l->end);
+    ASSERT(l->error == 0 && l->stored <= l->synced && l->synced <= l->end);
     while (disk_log_segment(l, s)->position > l->synced)
         s--;
     while (i > 0 && disk_log_block(l, i)->position > l->synced)
         i--;
     const struct disk_segment *segment = disk_log_segment(l, s);
 
+    l->sync.kind = DISK_SYNC_DIRECT;
+    l->sync.shared = (struct disk_membership){0};
     l->sync.segment = segment->number;
     l->sync.slot = segment->slot;
     l->sync.offset = l->synced - segment->position;
@@ -77,17 +81,43 @@ static int must_succeed(struct disk_log *l, int err)
     return err;
 }
 
-static int write_parts(struct disk_log *l, int fd, uint64_t *offset)
+static int write_parts(struct disk_log *l, uint64_t *offset)
 {
     ASSERT(l->sync.part_count <= DISK_SYNC_PARTS);
     for (uint32_t i = 0; i < l->sync.part_count; i++) {
-        int err = file_write_at(fd, l->sync.parts[i].data, l->sync.parts[i].len, *offset);
+        int err = file_write_at(l->sync.fd, l->sync.parts[i].data, l->sync.parts[i].len, *offset);
 
         if (err != 0)
             return err == -ERR_DISKFULL ? err : must_succeed(l, err);
         *offset += l->sync.parts[i].len;
+        l->sync.dirty = true;
     }
-    return l->sync.part_count == 0 ? 0 : must_succeed(l, file_sync(fd));
+    return 0;
+}
+
+void disk_log_write_unsynced(struct disk_log *l)
+{
+    ASSERT(l->sync.kind == DISK_SYNC_SHARED && !l->sync.failed);
+    ASSERT(l->sync.control.shared.member == l->member.number &&
+           l->sync.control.segment == l->sync.segment);
+    l->sync.status = write_parts(l, &(uint64_t){l->sync.offset});
+    if (l->sync.failed)
+        journal_guard_trip(&l->guard);
+}
+
+static int sync_segment(struct disk_log *l)
+{
+    bool dirty = l->sync.dirty;
+
+    l->sync.dirty = false;
+    return dirty ? must_succeed(l, file_sync(l->sync.fd)) : 0;
+}
+
+static int write_segment(struct disk_log *l, uint64_t *offset)
+{
+    int err = write_parts(l, offset);
+
+    return err != 0 ? err : sync_segment(l);
 }
 
 /* A segment gets its name after its first sync, so a named segment always has a first record. */
@@ -98,12 +128,16 @@ static int write_new_segment(struct disk_log *l, uint64_t *offset)
     ASSERT(l->sync.slot >= 0 && l->sync.slot < DISK_SPARES && *offset == 0);
     disk_dir_spare_path(spare, l->dir, (uint32_t)l->sync.slot);
     disk_dir_segment_path(path, l->dir, l->sync.segment);
+    int err = sync_segment(l);
+
+    if (err != 0)
+        return err;
     /* Closing first guarantees a free descriptor. */
     if (l->sync.fd >= 0)
         close(l->sync.fd);
     l->sync.fd = open(spare, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
-    int err = l->sync.fd < 0 ? err_from_errno(errno) : write_parts(l, l->sync.fd, offset);
-
+    err = l->sync.fd < 0 ? err_from_errno(errno) : write_segment(l, offset);
+    l->sync.dirty = false; /* after an error, the next attempt writes all of it again */
     if (err == 0 && rename(spare, path) != 0)
         err = err_from_errno(errno);
     if (err != 0)
@@ -128,16 +162,17 @@ static int write_and_sync(struct disk_log *l)
         control->has_keys = err == 0;
     }
     if (err == 0)
-        err = l->sync.slot == DISK_NO_SLOT ? write_parts(l, l->sync.fd, &offset)
+        err = l->sync.slot == DISK_NO_SLOT ? write_segment(l, &offset)
                                            : write_new_segment(l, &offset);
     if (err != 0)
         return err;
     control->segment = l->sync.segment;
     control->offset = offset;
     control->has_keys = l->sync.has_keys;
-    /* The position is a lower bound, so it needs no sync, and a failure loses nothing. */
-    disk_dir_write_control(l->sync.control_fd, control);
-    return 0;
+    control->shared = l->sync.shared;
+    err = disk_dir_write_control(l->sync.control_fd, control);
+    /* The position is a lower bound, so a failure loses nothing. But the membership must be exact. */
+    return err != 0 && l->sync.kind == DISK_SYNC_CHECKPOINT ? -ERR_IO : 0;
 }
 
 static void run_sync(struct disk_job *job)
@@ -152,6 +187,11 @@ static void run_sync(struct disk_job *job)
     if (l->sync.uses_reserve)
         reserve_end_use();
     l->sync.took_us = clock_mono_us() - started_us;
+    if (l->sync.kind == DISK_SYNC_CHECKPOINT && l->sync.status == 0) {
+        started_us += l->sync.took_us; /* the disk is judged by the time of one sync */
+        l->sync.status = file_sync(l->sync.control_fd) == 0 ? 0 : -ERR_IO;
+        l->sync.took_us = max_u64(l->sync.took_us, clock_mono_us() - started_us);
+    }
     if (l->sync.failed)
         journal_guard_trip(&l->guard);
 }
@@ -174,6 +214,8 @@ static void finish_sync(struct disk_log *l)
     if (err != 0)
         return;
     l->synced = l->sync.end;
+    if (l->sync.kind != DISK_SYNC_SHARED)
+        l->stored = l->synced;
     l->synced_has_keys = l->sync.has_keys;
     if (l->sync.slot == DISK_NO_SLOT)
         return;
@@ -184,27 +226,34 @@ static void finish_sync(struct disk_log *l)
             disk_log_segment(l, i)->slot = DISK_NO_SLOT;
 }
 
+void disk_log_count_sync(struct group_store_stats *stats, uint64_t took_us)
+{
+    stats->syncs++;
+    stats->last_sync_us = took_us;
+    stats->max_sync_us = max_u64(stats->max_sync_us, took_us);
+}
+
 static void end_sync(struct disk_job *job)
 {
     struct disk_log *l = DISK_OWNER(job, struct disk_log, sync.job);
     uint64_t before = l->synced;
 
     finish_sync(l);
-    l->stats->syncs++;
+    disk_shared_end_sync(l->shared, l);
     l->stats->written_bytes += l->synced - before;
-    l->stats->last_sync_us = l->sync.took_us;
-    if (l->sync.took_us > l->stats->max_sync_us)
-        l->stats->max_sync_us = l->sync.took_us;
+    l->stats->syncs += l->sync.kind == DISK_SYNC_CHECKPOINT;
+    if (l->sync.kind != DISK_SYNC_SHARED)
+        disk_log_count_sync(l->stats, l->sync.took_us);
 }
 
-static void start_sync(struct disk_log *l)
+void disk_log_start_sync(struct disk_log *l)
 {
     if (l->sync.job.busy || l->error != 0 || !sync_needed(l))
         return;
-    prepare_sync(l);
+    disk_log_prepare_sync(l);
     l->sync.job.run = run_sync;
     l->sync.job.done = end_sync;
-    disk_jobs_start(l->jobs, DISK_LANE_SYNC, &l->sync.job);
+    disk_shared_start_sync(l->shared, l);
 }
 
 void disk_log_sync(struct disk_log *l)
@@ -212,15 +261,23 @@ void disk_log_sync(struct disk_log *l)
     ASSERT(l->sync_wanted <= l->end);
     l->sync_wanted = l->end;
     if (l->retry_us == 0)
-        start_sync(l);
+        disk_log_start_sync(l);
+}
+
+void disk_log_store(struct disk_log *l)
+{
+    l->store_wanted = l->end;
+    disk_log_sync(l);
 }
 
 int disk_log_sync_now(struct disk_log *l)
 {
-    ASSERT(!disk_log_busy(l));
+    ASSERT(!disk_log_busy(l) && l->member.number == 0);
     l->sync_wanted = l->end;
-    while (l->error == 0 && sync_needed(l)) {
-        prepare_sync(l);
+    while (l->error == 0 && (sync_needed(l) || l->sync.control.shared.id != 0)) {
+        disk_log_prepare_sync(l);
+        if (l->sync.control.shared.id != 0)
+            l->sync.kind = DISK_SYNC_CHECKPOINT;
         run_sync(&l->sync.job);
         finish_sync(l);
         if (l->sync.status != 0)
@@ -459,10 +516,12 @@ uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, const struct spac
     ASSERT(l->synced <= l->end && l->sync_wanted <= l->end);
     if (l->error != 0)
         return due_us;
+    l->has_ample_space = space->level == SPACE_AMPLE &&
+                         l->shared->file.capacity <= space_available(space, SPACE_FOR_SEGMENT);
     if (now_us < l->retry_us)
         due_us = l->retry_us;
     else
-        start_sync(l);
+        disk_log_start_sync(l);
     disk_log_prune(l);
     if (l->upkeep.job.busy || !plan_upkeep(l, space, resting))
         return due_us;

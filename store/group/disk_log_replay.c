@@ -154,7 +154,7 @@ int disk_log_replay(struct disk_log *l, struct disk_replay *out)
         buf_clear(&out->unusable);
         err = replay_segment(&r, out->newest);
     }
-    l->synced = l->end;
+    l->synced = l->stored = l->end;
     return err == 0 && buf_len(&l->segments) == 0 ? -ERR_CORRUPT : err;
 }
 
@@ -219,6 +219,7 @@ int disk_log_resume(struct disk_log *l, const struct disk_control *control)
     if (err == 0 && control->founding == 0 && ftruncate(l->sync.control_fd, 0) != 0)
         err = err_from_errno(errno);
     written->founding = l->founding;
+    l->sync.dirty = true;
     if (err == 0)
         err =
             rewrite(l->sync.fd, control->segment == tail->number ? control->offset : 0, tail->used);

@@ -11,7 +11,7 @@ enum { TYPE_STATE = 1, TYPE_ENTRY = 2 };
 enum { FLAG_ROWS_EXIST = 1, FLAG_ROWS_DAMAGED = 2 };
 enum { POINT_BYTES = 24, STATE_FIXED = DISK_STATE_MAX - DISK_BASE_MAX };
 
-static size_t finish(uint8_t *record, const uint8_t *end, uint32_t type)
+size_t disk_record_finish(uint8_t *record, const uint8_t *end, uint32_t type)
 {
     size_t len = (size_t)(end - record);
 
@@ -83,7 +83,7 @@ size_t disk_record_encode_entry(const struct raft_entry *entry, uint8_t *out)
     *p++ = (uint8_t)entry->kind;
     if (entry->data.len > 0)
         memcpy(p, entry->data.data, entry->data.len);
-    return finish(out, p + entry->data.len, TYPE_ENTRY);
+    return disk_record_finish(out, p + entry->data.len, TYPE_ENTRY);
 }
 
 bool disk_record_decode_entry(const uint8_t *record, struct raft_entry *out)
@@ -150,7 +150,7 @@ size_t disk_record_encode_state(const struct disk_state *state, const struct dis
     _Static_assert(DISK_RECORD_HEAD + sizeof numbers == STATE_FIXED, "see DISK_STATE_MAX");
     for (size_t i = 0; i < sizeof numbers / sizeof numbers[0]; i++)
         p = store_le64(p, numbers[i]);
-    return finish(out, p + disk_record_encode_base(&state->base, p), TYPE_STATE);
+    return disk_record_finish(out, p + disk_record_encode_base(&state->base, p), TYPE_STATE);
 }
 
 int disk_record_decode_state(const uint8_t *record, struct disk_state *state,

@@ -49,6 +49,9 @@ size_t disk_record_encode_state(const struct disk_state *state, const struct dis
                                 uint8_t out[DISK_STATE_MAX]);
 uint64_t disk_record_seal(uint8_t *record, uint64_t seed);
 
+/* For an encoder: store the length and the type of a record that stops at `end`. Returns the whole length. */
+size_t disk_record_finish(uint8_t *record, const uint8_t *end, uint32_t type);
+
 /* The length of the whole record, according to its first DISK_RECORD_HEAD bytes. */
 size_t disk_record_length(const uint8_t *record);
 

@@ -20,7 +20,7 @@ struct findings {
     struct disk_state state; /* to be stored */
     const char *renew;       /* why the replica needs a new voter id, or NULL */
     bool only_copy;          /* the only reason for that is that the directory is a copy */
-    bool log_damaged;
+    bool log_damaged, shared_log_damaged;
 };
 
 static bool has_marker(const struct disk_replica *r, const char *name)
@@ -56,7 +56,7 @@ static void init_log(struct disk_replica *r)
 {
     struct group_store *s = r->store;
 
-    disk_log_init(&r->log, s->jobs, &s->stats, r->dir, r->group, s->conf.segment_bytes);
+    disk_log_init(&r->log, &s->shared, r->dir, r->group, s->conf.segment_bytes);
 }
 
 static void release(struct disk_replica *r)
@@ -93,6 +93,10 @@ static int read_log(struct disk_replica *r, struct findings *f)
     if (err == -ERR_CORRUPT)
         f->control = (struct disk_control){.has_keys = true};
     else if (err != 0)
+        return err;
+    err = disk_shared_file_restore(r->dir, &f->control);
+    f->shared_log_damaged = err == -ERR_CORRUPT;
+    if (err != 0 && !f->shared_log_damaged)
         return err;
     bool foreign = f->control.founding != 0 && f->control.founding != r->founding;
 
@@ -131,9 +135,11 @@ static void judge_log(struct disk_replica *r, struct findings *f)
     const struct disk_control *found = &f->control, *now = &r->log.sync.control;
 
     ASSERT(f->renew == NULL && r->log.founding == r->founding);
-    f->log_damaged = f->replay.missing > f->state.base.point.index ||
+    f->log_damaged = f->shared_log_damaged || f->replay.missing > f->state.base.point.index ||
                      disk_log_is_truncated(&r->log, &f->replay, found);
-    if (f->log_damaged)
+    if (f->shared_log_damaged)
+        f->renew = "the shared log with its last entries is damaged or missing";
+    else if (f->log_damaged)
         f->renew = "its log is damaged";
     else if (found->founding == 0)
         f->renew = "its control file is damaged";
@@ -341,8 +347,12 @@ void disk_recover_close(struct disk_replica *r)
     uint64_t last_index = r->log.state.last_index;
     int err =
         r->closing == GROUP_CLOSE_DELETE || r->log.error != 0 ? 0 : disk_log_sync_now(&r->log);
+    struct disk_control control;
 
     release(r);
+    /* After an error the replica may still need the shared log, which does not move with it. */
+    if (r->closing == GROUP_CLOSE_SUPERSEDED && disk_dir_read_control(r->dir, &control) == 0)
+        disk_shared_file_restore(r->dir, &control);
     if (r->closing == GROUP_CLOSE_DELETE)
         err = disk_dir_remove(r->store->data_dir, r->group);
     else if (r->closing == GROUP_CLOSE_SUPERSEDED)

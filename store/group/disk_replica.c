@@ -107,7 +107,9 @@ static void run_probe(struct disk_job *job)
 {
     struct disk_replica *r = DISK_OWNER(job, struct disk_replica, probe.job);
 
-    file_sync(r->log.sync.control_fd); /* a failure only leaves an older lower bound on disk */
+    /* A failure only leaves an older lower bound on disk. */
+    if (r->probe.syncs_control)
+        file_sync(r->log.sync.control_fd);
     reserve_fill(r->probe.data_bytes);
     r->probe.result.disk = file_disk_space(r->dir);
 }
@@ -145,6 +147,9 @@ static uint64_t advance_probe(struct disk_replica *r, uint64_t now_us)
         (!logged || space->free_bytes >= space->measured_bytes / 8 * 7))
         return r->probe.started_us + pause_us;
     r->probe.started_us = now_us;
+    /* Shared syncs do not change the control file. */
+    r->probe.syncs_control = r->log.member.number == 0 || r->probe.stored != r->log.stored;
+    r->probe.stored = r->log.stored;
     r->probe.result.position = r->log.synced;
     r->probe.result.file_bytes = disk_rows_disk_bytes(r->rows);
     r->probe.data_bytes = r->rows->file_bytes + disk_log_file_bytes(&r->log);
@@ -354,7 +359,7 @@ static struct disk_flush_limits flush_limits(const struct disk_replica *r)
 uint64_t disk_replica_flush(const struct disk_replica *r, struct disk_rows *rows, uint64_t now_us)
 {
     ASSERT((rows == r->rows || rows == r->stage.rows) && rows->after_position <= r->log.end);
-    if (!rows->flushing || rows->job.busy || rows->after_position > r->log.synced ||
+    if (!rows->flushing || rows->job.busy || rows->after_position > r->log.stored ||
         (rows->error != 0 && !err_is_shortage(rows->error)))
         return DISK_NEVER;
     if (rows->error != 0 && now_us < rows->retry_us)
@@ -425,7 +430,7 @@ static uint64_t advance_flush(struct disk_replica *r, uint64_t now_us)
         r->flush_wanted = r->flush_soon = false;
         /* No effect may reach the disk before its entry. */
         rows->after_position = r->log.end;
-        disk_log_sync(&r->log);
+        disk_log_store(&r->log);
     }
     return disk_replica_flush(r, rows, now_us);
 }

@@ -11,6 +11,7 @@
 #include "core/linearizable/group/group_table.h"
 #include "store/group/disk_log.h"
 #include "store/group/disk_rows.h"
+#include "store/group/disk_shared.h"
 
 /* Opening and closing belong to a background thread. The loop uses only the fields up to `job` then. */
 enum disk_life { DISK_CLOSED, DISK_OPENING, DISK_OPEN, DISK_DRAINING, DISK_CLOSING };
@@ -94,6 +95,8 @@ struct disk_replica {
         struct disk_measurement result;
         uint64_t data_bytes; /* of the rows and the log */
         uint64_t started_us;
+        uint64_t stored; /* of the log, at that time */
+        bool syncs_control;
     } probe;
 
     struct {
@@ -114,12 +117,14 @@ struct group_store {
     struct group_store_conf conf; /* with the defaults filled in */
     char data_dir[FILE_PATH], runtime_dir[FILE_PATH];
     struct disk_jobs *jobs;
+    struct disk_shared shared;
     struct group_store_stats stats;
     struct compaction_conf compaction;
     bool allows_runs, allows_packing;
     bool vnodes_full; /* see group_store_set_vnodes_full() */
     uint8_t shard_bits[LIMIT_DATABASES];
     uint32_t replica_count; /* see group_store_replicas() */
+    uint32_t opening;       /* replicas */
     uint64_t most_replicas;
     struct log_limit shortage_log, files_log;
     struct group_table replicas; /* of struct disk_replica; its times are in microseconds */

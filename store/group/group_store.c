@@ -21,6 +21,8 @@ enum {
     SCRUB_PAUSE_MS = 6 * 3600 * 1000,
     REPLAY_BYTES = 192 << 20,
     BTREE_BYTES = 4 << 20,
+    SHARED_OVERLAPS = 64,
+    SHARED_IDLE_MS = 10000,
     NAME_ROOM = 128 /* for the longest path below a directory of the configuration */
 };
 
@@ -58,7 +60,10 @@ int group_store_open(struct group_store **out, const struct group_store_conf *co
         .replay_bytes =
             or_default(conf->replay_bytes, disk_max(REPLAY_BYTES, conf->memory_bytes / 4)),
         .btree_bytes = or_default(conf->btree_bytes, BTREE_BYTES),
+        .shared_overlaps = (uint32_t)or_default(conf->shared_overlaps, SHARED_OVERLAPS),
+        .shared_idle_ms = (uint32_t)or_default(conf->shared_idle_ms, SHARED_IDLE_MS),
     };
+    disk_shared_init(&s->shared, s->jobs, &s->stats, &s->conf);
     s->most_replicas = UINT64_MAX;
     *out = s;
     return 0;
@@ -67,6 +72,11 @@ int group_store_open(struct group_store **out, const struct group_store_conf *co
 int group_store_event_fd(const struct group_store *s)
 {
     return disk_jobs_fd(s->jobs);
+}
+
+void group_store_submit(struct group_store *s)
+{
+    disk_shared_advance(&s->shared);
 }
 
 static struct disk_replica *replica_of(struct disk_job *job)
@@ -98,6 +108,9 @@ static void end_open(struct disk_job *job)
                   : r->status == -ERR_VERSION ? "another release has written it"
                                               : err_text(r->status));
     r->logged_status = r->status;
+    /* The replicas have taken what they need from the shared logs of earlier processes. */
+    if (--r->store->opening == 0)
+        r->store->shared.cleanup_wanted = true;
     r->event = GROUP_STORE_OPENED;
     r->life = r->status == 0 ? DISK_OPEN : DISK_CLOSED;
     set_has_files(r, r->status == 0);
@@ -130,6 +143,7 @@ int group_store_open_replica(struct group_store *s, struct group_id group, uint6
                                .founding = founding,
                                .create = create};
     set_has_files(r, create);
+    s->opening++;
     disk_jobs_start(s->jobs, DISK_LANE_OPEN, &r->job);
     return 0;
 }
@@ -152,6 +166,7 @@ static void drain(struct disk_replica *r)
 {
     ASSERT(r->life == DISK_DRAINING && !r->job.busy);
     ASSERT(r->counted.tables == 0 && r->counted.caches == 0);
+    disk_shared_leave(&r->store->shared, &r->log);
     if (disk_replica_busy(r))
         return;
     r->life = DISK_CLOSING;
@@ -219,6 +234,7 @@ void group_store_close(struct group_store *s)
 {
     if (s == NULL)
         return;
+    s->shared.allowed = false;
     for (;;) {
         bool any = false;
 
@@ -227,7 +243,8 @@ void group_store_close(struct group_store *s)
                 group_store_close_replica(s, r->group, GROUP_CLOSE_KEEP);
             any |= r->life != DISK_CLOSED;
         }
-        if (!any)
+        group_store_submit(s);
+        if (!any && !disk_shared_busy(&s->shared))
             break;
         poll(&(struct pollfd){.fd = group_store_event_fd(s), .events = POLLIN}, 1, -1);
         while (group_store_next(s, &(struct group_store_event){0}))
@@ -276,6 +293,11 @@ void group_store_allow_runs(struct group_store *s, bool allowed)
 void group_store_allow_packing(struct group_store *s, bool allowed)
 {
     s->allows_packing = allowed;
+}
+
+void group_store_allow_shared_log(struct group_store *s, bool allowed)
+{
+    s->shared.allowed = allowed;
 }
 
 void group_store_set_vnodes_full(struct group_store *s, bool full)

@@ -21,14 +21,16 @@ struct group_store_conf {
     bool no_compression;
 
     /* 0 selects the default. Other values let a test reach the bounds. */
-    uint32_t flush_age_ms;   /* rows that were applied this long ago are flushed */
-    uint64_t segment_bytes;  /* the size to which log segments grow */
-    uint64_t keep_log_bytes; /* the most flushed log that is kept for a follower that lags */
-    uint64_t snapshot_rate;  /* bytes per second, for all snapshots that it sends */
-    uint64_t scrub_rate;     /* bytes per second */
-    uint32_t scrub_pause_ms; /* between two passes over a replica's rows */
-    uint64_t btree_bytes;    /* a replica with more rows converts them to sorted runs */
-    uint64_t replay_bytes;   /* so much unflushed log of all replicas starts flushes */
+    uint32_t flush_age_ms;    /* rows that were applied this long ago are flushed */
+    uint64_t segment_bytes;   /* the size to which log segments grow */
+    uint64_t keep_log_bytes;  /* the most flushed log that is kept for a follower that lags */
+    uint64_t snapshot_rate;   /* bytes per second, for all snapshots that it sends */
+    uint64_t scrub_rate;      /* bytes per second */
+    uint32_t scrub_pause_ms;  /* between two passes over a replica's rows */
+    uint64_t btree_bytes;     /* a replica with more rows converts them to sorted runs */
+    uint64_t replay_bytes;    /* so much unflushed log of all replicas starts flushes */
+    uint32_t shared_overlaps; /* so many overlapping syncs are worth a shared log */
+    uint32_t shared_idle_ms;  /* it is deleted after so long without one */
 };
 
 /* The arguments are copied. It touches no file and starts no thread. -ERR_NOMEM, -ERR_NOFILES;
@@ -39,8 +41,11 @@ int group_store_open(struct group_store **out, const struct group_store_conf *co
 void group_store_close(struct group_store *s);
 
 /* When this descriptor is readable, call group_store_next() until it returns false. The store needs no
- * timer, and no call in other iterations of the event loop. */
+ * timer. */
 int group_store_event_fd(const struct group_store *s);
+
+/* Call it at the end of each iteration of the event loop. The syncs that the replicas have asked for begin together. */
+void group_store_submit(struct group_store *s);
 
 /* The `open` and `close` of struct group_set_host. They do not block. Unless it returns -ERR_NOMEM,
  * each leads to one event, and the group takes no other of these calls before that event. Only an open replica can be closed. */
@@ -89,6 +94,9 @@ void group_store_allow_runs(struct group_store *s, bool allowed);
 /* Likewise for PROTOCOL_PACKED_VALUES. */
 void group_store_allow_packing(struct group_store *s, bool allowed);
 
+/* Do all members speak PROTOCOL_SHARED_LOG? Until then each replica syncs its own log. */
+void group_store_allow_shared_log(struct group_store *s, bool allowed);
+
 /* Does database 0 refuse writes for lack of disk space? The replicas then free what they can. */
 void group_store_set_vnodes_full(struct group_store *s, bool full);
 
@@ -111,7 +119,8 @@ struct group_store_stats {
     uint64_t runs, garbage_bytes;   /* see struct runs_stats */
 
     /* Since the store was opened. */
-    uint64_t syncs, entries, written_bytes; /* of the logs */
+    uint64_t syncs, entries, written_bytes; /* of the logs, including the shared one */
+    uint64_t shared_syncs;
     uint64_t flushes, flushed_rows;
     uint64_t applied_bytes, flushed_bytes; /* of keys and values */
     uint64_t throttled_us;                 /* during which an entry waited for memory */

@@ -6,6 +6,7 @@
 #include "base/number.h"
 #include "base/varint.h"
 #include "core/linearizable/group/group_fragment.h"
+#include "store/group/disk_shared_file.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -15,11 +16,36 @@
 /* More missing entries than this only start the index again. */
 #define GAP_MOST (1u << 22)
 
+/* Bytes that replace those of a segment: a corrected record, or a write from the shared log. */
 struct correction {
-    uint64_t segment, offset, len; /* the record follows */
+    uint64_t segment, offset, len; /* the bytes follow */
 };
 
 /* Segments. */
+
+static int add_correction(void *log, const struct disk_shared_write *w)
+{
+    struct offline_log *l = log;
+    const struct correction c = {w->segment, w->offset, w->bytes.len};
+    int err = buf_append(&l->corrections, &c, sizeof c);
+
+    return err != 0 ? err : buf_append(&l->corrections, w->bytes.data, c.len);
+}
+
+/* A power cut may have undone the growth of the file. */
+static int extend_segment(struct offline_log *l, size_t size)
+{
+    if (size <= buf_len(&l->segment))
+        return 0;
+    size_t more = size - buf_len(&l->segment);
+    uint8_t *room = buf_reserve(&l->segment, more + FILE_PAGE);
+
+    if (room == NULL)
+        return -ERR_NOMEM;
+    memset(room, 0, more);
+    buf_filled(&l->segment, more);
+    return 0;
+}
 
 /* A page that the disk cannot read becomes zeros. */
 static int load_segment(struct offline_log *l, uint64_t number)
@@ -46,8 +72,11 @@ static int load_segment(struct offline_log *l, uint64_t number)
     for (struct slice rest = buf_slice(&l->corrections); rest.len > 0;
          slice_skip(&rest, sizeof c + c.len)) {
         memcpy(&c, rest.data, sizeof c);
-        if (c.segment == number)
-            memcpy(bytes + c.offset, rest.data + sizeof c, c.len);
+        if (c.segment != number)
+            continue;
+        if (extend_segment(l, c.offset + c.len) != 0)
+            return -ERR_NOMEM;
+        memcpy(buf_head(&l->segment) + c.offset, rest.data + sizeof c, c.len);
     }
     return 0;
 }
@@ -159,10 +188,11 @@ static int pass_damage(struct offline_log *l, size_t *offset, size_t end, uint64
 
     l->damaged = true;
     if (disk_record_correct(record, bytes_from(l, *offset).len, *chain)) {
-        const struct correction c = {l->segment_number, *offset, disk_record_length(record)};
-        int err = buf_append(&l->corrections, &c, sizeof c);
+        const struct disk_shared_write w = {.segment = l->segment_number,
+                                            .offset = *offset,
+                                            .bytes = slice_of(record, disk_record_length(record))};
 
-        return err != 0 ? err : buf_append(&l->corrections, record, c.len);
+        return add_correction(l, &w);
     }
     size_t next = find_chain(l, *offset, end, chain);
 
@@ -202,10 +232,15 @@ int offline_log_open(struct offline_log *l, const char *dir)
     *l = (struct offline_log){.skipped.lost = true};
     file_path(l->dir, "%s", dir);
     int err = disk_dir_read_control(dir, &l->control);
+    bool shared_log_damaged = false;
 
+    if (err == 0) {
+        err = disk_shared_file_read(dir, &l->control, add_correction, l);
+        shared_log_damaged = err == -ERR_CORRUPT;
+    }
     if (err == 0 || err == -ERR_CORRUPT)
         err = disk_dir_visit_segments(dir, index_segment, l);
-    l->lost_end |= l->control.segment > l->newest_segment;
+    l->lost_end |= shared_log_damaged || l->control.segment > l->newest_segment;
     l->newest_segment = max_u64(l->newest_segment, l->control.segment);
     l->damaged |= !offline_log_is_complete(l, l->state.base.point.index);
     return err < 0 ? err : l->founding == 0 ? -ERR_CORRUPT : 0;

@@ -5,6 +5,7 @@
 #include "base/number.h"
 #include "base/rand.h"
 #include "store/fs/identity.h"
+#include "store/group/disk_shared_file.h"
 #include "store/offline/offline_keys.h"
 
 #include <errno.h>
@@ -225,6 +226,7 @@ int offline_salvage_install(struct offline_salvage *s, char originals[FILE_PATH]
         .founding = s->log.founding, .segment = s->newest_segment + 1, .salt = rand_id()};
     uint8_t segment[DISK_FIRST_SEGMENT] = {0};
     struct file_list list = {0};
+    struct disk_control control = {0};
     char path[FILE_PATH];
 
     /* The new segment has no entry, and the old log and rows are deleted below. */
@@ -234,6 +236,9 @@ int offline_salvage_install(struct offline_salvage *s, char originals[FILE_PATH]
     disk_record_encode_state(&s->next, &place, segment);
     disk_record_seal(segment, 0);
     disk_dir_segment_path(path, s->dir, place.segment);
+    /* The originals get what the shared log still has of them. */
+    if (disk_dir_read_control(s->dir, &control) == 0)
+        disk_shared_file_restore(s->dir, &control);
     int err = keep_originals(s, originals);
 
     if (err != 0 || (err = file_replace(s->dir, strrchr(path, '/') + 1,
@@ -244,7 +249,8 @@ int offline_salvage_install(struct offline_salvage *s, char originals[FILE_PATH]
         if (is_log(list.name) && strcmp(list.path, path) != 0)
             unlink(list.path);
     disk_dir_remove_other_rows(s->dir, s->next.rows);
-    return file_sync_dir(s->dir);
+    err = file_sync_dir(s->dir);
+    return err == 0 && control.shared.id != 0 ? disk_dir_forget_shared(s->dir, &control) : err;
 }
 
 int offline_salvage_request_reload(const struct offline_salvage *s)

@@ -38,6 +38,7 @@ static uint64_t btree_bytes = 64 << 10, replica_count = 1;
 static struct {
     uint64_t states, lost_writes, mixed_rows, compacted, installed, file_compactions;
     uint64_t layouts[RIG_RUNS + 1], in_merge;
+    uint64_t needed_shared, lost_shared;
 } seen;
 
 static void note_write(struct rig *r)
@@ -70,6 +71,7 @@ static void compact_under_writes(struct rig *live)
             rig_apply(live, live->image.last);
             rig_flush(live);
         }
+        group_store_submit(live->store);
         usleep(200);
         rig_turn(live);
     }
@@ -90,6 +92,7 @@ static void open_live(struct replica *p, bool found)
     live->conf.keep_log_bytes = 64 << 10;
     live->conf.btree_bytes = btree_bytes;
     live->conf.memory_bytes *= replica_count;
+    live->conf.shared_overlaps = 1;
     live->wrote = note_write;
     live->turned = note_sync;
     live->store = replicas->live.store;
@@ -142,6 +145,8 @@ static void record(struct rand *rand, bool found)
             rig_step(&p->live, &p->other, rand);
         if (rand_chance(rand, 15000))
             compact_under_writes(&p->live);
+        /* This retires the shared log, and the next overlap creates another. */
+        group_store_allow_shared_log(p->live.store, i % 100 < 95);
     }
     rig_close(&replicas->live);
     for (struct replica *p = replicas; p < replicas + replica_count; p++)
@@ -190,6 +195,7 @@ static struct disk_state read_offline(const struct rig *r)
 
     disk_dir_path(dir, cut_dir, group_id(r->group));
     ASSERT(offline_log_open(&log, dir) == 0 && !log.damaged);
+    seen.needed_shared += buf_len(&log.corrections) > 0;
     offline_log_close(&log);
     return log.state;
 }
@@ -203,6 +209,7 @@ static void check(struct replica *p, size_t at)
     init_rig(&r, p, cut_dir);
     r.history = &copy;
     r.conf.btree_bytes = btree_bytes;
+    r.conf.shared_overlaps = 1;
     bool has_keys = group_store_has_keys(cut_dir);
 
     if (at < founded_at)
@@ -210,6 +217,7 @@ static void check(struct replica *p, size_t at)
     const struct disk_state offline = read_offline(&r);
 
     rig_open(&r);
+    group_store_submit(r.store); /* it must not delete a shared log that the next replica needs */
     ASSERT(offline.last_index == r.image.last && offline.vote.term == r.image.vote.term);
     const struct raft_stored *stored = &r.disk->stored;
     const struct rig_image *image = find_prefix(p, &r, at);
@@ -238,6 +246,33 @@ static void check(struct replica *p, size_t at)
     rig_close(&r);
 }
 
+/* Without the shared logs, a replica either has all that it has synced, or a new voter id. Its rows stay usable. */
+static void check_without_shared_logs(size_t at)
+{
+    static struct rig r;
+    struct file_list list = {0};
+
+    file_path(list.folder, "%s/groups", cut_dir);
+    while (file_list_next(&list))
+        if (strstr(list.name, "shared-") != NULL)
+            ASSERT(unlink(list.path) == 0);
+    log_setup("group-crash", LOG_ERROR);
+    for (struct replica *p = replicas; p < replicas + replica_count; p++) {
+        init_rig(&r, p, cut_dir);
+        rig_open(&r);
+        if (r.image.vote.voter == p->live.image.vote.voter)
+            find_prefix(p, &r, at);
+        else
+            seen.lost_shared++;
+        ASSERT(!r.disk->stored.damaged);
+        ASSERT(r.disk->stored.complete <=
+               disk_max(r.image.last, ((struct disk_replica *)r.context)->log.state.complete));
+        rig_check_rows(&r, r.disk->stored.complete);
+        rig_close(&r);
+    }
+    log_setup("group-crash", LOG_WARN);
+}
+
 static void start_replicas(void)
 {
     for (struct replica *p = replicas; p < replicas + replica_count; p++)
@@ -257,7 +292,7 @@ static void start_replicas(void)
 static bool goes_on(uint64_t states)
 {
     ASSERT(seen.states < states + EXTRA_STATES);
-    return seen.states < states ||
+    return seen.states < states || (replica_count > 1 && seen.needed_shared == 0) ||
            (btree_bytes != 0 && (seen.layouts[RIG_CONVERTING] == 0 || seen.layouts[RIG_RUNS] == 0 ||
                                  seen.in_merge == 0));
 }
@@ -275,6 +310,11 @@ static void run_round(struct rand *rand, bool first, uint64_t states)
             check(p, at);
         seen.states++;
         recorder_remove(cut_dir);
+        if (replica_count > 1 && at >= founded_at && rand_chance(rand, 200000)) {
+            recorder_make(cut_dir, at, rand);
+            check_without_shared_logs(at);
+            recorder_remove(cut_dir);
+        }
     }
     recorder_remove(live_dir);
     recorder_make(live_dir, founded_at + rand_below(rand, moments - founded_at + 1), rand);
@@ -327,9 +367,9 @@ int main(int argc, char **argv)
            " had a compacted log, %" PRIu64 " a snapshot, %" PRIu64
            " rows of several moments; %" PRIu64 " files were compacted; %" PRIu64
            " states had only sorted runs, %" PRIu64 " were in the conversion, %" PRIu64
-           " in a merge\n",
+           " in a merge; %" PRIu64 " replicas needed a shared log, and %" PRIu64 " lost one\n",
            seen.states, seen.lost_writes, seen.compacted, seen.installed, seen.mixed_rows,
            seen.file_compactions, seen.layouts[RIG_RUNS], seen.layouts[RIG_CONVERTING],
-           seen.in_merge);
+           seen.in_merge, seen.needed_shared, seen.lost_shared);
     return 0;
 }

@@ -35,7 +35,8 @@ struct rig_image {
 struct rig {
     struct rig_history *history;
     uint32_t group;
-    struct group_store_conf conf; /* sorted runs are allowed if it sets btree_bytes */
+    /* Sorted runs are allowed if it sets btree_bytes, and a shared log if it sets shared_overlaps. */
+    struct group_store_conf conf;
     struct group_store *store;
     const struct group_disk *disk;
     void *context;
@@ -146,6 +147,7 @@ static inline struct group_store_event rig_await(struct group_store *s,
     struct group_store_event event, found = {.group = {UINT32_MAX}};
 
     while (found.group.number == UINT32_MAX) {
+        group_store_submit(s);
         ASSERT(poll(&fd, 1, RIG_PATIENCE_MS) == 1);
         while (group_store_next(s, &event))
             if (event.kind == kind)
@@ -202,6 +204,7 @@ static inline int rig_open_as(struct rig *r, uint64_t founding, bool create)
 {
     ASSERT(group_store_open(&r->store, &r->conf) == 0);
     group_store_allow_runs(r->store, r->conf.btree_bytes != 0);
+    group_store_allow_shared_log(r->store, r->conf.shared_overlaps != 0);
     int err = rig_open_replica(r, founding, create);
 
     if (err != 0)
@@ -280,6 +283,7 @@ static inline void rig_wait(struct rig *r)
 {
     struct pollfd fd = {.fd = group_store_event_fd(r->store), .events = POLLIN};
 
+    group_store_submit(r->store);
     ASSERT(poll(&fd, 1, RIG_PATIENCE_MS) == 1);
     rig_turn(r);
 }

@@ -16,7 +16,7 @@ from catalog import FILE_PASSWORD, Catalog, write_acl_file
 from every_type import LATER, EveryType, expect
 from features import Traffic
 from lib import Cluster, Redis, case, equal, eventually, finish
-from lib_backup import call, path, run, same, tool, write
+from lib_backup import call, connect, path, run, same, tool, write
 from lib_runs import conversions, row_files
 from load import Key, Load
 from mixed_cluster import NODES, use_password
@@ -102,6 +102,19 @@ def check_stages():
         eventually(f"database {database} has {stages} of its rows in runs", lambda: has_stages(database, stages))
 
 
+def shared_syncs(nodes):
+    """Write to several databases at once, and count the syncs of shared logs on these nodes."""
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(connect(cluster.port(1), database)) for database in (1, 2, 3)]
+        for _ in range(150):
+            for client in clients:
+                client.send("EVAL", "redis.call('SET', KEYS[1], 1) redis.call('DEL', KEYS[1])", 1, "overlap")
+            for client in clients:
+                if error := client.read_inner():
+                    cluster.require_fault(error)
+    return sum(cluster.counter(k, "group_shared_log_syncs") for k in nodes)
+
+
 def replace(k, verb, current):
     """The node misses a change of users and functions, and starts on half-converted tables."""
     cluster.take_down(k, verb)
@@ -167,6 +180,7 @@ def users_and_functions_change_through_old_and_new_nodes():
 
 @case
 def a_node_goes_back_while_one_member_is_old():
+    equal(shared_syncs((1, 2)), 0)
     replace(1, "kill", False)
     replace(3, "kill", True)
     rolling.protocol_is(lambda version: version == RELEASED_PROTOCOL)
@@ -214,6 +228,8 @@ def a_compaction_compresses_the_values_of_the_release():
 
 @case
 def a_crash_of_the_whole_cluster_loses_nothing_and_brings_no_user_or_password_back():
+    before = shared_syncs(NODES)
+    eventually("a worker syncs a shared log", lambda: shared_syncs(NODES) > before)
     for k in NODES:
         cluster.take_down(k, "kill")
     for k in NODES:

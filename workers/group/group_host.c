@@ -616,6 +616,7 @@ static bool before_sleep(void *arg)
 
     uint64_t due_ms = group_dispatch_turn(h->set);
 
+    group_store_submit(h->store);
     if (group_schedule_earliest(&h->report.rows.schedule) == 0)
         group_report_flush(&h->report);
     if (due_ms <= now_us / 1000 || h->w->shards_raised)
@@ -837,6 +838,7 @@ void group_host_view(struct worker *w)
     group_store_set_shards(h->store, w->view.shards);
     group_store_allow_runs(h->store, ring_protocol(&w->view) >= PROTOCOL_SORTED_RUNS);
     group_store_allow_packing(h->store, ring_protocol(&w->view) >= PROTOCOL_PACKED_VALUES);
+    group_store_allow_shared_log(h->store, ring_protocol(&w->view) >= PROTOCOL_SHARED_LOG);
     group_set_budget(h->set, set_budget(w));
     group_set_view(h->set, &w->view, &w->ring_index);
 }

@@ -84,6 +84,8 @@ def a_directory_with_some_replicas_says_what_it_lacks():
     whole = contents(TO, 2)
     for group in (18, 50):
         shutil.copytree(f"{DATA}/groups/{group}", path(f"copy/groups/{group}"))
+    for file in Path(DATA).glob("groups/shared-*.log"):
+        shutil.copy(file, path("copy/groups"))
     output = rescue("some", data=path("copy"))
     for text in ("2 of the 4 shards of database 2; missing or incomplete: 0, 2",
                  "lacks database 1", "lacks database 0"):

@@ -30,17 +30,6 @@ int statvfs(const char *path, struct statvfs *out)
     return 0;
 }
 
-static bool fd_is(int fd, const char *suffix)
-{
-    char link[FILE_PATH], path[FILE_PATH];
-    size_t len = strlen(suffix);
-
-    file_path(link, "/proc/self/fd/%d", fd);
-    ssize_t n = readlink(link, path, sizeof path);
-
-    return n >= (ssize_t)len && memcmp(path + n - len, suffix, len) == 0;
-}
-
 ssize_t pwrite(int fd, const void *data, size_t len, off_t offset)
 {
     struct stat st;
@@ -69,45 +58,6 @@ int ftruncate(int fd, off_t length)
     if (has_reserve && length == 0)
         no_growth = false;
     return (int)syscall(SYS_ftruncate, fd, length);
-}
-
-static void flip(const char *path, uint64_t offset, int bit)
-{
-    int fd = open(path, O_RDWR);
-    uint8_t byte;
-
-    assert_int_equal(pread(fd, &byte, 1, (off_t)offset), 1);
-    byte ^= (uint8_t)(1 << bit);
-    assert_int_equal(pwrite(fd, &byte, 1, (off_t)offset), 1);
-    close(fd);
-}
-
-static struct buf load(const char *path)
-{
-    struct buf bytes = {0};
-    size_t size = file_size(path), got = 0;
-
-    assert_int_equal(file_load(path, buf_reserve(&bytes, size), size, &got), 0);
-    buf_filled(&bytes, got);
-    return bytes;
-}
-
-static void store(const char *path, const struct buf *bytes)
-{
-    int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC, 0600);
-
-    assert_int_equal(file_write_at(fd, buf_head(bytes), buf_len(bytes), 0), 0);
-    close(fd);
-}
-
-static struct disk_control control_of(const struct rig *r)
-{
-    struct disk_control control;
-    char dir[FILE_PATH];
-
-    disk_dir_path(dir, r->conf.data_dir, group_id(RIG_GROUP));
-    assert_int_equal(disk_dir_read_control(dir, &control), 0);
-    return control;
 }
 
 /* The new id must last, and the replica must be able to catch up. */

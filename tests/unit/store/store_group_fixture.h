@@ -156,6 +156,56 @@ static inline size_t count_files(const char *dir, const char *pattern)
     return find_files(dir, pattern, 0, NULL);
 }
 
+static inline bool fd_is(int fd, const char *suffix)
+{
+    char link[FILE_PATH], path[FILE_PATH];
+    size_t len = strlen(suffix);
+
+    file_path(link, "/proc/self/fd/%d", fd);
+    ssize_t n = readlink(link, path, sizeof path);
+
+    return n >= (ssize_t)len && memcmp(path + n - len, suffix, len) == 0;
+}
+
+static inline void flip(const char *path, uint64_t offset, int bit)
+{
+    int fd = open(path, O_RDWR);
+    uint8_t byte;
+
+    assert_int_equal(pread(fd, &byte, 1, (off_t)offset), 1);
+    byte ^= (uint8_t)(1 << bit);
+    assert_int_equal(pwrite(fd, &byte, 1, (off_t)offset), 1);
+    close(fd);
+}
+
+static inline struct buf load(const char *path)
+{
+    struct buf bytes = {0};
+    size_t size = file_size(path), got = 0;
+
+    assert_int_equal(file_load(path, buf_reserve(&bytes, size), size, &got), 0);
+    buf_filled(&bytes, got);
+    return bytes;
+}
+
+static inline void store(const char *path, const struct buf *bytes)
+{
+    int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC, 0600);
+
+    assert_int_equal(file_write_at(fd, buf_head(bytes), buf_len(bytes), 0), 0);
+    close(fd);
+}
+
+static inline struct disk_control control_of(const struct rig *r)
+{
+    struct disk_control control;
+    char dir[FILE_PATH];
+
+    disk_dir_path(dir, r->conf.data_dir, group_id(r->group));
+    assert_int_equal(disk_dir_read_control(dir, &control), 0);
+    return control;
+}
+
 /* Entries that the model does not know: add effects, then commit them. A NULL value deletes. */
 
 static inline void add_effect(struct rig *r, const char *key, const struct slice *value)
