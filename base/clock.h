@@ -7,6 +7,9 @@
 /* Microseconds of the monotonic clock: for timers and latencies; meaningless across machines. */
 uint64_t clock_mono_us(void);
 
+/* The same in nanoseconds. */
+uint64_t clock_mono_ns(void);
+
 /* Microseconds of CPU time that all threads of this process have used. */
 uint64_t clock_cpu_us(void);
 

@@ -134,6 +134,8 @@ struct coord_host {
     /* A write has left so many versions of a key that they are more than half of sibling_limit, or take more than half
      * of LIMIT_SIBLING_BYTES; optional, may be NULL. People should hear of it before writes are refused. The key is borrowed. */
     void (*piling)(void *arg, struct slice key, uint32_t siblings);
+    /* A monotonic clock, to report how long an update took. May be NULL. */
+    uint64_t (*now_ns)(void);
 };
 
 /* Bytes of memory that coord_init() needs. */

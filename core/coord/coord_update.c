@@ -51,6 +51,9 @@ int coord_update_apply(struct coord *c, const struct place *place, const struct 
                        struct coord_update *update, struct object_write *w)
 {
     struct update_key key = {.name = put->key};
+    bool timed = put->op == PUT_UPDATE && c->host.now_ns != NULL &&
+                 update_wants_time(put->value, c->mine.encoded.len);
+    uint64_t started_ns = timed ? c->host.now_ns() : 0;
     int rc = object_mergeable_load(&c->mine, c->wall_ms, &key.state);
 
     buf_clear(&update->value);
@@ -60,6 +63,8 @@ int coord_update_apply(struct coord *c, const struct place *place, const struct 
     if (rc == 0)
         rc = change(c, place, put, &key, update, w);
     mergeable_free(&key.state);
+    if (timed && rc >= 0)
+        update_reply_time(put->value, c->host.now_ns() - started_ns, &update->reply);
     return rc >= 0 && update->reply.failed ? -ERR_NOMEM : rc;
 }
 

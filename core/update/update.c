@@ -7,6 +7,7 @@
 #include "core/linearizable/collection/item.h"
 #include "core/linearizable/data/data_lender.h"
 #include "core/linearizable/data/data_request.h"
+#include "core/linearizable/data/data_timing.h"
 
 #include <stdlib.h>
 
@@ -275,4 +276,15 @@ int update_execute(struct update_key *keys, uint32_t count, struct slice request
         rc = rc != 0 ? rc : keys[i].state.error;
     }
     return rc;
+}
+
+bool update_wants_time(struct slice request, size_t object_bytes)
+{
+    return request.len >= 2 && (request.data[1] & DATA_REQUEST_TIMES_ALL ||
+                                request.len + object_bytes >= DATA_TIMING_LONG_BYTES);
+}
+
+void update_reply_time(struct slice request, uint64_t ns, struct resp_out *reply)
+{
+    data_timing_append(&(struct data_timing){.total_ns = ns}, request.data[1], reply);
 }

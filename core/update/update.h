@@ -29,4 +29,8 @@ int update_compare_keys(const void *a, const void *b);
  * object_mergeable_store() returns them. */
 void update_reply_too_large(struct resp_out *reply, int error);
 
+/* Should the caller time this request on an object of so many bytes? It then adds the result to the reply with the second function. */
+bool update_wants_time(struct slice request, size_t object_bytes);
+void update_reply_time(struct slice request, uint64_t ns, struct resp_out *reply);
+
 #endif

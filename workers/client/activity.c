@@ -2,6 +2,7 @@
 #include "workers/client/activity.h"
 
 #include "base/check.h"
+#include "base/number.h"
 
 #include <string.h>
 
@@ -9,45 +10,57 @@ void activity_init(struct activity *a)
 {
     memset(a, 0, sizeof *a);
     a->slow_us = 10000;
-    a->slow_max = ACTIVITY_SLOW;
+    a->slow_max = 128;
 }
 
-void activity_note(struct activity *a, unsigned command, uint64_t usec)
+void activity_note(struct activity *a, unsigned command, uint64_t latency_us, uint64_t executed_ns)
 {
     struct activity_command *c = &a->commands[command];
-    unsigned bucket = usec <= 1 ? 0 : 64u - (unsigned)__builtin_clzll(usec - 1);
+    unsigned bucket = latency_us <= 1 ? 0 : 64u - (unsigned)__builtin_clzll(latency_us - 1);
 
     ASSERT(command < ACTIVITY_COMMANDS);
     c->calls++;
-    c->usec += usec;
+    c->executed_ns += executed_ns;
     c->bucket[bucket < ACTIVITY_BUCKETS ? bucket : ACTIVITY_BUCKETS - 1]++;
+}
+
+uint32_t activity_slow_count(const struct activity *a)
+{
+    return (uint32_t)(buf_len(&a->slow) / sizeof(struct activity_slow));
 }
 
 struct activity_slow *activity_slow_add(struct activity *a)
 {
-    struct activity_slow *s = &a->slow[a->slow_at];
+    const struct activity_slow s = {.id = a->slow_id++};
 
-    a->slow_at = (a->slow_at + 1) % ACTIVITY_SLOW;
-    if (a->slow_count < a->slow_max && a->slow_count < ACTIVITY_SLOW)
-        a->slow_count++;
-    else
-        a->slow_count = a->slow_max < ACTIVITY_SLOW ? a->slow_max : ACTIVITY_SLOW;
-    memset(s, 0, sizeof *s);
-    s->id = a->slow_id++;
-    return s;
+    ASSERT(a->slow_max > 0);
+    if (buf_append(&a->slow, &s, sizeof s) != 0)
+        return NULL;
+    activity_slow_keep(a, a->slow_max);
+    return (struct activity_slow *)(void *)buf_head(&a->slow) + activity_slow_count(a) - 1;
 }
 
-void activity_slow_keep(struct activity *a, uint32_t most)
+void activity_slow_keep(struct activity *a, int64_t most)
 {
-    a->slow_max = most < ACTIVITY_SLOW ? most : ACTIVITY_SLOW;
-    if (a->slow_count > a->slow_max)
-        a->slow_count = a->slow_max;
+    size_t bytes = min_u64((uint64_t)most, ACTIVITY_SLOW) * sizeof(struct activity_slow);
+
+    a->slow_max = most;
+    if (buf_len(&a->slow) > bytes)
+        buf_consume(&a->slow, buf_len(&a->slow) - bytes);
+}
+
+void activity_slow_from(struct activity *a, int64_t usec)
+{
+    a->slow_us = usec;
+    for (unsigned i = 0; i < ACTIVITY_COMMANDS; i++)
+        a->commands[i].untimed = 0;
 }
 
 const struct activity_slow *activity_slow_at(const struct activity *a, uint32_t i)
 {
-    ASSERT(i < a->slow_count);
-    return &a->slow[(a->slow_at + ACTIVITY_SLOW - 1 - i) % ACTIVITY_SLOW];
+    ASSERT(i < activity_slow_count(a));
+    return (const struct activity_slow *)(const void *)buf_head(&a->slow) + activity_slow_count(a) -
+           1 - i;
 }
 
 void activity_spike(struct activity *a, enum activity_event event, uint64_t wall_ms, uint64_t usec)
@@ -109,7 +122,7 @@ void activity_reset_commands(struct activity *a)
 
 void activity_reset_slow(struct activity *a)
 {
-    a->slow_count = 0;
+    buf_free(&a->slow);
 }
 
 const char *activity_event_name(enum activity_event event)

@@ -9,6 +9,7 @@
 #include "core/object/object_mergeable.h"
 #include "core/object/object_summary.h"
 #include "core/ring/datacenter.h"
+#include "workers/client/command_clock.h"
 #include "workers/client/read_batch.h"
 
 #include <strings.h>
@@ -162,7 +163,8 @@ bool call_get_batched(struct call *call, const struct msg_GET *get, pending_answ
     p.write = p.blocks = p.counted = p.step = false;
     p.arg[0] = arg0;
     p.arg[1] = arg1;
-    command_begun(call, &p);
+    call->begun = true;
+    command_begun_in_place(call, &p);
     p.started_us = read_batch_started_us(conn);
     if (e->answered != NULL)
         e->answered(e->arg, false, e->now_us - p.started_us);
@@ -374,7 +376,7 @@ enum call_result call_many_issued(struct call *call, struct pending *p)
     if (--p->waiting == 0) {
         uint64_t errors = call->clients->stats.command_errors;
 
-        p->finish(p, conn_answer_out(conn, p));
+        command_clock_finish(p, conn_answer_out(conn, p));
         command_ended(conn, p, call->clients->stats.command_errors != errors);
         conn_ready(conn, p);
     }

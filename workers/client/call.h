@@ -152,6 +152,12 @@ const char *command_denial(const struct acl_user *user, const struct command *c,
 void command_begun(struct call *call, struct pending *p);
 void command_ended(struct conn *conn, const struct pending *p, bool failed);
 
+/* Like command_begun(), if the command ends within its handler. The caller sets call->begun. */
+void command_begun_in_place(const struct call *call, struct pending *p);
+
+/* A leader has answered after the connection was closed. Clients give up on the very commands that are slow. */
+void command_abandoned(struct clients *c, const struct pending *p);
+
 /* It has replied without waiting. */
 void command_ended_at_once(const struct call *call, bool failed);
 

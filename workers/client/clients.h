@@ -4,6 +4,7 @@
 #define CLOCKWISE_WORKERS_CLIENTS_H
 
 #include "base/log.h"
+#include "core/linearizable/data/data_timing.h"
 #include "core/linearizable/group/group_table.h"
 #include "core/object/object.h"
 #include "ipc/loop.h"
@@ -119,6 +120,8 @@ struct clients {
     struct acl_log acl_log;
     struct loop_timer rescue_timer; /* ends the rescue logins */
     struct activity activity;
+    struct handler_run run;    /* in progress */
+    struct data_timing timing; /* of the latest reply that had one */
     struct monitor monitor;
     struct clients_backlog backlog;
     struct tracking tracking;

@@ -1,7 +1,7 @@
 /* Gives answers to their connections, and notes which connections have work at the end of the turn. See clients.h. */
 #include "workers/client/clients.h"
 
-#include "workers/client/call.h"
+#include "workers/client/command_clock.h"
 #include "workers/client/read_share.h"
 
 bool clients_any_waits(const struct clients *c)
@@ -42,7 +42,7 @@ void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *
         conn->waits.first != NULL)
         clients_dirty(c, conn);
     if (p->finish != NULL) {
-        p->answer(p, part, answer, &p->parts);
+        command_clock_answer(p, part, answer, &p->parts);
         conn_took_part(conn, p, answer);
         if (p->waiting > 0)
             return;
@@ -51,9 +51,9 @@ void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *
     size_t before = resp_len(out);
     uint64_t errors = c->stats.command_errors;
     if (p->finish != NULL)
-        p->finish(p, out);
+        command_clock_finish(p, out);
     else
-        p->answer(p, part, answer, out);
+        command_clock_answer(p, part, answer, out);
     size_t len = resp_len(out) - before;
     if (len > LIMIT_VALUE)
         len = conn_check_reply(conn, out, before);

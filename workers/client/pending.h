@@ -34,6 +34,12 @@ typedef void pending_answer_fn(struct pending *p, uint32_t part, const struct co
 /* Write the reply of a command of many keys, after its last answer. */
 typedef void pending_finish_fn(struct pending *p, struct resp_out *out);
 
+/* One run of a command's handler (command_clock.h). All zero if it is not timed. */
+struct handler_run {
+    uint64_t started_ns : 63;
+    uint64_t is_sample : 1;
+};
+
 struct pending {
     struct pending *next;  /* in the connection's list, or the free list */
     struct conn *conn;     /* NULL once the connection is gone: answers are dropped */
@@ -59,22 +65,23 @@ struct pending {
     uint8_t shard_bits; /* of the map by which it was sent */
     struct group_id group;
     /* For the log of slow commands. */
-    uint16_t command; /* index into the command table */
-    uint16_t text_size;
-    uint32_t argc, cut; /* bytes of the first argument that are not in text */
+    uint16_t command;        /* index into the command table */
+    uint32_t argc, text_len; /* the whole length of the first argument */
     uint64_t started_us;
+    struct handler_run run;  /* the latest that was timed */
+    uint64_t executed_ns;    /* as far as it has been measured */
     char text[PENDING_TEXT]; /* the beginning of the first argument */
     struct resp_out out;
     int64_t arg[2]; /* the command's own */
     /* Commands of many keys. */
     uint32_t count, issued;
     int64_t sum;
-    size_t largest_answer; /* bytes of the largest object so far */
-    size_t early_bytes;    /* of the reply, kept outside `parts` until their turn comes */
-    struct coord_reply error;
+    size_t largest_answer;           /* bytes of the largest object so far */
+    size_t early_bytes;              /* of the reply, kept outside `parts` until their turn comes */
     struct resp_out parts;           /* what the answers said, in the order in which they came */
     struct buf index;                /* the command's own state */
     void (*drop)(struct pending *p); /* frees what index refers to; may be NULL */
+    struct coord_reply error;        /* last, because few use it */
 };
 
 struct pending_request {
@@ -113,7 +120,7 @@ static inline bool pending_room(const struct pending_table *t)
 static inline void pending_prefetch(const struct pending *p)
 {
     if (p != NULL)
-        prefetch_bytes(p, sizeof *p + PREFETCH_LINE - 1);
+        prefetch_bytes(p, offsetof(struct pending, error) + PREFETCH_LINE - 1);
 }
 
 /* A cleared reply; there must be room. */

@@ -55,7 +55,8 @@ static void take_text(struct pending *p, uint32_t part, const struct coord_reply
 /* A cluster client asks every worker for these lists, and joins them. */
 static bool is_joined_by_client(const struct conn *conn, enum spread_op op)
 {
-    return conn_is_cluster_client(conn) && (op == SPREAD_client_list || op == SPREAD_slowlog_get);
+    return conn_is_cluster_client(conn) &&
+           (op == SPREAD_client_list || op == SPREAD_slowlog_get || op == SPREAD_slowlog_len);
 }
 
 /* Ask the siblings. One that cannot be asked takes no part. */

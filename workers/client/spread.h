@@ -21,6 +21,7 @@ typedef void spread_fn(struct clients *c, uint64_t asker, struct slice words,
     X(config_set)                                                                                  \
     X(stats_reset)                                                                                 \
     X(slowlog_get)                                                                                 \
+    X(slowlog_len)                                                                                 \
     X(slowlog_reset)                                                                               \
     X(latency_get)                                                                                 \
     X(latency_reset)                                                                               \

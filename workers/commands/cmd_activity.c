@@ -3,6 +3,7 @@
 #include "workers/commands/cmd.h"
 #include "workers/commands/latency_graph.h"
 
+#include "base/number.h"
 #include "workers/client/spread.h"
 #include "workers/resp/packed.h"
 
@@ -14,14 +15,28 @@ typedef unsigned long long ull;
 
 /* --- SLOWLOG --- */
 
-/* The entries as they lie in memory: workers of a node are of one build. */
+_Static_assert(ACTIVITY_SLOW * sizeof(struct activity_slow) < LIMIT_OBJECT, "a log fits a message");
+
+/* The word is how many are wanted. The entries as they lie in memory: workers of a node are of one build. */
 void spread_slowlog_get(struct clients *c, uint64_t asker, struct slice words,
+                        struct resp_out *text)
+{
+    struct slice word;
+    int64_t count;
+
+    (void)asker;
+    if (!packed_take(&words, &word) || !number_parse_int64(word, &count))
+        return;
+    for (uint32_t i = 0; i < count && i < activity_slow_count(&c->activity); i++)
+        resp_raw(text, activity_slow_at(&c->activity, i), sizeof(struct activity_slow));
+}
+
+void spread_slowlog_len(struct clients *c, uint64_t asker, struct slice words,
                         struct resp_out *text)
 {
     (void)asker;
     (void)words;
-    for (uint32_t i = 0; i < c->activity.slow_count; i++)
-        resp_raw(text, activity_slow_at(&c->activity, i), sizeof(struct activity_slow));
+    resp_printf(text, "%u\n", activity_slow_count(&c->activity));
 }
 
 void spread_slowlog_reset(struct clients *c, uint64_t asker, struct slice words,
@@ -37,8 +52,8 @@ static int newest_first(const void *a, const void *b)
 {
     const struct activity_slow *x = a, *y = b;
 
-    if (x->wall_s != y->wall_s)
-        return x->wall_s < y->wall_s ? 1 : -1;
+    if (x->ended_ns != y->ended_ns)
+        return x->ended_ns < y->ended_ns ? 1 : -1;
     return x->id < y->id ? 1 : x->id > y->id ? -1 : 0;
 }
 
@@ -68,7 +83,7 @@ static void write_slow(struct resp_out *out, const struct activity_slow *s)
     resp_text(out, s->name);
 }
 
-/* p->arg[0]: how many are wanted; negative: all. */
+/* p->arg[0]: how many are wanted. */
 static void finish_slowlog(struct pending *p, struct resp_out *out)
 {
     struct activity_slow *all = (struct activity_slow *)(void *)buf_head(&p->parts.buf);
@@ -80,7 +95,7 @@ static void finish_slowlog(struct pending *p, struct resp_out *out)
     }
     if (count > 1)
         qsort(all, count, sizeof *all, newest_first);
-    if (p->arg[0] >= 0 && (uint64_t)p->arg[0] < count)
+    if ((uint64_t)p->arg[0] < count)
         count = (size_t)p->arg[0];
     resp_array(out, count);
     for (size_t i = 0; i < count; i++)
@@ -89,13 +104,19 @@ static void finish_slowlog(struct pending *p, struct resp_out *out)
 
 enum call_result cmd_slowlog_get(struct call *call)
 {
-    int64_t count = 10;
+    int64_t count = 10, most = call->clients->activity.slow_max;
+    char text[NUMBER_INT64_SIZE];
 
     if (call->argc > 3)
         return command_too_many_arguments(call);
     if (call->argc == 3 && (!call_int64(call, 2, &count) || count < -1))
         return call_error(call, "ERR count should be greater than or equal to -1");
-    return spread_begin(call, SPREAD_slowlog_get, NULL, 0, count, 0, finish_slowlog);
+    /* Each worker keeps slowlog-max-len entries, and the node's log is the newest of them all. */
+    if (count < 0 || count > most)
+        count = most;
+    struct slice word = number_format_int64(count, text);
+
+    return spread_begin(call, SPREAD_slowlog_get, &word, 1, count, 0, finish_slowlog);
 }
 
 static void finish_slowlog_len(struct pending *p, struct resp_out *out)
@@ -103,12 +124,13 @@ static void finish_slowlog_len(struct pending *p, struct resp_out *out)
     if (p->failed)
         call_status(p, &p->error, out);
     else
-        resp_integer(out, (int64_t)(buf_len(&p->parts.buf) / sizeof(struct activity_slow)));
+        resp_integer(out, spread_sum(p) < p->arg[0] ? spread_sum(p) : p->arg[0]);
 }
 
 enum call_result cmd_slowlog_len(struct call *call)
 {
-    return spread_begin(call, SPREAD_slowlog_get, NULL, 0, 0, 0, finish_slowlog_len);
+    return spread_begin(call, SPREAD_slowlog_len, NULL, 0, call->clients->activity.slow_max, 0,
+                        finish_slowlog_len);
 }
 
 enum call_result cmd_slowlog_reset(struct call *call)

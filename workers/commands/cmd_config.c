@@ -255,11 +255,11 @@ static bool set_activity(struct activity *a, const struct setting *s, bool dry, 
     if (is_name(s, "slowlog-log-slower-than")) {
         *good = number(s->value, -1, INT64_MAX, &n);
         if (*good && !dry)
-            a->slow_us = n;
+            activity_slow_from(a, n);
     } else if (is_name(s, "slowlog-max-len")) {
         *good = number(s->value, 0, INT64_MAX, &n);
         if (*good && !dry)
-            activity_slow_keep(a, n < ACTIVITY_SLOW ? (uint32_t)n : ACTIVITY_SLOW);
+            activity_slow_keep(a, n);
     } else if (is_name(s, "latency-monitor-threshold")) {
         *good = number(s->value, 0, UINT32_MAX, &n);
         if (*good && !dry)

@@ -85,7 +85,7 @@ static int encode(const struct call *call, uint8_t options, struct buf *request)
 
 static void pass_reply(struct pending *p, struct slice reply, struct resp_out *out)
 {
-    p->counted = database_take_lookups(p->conn->clients, &reply);
+    p->counted = database_take_trailers(p->conn->clients, p, &reply);
     database_count_reply(p, command_at(p->command), p->argc, reply);
     resp_raw(out, reply.data, reply.len);
 }
@@ -129,10 +129,9 @@ enum call_result cmd_mergeable_write(struct call *call)
         return call_refuse(call, refusal);
     if (!call_key_ok(call, call->argv[1]))
         return CALL_DONE;
-    return cmd_mergeable_send(
-        call, call->argv[1],
-        encode(call, database_counts_option(call->engine), &call->clients->request), answer_update,
-        0, &(struct buf){0});
+    return cmd_mergeable_send(call, call->argv[1],
+                              encode(call, database_trailer_options(call), &call->clients->request),
+                              answer_update, 0, &(struct buf){0});
 }
 
 /* Reads. p->index is the request, and p->parts has the objects that were found. */

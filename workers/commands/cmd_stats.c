@@ -78,7 +78,7 @@ static struct activity_command *sum_up(const struct pending *p)
             continue;
         struct activity_command *sum = &sums[s[i].command];
         sum->calls += s[i].counts.calls;
-        sum->usec += s[i].counts.usec;
+        sum->executed_ns += s[i].counts.executed_ns;
         sum->failed += s[i].counts.failed;
         sum->rejected += s[i].counts.rejected;
         for (int b = 0; b < ACTIVITY_BUCKETS; b++)
@@ -106,12 +106,13 @@ void cmd_write_commandstats(const struct pending *p, struct resp_out *text)
 
     for (size_t i = 0; sums != NULL && i < command_count(); i++)
         if (sums[i].calls + sums[i].rejected + sums[i].failed > 0)
-            resp_printf(text,
-                        "cmdstat_%s:calls=%llu,usec=%llu,usec_per_call=%.2f,rejected_calls=%llu,"
-                        "failed_calls=%llu\r\n",
-                        command_at(i)->name, (ull)sums[i].calls, (ull)sums[i].usec,
-                        sums[i].calls > 0 ? (double)sums[i].usec / (double)sums[i].calls : 0,
-                        (ull)sums[i].rejected, (ull)sums[i].failed);
+            resp_printf(
+                text,
+                "cmdstat_%s:calls=%llu,usec=%llu,usec_per_call=%.2f,rejected_calls=%llu,"
+                "failed_calls=%llu\r\n",
+                command_at(i)->name, (ull)sums[i].calls, (ull)(sums[i].executed_ns / 1000),
+                sums[i].calls > 0 ? (double)sums[i].executed_ns / 1000 / (double)sums[i].calls : 0,
+                (ull)sums[i].rejected, (ull)sums[i].failed);
     free(sums);
 }
 

@@ -129,6 +129,7 @@ void clients_close(struct clients *c)
     resp_free(&c->discard);
     buf_free(&c->request);
     buf_free(&c->counter);
+    activity_reset_slow(&c->activity);
     monitor_close(c);
     tracking_close(c);
     acl_log_clear(&c->acl_log);

@@ -87,14 +87,19 @@ uint8_t database_request_protocol(const struct call *call)
     return call->conn->out.protocol | (no_touch ? DATA_REQUEST_NO_TOUCH : 0);
 }
 
-uint8_t database_counts_option(const struct engine *e)
+uint8_t database_trailer_options(const struct call *call)
 {
+    const struct engine *e = call->engine;
+
+    if (e->protocol >= PROTOCOL_EXECUTION_TIME)
+        return DATA_REQUEST_COUNTS | DATA_REQUEST_TIMES_LONG |
+               (call->clients->run.started_ns != 0 ? DATA_REQUEST_TIMES_ALL : 0);
     return e->protocol >= PROTOCOL_REDIS_7_4 ? DATA_REQUEST_COUNTS : 0;
 }
 
 uint8_t database_counted_protocol(const struct call *call, struct pending *p)
 {
-    uint8_t option = database_counts_option(call->engine);
+    uint8_t option = database_trailer_options(call);
 
     p->counted = option != 0;
     return database_request_protocol(call) | option;
@@ -444,10 +449,21 @@ static void count_value(struct client_stats *stats, struct slice value)
     *(resp_split_is_null(value) ? &stats->misses : &stats->hits) += 1;
 }
 
-bool database_take_lookups(struct clients *c, struct slice *reply)
+__attribute__((noinline)) static void take_timing(struct clients *c, struct pending *p,
+                                                  struct slice *reply)
+{
+    data_timing_take(reply, &c->timing);
+    p->executed_ns = c->timing.total_ns;
+    if (p->conn == NULL)
+        command_abandoned(c, p);
+}
+
+bool database_take_trailers(struct clients *c, struct pending *p, struct slice *reply)
 {
     struct data_lookups lookups;
 
+    if (data_timing_ends(*reply))
+        take_timing(c, p, reply);
     if (!data_request_take_lookups(reply, &lookups))
         return false;
     c->stats.hits += lookups.hits;

@@ -107,8 +107,8 @@ void database_error(const struct engine *e, uint32_t database, bool write, int s
 /* The same as the reply to a request. It names the shard if that is known. */
 void database_fail(struct pending *p, int status, struct resp_out *out);
 
-/* Remove the trailer of DATA_REQUEST_COUNTS from a reply, and count it. False if there is none. */
-bool database_take_lookups(struct clients *c, struct slice *reply);
+/* Remove the trailers from p's reply, and count them. False if it has no lookups. */
+bool database_take_trailers(struct clients *c, struct pending *p, struct slice *reply);
 
 /* Count the leader's reply to one command: errors, and unless p->counted, the hits and misses that it shows. Returns true
  * for an error. */
@@ -143,8 +143,8 @@ bool database_has_settings(const struct engine *e);
 /* The `protocol` of data_request_begin() for the commands of a client. */
 uint8_t database_request_protocol(const struct call *call);
 
-/* DATA_REQUEST_COUNTS, or 0 while a member does not know it. */
-uint8_t database_counts_option(const struct engine *e);
+/* The options that ask for a reply's trailers, as far as all members know them. */
+uint8_t database_trailer_options(const struct call *call);
 
 /* Both together, for a request to a leader. p->answer gets the reply without its trailer. */
 uint8_t database_counted_protocol(const struct call *call, struct pending *p);

@@ -454,6 +454,6 @@ void clients_group_reply(struct clients *c, uint64_t token, int status, struct s
             note_timeout(p->conn, database, c->engine->now_us);
     }
     if (status == 0 && p->counted)
-        database_take_lookups(c, &reply);
+        database_take_trailers(c, p, &reply);
     clients_reply(c, token, &(struct coord_reply){.status = status, .object = reply});
 }

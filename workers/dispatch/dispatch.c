@@ -2,6 +2,7 @@
 #include "workers/dispatch/dispatch.h"
 
 #include "base/log.h"
+#include "workers/client/command_clock.h"
 #include "workers/client/route.h"
 #include "workers/database/database.h"
 #include "workers/table/command_refused.h"
@@ -124,7 +125,8 @@ enum call_result command_execute(struct call *call)
 static enum call_result execute_or_queue(struct call *call)
 {
     if (call->conn->transaction.state == TRANSACTION_NONE || call->command->flags & CMD_AT_ONCE)
-        return command_execute(call);
+        return command_clock_is_due(call) ? command_clock_run(call, command_execute)
+                                          : command_execute(call);
     if (transaction_prepare(call) == CALL_AGAIN)
         return CALL_AGAIN;
     return transaction_queue(call) ? CALL_DONE : rejected(call);

@@ -6,6 +6,7 @@
 #include "core/linearizable/data/data_request.h"
 #include "ipc/resp_split.h"
 #include "workers/catalog/scripts.h"
+#include "workers/client/command_clock.h"
 #include "workers/client/conn_impl.h"
 #include "workers/commands/cmd.h"
 #include "workers/database/database.h"
@@ -429,10 +430,27 @@ static const char *check(struct call *call, char text[CALL_ERROR_SIZE])
 
 /* EXEC: the leader's part. */
 
+/* The leader has timed the first `timed` of c->timing.commands. The other commands of the EXEC share the rest of its time. */
+static uint64_t untimed_share_ns(const struct pending *p, uint32_t timed)
+{
+    const struct clients *c = p->conn->clients;
+    uint64_t count = buf_len(&p->index) / sizeof(struct sent);
+    uint64_t rest_ns =
+        p->executed_ns != 0 ? p->executed_ns : c->activity.commands[p->command].sample_ns;
+
+    for (uint32_t i = 0; i < timed; i++)
+        rest_ns -= c->timing.commands[i].ns;
+    return count > timed ? rest_ns / (count - timed) : 0;
+}
+
 /* Check that the elements of EXEC's reply belong to the commands in p->index, and count them. */
 static bool count_replies(const struct pending *p, struct slice elements)
 {
     struct clients *c = p->conn->clients;
+    const struct data_timing *timing = &c->timing;
+    /* If this reply had no trailer, c->timing is that of an earlier one. */
+    uint32_t timed = timing->total_ns == p->executed_ns ? timing->count : 0, next = 0;
+    uint64_t share_ns = untimed_share_ns(p, timed);
     struct slice reply;
 
     for (size_t i = 0; i < buf_len(&p->index); i += sizeof(struct sent)) {
@@ -441,7 +459,10 @@ static bool count_replies(const struct pending *p, struct slice elements)
         memcpy(&sent, buf_head(&p->index) + i, sizeof sent);
         if (!resp_split_reply(&elements, &reply))
             return false;
-        activity_note(&c->activity, sent.command, c->engine->now_us - p->started_us);
+        bool is_timed = next < timed && timing->commands[next].index == i / sizeof sent;
+
+        activity_note(&c->activity, sent.command, c->engine->now_us - p->started_us,
+                      is_timed ? timing->commands[next++].ns : share_ns);
         c->activity.commands[sent.command].failed +=
             database_count_reply(p, command_at(sent.command), sent.argc, reply);
     }
@@ -600,7 +621,7 @@ static void answer_update(struct pending *p, uint32_t part, const struct coord_r
         call_status(p, answer, out);
         return;
     }
-    p->counted = database_take_lookups(p->conn->clients, &reply);
+    p->counted = database_take_trailers(p->conn->clients, p, &reply);
     answer_exec(p, 0, &(struct coord_reply){.object = reply}, out);
 }
 
@@ -612,7 +633,7 @@ static enum call_result submit_update(struct call *call)
     struct slice key = {0};
     struct buf index = {0};
     int rc = data_request_begin(request, DATA_REQUEST_EXEC,
-                                call->conn->out.protocol | database_counts_option(call->engine), 0);
+                                call->conn->out.protocol | database_trailer_options(call), 0);
 
     while (rc == 0 && cursor_next(&at)) {
         struct sent sent = {(uint32_t)(at.call.command - command_at(0)), at.call.argc};
@@ -648,7 +669,7 @@ static enum call_result reply_one(struct cursor *at)
     struct buf *replies = &call->conn->transaction.replies;
 
     if (*at->place == PLACE_LOCAL)
-        return command_execute(call);
+        return command_clock_run(call, command_execute);
     if (*at->place != PLACE_LEADER)
         return call_errorf(
             call,

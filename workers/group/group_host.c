@@ -707,6 +707,7 @@ static int open_set(struct group_host *h)
         .now_ms = now_ms,
         .flush = flush_messages,
         .flush_local = flush_local,
+        .execution_ns = script_runner_execution_ns,
         .should_yield = should_yield,
         .connected = is_connected,
         .backlog = backlog,

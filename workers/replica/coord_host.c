@@ -287,6 +287,7 @@ void coord_host_fill(struct worker *w, struct coord_host *out)
         .silent = host_silent,
         .answers = host_answers,
         .round_trip_us = host_round_trip_us,
+        .now_ns = clock_mono_ns,
         .piling = host_piling,
     };
 }

@@ -56,6 +56,8 @@ struct script_runner {
     struct resp_out *reply;
     int result;
     uint64_t slice_started_us, used_us;
+    uint64_t
+        waited_ns;    /* suspended, while its script did not run on the background thread either */
     size_t published; /* bytes */
 
     /* The current script. */
@@ -68,11 +70,26 @@ struct script_runner {
 
 /* Time. */
 
+static const struct script_runner *running; /* NULL outside script_runner_resume() */
+
+uint64_t script_runner_execution_ns(void)
+{
+    return clock_mono_ns() - (running != NULL ? running->waited_ns : 0);
+}
+
 /* In a script's command this runs on the interpreter's stack, which is then suspended with the request's. */
-static void suspend(struct script_runner *r)
+static void leave_stack(struct script_runner *r)
 {
     script_stack_pause(r->stack);
     r->slice_started_us = clock_mono_us();
+}
+
+static void suspend(struct script_runner *r)
+{
+    uint64_t since_ns = clock_mono_ns();
+
+    leave_stack(r);
+    r->waited_ns += clock_mono_ns() - since_ns;
 }
 
 static void charge(struct script_runner *r, uint64_t elapsed_us)
@@ -110,9 +127,12 @@ static bool pause_script(void *arg)
         return false;
     if (script_vm_stays_on_loop(r->vm) && r->engine->expect_pause != NULL)
         r->engine->expect_pause(r->engine->arg);
-    suspend(r);
-    if (away)
+    if (away) {
+        leave_stack(r);
         charge(r, r->slice_started_us - paused_us);
+    } else {
+        suspend(r);
+    }
     return r->txn->error == 0;
 }
 
@@ -686,7 +706,7 @@ int script_runner_start(struct script_runner *r, const struct data_keyspace *key
     r->flags = flags;
     r->published = 0;
     r->reply = reply;
-    r->used_us = 0;
+    r->used_us = r->waited_ns = 0;
     r->slice_started_us = clock_mono_us();
     return script_runner_resume(r, false);
 }
@@ -696,7 +716,9 @@ int script_runner_resume(struct script_runner *r, bool cancel)
     r->cancelled = cancel;
     if (cancel && r->txn != NULL)
         data_script_fail(r->txn, -ERR_CLOSED, SCRIPT_TOO_LONG);
+    running = r;
     r->suspended = !script_stack_enter(r->stack);
+    running = NULL;
     return r->suspended ? GROUP_SUSPENDED : r->result;
 }
 

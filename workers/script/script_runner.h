@@ -45,4 +45,7 @@ int script_runner_pause(struct script_runner *r);
 int script_runner_suspend(struct script_runner *r);
 uint64_t script_runner_due_ms(const struct script_runner *r);
 
+/* The callback `execution_ns`, for requests with or without a runner. */
+uint64_t script_runner_execution_ns(void);
+
 #endif

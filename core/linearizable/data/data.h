@@ -164,6 +164,7 @@ struct data_txn {
     bool has_revision;       /* the current command has taken a revision */
     bool reads;              /* the current command is read-only */
     uint64_t work;           /* since the last call of the keyspace's `pause` */
+    uint64_t started_ns;     /* see data_txn_start_clock() */
     uint64_t probe_work;     /* see data_probe.h */
     struct slice cursor;     /* the key of the row that a seek or next has found last */
     struct buf scratch;

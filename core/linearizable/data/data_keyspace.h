@@ -218,6 +218,9 @@ struct data_keyspace {
     /* After -ERR_COLD the transaction may go on reading, and the host fetches all that it misses together (data_probe.h). */
     bool allows_probes;
 
+    /* A monotonic clock above 0 that stands still while the transaction is suspended, for data_timing.h. May be NULL. */
+    uint64_t (*execution_ns)(void);
+
     /* If not NULL, the rows are those of several shards. */
     const struct data_remote *remote;
 

@@ -9,6 +9,7 @@
 #include "core/linearizable/data/data_evict.h"
 #include "core/linearizable/data/data_probe.h"
 #include "core/linearizable/data/data_script.h"
+#include "core/linearizable/data/data_timing.h"
 
 #include <stdlib.h>
 
@@ -19,6 +20,7 @@
 #define SHORT_MARK      0xc0
 #define SHORT_COUNTS    8
 #define FAILURE_BYTES   256
+#define PROTOCOL_BITS   7 /* the rest of that byte has the options */
 
 int data_request_begin(struct buf *out, enum data_request_kind kind, uint8_t protocol,
                        uint32_t watches)
@@ -171,6 +173,14 @@ bool data_request_fill_watches(struct buf *watches, size_t offset, uint32_t coun
     return true;
 }
 
+/* A script can be long without touching a row. */
+static bool run_extension(struct data_txn *txn, const struct data_request_extension *extension,
+                          uint32_t argc, const struct slice *argv, struct resp_out *reply)
+{
+    data_txn_start_clock(txn);
+    return extension->run(extension->arg, txn, argc, argv, reply);
+}
+
 static void run_command(struct data_txn *txn, struct slice *rest, bool may_write,
                         struct resp_out *reply, const struct data_request_extension *extension)
 {
@@ -198,7 +208,7 @@ static void run_command(struct data_txn *txn, struct slice *rest, bool may_write
     if (command != NULL && (may_write || !command->writes))
         (void)data_execute(txn, command, (uint32_t)argc, argv, reply); /* txn keeps a failure */
     else if (taken < argc || extension == NULL ||
-             !extension->run(extension->arg, txn, (uint32_t)argc, argv, reply))
+             !run_extension(txn, extension, (uint32_t)argc, argv, reply))
         data_txn_fail(txn, -ERR_FORMAT);
     if (argv != few)
         free(argv);
@@ -307,11 +317,17 @@ static void probe_commands(struct data_txn *txn, const void *lookahead)
     }
 }
 
+static uint64_t elapsed_ns(const struct data_txn *txn)
+{
+    return txn->started_ns != 0 ? txn->keyspace->execution_ns() - txn->started_ns : 0;
+}
+
 static void run_exec(struct data_txn *txn, struct slice *rest, bool may_write,
                      struct resp_out *reply, const struct data_request_extension *extension,
-                     char failure[FAILURE_BYTES])
+                     char failure[FAILURE_BYTES], struct data_timing *timing)
 {
     struct queued_commands queued = {.rest = rest};
+    uint64_t before_ns = 0;
 
     if (!watches_hold(txn, rest)) {
         resp_null_array(reply);
@@ -320,13 +336,17 @@ static void run_exec(struct data_txn *txn, struct slice *rest, bool may_write,
     }
     resp_array(reply, count_commands(*rest));
     data_lookahead_begin(txn, &queued.lookahead, probe_commands);
-    while (rest->len > 0 && data_txn_pause(txn)) {
+    for (uint64_t i = 0; rest->len > 0 && data_txn_pause(txn); i++) {
         struct slice command = *rest;
         size_t start = buf_len(&reply->buf);
 
         run_command(txn, rest, may_write, reply, extension);
         if (txn->imports && buf_len(&reply->buf) > start)
             fail_on_error(txn, command, start, failure);
+        uint64_t after_ns = elapsed_ns(txn);
+
+        data_timing_add_command(timing, i, after_ns - before_ns);
+        before_ns = after_ns;
     }
     data_lookahead_end(txn, &queued.lookahead);
     if (txn->error == -ERR_DENIED && strcmp(txn->failure, DATA_OOM) == 0)
@@ -376,11 +396,22 @@ bool data_request_take_lookups(struct slice *reply, struct data_lookups *lookups
     return varint_take(&numbers, &lookups->hits) && varint_take(&numbers, &lookups->misses);
 }
 
+static void add_timing(const struct data_txn *txn, struct data_timing *timing, uint8_t options,
+                       struct resp_out *reply)
+{
+    size_t len = resp_len(reply) + DATA_TIMING_BYTES;
+
+    timing->total_ns = elapsed_ns(txn);
+    if (len < LIMIT_GROUP_REPLY || len < data_reply_limit(txn))
+        data_timing_append(timing, options, reply);
+}
+
 static int execute(const struct data_keyspace *keyspace, struct buf *effects, struct slice request,
                    bool may_write, struct resp_out *reply,
                    const struct data_request_extension *extension, struct data_wait *wait)
 {
     char failure[FAILURE_BYTES];
+    struct data_timing timing;
     struct data_txn txn;
     struct slice head;
 
@@ -390,8 +421,7 @@ static int execute(const struct data_keyspace *keyspace, struct buf *effects, st
     txn.reply = reply;
     txn.extension = extension;
     uint8_t options = slice_take(&request, 2, &head) ? head.data[1] : 0;
-    uint8_t protocol =
-        options & (uint8_t) ~(DATA_REQUEST_NO_TOUCH | DATA_REQUEST_AS_GETS | DATA_REQUEST_COUNTS);
+    uint8_t protocol = options & PROTOCOL_BITS;
     bool valid = protocol == 2 || protocol == 3;
 
     reply->protocol = valid ? protocol : 2;
@@ -400,12 +430,15 @@ static int execute(const struct data_keyspace *keyspace, struct buf *effects, st
     txn.reports_lookups = options & DATA_REQUEST_COUNTS;
     txn.alone = valid && head.data[0] == DATA_REQUEST_COMMAND;
     txn.wait = txn.alone ? wait : NULL;
+    timing.count = 0;
+    if (options & DATA_REQUEST_TIMES_ALL)
+        data_txn_start_clock(&txn);
     if (txn.alone)
         run_command(&txn, &request, may_write, reply, extension);
     else if (valid && head.data[0] == DATA_REQUEST_WATCH)
         run_watch(&txn, &request, reply);
     else if (valid && head.data[0] == DATA_REQUEST_EXEC)
-        run_exec(&txn, &request, may_write, reply, extension, failure);
+        run_exec(&txn, &request, may_write, reply, extension, failure, &timing);
     else if (valid && head.data[0] == DATA_REQUEST_SHARD && keyspace->control != NULL)
         run_control(&txn, &request, wait, reply);
     else
@@ -413,6 +446,10 @@ static int execute(const struct data_keyspace *keyspace, struct buf *effects, st
 
     if (txn.reports_lookups && txn.lookups.hits + txn.lookups.misses > 0)
         add_lookups(&txn, reply);
+    bool timed = txn.started_ns != 0;
+
+    if (timed)
+        add_timing(&txn, &timing, options, reply);
     if (reply->failed)
         data_txn_fail(&txn, -ERR_NOMEM);
     data_admit(&txn, 0);
@@ -423,6 +460,8 @@ static int execute(const struct data_keyspace *keyspace, struct buf *effects, st
         resp_clear(reply);
         reply->failed = false;
         resp_error(reply, txn.failure);
+        if (timed)
+            data_timing_append(&timing, options, reply);
     }
     return rc;
 }

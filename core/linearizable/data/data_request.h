@@ -41,7 +41,12 @@ enum data_request_kind {
  *             If both are below 8, it is the single byte 0xc0 + 8 * hits + misses. */
 #define DATA_REQUEST_COUNTS 0x20
 
-/* Remove the trailer from a reply. False if it has none. */
+/* Likewise: if the execution was long, the trailer of data_timing.h ends the reply. With both options it always does. They need
+ * PROTOCOL_EXECUTION_TIME. */
+#define DATA_REQUEST_TIMES_LONG 0x10
+#define DATA_REQUEST_TIMES_ALL  0x08
+
+/* Remove the trailer of lookups from a reply. False if it has none. */
 bool data_request_take_lookups(struct slice *reply, struct data_lookups *lookups);
 
 /* Each of these appends a part of a request, and returns 0 or the error of buf_append().

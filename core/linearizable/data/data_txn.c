@@ -165,6 +165,7 @@ static bool pause_now(struct data_txn *txn)
 {
     const struct data_keyspace *keyspace = txn->keyspace;
 
+    data_txn_start_clock(txn);
     if (keyspace->leader != NULL)
         keyspace->leader->memory = memory_of(txn);
     int rc = data_admit(txn, 0) && keyspace->pause != NULL

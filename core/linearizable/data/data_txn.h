@@ -47,6 +47,13 @@ static inline bool data_txn_pause_after(struct data_txn *txn, size_t bytes)
     return data_txn_pause(txn);
 }
 
+/* Set txn->started_ns, if the host has a clock and it is still 0. The first pause does that, so short requests read no clock. */
+static inline void data_txn_start_clock(struct data_txn *txn)
+{
+    if (txn->started_ns == 0 && txn->keyspace->execution_ns != NULL)
+        txn->started_ns = txn->keyspace->execution_ns();
+}
+
 /* Make room for `len` more bytes in the effects or the changes, without copying much. */
 void data_txn_grow(struct buf *b, size_t len);
 

@@ -103,6 +103,8 @@ struct group_set_host {
     /* Pass on what `send` has queued for this node's other workers, so that they execute while this one does. */
     void (*flush_local)(void *context);
 
+    uint64_t (*execution_ns)(void); /* as in struct data_keyspace */
+
     /* After a script: should the batch end early, because others wait for this worker? */
     bool (*should_yield)(void *context, struct group_id group);
 

@@ -148,6 +148,7 @@ struct data_keyspace group_txn_keyspace(struct group_batch *b)
                                   s->options.settings,
                                   .leader = &b->lead->data,
                                   .allows_probes = true,
+                                  .execution_ns = s->host.execution_ns,
                                   .rewrite = rewrite_row,
                                   .track =
                                       b->lead->first_tracking != NULL ? group_track_access : NULL,

@@ -536,6 +536,7 @@ void shard_view_begin(struct shard_txn *t)
         .pause = pause_request,
         .pause_work = (uint32_t)group_min(PAUSE_WORK, s->options.slice_bytes),
         .rewrite = rewrite_row,
+        .execution_ns = s->host.execution_ns,
         .track = t->lock_flags & SHARD_TRACKS ? track : NULL,
         .remote = &remote};
 }

@@ -154,10 +154,10 @@ static void print_info_page(FILE *out)
           "These sections have one line for each command or error prefix that has occurred.\n\n"
           "| field | meaning |\n| --- | --- |\n"
           "| `cmdstat_COMMAND` | `calls`, `usec`, `usec_per_call`, `rejected_calls` and "
-          "`failed_calls` |\n"
+          "`failed_calls`. The times are [those of the execution](monitoring.md#slow-commands) |\n"
           "| `errorstat_PREFIX` | `count` of the error replies with this prefix |\n"
           "| `latency_percentiles_usec_COMMAND` | `p50`, `p99` and `p99.9` in microseconds, "
-          "rounded up to a power of two |\n",
+          "rounded up to a power of two. They include all waits |\n",
           out);
 }
 
