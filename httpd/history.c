@@ -54,6 +54,19 @@ static uint64_t per_second(uint64_t count, uint64_t elapsed_us)
     return (count * 1000000 + elapsed_us / 2) / elapsed_us;
 }
 
+static struct history_database summarize(const struct traffic *t, uint64_t elapsed_us)
+{
+    struct history_database d = {.requests = per_second(t->requests, elapsed_us),
+                                 .errors = per_second(t->errors, elapsed_us),
+                                 .p50_us = traffic_percentile_us(t, 0.5),
+                                 .p99_us = traffic_percentile_us(t, 0.99),
+                                 .waited_us = per_second(traffic_waited_us(t), elapsed_us)};
+
+    for (enum wait_cause cause = 0; cause < WAIT_CAUSES; cause++)
+        d.wait_percent[cause] = traffic_wait_percent(t, cause);
+    return d;
+}
+
 void history_add(struct history *h, const struct snapshot *s)
 {
     struct hist latency[HISTORY_OPERATIONS] = {0};
@@ -104,11 +117,7 @@ void history_add(struct history *h, const struct snapshot *s)
         out->operations[op].p99_us = hist_percentile_us(&latency[op], 0.99);
     }
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
-        h->databases[db] =
-            (struct history_database){.requests = per_second(traffic[db].requests, elapsed_us),
-                                      .errors = per_second(traffic[db].errors, elapsed_us),
-                                      .p50_us = traffic_percentile_us(&traffic[db], 0.5),
-                                      .p99_us = traffic_percentile_us(&traffic[db], 0.99)};
+        h->databases[db] = summarize(&traffic[db], elapsed_us);
 }
 
 void history_json(const struct history *h, struct json *j, const char *name)
@@ -147,6 +156,11 @@ void history_json_databases(const struct history *h, struct json *j, const char 
         json_number(j, "errors", h->databases[db].errors);
         json_number(j, "p50_us", h->databases[db].p50_us);
         json_number(j, "p99_us", h->databases[db].p99_us);
+        json_number(j, "waited_us", h->databases[db].waited_us);
+        json_object(j, "wait_percent");
+        for (enum wait_cause cause = 0; cause < WAIT_CAUSES; cause++)
+            json_number(j, wait_cause_name(cause), h->databases[db].wait_percent[cause]);
+        json_end(j);
         json_end(j);
     }
     json_end(j);

@@ -40,6 +40,8 @@ struct history {
     struct history_database {
         uint64_t requests, errors; /* per second */
         uint64_t p50_us, p99_us;
+        uint64_t waited_us; /* per second */
+        uint32_t wait_percent[WAIT_CAUSES];
     } databases[LIMIT_DATABASES];
     /* The totals of each worker at the last sample. A restarted worker counts from zero. */
     struct history_worker {

@@ -404,6 +404,26 @@ static void print_traffic(struct exposition *e, const struct snapshot *s)
     }
 }
 
+static void print_waits(struct exposition *e, const struct snapshot *s)
+{
+    exposition_family(e, "database_wait_seconds_total", "counter",
+                      "time that requests have waited at this worker, from samples; absent for "
+                      "databases above 0 until one has waited");
+    for (uint32_t i = 0; i < s->node.workers; i++) {
+        for (uint32_t db = 0; s->workers[i] != NULL && db < LIMIT_DATABASES; db++) {
+            const struct traffic *t = &s->workers[i]->traffic[db];
+
+            if (db != 0 && traffic_waited_us(t) == 0)
+                continue;
+            for (enum wait_cause cause = 0; cause < WAIT_CAUSES; cause++)
+                exposition_seconds(e,
+                                   LABELS("worker", number(i).text, "database", number(db).text,
+                                          "cause", wait_cause_name(cause)),
+                                   t->waited_us[cause]);
+        }
+    }
+}
+
 /* ---- latencies and counters ---- */
 
 static void print_latencies(struct exposition *e, const struct snapshot *s)
@@ -481,6 +501,7 @@ void metrics_print(const struct snapshot *s, FILE *out)
     print_shard_counts(&e, s);
     print_splits(&e, s);
     print_traffic(&e, s);
+    print_waits(&e, s);
     print_latencies(&e, s);
     for (size_t i = 0; i < sizeof counters / sizeof counters[0]; i++)
         print_counter(&e, s, counters[i].counter, counters[i].name);

@@ -8,6 +8,8 @@ _Static_assert(HIST_SUB % TRAFFIC_JOINED == 0, "every power of two is the bound 
 void traffic_reset(struct traffic *t)
 {
     t->requests = t->errors = t->crossed = t->sum_us = 0;
+    for (int cause = 0; cause < WAIT_CAUSES; cause++)
+        t->waited_us[cause] = 0;
     for (uint32_t i = 0; i < TRAFFIC_BUCKETS; i++)
         t->buckets[i] = 0;
 }
@@ -25,6 +27,8 @@ void traffic_merge_since(struct traffic *into, const struct traffic *newer,
 {
     if (newer->requests < older->requests)
         older = &none;
+    for (int cause = 0; cause < WAIT_CAUSES; cause++)
+        add_growth(&into->waited_us[cause], newer->waited_us[cause], older->waited_us[cause]);
     if (newer->requests == older->requests)
         return;
     add_growth(&into->requests, newer->requests, older->requests);
@@ -62,4 +66,20 @@ uint64_t traffic_percentile_us(const struct traffic *t, double share)
 
     traffic_latency(t, &latency);
     return hist_percentile_us(&latency, share);
+}
+
+uint64_t traffic_waited_us(const struct traffic *t)
+{
+    uint64_t sum = 0;
+
+    for (int cause = 0; cause < WAIT_CAUSES; cause++)
+        sum += t->waited_us[cause];
+    return sum;
+}
+
+uint32_t traffic_wait_percent(const struct traffic *t, enum wait_cause cause)
+{
+    uint64_t all = traffic_waited_us(t);
+
+    return all == 0 ? 0 : (uint32_t)((100 * t->waited_us[cause] + all / 2) / all);
 }

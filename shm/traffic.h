@@ -3,12 +3,13 @@
  *
  * A request is a command that uses the database's data, or any command that gets an error reply.
  *
- * The buckets are those of base/hist.h, joined eight at a time, so that all databases take 15 KiB. A percentile
+ * The buckets are those of base/hist.h, joined eight at a time, so that all databases take 16 KiB. A percentile
  * is at most 15 % or 4 us off. One thread writes, with relaxed stores. */
 #ifndef CLOCKWISE_SHM_TRAFFIC_H
 #define CLOCKWISE_SHM_TRAFFIC_H
 
 #include "base/hist.h"
+#include "core/waits.h"
 
 #include <stdbool.h>
 
@@ -20,6 +21,7 @@ struct traffic {
     _Atomic uint64_t requests, errors;
     _Atomic uint64_t crossed; /* requests that needed several shards, counted when they begin */
     _Atomic uint64_t sum_us;
+    _Atomic uint64_t waited_us[WAIT_CAUSES]; /* from samples; also of other workers' requests */
     _Atomic uint64_t buckets[TRAFFIC_BUCKETS];
 };
 
@@ -58,5 +60,9 @@ void traffic_latency(const struct traffic *t, struct hist *out);
 
 /* As hist_percentile_us(). */
 uint64_t traffic_percentile_us(const struct traffic *t, double share);
+
+/* The sum of waited_us, and the rounded share of one cause in it. */
+uint64_t traffic_waited_us(const struct traffic *t);
+uint32_t traffic_wait_percent(const struct traffic *t, enum wait_cause cause);
 
 #endif

@@ -141,6 +141,9 @@ void worker_turn_drain(struct worker *w);
 void worker_cpu_open(struct worker *w);
 void worker_cpu_turn(struct worker *w);
 
+/* worker_waits.c: count the waiting requests, as if each had waited for the whole period. False if there is none. */
+bool worker_waits_sample(struct worker *w, uint64_t period_us);
+
 /* worker_cut_off.c: call it with the housekeeping, after worker_info_publish(). */
 void worker_cut_off_turn(struct worker *w);
 

@@ -402,6 +402,10 @@ static void on_slow_turn(void *arg)
     struct worker *w = arg;
 
     refresh_clock(w);
+    /* A quiet worker has no request. The one that wakes it would not be a fair sample. */
+    if (w->engine.now_us < w->idle.active_us + IDLE_AFTER_US &&
+        worker_waits_sample(w, SLOW_TURN_US))
+        w->idle.active_us = w->engine.now_us;
     watch_clock(w);
     collect_store(w);
     if (vnode_host_retries(w) && !vnode_host_make(w, &w->view, false))

@@ -307,6 +307,34 @@ static void print_databases(const struct frame *f)
     table_print(&t, f->out, NULL);
 }
 
+/* A database in use keeps its row while nothing waits, so that the tables below stay in place. */
+static void print_waits(const struct frame *f)
+{
+    struct table t;
+    struct row all;
+
+    fill_row(f, f->workers, &all);
+#define X(cause, name) "|>" name
+    table_begin(&t, "waits|>requests" WAIT_CAUSE_LIST(X));
+#undef X
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        const struct traffic *traffic = &all.values.traffic[db];
+        uint64_t waited_us = traffic_waited_us(traffic);
+
+        if (db != 0 && waited_us == 0 && !has_had_requests(f, db))
+            continue;
+        table_add(&t, "in db%u", db);
+        table_add(&t, "%.1f", (double)waited_us / (double)f->interval_us);
+        for (enum wait_cause cause = 0; cause < WAIT_CAUSES; cause++)
+            if (waited_us == 0)
+                table_add(&t, "-");
+            else
+                table_add(&t, "%u%%", traffic_wait_percent(traffic, cause));
+    }
+    fputc('\n', f->out);
+    table_print(&t, f->out, NULL);
+}
+
 /* A restarted worker counts from zero. */
 static uint64_t shard_requests(const struct frame *f, uint32_t db, uint32_t shard)
 {
@@ -590,6 +618,7 @@ void view_print(const struct dump *d, const struct view_sample *before,
     print_heading(&f);
     print_problems(&f);
     print_databases(&f);
+    print_waits(&f);
     print_datacenters(&f);
     print_table(&f, ">worker|state|>busy|>clients|>commands/s|>errors/s|>in/s|>out/s",
                 add_utilization);

@@ -84,6 +84,29 @@ uint32_t group_dispatch_pending(const struct group_set *s)
            (s->followers->readers != NULL ? group_readers_pending(s) : 0);
 }
 
+void group_dispatch_count_waits(const struct group_set *s, struct waits waits[LIMIT_DATABASES])
+{
+    if (s->view == NULL)
+        return;
+    GROUP_FOR_KNOWN (g, s) {
+        const struct group_replica *r = &s->replicas[g.number];
+        struct waits *of_database = &waits[group_database(g)];
+
+        if (s->pending > 0)
+            group_waits_count_forwarder(s, &s->forwarders[g.number], of_database);
+        if (r->reads != NULL)
+            group_read_count_waits(r, of_database);
+        if (r->lead == NULL)
+            continue;
+        group_waits_count_leader(r, of_database);
+        of_database->on[WAIT_ON_LOCK] += shard_locks_deferred(r->lead);
+    }
+    if (s->shards != NULL) {
+        shard_route_count_waits(s, waits);
+        shard_txn_count_waits(s, waits);
+    }
+}
+
 void group_dispatch_link_down(struct group_set *s, uint16_t member, uint16_t worker)
 {
     struct group_peer peer = {member, worker};

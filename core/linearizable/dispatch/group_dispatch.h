@@ -5,6 +5,7 @@
 
 #include "core/linearizable/group/group_set.h"
 #include "core/linearizable/shard/shard_client.h"
+#include "core/waits.h"
 
 /* The arguments are copied. now_ms is monotonic. 0 or -ERR_NOMEM. */
 int group_dispatch_open(struct group_set **out, const struct group_set_options *options,
@@ -23,6 +24,9 @@ void group_dispatch_cancel(struct group_set *s, struct group_id id, uint64_t wai
 
 /* The number of requests without a reply. A waiter does not count. */
 uint32_t group_dispatch_pending(const struct group_set *s);
+
+/* Add the requests that wait at this worker, by database. It visits each. Blocked clients do not count. */
+void group_dispatch_count_waits(const struct group_set *s, struct waits waits[LIMIT_DATABASES]);
 
 /* Handle what another worker's `send` was given. -ERR_FORMAT: it is garbage; drop the link. */
 int group_dispatch_receive(struct group_set *s, uint16_t member, uint16_t worker,

@@ -377,6 +377,14 @@ void group_read_turn(struct group_replica *r)
     }
 }
 
+void group_read_count_waits(const struct group_replica *r, struct waits *waits)
+{
+    for (const struct waiting *w = r->reads->ready.first; w != NULL; w = w->next)
+        waits->on[WAIT_ON_QUEUE]++;
+    for (const struct waiting *w = r->reads->parked.first; w != NULL; w = w->next)
+        waits->on[w->fetch != 0 ? WAIT_ON_DISK_READ : WAIT_ON_REPLICAS]++;
+}
+
 uint64_t group_read_due_ms(const struct group_replica *r)
 {
     const struct group_reads *reads = r->reads;

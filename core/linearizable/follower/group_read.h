@@ -8,6 +8,7 @@
 #define CLOCKWISE_CORE_FOLLOWER_GROUP_READ_H
 
 #include "core/linearizable/group/group_impl.h"
+#include "core/waits.h"
 
 /* The `outcome` of READ_ANSWER. It concerns the requests after those that have replies. The numbers are on the wire. */
 enum group_read_outcome {
@@ -133,6 +134,7 @@ void group_read_watch_bound(struct group_replica *r);
 /* These need r->reads. The first comes after the entries of a turn are applied. */
 void group_read_turn(struct group_replica *r);
 uint64_t group_read_due_ms(const struct group_replica *r);
+void group_read_count_waits(const struct group_replica *r, struct waits *waits);
 /* For group_status.complete_ms. */
 uint64_t group_read_complete_ms(struct group_replica *r);
 /* The replica stops running. `notify`: decline the reads that wait. */

@@ -279,6 +279,19 @@ static void fetch(struct group_batch *b, struct group_session *session, size_t i
         p->cost = COST_MOST;
 }
 
+uint64_t group_cold_unanswered(const struct group_session *session)
+{
+    const struct group_speculations *list = &session->speculations;
+    uint64_t count = session->end - session->first;
+
+    for (uint64_t number = group_max(session->first, list->first);
+         list->attempt == session->attempt && number < session->end &&
+         number - list->first < speculation_count(list);
+         number++)
+        count -= speculation_at(list, number - list->first)->state == SPECULATION_ANSWERED;
+    return count;
+}
+
 /* The oldest request. */
 
 enum group_cold_action group_cold_begin(struct group_batch *b, struct group_session *session,

@@ -104,6 +104,9 @@ bool group_cold_end(struct group_batch *b, struct group_session *session, size_t
 void group_cold_begin_copy(struct group_batch *b);
 bool group_cold_end_copy(struct group_batch *b);
 
+/* How many of the session's requests have neither been executed nor answered early. */
+uint64_t group_cold_unanswered(const struct group_session *session);
+
 /* Of the session's first items, which have been executed and undone. */
 size_t group_cold_speculated_bytes(struct group_session *session);
 

@@ -14,6 +14,7 @@ struct absent {
     uint32_t client;
     uint16_t cost;
     struct group_reach reach;
+    bool fetched;
 };
 
 static struct absent *first_absent(const struct group_session *session)
@@ -86,7 +87,7 @@ void group_stall_leave(struct group_batch *b, struct group_session *session, uin
         return;
     uint16_t earlier_cost = group_stall_return(session);
     const struct absent a = {session->first, label.client, (uint16_t)group_max(cost, earlier_cost),
-                             session->speculations.reach};
+                             session->speculations.reach, false};
 
     if (absent_count(session) == ABSENT_MOST)
         buf_consume(&session->stall.absent, sizeof a);
@@ -96,15 +97,27 @@ void group_stall_leave(struct group_batch *b, struct group_session *session, uin
 void group_stall_on_fetched(struct group_replica *r, struct group_session *session, uint64_t number,
                             uint64_t mask)
 {
-    for (size_t i = 0; !session->broken && i < absent_count(session); i++) {
-        const struct absent *a = &first_absent(session)[i];
+    for (size_t i = 0; i < absent_count(session); i++) {
+        struct absent *a = &first_absent(session)[i];
 
-        if (((a->number ^ number) & mask) == 0)
+        if (((a->number ^ number) & mask) != 0)
+            continue;
+        a->fetched = true;
+        if (!session->broken)
             group_link_send(
                 r->set, session->peer, r->group,
                 &(struct group_msg){GROUP_MSG_WAKE,
                                     .u.WAKE = {.coordinator = session->id, .serial = a->client}});
     }
+}
+
+uint32_t group_stall_fetches(const struct group_session *session)
+{
+    uint32_t count = 0;
+
+    for (size_t i = 0; i < absent_count(session); i++)
+        count += !first_absent(session)[i].fetched;
+    return count;
 }
 
 /* The other steps of a blocking command would come back at once. */

@@ -35,6 +35,9 @@ uint16_t group_stall_return(struct group_session *session);
 void group_stall_on_fetched(struct group_replica *r, struct group_session *session, uint64_t number,
                             uint64_t mask);
 
+/* How many deferred requests still wait for their fetches. */
+uint32_t group_stall_fetches(const struct group_session *session);
+
 /* Call it at lead->stall_check_ms, unless that is 0. */
 void group_stall_check(struct group_replica *r);
 

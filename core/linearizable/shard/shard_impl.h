@@ -2,6 +2,7 @@
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_IMPL_H
 #define CLOCKWISE_CORE_SHARD_SHARD_IMPL_H
 
+#include "core/linearizable/group/group_waits.h"
 #include "core/linearizable/shard/shard_client.h"
 #include "core/linearizable/shard/shard_lead.h"
 
@@ -35,6 +36,8 @@ bool shard_route_take_back(struct group_set *s, uint32_t pipeline_id,
                            const struct shard_returned *r);
 /* The lock for which a shard has deferred a pipeline may be free. Any pipeline_id is valid. */
 void shard_route_on_unlocked(struct group_set *s, struct group_id group, uint64_t pipeline_id);
+/* Count the requests that were taken back, by database. Needs s->shards, as does shard_txn_count_waits(). */
+void shard_route_count_waits(const struct group_set *s, struct waits *waits);
 /* Is any request of the pipeline in a session? */
 bool shard_route_has_sent(const struct group_set *s, uint32_t pipeline_id);
 /* Were the pipeline's requests routed by an earlier map? */
@@ -70,6 +73,7 @@ int shard_follower_visit_locks(const struct data_keyspace *keyspace,
                                bool *all);
 
 /* shard_txn.c */
+void shard_txn_count_waits(const struct group_set *s, struct waits *waits);
 void shard_txn_on_wake(struct group_set *s, const struct group_msg_WAKE *m);
 void shard_txn_wake_runner(struct group_set *s, uint32_t runner);
 
@@ -135,6 +139,8 @@ void shard_locks_end_wait(struct group_lead *l, struct group_session *session);
 /* The current request or waiter needs its place in the queues no longer, if it has one. */
 void shard_locks_leave(struct group_batch *b);
 uint32_t shard_locks_in_doubt(const struct group_lead *l);
+/* The connections whose requests it has deferred, and has not woken yet. */
+uint32_t shard_locks_deferred(const struct group_lead *l);
 /* Forget all locks. The next batch rebuilds those of intents. */
 void shard_locks_close(struct group_lead *l);
 

@@ -597,6 +597,16 @@ void shard_locks_end_wait(struct group_lead *l, struct group_session *session)
     session->locked = false;
 }
 
+uint32_t shard_locks_deferred(const struct group_lead *l)
+{
+    uint32_t count = 0;
+
+    if (shard_locks_has_places(l))
+        SHARD_FOR_OWNERS (owner, l->shard->locks)
+            count += owner->state == OWNER_DEFERRED && owner->waits;
+    return count;
+}
+
 uint32_t shard_locks_in_doubt(const struct group_lead *l)
 {
     return l->shard->locks != NULL ? l->shard->locks->in_doubt : 0;

@@ -666,6 +666,14 @@ void shard_route_turn(struct shard_router *all)
     }
 }
 
+void shard_route_count_waits(const struct group_set *s, struct waits *waits)
+{
+    for (const struct shard_pipeline *p = s->shards->first_with_queue; p != NULL; p = p->next)
+        for (const struct queued *q = p->queue; q != NULL; q = q->next)
+            group_waits_count_sent(s, &s->forwarders[group_of_shard(p->database, q->shard).number],
+                                   &waits[p->database]);
+}
+
 void shard_route_close(struct shard_router *all)
 {
     for (size_t place = buf_len(&all->pipelines) / sizeof(struct shard_pipeline *); place > 0;

@@ -185,6 +185,29 @@ static void destroy(struct shard_txn *t)
     free(t);
 }
 
+static void count_wait(const struct shard_txn *t, struct waits *waits)
+{
+    if (t->queued_participants > 0) {
+        waits->on[WAIT_ON_LOCK]++;
+        return;
+    }
+    waits->on[WAIT_ON_QUEUE] += t->busy_participants == 0 && !t->suspended;
+    SHARD_FOR_PARTICIPANTS (participant, t)
+        if (participant->state == PARTICIPANT_SENT &&
+            group_waits_count_sent(t->all->set, shard_txn_forwarder(t, participant->shard), waits))
+            return;
+}
+
+void shard_txn_count_waits(const struct group_set *s, struct waits *waits)
+{
+    const struct hashmap *txns = &s->shards->txns;
+
+    for (struct shard_txn *t = hashmap_next(txns, NULL); t != NULL;
+         t = hashmap_next(txns, &t->node))
+        if (t->ended != NULL)
+            count_wait(t, &waits[t->database]);
+}
+
 void shard_txn_close(struct shard_router *all)
 {
     all->set->view = NULL; /* nothing is sent any more */
