@@ -203,6 +203,18 @@ static bool should_yield(void *context, struct group_id group)
            clock_mono_us() >= h->yield_us;
 }
 
+static struct group_load measure_load(void *context)
+{
+    const struct worker *w = ((struct group_host *)context)->w;
+    uint64_t others_us = 0;
+
+    for (uint16_t i = 0; i < w->workers; i++)
+        if (i != w->index && segment_mapped(&w->sibling[i].segment))
+            others_us += counter_get(&w->sibling[i].body->counters, CTR_loop_busy);
+    return (struct group_load){counter_get(&w->seg.body->counters, CTR_loop_busy) / 1000,
+                               w->workers > 1 ? others_us / 1000 / (w->workers - 1) : 0};
+}
+
 static void flush_local(void *context)
 {
     link_set_push_mail(((struct group_host *)context)->w->links);
@@ -708,6 +720,7 @@ static int open_set(struct group_host *h)
         .flush = flush_messages,
         .flush_local = flush_local,
         .execution_ns = script_runner_execution_ns,
+        .load = measure_load,
         .should_yield = should_yield,
         .connected = is_connected,
         .backlog = backlog,

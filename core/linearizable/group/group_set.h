@@ -54,6 +54,12 @@ enum group_event {
     GROUP_EVENT_READ_PASSED   /* none has, so this worker passes the read to the leader */
 };
 
+/* The time that event loops have been busy so far. */
+struct group_load {
+    uint64_t own_ms;
+    uint64_t others_ms; /* the mean of the node's other workers; 0 if it has none */
+};
+
 /* Arguments are borrowed until a callback returns. Only `reply` may call a function of the set, and only
  * group_set_submit(), group_dispatch_cancel() and group_set_throttle(). */
 struct group_set_host {
@@ -104,6 +110,8 @@ struct group_set_host {
     void (*flush_local)(void *context);
 
     uint64_t (*execution_ns)(void); /* as in struct data_keyspace */
+
+    struct group_load (*load)(void *context); /* it may visit all workers */
 
     /* After a script: should the batch end early, because others wait for this worker? */
     bool (*should_yield)(void *context, struct group_id group);

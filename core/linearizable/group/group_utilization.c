@@ -12,6 +12,8 @@
 
 #define WINDOWS       6 /* in options.busy_ms */
 #define BUSY_PERCENT  50
+#define FULL_PERCENT  75           /* of a worker's time */
+#define LEADER_SHARE  5            /* a leader with a fifth of that is the cause */
 #define SAMPLES_LEAST 16           /* in a window, to call anything hot */
 #define PARSED_BYTES  (256u << 10) /* a longer request counts as one without keys */
 
@@ -25,6 +27,7 @@ struct vote {
 
 struct window {
     uint64_t began_ms, busy_ms;
+    struct group_load load; /* at its beginning */
     uint32_t samples;
     struct vote key, tag;
 };
@@ -100,11 +103,31 @@ static bool is_hot(const struct window *w, const struct vote *v)
     return w->samples >= SAMPLES_LEAST && 2 * v->hits > w->samples;
 }
 
+static struct group_load load_of(const struct group_set *s)
+{
+    return s->host.load != NULL ? s->host.load(s->host.context) : (struct group_load){0};
+}
+
+/* Short commands cost a worker more for their messages and sockets than in the leader's turns. So if the worker is full while the
+ * others have time, all of its work counts. */
+static uint64_t busy_ms_of(const struct window *w, struct group_load load, uint64_t length_ms)
+{
+    uint64_t own_ms = load.own_ms - w->load.own_ms;
+    bool others_idle = load.others_ms <= w->load.others_ms + own_ms / 2;
+
+    return others_idle && 100 * own_ms >= FULL_PERCENT * length_ms &&
+                   LEADER_SHARE * w->busy_ms >= own_ms
+               ? group_max(own_ms, w->busy_ms)
+               : w->busy_ms;
+}
+
 static void end_window(const struct group_set *s, struct group_meter *utilization, uint64_t now_ms)
 {
     const struct window *w = &utilization->window;
     const struct vote *hot = is_hot(w, &w->key) ? &w->key : &w->tag;
-    uint64_t percent = group_min(100, 100 * w->busy_ms / group_max(now_ms - w->began_ms, 1));
+    struct group_load load = load_of(s);
+    uint64_t length_ms = group_max(now_ms - w->began_ms, 1);
+    uint64_t percent = group_min(100, 100 * busy_ms_of(w, load, length_ms) / length_ms);
 
     utilization->shown = (struct group_utilization){0};
     if (percent < BUSY_PERCENT)
@@ -117,7 +140,7 @@ static void end_window(const struct group_set *s, struct group_meter *utilizatio
         utilization->shown.slot = hot->slot;
         utilization->shown.name = hot->name;
     }
-    utilization->window = (struct window){.began_ms = now_ms};
+    utilization->window = (struct window){.began_ms = now_ms, .load = load};
 }
 
 void group_utilization_note_turn(struct group_replica *r, uint64_t began_ms)
@@ -130,8 +153,10 @@ void group_utilization_note_turn(struct group_replica *r, uint64_t began_ms)
     if (utilization == NULL) {
         if ((l->utilization = utilization = malloc(sizeof *utilization)) == NULL)
             return;
-        *utilization = (struct group_meter){
-            .requests = r->requests, .busy_since_ms = began_ms, .window.began_ms = began_ms};
+        *utilization =
+            (struct group_meter){.requests = r->requests,
+                                 .busy_since_ms = began_ms,
+                                 .window = {.began_ms = began_ms, .load = load_of(r->set)}};
     }
     uint64_t busy_ms = now_ms - (utilization->in_batch ? utilization->turned_ms : began_ms);
 
