@@ -715,6 +715,7 @@ int main(int argc, char **argv)
         give_up("cannot create the socket for antientropyd", rc, w->conf.node.runtime_dir);
     open_clients(w);
     worker_pubsub_open(w);
+    worker_turn_measure(w);
     child_attach(&w->child, w->loop, &child_ops, w);
     child_status(&w->child, "waiting for the ring");
     on_ring_look(w);

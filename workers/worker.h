@@ -78,7 +78,7 @@ struct worker {
 
     struct loop_watch store_watch, read_pool_watch;
     struct loop_timer strict_eviction;
-    struct loop_hook turn_hook;
+    struct loop_hook turn_hook, end_hook;
     struct loop_timer coord_timer, handoff_timer, slow_timer, drain_timer, ring_timer;
     uint64_t coord_deadline_us;
     uint64_t durable; /* what the coordination has been told */
@@ -129,6 +129,8 @@ struct worker {
 /* worker_turn.c: what happens in every turn of the loop and every second. Registers hook, timers and
  * the store's descriptor; call once everything else is open. */
 int worker_turn_start(struct worker *w);
+/* Measure each turn. Call it after all other hooks are registered, so that their work counts. */
+void worker_turn_measure(struct worker *w);
 /* Take over a new ring view if gossipd has published one, or a shard map was raised. Returns true if so. */
 bool worker_turn_ring(struct worker *w);
 /* Others may have written without this worker (coord_set_stale_until()). */

@@ -249,6 +249,13 @@ static bool before_sleep(void *arg)
     if (store_durable(w->store) != w->durable)
         tell_durable(w);
     tell_synced(w);
+    return false;
+}
+
+static bool end_turn(void *arg)
+{
+    struct worker *w = arg;
+
     if (w->turn_started_us != 0) {
         uint64_t now = clock_mono_us();
         uint64_t busy = now - w->turn_started_us;
@@ -454,6 +461,12 @@ int worker_turn_start(struct worker *w)
     loop_hook(w->loop, &w->turn_hook);
     on_slow_turn(w);
     return 0;
+}
+
+void worker_turn_measure(struct worker *w)
+{
+    w->end_hook = (struct loop_hook){.before_sleep = end_turn, .arg = w};
+    loop_hook(w->loop, &w->end_hook);
 }
 
 /* ---- leaving ---- */
