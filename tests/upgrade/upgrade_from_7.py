@@ -115,6 +115,16 @@ def shared_syncs(nodes):
     return sum(cluster.counter(k, "group_shared_log_syncs") for k in nodes)
 
 
+def check_slow_log():
+    """Old and new nodes log a long script, whichever of them leads, and its reply has no trailer."""
+    def is_logged(k):
+        replies = run(cluster.port(k), CONVERTED, [("SLOWLOG", "RESET"), ("EVAL", "for i = 1, 1e7 do end return 7", 0)])
+        equal(replies[1], 7)
+        return any(entry[3][0] == b"eval" for entry in call(cluster.port(k), CONVERTED, "SLOWLOG", "GET", -1))
+    for k in NODES:
+        eventually(f"node {k} logs the script", lambda: is_logged(k))
+
+
 def replace(k, verb, current):
     """The node misses a change of users and functions, and starts on half-converted tables."""
     cluster.take_down(k, verb)
@@ -176,6 +186,7 @@ def users_and_functions_change_through_old_and_new_nodes():
     replace(1, "kill", True)
     replace(2, "stop", True)
     rolling.protocol_is(lambda version: version == RELEASED_PROTOCOL)
+    check_slow_log()
 
 
 @case
@@ -192,6 +203,7 @@ def the_cluster_moves_to_the_new_protocol_with_its_last_node():
     rolling.protocol_is(lambda version: version > RELEASED_PROTOCOL)
     catalog.compare()
     rolling.check_state(2)
+    check_slow_log()
 
 
 @case

@@ -6,6 +6,7 @@
 #include <cmocka.h>
 
 #define KIT_HOLD_BYTES 4096
+#include "core/coord/coord_waits.h"
 #include "core/object/receipt.h"
 #include "core/protocol.h"
 #include "tests/unit/kit/coord_kit.h"
@@ -207,9 +208,33 @@ static void a_copy_that_becomes_unreadable_does_not_confirm_a_stale_one(void **s
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, begin, end)
 
+static void expect_one_wait(enum wait_cause expected)
+{
+    struct waits waits = {0};
+
+    coord_waits_count(own->coord, &waits);
+    for (enum wait_cause cause = 0; cause < WAIT_CAUSES; cause++)
+        assert_int_equal(waits.on[cause], cause == expected);
+}
+
+static void a_read_counts_as_waiting_for_replicas_or_for_the_disk(void **state)
+{
+    (void)state;
+    start_read(2);
+    expect_one_wait(WAIT_ON_REPLICAS);
+    kit_settle(k);
+    own->cold = true;
+    start_read(2);
+    expect_one_wait(WAIT_ON_DISK_READ);
+    end_fetch(own);
+    expect_one_wait(WAIT_CAUSES);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup_teardown(a_read_counts_as_waiting_for_replicas_or_for_the_disk,
+                                        begin, end),
         TEST(a_reply_waits_for_an_object_that_has_left_memory),
         TEST(a_reply_times_out_if_its_fetch_hangs),
         TEST(a_reply_and_a_repair_try_again_while_the_pool_is_full),

@@ -407,6 +407,15 @@ static void end_fetches(void)
         end_fetch(i, false);
 }
 
+static void expect_disk_waits(uint64_t count)
+{
+    struct waits waits[LIMIT_DATABASES] = {0};
+
+    group_dispatch_count_waits(host.set, waits);
+    for (int cause = 0; cause < WAIT_CAUSES; cause++)
+        assert_int_equal(waits[1].on[cause], cause == WAIT_ON_DISK_READ ? count : 0);
+}
+
 static void writes_pass_a_request_that_waits_long_but_not_on_its_connection(void **state)
 {
     (void)state;
@@ -425,8 +434,10 @@ static void writes_pass_a_request_that_waits_long_but_not_on_its_connection(void
     host.refusal = -ERR_AGAIN;
     submit(0, 0, "get k%u", 0);
     host.refusal = 0;
+    expect_disk_waits(1); /* a deferred connection counts once */
     end_fetches();
     expect(":6 :109 $3 109 ");
+    expect_disk_waits(0);
     submit(0, 0, "get k%u", 5);
     expect("$1 6 ");
     assert_int_equal(group_dispatch_pending(host.set), 0);
@@ -441,6 +452,7 @@ static void a_request_that_holds_up_no_other_stays_in_its_session(void **state)
     submit(1, 0, "get k%u", 0);
     run(100);
     assert_int_equal(host.fetch_count, 1);
+    expect_disk_waits(2);
     end_fetches();
     expect("$1 0 :6 :1 ");
 }
@@ -490,8 +502,10 @@ static void a_suspended_request_fetches_its_pages_together_and_holds_its_databas
     submit(0, GROUP_WRITE | GROUP_SCRIPT, "del k0 k1 k2 k3 k%u", 4);
     submit(1, 0, "exists k%u", 0);
     expect("");
+    expect_disk_waits(2);
     end_fetch(0, false);
     expect(":5 :0 ");
+    expect_disk_waits(0);
     /* The end of the set cancels one that waits. */
     submit(0, GROUP_SCRIPT, "get k%u", 5);
     expect("");
