@@ -79,7 +79,7 @@ def pipelines(args: Namespace, report: Report) -> None:
     ratios = {}
     peer = Clockwise("baseline", 1, 1, build=args.baseline) if args.baseline else start_peer(args)
     with running(peer), running(Database1(1)) as ours:
-        for test in TESTS:
+        for test in args.test or TESTS:
             if test == "HSETEX" and not knows(peer, test):
                 print(f"# {peer.name} has no {test}", flush=True)
                 continue
@@ -95,6 +95,8 @@ def pipelines(args: Namespace, report: Report) -> None:
                            "ops": median(rounds[ours], "ops"), "peer_ops": median(rounds[peer], "ops"),
                            "cpu_us": median(rounds[ours], "cpu_us"), "peer_cpu_us": median(rounds[peer], "cpu_us"),
                            "rounds": {system.name: results for system, results in rounds.items()}})
+    if args.test:
+        return
     hsetex = ratios.pop("HSETEX", None)
     lowest = min(ratios, key=ratios.__getitem__)
     mean = statistics.geometric_mean(ratios.values())
@@ -117,7 +119,8 @@ def instructions(args: Namespace, report: Report) -> None:
         with running(CountedNode(1, databases=2)) as node:
             node.start()
             for test in tests:
-                count_instructions(args, report, node, database, test)
+                if not args.test or test in args.test:
+                    count_instructions(args, report, node, database, test)
 
 
 def count_instructions(args: Namespace, report: Report, node: CountedNode, database: int, test: str) -> None:

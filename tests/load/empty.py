@@ -10,7 +10,7 @@ from systems import Clockwise
 
 WORKERS = 64
 SETTLE_S = 20  # for the journals to be prepared, and for the first scrub
-CPU_FLOOR_PERCENT = 4
+CPU_FLOOR_PERCENT, CPU_AIM_PERCENT = 4, 2
 DISK_FLOOR_MIB = 512
 
 
@@ -40,7 +40,8 @@ def empty(args: Namespace, report: Report) -> None:
     cpu, wakeups = (after[0] - before[0]) / 1e7 / took, (after[1] - before[1]) / took
     used, apparent = sum(f.st_blocks * 512 for f in files) / 2**20, sum(f.st_size for f in files) / 2**20
     label = f"{'empty':16} {f'clockwise, {WORKERS} workers':34}"
-    print(f"{label} idle CPU {cpu:.2f} % of a core ({verdict(cpu, CPU_FLOOR_PERCENT)}), {wakeups:.0f} wake-ups/s")
+    print(f"{label} idle CPU {cpu:.2f} % of a core ({verdict(cpu, CPU_FLOOR_PERCENT)}; aim {CPU_AIM_PERCENT}), "
+          f"{wakeups:.0f} wake-ups/s")
     print(f"{label} data directory {used:.0f} MiB ({verdict(used, DISK_FLOOR_MIB)}), "
           f"apparent size {apparent:.0f} MiB ({verdict(apparent, DISK_FLOOR_MIB)})", flush=True)
     report.append({"case": "empty", "workers": WORKERS, "cpu_percent": cpu, "wakeups_per_second": wakeups,

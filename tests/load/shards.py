@@ -14,8 +14,8 @@ from collections.abc import Iterator
 from cores import PATIENCE_S, SLOTS, CountedNode, drive, read_profile
 from empty import scheduled
 from lib import BUILD, Redis
-from linearizable import MIB, Report, running, show
-from systems import LOAD, Clockwise, command, have, wait_for
+from linearizable import AOF_ALWAYS, MIB, Report, running, show
+from systems import LOAD, Clockwise, RedisServer, command, have, installed, wait_for
 
 WHOLE, SHARDED = 1, 2  # database numbers
 SCRIPT_LOOPS = 14_000
@@ -90,6 +90,25 @@ def compare(args: Namespace, report: Report, row: str, limits: tuple[float, floa
     show(report, row, ratio, "x", *limits, f"{', '.join(rates)}, {errors} errors", errors, case="shards")
 
 
+def valkey_scaling(args: Namespace, report: Report) -> None:
+    """What this machine's second core gives two servers that share nothing."""
+    with contextlib.ExitStack() as stack:
+        servers = [stack.enter_context(running(RedisServer("Valkey", *AOF_ALWAYS, program="valkey-server")))
+                   for _ in range(2)]
+        targets = [server.targets[0] for server in servers]
+        for target in targets:
+            with Redis(int(target.split(":")[1])) as server:
+                text = f"EVALSHA {server('SCRIPT', 'LOAD', COMPUTE).decode()} 1 KEY {SCRIPT_LOOPS}"
+        rounds = [{count: servers[0].load(args, "--seconds", args.seconds, "--command", text,
+                                          targets=targets[:count])["set"] for count in random.sample((1, 2), 2)}
+                  for _ in range(args.rounds)]
+    ratios = [results[2]["ops"] / max(results[1]["ops"], 1) for results in rounds]
+    errors = sum(result["failed"] for results in rounds for result in results.values())
+    row, ratio = "the same scripts, two Valkeys times one", statistics.median(ratios)
+    print(f"{row:42} {ratio:8.2f} x    {min(ratios):.2f} to {max(ratios):.2f}, {errors} errors", flush=True)
+    report.append({"case": "shards", "row": row, "value": ratio, "rounds": ratios, "errors": errors})
+
+
 def scaling(args: Namespace, report: Report) -> None:
     args = Namespace(**{**vars(args), "clients": SCRIPT_CLIENTS, "rounds": 2 * args.rounds + 1})
     with running(Databases(1, 2)) as system:
@@ -97,6 +116,8 @@ def scaling(args: Namespace, report: Report) -> None:
         digest = system.load_script(COMPUTE)
         compare(args, report, f"scripts of {SCRIPT_LOOPS:,} loops, two shards times one", (1.4, 1.8), system,
                 f"EVALSHA {digest} 1 KEY {SCRIPT_LOOPS}")
+    if installed("valkey-server"):
+        valkey_scaling(args, report)
 
 
 def transfers(args: Namespace, report: Report) -> None:
@@ -203,6 +224,12 @@ def syncs(args: Namespace, report: Report) -> None:
         print(f"{row:42} {ratio:8.2f} x    {median['cpu_us']:.1f} us, {median['syncs']:.2f} syncs, "
               f"{median['ops']:,.0f}/s, {errors} errors", flush=True)
         report.append({"case": "shards", "row": row, "ratio": ratio, "errors": errors, **median})
+    most = BUSY_SHARDS[-1]
+    failed = sum(int(result["failed"]) for result in results[most] + results[1])
+    for what, key, floor, aim in (("syncs per SET", "syncs", 2, 1), ("rate of SET", "ops", 0.5, 0.9)):
+        ratios = [a[key] / b[key] for a, b in zip(results[most], results[1])]
+        show(report, f"{what}, {most} shards times one", statistics.median(ratios), "x", floor, aim,
+             f"{min(ratios):.2f} to {max(ratios):.2f}, {failed} errors", failed, case="shards")
 
 
 def split_under_load(args: Namespace, system: Databases, count: int) -> tuple[float, float, int]:
