@@ -32,10 +32,11 @@ struct ask {
     bool used;
     bool own;      /* this worker answers `scan`, which waits for its turn or for the disk */
     bool fetching; /* it waits for the disk */
-    bool refused;  /* the read pool was full, so look_due() runs it again */
+    bool refused;  /* the read pool or the replica had no room, so look_due() tries again */
     bool foreign;  /* another worker has asked, and `token` is its request */
     uint8_t fetches;
-    struct node_id requester; /* if it is foreign; all zero once its link has broken */
+    struct node_id
+        peer; /* the foreign requester, or the replica of a scan; all zero once its link has broken */
     bool shows; /* it is no scan, but asks what this worker holds of the key in scan.pattern */
     struct engine_scan scan;
     struct buf pattern; /* behind scan.pattern */
@@ -98,6 +99,7 @@ static struct ask *take(struct ask_table *t, uint32_t most, uint64_t token, uint
     a->fetches = 0;
     a->id = ++t->numbers * ASK_MAX + (uint64_t)(a - t->asks);
     a->shows = false;
+    a->scan = (struct engine_scan){0};
     a->token = token;
     a->member = member;
     a->worker = worker;
@@ -146,6 +148,13 @@ static void send_shown(struct worker *w, uint16_t member, uint16_t worker, uint6
     link_set_send(w->links, member, worker, &out);
 }
 
+/* A new ring may number the members differently. */
+static bool has_same_peer(const struct ask_table *t, const struct ask *a)
+{
+    return a->member < ring_node_count(&t->w->view) &&
+           node_id_equal(&a->peer, &t->w->view.members[a->member].id);
+}
+
 static void answer(struct ask_table *t, struct ask *a, const struct coord_reply *reply)
 {
     uint64_t token = a->token;
@@ -153,8 +162,7 @@ static void answer(struct ask_table *t, struct ask *a, const struct coord_reply 
     give(t, a);
     if (!a->foreign)
         clients_reply(t->w->clients, token, reply);
-    else if (a->member < ring_node_count(&t->w->view) &&
-             node_id_equal(&a->requester, &t->w->view.members[a->member].id))
+    else if (has_same_peer(t, a))
         (a->shows ? send_shown : send_scanned)(t->w, a->member, a->worker, token, reply);
 }
 
@@ -183,7 +191,8 @@ static void enqueue(struct ask_table *t, struct ask *a)
         loop_arm(t->w->loop, &t->own_timer, t->w->engine.now_us, own_due, t);
 }
 
-static int queue_own(struct ask_table *t, struct ask *a, const struct engine_scan *s)
+/* After -ERR_BUSY, the entry is free. */
+static int keep_scan(struct ask_table *t, struct ask *a, const struct engine_scan *s)
 {
     a->scan = *s;
     buf_init(&a->pattern, LIMIT_CLIENT_INPUT);
@@ -192,9 +201,35 @@ static int queue_own(struct ask_table *t, struct ask *a, const struct engine_sca
         return -ERR_BUSY;
     }
     a->scan.pattern = slice_of(buf_head(&a->pattern), s->pattern.len);
+    return 0;
+}
+
+static int queue_own(struct ask_table *t, struct ask *a, const struct engine_scan *s)
+{
+    if (keep_scan(t, a, s) != 0)
+        return -ERR_BUSY;
     a->own = true;
     enqueue(t, a);
     return 0;
+}
+
+static int send_scan(struct worker *w, struct ask *a)
+{
+    const struct engine_scan *s = &a->scan;
+    struct msg m = {.kind = MSG_SCAN,
+                    .u.SCAN = {.request = a->id,
+                               .epoch = w->view.epoch,
+                               .partition = s->partition,
+                               .from = slice_of(s->from.b, POSITION_BYTES),
+                               .to = slice_of(s->to.b, POSITION_BYTES),
+                               .rows = s->rows,
+                               .pattern = s->pattern,
+                               .type = s->type,
+                               .objects = s->objects}};
+    int rc = link_set_send(w->links, a->member, a->worker, &m);
+
+    a->refused = rc != 0;
+    return rc == -ERR_LIMIT ? -ERR_UNAVAILABLE : rc;
 }
 
 int ask_scan(void *arg, uint64_t token, const struct engine_scan *s)
@@ -221,20 +256,12 @@ int ask_scan(void *arg, uint64_t token, const struct engine_scan *s)
         return -ERR_BUSY;
     if (own)
         return queue_own(t, a, s);
-    struct msg m = {.kind = MSG_SCAN,
-                    .u.SCAN = {.request = a->id,
-                               .epoch = w->view.epoch,
-                               .partition = s->partition,
-                               .from = slice_of(s->from.b, POSITION_BYTES),
-                               .to = slice_of(s->to.b, POSITION_BYTES),
-                               .rows = s->rows,
-                               .pattern = s->pattern,
-                               .type = s->type,
-                               .objects = s->objects}};
-    int rc = link_set_send(w->links, member, worker, &m);
-    if (rc != 0)
+    a->peer = w->view.members[member].id;
+    int rc = keep_scan(t, a, s);
+
+    if (rc == 0 && (rc = send_scan(w, a)) != 0)
         give(t, a);
-    return rc == -ERR_LIMIT ? -ERR_UNAVAILABLE : rc;
+    return rc;
 }
 
 int ask_run(void *arg, uint64_t token, uint16_t worker, struct slice words)
@@ -274,7 +301,7 @@ static int queue_show(struct worker *w, uint64_t token, uint16_t member, uint16_
         return -ERR_BUSY;
     a->shows = true;
     a->foreign = member != w->view.self || worker != w->index;
-    a->requester = w->view.members[member].id;
+    a->peer = w->view.members[member].id;
     return queue_own(w->asks, a, &(struct engine_scan){.pattern = key});
 }
 
@@ -356,8 +383,10 @@ static void look_due(void *arg)
 
         if (a->used && (!a->own || a->fetching) && a->due_us <= t->w->engine.now_us)
             answer(t, a, &late);
-        else if (a->used && a->refused)
+        else if (a->used && a->refused && a->own)
             enqueue(t, a);
+        else if (a->used && a->refused && has_same_peer(t, a))
+            (void)send_scan(t->w, a); /* after a failure it stays refused */
     }
     if (t->used > 0)
         loop_arm(t->w->loop, &t->look_timer, t->w->engine.now_us + ASK_LOOK_US, look_due, t);
@@ -373,7 +402,7 @@ void ask_link_down(struct worker *w, uint16_t member, uint16_t worker)
         if (!a->used || a->member != member || a->worker != worker)
             continue;
         /* A requester that has restarted uses its numbers again. */
-        a->requester = (struct node_id){0};
+        a->peer = (struct node_id){0};
         if (!a->own)
             answer(w->asks, a, &lost);
     }
@@ -581,7 +610,7 @@ static void serve_scan(struct worker *w, uint16_t member, uint16_t worker, const
         struct ask *a = take(w->asks, ASK_OTHERS, m->request, member, worker);
 
         a->foreign = true;
-        a->requester = w->view.members[member].id;
+        a->peer = w->view.members[member].id;
         if (queue_own(w->asks, a, &s) != 0)
             reply.status = -ERR_BUSY;
     }
@@ -653,6 +682,9 @@ static void take_scanned(struct worker *w, struct ask *a, const struct msg_SCANN
     struct coord_reply reply = {
         .status = -(int)m->status, .flags = m->rows, .object = m->keys, .context = m->next};
 
+    a->refused = reply.status == -ERR_BUSY;
+    if (a->refused)
+        return;
     if (m->next.len != 0 && m->next.len != POSITION_BYTES)
         reply.status = -ERR_FORMAT;
     answer(w->asks, a, &reply);
