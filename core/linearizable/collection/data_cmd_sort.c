@@ -4,6 +4,10 @@
 #include "core/linearizable/collection/collection_call.h"
 #include "core/linearizable/data/data_bytes.h"
 #include "core/linearizable/data/data_probe.h"
+#include "core/linearizable/data/data_shard.h"
+
+/* Of the names of the keys that a coordinator locks in one round trip. */
+#define BATCH_BYTES (16u << 10)
 
 struct sort {
     bool descending, alpha;
@@ -63,17 +67,10 @@ static bool parse_options(struct data_call *call, struct sort *sort)
     return sort->store == 0 || data_call_check_key(call, sort->store);
 }
 
-/* Read the string or hash field that a pattern names for one element. *value is valid until the next row
- * access, and may point into *c. */
-static bool look_up(struct data_txn *txn, struct slice pattern, struct slice element,
-                    struct collection *c, struct slice *value)
+/* The key that a pattern names for one element, in scratch memory. *field is empty for a string. */
+static bool expand_pattern(struct data_txn *txn, struct slice pattern, struct slice element,
+                           struct slice *key, struct slice *field)
 {
-    struct item item;
-
-    if (slice_equal(pattern, slice_str("#"))) {
-        *value = element;
-        return true;
-    }
     if (!data_txn_charge(txn, pattern.len + element.len))
         return false;
     size_t star = find_byte(pattern, 0, '*'), arrow = find_byte(pattern, star, '-');
@@ -88,16 +85,55 @@ static bool look_up(struct data_txn *txn, struct slice pattern, struct slice ele
     memcpy(name, pattern.data, star);
     memcpy(name + star, element.data, element.len);
     memcpy(name + star + element.len, pattern.data + star + 1, end - star - 1);
-    if (collection_read_any(txn, slice_of(name, len), c) != (has_field ? DATA_HASH : DATA_STRING))
+    *key = slice_of(name, len);
+    *field =
+        has_field ? slice_of(pattern.data + arrow + 2, pattern.len - arrow - 2) : slice_str("");
+    return true;
+}
+
+/* Read the string or hash field that a pattern names for one element. *value is valid until the next row
+ * access, and may point into *c. */
+static bool look_up(struct data_txn *txn, struct slice pattern, struct slice element,
+                    struct collection *c, struct slice *value)
+{
+    struct slice key, field;
+    struct item item;
+
+    if (slice_equal(pattern, slice_str("#"))) {
+        *value = element;
+        return true;
+    }
+    if (!expand_pattern(txn, pattern, element, &key, &field) ||
+        collection_read_any(txn, key, c) != (field.len > 0 ? DATA_HASH : DATA_STRING))
         return false;
-    if (!has_field) {
+    if (field.len == 0) {
         *value = data_bytes_view(txn, &c->key, 0, c->key.head.size);
         return true;
     }
-    if (!collection_find(c, slice_of(pattern.data + arrow + 2, pattern.len - arrow - 2), &item))
+    if (!collection_find(c, field, &item))
         return false;
     *value = item.value;
     return true;
+}
+
+/* Across shards, each lookup would take a round trip and a disk read of its own. */
+static void open_remote_keys(struct data_txn *txn, struct slice pattern,
+                             const struct item *elements, struct span span)
+{
+    const struct data_remote *remote = txn->keyspace->remote;
+    struct buf names = {0};
+    struct slice key, field;
+
+    for (uint64_t i = 0; remote != NULL && i < span.count && data_txn_pause(txn); i++) {
+        if (expand_pattern(txn, pattern, elements[span.rank + i].member, &key, &field) &&
+            buf_append_string(&names, key) != 0)
+            data_txn_fail(txn, -ERR_NOMEM);
+        if (txn->error == 0 && (buf_len(&names) >= BATCH_BYTES || i + 1 == span.count)) {
+            remote->open_keys(txn, buf_slice(&names));
+            buf_clear(&names);
+        }
+    }
+    buf_free(&names);
 }
 
 /* The patterns of the options BY or GET, for some elements. */
@@ -130,6 +166,8 @@ static bool add_weights(struct data_call *call, const struct sort *sort,
     struct collection c;
     bool ok = true;
 
+    if (sort->by != NULL)
+        open_remote_keys(call->txn, *sort->by, elements->items, (struct span){0, elements->len});
     data_loop_begin(call->txn, &loop);
     for (; loop.at < elements->len && data_txn_pause(call->txn); loop.at++) {
         struct item item = {.member = elements->items[loop.at].member};
@@ -262,6 +300,9 @@ void data_cmd_sort(struct data_call *call)
         struct data_loop loop = {
             .end = span.rank + span.count, .dry_run = probe_patterns, .context = &lookups};
 
+        for (uint32_t i = 2; i < call->argc; i += option_words(call, i))
+            if (data_call_is(call->argv[i], "get"))
+                open_remote_keys(call->txn, call->argv[i + 1], sorted.items, span);
         if (stored == NULL)
             resp_array(call->reply, span.count * (sort.gets > 0 ? sort.gets : 1));
         data_loop_begin(call->txn, &loop);

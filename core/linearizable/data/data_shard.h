@@ -51,6 +51,9 @@ struct data_remote {
     bool (*list)(struct data_txn *txn, struct hash128 from,
                  const struct data_scan_options *options);
     bool (*next_listed)(struct data_txn *txn, struct data_listed_key *key);
+
+    /* Like `open_key` for several keys, in one round trip. Each name follows its length as a varint. */
+    void (*open_keys)(struct data_txn *txn, struct slice names);
 };
 
 uint32_t data_shard_of_key(struct slice name, uint32_t bits);

@@ -359,33 +359,57 @@ static void await_locks(struct data_txn *txn)
         data_script_fail(txn, -ERR_BUSY, DATA_LOADING);
 }
 
-static void open_key(struct data_txn *txn, struct slice name)
+/* Returns whether the key still needs a LOCK. */
+static bool want_key(struct data_txn *txn, struct slice name)
 {
     struct shard_txn *t = txn->keyspace->context;
     struct data_row_key key;
 
     if (txn->state.epoch != 0 || shard_step_find_key(t, name) != NULL)
-        return;
+        return false;
     /* No shard has a key with such a name. */
     if (name.len > LIMIT_KEY) {
         if (!shard_rows_learn(&t->rows, data_row_head(&key, 0, data_row_id(&txn->state, name)),
                               NULL))
             data_txn_fail(txn, -ERR_NOMEM);
-        return;
+        return false;
     }
     if (t->lock_flags & SHARD_ALL && !(t->lock_flags & SHARD_TRACKS)) {
         const struct shard_row *row =
             shard_rows_find(&t->rows, data_row_head(&key, 0, data_row_id(&txn->state, name)));
 
         if (row != NULL && row->stored != SHARD_ROW_UNKNOWN)
-            return;
+            return false;
     }
     shard_step_add_key(t, name);
+    return true;
+}
+
+static void lock_wanted_keys(struct data_txn *txn)
+{
+    struct shard_txn *t = txn->keyspace->context;
+
     shard_listing_prefetch(t);
     SHARD_FOR_PARTICIPANTS (participant, t)
         if (participant->first_wanted != NULL)
             shard_step_request(t, participant, SHARD_LOCK);
     await_locks(txn);
+}
+
+static void open_key(struct data_txn *txn, struct slice name)
+{
+    if (want_key(txn, name))
+        lock_wanted_keys(txn);
+}
+
+static void open_keys(struct data_txn *txn, struct slice names)
+{
+    bool wants_any = false;
+
+    for (struct slice name; varint_take_string(&names, &name);)
+        wants_any |= want_key(txn, name);
+    if (wants_any)
+        lock_wanted_keys(txn);
 }
 
 static struct data_version version_of(struct data_txn *txn, struct slice name)
@@ -483,8 +507,8 @@ static void write_state(struct shard_txn *t)
 void shard_view_begin(struct shard_txn *t)
 {
     static const struct data_remote remote = {
-        begin,    shard_writes_collect, open_key,          version_of,
-        open_all, shard_listing_start,  shard_listing_next};
+        begin,    shard_writes_collect, open_key,           version_of,
+        open_all, shard_listing_start,  shard_listing_next, open_keys};
     const struct group_set *s = t->all->set;
 
     ASSERT(t->busy_participants == 0 && !t->suspended);
