@@ -163,6 +163,7 @@ struct data_txn {
     uint64_t first_bytes;    /* likewise state.bytes */
     bool has_revision;       /* the current command has taken a revision */
     bool reads;              /* the current command is read-only */
+    uint32_t stops_left;     /* see data_txn_seek() */
     uint64_t work;           /* since the last call of the keyspace's `pause` */
     uint64_t started_ns;     /* see data_txn_start_clock() */
     uint64_t probe_work;     /* see data_probe.h */

@@ -17,11 +17,17 @@
 /* The bytes around a name in a reply, about. */
 #define NAME_OVERHEAD 8
 
+/* A page of SCAN passes so many deleted rows, and so many more for each key of its COUNT. */
+#define PAGE_DELETED_ROWS 4096
+#define KEY_DELETED_ROWS  10
+
 struct iterator {
     struct data_txn *txn;
     struct data_row_key table;
     uint32_t deleted; /* expired keys */
     bool is_remote;   /* the shards list the keys, and `head` has only the type */
+    bool is_bounded;  /* by txn->stops_left */
+    bool stopped;     /* by that bound, at the deleted key `id` */
     bool valid;       /* the fields below describe a key */
     struct hash128 id;
     struct data_head head;
@@ -36,6 +42,8 @@ struct filter {
 
 static void load(struct iterator *it, bool found, const struct data_row *row)
 {
+    it->stopped =
+        it->is_bounded && it->txn->stops_left == 0 && data_txn_row_id(it->txn, row->key, &it->id);
     it->valid = found && data_txn_row_id(it->txn, row->key, &it->id) &&
                 data_key_decode(it->txn, it->id, row->value, &it->head, &it->name);
 }
@@ -68,6 +76,8 @@ static void start(struct iterator *it, struct data_txn *txn, uint64_t high,
 
     it->txn = txn;
     it->deleted = 0;
+    it->is_bounded = txn->stops_left > 0;
+    it->stopped = false;
     it->is_remote = data_shard_use_all(txn) && remote != NULL && options != NULL &&
                     remote->list(txn, from, options);
     data_row_table(&it->table, txn->state.epoch, DATA_TABLE_HEAD);
@@ -198,16 +208,26 @@ static uint64_t scan_page(struct data_txn *txn, uint64_t cursor, struct filter *
     uint64_t count = (uint64_t)filter->options.count, seen = 0;
     struct iterator it;
 
-    for (start(&it, txn, cursor << DATA_SCAN_SHIFT, &filter->options); it.valid;
-         advance(&it), seen++) {
+    txn->stops_left =
+        (uint32_t)((PAGE_DELETED_ROWS + KEY_DELETED_ROWS * min_u64(count, UINT32_MAX)) /
+                   DATA_DELETED_ROWS);
+    start(&it, txn, cursor << DATA_SCAN_SHIFT, &filter->options);
+    while (it.valid || it.stopped) {
         uint64_t position = it.id.high >> DATA_SCAN_SHIFT;
 
         /* A cursor cannot point between two keys with the same position. */
-        if ((seen >= count || resp_len(&filter->names) >= LIMIT_DATA_SCAN_PAGE) &&
+        if ((it.stopped || seen >= count || resp_len(&filter->names) >= LIMIT_DATA_SCAN_PAGE) &&
             position > cursor)
             return position;
+        if (it.stopped) {
+            it.is_bounded = false;
+            seek(&it, it.id);
+            continue;
+        }
         cursor = position;
         collect(filter, &it);
+        advance(&it);
+        seen++;
     }
     return 0;
 }
@@ -222,6 +242,7 @@ void data_cmd_scan(struct data_call *call)
         return;
     resp_init(&filter.names);
     cursor = cursor < DATA_SCAN_END ? scan_page(call->txn, cursor, &filter) : 0;
+    call->txn->stops_left = 0;
     data_scan_reply_cursor(call->reply, cursor);
     reply_names(call, &filter);
 }

@@ -251,7 +251,7 @@ static int pass_deleted_rows(struct data_txn *txn, struct slice prefix, struct d
         struct data_row_key copy;
 
         txn->work += (uint64_t)DATA_DELETED_ROWS * DATA_ACCESS_WORK;
-        if (!has_prefix(at, prefix))
+        if (!has_prefix(at, prefix) || (txn->stops_left > 0 && --txn->stops_left == 0))
             return -ERR_NOTFOUND;
         bool paused = pause_with_key(txn, &at, &copy);
 

@@ -58,7 +58,10 @@ static inline void data_txn_start_clock(struct data_txn *txn)
 void data_txn_grow(struct buf *b, size_t len);
 
 /* Reads return false if there is no such row. The result is valid until the next row access. A seek
- * or next only finds a row whose key starts with `prefix`. */
+ * or next only finds a row whose key starts with `prefix`.
+ *
+ * A command can set txn->stops_left to bound the deleted rows that its cursor passes, in units of DATA_DELETED_ROWS. The move that
+ * counts it down to 0 returns false, with the key of a deleted row in *row. The command clears it before it ends. */
 bool data_txn_get(struct data_txn *txn, struct slice key, struct slice *value);
 bool data_txn_seek(struct data_txn *txn, struct slice prefix, struct slice from,
                    struct data_row *row);
