@@ -287,7 +287,7 @@ static int host_fetch(void *context, uint64_t token, bool optional)
         world_schedule(EVENT_FETCHED, context, 1 + below(chance(5) ? 30 : 3), sizeof token);
 
     store_le64(e->bytes, token);
-    return 0;
+    return world.now_ms % 16 == 0 ? GROUP_POOL_FULL : 0;
 }
 
 static bool misses(void)

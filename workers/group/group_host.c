@@ -331,7 +331,6 @@ static void end_unfetched(void *arg)
     buf_free(&h->unfetched);
 }
 
-/* To the set, a full pool looks like a fetch whose pages were evicted again. */
 static int await_pool(struct group_host *h, uint64_t token)
 {
     uint8_t bytes[sizeof token];
@@ -339,7 +338,7 @@ static int await_pool(struct group_host *h, uint64_t token)
     store_le64(bytes, token);
     if (buf_len(&h->unfetched) == 0)
         loop_arm(h->w->loop, &h->unfetched_timer, clock_mono_us() + FULL_POOL_US, end_unfetched, h);
-    return buf_append(&h->unfetched, bytes, sizeof bytes) == 0 ? 0 : -ERR_BUSY;
+    return buf_append(&h->unfetched, bytes, sizeof bytes) == 0 ? GROUP_POOL_FULL : -ERR_BUSY;
 }
 
 static int fetch_pages(void *context, uint64_t token, bool optional)

@@ -46,6 +46,7 @@ struct script_vm {
     bool in_run;       /* script_vm_run() waits for it; only the event loop uses this */
     bool running;      /* the limits apply */
     bool ended;        /* `end` and `output` are final */
+    bool discarded;    /* see script_vm_discard() */
     bool called;       /* it has run a command in this time slice */
     uint32_t switches; /* how often it has left the thread for a command */
     enum script_end end;

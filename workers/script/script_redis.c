@@ -179,6 +179,8 @@ static int redis_log(lua_State *lua)
 
     if (level < 0 || level > 3)
         return raise_error(lua, "ERR Invalid debug level.");
+    if (script_vm_of(lua)->discarded)
+        return 0;
     for (int i = 2; i <= lua_gettop(lua) && len < sizeof line; i++) {
         struct slice word = script_to_slice(lua, i);
 

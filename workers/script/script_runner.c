@@ -8,10 +8,12 @@
 #include "core/catalog/catalog_library.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_evict.h"
+#include "core/linearizable/data/data_probe.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/group/group_set.h"
 #include "workers/acl/acl.h"
 #include "workers/client/call.h"
+#include "workers/script/script_predict.h"
 #include "workers/script/script_shebang.h"
 #include "workers/script/script_stack.h"
 #include "workers/script/script_vm.h"
@@ -20,6 +22,8 @@
 #include <stdlib.h>
 
 #define SLICE_US 1000
+/* The slice in which a request misses a page is its last. It gets the time to find more of them. */
+#define MISSED_SLICE_US 4000
 /* A longer slice is a stall of the machine rather than the script's doing. */
 #define SLICE_CHARGED_US 100000
 /* An ordinary script computes for much less. */
@@ -59,6 +63,7 @@ struct script_runner {
     uint64_t
         waited_ns;    /* suspended, while its script did not run on the background thread either */
     size_t published; /* bytes */
+    struct script_predictor predictor;
 
     /* The current script. */
     struct data_txn *txn; /* NULL outside EVAL, EVALSHA and SCRIPT */
@@ -97,16 +102,30 @@ static void charge(struct script_runner *r, uint64_t elapsed_us)
     r->used_us += elapsed_us < SLICE_CHARGED_US ? elapsed_us : SLICE_CHARGED_US;
 }
 
+static bool has_missed(const struct script_runner *r)
+{
+    return !r->cancelled && r->keyspace->will_undo != NULL &&
+           r->keyspace->will_undo(r->keyspace->context);
+}
+
+/* Has a miss failed the transaction, so that the script's commands are only dry runs? */
+static bool is_probing(const struct script_runner *r)
+{
+    return data_probe_is_allowed(r->txn) && has_missed(r);
+}
+
 static bool slice_is_over(const struct script_runner *r)
 {
-    return clock_mono_us() - r->slice_started_us >= SLICE_US;
+    uint64_t elapsed_us = clock_mono_us() - r->slice_started_us;
+
+    return elapsed_us >= SLICE_US && (elapsed_us >= MISSED_SLICE_US || !has_missed(r));
 }
 
 static bool must_pause(void *arg)
 {
     const struct script_runner *r = arg;
 
-    return r->txn->error != 0 || slice_is_over(r);
+    return (r->txn->error != 0 && !is_probing(r)) || slice_is_over(r);
 }
 
 static void enforce_timeout(struct script_runner *r)
@@ -261,6 +280,30 @@ static void inspect_subscriptions(const struct script_runner *r, const struct co
         resp_error(reply, error);
 }
 
+/* After a miss, a key that is not in memory looks absent, and any other missing row fails the transaction. Either way the script
+ * runs on, so that its pages are fetched together. */
+static void call_data_command(struct script_runner *r, const struct command *c, uint32_t argc,
+                              const struct slice *argv, struct resp_out *reply)
+{
+    struct data_txn *txn = r->txn;
+    uint64_t absent_keys = txn->lookups.misses;
+
+    /* An undo would not take back the renewal of a lease. */
+    if (c->flags & CMD_COORDINATION && has_missed(r))
+        data_txn_fail(txn, -ERR_COLD);
+    bool found = txn->error != 0 ? data_probe_execute(txn, command_data(c), argc, argv, reply)
+                                 : data_execute(txn, command_data(c), argc, argv, reply) == 0 &&
+                                       txn->lookups.misses == absent_keys;
+
+    if (found && r->flags & GROUP_HAS_MISSED)
+        script_predict_learn(&r->predictor, c, argc, argv, reply);
+    if (!has_missed(r))
+        return;
+    script_vm_discard(r->vm);
+    if (!found && (txn->error == 0 || is_probing(r)))
+        script_predict_reply(&r->predictor, c, argc, argv, reply);
+}
+
 static void call_command(void *arg, uint32_t argc, const struct slice *argv, struct resp_out *reply)
 {
     struct script_runner *r = arg;
@@ -270,7 +313,7 @@ static void call_command(void *arg, uint32_t argc, const struct slice *argv, str
     /* A script can pass one long string thousands of times. */
     for (uint32_t i = 0; i < argc; i++)
         bytes += argv[i].len;
-    if (!data_admit(r->txn, bytes))
+    if (!data_admit(r->txn, bytes) && !is_probing(r))
         return;
     const char *error = refusal(r, c, argc, argv);
 
@@ -281,7 +324,7 @@ static void call_command(void *arg, uint32_t argc, const struct slice *argv, str
     if (error != NULL)
         resp_error(reply, error);
     else if (c->flags & CMD_DATA)
-        (void)data_execute(r->txn, command_data(c), argc, argv, reply); /* txn keeps a failure */
+        call_data_command(r, c, argc, argv, reply);
     else if (c->flags & CMD_SCRIPT_PING && argc == 1)
         resp_simple(reply, "PONG");
     else if (c->flags & CMD_SCRIPT_PING && argc == 2)
@@ -664,6 +707,7 @@ static void run_request(void *arg)
     r->result =
         data_request_execute_with(r->keyspace, r->effects, r->request, r->flags & GROUP_WRITE,
                                   r->reply, r->flags & GROUP_SCRIPT ? &scripts : NULL);
+    script_predict_clear(&r->predictor);
 }
 
 struct script_runner *script_runner_new(const struct engine *engine, int wake_fd)

@@ -615,6 +615,12 @@ size_t script_vm_allowance(const struct script_vm *vm)
     return vm->in_run ? vm->allowance : 0;
 }
 
+void script_vm_discard(struct script_vm *vm)
+{
+    vm->discarded = true;
+    vm->spoiled |= vm->run.library.len > 0;
+}
+
 /* Append to vm->input, which has room. False if the script was stopped meanwhile. */
 static bool copy_slice(struct script_vm *vm, struct slice from, struct slice *copy)
 {
@@ -689,6 +695,7 @@ enum script_end script_vm_run(struct script_vm *vm, const struct script_env *env
     ASSERT(script_task_is_finished(vm->task));
     vm->env = *env;
     vm->switches = 0;
+    vm->discarded = false;
     vm->used_before = vm->used;
     vm->allowance = 0;
     enum script_end end = copy_run(vm, run);

@@ -92,6 +92,10 @@ bool script_vm_has(struct script_vm *vm, const struct script_run *run);
 enum script_end script_vm_run(struct script_vm *vm, const struct script_env *env,
                               const struct script_run *run, struct resp_out *reply);
 
+/* Within `call`: the script will be undone, and its replies may be wrong from now on. So it logs nothing more, and its library's
+ * local variables are reset. */
+void script_vm_discard(struct script_vm *vm);
+
 /* Load a library in a temporary interpreter, and append its functions (core/catalog/catalog_library.h) or write an error reply.
  * It blocks the calling thread, which may be any. Of the callbacks it uses only `must_pause`, which stops it. */
 enum script_end script_vm_list_functions(const struct script_env *env, struct slice body,

@@ -180,21 +180,30 @@ static void end_dry_run(struct dry_run *run)
     buf_free(&run->effects);
 }
 
-void data_probe_command(struct data_txn *txn, const struct data_command *command, uint32_t argc,
-                        const struct slice *argv)
+bool data_probe_execute(struct data_txn *txn, const struct data_command *command, uint32_t argc,
+                        const struct slice *argv, struct resp_out *reply)
 {
-    struct resp_out reply;
     struct dry_run run;
 
-    ASSERT(argc <= DATA_PROBE_ARGUMENTS);
     for (uint32_t i = 0; i < argc; i++)
         txn->probe_work += argv[i].len;
     if (!data_probe_is_allowed(txn) || command->flags & CMD_COORDINATION ||
         (command->first_key == 0 && !(command->flags & CMD_MOVABLE)))
-        return;
-    resp_init(&reply);
-    (void)data_execute(begin_dry_run(&run, txn), command, argc, argv, &reply);
+        return false;
+    int rc = data_execute(begin_dry_run(&run, txn), command, argc, argv, reply);
+
     end_dry_run(&run);
+    return rc == 0;
+}
+
+void data_probe_command(struct data_txn *txn, const struct data_command *command, uint32_t argc,
+                        const struct slice *argv)
+{
+    struct resp_out reply;
+
+    ASSERT(argc <= DATA_PROBE_ARGUMENTS);
+    resp_init(&reply);
+    (void)data_probe_execute(txn, command, argc, argv, &reply);
     resp_free(&reply);
 }
 

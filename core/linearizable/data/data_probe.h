@@ -49,6 +49,10 @@ static inline void data_lookahead_end(struct data_txn *txn, const struct data_lo
 void data_probe_command(struct data_txn *txn, const struct data_command *command, uint32_t argc,
                         const struct slice *argv);
 
+/* The same with any number of arguments. Returns true if the command has missed nothing, and has written its reply. */
+bool data_probe_execute(struct data_txn *txn, const struct data_command *command, uint32_t argc,
+                        const struct slice *argv, struct resp_out *reply);
+
 /* A loop over the numbers from `at` to before `end`. The caller advances `at`. */
 struct data_loop {
     struct data_lookahead lookahead;

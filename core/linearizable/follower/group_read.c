@@ -240,7 +240,7 @@ static bool fetch(struct group_replica *r, struct waiting *w)
         host->fetch(host->context,
                     GROUP_FETCH_READ | (uint64_t)r->group.number << GROUP_FETCH_GROUP_SHIFT |
                         number,
-                    false) != 0)
+                    false) < 0)
         return false;
     w->fetch = number;
     return true;

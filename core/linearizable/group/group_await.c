@@ -12,15 +12,20 @@
 /* A row that is still missing after so many fetches counts as unreadable. Otherwise its request could hold the database for ever. */
 #define ROW_FETCHES 256
 
-static void fetch(struct group_batch *b)
+/* A full read pool says nothing about the row. The host refuses so many fetches only if it cannot start a thread. */
+#define ROW_REFUSALS 16384
+
+/* False if the host has refused. */
+static bool fetch(struct group_batch *b)
 {
     const struct group_set_host *host = &b->set->host;
     uint64_t token = GROUP_FETCH_AWAIT | (uint64_t)b->replica->group.number
                                              << GROUP_FETCH_GROUP_SHIFT;
+    int rc = host->fetch(host->context, token, false);
 
     b->cold.misses = 0;
-    b->lead->await.until_ms =
-        b->set->now_ms + (host->fetch(host->context, token, false) == 0 ? RECHECK_MS : 1);
+    b->lead->await.until_ms = b->set->now_ms + (rc >= 0 ? RECHECK_MS : 1);
+    return rc == 0;
 }
 
 /* The leader's own work. */
@@ -63,14 +68,21 @@ static int read_after_fetch(struct group_batch *b, bool seeks, struct slice key,
 {
     const struct group_set_host *host = &b->set->host;
     struct group_await *await = &b->lead->await;
+    const struct data_txn *txn = b->lead->data.txn;
+    uint32_t fetches = 0, refusals = 0;
     int rc = -ERR_COLD;
 
-    for (uint32_t fetches = 0; rc == -ERR_COLD && fetches < ROW_FETCHES; fetches++) {
-        if (b->lead->data.txn != NULL)
-            data_probe_ahead(b->lead->data.txn, &await->direct);
-        fetch(b);
+    while (rc == -ERR_COLD && fetches < ROW_FETCHES && refusals < ROW_REFUSALS) {
+        if (txn != NULL)
+            data_probe_ahead(txn, &await->direct);
+        if (fetch(b))
+            fetches++;
+        else
+            refusals++;
         if ((rc = host->suspend(host->context, b->replica->group)) < 0)
             return rc;
+        if (txn != NULL && txn->error != 0) /* the script has timed out or was killed */
+            return txn->error;
         await->reach.pages = pages;
         rc = seeks ? await->direct.seek(b, key, row) : await->direct.get(b, key, &row->value);
     }
@@ -148,7 +160,7 @@ void group_await_begin_request(struct group_batch *b)
     if (b->keyspace.get == get_row || b->set->host.defer == NULL)
         return;
     *await = (struct group_await){.direct = b->keyspace};
-    b->cold = (struct group_cold){.reach = &await->reach};
+    b->cold = (struct group_cold){.missed_too_often = true, .reach = &await->reach};
     b->keyspace.get = get_row;
     b->keyspace.seek = seek_row;
     b->keyspace.next = next_row;

@@ -5,7 +5,7 @@
  *
  *   its own work         It recovers a shard's locks, reads the deduplication table or serves a waiter. After a miss that work has no
  *                        effect, and the batch ends. The next batch repeats it.
- *   a suspended request  A script or a long request has left its session, and cannot run again. It waits on its own stack. */
+ *   a suspended request  A script or a long request would cost too much to run again. It waits on its own stack. */
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_AWAIT_H
 #define CLOCKWISE_CORE_GROUP_GROUP_AWAIT_H
 

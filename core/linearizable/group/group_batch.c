@@ -30,7 +30,7 @@
  * A leader that steps down takes a paused batch to IDLE, and undoes it.
  *
  * A request that waits for the disk does not pause the batch. It is undone, and stays in its session (group_cold.h).
- * Only one that has paused already, or has missed too often, waits IN_HOST (group_await.h). */
+ * Only one that would cost too much to repeat waits IN_HOST (group_await.h). */
 enum batch_phase {
     BATCH_IDLE,      /* it holds no savepoint and no reply */
     BATCH_EXECUTING, /* background steps, waiters and requests run */
@@ -55,6 +55,10 @@ struct machine {
     const struct group_change *after_sweep; /* the savepoint after the background steps */
     size_t changes_stored;                  /* BATCH_STORING: bytes of lead->changes */
     struct group_proposal proposal;         /* BATCH_LOGGING */
+
+    /* BATCH_IN_HOST. Between its slices, a request that can be repeated stays the oldest of its session. */
+    size_t item_bytes; /* there; 0 if it has left */
+    uint64_t resumed_ms;
 };
 
 static struct machine *machine_of(struct group_batch *b)
@@ -184,11 +188,13 @@ static void execute_in_host(struct machine *m, struct slice request, bool keeps)
     }
     if (b->error != 0)
         return;
+    uint32_t flags = b->flags | (b->cold.cost > 0 ? GROUP_HAS_MISSED : 0);
+
     if (b->cold.missed_too_often)
         group_await_begin_request(b);
     enter(m, BATCH_IN_HOST);
     host_returned(m, host->script(host->context, b->replica->group, &b->keyspace, &l->effects,
-                                  request, b->flags, &l->reply));
+                                  request, flags, &l->reply));
     b->overtime =
         m->phase == BATCH_EXECUTING && !group_execute_has_rest(b) &&
         (group_clock_ms(b->set) >= l->data.now_ms + GROUP_TURN_MS ||
@@ -206,6 +212,53 @@ static void cancel_in_host(struct machine *m)
     m->batch.lead->wants_to_grow = false;
 }
 
+/* After a slice of the session's oldest request. Returns as group_cold_end() does. */
+static bool end_slice(struct machine *m, struct group_session *session, size_t item_bytes)
+{
+    if (m->phase == BATCH_IN_HOST && m->batch.cold.misses > 0) {
+        cancel_in_host(m);
+        enter(m, BATCH_EXECUTING);
+    }
+    return group_cold_end(&m->batch, session, item_bytes);
+}
+
+static void leave_session(struct machine *m, struct group_session *session)
+{
+    buf_consume(&session->items, m->item_bytes);
+    m->item_bytes = 0;
+}
+
+static void resume_in_host(struct machine *m)
+{
+    struct group_batch *b = &m->batch;
+    const struct group_set_host *host = &b->set->host;
+    struct group_session *session = b->answers->session;
+
+    /* Meanwhile the forwarder may have given up the request or the attempt. */
+    if (session->attempt != b->answers->attempt || session->first != b->number)
+        m->item_bytes = 0;
+    if (m->item_bytes > 0) {
+        session->first++;
+        if (!group_cold_charge_slice(b, b->set->now_ms - m->resumed_ms))
+            leave_session(m, session);
+        m->resumed_ms = b->set->now_ms;
+    }
+    if (m->item_bytes == 0)
+        group_await_begin_request(b);
+    host_returned(m, host->resume(host->context, b->replica->group, false));
+    if (m->item_bytes == 0)
+        return;
+    if (!end_slice(m, session, m->item_bytes)) {
+        m->item_bytes = 0;
+        b->number--;
+        group_stall_watch(b, session);
+    } else if (m->phase == BATCH_IN_HOST) {
+        session->first--;
+    } else {
+        leave_session(m, session);
+    }
+}
+
 /* BATCH_EXECUTING. */
 
 /* After a request or a slice of it: has it ended? Otherwise the batch pauses. */
@@ -217,8 +270,8 @@ static bool settle_request(struct machine *m)
     return m->phase == BATCH_EXECUTING;
 }
 
-/* Returns false if the request has paused the batch, or waits for the disk or the next batch. It is consumed unless it
- * waits. */
+/* Returns false if the request has paused the batch, or waits for the disk or the next batch. It leaves *items unless it
+ * may run again. */
 static bool execute_request(struct machine *m, struct slice *items)
 {
     struct group_batch *b = &m->batch;
@@ -244,11 +297,7 @@ static bool execute_request(struct machine *m, struct slice *items)
 
     if (!group_execute(b, &request, action))
         execute_in_host(m, request.bytes, keeps);
-    if (m->phase == BATCH_IN_HOST && b->cold.misses > 0) {
-        cancel_in_host(m);
-        enter(m, BATCH_EXECUTING);
-    }
-    bool executed = group_cold_end(b, session, items->len - rest.len);
+    bool executed = end_slice(m, session, items->len - rest.len);
 
     if (executed && b->locked) {
         group_txn_undo(b, true);
@@ -256,6 +305,11 @@ static bool execute_request(struct machine *m, struct slice *items)
         executed = false;
     }
     b->consumed = executed;
+    if (m->phase == BATCH_IN_HOST && !keeps && !b->cold.missed_too_often) {
+        m->item_bytes = items->len - rest.len;
+        m->resumed_ms = b->set->now_ms;
+        return false;
+    }
     if (executed)
         *items = rest;
     if (keeps && m->phase == BATCH_IN_HOST) {
@@ -306,6 +360,7 @@ static void execute_session(struct machine *m, struct group_session *session)
             group_block_serve(b);
     }
     b->number = session->first - 1;
+    session->first -= m->item_bytes > 0;
     buf_consume(&session->items, buf_len(&session->items) - items.len);
     if (m->phase != BATCH_EXECUTING)
         return;
@@ -459,14 +514,12 @@ static void start(struct machine *m, struct group_replica *r)
 static void continue_request(struct machine *m)
 {
     struct group_batch *b = &m->batch;
-    const struct group_set_host *host = &b->set->host;
 
     ASSERT(b->answers->session->held > 0 && b->cold.misses == 0);
     if (m->phase == BATCH_IN_HOST) {
         if (!may_grow(b->replica) || !group_budget_resume(b->replica, b->lead->data.memory))
             return;
-        group_await_begin_request(b);
-        host_returned(m, host->resume(host->context, b->replica->group, false));
+        resume_in_host(m);
     } else {
         group_execute_continue(b);
         if (!group_execute_has_rest(b))

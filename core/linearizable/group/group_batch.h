@@ -46,7 +46,7 @@ struct group_batch {
     bool
         has_earlier_outcome; /* it is not executed, because an earlier attempt has done that, or may have */
     bool logs_pieces;
-    bool consumed; /* it has left its session, and so cannot wait there */
+    bool consumed; /* it has ended or paused, and so cannot wait in its session for a lock */
     bool locked;   /* it has met a lock or the quota, and waits in its session */
 
     /* The current transaction. */

@@ -5,9 +5,15 @@
 #include "core/linearizable/data/data_request.h"
 
 /* A request waits on its own stack once its void executions have cost this much. Each costs 1, and 1 more
- * for every COST_ROWS row accesses. That guarantees progress, whatever the kernel evicts. */
-#define COST_MOST 256
-#define COST_ROWS 1024
+ * for every COST_ROWS row accesses and for every millisecond of suspension. That guarantees progress, whatever the kernel evicts. */
+#define COST_MOST       256
+#define COST_ROWS       1024
+#define COST_SLICE_MOST 10 /* a longer slice is a stall of the machine */
+
+/* An execution that gets further than all before it is refunded the wait that it has spared the database: one lookup, and its new
+ * rows. On its stack, a script would wait for each of those. Other requests would fetch them together. */
+#define REFUND_LOOKUP        8
+#define REFUND_ROWS_TOGETHER 16
 
 /* A session's speculations start no fetch while this many of its misses are being fetched. */
 #define READING_MOST 128
@@ -95,7 +101,8 @@ static int end_read(struct group_batch *b, int rc, struct slice key)
         b->set->host.block(b->set->host.context);
     if (rc != -ERR_COLD)
         return rc;
-    b->cold.misses++;
+    if (b->cold.misses++ == 0)
+        b->cold.progress = (uint32_t)group_min(b->accesses - b->cold.accesses_before, UINT32_MAX);
     b->lead->wary_until_ms = b->set->now_ms + WARY_MS;
     if (key.len > DATA_TABLE_PREFIX && key.data[0] == DATA_SPACE_EPOCH &&
         key.data[DATA_TABLE_PREFIX - 1] == DATA_TABLE_HEAD) {
@@ -133,6 +140,8 @@ int group_cold_get_original(void *batch, struct slice key, struct slice *value)
     struct group_batch *b = batch;
 
     b->accesses++;
+    if (b->cold.misses >= LIMIT_COLD_MISSES) /* the host would not note another */
+        return -ERR_AGAIN;
     return begin_read(b, false) ? end_read(b, group_rows_get_original(b->rows, key, value), key)
                                 : -ERR_AGAIN;
 }
@@ -221,6 +230,12 @@ static void set_state(struct group_speculations *list, struct group_speculation 
     list->ready += state == SPECULATION_READY;
 }
 
+static void reset_reach(struct group_reach *reach)
+{
+    reach->pages = reach->progress = 0;
+    reach->missed.len = 0;
+}
+
 /* Forget the requests that are executed or given up. Returns the speculation of the oldest, or NULL. */
 static struct group_speculation *oldest_speculation(struct group_session *session)
 {
@@ -234,7 +249,7 @@ static struct group_speculation *oldest_speculation(struct group_session *sessio
         set_state(list, p, SPECULATION_SEEN);
         list->origin = p->end;
         list->first++;
-        list->reach.pages = list->reach.missed.len = 0;
+        reset_reach(&list->reach);
         buf_consume(&list->all, sizeof *p);
     }
     ASSERT(list->reading == 0 && list->ready == 0);
@@ -257,6 +272,16 @@ static struct group_speculation *add_speculation(struct group_session *session, 
     return buf_append(&list->all, &p, sizeof p) == 0 ? speculation_at(list, index) : NULL;
 }
 
+static uint64_t take_refund(const struct group_batch *b, struct group_reach *reach)
+{
+    if (b->cold.progress <= reach->progress)
+        return 0;
+    uint64_t rows = group_min(b->cold.progress - reach->progress, LIMIT_COLD_MISSES);
+
+    reach->progress = b->cold.progress;
+    return REFUND_LOOKUP + (b->flags & GROUP_SCRIPT ? rows : rows / REFUND_ROWS_TOGETHER);
+}
+
 /* The execution that has just ended has missed. A request that gets no fetch runs again at its turn. */
 static void fetch(struct group_batch *b, struct group_session *session, size_t index)
 {
@@ -265,15 +290,17 @@ static void fetch(struct group_batch *b, struct group_session *session, size_t i
     struct group_speculation *p = speculation_at(list, index);
     uint64_t token = (uint64_t)b->replica->group.number << GROUP_FETCH_GROUP_SHIFT |
                      (uint64_t)(uint32_t)session->id << 19 | ((list->first + index) & TOKEN_NUMBER);
-    uint64_t cost = group_max(p->cost, index == 0 ? group_stall_return(session) : 0) + 1 +
+    int rc = host->fetch(host->context, token, index > 0);
+    uint64_t cost = group_max(p->cost, b->cold.cost) + (rc != GROUP_POOL_FULL) +
                     (b->accesses - b->cold.accesses_before) / COST_ROWS;
+    uint64_t refund = index == 0 ? take_refund(b, &list->reach) : 0;
 
     ASSERT(b->cold.misses > 0);
     ASSERT(p->state != SPECULATION_READING && p->state != SPECULATION_ANSWERED);
     set_state(list, p, SPECULATION_SEEN);
-    p->cost = (uint16_t)group_min(cost, COST_MOST);
+    p->cost = (uint16_t)(cost > refund ? group_min(cost - refund, COST_MOST) : 1);
     p->misses = (uint16_t)group_min(b->cold.misses, LIMIT_COLD_MISSES);
-    if (host->fetch(host->context, token, index > 0) == 0)
+    if (rc >= 0)
         set_state(list, p, SPECULATION_READING);
     else if (index == 0)
         p->cost = COST_MOST;
@@ -307,12 +334,21 @@ enum group_cold_action group_cold_begin(struct group_batch *b, struct group_sess
     }
     if (p != NULL && (p->state == SPECULATION_READING || p->state == SPECULATION_ANSWERED))
         return p->state == SPECULATION_READING ? GROUP_COLD_WAIT : GROUP_COLD_ANSWERED;
-    /* A blocking command changes the index of waiters if it finds its keys absent, and a script may then do anything. */
-    b->cold = (struct group_cold){.missed_too_often = p != NULL && p->cost >= COST_MOST,
-                                  .assumes_absent = !(flags & (GROUP_BLOCKS | GROUP_SCRIPT)),
-                                  .accesses_before = b->accesses,
-                                  .reach = p != NULL ? &session->speculations.reach : NULL};
+    /* A blocking command changes the index of waiters if it finds its keys absent. */
+    b->cold = (struct group_cold){.assumes_absent = !(flags & GROUP_BLOCKS),
+                                  .accesses_before = b->accesses};
+    if (p != NULL || buf_len(&session->stall.absent) > 0) {
+        b->cold.cost = (uint16_t)group_max(p != NULL ? p->cost : 0, group_stall_return(session));
+        b->cold.missed_too_often = b->cold.cost >= COST_MOST;
+        b->cold.reach = b->cold.cost > 0 ? &session->speculations.reach : NULL;
+    }
     return GROUP_COLD_EXECUTE;
+}
+
+bool group_cold_charge_slice(struct group_batch *b, uint64_t elapsed_ms)
+{
+    b->cold.cost += (uint16_t)group_min(elapsed_ms, COST_SLICE_MOST);
+    return b->cold.cost < COST_MOST;
 }
 
 bool group_cold_end(struct group_batch *b, struct group_session *session, size_t item_bytes)
@@ -327,6 +363,8 @@ bool group_cold_end(struct group_batch *b, struct group_session *session, size_t
     b->lead->reply.failed = false;
     ASSERT(session->first == b->number + 1);
     session->first--;
+    if (b->cold.reach == NULL) /* a request that returned from a deferral may have left its own */
+        reset_reach(&session->speculations.reach);
     if (oldest_speculation(session) != NULL || add_speculation(session, item_bytes) != NULL)
         fetch(b, session, 0);
     else if (b->error == 0)
@@ -383,9 +421,7 @@ bool group_cold_script_misses(struct group_batch *b, struct slice request)
     ASSERT(b->flags & GROUP_SCRIPT && b->cold.misses == 0);
     if (b->cold.missed_too_often || b->set->now_ms >= b->lead->wary_until_ms)
         return false;
-    b->cold.assumes_absent = true;
     speculate_script(b, request);
-    b->cold.assumes_absent = false;
     if (b->cold.misses == 0)
         group_txn_undo(b, false);
     return b->cold.misses > 0;
@@ -566,7 +602,7 @@ void group_cold_end_step(struct group_batch *b, enum group_job job)
     } else {
         uint64_t token = TOKEN_SWEEP | (uint64_t)job << TOKEN_JOB_SHIFT |
                          (uint64_t)b->replica->group.number << GROUP_FETCH_GROUP_SHIFT;
-        bool started = host->fetch(host->context, token, false) == 0;
+        bool started = host->fetch(host->context, token, false) >= 0;
 
         sweep->halvings += sweep->halvings < SWEEP_HALVINGS && sweep->fetches == SWEEP_LEVELS;
         sweep->fetches += sweep->fetches < SWEEP_LEVELS;

@@ -19,6 +19,7 @@ struct group_session;
 /* Read-ahead for a request that misses again and again. It grows while the missed row keys rise. */
 struct group_reach {
     uint32_t pages;
+    uint32_t progress; /* the highest of its executions */
     struct data_row_key missed;
 };
 
@@ -29,7 +30,9 @@ struct group_cold {
     bool speculative;
     bool missed_too_often; /* the request should wait on a stack of its own (group_await.h) */
     uint16_t cursor_pages; /* the least read-ahead of a cursor that misses */
+    uint16_t cost;         /* of the request's executions so far, in about milliseconds */
     uint32_t misses;       /* not 0: the result is void */
+    uint32_t progress;     /* row accesses up to the first miss */
     uint64_t accesses_before;
     uint64_t seed, draws;      /* of a request's random bits */
     struct group_reach *reach; /* NULL: no read-ahead */
@@ -96,7 +99,10 @@ enum group_cold_action group_cold_begin(struct group_batch *b, struct group_sess
 /* Are the keys that a script names not in memory? It is then not started. */
 bool group_cold_script_misses(struct group_batch *b, struct slice request);
 
-/* Afterwards. False: the request, whose item has this many bytes, was undone and is the oldest again. */
+/* Before a suspended request is resumed. False if it would now cost too much to repeat. */
+bool group_cold_charge_slice(struct group_batch *b, uint64_t elapsed_ms);
+
+/* After the execution. False: the request, whose item has this many bytes, was undone and is the oldest again. */
 bool group_cold_end(struct group_batch *b, struct group_session *session, size_t item_bytes);
 
 /* Around the reads for a page of a backup or split, whose cursor reads far ahead. If the second returns false, the request has

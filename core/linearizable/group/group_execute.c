@@ -4,10 +4,9 @@
 #include "base/varint.h"
 #include "core/linearizable/data/data_request.h"
 
-/* A request is long if its work exceeds this many slices. The whole database waits for the misses of a long request, so one that has
- * missed a row gets more. */
-#define TRIAL_SLICES      4
-#define COLD_TRIAL_SLICES 128
+/* A request is long if its work exceeds this many slices. */
+#define TRIAL_SLICES          4
+#define BLOCKING_TRIAL_SLICES 128
 
 /* A blocking command gets this much work for each of its bytes, which is more than it needs to find its keys empty. */
 #define BLOCKING_WORK 2048
@@ -190,11 +189,8 @@ static bool execute_directly(struct group_batch *b, struct slice request)
 {
     ASSERT(!(b->flags & GROUP_BLOCKS) && request.len > 0);
     const struct data_request_extension extension = {.arg = b, .run = run_extension};
-    bool has_missed = b->cold.reach != NULL;
 
-    group_txn_limit(b, b->set->host.script == NULL ? 0
-                       : has_missed                ? COLD_TRIAL_SLICES
-                                                   : TRIAL_SLICES);
+    group_txn_limit(b, b->set->host.script == NULL ? 0 : TRIAL_SLICES);
     int rc = data_request_execute_with(&b->keyspace, &b->lead->effects, request,
                                        b->flags & GROUP_WRITE, &b->lead->reply, &extension);
     bool again = b->cold.misses == 0 ? b->too_long : b->cold.missed_too_often && b->trial_work != 0;
@@ -223,8 +219,8 @@ static bool execute_step(struct group_batch *b, struct group_session *session,
 
     ASSERT(b->flags & GROUP_BLOCKS && request->len > 0);
     if (request->data[0] == GROUP_STEP_BLOCK && b->set->host.script != NULL)
-        group_txn_limit(b, COLD_TRIAL_SLICES + (uint32_t)(request->len * BLOCKING_WORK /
-                                                          b->set->options.slice_bytes));
+        group_txn_limit(b, BLOCKING_TRIAL_SLICES + (uint32_t)(request->len * BLOCKING_WORK /
+                                                              b->set->options.slice_bytes));
     int rc = (watches ? group_watch_execute : group_block_execute)(b, session, *request);
     bool again = b->too_long && b->cold.misses == 0 && b->error == 0;
 

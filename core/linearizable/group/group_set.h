@@ -149,7 +149,8 @@ struct group_set_host {
     /* From `defer` until `block`, the disks' row reads return -ERR_COLD instead of waiting, and the host
      * notes the missing pages: with `first`, in place of those noted before. It also notes what is missing
      * among `ahead` further pages. `fetch` starts to read them all, and the host calls group_dispatch_fetched()
-     * later; or it returns -ERR_BUSY, which it should do sooner for an `optional` fetch. */
+     * later; or it returns -ERR_BUSY, which it should do sooner for an `optional` fetch. GROUP_POOL_FULL is like 0, but the
+     * host reads nothing, and only calls group_dispatch_fetched() when it is time to try again. */
     void (*defer)(void *context, bool first, uint32_t ahead);
     void (*block)(void *context);
     int (*fetch)(void *context, uint64_t token, bool optional);
@@ -179,6 +180,7 @@ struct group_set_host {
 #define GROUP_CANCELLED    3
 #define GROUP_FROM_REPLICA 4 /* like 0, but no leader has made the reply (group_reader.h) */
 #define GROUP_MOVED        5
+#define GROUP_POOL_FULL    6
 
 struct group_set_options {
     uint16_t worker;      /* this worker's index */
@@ -228,7 +230,8 @@ enum group_request_flags {
     GROUP_WATCHES = 32,
     /* Without GROUP_BLOCKS: host.track gets the keys that it reads, and their later changes. It needs
      * PROTOCOL_TRACKING, and a mode other than GROUP_TRACK_OFF. */
-    GROUP_TRACKED = 32
+    GROUP_TRACKED = 32,
+    GROUP_HAS_MISSED = 256 /* only for host.script: an earlier execution has missed a page */
 };
 
 /* What the set remembers of one connection. All zero at first. The set keeps no pointer to it. */

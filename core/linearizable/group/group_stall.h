@@ -28,7 +28,7 @@ bool group_stall_must_defer(const struct group_session *session);
 /* It is about to be deferred. Its cost so far and its read-ahead are kept for its return. */
 void group_stall_leave(struct group_batch *b, struct group_session *session, uint16_t cost);
 
-/* The oldest request has missed. If it was deferred before, this restores its read-ahead and returns its cost then. */
+/* If the oldest request was deferred before, this restores its read-ahead and returns its cost then. */
 uint16_t group_stall_return(struct group_session *session);
 
 /* A fetch has ended for the request whose number has these bits under the mask. */

@@ -18,7 +18,7 @@ SHUFFLED = random.Random(1).sample(KEYS, COUNT)
 
 tempfile.tempdir = "/var/tmp"  # on a disk: tmpfs has no page cache to drop
 cluster = Cluster(nodes=2, workers=1, options=[
-    "n=2", "r=2", "w=1", "partitions=8", "databases=4", "preload_total=0b", "request_timeout=60s",
+    "n=2", "r=2", "w=1", "partitions=8", "databases=4", "preload_total=0b", "request_timeout=60s", "script_timeout=60s",
     "election_timeout=2s", "repair_interval=1h", "change_retention=0", "write_buffer_total=32mb", "segment_size=4mb"])
 
 
@@ -120,6 +120,39 @@ def hmget_and_hscan_fetch_their_fields_together():
 
 
 @case
+def a_script_fetches_keys_and_fields_that_it_does_not_declare_together():
+    def is_batched(db, read):
+        """A machine that stalls for long makes a script too costly to repeat."""
+        evict_files([pid for k in (1, 2) for pid in cluster.children(k).values()], cluster.dir)
+        before = costs((1, 2))[1]
+        script = f"local n = 0 for i = 0, 499 do n = n + #redis.call({read}, 'key:' .. i) end return n"
+        equal(call(db, "EVAL", script, 0), 500 * 3000)
+        return costs((1, 2))[1] - before < 150
+
+    eventually("the keys are fetched together", lambda: is_batched(1, "'GET'"))
+    eventually("the fields are fetched together", lambda: is_batched(2, "'HGET', 'hash'"))
+
+
+@case
+def predicted_replies_leave_no_trace():
+    call(1, "FUNCTION", "LOAD", """#!lua name=cold
+        local cache = {}
+        redis.register_function('count', function()
+            for i = 0, 99 do
+                local key = 'key:' .. i
+                cache[key] = cache[key] or redis.call('GET', key) or ''
+                local right = cache[key]:match('^[^.]*') == key
+                if not right then redis.log(redis.LOG_WARNING, 'a wrong reply') end
+                redis.call('INCR', right and 'right' or 'wrong')
+            end
+        end)""")
+    with from_disk():
+        call(1, "FCALL", "count", 0)
+    equal(call(1, "MGET", "right", "wrong"), [b"100", None])
+    assert "a wrong reply" not in cluster.log(1) + cluster.log(2)
+
+
+@case
 def a_backup_reads_ahead_and_is_complete():
     with from_disk():
         tool(1, "backup", cluster.dir + "/backup")
@@ -149,6 +182,25 @@ def a_request_across_shards_fetches_its_keys_together():
     flush()
     with from_disk():
         assert call(1, "MGET", *KEYS) == [page(key) for key in KEYS]
+    call(1, "RPUSH", "names", *SHUFFLED)
+    with from_disk():
+        assert call(1, "SORT", "names", "BY", "nosort", "GET", "*") == [page(key) for key in SHUFFLED]
+    with from_disk():
+        assert call(1, "SORT", "names", "BY", "*", "ALPHA") == sorted(KEYS, key=page)
+
+
+@case
+def a_page_of_a_linearizable_scan_passes_a_bounded_number_of_deleted_keys():
+    keys = [b"%d" % i for i in range(20000)]
+    call(3, "MSET", *(word for key in keys for word in (key, 1)))
+    flush()
+    # One transaction, so that no flush drops the deleted rows first.
+    script = """local cursor, pages = '0', {}
+        repeat cursor, pages[#pages + 1] = unpack(redis.call('SCAN', cursor)) until cursor == '0'
+        return pages"""
+    pages = pipeline(3, [("MULTI",), ("DEL", *keys[5:]), ("EVAL", script, 0), ("EXEC",)])[-1][1]
+    equal(sorted(sum(pages, [])), keys[:5])
+    assert 3 <= len(pages) <= 20, pages
 
 
 @case

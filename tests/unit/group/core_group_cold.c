@@ -50,6 +50,9 @@ static struct {
     uint32_t fetch_count, blocking_reads;
     bool routes; /* only routed requests can be deferred */
     int refusal;
+    uint32_t script_ms; /* a script computes so long before its command */
+    bool pool_is_full;
+    uint64_t refused_token;
     char replies[4096];
 } host;
 
@@ -93,6 +96,10 @@ static void on_block(void *context)
 static int on_fetch(void *context, uint64_t token, bool optional)
 {
     (void)context, (void)optional;
+    if (host.pool_is_full) {
+        host.refused_token = token;
+        return GROUP_POOL_FULL;
+    }
     host.fetches[host.fetch_count++] = (struct fetch){token, host.unfetched, host.miss_count};
     host.unfetched = host.miss_count;
     return 0;
@@ -122,6 +129,7 @@ static struct {
     struct resp_out *reply;
     bool cancelled;
     int result;
+    uint64_t until_ms;
 } runner;
 
 static void run_request(void *arg)
@@ -134,6 +142,8 @@ static void run_request(void *arg)
 static int on_resume(void *context, struct group_id group, bool cancel)
 {
     (void)context, (void)group;
+    if (host.now_ms < runner.until_ms)
+        return cancel ? -ERR_CLOSED : GROUP_SUSPENDED;
     runner.cancelled = cancel;
     return script_stack_enter(runner.stack) ? runner.result : GROUP_SUSPENDED;
 }
@@ -146,6 +156,7 @@ static int on_script(void *context, struct group_id group, const struct data_key
     runner.effects = effects;
     runner.request = request;
     runner.reply = reply;
+    runner.until_ms = flags & GROUP_SCRIPT ? host.now_ms + host.script_ms : 0;
     return flags & GROUP_SCRIPT ? GROUP_SUSPENDED : on_resume(context, group, false);
 }
 
@@ -496,10 +507,80 @@ static void a_request_ends_although_its_pages_are_never_in_memory_together(void 
     expect("*2 $1 1 $1 2 ");
 }
 
-static void a_suspended_request_fetches_its_pages_together_and_holds_its_database(void **state)
+static void a_suspended_request_that_misses_delays_only_its_own_connection(void **state)
 {
     (void)state;
+    host.routes = true;
+    host.script_ms = 3;
     submit(0, GROUP_WRITE | GROUP_SCRIPT, "del k0 k1 k2 k3 k%u", 4);
+    submit(0, 0, "exists k%u", 0);
+    submit(1, 0, "exists k%u", 0);
+    submit(1, GROUP_WRITE, "incrby k0 %u", 7);
+    run(20);
+    expect(":1 :7 ");
+    end_fetches();
+    expect(":5 :0 ");
+}
+
+static void a_request_that_is_deferred_again_and_again_holds_its_database_at_last(void **state)
+{
+    unsigned writes = 0;
+
+    (void)state;
+    host.routes = true;
+    host.script_ms = 20;
+    submit(0, GROUP_WRITE | GROUP_SCRIPT, "del k%u", 1);
+    for (uint32_t ended = 0; writes < 100; writes++) {
+        host.replies[0] = 0;
+        submit(1, GROUP_WRITE, "set k0 %u", writes);
+        run(60);
+        if (host.replies[0] == 0)
+            break;
+        for (uint32_t count = host.fetch_count; ended < count; ended++)
+            end_fetch(ended, true);
+    }
+    assert_in_range(writes, 3, 30);
+    end_fetch(host.fetch_count - 1, false);
+    expect(":1 +OK ");
+}
+
+static void start_costly_script(uint32_t flags, const char *format, unsigned n)
+{
+    host.script_ms = 300;
+    submit(0, flags | GROUP_SCRIPT, format, n);
+    run(host.script_ms);
+}
+
+static void refuse_many_fetches(void)
+{
+    host.pool_is_full = true;
+    run(5);
+    for (unsigned i = 0; i < 1000; i++, run(2))
+        group_dispatch_fetched(host.set, host.refused_token);
+    host.pool_is_full = false;
+    group_dispatch_fetched(host.set, host.refused_token);
+    expect("");
+}
+
+static void a_full_read_pool_neither_fails_a_request_nor_makes_it_hold_its_database(void **state)
+{
+    (void)state;
+    submit(0, 0, "get k%u", 1);
+    refuse_many_fetches();
+    submit(1, 0, "get k%u", 0);
+    expect("$1 0 ");
+    end_fetch(0, false);
+    expect("$1 1 ");
+    start_costly_script(0, "get k%u", 2);
+    refuse_many_fetches();
+    end_fetch(1, false);
+    expect("$1 2 ");
+}
+
+static void a_costly_request_fetches_its_pages_together_and_holds_its_database(void **state)
+{
+    (void)state;
+    start_costly_script(GROUP_WRITE, "del k0 k1 k2 k3 k%u", 4);
     submit(1, 0, "exists k%u", 0);
     expect("");
     expect_disk_waits(2);
@@ -507,14 +588,14 @@ static void a_suspended_request_fetches_its_pages_together_and_holds_its_databas
     expect(":5 :0 ");
     expect_disk_waits(0);
     /* The end of the set cancels one that waits. */
-    submit(0, GROUP_SCRIPT, "get k%u", 5);
+    start_costly_script(0, "get k%u", 5);
     expect("");
 }
 
 static void an_unreadable_page_fails_a_suspended_request_without_effect(void **state)
 {
     (void)state;
-    submit(0, GROUP_WRITE | GROUP_SCRIPT, "del k0 k%u", 1);
+    start_costly_script(GROUP_WRITE, "del k0 k%u", 1);
     expect("");
     host.unreadable_space = DATA_SPACE_EPOCH;
     end_fetch(0, true);
@@ -660,7 +741,10 @@ int main(void)
         TEST(a_write_takes_effect_once_however_often_it_is_executed),
         TEST(a_request_fails_at_last_if_its_page_is_always_evicted),
         TEST(a_request_ends_although_its_pages_are_never_in_memory_together),
-        TEST(a_suspended_request_fetches_its_pages_together_and_holds_its_database),
+        TEST(a_suspended_request_that_misses_delays_only_its_own_connection),
+        TEST(a_request_that_is_deferred_again_and_again_holds_its_database_at_last),
+        TEST(a_full_read_pool_neither_fails_a_request_nor_makes_it_hold_its_database),
+        TEST(a_costly_request_fetches_its_pages_together_and_holds_its_database),
         TEST(an_unreadable_page_fails_a_suspended_request_without_effect),
         TEST(a_write_waits_for_the_deduplication_table),
         TEST(an_unreadable_deduplication_table_fails_only_writes),
