@@ -4,6 +4,7 @@
  * segments, which it follows across restarts of their writers. */
 #include "antientropyd/antientropyd.h"
 
+#include "antientropyd/monitor.h"
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "base/err.h"
@@ -18,6 +19,7 @@
 enum { LOOK_US = 100000, SECOND = 10 /* looks */ };
 
 static struct antientropyd the_antientropyd;
+static struct monitor monitor;
 
 static _Noreturn void give_up(const char *what, int rc, const char *why)
 {
@@ -104,6 +106,10 @@ static void on_look(void *arg)
     static uint32_t looks;
     struct antientropyd *a = arg;
 
+    if (monitor_heartbeat(&monitor)) {
+        a->idle = false;
+        a->competed = 0;
+    }
     read_ring(a);
     local_tick(a->local);
     pace_tick(a);
@@ -212,6 +218,19 @@ static void give_way(struct antientropyd *a)
         log_warn("cannot lower the scheduling priority: %s", strerror(errno));
 }
 
+static void start_monitor(const struct antientropyd *a)
+{
+    monitor.loop_thread = cpu_thread();
+    monitor.channel = a->child.channel;
+    monitor.data_dir = a->conf.node.data_dir;
+    monitor.counters = a->counters;
+    pthread_getcpuclockid(pthread_self(), &monitor.loop_clock);
+    int rc = monitor_start(&monitor);
+
+    if (rc != 0)
+        give_up("start", rc, "cannot start a thread");
+}
+
 int main(int argc, char **argv)
 {
     struct antientropyd *a = &the_antientropyd;
@@ -236,10 +255,12 @@ int main(int argc, char **argv)
     a->touch_known = store_touch_load(a->conf.node.data_dir, &a->seen_epoch, &a->seen_ms) == 0;
     open_connections(a);
     child_attach(&a->child, a->loop, &child_ops, a);
+    start_monitor(a);
     on_look(a);
     verify_start(a);
     child_ready(&a->child);
     loop_run(a->loop);
+    monitor_stop(&monitor);
     aside_close(&a->toucher);
     repair_seg_close(&a->repair);
     return 0;

@@ -46,7 +46,7 @@ int channel_pair(int fds[2])
 
 int channel_send(int fd, const struct channel_msg *msg)
 {
-    static struct buf out;
+    struct buf out = {0};
     struct control m = {.kind = msg->kind};
 
     ASSERT(senders_of(msg->kind) != 0);
@@ -68,13 +68,13 @@ int channel_send(int fd, const struct channel_msg *msg)
     }
     if (msg->kind == CONTROL_WORKER_DOWN)
         m.u.WORKER_DOWN.index = msg->index;
-    buf_clear(&out);
-    if (msg_codec_encode_control(&m, &out) != 0)
-        return -ERR_AGAIN;
+    int rc = msg_codec_encode_control(&m, &out) != 0 ? -ERR_AGAIN : 0;
+
     ASSERT(buf_len(&out) <= CHANNEL_BYTES);
-    if (send(fd, buf_head(&out), buf_len(&out), MSG_DONTWAIT | MSG_NOSIGNAL) >= 0)
-        return 0;
-    return errno == EAGAIN || errno == ENOBUFS || errno == EINTR ? -ERR_AGAIN : -ERR_CLOSED;
+    if (rc == 0 && send(fd, buf_head(&out), buf_len(&out), MSG_DONTWAIT | MSG_NOSIGNAL) < 0)
+        rc = errno == EAGAIN || errno == ENOBUFS || errno == EINTR ? -ERR_AGAIN : -ERR_CLOSED;
+    buf_free(&out);
+    return rc;
 }
 
 static void copy_text(char out[CHANNEL_TEXT], struct slice text)

@@ -80,6 +80,14 @@ static uint32_t repair_age_s(struct gossipd *g)
     return saturate(age_s);
 }
 
+static bool repair_reads_fail(struct gossipd *g)
+{
+    const struct repair_seg *seg = datacenters_map_repair(g);
+
+    return segment_mapped(&seg->segment) &&
+           counter_get(&seg->body->counters, CTR_repair_reads_failing) != 0;
+}
+
 static void add_groups(struct gossipd *g, const struct ring_view *view, struct report *r)
 {
     uint64_t now_us = clock_mono_us();
@@ -181,7 +189,7 @@ static void make_report(struct gossipd *g, const struct ring_view *view,
         out->problems |= REPORT_DISK_FULL;
     if (sums[CTR_store_slow] != 0)
         out->problems |= REPORT_DISK_SLOW;
-    if (sums[CTR_disk_reads_failing] != 0)
+    if (sums[CTR_disk_reads_failing] != 0 || repair_reads_fail(g))
         out->problems |= REPORT_DISK_UNREADABLE;
     if (sums[CTR_commands_refused_recently] != 0)
         out->problems |= REPORT_REFUSED;

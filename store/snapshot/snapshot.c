@@ -428,16 +428,42 @@ static int lay_row(struct snapshot *s, const struct overlay_row *row)
     return err;
 }
 
+struct hidden_rows {
+    struct lmdb_env *env;
+    const struct overlay_row *rows;
+    uint64_t count;
+};
+
+static void probe_hidden_rows(void *arg)
+{
+    const struct hidden_rows *h = arg;
+
+    for (uint64_t i = 0; i < h->count; i++)
+        (void)mixed_table_get(mixed_table_of(h->env, LMDB_DATA),
+                              slice_of(h->rows[i].pos.b, POSITION_BYTES), &(struct slice){0});
+}
+
+/* An overlay hides thousands of scattered rows, which would take seconds to read one by one. */
+static void fetch_hidden_rows(const struct snapshot *s, const struct overlay *o, uint32_t first)
+{
+    struct hidden_rows h = {s->env, o->rows + first, min_u64(o->count - first, GIVE_WAY_ROWS)};
+
+    residency_end_read_ahead();
+    residency_fetch_together(probe_hidden_rows, &h);
+    residency_read_ahead(0);
+}
+
 /* In one transaction, so that what is taken off the leaves has been in them. */
 int snapshot_lay_over(struct snapshot *s, struct overlay *o)
 {
     begin(s);
     int err = read_leaves(s);
 
-    residency_read_ahead(0);
     for (uint32_t i = 0; err == 0 && i < o->count; i++) {
-        if (i % GIVE_WAY_ROWS == 0)
+        if (i % GIVE_WAY_ROWS == 0) {
             cpu_give_way();
+            fetch_hidden_rows(s, o, i);
+        }
         err = lay_row(s, &o->rows[i]);
     }
     end(s);

@@ -5,6 +5,7 @@ import contextlib
 import fcntl
 import glob
 import os
+import signal
 import struct
 import subprocess
 import sys
@@ -115,6 +116,18 @@ def a_hung_read_costs_only_the_requests_for_its_page():
             equal(pipeline(db, [("SET", "large", "x" * (1 << 20))]), ["OK"])
         until("the key is readable", lambda: can_read(db, KEYS[7:8]))
     same_worker()
+
+
+@case
+def a_hung_read_of_the_scrub_is_reported_and_kills_no_process():
+    until("health is quiet", lambda: FINDING not in tool("health"))
+    with fault("hang", block_of(0, KEYS[7])):
+        os.kill(cluster.children(1)["antientropyd"], signal.SIGKILL)  # its successor starts a scrub
+        until("health names the disk", lambda: FINDING in tool("health"))
+        equal((info("repair_reads_failing"), info("disk_reads_failing")), (1, 0))
+        time.sleep(8)  # with the 10 s until the report, longer than watchdog_timeout
+    until("the scrub has ended", lambda: info("verify_passes") > 0)
+    assert "does not answer" not in cluster.log(1)
 
 
 @case
