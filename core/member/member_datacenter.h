@@ -31,6 +31,9 @@ enum datacenter_state member_datacenter_state(const struct membership *m);
 void member_datacenter_step(struct membership *m, bool done, uint32_t unshipped_ms,
                             uint64_t now_us);
 
+/* What this node says about itself with every probe. */
+struct gossip member_digest(const struct membership *m);
+
 /* As in struct member_told. */
 uint64_t member_seeds_digest(const struct membership *m);
 

@@ -66,7 +66,6 @@ void member_take_sync(struct membership *m, const struct node_id *sender,
 int member_take_digest(struct membership *m, struct member_row *row,
                        const struct member_endpoint *from, const struct gossip_DIGEST *g,
                        uint64_t now_us);
-struct gossip member_digest(const struct membership *m);
 
 /* member_suspect.c */
 /* Suspect a member, or confirm the suspicion, because the one in row `by` got no answer from it; direct:

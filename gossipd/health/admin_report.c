@@ -286,7 +286,7 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
     static struct ring_index index;
     static uint8_t members[LIMIT_DATABASES][REPLICA_MEMBERS_BYTES];
     static struct report_replica replicas[LIMIT_DATABASES];
-    struct gossip list[2 + 2 * LIMIT_DATABASES];
+    struct gossip list[3 + 2 * LIMIT_DATABASES];
     uint32_t groups = 0, count = 1;
     uint8_t entries[HINT_ENTRIES * HINT_ENTRY], datacenters[DATACENTER_REPORT_BYTES];
     size_t len = 0;
@@ -356,6 +356,9 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
                                      .vnodes_done = r.vnodes_done,
                                      .disk_bytes = r.disk.bytes,
                                      .disk_free = r.disk.free_bytes}};
+    /* If this report is the last before a cut, the receiver dates the loss by the digest. So that must not be older. */
+    if (g->view.remote_datacenters > 0)
+        list[count++] = datacenters_fresh_digest(g);
     admin_replica_send(g, to, list, count, stream);
 }
 

@@ -123,6 +123,12 @@ static uint32_t unshipped_ms(struct gossipd *g)
     return (uint32_t)min_u64(lag_ms, UINT32_MAX);
 }
 
+struct gossip datacenters_fresh_digest(struct gossipd *g)
+{
+    g->members.datacenters.unshipped_ms = unshipped_ms(g);
+    return member_digest(&g->members);
+}
+
 void datacenters_step(struct gossipd *g)
 {
     member_datacenter_step(&g->members, is_done(g), unshipped_ms(g), clock_mono_us());

@@ -15,6 +15,9 @@ struct datacenter_watch {
  * regularly. */
 void datacenters_step(struct gossipd *g);
 
+/* Bring the shipping lag in this node's digests up to date, and return one. */
+struct gossip datacenters_fresh_digest(struct gossipd *g);
+
 /* After the saved ring is loaded. Exits if it rules this node out. */
 void datacenters_open(struct gossipd *g);
 

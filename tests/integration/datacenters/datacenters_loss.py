@@ -20,8 +20,12 @@ def losses(k):
 
 def await_losses(k, *kinds):
     """The kinds are those of the first databases."""
-    lib.eventually(f"node {k} answers {kinds}", lambda: tuple(
-        loss["loss"] for loss in losses(k).values())[:len(kinds)] == kinds or time.sleep(0.2))
+    def has_them():
+        if (got := tuple(loss["loss"] for loss in losses(k).values()))[:len(kinds)] != kinds:
+            time.sleep(0.2)
+            raise lib.NoAnswer(f"it answers {got}")
+        return True
+    lib.eventually(f"node {k} answers {kinds}", has_them)
 
 
 def write(db, prefix):
