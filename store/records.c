@@ -190,6 +190,10 @@ static int admit(struct store *s, struct vnode *v, size_t bytes, bool shrinks)
         err = room_for(s, v, bytes);
     if (err == 0)
         err = journal_check(s->journal, bytes, shrinks ? JOURNAL_DELETES : JOURNAL_WRITES);
+    if (shrinks && err == 0)
+        s->futile_retries = 0;
+    else if (shrinks && err == -ERR_DISKFULL)
+        err = room_await(s);
     if (err == -ERR_DISKFULL)
         s->stats.disk_full++;
     return err;

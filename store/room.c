@@ -9,13 +9,15 @@
 #include <inttypes.h>
 
 enum {
-    WORST_GROWTH = 10,   /* bounds space_vnode_flush_bytes() for buffers at twice their limit */
-    FEW = 64 << 10,      /* for the pages that a single row rewrites */
-    ENTRY = 64,          /* bytes that a row takes besides its object, at most */
-    ASK_BYTES = 1 << 20, /* taken between two questions, */
-    ASK_US = 100000,     /* ... and time */
+    WORST_GROWTH = 10, /* bounds space_vnode_flush_bytes() for buffers at twice their limit */
+    FEW = 64 << 10,    /* for the pages that a single row rewrites */
+    ENTRY = 64,        /* bytes that a row takes besides its object, at most */
+    ASK_US = 100000,   /* between two measurements */
     PUNCH_US = 1000000,
-    SAY_US = 60000000,  /* between two lines in the log */
+    PUNCH_AGAIN_US = 10000000, /* after an attempt that has changed nothing */
+    PUNCH_HURRY = 10,          /* times as often while a flush has no room */
+    FUTILE_RETRIES = 15, /* ASK_US apart; they outlast the journal's wait for its next attempt */
+    SAY_US = 60000000,   /* between two lines in the log */
     HEADROOM_SHARE = 8, /* this part of storage.map_size is left for the pages that flushes copy, */
     HEADROOM_MAX = 64 << 20, /* ... but no more than this */
 };
@@ -77,12 +79,13 @@ static enum space_admission ask(struct store *s, size_t bytes)
                     s->conf.segment_bytes * 2;
 
     s->stats.disk_free_bytes = disk.bytes == FILE_SPACE_UNKNOWN ? UINT64_MAX : disk.free_bytes;
+    s->margin_bytes = space_margin_bytes(disk.bytes);
     if (disk.free_bytes / workers > most)
         return SPACE_OPEN;
     struct space_vnodes account = count_needs(s);
 
     account.free_bytes = disk.free_bytes / workers;
-    account.margin_bytes = space_margin_bytes(disk.bytes) / workers;
+    account.margin_bytes = s->margin_bytes / workers;
     return space_admit_vnodes(&account, bytes);
 }
 
@@ -96,7 +99,7 @@ uint64_t room_needed(const struct store *s)
 bool room_for_any(struct store *s, size_t bytes)
 {
     s->unasked_bytes += bytes;
-    if (s->unasked_bytes >= ASK_BYTES || s->now_us - s->asked_us >= ASK_US) {
+    if (s->unasked_bytes >= SPACE_VNODE_PROBE_BYTES || s->now_us - s->asked_us >= ASK_US) {
         s->unasked_bytes = 0;
         s->asked_us = s->now_us;
         s->admission = ask(s, bytes);
@@ -111,7 +114,7 @@ int room_for(struct store *s, const struct vnode *v, size_t bytes)
     if (s->admission == SPACE_OPEN || needs(v, bytes) + merge_bytes(v) / 2 <= slack_bytes(v))
         return 0;
     if (s->admission == SPACE_THROTTLED) {
-        s->unasked_bytes = ASK_BYTES; /* the next attempt may follow the flush */
+        s->unasked_bytes = SPACE_VNODE_PROBE_BYTES; /* the next attempt may follow the flush */
         return -ERR_BUSY;
     }
     if (s->said_us == 0 || s->now_us - s->said_us > SAY_US) {
@@ -122,19 +125,59 @@ int room_for(struct store *s, const struct vnode *v, size_t bytes)
     return -ERR_DISKFULL;
 }
 
+static void count_retry(struct store *s)
+{
+    if (s->now_us - s->retried_us < ASK_US || s->futile_retries == FUTILE_RETRIES)
+        return;
+    s->retried_us = s->now_us;
+    s->futile_retries++;
+}
+
+int room_await(struct store *s)
+{
+    bool is_flushing = false;
+
+    if (s->futile_retries == FUTILE_RETRIES)
+        return -ERR_DISKFULL;
+    s->in_the_way_lsn = journal_next_lsn(s->journal);
+    for (uint32_t i = 0; i < s->flushing_count; i++) {
+        struct vnode *v = s->flushing[i];
+
+        is_flushing |= v->busy;
+        v->retry_us = min_u64(v->retry_us, s->now_us + ASK_US);
+    }
+    /* A slow flush counts only when it has failed. */
+    if (!is_flushing)
+        count_retry(s);
+    return -ERR_BUSY;
+}
+
+void room_note_job(struct store *s, const struct vnode *v)
+{
+    const struct vnode_work *w = &v->work;
+    bool has_freed = w->runs.bytes < v->runs.bytes || w->hole_bytes > v->hole_bytes;
+
+    if (w->keys < v->keys || (w->err == 0 && (w->todo & VNODE_FLUSH || has_freed)))
+        s->futile_retries = 0;
+    else if (w->err != 0)
+        count_retry(s);
+}
+
 /* A delete makes room as soon as it is flushed, although its pages are freed only by a merge. */
 static uint64_t used_bytes(const struct vnode *v)
 {
     return v->file_bytes - min_u64(v->file_bytes, v->free_bytes + v->runs.garbage_bytes);
 }
 
-/* After a failure, a merge may free the pages that are missing, or may be what does not fit. So both ways take turns. */
+/* After a failure, a merge may free the pages that are missing, or may be what does not fit. So both ways take turns.
+ * The merge goes first, because a flush without one would use up the reserve and free nothing. */
 static enum runs_space space_for_runs(const struct store *s, const struct vnode *v)
 {
     if (v->retry_us != 0 && v->frozen_lsn != 0 && !(v->work.todo & VNODE_FLUSH))
         return v->work.space; /* other work takes no turn from the flush */
     if (v->retry_us != 0)
-        return v->work.space == RUNS_SPACE_NONE ? RUNS_SPACE_SHORT : RUNS_SPACE_NONE;
+        return !v->work.tight || v->work.space == RUNS_SPACE_NONE ? RUNS_SPACE_SHORT
+                                                                  : RUNS_SPACE_NONE;
     bool near_map_size = v->file_bytes - v->free_bytes > s->conf.map_bytes / 4 * 3;
 
     return s->admission != SPACE_OPEN || near_map_size ? RUNS_SPACE_SHORT : RUNS_SPACE_AMPLE;
@@ -145,15 +188,23 @@ static uint64_t spare_bytes(const struct store *s)
     return s->stats.disk_free_bytes / max_u64(s->conf.workers, 1) / 2;
 }
 
-/* Another vnode may lack the room for its first merge, and a compaction of this one would need room for a copy.
- * Returns the free pages that this one keeps, or 0 if it gives none away. */
+static bool is_filling(const struct store *s)
+{
+    return space_is_filling(s->admission, s->stats.disk_free_bytes, s->margin_bytes);
+}
+
+/* Other vnodes, the journal and the groups cannot use this vnode's free pages, and a compaction would need room for a copy.
+ * Returns the free pages that it keeps, or 0 if it gives none away. */
 static uint64_t kept_bytes(const struct store *s, const struct vnode *v)
 {
+    if (!is_filling(s) || v->retry_us != 0 || v->compaction.running)
+        return 0;
     uint64_t keep = merge_bytes(v) / 2 + FEW;
-    bool gives = s->admission != SPACE_OPEN && v->retry_us == 0 && s->now_us >= v->punch_us &&
-                 slack_bytes(v) > keep + keep / 4;
+    uint64_t pause_us = slack_bytes(v) != v->punched_slack_bytes ? PUNCH_US : PUNCH_AGAIN_US;
 
-    return gives && engine_flush_is_stuck(s) ? keep : 0;
+    if (engine_flush_is_stuck(s))
+        pause_us /= PUNCH_HURRY;
+    return slack_bytes(v) > keep + keep / 4 && s->now_us >= v->punched_us + pause_us ? keep : 0;
 }
 
 void room_plan_job(const struct store *s, struct vnode *v)
@@ -163,13 +214,15 @@ void room_plan_job(const struct store *s, struct vnode *v)
     v->work.spare_bytes = spare_bytes(s);
     v->work.space = space_for_runs(s, v);
     v->work.keep_bytes = kept_bytes(s, v);
-    if (v->work.keep_bytes > 0)
-        v->punch_us = s->now_us + PUNCH_US;
+    if (v->work.keep_bytes > 0) {
+        v->punched_us = s->now_us;
+        v->punched_slack_bytes = slack_bytes(v);
+    }
 }
 
 bool room_needs_reclaim(const struct store *s, const struct vnode *v)
 {
-    if (s->admission == SPACE_OPEN || v->frozen_lsn != 0)
+    if (!is_filling(s) || v->frozen_lsn != 0)
         return false;
     bool may_merge = !v->work.reclaimed || spare_bytes(s) > v->work.spare_bytes;
 

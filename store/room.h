@@ -12,6 +12,13 @@ bool room_for_any(struct store *s, size_t bytes);
 /* May they be taken for this one, whose file may have free pages? 0, -ERR_DISKFULL, or -ERR_BUSY until a flush. */
 int room_for(struct store *s, const struct vnode *v, size_t bytes);
 
+/* A delete finds no room in the buffers or the journal. Hurry the flushes, and return -ERR_BUSY until they have stopped making
+ * progress. Then return -ERR_DISKFULL. */
+int room_await(struct store *s);
+
+/* Call it when a job has ended, before the vnode takes its numbers. */
+void room_note_job(struct store *s, const struct vnode *v);
+
 /* storage.map_size is enforced here, when a write arrives. LMDB's map has no such bound, so every accepted write can be
  * flushed, and a full partition holds neither buffers nor journal segments that other partitions need.
  *

@@ -215,6 +215,7 @@ void engine_collect(struct store *s, struct vnode *v)
         s->stats.corrupt_records++;
         return;
     }
+    room_note_job(s, v);
     if (w->err != 0) {
         if (v->retry_us == 0)
             log_warn("vnode %" PRIu32 ": cannot flush: the disk is full, or the file has reached "

@@ -89,6 +89,12 @@ static enum space_admission next_admission(const struct space *s,
                                                                              : SPACE_THROTTLED;
 }
 
+/* A shortage may end halfway through a flush of deletes. So this level begins earlier, and ends later. */
+bool space_is_filling(enum space_admission admission, uint64_t free_bytes, uint64_t margin_bytes)
+{
+    return admission != SPACE_OPEN || free_bytes < AMPLE_MARGINS * margin_bytes;
+}
+
 /* Free pages do not count here, because the log and the other databases cannot use them. */
 static enum space_level next_level(const struct space *s, const struct space_signals *signals)
 {
@@ -101,10 +107,8 @@ static enum space_level next_level(const struct space *s, const struct space_sig
         return SPACE_EXHAUSTED;
     if (signals->stuck || signals->vnodes_full || s->measured_bytes < least)
         return SPACE_SHORT;
-    /* A shortage may end halfway through a flush of deletes. So this level begins earlier, and ends later. */
-    return s->admission != SPACE_OPEN || s->measured_bytes < AMPLE_MARGINS * s->margin_bytes
-               ? SPACE_FILLING
-               : SPACE_AMPLE;
+    return space_is_filling(s->admission, s->measured_bytes, s->margin_bytes) ? SPACE_FILLING
+                                                                              : SPACE_AMPLE;
 }
 
 void space_update(struct space *s, const struct space_signals *signals)
@@ -128,9 +132,11 @@ uint64_t space_vnode_flush_bytes(uint64_t row_bytes)
 enum space_admission space_admit_vnodes(const struct space_vnodes *v, uint64_t bytes)
 {
     uint64_t needed = v->journal_bytes + bytes * PAGE_COPIES;
+    /* Even empty buffers need room, for the writes until the next measurement. */
+    uint64_t least = min_u64(space_vnode_flush_bytes(SPACE_VNODE_PROBE_BYTES), v->margin_bytes);
 
     ASSERT(v->flush_bytes == 0 || v->row_bytes > 0);
-    if (v->free_bytes >= needed + v->flush_bytes)
+    if (v->free_bytes >= needed + max_u64(v->flush_bytes, least))
         return SPACE_OPEN;
     /* A flush seldom takes much more than its rows. */
     return !v->stuck && v->free_bytes >= needed + v->row_bytes + v->margin_bytes ? SPACE_THROTTLED

@@ -11,7 +11,8 @@
 enum {
     SPACE_SHORT_MARGINS = 2, /* SPACE_SHORT begins below this, and ends at one more */
     SPACE_IDLE_PROBES = 10,  /* measurements without background work that end SPACE_THROTTLED */
-    SPACE_VNODE_GROWTH = 2   /* bytes of a vnode's file that a byte of new rows may become */
+    SPACE_VNODE_PROBE_BYTES = 1 << 20, /* of writes to database 0 between two measurements */
+    SPACE_VNODE_GROWTH = 2 /* bytes of a vnode's file that a byte of new rows may become */
 };
 
 /* The account of a group's replica. All zero at first. The replica keeps the byte counts up to date. */
@@ -65,6 +66,9 @@ void space_refused(struct space *s);
 
 /* Set the level and the admission. */
 void space_update(struct space *s, const struct space_signals *signals);
+
+/* Has the disk reached SPACE_FILLING? */
+bool space_is_filling(enum space_admission admission, uint64_t free_bytes, uint64_t margin_bytes);
 
 /* The pages that a vnode needs to flush so many bytes of rows. */
 uint64_t space_vnode_flush_bytes(uint64_t row_bytes);

@@ -474,7 +474,9 @@ static bool plan_upkeep(struct disk_log *l, const struct space *space, bool rest
             l->upkeep.slot = slot;
     }
     bytes = min_u64(min_u64(bytes, l->segment_bytes), space_available(space, SPACE_FOR_SEGMENT));
-    bool scarce = bytes < tail->capacity && bytes < l->segment_bytes;
+    /* With a single segment on a full disk, no flush could make room in the log. */
+    bool scarce =
+        space->admission != SPACE_OPEN || (bytes < tail->capacity && bytes < l->segment_bytes);
 
     if (oldest->number < disk_log_block(l, 0)->segment) {
         ASSERT(oldest != tail && oldest->slot == DISK_NO_SLOT);

@@ -222,6 +222,9 @@ static void compact(void *context, const struct raft_base *base)
     ASSERT(base->point.index > state.base.point.index && base->point.index <= state.last_index);
     state.base = *base;
     disk_log_save(&r->log, &state);
+    /* Only a sync frees the segments, and the requests that would cause one may be waiting for them. */
+    if (r->space.admission != SPACE_OPEN)
+        disk_log_sync(&r->log);
 }
 
 static uint64_t term_at(void *context, uint64_t index)
@@ -779,6 +782,18 @@ void disk_replica_advance(struct disk_replica *r)
     set_timer(r, due_us);
 }
 
+/* A request shows its size only when it has run, and is refused if it does not fit then. So batches become short, and
+ * start only while the log has room for one and for a large last request. */
+static void pace_deletes(const struct disk_replica *r, struct group_disk_news *news)
+{
+    uint64_t bytes = disk_min(disk_log_tail(&r->log)->capacity / 4, DELETE_RESERVE_MAX);
+
+    news->batch_bytes = bytes / 4;
+    news->awaits_log_room = r->log.retry_us == 0 &&
+                            !log_has_room(r, bytes, reserve_bytes(r, true)) &&
+                            (disk_log_segment_count(&r->log) > 1 || is_freeing(r));
+}
+
 static void turn(void *context, uint64_t log_needed, bool receiving, struct group_disk_news *news)
 {
     struct disk_replica *r = context;
@@ -797,6 +812,8 @@ static void turn(void *context, uint64_t log_needed, bool receiving, struct grou
                                      .space = r->space.level,
                                      .admission = r->space.admission,
                                      .failed = r->log.error != 0};
+    if (r->space.admission == SPACE_FULL && !news->failed)
+        pace_deletes(r, news);
 }
 
 bool disk_replica_busy(const struct disk_replica *r)

@@ -170,12 +170,12 @@ struct vnode {
     uint64_t generation;
     uint64_t root; /* sum of leaves */
     uint64_t keys, tombs, timed, file_bytes, next_expiry, next_tomb;
-    uint64_t free_bytes;   /* of file_bytes, in pages that hold nothing */
-    uint64_t hole_bytes;   /* of free_bytes, which take no disk space */
-    uint64_t punch_us;     /* no job punches holes before this */
-    uint64_t object_bytes; /* of file_bytes, in pages that hold objects */
-    uint64_t late_ms;      /* wall time when something last came late; at first, of the opening */
-    bool purge;            /* the horizon has been confirmed since */
+    uint64_t free_bytes;                      /* of file_bytes, in pages that hold nothing */
+    uint64_t hole_bytes;                      /* of free_bytes, which take no disk space */
+    uint64_t punched_us, punched_slack_bytes; /* as of the last job that was to punch holes */
+    uint64_t object_bytes;                    /* of file_bytes, in pages that hold objects */
+    uint64_t late_ms; /* wall time when something last came late; at first, of the opening */
+    bool purge;       /* the horizon has been confirmed since */
     uint64_t mark_id, mark_horizon_ms; /* asked for by VNODE_MARK */
     uint32_t mark_standing;
     struct vnode *reading_next;

@@ -22,6 +22,11 @@ struct group_disk_news {
     bool failed;  /* a write or sync has failed, or the log is damaged: close and open it again */
     enum space_level space;
     enum space_admission admission;
+
+    /* For a log that cannot grow. */
+    uint64_t batch_bytes; /* unless 0, a batch ends when it has logged so much */
+    bool
+        awaits_log_room; /* the next batch of deletes may not fit before a flush has freed a segment */
 };
 
 /* What becomes of a replica's files when it is closed. */

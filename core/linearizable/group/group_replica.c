@@ -267,12 +267,13 @@ static void update_room(struct group_replica *r, const struct group_disk_news *n
         return;
     bool is_short = raft_room_is_short(r->raft);
     enum space_level level = is_short && news->space < SPACE_SHORT ? SPACE_SHORT : news->space;
-    bool waits = news->admission == SPACE_THROTTLED ||
+    bool waits = news->admission == SPACE_THROTTLED || news->awaits_log_room ||
                  (news->admission == SPACE_OPEN && raft_room_awaits_majority(r->raft));
 
     if (is_short && level > r->lead->data.space)
         r->lead->sweep_due_ms = 0;
     r->lead->data.space = level;
+    r->lead->disk_batch_bytes = news->batch_bytes;
     /* Reads and deletes wait too, so the wait ends before they time out. */
     if (!waits)
         r->lead->throttled_until_ms = 0;

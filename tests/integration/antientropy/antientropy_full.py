@@ -81,7 +81,7 @@ def others_stand_in_for_a_vnode_until_it_can_be_opened():
 @case
 def a_full_replica_is_left_alone_until_it_has_room():
     with cluster.redis(1) as r:
-        got = r.pipeline([("SET", f"key:{i}", f"value:{i}".ljust(200)) for i in range(KEYS)])
+        got = r.pipeline([("SET", f"key:{i}", os.urandom(200)) for i in range(KEYS)])
     equal([x for x in got if isinstance(x, Error)][:3], [], "errors")
     cluster.run("kill", 3)
     signal_givers(signal.SIGSTOP)  # so that the disk is full before anything comes

@@ -2,6 +2,7 @@
 """A database fills small disks, and clients work them off without an operator."""
 import contextlib
 import os
+import random
 import select
 import shutil
 import tempfile
@@ -15,16 +16,17 @@ from lib_runs import run_bytes
 from lib_small_disks import DISK, cluster_with_small_disks, require_mounts, take_last_byte
 
 VALUE = os.urandom(100000)
-SMALL = VALUE[:500]  # it lies within a page of a run
+SMALL = 500  # bytes of a value that lies within a page of a run
 JOBS = 200
 
 require_mounts()
 
 
 @contextlib.contextmanager
-def small_disks(nodes, small, *options):
+def small_disks(nodes, small, *options, size=DISK):
     """Yields the cluster and a client. A request may wait for several retries of a flush, or for a snapshot."""
-    with cluster_with_small_disks(nodes, small, ["request_timeout=60s", *options]) as cluster, connect(cluster, 1) as r:
+    with (cluster_with_small_disks(nodes, small, ["request_timeout=60s", *options], size) as cluster,
+          connect(cluster, 1) as r):
         yield cluster, r
 
 
@@ -32,11 +34,6 @@ def is_refused(r, *command):
     reply, = r.pipeline([command])
     assert not isinstance(reply, Error) or str(reply).startswith("DISKFULL "), reply
     return isinstance(reply, Error)
-
-
-def insist(r, *command):
-    """Only for a disk whose last byte another program has taken. It regains its room step by step."""
-    eventually(f"{command[0]} {command[1]} is accepted", lambda: not is_refused(r, *command))
 
 
 def set_value(key):
@@ -51,11 +48,11 @@ def write(r, size, put=set_value):
     return keys
 
 
-def fill(r, put=set_value, least=DISK // 2):
+def fill(r, put=set_value, least=DISK // 2, size=DISK):
     """Write until the refusals last: a flush or a shorter change stream makes room again. Returns the keys."""
     keys, accepted = write(r, least, put), time.monotonic()
     while time.monotonic() < accepted + 2:
-        assert len(keys) * len(VALUE) < DISK
+        assert len(keys) * len(VALUE) < size
         if is_refused(r, *put(f"key:{len(keys)}")):
             time.sleep(0.05)
         else:
@@ -103,24 +100,32 @@ def consumers_work_on_a_full_disk_and_deleting_some_keys_brings_the_node_back():
             equal(database_0("SET", "key", VALUE), "OK")
 
 
-def delete_small_values_without_a_free_byte(database, step):
+def delete_small_values_without_a_free_byte(database, step, *options):
     def members(group):
-        return [f"{group}:{i}" for i in range(len(VALUE) // len(SMALL))]
+        return [f"{group}:{i}" for i in range(len(VALUE) // SMALL)]
+
+    def values(group):
+        """Equal values would compress within a page."""
+        source = random.Random(group)
+        return [source.randbytes(SMALL) for _ in members(group)]
 
     def put(group):
-        return "MSET", *(word for key in members(group) for word in (key, SMALL))
+        return "MSET", *(word for pair in zip(members(group), values(group)) for word in pair)
 
-    with small_disks(1, [1], "write_buffer_total=8mb") as (cluster, r):
+    size = 3 * DISK // 2  # the journal and the tombstones of database 0 would keep most of a smaller disk
+    with small_disks(1, [1], "write_buffer_total=8mb", *options, size=size) as (cluster, r):
         r("SELECT", database)
-        groups = fill(r, put, DISK // 3)
-        eventually("the rows are in runs", lambda: DISK / 3 < run_bytes(cluster.data_dir(1), database))
+        groups = fill(r, put, size // 3, size)
+        eventually("the rows are in runs", lambda: size / 3 < run_bytes(cluster.data_dir(1), database))
         take_last_byte(cluster.data_dir(1))
         for group in groups[::step]:
-            insist(r, "DEL", *members(group))
+            equal(r("DEL", *members(group)), len(members(group)), group)
+        await_room(cluster, 1, 7 / 16)
+        eventually("INFO shows no full disk", lambda: int(r.info("persistence")["disk_full"]) == 0)
         for i in range(len(groups) // 8):
-            insist(r, *put(f"new:{i}"))
+            equal(r(*put(f"new:{i}")), "OK")
         for i, group in enumerate(groups):
-            equal(set(r("MGET", *members(group))), {SMALL if i % step else None})
+            assert r("MGET", *members(group)) == [value if i % step else None for value in values(group)], group
 
 
 @case
@@ -130,7 +135,8 @@ def deleting_some_small_values_frees_a_disk_that_is_full_of_sorted_runs():
 
 @case
 def all_keys_of_database_0_can_be_deleted_on_such_a_disk():
-    delete_small_values_without_a_free_byte(database=0, step=1)
+    """A compaction needs room for a copy, so the node must recover without one."""
+    delete_small_values_without_a_free_byte(0, 1, "compact_threshold=0")
 
 
 @case

@@ -21,7 +21,7 @@ from lib_shard_admin import FAST, call, finish_sharding, shard_map, tool, tool_c
 CLONE_NEWNS = 0x20000
 MIB = 1 << 20
 KEYS = 24000
-VALUE = os.urandom(300)
+VALUE_BYTES = 300
 OPTIONS = [*FAST, "partitions=8", "databases=4", "split_bandwidth=1mb", "change_retention=1mb", "segment_size=4mb",
            "repair_interval=500ms"]
 
@@ -33,7 +33,8 @@ cluster = lib_http.Cluster(3, 1, OPTIONS, spare=1)
 
 def fill(where: lib_http.Cluster, database: int, keys: range = range(KEYS)) -> None:
     for first in keys[::1000]:
-        call(where, 1, database, "MSET", *(word for i in range(first, first + 1000) for word in (f"key:{i}", VALUE)))
+        call(where, 1, database, "MSET",
+             *(word for i in range(first, first + 1000) for word in (f"key:{i}", os.urandom(VALUE_BYTES))))
 
 
 def clockwise(where: lib_http.Cluster, *words: Any) -> str:
@@ -114,7 +115,7 @@ def the_repeated_command_waits_for_it_while_a_node_fails_and_returns() -> None:
 @case
 def an_old_shard_returns_its_disk_space() -> None:
     fill(cluster, 2)
-    eventually("the keys are in the file", lambda: file_bytes(1, 2) > KEYS * len(VALUE))
+    eventually("the keys are in the file", lambda: file_bytes(1, 2) > KEYS * VALUE_BYTES)
     before = file_bytes(1, 2)
     terminal, tools_end = pty.openpty()
     with copying(cluster, 2, 2, stderr=tools_end, env={**os.environ, "TERM": "xterm"}) as process:
@@ -123,7 +124,7 @@ def an_old_shard_returns_its_disk_space() -> None:
                    or re.search(rb"\rcopying for 2 shards \[#+\.+\] \d+%", shown))
         equal(process.wait(timeout=3 * PATIENCE_S), 0)
     eventually("the file shrinks", lambda: "database 2: compacted its file" in cluster.log(1)
-               and file_bytes(1, 2) < max(0.6 * before, KEYS * len(VALUE)))
+               and file_bytes(1, 2) < max(0.6 * before, KEYS * VALUE_BYTES))
 
 
 @case

@@ -119,6 +119,8 @@ int fallocate(int fd, int mode, off_t offset, off_t len)
     struct stat st;
     off_t growth = full && fstat(fd, &st) == 0 ? offset + len - st.st_size : 0;
 
+    if (gives_back && mode & FALLOC_FL_PUNCH_HOLE)
+        crumbs += len - growth_of(fd, offset, offset + len);
     if (growth > crumbs) {
         errno = ENOSPC;
         return -1;
@@ -532,14 +534,8 @@ static void put_patiently(struct store *s, unsigned n)
 
 static void delete_all(struct store *s, unsigned from, unsigned end)
 {
-    for (unsigned n = from, tries = 0; n < end;) {
-        int err = delete (s, n);
-
-        n += err == 0;
-        assert_true(err == 0 || tries++ < 30000);
-        if (err != 0)
-            usleep(1000), kit_turn(s);
-    }
+    for (unsigned n = from; n < end; n++)
+        assert_int_equal(delete (s, n), 0);
 }
 
 /* The journal notices that there is no room when it begins the next segment. What was taken until then is no more than
@@ -550,7 +546,6 @@ static void the_reserve_is_for_deletes_however_slow_the_disk_is(void **state)
     uint64_t lsn = 0;
     unsigned last = 0;
     char dir[256];
-    int err = -1;
 
     (void)state;
     kit_dir(dir, sizeof dir);
@@ -570,9 +565,7 @@ static void the_reserve_is_for_deletes_however_slow_the_disk_is(void **state)
     kit_wait(s, lsn);
     assert_true(last > 600);
     assert_true(has_reserve(dir));
-    for (int i = 0; i < 60000 && (err = delete (s, 0)) != 0; i++)
-        usleep(1000); /* it may not have been quite ready */
-    assert_int_equal(err, 0);
+    assert_int_equal(delete (s, 0), 0);
     full = false;
     store_close(s);
     kit_remove(dir);
@@ -765,6 +758,49 @@ static void garbage_is_freed_when_the_disk_fills(void **state)
     kit_remove(dir);
 }
 
+static bool is_in_partition_0(unsigned n)
+{
+    char text[KIT_KEY];
+
+    return kit_partition(kit_key(n, text)) == 0;
+}
+
+/* Every flush has succeeded, and a compaction has no room for its copy. */
+static void a_vnode_without_free_pages_gets_those_of_the_others(void **state)
+{
+    enum { KEYS = 400, SIZE = 40000 };
+    char dir[256];
+    uint64_t lsn;
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    struct store *s = kit_open(dir);
+
+    for (unsigned n = 0; n < KEYS; n++)
+        if (!is_in_partition_0(n))
+            assert_int_equal(kit_put_full(s, n, n, SIZE, 0, &lsn), 0);
+    kit_flush(s);
+    for (int flush = 0; flush < 3; flush++) { /* LMDB holds the pages back for two more commits */
+        delete_all(s, 0, flush == 0 ? KEYS : KEYS / 8);
+        kit_flush(s);
+    }
+    crumbs = 0;
+    full = gives_back = tells = true;
+    for (int i = 0; !store_has_room(s) || crumbs < KEYS * SIZE / 2; i++) {
+        assert_true(i < 30000);
+        usleep(1000);
+        kit_turn(s);
+    }
+    kit_ahead_us += 1000000;
+    kit_turn(s);
+    for (unsigned n = 0; n < KEYS / 8; n++)
+        if (is_in_partition_0(n))
+            assert_int_equal(kit_put_full(s, n, n, SIZE, 0, &lsn), 0);
+    full = gives_back = tells = false;
+    store_close(s);
+    kit_remove(dir);
+}
+
 /* Not even in the reserve: it waits until there is room, and who deletes meanwhile is told so. */
 static void a_record_that_fits_nowhere_keeps_nobody_waiting(void **state)
 {
@@ -869,6 +905,7 @@ int main(void)
         cmocka_unit_test(what_is_taken_can_be_written_back),
         cmocka_unit_test(garbage_is_freed_when_the_disk_fills),
         cmocka_unit_test(deletes_of_small_rows_make_room_under_a_quota),
+        cmocka_unit_test(a_vnode_without_free_pages_gets_those_of_the_others),
         cmocka_unit_test(a_record_that_fits_nowhere_keeps_nobody_waiting),
         cmocka_unit_test(a_vnode_that_is_dropped_makes_room_at_once),
         cmocka_unit_test(all_journals_are_replayed_when_there_is_room_again),
