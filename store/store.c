@@ -488,16 +488,3 @@ uint64_t store_vnode_keys(const struct store *s, uint32_t partition)
 
     return v == NULL ? 0 : v->keys;
 }
-
-int store_merkle(const struct store *s, uint32_t partition, const uint64_t **leaves,
-                 uint32_t *leaf_bits, uint64_t *generation)
-{
-    const struct vnode *v = engine_vnode(s, partition);
-
-    if (v == NULL)
-        return -ERR_NOTFOUND;
-    *leaves = v->leaves;
-    *leaf_bits = v->leaf_bits;
-    *generation = v->generation;
-    return 0;
-}

@@ -329,12 +329,6 @@ int store_hint_scan(struct store *s, uint32_t partition, const uint8_t target[16
  * hints that have been removed. -ERR_NOTFOUND, or an error. */
 int store_hint_target(struct store *s, uint32_t partition, uint8_t target[16]);
 
-/* Merkle leaves of one vnode as of its newest flush: leaf i covers the positions whose top
- * `leaf_bits` bits below the partition bits are i. *leaves points to 1 << leaf_bits numbers, valid
- * until the next store_turn(). *generation changes whenever they do. */
-int store_merkle(const struct store *s, uint32_t partition, const uint64_t **leaves,
-                 uint32_t *leaf_bits, uint64_t *generation);
-
 /* Replay the journals of every worker into the vnodes, flush, delete them: for a start with another
  * number of workers. Opens nothing for longer than the call. */
 int store_recover_all(const struct store_conf *conf, uint64_t *records);

@@ -150,27 +150,6 @@ void engine_freeze(struct store *s, struct vnode *v)
     s->flushing_bytes += v->frozen.bytes + v->hints_frozen.bytes;
 }
 
-static void publish_leaves(struct vnode *v)
-{
-    size_t bytes = sizeof *v->leaves << v->work.meta.leaf_bits;
-
-    if (v->work.meta.leaf_bits != v->leaf_bits) {
-        uint64_t *leaves = malloc(bytes);
-
-        if (leaves == NULL)
-            return; /* the old ones stay published; the next flush tries again */
-        free(v->leaves);
-        v->leaves = leaves;
-        v->leaf_bits = v->work.meta.leaf_bits;
-    }
-    v->root = 0;
-    for (uint32_t i = 0; i < 1u << v->leaf_bits; i++) {
-        v->leaves[i] = v->work.leaves[i].hash;
-        v->root += v->leaves[i];
-    }
-    v->generation++;
-}
-
 void engine_make_room(struct vnode *v)
 {
     uint64_t fresh = v->frozen.bytes + v->hints_frozen.bytes;
@@ -260,7 +239,7 @@ void engine_collect(struct store *s, struct vnode *v)
     s->stats.tombstones_purged += w->purged;
     if (w->todo &
         (VNODE_FLUSH | VNODE_RENEW | VNODE_REPLACE | VNODE_EXPIRE | VNODE_PURGE | VNODE_WIPE))
-        publish_leaves(v);
+        vnode_publish_root(v);
 }
 
 /* Release the journal up to the oldest record that only a buffer holds. */

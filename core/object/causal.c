@@ -136,11 +136,6 @@ bool causal_includes(const struct causal *a, const struct causal *b)
     return true;
 }
 
-bool causal_equal(const struct causal *a, const struct causal *b)
-{
-    return causal_includes(a, b) && causal_includes(b, a);
-}
-
 static void insert(struct dot *list, uint32_t *count, uint32_t at, struct dot d)
 {
     memmove(&list[at + 1], &list[at], (*count - at) * sizeof list[0]);

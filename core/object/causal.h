@@ -76,8 +76,6 @@ uint64_t causal_highest(const struct causal *c, uint64_t vnode);
 
 /* Does a cover all that b covers? */
 bool causal_includes(const struct causal *a, const struct causal *b);
-/* Do both cover the same dots (whatever their times)? */
-bool causal_equal(const struct causal *a, const struct causal *b);
 
 /* Note one dot. It goes to the cloud unless covered; nothing is assumed about the dots before it.
  * -ERR_LIMIT if the cloud is full (c unchanged). */

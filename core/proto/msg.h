@@ -67,7 +67,4 @@ enum read_flags {
     READ_SUMMARY = 8  /* with READ_DIGEST: the values need not be verified */
 };
 
-/* "PUT_DONE" and its like; "?" for a number that is no message. */
-const char *msg_name(int kind);
-
 #endif

@@ -39,7 +39,4 @@ enum repair_took {
     REPAIR_TOOK_FAILED = 3
 };
 
-/* "OPEN" and its like; "?" for a number that is no message. */
-const char *repair_name(int kind);
-
 #endif

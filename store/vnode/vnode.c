@@ -80,6 +80,13 @@ static int load_meta(struct vnode *v, const struct vnode_conf *conf)
     return err == 0 && v->work.meta.q_bits != conf->q_bits ? -ERR_INVAL : err;
 }
 
+void vnode_publish_root(struct vnode *v)
+{
+    v->root = 0;
+    for (uint32_t i = 0; i < 1u << v->work.meta.leaf_bits; i++)
+        v->root += v->work.leaves[i].hash;
+}
+
 /* Load the leaf hashes. A row that fails its check is reported by -ERR_CORRUPT: the caller rebuilds
  * them. */
 static int load_leaves(struct vnode *v)
@@ -89,8 +96,7 @@ static int load_leaves(struct vnode *v)
     int err;
 
     v->work.leaves = calloc(count, sizeof *v->work.leaves);
-    v->leaves = calloc(count, sizeof *v->leaves);
-    if (v->work.leaves == NULL || v->leaves == NULL)
+    if (v->work.leaves == NULL)
         return -ERR_NOMEM;
     for (err = mixed_table_seek(&c, slice_str("")); err == 0; err = mixed_table_next(&c)) {
         struct slice key = c.key, row = c.value;
@@ -108,12 +114,7 @@ static int load_leaves(struct vnode *v)
     }
     if (err != 0 && err != -ERR_NOTFOUND)
         return err;
-    for (uint32_t i = 0; i < count; i++)
-        v->leaves[i] = v->work.leaves[i].hash;
-    v->leaf_bits = v->work.meta.leaf_bits;
-    v->generation = 1;
-    for (uint32_t i = 0; i < count; i++)
-        v->root += v->leaves[i];
+    vnode_publish_root(v);
     return 0;
 }
 
@@ -348,7 +349,6 @@ static int open_steps(struct vnode *v, const struct vnode_conf *conf, bool creat
         vnode_take_new_id(&v->work.meta, STANDING_MISSING);
         found->renewed = true;
         v->want |= VNODE_RENEW | VNODE_REBUILD;
-        v->leaf_bits = v->work.meta.leaf_bits;
         err = 0;
     }
     if (err != 0)
@@ -388,9 +388,7 @@ int vnode_open(struct vnode **out, const struct vnode_conf *conf, uint32_t parti
     err = open_steps(v, conf, create, found);
     if (err == -ERR_CORRUPT && !found->created) { /* it looked good at first */
         free(v->work.leaves);
-        free(v->leaves);
         v->work.leaves = NULL;
-        v->leaves = NULL;
         v->want = 0;
         err = quarantine(v, conf);
         if (err == 0)
@@ -425,7 +423,6 @@ void vnode_close(struct vnode *v)
     wbuf_clear(&v->hints_live);
     wbuf_clear(&v->hints_frozen);
     free(v->work.leaves);
-    free(v->leaves);
     free(v->live_spans);
     free(v);
 }

@@ -160,14 +160,11 @@ struct vnode {
     struct vnode_work work;
     struct vnode *queue_next;
 
-    uint64_t *leaves; /* published copy */
-    uint32_t leaf_bits;
     /* merkle_leaf_live_spans() of each of 1 << live_bits leaves. NULL unless most rows are tombstones and all live ones are
      * counted. A row that has become live since is still in a buffer. */
     uint16_t *live_spans;
     uint32_t live_bits;
     bool wants_backfill;
-    uint64_t generation;
     uint64_t root; /* sum of leaves */
     uint64_t keys, tombs, timed, file_bytes, next_expiry, next_tomb;
     uint64_t free_bytes;                      /* of file_bytes, in pages that hold nothing */
@@ -217,6 +214,7 @@ int vnode_make_each(const struct vnode_conf *conf, const uint32_t *partitions, u
 void vnode_measure(struct vnode *v, struct lmdb_env *env);
 /* Copy the counts and sizes of v->work to where the loop reads them. */
 void vnode_publish_numbers(struct vnode *v);
+void vnode_publish_root(struct vnode *v);
 
 /* Close the environment, give buffers back, free. */
 void vnode_close(struct vnode *v);

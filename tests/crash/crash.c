@@ -28,6 +28,7 @@
 #include "store/row/merkle_leaf.h"
 #include "store/store.h"
 #include "tests/crash/recorder.h"
+#include "tests/unit/kit/leaves_kit.h"
 
 #include <inttypes.h>
 #include <poll.h>
@@ -407,11 +408,10 @@ static bool check_leaves(struct store *s)
         static struct sums sums;
         struct position cursor = {{0}};
         const uint64_t *leaves;
-        uint64_t generation;
 
         memset(&sums, 0, sizeof sums);
         sums.good = true;
-        if (store_merkle(s, p, &leaves, &sums.bits, &generation) != 0)
+        if (kit_leaves(s, p, &leaves, &sums.bits) != 0)
             return false;
         while (store_scan(s, p, &cursor, 20, add_leaf, &sums) == 0)
             continue;

@@ -17,6 +17,17 @@ bool node_is_wanted(const struct node *n)
     return false;
 }
 
+static const char *raft_msg_name(int kind)
+{
+    switch (kind) {
+#define MESSAGE(name, number, text)                                                                \
+    case number:                                                                                   \
+        return #name;
+#include "core/linearizable/raft/raft_msg.def"
+    }
+    return "?";
+}
+
 void node_set_clock(struct node *n)
 {
     raft_set_clock(n->raft, world.now_ms, world.now_ms + (uint64_t)(WALL_START_MS + n->skew_ms));

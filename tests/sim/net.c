@@ -8,6 +8,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
+#include "tests/sim/message_names.h"
 
 #include <stdlib.h>
 

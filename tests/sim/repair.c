@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "tests/sim/message_names.h"
 
 #include <stdlib.h>
 

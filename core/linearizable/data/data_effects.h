@@ -30,8 +30,4 @@ int data_effects_add(struct buf *effects, enum data_effect_kind kind, struct sli
  * 0, -ERR_NOTFOUND at the end, or -ERR_FORMAT. Safe on untrusted input. */
 int data_effects_next(struct slice *rest, struct data_effect *effect);
 
-/* Apply all records in order. Calls only put and del. Returns 0, -ERR_FORMAT with nothing applied,
- * or the host's error. After a host error, applying the same effects again is safe. */
-int data_effects_apply(const struct data_keyspace *keyspace, struct slice effects);
-
 #endif

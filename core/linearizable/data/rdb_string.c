@@ -50,11 +50,6 @@ static uint64_t checksum(struct data_txn *txn, uint64_t crc, struct slice bytes)
     return crc;
 }
 
-uint64_t rdb_crc64(struct slice bytes)
-{
-    return checksum(NULL, 0, bytes);
-}
-
 uint64_t rdb_crc64_extend(uint64_t crc, struct slice bytes)
 {
     return checksum(NULL, crc, bytes);

@@ -56,8 +56,7 @@ int rdb_read_long_string(struct slice *p, struct buf *out); /* up to LIMIT_STRIN
 /* Write that trailer for a size below 2^32, and return its length. */
 size_t rdb_listpack_trailer(size_t size, bool as_redis_7, uint8_t out[RDB_LISTPACK_TRAILER_MAX]);
 
-/* CRC-64/Jones of bytes. */
-uint64_t rdb_crc64(struct slice bytes);
+/* CRC-64/Jones of bytes. The first `crc` is 0. */
 uint64_t rdb_crc64_extend(uint64_t crc, struct slice bytes);
 
 #endif

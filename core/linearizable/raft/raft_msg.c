@@ -22,17 +22,6 @@ void raft_msg_set_header(struct raft_msg *m, const struct raft_header *header)
     memcpy(&m->u, header, sizeof *header);
 }
 
-const char *raft_msg_name(int kind)
-{
-    switch (kind) {
-#define MESSAGE(name, number, text)                                                                \
-    case number:                                                                                   \
-        return #name;
-#include "core/linearizable/raft/raft_msg.def"
-    }
-    return "?";
-}
-
 static bool in_range(uint64_t number)
 {
     return number < RAFT_NUMBER_LIMIT;

@@ -37,7 +37,4 @@ void raft_msg_set_header(struct raft_msg *m, const struct raft_header *header);
  * raft_receive() calls this function itself. */
 int raft_msg_check(const struct raft_msg *m);
 
-/* "APPEND" and so on; "?" for a number that is no message. */
-const char *raft_msg_name(int kind);
-
 #endif

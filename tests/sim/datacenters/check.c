@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "tests/sim/message_names.h"
 
 static struct object opened;
 

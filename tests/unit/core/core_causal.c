@@ -6,6 +6,7 @@
 #include "base/hash.h"
 #include "base/rand.h"
 #include "base/varint.h"
+#include "tests/unit/kit/causal_kit.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

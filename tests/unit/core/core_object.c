@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "core/protocol.h"
+#include "tests/unit/kit/causal_kit.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -17,7 +17,7 @@ static void strings_of_redis_8_and_valkey_9_are_read(void **state)
         const struct slice payload = slice_of(bytes, sizeof bytes);
         struct buf value = {0};
 
-        store_le64(bytes + 6, rdb_crc64(slice_of(bytes, 6)));
+        store_le64(bytes + 6, rdb_crc64_extend(0, slice_of(bytes, 6)));
         assert_int_equal(rdb_string_intact(NULL, payload), version <= 15 || version == 80);
         if (!rdb_string_intact(NULL, payload))
             continue;

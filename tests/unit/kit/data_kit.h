@@ -39,6 +39,22 @@ struct database {
     struct data_txn txn;
 };
 
+static inline int data_effects_apply(const struct data_keyspace *keyspace, struct slice effects)
+{
+    struct data_effect effect;
+    int rc = 0;
+
+    for (struct slice rest = effects; rest.len > 0 && rc == 0;)
+        rc = data_effects_next(&rest, &effect);
+    while (rc == 0 && data_effects_next(&effects, &effect) == 0) {
+        if (effect.kind == DATA_EFFECT_PUT)
+            rc = keyspace->put(keyspace->context, effect.row.key, effect.row.value);
+        else
+            rc = keyspace->del(keyspace->context, effect.row.key);
+    }
+    return rc;
+}
+
 static inline struct data_row memory_copy(struct slice key, struct slice value)
 {
     uint8_t *bytes = malloc(key.len + value.len);

@@ -3,6 +3,7 @@
 
 #include "store/row/bucket.h"
 #include "store/row/merkle_leaf.h"
+#include "tests/unit/kit/causal_kit.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -5,6 +5,7 @@
 #include "store/engine.h"
 #include "store/row/bucket.h"
 #include "store/row/merkle_leaf.h"
+#include "tests/unit/kit/leaves_kit.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -331,10 +332,9 @@ static void check_leaves(struct store *s)
         static struct expected e;
         struct position cursor = {{0}};
         const uint64_t *leaves;
-        uint64_t generation;
 
         memset(&e, 0, sizeof e);
-        assert_int_equal(store_merkle(s, p, &leaves, &e.bits, &generation), 0);
+        assert_int_equal(kit_leaves(s, p, &leaves, &e.bits), 0);
         while (store_scan(s, p, &cursor, 1000, add_expected, &e) == 0)
             continue;
         assert_memory_equal(leaves, e.leaves, sizeof *leaves << e.bits);
@@ -369,8 +369,7 @@ static void leaves_are_a_function_of_what_is_stored(void **state)
     kit_flush(s);
     const uint64_t *leaves;
     uint32_t bits;
-    uint64_t generation;
-    assert_int_equal(store_merkle(s, 0, &leaves, &bits, &generation), 0);
+    assert_int_equal(kit_leaves(s, 0, &leaves, &bits), 0);
     assert_true(bits > MERKLE_LEAF_BITS_FIRST);
     check_leaves(s);
     store_close(s);
@@ -393,9 +392,8 @@ static void expired_values_are_dropped_without_changing_leaves(void **state)
         for (uint32_t p = 0; p < 1u << KIT_Q; p++) {
             const uint64_t *leaves;
             uint32_t bits;
-            uint64_t generation;
 
-            assert_int_equal(store_merkle(s, p, &leaves, &bits, &generation), 0);
+            assert_int_equal(kit_leaves(s, p, &leaves, &bits), 0);
             for (uint32_t i = 0; i < 1u << bits; i++)
                 sums[pass] += leaves[i] * (i + 1);
         }

@@ -224,7 +224,8 @@ static void summaries_survive_a_split_of_the_leaves(void **state)
 
     (void)state;
     fill(PROTOCOL_SUMMARIES, LARGE);
-    for (unsigned n = names[KEYS - 1] + 1; vnode()->leaf_bits == MERKLE_LEAF_BITS_FIRST; n++) {
+    for (unsigned n = names[KEYS - 1] + 1; vnode()->work.meta.leaf_bits == MERKLE_LEAF_BITS_FIRST;
+         n++) {
         while (kit_partition(kit_key(n, text)) == P && kit_delete(store, n, &lsn) == -ERR_BUSY)
             kit_back_off(store);
         if (n % 100000 == 0)

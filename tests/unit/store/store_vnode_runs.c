@@ -363,7 +363,7 @@ static void a_write_that_changes_every_table_costs_less_than_a_page(void **state
     }
     settle(start_ms);
     assert_in_range((bytes_written() - before) / WRITES, SIZE, FILE_PAGE);
-    assert_int_equal(vnode()->leaf_bits, 12);
+    assert_int_equal(vnode()->work.meta.leaf_bits, 12);
     before = bytes_written();
     settle(start_ms + 2 * HOUR_MS);
     purge(start_ms + 2 * HOUR_MS);
