@@ -81,3 +81,15 @@ ssize_t paths_read_text(int dir, const char *path, char *text, size_t size)
     errno = error;
     return len;
 }
+
+int paths_write_all(int fd, struct slice bytes)
+{
+    for (size_t at = 0; at < bytes.len;) {
+        ssize_t n = write(fd, bytes.data + at, bytes.len - at);
+
+        if (n < 0 && errno != EINTR)
+            return errno;
+        at += n > 0 ? (size_t)n : 0;
+    }
+    return 0;
+}

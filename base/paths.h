@@ -2,6 +2,8 @@
 #ifndef CLOCKWISE_BASE_PATHS_H
 #define CLOCKWISE_BASE_PATHS_H
 
+#include "base/slice.h"
+
 #include <fcntl.h>
 #include <stddef.h>
 #include <sys/types.h>
@@ -20,5 +22,8 @@ int paths_state_default(char *out, size_t size);
 /* Read the first size - 1 bytes of a file, and return how many there are. The text gets a final 0.
  * A failure returns -1, sets errno and leaves the text empty. `dir` is as for openat(). Blocks. */
 ssize_t paths_read_text(int dir, const char *path, char *text, size_t size);
+
+/* Write all the bytes. It blocks, and returns 0 or the value that it leaves in errno. */
+int paths_write_all(int fd, struct slice bytes);
 
 #endif

@@ -2,9 +2,9 @@
 #include "conf/value.h"
 
 #include "base/buf.h"
-#include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/paths.h"
 #include "core/ring/ring_change.h"
 
 #include <errno.h>
@@ -52,21 +52,6 @@ int conf_print_masked(const struct conf *c, struct buf *out)
     return print_all(c, true, out);
 }
 
-static int write_all(int fd, const struct buf *b)
-{
-    size_t done = 0;
-
-    while (done < buf_len(b)) {
-        ssize_t n = write(fd, buf_head(b) + done, buf_len(b) - done);
-
-        if (n < 0 && errno != EINTR)
-            return err_from_errno(errno);
-        if (n > 0)
-            done += (size_t)n;
-    }
-    return 0;
-}
-
 int conf_write_effective(const struct conf *c, const char *path)
 {
     char temporary[CONF_PATH + 64];
@@ -88,7 +73,7 @@ int conf_write_effective(const struct conf *c, const char *path)
         rc = err_from_errno(errno);
         goto out;
     }
-    rc = write_all(fd, &text);
+    rc = paths_write_all(fd, buf_slice(&text)) == 0 ? 0 : err_from_errno(errno);
     if (close(fd) != 0 && rc == 0)
         rc = err_from_errno(errno);
     if (rc == 0 && rename(temporary, path) != 0)

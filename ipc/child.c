@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/text.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -37,11 +38,9 @@ static _Noreturn void refuse(const char *what, const char *text)
 /* A decimal number not above max. */
 static uint64_t number(const char *what, const char *text, uint64_t max)
 {
-    char *end;
+    uint64_t value;
 
-    errno = 0;
-    unsigned long long value = strtoull(text, &end, 10);
-    if (text[0] < '0' || text[0] > '9' || *end != 0 || errno != 0 || value > max)
+    if (!text_parse_u64(slice_str(text), &value) || value > max)
         refuse(what, "not a number in range");
     return value;
 }

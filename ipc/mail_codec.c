@@ -57,16 +57,6 @@ size_t mail_codec_encode(const struct msg *m, uint8_t *to, size_t room)
     return size;
 }
 
-static bool take(struct slice *in, struct slice *field)
-{
-    if (field->len > in->len)
-        return false;
-    field->data = in->data;
-    in->data += field->len;
-    in->len -= field->len;
-    return true;
-}
-
 int mail_codec_decode(struct slice in, struct msg *out)
 {
     uint32_t number;
@@ -85,7 +75,7 @@ int mail_codec_decode(struct slice in, struct msg *out)
             return -ERR_FORMAT;                                                                    \
         memcpy(body, in.data, sizeof *body);                                                       \
         in = slice_of(in.data + sizeof *body, in.len - sizeof *body);
-#define BYTES(field) good = good && take(&in, &body->field);
+#define BYTES(field) good = good && slice_take(&in, body->field.len, &body->field);
 #define END(name)                                                                                  \
     return good && in.len == 0 ? 0 : -ERR_FORMAT;                                                  \
     }

@@ -7,6 +7,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/secret_login.h"
+#include "base/text.h"
 #include "tools/lib_pipeline.h"
 
 #include <getopt.h>
@@ -137,14 +138,6 @@ static int wrong(const char *what)
     return USAGE;
 }
 
-static bool strip_prefix(struct slice *text, const char *prefix)
-{
-    if (!slice_has_prefix(*text, slice_str(prefix)))
-        return false;
-    slice_skip(text, strlen(prefix));
-    return true;
-}
-
 /* Like call(), again and again while the node waits for the one who is to join. */
 static int call_patiently(struct pipeline *c, const char *const *words, unsigned count,
                           struct slice *text)
@@ -156,7 +149,7 @@ static int call_patiently(struct pipeline *c, const char *const *words, unsigned
         if (i > 0)
             nanosleep(&pause, NULL);
         rc = pipeline_call_text(c, words, count, text);
-        if (rc == -ERR_DENIED && strip_prefix(text, try_again))
+        if (rc == -ERR_DENIED && text_take_prefix(text, try_again))
             rc = -ERR_AGAIN;
     }
     return rc == -ERR_AGAIN ? -ERR_DENIED : rc;
@@ -229,16 +222,16 @@ static void describe_failure(const struct wish *w, const struct pipeline *c, enu
         snprintf(out, REASON_BYTES, "%s: %s", w->conn.socket, c->client.why);
     } else if (outcome != REJECTED) {
         snprintf(out, REASON_BYTES, "%s:%s: %s", w->conn.host, w->conn.port, c->client.why);
-    } else if (strip_prefix(&text, "ERR unknown verb 'health'") ||
-               strip_prefix(&text, "ERR unknown verb 'safe-to-stop'")) {
+    } else if (text_take_prefix(&text, "ERR unknown verb 'health'") ||
+               text_take_prefix(&text, "ERR unknown verb 'safe-to-stop'")) {
         snprintf(out, REASON_BYTES,
                  "this node runs a version without health checks: connect to an upgraded node");
-    } else if (strip_prefix(&text, "NOAUTH")) {
+    } else if (text_take_prefix(&text, "NOAUTH")) {
         snprintf(out, REASON_BYTES,
                  "NOAUTH this node requires a password: set CLOCKWISE_PASSWORD or give --password");
     } else {
-        if (!strip_prefix(&text, try_again))
-            strip_prefix(&text, "ERR ");
+        if (!text_take_prefix(&text, try_again))
+            text_take_prefix(&text, "ERR ");
         snprintf(out, REASON_BYTES, "%.*s", (int)text.len, (const char *)text.data);
     }
 }
@@ -251,10 +244,10 @@ static bool print_answer(struct slice text)
 /* The verdict is the first word of the text, or the first member of the JSON object. */
 static int health_status(struct slice text)
 {
-    strip_prefix(&text, "{\n  \"verdict\": \"");
-    if (strip_prefix(&text, "OK"))
+    text_take_prefix(&text, "{\n  \"verdict\": \"");
+    if (text_take_prefix(&text, "OK"))
         return OK;
-    return strip_prefix(&text, "DEGRADED") ? DEGRADED : UNAVAILABLE;
+    return text_take_prefix(&text, "DEGRADED") ? DEGRADED : UNAVAILABLE;
 }
 
 static int run_once(const struct wish *w)
@@ -293,8 +286,8 @@ static bool may_pass(enum outcome outcome, struct slice text)
 {
     return outcome == NO_ANSWER ||
            (outcome == REJECTED &&
-            (strip_prefix(&text, try_again) || strip_prefix(&text, "ERR gossipd ") ||
-             strip_prefix(&text, "ERR max number of clients")));
+            (text_take_prefix(&text, try_again) || text_take_prefix(&text, "ERR gossipd ") ||
+             text_take_prefix(&text, "ERR max number of clients")));
 }
 
 /* Returns the exit status, or KEEP_WAITING. A run of good answers may finish after the timeout. */
@@ -353,10 +346,7 @@ static int run_wait(struct wish *w)
 /* getaddrinfo() takes what lies beyond for another port. */
 static bool is_port(const char *text)
 {
-    size_t digits = strspn(text, "0123456789");
-    long port = strtol(text, NULL, 10);
-
-    return digits > 0 && text[digits] == 0 && port >= 1 && port <= UINT16_MAX;
+    return subcommand_parse_number(text, 1, UINT16_MAX, &(uint64_t){0});
 }
 
 static int run_subcommand(const struct subcommand *sub, const struct wish *w, char **args,

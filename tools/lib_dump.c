@@ -319,10 +319,3 @@ bool dump_mail(const struct dump *d, uint32_t from, uint32_t to, struct dump_rin
     out->unread = out->head > out->row.tail ? 0 : out->row.tail - out->head;
     return true;
 }
-
-const char *dump_member_state(uint32_t state)
-{
-    static const char *const names[] = {"alive", "suspect", "faulty", "left"};
-
-    return state < sizeof names / sizeof names[0] ? names[state] : "unknown";
-}

@@ -93,6 +93,5 @@ struct dump_ring {
 };
 /* false: there is no such ring. */
 bool dump_mail(const struct dump *d, uint32_t from, uint32_t to, struct dump_ring *out);
-const char *dump_member_state(uint32_t state);
 
 #endif

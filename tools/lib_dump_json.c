@@ -3,6 +3,7 @@
 #include "tools/lib_dump.h"
 
 #include "base/err.h"
+#include "base/number.h"
 
 #include <string.h>
 
@@ -148,7 +149,7 @@ static void ring(struct json *j, const struct dump *d)
         json_number(j, "gossip_port", m->gossip_port);
         json_number(j, "workers", m->workers);
         json_number(j, "weight", m->weight);
-        json_text(j, "state", dump_member_state(m->state));
+        json_text(j, "state", ring_state_name(m->state));
         json_number(j, "incarnation", m->incarnation);
         if (!datacenter_is_remote(v, i))
             json_number(j, "partitions_owned", owned[i]);
@@ -220,8 +221,7 @@ static void key(struct json *j, const struct dump *d, const char *text)
     char hex[2 * POSITION_BYTES + 1];
     struct ring_walk walk;
 
-    for (int i = 0; i < POSITION_BYTES; i++)
-        snprintf(hex + 2 * i, 3, "%02x", pos.b[i]);
+    number_format_hex(slice_of(pos.b, sizeof pos.b), hex);
     json_object(j, "key");
     json_text(j, "key", text);
     json_number(j, "slot", position_slot(&pos));
@@ -238,7 +238,7 @@ static void key(struct json *j, const struct dump *d, const char *text)
             json_object(j, NULL);
             json_text(j, "node", m->name);
             json_bool(j, "primary", i < walk.primaries);
-            json_text(j, "state", dump_member_state(m->state));
+            json_text(j, "state", ring_state_name(m->state));
             json_number(j, "worker", ring_worker_of(partition, m->workers));
             json_end(j);
         }
@@ -451,7 +451,7 @@ static void gossip(struct json *j, const struct dump *d, const struct counter_bl
             json_text(j, "name", m->name);
             json_text(j, "address", m->address);
             json_number(j, "gossip_port", m->gossip_port);
-            json_text(j, "state", dump_member_state(m->state));
+            json_text(j, "state", ring_state_name(m->state));
             json_number(j, "incarnation", m->incarnation);
             json_number(j, "since_ms", m->since_ms);
             json_number(j, "last_heard_ms", m->last_heard_ms);

@@ -2,8 +2,6 @@
 #include "base/table.h"
 #include "tools/lib_dump.h"
 
-#include "base/err.h"
-
 #include <string.h>
 
 static uint64_t since(const struct dump *d, uint64_t wall_ms)
@@ -114,7 +112,7 @@ static void members(const struct dump *d, FILE *out)
         node_id_format(&m->id, id);
         table_add(&t, "%u", i);
         table_add(&t, "%s%s", m->name, i == v->self ? " (self)" : "");
-        table_add(&t, "%s", dump_member_state(m->state));
+        table_add(&t, "%s", ring_state_name(m->state));
         table_add(&t, "%u", owned[i]);
         table_add(&t, "%.1f %%", 100.0 * owned[i] / (1u << v->q_bits));
         table_add(&t, "%u", m->workers);
@@ -186,7 +184,7 @@ static void remote_members(const struct ring_view *v, FILE *out)
         table_add(&t, "%u", i);
         table_add(&t, "%s", m->name);
         table_add(&t, "%s", v->datacenters[m->site].name);
-        table_add(&t, "%s", dump_member_state(m->state));
+        table_add(&t, "%s", ring_state_name(m->state));
         table_add(&t, "%u", m->workers);
         table_add(&t, "%s:%u", m->address, m->port);
         table_add(&t, "%s", m->zone[0] ? m->zone : "-");
@@ -260,7 +258,7 @@ static void key(const struct dump *d, const char *text, FILE *out)
         table_add(&t, "%u", i + 1);
         table_add(&t, "%s", m->name);
         table_add(&t, "%s", i < walk.primaries ? "primary" : "fallback");
-        table_add(&t, "%s", dump_member_state(m->state));
+        table_add(&t, "%s", ring_state_name(m->state));
         table_add(&t, "%u", worker);
         table_add(&t, "%s:%u", m->address, m->worker_port + worker);
         table_add(&t, "%s:%u", m->address, m->peer_port + worker);
@@ -534,7 +532,7 @@ static void gossip(const struct dump *d, FILE *out)
         char text[3][TABLE_NUMBER];
 
         table_add(&t, "%s", m->name);
-        table_add(&t, "%s", dump_member_state(m->state));
+        table_add(&t, "%s", ring_state_name(m->state));
         table_add(&t, "%s",
                   m->since_ms == 0 ? "-" : number_duration(text[0], since(d, m->since_ms)));
         if (m->last_heard_ms == 0)

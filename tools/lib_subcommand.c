@@ -1,7 +1,8 @@
 /* Usage errors and option values of the subcommands of `clockwise`. */
 #include "tools/lib_subcommand.h"
 
-#include <errno.h>
+#include "base/text.h"
+
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -61,9 +62,5 @@ bool subcommand_parse_bytes(const char *text, uint64_t *out)
 
 bool subcommand_parse_number(const char *text, uint64_t min, uint64_t max, uint64_t *out)
 {
-    size_t digits = strspn(text, "0123456789");
-
-    errno = 0;
-    *out = strtoull(text, NULL, 10);
-    return digits > 0 && text[digits] == 0 && errno == 0 && *out >= min && *out <= max;
+    return text_parse_u64(slice_str(text), out) && *out >= min && *out <= max;
 }

@@ -214,7 +214,7 @@ static int put_drop(struct exchange *x, struct slice bytes)
 
 int exchange_collect(struct exchange *x, struct slice took, uint64_t *news)
 {
-    struct slice rest = exchange_bytes(&x->batch), object;
+    struct slice rest = buf_slice(&x->batch), object;
     size_t at = 0;
     int dead = 0;
 

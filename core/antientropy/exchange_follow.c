@@ -11,11 +11,6 @@ static void answer(struct exchange *x, const struct repair *m)
     exchange_send(x, m);
 }
 
-static struct slice wire_of(const struct exchange *x)
-{
-    return exchange_bytes(&x->wire);
-}
-
 /* Nodes of a request, ascending, each record beginning with an index: into x->asked. */
 static bool take_nodes(struct exchange *x, struct slice bytes, size_t size, unsigned bits)
 {
@@ -65,8 +60,9 @@ static int serve_compare(struct exchange *x, const struct repair_COMPARE *m)
             return 0;
     }
     x->stats.nodes += x->asked_count;
-    answer(x, &(struct repair){.kind = REPAIR_COMPARED,
-                               .u.COMPARED = {.exchange = x->number, .differ = wire_of(x)}});
+    answer(x,
+           &(struct repair){.kind = REPAIR_COMPARED,
+                            .u.COMPARED = {.exchange = x->number, .differ = buf_slice(&x->wire)}});
     return 0;
 }
 
@@ -116,7 +112,7 @@ static void send_listed(struct exchange *x)
     answer(x, &(struct repair){.kind = REPAIR_LISTED,
                                .u.LISTED = {.exchange = x->number,
                                             .done = x->diff_count,
-                                            .entries = wire_of(x),
+                                            .entries = buf_slice(&x->wire),
                                             .full = x->list_full}});
 }
 
@@ -129,10 +125,10 @@ static void look(struct exchange *x)
     if (x->mine_count == 0)
         send_listed(x);
     else
-        exchange_ask(
-            x, XSTATE_SERVE_LOOK,
-            &(struct repair){.kind = REPAIR_LOOK,
-                             .u.LOOK = {.partition = x->mine.partition, .positions = wire_of(x)}});
+        exchange_ask(x, XSTATE_SERVE_LOOK,
+                     &(struct repair){.kind = REPAIR_LOOK,
+                                      .u.LOOK = {.partition = x->mine.partition,
+                                                 .positions = buf_slice(&x->wire)}});
 }
 
 static int serve_list(struct exchange *x, const struct repair_LIST *m)
@@ -219,7 +215,7 @@ static int serve_pull_range(struct exchange *x, const struct repair_PULL *m, uin
     rc = x->host.objects(x->host.arg, x->mine.partition, &cursor, &last, max, &x->batch);
     if (rc < 0)
         return rc;
-    send_pulled(x, exchange_bytes(&x->batch), rc == 1 ? NULL : &cursor);
+    send_pulled(x, buf_slice(&x->batch), rc == 1 ? NULL : &cursor);
     return 0;
 }
 

@@ -126,10 +126,6 @@ void exchange_send(struct exchange *x, const struct repair *m);
 void exchange_ask(struct exchange *x, enum exchange_state state, const struct repair *m);
 /* Append to wire; false: no memory, and the exchange is over. */
 bool exchange_put(struct exchange *x, const void *bytes, size_t len);
-static inline struct slice exchange_bytes(const struct buf *b)
-{
-    return slice_of(b->data + b->start, b->end - b->start);
-}
 /* Decode entries into out (at most max): ascending, within the partition. Their number, or -1. */
 int exchange_entries(const struct exchange *x, struct slice bytes, struct exchange_entry *out,
                      uint32_t max);

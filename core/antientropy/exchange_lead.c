@@ -26,11 +26,6 @@ static bool takes(struct exchange *x, uint32_t flags)
     return (flags & EXCHANGE_FULL) == 0;
 }
 
-static struct slice wire_of(const struct exchange *x)
-{
-    return exchange_bytes(&x->wire);
-}
-
 /* --- which nodes are looked at next, and how --- */
 
 enum plan { PLAN_SKIP, PLAN_COMPARE, PLAN_LIST, PLAN_PUSH, PLAN_BOTH, PLAN_ERROR };
@@ -95,7 +90,7 @@ static void send_compare(struct exchange *x)
     exchange_send(x, &(struct repair){.kind = REPAIR_COMPARE,
                                       .u.COMPARE = {.exchange = x->number,
                                                     .bits = x->asked[0].bits,
-                                                    .nodes = wire_of(x)}});
+                                                    .nodes = buf_slice(&x->wire)}});
 }
 
 static void send_list(struct exchange *x)
@@ -303,10 +298,10 @@ static bool put_position(struct exchange *x, const struct position *pos)
 
 static void ask_look(struct exchange *x, enum exchange_state state)
 {
-    exchange_ask(
-        x, state,
-        &(struct repair){.kind = REPAIR_LOOK,
-                         .u.LOOK = {.partition = x->mine.partition, .positions = wire_of(x)}});
+    exchange_ask(x, state,
+                 &(struct repair){
+                     .kind = REPAIR_LOOK,
+                     .u.LOOK = {.partition = x->mine.partition, .positions = buf_slice(&x->wire)}});
 }
 
 /* Deal with the nodes that the responder has left out. */
@@ -435,15 +430,17 @@ static void take_looked_again(struct exchange *x, const struct repair_LOOKED *m)
 static void send_dead(struct exchange *x)
 {
     x->state = XSTATE_BURYING;
-    exchange_send(x, &(struct repair){.kind = REPAIR_DEAD,
-                                      .u.DEAD = {.exchange = x->number, .drops = wire_of(x)}});
+    exchange_send(
+        x, &(struct repair){.kind = REPAIR_DEAD,
+                            .u.DEAD = {.exchange = x->number, .drops = buf_slice(&x->wire)}});
 }
 
 static void ask_drop(struct exchange *x, enum exchange_state state)
 {
-    exchange_ask(x, state,
-                 &(struct repair){.kind = REPAIR_DROP,
-                                  .u.DROP = {.partition = x->mine.partition, .drops = wire_of(x)}});
+    exchange_ask(
+        x, state,
+        &(struct repair){.kind = REPAIR_DROP,
+                         .u.DROP = {.partition = x->mine.partition, .drops = buf_slice(&x->wire)}});
 }
 
 static void send_pull(struct exchange *x)
@@ -455,7 +452,7 @@ static void send_pull(struct exchange *x)
         m.u.PULL.first = slice_of(x->range.pull_at.b, POSITION_BYTES);
         m.u.PULL.last = slice_of(x->range.last.b, POSITION_BYTES);
     } else {
-        m.u.PULL.positions = wire_of(x);
+        m.u.PULL.positions = buf_slice(&x->wire);
     }
     x->state = XSTATE_PULLING;
     exchange_send(x, &m);
@@ -467,7 +464,7 @@ static void send_push(struct exchange *x)
     exchange_send(x, &(struct repair){.kind = REPAIR_PUSH,
                                       .u.PUSH = {.exchange = x->number,
                                                  .flags = x->want_whole ? REPAIR_WANT_WHOLE : 0,
-                                                 .objects = exchange_bytes(&x->batch)}});
+                                                 .objects = buf_slice(&x->batch)}});
 }
 
 static void ask_merge(struct exchange *x, enum exchange_state state)
@@ -478,7 +475,7 @@ static void ask_merge(struct exchange *x, enum exchange_state state)
                  &(struct repair){.kind = REPAIR_MERGE,
                                   .u.MERGE = {.partition = x->mine.partition,
                                               .flags = fills ? REPAIR_FILL : 0,
-                                              .objects = exchange_bytes(&x->batch)}});
+                                              .objects = buf_slice(&x->batch)}});
 }
 
 /* The differences of one kind, into wire: positions, or drops for dead ones. These are done with. */
@@ -523,7 +520,7 @@ static bool mend(struct exchange *x)
         exchange_ask(x, XSTATE_FETCHING,
                      &(struct repair){.kind = REPAIR_FETCH,
                                       .u.FETCH = {.partition = x->mine.partition,
-                                                  .positions = wire_of(x),
+                                                  .positions = buf_slice(&x->wire),
                                                   .max_bytes = exchange_batch_bytes(x)}});
     } else {
         return false;
@@ -751,7 +748,7 @@ static int take_pushed(struct exchange *x, const struct repair_PUSHED *m)
     if (!exchange_objects_valid(m->objects, &first, &last, &count) ||
         (count > 0 && !x->want_whole) || m->took.len < count)
         return -ERR_FORMAT;
-    x->stats.pushed += exchange_count_objects(exchange_bytes(&x->batch));
+    x->stats.pushed += exchange_count_objects(buf_slice(&x->batch));
     dead = exchange_collect(x, m->took, &x->stats.news_there);
     if (x->state == XSTATE_OVER)
         return 0;

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/hash.h"
+#include "base/number.h"
 #include "base/varint.h"
 #include "core/planted.h"
 
@@ -252,12 +253,6 @@ void remote_describe(const struct remote *r, const struct node_id *peer, struct 
         remote_schedule_describe(r, now, side);
 }
 
-static void raise_to(uint64_t *ms, uint64_t later_ms)
-{
-    if (later_ms > *ms)
-        *ms = later_ms;
-}
-
 /* A replica that is being rebuilt may lack a write of its data centre that another one received after its own exchange
  * with this node. The watermark would pass that write. */
 static bool record(struct remote *r, unsigned slot, const struct node_id *id,
@@ -269,8 +264,8 @@ static bool record(struct remote *r, unsigned slot, const struct node_id *id,
 
     if (peer == NULL || role != EXCHANGE_WHOLE || r->vnodes[mine->partition].id != mine->vnode)
         return false;
-    raise_to(&peer->agreed_ms, exchange_as_of(x));
-    raise_to(&peer->taken_ms, exchange_taken_until(x));
+    peer->agreed_ms = max_u64(peer->agreed_ms, exchange_as_of(x));
+    peer->taken_ms = max_u64(peer->taken_ms, exchange_taken_until(x));
     return true;
 }
 
@@ -342,7 +337,7 @@ bool remote_move_horizon(const struct remote *r, uint32_t partition, const struc
     }
     /* A data centre that has gone may have left old writes with a local peer after its last sync time. */
     if (!COORD_BUG(WATERMARK_ANY_VIEW))
-        raise_to(&late_ms, r->list_since_ms);
+        late_ms = max_u64(late_ms, r->list_since_ms);
     return horizon_move(local, r->view, &r->index->walk[partition], r->conf.hint_age_ms, until_ms,
                         late_ms, horizon_ms);
 }
@@ -379,7 +374,7 @@ static uint64_t work_since_ms(const struct remote *r, unsigned slot)
 {
     uint64_t since_ms = remote_work_since_ms(r);
 
-    raise_to(&since_ms, r->slot[slot].since_ms);
+    since_ms = max_u64(since_ms, r->slot[slot].since_ms);
     return since_ms;
 }
 

@@ -154,13 +154,6 @@ static struct entry *next_entry(const struct catalog *c, uint64_t *position)
     return e;
 }
 
-const struct catalog_script *catalog_next(const struct catalog *c, uint64_t *position)
-{
-    const struct entry *e = next_entry(c, position);
-
-    return e != NULL ? &e->script : NULL;
-}
-
 bool catalog_next_code(const struct catalog *c, uint64_t *position, struct catalog_code *code)
 {
     const struct catalog_register *r =

@@ -110,9 +110,6 @@ void catalog_flush(struct catalog *c, uint32_t databases, uint64_t wall_ms);
 /* The position of the latest change; 0 if there has been none. */
 uint64_t catalog_head(const struct catalog *c);
 
-/* The first script after *position, which becomes that script's. At the end: NULL, and *position is the head. */
-const struct catalog_script *catalog_next(const struct catalog *c, uint64_t *position);
-
 /* Which scripts and registers of a batch carry their texts. The others are only named. */
 struct catalog_texts {
     bool all;

@@ -53,7 +53,7 @@ struct catalog_code {
     struct slice text; /* empty for a deleted library */
 };
 
-/* Like catalog_next(), for scripts and libraries. */
+/* The first script or library after *position, which becomes its position. At the end: false, and *position is the head. */
 bool catalog_next_code(const struct catalog *c, uint64_t *position, struct catalog_code *code);
 
 #endif

@@ -446,13 +446,14 @@ static void take_first_line(struct catalog_draft *d, const struct catalog_reader
     catch_up(d, l, positions);
 }
 
-static struct slice last_reading(const struct catalog *c, const struct catalog_reader *reader)
+struct slice catalog_users_last(const struct catalog *c, enum catalog_kind kind,
+                                const struct catalog_reader *reader)
 {
-    struct slice own = catalog_register_value(c, CATALOG_READING, reader->node), last = own;
+    struct slice own = catalog_register_value(c, kind, reader->node), last = own;
     const struct catalog_register *r;
 
-    for (uint64_t at = 0; own.len == 0 && reader->is_alone &&
-                          (r = catalog_register_next(c, CATALOG_READING, &at)) != NULL;)
+    for (uint64_t at = 0;
+         own.len == 0 && reader->is_alone && (r = catalog_register_next(c, kind, &at)) != NULL;)
         last = r->value;
     return last;
 }
@@ -489,7 +490,7 @@ static void take_next_line(struct reading *r, const struct line *before, struct 
 void catalog_users_read_files(struct catalog_draft *d, const struct catalog_files *files,
                               const struct catalog_reader *reader)
 {
-    struct slice known = last_reading(d->base, reader), users = files->users;
+    struct slice known = catalog_users_last(d->base, CATALOG_READING, reader), users = files->users;
     struct reading r = {.d = d, .reader = reader, .is_first = known.len == 0};
 
     if (r.is_first && (!files->has_users || files->requirepass.len == 0))

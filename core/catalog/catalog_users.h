@@ -83,4 +83,8 @@ void catalog_users_draft_first(struct catalog_draft *d);
 /* The users about which those files disagreed, unless they have changed since. See struct catalog_status. */
 void catalog_users_conflicts(const struct catalog *c, char *out, size_t size);
 
+/* The reader's register. A standalone node can take a new ID and keep its catalog, so it falls back on the newest one. */
+struct slice catalog_users_last(const struct catalog *c, enum catalog_kind kind,
+                                const struct catalog_reader *reader);
+
 #endif

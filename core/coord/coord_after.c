@@ -7,17 +7,9 @@
 #include "core/coord/coord_event.h"
 #include "core/ring/datacenter.h"
 
-static void end(struct coord *c, struct request *r, const struct coord_reply *reply)
-{
-    struct asker asker = r->asker;
-
-    coord_release(c, r);
-    coord_answer_get(c, &asker, reply);
-}
-
 static void fail(struct coord *c, struct request *r, int status)
 {
-    end(c, r, &(struct coord_reply){.status = status});
+    coord_end_get(c, r, &(struct coord_reply){.status = status});
 }
 
 static struct slice key_of(struct coord *c, const struct request *r)
@@ -94,7 +86,7 @@ void coord_after_read_done(struct coord *c, uint64_t id, const struct coord_repl
     if (reply->status != 0 && r->u.after.asked && c->now_us >= r->deadline_us)
         fail(c, r, -ERR_BEHIND);
     else if (reply->status != 0 || is_covered(c, r, reply->object))
-        end(c, r, reply);
+        coord_end_get(c, r, reply);
     else
         table_schedule(&c->table, r, c->now_us);
 }

@@ -11,11 +11,6 @@
 
 /* ---- Whom a write goes to. */
 
-static uint8_t find(const struct request *r, uint8_t count, uint16_t member)
-{
-    return coord_target_of(r, count, member);
-}
-
 /* How many of a list are primaries for this key. */
 static uint8_t primaries_of(const struct place *p, const struct ring_walk *walk)
 {
@@ -29,7 +24,7 @@ static uint8_t add_other(const struct place *p, struct request *r, uint8_t count
 
     *bits = 0;
     for (uint8_t i = 0; i < n; i++) {
-        uint8_t at = find(r, count, p->other->member[i]);
+        uint8_t at = coord_target_of(r, count, p->other->member[i]);
 
         if (at == count)
             r->member[count++] = p->other->member[i];
@@ -67,9 +62,9 @@ void coord_put_targets(struct coord *c, const struct place *p, const struct msg_
     }
     setup->primaries = count;
     for (uint8_t i = p->n; i < p->walk->count && count < LIMIT_WALK - 1; i++)
-        if (find(r, count, p->walk->member[i]) == count)
+        if (coord_target_of(r, count, p->walk->member[i]) == count)
             r->member[count++] = p->walk->member[i];
-    setup->self = find(r, count, c->view->self);
+    setup->self = coord_target_of(r, count, c->view->self);
     if (setup->self == count)
         r->member[count++] = c->view->self;
     setup->count = count;

@@ -367,7 +367,7 @@ static void put_held(struct coord *c, struct request *r)
 
 /* ---- Reads. */
 
-static void end_get(struct coord *c, struct request *r, const struct coord_reply *reply)
+void coord_end_get(struct coord *c, struct request *r, const struct coord_reply *reply)
 {
     struct asker asker = r->asker;
 
@@ -458,7 +458,7 @@ send_get_of(struct coord *c, struct request *r, struct slice key, uint8_t from, 
         return;
     }
     coord_count(c, COORD_NOQUORUM, 1);
-    end_get(c, r, &(struct coord_reply){.status = -ERR_NOQUORUM, .need = r->u.forward.need});
+    coord_end_get(c, r, &(struct coord_reply){.status = -ERR_NOQUORUM, .need = r->u.forward.need});
 }
 
 static void send_get(struct coord *c, struct request *r, uint8_t from, bool waiting)
@@ -532,11 +532,11 @@ void coord_forward_done(struct coord *c, struct request *r, const struct msg *m)
         send_get(c, r, r->u.forward.at + 1, false);
         return;
     }
-    end_get(c, r,
-            &(struct coord_reply){.status = -(int)done->status,
-                                  .need = done->need,
-                                  .got = done->got,
-                                  .object = done->object});
+    coord_end_get(c, r,
+                  &(struct coord_reply){.status = -(int)done->status,
+                                        .need = done->need,
+                                        .got = done->got,
+                                        .object = done->object});
 }
 
 void coord_forward_lost(struct coord *c, struct request *r, bool timeout)
@@ -566,7 +566,7 @@ void coord_forward_lost(struct coord *c, struct request *r, bool timeout)
         return;
     }
     if (over) {
-        end_get(c, r, &(struct coord_reply){.status = -ERR_TIMEOUT});
+        coord_end_get(c, r, &(struct coord_reply){.status = -ERR_TIMEOUT});
         return;
     }
     /* A coordinator that answers pings may be waiting for another data centre. So would the next one. */

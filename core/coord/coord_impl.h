@@ -472,6 +472,8 @@ static inline void coord_count(struct coord *c, int event, uint64_t n)
 /* What an outcome looks like before it is sent or told. */
 void coord_answer_put(struct coord *c, const struct asker *asker, const struct coord_reply *reply);
 void coord_answer_get(struct coord *c, const struct asker *asker, const struct coord_reply *reply);
+/* Release the request, and then answer it. */
+void coord_end_get(struct coord *c, struct request *r, const struct coord_reply *reply);
 /* Likewise for a write whose context and old object are held; drops both. */
 void coord_answer_held(struct coord *c, const struct asker *asker, struct coord_reply *reply,
                        struct hold *context, struct hold *old);

@@ -1,7 +1,6 @@
 /* Writes that change a mergeable state. See coord_update.h. */
 #include "core/coord/coord_update.h"
 
-#include "base/check.h"
 #include "base/err.h"
 #include "core/object/object_mergeable.h"
 #include "core/protocol.h"

@@ -25,14 +25,6 @@ static bool is_member(const struct ring_view *v, uint16_t member)
     return member != RING_NO_OWNER && v->members[member].state != MEMBER_LEFT;
 }
 
-static bool has_answered(const struct failover_check *c, const struct node_id *node)
-{
-    for (uint16_t i = 0; i < c->answer_count; i++)
-        if (node_id_equal(&c->answered[i], node))
-            return true;
-    return false;
-}
-
 uint8_t failover_check_silent(const struct failover_check *c, const struct ring_view *v)
 {
     uint32_t nodes[LIMIT_DATACENTERS] = {0}, answers[LIMIT_DATACENTERS] = {0};
@@ -40,7 +32,8 @@ uint8_t failover_check_silent(const struct failover_check *c, const struct ring_
 
     for (uint16_t i = v->member_count; i < ring_node_count(v); i++) {
         nodes[v->members[i].site] += is_member(v, i);
-        answers[v->members[i].site] += is_member(v, i) && has_answered(c, &v->members[i].id);
+        answers[v->members[i].site] +=
+            is_member(v, i) && node_id_is_among(c->answered, c->answer_count, &v->members[i].id);
     }
     for (uint8_t dc = 1; dc < datacenter_count(v); dc++)
         if (2 * answers[dc] <= (COORD_BUG(GROUP_DC_CHECK_TRUSTS_ONE) ? 0 : nodes[dc]))
@@ -128,7 +121,7 @@ bool failover_check_asks(const struct failover_check *c, const struct ring_view 
     ASSERT(member < ring_node_count(v));
     return c->state < FAILOVER_CHECK_FOLLOWING && has_groups(v) && member != v->self &&
            is_member(v, member) && v->members[member].protocol >= PROTOCOL_FAILOVER_CHECK &&
-           !has_answered(c, &v->members[member].id);
+           !node_id_is_among(c->answered, c->answer_count, &v->members[member].id);
 }
 
 /* A data centre that was removed must not hear that all is well. A node without groups knows of no failover. */
@@ -168,7 +161,8 @@ int failover_check_receive(struct failover_check *c, const struct ring_view *v,
     c->heard.catalog_era = (uint32_t)max_u64(c->heard.catalog_era, m->catalog_era);
     if (!datacenter_is_remote(v, member))
         c->is_vouched_for |= m->settled || COORD_BUG(GROUP_DC_CHECK_TRUSTS_WAITING);
-    else if (!has_answered(c, sender) && c->answer_count < LIMIT_MEMBERS)
+    else if (!node_id_is_among(c->answered, c->answer_count, sender) &&
+             c->answer_count < LIMIT_MEMBERS)
         c->answered[c->answer_count++] = *sender;
     return 0;
 }

@@ -58,12 +58,7 @@ static bool takes_part(const struct group_bootstrap *f, uint16_t member)
 /* The ring also lists its former members. */
 static uint16_t index_of(const struct group_bootstrap *f, const struct node_id *id)
 {
-    const struct member_ring *r = &f->members->ring;
-
-    for (uint16_t i = 0; i < r->count; i++)
-        if (node_id_equal(&r->id[i], id))
-            return i;
-    return RING_NO_OWNER;
+    return node_id_find(f->members->ring.id, f->members->ring.count, id);
 }
 
 /* RING_NO_OWNER unless this node takes part. */

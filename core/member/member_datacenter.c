@@ -2,7 +2,6 @@
 #include "core/member/member_datacenter.h"
 
 #include "base/check.h"
-#include "base/err.h"
 #include "base/hash.h"
 #include "core/member/member_impl.h"
 #include "core/planted.h"
@@ -164,14 +163,6 @@ static void take_remote_ring(struct membership *m, const struct gossip_RING *g)
     m->host.changed(m->host.arg, MEMBER_CHANGED_RING);
 }
 
-static bool names_this_node(const struct membership *m, const struct gossip_RING *g)
-{
-    for (size_t at = 0; at < g->members.len; at += NODE_ID_BYTES)
-        if (memcmp(g->members.data + at, m->row[0].m.id.b, NODE_ID_BYTES) == 0)
-            return true;
-    return false;
-}
-
 /* A node learns its own ring only from its own data centre. If all its nodes have lost their disks, they bootstrap a new
  * ring, which serves nothing until it has joined and has the data. */
 bool member_sort_ring(struct membership *m, const struct node_id *sender,
@@ -181,7 +172,7 @@ bool member_sort_ring(struct membership *m, const struct node_id *sender,
     bool named = g->datacenter.len > 0, saved = node_id_is_zero(sender);
 
     if (named && label[0] != 0 && !slice_equal(g->datacenter, slice_str(label)) &&
-        names_this_node(m, g)) {
+        member_ring_lists(g, &m->row[0].m.id)) {
         member_refuse_cluster(m, "this node's data belongs to another data centre than [node] "
                                  "datacenter says: correct that key, or start with an empty data "
                                  "directory");
@@ -191,7 +182,7 @@ bool member_sort_ring(struct membership *m, const struct node_id *sender,
         take_remote_ring(m, g);
         return false;
     }
-    if (m->ring.epoch != 0 || saved || names_this_node(m, g))
+    if (m->ring.epoch != 0 || saved || member_ring_lists(g, &m->row[0].m.id))
         return true;
     if (!named && label[0] != 0) {
         member_refuse_cluster(m, "the cluster's data centre has no name yet: first set [node] "

@@ -150,6 +150,7 @@ void member_list_changed(struct membership *m);
 void member_name_ring(struct membership *m);
 int member_take_datacenters(struct membership *m, const struct node_id *sender,
                             const struct gossip_DATACENTERS *g);
+bool member_ring_lists(const struct gossip_RING *g, const struct node_id *id);
 /* Is a well-formed ring one for this node's data centre? If not, it is dealt with here. */
 bool member_sort_ring(struct membership *m, const struct node_id *sender,
                       const struct gossip_RING *g);

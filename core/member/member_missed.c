@@ -45,19 +45,11 @@ static bool find_missed(const struct member_ring *old, const struct member_ring 
     return true;
 }
 
-static uint16_t index_of(const struct member_ring *r, const struct node_id *id)
-{
-    for (uint16_t i = 0; i < r->count; i++)
-        if (node_id_equal(&r->id[i], id))
-            return i;
-    return RING_NO_OWNER;
-}
-
 /* Who had left in `old` has left in r, too. false: the new change has given them something. */
 static bool keep_left(const struct member_ring *old, struct member_ring *r)
 {
     for (uint16_t i = 0; i < old->count; i++) {
-        uint16_t at = old->left[i] ? index_of(r, &old->id[i]) : RING_NO_OWNER;
+        uint16_t at = old->left[i] ? node_id_find(r->id, r->count, &old->id[i]) : RING_NO_OWNER;
 
         if (at == RING_NO_OWNER || r->left[at])
             continue;
@@ -77,7 +69,7 @@ static bool put_on_top(const struct member_ring *old, struct member_ring *r)
     if (old->q_bits != r->q_bits || !keep_left(old, r))
         return false;
     for (uint32_t p = 0; p < 1u << r->q_bits; p++) {
-        uint16_t at = index_of(r, &old->id[old->owner[p]]);
+        uint16_t at = node_id_find(r->id, r->count, &old->id[old->owner[p]]);
 
         if (at == RING_NO_OWNER || r->left[at])
             return false;

@@ -130,7 +130,7 @@ int member_split_take_clone(struct membership *m, const struct member_endpoint *
 
 /* ---- unrelated rings ---- */
 
-static bool lists(const struct gossip_RING *g, const struct node_id *id)
+bool member_ring_lists(const struct gossip_RING *g, const struct node_id *id)
 {
     for (size_t at = 0; at < g->members.len; at += NODE_ID_BYTES)
         if (memcmp(g->members.data + at, id->b, NODE_ID_BYTES) == 0)
@@ -153,7 +153,7 @@ static bool shares_version(const struct member_ring *r, const struct gossip_RING
 static bool shares_member(const struct member_ring *r, const struct gossip_RING *g)
 {
     for (uint16_t i = 0; i < r->count; i++)
-        if (lists(g, &r->id[i]))
+        if (member_ring_lists(g, &r->id[i]))
             return true;
     return false;
 }
@@ -168,10 +168,10 @@ static bool seeds_lead_to(const struct membership *m, const struct gossip_RING *
         const struct member_row *row = member_find_place(m, seed->address, seed->port);
 
         /* A sender with the name of a member has no row. */
-        if (is_at(&m->split.sender, seed) && lists(g, &m->split.sender.id))
+        if (is_at(&m->split.sender, seed) && member_ring_lists(g, &m->split.sender.id))
             return true;
         if (row != NULL && row != &m->row[0] && row->m.state < MEMBER_FAULTY &&
-            (lists(g, &row->m.id) ||
+            (member_ring_lists(g, &row->m.id) ||
              (row->ring_epoch == g->epoch &&
               memcmp(row->ring_proposer.b, g->proposer.data, NODE_ID_BYTES) == 0)))
             return true;
@@ -187,14 +187,6 @@ static bool has_live_member(const struct membership *m)
         if (row != NULL && row->m.state < MEMBER_FAULTY)
             return true;
     }
-    return false;
-}
-
-static bool is_listed_in_own_ring(const struct membership *m)
-{
-    for (uint16_t i = 0; i < m->ring.count; i++)
-        if (node_id_equal(&m->ring.id[i], &m->row[0].m.id))
-            return true;
     return false;
 }
 
@@ -216,7 +208,8 @@ enum member_ring_verdict member_split_judge_ring(struct membership *m, const str
                                                  const struct gossip_RING *g, uint64_t now_us)
 {
     const struct member_ring *r = &m->ring;
-    bool from_member = lists(g, sender), names_self = lists(g, &m->row[0].m.id);
+    bool from_member = member_ring_lists(g, sender),
+         names_self = member_ring_lists(g, &m->row[0].m.id);
 
     /* A copy of a standalone ring can outlive its only member, and would then block the seed nodes. */
     if (r->epoch == 0)
@@ -227,12 +220,13 @@ enum member_ring_verdict member_split_judge_ring(struct membership *m, const str
         return MEMBER_RING_COMPARE;
     /* A member that lost its ring and started alone returns to the cluster. */
     if (names_self && g->states.len > 1 &&
-        (member_ring_is_standalone(r) || !is_listed_in_own_ring(m)))
+        (member_ring_is_standalone(r) ||
+         !node_id_is_among(m->ring.id, m->ring.count, &m->row[0].m.id)))
         return MEMBER_RING_ADOPT;
     if (shares_member(r, g))
         return MEMBER_RING_COMPARE;
     /* A node that waits to be joined owns nothing: it follows its seeds. */
-    if (!is_listed_in_own_ring(m) && from_member &&
+    if (!node_id_is_among(m->ring.id, m->ring.count, &m->row[0].m.id) && from_member &&
         (!has_live_member(m) || (g->states.len > r->count && seeds_lead_to(m, g))))
         return MEMBER_RING_ADOPT;
     m->counts[MEMBER_COUNT_foreign]++;
@@ -333,6 +327,6 @@ void member_split_tick(struct membership *m, uint64_t now_us)
     if (m->split.checking)
         continue_check(m, now_us);
     else if (m->conf.was_standalone && m->change != NULL && member_ring_is_standalone(&m->ring) &&
-             !is_listed_in_own_ring(m))
+             !node_id_is_among(m->ring.id, m->ring.count, &m->row[0].m.id))
         join_seeds(m, now_us);
 }

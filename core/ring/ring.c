@@ -251,6 +251,19 @@ int ring_walk_primary(const struct ring_walk *walk, uint16_t member)
     return -1;
 }
 
+uint16_t node_id_find(const struct node_id *ids, size_t count, const struct node_id *id)
+{
+    for (size_t i = 0; i < count; i++)
+        if (node_id_equal(&ids[i], id))
+            return (uint16_t)i;
+    return RING_NO_OWNER;
+}
+
+bool node_id_is_among(const struct node_id *ids, size_t count, const struct node_id *id)
+{
+    return node_id_find(ids, count, id) != RING_NO_OWNER;
+}
+
 uint16_t ring_find(const struct ring_view *v, const struct node_id *id)
 {
     for (uint16_t i = 0; i < v->member_count; i++)
@@ -297,4 +310,11 @@ uint8_t ring_protocol(const struct ring_view *v)
             lowest = m->protocol;
     }
     return lowest;
+}
+
+const char *ring_state_name(uint32_t state)
+{
+    static const char *const names[] = {"alive", "suspect", "faulty", "left"};
+
+    return state < sizeof names / sizeof names[0] ? names[state] : "unknown";
 }

@@ -355,4 +355,11 @@ void node_id_format(const struct node_id *id, char out[2 * NODE_ID_BYTES + 1]);
 /* -ERR_INVAL if text is not 32 hex digits. */
 int node_id_parse(struct node_id *id, const char *text);
 
+/* The name of an enum member_state. */
+const char *ring_state_name(uint32_t state);
+
+/* The index of `id` in a list, or RING_NO_OWNER. */
+uint16_t node_id_find(const struct node_id *ids, size_t count, const struct node_id *id);
+bool node_id_is_among(const struct node_id *ids, size_t count, const struct node_id *id);
+
 #endif

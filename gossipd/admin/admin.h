@@ -58,4 +58,7 @@ uint64_t admin_time_to_go(uint32_t filled, uint32_t to_fill, uint64_t elapsed_s,
 /* A change in words: "join node4 (127.0.0.1:17400)". */
 void admin_describe(struct gossipd *g, const struct ring_change *c, char *out, size_t size);
 
+/* Print why a command fails, and return false. */
+bool admin_fail(FILE *out, const char *format, ...) __attribute__((format(printf, 2, 3)));
+
 #endif

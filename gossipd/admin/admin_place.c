@@ -6,9 +6,9 @@
 #include "core/linearizable/group/group_name.h"
 #include "core/member/member_datacenter.h"
 #include "gossipd/admin/admin.h"
+#include "gossipd/health/admin_health_datacenters.h"
 
 #include <ctype.h>
-#include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -24,16 +24,6 @@ struct wish {
     GROUP_FOR_OPEN (g, view)                                                                       \
         if ((mask) >> group_database(g) & 1)
 
-__attribute__((format(printf, 2, 3))) static bool fail(FILE *out, const char *format, ...)
-{
-    va_list args;
-
-    va_start(args, format);
-    vfprintf(out, format, args);
-    va_end(args);
-    return false;
-}
-
 /* ---- arguments ---- */
 
 static bool read_databases(const char *text, const struct ring_view *v, uint32_t *mask, FILE *out)
@@ -43,27 +33,29 @@ static bool read_databases(const char *text, const struct ring_view *v, uint32_t
 
     *mask = admin_group_all(v);
     if (strcasecmp(text, "all") == 0)
-        return *mask != 0 || fail(out, "the cluster has no linearizable database");
+        return *mask != 0 || admin_fail(out, "the cluster has no linearizable database");
     if (!isdigit((unsigned char)text[0]) || *end != 0 || database >= v->groups.databases)
-        return fail(out, "the cluster has no database %s", text);
+        return admin_fail(out, "the cluster has no database %s", text);
     *mask &= 1u << database;
     return *mask != 0 ||
-           fail(out, "database 0 is not linearizable, and every data centre has a full copy of it: "
-                     "only a linearizable database has a placement");
+           admin_fail(
+               out, "database 0 is not linearizable, and every data centre has a full copy of it: "
+                    "only a linearizable database has a placement");
 }
 
 static bool read_dc(struct slice name, const struct ring_view *v, uint8_t *dc, FILE *out)
 {
     if (v->remote_datacenters == 0 && v->datacenters[0].name[0] == 0)
-        return fail(out, "the cluster has one data centre, which has no name: there is nothing to "
-                         "choose until you add another");
+        return admin_fail(out,
+                          "the cluster has one data centre, which has no name: there is nothing to "
+                          "choose until you add another");
     for (*dc = 0; *dc < datacenter_count(v); ++*dc) {
         const struct ring_datacenter *d = &v->datacenters[*dc];
 
         if (slice_equal(name, slice_str(d->name)))
             return datacenter_serves(d) ||
-                   fail(out, "data centre %s is %s, and only an active one can get replicas",
-                        d->name, datacenter_state_name(d->state));
+                   admin_fail(out, "data centre %s is %s, and only an active one can get replicas",
+                              d->name, datacenter_state_name(d->state));
     }
     fprintf(out, "the cluster has no data centre '%.*s': use", (int)name.len,
             (const char *)name.data);
@@ -99,9 +91,9 @@ static bool read_wish(const struct admin_words *words, const struct ring_view *v
     *w =
         (struct wish){.placement.survive = stretched ? RING_SURVIVE_DATACENTER : RING_SURVIVE_ZONE};
     if (words->json || (!stretched && strcasecmp(words->at[3], "zone") != 0))
-        return fail(out, "usage: %s DB|ALL HOME ZONE|DATACENTER [NAME,...]", words->at[0]);
+        return admin_fail(out, "usage: %s DB|ALL HOME ZONE|DATACENTER [NAME,...]", words->at[0]);
     if (v->epoch == 0 || v->self == RING_NO_OWNER || v->datacenters[0].state == DATACENTER_WAITING)
-        return fail(out, "this node is not in the cluster yet: use one of its members");
+        return admin_fail(out, "this node is not in the cluster yet: use one of its members");
     return read_databases(words->at[1], v, &w->databases, out) &&
            read_dc(slice_str(words->at[2]), v, &w->placement.home, out) &&
            (words->count < 5 || read_dcs(words->at[4], v, &w->placement.replicas_in, out));
@@ -140,31 +132,25 @@ static bool check_survival(const struct ring_view *v, const struct wish *w,
     return false;
 }
 
-static bool has_reported(const struct health *h, uint8_t dc)
-{
-    for (uint16_t i = 0; i < ring_node_count(&h->view); i++)
-        if (h->view.members[i].site == dc && h->group_report[i] != NULL)
-            return true;
-    return false;
-}
-
 static bool check_cluster(const struct health *h, uint32_t databases,
                           const struct group_layout *layout, FILE *out)
 {
     for (uint8_t dc = 0; databases != 0 && dc < datacenter_count(&h->view); dc++)
-        if (layout->voters[dc] + layout->learners[dc] > 0 && !has_reported(h, dc))
-            return fail(out,
-                        "data centre %s would get replicas, but none of its nodes answers: see "
-                        "clockwise health",
-                        h->view.datacenters[dc].name);
+        if (layout->voters[dc] + layout->learners[dc] > 0 &&
+            !admin_health_datacenters_answers(h, dc))
+            return admin_fail(
+                out,
+                "data centre %s would get replicas, but none of its nodes answers: see "
+                "clockwise health",
+                h->view.datacenters[dc].name);
     FOR_WISHED(g, &h->view, databases)
     {
         enum group_service service = h->groups[g.number].service;
 
         if (service != SERVICE_OK)
-            return fail(out,
-                        "%s%s has no leader, and cannot move without one: see clockwise health",
-                        service == SERVICE_ELECTING ? "TRYAGAIN " : "", group_name(g).text);
+            return admin_fail(
+                out, "%s%s has no leader, and cannot move without one: see clockwise health",
+                service == SERVICE_ELECTING ? "TRYAGAIN " : "", group_name(g).text);
     }
     return true;
 }
@@ -177,10 +163,12 @@ static bool check(struct gossipd *g, const struct health *h, const struct admin_
     if (!read_wish(words, &h->view, w, out))
         return false;
     if (!groups_describe(g, text, sizeof text))
-        return fail(out, "TRYAGAIN the linearizable databases are not bootstrapped: %s", text);
+        return admin_fail(out, "TRYAGAIN the linearizable databases are not bootstrapped: %s",
+                          text);
     group_place_layout(&h->view, &h->index, &w->placement, layout);
     if (layout->home == DATACENTER_NONE)
-        return fail(out, "TRYAGAIN this node does not know the rings of all data centres yet");
+        return admin_fail(out,
+                          "TRYAGAIN this node does not know the rings of all data centres yet");
     return check_survival(&h->view, w, layout, out) &&
            check_cluster(h, differing(&h->view, w), layout, out);
 }
@@ -251,7 +239,7 @@ bool admin_place_run(struct gossipd *g, struct admin_request *r, FILE *out)
     /* An unchanged placement is stored too: the view may show a stand-in for a home that is not active. */
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
         if ((w.databases >> db & 1) && member_datacenter_place(&g->members, db, w.placement) != 0)
-            return fail(out, "the cluster has one data centre: add another first");
+            return admin_fail(out, "the cluster has one data centre: add another first");
     if (differing(&h->view, &w) != 0)
         log_info("placing %s: home %s, survives a %s, non-voting replicas in %s",
                  admin_group_list(differing(&h->view, &w), list), r->words.at[2],
@@ -319,9 +307,9 @@ bool admin_place_ready(struct gossipd *g, struct admin_request *r, FILE *out)
     if (!read_wish(&r->words, &h->view, &w, out))
         return false;
     if (differing(&h->view, &w) != 0)
-        return fail(out,
-                    "another command has changed the placement of %s: see clockwise database list",
-                    admin_group_list(differing(&h->view, &w), list));
+        return admin_fail(
+            out, "another command has changed the placement of %s: see clockwise database list",
+            admin_group_list(differing(&h->view, &w), list));
     FOR_WISHED(group, &h->view, w.databases)
     {
         enum progress progress = judge_group(g, h, &w, group, reason);
@@ -334,8 +322,8 @@ bool admin_place_ready(struct gossipd *g, struct admin_request *r, FILE *out)
         memcpy(shown, reason, sizeof shown);
     }
     if (done < all)
-        return fail(out, "TRYAGAIN %s%u of %u groups are in place (%s)",
-                    overall == PROGRESS_MOVING ? ADMIN_PLACE_MOVING : "", done, all, shown);
+        return admin_fail(out, "TRYAGAIN %s%u of %u groups are in place (%s)",
+                          overall == PROGRESS_MOVING ? ADMIN_PLACE_MOVING : "", done, all, shown);
     fprintf(out, "The placement of %s is reached.\n", admin_group_list(w.databases, list));
     return true;
 }

@@ -19,7 +19,6 @@
 #include "ipc/recover_request.h"
 
 #include <ctype.h>
-#include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -69,16 +68,6 @@ struct plan {
     GROUP_FOR_ANNOUNCED (g, &(p)->view)                                                            \
         if (group_mask_has(&(p)->groups, g))
 
-__attribute__((format(printf, 2, 3))) static bool fail(FILE *out, const char *format, ...)
-{
-    va_list args;
-
-    va_start(args, format);
-    vfprintf(out, format, args);
-    va_end(args);
-    return false;
-}
-
 /* ---- arguments ---- */
 
 static bool parse_number(const char **text, uint32_t limit, uint32_t *out)
@@ -120,7 +109,7 @@ static bool parse_arguments(const struct admin_words *w, struct arguments *a, FI
     *a = (struct arguments){0};
     if (at < w->count && isdigit((unsigned char)w->at[at][0]) &&
         !parse_databases(w->at[at++], &a->databases))
-        return fail(out, "%s", usage);
+        return admin_fail(out, "%s", usage);
     if (a->databases != 0 && at + 1 < w->count && strcasecmp(w->at[at], "to") == 0) {
         a->to = w->at[at + 1];
         at += 2;
@@ -129,7 +118,7 @@ static bool parse_arguments(const struct admin_words *w, struct arguments *a, FI
         const char *text = w->at[at + 1];
 
         if (!parse_number(&text, DATA_ERAS, &a->era) || *text != 0 || a->era < 2)
-            return fail(out, "an era is a number from 2 to %u", DATA_ERAS - 1);
+            return admin_fail(out, "an era is a number from 2 to %u", DATA_ERAS - 1);
         at += 2;
     }
     if (at + 1 < w->count && strcasecmp(w->at[at], "commit") == 0) {
@@ -138,11 +127,12 @@ static bool parse_arguments(const struct admin_words *w, struct arguments *a, FI
         a->commit = true;
         a->id = strtoull(w->at[at + 1], &end, 16);
         if (*end != 0 || end == w->at[at + 1])
-            return fail(out, "'%s' is not a plan ID: clockwise cluster force-recover prints it",
-                        w->at[at + 1]);
+            return admin_fail(out,
+                              "'%s' is not a plan ID: clockwise cluster force-recover prints it",
+                              w->at[at + 1]);
         at += 2;
     }
-    return at == w->count || fail(out, "%s", usage);
+    return at == w->count || admin_fail(out, "%s", usage);
 }
 
 /* ---- the plan ---- */
@@ -159,10 +149,11 @@ static bool check_reports(const struct health *h, uint32_t databases, FILE *out)
         const struct member *m = &h->view.members[i];
 
         if (report_is_expected(m) && h->group_report[i] == NULL)
-            return fail(out,
-                        "TRYAGAIN %s does not answer, but is not yet known to be down: wait until "
-                        "clockwise cluster status shows it as down",
-                        m->name);
+            return admin_fail(
+                out,
+                "TRYAGAIN %s does not answer, but is not yet known to be down: wait until "
+                "clockwise cluster status shows it as down",
+                m->name);
         if (h->group_report[i] == NULL)
             continue;
         GROUP_FOR_ANNOUNCED (g, &h->view) {
@@ -170,16 +161,17 @@ static bool check_reports(const struct health *h, uint32_t databases, FILE *out)
             uint32_t db = group_database(g);
 
             if ((databases >> db & 1) && s->state == GROUP_OPENING)
-                return fail(out, "TRYAGAIN %s is still opening its replica of %s", m->name,
-                            group_name(g).text);
+                return admin_fail(out, "TRYAGAIN %s is still opening its replica of %s", m->name,
+                                  group_name(g).text);
             if ((databases >> db & 1) && s->shards.failover > h->view.shards[db].failover)
-                return fail(out,
-                            "TRYAGAIN %s knows of a later failover of database %u than this node",
-                            m->name, db);
+                return admin_fail(
+                    out, "TRYAGAIN %s knows of a later failover of database %u than this node",
+                    m->name, db);
             if ((databases >> db & 1) && s->shards.failover == h->view.shards[db].failover &&
                 s->shards.bits > h->view.shards[db].bits)
-                return fail(out, "TRYAGAIN %s knows of more shards of database %u than this node",
-                            m->name, db);
+                return admin_fail(out,
+                                  "TRYAGAIN %s knows of more shards of database %u than this node",
+                                  m->name, db);
         }
     }
     return true;
@@ -228,9 +220,8 @@ static uint32_t highest_era(const struct health *h)
 
 static void add_stopped(struct plan *p, const struct node_id *node)
 {
-    for (uint32_t i = 0; i < p->stopped_count; i++)
-        if (node_id_equal(&p->stopped[i], node))
-            return;
+    if (node_id_is_among(p->stopped, p->stopped_count, node))
+        return;
     if (p->stopped_count < sizeof p->stopped / sizeof p->stopped[0])
         p->stopped[p->stopped_count++] = *node;
 }
@@ -365,26 +356,27 @@ static bool make_plan(const struct gossipd *g, const struct health *h, const str
     if (p->catalog_era != 0 && (lost == 0 || h->view.groups.founding == 0))
         return a->databases == 0 && a->era == 0
                    ? plan_catalog_alone(p, out)
-                   : fail(out,
-                          "refused: no database has lost its majority. To recover the users and "
-                          "function libraries, run force-recover without arguments");
+                   : admin_fail(
+                         out,
+                         "refused: no database has lost its majority. To recover the users and "
+                         "function libraries, run force-recover without arguments");
     if (h->view.epoch == 0 || h->view.self == RING_NO_OWNER || h->view.groups.founding == 0)
-        return fail(out, "this node knows no linearizable databases: see clockwise health");
+        return admin_fail(out, "this node knows no linearizable databases: see clockwise health");
     if (chosen & ~all)
-        return fail(out, "not linearizable: %s", admin_group_list(chosen & ~all, list));
+        return admin_fail(out, "not linearizable: %s", admin_group_list(chosen & ~all, list));
     if (!admin_failover_plan(h, chosen, a->databases != 0, a->to, &p->failover, out) ||
         !check_reports(h, a->databases != 0 ? a->databases : all, out) ||
         !admin_failover_check(h, &p->failover, out))
         return false;
     if (chosen & ~lost)
-        return fail(out, "refused: a majority of the voters is running for %s",
-                    admin_group_list(chosen & ~lost, list));
+        return admin_fail(out, "refused: a majority of the voters is running for %s",
+                          admin_group_list(chosen & ~lost, list));
     if (chosen == 0)
-        return fail(out, "refused: no database has lost its majority");
+        return admin_fail(out, "refused: no database has lost its majority");
     if (highest + 1 >= DATA_ERAS)
-        return fail(out, "refused: this cluster has used all %u eras", DATA_ERAS - 1);
+        return admin_fail(out, "refused: this cluster has used all %u eras", DATA_ERAS - 1);
     if (p->era <= highest)
-        return fail(out, "refused: the new era must be above %u", highest);
+        return admin_fail(out, "refused: the new era must be above %u", highest);
     p->id = hash64_seed(&p->era, sizeof p->era, h->view.groups.founding);
     /* A node that has restarted may not know the version of those that are down. */
     if (ring_protocol(&h->view) == 0 || ring_protocol(&h->view) >= PROTOCOL_SHARD_RECOVERY)
@@ -396,12 +388,12 @@ static bool make_plan(const struct gossipd *g, const struct health *h, const str
     p->id = hash64_seed(p->stopped, p->stopped_count * sizeof p->stopped[0], p->id);
     p->id = catalog_recover_hash(h, p->catalog_era, p->id);
     if (p->groups.count == 0 || (a->databases & p->hopeless.databases) != 0)
-        return fail(out,
-                    "refused: no running node has a usable replica of %s: start one that has%s",
-                    group_mask_text(&p->hopeless, &p->view, list),
-                    sharded(&p->view, p->hopeless.databases) != 0
-                        ? ", or force-remove the missing nodes to give up those shards' keys"
-                        : "");
+        return admin_fail(
+            out, "refused: no running node has a usable replica of %s: start one that has%s",
+            group_mask_text(&p->hopeless, &p->view, list),
+            sharded(&p->view, p->hopeless.databases) != 0
+                ? ", or force-remove the missing nodes to give up those shards' keys"
+                : "");
     return true;
 }
 
@@ -749,16 +741,17 @@ static bool follow_requests(struct gossipd *g, struct admin_request *r, const st
     if (waiting.count == 0 && catalog_waits) {
         if (all.count > 0)
             fprintf(out, "recovered %s in era %u; ", group_mask_text(&all, &h->view, list), era);
-        return fail(out, "%s", catalog_recover_describe(h, catalog_era, catalog));
+        return admin_fail(out, "%s", catalog_recover_describe(h, catalog_era, catalog));
     }
     if (waiting.count == 0 && !r->again) {
         print_done(r, h, &all, out);
         return true;
     }
-    return fail(out,
-                "the recovery of %s is ordered, but not yet confirmed: check whether clockwise "
-                "cluster status shows era %u, and plan again if it does not",
-                group_mask_text(&waiting, &h->view, list), era);
+    return admin_fail(
+        out,
+        "the recovery of %s is ordered, but not yet confirmed: check whether clockwise "
+        "cluster status shows era %u, and plan again if it does not",
+        group_mask_text(&waiting, &h->view, list), era);
 }
 
 /* No member has the founding record. A new one gives the nodes empty replicas, which a second plan then starts. */
@@ -772,8 +765,8 @@ static bool replace_record(struct gossipd *g, const struct admin_request *r,
     struct json j;
 
     if (a->commit && a->id != id)
-        return fail(out, "plan %016llx is out of date: review the plan again",
-                    (unsigned long long)a->id);
+        return admin_fail(out, "plan %016llx is out of date: review the plan again",
+                          (unsigned long long)a->id);
     if (a->commit) {
         log_warn("committed plan %016llx: giving up the linearizable databases of the former "
                  "members",
@@ -824,12 +817,13 @@ bool admin_recover_run(struct gossipd *g, struct admin_request *r, FILE *out)
         return true;
     }
     if (a.id != plan.id)
-        return fail(out,
-                    "plan %016llx is out of date, or was made with other arguments: review the "
-                    "plan again",
-                    (unsigned long long)a.id);
+        return admin_fail(
+            out,
+            "plan %016llx is out of date, or was made with other arguments: review the "
+            "plan again",
+            (unsigned long long)a.id);
     if (!make_requests(&plan, &r->orders))
-        return fail(out, "out of memory");
+        return admin_fail(out, "out of memory");
     if (plan.catalog_era != 0)
         log_warn("committed plan %016llx: forced recovery of the users and function libraries in "
                  "era %u; acknowledged changes may be lost",

@@ -36,10 +36,8 @@ static bool read_goal(const struct health *h, const struct admin_words *w, struc
 
     goal->prefix = w->at[1];
     if (!number_parse_int64(slice_str(w->at[2]), &goal->count) || goal->count < 1 ||
-        goal->count > LIMIT_MEMBERS) {
-        fprintf(out, "the count is a number from 1 to %d", LIMIT_MEMBERS);
-        return false;
-    }
+        goal->count > LIMIT_MEMBERS)
+        return admin_fail(out, "the count is a number from 1 to %d", LIMIT_MEMBERS);
     if (h->view.self == RING_NO_OWNER)
         return try_again(out, "this node", "has not joined a ring");
     for (const struct member *m = h->view.members; m < h->view.members + h->view.member_count;

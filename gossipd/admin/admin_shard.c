@@ -11,7 +11,6 @@
 
 #include <ctype.h>
 #include <inttypes.h>
-#include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -23,16 +22,6 @@ struct wish {
     uint32_t database, count;
     bool ordered, unordered; /* neither: the database keeps its choice */
 };
-
-__attribute__((format(printf, 2, 3))) static bool fail(FILE *out, const char *format, ...)
-{
-    va_list args;
-
-    va_start(args, format);
-    vfprintf(out, format, args);
-    va_end(args);
-    return false;
-}
 
 static bool parse_number(const char *text, uint32_t most, uint32_t *out)
 {
@@ -52,18 +41,20 @@ static bool read_wish(const struct admin_words *words, const struct ring_view *v
                        .ordered = strcasecmp(order, "ordered") == 0,
                        .unordered = strcasecmp(order, "unordered") == 0};
     if (words->json || (words->count > 3 && !w->ordered && !w->unordered))
-        return fail(out, "usage: %s DB%s", words->at[0],
-                    words->count > 2 ? " COUNT [ORDERED|UNORDERED]" : "");
+        return admin_fail(out, "usage: %s DB%s", words->at[0],
+                          words->count > 2 ? " COUNT [ORDERED|UNORDERED]" : "");
     if (!parse_number(words->at[1], v->groups.databases - 1u, &w->database))
-        return fail(out, "the cluster has no database %s", words->at[1]);
+        return admin_fail(out, "the cluster has no database %s", words->at[1]);
     if ((words->count > 2 && !parse_number(words->at[2], LIMIT_SHARDS, &w->count)) ||
         w->count == 0 || (w->count & (w->count - 1)) != 0)
-        return fail(out, "the number of shards must be a power of two from 1 to %u", LIMIT_SHARDS);
+        return admin_fail(out, "the number of shards must be a power of two from 1 to %u",
+                          LIMIT_SHARDS);
     if (!group_exists(&v->groups, w->database))
-        return fail(out, "database 0 is not linearizable, and the ring already spreads its keys "
-                         "over all nodes: only a linearizable database has shards");
+        return admin_fail(out,
+                          "database 0 is not linearizable, and the ring already spreads its keys "
+                          "over all nodes: only a linearizable database has shards");
     if (v->epoch == 0 || v->self == RING_NO_OWNER)
-        return fail(out, "this node is not in a ring: use a member of the cluster");
+        return admin_fail(out, "this node is not in a ring: use a member of the cluster");
     return true;
 }
 
@@ -76,7 +67,7 @@ static bool check_protocol(const struct ring_view *v, FILE *out)
         bool gone = m->state == MEMBER_LEFT ? !m->lingers : m->going == MEMBER_GONE;
 
         if (!gone && m->protocol != 0 && m->protocol < PROTOCOL_SHARDS)
-            return fail(
+            return admin_fail(
                 out,
                 "%s speaks protocol %u, but shards need protocol %u on every member: upgrade "
                 "it, or raise its protocol_max",
@@ -90,15 +81,16 @@ static bool check_map(const struct ring_view *v, const struct wish *w, FILE *out
     uint32_t shards = group_shards(v, w->database);
 
     if (w->count < shards)
-        return fail(out, "database %u has %u shards, and their number cannot be lowered",
-                    w->database, shards);
+        return admin_fail(out, "database %u has %u shards, and their number cannot be lowered",
+                          w->database, shards);
     if (w->count == shards && shards > 1 &&
         (v->shards[w->database].ordered ? w->unordered : w->ordered))
-        return fail(out,
-                    "database %u already has %u shards, %s --ordered: that can change only with "
-                    "their number. To cancel a split, leave out %s",
-                    w->database, shards, w->ordered ? "without" : "with",
-                    w->ordered ? "--ordered" : "--unordered");
+        return admin_fail(
+            out,
+            "database %u already has %u shards, %s --ordered: that can change only with "
+            "their number. To cancel a split, leave out %s",
+            w->database, shards, w->ordered ? "without" : "with",
+            w->ordered ? "--ordered" : "--unordered");
     return true;
 }
 
@@ -131,20 +123,21 @@ static bool check_member(const struct health *h, const struct wish *w, uint16_t 
         count_replicas(h, w, group_shards(&h->view, w->database), member, &busiest) == 0)
         return true;
     if (report == NULL)
-        return fail(out, "TRYAGAIN %s does not answer this node: wait, or use another node",
-                    m->name);
+        return admin_fail(out, "TRYAGAIN %s does not answer this node: wait, or use another node",
+                          m->name);
     if (report_explains_lost_links(report))
-        return fail(out, "TRYAGAIN %s is not ready", m->name);
+        return admin_fail(out, "TRYAGAIN %s is not ready", m->name);
     /* Its budget includes the shards that are announced. */
     count_replicas(h, w, group_announced_shards(&h->view, w->database), member, &busiest);
     uint64_t needed = fd_budget_for_groups(busiest);
 
     if (busiest > 0 && needed > report->spare_files)
-        return fail(out,
-                    "a worker of %s needs %llu more open files for %u shards, but has %u to spare: "
-                    "raise the limit with ulimit -Hn or with LimitNOFILE= in the systemd unit, or "
-                    "use fewer shards",
-                    m->name, (unsigned long long)needed, w->count, report->spare_files);
+        return admin_fail(
+            out,
+            "a worker of %s needs %llu more open files for %u shards, but has %u to spare: "
+            "raise the limit with ulimit -Hn or with LimitNOFILE= in the systemd unit, or "
+            "use fewer shards",
+            m->name, (unsigned long long)needed, w->count, report->spare_files);
     return true;
 }
 
@@ -167,15 +160,16 @@ static bool check_majorities(const struct health *h, const struct wish *w, FILE 
         if (2 * up > count || down == RING_NO_OWNER)
             continue;
         if (h->view.members[down].site != 0)
-            return fail(out,
-                        "this node cannot reach %s in data centre %s, and so only %u of the %u "
-                        "voters of shard %u: run clockwise health",
-                        h->view.members[down].name,
-                        h->view.datacenters[h->view.members[down].site].name, up, count, shard);
-        return fail(out,
-                    "%s is down, and shard %u would have only %u of its %u voters: start or "
-                    "remove the missing nodes",
-                    h->view.members[down].name, shard, up, count);
+            return admin_fail(
+                out,
+                "this node cannot reach %s in data centre %s, and so only %u of the %u "
+                "voters of shard %u: run clockwise health",
+                h->view.members[down].name, h->view.datacenters[h->view.members[down].site].name,
+                up, count, shard);
+        return admin_fail(out,
+                          "%s is down, and shard %u would have only %u of its %u voters: start or "
+                          "remove the missing nodes",
+                          h->view.members[down].name, shard, up, count);
     }
     return true;
 }
@@ -257,15 +251,15 @@ static bool check_room(const struct health *h, const struct wish *w,
     if (space->replicas[member] == 0 || !knows_disk(h, member) ||
         needed_on(h, space, member) <= report->disk.free_bytes)
         return true;
-    return fail(out,
-                "%s needs %s of free disk space for a split that copies about %s, but has %s: "
-                "free some%s",
-                h->view.members[member].name, number_bytes(text[0], needed_on(h, space, member)),
-                number_bytes(text[1], space->copied_bytes),
-                number_bytes(text[2], report->disk.free_bytes),
-                w->count > 2 * group_shards(&h->view, w->database)
-                    ? ", or double the shards in separate commands"
-                    : "");
+    return admin_fail(
+        out,
+        "%s needs %s of free disk space for a split that copies about %s, but has %s: "
+        "free some%s",
+        h->view.members[member].name, number_bytes(text[0], needed_on(h, space, member)),
+        number_bytes(text[1], space->copied_bytes), number_bytes(text[2], report->disk.free_bytes),
+        w->count > 2 * group_shards(&h->view, w->database)
+            ? ", or double the shards in separate commands"
+            : "");
 }
 
 static bool check_space(const struct gossipd *g, const struct health *h, const struct wish *w,
@@ -276,7 +270,7 @@ static bool check_space(const struct gossipd *g, const struct health *h, const s
 
     for (uint32_t shard = 0; shard < shards; shard++)
         if (h->groups[group_of_shard(w->database, shard).number].best == NULL)
-            return fail(out, "TRYAGAIN no replica of shard %u reports its size", shard);
+            return admin_fail(out, "TRYAGAIN no replica of shard %u reports its size", shard);
     for (uint32_t shard = shards; shard < w->count; shard++)
         add_new_shard(g, h, group_of_shard(w->database, shard), &space);
     if (space.read_bytes == 0) {
@@ -300,7 +294,8 @@ bool admin_shard_check(struct gossipd *g, struct admin_request *r, FILE *out)
     if (!read_wish(&r->words, &h->view, &w, out) || !check_protocol(&h->view, out))
         return false;
     if (!groups_describe(g, text, sizeof text))
-        return fail(out, "TRYAGAIN the linearizable databases are not bootstrapped: %s", text);
+        return admin_fail(out, "TRYAGAIN the linearizable databases are not bootstrapped: %s",
+                          text);
     if (!check_map(&h->view, &w, out))
         return false;
     split_summary_make(h, w.database, &split);
@@ -379,8 +374,8 @@ static bool check_shards(struct gossipd *g, const struct health *h, const struct
                      admin_group_seat_text(seat->state));
     }
     return ready == w->count ||
-           fail(out, "TRYAGAIN %u of %u shards serve with all their voters (%s)", ready, w->count,
-                reason);
+           admin_fail(out, "TRYAGAIN %u of %u shards serve with all their voters (%s)", ready,
+                      w->count, reason);
 }
 
 bool admin_shard_ready(struct gossipd *g, struct admin_request *r, FILE *out)
@@ -395,17 +390,19 @@ bool admin_shard_ready(struct gossipd *g, struct admin_request *r, FILE *out)
     if (!read_wish(&r->words, v, &w, out))
         return false;
     if (v->groups.founding == 0 || group_announced_shards(v, w.database) < w.count)
-        return fail(out, "TRYAGAIN the shards are not announced yet");
+        return admin_fail(out, "TRYAGAIN the shards are not announced yet");
     if (!check_shards(g, h, &w, &lacks_voter, out))
         return false;
     split_summary_make(h, w.database, &split);
     if (split.state == SPLIT_TRIMMING)
-        return fail(out, "TRYAGAIN database %u %s", w.database, split_summary_text(&split, text));
+        return admin_fail(out, "TRYAGAIN database %u %s", w.database,
+                          split_summary_text(&split, text));
     if (group_shards(v, w.database) < w.count)
-        return fail(out, "TRYAGAIN the shards are not open yet");
+        return admin_fail(out, "TRYAGAIN the shards are not open yet");
     for (uint16_t i = 0; i < ring_node_count(v); i++)
         if (v->members[i].state < MEMBER_FAULTY && !shards_are_known_to(g, &v->members[i].id))
-            return fail(out, "TRYAGAIN %s does not have the shard map yet", v->members[i].name);
+            return admin_fail(out, "TRYAGAIN %s does not have the shard map yet",
+                              v->members[i].name);
     fprintf(out, "Database %u serves with %u shard%s.\n", w.database, split.shards,
             split.shards == 1 ? "" : "s");
     if (lacks_voter)

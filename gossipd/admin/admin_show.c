@@ -1,5 +1,4 @@
 /* Plans and the state of the cluster, for people and as JSON. Runs in gossipd; changes nothing. */
-#include "base/err.h"
 #include "base/json.h"
 #include "base/table.h"
 #include "conf/conf_sizing.h"
@@ -11,6 +10,7 @@
 #include "gossipd/health/admin_moves.h"
 #include "gossipd/health/catalog_health.h"
 #include "gossipd/health/datacenter_show.h"
+#include "gossipd/node/warnings.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -26,12 +26,6 @@ static const char *const phase_names[] = {"settled", "moving",   "joint", "guard
 static const char *going_name(uint8_t going)
 {
     return going == MEMBER_LEAVES ? "leaving" : going == MEMBER_GONE ? "removed" : "";
-}
-
-static void place_of(const struct member *m, char *out, size_t size)
-{
-    snprintf(out, size, strchr(m->address, ':') != NULL ? "[%s]:%u" : "%s:%u", m->address,
-             m->gossip_port);
 }
 
 void admin_describe(struct gossipd *g, const struct ring_change *c, char *out, size_t size)
@@ -354,7 +348,7 @@ static void json_plan(struct gossipd *g, const struct member_plan *p,
         json_object(&j, NULL);
         json_text(&j, "name", m->name);
         json_text(&j, "zone", m->zone);
-        json_text(&j, "state", admin_state_name(m->state));
+        json_text(&j, "state", ring_state_name(m->state));
         json_text(&j, "going", going_name(m->going));
         json_number(&j, "weight", m->weight);
         json_number(&j, "partitions_before", p->moves.before[i]);
@@ -515,7 +509,7 @@ static void print_members(struct gossipd *g, const struct health *h, const struc
 {
     const struct ring_view *v = &h->view;
     static struct ring_moves moves;
-    char place[LIMIT_ADDR + 8];
+    char place[WARNING_PLACE];
     struct table t;
 
     ring_change_moves(v, &moves);
@@ -526,7 +520,7 @@ static void print_members(struct gossipd *g, const struct health *h, const struc
 
         if (is_forgotten(g, m))
             continue;
-        place_of(m, place, sizeof place);
+        warnings_place(m->address, m->gossip_port, place);
         table_add(&t, "%s%s", m->name, i == v->self ? " (this node)" : "");
         table_add(&t, "%s", place);
         table_add(&t, "%s", m->zone);
@@ -549,7 +543,7 @@ static void print_members(struct gossipd *g, const struct health *h, const struc
 
         if (!is_outsider(g, v, &g->members.row[k]))
             continue;
-        place_of(m, place, sizeof place);
+        warnings_place(m->address, m->gossip_port, place);
         table_add(&t, "%s%s", m->name, k == 0 ? " (this node)" : "");
         table_add(&t, "%s", place);
         table_add(&t, "%s", m->zone);
@@ -653,7 +647,6 @@ static void json_members(struct gossipd *g, struct json *j, const struct health 
 {
     const struct ring_view *v = &h->view;
     static struct ring_moves moves;
-    char id[2 * NODE_ID_BYTES + 1], place[LIMIT_ADDR + 8];
 
     ring_change_moves(v, &moves);
     json_array(j, "members");
@@ -662,14 +655,7 @@ static void json_members(struct gossipd *g, struct json *j, const struct health 
 
         if (is_forgotten(g, m))
             continue;
-        node_id_format(&m->id, id);
-        place_of(m, place, sizeof place);
-        json_object(j, NULL);
-        json_text(j, "id", id);
-        json_text(j, "name", m->name);
-        json_text(j, "gossip_address", place);
-        json_text(j, "zone", m->zone);
-        json_text(j, "state", admin_state_name(m->state));
+        datacenter_show_member(m, j);
         json_text(j, "going", going_name(m->going));
         json_text(j, "degraded", degraded_cause_name(m->degraded));
         json_bool(j, "in_ring", m->state != MEMBER_LEFT);
@@ -696,14 +682,7 @@ static void json_members(struct gossipd *g, struct json *j, const struct health 
 
         if (!is_outsider(g, v, &g->members.row[k]))
             continue;
-        node_id_format(&m->id, id);
-        place_of(m, place, sizeof place);
-        json_object(j, NULL);
-        json_text(j, "id", id);
-        json_text(j, "name", m->name);
-        json_text(j, "gossip_address", place);
-        json_text(j, "zone", m->zone);
-        json_text(j, "state", admin_state_name(m->state));
+        datacenter_show_member(m, j);
         json_bool(j, "in_ring", false);
         json_number(j, "weight", m->weight);
         json_number(j, "protocol", m->protocol);

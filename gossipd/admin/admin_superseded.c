@@ -113,18 +113,15 @@ static bool delete_copies(struct gossipd *g, struct admin_request *r, const stru
     char *end = NULL;
     unsigned long database = strtoul(text, &end, 10);
 
-    if (!isdigit((unsigned char)text[0]) || *end != 0 || database >= h->view.groups.databases) {
-        fprintf(out, "the cluster has no database %s", text);
-        return false;
-    }
+    if (!isdigit((unsigned char)text[0]) || *end != 0 || database >= h->view.groups.databases)
+        return admin_fail(out, "the cluster has no database %s", text);
     GROUP_FOR_OPEN (group, &h->view)
-        if (group_database(group) == database && admin_group_is_lost(&h->groups[group.number])) {
-            fprintf(out,
-                    "refused: database %lu does not serve, so a superseded copy may be its last "
-                    "one: see clockwise health",
-                    database);
-            return false;
-        }
+        if (group_database(group) == database && admin_group_is_lost(&h->groups[group.number]))
+            return admin_fail(
+                out,
+                "refused: database %lu does not serve, so a superseded copy may be its last "
+                "one: see clockwise health",
+                database);
     const char *holder = request_deletion(g, h, (uint8_t)database);
 
     if (holder == NULL)

@@ -4,6 +4,7 @@
 #include "base/json.h"
 #include "base/log.h"
 #include "base/number.h"
+#include "base/text.h"
 #include "core/ring/datacenter.h"
 #include "gossipd/admin/admin.h"
 #include "gossipd/admin/admin_datacenter.h"
@@ -49,17 +50,17 @@ static bool say(const struct request *r, const char *format, ...)
     return true;
 }
 
-static bool fail(const struct request *r, const char *format, ...)
-    __attribute__((format(printf, 2, 3)));
-static bool fail(const struct request *r, const char *format, ...)
+bool admin_fail(FILE *out, const char *format, ...)
 {
     va_list args;
 
     va_start(args, format);
-    vfprintf(r->out, format, args);
+    vfprintf(out, format, args);
     va_end(args);
     return false;
 }
+
+#define fail(request, ...) admin_fail((request)->out, __VA_ARGS__)
 
 /* ---- whom is it about ---- */
 
@@ -129,14 +130,6 @@ static bool read_place(const char *text, struct member_endpoint *out)
            sockaddr_make(out->address, out->port, &numeric) != 0;
 }
 
-static bool was_in_ring(const struct gossipd *g, const struct node_id *id)
-{
-    for (uint16_t i = 0; i < g->members.ring.count; i++)
-        if (node_id_equal(&g->members.ring.id[i], id))
-            return true;
-    return false;
-}
-
 /* Was the node that lives there refused, as far as is known here? `why` says what is wrong, and what helps. */
 static bool is_refused(const struct gossipd *g, const struct member_endpoint *place, char *why,
                        size_t size)
@@ -200,7 +193,7 @@ static bool find_joiner(const struct request *r, const char *text, struct node_i
     if (!found && member_find(&g->members, id) != NULL)
         return find(r, text, id); /* it says why */
     const struct member_row *row = found ? member_find(&g->members, id) : NULL;
-    if (row != NULL && was_in_ring(g, id))
+    if (row != NULL && node_id_is_among(g->members.ring.id, g->members.ring.count, id))
         return true; /* the plan will say why not */
     if (row != NULL) {
         memcpy(place.address, row->m.address, sizeof place.address);
@@ -506,14 +499,6 @@ static bool verb_status(const struct request *r)
     return true;
 }
 
-static bool read_number(const char *text, uint64_t *out)
-{
-    char *end;
-
-    *out = strtoull(text, &end, 10);
-    return isdigit((unsigned char)text[0]) && *end == 0;
-}
-
 /* The reports omit buffered writes of an available database 0, so the caller may pass the result of DBSIZE. */
 static bool verb_databases(const struct request *r)
 {
@@ -525,11 +510,11 @@ static bool verb_databases(const struct request *r)
     struct json j;
 
     admin_database_sizes(h, sizes);
-    if (has_keys && !read_number(w->at[1], &sizes[0].keys))
+    if (has_keys && !text_parse_u64(slice_str(w->at[1]), &sizes[0].keys))
         return fail(r, "the keys of database 0 must be a number");
     sizes[0].knows_keys |= has_keys;
-    if (has_db &&
-        (strcasecmp(w->at[w->count - 2], "db") != 0 || !read_number(w->at[w->count - 1], &db)))
+    if (has_db && (strcasecmp(w->at[w->count - 2], "db") != 0 ||
+                   !text_parse_u64(slice_str(w->at[w->count - 1]), &db)))
         return fail(r, "usage: databases [KEYS] [db NUMBER]");
     if (db >= LIMIT_DATABASES || !admin_database_exists(h, (uint32_t)db))
         return fail(r, "there is no database %s: clockwise database list shows them",

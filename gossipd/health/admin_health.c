@@ -2,7 +2,6 @@
 #include "gossipd/health/admin_health.h"
 
 #include "base/clock.h"
-#include "base/log.h"
 #include "conf/conf_sizing.h"
 #include "core/member/member_datacenter.h"
 #include "core/protocol.h"

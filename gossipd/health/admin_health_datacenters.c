@@ -1,6 +1,7 @@
 /* Turns the state of the data centres into findings: see admin_health_datacenters.h. Runs in gossipd. */
 #include "gossipd/health/admin_health_datacenters.h"
 
+#include "base/number.h"
 #include "base/table.h"
 #include "core/member/member_datacenter.h"
 #include "core/protocol.h"
@@ -11,15 +12,10 @@
 
 #define PROGRESS_TEXT 64
 
-static uint64_t larger(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
-}
-
 static void add_report(struct datacenter_report *sum, const struct datacenter_report *r)
 {
-    sum->lag_ms = larger(sum->lag_ms, r->lag_ms);
-    sum->sync_age_ms = larger(sum->sync_age_ms, r->sync_age_ms);
+    sum->lag_ms = max_u64(sum->lag_ms, r->lag_ms);
+    sum->sync_age_ms = max_u64(sum->sync_age_ms, r->sync_age_ms);
     sum->objects += r->objects;
     sum->bytes += r->bytes;
     sum->lag_unknown |= r->lag_unknown;
@@ -37,7 +33,7 @@ static void add_loss(struct health *h, uint8_t dc)
         return;
     struct loss loss = loss_by_lag(h, 0, 0, dc);
 
-    sum->lag_ms = larger(sum->lag_ms, loss.lag_ms);
+    sum->lag_ms = max_u64(sum->lag_ms, loss.lag_ms);
     sum->lag_unknown |= loss.kind == LOSS_UNKNOWN;
 }
 

@@ -34,11 +34,6 @@ static struct received {
 
 /* ---- this node's report ---- */
 
-static uint32_t saturate(uint64_t n)
-{
-    return n < UINT32_MAX ? (uint32_t)n : UINT32_MAX;
-}
-
 static void add_worker(const struct worker_body *w, const struct ring_view *view, struct report *r)
 {
     uint64_t heartbeat_us = atomic_load(&w->heartbeat_us);
@@ -59,7 +54,8 @@ static void add_worker(const struct worker_body *w, const struct ring_view *view
     if (dropped_us != 0 && (now_us - dropped_us) / 1000000 < r->dropped_age_s)
         r->dropped_age_s = (uint32_t)((now_us - dropped_us) / 1000000);
     for (uint16_t i = 0; i < view->member_count; i++)
-        r->hints_for[i] = saturate((uint64_t)r->hints_for[i] + atomic_load(&w->peers[i].hints));
+        r->hints_for[i] = (uint32_t)min_u64(UINT32_MAX, (uint64_t)r->hints_for[i] +
+                                                            atomic_load(&w->peers[i].hints));
     for (uint16_t i = 0; i < ring_node_count(view); i++)
         if (atomic_load(&w->peers[i].unreachable) != 0)
             r->unreachable[i / 8] |= (uint8_t)(1u << i % 8);
@@ -77,7 +73,7 @@ static uint32_t repair_age_s(struct gossipd *g)
 
     if (seg->body->started_us + (age_s + 1) * 1000000 >= clock_mono_us())
         return REPORT_NEVER;
-    return saturate(age_s);
+    return (uint32_t)min_u64(UINT32_MAX, age_s);
 }
 
 static bool repair_reads_fail(struct gossipd *g)

@@ -95,24 +95,29 @@ void datacenter_show_tables(const struct health *h, FILE *out)
 
 /* ---- JSON ---- */
 
-static void json_members(const struct health *h, const struct ring_datacenter *d, struct json *j)
+void datacenter_show_member(const struct member *m, struct json *j)
 {
     char id[2 * NODE_ID_BYTES + 1], place[WARNING_PLACE];
 
+    node_id_format(&m->id, id);
+    warnings_place(m->address, m->gossip_port, place);
+    json_object(j, NULL);
+    json_text(j, "id", id);
+    json_text(j, "name", m->name);
+    json_text(j, "gossip_address", place);
+    json_text(j, "zone", m->zone);
+    json_text(j, "state", ring_state_name(m->state));
+}
+
+static void json_members(const struct health *h, const struct ring_datacenter *d, struct json *j)
+{
     json_array(j, "members");
     for (uint16_t i = d->first; i < d->first + d->count; i++) {
         const struct member *m = &h->view.members[i];
 
         if (m->state == MEMBER_LEFT)
             continue;
-        node_id_format(&m->id, id);
-        warnings_place(m->address, m->gossip_port, place);
-        json_object(j, NULL);
-        json_text(j, "id", id);
-        json_text(j, "name", m->name);
-        json_text(j, "gossip_address", place);
-        json_text(j, "zone", m->zone);
-        json_text(j, "state", admin_state_name(m->state));
+        datacenter_show_member(m, j);
         json_number(j, "protocol", m->protocol);
         json_bool(j, "reported", h->report[i] != NULL);
         json_end(j);

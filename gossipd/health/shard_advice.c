@@ -2,7 +2,6 @@
 #include "gossipd/health/shard_advice.h"
 
 #include "base/number.h"
-#include "base/table.h"
 #include "gossipd/health/admin_finding.h"
 #include "gossipd/health/shard_summary.h"
 #include "gossipd/health/split_summary.h"

@@ -160,7 +160,6 @@ void gossipd_save(struct gossipd *g);
 void gossipd_save_last(struct gossipd *g);
 
 /* names.c. An enum member_state. Tables have the label, and JSON keeps SWIM's term. */
-const char *admin_state_name(uint8_t state);
 const char *admin_state_label(uint8_t state);
 
 /* The name of a member, or its id if it is not known; returns out. */

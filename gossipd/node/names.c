@@ -3,16 +3,9 @@
 
 #include <stdio.h>
 
-const char *admin_state_name(uint8_t state)
-{
-    static const char *const names[] = {"alive", "suspect", "faulty", "left"};
-
-    return state < sizeof names / sizeof names[0] ? names[state] : "?";
-}
-
 const char *admin_state_label(uint8_t state)
 {
-    return state == MEMBER_FAULTY ? "down" : admin_state_name(state);
+    return state == MEMBER_FAULTY ? "down" : ring_state_name(state);
 }
 
 const char *admin_name(struct gossipd *g, const struct node_id *id, char *out, size_t size)

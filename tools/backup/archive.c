@@ -75,18 +75,6 @@ const struct archive_file *archive_scripts(const struct archive *a)
                                                                           : NULL;
 }
 
-int archive_write_all(int fd, struct slice bytes)
-{
-    for (size_t at = 0; at < bytes.len;) {
-        ssize_t n = write(fd, bytes.data + at, bytes.len - at);
-
-        if (n < 0 && errno != EINTR)
-            return errno;
-        at += n > 0 ? (size_t)n : 0;
-    }
-    return 0;
-}
-
 static bool open_directory(struct archive *a)
 {
     if ((a->files = calloc(ARCHIVE_FILES, sizeof *a->files)) == NULL)
@@ -282,7 +270,7 @@ static int write_text(const struct archive *a, const char *name,
     int fd = openat(a->dir, name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     int error = fd < 0 ? errno : format(a, &text) != 0 ? ENOMEM : 0;
 
-    error = error != 0 ? error : archive_write_all(fd, buf_slice(&text));
+    error = error != 0 ? error : paths_write_all(fd, buf_slice(&text));
     if (error == 0 && fsync(fd) != 0)
         error = errno;
     if (fd >= 0)

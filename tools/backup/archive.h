@@ -106,9 +106,6 @@ const struct archive_file *archive_scripts(const struct archive *a);
 bool archive_fail(struct archive *a, const char *name, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 
-/* 0 or an errno value. */
-int archive_write_all(int fd, struct slice bytes);
-
 /* Data files. */
 
 struct archive_stream {

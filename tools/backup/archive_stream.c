@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/hash.h"
+#include "base/paths.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/value/data_restore.h"
 #include "core/object/object_backup.h"
@@ -81,7 +82,7 @@ bool archive_write_begin(struct archive_stream *s, struct archive *a, struct arc
 
     begin(s, a, file, header);
     s->fd = openat(a->dir, s->name, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC, 0600);
-    int error = s->fd < 0 ? errno : archive_write_all(s->fd, slice_of(header, sizeof header));
+    int error = s->fd < 0 ? errno : paths_write_all(s->fd, slice_of(header, sizeof header));
 
     return error == 0 || fail_errno(s, "write", error);
 }
@@ -97,9 +98,9 @@ bool archive_write(struct archive_stream *s, struct slice records)
     s->file.checksum = hash64_seed(records.data, records.len, s->file.checksum);
     s->file.bytes += sizeof head + records.len;
     store_le64(store_le32(head, (uint32_t)records.len), s->file.checksum);
-    int error = archive_write_all(s->fd, slice_of(head, sizeof head));
+    int error = paths_write_all(s->fd, slice_of(head, sizeof head));
 
-    error = error != 0 ? error : archive_write_all(s->fd, records);
+    error = error != 0 ? error : paths_write_all(s->fd, records);
     /* Start the disk early, so that dirty pages do not pile up for one long sync. */
     sync_file_range(s->fd, (off_t)(s->file.bytes - records.len), 0, SYNC_FILE_RANGE_WRITE);
     return error == 0 || fail_errno(s, "write", error);

@@ -6,6 +6,7 @@
 #include "base/log.h"
 #include "base/number.h"
 #include "base/table.h"
+#include "base/text.h"
 
 #include <inttypes.h>
 #include <stdarg.h>
@@ -347,11 +348,9 @@ void job_warn_partial(struct job *job)
     else if (a->partial && databases == 0 && buf_len(&a->missing) == 0)
         job_warn(job, "this backup is partial: it may lack acknowledged writes");
     for (struct slice rest = buf_slice(&a->missing); rest.len > 0;) {
-        const uint8_t *end = memchr(rest.data, '\n', rest.len);
-        size_t line = end != NULL ? (size_t)(end - rest.data) : rest.len;
+        struct slice line = text_take_until(&rest, '\n');
 
-        job_warn(job, "this backup is partial: %.*s", (int)line, (const char *)rest.data);
-        slice_skip(&rest, line + (end != NULL));
+        job_warn(job, "this backup is partial: %.*s", (int)line.len, (const char *)line.data);
     }
 }
 

@@ -3,21 +3,12 @@
 
 #include "base/err.h"
 #include "base/number.h"
+#include "base/text.h"
 #include "core/limits.h"
 
 #include <stdlib.h>
 
 #define LINE_START "user "
-
-/* Remove the bytes up to the separator, and that too. */
-static struct slice take_until(struct slice *rest, char separator)
-{
-    const uint8_t *end = rest->len > 0 ? memchr(rest->data, separator, rest->len) : NULL;
-    struct slice part = slice_of(rest->data, end != NULL ? (size_t)(end - rest->data) : rest->len);
-
-    slice_skip(rest, part.len + (end != NULL));
-    return part;
-}
 
 static int compare_names(const void *a, const void *b)
 {
@@ -29,7 +20,7 @@ static bool parse_line(struct slice line, struct user *user)
     if (!slice_has_prefix(line, slice_str(LINE_START)))
         return false;
     slice_skip(&line, strlen(LINE_START));
-    user->name = take_until(&line, ' ');
+    user->name = text_take_until(&line, ' ');
     user->rules = line;
     return user->name.len > 0 && user->name.len <= LIMIT_ACL_NAME && line.len > 0;
 }
@@ -46,7 +37,7 @@ int user_list_parse(struct slice text, struct user_list *list)
     if ((list->users = calloc(lines + 1, sizeof *list->users)) == NULL)
         return -ERR_NOMEM;
     while (text.len > 0)
-        if (!parse_line(take_until(&text, '\n'), &list->users[list->count++]))
+        if (!parse_line(text_take_until(&text, '\n'), &list->users[list->count++]))
             return -ERR_FORMAT;
     qsort(list->users, list->count, sizeof *list->users, compare_names);
     for (uint32_t i = 1; i < list->count; i++)
@@ -71,10 +62,10 @@ const struct user *user_list_find(const struct user_list *list, struct slice nam
 
 bool user_list_take_rule(struct slice *rules, struct slice *rule)
 {
-    *rule = take_until(rules, ' ');
+    *rule = text_take_until(rules, ' ');
     while (rule->len > 0 && rule->data[0] == '(' && rule->data[rule->len - 1] != ')' &&
            rules->len > 0)
-        rule->len += 1 + take_until(rules, ' ').len;
+        rule->len += 1 + text_take_until(rules, ' ').len;
     return rule->len > 0 || rules->len > 0;
 }
 

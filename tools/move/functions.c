@@ -2,6 +2,7 @@
 #include "tools/move/rdb_file.h"
 
 #include "base/hash.h"
+#include "base/text.h"
 #include "tools/move/psync.h"
 
 #include <stdio.h>
@@ -30,9 +31,7 @@ static struct slice code_of(const struct reply *library)
 
 static struct slice first_line(struct slice code)
 {
-    const uint8_t *end = code.len > 0 ? memchr(code.data, '\n', code.len) : NULL;
-
-    return slice_of(code.data, end != NULL ? (size_t)(end - code.data) : code.len);
+    return text_take_until(&code, '\n');
 }
 
 /* The target's libraries, which one pass lists once. */

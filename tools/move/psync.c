@@ -4,18 +4,13 @@
 #include "base/err.h"
 #include "base/glob.h"
 #include "base/number.h"
+#include "base/text.h"
 #include "core/command/command_keys.h"
 #include "ipc/resp_split.h"
 
 #define LINE_BYTES   4096
 #define HEADER_BYTES 32 /* of an array or a string */
 #define MOST_OPTIONS 4  /* words after a list of fields or IDs */
-
-static bool take_prefix(struct slice *text, const char *prefix)
-{
-    return slice_has_prefix(*text, slice_str(prefix)) &&
-           slice_take(text, strlen(prefix), &(struct slice){0});
-}
 
 static bool parse_count(struct slice text, uint64_t most, uint64_t *count)
 {
@@ -27,37 +22,37 @@ static bool parse_count(struct slice text, uint64_t most, uint64_t *count)
 
 static bool take_id(struct slice *text, struct slice *id)
 {
-    return take_prefix(text, " ") && slice_take(text, POSITION_ID_BYTES, id) &&
+    return text_take_prefix(text, " ") && slice_take(text, POSITION_ID_BYTES, id) &&
            memchr(id->data, 0, id->len) == NULL;
 }
 
 static bool parse_line(struct slice text, struct psync_line *line)
 {
     *line = (struct psync_line){.text = slice_str("")};
-    if (take_prefix(&text, "-")) {
+    if (text_take_prefix(&text, "-")) {
         *line = (struct psync_line){.kind = PSYNC_ERROR, .text = text};
         return true;
     }
-    if (take_prefix(&text, "+CONTINUE")) {
+    if (text_take_prefix(&text, "+CONTINUE")) {
         line->kind = PSYNC_CONTINUE;
         return text.len == 0 || (take_id(&text, &line->text) && text.len == 0);
     }
-    if (take_prefix(&text, "+FULLRESYNC")) {
+    if (text_take_prefix(&text, "+FULLRESYNC")) {
         line->kind = PSYNC_FULL;
-        return take_id(&text, &line->text) && take_prefix(&text, " ") &&
+        return take_id(&text, &line->text) && text_take_prefix(&text, " ") &&
                parse_count(text, INT64_MAX / 2, &line->number);
     }
-    if (take_prefix(&text, "$EOF:")) {
+    if (text_take_prefix(&text, "$EOF:")) {
         *line = (struct psync_line){.kind = PSYNC_MARKED, .text = text};
         return text.len == PSYNC_MARK_BYTES;
     }
     line->kind = PSYNC_SIZED;
-    return take_prefix(&text, "$") && parse_count(text, INT64_MAX / 2, &line->number);
+    return text_take_prefix(&text, "$") && parse_count(text, INT64_MAX / 2, &line->number);
 }
 
 int psync_take_line(struct slice *rest, struct psync_line *line)
 {
-    while (take_prefix(rest, "\n"))
+    while (text_take_prefix(rest, "\n"))
         continue;
     const uint8_t *end = rest->len > 0 ? memmem(rest->data, rest->len, "\r\n", 2) : NULL;
 
@@ -78,8 +73,7 @@ struct slice psync_info_field(struct slice info, const char *name)
     if (at == NULL)
         return slice_str("");
     slice_skip(&info, (size_t)(at - info.data) + strlen(name));
-    at = memchr(info.data, '\r', info.len);
-    return slice_of(info.data, at != NULL ? (size_t)(at - info.data) : info.len);
+    return text_take_until(&info, '\r');
 }
 
 struct psync_history psync_parse_history(struct slice info)
@@ -138,7 +132,7 @@ int psync_take_command(struct slice *rest, struct buf *words)
     for (; rc == 0 && count > 0 && (rc = take_header(&after, '$', &len)) == 0; count--) {
         if (!slice_take(&after, len, &word) || after.len < 2)
             return -ERR_AGAIN;
-        rc = take_prefix(&after, "\r\n") ? buf_append(words, &word, sizeof word) : -ERR_FORMAT;
+        rc = text_take_prefix(&after, "\r\n") ? buf_append(words, &word, sizeof word) : -ERR_FORMAT;
     }
     if (rc == 0)
         *rest = after;

@@ -2,6 +2,7 @@
 #include "tools/move/rdb_file.h"
 
 #include "base/err.h"
+#include "base/paths.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -30,12 +31,7 @@ bool rdb_open_append(struct rdb_file *f, const char *directory, int *fd, struct 
 {
     bool works = *fd >= 0 || (*fd = rdb_open_spool(directory)) >= 0;
 
-    while (works && bytes.len > 0) {
-        ssize_t n = write(*fd, bytes.data, bytes.len);
-
-        works = n > 0;
-        slice_skip(&bytes, works ? (size_t)n : 0);
-    }
+    works = works && paths_write_all(*fd, bytes) == 0;
     return works || rdb_input_fail(f, "cannot write a spool file in %s: %s; see --spool", directory,
                                    strerror(errno));
 }

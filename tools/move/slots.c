@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/number.h"
+#include "base/text.h"
 #include "core/limits.h"
 
 #include <stdio.h>
@@ -26,19 +27,10 @@ struct view {
     bool is_open;
 };
 
-static struct slice take_until(struct slice *rest, char separator)
-{
-    const uint8_t *end = rest->len > 0 ? memchr(rest->data, separator, rest->len) : NULL;
-    struct slice taken = slice_of(rest->data, end != NULL ? (size_t)(end - rest->data) : rest->len);
-
-    slice_skip(rest, taken.len + (end != NULL));
-    return taken;
-}
-
 static bool has_flag(struct slice flags, const char *flag)
 {
     while (flags.len > 0) {
-        if (slice_is_word(take_until(&flags, ','), flag))
+        if (slice_is_word(text_take_until(&flags, ','), flag))
             return true;
     }
     return false;
@@ -49,7 +41,7 @@ static void add_slotless(struct survey *s, struct slice text)
 {
     struct layout_address address = {0};
 
-    text = take_until(&text, '@');
+    text = text_take_until(&text, '@');
     snprintf(address.host, sizeof address.host, "%.*s", (int)text.len, (const char *)text.data);
     char *colon = strrchr(address.host, ':');
 
@@ -63,20 +55,20 @@ static void add_slotless(struct survey *s, struct slice text)
 /* A line has the ID, the address, the flags, five other words, and then the slots: "7", "7-9", or in brackets an open one. */
 static void read_line(struct survey *s, struct slice line, bool lists_others, struct view *view)
 {
-    struct slice id = take_until(&line, ' '), address = take_until(&line, ' ');
-    struct slice flags = take_until(&line, ' ');
+    struct slice id = text_take_until(&line, ' '), address = text_take_until(&line, ' ');
+    struct slice flags = text_take_until(&line, ' ');
     bool is_own = has_flag(flags, "myself");
 
     for (int i = 0; i < 5; i++)
-        take_until(&line, ' ');
+        text_take_until(&line, ' ');
     if (lists_others && line.len == 0 && has_flag(flags, "master") && !has_flag(flags, "fail"))
         add_slotless(s, address);
     while (line.len > 0) {
-        struct slice range = take_until(&line, ' ');
+        struct slice range = text_take_until(&line, ' ');
         int64_t first = 0, last;
 
         view->is_open |= slice_has_prefix(range, slice_str("["));
-        if (!number_parse_int64(take_until(&range, '-'), &first) || first < 0)
+        if (!number_parse_int64(text_take_until(&range, '-'), &first) || first < 0)
             continue;
         if (!number_parse_int64(range, &last))
             last = first;
@@ -113,7 +105,7 @@ static int read_view(struct survey *s, struct server *node, size_t index, struct
     if (reply->type != REPLY_STRING)
         return probe_view(s, node, index, view);
     for (struct slice rest = reply->text; rest.len > 0;)
-        read_line(s, take_until(&rest, '\n'), index == 0, view);
+        read_line(s, text_take_until(&rest, '\n'), index == 0, view);
     return 0;
 }
 

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/rand.h"
+#include "base/text.h"
 #include "workers/acl/acl_quote.h"
 #include "workers/acl/acl_user_impl.h"
 
@@ -185,17 +186,6 @@ bool acl_require(struct acl *a, const char *password, int *rc)
 
 /* ---- text ---- */
 
-static bool parse_birth(struct slice word, uint64_t *out)
-{
-    *out = 0;
-    for (size_t i = 0; i < word.len; i++) {
-        if (word.data[i] < '0' || word.data[i] > '9')
-            return false;
-        *out = *out * 10 + (word.data[i] - '0');
-    }
-    return word.len > 0 && word.len <= 20 && *out != 0;
-}
-
 /* Are the two alike in all but their births? */
 static bool same_rights(const struct acl_user *x, const struct acl_user *y)
 {
@@ -254,7 +244,7 @@ static const char *parse_line(struct acl *fresh, struct slice line, bool births,
     if (word.len == 0 || (word.data[0] == '#' && !births))
         return NULL;
     if (births) {
-        if (!parse_birth(word, &birth))
+        if (!text_parse_u64(word, &birth) || birth == 0)
             return "line should begin with a number";
         word = acl_user_next_word(&line);
     }

@@ -1,7 +1,6 @@
 /* See acl_edit.h. */
 #include "workers/acl/acl_edit.h"
 
-#include "base/err.h"
 #include "base/hash.h"
 #include "base/number.h"
 #include "base/varint.h"

@@ -34,18 +34,6 @@ static void append_digest(struct catalog_draft *d, uint64_t digest, struct buf *
     catalog_draft_fail(d, buf_append(out, bytes, sizeof bytes));
 }
 
-/* A standalone node can take a new ID and keep its catalog (supervisor/standalone.h). An edit must still count. */
-static struct slice last_digests(const struct catalog *c, const struct catalog_reader *reader)
-{
-    struct slice own = catalog_register_value(c, CATALOG_FILE_USERS, reader->node), last = own;
-    const struct catalog_register *r;
-
-    for (uint64_t at = 0; own.len == 0 && reader->is_alone &&
-                          (r = catalog_register_next(c, CATALOG_FILE_USERS, &at)) != NULL;)
-        last = r->value;
-    return last;
-}
-
 /* Its rules are "on", the password, and all rights. */
 static void apply_requirepass(struct acl_edit *e, struct slice rules, bool locked_out)
 {
@@ -109,7 +97,7 @@ void acl_unordered_read_files(struct acl_edit *e, const struct catalog_files *fi
                               const struct catalog_reader *reader)
 {
     struct catalog_draft *d = e->draft;
-    struct slice known = last_digests(d->base, reader);
+    struct slice known = catalog_users_last(d->base, CATALOG_FILE_USERS, reader);
     bool applies = reader->applies && known.len > 0;
     struct buf digests = {0};
 

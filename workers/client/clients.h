@@ -238,6 +238,7 @@ static inline bool clients_revocations_pending(const struct clients *c)
 }
 
 void clients_dirty(struct clients *c, struct conn *conn); /* look at it at the end of the turn */
+void conn_on_timer(void *arg);                            /* the same, as a callback */
 /* Try it again when there is room, after those that wait in this list already. */
 void clients_stall(struct clients *c, struct conn *conn, struct conn_list *list);
 void clients_unstall(struct conn *conn); /* it leaves that list, if it is in one */

@@ -106,3 +106,10 @@ bool conn_may_continue(struct conn *conn)
         conn_stall(conn, CONN_OUTPUT);
     return conn->stall == CONN_RUNS;
 }
+
+void conn_on_timer(void *arg)
+{
+    struct conn *conn = arg;
+
+    clients_dirty(conn->clients, conn);
+}

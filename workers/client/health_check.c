@@ -18,13 +18,6 @@ bool health_check_fails(const struct conn *conn)
     return readiness_of(conn) != ENGINE_READY;
 }
 
-static void on_retry(void *arg)
-{
-    struct conn *conn = arg;
-
-    clients_dirty(conn->clients, conn);
-}
-
 bool health_check_waits(struct conn *conn)
 {
     struct clients *c = conn->clients;
@@ -32,7 +25,7 @@ bool health_check_waits(struct conn *conn)
     if (conn->transaction.state != TRANSACTION_NONE || conn->block.active ||
         readiness_of(conn) != ENGINE_STARTING)
         return false;
-    loop_arm(c->loop, &conn->block.timer, c->engine->now_us + RETRY_US, on_retry, conn);
+    loop_arm(c->loop, &conn->block.timer, c->engine->now_us + RETRY_US, conn_on_timer, conn);
     conn_stall(conn, CONN_TIMER);
     return true;
 }

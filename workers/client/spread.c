@@ -1,8 +1,8 @@
 /* Commands in which every worker of the node takes part. Runs in workers. */
 #include "workers/client/spread.h"
 
-#include "base/check.h"
 #include "base/err.h"
+#include "base/text.h"
 #include "workers/resp/packed.h"
 
 #include <stdio.h>
@@ -14,17 +14,6 @@ static const char *const names[SPREAD_OP_COUNT] = {
 #undef X
 };
 
-static bool read_id(struct slice s, uint64_t *out)
-{
-    *out = 0;
-    for (size_t i = 0; i < s.len; i++) {
-        if (s.data[i] < '0' || s.data[i] > '9' || i > 18)
-            return false;
-        *out = *out * 10 + (s.data[i] - '0');
-    }
-    return s.len > 0;
-}
-
 int clients_run(struct clients *c, struct slice words, struct buf *text)
 {
     struct resp_out out = {.buf = *text};
@@ -32,7 +21,7 @@ int clients_run(struct clients *c, struct slice words, struct buf *text)
     uint64_t id;
     int rc = -ERR_INVAL;
 
-    if (!packed_take(&words, &op) || !packed_take(&words, &asker) || !read_id(asker, &id))
+    if (!packed_take(&words, &op) || !packed_take(&words, &asker) || !text_parse_u64(asker, &id))
         return rc;
     for (int i = 0; i < SPREAD_OP_COUNT && rc != 0; i++) {
         if (!slice_equal(op, slice_str(names[i])))

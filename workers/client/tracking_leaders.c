@@ -58,13 +58,6 @@ bool tracking_leaders_confirmed(const struct clients *c)
     return true;
 }
 
-static void poll_due(void *arg)
-{
-    struct conn *conn = arg;
-
-    clients_dirty(conn->clients, conn);
-}
-
 bool tracking_leaders_await(struct conn *conn)
 {
     struct clients *c = conn->clients;
@@ -76,7 +69,7 @@ bool tracking_leaders_await(struct conn *conn)
         conn->tracking.unconfirmed = conn->tracking.mode == TRACKING_BCAST;
         return true;
     }
-    loop_arm(c->loop, &conn->block.timer, loop_now_us(c->loop) + POLL_US, poll_due, conn);
+    loop_arm(c->loop, &conn->block.timer, loop_now_us(c->loop) + POLL_US, conn_on_timer, conn);
     conn_stall(conn, CONN_TIMER);
     return false;
 }

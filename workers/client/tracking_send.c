@@ -8,8 +8,6 @@
 #include "workers/client/spread.h"
 #include "workers/resp/packed.h"
 
-#include <stdio.h>
-
 /* A longer queue becomes a null invalidation. */
 #define QUEUE_BYTES ((size_t)8 << 20)
 /* So does one above this size, once the worker's output takes half of its share of total_output. */
@@ -28,11 +26,6 @@ struct invalidation {
     uint32_t prefix;
     struct slice key;
 };
-
-static struct slice bytes_of(const struct buf *b)
-{
-    return buf_len(b) > 0 ? slice_of(buf_head(b), buf_len(b)) : slice_of(NULL, 0);
-}
 
 static bool take(struct slice *rest, struct invalidation *out)
 {
@@ -185,7 +178,7 @@ static int send_to_worker(const struct engine *e, uint64_t token, uint64_t targe
     rc = rc != 0 ? rc : packed_add(&words, slice_str("0"));
     rc = rc != 0 ? rc : packed_add(&words, slice_of(&target, sizeof target));
     rc = rc != 0 ? rc : packed_add(&words, invalidations);
-    rc = rc != 0 ? rc : e->run(e->arg, token, worker_of(target), bytes_of(&words));
+    rc = rc != 0 ? rc : e->run(e->arg, token, worker_of(target), buf_slice(&words));
     buf_free(&words);
     return rc;
 }
@@ -265,7 +258,7 @@ static void deliver_to_worker(struct conn *conn)
 {
     struct clients *c = conn->clients;
     struct tracking_client *t = &conn->tracking;
-    struct slice all = bytes_of(&t->outgoing), rest = all;
+    struct slice all = buf_slice(&t->outgoing), rest = all;
     struct invalidation skipped;
 
     ASSERT(t->delivery == NULL && all.len > 0);
@@ -305,7 +298,7 @@ static void flush_redirected(struct conn *conn)
         deliver_to_worker(conn);
         return;
     }
-    if (!push_to_target(conn->clients, t->target, bytes_of(&t->outgoing)))
+    if (!push_to_target(conn->clients, t->target, buf_slice(&t->outgoing)))
         report_broken(conn);
     buf_free(&t->outgoing);
     if (buf_len(&t->queue) > 0 && !conn_is_inside_exec(conn))
@@ -339,7 +332,7 @@ void tracking_flush(struct conn *conn, bool sent)
     /* It also passes published messages that wait behind that command. */
     if (conn->block.active)
         conn->tail = conn->head;
-    push_all(conn, bytes_of(&t->queue), t->target != 0);
+    push_all(conn, buf_slice(&t->queue), t->target != 0);
     if (conn->block.active)
         conn->tail = tail;
     buf_free(&t->queue);
@@ -356,9 +349,9 @@ void tracking_send_rest(struct conn *conn)
         if (buf_len(&t->outgoing) > 0 || buf_len(&t->queue) > DELIVERY_BYTES)
             tracking_send_null(conn, &t->queue);
         if (worker_of(t->target) == c->engine->worker)
-            push_to_target(c, t->target, bytes_of(&t->queue));
+            push_to_target(c, t->target, buf_slice(&t->queue));
         else if (buf_len(&t->queue) > 0)
-            (void)send_to_worker(c->engine, PENDING_NOBODY, t->target, bytes_of(&t->queue));
+            (void)send_to_worker(c->engine, PENDING_NOBODY, t->target, buf_slice(&t->queue));
     }
     t->delivery = NULL;
     buf_free(&t->queue);

@@ -31,13 +31,6 @@ static struct explained *entries(const struct pending *p)
     return (struct explained *)(void *)buf_head(&p->parts.buf);
 }
 
-static const char *state_name(uint8_t state)
-{
-    static const char *const names[] = {"alive", "suspect", "faulty", "left"};
-
-    return state < 4 ? names[state] : "?";
-}
-
 static const char *standing_name(uint8_t standing)
 {
     return standing == STANDING_WHOLE ? "whole" : standing == STANDING_MISSING ? "missing" : "away";
@@ -85,14 +78,6 @@ static void write_version(const struct pending *p, const struct explained *e, st
     write_number(out, "digest", e->shown.digest);
 }
 
-static bool owes(const struct explained *holder, const struct node_id *target)
-{
-    for (uint8_t i = 0; i < holder->shown.owed; i++)
-        if (node_id_equal(&holder->shown.owed_to[i], target))
-            return true;
-    return false;
-}
-
 /* How many hints are held for it, and by whom. */
 static void write_hints(const struct pending *p, const struct explained *e, struct resp_out *out)
 {
@@ -100,13 +85,13 @@ static void write_hints(const struct pending *p, const struct explained *e, stru
     uint32_t count = 0;
 
     for (uint32_t i = 0; i < p->count; i++)
-        count += owes(&all[i], &e->id);
+        count += node_id_is_among(all[i].shown.owed_to, all[i].shown.owed, &e->id);
     resp_text(out, "hinted");
     resp_integer(out, count);
     resp_text(out, "hinted_at");
     resp_array(out, count);
     for (uint32_t i = 0; i < p->count; i++)
-        if (owes(&all[i], &e->id))
+        if (node_id_is_among(all[i].shown.owed_to, all[i].shown.owed, &e->id))
             resp_text(out, all[i].name);
 }
 
@@ -125,7 +110,7 @@ static void write_entry(const struct pending *p, const struct explained *e, stru
     resp_text(out, "worker");
     resp_integer(out, e->worker);
     resp_text(out, "state");
-    resp_text(out, state_name(e->state));
+    resp_text(out, ring_state_name(e->state));
     resp_text(out, "role");
     resp_text(out, e->primary ? "primary" : "fallback");
     resp_text(out, "answer");

@@ -4,12 +4,12 @@
 
 #include "base/err.h"
 #include "core/linearizable/data/data_call.h"
+#include "core/linearizable/data/data_scan.h"
 #include "core/object/mergeable.h"
 #include "workers/client/key_walk.h"
 #include "workers/client/route.h"
 #include "workers/database/database.h"
 
-#include <ctype.h>
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -78,19 +78,6 @@ static void finish_scan(struct pending *p, struct resp_out *out)
     write_keys(p, out);
 }
 
-/* A cursor as Redis reads one, with strtoul(). */
-static bool read_cursor(struct slice s, uint64_t *out)
-{
-    char text[32], *end;
-
-    if (s.len >= sizeof text || (s.len > 0 && isspace(s.data[0])))
-        return false;
-    snprintf(text, sizeof text, "%.*s", (int)s.len, s.data);
-    errno = 0;
-    *out = strtoull(text, &end, 10);
-    return *end == '\0' && errno == 0;
-}
-
 static uint8_t type_named(struct slice name)
 {
     static const uint8_t types[] = {MERGEABLE_STRING, MERGEABLE_SET, MERGEABLE_ZSET,
@@ -145,7 +132,7 @@ enum call_result cmd_scan(struct call *call)
 
     if (database_is_linearizable(call->conn))
         return database_list_own(call, true);
-    if (!read_cursor(call->argv[1], &setup.cursor))
+    if (!data_scan_cursor_of(call->argv[1], &setup.cursor))
         return call_error(call, "ERR invalid cursor");
     if (!scan_options(call, &setup, &nothing))
         return CALL_DONE;

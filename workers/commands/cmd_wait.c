@@ -164,13 +164,6 @@ static enum call_result query_leader(struct call *call, uint32_t database)
     return CALL_AGAIN;
 }
 
-static void pause_due(void *arg)
-{
-    struct conn *conn = arg;
-
-    clients_dirty(conn->clients, conn);
-}
-
 static enum call_result pause_before_query(struct call *call)
 {
     struct conn *conn = call->conn;
@@ -180,7 +173,7 @@ static enum call_result pause_before_query(struct call *call)
     wait->phase = WAIT_TO_ASK;
     wait->pause_us = 2 * wait->pause_us < LONGEST_PAUSE_US ? 2 * wait->pause_us : LONGEST_PAUSE_US;
     loop_arm(call->clients->loop, &conn->block.timer,
-             until_us < wait->deadline_us ? until_us : wait->deadline_us, pause_due, conn);
+             until_us < wait->deadline_us ? until_us : wait->deadline_us, conn_on_timer, conn);
     conn_stall(conn, CONN_TIMER);
     if (conn_reads_ahead(conn))
         conn_watch_input(conn, true);

@@ -5,7 +5,6 @@
  * in trouble. If the scout fails too, and no other link works, the node is lost: its workers without a link count
  * as unreachable, until any link works again. */
 #include "base/check.h"
-#include "base/clock.h"
 #include "core/ring/pairing.h"
 #include "workers/link/link_impl.h"
 

@@ -3,8 +3,6 @@
 
 #include "base/number.h"
 
-#include <stdio.h>
-
 #define LOG_SHOWN 500
 
 static int raise_error(lua_State *lua, const char *text)

@@ -1,7 +1,6 @@
 /* EVAL, EVALSHA, FCALL and SCRIPT at the leader, and the commands that their scripts call. */
 #include "workers/script/script_runner.h"
 
-#include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/number.h"

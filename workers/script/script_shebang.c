@@ -1,21 +1,12 @@
 /* See script_shebang.h. */
 #include "workers/script/script_shebang.h"
 
+#include "base/text.h"
 #include "core/catalog/catalog_register.h"
 #include "core/linearizable/data/data_call.h"
 #include "workers/client/call.h"
 
 #include <ctype.h>
-
-static struct slice take_word(struct slice *rest, char separator)
-{
-    const uint8_t *end = memchr(rest->data, separator, rest->len);
-    struct slice word = slice_of(rest->data, end != NULL ? (size_t)(end - rest->data) : rest->len);
-    size_t taken = word.len + (end != NULL);
-
-    *rest = slice_of(rest->data + taken, rest->len - taken);
-    return word;
-}
 
 static bool bad_shebang(struct resp_out *reply, const char *what, struct slice word)
 {
@@ -26,7 +17,7 @@ static bool bad_shebang(struct resp_out *reply, const char *what, struct slice w
 static bool read_flags(struct script_shebang *shebang, struct slice flags, struct resp_out *reply)
 {
     while (flags.len > 0) {
-        struct slice flag = take_word(&flags, ',');
+        struct slice flag = text_take_until(&flags, ',');
 
         if (data_call_is(flag, "no-writes"))
             shebang->no_writes = true;
@@ -55,14 +46,14 @@ bool script_shebang_take(struct slice *text, struct script_shebang *shebang, str
 
     *text = slice_of(end, text->len - line.len);
     line.len -= line.data[line.len - 1] == '\r';
-    struct slice engine = take_word(&line, ' ');
+    struct slice engine = text_take_until(&line, ' ');
 
     if (!slice_equal(engine, slice_str("#!lua")))
         return bad_shebang(reply, "Unexpected engine in script shebang", engine);
     while (line.len > 0) {
-        struct slice option = take_word(&line, ' '), flags = option;
+        struct slice option = text_take_until(&line, ' '), flags = option;
 
-        if (option.len > 0 && !slice_equal(take_word(&flags, '='), slice_str("flags")))
+        if (option.len > 0 && !slice_equal(text_take_until(&flags, '='), slice_str("flags")))
             return bad_shebang(reply, "Unknown lua shebang option", option);
         if (!read_flags(shebang, flags, reply))
             return false;

@@ -8,6 +8,7 @@
 #include "core/limits.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_change.h"
+#include "core/linearizable/data/data_scan.h"
 #include "core/linearizable/data/data_split.h"
 #include "core/linearizable/data/data_wait.h"
 #include "core/planted.h"
@@ -99,16 +100,6 @@ struct page {
     struct resp_out changes;
 };
 
-static bool matches(struct data_txn *txn, struct slice pattern, struct slice name)
-{
-    size_t steps;
-    bool match = glob_match_counted(pattern, name, false, &steps);
-
-    if (!match && steps >= GLOB_STEPS)
-        data_txn_fail(txn, -ERR_LIMIT);
-    return data_txn_charge(txn, steps) && match;
-}
-
 static bool is_wanted(struct page *p, const struct data_token *change)
 {
     struct slice pattern;
@@ -117,10 +108,10 @@ static bool is_wanted(struct page *p, const struct data_token *change)
         return false;
     if (data_change_is_for_all(change->op))
         return true;
-    if (p->has_pattern && !matches(p->txn, p->pattern, change->bytes))
+    if (p->has_pattern && !data_scan_glob(p->txn, p->pattern, change->bytes))
         return false;
     for (struct slice rest = p->readable; data_wait_take_pattern(&rest, &pattern);)
-        if (matches(p->txn, pattern, change->bytes))
+        if (data_scan_glob(p->txn, pattern, change->bytes))
             return true;
     return false;
 }

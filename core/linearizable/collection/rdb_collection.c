@@ -115,11 +115,10 @@ static bool reading(struct reader *r)
 
 static struct slice take_bytes(struct reader *r, struct slice *rest, uint64_t len)
 {
-    require(r, len <= rest->len);
-    if (r->error != 0 || len == 0)
-        return slice_str("");
-    struct slice bytes = slice_of(rest->data, len);
-    *rest = slice_of(rest->data + len, rest->len - len);
+    struct slice bytes = slice_str("");
+
+    if (r->error == 0 && len > 0)
+        require(r, slice_take(rest, len, &bytes));
     return bytes;
 }
 

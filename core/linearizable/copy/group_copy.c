@@ -1,7 +1,6 @@
 /* Pages of a leader's rows, and the changes between them. See group_copy.h. */
 #include "core/linearizable/copy/group_copy.h"
 
-#include "base/number.h"
 #include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_probe.h"

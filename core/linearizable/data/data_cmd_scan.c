@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/glob.h"
 #include "base/number.h"
+#include "base/text.h"
 #include "core/limits.h"
 #include "core/linearizable/data/data_scan.h"
 #include "core/linearizable/data/data_shard.h"
@@ -112,17 +113,22 @@ static void advance(struct iterator *it)
     seek(it, it->id);
 }
 
-bool data_scan_matches(struct data_txn *txn, struct slice pattern, struct slice name)
+bool data_scan_glob(struct data_txn *txn, struct slice pattern, struct slice name)
 {
     size_t steps;
-
-    /* In Redis, "*" matches the empty key but "**" does not. */
-    if (name.len == 0)
-        return pattern.len == 0 || slice_equal(pattern, slice_str("*"));
     bool match = glob_match_counted(pattern, name, false, &steps);
+
     if (!match && steps >= GLOB_STEPS)
         data_txn_fail(txn, -ERR_LIMIT);
     return data_txn_charge(txn, steps) && match;
+}
+
+bool data_scan_matches(struct data_txn *txn, struct slice pattern, struct slice name)
+{
+    /* In Redis, "*" matches the empty key but "**" does not. */
+    if (name.len == 0)
+        return pattern.len == 0 || slice_equal(pattern, slice_str("*"));
+    return data_scan_glob(txn, pattern, name);
 }
 
 bool data_scan_passes(struct data_txn *txn, const struct data_scan_options *options,
@@ -160,18 +166,14 @@ void data_cmd_keys(struct data_call *call)
 }
 
 /* Redis 7.0 accepts a sign, leading zeros and the empty string. A negative number wraps around. */
-static bool parse_cursor(struct slice text, uint64_t *cursor)
+bool data_scan_cursor_of(struct slice text, uint64_t *cursor)
 {
     bool has_sign = text.len > 1 && (text.data[0] == '-' || text.data[0] == '+');
 
     *cursor = 0;
-    for (size_t i = has_sign; i < text.len; i++) {
-        unsigned digit = (unsigned)text.data[i] - '0';
-
-        if (digit > 9 || __builtin_mul_overflow(*cursor, 10, cursor) ||
-            __builtin_add_overflow(*cursor, digit, cursor))
-            return false;
-    }
+    if (text.len > 0 &&
+        !text_parse_u64(slice_of(text.data + has_sign, text.len - has_sign), cursor))
+        return false;
     if (has_sign && text.data[0] == '-')
         *cursor = -*cursor;
     return true;
@@ -179,7 +181,8 @@ static bool parse_cursor(struct slice text, uint64_t *cursor)
 
 bool data_scan_parse_cursor(struct data_call *call, uint32_t i, uint64_t *cursor)
 {
-    return parse_cursor(call->argv[i], cursor) || data_call_error(call, "ERR invalid cursor");
+    return data_scan_cursor_of(call->argv[i], cursor) ||
+           data_call_error(call, "ERR invalid cursor");
 }
 
 bool data_scan_parse_options(struct data_call *call, uint32_t i, enum data_scan_kind kind,

@@ -265,16 +265,6 @@ static uint64_t population(const struct data_state *state, enum data_table *tabl
     return by_expiry ? state->expiring : state->keys;
 }
 
-static bool read_head(struct data_txn *txn, struct hash128 id, struct data_head *head,
-                      struct slice *name)
-{
-    struct data_row_key key;
-    struct slice value;
-
-    return data_txn_get(txn, data_row_head(&key, txn->state.epoch, id), &value) &&
-           data_key_decode(txn, id, value, head, name);
-}
-
 static uint64_t rank_by_use(struct data_txn *txn, const struct data_evictor *e, struct hash128 id)
 {
     uint64_t rank = data_recency_get(&e->recency, id, txn->keyspace->leader->now_ms).rank;
@@ -337,7 +327,7 @@ static bool sample_row(struct data_txn *txn, struct data_evictor *e, struct wind
     w->rows++;
     w->bytes += row->value.len;
     bool known = by_expiry
-                     ? !has_leases || read_head(txn, id, &head, &name)
+                     ? !has_leases || data_key_read_head(txn, id, &head, &name)
                      : data_row_decode_head(row->value, &head, &name, &(struct slice){0}) == 0;
 
     if (known && is_evictable(e->policy, &head)) {
@@ -422,8 +412,8 @@ bool data_evict_needs_read_ahead(const struct data_leader *leader)
 static bool read_expiring_key(struct data_txn *txn, const void *context, struct data_row row)
 {
     (void)context;
-    read_head(txn, cursor_at(txn, DATA_TABLE_EXPIRY, row.key).id, &(struct data_head){0},
-              &row.value);
+    data_key_read_head(txn, cursor_at(txn, DATA_TABLE_EXPIRY, row.key).id, &(struct data_head){0},
+                       &row.value);
     return true;
 }
 
@@ -514,8 +504,8 @@ enum verdict { CANDIDATE_EVICTED, CANDIDATE_SKIPPED, CANDIDATE_TOO_WARM };
 
 static void probe_candidate(struct data_txn *dry, const void *candidates, uint64_t i)
 {
-    read_head(dry, ((const struct candidate *)candidates)[i].id, &(struct data_head){0},
-              &(struct slice){0});
+    data_key_read_head(dry, ((const struct candidate *)candidates)[i].id, &(struct data_head){0},
+                       &(struct slice){0});
 }
 
 /* Evict the next candidate, unless it has been used since. One that is too warm stays the next. */
@@ -528,7 +518,7 @@ static enum verdict evict_candidate(struct data_txn *txn, struct data_evictor *e
 
     if (tracks_use(e->policy) && c->rank != 0 && rank_by_use(txn, e, c->id) > c->rank)
         return CANDIDATE_SKIPPED;
-    if (data_shard_is_locked(txn, c->id) || !read_head(txn, c->id, &head, &name) ||
+    if (data_shard_is_locked(txn, c->id) || !data_key_read_head(txn, c->id, &head, &name) ||
         !is_evictable(e->policy, &head) || is_new(txn, &head))
         return CANDIDATE_SKIPPED;
     uint64_t coldness = round->cutoff != 0 ? coldness_of(txn, e, c->id, &head) : 0;

@@ -53,6 +53,16 @@ bool data_key_decode(struct data_txn *txn, struct hash128 id, struct slice value
     return false;
 }
 
+bool data_key_read_head(struct data_txn *txn, struct hash128 id, struct data_head *head,
+                        struct slice *name)
+{
+    struct data_row_key key;
+    struct slice value;
+
+    return data_txn_get(txn, data_row_head(&key, txn->state.epoch, id), &value) &&
+           data_key_decode(txn, id, value, head, name);
+}
+
 static void set_absent(struct data_key *key)
 {
     key->head = (struct data_head){.type = DATA_NONE};
@@ -198,14 +208,26 @@ void data_key_index_staged(struct data_txn *txn, uint64_t epoch, struct hash128 
     move_field_expiry(txn, epoch, id, 0, data_head_fields_due_ms(head));
 }
 
-void data_key_unindex_staged(struct data_txn *txn, uint64_t epoch, struct hash128 id,
-                             const struct data_head *head)
+void data_key_unstage(struct data_txn *txn, struct hash128 id, bool deletes, uint64_t *keys,
+                      uint64_t *expiring)
 {
-    struct data_row_key row_key;
+    struct slice value, name, inline_value;
+    struct data_row_key key;
+    struct data_head head;
 
-    if (head->expiry_ms != 0)
-        data_txn_delete(txn, data_row_expiry(&row_key, epoch, head->expiry_ms, id));
-    move_field_expiry(txn, epoch, id, data_head_fields_due_ms(head), 0);
+    if (!data_txn_get(txn, data_row_head(&key, data_staged_epoch(txn), id), &value))
+        return;
+    if (data_row_decode_head(value, &head, &name, &inline_value) != 0 || *keys == 0) {
+        data_txn_fail(txn, -ERR_CORRUPT);
+        return;
+    }
+    if (deletes)
+        data_txn_delete(txn, data_row_slice(&key));
+    if (head.expiry_ms != 0)
+        data_txn_delete(txn, data_row_expiry(&key, data_staged_epoch(txn), head.expiry_ms, id));
+    move_field_expiry(txn, data_staged_epoch(txn), id, data_head_fields_due_ms(&head), 0);
+    (*keys)--;
+    *expiring -= head.expiry_ms != 0;
 }
 
 static void unindex(struct data_txn *txn, struct hash128 id, const struct data_head *head)
@@ -310,7 +332,7 @@ void data_key_save(struct data_txn *txn, struct data_key *key)
     key->indexed_lease = key->head.lease;
 }
 
-static void discard_generation(struct data_txn *txn, uint64_t generation)
+void data_key_discard_generation(struct data_txn *txn, uint64_t generation)
 {
     struct data_row_key row_key;
 
@@ -352,7 +374,7 @@ static void delete_head(struct data_txn *txn, struct hash128 id, const struct da
     note_deletion(txn, id, head, op == DATA_OP_EVICTED);
     unindex(txn, id, head);
     data_lease_move_key(txn, id, name.len, head->lease, 0);
-    discard_generation(txn, head->generation);
+    data_key_discard_generation(txn, head->generation);
     txn->state.keys--;
     if (data_count_has_key(&txn->state, id)) {
         data_count_adjust(&txn->state.bytes, name.len + head->bytes, 0);
@@ -373,7 +395,7 @@ void data_key_drop_foreign(struct data_txn *txn, struct hash128 id, const struct
     ASSERT(state->splitting & DATA_SPLIT_TRIMS && state->keys > 0);
     data_txn_delete(txn, data_row_head(&row_key, state->epoch, id));
     unindex(txn, id, head);
-    discard_generation(txn, head->generation);
+    data_key_discard_generation(txn, head->generation);
     state->keys--;
     data_count_adjust(&state->foreign_keys, 1, 0);
     data_count_adjust(&state->foreign_expiring, head->expiry_ms != 0, 0);
@@ -448,7 +470,7 @@ void data_key_reset(struct data_txn *txn, struct data_key *key, enum data_type t
 {
     if (key->lent != NULL)
         txn->keyspace->lender->clear(key->lent);
-    discard_generation(txn, key->head.generation);
+    data_key_discard_generation(txn, key->head.generation);
     key->head = (struct data_head){
         .type = type, .expiry_ms = key->head.expiry_ms, .lease = key->head.lease};
     key->inline_len = 0;

@@ -54,11 +54,9 @@ static inline void data_key_count_expired_fields(struct data_txn *txn, uint64_t 
 /* Hide the expired fields of a head that has just been decoded. It accesses no row. */
 void data_key_expire_fields(struct data_txn *txn, struct hash128 id, struct data_head *head);
 
-/* Add or remove the rows of the expiry index for a head that is staged under another epoch. No count changes. */
+/* Add the rows of the expiry index for a head that is staged under another epoch. No count changes. */
 void data_key_index_staged(struct data_txn *txn, uint64_t epoch, struct hash128 id,
                            const struct data_head *head);
-void data_key_unindex_staged(struct data_txn *txn, uint64_t epoch, struct hash128 id,
-                             const struct data_head *head);
 
 /* Fill *key and return whether the key exists. Deletes the key if it has expired. */
 bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *key);
@@ -71,6 +69,10 @@ bool data_key_read(struct data_txn *txn, struct slice name, struct data_key *key
 
 /* After a lookup has found the key absent: it has not existed after this revision. */
 uint64_t data_key_absent_since(struct data_txn *txn, const struct data_key *key);
+
+/* Read the head row of `id`, and pass it to data_key_decode(). False also if there is none. */
+bool data_key_read_head(struct data_txn *txn, struct hash128 id, struct data_head *head,
+                        struct slice *name);
 
 /* Decode the head row of `id` and verify it. False after a failure. *name points into `value`. */
 bool data_key_decode(struct data_txn *txn, struct hash128 id, struct slice value,
@@ -127,5 +129,17 @@ const char *data_key_type_name(enum data_type type);
 
 /* Tell the host's client tracking. Looking up, saving, deleting and flushing keys do this themselves. */
 void data_key_track(struct data_txn *txn, enum data_access kind, struct slice name);
+
+/* Leave the elements of a generation, unless it is 0, to the background sweep. */
+void data_key_discard_generation(struct data_txn *txn, uint64_t generation);
+
+static inline uint64_t data_staged_epoch(const struct data_txn *txn)
+{
+    return txn->state.epoch + 1;
+}
+
+/* Take a staged head, if there is one, out of the expiry index and the counts. Unless it `deletes`, the caller replaces it. */
+void data_key_unstage(struct data_txn *txn, struct hash128 id, bool deletes, uint64_t *keys,
+                      uint64_t *expiring);
 
 #endif

@@ -8,12 +8,16 @@
 #define DATA_SCAN_SHIFT 11
 #define DATA_SCAN_END   ((uint64_t)1 << (64 - DATA_SCAN_SHIFT))
 
+bool data_scan_cursor_of(struct slice text, uint64_t *cursor);
+
 /* Parse argument i, and the options from argument i on. As in data_call.h, false means an error reply. */
 bool data_scan_parse_cursor(struct data_call *call, uint32_t i, uint64_t *cursor);
 bool data_scan_parse_options(struct data_call *call, uint32_t i, enum data_scan_kind kind,
                              struct data_scan_options *options);
 
 /* Does the name match the pattern? Too slow a pattern fails the transaction. */
+bool data_scan_glob(struct data_txn *txn, struct slice pattern, struct slice name);
+/* The same, with the rule of SCAN for an empty name. */
 bool data_scan_matches(struct data_txn *txn, struct slice pattern, struct slice name);
 
 /* Does a key pass MATCH and TYPE? One of type DATA_NONE does not. */

@@ -94,11 +94,6 @@ void data_split_advance(struct data_txn *txn, enum data_split_event event)
 
 /* The copy. */
 
-static uint64_t staged_epoch(const struct data_txn *txn)
-{
-    return txn->state.epoch + 1;
-}
-
 void data_split_discard_copy(struct data_txn *txn)
 {
     struct data_state *state = &txn->state;
@@ -123,26 +118,6 @@ void data_split_begin_copy(struct data_txn *txn)
     data_split_advance(txn, DATA_SPLIT_BEGIN_COPY);
 }
 
-static void remove_head(struct data_txn *txn, struct data_split_copy *copy, struct hash128 id,
-                        bool deletes)
-{
-    struct slice value, name, inline_value;
-    struct data_row_key key;
-    struct data_head head;
-
-    if (!data_txn_get(txn, data_row_head(&key, staged_epoch(txn), id), &value))
-        return;
-    if (data_row_decode_head(value, &head, &name, &inline_value) != 0 || copy->keys == 0) {
-        data_txn_fail(txn, -ERR_CORRUPT);
-        return;
-    }
-    if (deletes)
-        data_txn_delete(txn, data_row_slice(&key));
-    data_key_unindex_staged(txn, staged_epoch(txn), id, &head);
-    copy->keys--;
-    copy->expiring -= head.expiry_ms != 0;
-}
-
 /* RENAME can bring a value whose elements an earlier page has marked as garbage. A key with a lease fails the split later. */
 static bool put_head(struct data_txn *txn, struct data_split_copy *copy, struct hash128 id,
                      struct slice value)
@@ -153,10 +128,11 @@ static bool put_head(struct data_txn *txn, struct data_split_copy *copy, struct 
 
     if (data_row_decode_head(value, &head, &name, &inline_value) != 0)
         return false;
-    data_txn_put(txn, data_row_head(&key, staged_epoch(txn), id), &value, 1);
-    data_key_index_staged(txn, staged_epoch(txn), id, &head);
+    data_txn_put(txn, data_row_head(&key, data_staged_epoch(txn), id), &value, 1);
+    data_key_index_staged(txn, data_staged_epoch(txn), id, &head);
     if (head.generation != 0 && !COORD_BUG(GROUP_SPLIT_RENAMED_STAYS_GARBAGE) &&
-        data_txn_get(txn, data_row_garbage(&key, staged_epoch(txn), head.generation), &garbage))
+        data_txn_get(txn, data_row_garbage(&key, data_staged_epoch(txn), head.generation),
+                     &garbage))
         data_txn_delete(txn, data_row_slice(&key));
     copy->keys++;
     copy->expiring += head.expiry_ms != 0;
@@ -173,7 +149,7 @@ static bool staged_key(const struct data_txn *txn, struct slice from, struct dat
     else if ((table == DATA_TABLE_GARBAGE && from.len == GENERATION_KEY_BYTES) ||
              (table == DATA_TABLE_ELEMENT && from.len >= GENERATION_KEY_BYTES &&
               from.len - 1 <= DATA_ROW_KEY_MAX - DATA_TABLE_PREFIX))
-        data_row_table(key, staged_epoch(txn), table);
+        data_row_table(key, data_staged_epoch(txn), table);
     else
         return false;
     data_row_add_bytes(key, slice_of(from.data + 1, from.len - 1));
@@ -190,7 +166,7 @@ static bool add_record(struct data_txn *txn, struct data_split_copy *copy,
     if (from.len == 1 + sizeof(struct hash128) && from.data[0] == DATA_TABLE_HEAD) {
         struct hash128 id = {load_be64(from.data + 1), load_be64(from.data + 9)};
 
-        remove_head(txn, copy, id, deletes);
+        data_key_unstage(txn, id, deletes, &copy->keys, &copy->expiring);
         return deletes || put_head(txn, copy, id, record->row.value);
     }
     if (!staged_key(txn, from, &key))

@@ -235,11 +235,6 @@ size_t data_txn_row_size(struct data_txn *txn, struct slice key)
     return txn->error == 0 ? value.len : 0;
 }
 
-static bool has_prefix(struct slice key, struct slice prefix)
-{
-    return key.len >= prefix.len && slice_equal(slice_of(key.data, prefix.len), prefix);
-}
-
 /* Go on from a deleted row, with pauses. Returns the keyspace's last result. */
 static int pass_deleted_rows(struct data_txn *txn, struct slice prefix, struct data_row *row)
 {
@@ -251,7 +246,7 @@ static int pass_deleted_rows(struct data_txn *txn, struct slice prefix, struct d
         struct data_row_key copy;
 
         txn->work += (uint64_t)DATA_DELETED_ROWS * DATA_ACCESS_WORK;
-        if (!has_prefix(at, prefix) || (txn->stops_left > 0 && --txn->stops_left == 0))
+        if (!slice_has_prefix(at, prefix) || (txn->stops_left > 0 && --txn->stops_left == 0))
             return -ERR_NOTFOUND;
         bool paused = pause_with_key(txn, &at, &copy);
 
@@ -269,7 +264,8 @@ static bool accept_row(struct data_txn *txn, struct slice prefix, int rc, struct
     if (!found(txn, rc == DATA_DELETED ? pass_deleted_rows(txn, prefix, row) : rc))
         return false;
     txn->cursor = row->key;
-    return has_prefix(row->key, prefix) && data_txn_charge(txn, row->key.len + row->value.len);
+    return slice_has_prefix(row->key, prefix) &&
+           data_txn_charge(txn, row->key.len + row->value.len);
 }
 
 bool data_txn_seek(struct data_txn *txn, struct slice prefix, struct slice from,

@@ -71,12 +71,10 @@ static bool take_id(struct data_txn *txn, struct data_row_key *position, size_t 
 
 static void delete_key(struct data_txn *txn, uint64_t lease, struct hash128 id, bool expired)
 {
-    struct data_row_key key;
     struct data_head head;
-    struct slice value, name;
+    struct slice name;
 
-    if (!data_txn_get(txn, data_row_head(&key, txn->state.epoch, id), &value) ||
-        !data_key_decode(txn, id, value, &head, &name) || head.lease != lease) {
+    if (!data_key_read_head(txn, id, &head, &name) || head.lease != lease) {
         data_txn_fail(txn, -ERR_CORRUPT);
         return;
     }

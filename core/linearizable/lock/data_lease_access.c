@@ -9,12 +9,7 @@ typedef bool name_reader(struct data_txn *txn, struct hash128 id, struct slice *
 
 static bool read_key_name(struct data_txn *txn, struct hash128 id, struct slice *name)
 {
-    struct data_row_key key;
-    struct data_head head;
-    struct slice row;
-
-    return data_txn_get(txn, data_row_head(&key, txn->state.epoch, id), &row) &&
-           data_key_decode(txn, id, row, &head, name);
+    return data_key_read_head(txn, id, &(struct data_head){0}, name);
 }
 
 static bool read_lock_name(struct data_txn *txn, struct hash128 id, struct slice *name)

@@ -40,15 +40,6 @@ bool shard_history_has(struct data_txn *txn, uint64_t age_ms, struct shard_id id
     return data_txn_get(txn, entry_key(&key, place), &(struct slice){0});
 }
 
-/* Empty if the row is missing. */
-static struct slice get_row(struct data_txn *txn, enum shard_table table)
-{
-    struct data_row_key key;
-    struct slice value;
-
-    return data_txn_get(txn, shard_intent_table(&key, table), &value) ? value : slice_str("");
-}
-
 static void put_row(struct data_txn *txn, enum shard_table table, struct slice value)
 {
     struct data_row_key key;
@@ -58,7 +49,7 @@ static void put_row(struct data_txn *txn, enum shard_table table, struct slice v
 
 static void load_horizon(struct data_txn *txn, struct horizon *h)
 {
-    struct slice row = get_row(txn, SHARD_TABLE_HORIZON);
+    struct slice row = shard_table_row(txn, SHARD_TABLE_HORIZON);
 
     *h = (struct horizon){.len = SHARD_PLACE_BYTES};
     if (row.len > sizeof h->bytes) {
@@ -113,7 +104,7 @@ static uint64_t capacity(const struct data_txn *txn)
 
 void shard_history_add(struct data_txn *txn, struct slice place, struct slice entry)
 {
-    struct slice row = get_row(txn, SHARD_TABLE_HISTORY_COUNT);
+    struct slice row = shard_table_row(txn, SHARD_TABLE_HISTORY_COUNT);
     uint8_t bytes[VARINT_MAX];
     struct data_row_key key;
     struct horizon h;
@@ -156,8 +147,8 @@ void shard_history_read(struct data_txn *txn, struct slice after, size_t bytes,
         return;
     }
     shard_answer(reply, SHARD_DONE, slice_str(""));
-    shard_answer_string(reply, get_row(txn, SHARD_TABLE_REPORT));
-    shard_answer_string(reply, get_row(txn, SHARD_TABLE_HORIZON));
+    shard_answer_string(reply, shard_table_row(txn, SHARD_TABLE_REPORT));
+    shard_answer_string(reply, shard_table_row(txn, SHARD_TABLE_HORIZON));
     bytes += resp_len(reply);
     entry_key(&from, after.data);
     for (bool found = data_txn_seek(txn, prefix, data_row_add_number(&from, 0, 1), &row);

@@ -151,4 +151,13 @@ void shard_intent_store(struct data_txn *txn, struct shard_id id, struct slice i
 /* Delete a prepared transaction's rows. With `install`, install its intent too. */
 void shard_intent_end(struct data_txn *txn, struct shard_id id, bool install);
 
+/* Empty if the row is missing. */
+static inline struct slice shard_table_row(struct data_txn *txn, enum shard_table table)
+{
+    struct data_row_key key;
+    struct slice value;
+
+    return data_txn_get(txn, shard_intent_table(&key, table), &value) ? value : slice_str("");
+}
+
 #endif

@@ -72,17 +72,9 @@ void shard_merge_note_complete(struct data_txn *txn, const struct data_split_cop
     save(txn, &merge);
 }
 
-static void discard_generation(struct data_txn *txn, uint64_t generation)
-{
-    struct data_row_key key;
-
-    if (generation != 0)
-        data_txn_put(txn, data_row_garbage(&key, txn->state.epoch, generation), NULL, 0);
-}
-
 static void discard_pieces(struct data_txn *txn, struct shard_merge *merge)
 {
-    discard_generation(txn, merge->generation);
+    data_key_discard_generation(txn, merge->generation);
     merge->value = merge->generation = merge->pieces = 0;
 }
 
@@ -382,7 +374,7 @@ static void put_head(struct data_txn *txn, struct shard_merge *merge, const stru
     /* shard_merge_decode() has rejected any other head. */
     ASSERT(r->head.lease == 0 && r->inline_value.len <= sizeof key->inline_value);
     ASSERT(r->piece.is_last);
-    discard_generation(txn, key->head.generation);
+    data_key_discard_generation(txn, key->head.generation);
     key->head = r->head;
     if (r->head.generation != 0) {
         key->head.generation = merge->generation;

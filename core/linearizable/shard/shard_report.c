@@ -45,15 +45,6 @@ static void save(struct data_txn *txn, const struct shard_report *report)
     data_txn_put(txn, shard_intent_table(&key, SHARD_TABLE_REPORT), &row, 1);
 }
 
-static struct slice load_list(struct data_txn *txn)
-{
-    struct data_row_key key;
-    struct slice row;
-
-    return data_txn_get(txn, shard_intent_table(&key, SHARD_TABLE_TORN), &row) ? row
-                                                                               : slice_str("");
-}
-
 void shard_report_note_gap(struct data_txn *txn)
 {
     struct shard_report report = shard_report_load(txn);
@@ -80,7 +71,7 @@ void shard_report_add(struct data_txn *txn, struct slice payload, struct resp_ou
     report.torn += before.torn;
     report.has_gap |= before.has_gap;
     save(txn, &report);
-    struct slice lists[] = {load_list(txn), payload};
+    struct slice lists[] = {shard_table_row(txn, SHARD_TABLE_TORN), payload};
 
     if (payload.len > 0 && lists[0].len < SHARD_TORN_BYTES)
         data_txn_put(txn, shard_intent_table(&key, SHARD_TABLE_TORN), lists, 2);
@@ -154,7 +145,7 @@ void data_cmd_database_torn(struct data_call *call)
     if (!runs_in_shard_0(call))
         return;
     const struct shard_report report = shard_report_load(call->txn);
-    struct slice rest = load_list(call->txn), transaction;
+    struct slice rest = shard_table_row(call->txn, SHARD_TABLE_TORN), transaction;
 
     resp_map(call->reply, 3);
     resp_text(call->reply, "count");

@@ -2,7 +2,6 @@
 #include "core/linearizable/shard/shard_rows.h"
 
 #include "base/check.h"
-#include "base/err.h"
 #include "base/number.h"
 
 #include <stdlib.h>

@@ -1,6 +1,8 @@
 /* Parses and formats the IDs of stream entries. Pure. */
 #include "core/linearizable/stream/stream_id.h"
 
+#include "base/text.h"
+
 /* Redis's bound on the text of an ID, which may have leading zeros. */
 #define TEXT_MAX 127
 
@@ -28,16 +30,8 @@ static bool parse_part(struct slice text, uint64_t *number)
     while (i < text.len && text.data[i] == ' ')
         i++;
     i += i < text.len && text.data[i] == '+';
-    if (i == text.len)
-        return false;
-    for (*number = 0; i < text.len; i++) {
-        unsigned digit = text.data[i] - (unsigned)'0';
-
-        if (digit > 9 || __builtin_mul_overflow(*number, 10, number) ||
-            __builtin_add_overflow(*number, digit, number))
-            return false;
-    }
-    return true;
+    slice_skip(&text, i);
+    return text_parse_u64(text, number);
 }
 
 static bool parse(struct slice text, uint64_t default_sequence, struct stream_id *id)

@@ -23,13 +23,11 @@ static bool is_enabled(const struct data_txn *txn)
 /* Returns true if garbage is left. The key may have been deleted or replaced since it was listed. */
 static bool reclaim_key(struct data_txn *txn, struct hash128 id, uint64_t *most)
 {
-    struct data_row_key row_key;
     struct data_head head;
-    struct slice value, name;
+    struct slice name;
     struct buf copy = {0};
 
-    if (!data_txn_get(txn, data_row_head(&row_key, txn->state.epoch, id), &value) ||
-        !data_key_decode(txn, id, value, &head, &name) || data_split_is_foreign(txn, name))
+    if (!data_key_read_head(txn, id, &head, &name) || data_split_is_foreign(txn, name))
         return false;
     if (buf_append(&copy, name.data, name.len) != 0)
         data_txn_fail(txn, -ERR_NOMEM);

@@ -1,5 +1,4 @@
 /* Records a whole value in the change stream, for commands that move or copy its rows. Pure. */
-#include "base/err.h"
 #include "core/limits.h"
 #include "core/linearizable/collection/collection.h"
 #include "core/linearizable/data/data_bytes.h"

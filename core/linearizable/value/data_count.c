@@ -1,7 +1,6 @@
 /* The background step that counts the bytes of keys and items (core/linearizable/data/data_count.h). Pure. */
 #include "core/linearizable/data/data_count.h"
 
-#include "base/err.h"
 #include "core/linearizable/collection/collection_row.h"
 #include "core/linearizable/data/data_split.h"
 #include "core/linearizable/stream/stream.h"
@@ -82,13 +81,11 @@ static void count_collection(struct data_txn *txn, struct data_head *head, struc
 /* Returns false if the key has no uncounted item left. */
 static bool count_items(struct data_txn *txn, struct hash128 id, struct budget *budget)
 {
-    struct data_row_key row_key;
     struct data_head head;
-    struct slice value, name;
+    struct slice name;
     struct stream s;
 
-    if (!data_txn_get(txn, data_row_head(&row_key, txn->state.epoch, id), &value) ||
-        !data_key_decode(txn, id, value, &head, &name) || head.uncounted_item == 0 ||
+    if (!data_key_read_head(txn, id, &head, &name) || head.uncounted_item == 0 ||
         data_split_is_foreign(txn, name))
         return false;
     uint8_t *copy = data_txn_scratch(txn, name.len);

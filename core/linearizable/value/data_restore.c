@@ -78,11 +78,6 @@ static void refuse_rows(struct data_txn *txn)
     refuse(txn, "ERR the rows of the backup are malformed or contradict each other");
 }
 
-static uint64_t staged_epoch(const struct data_txn *txn)
-{
-    return txn->state.epoch + 1;
-}
-
 /* BEGIN. */
 
 /* The source may have issued revisions after its backup, but only within the backup's era. */
@@ -119,7 +114,7 @@ static void begin(struct data_txn *txn, const int64_t n[4], struct resp_out *rep
     state->loading = true;
     state->config.import = (struct data_import){0};
     save_restore(txn, &(struct restore){.run = (uint64_t)n[0], .revision = state->revision + 1});
-    resp_integer(reply, (int64_t)staged_epoch(txn));
+    resp_integer(reply, (int64_t)data_staged_epoch(txn));
 }
 
 /* The suffix of a string's chunk starts with 0, so only a node has its one. Only an index row ends in a hash. */
@@ -150,25 +145,6 @@ static bool note_generation(struct data_txn *txn, uint64_t generation)
     if (generation > txn->state.generation && generation <= GENERATION_MAX)
         txn->state.generation = generation;
     return generation <= GENERATION_MAX;
-}
-
-static void remove_head(struct data_txn *txn, struct restore *r, struct hash128 id, bool deletes)
-{
-    struct data_row_key key;
-    struct data_head head;
-    struct slice value, name, inline_value;
-
-    if (!data_txn_get(txn, data_row_head(&key, staged_epoch(txn), id), &value))
-        return;
-    if (data_row_decode_head(value, &head, &name, &inline_value) != 0) {
-        data_txn_fail(txn, -ERR_CORRUPT);
-        return;
-    }
-    if (deletes)
-        data_txn_delete(txn, data_row_slice(&key));
-    data_key_unindex_staged(txn, staged_epoch(txn), id, &head);
-    r->keys--;
-    r->expiring -= head.expiry_ms != 0;
 }
 
 static bool owns(const struct data_txn *txn, struct slice name)
@@ -204,16 +180,11 @@ static bool put_head(struct data_txn *txn, struct restore *r, struct hash128 id,
     head.revision = r->revision;
     data_head_forget_bytes(&head);
     parts[0] = slice_of(fields, data_row_encode_head(&head, parts[1].len, fields));
-    data_txn_put(txn, data_row_head(&key, staged_epoch(txn), id), parts, 3);
-    data_key_index_staged(txn, staged_epoch(txn), id, &head);
+    data_txn_put(txn, data_row_head(&key, data_staged_epoch(txn), id), parts, 3);
+    data_key_index_staged(txn, data_staged_epoch(txn), id, &head);
     r->keys++;
     r->expiring += head.expiry_ms != 0;
     return true;
-}
-
-static uint64_t number_at(struct slice key, size_t offset)
-{
-    return __builtin_bswap64(load_le64(key.data + offset));
 }
 
 /* The row key for an element, a garbage row or a script of a backup. False for any other key. */
@@ -225,8 +196,8 @@ static bool staged_key(struct data_txn *txn, struct slice from, struct data_row_
         data_script_prefix(txn, key);
     else if ((from.data[0] == DATA_TABLE_ELEMENT ||
               (from.data[0] == DATA_TABLE_GARBAGE && from.len == 9)) &&
-             note_generation(txn, number_at(from, 1)))
-        data_row_table(key, staged_epoch(txn), from.data[0]);
+             note_generation(txn, load_be64(from.data + 1)))
+        data_row_table(key, data_staged_epoch(txn), from.data[0]);
     else
         return false;
     data_row_add_bytes(key, slice_of(from.data + 1, from.len - 1));
@@ -251,9 +222,9 @@ static bool load_record(struct data_txn *txn, struct restore *r, const struct da
     struct data_row_key key;
 
     if (from.len == 1 + sizeof(struct hash128) && from.data[0] == DATA_TABLE_HEAD) {
-        struct hash128 id = {number_at(from, 1), number_at(from, 9)};
+        struct hash128 id = {load_be64(from.data + 1), load_be64(from.data + 9)};
 
-        remove_head(txn, r, id, deletes);
+        data_key_unstage(txn, id, deletes, &r->keys, &r->expiring);
         return deletes || put_head(txn, r, id, record->row.value);
     }
     if (slice_equal(from, DATA_RESTORE_CONFIG))
@@ -536,7 +507,7 @@ static bool matches(uint32_t argc, const struct slice *argv, const char *name, u
 
 static bool take_step(struct data_txn *txn, struct restore *r, const int64_t n[4])
 {
-    if (!txn->state.loading || (uint64_t)n[0] != staged_epoch(txn))
+    if (!txn->state.loading || (uint64_t)n[0] != data_staged_epoch(txn))
         refuse(txn, "ERR this restore was cancelled by FLUSHDB, FLUSHALL or another restore");
     else if ((uint64_t)n[1] != r->step++)
         refuse(txn, "TRYAGAIN an earlier step of this restore has failed: begin again");

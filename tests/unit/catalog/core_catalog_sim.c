@@ -91,7 +91,7 @@ static void raise_version(struct version *v, struct version to)
 
 static void learn(struct knowledge *k, const struct catalog *c)
 {
-    const struct catalog_script *s;
+    const struct entry *e;
 
     for (size_t i = 0; i < REGISTERS; i++) {
         const struct catalog_register *r =
@@ -102,7 +102,8 @@ static void learn(struct knowledge *k, const struct catalog *c)
                           (struct version){r->timestamp, hash64(r->value.data, r->value.len)});
     }
     k->flushed = max_u64(k->flushed, c->flushed_everywhere);
-    for (uint64_t position = 0; (s = catalog_next(c, &position)) != NULL;) {
+    for (uint64_t position = 0; (e = next_entry(c, &position)) != NULL;) {
+        const struct catalog_script *s = &e->script;
         uint8_t i = s->reference.name.b[0];
 
         require(s->reference.added > c->flushed_everywhere, "a flushed script is back");
