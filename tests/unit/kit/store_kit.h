@@ -5,7 +5,9 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/hash.h"
 #include "base/log.h"
+#include "base/varint.h"
 #include "core/object/object.h"
 #include "core/protocol.h"
 #include "store/fs/file.h"
@@ -89,7 +91,8 @@ static inline struct store_conf kit_conf(const char *dir)
     };
 }
 
-static uint64_t kit_ahead_us; /* how far the time that stores are told is ahead */
+static bool kit_random_values; /* so that they do not compress */
+static uint64_t kit_ahead_us;  /* how far the time that stores are told is ahead */
 
 static inline void kit_turn(struct store *s)
 {
@@ -208,6 +211,8 @@ static inline int kit_try_put(struct store *s, unsigned n, unsigned v, size_t si
 
     if (value == NULL)
         return -ERR_NOMEM;
+    for (size_t at = 16; kit_random_values && at < size; at += 8)
+        store_le64((uint8_t *)value + at, hash64_seed(&at, sizeof at, n));
     snprintf(value, 16, "%u", v);
     if (err == 0)
         err =

@@ -758,6 +758,40 @@ static void garbage_is_freed_when_the_disk_fills(void **state)
     kit_remove(dir);
 }
 
+static void a_delete_waits_until_the_flushes_have_proved_futile(void **state)
+{
+    char dir[256];
+    uint64_t lsn;
+    unsigned n = 0;
+    int err;
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    struct store_conf conf = kit_conf(dir);
+
+    conf.write_buffer_bytes = 1 << 20;
+    struct store *s = kit_open_conf(&conf);
+
+    for (; n < 100; n++)
+        kit_put(s, n, n);
+    kit_flush(s);
+    no_commits = true;
+    fill_up(s, n);
+    while ((err = kit_delete(s, n, &lsn)) == 0)
+        n++;
+    assert_int_equal(err, -ERR_BUSY);
+    for (; (err = kit_delete(s, n, &lsn)) != -ERR_DISKFULL; n += err == 0) {
+        kit_ahead_us += err != 0 ? 100000 : 0;
+        if (err != 0)
+            kit_back_off(s);
+    }
+    no_commits = false;
+    flush_with_retries(s);
+    assert_int_equal(delete (s, n), 0);
+    store_close(s);
+    kit_remove(dir);
+}
+
 static bool is_in_partition_0(unsigned n)
 {
     char text[KIT_KEY];
@@ -906,12 +940,14 @@ int main(void)
         cmocka_unit_test(garbage_is_freed_when_the_disk_fills),
         cmocka_unit_test(deletes_of_small_rows_make_room_under_a_quota),
         cmocka_unit_test(a_vnode_without_free_pages_gets_those_of_the_others),
+        cmocka_unit_test(a_delete_waits_until_the_flushes_have_proved_futile),
         cmocka_unit_test(a_record_that_fits_nowhere_keeps_nobody_waiting),
         cmocka_unit_test(a_vnode_that_is_dropped_makes_room_at_once),
         cmocka_unit_test(all_journals_are_replayed_when_there_is_room_again),
     };
     int failed = 0;
 
+    kit_random_values = true;
     do
         failed += cmocka_run_group_tests_name("a full disk refuses writes and loses nothing", tests,
                                               NULL, NULL);

@@ -220,6 +220,7 @@ int main(void)
     };
     int failed = 0;
 
+    kit_random_values = true;
     do
         failed += cmocka_run_group_tests(tests, NULL, NULL);
     while (kit_next_layout());
