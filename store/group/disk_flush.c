@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "base/number.h"
+#include "core/linearizable/data/data_row.h"
 #include "store/group/disk_btree.h"
 #include "store/runs/runs_fetch.h"
 
@@ -16,7 +17,8 @@ struct runs_options disk_flush_runs_options(const struct disk_flush_limits *limi
     return (struct runs_options){.txn_bytes = min_u64(limits->step_bytes, RUNS_TXN_BYTES),
                                  .batch_bytes = limits->step_bytes,
                                  .space = limits->space,
-                                 .encoding = limits->encoding};
+                                 .encoding = limits->encoding,
+                                 .summary_len = data_row_summary_len};
 }
 
 /* End the open transaction, whose writes have returned `err`. */

@@ -19,6 +19,8 @@ enum {
     RETRY_EVERY = 64,
 };
 
+_Static_assert(PACKED_ROW_MAX - PACKED_PAGE + TAIL_IN_ROW <= RUN_VALUE_MAX, "a row fits its block");
+
 static bool looks_random(struct slice bytes)
 {
     uint8_t seen[256] = {0};

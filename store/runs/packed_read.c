@@ -24,6 +24,8 @@ static _Thread_local struct thread_memory {
     uint64_t version;
 } memory;
 
+static _Thread_local bool omits_values;
+
 static pthread_key_t exit_key;
 static int key_error;
 
@@ -150,6 +152,22 @@ static int load_plain(struct runs_view *v, struct slice key, const struct packed
     return out != NULL ? packed_value_decompress(p, stored, out) : -ERR_NOMEM;
 }
 
+void runs_omit_values(bool on)
+{
+    omits_values = on;
+}
+
+static int pad_summary(const struct packed_value *p, const uint8_t **padded)
+{
+    uint8_t *out = reserve(&memory.stored, p->plain_len);
+
+    if (out == NULL)
+        return -ERR_NOMEM;
+    memset(mempcpy(out, p->summary.data, p->summary.len), 0, p->plain_len - p->summary.len);
+    *padded = out;
+    return 0;
+}
+
 int packed_read_value(struct runs_view *v, struct slice key, struct slice row, struct slice *value)
 {
     const bool is_reader = v->trees != NULL;
@@ -161,6 +179,8 @@ int packed_read_value(struct runs_view *v, struct slice key, struct slice row, s
     *value = (struct slice){.len = p.plain_len};
     if (is_reader && lmdb_reader_skips_value(v->env, p.plain_len))
         return 0;
+    if (omits_values && p.summary.len > 0)
+        return pad_summary(&p, &value->data);
     if (is_reader && memory.row == row.data && memory.version == v->version) {
         value->data = memory.plain.bytes;
         return 0;

@@ -7,17 +7,18 @@
 #include "base/hash.h"
 #include "base/number.h"
 
-enum { COMPRESSED = 1, HAS_BODY = 2, SPILLED = 4, ALL_FLAGS = 7 };
+enum { COMPRESSED = 1, HAS_BODY = 2, SPILLED = 4, HAS_SUMMARY = 8, ALL_FLAGS = 15 };
 
 #define PAGES_MAX (UINT64_C(1) << 50) /* so that no address overflows */
 
 struct slice packed_value_encode(const struct packed_value *p, uint8_t out[PACKED_ROW_MAX])
 {
     ASSERT(p->tail_len <= PACKED_PAGE && p->plain_len <= PACKED_VALUE_MAX);
+    ASSERT(p->summary.len <= PACKED_SUMMARY_MAX);
     uint8_t *end = out;
 
     *end++ = (p->is_compressed ? COMPRESSED : 0) | (p->body_len > 0 ? HAS_BODY : 0) |
-             (p->is_spilled ? SPILLED : 0);
+             (p->is_spilled ? SPILLED : 0) | (p->summary.len > 0 ? HAS_SUMMARY : 0);
     if (p->is_compressed)
         end = varint_store(end, p->plain_len);
     if (packed_value_has_hash(p))
@@ -29,6 +30,8 @@ struct slice packed_value_encode(const struct packed_value *p, uint8_t out[PACKE
     /* The address has a fixed size, so that a merge changes the size of no row. */
     if (p->is_spilled)
         end = store_le64(varint_store(end, p->tail_len), p->tail_address);
+    if (p->summary.len > 0)
+        end = varint_store_string(end, p->summary);
     if (p->tail != NULL)
         end = mempcpy(end, p->tail, p->tail_len);
     return slice_of(out, (size_t)(end - out));
@@ -63,8 +66,13 @@ static bool take_fields(struct slice *rest, unsigned flags, struct packed_value 
         return false;
     if (packed_value_body_pages(p) > 0 && !varint_take(rest, &p->body_page))
         return false;
-    p->tail_len = rest->len;
-    return !p->is_spilled || (take_length(rest, &p->tail_len) && take_word(rest, &p->tail_address));
+    if (p->is_spilled && !(take_length(rest, &p->tail_len) && take_word(rest, &p->tail_address)))
+        return false;
+    if (flags & HAS_SUMMARY && !(varint_take_string(rest, &p->summary) && p->summary.len > 0))
+        return false;
+    if (!p->is_spilled)
+        p->tail_len = rest->len;
+    return p->summary.len <= min_u64(packed_value_stored_len(p), PACKED_SUMMARY_MAX);
 }
 
 int packed_value_decode(struct slice row, struct packed_value *out)

@@ -10,9 +10,10 @@
  *
  *   row          flags(1), then those of these fields that apply:
  *                plain length (varint), hash of the stored bytes(8), length of the body (varint), its first page (varint),
- *                length of the spilled tail (varint), its address(8), the short tail
+ *                length of the spilled tail (varint), its address(8), length of the summary (varint), the summary, the short tail
  *   value page   id(8), PACKED_PAGE bytes
  *
+ * A summary is a copy of the first plain bytes, for readers that need no more of a value that lies outside its row.
  * An address counts the bytes of all value pages. Integers are little-endian. */
 #ifndef CLOCKWISE_STORE_RUNS_PACKED_VALUE_H
 #define CLOCKWISE_STORE_RUNS_PACKED_VALUE_H
@@ -24,7 +25,8 @@ enum {
     PACKED_PAGE_HEAD = 8,
     PACKED_PAGE = RUN_PAGE - PACKED_PAGE_HEAD,
     PACKED_VALUE_MAX = LIMIT_OBJECT,
-    PACKED_ROW_MAX = 17 + 4 * VARINT_MAX + PACKED_PAGE,
+    PACKED_SUMMARY_MAX = 900,
+    PACKED_ROW_MAX = 17 + 5 * VARINT_MAX + PACKED_SUMMARY_MAX + PACKED_PAGE,
     /* Both engines begin a value with the user's key. A salvage can thus name the key of a value that it has lost. */
     PACKED_PLAIN_PREFIX = 64,
 };
@@ -34,6 +36,7 @@ struct packed_value {
     size_t plain_len, body_len, tail_len;
     uint64_t hash; /* unless the row has all bytes */
     uint64_t body_page, tail_address;
+    struct slice summary; /* may be empty */
     const uint8_t *
         tail; /* NULL unless the row has it. A new row carries even a spilled tail, until it enters a run. */
 };

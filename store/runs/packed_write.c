@@ -47,6 +47,18 @@ static struct slice compress_value(struct packed_writer *w, struct slice value)
     return stored;
 }
 
+/* A summary must spare its reader most of the stored bytes. */
+static struct slice summary_of(const struct packed_writer *w, const struct run_row *row,
+                               const struct packed_value *p)
+{
+    size_t len = w->summary_len != NULL && packed_value_has_hash(p)
+                     ? w->summary_len(row->key, row->value)
+                     : 0;
+
+    return slice_of(row->value.data,
+                    len <= min_u64(packed_value_stored_len(p) / 2, PACKED_SUMMARY_MAX) ? len : 0);
+}
+
 int packed_write_value(struct packed_writer *w, bool compresses, struct run_row *row,
                        struct slice *large)
 {
@@ -58,6 +70,7 @@ int packed_write_value(struct packed_writer *w, bool compresses, struct run_row 
     *large = slice_of(stored.data, 0);
     if (!packed_plan_layout(row->value.len, stored, w->edit->state.seed, &p))
         return 0;
+    p.summary = summary_of(w, row, &p);
     p.body_page = w->edit->next_value_page;
     *row = (struct run_row){row->key, packed_value_encode(&p, w->row), RUN_PACKED};
     if (packed_value_body_pages(&p) == 0) {

@@ -5,9 +5,10 @@
 
 #include "store/runs/runs_edit.h"
 
-/* The owner zeroes it, sets `edit`, and frees `compressed`. */
+/* The owner zeroes it, sets the first two members, and frees `compressed`. */
 struct packed_writer {
     struct runs_edit *edit;
+    size_t (*summary_len)(struct slice key, struct slice value); /* as in struct runs_options */
     struct buf compressed;
     uint64_t unyielded_bytes;
     uint64_t body_bytes;    /* of the long bodies that it has stored */

@@ -44,6 +44,10 @@ static inline bool runs_hold(const struct runs_view *v, enum lmdb_db table, stru
 /* It moves no cursor. */
 int runs_get(struct runs_view *v, enum lmdb_db table, struct slice key, struct slice *value);
 
+/* While this is on, the calling thread reads no value that has a summary (packed_value.h). It gets the summary, and zeros up to the
+ * value's length. */
+void runs_omit_values(bool on);
+
 /* Look up at most LIMIT_PREFETCH keys of LMDB_DATA together, each in a reader's view, so that their cache misses overlap.
  * A runs_get() that follows soon needs no search. It never waits for the disk. */
 void runs_prefetch(struct runs_view *const *views, const struct slice *keys, uint32_t count);

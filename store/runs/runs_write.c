@@ -450,6 +450,7 @@ int runs_begin(struct runs_batch **out, struct lmdb_env *e, const struct runs_op
         return err;
     }
     b->packed.edit = &b->edit;
+    b->packed.summary_len = options->summary_len;
     if (options->encoding != RUNS_UNPACKED && !b->edit.state.is_packed) {
         b->edit.state.is_packed = true;
         if (b->edit.state.tables[LMDB_DATA].runs == 0)

@@ -26,6 +26,9 @@ struct runs_options {
     enum runs_space space;
     enum runs_encoding
         encoding; /* after one batch with more than RUNS_UNPACKED, earlier releases refuse the file */
+
+    /* How many bytes at the start of this value does runs_omit_values() keep? 0, or no function: all. */
+    size_t (*summary_len)(struct slice key, struct slice value);
 };
 
 struct runs_batch;

@@ -302,21 +302,42 @@ static bool misses(void)
     return false;
 }
 
+static bool omits_values;
+
+static void omit_values(bool on)
+{
+    omits_values = on;
+}
+
+/* Complete a read that has returned `rc`. Unlike the real disk, this one omits even short values. */
+static int omit_value(int rc, const struct slice *key, struct slice *value)
+{
+    static uint8_t padded[DATA_HEAD_MAX + LIMIT_KEY + DATA_CHUNK];
+    size_t len = rc == 0 && omits_values ? data_row_summary_len(*key, *value) : 0;
+
+    if (len > 0) {
+        memset(padded + len, 0, value->len - len);
+        value->data = memcpy(padded, value->data, len);
+    }
+    return rc;
+}
+
 static int cold_get(void *context, struct slice key, struct slice *value)
 {
     return group_pinned_index(key) == GROUP_PINNED_ROWS && misses()
                ? -ERR_COLD
-               : warm_disk.get(context, key, value);
+               : omit_value(warm_disk.get(context, key, value), &key, value);
 }
 
 static int cold_seek(void *context, struct slice key, struct data_row *row)
 {
-    return misses() ? -ERR_COLD : warm_disk.seek(context, key, row);
+    return misses() ? -ERR_COLD
+                    : omit_value(warm_disk.seek(context, key, row), &row->key, &row->value);
 }
 
 static int cold_next(void *context, struct data_row *row)
 {
-    return misses() ? -ERR_COLD : warm_disk.next(context, row);
+    return misses() ? -ERR_COLD : omit_value(warm_disk.next(context, row), &row->key, &row->value);
 }
 
 static int (*disk_apply)(void *context, const struct raft_entry *entry);
@@ -395,6 +416,7 @@ static void finish_open(struct worker *w, uint32_t group, bool create)
     r->interface.get = cold_get;
     r->interface.seek = cold_seek;
     r->interface.next = cold_next;
+    r->interface.omit_values = omit_values;
     set_disk_faults(w->node, r->disk);
     LOG("%d.%u, group %u: opens voter %lx, log %lu to %lu", w->node->number, w->index, group,
         r->interface.stored.vote.voter, r->interface.stored.base.point.index,

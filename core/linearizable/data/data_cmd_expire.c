@@ -59,7 +59,7 @@ static void reply_expiry(struct data_call *call, uint64_t since_ms, uint64_t uni
     struct data_key key;
 
     call->txn->inspects = true;
-    if (!data_key_read(call->txn, call->argv[1], &key))
+    if (!data_key_read_summary(call->txn, call->argv[1], &key))
         resp_integer(call->reply, -2);
     else if (key.head.expiry_ms == 0)
         resp_integer(call->reply, -1);

@@ -27,7 +27,7 @@ static void count_keys(struct data_call *call, bool inspects)
 
     call->txn->inspects = inspects;
     DATA_FOR_ELEMENTS (i, call, 1, 1)
-        count += data_key_read(call->txn, call->argv[i], &key);
+        count += data_key_read_summary(call->txn, call->argv[i], &key);
     resp_integer(call->reply, count);
 }
 
@@ -47,7 +47,7 @@ void data_cmd_type(struct data_call *call)
     struct data_key key;
 
     call->txn->inspects = true;
-    data_key_read(call->txn, call->argv[1], &key);
+    data_key_read_summary(call->txn, call->argv[1], &key);
     resp_simple(call->reply, data_key_type_name(key.head.type));
 }
 

@@ -41,21 +41,29 @@ struct filter {
     size_t count;
 };
 
-static void load(struct iterator *it, bool found, const struct data_row *row)
+/* Move to the first head at or after *from, or without it to the next one. */
+static void move(struct iterator *it, const struct slice *from)
 {
+    struct slice table = data_row_slice(&it->table);
+    struct data_row row;
+
+    data_txn_omit_values(it->txn, true);
+    bool found = from != NULL ? data_txn_seek(it->txn, table, *from, &row)
+                              : data_txn_next(it->txn, table, &row);
+
+    data_txn_omit_values(it->txn, false);
     it->stopped =
-        it->is_bounded && it->txn->stops_left == 0 && data_txn_row_id(it->txn, row->key, &it->id);
-    it->valid = found && data_txn_row_id(it->txn, row->key, &it->id) &&
-                data_key_decode(it->txn, it->id, row->value, &it->head, &it->name);
+        it->is_bounded && it->txn->stops_left == 0 && data_txn_row_id(it->txn, row.key, &it->id);
+    it->valid = found && data_txn_row_id(it->txn, row.key, &it->id) &&
+                data_key_decode(it->txn, it->id, row.value, &it->head, &it->name);
 }
 
 static void seek(struct iterator *it, struct hash128 id)
 {
     struct data_row_key row_key;
     struct slice from = data_row_head(&row_key, it->txn->state.epoch, id);
-    struct data_row row;
 
-    load(it, data_txn_seek(it->txn, data_row_slice(&it->table), from, &row), &row);
+    move(it, &from);
 }
 
 static void load_remote(struct iterator *it)
@@ -98,14 +106,12 @@ static bool is_live(const struct iterator *it)
  * row, and that time steps back only once the key is deleted. */
 static void advance(struct iterator *it)
 {
-    struct data_row row;
-
     if (it->is_remote) {
         load_remote(it);
         return;
     }
     if (is_live(it) || it->deleted == LIMIT_DATA_STEP) {
-        load(it, data_txn_next(it->txn, data_row_slice(&it->table), &row), &row);
+        move(it, NULL);
         return;
     }
     data_key_remove(it->txn, it->id, &it->head, it->name, DATA_KEY_EXPIRED);

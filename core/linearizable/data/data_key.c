@@ -169,6 +169,14 @@ bool data_key_read(struct data_txn *txn, struct slice name, struct data_key *key
     return key->stored;
 }
 
+bool data_key_read_summary(struct data_txn *txn, struct slice name, struct data_key *key)
+{
+    data_txn_omit_values(txn, true);
+    data_key_read(txn, name, key);
+    data_txn_omit_values(txn, false);
+    return key->stored;
+}
+
 static void move_expiry(struct data_txn *txn, struct hash128 id, uint64_t old_ms, uint64_t new_ms)
 {
     struct data_row_key row_key;

@@ -67,6 +67,9 @@ void data_key_note_read(struct data_txn *txn, const struct data_key *key);
 /* Both of the above. */
 bool data_key_read(struct data_txn *txn, struct slice name, struct data_key *key);
 
+/* The same for a command that uses only key->head, and does not save the key. */
+bool data_key_read_summary(struct data_txn *txn, struct slice name, struct data_key *key);
+
 /* After a lookup has found the key absent: it has not existed after this revision. */
 uint64_t data_key_absent_since(struct data_txn *txn, const struct data_key *key);
 

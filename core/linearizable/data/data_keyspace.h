@@ -137,6 +137,9 @@ struct data_leader {
 
     uint32_t events; /* data_begin() sets the database's notify-keyspace-events, for `emit` */
 
+    bool
+        omits_values; /* the command needs no inline values, so the host may return zeros in their place */
+
     struct data_quota quota;
     struct data_uses **uses; /* with `follows`: where to collect the keys that are read, or NULL */
 

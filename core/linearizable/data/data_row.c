@@ -349,3 +349,15 @@ int data_row_decode_head(struct slice value, struct data_head *head, struct slic
         head->bytes = head->type == DATA_STRING ? head->size : inline_value->len;
     return inline_value->len <= DATA_CHUNK ? 0 : -ERR_CORRUPT;
 }
+
+size_t data_row_summary_len(struct slice key, struct slice value)
+{
+    struct slice name, inline_value;
+    struct data_head head;
+
+    if (key.len <= DATA_TABLE_PREFIX || key.data[0] != DATA_SPACE_EPOCH ||
+        key.data[DATA_TABLE_PREFIX - 1] != DATA_TABLE_HEAD ||
+        data_row_decode_head(value, &head, &name, &inline_value) != 0 || head.generation != 0)
+        return 0;
+    return value.len - inline_value.len;
+}

@@ -378,4 +378,7 @@ size_t data_row_encode_head(const struct data_head *head, size_t name_len,
 int data_row_decode_head(struct slice value, struct data_head *head, struct slice *name,
                          struct slice *inline_value);
 
+/* The bytes of a head row before a value that lies wholly in it. 0 for any other row. */
+size_t data_row_summary_len(struct slice key, struct slice value);
+
 #endif

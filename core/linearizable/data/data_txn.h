@@ -71,6 +71,13 @@ bool data_txn_next(struct data_txn *txn, struct slice prefix, struct data_row *r
  * rows of a collection, of which one command reads many. */
 bool data_txn_read(struct data_txn *txn, struct slice key, struct slice *value);
 
+/* While this is on, the inline values of keys may read as zeros, which spares the host a disk read. So no key may be saved. */
+static inline void data_txn_omit_values(struct data_txn *txn, bool on)
+{
+    if (txn->keyspace->leader != NULL)
+        txn->keyspace->leader->omits_values = on;
+}
+
 /* The length of a row that must exist. */
 size_t data_txn_row_size(struct data_txn *txn, struct slice key);
 

@@ -18,6 +18,7 @@ static void begin_read(const struct group_execution *x)
 
     if (host->defer != NULL)
         host->defer(host->context, x->misses == 0, x->misses == 0 ? x->ahead : 0);
+    group_disk_omit_values(x->rows.disk, &x->leader, true);
 }
 
 static int end_read(struct group_execution *x, int rc)
@@ -26,6 +27,7 @@ static int end_read(struct group_execution *x, int rc)
 
     if (host->defer != NULL)
         host->block(host->context);
+    group_disk_omit_values(x->rows.disk, &x->leader, false);
     x->misses += rc == -ERR_COLD;
     x->work += rc == DATA_DELETED ? DATA_DELETED_ROWS * DATA_ACCESS_WORK : DATA_ACCESS_WORK;
     return rc;

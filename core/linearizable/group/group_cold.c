@@ -82,6 +82,7 @@ static bool begin_read(const struct group_batch *b, bool moves_cursor)
         return false;
     if (b->set->host.defer != NULL)
         b->set->host.defer(b->set->host.context, c->misses == 0, pages_ahead(c, moves_cursor));
+    group_disk_omit_values(b->replica->disk, &b->lead->data, true);
     return true;
 }
 
@@ -99,6 +100,7 @@ static int end_read(struct group_batch *b, int rc, struct slice key)
 
     if (b->set->host.defer != NULL)
         b->set->host.block(b->set->host.context);
+    group_disk_omit_values(b->replica->disk, &b->lead->data, false);
     if (rc != -ERR_COLD)
         return rc;
     if (b->cold.misses++ == 0)

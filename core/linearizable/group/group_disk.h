@@ -74,6 +74,9 @@ struct group_disk {
     int (*seek)(void *context, struct slice key, struct data_row *row);
     int (*next)(void *context, struct data_row *row);
 
+    /* While this is on, those reads of any disk may return zeros after the first data_row_summary_len() bytes of a row. May be NULL. */
+    void (*omit_values)(bool on);
+
     /* Have the CPU fetch up to LIMIT_PREFETCH rows together, because they will be read soon. May be NULL. */
     void (*prefetch)(void *context, const struct slice *keys, uint32_t count);
 
@@ -93,5 +96,13 @@ struct group_disk {
      * news, the host calls group_set_wake(). */
     void (*turn)(void *context, uint64_t log_needed, bool receiving, struct group_disk_news *news);
 };
+
+/* Call this around each read of a transaction. */
+static inline void group_disk_omit_values(const struct group_disk *disk,
+                                          const struct data_leader *leader, bool on)
+{
+    if (leader->omits_values && disk->omit_values != NULL)
+        disk->omit_values(on);
+}
 
 #endif

@@ -283,7 +283,9 @@ void shard_participant_read(const struct shard_call *c)
     if (c->b->owner->time_ms != 0 && !GROUP_BUG(SHARD_EXPIRES_UNDER_LOCK))
         c->txn->state.time_ms = c->b->owner->time_ms;
     c->txn->guarded = true;
+    data_txn_omit_values(c->txn, c->step.flags & SHARD_NO_VALUES);
     (c->step.op == SHARD_LOCK ? lock : c->step.flags & SHARD_NO_VALUES ? list : fetch)(c);
+    data_txn_omit_values(c->txn, false);
     c->txn->state.time_ms = now_ms;
 }
 

@@ -59,6 +59,11 @@ def costs(nodes):
     return faults, sum(info(k, "cold_fetches") for k in nodes), sum(info(k, "cold_reads") for k in nodes)
 
 
+def bytes_read(k):
+    with open(f"/proc/{cluster.children(k)['worker-0']}/io") as f:
+        return next(int(line.split()[1]) for line in f if line.startswith("read_bytes"))
+
+
 @contextlib.contextmanager
 def from_disk(nodes=(1, 2)):
     evict_files([pid for k in nodes for pid in cluster.children(k).values()], cluster.dir)
@@ -101,6 +106,28 @@ def scans_of_database_0_return_each_key_once():
         equal(sorted(scan(0, "SCAN", options=("COUNT", 100))[0]), sorted(KEYS))
     for count in range(112, 122):  # steps that end at their limit of bytes
         equal(len(scan(0, "SCAN", options=("COUNT", count))[0]), COUNT)
+
+
+def assert_keys_are_read_without_values():
+    def evicted_reads():
+        evict_files([pid for k in (1, 2) for pid in cluster.children(k).values()], cluster.dir)
+        return sum(map(bytes_read, (1, 2)))
+
+    before = evicted_reads()
+    equal(sorted(call(1, "KEYS", "key:*")), sorted(KEYS))
+    equal(sorted(scan(1, "SCAN", options=("MATCH", "key:*", "COUNT", 500))[0]), sorted(KEYS))
+    equal(call(1, "EXISTS", *KEYS), COUNT)
+    equal(pipeline(1, [(name, key) for key in KEYS for name in ("TYPE", "TTL")]), ["string", -1] * COUNT)
+    share = (evicted_reads() - before) / (COUNT * len(page(b"")))
+    print(f"# the workers have read {share:.2f} times the bytes of the values")
+    assert share < 0.5, share
+    script = "redis.call('TYPE', KEYS[1]) return redis.call('GET', KEYS[1])"
+    assert call(1, "EVAL", script, 1, KEYS[0]) == page(KEYS[0])
+
+
+@case
+def commands_on_keys_read_no_values_in_a_linearizable_database():
+    assert_keys_are_read_without_values()
 
 
 @case
@@ -182,6 +209,7 @@ def a_request_across_shards_fetches_its_keys_together():
     flush()
     with from_disk():
         assert call(1, "MGET", *KEYS) == [page(key) for key in KEYS]
+    assert_keys_are_read_without_values()
     call(1, "RPUSH", "names", *SHUFFLED)
     with from_disk():
         assert call(1, "SORT", "names", "BY", "nosort", "GET", "*") == [page(key) for key in SHUFFLED]
