@@ -128,6 +128,8 @@
 #define PROTOCOL_SHARED_LOG 8
 /* The first version that records in which databases a script was loaded. */
 #define PROTOCOL_SCRIPT_LOADERS 8
+/* The first version in which a read passes the uncommitted writes that it does not see. */
+#define PROTOCOL_READS_PASS_WRITES 8
 /* The first version in which CLIENT PAUSE can cover the cluster. */
 #define PROTOCOL_CLUSTER_PAUSE 8
 /* The first version in which a reply says how long its request took to execute. */

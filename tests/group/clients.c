@@ -311,7 +311,8 @@ void clients_reply(struct worker *w, uint64_t token, int status, struct slice re
         (op->number < w->last_answered[op->database]))
         world_fail("replies: %s is answered out of order", history_describe(op));
     c->last_answered = op->number;
-    if (world.profile.cold == 0)
+    /* A transaction whose watch has failed has only read. */
+    if (world.profile.cold == 0 && op->writes && !slice_equal(reply, slice_str("*-1\r\n")))
         w->last_answered[op->database] = op->number;
     history_end(op, outcome_of(op, status, reply), status == 0 ? reply : slice_of(NULL, 0));
     LOG("%d.%u answers #%u: %s", w->node->number, w->index, op->number,

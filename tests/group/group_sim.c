@@ -353,6 +353,8 @@ static void run_unsharded(uint64_t seed)
         history_check(g);
     if (seed % 6 == 3 && !world.profile.disaster)
         check_cache();
+    else
+        early_reads_play(world_any_group());
 }
 
 /* The drills of the other runs take a local network for granted. */

@@ -359,4 +359,6 @@ void sharded_run(void)
     progress_check_replicas();
     FOR_GROUPS (g)
         history_check(g);
+    if (world.dc_count == 0)
+        early_reads_play(world.group_count);
 }

@@ -114,6 +114,8 @@ static void host_reply(void *context, uint64_t token, int status, struct slice r
         ((struct worker *)context)->progress_ms = world.now_ms;
     if (token & FAILOVER_TOKEN)
         failover_reply(context, token, status, reply);
+    else if (token & EARLY_READS_TOKEN)
+        early_reads_reply(token, status, reply);
     else if (token & FOLLOWER_TOKEN)
         follower_clients_reply(token, status, reply);
     else if (token & SHARDED_TOKEN)
@@ -258,6 +260,8 @@ static void host_event(void *context, struct group_id group, enum group_event ev
 static void host_track(void *context, struct group_id group, enum data_access kind, uint64_t token,
                        struct slice key)
 {
+    if (early_reads_access(context, kind, token))
+        return;
     if (world_is_shard(group.number))
         txn_cache_access(context, kind, key);
     else

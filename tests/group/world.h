@@ -458,6 +458,13 @@ void timing_drill_slow(uint32_t group, struct node *const *nodes, uint32_t count
 
 void timing_drill_long(uint32_t group, struct node *const *nodes, uint32_t count);
 
+/* early_reads.c. The scenes need a healthy cluster with one data centre, and no other checker may follow them. */
+#define EARLY_READS_TOKEN ((uint64_t)1 << 48)
+void early_reads_play(uint32_t database);
+void early_reads_reply(uint64_t token, int status, struct slice reply);
+/* Returns false if the worker has no part in them. */
+bool early_reads_access(const struct worker *w, enum data_access kind, uint64_t token);
+
 /* degraded.c. The drill needs a healthy cluster with one data centre. It finds and leaves the clients paused. */
 #define DEGRADED_DRILL_EVERY 5 /* seeds */
 void degraded_drill(uint32_t group);

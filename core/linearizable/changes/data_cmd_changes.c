@@ -66,6 +66,7 @@ void data_cmd_revision(struct data_call *call)
             is_up_to_date(call->txn))
             resp_integer(call->reply, (int64_t)call->txn->state.revision);
     } else if (data_call_check_key(call, 1)) {
+        call->txn->declares_dependencies = true;
         data_key_lookup(call->txn, call->argv[1], &key);
         resp_integer(call->reply, (int64_t)key.head.revision);
     }

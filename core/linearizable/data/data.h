@@ -145,6 +145,10 @@ struct data_txn {
     /* The current command adds to a number. A lender may read this. */
     bool increments;
 
+    /* A write, or a command with CMD_KEYSPACE or CMD_COORDINATION, depends on the whole log (enum data_dependency). It sets this if it
+     * needs only its rows, and what it has passed to data_txn_depend(). */
+    bool declares_dependencies;
+
     /* The transaction installs what a transaction across shards has committed, so no limit may refuse it. */
     bool installs;
     bool keeps_expired; /* a lookup finds a key that has expired */
@@ -280,7 +284,7 @@ int data_execute(struct data_txn *txn, const struct data_command *command, uint3
 /* WATCH. The connection keeps one of these per key. It is valid on every replica, so it survives a
  * failover. Both functions read O(1) rows and delete the key if it has expired. */
 struct data_watch {
-    uint64_t revision; /* of the database at WATCH */
+    uint64_t revision; /* in the era of the WATCH; the key had no later one then */
     bool existed;
 };
 

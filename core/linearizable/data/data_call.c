@@ -112,6 +112,12 @@ int data_execute(struct data_txn *txn, const struct data_command *command, uint3
     if (check(command, argc, argv, data_txn_string_limit(txn), reply) &&
         (!txn->full || has_room(&call)))
         command->run(&call);
+    if (command->flags & (CMD_WRITE | CMD_KEYSPACE | CMD_COORDINATION)) {
+        if (txn->declares_dependencies)
+            txn->declares_dependencies = false;
+        else
+            data_txn_depend(txn, DATA_DEPENDS_ON_LOG);
+    }
     if (txn->lookahead == &txn->elements.lookahead)
         data_lookahead_end(txn, txn->lookahead);
     txn->command_reply = NULL;

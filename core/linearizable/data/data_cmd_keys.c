@@ -55,6 +55,8 @@ void data_cmd_type(struct data_call *call)
 void data_cmd_dbsize(struct data_call *call)
 {
     data_shard_use_all(call->txn);
+    call->txn->declares_dependencies = true;
+    data_txn_depend(call->txn, DATA_DEPENDS_ON_KEY_COUNT);
     resp_integer(call->reply, (int64_t)call->txn->state.keys);
 }
 

@@ -83,6 +83,7 @@ static void start(struct iterator *it, struct data_txn *txn, uint64_t high,
     const struct data_remote *remote = txn->keyspace->remote;
     const struct hash128 from = {.high = high};
 
+    txn->declares_dependencies = true;
     it->txn = txn;
     it->deleted = 0;
     it->is_bounded = txn->stops_left > 0;

@@ -510,6 +510,7 @@ uint64_t data_key_absent_since(struct data_txn *txn, const struct data_key *key)
 
     if (txn->keyspace->remote != NULL)
         return txn->keyspace->remote->version(txn, key->name).absent_since;
+    data_txn_depend(txn, DATA_DEPENDS_ON_LOG);
     if (data_txn_get(txn, data_row_deletion(&row_key, key->id), &value) &&
         (value.len == 0 ||
          varint_load(value.data, value.data + value.len, &deleted) != value.data + value.len))
@@ -532,7 +533,14 @@ struct data_watch data_watch_start(struct data_txn *txn, struct slice name)
     data_txn_start_command(txn);
     /* The lookup comes first: deleting a key that had already expired must not break the watch. */
     bool existed = data_key_lookup(txn, name, &key);
-    return (struct data_watch){.revision = shard_revision(txn, name), .existed = existed};
+    uint64_t revision = shard_revision(txn, name);
+
+    /* After a failover, other writes take the revisions that were not committed. The key's own revision depends on no other key. */
+    if (existed && txn->keyspace->remote == NULL)
+        revision = max_u64(key.head.revision, revision >> DATA_COUNTER_BITS << DATA_COUNTER_BITS);
+    else if (!COORD_BUG(GROUP_READ_IGNORES_REVISION))
+        data_txn_depend(txn, DATA_DEPENDS_ON_LOG);
+    return (struct data_watch){.revision = revision, .existed = existed};
 }
 
 bool data_watch_holds(struct data_txn *txn, struct slice name, struct data_watch watch)

@@ -97,6 +97,13 @@ struct data_expired {
     uint64_t keys, fields;
 };
 
+/* What a transaction's result depends on. Each includes those before it. */
+enum __attribute__((packed)) data_dependency {
+    DATA_DEPENDS_ON_ROWS,      /* those that it has read; of the state row, not on the counters */
+    DATA_DEPENDS_ON_KEY_COUNT, /* the number of keys */
+    DATA_DEPENDS_ON_LOG        /* any earlier change */
+};
+
 /* What leases, the change stream and a few other commands need from the host. */
 struct data_leader {
     bool upgraded;          /* every replica understands their rows */
@@ -107,9 +114,10 @@ struct data_leader {
     enum space_level space; /* its own, but at least SPACE_SHORT while a follower is short */
     bool follows;           /* the host is no leader, but a replica that serves a read */
     bool added;             /* data_adds() of the last transaction */
-    bool allows_imports;    /* all nodes speak PROTOCOL_IMPORT */
-    bool defers_trims;      /* all members speak PROTOCOL_TRIMMED_LISTS */
-    bool old_hashes;        /* a member does not speak PROTOCOL_FIELD_EXPIRY */
+    enum data_dependency dependency; /* transactions raise it, and the host resets it */
+    bool allows_imports;             /* all nodes speak PROTOCOL_IMPORT */
+    bool defers_trims;               /* all members speak PROTOCOL_TRIMMED_LISTS */
+    bool old_hashes;                 /* a member does not speak PROTOCOL_FIELD_EXPIRY */
 
     struct data_expired expired; /* the host resets it, and undoes it with a transaction */
 

@@ -33,6 +33,14 @@ static inline uint32_t data_txn_string_limit(const struct data_txn *txn)
     return data_txn_allows_large(txn) ? LIMIT_STRING : LIMIT_VALUE;
 }
 
+static inline void data_txn_depend(struct data_txn *txn, enum data_dependency dependency)
+{
+    struct data_leader *leader = txn->keyspace->leader;
+
+    if (leader != NULL && leader->dependency < dependency)
+        leader->dependency = dependency;
+}
+
 /* The command needs what only a leader knows. False, with the transaction failed, in a replica that serves a read. */
 bool data_txn_needs_leader(struct data_txn *txn);
 

@@ -1,5 +1,5 @@
-/* The state machine of a leader's batch. All replies of a batch wait for one ticket. A batch that cannot be finished
- * has no effect. */
+/* The state machine of a leader's batch. Its replies wait for one ticket, but for those of group_early.h. A batch that
+ * cannot be finished has no effect. */
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_change.h"
@@ -101,6 +101,10 @@ struct group_held *group_batch_hold(struct group_batch *b, struct group_session 
         held->attempt = session->attempt;
         held->first = session->first;
         session->held++;
+        held->link = &session->newest_held;
+        if ((held->older = session->newest_held) != NULL)
+            held->older->link = &held->older;
+        session->newest_held = held;
     }
     *(b->first_held != NULL ? &b->last_held->next : &b->first_held) = held;
     return b->last_held = held;
@@ -108,19 +112,15 @@ struct group_held *group_batch_hold(struct group_batch *b, struct group_session 
 
 struct group_held *group_batch_hold_first(struct group_batch *b, struct group_session *session)
 {
-    struct group_held *first = b->first_held, *last = b->last_held;
+    struct group_held **link = b->last_early != NULL ? &b->last_early->next : &b->first_held;
+    struct group_held *next = *link, *last = b->last_held, *held = group_batch_hold(b, session);
 
-    b->first_held = NULL;
-    struct group_held *held = group_batch_hold(b, session);
-
-    if (held == NULL) {
-        b->first_held = first;
-        return NULL;
-    }
-    held->next = first;
-    if (first != NULL)
-        b->last_held = last;
-    return held;
+    if (held == NULL || next == NULL)
+        return held;
+    last->next = NULL;
+    b->last_held = last;
+    held->next = next;
+    return *link = held;
 }
 
 /* BATCH_IN_HOST. */
@@ -501,7 +501,8 @@ static void start(struct machine *m, struct group_replica *r)
     b->keyspace.pause_work = (uint32_t)group_min(PAUSE_WORK, r->set->options.slice_bytes);
     enter(m, BATCH_EXECUTING);
     raft_status(r->raft, &status);
-    r->rows.index = status.last_index + 1;
+    r->rows.index = b->first_index = status.last_index + 1;
+    b->clean = status.commit == status.last_index;
     ASSERT(r->rows.index > r->applied && status.vote.term == r->lead->term);
     prepare_coordination(b);
     bool serves = run_background_steps(b);
@@ -620,15 +621,19 @@ static void hand_over(struct machine *m)
     l->era_checked = true;
     if (m->after_sweep != b->start)
         l->sweep_index = b->rows->index;
+    if (m->proposal.ticket.index >= b->first_index || !l->dependencies.has_state)
+        group_depend_end_batch(b, group_max(m->proposal.ticket.index, b->first_index - 1));
+    if (b->has_early_tickets && l->first_unchecked == NULL)
+        l->first_unchecked = b->first_held;
+    *(l->first_held != NULL ? &l->last_held->next : &l->first_held) = b->first_held;
     for (struct group_held *held = b->first_held; held != NULL; held = held->next) {
-        held->ticket = m->proposal.ticket;
-        held->bytes = held->replies.capacity;
+        if (held->ticket.term == 0)
+            held->ticket = m->proposal.ticket;
+        held->previous = l->last_held;
+        l->last_held = held;
+        held->bytes = held->replies.capacity + held->report.capacity;
         l->held_bytes += held->bytes;
         l->held_outcome_bytes += held->waiter != 0 ? buf_len(&held->replies) : 0;
-    }
-    if (b->first_held != NULL) {
-        *(l->first_held != NULL ? &l->last_held->next : &l->first_held) = b->first_held;
-        l->last_held = b->last_held;
     }
     b->first_held = NULL;
     enter(m, BATCH_IDLE);

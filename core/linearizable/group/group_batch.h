@@ -27,6 +27,10 @@ struct group_batch {
     size_t changes_noted; /* bytes of lead->changes that the patterns have been matched with */
     bool accesses_lost;   /* lead->accesses lacks some */
     struct group_held *first_held, *last_held;
+    struct group_held *last_early; /* up to this one, they need nothing of this batch; or NULL */
+    uint64_t first_index;          /* after the last entry at its start */
+    bool clean;                    /* those were all committed, and its requests have only read */
+    bool has_early_tickets;
     int error;
 
     /* The session that is being executed. */
@@ -98,7 +102,7 @@ bool group_batch_is_open(const struct group_replica *r);
 bool group_batch_has_room(const struct group_batch *b);
 /* Add empty replies to the batch. NULL without memory, which is then the batch's error. */
 struct group_held *group_batch_hold(struct group_batch *b, struct group_session *session);
-/* The same, but before all that the batch holds so far. */
+/* The same, but before all that the batch holds after `last_early`. */
 struct group_held *group_batch_hold_first(struct group_batch *b, struct group_session *session);
 
 /* group_txn.c: a transaction within a batch. It is a request, a waiter's retry or a background step. */
@@ -217,6 +221,8 @@ bool group_track_begin(struct group_batch *b, struct group_session *session, str
 void group_track_access(void *batch, enum data_access kind, struct slice key);
 /* Hold a report of the batch's accesses for each session that they concern. */
 void group_track_report(struct group_batch *b);
+/* Move the reads of the current request to the report of its EARLY message. */
+void group_track_report_early(struct group_batch *b, struct group_held *early);
 
 /* group_piece.c: a leader's large replies. */
 /* Is lead->reply to be handled in pieces? Then the current request is the last of its batch. */

@@ -444,7 +444,8 @@ static uint64_t submit_due(struct group_set *s, struct group_forwarder *f)
         return all->due_ms;
     /* Half of the session's window is left to the clients. An answer brings the next turn. */
     for (struct group_blocked_client *w;
-         (w = all->first_due) != NULL && f->end - f->floor < LIMIT_GROUP_PENDING / 2;) {
+         (w = all->first_due) != NULL &&
+         f->end - f->floor - f->withdrawn < LIMIT_GROUP_PENDING / 2;) {
         ASSERT(w->used && w->busy);
         if (w->watches && w->ended) {
             all->first_due = w->next;

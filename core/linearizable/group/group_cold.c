@@ -18,7 +18,7 @@
 /* A session's speculations start no fetch while this many of its misses are being fetched. */
 #define READING_MOST 128
 
-/* EARLY messages are outside the session's window, so a longer reply waits for its turn. */
+/* The replies of speculations are outside the session's window, so a longer reply waits for its turn. */
 #define EARLY_BYTES (32u << 10)
 
 /* A speculation gives up beyond these, because nothing slices its work. */
@@ -43,7 +43,7 @@
 /* With TOKEN_SWEEP, the byte from this bit on is the job. */
 #define TOKEN_JOB_SHIFT 8
 
-_Static_assert(GROUP_NUMBERS <= 1 << 12 && LIMIT_GROUP_PENDING < TOKEN_NUMBER, "a token has room");
+_Static_assert(GROUP_NUMBERS <= 1 << 12 && GROUP_SPAN_REQUESTS < TOKEN_NUMBER, "a token has room");
 
 enum speculation_state {
     SPECULATION_SEEN,
@@ -476,11 +476,9 @@ static struct group_held *speculate(struct group_batch *b, struct group_session 
     }
     l->reply.failed = false;
     b->cold = (struct group_cold){0};
-    if (!valid || (early == NULL && (early = group_batch_hold(b, session)) == NULL))
+    if (!valid || (early = group_early_admit_speculation(b, session, list->first + index,
+                                                         request.tag, early)) == NULL)
         return NULL;
-    if (!early->early)
-        early->first = list->first + index;
-    early->early = true;
     b->woken_bytes += group_txn_take_reply(b, &early->replies).len;
     set_state(list, p, SPECULATION_ANSWERED);
     return early;

@@ -10,8 +10,8 @@ enum { ROW_TABLE = DATA_ROW_HOST, ROW_SESSION, ROW_RUN, ROW_WAITER };
 #define RUN_HEADER      8
 #define SESSION_NUMBERS 5
 
-/* One for each unanswered request, and far fewer for the pieces of their replies. */
-#define RUNS_MAX (2 * (uint64_t)LIMIT_GROUP_PENDING)
+/* One for each request of the session, and far fewer for the pieces of their replies. */
+#define RUNS_MAX (2 * (uint64_t)GROUP_SPAN_REQUESTS)
 
 static struct slice session_key(struct data_row_key *key, uint8_t kind, uint64_t session_id)
 {

@@ -76,17 +76,18 @@ int group_execute_reserve(struct group_batch *b, int rc)
 
     b->replica->requests++;
     if ((rc != 0 && !GROUP_BUG(NO_UNDO)) ||
-        (!(b->flags & GROUP_WRITE) && GROUP_BUG(EXPIRY_NOT_LOGGED)))
+        (!(b->flags & GROUP_WRITE) && GROUP_BUG(EXPIRY_NOT_LOGGED))) {
         group_txn_undo(b, true);
+        b->lead->data.dependency = DATA_DEPENDS_ON_LOG;
+    }
     /* A full disk refuses a request only after it has run, because the name of a script says nothing about its effects. */
     return group_txn_reserve(b, logs_reply(b) ? dedup_bytes : 0, !b->lead->data.added);
 }
 
 /* A buffer that grew step by step would copy the replies of a pipeline once more. So it gets room for the session's
  * other requests, at the mean length of the replies so far. */
-static void expect_replies(struct group_batch *b)
+static void expect_replies(struct group_batch *b, struct group_held *held)
 {
-    struct group_held *held = b->answers;
     size_t used = buf_len(&held->replies), most = b->set->options.batch_bytes;
     size_t len = resp_len(&b->lead->reply);
 
@@ -99,20 +100,41 @@ static void expect_replies(struct group_batch *b)
     (void)buf_reserve(&held->replies, len + group_min(left * mean, most - used));
 }
 
+/* The message that gets the current request's reply. A script counts as a write, but many only read. */
+static struct group_held *choose_message(struct group_batch *b)
+{
+    if (b->clean) {
+        bool unchanged = group_rows_savepoint(b->rows) == b->start;
+
+        if (unchanged && !(b->flags & (GROUP_WRITE | GROUP_KEEP | GROUP_TRACKED)))
+            return b->answers;
+        if (!unchanged || b->flags & (GROUP_WRITE | GROUP_KEEP))
+            group_early_split(b);
+    }
+    if ((b->flags & (GROUP_WRITE | GROUP_SCRIPT)) == GROUP_WRITE ||
+        b->flags & (GROUP_KEEP | GROUP_BLOCKS))
+        return b->answers;
+    struct group_held *early = group_early_admit(b);
+
+    return early != NULL ? early : b->answers;
+}
+
 void group_execute_reply(struct group_batch *b, int rc)
 {
     struct group_lead *l = b->lead;
-    struct buf *replies = &b->answers->replies;
     bool whole = resp_len(&l->reply) <= LIMIT_GROUP_LOGGED;
 
     if (rc != 0) {
         group_txn_undo(b, true);
-        group_txn_add_item(b, replies, (struct group_item){.tag = (uint8_t)-rc});
+        group_txn_add_item(b, &b->answers->replies, (struct group_item){.tag = (uint8_t)-rc});
         return;
     }
-    expect_replies(b);
+    struct group_held *held = choose_message(b);
+    struct buf *replies = &held->replies;
+
+    expect_replies(b, held);
     bool logged = logs_reply(b) && b->number > b->dedup.done;
-    bool in_pieces = group_piece_start(b, logged && whole);
+    bool in_pieces = !held->early && group_piece_start(b, logged && whole);
     struct group_item outcome = {0,
                                  in_pieces ? slice_of(NULL, 0) : group_txn_take_reply(b, replies)};
 
@@ -166,6 +188,7 @@ static bool run_extension(void *batch, struct data_txn *txn, uint32_t argc,
 
     ASSERT(!b->cold.speculative);
     b->trial_work = 0;
+    b->lead->data.dependency = DATA_DEPENDS_ON_LOG;
     return b->cold.misses == 0 && b->set->hooks.command != NULL &&
            b->set->hooks.command(b, txn, argc, argv, reply);
 }

@@ -13,6 +13,9 @@
 /* A worker's sessions share one window. This much is open to each, so that a database without a leader stops no other. */
 #define WINDOW_FLOOR (LIMIT_GROUP_WINDOW / 16)
 
+/* Only requests that were answered early make the list of a session longer. */
+#define PENDING_KEEP (sizeof(struct group_pending) * 2 * LIMIT_GROUP_PENDING)
+
 /* A write must wait for the earlier reads of its connection that were sent without GROUP_KEEP. To another data centre
  * that costs a round trip. So this many reads after an unanswered write expect another write. */
 #define READS_KEPT 32
@@ -104,7 +107,7 @@ void group_forwarder_init(struct group_set *s, struct group_forwarder *f, struct
 
 void group_forwarder_free(struct group_forwarder *f)
 {
-    ASSERT(f->end - f->floor <= LIMIT_GROUP_PENDING);
+    ASSERT(f->end - f->floor - f->withdrawn <= LIMIT_GROUP_PENDING);
     buf_free(&f->pending);
     group_blocked_client_free(&f->blocked);
     buf_free(&f->items);
@@ -177,15 +180,33 @@ static uint8_t keep_in_advance(const struct group_forwarder *f,
     return pending_at(f, pipeline->last)->keeps - 1;
 }
 
+_Static_assert(GROUP_SPAN_REQUESTS - 1 <= UINT16_MAX, "`behind` reaches every request");
+
+static int admit_to_long_session(const struct group_set *s, const struct group_forwarder *f,
+                                 const struct group_pipeline *pipeline)
+{
+    ASSERT(f->end - f->floor - f->withdrawn <= LIMIT_GROUP_PENDING);
+    if (f->end - f->floor - f->withdrawn == LIMIT_GROUP_PENDING ||
+        s->pending >= GROUP_SPAN_REQUESTS || s->protocol < PROTOCOL_READS_PASS_WRITES)
+        return -ERR_BUSY;
+    /* The leader would have forgotten whether it has deferred the connection's previous request. */
+    return pipeline->group.number == f->group.number && !is_answered(f, pipeline->last) &&
+                   f->end - pipeline->last >= LIMIT_GROUP_PENDING
+               ? -ERR_AGAIN
+               : 0;
+}
+
 int group_forwarder_submit(struct group_set *s, struct group_forwarder *f,
                            struct group_pipeline *pipeline, uint64_t token, uint32_t flags,
                            struct slice head, struct slice request)
 {
     uint64_t offset = f->items_offset + buf_len(&f->items);
+    int rc = f->end - f->floor >= LIMIT_GROUP_PENDING ? admit_to_long_session(s, f, pipeline) : 0;
 
-    ASSERT(head.len > 0 && f->end - f->floor <= LIMIT_GROUP_PENDING);
-    if (f->end - f->floor == LIMIT_GROUP_PENDING ||
-        (s->pending_bytes >= LIMIT_GROUP_WINDOW && buf_len(&f->items) >= WINDOW_FLOOR))
+    ASSERT(head.len > 0);
+    if (rc != 0)
+        return rc;
+    if (s->pending_bytes >= LIMIT_GROUP_WINDOW && buf_len(&f->items) >= WINDOW_FLOOR)
         return -ERR_BUSY;
     if (pipeline->group.number != f->group.number)
         *pipeline = (struct group_pipeline){.group = f->group};
@@ -319,6 +340,7 @@ struct group_pending *group_forwarder_pending(const struct group_forwarder *f, u
 
 void group_forwarder_withdraw(struct group_forwarder *f, uint64_t number)
 {
+    f->withdrawn += !is_answered(f, number);
     pending_at(f, number)->answered = true;
     buf_head(&f->items)[position_of(f, number)] = 0;
     *group_forwarder_request(f, number) = 0;
@@ -397,6 +419,7 @@ static void finish(struct group_set *s, struct group_forwarder *f, int status, s
     f->items_offset += len;
     buf_consume(&f->pending, sizeof(struct group_pending));
     f->floor++;
+    f->withdrawn -= answered;
     ASSERT(buf_len(&f->pending) == (f->end - f->floor) * sizeof(struct group_pending));
     s->pending--;
     s->pending_bytes -= len;
@@ -406,9 +429,9 @@ static void finish(struct group_set *s, struct group_forwarder *f, int status, s
     f->fresh = group_max(f->fresh, f->floor);
     if (blocks)
         group_blocked_client_on_answer(s, f, token, status, reply, repeated);
-    else if (f->is_control)
+    else if (f->is_control && !answered)
         s->hooks.router.control_reply(s, f->group, token, status, reply);
-    else if (token == GROUP_NO_TOKEN)
+    else if (token == GROUP_NO_TOKEN && !answered)
         group_track_on_heartbeat(s, f, status == 0 && reply.data[0] == '+');
     else if (!answered && in_pieces && s->host.large_reply != NULL)
         s->host.large_reply(s->host.context, token, &f->pieces);
@@ -485,6 +508,8 @@ int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER
     }
     if (f->floor > floor && f->floor < f->end)
         note_progress(s, f, 0);
+    if (f->pending.capacity > PENDING_KEEP)
+        buf_shrink(&f->pending, PENDING_KEEP);
     f->timed_out &= f->floor == floor;
     f->received += m->replies.len;
     f->heard_ms = s->now_ms;
@@ -528,6 +553,14 @@ int group_forwarder_on_piece(struct group_set *s, const struct group_msg_PIECE *
     return 0;
 }
 
+static bool may_be_early(const struct group_forwarder *f, uint64_t number)
+{
+    uint8_t flags = buf_head(&f->items)[position_of(f, number)];
+
+    return !(flags & GROUP_BLOCKS) && (flags & (GROUP_WRITE | GROUP_SCRIPT)) != GROUP_WRITE &&
+           pending_at(f, number)->token != GROUP_NO_TOKEN;
+}
+
 int group_forwarder_on_early(struct group_set *s, const struct group_msg_EARLY *m)
 {
     struct group_forwarder *f = addressed(s, m->group, m->session_id);
@@ -543,13 +576,21 @@ int group_forwarder_on_early(struct group_set *s, const struct group_msg_EARLY *
             return -ERR_FORMAT;
         if (is_answered(f, number))
             continue;
-        if (f->is_control ||
-            buf_head(&f->items)[position_of(f, number)] & (GROUP_WRITE | GROUP_BLOCKS))
+        if (!may_be_early(f, number))
             return -ERR_FORMAT;
+        /* The reply to its connection's previous request is lost. The placeholder will start a new attempt. */
+        if (label_of(f, number).behind != 0 && !GROUP_BUG(EARLY_OVERTAKES) &&
+            !GROUP_BUG(EARLY_GAP_ACCEPTED))
+            continue;
         if (pending_at(f, number)->pipeline_id != 0)
             s->hooks.router.request_ending(s, f, number, 0, reply.bytes);
-        pending_at(f, number)->answered = true;
-        s->host.reply(s->host.context, pending_at(f, number)->token, 0, reply.bytes);
+        /* In another attempt, a script might write after all, and a step would take its locks again. */
+        group_forwarder_withdraw(f, number);
+        group_forwarder_reply(s, f, pending_at(f, number)->token, 0, reply.bytes);
+    }
+    if (m->in_window) {
+        f->received += m->replies.len;
+        group_forwarder_wake(s, f);
     }
     return rest.len == 0 ? 0 : -ERR_FORMAT;
 }

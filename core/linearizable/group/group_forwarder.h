@@ -99,6 +99,7 @@ struct group_forwarder {
     uint64_t fresh;     /* the first that was never sent */
     uint64_t repeated;  /* `fresh` at the start of this attempt */
     uint64_t end;       /* the next to be submitted */
+    uint64_t withdrawn; /* so many from `floor` on are `answered` */
     struct buf pending; /* of struct group_pending, from `floor` on */
     struct buf items;
     uint64_t items_offset;       /* of the first byte in `items` */

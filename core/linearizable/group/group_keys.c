@@ -86,7 +86,7 @@ int group_keys_visit(struct slice request, uint32_t flags, void (*visit)(void *,
     bool only_keys = head.data[0] == DATA_REQUEST_WATCH;
 
     reach->no_touch = head.data[1] & DATA_REQUEST_NO_TOUCH;
-    reach->watches = watches > 0;
+    reach->watches = watches > 0 || only_keys;
     for (; watches > 0; watches--) {
         if (!varint_take_string(&request, &key) || !slice_take(&request, DATA_WATCH_BYTES, &head))
             return 0;

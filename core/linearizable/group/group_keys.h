@@ -6,7 +6,7 @@
 
 struct group_key_use {
     bool all;            /* a command uses all keys */
-    bool watches;        /* it has the watches of a transaction */
+    bool watches;        /* it is a WATCH, or has the watches of a transaction */
     bool no_touch;       /* see DATA_REQUEST_NO_TOUCH */
     bool values;         /* a command may use the value of a key */
     bool unforeseen;     /* a command may use keys that it does not name */

@@ -102,8 +102,14 @@ void group_lead_refuse_silent(struct group_replica *r)
 void group_lead_drop_held(struct group_held *held)
 {
     ASSERT(held->session == NULL || held->session->held > 0);
-    if (held->session != NULL)
+    if (held->session != NULL) {
         held->session->held--;
+        *held->link = held->older;
+        if (held->older != NULL)
+            held->older->link = held->link;
+    }
+    if (held->early)
+        buf_free(&held->report);
     buf_free(&held->replies);
     free(held);
 }
@@ -121,6 +127,7 @@ static void free_session(struct group_replica *r, struct group_session *session)
     buf_free(&session->items);
     buf_free(&session->speculations.all);
     buf_free(&session->unlogged);
+    buf_free(&session->early_runs);
     buf_free(&session->stall.absent);
     group_defer_reset(&session->deferrals);
     free(session);
@@ -359,6 +366,7 @@ static void start_attempt(struct group_replica *r, struct group_session *session
     session->cursor = (struct group_dedup_cursor){0};
     buf_clear(&session->items);
     buf_clear(&session->unlogged);
+    buf_clear(&session->early_runs);
     session->stall.watched = session->stall.overdue = 0;
     group_defer_reset(&session->deferrals);
 }
@@ -395,7 +403,7 @@ static int64_t count_requests(const struct group_msg_FORWARD *m)
             return -1;
     bool valid = m->attempt > 0 && m->floor > 0 && m->floor <= m->first &&
                  m->first < RAFT_NUMBER_LIMIT && m->received < RAFT_NUMBER_LIMIT &&
-                 m->first - m->floor + count <= LIMIT_GROUP_PENDING &&
+                 m->first - m->floor + count <= GROUP_SPAN_REQUESTS &&
                  (m->labels.len == 0 || m->labels.len == count * GROUP_LABEL_BYTES);
 
     return valid ? (int64_t)count : -1;
@@ -470,7 +478,8 @@ static void send_early(struct group_replica *r, const struct group_held *held)
                                         .attempt = held->attempt,
                                         .first = held->first,
                                         .replies = group_bytes(&held->replies),
-                                        .commit = group_lead_commit_for(r, held->session)}});
+                                        .commit = group_lead_commit_for(r, held->session),
+                                        .in_window = held->in_window}});
 }
 
 static void send_replies(struct group_replica *r, const struct group_held *held)
@@ -479,6 +488,7 @@ static void send_replies(struct group_replica *r, const struct group_held *held)
 
     ASSERT(held->attempt == session->attempt && held->waiter == 0);
     if (held->early) {
+        session->sent += held->in_window ? buf_len(&held->replies) : 0;
         send_early(r, held);
         return;
     }
@@ -608,6 +618,41 @@ void group_lead_emit(const struct group_set *s, uint32_t database, struct buf *m
     buf_consume(messages, buf_len(messages) - rest.len);
 }
 
+void group_lead_dequeue(struct group_lead *l, struct group_held *held)
+{
+    struct group_held *previous = held != l->first_held ? held->previous : NULL;
+    uint64_t *revision = previous != NULL ? &previous->quiet_revision : &l->progress;
+
+    *(previous != NULL ? &previous->next : &l->first_held) = held->next;
+    *(held->next != NULL ? &held->next->previous : &l->last_held) = previous;
+    if (l->first_unchecked == held)
+        l->first_unchecked = held->next;
+    l->held_bytes -= held->bytes;
+    l->held_outcome_bytes -= held->waiter != 0 ? buf_len(&held->replies) : 0;
+    *revision = group_max(*revision, held->quiet_revision);
+}
+
+void group_lead_deliver(struct group_replica *r, struct group_held *held)
+{
+    struct group_session *session = held->session;
+    bool current = group_held_is_current(held);
+
+    /* Like the reports of later changes, it does not wait behind pieces. */
+    if (current && buf_len(&held->report) > 0 && !GROUP_BUG(EARLY_READ_UNTRACKED))
+        group_lead_send_outcome(r, session, GROUP_TRACK_WAITER, group_bytes(&held->report));
+    if (current && held->waiter != 0) {
+        group_lead_send_woken(r, held);
+    } else if (current && (session->first_unsent != NULL || is_congested(r->set, held))) {
+        add_unsent(r->lead, held);
+        return;
+    } else if (current) {
+        send_replies(r, held);
+        if (held->ends_attempt)
+            refuse(r, session, true);
+    }
+    group_lead_drop_held(held);
+}
+
 bool group_lead_release(struct group_replica *r)
 {
     struct group_lead *l = r->lead;
@@ -617,11 +662,10 @@ bool group_lead_release(struct group_replica *r)
     refuse_abandoned(r);
     for (struct group_held *held; (held = l->first_held) != NULL;) {
         struct group_session *session = held->session;
-        bool current = session != NULL && held->attempt == session->attempt && !session->broken;
 
         ASSERT(session == NULL || (session->held > 0 && held->attempt <= session->attempt));
         if (raft_ticket_state(r->raft, &held->ticket) != 0)
-            return false;
+            break;
         group_progress_note(r);
         if (work >= r->set->options.slice_bytes)
             return true;
@@ -630,22 +674,11 @@ bool group_lead_release(struct group_replica *r)
             if (buf_len(&held->replies) > 0)
                 return true;
         }
-        l->first_held = held->next;
-        l->held_bytes -= held->bytes;
-        l->held_outcome_bytes -= held->waiter != 0 ? buf_len(&held->replies) : 0;
-        l->progress = group_max(l->progress, held->quiet_revision);
-        if (current && held->waiter != 0) {
-            group_lead_send_woken(r, held);
-        } else if (current && (session->first_unsent != NULL || is_congested(r->set, held))) {
-            add_unsent(l, held);
-            continue;
-        } else if (current) {
-            send_replies(r, held);
-            if (held->ends_attempt)
-                refuse(r, session, true);
-            work += held->piece_total > 0 ? buf_len(&held->replies) : 0;
-        }
-        group_lead_drop_held(held);
+        work += held->piece_total > 0 ? buf_len(&held->replies) : 0;
+        group_lead_dequeue(l, held);
+        group_lead_deliver(r, held);
     }
+    if (l->first_unchecked != NULL || l->recheck_index != 0)
+        group_early_release(r);
     return false;
 }

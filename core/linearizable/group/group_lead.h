@@ -6,6 +6,8 @@
 #include "core/linearizable/group/group_await.h"
 #include "core/linearizable/group/group_cold.h"
 #include "core/linearizable/group/group_dedup.h"
+#include "core/linearizable/group/group_depend.h"
+#include "core/linearizable/group/group_early.h"
 #include "core/linearizable/group/group_impl.h"
 #include "core/linearizable/group/group_leases.h"
 #include "core/linearizable/group/group_stall.h"
@@ -47,6 +49,8 @@ struct group_session {
     struct buf unlogged;    /* a run of this attempt: see group_execute_end_run() */
     uint64_t unlogged_done; /* its last request; not 0 from then on */
     struct group_speculations speculations;
+    struct group_held *newest_held;
+    struct buf early_runs; /* the requests of this attempt that pass writes (group_early.c) */
     struct group_leases_session leases;
 
     struct buf waiters; /* of struct group_waiter pointers, by slot; they end with the attempt */
@@ -73,19 +77,30 @@ struct group_session {
  * item with its kind and subject and one with its
  * data_event_channels() and body. */
 struct group_held {
-    struct group_held *next;
+    struct group_held *next, *previous; /* the second only in the leader's queue */
+    struct group_held *older, **link; /* among those of its session, and the pointer to it there */
     struct group_session *session;
     uint64_t attempt, first, end;
     uint64_t waiter;         /* not 0: the only item is this waiter's outcome */
     uint64_t quiet_revision; /* in the last of a batch: the leader's after that batch */
     bool early;              /* the replies are for an EARLY message */
     bool ends_attempt;       /* the last of them is a REROUTE */
+    bool in_window;          /* as in the EARLY message */
+    uint32_t placeholders;   /* among the replies, for those that group_early_admit() has taken */
     /* If the total is not 0, `replies` is no item but a piece of the reply to request `first`. */
     size_t piece_offset, piece_total;
     struct raft_ticket ticket;
-    size_t bytes; /* its part of the leader's held_bytes */
+    struct raft_ticket early_ticket; /* its term is 0 unless they may pass others (group_early.h) */
+    size_t bytes;                    /* its part of the leader's held_bytes */
     struct buf replies;
+    struct buf report; /* of the tracked keys that the early replies have read */
 };
+
+static inline bool group_held_is_current(const struct group_held *held)
+{
+    return held->session != NULL && held->attempt == held->session->attempt &&
+           !held->session->broken;
+}
 
 /* What the background steps owe for the rows that requests have written (group_sweep.c). It is counted like a
  * transaction's work: in bytes, and DATA_ACCESS_WORK more for each row. */
@@ -106,6 +121,9 @@ struct group_lead {
     struct hashmap sessions;
     struct group_session *first_waiting, *last_waiting;
     struct group_held *first_held, *last_held;
+    /* No early ticket before this reply is settled, until the entry with this index is committed. NULL, 0: there is none. */
+    struct group_held *first_unchecked;
+    uint64_t recheck_index;
     size_t held_bytes;
     size_t held_outcome_bytes;          /* of the waiters among them */
     uint64_t retry_ms;                  /* no batch starts before this time */
@@ -162,6 +180,7 @@ struct group_lead {
     struct group_batch *batch;                 /* in the same allocation */
     struct buf effects, run, messages, script; /* the batch's scratch, as is the next */
     struct resp_out reply;
+    struct group_dependencies dependencies;
 };
 
 #define GROUP_FOR_SESSIONS(l, session)                                                             \
@@ -185,6 +204,9 @@ struct group_session *group_lead_find_session(struct group_replica *r, uint64_t 
 void group_lead_refuse_session(struct group_replica *r, struct group_session *session, bool gap);
 void group_lead_wait(struct group_lead *l, struct group_session *session);
 void group_lead_drop_held(struct group_held *held);
+/* Take replies out of the leader's queue, at any place. The second sends and frees them. */
+void group_lead_dequeue(struct group_lead *l, struct group_held *held);
+void group_lead_deliver(struct group_replica *r, struct group_held *held);
 /* The `commit` of a message with replies. */
 uint64_t group_lead_commit_for(const struct group_replica *r, const struct group_session *session);
 void group_lead_send_woken(struct group_replica *r, const struct group_held *held);

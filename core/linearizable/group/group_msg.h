@@ -34,6 +34,10 @@ static inline bool group_msg_is_raft(struct slice payload)
 int group_msg_decode(struct slice *rest, struct group_msg *m);
 int group_msg_decode_raft(struct slice *rest, struct raft_msg *m);
 
+/* A request that is answered early stays in its session until those before it end. From PROTOCOL_READS_PASS_WRITES on, it does not count
+ * toward LIMIT_GROUP_PENDING while all sessions of the worker have fewer requests than this. */
+#define GROUP_SPAN_REQUESTS 65536
+
 struct group_item {
     uint8_t tag;
     struct slice bytes;

@@ -443,6 +443,10 @@ int group_rows_get_in_memory(struct group_rows *rows, struct slice key, uint32_t
 
     ASSERT(!rows->undoing);
     if (row != NULL) {
+        if (row->change->index > rows->seen_index && key.data[0] != DATA_SPACE_STATE &&
+            !(row->change->deleted ? COORD_BUG(GROUP_READ_IGNORES_TOMBSTONE)
+                                   : COORD_BUG(GROUP_READ_IGNORES_ROW)))
+            rows->seen_index = row->change->index;
         *value = slice_of(row->change->value, row->change->len);
         return row->change->deleted ? -ERR_NOTFOUND : 0;
     }
@@ -534,14 +538,23 @@ static int next_disk(void *context, struct slice *found)
     return rc;
 }
 
+static const struct group_row *cursor_row(const struct group_rows *rows)
+{
+    return (const void *)((const char *)rows->cursor.row - offsetof(struct group_row, key));
+}
+
+uint64_t group_rows_cursor_index(const struct group_rows *rows)
+{
+    return rows->cursor.row != NULL ? cursor_row(rows)->change->index : 0;
+}
+
 /* Complete a move of the cursor that has returned `rc`. */
 static int read_value(const struct group_rows *rows, int rc, struct slice *value)
 {
     if (rc == 0 && rows->cursor.row == NULL) {
         *value = rows->below.value;
     } else if (rc == 0) {
-        const struct group_row *row =
-            (const void *)((const char *)rows->cursor.row - offsetof(struct group_row, key));
+        const struct group_row *row = cursor_row(rows);
 
         ASSERT(!row->change->deleted);
         *value = slice_of(row->change->value, row->change->len);

@@ -23,6 +23,8 @@ struct group_rows {
     size_t bytes;   /* of memory */
 
     uint32_t transaction;
+    /* The newest entry whose change a get has found in this transaction, but for the state row. UINT64_MAX: one that is not logged. */
+    uint64_t seen_index;
 
     /* The work of one slice, in bytes; a row counts as some more. 0: no limit. */
     size_t slice_bytes;
@@ -65,6 +67,9 @@ int group_rows_next_bounded(struct group_rows *rows, struct data_row *row);
 int group_rows_seek(struct group_rows *rows, struct slice key, struct data_row *row);
 int group_rows_next(struct group_rows *rows, struct data_row *row);
 
+/* As `seen_index`, for the row that the cursor has just found. 0 for a row of the disk. */
+uint64_t group_rows_cursor_index(const struct group_rows *rows);
+
 /* The two steps of group_rows_get(). The first reads only the leader's memory, and may return GROUP_ROWS_NOT_CACHED. */
 #define GROUP_ROWS_NOT_CACHED 1
 int group_rows_get_in_memory(struct group_rows *rows, struct slice key, uint32_t *hash,
@@ -85,6 +90,7 @@ bool group_rows_rewrite(struct group_rows *rows, struct slice key, struct slice 
 static inline void group_rows_begin(struct group_rows *rows)
 {
     rows->transaction++;
+    rows->seen_index = 0;
 }
 
 /* A savepoint is the newest change, or NULL. It is valid until group_rows_retire(). */

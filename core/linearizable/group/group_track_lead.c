@@ -121,6 +121,7 @@ bool group_track_begin(struct group_batch *b, struct group_session *session, str
     if (request.len == GROUP_HEARTBEAT_BYTES && request.data[0] <= GROUP_TRACK_ALL) {
         set_mode(b, session, (enum group_track)request.data[0]);
         resp_raw(&b->lead->reply, "+", 1);
+        b->lead->data.dependency = DATA_DEPENDS_ON_LOG; /* it follows all earlier reports */
         return true;
     }
     if (session->tracking == GROUP_TRACK_OFF)
@@ -149,13 +150,13 @@ static int add_to_report(struct buf *report, uint32_t kind, uint64_t number, str
 }
 
 /* The session's own reads enter its filter. Returns false if the report needs more memory than `most_bytes`, or than there is. */
-static bool write_report(const struct group_batch *b, struct group_session *session,
+static bool write_report(const struct group_batch *b, struct group_session *session, size_t from,
                          size_t most_bytes, struct buf *report)
 {
     struct slice rest = group_bytes(&b->lead->accesses);
     struct access a;
 
-    for (size_t at = 0; at < rest.len; at += sizeof a + a.len) {
+    for (size_t at = from; at < rest.len; at += sizeof a + a.len) {
         memcpy(&a, rest.data + at, sizeof a);
         ASSERT(at + sizeof a + a.len <= rest.len);
         if (!concerns(session, &a))
@@ -167,6 +168,15 @@ static bool write_report(const struct group_batch *b, struct group_session *sess
             return false;
     }
     return true;
+}
+
+void group_track_report_early(struct group_batch *b, struct group_held *early)
+{
+    ASSERT(early->early && !b->accesses_lost);
+    if (!write_report(b, early->session, b->accesses_before, SIZE_MAX, &early->report))
+        group_note_error(b, -ERR_NOMEM);
+    b->woken_bytes += buf_len(&b->lead->accesses) - b->accesses_before;
+    buf_truncate(&b->lead->accesses, b->accesses_before);
 }
 
 /* A forwarder that tracks sends heartbeats, so its worker has ended or is cut off. */
@@ -190,7 +200,7 @@ void group_track_report(struct group_batch *b)
             continue;
         }
         buf_clear(&report);
-        if (b->accesses_lost || !write_report(b, session, room, &report)) {
+        if (b->accesses_lost || !write_report(b, session, 0, room, &report)) {
             buf_clear(&report);
             group_note_error(b, add_to_report(&report, DATA_FLUSHED, 0, slice_of(NULL, 0)));
         }

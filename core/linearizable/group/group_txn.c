@@ -49,6 +49,7 @@ static int delete_row(void *batch, struct slice key)
 {
     ((struct group_batch *)batch)->deleted += DATA_ACCESS_WORK;
     notify_row_changed(batch, key, 0);
+    group_depend_on_delete(batch, key);
     return group_rows_delete(accessed(batch)->rows, key);
 }
 
@@ -67,14 +68,22 @@ static int count_stop(struct group_batch *b, const struct data_row *row, int rc)
     return -ERR_AGAIN;
 }
 
+static int end_move(struct group_batch *b, const struct data_row *row, int rc)
+{
+    if (rc == 0)
+        group_depend_on_found(b, row->key);
+    return count_stop(b, row, rc);
+}
+
 static int seek_row(void *batch, struct slice key, struct data_row *row)
 {
-    return count_stop(batch, row, group_cold_seek(accessed(batch), key, row));
+    group_depend_on_seek(batch, key);
+    return end_move(batch, row, group_cold_seek(accessed(batch), key, row));
 }
 
 static int next_row(void *batch, struct data_row *row)
 {
-    return count_stop(batch, row, group_cold_next(accessed(batch), row));
+    return end_move(batch, row, group_cold_next(accessed(batch), row));
 }
 
 static bool will_undo(void *batch)
@@ -172,6 +181,7 @@ void group_txn_begin(struct group_batch *b)
     b->step = 0;
     b->owner = NULL;
     b->lead->data.added = false;
+    b->lead->data.dependency = DATA_DEPENDS_ON_ROWS;
     buf_clear(&b->lead->effects);
     resp_clear(&b->lead->reply);
 }

@@ -184,6 +184,7 @@ void data_cmd_holder(struct data_call *call)
     }
     if (!valid)
         return;
+    call->txn->declares_dependencies = true;
     load_lock(call, &lock);
     if (lock.lease == 0) {
         resp_null_array(call->reply);

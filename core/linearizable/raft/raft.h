@@ -166,7 +166,8 @@ struct raft_ticket {
 int raft_propose(struct raft *r, struct slice data, struct raft_ticket *out);
 
 /* Get the ticket for any reply that no entry of its own backs: a read, an error, a failed condition.
- * Call it after executing. The reply may depend on all entries proposed so far. All reads between
+ * Call it after executing. The reply may depend on all entries proposed so far. The host may lower
+ * out->index to the last entry that the reply does depend on. All reads between
  * two calls of raft_flush() share one round (6.4). Errors: -ERR_UNAVAILABLE, -ERR_AGAIN. */
 int raft_read(struct raft *r, struct raft_ticket *out);
 

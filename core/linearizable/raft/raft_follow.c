@@ -96,7 +96,9 @@ int raft_follow_on_append(struct raft *r, const struct raft_msg_APPEND *m)
     struct raft_entry entry;
 
     ASSERT(m->term == r->vote.term && m->from == f->leader.voter);
-    f->answer_due |= m->urgent || m->round > f->round;
+    /* A round only asks whether the term has ended, so its answer waits for no sync of entries. */
+    f->answer_due |= (m->urgent || m->round > f->round) &&
+                     !(COORD_BUG(GROUP_ROUND_AWAITS_SYNC) && r->synced < r->last.index);
     f->round = max_u64(f->round, m->round);
     if (!has_entry(r, index, m->prev_term) &&
         !(RAFT_BUG(PREVIOUS_TERM_UNCHECKED) && index <= r->last.index)) {

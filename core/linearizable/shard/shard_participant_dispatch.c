@@ -78,6 +78,19 @@ static void dispatch(const struct shard_call *c)
     }
 }
 
+/* The grant of a whole shard has its counts. SHARD_MOVED needs the map, which only an ANSWER message has. */
+static bool depends_only_on_rows(const struct shard_call *c)
+{
+    uint64_t op = c->step.op;
+
+    if (!(c->step.flags & SHARD_EARLY) || GROUP_BUG(SHARD_READ_AWAITS_ALL_WRITES))
+        return false;
+    if (op == SHARD_LOCK)
+        return (!(c->step.flags & SHARD_ALL) || GROUP_BUG(SHARD_COUNT_PASSES_WRITES)) &&
+               c->txn->state.shard_bits == c->step.bits;
+    return op == SHARD_PING || op == SHARD_FETCH || op == SHARD_RELEASE;
+}
+
 void shard_participant_execute(void *batch, struct data_txn *txn, struct slice body,
                                struct resp_out *reply)
 {
@@ -98,5 +111,7 @@ void shard_participant_execute(void *batch, struct data_txn *txn, struct slice b
     }
     b->step = (uint8_t)c.step.op;
     b->cold.assumes_absent = false;
+    if (!depends_only_on_rows(&c))
+        data_txn_depend(txn, DATA_DEPENDS_ON_LOG);
     dispatch(&c);
 }

@@ -78,7 +78,9 @@ enum shard_step_flags {
     SHARD_NO_TOUCH = 512,   /* LOCK: as in struct data_txn */
     /* LOCK: inline values are sent as empty ones. FETCH: list the keys. It needs PROTOCOL_BOUNDED_READS. */
     SHARD_NO_VALUES = 1024,
-    SHARD_ORDERED = 2048 /* INGEST: as in the goal */
+    SHARD_ORDERED = 2048, /* INGEST: as in the goal */
+    /* PING, LOCK, FETCH, RELEASE: the answer may pass uncommitted writes (group_early.h), so a grant's revision may be lost. */
+    SHARD_EARLY = 4096
 };
 
 struct shard_id {

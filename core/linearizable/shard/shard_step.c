@@ -208,6 +208,8 @@ static void send(struct shard_txn *t, struct shard_participant *participant)
         .op = participant->op, .id = t->id, .ticket = participant->grant.ticket};
     struct slice payload = fill_step(t, participant, &step);
     uint8_t bytes[SHARD_STEP_MAX + SHARD_MAP_BYTES] = {0};
+
+    step.flags |= t->lock_flags & SHARD_EARLY;
     struct slice head = shard_encode_step(&step, bytes);
 
     if (participant->op == SHARD_COMMIT) {

@@ -334,6 +334,11 @@ int shard_txn_start_request(struct shard_txn *t, uint64_t token, uint32_t flags,
                     (reach.watches ? SHARD_WATCHES : 0) | (reach.no_touch ? SHARD_NO_TOUCH : 0);
     if (!reach.values && t->all->set->protocol >= PROTOCOL_BOUNDED_READS)
         t->lock_flags |= SHARD_NO_VALUES;
+    /* A watch keeps a shard's revision, which must be committed. */
+    if ((flags & (GROUP_WRITE | GROUP_SCRIPT)) != GROUP_WRITE &&
+        (!reach.watches || GROUP_BUG(SHARD_WATCH_PASSES_WRITES)) &&
+        t->all->set->protocol >= PROTOCOL_READS_PASS_WRITES)
+        t->lock_flags |= SHARD_EARLY;
     if (reach.all)
         shard_step_want_all(t);
     note_event(t, GROUP_EVENT_CROSSES);
