@@ -10,8 +10,9 @@ from typing import Any
 
 from growth_meter import Meter, cache_rows, connect, drain, evict_rows
 from growth_plot import draw
+from growth_values import ROWS as VALUE_ROWS
 from lib import BUILD, Error
-from linearizable import AOF_ALWAYS, MIB, Report, running
+from linearizable import AOF_ALWAYS, MIB, Report, running, show
 from systems import Clockwise, Kvrocks, RedisServer, System, command, installed, wait_for
 
 Row = dict[str, Any]
@@ -217,12 +218,14 @@ class Run:
 
 AFTER_FILL = {"reads": Run.reads, "cold": Run.cold, "overwrites": Run.overwrites, "ttl": Run.ttl, "hashes": Run.hashes,
               "zset": Run.zset, "restart": Run.restart, "deletes": Run.deletes}
-ROWS = ("new", *AFTER_FILL, "latency")
+LOADS = ("new", *AFTER_FILL, "latency")
+ROWS = (*LOADS, *VALUE_ROWS)
 
 
 def measure(args: Namespace, report: Report, name: str) -> None:
-    loads = [load for load in ROWS if load in (args.row or ROWS)]
-    print_line("system", "load", [heading for heading, *_ in COLUMNS])
+    loads = [load for load in LOADS if load in (args.row or LOADS)]
+    if loads:
+        print_line("system", "load", [heading for heading, *_ in COLUMNS])
     if set(loads) - {"latency"}:
         with running(start(name, args)) as system:
             run = Run(args, report, system)
@@ -248,6 +251,16 @@ def compare(report: Report) -> None:
             print_line(name, load, [label], "  ".join(f"{ratio:6.2f} x {other}" for other, ratio in ratios.items()))
 
 
+def compare_with_baseline(report: Report) -> None:
+    for name, other in (("db0", "baseline0"), ("db1", "baseline1")):
+        ratios = {row["row"]: row["ratios"]["rate"][other] for row in report
+                  if row.get("system") == name and other in row.get("ratios", {}).get("rate", {})}
+        if ratios:
+            lowest, load = min((ratio, load) for load, ratio in ratios.items())
+            show(report, f"slowest load, {name} times {other}", lowest, "x", 0.95, 1,
+                 f"{load}; geometric mean {statistics.geometric_mean(ratios.values()):.2f}", case="growth")
+
+
 def growth(args: Namespace, report: Report) -> None:
     names = args.system or [name for name in SYSTEMS if args.baseline or not name.startswith("baseline")]
     if not args.baseline and any(name.startswith("baseline") for name in names):
@@ -256,11 +269,16 @@ def growth(args: Namespace, report: Report) -> None:
         raise SystemExit(f"bench: the case growth needs --keys {MIN_KEYS} or more")
     if command("stat", "-f", "-c", "%T", tempfile.gettempdir())[1].strip() in ("tmpfs", "ramfs"):
         raise SystemExit(f"bench: {tempfile.gettempdir()} is in memory; set TMPDIR to a directory on a disk")
-    for name in [name for name in dict.fromkeys(names) if name not in PROGRAMS or installed(PROGRAMS[name])]:
+    names = [name for name in dict.fromkeys(names) if name not in PROGRAMS or installed(PROGRAMS[name])]
+    for name in names:
         if name in PROGRAMS:
             print(f"# {command(PROGRAMS[name], '--version')[1].strip()}", flush=True)
         measure(args, report, name)
     compare(report)
+    compare_with_baseline(report)
+    for load, measure_values in VALUE_ROWS.items():
+        if load in (args.row or ROWS):
+            measure_values(args, report, names)
     if args.plot:
         Path(args.plot).write_text(draw(report))
     if any(row["errors"] for row in report if row["case"] == "growth"):

@@ -80,8 +80,8 @@ def connect(system: System) -> Redis:
     return Redis(int(system.targets[0].split(":")[1]))
 
 
-def drain(system: System, linearizable: bool) -> None:
-    """Wait for the flushes and merges that a load has deferred."""
+def drain(system: System, linearizable: bool = False, quiet_s: float | None = None) -> None:
+    """Wait for the flushes and merges that a load has deferred. `quiet_s` is for a short flush_age."""
     if isinstance(system, Kvrocks):
         with connect(system) as server:
             server("FLUSHMEMTABLE")  # RocksDB never flushes by age
@@ -93,7 +93,7 @@ def drain(system: System, linearizable: bool) -> None:
         written, cpu = system.written(), system.cpu()
         if written - last_written > BUSY_BYTES or cpu - last_cpu > BUSY_CPU_S or not is_flushed(system):
             busy_at = time.monotonic()
-        return time.monotonic() > busy_at + (GROUP_QUIET_S if linearizable else QUIET_S)
+        return time.monotonic() > busy_at + (quiet_s or (GROUP_QUIET_S if linearizable else QUIET_S))
     wait_for(f"the last flush or merge of {system.name}", is_quiet, DRAIN_S, POLL_S)
 
 

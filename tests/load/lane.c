@@ -45,6 +45,10 @@ void lane_fill_value(struct load *l, uint64_t number)
 {
     char digits[16];
 
+    if (l->documents) {
+        l->value_bytes = (uint32_t)document_fill(number, l->value);
+        return;
+    }
     if (l->random) {
         random_fill_value(number, rand_next(&l->rand), l->value, l->value_bytes);
         return;
@@ -57,6 +61,8 @@ bool lane_value_good(const struct load *l, uint64_t number, const uint8_t *value
 {
     char digits[16];
 
+    if (l->documents)
+        return document_good(number, value, len);
     if (l->random)
         return len == l->value_bytes && random_value_good(number, value, len);
     put_digits(digits, sizeof digits, number, 16);

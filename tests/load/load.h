@@ -10,6 +10,7 @@
  *   main.c   options, phases, report        lane.c   operations: making, routing, completing
  *   conn.c   a connection: connect, buffers, timeouts
  *   random.c keys in random order and incompressible values
+ *   document.c JSON values
  *   resp.c   Redis's protocol               etcd.c   etcd's gRPC over HTTP/2 */
 #ifndef CLOCKWISE_TESTS_LOAD_H
 #define CLOCKWISE_TESTS_LOAD_H
@@ -23,14 +24,16 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#define LOAD_ENDPOINTS 32
-#define LOAD_DEPTH     512
-#define LOAD_VALUE     (256 * 1024)
-#define LOAD_REASONS   16
-#define LOAD_COMMANDS  4
-#define LOAD_LEASES    1024
-#define LOAD_SALT      8 /* the least size of a random value */
-#define SLOTS          16384
+#define LOAD_ENDPOINTS    32
+#define LOAD_DEPTH        512
+#define LOAD_VALUE        (1 << 20)
+#define LOAD_REASONS      16
+#define LOAD_COMMANDS     4
+#define LOAD_LEASES       1024
+#define LOAD_SALT         8 /* the least size of a random value */
+#define LOAD_DOCUMENT_MIN 500
+#define LOAD_DOCUMENT_MAX 4000
+#define SLOTS             16384
 
 enum op_kind { OP_SET, OP_GET, OP_WAIT, OP_MAP };
 
@@ -113,12 +116,12 @@ struct protocol {
 struct load {
     /* options */
     const struct protocol *protocol;
-    bool cluster, unique, retry, incr, linearizable, random, open_loop, zipf;
+    bool cluster, unique, retry, incr, linearizable, random, open_loop, zipf, documents;
     uint32_t lanes, depth, wait_replicas, database, repeat;
     uint32_t set_share; /* percent of operations that are SET */
     uint64_t keys, requests, rate, timeout_us, patience_us, seed;
     double seconds;
-    uint32_t value_bytes;
+    uint32_t value_bytes; /* with --documents: of the last value */
     const char *commands[LOAD_COMMANDS];
     uint32_t command_count, next_command;
     uint64_t leases[LOAD_LEASES]; /* of --lock; the lanes take them in turn */
@@ -187,6 +190,12 @@ uint64_t random_zipf(struct rand *rand, uint64_t count);
 /* A value is its salt, and then bytes that follow from the salt and the key's number. */
 void random_fill_value(uint64_t number, uint64_t salt, uint8_t *value, size_t len);
 bool random_value_good(uint64_t number, const uint8_t *value, size_t len);
+
+/* document.c */
+void document_prepare(void);
+/* Returns the length. All from LOAD_DOCUMENT_MIN to LOAD_DOCUMENT_MAX are equally likely. */
+size_t document_fill(uint64_t number, uint8_t value[LOAD_DOCUMENT_MAX]);
+bool document_good(uint64_t number, const uint8_t *value, size_t len);
 
 /* resp.c */
 extern const struct protocol protocol_resp;

@@ -29,6 +29,7 @@ static const char usage[] =
     "                         RANDOM is a random number. Up to 4 commands take turns.\n"
     "  --repeat N             send the words after a command's word EACH for N keys (1)\n"
     "  --random               keys of 14 bytes in random order, and incompressible values\n"
+    "  --documents            values are JSON documents of 500 to 4000 bytes (not with etcd)\n"
     "                         of at least 8 bytes\n"
     "  --seed N               seed of all random choices (1)\n"
     "  --lock LEASE,...       in place of SET, take a lock under one of these leases and release "
@@ -217,22 +218,18 @@ static void add_happening(const char *text)
     happenings[happening_count++].command = colon + 1;
 }
 
-static const struct option options[] = {{"protocol", 1, 0, 'p'},  {"cluster", 0, 0, 'c'},
-                                        {"clients", 1, 0, 'n'},   {"depth", 1, 0, 'd'},
-                                        {"set", 1, 0, 's'},       {"keys", 1, 0, 'k'},
-                                        {"size", 1, 0, 'z'},      {"requests", 1, 0, 'r'},
-                                        {"seconds", 1, 0, 't'},   {"rate", 1, 0, 'a'},
-                                        {"fill", 0, 0, 'f'},      {"unique", 0, 0, 'u'},
-                                        {"verify", 0, 0, 'v'},    {"wait", 1, 0, 'w'},
-                                        {"retry", 0, 0, 'y'},     {"timeout", 1, 0, 'o'},
-                                        {"patience", 1, 0, 'P'},  {"at", 1, 0, 'A'},
-                                        {"from", 1, 0, 'F'},      {"json", 0, 0, 'j'},
-                                        {"database", 1, 0, 'D'},  {"incr", 0, 0, 'i'},
-                                        {"command", 1, 0, 'M'},   {"linearizable", 0, 0, 'l'},
-                                        {"lock", 1, 0, 'L'},      {"repeat", 1, 0, 'R'},
-                                        {"random", 0, 0, 'x'},    {"seed", 1, 0, 'S'},
-                                        {"open-loop", 0, 0, 'O'}, {"zipf", 0, 0, 'Z'},
-                                        {"help", 0, 0, 'h'},      {0, 0, 0, 0}};
+static const struct option options[] = {
+    {"protocol", 1, 0, 'p'},  {"cluster", 0, 0, 'c'},   {"clients", 1, 0, 'n'},
+    {"depth", 1, 0, 'd'},     {"set", 1, 0, 's'},       {"keys", 1, 0, 'k'},
+    {"size", 1, 0, 'z'},      {"requests", 1, 0, 'r'},  {"seconds", 1, 0, 't'},
+    {"rate", 1, 0, 'a'},      {"fill", 0, 0, 'f'},      {"unique", 0, 0, 'u'},
+    {"verify", 0, 0, 'v'},    {"wait", 1, 0, 'w'},      {"retry", 0, 0, 'y'},
+    {"timeout", 1, 0, 'o'},   {"patience", 1, 0, 'P'},  {"at", 1, 0, 'A'},
+    {"from", 1, 0, 'F'},      {"json", 0, 0, 'j'},      {"database", 1, 0, 'D'},
+    {"incr", 0, 0, 'i'},      {"command", 1, 0, 'M'},   {"linearizable", 0, 0, 'l'},
+    {"lock", 1, 0, 'L'},      {"repeat", 1, 0, 'R'},    {"random", 0, 0, 'x'},
+    {"seed", 1, 0, 'S'},      {"open-loop", 0, 0, 'O'}, {"zipf", 0, 0, 'Z'},
+    {"documents", 0, 0, 'J'}, {"help", 0, 0, 'h'},      {0, 0, 0, 0}};
 
 static void set_number(struct load *l, int c, const char *text)
 {
@@ -338,6 +335,10 @@ static void parse(struct load *l, int argc, char **argv)
         case 'x':
             l->random = true;
             break;
+        case 'J':
+            l->documents = true;
+            document_prepare();
+            break;
         case 'O':
             l->open_loop = true;
             break;
@@ -368,6 +369,7 @@ static void check_options(struct load *l)
 {
     if (l->endpoint_count == 0 || l->lanes == 0 || l->depth == 0 || l->keys == 0 ||
         l->repeat == 0 || (l->open_loop && l->rate == 0) ||
+        (l->documents && l->protocol != &protocol_resp) ||
         (l->random && l->value_bytes < LOAD_SALT)) {
         fputs(usage, stderr);
         exit(2);
@@ -388,7 +390,7 @@ static void prepare(struct load *l)
     l->acknowledged = calloc(1, l->keys / 8 + 1);
     ASSERT(l->loop != NULL && l->lane != NULL && l->value != NULL && l->acknowledged != NULL);
     rand_seed(&l->rand, l->seed);
-    for (uint32_t i = 0; i < LOAD_VALUE; i++)
+    for (uint32_t i = 0; i < l->value_bytes; i++)
         l->value[i] = (uint8_t)('a' + rand_below(&l->rand, 26));
     for (uint32_t i = 0; i < l->lanes; i++) {
         l->lane[i].load = l;

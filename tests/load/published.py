@@ -30,6 +30,8 @@ VALKEY, ETCD = ("valkey-server",), ("etcd", "etcdctl")
 # In the order of measuring, which is that of importance. The runs take the place of a benchmark's rounds.
 CASES = {
     "growth": Case("growth --row new --keys 10000000 --system db0 --system db1 --system kvrocks", 250, ("kvrocks",)),
+    "values": Case("growth --row documents --row space --row large --system db0 --system db1 --system kvrocks", 110,
+                   ("kvrocks",)),
     "cold": Case("cold --keys 200000 --seconds 2", 180, ("kvrocks", "losetup", "mkfs.ext4")),
     "one-node": Case("peers --row valkey --keys 1000000 --seconds 2 --rounds 1", 40, VALKEY),
     "three-nodes": Case("peers --row three-nodes --keys 1000000 --seconds 2 --rounds 1", 55, (*VALKEY, "redis-cli")),
@@ -59,6 +61,14 @@ MEAN_OF_COMMANDS = figure("commands", "geometric mean, times Valkey")
 
 def growth(row: str, field: str, unit: float = 1) -> list[Figure]:
     return [figure("growth", row, field, unit, system=system) for system in ("db0", "db1", "kvrocks")]
+
+
+def documents(field: str, unit: float = 1) -> list[Figure]:
+    return [figure("values", "documents", field, unit, system=system) for system in ("db0", "db1", "kvrocks")]
+
+
+def space(values: str) -> list[str | Figure]:
+    return [*(figure("values", f"space of {values}, db{database}") for database in (0, 1)), ""]
 
 
 def cold(row: str, field: str, unit: float = 1) -> list[Figure]:
@@ -133,6 +143,18 @@ PAGES: dict[str, dict[str, Table | str]] = {
             ["Bytes of data files, without the log, per byte of keys and values",
              *growth("new, all", "row_files_per_byte")],
             ["Peak memory besides the page cache, MiB", *growth("new, all", "memory_bytes", 1 << 20)]],
+        "values": [
+            [*GROWTH_HEADINGS],
+            ["Thousand documents written/s", *documents("rate", 1000)],
+            ["Thousand unpipelined `GET`s of flushed documents/s", *documents("get_rate", 1000)],
+            ["Bytes of data files per byte of documents", *documents("flushed_per_byte")],
+            ["The same after a compaction", *documents("compacted_per_byte")],
+            ["Compacted, without the change stream: bytes per byte of documents", *space("documents")],
+            *([f"The same for random values of {size:,} bytes", *space(f"{size:,} random bytes")]
+              for size in (1000, 2100, 10_000, 1_000_000)),
+            *([f"CPU time of a `{test}` of 100 KiB, µs",
+               *(figure("values", f"CPU of {test} of 100 KiB, db1 times db0", f"db{n}_us") for n in (0, 1)), ""]
+              for test in ("SET", "GET"))],
         "cold": [
             [*GROWTH_HEADINGS],
             *(line for row, label in COLD_REQUESTS.items()

@@ -166,7 +166,7 @@ class RedisServer(System):
 
 
 class Kvrocks(System):
-    """Syncs its write-ahead log before each reply. Compression is off: a load's values are all alike, or random."""
+    """Syncs its write-ahead log before each reply. Compression is off unless `options` turn it on."""
 
     def __init__(self, name, *options):
         super().__init__(name)
