@@ -126,6 +126,8 @@
 #define PROTOCOL_USERS_COPY 8
 /* The first version in which a worker's replicas sync through one shared log. */
 #define PROTOCOL_SHARED_LOG 8
+/* The first version that stores long strings in extents, to which the change stream refers. */
+#define PROTOCOL_EXTENTS 8
 /* The first version that records in which databases a script was loaded. */
 #define PROTOCOL_SCRIPT_LOADERS 8
 /* The first version in which a read passes the uncommitted writes that it does not see. */

@@ -1,5 +1,6 @@
 /* Gives this worker's two storage engines their shares of the write buffers (shm/buffer_share.h), and returns
  * freed memory to the kernel. */
+#include "base/buf_pool.h"
 #include "base/number.h"
 #include "core/linearizable/group/group_set.h"
 #include "store/group/group_store.h"
@@ -10,6 +11,7 @@
 enum {
     MAPPED_BYTES = 2 << 20,
     HEAP_TOP_BYTES = 16 << 20, /* are kept, so that a busy heap does not shrink and grow */
+    POOL_BYTES = 32 << 20,     /* unless the groups have less for their write buffers */
     TRIM_BUSY_BYTES = 16 << 20,
     TRIM_IDLE_BYTES = 1 << 20,
     LONG_TRIM_BYTES = 128 << 20,
@@ -95,6 +97,7 @@ void worker_buffers_turn(struct worker *w)
                         w->engine.now_us);
     store_set_buffer_limit(w->store, shares[BUFFER_VNODES].limit_bytes);
     group_store_set_memory(group_host_store(w), shares[BUFFER_GROUPS].limit_bytes);
+    buf_pool_trim(min_u64(POOL_BYTES, shares[BUFFER_GROUPS].limit_bytes));
     trim_heap(w, vnodes.allocated_bytes + groups.memory_bytes,
               shares[BUFFER_VNODES].limit_bytes + shares[BUFFER_GROUPS].limit_bytes,
               vnodes.journal_written_bytes + groups.written_bytes);

@@ -6,6 +6,7 @@
 #include "base/rand.h"
 #include "core/linearizable/collection/collection_row.h"
 #include "core/linearizable/data/data_count.h"
+#include "core/linearizable/data/data_extent.h"
 #include "core/linearizable/data/data_lease.h"
 #include "core/linearizable/data/data_shard.h"
 #include "core/linearizable/shard/shard_intent.h"
@@ -93,7 +94,7 @@ static int survey_head(struct selection *s, struct slice row)
     switch (head.type) {
     case DATA_STRING:
         v->is_counted = true;
-        v->missing_items = (head.size + DATA_CHUNK - 1) / DATA_CHUNK;
+        v->missing_items = data_chunk_count(head.size);
         break;
     case DATA_COLLECTIONS:
         v->is_counted = v->has_tree = true;
@@ -125,11 +126,13 @@ static uint64_t weigh_node(struct slice row)
     return sum;
 }
 
-static void survey_element(struct value *v, struct slice suffix, struct slice row)
+static void survey_element(struct value *v, struct slice key, struct slice row)
 {
+    struct slice suffix = slice_of(key.data + ELEMENT_PREFIX, key.len - ELEMENT_PREFIX);
     unsigned kind = v->has_tree ? suffix.data[0] & 0xf0 : COLLECTION_ITEM;
 
-    v->missing_items -= kind == COLLECTION_ITEM;
+    v->missing_items -=
+        kind == COLLECTION_ITEM ? data_element_count((struct data_row){key, row}) : 0;
     v->missing_index_rows -= kind == COLLECTION_INDEX;
     if (kind == COLLECTION_NODE)
         v->unresolved += weigh_node(row);
@@ -167,7 +170,7 @@ static int survey_row(void *arg, struct slice key, struct slice row)
         struct value *v = hashmap_find(&s->values, load_be64(key.data + DATA_TABLE_PREFIX));
 
         if (v != NULL)
-            survey_element(v, slice_of(key.data + ELEMENT_PREFIX, key.len - ELEMENT_PREFIX), row);
+            survey_element(v, key, row);
     }
     return table_of(s, key) == DATA_TABLE_HEAD ? survey_head(s, row) : 0;
 }
@@ -278,6 +281,7 @@ static bool keeps_lock(struct selection *s, struct slice key, struct slice row)
 static bool keeps_in_epoch(struct selection *s, struct slice key, struct slice row)
 {
     bool keeps_unowned = s->has_intents && !s->drops_intents; /* an intent may name them */
+    struct data_row_key garbage;
 
     if (table_of(s, key) == DATA_TABLE_ELEMENT) {
         const struct value *v = hashmap_find(&s->values, load_be64(key.data + DATA_TABLE_PREFIX));
@@ -286,6 +290,10 @@ static bool keeps_in_epoch(struct selection *s, struct slice key, struct slice r
     }
     if (table_of(s, key) == DATA_TABLE_HEAD)
         return keeps_head(s, key, row);
+    if (table_of(s, key) == DATA_TABLE_RETAINED && keeps_unowned)
+        put_row(
+            s, data_row_garbage(&garbage, s->before.epoch, load_be64(key.data + DATA_TABLE_PREFIX)),
+            row);
     return table_of(s, key) == 0 || table_of(s, key) == DATA_TABLE_GARBAGE;
 }
 
@@ -294,6 +302,7 @@ static bool keeps(struct selection *s, struct slice key, struct slice row)
     switch (key.data[0]) {
     case DATA_SPACE_STATE:
     case DATA_SPACE_CHANGES:
+    case DATA_SPACE_PINS:
         return false;
     case DATA_SPACE_EPOCH:
         return keeps_in_epoch(s, key, row);

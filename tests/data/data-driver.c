@@ -150,7 +150,7 @@ static bool is_consistent(const struct database *db)
 int main(int argc, char **argv)
 {
     static struct driver d;
-    struct data_leader leader = {.upgraded = true, .clock = 1};
+    struct data_leader leader = {.upgraded = true, .stores_extents = true, .clock = 1};
     struct data_settings settings = DATA_SETTINGS_DEFAULT;
     struct slice words[MAX_ARGS];
     size_t count;

@@ -76,8 +76,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct database db;
     struct resp_out reply;
     struct buf changes = {0};
-    struct data_leader leader = {
-        .upgraded = true, .counts = size % 3 != 0, .clock = 1, .changes = &changes};
+    struct data_leader leader = {.upgraded = true,
+                                 .counts = size % 3 != 0,
+                                 .stores_extents = size % 5 != 0,
+                                 .clock = 1,
+                                 .changes = &changes};
     struct data_settings settings = DATA_SETTINGS_DEFAULT;
 
     settings.change_retention = 300;

@@ -6,6 +6,7 @@
 #include "base/number.h"
 #include "core/linearizable/data/data_change.h"
 #include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/data/data_extent.h"
 
 #include <stdlib.h>
 
@@ -39,7 +40,15 @@ static struct change {
     uint64_t first, last;   /* revisions of its transaction */
 } changes[CHANGES];
 
-static uint32_t page_count, row_count, change_count;
+/* The strings that changes refer to. Each value of the clients fits one extent. A forced recovery can issue a generation again,
+ * but no revision. */
+static struct string {
+    uint64_t generation;
+    uint64_t revision; /* of its pin; 0 until that is applied */
+    struct slice bytes;
+} strings[CHANGES];
+
+static uint32_t page_count, string_count, row_count, change_count;
 
 /* The readers. */
 
@@ -86,11 +95,54 @@ void changes_step(void)
 
 /* The true stream. */
 
+static struct string *find_string(uint64_t generation, uint64_t revision)
+{
+    for (uint32_t i = string_count; i-- > 0;)
+        if (strings[i].generation == generation && strings[i].revision == revision)
+            return &strings[i];
+    return NULL;
+}
+
+/* A pin follows its extent, or the copy of one that the same batch has deleted. */
+static void note_string(struct data_row row)
+{
+    uint64_t generation = load_be64(row.key.data + DATA_TABLE_PREFIX), revision;
+
+    if (row.value.len > DATA_CHUNK) {
+        ASSERT(string_count < CHANGES);
+        strings[string_count++] =
+            (struct string){generation, 0, history_save(row.value, slice_of(NULL, 0))};
+    } else if (varint_take(&row.value, &revision) && find_string(generation, revision) == NULL) {
+        struct string *string = find_string(generation, 0);
+
+        ASSERT(string != NULL);
+        string->revision = revision;
+    }
+}
+
+/* Like data_change_take(), but a reference becomes its string. */
+static bool take_argument(const struct change *c, struct slice *tokens, struct data_token *token)
+{
+    if (!data_change_take(tokens, token))
+        return false;
+    if (token->kind == DATA_TOKEN_REFERENCE) {
+        const struct string *string =
+            find_string(data_change_reference(token).generation, c->head.revision);
+
+        ASSERT(string != NULL);
+        *token = (struct data_token){.kind = DATA_TOKEN_STRING, .bytes = string->bytes};
+    }
+    return true;
+}
+
 void changes_applied(const struct raft_entry *entry)
 {
     struct data_effect effect;
 
     for (struct slice rest = entry->data; data_effects_next(&rest, &effect) == 0;) {
+        if (effect.kind == DATA_EFFECT_PUT &&
+            (data_is_extent(effect.row.key) || effect.row.key.data[0] == DATA_SPACE_PINS))
+            note_string(effect.row);
         if (effect.kind != DATA_EFFECT_PUT || effect.row.key.data[0] != DATA_SPACE_CHANGES)
             continue;
         ASSERT(row_count < ROWS);
@@ -151,7 +203,7 @@ static bool take_change(struct slice *rest, const struct change *c)
         !slice_equal(reply_string(rest), c->head.bytes) ||
         !slice_equal(reply_string(rest), slice_str(data_change_name(c->head.op))))
         return false;
-    for (; data_change_take(&tokens, &token) &&
+    for (; take_argument(c, &tokens, &token) &&
            (token.kind == DATA_TOKEN_STRING || token.kind == DATA_TOKEN_NUMBER);
          count--)
         if (count == 0 ||
@@ -196,7 +248,7 @@ static struct slice replay(const char *name)
         if (!matches(c, name))
             continue;
         tokens = c->arguments;
-        ASSERT(data_change_take(&tokens, &first));
+        ASSERT(take_argument(c, &tokens, &first));
         if (c->head.op == DATA_OP_SET) {
             value = first.bytes;
         } else if (c->head.op == DATA_OP_SETRANGE) { /* from APPEND */

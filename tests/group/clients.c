@@ -35,7 +35,8 @@ static struct slice make_value(const struct op *op, enum command_kind kind)
              : chance(60)           ? "%u000"
                                     : "v%u",
              op->number);
-    size_t len = below(200) == 0 ? LARGE_BYTES : 0;
+    /* The change stream refers to such a value. */
+    size_t len = below(200) < (world.profile.coordination ? 8 : 1) ? LARGE_BYTES : 0;
 
     /* A reply with such a value has three pieces. */
     if (world.profile.slice_bytes > 0 && chance(15))

@@ -88,6 +88,23 @@ class FieldTtls:
             self.compare(cluster.port(k))
 
 
+class LongStrings:
+    """Each node sets a string and patches an older one. The release cannot read extents."""
+
+    def __init__(self):
+        self.values = {}
+        self.random = random.Random(int(os.environ.get("SEED", 1)))
+
+    def check(self):
+        for k in NODES:
+            new = f"long:{len(self.values)}"
+            self.values[new] = self.random.randbytes(40_000)
+            old = self.random.choice(list(self.values))
+            write(cluster.port(k), CONVERTED, [("SET", new, self.values[new]), ("SETRANGE", old, 0, "patch")])
+            self.values[old] = b"patch" + self.values[old][5:]
+            same(dict(zip(self.values, call(cluster.port(k), CONVERTED, "MGET", *self.values))), self.values)
+
+
 def has_stages(database, stages):
     return all(conversions(cluster.data_dir(k), database) == stages for k in NODES)
 
@@ -143,7 +160,7 @@ rolling = Rolling(os.environ["CLOCKWISE_RELEASE_7"], [
     f"requirepass={FILE_PASSWORD}", f"aclfile={ACL_FILE}"])
 cluster = rolling.cluster
 every_type, catalog, field_ttls, rows = EveryType(cluster), Catalog(cluster), FieldTtls(), Rows()
-rolling.loads += [every_type, catalog, field_ttls]
+rolling.loads += [every_type, catalog, field_ttls, LongStrings()]
 Key.reads_first = True
 load = traffic = None
 load_keys = []

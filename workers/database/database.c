@@ -595,7 +595,7 @@ static int encode_command(struct call *call, struct pending *p)
         return add_filtered_command(call, request);
     if (rc == 0 && database_flushes_only_cache(call))
         return database_add_cache_flush(call, request);
-    return rc != 0 ? rc : data_request_add_command(request, call->argc, call->argv);
+    return rc != 0 ? rc : data_request_add_pooled(request, call->argc, call->argv);
 }
 
 /* An older leader can only log XREAD like a write. */

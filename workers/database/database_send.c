@@ -1,6 +1,7 @@
 /* The way of a request to the group set and back: its limits, its order, and its accounting. Runs in workers. */
 #include "workers/database/database.h"
 
+#include "base/buf_pool.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "core/linearizable/data/data_request.h"
@@ -19,7 +20,7 @@
 void database_clear_request(struct clients *c)
 {
     buf_clear(&c->request);
-    buf_shrink(&c->request, REQUEST_KEEP);
+    buf_pool_shrink(&c->request, REQUEST_KEEP);
 }
 
 /* Admission. */

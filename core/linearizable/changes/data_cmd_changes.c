@@ -8,6 +8,9 @@
 #include "core/limits.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_change.h"
+#include "core/linearizable/data/data_extent.h"
+#include "core/linearizable/data/data_pin.h"
+#include "core/linearizable/data/data_probe.h"
 #include "core/linearizable/data/data_scan.h"
 #include "core/linearizable/data/data_split.h"
 #include "core/linearizable/data/data_wait.h"
@@ -99,6 +102,14 @@ struct page {
     uint64_t end;      /* not 0: the page ends with this revision at the latest */
     uint64_t count;
     struct resp_out changes;
+    struct buf extents; /* struct missing_extent */
+};
+
+/* A page reads its pinned strings last, so that it can fetch all of them together. */
+struct missing_extent {
+    struct data_reference string;
+    uint64_t index;
+    size_t offset; /* of its room in the page */
 };
 
 static bool is_wanted(struct page *p, const struct data_token *change)
@@ -119,7 +130,50 @@ static bool is_wanted(struct page *p, const struct data_token *change)
 
 static bool is_argument(const struct data_token *token)
 {
-    return token->kind == DATA_TOKEN_STRING || token->kind == DATA_TOKEN_NUMBER;
+    return token->kind == DATA_TOKEN_STRING || token->kind == DATA_TOKEN_NUMBER ||
+           token->kind == DATA_TOKEN_REFERENCE;
+}
+
+static void reserve_string(struct page *p, struct data_reference string)
+{
+    if (string.size > LIMIT_DATA_CHANGES) {
+        data_txn_fail(p->txn, -ERR_CORRUPT);
+        return;
+    }
+    const uint8_t *room = resp_bulk_space(&p->changes, string.size);
+
+    for (uint64_t i = 0; room != NULL && i < data_extent_count(string.size); i++) {
+        const struct missing_extent e = {
+            string, i, (size_t)(room - buf_head(&p->changes.buf)) + i * DATA_EXTENT};
+
+        if (buf_append(&p->extents, &e, sizeof e) != 0)
+            data_txn_fail(p->txn, -ERR_NOMEM);
+    }
+}
+
+static void probe_extent(struct data_txn *dry, const void *context, uint64_t i)
+{
+    const struct missing_extent *extents = context;
+
+    data_pin_read(dry, extents[i].string, extents[i].index);
+}
+
+static void read_strings(struct page *p)
+{
+    const struct missing_extent *extents = (const void *)buf_head(&p->extents);
+    struct data_loop loop = {
+        .end = buf_len(&p->extents) / sizeof *extents, .dry_run = probe_extent, .context = extents};
+
+    data_loop_begin(p->txn, &loop);
+    for (; loop.at < loop.end && p->txn->error == 0; loop.at++) {
+        const struct missing_extent *e = &extents[loop.at];
+        struct slice bytes = data_pin_read(p->txn, e->string, e->index);
+
+        ASSERT(e->offset + bytes.len <= buf_len(&p->changes.buf));
+        memcpy(buf_head(&p->changes.buf) + e->offset, bytes.data, bytes.len);
+    }
+    data_lookahead_end(p->txn, &loop.lookahead);
+    buf_free(&p->extents);
 }
 
 static void reply_argument(struct resp_out *out, const struct data_token *token)
@@ -150,8 +204,12 @@ static void add_change(struct page *p, const struct data_token *change, struct s
     resp_integer(&p->changes, (int64_t)change->revision);
     resp_bulk(&p->changes, change->bytes);
     resp_text(&p->changes, data_change_name(change->op));
-    for (; count > 0 && data_change_take(&arguments, &token); count--)
-        reply_argument(&p->changes, &token);
+    for (; count > 0 && data_change_take(&arguments, &token); count--) {
+        if (token.kind == DATA_TOKEN_REFERENCE)
+            reserve_string(p, data_change_reference(&token));
+        else
+            reply_argument(&p->changes, &token);
+    }
     p->count++;
 }
 
@@ -294,10 +352,12 @@ void data_cmd_changes(struct data_call *call)
     if (data_call_is_woken(call) &&
         resp_len(&p.changes) + PAGE_HEADER > data_reply_limit(call->txn)) {
         resp_clear(&p.changes);
+        buf_clear(&p.extents);
         p.revision = start;
         p.count = 0;
         at_end = false;
     }
+    read_strings(&p);
 
     resp_array(call->reply, 2);
     resp_integer(call->reply, (int64_t)p.revision);

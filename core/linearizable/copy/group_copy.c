@@ -3,6 +3,7 @@
 
 #include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/data/data_extent.h"
 #include "core/linearizable/data/data_probe.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/data/data_shard.h"
@@ -14,7 +15,7 @@
 /* A copy fails if the keys of its changed rows exceed this. */
 #define CHANGED_BYTES ((size_t)32 << 20)
 
-#define TABLES_MOST 4
+#define TABLES_MOST 5
 
 static bool has_scripts(const struct group_copy *copy)
 {
@@ -55,6 +56,9 @@ static uint8_t table_of(const struct group_copy *copy, struct slice key, size_t 
         return 0;
     uint8_t table = key.data[DATA_TABLE_PREFIX - 1];
 
+    /* A copy has no change stream, and so retains nothing. */
+    if (table == DATA_TABLE_RETAINED)
+        return DATA_TABLE_GARBAGE;
     return table == DATA_TABLE_HEAD || table == DATA_TABLE_ELEMENT || table == DATA_TABLE_GARBAGE
                ? table
                : 0;
@@ -115,7 +119,7 @@ struct record {
     uint8_t fields[DATA_HEAD_MAX];
 };
 
-/* Returns false if the head needs no record. A backup has no counts of bytes. It has no leases either, so a key with one is
+/* Returns false if the head needs no record. A backup has no counts of bytes or extents. It has no leases either, so a key with one is
  * saved as expired. */
 static bool convert_head(const struct group_copy *copy, struct record *r)
 {
@@ -129,11 +133,12 @@ static bool convert_head(const struct group_copy *copy, struct record *r)
         r->count = 0;
         return head.generation != 0 && !GROUP_BUG(SPLIT_KEEPS_FOREIGN_ELEMENTS);
     }
-    if (copy->purpose == GROUP_COPY_SPLIT || (head.lease == 0 && !data_head_has_items(&head)))
+    if (copy->purpose == GROUP_COPY_SPLIT ||
+        (head.lease == 0 && head.extents == 0 && !data_head_has_items(&head)))
         return true;
     if (head.lease != 0)
         head.expiry_ms = 1;
-    head.lease = 0;
+    head.lease = head.extents = 0;
     data_head_forget_bytes(&head);
     r->parts[0] = slice_of(r->fields, data_row_encode_head(&head, r->parts[1].len, r->fields));
     r->count = 3;
@@ -156,7 +161,7 @@ static void add_record(const struct group_copy *copy, struct data_txn *txn, stru
     data_row_space(&r.key, table);
     data_row_add_bytes(&r.key, slice_of(row_key.data + prefix_len, row_key.len - prefix_len));
     r.parts[0] = value != NULL ? *value : slice_of(NULL, 0);
-    r.count = value != NULL;
+    r.count = value != NULL && table != DATA_TABLE_GARBAGE;
     if (value != NULL && table == DATA_TABLE_HEAD && !convert_head(copy, &r))
         return;
     if (value != NULL && table == DATA_TABLE_ELEMENT && copy->purpose == GROUP_COPY_BACKUP)
@@ -164,6 +169,79 @@ static void add_record(const struct group_copy *copy, struct data_txn *txn, stru
     if (data_effects_add(&page->records, value != NULL ? DATA_EFFECT_PUT : DATA_EFFECT_DELETE,
                          data_row_slice(&r.key), r.parts, r.count, &added) != 0)
         data_txn_fail(txn, -ERR_NOMEM);
+}
+
+/* A backup has chunks in place of extents, so that every release can restore it. */
+static void add_row(const struct group_copy *copy, struct data_txn *txn, struct data_row row,
+                    struct group_page *page)
+{
+    if (copy->purpose != GROUP_COPY_BACKUP || !data_is_extent(row.key)) {
+        add_record(copy, txn, row.key, &row.value, page);
+        return;
+    }
+    struct data_place place = data_place_of(row.key);
+    struct data_row_key key;
+
+    for (size_t i = 0; i < data_chunk_count(row.value.len); i++, place.chunk++) {
+        struct slice chunk = data_extent_chunk(row.value, i);
+
+        add_record(copy, txn, data_chunk_key(&key, place), &chunk, page);
+    }
+}
+
+static bool exists(struct data_txn *txn, struct slice key)
+{
+    return data_txn_get(txn, key, &(struct slice){0});
+}
+
+static uint64_t generation_of(struct slice key)
+{
+    return key.len >= DATA_TABLE_PREFIX + 8 ? load_be64(key.data + DATA_TABLE_PREFIX) : 0;
+}
+
+static bool is_retained(const struct group_copy *copy, struct data_txn *txn, struct slice row_key)
+{
+    struct data_row_key key;
+
+    return exists(txn, data_row_retained(&key, copy->epoch, generation_of(row_key)));
+}
+
+/* Two rows can stand for one record: a chunk and its extent, or a garbage row and a retained one. The record is deleted only if
+ * both are absent. The row may never have existed, because an undone transaction has noted its changes too. */
+static void add_absent_row(const struct group_copy *copy, struct data_txn *txn,
+                           struct slice row_key, struct group_page *page)
+{
+    bool has_other_row = false;
+    struct data_row_key key;
+
+    if (copy->purpose == GROUP_COPY_BACKUP && data_is_extent(row_key)) {
+        struct data_place place = data_place_of(row_key);
+
+        if (exists(txn, data_chunk_key(&key, place)))
+            return;
+        for (size_t i = 0; i < DATA_EXTENT_CHUNKS; i++, place.chunk++)
+            add_record(copy, txn, data_chunk_key(&key, place), NULL, page);
+        return;
+    }
+    if (copy->purpose == GROUP_COPY_BACKUP && data_is_chunk(row_key))
+        has_other_row = exists(txn, data_extent_key(&key, data_place_of(row_key)));
+    else if (table_of(copy, row_key, &(size_t){0}) == DATA_TABLE_GARBAGE)
+        has_other_row = is_retained(copy, txn, row_key) ||
+                        exists(txn, data_row_garbage(&key, copy->epoch, generation_of(row_key)));
+    if (!has_other_row)
+        add_record(copy, txn, row_key, NULL, page);
+}
+
+static void add_changed_row(const struct group_copy *copy, struct data_txn *txn, struct slice key,
+                            struct group_page *page)
+{
+    bool skips = data_is_extent(key) && is_retained(copy, txn, key);
+    struct slice value;
+
+    if (!data_txn_get(txn, key, &value))
+        add_absent_row(copy, txn, key, page);
+    else if (!skips)
+        add_row(copy, txn, (struct data_row){key, value}, page);
 }
 
 /* Add the changed rows from the top of the stack on. Returns the bytes of the stack that are left. */
@@ -174,9 +252,9 @@ static size_t add_changes(const struct group_copy *copy, struct data_txn *txn, u
 
     ASSERT(!copy->overflowed && buf_len(&page->records) == 0);
     for (; rows > 0 && end > 0 && buf_len(&page->records) < most && txn->error == 0; rows--) {
-        struct slice key = changed_key(copy, end), value;
+        struct slice key = changed_key(copy, end);
 
-        add_record(copy, txn, key, data_txn_get(txn, key, &value) ? &value : NULL, page);
+        add_changed_row(copy, txn, key, page);
         end -= key.len + 4;
     }
     for (size_t at = end; at > 0 && data_probe_is_allowed(txn); at -= changed_key(copy, at).len + 4)
@@ -185,24 +263,62 @@ static size_t add_changes(const struct group_copy *copy, struct data_txn *txn, u
     return end;
 }
 
+/* The first retained generation from this one on, or UINT64_MAX. It moves the cursor. */
+static uint64_t next_retained(const struct group_copy *copy, struct data_txn *txn,
+                              uint64_t generation)
+{
+    struct data_row_key key;
+    struct slice from = data_row_retained(&key, copy->epoch, generation);
+    struct data_row row;
+
+    return data_txn_seek(txn, slice_of(from.data, DATA_TABLE_PREFIX), from, &row)
+               ? generation_of(row.key)
+               : UINT64_MAX;
+}
+
+/* Move on from an extent if only the change stream needs its string. *retained is the last result of next_retained(). */
+static bool skip_retained(const struct group_copy *copy, struct data_txn *txn, struct slice prefix,
+                          uint64_t *retained, struct data_row *row)
+{
+    struct data_place place = data_place_of(row->key);
+    struct data_row_key key;
+
+    *retained = next_retained(copy, txn, place.generation);
+    return data_txn_seek(txn, prefix,
+                         *retained == place.generation
+                             ? data_row_elements(&key, copy->epoch, place.generation + 1)
+                             : data_extent_key(&key, place),
+                         row);
+}
+
 /* Add the rows with this prefix that the cursor has not passed. Returns false if the page is full first. */
 static bool add_rows(struct group_copy *copy, struct data_txn *txn, struct slice prefix,
                      size_t most, struct group_page *page)
 {
     struct slice from = data_row_slice(&copy->cursor);
     struct data_row row;
+    uint64_t retained = 0;
 
     ASSERT(prefix.len > 0 && most <= GROUP_COPY_PAGE_MOST);
     for (bool found =
              data_txn_seek(txn, prefix, slice_compare(from, prefix) > 0 ? from : prefix, &row);
-         found; found = data_txn_next(txn, prefix, &row)) {
+         found;) {
         if (page->changes + page->read >= most) {
             copy->cursor.len = 0;
             data_row_add_bytes(&copy->cursor, row.key);
             return false;
         }
-        page->read += row.key.len + row.value.len;
-        add_record(copy, txn, row.key, &row.value, page);
+        size_t bytes = row.key.len + row.value.len;
+        uint64_t generation = generation_of(row.key);
+
+        if (data_is_extent(row.key) && generation >= retained) {
+            found = skip_retained(copy, txn, prefix, &retained, &row);
+            page->read += retained == generation ? bytes : 0;
+            continue;
+        }
+        page->read += bytes;
+        add_row(copy, txn, row, page);
+        found = data_txn_next(txn, prefix, &row);
     }
     return true;
 }
@@ -217,6 +333,7 @@ static size_t list_tables(const struct group_copy *copy, struct data_row_key tab
     data_row_table(&tables[count++], copy->epoch, DATA_TABLE_HEAD);
     data_row_table(&tables[count++], copy->epoch, DATA_TABLE_ELEMENT);
     data_row_table(&tables[count++], copy->epoch, DATA_TABLE_GARBAGE);
+    data_row_table(&tables[count++], copy->epoch, DATA_TABLE_RETAINED);
     if (has_scripts(copy))
         tables[count++] = copy->scripts;
     return count;

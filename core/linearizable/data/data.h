@@ -68,7 +68,8 @@ struct data_wait {
 struct data_changes {
     struct buf *out; /* NULL while the stream is off */
     size_t start;    /* its length at data_begin() */
-    uint64_t renamed_left;
+    uint32_t renamed_left;
+    uint32_t pinned_bytes; /* of the strings that its changes refer to */
     uint32_t arguments;
     bool overflowed;
 

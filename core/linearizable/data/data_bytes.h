@@ -1,5 +1,5 @@
-/* The bytes of a string value, inline or in chunks (data_row.h). Private to core/linearizable/data. Each function
- * accesses only the chunks of its range. After a change, the caller must save the key. */
+/* The bytes of a string value, inline or in chunks and extents (data_row.h). Private to core/linearizable/data. Each function
+ * accesses only the rows of its range. After a change, the caller must save the key. */
 #ifndef CLOCKWISE_CORE_DATA_DATA_BYTES_H
 #define CLOCKWISE_CORE_DATA_DATA_BYTES_H
 
@@ -8,6 +8,12 @@
 /* Copy `len` bytes from `offset`. Bytes past the end, and all bytes of an absent key, are zero. */
 void data_bytes_read(struct data_txn *txn, const struct data_key *key, size_t offset, size_t len,
                      uint8_t *out);
+
+/* A loop over a string reads aligned parts of this size, so that it reads each row once. */
+static inline size_t data_bytes_step(const struct data_key *key)
+{
+    return key->head.extents > 0 ? DATA_EXTENT : DATA_CHUNK;
+}
 
 /* A range within the string, in *key or in the transaction's scratch memory. Empty after a failure. */
 struct slice data_bytes_view(struct data_txn *txn, const struct data_key *key, size_t offset,

@@ -4,10 +4,13 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/limits.h"
+#include "core/linearizable/data/data_extent.h"
+#include "core/linearizable/data/data_pin.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/data/data_wait.h"
 #include "core/planted.h"
 
+#define REFERENCE_BYTES    24
 #define SEGMENT_KEY_BYTES  13
 #define SEGMENT_PARTS_MAX  (1u << 16) /* more than one batch can have */
 #define SEGMENT_PARTS_READ 16         /* the length of a longer segment is found by a search */
@@ -117,7 +120,8 @@ static bool admit_argument(struct data_txn *txn, size_t len)
 
     if (!data_change_is_on(txn) || txn->error != 0 || c->op == DATA_OP_RELOAD)
         return false;
-    if (recorded_bytes(txn) + len <= LIMIT_DATA_CHANGES && c->arguments < ARGUMENTS_MAX) {
+    if (recorded_bytes(txn) + c->pinned_bytes + len <= LIMIT_DATA_CHANGES &&
+        c->arguments < ARGUMENTS_MAX) {
         c->arguments++;
         return true;
     }
@@ -178,6 +182,26 @@ void data_change_set(struct data_txn *txn, struct data_key *key, struct slice va
     key->inline_changed = false;
 }
 
+/* The coordinator of a transaction across shards does not know the generation that the shard will choose. */
+bool data_change_refer(struct data_txn *txn, struct data_key *key)
+{
+    const struct data_reference string = {txn->state.epoch, key->head.generation, key->head.size};
+    uint8_t bytes[REFERENCE_BYTES];
+
+    if (!data_head_has_only_extents(&key->head) || txn->keyspace->remote != NULL)
+        return false;
+    data_change_begin(txn, key, DATA_OP_SET);
+    if (admit_argument(txn, string.size)) {
+        store_le64(store_le64(store_le64(bytes, string.epoch), string.generation), string.size);
+        add_token(txn, DATA_TOKEN_NUMBER, sizeof bytes, slice_of(bytes, sizeof bytes));
+        txn->changes.pinned_bytes += (uint32_t)string.size;
+        data_pin_add(txn, string);
+    }
+    key->recorded_ms = 0;
+    key->inline_changed = false;
+    return true;
+}
+
 void data_change_saved(struct data_txn *txn, struct data_key *key)
 {
     uint64_t expiry_ms = key->head.expiry_ms;
@@ -209,7 +233,9 @@ void data_change_copy(struct data_txn *txn, struct slice tokens)
            data_txn_pause_after(txn, token.bytes.len)) {
         bool is_number = token.kind == DATA_TOKEN_NUMBER;
 
-        if (token.kind != DATA_TOKEN_END)
+        if (token.kind == DATA_TOKEN_REFERENCE)
+            data_txn_fail(txn, -ERR_FORMAT);
+        else if (token.kind != DATA_TOKEN_END)
             add_token(txn, token.kind, is_number ? token.is_double : token.bytes.len, token.bytes);
         if (token.kind != DATA_TOKEN_CHANGE)
             continue;
@@ -267,6 +293,10 @@ bool data_change_take(struct slice *rest, struct data_token *token)
     token->is_double = head >> 2 != 0;
     uint64_t len = token->kind <= DATA_TOKEN_STRING ? head >> 2 : 8;
 
+    if (head == (REFERENCE_BYTES << 2 | DATA_TOKEN_NUMBER)) {
+        token->kind = DATA_TOKEN_REFERENCE;
+        len = REFERENCE_BYTES;
+    }
     if (len > (size_t)(end - p))
         return false;
     token->bytes = slice_of(p, len);
@@ -388,7 +418,8 @@ bool data_change_trim(struct data_txn *txn, uint32_t most)
     uint64_t retention = data_txn_settings(txn).change_retention, rows = 0;
     struct data_state *state = &txn->state;
     struct segment old[LIMIT_DATA_STEP];
-    struct data_row_key key;
+    struct data_pin_list pins = {0};
+    struct data_row_key key, next;
     struct data_row row;
     size_t count = 0;
 
@@ -409,15 +440,19 @@ bool data_change_trim(struct data_txn *txn, uint32_t most)
     /* A delete would move the cursor, so the segments are listed first. */
     for (bool more = data_txn_seek(txn, prefix, prefix, &row); more && rows < most; count++) {
         more = pass_segment(txn, &row, &old[count], NULL);
-        if (old[count].bytes > state->changes_bytes)
+        uint64_t bytes = old[count].bytes, pins_before = data_pin_count(&pins);
+
+        if (data_pin_collect(txn, &pins, old[count].revision, &bytes) && more)
+            more = data_txn_seek(txn, prefix, segment_key(&next, old[count].revision + 1, 0), &row);
+        if (bytes > state->changes_bytes)
             data_txn_fail(txn, -ERR_CORRUPT);
         /* The retention is a minimum. While space is short, it is a maximum. */
         if (txn->error != 0 || (is_short ? state->changes_bytes <= retention
-                                         : state->changes_bytes - old[count].bytes < retention))
+                                         : state->changes_bytes - bytes < retention))
             break;
-        state->changes_bytes -= old[count].bytes;
+        state->changes_bytes -= bytes;
         txn->reclaimed_bytes += old[count].bytes;
-        rows += old[count].parts;
+        rows += old[count].parts + data_pin_count(&pins) - pins_before;
     }
     for (size_t i = 0; i < count; i++) {
         for (uint64_t part = 0; part < old[i].parts; part++)
@@ -425,5 +460,6 @@ bool data_change_trim(struct data_txn *txn, uint32_t most)
         if (old[i].revision > state->changes_floor && !COORD_BUG(GROUP_TRIM_KEEPS_FLOOR))
             state->changes_floor = old[i].revision;
     }
+    data_pin_release(txn, &pins, count > 0 ? old[count - 1].revision : 0);
     return rows >= most;
 }

@@ -12,6 +12,8 @@
  *   0 change     the key (`length` bytes), an enum data_op(1), and the revision as a varint
  *   1 string     an argument of the change: `length` bytes
  *   2 number     an argument: 8 bytes, little-endian; an integer if `length` is 0, and a double if it is 1
+ *   2 reference  if `length` is 24, an argument that is a pinned string (data_pin.h): its epoch, generation and size, each
+ *                8 bytes, little-endian. It needs PROTOCOL_EXTENTS.
  *   3 end        of a transaction: its last revision(8, little-endian)
  *
  * The stream is complete after state.changes_floor. Segments up to that revision are garbage. */
@@ -98,10 +100,14 @@ void data_change_add_score(struct data_txn *txn, double score);
 /* Record the whole of a string. */
 void data_change_set(struct data_txn *txn, struct data_key *key, struct slice value);
 
+/* The same by a reference, for a string that the command has just created. It writes a row. False if the string needs
+ * data_change_set(). */
+bool data_change_refer(struct data_txn *txn, struct data_key *key);
+
 /* For data_key_save(): record an inline string and the expiry if they have changed, or else TOUCH. */
 void data_change_saved(struct data_txn *txn, struct data_key *key);
 
-/* Save a key that has got its value without recorded changes, and record all of that value. With `bounded`, the
+/* Save a key that has got its value without recorded changes, and record all of that value. With `renamed`, the
  * values of one transaction have at most LIMIT_DATA_RENAMED elements, and others become RELOAD. core/linearizable/value/
  * implements the second step, because it needs every type. */
 static inline void data_change_defer(struct data_key *key)
@@ -119,15 +125,32 @@ void data_change_close(struct data_txn *txn);
 
 /* Reading. */
 
-enum data_token_kind { DATA_TOKEN_CHANGE, DATA_TOKEN_STRING, DATA_TOKEN_NUMBER, DATA_TOKEN_END };
+enum data_token_kind {
+    DATA_TOKEN_CHANGE,
+    DATA_TOKEN_STRING,
+    DATA_TOKEN_NUMBER,
+    DATA_TOKEN_END,
+    DATA_TOKEN_REFERENCE
+};
+
+struct data_reference {
+    uint64_t epoch, generation, size;
+};
 
 struct data_token {
     enum data_token_kind kind;
-    struct slice bytes; /* the key, the string, or the 8 bytes of the number */
+    struct slice bytes; /* the key, the string, or the bytes of the number or reference */
     enum data_op op;
     bool is_double;
     uint64_t revision; /* of a change or an end */
 };
+
+static inline struct data_reference data_change_reference(const struct data_token *token)
+{
+    const uint8_t *p = token->bytes.data;
+
+    return (struct data_reference){load_le64(p), load_le64(p + 8), load_le64(p + 16)};
+}
 
 /* Decode the first token of *rest and advance *rest. False if there is none or it is malformed. */
 bool data_change_take(struct slice *rest, struct data_token *token);

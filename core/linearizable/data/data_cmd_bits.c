@@ -115,12 +115,13 @@ static bool resolve(struct range *range, const struct data_key *key)
     return true;
 }
 
-/* Read the part of a resolved range that lies in the chunk of byte `at`, from that byte. Each byte is
+/* Read the part of a resolved range that lies in the row of byte `at`, from that byte. Each byte is
  * XORed with `flip`, and then the bits outside the range are cleared. Returns the length. */
 static size_t read_piece(struct data_txn *txn, const struct data_key *key, struct range range,
-                         size_t at, uint8_t flip, uint8_t piece[DATA_CHUNK])
+                         size_t at, uint8_t flip, uint8_t piece[DATA_EXTENT])
 {
-    size_t left = (size_t)range.end / 8 + 1 - at, room = DATA_CHUNK - at % DATA_CHUNK;
+    size_t left = (size_t)range.end / 8 + 1 - at;
+    size_t room = data_bytes_step(key) - at % data_bytes_step(key);
     size_t len = left < room ? left : room;
 
     if (len == 0 || txn->error != 0)
@@ -137,7 +138,7 @@ static size_t read_piece(struct data_txn *txn, const struct data_key *key, struc
 
 static int64_t count_bits(struct data_txn *txn, const struct data_key *key, struct range range)
 {
-    uint8_t piece[DATA_CHUNK];
+    uint8_t piece[DATA_EXTENT];
     size_t at = (size_t)range.start / 8, len;
     int64_t count = 0;
 
@@ -155,7 +156,7 @@ static int64_t count_bits(struct data_txn *txn, const struct data_key *key, stru
 static int64_t find_bit(struct data_txn *txn, const struct data_key *key, struct range range,
                         bool bit)
 {
-    uint8_t piece[DATA_CHUNK];
+    uint8_t piece[DATA_EXTENT];
     size_t at = (size_t)range.start / 8, len;
 
     for (; (len = read_piece(txn, key, range, at, bit ? 0 : 0xff, piece)) > 0; at += len) {
@@ -235,10 +236,10 @@ enum bitop { BITOP_AND, BITOP_OR, BITOP_XOR, BITOP_NOT, BITOP_COUNT };
 static void combine(struct data_txn *txn, const struct data_key *key, enum bitop op,
                     uint8_t *result)
 {
-    uint8_t piece[DATA_CHUNK];
+    uint8_t piece[DATA_EXTENT];
 
-    for (size_t at = 0; at < key->head.size && txn->error == 0; at += DATA_CHUNK) {
-        size_t len = key->head.size - at < DATA_CHUNK ? key->head.size - at : DATA_CHUNK;
+    for (size_t at = 0; at < key->head.size && txn->error == 0; at += sizeof piece) {
+        size_t len = min_u64(key->head.size - at, sizeof piece);
         uint8_t *out = result + at;
 
         data_bytes_read(txn, key, at, len, piece);

@@ -8,6 +8,7 @@
 #include "core/linearizable/data/data_change.h"
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_evict.h"
+#include "core/linearizable/data/data_extent.h"
 #include "core/linearizable/data/data_lease.h"
 #include "core/linearizable/data/data_lender.h"
 #include "core/linearizable/data/data_script.h"
@@ -340,12 +341,20 @@ void data_key_save(struct data_txn *txn, struct data_key *key)
     key->indexed_lease = key->head.lease;
 }
 
-void data_key_discard_generation(struct data_txn *txn, uint64_t generation)
+static void put_garbage(struct data_txn *txn, const struct data_head *head)
 {
+    uint8_t bytes[VARINT_MAX];
+    struct slice size = slice_of(bytes, (size_t)(varint_store(bytes, head->size) - bytes));
     struct data_row_key row_key;
 
-    if (generation != 0)
-        data_txn_put(txn, data_row_garbage(&row_key, txn->state.epoch, generation), NULL, 0);
+    data_txn_put(txn, data_row_garbage(&row_key, txn->state.epoch, head->generation), &size,
+                 data_head_has_only_extents(head));
+}
+
+void data_key_discard_generation(struct data_txn *txn, const struct data_head *head)
+{
+    if (head->generation != 0)
+        put_garbage(txn, head);
 }
 
 /* A WATCH of an absent key must notice that the key was created and removed again. Only a WATCH from before the key's
@@ -382,7 +391,7 @@ static void delete_head(struct data_txn *txn, struct hash128 id, const struct da
     note_deletion(txn, id, head, op == DATA_OP_EVICTED);
     unindex(txn, id, head);
     data_lease_move_key(txn, id, name.len, head->lease, 0);
-    data_key_discard_generation(txn, head->generation);
+    data_key_discard_generation(txn, head);
     txn->state.keys--;
     if (data_count_has_key(&txn->state, id)) {
         data_count_adjust(&txn->state.bytes, name.len + head->bytes, 0);
@@ -403,7 +412,7 @@ void data_key_drop_foreign(struct data_txn *txn, struct hash128 id, const struct
     ASSERT(state->splitting & DATA_SPLIT_TRIMS && state->keys > 0);
     data_txn_delete(txn, data_row_head(&row_key, state->epoch, id));
     unindex(txn, id, head);
-    data_key_discard_generation(txn, head->generation);
+    data_key_discard_generation(txn, head);
     state->keys--;
     data_count_adjust(&state->foreign_keys, 1, 0);
     data_count_adjust(&state->foreign_expiring, head->expiry_ms != 0, 0);
@@ -478,7 +487,7 @@ void data_key_reset(struct data_txn *txn, struct data_key *key, enum data_type t
 {
     if (key->lent != NULL)
         txn->keyspace->lender->clear(key->lent);
-    data_key_discard_generation(txn, key->head.generation);
+    data_key_discard_generation(txn, &key->head);
     key->head = (struct data_head){
         .type = type, .expiry_ms = key->head.expiry_ms, .lease = key->head.lease};
     key->inline_len = 0;

@@ -133,8 +133,8 @@ const char *data_key_type_name(enum data_type type);
 /* Tell the host's client tracking. Looking up, saving, deleting and flushing keys do this themselves. */
 void data_key_track(struct data_txn *txn, enum data_access kind, struct slice name);
 
-/* Leave the elements of a generation, unless it is 0, to the background sweep. */
-void data_key_discard_generation(struct data_txn *txn, uint64_t generation);
+/* Leave the elements of the head's generation, if it has one, to the background sweep. */
+void data_key_discard_generation(struct data_txn *txn, const struct data_head *head);
 
 static inline uint64_t data_staged_epoch(const struct data_txn *txn)
 {

@@ -118,6 +118,7 @@ struct data_leader {
     bool allows_imports;             /* all nodes speak PROTOCOL_IMPORT */
     bool defers_trims;               /* all members speak PROTOCOL_TRIMMED_LISTS */
     bool old_hashes;                 /* a member does not speak PROTOCOL_FIELD_EXPIRY */
+    bool stores_extents;             /* all members speak PROTOCOL_EXTENTS */
 
     struct data_expired expired; /* the host resets it, and undoes it with a transaction */
 

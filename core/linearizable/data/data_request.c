@@ -1,6 +1,7 @@
 /* Requests to a linearizable database: their encoding and their execution. */
 #include "core/linearizable/data/data_request.h"
 
+#include "base/buf_pool.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "base/number.h"
@@ -37,7 +38,8 @@ int data_request_add_watch(struct buf *out, struct slice key, const uint8_t watc
     return rc != 0 ? rc : buf_append(out, watch, DATA_WATCH_BYTES);
 }
 
-int data_request_add_command(struct buf *out, uint32_t argc, const struct slice *argv)
+__attribute__((always_inline)) static inline int add_command(struct buf *out, uint32_t argc,
+                                                             const struct slice *argv, bool pooled)
 {
     size_t size = varint_size(argc);
 
@@ -45,6 +47,8 @@ int data_request_add_command(struct buf *out, uint32_t argc, const struct slice 
         size += varint_size(argv[i].len) + argv[i].len;
     if (out->limit != 0 && buf_len(out) + size > out->limit)
         return -ERR_LIMIT;
+    if (pooled)
+        buf_pool_expect(out, size);
     uint8_t *p = buf_reserve(out, size);
     if (p == NULL)
         return -ERR_NOMEM;
@@ -53,6 +57,16 @@ int data_request_add_command(struct buf *out, uint32_t argc, const struct slice 
         p = varint_store_string(p, argv[i]);
     buf_filled(out, size);
     return 0;
+}
+
+int data_request_add_command(struct buf *out, uint32_t argc, const struct slice *argv)
+{
+    return add_command(out, argc, argv, false);
+}
+
+int data_request_add_pooled(struct buf *out, uint32_t argc, const struct slice *argv)
+{
+    return add_command(out, argc, argv, true);
 }
 
 static bool take_count(struct slice *rest, uint64_t *argc)

@@ -56,6 +56,8 @@ int data_request_begin(struct buf *out, enum data_request_kind kind, uint8_t pro
 int data_request_add_watch(struct buf *out, struct slice key,
                            const uint8_t watch[DATA_WATCH_BYTES]);
 int data_request_add_command(struct buf *out, uint32_t argc, const struct slice *argv);
+/* The same for a buffer that soon returns its memory to the pool (base/buf_pool.h). */
+int data_request_add_pooled(struct buf *out, uint32_t argc, const struct slice *argv);
 
 /* Remove what data_request_add_command() appended from *rest. `argv` is cleared, and receives *argc of
  * struct slice that point into the old *rest. 0, -ERR_FORMAT or -ERR_NOMEM. */

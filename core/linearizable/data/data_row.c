@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "core/limits.h"
+#include "core/linearizable/data/data_extent.h"
 
 #define FORMAT             1
 #define FORMAT_RESTORED    0x81
@@ -14,7 +15,10 @@
 
 #define HEAD_HAS_LEASE       0x80
 #define HEAD_HAS_BYTES       0x40
+#define HEAD_HAS_EXTENTS     HEAD_HAS_BYTES /* in a string's head */
 #define HEAD_HAS_FIELD_TIMES 0x20
+
+_Static_assert(LIMIT_STRING / DATA_EXTENT < UINT16_MAX, "a head can count its extents");
 
 #define STATE_FIELDS(s)                                                                            \
     {                                                                                              \
@@ -134,6 +138,12 @@ struct slice data_row_elements(struct data_row_key *key, uint64_t epoch, uint64_
 struct slice data_row_garbage(struct data_row_key *key, uint64_t epoch, uint64_t generation)
 {
     data_row_table(key, epoch, DATA_TABLE_GARBAGE);
+    return data_row_add_number(key, generation, 8);
+}
+
+struct slice data_row_retained(struct data_row_key *key, uint64_t epoch, uint64_t generation)
+{
+    data_row_table(key, epoch, DATA_TABLE_RETAINED);
     return data_row_add_number(key, generation, 8);
 }
 
@@ -291,6 +301,10 @@ size_t data_row_encode_head(const struct data_head *head, size_t name_len,
     if (data_head_has_items(head) && head->uncounted_item != 1) {
         out[0] |= HEAD_HAS_BYTES;
         p = varint_store(varint_store(p, head->bytes), head->uncounted_item);
+    } else if (head->extents != 0) {
+        ASSERT(head->type == DATA_STRING && head->generation != 0);
+        out[0] |= HEAD_HAS_EXTENTS;
+        p = varint_store(p, head->extents);
     }
     if (head->first_field_ms != 0) {
         ASSERT(head->type == DATA_HASH && head->first_field_ms <= INT64_MAX);
@@ -307,6 +321,17 @@ static const uint8_t *load_field_times(const uint8_t *p, const uint8_t *end, str
     head->has_expired_fields = head->first_field_ms % 2;
     head->first_field_ms /= 2;
     return head->type == DATA_HASH && head->first_field_ms != 0 && head->last_field_ms <= INT64_MAX
+               ? p
+               : NULL;
+}
+
+static const uint8_t *load_extents(const uint8_t *p, const uint8_t *end, struct data_head *head)
+{
+    uint64_t count = 0;
+
+    p = load_varints(p, end, (uint64_t *const[]){&count}, 1);
+    head->extents = (uint16_t)count;
+    return p != NULL && head->generation != 0 && count > 0 && count <= data_extent_count(head->size)
                ? p
                : NULL;
 }
@@ -330,12 +355,13 @@ int data_row_decode_head(struct slice value, struct data_head *head, struct slic
         p = varint_load(p, end, &head->lease);
     head->type = value.data[0] & ~(HEAD_HAS_LEASE | HEAD_HAS_BYTES | HEAD_HAS_FIELD_TIMES);
     head->has_expired_fields = false;
+    head->extents = 0;
     head->bytes = head->first_field_ms = head->last_field_ms = 0;
     head->uncounted_item = p != NULL && data_head_has_items(head);
     if (value.data[0] & HEAD_HAS_BYTES)
         p = head->uncounted_item
                 ? load_varints(p, end, (uint64_t *const[]){&head->bytes, &head->uncounted_item}, 2)
-                : NULL;
+                : load_extents(p, end, head);
     if (value.data[0] & HEAD_HAS_FIELD_TIMES)
         p = load_field_times(p, end, head);
     if (p == NULL || has_lease != (head->lease != 0) || !head_is_valid(head) ||

@@ -9,15 +9,16 @@
  *   head       0x03 epoch(8) 0x01 id(16)                     see below
  *   expiry     0x03 epoch(8) 0x02 expiry_ms(8) id(16)        empty
  *   element    0x03 epoch(8) 0x03 generation(8) suffix       depends on the type
- *   garbage    0x03 epoch(8) 0x04 generation(8)              empty
+ *   garbage    0x03 epoch(8) 0x04 generation(8)              empty, or the size of a string
  *   search     0x03 epoch(8) 0x06                            id(16), or empty
  *   listed     0x03 epoch(8) 0x06 id(16)                     empty
  *   uncounted  0x03 epoch(8) 0x07 id(16)                     empty
  *   fields     0x03 epoch(8) 0x08 due_ms(8) id(16)           empty
+ *   retained   0x03 epoch(8) 0x09 generation(8)              that of the garbage row
  *
  * First bytes 0x04 to 0x7f are reserved: data_script.c uses 0x04 and 0x05, a restore 0x06, data_lease.h 0x07
  * and table 0x05, data_change.h 0x08, and core/linearizable/shard/shard_intent.h and data_split.h 0x09.
- * data_cmd_import.c uses 0x0a. First bytes from 0x80 belong to the host.
+ * data_cmd_import.c uses 0x0a, and data_pin.h 0x0b. First bytes from 0x80 belong to the host.
  *
  * STATE. The first write creates this row, and every log entry with changes rewrites it.
  *
@@ -38,6 +39,7 @@
  *   For a key with a lease, 0x80 is added to the type, and the varint lease follows the name length.
  *   For a collection or stream with a generation, 0x40 is added to the type, and the varints bytes and
  *   uncounted_item follow. Without that flag, none of its items is counted yet.
+ *   For a string with extents, 0x40 is added to the type, and their number follows.
  *   For a hash with a field that has an expiry, 0x20 is added to the type, and the varints
  *   2 * first_field_ms + has_expired_fields and last_field_ms follow. This needs PROTOCOL_FIELD_EXPIRY.
  *
@@ -58,11 +60,17 @@
  * A string of at most DATA_CHUNK bytes is inline: its generation is 0 and its inline value has
  * `size` bytes. A longer string has no inline value. It has one element per DATA_CHUNK bytes, with
  * the suffix index(4). Every chunk row exists, but it may be short or empty: the rest is zero bytes.
+ * Once all nodes speak PROTOCOL_EXTENTS, a string that is written whole has extents instead. An extent is one row in place of
+ * DATA_EXTENT_CHUNKS chunks, with the suffix of the first and a zero byte. It has all their bytes up to the end of the string.
+ * An extent never changes: a write to its range replaces it by chunks.
  * core/linearizable/collection/collection_row.h describes lists, sets, sorted sets and hashes, and
  * core/linearizable/stream/stream_row.h describes streams.
  *
  * GARBAGE. Deleting or replacing a value with a generation writes this one row. data_reclaim_step()
- * later deletes the generation's elements and then this row.
+ * later deletes the generation's elements and then this row. The row of a string that has only extents gives its size, so
+ * that they are deleted without a read.
+ *
+ * RETAINED. A garbage row waits in this table while the change stream refers to its generation (data_pin.h).
  *
  * LISTED. The key with this id may be a stream or list with garbage among its own elements. Backups and releases before
  * PROTOCOL_LISTED_STREAMS lack these rows, so the leader searches the heads of each epoch once. The search row holds
@@ -88,6 +96,10 @@
 #define DATA_CHUNK 4032u
 #define DATA_SLOTS 16384u
 
+/* Longer rows are cheaper per byte, and compress better. But GETBIT reads a whole row. */
+#define DATA_EXTENT_CHUNKS 8u
+#define DATA_EXTENT        ((size_t)DATA_EXTENT_CHUNKS * DATA_CHUNK)
+
 /* A revision is era << DATA_COUNTER_BITS | counter. It stays below 2^53, so that Lua and JavaScript
  * represent it exactly. */
 #define DATA_COUNTER_BITS 46
@@ -109,7 +121,8 @@ enum data_space {
     DATA_SPACE_LEASES = 7,
     DATA_SPACE_CHANGES = 8,
     DATA_SPACE_INTENTS = 9,
-    DATA_SPACE_IMPORT = 10
+    DATA_SPACE_IMPORT = 10,
+    DATA_SPACE_PINS = 11
 };
 
 enum data_table {
@@ -120,7 +133,8 @@ enum data_table {
     DATA_TABLE_ATTACHED = 5,
     DATA_TABLE_LISTED = 6,
     DATA_TABLE_UNCOUNTED = 7,
-    DATA_TABLE_FIELD_EXPIRY = 8
+    DATA_TABLE_FIELD_EXPIRY = 8,
+    DATA_TABLE_RETAINED = 9
 };
 
 /* Each type, with its name in TYPE. The position is its stored number, so a new type goes last. DATA_NONE means that the
@@ -275,6 +289,7 @@ static inline uint32_t data_row_shard_of_slot(uint32_t slot, uint32_t bits)
 struct data_head {
     enum data_type type;
     bool has_expired_fields; /* the fields that expire before first_field_ms are still stored */
+    uint16_t extents;        /* among the rows of a string */
     uint64_t revision;       /* of the key's last change */
     uint64_t expiry_ms;      /* the last millisecond in which the key exists; 0: no expiry */
     uint64_t generation;     /* 0: the value has no element rows */
@@ -360,6 +375,7 @@ struct slice data_row_field_expiry(struct data_row_key *key, uint64_t epoch, uin
                                    struct hash128 id);
 struct slice data_row_elements(struct data_row_key *key, uint64_t epoch, uint64_t generation);
 struct slice data_row_garbage(struct data_row_key *key, uint64_t epoch, uint64_t generation);
+struct slice data_row_retained(struct data_row_key *key, uint64_t epoch, uint64_t generation);
 
 /* Append the low `bytes` bytes of a number, or raw bytes, and return the whole key. They must fit. */
 struct slice data_row_add_number(struct data_row_key *key, uint64_t number, unsigned bytes);

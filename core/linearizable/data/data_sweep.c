@@ -6,7 +6,9 @@
 #include "base/number.h"
 #include "core/limits.h"
 #include "core/linearizable/data/data_count.h"
+#include "core/linearizable/data/data_extent.h"
 #include "core/linearizable/data/data_key.h"
+#include "core/linearizable/data/data_pin.h"
 #include "core/linearizable/data/data_probe.h"
 #include "core/linearizable/data/data_shard.h"
 #include "core/linearizable/data/data_split.h"
@@ -143,7 +145,7 @@ static bool delete_range(struct reclaim *r, struct slice prefix, struct slice en
         r->bytes += row.key.len + row.value.len;
     }
     for (uint32_t i = 0; i < count; i++)
-        data_txn_delete(txn, data_row_slice(&keys[i]));
+        data_pin_delete_row(txn, data_row_slice(&keys[i]));
     return ended;
 }
 
@@ -155,11 +157,62 @@ static bool probe_generation(struct data_txn *dry, const void *context, struct d
     (void)context;
     if (!data_row_numbers(row.key, 1, &generation))
         return false;
+    if (data_pin_holds(dry, generation) || row.value.len > 0)
+        return true;
     struct slice prefix = data_row_elements(&key, dry->state.epoch, generation);
 
     for (bool more = data_txn_seek(dry, prefix, prefix, &row); more;)
         more = data_txn_next(dry, prefix, &row);
     return true;
+}
+
+/* Put a garbage row, or a retained one. `size` is 0 if the value may have other rows than extents. */
+static void put_garbage(struct data_txn *txn, struct slice key, uint64_t size)
+{
+    uint8_t bytes[VARINT_MAX];
+    struct slice value = slice_of(bytes, (size_t)(varint_store(bytes, size) - bytes));
+
+    data_txn_put(txn, key, &value, size > 0);
+}
+
+/* Delete a string's extents from its end. Returns true if none is left. */
+static bool delete_extents(struct reclaim *r, uint64_t generation, uint64_t size)
+{
+    struct data_txn *txn = r->txn;
+    struct data_row_key key;
+
+    for (; size > 0 && r->rows_left > 0; r->rows_left--) {
+        uint64_t start = (data_extent_count(size) - 1) * DATA_EXTENT;
+
+        data_txn_delete(txn, data_extent_key(&key, (struct data_place){txn->state.epoch, generation,
+                                                                       start / DATA_CHUNK}));
+        txn->reclaimed_bytes += size - start;
+        size = start;
+    }
+    if (has_done_enough(r))
+        put_garbage(txn, data_row_garbage(&key, txn->state.epoch, generation), size);
+    return size == 0;
+}
+
+/* Returns true if the step can go on to delete the garbage row. */
+static bool reclaim_generation(struct reclaim *r, uint64_t generation, struct slice garbage)
+{
+    struct data_txn *txn = r->txn;
+    struct data_row_key key;
+    uint64_t size;
+
+    /* A restored row may have any value. */
+    if (!varint_take(&garbage, &size) || size > LIMIT_STRING)
+        size = 0;
+    if (data_pin_holds(txn, generation)) {
+        put_garbage(txn, data_row_retained(&key, txn->state.epoch, generation), size);
+        return true;
+    }
+    bool ended = size > 0 ? delete_extents(r, generation, size)
+                          : delete_range(r, data_row_elements(&key, txn->state.epoch, generation),
+                                         slice_of(NULL, 0));
+
+    return ended && !has_done_enough(r);
 }
 
 /* Returns true if no garbage row is left. */
@@ -169,15 +222,12 @@ static bool delete_generations(struct reclaim *r)
     struct data_row_key table, key;
     struct slice prefix = data_row_table(&table, txn->state.epoch, DATA_TABLE_GARBAGE);
     struct data_row row;
-    uint64_t generation;
+    uint64_t generation = 0;
 
     for (struct slice from = prefix; data_txn_seek(txn, prefix, from, &row);) {
         if (!data_row_numbers(row.key, 1, &generation))
             data_txn_fail(txn, -ERR_CORRUPT);
-        else if (!delete_range(r, data_row_elements(&key, txn->state.epoch, generation),
-                               slice_of(NULL, 0)))
-            return false;
-        if (has_done_enough(r))
+        if (has_done_enough(r) || !reclaim_generation(r, generation, row.value))
             return false;
         from = data_row_garbage(&key, txn->state.epoch, generation);
         data_txn_delete(txn, from);

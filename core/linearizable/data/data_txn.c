@@ -301,7 +301,8 @@ bool data_txn_next(struct data_txn *txn, struct slice prefix, struct data_row *r
 /* Growing step by step would copy megabytes between two pauses. Unused room takes no memory. */
 void data_txn_grow(struct buf *b, size_t len)
 {
-    if (buf_len(b) + len > GROW_ONCE_BYTES && b->capacity < LIMIT_DATA_EFFECTS)
+    if (buf_len(b) + len > GROW_ONCE_BYTES && b->capacity - b->end < len + DATA_CHUNK &&
+        b->capacity < LIMIT_DATA_EFFECTS)
         (void)buf_reserve(b, LIMIT_DATA_EFFECTS);
 }
 

@@ -54,7 +54,8 @@ static bool is_about_several(enum group_msg_kind kind)
            kind == GROUP_MSG_TIMED_PONG;
 }
 
-static int receive_own(struct group_set *s, struct group_peer from, struct slice *rest)
+static int receive_own(struct group_set *s, struct group_peer from, struct slice *rest,
+                       const struct buf *attached)
 {
     struct group_msg m;
 
@@ -65,6 +66,8 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
         return 0;
     struct group_replica *r = &s->replicas[m.u.FIND.group];
 
+    if (attached != NULL)
+        *group_replies_of(&m) = group_bytes(attached);
     switch (m.kind) {
     case GROUP_MSG_READ:
         return group_read_on_read(r, from, &m.u.READ);
@@ -103,8 +106,29 @@ static int receive(struct group_set *s, struct group_peer from, struct slice pay
     ASSERT(from.member < ring_node_count(s->view));
     while (rc == 0 && payload.len > 0)
         rc = group_msg_is_raft(payload) ? receive_raft(s, from, &payload)
-                                        : receive_own(s, from, &payload);
+                                        : receive_own(s, from, &payload, NULL);
     return rc;
+}
+
+/* Handle the local messages up to the last one with an attachment, and consume them. */
+static void receive_attached(struct group_set *s, struct group_peer self, struct buf *messages)
+{
+    struct buf attachments = s->attachments;
+    struct group_attachment *all = (void *)buf_head(&attachments);
+    struct slice rest = group_bytes(messages);
+
+    s->attachments = (struct buf){0};
+    for (size_t i = 0; i < buf_len(&attachments) / sizeof *all; i++) {
+        size_t before = all[i].offset - (buf_len(messages) - rest.len);
+
+        ASSERT(before < rest.len);
+        (void)receive(s, self, slice_of(rest.data, before));
+        slice_skip(&rest, before);
+        (void)receive_own(s, self, &rest, &all[i].replies);
+        buf_free(&all[i].replies);
+    }
+    buf_consume(messages, buf_len(messages) - rest.len);
+    buf_free(&attachments);
 }
 
 void group_dispatch_receive_local(struct group_set *s)
@@ -114,12 +138,16 @@ void group_dispatch_receive_local(struct group_set *s)
     ASSERT(buf_len(&s->from_self) == 0);
     if (buf_len(&messages) == 0)
         return;
+    const struct group_peer self = {s->view->self, s->options.worker};
+
     s->to_self = s->from_self;
+    if (buf_len(&s->attachments) > 0)
+        receive_attached(s, self, &messages);
     /* Only a peer that speaks for this worker's sessions can make these invalid. */
-    (void)receive(s, (struct group_peer){s->view->self, s->options.worker}, group_bytes(&messages));
-    /* The replies of a full batch exceed GROUP_BUFFER_KEEP, and a worker has only two of these buffers. */
+    (void)receive(s, self, group_bytes(&messages));
+    /* A piece of an upload exceeds GROUP_BUFFER_KEEP, and a worker has only two of these buffers. */
     buf_clear(&messages);
-    buf_shrink(&messages, 2 * GROUP_BUFFER_KEEP);
+    buf_pool_shrink(&messages, 2 * GROUP_BUFFER_KEEP);
     s->from_self = messages;
 }
 

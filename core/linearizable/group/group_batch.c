@@ -184,6 +184,7 @@ static void execute_in_host(struct machine *m, struct slice request, bool keeps)
     l->data.memory = 0;
     buf_clear(&l->script);
     if (!keeps) {
+        buf_pool_expect(&l->script, request.len);
         group_note_error(b, buf_append(&l->script, request.data, request.len));
         request = group_bytes(&l->script);
     }
@@ -331,7 +332,7 @@ static void end_session(struct group_batch *b)
     held->end = b->piece_total > 0 ? b->number : b->number + 1;
     if (held->attempt == session->attempt)
         session->produced += buf_len(&held->replies);
-    buf_shrink(&session->items, GROUP_BUFFER_KEEP / 16);
+    buf_pool_shrink(&session->items, GROUP_BUFFER_KEEP / 16);
     if (session->upload.total > 0 && session->first > session->upload.number)
         group_upload_end(b->set, session);
     group_lead_wait(b->lead, session);
@@ -415,6 +416,7 @@ static void prepare_coordination(struct group_batch *b)
     l->data.allows_imports = s->protocol >= PROTOCOL_IMPORT;
     l->data.defers_trims = s->protocol >= PROTOCOL_TRIMMED_LISTS;
     l->data.old_hashes = s->protocol < PROTOCOL_FIELD_EXPIRY;
+    l->data.stores_extents = s->protocol >= PROTOCOL_EXTENTS;
     if (has_new_protocol(l, s))
         l->sweep_due_ms = 0;
     l->data.quota.shared = s->protocol >= PROTOCOL_SHARED_MAXMEMORY;
@@ -658,7 +660,7 @@ static void finish(struct machine *m)
     group_buffer_reset(&l->run);
     group_buffer_reset(&l->messages);
     resp_clear(&l->reply);
-    buf_shrink(&l->reply.buf, GROUP_BUFFER_KEEP);
+    buf_pool_shrink(&l->reply.buf, GROUP_BUFFER_KEEP);
 }
 
 /* BATCH_STORING. */

@@ -230,7 +230,7 @@ bool group_piece_start(struct group_batch *b, bool logged);
 bool group_piece_left(const struct group_batch *b);
 /* Hold the next piece of lead->reply, and log it. */
 int group_piece_next(struct group_batch *b);
-void group_piece_send(struct group_replica *r, const struct group_held *held);
+void group_piece_send(struct group_replica *r, struct group_held *held);
 
 /* group_sweep.c: a leader's background steps. */
 void group_sweep_era(struct group_batch *b);

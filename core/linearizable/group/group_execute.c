@@ -85,16 +85,18 @@ int group_execute_reserve(struct group_batch *b, int rc)
 }
 
 /* A buffer that grew step by step would copy the replies of a pipeline once more. So it gets room for the session's
- * other requests, at the mean length of the replies so far. */
+ * other requests, at the mean length of the replies so far. The first reply counts only if few like it fill the batch. */
 static void expect_replies(struct group_batch *b, struct group_held *held)
 {
     size_t used = buf_len(&held->replies), most = b->set->options.batch_bytes;
     size_t len = resp_len(&b->lead->reply);
 
     if (len < LONG_REPLY_BYTES || used + len <= held->replies.capacity || used + len >= most ||
-        b->number <= held->first)
+        b->number < held->first)
         return;
-    uint64_t mean = used / (b->number - held->first);
+    uint64_t mean = b->number > held->first ? used / (b->number - held->first)
+                    : len < most / 8        ? 0
+                                            : len;
     uint64_t left = held->session->end - held->session->first;
 
     (void)buf_reserve(&held->replies, len + group_min(left * mean, most - used));

@@ -222,6 +222,7 @@ int group_forwarder_submit(struct group_set *s, struct group_forwarder *f,
         return -ERR_AGAIN;
     if (buf_reserve(&f->pending, sizeof(struct group_pending)) == NULL)
         return -ERR_NOMEM;
+    buf_pool_expect(&f->items, head.len + request.len);
     uint8_t *to = group_msg_add_item(&f->items, (uint8_t)flags, head.len + request.len);
 
     if (to == NULL)
@@ -415,7 +416,7 @@ static void finish(struct group_set *s, struct group_forwarder *f, int status, s
     if (status == -ERR_UNKNOWN && !(buf_head(&f->items)[0] & GROUP_WRITE))
         status = -ERR_UNAVAILABLE;
     buf_consume(&f->items, len);
-    buf_shrink(&f->items, GROUP_BUFFER_KEEP);
+    buf_pool_shrink(&f->items, GROUP_BUFFER_KEEP);
     f->items_offset += len;
     buf_consume(&f->pending, sizeof(struct group_pending));
     f->floor++;
@@ -741,7 +742,7 @@ static void forward(struct group_set *s, struct group_forwarder *f, uint64_t end
 
     f->unsent = end;
     if (complete) /* otherwise it counts as lost */
-        group_link_send(s, f->peer, f->group, &m);
+        group_link_send_requests(s, f->peer, f->group, &m);
 }
 
 static size_t item_bytes(const struct group_forwarder *f, uint64_t number)

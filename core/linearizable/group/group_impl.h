@@ -3,6 +3,7 @@
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_IMPL_H
 #define CLOCKWISE_CORE_GROUP_GROUP_IMPL_H
 
+#include "base/buf_pool.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "core/linearizable/group/group_failover.h"
@@ -112,6 +113,12 @@ struct group_replica {
     uint64_t bound_ms;         /* the database's max-staleness */
 };
 
+/* The replies of an ANSWER or a PIECE in to_self, if they are too long to be copied there. */
+struct group_attachment {
+    size_t offset; /* of the message */
+    struct buf replies;
+};
+
 struct group_set {
     struct group_set_options options;
     struct group_set_host host;
@@ -160,10 +167,11 @@ struct group_set {
     struct shard_router *shards; /* NULL until a sharded database is used */
     struct group_followers *followers;
 
-    struct buf out;       /* the payload that is being built */
-    struct buf labels;    /* of the FORWARD that is being built */
-    struct buf to_self;   /* messages for this worker */
-    struct buf from_self; /* empty; takes the place of to_self while that is handled */
+    struct buf out;         /* the payload that is being built */
+    struct buf labels;      /* of the FORWARD that is being built */
+    struct buf to_self;     /* messages for this worker */
+    struct buf attachments; /* struct group_attachment, in the order of their messages */
+    struct buf from_self;   /* empty; takes the place of to_self while that is handled */
 };
 
 static inline bool group_is_known(const struct group_set *s, struct group_id group)
@@ -193,7 +201,13 @@ static inline struct slice group_bytes(const struct buf *b)
 static inline void group_buffer_reset(struct buf *b)
 {
     buf_clear(b);
-    buf_shrink(b, GROUP_BUFFER_KEEP);
+    buf_pool_shrink(b, GROUP_BUFFER_KEEP);
+}
+
+static inline struct slice *group_replies_of(struct group_msg *m)
+{
+    ASSERT(m->kind == GROUP_MSG_ANSWER || m->kind == GROUP_MSG_PIECE);
+    return m->kind == GROUP_MSG_ANSWER ? &m->u.ANSWER.replies : &m->u.PIECE.bytes;
 }
 
 static inline bool group_peer_equal(struct group_peer a, struct group_peer b)
@@ -271,6 +285,12 @@ struct group_peer group_link_owner(const struct group_set *s, uint16_t member,
 /* Fills in the header of *m. */
 void group_link_send(struct group_set *s, struct group_peer to, struct group_id group,
                      struct group_msg *m);
+/* The same for an ANSWER or a PIECE, whose replies it fills in. It may take their buffer. */
+void group_link_send_replies(struct group_set *s, struct group_peer to, struct group_id group,
+                             struct group_msg *m, struct buf *replies);
+/* The same for a FORWARD. A leader in this worker may handle it during the call. */
+void group_link_send_requests(struct group_set *s, struct group_peer to, struct group_id group,
+                              struct group_msg *m);
 void group_link_send_raft(void *replica, const struct node_id *to, const struct raft_msg *m);
 /* Note whether a replica needs pings. */
 void group_link_follow_role(struct group_replica *r);

@@ -423,7 +423,7 @@ uint64_t group_lead_commit_for(const struct group_replica *r, const struct group
 }
 
 static void send_answer(struct group_replica *r, const struct group_session *session,
-                        uint64_t first, struct slice replies)
+                        uint64_t first, struct buf *replies)
 {
     struct group_lead *l = r->lead;
 
@@ -431,16 +431,17 @@ static void send_answer(struct group_replica *r, const struct group_session *ses
     ASSERT(first <= session->end);
     if (l->shards.bits != l->committed_shards.bits && raft_committed(r->raft) >= l->shards_index)
         l->committed_shards = l->shards;
-    group_link_send(r->set, session->peer, r->group,
-                    &(struct group_msg){GROUP_MSG_ANSWER,
-                                        .u.ANSWER = {.session_id = session->id,
-                                                     .attempt = session->attempt,
-                                                     .first = first,
-                                                     .replies = replies,
-                                                     .woken = session->woken,
-                                                     .commit = group_lead_commit_for(r, session),
-                                                     .shard_bits = l->committed_shards.bits,
-                                                     .ordered = l->committed_shards.ordered}});
+    group_link_send_replies(
+        r->set, session->peer, r->group,
+        &(struct group_msg){GROUP_MSG_ANSWER,
+                            .u.ANSWER = {.session_id = session->id,
+                                         .attempt = session->attempt,
+                                         .first = first,
+                                         .woken = session->woken,
+                                         .commit = group_lead_commit_for(r, session),
+                                         .shard_bits = l->committed_shards.bits,
+                                         .ordered = l->committed_shards.ordered}},
+        replies);
 }
 
 void group_lead_send_outcome(struct group_replica *r, struct group_session *session,
@@ -482,7 +483,7 @@ static void send_early(struct group_replica *r, const struct group_held *held)
                                         .in_window = held->in_window}});
 }
 
-static void send_replies(struct group_replica *r, const struct group_held *held)
+static void send_replies(struct group_replica *r, struct group_held *held)
 {
     struct group_session *session = held->session;
 
@@ -499,7 +500,7 @@ static void send_replies(struct group_replica *r, const struct group_held *held)
     }
     ASSERT(session->released <= held->end && held->first <= held->end);
     session->released = held->end;
-    send_answer(r, session, held->first, group_bytes(&held->replies));
+    send_answer(r, session, held->first, &held->replies);
     group_watch_report(r, session);
 }
 
@@ -585,11 +586,12 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
             group_progress_report(r, from, false);
         else if (session->locked || session->throttled)
             group_progress_report(r, from, true);
-        send_answer(r, session, session->released, slice_of(NULL, 0));
+        send_answer(r, session, session->released, &(struct buf){0});
         group_watch_report(r, session);
     } else if (m->first == session->end) {
         if (buf_len(&session->items) + m->requests.len > SESSION_BYTES)
             return -ERR_FORMAT;
+        buf_pool_expect(&session->items, m->requests.len);
         if (group_defer_add_labels(&session->deferrals, session->first, m->first, m->labels) == 0 &&
             buf_append(&session->items, m->requests.data, m->requests.len) == 0)
             session->end += (uint64_t)count;

@@ -13,6 +13,9 @@
 /* That holds for a shard above 0 only in so many such rounds after a change, and later in one of so many. */
 #define EAGER_ROUNDS 20
 
+/* From this part of a slice on, requests and replies that stay in the worker are not copied into a message. */
+#define UNCOPIED_SHARE 8
+
 /* The blocks of groups that pings are about. Block 0 has shard 0 of every database. */
 #define BLOCKS_PER_DATABASE (LIMIT_SHARDS / GROUP_PING_BITS)
 #define BLOCKS              (1 + LIMIT_DATABASES * BLOCKS_PER_DATABASE)
@@ -69,6 +72,11 @@ static void send_payload(struct group_set *s, struct group_peer to)
     group_buffer_reset(&s->out);
 }
 
+static bool is_self(const struct group_set *s, struct group_peer peer)
+{
+    return group_peer_equal(peer, (struct group_peer){s->view->self, s->options.worker});
+}
+
 /* Without memory a message is lost, which every protocol here survives. */
 void group_link_send(struct group_set *s, struct group_peer to, struct group_id group,
                      struct group_msg *m)
@@ -76,12 +84,42 @@ void group_link_send(struct group_set *s, struct group_peer to, struct group_id 
     ASSERT(group.number < GROUP_NUMBERS);
     m->u.FIND.founding = s->founding;
     m->u.FIND.group = group.number;
-    if (group_peer_equal(to, (struct group_peer){s->view->self, s->options.worker})) {
+    if (is_self(s, to)) {
         (void)group_msg_encode(&s->to_self, m);
         return;
     }
     (void)group_msg_encode(&s->out, m);
     send_payload(s, to);
+}
+
+void group_link_send_replies(struct group_set *s, struct group_peer to, struct group_id group,
+                             struct group_msg *m, struct buf *replies)
+{
+    const struct group_attachment attachment = {buf_len(&s->to_self), *replies};
+    bool attaches = buf_len(replies) > s->options.slice_bytes / UNCOPIED_SHARE && is_self(s, to) &&
+                    buf_reserve(&s->attachments, sizeof attachment) != NULL;
+
+    *group_replies_of(m) = attaches ? slice_of(NULL, 0) : group_bytes(replies);
+    group_link_send(s, to, group, m);
+    if (attaches && buf_len(&s->to_self) > attachment.offset) {
+        (void)buf_append(&s->attachments, &attachment, sizeof attachment);
+        *replies = (struct buf){0};
+    }
+}
+
+/* The leader only queues the requests, and calls nothing of the forwarder. They must not overtake a message. */
+void group_link_send_requests(struct group_set *s, struct group_peer to, struct group_id group,
+                              struct group_msg *m)
+{
+    size_t len = m->u.FORWARD.requests.len;
+
+    if (len > s->options.slice_bytes / UNCOPIED_SHARE && is_self(s, to) &&
+        buf_len(&s->to_self) == 0) {
+        (void)group_lead_on_forward(&s->replicas[group.number], to, &m->u.FORWARD);
+        return;
+    }
+    buf_pool_expect(is_self(s, to) ? &s->to_self : &s->out, len);
+    group_link_send(s, to, group, m);
 }
 
 void group_link_send_raft(void *replica, const struct node_id *to, const struct raft_msg *m)

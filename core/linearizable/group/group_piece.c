@@ -57,7 +57,7 @@ int group_piece_next(struct group_batch *b)
     return rc != 0 ? rc : group_execute_store_run(b);
 }
 
-void group_piece_send(struct group_replica *r, const struct group_held *held)
+void group_piece_send(struct group_replica *r, struct group_held *held)
 {
     struct group_session *session = held->session;
 
@@ -65,13 +65,14 @@ void group_piece_send(struct group_replica *r, const struct group_held *held)
     ASSERT(!session->broken && held->attempt == session->attempt);
     if (held->piece_offset + buf_len(&held->replies) == held->piece_total)
         session->released = held->first + 1;
-    group_link_send(r->set, session->peer, r->group,
-                    &(struct group_msg){GROUP_MSG_PIECE,
-                                        .u.PIECE = {.session_id = session->id,
-                                                    .attempt = held->attempt,
-                                                    .number = held->first,
-                                                    .offset = held->piece_offset,
-                                                    .total = held->piece_total,
-                                                    .bytes = group_bytes(&held->replies),
-                                                    .commit = group_lead_commit_for(r, session)}});
+    group_link_send_replies(
+        r->set, session->peer, r->group,
+        &(struct group_msg){GROUP_MSG_PIECE,
+                            .u.PIECE = {.session_id = session->id,
+                                        .attempt = held->attempt,
+                                        .number = held->first,
+                                        .offset = held->piece_offset,
+                                        .total = held->piece_total,
+                                        .commit = group_lead_commit_for(r, session)}},
+        &held->replies);
 }

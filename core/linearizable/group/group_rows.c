@@ -12,6 +12,7 @@
 #include <stdlib.h>
 
 #define CHUNK_BYTES ((size_t)64 << 10)
+#define CHUNK_SLACK 512 /* after a large row, so that its head row needs no new chunk */
 
 /* The index has only four sizes, so that it seldom moves many rows. */
 #define FEW_BUCKETS  ((size_t)1 << 11)
@@ -291,7 +292,7 @@ static struct group_change *take_memory(struct group_rows *rows, size_t size)
 
     ASSERT(chunk == NULL || chunk->used <= chunk->capacity);
     if (chunk == NULL || chunk->capacity - chunk->used < size) {
-        size_t capacity = size > CHUNK_BYTES / 4 ? size : CHUNK_BYTES;
+        size_t capacity = size > CHUNK_BYTES / 4 ? size + CHUNK_SLACK : CHUNK_BYTES;
 
         if (chunk != NULL && chunk->changes == 0)
             free_chunk(rows, chunk);

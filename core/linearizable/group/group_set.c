@@ -122,6 +122,10 @@ void group_set_close(struct group_set *s)
     buf_free(&s->out);
     buf_free(&s->labels);
     buf_free(&s->to_self);
+    for (; buf_len(&s->attachments) > 0;
+         buf_consume(&s->attachments, sizeof(struct group_attachment)))
+        buf_free(&((struct group_attachment *)(void *)buf_head(&s->attachments))->replies);
+    buf_free(&s->attachments);
     buf_free(&s->from_self);
     free(s);
 }

@@ -33,6 +33,7 @@ static bool admit(struct group_replica *r, struct group_session *session,
         group_progress_report(r, session->peer, true);
         return false;
     }
+    buf_pool_expect(&session->upload.item, m->total);
     if (group_msg_add_item(&session->upload.item, 0, m->total) == NULL)
         return false;
     session->upload.number = m->number;

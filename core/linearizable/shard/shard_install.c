@@ -7,6 +7,7 @@
 #include "core/linearizable/data/data_change.h"
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/data/data_pin.h"
 #include "core/linearizable/data/data_wait.h"
 #include "core/linearizable/shard/shard_history.h"
 #include "core/linearizable/shard/shard_merge.h"
@@ -177,7 +178,7 @@ static void put_element(struct install *in, struct slice rest, const struct data
     if (change->kind == DATA_EFFECT_PUT)
         data_txn_put(in->txn, data_row_add_bytes(&key, rest), &change->row.value, 1);
     else
-        data_txn_delete(in->txn, data_row_add_bytes(&key, rest));
+        data_pin_delete_row(in->txn, data_row_add_bytes(&key, rest));
 }
 
 static void put_head(struct install *in, uint8_t flags, struct slice row)

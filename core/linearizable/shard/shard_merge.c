@@ -74,7 +74,7 @@ void shard_merge_note_complete(struct data_txn *txn, const struct data_split_cop
 
 static void discard_pieces(struct data_txn *txn, struct shard_merge *merge)
 {
-    data_key_discard_generation(txn, merge->generation);
+    data_key_discard_generation(txn, &(struct data_head){.generation = merge->generation});
     merge->value = merge->generation = merge->pieces = 0;
 }
 
@@ -374,7 +374,7 @@ static void put_head(struct data_txn *txn, struct shard_merge *merge, const stru
     /* shard_merge_decode() has rejected any other head. */
     ASSERT(r->head.lease == 0 && r->inline_value.len <= sizeof key->inline_value);
     ASSERT(r->piece.is_last);
-    data_key_discard_generation(txn, key->head.generation);
+    data_key_discard_generation(txn, &key->head);
     key->head = r->head;
     if (r->head.generation != 0) {
         key->head.generation = merge->generation;

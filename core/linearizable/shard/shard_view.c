@@ -541,6 +541,7 @@ void shard_view_begin(struct shard_txn *t)
                                      .lists_streams = true,
                                      .defers_trims = s->protocol >= PROTOCOL_TRIMMED_LISTS,
                                      .old_hashes = s->protocol < PROTOCOL_FIELD_EXPIRY,
+                                     .stores_extents = s->protocol >= PROTOCOL_EXTENTS,
                                      .quota.shared = s->protocol >= PROTOCOL_SHARED_MAXMEMORY,
                                      .changes = &t->records};
     t->keyspace = (struct data_keyspace){

@@ -44,13 +44,14 @@ static void record_stream(struct data_txn *txn, struct slice name)
     item_batch_free(&groups);
 }
 
-static void record_value(struct collection *c)
+static void record_value(struct collection *c, bool is_new)
 {
     struct data_txn *txn = c->txn;
 
     switch (c->key.head.type) {
     case DATA_STRING:
-        data_change_set(txn, &c->key, data_bytes_view(txn, &c->key, 0, c->key.head.size));
+        if (!is_new || !data_change_refer(txn, &c->key))
+            data_change_set(txn, &c->key, data_bytes_view(txn, &c->key, 0, c->key.head.size));
         break;
     case DATA_COLLECTIONS:
         for (uint64_t rank = 0; rank < collection_size(c) && goes_on(txn); rank++)
@@ -67,7 +68,7 @@ static void record_value(struct collection *c)
     data_change_saved(txn, &c->key);
 }
 
-void data_change_value(struct data_txn *txn, struct slice name, bool bounded)
+void data_change_value(struct data_txn *txn, struct slice name, bool renamed)
 {
 
     struct collection c;
@@ -76,7 +77,7 @@ void data_change_value(struct data_txn *txn, struct slice name, bool bounded)
         return;
 
     enum data_type type = collection_open_any(txn, name, &c);
-    uint64_t elements = bounded && type != DATA_STRING ? c.key.head.size : 0;
+    uint64_t elements = renamed && type != DATA_STRING ? c.key.head.size : 0;
 
     /* No Redis command creates an empty stream. */
     if (elements > txn->changes.renamed_left ||
@@ -84,7 +85,7 @@ void data_change_value(struct data_txn *txn, struct slice name, bool bounded)
         (type != DATA_STRING && c.key.head.size == 0)) {
         data_change_begin(txn, &c.key, DATA_OP_RELOAD);
     } else {
-        txn->changes.renamed_left -= elements;
-        record_value(&c);
+        txn->changes.renamed_left -= (uint32_t)elements;
+        record_value(&c, !renamed);
     }
 }

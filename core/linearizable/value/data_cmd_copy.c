@@ -3,6 +3,7 @@
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_change.h"
 #include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/data/data_extent.h"
 #include "core/linearizable/value/data_value.h"
 
 #define COPY_BATCH_BYTES (16u << 10)
@@ -56,7 +57,7 @@ void data_cmd_renamenx(struct data_call *call)
     rename_key(call, false);
 }
 
-/* Copy every element row of one generation to another. Returns their number. A put invalidates the
+/* Copy every element row of one generation to another. Returns their data_element_count(). A put invalidates the
  * cursor, so the rows are read in batches. */
 static uint64_t copy_elements(struct data_txn *txn, uint64_t from, uint64_t to)
 {
@@ -68,7 +69,8 @@ static uint64_t copy_elements(struct data_txn *txn, uint64_t from, uint64_t to)
     uint64_t count = 0;
 
     for (bool more = data_txn_seek(txn, prefix, prefix, &row); more;) {
-        for (buf_clear(&batch); more && buf_len(&batch) < COPY_BATCH_BYTES; count++) {
+        for (buf_clear(&batch); more && buf_len(&batch) < COPY_BATCH_BYTES;) {
+            count += data_element_count(row);
             data_row_elements(&target, txn->state.epoch, to);
             data_row_add_bytes(&target,
                                slice_of(row.key.data + prefix.len, row.key.len - prefix.len));
@@ -99,8 +101,7 @@ static void copy_key(struct data_txn *txn, const struct data_key *from, struct d
         to->head.bytes = from->head.bytes;
         to->head.uncounted_item = from->head.uncounted_item;
         uint64_t rows = copy_elements(txn, from->head.generation, to->head.generation);
-        if (from->head.type == DATA_STRING &&
-            rows != (from->head.size + DATA_CHUNK - 1) / DATA_CHUNK)
+        if (from->head.type == DATA_STRING && rows != data_chunk_count(from->head.size))
             data_txn_fail(txn, -ERR_CORRUPT);
     }
     data_key_save(txn, to);

@@ -14,6 +14,7 @@
 #include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/data/data_extent.h"
 #include "core/linearizable/data/data_probe.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/data/data_shard.h"
@@ -163,7 +164,7 @@ static bool put_head(struct data_txn *txn, struct restore *r, struct hash128 id,
     struct slice parts[3];
 
     if (data_row_decode_head(value, &head, &parts[1], &parts[2]) != 0 || head.lease != 0 ||
-        !note_generation(txn, head.generation))
+        head.extents != 0 || !note_generation(txn, head.generation))
         return false;
     struct hash128 actual = hash128_seed(parts[1].data, parts[1].len, txn->state.seed);
 
@@ -201,7 +202,7 @@ static bool staged_key(struct data_txn *txn, struct slice from, struct data_row_
     else
         return false;
     data_row_add_bytes(key, slice_of(from.data + 1, from.len - 1));
-    return true;
+    return !data_is_extent(data_row_slice(key));
 }
 
 static bool load_config(struct data_txn *txn, struct slice bytes)

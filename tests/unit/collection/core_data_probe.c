@@ -229,6 +229,24 @@ static void commands_on_many_keys_fetch_their_rows_together(void **state)
     check("BITFIELD long", " GET u8 #0000", LOOKUPS);
 }
 
+static void extents_and_pinned_strings_are_fetched_together(void **state)
+{
+    struct buf changes = {0};
+
+    (void)state;
+    leader.stores_extents = true;
+    fill(MANY, "APPEND chunks ^");
+    fill(1, "BITOP NOT long chunks");
+    check("GET long", "", 3);
+    fill(1, "SETRANGE long 100000 x");
+    check("GET long", "", 3);
+    leader.changes = &changes;
+    settings.change_retention = 1 << 30;
+    fill(MANY, "SET k# ^^");
+    check("CW.CHANGES \1* 202", "", 3);
+    buf_free(&changes);
+}
+
 static void commands_on_streams_fetch_their_rows_together(void **state)
 {
     (void)state;
@@ -336,6 +354,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         COLD_TEST(commands_on_collections_fetch_their_rows_together),
         COLD_TEST(commands_on_many_keys_fetch_their_rows_together),
+        COLD_TEST(extents_and_pinned_strings_are_fetched_together),
         COLD_TEST(commands_on_streams_fetch_their_rows_together),
         COLD_TEST(expiry_and_garbage_collection_fetch_their_rows_together),
         COLD_TEST(after_its_first_miss_eviction_makes_no_write_wait),
