@@ -2,6 +2,7 @@
 #include "antientropyd/monitor.h"
 
 #include "base/check.h"
+#include "base/clock_cpu.h"
 #include "base/cpu.h"
 #include "base/err.h"
 #include "base/log.h"
@@ -14,7 +15,6 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/eventfd.h>
-#include <time.h>
 #include <unistd.h>
 
 /* The state D of proc(5). It covers the reads that page_read.h does not see, such as page faults within LMDB. */
@@ -36,12 +36,9 @@ static bool is_in_disk_sleep(pid_t thread)
 static bool loop_has_run(struct monitor *m)
 {
     uint64_t before_ns = m->loop_cpu_ns;
-    struct timespec cpu;
 
-    if (clock_gettime(m->loop_clock, &cpu) != 0)
-        return true;
-    m->loop_cpu_ns = (uint64_t)cpu.tv_sec * 1000000000 + (uint64_t)cpu.tv_nsec;
-    return m->loop_cpu_ns != before_ns;
+    m->loop_cpu_ns = clock_cpu_of_ns(m->loop_clock);
+    return m->loop_cpu_ns == 0 || m->loop_cpu_ns != before_ns;
 }
 
 static void report_disk(const struct monitor *m, const struct page_read_health *health)

@@ -1,6 +1,8 @@
 /* Reads the clocks. Runs in every process; core code never calls it. */
 #include "base/clock.h"
 
+#include "base/clock_cpu.h"
+
 #include <stdatomic.h>
 #include <time.h>
 
@@ -37,6 +39,14 @@ uint64_t clock_cpu_us(void)
 uint64_t clock_thread_cpu_us(void)
 {
     return read_us(CLOCK_THREAD_CPUTIME_ID);
+}
+
+uint64_t clock_cpu_of_ns(clockid_t id)
+{
+    struct timespec used = {0};
+
+    clock_gettime(id, &used);
+    return (uint64_t)used.tv_sec * 1000000000u + (uint64_t)used.tv_nsec;
 }
 
 void clock_follow(int64_t ms)

@@ -284,3 +284,26 @@ bool group_set_leads_others(const struct group_set *s)
             return true;
     return false;
 }
+
+int group_set_submit(struct group_set *s, struct group_id id, struct group_pipeline *pipeline,
+                     uint64_t token, uint32_t flags, struct slice request)
+{
+    ASSERT(group_is_known(s, id) && (flags & ~(GROUP_WRITE | GROUP_FREES | GROUP_SCRIPT |
+                                               GROUP_BLOCKS | GROUP_WATCHES)) == 0);
+    ASSERT(request.len > 0 && request.len <= LIMIT_GROUP_LARGE);
+    if (request.len > LIMIT_GROUP_REQUEST)
+        group_set_expect_pause(s);
+    if (flags & GROUP_BLOCKS)
+        return group_blocked_client_start(s, &s->forwarders[id.number], pipeline, token, flags,
+                                          request);
+    return group_forwarder_submit(s, &s->forwarders[id.number], pipeline, token, flags, request,
+                                  slice_of(NULL, 0));
+}
+
+void group_set_backlog(struct group_set *s, uint32_t database, uint64_t since_ms)
+{
+    struct group_forwarder *f = &s->forwarders[group_of(database).number];
+
+    f->backlog_since_ms = since_ms;
+    group_forwarder_wake(s, f);
+}
