@@ -24,6 +24,7 @@ static void count_connections(const struct worker *w, struct waits *waits)
     if (!clients_any_waits(c))
         return;
     count_line(&c->stalled, waits);
+    count_line(&c->throttled, waits);
     count_line(&c->walkers[0].line, waits);
     count_line(&c->walkers[1].line, waits);
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++)

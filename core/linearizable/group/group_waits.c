@@ -14,7 +14,7 @@ static enum wait_cause cause_of_ticket(const struct group_replica *r,
                                                                       : WAIT_ON_REPLICAS;
 }
 
-/* An item with a tag only stands in for a request that was answered early or deferred. */
+/* An item with a tag only stands in for a request that was answered early or deferred. A large reply counts with its last piece. */
 static uint64_t replies_in(const struct group_held *held)
 {
     struct slice rest = group_bytes(&held->replies);
@@ -22,7 +22,7 @@ static uint64_t replies_in(const struct group_held *held)
     uint64_t count = 0;
 
     if (held->piece_total > 0)
-        return held->piece_offset == 0;
+        return held->piece_offset + rest.len == held->piece_total;
     while (held->session != NULL && group_msg_take_item(&rest, &item))
         count += item.tag == 0;
     return count;
@@ -31,8 +31,12 @@ static uint64_t replies_in(const struct group_held *held)
 static void count_held(const struct group_replica *r, const struct group_held *held,
                        struct waits *waits)
 {
-    for (; held != NULL; held = held->next)
-        waits->on[cause_of_ticket(r, &held->ticket)] += replies_in(held);
+    for (; held != NULL; held = held->next) {
+        bool passes = held->early && held->early_ticket.term != 0;
+
+        waits->on[cause_of_ticket(r, passes ? &held->early_ticket : &held->ticket)] +=
+            replies_in(held);
+    }
 }
 
 /* A session's requests run in order, so all wait for what the oldest does. */
@@ -55,6 +59,7 @@ void group_waits_count_leader(const struct group_replica *r, struct waits *waits
     GROUP_FOR_SESSIONS (l, session) {
         waits->on[cause_of_session(r, session)] += group_cold_unanswered(session);
         waits->on[WAIT_ON_DISK_READ] += group_stall_fetches(session);
+        count_held(r, session->first_unsent, waits);
     }
 }
 

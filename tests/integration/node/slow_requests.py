@@ -194,7 +194,7 @@ def send(database, commands, nodes=NODES):
 def writes_wait_for_a_slow_sync():
     writes = [("SET", i, i) for i in range(10)]
     with slow_syncs(150):
-        for database in (AVAILABLE, WHOLE):
+        for database in (AVAILABLE, WHOLE, SHARDED):
             expect_mostly("sync", database, lambda: send(database, writes))
         eventually("followers forward", lambda: growth(WHOLE, lambda: send(WHOLE, writes))["forwarded"] > 0)
 

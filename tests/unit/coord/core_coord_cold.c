@@ -223,6 +223,7 @@ static void a_read_counts_as_waiting_for_replicas_or_for_the_disk(void **state)
     start_read(2);
     expect_one_wait(WAIT_ON_REPLICAS);
     kit_settle(k);
+    k->replies[READ].count = 0;
     own->cold = true;
     start_read(2);
     expect_one_wait(WAIT_ON_DISK_READ);
@@ -233,8 +234,7 @@ static void a_read_counts_as_waiting_for_replicas_or_for_the_disk(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(a_read_counts_as_waiting_for_replicas_or_for_the_disk,
-                                        begin, end),
+        TEST(a_read_counts_as_waiting_for_replicas_or_for_the_disk),
         TEST(a_reply_waits_for_an_object_that_has_left_memory),
         TEST(a_reply_times_out_if_its_fetch_hangs),
         TEST(a_reply_and_a_repair_try_again_while_the_pool_is_full),

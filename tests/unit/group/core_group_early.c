@@ -202,6 +202,28 @@ static void a_read_waits_for_the_entry_that_it_sees_and_for_no_later_one(void **
     expect_after_syncs(":1 :0 ");
 }
 
+static void expect_sync_waits(uint64_t count)
+{
+    struct waits waits[LIMIT_DATABASES] = {0};
+
+    group_dispatch_count_waits(host.set, waits);
+    for (int cause = 0; cause < WAIT_CAUSES; cause++)
+        assert_int_equal(waits[DATABASE].on[cause], cause == WAIT_ON_SYNC ? count : 0);
+}
+
+static void a_read_counts_once_as_waiting_and_not_after_its_early_reply(void **state)
+{
+    (void)state;
+    call(0, GROUP_WRITE, "incr a", "");
+    call(1, GROUP_WRITE, "incr b", "");
+    call(2, 0, "get a", "");
+    call(3, 0, "get c", "$1 3 ");
+    expect_sync_waits(3);
+    end_oldest_sync();
+    expect(":2 $1 2 ");
+    expect_sync_waits(1);
+}
+
 static void a_read_follows_the_write_of_its_own_connection_only(void **state)
 {
     (void)state;
@@ -333,6 +355,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         TEST(a_read_waits_for_the_entry_that_it_sees_and_for_no_later_one),
+        TEST(a_read_counts_once_as_waiting_and_not_after_its_early_reply),
         TEST(a_read_follows_the_write_of_its_own_connection_only),
         TEST(reads_pass_the_writes_of_their_own_batch),
         TEST(a_read_waits_for_the_parts_of_the_state_that_it_uses),
