@@ -8,6 +8,7 @@
  *   users            worker 0 (enum board_users)                    a later start, or a client that must log in again
  *   out_of_touch     a worker that may have missed writes adds 1    one iteration without the precaution
  *   client_serial    a worker that accepts a client adds 1          nothing: the addition returns the current one
+ *   slow_serial      a worker that logs a slow command adds 1       nothing, likewise
  *   pause            a worker that learns of a pause of the cluster, nothing: each worker confirms a pause itself
  *                    or of its end (workers/worker_pause.c)
  *   pause_inquiry    worker 0 (enum board_inquiry)                  writes that wait a little longer
@@ -52,6 +53,7 @@ struct board {
     _Atomic uint64_t users;
     _Atomic uint64_t out_of_touch;
     _Atomic uint64_t client_serial;
+    _Atomic uint64_t slow_serial;
     _Atomic uint64_t pause; /* twice its end in clock_mono_us(), plus 1 if reads wait too */
     _Atomic uint64_t pause_inquiry;
     struct board_bell bells[LIMIT_WORKERS];

@@ -577,6 +577,7 @@ static void open_clients(struct worker *w)
     w->engine.sum_traffic = worker_info_traffic;
     w->engine.siblings_clients = worker_info_clients;
     w->engine.client_serial = &w->board->client_serial;
+    w->engine.slow_serial = &w->board->slow_serial;
     w->engine.first_refusal = worker_info_first_refusal;
     w->engine.show = ask_show;
     w->engine.request_script_control = ask_script_control;

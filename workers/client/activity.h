@@ -34,7 +34,6 @@ struct activity_error {
 
 struct activity_slow {
     uint64_t id, wall_s, usec;
-    uint64_t ended_ns;  /* monotonic: it orders the entries of all workers */
     uint16_t command;   /* index into the command table */
     uint16_t text_size; /* bytes in text; what was longer is cut */
     uint32_t argc;

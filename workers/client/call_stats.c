@@ -1,7 +1,6 @@
 /* Counts and times each command, for INFO and the slow log. See call.h. */
 #include "workers/client/call.h"
 
-#include "base/clock.h"
 #include "base/number.h"
 #include "workers/client/command_clock.h"
 #include "workers/table/command_refused.h"
@@ -40,7 +39,8 @@ static void note_slow(struct clients *c, const struct conn *conn, const struct p
 
     if (s == NULL)
         return;
-    s->ended_ns = clock_mono_ns();
+    if (c->engine->slow_serial != NULL)
+        s->id = atomic_fetch_add(c->engine->slow_serial, 1);
     s->wall_s = c->engine->wall_ms / 1000;
     s->usec = usec;
     s->command = p->command;

@@ -252,6 +252,8 @@ struct engine {
 
     /* The counter of connections that the node's workers share; 0 at first. May be NULL: this worker counts from 1. */
     _Atomic uint64_t *client_serial;
+    /* Likewise for the IDs in the slow log, which count from 0. */
+    _Atomic uint64_t *slow_serial;
 
     /* Is this the node's first refusal of this kind (call.h)? May be NULL: none is. */
     bool (*first_refusal)(void *arg, uint32_t kind);

@@ -52,8 +52,6 @@ static int newest_first(const void *a, const void *b)
 {
     const struct activity_slow *x = a, *y = b;
 
-    if (x->ended_ns != y->ended_ns)
-        return x->ended_ns < y->ended_ns ? 1 : -1;
     return x->id < y->id ? 1 : x->id > y->id ? -1 : 0;
 }
 

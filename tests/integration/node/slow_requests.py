@@ -154,7 +154,9 @@ def the_node_keeps_its_newest_entries_up_to_the_maximum():
             equal(first("CONFIG", "GET", "slowlog-max-len")[1], b"%d" % most)
             for i in range(400):
                 (first if i % 3 else second)("ECHO", i)
-            equal([int(entry[3][1]) for entry in first("SLOWLOG", "GET", 1000)], list(range(399, 399 - most, -1)))
+            entries = first("SLOWLOG", "GET", 1000)
+            equal([int(entry[3][1]) for entry in entries], list(range(399, 399 - most, -1)))
+            equal([entries[0][0] - entry[0] for entry in entries], list(range(most)), "the IDs, from the newest")
             equal(second("SLOWLOG", "LEN"), most)
         reset(first, -1)
 
