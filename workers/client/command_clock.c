@@ -73,15 +73,24 @@ void command_clock_answer_long(struct pending *p, uint32_t part, const struct co
         p->executed_ns += clock_mono_ns() - started_ns;
 }
 
+/* The read of a small collection can be long too, such as HRANDFIELD with a large negative count. */
+static bool may_finish_slowly(const struct pending *p)
+{
+    return resp_len(&p->parts) >= DATA_TIMING_LONG_BYTES ||
+           (command_at(p->command)->flags & (CMD_MERGEABLE | CMD_FAST)) == CMD_MERGEABLE;
+}
+
 void command_clock_finish(struct pending *p, struct resp_out *out)
 {
-    bool timed = (command_clock_has_measured(p) || resp_len(&p->parts) >= DATA_TIMING_LONG_BYTES) &&
-                 !is_in_handler(p->conn->clients, p);
+    bool measured = command_clock_has_measured(p);
+    bool timed = (measured || may_finish_slowly(p)) && !is_in_handler(p->conn->clients, p);
     uint64_t started_ns = timed ? clock_mono_ns() : 0;
 
     p->finish(p, out);
-    if (timed)
-        p->executed_ns += clock_mono_ns() - started_ns;
+    uint64_t ns = timed ? clock_mono_ns() - started_ns : 0;
+
+    if (measured || ns >= DATA_TIMING_LONG_NS)
+        p->executed_ns += ns;
 }
 
 /* A key scan of the available database runs in slices on all workers, and an older leader reports no time. Their latency keeps them

@@ -122,6 +122,18 @@ def a_long_call_among_short_ones_is_logged():
 
 
 @case
+def a_long_read_of_a_small_collection_is_logged():
+    cluster.retry(1, AVAILABLE, "HSET", "hash", "field", 1)
+    with connect(1, AVAILABLE) as client:
+        reset(client)
+        for _ in range(100):
+            client("HRANDFIELD", "hash", 1)
+        for _ in range(2):
+            client("HRANDFIELD", "hash", -100_000)
+        assert logged(client).count("hrandfield") >= 2, logged(client)
+
+
+@case
 def the_coordinator_of_an_update_reports_its_time():
     def is_right():
         times = []
