@@ -9,12 +9,14 @@ enum {
     RUN_PAGES = 64,    /* of each run; the merge itself reads further ahead */
 };
 
-static void look_up_run(struct run_source *source, const struct run *r)
+static void look_up_pages(struct run_source *source, uint64_t first, uint32_t count)
 {
     const uint8_t *page;
 
-    residency_defer((uint32_t)min_u64(r->pages, RUN_PAGES) - 1);
-    source->page(source, r->first_page, &page);
+    if (count == 0)
+        return;
+    residency_defer((uint32_t)min_u64(count, RUN_PAGES) - 1);
+    source->page(source, first, &page);
     residency_defer(0);
 }
 
@@ -29,8 +31,12 @@ static void look_up_range(const struct runs_fetch *f, const struct runs_range *r
 
     for (uint32_t i = 0; i < count && i < FILTERED_KEYS; i++)
         runs_lookup_filters(f->view, range, keys[i]);
-    for (uint32_t i = 0; i < merged; i++)
-        look_up_run(&f->view->source, &range->runs[i]);
+    for (uint32_t i = 0; i < merged; i++) {
+        const struct runs_values *values = &range->values[i];
+
+        look_up_pages(&f->view->source, range->runs[i].first_page, range->runs[i].pages);
+        look_up_pages(&f->view->source, RUN_VALUE_PAGE + values->first_page, values->pages);
+    }
 }
 
 static void look_up_ranges(void *arg)
