@@ -68,12 +68,12 @@ bool packed_plan_layout(size_t plain_len, struct slice stored, uint64_t seed,
     /* Merges copy a tail, but no body. */
     if (PACKED_PAGE - tail_len <= stored.len / UNUSED_SHARE)
         tail_len = 0;
-    *out = (struct packed_value){.is_compressed = stored.len<plain_len, .is_spilled = tail_len>(
-                                     plain_len > RUN_VALUE_MAX ? LARGE_TAIL_IN_ROW : TAIL_IN_ROW),
+    *out = (struct packed_value){.is_compressed = stored.len < plain_len,
                                  .plain_len = plain_len,
                                  .body_len = stored.len - tail_len,
                                  .tail_len = tail_len,
-                                 .tail = stored.data + stored.len - tail_len};
+                                 .kept = slice_of(stored.data + stored.len - tail_len, tail_len)};
+    out->is_spilled = tail_len > (packed_value_fills_blocks(out) ? TAIL_IN_ROW : LARGE_TAIL_IN_ROW);
     if (packed_value_has_hash(out))
         out->hash = packed_value_hash(stored, seed);
     return out->is_compressed || packed_value_has_hash(out);

@@ -99,25 +99,17 @@ static int find_body(struct runs_view *v, struct slice key, const struct packed_
     return err == 0 && body.len != p->body_len ? -ERR_CORRUPT : err;
 }
 
-static int copy_part(struct runs_view *v, const uint8_t *bytes, uint64_t address, size_t len,
-                     uint8_t *out)
-{
-    if (bytes == NULL)
-        return packed_value_copy(&v->source, address, len, out);
-    memmove(out, bytes, len);
-    return 0;
-}
-
 /* It allocates and copies nothing before it has found all pages. */
 static int load_stored(struct runs_view *v, struct slice key, const struct packed_value *p,
                        const uint8_t **stored)
 {
-    const uint8_t *body, *tail = p->tail;
+    const uint8_t *body, *tail = p->kept.data;
     int err = find_body(v, key, p, &body);
 
-    if (p->is_spilled && (err == 0 || err == -ERR_COLD)) {
-        int rc = find_pages(&v->source, p->tail_address, p->tail_len, &tail);
+    if (packed_value_rest_len(p) > 0 && (err == 0 || err == -ERR_COLD)) {
+        int rc = find_pages(&v->source, p->tail_address, packed_value_rest_len(p), &tail);
 
+        tail = p->kept.len == 0 ? tail : NULL;
         err = rc != 0 ? rc : err;
     }
     *stored = p->body_len == 0 ? tail : p->tail_len == 0 ? body : NULL;
@@ -128,8 +120,11 @@ static int load_stored(struct runs_view *v, struct slice key, const struct packe
     if (out == NULL)
         return -ERR_NOMEM;
     *stored = out;
-    err = copy_part(v, body, p->body_page * PACKED_PAGE, p->body_len, out);
-    return err != 0 ? err : copy_part(v, tail, p->tail_address, p->tail_len, out + p->body_len);
+    if (body != NULL)
+        memmove(out, body, p->body_len);
+    else
+        err = packed_value_copy(&v->source, p->body_page * PACKED_PAGE, p->body_len, out);
+    return err != 0 ? err : packed_value_copy_tail(&v->source, p, out + p->body_len);
 }
 
 static int load_plain(struct runs_view *v, struct slice key, const struct packed_value *p,

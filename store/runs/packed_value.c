@@ -14,7 +14,7 @@ enum { COMPRESSED = 1, HAS_BODY = 2, SPILLED = 4, HAS_SUMMARY = 8, ALL_FLAGS = 1
 struct slice packed_value_encode(const struct packed_value *p, uint8_t out[PACKED_ROW_MAX])
 {
     ASSERT(p->tail_len <= PACKED_PAGE && p->plain_len <= PACKED_VALUE_MAX);
-    ASSERT(p->summary.len <= PACKED_SUMMARY_MAX);
+    ASSERT(p->summary.len <= PACKED_SUMMARY_MAX && p->kept.len <= p->tail_len);
     uint8_t *end = out;
 
     *end++ = (p->is_compressed ? COMPRESSED : 0) | (p->body_len > 0 ? HAS_BODY : 0) |
@@ -27,13 +27,13 @@ struct slice packed_value_encode(const struct packed_value *p, uint8_t out[PACKE
         end = varint_store(end, p->body_len);
     if (packed_value_body_pages(p) > 0)
         end = varint_store(end, p->body_page);
-    /* The address has a fixed size, so that a merge changes the size of no row. */
+    /* The address has a fixed size, so that a value takes the same bytes in every run. */
     if (p->is_spilled)
         end = store_le64(varint_store(end, p->tail_len), p->tail_address);
     if (p->summary.len > 0)
         end = varint_store_string(end, p->summary);
-    if (p->tail != NULL)
-        end = mempcpy(end, p->tail, p->tail_len);
+    if (p->kept.len > 0)
+        end = mempcpy(end, p->kept.data, p->kept.len);
     return slice_of(out, (size_t)(end - out));
 }
 
@@ -84,13 +84,12 @@ int packed_value_decode(struct slice row, struct packed_value *out)
     if (flags == 0 || flags > ALL_FLAGS)
         return -ERR_CORRUPT;
     slice_skip(&row, 1);
-    if (!take_fields(&row, flags, out) || out->tail_len > PACKED_PAGE ||
-        (row.len != 0 && row.len != out->tail_len) || out->body_page >= PAGES_MAX ||
-        out->tail_address >= PAGES_MAX * PACKED_PAGE)
+    if (!take_fields(&row, flags, out) || out->tail_len > PACKED_PAGE || row.len > out->tail_len ||
+        out->body_page >= PAGES_MAX || out->tail_address >= PAGES_MAX * PACKED_PAGE)
         return -ERR_CORRUPT;
     size_t stored = packed_value_stored_len(out);
 
-    out->tail = row.len == out->tail_len ? row.data : NULL;
+    out->kept = row;
     if (out->is_compressed)
         return stored > PACKED_PLAIN_PREFIX && stored < out->plain_len ? 0 : -ERR_CORRUPT;
     out->plain_len = stored;
@@ -117,6 +116,12 @@ int packed_value_copy(struct run_source *s, uint64_t address, size_t len, uint8_
         address += part;
     }
     return 0;
+}
+
+int packed_value_copy_tail(struct run_source *s, const struct packed_value *p, uint8_t *out)
+{
+    memmove(out, p->kept.data, p->kept.len);
+    return packed_value_copy(s, p->tail_address, packed_value_rest_len(p), out + p->kept.len);
 }
 
 int packed_value_decompress(const struct packed_value *p, const uint8_t *stored, uint8_t *out)

@@ -6,11 +6,12 @@
  *   a body of one page   is a row of LMDB_VALUES under the same key
  *   a long body          has consecutive value pages
  *   a short tail         ends the row
- *   a spilled tail       lies in the value pages of the row's run, directly after the previous tail
+ *   a spilled tail       may begin in the row. The rest lies in the value pages of the row's run, directly after the previous one.
  *
  *   row          flags(1), then those of these fields that apply:
  *                plain length (varint), hash of the stored bytes(8), length of the body (varint), its first page (varint),
- *                length of the spilled tail (varint), its address(8), length of the summary (varint), the summary, the short tail
+ *                length of the spilled tail (varint), address of its rest(8), length of the summary (varint), the summary,
+ *                the bytes of the tail that the row has
  *   value page   id(8), PACKED_PAGE bytes
  *
  * A summary is a copy of the first plain bytes, for readers that need no more of a value that lies outside its row.
@@ -34,16 +35,28 @@ enum {
 struct packed_value {
     bool is_compressed, is_spilled;
     size_t plain_len, body_len, tail_len;
-    uint64_t hash; /* unless the row has all bytes */
+    uint64_t hash; /* of a value with a body or a spilled tail */
     uint64_t body_page, tail_address;
     struct slice summary; /* may be empty */
-    const uint8_t *
-        tail; /* NULL unless the row has it. A new row carries even a spilled tail, until it enters a run. */
+    /* The part of the tail that the row has. A new row carries its whole tail, until it enters a run. */
+    struct slice kept;
 };
 
 static inline size_t packed_value_stored_len(const struct packed_value *p)
 {
     return p->body_len + p->tail_len;
+}
+
+/* The bytes at `tail_address`. */
+static inline size_t packed_value_rest_len(const struct packed_value *p)
+{
+    return p->tail_len - p->kept.len;
+}
+
+/* Key scans skip longer values, which therefore stay out of the blocks. */
+static inline bool packed_value_fills_blocks(const struct packed_value *p)
+{
+    return p->plain_len <= RUN_VALUE_MAX;
 }
 
 static inline size_t packed_value_saved_bytes(const struct packed_value *p)
@@ -71,6 +84,9 @@ uint64_t packed_value_hash(struct slice stored, uint64_t seed);
 
 /* Copy bytes from value pages. It does not verify them. */
 int packed_value_copy(struct run_source *s, uint64_t address, size_t len, uint8_t *out);
+
+/* The same for the whole tail of a value. */
+int packed_value_copy_tail(struct run_source *s, const struct packed_value *p, uint8_t *out);
 
 /* Turn the stored bytes of a compressed value into p->plain_len bytes. Errors as of compress_decode(). */
 int packed_value_decompress(const struct packed_value *p, const uint8_t *stored, uint8_t *out);

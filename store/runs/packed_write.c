@@ -5,7 +5,10 @@
 #include "base/err.h"
 #include "base/number.h"
 
-enum { YIELD_BYTES = 32 << 10 };
+enum {
+    YIELD_BYTES = 32 << 10,
+    KEPT_MIN = 256, /* less room in a block is not worth a second disk read */
+};
 
 static int end_page(struct packed_writer *w)
 {
@@ -51,7 +54,7 @@ static struct slice compress_value(struct packed_writer *w, struct slice value)
 static struct slice summary_of(const struct packed_writer *w, const struct run_row *row,
                                const struct packed_value *p)
 {
-    size_t len = w->summary_len != NULL && packed_value_has_hash(p)
+    size_t len = w->summary_len != NULL && packed_value_has_hash(p) && !packed_value_fills_blocks(p)
                      ? w->summary_len(row->key, row->value)
                      : 0;
 
@@ -111,26 +114,47 @@ static int load_tail(struct run_source *s, const struct runs_range *range,
     for (const struct runs_values *r = range->values; r < range->values + range->count; r++)
         if (page - r->first_page < r->pages)
             s->ahead = (uint32_t)min_u64(r->first_page + r->pages - page - 1, LIMIT_COLD_MISSES);
-    int err = packed_value_copy(s, p->tail_address, p->tail_len, out);
+    int err = packed_value_copy_tail(s, p, out);
 
     s->ahead = 0;
     return err;
 }
 
-static int spill_tail(struct packed_writer *w, const struct runs_range *range,
-                      struct packed_value *p)
+/* Only the row that ends a block continues elsewhere, so most cold reads need one page. */
+static size_t kept_len(const struct packed_writer *w, const struct run_row *row,
+                       const struct packed_value *p)
 {
-    struct slice tail = slice_of(p->tail != NULL ? p->tail : w->row, p->tail_len);
-    int err = p->tail != NULL ? 0 : load_tail(&w->edit->view->source, range, p, w->row);
+    size_t fields_len = row->value.len - p->kept.len;
 
+    if (!packed_value_fills_blocks(p))
+        return 0;
+    size_t room = run_block_room(&w->edit->builder.block, row->key);
+
+    return min_u64(p->tail_len, (room < fields_len + KEPT_MIN ? RUN_VALUE_MAX : room) - fields_len);
+}
+
+/* Leave so many bytes of the tail in its row, and move the rest to the new run's value pages. */
+static int spill_tail(struct packed_writer *w, const struct runs_range *range,
+                      struct packed_value *p, size_t kept)
+{
+    int err = 0;
+
+    if (packed_value_rest_len(p) > 0) {
+        err = load_tail(&w->edit->view->source, range, p, w->tail);
+        p->kept.data = w->tail;
+    }
+    struct slice rest = slice_of(p->kept.data + kept, p->tail_len - kept);
+
+    p->kept.len = kept;
+    p->tail_address = w->edit->next_value_page * PACKED_PAGE + w->used;
+    if (err != 0 || rest.len == 0)
+        return err;
     if (w->run.pages == 0)
         w->run.first_page = w->edit->next_value_page;
-    p->tail = NULL;
-    p->tail_address = w->edit->next_value_page * PACKED_PAGE + w->used;
     w->run.pages =
-        (uint32_t)((p->tail_address + tail.len - 1) / PACKED_PAGE + 1 - w->run.first_page);
-    w->edit->builder.run.bytes += (uint32_t)tail.len;
-    return err != 0 ? err : append(w, tail);
+        (uint32_t)((p->tail_address + rest.len - 1) / PACKED_PAGE + 1 - w->run.first_page);
+    w->edit->builder.run.bytes += (uint32_t)rest.len;
+    return append(w, rest);
 }
 
 int packed_write_row(struct packed_writer *w, const struct runs_range *range,
@@ -147,7 +171,7 @@ int packed_write_row(struct packed_writer *w, const struct runs_range *range,
     else
         w->run.saved_bytes += packed_value_saved_bytes(&p);
     if (p.is_spilled) {
-        err = spill_tail(w, range, &p);
+        err = spill_tail(w, range, &p, kept_len(w, row, &p));
         added.value = packed_value_encode(&p, w->row);
     }
     if (err == 0 && added.value.len > RUN_VALUE_MAX)

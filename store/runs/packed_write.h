@@ -15,7 +15,7 @@ struct packed_writer {
     struct runs_values run; /* of the run that is being built */
     size_t used;            /* of PACKED_PAGE in `page` */
     uint8_t page[RUN_PAGE];
-    uint8_t row[PACKED_ROW_MAX];
+    uint8_t row[PACKED_ROW_MAX], tail[PACKED_PAGE];
 };
 
 /* Between runs: pack a new row if that saves space, and store a long body. *large becomes a body that belongs in LMDB_VALUES, or

@@ -180,6 +180,16 @@ size_t run_block_size(const struct run_block_builder *b)
     return size_of(b->count, b->prefix_len, b->used, b->long_keys);
 }
 
+size_t run_block_room(const struct run_block_builder *b, struct slice key)
+{
+    if (b->count == 0)
+        return RUN_VALUE_MAX;
+    size_t size = size_of(b->count + 1, run_key_shared(slice_of(b->bytes, b->prefix_len), key),
+                          b->used + key.len, b->long_keys + (key.len >= SHORT_KEY));
+
+    return size < RUN_PAGE ? min_u64(RUN_PAGE - size, RUN_VALUE_MAX) : 0;
+}
+
 bool run_block_add(struct run_block_builder *b, const struct run_row *row)
 {
     ASSERT(row->key.len > 0 && row->key.len <= RUN_KEY_MAX && row->value.len <= RUN_VALUE_MAX);

@@ -99,6 +99,9 @@ struct run_block_builder {
 /* Copy a row, whose key is above all others. False if the block is full. */
 bool run_block_add(struct run_block_builder *b, const struct run_row *row);
 
+/* The longest value that fits with this key, up to RUN_VALUE_MAX. */
+size_t run_block_room(const struct run_block_builder *b, struct slice key);
+
 struct slice run_block_added_key(const struct run_block_builder *b, uint32_t index);
 
 /* The most that run_block_write() writes. */

@@ -99,10 +99,7 @@ static bool read_stored(struct salvage *s, struct slice key, uint8_t *out)
     const struct packed_value *p = &s->packed;
 
     s->value = slice_of(out, packed_value_stored_len(p));
-    if (p->tail != NULL)
-        memcpy(out + p->body_len, p->tail, p->tail_len);
-    else
-        packed_value_copy(&s->source, p->tail_address, p->tail_len, out + p->body_len);
+    packed_value_copy_tail(&s->source, p, out + p->body_len);
     if (packed_value_body_pages(p) > 0)
         packed_value_copy(&s->source, p->body_page * PACKED_PAGE, p->body_len, out);
     else if (p->body_len > 0)

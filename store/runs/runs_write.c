@@ -90,7 +90,7 @@ static size_t stored_row_bytes(struct slice key, const struct run_row *row)
     bool is_spilled =
         row->kind == RUN_PACKED && packed_value_decode(row->value, &p) == 0 && p.is_spilled;
 
-    return run_row_bytes(key.len, row->value.len) + (is_spilled ? p.tail_len : 0);
+    return run_row_bytes(key.len, row->value.len) + (is_spilled ? packed_value_rest_len(&p) : 0);
 }
 
 /* The output of a merge of all runs: ranges of one run each. */

@@ -57,9 +57,9 @@ static int read_stored(size_t plain_len, struct slice stored, struct slice *valu
     if (!packed_plan_layout(plain_len, stored, 0, &p) || needs_file(&p))
         return -ERR_NOTFOUND;
     fill_pages(stored);
-    p.tail_address = p.body_len;
     if (p.is_spilled)
-        p.tail = NULL;
+        p.kept.len = p.tail_len * (stored.data[0] % 3) / 2;
+    p.tail_address = p.body_len + p.kept.len;
     return packed_read_value(&view, slice_str("key"), packed_value_encode(&p, room), value);
 }
 

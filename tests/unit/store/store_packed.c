@@ -70,6 +70,33 @@ static void no_size_of_random_values_wastes_a_fifth_of_its_pages(void **state)
     }
 }
 
+static void only_the_value_that_ends_a_block_continues_on_another_page(void **state)
+{
+    enum { KEYS = 400 };
+    const struct table *t = add_table(LMDB_DATA, KEYS_HASHED, KEYS, 0);
+    unsigned continued = 0;
+
+    (void)state;
+    kit.options.encoding = RUNS_PACKED;
+    set_keys(t, KEYS, 1, slice_of(noise, 1050));
+    set_keys(t, KEYS, 7, slice_of(noise, 1000));
+    merge_all();
+    for (uint32_t k = 0; k < KEYS; k++) {
+        struct runs_view *v = newest_view();
+        struct runs_range range;
+        struct packed_value p;
+        struct run_row row;
+
+        assert_int_equal(runs_view_range(v, t->db, t->keys[k], &range), 0);
+        assert_int_equal(runs_lookup(v, &range, t->keys[k], &row), 0);
+        assert_int_equal(packed_value_decode(row.value, &p), 0);
+        continued += packed_value_rest_len(&p) > 0;
+        assert_int_equal(runs_get(v, t->db, t->keys[k], &row.value), 0);
+        assert_true(slice_equal(row.value, slice_of(noise, k % 7 == 0 ? 1000 : 1050)));
+    }
+    assert_in_range(continued, 1, KEYS / 4);
+}
+
 static void long_values_use_scattered_free_pages(void **state)
 {
     enum { KEYS = 2000, LONG = 40000, COUNT = 60 };
@@ -183,6 +210,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         TEST(no_size_of_random_values_wastes_a_fifth_of_its_pages),
+        TEST(only_the_value_that_ends_a_block_continues_on_another_page),
         TEST(long_values_use_scattered_free_pages),
         TEST(random_values_are_seldom_tried_and_text_among_them_shrinks),
         TEST(merges_keep_the_encoding_and_a_recoding_raises_it),
