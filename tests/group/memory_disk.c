@@ -862,6 +862,22 @@ const struct data_row *memory_disk_row(const struct memory_disk *d, size_t place
     return place < d->live.rows.count ? &d->live.rows.at[place]->row : NULL;
 }
 
+/* Pins sort after all tables. */
+bool memory_disk_is_pinned(const struct memory_disk *d, size_t place)
+{
+    struct slice key = memory_disk_row(d, place)->key;
+
+    if (key.data[0] != DATA_SPACE_EPOCH || key.len < DATA_TABLE_PREFIX + 8 ||
+        (key.data[DATA_TABLE_PREFIX - 1] != DATA_TABLE_ELEMENT &&
+         key.data[DATA_TABLE_PREFIX - 1] != DATA_TABLE_RETAINED))
+        return false;
+    for (const struct data_row *row; (row = memory_disk_row(d, ++place)) != NULL;)
+        if (row->key.data[0] == DATA_SPACE_PINS &&
+            memcmp(row->key.data + DATA_TABLE_PREFIX, key.data + DATA_TABLE_PREFIX, 8) == 0)
+            return true;
+    return false;
+}
+
 uint64_t memory_disk_digest(const struct memory_disk *d, uint64_t *applied)
 {
     uint64_t digest = 0;

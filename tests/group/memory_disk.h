@@ -89,6 +89,9 @@ size_t memory_disk_count_rows(const struct memory_disk *d, struct slice prefix);
 /* The applied row at this place in their order, or NULL. */
 const struct data_row *memory_disk_row(const struct memory_disk *d, size_t place);
 
+/* Does that row belong to a string that the change stream keeps (data_pin.h)? */
+bool memory_disk_is_pinned(const struct memory_disk *d, size_t place);
+
 /* A hash of the applied rows, and the index of the last applied entry. */
 uint64_t memory_disk_digest(const struct memory_disk *d, uint64_t *applied);
 

@@ -301,8 +301,10 @@ static bool is_clean(void)
                 disk, shard_intent_table(&(struct data_row_key){0}, SHARD_TABLE_STAGED)) > 0)
             return false;
         /* Each epoch may have the row of the search for streams. */
-        if (memory_disk_count_rows(disk, slice_of((uint8_t[]){DATA_SPACE_EPOCH}, 1)) > 1)
-            return false;
+        for (size_t i = 0, count = 0; memory_disk_row(disk, i) != NULL; i++)
+            if (memory_disk_row(disk, i)->key.data[0] == DATA_SPACE_EPOCH &&
+                !memory_disk_is_pinned(disk, i) && ++count > 1)
+                return false;
     }
     return txn_steps_count_owners(false) == 0;
 }

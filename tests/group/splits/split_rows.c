@@ -46,19 +46,6 @@ static bool has_generation(const struct tally *t, uint64_t generation)
     return false;
 }
 
-/* Does the change stream keep this element? Pins come almost last. */
-static bool is_pinned(const struct node *n, uint32_t group, size_t element)
-{
-    const struct data_row *row = memory_disk_row(n->replicas[group].disk, element);
-    uint64_t generation = load_be64(row->key.data + DATA_TABLE_PREFIX);
-
-    while ((row = memory_disk_row(n->replicas[group].disk, ++element)) != NULL)
-        if (row->key.data[0] == DATA_SPACE_PINS &&
-            load_be64(row->key.data + DATA_TABLE_PREFIX) == generation)
-            return true;
-    return false;
-}
-
 /* What the replica should not have, or NULL. Heads come before elements. */
 static const char *find_leftover(const struct node *n, uint32_t group)
 {
@@ -86,7 +73,7 @@ static const char *find_leftover(const struct node *n, uint32_t group)
             found = "garbage";
         else if (table == DATA_TABLE_ELEMENT &&
                  !has_generation(&t, load_be64(row->key.data + DATA_TABLE_PREFIX)) &&
-                 !is_pinned(n, group, i))
+                 !memory_disk_is_pinned(n->replicas[group].disk, i))
             found = "an element without a key";
     }
     if (found == NULL &&
