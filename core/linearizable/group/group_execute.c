@@ -99,6 +99,9 @@ static void expect_replies(struct group_batch *b, struct group_held *held)
                                             : len;
     uint64_t left = held->session->end - held->session->first;
 
+    /* Any write may end an EARLY message, so a batch can have many. */
+    if (held->early)
+        left = group_min(left, 4 * (b->number - held->first));
     (void)buf_reserve(&held->replies, len + group_min(left * mean, most - used));
 }
 

@@ -113,7 +113,7 @@ struct group_replica {
     uint64_t bound_ms;         /* the database's max-staleness */
 };
 
-/* The replies of an ANSWER or a PIECE in to_self, if they are too long to be copied there. */
+/* The replies of an ANSWER, EARLY or PIECE in to_self, if they are too long to be copied there. */
 struct group_attachment {
     size_t offset; /* of the message */
     struct buf replies;
@@ -206,6 +206,8 @@ static inline void group_buffer_reset(struct buf *b)
 
 static inline struct slice *group_replies_of(struct group_msg *m)
 {
+    if (m->kind == GROUP_MSG_EARLY)
+        return &m->u.EARLY.replies;
     ASSERT(m->kind == GROUP_MSG_ANSWER || m->kind == GROUP_MSG_PIECE);
     return m->kind == GROUP_MSG_ANSWER ? &m->u.ANSWER.replies : &m->u.PIECE.bytes;
 }
@@ -285,7 +287,7 @@ struct group_peer group_link_owner(const struct group_set *s, uint16_t member,
 /* Fills in the header of *m. */
 void group_link_send(struct group_set *s, struct group_peer to, struct group_id group,
                      struct group_msg *m);
-/* The same for an ANSWER or a PIECE, whose replies it fills in. It may take their buffer. */
+/* The same for an ANSWER, EARLY or PIECE, whose replies it fills in. It may take their buffer. */
 void group_link_send_replies(struct group_set *s, struct group_peer to, struct group_id group,
                              struct group_msg *m, struct buf *replies);
 /* The same for a FORWARD. A leader in this worker may handle it during the call. */

@@ -469,18 +469,18 @@ void group_lead_send_woken(struct group_replica *r, const struct group_held *hel
     group_lead_send_outcome(r, held->session, held->waiter, outcome.bytes);
 }
 
-static void send_early(struct group_replica *r, const struct group_held *held)
+static void send_early(struct group_replica *r, struct group_held *held)
 {
     ASSERT(held->early && held->attempt == held->session->attempt);
-    group_link_send(
+    group_link_send_replies(
         r->set, held->session->peer, r->group,
         &(struct group_msg){GROUP_MSG_EARLY,
                             .u.EARLY = {.session_id = held->session->id,
                                         .attempt = held->attempt,
                                         .first = held->first,
-                                        .replies = group_bytes(&held->replies),
                                         .commit = group_lead_commit_for(r, held->session),
-                                        .in_window = held->in_window}});
+                                        .in_window = held->in_window}},
+        &held->replies);
 }
 
 static void send_replies(struct group_replica *r, struct group_held *held)
