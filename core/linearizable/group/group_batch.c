@@ -444,9 +444,6 @@ static bool run_background_steps(struct group_batch *b)
 {
     struct group_lead *l = b->lead;
 
-    ASSERT(group_rows_savepoint(b->rows) == b->start);
-    if (b->set->hooks.observer.batch_started != NULL)
-        b->set->hooks.observer.batch_started(b);
     l->started = true;
     if (b->error == 0 && !l->era_checked)
         group_sweep_era(b);
@@ -486,7 +483,7 @@ static void execute_sessions(struct machine *m)
     }
 }
 
-static void start(struct machine *m, struct group_replica *r)
+static void open_batch(struct machine *m, struct group_replica *r)
 {
     struct group_batch *b = &m->batch;
     struct raft_status status;
@@ -507,6 +504,29 @@ static void start(struct machine *m, struct group_replica *r)
     b->clean = status.commit == status.last_index;
     ASSERT(r->rows.index > r->applied && status.vote.term == r->lead->term);
     prepare_coordination(b);
+    if (b->set->hooks.observer.batch_started != NULL)
+        b->set->hooks.observer.batch_started(b);
+}
+
+/* The sessions keep their requests, and their places in the queue. */
+static void start_reads(struct machine *m, struct group_replica *r)
+{
+    struct group_batch *b = &m->batch;
+
+    open_batch(m, r);
+    b->reads_only = true;
+    m->after_sweep = b->start;
+    for (struct group_session *session = r->lead->first_waiting;
+         session != NULL && group_batch_has_room(b); session = session->next_waiting)
+        group_cold_serve_reads(b, session);
+    ASSERT(group_rows_savepoint(b->rows) == b->start);
+}
+
+static void start(struct machine *m, struct group_replica *r)
+{
+    struct group_batch *b = &m->batch;
+
+    open_batch(m, r);
     bool serves = run_background_steps(b);
 
     group_note_error(b, data_store_shared_state(&b->keyspace));
@@ -703,11 +723,11 @@ static void store_changes(struct machine *m)
 /* Turns. */
 
 /* Each step does a bounded amount of work. If it leaves its phase, the next step follows in the same turn. */
-static void resume(struct machine *m, struct group_replica *r)
+static void resume(struct machine *m, struct group_replica *r, bool reads_only)
 {
     ASSERT(m->phase == BATCH_IDLE || (m->batch.lead == r->lead && m->phase != BATCH_EXECUTING));
     if (m->phase == BATCH_IDLE)
-        start(m, r);
+        (reads_only ? start_reads : start)(m, r);
     else if (m->phase == BATCH_IN_HOST || m->phase == BATCH_ENDING)
         continue_request(m);
     if (m->phase == BATCH_EXECUTING)
@@ -741,6 +761,24 @@ static uint64_t start_due_ms(const struct group_replica *r)
                      group_min(wake_ms, sweep_ready(r) ? l->sweep_due_ms : GROUP_NEVER));
 }
 
+/* The limits on the log, the memory, the garbage and the disk space concern only writes. But a read must not pass the first batch of a
+ * term, a step back of the time, or a waiter that is about to take an element. */
+static uint64_t reads_due_ms(const struct group_replica *r)
+{
+    const struct group_lead *l = r->lead;
+    int rc = raft_ready(r->raft);
+
+    if ((rc != 0 && rc != -ERR_BUSY) || r->set->protocol < PROTOCOL_READS_PASS_WRITES ||
+        !l->started || l->open_fragments || l->waiters.first_ready != NULL ||
+        l->latest_time_ms > group_time_ms(r) + GROUP_TIME_SLACK_MS || group_rows_busy(&r->rows) ||
+        !group_budget_admits_reads(r))
+        return GROUP_NEVER;
+    for (struct group_session *s = l->first_waiting; s != NULL; s = s->next_waiting)
+        if (group_cold_may_have_reads(s))
+            return group_max(l->retry_ms, l->await.until_ms);
+    return GROUP_NEVER;
+}
+
 /* When Raft or the memory stops the leader, a commit, the disk or the budget gives the replica its next turn. */
 uint64_t group_batch_due_ms(const struct group_replica *r)
 {
@@ -748,7 +786,8 @@ uint64_t group_batch_due_ms(const struct group_replica *r)
 
     switch (machine_of(r->lead->batch)->phase) {
     case BATCH_IDLE:
-        return group_budget_waits(r) ? GROUP_NEVER : start_due_ms(r);
+        return group_min(group_budget_waits(r) ? GROUP_NEVER : start_due_ms(r),
+                         r->lead->first_waiting != NULL ? reads_due_ms(r) : GROUP_NEVER);
     case BATCH_IN_HOST:
         if ((r->lead->wants_to_grow && r->set->grower != NULL) || group_budget_waits(r))
             return GROUP_NEVER;
@@ -779,12 +818,15 @@ void group_batch_turn(struct group_replica *r)
     if (!r->lead->serving && r->lead->time_agreed && raft_ready(r->raft) == 0 &&
         !group_rows_busy(&r->rows))
         group_lead_announce(r);
-    if (group_batch_is_open(r) ? group_batch_due_ms(r) > r->set->now_ms : !may_start(r))
+    bool waits = group_batch_is_open(r) ? group_batch_due_ms(r) > r->set->now_ms : !may_start(r);
+
+    if (waits && (r->lead->first_waiting == NULL || group_batch_is_open(r) ||
+                  reads_due_ms(r) > r->set->now_ms))
         return;
     /* While earlier replies wait for a commit, only that commit is progress. */
     if (group_batch_is_open(r) && r->lead->first_held == NULL)
         group_progress_note(r);
-    resume(machine_of(r->lead->batch), r);
+    resume(machine_of(r->lead->batch), r, waits);
 }
 
 bool group_batch_is_open(const struct group_replica *r)

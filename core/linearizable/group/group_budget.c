@@ -1,5 +1,5 @@
 /* The leaders of a worker share one budget for what they have executed and not finished: rows that are not applied, and
- * replies that wait for a commit. A leader that finds no room starts no batch.
+ * replies that wait for a commit. A leader that finds no room executes only reads, up to its floor.
  *
  * A database that is stuck must not stop the others, so one leader counts with at most half of the budget. Two that are
  * stuck must not stop small requests, so a floor is always open to each. Beyond their floors, the leaders wait in the order
@@ -116,6 +116,11 @@ static bool admits(const struct group_replica *r, size_t request_bytes)
 bool group_budget_exceeded(const struct group_replica *r)
 {
     return used_bytes(r) >= most_bytes(r->set);
+}
+
+bool group_budget_admits_reads(const struct group_replica *r)
+{
+    return r->lead->held_bytes <= floor_bytes(r->set);
 }
 
 bool group_budget_is_holder(const struct group_replica *r)

@@ -448,7 +448,13 @@ static struct group_held *speculate(struct group_batch *b, struct group_session 
     struct group_speculation *p = speculation_at(list, index);
     int rc = -ERR_AGAIN;
 
-    ASSERT(index > 0 && p->state != SPECULATION_READING && p->state != SPECULATION_ANSWERED);
+    ASSERT(index > 0 || b->reads_only);
+    ASSERT(p->state != SPECULATION_READING && p->state != SPECULATION_ANSWERED);
+    /* Its pages are fetched later, if the oldest request misses. */
+    if (b->reads_only && !may_answer(request.tag, early)) {
+        set_state(list, p, SPECULATION_READY);
+        return NULL;
+    }
     set_state(list, p, SPECULATION_SEEN);
     if (request.tag & GROUP_BLOCKS || request.bytes.len == GROUP_HEARTBEAT_BYTES ||
         request.bytes.len > SPECULATION_BYTES || p->cost >= COST_MOST)
@@ -465,7 +471,7 @@ static struct group_held *speculate(struct group_batch *b, struct group_session 
     group_txn_limit(b, 0);
     bool valid = rc == 0 && (b->cold.misses == 0 || GROUP_BUG(COLD_AS_ABSENT)) &&
                  buf_len(&l->effects) == 0 && resp_len(&l->reply) <= EARLY_BYTES &&
-                 may_answer(request.tag, early);
+                 may_answer(request.tag, early) && !(b->reads_only && buf_len(&l->messages) > 0);
 
     if (!valid) {
         group_txn_undo(b, false);
@@ -481,6 +487,8 @@ static struct group_held *speculate(struct group_batch *b, struct group_session 
         return NULL;
     b->woken_bytes += group_txn_take_reply(b, &early->replies).len;
     set_state(list, p, SPECULATION_ANSWERED);
+    if (index == 0 && l->data.guarded) /* it may have a place in the queue of a lock */
+        b->set->hooks.gate.cancel(l, session);
     return early;
 }
 
@@ -495,8 +503,10 @@ static struct slice items_from(const struct group_session *session, size_t index
 size_t group_cold_speculated_bytes(struct group_session *session)
 {
     const struct group_speculations *list = &session->speculations;
+    const struct group_speculation *oldest = oldest_speculation(session);
 
-    return oldest_speculation(session) != NULL
+    /* A throttled write is ready without having run. */
+    return oldest != NULL && (oldest->state != SPECULATION_READY || oldest->cost > 0)
                ? offset_of(list, speculation_count(list)) - list->origin
                : 0;
 }
@@ -536,16 +546,13 @@ bool group_cold_waits(struct group_session *session)
            !group_stall_must_defer(session);
 }
 
-void group_cold_speculate(struct group_batch *b, struct group_session *session)
+static void speculate_all(struct group_batch *b, struct group_session *session)
 {
     struct group_speculations *list = &session->speculations;
     struct group_held *early = NULL;
     struct group_item request;
 
-    if (!group_cold_waits(session))
-        return;
     ASSERT(speculation_count(list) <= session->end - session->first);
-    group_stall_watch(b, session);
     /* New requests go first, because some are reads that need not wait at all. */
     for (struct slice rest = items_from(session, speculation_count(list));
          rest.len > 0 && group_batch_has_room(b);) {
@@ -558,7 +565,9 @@ void group_cold_speculate(struct group_batch *b, struct group_session *session)
         }
         early = speculate(b, session, speculation_count(list) - 1, request, early);
     }
-    for (size_t i = 1; i < speculation_count(list) && list->ready > 0 &&
+    if (b->reads_only && !list->fetched)
+        return;
+    for (size_t i = 0; i < speculation_count(list) && list->ready > 0 &&
                        list->reading < READING_MOST && group_batch_has_room(b);
          i++) {
         if (speculation_at(list, i)->state != SPECULATION_READY)
@@ -568,6 +577,33 @@ void group_cold_speculate(struct group_batch *b, struct group_session *session)
         ASSERT(group_msg_take_item(&rest, &request));
         speculate(b, session, i, request, NULL);
     }
+}
+
+void group_cold_speculate(struct group_batch *b, struct group_session *session)
+{
+    if (!group_cold_waits(session))
+        return;
+    group_stall_watch(b, session);
+    speculate_all(b, session);
+}
+
+bool group_cold_may_have_reads(struct group_session *session)
+{
+    const struct group_speculations *list = &session->speculations;
+
+    if (session->first == session->end || session->locked || session->halted)
+        return false;
+    return oldest_speculation(session) == NULL || list->fetched ||
+           speculation_count(list) < session->end - session->first;
+}
+
+void group_cold_serve_reads(struct group_batch *b, struct group_session *session)
+{
+    ASSERT(b->reads_only);
+    if (!group_cold_may_have_reads(session))
+        return;
+    speculate_all(b, session);
+    session->speculations.fetched &= !group_batch_has_room(b);
 }
 
 bool group_cold_is_idle(struct group_session *session)
@@ -625,6 +661,7 @@ static void wake_request(struct group_lead *l, struct group_session *session, ui
         speculation_at(list, index)->state != SPECULATION_READING)
         return;
     set_state(list, speculation_at(list, index), SPECULATION_READY);
+    list->fetched = true;
     group_lead_wait(l, session);
 }
 

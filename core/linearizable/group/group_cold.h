@@ -5,7 +5,9 @@
  *
  * Meanwhile the leader executes the session's later requests speculatively: it runs each and undoes it. That starts
  * their fetches too. If a speculation was a read that missed nothing, and its connection waits for no earlier
- * request, its reply is valid, and leaves in an EARLY message. */
+ * request, its reply is valid, and leaves in an EARLY message.
+ *
+ * Reads pass throttled writes in the same way. */
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_COLD_H
 #define CLOCKWISE_CORE_GROUP_GROUP_COLD_H
 
@@ -45,6 +47,7 @@ struct group_speculations {
     uint32_t origin;  /* the offset of that request's item */
     uint32_t reading; /* misses that are being fetched */
     uint32_t ready;   /* requests to speculate on again */
+    bool fetched;     /* a fetch has ended since group_cold_serve_reads() */
     struct group_reach reach;
 };
 
@@ -125,6 +128,11 @@ bool group_cold_waits(struct group_session *session);
 
 /* Speculatively execute the requests behind the oldest, if that one waits. */
 void group_cold_speculate(struct group_batch *b, struct group_session *session);
+
+/* While writes are throttled: speculate on those of the session's reads that may be answered early. The first says whether that
+ * has anything to look at. */
+bool group_cold_may_have_reads(struct group_session *session);
+void group_cold_serve_reads(struct group_batch *b, struct group_session *session);
 
 /* Does only the end of a fetch, or another request, give the session something to do? */
 bool group_cold_is_idle(struct group_session *session);

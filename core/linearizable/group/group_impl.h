@@ -372,6 +372,8 @@ void group_progress_announce(struct group_set *s);
 void group_budget_count(struct group_replica *r);
 /* Must the leader wait for its own commits or disk? */
 bool group_budget_exceeded(const struct group_replica *r);
+/* May a leader that has no room for rows still hold the replies of some reads? */
+bool group_budget_admits_reads(const struct group_replica *r);
 /* May the leader start a batch? If not, it is queued, and is woken in its turn. */
 bool group_budget_take(struct group_replica *r);
 /* The same for a suspended request that has taken so many bytes. */

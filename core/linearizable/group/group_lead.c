@@ -668,7 +668,8 @@ bool group_lead_release(struct group_replica *r)
         ASSERT(session == NULL || (session->held > 0 && held->attempt <= session->attempt));
         if (raft_ticket_state(r->raft, &held->ticket) != 0)
             break;
-        group_progress_note(r);
+        if (!held->early)
+            group_progress_note(r);
         if (work >= r->set->options.slice_bytes)
             return true;
         if (session == NULL) {

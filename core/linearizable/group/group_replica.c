@@ -274,7 +274,7 @@ static void update_room(struct group_replica *r, const struct group_disk_news *n
         r->lead->sweep_due_ms = 0;
     r->lead->data.space = level;
     r->lead->disk_batch_bytes = news->batch_bytes;
-    /* Reads and deletes wait too, so the wait ends before they time out. */
+    /* Deletes wait too, so the wait ends before they time out. */
     if (!waits)
         r->lead->throttled_until_ms = 0;
     else if (r->lead->throttled_until_ms == 0)

@@ -339,6 +339,57 @@ static void reads_do_not_keep_a_write_from_timing_out(void **state)
     call(0, 0, "get b", "$1 2 ");
 }
 
+/* The write before it has already stored the state row, which has the time. */
+static void a_read_that_hides_an_expired_field_waits_until_the_time_is_committed(void **state)
+{
+    (void)state;
+    submit(0, GROUP_WRITE, "hset h f 1 g 2");
+    submit(0, GROUP_WRITE, "hpexpire h 1000 fields 1 f");
+    submit(0, GROUP_WRITE, "pexpire c 700"); /* its uncommitted sweep delays the next one */
+    expect_after_syncs(":2 *1 :1 :1 ");
+    run(600);
+    submit(0, GROUP_WRITE, "incr a");
+    call(1, 0, "hget h f", "");
+    expect_after_syncs(":2 $-1 ");
+}
+
+static void reads_pass_writes_that_wait_for_room_in_the_log(void **state)
+{
+    char command[32];
+
+    (void)state;
+    call(0, GROUP_WRITE, "incr a", "");
+    call(0, GROUP_WRITE, "setrange d 99999 x", "");
+    call(0, GROUP_WRITE, "bitop not d d", "");
+    for (unsigned i = 0; raft_ready(host.set->replicas[DATABASE].raft) == 0; i++) {
+        snprintf(command, sizeof command, "copy d d%u", i);
+        call(0, GROUP_WRITE, command, "");
+    }
+    call(1, 0, "get b", "$1 2 ");
+    call(2, GROUP_WRITE, "incr b", "");
+    call(2, 0, "get c", "");
+    call(3, 0, "get a", "");
+    submit(1, 0, "get b");
+    call(1, 0, "get c", "$1 2 $1 3 ");
+    end_oldest_sync();
+    expect(":2 $1 2 ");
+}
+
+static void reads_pass_writes_that_wait_for_disk_space(void **state)
+{
+    (void)state;
+    memory_disk_faults(host.disk)->throttled = host.syncs = true;
+    call(0, GROUP_WRITE, "incr a", "");
+    call(0, 0, "get a", "");
+    uint64_t progress_ms = host.set->replicas[DATABASE].lead->progress_ms;
+
+    call(1, 0, "get a", "$1 1 ");
+    assert_int_equal(host.set->replicas[DATABASE].lead->progress_ms, progress_ms);
+    memory_disk_faults(host.disk)->throttled = false;
+    expect_after_syncs(":2 $1 2 ");
+    assert_int_equal(group_dispatch_pending(host.set), 0);
+}
+
 static void no_read_passes_until_all_members_are_upgraded(void **state)
 {
     (void)state;
@@ -365,6 +416,9 @@ int main(void)
         TEST(large_replies_pass_beyond_the_window),
         TEST(answered_reads_leave_room_for_others_up_to_a_bound),
         TEST(reads_do_not_keep_a_write_from_timing_out),
+        TEST(a_read_that_hides_an_expired_field_waits_until_the_time_is_committed),
+        TEST(reads_pass_writes_that_wait_for_room_in_the_log),
+        TEST(reads_pass_writes_that_wait_for_disk_space),
         TEST(no_read_passes_until_all_members_are_upgraded),
     };
 
