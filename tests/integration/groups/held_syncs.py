@@ -6,7 +6,7 @@ import shutil
 import tempfile
 
 from lib import Cluster, case, equal, eventually, finish, skip
-from lib_failover import NODES
+from lib_failover import NODES, leader_changes
 from lib_gray import HUNG_MS, Disks
 
 PLAIN, SHARDED = 1, 2
@@ -53,9 +53,11 @@ def read_during_writes(k, database):
 
 def passes(k, database):
     """A stall of the machine can start an election, which needs syncs."""
+    before = leader_changes(cluster)
     try:
         read_during_writes(k, database)
     except TimeoutError:
+        eventually("an election explains why a read has waited", lambda: leader_changes(cluster) != before, 10)
         return False
     return True
 
