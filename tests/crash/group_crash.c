@@ -3,7 +3,8 @@
  * A round records random work of one worker's --replicas. Then the power is cut after each write, sync and change of a
  * name. Each replica is opened on what remains, in a store of its own, as after a change of `workers`. It must keep the three
  * rules of core/linearizable/raft/raft_host.h and its voter id, and the offline tools must read the same log.
- * The next round starts from one of those states, so recovery is cut as well.
+ * The next round starts from one of those states, so recovery is cut as well. With --sample N, only one in N moments
+ * outside recovery is cut, so that a short run has several rounds.
  * The replica converts a B-tree above --btree-bytes to sorted runs. With 0 it keeps the B-tree. */
 #include "base/log.h"
 #include "store/fs/file.h"
@@ -32,8 +33,8 @@ static struct replica {
 } replicas[REPLICAS_MAX];
 
 static char live_dir[FILE_PATH], other_dir[FILE_PATH], cut_dir[FILE_PATH];
-static size_t begun_at, founded_at;
-static uint64_t btree_bytes = 64 << 10, replica_count = 1;
+static size_t begun_at, founded_at, opened_at;
+static uint64_t btree_bytes = 64 << 10, replica_count = 1, sample = 1;
 
 static struct {
     uint64_t states, lost_writes, mixed_rows, compacted, installed, file_compactions;
@@ -102,10 +103,10 @@ static void open_live(struct replica *p, bool found)
         ASSERT(rig_open_replica(live, RIG_FOUNDING, false) == 0);
     live->image.snapshot_end = found ? 0 : disk_min(p->history.last, live->disk->stored.complete);
     note_write(live);
-    rig_catch_up(live);
 }
 
-/* Most replicas ask for a sync in one iteration of the event loop. Now and then one is closed before it has ended. */
+/* Most replicas ask for a sync in one iteration of the event loop. Now and then one is closed before it has ended, or
+ * flushes the entries afterwards. */
 static void write_together(struct rig *chosen, struct rand *rand)
 {
     for (struct replica *p = replicas; p < replicas + replica_count; p++) {
@@ -119,6 +120,10 @@ static void write_together(struct rig *chosen, struct rand *rand)
     }
     for (struct replica *p = replicas; p < replicas + replica_count; p++)
         rig_sync(&p->live);
+    if (rand_chance(rand, 100000)) {
+        rig_apply(chosen, chosen->image.last);
+        rig_flush(chosen);
+    }
 }
 
 static void record(struct rand *rand, bool found)
@@ -133,6 +138,9 @@ static void record(struct rand *rand, bool found)
     founded_at = recorder_now();
     for (struct replica *p = replicas; p < replicas + replica_count; p++)
         open_live(p, found);
+    opened_at = recorder_now();
+    for (struct replica *p = replicas; p < replicas + replica_count; p++)
+        rig_catch_up(&p->live);
     group_store_set_compaction(
         replicas->live.store,
         &(struct compaction_conf){.min_free_bytes = 4096, .step_bytes = 16 << 10});
@@ -188,13 +196,13 @@ static bool was_cut_in_merge(const struct rig *r)
                            &page) == 0;
 }
 
-static struct disk_state read_offline(const struct rig *r)
+static struct disk_state read_offline(const struct rig *r, bool has_shared_logs)
 {
     struct offline_log log;
     char dir[FILE_PATH];
 
     disk_dir_path(dir, cut_dir, group_id(r->group));
-    ASSERT(offline_log_open(&log, dir) == 0 && !log.damaged);
+    ASSERT(offline_log_open(&log, dir) == 0 && (!log.damaged || !has_shared_logs));
     seen.needed_shared += buf_len(&log.corrections) > 0;
     offline_log_close(&log);
     return log.state;
@@ -214,7 +222,7 @@ static void check(struct replica *p, size_t at)
 
     if (at < founded_at)
         rig_found(&r);
-    const struct disk_state offline = read_offline(&r);
+    const struct disk_state offline = read_offline(&r, true);
 
     rig_open(&r);
     group_store_submit(r.store); /* it must not delete a shared log that the next replica needs */
@@ -246,7 +254,8 @@ static void check(struct replica *p, size_t at)
     rig_close(&r);
 }
 
-/* Without the shared logs, a replica either has all that it has synced, or a new voter id. Its rows stay usable. */
+/* Without the shared logs, a replica either has all that it has synced, or a new voter id. Its rows are never ahead
+ * of its own segments. */
 static void check_without_shared_logs(size_t at)
 {
     static struct rig r;
@@ -259,7 +268,10 @@ static void check_without_shared_logs(size_t at)
     log_setup("group-crash", LOG_ERROR);
     for (struct replica *p = replicas; p < replicas + replica_count; p++) {
         init_rig(&r, p, cut_dir);
+        const struct disk_state offline = read_offline(&r, false);
+
         rig_open(&r);
+        ASSERT(r.disk->stored.applied <= offline.last_index);
         if (r.image.vote.voter == p->live.image.vote.voter)
             find_prefix(p, &r, at);
         else
@@ -305,6 +317,8 @@ static void run_round(struct rand *rand, bool first, uint64_t states)
     size_t moments = recorder_now();
 
     for (size_t at = begun_at; at <= moments && goes_on(states); at++) {
+        if (sample > 1 && (first || at > opened_at) && rand_below(rand, sample) != 0)
+            continue;
         recorder_make(cut_dir, at, rand);
         for (struct replica *p = replicas; p < replicas + replica_count; p++)
             check(p, at);
@@ -332,12 +346,12 @@ int main(int argc, char **argv)
                            : strcmp(argv[i], "--states") == 0      ? &states
                            : strcmp(argv[i], "--btree-bytes") == 0 ? &btree_bytes
                            : strcmp(argv[i], "--replicas") == 0    ? &replica_count
+                           : strcmp(argv[i], "--sample") == 0      ? &sample
                                                                    : NULL;
 
         if (i + 1 == argc || option == NULL) {
-            fprintf(
-                stderr,
-                "usage: group-crash [--states N] [--seed N] [--btree-bytes N] [--replicas N]\n");
+            fprintf(stderr, "usage: group-crash [--states N] [--seed N] [--btree-bytes N] "
+                            "[--replicas N] [--sample N]\n");
             return 2;
         }
         *option = strtoull(argv[i + 1], NULL, 10);
