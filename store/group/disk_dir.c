@@ -10,6 +10,7 @@
 #include "base/varint.h"
 #include "core/linearizable/group/group_name.h"
 #include "store/fs/state_file.h"
+#include "store/group/disk_shared_file.h"
 #include "store/group/group_store.h"
 
 #include <dirent.h>
@@ -148,6 +149,21 @@ int disk_dir_write_control(int fd, const struct disk_control *control)
     store_le64(p, (uint64_t)control->has_keys | control->shared.member << 8);
     store_le64(bytes, hash64(bytes + 8, sizeof bytes - 8));
     return file_write_at(fd, bytes, sizeof bytes, 0);
+}
+
+int disk_dir_sync_control(const char *dir)
+{
+    char path[FILE_PATH];
+
+    file_path(path, "%s/control", dir);
+    int fd = open(path, O_WRONLY | O_CLOEXEC);
+
+    if (fd < 0)
+        return err_from_errno(errno);
+    int err = file_sync(fd);
+
+    close(fd);
+    return err;
 }
 
 int disk_dir_forget_shared(const char *dir, struct disk_control *control)
@@ -447,6 +463,7 @@ static int make_way(const char *data_dir, struct group_id group, uint64_t foundi
     err = disk_dir_lock(dir, &fd);
     if (err != 0)
         return err;
+    disk_shared_file_detach(dir);
     err = disk_dir_read_control(dir, &control);
     if (err == -ERR_CORRUPT)
         err = disk_dir_set_aside(data_dir, group, "has a damaged control file");

@@ -64,6 +64,9 @@ int disk_dir_read_control(const char *dir, struct disk_control *out);
 /* Does not sync. */
 int disk_dir_write_control(int fd, const struct disk_control *control);
 
+/* It opens the file anew. Linux reports a failed write once to each open file, and the writer must see it too. */
+int disk_dir_sync_control(const char *dir);
+
 /* Write zeros from this offset to `end`. They reach the disk in small steps, so that a sync of a log never
  * queues behind many. */
 int disk_dir_fill(int fd, uint64_t offset, uint64_t end);

@@ -172,7 +172,7 @@ static int write_and_sync(struct disk_log *l)
     control->shared = l->sync.shared;
     err = disk_dir_write_control(l->sync.control_fd, control);
     /* The position is a lower bound, so a failure loses nothing. But the membership must be exact. */
-    return err != 0 && l->sync.kind == DISK_SYNC_CHECKPOINT ? -ERR_IO : 0;
+    return l->sync.kind == DISK_SYNC_CHECKPOINT ? err : 0;
 }
 
 static void run_sync(struct disk_job *job)
@@ -189,7 +189,8 @@ static void run_sync(struct disk_job *job)
     l->sync.took_us = clock_mono_us() - started_us;
     if (l->sync.kind == DISK_SYNC_CHECKPOINT && l->sync.status == 0) {
         started_us += l->sync.took_us; /* the disk is judged by the time of one sync */
-        l->sync.status = file_sync(l->sync.control_fd) == 0 ? 0 : -ERR_IO;
+        /* This one may be tried again, because each attempt writes the whole file. */
+        l->sync.status = file_sync(l->sync.control_fd);
         l->sync.took_us = max_u64(l->sync.took_us, clock_mono_us() - started_us);
     }
     if (l->sync.failed)

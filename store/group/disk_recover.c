@@ -347,12 +347,11 @@ void disk_recover_close(struct disk_replica *r)
     uint64_t last_index = r->log.state.last_index;
     int err =
         r->closing == GROUP_CLOSE_DELETE || r->log.error != 0 ? 0 : disk_log_sync_now(&r->log);
-    struct disk_control control;
 
     release(r);
-    /* After an error the replica may still need the shared log, which does not move with it. */
-    if (r->closing == GROUP_CLOSE_SUPERSEDED && disk_dir_read_control(r->dir, &control) == 0)
-        disk_shared_file_restore(r->dir, &control);
+    /* After an error the replica may still need the shared log. */
+    if (r->closing == GROUP_CLOSE_SUPERSEDED)
+        disk_shared_file_detach(r->dir);
     if (r->closing == GROUP_CLOSE_DELETE)
         err = disk_dir_remove(r->store->data_dir, r->group);
     else if (r->closing == GROUP_CLOSE_SUPERSEDED)

@@ -109,7 +109,7 @@ static void run_probe(struct disk_job *job)
 
     /* A failure only leaves an older lower bound on disk. */
     if (r->probe.syncs_control)
-        file_sync(r->log.sync.control_fd);
+        disk_dir_sync_control(r->dir);
     reserve_fill(r->probe.data_bytes);
     r->probe.result.disk = file_disk_space(r->dir);
 }

@@ -270,6 +270,14 @@ int disk_shared_file_restore(const char *dir, struct disk_control *control)
     return disk_dir_forget_shared(dir, control);
 }
 
+void disk_shared_file_detach(const char *dir)
+{
+    struct disk_control control;
+
+    if (disk_dir_read_control(dir, &control) == 0)
+        disk_shared_file_restore(dir, &control);
+}
+
 /* Deleting. */
 
 /* The creator locks a file before it writes to it. So an unlocked file with content will never get another member. */
@@ -307,17 +315,10 @@ static size_t select_unused(const char *data_dir, uint64_t *ids, size_t count)
 static int sync_controls(const char *data_dir)
 {
     struct file_list list = {.numbered = true};
-    char path[FILE_PATH];
 
     file_path(list.folder, "%s/groups", data_dir);
-    while (file_list_next(&list)) {
-        file_path(path, "%s/control", list.path);
-        int fd = open(path, O_RDONLY | O_CLOEXEC);
-
-        list.err = fd < 0 ? err_from_errno(errno) : file_sync(fd);
-        if (fd >= 0)
-            close(fd);
-    }
+    while (file_list_next(&list))
+        list.err = disk_dir_sync_control(list.path);
     return list.err != 0 ? list.err : disk_dir_sync_groups(data_dir);
 }
 

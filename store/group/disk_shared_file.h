@@ -51,6 +51,9 @@ int disk_shared_file_read(const char *dir, struct disk_control *control,
  * both still name it, as the evidence of the loss. The caller holds the replica's lock. */
 int disk_shared_file_restore(const char *dir, struct disk_control *control);
 
+/* Restore as much as possible before the replica's directory is moved, because the shared log does not move with it. */
+void disk_shared_file_detach(const char *dir);
+
 /* Delete the shared logs that no process writes to and no control file names. */
 void disk_shared_file_remove_unused(const char *data_dir);
 

@@ -32,6 +32,14 @@ static int fail_sync(int fd)
     return fails ? -1 : 0;
 }
 
+static int refuse_sync(int fd)
+{
+    int rc = fail_sync(fd);
+
+    errno = ENOSPC;
+    return rc;
+}
+
 static int hang_sync(int fd)
 {
     while (hangs && fd_is(fd, faulty))
@@ -337,6 +345,60 @@ static void a_replica_whose_checkpoint_fails_gets_its_entries_from_the_shared_lo
     close_all();
 }
 
+/* A copy-on-write file system needs room even for the control file. */
+static void a_checkpoint_on_a_full_disk_is_repeated_and_the_replica_stays_open(void **state)
+{
+    start_sharing(state);
+    faulty = "/control";
+    on_sync = refuse_sync;
+    group_store_allow_shared_log(rigs->store, false);
+    while (log_of(rigs)->retry_us == 0 && !rigs->news.failed)
+        rig_wait(rigs);
+    on_sync = NULL;
+    assert_false(rigs->news.failed);
+    assert_true(file_exists(shared_path));
+    await_deletion();
+    close_all();
+    assert_int_equal(recover_all(false), REPLICAS);
+}
+
+static _Atomic int probed_fd;
+
+static int note_probe(int fd)
+{
+    if (fd_is(fd, "/1/control"))
+        probed_fd = fd;
+    return 0;
+}
+
+/* Linux reports a failed write once to each open file. */
+static void the_periodic_sync_of_the_control_file_takes_no_error_from_a_checkpoint(void **state)
+{
+    open_all(((struct fixture *)*state)->dir_a, 1 << 20);
+    on_sync = note_probe;
+    rig_write(rigs, 1);
+    while (probed_fd == 0)
+        rig_wait(rigs);
+    assert_int_not_equal(probed_fd, log_of(rigs)->sync.control_fd);
+    close_all();
+}
+
+static void a_replica_of_another_cluster_takes_its_entries_into_quarantine(void **state)
+{
+    const struct group_store_initial founder = rig_founder(RIG_GROUP);
+    struct offline_log offline;
+    char dir[FILE_PATH];
+
+    start_sharing(state);
+    cut_power();
+    assert_int_equal(group_store_bootstrap(rigs->conf.data_dir, RIG_FOUNDING + 1, &founder, 1), 0);
+    assert_int_equal(find_files(rigs->conf.data_dir, "quarantine/group-1-replica-*", 0, dir), 1);
+    assert_int_equal(offline_log_open(&offline, dir), 0);
+    offline_log_close(&offline);
+    assert_int_equal(offline.state.last_index, rigs->image.last);
+    assert_false(offline.damaged);
+}
+
 static void a_hung_shared_sync_shows_as_a_slow_disk(void **state)
 {
     start_sharing(state);
@@ -364,6 +426,9 @@ int main(void)
         TEST(a_starting_worker_leaves_the_log_of_a_running_one_alone),
         TEST(after_a_failed_shared_sync_each_replica_syncs_its_own_log),
         TEST(a_replica_whose_checkpoint_fails_gets_its_entries_from_the_shared_log),
+        TEST(a_checkpoint_on_a_full_disk_is_repeated_and_the_replica_stays_open),
+        TEST(the_periodic_sync_of_the_control_file_takes_no_error_from_a_checkpoint),
+        TEST(a_replica_of_another_cluster_takes_its_entries_into_quarantine),
         TEST(a_hung_shared_sync_shows_as_a_slow_disk),
     };
 
