@@ -166,7 +166,7 @@ int disk_dir_sync_control(const char *dir)
     return err;
 }
 
-int disk_dir_forget_shared(const char *dir, struct disk_control *control)
+int disk_dir_save_control(const char *dir, const struct disk_control *control)
 {
     char path[FILE_PATH];
 
@@ -175,7 +175,6 @@ int disk_dir_forget_shared(const char *dir, struct disk_control *control)
 
     if (fd < 0)
         return err_from_errno(errno);
-    control->shared = (struct disk_membership){0};
     int err = disk_dir_write_control(fd, control);
 
     if (err == 0)

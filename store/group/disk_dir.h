@@ -78,8 +78,8 @@ int disk_dir_create(const char *data_dir, uint64_t founding,
 
 /* The caller holds the lock for the remaining functions. */
 
-/* Remove the shared log from *control, and write and sync the control file. */
-int disk_dir_forget_shared(const char *dir, struct disk_control *control);
+/* Write and sync the control file of a closed replica. */
+int disk_dir_save_control(const char *dir, const struct disk_control *control);
 
 int disk_dir_remove(const char *data_dir, struct group_id group);
 

@@ -264,10 +264,14 @@ int disk_shared_file_restore(const char *dir, struct disk_control *control)
         return 0;
     int err = disk_shared_file_read(dir, &raised, restore_write, &t), sync_err = close_target(&t);
 
-    if (err != 0 || sync_err != 0)
+    if (sync_err != 0 || (err != 0 && err != -ERR_CORRUPT))
         return sync_err != 0 ? sync_err : err;
+    /* The bound rises after damage too, because a salvage looks for entries only below it. */
     *control = raised;
-    return disk_dir_forget_shared(dir, control);
+    if (err == 0)
+        control->shared = (struct disk_membership){0};
+    sync_err = disk_dir_save_control(dir, control);
+    return sync_err != 0 ? sync_err : err;
 }
 
 void disk_shared_file_detach(const char *dir)

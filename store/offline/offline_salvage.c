@@ -250,7 +250,10 @@ int offline_salvage_install(struct offline_salvage *s, char originals[FILE_PATH]
             unlink(list.path);
     disk_dir_remove_other_rows(s->dir, s->next.rows);
     err = file_sync_dir(s->dir);
-    return err == 0 && control.shared.id != 0 ? disk_dir_forget_shared(s->dir, &control) : err;
+    if (err != 0 || control.shared.id == 0)
+        return err;
+    control.shared = (struct disk_membership){0};
+    return disk_dir_save_control(s->dir, &control);
 }
 
 int offline_salvage_request_reload(const struct offline_salvage *s)

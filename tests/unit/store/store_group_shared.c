@@ -283,6 +283,26 @@ static void damage_gives_every_member_a_new_voter_id_but_one_bit_is_corrected(vo
     assert_int_equal(recover_all(true), 0);
 }
 
+static void the_quarantined_copy_has_the_entries_after_the_damage(void **state)
+{
+    struct offline_log offline;
+    char dir[FILE_PATH];
+
+    start_sharing(state);
+    write_together(REPLICAS, 3);
+    cut_power();
+    flip(shared_path, FILE_PAGE, 1);
+    flip(shared_path, FILE_PAGE, 2);
+    assert_int_equal(recover_all(true), REPLICAS - 1);
+    for (size_t i = 0; i < REPLICAS; i++) {
+        find_files(rigs->conf.data_dir, "quarantine/group-*-log-*", i, dir);
+        assert_int_equal(offline_log_open(&offline, dir), 0);
+        offline_log_close(&offline);
+        assert_true(offline.lost_end);
+        assert_int_equal(offline.state.last_index, rigs[i].image.last);
+    }
+}
+
 static void a_recreated_replica_gets_nothing_of_the_removed_one(void **state)
 {
     struct rig *r = &rigs[1];
@@ -422,6 +442,7 @@ int main(void)
         TEST(a_hung_checkpoint_keeps_its_copies_and_stops_no_other_replica),
         TEST(an_older_member_or_a_filling_disk_prevents_a_shared_log),
         TEST(damage_gives_every_member_a_new_voter_id_but_one_bit_is_corrected),
+        TEST(the_quarantined_copy_has_the_entries_after_the_damage),
         TEST(a_recreated_replica_gets_nothing_of_the_removed_one),
         TEST(a_starting_worker_leaves_the_log_of_a_running_one_alone),
         TEST(after_a_failed_shared_sync_each_replica_syncs_its_own_log),
