@@ -184,6 +184,15 @@ static int check_room(struct compaction_job *job, const struct compaction_file *
     return 0;
 }
 
+/* Rewritten rows enlarge the file until their ranges are merged. That must not take the room of the writes. */
+static bool has_room_to_convert(const struct compaction_job *job,
+                                const struct compaction_file *file)
+{
+    return file_disk_space(file->folder).free_bytes + lmdb_env_free_bytes(file->env) >=
+           job->reserve_bytes + CONVERTED_STEPS * job->step_bytes +
+               runs_policy_merge_bytes(lmdb_env_bytes(file->env));
+}
+
 /* -ERR_AGAIN: this job has done enough. */
 static int convert(struct compaction_job *job, const struct compaction_file *file)
 {
@@ -194,6 +203,12 @@ static int convert(struct compaction_job *job, const struct compaction_file *fil
     int err;
 
     job->is_converted = !is_outdated(job->format, &stats);
+    if (!job->is_converted && !has_room_to_convert(job, file)) {
+        log_warn("%s: the disk has too little room to compress the older values; free some space, "
+                 "and run clockwise compact again",
+                 file->folder);
+        job->is_converted = true;
+    }
     if (job->is_converted)
         return 0;
     if (has_btree_to_convert(job->format, &stats)) {

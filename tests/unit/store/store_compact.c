@@ -335,6 +335,36 @@ static void a_disk_that_fills_ends_the_copy_and_loses_nothing(void **state)
     check_keys();
 }
 
+static void older_values_are_compressed_only_while_the_disk_has_room(void **state)
+{
+    struct store_conf conf = kit_conf(dir);
+    struct store_vnode_state vnode;
+    uint64_t lsn = 0;
+
+    (void)state;
+    store = kit_open(dir);
+    for (unsigned n = 0; n < KEYS; n++)
+        assert_int_equal(kit_put_full(store, n, n, LARGE, 0, &lsn), 0);
+    kit_flush(store);
+    store_close(store);
+    conf.no_compression = false;
+    store = kit_open_conf(&conf);
+    store_set_protocol(store, PROTOCOL_NEWEST);
+    kit_flush(store);
+    assert_int_equal(store_vnode_state(store, 0, &vnode), 0);
+    const uint64_t saved_before = vnode.saved_bytes;
+
+    for (int has_room = 0; has_room <= 1; has_room++) {
+        room_bytes = has_room ? UINT64_C(1) << 39 : 4096;
+        store_compact(store);
+        wait_until_done();
+        assert_int_equal(store_vnode_state(store, 0, &vnode), 0);
+        assert_int_equal(vnode.saved_bytes > saved_before, has_room);
+        check_keys();
+    }
+    assert_in_range(stats().file_bytes, 0, KEYS * LARGE / 2);
+}
+
 static void a_vnode_that_is_dropped_meanwhile_does_not_return(void **state)
 {
     uint64_t id = 0;
@@ -364,6 +394,7 @@ int main(void)
         TEST(only_files_beyond_the_threshold_are_compacted_unasked),
         TEST(a_compaction_waits_for_that_of_another_worker),
         TEST(a_disk_that_fills_ends_the_copy_and_loses_nothing),
+        TEST(older_values_are_compressed_only_while_the_disk_has_room),
         TEST(a_vnode_that_is_dropped_meanwhile_does_not_return),
     };
     int failed = 0;
