@@ -6,14 +6,14 @@
 
 enum {
     SAVED_SHARE = 8,
-    UNUSED_SHARE = 8, /* a body may leave this part of its size unused in its last page */
+    UNUSED_SHARE = 16, /* a body may leave this part of its size unused in its last page */
 
     TAIL_IN_ROW = 950,       /* four such rows fit in a block */
     LARGE_TAIL_IN_ROW = 128, /* for a value that key scans skip */
 
     SAMPLES = 96,
-    RANDOM_DISTINCT =
-        68, /* different bytes among the samples: random data has about 80, and text under 60 */
+    /* Different bytes among the samples. Random data has about 80, and text under 60. */
+    RANDOM_DISTINCT = 68,
     TEXT_FAILURES = 16,
     RANDOM_FAILURES = 2,
     RETRY_EVERY = 64,

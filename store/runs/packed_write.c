@@ -7,7 +7,7 @@
 
 enum {
     YIELD_BYTES = 32 << 10,
-    KEPT_MIN = 256, /* less room in a block is not worth a second disk read */
+    KEPT_MIN = 32, /* less room in a block is not worth a second disk read */
 };
 
 static int end_page(struct packed_writer *w)
