@@ -633,7 +633,7 @@ void disk_replica_compact(struct disk_replica *r)
     struct disk_rows *rows = r->rows;
 
     ASSERT(is_open(r));
-    if (rows->tree.env == NULL)
+    if (rows->tree.env == NULL && !rows->flushing && r->unflushed_bytes < SMALL_BYTES)
         return;
     rows->compaction.asked = true;
     rows->compact_after = rows->applied.point.index;

@@ -43,6 +43,10 @@ def sizes(k, db):
     return int(fields["uncompressed_bytes"]), int(fields["stored_bytes"])
 
 
+def disk_bytes(db):
+    return sum(os.stat(file).st_blocks * 512 for file in row_files(cluster.data_dir(1), db))
+
+
 def replies():
     return [run(db, [*(("GET", key) for key in VALUES), ("HGETALL", "hash")]) for db in DATABASES] + run(
         1, [("XRANGE", "stream", "-", "+"), ("MEMORY", "USAGE", "order:0000"), ("MEMORY", "USAGE", "hash")])
@@ -78,7 +82,7 @@ def a_compaction_compresses_one_replica_and_clients_notice_nothing():
     tool(1, "compact")
     for db in DATABASES:
         eventually("INFO has both sizes", lambda: 3 * sizes(1, db)[1] < SIZE < sizes(1, db)[0] < 1.3 * SIZE)
-        assert sum(map(os.path.getsize, row_files(cluster.data_dir(1), db))) < 0.75 * SIZE
+        assert disk_bytes(db) < 0.75 * SIZE
         equal(*sizes(2, db))
     assert replies() == wanted
 
@@ -101,25 +105,28 @@ def a_salvage_names_the_lost_key_and_keeps_the_others_compressed():
     cluster.destroy()
     cluster = Cluster(nodes=1, workers=1, options=[
         "partitions=8", "databases=2", "request_timeout=60s", "change_retention=0", "segment_size=1mb"])
-    # Uncompressed, these would fit neither the new file's map nor its share of the disk.
-    values = {**{f"{{a}}{i}": bytes(1 << 20) for i in range(12)}, "{a}flipped": FIELD, "{a}ruined": FIELD}
+    # The large values push the first two out of the journal. Uncompressed, they would not fit the new file's map.
+    values = {"{a}flipped": FIELD, "{a}ruined": FIELD, **{f"{{a}}{i}": bytes(1 << 20) for i in range(12)}}
     for db in DATABASES:
         equal(set(run(db, [("SET", *pair) for pair in values.items()])), {"OK"})
     tool(1, "compact")
+    assert row_files(cluster.data_dir(1), 1), "the command has not flushed database 1"
     cluster.run("stop", 1)
-    for file in Path(cluster.data_dir(1)).rglob("data.mdb"):
-        data = bytearray(file.read_bytes())
-        for name, mask in (b"flipped", 1), (b"ruined", 0xff):
-            for found in re.finditer(name + b".{0,64}?\x28\xb5\x2f\xfd", bytes(data), re.S):
+    # Both rows share a block, in which only one bit can be corrected.
+    for name, mask, lost in (b"flipped", 1, []), (b"ruined", 0xff, [("0", "{a}ruined"), ("1", "{a}ruined")]):
+        for file in [Path(file) for db in DATABASES for file in row_files(cluster.data_dir(1), db)]:
+            data = bytearray(file.read_bytes())
+            for found in re.finditer(name + rb".{0,64}?\x28\xb5\x2f\xfd", bytes(data), re.S):
                 data[found.end() + 20] ^= mask
-        file.write_bytes(data)
-    output = tool(1, "salvage", "--data-dir", cluster.data_dir(1), "--yes")
-    equal(re.findall(r'database (\d+).*dropping "(.*)"', output), [("0", "{a}ruined"), ("1", "{a}ruined")], output)
+            file.write_bytes(data)
+        output = tool(1, "salvage", "--data-dir", cluster.data_dir(1), "--yes")
+        equal(output.count(": rebuilt"), len(DATABASES), output)
+        equal(re.findall(r'database (\d+).*dropping "(.*)"', output), lost, output)
     del values["{a}ruined"]
     start(1)
     for db in DATABASES:
         assert run(db, [("GET", key) for key in values]) == [*values.values()]
-        assert sum(map(os.path.getsize, row_files(cluster.data_dir(1), db))) < 4 << 20
+        assert disk_bytes(db) < 4 << 20
 
 
 finish()
