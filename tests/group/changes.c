@@ -103,19 +103,28 @@ static struct string *find_string(uint64_t generation, uint64_t revision)
     return NULL;
 }
 
-/* A pin follows its extent, or the copy of one that the same batch has deleted. */
+static struct string *add_string(uint64_t generation)
+{
+    ASSERT(string_count < CHANGES);
+    strings[string_count] = (struct string){.generation = generation};
+    return &strings[string_count++];
+}
+
+/* A pin follows its extent. If the same batch has deleted that, the copy may come before or after the pin. */
 static void note_string(struct data_row row)
 {
     uint64_t generation = load_be64(row.key.data + DATA_TABLE_PREFIX), revision;
+    struct string *string = NULL;
 
     if (row.value.len > DATA_CHUNK) {
-        ASSERT(string_count < CHANGES);
-        strings[string_count++] =
-            (struct string){generation, 0, history_save(row.value, slice_of(NULL, 0))};
+        for (uint32_t i = 0; i < string_count; i++)
+            if (strings[i].generation == generation && strings[i].bytes.len == 0)
+                string = &strings[i];
+        string = string != NULL ? string : add_string(generation);
+        string->bytes = history_save(row.value, slice_of(NULL, 0));
     } else if (varint_take(&row.value, &revision) && find_string(generation, revision) == NULL) {
-        struct string *string = find_string(generation, 0);
-
-        ASSERT(string != NULL);
+        string = find_string(generation, 0);
+        string = string != NULL ? string : add_string(generation);
         string->revision = revision;
     }
 }
@@ -129,7 +138,7 @@ static bool take_argument(const struct change *c, struct slice *tokens, struct d
         const struct string *string =
             find_string(data_change_reference(token).generation, c->head.revision);
 
-        ASSERT(string != NULL);
+        ASSERT(string != NULL && string->bytes.len > 0);
         *token = (struct data_token){.kind = DATA_TOKEN_STRING, .bytes = string->bytes};
     }
     return true;
