@@ -19,7 +19,8 @@ DATA = [("CW.DATABASE", "SET", "maxmemory", "100mb", "maxmemory-policy", "allkey
         ("SET", "{a}key", "old", "EX", 100000), ("SET", "{b}large", LARGE), ("EVAL", SCRIPT, 1, "{a}key"),
         ("ZADD", "{b}ranks", *(word for i in range(500) for word in (i, i)))]
 READS = [(("GET", "{a}key"), b"old"), (("EXISTS", "absent"), 0), (("GET", "{b}large"), LARGE),
-         (("ZRANGE", "{b}ranks", 7, 8), [b"7", b"8"]), (("ZSCAN", "{b}ranks", 0, "MATCH", "x", "COUNT", 999), [b"0", []]),
+         (("ZRANGE", "{b}ranks", 7, 8), [b"7", b"8"]),
+         (("ZSCAN", "{b}ranks", 0, "MATCH", "x", "COUNT", 999), [b"0", []]),
          (("MGET", "{a}key", "{b}absent"), [b"old", None]),
          (("MULTI",), "OK"), (("GET", "{a}key"), "QUEUED"), (("ZSCORE", "{b}ranks", 9), "QUEUED"),
          (("EXEC",), [b"old", b"9"]), (("EVAL_RO", SCRIPT, 1, "{a}key"), b"old"), (("WATCH", "{a}key"), "OK")]
