@@ -32,6 +32,12 @@ int64_t journal_room(const struct journal *j)
     return (int64_t)j->current.size - (int64_t)j->current.offset - (int64_t)j->batch.len;
 }
 
+bool journal_has_next(const struct journal *j)
+{
+    return j->next.fd >= 0 &&
+           (!j->stuck || journal_first_record(j) + JOURNAL_HEADER <= j->next.size);
+}
+
 int journal_batch_room(struct journal *j, size_t need)
 {
     struct batch *b = &j->batch;
@@ -95,7 +101,7 @@ int journal_check(struct journal *j, size_t payload, enum journal_use use)
     pthread_mutex_lock(&j->lock);
     if (j->batch.len > 0 && j->batch.len + need > BATCH_LIMIT) {
         err = -ERR_BUSY;
-    } else if (j->full && j->next.fd < 0) {
+    } else if (j->full && !journal_has_next(j)) {
         if (last_room(j, use) < (int64_t)need)
             err = use == JOURNAL_DELETES && reserve_is_next(j) ? -ERR_BUSY : -ERR_DISKFULL;
     } else if (use == JOURNAL_WRITES && is_hasty(j, need)) {

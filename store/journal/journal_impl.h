@@ -106,6 +106,8 @@ bool journal_advance(struct journal *j);
 size_t journal_first_record(const struct journal *j);
 /* Bytes that the current segment takes beyond the batch. May be negative. */
 int64_t journal_room(const struct journal *j);
+/* Is a segment prepared that takes the record which waits for one, if any? With the lock held. */
+bool journal_has_next(const struct journal *j);
 
 /* journal_segments.c. */
 

@@ -176,11 +176,12 @@ int journal_prepare(struct journal *j, const struct journal_leisure *caller)
     if (next) {
         j->preparing = j->claimed = false;
         if (err == 0) {
-            if (j->full)
-                log_notice("disk space is available again: accepting writes");
             j->next = made;
             j->sequence = sequence;
-            j->full = false;
+            if (j->full && journal_has_next(j)) {
+                log_notice("disk space is available again: accepting writes");
+                j->full = false;
+            }
         } else {
             journal_note_full(j);
         }
