@@ -88,15 +88,18 @@ int disk_flush_convert(const struct disk_tree *t, const struct disk_flush_limits
 
 static bool is_conversion_due(const struct disk_tree *t, const struct disk_flush *f)
 {
-    if (f->limits.space != RUNS_SPACE_AMPLE)
-        return false;
+    bool is_ample = f->limits.space == RUNS_SPACE_AMPLE;
+
     if (lmdb_write_has(t->env, LMDB_RANGES))
-        return f->wrote_btree;
+        return is_ample && f->wrote_btree;
     struct lmdb_size btree = lmdb_write_size(t->env, LMDB_DATA);
     uint64_t bytes_left = f->row_bytes - min_u64(f->row_bytes, f->next.passed_bytes);
 
     if (f->limits.encoding == RUNS_UNPACKED)
-        return f->wrote_btree && btree.bytes > f->limits.btree_bytes;
+        return is_ample && f->wrote_btree && btree.bytes > f->limits.btree_bytes;
+    /* A shortage may be what causes the first large flush. Only runs compress, and there is little to copy yet. */
+    if (!is_ample && (f->retried || btree.bytes > RUNS_TXN_BYTES))
+        return false;
     /* Rows that would cause the conversion go straight into runs. */
     return runs_policy_converts(btree.rows, btree.bytes, f->limits.btree_bytes) ||
            runs_policy_converts(f->next.left, bytes_left, f->limits.btree_bytes);

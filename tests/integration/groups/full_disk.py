@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """A database fills small disks, and clients work them off without an operator."""
 import contextlib
+import glob
 import os
 import random
 import select
@@ -150,13 +151,57 @@ def deletes_return_space_before_the_disk_is_full():
 @case
 def deletes_free_a_disk_that_another_program_has_filled_before_a_flush():
     with small_disks(1, [1]) as (cluster, r):
-        keys = [f"key:{i}" for i in range(DISK // 16 // len(VALUE))]
+        keys = [f"key:{i}" for i in range(DISK // 8 // len(VALUE))]
         equal(set(r.pipeline([("SET", key, VALUE) for key in keys])), {"OK"})
         with open(os.path.join(cluster.data_dir(1), "ballast"), "wb") as f, contextlib.suppress(OSError):
             os.posix_fallocate(f.fileno(), 0, shutil.disk_usage(cluster.data_dir(1)).free - DISK // 32)
         eventually("writes are refused", lambda: is_refused(r, "SET", "probe", 1))
         equal(r("DEL", *keys), len(keys))
         await_room(cluster, 1, 1 / 16)
+
+
+@case
+def flushdb_frees_a_disk_whose_values_the_change_stream_refers_to():
+    with small_disks(1, [1], "allow_flush=yes") as (cluster, r):
+        write(r, DISK // 4)
+        cluster.run("stop", 1)
+        cluster.run("start", 1)
+        with connect(cluster, 1) as again:
+            equal(again("SET", "new", VALUE), "OK")
+            take_last_byte(cluster.data_dir(1))
+            equal(again("FLUSHDB"), "OK")
+            await_room(cluster, 1, 1 / 8)
+            equal(again("SET", "new", VALUE), "OK")
+
+
+@case
+def databases_that_share_a_log_fill_the_disk_with_compressed_values_and_lose_none():
+    text = b"".join(VALUE[i:i + 60] + b"." * 40 for i in range(0, len(VALUE), 100))
+    with small_disks(1, [1]) as (cluster, r), cluster.redis(1) as other:
+        def shared_logs():
+            return glob.glob(os.path.join(cluster.data_dir(1), "groups", "shared-*"))
+
+        def count_in_both():
+            for _ in range(100):
+                for client in (r, other):
+                    client.send("INCR", "count")
+                equal(r.read(), other.read())
+            return shared_logs()
+
+        other("SELECT", 2)
+        eventually("the databases share a log", count_in_both)
+        count_in_both()
+        count = r("GET", "count")
+        keys = fill(r, lambda key: ("SET", key, text), DISK * 3 // 4, 2 * DISK)
+        take_last_byte(cluster.data_dir(1))
+        cluster.run("kill", 1)
+        cluster.run("start", 1)
+        with connect(cluster, 1) as again:
+            equal(again("DEL", *keys[::2]), len(keys[::2]))
+            await_room(cluster, 1, 1 / 8)
+            equal([key for key in keys[1::2] if again("GET", key) != text], [])
+            equal(again.pipeline([("GET", "count"), ("SELECT", 2), ("GET", "count")]), [count, "OK", count])
+        eventually("the shared log is gone", lambda: not shared_logs())
 
 
 @case
