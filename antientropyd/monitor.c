@@ -6,10 +6,10 @@
 #include "base/cpu.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/paths.h"
 #include "ipc/channel.h"
 #include "store/lmdb/page_read.h"
 
-#include <fcntl.h>
 #include <poll.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -23,14 +23,7 @@ static bool is_in_disk_sleep(pid_t thread)
     char path[64], text[64] = {0};
 
     snprintf(path, sizeof path, "/proc/self/task/%d/stat", (int)thread);
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
-
-    if (fd < 0)
-        return false;
-    bool sleeps = read(fd, text, sizeof text - 1) > 0 && strstr(text, ") D ") != NULL;
-
-    close(fd);
-    return sleeps;
+    return paths_read_text(AT_FDCWD, path, text, sizeof text) > 0 && strstr(text, ") D ") != NULL;
 }
 
 static bool loop_has_run(struct monitor *m)

@@ -25,8 +25,7 @@ static int64_t ordinal_of(const struct goal *goal, const struct member *node)
 
 static bool try_again(FILE *out, const char *subject, const char *reason)
 {
-    fprintf(out, "TRYAGAIN %s %s", subject, reason);
-    return false;
+    return admin_fail(out, "TRYAGAIN %s %s", subject, reason);
 }
 
 static bool read_goal(const struct health *h, const struct admin_words *w, struct goal *goal,
@@ -87,9 +86,9 @@ bool admin_scale_grow(const struct membership *m, const struct health *h,
     for (int i = 0; i < goal.count; i++) {
         if (found[i])
             continue;
-        fprintf(out, "TRYAGAIN %s%d is not running as a new node with this cluster's seeds",
-                goal.prefix, i);
-        return false;
+        return admin_fail(out,
+                          "TRYAGAIN %s%d is not running as a new node with this cluster's seeds",
+                          goal.prefix, i);
     }
     return step->count == 0 || !ring_change_is_open(&h->view) ||
            try_again(out, "a ring change", "is in progress");

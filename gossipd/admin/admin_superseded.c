@@ -127,8 +127,7 @@ static bool delete_copies(struct gossipd *g, struct admin_request *r, const stru
     if (holder == NULL)
         return true;
     r->again = loop_now_us(g->loop) < r->arrived_us + CONFIRM_US;
-    fprintf(out, "TRYAGAIN %s has not finished deleting its copy: see its log", holder);
-    return false;
+    return admin_fail(out, "TRYAGAIN %s has not finished deleting its copy: see its log", holder);
 }
 
 bool admin_superseded_run(struct gossipd *g, struct admin_request *r, FILE *out)
@@ -136,10 +135,8 @@ bool admin_superseded_run(struct gossipd *g, struct admin_request *r, FILE *out)
     const struct health *h = admin_health_assess(g, &r->poll);
     bool deletes = r->words.count == 3 && strcasecmp(r->words.at[1], "delete") == 0;
 
-    if (!deletes && r->words.count != 1) {
-        fputs("usage: superseded [delete DB]", out);
-        return false;
-    }
+    if (!deletes && r->words.count != 1)
+        return admin_fail(out, "usage: superseded [delete DB]");
     r->again = r->poll.started_us < r->arrived_us + FRESH_US;
     if (r->again || (deletes && !delete_copies(g, r, h, out)))
         return false;

@@ -1,10 +1,10 @@
 /* Judges whether this node holds its replicas: see holding.h. Runs in gossipd. */
 #include "gossipd/health/holding.h"
 
+#include "base/log.h"
 #include "core/protocol.h"
 
 #include <inttypes.h>
-#include <stdarg.h>
 #include <stdio.h>
 
 /* The groups in which this node has no caught-up replica, by cause. */
@@ -18,11 +18,7 @@ struct gaps {
 /* Stores the reason. Returns false, the result of the check. */
 __attribute__((format(printf, 2, 3))) static bool lack(struct holding *s, const char *format, ...)
 {
-    va_list args;
-
-    va_start(args, format);
-    vsnprintf(s->lacks, sizeof s->lacks, format, args);
-    va_end(args);
+    FORMAT_ARGUMENTS(s->lacks, sizeof s->lacks, format);
     return false;
 }
 

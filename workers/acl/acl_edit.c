@@ -2,10 +2,10 @@
 #include "workers/acl/acl_edit.h"
 
 #include "base/hash.h"
+#include "base/log.h"
 #include "base/number.h"
 #include "base/varint.h"
 
-#include <stdarg.h>
 #include <stdio.h>
 
 #define SHOWN_BYTES 128 /* of a rule in an error */
@@ -13,11 +13,7 @@
 __attribute__((format(printf, 2, 3))) static bool refuse(struct acl_edit *e, const char *format,
                                                          ...)
 {
-    va_list args;
-
-    va_start(args, format);
-    vsnprintf(e->error, sizeof e->error, format, args);
-    va_end(args);
+    FORMAT_ARGUMENTS(e->error, sizeof e->error, format);
     return false;
 }
 

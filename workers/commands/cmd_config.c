@@ -323,13 +323,10 @@ static int apply(struct clients *c, struct setting *pairs, uint32_t count, bool 
 static bool is_password(struct slice name)
 {
     size_t section = strlen("security.");
-    const char *at = (const char *)name.data;
 
-    if (name.len > section && strncasecmp(at, "security.", section) == 0) {
-        at += section;
-        name.len -= section;
-    }
-    return name.len == strlen("requirepass") && strncasecmp(at, "requirepass", name.len) == 0;
+    if (name.len > section && slice_is_word(slice_of(name.data, section), "security."))
+        slice_skip(&name, section);
+    return slice_is_word(name, "requirepass");
 }
 
 /* Passwords may have any bytes and any length: from here on there is only the hash. */

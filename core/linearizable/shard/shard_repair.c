@@ -270,11 +270,6 @@ static bool send_request(struct shard_repair *r, enum shard_op op, uint64_t numb
                                   shard_encode_step(&step, bytes), payload) == 0;
 }
 
-static bool append(struct buf *out, struct slice bytes)
-{
-    return bytes.len == 0 || buf_append(out, bytes.data, bytes.len) == 0;
-}
-
 /* A shard that is not behind has given its foreign keys to all open shards before. From the ancestors of its holder, a
  * shard takes only what the holder would, because the holder may have deleted the rest. */
 static bool request_page(struct shard_repair *r, struct buf *payload)
@@ -289,8 +284,8 @@ static bool request_page(struct shard_repair *r, struct buf *payload)
                                 ? (uint8_t)r->shards[taker].holdings.first_era
                                 : DATA_ERAS;
     }
-    return append(payload, slice_of(first_eras, (size_t)1 << r->bits)) &&
-           append(payload, group_bytes(&r->cursor)) &&
+    return buf_append(payload, first_eras, (size_t)1 << r->bits) == 0 &&
+           buf_append(payload, buf_head(&r->cursor), buf_len(&r->cursor)) == 0 &&
            send_request(r, SHARD_EXPORT, r->source % 2 == 0, buf_slice(payload));
 }
 
@@ -299,7 +294,7 @@ static bool send_report(struct shard_repair *r, struct buf *payload)
     uint8_t row[SHARD_REPORT_MAX];
 
     return buf_append_string(payload, shard_report_encode(&r->audit.report, row)) == 0 &&
-           append(payload, group_bytes(&r->audit.torn)) &&
+           buf_append(payload, buf_head(&r->audit.torn), buf_len(&r->audit.torn)) == 0 &&
            send_request(r, SHARD_REPORT, 0, buf_slice(payload));
 }
 
@@ -338,7 +333,7 @@ static bool on_page(struct shard_repair *r, struct slice rest)
 
     buf_clear(&r->cursor);
     if (!shard_exported_unpack(&rest, &own) || !varint_take_string(&rest, &bytes) ||
-        !append(&r->cursor, bytes))
+        buf_append(&r->cursor, bytes.data, bytes.len) != 0)
         return false;
     r->shards[r->shard].own.keys += own.keys;
     r->shards[r->shard].own.expiring += own.expiring;
