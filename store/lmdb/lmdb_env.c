@@ -7,6 +7,7 @@
 #include "base/log.h"
 #include "store/fs/file.h"
 #include "store/fs/suspect.h"
+#include "store/lmdb/lmdb_call.h"
 #include "store/lmdb/lmdb_cursor.h"
 #include "store/lmdb/lmdb_file.h"
 #include "store/lmdb/lmdb_tree.h"
@@ -92,6 +93,7 @@ int err_from_lmdb(int rc)
     case MDB_PAGE_FULL:
     case MDB_BAD_VALSIZE:
     case MDB_BAD_DBI:
+    case LMDB_INTERRUPTED:
         return -ERR_CORRUPT;
     case MDB_BAD_RSLOT: /* its lock file is void */
         return -ERR_AGAIN;
@@ -122,9 +124,38 @@ static void on_assert(MDB_env *env, const char *what)
 static int commit_txn(MDB_txn *txn)
 {
     errno = 0;
-    int rc = mdb_txn_commit(txn);
+    int rc = lmdb_call_run(&(struct lmdb_call){LMDB_CALL_COMMIT, .txn = txn});
 
+    if (rc == LMDB_INTERRUPTED)
+        mdb_txn_abort(txn);
     return rc == EIO && errno != EIO ? ENOSPC : rc;
+}
+
+/* Returns an error of LMDB. */
+static int call_writer(struct lmdb_env *e, enum lmdb_db db, struct lmdb_call call)
+{
+    if (e->dbi[db] == 0)
+        return MDB_NOTFOUND;
+    call.txn = e->writer.txn;
+    call.dbi = e->dbi[db];
+    call.cursor = e->writer.cursors[db];
+    int rc = e->interrupted ? LMDB_INTERRUPTED : lmdb_call_run(&call);
+
+    e->interrupted = rc == LMDB_INTERRUPTED;
+    return rc;
+}
+
+/* Nearly every function of LMDB may touch the main database's page, so a transaction begins with this. */
+static bool can_read_main(struct lmdb_env *e, MDB_txn *txn)
+{
+    MDB_val name = val_of(slice_str(LMDB_DATA_NAME)), row;
+
+    page_read_guard(&e->file);
+    int rc =
+        lmdb_call_run(&(struct lmdb_call){LMDB_CALL_GET, &name, &row, .dbi = MAIN_DB, .txn = txn});
+
+    page_read_unguard(&e->file);
+    return rc != LMDB_INTERRUPTED;
 }
 
 /* The order that LMDB has by itself, with fewer instructions. */
@@ -428,7 +459,7 @@ uint64_t lmdb_env_measure(struct lmdb_env *e, uint64_t *data_bytes)
 
     if (rc != 0)
         return 0;
-    page_read_guard(&e->file);
+    rc = can_read_main(e, txn) ? 0 : MDB_CORRUPTED;
     for (int i = 0; i < FIXED + LMDB_DBS && rc == 0; i++) {
         if (i >= FIXED && e->dbi[i - FIXED] == 0)
             continue;
@@ -437,7 +468,6 @@ uint64_t lmdb_env_measure(struct lmdb_env *e, uint64_t *data_bytes)
         if (i == FIXED + LMDB_DATA || i >= FIXED + LMDB_PAGES)
             data += stat_.ms_leaf_pages + stat_.ms_overflow_pages;
     }
-    page_read_unguard(&e->file);
     if (rc == 0)
         *data_bytes = data * stat_.ms_psize;
     mdb_txn_abort(txn);
@@ -485,7 +515,9 @@ int lmdb_side_fetch(struct lmdb_env *e, struct side *side, enum lmdb_db db, MDB_
     if (op == MDB_SET_RANGE && from.len == 0)
         op = MDB_FIRST;
     residency_may_wait();
-    rc = mdb_cursor_get(cursor, &k, &v, op);
+    rc = side == &e->writer
+             ? call_writer(e, db, (struct lmdb_call){LMDB_CALL_CURSOR_GET, &k, &v, .op = op})
+             : mdb_cursor_get(cursor, &k, &v, op);
     if (rc != 0)
         return err_from_lmdb(rc);
     if (key != NULL)
@@ -566,6 +598,11 @@ int lmdb_write_begin(struct lmdb_env *e)
     if (err != 0 || !follows_newest(e, e->writer.txn))
         return err != 0 ? err : lmdb_lose_lock(e);
     page_read_guard(&e->file);
+    e->interrupted = !can_read_main(e, e->writer.txn);
+    if (e->interrupted) {
+        lmdb_write_abort(e);
+        return -ERR_CORRUPT;
+    }
     lmdb_lookahead_begin(e);
     return 0;
 }
@@ -598,8 +635,8 @@ int lmdb_write_find(struct lmdb_env *e, enum lmdb_db db, struct slice key, struc
     int err;
 
     ASSERT(e->writer.txn != NULL);
-    err =
-        e->dbi[db] == 0 ? -ERR_NOTFOUND : err_from_lmdb(mdb_get(e->writer.txn, e->dbi[db], &k, &v));
+    err = err_from_lmdb(
+        call_writer(e, db, (struct lmdb_call){LMDB_CALL_GET, .key = &k, .value = &v}));
     if (err == 0)
         *value = slice_of_val(&v);
     return err;
@@ -626,6 +663,8 @@ int lmdb_write_back(struct lmdb_env *e, enum lmdb_db db, struct slice *key, stru
 
 static int create_database(struct lmdb_env *e, enum lmdb_db db)
 {
+    if (e->interrupted)
+        return -ERR_CORRUPT;
     e->created |= 1u << db;
     return err_from_lmdb(mdb_dbi_open(e->writer.txn, db_names[db], MDB_CREATE, &e->dbi[db]));
 }
@@ -642,7 +681,8 @@ int lmdb_write_reserve(struct lmdb_env *e, enum lmdb_db db, struct slice key, si
     if (err == 0)
         err = side_cursor(e, &e->writer, db, &cursor);
     if (err == 0)
-        err = err_from_lmdb(mdb_cursor_put(cursor, &k, &v, MDB_RESERVE));
+        err = err_from_lmdb(call_writer(
+            e, db, (struct lmdb_call){LMDB_CALL_CURSOR_RESERVE, .key = &k, .value = &v}));
     /* A damaged page can pass for one that holds only keys. LMDB then succeeds and reserves nothing. */
     if (err == 0 && v.mv_data == NULL)
         err = -ERR_CORRUPT;
@@ -666,8 +706,7 @@ int lmdb_write_del(struct lmdb_env *e, enum lmdb_db db, struct slice key)
     MDB_val k = val_of(key);
 
     note_change(e, db, key);
-    return e->dbi[db] == 0 ? -ERR_NOTFOUND
-                           : err_from_lmdb(mdb_del(e->writer.txn, e->dbi[db], &k, NULL));
+    return err_from_lmdb(call_writer(e, db, (struct lmdb_call){LMDB_CALL_DEL, .key = &k}));
 }
 
 int lmdb_write_del_here(struct lmdb_env *e, enum lmdb_db db)
@@ -677,7 +716,7 @@ int lmdb_write_del_here(struct lmdb_env *e, enum lmdb_db db)
     ASSERT(e->writer.txn != NULL && e->writer.live[db]);
     if (lmdb_side_fetch(e, &e->writer, db, MDB_GET_CURRENT, (struct slice){0}, &key, &value) == 0)
         note_change(e, db, key);
-    return err_from_lmdb(mdb_cursor_del(e->writer.cursors[db], 0));
+    return err_from_lmdb(call_writer(e, db, (struct lmdb_call){.function = LMDB_CALL_CURSOR_DEL}));
 }
 
 uint64_t lmdb_write_count(struct lmdb_env *e, enum lmdb_db db)
@@ -706,9 +745,8 @@ struct lmdb_size lmdb_write_size(struct lmdb_env *e, enum lmdb_db db)
     if (txn != NULL) {
         mdb_stat(txn, e->dbi[db], &stat_);
     } else if (mdb_txn_begin(e->env, NULL, MDB_RDONLY, &txn) == 0) {
-        page_read_guard(&e->file);
-        mdb_stat(txn, e->dbi[db], &stat_);
-        page_read_unguard(&e->file);
+        if (can_read_main(e, txn))
+            mdb_stat(txn, e->dbi[db], &stat_);
         mdb_txn_abort(txn);
     }
     return (struct lmdb_size){stat_.ms_entries,
@@ -718,7 +756,9 @@ struct lmdb_size lmdb_write_size(struct lmdb_env *e, enum lmdb_db db)
 int lmdb_write_clear(struct lmdb_env *e, enum lmdb_db db)
 {
     note_change(e, db, (struct slice){0});
-    return e->dbi[db] == 0 ? 0 : err_from_lmdb(mdb_drop(e->writer.txn, e->dbi[db], 0));
+    return e->dbi[db] == 0
+               ? 0
+               : err_from_lmdb(call_writer(e, db, (struct lmdb_call){.function = LMDB_CALL_DROP}));
 }
 
 int lmdb_write_commit_early(struct lmdb_env *e)
@@ -768,6 +808,10 @@ int lmdb_write_commit(struct lmdb_env *e)
     MDB_txn *txn = e->writer.txn;
 
     ASSERT(txn != NULL);
+    if (e->interrupted) {
+        lmdb_write_abort(e);
+        return -ERR_CORRUPT;
+    }
     side_close_cursors(&e->writer);
     e->writer.txn = NULL;
     uint64_t id = mdb_txn_id(txn), before = lmdb_written_begin();

@@ -19,7 +19,6 @@
 #define META_MAGIC 0xBEEFC0DEu
 
 enum {
-    MAIN_DB = 1,
     META_PAGES = 2,
     TREE_BYTES = 48, /* of a row in the main database */
     TREE_ROWS_AT = 32,

@@ -1,4 +1,4 @@
-/* Inside of an environment, for lmdb_env.c, lmdb_reader.c and lmdb_fixed.c. No other file knows lmdb.h. */
+/* Inside of an environment, for lmdb_env.c, lmdb_reader.c and lmdb_fixed.c. Only this folder knows lmdb.h. */
 #ifndef CLOCKWISE_STORE_LMDB_LMDB_IMPL_H
 #define CLOCKWISE_STORE_LMDB_LMDB_IMPL_H
 
@@ -8,6 +8,7 @@
 
 enum {
     MAGIC = 0x4c454e56,
+    MAIN_DB = 1,
     MAP_TIMES = 4, /* a map is so many times as large as its file */
 };
 
@@ -28,7 +29,8 @@ struct lmdb_env {
     MDB_dbi dbi[LMDB_DBS]; /* 0: it does not exist */
     unsigned created;      /* a bit for each that the open write transaction has created */
     struct side reader, writer;
-    bool foreign; /* another process writes it */
+    bool interrupted; /* the write transaction can only be aborted (lmdb_call.h) */
+    bool foreign;     /* another process writes it */
     uint32_t partition;
     char *unlocked; /* its folder if it is open without its lock file, else NULL; owned */
     struct lmdb_watcher *watcher;

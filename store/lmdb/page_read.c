@@ -6,12 +6,14 @@
 #include "base/cpu.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "store/lmdb/lmdb_call.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdatomic.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
@@ -28,6 +30,7 @@ enum {
     LATELY_US = 30000000,
     FORGET_US = 120000000, /* a disk may take a minute to report a failure */
     BACKGROUND_WAITS = 8,
+    DIRECT_BYTES = 4096, /* the size and alignment of a read that bypasses the page cache */
 };
 
 struct failure {
@@ -110,9 +113,29 @@ static struct failure *find_failure(const struct page_range *page)
     return NULL;
 }
 
-/* A page beyond the end of its file is damaged at once, and the disk is not to blame. */
+/* A file's first page is rewritten so often that it is hardly ever a bad sector. */
+static bool whole_disk_fails(int fd)
+{
+    _Alignas(DIRECT_BYTES) uint8_t first_page[DIRECT_BYTES];
+    char path[32];
+
+    snprintf(path, sizeof path, "/proc/self/fd/%d", fd);
+    int direct = open(path, O_RDONLY | O_DIRECT | O_CLOEXEC);
+
+    if (direct < 0)
+        return false;
+    bool fails = pread(direct, first_page, sizeof first_page, 0) < 0 && errno != EINVAL;
+
+    close(direct);
+    return fails;
+}
+
+/* An outage of the whole disk damages no page: a salvage would then find nothing in a sound file.
+ * A page beyond the end of its file is damaged at once, and the disk is not to blame. */
 static int note_failure(const struct page_range *page, bool beyond_end)
 {
+    bool is_outage = !beyond_end && whole_disk_fails(page->fd);
+
     pthread_mutex_lock(&reads.lock);
     uint64_t now_us = clock_mono_us();
     struct failure *f = find_failure(page);
@@ -120,7 +143,7 @@ static int note_failure(const struct page_range *page, bool beyond_end)
 
     if (f == NULL)
         f = &reads.failures[reads.recorded++ % FAILURES];
-    if (is_first)
+    if (is_first || is_outage)
         *f = (struct failure){.offset = page->offset, .first_us = now_us, .fd = page->fd};
     f->last_us = now_us;
     f->attempts++;
@@ -471,8 +494,12 @@ static bool retry_fault(const uint8_t *address)
         return false;
     uint64_t offset = (uintptr_t)address - (uintptr_t)guarded->map;
 
-    return offset < guarded->bytes && page_read_retry(guarded->fd, offset, 1) &&
-           madvise((void *)(address - offset % page_bytes()), 1, MADV_POPULATE_READ) == 0;
+    if (offset >= guarded->bytes)
+        return false;
+    if (page_read_retry(guarded->fd, offset, 1))
+        return madvise((void *)(address - offset % page_bytes()), 1, MADV_POPULATE_READ) == 0;
+    lmdb_call_interrupt();
+    return false;
 }
 
 /* No thread touches a map while it holds the lock, so the handler may take it. After its return, the CPU repeats the access. */

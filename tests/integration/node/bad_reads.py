@@ -142,12 +142,13 @@ def a_failed_read_costs_only_the_requests_for_its_page():
 
 
 @case
-def flushes_outlast_a_short_failure_of_all_reads():
+def flushes_outlast_a_long_failure_of_all_reads():
     for db in (0, 1):
         equal(set(pipeline(db, [("SET", key, value(key)) for key in KEYS[1000:1500]])), {"OK"})
     with fault("fail", EVERYTHING):
         before = info("disk_read_errors")
         until("a flush has retried", lambda: info("disk_read_errors") > before + 2)
+        time.sleep(35)  # a single page would count as damaged by now
         assert all(isinstance(get(db, KEYS[9]), Error) for db in (0, 1))
     until("all keys are readable", lambda: can_read(0, KEYS) and can_read(1, KEYS))
     equal(glob.glob(cluster.data_dir(1) + "/quarantine/*"), [])

@@ -356,6 +356,60 @@ static void a_writer_survives_a_failed_page_fault(void **state)
     close(file.fd);
 }
 
+/* Enough deletes to merge leaves. The errors are left to the commit. */
+static void *change_rows(void *result)
+{
+    int *err = result;
+
+    lmdb_env_measure(env, &(uint64_t){0});
+    if ((*err = lmdb_write_begin(env)) != 0)
+        return NULL;
+    for (unsigned n = 0; n < ROWS; n++)
+        if (n % 16 == 15)
+            (void)lmdb_write_put(env, LMDB_DATA, key_of(n), slice_str("new"));
+        else if (n % 2 == 0)
+            (void)lmdb_write_del(env, LMDB_DATA, key_of(n));
+        else if (lmdb_write_get(env, LMDB_DATA, key_of(n), &(struct slice){0}) == 0)
+            (void)lmdb_write_del_here(env, LMDB_DATA);
+    *err = lmdb_write_commit(env);
+    return NULL;
+}
+
+static int change_rows_without_page(uint64_t offset)
+{
+    void *page = (void *)(root.residency->map + offset);
+    int err, empty = memfd_create("empty", 0);
+    pthread_t thread;
+
+    disk.first = disk.last = offset;
+    assert_ptr_equal(mmap(page, 1, PROT_READ, MAP_SHARED | MAP_FIXED, empty, 0), page);
+    assert_int_equal(pthread_create(&thread, NULL, change_rows, &err), 0);
+    pthread_join(thread, NULL);
+    assert_ptr_equal(
+        mmap(page, 1, PROT_READ, MAP_SHARED | MAP_FIXED, lmdb_env_fd(env), (off_t)offset), page);
+    close(empty);
+    return err;
+}
+
+/* The last commit has appended all pages that are in use: values, leaves, a branch, the main database and the free list. */
+static void a_write_fails_without_effect_whichever_page_is_unreadable(void **state)
+{
+    uint64_t end = lmdb_env_bytes(env), commits = lmdb_env_commits(env);
+
+    (void)state;
+    page_read_options.retry_us = page_read_options.damaged_us = 0;
+    disk.failures_left = FOREVER;
+    lmdb_reader_reset(env);
+    check_install_handlers();
+    page_read_catch_faults();
+    for (uint64_t offset = offsets[0]; offset < end; offset += (uint64_t)getpagesize())
+        assert_int_equal(change_rows_without_page(offset), -ERR_CORRUPT);
+    assert_int_equal(lmdb_env_commits(env), commits);
+    assert_int_equal(change_rows_without_page(2 * end), 0);
+    assert_int_equal(lmdb_write_check(env), 0);
+    assert_int_equal(lmdb_reader_count(env, LMDB_DATA), ROWS / 16);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -371,6 +425,7 @@ int main(void)
         TEST(a_scan_in_a_thread_fails_at_the_bad_page_and_not_before),
         TEST(a_writer_retries_until_the_page_is_read_or_damaged),
         TEST(a_new_snapshot_touches_only_the_meta_pages_even_in_a_new_map),
+        TEST(a_write_fails_without_effect_whichever_page_is_unreadable),
         cmocka_unit_test(a_writer_survives_a_failed_page_fault),
     };
 
