@@ -274,9 +274,12 @@ static int delete_older_value_pages(struct runs_edit *edit)
     int err;
 
     while ((err = lmdb_write_seek(edit->env, LMDB_VALUE_PAGES, slice_str(""), &key, &page)) == 0) {
-        if (key.len == sizeof(uint64_t) &&
-            load_be64(key.data) >= RUN_VALUE_PAGE + edit->state.next_value_page)
+        uint64_t id = key.len == sizeof id ? load_be64(key.data) : 0;
+
+        if (id >= RUN_VALUE_PAGE + edit->state.next_value_page)
             return 0;
+        if (id >= RUN_VALUE_PAGE && residency_has_missed_lately())
+            fetch_retired(edit, id, LIMIT_COLD_MISSES);
         if ((err = lmdb_write_del_here(edit->env, LMDB_VALUE_PAGES)) != 0)
             return err;
     }
