@@ -11,7 +11,7 @@ void data_cmd_del(struct data_call *call)
     int64_t count = 0;
 
     DATA_FOR_ELEMENTS (i, call, 1, 1) {
-        if (data_key_lookup(call->txn, call->argv[i], &key)) {
+        if (data_key_lookup_summary(call->txn, call->argv[i], &key)) {
             data_key_delete(call->txn, &key);
             data_key_notify(call->txn, 'g', "del", key.name);
             count++;

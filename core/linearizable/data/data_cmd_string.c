@@ -7,6 +7,9 @@
 #include "core/linearizable/data/data_request.h"
 #include "core/planted.h"
 
+/* A shorter string probably replaces one that lies in the same page as its key. */
+#define LONG_VALUE 512
+
 /* IFEQ or IFNE. */
 struct comparison {
     const struct slice *value; /* NULL: none */
@@ -96,7 +99,10 @@ static void set_with(struct data_call *call, struct slice value, struct set_opti
         (options.lease_arg != 0 && !(data_lease_admit_key(call->txn) &&
                                      data_lease_argument(call, options.lease_arg, &lease))))
         return;
-    bool exists = (options.get ? data_key_read : data_key_lookup)(call->txn, call->argv[1], &key);
+    bool exists = (options.get ? data_key_read
+                   : value.len >= LONG_VALUE && options.comparison.value == NULL
+                       ? data_key_lookup_summary
+                       : data_key_lookup)(call->txn, call->argv[1], &key);
     bool allowed = exists ? !options.nx : !options.xx;
     uint64_t lease_id = options.lease_arg != 0 ? lease.id : expiry.no_time ? key.head.lease : 0;
 
@@ -317,7 +323,8 @@ void data_cmd_strlen(struct data_call *call)
 {
     struct data_key key;
 
-    if (data_call_lookup(call, 1, DATA_STRING, &key))
+    data_key_read_summary(call->txn, call->argv[1], &key);
+    if (data_call_check_type(call, &key, DATA_STRING))
         resp_integer(call->reply, (int64_t)key.head.size);
 }
 

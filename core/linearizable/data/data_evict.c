@@ -350,13 +350,18 @@ static struct slice key_after(const struct data_txn *txn, const struct cursor *a
     return data_row_add_number(key, 0, 1);
 }
 
-/* The first row after the cursor. */
-static bool seek_after(struct data_txn *txn, const struct cursor *at, struct slice prefix,
-                       struct data_row *row)
+/* The first row after the cursor, without a key's value. `follows`: the transaction's last read was the cursor's row. */
+static bool read_after(struct data_txn *txn, const struct cursor *at, bool follows,
+                       struct slice prefix, struct data_row *row)
 {
     struct data_row_key key;
 
-    return data_txn_seek(txn, prefix, key_after(txn, at, &key), row);
+    data_txn_omit_values(txn, true);
+    bool found = follows ? data_txn_next(txn, prefix, row)
+                         : data_txn_seek(txn, prefix, key_after(txn, at, &key), row);
+
+    data_txn_omit_values(txn, false);
+    return found;
 }
 
 /* Replace the candidates by those of the next window. Returns its rows, at least 1. */
@@ -378,7 +383,7 @@ static uint32_t sample_window(struct data_txn *txn, struct data_evictor *e)
 
     e->next = e->count = 0;
     for (uint32_t laps = 0; laps < 2 && w.rows < most && w.rows < rows && w.bytes < WINDOW_BYTES;) {
-        if (follows ? data_txn_next(txn, prefix, &row) : seek_after(txn, &w.cursor, prefix, &row)) {
+        if (read_after(txn, &w.cursor, follows, prefix, &row)) {
             follows = sample_row(txn, e, &w, &row);
             continue;
         }
@@ -435,10 +440,8 @@ void data_evict_read_ahead(struct data_txn *txn)
     loop.left = table == DATA_TABLE_EXPIRY ? LIMIT_COLD_MISSES : 0;
     data_row_loop_begin(txn, &loop);
     for (uint32_t i = 0; i < AHEAD_STEP_ROWS && data_evict_needs_read_ahead(leader); i++) {
-        struct slice after = key_after(txn, &e->ahead, &from),
-                     prefix = slice_of(after.data, DATA_TABLE_PREFIX);
-        bool found =
-            follows ? data_txn_next(txn, prefix, &row) : data_txn_seek(txn, prefix, after, &row);
+        struct slice prefix = slice_of(key_after(txn, &e->ahead, &from).data, DATA_TABLE_PREFIX);
+        bool found = read_after(txn, &e->ahead, follows, prefix, &row);
         struct cursor next =
             found ? cursor_at(txn, table, row.key) : (struct cursor){.table = table};
 

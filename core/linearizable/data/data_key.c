@@ -60,8 +60,11 @@ bool data_key_read_head(struct data_txn *txn, struct hash128 id, struct data_hea
     struct data_row_key key;
     struct slice value;
 
-    return data_txn_get(txn, data_row_head(&key, txn->state.epoch, id), &value) &&
-           data_key_decode(txn, id, value, head, name);
+    data_txn_omit_values(txn, true);
+    bool found = data_txn_get(txn, data_row_head(&key, txn->state.epoch, id), &value);
+
+    data_txn_omit_values(txn, false);
+    return found && data_key_decode(txn, id, value, head, name);
 }
 
 static void set_absent(struct data_key *key)
@@ -170,11 +173,18 @@ bool data_key_read(struct data_txn *txn, struct slice name, struct data_key *key
     return key->stored;
 }
 
-bool data_key_read_summary(struct data_txn *txn, struct slice name, struct data_key *key)
+bool data_key_lookup_summary(struct data_txn *txn, struct slice name, struct data_key *key)
 {
     data_txn_omit_values(txn, true);
-    data_key_read(txn, name, key);
+    data_key_lookup(txn, name, key);
     data_txn_omit_values(txn, false);
+    return key->stored;
+}
+
+bool data_key_read_summary(struct data_txn *txn, struct slice name, struct data_key *key)
+{
+    data_key_lookup_summary(txn, name, key);
+    data_key_note_read(txn, key);
     return key->stored;
 }
 

@@ -67,7 +67,9 @@ void data_key_note_read(struct data_txn *txn, const struct data_key *key);
 /* Both of the above. */
 bool data_key_read(struct data_txn *txn, struct slice name, struct data_key *key);
 
-/* The same for a command that uses only key->head, and does not save the key. */
+/* Like data_key_lookup() and data_key_read(), but the key's inline value may be zeros, which spares a disk read. So the caller must
+ * replace the value before it saves the key. */
+bool data_key_lookup_summary(struct data_txn *txn, struct slice name, struct data_key *key);
 bool data_key_read_summary(struct data_txn *txn, struct slice name, struct data_key *key);
 
 /* After a lookup has found the key absent: it has not existed after this revision. */

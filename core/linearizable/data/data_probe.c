@@ -74,6 +74,7 @@ struct dry_run {
     struct data_leader leader;
     struct data_settings settings;
     struct buf effects;
+    bool parent_omits_values;
     uint8_t written[WRITTEN_BITS / 8]; /* a Bloom filter of row keys */
 };
 
@@ -84,17 +85,24 @@ static bool has_written(const struct dry_run *run, struct slice key)
     return run->written[bit / 8] >> bit % 8 & 1;
 }
 
+/* The host asks the parent whether a read needs values. */
+static struct data_txn *reading_txn(const struct dry_run *run)
+{
+    data_txn_omit_values(run->parent, run->leader.omits_values);
+    return run->parent;
+}
+
 static int dry_get(void *context, struct slice key, struct slice *value)
 {
     struct dry_run *run = context;
 
-    return has_written(run, key) ? -ERR_AGAIN : probe_get(run->parent, true, key, value);
+    return has_written(run, key) ? -ERR_AGAIN : probe_get(reading_txn(run), true, key, value);
 }
 
 static int dry_seek(void *context, struct slice key, struct data_row *row)
 {
     struct dry_run *run = context;
-    int rc = probe_move(run->parent, key, row);
+    int rc = probe_move(reading_txn(run), key, row);
 
     return rc == 0 && has_written(run, row->key) ? -ERR_AGAIN : rc;
 }
@@ -162,6 +170,8 @@ static struct data_txn *begin_dry_run(struct dry_run *run, struct data_txn *pare
     if (real->leader != NULL) {
         run->keyspace.leader = &run->leader;
         run->leader = *real->leader;
+        run->parent_omits_values = real->leader->omits_values;
+        run->leader.omits_values = false;
         run->leader.follows = true;
         run->leader.guarded = false;
         run->leader.renewals = NULL;
@@ -176,6 +186,7 @@ static struct data_txn *begin_dry_run(struct dry_run *run, struct data_txn *pare
 static void end_dry_run(struct dry_run *run)
 {
     ASSERT(run->txn.lookahead == NULL);
+    data_txn_omit_values(run->parent, run->parent_omits_values);
     data_abort(&run->txn);
     buf_free(&run->effects);
 }

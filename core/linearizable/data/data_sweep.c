@@ -23,8 +23,11 @@ static uint32_t expire_head(struct data_txn *txn, struct hash128 id, uint64_t du
     struct data_head head;
     struct slice value, name;
 
-    if (!data_txn_get(txn, data_row_head(&row_key, txn->state.epoch, id), &value) ||
-        !data_key_decode(txn, id, value, &head, &name) ||
+    data_txn_omit_values(txn, delete_fields == NULL);
+    bool found = data_txn_get(txn, data_row_head(&row_key, txn->state.epoch, id), &value);
+
+    data_txn_omit_values(txn, false);
+    if (!found || !data_key_decode(txn, id, value, &head, &name) ||
         due_ms != (delete_fields != NULL ? data_head_fields_due_ms(&head) : head.expiry_ms)) {
         data_txn_fail(txn, -ERR_CORRUPT);
         return most;
@@ -133,6 +136,7 @@ static bool delete_range(struct reclaim *r, struct slice prefix, struct slice en
     uint32_t count = 0;
     bool ended = false;
 
+    data_txn_omit_values(txn, true);
     while (!ended && !has_done_enough(r)) {
         ended = !(count == 0 ? data_txn_seek(txn, prefix, prefix, &row)
                              : data_txn_next(txn, prefix, &row)) ||
@@ -144,6 +148,7 @@ static bool delete_range(struct reclaim *r, struct slice prefix, struct slice en
         r->rows_left--;
         r->bytes += row.key.len + row.value.len;
     }
+    data_txn_omit_values(txn, false);
     for (uint32_t i = 0; i < count; i++)
         data_pin_delete_row(txn, data_row_slice(&keys[i]));
     return ended;

@@ -8,6 +8,7 @@
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_pin.h"
+#include "core/linearizable/data/data_probe.h"
 #include "core/linearizable/data/data_wait.h"
 #include "core/linearizable/shard/shard_history.h"
 #include "core/linearizable/shard/shard_merge.h"
@@ -191,8 +192,8 @@ static void put_head(struct install *in, uint8_t flags, struct slice row)
         malformed(in);
         return;
     }
-    bool keeps_revision = data_key_lookup(in->txn, name, &key) && !(flags & SHARD_HEAD_REVISED) &&
-                          head.expiry_ms == key.head.expiry_ms;
+    bool keeps_revision = data_key_lookup_summary(in->txn, name, &key) &&
+                          !(flags & SHARD_HEAD_REVISED) && head.expiry_ms == key.head.expiry_ms;
 
     head.revision = key.head.revision;
     head.generation = generation_of(in, head.generation);
@@ -215,7 +216,7 @@ static void delete_key(struct install *in, struct slice name)
         malformed(in);
         return;
     }
-    if (!data_key_lookup(in->txn, name, &key)) {
+    if (!data_key_lookup_summary(in->txn, name, &key)) {
         key.head.type = DATA_STRING;
         data_key_save(in->txn, &key);
     }
@@ -290,6 +291,36 @@ static void install_change(struct install *in, const struct data_effect *change)
     }
 }
 
+/* Does the change replace or delete a key? *head is its new one. */
+static bool changes_key(const struct data_effect *change, struct slice *name,
+                        struct data_head *head)
+{
+    uint8_t kind = change->row.key.data[0];
+
+    *name = change->row.value;
+    head->type = DATA_NONE;
+    return kind == SHARD_CHANGE_DELETE ||
+           (kind == SHARD_CHANGE_HEAD &&
+            data_row_decode_head(change->row.value, head, name, &(struct slice){0}) == 0);
+}
+
+/* After a miss, so that the keys of the remaining changes are fetched together. */
+static void probe_keys(struct data_txn *txn, struct slice changes)
+{
+    struct data_effect change;
+    struct data_row_key key;
+    struct data_head head;
+    struct slice name;
+
+    data_txn_omit_values(txn, true);
+    while (data_probe_is_allowed(txn) && data_effects_next(&changes, &change) == 0)
+        if (changes_key(&change, &name, &head))
+            data_probe_get(txn,
+                           data_row_head(&key, txn->state.epoch, data_row_id(&txn->state, name)),
+                           &(struct slice){0});
+    data_txn_omit_values(txn, false);
+}
+
 void shard_install(struct data_txn *txn, struct slice intent)
 {
     struct install in = {txn, txn->state.generation, .records = txn->changes.out};
@@ -308,6 +339,7 @@ void shard_install(struct data_txn *txn, struct slice intent)
         else
             malformed(&in);
     }
+    probe_keys(txn, intent);
     txn->changes.out = in.records;
     txn->keeps_expired = false;
 }
@@ -318,19 +350,19 @@ uint64_t shard_intent_freed_bytes(struct data_txn *txn, struct slice intent)
     struct data_effect change;
 
     while (intent.len > 0 && txn->error == 0 && data_effects_next(&intent, &change) == 0) {
-        uint8_t kind = change.row.key.data[0];
-        struct slice name = change.row.value, inline_value;
         struct data_head head;
         struct data_key old;
+        struct slice name;
 
-        if (kind == SHARD_CHANGE_HEAD &&
-            data_row_decode_head(change.row.value, &head, &name, &inline_value) == 0)
-            after += name.len + head.bytes;
-        else if (kind != SHARD_CHANGE_DELETE)
+        if (!changes_key(&change, &name, &head))
             continue;
+        after += head.type != DATA_NONE ? name.len + head.bytes : 0;
+        data_txn_omit_values(txn, true);
         if (data_wait_peek_key(txn, data_row_id(&txn->state, name), &old))
             before += name.len + old.head.bytes;
+        data_txn_omit_values(txn, false);
     }
+    probe_keys(txn, intent);
     return before - min_u64(before, after);
 }
 

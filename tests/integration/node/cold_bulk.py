@@ -2,6 +2,7 @@
 """Scans, copies, ranges, expiry and handoff of data that is not in memory. Each needs thousands of pages, fetches them
 in batches, and leaves the event loops nearly no page faults."""
 import contextlib
+import hashlib
 import os
 import random
 import subprocess
@@ -117,7 +118,8 @@ def assert_keys_are_read_without_values():
     equal(sorted(call(1, "KEYS", "key:*")), sorted(KEYS))
     equal(sorted(scan(1, "SCAN", options=("MATCH", "key:*", "COUNT", 500))[0]), sorted(KEYS))
     equal(call(1, "EXISTS", *KEYS), COUNT)
-    equal(pipeline(1, [(name, key) for key in KEYS for name in ("TYPE", "TTL")]), ["string", -1] * COUNT)
+    equal(pipeline(1, [(name, key) for key in KEYS for name in ("TYPE", "TTL", "STRLEN")]),
+          ["string", -1, 3000] * COUNT)
     share = (evicted_reads() - before) / (COUNT * len(page(b"")))
     print(f"# the workers have read {share:.2f} times the bytes of the values")
     assert share < 0.5, share
@@ -164,17 +166,17 @@ def a_script_fetches_keys_and_fields_that_it_does_not_declare_together():
 def predicted_replies_leave_no_trace():
     call(1, "FUNCTION", "LOAD", """#!lua name=cold
         local cache = {}
-        redis.register_function('count', function()
+        redis.register_function('count', function(_, digests)
             for i = 0, 99 do
                 local key = 'key:' .. i
                 cache[key] = cache[key] or redis.call('GET', key) or ''
-                local right = cache[key]:match('^[^.]*') == key
+                local right = redis.sha1hex(cache[key]) == digests[i + 1]
                 if not right then redis.log(redis.LOG_WARNING, 'a wrong reply') end
                 redis.call('INCR', right and 'right' or 'wrong')
             end
         end)""")
     with from_disk():
-        call(1, "FCALL", "count", 0)
+        call(1, "FCALL", "count", 0, *(hashlib.sha1(page(key)).hexdigest() for key in KEYS[:100]))
     equal(call(1, "MGET", "right", "wrong"), [b"100", None])
     assert "a wrong reply" not in cluster.log(1) + cluster.log(2)
 
@@ -215,6 +217,9 @@ def a_request_across_shards_fetches_its_keys_together():
         assert call(1, "SORT", "names", "BY", "nosort", "GET", "*") == [page(key) for key in SHUFFLED]
     with from_disk():
         assert call(1, "SORT", "names", "BY", "*", "ALPHA") == sorted(KEYS, key=page)
+    with from_disk():
+        equal(call(1, "DEL", *KEYS), COUNT)
+        equal(call(1, "EXISTS", *KEYS), 0)
 
 
 @case

@@ -136,7 +136,7 @@ def commands_of_a_connection_keep_their_order() -> None:
 @case
 def a_script_that_meets_a_cold_key_takes_effect_once() -> None:
     script = "return redis.call('INCR', 'runs') + #redis.pcall('GET', KEYS[1])"
-    pipeline(1, [("EVAL", script, 1, key) for key in keys_of("script")], [3001 + i for i in range(KEYS)])
+    pipeline(1, [("EVAL", script, 1, key) for key in keys_of("script")], [3901 + i for i in range(KEYS)])
 
 
 @case
