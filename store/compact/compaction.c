@@ -198,7 +198,8 @@ static int convert(struct compaction_job *job, const struct compaction_file *fil
 {
     const struct runs_options options = {.txn_bytes = MERGE_TXN_BYTES,
                                          .batch_bytes = CONVERTED_STEPS * job->step_bytes,
-                                         .encoding = job->format.encoding};
+                                         .encoding = job->format.encoding,
+                                         .summary_len = file->summary_len};
     const struct runs_stats stats = runs_measure(file->env);
     int err;
 

@@ -77,6 +77,7 @@ struct compaction_file {
     void *arg;
     /* Moves about so many bytes from the B-tree of LMDB_DATA into runs, and syncs. */
     int (*convert)(void *arg, uint64_t bytes);
+    size_t (*summary_len)(struct slice key, struct slice value); /* as in struct runs_options */
 };
 
 /* Do the job. It blocks. Returns the new environment if this job has switched files, else NULL. */

@@ -46,7 +46,7 @@ void flush_compact(struct flush *f)
     v->compaction.job.cancel = v->work.err == -ERR_CORRUPT || atomic_load(&v->unlinked);
     struct lmdb_env *fresh =
         compaction_run(&v->compaction, &(struct compaction_file){v->env, folder, conf->data_dir,
-                                                                 seal, &job, convert});
+                                                                 seal, &job, convert, NULL});
 
     if (v->work.err != -ERR_CORRUPT)
         vnode_measure(v, fresh != NULL ? fresh : v->env);

@@ -661,7 +661,8 @@ static void run_compact(struct disk_job *job)
                                                   .folder = path,
                                                   .data_dir = r->work.data_dir,
                                                   .arg = r,
-                                                  .convert = convert_for_compaction});
+                                                  .convert = convert_for_compaction,
+                                                  .summary_len = data_row_summary_len});
 
     if (!r->compaction.job.cancel)
         measure_file(r, fresh != NULL ? &(struct disk_tree){.env = fresh} : &r->work.tree);

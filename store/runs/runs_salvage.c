@@ -131,6 +131,8 @@ static int unpack(struct salvage *s, struct slice key, struct slice row, bool co
     int err = p->is_compressed ? packed_value_decompress(p, stored, plain) : 0;
 
     free(stored);
+    if (!sound && p->summary.len > 0)
+        memcpy(plain, p->summary.data, p->summary.len);
     return sound ? err : -ERR_CORRUPT;
 }
 

@@ -44,9 +44,13 @@ static void read_row(struct slice row)
         return;
     ASSERT(p.plain_len <= PACKED_VALUE_MAX && packed_value_stored_len(&p) <= p.plain_len);
     fill_pages(row);
-    int err = packed_read_value(&view, slice_str("key"), row, &value);
+    for (int omits = 1; omits >= 0; omits--) {
+        runs_omit_values(omits);
+        int err = packed_read_value(&view, slice_str("key"), row, &value);
 
-    ASSERT(err == -ERR_CORRUPT || (err == 0 && value.len == p.plain_len));
+        ASSERT(err == -ERR_CORRUPT || (err == 0 && value.len == p.plain_len));
+        ASSERT(!omits || p.summary.len == 0 || (err == 0 && slice_has_prefix(value, p.summary)));
+    }
 }
 
 static int read_stored(size_t plain_len, struct slice stored, struct slice *value)
@@ -57,6 +61,7 @@ static int read_stored(size_t plain_len, struct slice stored, struct slice *valu
     if (!packed_plan_layout(plain_len, stored, 0, &p) || needs_file(&p))
         return -ERR_NOTFOUND;
     fill_pages(stored);
+    p.summary = slice_of(stored.data, stored.len % PACKED_PLAIN_PREFIX);
     if (p.is_spilled)
         p.kept.len = p.tail_len * (stored.data[0] % 3) / 2;
     p.tail_address = p.body_len + p.kept.len;

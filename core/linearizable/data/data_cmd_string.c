@@ -8,7 +8,7 @@
 #include "core/planted.h"
 
 /* A shorter string probably replaces one that lies in the same page as its key. */
-#define LONG_VALUE 512
+#define LONG_VALUE 1024
 
 /* IFEQ or IFNE. */
 struct comparison {

@@ -108,8 +108,16 @@ static inline void reopen(void)
     lmdb_env_make_room(kit.env, MAP_BYTES);
 }
 
+/* Of all lengths, including 0 and more than fits. */
+static inline size_t summary_len_of(struct slice key, struct slice value)
+{
+    (void)key;
+    return value.len % 4 == 0 ? 0 : value.len % 8 == 1 ? value.len % 1000 : value.len % 100;
+}
+
 static inline void use_compression(void)
 {
+    kit.options.summary_len = summary_len_of;
     kit.has_documents = true;
     kit.options.encoding = RUNS_COMPRESSED;
 }

@@ -164,10 +164,31 @@ static void merges_keep_the_encoding_and_a_recoding_raises_it(void **state)
     assert_int_equal(runs_measure(kit.env).saved_bytes, 0);
 }
 
+static void a_summary_stands_for_its_value_after_a_recoding_and_a_merge(void **state)
+{
+    enum { KEYS = 20 };
+    const struct table *t = add_table(LMDB_DATA, KEYS_HASHED, KEYS, 0);
+    struct slice value = slice_of(text, 4090), found;
+    uint8_t padded[4090] = {0};
+
+    (void)state;
+    set_keys(t, KEYS, 1, value);
+    use_compression();
+    assert_int_equal(runs_recode(kit.env, &kit.options, &(struct run_key){0}, &(uint64_t){0}), 0);
+    set_keys(t, KEYS, 2, value);
+    merge_all();
+    memcpy(padded, text, summary_len_of(t->keys[0], value));
+    for (uint32_t i = 0; i < 3 * KEYS; i++) {
+        runs_omit_values(i % 3 == 1);
+        assert_int_equal(runs_get(newest_view(), t->db, t->keys[i / 3], &found), 0);
+        assert_true(slice_equal(found, i % 3 == 1 ? slice_of(padded, sizeof padded) : value));
+    }
+}
+
 static void a_row_keeps_its_bytes(void **state)
 {
-    static const char wanted[] =
-        "\x07\xa0\x8d\x06\x08\x07\x06\x05\x04\x03\x02\x01\xd0\x3f\x09\xac\x02\x0a\0\0\0\0\0\0";
+    static const char wanted[] = "\x0f\xa0\x8d\x06\x08\x07\x06\x05\x04\x03\x02\x01\xd0\x3f\x09\xac"
+                                 "\x02\x0a\0\0\0\0\0\0\0\x04key";
     const struct packed_value p = {.is_compressed = true,
                                    .is_spilled = true,
                                    .plain_len = 100000,
@@ -175,7 +196,8 @@ static void a_row_keeps_its_bytes(void **state)
                                    .tail_len = 300,
                                    .hash = 0x0102030405060708,
                                    .body_page = 9,
-                                   .tail_address = 10};
+                                   .tail_address = 10,
+                                   .summary = slice_of("key", 4)};
     uint8_t room[PACKED_ROW_MAX];
 
     (void)state;
@@ -214,6 +236,7 @@ int main(void)
         TEST(long_values_use_scattered_free_pages),
         TEST(random_values_are_seldom_tried_and_text_among_them_shrinks),
         TEST(merges_keep_the_encoding_and_a_recoding_raises_it),
+        TEST(a_summary_stands_for_its_value_after_a_recoding_and_a_merge),
         TEST(a_row_keeps_its_bytes),
         TEST(a_forged_length_is_an_error),
     };
