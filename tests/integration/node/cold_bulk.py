@@ -60,11 +60,6 @@ def costs(nodes):
     return faults, sum(info(k, "cold_fetches") for k in nodes), sum(info(k, "cold_reads") for k in nodes)
 
 
-def bytes_read(k):
-    with open(f"/proc/{cluster.children(k)['worker-0']}/io") as f:
-        return next(int(line.split()[1]) for line in f if line.startswith("read_bytes"))
-
-
 @contextlib.contextmanager
 def from_disk(nodes=(1, 2)):
     evict_files([pid for k in nodes for pid in cluster.children(k).values()], cluster.dir)
@@ -112,7 +107,8 @@ def scans_of_database_0_return_each_key_once():
 def assert_keys_are_read_without_values():
     def evicted_reads():
         evict_files([pid for k in (1, 2) for pid in cluster.children(k).values()], cluster.dir)
-        return sum(map(bytes_read, (1, 2)))
+        faults, _, reads = costs((1, 2))
+        return (faults + reads) * os.sysconf("SC_PAGE_SIZE")
 
     before = evicted_reads()
     equal(sorted(call(1, "KEYS", "key:*")), sorted(KEYS))
@@ -121,7 +117,7 @@ def assert_keys_are_read_without_values():
     equal(pipeline(1, [(name, key) for key in KEYS for name in ("TYPE", "TTL", "STRLEN")]),
           ["string", -1, 3000] * COUNT)
     share = (evicted_reads() - before) / (COUNT * len(page(b"")))
-    print(f"# the workers have read {share:.2f} times the bytes of the values")
+    print(f"# the event loops have read {share:.2f} times the bytes of the values")
     assert share < 0.5, share
     script = "redis.call('TYPE', KEYS[1]) return redis.call('GET', KEYS[1])"
     assert call(1, "EVAL", script, 1, KEYS[0]) == page(KEYS[0])
