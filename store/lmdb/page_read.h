@@ -68,7 +68,7 @@ void page_read_unguard(const struct mapped_file *file);
 bool page_read_retry(int fd, uint64_t offset, uint64_t len);
 
 /* LMDB touches pages that nobody has tested. From now on, a SIGBUS in a guarded file retries too, except in the main thread.
- * Any other SIGBUS, and that of a damaged page, goes to the handler of check_install_handlers(). */
+ * A damaged page interrupts the call (lmdb_call.h). Any other SIGBUS goes to the handler of check_install_handlers(). */
 void page_read_catch_faults(void);
 
 struct page_read_health {
