@@ -59,9 +59,8 @@ struct script_runner {
     struct resp_out *reply;
     int result;
     uint64_t slice_started_us, used_us;
-    uint64_t
-        waited_ns;    /* suspended, while its script did not run on the background thread either */
-    size_t published; /* bytes */
+    uint64_t waited_ns; /* suspended, and not running on the background thread */
+    size_t published;   /* bytes */
     struct script_predictor predictor;
 
     /* The current script. */

@@ -227,7 +227,8 @@ def top_and_the_page_have_the_shares():
         send(AVAILABLE, [("SET", "key", 1)], [1])
     with slow_syncs(150):
         eventually("top shows the syncs", top_shows)
-        eventually("the page does", lambda: write() or cluster.status(1)["node"]["traffic"][0]["wait_percent"]["sync"] > 50)
+        eventually("the page does",
+                   lambda: write() or cluster.status(1)["node"]["traffic"][0]["wait_percent"]["sync"] > 50)
 
 
 @case
