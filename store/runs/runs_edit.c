@@ -253,18 +253,45 @@ static void fetch_retired(struct runs_edit *edit, uint64_t id, uint64_t followin
                                (uint32_t)min_u64(following, LIMIT_COLD_MISSES), &(struct slice){0});
 }
 
+struct retired_cursor {
+    struct runs_edit *edit;
+    struct slice rest;
+    uint64_t id, left; /* the current page, and those of its stretch from it on */
+};
+
+static bool next_retired(struct retired_cursor *c)
+{
+    c->id++;
+    c->left -= c->left > 0;
+    while (c->left == 0)
+        if (!varint_take(&c->rest, &c->id) || !varint_take(&c->rest, &c->left))
+            return false;
+    return true;
+}
+
+/* Each long value is a short stretch of its own, so the pages of many are fetched together. */
+static void probe_retired(void *arg)
+{
+    struct retired_cursor c = *(const struct retired_cursor *)arg;
+    uint32_t pages = 0;
+
+    do
+        fetch_retired(c.edit, c.id, 0);
+    while (++pages < LIMIT_COLD_MISSES && next_retired(&c));
+}
+
 static int delete_retired(struct runs_edit *edit)
 {
-    struct slice rest = buf_slice(&edit->retired);
-    uint64_t first, count;
+    struct retired_cursor c = {edit, .rest = buf_slice(&edit->retired)};
     int err = 0;
 
-    while (err == 0 && varint_take(&rest, &first) && varint_take(&rest, &count))
-        for (uint64_t id = first; err == 0 && id < first + count; id++) {
-            if (residency_has_missed_lately())
-                fetch_retired(edit, id, first + count - id - 1);
-            err = delete_page(edit, id);
+    for (uint64_t done = 0, fetched = 0; err == 0 && next_retired(&c); done++) {
+        if (done >= fetched && residency_has_missed_lately()) {
+            residency_fetch_together(probe_retired, &c);
+            fetched = done + LIMIT_COLD_MISSES;
         }
+        err = delete_page(edit, c.id);
+    }
     return err;
 }
 
