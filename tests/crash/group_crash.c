@@ -92,7 +92,6 @@ static void open_live(struct replica *p, bool found)
 
     live->conf.keep_log_bytes = 64 << 10;
     live->conf.btree_bytes = btree_bytes;
-    live->conf.memory_bytes *= replica_count;
     live->conf.shared_overlaps = 1;
     live->wrote = note_write;
     live->turned = note_sync;
