@@ -15,6 +15,8 @@
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/stream/stream.h"
 
+#define RESUME_CHECK_MS 10
+
 enum { ROW_WAITING = 1, ROW_SERVED = 2, ROW_NUMBERS = 5 };
 
 /* A decoded row. The slices are valid until the next use of the rows. */
@@ -94,6 +96,35 @@ struct group_waiter *group_block_enroll(struct group_lead *l, const struct group
     ASSERT(session->waiter_count < count);
     session->waiter_count++;
     return slots[slot];
+}
+
+static bool has_queued_resume(const struct group_lead *l)
+{
+    GROUP_FOR_SESSIONS (l, session) {
+        struct slice rest = group_bytes(&session->items);
+
+        for (struct group_item item; group_msg_take_item(&rest, &item);)
+            if ((item.tag & (GROUP_BLOCKS | GROUP_WATCHES)) == GROUP_BLOCKS && item.bytes.len > 0 &&
+                item.bytes.data[0] == GROUP_STEP_RESUME)
+                return true;
+    }
+    return false;
+}
+
+/* A RESUME follows the requests that its worker has collected during the election. A new leader waits until it has worked
+ * through those, because a younger waiter of another session would otherwise be served first. */
+static bool may_serve(struct group_batch *b)
+{
+    struct group_lead *l = b->lead;
+    uint64_t now_ms = b->set->now_ms;
+
+    if (now_ms >= l->wake_ms && now_ms < l->resume_end_ms) {
+        if (has_queued_resume(l))
+            l->wake_ms = now_ms + RESUME_CHECK_MS;
+        else
+            l->resume_end_ms = 0;
+    }
+    return now_ms >= l->wake_ms;
 }
 
 /* Rows. */
@@ -287,7 +318,7 @@ int group_block_execute(struct group_batch *b, struct group_session *session, st
 {
     ASSERT(b->flags & GROUP_BLOCKS && request.len > 0);
     struct group_lead *l = b->lead;
-    struct data_wait wait = {.others_resume = b->set->now_ms < l->wake_ms};
+    struct data_wait wait = {.others_resume = !may_serve(b)};
     uint8_t step = request.data[0];
     int rc = 0, failure = 0;
 
@@ -502,8 +533,8 @@ void group_block_serve(struct group_batch *b)
     struct group_wait_key *key;
 
     ASSERT(b->cold.misses == 0 && !b->rows->undoing);
-    while (l->waiters.first_ready != NULL && group_batch_has_room(b) &&
-           b->set->now_ms >= l->wake_ms && (key = group_waiters_ready(&l->waiters)) != NULL) {
+    while (l->waiters.first_ready != NULL && group_batch_has_room(b) && may_serve(b) &&
+           (key = group_waiters_ready(&l->waiters)) != NULL) {
         struct group_wait_view view = {0};
         struct group_wait_link *next = key->cursor;
 

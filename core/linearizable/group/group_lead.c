@@ -273,6 +273,7 @@ void group_lead_announce(struct group_replica *r)
      * measured only once may be that of a frozen node. */
     r->lead->wake_ms = s->now_ms + group_retry_ms(s) +
                        group_min(group_path_farthest_ms(s), 2 * (uint64_t)s->options.election_ms);
+    r->lead->resume_end_ms = r->lead->wake_ms + group_timeout_ms(s, group_database(r->group));
     s->host.event(s->host.context, r->group, GROUP_EVENT_LEADS);
     for (uint16_t member = 0; member < ring_node_count(s->view); member++)
         for (uint16_t w = 0; group_link_present(s, member) && w < s->view->members[member].workers;

@@ -147,6 +147,7 @@ struct group_lead {
     struct buf parked;       /* the waiters that have met a lock (group_block.c) */
     bool all_parked;         /* they were too many to list */
     uint64_t wake_ms;        /* no waiter is served before this time */
+    uint64_t resume_end_ms;  /* until then a queued RESUME postpones `wake_ms` */
     uint64_t silence_due_ms; /* when to look for silent sessions with waiters */
     struct data_leader data;
     struct group_leases leases;
