@@ -23,6 +23,8 @@ void shard_reroute_on_request_ending(struct group_set *s, struct group_forwarder
 
 /* shard_route.c. The first is called before the host gets the outcome of a request of a pipeline. */
 void shard_route_on_reply(struct group_set *s, uint32_t pipeline_id);
+/* Called before that, if the request has timed out in this group. */
+void shard_route_on_timeout(struct group_set *s, struct group_id group, uint32_t pipeline_id);
 /* A request that has had no effect in its shard. */
 struct shard_returned {
     uint32_t shard;

@@ -122,6 +122,9 @@ void shard_reroute_on_request_ending(struct group_set *s, struct group_forwarder
     }
     if (p->pipeline_id == 0 || p->answered)
         return;
+    if ((status == -ERR_UNKNOWN || status == -ERR_UNAVAILABLE) && f->timed_out &&
+        p->deadline_ms <= s->now_ms)
+        shard_route_on_timeout(s, f->group, p->pipeline_id);
     if (status == -ERR_REROUTE)
         take_back(s, f);
     else if (status == -ERR_LOCKED)

@@ -21,6 +21,7 @@ struct queued {
     uint32_t flags;
     uint32_t shard; /* in which it was */
     bool rerouted;  /* it needs a coordinator */
+    bool timed_out; /* it fails instead of being sent */
     size_t len;
     uint8_t bytes[];
 };
@@ -519,6 +520,17 @@ static void defer(struct group_set *s, struct shard_pipeline *p, uint32_t shard)
         p->deferred_since_ms = s->now_ms;
 }
 
+/* The requests behind a probe have waited as long for that shard's leader. Sending them would restart their timeouts. */
+void shard_route_on_timeout(struct group_set *s, struct group_id group, uint32_t pipeline_id)
+{
+    struct shard_pipeline *p = pipeline_at(s->shards, pipeline_id);
+
+    if (p->state != QUEUE_PROBING)
+        return;
+    for (struct queued *q = p->queue; q != NULL; q = q->next)
+        q->timed_out |= q->shard == group_shard(group) && !(q->flags & GROUP_BLOCKS);
+}
+
 void shard_route_on_unlocked(struct group_set *s, struct group_id group, uint64_t pipeline_id)
 {
     if (pipeline_id == 0 ||
@@ -607,21 +619,22 @@ static int send_first(struct shard_router *all, struct shard_pipeline *p,
     return rc;
 }
 
-/* Without memory a request stays in the queue, as it does without room in its session. Returns true, with *token and *moved
- * set, if the last that it has sent is a blocking command. */
-static bool send_queue(struct shard_router *all, struct shard_pipeline *p, uint64_t *token,
-                       struct group_pipeline *moved)
+/* Without memory a request stays in the queue, as it does without room in its session. Returns 0, or stops with a status
+ * for the request *token: -ERR_UNAVAILABLE if it has timed out, or GROUP_MOVED, with *moved set, for a blocking command. */
+static int send_queue(struct shard_router *all, struct shard_pipeline *p, uint64_t *token,
+                      struct group_pipeline *moved)
 {
-    bool blocks = false;
+    int status = 0;
 
     if (p->awaits_room)
         all->set->forwarders[p->full.number].awaiting_room--;
     p->awaits_room = false;
-    while (may_send_queue(all->set, p) && send_first(all, p, moved) == 0) {
+    while (status == 0 && may_send_queue(all->set, p) &&
+           (p->queue->timed_out || send_first(all, p, moved) == 0)) {
         struct queued *q = p->queue;
 
-        ASSERT(!blocks);
-        blocks = q->flags & GROUP_BLOCKS;
+        ASSERT(!(q->flags & GROUP_BLOCKS) || q->next == NULL);
+        status = q->timed_out ? -ERR_UNAVAILABLE : q->flags & GROUP_BLOCKS ? GROUP_MOVED : 0;
         *token = q->token;
         p->queue = q->next;
         p->returned = 0;
@@ -630,7 +643,7 @@ static bool send_queue(struct shard_router *all, struct shard_pipeline *p, uint6
         all->set->pending_bytes -= q->len;
         free(q);
     }
-    return blocks;
+    return status;
 }
 
 /* A deferred request may renew a lease, so shard 0 must end none that was valid when it came. */
@@ -651,18 +664,19 @@ void shard_route_turn(struct shard_router *all)
     for (struct shard_pipeline **link = &all->first_with_queue, *p; (p = *link) != NULL;) {
         struct group_pipeline moved;
         uint64_t token;
-        bool blocks = send_queue(all, p, &token, &moved);
+        int status = send_queue(all, p, &token, &moved);
 
-        ASSERT(blocks || !is_idle(p));
-        if (p->queue != NULL) {
+        ASSERT(status != 0 || !is_idle(p));
+        if (p->queue == NULL) {
+            *link = p->next;
+            release_if_idle(all, p);
+        } else if (status == 0) {
             note_backlog(all->set, p);
             link = &p->next;
-            continue;
         }
-        *link = p->next;
-        release_if_idle(all, p);
-        if (blocks)
-            host->reply(host->context, token, GROUP_MOVED, slice_of(&moved, sizeof moved));
+        if (status != 0)
+            host->reply(host->context, token, status,
+                        status == GROUP_MOVED ? slice_of(&moved, sizeof moved) : slice_of(NULL, 0));
     }
 }
 

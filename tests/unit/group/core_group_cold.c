@@ -51,7 +51,7 @@ static struct {
     bool routes; /* only routed requests can be deferred */
     int refusal;
     uint32_t script_ms; /* a script computes so long before its command */
-    bool pool_is_full;
+    bool pool_is_full, disk_hangs;
     uint64_t refused_token;
     char replies[4096];
 } host;
@@ -112,6 +112,8 @@ static void on_reply(void *context, uint64_t token, int status, struct slice rep
     (void)context, (void)token;
     if (status == GROUP_WAITS || status == -ERR_UNKNOWN)
         reply = slice_str(status == GROUP_WAITS ? "waits\n" : "unknown\n");
+    else if (status == -ERR_UNAVAILABLE)
+        reply = slice_str("unavailable\n");
     else
         assert_int_equal(status, 0);
     for (size_t i = 0; i < reply.len; i++)
@@ -200,7 +202,7 @@ static void run(unsigned ms)
             group_set_opened(host.set, group_id(1), 0, &host.disk);
         }
         host.opening = false;
-        while (memory_disk_work(host.memory))
+        while (!host.disk_hangs && memory_disk_work(host.memory))
             group_dispatch_wake(host.set, group_id(1));
     }
 }
@@ -452,6 +454,30 @@ static void writes_pass_a_request_that_waits_long_but_not_on_its_connection(void
     submit(0, 0, "get k%u", 5);
     expect("$1 6 ");
     assert_int_equal(group_dispatch_pending(host.set), 0);
+}
+
+static void deferred_requests_time_out_together(void **state)
+{
+    (void)state;
+    host.routes = true;
+    host.set->options.timeout_ms = 500;
+    submit(0, GROUP_WRITE, "incr k%u", 5);
+    submit(0, GROUP_WRITE, "incrby k0 %u", 100);
+    submit(0, 0, "get k%u", 0);
+    for (unsigned n = 0; n < 2; n++) {
+        submit(1, GROUP_WRITE, "incr k%u", 0);
+        run(15);
+    }
+    expect(":1 :2 ");
+    host.disk_hangs = true;
+    while (host.replies[0] == 0 && host.now_ms < 60000)
+        run(1);
+    expect("unknown unavailable unavailable ");
+    assert_int_equal(group_dispatch_pending(host.set), 0);
+    host.disk_hangs = false;
+    end_fetches();
+    submit(0, 0, "get k%u", 0);
+    expect("$1 2 ");
 }
 
 static void a_request_that_holds_up_no_other_stays_in_its_session(void **state)
@@ -737,6 +763,7 @@ int main(void)
         TEST(a_background_step_passes_deleted_rows_that_no_seek_remembers),
         TEST(cached_reads_pass_a_cold_request_of_another_connection_only),
         TEST(writes_pass_a_request_that_waits_long_but_not_on_its_connection),
+        TEST(deferred_requests_time_out_together),
         TEST(a_request_that_holds_up_no_other_stays_in_its_session),
         TEST(a_write_takes_effect_once_however_often_it_is_executed),
         TEST(a_request_fails_at_last_if_its_page_is_always_evicted),
