@@ -5,7 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
-#include "core/linearizable/data/data_change.h"
+#include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/group/group_pinned.h"
 #include "store/fs/file.h"
 #include "store/group/disk_btree.h"
@@ -97,6 +97,7 @@ int disk_tree_scan(const struct disk_tree *t, struct disk_scan *scan, size_t lim
     ASSERT(!scan->ended);
     struct mixed_cursor c = {.table = {.db = LMDB_DATA, .writer = true}, .scrubs = true};
     struct data_effect added;
+    struct data_row_key next;
     struct slice value;
     /* The writer's side serves as a second reader: no flush runs at the same time. */
     int err = lmdb_write_begin(t->env);
@@ -108,8 +109,8 @@ int disk_tree_scan(const struct disk_tree *t, struct disk_scan *scan, size_t lim
     err = disk_tree_seek(t, &c, run_key_slice(&scan->from));
     while (err == 0 && scan->bytes < limit && (err = mixed_table_value(&c, &value)) == 0) {
         if (out != NULL &&
-            data_change_is_newer(&(struct data_row){c.key, value}, &scan->revision)) {
-            err = disk_tree_seek(t, &c, data_change_end());
+            data_snapshot_skips(&scan->snapshot, (struct data_row){c.key, value}, &next)) {
+            err = disk_tree_seek(t, &c, data_row_slice(&next));
             continue;
         }
         if (out != NULL)

@@ -8,6 +8,7 @@
 #define CLOCKWISE_STORE_GROUP_DISK_TREE_H
 
 #include "base/buf.h"
+#include "core/linearizable/data/data_snapshot.h"
 #include "store/group/disk_record.h"
 #include "store/group/disk_table.h"
 #include "store/lmdb/lmdb_salvage.h"
@@ -75,7 +76,7 @@ struct disk_scan {
     struct run_key from;
     bool ended;
     uint64_t rows, bytes; /* of the last step */
-    uint64_t revision;    /* for data_change_is_newer() */
+    struct data_snapshot snapshot;
 };
 
 /* Verify about `limit` bytes of rows, and append those that a snapshot needs to `out` as effects unless it is NULL. */

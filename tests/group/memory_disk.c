@@ -6,8 +6,8 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/rand.h"
-#include "core/linearizable/data/data_change.h"
 #include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/data/data_snapshot.h"
 #include "core/linearizable/group/group_fragment.h"
 #include "tests/group/memory_items.h"
 
@@ -48,7 +48,8 @@ struct job {
 
 struct snapshot {
     struct node_id to; /* zero: not open */
-    uint64_t released, pieces, revision;
+    uint64_t released, pieces;
+    struct data_snapshot filter;
     bool last;
     struct buf window[RAFT_SNAPSHOT_WINDOW], next_key;
     bool exact; /* all rows are read with the first piece, at `point`, and wait in `unsent` */
@@ -337,13 +338,14 @@ static int read_piece(struct memory_disk *d, struct snapshot *s)
     for (uint32_t n = 0; n < d->options.piece_rows && at < rows->count; at++) {
         const struct data_row *row = &rows->at[at]->row;
         struct data_effect added;
+        struct data_row_key next;
 
         /* The change stream has thousands of rows. In tiny pieces they would outlast the tiny log. */
         n += row->key.data[0] != DATA_SPACE_CHANGES || at % 200 == 0;
         if (rows->at[at]->damaged)
             notice_damage(d);
-        if (data_change_is_newer(row, &s->revision)) {
-            at = memory_rows_seek(rows, data_change_end(), &equal) - 1;
+        if (data_snapshot_skips(&s->filter, *row, &next)) {
+            at = memory_rows_seek(rows, data_row_slice(&next), &equal) - 1;
             continue;
         }
         err |= data_effects_add(piece, DATA_EFFECT_PUT, row->key, &row->value, 1, &added);

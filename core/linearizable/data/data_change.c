@@ -345,15 +345,6 @@ static uint64_t revision_of(struct slice key)
     return key.len == SEGMENT_KEY_BYTES ? __builtin_bswap64(load_le64(key.data + 1)) : 0;
 }
 
-bool data_change_is_newer(const struct data_row *row, uint64_t *revision)
-{
-    struct data_state state;
-
-    if (row->key.data[0] == DATA_SPACE_STATE)
-        *revision = data_row_decode_state(row->value, &state) == 0 ? state.revision : UINT64_MAX;
-    return row->key.data[0] == DATA_SPACE_CHANGES && revision_of(row->key) > *revision;
-}
-
 struct segment {
     uint64_t revision, parts, bytes;
 };

@@ -169,18 +169,6 @@ static inline uint64_t data_change_last(struct slice segment)
 int data_change_store(const struct data_keyspace *keyspace, struct slice segment, size_t *at,
                       size_t most);
 
-/* For a snapshot, which shows each row to this function in order. *revision is its memory, 0 at first. True for a
- * segment that is newer than the snapshot's state row: the snapshot then goes on at data_change_end(). The
- * receiver gets such segments from the log, and a snapshot that followed them might never end. */
-bool data_change_is_newer(const struct data_row *row, uint64_t *revision);
-
-static inline struct slice data_change_end(void)
-{
-    static const uint8_t key[] = {DATA_SPACE_CHANGES + 1};
-
-    return slice_of(key, sizeof key);
-}
-
 /* A background step, like data_reclaim_step(): delete the oldest segments beyond the retention. */
 bool data_change_trim(struct data_txn *txn, uint32_t most);
 

@@ -313,24 +313,6 @@ static void trimming_finds_the_length_of_a_large_segment_without_reading_it(void
     }
 }
 
-static void a_snapshot_leaves_out_what_is_written_after_its_state_row(void **state)
-{
-    uint64_t revision = 0;
-    size_t sent = 0;
-
-    (void)state;
-    expect("set k 1", "+OK");
-    store_changes();
-    for (size_t i = 0; i < db.leader.count && !data_change_is_newer(&db.leader.rows[i], &revision);
-         i++) {
-        sent += db.leader.rows[i].key.data[0] == DATA_SPACE_CHANGES;
-        assert_true(sent <= 1);
-        expect("set k 2", "+OK");
-        store_changes();
-    }
-    assert_int_equal(sent, 1);
-}
-
 static void mark_found(void *context, void *found)
 {
     (void)context;
@@ -414,7 +396,6 @@ int main(void)
         LEADER_TEST(too_many_short_arguments_give_reload),
         LEADER_TEST(the_stream_keeps_its_retention_and_no_more),
         LEADER_TEST(trimming_finds_the_length_of_a_large_segment_without_reading_it),
-        LEADER_TEST(a_snapshot_leaves_out_what_is_written_after_its_state_row),
         cmocka_unit_test(the_index_finds_exactly_the_matching_patterns),
         cmocka_unit_test(patterns_that_do_not_match_cost_a_key_almost_nothing),
     };

@@ -3,6 +3,7 @@
 #include "core/linearizable/copy/group_copy.h"
 #include "core/linearizable/data/data_extent.h"
 #include "core/linearizable/data/data_pin.h"
+#include "core/linearizable/data/data_snapshot.h"
 #include "core/linearizable/shard/shard_intent.h"
 #include "tests/unit/kit/data_test_kit.h"
 
@@ -316,6 +317,36 @@ static void a_backup_lacks_the_values_that_only_the_stream_needs(void **state)
     end_copy();
 }
 
+/* The writes add rows faster than the snapshot reads them. */
+static void a_snapshot_has_only_the_rows_from_before_its_state_row(void **state)
+{
+    struct data_snapshot snapshot = {0};
+    struct data_row_key next = {0};
+    size_t sent[DATA_SPACE_PINS + 1] = {0};
+
+    (void)state;
+    compare("set a #5000;append a x;set a #100000");
+    store_changes(&real);
+    for (size_t at = 0, steps = 0; at < db.leader.count; steps++) {
+        struct data_row row = db.leader.rows[at];
+
+        assert_in_range(steps, 0, 30);
+        if (!data_snapshot_skips(&snapshot, row, &next)) {
+            sent[row.key.data[0]]++;
+            next.len = 0;
+            data_row_add_bytes(&next, row.key);
+            data_row_add_number(&next, 0, 1);
+        }
+        compare("set a #5000;append a x");
+        store_changes(&real);
+        at = memory_find(&db.leader, data_row_slice(&next), &(bool){false});
+    }
+    /* The head, two chunks, the extents, and the garbage rows of both strings. */
+    assert_int_equal(sent[DATA_SPACE_EPOCH], 1 + 2 + data_extent_count(VALUE_BYTES) + 2);
+    assert_int_equal(sent[DATA_SPACE_CHANGES], 1);
+    assert_int_equal(sent[DATA_SPACE_PINS], 2 + 1);
+}
+
 /* Random histories. */
 
 static unsigned random_size(void)
@@ -423,6 +454,7 @@ int main(void)
         HOSTS_TEST(a_transaction_across_shards_keeps_the_pinned_extent_that_it_deletes),
         HOSTS_TEST(a_short_or_missing_extent_is_damage),
         HOSTS_TEST(a_backup_lacks_the_values_that_only_the_stream_needs),
+        HOSTS_TEST(a_snapshot_has_only_the_rows_from_before_its_state_row),
         cmocka_unit_test(replies_streams_and_copies_match_the_model_and_no_row_leaks),
     };
 
