@@ -524,8 +524,9 @@ static void end_flush(struct disk_job *job)
     ASSERT(r->frozen_written == r->frozen.count && r->frozen_written_bytes == r->frozen.row_bytes);
     free(r->work.walk_memory);
     r->work.walk_memory = NULL;
-    /* Only writes that have gone on at a good rate will need as much memory again. */
-    bool busy = r->live.bytes >= r->frozen.bytes / BUSY_SHARE;
+    /* Only writes that have gone on at a good rate will need as much memory again. Long rows are flushed too
+     * quickly to tell. */
+    bool busy = r->live.bytes >= r->frozen.bytes / BUSY_SHARE || disk_table_has_long_rows(&r->live);
 
     r->stats->flushed_bytes += r->frozen.row_bytes;
     pin_flushed_rows(r);

@@ -18,6 +18,8 @@ enum {
     HUGE_PAGE = 2 << 20,
     HUGE_FROM = 4 * HUGE_PAGE, /* bytes of a table */
     PREFETCH_BYTES = 256,      /* of a node, whose first value follows its key */
+    LONG_ROW_BYTES = DATA_CHUNK * 5 / 4,
+    SPARE_TABLES = 2, /* bounds the spares that outlast a table, by its size */
     SLOTS_MIN = 4,
     RELEASE_BYTES = 4 << 20,
     BIN_SHIFT = 6, /* of the first two bytes of an id */
@@ -76,11 +78,15 @@ static void add_unused(struct disk_table *t, struct disk_arena *arena)
     t->unused_bytes += arena->capacity;
 }
 
+static void limit_spares(struct disk_table *t, size_t most_bytes)
+{
+    for (; t->spare_bytes > most_bytes; t->spare_bytes -= HUGE_PAGE)
+        add_unused(t, pop_arena(&t->spares));
+}
+
 void disk_table_drop_spares(struct disk_table *t)
 {
-    while (t->spares != NULL)
-        add_unused(t, pop_arena(&t->spares));
-    t->spare_bytes = 0;
+    limit_spares(t, 0);
 }
 
 bool disk_table_release(struct disk_table *t)
@@ -97,14 +103,23 @@ bool disk_table_release(struct disk_table *t)
     return t->unused != NULL;
 }
 
+bool disk_table_has_long_rows(const struct disk_table *t)
+{
+    return t->row_bytes > t->count * LONG_ROW_BYTES;
+}
+
 void disk_table_freeze(struct disk_table *t, struct disk_table *frozen)
 {
     ASSERT(frozen->bytes == 0 && frozen->unused == NULL);
-    disk_table_drop_spares(t);
+    /* Long rows fill pages quickly during the flush. The flush of short ones needs that memory for its sort. */
+    limit_spares(t, disk_table_has_long_rows(t) ? SPARE_TABLES * t->bytes : 0);
     *frozen = *t;
-    *t = (struct disk_table){.unused = frozen->unused, .unused_bytes = frozen->unused_bytes};
-    frozen->unused = NULL;
-    frozen->unused_bytes = 0;
+    *t = (struct disk_table){.spares = frozen->spares,
+                             .spare_bytes = frozen->spare_bytes,
+                             .unused = frozen->unused,
+                             .unused_bytes = frozen->unused_bytes};
+    frozen->spares = frozen->unused = NULL;
+    frozen->spare_bytes = frozen->unused_bytes = 0;
 }
 
 void disk_table_free(struct disk_table *t)

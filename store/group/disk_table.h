@@ -65,7 +65,10 @@ static inline struct slice disk_node_value(const struct disk_node *n)
 
 void disk_table_free(struct disk_table *t);
 
-/* Move the rows to `frozen`, which is empty. The spares become unused. */
+/* Is its mean row longer than a head or a chunk? Then most of its bytes are extents or long elements. */
+bool disk_table_has_long_rows(const struct disk_table *t);
+
+/* Move the rows to `frozen`, which is empty. The spares become unused, unless the rows are long. */
 void disk_table_freeze(struct disk_table *t, struct disk_table *frozen);
 
 /* Empty a table. Its huge pages become the spares of another, because the kernel would clear new ones. The rest of its

@@ -219,6 +219,30 @@ static void a_table_grows_into_the_memory_of_the_last(void **state)
     disk_table_free(&m.table);
 }
 
+static void only_long_rows_keep_their_spares_during_a_flush(void **state)
+{
+    static const uint8_t value[DATA_EXTENT];
+    struct rand rand;
+
+    (void)state;
+    rand_seed(&rand, 1);
+    for (size_t len = DATA_CHUNK; len <= DATA_EXTENT; len *= DATA_EXTENT_CHUNKS) {
+        struct disk_table frozen = {0};
+
+        start(256, &rand);
+        for (size_t i = 0; i < 1000; i++)
+            store(&frozen, i, true, slice_of(value, sizeof value));
+        disk_table_recycle(&frozen, &m.table);
+        for (size_t i = 0; i < 100; i++)
+            store(&m.table, i, true, slice_of(value, len));
+        disk_table_freeze(&m.table, &frozen);
+        assert_int_equal(m.table.spare_bytes > 0, len == DATA_EXTENT);
+        assert_in_range(m.table.spare_bytes, 0, 2 * frozen.bytes);
+        disk_table_free(&frozen);
+        disk_table_free(&m.table);
+    }
+}
+
 static void a_flushed_table_is_freed_in_steps(void **state)
 {
     static const uint8_t value[2000];
@@ -249,6 +273,7 @@ int main(void)
         cmocka_unit_test(cursors_and_walks_find_what_the_model_has),
         cmocka_unit_test(a_seek_orders_only_the_heads_near_it),
         cmocka_unit_test(a_table_grows_into_the_memory_of_the_last),
+        cmocka_unit_test(only_long_rows_keep_their_spares_during_a_flush),
         cmocka_unit_test(a_flushed_table_is_freed_in_steps),
     };
 
