@@ -7,6 +7,7 @@ CLOCKWISE_RELEASE_7 names the release's source tree, with its programs in build/
 import contextlib
 import os
 import random
+import subprocess
 import sys
 
 sys.path += [os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "integration", folder)
@@ -15,7 +16,7 @@ sys.path += [os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "int
 from catalog import FILE_PASSWORD, Catalog, write_acl_file
 from every_type import LATER, EveryType, expect
 from features import Traffic
-from lib import Cluster, Redis, case, equal, eventually, finish
+from lib import BUILD, Cluster, Redis, case, equal, eventually, finish
 from lib_backup import call, connect, path, run, same, tool, write
 from lib_runs import conversions, row_files
 from load import Key, Load
@@ -249,7 +250,8 @@ def a_compaction_compresses_the_values_of_the_release():
         with cluster.redis(1) as r:
             fields = dict(pair.split("=") for pair in r.info("databases")[f"database{database}"].split(","))
         return int(fields["uncompressed_bytes"]) - int(fields["stored_bytes"])
-    tool(cluster.port(1), "compact")
+    subprocess.run([os.path.join(BUILD, "clockwise"), "-p", str(cluster.port(1)), "compact"], stdout=subprocess.DEVNULL,
+                   check=True)
     for database, tags in (0, 2), (CONVERTED, 1):
         eventually("the zeros take no space", lambda: saved_bytes(database) > 0.9 * tags * DOCUMENTS * ZEROS)
     rows.compare(cluster.port(1))
