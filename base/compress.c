@@ -7,8 +7,9 @@
 #include <pthread.h>
 #include <zstd.h>
 
-/* Higher levels gain little on a few kilobytes, and lower ones have no entropy coder for literals. */
-enum { LEVEL = 1 };
+/* Higher levels gain little on a few kilobytes. The fast level has no Huffman code for literals, whose table would take much
+ * of the time to read a short frame. So a short input keeps that level if it shrinks to FAST_PERCENT. */
+enum { LEVEL = 1, FAST_LEVEL = -1, FAST_BYTES = 8 << 10, FAST_PERCENT = 60 };
 
 static _Thread_local struct contexts {
     ZSTD_CCtx *encoder;
@@ -46,8 +47,11 @@ size_t compress_encode(struct slice plain, uint8_t *out, size_t room)
         contexts.encoder = ZSTD_createCCtx();
     if (contexts.encoder == NULL)
         return 0;
-    size_t len = ZSTD_compressCCtx(contexts.encoder, out, room, plain.data, plain.len, LEVEL);
+    int level = plain.len <= FAST_BYTES ? FAST_LEVEL : LEVEL;
+    size_t len = ZSTD_compressCCtx(contexts.encoder, out, room, plain.data, plain.len, level);
 
+    if (level != LEVEL && (ZSTD_isError(len) || len > plain.len * FAST_PERCENT / 100))
+        len = ZSTD_compressCCtx(contexts.encoder, out, room, plain.data, plain.len, LEVEL);
     return ZSTD_isError(len) ? 0 : len;
 }
 
