@@ -3,18 +3,30 @@
 #
 # Each line of bugs.txt has a simulator, a bug, a seed that finds it, and the checker that must fail: an extended
 # regular expression for its message. A change of the code can change what a seed does, so the search goes on
-# from there. With "pin", the seeds that it ends at are written to bugs.txt. The checkers stay as they are.
+# from there: first with other events in the same configuration, and then with the following seeds.
+# With "pin", the seeds that it ends at are written to bugs.txt. The checkers stay as they are.
 #
 # usage: tests/group/bugs.sh [BUILD [pin]]
 # shellcheck source=tests/sim/find_bug.sh
 . "$(dirname "$0")/../sim/find_bug.sh"
 build=${1:-build}
 list=$(dirname "$0")/bugs.txt
+most_variants=30
 most_seeds=5000
 passed=0 failed=0 pinned=
 
 note() { # STATUS TEXT
     if [ "$1" = 0 ]; then passed=$((passed + 1)); else failed=$((failed + 1)); printf 'not ok %s\n' "$2"; fi
+}
+
+search() { # CHECKER COMMAND...
+    wanted=$1
+    shift
+    for variant in $(seq 0 $most_variants); do
+        seed=$((first + (variant << 32)))
+        if found=$(find_bug "$wanted" $seed $seed "$@"); then return; fi
+    done
+    found=$(find_bug "$wanted" "$first" $((first + most_seeds)) "$@")
 }
 
 while read -r program bug first checker; do
@@ -27,7 +39,7 @@ while read -r program bug first checker; do
     *) options= ;;
     esac
     # shellcheck disable=SC2086
-    if found=$(find_bug "$checker" "$first" $((first + most_seeds)) "$build/$program" $options --bug "$bug"); then
+    if search "$checker" "$build/$program" $options --bug "$bug"; then
         "$build/$program" $options --seeds "$found" >/dev/null 2>&1 && first=$found
         note $? "$program finds $bug with seed $found, which also fails without it"
     else

@@ -239,8 +239,11 @@ static void bootstrap_groups(void)
     world_later(announce_founding, NULL, below(200));
 }
 
-static void create(uint64_t seed, bool sharded, bool placed, bool log)
+/* The low half of a seed chooses the configuration. The high half varies only the events. */
+static void create(uint64_t whole_seed, bool sharded, bool placed, bool log)
 {
+    uint32_t seed = (uint32_t)whole_seed;
+
     world.seed = seed;
     world.logging = log;
     world.now_ms = 1000;
@@ -280,6 +283,8 @@ static void create(uint64_t seed, bool sharded, bool placed, bool log)
     bootstrap_groups();
     for (uint32_t database = 0; placed && database < world.groups.databases; database++)
         datacenters_place_any(database);
+    if (whole_seed != seed)
+        rand_seed(&world.rand, whole_seed);
     FOR_NODES (n)
         faults_start_node(n);
     clients_start();
@@ -373,13 +378,14 @@ static void run_placed(void)
         history_check(g);
 }
 
-uint64_t group_sim_run(uint64_t seed, bool sharded, bool placed, bool log)
+uint64_t group_sim_run(uint64_t whole_seed, bool sharded, bool placed, bool log)
 {
+    uint32_t seed = (uint32_t)whole_seed;
     int64_t allocations = world_allocations();
 
     sharded |=
         world.splits || (seed % SHARDS_PERIOD < SHARDS_SEEDS && seed % MANY_GROUPS_EVERY != 0);
-    create(seed, sharded, placed, log);
+    create(whole_seed, sharded, placed, log);
     if (world.followers)
         follower_run();
     else if (sharded)
