@@ -16,6 +16,7 @@ enum {
     SHARD_TXN_MIN = 256 << 10,
     ROW_COST = 256, /* a flush takes as long for a row as for so many of its bytes */
     FULL_DISK_EXTRA = 16 << 20,
+    LONG_ROWS_TABLE = 16 << 20,
 };
 
 static uint64_t table_bytes(const struct disk_replica *r)
@@ -236,6 +237,10 @@ bool disk_memory_needs_flush(const struct disk_replica *r)
 {
     uint64_t live = r->rows->live.bytes, budget = disk_memory_table_budget(r->store);
 
+    /* A large table saves the merges of scattered rows. Long rows mostly go to the end of the file's elements, so for them it
+     * would only take fresh memory and log segments. */
+    if (live >= LONG_ROWS_TABLE && disk_table_has_long_rows(&r->rows->live))
+        return true;
     if (live <= floor_of(r, budget))
         return false;
     struct disk_usage u = disk_memory_usage(r);

@@ -403,10 +403,7 @@ static uint64_t flush_due_us(const struct disk_replica *r)
         return 0;
     if (r->rows->tree.env == NULL && r->unflushed_bytes < SMALL_BYTES)
         return DISK_NEVER;
-    /* A large table saves the merges of scattered rows. Long rows mostly go to the end of the file's elements, so for them it
-     * would only take fresh memory and log segments. */
-    bool is_long = disk_table_has_long_rows(&r->rows->live);
-    uint64_t age_us = (is_long ? s->conf.long_rows_age_ms : s->conf.flush_age_ms) * UINT64_C(1000);
+    uint64_t age_us = s->conf.flush_age_ms * UINT64_C(1000);
 
     if (r->space.level >= SPACE_FILLING || r->flush_soon)
         age_us = disk_min(age_us, SOON_US);

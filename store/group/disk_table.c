@@ -105,7 +105,7 @@ bool disk_table_release(struct disk_table *t)
 
 bool disk_table_has_long_rows(const struct disk_table *t)
 {
-    return t->row_bytes > t->count * LONG_ROW_BYTES;
+    return t->long_bytes > t->row_bytes / 8 * 7;
 }
 
 void disk_table_freeze(struct disk_table *t, struct disk_table *frozen)
@@ -420,6 +420,8 @@ void disk_table_store(struct disk_table *t, const struct data_effect *effect, ui
     if (value.len > n->value_capacity) {
         n->value_capacity = (uint32_t)((value.len + VALUE_STEP - 1) / VALUE_STEP * VALUE_STEP);
         n->value = take(t, n->value_capacity);
+        if (value.len > LONG_ROW_BYTES)
+            t->long_bytes += value.len;
     }
     if (value.len > 0)
         memcpy(n->value, value.data, value.len);

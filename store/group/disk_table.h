@@ -37,6 +37,7 @@ struct disk_room {
 struct disk_table {
     size_t bytes;             /* allocated */
     size_t row_bytes;         /* of the keys and their newest values */
+    size_t long_bytes;        /* allocated for values that are longer than a head or a chunk */
     size_t count, tombstones; /* the first includes the second */
     struct group_overlay overlay;
     struct disk_shard shards[DISK_TABLE_SHARDS];
@@ -65,7 +66,7 @@ static inline struct slice disk_node_value(const struct disk_node *n)
 
 void disk_table_free(struct disk_table *t);
 
-/* Is its mean row longer than a head or a chunk? Then most of its bytes are extents or long elements. */
+/* Are nearly all of its bytes extents or long elements? */
 bool disk_table_has_long_rows(const struct disk_table *t);
 
 /* Move the rows to `frozen`, which is empty. The spares become unused, unless the rows are long. */

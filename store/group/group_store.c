@@ -52,8 +52,6 @@ int group_store_open(struct group_store **out, const struct group_store_conf *co
         .memory_bytes = conf->memory_bytes,
         .no_compression = conf->no_compression,
         .flush_age_ms = (uint32_t)or_default(conf->flush_age_ms, FLUSH_AGE_MS),
-        .long_rows_age_ms = (uint32_t)or_default(conf->long_rows_age_ms,
-                                                 or_default(conf->flush_age_ms, FLUSH_AGE_MS)),
         .segment_bytes = or_default(conf->segment_bytes, SEGMENT_BYTES),
         .keep_log_bytes = or_default(conf->keep_log_bytes, KEEP_LOG_BYTES),
         .snapshot_rate = or_default(conf->snapshot_rate, SNAPSHOT_RATE),

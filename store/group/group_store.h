@@ -21,17 +21,16 @@ struct group_store_conf {
     bool no_compression;
 
     /* 0 selects the default. Other values let a test reach the bounds. */
-    uint32_t flush_age_ms;     /* rows that were applied this long ago are flushed */
-    uint32_t long_rows_age_ms; /* the same for a table of long rows */
-    uint64_t segment_bytes;    /* the size to which log segments grow */
-    uint64_t keep_log_bytes;   /* the most flushed log that is kept for a follower that lags */
-    uint64_t snapshot_rate;    /* bytes per second, for all snapshots that it sends */
-    uint64_t scrub_rate;       /* bytes per second */
-    uint32_t scrub_pause_ms;   /* between two passes over a replica's rows */
-    uint64_t btree_bytes;      /* a replica with more rows converts them to sorted runs */
-    uint64_t replay_bytes;     /* so much unflushed log of all replicas starts flushes */
-    uint32_t shared_overlaps;  /* so many overlapping syncs are worth a shared log */
-    uint32_t shared_idle_ms;   /* it is deleted after so long without one */
+    uint32_t flush_age_ms;    /* rows that were applied this long ago are flushed */
+    uint64_t segment_bytes;   /* the size to which log segments grow */
+    uint64_t keep_log_bytes;  /* the most flushed log that is kept for a follower that lags */
+    uint64_t snapshot_rate;   /* bytes per second, for all snapshots that it sends */
+    uint64_t scrub_rate;      /* bytes per second */
+    uint32_t scrub_pause_ms;  /* between two passes over a replica's rows */
+    uint64_t btree_bytes;     /* a replica with more rows converts them to sorted runs */
+    uint64_t replay_bytes;    /* so much unflushed log of all replicas starts flushes */
+    uint32_t shared_overlaps; /* so many overlapping syncs are worth a shared log */
+    uint32_t shared_idle_ms;  /* it is deleted after so long without one */
 };
 
 /* The arguments are copied. It touches no file and starts no thread. -ERR_NOMEM, -ERR_NOFILES;

@@ -494,7 +494,6 @@ static int open_store(struct group_host *h)
         .memory_bytes = h->w->buffers.shares[BUFFER_GROUPS].limit_bytes,
         .no_compression = !c->storage.compression,
         .flush_age_ms = c->storage.flush_age_ms * 6,
-        .long_rows_age_ms = c->storage.flush_age_ms,
         .segment_bytes = c->storage.segment_size_bytes / 4,
         .keep_log_bytes = c->storage.segment_size_bytes * 16,
     };
