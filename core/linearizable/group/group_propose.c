@@ -35,6 +35,8 @@ static int propose_changes(struct group_batch *b, struct group_proposal *p)
     b->rows->index = status.last_index + 1;
     ASSERT(b->rows->index > b->replica->applied);
     buf_clear(data);
+    if (p->sliced) /* growing step by step would copy the slice again */
+        buf_reserve(data, b->set->options.slice_bytes * 5 / 4);
     int rc = buf_append(data, "", 1); /* room for the mark of a fragment */
 
     rc = rc != 0 ? rc : group_rows_log(b->rows, &p->logged_to, b->rows->index, p->sliced, data);
