@@ -223,6 +223,8 @@ void sharded_scenes_move_a_large_value(void)
 
     direct_expect(direct_send(w, GROUP_WRITE, "SET %s a%015000d", names[0], 1), "+OK",
                   "staging: SET fails");
+    if (chance(50)) /* its extent becomes chunks, like those of the other value */
+        direct_request(GROUP_WRITE, "SETRANGE", names[0], "0 a");
     set_sync_ms(GAP_MS);
     struct direct *rename = direct_send(w, GROUP_WRITE, "RENAME %s %s", names[0], names[1]);
 
