@@ -1,5 +1,6 @@
 /* Compaction of LMDB files: the copy that follows its source, and the vnodes of a store. */
 #include "base/rand.h"
+#include "store/engine.h"
 #include "store/lmdb/lmdb_copy.h"
 #include "tests/unit/kit/store_kit.h"
 
@@ -337,7 +338,6 @@ static void a_disk_that_fills_ends_the_copy_and_loses_nothing(void **state)
 
 static void older_values_are_compressed_only_while_the_disk_has_room(void **state)
 {
-    struct store_conf conf = kit_conf(dir);
     struct store_vnode_state vnode;
     uint64_t lsn = 0;
 
@@ -346,20 +346,15 @@ static void older_values_are_compressed_only_while_the_disk_has_room(void **stat
     for (unsigned n = 0; n < KEYS; n++)
         assert_int_equal(kit_put_full(store, n, n, LARGE, 0, &lsn), 0);
     kit_flush(store);
-    store_close(store);
-    conf.no_compression = false;
-    store = kit_open_conf(&conf);
+    /* A restart may replay the journal, whose flush would compress the values already. */
+    store->conf.no_compression = store->flush_conf.no_compression = false;
     store_set_protocol(store, PROTOCOL_NEWEST);
-    kit_flush(store);
-    assert_int_equal(store_vnode_state(store, 0, &vnode), 0);
-    const uint64_t saved_before = vnode.saved_bytes;
-
     for (int has_room = 0; has_room <= 1; has_room++) {
         room_bytes = has_room ? UINT64_C(1) << 39 : 4096;
         store_compact(store);
         wait_until_done();
         assert_int_equal(store_vnode_state(store, 0, &vnode), 0);
-        assert_int_equal(vnode.saved_bytes > saved_before, has_room);
+        assert_int_equal(vnode.saved_bytes > 0, has_room);
         check_keys();
     }
     assert_in_range(stats().file_bytes, 0, KEYS * LARGE / 2);
