@@ -265,11 +265,15 @@ rows = {0: {}, 1: {}}
 
 
 def write_rows(step, databases=(0, 1)):
-    """The compaction flushes them."""
     for database in databases:
         changed = {key: os.urandom(1500) for key in ROW_KEYS[::step]}
         rows[database].update(changed)
         write(cluster.port(1), database, [("SET", *pair) for pair in changed.items()])
+
+
+def flush_rows(step):
+    """After the upgrade, the compaction would also convert every file."""
+    write_rows(step)
     succeeds(1, "compact")
 
 
@@ -290,9 +294,9 @@ def restart(k, current):
 
 @case
 def large_files_get_no_runs_while_a_node_can_roll_back():
-    write_rows(1)
+    flush_rows(1)
     restart(1, True)
-    write_rows(3)
+    flush_rows(3)
     equal(has_runs(), [False, False])
     restart(1, False)
     compare_rows()
@@ -335,6 +339,7 @@ def after_the_upgrade_writes_convert_a_replica_which_the_release_then_leaves_alo
         restart(k, True)
     eventually("the new protocol", lambda: cluster.protocol(1) > RELEASED_PROTOCOL)
     write_rows(3, [1])
+    eventually("the replica has runs", lambda: has_runs()[1])
     equal(has_runs(), [False, True])
     release_refuses(1, "another release has written it")
 
@@ -342,7 +347,7 @@ def after_the_upgrade_writes_convert_a_replica_which_the_release_then_leaves_alo
 @case
 def writes_convert_vnodes_which_the_release_then_leaves_alone():
     write_rows(3, [0])
-    equal(has_runs(), [True, True])
+    eventually("the vnodes have runs", lambda: has_runs() == [True, True])
     release_refuses(0, "unsupported version")
 
 
