@@ -565,8 +565,9 @@ int group_forwarder_on_early(struct group_set *s, const struct group_msg_EARLY *
         if (!may_be_early(f, number))
             return -ERR_FORMAT;
         /* The reply to its connection's previous request is lost. The placeholder will start a new attempt. */
-        if (label_of(f, number).behind != 0 && !GROUP_BUG(EARLY_OVERTAKES) &&
-            !GROUP_BUG(EARLY_GAP_ACCEPTED))
+        bool has_gap = label_of(f, number).behind != 0 && !GROUP_BUG(EARLY_OVERTAKES);
+
+        if (has_gap && !GROUP_BUG(EARLY_GAP_ACCEPTED))
             continue;
         if (pending_at(f, number)->pipeline_id != 0)
             s->hooks.router.request_ending(s, f, number, 0, reply.bytes);

@@ -445,8 +445,8 @@ int group_rows_get_in_memory(struct group_rows *rows, struct slice key, uint32_t
     ASSERT(!rows->undoing);
     if (row != NULL) {
         if (row->change->index > rows->seen_index && key.data[0] != DATA_SPACE_STATE &&
-            !(row->change->deleted ? COORD_BUG(GROUP_READ_IGNORES_TOMBSTONE)
-                                   : COORD_BUG(GROUP_READ_IGNORES_ROW)))
+            !(row->change->deleted && COORD_BUG(GROUP_READ_IGNORES_TOMBSTONE)) &&
+            !(!row->change->deleted && COORD_BUG(GROUP_READ_IGNORES_ROW)))
             rows->seen_index = row->change->index;
         *value = slice_of(row->change->value, row->change->len);
         return row->change->deleted ? -ERR_NOTFOUND : 0;
