@@ -276,13 +276,15 @@ static uint64_t pace_us(const struct store *s)
 }
 
 /* Hashed keys make all buffers equally old, and the journal's syncs would queue behind all their flushes. So flushes begin
- * early, at an even pace, if the last would otherwise be late. */
+ * early, at an even pace, if the last would otherwise be late. Large buffers gain nothing from that: their rows take
+ * longer to write than their syncs. */
 static bool is_old(const struct store *s)
 {
     uint64_t most_us = 1000ull * s->conf.flush_age_ms,
              age_us = s->now_us - s->oldest->live_since_us;
 
     return age_us >= most_us || (age_us >= most_us / 2 && s->now_us >= s->paced_us &&
+                                 s->pool.used < s->conf.write_buffer_bytes / 100 * FLUSH_AT / 4 &&
                                  age_us + (s->listed_count - 1) * pace_us(s) >= most_us);
 }
 
