@@ -30,7 +30,7 @@ VALKEY, ETCD = ("valkey-server",), ("etcd", "etcdctl")
 # In the order of measuring, which is that of importance. The runs take the place of a benchmark's rounds.
 CASES = {
     "growth": Case("growth --row new --keys 10000000 --system db0 --system db1 --system kvrocks", 250, ("kvrocks",)),
-    "values": Case("growth --row documents --row space --row large --system db0 --system db1 --system kvrocks", 110,
+    "values": Case("growth --row documents --row space --row large --system db0 --system db1 --system kvrocks", 185,
                    ("kvrocks",)),
     "cold": Case("cold --keys 200000 --seconds 2", 180, ("kvrocks", "losetup", "mkfs.ext4")),
     "one-node": Case("peers --row valkey --keys 1000000 --seconds 2 --rounds 1", 40, VALKEY),
