@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/log.h"
+#include "store/changes.h"
 #include "store/room.h"
 #include "store/row/index_row.h"
 
@@ -243,6 +244,8 @@ int store_put(struct store *s, uint32_t partition, const struct position *pos, s
                                       : engine_buffer_object(v, pos, object);
     if (err != 0)
         return err;
+    if (v->change_log != NULL)
+        change_log_add(v->change_log, pos);
     *lsn = journal_append(s->journal, JOURNAL_PUT, partition, slice_of(pos->b, sizeof pos->b),
                           object, (struct slice){0});
     engine_note_write(s, v, *lsn);

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "store/changes.h"
 #include "store/row/index_row.h"
 #include "store/summary.h"
 
@@ -502,6 +503,55 @@ int store_get_at(struct store *s, uint32_t partition, const struct position *pos
     if (rc == 1)
         *out = s->reader.object.encoded;
     return rc == 1 ? 0 : rc == 0 ? -ERR_NOTFOUND : rc;
+}
+
+/* `newer` is the live buffer if b is the frozen one. */
+static void emit_buffered(const struct wbuf *b, const struct wbuf *newer,
+                          const struct position *pos,
+                          void (*each)(void *arg, const struct position *pos, struct slice object),
+                          void *arg)
+{
+    uint32_t cursor = 0;
+    struct slice object;
+
+    for (const struct wbuf_entry *e; (e = wbuf_next_at(b, pos, &cursor)) != NULL;)
+        if (engine_show(e, &object) == 0 &&
+            (newer == NULL ||
+             wbuf_find(newer, pos, slice_of(e->data + e->key_at, e->key_len)) == NULL))
+            each(arg, pos, object);
+}
+
+int store_scan_at(struct store *s, uint32_t partition, const struct position *pos,
+                  void (*each)(void *arg, const struct position *pos, struct slice object),
+                  void *arg)
+{
+    struct vnode *v = engine_vnode(s, partition);
+    const struct object *stored = &s->reader.object;
+    struct slice bucket;
+    size_t at = 0;
+
+    if (v == NULL)
+        return -ERR_NOTFOUND;
+    if (v->ruined)
+        return -ERR_CORRUPT;
+    engine_note_reader(s, v);
+    int rc = mixed_table_get(mixed_table_of(v->env, LMDB_DATA), slice_of(pos->b, sizeof pos->b),
+                             &bucket);
+
+    if (rc != 0 && rc != -ERR_NOTFOUND)
+        return engine_read_failed(s, v, rc);
+    while (rc >= 0 && (rc = bucket_next(bucket, &at, &s->reader)) == 1) {
+        if (!bucket_fits(&s->reader, pos))
+            rc = -ERR_CORRUPT;
+        else if (wbuf_find(&v->live, pos, stored->key) == NULL &&
+                 wbuf_find(&v->frozen, pos, stored->key) == NULL)
+            each(arg, pos, stored->encoded);
+    }
+    if (rc == -ERR_CORRUPT)
+        engine_damaged(s, v, ENGINE_BAD_RECORD);
+    emit_buffered(&v->frozen, &v->live, pos, each, arg);
+    emit_buffered(&v->live, NULL, pos, each, arg);
+    return 0;
 }
 
 int store_hint_get(struct store *s, uint32_t partition, const uint8_t target[16],

@@ -91,19 +91,25 @@ struct wbuf_entry *wbuf_find(const struct wbuf *b, const struct position *pos, s
     return slot->ref == 0 ? NULL : entry_at(b, slot->ref);
 }
 
-struct wbuf_entry *wbuf_find_at(const struct wbuf *b, const struct position *pos)
+struct wbuf_entry *wbuf_next_at(const struct wbuf *b, const struct position *pos, uint32_t *cursor)
 {
     uint32_t mask = b->slot_count - 1, tag = tag_of(pos);
 
     if (b->count == 0)
         return NULL;
-    for (uint32_t i = tag & mask; b->slots[i].ref != 0; i = (i + 1) & mask) {
+    for (uint32_t i = (tag + *cursor) & mask; b->slots[i].ref != 0; i = (i + 1) & mask) {
         struct wbuf_entry *e = entry_at(b, b->slots[i].ref);
 
+        ++*cursor;
         if (b->slots[i].tag == tag && position_compare(&e->pos, pos) == 0)
             return e;
     }
     return NULL;
+}
+
+struct wbuf_entry *wbuf_find_at(const struct wbuf *b, const struct position *pos)
+{
+    return wbuf_next_at(b, pos, &(uint32_t){0});
 }
 
 void wbuf_prefetch_slot(const struct wbuf *b, const struct position *pos)

@@ -52,6 +52,9 @@ struct wbuf_entry *wbuf_find(const struct wbuf *b, const struct position *pos, s
  * chance. */
 struct wbuf_entry *wbuf_find_at(const struct wbuf *b, const struct position *pos);
 
+/* Walk all entries at a position: start with *cursor = 0; NULL at the end. */
+struct wbuf_entry *wbuf_next_at(const struct wbuf *b, const struct position *pos, uint32_t *cursor);
+
 /* Have the CPU fetch what wbuf_find() will read, in two steps with other work between them. The second says whether
  * there seems to be an entry: never false if there is. */
 void wbuf_prefetch_slot(const struct wbuf *b, const struct position *pos);

@@ -424,6 +424,7 @@ void vnode_close(struct vnode *v)
     wbuf_clear(&v->hints_frozen);
     free(v->work.leaves);
     free(v->live_spans);
+    free(v->change_log);
     free(v);
 }
 

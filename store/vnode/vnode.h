@@ -147,6 +147,7 @@ struct vnode {
     uint64_t last_write_ms;               /* wall time of the newest; at first, of the opening */
     struct vnode *older, *newer;          /* list of vnodes with live writes, by live_lsn */
     bool listed;
+    struct change_log *change_log; /* NULL until a backup asks (store/changes.h) */
 
     unsigned want; /* asked for while busy */
     bool busy;

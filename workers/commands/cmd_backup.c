@@ -3,6 +3,7 @@
 #include "base/err.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/group/group_place.h"
+#include "core/object/change_report.h"
 #include "core/object/object_backup.h"
 #include "core/protocol.h"
 #include "workers/catalog/scripts.h"
@@ -120,7 +121,7 @@ static enum call_result reply_info(struct call *call)
     struct ring_groups groups = engine_groups(e);
     struct resp_out *out = call_out(call);
 
-    resp_array(out, 9);
+    resp_array(out, 10);
     resp_integer(out, BACKUP_INTERFACE);
     resp_text(out, e->view->cluster);
     resp_integer(out, e->index->partitions);
@@ -134,6 +135,7 @@ static enum call_result reply_info(struct call *call)
     resp_array(out, datacenter_count(e->view));
     for (uint8_t dc = 0; dc < datacenter_count(e->view); dc++)
         resp_text(out, e->view->datacenters[dc].name);
+    resp_integer(out, ring_protocol(e->view));
     return CALL_DONE;
 }
 
@@ -238,16 +240,38 @@ static void answer_page(struct pending *p, uint32_t part, const struct coord_rep
         call_fail(p, out, "CLUSTERDOWN cannot read from this member: %s", err_text(answer->status));
 }
 
-static enum call_result request_page(struct call *call)
+static bool ranges_are_valid(struct slice bytes)
+{
+    const struct position_range *ranges = (const struct position_range *)bytes.data;
+    size_t count = bytes.len / sizeof *ranges;
+
+    if (bytes.len % sizeof *ranges != 0 || count > BACKUP_RANGES_MAX)
+        return false;
+    for (size_t i = 0; i < count; i++)
+        if (position_compare(&ranges[i].first, &ranges[i].last) > 0 ||
+            (i > 0 && position_compare(&ranges[i - 1].last, &ranges[i].first) >= 0))
+            return false;
+    return true;
+}
+
+/* NAME member position [argument] [datacenter]. Only PAGE has no argument. */
+static enum call_result request_page(struct call *call, enum backup_request request)
 {
     const struct engine *e = call->engine;
-    struct engine_scan scan = {.objects = true};
+    struct engine_scan scan = {.objects = true, .type = (uint8_t)request};
     struct dc dc;
     uint32_t member;
 
-    if (call->argv[3].len != POSITION_BYTES)
+    if (request != BACKUP_PAGE && ring_protocol(e->view) < PROTOCOL_CHANGE_REPORTS)
+        return call_errorf(call, "ERR this subcommand needs protocol %d on every member",
+                           PROTOCOL_CHANGE_REPORTS);
+    if (request != BACKUP_PAGE)
+        scan.pattern = call->argv[4];
+    if (call->argv[3].len != POSITION_BYTES ||
+        (request == BACKUP_CHANGES && scan.pattern.len > CHANGE_REPORT_CURSOR) ||
+        (request == BACKUP_RANGES && !ranges_are_valid(scan.pattern)))
         return call_syntax_error(call);
-    if (!dc_argument(call, 4, &dc))
+    if (!dc_argument(call, request == BACKUP_PAGE ? 4 : 5, &dc))
         return CALL_DONE;
     if (dc.count == 0)
         return call_error(call, "CLUSTERDOWN the cluster has no such remote data centre");
@@ -275,7 +299,11 @@ enum call_result cmd_cw_backup(struct call *call)
     if (call->argc == 3 && call_is(call, 1, "scripts"))
         return scripts_backup(call);
     if ((call->argc == 4 || call->argc == 5) && call_is(call, 1, "page"))
-        return request_page(call);
+        return request_page(call, BACKUP_PAGE);
+    if ((call->argc == 5 || call->argc == 6) && call_is(call, 1, "changes"))
+        return request_page(call, BACKUP_CHANGES);
+    if ((call->argc == 5 || call->argc == 6) && call_is(call, 1, "ranges"))
+        return request_page(call, BACKUP_RANGES);
     if (call->argc == 4 && call_is(call, 1, "cut"))
         return cut(call);
     if (call->argc == (first_for_leader(call) == 3 ? 5 : 9) && call_is(call, 1, "database"))

@@ -480,7 +480,7 @@ static int look_into(struct ask_table *t, const struct engine_scan *s, struct po
     buf_clear(&t->keys);
     *next = s->from;
     if (s->objects)
-        return backup_page_read(t->w, s->partition, &s->from, &t->keys);
+        return backup_page_read(t->w, s, &t->keys);
     if (ring_worker_of(s->partition, t->w->workers) != t->w->index)
         return -ERR_STALE;
     if (!coord_host_whole(t->w, s->partition))

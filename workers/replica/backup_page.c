@@ -2,16 +2,23 @@
 #include "workers/replica/backup_page.h"
 
 #include "base/err.h"
+#include "base/number.h"
+#include "core/object/change_report.h"
 #include "core/object/object_backup.h"
+#include "store/changes.h"
 #include "store/lmdb/residency.h"
 
 #define PAGE_BYTES ((size_t)256 << 10)
 #define FIRST_ROWS 8u /* are read before it is known how large the rows are */
+#define PAGE_SCANS                                                                                 \
+    32u /* each passes over the write buffers, so a page has few ranges that are not single positions */
 
 struct reader {
     struct buf *out;
     struct object_page page;
     struct position last;
+    const struct position *end; /* the last position of the range; NULL: of the partition */
+    bool passed_end;
     uint32_t rows;
     size_t bytes, most;
     int error;
@@ -21,7 +28,8 @@ static void add_object(void *arg, const struct position *pos, struct slice objec
 {
     struct reader *r = arg;
 
-    if (r->page.more || r->error != 0)
+    r->passed_end = r->end != NULL && position_compare(pos, r->end) > 0;
+    if (r->page.more || r->error != 0 || r->passed_end)
         return;
     /* Objects with one position stay on one page, because the position is the cursor. */
     if (r->rows > 0 && r->bytes + object.len > r->most && position_compare(pos, &r->last) != 0) {
@@ -44,11 +52,15 @@ static int read_rows(struct worker *w, uint32_t partition, struct position curso
         uint32_t before = r->rows;
 
         rc = store_scan(w->store, partition, &cursor, rows, add_object, r);
+        if (r->passed_end)
+            return rc < 0 && rc != -ERR_COLD ? rc : r->error;
         if (rc == 0 && !r->page.more && (r->rows == before || r->bytes >= r->most)) {
             r->page.more = true;
             r->page.next = cursor;
         } else if (r->bytes > 0 && r->bytes < r->most) {
             rows = (uint32_t)((r->most - r->bytes) * r->rows / r->bytes) + FIRST_ROWS;
+            if (r->end != NULL) /* rows beyond it are read in vain */
+                rows = (uint32_t)min_u64(rows, (uint64_t)4 * (r->rows - before));
         }
     }
     if (rc == -ERR_COLD && r->rows > 0) { /* the next page waits for the disk */
@@ -57,6 +69,71 @@ static int read_rows(struct worker *w, uint32_t partition, struct position curso
         rc = 0;
     }
     return rc < 0 ? rc : r->error;
+}
+
+static void count_bytes(void *bytes, const struct position *pos, struct slice object)
+{
+    (void)pos;
+    *(size_t *)bytes += object.len;
+}
+
+/* Note the missing pages of the next ranges too, so that one fetch brings them all. */
+static void probe_ranges(struct worker *w, uint32_t partition, const struct position_range *ranges,
+                         size_t count)
+{
+    size_t bytes = 0;
+
+    residency_defer(0);
+    for (size_t i = 0; i < min_u64(count, LIMIT_COLD_MISSES / 2) && bytes < RESIDENCY_BATCH_BYTES;
+         i++) {
+        int rc = store_scan_at(w->store, partition, &ranges[i].first, count_bytes, &bytes);
+
+        bytes += residency_bytes_of(rc, slice_str(""));
+    }
+    residency_mark_bulk();
+}
+
+static int read_ranges(struct worker *w, const struct engine_scan *scan, struct reader *r)
+{
+    const struct position_range *ranges = (const struct position_range *)scan->pattern.data;
+    size_t count = scan->pattern.len / sizeof *ranges;
+    uint32_t scans = 0;
+    int rc = count <= BACKUP_RANGES_MAX ? 0 : -ERR_INVAL;
+
+    for (size_t i = 0; rc == 0 && r->error == 0 && !r->page.more && i < count; i++) {
+        const struct position *first =
+            position_compare(&ranges[i].first, &scan->from) > 0 ? &ranges[i].first : &scan->from;
+        bool single = position_compare(first, &ranges[i].last) == 0;
+
+        r->end = &ranges[i].last;
+        r->passed_end = false;
+        residency_defer(single ? 0 : (uint32_t)max_u64(LIMIT_COLD_MISSES / count, FIRST_ROWS));
+        if (single)
+            rc = store_scan_at(w->store, scan->partition, first, add_object, r);
+        else if (++scans <= PAGE_SCANS)
+            rc = read_rows(w, scan->partition, *first, r);
+        if (rc == -ERR_COLD && i == 0) {
+            probe_ranges(w, scan->partition, ranges + 1, count - 1);
+        } else if (rc == -ERR_COLD || scans > PAGE_SCANS) {
+            r->page.more = true;
+            r->page.next = *first;
+            rc = 0;
+        }
+    }
+    return rc != 0 ? rc : r->error;
+}
+
+static int read_request(struct worker *w, const struct engine_scan *scan, struct reader *r)
+{
+    switch ((enum backup_request)scan->type) {
+    case BACKUP_PAGE:
+        return read_rows(w, scan->partition, scan->from, r);
+    case BACKUP_CHANGES:
+        return store_report_changes(w->store, scan->partition, scan->pattern, r->out);
+    case BACKUP_RANGES:
+        return read_ranges(w, scan, r);
+    }
+    return -ERR_INVAL;
 }
 
 static uint8_t smallest_write_quorum(const struct worker *w)
@@ -73,9 +150,9 @@ static uint8_t smallest_write_quorum(const struct worker *w)
     return least > 0 ? least : 1;
 }
 
-int backup_page_read(struct worker *w, uint32_t partition, const struct position *from,
-                     struct buf *out)
+int backup_page_read(struct worker *w, const struct engine_scan *scan, struct buf *out)
 {
+    uint32_t partition = scan->partition;
     /* The tool reads only a few pages in a round trip between data centres. */
     struct reader r = {.out = out,
                        .most = w->view.remote_datacenters > 0 ? 2 * PAGE_BYTES : PAGE_BYTES,
@@ -94,7 +171,7 @@ int backup_page_read(struct worker *w, uint32_t partition, const struct position
         rc = vnode_host_open(w, partition, false);
     if (rc == 0) {
         residency_defer(LIMIT_COLD_MISSES);
-        rc = read_rows(w, partition, *from, &r);
+        rc = read_request(w, scan, &r);
         residency_block();
         /* The scan skips a damaged row, and the vnode is then no longer in sync. */
         r.page.standing = store_standing(w->store, partition, &r.page.horizon_ms);

@@ -4,10 +4,9 @@
 
 #include "workers/worker.h"
 
-/* Append the page that starts at `from`: about 256 KiB, or one larger object. A node without the vnode has
+/* Append the page that starts at scan->from: about 256 KiB, or one larger object. A node without the vnode has
  * an empty page. 0, -ERR_STALE (another worker owns the partition), -ERR_NOMEM, or the store's error.
- * It may return -ERR_COLD (store/lmdb/residency.h). */
-int backup_page_read(struct worker *w, uint32_t partition, const struct position *from,
-                     struct buf *out);
+ * scan->type is an enum backup_request (core/object/change_report.h). It may return -ERR_COLD (store/lmdb/residency.h). */
+int backup_page_read(struct worker *w, const struct engine_scan *scan, struct buf *out);
 
 #endif

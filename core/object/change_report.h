@@ -1,0 +1,41 @@
+/* What an incremental backup asks a vnode, and the vnode's report of where it has changed. Pure.
+ * See docs/internals/backup-changes.md.
+ *
+ *   report   kind(1), cursor(16), body
+ *
+ * A report follows the header of a page (object_backup.h). A node without the vnode sends only that header. */
+#ifndef CLOCKWISE_CORE_OBJECT_CHANGE_REPORT_H
+#define CLOCKWISE_CORE_OBJECT_CHANGE_REPORT_H
+
+#include "core/protocol.h"
+#include "core/ring/position.h"
+
+#define PROTOCOL_CHANGE_REPORTS 8
+
+/* The `type` of a SCAN for objects. Its `pattern` is the argument. */
+enum backup_request {
+    BACKUP_PAGE,
+    BACKUP_CHANGES, /* the argument is the cursor of the last report, or empty */
+    BACKUP_RANGES,  /* a page of only these ranges, which are sorted and disjoint */
+};
+
+#define BACKUP_RANGES_MAX 2048u
+
+struct position_range {
+    struct position first, last;
+};
+
+enum change_report_kind {
+    CHANGE_REPORT_POSITIONS, /* of the writes since the cursor, in no order and with repetitions */
+    CHANGE_REPORT_SUMS,      /* the Merkle sums of 2^n equal ranges, 8 bytes each */
+    CHANGE_REPORT_UNKNOWN,   /* anything may have changed */
+};
+
+#define CHANGE_REPORT_CURSOR   16
+#define CHANGE_REPORT_HEADER   (1 + CHANGE_REPORT_CURSOR)
+#define CHANGE_REPORT_SUM_BITS 16 /* the largest n */
+
+/* In place of the sum of a range that has buffered writes. */
+#define CHANGE_REPORT_DIRTY UINT64_MAX
+
+#endif
