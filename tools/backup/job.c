@@ -217,6 +217,7 @@ bool job_connect(struct job *job, const struct resp_client_conf *conf)
     job->db0_linearizable = reply_at(info, 4)->number != 0;
     job->started_ms = (uint64_t)reply_at(info, 5)->number;
     job->has_catalog = reply_at(info, 7)->number != 0;
+    job->protocol = (uint8_t)reply_at(info, 9)->number;
     job->failing_since_us = 0;
     return take_shards(job, info) && take_dcs(job, reply_at(info, 8));
 }

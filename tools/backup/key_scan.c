@@ -3,6 +3,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/hash.h"
 #include "base/number.h"
 #include "core/object/horizon.h"
 #include "core/object/object_backup.h"
@@ -16,6 +17,8 @@
 
 /* A backup waits so long for a watermark that stands still, and then reads that data centre. */
 #define WATERMARK_US 3000000u
+
+#define FEW_RANGES 64u
 
 enum purpose { FOR_BACKUP, FOR_RESTORE, FOR_PROBE };
 
@@ -51,6 +54,12 @@ struct key_scan {
     bool has_sources;     /* those of `partition` */
     bool renews;          /* a fallback has just been read, so the others' pages are too old */
 
+    /* With a filter. */
+    enum backup_request request;
+    const struct position_range *ranges; /* those that end at or after `from` */
+    size_t range_count;
+    bool same_sources;
+
     struct object merged, other;
     struct buf result, spare, buried;
 };
@@ -59,6 +68,9 @@ struct parts {
     struct key_scan scans[ARCHIVE_PARTS];
     uint64_t avoid_until_us[LIMIT_DATACENTERS][LIMIT_MEMBERS];
     uint8_t write_quorums[LIMIT_DATACENTERS]; /* the smallest that a member has reported */
+    const struct key_scan_filter *filter;     /* or NULL */
+    void *filter_arg;
+    bool has_reports; /* the members can send them */
 };
 
 static struct parts *new_parts(struct job *job, enum purpose purpose, uint32_t unread_dcs)
@@ -143,6 +155,7 @@ static bool add_sources(struct key_scan *scan, uint32_t dc, uint32_t partition)
 static bool load_sources(struct key_scan *scan, uint32_t partition)
 {
     scan->count = 0;
+    scan->same_sources = false;
     for (uint32_t dc = 0; dc < scan->job->dcs; dc++)
         if (!(scan->unread_dcs & 1u << dc) && !add_sources(scan, dc, partition))
             return false;
@@ -177,6 +190,7 @@ static bool take_page(struct key_scan *scan, struct source *s, const struct repl
                 (!s->page.more || position_compare(&s->page.next, from) > 0);
     s->failed = !s->loaded;
     if (s->failed) {
+        scan->same_sources = false;
         scan->parts->avoid_until_us[s->dc][s->member] = clock_mono_us() + AVOID_US;
         return reply->type != REPLY_ERROR || job_error_is_transient(scan->job) ||
                job_fail(scan->job, "database 0: %s", scan->job->error);
@@ -188,7 +202,40 @@ static bool take_page(struct key_scan *scan, struct source *s, const struct repl
     if (buf_append(&s->bytes, rest.data, rest.len) != 0)
         return fail_object(scan, s, -ERR_NOMEM);
     s->rest = slice_of(buf_head(&s->bytes), rest.len);
-    return next_object(scan, s);
+    if (scan->request == BACKUP_RANGES && !s->page.more && scan->range_count > BACKUP_RANGES_MAX) {
+        s->page.more = true;
+        s->page.next = scan->ranges[BACKUP_RANGES_MAX].first;
+    }
+    return scan->request == BACKUP_CHANGES || next_object(scan, s);
+}
+
+static uint64_t source_id(const struct key_scan *scan, const struct source *s)
+{
+    const char *dc = scan->job->dc_names[s->dc];
+
+    return hash64_seed(s->name, strlen(s->name), hash64_seed(dc, strlen(dc), s->role));
+}
+
+static void request_page(struct key_scan *scan, const struct source *s)
+{
+    static const char *const names[] = {
+        [BACKUP_PAGE] = "PAGE", [BACKUP_CHANGES] = "CHANGES", [BACKUP_RANGES] = "RANGES"};
+    const struct parts *parts = scan->parts;
+    struct pipeline *node = &scan->job->node;
+
+    pipeline_begin(node, 4u + (scan->request != BACKUP_PAGE) + (s->dc > 0));
+    pipeline_text(node, "CW.BACKUP");
+    pipeline_text(node, names[scan->request]);
+    pipeline_number(node, s->member);
+    pipeline_word(node, slice_of(scan->from.b, POSITION_BYTES));
+    if (scan->request == BACKUP_CHANGES)
+        pipeline_word(
+            node, parts->filter->cursor(parts->filter_arg, scan->partition, source_id(scan, s)));
+    if (scan->request == BACKUP_RANGES)
+        pipeline_word(node, slice_of(scan->ranges, min_u64(scan->range_count, BACKUP_RANGES_MAX) *
+                                                       sizeof *scan->ranges));
+    if (s->dc > 0)
+        pipeline_text(node, scan->job->dc_names[s->dc]);
 }
 
 /* Request a page from the fallbacks, or from the others. A source keeps a page that covers scan->from. */
@@ -202,15 +249,8 @@ static void request_pages(struct key_scan *scan, bool fallbacks)
         s->requested = (s->role == ROLE_FALLBACK) == fallbacks && !s->failed &&
                        (scan->renews || !s->loaded ||
                         (s->page.more && position_compare(&s->page.next, from) <= 0));
-        if (!s->requested)
-            continue;
-        pipeline_begin(node, s->dc > 0 ? 5 : 4);
-        pipeline_text(node, "CW.BACKUP");
-        pipeline_text(node, "PAGE");
-        pipeline_number(node, s->member);
-        pipeline_word(node, slice_of(from->b, POSITION_BYTES));
-        if (s->dc > 0)
-            pipeline_text(node, scan->job->dc_names[s->dc]);
+        if (s->requested)
+            request_page(scan, s);
     }
     scan->renews = fallbacks && node->pending > pending;
 }
@@ -425,7 +465,7 @@ static bool merge_pages(struct key_scan *scan, const struct position *end, key_s
         if (!merge_key(scan, key, true, 0) || !merge_key(scan, key, false, horizon_ms))
             return false;
         object_winner(&scan->merged, scan->job->started_ms, &winner, &live);
-        if (live > 0 && !each(arg, &scan->merged))
+        if ((live > 0 || scan->parts->filter != NULL) && !each(arg, &scan->merged))
             return false;
     }
     return true;
@@ -433,13 +473,65 @@ static bool merge_pages(struct key_scan *scan, const struct position *end, key_s
 
 /* The parts. */
 
+static bool end_partition(struct key_scan *scan)
+{
+    const struct parts *parts = scan->parts;
+
+    if (parts->filter != NULL &&
+        !parts->filter->end(parts->filter_arg, scan->partition, scan->same_sources))
+        return false;
+    scan->has_sources = false;
+    scan->job->progress.done += scan->purpose == FOR_BACKUP;
+    if (++scan->partition == scan->end_partition)
+        free_buffers(scan);
+    return true;
+}
+
+static bool is_whole_partition(const struct key_scan *scan, const struct position_range *range)
+{
+    struct position last = position_from_high(
+        position_high(&scan->from) + UINT64_MAX / scan->job->partitions, UINT8_MAX);
+
+    return position_compare(&range->first, &scan->from) == 0 &&
+           position_compare(&range->last, &last) == 0;
+}
+
+/* Pass the reports to the filter, and go on with the ranges that it chooses. */
+static bool choose_ranges(struct key_scan *scan)
+{
+    const struct parts *parts = scan->parts;
+    struct key_scan_report reports[LIMIT_MEMBERS];
+    struct slice ranges;
+    uint32_t count = 0;
+
+    for (struct source *s = scan->sources; s < scan->sources + scan->count; s++) {
+        bool has_all_keys = s->role == ROLE_PRIMARY && s->page.standing == STANDING_WHOLE;
+
+        if (s->loaded && s->rest.len > 0)
+            reports[count++] = (struct key_scan_report){source_id(scan, s), has_all_keys, s->rest};
+        /* A fallback without a vnode has no write from before the scan, so its empty page stands for all ranges. */
+        s->loaded = s->loaded && s->rest.len == 0 && s->role == ROLE_FALLBACK;
+    }
+    if (!parts->filter->begin(parts->filter_arg, scan->partition, reports, count, &ranges))
+        return false;
+    scan->ranges = (const struct position_range *)ranges.data;
+    scan->range_count = ranges.len / sizeof *scan->ranges;
+    scan->same_sources = true;
+    if (scan->range_count == 0)
+        return end_partition(scan);
+    scan->request = is_whole_partition(scan, scan->ranges) ? BACKUP_PAGE : BACKUP_RANGES;
+    return true;
+}
+
 static bool begin_partition(struct key_scan *scan)
 {
     uint32_t top_bits = scan->partition * (65536 / scan->job->partitions);
 
     scan->from = (struct position){{(uint8_t)(top_bits >> 8), (uint8_t)top_bits}};
     scan->has_sources = true;
-    return load_sources(scan, scan->partition);
+    scan->request = scan->parts->has_reports ? BACKUP_CHANGES : BACKUP_PAGE;
+    return load_sources(scan, scan->partition) &&
+           (scan->parts->filter == NULL || scan->parts->has_reports || choose_ranges(scan));
 }
 
 /* Merge the objects up to the end of the shortest page. */
@@ -449,24 +541,30 @@ static bool advance(struct key_scan *scan, key_scan_fn *each, void *arg)
 
     if (!load_pages(scan))
         return false;
+    if (scan->request == BACKUP_CHANGES)
+        return choose_ranges(scan);
     for (const struct source *s = scan->sources; s < scan->sources + scan->count; s++)
         if (s->loaded && s->page.more && (end == NULL || position_compare(&s->page.next, end) < 0))
             end = &s->page.next;
     if (!merge_pages(scan, end, each, arg))
         return false;
-    if (end != NULL) {
-        scan->from = *end;
-        return true;
-    }
-    scan->has_sources = false;
-    scan->job->progress.done += scan->purpose == FOR_BACKUP;
-    if (++scan->partition == scan->end_partition)
-        free_buffers(scan);
+    if (end == NULL)
+        return end_partition(scan);
+    scan->from = *end;
+    for (; scan->range_count > 0 && position_compare(&scan->ranges->last, end) < 0;
+         scan->range_count--)
+        scan->ranges++;
     return true;
 }
 
+static bool has_small_reply(const struct key_scan *scan)
+{
+    return scan->parts->has_reports && (!scan->has_sources || (scan->request == BACKUP_RANGES &&
+                                                               scan->range_count <= FEW_RANGES));
+}
+
 /* A page names the start of the next, so only different parts can share a round trip. Within a data centre, more
- * than one would only delay the clients. */
+ * than one full page would only delay the clients. */
 static uint32_t choose_scans(struct parts *parts, struct key_scan *chosen[ARCHIVE_PARTS])
 {
     uint32_t count = 0;
@@ -475,7 +573,7 @@ static uint32_t choose_scans(struct parts *parts, struct key_scan *chosen[ARCHIV
         if (scan->partition == scan->end_partition)
             continue;
         chosen[count++] = scan;
-        if ((~chosen[0]->unread_dcs & ((1u << scan->job->dcs) - 2)) == 0)
+        if ((~chosen[0]->unread_dcs & ((1u << scan->job->dcs) - 2)) == 0 && !has_small_reply(scan))
             break;
     }
     return count;
@@ -503,6 +601,23 @@ bool key_scan_backup(struct job *job, key_scan_fn *each, void *arg)
 
     return watermark_await(job, WATERMARK_INBOUND, WATERMARK_US, &arrived) &&
            scan_parts(new_parts(job, FOR_BACKUP, arrived), each, arg);
+}
+
+bool key_scan_changes(struct job *job, const struct key_scan_filter *filter, key_scan_fn *each,
+                      void *arg)
+{
+    uint32_t arrived;
+
+    if (!watermark_await(job, WATERMARK_INBOUND, WATERMARK_US, &arrived))
+        return false;
+    struct parts *parts = new_parts(job, FOR_BACKUP, arrived);
+
+    if (parts == NULL)
+        return false;
+    parts->filter = filter;
+    parts->filter_arg = arg;
+    parts->has_reports = job->protocol >= PROTOCOL_CHANGE_REPORTS;
+    return scan_parts(parts, each, arg);
 }
 
 bool key_scan_all(struct job *job, key_scan_fn *each, void *arg)

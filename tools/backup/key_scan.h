@@ -12,6 +12,7 @@
 #ifndef CLOCKWISE_TOOLS_BACKUP_KEY_SCAN_H
 #define CLOCKWISE_TOOLS_BACKUP_KEY_SCAN_H
 
+#include "core/object/change_report.h"
 #include "core/object/object.h"
 #include "tools/backup/job.h"
 
@@ -23,7 +24,30 @@ typedef bool key_scan_fn(void *arg, const struct object *object);
  * set a bit of job->skipped_dcs. */
 bool key_scan_backup(struct job *job, key_scan_fn *each, void *arg);
 
-/* For a restore: the same. --allow-partial excuses only remote data centres. */
+/* What one member says of its changes in a partition. */
+struct key_scan_report {
+    uint64_t source;    /* stands for the member and its role */
+    bool has_all_keys;  /* it is a primary that is in sync */
+    struct slice bytes; /* see core/object/change_report.h */
+};
+
+struct key_scan_filter {
+    struct slice (*cursor)(void *arg, uint32_t partition, uint64_t source);
+
+    /* Choose the struct position_range to read, which must stay valid until `end`. The reports come from enough members to
+     * cover every write. Without any, it must choose the whole partition. */
+    bool (*begin)(void *arg, uint32_t partition, const struct key_scan_report *reports,
+                  uint32_t count, struct slice *ranges);
+
+    /* `same_sources`: the ranges were read from every member that has reported. */
+    bool (*end)(void *arg, uint32_t partition, bool same_sources);
+};
+
+/* For a recovery point: the same for the ranges that the filter chooses. `each` also receives objects without a live sibling. */
+bool key_scan_changes(struct job *job, const struct key_scan_filter *filter, key_scan_fn *each,
+                      void *arg);
+
+/* For a restore: as key_scan_backup(), but --allow-partial excuses only remote data centres. */
 bool key_scan_all(struct job *job, key_scan_fn *each, void *arg);
 
 /* Fail unless a node of each remote data centre answers, or excuse it likewise. It works in either db0_mode. */
