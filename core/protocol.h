@@ -136,6 +136,8 @@
 #define PROTOCOL_CLUSTER_PAUSE 8
 /* The first version in which a reply says how long its request took to execute. */
 #define PROTOCOL_EXECUTION_TIME 8
+/* DATA_REQUEST_BATCH and PUT_WITH_READS. */
+#define PROTOCOL_UPDATE_BATCHES 8
 /* The first version that reports by monotonic clocks which writes a replica has. */
 #define PROTOCOL_MONOTONIC_LOSS 8
 /* The first version that replaces a standby whose node stays down. */

@@ -32,7 +32,8 @@ enum put_flags {
     PUT_FULL_ANYHOW = 512,  /* the disks of all others are full as well: go by what is there */
     PUT_READ_FIRST = 1024,  /* the coordinator reads R replicas first (core/coord/coord_rmw.h) */
     PUT_REDIRECTED = 2048, /* a SET of a mergeable key, sent on to the coordinator of its updates */
-    PUT_LAST_RESORT = 4096 /* the sender knows that the receiver is degraded */
+    PUT_LAST_RESORT = 4096, /* the sender knows that the receiver is degraded */
+    PUT_WITH_READS = 8192 /* the update includes reads of a client, which need their read quorum */
 };
 
 enum pubsub_relay { PUBSUB_DIRECT = 0, PUBSUB_TO_RELAY = 1, PUBSUB_FROM_RELAY = 2 };

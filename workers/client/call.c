@@ -183,7 +183,7 @@ enum call_result call_get(struct call *call, const struct msg_GET *get, pending_
 
     p->read = true;
     conn_ask(call->conn, p);
-    int status = key_order_get(call->conn, p, token, get);
+    int status = key_order_get(call, p, token, get);
     if (status == 0 || refused(call, token, status) == CALL_DONE)
         return CALL_DONE;
     conn_disown(call->conn, p);
@@ -205,13 +205,14 @@ enum call_result call_get_after(struct call *call, const struct msg_GET *get, st
     return CALL_AGAIN;
 }
 
-static enum call_result send_put(struct call *call, struct pending *p, const struct msg_PUT *put)
+static inline enum call_result send_put(struct call *call, struct pending *p,
+                                        const struct msg_PUT *put, bool update)
 {
     uint64_t token = pending_request(&call->clients->pending, p, 0);
 
     p->read = put->flags & PUT_RETURN_OLD;
     conn_ask(call->conn, p);
-    int status = key_order_put(call->conn, p, token, put);
+    int status = (update ? key_order_update : key_order_put)(call, p, token, put);
     if (status == 0 || refused(call, token, status) == CALL_DONE)
         return CALL_DONE;
     conn_disown(call->conn, p);
@@ -221,7 +222,7 @@ static enum call_result send_put(struct call *call, struct pending *p, const str
 enum call_result call_put(struct call *call, const struct msg_PUT *put, pending_answer_fn *answer,
                           int64_t arg0, int64_t arg1)
 {
-    return send_put(call, owe_one(call, true, answer, arg0, arg1), put);
+    return send_put(call, owe_one(call, true, answer, arg0, arg1), put, false);
 }
 
 enum call_result call_put_indexed(struct call *call, const struct msg_PUT *put,
@@ -232,7 +233,7 @@ enum call_result call_put_indexed(struct call *call, const struct msg_PUT *put,
     buf_free(&p->index);
     p->index = *index;
     *index = (struct buf){0};
-    return send_put(call, p, put);
+    return send_put(call, p, put, true);
 }
 
 bool call_may_change(const struct call *call, uint64_t databases)
@@ -346,7 +347,7 @@ enum call_result call_part_get(struct call *call, struct pending *p, const struc
         p->started_us = read_batch_started_us(call->conn);
         clients_reply(call->clients, token, &reply);
     } else {
-        status = key_order_get(call->conn, p, token, get);
+        status = key_order_get(call, p, token, get);
     }
     if (status != 0 && refused(call, token, status) == CALL_AGAIN)
         return CALL_AGAIN;
@@ -360,7 +361,7 @@ enum call_result call_part_put(struct call *call, struct pending *p, const struc
         return CALL_AGAIN;
     prefetch_parts(call, p);
     uint64_t token = pending_request(&call->clients->pending, p, p->issued);
-    int status = key_order_put(call->conn, p, token, put);
+    int status = key_order_put(call, p, token, put);
     if (status != 0 && refused(call, token, status) == CALL_AGAIN)
         return CALL_AGAIN;
     p->issued++;

@@ -74,7 +74,7 @@ enum call_result call_put(struct call *call, const struct msg_PUT *put, pending_
 bool call_get_batched(struct call *call, const struct msg_GET *get, pending_answer_fn *answer,
                       int64_t arg0, int64_t arg1);
 
-/* As call_put(). The contents of `index` move to p->index before the answer can come. */
+/* As call_put(), for a PUT_UPDATE. The contents of `index` move to p->index before the answer can come. */
 enum call_result call_put_indexed(struct call *call, const struct msg_PUT *put,
                                   pending_answer_fn *answer, int64_t arg0, struct buf *index);
 

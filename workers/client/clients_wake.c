@@ -3,6 +3,7 @@
 
 #include "workers/client/command_clock.h"
 #include "workers/client/read_share.h"
+#include "workers/client/update_batch.h"
 
 bool clients_any_waits(const struct clients *c)
 {
@@ -16,7 +17,8 @@ void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *
     uint32_t part;
     struct pending *p = pending_answered(&c->pending, token, &part);
     if (p == NULL) {
-        read_share_answer(c, token, answer);
+        if (!update_batch_answer(c, token, answer))
+            read_share_answer(c, token, answer);
         return;
     }
     pending_prefetch(p->next);

@@ -5,27 +5,16 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
+#include "workers/client/call.h"
 #include "workers/client/conn_impl.h"
+#include "workers/client/key_order_impl.h"
+#include "workers/client/update_batch.h"
 
 #include <stdlib.h>
 
 _Static_assert(LIMIT_CLIENT_REQUESTS < UINT16_MAX, "places are numbers of 16 bits");
 
 #define ORPHAN_RETRY_US 1000 /* while the engine is busy */
-
-/* A request that waits. The bytes that it names are behind it. */
-struct key_wait {
-    struct key_wait *next;
-    struct pending *pending;
-    uint64_t token;
-    size_t size;
-    bool write;
-    union {
-        struct msg_GET get;
-        struct msg_PUT put;
-    };
-    uint8_t bytes[];
-};
 
 /* --- keys --- */
 
@@ -116,19 +105,12 @@ static void add_orphan_turn(struct clients *c, struct key_use *use, uint64_t aft
     loop_arm(c->loop, &c->order.orphan_timer, loop_now_us(c->loop) + after_us, run_orphans, c);
 }
 
-void key_order_ended(struct clients *c, uint64_t token)
+static inline void end(struct clients *c, struct key_use *use)
 {
-    struct key_order *o = &c->order;
-    uint16_t at = o->of[(uint32_t)token];
-    struct key_use *use = &o->use[at];
-
-    if (at == 0)
-        return;
-    o->of[(uint32_t)token] = 0;
     if (--use->running > 0 || use->in_turn)
         return;
     if (use->first == NULL) {
-        leave(o, use);
+        leave(&c->order, use);
         return;
     }
     struct conn *conn = use->first->pending->conn;
@@ -138,6 +120,22 @@ void key_order_ended(struct clients *c, uint64_t token)
     }
     add_turn(&conn->waits, use);
     clients_dirty(c, conn);
+}
+
+void key_order_ended(struct clients *c, uint64_t token)
+{
+    struct key_order *o = &c->order;
+    uint16_t at = o->of[(uint32_t)token];
+
+    if (at == 0)
+        return;
+    o->of[(uint32_t)token] = 0;
+    end(c, &o->use[at]);
+}
+
+void key_order_end_batch(struct clients *c, struct key_use *use)
+{
+    end(c, use);
 }
 
 static void forget(struct clients *c, struct key_waits *waits, struct key_wait *w)
@@ -174,6 +172,8 @@ static struct key_wait *wait_behind(struct conn *conn, struct key_use *use, stru
     w->pending = p;
     w->token = token;
     w->size = size;
+    w->in_batch = false;
+    w->batch_limit = UPDATE_BATCH_REQUESTS;
     if (use->first != NULL)
         use->last->next = w;
     else
@@ -186,8 +186,10 @@ static struct key_wait *wait_behind(struct conn *conn, struct key_use *use, stru
     return w;
 }
 
-int key_order_get(struct conn *conn, struct pending *p, uint64_t token, const struct msg_GET *get)
+int key_order_get(const struct call *call, struct pending *p, uint64_t token,
+                  const struct msg_GET *get)
 {
+    struct conn *conn = call->conn;
     struct engine *e = conn->clients->engine;
     struct key_use *use = enter(&conn->clients->order, conn->id, get->key);
 
@@ -195,13 +197,15 @@ int key_order_get(struct conn *conn, struct pending *p, uint64_t token, const st
         begin(&conn->clients->order, use, token, false);
         return e->get(e->arg, token, get);
     }
-    struct key_wait *w = wait_behind(conn, use, p, token, get->key.len);
+    struct slice request = update_batch_encode(call, use, p);
+    struct key_wait *w = wait_behind(conn, use, p, token, get->key.len + request.len);
     if (w == NULL)
         return -ERR_AGAIN;
     uint8_t *to = w->bytes;
     w->write = false;
     w->get = *get;
     w->get.key = copy(&to, get->key);
+    w->request = copy(&to, request);
     return 0;
 }
 
@@ -217,17 +221,13 @@ int key_order_get_after(struct conn *conn, uint64_t token, const struct msg_GET 
     return e->get_after(e->arg, token, get, context);
 }
 
-int key_order_put(struct conn *conn, struct pending *p, uint64_t token, const struct msg_PUT *put)
+static int keep_put(const struct call *call, struct key_use *use, struct pending *p, uint64_t token,
+                    const struct msg_PUT *put)
 {
-    struct engine *e = conn->clients->engine;
-    struct key_use *use = enter(&conn->clients->order, conn->id, put->key);
-
-    if (use->first == NULL && is_free_for(e, use, put)) {
-        begin(&conn->clients->order, use, token, true);
-        return give_put(e, use, token, put);
-    }
-    struct key_wait *w =
-        wait_behind(conn, use, p, token, put->key.len + put->value.len + put->context.len);
+    struct slice request =
+        put->op == PUT_UPDATE ? slice_of(NULL, 0) : update_batch_encode(call, use, p);
+    struct key_wait *w = wait_behind(
+        call->conn, use, p, token, put->key.len + put->value.len + put->context.len + request.len);
     if (w == NULL)
         return -ERR_AGAIN;
     uint8_t *to = w->bytes;
@@ -236,7 +236,52 @@ int key_order_put(struct conn *conn, struct pending *p, uint64_t token, const st
     w->put.key = copy(&to, put->key);
     w->put.value = copy(&to, put->value);
     w->put.context = copy(&to, put->context);
+    w->request = put->op == PUT_UPDATE ? w->put.value : copy(&to, request);
     return 0;
+}
+
+int key_order_put(const struct call *call, struct pending *p, uint64_t token,
+                  const struct msg_PUT *put)
+{
+    struct engine *e = call->engine;
+    struct key_use *use = enter(&call->clients->order, call->conn->id, put->key);
+
+    if (use->first == NULL && is_free_for(e, use, put)) {
+        begin(&call->clients->order, use, token, true);
+        return give_put(e, use, token, put);
+    }
+    return keep_put(call, use, p, token, put);
+}
+
+int key_order_update(const struct call *call, struct pending *p, uint64_t token,
+                     const struct msg_PUT *put)
+{
+    struct conn *conn = call->conn;
+
+    if (conn->waits.expects_batch) {
+        struct key_use *use = enter(&call->clients->order, conn->id, put->key);
+
+        if (use->first == NULL && use->running == 0 && keep_put(call, use, p, token, put) == 0) {
+            add_turn(&conn->waits, use);
+            clients_dirty(call->clients, conn);
+            return 0;
+        }
+    }
+    return key_order_put(call, p, token, put);
+}
+
+void key_order_answer_first(struct clients *c, struct key_use *use,
+                            const struct coord_reply *answer)
+{
+    struct key_wait *w = use->first;
+    struct conn *conn = w->pending->conn;
+    uint64_t token = w->token;
+
+    use->first = w->next;
+    if (conn != NULL)
+        conn->reads += w->pending->read;
+    forget(c, conn != NULL ? &conn->waits : &c->order.orphans, w);
+    clients_reply(c, token, answer);
 }
 
 /* --- its turn has come --- */
@@ -284,6 +329,17 @@ static int advance(struct conn *conn, struct key_use *use)
             return -ERR_BUSY;
         if (w->pending->read && conn_output_full(conn, w->pending))
             return -ERR_AGAIN;
+        if (key_wait_is_update(w)) {
+            int rc = update_batch_send(c, use);
+
+            conn->waits.expects_batch = rc != -ERR_NOTFOUND;
+            if (rc == -ERR_BUSY)
+                return rc;
+            if (rc == 0) {
+                conn_note_work(c, UPDATE_BATCH_BYTES);
+                continue;
+            }
+        }
         use->first = w->next;
         if (ask_in_turn(conn, use, w) != 0) {
             use->first = w;
@@ -333,11 +389,21 @@ static bool advance_orphans(struct clients *c, struct key_use *use)
 {
     struct key_wait *w;
 
-    while ((w = use->first) != NULL && is_free_for(c->engine, use, &w->put)) {
-        ASSERT(w->write && use->in_turn);
-        begin(&c->order, use, w->token, true);
-        int rc = ask(c, use, w);
+    while ((w = use->first) != NULL && is_free_for(c->engine, use, w->write ? &w->put : NULL)) {
+        ASSERT(use->in_turn);
+        if (!w->write) { /* left over from a batch */
+            use->first = w->next;
+            discard(c, &c->order.orphans, w);
+            continue;
+        }
+        int rc = key_wait_is_update(w) ? update_batch_send(c, use) : -ERR_NOTFOUND;
 
+        if (rc == -ERR_BUSY)
+            return false;
+        if (rc == 0)
+            continue;
+        begin(&c->order, use, w->token, true);
+        rc = ask(c, use, w);
         if (rc == -ERR_BUSY) {
             key_order_ended(c, w->token);
             return false;
@@ -375,7 +441,7 @@ static void keep_writes(struct conn *conn, struct key_use *use)
     struct key_wait **link = &use->first, *w;
 
     while ((w = *link) != NULL) {
-        if (!w->write) {
+        if (!w->write && !w->in_batch) {
             *link = w->next;
             discard(conn->clients, &conn->waits, w);
             continue;
@@ -412,6 +478,7 @@ void key_order_close(struct clients *c)
     struct key_order *o = &c->order;
 
     loop_disarm(c->loop, &o->orphan_timer);
+    buf_free(&o->batch);
     for (uint16_t at = 1; at <= o->taken && o->orphans.count > 0; at++) {
         for (struct key_wait *w; (w = o->use[at].first) != NULL;) {
             o->use[at].first = w->next;

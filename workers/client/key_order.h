@@ -10,7 +10,7 @@
  * comes at the end of the turn of the loop in which the last request before it has been answered.
  *
  * A write that depends on the old value waits for a read at its coordinator (core/coord/coord_rmw.h), where others could
- * overtake it. So it runs alone.
+ * overtake it. So it runs alone, or in a batch with the requests behind it (update_batch.h).
  *
  * Bounds: whatever waits has its place among the requests of the worker's clients, and all copies
  * together take LIMIT_CLIENT_WAITING. Where there is no room, the connection stops until it has its
@@ -27,6 +27,7 @@
 
 #define KEY_ORDER_BUCKETS (2 * LIMIT_CLIENT_REQUESTS)
 
+struct call;
 struct clients;
 struct conn;
 struct key_wait;
@@ -49,6 +50,8 @@ struct key_use {
 struct key_waits {
     struct key_use *first, *last; /* keys of which the turn of a request has come */
     uint32_t count;
+    bool
+        expects_batch; /* the last updates made a batch, so the next one waits for the end of the turn */
     size_t bytes;
 };
 
@@ -62,17 +65,23 @@ struct key_order {
     size_t bytes;                   /* that copies take */
     struct key_waits orphans;       /* writes of closed connections */
     struct loop_timer orphan_timer; /* armed while one of them may start */
+    struct buf batch;               /* scratch space of update_batch.c */
     struct key_use use[LIMIT_CLIENT_REQUESTS + 1];
 };
 
 /* Give a request of p's to the engine, or keep it until its turn comes; its answer comes through
  * clients_reply() in any case. What the engine says if it does not take it, or -ERR_AGAIN: it must wait
  * and cannot be kept. */
-int key_order_get(struct conn *conn, struct pending *p, uint64_t token, const struct msg_GET *get);
+int key_order_get(const struct call *call, struct pending *p, uint64_t token,
+                  const struct msg_GET *get);
 /* A read that must cover a context is never kept. */
 int key_order_get_after(struct conn *conn, uint64_t token, const struct msg_GET *get,
                         struct slice context);
-int key_order_put(struct conn *conn, struct pending *p, uint64_t token, const struct msg_PUT *put);
+int key_order_put(const struct call *call, struct pending *p, uint64_t token,
+                  const struct msg_PUT *put);
+/* For a PUT_UPDATE. */
+int key_order_update(const struct call *call, struct pending *p, uint64_t token,
+                     const struct msg_PUT *put);
 
 /* The request of this token is not under way any more: answered, or not taken. */
 void key_order_ended(struct clients *c, uint64_t token);

@@ -49,6 +49,9 @@ bool cmd_admin_failed(struct pending *p, const struct coord_reply *answer, struc
 enum call_result cmd_mergeable_read(struct call *call);
 enum call_result cmd_mergeable_write(struct call *call);
 
+/* Pass on the reply of a command that the coordinator has executed. */
+pending_answer_fn cmd_mergeable_answer;
+
 /* Why the available database refuses this line of a CMD_MERGEABLE command, as an error reply. NULL if it does not. */
 const char *cmd_mergeable_refusal(const struct call *call, char text[CALL_ERROR_SIZE]);
 

@@ -90,7 +90,7 @@ static void pass_reply(struct pending *p, struct slice reply, struct resp_out *o
     resp_raw(out, reply.data, reply.len);
 }
 
-static void answer_update(struct pending *p, uint32_t part, const struct coord_reply *answer,
+void cmd_mergeable_answer(struct pending *p, uint32_t part, const struct coord_reply *answer,
                           struct resp_out *out)
 {
     (void)part;
@@ -131,7 +131,7 @@ enum call_result cmd_mergeable_write(struct call *call)
         return CALL_DONE;
     return cmd_mergeable_send(call, call->argv[1],
                               encode(call, database_trailer_options(call), &call->clients->request),
-                              answer_update, 0, &(struct buf){0});
+                              cmd_mergeable_answer, 0, &(struct buf){0});
 }
 
 /* Reads. p->index is the request, and p->parts has the objects that were found. */

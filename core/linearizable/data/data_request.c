@@ -23,6 +23,12 @@
 #define FAILURE_BYTES   256
 #define PROTOCOL_BITS   7 /* the rest of that byte has the options */
 
+/* A batch starts no further request beyond these. */
+#define BATCH_REPLY_BYTES (256u << 10)
+#define BATCH_READ_BYTES  (LIMIT_DATA_READ / 8)
+
+#define BATCH_HEADER 5 /* before each reply */
+
 int data_request_begin(struct buf *out, enum data_request_kind kind, uint8_t protocol,
                        uint32_t watches)
 {
@@ -420,6 +426,68 @@ static void add_timing(const struct data_txn *txn, struct data_timing *timing, u
         data_timing_append(timing, options, reply);
 }
 
+static void run_batched(struct data_txn *txn, struct slice request, bool may_write,
+                        struct resp_out *reply, char failure[FAILURE_BYTES])
+{
+    struct data_timing unused;
+    struct slice head;
+    uint8_t protocol = slice_take(&request, 2, &head) ? head.data[1] & PROTOCOL_BITS : 0;
+
+    if (protocol != 2 && protocol != 3) {
+        data_txn_fail(txn, -ERR_FORMAT);
+        return;
+    }
+    reply->protocol = protocol;
+    txn->reports_lookups = head.data[1] & DATA_REQUEST_COUNTS;
+    unused.count = 0;
+    if (head.data[0] == DATA_REQUEST_COMMAND)
+        run_command(txn, &request, may_write, reply, NULL);
+    else if (head.data[0] == DATA_REQUEST_EXEC)
+        run_exec(txn, &request, may_write, reply, NULL, failure, &unused);
+    else
+        data_txn_fail(txn, -ERR_FORMAT);
+    if (request.len > 0)
+        data_txn_fail(txn, -ERR_FORMAT);
+    if (txn->reports_lookups && txn->lookups.hits + txn->lookups.misses > 0)
+        add_lookups(txn, reply);
+    txn->lookups = (struct data_lookups){0};
+}
+
+static void run_batch(struct data_txn *txn, struct slice *rest, bool may_write,
+                      struct resp_out *reply, char failure[FAILURE_BYTES],
+                      struct data_timing *timing)
+{
+    uint64_t before_ns = 0;
+    struct slice request;
+
+    for (uint64_t i = 0; varint_take_string(rest, &request); i++) {
+        resp_raw(reply, (uint8_t[BATCH_HEADER]){'+'}, BATCH_HEADER);
+        size_t start = buf_len(&reply->buf);
+
+        run_batched(txn, request, may_write, reply, failure);
+        if (txn->error != 0 || reply->failed)
+            return;
+        uint8_t *own = buf_head(&reply->buf) + start;
+        uint64_t after_ns = elapsed_ns(txn);
+
+        ASSERT(reply->sealed == 0 && buf_len(&reply->buf) > start);
+        store_le32(own - sizeof(uint32_t), (uint32_t)(buf_len(&reply->buf) - start));
+        data_timing_add_command(timing, i, after_ns - before_ns);
+        before_ns = after_ns;
+        if ((i == 0 && own[0] == '-') || resp_len(reply) > BATCH_REPLY_BYTES ||
+            txn->bytes_read > BATCH_READ_BYTES || timing->count == DATA_TIMING_COMMANDS)
+            rest->len = 0;
+    }
+}
+
+bool data_request_take_batch_reply(struct slice *rest, struct slice *reply)
+{
+    struct slice header;
+
+    return slice_take(rest, BATCH_HEADER, &header) && header.data[0] == '+' &&
+           slice_take(rest, load_le32(header.data + 1), reply);
+}
+
 static int execute(const struct data_keyspace *keyspace, struct buf *effects, struct slice request,
                    bool may_write, struct resp_out *reply,
                    const struct data_request_extension *extension, struct data_wait *wait)
@@ -455,6 +523,8 @@ static int execute(const struct data_keyspace *keyspace, struct buf *effects, st
         run_exec(&txn, &request, may_write, reply, extension, failure, &timing);
     else if (valid && head.data[0] == DATA_REQUEST_SHARD && keyspace->control != NULL)
         run_control(&txn, &request, wait, reply);
+    else if (valid && head.data[0] == DATA_REQUEST_BATCH && keyspace->lender != NULL)
+        run_batch(&txn, &request, may_write, reply, failure, &timing);
     else
         data_txn_fail(&txn, -ERR_FORMAT);
 

@@ -6,12 +6,16 @@
  *   WATCH     command, whose arguments are the keys
  *   EXEC      count of watches, watches, then commands up to the end
  *   SHARD     a step of a transaction across shards (core/linearizable/shard/shard_request.h)
+ *   BATCH     requests of the kinds COMMAND and EXEC, each as length and bytes; only in the available database
  *   command   argc, then each argument as length and bytes
  *   watch     the key as length and bytes, then what WATCH returned for it
  *
  * Numbers are varints. The reply to COMMAND is RESP. The reply to EXEC is a RESP array, or a null array if
  * a watch does not hold. The reply to WATCH is '+' and DATA_WATCH_BYTES for each key. A request of any kind
- * that fails has a RESP error as its reply. */
+ * that fails has a RESP error as its reply.
+ *
+ * The reply to BATCH has '+', length(4) and a reply for each request that was executed. That is at least the first. A batch ends early
+ * if the first reply is an error, or once it has done much work or has long replies. A failure of one request fails all. */
 #ifndef CLOCKWISE_CORE_DATA_DATA_REQUEST_H
 #define CLOCKWISE_CORE_DATA_DATA_REQUEST_H
 
@@ -21,7 +25,8 @@ enum data_request_kind {
     DATA_REQUEST_COMMAND = 1,
     DATA_REQUEST_WATCH = 2,
     DATA_REQUEST_EXEC = 3,
-    DATA_REQUEST_SHARD = 4
+    DATA_REQUEST_SHARD = 4,
+    DATA_REQUEST_BATCH = 5
 };
 
 #define DATA_WATCH_BYTES 9
@@ -48,6 +53,9 @@ enum data_request_kind {
 
 /* Remove the trailer of lookups from a reply. False if it has none. */
 bool data_request_take_lookups(struct slice *reply, struct data_lookups *lookups);
+
+/* Remove one request's reply from the reply to a BATCH. False at the end. */
+bool data_request_take_batch_reply(struct slice *rest, struct slice *reply);
 
 /* Each of these appends a part of a request, and returns 0 or the error of buf_append().
  * `watches` is ignored unless the kind is EXEC. */
