@@ -23,6 +23,9 @@ enum {
     AGAIN_US = 1000000       /* until what was damaged is read again, or told again */
 };
 
+/* In place of a leaf: the collection pages from the vnode's cursor on. They follow its last leaf. */
+#define PAGES UINT32_MAX
+
 static void on_done(void *arg, const struct repair *answer)
 {
     (void)arg;
@@ -59,7 +62,11 @@ void verify_report(struct antientropyd *a, uint32_t partition, const struct posi
     if (!tell_worker(a, partition, pos, what))
         return;
     counter_add(a->counters, CTR_verify_damaged, 1);
-    log_error("vnode %" PRIu32 ": %s", partition, texts[what]);
+    const struct vnode_info *v = &a->vnodes.info[partition];
+
+    log_error("vnode %" PRIu32 ": %s", partition,
+              v->damaged && v->damaged_leaf == PAGES ? "a collection page is damaged"
+                                                     : texts[what]);
 }
 
 /* ---- what processes before this one have died of ---- */
@@ -141,7 +148,8 @@ static int check_leaf(struct antientropyd *a, uint32_t p, uint32_t leaf, bool ag
     if (rc == 0)
         rc = snapshot_leaves(snapshot, &leaves, &bits);
     if (rc == 0)
-        rc = snapshot_verify(snapshot, leaf, &rows, bytes, &bad);
+        rc = leaf == PAGES ? snapshot_verify_pages(snapshot, v->verify_page, bytes)
+                           : snapshot_verify(snapshot, leaf, &rows, bytes, &bad);
     counter_add(a->counters, CTR_verify_rows, rows);
     counter_add(a->counters, CTR_verify_bytes, *bytes);
     int what = damage_of(rc);
@@ -186,10 +194,14 @@ static uint64_t step(struct antientropyd *a)
     int rc =
         a->vnodes.info[p].suspect ? -ERR_AGAIN : check_leaf(a, p, a->verify_leaf, false, &bytes);
 
-    if (rc >= 0 && rc < SNAPSHOT_END)
-        a->verify_leaf++;
-    else
+    if (rc >= 0 && rc < SNAPSHOT_END) {
+        a->verify_leaf += a->verify_leaf != PAGES;
+    } else if (rc >= 0 && a->verify_leaf != PAGES) {
+        a->verify_leaf = PAGES;
+        memset(a->vnodes.info[p].verify_page, 0, PAGE_KEY);
+    } else {
         next_partition(a);
+    }
     return bytes + 64;
 }
 

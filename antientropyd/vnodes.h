@@ -38,6 +38,7 @@ struct vnode_info {
     /* What was damaged when it was read last: it is read again. */
     bool damaged;
     uint32_t damaged_leaf;
+    uint8_t verify_page[PAGE_KEY]; /* the next collection page to verify */
     uint8_t peer_count;
     struct vnode_peer peer[2 * LIMIT_REPLICAS];
 };

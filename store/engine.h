@@ -1,5 +1,5 @@
 /* Inside of struct store, shared by store.c, records.c, writeback.c, stuck.c, repair.c, recover.c, preload.c,
- * compact.c, idle.c, summary.c and scan.c alone. */
+ * compact.c, idle.c, summary.c, pages.c and scan.c alone. */
 #ifndef CLOCKWISE_STORE_ENGINE_H
 #define CLOCKWISE_STORE_ENGINE_H
 
@@ -119,6 +119,12 @@ int engine_buffer_object(struct vnode *v, const struct position *pos, struct sli
 int engine_buffer_hint(struct vnode *v, const uint8_t target[16], const struct position *pos,
                        uint64_t time_ms, bool add);
 void engine_note_write(struct store *s, struct vnode *v, uint64_t lsn);
+/* The same for a write that anti-entropy does not see. */
+void engine_note_buffered(struct store *s, struct vnode *v, uint64_t lsn);
+/* May a write of so many bytes be buffered and journalled? Errors as of store_put(). */
+int engine_admit(struct store *s, struct vnode *v, size_t bytes, bool shrinks);
+/* As journal_append(). */
+uint64_t engine_journal_page(struct store *s, const struct vnode *v, const struct page_entry *e);
 /* Forget the live writes of a vnode. */
 void engine_drop_live(struct store *s, struct vnode *v);
 

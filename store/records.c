@@ -169,7 +169,7 @@ static void note_refused(struct store *s, size_t bytes, uint64_t most)
 }
 
 /* May a write of so many bytes be taken? On a full disk, the last of the room is for deletes. */
-static int admit(struct store *s, struct vnode *v, size_t bytes, bool shrinks)
+int engine_admit(struct store *s, struct vnode *v, size_t bytes, bool shrinks)
 {
     uint64_t percent = s->conf.write_buffer_bytes / 100;
     int err = shrinks ? 0 : room_in_partition(s, v, bytes);
@@ -238,7 +238,7 @@ int store_put(struct store *s, uint32_t partition, const struct position *pos, s
 
     if (v == NULL)
         return -ERR_NOTFOUND;
-    err = admit(s, v, object.len + sizeof *pos, shrinks);
+    err = engine_admit(s, v, object.len + sizeof *pos, shrinks);
     if (err == 0)
         err = v == s->last_read_vnode ? buffer_with_note(s, v, pos, object)
                                       : engine_buffer_object(v, pos, object);
@@ -261,7 +261,7 @@ static int put_hint(struct store *s, uint32_t partition, const uint8_t target[16
 
     if (v == NULL)
         return -ERR_NOTFOUND;
-    err = admit(s, v, 40, shrinks);
+    err = engine_admit(s, v, 40, shrinks);
     if (err == 0)
         err = engine_buffer_hint(v, target, pos, time_ms, add);
     if (err != 0)

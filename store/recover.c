@@ -73,6 +73,20 @@ static int flush_oldest(struct store *s)
     return work_now(s, v, VNODE_FLUSH);
 }
 
+static int apply_page(struct store *s, struct vnode *v, const struct journal_record *record,
+                      struct slice payload)
+{
+    struct slice key;
+
+    if (!slice_take(&payload, PAGE_KEY, &key))
+        return -ERR_CORRUPT;
+    if (page_buffer_set(&v->pages_live, key.data,
+                        record->type == JOURNAL_PAGE_PUT ? &payload : NULL) == NULL)
+        return -ERR_NOMEM;
+    engine_note_buffered(s, v, record->lsn);
+    return 0;
+}
+
 static int apply_to_vnode(struct store *s, struct vnode *v, const struct journal_record *record,
                           struct slice payload)
 {
@@ -97,6 +111,9 @@ static int apply_to_vnode(struct store *s, struct vnode *v, const struct journal
             memcpy(&time_ms, payload.data + 32, 8);
         err = engine_buffer_hint(v, payload.data, &pos, time_ms, record->type == JOURNAL_HINT_ADD);
         break;
+    case JOURNAL_PAGE_PUT:
+    case JOURNAL_PAGE_REMOVE:
+        return apply_page(s, v, record, payload);
     default: /* DROP. All that was written since is in the journal, too, and comes again. */
         engine_drop_live(s, v);
         return v->recovered ? work_now(s, v, VNODE_WIPE) : 0;

@@ -16,10 +16,13 @@ int store_vnode_state(const struct store *s, uint32_t partition, struct store_vn
 
     if (v == NULL)
         return -ERR_NOTFOUND;
-    if (v->listed)
+    /* Anti-entropy does not wait for pages. */
+    if (v->live.count + v->hints_live.count > 0)
         since = v->live_since_us;
-    if (v->frozen_since_us != 0 && (since == 0 || v->frozen_since_us < since))
+    if (v->frozen.count + v->hints_frozen.count > 0 && (since == 0 || v->frozen_since_us < since))
         since = v->frozen_since_us;
+    bool has_data = v->keys > 0 || v->runs.has_collections;
+
     *out = (struct store_vnode_state){
         .id = v->id,
         .generation = s->first_generation + v->writes,
@@ -29,13 +32,14 @@ int store_vnode_state(const struct store *s, uint32_t partition, struct store_vn
         .root = v->root,
         .keys = v->keys,
         .tombstones = v->tombs,
-        .saved_bytes = v->keys > 0 ? v->runs.saved_bytes : 0,
-        .object_bytes =
-            (v->keys > 0 ? v->object_bytes : 0) + v->live.data_bytes + v->frozen.data_bytes,
+        .saved_bytes = has_data ? v->runs.saved_bytes : 0,
+        .object_bytes = (has_data ? v->object_bytes : 0) + v->live.data_bytes +
+                        v->frozen.data_bytes + v->pages_live.page_bytes +
+                        v->pages_frozen.page_bytes,
         .buffered_keys =
             v->live.count + v->frozen.count + v->hints_live.count + v->hints_frozen.count,
-        .buffered_bytes =
-            v->live.bytes + v->frozen.bytes + v->hints_live.bytes + v->hints_frozen.bytes,
+        .buffered_bytes = v->live.bytes + v->hints_live.bytes + v->pages_live.entries.bytes +
+                          vnode_frozen_bytes(v),
     };
     if (since != 0) {
         /* Times of writes are those of turns: none is later than it says. */

@@ -29,7 +29,10 @@ static uint64_t rows_bytes(const struct wbuf *b)
 
 static uint64_t buffered_bytes(const struct vnode *v)
 {
-    return rows_bytes(&v->live) + rows_bytes(&v->frozen) + rows_bytes(&v->hints_live) +
+    uint64_t pages = v->pages_live.page_bytes + v->pages_live.entries.data_bytes +
+                     v->pages_frozen.page_bytes + v->pages_frozen.entries.data_bytes;
+
+    return pages + rows_bytes(&v->live) + rows_bytes(&v->frozen) + rows_bytes(&v->hints_live) +
            rows_bytes(&v->hints_frozen);
 }
 

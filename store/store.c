@@ -336,6 +336,8 @@ int store_vnode_open(struct store *s, uint32_t partition, bool create, uint64_t 
         if (err != 0)
             return err;
     }
+    if (vnode_has_pages(s->vnodes[partition]))
+        journal_allow_pages(s->journal);
     if (s->vnodes[partition]->want != 0)
         engine_submit(s, s->vnodes[partition], 0);
     if (opened && s->away && s->vnodes[partition]->standing == STANDING_WHOLE)

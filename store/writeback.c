@@ -48,10 +48,8 @@ static void unlist(struct store *s, struct vnode *v)
     v->live_lsn = 0;
 }
 
-void engine_note_write(struct store *s, struct vnode *v, uint64_t lsn)
+void engine_note_buffered(struct store *s, struct vnode *v, uint64_t lsn)
 {
-    v->writes++;
-    v->last_write_ms = s->now_ms;
     if (v->listed)
         return;
     v->listed = true;
@@ -64,11 +62,19 @@ void engine_note_write(struct store *s, struct vnode *v, uint64_t lsn)
     s->newest = v;
 }
 
+void engine_note_write(struct store *s, struct vnode *v, uint64_t lsn)
+{
+    v->writes++;
+    v->last_write_ms = s->now_ms;
+    engine_note_buffered(s, v, lsn);
+}
+
 void engine_drop_live(struct store *s, struct vnode *v)
 {
     unlist(s, v);
     wbuf_clear(&v->live);
     wbuf_clear(&v->hints_live);
+    page_buffer_clear(&v->pages_live);
 }
 
 /* --- lending --- */
@@ -86,10 +92,20 @@ static void forget_flushing(struct store *s, struct vnode *v)
     for (uint32_t i = 0; i < s->flushing_count; i++)
         if (s->flushing[i] == v) {
             s->flushing[i] = s->flushing[--s->flushing_count];
-            s->flushing_bytes -= v->frozen.bytes + v->hints_frozen.bytes;
+            s->flushing_bytes -= vnode_frozen_bytes(v);
             v->frozen_lsn = v->again_end = 0;
             return;
         }
+}
+
+/* Start the journal sync that a flush of pages waits for. Returns its LSN, or 0 if the job needs none. */
+static uint64_t request_sync(struct store *s, const struct vnode *v)
+{
+    if (!(v->work.todo & VNODE_FLUSH) || v->pages_frozen.entries.count == 0)
+        return 0;
+    journal_kick(s->journal);
+    journal_sync(s->journal, v->last_page_lsn);
+    return v->last_page_lsn;
 }
 
 void engine_submit(struct store *s, struct vnode *v, unsigned todo)
@@ -107,6 +123,7 @@ void engine_submit(struct store *s, struct vnode *v, unsigned todo)
         v->want = v->work.todo & ~(unsigned)VNODE_RELOCK;
         v->work.todo = VNODE_RELOCK;
     }
+    v->work.sync_lsn = request_sync(s, v);
     v->work.now_ms = s->now_ms;
     v->work.protocol = s->protocol;
     v->work.vnodes = s->open_count;
@@ -135,24 +152,27 @@ void engine_submit(struct store *s, struct vnode *v, unsigned todo)
 void engine_freeze(struct store *s, struct vnode *v)
 {
     struct wbuf empty = v->frozen, empty_hints = v->hints_frozen;
+    struct page_buffer empty_pages = v->pages_frozen;
 
     ASSERT(!v->busy && v->frozen.count == 0 && v->hints_frozen.count == 0 &&
-           s->flushing_count < ENGINE_FLUSHING);
+           empty_pages.entries.count == 0 && s->flushing_count < ENGINE_FLUSHING);
     v->frozen = v->live;
     v->hints_frozen = v->hints_live;
     v->live = empty;
     v->hints_live = empty_hints;
+    v->pages_frozen = v->pages_live;
+    v->pages_live = empty_pages;
     v->frozen_lsn = v->live_lsn;
     v->frozen_since_us = v->live_since_us;
     v->retry_us = 0;
     unlist(s, v);
     s->flushing[s->flushing_count++] = v;
-    s->flushing_bytes += v->frozen.bytes + v->hints_frozen.bytes;
+    s->flushing_bytes += vnode_frozen_bytes(v);
 }
 
 void engine_make_room(struct vnode *v)
 {
-    uint64_t fresh = v->frozen.bytes + v->hints_frozen.bytes;
+    uint64_t fresh = vnode_frozen_bytes(v);
 
     if (v->env != NULL)
         lmdb_env_make_room(v->env, ROOM_TIMES * (v->file_bytes + fresh));
@@ -204,13 +224,13 @@ void engine_collect(struct store *s, struct vnode *v)
                               VNODE_NEW_ID | VNODE_INDEX);
         v->retry_us = s->now_us + RETRY_US;
         if (v->env != NULL) /* it may have been the map */
-            lmdb_env_make_room(v->env, RETRY_ROOM_TIMES * (w->file_bytes + v->frozen.bytes +
-                                                           v->hints_frozen.bytes));
+            lmdb_env_make_room(v->env, RETRY_ROOM_TIMES * (w->file_bytes + vnode_frozen_bytes(v)));
     } else if (w->todo & VNODE_FLUSH) {
         forget_flushing(s, v);
         wbuf_clear(&v->frozen);
         v->replayed = false; /* it was all in the first buffer to be written back */
         wbuf_clear(&v->hints_frozen);
+        page_buffer_clear(&v->pages_frozen);
         v->frozen_since_us = 0;
         v->asked = v->awaited = false;
         v->retry_us = 0;

@@ -170,6 +170,41 @@ static int flush_hints(struct flush *f)
     return err != 0 ? err : flush_convert(f, f->v->hints_frozen.count);
 }
 
+/* With this order, each commit leaves every object in the file with its pages. */
+static int flush_in_order(struct flush *f)
+{
+    int err = flush_pages_put(f);
+
+    err = err != 0 ? err : flush_objects(f);
+    return err != 0 ? err : flush_pages_remove(f);
+}
+
+/* On a full disk, what frees space goes first. Until the flush ends, only the journal keeps objects and pages consistent. */
+static int flush_deletes_first(struct flush *f)
+{
+    if (f->v->pages_frozen.entries.count == 0)
+        return flush_objects(f);
+    reserve_begin_use();
+    int removed = flush_pages_remove(f);
+
+    reserve_end_use();
+    int err = removed == 0 || removed == -ERR_DISKFULL ? flush_objects(f) : removed;
+
+    err = err != 0 ? err : removed;
+    return err != 0 ? err : flush_pages_put(f);
+}
+
+/* Pages must not get ahead of the journal. Its replay would bring back an older object, whose pages the flush has removed. */
+static int flush_buffers(struct flush *f)
+{
+    const struct vnode_work *w = &f->v->work;
+    int err = w->sync_lsn != 0 ? f->conf->await_sync(f->conf->arg, w->sync_lsn) : 0;
+
+    if (err == 0)
+        err = w->tight ? flush_deletes_first(f) : flush_in_order(f);
+    return err != 0 ? err : flush_hints(f);
+}
+
 /* Reserve numbers, or take a new id. */
 static int change_meta(struct flush *f)
 {
@@ -241,8 +276,8 @@ static int write_rows(struct flush *f)
     int err = 0;
 
     f->records = f->bytes = 0;
-    if (w->todo & VNODE_FLUSH && (err = flush_objects(f)) == 0)
-        err = flush_hints(f);
+    if (w->todo & VNODE_FLUSH)
+        err = flush_buffers(f);
     if (err == 0 && w->todo & VNODE_EXPIRE)
         err = flush_expire(f);
     if (err == 0 && w->todo & VNODE_MARK)
@@ -323,7 +358,8 @@ void flush_work(struct vnode *v, const struct flush_conf *conf)
     v->work.flushed_records = f.records;
     v->work.flushed_bytes = f.bytes;
     v->work.file_bytes = lmdb_env_bytes(v->env);
-    reserve_fill(v->work.keys > 0 ? v->work.file_bytes * v->work.vnodes : 0);
+    reserve_fill(
+        v->work.keys > 0 || v->work.runs.has_collections ? v->work.file_bytes * v->work.vnodes : 0);
     if (err != -ERR_CORRUPT) {
         vnode_measure(v, v->env);
         note_commits(v, conf);

@@ -14,8 +14,9 @@ struct flush_conf {
     const struct vnode_conf *vnode; /* to replace a damaged one */
     bool leaves;                    /* keep Merkle leaves; off only to measure what they cost */
     bool no_compression;
-    uint64_t btree_bytes, convert_bytes; /* see struct store_conf */
-    void (*between)(void *arg);          /* called between the steps of a job; may be NULL */
+    uint64_t btree_bytes, convert_bytes;        /* see struct store_conf */
+    void (*between)(void *arg);                 /* called between the steps of a job; may be NULL */
+    int (*await_sync)(void *arg, uint64_t lsn); /* as journal_await_sync(), for work.sync_lsn */
     void *arg;
 };
 

@@ -129,8 +129,21 @@ int flush_write_summary(struct flush *f, const struct position *pos, struct slic
 /* One job of VNODE_BACKFILL. */
 int flush_backfill(struct flush *f);
 
+/* flush_pages.c. */
+
+/* As flush_begin(), in a file that then has the table of collection pages. */
+int flush_pages_begin(struct flush *f);
+/* Write the pages of the frozen buffer, or its removals. */
+int flush_pages_put(struct flush *f);
+int flush_pages_remove(struct flush *f);
+/* In the open transaction: delete all pages together with the data, or read them all. */
+int flush_pages_clear(struct flush *f);
+int flush_pages_verify(struct flush *f);
+
 /* flush_runs.c. */
 
+/* Prepare the file for sorted runs, unless it has some. */
+int flush_create_runs(struct flush *f);
 /* In an applied transaction: a bit for each table whose B-tree is to become sorted runs. */
 unsigned flush_tables_to_convert(struct flush *f);
 /* After a commit of so many rows, convert a part of those tables in proportion. */

@@ -138,6 +138,7 @@ int flush_wipe(struct flush *f)
 
     err = err != 0 ? err : vnode_txn_clear(&f->txn, LMDB_DATA);
     err = err != 0 ? err : vnode_txn_clear(&f->txn, LMDB_HINTS);
+    err = err != 0 ? err : flush_pages_clear(f);
     err = err != 0 ? err : clear_indexes(f);
     return flush_commit(f, err != 0 ? err : clear_leaves(f));
 }
@@ -179,7 +180,7 @@ int flush_repair(struct flush *f, bool data)
         return err;
     err = flush_begin(f);
     f->amnesia = data;
-    if (err == 0 && data)
+    if (err == 0 && data && (err = flush_pages_verify(f)) == 0)
         err = clear_leaves(f);
     err = err != 0 ? err : clear_indexes(f);
     err = err != 0 ? err : add_rows(f, &any_damaged);

@@ -27,7 +27,7 @@ unsigned flush_tables_to_convert(struct flush *f)
     if (runs_writer(env, &runs) != 0 ||
         (runs == NULL && f->v->work.protocol < PROTOCOL_SORTED_RUNS))
         return 0;
-    for (enum lmdb_db db = 0; (int)db < RUNS_TABLES; db++) {
+    for (enum lmdb_db db = 0; (int)db < RUNS_MIXED_TABLES; db++) {
         const struct runs_table *t = runs_table(runs, db);
         uint64_t most = f->conf->btree_bytes / (db == LMDB_DATA ? 1 : INDEX_SHARE);
 
@@ -37,8 +37,10 @@ unsigned flush_tables_to_convert(struct flush *f)
     return tables;
 }
 
-static int create_runs(struct flush *f)
+int flush_create_runs(struct flush *f)
 {
+    if (lmdb_write_has(f->v->env, LMDB_RANGES))
+        return 0;
     int err = flush_begin(f);
 
     f->v->work.meta.format = VNODE_FORMAT_RUNS | (f->v->work.meta.format & VNODE_FORMAT_SUMMARIES);
@@ -63,7 +65,7 @@ static int convert_table(struct flush *f, enum lmdb_db db, uint64_t bytes)
 {
     struct mixed_conversion c = {
         .cursor.table = flush_table(f, db), .bytes_left = bytes, .is_sound = is_sound, .arg = f};
-    int err = lmdb_write_has(f->v->env, LMDB_RANGES) ? 0 : create_runs(f);
+    int err = flush_create_runs(f);
 
     for (bool has_more = true; err == 0 && c.bytes_left > 0 && has_more;
          has_more = c.boundary.len > 0)
@@ -94,7 +96,7 @@ int flush_convert(struct flush *f, uint64_t rows)
 
     if (f->v->work.space != RUNS_SPACE_AMPLE)
         return 0;
-    for (enum lmdb_db db = 0; err == 0 && (int)db < RUNS_TABLES; db++)
+    for (enum lmdb_db db = 0; err == 0 && (int)db < RUNS_MIXED_TABLES; db++)
         if (f->to_convert & 1u << db)
             err = convert_table(f, db, min_u64(rows * CONVERTED_PER_ROW, f->conf->convert_bytes));
     return end_conversion(f, err);

@@ -36,13 +36,25 @@ static int commit(struct salvage *s)
     return err;
 }
 
+static int finish(struct salvage *s, int err)
+{
+    if (s->rows == 0)
+        return err;
+    return err == 0 ? commit(s) : flush_commit(s->f, err);
+}
+
+static void make_room(struct vnode *v, size_t value_len)
+{
+    lmdb_env_make_room(v->env, ROOM_TIMES * (lmdb_env_bytes(v->env) + TXN_BYTES + value_len));
+}
+
 /* The rows of a packed file may not fit on the disk, or in the map, unless they are packed again. */
 static int begin(struct salvage *s, size_t value_len)
 {
     struct vnode *v = s->f->v;
     int err = 0;
 
-    lmdb_env_make_room(v->env, ROOM_TIMES * (lmdb_env_bytes(v->env) + TXN_BYTES + value_len));
+    make_room(v, value_len);
     if (s->sink.is_packed && s->saved == 0) {
         v->work.protocol = (uint8_t)max_u64(v->work.protocol, PROTOCOL_PACKED_VALUES);
         err = flush_convert_data(s->f, UINT64_MAX);
@@ -72,16 +84,43 @@ static int save_row(void *arg, struct slice key, struct slice value)
     return err == 0 && (s->rows == TXN_ROWS || s->bytes >= TXN_BYTES) ? commit(s) : err;
 }
 
+static int save_page(void *arg, struct slice key, struct slice page)
+{
+    struct salvage *s = arg;
+    int err = 0;
+
+    if (key.len != PAGE_KEY)
+        return 0;
+    if (s->rows > 0 &&
+        (s->bytes + page.len > TXN_BYTES || !runs_has_room(s->f->txn.batch, LMDB_COLLECTIONS, key)))
+        err = commit(s);
+    if (err == 0 && s->rows++ == 0) {
+        make_room(s->f->v, page.len);
+        err = flush_pages_begin(s->f);
+    }
+    if (err != 0)
+        return err;
+    s->bytes += key.len + page.len;
+    runs_put(s->f->txn.batch, LMDB_COLLECTIONS, key, page);
+    return 0;
+}
+
+/* They go first, so that an interrupted salvage leaves no object without its pages. */
+static int salvage_pages(struct flush *f)
+{
+    struct salvage s = {.f = f, .sink = {.row = save_page, .arg = &s}};
+
+    return finish(&s, vnode_salvage_pages(&f->v->work.ruin, &s.sink));
+}
+
 void flush_salvage(struct flush *f, bool may_be_stale)
 {
     struct salvage s = {.f = f, .sink = {.row = save_row, .arg = &s}, .may_be_stale = may_be_stale};
     struct vnode *v = f->v;
-    int err = vnode_salvage_rows(&v->work.ruin, &s.sink);
+    int pages_err = salvage_pages(f);
+    int err = pages_err == -ERR_IO ? 0 : finish(&s, vnode_salvage_rows(&v->work.ruin, &s.sink));
 
-    if (err == 0 && s.rows > 0)
-        err = commit(&s);
-    else if (s.rows > 0)
-        flush_commit(f, err);
+    err = err != 0 ? err : pages_err;
     if (flush_split_leaves(f) == -ERR_IO)
         check_panic("vnode %" PRIu32 ": flush failed; check the disk", v->partition);
     v->work.salvage_err = err;

@@ -173,6 +173,11 @@ static void prepare_if_needed(void *arg)
     pthread_mutex_unlock(&f->lock);
 }
 
+static int await_sync(void *arg, uint64_t lsn)
+{
+    return journal_await_sync(((struct flusher *)arg)->journal, lsn);
+}
+
 static void work_on(struct flusher *f, struct vnode *v)
 {
     if (v->work.todo & VNODE_DROP) {
@@ -235,6 +240,7 @@ int flusher_open(struct flusher **out, const struct flusher_conf *conf)
         return -ERR_NOMEM;
     f->conf = *conf;
     f->conf.flush.between = prepare_if_needed;
+    f->conf.flush.await_sync = await_sync;
     f->conf.flush.arg = f;
     f->may_idle = cpu_can_idle();
     pthread_mutex_init(&f->lock, NULL);

@@ -354,7 +354,7 @@ int disk_tree_salvage(const struct disk_tree *t, struct lmdb_salvage *file,
     struct run_key boundary;
     int err = lmdb_salvage_scan(file, LMDB_META, salvage_progress, &search);
 
-    err = err != 0 ? err : runs_salvage(file, sink, &boundary);
+    err = err != 0 ? err : runs_salvage(file, LMDB_DATA, sink, &boundary);
     err = err != 0 ? err : disk_btree_salvage(t, file, run_key_slice(&boundary), sink);
     sink->damaged |= !search.intact || lmdb_salvage_is_damaged(file);
     return err;

@@ -153,11 +153,20 @@ uint64_t journal_append(struct journal *j, enum journal_type type, uint32_t part
     ASSERT(partition <= UINT16_MAX);
     pthread_mutex_lock(&j->lock);
     lsn = journal_append_locked(j, type, partition, parts, 3);
-    if (!j->patient && type != JOURNAL_HINT_REMOVE)
+    if (!j->patient && type != JOURNAL_HINT_REMOVE && type != JOURNAL_PAGE_REMOVE)
         j->awaited_lsn = lsn;
     j->promised = 0;
     pthread_mutex_unlock(&j->lock);
     return lsn;
+}
+
+void journal_allow_pages(struct journal *j)
+{
+    if (j->has_pages)
+        return;
+    pthread_mutex_lock(&j->lock);
+    j->has_pages = true;
+    pthread_mutex_unlock(&j->lock);
 }
 
 uint64_t journal_backlog(const struct journal *j)
@@ -218,6 +227,14 @@ static size_t fill_page(const struct journal *j, size_t run)
     return page_end - end;
 }
 
+static int update_header(struct journal *j)
+{
+    if (j->current.offset == JOURNAL_HEADER)
+        j->current.first_lsn = j->written_lsn + 1;
+    j->current.has_pages = j->has_pages;
+    return journal_file_stamp(&j->current, j->conf.worker, j->current.first_lsn);
+}
+
 bool journal_write_batch(struct journal *j)
 {
     struct batch *b = &j->batch;
@@ -225,8 +242,8 @@ bool journal_write_batch(struct journal *j)
     size_t run = seal_run(j, &last_lsn);
     int err = 0;
 
-    if (run > 0 && j->current.offset == JOURNAL_HEADER)
-        err = journal_file_stamp(&j->current, j->conf.worker, j->written_lsn + 1);
+    if (run > 0 && (j->current.offset == JOURNAL_HEADER || j->current.has_pages != j->has_pages))
+        err = update_header(j);
     if (run > 0 && err == 0)
         err = file_write_at(j->current.fd, b->data, run + fill_page(j, run), j->current.offset);
     if (err != 0)
@@ -324,6 +341,17 @@ uint64_t journal_sync(struct journal *j, uint64_t lsn)
     return synced;
 }
 
+int journal_await_sync(struct journal *j, uint64_t lsn)
+{
+    pthread_mutex_lock(&j->lock);
+    while (j->synced_lsn < lsn && !j->starved)
+        pthread_cond_wait(&j->synced, &j->lock);
+    int err = j->synced_lsn < lsn ? -ERR_DISKFULL : 0;
+
+    pthread_mutex_unlock(&j->lock);
+    return err;
+}
+
 void journal_stats(const struct journal *j, struct journal_stats *out)
 {
     struct journal *mutable = (struct journal *)(uintptr_t)j;
@@ -399,6 +427,7 @@ int journal_open(struct journal **out, const struct journal_conf *conf)
     pthread_condattr_init(&attr);
     pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
     pthread_cond_init(&j->wake, &attr);
+    pthread_cond_init(&j->synced, NULL);
     pthread_condattr_destroy(&attr);
     err = journal_batch_room(j, JOURNAL_RECORD);
     if (err == 0)
@@ -443,6 +472,7 @@ void journal_close(struct journal *j, bool clean)
     journal_file_unclaim(j->dir);
     pthread_mutex_destroy(&j->lock);
     pthread_cond_destroy(&j->wake);
+    pthread_cond_destroy(&j->synced);
     free(j->batch.data);
     free(j->retained.items);
     free(j->released.items);

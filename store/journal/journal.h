@@ -64,6 +64,10 @@ int journal_check(struct journal *j, size_t payload, enum journal_use use);
 uint64_t journal_append(struct journal *j, enum journal_type type, uint32_t partition,
                         struct slice a, struct slice b, struct slice c);
 
+/* The worker has collection pages. From now on, segments get the version that may have their records, and each is synced before
+ * the next is written. For the thread that appends. */
+void journal_allow_pages(struct journal *j);
+
 /* Bytes that wait for the next segment. journal_check() refuses from 32 MiB on. */
 uint64_t journal_backlog(const struct journal *j);
 
@@ -73,7 +77,7 @@ uint64_t journal_backlog(const struct journal *j);
 bool journal_kick(struct journal *j);
 
 /* Does only work in the background wait for the records that are appended from now on? Then they are synced with
- * others, or some milliseconds later: a sync costs everybody on the disk. Removals of hints are always like
+ * others, or some milliseconds later: a sync costs everybody on the disk. Removals of hints and pages are always like
  * this. For the thread that appends. Off at first. */
 void journal_set_patient(struct journal *j, bool patient);
 
@@ -91,6 +95,9 @@ uint64_t journal_synced(const struct journal *j);
  * it has been. If that is not enough, a sync begins now, or when the one that is running has ended, and progress is
  * called after each until it is. Call it after journal_kick(). */
 uint64_t journal_sync(struct journal *j, uint64_t lsn);
+
+/* Block until the sync that journal_sync() has requested. -ERR_DISKFULL: the record waits for a segment that cannot be made. */
+int journal_await_sync(struct journal *j, uint64_t lsn);
 
 /* Nothing with an LSN below `needed` is needed any more: whole segments below it become free, to be
  * recycled or removed by journal_prepare(). `tight`: others find no room on the disk, so that none is kept. */

@@ -88,7 +88,7 @@ int journal_file_stamp(const struct journal_file *s, uint32_t worker, uint64_t f
     uint8_t page[FILE_PAGE] = {0};
     struct journal_header h = {
         .magic = JOURNAL_MAGIC,
-        .version = JOURNAL_VERSION,
+        .version = s->has_pages ? JOURNAL_VERSION_PAGES : JOURNAL_VERSION,
         .worker = worker,
         .sequence = s->sequence,
         .nonce = s->nonce,
@@ -100,7 +100,7 @@ int journal_file_stamp(const struct journal_file *s, uint32_t worker, uint64_t f
     memcpy(page, &h, sizeof h);
     /* A segment that is about to be written to holds nothing yet, and a whole page need not be read first.
      * One that is being recycled may still be found under its old name: its records stay. */
-    bool whole = first_lsn != 0 && s->size >= sizeof page;
+    bool whole = first_lsn != 0 && s->offset == JOURNAL_HEADER && s->size >= sizeof page;
     return file_write_at(s->fd, page, whole ? sizeof page : sizeof h, 0);
 }
 

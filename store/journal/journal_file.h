@@ -9,9 +9,11 @@ struct journal_file {
     int fd; /* -1: none */
     uint64_t sequence;
     uint64_t nonce;
-    uint64_t size;     /* bytes of the file */
-    uint64_t offset;   /* where the next record goes */
+    uint64_t size;   /* bytes of the file */
+    uint64_t offset; /* where the next record goes */
+    uint64_t first_lsn;
     uint64_t last_lsn; /* newest record in it, 0: none */
+    bool has_pages;    /* its version is JOURNAL_VERSION_PAGES */
     bool reserve;      /* it was kept for deletes on a full disk */
 };
 
@@ -39,7 +41,7 @@ void journal_file_unclaim(const char *dir);
 int journal_file_recycle(struct journal_file *out, const char *dir, uint32_t worker,
                          const char *old_path, uint64_t sequence, uint64_t size);
 
-/* Note in the header the LSN of the first record, which is about to be written. Not synced here. */
+/* Write the header, with the LSN of the first record. Not synced here. */
 int journal_file_stamp(const struct journal_file *s, uint32_t worker, uint64_t first_lsn);
 
 /* Make a file of `size` bytes that journal_file_recycle() can use when the disk is full. leisure as above. */

@@ -4,7 +4,7 @@
  * Segment header, at offset 0:
  *   offset size field
  *   0      8    magic "CWJRNL01"
- *   8      4    format version: 1
+ *   8      4    format version: 1, or 2 if it may have records of pages. Older releases refuse 2
  *   12     4    worker that wrote it
  *   16     8    sequence number of the segment
  *   24     8    nonce: random; seeds every checksum of this segment, so that what a recycled file
@@ -30,6 +30,8 @@
  *               PUT          position (16), encoded object
  *               HINT_ADD     target (16), position (16), time in ms (8)
  *               HINT_REMOVE  target (16), position (16)
+ *               PAGE_PUT     position (16), page ID (16), collection page
+ *               PAGE_REMOVE  position (16), page ID (16)
  *               DROP         nothing: everything before is void for this partition
  *               MARK, CLEAN  nothing
  *
@@ -48,6 +50,7 @@
 
 enum {
     JOURNAL_VERSION = 1,
+    JOURNAL_VERSION_PAGES = 2,
     JOURNAL_HEADER = 64, /* bytes of a segment header */
     JOURNAL_RECORD = 32, /* bytes of a record header */
     JOURNAL_ALIGN = 8,
@@ -60,6 +63,8 @@ enum journal_type {
     JOURNAL_DROP = 4,
     JOURNAL_MARK = 5,
     JOURNAL_CLEAN = 6,
+    JOURNAL_PAGE_PUT = 7,
+    JOURNAL_PAGE_REMOVE = 8,
 };
 
 struct journal_header {
@@ -102,6 +107,11 @@ static inline uint64_t journal_record_checksum(const uint8_t *record, uint32_t l
     uint64_t seed = hash64_seed(record, offsetof(struct journal_record, checksum), nonce);
 
     return hash64_seed(record + JOURNAL_RECORD, len - JOURNAL_RECORD, seed);
+}
+
+static inline bool journal_is_page_record(const struct journal_record *r)
+{
+    return r->type == JOURNAL_PAGE_PUT || r->type == JOURNAL_PAGE_REMOVE;
 }
 
 static inline uint64_t journal_padded(uint64_t len)

@@ -64,7 +64,8 @@ struct journal {
     /* Everything below is guarded by the lock. Records are written with the lock held, so that they
      * reach the file in order; syncs, and making files, are done without it. */
     pthread_mutex_t lock;
-    pthread_cond_t wake; /* the journal thread waits for work or for a segment */
+    pthread_cond_t wake;   /* the journal thread waits for work or for a segment */
+    pthread_cond_t synced; /* for journal_await_sync() */
     struct batch batch;
     uint64_t next_lsn;
     uint64_t written_lsn;  /* the kernel has it: it survives this process */
@@ -79,7 +80,9 @@ struct journal {
     bool told;    /* what has been synced last, somebody has asked for */
     bool stuck;   /* the batch needs the next segment, which the journal thread goes to */
     bool stopping;
-    bool marked;                       /* the newest record is a MARK */
+    bool starved;   /* the disk has no room for the segment that the batch needs */
+    bool has_pages; /* see journal_allow_pages(); only the loop writes it */
+    bool marked;    /* the newest record is a MARK */
     struct journal_file current, next; /* next.fd < 0: not prepared */
     uint64_t sequence;                 /* of the newest segment made */
     uint64_t next_bytes;               /* of the one to be made after `current` */

@@ -270,12 +270,24 @@ static void trim_segments(const char *dir, struct journal_replay *r)
     }
 }
 
+/* The replay may flush pages, which must not get ahead of the journal on disk. A killed process may not have synced it. */
+static int sync_before_pages(const char *dir, struct journal_replay *r)
+{
+    int err = 0;
+
+    for (uint32_t i = 0; err == 0 && i < r->segment_count; i++)
+        err = journal_file_sync(dir, r->segments[i].sequence);
+    r->write_failed |= err == -ERR_IO || err == -ERR_DISKFULL;
+    return err == -ERR_DISKFULL ? 0 : err;
+}
+
 int journal_replay(const char *dir, struct journal_replay *r)
 {
     struct journal_walker w = {.dir = dir, .worker = r->worker};
     struct journal_record record;
     uint64_t total = 0, done = 0;
     uint32_t reported = 0;
+    bool needs_sync = !r->read_only;
     int rc;
 
     r->records = r->next_lsn = r->damaged = r->skipped = r->corrected = r->torn = 0;
@@ -298,6 +310,11 @@ int journal_replay(const char *dir, struct journal_replay *r)
             done += r->segments[reported].bytes;
         if (r->progress != NULL && r->records % 65536 == 0)
             r->progress(r->arg, done + w.found, total);
+        if (needs_sync && journal_is_page_record(&record)) {
+            needs_sync = false;
+            if ((rc = sync_before_pages(dir, r)) != 0)
+                break;
+        }
         rc = replay_record(&w, &record, r);
         if (rc != 1)
             break;

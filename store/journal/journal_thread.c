@@ -93,6 +93,7 @@ static void sync_current(struct journal *j)
     j->expected_lsn = j->written_lsn + records;
     j->told |= j->asked_lsn > j->synced_lsn;
     j->synced_lsn = upto;
+    pthread_cond_broadcast(&j->synced);
     j->stats.syncs++;
     j->stats.sync_started_us = 0;
     j->stats.last_sync_us = (uint32_t)took;
@@ -167,7 +168,8 @@ static bool switch_segment(struct journal *j)
     uint64_t need = journal_first_record(j);
     struct journal_file old;
 
-    if (j->conf.durability != STORE_NEVER && j->current.fd >= 0)
+    /* A replay cannot tell that all of its first segment is lost, and objects depend on the pages before them. */
+    if ((j->conf.durability != STORE_NEVER || j->has_pages) && j->current.fd >= 0)
         sync_current(j);
     while (j->next.fd < 0 || j->next.size < need + JOURNAL_HEADER) {
         if (j->preparing) {
@@ -183,8 +185,11 @@ static bool switch_segment(struct journal *j)
             break;
         if (j->stopping)
             return false;
+        j->starved = true;
+        pthread_cond_broadcast(&j->synced);
         journal_wait_us(j, JOURNAL_RETRY_US);
     }
+    j->starved = false;
     old = j->current;
     if (old.fd >= 0 && journal_retain(j, old.sequence, old.last_lsn, old.size) != 0)
         check_panic("no memory for the list of journal segments");

@@ -99,7 +99,7 @@ static int load_segment(struct journal_walker *w)
     if (!journal_correct_header(w->data, got))
         return 0;
     memcpy(&h, w->data, sizeof h);
-    if (h.version != JOURNAL_VERSION)
+    if (h.version != JOURNAL_VERSION && h.version != JOURNAL_VERSION_PAGES)
         return -ERR_VERSION;
     if (h.sequence != segment->sequence || h.worker != w->worker)
         return 0; /* an interrupted recycling: nobody needed what it held */
@@ -119,8 +119,8 @@ static bool good_record(const struct journal_walker *w, size_t at, struct journa
         return false;
     memcpy(out, w->data + at, sizeof *out);
     if (out->len < JOURNAL_RECORD || out->len > w->size - at || out->type < JOURNAL_PUT ||
-        out->type > JOURNAL_CLEAN || out->zero != 0 || out->zero2 != 0 || out->lsn <= w->above ||
-        (w->above != 0 && out->lsn - w->above > UINT32_MAX))
+        out->type > JOURNAL_PAGE_REMOVE || out->zero != 0 || out->zero2 != 0 ||
+        out->lsn <= w->above || (w->above != 0 && out->lsn - w->above > UINT32_MAX))
         return false;
     return out->checksum == journal_record_checksum(w->data + at, out->len, w->nonce);
 }

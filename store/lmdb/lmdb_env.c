@@ -36,9 +36,9 @@ enum {
     MAP_FIRST = 8 << 20,
 };
 
-static const char *const db_names[LMDB_DBS] = {LMDB_DATA_NAME, "expiry",     "tombs",  "leaves",
-                                               "hints",        "meta",       "ranges", "pages",
-                                               "values",       "value_pages"};
+static const char *const db_names[LMDB_DBS] = {
+    LMDB_DATA_NAME, "expiry", "tombs", "leaves", "hints",      "collections",
+    "meta",         "ranges", "pages", "values", "value_pages"};
 
 const char *lmdb_db_name(enum lmdb_db db)
 {
@@ -185,9 +185,10 @@ static int open_databases(struct lmdb_env *e, bool create)
     if (e->foreign && lmdb_fixed_read_main(e, txn) != 0)
         rc = EAGAIN; /* EIO would count as damage */
     for (int i = 0; i < LMDB_RANGES && rc == 0; i++)
-        rc = mdb_dbi_open(txn, db_names[i], create ? MDB_CREATE : 0, &e->dbi[i]);
-    for (int i = LMDB_RANGES; i < LMDB_DBS && rc == 0; i++)
-        if ((rc = mdb_dbi_open(txn, db_names[i], 0, &e->dbi[i])) == MDB_NOTFOUND)
+        if (i != LMDB_COLLECTIONS)
+            rc = mdb_dbi_open(txn, db_names[i], create ? MDB_CREATE : 0, &e->dbi[i]);
+    for (int i = LMDB_COLLECTIONS; i < LMDB_DBS && rc == 0; i++)
+        if (i != LMDB_META && (rc = mdb_dbi_open(txn, db_names[i], 0, &e->dbi[i])) == MDB_NOTFOUND)
             rc = 0;
     if (rc == 0)
         rc = mdb_set_compare(txn, e->dbi[LMDB_DATA], compare_positions);

@@ -8,6 +8,7 @@
  *   leaves   leaf number (4, big-end)            -> see store/row/merkle_leaf.h
  *            0xff, position (16)                 -> see store/row/summary_row.h
  *   hints    target (16), position (16)          -> time (8), check (8; store/row/index_row.h)
+ *   collections  position (16), page ID (16)     -> a collection page (store/pages.h). It has only sorted runs, and no B-tree.
  *   meta     name                                -> see store/vnode/vnode.h
  *   ranges, pages, values, value_pages           -> sorted runs (store/runs/runs_format.h). The first put creates each,
  *                                                   and until then it reads as empty.
@@ -33,6 +34,7 @@ enum lmdb_db {
     LMDB_TOMBS,
     LMDB_LEAVES,
     LMDB_HINTS,
+    LMDB_COLLECTIONS,
     LMDB_META,
     LMDB_RANGES,
     LMDB_PAGES,

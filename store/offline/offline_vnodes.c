@@ -1,6 +1,7 @@
 /* Merges the journals of a stopped node with its vnodes. See offline_vnodes.h. */
 #include "store/offline/offline_vnodes.h"
 
+#include "base/bitflip.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "core/object/horizon.h"
@@ -9,6 +10,7 @@
 #include "store/journal/journal_read.h"
 #include "store/row/bucket.h"
 #include "store/vnode/vnode_file.h"
+#include "store/vnode/vnode_pages.h"
 #include "store/vnode/vnode_salvage.h"
 
 #include <errno.h>
@@ -23,6 +25,14 @@ struct entry {
     uint32_t len;
     uint16_t worker;
     bool lost;
+    bool removes; /* a page */
+};
+
+/* The same for the put or removal of a collection page. */
+struct page_record {
+    struct entry entry;
+    uint8_t id[PAGE_KEY_ID];
+    uint8_t checksum[8]; /* of the page */
 };
 
 struct offline_vnodes {
@@ -32,6 +42,11 @@ struct offline_vnodes {
         struct entry *entries;
         size_t count, capacity;
     } index[LIMIT_PARTITIONS];
+    struct page_index {
+        struct page_record *records;
+        size_t count, capacity;
+        bool is_sorted;
+    } pages[LIMIT_PARTITIONS];
     bool has_journal[LIMIT_WORKERS];
 
     bool lost_writes;
@@ -39,14 +54,54 @@ struct offline_vnodes {
     struct offline_damage damage;
     struct buf object, bucket, spare;
     struct bucket_reader reader;
+
+    /* The file from which a page was read last. */
+    struct page_file {
+        struct lmdb_env *env;
+        uint32_t partition;
+        int error; /* of opening it */
+    } file;
+    struct buf page;
 };
 
 /* The journals. */
+
+/* The entry for what follows the key in the current record. */
+static struct entry locate(const struct offline_vnodes *v, struct slice payload, size_t key_len)
+{
+    struct entry e = {.segment = v->replay.payload_segment,
+                      .offset = v->replay.payload_offset + key_len,
+                      .len = (uint32_t)(payload.len - key_len),
+                      .worker = (uint16_t)v->replay.worker};
+
+    memcpy(e.position.b, payload.data, POSITION_BYTES);
+    return e;
+}
+
+static int index_page(struct offline_vnodes *v, const struct journal_record *record,
+                      struct slice payload)
+{
+    if (record->partition >= LIMIT_PARTITIONS || payload.len < PAGE_KEY)
+        return -ERR_FORMAT;
+    struct page_index *index = &v->pages[record->partition];
+
+    if (index->count == index->capacity && !ARRAY_GROW(index->records, index->capacity, 64))
+        return -ERR_NOMEM;
+    struct page_record *r = &index->records[index->count++];
+
+    r->entry = locate(v, payload, PAGE_KEY);
+    r->entry.removes = record->type == JOURNAL_PAGE_REMOVE;
+    memcpy(r->id, payload.data + POSITION_BYTES, PAGE_KEY_ID);
+    store_le64(r->checksum, hash64(payload.data + PAGE_KEY, r->entry.len));
+    return 0;
+}
 
 static int index_record(void *arg, const struct journal_record *record, struct slice payload)
 {
     struct offline_vnodes *v = arg;
 
+    if (journal_is_page_record(record))
+        return index_page(v, record, payload);
     if (record->type != JOURNAL_PUT && record->type != JOURNAL_DROP)
         return 0;
     if (record->partition >= LIMIT_PARTITIONS ||
@@ -55,18 +110,12 @@ static int index_record(void *arg, const struct journal_record *record, struct s
     struct index *index = &v->index[record->partition];
 
     if (record->type == JOURNAL_DROP) {
-        index->count = 0;
+        index->count = v->pages[record->partition].count = 0;
         return 0;
     }
     if (index->count == index->capacity && !ARRAY_GROW(index->entries, index->capacity, 64))
         return -ERR_NOMEM;
-    struct entry *e = &index->entries[index->count++];
-
-    *e = (struct entry){.segment = v->replay.payload_segment,
-                        .offset = v->replay.payload_offset + POSITION_BYTES,
-                        .len = (uint32_t)(payload.len - POSITION_BYTES),
-                        .worker = (uint16_t)v->replay.worker};
-    memcpy(e->position.b, payload.data, POSITION_BYTES);
+    index->entries[index->count++] = locate(v, payload, POSITION_BYTES);
     return 0;
 }
 
@@ -96,6 +145,7 @@ int offline_vnodes_open(const char *data_dir, struct offline_vnodes **out)
     if (v == NULL)
         return -ERR_NOMEM;
     v->data_dir = data_dir;
+    v->file.partition = LIMIT_PARTITIONS;
     file_path(journals.folder, "%s/journal", data_dir);
     while (file_list_next(&journals)) {
         unsigned long worker = strtoul(journals.name, NULL, 10);
@@ -125,8 +175,12 @@ void offline_vnodes_close(struct offline_vnodes *v)
 {
     if (v == NULL)
         return;
-    for (size_t i = 0; i < LIMIT_PARTITIONS; i++)
+    for (size_t i = 0; i < LIMIT_PARTITIONS; i++) {
         free(v->index[i].entries);
+        free(v->pages[i].records);
+    }
+    lmdb_env_close(v->file.env);
+    buf_free(&v->page);
     offline_damage_free(&v->damage);
     buf_free(&v->object);
     buf_free(&v->bucket);
@@ -145,12 +199,12 @@ static int compare_entries(const void *a, const void *b)
     return order != 0 ? order : (x->offset > y->offset) - (x->offset < y->offset);
 }
 
-static int read_entry(struct offline_vnodes *v, const struct entry *e, struct slice *object)
+static int read_bytes(const struct offline_vnodes *v, const struct entry *e, uint8_t *room,
+                      struct slice *out)
 {
-    uint8_t *room = buf_reserve(&v->object, e->len);
     char dir[FILE_PATH], path[FILE_PATH];
 
-    *object = slice_of(room, 0);
+    *out = slice_of(room, 0);
     if (room == NULL)
         return -ERR_NOMEM;
     file_path(dir, "%s/journal/%u", v->data_dir, e->worker);
@@ -159,9 +213,17 @@ static int read_entry(struct offline_vnodes *v, const struct entry *e, struct sl
 
     if (fd < 0)
         return errno == ENOENT ? -ERR_IO : err_from_errno(errno);
-    int err = file_read_at(fd, room, e->len, e->offset, &object->len);
+    int err = file_read_at(fd, room, e->len, e->offset, &out->len);
 
     close(fd);
+    return err;
+}
+
+static int read_entry(struct offline_vnodes *v, const struct entry *e, struct slice *object)
+{
+    uint8_t *room = buf_reserve(&v->object, e->len);
+    int err = read_bytes(v, e, room, object);
+
     /* The replay has corrected only its own copy. */
     if (err == 0 && !e->lost && !bucket_is_sound(*object, &v->reader) &&
         !bucket_correct(room, object->len, &v->reader))
@@ -290,6 +352,19 @@ static void note_remains(void *arg, struct slice position, struct slice bucket)
         damage->has_unnamed = true;
 }
 
+static int skip_page(void *arg, struct slice key, struct slice page)
+{
+    (void)arg, (void)key, (void)page;
+    return 0;
+}
+
+/* A page does not name its key. */
+static void note_lost_page(void *damage, struct slice key, struct slice remains)
+{
+    (void)key, (void)remains;
+    ((struct offline_damage *)damage)->has_unnamed = true;
+}
+
 static int visit_file(struct scan *s, uint32_t partition, struct vnode_meta *meta)
 {
     struct salvage_sink sink = {.row = visit_row, .remains = note_remains, .arg = s};
@@ -302,9 +377,13 @@ static int visit_file(struct scan *s, uint32_t partition, struct vnode_meta *met
 
     if (err == 0 && ((err = lmdb_ruin_open(&ruin, folder)) == 0 || err == -ERR_NOTFOUND))
         err = vnode_salvage_rows(&ruin, &sink);
-    lmdb_ruin_close(&ruin);
     if (err == 0)
         err = sink.damaged ? -ERR_CORRUPT : offline_damage_check_file(folder);
+    sink = (struct salvage_sink){
+        .row = skip_page, .remains = note_lost_page, .arg = &s->vnodes->damage};
+    if (err == -ERR_CORRUPT && vnode_salvage_pages(&ruin, &sink) != 0)
+        err = -ERR_NOMEM;
+    lmdb_ruin_close(&ruin);
     err = err != 0 ? err : open_vnode(s->vnodes->data_dir, partition, &env, meta);
     lmdb_env_close(env);
     return err;
@@ -339,4 +418,74 @@ const struct offline_damage *offline_vnodes_damage(const struct offline_vnodes *
 bool offline_vnodes_lost_writes(const struct offline_vnodes *v)
 {
     return v->lost_writes;
+}
+
+/* Collection pages. */
+
+static int compare_page_key(const struct page_record *r, const struct position *pos,
+                            const uint8_t id[PAGE_KEY_ID])
+{
+    int order = position_compare(&r->entry.position, pos);
+
+    return order != 0 ? order : memcmp(r->id, id, PAGE_KEY_ID);
+}
+
+/* By key, and then newest first. */
+static int compare_page_records(const void *a, const void *b)
+{
+    const struct page_record *x = a, *y = b;
+    int order = compare_page_key(x, &y->entry.position, y->id);
+
+    return order != 0 ? order : compare_entries(&y->entry, &x->entry);
+}
+
+static const struct page_record *find_page_record(struct page_index *index,
+                                                  const struct position *pos,
+                                                  const uint8_t id[PAGE_KEY_ID])
+{
+    size_t low = 0, high = index->count;
+
+    if (!index->is_sorted && index->count > 0)
+        qsort(index->records, index->count, sizeof *index->records, compare_page_records);
+    index->is_sorted = true;
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+
+        if (compare_page_key(&index->records[middle], pos, id) < 0)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low < index->count && compare_page_key(&index->records[low], pos, id) == 0
+               ? &index->records[low]
+               : NULL;
+}
+
+/* The replay has corrected a flipped bit only in its own copy. */
+static int read_page_record(struct offline_vnodes *v, struct page_record r, struct slice *out)
+{
+    uint8_t *room = buf_reserve(&v->page, r.entry.len + 1);
+    int err = read_bytes(v, &r.entry, room, out);
+
+    return err == 0 && !bitflip_correct_hashed(room, out->len, 0, r.checksum) ? -ERR_IO : err;
+}
+
+int offline_vnodes_page_get(struct offline_vnodes *v, uint32_t partition,
+                            const struct position *pos, const uint8_t id[PAGE_KEY_ID],
+                            struct slice *out)
+{
+    ASSERT(partition < LIMIT_PARTITIONS);
+    const struct page_record *r = find_page_record(&v->pages[partition], pos, id);
+    struct page_file *file = &v->file;
+    uint8_t key[PAGE_KEY];
+
+    if (r != NULL)
+        return r->entry.removes ? -ERR_NOTFOUND : read_page_record(v, *r, out);
+    if (file->partition != partition) {
+        lmdb_env_close(file->env);
+        *file = (struct page_file){.partition = partition};
+        file->error = open_vnode(v->data_dir, partition, &file->env, &(struct vnode_meta){0});
+    }
+    page_key_make(pos, id, key);
+    return file->error != 0 ? file->error : vnode_pages_get(file->env, key, out);
 }

@@ -1,11 +1,13 @@
 /* Reads the available database 0 of a stopped node, and changes no file. For tools. All functions block.
  *
- * The journals lie over the vnodes, as after a recovery. Memory holds only an index of them, with 40 bytes for each record. */
+ * The journals lie over the vnodes, as after a recovery. Memory holds only an index of them, with 40 bytes for each object and 64
+ * for each collection page. */
 #ifndef CLOCKWISE_STORE_OFFLINE_OFFLINE_VNODES_H
 #define CLOCKWISE_STORE_OFFLINE_OFFLINE_VNODES_H
 
 #include "core/object/object.h"
 #include "store/offline/offline_damage.h"
+#include "store/row/page_key.h"
 
 struct offline_vnodes;
 
@@ -28,6 +30,13 @@ typedef bool offline_vnodes_fn(void *arg, const struct object *object);
  * -ERR_VERSION, and errors of the system */
 int offline_vnodes_scan(struct offline_vnodes *v, uint32_t partition, offline_vnodes_fn *each,
                         void *arg);
+
+/* As store_page_get(). *out is valid until the next call here. A scan's callback may call it, and its object stays valid. It keeps one
+ * file open, so read partition by partition. -ERR_NOTFOUND; -ERR_CORRUPT: the page or the file's structure is damaged, which a
+ * salvage may correct; -ERR_VERSION, and errors of the system. */
+int offline_vnodes_page_get(struct offline_vnodes *v, uint32_t partition,
+                            const struct position *pos, const uint8_t id[PAGE_KEY_ID],
+                            struct slice *out);
 
 /* What the last scan has found, in the file and in the journal. `found` is set only for the file. */
 const struct offline_damage *offline_vnodes_damage(const struct offline_vnodes *v);

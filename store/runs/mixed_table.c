@@ -40,6 +40,8 @@ static int seek_btree(struct mixed_cursor *c, struct slice from)
     struct mixed_table t = c->table;
 
     c->in_runs = false;
+    if (t.db == LMDB_COLLECTIONS)
+        return -ERR_NOTFOUND;
     if (c->format != NULL)
         return c->format->seek(c, from);
     return (t.writer ? lmdb_write_seek : lmdb_reader_seek)(t.env, t.db, from, &c->key, &c->value);

@@ -9,8 +9,8 @@
  * A table is one of the first RUNS_TABLES databases of lmdb_env.h. Its keys below the boundary are in runs, and the others
  * are in its B-tree, which this module never touches. So each key has one place.
  *
- * A value of LMDB_DATA may be packed (packed_value.h), and then lies in memory of the reading thread. So it also ends when that
- * thread reads another value of LMDB_DATA, from any file.
+ * A value of LMDB_DATA or LMDB_COLLECTIONS may be packed (packed_value.h), and then lies in memory of the reading thread. So it also ends when that
+ * thread reads another such value, from any file.
  *
  * Every answer is verified, also -ERR_NOTFOUND: damage gives -ERR_CORRUPT, and never an older value or a missing row.
  * A view also returns -ERR_COLD while its thread defers reads (store/lmdb/residency.h). */

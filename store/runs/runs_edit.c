@@ -33,7 +33,7 @@ int runs_create(struct lmdb_env *e)
     int err = 0;
 
     ASSERT(!lmdb_write_has(e, LMDB_RANGES));
-    for (unsigned table = 0; err == 0 && table < RUNS_TABLES; table++)
+    for (unsigned table = 0; err == 0 && table < RUNS_MIXED_TABLES; table++)
         err = put_range(e, state.seed, table, &(struct runs_range){0});
     return err != 0 ? err : put_state(e, &state);
 }

@@ -5,7 +5,14 @@
 #include "base/err.h"
 #include "base/hash.h"
 
-enum { VERSION = 1, VERSION_PACKED = 2, HAS_VALUES = 0x80, CHECKSUM = 8, STATE_HEAD = 25 };
+enum {
+    VERSION = 1,
+    VERSION_PACKED = 2,
+    VERSION_COLLECTIONS = 3,
+    HAS_VALUES = 0x80,
+    CHECKSUM = 8,
+    STATE_HEAD = 25
+};
 
 #define RUN_FIELDS(X)                                                                              \
     X(pages)                                                                                       \
@@ -171,9 +178,12 @@ int runs_range_decode(struct slice row_key, struct slice value, uint64_t seed,
 size_t runs_state_encode(const struct runs_state *s, uint8_t out[RUNS_STATE_ENCODED_MAX])
 {
     uint8_t *p = store_le64(store_le64(out + CHECKSUM + 1, s->seed), s->next_page);
+    bool has_collections = s->tables[RUNS_MIXED_TABLES].complete;
 
-    out[CHECKSUM] = s->is_packed ? VERSION_PACKED : VERSION;
-    for (const struct runs_table *t = s->tables; t < s->tables + RUNS_TABLES; t++) {
+    ASSERT(s->is_packed || !has_collections);
+    out[CHECKSUM] = has_collections ? VERSION_COLLECTIONS : s->is_packed ? VERSION_PACKED : VERSION;
+    for (const struct runs_table *t = s->tables;
+         t < s->tables + RUNS_MIXED_TABLES + has_collections; t++) {
 #define X(field) p = varint_store(p, t->field);
         TABLE_FIELDS(X)
 #undef X
@@ -196,13 +206,17 @@ int runs_state_decode(struct slice value, struct runs_state *out)
     if (value.len < STATE_HEAD || value.len > RUNS_STATE_ENCODED_MAX ||
         load_le64(value.data) != checksum_of(RUNS_STATE_KEY, value, 0))
         return -ERR_CORRUPT;
-    out->is_packed = value.data[CHECKSUM] == VERSION_PACKED;
+    bool has_collections = value.data[CHECKSUM] == VERSION_COLLECTIONS;
+
+    out->tables[RUNS_MIXED_TABLES] = (struct runs_table){0};
+    out->is_packed = has_collections || value.data[CHECKSUM] == VERSION_PACKED;
     if (value.data[CHECKSUM] != VERSION && !out->is_packed)
         return -ERR_VERSION;
     out->seed = load_le64(value.data + CHECKSUM + 1);
     out->next_page = load_le64(value.data + CHECKSUM + 9);
     slice_skip(&value, STATE_HEAD);
-    for (struct runs_table *t = out->tables; t < out->tables + RUNS_TABLES; t++) {
+    for (struct runs_table *t = out->tables; t < out->tables + RUNS_MIXED_TABLES + has_collections;
+         t++) {
 #define X(field) whole &= varint_take(&value, &number), t->field = number;
         TABLE_FIELDS(X)
 #undef X

@@ -5,7 +5,7 @@
  *                 0xff               -> checksum(8) version(1) seed(8) next_page(8), and for each table the varints
  *                                       complete, runs, bytes, garbage and rows, and the string boundary
  *   LMDB_PAGES    page id (8, big-endian) -> a page of a run (run.h)
- *   LMDB_VALUES   key                -> a value of LMDB_DATA above RUN_VALUE_MAX bytes, or a body (packed_value.h)
+ *   LMDB_VALUES   key                -> a value above RUN_VALUE_MAX bytes, or a body (packed_value.h)
  *   LMDB_VALUE_PAGES   page id      -> a value page (packed_value.h)
  *
  *   run   first_page(8), then 4 bytes each of pages, data_pages, root, depth, first_line, lines, prefix_len, low, high, rows
@@ -15,6 +15,8 @@
  * least_encoding. A range with packed values has 0x80 added to its count, and each run is followed by first_page(8),
  * saved_bytes(8), pages(4) and long_values(4).
  *
+ * Version 3 is version 2 with a sixth table, LMDB_COLLECTIONS, which is always complete.
+ *
  * A range holds the keys whose first RUNS_BOUND_MAX bytes are above `lower` and at most `upper`. Its checksum covers both,
  * so a missing range shows. */
 #ifndef CLOCKWISE_STORE_RUNS_RUNS_FORMAT_H
@@ -23,7 +25,8 @@
 #include "store/runs/run_merge.h"
 
 enum {
-    RUNS_TABLES = 5,
+    RUNS_TABLES = 6,
+    RUNS_MIXED_TABLES = 5, /* the first ones, which every file has, and which begin as B-trees */
     RUNS_BOUND_MAX = RUN_KEY_MAX - 1, /* LMDB's keys have no more room beside the table */
     RUN_ENCODED = 52,
     RUNS_VALUES_ENCODED = 24,
@@ -55,7 +58,7 @@ struct runs_state {
     uint64_t next_page; /* an id that a range has used is never used again */
     struct runs_table tables[RUNS_TABLES];
 
-    bool is_packed; /* the version is 2; otherwise the rest is 0 */
+    bool is_packed; /* the version is 2 or 3; otherwise the rest is 0 */
     uint64_t next_value_page;
     /* The bytes that compression saves. The first counts replaced rows too. The second is for the values with a long body. */
     uint64_t saved_in_runs, saved_in_long_values;

@@ -27,6 +27,7 @@ struct sound_cursor {
 struct salvage {
     struct run_source source; /* first, so that its callback finds the rest */
     struct lmdb_salvage *file;
+    enum lmdb_db table;
     struct salvage_sink *sink;
     int error; /* of the sink, or one that is not due to damage */
     bool has_state;
@@ -46,7 +47,7 @@ struct salvage {
 
 static struct slice end_of_runs(const struct salvage *s)
 {
-    const struct runs_table *t = &s->state.tables[LMDB_DATA];
+    const struct runs_table *t = &s->state.tables[s->table];
 
     return t->complete ? SALVAGE_END : run_key_slice(&t->boundary);
 }
@@ -373,7 +374,7 @@ static int salvage_range(void *arg, struct slice key, struct slice value)
     struct salvage *s = arg;
 
     if (slice_equal(key, RUNS_STATE_KEY) || !decode_or_correct(s, key, value, decode_range) ||
-        s->key.data[0] / 2 != LMDB_DATA)
+        s->key.data[0] / 2 != s->table)
         return 0;
     lose_ranges(s, run_key_slice(&s->range.lower));
     run_key_set(&s->covered, end_of_range(s));
@@ -382,7 +383,8 @@ static int salvage_range(void *arg, struct slice key, struct slice value)
     return s->error;
 }
 
-int runs_salvage(struct lmdb_salvage *file, struct salvage_sink *sink, struct run_key *boundary)
+int runs_salvage(struct lmdb_salvage *file, enum lmdb_db table, struct salvage_sink *sink,
+                 struct run_key *boundary)
 {
     boundary->len = 0;
     if (!lmdb_salvage_has(file, LMDB_RANGES) && !lmdb_salvage_has(file, LMDB_PAGES))
@@ -392,6 +394,7 @@ int runs_salvage(struct lmdb_salvage *file, struct salvage_sink *sink, struct ru
     if (s == NULL)
         return -ERR_NOMEM;
     s->file = file;
+    s->table = table;
     s->sink = sink;
     int err = lmdb_salvage_scan(file, LMDB_RANGES, find_state, s);
 
@@ -399,7 +402,7 @@ int runs_salvage(struct lmdb_salvage *file, struct salvage_sink *sink, struct ru
     s->source = (struct run_source){.page = read_page, .seed = s->state.seed};
     if (err == 0)
         err = s->has_state ? lmdb_salvage_scan(file, LMDB_RANGES, salvage_range, s) : -ERR_CORRUPT;
-    if (err == 0 && s->runs_found != s->state.tables[LMDB_DATA].runs)
+    if (err == 0 && s->runs_found != s->state.tables[s->table].runs)
         lose_ranges(s, end_of_runs(s));
     if (err == 0)
         run_key_set(boundary, end_of_runs(s));

@@ -9,6 +9,7 @@
 #include <stdlib.h>
 
 _Static_assert((int)RUNS_TABLES == (int)LMDB_META, "the databases before LMDB_META are tables");
+_Static_assert((int)RUNS_MIXED_TABLES == (int)LMDB_COLLECTIONS, "the last table has no B-tree");
 
 /* The first row at or after a key. There must be one. */
 static int seek_row(struct runs_view *v, enum lmdb_db db, struct slice from, struct slice *key,
@@ -151,6 +152,10 @@ int runs_view_range(struct runs_view *v, enum lmdb_db table, struct slice key,
     struct slice row_key, value;
     struct run_key from;
 
+    if (table == LMDB_COLLECTIONS && !v->state.tables[table].complete) {
+        *out = (struct runs_range){0};
+        return 0;
+    }
     runs_range_search_key(table, key, &from);
     int err = seek_row(v, LMDB_RANGES, run_key_slice(&from), &row_key, &value);
 

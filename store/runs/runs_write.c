@@ -415,7 +415,7 @@ static int collect(struct runs_batch *b, struct run_row row)
     if (row.kind == RUN_TOMBSTONE &&
         (rc = runs_lookup_filters(b->edit.view, &b->range, row.key)) <= 0)
         return rc;
-    if (b->table == LMDB_DATA)
+    if (b->table == LMDB_DATA || b->table == LMDB_COLLECTIONS)
         rc = replace_value(b, &row);
     else
         ASSERT(row.value.len <= RUN_VALUE_MAX);
@@ -458,6 +458,15 @@ int runs_begin(struct runs_batch **out, struct lmdb_env *e, const struct runs_op
     }
     *out = b;
     return 0;
+}
+
+void runs_create_collections(struct runs_batch *b)
+{
+    struct runs_table *t = &b->edit.state.tables[LMDB_COLLECTIONS];
+
+    ASSERT(b->error == 0 && b->edit.state.is_packed && !t->complete);
+    t->complete = true;
+    b->error = runs_edit_add_range(&b->edit, LMDB_COLLECTIONS, &(struct runs_range){0});
 }
 
 int runs_error(const struct runs_batch *b)
@@ -666,9 +675,11 @@ int runs_reclaim(struct lmdb_env *e, const struct runs_options *options, uint64_
 
 static void measure_values(const struct runs_state *s, struct runs_stats *out)
 {
-    const struct runs_table *t = &s->tables[LMDB_DATA];
-    double live = t->garbage < t->bytes ? 1 - (double)t->garbage / (double)t->bytes : 0;
+    const struct runs_table *t = &s->tables[LMDB_DATA], *pages = &s->tables[LMDB_COLLECTIONS];
+    uint64_t bytes = t->bytes + pages->bytes, garbage = t->garbage + pages->garbage;
+    double live = garbage < bytes ? 1 - (double)garbage / (double)bytes : 0;
 
+    out->has_collections = pages->runs > 0;
     out->saved_bytes = s->saved_in_long_values + (uint64_t)((double)s->saved_in_runs * live);
     out->is_packed = s->is_packed;
     if (t->runs > 0)

@@ -39,6 +39,9 @@ struct runs_batch;
  * only after runs_has_room() has returned true. The change of that key then commits only to store a value of several pages. */
 int runs_begin(struct runs_batch **out, struct lmdb_env *e, const struct runs_options *options);
 
+/* In a packed batch of its own: add the table LMDB_COLLECTIONS, which reads as empty until then. */
+void runs_create_collections(struct runs_batch *b);
+
 /* The first error so far. While it is 0, a transaction is open. */
 int runs_error(const struct runs_batch *b);
 
@@ -48,7 +51,8 @@ int runs_error(const struct runs_batch *b);
 bool runs_has_room(struct runs_batch *b, enum lmdb_db table, struct slice key);
 
 /* The changes of a table come together, in rising order of their keys, and below its new boundary. They are copied.
- * Only LMDB_DATA may have values above RUN_VALUE_MAX bytes. */
+ * Only LMDB_DATA and LMDB_COLLECTIONS may have values above RUN_VALUE_MAX bytes. They share LMDB_VALUES, so no key may be in both, a
+ * batch changes only one of them, and they are cleared only together. */
 void runs_put(struct runs_batch *b, enum lmdb_db table, struct slice key, struct slice value);
 void runs_delete(struct runs_batch *b, enum lmdb_db table, struct slice key);
 
@@ -93,6 +97,7 @@ int runs_recode(struct lmdb_env *e, const struct runs_options *options, struct r
 /* Over all tables. */
 struct runs_stats {
     uint64_t runs, bytes;
+    bool has_collections;   /* LMDB_COLLECTIONS has runs */
     uint64_t garbage_bytes; /* the part of `bytes` that merges will free: an estimate */
     uint64_t saved_bytes;   /* by compression: an estimate */
     bool is_packed;

@@ -14,6 +14,7 @@
 #include "store/row/merkle_leaf.h"
 #include "store/row/summary_row.h"
 #include "store/vnode/vnode_file.h"
+#include "store/vnode/vnode_pages.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -633,4 +634,14 @@ int snapshot_verify(struct snapshot *s, uint32_t index, uint64_t *rows, uint64_t
 
     end(s);
     return rc;
+}
+
+int snapshot_verify_pages(struct snapshot *s, uint8_t cursor[PAGE_KEY], uint64_t *bytes)
+{
+    begin(s);
+    residency_read_ahead(LIMIT_COLD_MISSES);
+    int rc = vnode_pages_verify(mixed_table_of(s->env, LMDB_COLLECTIONS), cursor, bytes);
+
+    end(s);
+    return rc == 1 ? SNAPSHOT_END : rc;
 }

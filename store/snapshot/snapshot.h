@@ -6,6 +6,7 @@
 #define CLOCKWISE_STORE_SNAPSHOT_H
 
 #include "core/antientropy/exchange.h"
+#include "store/row/page_key.h"
 #include "store/snapshot/overlay.h"
 
 struct snapshot;
@@ -52,5 +53,9 @@ enum snapshot_finding {
  * leaf it reads the whole file once more, all but large values. */
 int snapshot_verify(struct snapshot *s, uint32_t index, uint64_t *rows, uint64_t *bytes,
                     struct position *bad);
+
+/* Verify some collection pages, and advance `cursor`, which is all zero at first. *bytes is what was read. Returns SNAPSHOT_SOUND,
+ * SNAPSHOT_END, -ERR_CORRUPT or another error. */
+int snapshot_verify_pages(struct snapshot *s, uint8_t cursor[PAGE_KEY], uint64_t *bytes);
 
 #endif

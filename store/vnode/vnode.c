@@ -385,6 +385,8 @@ int vnode_open(struct vnode **out, const struct vnode_conf *conf, uint32_t parti
     wbuf_init(&v->frozen, conf->pool);
     wbuf_init(&v->hints_live, conf->pool);
     wbuf_init(&v->hints_frozen, conf->pool);
+    wbuf_init(&v->pages_live.entries, conf->pool);
+    wbuf_init(&v->pages_frozen.entries, conf->pool);
     err = open_steps(v, conf, create, found);
     if (err == -ERR_CORRUPT && !found->created) { /* it looked good at first */
         free(v->work.leaves);
@@ -422,6 +424,8 @@ void vnode_close(struct vnode *v)
     wbuf_clear(&v->frozen);
     wbuf_clear(&v->hints_live);
     wbuf_clear(&v->hints_frozen);
+    page_buffer_clear(&v->pages_live);
+    page_buffer_clear(&v->pages_frozen);
     free(v->work.leaves);
     free(v->live_spans);
     free(v->change_log);

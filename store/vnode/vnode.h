@@ -36,7 +36,7 @@
 #define CLOCKWISE_STORE_VNODE_H
 
 #include "core/object/horizon.h"
-#include "store/buffer/wbuf.h"
+#include "store/buffer/page_buffer.h"
 #include "store/compact/compaction.h"
 #include "store/fs/commits.h"
 #include "store/lmdb/lmdb_env.h"
@@ -102,6 +102,7 @@ struct vnode_work {
     bool reclaimed;       /* no more garbage can be freed before the rows change */
     struct runs_stats runs;
     uint64_t synced_commits; /* lmdb_env_commits() at the last sync */
+    uint64_t sync_lsn; /* the journal must be synced up to here before the buffers are written */
     uint64_t flushed_records, flushed_bytes, dropped, corrupt;
     uint64_t next_expiry; /* earliest in the environment, 0: none */
     uint64_t next_tomb;   /* oldest tombstone in the environment, 0: none */
@@ -149,6 +150,9 @@ struct vnode {
     bool listed;
     struct change_log *change_log; /* NULL until a backup asks (store/changes.h) */
 
+    struct page_buffer pages_live, pages_frozen;
+    uint64_t last_page_lsn; /* of the newest put or removal of a page in this run */
+
     unsigned want; /* asked for while busy */
     bool busy;
     _Atomic bool unlinked; /* dropped: its names belong to another vnode now */
@@ -180,6 +184,18 @@ struct vnode {
     struct compaction compaction;
     struct runs_stats runs;
 };
+
+static inline uint64_t vnode_frozen_bytes(const struct vnode *v)
+{
+    return v->frozen.bytes + v->hints_frozen.bytes + v->pages_frozen.entries.bytes;
+}
+
+/* Or buffered removals of them. */
+static inline bool vnode_has_pages(const struct vnode *v)
+{
+    return v->runs.has_collections ||
+           v->pages_live.entries.count + v->pages_frozen.entries.count > 0;
+}
 
 struct vnode_conf {
     const char *data_dir;

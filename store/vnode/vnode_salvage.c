@@ -59,7 +59,7 @@ int vnode_salvage_rows(const struct lmdb_ruin *ruin, struct salvage_sink *sink)
     int err = lmdb_salvage_open(ruin, &file);
 
     if (err == 0)
-        err = runs_salvage(file, &s->of_runs, &(struct run_key){0});
+        err = runs_salvage(file, LMDB_DATA, &s->of_runs, &(struct run_key){0});
     if (err == -ERR_CORRUPT || (err == 0 && lmdb_salvage_may_be_older(file)))
         pass_remains(s, slice_str(""), slice_str(""));
     if (err == 0 || err == -ERR_CORRUPT) {
@@ -70,4 +70,15 @@ int vnode_salvage_rows(const struct lmdb_ruin *ruin, struct salvage_sink *sink)
     buf_free(&s->copy);
     free(s);
     return err;
+}
+
+int vnode_salvage_pages(const struct lmdb_ruin *ruin, struct salvage_sink *sink)
+{
+    struct lmdb_salvage *file;
+    int err = lmdb_salvage_open(ruin, &file);
+
+    if (err == 0)
+        err = runs_salvage(file, LMDB_COLLECTIONS, sink, &(struct run_key){0});
+    lmdb_salvage_close(file);
+    return err == -ERR_CORRUPT ? 0 : err;
 }

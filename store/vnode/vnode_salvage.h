@@ -7,4 +7,7 @@
 /* Pass the sound buckets to the sink. It blocks. 0, also if none can be read; -ERR_NOMEM; or the sink's error. */
 int vnode_salvage_rows(const struct lmdb_ruin *ruin, struct salvage_sink *sink);
 
+/* The same for its collection pages. */
+int vnode_salvage_pages(const struct lmdb_ruin *ruin, struct salvage_sink *sink);
+
 #endif

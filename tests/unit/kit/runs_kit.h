@@ -41,7 +41,7 @@ static struct runs_kit {
     struct lmdb_env *env;
     struct rand rand;
     struct runs_options options;
-    struct table tables[RUNS_TABLES];
+    struct table tables[RUNS_MIXED_TABLES];
     uint32_t last_version;
     bool has_documents; /* more values are long, and they shrink by different amounts */
 } kit;
@@ -92,7 +92,7 @@ static inline int tear_down(void **state)
 {
     (void)state;
     lmdb_env_close(kit.env);
-    for (struct table *t = kit.tables; t < kit.tables + RUNS_TABLES; t++) {
+    for (struct table *t = kit.tables; t < kit.tables + RUNS_MIXED_TABLES; t++) {
         for (uint32_t k = 0; k < t->count; k++)
             free((void *)t->keys[k].data);
         free(t->keys);
@@ -329,7 +329,7 @@ static inline int salvage(lmdb_salvage_fn *each, void *arg)
     int err = lmdb_salvage_open(&(struct lmdb_ruin){.fd = lmdb_env_fd(kit.env)}, &file);
 
     if (err == 0)
-        err = runs_salvage(file, &(struct salvage_sink){.row = each, .arg = arg},
+        err = runs_salvage(file, LMDB_DATA, &(struct salvage_sink){.row = each, .arg = arg},
                            &(struct run_key){0});
     lmdb_salvage_close(file);
     return err;

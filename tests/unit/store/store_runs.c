@@ -65,7 +65,7 @@ static struct shape check_no_leak(void)
 
     assert_int_equal(lmdb_write_begin(kit.env), 0);
     assert_int_equal(runs_writer(kit.env, &v), 0);
-    for (enum lmdb_db db = 0; (int)db < RUNS_TABLES; db++)
+    for (enum lmdb_db db = 0; (int)db < RUNS_MIXED_TABLES; db++)
         check_ranges(v, db, &shape);
     if (v->state.is_packed)
         count_bodies(v, &shape);
@@ -85,7 +85,7 @@ static void check_everything(void)
 {
     struct runs_view *v = newest_view();
 
-    for (const struct table *t = kit.tables; t < kit.tables + RUNS_TABLES; t++) {
+    for (const struct table *t = kit.tables; t < kit.tables + RUNS_MIXED_TABLES; t++) {
         assert_true(t->count == 0 || scrub(v, t) == 0);
         for (uint32_t k = 0; k < t->count; k++)
             assert_int_equal(check_get(v, t, k), 0);
@@ -153,7 +153,8 @@ static struct changes draw_changes(const struct table *t)
 /* It changes two tables, and may fail before or after runs_finish(). Returns whether it has committed. */
 static bool write_random_batch(void)
 {
-    uint32_t first = draw(RUNS_TABLES), second = (first + 1 + draw(RUNS_TABLES - 1)) % RUNS_TABLES;
+    uint32_t first = draw(RUNS_MIXED_TABLES),
+             second = (first + 1 + draw(RUNS_MIXED_TABLES - 1)) % RUNS_MIXED_TABLES;
     struct table after[] = {copy_of(&kit.tables[first]), copy_of(&kit.tables[second])};
     int err = draw(12) == 0 ? -ERR_IO : 0;
     bool commits = err == 0 && draw(12) != 0;
@@ -187,7 +188,7 @@ static bool write_random_batch(void)
 
 static void merge_random_range(void)
 {
-    const struct table *t = &kit.tables[draw(RUNS_TABLES)];
+    const struct table *t = &kit.tables[draw(RUNS_MIXED_TABLES)];
     struct runs_place place = {.table = t->db};
 
     run_key_set(&place.key, t->keys[draw(t->count)]);
@@ -216,7 +217,7 @@ static bool advance_copy(struct lmdb_copy **copy)
 
 static void write_under_a_reader(struct shape *most)
 {
-    struct table old = copy_of(&kit.tables[draw(2) * draw(RUNS_TABLES)]);
+    struct table old = copy_of(&kit.tables[draw(2) * draw(RUNS_MIXED_TABLES)]);
     struct runs_view *v = newest_view();
 
     for (int i = 0; i < 5; i++) {
@@ -256,7 +257,7 @@ static void run_model(enum key_shape data_keys)
         }
     }
     check_everything();
-    assert_true(most.ranges >= RUNS_TABLES + 4 && most.most_depth >= 2);
+    assert_true(most.ranges >= RUNS_MIXED_TABLES + 4 && most.most_depth >= 2);
 }
 
 static void random_batches_of_hashed_keys_match_the_model(void **state)
@@ -367,7 +368,7 @@ static void overwrites_and_deletes_return_their_pages(void **state)
     }
     for (struct runs_place place = {0}; (int)place.table < RUNS_TABLES;)
         assert_int_equal(runs_merge(kit.env, &kit.options, &place, &(uint64_t){0}), 0);
-    assert_in_range(check_no_leak().ranges, RUNS_TABLES, RUNS_TABLES + 2);
+    assert_in_range(check_no_leak().ranges, RUNS_MIXED_TABLES, RUNS_MIXED_TABLES + 2);
     assert_int_equal(runs_measure(kit.env).garbage_bytes, 0);
     check_everything();
     flush(t, (struct changes){0, KEYS, FLUSHES, 100});

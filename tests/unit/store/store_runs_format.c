@@ -87,7 +87,7 @@ static void the_state_keeps_its_bytes_and_a_later_version_is_no_damage(void **st
     assert_hex(bytes, len,
                "5f1e5271a8757f0c01efcdab896745230105000000000000000102ac0204060000000000"
                "000162000000000000000000000000000000000000");
-    bytes[8] += 2;
+    bytes[8] += 3;
     assert_int_equal(runs_state_decode(slice_of(bytes, len), &s), -ERR_CORRUPT);
     store_le64(bytes, hash64_seed("\xff", 1, hash64(bytes + 8, len - 8)));
     assert_int_equal(runs_state_decode(slice_of(bytes, len), &s), -ERR_VERSION);

@@ -290,7 +290,7 @@ static void check_model(uint64_t now_ms, bool purged)
 
 static void all_tables_follow_a_model_before_during_and_after_the_conversion(void **state)
 {
-    enum { ROUNDS = 18, ALL_TABLES = (1 << RUNS_TABLES) - 1 };
+    enum { ROUNDS = 18, ALL_TABLES = (1 << RUNS_MIXED_TABLES) - 1 };
     unsigned converting = 0, complete = 0;
     struct rand r;
 
@@ -316,7 +316,7 @@ static void all_tables_follow_a_model_before_during_and_after_the_conversion(voi
             purge(now_ms);
         }
         check_model(now_ms, round % 5 == 0);
-        for (enum lmdb_db db = 0; (int)db < RUNS_TABLES; db++) {
+        for (enum lmdb_db db = 0; (int)db < RUNS_MIXED_TABLES; db++) {
             converting |= (unsigned)(runs_of(db).boundary.len > 0) << db;
             complete |= (unsigned)runs_of(db).complete << db;
         }

@@ -1,0 +1,185 @@
+/* The write buffer for collection pages. See page_buffer.h. */
+#include "store/buffer/page_buffer.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/hash.h"
+#include "base/number.h"
+#include "base/varint.h"
+
+#include <stdlib.h>
+
+/* The treap: a search tree by key, and a heap by priority. */
+
+static bool is_before(const struct page_entry *a, const struct page_entry *b)
+{
+    return memcmp(a->key, b->key, PAGE_KEY) < 0;
+}
+
+static void link_entry(struct page_entry **at, struct page_entry *e)
+{
+    struct page_entry **left = &e->left, **right = &e->right;
+
+    while (*at != NULL && (*at)->priority > e->priority)
+        at = is_before(e, *at) ? &(*at)->left : &(*at)->right;
+    for (struct page_entry *rest = *at; rest != NULL;) {
+        if (is_before(rest, e)) {
+            *left = rest;
+            left = &rest->right;
+            rest = rest->right;
+        } else {
+            *right = rest;
+            right = &rest->left;
+            rest = rest->left;
+        }
+    }
+    *left = *right = NULL;
+    *at = e;
+}
+
+static void unlink_entry(struct page_entry **at, const struct page_entry *e)
+{
+    struct page_entry *left = e->left, *right = e->right;
+
+    while (*at != e) {
+        ASSERT(*at != NULL);
+        at = is_before(e, *at) ? &(*at)->left : &(*at)->right;
+    }
+    while (left != NULL && right != NULL) {
+        if (left->priority > right->priority) {
+            *at = left;
+            at = &left->right;
+            left = left->right;
+        } else {
+            *at = right;
+            at = &right->left;
+            right = right->left;
+        }
+    }
+    *at = left != NULL ? left : right;
+}
+
+const struct page_entry *page_buffer_seek(const struct page_buffer *b, const uint8_t key[PAGE_KEY],
+                                          bool after)
+{
+    const struct page_entry *first = NULL;
+
+    for (const struct page_entry *e = b->root; e != NULL;) {
+        int order = memcmp(e->key, key, PAGE_KEY);
+
+        if (after ? order > 0 : order >= 0) {
+            first = e;
+            e = e->left;
+        } else {
+            e = e->right;
+        }
+    }
+    return first;
+}
+
+/* The entries. */
+
+static struct page_entry *entry_of(const struct wbuf_entry *e)
+{
+    return e != NULL ? (struct page_entry *)(void *)e->data : NULL;
+}
+
+/* A write buffer hashes only the position, which all pages of a collection share. */
+static struct position hash_key(const uint8_t key[PAGE_KEY])
+{
+    const struct hash128 hash = hash128(key, PAGE_KEY);
+    struct position pos;
+
+    store_le64(store_le64(pos.b, hash.high), hash.low);
+    return pos;
+}
+
+const struct page_entry *page_buffer_find(const struct page_buffer *b, const uint8_t key[PAGE_KEY])
+{
+    if (b->entries.count == 0)
+        return NULL;
+    const struct position hash = hash_key(key);
+
+    return entry_of(wbuf_find(&b->entries, &hash, slice_of(key, PAGE_KEY)));
+}
+
+const struct page_entry *page_buffer_next(const struct page_buffer *b, uint32_t *cursor)
+{
+    return entry_of(wbuf_next(&b->entries, cursor));
+}
+
+/* An entry is put only once, so it never moves. */
+static struct page_entry *find_or_add(struct page_buffer *b, const uint8_t key[PAGE_KEY])
+{
+    const struct position hash = hash_key(key);
+    const struct wbuf_entry *e = wbuf_find(&b->entries, &hash, slice_of(key, PAGE_KEY));
+
+    if (e != NULL)
+        return entry_of(e);
+    /* Clients cannot predict the seed, so they cannot unbalance the tree. */
+    struct page_entry added = {.priority = (uint32_t)hash64_seed(key, PAGE_KEY, (uintptr_t)b)};
+
+    memcpy(added.key, key, PAGE_KEY);
+    if (wbuf_put(&b->entries, &hash, slice_of(&added, sizeof added), 0, PAGE_KEY) != 0)
+        return NULL;
+    return entry_of(wbuf_find(&b->entries, &hash, slice_of(key, PAGE_KEY)));
+}
+
+const struct page_entry *page_buffer_set(struct page_buffer *b, const uint8_t key[PAGE_KEY],
+                                         const struct slice *page)
+{
+    size_t len = page != NULL ? page->len : 0;
+    uint8_t *copy = page != NULL ? malloc(max_u64(len, 1)) : NULL;
+    struct page_entry *e = page == NULL || copy != NULL ? find_or_add(b, key) : NULL;
+
+    if (e == NULL) {
+        free(copy);
+        return NULL;
+    }
+    if (len > 0)
+        memcpy(copy, page->data, len);
+    if (e->page == NULL && copy != NULL)
+        link_entry(&b->root, e);
+    else if (e->page != NULL && copy == NULL)
+        unlink_entry(&b->root, e);
+    b->page_bytes += len - e->len;
+    b->entries.bytes += len - e->len;
+    b->entries.pool->used += len - e->len;
+    free(e->page);
+    e->page = copy;
+    e->len = (uint32_t)len;
+    return e;
+}
+
+int page_buffer_merge(struct page_buffer *b, const struct page_buffer *newer)
+{
+    const struct page_entry *e;
+
+    for (uint32_t cursor = 0; (e = page_buffer_next(newer, &cursor)) != NULL;) {
+        const struct slice page = slice_of(e->page, e->len);
+
+        if (page_buffer_set(b, e->key, e->page != NULL ? &page : NULL) == NULL)
+            return -ERR_NOMEM;
+    }
+    return 0;
+}
+
+void page_buffer_clear(struct page_buffer *b)
+{
+    /* Rotations flatten the tree, so that the traversal needs no stack. */
+    while (b->root != NULL) {
+        struct page_entry *e = b->root;
+
+        if (e->left != NULL) {
+            b->root = e->left;
+            e->left = b->root->right;
+            b->root->right = e;
+        } else {
+            b->root = e->right;
+            b->page_bytes -= e->len;
+            free(e->page);
+        }
+    }
+    ASSERT(b->page_bytes == 0);
+    wbuf_clear(&b->entries);
+}
