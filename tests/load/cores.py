@@ -74,9 +74,10 @@ def read_profile(path: str) -> Dict[str, float]:
 class CountedNode(System):
     """One node whose workers all run under callgrind. Partitions and buffers grow with the workers."""
 
-    def __init__(self, workers: int, databases: int = 1) -> None:
+    def __init__(self, workers: int, databases: int = 1, build: str = BUILD) -> None:
         super().__init__(f"{workers} workers")
         self.workers, self.databases, self.marks = workers, databases, 0
+        self.build = build
         self.port = next(port for port in range(12000, 20000, 300)
                          if not any(listens(port + i) for i in range(workers + 1)))
         self.controls: List[Redis] = []
@@ -85,9 +86,10 @@ class CountedNode(System):
         programs = os.path.join(self.dir, "programs")
         os.mkdir(programs)
         for name in ("clockwise-gossipd", "clockwise-antientropyd"):
-            os.symlink(os.path.abspath(os.path.join(BUILD, name)), os.path.join(programs, name))
+            os.symlink(os.path.abspath(os.path.join(self.build, name)), os.path.join(programs, name))
         worker, wrapper = os.path.join(programs, "worker"), os.path.join(programs, "clockwise-worker")
-        subprocess.run(["strip", "--strip-debug", "-o", worker, os.path.join(BUILD, "clockwise-worker")], check=True)
+        subprocess.run(["strip", "--strip-debug", "-o", worker, os.path.join(self.build, "clockwise-worker")],
+                       check=True)
         # A worker that preempted the load generator would get its requests one by one, and so another load.
         words = ["chrt", "--batch", "0", "nice", "-n", "19", "valgrind", "--tool=callgrind", "--quiet", "--vgdb=no",
                  "--collect-systime=yes", "--dump-line=no", "--separate-threads=yes",
@@ -111,7 +113,8 @@ class CountedNode(System):
                     f"[storage]\nwrite_buffer_total = {buffers_mib}mb\nsegment_size = 8mb\nmap_size = 64mb\n"
                     f"flush_age = 3600s\n"
                     f"[limits]\ntotal_input = {128 * self.workers}mb\ntotal_output = {256 * self.workers}mb\n")
-        self.spawn("env", f"CLOCKWISE_PROGRAMS={self.write_programs()}", os.path.join(BUILD, "clockwised"), "-c", conf)
+        self.spawn("env", f"CLOCKWISE_PROGRAMS={self.write_programs()}",
+                   os.path.join(self.build, "clockwised"), "-c", conf)
         wait_for("the node's start", lambda: self.children[0].poll() is not None or listens(self.port + self.workers))
         if self.children[0].poll() is not None:
             with open(os.path.join(self.dir, "log0")) as f:
@@ -130,7 +133,7 @@ class CountedNode(System):
 
     def counters(self) -> Dict[str, float]:
         self.ask_all("INFO", "server")  # each worker publishes its counters
-        dump = subprocess.run([os.path.join(BUILD, "clockwise-shmdump"), f"{self.dir}/run", "--json"],
+        dump = subprocess.run([os.path.join(self.build, "clockwise-shmdump"), f"{self.dir}/run", "--json"],
                               capture_output=True, check=True)
         workers = json.loads(dump.stdout)["workers"]
         return {name: sum(w["counters"].get(counter, 0) for w in workers) for name, counter in COUNTERS.items()}

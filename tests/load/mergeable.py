@@ -4,13 +4,18 @@ import time
 from argparse import Namespace
 from typing import Any
 
-from lib import Redis
+from cores import CountedNode, read_profile
+from lib import BUILD, Redis
 from linearizable import SETTLE_S, Report, running, show
-from systems import Clockwise
+from mergeable_large import heal, large, leaderboard, wipe
+from systems import Clockwise, have
 
 HASHES = 10_000
 FIELDS = 20
 LARGE_KEYS = 50
+COUNTED_KEYS = 500
+COUNTED_REQUESTS = 8000
+DEPTH = 16
 
 
 def rate(result: dict[str, Any]) -> float:
@@ -56,8 +61,48 @@ def cost(args: Namespace, report: Report, fields: int) -> None:
             report.append({"case": "mergeable", "row": row, "ops": rate(result), "cpu_us": cpu_us})
 
 
-def mergeable(args: Namespace, report: Report) -> None:
+def small(args: Namespace, report: Report) -> None:
     against_set(args, report, "INCR, times SET", "INCR KEY")
     against_set(args, report, f"HSET, hash of {FIELDS} fields, times SET", "HSET KEY field:7 NUMBER")
     for fields in (100, 10_000):
         cost(args, report, fields)
+
+
+def count_instructions(args: Namespace, build: str) -> dict[str, float]:
+    """One connection waits for each pipeline, so both builds see the same batches."""
+    keys = [i % COUNTED_KEYS for i in range(COUNTED_REQUESTS)]
+    pairs = [word for i in range(FIELDS) for word in (f"field:{i}", f"value:{i:04}")]
+    loads = {"SET": [("SET", f"string:{i}", "v" * args.size) for i in keys],
+             "HSET": [("HSET", f"hash:{i}", "field:7", n) for n, i in enumerate(keys)]}
+    counts = {}
+    with running(CountedNode(1, databases=2, build=build)) as system:
+        system.start()
+        node = system.controls[0]
+        node.pipeline([("HSET", f"hash:{i}", *pairs) for i in range(COUNTED_KEYS)])
+        for name, commands in loads.items():
+            node.pipeline(commands[:COUNTED_KEYS], DEPTH)
+            system.mark()
+            if errors := set(node.pipeline(commands, DEPTH)) - {"OK", 0}:
+                raise SystemExit(f"bench: {name} replied {errors.pop()}")
+            counts[name] = read_profile(system.mark()[0])["instructions"] / len(commands)
+    return counts
+
+
+def instructions(args: Namespace, report: Report) -> None:
+    if not args.baseline:
+        print("# instructions left out: name the build to compare with --baseline", flush=True)
+    elif have("valgrind", "strip", "chrt"):
+        ours, theirs = (count_instructions(args, build) for build in (BUILD, args.baseline))
+        for name in ours:
+            show(report, f"{name}: instructions, times the baseline", ours[name] / theirs[name], "x", 1.03, 1,
+                 f"{ours[name]:,.0f}, baseline {theirs[name]:,.0f}", case="mergeable")
+
+
+ROWS = {"small": small, "large": large, "leaderboard": leaderboard, "heal": heal, "instructions": instructions,
+        "wipe": wipe}
+
+
+def mergeable(args: Namespace, report: Report) -> None:
+    for name in args.row or [name for name in ROWS if name != "wipe"]:
+        if name in ROWS:
+            ROWS[name](args, report)

@@ -110,7 +110,7 @@ def the_writes_of_a_closed_connection_take_effect_once() -> None:
     for i in range(10):
         with cluster.redis(1 + i % 3) as node:
             node("PING")
-            node.sock.sendall(node.encode(("PING",)) + (node.encode(("INCR", "left")) + node.encode(("GET", "left"))) * 7)
+            node.sock.sendall(b"".join(map(node.encode, [("PING",), *[("INCR", "left"), ("GET", "left")] * 7])))
     eventually("all increments arrive", lambda: r("GET", "left") == b"70")
 
 
