@@ -52,6 +52,8 @@ const char *archive_file_name(const struct archive_file *file, char name[ARCHIVE
         snprintf(name, ARCHIVE_NAME, "db0-%u.objects", file->part);
     else if (file->kind == ARCHIVE_SCRIPTS)
         snprintf(name, ARCHIVE_NAME, SCRIPTS);
+    else if (file->kind == ARCHIVE_ACL)
+        snprintf(name, ARCHIVE_NAME, ARCHIVE_USERS_FILE);
     else if (file->shard_bits > 0)
         snprintf(name, ARCHIVE_NAME, "db%u.shard%uof%u.rows", file->database, file->part,
                  1u << file->shard_bits);
@@ -67,6 +69,26 @@ uint64_t archive_bytes(const struct archive *a)
     for (uint32_t i = 0; i < a->count; i++)
         bytes += a->files[i].bytes;
     return bytes;
+}
+
+struct archive_totals archive_totals(const struct archive *a, uint32_t database)
+{
+    struct archive_totals totals = {0};
+    bool counted[LIMIT_SHARDS] = {false};
+
+    if (a->packs != NULL && database == 0 && !a->db0_linearizable)
+        return (struct archive_totals){.keys = a->object_keys};
+    for (uint32_t i = a->count; i-- > 0;) {
+        const struct archive_file *f = &a->files[i];
+
+        if (f->kind > ARCHIVE_ROWS || f->database != database || counted[f->part])
+            continue;
+        counted[f->part] = true;
+        totals.keys += f->keys;
+        totals.revision += f->revision;
+        totals.shards = f->kind == ARCHIVE_ROWS ? 1u << f->shard_bits : 0;
+    }
+    return totals;
 }
 
 const struct archive_file *archive_scripts(const struct archive *a)
@@ -90,6 +112,10 @@ void archive_close(struct archive *a)
     a->dir = -1;
     free(a->files);
     a->files = NULL;
+    if (a->packs != NULL)
+        pack_set_free(a->packs);
+    free(a->packs);
+    a->packs = NULL;
     buf_free(&a->missing);
     user_list_free(&a->users);
     buf_free(&a->users_text);
@@ -251,17 +277,6 @@ static int format_manifest(const struct archive *a, struct buf *text)
     return rc != 0 ? rc : add_checksum(text);
 }
 
-/* 0 or an errno value. EINVAL: the file system does not sync directories. */
-static int sync_directory(int at, const char *path)
-{
-    int fd = openat(at, path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    int error = fd >= 0 && fsync(fd) != 0 && errno != EINVAL ? errno : 0;
-
-    if (fd >= 0)
-        close(fd);
-    return error;
-}
-
 /* Creates and syncs a file. 0 or an errno value. */
 static int write_text(const struct archive *a, const char *name,
                       int (*format)(const struct archive *, struct buf *))
@@ -297,12 +312,12 @@ bool archive_finish(struct archive *a)
         (error = write_text(a, USERS_ENTRY, format_users_entry)) != 0)
         return archive_fail(a, USERS_ENTRY, "cannot write it: %s", strerror(error));
     error = write_text(a, UNFINISHED, format_manifest);
-    error = error != 0 ? error : sync_directory(a->dir, ".");
+    error = error != 0 ? error : storage_sync_directory(a->dir, ".");
     if (error == 0 && renameat(a->dir, UNFINISHED, a->dir, ARCHIVE_MANIFEST) != 0)
         error = errno;
-    error = error != 0 ? error : sync_directory(a->dir, ".");
+    error = error != 0 ? error : storage_sync_directory(a->dir, ".");
     if (error == 0 && a->created)
-        error = sync_directory(a->dir, "..");
+        error = storage_sync_directory(a->dir, "..");
     return error == 0 || archive_fail(a, ARCHIVE_MANIFEST, "cannot write it: %s", strerror(error));
 }
 

@@ -5,6 +5,7 @@
 
 #include "base/buf.h"
 #include "core/limits.h"
+#include "tools/backup/pack.h"
 #include "tools/backup/user_list.h"
 
 /* A backup has the oldest format that can hold it, so that older tools read it if they can. */
@@ -18,9 +19,10 @@
 
 /* An available database 0 has one file for each eighth of the ring. */
 #define ARCHIVE_PARTS LIMIT_PARTITIONS_MIN
-#define ARCHIVE_FILES (ARCHIVE_PARTS + LIMIT_DATABASES * LIMIT_SHARDS + 1)
+#define ARCHIVE_FILES (ARCHIVE_PARTS + LIMIT_DATABASES * LIMIT_SHARDS + 2)
 
-enum archive_kind { ARCHIVE_OBJECTS = 1, ARCHIVE_ROWS = 2, ARCHIVE_SCRIPTS = 3 };
+/* Only a recovery point has ARCHIVE_ACL. Its records are the lines of ACL LIST. */
+enum archive_kind { ARCHIVE_OBJECTS = 1, ARCHIVE_ROWS = 2, ARCHIVE_SCRIPTS = 3, ARCHIVE_ACL = 4 };
 
 /* The type of a record in a file of objects. It is the type byte of core/object/object.h. */
 enum { ARCHIVE_TYPE_SIBLINGS = 1 };
@@ -49,13 +51,22 @@ struct archive_file {
     uint32_t shard_bits; /* the database has 2^this files of rows */
     uint64_t bytes, checksum, keys;
     uint64_t revision, seed; /* of a linearizable database */
+
+    /* In a recovery point. */
+    struct pack_location location;
+    bool is_change; /* it applies on top of earlier files of its part */
 };
 
 struct archive {
     const char *path;
     int dir;
     bool created; /* the directory, by archive_create() */
-    char why[4608];
+    char why[STORAGE_WHY];
+
+    /* A recovery point has packs in place of the directory, and its own kind of manifest (point.h). */
+    struct pack_set *packs; /* owned */
+    uint64_t point_id;
+    uint64_t object_keys; /* of an available database 0 */
 
     /* The manifest. */
     uint64_t id, started_ms;
@@ -99,6 +110,14 @@ void archive_close(struct archive *a);
 const char *archive_file_name(const struct archive_file *file, char name[ARCHIVE_NAME]);
 uint64_t archive_bytes(const struct archive *a);
 
+struct archive_totals {
+    uint64_t keys, revision;
+    uint32_t shards; /* 0 without a file of rows */
+};
+
+/* What a database holds once all its files are applied. */
+struct archive_totals archive_totals(const struct archive *a, uint32_t database);
+
 /* The file of scripts, which is the last one, or NULL. */
 const struct archive_file *archive_scripts(const struct archive *a);
 
@@ -114,7 +133,8 @@ struct archive_stream {
     const struct archive_file *expected;
     char name[ARCHIVE_NAME];
     int fd;
-    struct buf block; /* what archive_read() has read */
+    struct pack_stream packed; /* in place of `fd` */
+    struct buf block;          /* what archive_read() has read */
 };
 
 /* Create a file, or empty it. Only the fields of `file` that name it are set. Call archive_stream_close() in either case. */

@@ -8,6 +8,7 @@
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/value/data_restore.h"
 #include "core/object/object_backup.h"
+#include "tools/backup/changes.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -24,6 +25,13 @@ static const uint8_t magic[8] = {'C', 'W', 'B', 'A', 'C', 'K', 'U', 'P'};
 static bool fail_errno(struct archive_stream *s, const char *verb, int error)
 {
     return archive_fail(s->archive, s->name, "cannot %s it: %s", verb, strerror(error));
+}
+
+static bool packs_ok(struct archive_stream *s, bool ok)
+{
+    if (!ok)
+        memcpy(s->archive->why, s->archive->packs->storage->why, sizeof s->archive->why);
+    return ok;
 }
 
 static void begin(struct archive_stream *s, struct archive *a, struct archive_file file,
@@ -48,6 +56,7 @@ void archive_stream_close(struct archive_stream *s)
         close(s->fd);
     s->fd = -1;
     buf_free(&s->block);
+    pack_stream_free(&s->packed);
 }
 
 /* Records. */
@@ -76,15 +85,27 @@ bool archive_take_object(struct slice *records, struct archive_object *object)
 
 /* Writing. */
 
+static bool write_bytes(struct archive_stream *s, struct slice bytes)
+{
+    uint32_t parts = s->file.kind == ARCHIVE_OBJECTS ? ARCHIVE_PARTS : 1u << s->file.shard_bits;
+
+    if (s->archive->packs != NULL)
+        return packs_ok(s, pack_write(s->archive->packs, &s->packed, s->file.part, parts, bytes));
+    return paths_write_all(s->fd, bytes) == 0 || fail_errno(s, "write", errno);
+}
+
 bool archive_write_begin(struct archive_stream *s, struct archive *a, struct archive_file file)
 {
     uint8_t header[HEADER_BYTES];
 
     begin(s, a, file, header);
-    s->fd = openat(a->dir, s->name, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC, 0600);
-    int error = s->fd < 0 ? errno : paths_write_all(s->fd, slice_of(header, sizeof header));
-
-    return error == 0 || fail_errno(s, "write", error);
+    if (a->packs == NULL) {
+        s->fd =
+            openat(a->dir, s->name, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC, 0600);
+        if (s->fd < 0)
+            return fail_errno(s, "write", errno);
+    }
+    return write_bytes(s, slice_of(header, sizeof header));
 }
 
 bool archive_write(struct archive_stream *s, struct slice records)
@@ -98,12 +119,12 @@ bool archive_write(struct archive_stream *s, struct slice records)
     s->file.checksum = hash64_seed(records.data, records.len, s->file.checksum);
     s->file.bytes += sizeof head + records.len;
     store_le64(store_le32(head, (uint32_t)records.len), s->file.checksum);
-    int error = paths_write_all(s->fd, slice_of(head, sizeof head));
-
-    error = error != 0 ? error : paths_write_all(s->fd, records);
+    if (!write_bytes(s, slice_of(head, sizeof head)) || !write_bytes(s, records))
+        return false;
     /* Start the disk early, so that dirty pages do not pile up for one long sync. */
-    sync_file_range(s->fd, (off_t)(s->file.bytes - records.len), 0, SYNC_FILE_RANGE_WRITE);
-    return error == 0 || fail_errno(s, "write", error);
+    if (s->fd >= 0)
+        sync_file_range(s->fd, (off_t)(s->file.bytes - records.len), 0, SYNC_FILE_RANGE_WRITE);
+    return true;
 }
 
 bool archive_write_end(struct archive_stream *s)
@@ -111,7 +132,9 @@ bool archive_write_end(struct archive_stream *s)
     struct archive *a = s->archive;
 
     ASSERT(a->count < ARCHIVE_FILES);
-    if (fdatasync(s->fd) != 0)
+    if (a->packs != NULL && !packs_ok(s, pack_end_file(a->packs, &s->packed, &s->file.location)))
+        return false;
+    if (a->packs == NULL && fdatasync(s->fd) != 0)
         return fail_errno(s, "write", errno);
     a->files[a->count++] = s->file;
     return true;
@@ -119,13 +142,16 @@ bool archive_write_end(struct archive_stream *s)
 
 void archive_write_cancel(struct archive_stream *s)
 {
-    unlinkat(s->archive->dir, s->name, 0);
+    if (s->archive->packs == NULL)
+        unlinkat(s->archive->dir, s->name, 0);
 }
 
 /* Reading. */
 
 static bool read_exactly(struct archive_stream *s, uint8_t *to, size_t len)
 {
+    if (s->archive->packs != NULL)
+        return packs_ok(s, pack_read(s->archive->packs, &s->packed, &s->file.location, to, len));
     for (size_t at = 0; at < len;) {
         ssize_t n = read(s->fd, to + at, len - at);
 
@@ -155,14 +181,16 @@ bool archive_read_begin(struct archive_stream *s, struct archive *a,
                         const struct archive_file *file)
 {
     uint8_t expected[HEADER_BYTES], header[HEADER_BYTES];
-    struct stat st;
+    struct stat st = {.st_size = (off_t)file->bytes};
 
     begin(s, a, *file, expected);
     s->expected = file;
     s->file.keys = 0;
-    s->fd = openat(a->dir, s->name, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
-    if (s->fd < 0 || fstat(s->fd, &st) != 0)
-        return fail_errno(s, "read", errno);
+    if (a->packs == NULL) {
+        s->fd = openat(a->dir, s->name, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
+        if (s->fd < 0 || fstat(s->fd, &st) != 0)
+            return fail_errno(s, "read", errno);
+    }
     if (!read_exactly(s, header, sizeof header))
         return false;
     if (memcmp(header, expected, sizeof header) != 0)
@@ -188,6 +216,8 @@ static bool check_objects(struct archive_stream *s, struct slice records)
     for (struct archive_object object; archive_take_object(&records, &object); s->file.keys++) {
         size_t count = 0;
 
+        if (object.type == ARCHIVE_TYPE_DELETED && s->archive->packs != NULL)
+            continue;
         if (object.type != ARCHIVE_TYPE_SIBLINGS)
             return fail_block(s, "has a type of value that needs a newer version of clockwise");
         while (object_backup_take(&object.body, &sibling))
@@ -225,6 +255,8 @@ static bool check_scripts(struct archive_stream *s, struct slice records)
 
 static bool check_records(struct archive_stream *s, struct slice records)
 {
+    if (s->file.kind == ARCHIVE_ACL)
+        return true;
     if (s->file.kind == ARCHIVE_SCRIPTS)
         return check_scripts(s, records);
     return s->file.kind == ARCHIVE_OBJECTS ? check_objects(s, records) : check_rows(s, records);
@@ -239,7 +271,7 @@ bool archive_read(struct archive_stream *s, struct slice *records)
     *records = slice_of(NULL, 0);
     if (left == 0)
         return (s->file.checksum == s->expected->checksum &&
-                (!objects || s->file.keys == s->expected->keys)) ||
+                (!objects || s->file.is_change || s->file.keys == s->expected->keys)) ||
                archive_fail(s->archive, s->name, "the file does not match " ARCHIVE_MANIFEST);
     if (!read_exactly(s, head, sizeof head))
         return false;

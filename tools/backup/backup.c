@@ -1,16 +1,24 @@
-/* `clockwise backup`: copies a serving cluster or a stopped node into a directory, or checks such a copy. */
+/* `clockwise backup`: copies a serving cluster or a stopped node into a directory, or into an archive of recovery points.
+ * It also checks and lists either. */
 #include "base/rand.h"
+#include "tools/backup/archiver.h"
 #include "tools/backup/backup_objects.h"
 #include "tools/backup/backup_rows.h"
 #include "tools/backup/backup_users.h"
 #include "tools/backup/data_dir.h"
+#include "tools/backup/point_time.h"
+#include "tools/backup/recovery.h"
 #include "tools/backup/scripts.h"
 
 #include <signal.h>
 #include <stdio.h>
 
+#define DEFAULT_EVERY_MS 10000
+
 static struct job job = JOB_INIT("backup");
 static struct data_dir data_dir = {.lock_fd = -1};
+static struct archiver archiver = {.job = &job};
+static bool incremental, follows, lists;
 
 static bool read_objects(void *source, key_scan_fn *each, void *arg)
 {
@@ -38,7 +46,7 @@ static bool copy_cluster(void)
     for (uint32_t database = !job.db0_linearizable; database < job.databases; database++)
         if (!backup_rows_copy(&job, database))
             return false;
-    return scripts_copy(&job) && backup_users_copy(&job) && note_skipped_dcs();
+    return scripts_copy(&job, &(uint64_t){0}) && backup_users_copy(&job) && note_skipped_dcs();
 }
 
 static bool write_archive(void)
@@ -57,8 +65,6 @@ static bool write_archive(void)
 
 static bool take_backup(const struct subcommand_call *call)
 {
-    /* A limit on the size of files is then an error like a full disk. */
-    signal(SIGXFSZ, SIG_IGN);
     bool opened =
         data_dir.path != NULL ? data_dir_begin(&job, &data_dir) : job_connect(&job, &call->node);
     bool created = opened && job_archive_ok(&job, archive_create(&job.archive, call->args[0]));
@@ -88,13 +94,11 @@ static void report_users(void)
         printf("users: left out\n");
 }
 
-static int run(const struct subcommand_call *call)
+static bool take_or_verify_backup(const struct subcommand_call *call)
 {
-    if (call->count != 1)
-        return subcommand_usage(job.name, "backup needs one directory");
-    if (job.verify && data_dir.path != NULL)
-        return subcommand_usage(job.name, "--verify checks a backup, and takes no --data-dir");
-    bool ok = job.verify ? job_verify(&job, call->args[0]) : take_backup(call);
+    bool ok = job.verify ? job_archive_ok(&job, archive_open(&job.archive, call->args[0])) &&
+                               job_verify_files(&job)
+                         : take_backup(call);
 
     if (ok && !job.verify)
         job_warn_partial(&job);
@@ -103,18 +107,127 @@ static int run(const struct subcommand_call *call)
         report_users();
         job_summary(&job, job.verify ? "verified" : "backed up");
     }
+    return ok;
+}
+
+static bool add_one_point(const struct subcommand_call *call)
+{
+    bool opened = job_connect(&job, &call->node) && archiver_open(&archiver) &&
+                  archiver_check_cluster(&archiver);
+
+    /* Opening a long archive may have taken longer than client_idle. */
+    pipeline_close(&job.node);
+    if (!opened)
+        return false;
+    bool added = job_connect(&job, &call->node) && archiver_add_point(&archiver);
+
+    pipeline_close(&job.node);
+    if (!added)
+        job_fail(&job, "no recovery point was added. The earlier ones are intact");
+    return archiver_maintain(&archiver) && added;
+}
+
+static bool change_archive(const struct subcommand_call *call, struct recovery *recovery)
+{
+    archiver.path = call->args[0];
+    if (follows && archiver.every_ms == 0)
+        archiver.every_ms = DEFAULT_EVERY_MS;
+    bool ok = follows       ? archiver_follow(&archiver, &call->node)
+              : incremental ? add_one_point(call)
+                            : recovery_open(recovery) && archiver_open(&archiver) &&
+                                  archiver_maintain(&archiver);
+
+    archiver_close(&archiver);
+    return ok;
+}
+
+/* NULL if the options fit together. */
+static const char *find_misuse(const struct subcommand_call *call)
+{
+    bool changes_archive = incremental || archiver.keep_ms != 0;
+
+    if (call->count != 1)
+        return "backup needs one directory";
+    if (job.verify && data_dir.path != NULL)
+        return "--verify checks a backup, and takes no --data-dir";
+    if (job.verify + lists + changes_archive + (data_dir.path != NULL) > 1)
+        return "--verify, --list and --data-dir exclude each other, and --incremental, --follow "
+               "and --keep";
+    if (changes_archive && job.allow_partial)
+        return "a recovery point is never partial: use --allow-partial for a single backup";
+    if (archiver.every_ms != 0 && !follows)
+        return "--every needs --follow";
+    if (archiver.rebase != 0 && !incremental)
+        return "--new-base needs --incremental or --follow";
+    if (call->json && !lists)
+        return "backup has no --json, except with --list";
+    if (!job.verify && !lists && !changes_archive && timeline_is_archive(call->args[0]))
+        return "to add to an archive or to a remote, pass --incremental or --follow";
+    return NULL;
+}
+
+static int run(const struct subcommand_call *call)
+{
+    const char *misuse = find_misuse(call);
+
+    if (misuse != NULL)
+        return subcommand_usage(job.name, "%s", misuse);
+    struct recovery recovery = {.job = &job, .path = call->args[0]};
+    bool ok;
+
+    /* A limit on the size of files is then an error like a full disk. */
+    signal(SIGXFSZ, SIG_IGN);
+    if (lists)
+        ok = recovery_list(&recovery, call->json);
+    else if (incremental || archiver.keep_ms != 0)
+        ok = change_archive(call, &recovery);
+    else if (job.verify && timeline_is_archive(recovery.path))
+        ok = recovery_verify(&recovery);
+    else
+        ok = take_or_verify_backup(call);
+    recovery_close(&recovery);
     archive_close(&job.archive);
     return ok ? STATUS_OK : job.status;
+}
+
+/* As in the other options, a bare number means seconds. That would be a trap in --keep. */
+static bool parse_interval(const char *text, uint64_t *ms)
+{
+    uint64_t us;
+
+    if (subcommand_parse_duration(text, &us))
+        *ms = us / 1000;
+    else if (!point_time_parse_span(text, ms))
+        return false;
+    return *ms > 0 && *ms <= UINT32_MAX;
 }
 
 static int option(int val, const char *argument)
 {
     if (val == JOB_DATA_DIR)
         data_dir.path = argument;
+    if (val == JOB_EVERY && !parse_interval(argument, &archiver.every_ms))
+        return subcommand_usage(job.name, "--every needs a duration from 1ms to 49d, such as 10s");
+    if (val == JOB_KEEP &&
+        (!point_time_parse_span(argument, &archiver.keep_ms) || archiver.keep_ms == 0))
+        return subcommand_usage(job.name,
+                                "--keep needs a duration above 0 with its unit, such as 36h or 7d");
+    if (val == JOB_NEW_BASE)
+        archiver.rebase = POINT_ALL_CHAINS;
+    incremental |= val == JOB_INCREMENTAL || val == JOB_FOLLOW;
+    follows |= val == JOB_FOLLOW;
+    lists |= val == JOB_LIST;
     return job_option(&job, val, argument);
 }
 
 static const struct option options[] = {{"verify", no_argument, NULL, JOB_VERIFY},
+                                        {"incremental", no_argument, NULL, JOB_INCREMENTAL},
+                                        {"follow", no_argument, NULL, JOB_FOLLOW},
+                                        {"every", required_argument, NULL, JOB_EVERY},
+                                        {"keep", required_argument, NULL, JOB_KEEP},
+                                        {"new-base", no_argument, NULL, JOB_NEW_BASE},
+                                        {"list", no_argument, NULL, JOB_LIST},
+
                                         {"allow-partial", no_argument, NULL, JOB_ALLOW_PARTIAL},
                                         {"data-dir", required_argument, NULL, JOB_DATA_DIR},
                                         {"rate", required_argument, NULL, JOB_RATE},
@@ -127,18 +240,30 @@ const struct subcommand subcommand_backup = {
     .help =
         "usage: clockwise [CONNECTION OPTIONS] backup [OPTIONS] DIR\n"
         "       clockwise backup [OPTIONS] --data-dir DATA_DIR DIR\n"
-        "       clockwise backup --verify DIR\n"
+        "       clockwise [CONNECTION OPTIONS] backup [OPTIONS] --incremental|--follow ARCHIVE\n"
+        "       clockwise backup --verify|--list DIR|ARCHIVE\n"
+        "       clockwise backup --keep TIME ARCHIVE\n"
         "\n"
         "Copy all databases of a serving cluster into the new or empty directory DIR. The backup\n"
         "holds every write that any data centre had acknowledged before it began, also with one\n"
         "node down. It has the users and their password hashes if you may run ACL LIST.\n"
         "\n"
+        "An ARCHIVE holds many compressed recovery points, each as good as a backup. It is a\n"
+        "directory, or rclone:REMOTE:PATH.\n"
+        "\n"
+        "  --incremental        add a point with the changes since the last, or a first full copy\n"
+        "  --follow             keep adding points; SIGINT or SIGTERM adds a last one\n"
+        "  --every TIME         the interval of --follow (default 10s)\n"
+        "  --keep TIME          remove what is not needed to go back this far, such as 7d\n"
+        "  --new-base           begin with a full copy, for example after damage\n"
+        "  --list               show the points with each database's keys; takes --json\n"
         "  --data-dir DATA_DIR  copy the files of a stopped node, or a superseded copy, instead\n"
         "  --verify             check the files in DIR instead, and say what a partial backup\n"
         "                       lacks; needs no node\n"
         "  --allow-partial      leave out what is unreachable or damaged, and record "
         "that\n" JOB_OPTIONS_HELP "\n"
         "Exit status: 0 done, 1 failed, 2 cannot connect or log in, 64 wrong usage.\n",
+    .json = true,
     .options = options,
     .option = option,
     .run = run};

@@ -167,6 +167,19 @@ bool job_refresh_shards(struct job *job)
     return info->type == REPLY_ERROR || take_shards(job, info);
 }
 
+bool job_read_time(struct job *job, uint64_t *now_ms)
+{
+    const struct reply *info;
+
+    do {
+        request_info(job);
+        if (!job_read(job, &job->node, &info))
+            return false;
+    } while (info->type == REPLY_ERROR && job_retry(job, job->node.address));
+    *now_ms = (uint64_t)reply_at(info, 5)->number;
+    return info->type != REPLY_ERROR;
+}
+
 void job_begin_command(struct job *job, const char *name, uint32_t database, uint32_t shard,
                        size_t more)
 {
@@ -218,6 +231,7 @@ bool job_connect(struct job *job, const struct resp_client_conf *conf)
     job->started_ms = (uint64_t)reply_at(info, 5)->number;
     job->has_catalog = reply_at(info, 7)->number != 0;
     job->protocol = (uint8_t)reply_at(info, 9)->number;
+    job->cluster_id = (uint64_t)reply_at(info, 10)->number;
     job->failing_since_us = 0;
     return take_shards(job, info) && take_dcs(job, reply_at(info, 8));
 }
@@ -265,7 +279,7 @@ void job_advance(struct job *job, uint64_t bytes)
 
 /* The backup as a whole. */
 
-static bool verify_file(struct job *job, const struct archive_file *file)
+bool job_verify_file(struct job *job, const struct archive_file *file)
 {
     struct archive_stream stream;
     struct slice records;
@@ -275,9 +289,9 @@ static bool verify_file(struct job *job, const struct archive_file *file)
         job->progress.done = job->progress.bytes += records.len;
         progress_show(&job->progress);
     }
-    job->progress.keys += file->keys;
+    job->progress.keys += file->is_change ? 0 : file->keys;
     archive_stream_close(&stream);
-    return job_archive_ok(job, ok);
+    return ok;
 }
 
 bool job_note_missing(struct job *job, const char *format, ...)
@@ -355,16 +369,14 @@ void job_warn_partial(struct job *job)
     }
 }
 
-bool job_verify(struct job *job, const char *path)
+bool job_verify_files(struct job *job)
 {
     bool ok = true;
 
-    if (!job_archive_ok(job, archive_open(&job->archive, path)))
-        return false;
     progress_start(&job->progress, "verify", job->quiet);
     job->progress.total = archive_bytes(&job->archive);
     for (uint32_t i = 0; i < job->archive.count; i++)
-        ok &= verify_file(job, &job->archive.files[i]);
+        ok &= job_archive_ok(job, job_verify_file(job, &job->archive.files[i]));
     progress_clear(&job->progress);
     job_warn_partial(job);
     return ok;
@@ -382,21 +394,18 @@ void job_summary(struct job *job, const char *verb)
     if (job->quiet)
         return;
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
-        uint64_t keys = 0, revision = 0;
-        uint32_t shards = 0;
+        if (job->only != 0 && !(job->only & 1u << database))
+            continue;
+        const struct archive_totals totals = archive_totals(a, database);
+        uint64_t keys = totals.keys, revision = totals.revision;
 
-        for (const struct archive_file *f = a->files; f < a->files + a->count; f++) {
-            keys += f->database == database ? f->keys : 0;
-            revision += f->database == database ? f->revision : 0;
-            shards += f->database == database && f->shard_bits > 0;
-        }
         total += keys;
         if (left_out(a) & 1u << database)
             printf("database %u: left out%s\n", database,
                    a->lacking_inferred ? ", or never written" : "");
-        else if (shards > 0)
+        else if (totals.shards > 1)
             printf("database %u: %s keys from %u shards\n", database, number_count(count, keys),
-                   shards);
+                   totals.shards);
         else if (revision > 0)
             printf("database %u: %s keys as of revision %" PRIu64 "\n", database,
                    number_count(count, keys), revision);

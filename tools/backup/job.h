@@ -24,13 +24,23 @@ enum job_option {
     JOB_REPLACE,
     JOB_SKIP_USERS,
     JOB_USERS_ONLY,
-    JOB_REPLACE_USERS
+    JOB_REPLACE_USERS,
+    JOB_INCREMENTAL,
+    JOB_FOLLOW,
+    JOB_EVERY,
+    JOB_KEEP,
+    JOB_NEW_BASE,
+    JOB_LIST,
+    JOB_AT,
+    JOB_DB,
+    JOB_INTO
 };
 
 struct job {
     const char *name; /* of the subcommand */
     uint64_t retry_for_us;
     bool quiet, verify, allow_partial, replace;
+    uint32_t only; /* a bit for each database of --db; 0: all */
     struct throttle throttle;
     struct progress progress;
     struct archive archive;
@@ -41,6 +51,7 @@ struct job {
 
     /* The cluster. */
     char cluster[LIMIT_NAME];
+    uint64_t cluster_id; /* tells clusters of one name apart; 0: unknown */
     uint32_t partitions, databases;
     bool db0_linearizable;
     bool has_catalog; /* its scripts belong to no database */
@@ -85,6 +96,9 @@ bool job_connect(struct job *job, const struct resp_client_conf *conf);
 
 /* Ask for job->shard_bits again. An error reply leaves them and job->error as they are. */
 bool job_refresh_shards(struct job *job);
+
+/* Ask for the time of the node's clock. */
+bool job_read_time(struct job *job, uint64_t *now_ms);
 
 /* Queue "NAME DATABASE n" on job->node, and "SHARD s" if the database has shards. `more` words must follow. */
 void job_begin_command(struct job *job, const char *name, uint32_t database, uint32_t shard,
@@ -134,8 +148,11 @@ bool job_skip_damage(struct job *job, const char *subject, int err);
 /* If job->archive is partial, warn and say what it lacks. */
 void job_warn_partial(struct job *job);
 
-/* Open job->archive, check all its files, and warn if it is partial. */
-bool job_verify(struct job *job, const char *path);
+/* Read a file of job->archive. It prints nothing: pass the result to job_archive_ok(). */
+bool job_verify_file(struct job *job, const struct archive_file *file);
+
+/* Check all files of job->archive, and warn if it is partial. */
+bool job_verify_files(struct job *job);
 
 /* Print a line for each database of job->archive, and one with the totals that starts with `verb`. */
 void job_summary(struct job *job, const char *verb);

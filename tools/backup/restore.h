@@ -31,9 +31,10 @@ bool restore_objects_load(struct job *job);
 
 /* What a backup holds of a linearizable database. */
 struct restore_source {
-    uint32_t database;
-    const struct archive_file *files; /* one for each shard */
+    uint32_t database;                /* in the cluster */
+    const struct archive_file *files; /* in the order to apply them */
     uint32_t count;                   /* 0 if the backup lacks the database */
+    struct archive_totals totals;
 };
 
 /* Of all shards of a database in the cluster. */

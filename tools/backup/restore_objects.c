@@ -6,14 +6,19 @@
 #include "base/number.h"
 #include "core/object/hlc.h"
 #include "core/object/object_backup.h"
+#include "tools/backup/changes.h"
 #include "tools/backup/key_scan.h"
 
 #include <stdio.h>
 
 #define SUBJECT "database 0"
 
-/* A block holds neighbouring keys, which one worker coordinates. So several files are sent at once. */
+/* A block holds neighbouring keys, which one worker coordinates. So several files are sent at once. The files of one
+ * part use one lane, which keeps their order. */
 #define LANES 4
+
+/* The small blocks of recovery points are sent together, up to this size. */
+#define BATCH_BYTES ((size_t)64 << 10)
 
 #define PART_BYTES LIMIT_VALUE
 
@@ -160,7 +165,10 @@ bool restore_objects_delete(struct job *job)
 struct lane {
     struct pipeline node;
     struct archive_stream stream;
-    struct slice records; /* the block in flight; empty if the lane has no file */
+    uint32_t next_file;
+    bool reading; /* the stream has not ended */
+    struct buf batch;
+    struct slice records; /* the blocks in flight; empty if the lane has no file */
     uint64_t keys;
     bool failed;               /* a write of this block */
     uint64_t failing_since_us; /* other lanes may advance meanwhile */
@@ -168,7 +176,6 @@ struct lane {
 
 struct loader {
     struct job *job;
-    uint32_t next_file;
     struct lane lanes[LANES];
 };
 
@@ -206,31 +213,46 @@ static void send_block(const struct job *job, struct lane *lane)
     lane->keys = 0;
     lane->failed = false;
     for (struct archive_object object; archive_take_object(&rest, &object); lane->keys++) {
-        if (is_expired(job, object.body))
+        if (object.type == ARCHIVE_TYPE_DELETED || is_expired(job, object.body)) {
+            /* An earlier file may have the key. */
+            if (lane->stream.file.is_change)
+                begin_command(&lane->node, "DEL", object.key, 0);
             continue;
+        }
         for (int64_t part = 0; object.body.len > 0; part++)
             send_part(&lane->node, object.key, part, &object.body);
     }
     pipeline_push(&lane->node);
 }
 
-/* Read the lane's next block, from the next file if its own has ended. */
+/* Read the lane's next blocks, from its next files if the current one has ended. */
 static bool read_block(struct loader *l, struct lane *lane)
 {
     struct archive *a = &l->job->archive;
+    struct slice block;
 
-    if (lane->records.len > 0 && !archive_read(&lane->stream, &lane->records))
-        return false;
-    while (lane->records.len == 0 && l->next_file < a->count) {
-        const struct archive_file *file = &a->files[l->next_file++];
+    buf_clear(&lane->batch);
+    while (buf_len(&lane->batch) < BATCH_BYTES && (lane->reading || lane->next_file < a->count)) {
+        if (!lane->reading) {
+            const struct archive_file *file = &a->files[lane->next_file++];
 
-        if (file->kind != ARCHIVE_OBJECTS)
-            continue;
-        archive_stream_close(&lane->stream);
-        if (!archive_read_begin(&lane->stream, a, file) ||
-            !archive_read(&lane->stream, &lane->records))
+            if (file->kind != ARCHIVE_OBJECTS || lane != &l->lanes[file->part % LANES])
+                continue;
+            archive_stream_close(&lane->stream);
+            if (!archive_read_begin(&lane->stream, a, file))
+                return false;
+        }
+        if (!archive_read(&lane->stream, &block))
             return false;
+        lane->reading = block.len > 0;
+        if (block.len >= BATCH_BYTES && buf_len(&lane->batch) == 0) {
+            lane->records = block;
+            return true;
+        }
+        if (lane->reading && buf_append(&lane->batch, block.data, block.len) != 0)
+            return archive_fail(a, NULL, "out of memory");
     }
+    lane->records = buf_slice(&lane->batch);
     return true;
 }
 
@@ -307,6 +329,7 @@ bool restore_objects_load(struct job *job)
     for (size_t i = 0; i < opened; i++) {
         pipeline_close(nodes[i]);
         archive_stream_close(&l.lanes[i].stream);
+        buf_free(&l.lanes[i].batch);
     }
     return ok;
 }

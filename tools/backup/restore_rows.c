@@ -125,7 +125,7 @@ static bool begin_shard(struct loader *l, uint32_t shard)
     uint64_t revision = 0;
     /* A repetition must give the remaining shards the same seed. */
     uint64_t seed = source->count > 0
-                        ? source->files[0].seed
+                        ? source->files[source->count - 1].seed
                         : hash64_seed(&l->run, sizeof l->run, job->archive.id + source->database);
 
     /* A key can come from any shard, and its revision must not fall. */
@@ -311,7 +311,7 @@ static bool send_block(struct loader *l, struct slice rest)
     while (data_effects_next(&rest, &record) == 0) {
         bool is_script = record.row.key.data[0] == DATA_RESTORE_SCRIPT;
 
-        if (is_script && l->job->flushed_scripts >> l->source->database & 1)
+        if (is_script && l->job->flushed_scripts >> l->source->files[0].database & 1)
             continue;
         if (is_script && scripts_queue_row(l->job, &record) &&
             !send_request(l, record.row.value.len))
@@ -341,7 +341,8 @@ static bool read_file(struct loader *l, const struct archive_file *file, bool se
         ok = sends ? send_block(l, records) : learn_block(l, records);
         if (!sends)
             continue;
-        job->progress.keys = keys_before + (uint64_t)(share * (double)file->keys);
+        if (!file->is_change)
+            job->progress.keys = keys_before + (uint64_t)(share * (double)file->keys);
         job->progress.done = job->progress.bytes += records.len;
         job_advance(job, records.len);
     }
@@ -349,17 +350,27 @@ static bool read_file(struct loader *l, const struct archive_file *file, bool se
     return ok;
 }
 
+static bool read_shard(struct loader *l, uint32_t shard, bool sends)
+{
+    for (uint32_t i = 0; !l->refused && i < l->source->count; i++)
+        if (l->source->files[i].part == shard && !read_file(l, &l->source->files[i], sends))
+            return false;
+    return true;
+}
+
 /* Reading a large file for the router takes so long that client_idle or a proxy may close the connection. */
-static bool learn_file(struct loader *l, const struct archive_file *file)
+static bool learn_shard(struct loader *l, uint32_t shard)
 {
     int64_t ignored;
 
-    if (!await(l, 0, &ignored) || !read_file(l, file, false))
+    if (!await(l, 0, &ignored) || !read_shard(l, shard, false))
         return false;
     pipeline_close(&l->job->node);
     return job_open(l->job, &l->job->node);
 }
 
+/* Generations span the files of a shard, so the router needs those together. Without routing, the files are read in their
+ * own order, which fetches each pack of an archive once. */
 static bool send_files(struct loader *l)
 {
     const struct restore_source *source = l->source;
@@ -368,9 +379,14 @@ static bool send_files(struct loader *l)
 
     l->router.source_bits = source->count > 0 ? source->files[0].shard_bits : 0;
     l->router.target_bits = l->job->shard_bits[source->database];
-    for (uint32_t i = 0; ok && !l->refused && i < source->count; i++)
-        ok = (!row_router_begin(&l->router, i) || learn_file(l, &source->files[i])) &&
-             read_file(l, &source->files[i], true);
+    bool routes = l->router.source_bits != l->router.target_bits;
+
+    for (uint32_t i = 0; ok && !l->refused && i < (routes ? source->totals.shards : source->count);
+         i++) {
+        row_router_begin(&l->router, routes ? i : source->files[i].part);
+        ok = routes ? learn_shard(l, i) && read_shard(l, i, true)
+                    : read_file(l, &source->files[i], true);
+    }
     for (uint32_t i = 0; i < l->shards; i++) {
         ok = ok && send_records(l, i);
         buf_free(&l->targets[i].records);
@@ -409,10 +425,8 @@ static bool repeat_step(struct loader *l, uint32_t shard, bool commits, int64_t 
 /* Learn how many keys each shard has. The only shard of a database has all, and its COMMIT checks them. */
 static bool check(struct loader *l)
 {
-    int64_t missing = 0;
+    int64_t missing = (int64_t)l->source->totals.keys;
 
-    for (uint32_t i = 0; i < l->source->count; i++)
-        missing += (int64_t)l->source->files[i].keys;
     l->targets[0].keys = missing;
     for (uint32_t i = 0; l->shards > 1 && i < l->shards; i++) {
         struct target *t = &l->targets[i];

@@ -1,4 +1,5 @@
 /* Tells the operator what a restore does with the users, and which command finishes the job. See restore_users.h. */
+#include "tools/backup/point_time.h"
 #include "tools/backup/restore_users.h"
 
 #include <stdio.h>
@@ -64,6 +65,9 @@ static void print_command(const struct restore_users *r, const char *user, bool 
     add_connection(&command, conf);
     add_option(&command, "--user", user != NULL ? user : conf->user);
     (void)buf_printf(&command, " restore --users-only%s", deletes_others ? " --replace-users" : "");
+    if (r->job->archive.packs != NULL)
+        add_option(&command, "--at",
+                   point_time_format(r->job->archive.started_ms, (char[POINT_TIME_TEXT]){0}));
     add_word(&command, r->job->archive.path);
     fprintf(stderr, "  %sclockwise%s\n",
             user != NULL || conf->password != NULL ? "CLOCKWISE_PASSWORD=... " : "",
@@ -121,6 +125,13 @@ static void warn_of_own_user(const struct restore_users *r, const struct user *o
     const struct user *administrator = find_administrator(r, own);
     char name[LIMIT_ACL_NAME + 1];
 
+    if (administrator == NULL && r->job->archive.packs != NULL) {
+        job_warn(r->job,
+                 "user %s %s. No user of the recovery point can log in and change users, so change "
+                 "it with ACL SETUSER",
+                 r->own_name, what);
+        return;
+    }
     if (administrator == NULL) {
         job_warn(r->job,
                  "user %s %s. No user of the backup can log in and change users. Their rules are "

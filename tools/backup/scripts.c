@@ -1,6 +1,7 @@
 /* Copies and loads the stored scripts and the libraries. See scripts.h. */
 #include "tools/backup/scripts.h"
 
+#include "base/hash.h"
 #include "core/catalog/catalog_library.h"
 
 #define SUBJECT "the stored scripts"
@@ -66,7 +67,9 @@ static int encode_page(const struct reply *page, struct buf *records)
     return rc != 0 ? rc : encode_flushed(flushed, records);
 }
 
-static bool copy_page(struct job *job, struct archive_stream *stream, int64_t *cursor)
+/* Without a stream, it only adds to *digest. That is a sum, because each node has its own order. */
+static bool copy_page(struct job *job, struct archive_stream *stream, int64_t *cursor,
+                      uint64_t *digest)
 {
     const struct reply *page;
     struct buf records = {0};
@@ -74,10 +77,14 @@ static bool copy_page(struct job *job, struct archive_stream *stream, int64_t *c
     if (!read_page(job, *cursor, &page))
         return false;
     *cursor = reply_at(page, 0)->number;
-    bool ok = encode_page(page, &records) == 0
-                  ? job_archive_ok(job, archive_write(stream, buf_slice(&records)))
-                  : job_fail(job, "out of memory");
+    bool ok =
+        encode_page(page, &records) == 0
+            ? stream == NULL || job_archive_ok(job, archive_write(stream, buf_slice(&records)))
+            : job_fail(job, "out of memory");
+    struct slice rest = buf_slice(&records);
 
+    for (struct archive_object r; archive_take_object(&rest, &r);)
+        *digest += hash64_seed(r.body.data, r.body.len, r.type);
     /* The rate limit does not apply, or the cursor might never catch up with new scripts. */
     job_advance(job, 0);
     buf_free(&records);
@@ -103,7 +110,7 @@ static bool copy_script(struct job *job, const struct catalog *catalog,
 }
 
 /* From the cluster if `catalog` is NULL. */
-static bool write_file(struct job *job, const struct catalog *catalog)
+static bool write_file(struct job *job, const struct catalog *catalog, uint64_t *digest)
 {
     struct archive_stream stream;
     int64_t cursor = 0;
@@ -114,7 +121,7 @@ static bool write_file(struct job *job, const struct catalog *catalog)
 
     do
         ok = ok && (catalog != NULL ? copy_script(job, catalog, &stream, &cursor)
-                                    : copy_page(job, &stream, &cursor));
+                                    : copy_page(job, &stream, &cursor, digest));
     while (ok && cursor != 0);
     if (ok && stream.file.bytes == empty_bytes)
         archive_write_cancel(&stream);
@@ -124,14 +131,27 @@ static bool write_file(struct job *job, const struct catalog *catalog)
     return ok;
 }
 
-bool scripts_copy(struct job *job)
+bool scripts_copy(struct job *job, uint64_t *digest)
 {
-    return !job->has_catalog || write_file(job, NULL);
+    *digest = 0;
+    return !job->has_catalog || write_file(job, NULL, digest);
+}
+
+bool scripts_digest(struct job *job, uint64_t *digest)
+{
+    int64_t cursor = 0;
+
+    *digest = 0;
+    do {
+        if (job->has_catalog && !copy_page(job, NULL, &cursor, digest))
+            return false;
+    } while (cursor != 0);
+    return true;
 }
 
 bool scripts_copy_catalog(struct job *job, const struct catalog *catalog)
 {
-    return write_file(job, catalog);
+    return write_file(job, catalog, &(uint64_t){0});
 }
 
 /* Restore. */
@@ -148,6 +168,8 @@ static bool load_block(struct job *job, struct slice records)
     const struct reply *reply;
 
     for (struct archive_object r; archive_take_object(&records, &r);) {
+        if (r.type == ARCHIVE_LIBRARY && job->only != 0)
+            continue;
         if (r.type == ARCHIVE_SCRIPTS_FLUSHED)
             job->flushed_scripts |= 1u << r.body.data[0];
         else if (job->has_catalog && r.type == ARCHIVE_LIBRARY)

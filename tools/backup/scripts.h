@@ -5,14 +5,18 @@
 #include "core/linearizable/data/data_effects.h"
 #include "tools/backup/job.h"
 
-/* Write the backup's last file, unless it would be empty. */
-bool scripts_copy(struct job *job);
+/* Write the backup's last file, unless it would be empty. *digest receives that of its content. */
+bool scripts_copy(struct job *job, uint64_t *digest);
 
 /* The same from a catalog in memory. */
 struct catalog;
 bool scripts_copy_catalog(struct job *job, const struct catalog *catalog);
 
-/* Add that file's scripts to the cluster, and set job->flushed_scripts. Call it before any rows are loaded. */
+/* The digest that scripts_copy() would return now. */
+bool scripts_digest(struct job *job, uint64_t *digest);
+
+/* Add that file's scripts to the cluster, and set job->flushed_scripts. Call it before any rows are loaded.
+ * All databases share the libraries, so a restore with --db leaves them alone. */
 bool scripts_load(struct job *job);
 
 /* Queue a command on job->node that makes the script in a database's row known in all databases. False if none is needed. */

@@ -121,7 +121,7 @@ static enum call_result reply_info(struct call *call)
     struct ring_groups groups = engine_groups(e);
     struct resp_out *out = call_out(call);
 
-    resp_array(out, 10);
+    resp_array(out, 11);
     resp_integer(out, BACKUP_INTERFACE);
     resp_text(out, e->view->cluster);
     resp_integer(out, e->index->partitions);
@@ -136,6 +136,7 @@ static enum call_result reply_info(struct call *call)
     for (uint8_t dc = 0; dc < datacenter_count(e->view); dc++)
         resp_text(out, e->view->datacenters[dc].name);
     resp_integer(out, ring_protocol(e->view));
+    resp_integer(out, (int64_t)groups.founding);
     return CALL_DONE;
 }
 
