@@ -128,6 +128,8 @@
 #define PROTOCOL_SHARED_LOG 8
 /* The first version that stores long strings in extents, to which the change stream refers. */
 #define PROTOCOL_EXTENTS 8
+/* The first version whose groups keep their log for incremental backups. */
+#define PROTOCOL_LOG_ARCHIVING 8
 /* The first version that records in which databases a script was loaded. */
 #define PROTOCOL_SCRIPT_LOADERS 8
 /* The first version in which a read passes the uncommitted writes that it does not see. */

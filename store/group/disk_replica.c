@@ -287,6 +287,16 @@ static bool needs_no_old_log(const struct disk_replica *r)
     return r->rows->applied.config.count == 1 && r->log.state.base.point.index > 1;
 }
 
+/* An archive holds the log back as a follower does. But it can make a full copy instead, so it gives way on a filling disk. */
+static bool archive_needs(const struct disk_replica *r, uint64_t index)
+{
+    struct slice slots;
+
+    return r->space.level == SPACE_AMPLE &&
+           disk_rows_get(r->rows, group_slots_key(), &slots) == 0 &&
+           index > group_slots_log_needed(slots, r->log.state.base.point.index);
+}
+
 /* The newest flushed entry that begins a segment, and after which enough log remains. */
 static struct raft_point discard_point(const struct disk_replica *r)
 {
@@ -305,7 +315,7 @@ static struct raft_point discard_point(const struct disk_replica *r)
 
         if (index > r->log.state.base.point.index &&
             index <= r->rows->flushed.applied.point.index &&
-            (kept >= most || (kept >= least && index <= r->log_needed)))
+            (kept >= most || (kept >= least && index <= r->log_needed && !archive_needs(r, index))))
             return segment->first;
     }
     return (struct raft_point){0};

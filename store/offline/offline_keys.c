@@ -9,6 +9,7 @@
 #include "core/linearizable/data/data_extent.h"
 #include "core/linearizable/data/data_lease.h"
 #include "core/linearizable/data/data_shard.h"
+#include "core/linearizable/group/group_slots.h"
 #include "core/linearizable/shard/shard_intent.h"
 
 enum {
@@ -303,6 +304,7 @@ static bool keeps(struct selection *s, struct slice key, struct slice row)
     case DATA_SPACE_STATE:
     case DATA_SPACE_CHANGES:
     case DATA_SPACE_PINS:
+    case GROUP_SLOTS_SPACE: /* the log does not tell an archive which keys were dropped */
         return false;
     case DATA_SPACE_EPOCH:
         return keeps_in_epoch(s, key, row);

@@ -99,6 +99,23 @@ static enum call_result send_to_leader(struct call *call, uint32_t flags)
                          rc != 0 ? rc : data_request_add_command(request, argc, argv));
 }
 
+/* A page of a backup has two arguments, or four for a shard, and the first is a number. All else is for incremental backups. */
+static enum call_result back_up_database(struct call *call)
+{
+    uint32_t first = first_for_leader(call);
+
+    if (call->argc == (first == 3 ? 5 : 9) && call_int64(call, first, &(int64_t){0}))
+        return send_to_leader(call, 0);
+    if (call->argc < first + 3)
+        return call_syntax_error(call);
+    if (ring_protocol(call->engine->view) < PROTOCOL_LOG_ARCHIVING)
+        return call_errorf(call,
+                           "ERR incremental backups need protocol %d on every member: finish the "
+                           "upgrade, and remove protocol_max",
+                           PROTOCOL_LOG_ARCHIVING);
+    return send_to_leader(call, call_is(call, first, "save") ? GROUP_WRITE | GROUP_FREES : 0);
+}
+
 static enum call_result cut(struct call *call)
 {
     uint32_t database;
@@ -307,8 +324,8 @@ enum call_result cmd_cw_backup(struct call *call)
         return request_page(call, BACKUP_RANGES);
     if (call->argc == 4 && call_is(call, 1, "cut"))
         return cut(call);
-    if (call->argc == (first_for_leader(call) == 3 ? 5 : 9) && call_is(call, 1, "database"))
-        return send_to_leader(call, 0);
+    if (call_is(call, 1, "database"))
+        return back_up_database(call);
     return call_syntax_error(call);
 }
 

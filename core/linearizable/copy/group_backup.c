@@ -12,12 +12,16 @@
  *
  * Each replies [records, bytes of them that are changes, complete?, revision, seed, keys]. If `complete` is 1, the
  * pages so far add up to the rows at that revision. Page 0 starts a backup. The records are effects on the keys of
- * core/linearizable/value/data_restore.h. Only shard 0 has the stored scripts and the settings among them. */
+ * core/linearizable/value/data_restore.h. Only shard 0 has the stored scripts and the settings among them.
+ *
+ * With the last word MARK, a reply also has a mark (group_archive.h) and the settings. */
 #include "core/linearizable/copy/group_backup.h"
 
 #include "base/number.h"
+#include "core/linearizable/copy/group_archive.h"
 #include "core/linearizable/copy/group_copy.h"
 #include "core/linearizable/data/data_call.h"
+#include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/value/data_restore.h"
@@ -37,7 +41,7 @@
 
 struct page_request {
     int64_t id, page, shards, cut;
-    bool last;
+    bool last, marked;
 };
 
 struct cut {
@@ -45,11 +49,13 @@ struct cut {
     bool fetching;      /* a last page has been sent, so no later cut may replace this one */
     struct buf records; /* those that are not sent yet */
     struct data_state state;
+    struct group_mark mark;
 };
 
 struct group_backup {
     uint64_t id, page, used_ms;
     uint64_t cut_id;
+    bool marked;
     struct cut cut;
     struct group_copy copy;
 };
@@ -69,6 +75,7 @@ void group_backup_end_all(struct group_lead *l)
 {
     for (size_t i = 0; i < GROUP_BACKUPS; i++)
         end_backup(l, &l->backups[i]);
+    group_archive_end_all(l);
 }
 
 void group_backup_note(struct group_batch *b, struct slice key, size_t value_len)
@@ -132,16 +139,30 @@ static const char *obstacle(struct data_txn *txn, struct group_backup *backup,
     return r->last ? NULL : group_copy_obstacle(&backup->copy, txn);
 }
 
-static void reply_records(struct resp_out *reply, struct slice records, size_t changes,
-                          bool complete, const struct data_state *state)
+/* Its index is 0 unless the tool wants it. */
+static struct group_mark mark_of(const struct group_batch *b, struct data_txn *txn,
+                                 const struct group_backup *backup)
 {
-    resp_array(reply, 6);
+    return backup->marked ? group_archive_mark(b, txn) : (struct group_mark){0};
+}
+
+static void reply_records(struct resp_out *reply, struct slice records, size_t changes,
+                          bool complete, const struct data_state *state,
+                          const struct group_mark *mark)
+{
+    uint8_t settings[DATA_CONFIG_BYTES];
+
+    resp_array(reply, mark->index != 0 ? 8 : 6);
     resp_bulk(reply, records);
     resp_integer(reply, (int64_t)changes);
     resp_integer(reply, complete);
     resp_integer(reply, (int64_t)state->revision);
     resp_integer(reply, (int64_t)state->seed);
     resp_integer(reply, (int64_t)data_state_keys(state));
+    if (mark->index == 0)
+        return;
+    resp_bulk(reply, VARINT_RECORD_BYTES(group_mark, mark));
+    resp_bulk(reply, data_config_encode(&state->config, settings));
 }
 
 static void forget_cut(struct group_backup *backup)
@@ -164,19 +185,20 @@ static size_t page_bytes(const struct group_batch *b, const struct group_backup 
 
 /* Both of these return true if the backup has ended. */
 
-static bool reply_current_page(struct data_txn *txn, struct group_backup *backup, size_t bytes,
-                               struct resp_out *reply)
+static bool reply_current_page(const struct group_batch *b, struct data_txn *txn,
+                               struct group_backup *backup, struct resp_out *reply)
 {
+    struct group_mark mark = mark_of(b, txn, backup);
     struct group_page p = {0};
 
     ASSERT(backup->copy.epoch == txn->state.epoch);
     forget_cut(backup);
-    group_copy_page(&backup->copy, txn, bytes, &p);
+    group_copy_page(&backup->copy, txn, page_bytes(b, backup), &p);
     bool ends = p.complete && backup->copy.bits == 0;
 
     if (ends)
         group_copy_add_config(txn, &p);
-    reply_records(reply, group_bytes(&p.records), p.changes, p.complete, &txn->state);
+    reply_records(reply, group_bytes(&p.records), p.changes, p.complete, &txn->state, &mark);
     buf_free(&p.records);
     return ends;
 }
@@ -191,7 +213,7 @@ static bool reply_last_page(struct cut *cut, struct resp_out *reply)
         continue;
     size_t len = all.len - rest.len;
 
-    reply_records(reply, slice_of(all.data, len), len, rest.len == 0, &cut->state);
+    reply_records(reply, slice_of(all.data, len), len, rest.len == 0, &cut->state, &cut->mark);
     buf_consume(&cut->records, len);
     cut->fetching = true;
     return rest.len == 0;
@@ -214,8 +236,9 @@ static void reply_page(struct group_batch *b, struct data_txn *txn, const struct
     }
     ASSERT(backup != NULL && backup->id == (uint64_t)r->id);
     backup->used_ms = b->set->now_ms;
-    bool ends = r->last ? reply_last_page(&backup->cut, reply)
-                        : reply_current_page(txn, backup, page_bytes(b, backup), reply);
+    backup->marked = r->marked;
+    bool ends =
+        r->last ? reply_last_page(&backup->cut, reply) : reply_current_page(b, txn, backup, reply);
 
     if (!group_cold_end_copy(b))
         return;
@@ -247,11 +270,12 @@ bool group_backup_cut(struct group_batch *b, struct data_txn *txn, uint64_t id)
     struct group_backup *backup = find_for_cut(b->lead, id);
 
     if (backup == NULL)
-        return false;
+        return group_archive_cut(b, txn, id);
     forget_cut(backup);
     if (backup->copy.bits != txn->state.shard_bits ||
         group_copy_obstacle(&backup->copy, txn) != NULL)
         return false;
+    struct group_mark mark = mark_of(b, txn, backup);
     struct group_page p = {0};
 
     group_copy_peek(&backup->copy, txn, CUT_BYTES, &p);
@@ -260,7 +284,8 @@ bool group_backup_cut(struct group_batch *b, struct data_txn *txn, uint64_t id)
     if (!p.complete || txn->error != 0)
         buf_free(&p.records);
     else
-        backup->cut = (struct cut){.taken = true, .records = p.records, .state = txn->state};
+        backup->cut =
+            (struct cut){.taken = true, .records = p.records, .state = txn->state, .mark = mark};
     return backup->cut.taken;
 }
 
@@ -268,10 +293,12 @@ bool group_backup_cut(struct group_batch *b, struct data_txn *txn, uint64_t id)
 
 static bool parse_page_request(uint32_t argc, const struct slice *argv, struct page_request *r)
 {
-    *r = (struct page_request){.shards = 1, .last = argc == 5 && data_call_is(argv[4], "last")};
+    *r = (struct page_request){
+        .shards = 1, .last = argc >= 5 && data_call_is(argv[4], "last"), .marked = argc % 2 == 0};
     return number_parse_int64(argv[1], &r->id) && number_parse_int64(argv[2], &r->page) &&
-           (argc == 3 || (number_parse_int64(argv[3], &r->shards) &&
-                          (r->last || number_parse_int64(argv[4], &r->cut))));
+           (!r->marked || data_call_is(argv[argc - 1], "mark")) &&
+           (argc < 5 || (number_parse_int64(argv[3], &r->shards) &&
+                         (r->last || number_parse_int64(argv[4], &r->cut))));
 }
 
 bool group_backup_run(struct group_batch *b, struct data_txn *txn, uint32_t argc,
@@ -281,7 +308,9 @@ bool group_backup_run(struct group_batch *b, struct data_txn *txn, uint32_t argc
 
     ASSERT(b->cold.misses == 0);
     group_txn_store_shared_rows(b, txn);
-    if ((argc == 3 || argc == 5) && data_call_is(argv[0], "cw.backup")) {
+    if (argc >= 3 && argc <= 6 && data_call_is(argv[0], "cw.backup")) {
+        if (group_archive_run(b, txn, argc - 1, argv + 1, reply))
+            return true;
         if (parse_page_request(argc, argv, &request))
             reply_page(b, txn, &request, reply);
         else

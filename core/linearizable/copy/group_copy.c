@@ -147,8 +147,8 @@ static bool convert_head(const struct group_copy *copy, struct record *r)
 
 /* Without a value the record is a delete. That of a garbage row is left out: it could remove the row that stands for a
  * foreign head, and a garbage row without elements does no harm. */
-static void add_record(const struct group_copy *copy, struct data_txn *txn, struct slice row_key,
-                       const struct slice *value, struct group_page *page)
+static int add_record(const struct group_copy *copy, struct slice row_key,
+                      const struct slice *value, struct buf *records)
 {
     size_t prefix_len;
     uint8_t table = table_of(copy, row_key, &prefix_len);
@@ -157,36 +157,58 @@ static void add_record(const struct group_copy *copy, struct data_txn *txn, stru
 
     ASSERT(row_key.len >= prefix_len);
     if (table == 0 || (table == DATA_TABLE_GARBAGE && value == NULL && copy->bits > 0))
-        return;
+        return 0;
     data_row_space(&r.key, table);
     data_row_add_bytes(&r.key, slice_of(row_key.data + prefix_len, row_key.len - prefix_len));
     r.parts[0] = value != NULL ? *value : slice_of(NULL, 0);
     r.count = value != NULL && table != DATA_TABLE_GARBAGE;
     if (value != NULL && table == DATA_TABLE_HEAD && !convert_head(copy, &r))
-        return;
+        return 0;
     if (value != NULL && table == DATA_TABLE_ELEMENT && copy->purpose == GROUP_COPY_BACKUP)
         r.count = data_restore_convert_element(row_key, r.parts, r.fields);
-    if (data_effects_add(&page->records, value != NULL ? DATA_EFFECT_PUT : DATA_EFFECT_DELETE,
-                         data_row_slice(&r.key), r.parts, r.count, &added) != 0)
-        data_txn_fail(txn, -ERR_NOMEM);
+    return data_effects_add(records, value != NULL ? DATA_EFFECT_PUT : DATA_EFFECT_DELETE,
+                            data_row_slice(&r.key), r.parts, r.count, &added);
 }
 
 /* A backup has chunks in place of extents, so that every release can restore it. */
-static void add_row(const struct group_copy *copy, struct data_txn *txn, struct data_row row,
-                    struct group_page *page)
+static int add_row(const struct group_copy *copy, struct data_row row, struct buf *records)
 {
-    if (copy->purpose != GROUP_COPY_BACKUP || !data_is_extent(row.key)) {
-        add_record(copy, txn, row.key, &row.value, page);
-        return;
-    }
+    if (copy->purpose != GROUP_COPY_BACKUP || !data_is_extent(row.key))
+        return add_record(copy, row.key, &row.value, records);
     struct data_place place = data_place_of(row.key);
     struct data_row_key key;
+    int rc = 0;
 
-    for (size_t i = 0; i < data_chunk_count(row.value.len); i++, place.chunk++) {
+    for (size_t i = 0; rc == 0 && i < data_chunk_count(row.value.len); i++, place.chunk++) {
         struct slice chunk = data_extent_chunk(row.value, i);
 
-        add_record(copy, txn, data_chunk_key(&key, place), &chunk, page);
+        rc = add_record(copy, data_chunk_key(&key, place), &chunk, records);
     }
+    return rc;
+}
+
+/* An extent is deleted because chunks replace it, or as garbage. The log does not say which, so its chunks stay. So does every
+ * garbage row, by which the restored database deletes them. */
+int group_copy_add_effect(const struct group_copy *copy, const struct data_effect *effect,
+                          struct buf *records)
+{
+    struct slice key = effect->row.key;
+
+    ASSERT(copy->purpose == GROUP_COPY_BACKUP);
+    if (table_of(copy, key, &(size_t){0}) == 0)
+        return 0;
+    if (effect->kind == DATA_EFFECT_PUT)
+        return add_row(copy, effect->row, records);
+    if (data_is_extent(key) || (table_of(copy, key, &(size_t){0}) == DATA_TABLE_GARBAGE &&
+                                !GROUP_BUG(ARCHIVE_DELETES_GARBAGE_ROW)))
+        return 0;
+    return add_record(copy, key, NULL, records);
+}
+
+static void note_error(struct data_txn *txn, int rc)
+{
+    if (rc != 0)
+        data_txn_fail(txn, rc);
 }
 
 static bool exists(struct data_txn *txn, struct slice key)
@@ -220,7 +242,7 @@ static void add_absent_row(const struct group_copy *copy, struct data_txn *txn,
         if (exists(txn, data_chunk_key(&key, place)))
             return;
         for (size_t i = 0; i < DATA_EXTENT_CHUNKS; i++, place.chunk++)
-            add_record(copy, txn, data_chunk_key(&key, place), NULL, page);
+            note_error(txn, add_record(copy, data_chunk_key(&key, place), NULL, &page->records));
         return;
     }
     if (copy->purpose == GROUP_COPY_BACKUP && data_is_chunk(row_key))
@@ -229,7 +251,7 @@ static void add_absent_row(const struct group_copy *copy, struct data_txn *txn,
         has_other_row = is_retained(copy, txn, row_key) ||
                         exists(txn, data_row_garbage(&key, copy->epoch, generation_of(row_key)));
     if (!has_other_row)
-        add_record(copy, txn, row_key, NULL, page);
+        note_error(txn, add_record(copy, row_key, NULL, &page->records));
 }
 
 static void add_changed_row(const struct group_copy *copy, struct data_txn *txn, struct slice key,
@@ -241,7 +263,7 @@ static void add_changed_row(const struct group_copy *copy, struct data_txn *txn,
     if (!data_txn_get(txn, key, &value))
         add_absent_row(copy, txn, key, page);
     else if (!skips)
-        add_row(copy, txn, (struct data_row){key, value}, page);
+        note_error(txn, add_row(copy, (struct data_row){key, value}, &page->records));
 }
 
 /* Add the changed rows from the top of the stack on. Returns the bytes of the stack that are left. */
@@ -317,7 +339,7 @@ static bool add_rows(struct group_copy *copy, struct data_txn *txn, struct slice
             continue;
         }
         page->read += bytes;
-        add_row(copy, txn, row, page);
+        note_error(txn, add_row(copy, row, &page->records));
         found = data_txn_next(txn, prefix, &row);
     }
     return true;
@@ -372,19 +394,18 @@ void group_copy_peek(const struct group_copy *copy, struct data_txn *txn, size_t
     page->complete = is_at_end(copy) && add_changes(copy, txn, UINT32_MAX, most, page) == 0;
 }
 
+bool group_copy_is_unwritten(const struct data_state *state)
+{
+    return state->revision == 0 &&
+           memcmp(&state->config, &(struct data_config){0}, sizeof state->config) == 0;
+}
+
 void group_copy_add_config(struct data_txn *txn, struct group_page *page)
 {
     const struct data_state *state = &txn->state;
     uint8_t bytes[DATA_CONFIG_BYTES];
-    struct slice value = data_config_encode(&state->config, bytes);
-    struct data_effect added;
 
-    if (!state->counts || (state->revision == 0 && memcmp(&state->config, &(struct data_config){0},
-                                                          sizeof state->config) == 0))
-        return;
-    if (data_effects_add(&page->records, DATA_EFFECT_PUT, DATA_RESTORE_CONFIG, &value, 1, &added) !=
-            0 ||
-        data_effects_add(&page->records, DATA_EFFECT_DELETE, DATA_RESTORE_CONFIG, NULL, 0,
-                         &added) != 0)
-        data_txn_fail(txn, -ERR_NOMEM);
+    if (state->counts && !group_copy_is_unwritten(state))
+        note_error(txn, data_restore_add_config(&page->records,
+                                                data_config_encode(&state->config, bytes)));
 }

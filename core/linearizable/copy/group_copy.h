@@ -9,6 +9,7 @@
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_COPY_H
 #define CLOCKWISE_CORE_GROUP_GROUP_COPY_H
 
+#include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_txn.h"
 
 #define GROUP_COPY_PAGE_MOST ((size_t)8 << 20) /* bytes, and one more row */
@@ -58,6 +59,12 @@ void group_copy_page(struct group_copy *copy, struct data_txn *txn, size_t bytes
 /* All changed rows, which stay noted. The page is complete only if the cursor is at the end, and they fit into `most` bytes. */
 void group_copy_peek(const struct group_copy *copy, struct data_txn *txn, size_t most,
                      struct group_page *page);
+
+/* Append the records of a backup for one effect of the log. It reads no row. 0 or -ERR_NOMEM. */
+int group_copy_add_effect(const struct group_copy *copy, const struct data_effect *effect,
+                          struct buf *records);
+
+bool group_copy_is_unwritten(const struct data_state *state);
 
 /* Add the settings for a backup. A database that was never written adds none, so that its backup has no file. */
 void group_copy_add_config(struct data_txn *txn, struct group_page *page);

@@ -1,6 +1,8 @@
 /* The order in which the layers work during one iteration of the event loop. */
 #include "core/linearizable/dispatch/group_dispatch_impl.h"
 
+#include "core/linearizable/copy/group_archive.h"
+
 static void turn_replica(struct group_replica *r)
 {
     struct group_turn turn;
@@ -17,6 +19,8 @@ static void turn_replica(struct group_replica *r)
         return;
     if (r->lead != NULL)
         turn.lead_due_ms = group_min(turn.lead_due_ms, shard_lead_end_turn(r));
+    if (r->lead != NULL && r->lead->archives != NULL)
+        turn.lead_due_ms = group_min(turn.lead_due_ms, group_archive_turn(r));
     group_replica_schedule(r, &turn);
     if (r->reads != NULL)
         group_replica_set_due(

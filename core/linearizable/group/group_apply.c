@@ -3,20 +3,13 @@
 
 #include "core/linearizable/group/group_fragment.h"
 
-/* The next entry to apply is a fragment (group_fragment.h). Search the committed entries for the end of its batch.
- * The result depends only on the log, so all replicas agree, wherever they begin. Returns 0, also if the
- * end is not committed yet, or -ERR_AGAIN while the disk loads an entry. */
-static int find_last_fragment(struct group_replica *r)
+int group_apply_find_last_fragment(const struct raft_host *log, uint64_t end,
+                                   struct group_fragments *p)
 {
-    const struct raft_host *log = &r->disk->log;
-    struct group_fragments *p = &r->fragments;
     struct raft_entry entry;
 
-    ASSERT(r->applied < raft_committed(r->raft) && r->fragments.last <= r->applied);
-    if (p->first != r->applied + 1)
-        *p = (struct group_fragments){.first = r->applied + 1, .next = r->applied + 1};
     ASSERT(p->last == 0 && p->first <= p->next);
-    for (; p->last == 0 && p->next <= raft_committed(r->raft); p->next++) {
+    for (; p->last == 0 && p->next <= end; p->next++) {
         int rc = log->entry_at(log->context, p->next, &entry);
 
         if (rc != 0)
@@ -32,6 +25,17 @@ static int find_last_fragment(struct group_replica *r)
         }
     }
     return 0;
+}
+
+/* The next entry to apply is a fragment (group_fragment.h). Search the committed entries for the end of its batch. */
+static int find_last_fragment(struct group_replica *r)
+{
+    struct group_fragments *p = &r->fragments;
+
+    ASSERT(r->applied < raft_committed(r->raft) && r->fragments.last <= r->applied);
+    if (p->first != r->applied + 1)
+        *p = (struct group_fragments){.first = r->applied + 1, .next = r->applied + 1};
+    return group_apply_find_last_fragment(&r->disk->log, raft_committed(r->raft), p);
 }
 
 /* Returns 0, -ERR_AGAIN or -ERR_FORMAT. *bytes grows by the work that was done. */

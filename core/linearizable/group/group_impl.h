@@ -386,5 +386,9 @@ void group_budget_leave(struct group_replica *r);
 
 /* group_apply.c. Returns true if the next entry waits for the disk or for a commit, which wake the replica. */
 bool group_apply_committed(struct group_replica *r);
+/* Go on with the search in *p, up to this committed entry. The result depends only on the log, so all replicas agree, wherever they
+ * begin. Returns 0, also if it has not found the end, or -ERR_AGAIN while the disk loads an entry. */
+int group_apply_find_last_fragment(const struct raft_host *log, uint64_t end,
+                                   struct group_fragments *p);
 
 #endif

@@ -161,6 +161,7 @@ struct group_lead {
 
     /* The state of the upper folders. */
     struct group_backup *backups[GROUP_BACKUPS];
+    struct group_archive *archives;
     struct shard_lead *shard;
     uint32_t row_observers; /* copies in progress, which need observer.row_changed */
 

@@ -26,6 +26,7 @@
 #define CLOCKWISE_CORE_VALUE_DATA_RESTORE_H
 
 #include "core/linearizable/data/data.h"
+#include "core/linearizable/data/data_effects.h"
 
 #define DATA_RESTORE_SCRIPT 5
 #define DATA_RESTORE_CONFIG slice_of("\3\0\0\0\0\0\0\0\0", 9)
@@ -40,5 +41,16 @@ void data_restore_execute(struct data_txn *txn, uint32_t argc, const struct slic
 /* Replace the value of an element row, in parts[0], by the form that a backup holds. Returns the number of parts. They
  * may point to *byte. */
 size_t data_restore_convert_element(struct slice row_key, struct slice parts[2], uint8_t *byte);
+
+/* Append the two records for settings that data_config_encode() has encoded. 0 or -ERR_NOMEM. */
+static inline int data_restore_add_config(struct buf *records, struct slice settings)
+{
+    struct data_effect added;
+    int rc = data_effects_add(records, DATA_EFFECT_PUT, DATA_RESTORE_CONFIG, &settings, 1, &added);
+
+    return rc != 0 ? rc
+                   : data_effects_add(records, DATA_EFFECT_DELETE, DATA_RESTORE_CONFIG, NULL, 0,
+                                      &added);
+}
 
 #endif
