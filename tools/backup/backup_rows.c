@@ -56,6 +56,7 @@ struct copy {
     bool refused; /* a request has failed since the last pause */
     bool hopeless;
     struct shard *shards;
+    struct backup_mark *marks;          /* may be NULL */
     struct request window[WINDOW_MOST]; /* a ring */
     uint64_t sent, taken, round_trip_us;
 };
@@ -120,16 +121,36 @@ static void request_page(struct copy *c, uint32_t index, bool last)
     ASSERT(c->sent - c->taken < WINDOW_MOST);
     s->requested_us = clock_mono_us();
     c->window[c->sent++ % WINDOW_MOST] = (struct request){index, s->requested, s->requested_us};
-    job_begin_command(c->job, "CW.BACKUP", c->database, index, c->count > 1 ? 4 : 2);
+    job_begin_command(c->job, "CW.BACKUP", c->database, index,
+                      (c->count > 1 ? 4u : 2u) + (c->marks != NULL));
     pipeline_number(node, c->id);
     pipeline_number(node, s->requested++);
-    if (c->count == 1)
-        return;
-    pipeline_number(node, c->count);
-    if (last)
-        pipeline_text(node, "LAST");
-    else
-        pipeline_number(node, c->cut_id);
+    if (c->count > 1) {
+        pipeline_number(node, c->count);
+        if (last)
+            pipeline_text(node, "LAST");
+        else
+            pipeline_number(node, c->cut_id);
+    }
+    if (c->marks != NULL)
+        pipeline_text(node, "MARK");
+}
+
+bool backup_rows_take_mark(const struct reply *reply, struct backup_mark *mark)
+{
+    if (reply->type != REPLY_STRING || reply->text.len > sizeof mark->bytes)
+        return false;
+    mark->len = (uint8_t)reply->text.len;
+    memcpy(mark->bytes, reply->text.data, mark->len);
+    return true;
+}
+
+static bool take_page_mark(const struct reply *page, struct backup_mark *mark)
+{
+    struct slice settings = reply_at(page, 7)->text;
+
+    mark->settings_hash = hash64(settings.data, settings.len);
+    return backup_rows_take_mark(reply_at(page, 6), mark);
 }
 
 /* Note an error reply, after which something starts again for the nth time. The first hopeless one is kept. */
@@ -176,7 +197,8 @@ static bool take_page(struct copy *c)
     struct slice records = reply_at(reply, 0)->text;
     size_t changes = (size_t)reply_at(reply, 1)->number;
 
-    if (reply_at(reply, 0)->type != REPLY_STRING || reply->number < 6 || changes > records.len)
+    if (reply_at(reply, 0)->type != REPLY_STRING || reply->number < 6 || changes > records.len ||
+        (c->marks != NULL && !take_page_mark(reply, &c->marks[request.shard])))
         return job_unexpected_reply(job);
     if (!job_archive_ok(job, backup_rows_write(&s->stream, records)))
         return false;
@@ -246,17 +268,22 @@ static bool catch_up(struct copy *c)
     return take_all_pages(c);
 }
 
+void backup_rows_request_cut(struct job *job, uint32_t database, int64_t id)
+{
+    pipeline_begin(&job->node, 4);
+    pipeline_text(&job->node, "CW.BACKUP");
+    pipeline_text(&job->node, "CUT");
+    pipeline_number(&job->node, database);
+    pipeline_number(&job->node, id);
+}
+
 /* Sets c->refused unless the files are then one consistent cut. */
 static bool cut(struct copy *c)
 {
     struct job *job = c->job;
     const struct reply *reply;
 
-    pipeline_begin(&job->node, 4);
-    pipeline_text(&job->node, "CW.BACKUP");
-    pipeline_text(&job->node, "CUT");
-    pipeline_number(&job->node, c->database);
-    pipeline_number(&job->node, c->cut_id);
+    backup_rows_request_cut(job, c->database, c->cut_id);
     if (pipeline_read(&job->node, &reply) != 0)
         return job_lost_connection(job, &job->node);
     /* A late request of a failed cut must not replace a part of the next one. */
@@ -331,7 +358,7 @@ static enum outcome end_files(struct copy *c, enum outcome outcome)
     return outcome;
 }
 
-static enum outcome try_database(struct job *job, uint32_t database)
+static enum outcome try_database(struct job *job, uint32_t database, struct backup_mark *marks)
 {
     uint32_t bits = job->shard_bits[database];
     struct copy c = {.job = job,
@@ -339,6 +366,7 @@ static enum outcome try_database(struct job *job, uint32_t database)
                      .database = database,
                      .bits = bits,
                      .count = 1u << bits,
+                     .marks = marks,
                      .id = new_id(),
                      .cut_id = new_id(),
                      .keys_before = job->progress.keys,
@@ -362,13 +390,18 @@ static enum outcome try_database(struct job *job, uint32_t database)
 
 bool backup_rows_copy(struct job *job, uint32_t database)
 {
+    return backup_rows_copy_marked(job, database, NULL);
+}
+
+bool backup_rows_copy_marked(struct job *job, uint32_t database, struct backup_mark *marks)
+{
     static char label[32];
     enum outcome outcome;
 
     snprintf(label, sizeof label, "database %u", database);
     job->progress.label = label;
     do
-        outcome = try_database(job, database);
+        outcome = try_database(job, database, marks);
     while (outcome == RESHARDED);
     if (outcome != REFUSED)
         return outcome == COPIED;

@@ -8,6 +8,21 @@
  * has been printed. */
 bool backup_rows_copy(struct job *job, uint32_t database);
 
+/* Where a shard's log continues its file (core/linearizable/copy/group_archive.h). */
+struct backup_mark {
+    uint8_t len, bytes[63];
+    uint64_t settings_hash;
+};
+
+/* backup_rows_copy() for an incremental backup. It fills in a mark for each file. */
+bool backup_rows_copy_marked(struct job *job, uint32_t database, struct backup_mark *marks);
+
+/* False if the reply is no mark. */
+bool backup_rows_take_mark(const struct reply *reply, struct backup_mark *mark);
+
+/* Queue CW.BACKUP CUT on job->node. */
+void backup_rows_request_cut(struct job *job, uint32_t database, int64_t id);
+
 /* How many of these records are the heads of keys? */
 uint64_t backup_rows_count_heads(struct slice records);
 
