@@ -34,6 +34,7 @@ while read -r program bug first checker; do
     sim.GROUP_FOLLOWER_*) options="--followers --until-failure" ;;
     sim.GROUP_SHARD_*) options="--shards --until-failure" ;;
     sim.GROUP_SPLIT_*) options="--splits --until-failure" ;;
+    sim.GROUP_ARCHIVE_*) options="--archives --until-failure" ;;
     sim.GROUP_DC_*) options="--placement --until-failure" ;;
     sim.*) options="--groups --until-failure" ;;
     *) options= ;;

@@ -2,6 +2,7 @@
  * sharded_run.c has the course of a run with a sharded database. */
 #include "tests/group/group_sim.h"
 
+#include "tests/group/archives/archives.h"
 #include "tests/group/world.h"
 #include "tests/raft/timeline.h"
 
@@ -307,6 +308,11 @@ void group_sim_use_splits(void)
     world.splits = true;
 }
 
+void group_sim_use_archives(void)
+{
+    world.archives = world.splits = true;
+}
+
 static void destroy(void)
 {
     FOR_NODES (n) {
@@ -388,13 +394,15 @@ uint64_t group_sim_run(uint64_t whole_seed, bool sharded, bool placed, bool log)
     create(whole_seed, sharded, placed, log);
     if (world.followers)
         follower_run();
+    else if (world.archives)
+        archive_run();
     else if (sharded)
         sharded_run();
     else if (placed)
         run_placed();
     else
         run_unsharded(seed);
-    if (placed && !world.followers)
+    if (placed && !world.followers && !world.archives)
         failover_drill();
     destroy();
     if (world_allocations() != allocations)

@@ -9,6 +9,8 @@
 void group_sim_use_followers(void);
 /* Later runs split a database that has data. Otherwise half of those with a sharded database do. */
 void group_sim_use_splits(void);
+/* Later runs make incremental backups of a database that is split. */
+void group_sim_use_archives(void);
 
 /* Run one seed, at most once in a process, and return the hash of its trace. `log` prints the events.
  * If a checker fails, it prints the reason and exits with status 1. With `sharded` the run has a sharded database,

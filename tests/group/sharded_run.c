@@ -3,6 +3,7 @@
 #include "tests/group/sharded.h"
 
 #include "core/linearizable/shard/shard_intent.h"
+#include "tests/group/archives/archives.h"
 
 #define CREATION_MS 2000
 #define CHAOS_MS    4000
@@ -51,6 +52,8 @@ void sharded_run_reply(struct worker *w, uint64_t token, int status, struct slic
     token &= ~SHARDED_TOKEN;
     if (token & OPERATOR_TOKEN)
         sharding_reply(token & ~OPERATOR_TOKEN, status, reply);
+    else if (token & DIRECT_TOKEN && token & ARCHIVE_TOKEN)
+        archive_tool_reply(token & (ARCHIVE_TOKEN - 1), status, reply);
     else if (token & DIRECT_TOKEN)
         direct_reply(token & ~DIRECT_TOKEN, status, reply);
     else

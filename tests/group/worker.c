@@ -8,6 +8,7 @@
 #include "core/linearizable/group/group_pinned.h"
 #include "core/linearizable/group/group_place.h"
 #include "core/protocol.h"
+#include "tests/group/archives/archives.h"
 #include "tests/raft/timeline.h"
 
 #include <stdlib.h>
@@ -366,6 +367,8 @@ static int apply_and_note(void *context, const struct raft_entry *entry)
 
     if (err == -ERR_FORMAT)
         world_fail("protocol: entry %lu has malformed effects", entry->index);
+    if (err == 0 && world.archives)
+        archive_check_applied(context);
     if (err == 0 && entry->kind == RAFT_ENTRY_DATA && !world.fails_over) {
         if (group_fragment_of(&copy) == GROUP_FRAGMENT_FIRST)
             follower_clients_aim(world.running);

@@ -166,6 +166,7 @@ struct world {
     bool logging, chaos, bootstrapped, split;
     bool clients_run, coordinating, errors_forbidden;
     bool followers;            /* the run is that of follower_run.c */
+    bool archives;             /* the run is that of archive_run.c */
     bool splits;               /* it has the splits of split_run.c */
     bool bootstrap_lost;       /* the network loses the requests to bootstrap a shard */
     bool ran_short;            /* of disk space or memory, at some time */

@@ -65,6 +65,7 @@ struct batch {
     bool placement; /* and several data centres */
     const char *bug;
     const char *program;
+    bool archives;          /* the runs of the groups make incremental backups */
     bool followers;         /* the runs of the groups have READONLY clients */
     struct result *results; /* [last - first + 1] */
     uint64_t failed, ran;
@@ -90,6 +91,8 @@ static void start_job(struct job *job, const struct batch *b, uint64_t seed)
 
         if (b->followers)
             group_sim_use_followers();
+        if (b->archives)
+            group_sim_use_archives();
         if (b->splits)
             group_sim_use_splits();
         if (b->database_0) {
@@ -135,6 +138,8 @@ static void say_failed(const struct batch *b, uint64_t seed, int status)
         printf(" --ring");
     if (b->followers)
         printf(" --followers");
+    if (b->archives)
+        printf(" --archives");
     if (b->options.repair)
         printf(" --repair");
     if (b->options.early)
@@ -214,6 +219,7 @@ static void inject_bug(struct batch *b, const char *name, int bug)
     b->bug = name;
     b->groups = strncmp(name, "GROUP_", 6) == 0 || strncmp(name, "RAFT_", 5) == 0;
     b->shards |= strncmp(name, "GROUP_SHARD_", 12) == 0;
+    b->archives |= strncmp(name, "GROUP_ARCHIVE_", 14) == 0;
     b->splits |= strncmp(name, "GROUP_SPLIT_", 12) == 0;
     b->placement |= strncmp(name, "GROUP_DC_", 9) == 0;
     b->mergeable = b->datacenters = false;
@@ -248,7 +254,7 @@ static void usage(FILE *out)
         out,
         "usage: sim --seeds A-B [--bug NAME] [--jobs J] [--nodes N] [--ops N] [--trace] "
         "[--log] [--ring] [--repair] [--early] [--cold] [--groups] [--shards] [--mergeable] "
-        "[--splits] [--placement] [--datacenters] [--scene NAME] [--until-failure]\n"
+        "[--splits] [--archives] [--placement] [--datacenters] [--scene NAME] [--until-failure]\n"
         "       sim --list-bugs | --check-replay\n"
         "Each seed simulates database 0, and then the linearizable databases;\n"
         "--groups simulates only the latter, and --ring, --repair and --early only the former;\n"
@@ -263,6 +269,7 @@ static void usage(FILE *out)
         "anti-entropy; --early as well, and has writes acknowledged before they are synced, "
         "but for\n"
         "those with DW, which have to survive every power cut;\n"
+        "--archives is --groups with incremental backups;\n"
         "--followers is --groups with clients that read from followers;\n"
         "--cold has requests of database 0 wait for pages that are not in memory;\n"
         "--trace prints the trace hash of each seed, --log every event;\n"
@@ -312,19 +319,31 @@ static int report(const struct batch *b, bool trace)
 
 int main(int argc, char **argv)
 {
-    static const struct option options[] = {
-        {"seeds", required_argument, NULL, 's'}, {"bug", required_argument, NULL, 'b'},
-        {"jobs", required_argument, NULL, 'j'},  {"nodes", required_argument, NULL, 'n'},
-        {"ops", required_argument, NULL, 'o'},   {"until-failure", no_argument, NULL, 'u'},
-        {"trace", no_argument, NULL, 't'},       {"ring", no_argument, NULL, 'r'},
-        {"repair", no_argument, NULL, 'e'},      {"early", no_argument, NULL, 'E'},
-        {"cold", no_argument, NULL, 'c'},        {"log", no_argument, NULL, 'l'},
-        {"list-bugs", no_argument, NULL, 'L'},   {"check-replay", no_argument, NULL, 'R'},
-        {"groups", no_argument, NULL, 'g'},      {"shards", no_argument, NULL, 'S'},
-        {"mergeable", no_argument, NULL, 'm'},   {"datacenters", no_argument, NULL, 'd'},
-        {"scene", required_argument, NULL, 'N'}, {"placement", no_argument, NULL, 'P'},
-        {"followers", no_argument, NULL, 'F'},   {"splits", no_argument, NULL, 'p'},
-        {"help", no_argument, NULL, 'h'},        {NULL, 0, NULL, 0}};
+    static const struct option options[] = {{"seeds", required_argument, NULL, 's'},
+                                            {"bug", required_argument, NULL, 'b'},
+                                            {"jobs", required_argument, NULL, 'j'},
+                                            {"nodes", required_argument, NULL, 'n'},
+                                            {"ops", required_argument, NULL, 'o'},
+                                            {"until-failure", no_argument, NULL, 'u'},
+                                            {"trace", no_argument, NULL, 't'},
+                                            {"ring", no_argument, NULL, 'r'},
+                                            {"repair", no_argument, NULL, 'e'},
+                                            {"early", no_argument, NULL, 'E'},
+                                            {"cold", no_argument, NULL, 'c'},
+                                            {"log", no_argument, NULL, 'l'},
+                                            {"list-bugs", no_argument, NULL, 'L'},
+                                            {"check-replay", no_argument, NULL, 'R'},
+                                            {"groups", no_argument, NULL, 'g'},
+                                            {"shards", no_argument, NULL, 'S'},
+                                            {"mergeable", no_argument, NULL, 'm'},
+                                            {"datacenters", no_argument, NULL, 'd'},
+                                            {"scene", required_argument, NULL, 'N'},
+                                            {"placement", no_argument, NULL, 'P'},
+                                            {"followers", no_argument, NULL, 'F'},
+                                            {"splits", no_argument, NULL, 'p'},
+                                            {"archives", no_argument, NULL, 'A'},
+                                            {"help", no_argument, NULL, 'h'},
+                                            {NULL, 0, NULL, 0}};
     struct batch b = {.first = 1,
                       .last = 20,
                       .jobs = 1,
@@ -341,7 +360,7 @@ int main(int argc, char **argv)
             continue;
         else if (c == 'b')
             inject_bug(&b, optarg, find_bug(optarg));
-        else if (c == 'g' || c == 'S' || c == 'p' || c == 'F' || c == 'P')
+        else if (c == 'g' || c == 'S' || c == 'p' || c == 'F' || c == 'P' || c == 'A')
             b.database_0 = b.mergeable = b.datacenters = false;
         else if (c == 'm')
             b.database_0 = b.groups = b.datacenters = false;
@@ -374,6 +393,7 @@ int main(int argc, char **argv)
             return c == 'h' ? 0 : 2;
         }
         b.shards |= c == 'S';
+        b.archives |= c == 'A';
         b.splits |= c == 'p';
         b.followers |= c == 'F';
         b.placement |= c == 'P';
