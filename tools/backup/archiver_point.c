@@ -4,11 +4,11 @@
 #include "base/rand.h"
 #include "base/varint.h"
 #include "tools/backup/archiver.h"
-#include "tools/backup/backup_rows.h"
 #include "tools/backup/backup_users.h"
 #include "tools/backup/changes.h"
 #include "tools/backup/key_scan.h"
 #include "tools/backup/object_changes.h"
+#include "tools/backup/row_changes.h"
 #include "tools/backup/scripts.h"
 
 #include <stdio.h>
@@ -73,11 +73,7 @@ static bool copy_database(struct draft *d, struct changes *changes)
 {
     if (changes->database == 0 && !d->job->db0_linearizable)
         return object_changes_write(d->job, changes, &(struct object_history){replay_objects, d});
-    bool ok = backup_rows_copy(d->job, changes->database);
-
-    changes->full = true;
-    changes->keys = archive_totals(&d->job->archive, changes->database).keys;
-    return ok;
+    return row_changes_copy(d->job, changes);
 }
 
 /* For a chain whose position is a digest of its content. Sets changes->full if that has changed. */
