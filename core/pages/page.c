@@ -1,0 +1,184 @@
+/* Encodes, verifies and caches pages. See page.h. */
+#include "core/pages/page.h"
+
+#include "base/err.h"
+#include "base/hash.h"
+
+#define CACHE_BYTES ((size_t)8 << 20)
+#define KEY_PREFIX  3
+
+size_t page_entry_size(const struct page_entry *entry)
+{
+    return varint_size(entry->key.len) + entry->key.len + varint_size(entry->count) +
+           varint_size(entry->removed_ms) + varint_size(entry->value.len) + entry->value.len;
+}
+
+int page_entry_append(struct buf *out, const struct page_entry *entry)
+{
+    uint8_t *start = buf_reserve(out, (size_t)4 * VARINT_MAX + entry->key.len + entry->value.len);
+
+    if (start == NULL)
+        return -ERR_NOMEM;
+    uint8_t *end = varint_store(varint_store_string(start, entry->key), entry->count);
+
+    end = varint_store_string(varint_store(end, entry->removed_ms), entry->value);
+    buf_filled(out, (size_t)(end - start));
+    return 0;
+}
+
+/* The keys of both trees begin with a number of 8 bytes. */
+bool page_entry_take(struct slice *rest, struct page_entry *entry)
+{
+    return varint_take_string(rest, &entry->key) && entry->key.len >= sizeof(uint64_t) &&
+           varint_take(rest, &entry->count) && varint_take(rest, &entry->removed_ms) &&
+           varint_take_string(rest, &entry->value);
+}
+
+struct page_id page_id_of(struct slice bytes, struct slice last_key)
+{
+    struct hash128 hash = hash128(bytes.data, bytes.len);
+    struct page_id id = {{bytes.data[0]}};
+
+    memcpy(id.b + 1, last_key.data, KEY_PREFIX);
+    store_le64(store_le32(id.b + 1 + KEY_PREFIX, (uint32_t)hash.high), hash.low);
+    return id;
+}
+
+/* 0 if the page is malformed. */
+static uint32_t count_entries(struct slice rest)
+{
+    struct page_entry entry;
+    uint32_t len = 0;
+
+    for (slice_skip(&rest, rest.len > 0); rest.len > 0; len++)
+        if (!page_entry_take(&rest, &entry))
+            return 0;
+    return len;
+}
+
+static bool read_entries(struct page *page)
+{
+    struct slice rest = slice_of(page->bytes.data + 1, page->bytes.len - 1);
+
+    for (uint32_t i = 0; i < page->len; i++) {
+        struct page_entry *e = &page->entries[i];
+
+        if (!page_entry_take(&rest, e) || (i > 0 && slice_compare_short(e[-1].key, e->key) >= 0))
+            return false;
+        if (page_level(&page->id) > 0 &&
+            (e->value.len != PAGE_ID_BYTES || e->value.data[0] != page->id.b[0] - 1))
+            return false;
+    }
+    struct page_id id = page_id_of(page->bytes, page_last_key(page));
+
+    return page_id_equal(&id, &page->id);
+}
+
+static size_t memory_for(uint32_t len, struct slice bytes)
+{
+    return sizeof(struct page) + len * sizeof(struct page_entry) + bytes.len;
+}
+
+int page_decode(const struct page_id *id, struct slice bytes, struct page **out)
+{
+    uint32_t len = count_entries(bytes);
+
+    *out = NULL;
+    if (len == 0 || page_level(id) >= PAGE_LEVELS)
+        return -ERR_CORRUPT;
+    struct page *page = malloc(memory_for(len, bytes));
+
+    if (page == NULL)
+        return -ERR_NOMEM;
+    *page = (struct page){.id = *id, .references = 1, .len = len};
+    page->bytes = slice_of(memcpy(page->entries + len, bytes.data, bytes.len), bytes.len);
+    if (!read_entries(page)) {
+        free(page);
+        return -ERR_CORRUPT;
+    }
+    *out = page;
+    return 0;
+}
+
+void page_release(struct page *page)
+{
+    if (page != NULL && --page->references == 0)
+        free(page);
+}
+
+uint32_t page_search(const struct page *page, struct slice key)
+{
+    uint32_t low = 0, high = page->len;
+
+    while (low < high) {
+        uint32_t middle = (low + high) / 2;
+
+        if (slice_compare_short(page->entries[middle].key, key) < 0)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low;
+}
+
+/* The cache. */
+
+/* Leaves have an eighth of the slots, so a scan leaves the branches alone. */
+static uint32_t slot_of(const struct page_id *id)
+{
+    enum { LEAF_SLOTS = PAGE_CACHE_SLOTS / 8 };
+    uint32_t hash = load_le32(id->b + PAGE_ID_BYTES - sizeof hash);
+
+    return page_level(id) == 0 ? hash % LEAF_SLOTS
+                               : LEAF_SLOTS + hash % (PAGE_CACHE_SLOTS - LEAF_SLOTS);
+}
+
+static void empty_slot(struct page_cache *cache, uint32_t slot)
+{
+    struct page *page = cache->slots[slot];
+
+    if (page != NULL)
+        cache->bytes -= memory_for(page->len, page->bytes);
+    cache->slots[slot] = NULL;
+    page_release(page);
+}
+
+void page_cache_evict(struct page_cache *cache, const struct page_id *id)
+{
+    uint32_t slot = slot_of(id);
+
+    if (cache->slots[slot] != NULL && page_id_equal(&cache->slots[slot]->id, id))
+        empty_slot(cache, slot);
+}
+
+void page_cache_clear(struct page_cache *cache)
+{
+    for (uint32_t slot = 0; cache->bytes > 0; slot++)
+        empty_slot(cache, slot);
+}
+
+int page_load(const struct page_store *store, const struct page_id *id, struct page **out)
+{
+    struct page_cache *cache = store->cache;
+    uint32_t slot = slot_of(id);
+    struct page *page = cache->slots[slot];
+    struct slice bytes;
+
+    *out = NULL;
+    if (page == NULL || !page_id_equal(&page->id, id) ||
+        position_compare(&page->owner, &store->owner) != 0) {
+        int rc = store->get(store, id, &bytes);
+
+        if (rc != 0 || (rc = page_decode(id, bytes, &page)) != 0)
+            return rc == -ERR_NOTFOUND ? -ERR_CORRUPT : rc;
+        page->owner = store->owner;
+        empty_slot(cache, slot);
+        while (cache->bytes > CACHE_BYTES)
+            empty_slot(cache, cache->next_victim++ % PAGE_CACHE_SLOTS);
+        cache->slots[slot] = page;
+        cache->bytes += memory_for(page->len, page->bytes);
+    }
+    page->references++;
+    *out = page;
+    return 0;
+}

@@ -1,0 +1,196 @@
+/* Applies edits to a tree of pages. The result is the tree that its entries would give if they were added from the first
+ * to the last. A subtree without edits is reused wherever all pages below its parent have just ended. */
+#include "core/pages/page_tree.h"
+
+#include "base/err.h"
+#include "base/hash.h"
+#include "base/number.h"
+
+#define STEP_EDITS 128
+#define STEP_BYTES ((size_t)256 << 10)
+
+/* What a child counts toward the size of its branch. Its real size changes with its count. */
+#define CHILD_BYTES 64
+
+/* The unfinished page of one level. */
+struct level {
+    struct buf bytes;
+    uint32_t len;
+    size_t last_entry; /* its offset */
+    uint64_t count, removed_ms;
+};
+
+struct builder {
+    const struct page_store *store;
+    const struct page_tree *tree;
+    enum page_kind kind;
+    unsigned height; /* levels that have been used */
+    bool missed;     /* a page is cold, so the rest only asks for the others */
+    struct level levels[PAGE_LEVELS + 1];
+};
+
+static struct page_entry last_entry(const struct level *l)
+{
+    struct slice rest = buf_slice(&l->bytes);
+    struct page_entry entry;
+
+    slice_skip(&rest, l->last_entry);
+    ASSERT(page_entry_take(&rest, &entry));
+    return entry;
+}
+
+/* Beyond half of the average size, each byte ends the page with the same probability. */
+static bool ends_page(const struct builder *b, unsigned level, struct slice key)
+{
+    const struct level *l = &b->levels[level];
+    size_t half = b->store->leaf_bytes / 2, child = min_u64(CHILD_BYTES, half / 2);
+    size_t size = level == 0 ? buf_len(&l->bytes) : l->len * child;
+    size_t added = level == 0 ? size - l->last_entry : child;
+
+    if (size < half)
+        return false;
+    return size >= 16 * half || hash64_seed(key.data, key.len, level) % half < added;
+}
+
+static int append(struct builder *b, unsigned level, const struct page_entry *entry)
+{
+    struct level *l = &b->levels[level];
+    uint8_t tag = (uint8_t)(b->kind | level);
+    int rc = l->len++ == 0 ? buf_append(&l->bytes, &tag, 1) : 0;
+
+    b->height = (unsigned)max_u64(b->height, level + 1);
+    l->last_entry = buf_len(&l->bytes);
+    l->count += entry->count;
+    l->removed_ms = page_earlier(l->removed_ms, entry->removed_ms);
+    return rc != 0 ? rc : page_entry_append(&l->bytes, entry);
+}
+
+/* Store the page of this level, and those above it that end with it. */
+static int end_page(struct builder *b, unsigned level)
+{
+    for (; level < PAGE_LEVELS; level++) {
+        struct level *l = &b->levels[level];
+        struct slice key = last_entry(l).key;
+        struct page_id id = page_id_of(buf_slice(&l->bytes), key);
+        struct page_entry child = {key, slice_of(id.b, sizeof id.b), l->count, l->removed_ms};
+        int rc = b->store->put(b->store, &id, buf_slice(&l->bytes));
+
+        if (rc != 0 || (rc = append(b, level + 1, &child)) != 0)
+            return rc;
+        bool ends_parent = ends_page(b, level + 1, key);
+
+        buf_clear(&l->bytes);
+        *l = (struct level){.bytes = l->bytes};
+        if (!ends_parent)
+            return 0;
+    }
+    return -ERR_LIMIT;
+}
+
+static int add(struct builder *b, unsigned level, const struct page_entry *entry)
+{
+    if (b->missed)
+        return 0;
+    int rc = append(b, level, entry);
+
+    return rc == 0 && ends_page(b, level, entry->key) ? end_page(b, level) : rc;
+}
+
+static int add_to_leaf(void *arg, const struct page_entry *entry)
+{
+    return add(arg, 0, entry);
+}
+
+static bool have_ended_below(const struct builder *b, unsigned level)
+{
+    while (level > 0 && b->levels[level - 1].len == 0)
+        level--;
+    return level == 0;
+}
+
+/* NOLINTNEXTLINE(misc-no-recursion): the level falls with each call */
+static int rebuild(struct builder *b, const struct page_id *id, uint32_t first, uint32_t end)
+{
+    unsigned level = page_level(id);
+    struct page *page;
+    int rc = page_load(b->store, id, &page);
+
+    if (rc == -ERR_COLD) {
+        b->missed = true;
+        return 0;
+    }
+    if (rc == 0 && level == 0)
+        rc = page_tree_visit_leaf(b->tree, page, first, end, add_to_leaf, b);
+    for (uint32_t i = 0, next; rc == 0 && level > 0 && i < page->len; i++, first = next) {
+        next = page_tree_child_edits(b->tree, page, i, first, end);
+        rc = first == next && (b->missed || have_ended_below(b, level))
+                 ? add(b, level, &page->entries[i])
+                 : rebuild(b, page_child(&page->entries[i]), first, next);
+    }
+    page_release(page);
+    return rc;
+}
+
+/* A reused subtree from the end of the old tree may begin with branches that have one child. */
+static int skip_single_children(const struct page_store *store, struct page_id *root)
+{
+    for (bool single = true; single && page_level(root) > 0;) {
+        struct page *page;
+        int rc = page_load(store, root, &page);
+
+        if (rc != 0)
+            return rc;
+        single = page->len == 1;
+        if (single)
+            *root = *page_child(&page->entries[0]);
+        page_release(page);
+    }
+    return 0;
+}
+
+static int finish(struct builder *b, struct page_id *root)
+{
+    for (unsigned level = 0; level < b->height; level++) {
+        const struct level *l = &b->levels[level];
+
+        if (level > 0 && level + 1 == b->height && l->len == 1) {
+            struct page_entry only = last_entry(l);
+
+            *root = *page_child(&only);
+            return skip_single_children(b->store, root);
+        }
+        int rc = l->len > 0 ? end_page(b, level) : 0;
+
+        if (rc != 0)
+            return rc;
+    }
+    return 0;
+}
+
+int page_tree_apply(const struct page_store *store, struct page_tree *tree, enum page_kind kind)
+{
+    struct builder b = {.store = store, .tree = tree, .kind = kind};
+    struct page_id root = {{0}};
+    uint32_t count = 0;
+
+    page_tree_sort(tree);
+    for (size_t bytes = 0; count < tree->edit_count && count < STEP_EDITS && bytes < STEP_BYTES;)
+        bytes += page_entry_size(&tree->edits[count++]->entry);
+    if (count == 0)
+        return 0;
+    int rc = page_id_is_set(&tree->root)
+                 ? rebuild(&b, &tree->root, 0, count)
+                 : page_tree_visit_leaf(tree, NULL, 0, count, add_to_leaf, &b);
+
+    if (rc == 0)
+        rc = b.missed ? -ERR_COLD : finish(&b, &root);
+    for (unsigned level = 0; level < b.height; level++)
+        buf_free(&b.levels[level].bytes);
+    if (rc != 0)
+        return rc;
+    tree->root = root;
+    tree->edits += count;
+    tree->edit_count -= count;
+    tree->edit_room -= count;
+    return 0;
+}

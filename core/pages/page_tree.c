@@ -1,0 +1,264 @@
+/* Reads a tree of pages through its pending edits. See page_tree.h. */
+#include "core/pages/page_tree.h"
+
+#include "base/err.h"
+#include "base/number.h"
+
+/* New edits go to a short list first, so that a long command does not move the whole array for each. */
+#define RECENT_EDITS 512
+
+/* Edits. */
+
+/* The first edit from `low` up to `high` whose key is not below this one. */
+static uint32_t search_edits(const struct page_tree *tree, uint32_t low, uint32_t high,
+                             struct slice key)
+{
+    while (low < high) {
+        uint32_t middle = (low + high) / 2;
+
+        if (slice_compare_short(tree->edits[middle]->entry.key, key) < 0)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low;
+}
+
+/* Without such an edit, *at is its place among the recent ones. */
+static bool locate_edit(const struct page_tree *tree, struct slice key, uint32_t *at)
+{
+    uint32_t older = tree->edit_count - tree->recent;
+
+    *at = search_edits(tree, 0, older, key);
+    if (*at < older && slice_equal(tree->edits[*at]->entry.key, key))
+        return true;
+    *at = search_edits(tree, older, tree->edit_count, key);
+    return *at < tree->edit_count && slice_equal(tree->edits[*at]->entry.key, key);
+}
+
+const struct page_edit *page_tree_find_edit(const struct page_tree *tree, struct slice key)
+{
+    uint32_t at;
+
+    return locate_edit(tree, key, &at) ? tree->edits[at] : NULL;
+}
+
+void page_tree_edit(struct page_tree *tree, struct page_edit *edit)
+{
+    uint32_t at;
+
+    ASSERT(tree->edit_count < tree->edit_room);
+    if (locate_edit(tree, edit->entry.key, &at)) {
+        edit->old_count = tree->edits[at]->old_count;
+    } else {
+        memmove(tree->edits + at + 1, tree->edits + at, (tree->edit_count - at) * sizeof(void *));
+        tree->edit_count++;
+        tree->recent++;
+    }
+    tree->edits[at] = edit;
+    if (tree->recent == RECENT_EDITS)
+        page_tree_sort(tree);
+}
+
+void page_tree_sort(struct page_tree *tree)
+{
+    const struct page_edit *recent[RECENT_EDITS];
+    uint32_t left = tree->recent, older = tree->edit_count - left;
+
+    if (left == 0)
+        return;
+    memcpy(recent, tree->edits + older, left * sizeof(void *));
+    for (; left > 0; left--) {
+        uint32_t at = search_edits(tree, 0, older, recent[left - 1]->entry.key);
+
+        memmove(tree->edits + at + left, tree->edits + at, (older - at) * sizeof(void *));
+        tree->edits[at + left - 1] = recent[left - 1];
+        older = at;
+    }
+    tree->recent = 0;
+}
+
+/* The last child also takes the keys beyond the end of the tree. */
+uint32_t page_tree_child_edits(const struct page_tree *tree, const struct page *branch,
+                               uint32_t child, uint32_t first, uint32_t end)
+{
+    if (child + 1 == branch->len)
+        return end;
+    while (first < end &&
+           slice_compare_short(tree->edits[first]->entry.key, branch->entries[child].key) <= 0)
+        first++;
+    return first;
+}
+
+int page_tree_visit_leaf(const struct page_tree *tree, const struct page *leaf, uint32_t first,
+                         uint32_t end, int (*visit)(void *arg, const struct page_entry *entry),
+                         void *arg)
+{
+    uint32_t len = leaf != NULL ? leaf->len : 0, i = 0;
+    int rc = 0;
+
+    while (rc == 0 && (i < len || first < end)) {
+        int order = i >= len ? 1
+                    : first >= end
+                        ? -1
+                        : slice_compare_short(leaf->entries[i].key, tree->edits[first]->entry.key);
+
+        if (order < 0)
+            rc = visit(arg, &leaf->entries[i]);
+        else if (!tree->edits[first]->removes)
+            rc = visit(arg, &tree->edits[first]->entry);
+        i += order <= 0;
+        first += order >= 0;
+    }
+    return rc;
+}
+
+/* Searches. */
+
+/* Replace *id by its descendant at `level` that would hold the key. It is not set if the key is beyond the last one. */
+static int descend(const struct page_store *store, struct page_id *id, unsigned level,
+                   struct slice key)
+{
+    while (page_level(id) > level) {
+        struct page *branch;
+        int rc = page_load(store, id, &branch);
+
+        if (rc != 0)
+            return rc;
+        uint32_t at = page_search(branch, key);
+
+        *id = at < branch->len ? *page_child(&branch->entries[at]) : (struct page_id){{0}};
+        page_release(branch);
+    }
+    return 0;
+}
+
+int page_tree_get(const struct page_store *store, const struct page_tree *tree, struct slice key,
+                  struct page_entry *entry, struct page **page)
+{
+    const struct page_edit *edit = page_tree_find_edit(tree, key);
+    struct page_id id = tree->root;
+
+    *page = NULL;
+    *entry = edit != NULL ? edit->entry : (struct page_entry){.key = key};
+    if (edit != NULL)
+        return 0;
+    int rc = descend(store, &id, 0, key);
+
+    if (rc != 0 || !page_id_is_set(&id) || (rc = page_load(store, &id, page)) != 0)
+        return rc;
+    uint32_t at = page_search(*page, key);
+
+    if (at < (*page)->len && slice_equal((*page)->entries[at].key, key))
+        *entry = (*page)->entries[at];
+    return 0;
+}
+
+int page_tree_contains(const struct page_store *store, const struct page_id *root,
+                       const struct page_id *id, struct slice last_key)
+{
+    struct page_id found = *root;
+
+    if (page_kind(root) != page_kind(id))
+        return 0;
+    int rc = descend(store, &found, page_level(id), last_key);
+
+    return rc != 0 ? rc : page_id_equal(&found, id);
+}
+
+int page_tree_rank(const struct page_store *store, const struct page_tree *tree,
+                   page_before_fn *before, void *arg, uint64_t *rank)
+{
+    *rank = 0;
+    for (struct page_id id = tree->root; page_id_is_set(&id);) {
+        struct page *page;
+        uint32_t at = 0;
+        int rc = page_load(store, &id, &page);
+
+        if (rc != 0)
+            return rc;
+        for (; at < page->len && before(arg, page->entries[at].key); at++)
+            *rank += page->entries[at].count;
+        id = page_level(&id) > 0 && at < page->len ? *page_child(&page->entries[at])
+                                                   : (struct page_id){{0}};
+        page_release(page);
+    }
+    for (uint32_t i = 0; i < tree->edit_count; i++)
+        if (before(arg, tree->edits[i]->entry.key))
+            *rank += tree->edits[i]->entry.count - tree->edits[i]->old_count;
+    return 0;
+}
+
+/* Scans. Their inner functions return 1 to stop. */
+
+static bool skips(struct page_scan *scan, uint64_t count)
+{
+    if (!scan->counted || count > scan->skip)
+        return false;
+    scan->skip -= count;
+    return true;
+}
+
+/* Returns whether a scan that has missed a page has asked for enough others. */
+static bool pass(struct page_scan *scan, uint64_t count)
+{
+    scan->expected -= min_u64(scan->expected, max_u64(count - scan->skip, 1));
+    scan->skip = 0;
+    return scan->missed && scan->expected == 0;
+}
+
+static int scan_entry(void *arg, const struct page_entry *entry)
+{
+    struct page_scan *scan = arg;
+
+    if (slice_compare_short(entry->key, scan->from) < 0 || skips(scan, entry->count))
+        return 0;
+    int rc = scan->missed ? 0 : scan->visit(scan, entry);
+
+    return rc != 0 ? rc : pass(scan, entry->count);
+}
+
+/* NOLINTNEXTLINE(misc-no-recursion): the level falls with each call */
+static int scan_page(const struct page_store *store, const struct page_tree *tree,
+                     const struct page_id *id, uint32_t first, uint32_t end, struct page_scan *scan)
+{
+    struct page *page;
+    int rc = page_load(store, id, &page);
+
+    if (rc == 0 && page_level(id) == 0)
+        rc = page_tree_visit_leaf(tree, page, first, end, scan_entry, scan);
+    for (uint32_t i = 0, next; rc == 0 && page_level(id) > 0 && i < page->len; i++, first = next) {
+        const struct page_entry *child = &page->entries[i];
+        uint64_t count = child->count;
+
+        next = page_tree_child_edits(tree, page, i, first, end);
+        if (i + 1 < page->len && slice_compare_short(child->key, scan->from) < 0)
+            continue;
+        for (uint32_t e = first; e < next; e++)
+            count += tree->edits[e]->entry.count - tree->edits[e]->old_count;
+        if (skips(scan, count))
+            continue;
+        int omitted = scan->omits != NULL ? scan->omits(scan, child) : 0;
+
+        if (omitted == 1)
+            continue;
+        rc = omitted != 0 ? omitted : scan_page(store, tree, page_child(child), first, next, scan);
+        if (rc == -ERR_COLD) {
+            scan->missed = true;
+            rc = pass(scan, count);
+        }
+    }
+    page_release(page);
+    return rc;
+}
+
+int page_tree_scan(const struct page_store *store, struct page_tree *tree, struct page_scan *scan)
+{
+    page_tree_sort(tree);
+    scan->missed = false;
+    int rc = page_id_is_set(&tree->root)
+                 ? scan_page(store, tree, &tree->root, 0, tree->edit_count, scan)
+                 : page_tree_visit_leaf(tree, NULL, 0, tree->edit_count, scan_entry, scan);
+
+    return rc < 0 ? rc : scan->missed ? -ERR_COLD : 0;
+}
