@@ -148,6 +148,8 @@
 #define PROTOCOL_FAILOVER_CHECK 8
 /* The first version whose vnodes store summaries of large objects, and counts of live rows. */
 #define PROTOCOL_SUMMARIES 8
+/* The first version that keeps large collections of database 0 in pages, and merges ZADD GT and LT. */
+#define PROTOCOL_PAGED_COLLECTIONS 8
 
 struct protocol_range {
     uint8_t oldest, newest;

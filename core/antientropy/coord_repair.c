@@ -6,7 +6,7 @@
 #include "base/varint.h"
 #include "core/antientropy/exchange.h"
 #include "core/coord/coord_event.h"
-#include "core/coord/coord_impl.h"
+#include "core/coord/large.h"
 #include "core/planted.h"
 
 /* The request at hand. */
@@ -122,7 +122,9 @@ static int merge_one(struct job *job, struct slice object, bool want_whole, uint
     if (place.partition != job->partition)
         return -ERR_FORMAT;
     rc = coord_merge_in(c, place.partition, &place.pos, NULL, object, true, &merged);
-    if (rc == -ERR_COLD)
+    if (rc == LARGE_LACKS_PAGES)
+        large_pull(c, &place.pos, &c->theirs, RING_NO_OWNER, 0);
+    if (rc == -ERR_COLD && c->large_awaited == NULL)
         return *full ? -ERR_DISKFULL : rc;
     if (rc == -ERR_CORRUPT || rc == -ERR_VERSION || rc == -ERR_INVAL)
         return -ERR_FORMAT;

@@ -12,13 +12,15 @@
 #include "core/coord/coord_cold.h"
 #include "core/coord/coord_degraded.h"
 #include "core/coord/coord_event.h"
+#include "core/coord/coord_query.h"
 #include "core/coord/coord_remote.h"
 #include "core/coord/coord_rmw.h"
+#include "core/coord/large.h"
 #include "core/protocol.h"
 
 /* Where the parts of a coordinator lie in its memory. */
 struct layout {
-    size_t slots, heap, acks, syncs, holds, total;
+    size_t slots, heap, acks, syncs, holds, large, total;
     uint32_t ack_count, hold_count;
 };
 
@@ -45,7 +47,8 @@ static struct layout layout_of(const struct coord_conf *conf)
     l.acks = l.heap + align(conf->requests * sizeof(uint32_t));
     l.syncs = l.acks + align(l.ack_count * sizeof(struct ack));
     l.holds = l.syncs + align(l.ack_count * sizeof(struct ack));
-    l.total = l.holds + align(l.hold_count * sizeof(struct hold_block));
+    l.large = l.holds + align(l.hold_count * sizeof(struct hold_block));
+    l.total = l.large + align(large_size());
     return l;
 }
 
@@ -86,6 +89,7 @@ struct coord *coord_init(void *memory, const struct coord_conf *conf, const stru
     table_init(&c->table, (struct request *)(at + l.slots), (uint32_t *)(at + l.heap),
                conf->requests, rand_next(&rand) >> 17);
     coord_park_init(c);
+    large_init(c, at + l.large, rand_next(&rand));
     c->acks = (struct acks){.ring = (struct ack *)(at + l.acks), .mask = l.ack_count - 1};
     c->syncs = (struct acks){.ring = (struct ack *)(at + l.syncs), .mask = l.ack_count - 1};
     hold_init(&c->holds, (struct hold_block *)(at + l.holds), l.hold_count);
@@ -134,6 +138,7 @@ void coord_enter(struct coord *c, uint64_t now_us, uint64_t wall_ms)
     c->now_us = now_us;
     c->wall_ms = wall_ms;
     c->cold.running = false; /* a key scan starts new requests from within a reply */
+    c->large_awaited = NULL;
     c->object_of = 0;
 }
 
@@ -550,6 +555,8 @@ void coord_take_merged(struct coord *c, const struct asker *from, const struct m
             return;
         if (m->status == ERR_BEHIND)
             coord_put_send_whole(c, r, target);
+        else if (m->status == -LARGE_LACKS_PAGES)
+            large_patch_offer(c, r, target);
         else
             coord_put_event(c, r,
                             (struct put_event){.kind = m->status == 0 ? PUT_ON_ACK : PUT_ON_FAIL,
@@ -690,6 +697,16 @@ void coord_receive(struct coord *c, uint16_t member, uint16_t worker, const stru
     case MSG_GET_DONE:
         take_outcome(c, &asker, m->u.GET_DONE.request, m);
         break;
+    case MSG_QUERY:
+        coord_query_serve(c, &asker, &m->u.QUERY);
+        break;
+    case MSG_QUERY_DONE:
+        coord_query_take(c, &m->u.QUERY_DONE);
+        break;
+    case MSG_FETCH_PAGES:
+    case MSG_PAGES:
+        large_receive(c, &asker, m);
+        break;
     default: /* HELLO, PING and PONG are the host's business */
         break;
     }
@@ -726,6 +743,7 @@ void coord_link_down(struct coord *c, uint16_t member, uint16_t worker, uint64_t
 
         switch ((enum request_kind)r->kind) {
         case REQUEST_FREE:
+        case REQUEST_QUERY: /* it asks the next replica soon */
             break;
         case REQUEST_PUT:
             i = coord_target_of(r, r->u.put.setup.count, member);
@@ -786,6 +804,8 @@ uint64_t coord_tick(struct coord *c, uint64_t now_us, uint64_t wall_ms)
     uint64_t next;
 
     coord_enter(c, now_us, wall_ms);
+    if (c->large_due_us <= now_us)
+        large_tick(c);
     next = min_u64(ack_expire(c), delta_cache_expire(&c->deltas, now_us));
     while ((r = table_first(&c->table)) != NULL && r->due_us <= now_us) {
         if (r->kind == REQUEST_PUT)
@@ -798,11 +818,14 @@ uint64_t coord_tick(struct coord *c, uint64_t now_us, uint64_t wall_ms)
             coord_cold_continue(c, r);
         else if (r->kind == REQUEST_RMW)
             coord_rmw_continue(c, r);
+        else if (r->kind == REQUEST_QUERY)
+            coord_query_continue(c, r);
         else if (r->kind == REQUEST_AFTER)
             coord_after_continue(c, r);
         else
             coord_forward_lost(c, r, true);
         c->object_of = 0;
     }
+    next = min_u64(next, max_u64(c->large_due_us, now_us + 1));
     return r != NULL && r->due_us < next ? r->due_us : next;
 }

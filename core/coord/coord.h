@@ -1,7 +1,8 @@
 /* Coordination: the request logic of one worker, whole. Pure: the host (a worker, or the simulator)
  * gives it client requests, messages, durability news and the time, and carries out what it asks for
  * through struct coord_host. No allocation after coord_init(); everything in flight lives in fixed
- * tables inside the memory given. Only the bytes of requests that wait for the disk may overflow to the heap.
+ * tables inside the memory given. Only the bytes of requests that wait for the disk may overflow to the heap. So does the work
+ * on large collections (large.h).
  *
  * The ways of a request (Dynamo §4.5, §4.6, §5):
  *   - this worker owns the key's vnode on a node of the preference list: it coordinates;
@@ -37,6 +38,9 @@
 
 struct coord;
 
+#define COORD_PAGE_KEY 32        /* bytes: a key's position and the ID of one of its pages */
+#define COORD_PIN_US   30000000u /* a replica keeps pinned pages for so long after their last use */
+
 /* Quorums for keys that begin with `prefix` (longest match wins; the first rule has the empty
  * prefix and holds for all). */
 struct quorum_rule {
@@ -55,6 +59,7 @@ struct coord_conf {
     uint32_t patience_ms; /* too few reachable: those who failed are tried again for so long */
     uint32_t hedge_min_ms; /* a read is hedged after the observed p99, but not earlier */
     uint32_t sibling_limit;
+    uint32_t leaf_bytes;             /* for tests: in place of PAGE_LEAF_BYTES, unless it is 0 */
     uint64_t late_after_ms;          /* horizon_late_after(); 0: nothing is late */
     uint16_t rule_count;             /* at least 1 */
     const struct quorum_rule *rules; /* borrowed */
@@ -136,6 +141,15 @@ struct coord_host {
     void (*piling)(void *arg, struct slice key, uint32_t siblings);
     /* A monotonic clock, to report how long an update took. May be NULL. */
     uint64_t (*now_ns)(void);
+    /* The pages of large collections, as in store/pages.h. All may be NULL: collections then keep their limits. */
+    int (*page_get)(void *arg, uint32_t partition, const struct position *pos, const uint8_t *id,
+                    struct slice *page);
+    int (*page_put)(void *arg, uint32_t partition, const struct position *pos, const uint8_t *id,
+                    struct slice page);
+    int (*page_remove)(void *arg, uint32_t partition, const struct position *pos,
+                       const uint8_t *id);
+    int (*page_scan)(void *arg, uint32_t partition, const uint8_t *from, uint32_t max,
+                     uint8_t (*keys)[COORD_PAGE_KEY], uint32_t *count, uint8_t *next);
 };
 
 /* Bytes of memory that coord_init() needs. */
@@ -215,6 +229,9 @@ uint8_t coord_replicas(const struct coord *c, struct slice key);
 
 /* Until this time, the worker's replicas may lack writes that other nodes have taken. */
 void coord_set_stale_until(struct coord *c, uint64_t until_us);
+
+/* The store may have lost pages of large collections: check them all soon. */
+void coord_scrub_pages(struct coord *c);
 
 /* Requests in flight. */
 uint32_t coord_in_flight(const struct coord *c);

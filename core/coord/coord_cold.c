@@ -6,7 +6,9 @@
 #include "base/number.h"
 #include "core/coord/coord_after.h"
 #include "core/coord/coord_event.h"
+#include "core/coord/coord_query.h"
 #include "core/coord/coord_receipt.h"
+#include "core/coord/large.h"
 
 #define RETRY_US           1000u /* while the worker is too busy for the request */
 #define FULL_POOL_RETRY_US 10000u
@@ -81,6 +83,10 @@ static struct strings strings_of(struct cold *cold)
         return (struct strings){{&cold->read.key}, 1};
     case COLD_MERGE:
         return (struct strings){{&cold->merge.object, &cold->merge.hint}, 2};
+    case COLD_QUERY:
+        return (struct strings){{&cold->query.key, &cold->query.commands, &cold->query.dots}, 3};
+    case COLD_FETCH_PAGES:
+        return (struct strings){{&cold->fetch.position, &cold->fetch.ids}, 2};
     case COLD_READ_DONE:
         return (struct strings){{&cold->read_done.object}, 1};
     case COLD_GET_DONE:
@@ -157,6 +163,10 @@ static struct request *keep(struct coord *c, const struct asker *asker, struct c
 void coord_cold_fetch(struct coord *c, struct request *r)
 {
     ASSERT(r != NULL);
+    if (c->large_awaited != NULL) {
+        large_enqueue(c, r);
+        return;
+    }
     bool started = c->host.fetch(c->host.arg, r->id) == 0;
 
     table_schedule(&c->table, r,
@@ -171,7 +181,7 @@ static struct request *start(struct coord *c, const struct asker *asker, struct 
     struct request *r = keep(c, asker, cold, deadline_us);
 
     if (r != NULL) {
-        coord_count(c, COORD_COLD, 1);
+        coord_count(c, COORD_COLD, c->large_awaited == NULL);
         coord_cold_fetch(c, r);
     }
     return r;
@@ -273,6 +283,7 @@ static void forget(struct coord *c, struct request *r)
 
 void coord_close(struct coord *c)
 {
+    large_close(c);
     for (uint32_t slot = 0; slot < c->table.count && c->cold.overflow_bytes > 0; slot++)
         if (c->table.slots[slot].kind == REQUEST_COLD)
             forget(c, &c->table.slots[slot]);
@@ -289,8 +300,10 @@ void coord_fetched(struct coord *c, uint64_t token, uint64_t now_us)
     coord_enter(c, now_us, c->wall_ms);
     struct request *r = table_find(&c->table, token);
 
-    if (r == NULL)
+    if (r == NULL) {
+        large_fetched(c, token);
         return;
+    }
     ASSERT(r->kind == REQUEST_COLD || r->kind == REQUEST_RMW);
     table_schedule(&c->table, r, now_us);
 }
@@ -372,6 +385,12 @@ static int run(struct coord *c, const struct request *r, struct cold *cold)
         break;
     case COLD_MERGE:
         coord_serve_merge(c, &r->asker, &cold->merge);
+        break;
+    case COLD_QUERY:
+        coord_query_serve(c, &r->asker, &cold->query);
+        break;
+    case COLD_FETCH_PAGES:
+        large_serve(c, &r->asker, &cold->fetch);
         break;
     case COLD_READ_DONE:
         coord_take_read(c, &r->asker, &cold->read_done);

@@ -9,6 +9,7 @@
 #include "core/coord/coord_after.h"
 #include "core/coord/coord_degraded.h"
 #include "core/coord/coord_event.h"
+#include "core/coord/large.h"
 
 /* A write with PUT_READ_FIRST waits at most so long for a coordinator that owes a sign of life. A silent link is given
  * up sooner. */
@@ -239,10 +240,12 @@ static enum passed pass_put(struct coord *c, struct request *r, uint8_t from,
     return from == 0 && pass_to_sibling(c, r, &m) ? PASSED_ON : PASSED_NOWHERE;
 }
 
-/* Deletes go on where all disks are full: then somebody does it who may not know the newest value. */
+/* Deletes go on where all disks are full: then somebody does it who may not know the newest value. So do the writes of a large
+ * collection while each coordinator lacks the pages of another. */
 static bool may_be_blind(const struct msg_PUT *put, int status)
 {
-    return status == -ERR_DISKFULL && put->op != PUT_SET && (put->flags & PUT_FULL_ANYHOW) == 0;
+    return (status == -ERR_DISKFULL || status == LARGE_LACKS_PAGES) && put->op != PUT_SET &&
+           (put->flags & PUT_FULL_ANYHOW) == 0;
 }
 
 /* Nobody could be sent to, and this worker has failed: nothing has happened. */
@@ -315,7 +318,8 @@ int coord_forward_put(struct coord *c, const struct asker *asker, const struct p
 static bool is_refused(uint32_t status)
 {
     return status == ERR_NOTWHOLE || status == ERR_STALE || status == ERR_UNAVAILABLE ||
-           status == ERR_DISKFULL || status == ERR_CORRUPT || status == ERR_IO;
+           status == ERR_DISKFULL || status == ERR_CORRUPT || status == ERR_IO ||
+           status == -LARGE_LACKS_PAGES;
 }
 
 /* A write that nobody has carried out goes to the candidates from index `from` on; if there is none, `status` is its

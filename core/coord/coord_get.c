@@ -9,6 +9,7 @@
 #include "core/coord/coord_degraded.h"
 #include "core/coord/coord_event.h"
 #include "core/coord/coord_rmw.h"
+#include "core/coord/large.h"
 #include "core/object/object_summary.h"
 
 #define IN_TOUCH_MS 1000u /* from the return of a link until the other end uses it */
@@ -423,7 +424,8 @@ static int verify_own(struct coord *c, struct request *r)
 }
 
 /* Merge an object into all that has been found so far. */
-static int take_in(struct coord *c, struct request *r, struct slice object, struct merged *out)
+static int take_in(struct coord *c, struct request *r, uint8_t target, struct slice object,
+                   struct merged *out)
 {
     struct slice key, whole;
     uint64_t horizon_ms;
@@ -442,6 +444,8 @@ static int take_in(struct coord *c, struct request *r, struct slice object, stru
     if (coord_standing(c, r->partition, &horizon_ms) == STANDING_AWAY)
         return take_aside(c, r, key, object, out);
     rc = coord_merge_in(c, r->partition, &r->pos, &key, object, true, out);
+    if (rc == LARGE_LACKS_PAGES && ring_keeps(c->index, r->partition, c->view->self))
+        rc = large_pull(c, &r->pos, &c->theirs, r->member[target], LARGE_CLIENT_PATIENCE_US);
     if (rc == 0 || rc == -ERR_COLD || out->object.len == 0)
         return rc;
     /* The own copy counts toward R, so the result must include it. */
@@ -462,7 +466,7 @@ int coord_get_object(struct coord *c, struct request *r, uint8_t target, struct 
 
     if (rc != 0)
         return rc < 0 ? rc : 0;
-    rc = take_in(c, r, object, &merged);
+    rc = take_in(c, r, target, object, &merged);
     if (rc == -ERR_COLD)
         return rc;
     if (rc != 0) {

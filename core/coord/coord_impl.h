@@ -12,6 +12,7 @@
  *   coord_delta.c    large mergeable objects as deltas
  *   coord_remote.c   hints for other data centres, and the relay of their writes
  *   coord_after.c    reads that must cover a context
+ *   coord_query.c    reads of large collections; large_*.c have the rest of those
  *   coord_receipt.c  retried writes whose objects have forgotten them
  *   coord_table.c    slots of requests in flight, and the heap of their deadlines
  *   coord_ack.c      what waits for the disk
@@ -162,6 +163,7 @@ enum request_kind {
     REQUEST_GET_AWAY,
     REQUEST_RMW,   /* a write that waits for its read */
     REQUEST_AFTER, /* a read that must cover a context */
+    REQUEST_QUERY, /* a read of a large collection */
     REQUEST_COLD,  /* waits for the disk */
     REQUEST_PARKED /* a write that came from another and cannot be taken just now */
 };
@@ -205,6 +207,13 @@ struct after {
     } sites[LIMIT_DATACENTERS];
 };
 
+/* A read of a large collection. It asks its `count` members in turn, beginning with the primary `first`. */
+struct query {
+    uint32_t asked;
+    uint8_t count, primaries, first;
+    uint8_t damaged; /* answers that have said so */
+};
+
 /* Parked writes whose positions share this list, oldest first. */
 struct parked_list {
     uint32_t first, last; /* slots; first is COORD_NOWHERE if there is none */
@@ -218,6 +227,8 @@ enum cold_kind {
     COLD_PUT,
     COLD_READ,
     COLD_MERGE,
+    COLD_QUERY,
+    COLD_FETCH_PAGES,
     /* Answers of other workers: */
     COLD_READ_DONE,
     COLD_GET_DONE,
@@ -238,6 +249,8 @@ struct cold {
         struct msg_PUT put;
         struct msg_READ read;
         struct msg_MERGE merge;
+        struct msg_QUERY query;
+        struct msg_FETCH_PAGES fetch;
         struct msg_READ_DONE read_done;
         struct msg_GET_DONE get_done;
         struct msg_MERGED merged;
@@ -288,6 +301,7 @@ struct request {
     struct hold
         old; /* a write: the object before it, if wanted, or the value if parked; a read: what was found, if the own
                         replica cannot take it in */
+    struct hold written; /* REQUEST_PUT only: the object of a large collection, for its patch */
     uint64_t start_us, deadline_us;
     uint64_t epoch;      /* of the ring that the members are from */
     uint32_t list, also; /* prints of the lists that answers are counted in; 0: sloppy, or none */
@@ -308,6 +322,7 @@ struct request {
         struct parked parked;
         struct rmw rmw;
         struct after after;
+        struct query query;
         struct cold cold;
     } u;
 };
@@ -382,6 +397,9 @@ struct coord {
         size_t overflow_bytes;
         struct cold_list lists[COLD_LISTS];
     } cold;
+    struct large *large;
+    struct large_key *large_awaited; /* the last -ERR_COLD was for its job, and not for the disk */
+    uint64_t large_due_us;
     struct acks acks, syncs; /* what waits for the durable LSN, and for the synced one */
     struct holds holds;
     struct latency latency;
@@ -516,6 +534,8 @@ void coord_put_event(struct coord *c, struct request *r, struct put_event event)
 /* The target lacks the base of its delta, or the object had to be fetched. */
 void coord_put_send_whole(struct coord *c, struct request *r, uint8_t target);
 
+void coord_put_keep_hint(struct coord *c, struct request *r, uint8_t primary);
+
 /* coord_get.c. -ERR_BUSY likewise. */
 int coord_get_here(struct coord *c, const struct asker *asker, const struct place *place,
                    const struct msg_GET *get, uint64_t deadline_us);
@@ -580,7 +600,8 @@ struct merged {
  * and c->mine is taken. With `repair` (whatever is no client's write) the horizon
  * judges it first, which takes scratch_b. expected: the key it must have, or NULL. -ERR_CORRUPT or
  * -ERR_INVAL: it is not usable; any other error: it could not be stored, and out->object is still
- * the merged object (empty only with -ERR_LIMIT or -ERR_NOMEM). -ERR_COLD: repeat it after a fetch. */
+ * the merged object (empty only with -ERR_LIMIT or -ERR_NOMEM). -ERR_COLD: repeat it after a fetch.
+ * LARGE_LACKS_PAGES: see large_pull(). */
 int coord_merge_in(struct coord *c, uint32_t partition, const struct position *pos,
                    const struct slice *expected, struct slice incoming, bool repair,
                    struct merged *out);

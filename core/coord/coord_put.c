@@ -11,6 +11,7 @@
 #include "core/coord/coord_remote.h"
 #include "core/coord/coord_rmw.h"
 #include "core/coord/coord_update.h"
+#include "core/coord/large.h"
 #include "core/object/mergeable.h"
 #include "core/object/object_backup.h"
 #include "core/protocol.h"
@@ -28,7 +29,7 @@ struct job {
     struct slice context;
     uint64_t confirmed;          /* see coord_put_after_read() */
     struct coord_update *update; /* NULL unless the write changes a mergeable state */
-    bool was_mergeable, becomes_mergeable;
+    bool was_mergeable, becomes_mergeable, is_paged;
 };
 
 static void answer(struct coord *c, const struct job *job, int status)
@@ -177,6 +178,7 @@ static int apply_update(struct coord *c, struct job *job, int tries)
 
     if (rc >= 0 && job->put->op == PUT_UPDATE)
         job->context = buf_slice(&job->update->reply.buf);
+    job->is_paged |= rc == 0 && job->write.mergeable && mergeable_is_paged(job->write.value);
     job->becomes_mergeable = rc == 0 && job->write.mergeable && !object_is_mergeable(&c->mine);
     return rc;
 }
@@ -285,6 +287,7 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
         put->known) /* others have been heard for this write, but not by this vnode */
         return -ERR_STALE;
     job->was_mergeable = object_is_mergeable(&c->mine);
+    job->is_paged = object_mergeable_is_paged(&c->mine);
     if (put->op == PUT_RESTORE)
         return make_restored(c, job);
     if (put->op > PUT_UPDATE || (put->op == PUT_UPDATE && put->flags & PUT_HAS_CONTEXT))
@@ -296,6 +299,9 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
     if (coord_update_applies(&c->mine, put)) {
         *update = (struct coord_update){0};
         job->update = update;
+        if (job->is_paged && (rc = large_detach(c, &update->old)) != 0)
+            return rc;
+        job->old = c->mine.encoded;
     }
     job->write.seen = NULL;
     c->forgotten_count = 0; /* only apply() makes receipts */
@@ -434,6 +440,9 @@ __attribute__((always_inline)) static inline void replicate(struct coord *c, con
     r->start_us = c->now_us;
     r->deadline_us = setup.deadline_us;
     r->key = hold_keep(&c->holds, put->key);
+    r->written = job->is_paged && hold_blocks(c->object.len) <= c->holds.free / 2
+                     ? hold_keep(&c->holds, c->object)
+                     : hold_nothing();
     r->context = ack->context;
     r->old = ack->old;
     ack->context = ack->old = hold_nothing();
@@ -546,6 +555,8 @@ static int carry_out(struct coord *c, struct job *job, struct coord_update *upda
                      c->holds.count / 2
                  ? -ERR_LIMIT
                  : -ERR_BUSY;
+    if (rc == 0 && job->is_paged)
+        rc = large_admit(c, &place->pos, &c->mine, buf_slice(c->scratch_a));
     if (rc == -ERR_BUSY)
         return rc;
     if (rc == 1)
@@ -710,7 +721,7 @@ void coord_put_send_whole(struct coord *c, struct request *r, uint8_t target)
         coord_put_event(c, r, (struct put_event){.kind = PUT_ON_FAIL, .target = target});
 }
 
-static void keep_hint(struct coord *c, struct request *r, uint8_t primary)
+void coord_put_keep_hint(struct coord *c, struct request *r, uint8_t primary)
 {
     uint64_t lsn;
     int rc = c->host.hint_add(c->host.arg, r->partition, &c->view->members[r->member[primary]].id,
@@ -737,6 +748,7 @@ static void tell(struct coord *c, struct request *r, const struct put_action *a)
         if (c->now_us >= r->deadline_us)
             coord_count(c, COORD_TIMEOUT, 1);
     }
+    hold_drop(&c->holds, &r->written);
     coord_answer_held(c, &r->asker, &reply, &r->context, &r->old);
 }
 
@@ -759,7 +771,7 @@ void coord_put_event(struct coord *c, struct request *r, struct put_event event)
                 }
                 break;
             case PUT_DO_HINT:
-                keep_hint(c, r, a->primary);
+                coord_put_keep_hint(c, r, a->primary);
                 break;
             case PUT_DO_BLAME:
                 coord_blame(c, r, a->target);

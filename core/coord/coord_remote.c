@@ -9,6 +9,7 @@
 #include "core/coord/coord_degraded.h"
 #include "core/coord/coord_event.h"
 #include "core/coord/handoff.h"
+#include "core/coord/large.h"
 #include "core/ring/datacenter.h"
 
 #define RELAY_SHARE 4 /* relayed writes take at most one in so many request slots */
@@ -83,6 +84,8 @@ OUT_OF_LINE void coord_remote_receive(struct coord *c, uint16_t member, uint16_t
         coord_serve_get(c, &asker, &m->u.GET);
     } else if (m->kind == MSG_GET_DONE) {
         coord_after_fetched(c, &asker, &m->u.GET_DONE);
+    } else {
+        large_receive(c, &asker, m);
     }
 }
 

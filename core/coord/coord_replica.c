@@ -8,6 +8,8 @@
 #include "core/coord/coord_event.h"
 #include "core/coord/coord_receipt.h"
 #include "core/coord/coord_remote.h"
+#include "core/coord/large.h"
+#include "core/object/object_patch.h"
 #include "core/object/object_summary.h"
 
 /* Show the vnode every dot that others have seen: among them may be dots of its own that it does not
@@ -110,6 +112,14 @@ static int merge_objects(struct coord *c, struct slice own, const struct request
     return 0;
 }
 
+static int admit(struct coord *c, const struct position *pos, const struct merged *merged)
+{
+    return merged->news &&
+                   (object_mergeable_is_paged(&c->mine) || object_mergeable_is_paged(&c->theirs))
+               ? large_admit(c, pos, &c->mine, merged->object)
+               : 0;
+}
+
 /* c->theirs merged with what the own vnode holds. */
 static int merge_with_vnode(struct coord *c, uint32_t partition, const struct position *pos,
                             bool repair, struct merged *out)
@@ -130,13 +140,14 @@ static int merge_with_vnode(struct coord *c, uint32_t partition, const struct po
     }
     if (rc == 0 && !COORD_BUG(MERGE_OVERWRITES)) {
         rc = merge_objects(c, own, coord_receipt_heir(c), out);
-        if (out->news && delta_cache_takes(&c->deltas, own))
+        rc = rc != 0 ? rc : admit(c, pos, out);
+        if (rc == 0 && out->news && delta_cache_takes(&c->deltas, own))
             delta_cache_note_replaced(&c->deltas, own, c->now_us);
         return rc != 0 ? rc : coord_receipt_keep(c, partition, pos, false);
     }
     out->object = c->theirs.encoded;
     out->news = true;
-    return rc == -ERR_NOTFOUND || rc == -ERR_CORRUPT ? 0 : rc;
+    return rc == -ERR_NOTFOUND || rc == -ERR_CORRUPT ? admit(c, pos, out) : rc;
 }
 
 static int open_theirs(struct coord *c, const struct slice *expected, struct slice incoming,
@@ -185,7 +196,8 @@ static int merge_in(struct coord *c, uint32_t partition, const struct position *
         return rc;
     witness(c, partition, &c->theirs.causal);
     observe(c, &c->theirs);
-    rc = coord_receipt_arrives(c, partition);
+    rc = repair && object_is_patch(&c->theirs) ? large_patch_arrives(c, &c->theirs)
+                                               : coord_receipt_arrives(c, partition);
     if (rc == 0)
         rc = merge_with_vnode(c, partition, pos, repair, out);
     if (rc == 0 && out->news && c->mine.id_count + c->theirs.id_count > 0)
@@ -284,6 +296,11 @@ static int merge(struct coord *c, const struct asker *asker, const struct msg_ME
         return -ERR_NOTWHOLE;
     rc = merge_in(c, place.partition, &place.pos, NULL, m->object, (m->flags & MAY_BE_DEAD) != 0,
                   asker->relay ? NULL : asker, &merged);
+    /* A fallback does not copy a large collection for the sake of one write. */
+    if (rc == LARGE_LACKS_PAGES && ring_keeps(c->index, place.partition, c->view->self))
+        return large_pull(c, &place.pos, &c->theirs, asker->member,
+                          m->flags & MAY_BE_DEAD ? LARGE_BACKGROUND_PATIENCE_US
+                                                 : LARGE_CLIENT_PATIENCE_US);
     if (rc == 0 && asker->relay) {
         coord_remote_relay(c, asker, &place, key, &merged);
         return 0;

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "core/coord/coord_cold.h"
 #include "core/coord/coord_event.h"
+#include "core/coord/large.h"
 #include "core/protocol.h"
 
 #define RETRY_US 1000u /* while the worker is too busy for the write */
@@ -75,7 +76,9 @@ int coord_rmw_begin(struct coord *c, const struct asker *asker, const struct pla
 
     if (r == NULL)
         return -ERR_BUSY;
-    struct asker reader = {.id = r->id, .before_write = true, .for_update = put->op == PUT_UPDATE};
+    struct asker reader = {.id = r->id,
+                           .before_write = true,
+                           .for_update = put->op == PUT_UPDATE && !(put->flags & PUT_WITH_READS)};
     bool here = (put->flags & PUT_READ_FIRST) != 0 || (place->mine && place->self < place->n);
     int rc = 0;
 
@@ -131,8 +134,9 @@ void coord_rmw_read_done(struct coord *c, uint64_t id, const struct coord_reply 
  * writes to reads, and never if the client is to get the old value or an old value would be written again. */
 static bool goes_unread(const struct place *place, const struct msg_PUT *put)
 {
-    return !depends_on_old(put) || (put->op != PUT_EXPIRE && (put->flags & PUT_RETURN_OLD) == 0 &&
-                                    place->rule->sloppy && place->rule->w < place->rule->r);
+    return !depends_on_old(put) ||
+           (put->op != PUT_EXPIRE && (put->flags & (PUT_RETURN_OLD | PUT_WITH_READS)) == 0 &&
+            place->rule->sloppy && place->rule->w < place->rule->r);
 }
 
 /* Is the request settled without a write? *reply is then its answer. */
@@ -192,6 +196,8 @@ static int carry_out(struct coord *c, const struct asker *asker, const struct rm
             put->flags &= ~(uint32_t)PUT_KEEP_TTL;
         return coord_route_put(c, asker, &place, put);
     }
+    if (rmw->merge_error == LARGE_LACKS_PAGES && put->flags & PUT_FULL_ANYHOW)
+        put->known = 0; /* the write is concurrent with what the read has found */
     int rc = write_here(c, asker, &place, rmw, put);
 
     if (rc == 0 || rc == -ERR_BUSY || rc == -ERR_COLD || asker->remote)

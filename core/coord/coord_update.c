@@ -2,7 +2,7 @@
 #include "core/coord/coord_update.h"
 
 #include "base/err.h"
-#include "core/object/object_mergeable.h"
+#include "core/coord/large.h"
 #include "core/protocol.h"
 #include "core/update/update.h"
 
@@ -19,6 +19,12 @@ static void apply_plain(const struct msg_PUT *put, const struct object_write *w,
     mergeable_set_expiry(s, w->expiry_ms);
 }
 
+/* The request then waits for the disk, or goes to another coordinator. */
+static bool failed_on_page(const struct mergeable *s)
+{
+    return s->error != 0 && s->error != -ERR_LIMIT && s->error != -ERR_NOMEM;
+}
+
 static int change(struct coord *c, const struct place *place, const struct msg_PUT *put,
                   struct update_key *key, struct coord_update *update, struct object_write *w)
 {
@@ -28,7 +34,7 @@ static int change(struct coord *c, const struct place *place, const struct msg_P
         apply_plain(put, w, &key->state);
     else if (update_execute(key, 1, put->value, true, c->wall_ms, w->time, &update->reply) != 0 ||
              !key->state.changed)
-        return COORD_UNCHANGED;
+        return failed_on_page(&key->state) ? key->state.error : COORD_UNCHANGED;
     if (coord_standing(c, place->partition, &horizon_ms) != STANDING_WHOLE)
         horizon_ms = 0;
     if (c->protocol >= PROTOCOL_DROPPED_RUNS)
@@ -37,7 +43,7 @@ static int change(struct coord *c, const struct place *place, const struct msg_P
 
     if ((rc != -ERR_LIMIT && rc != -ERR_AGAIN) || put->op != PUT_UPDATE)
         return rc;
-    update_reply_too_large(&update->reply, rc);
+    update_reply_too_large(&key->state, &update->reply, rc);
     return COORD_UNCHANGED;
 }
 
@@ -50,17 +56,24 @@ int coord_update_apply(struct coord *c, const struct place *place, const struct 
                        struct coord_update *update, struct object_write *w)
 {
     struct update_key key = {.name = put->key};
+    struct page_store store = large_store(c, &place->pos);
+    bool paged = buf_len(&update->old) > 0;
     bool timed = put->op == PUT_UPDATE && c->host.now_ns != NULL &&
-                 update_wants_time(put->value, c->mine.encoded.len);
+                 update_wants_time(put->value, paged ? LIMIT_VALUE : c->mine.encoded.len);
     uint64_t started_ns = timed ? c->host.now_ns() : 0;
-    int rc = object_mergeable_load(&c->mine, c->wall_ms, &key.state);
+    int rc = paged ? large_load_state(c, &store, !w->tombstone && put->op != PUT_SET, &key.state)
+                   : object_mergeable_load(&c->mine, c->wall_ms, &key.state);
 
+    if (c->protocol >= PROTOCOL_PAGED_COLLECTIONS && c->host.page_get != NULL)
+        key.state.store = &store;
     buf_clear(&update->value);
     resp_clear(&update->reply);
     w->time = later_than(later_than(w->time, c->mine.causal.time), key.state.expiry_time);
     key.state.write = (struct mergeable_write){w->dot, w->time, c->wall_ms};
     if (rc == 0)
         rc = change(c, place, put, &key, update, w);
+    if (paged && rc == -ERR_CORRUPT)
+        large_note_damage(c, &place->pos);
     mergeable_free(&key.state);
     if (timed && rc >= 0)
         update_reply_time(put->value, c->host.now_ns() - started_ns, &update->reply);
@@ -69,6 +82,8 @@ int coord_update_apply(struct coord *c, const struct place *place, const struct 
 
 void coord_update_free(struct coord_update *update)
 {
+    if (buf_len(&update->old) > 0)
+        buf_free(&update->old);
     buf_free(&update->value);
     resp_free(&update->reply);
 }

@@ -8,6 +8,7 @@
 
 /* All zero at first. */
 struct coord_update {
+    struct buf old;        /* the object, if it is paged */
     struct buf value;      /* of the new sibling */
     struct resp_out reply; /* to PUT_UPDATE */
 };

@@ -24,6 +24,7 @@ static void count_request(const struct coord *c, const struct request *r, struct
         waits->on[r->due_us < r->deadline_us ? WAIT_ON_QUEUE : WAIT_ON_DISK_READ]++;
         break;
     case REQUEST_AFTER:
+    case REQUEST_QUERY:
         waits->on[WAIT_ON_REPLICAS]++;
         break;
     case REQUEST_COLD:

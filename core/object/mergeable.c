@@ -51,6 +51,17 @@ void mergeable_free(struct mergeable *s)
     *s = (struct mergeable){0};
 }
 
+void mergeable_adopt(struct mergeable *s, struct mergeable *from)
+{
+    struct mergeable_block **last = &s->blocks;
+
+    while (*last != NULL)
+        last = &(*last)->next;
+    *last = from->blocks;
+    from->blocks = NULL;
+    mergeable_fail(s, from->error);
+}
+
 /* Order. */
 
 int mergeable_compare_members(const struct mergeable_cell *a, const struct mergeable_cell *b)
@@ -64,21 +75,6 @@ int mergeable_compare_cells(const struct mergeable_cell *a, const struct mergeab
 
     order = order != 0 ? order : dot_order(a->dot, b->dot);
     return order != 0 ? order : a->kind - b->kind;
-}
-
-uint32_t mergeable_actor_at(const struct mergeable *s, uint64_t vnode)
-{
-    uint32_t low = 0, high = s->actor_count;
-
-    while (low < high) {
-        uint32_t middle = (low + high) / 2;
-
-        if (s->actors[middle].seen.vnode < vnode)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low;
 }
 
 struct mergeable_range mergeable_find(const struct mergeable *s, enum mergeable_type type,
@@ -127,6 +123,24 @@ void mergeable_summarize(struct mergeable *s)
         }
     }
     s->size = s->type == MERGEABLE_STRING ? 1 : sizes[s->type];
+    for (uint32_t i = 0; s->paged != NULL && i < s->paged->part_count; i++) {
+        const struct mergeable_part *part = &s->paged->parts[i];
+
+        if (part->size > 0 && part->newest >= newest) {
+            newest = part->newest;
+            s->type = part->type;
+            s->size = (uint32_t)part->size;
+        }
+    }
+}
+
+bool mergeable_string_time(const struct mergeable *s, uint64_t *time)
+{
+    *time = s->has_base ? s->base_time : 0;
+    for (uint32_t i = 0; i < s->cell_count; i++)
+        if (mergeable_is_live(s->cells[i]))
+            *time = max_u64(*time, s->cells[i]->time);
+    return s->has_base || s->cell_count > s->reset_runs;
 }
 
 /* The join. */
@@ -160,10 +174,7 @@ void mergeable_join_expiry(struct mergeable *s, uint64_t time, uint64_t expiry_m
 /* For a cell that `s` lacks. */
 static bool has_removed(const struct mergeable *s, const struct mergeable_cell *c)
 {
-    uint32_t at = mergeable_actor_at(s, c->dot.vnode);
-    uint64_t last_write = c->kind == MERGEABLE_VALUE ? c->dot.n : c->total.n;
-    bool covered = at < s->actor_count && s->actors[at].seen.vnode == c->dot.vnode &&
-                   s->actors[at].seen.n >= last_write;
+    bool covered = mergeable_vector_covers(mergeable_vector(s), mergeable_last_write(c));
 
     if (c->kind == MERGEABLE_VALUE)
         return covered && !COORD_BUG(JOIN_KEEPS_REMOVED);
@@ -207,25 +218,17 @@ static void join_cells(struct mergeable *a, const struct mergeable *b)
     a->cell_room = cells != NULL ? room : 0;
 }
 
-static void join_actors(struct mergeable *a, const struct mergeable *b)
+void mergeable_join_cells(struct mergeable *s, const struct mergeable *other)
 {
-    struct mergeable_actor *actors =
-        mergeable_alloc(a, ((size_t)a->actor_count + b->actor_count) * sizeof *actors);
-    uint32_t count = 0, i = 0, j = 0;
-
-    while (actors != NULL && (i < a->actor_count || j < b->actor_count)) {
-        bool in_a = j == b->actor_count ||
-                    (i < a->actor_count && a->actors[i].seen.vnode <= b->actors[j].seen.vnode);
-        struct mergeable_actor x = in_a ? a->actors[i++] : b->actors[j++];
-
-        if (in_a && j < b->actor_count && b->actors[j].seen.vnode == x.seen.vnode) {
-            x.seen.n = max_u64(x.seen.n, b->actors[j].seen.n);
-            x.removed_ms = max_u64(x.removed_ms, b->actors[j++].removed_ms);
-        }
-        actors[count++] = x;
+    if (s->cell_count == 0 && s->actor_count == 0) {
+        s->cells = other->cells;
+        s->cell_count = other->cell_count;
+        s->cell_room = other->cell_room;
+        mergeable_set_vector(s, mergeable_vector(other));
+        return;
     }
-    a->actors = actors;
-    a->actor_count = count;
+    join_cells(s, other);
+    mergeable_set_vector(s, mergeable_vector_join(s, mergeable_vector(s), mergeable_vector(other)));
 }
 
 void mergeable_join(struct mergeable *s, struct slice encoded)
@@ -238,15 +241,10 @@ void mergeable_join(struct mergeable *s, struct slice encoded)
     s->created = max_u64(s->created, other.created);
     mergeable_join_expiry(s, other.expiry_time, other.expiry_ms);
     join_base(s, other.base_time, other.has_base ? &other.base : NULL);
-    if (s->cell_count == 0 && s->actor_count == 0) {
-        s->cells = other.cells;
-        s->cell_count = other.cell_count;
-        s->cell_room = other.cell_room;
-        s->actors = other.actors;
-        s->actor_count = other.actor_count;
-    } else {
-        join_cells(s, &other);
-        join_actors(s, &other);
-    }
+    if (s->paged != NULL)
+        mergeable_join_part(s, &other);
+    else if (other.paged != NULL)
+        mergeable_fail(s, -ERR_VERSION);
+    mergeable_join_cells(s, &other);
     mergeable_summarize(s);
 }

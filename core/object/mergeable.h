@@ -14,14 +14,15 @@
  *            reset total, so increments that it has not seen survive. Only the run's own vnode knows that
  *            there are none, so only it drops a reset run. A join then treats the run like a removed value.
  *
- * Values and runs are the cells. The runs of a string have the empty name.
+ * Values and runs are the cells. The runs of a string have the empty name. A large collection keeps its cells
+ * in pages (mergeable_paged.h).
  *
  * The encoded form. Numbers are varints unless a size is given, and fixed sizes are little-endian.
  *
  *   state   version(1) = 1, type(1), created, expiry time, expiry in ms, base time,
  *           base length + 1 (0: no base), base, actor count, actors, cell count, cells
  *   actor   vnode(8), n, time of the last removal in ms; sorted by vnode
- *   cell    type << 4 | kind (1), name length, name, time(8), position, then a value or a run;
+ *   cell    type << 4 | score rule << 2 | kind (1), name length, name, time(8), position, then a value or a run;
  *           sorted by type, name, dot and kind
  *   value   index of its actor, n, length, bytes; a score is an IEEE 754 double
  *   run     vnode(8), n, last n, total, reset n; if that is not 0, the reset total and its time in ms.
@@ -44,6 +45,9 @@ enum mergeable_type {
 
 enum mergeable_kind { MERGEABLE_VALUE = 0, MERGEABLE_INTEGER_RUN = 1, MERGEABLE_FLOAT_RUN = 2 };
 
+/* What a score does to the older scores that are concurrent with it. The last two are ZADD GT and ZADD LT. */
+enum mergeable_score_rule { MERGEABLE_REPLACES = 0, MERGEABLE_RAISES = 1, MERGEABLE_LOWERS = 2 };
+
 /* The sum of a run's increments up to the write with the counter n. */
 struct mergeable_total {
     uint64_t n;
@@ -54,7 +58,7 @@ struct mergeable_total {
 };
 
 struct mergeable_cell {
-    uint8_t type, kind;
+    uint8_t type, kind, score_rule;
     struct slice name;
     struct dot dot;     /* of a run: its first write */
     uint64_t time;      /* of its last write; hybrid logical clock */
@@ -92,16 +96,20 @@ struct mergeable {
     uint32_t cell_count, cell_room;
     uint32_t reset_runs; /* cells that a removal has left behind */
 
+    struct mergeable_paged *paged;  /* NULL: all cells are inline */
+    const struct page_store *store; /* NULL: no page can be read, and the state stays inline */
+
     /* What clients see. The state may also hold concurrent members of other types. */
     enum mergeable_type type;
     uint32_t size; /* members of that type */
 
-    /* The first failure: -ERR_CORRUPT, -ERR_VERSION, -ERR_NOMEM or -ERR_LIMIT. After it, functions do
+    /* The first failure: -ERR_CORRUPT, -ERR_VERSION, -ERR_NOMEM, -ERR_LIMIT or one of the store. After it, functions do
      * nothing useful, and the state may only be freed. */
     int error;
 
     /* Set `write` before the first change. */
     struct mergeable_write write;
+    uint8_t score_rule; /* for the scores that are assigned from now on */
     bool changed;
     bool grown;         /* a change has added a cell */
     bool base_assigned; /* a change has set the base */
@@ -113,6 +121,16 @@ struct mergeable {
 };
 
 void mergeable_free(struct mergeable *s);
+
+/* A copy that lives as long as the state. It is empty after a failure. */
+struct slice mergeable_copy(struct mergeable *s, struct slice bytes);
+
+#define MERGEABLE_VERSION_PAGED 2
+
+static inline bool mergeable_is_paged(struct slice encoded)
+{
+    return encoded.len > 0 && encoded.data[0] == MERGEABLE_VERSION_PAGED;
+}
 
 /* Join an encoded state into *s. */
 void mergeable_join(struct mergeable *s, struct slice encoded);
@@ -149,7 +167,7 @@ struct mergeable_member {
 /* Find a member of the visible type. */
 bool mergeable_get(struct mergeable *s, struct slice name, struct slice *bytes);
 
-/* Walk the members of a collection in the order of their names. Start with *cursor = 0. */
+/* Walk the members of an inline collection in the order of their names. Start with *cursor = 0. */
 bool mergeable_next(struct mergeable *s, uint32_t *cursor, struct mergeable_member *member);
 
 double mergeable_score(struct slice bytes);

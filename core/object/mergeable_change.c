@@ -13,12 +13,13 @@ static uint64_t after(uint64_t time, uint64_t earlier)
 
 /* Removing. */
 
+/* The cells of an entry of a paged state come without their actors. */
 static void note_removal(struct mergeable *s, uint64_t vnode, uint64_t ms)
 {
-    struct mergeable_actor *actor = &s->actors[mergeable_actor_at(s, vnode)];
+    uint32_t at = mergeable_actor_at(s, vnode);
 
-    if (actor->removed_ms < ms)
-        actor->removed_ms = ms;
+    if (at < s->actor_count && s->actors[at].seen.vnode == vnode && s->actors[at].removed_ms < ms)
+        s->actors[at].removed_ms = ms;
 }
 
 /* Remove a live cell. Returns true if it stays, as a run that has been reset. */
@@ -56,10 +57,18 @@ static uint32_t remove_cells(struct mergeable *s, struct mergeable_range cells,
     return kept;
 }
 
+void mergeable_remove_cells(struct mergeable *s, uint64_t now_ms)
+{
+    remove_cells(s, (struct mergeable_range){0, s->cell_count}, MERGEABLE_NONE, now_ms);
+}
+
 /* The delete of the base takes the place of what it saw, so a newer SET survives it. */
-static void keep_only(struct mergeable *s, enum mergeable_type type, uint64_t now_ms)
+void mergeable_keep_only(struct mergeable *s, enum mergeable_type type, uint64_t now_ms)
 {
     remove_cells(s, (struct mergeable_range){0, s->cell_count}, type, now_ms);
+    for (uint32_t i = 0; s->paged != NULL && i < s->paged->part_count; i++)
+        if (s->paged->parts[i].size > 0 && s->paged->parts[i].type != type)
+            mergeable_clear_part(s, &s->paged->parts[i], now_ms);
     if (s->has_base && type != MERGEABLE_STRING) {
         s->base_time = COORD_BUG(DELETE_TAKES_UNSEEN_SET) ? after(s->write.time, s->base_time)
                                                           : after(0, s->base_time);
@@ -77,19 +86,19 @@ static void begin_change(struct mergeable *s)
 {
     ASSERT(dot_valid(s->write.dot));
     if (!s->changed && !COORD_BUG(HIDDEN_TYPE_STAYS))
-        keep_only(s, s->type, s->write.now_ms);
+        mergeable_keep_only(s, s->type, s->write.now_ms);
     s->changed = true;
 }
 
 void mergeable_clear(struct mergeable *s)
 {
     begin_change(s);
-    keep_only(s, MERGEABLE_NONE, s->write.now_ms);
+    mergeable_keep_only(s, MERGEABLE_NONE, s->write.now_ms);
 }
 
 void mergeable_expire(struct mergeable *s, uint64_t now_ms)
 {
-    keep_only(s, MERGEABLE_NONE, now_ms);
+    mergeable_keep_only(s, MERGEABLE_NONE, now_ms);
 }
 
 static bool any_live(const struct mergeable *s, struct mergeable_range cells)
@@ -100,15 +109,31 @@ static bool any_live(const struct mergeable *s, struct mergeable_range cells)
     return false;
 }
 
-bool mergeable_remove(struct mergeable *s, struct slice name)
+static bool remove_inline(struct mergeable *s, struct slice name)
 {
-    ASSERT(s->type != MERGEABLE_STRING);
     if (!any_live(s, mergeable_find(s, s->type, name)))
         return false;
     begin_change(s);
     remove_cells(s, mergeable_find(s, s->type, name), MERGEABLE_NONE, s->write.now_ms);
     if (--s->size == 0)
         s->type = MERGEABLE_NONE;
+    return true;
+}
+
+bool mergeable_remove(struct mergeable *s, struct slice name)
+{
+    struct mergeable_opened m;
+
+    ASSERT(s->type != MERGEABLE_STRING);
+    if (s->paged == NULL)
+        return remove_inline(s, name);
+    mergeable_open_member(s, mergeable_hash(name), &m);
+    if (!remove_inline(&m.cells, name)) {
+        mergeable_free(&m.cells);
+        return false;
+    }
+    begin_change(s);
+    mergeable_save_member(s, &m);
     return true;
 }
 
@@ -132,7 +157,7 @@ static void become(struct mergeable *s, enum mergeable_type type)
         if (s->expiry_ms != 0)
             mergeable_set_expiry(s, 0);
     } else if (s->type != type) {
-        keep_only(s, type, s->write.now_ms);
+        mergeable_keep_only(s, type, s->write.now_ms);
     }
     s->type = type;
 }
@@ -200,28 +225,39 @@ static struct mergeable_cell *add_cell(struct mergeable *s, struct mergeable_ran
     return c;
 }
 
-static void see_own_dot(struct mergeable *s)
+typedef void write_fn(struct mergeable *s, enum mergeable_type type, struct slice name,
+                      struct slice bytes);
+
+static __attribute__((noinline)) void write_paged(struct mergeable *s, write_fn *write_inline,
+                                                  struct slice name, struct slice bytes)
 {
-    uint32_t at = mergeable_actor_at(s, s->write.dot.vnode);
+    struct mergeable_opened m;
 
-    if (at == s->actor_count || s->actors[at].seen.vnode != s->write.dot.vnode) {
-        struct mergeable_actor *actors = mergeable_alloc(s, (s->actor_count + 1) * sizeof *actors);
-
-        if (actors == NULL)
-            return;
-        for (uint32_t i = 0; i < s->actor_count; i++)
-            actors[i + (i >= at)] = s->actors[i];
-        actors[at].removed_ms = 0;
-        s->actors = actors;
-        s->actor_count++;
-    }
-    s->actors[at].seen = s->write.dot;
+    if (s->size == UINT32_MAX)
+        mergeable_fail(s, -ERR_LIMIT);
+    mergeable_open_member(s, mergeable_hash(name), &m);
+    write_inline(&m.cells, s->type, name, bytes);
+    mergeable_save_member(s, &m);
 }
 
-void mergeable_assign(struct mergeable *s, enum mergeable_type type, struct slice name,
-                      struct slice bytes)
+static inline void write_member(struct mergeable *s, write_fn *write_inline,
+                                enum mergeable_type type, struct slice name, struct slice bytes)
 {
+    if (s->store != NULL && s->cell_count > mergeable_inline_cells(s->store) && s->paged == NULL &&
+        type != MERGEABLE_STRING) {
+        begin_change(s);
+        mergeable_make_paged(s);
+    }
     become(s, type);
+    if (s->paged != NULL && type != MERGEABLE_STRING)
+        write_paged(s, write_inline, name, bytes);
+    else
+        write_inline(s, type, name, bytes);
+}
+
+static void assign(struct mergeable *s, enum mergeable_type type, struct slice name,
+                   struct slice bytes)
+{
     struct mergeable_range cells = mergeable_find(s, type, name);
     bool existed = any_live(s, cells);
     uint64_t position = enter_member(s, cells);
@@ -238,11 +274,19 @@ void mergeable_assign(struct mergeable *s, enum mergeable_type type, struct slic
         mergeable_set_expiry(s, s->expiry_ms);
         return;
     }
-    see_own_dot(s);
+    mergeable_see(s, s->write.dot);
     struct mergeable_cell *c = add_cell(s, &cells, MERGEABLE_VALUE, name, position);
 
-    if (c != NULL)
-        c->bytes = mergeable_copy(s, bytes);
+    if (c == NULL)
+        return;
+    c->bytes = mergeable_copy(s, bytes);
+    c->score_rule = s->score_rule;
+}
+
+void mergeable_assign(struct mergeable *s, enum mergeable_type type, struct slice name,
+                      struct slice bytes)
+{
+    write_member(s, assign, type, name, bytes);
 }
 
 void mergeable_replace(struct mergeable *s, struct mergeable *from)
@@ -250,6 +294,8 @@ void mergeable_replace(struct mergeable *s, struct mergeable *from)
     struct mergeable_member member;
 
     mergeable_clear(s);
+    if (s->paged != NULL)
+        mergeable_leave_pages(s);
     s->unlimited = true;
     for (uint32_t cursor = 0; mergeable_next(from, &cursor, &member);) {
         s->last_position = member.position - 1;
@@ -326,21 +372,18 @@ static bool as_float(const struct mergeable *s, struct mergeable_range cells,
     return true;
 }
 
-void mergeable_increment(struct mergeable *s, enum mergeable_type type, struct slice name,
-                         struct slice result)
+static void increment(struct mergeable *s, enum mergeable_type type, struct slice name,
+                      struct slice result)
 {
     struct increment step;
     struct slice value;
-
-    ASSERT(type != MERGEABLE_SET);
-    become(s, type);
     struct mergeable_range cells = mergeable_find(s, type, name);
     const struct slice *old = mergeable_value(s, type, cells, &value) ? &value : NULL;
 
     /* An infinite score cannot be a sum. */
     if ((!as_integer(s, cells, old, result, &step) && !as_float(s, cells, old, result, &step)) ||
         COORD_BUG(INCREMENT_ASSIGNS)) {
-        mergeable_assign(s, type, name, result);
+        assign(s, type, name, result);
         return;
     }
     uint64_t position = enter_member(s, cells);
@@ -357,6 +400,13 @@ void mergeable_increment(struct mergeable *s, enum mergeable_type type, struct s
         run->bytes = mergeable_copy(s, result);
         run->basis = mergeable_basis(s, type, cells);
     }
+}
+
+void mergeable_increment(struct mergeable *s, enum mergeable_type type, struct slice name,
+                         struct slice result)
+{
+    ASSERT(type != MERGEABLE_SET);
+    write_member(s, increment, type, name, result);
 }
 
 /* Pruning. */
@@ -383,7 +433,7 @@ void mergeable_drop_own_runs(struct mergeable *s)
         return;
     s->reset_runs -= s->cell_count - kept;
     s->cell_count = kept;
-    see_own_dot(s);
+    mergeable_see(s, s->write.dot);
     if (s->error == 0)
         note_removal(s, s->write.dot.vnode, removed_ms);
 }
@@ -393,25 +443,32 @@ static bool is_behind(uint64_t ms, uint64_t horizon_ms)
     return (horizon_ms != 0 && ms <= horizon_ms) || COORD_BUG(PRUNED_EARLY);
 }
 
+void mergeable_prune_runs(struct mergeable *s, uint64_t horizon_ms)
+{
+    uint32_t kept = 0;
+
+    if (s->reset_runs == 0)
+        return;
+    for (uint32_t i = 0; i < s->cell_count; i++)
+        if (mergeable_is_live(s->cells[i]) || !is_behind(s->cells[i]->reset_ms, horizon_ms))
+            s->cells[kept++] = s->cells[i];
+    s->reset_runs -= s->cell_count - kept;
+    s->cell_count = kept;
+}
+
+/* A paged state keeps its actors, because only a scan could tell which have cells. */
 void mergeable_prune(struct mergeable *s, uint64_t horizon_ms)
 {
     bool *needed = mergeable_alloc(s, s->actor_count);
     uint32_t kept = 0;
 
-    if (needed == NULL)
+    mergeable_prune_runs(s, horizon_ms);
+    if (s->error != 0 || s->paged != NULL)
         return;
     memset(needed, 0, s->actor_count);
-    for (uint32_t i = 0; i < s->cell_count; i++) {
-        struct mergeable_cell *c = s->cells[i];
-
-        if (c->kind == MERGEABLE_VALUE)
-            needed[mergeable_actor_at(s, c->dot.vnode)] = true;
-        if (mergeable_is_live(c) || !is_behind(c->reset_ms, horizon_ms))
-            s->cells[kept++] = c;
-    }
-    s->reset_runs -= s->cell_count - kept;
-    s->cell_count = kept;
-    kept = 0;
+    for (uint32_t i = 0; i < s->cell_count; i++)
+        if (s->cells[i]->kind == MERGEABLE_VALUE)
+            needed[mergeable_actor_at(s, s->cells[i]->dot.vnode)] = true;
     for (uint32_t i = 0; i < s->actor_count; i++)
         if (needed[i] || !is_behind(s->actors[i].removed_ms, horizon_ms))
             s->actors[kept++] = s->actors[i];

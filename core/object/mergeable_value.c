@@ -2,6 +2,7 @@
 #include "core/object/mergeable_impl.h"
 
 #include "base/check.h"
+#include "base/err.h"
 #include "base/hash.h"
 #include "base/number.h"
 #include "base/varint.h"
@@ -130,6 +131,30 @@ static struct slice add_runs(struct mergeable *s, enum mergeable_type type,
                                  : number_format_float(real, text));
 }
 
+/* Concurrent scores take effect in the order of their times, each by its rule. */
+static const struct slice *combine_scores(const struct mergeable *s, struct mergeable_range cells)
+{
+    const struct mergeable_cell *last = NULL, *next;
+    const struct slice *score = NULL;
+
+    for (;; last = next) {
+        next = NULL;
+        for (uint32_t i = cells.first; i < cells.end; i++) {
+            const struct mergeable_cell *c = s->cells[i];
+
+            if (c->kind == MERGEABLE_VALUE && (last == NULL || DOT_IS_NEWER(c, last)) &&
+                (next == NULL || DOT_IS_NEWER(next, c)))
+                next = c;
+        }
+        if (next == NULL)
+            return score;
+        if (score == NULL || next->score_rule == MERGEABLE_REPLACES ||
+            (next->score_rule == MERGEABLE_RAISES) ==
+                (mergeable_score(next->bytes) > mergeable_score(*score)))
+            score = &next->bytes;
+    }
+}
+
 bool mergeable_value(struct mergeable *s, enum mergeable_type type, struct mergeable_range cells,
                      struct slice *bytes)
 {
@@ -148,6 +173,8 @@ bool mergeable_value(struct mergeable *s, enum mergeable_type type, struct merge
             value = &c->bytes;
         }
     }
+    if (newest != NULL && newest->score_rule != MERGEABLE_REPLACES)
+        value = combine_scores(s, cells);
     if (!runs && value == NULL)
         return false;
     *bytes = runs ? add_runs(s, type, cells, value, floats) : *value;
@@ -156,12 +183,16 @@ bool mergeable_value(struct mergeable *s, enum mergeable_type type, struct merge
 
 bool mergeable_get(struct mergeable *s, struct slice name, struct slice *bytes)
 {
+    if (s->paged != NULL && s->type > MERGEABLE_STRING)
+        return mergeable_get_paged(s, name, bytes);
     return mergeable_value(s, s->type, mergeable_find(s, s->type, name), bytes);
 }
 
 bool mergeable_next(struct mergeable *s, uint32_t *cursor, struct mergeable_member *member)
 {
     ASSERT(s->type != MERGEABLE_STRING);
+    if (s->paged != NULL)
+        mergeable_fail(s, -ERR_VERSION);
     while (*cursor < s->cell_count) {
         const struct mergeable_cell *first = s->cells[*cursor];
         struct mergeable_range cells = {*cursor, *cursor};

@@ -232,6 +232,10 @@ int object_merge(const struct object *a, const struct object *b, const struct re
  * stays the same. `protocol` is what all members speak: before PROTOCOL_FORMAT_2 the tombstone keeps no expiry. */
 int object_drop_expired(const struct object *o, uint64_t now_ms, uint8_t protocol, struct buf *out);
 
+/* Append o with another encoding of the value of one sibling. The digest stays the same. 0, -ERR_LIMIT or -ERR_NOMEM. */
+int object_replace_value(const struct object *o, struct dot dot, struct slice value,
+                         struct buf *out);
+
 /* Append o with the expiry of every sibling that is live at now_ms set to expiry_ms (0: never). The change is stamped
  * with `time`, or later than the sibling's last change if that is newer. 0, -ERR_LIMIT or -ERR_NOMEM. */
 int object_set_expiry(const struct object *o, uint64_t expiry_ms, uint64_t time, uint64_t now_ms,

@@ -3,6 +3,7 @@
 #include "core/object/object_codec.h"
 
 #include "base/check.h"
+#include "base/varint.h"
 #include "core/planted.h"
 #include "core/protocol.h"
 
@@ -27,6 +28,24 @@ static void rewrite_finish(const struct rewrite *r, struct buf *out)
     object_encode_format(r->base, r->siblings, r->end);
     object_encode_finish(r->base, r->end);
     buf_filled(out, (size_t)(r->end - r->base));
+}
+
+int object_replace_value(const struct object *o, struct dot dot, struct slice value,
+                         struct buf *out)
+{
+    struct rewrite r;
+    struct sibling s;
+    int rc = rewrite_begin(o, VARINT_MAX + value.len, out, &r);
+
+    if (rc != 0)
+        return rc;
+    for (size_t cursor = 0; object_next(o, &cursor, &s);) {
+        if (dot_equal(s.dot, dot))
+            s.value = value;
+        r.end = object_encode_sibling(r.end, &s);
+    }
+    rewrite_finish(&r, out);
+    return 0;
 }
 
 bool object_has_value(const struct object *o)

@@ -78,6 +78,9 @@ static bool prefer_first(const struct side *x, const struct side *y)
         return (x->s.expiry_time > y->s.expiry_time) != COORD_BUG(OLDER_EXPIRY_WINS);
     if (x->s.expiry_time != 0 && x->s.expiry_ms != y->s.expiry_ms)
         return x->s.expiry_ms > y->s.expiry_ms;
+    /* One side has moved the pending edits of a large collection to its pages. */
+    if (x->s.flags & y->s.flags & SIBLING_MERGEABLE && x->s.value.len != y->s.value.len)
+        return x->s.value.len < y->s.value.len;
     if (x->s.flags != y->s.flags)
         return x->s.flags > y->s.flags;
     struct slice p = current_bytes(x), q = current_bytes(y);

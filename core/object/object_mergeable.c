@@ -3,7 +3,9 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/number.h"
 #include "core/object/hlc.h"
+#include "core/object/mergeable_paged.h"
 #include "core/object/object_codec.h"
 #include "core/planted.h"
 
@@ -62,6 +64,8 @@ static int load(const struct object *o, const struct sibling *plain, uint64_t no
     bool live = false;
 
     *s = (struct mergeable){0};
+    if (object_mergeable_is_paged(o))
+        mergeable_begin_paged(s);
     while (s->error == 0 && next_by_time(o, plain, &at)) {
         struct mergeable_head head = head_of(&at, now_ms);
 
@@ -120,6 +124,26 @@ bool object_mergeable_winner(const struct object *o, uint64_t now_ms, struct sib
     return head.type != MERGEABLE_NONE && !has_expired(head.expiry_ms, now_ms);
 }
 
+int object_mergeable_trees(const struct object *o, struct buf *roots, size_t *edit_bytes)
+{
+    struct sibling s;
+    int rc = 0;
+
+    *edit_bytes = 0;
+    for (size_t cursor = 0, bytes = 0; rc == 0 && object_next(o, &cursor, &s);) {
+        if (s.flags & SIBLING_MERGEABLE)
+            rc = mergeable_peek_trees(s.value, roots, &bytes);
+        *edit_bytes = max_u64(*edit_bytes, bytes);
+    }
+    return rc;
+}
+
+static bool outgrows_inline(const struct mergeable *s, size_t bytes)
+{
+    return s->paged == NULL && s->type != MERGEABLE_STRING &&
+           bytes > mergeable_inline_bytes(s->store);
+}
+
 static int check_size(const struct mergeable *s, size_t bytes)
 {
     if (bytes <= LIMIT_MERGEABLE)
@@ -135,15 +159,27 @@ int object_mergeable_store(struct mergeable *s, uint64_t horizon_ms, struct buf 
                            struct object_write *w)
 {
     ASSERT(buf_len(out) == 0 && w->seen == NULL);
+    if (s->paged != NULL) {
+        mergeable_finish_paged(s, horizon_ms);
+        mergeable_drop_own_runs(s);
+    }
     mergeable_prune(s, horizon_ms);
     if (s->error != 0)
         return s->error;
-    w->mergeable = !s->base_assigned || s->cell_count > 0 || s->actor_count > 0;
+    w->mergeable = !s->base_assigned || s->cell_count > 0 || s->actor_count > 0 || s->paged != NULL;
     w->tombstone = s->type == MERGEABLE_NONE;
     w->plain_delete = false;
     w->expiry_ms = w->tombstone ? 0 : s->expiry_ms;
     int rc = w->mergeable ? mergeable_encode(s, out) : buf_append(out, s->base.data, s->base.len);
 
+    if (rc == 0 && s->store != NULL && outgrows_inline(s, buf_len(out))) {
+        mergeable_make_paged(s);
+        mergeable_finish_paged(s, horizon_ms);
+        buf_clear(out);
+        rc = mergeable_encode(s, out);
+    }
     w->value = buf_slice(out);
+    if (rc == 0 && s->store != NULL)
+        return w->value.len > LIMIT_MERGEABLE_JOINED ? -ERR_LIMIT : 0;
     return rc == 0 && s->grown ? check_size(s, buf_len(out) - s->base.len) : rc;
 }

@@ -8,6 +8,7 @@
 #include "core/linearizable/data/data_lender.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/data/data_timing.h"
+#include "core/update/update_ranks.h"
 
 #include <stdlib.h>
 
@@ -15,8 +16,8 @@ _Static_assert(MERGEABLE_STRING == (int)DATA_STRING && MERGEABLE_SET == (int)DAT
                    MERGEABLE_ZSET == (int)DATA_ZSET && MERGEABLE_HASH == (int)DATA_HASH,
                "the types are converted by casts");
 
-/* What a command, and sorting the members, count against LIMIT_DATA_READ for each cell. */
-enum { COMMAND_COST = 4, SORT_COST = 64, RESET_RUNS_PER_CELL = 16 };
+/* What counts against LIMIT_DATA_READ: a command for each inline cell, and the access to a member in pages. */
+enum { COMMAND_COST = 4, PAGED_COST = 128 };
 
 struct host {
     struct update_key *keys;
@@ -31,16 +32,11 @@ int update_compare_keys(const void *a, const void *b)
                                 &(struct item){.member = ((const struct update_key *)b)->name});
 }
 
-static void check(struct data_txn *txn, const struct mergeable *s)
+static void charge_access(struct data_txn *txn, const struct mergeable *s)
 {
-    if (s->error != 0)
-        data_txn_fail(txn, s->error);
-}
-
-/* Commands only skip or move the reset runs. */
-static uint64_t cost(const struct mergeable *s, uint64_t per_cell)
-{
-    return per_cell * (s->cell_count - s->reset_runs + s->reset_runs / RESET_RUNS_PER_CELL);
+    update_check(txn, s);
+    if (s->paged != NULL)
+        data_txn_charge(txn, PAGED_COST);
 }
 
 /* Keys. */
@@ -56,7 +52,7 @@ static void *open_key(struct data_txn *txn, struct slice name, struct data_head 
         return NULL;
     struct mergeable *s = &key->state;
 
-    data_txn_charge(txn, cost(s, COMMAND_COST));
+    data_txn_charge(txn, COMMAND_COST * update_inline_cells(s));
     if (s->type != MERGEABLE_NONE && s->expiry_ms != 0 && s->expiry_ms <= h->now_ms)
         mergeable_expire(s, h->now_ms);
     if (s->type == MERGEABLE_NONE)
@@ -65,7 +61,7 @@ static void *open_key(struct data_txn *txn, struct slice name, struct data_head 
         .type = (enum data_type)s->type, .expiry_ms = s->expiry_ms, .size = s->size};
     if (s->type == MERGEABLE_STRING)
         head->size = mergeable_get(s, slice_str(""), string) ? string->len : 0;
-    check(txn, s);
+    update_check(txn, s);
     return key;
 }
 
@@ -81,17 +77,17 @@ static void clear(void *value)
 {
     struct update_key *key = value;
 
-    key->items_valid = false;
+    update_ranks_outdate(key);
     mergeable_clear(&key->state);
 }
 
 static void write_member(struct data_txn *txn, struct update_key *key, enum data_type type,
                          struct slice name, struct slice bytes)
 {
-    key->items_valid = false;
+    update_ranks_outdate(key);
     (txn->increments ? mergeable_increment
                      : mergeable_assign)(&key->state, (enum mergeable_type)type, name, bytes);
-    check(txn, &key->state);
+    charge_access(txn, &key->state);
 }
 
 static void set_string(struct data_txn *txn, void *value, struct slice string)
@@ -101,68 +97,27 @@ static void set_string(struct data_txn *txn, void *value, struct slice string)
 
 /* Collections. */
 
-static struct item item_of(const struct mergeable *s, struct slice name, struct slice bytes)
-{
-    if (s->type == MERGEABLE_ZSET)
-        return (struct item){.member = name, .score = mergeable_score(bytes)};
-    return (struct item){.member = name, .value = bytes};
-}
-
-static bool find(void *value, struct slice member, struct item *item)
+static bool find(struct data_txn *txn, void *value, struct slice member, struct item *item)
 {
     struct mergeable *s = &((struct update_key *)value)->state;
     struct slice bytes;
+    bool found = mergeable_get(s, member, &bytes);
 
-    if (!mergeable_get(s, member, &bytes))
-        return false;
-    *item = item_of(s, member, bytes);
-    return true;
+    if (found)
+        *item = update_item(s->type, member, bytes);
+    charge_access(txn, s);
+    return found;
 }
 
-static int compare_items(const void *a, const void *b)
-{
-    return item_compare(a, b);
-}
-
-/* Hashes and sets are sorted by position, which takes the place of the score meanwhile. */
-static const struct item *items(struct data_txn *txn, void *value)
-{
-    struct update_key *key = value;
-    struct mergeable *s = &key->state;
-    bool scored = s->type == MERGEABLE_ZSET;
-    struct mergeable_member member;
-    uint32_t count = 0;
-
-    if (key->items_valid)
-        return key->items;
-    free(key->items);
-    key->items = calloc(s->size + 1, sizeof *key->items);
-    if (key->items == NULL)
-        data_txn_fail(txn, -ERR_NOMEM);
-    if (!data_txn_charge(txn, cost(s, SORT_COST)))
-        return NULL;
-    for (uint32_t cursor = 0; mergeable_next(s, &cursor, &member); count++) {
-        ASSERT(count < s->size);
-        key->items[count] = item_of(s, member.name, member.bytes);
-        if (!scored)
-            key->items[count].score = (double)member.position;
-    }
-    check(txn, s);
-    if (txn->error != 0)
-        return NULL;
-    ASSERT(count == s->size);
-    qsort(key->items, count, sizeof *key->items, compare_items);
-    for (uint32_t i = 0; !scored && i < count; i++)
-        key->items[i].score = 0;
-    key->items_valid = true;
-    return key->items;
-}
-
-static uint64_t put(struct data_txn *txn, void *value, enum data_type type, const struct item *item)
+static uint64_t put(struct data_txn *txn, void *value, enum data_type type, const struct item *item,
+                    int direction)
 {
     struct update_key *key = value;
     uint8_t score[8];
 
+    key->state.score_rule = direction == 0  ? MERGEABLE_REPLACES
+                            : direction > 0 ? MERGEABLE_RAISES
+                                            : MERGEABLE_LOWERS;
     if (type == DATA_LIST)
         data_txn_fail(txn, -ERR_INVAL);
     else
@@ -173,12 +128,13 @@ static uint64_t put(struct data_txn *txn, void *value, enum data_type type, cons
     return key->state.size;
 }
 
-static uint64_t remove_member(void *value, struct slice member)
+static uint64_t remove_member(struct data_txn *txn, void *value, struct slice member)
 {
     struct update_key *key = value;
 
     if (mergeable_remove(&key->state, member))
-        key->items_valid = false;
+        update_ranks_outdate(key);
+    charge_access(txn, &key->state);
     return key->state.size;
 }
 
@@ -216,9 +172,13 @@ static uint64_t random_bits(void *context)
     return rand_next(&((struct host *)context)->rand);
 }
 
-void update_reply_too_large(struct resp_out *reply, int error)
+void update_reply_too_large(const struct mergeable *s, struct resp_out *reply, int error)
 {
     resp_clear(reply);
+    if (s->paged != NULL) {
+        resp_error(reply, DATA_TOO_MUCH);
+        return;
+    }
     if (error == -ERR_AGAIN) {
         resp_errorf(
             reply,
@@ -244,7 +204,9 @@ int update_execute(struct update_key *keys, uint32_t count, struct slice request
                                               .clear = clear,
                                               .set_string = set_string,
                                               .find = find,
-                                              .items = items,
+                                              .at = update_ranks_at,
+                                              .search = update_ranks_search,
+                                              .scan = update_ranks_scan,
                                               .put = put,
                                               .remove = remove_member};
     struct host host = {.keys = keys, .count = count, .now_ms = now_ms};
@@ -264,16 +226,18 @@ int update_execute(struct update_key *keys, uint32_t count, struct slice request
 
     buf_free(&effects);
     for (uint32_t i = 0; i < count; i++) {
-        free(keys[i].items);
-        keys[i].items = NULL;
-        keys[i].items_valid = false;
-        if (keys[i].state.error == -ERR_LIMIT) {
-            update_reply_too_large(reply, -ERR_LIMIT);
-        } else if (keys[i].state.error != 0) {
+        struct mergeable *s = &keys[i].state;
+
+        update_ranks_free(&keys[i]);
+        if (s->paged != NULL && s->paged->missed)
+            s->error = -ERR_COLD;
+        if (s->error == -ERR_LIMIT) {
+            update_reply_too_large(s, reply, -ERR_LIMIT);
+        } else if (s->error != 0 && (rc == 0 || s->error == -ERR_NOMEM)) {
             resp_clear(reply);
             resp_error(reply, "OOM the server is out of memory; nothing was changed");
         }
-        rc = rc != 0 ? rc : keys[i].state.error;
+        rc = s->error != 0 ? s->error : rc;
     }
     return rc;
 }

@@ -11,14 +11,14 @@ struct update_key {
     struct mergeable state;
 
     /* Private. All zero at first. */
-    struct item *items; /* the members by rank */
-    bool items_valid;
+    struct update_window *window; /* members that have been read by rank */
 };
 
 /* Execute a request of core/linearizable/data/data_request.h on some keys, and write its reply. `reply` must be empty.
  * The keys must be sorted by update_compare_keys(). With `may_write`, their states must have a `write`.
  *
- * Returns 0, or a failure. The reply is then an error, and the states must not be stored. */
+ * Returns 0, or a failure. The reply is then an error, and the states must not be stored. -ERR_COLD: run it
+ * again on fresh states, when the pages that it has missed are in memory. */
 int update_execute(struct update_key *keys, uint32_t count, struct slice request, bool may_write,
                    uint64_t now_ms, uint64_t seed, struct resp_out *reply);
 
@@ -27,7 +27,7 @@ int update_compare_keys(const void *a, const void *b);
 
 /* Replace the reply by the error for a state that has reached a limit: -ERR_LIMIT or -ERR_AGAIN, as
  * object_mergeable_store() returns them. */
-void update_reply_too_large(struct resp_out *reply, int error);
+void update_reply_too_large(const struct mergeable *s, struct resp_out *reply, int error);
 
 /* Should the caller time this request on an object of so many bytes? It then adds the result to the reply with the second function. */
 bool update_wants_time(struct slice request, size_t object_bytes);

@@ -6,6 +6,7 @@
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/object/object_mergeable.h"
+#include "core/protocol.h"
 #include "core/update/update.h"
 #include "workers/commands/cmd.h"
 #include "workers/database/database.h"
@@ -26,10 +27,13 @@ static uint32_t condition_of(const struct call *call)
 
     for (uint32_t i = zadd ? 2 : 3;
          i < call->argc && (zadd || call->command->flags & CMD_SET_OPTIONS); i++) {
+        bool compares =
+            call_is(call, i, zadd ? "gt" : "ifeq") || call_is(call, i, zadd ? "lt" : "ifne");
+
         if (call_is(call, i, "nx") || call_is(call, i, "xx") ||
-            call_is(call, i, zadd ? "gt" : "ifeq") || call_is(call, i, zadd ? "lt" : "ifne"))
+            (compares && (!zadd || call->engine->protocol < PROTOCOL_PAGED_COLLECTIONS)))
             return i;
-        if (zadd && !call_is(call, i, "ch") && !call_is(call, i, "incr"))
+        if (zadd && !compares && !call_is(call, i, "ch") && !call_is(call, i, "incr"))
             break;
     }
     return 0;

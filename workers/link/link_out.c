@@ -490,6 +490,8 @@ static uint8_t known_since(const struct msg *m)
         return PROTOCOL_ORDERED_CATALOG;
     if (m->kind == MSG_PAUSE || m->kind == MSG_PAUSED)
         return PROTOCOL_CLUSTER_PAUSE;
+    if (m->kind >= MSG_QUERY && m->kind <= MSG_PAGES)
+        return PROTOCOL_PAGED_COLLECTIONS;
     if (m->kind == MSG_GET_AFTER)
         return PROTOCOL_DATACENTERS;
     return m->kind == MSG_SHOW || m->kind == MSG_SHOWN ? PROTOCOL_SHOW : 0;
@@ -499,14 +501,15 @@ static uint8_t known_since(const struct msg *m)
 static bool is_answer(const struct msg *m)
 {
     return m->kind == MSG_PUT_DONE || m->kind == MSG_GET_DONE || m->kind == MSG_MERGED ||
-           m->kind == MSG_READ_DONE;
+           m->kind == MSG_READ_DONE || m->kind == MSG_QUERY_DONE || m->kind == MSG_PAGES;
 }
 
 static bool is_request(const struct msg *m)
 {
     return !is_answer(m) && m->kind != MSG_SCANNED && m->kind != MSG_SHOWN &&
            m->kind != MSG_KILLED && m->kind != MSG_PAUSED && m->kind != MSG_CATALOG &&
-           m->kind != MSG_CATALOG_VOTE && (m->kind != MSG_MERGE || m->u.MERGE.request != 0);
+           m->kind != MSG_CATALOG_VOTE && (m->kind != MSG_MERGE || m->u.MERGE.request != 0) &&
+           (m->kind != MSG_FETCH_PAGES || m->u.FETCH_PAGES.request != 0);
 }
 
 static int append(struct link *l, enum link_lane lane, const struct msg *m)

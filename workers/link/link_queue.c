@@ -18,6 +18,8 @@ static size_t limit_of(const struct msg *m)
     case MSG_READ_DONE:
     case MSG_PUT_DONE:
     case MSG_MERGED:
+    case MSG_QUERY_DONE:
+    case MSG_PAGES:
         return LIMIT_LINK_ANSWERS;
     case MSG_GROUP: /* small messages must not crowd out the largest */
         return LIMIT_LINK_OUTPUT + m->u.GROUP.message.len;

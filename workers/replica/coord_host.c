@@ -8,7 +8,7 @@
 #include "core/coord/coord_event.h"
 #include "store/lmdb/read_pool.h"
 #include "store/lmdb/residency.h"
-#include "store/store.h"
+#include "store/pages.h"
 #include "workers/link/link_set.h"
 #include "workers/replica/handoff_host.h"
 #include "workers/replica/vnode_host.h"
@@ -262,6 +262,42 @@ static int host_drop(void *arg, uint32_t partition, const struct position *pos, 
     return store_remove(w->store, partition, pos, key, lsn);
 }
 
+static int host_page_get(void *arg, uint32_t partition, const struct position *pos,
+                         const uint8_t *id, struct slice *page)
+{
+    struct worker *w = arg;
+    int rc = open_vnode(w, partition, false);
+
+    if (rc != 0)
+        return rc;
+    begin_load();
+    return end_load(store_page_get(w->store, partition, pos, id, page));
+}
+
+static int host_page_put(void *arg, uint32_t partition, const struct position *pos,
+                         const uint8_t *id, struct slice page)
+{
+    struct worker *w = arg;
+    int rc = open_vnode(w, partition, true);
+
+    return rc != 0 ? rc : store_page_put(w->store, partition, pos, id, page);
+}
+
+static int host_page_remove(void *arg, uint32_t partition, const struct position *pos,
+                            const uint8_t *id)
+{
+    return store_page_remove(((struct worker *)arg)->store, partition, pos, id);
+}
+
+static int host_page_scan(void *arg, uint32_t partition, const uint8_t *from, uint32_t max,
+                          uint8_t (*keys)[COORD_PAGE_KEY], uint32_t *count, uint8_t *next)
+{
+    struct worker *w = arg;
+
+    begin_load();
+    return end_load(store_page_scan(w->store, partition, from, max, keys, count, next));
+}
+
 void coord_host_fill(struct worker *w, struct coord_host *out)
 {
     *out = (struct coord_host){
@@ -289,6 +325,10 @@ void coord_host_fill(struct worker *w, struct coord_host *out)
         .round_trip_us = host_round_trip_us,
         .now_ns = clock_mono_ns,
         .piling = host_piling,
+        .page_get = host_page_get,
+        .page_put = host_page_put,
+        .page_remove = host_page_remove,
+        .page_scan = host_page_scan,
     };
 }
 

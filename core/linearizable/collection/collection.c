@@ -22,13 +22,11 @@ static const struct data_lender *lender(const struct collection *c)
 
 static struct item lent_at(struct collection *c, uint64_t rank)
 {
-    const struct item *items = lender(c)->items(c->txn, c->key.lent);
-
     ASSERT(rank < collection_size(c));
-    if (items == NULL)
-        return (struct item){0};
-    data_txn_charge(c->txn, INLINE_READ_COST + items[rank].member.len + items[rank].value.len);
-    return items[rank];
+    struct item item = lender(c)->at(c->txn, c->key.lent, rank, &c->tree.expected);
+
+    data_txn_charge(c->txn, INLINE_READ_COST + item.member.len + item.value.len);
+    return item;
 }
 
 /* Each of these returns whether the member existed. */
@@ -38,7 +36,8 @@ static bool lent_put(struct collection *c, struct item item)
     uint64_t size = collection_size(c);
 
     if (collection_ok(c))
-        c->key.head.size = lender(c)->put(c->txn, c->key.lent, c->key.head.type, &item);
+        c->key.head.size =
+            lender(c)->put(c->txn, c->key.lent, c->key.head.type, &item, c->direction);
     c->changed = true;
     return collection_size(c) == size;
 }
@@ -48,9 +47,25 @@ static bool lent_delete(struct collection *c, struct slice member)
     uint64_t size = collection_size(c);
 
     if (collection_ok(c))
-        c->key.head.size = lender(c)->remove(c->key.lent, member);
+        c->key.head.size = lender(c)->remove(c->txn, c->key.lent, member);
     c->changed |= collection_size(c) < size;
     return collection_size(c) < size;
+}
+
+static void lent_remove(struct collection *c, uint64_t rank, uint64_t count)
+{
+    struct item_batch batch = {0};
+
+    if (count == collection_size(c)) {
+        lender(c)->clear(c->key.lent);
+        c->key.head.size = 0;
+        c->changed = true;
+        return;
+    }
+    collection_copy(c, rank, count, &batch);
+    for (size_t i = 0; i < batch.len; i++)
+        lent_delete(c, batch.items[i].member);
+    item_batch_free(&batch);
 }
 
 /* Item rows and index rows. */
@@ -277,6 +292,8 @@ enum data_type collection_open_any(struct data_txn *txn, struct slice name, stru
     c->txn = txn;
     c->changed = c->unrecorded = false;
     c->stale_times = false;
+    c->direction = 0;
+    c->tree.expected = (struct rank_range){0};
     c->expired = c->offsets[0] = 0;
     data_key_lookup(txn, name, &c->key);
     enum data_type type = c->key.head.type;
@@ -313,6 +330,8 @@ void collection_create(struct data_txn *txn, struct slice name, enum data_type t
     c->changed = true;
     c->unrecorded = false;
     c->stale_times = false;
+    c->direction = 0;
+    c->tree.expected = (struct rank_range){0};
     c->expired = c->offsets[0] = 0;
     if (data_key_lookup(txn, name, &c->key))
         data_change_begin(txn, &c->key, DATA_OP_DEL);
@@ -463,11 +482,7 @@ void collection_remove_items(struct collection *c, uint64_t rank, uint64_t count
         return;
     ASSERT(rank < size && count <= size - rank);
     if (is_lent(c)) {
-        /* The array stays until the lender is asked for it again. */
-        const struct item *items = lender(c)->items(c->txn, c->key.lent);
-
-        for (uint64_t i = 0; items != NULL && i < count; i++)
-            lent_delete(c, items[rank + i].member);
+        lent_remove(c, rank, count);
     } else if (is_inline(c)) {
         collection_inline_splice(c, rank, count, NULL);
     } else if (collection_prefers_copy(c, rank > 0 ? 0 : count, size - count)) {
@@ -560,6 +575,11 @@ static bool entry_is_before(void *context, struct rank_entry *entry)
     return item_is_before(search, &item);
 }
 
+static bool lent_is_before(const void *search, const struct item *item)
+{
+    return item_is_before(search, item);
+}
+
 static uint64_t run_search(struct search *search)
 {
     struct collection *c = search->c;
@@ -567,6 +587,8 @@ static uint64_t run_search(struct search *search)
 
     if (!is_inline(c))
         return rank_tree_search(&c->tree, search->score, entry_is_before, search);
+    if (is_lent(c) && lender(c)->search(c->txn, c->key.lent, lent_is_before, search, &low))
+        return low;
     /* Like Redis, search a few items from the start. That shows in a range of members whose scores differ. */
     bool linear = !is_lent(c) && high <= COLLECTION_TINY_ITEMS;
 
@@ -644,7 +666,7 @@ bool collection_find(struct collection *c, struct slice member, struct item *ite
 {
     if (is_lent(c))
         return data_txn_charge(c->txn, INLINE_READ_COST + member.len) &&
-               lender(c)->find(c->key.lent, member, item) &&
+               lender(c)->find(c->txn, c->key.lent, member, item) &&
                data_txn_charge(c->txn, item->value.len);
     c->found = collection_find_id(c, member, item);
     return c->found != 0 && !is_expired(c, item);

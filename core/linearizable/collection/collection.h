@@ -31,6 +31,7 @@ struct collection {
     bool changed;     /* collection_save() will write the key, which breaks a WATCH */
     bool unrecorded;  /* the caller records its changes in the change stream itself */
     bool stale_times; /* collection_save() must find the first and the last expiry of the fields */
+    int8_t direction; /* for the lender's `put` */
     uint64_t expired; /* fields that are stored after the last rank (hash_expiry.h) */
     uint64_t last_item;
     uint64_t found;               /* the id of the item that collection_find() has found last */

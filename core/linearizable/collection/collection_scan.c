@@ -1,6 +1,7 @@
 /* The pages of HSCAN, SSCAN and ZSCAN. Pure. */
 #include "base/number.h"
 #include "core/linearizable/collection/collection_impl.h"
+#include "core/linearizable/data/data_lender.h"
 #include "core/linearizable/data/data_probe.h"
 #include "core/linearizable/data/data_scan.h"
 
@@ -29,7 +30,7 @@ static int by_position(const void *a, const void *b)
            (*(const uint64_t *)a < *(const uint64_t *)b);
 }
 
-/* A lent or inline collection has no index. Each page reads all of it, so a scan has at most UNINDEXED_PAGES. */
+/* An inline collection has no index. Each page reads all of it, so a scan has at most UNINDEXED_PAGES. */
 static uint64_t scan_unindexed(struct collection *c, uint64_t cursor, uint64_t count,
                                struct item_batch *batch)
 {
@@ -73,6 +74,8 @@ uint64_t collection_scan(struct collection *c, uint64_t cursor, uint64_t count,
 
     if (collection_size(c) == 0)
         return 0;
+    if (is_lent(c) && c->txn->keyspace->lender->scan(c->txn, c->key.lent, &cursor, count, batch))
+        return cursor;
     if (!is_lent(c) && is_inline(c) && collection_size(c) <= COLLECTION_TINY_ITEMS &&
         c->key.inline_len <= COLLECTION_TINY_BYTES)
         return scan_unindexed(c, cursor < DATA_SCAN_END ? cursor : 0, COLLECTION_TINY_ITEMS, batch);

@@ -112,6 +112,7 @@ static void add(struct data_call *call, bool incr)
         !open_zset(call, &zset))
         return;
     call->txn->increments = zadd.incr;
+    zset.direction = (int8_t)(zadd.gt - zadd.lt);
     DATA_FOR_ELEMENTS (i, call, zadd.first, 2) {
         item = (struct item){.member = call->argv[i + 1], .score = *scores++};
         applied = add_member(&zset, &zadd, &item);

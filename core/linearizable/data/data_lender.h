@@ -3,7 +3,8 @@
  *
  * If a keyspace has a lender, every key comes from it. A lent key is a string, hash, set or sorted set. A
  * command that needs anything else fails its transaction. Changes take effect at once, and the host discards
- * them if the transaction fails. Slices that the host returns are valid for the whole transaction. */
+ * them if the transaction fails. A string that the host returns is valid for the whole transaction, and an item until
+ * the next call for its key. */
 #ifndef CLOCKWISE_CORE_DATA_DATA_LENDER_H
 #define CLOCKWISE_CORE_DATA_DATA_LENDER_H
 
@@ -11,6 +12,8 @@
 
 struct data_txn;
 struct item; /* core/linearizable/collection/item.h */
+struct item_batch;
+struct rank_range;
 
 /* `value` is what `open_key` has returned. A callback reports a failure with data_txn_fail(). */
 struct data_lender {
@@ -26,12 +29,20 @@ struct data_lender {
 
     /* Collections. They behave as the functions of core/linearizable/collection/collection.h. `put` and `remove`
      * return the new size. */
-    bool (*find)(void *value, struct slice member, struct item *item);
-    const struct item *(*items)(struct data_txn *txn,
-                                void *value); /* by rank; NULL after a failure */
-    uint64_t (*put)(struct data_txn *txn, void *value, enum data_type type,
-                    const struct item *item);
-    uint64_t (*remove)(void *value, struct slice member);
+    bool (*find)(struct data_txn *txn, void *value, struct slice member, struct item *item);
+    struct item (*at)(struct data_txn *txn, void *value, uint64_t rank,
+                      const struct rank_range *expected);
+    /* `direction` is 1 for ZADD GT, -1 for ZADD LT, and otherwise 0. */
+    uint64_t (*put)(struct data_txn *txn, void *value, enum data_type type, const struct item *item,
+                    int direction);
+    uint64_t (*remove)(struct data_txn *txn, void *value, struct slice member);
+
+    /* These return false if the collection has no index. The caller then uses `at`. */
+    bool (*search)(struct data_txn *txn, void *value,
+                   bool (*before)(const void *context, const struct item *item),
+                   const void *context, uint64_t *rank);
+    bool (*scan)(struct data_txn *txn, void *value, uint64_t *cursor, uint64_t count,
+                 struct item_batch *batch);
 };
 
 #endif

@@ -81,7 +81,7 @@ static const char *run(struct replica *r, const char *line)
     if (rc == 0 && key.state.changed)
         rc = object_mergeable_store(&key.state, horizon_ms, &value, &w);
     if (rc == -ERR_LIMIT || rc == -ERR_AGAIN)
-        update_reply_too_large(&reply, rc);
+        update_reply_too_large(&key.state, &reply, rc);
     for (size_t i = 0; i < buf_len(&reply.buf) && len + 1 < sizeof answer; i++)
         if (buf_head(&reply.buf)[i] != '\r')
             answer[len++] = (char)(buf_head(&reply.buf)[i] == '\n' ? '|' : buf_head(&reply.buf)[i]);

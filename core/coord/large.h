@@ -1,0 +1,74 @@
+/* What a coordinator does for large collections, whose members lie in pages (docs/internals/large-collections.md). For
+ * core/coord and core/antientropy.
+ *
+ * Invariant: a vnode stores an object only if it has all pages that the object reaches.
+ *
+ * Work that must wait for a key's background job gets -ERR_COLD, and is kept like work that waits for the disk
+ * (coord_cold.h). If the wait would be long, it gets LARGE_LACKS_PAGES instead. */
+#ifndef CLOCKWISE_CORE_COORD_LARGE_H
+#define CLOCKWISE_CORE_COORD_LARGE_H
+
+#include "base/err.h"
+#include "core/coord/coord_impl.h"
+#include "core/object/object_mergeable.h"
+#include "core/pages/page.h"
+
+#define LARGE_LACKS_PAGES (-ERR_AGAIN)
+
+/* large_key.c */
+
+/* Its state lies in the coordinator's memory. */
+size_t large_size(void);
+void large_init(struct coord *c, void *memory, uint64_t seed);
+
+/* The pages of a key. */
+struct page_store large_store(struct coord *c, const struct position *pos);
+
+/* Reading a page invalidates what the host has loaded. This moves c->mine to `copy`, which must be empty. */
+int large_detach(struct coord *c, struct buf *copy);
+
+/* Load and resolve the state of c->mine for a command. The caller frees *s, which is all zero at first. A write that keeps
+ * the trees `extends` them: it waits until the edits that are due have been applied. */
+int large_load_state(struct coord *c, const struct page_store *store, bool extends,
+                     struct mergeable *s);
+
+/* A command has found a page missing or damaged. */
+void large_note_damage(struct coord *c, const struct position *pos);
+
+/* May the own object `old` be replaced by `next`? If so, the work that follows from that is scheduled. It does not use
+ * the host. 0, LARGE_LACKS_PAGES, -ERR_COLD or another error. */
+int large_admit(struct coord *c, const struct position *pos, const struct object *old,
+                struct slice next);
+
+/* Queue a request behind the job for which the last -ERR_COLD was returned. */
+void large_enqueue(struct coord *c, struct request *r);
+
+void large_fetched(struct coord *c, uint64_t token);
+
+/* Do a bounded amount of background work, and set c->large_due_us. */
+void large_tick(struct coord *c);
+void large_close(struct coord *c);
+
+/* large_pull.c */
+
+/* Get the pages that `offered` lacks here, from the member that has offered it or else from a primary. `member` may be
+ * RING_NO_OWNER. Returns -ERR_COLD until the transfer has taken `patience_us`, and then LARGE_LACKS_PAGES. */
+int large_pull(struct coord *c, const struct position *pos, const struct object *offered,
+               uint16_t member, uint64_t patience_us);
+
+#define LARGE_CLIENT_PATIENCE_US     250000u
+#define LARGE_BACKGROUND_PATIENCE_US 2000000u
+
+/* large_source.c. The first ignores a message that is not about pages. */
+void large_receive(struct coord *c, const struct asker *asker, const struct msg *m);
+void large_serve(struct coord *c, const struct asker *asker, const struct msg_FETCH_PAGES *m);
+
+/* large_patch.c */
+
+/* A target of a write lacks the pages. Send it the patch, or count it as failed. */
+void large_patch_offer(struct coord *c, struct request *r, uint8_t target);
+
+/* A patch has arrived by handoff or repair. Returns 0 once the own object has its writes. */
+int large_patch_arrives(struct coord *c, const struct object *patch);
+
+#endif

@@ -1,0 +1,257 @@
+/* The two jobs that build pages, and then replace the own object.
+ *
+ *   applying  moves one sibling's edits into its trees. The sibling keeps its dot, and the object its digest.
+ *   joining   joins all siblings, and stores the result as a write that supersedes them. Reads then need not repeat it.
+ *
+ * Replicas that join the same siblings get the same pages. Joining their results compares no page and is not stored, so
+ * they do not keep each other busy. */
+#include "core/coord/large_impl.h"
+
+#include "core/coord/coord_event.h"
+
+#define ERROR_US     200000u
+#define JOIN_LEAVES  8192 /* a join applies its edits when they take as much memory as these */
+#define FEW_SIBLINGS 4
+
+enum rewrite_state {
+    REWRITE_APPLYING,      /* the edits of `state` */
+    REWRITE_JOINING,       /* the parts of `state` */
+    REWRITE_JOIN_APPLYING, /* the edits of the resolver's result, and then joining again */
+};
+
+struct large_rewrite {
+    enum rewrite_state step;
+    bool is_join;
+    struct buf object; /* as it was at the start */
+    struct buf roots;  /* of that object */
+    uint64_t digest;
+    struct dot dot; /* of the sibling whose edits are applied */
+    bool must_store;
+    enum mergeable_type estimated_type;
+    struct mergeable state;
+    struct mergeable_resolver resolver;
+    struct page_id built[2]; /* the roots that the last step has made */
+};
+
+bool large_is_joining(const struct large_key *k)
+{
+    return k->rewrite != NULL && k->rewrite->is_join;
+}
+
+int large_rewrite_roots(const struct large_key *k, struct buf *roots)
+{
+    const struct large_rewrite *w = k->rewrite;
+
+    if (w == NULL)
+        return 0;
+    int rc = buf_append(roots, w->built, sizeof w->built);
+
+    return rc != 0 || buf_len(&w->roots) == 0
+               ? rc
+               : buf_append(roots, buf_head(&w->roots), buf_len(&w->roots));
+}
+
+void large_rewrite_end(struct large_key *k)
+{
+    struct large_rewrite *w = k->rewrite;
+
+    if (w == NULL)
+        return;
+    large_retire(k, buf_slice(&w->roots));
+    large_retire(k, slice_of(w->built, sizeof w->built));
+    mergeable_resolve_free(&w->resolver);
+    mergeable_free(&w->state);
+    buf_free(&w->object);
+    buf_free(&w->roots);
+    free(w);
+    k->rewrite = NULL;
+}
+
+/* Starting. */
+
+static bool find_due_sibling(const struct large_key *k, const struct object *o, struct sibling *s)
+{
+    for (size_t cursor = 0, bytes; object_next(o, &cursor, s);)
+        if (s->flags & SIBLING_MERGEABLE && mergeable_peek_trees(s->value, NULL, &bytes) == 0 &&
+            mergeable_edits_are_due(&k->store, bytes))
+            return true;
+    return false;
+}
+
+static int begin(struct large_key *k, struct object *own)
+{
+    struct large_rewrite *w = k->rewrite = calloc(1, sizeof *w);
+    struct sibling s;
+    size_t edit_bytes;
+
+    if (w == NULL)
+        return -ERR_NOMEM;
+    int rc = buf_append(&w->object, own->encoded.data, own->encoded.len);
+
+    rc = rc != 0 ? rc : object_open(own, buf_slice(&w->object));
+    if (rc != 0 || (rc = object_mergeable_trees(own, &w->roots, &edit_bytes)) != 0)
+        return rc;
+    w->is_join = !find_due_sibling(k, own, &s);
+    if (w->is_join) {
+        object_mergeable_load(own, k->c->wall_ms, &w->state);
+        w->step = REWRITE_JOINING;
+        w->digest = object_digest(own);
+        w->must_store = k->join_wanted || own->sibling_count > FEW_SIBLINGS;
+        w->estimated_type = w->state.type;
+        w->resolver = (struct mergeable_resolver){.state = &w->state, .now_ms = k->c->wall_ms};
+    } else {
+        mergeable_begin_paged(&w->state);
+        mergeable_join(&w->state, s.value);
+        w->dot = s.dot;
+    }
+    w->state.store = &k->store;
+    return w->state.error;
+}
+
+static bool join_is_due(const struct large_key *k)
+{
+    return k->join_wanted || (k->join_us != 0 && k->join_us <= k->c->now_us);
+}
+
+static int begin_if_needed(struct large_key *k)
+{
+    struct object *own = &k->c->large->own;
+    int rc = large_load_own(k->c, &k->store.owner);
+
+    if (rc != 0)
+        return rc;
+    k->edits_due = false;
+    if (find_due_sibling(k, own, &(struct sibling){0}))
+        return begin(k, own);
+    if (!join_is_due(k))
+        return 0;
+    if (own->sibling_count > 1 && object_mergeable_is_paged(own))
+        rc = begin(k, own);
+    k->join_wanted = false;
+    k->join_us = 0;
+    return rc;
+}
+
+/* Ending. */
+
+/* Load the own object. Returns 1 if the job has become useless, 0 or an error. */
+static int check_own(const struct large_key *k)
+{
+    const struct large_rewrite *w = k->rewrite;
+    const struct object *own = &k->c->large->own;
+    int rc = large_load_own(k->c, &k->store.owner);
+
+    if (rc != 0)
+        return rc;
+    return w->is_join ? object_digest(own) != w->digest : !object_has_sibling(own, w->dot);
+}
+
+/* The join is no new write of a client, so its time directly follows theirs. Only a tombstone counts from now. */
+static int store_join(struct large_key *k, struct slice value)
+{
+    const struct mergeable *s = &k->rewrite->state;
+    struct object_write w = {.value = value, .tombstone = s->type == MERGEABLE_NONE};
+
+    if (w.tombstone)
+        w.time = hlc_now(&k->c->hlc, k->c->wall_ms);
+    else
+        w.expiry_ms = s->expiry_ms;
+    int rc = large_write_own(k, &w, true);
+
+    coord_count(k->c, COORD_LARGE_JOIN, rc == 0);
+    return rc;
+}
+
+static int store_result(struct large_key *k)
+{
+    struct large_rewrite *w = k->rewrite;
+    struct buf value = {0}, object = {0};
+    int rc = check_own(k);
+
+    rc = rc != 0 ? rc : mergeable_encode(&w->state, &value);
+    if (rc == 0 && w->is_join) {
+        rc = store_join(k, buf_slice(&value));
+    } else if (rc == 0) {
+        rc = object_replace_value(&k->c->large->own, w->dot, buf_slice(&value), &object);
+        rc = rc != 0 ? rc : large_store_own(k, buf_slice(&object));
+    }
+    buf_free(&value);
+    buf_free(&object);
+    return rc != 0 ? rc : 1;
+}
+
+/* Steps. They return 1 at the end of the job, 0 or an error. */
+
+static void note_built(struct large_key *k, const struct mergeable_part *part)
+{
+    const struct page_id roots[] = {part->members.root, part->scores.root};
+
+    if (memcmp(k->rewrite->built, roots, sizeof roots) != 0)
+        large_retire(k, slice_of(k->rewrite->built, sizeof roots));
+    memcpy(k->rewrite->built, roots, sizeof roots);
+}
+
+static int join_more(struct large_key *k)
+{
+    struct large_rewrite *w = k->rewrite;
+    int rc = check_own(k);
+
+    if (rc != 0 || (rc = mergeable_resolve_step(&w->resolver)) < 0)
+        return rc;
+    if (rc == 1) {
+        w->step = REWRITE_APPLYING;
+        return !w->must_store && w->resolver.compared == 0 && w->state.type == w->estimated_type;
+    }
+    if (w->resolver.edit_bytes / JOIN_LEAVES >= k->store.leaf_bytes)
+        w->step = REWRITE_JOIN_APPLYING;
+    return 0;
+}
+
+static int advance(struct large_key *k)
+{
+    struct large_rewrite *w = k->rewrite;
+    int rc = 0;
+
+    switch (w->step) {
+    case REWRITE_JOINING:
+        return join_more(k);
+    case REWRITE_JOIN_APPLYING:
+        rc = mergeable_resolve_apply(&w->resolver);
+        note_built(k, &w->resolver.result);
+        if (rc == 1)
+            w->step = REWRITE_JOINING;
+        return rc < 0 ? rc : 0;
+    case REWRITE_APPLYING:
+        rc = mergeable_apply_edits(&k->store, w->state.paged->parts);
+        note_built(k, w->state.paged->parts);
+        break;
+    }
+    return rc == 1 ? store_result(k) : rc;
+}
+
+int large_rewrite_step(struct large_key *k)
+{
+    int rc = 0;
+
+    large_wake_at(k, k->join_us);
+    large_wake_at(k, k->error_until_us);
+    if (k->rewrite == NULL && !k->edits_due && !join_is_due(k))
+        return 0;
+    if (k->rewrite == NULL)
+        rc = begin_if_needed(k);
+    if (rc == 0 && k->rewrite != NULL && (rc = advance(k)) == 0)
+        return 1;
+    if (large_must_wait(rc))
+        return rc;
+    large_rewrite_end(k);
+    k->wakes = true;
+    if (rc == -ERR_CORRUPT)
+        large_note_damage(k->c, &k->store.owner);
+    if (rc < 0) {
+        k->error = rc;
+        k->error_until_us = k->c->now_us + ERROR_US;
+        k->edits_due = k->join_wanted = false;
+        k->join_us = 0;
+    }
+    return 1;
+}

@@ -1,0 +1,92 @@
+/* Serves the pages of a large key to other replicas and to backups. */
+#include "core/coord/large_impl.h"
+
+#include "core/coord/coord_cold.h"
+
+#define ANSWER_BYTES ((size_t)1 << 20)
+#define MISSES       64
+
+static int pin_object(struct large_key *k, const struct msg_FETCH_PAGES *m, struct slice *object)
+{
+    struct coord *c = k->c;
+    uint64_t horizon_ms;
+
+    if (!m->offered && coord_standing(c, k->partition, &horizon_ms) == STANDING_AWAY)
+        return -ERR_NOTWHOLE;
+    int rc = large_load_own(c, &k->store.owner);
+
+    if (rc != 0 || (rc = large_pin(k, m->pin, &c->large->own, false)) != 0)
+        return rc;
+    *object = c->large->own.encoded;
+    return 0;
+}
+
+/* A cold page delays the answer, unless that already has its size. A short answer would cost a round trip. */
+static int read_pages(struct large_key *k, struct slice ids, struct buf *pages)
+{
+    struct slice id, page;
+    unsigned misses = 0;
+
+    while (buf_len(pages) < ANSWER_BYTES && misses < MISSES &&
+           slice_take(&ids, PAGE_ID_BYTES, &id)) {
+        int rc = k->store.get(&k->store, (const struct page_id *)id.data, &page);
+
+        misses += rc == -ERR_COLD;
+        if (rc == -ERR_NOTFOUND || rc == -ERR_CORRUPT)
+            rc = buf_append_varint(pages, 0);
+        else if (rc == 0)
+            rc = buf_append_string(pages, page);
+        if (rc != 0 && rc != -ERR_COLD)
+            return rc;
+    }
+    return misses > 0 ? -ERR_COLD : 0;
+}
+
+static int serve(struct coord *c, const struct msg_FETCH_PAGES *m, struct buf *pages,
+                 struct slice *result)
+{
+    const struct position *pos = (const struct position *)m->position.data;
+
+    if (m->position.len != POSITION_BYTES || m->ids.len % PAGE_ID_BYTES != 0)
+        return -ERR_FORMAT;
+    if (!large_is_mine(c, pos))
+        return -ERR_STALE;
+    struct large_key *k = large_activate(c, pos);
+
+    if (k == NULL)
+        return -ERR_BUSY;
+    if (m->request != 0 && m->ids.len == 0)
+        return pin_object(k, m, result);
+    if (large_renew(k, m->pin, m->request != 0 ? COORD_PIN_US : 0) == NULL)
+        return -ERR_NOTFOUND;
+    int rc = read_pages(k, m->ids, pages);
+
+    if (rc == 0)
+        *result = buf_slice(pages);
+    return rc;
+}
+
+void large_serve(struct coord *c, const struct asker *asker, const struct msg_FETCH_PAGES *m)
+{
+    struct msg answer = {.kind = MSG_PAGES,
+                         .u.PAGES = {.request = m->request, .position = m->position}};
+    struct buf pages = {0};
+    int rc = serve(c, m, &pages, &answer.u.PAGES.result);
+    bool deferred =
+        rc == -ERR_COLD &&
+        (rc = coord_cold_defer(c, asker, &(struct cold){.kind = COLD_FETCH_PAGES, .fetch = *m},
+                               coord_deadline(c, 0))) == 0;
+
+    answer.u.PAGES.status = (uint32_t)-rc;
+    if (!deferred && m->request != 0)
+        coord_tell(c, asker, &answer);
+    buf_free(&pages);
+}
+
+void large_receive(struct coord *c, const struct asker *asker, const struct msg *m)
+{
+    if (m->kind == MSG_FETCH_PAGES)
+        large_serve(c, asker, &m->u.FETCH_PAGES);
+    else if (m->kind == MSG_PAGES)
+        large_pull_take(c, &m->u.PAGES);
+}
