@@ -256,7 +256,7 @@ int store_verify(struct store *s, uint32_t partition, const struct position *pos
     if (rc == -ERR_CORRUPT)
         engine_damaged(s, v, ENGINE_BAD_RECORD);
     else if (what == REPAIR_BAD_LEAF)
-        engine_damaged(s, v, "rows are missing from a Merkle leaf");
+        engine_damaged(s, v, "rows are missing from a Merkle leaf, or a sorted run is damaged");
     else if (rc == -ERR_NOTFOUND)
         engine_damaged(s, v, "a lookup does not find a row that a scan finds");
     return 0;

@@ -109,8 +109,12 @@ static int save_page(void *arg, struct slice key, struct slice page)
 static int salvage_pages(struct flush *f)
 {
     struct salvage s = {.f = f, .sink = {.row = save_page, .arg = &s}};
+    int err = finish(&s, vnode_salvage_pages(&f->v->work.ruin, &s.sink));
 
-    return finish(&s, vnode_salvage_pages(&f->v->work.ruin, &s.sink));
+    if (s.saved > 0)
+        log_notice("vnode %" PRIu32 ": %" PRIu64 " intact collection pages were salvaged",
+                   f->v->partition, s.saved);
+    return err;
 }
 
 void flush_salvage(struct flush *f, bool may_be_stale)
