@@ -3,12 +3,14 @@
  *
  *   - every acknowledged write is there, or a newer one of the same key;
  *   - everything is readable, data and Merkle leaves agree, nothing is taken for damage;
+ *   - every object has the collection pages that were put before it, and those of older versions are gone;
  *   - no dot that was issued is issued again;
  *   - a vnode that lost a write of which others can have heard has a new id, and keeps it from then on;
  *   - the same after a second power cut during the recovery from the first.
  *
  * The workload compacts its vnodes now and then, in small steps, while it writes. Of four workloads one keeps B-trees,
- * one converts them to sorted runs at once, and two convert them row by row.
+ * one converts them to sorted runs at once, and two convert them row by row. Of these two, one also writes collection
+ * pages, and so does the one that converts at once.
  *
  * Of three workloads one runs on a store with `everysec` and one with `never`: there a write is acknowledged, now and
  * then, when it has been synced because somebody asked for that (DW).
@@ -25,6 +27,7 @@
 #include "core/object/object.h"
 #include "core/protocol.h"
 #include "store/fs/file.h"
+#include "store/pages.h"
 #include "store/row/merkle_leaf.h"
 #include "store/store.h"
 #include "tests/crash/recorder.h"
@@ -41,6 +44,8 @@ enum {
     PARTITIONS = 1 << Q_BITS,
     KEYS = 60,
     HINTS = 20,
+    PAGED_KEYS = 15,
+    REUSED_PAGES = 3,
     STEPS = 250,
     STATES_OF_A_RUN = 250,
     EVENTS = 1 << 16,
@@ -59,8 +64,8 @@ struct event {
 static struct event events[EVENTS];
 static size_t event_count, opened_at;
 static uint64_t ahead_us;
-static enum store_durability durability; /* of this workload */
-static bool has_runs, converts_slowly;   /* likewise */
+static enum store_durability durability;          /* of this workload */
+static bool has_runs, converts_slowly, has_pages; /* likewise */
 static bool planted;     /* acknowledge before the disk has it: the checks must notice */
 static bool planted_ids; /* say that it is the same boot: likewise */
 
@@ -140,6 +145,46 @@ static uint8_t value_byte(uint64_t version, size_t at)
     return (uint8_t)(x * x >> (version % 2 == 0 ? 56 : 60));
 }
 
+/* A version has a page of its own, and one of a few whose IDs come and go. */
+static uint64_t own_page(uint64_t version)
+{
+    return REUSED_PAGES + version;
+}
+
+static uint64_t reused_page(uint64_t version)
+{
+    return version % REUSED_PAGES;
+}
+
+static struct slice make_page(uint64_t number, uint8_t id[PAGE_KEY_ID])
+{
+    static uint8_t bytes[10000];
+    size_t len = number * 7919 % (number % 11 == 0 ? sizeof bytes : 600);
+
+    memset(id, 0, PAGE_KEY_ID);
+    memcpy(id, &number, sizeof number);
+    for (size_t i = 0; i < len; i++)
+        bytes[i] = value_byte(number, i);
+    return slice_of(bytes, len);
+}
+
+static void set_page(struct store *s, const struct position *pos, uint64_t number, bool exists)
+{
+    uint32_t p = position_partition(pos, Q_BITS);
+    uint8_t id[PAGE_KEY_ID];
+    struct slice page = make_page(number, id);
+    int err;
+
+    while ((err = exists ? store_page_put(s, p, pos, id, page)
+                         : store_page_remove(s, p, pos, id)) == -ERR_BUSY) {
+        store_kick(s);
+        turn(s);
+    }
+    ASSERT(err == 0);
+}
+
+static uint64_t version_of(struct store *s, uint32_t n);
+
 static uint64_t put(struct store *s, struct rand *r, uint32_t n, uint64_t version)
 {
     static uint8_t value[18000];
@@ -166,12 +211,23 @@ static uint64_t put(struct store *s, struct rand *r, uint32_t n, uint64_t versio
     buf_clear(&object);
     ASSERT(object_put(&empty, &w, &object, NULL) == 0);
     note(ISSUED, n, version, 0);
+    bool is_paged = has_pages && n < PAGED_KEYS;
+    uint64_t old = is_paged ? version_of(s, n) : 0;
+
+    if (is_paged) {
+        set_page(s, &pos, own_page(version), true);
+        set_page(s, &pos, reused_page(version), true);
+    }
     while ((err = store_put(s, partition, &pos, slice_of(buf_head(&object), buf_len(&object)),
                             false, &lsn)) == -ERR_BUSY) {
         store_kick(s);
         turn(s);
     }
     ASSERT(err == 0);
+    if (old != 0)
+        set_page(s, &pos, own_page(old), false);
+    if (old != 0 && reused_page(old) != reused_page(version))
+        set_page(s, &pos, reused_page(old), false);
     return lsn;
 }
 
@@ -351,6 +407,41 @@ static uint64_t version_of(struct store *s, uint32_t n)
     return version;
 }
 
+static bool has_page(struct store *s, const struct position *pos, uint64_t number)
+{
+    uint8_t id[PAGE_KEY_ID];
+    struct slice expected = make_page(number, id), page;
+
+    return store_page_get(s, position_partition(pos, Q_BITS), pos, id, &page) == 0 &&
+           slice_equal(page, expected);
+}
+
+/* The cut may have interrupted one write, and so have left the pages of two versions. */
+static bool check_pages(struct store *s, uint32_t n, uint64_t version)
+{
+    uint8_t cursor[PAGE_KEY] = {0}, keys[8][PAGE_KEY];
+    char text[16];
+    struct position pos = position_of(key_text(n, text));
+    uint32_t count, pages = 0;
+    int rc = 0;
+
+    if (version != 0 &&
+        !(has_page(s, &pos, own_page(version)) && has_page(s, &pos, reused_page(version)))) {
+        fprintf(stderr, "  key %u: version %" PRIu64 " lacks a page\n", n, version);
+        return false;
+    }
+    memcpy(cursor, pos.b, POSITION_BYTES);
+    while (rc == 0 && memcmp(cursor, pos.b, POSITION_BYTES) == 0) {
+        rc = store_page_scan(s, position_partition(&pos, Q_BITS), cursor, 8, keys, &count, cursor);
+        for (uint32_t i = 0; i < count; i++)
+            pages += memcmp(keys[i], pos.b, POSITION_BYTES) == 0;
+    }
+    if (rc >= 0 && pages <= 4)
+        return true;
+    fprintf(stderr, "  key %u: a scan finds %u pages, and returns %d\n", n, pages, rc);
+    return false;
+}
+
 static uint64_t hint_times[HINTS];
 
 static void see_hint(void *arg, const struct position *pos, uint64_t time_ms)
@@ -368,6 +459,8 @@ static bool check_contents(struct store *s, const struct bounds *b)
     for (uint32_t n = 0; n < KEYS; n++) {
         uint64_t version = version_of(s, n);
 
+        if (has_pages && n < PAGED_KEYS)
+            good &= check_pages(s, n, version);
         if (version < b->acked[n] || version > b->issued[n]) {
             fprintf(stderr,
                     "  key %u: version %" PRIu64 ", acknowledged %" PRIu64 ", issued %" PRIu64 "\n",
@@ -537,6 +630,7 @@ static uint64_t run(const char *base, uint64_t seed, uint64_t states)
     durability = (enum store_durability)(seed % 3);
     has_runs = seed % 4 != 0;
     converts_slowly = seed % 2 != 0;
+    has_pages = has_runs && seed % 4 != 3;
     file_path(live, "%s/live", base);
     file_path(made, "%s/made", base);
     file_path(again, "%s/again", base);

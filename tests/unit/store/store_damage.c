@@ -5,6 +5,7 @@
 
 #include "base/rand.h"
 #include "store/lmdb/lmdb_env.h"
+#include "store/pages.h"
 
 #include <fcntl.h>
 #include <setjmp.h>
@@ -15,7 +16,7 @@
 
 #include <cmocka.h>
 
-enum { P = 1, KEYS = 3000, DEATHS = 2 };
+enum { P = 1, KEYS = 3000, COLLECTION_PAGES = 40, DEATHS = 2 };
 
 enum kind { FLIPS, PAGES, TRUNCATED, ZEROED, KINDS };
 
@@ -77,9 +78,38 @@ static void damage(enum kind kind, struct rand *r)
     close(fd);
 }
 
+static const struct position page_owner = {{P << (8 - KIT_Q)}};
+
+static struct slice collection_page(uint8_t n)
+{
+    static uint8_t bytes[6 * COLLECTION_PAGES * COLLECTION_PAGES];
+
+    return slice_of(memset(bytes, n, sizeof bytes), (size_t)6 * n * n);
+}
+
+/* They would give a file of B-trees sorted runs. */
+static void put_collection_pages(struct store *s, uint8_t stride)
+{
+    for (uint8_t id[PAGE_KEY_ID] = {0}; kit_layout == KIT_RUNS && id[0] < COLLECTION_PAGES;
+         id[0] += stride) {
+        int err;
+
+        while ((err = store_page_put(s, P, &page_owner, id, collection_page(id[0]))) == -ERR_BUSY)
+            kit_back_off(s);
+        if (err != 0)
+            _exit(5);
+    }
+}
+
 /* Read everything; exit code 2 for a wrong value, 3 for a loss elsewhere. */
 static void read_all(struct store *s)
 {
+    struct slice page;
+
+    for (uint8_t id[PAGE_KEY_ID] = {0}; kit_layout == KIT_RUNS && id[0] < COLLECTION_PAGES; id[0]++)
+        if (store_page_get(s, P, &page_owner, id, &page) == 0 &&
+            !slice_equal(page, collection_page(id[0])))
+            _exit(2);
     for (unsigned n = 0; n < KEYS; n++) {
         char text[KIT_KEY];
         bool damaged = kit_partition(kit_key(n, text)) == P;
@@ -127,6 +157,7 @@ static void use(struct store *s)
             kit_turn(s);
         }
     }
+    put_collection_pages(s, 3);
     kit_flush(s);
     read_all(s);
     if (kit_dot(s, P, &dot) != 0)
@@ -172,6 +203,7 @@ static void make_store(void)
     struct store *s = kit_open(dir);
     for (unsigned n = 0; n < KEYS; n++)
         kit_put(s, n, n);
+    put_collection_pages(s, 1);
     kit_flush(s);
     store_close(s);
     struct store_conf conf = kit_conf(dir);
