@@ -124,7 +124,7 @@ void engine_note_buffered(struct store *s, struct vnode *v, uint64_t lsn);
 /* May a write of so many bytes be buffered and journalled? Errors as of store_put(). */
 int engine_admit(struct store *s, struct vnode *v, size_t bytes, bool shrinks);
 /* As journal_append(). */
-uint64_t engine_journal_page(struct store *s, const struct vnode *v, const struct page_entry *e);
+uint64_t engine_journal_page(struct store *s, const struct vnode *v, const struct buffered_page *e);
 /* Forget the live writes of a vnode. */
 void engine_drop_live(struct store *s, struct vnode *v);
 

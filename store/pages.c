@@ -11,9 +11,9 @@ enum {
     READ_AHEAD_MAX = 128, /* disk pages; a block may hold only two keys */
 };
 
-static const struct page_entry *find_buffered(const struct vnode *v, const uint8_t key[PAGE_KEY])
+static const struct buffered_page *find_buffered(const struct vnode *v, const uint8_t key[PAGE_KEY])
 {
-    const struct page_entry *e = page_buffer_find(&v->pages_live, key);
+    const struct buffered_page *e = page_buffer_find(&v->pages_live, key);
 
     return e != NULL ? e : page_buffer_find(&v->pages_frozen, key);
 }
@@ -27,7 +27,7 @@ int store_page_get(struct store *s, uint32_t partition, const struct position *p
     if (v == NULL)
         return -ERR_NOTFOUND;
     page_key_make(pos, id, key);
-    const struct page_entry *e = find_buffered(v, key);
+    const struct buffered_page *e = find_buffered(v, key);
 
     if (e != NULL) {
         *out = slice_of(e->page, e->len);
@@ -41,7 +41,7 @@ int store_page_get(struct store *s, uint32_t partition, const struct position *p
 
 /* Writing. */
 
-uint64_t engine_journal_page(struct store *s, const struct vnode *v, const struct page_entry *e)
+uint64_t engine_journal_page(struct store *s, const struct vnode *v, const struct buffered_page *e)
 {
     journal_allow_pages(s->journal);
     return journal_append(s->journal, e->page != NULL ? JOURNAL_PAGE_PUT : JOURNAL_PAGE_REMOVE,
@@ -62,7 +62,7 @@ static int set_page(struct store *s, uint32_t partition, const struct position *
     if (err != 0)
         return err;
     page_key_make(pos, id, key);
-    const struct page_entry *e = page_buffer_set(&v->pages_live, key, page);
+    const struct buffered_page *e = page_buffer_set(&v->pages_live, key, page);
 
     if (e == NULL)
         return -ERR_NOMEM;
@@ -85,16 +85,16 @@ int store_page_remove(struct store *s, uint32_t partition, const struct position
 
 /* Scanning merges the keys of both buffers and of the file. */
 
-struct page_scan {
+struct key_merge {
     const struct vnode *vnode;
-    const struct page_entry *live, *frozen;
+    const struct buffered_page *live, *frozen;
     struct runs_cursor rows;
     struct slice row_key;
     int row_status;        /* the result of the cursor's last move */
     uint8_t key[PAGE_KEY]; /* the least of the three */
 };
 
-static void seek_all(struct page_scan *c, const uint8_t from[PAGE_KEY])
+static void seek_all(struct key_merge *c, const uint8_t from[PAGE_KEY])
 {
     c->live = page_buffer_seek(&c->vnode->pages_live, from, false);
     c->frozen = page_buffer_seek(&c->vnode->pages_frozen, from, false);
@@ -106,13 +106,13 @@ static void seek_all(struct page_scan *c, const uint8_t from[PAGE_KEY])
         c->row_status = runs_seek(&c->rows, slice_of(from, PAGE_KEY), &c->row_key);
 }
 
-static const uint8_t *lesser_key(const uint8_t *key, const struct page_entry *e)
+static const uint8_t *lesser_key(const uint8_t *key, const struct buffered_page *e)
 {
     return e != NULL && (key == NULL || memcmp(e->key, key, PAGE_KEY) < 0) ? e->key : key;
 }
 
 /* Set c->key. Returns 1 at the end. */
-static int find_least(struct page_scan *c)
+static int find_least(struct key_merge *c)
 {
     bool has_row = c->row_status >= 0;
 
@@ -129,9 +129,9 @@ static int find_least(struct page_scan *c)
 }
 
 /* Move beyond c->key. Returns whether its page exists. */
-static bool pass_key(struct page_scan *c, uint32_t *removed)
+static bool pass_key(struct key_merge *c, uint32_t *removed)
 {
-    const struct page_entry *e = find_buffered(c->vnode, c->key);
+    const struct buffered_page *e = find_buffered(c->vnode, c->key);
     bool exists = e != NULL ? e->page != NULL : c->row_status != RUNS_DELETED;
 
     if (c->live != NULL && memcmp(c->live->key, c->key, PAGE_KEY) == 0)
@@ -152,7 +152,7 @@ int store_page_scan(struct store *s, uint32_t partition, const uint8_t from[PAGE
     struct vnode *v = engine_vnode(s, partition);
     const uint32_t ahead = residency_thread.ahead;
     uint32_t found = 0, removed = 0;
-    struct page_scan c; /* too large to zero for a vnode without pages */
+    struct key_merge c; /* too large to zero for a vnode without pages */
     int rc;
 
     ASSERT(max > 0);

@@ -107,7 +107,7 @@ static uint64_t append_hints(struct store *s, const struct vnode *v)
 
 static uint64_t append_pages(struct store *s, const struct vnode *v)
 {
-    const struct page_entry *e;
+    const struct buffered_page *e;
     uint64_t lsn = 0;
 
     for (uint32_t cursor = 0; (e = page_buffer_next(&v->pages_frozen, &cursor)) != NULL;)

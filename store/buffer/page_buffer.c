@@ -11,18 +11,18 @@
 
 /* The treap: a search tree by key, and a heap by priority. */
 
-static bool is_before(const struct page_entry *a, const struct page_entry *b)
+static bool is_before(const struct buffered_page *a, const struct buffered_page *b)
 {
     return memcmp(a->key, b->key, PAGE_KEY) < 0;
 }
 
-static void link_entry(struct page_entry **at, struct page_entry *e)
+static void link_entry(struct buffered_page **at, struct buffered_page *e)
 {
-    struct page_entry **left = &e->left, **right = &e->right;
+    struct buffered_page **left = &e->left, **right = &e->right;
 
     while (*at != NULL && (*at)->priority > e->priority)
         at = is_before(e, *at) ? &(*at)->left : &(*at)->right;
-    for (struct page_entry *rest = *at; rest != NULL;) {
+    for (struct buffered_page *rest = *at; rest != NULL;) {
         if (is_before(rest, e)) {
             *left = rest;
             left = &rest->right;
@@ -37,9 +37,9 @@ static void link_entry(struct page_entry **at, struct page_entry *e)
     *at = e;
 }
 
-static void unlink_entry(struct page_entry **at, const struct page_entry *e)
+static void unlink_entry(struct buffered_page **at, const struct buffered_page *e)
 {
-    struct page_entry *left = e->left, *right = e->right;
+    struct buffered_page *left = e->left, *right = e->right;
 
     while (*at != e) {
         ASSERT(*at != NULL);
@@ -59,12 +59,12 @@ static void unlink_entry(struct page_entry **at, const struct page_entry *e)
     *at = left != NULL ? left : right;
 }
 
-const struct page_entry *page_buffer_seek(const struct page_buffer *b, const uint8_t key[PAGE_KEY],
-                                          bool after)
+const struct buffered_page *page_buffer_seek(const struct page_buffer *b,
+                                             const uint8_t key[PAGE_KEY], bool after)
 {
-    const struct page_entry *first = NULL;
+    const struct buffered_page *first = NULL;
 
-    for (const struct page_entry *e = b->root; e != NULL;) {
+    for (const struct buffered_page *e = b->root; e != NULL;) {
         int order = memcmp(e->key, key, PAGE_KEY);
 
         if (after ? order > 0 : order >= 0) {
@@ -79,9 +79,9 @@ const struct page_entry *page_buffer_seek(const struct page_buffer *b, const uin
 
 /* The entries. */
 
-static struct page_entry *entry_of(const struct wbuf_entry *e)
+static struct buffered_page *entry_of(const struct wbuf_entry *e)
 {
-    return e != NULL ? (struct page_entry *)(void *)e->data : NULL;
+    return e != NULL ? (struct buffered_page *)(void *)e->data : NULL;
 }
 
 /* A write buffer hashes only the position, which all pages of a collection share. */
@@ -94,7 +94,8 @@ static struct position hash_key(const uint8_t key[PAGE_KEY])
     return pos;
 }
 
-const struct page_entry *page_buffer_find(const struct page_buffer *b, const uint8_t key[PAGE_KEY])
+const struct buffered_page *page_buffer_find(const struct page_buffer *b,
+                                             const uint8_t key[PAGE_KEY])
 {
     if (b->entries.count == 0)
         return NULL;
@@ -103,13 +104,13 @@ const struct page_entry *page_buffer_find(const struct page_buffer *b, const uin
     return entry_of(wbuf_find(&b->entries, &hash, slice_of(key, PAGE_KEY)));
 }
 
-const struct page_entry *page_buffer_next(const struct page_buffer *b, uint32_t *cursor)
+const struct buffered_page *page_buffer_next(const struct page_buffer *b, uint32_t *cursor)
 {
     return entry_of(wbuf_next(&b->entries, cursor));
 }
 
 /* An entry is put only once, so it never moves. */
-static struct page_entry *find_or_add(struct page_buffer *b, const uint8_t key[PAGE_KEY])
+static struct buffered_page *find_or_add(struct page_buffer *b, const uint8_t key[PAGE_KEY])
 {
     const struct position hash = hash_key(key);
     const struct wbuf_entry *e = wbuf_find(&b->entries, &hash, slice_of(key, PAGE_KEY));
@@ -117,7 +118,7 @@ static struct page_entry *find_or_add(struct page_buffer *b, const uint8_t key[P
     if (e != NULL)
         return entry_of(e);
     /* Clients cannot predict the seed, so they cannot unbalance the tree. */
-    struct page_entry added = {.priority = (uint32_t)hash64_seed(key, PAGE_KEY, (uintptr_t)b)};
+    struct buffered_page added = {.priority = (uint32_t)hash64_seed(key, PAGE_KEY, (uintptr_t)b)};
 
     memcpy(added.key, key, PAGE_KEY);
     if (wbuf_put(&b->entries, &hash, slice_of(&added, sizeof added), 0, PAGE_KEY) != 0)
@@ -125,12 +126,12 @@ static struct page_entry *find_or_add(struct page_buffer *b, const uint8_t key[P
     return entry_of(wbuf_find(&b->entries, &hash, slice_of(key, PAGE_KEY)));
 }
 
-const struct page_entry *page_buffer_set(struct page_buffer *b, const uint8_t key[PAGE_KEY],
-                                         const struct slice *page)
+const struct buffered_page *page_buffer_set(struct page_buffer *b, const uint8_t key[PAGE_KEY],
+                                            const struct slice *page)
 {
     size_t len = page != NULL ? page->len : 0;
     uint8_t *copy = page != NULL ? malloc(max_u64(len, 1)) : NULL;
-    struct page_entry *e = page == NULL || copy != NULL ? find_or_add(b, key) : NULL;
+    struct buffered_page *e = page == NULL || copy != NULL ? find_or_add(b, key) : NULL;
 
     if (e == NULL) {
         free(copy);
@@ -153,7 +154,7 @@ const struct page_entry *page_buffer_set(struct page_buffer *b, const uint8_t ke
 
 int page_buffer_merge(struct page_buffer *b, const struct page_buffer *newer)
 {
-    const struct page_entry *e;
+    const struct buffered_page *e;
 
     for (uint32_t cursor = 0; (e = page_buffer_next(newer, &cursor)) != NULL;) {
         const struct slice page = slice_of(e->page, e->len);
@@ -168,7 +169,7 @@ void page_buffer_clear(struct page_buffer *b)
 {
     /* Rotations flatten the tree, so that the traversal needs no stack. */
     while (b->root != NULL) {
-        struct page_entry *e = b->root;
+        struct buffered_page *e = b->root;
 
         if (e->left != NULL) {
             b->root = e->left;

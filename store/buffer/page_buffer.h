@@ -8,37 +8,38 @@
 #include "store/buffer/wbuf.h"
 #include "store/row/page_key.h"
 
-struct page_entry {
+struct buffered_page {
     uint8_t key[PAGE_KEY];
     uint8_t *page; /* NULL: it is removed */
     uint32_t len, priority;
-    struct page_entry *left, *right;
+    struct buffered_page *left, *right;
 };
 
 /* wbuf_init() on `entries` makes a zeroed one usable. It may be moved. */
 struct page_buffer {
     struct wbuf entries; /* its `bytes` include the pages */
-    struct page_entry *root;
+    struct buffered_page *root;
     uint64_t page_bytes;
 };
 
 void page_buffer_clear(struct page_buffer *b);
 
 /* Copy a page, or with NULL note its removal. Returns the entry, or NULL without memory, and then nothing has changed. */
-const struct page_entry *page_buffer_set(struct page_buffer *b, const uint8_t key[PAGE_KEY],
-                                         const struct slice *page);
+const struct buffered_page *page_buffer_set(struct page_buffer *b, const uint8_t key[PAGE_KEY],
+                                            const struct slice *page);
 
 /* Repeat the changes of `newer` in `b`. After -ERR_NOMEM it has some of them. */
 int page_buffer_merge(struct page_buffer *b, const struct page_buffer *newer);
 
 /* The entry of a key, or NULL. */
-const struct page_entry *page_buffer_find(const struct page_buffer *b, const uint8_t key[PAGE_KEY]);
+const struct buffered_page *page_buffer_find(const struct page_buffer *b,
+                                             const uint8_t key[PAGE_KEY]);
 
 /* The first entry that has a page, from a key on or only `after` it. NULL if there is none. */
-const struct page_entry *page_buffer_seek(const struct page_buffer *b, const uint8_t key[PAGE_KEY],
-                                          bool after);
+const struct buffered_page *page_buffer_seek(const struct page_buffer *b,
+                                             const uint8_t key[PAGE_KEY], bool after);
 
 /* All entries, as wbuf_next(). */
-const struct page_entry *page_buffer_next(const struct page_buffer *b, uint32_t *cursor);
+const struct buffered_page *page_buffer_next(const struct page_buffer *b, uint32_t *cursor);
 
 #endif

@@ -29,7 +29,7 @@ int flush_pages_begin(struct flush *f)
 }
 
 /* Write entries from *at on in one transaction, and advance *at. */
-static int write_batch(struct flush *f, const struct page_entry *const *entries, uint32_t count,
+static int write_batch(struct flush *f, const struct buffered_page *const *entries, uint32_t count,
                        uint32_t *at)
 {
     int err = entries[*at]->page != NULL ? flush_pages_begin(f) : flush_begin(f);
@@ -37,7 +37,7 @@ static int write_batch(struct flush *f, const struct page_entry *const *entries,
     if (err == 0 && !has_table(f))
         *at = count; /* there is nothing to remove */
     for (; err == 0 && *at < count; ++*at) {
-        const struct page_entry *e = entries[*at];
+        const struct buffered_page *e = entries[*at];
         const struct slice key = slice_of(e->key, PAGE_KEY);
 
         if (!runs_has_room(f->txn.batch, LMDB_COLLECTIONS, key))
@@ -56,7 +56,7 @@ static int write_batch(struct flush *f, const struct page_entry *const *entries,
 
 static int compare_entries(const void *a, const void *b)
 {
-    const struct page_entry *const *x = a, *const *y = b;
+    const struct buffered_page *const *x = a, *const *y = b;
 
     return memcmp((*x)->key, (*y)->key, PAGE_KEY);
 }
@@ -64,20 +64,20 @@ static int compare_entries(const void *a, const void *b)
 static int write_entries(struct flush *f, bool removals)
 {
     const struct page_buffer *b = &f->v->pages_frozen;
-    const struct page_entry *e;
+    const struct buffered_page *e;
     uint32_t count = 0;
     int err = 0;
 
     if (b->entries.count == 0)
         return 0;
-    const struct page_entry **sorted = malloc(b->entries.count * sizeof(struct page_entry *));
+    const struct buffered_page **sorted = malloc(b->entries.count * sizeof(struct buffered_page *));
 
     if (sorted == NULL)
         return -ERR_NOMEM;
     for (uint32_t cursor = 0; (e = page_buffer_next(b, &cursor)) != NULL;)
         if ((e->page == NULL) == removals)
             sorted[count++] = e;
-    qsort(sorted, count, sizeof(struct page_entry *), compare_entries);
+    qsort(sorted, count, sizeof(struct buffered_page *), compare_entries);
     for (uint32_t at = 0; err == 0 && at < count;)
         err = write_batch(f, sorted, count, &at);
     free(sorted);
