@@ -7,6 +7,7 @@
 #include "base/rand.h"
 #include "conf/cgroup.h"
 #include "core/coord/coord_delta.h"
+#include "core/coord/coord_query.h"
 #include "core/coord/handoff.h"
 #include "store/fs/reserve.h"
 #include "store/fs/touch.h"
@@ -249,6 +250,14 @@ static int engine_put(void *arg, uint64_t token, const struct msg_PUT *put)
     if (w->engine.view == NULL)
         return -ERR_UNAVAILABLE;
     return coord_put(w->coord, token, put, w->engine.now_us, w->engine.wall_ms);
+}
+
+static int engine_query(void *arg, uint64_t token, const struct object *object,
+                        struct slice request)
+{
+    struct worker *w = arg;
+
+    return coord_query(w->coord, token, object, request, w->engine.now_us, w->engine.wall_ms);
 }
 
 static int engine_check_mergeable(void *arg, struct slice key)
@@ -582,6 +591,7 @@ static void open_clients(struct worker *w)
     w->engine.show = ask_show;
     w->engine.request_script_control = ask_script_control;
     w->engine.replicas = engine_replicas;
+    w->engine.query = engine_query;
     w->engine.check_mergeable = engine_check_mergeable;
     w->engine.next_coordinator = engine_next_coordinator;
     w->engine.last_coordinator = engine_last_coordinator;

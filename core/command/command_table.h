@@ -107,6 +107,10 @@ enum command_flags {
 #define KEY_DELETES_ALL    (1 << 16)
 #define KEY_DELETES_LEASED (1 << 17) /* only the leader knows them */
 
+/* The result has only members of the smallest key, or only those of the first. */
+#define KEY_INTERSECTS (1 << 18)
+#define KEY_SUBTRACTS  (1 << 19)
+
 /* A function uses keys with the rights of its caller. So changing a library can affect any key of any database. */
 #define KEY_VIA_FUNCTION  (1 << 24) /* argument 1 names the function that gets the keys */
 #define KEY_VIA_LIBRARIES (1 << 25) /* it changes libraries */

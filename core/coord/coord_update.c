@@ -55,7 +55,7 @@ static uint64_t later_than(uint64_t time, uint64_t earlier)
 int coord_update_apply(struct coord *c, const struct place *place, const struct msg_PUT *put,
                        struct coord_update *update, struct object_write *w)
 {
-    struct update_key key = {.name = put->key};
+    struct update_key key = {.name = put->key, .now_ns = c->host.now_ns};
     struct page_store store = large_store(c, &place->pos);
     bool paged = buf_len(&update->old) > 0;
     bool timed = put->op == PUT_UPDATE && c->host.now_ns != NULL &&

@@ -21,8 +21,11 @@ enum { COMMAND_COST = 4, PAGED_COST = 128 };
 
 struct host {
     struct update_key *keys;
+    struct update_copy *copies; /* in place of the keys */
+    struct update_copy absent;
     uint32_t count;
     uint64_t now_ms;
+    uint64_t (*now_ns)(void);
     struct rand rand;
 };
 
@@ -172,6 +175,26 @@ static uint64_t random_bits(void *context)
     return rand_next(&((struct host *)context)->rand);
 }
 
+static int execute(struct host *host, const struct data_lender *lender, struct slice request,
+                   bool may_write, struct resp_out *reply)
+{
+    const struct data_keyspace keyspace = {.context = host,
+                                           .databases = 1,
+                                           .get = get_row,
+                                           .put = put_row,
+                                           .del = delete_row,
+                                           .seek = seek_row,
+                                           .now_ms = host_now_ms,
+                                           .random_bits = random_bits,
+                                           .execution_ns = host->now_ns,
+                                           .lender = lender};
+    struct buf effects = {0};
+    int rc = data_request_execute_with(&keyspace, &effects, request, may_write, reply, NULL);
+
+    buf_free(&effects);
+    return rc;
+}
+
 void update_reply_too_large(const struct mergeable *s, struct resp_out *reply, int error)
 {
     resp_clear(reply);
@@ -188,12 +211,12 @@ void update_reply_too_large(const struct mergeable *s, struct resp_out *reply, i
             LIMIT_MERGEABLE_RESET);
         return;
     }
-    resp_errorf(
-        reply,
-        "ERR value exceeds maximum allowed size (%u bytes or %u members in the available "
-        "database); nothing was changed. Keep large collections in a linearizable database, "
-        "such as database 1",
-        LIMIT_MERGEABLE, LIMIT_MERGEABLE_CELLS);
+    resp_errorf(reply,
+                "ERR value exceeds maximum allowed size (%u bytes or %u members in the available "
+                "database); nothing was changed. Finish the upgrade of all nodes, or keep large "
+                "collections in a "
+                "linearizable database, such as database 1",
+                LIMIT_MERGEABLE, LIMIT_MERGEABLE_CELLS);
 }
 
 int update_execute(struct update_key *keys, uint32_t count, struct slice request, bool may_write,
@@ -210,21 +233,12 @@ int update_execute(struct update_key *keys, uint32_t count, struct slice request
                                               .put = put,
                                               .remove = remove_member};
     struct host host = {.keys = keys, .count = count, .now_ms = now_ms};
-    const struct data_keyspace keyspace = {.context = &host,
-                                           .databases = 1,
-                                           .get = get_row,
-                                           .put = put_row,
-                                           .del = delete_row,
-                                           .seek = seek_row,
-                                           .now_ms = host_now_ms,
-                                           .random_bits = random_bits,
-                                           .lender = &lender};
-    struct buf effects = {0};
 
+    if (count == 1 && request.len > 0 && request.data[0] == DATA_REQUEST_BATCH)
+        host.now_ns = keys->now_ns;
     rand_seed(&host.rand, seed);
-    int rc = data_request_execute_with(&keyspace, &effects, request, may_write, reply, NULL);
+    int rc = execute(&host, &lender, request, may_write, reply);
 
-    buf_free(&effects);
     for (uint32_t i = 0; i < count; i++) {
         struct mergeable *s = &keys[i].state;
 
@@ -241,6 +255,71 @@ int update_execute(struct update_key *keys, uint32_t count, struct slice request
     }
     return rc;
 }
+
+/* Copies. */
+
+static int compare_members(const void *a, const void *b)
+{
+    return item_compare_members(a, b);
+}
+
+static int compare_copies(const void *a, const void *b)
+{
+    return item_compare_members(&(struct item){.member = ((const struct update_copy *)a)->name},
+                                &(struct item){.member = ((const struct update_copy *)b)->name});
+}
+
+static void *open_copy(struct data_txn *txn, struct slice name, struct data_head *head,
+                       struct slice *string)
+{
+    struct host *h = txn->keyspace->context;
+    struct update_copy *copy = bsearch(&(struct update_copy){.name = name}, h->copies, h->count,
+                                       sizeof *h->copies, compare_copies);
+
+    (void)string;
+    if (copy == NULL)
+        return &h->absent;
+    *head = (struct data_head){.type = (enum data_type)copy->type, .size = copy->size};
+    return copy;
+}
+
+static bool find_in_copy(struct data_txn *txn, void *value, struct slice member, struct item *item)
+{
+    const struct update_copy *copy = value;
+
+    (void)txn;
+    if (copy->count == 0)
+        return false;
+    const struct item *found = bsearch(&(struct item){.member = member}, copy->items, copy->count,
+                                       sizeof *copy->items, compare_members);
+
+    if (found != NULL)
+        *item = *found;
+    return found != NULL;
+}
+
+static struct item copy_at(struct data_txn *txn, void *value, uint64_t rank,
+                           const struct rank_range *expected)
+{
+    const struct update_copy *copy = value;
+
+    (void)txn, (void)expected;
+    ASSERT(copy->count == copy->size && rank < copy->count);
+    return copy->items[rank];
+}
+
+void update_execute_copies(struct update_copy *copies, uint32_t count, struct slice request,
+                           uint64_t now_ms, struct resp_out *reply)
+{
+    static const struct data_lender lender = {
+        .open_key = open_copy, .find = find_in_copy, .at = copy_at};
+    struct host host = {.copies = copies, .count = count, .now_ms = now_ms};
+
+    qsort(copies, count, sizeof *copies, compare_copies);
+    (void)execute(&host, &lender, request, false, reply); /* a failure becomes the reply */
+}
+
+/* Timing. */
 
 bool update_wants_time(struct slice request, size_t object_bytes)
 {

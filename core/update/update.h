@@ -9,6 +9,7 @@
 struct update_key {
     struct slice name;
     struct mergeable state;
+    uint64_t (*now_ns)(void); /* to time each request of a DATA_REQUEST_BATCH; may be NULL */
 
     /* Private. All zero at first. */
     struct update_window *window; /* members that have been read by rank */
@@ -21,6 +22,19 @@ struct update_key {
  * again on fresh states, when the pages that it has missed are in memory. */
 int update_execute(struct update_key *keys, uint32_t count, struct slice request, bool may_write,
                    uint64_t now_ms, uint64_t seed, struct resp_out *reply);
+
+/* Members of a set or sorted set that were read elsewhere. */
+struct update_copy {
+    struct slice name;
+    enum mergeable_type type;
+    uint64_t size;            /* of the key */
+    const struct item *items; /* sorted by member */
+    uint64_t count; /* below `size` only if the command just looks members up in this key */
+};
+
+/* Execute a union, intersection or difference. A key without a copy is absent. It reorders the copies. */
+void update_execute_copies(struct update_copy *copies, uint32_t count, struct slice request,
+                           uint64_t now_ms, struct resp_out *reply);
 
 /* For qsort(). */
 int update_compare_keys(const void *a, const void *b);

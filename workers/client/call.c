@@ -473,6 +473,11 @@ void call_status(struct pending *p, const struct coord_reply *answer, struct res
         call_fail(p, out,
                   "TRYAGAIN no reachable replica has seen all the writes of the AFTER context yet");
         return;
+    case ERR_AGAIN:
+        call_fail(p, out,
+                  "TRYAGAIN the reachable replicas are still copying this large collection%s",
+                  p->write && p->count <= 1 ? ", nothing was written" : "");
+        return;
     case ERR_LIMIT:
         call_fail(p, out, "ERR string exceeds maximum allowed size (all versions of the key)");
         return;

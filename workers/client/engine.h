@@ -227,6 +227,9 @@ struct engine {
     uint32_t (*next_coordinator)(void *arg, const struct msg_PUT *put);
     uint32_t (*last_coordinator)(void *arg);
 
+    /* As coord_query(). Called only for a paged object that `get` has returned. */
+    int (*query)(void *arg, uint64_t token, const struct object *object, struct slice request);
+
     /* As coord_check_mergeable(). May be NULL: always 0. */
     int (*check_mergeable)(void *arg, struct slice key);
 

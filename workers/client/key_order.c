@@ -172,7 +172,7 @@ static struct key_wait *wait_behind(struct conn *conn, struct key_use *use, stru
     w->pending = p;
     w->token = token;
     w->size = size;
-    w->in_batch = false;
+    w->is_query = w->in_batch = false;
     w->batch_limit = UPDATE_BATCH_REQUESTS;
     if (use->first != NULL)
         use->last->next = w;
@@ -243,6 +243,8 @@ static int keep_put(const struct call *call, struct key_use *use, struct pending
 int key_order_put(const struct call *call, struct pending *p, uint64_t token,
                   const struct msg_PUT *put)
 {
+    if (call->conn->waits.write_barriers > 0)
+        return -ERR_AGAIN;
     struct engine *e = call->engine;
     struct key_use *use = enter(&call->clients->order, call->conn->id, put->key);
 
@@ -258,7 +260,7 @@ int key_order_update(const struct call *call, struct pending *p, uint64_t token,
 {
     struct conn *conn = call->conn;
 
-    if (conn->waits.expects_batch) {
+    if (conn->waits.expects_batch && conn->waits.write_barriers == 0) {
         struct key_use *use = enter(&call->clients->order, conn->id, put->key);
 
         if (use->first == NULL && use->running == 0 && keep_put(call, use, p, token, put) == 0) {
@@ -284,12 +286,82 @@ void key_order_answer_first(struct clients *c, struct key_use *use,
     clients_reply(c, token, answer);
 }
 
+/* --- queries --- */
+
+static void insert_query(struct key_use *use, struct key_wait *w)
+{
+    struct key_wait **link = &use->first;
+
+    while (*link != NULL && (*link)->is_query)
+        link = &(*link)->next;
+    w->next = *link;
+    *link = w;
+    if (w->next == NULL)
+        use->last = w;
+}
+
+int key_order_query(struct pending *p, struct slice key, struct slice object, struct slice request)
+{
+    struct conn *conn = p->conn;
+    struct clients *c = conn->clients;
+    struct key_wait *w = malloc(sizeof *w);
+
+    if (w == NULL)
+        return -ERR_NOMEM;
+    /* The request that has just been answered has left room in both tables. */
+    struct key_use *use = enter(&c->order, conn->id, key);
+
+    *w = (struct key_wait){.pending = p,
+                           .token = pending_request(&c->pending, p, 0),
+                           .is_query = true,
+                           .query = {object, request}};
+    insert_query(use, w);
+    conn->in_flight++;
+    conn->waits.count++;
+    if (!use->in_turn)
+        add_turn(&conn->waits, use);
+    clients_dirty(c, conn);
+    return 0;
+}
+
+/* Remove a query for whose reply there is room. It need not be the first: the client may be waiting for a later one. */
+static struct key_wait *take_query(const struct conn *conn, struct key_use *use)
+{
+    struct key_wait *before = NULL;
+
+    for (struct key_wait *w = use->first; w != NULL && w->is_query; before = w, w = w->next) {
+        if (conn_output_full(conn, w->pending))
+            continue;
+        *(before != NULL ? &before->next : &use->first) = w->next;
+        if (w->next == NULL)
+            use->last = before;
+        return w;
+    }
+    return NULL;
+}
+
+void key_order_delay_writes(struct conn *conn)
+{
+    conn->waits.write_barriers++;
+}
+
+void key_order_allow_writes(struct conn *conn)
+{
+    ASSERT(conn->waits.write_barriers > 0);
+    conn->waits.write_barriers--;
+}
+
 /* --- its turn has come --- */
 
 static int ask(struct clients *c, struct key_use *use, const struct key_wait *w)
 {
     struct engine *e = c->engine;
 
+    if (w->is_query) {
+        int rc = object_open(&c->object, w->query.object);
+
+        return rc != 0 ? rc : e->query(e->arg, w->token, &c->object, w->query.request);
+    }
     return w->write ? give_put(e, use, w->token, &w->put) : e->get(e->arg, w->token, &w->get);
 }
 
@@ -317,6 +389,21 @@ static int ask_in_turn(struct conn *conn, struct key_use *use, const struct key_
     return 0;
 }
 
+static int ask_query(struct conn *conn, struct key_use *use)
+{
+    struct key_wait *w = take_query(conn, use);
+
+    if (w == NULL)
+        return -ERR_AGAIN;
+    int rc = ask_in_turn(conn, use, w);
+
+    if (rc != 0)
+        insert_query(use, w);
+    else
+        forget(conn->clients, &conn->waits, w);
+    return rc;
+}
+
 /* Returns 0 when nothing waits any more but for what is under way; -ERR_BUSY, or -ERR_AGAIN if the client
  * must read first. */
 static int advance(struct conn *conn, struct key_use *use)
@@ -327,6 +414,13 @@ static int advance(struct conn *conn, struct key_use *use)
     while ((w = use->first) != NULL && is_free_for(c->engine, use, w->write ? &w->put : NULL)) {
         if ((c->pressure && w->write) || c->turn_over)
             return -ERR_BUSY;
+        if (w->is_query) {
+            int rc = ask_query(conn, use);
+
+            if (rc != 0)
+                return rc;
+            continue;
+        }
         if (w->pending->read && conn_output_full(conn, w->pending))
             return -ERR_AGAIN;
         if (key_wait_is_update(w)) {

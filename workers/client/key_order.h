@@ -50,6 +50,7 @@ struct key_use {
 struct key_waits {
     struct key_use *first, *last; /* keys of which the turn of a request has come */
     uint32_t count;
+    uint32_t write_barriers; /* see key_order_delay_writes() */
     bool
         expects_batch; /* the last updates made a batch, so the next one waits for the end of the turn */
     size_t bytes;
@@ -82,6 +83,15 @@ int key_order_put(const struct call *call, struct pending *p, uint64_t token,
 /* For a PUT_UPDATE. */
 int key_order_update(const struct call *call, struct pending *p, uint64_t token,
                      const struct msg_PUT *put);
+
+/* Continue a read with a query (core/coord/coord_query.h), at the end of the turn. Call it in p->answer, which later gets that
+ * answer too. `object` and `request` must last until then. 0 or -ERR_NOMEM.
+ *
+ * The replica uses its newest state, so the query precedes all that waits for its key. If the last answer was that of another key,
+ * a write may have left already. So a read of several keys must delay all later writes of its connection. */
+int key_order_query(struct pending *p, struct slice key, struct slice object, struct slice request);
+void key_order_delay_writes(struct conn *conn);
+void key_order_allow_writes(struct conn *conn);
 
 /* The request of this token is not under way any more: answered, or not taken. */
 void key_order_ended(struct clients *c, uint64_t token);

@@ -11,12 +11,16 @@ struct key_wait {
     uint64_t token;
     size_t size;
     bool write;
+    bool is_query;        /* these come first in their queue */
     bool in_batch;        /* its batch is in flight */
     uint16_t batch_limit; /* the most requests of a batch that begins with it */
     struct slice request; /* its command as a data request; empty if it cannot join a batch */
     union {
         struct msg_GET get;
         struct msg_PUT put;
+        struct {
+            struct slice object, request; /* borrowed */
+        } query;
     };
     uint8_t bytes[];
 };

@@ -43,11 +43,17 @@ void cmd_sentinel_write_link(struct resp_out *text, const struct engine *e,
 enum call_result cmd_admin_send(struct call *call, struct slice words, pending_answer_fn *answer);
 bool cmd_admin_failed(struct pending *p, const struct coord_reply *answer, struct resp_out *out);
 
-/* cmd_mergeable.c */
+/* cmd_mergeable.c and cmd_mergeable_read.c */
 
 /* Run a command of core/linearizable/data in the available database, on the keys' values or on its first key. */
 enum call_result cmd_mergeable_read(struct call *call);
 enum call_result cmd_mergeable_write(struct call *call);
+
+/* A read of one key. Unless that is paged, `finish` replies. It finds the object in p->parts, if there is one. */
+enum call_result cmd_mergeable_read_with(struct call *call, pending_finish_fn *finish);
+
+/* Append the command as a data request with these options. */
+int cmd_mergeable_encode(const struct call *call, uint8_t options, struct buf *request);
 
 /* Pass on the reply of a command that the coordinator has executed. */
 pending_answer_fn cmd_mergeable_answer;

@@ -1,22 +1,18 @@
 /* Commands on counters, hashes, sets and sorted sets in the available database. A write runs at the key's
- * coordinator. A read fetches its keys and runs here. Both run core/update. */
+ * coordinator. Reads are in cmd_mergeable_read.c. Both run core/update. */
 #include "base/check.h"
 #include "base/err.h"
 #include "base/varint.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_request.h"
-#include "core/object/object_mergeable.h"
 #include "core/protocol.h"
-#include "core/update/update.h"
 #include "workers/commands/cmd.h"
 #include "workers/database/database.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
-#define REQUEST_HEADER 2 /* kind and protocol */
-#define REQUEST_KEEP   ((size_t)64 << 10)
-#define READ_CELLS     (16 * LIMIT_MERGEABLE_CELLS) /* decoded for one read of several keys */
+#define REQUEST_KEEP ((size_t)64 << 10)
 
 /* Refusals. */
 
@@ -57,9 +53,12 @@ const char *cmd_mergeable_refusal(const struct call *call, char text[CALL_ERROR_
     const char *why = NULL;
 
     if (option != 0) {
-        snprintf(text, CALL_ERROR_SIZE,
-                 "ERR %s with %.*s is not supported: database 0 is not linearizable; %s",
+        bool merges = call_is(call, option, "gt") || call_is(call, option, "lt");
+
+        snprintf(text, CALL_ERROR_SIZE, "ERR %s with %.*s is not supported: %s; %s",
                  command_title(c, title), (int)call->argv[option].len, call->argv[option].data,
+                 merges ? "database 0 merges it only when all members speak protocol 8"
+                        : "database 0 is not linearizable",
                  database_advice(call->engine));
         return text;
     }
@@ -79,7 +78,7 @@ bool cmd_mergeable_runs(const struct call *call)
 
 /* Writes. */
 
-static int encode(const struct call *call, uint8_t options, struct buf *request)
+int cmd_mergeable_encode(const struct call *call, uint8_t options, struct buf *request)
 {
     int rc =
         data_request_begin(request, DATA_REQUEST_COMMAND, call->conn->out.protocol | options, 0);
@@ -133,130 +132,10 @@ enum call_result cmd_mergeable_write(struct call *call)
         return call_refuse(call, refusal);
     if (!call_key_ok(call, call->argv[1]))
         return CALL_DONE;
-    return cmd_mergeable_send(call, call->argv[1],
-                              encode(call, database_trailer_options(call), &call->clients->request),
-                              cmd_mergeable_answer, 0, &(struct buf){0});
-}
-
-/* Reads. p->index is the request, and p->parts has the objects that were found. */
-
-static void take_object(struct pending *p, uint32_t part, const struct coord_reply *answer,
-                        struct resp_out *out)
-{
-    (void)part;
-    if (p->failed || call_part_failed(p, answer) || answer->object.len == 0)
-        return;
-    if (buf_append(&out->buf, answer->object.data, answer->object.len) != 0)
-        call_part_failed(p, &(struct coord_reply){.status = -ERR_NOMEM});
-    if (p->count == 1)
-        return;
-    if (buf_len(&out->buf) > LIMIT_DATA_READ)
-        call_part_failed(p, &(struct coord_reply){.status = -ERR_LIMIT});
-    else
-        conn_check_parts(p);
-}
-
-/* Name the keys, in their order for update_execute(). */
-static int name_keys(const struct pending *p, struct slice request, struct update_key *keys)
-{
-    struct slice rest = slice_of(request.data + REQUEST_HEADER, request.len - REQUEST_HEADER);
-    struct buf words = {0};
-    uint32_t argc, i = 0;
-    int rc = data_request_take_command(&rest, &words, &argc);
-    const struct slice *argv = (const struct slice *)(const void *)buf_head(&words);
-
-    for (uint32_t k = 0; rc == 0 && k < p->count; k++) {
-        i = command_next_key(command_at(p->command), argc, argv, i);
-        keys[k].name = argv[i];
-    }
-    buf_free(&words);
-    qsort(keys, p->count, sizeof *keys, update_compare_keys);
-    return rc;
-}
-
-static int load_keys(const struct pending *p, struct update_key *keys)
-{
-    struct clients *c = p->conn->clients;
-    struct slice rest = buf_slice(&p->parts.buf), encoded;
-    uint64_t cells = 0;
-    int rc = 0;
-
-    while (rc == 0 && object_cut(&rest, &encoded) && (rc = object_open(&c->object, encoded)) == 0) {
-        struct update_key *key = bsearch(&(struct update_key){.name = c->object.key}, keys,
-                                         p->count, sizeof *keys, update_compare_keys);
-
-        if (key == NULL)
-            return -ERR_CORRUPT;
-        mergeable_free(&key->state); /* a key may be named twice */
-        rc = object_mergeable_load(&c->object, c->engine->wall_ms, &key->state);
-        cells += key->state.cell_count;
-        if (p->count > 1 && cells > READ_CELLS)
-            return -ERR_LIMIT;
-    }
-    return rc == 0 && rest.len > 0 ? -ERR_CORRUPT : rc;
-}
-
-static int evaluate(struct pending *p, struct resp_out *reply)
-{
-    const struct engine *e = p->conn->clients->engine;
-    struct slice request = buf_slice(&p->index);
-    struct update_key *keys = calloc(p->count + 1, sizeof *keys);
-
-    if (keys == NULL)
-        return -ERR_NOMEM;
-    int rc = name_keys(p, request, keys);
-
-    rc = rc != 0 ? rc : load_keys(p, keys);
-    if (rc == 0) /* after a failure, the reply is its error */
-        (void)update_execute(keys, p->count, request, false, e->wall_ms,
-                             e->now_us ^ p->conn->clients->stats.commands << 32 ^ (uintptr_t)p,
-                             reply);
-    for (uint32_t i = 0; i < p->count; i++)
-        mergeable_free(&keys[i].state);
-    free(keys);
-    return rc;
-}
-
-static void finish_read(struct pending *p, struct resp_out *out)
-{
-    struct resp_out reply;
-
-    resp_init(&reply);
-    if (!p->failed)
-        call_part_failed(p, &(struct coord_reply){.status = evaluate(p, &reply)});
-    if (p->too_large)
-        conn_refuse_reply(p->conn, out);
-    else if (p->failed && p->count > 1 && p->error.status == -ERR_LIMIT)
-        call_fail(p, out, DATA_TOO_MUCH);
-    else if (p->failed)
-        call_status(p, &p->error, out);
-    else
-        pass_reply(p, buf_slice(&reply.buf), out);
-    resp_free(&reply);
-    resp_clear(&p->parts);
-}
-
-enum call_result cmd_mergeable_read(struct call *call)
-{
-    const struct command *c = call->command;
-    bool first = call->conn->gather == NULL;
-    uint32_t count = 0, k = 0;
-
-    for (uint32_t i = 0; first && (i = command_next_key(c, call->argc, call->argv, i)) != 0;
-         count++)
-        if (!call_key_ok(call, call->argv[i]))
-            return CALL_DONE;
-    struct pending *p = call_many(call, count, false, take_object, finish_read);
-
-    if (first)
-        call_part_failed(
-            p, &(struct coord_reply){.status = encode(call, DATA_REQUEST_COUNTS, &p->index)});
-    for (uint32_t i = 0; !p->failed && (i = command_next_key(c, call->argc, call->argv, i)) != 0;)
-        if (k++ == p->issued &&
-            call_part_get(call, p, &(struct msg_GET){.key = call->argv[i]}) == CALL_AGAIN)
-            return CALL_AGAIN;
-    p->issued = p->count; /* after a failure the remaining keys are not read */
-    return call_many_issued(call, p);
+    return cmd_mergeable_send(
+        call, call->argv[1],
+        cmd_mergeable_encode(call, database_trailer_options(call), &call->clients->request),
+        cmd_mergeable_answer, 0, &(struct buf){0});
 }
 
 enum call_result cmd_data(struct call *call)

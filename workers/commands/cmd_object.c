@@ -74,21 +74,21 @@ enum call_result cmd_object_refcount(struct call *call)
 
 /* --- MEMORY --- */
 
-static void answer_usage(struct pending *p, uint32_t part, const struct coord_reply *answer,
-                         struct resp_out *out)
+static void finish_usage(struct pending *p, struct resp_out *out)
 {
+    struct coord_reply answer = {.object = buf_slice(&p->parts.buf)};
     struct sibling winner;
 
-    (void)part;
-    if (found(p, answer, out, false, &winner))
-        resp_integer(out, (int64_t)(answer->object.len + ROW_BYTES));
+    if (found(p, p->failed ? &p->error : &answer, out, false, &winner))
+        resp_integer(out, (int64_t)(answer.object.len + ROW_BYTES));
+    resp_clear(&p->parts);
 }
 
 enum call_result cmd_memory_usage(struct call *call)
 {
     const char *error = data_options_memory_usage(call->argc, call->argv);
 
-    return error != NULL ? call_error(call, error) : ask_key(call, 2, 0, answer_usage, 0);
+    return error != NULL ? call_error(call, error) : cmd_mergeable_read_with(call, finish_usage);
 }
 
 static void pair(struct resp_out *out, const char *name, uint64_t n)

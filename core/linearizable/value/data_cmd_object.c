@@ -129,7 +129,7 @@ static uint64_t element_bytes(struct collection *c)
                    ? size + (size + DATA_CHUNK - 1) / DATA_CHUNK * ROW_OVERHEAD
                    : 0;
     case DATA_COLLECTIONS:
-        return c->key.head.generation != 0 ? collection_bytes(c) : 0;
+        return c->key.head.generation != 0 || c->key.lent != NULL ? collection_bytes(c) : 0;
     case DATA_STREAM:
         return stream_bytes(c->txn, &c->key);
     case DATA_NONE:

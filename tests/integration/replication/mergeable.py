@@ -1,7 +1,6 @@
 #!/usr/bin/env python3
 """Counters, hashes, sets and sorted sets in database 0, on real nodes: races, refusals, limits and restarts."""
 from lib import Cluster, Error, case, equal, eventually, finish
-from lib_failover import counter
 
 cluster = Cluster(nodes=3, workers=2, options=("partitions=8", "databases=2", 'prefix "strict:".mergeable_types=no'))
 nodes = [cluster.redis(k) for k in (1, 2, 3)]
@@ -14,16 +13,6 @@ def refusal(*words):
     except Error as error:
         return str(error)
     raise AssertionError(f"{words[:4]} got {reply!r}")
-
-
-def known_refusal(*words):
-    """None if a link to the coordinator broke, as it does when a busy machine keeps that worker silent."""
-    before = counter(cluster, 1, "peer_link_downs")
-    error = refusal(*words)
-    if not error.startswith("UNKNOWN"):
-        return error
-    eventually(f"a broken link explains {error}", lambda: counter(cluster, 1, "peer_link_downs") > before, 10)
-    return None
 
 
 def scan(*options):
@@ -86,7 +75,9 @@ def the_commands_of_a_transaction_count_in_the_statistics():
 def a_read_of_several_keys_decodes_a_bounded_number_of_members():
     equal(r("SADD", "crowd", *range(20_000)), 20_000)
     equal(r("SINTERCARD", 2, "crowd", "crowd"), 20_000)
-    assert "reads or writes too much" in refusal("SINTERCARD", 60, "nobody", *["crowd"] * 59)
+    equal(r("SINTERCARD", 60, "nobody", *["crowd"] * 59), 0)
+    equal(r("SADD", "group", *range(500)), 500)
+    assert "reads or writes too much" in refusal("SINTERCARD", 2200, *["group"] * 2200)
     equal(r("DEL", "crowd"), 1)
 
 
@@ -119,7 +110,7 @@ def collections_move_between_the_databases_by_dump_and_restore():
 
 @case
 def what_needs_one_order_is_refused():
-    for words in (("HSETNX", "k", "f", 1), ("ZADD", "k", "CH", "NX", 1, "m"), ("ZADD", "k", "GT", 1, "m"),
+    for words in (("HSETNX", "k", "f", 1), ("ZADD", "k", "CH", "NX", 1, "m"), ("ZADD", "k", "GT", "XX", 1, "m"),
                   ("SPOP", "k"), ("ZPOPMIN", "k"), ("SMOVE", "k", "l", "m"), ("SUNIONSTORE", "k", "l"),
                   ("LPUSH", "k", 1), ("XADD", "k", "*", "f", 1), ("EVAL", "return 1", 0)):
         error = refusal(*words)
@@ -138,12 +129,11 @@ def a_prefix_switches_the_types_off():
 
 
 @case
-def a_key_stops_growing_at_its_limit():
-    equal(r("HSET", "large", "a", b"v" * (1 << 20)), 1)
-    for words in (("HSET", "large", "b", b"v" * (1 << 20)), ("SADD", "many", *range(70_000))):
-        error = eventually("the outcome is known", lambda: known_refusal(*words))
-        assert error.startswith("ERR value exceeds") and "linearizable database" in error, error
-    equal([r("HLEN", "large"), r("EXISTS", "many"), r("DEL", "large")], [1, 0, 1])
+def a_key_grows_beyond_the_size_of_one_command():
+    for field in "abcde":
+        equal(r("HSET", "large", field, b"v" * (2 << 20)), 1)
+    assert refusal("HSET", "large", "f", b"v" * (8 << 20)).startswith("ERR command exceeds")
+    equal([r("HLEN", "large"), nodes[1]("HSTRLEN", "large", "a"), r("DEL", "large")], [5, 2 << 20, 1])
 
 
 @case

@@ -89,6 +89,19 @@ def long_replies_end_a_batch_early() -> None:
 
 
 @case
+def the_slow_log_charges_a_long_command_and_not_its_neighbours() -> None:
+    r("SADD", "slow", *range(500))
+    r.pipeline([("CONFIG", "SET", "slowlog-log-slower-than", 0), ("SLOWLOG", "RESET")], 1)
+    quick: list[Command] = [("SADD", "slow", 1)] * 10
+    r.pipeline([*quick, ("SRANDMEMBER", "slow", -20_000), *quick])
+    entries = r("SLOWLOG", "GET", -1)
+    r("CONFIG", "SET", "slowlog-log-slower-than", 10_000)
+    short, long = ([entry[2] for entry in entries if entry[3][0] == name] for name in (b"sadd", b"srandmember"))
+    equal((len(short), len(long)), (20, 1))
+    assert long[0] > min(short[10:19]), entries  # the newest come first
+
+
+@case
 def a_denied_command_does_not_join_a_batch() -> None:
     eventually("users can change", lambda: r.pipeline([("ACL", "SETUSER", "up", "on", ">pw", "~*", "+incr")]) == ["OK"])
     with cluster.redis(1) as node:

@@ -1,0 +1,48 @@
+/* Unions, intersections and differences in the available database, if the members of a key are in pages on its replicas. Pure, but
+ * it allocates.
+ *
+ * The client's worker copies the keys one after another, and then runs the command on the copies. The result of an intersection lies
+ * within its smallest key, and that of a difference within its first. That key is the *outer* one, as in a nested-loop
+ * join: a larger key is only asked which of the outer members it has. */
+#ifndef CLOCKWISE_WORKERS_COMMANDS_COMBINE_H
+#define CLOCKWISE_WORKERS_COMMANDS_COMBINE_H
+
+#include "base/resp_reply.h"
+#include "core/object/object.h"
+
+/* The members that one read of several keys may copy. Their bytes are bounded by LIMIT_DATA_READ. */
+#define COMBINE_MEMBERS (16 * (uint64_t)LIMIT_MERGEABLE_CELLS)
+
+struct combine;
+
+/* All of it is borrowed until combine_close(). */
+struct combine_setup {
+    struct slice request;
+    struct slice first_key;
+    uint32_t key_flags;   /* of the command */
+    uint32_t keys;        /* that it names */
+    struct slice objects; /* those that the quorum reads have found, one after another */
+    struct object *scratch;
+    uint64_t now_ms;
+};
+
+/* A read-only data request for a replica of the object. */
+struct combine_query {
+    struct slice key, object, request;
+};
+
+/* The functions return -ERR_LIMIT beyond the bounds, -ERR_NOMEM or -ERR_CORRUPT. The caller closes *out, also after a failure. */
+int combine_open(const struct combine_setup *setup, struct combine **out);
+void combine_close(struct combine *c);
+
+/* Returns 1 with a query, whose reply must go to combine_take(), or 0 once all keys are copied. */
+int combine_next(struct combine *c, struct combine_query *query);
+int combine_take(struct combine *c, struct slice reply);
+
+/* The memory of the copies so far. */
+size_t combine_bytes(const struct combine *c);
+
+/* Run the request. `reply` must be empty. */
+void combine_finish(struct combine *c, struct resp_out *reply);
+
+#endif
