@@ -146,6 +146,8 @@
 #define PROTOCOL_STANDBY_REPLACEMENT 8
 /* The first version in which a restarted data centre asks the others about failovers. */
 #define PROTOCOL_FAILOVER_CHECK 8
+/* The gossip message ARCHIVE, and the file of the backup archives. */
+#define PROTOCOL_ARCHIVE_LIST 8
 /* The first version whose vnodes store summaries of large objects, and counts of live rows. */
 #define PROTOCOL_SUMMARIES 8
 /* The first version that keeps large collections of database 0 in pages, and merges ZADD GT and LT. */

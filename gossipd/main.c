@@ -157,6 +157,8 @@ int gossipd_take(struct gossipd *g, const struct node_id *sender,
             rc = groups_receive(g, sender, &m.u.FOUNDING);
         else if (rc == 0 && m.kind == GOSSIP_SHARDS)
             rc = shards_receive(g, sender, &m.u.SHARDS);
+        else if (rc == 0 && m.kind == GOSSIP_ARCHIVE)
+            rc = archives_receive(g, sender, &m.u.ARCHIVE);
         else if (rc == 0 && m.kind == GOSSIP_HEARTBEAT)
             rc = degraded_host_receive(g, sender, &m.u.HEARTBEAT);
         else if (rc == 0 && is_about_failovers(g, &m))
@@ -245,6 +247,7 @@ static void tick(void *arg)
 
     seeds_tick(g);
     settings_tick(g);
+    archives_tick(g);
     degraded_host_wake(g);
     log_members(g);
     warnings_log(g);
@@ -474,6 +477,7 @@ static void open_members(struct gossipd *g, const char *address)
     datacenters_open(g);
     groups_open(g);
     shards_open(g);
+    archives_open(g);
     failover_host_open(g, is_first_start(node));
     users_supply_open(g);
     users_copy_open(g, is_first_start(node));
@@ -596,6 +600,7 @@ int main(int argc, char **argv)
     users_copy_close(g);
     users_supply_close(g);
     failover_host_close(g);
+    archives_close(g);
     shards_close(g);
     groups_close(g);
     free(g->member_memory);

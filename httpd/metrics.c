@@ -4,6 +4,7 @@
  * restarts, and Prometheus would take the remainder for new events. */
 #include "httpd/metrics.h"
 
+#include "base/clock.h"
 #include "core/degraded/degraded.h"
 #include "httpd/exposition.h"
 #include "httpd/metrics_datacenters.h"
@@ -349,6 +350,27 @@ static void print_splits(struct exposition *e, const struct snapshot *s)
     }
 }
 
+static void print_archives(struct exposition *e, const struct snapshot *s)
+{
+    static const char *const families[][2] = {
+        {"recovery_point_age_seconds", "age of the last recovery point of a backup archive"},
+        {"recovery_point_overdue",
+         "1 if that age exceeds twice the archive's interval plus a minute"}};
+    uint64_t now_ms = clock_wall_ms();
+
+    for (size_t m = 0; m < sizeof families / sizeof *families; m++) {
+        gauge(e, families[m][0], families[m][1]);
+        for (uint32_t i = 0; s->status != NULL && i < s->status->archives.count; i++) {
+            const struct archive_list_entry *a = &s->status->archives.entries[i];
+            const uint64_t values[] = {archive_list_age_ms(a, now_ms) / 1000,
+                                       archive_list_is_overdue(a, now_ms)};
+
+            if (a->point_ms != 0)
+                exposition_sample(e, LABELS("archive", a->name), values[m]);
+        }
+    }
+}
+
 static void print_crossed(struct exposition *e, const char *const *labels, const struct traffic *t)
 {
     exposition_sample(e, labels, t->crossed);
@@ -500,6 +522,7 @@ void metrics_print(const struct snapshot *s, FILE *out)
     print_sizes(&e, s);
     print_shard_counts(&e, s);
     print_splits(&e, s);
+    print_archives(&e, s);
     print_traffic(&e, s);
     print_waits(&e, s);
     print_latencies(&e, s);

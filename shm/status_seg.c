@@ -63,13 +63,16 @@ int status_seg_read(const struct status_seg *s, struct status_view *out)
     int err = slot_read(segment_body(&s->segment), sizeof *out, out, &len, &generation);
     if (err < 0)
         return err;
-    if (len <= JSON_AT || out->verdict >= HEALTH_UNKNOWN || out->shard_count > GROUP_NUMBERS)
+    if (len <= JSON_AT || out->verdict >= HEALTH_UNKNOWN || out->shard_count > GROUP_NUMBERS ||
+        out->archives.count > ARCHIVE_LIST_ENTRIES)
         return -ERR_CORRUPT;
     size_t shard_bytes = out->shard_count * sizeof *out->shards;
 
     if (len <= JSON_AT + shard_bytes || len - JSON_AT - shard_bytes > sizeof out->json)
         return -ERR_CORRUPT;
     memmove(out->shards, (char *)out + len - shard_bytes, shard_bytes);
+    for (uint32_t i = 0; i < out->archives.count; i++)
+        out->archives.entries[i].name[ARCHIVE_LIST_NAME - 1] = 0;
     out->lacks[sizeof out->lacks - 1] = 0;
     out->text[sizeof out->text - 1] = 0;
     out->json[len - shard_bytes - JSON_AT - 1] = 0;

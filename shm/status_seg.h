@@ -12,6 +12,7 @@
 #include "base/json.h"
 #include "core/limits.h"
 #include "core/linearizable/group/group_place.h"
+#include "core/member/archive_list.h"
 #include "shm/segment.h"
 #include "shm/slot.h"
 
@@ -94,6 +95,7 @@ struct status_view {
     struct status_split splits[LIMIT_DATABASES];
     struct status_loss losses[STATUS_LOSSES]; /* the unused ones are zero */
     struct status_disk disk;
+    struct archive_list archives;
     char lacks[STATUS_LACKS];                  /* see gossipd/health/holding.h */
     char text[STATUS_TEXT];                    /* the output of `clockwise health` */
     char json[STATUS_JSON];                    /* the output of `clockwise --json cluster status` */

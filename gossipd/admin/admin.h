@@ -45,6 +45,10 @@ bool admin_run(struct gossipd *g, struct admin_request *request, FILE *out);
 /* admin_superseded.c: one verb, with the meaning of admin_run(). */
 bool admin_superseded_run(struct gossipd *g, struct admin_request *r, FILE *out);
 
+/* admin_archives.c: likewise. The second verb is for CW.BACKUP REPORT. */
+bool admin_archives_run(struct gossipd *g, const struct admin_words *w, FILE *out);
+bool admin_archives_report(struct gossipd *g, const struct admin_words *w, FILE *out);
+
 /* admin_show.c: what a plan comes to, and how the cluster is. */
 void admin_show_plan(struct gossipd *g, const struct member_plan *plan, const struct health *h,
                      bool json, FILE *out);

@@ -608,6 +608,16 @@ static bool verb_superseded(const struct request *r)
     return admin_superseded_run(r->g, r->call, r->out);
 }
 
+static bool verb_archives(const struct request *r)
+{
+    return admin_archives_run(r->g, r->words, r->out);
+}
+
+static bool verb_report(const struct request *r)
+{
+    return admin_archives_report(r->g, r->words, r->out);
+}
+
 static bool verb_can_shard(const struct request *r)
 {
     return admin_shard_check(r->g, r->call, r->out);
@@ -682,6 +692,8 @@ static const struct verb {
     {"shrink", 3, 3, verb_shrink, true},
     {"force-recover", 1, 8, verb_recover, true},
     {"superseded", 1, 3, verb_superseded, true},
+    {"archives", 1, 3, verb_archives, false},
+    {"report", 4, 4, verb_report, false},
     {"status", 1, 1, verb_status, true},
     {"databases", 1, 4, verb_databases, true},
     {"health", 1, 1, verb_health, true},
@@ -720,7 +732,7 @@ bool admin_run(struct gossipd *g, struct admin_request *request, FILE *out)
         return fail(&r,
                     "unknown verb '%s': use join, leave, replace, force-remove, weight, "
                     "join-datacenter, leave-datacenter, force-remove-datacenter, plan, commit, "
-                    "clear, grow, shrink, force-recover, superseded, status, "
+                    "clear, grow, shrink, force-recover, superseded, archives, status, "
                     "databases, health or safe-to-stop",
                     w->at[0]);
     if (w->count < verb->least || w->count > verb->most)

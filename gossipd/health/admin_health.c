@@ -10,6 +10,7 @@
 #include "gossipd/health/admin_health_datacenters.h"
 #include "gossipd/health/admin_health_degraded.h"
 #include "gossipd/health/admin_health_groups.h"
+#include "gossipd/health/archive_health.h"
 #include "gossipd/health/catalog_health.h"
 #include "gossipd/health/datacenter_show.h"
 #include "gossipd/health/loss.h"
@@ -485,6 +486,8 @@ const struct health *admin_health_assess(struct gossipd *g, struct report_poll *
     admin_certificates_check(admin_report_node(g), &h);
     check_plaintext(&g->conf, &h);
     warnings_each(g, add_warning, &h);
+    h.archives = g->archives.list;
+    archive_health_check(&h);
     return &h;
 }
 
@@ -574,6 +577,7 @@ void admin_health_json(const struct health *h, bool with_members, struct json *j
     admin_health_json_databases(j, "databases_degraded", h->groups_degraded);
     json_failing_shards(h, j);
     catalog_health_json(h, j);
+    archive_health_json(&h->archives, h->wall_ms, j);
     admin_health_datacenters_json_hold(h, j);
     datacenter_show_json(h, with_members, j);
 }

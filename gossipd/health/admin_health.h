@@ -74,6 +74,7 @@ struct health {
     struct availability availability;
     struct ring_balance balance;
     struct health_catalog catalog;
+    struct archive_list archives;
     /* A bit for each database with a shard that does not serve, or else with one that only just does. */
     uint32_t groups_failing, groups_degraded;
     struct group_mask failing; /* the groups that do not serve through this node */

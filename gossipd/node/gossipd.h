@@ -4,6 +4,7 @@
 
 #include "conf/conf.h"
 #include "core/member/member_change.h"
+#include "gossipd/node/archives.h"
 #include "gossipd/node/datacenters.h"
 #include "gossipd/node/degraded_host.h"
 #include "gossipd/node/failover_host.h"
@@ -85,6 +86,7 @@ struct gossipd {
         uint64_t said, said_us;
     } ahead, incompatible;
 
+    struct archives archives;
     struct groups *groups;
     struct shards *shards;
     struct failover_host *failover;

@@ -210,6 +210,13 @@ groups:
         annotations:
           summary: "The join or leave of data centre {{ $labels.name }} has synced no replica on this node for an hour."
 
+      - alert: ClockwiseRecoveryPointOverdue
+        expr: max without (instance, pod) (clockwise_recovery_point_age_seconds and clockwise_recovery_point_overdue == 1)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last recovery point of {{ $labels.archive }} is {{ $value | humanizeDuration }} old."
+
       - alert: ClockwiseCertificateExpiring
         expr: clockwise_tls_certificate_expiry_time_seconds - time() < 21 * 86400
         labels: {severity: warning}

@@ -32,6 +32,7 @@ static const struct kind {
              {.name = RING_FILE, .form = FORM_FRAMED, .magic = STATE_FILE_RING_MAGIC},
              {.name = FOUNDING_FILE, .form = FORM_FRAMED, .magic = STATE_FILE_FOUNDING_MAGIC},
              {.name = "shards", .form = FORM_FRAMED, .magic = STATE_FILE_SHARDS_MAGIC},
+             {.name = "archives", .form = FORM_FRAMED, .magic = STATE_FILE_ARCHIVES_MAGIC},
              {.name = "identity", .form = FORM_CHECKSUM_LAST},
              {.name = "starts", .form = FORM_CHECKSUM_LAST},
              {.folder = "journal", .name = "/boot", .form = FORM_TEXT},

@@ -62,6 +62,10 @@ tests:
         values: 7x180
       - series: 'clockwise_tls_certificate_expiry_time_seconds{job="clockwise", instance="db1", kind="ca"}'
         values: 2000000x180
+      - series: 'clockwise_recovery_point_age_seconds{job="clockwise", instance="db1", archive="/a"}'
+        values: 0+60x180
+      - series: 'clockwise_recovery_point_overdue{job="clockwise", instance="db1", archive="/a"}'
+        values: 0x177 1x3
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 3h
@@ -126,6 +130,10 @@ tests:
         values: 0+1x180
       - series: 'clockwise_tls_certificate_expiry_time_seconds{job="clockwise", instance="db1", kind="ca"}'
         values: 1800000x180
+      - series: 'clockwise_recovery_point_age_seconds{job="clockwise", instance="db1", archive="/a"}'
+        values: 0+60x180
+      - series: 'clockwise_recovery_point_overdue{job="clockwise", instance="db1", archive="/a"}'
+        values: 0x10 1x170
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 3h
@@ -152,6 +160,7 @@ tests:
           - {labels: '{alertname="ClockwiseSiblingLimit"}', value: 1}
           - {labels: '{alertname="ClockwiseClientsRejected"}', value: 1}
           - {labels: '{alertname="ClockwiseCertificateExpiring"}', value: 1}
+          - {labels: '{alertname="ClockwiseRecoveryPointOverdue"}', value: 1}
 
   - name: a ring change that advances raises no alert
     interval: 1m

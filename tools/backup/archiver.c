@@ -6,6 +6,7 @@
 #include "base/number.h"
 #include "base/rand.h"
 #include "base/table.h"
+#include "tools/backup/point_report.h"
 #include "tools/backup/point_time.h"
 
 #include <inttypes.h>
@@ -156,6 +157,7 @@ static void announce(struct archiver *w)
                point_time_format(w->last.time_ms, time), number_count(count, keys),
                number_bytes(bytes, w->last.bytes), progress_seconds(&job->progress));
     fflush(stdout);
+    point_report_send(job, &(struct point_report){w->path, w->last.time_ms, w->every_ms});
 }
 
 bool archiver_add_point(struct archiver *w)

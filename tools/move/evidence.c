@@ -104,7 +104,9 @@ static enum copy_result check_health(struct copy *c)
 
     if (call(c, &c->source, "CW.CLUSTER", "HEALTH", &reply) != COPY_OK)
         return check_partitions(c);
-    if (slice_has_prefix(reply->text, slice_str("OK")))
+    /* An overdue backup is the last of all reasons, and says nothing about the replicas. */
+    if (slice_has_prefix(reply->text, slice_str("OK")) ||
+        slice_has_prefix(reply->text, slice_str("DEGRADED: the last recovery point ")))
         return COPY_OK;
     copy_fail(c, COPY_RETRY, "it says %.*s", (int)reply->text.len, (const char *)reply->text.data);
     c->why[strcspn(c->why, "\n")] = 0;

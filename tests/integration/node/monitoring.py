@@ -180,6 +180,7 @@ def metrics_with_every_family():
     """Some families have samples only in a sharded database, or with several data centres."""
     node = lib_http.Cluster(2, 1, ["partitions=8", "databases=3"], datacenters=2)
     node.shard(2, 2)
+    node.retry(1, 0, "CW.BACKUP", "REPORT", "/archive", 1, 0)
     node.write(1, "value", range(1))
 
     def complete():
