@@ -16,7 +16,7 @@ RUN groupadd --gid 7379 clockwise \
  && useradd --uid 7379 --gid 7379 --home-dir /var/lib/clockwise --shell /usr/sbin/nologin clockwise \
  && install -d -o clockwise -g 0 -m 770 /var/lib/clockwise \
  && apt-get update \
- && apt-get install -y --no-install-recommends systemd-standalone-sysusers ca-certificates redis-tools /tmp/clockwise_*.deb \
+ && apt-get install -y --no-install-recommends systemd-standalone-sysusers ca-certificates rclone redis-tools /tmp/clockwise_*.deb \
  && rm -rf /tmp/clockwise_*.deb /var/lib/apt/lists/*
 # An import spools to TMPDIR, and the root file system may be read-only.
 ENV STATE_DIRECTORY=/var/lib/clockwise/main RUNTIME_DIRECTORY=/dev/shm/clockwise TMPDIR=/var/lib/clockwise

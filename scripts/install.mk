@@ -11,6 +11,7 @@ SYSUSERDIR    ?= $(PREFIX)/lib/sysusers.d
 MANUAL        := $(wildcard docs/*.md)
 COMPLETED     := clockwised clockwise-shmdump
 UNIT_FILE     := clockwised@.service
+BACKUP_UNIT   := clockwise-backup@.service
 SYSTEMD_UNITDIRS := /lib/systemd/system /usr/lib/systemd/system /usr/local/lib/systemd/system /etc/systemd/system
 
 # $(call installed_files,ACTION) calls ACTION with a mode, a destination folder and the files that belong there.
@@ -18,7 +19,7 @@ define installed_files
 $(call $(1),755,$(SBINDIR),$(BUILD)/clockwised)
 $(call $(1),755,$(LIBEXECDIR),$(addprefix $(BUILD)/,$(filter-out clockwised,$(PROGRAMS))))
 $(call $(1),755,$(BINDIR),$(addprefix $(BUILD)/,$(TOOLS)))
-$(call $(1),644,$(UNITDIR),packaging/systemd/$(UNIT_FILE))
+$(call $(1),644,$(UNITDIR),packaging/systemd/$(UNIT_FILE) packaging/systemd/$(BACKUP_UNIT))
 $(call $(1),644,$(SYSUSERDIR),packaging/sysusers.d/clockwise.conf)
 $(call $(1),644,$(COMPLETIONDIR),packaging/bash-completion/clockwise)
 $(call $(1),644,$(MANDIR)/man8,$(wildcard docs/man/*.8))
@@ -35,6 +36,7 @@ install: check-headers programs
 	$(call installed_files,copy_files)
 	$(Q)for name in $(COMPLETED); do ln -sf clockwise "$(DESTDIR)$(COMPLETIONDIR)/$$name" || exit 1; done
 	$(Q)sed -i 's|/usr/sbin/|$(SBINDIR)/|' "$(DESTDIR)$(UNITDIR)/$(UNIT_FILE)"
+	$(Q)sed -i 's|/usr/bin/|$(BINDIR)/|' "$(DESTDIR)$(UNITDIR)/$(BACKUP_UNIT)"
 	$(Q)cd "$(DESTDIR)$(DOCDIR)" && sed -i 's|](\.\./packaging/|](|g' $(notdir $(MANUAL))
 	@echo 'Clockwise is installed in $(DESTDIR)$(PREFIX). To start a node, run as root:'
 	@echo '    systemd-sysusers $(SYSUSERDIR)/clockwise.conf'

@@ -164,8 +164,9 @@ def await_unready_pods():
 def helm_lint_accepts_the_chart_and_wrong_values_are_refused():
     run("helm", "lint", "--strict", CHART, IMAGE)
     run("helm", "lint", "--strict", CHART, IMAGE, "--set=tls.existingSecret=t,serviceMonitor.enabled=true,replicas=50")
+    run("helm", "lint", "--strict", CHART, IMAGE, "--set=backup.enabled=true,backup.archive=rclone:s3:b")
     for value, reason in (("replicas=2", "two nodes"), ("profile=reddis", "dynamo"), ("replica=5", "not allowed"),
-                          ("image.repository=", "pushed")):
+                          ("image.repository=", "pushed"), ("backup.enabled=true", "backup.archive")):
         assert reason in refusal("helm", "template", CHART, IMAGE, f"--set={value}"), value
 
 

@@ -75,6 +75,7 @@ def the_package_has_man_pages_completion_and_the_manual():
 @case
 def the_unit_is_valid_and_confined():
     equal(host.sh(f"systemd-analyze verify --man=yes {UNIT_FILE}"), "")
+    equal(host.sh("systemd-analyze verify --man=yes clockwise-backup@main.service"), "")
     report = host.sh(f"systemd-analyze security --offline=true {UNIT_FILE}")
     exposure = float(re.search(r"Overall exposure level.*: ([0-9.]+) ", report)[1])
     assert exposure <= 2.0, exposure

@@ -66,6 +66,27 @@ serviceMonitor:
   interval: 15s
   labels: {}
 
+# A pod that adds recovery points to an archive. See docs/unattended-backups.md.
+backup:
+  enabled: false
+  # Either rclone:REMOTE:PATH, or a PersistentVolumeClaim for the archive.
+  archive: ""
+  existingClaim: ""
+  # A Secret whose keys become environment variables, such as RCLONE_CONFIG_REMOTE_TYPE.
+  existingSecret: ""
+  every: 10s
+  keep: 7d
+  # An ACL user, whose password is the key CLOCKWISE_PASSWORD of that Secret. Empty: the default user.
+  user: ""
+  # For storage that authorizes the pod's identity.
+  serviceAccountName: ""
+  # Further options of clockwise backup.
+  extraArgs: []
+  resources:
+    requests:
+      cpu: 100m
+      memory: 256Mi
+
 clusterDomain: cluster.local
 podAnnotations: {}
 nodeSelector: {}
