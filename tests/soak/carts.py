@@ -1,4 +1,5 @@
 """Mergeable hashes in database 0. Each update adds a new item and counts it, in one transaction, through any node.
+Every other cart is large enough to be kept in pages.
 
 In the end a cart must have every acknowledged item, no item that was never sent, and a count that equals its items.
 """
@@ -14,6 +15,7 @@ from report import Report
 
 CARTS = 16
 CLIENTS = 2
+LARGE_ITEMS = 3000
 PAUSE_S = 0.02
 SOCKET_TIMEOUT_S = 15
 UPDATES_PER_CONNECTION = 100
@@ -41,6 +43,9 @@ class CartLoad:
                         for i in range(CLIENTS)]
 
     def start(self) -> None:
+        with self.nodes.connect(self.nodes.numbers()[0], SOCKET_TIMEOUT_S) as redis:
+            for key in self.keys[::2]:
+                self.add(redis, key, LARGE_ITEMS)
         for thread in self.threads:
             thread.start()
 
@@ -59,14 +64,15 @@ class CartLoad:
             except (OSError, Error) as error:
                 self.report.count(f"cart ended by {type(error).__name__}")
 
-    def add(self, redis: Redis, key: str) -> None:
-        item = b"%d" % next(self.serial)
-        self.sent[key].add(item)
-        replies = redis.pipeline([("MULTI",), ("HSET", key, item, 1), ("HINCRBY", key, COUNT, 1), ("EXEC",)])
+    def add(self, redis: Redis, key: str, count: int = 1) -> None:
+        items = [b"%d" % next(self.serial) for _ in range(count)]
+        self.sent[key].update(items)
+        pairs = (word for item in items for word in (item, 1))
+        replies = redis.pipeline([("MULTI",), ("HSET", key, *pairs), ("HINCRBY", key, COUNT, count), ("EXEC",)])
         # The first error says why EXEC discarded the transaction.
         reply = next((r for r in replies if isinstance(r, Error)), replies[-1])
         if isinstance(reply, list):
-            self.acknowledged[key].add(item)
+            self.acknowledged[key].update(items)
             self.report.count("cart item added")
         elif not str(reply).startswith(FAILURES):
             self.report.violation("strange answer", f"{key}: {reply}")
