@@ -33,6 +33,7 @@ struct search {
     /* Of the current scan. */
     enum filter filter;
     const struct mergeable_part *other;
+    struct page *other_leaf; /* the last one that was looked at */
     size_t bytes;
 };
 
@@ -66,19 +67,41 @@ static int add_candidate(struct search *search, const struct page_entry *entry, 
     return 1;
 }
 
+/* Most entries of a leaf that differs are equal. Returns 1 for those, 0 or an error. */
+static int is_in_other(struct search *search, const struct page_entry *entry)
+{
+    const struct page *leaf = search->other_leaf;
+    uint32_t at = leaf != NULL ? page_search(leaf, entry->key) : 0;
+    struct page_entry found;
+
+    if (leaf != NULL && at < leaf->len)
+        return slice_equal(leaf->entries[at].key, entry->key) &&
+               slice_equal(leaf->entries[at].value, entry->value);
+    page_release(search->other_leaf);
+    int rc = page_tree_get(search->r->state->store,
+                           &(struct page_tree){.root = search->other->members.root}, entry->key,
+                           &found, &search->other_leaf);
+
+    return rc != 0 ? rc : slice_equal(found.value, entry->value);
+}
+
 static int consider(struct page_scan *scan, const struct page_entry *entry)
 {
     struct search *search = scan->arg;
+    int rc = search->other != NULL ? is_in_other(search, entry) : 0;
+
+    search->r->compared++;
+    if (rc != 0)
+        return rc < 0 ? rc : add_candidate(search, entry, false);
     struct mergeable cells = {0};
 
     mergeable_decode_entry(&cells, entry->value, &cells);
     bool wanted = cells.actor_count > 0;
-    int rc = cells.error;
 
     for (uint32_t i = 0; i < cells.cell_count && !wanted; i++)
         wanted = passes(search, cells.cells[i]);
+    rc = cells.error;
     mergeable_free(&cells);
-    search->r->compared++;
     return rc != 0 ? rc : add_candidate(search, entry, wanted);
 }
 
@@ -108,8 +131,12 @@ static int search_pages(struct search *search, const struct mergeable_part *part
     search->filter = filter;
     search->other = other;
     search->bytes = 0;
-    return page_tree_scan(search->r->state->store, &(struct page_tree){.root = part->members.root},
-                          &scan);
+    search->other_leaf = NULL;
+    int rc = page_tree_scan(search->r->state->store,
+                            &(struct page_tree){.root = part->members.root}, &scan);
+
+    page_release(search->other_leaf);
+    return rc;
 }
 
 static int search_edits(struct search *search, struct page_tree *tree)
