@@ -271,12 +271,13 @@ test-datacenters: deps
 	@$(MAKE) --no-print-directory -j2 all
 	@scripts/test $(BUILD) integration --only datacenters/
 
-test-long: deps
+test-long:
+	@scripts/install-deps --check
 	@$(MAKE) --no-print-directory -j2 all
 	@TEST_JOBS=1 scripts/test $(BUILD) long
 
 test-units: units
-	@scripts/test $(BUILD) unit
+	@scripts/test $(BUILD) unit $(UNITS_LEFT_OUT:%=--without unit/%)
 
 asan:
 	@$(MAKE) --no-print-directory -j2 SAN=address,undefined all

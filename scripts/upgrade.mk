@@ -8,12 +8,13 @@ RELEASE_6 := 347237b
 RELEASE_7 := 8f7a61e
 RELEASES  := 2 3 4 5 6 7
 
-# The releases to build and test: some of these numbers, "recent" for the last two, or "all".
+# The releases to build and test: some of these numbers, "last", "recent" for the last two, or "all".
 UPGRADE_FROM ?= all
 RELEASES_all    := $(RELEASES)
+RELEASES_last   := $(lastword $(RELEASES))
 RELEASES_recent := $(lastword $(filter-out $(lastword $(RELEASES)),$(RELEASES))) $(lastword $(RELEASES))
 CHOSEN_RELEASES  = $(foreach n,$(or $(UPGRADE_FROM),all),$(or $(RELEASES_$(n)),$(filter $(n),$(RELEASES)), \
-                     $(error UPGRADE_FROM: there is no release $(n); choose from $(RELEASES) recent all)))
+                     $(error UPGRADE_FROM: there is no release $(n); choose from $(RELEASES) last recent all)))
 
 RELEASE_PROGRAMS := clockwised clockwise-worker clockwise-gossipd clockwise-antientropyd clockwise-shmdump
 # The releases whose backups are tested.
