@@ -31,8 +31,7 @@ struct host {
 
 int update_compare_keys(const void *a, const void *b)
 {
-    return item_compare_members(&(struct item){.member = ((const struct update_key *)a)->name},
-                                &(struct item){.member = ((const struct update_key *)b)->name});
+    return slice_compare(*(const struct slice *)a, *(const struct slice *)b); /* their names */
 }
 
 static void charge_access(struct data_txn *txn, const struct mergeable *s)
