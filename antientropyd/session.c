@@ -40,6 +40,14 @@ static int host_send(void *arg, const struct repair *m)
 
 static void settle(struct session *s);
 
+static void on_resume(void *arg)
+{
+    struct session *s = arg;
+
+    exchange_resume(s->exchange, clock_mono_us());
+    settle(s);
+}
+
 static void on_worker(void *arg, const struct repair *answer)
 {
     struct session *s = arg;
@@ -49,6 +57,9 @@ static void on_worker(void *arg, const struct repair *answer)
         exchange_abort(s->exchange, -ERR_UNAVAILABLE);
     else
         exchange_answer(s->exchange, answer);
+    if (exchange_pause_us(s->exchange) != 0)
+        loop_arm(s->owner->loop, &s->again, s->heard_us + exchange_pause_us(s->exchange), on_resume,
+                 s);
     settle(s);
 }
 
@@ -57,6 +68,8 @@ static int host_ask(void *arg, const struct repair *m)
     struct session *s = arg;
     struct repair copy = *m;
 
+    if (m->kind == REPAIR_MERGE)
+        copy.u.MERGE.source = slice_of(s->peer_id.b, NODE_ID_BYTES);
     return local_ask(s->owner->local, s->partition, &copy, on_worker, s);
 }
 
@@ -201,12 +214,10 @@ static void free_slot(struct session *s)
 
 /* ---- the end ---- */
 
-static void count(struct session *s, const struct exchange_stats *stats, bool agreed)
+static void count_keys(struct session *s, const struct exchange_stats *stats)
 {
     struct counter_block *c = s->owner->counters;
 
-    counter_add(c, CTR_repair_rounds, 1);
-    counter_add(c, agreed ? CTR_repair_agreements : CTR_repair_failures, 1);
     counter_add(c, CTR_repair_keys_sent, stats->pushed);
     counter_add(c, CTR_repair_keys_received, stats->pulled);
     counter_add(c, CTR_repair_keys_mended, stats->news_here + stats->news_there);
@@ -316,8 +327,10 @@ static void settle(struct session *s)
     int error = exchange_error(s->exchange);
 
     exchange_stats(s->exchange, &stats);
+    count_keys(s, &stats);
     if (error != -ERR_BUSY && error != -ERR_NOTWHOLE) {
-        count(s, &stats, agreed);
+        counter_add(a->counters, CTR_repair_rounds, 1);
+        counter_add(a->counters, agreed ? CTR_repair_agreements : CTR_repair_failures, 1);
         publish(s, &stats, agreed);
     } else {
         publish_state(s, REPAIR_ROW_IDLE); /* another time */

@@ -40,7 +40,7 @@ struct session {
     struct repair_STATE_DONE vnode;         /* as told at the beginning; borrowed slices none */
     struct repair_OPEN open;                /* of the other side, which has begun */
     struct exchange_progress open_progress; /* what open.progress points to */
-    struct loop_timer again;                /* to ask for the state once more */
+    struct loop_timer again;                /* to ask the worker once more */
     uint64_t began_us, asked_ms, heard_us, bytes_before;
     uint64_t bytes; /* of its own messages */
     struct turn turn;

@@ -7,6 +7,7 @@
 #include "core/antientropy/exchange.h"
 #include "core/coord/coord_event.h"
 #include "core/coord/large.h"
+#include "core/object/object_patch.h"
 #include "core/planted.h"
 
 /* The request at hand. */
@@ -106,8 +107,36 @@ static int fetch(struct job *job, const struct repair_FETCH *m, struct repair_FE
     return rc < 0 && rc != -ERR_NOTFOUND ? rc : 0;
 }
 
-static int merge_one(struct job *job, struct slice object, bool want_whole, uint8_t *took,
-                     bool *full)
+static uint16_t source_of(const struct coord *c, const struct repair_MERGE *m)
+{
+    return m->source.len == NODE_ID_BYTES
+               ? ring_find_anywhere(c->view, (const struct node_id *)m->source.data)
+               : RING_NO_OWNER;
+}
+
+/* Has the merge of c->theirs ended with `rc` because of a large collection's background work? */
+static bool waits_for_pages(const struct coord *c, int rc)
+{
+    if (rc == -ERR_BUSY)
+        return object_is_patch(&c->theirs) || object_mergeable_is_paged(&c->theirs);
+    return rc == LARGE_LACKS_PAGES || (rc == -ERR_COLD && c->large_awaited != NULL);
+}
+
+static uint8_t outcome_of_wait(const struct coord *c, const struct position *pos)
+{
+    switch (large_pull_outlook(c, pos)) {
+    case LARGE_ENDS_SOON:
+        return REPAIR_TOOK_PENDING;
+    case LARGE_TAKES_LONG:
+        return REPAIR_TOOK_DEFERRED;
+    case LARGE_HAS_FAILED:
+        break;
+    }
+    return REPAIR_TOOK_FAILED;
+}
+
+static int merge_one(struct job *job, const struct repair_MERGE *m, struct slice object,
+                     uint8_t *took, bool *full)
 {
     struct coord *c = job->c;
     struct merged merged;
@@ -123,21 +152,28 @@ static int merge_one(struct job *job, struct slice object, bool want_whole, uint
         return -ERR_FORMAT;
     rc = coord_merge_in(c, place.partition, &place.pos, NULL, object, true, &merged);
     if (rc == LARGE_LACKS_PAGES)
-        large_pull(c, &place.pos, &c->theirs, RING_NO_OWNER, 0);
-    if (rc == -ERR_COLD && c->large_awaited == NULL)
+        rc = large_pull(c, &place.pos, &c->theirs, source_of(c, m), 0);
+    if (waits_for_pages(c, rc)) {
+        c->large_awaited = NULL;
+        *took = outcome_of_wait(c, &place.pos);
+        return 0;
+    }
+    if (rc == -ERR_COLD)
         return *full ? -ERR_DISKFULL : rc;
     if (rc == -ERR_CORRUPT || rc == -ERR_VERSION || rc == -ERR_INVAL)
         return -ERR_FORMAT;
     *full |= rc == -ERR_DISKFULL;
     if (rc == 0 && merged.lsn > job->lsn)
         job->lsn = merged.lsn;
+    merged.news |= (m->flags & REPAIR_RETRY) != 0; /* the pull has merged it */
     *took = rc != 0       ? REPAIR_TOOK_FAILED
             : merged.dead ? REPAIR_TOOK_DEAD
             : merged.news ? REPAIR_TOOK_NEWS
                           : REPAIR_TOOK_SAME;
     coord_count(c, COORD_MERGE, 1);
     coord_count(c, COORD_MERGE_NEWS, merged.news && rc == 0);
-    if (rc != 0 || merged.dead || !want_whole || slice_equal(merged.object, object))
+    if (rc != 0 || merged.dead || !(m->flags & REPAIR_WANT_WHOLE) ||
+        slice_equal(merged.object, object))
         return 0;
     return buf_append(job->out, merged.object.data, merged.object.len);
 }
@@ -165,7 +201,7 @@ static int merge(struct job *job, const struct repair_MERGE *m, struct repair_ME
         ASSERT(object_cut(&rest, &object));
         if (i < job->done)
             continue;
-        int rc = merge_one(job, object, (m->flags & REPAIR_WANT_WHOLE) != 0, &took, &full);
+        int rc = merge_one(job, m, object, &took, &full);
 
         if (rc != 0)
             return rc;

@@ -15,7 +15,8 @@
  * *lsn is durable. answer->u.*.vnode is left for the host to set.
  *
  * Damaged objects are told as absent (the vnode is taking a new id); objects that this worker cannot
- * store are told one by one (REPAIR_TOOK_FAILED). Never fails as a whole but by answer status:
+ * store are told one by one (REPAIR_TOOK_FAILED), and so are those whose pages it has begun to pull.
+ * Never fails as a whole but by answer status:
  * ERR_FORMAT (positions not ascending or not in the partition, objects that cannot be opened),
  * ERR_STALE (the partition is not this worker's), ERR_LIMIT, ERR_NOMEM; ERR_DISKFULL when all objects have
  * been tried and there was no room for some. m->kind must be one of the

@@ -32,6 +32,7 @@ void exchange_fini(struct exchange *x)
     ASSERT(x->magic == EXCHANGE_MAGIC);
     buf_free(&x->wire);
     buf_free(&x->batch);
+    exchange_merge_free(x);
 }
 
 int exchange_fail(struct exchange *x, int error)
@@ -203,8 +204,12 @@ static int put_drop(struct exchange *x, struct slice bytes)
         return exchange_fail(x, rc);
     struct position pos = position_of(o.key);
 
-    /* Two keys at one position: the second is dropped another time. */
-    if (len > 0 && memcmp(buf_head(&x->wire) + len - REPAIR_DROP_BYTES, pos.b, POSITION_BYTES) == 0)
+    int order =
+        len > 0 ? memcmp(buf_head(&x->wire) + len - REPAIR_DROP_BYTES, pos.b, POSITION_BYTES) : -1;
+
+    /* Two keys at one position: the second is dropped another time. So is a key that a retry has put out of order. */
+    x->partial |= order > 0;
+    if (order >= 0)
         return 0;
 
     memcpy(drop, pos.b, POSITION_BYTES);
@@ -237,6 +242,9 @@ int exchange_collect(struct exchange *x, struct slice took, uint64_t *news)
                 return -1;
             dead++;
             break;
+        case REPAIR_TOOK_DEFERRED:
+            x->deferred = true;
+            break;
         case REPAIR_TOOK_FAILED:
             x->stats.failed++;
             x->partial |= !COORD_BUG(AGREED_WITH_SKIPPED);
@@ -257,6 +265,7 @@ static void begin(struct exchange *x, uint32_t number, const struct exchange_sid
 
     ASSERT(x->magic == EXCHANGE_MAGIC && x->state == XSTATE_OVER);
     ASSERT(number != 0 && mine->partition >> mine->q_bits == 0);
+    exchange_merge_free(x);
     exchange_init(x, &x->host);
     x->wire = wire;
     x->batch = batch;
@@ -440,6 +449,16 @@ static uint64_t vnode_of(const struct repair *m, uint32_t *status)
     }
 }
 
+static void take_answer(struct exchange *x, struct repair m)
+{
+    if (m.kind == REPAIR_MERGED && !exchange_merge_ends(x, &m.u.MERGED))
+        return;
+    if (is_initiator(x))
+        exchange_lead_answer(x, &m);
+    else
+        exchange_follow_answer(x, &m);
+}
+
 void exchange_answer(struct exchange *x, const struct repair *m)
 {
     uint32_t status;
@@ -456,10 +475,8 @@ void exchange_answer(struct exchange *x, const struct repair *m)
         exchange_fail(x, -(int)status);
     else if (vnode != x->mine.vnode)
         exchange_fail(x, -ERR_STALE); /* it has forgotten something meanwhile */
-    else if (is_initiator(x))
-        exchange_lead_answer(x, m);
     else
-        exchange_follow_answer(x, m);
+        take_answer(x, *m);
 }
 
 enum exchange_outcome exchange_outcome(const struct exchange *x)

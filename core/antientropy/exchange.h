@@ -28,6 +28,9 @@
  * Distance. A round trip to a far peer costs more than a large message, so the host makes the exchange *wide*
  * (exchange_set_window()). Its requests then take more nodes, longer lists and larger batches.
  *
+ * Large collections. The worker pulls their pages from the peer's worker, many keys at a time, and the exchange waits for
+ * that. It goes on without a key whose pull is long, and then ends with -ERR_BUSY in place of an agreement.
+ *
  * A row may be older than the tree it was found by (both grow while an exchange runs). That is
  * harmless: everything the side had at `as_of_ms` was compared, in that version or a newer one.
  *
@@ -135,8 +138,8 @@ struct exchange_host {
      * exchange. */
     int (*send)(void *arg, const struct repair *m);
     /* LOOK, FETCH, MERGE or DROP to the own worker that has the vnode. Encoded before it returns; the
-     * answer comes through exchange_answer(), later. An error ends the exchange. `request` is left for
-     * the host to set. */
+     * answer comes through exchange_answer(), later. An error ends the exchange. `request` and `source`
+     * are left for the host to set. */
     int (*ask)(void *arg, const struct repair *m);
     /* The newest tree. *leaves: 1 << *leaf_bits sums, valid until the next call of the host. 0 or an
      * error, which ends the exchange. */
@@ -197,6 +200,10 @@ int exchange_receive(struct exchange *x, const struct repair *m);
 
 /* The answer of the own worker to what was asked last. One that does not fit is a bug of ours. */
 void exchange_answer(struct exchange *x, const struct repair *m);
+
+/* Call it after each answer. Unless it is 0, call exchange_resume() after so long, if the exchange still runs. */
+uint64_t exchange_pause_us(const struct exchange *x);
+void exchange_resume(struct exchange *x, uint64_t now_us);
 
 /* Give it up (the connection broke, the worker died, the vnode was dropped). */
 void exchange_abort(struct exchange *x, int error);

@@ -260,11 +260,10 @@ static int serve_push(struct exchange *x, const struct repair_PUSH *m)
         !exchange_objects_valid(m->objects, &first, &last, &count) || count == 0)
         return -ERR_FORMAT;
     x->stats.pulled += count;
-    exchange_ask(
-        x, XSTATE_SERVE_MERGE,
-        &(struct repair){
-            .kind = REPAIR_MERGE,
-            .u.MERGE = {.partition = x->mine.partition, .flags = m->flags, .objects = m->objects}});
+    buf_clear(&x->batch);
+    if (buf_append(&x->batch, m->objects.data, m->objects.len) != 0)
+        return -ERR_NOMEM;
+    exchange_merge(x, XSTATE_SERVE_MERGE, m->flags);
     return 0;
 }
 

@@ -78,6 +78,14 @@ struct range {
     struct position pull_at, push_at, last;
 };
 
+/* The merge of `batch` at the own worker. */
+struct exchange_merge {
+    uint32_t flags; /* enum repair_flags */
+    bool paused;
+    uint64_t pause_us, deadline_us;
+    struct buf took, objects; /* of all answers so far, if the first had pending objects */
+};
+
 struct exchange {
     uint32_t magic;
     uint32_t number;
@@ -91,8 +99,9 @@ struct exchange {
     enum exchange_state state;
     enum exchange_outcome outcome;
     int error;
-    bool led;     /* begun here */
-    bool partial; /* something could not be mended */
+    bool led;      /* begun here */
+    bool partial;  /* something could not be mended */
+    bool deferred; /* the pages of a large collection are still in transit */
     enum exchange_clocks clocks;
     struct exchange_stats stats;
 
@@ -106,6 +115,7 @@ struct exchange {
     uint32_t mine_count, theirs_count;
     struct buf wire;  /* a message in the making */
     struct buf batch; /* the objects under way */
+    struct exchange_merge merge;
     struct node stack[EXCHANGE_STACK];
     struct node asked[EXCHANGE_WIDE_NODES];
     uint16_t asked_empty[EXCHANGE_WIDE_NODES]; /* children with nothing here */
@@ -141,6 +151,14 @@ uint64_t exchange_count_objects(struct slice bytes);
 /* Of the objects of x->batch that took says are dead: their drops, into wire. Returns how many, counts
  * news and failures; -1 if took does not fit. */
 int exchange_collect(struct exchange *x, struct slice took, uint64_t *news);
+
+/* --- exchange_merge.c --- */
+
+/* Ask the own worker to merge x->batch. */
+void exchange_merge(struct exchange *x, enum exchange_state state, uint32_t flags);
+/* true: *answer is now that for the whole batch. false: the exchange pauses, or has failed. */
+bool exchange_merge_ends(struct exchange *x, struct repair_MERGED *answer);
+void exchange_merge_free(struct exchange *x);
 
 /* --- exchange_tree.c --- */
 

@@ -469,13 +469,7 @@ static void send_push(struct exchange *x)
 
 static void ask_merge(struct exchange *x, enum exchange_state state)
 {
-    bool fills = is_being_filled(x->mine.flags);
-
-    exchange_ask(x, state,
-                 &(struct repair){.kind = REPAIR_MERGE,
-                                  .u.MERGE = {.partition = x->mine.partition,
-                                              .flags = fills ? REPAIR_FILL : 0,
-                                              .objects = buf_slice(&x->batch)}});
+    exchange_merge(x, state, is_being_filled(x->mine.flags) ? REPAIR_FILL : 0);
 }
 
 /* The differences of one kind, into wire: positions, or drops for dead ones. These are done with. */
@@ -788,6 +782,10 @@ static int take_buried(struct exchange *x, const struct repair_BURIED *m)
 
 static void finish(struct exchange *x)
 {
+    if (x->deferred) {
+        exchange_fail(x, -ERR_BUSY);
+        return;
+    }
     exchange_send(
         x, &(struct repair){.kind = REPAIR_CLOSE,
                             .u.CLOSE = {.exchange = x->number, .agreed = x->partial ? 0 : 1}});

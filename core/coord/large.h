@@ -52,12 +52,17 @@ void large_close(struct coord *c);
 /* large_pull.c */
 
 /* Get the pages that `offered` lacks here, from the member that has offered it or else from a primary. `member` may be
- * RING_NO_OWNER. Returns -ERR_COLD until the transfer has taken `patience_us`, and then LARGE_LACKS_PAGES. */
+ * RING_NO_OWNER. Returns -ERR_COLD until the transfer has taken `patience_us`, and then LARGE_LACKS_PAGES;
+ * or -ERR_DISKFULL. */
 int large_pull(struct coord *c, const struct position *pos, const struct object *offered,
                uint16_t member, uint64_t patience_us);
 
 #define LARGE_CLIENT_PATIENCE_US     250000u
 #define LARGE_BACKGROUND_PATIENCE_US 2000000u
+
+/* Is it worth waiting for the key's pull? One that has yet to start ends soon. */
+enum large_outlook { LARGE_ENDS_SOON, LARGE_TAKES_LONG, LARGE_HAS_FAILED };
+enum large_outlook large_pull_outlook(const struct coord *c, const struct position *pos);
 
 /* large_source.c. The first ignores a message that is not about pages. */
 void large_receive(struct coord *c, const struct asker *asker, const struct msg *m);

@@ -22,6 +22,8 @@
 #define CHECK_US      50000u /* how often the link to the source is looked at */
 #define PAUSE_US      100000u
 #define REMEMBERED_US 5000000u
+#define LONG_US       10000000u
+#define LONG_BYTES    (16u << 20)
 #define REPAIR_US     10000000u
 
 enum pull_state {
@@ -38,7 +40,7 @@ struct large_pull {
     enum pull_state state;
     bool repairs, offered;
     struct buf wanted; /* dots */
-    uint64_t began_us, wake_us;
+    uint64_t began_us, wake_us, fetched_bytes;
     struct node_id sources[SOURCES];
     uint8_t source_count, tried, answered, copied;
 
@@ -156,6 +158,22 @@ bool large_pull_has_failed(const struct large_key *k)
     return k->pull_failed_us != 0 && k->c->now_us < k->pull_failed_us + REMEMBERED_US;
 }
 
+/* The catching up of a busy key over a long distance must not count, or no exchange would ever end in agreement. */
+static bool is_long(const struct large_key *k)
+{
+    return k->c->now_us - k->pull->began_us >=
+           (k->pull->fetched_bytes >= LONG_BYTES ? LARGE_BACKGROUND_PATIENCE_US : LONG_US);
+}
+
+enum large_outlook large_pull_outlook(const struct coord *c, const struct position *pos)
+{
+    const struct large_key *k = large_find(c, pos);
+
+    if (k != NULL && k->pull != NULL)
+        return is_long(k) ? LARGE_TAKES_LONG : LARGE_ENDS_SOON;
+    return k != NULL && large_pull_has_failed(k) ? LARGE_HAS_FAILED : LARGE_ENDS_SOON;
+}
+
 int large_pull(struct coord *c, const struct position *pos, const struct object *offered,
                uint16_t member, uint64_t patience_us)
 {
@@ -163,6 +181,8 @@ int large_pull(struct coord *c, const struct position *pos, const struct object 
 
     if (k == NULL)
         return LARGE_LACKS_PAGES;
+    if (c->host.has_room != NULL && !c->host.has_room(c->host.arg, k->partition))
+        return -ERR_DISKFULL;
     if (k->pull == NULL) {
         if ((k->pull_failed_us != 0 && c->now_us < k->pull_failed_us + PAUSE_US) ||
             !begin(k, member))
@@ -317,6 +337,7 @@ void large_pull_take(struct coord *c, const struct msg_PAGES *m)
         rc = take_object(k, m->result);
     } else if (m->status == 0 && m->result.len > 0) {
         p->state = PULL_STORING;
+        p->fetched_bytes += m->result.len;
         rc = buf_append(&p->arrived, m->result.data, m->result.len);
     }
     if (rc != 0)

@@ -15,7 +15,8 @@
 enum repair_flags {
     REPAIR_WANT_WHOLE = 1, /* send back what holds more than was sent */
     /* Of a MERGE: the vnode is being filled, so its worker defers syncs that no client waits for. */
-    REPAIR_FILL = 2
+    REPAIR_FILL = 2,
+    REPAIR_RETRY = 4 /* of a MERGE: these objects were REPAIR_TOOK_PENDING */
 };
 
 /* Of a REPAIR_STATE. */
@@ -36,7 +37,10 @@ enum repair_took {
     REPAIR_TOOK_NEWS = 0, /* it changed something */
     REPAIR_TOOK_SAME = 1, /* all of it was known */
     REPAIR_TOOK_DEAD = 2, /* it has been deleted for good: the sender should drop it */
-    REPAIR_TOOK_FAILED = 3
+    REPAIR_TOOK_FAILED = 3,
+    /* Of large collections; protocol 8. */
+    REPAIR_TOOK_DEFERRED = 4, /* its pages will take long: leave it to a later exchange */
+    REPAIR_TOOK_PENDING = 5   /* merge it again in a moment; never sent to a peer */
 };
 
 #endif

@@ -164,6 +164,17 @@ struct asking {
     struct letter *letter;
 };
 
+static void resume(struct sim *s, const struct event *e)
+{
+    struct repairer *r = e->p;
+    struct run *run = !node_defer(s, r->node, e) && r->up ? run_of_serial(r, e->a) : NULL;
+
+    if (run == NULL)
+        return;
+    exchange_resume(run->x, s->now);
+    settle(run);
+}
+
 static void tell_answer(struct sim *s, const struct event *e)
 {
     struct asking *a = e->p;
@@ -178,6 +189,8 @@ static void tell_answer(struct sim *s, const struct event *e)
             exchange_abort(run->x, -ERR_UNAVAILABLE);
         else
             exchange_answer(run->x, &a->letter->m);
+        if (exchange_pause_us(run->x) != 0)
+            sim_after(s, exchange_pause_us(run->x), resume, a->owner, a->serial, 0);
         settle(run);
     }
     free(a->letter);
@@ -243,10 +256,9 @@ static void ask_arrives(struct sim *s, const struct event *e)
     if (node_defer(s, r->node, e))
         return;
     run = r->up && r->incarnation == a->incarnation ? run_of_serial(r, a->serial) : NULL;
-    struct worker *w = NULL;
+    uint16_t worker = run != NULL ? ring_worker_of(run->partition, (uint16_t)s->workers) : 0;
+    struct worker *w = &s->node[r->node].worker[worker];
 
-    if (run != NULL)
-        w = &s->node[r->node].worker[ring_worker_of(run->partition, (uint16_t)s->workers)];
     if (run == NULL || !w->up) {
         if (run != NULL)
             answer_later(r, a->serial, NULL);
@@ -274,9 +286,12 @@ static int host_ask(void *arg, const struct repair *m)
     struct run *run = arg;
     struct repairer *r = run->owner;
     struct asking *a = malloc(sizeof *a);
+    struct repair copy = *m;
 
     ASSERT(a != NULL);
-    *a = (struct asking){r, run->serial, r->incarnation, letter_make(m)};
+    if (m->kind == REPAIR_MERGE)
+        copy.u.MERGE.source = slice_of(r->sim->node[run->peer].id.b, NODE_ID_BYTES);
+    *a = (struct asking){r, run->serial, r->incarnation, letter_make(&copy)};
     sim_after(r->sim, sim_range(r->sim, 10, 300), ask_arrives, a, 0, 0);
     return 0;
 }
