@@ -6,6 +6,8 @@
 #include "base/varint.h"
 #include "core/coord/delta.h"
 #include "core/object/object_codec.h"
+#include "core/object/object_mergeable.h"
+#include "core/pages/page.h"
 
 enum {
     LENGTH_AT = 4, /* in the head of an object and of a delta */
@@ -251,6 +253,15 @@ static const struct version *choose_base(const struct delta_entry *e, uint16_t m
     return p->sent != NULL ? p->sent : e->origin;
 }
 
+/* So many edits come from one long command, and the base has none of them. */
+static bool has_only_new_edits(struct slice object)
+{
+    struct object o;
+
+    return object.len > (size_t)16 * PAGE_LEAF_BYTES && object_open(&o, object) == 0 &&
+           object_mergeable_is_paged(&o);
+}
+
 struct slice delta_cache_pack(struct delta_cache *d, uint16_t member, struct slice object)
 {
     const struct delta_entry *e = hashmap_find(&d->entries, delta_cache_key_id(d, object));
@@ -258,16 +269,23 @@ struct slice delta_cache_pack(struct delta_cache *d, uint16_t member, struct sli
     uint8_t head[OBJECT_HEAD] = {DELTA_FORMAT};
     struct slice key;
 
-    if (base == NULL || object_peek_key(object, &key) != 0)
+    if (base == NULL || object_peek_key(object, &key) != 0 || has_only_new_edits(object))
         return object;
     store_le32(head + LENGTH_AT, (uint32_t)object.len);
     store_le64(head + CHECKSUM_AT, load_le64(base->bytes + CHECKSUM_AT));
+    /* The replicas of one write usually have the same base. */
+    if (d->packed_checksum == load_le64(object.data + CHECKSUM_AT) &&
+        slice_has_prefix(buf_slice(&d->packed), slice_of(head, sizeof head)))
+        return buf_slice(&d->packed);
+    d->packed_checksum = load_le64(object.data + CHECKSUM_AT);
     buf_clear(&d->packed);
     /* A delta that saves little is not worth the risk of a second round trip. */
     d->packed.limit = d->conf.least_bytes > 0 ? object.len - object.len / 4 : 0;
     if (buf_append(&d->packed, head, sizeof head) != 0 || buf_append_string(&d->packed, key) != 0 ||
-        delta_encode(bytes_of(base), object, &d->packed) != 0)
+        delta_encode(bytes_of(base), object, &d->packed) != 0) {
+        buf_clear(&d->packed);
         return object;
+    }
     return buf_slice(&d->packed);
 }
 

@@ -41,6 +41,7 @@ struct delta_cache {
     struct delta_entry *oldest, *newest;
     size_t bytes;
     struct buf packed, unpacked;
+    uint64_t packed_checksum; /* of the object that `packed` gives */
 };
 
 static inline bool delta_cache_is_delta(struct slice bytes)
