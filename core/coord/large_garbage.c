@@ -217,7 +217,19 @@ static int check_children(const struct collector *g, const struct page *branch)
     return result;
 }
 
-/* `page` is NULL for a leaf that has not been read. Each child is judged again when its turn comes. */
+static void retire_children(const struct collector *g, const struct page *branch)
+{
+    struct slice roots = buf_slice(&g->complete);
+    bool shared[PAGE_ENTRIES] = {false};
+
+    for (size_t at = 0; at < roots.len; at += PAGE_ID_BYTES)
+        page_tree_mark_shared(&g->k->store, root_at(roots, at), branch, shared);
+    for (uint32_t i = 0; i < branch->len; i++)
+        if (!shared[i])
+            large_push(&g->k->garbage, page_child(&branch->entries[i]), branch->entries[i].key);
+}
+
+/* `page` is NULL for a leaf that has not been read. */
 static int delete_page(const struct collector *g, const struct page_id *id, const struct page *page)
 {
     struct large_key *k = g->k;
@@ -228,9 +240,8 @@ static int delete_page(const struct collector *g, const struct page_id *id, cons
         return rc;
     page_cache_evict(k->store.cache, id);
     coord_count(c, COORD_PAGE_DELETED, 1);
-    for (uint32_t i = 0; page != NULL && page_level(id) > 0 && i < page->len; i++)
-        if (is_live(g, page_child(&page->entries[i]), page->entries[i].key) != 1)
-            large_push(&k->garbage, page_child(&page->entries[i]), page->entries[i].key);
+    if (page != NULL && page_level(id) > 0)
+        retire_children(g, page);
     return 0;
 }
 

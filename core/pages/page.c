@@ -26,12 +26,25 @@ int page_entry_append(struct buf *out, const struct page_entry *entry)
     return 0;
 }
 
-/* The keys of both trees begin with a number of 8 bytes. */
+/* NULL if it is malformed. The keys of both trees begin with a number of 8 bytes. */
+static inline const uint8_t *load_entry(const uint8_t *p, const uint8_t *end,
+                                        struct page_entry *entry)
+{
+    p = varint_load_string(p, end, &entry->key);
+    if (p == NULL || entry->key.len < sizeof(uint64_t) ||
+        (p = varint_load(p, end, &entry->count)) == NULL ||
+        (p = varint_load(p, end, &entry->removed_ms)) == NULL)
+        return NULL;
+    return varint_load_string(p, end, &entry->value);
+}
+
 bool page_entry_take(struct slice *rest, struct page_entry *entry)
 {
-    return varint_take_string(rest, &entry->key) && entry->key.len >= sizeof(uint64_t) &&
-           varint_take(rest, &entry->count) && varint_take(rest, &entry->removed_ms) &&
-           varint_take_string(rest, &entry->value);
+    const uint8_t *next = load_entry(rest->data, rest->data + rest->len, entry);
+
+    if (next != NULL)
+        slice_skip(rest, (size_t)(next - rest->data));
+    return next != NULL;
 }
 
 struct page_id page_id_of(struct slice bytes, struct slice last_key)
@@ -44,34 +57,22 @@ struct page_id page_id_of(struct slice bytes, struct slice last_key)
     return id;
 }
 
-/* 0 if the page is malformed. */
-static uint32_t count_entries(struct slice rest)
+/* Returns their number, or 0 if the page is malformed. */
+static uint32_t read_entries(const struct page_id *id, struct slice bytes,
+                             struct page_entry entries[PAGE_ENTRIES])
 {
-    struct page_entry entry;
-    uint32_t len = 0;
+    const uint8_t *end = bytes.data + bytes.len;
+    struct page_entry *e = entries;
 
-    for (slice_skip(&rest, rest.len > 0); rest.len > 0; len++)
-        if (!page_entry_take(&rest, &entry))
+    for (const uint8_t *p = bytes.data + 1; p < end; e++) {
+        if (e == entries + PAGE_ENTRIES || (p = load_entry(p, end, e)) == NULL ||
+            (e > entries && slice_compare_short(e[-1].key, e->key) >= 0))
             return 0;
-    return len;
-}
-
-static bool read_entries(struct page *page)
-{
-    struct slice rest = slice_of(page->bytes.data + 1, page->bytes.len - 1);
-
-    for (uint32_t i = 0; i < page->len; i++) {
-        struct page_entry *e = &page->entries[i];
-
-        if (!page_entry_take(&rest, e) || (i > 0 && slice_compare_short(e[-1].key, e->key) >= 0))
-            return false;
-        if (page_level(&page->id) > 0 &&
-            (e->value.len != PAGE_ID_BYTES || e->value.data[0] != page->id.b[0] - 1))
-            return false;
+        if (page_level(id) > 0 &&
+            (e->value.len != PAGE_ID_BYTES || e->value.data[0] != id->b[0] - 1))
+            return 0;
     }
-    struct page_id id = page_id_of(page->bytes, page_last_key(page));
-
-    return page_id_equal(&id, &page->id);
+    return (uint32_t)(e - entries);
 }
 
 static size_t memory_for(uint32_t len, struct slice bytes)
@@ -81,20 +82,28 @@ static size_t memory_for(uint32_t len, struct slice bytes)
 
 int page_decode(const struct page_id *id, struct slice bytes, struct page **out)
 {
-    uint32_t len = count_entries(bytes);
+    struct page_entry entries[PAGE_ENTRIES];
+    uint32_t len = bytes.len > 0 ? read_entries(id, bytes, entries) : 0;
 
     *out = NULL;
     if (len == 0 || page_level(id) >= PAGE_LEVELS)
+        return -ERR_CORRUPT;
+    struct page_id real = page_id_of(bytes, entries[len - 1].key);
+
+    if (!page_id_equal(&real, id))
         return -ERR_CORRUPT;
     struct page *page = malloc(memory_for(len, bytes));
 
     if (page == NULL)
         return -ERR_NOMEM;
-    *page = (struct page){.id = *id, .references = 1, .len = len};
-    page->bytes = slice_of(memcpy(page->entries + len, bytes.data, bytes.len), bytes.len);
-    if (!read_entries(page)) {
-        free(page);
-        return -ERR_CORRUPT;
+    const uint8_t *copy = memcpy(page->entries + len, bytes.data, bytes.len);
+
+    *page =
+        (struct page){.id = *id, .bytes = slice_of(copy, bytes.len), .references = 1, .len = len};
+    for (uint32_t i = 0; i < len; i++) {
+        page->entries[i] = entries[i];
+        page->entries[i].key.data = copy + (entries[i].key.data - bytes.data);
+        page->entries[i].value.data = copy + (entries[i].value.data - bytes.data);
     }
     *out = page;
     return 0;

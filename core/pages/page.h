@@ -13,6 +13,7 @@
 #include "core/ring/position.h"
 
 #define PAGE_ID_BYTES   16
+#define PAGE_ENTRIES    256
 #define PAGE_LEVELS     40
 #define PAGE_LEAF_BYTES 1024u /* on average. Replicas that differ in this share no pages. */
 

@@ -49,7 +49,7 @@ static bool ends_page(const struct builder *b, unsigned level, struct slice key)
 
     if (size < half)
         return false;
-    return size >= 16 * half || hash64_seed(key.data, key.len, level) % half < added;
+    return l->len == PAGE_ENTRIES || hash64_seed(key.data, key.len, level) % half < added;
 }
 
 static int append(struct builder *b, unsigned level, const struct page_entry *entry)

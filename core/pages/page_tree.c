@@ -166,6 +166,33 @@ int page_tree_contains(const struct page_store *store, const struct page_id *roo
     return rc != 0 ? rc : page_id_equal(&found, id);
 }
 
+void page_tree_mark_shared(const struct page_store *store, const struct page_id *root,
+                           const struct page *branch, bool shared[PAGE_ENTRIES])
+{
+    for (uint32_t i = 0; i < branch->len && page_kind(root) == page_kind(&branch->id);) {
+        struct page_id id = *root;
+        struct page *peer;
+
+        if (descend(store, &id, page_level(&branch->id), branch->entries[i].key) != 0 ||
+            id.b[0] != branch->id.b[0] || page_load(store, &id, &peer) != 0)
+            return;
+        uint32_t first = i;
+
+        for (uint32_t at = 0; i < branch->len && at < peer->len;) {
+            const struct page_entry *a = &branch->entries[i], *b = &peer->entries[at];
+            bool equal = page_id_equal(page_child(a), page_child(b));
+            int order = equal ? 0 : slice_compare_short(a->key, b->key);
+
+            shared[i] |= equal;
+            i += order <= 0;
+            at += order >= 0;
+        }
+        page_release(peer);
+        if (i == first)
+            return; /* the tree ends before this child */
+    }
+}
+
 int page_tree_rank(const struct page_store *store, const struct page_tree *tree,
                    page_before_fn *before, void *arg, uint64_t *rank)
 {

@@ -41,6 +41,10 @@ int page_tree_get(const struct page_store *store, const struct page_tree *tree, 
 int page_tree_contains(const struct page_store *store, const struct page_id *root,
                        const struct page_id *id, struct slice last_key);
 
+/* The same for all children of a branch. It sets shared[i] for those that the tree has, as far as its pages can be read. */
+void page_tree_mark_shared(const struct page_store *store, const struct page_id *root,
+                           const struct page *branch, bool shared[PAGE_ENTRIES]);
+
 /* Add up the counts of the entries for which before() is true. They must precede all others. */
 typedef bool page_before_fn(void *arg, struct slice key);
 int page_tree_rank(const struct page_store *store, const struct page_tree *tree,
