@@ -61,7 +61,8 @@ static int add_candidate(struct search *search, const struct page_entry *entry, 
     if (wanted && buf_append(&search->hashes, &hash, sizeof hash) != 0)
         return -ERR_NOMEM;
     search->bytes += page_entry_size(entry);
-    if (search->bytes < (size_t)STEP_LEAVES * search->r->state->store->leaf_bytes)
+    if (hash < search->last &&
+        search->bytes < (size_t)STEP_LEAVES * search->r->state->store->leaf_bytes)
         return 0;
     search->last = hash;
     return 1;
@@ -141,18 +142,19 @@ static int search_pages(struct search *search, const struct mergeable_part *part
 
 static int search_edits(struct search *search, struct page_tree *tree)
 {
+    uint8_t from[sizeof(uint64_t)];
     int rc = 0;
 
-    page_tree_sort(tree);
+    store_be64(from, search->r->next_hash);
     search->bytes = 0;
-    for (uint32_t i = 0; rc == 0 && i < tree->edit_count; i++)
-        if (load_be64(tree->edits[i]->entry.key.data) >= search->r->next_hash)
-            rc = add_candidate(search, &tree->edits[i]->entry, true);
+    for (uint32_t i = page_tree_first_edit(tree, slice_of(from, sizeof from));
+         rc == 0 && i < tree->edit_count; i++)
+        rc = add_candidate(search, &tree->edits[i]->entry, true);
     return rc < 0 ? rc : 0;
 }
 
 /* A patch, or the state of a fallback that began without the key, has not. */
-static bool has_seen_any(const struct mergeable_part *part, const struct mergeable_part *base)
+bool mergeable_has_seen_any(const struct mergeable_part *part, const struct mergeable_part *base)
 {
     for (uint32_t i = 0; i < part->seen.count; i++) {
         struct dot first = {part->seen.actors[i].seen.vnode, 1};
@@ -180,7 +182,9 @@ static int search_part(struct search *search, struct mergeable_part *part)
     if (part == base)
         return r->visit != NULL ? search_pages(search, base, FILTER_NONE, NULL) : 0;
     rc = search_pages(search, part, FILTER_UNSEEN, base);
-    return rc == 0 && has_seen_any(part, base) ? search_pages(search, base, FILTER_SEEN, part) : rc;
+    return rc == 0 && mergeable_has_seen_any(part, base)
+               ? search_pages(search, base, FILTER_SEEN, part)
+               : rc;
 }
 
 /* Joining one entry. */
@@ -392,16 +396,12 @@ static void end_phase(struct mergeable_resolver *r)
     r->phase = MERGEABLE_RESOLVED;
 }
 
-int mergeable_resolve_step(struct mergeable_resolver *r)
+int mergeable_resolve_until(struct mergeable_resolver *r, uint64_t last)
 {
     struct mergeable *s = r->state;
-    struct search search = {.r = r, .last = UINT64_MAX};
+    struct search search = {.r = r, .last = last};
     int rc = s->error;
 
-    if (rc != 0 || r->phase == MERGEABLE_RESOLVED)
-        return rc != 0 ? rc : 1;
-    if (r->phase == MERGEABLE_STARTING)
-        start(r);
     for (uint32_t i = 0; rc == 0 && i < s->paged->part_count; i++)
         rc = search_part(&search, &s->paged->parts[i]);
     if (rc == 0)
@@ -410,9 +410,32 @@ int mergeable_resolve_step(struct mergeable_resolver *r)
     if (rc != 0)
         return rc;
     r->next_hash = search.last + 1;
-    if (search.last == UINT64_MAX)
+    return search.last == last;
+}
+
+int mergeable_resolve_step(struct mergeable_resolver *r)
+{
+    struct mergeable *s = r->state;
+    int rc = s->error;
+
+    if (rc != 0 || r->phase == MERGEABLE_RESOLVED)
+        return rc != 0 ? rc : 1;
+    if (r->phase == MERGEABLE_STARTING)
+        start(r);
+    if ((rc = mergeable_resolve_until(r, UINT64_MAX)) < 0)
+        return rc;
+    if (rc == 1)
         end_phase(r);
     return s->error != 0 ? s->error : r->phase == MERGEABLE_RESOLVED;
+}
+
+int mergeable_resolve_type(struct mergeable_resolver *r)
+{
+    if (r->phase == MERGEABLE_STARTING)
+        start(r);
+    int rc = r->phase == MERGEABLE_CHOOSING_TYPE ? mergeable_resolve_step(r) : 0;
+
+    return rc < 0 ? rc : r->phase != MERGEABLE_CHOOSING_TYPE;
 }
 
 int mergeable_resolve_apply(struct mergeable_resolver *r)

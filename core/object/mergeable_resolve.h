@@ -29,10 +29,10 @@ struct mergeable_resolver {
     uint64_t compared; /* entries that were read from pages */
     struct mergeable_part result;
     size_t edit_bytes; /* added to `result` */
+    uint64_t next_hash;
+    uint32_t base; /* the index of that part */
 
     /* Private. */
-    uint64_t next_hash;
-    uint32_t base;
     uint64_t newest;
     enum mergeable_type newest_type;
     struct mergeable memory; /* of the result's edits */
@@ -43,6 +43,14 @@ bool mergeable_is_resolved(const struct mergeable *s);
 
 /* Returns 1 once the state is resolved, 0 or an error. After -ERR_COLD, the step can be repeated. */
 int mergeable_resolve_step(struct mergeable_resolver *r);
+
+/* For a visit of some ranges only. Both return as mergeable_resolve_step(). The first takes the steps until the state's type and
+ * `base` are final. The second then visits the members from `next_hash`, which the caller sets, to `last`. */
+int mergeable_resolve_type(struct mergeable_resolver *r);
+int mergeable_resolve_until(struct mergeable_resolver *r, uint64_t last);
+
+/* Can the part have removed a member of the base for which it has no entry? */
+bool mergeable_has_seen_any(const struct mergeable_part *part, const struct mergeable_part *base);
 
 /* To bound the memory of a long join: as mergeable_apply_edits() for r->result. */
 int mergeable_resolve_apply(struct mergeable_resolver *r);

@@ -78,6 +78,12 @@ void page_tree_sort(struct page_tree *tree)
     tree->recent = 0;
 }
 
+uint32_t page_tree_first_edit(struct page_tree *tree, struct slice key)
+{
+    page_tree_sort(tree);
+    return search_edits(tree, 0, tree->edit_count, key);
+}
+
 /* The last child also takes the keys beyond the end of the tree. */
 uint32_t page_tree_child_edits(const struct page_tree *tree, const struct page *branch,
                                uint32_t child, uint32_t first, uint32_t end)
