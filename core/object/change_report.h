@@ -1,4 +1,4 @@
-/* What an incremental backup asks a vnode, and the vnode's report of where it has changed. Pure.
+/* What a backup asks a vnode, and the vnode's report of where it has changed. Pure.
  * See docs/internals/backup-changes.md.
  *
  *   report   kind(1), cursor(16), body
@@ -17,8 +17,23 @@ enum backup_request {
     BACKUP_PAGE,
     BACKUP_CHANGES, /* the argument is the cursor of the last report, or empty */
     BACKUP_RANGES,  /* a page of only these ranges, which are sorted and disjoint */
+
+    /* For the large collection at the position. The argument begins with the ID of a pin. */
+    BACKUP_PIN, /* a page of only this position; the vnode keeps the collection's pages for COORD_PIN_US */
+    BACKUP_FETCH, /* renews the pin. Page IDs follow, and the first of those pages come as strings, empty if they are lost. */
+    BACKUP_UNPIN,
 };
 
+/* Its subcommand of CW.BACKUP. */
+static inline const char *backup_request_name(enum backup_request request)
+{
+    static const char *const names[] = {"PAGE", "CHANGES", "RANGES", "PIN", "FETCH", "UNPIN"};
+
+    return names[request];
+}
+
+#define BACKUP_PIN_BYTES  8
+#define BACKUP_FETCH_MAX  256u /* page IDs */
 #define BACKUP_RANGES_MAX 2048u
 
 struct position_range {

@@ -71,13 +71,29 @@ static int add_plain(const struct object *o, uint64_t now_ms, struct buf *out, s
     return rc;
 }
 
+/* Earlier releases cannot read the cells of ZADD GT and LT, so a state with any is saved with its resulting scores. */
+static int encode_without_score_rules(struct mergeable *state, struct buf *out)
+{
+    struct mergeable plain = {.write = {.dot = {RESTORE_ID, 1}, .time = 1}};
+    bool has_rule = false;
+
+    for (uint32_t i = 0; i < state->cell_count; i++)
+        has_rule |= state->cells[i]->score_rule != MERGEABLE_REPLACES;
+    if (has_rule)
+        mergeable_replace(&plain, state);
+    int rc = mergeable_encode(has_rule ? &plain : state, out);
+
+    mergeable_free(&plain);
+    return rc;
+}
+
 /* A restore needs only the members. */
 static int add_collection(struct mergeable *state, struct buf *out)
 {
     struct buf encoded = {0};
 
     mergeable_prune(state, UINT64_MAX);
-    int rc = mergeable_encode(state, &encoded);
+    int rc = encode_without_score_rules(state, &encoded);
     struct slice value = buf_slice(&encoded);
 
     if (rc == 0 && value.len > LIMIT_VALUE)
@@ -89,22 +105,31 @@ static int add_collection(struct mergeable *state, struct buf *out)
     return rc;
 }
 
+int object_backup_encode_state(const struct object *o, struct mergeable *state, uint64_t now_ms,
+                               struct buf *out)
+{
+    struct object_backup_sibling shown = {.kind = OBJECT_BACKUP_VALUE,
+                                          .expiry_ms = state->expiry_ms};
+    struct sibling last;
+
+    if (state->type != MERGEABLE_STRING)
+        return state->paged != NULL ? -ERR_VERSION : add_collection(state, out);
+    if (!mergeable_get(state, slice_str(""), &shown.value))
+        return state->error;
+    int rc = add_plain(o, now_ms, out, &last);
+
+    if (rc == 0 && (last.dot.vnode == 0 || last.expiry_ms != shown.expiry_ms ||
+                    !slice_equal(last.value, shown.value)))
+        rc = object_backup_add(out, &shown);
+    return rc;
+}
+
 static int add_mergeable(const struct object *o, uint64_t now_ms, struct buf *out)
 {
-    struct object_backup_sibling shown = {.kind = OBJECT_BACKUP_VALUE};
     struct mergeable state;
-    struct sibling last;
     int rc = object_mergeable_load(o, now_ms, &state);
 
-    shown.expiry_ms = state.expiry_ms;
-    if (rc == 0 && state.type != MERGEABLE_STRING)
-        rc = add_collection(&state, out);
-    else if (rc == 0 && !mergeable_get(&state, slice_str(""), &shown.value))
-        rc = state.error;
-    else if (rc == 0 && (rc = add_plain(o, now_ms, out, &last)) == 0 &&
-             (last.dot.vnode == 0 || last.expiry_ms != shown.expiry_ms ||
-              !slice_equal(last.value, shown.value)))
-        rc = object_backup_add(out, &shown);
+    rc = rc != 0 ? rc : object_backup_encode_state(o, &state, now_ms, out);
     mergeable_free(&state);
     return rc;
 }
@@ -154,6 +179,15 @@ static uint64_t later(uint64_t time, uint64_t than)
     return time > than ? time : than + 1;
 }
 
+/* The version vector of a paged state covers all its cells, so it removes them without a look at the pages. */
+static void drop_pages(struct mergeable *state)
+{
+    mergeable_clear(state);
+    state->paged = NULL;
+    for (uint32_t i = 0; i < state->actor_count; i++)
+        state->actors[i].removed_ms = state->write.now_ms;
+}
+
 /* One write replaces the old state by the members of the saved one. */
 static int restore_collection(const struct object *old, struct slice saved, struct dot dot,
                               struct buf *out)
@@ -168,6 +202,8 @@ static int restore_collection(const struct object *old, struct slice saved, stru
         rc = from.error == -ERR_NOMEM ? from.error : -ERR_INVAL;
     if (rc == 0) {
         state.write = (struct mergeable_write){dot, dot.n, hlc_ms(dot.n)};
+        if (state.paged != NULL)
+            drop_pages(&state);
         mergeable_replace(&state, &from);
         rc = object_mergeable_store(&state, 0, &value, &w);
     }

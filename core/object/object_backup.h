@@ -6,7 +6,7 @@
  *   siblings   one after the other, oldest first; the last one decides what GET returns
  *   sibling    kind(1), then, unless it is deleted, the varints expiry_ms and length, and the value
  *
- * A hash, set or sorted set is one sibling, whose value is its state (mergeable.h). A counter is a string. */
+ * A small hash, set or sorted set is one sibling, whose value is its state (mergeable.h). A counter is a string. */
 #ifndef CLOCKWISE_CORE_OBJECT_BACKUP_H
 #define CLOCKWISE_CORE_OBJECT_BACKUP_H
 
@@ -34,6 +34,11 @@ bool object_backup_take(struct slice *rest, struct object_backup_sibling *s);
 
 /* Append the siblings of an object, or nothing if none is live. 0, or a negated enum err. */
 int object_backup_encode(const struct object *o, uint64_t now_ms, struct buf *out);
+
+/* The same for an object whose state is loaded. -ERR_VERSION for a paged collection, which is saved by its members. */
+struct mergeable;
+int object_backup_encode_state(const struct object *o, struct mergeable *state, uint64_t now_ms,
+                               struct buf *out);
 
 /* Siblings that do not fit into one command are restored in several parts, in order. */
 #define OBJECT_BACKUP_PARTS 32u

@@ -5,6 +5,7 @@
 #include "core/linearizable/group/group_place.h"
 #include "core/object/change_report.h"
 #include "core/object/object_backup.h"
+#include "core/pages/page.h"
 #include "core/protocol.h"
 #include "workers/catalog/scripts.h"
 #include "workers/commands/cmd.h"
@@ -272,24 +273,43 @@ static bool ranges_are_valid(struct slice bytes)
     return true;
 }
 
+static bool argument_is_valid(enum backup_request request, struct slice argument)
+{
+    switch (request) {
+    case BACKUP_PAGE:
+        return true;
+    case BACKUP_CHANGES:
+        return argument.len <= CHANGE_REPORT_CURSOR;
+    case BACKUP_RANGES:
+        return ranges_are_valid(argument);
+    case BACKUP_PIN:
+    case BACKUP_UNPIN:
+        return argument.len == BACKUP_PIN_BYTES;
+    case BACKUP_FETCH:
+        return argument.len % PAGE_ID_BYTES == BACKUP_PIN_BYTES &&
+               argument.len / PAGE_ID_BYTES <= BACKUP_FETCH_MAX;
+    }
+    return false;
+}
+
 /* NAME member position [argument] [datacenter]. Only PAGE has no argument. */
 static enum call_result request_page(struct call *call, enum backup_request request)
 {
     const struct engine *e = call->engine;
     struct engine_scan scan = {.objects = true, .type = (uint8_t)request};
     struct dc dc;
-    uint32_t member;
+    uint32_t member, words = request == BACKUP_PAGE ? 4 : 5;
 
+    if (call->argc != words && call->argc != words + 1)
+        return call_syntax_error(call);
     if (request != BACKUP_PAGE && ring_protocol(e->view) < PROTOCOL_CHANGE_REPORTS)
         return call_errorf(call, "ERR this subcommand needs protocol %d on every member",
                            PROTOCOL_CHANGE_REPORTS);
     if (request != BACKUP_PAGE)
         scan.pattern = call->argv[4];
-    if (call->argv[3].len != POSITION_BYTES ||
-        (request == BACKUP_CHANGES && scan.pattern.len > CHANGE_REPORT_CURSOR) ||
-        (request == BACKUP_RANGES && !ranges_are_valid(scan.pattern)))
+    if (call->argv[3].len != POSITION_BYTES || !argument_is_valid(request, scan.pattern))
         return call_syntax_error(call);
-    if (!dc_argument(call, request == BACKUP_PAGE ? 4 : 5, &dc))
+    if (!dc_argument(call, words, &dc))
         return CALL_DONE;
     if (dc.count == 0)
         return call_error(call, "CLUSTERDOWN the cluster has no such remote data centre");
@@ -318,12 +338,9 @@ enum call_result cmd_cw_backup(struct call *call)
         return cmd_cw_cluster(call);
     if (call->argc == 3 && call_is(call, 1, "scripts"))
         return scripts_backup(call);
-    if ((call->argc == 4 || call->argc == 5) && call_is(call, 1, "page"))
-        return request_page(call, BACKUP_PAGE);
-    if ((call->argc == 5 || call->argc == 6) && call_is(call, 1, "changes"))
-        return request_page(call, BACKUP_CHANGES);
-    if ((call->argc == 5 || call->argc == 6) && call_is(call, 1, "ranges"))
-        return request_page(call, BACKUP_RANGES);
+    for (enum backup_request request = BACKUP_PAGE; request <= BACKUP_UNPIN; request++)
+        if (call_is(call, 1, backup_request_name(request)))
+            return request_page(call, request);
     if (call->argc == 4 && call_is(call, 1, "cut"))
         return cut(call);
     if (call_is(call, 1, "database"))
@@ -377,6 +394,27 @@ static enum call_result put_siblings(struct call *call)
     return result;
 }
 
+/* UPDATE command key arguments: the writes that build a large collection, for a user who may only restore. */
+static enum call_result update_collection(struct call *call)
+{
+    static const char *const names[] = {"hset", "hdel", "sadd",     "srem",
+                                        "zadd", "zrem", "pexpireat"};
+    bool allowed = call->argc == 4 && call_is(call, 2, "del");
+    struct call update = *call;
+
+    for (size_t i = 0; i < sizeof names / sizeof *names; i++)
+        allowed |= call_is(call, 2, names[i]);
+    update.command = command_find(call->argv[2]);
+    update.argc -= 2;
+    update.argv += 2;
+    if (!allowed || !command_arity_ok(update.command, update.argc))
+        return call_syntax_error(call);
+    enum call_result result = cmd_mergeable_write(&update);
+
+    call->begun = update.begun;
+    return result;
+}
+
 enum call_result cmd_cw_restore(struct call *call)
 {
     if (!cluster_is_ready(call))
@@ -393,6 +431,8 @@ enum call_result cmd_cw_restore(struct call *call)
 
     if (engine_groups(call->engine).db0_linearizable)
         return call_error(call, "ERR database 0 is linearizable: use CW.RESTORE DATABASE 0");
+    if (call_is(call, 1, "update"))
+        return update_collection(call);
     if (!call_key_ok(call, key))
         return CALL_DONE;
     if (call->argc >= 6 && call->argc % 2 == 0 && call_is(call, 1, "put"))

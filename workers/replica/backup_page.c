@@ -3,10 +3,12 @@
 
 #include "base/err.h"
 #include "base/number.h"
+#include "core/coord/coord_pin.h"
 #include "core/object/change_report.h"
 #include "core/object/object_backup.h"
 #include "store/changes.h"
 #include "store/lmdb/residency.h"
+#include "store/pages.h"
 
 #define PAGE_BYTES ((size_t)256 << 10)
 #define FIRST_ROWS 8u /* are read before it is known how large the rows are */
@@ -123,6 +125,58 @@ static int read_ranges(struct worker *w, const struct engine_scan *scan, struct 
     return rc != 0 ? rc : r->error;
 }
 
+static int read_and_pin(struct worker *w, const struct engine_scan *scan, uint64_t pin,
+                        struct reader *r)
+{
+    size_t start = buf_len(r->out);
+    int rc = store_scan_at(w->store, scan->partition, &scan->from, add_object, r);
+    struct slice rest = slice_of(buf_head(r->out) + start, buf_len(r->out) - start);
+
+    for (struct slice object; rc == 0 && object_cut(&rest, &object);)
+        rc = coord_pin_object(w->coord, &scan->from, pin, object, w->engine.now_us,
+                              w->engine.wall_ms);
+    return rc != 0 ? rc : r->error;
+}
+
+/* The answer ends before a cold page. If that is the first, one fetch brings the others too. */
+static int read_collection_pages(struct worker *w, const struct engine_scan *scan, struct slice ids,
+                                 struct reader *r)
+{
+    bool missed = false;
+
+    for (struct slice id; r->bytes < r->most && slice_take(&ids, PAGE_KEY_ID, &id);) {
+        struct slice page = slice_str("");
+        int rc = store_page_get(w->store, scan->partition, &scan->from, id.data, &page);
+
+        if (rc == -ERR_COLD && r->rows > 0)
+            break;
+        if (rc != 0 && rc != -ERR_COLD && rc != -ERR_NOTFOUND)
+            return rc;
+        missed |= rc == -ERR_COLD;
+        r->bytes += residency_bytes_of(rc, page);
+        if (!missed && (rc = buf_append_string(r->out, rc == 0 ? page : slice_str(""))) != 0)
+            return rc;
+        r->rows += !missed;
+    }
+    return missed ? -ERR_COLD : 0;
+}
+
+static int read_collection(struct worker *w, const struct engine_scan *scan, struct reader *r)
+{
+    struct slice ids = scan->pattern, pin;
+
+    if (!slice_take(&ids, BACKUP_PIN_BYTES, &pin))
+        return -ERR_INVAL;
+    residency_defer(0);
+    if (scan->type == BACKUP_PIN)
+        return read_and_pin(w, scan, load_le64(pin.data), r);
+    /* Pages are immutable, so those that are left of an ended pin are still right. */
+    coord_pin_renew(w->coord, &scan->from, load_le64(pin.data),
+                    scan->type == BACKUP_FETCH ? COORD_PIN_US : 0, w->engine.now_us,
+                    w->engine.wall_ms);
+    return read_collection_pages(w, scan, ids, r);
+}
+
 static int read_request(struct worker *w, const struct engine_scan *scan, struct reader *r)
 {
     switch ((enum backup_request)scan->type) {
@@ -132,6 +186,10 @@ static int read_request(struct worker *w, const struct engine_scan *scan, struct
         return store_report_changes(w->store, scan->partition, scan->pattern, r->out);
     case BACKUP_RANGES:
         return read_ranges(w, scan, r);
+    case BACKUP_PIN:
+    case BACKUP_FETCH:
+    case BACKUP_UNPIN:
+        return read_collection(w, scan, r);
     }
     return -ERR_INVAL;
 }
