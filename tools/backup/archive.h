@@ -75,6 +75,7 @@ struct archive {
     bool db0_linearizable;
     bool partial; /* acknowledged writes may be missing */
     bool has_field_expiry;
+    bool has_large_collections; /* known once the files have been read */
     uint32_t count;
     struct archive_file *files; /* the shards of a database follow each other, in their order */
 

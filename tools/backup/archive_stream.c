@@ -9,6 +9,7 @@
 #include "core/linearizable/value/data_restore.h"
 #include "core/object/object_backup.h"
 #include "tools/backup/changes.h"
+#include "tools/backup/member_record.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -212,10 +213,19 @@ static bool fail_block(struct archive_stream *s, const char *what)
 static bool check_objects(struct archive_stream *s, struct slice records)
 {
     struct object_backup_sibling sibling;
+    struct member_record members;
 
-    for (struct archive_object object; archive_take_object(&records, &object); s->file.keys++) {
+    for (struct archive_object object; archive_take_object(&records, &object);) {
         size_t count = 0;
 
+        if (object.type == ARCHIVE_TYPE_MEMBERS) {
+            if (!member_record_decode(object.body, &members))
+                return fail_block(s, "is malformed");
+            s->file.keys += (members.flags & MEMBER_RECORD_COUNTS) != 0;
+            s->archive->has_large_collections = true;
+            continue;
+        }
+        s->file.keys++;
         if (object.type == ARCHIVE_TYPE_DELETED && s->archive->packs != NULL)
             continue;
         if (object.type != ARCHIVE_TYPE_SIBLINGS)

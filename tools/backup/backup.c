@@ -20,11 +20,6 @@ static struct data_dir data_dir = {.lock_fd = -1};
 static struct archiver archiver = {.job = &job};
 static bool incremental, follows, lists;
 
-static bool read_objects(void *source, key_scan_fn *each, void *arg)
-{
-    return key_scan_backup(source, each, arg);
-}
-
 static bool note_skipped_dcs(void)
 {
     job.archive.partial |= job.skipped_dcs != 0;
@@ -40,8 +35,7 @@ static bool note_skipped_dcs(void)
 /* Even without an available database 0, a silent data centre may have stored scripts, or taken a database over. */
 static bool copy_cluster(void)
 {
-    if (!key_scan_probe_dcs(&job) ||
-        (!job.db0_linearizable && !backup_objects_write(&job, read_objects, &job)))
+    if (!key_scan_probe_dcs(&job) || (!job.db0_linearizable && !backup_objects_copy(&job)))
         return false;
     for (uint32_t database = !job.db0_linearizable; database < job.databases; database++)
         if (!backup_rows_copy(&job, database))

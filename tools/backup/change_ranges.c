@@ -2,6 +2,7 @@
 #include "tools/backup/change_ranges.h"
 
 #include "base/err.h"
+#include "base/number.h"
 #include "store/row/merkle_leaf.h"
 
 enum {
@@ -153,6 +154,20 @@ static void coalesce(struct buf *ranges)
     buf_truncate(ranges, (size_t)(kept + 1 - all) * sizeof *all);
 }
 
+/* `revisit` has a bit for each of 2^this ranges, none of which splits a slot. */
+static unsigned revisit_bits(const struct key_index *x)
+{
+    return (unsigned)__builtin_ctzll(min_u64(LIMIT_SLOTS / x->count, 64));
+}
+
+void change_ranges_revisit(struct key_index *x, const struct position *position)
+{
+    unsigned q_bits = (unsigned)__builtin_ctz(x->count);
+
+    x->partitions[position_partition(position, q_bits)].revisit |=
+        UINT64_C(1) << merkle_leaf_index(position, q_bits, revisit_bits(x));
+}
+
 int change_ranges_select(struct key_index *x, uint32_t partition, uint64_t now_ms,
                          const struct key_scan_report *reports, uint32_t count, struct buf *ranges)
 {
@@ -173,6 +188,10 @@ int change_ranges_select(struct key_index *x, uint32_t partition, uint64_t now_m
     for (uint32_t i = 0; rc == 0 && i < count; i++)
         rc = add_report(&s, &reports[i]);
     rc = rc != 0 ? rc : key_index_visit(x, partition, now_ms, add_expired, &s);
+    for (; p->revisit != 0; p->revisit &= p->revisit - 1)
+        rc = rc != 0 ? rc
+                     : add_range(&s, range_of(&s, (uint32_t)__builtin_ctzll(p->revisit),
+                                              revisit_bits(x)));
     free(s.sums);
     if (rc == 0)
         coalesce(ranges);

@@ -13,4 +13,7 @@ struct slice change_ranges_cursor(const struct key_index *x, uint32_t partition,
 int change_ranges_select(struct key_index *x, uint32_t partition, uint64_t now_ms,
                          const struct key_scan_report *reports, uint32_t count, struct buf *ranges);
 
+/* Have the next point read the slot of this position, whether it changes or not. */
+void change_ranges_revisit(struct key_index *x, const struct position *position);
+
 #endif

@@ -32,8 +32,7 @@ bool data_dir_begin(struct job *job, struct data_dir *dir)
 struct partitions {
     struct job *job;
     struct offline_vnodes *vnodes;
-    key_scan_fn *each;
-    void *arg;
+    struct backup_objects files;
     bool lacking[LIMIT_PARTITIONS];
 };
 
@@ -44,11 +43,9 @@ static bool pass_object(void *arg, const struct object *object)
     uint32_t live;
 
     object_winner(object, p->job->started_ms, &winner, &live);
-    if (live == 0)
-        return true;
-    if (slice_equal(object->key, slice_str(JOB_MARKER)))
+    if (live > 0 && slice_equal(object->key, slice_str(JOB_MARKER)))
         return job_note_missing(p->job, "database 0 holds an unfinished restore");
-    return p->each(p->arg, object);
+    return backup_objects_save(&p->files, object);
 }
 
 static bool read_partition(struct partitions *p, uint32_t partition)
@@ -57,18 +54,16 @@ static bool read_partition(struct partitions *p, uint32_t partition)
     int err = offline_vnodes_scan(p->vnodes, partition, pass_object, p);
 
     p->lacking[partition] = err != 0;
+    if (err == -ERR_AGAIN || !backup_objects_save_large(&p->files, partition, NULL, p->vnodes))
+        return false;
     if (err == 0 || err == -ERR_NOTFOUND || err == -ERR_NOTWHOLE)
         return true;
     snprintf(subject, sizeof subject, "partition %u of database 0", partition);
-    return err != -ERR_AGAIN && job_skip_damage(p->job, subject, err);
+    return job_skip_damage(p->job, subject, err);
 }
 
-static bool read_objects(void *source, key_scan_fn *each, void *arg)
+static bool read_objects(struct partitions *p)
 {
-    struct partitions *p = source;
-
-    p->each = each;
-    p->arg = arg;
     for (uint32_t partition = 0; partition < p->job->partitions; partition++) {
         p->job->progress.done = partition;
         if (!read_partition(p, partition))
@@ -81,9 +76,11 @@ static bool copy_objects(struct job *job, const struct data_dir *dir)
 {
     struct partitions p = {.job = job};
     int err = offline_vnodes_open(dir->path, &p.vnodes);
-    bool ok = (err == 0 || job_skip_damage(job, "the journal of database 0", err)) &&
-              backup_objects_write(job, read_objects, &p);
+    bool ok = backup_objects_begin(&p.files, job, true) &&
+              (err == 0 || job_skip_damage(job, "the journal of database 0", err)) &&
+              read_objects(&p);
 
+    ok = backup_objects_end(&p.files, ok);
     offline_vnodes_close(p.vnodes);
     if (job->partitions == 0)
         return ok && job_note_missing(job, "it lacks database 0");

@@ -15,7 +15,7 @@
 #include <unistd.h>
 
 /* Raise it with any change of the files, which are then rebuilt. They are in the machine's byte order. */
-#define FORMAT 1
+#define FORMAT 2
 
 enum { NAME_BYTES = 32, GARBAGE_BYTES = 64 << 10, HEAD_MAX_BYTES = 64 << 20 };
 
@@ -95,8 +95,8 @@ int key_index_clear(struct key_index *x)
     struct file_list list = {0};
 
     for (uint32_t p = 0; p < x->count; p++) {
-        x->partitions[p].file = (struct key_index_file){0};
-        buf_clear(&x->partitions[p].cursors);
+        buf_free(&x->partitions[p].cursors);
+        x->partitions[p] = (struct key_index_partition){0};
     }
     x->time_ms = 0;
     file_path(list.folder, "%s", x->path);
@@ -133,7 +133,8 @@ int key_index_save(struct key_index *x, const uint8_t version[KEY_INDEX_VERSION]
     int rc = buf_append_varint(&head, x->time_ms);
 
     for (struct key_index_partition *p = x->partitions; p < x->partitions + x->count; p++) {
-        rc = rc != 0 ? rc : buf_append(&head, &p->file, sizeof p->file);
+        rc = rc != 0 ? rc : buf_append(&head, p->files, sizeof p->files);
+        rc = rc != 0 ? rc : buf_append_varint(&head, p->revisit);
         rc = rc != 0 ? rc : buf_append_string(&head, buf_slice(&p->cursors));
     }
     store_le64(checksum, head_checksum(x, version, buf_slice(&head)));
@@ -155,9 +156,10 @@ static int decode_head(struct key_index *x, const uint8_t *version, struct slice
         load_le64(head.data) != head_checksum(x, version, rest) || !varint_take(&rest, &x->time_ms))
         return -ERR_CORRUPT;
     for (struct key_index_partition *p = x->partitions; p < x->partitions + x->count; p++) {
-        if (!slice_take(&rest, sizeof p->file, &file) || !varint_take_string(&rest, &cursors))
+        if (!slice_take(&rest, sizeof p->files, &file) || !varint_take(&rest, &p->revisit) ||
+            !varint_take_string(&rest, &cursors))
             return -ERR_CORRUPT;
-        memcpy(&p->file, file.data, file.len);
+        memcpy(p->files, file.data, file.len);
         if (buf_append(&p->cursors, cursors.data, cursors.len) != 0)
             return -ERR_NOMEM;
     }
@@ -187,21 +189,23 @@ int key_index_load(struct key_index *x, struct slice version)
 
 /* The trees. */
 
-static const char *tree_name(uint32_t partition, bool slot, char name[NAME_BYTES])
+static const char *tree_name(uint32_t partition, enum key_index_tree which, bool slot,
+                             char name[NAME_BYTES])
 {
-    snprintf(name, NAME_BYTES, "%u.%d", partition, slot);
+    snprintf(name, NAME_BYTES, "%u.%s.%d", partition, which == KEY_INDEX_KEYS ? "keys" : "members",
+             slot);
     return name;
 }
 
 int key_index_visit(const struct key_index *x, uint32_t partition, uint64_t expired_ms,
                     index_visit_fn *each, void *arg)
 {
-    const struct key_index_file *file = &x->partitions[partition].file;
+    const struct key_index_file *file = &x->partitions[partition].files[KEY_INDEX_KEYS];
     char name[NAME_BYTES];
 
     if (file->tree.height == 0 || (expired_ms != 0 && file->tree.expiry_ms == 0))
         return 0;
-    int fd = open_file(x, tree_name(partition, file->slot, name), O_RDONLY);
+    int fd = open_file(x, tree_name(partition, KEY_INDEX_KEYS, file->slot, name), O_RDONLY);
 
     if (fd < 0)
         return fd;
@@ -211,21 +215,35 @@ int key_index_visit(const struct key_index *x, uint32_t partition, uint64_t expi
     return rc;
 }
 
-int key_index_begin(struct key_index *x, uint32_t partition, struct key_index_edit *e)
+int key_index_begin(struct key_index *x, uint32_t partition, enum key_index_tree which,
+                    struct key_index_edit *e)
 {
-    const struct key_index_file *file = &x->partitions[partition].file;
+    const struct key_index_file *file = &x->partitions[partition].files[which];
     char name[NAME_BYTES];
 
     ASSERT(e->index == NULL);
-    (void)unlinkat(x->dir, tree_name(partition, !file->slot, name), 0);
-    e->fd = open_file(x, tree_name(partition, file->slot, name), O_RDWR | O_CREAT);
+    (void)unlinkat(x->dir, tree_name(partition, which, !file->slot, name), 0);
+    e->fd = open_file(x, tree_name(partition, which, file->slot, name), O_RDWR | O_CREAT);
     if (e->fd < 0)
         return e->fd;
     e->index = x;
     e->partition = partition;
+    e->which = which;
+    e->passed = (struct position){0};
     e->keys = file->keys;
     index_edit_begin(&e->tree, &file->tree, e->fd);
     return e->tree.error;
+}
+
+void key_index_move(struct key_index_edit *e, const struct position *position)
+{
+    struct index_tree tree;
+
+    if (position_compare(position, &e->passed) <= 0 && index_edit_finish(&e->tree, &tree) == 0) {
+        index_edit_free(&e->tree);
+        index_edit_begin(&e->tree, &tree, e->fd);
+    }
+    e->passed = *position;
 }
 
 /* All files grow alike. Different thresholds keep one point from compacting them all. */
@@ -237,7 +255,8 @@ static bool needs_compaction(const struct index_tree *tree, uint32_t partition)
 static int compact(const struct key_index_edit *e, struct key_index_file *file)
 {
     char name[NAME_BYTES];
-    int fd = open_file(e->index, tree_name(e->partition, !file->slot, name), O_WRONLY | O_CREAT);
+    int fd = open_file(e->index, tree_name(e->partition, e->which, !file->slot, name),
+                       O_WRONLY | O_CREAT);
 
     if (fd < 0)
         return fd;
@@ -253,7 +272,7 @@ int key_index_commit(struct key_index_edit *e)
 {
     if (e->index == NULL)
         return 0;
-    struct key_index_file *file = &e->index->partitions[e->partition].file;
+    struct key_index_file *file = &e->index->partitions[e->partition].files[e->which];
     int rc = index_edit_finish(&e->tree, &file->tree);
 
     if (rc == 0)
@@ -273,31 +292,36 @@ void key_index_abort(struct key_index_edit *e)
     e->index = NULL;
 }
 
-/* The value of a key's entry is digest(8), body_hash(8), key. */
+/* The value of a key's entry is digest(8), body_hash(8), type(1), varint members, key. */
 
-enum { KEY_AT = 16 };
+enum { TYPE_AT = 16 };
 
 struct indexed_key key_index_decode(const struct index_entry *entry)
 {
-    ASSERT(entry->name.len == POSITION_BYTES && entry->value.len >= KEY_AT);
+    ASSERT(entry->name.len == POSITION_BYTES && entry->value.len > TYPE_AT);
     struct indexed_key key = {.key = entry->value,
                               .digest = load_le64(entry->value.data),
                               .body_hash = load_le64(entry->value.data + 8),
+                              .type = entry->value.data[TYPE_AT],
                               .expiry_ms = entry->expiry_ms};
 
-    slice_skip(&key.key, KEY_AT);
+    slice_skip(&key.key, TYPE_AT + 1);
+    ASSERT(varint_take(&key.key, &key.members));
     memcpy(key.position.b, entry->name.data, POSITION_BYTES);
     return key;
 }
 
 void key_index_insert(struct key_index_edit *e, const struct indexed_key *key)
 {
-    static uint8_t value[KEY_AT + LIMIT_KEY];
+    static uint8_t value[TYPE_AT + 1 + VARINT_MAX + LIMIT_KEY];
 
     ASSERT(key->key.len <= LIMIT_KEY);
-    memcpy(store_le64(store_le64(value, key->digest), key->body_hash), key->key.data, key->key.len);
+    *store_le64(store_le64(value, key->digest), key->body_hash) = key->type;
+    uint8_t *end =
+        mempcpy(varint_store(value + TYPE_AT + 1, key->members), key->key.data, key->key.len);
+
     index_edit_insert(&e->tree, &(struct index_entry){slice_of(key->position.b, POSITION_BYTES),
-                                                      slice_of(value, KEY_AT + key->key.len),
+                                                      slice_of(value, (size_t)(end - value)),
                                                       key->expiry_ms});
     e->keys++;
 }
@@ -307,6 +331,7 @@ bool key_index_take(struct key_index_edit *e, const struct position *first,
 {
     struct index_entry entry;
 
+    e->passed = *last;
     if (!index_edit_seek(&e->tree, slice_of(first->b, POSITION_BYTES), &entry))
         return false;
     *key = key_index_decode(&entry);
@@ -315,4 +340,18 @@ bool key_index_take(struct key_index_edit *e, const struct position *first,
     index_edit_remove(&e->tree);
     e->keys--;
     return true;
+}
+
+bool key_index_remove(struct key_index_edit *e, struct indexed_key *key)
+{
+    key_index_move(e, &key->position);
+    for (struct indexed_key old; key_index_take(e, &key->position, &key->position, &old);) {
+        if (slice_equal(old.key, key->key)) {
+            old.key = key->key;
+            *key = old;
+            return true;
+        }
+        key_index_insert(e, &old);
+    }
+    return false;
 }

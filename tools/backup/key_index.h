@@ -1,7 +1,8 @@
-/* The local index of what an archive holds of database 0: a folder with a tree for each partition (index_tree.h).
+/* The local index of what an archive holds of database 0: a folder with two trees for each partition (index_tree.h).
  *
- *   head.S   the trees' roots and the members' cursors, and a checksum that is seeded with the version
- *   P.S      the tree of partition P
+ *   head.S       the trees' roots and the members' cursors, and a checksum that is seeded with the version
+ *   P.keys.S     the keys of partition P
+ *   P.members.S  the members of its large collections (member_index.h)
  *
  * S is a slot, 0 or 1. A new head or a compacted tree takes the other slot, so the version of the last stored point outlives
  * any attempt at the next. Nothing is synced. Functions return 0, -ERR_CORRUPT if the index must be rebuilt, or another error. */
@@ -15,12 +16,15 @@
 /* A version is the head's slot and a random number. */
 #define KEY_INDEX_VERSION 9
 
+enum key_index_tree { KEY_INDEX_KEYS, KEY_INDEX_MEMBERS };
+
 struct key_index_partition {
     struct key_index_file {
         struct index_tree tree;
         uint64_t slot, keys;
-    } file;
-    struct buf cursors; /* see change_ranges.h */
+    } files[2];
+    uint64_t revisit;   /* see change_ranges.h */
+    struct buf cursors; /* likewise */
 };
 
 struct key_index {
@@ -45,20 +49,26 @@ void key_index_next_version(struct slice version, uint8_t next[KEY_INDEX_VERSION
 /* Empty the index, and delete its files. */
 int key_index_clear(struct key_index *x);
 
-/* As index_tree_visit(). */
+/* As index_tree_visit(), for the keys. */
 int key_index_visit(const struct key_index *x, uint32_t partition, uint64_t expired_ms,
                     index_visit_fn *each, void *arg);
 
-/* An edit of one partition. A loaded version survives one edit of each. All zero: it is closed. */
+/* An edit of one tree. A loaded version survives one edit of each. All zero: it is closed. */
 struct key_index_edit {
     struct key_index *index;
     uint32_t partition;
+    enum key_index_tree which;
+    struct position passed; /* the cursor is not beyond its entries */
     int fd;
     uint64_t keys;
     struct index_edit tree;
 };
 
-int key_index_begin(struct key_index *x, uint32_t partition, struct key_index_edit *e);
+int key_index_begin(struct key_index *x, uint32_t partition, enum key_index_tree which,
+                    struct key_index_edit *e);
+
+/* Call it before a seek to the names that begin with a position. It starts another pass if the cursor may be beyond them. */
+void key_index_move(struct key_index_edit *e, const struct position *position);
 
 /* Both close the edit, and do nothing if it is closed. */
 int key_index_commit(struct key_index_edit *e);
@@ -69,7 +79,9 @@ struct indexed_key {
     struct position position;
     struct slice key;
     uint64_t digest;    /* object_digest(), or 0 in a rebuilt index */
-    uint64_t body_hash; /* of its record */
+    uint64_t body_hash; /* of its record; of a large collection, the expiry in its last record */
+    uint64_t members;   /* of a large collection */
+    uint8_t type;       /* enum mergeable_type of a large collection, else 0 */
     uint64_t expiry_ms; /* when that record changes without a write; 0: never */
 };
 
@@ -79,5 +91,8 @@ void key_index_insert(struct key_index_edit *e, const struct indexed_key *key);
 /* Remove the first key from `first` to `last`. It is valid until the next call. False if there is none. */
 bool key_index_take(struct key_index_edit *e, const struct position *first,
                     const struct position *last, struct indexed_key *key);
+
+/* Remove the entry with the position and the name of *key, and copy its other fields there. False if there is none. */
+bool key_index_remove(struct key_index_edit *e, struct indexed_key *key);
 
 #endif

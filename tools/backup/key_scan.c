@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/number.h"
+#include "base/rand.h"
 #include "core/object/horizon.h"
 #include "core/object/object_backup.h"
 #include "tools/backup/watermark.h"
@@ -54,11 +55,11 @@ struct key_scan {
     bool has_sources;     /* those of `partition` */
     bool renews;          /* a fallback has just been read, so the others' pages are too old */
 
-    /* With a filter. */
     enum backup_request request;
     const struct position_range *ranges; /* those that end at or after `from` */
     size_t range_count;
     bool same_sources;
+    const uint8_t *pin;
 
     struct object merged, other;
     struct buf result, spare, buried;
@@ -68,8 +69,8 @@ struct parts {
     struct key_scan scans[ARCHIVE_PARTS];
     uint64_t avoid_until_us[LIMIT_DATACENTERS][LIMIT_MEMBERS];
     uint8_t write_quorums[LIMIT_DATACENTERS]; /* the smallest that a member has reported */
-    const struct key_scan_filter *filter;     /* or NULL */
-    void *filter_arg;
+    struct key_scan_hooks hooks;
+    void *hooks_arg;
     bool has_reports; /* the members can send them */
 };
 
@@ -216,26 +217,32 @@ static uint64_t source_id(const struct key_scan *scan, const struct source *s)
     return hash64_seed(s->name, strlen(s->name), hash64_seed(dc, strlen(dc), s->role));
 }
 
-static void request_page(struct key_scan *scan, const struct source *s)
+void key_scan_request(struct job *job, enum backup_request request, uint32_t dc, uint16_t member,
+                      const struct position *position, struct slice argument)
 {
-    static const char *const names[] = {
-        [BACKUP_PAGE] = "PAGE", [BACKUP_CHANGES] = "CHANGES", [BACKUP_RANGES] = "RANGES"};
-    const struct parts *parts = scan->parts;
-    struct pipeline *node = &scan->job->node;
+    struct pipeline *node = &job->node;
 
-    pipeline_begin(node, 4u + (scan->request != BACKUP_PAGE) + (s->dc > 0));
+    pipeline_begin(node, 4u + (request != BACKUP_PAGE) + (dc > 0));
     pipeline_text(node, "CW.BACKUP");
-    pipeline_text(node, names[scan->request]);
-    pipeline_number(node, s->member);
-    pipeline_word(node, slice_of(scan->from.b, POSITION_BYTES));
+    pipeline_text(node, backup_request_name(request));
+    pipeline_number(node, member);
+    pipeline_word(node, slice_of(position->b, POSITION_BYTES));
+    if (request != BACKUP_PAGE)
+        pipeline_word(node, argument);
+    if (dc > 0)
+        pipeline_text(node, job->dc_names[dc]);
+}
+
+static struct slice argument_for(const struct key_scan *scan, const struct source *s)
+{
+    const struct parts *parts = scan->parts;
+
     if (scan->request == BACKUP_CHANGES)
-        pipeline_word(
-            node, parts->filter->cursor(parts->filter_arg, scan->partition, source_id(scan, s)));
-    if (scan->request == BACKUP_RANGES)
-        pipeline_word(node, slice_of(scan->ranges, min_u64(scan->range_count, BACKUP_RANGES_MAX) *
-                                                       sizeof *scan->ranges));
-    if (s->dc > 0)
-        pipeline_text(node, scan->job->dc_names[s->dc]);
+        return parts->hooks.cursor(parts->hooks_arg, scan->partition, source_id(scan, s));
+    if (scan->request == BACKUP_PIN)
+        return slice_of(scan->pin, BACKUP_PIN_BYTES);
+    return slice_of(scan->ranges,
+                    min_u64(scan->range_count, BACKUP_RANGES_MAX) * sizeof *scan->ranges);
 }
 
 /* Request a page from the fallbacks, or from the others. A source keeps a page that covers scan->from. */
@@ -250,7 +257,8 @@ static void request_pages(struct key_scan *scan, bool fallbacks)
                        (scan->renews || !s->loaded ||
                         (s->page.more && position_compare(&s->page.next, from) <= 0));
         if (s->requested)
-            request_page(scan, s);
+            key_scan_request(scan->job, scan->request, s->dc, s->member, from,
+                             argument_for(scan, s));
     }
     scan->renews = fallbacks && node->pending > pending;
 }
@@ -445,16 +453,23 @@ static const struct source *first_object(const struct key_scan *scan)
     return first;
 }
 
-/* Merge the objects before `end`, or all if it is NULL. */
-static bool merge_pages(struct key_scan *scan, const struct position *end, key_scan_fn *each,
-                        void *arg)
+static uint64_t horizon_of(const struct key_scan *scan)
 {
-    const struct source *first;
     uint64_t horizon_ms = 0;
 
     for (const struct source *s = scan->sources; s < scan->sources + scan->count; s++)
         if (s->loaded && is_current(s) && s->page.horizon_ms > horizon_ms)
             horizon_ms = s->page.horizon_ms;
+    return horizon_ms;
+}
+
+/* Merge the objects before `end`, or all if it is NULL. */
+static bool merge_pages(struct key_scan *scan, const struct position *end, key_scan_fn *each,
+                        void *arg)
+{
+    const struct source *first;
+    uint64_t horizon_ms = horizon_of(scan);
+
     while ((first = first_object(scan)) != NULL &&
            (end == NULL || position_compare(&first->position, end) < 0)) {
         struct slice key = first->key;
@@ -465,10 +480,43 @@ static bool merge_pages(struct key_scan *scan, const struct position *end, key_s
         if (!merge_key(scan, key, true, 0) || !merge_key(scan, key, false, horizon_ms))
             return false;
         object_winner(&scan->merged, scan->job->started_ms, &winner, &live);
-        if ((live > 0 || scan->parts->filter != NULL) && !each(arg, &scan->merged))
+        if ((live > 0 || scan->purpose == FOR_BACKUP) && !each(arg, &scan->merged))
             return false;
     }
     return true;
+}
+
+bool key_scan_pin(struct key_scan *scan, struct slice key, struct key_pin *pin)
+{
+    uint32_t replicas = 0;
+
+    store_le64(pin->id, rand_id());
+    scan->pin = pin->id;
+    scan->request = BACKUP_PIN;
+    scan->from = position_of(key);
+    for (struct source *s = scan->sources; s < scan->sources + scan->count; s++)
+        s->loaded = false;
+    if (!load_pages(scan))
+        return false;
+    pin->count = 0;
+    for (struct source *s = scan->sources; s < scan->sources + scan->count; s++) {
+        while (s->object.len > 0 && !slice_equal(s->key, key))
+            if (!next_object(scan, s))
+                return false;
+        if (s->object.len > 0)
+            pin->holders[pin->count++] = (struct key_holder){s->dc, s->member, s->object};
+        replicas += s->dc == 0 && s->role != ROLE_FALLBACK;
+    }
+    pin->write_quorum = (uint32_t)min_u64(scan->parts->write_quorums[0], replicas);
+    pin->horizon_ms = horizon_of(scan);
+    pin->object = &scan->merged;
+    object_empty(&scan->merged, key);
+    return merge_key(scan, key, true, 0) && merge_key(scan, key, false, pin->horizon_ms);
+}
+
+bool key_scan_has_same_sources(const struct key_scan *scan)
+{
+    return scan->same_sources;
 }
 
 /* The parts. */
@@ -477,8 +525,7 @@ static bool end_partition(struct key_scan *scan)
 {
     const struct parts *parts = scan->parts;
 
-    if (parts->filter != NULL &&
-        !parts->filter->end(parts->filter_arg, scan->partition, scan->same_sources))
+    if (parts->hooks.end != NULL && !parts->hooks.end(parts->hooks_arg, scan, scan->partition))
         return false;
     scan->has_sources = false;
     scan->job->progress.done += scan->purpose == FOR_BACKUP;
@@ -496,7 +543,7 @@ static bool is_whole_partition(const struct key_scan *scan, const struct positio
            position_compare(&range->last, &last) == 0;
 }
 
-/* Pass the reports to the filter, and go on with the ranges that it chooses. */
+/* Pass the reports to the hook, and go on with the ranges that it chooses. */
 static bool choose_ranges(struct key_scan *scan)
 {
     const struct parts *parts = scan->parts;
@@ -512,7 +559,7 @@ static bool choose_ranges(struct key_scan *scan)
         /* A fallback without a vnode has no write from before the scan, so its empty page stands for all ranges. */
         s->loaded = s->loaded && s->rest.len == 0 && s->role == ROLE_FALLBACK;
     }
-    if (!parts->filter->begin(parts->filter_arg, scan->partition, reports, count, &ranges))
+    if (!parts->hooks.begin(parts->hooks_arg, scan->partition, reports, count, &ranges))
         return false;
     scan->ranges = (const struct position_range *)ranges.data;
     scan->range_count = ranges.len / sizeof *scan->ranges;
@@ -531,7 +578,7 @@ static bool begin_partition(struct key_scan *scan)
     scan->has_sources = true;
     scan->request = scan->parts->has_reports ? BACKUP_CHANGES : BACKUP_PAGE;
     return load_sources(scan, scan->partition) &&
-           (scan->parts->filter == NULL || scan->parts->has_reports || choose_ranges(scan));
+           (scan->parts->hooks.begin == NULL || scan->parts->has_reports || choose_ranges(scan));
 }
 
 /* Merge the objects up to the end of the shortest page. */
@@ -595,16 +642,8 @@ static bool scan_parts(struct parts *parts, key_scan_fn *each, void *arg)
     return ok;
 }
 
-bool key_scan_backup(struct job *job, key_scan_fn *each, void *arg)
-{
-    uint32_t arrived;
-
-    return watermark_await(job, WATERMARK_INBOUND, WATERMARK_US, &arrived) &&
-           scan_parts(new_parts(job, FOR_BACKUP, arrived), each, arg);
-}
-
-bool key_scan_changes(struct job *job, const struct key_scan_filter *filter, key_scan_fn *each,
-                      void *arg)
+bool key_scan_backup(struct job *job, const struct key_scan_hooks *hooks, key_scan_fn *each,
+                     void *arg)
 {
     uint32_t arrived;
 
@@ -614,9 +653,9 @@ bool key_scan_changes(struct job *job, const struct key_scan_filter *filter, key
 
     if (parts == NULL)
         return false;
-    parts->filter = filter;
-    parts->filter_arg = arg;
-    parts->has_reports = job->protocol >= PROTOCOL_CHANGE_REPORTS;
+    parts->hooks = *hooks;
+    parts->hooks_arg = arg;
+    parts->has_reports = hooks->begin != NULL && job->protocol >= PROTOCOL_CHANGE_REPORTS;
     return scan_parts(parts, each, arg);
 }
 

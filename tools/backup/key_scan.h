@@ -20,9 +20,7 @@
  * the scan. It must not use job->node. */
 typedef bool key_scan_fn(void *arg, const struct object *object);
 
-/* For a backup. Returns false after a failure, or if `each` did. With --allow-partial, too few members are no failure, and
- * set a bit of job->skipped_dcs. */
-bool key_scan_backup(struct job *job, key_scan_fn *each, void *arg);
+struct key_scan;
 
 /* What one member says of its changes in a partition. */
 struct key_scan_report {
@@ -31,7 +29,8 @@ struct key_scan_report {
     struct slice bytes; /* see core/object/change_report.h */
 };
 
-struct key_scan_filter {
+/* Without the first two, the scan reads everything. */
+struct key_scan_hooks {
     struct slice (*cursor)(void *arg, uint32_t partition, uint64_t source);
 
     /* Choose the struct position_range to read, which must stay valid until `end`. The reports come from enough members to
@@ -39,15 +38,39 @@ struct key_scan_filter {
     bool (*begin)(void *arg, uint32_t partition, const struct key_scan_report *reports,
                   uint32_t count, struct slice *ranges);
 
-    /* `same_sources`: the ranges were read from every member that has reported. */
-    bool (*end)(void *arg, uint32_t partition, bool same_sources);
+    /* All objects of the partition have been passed. It may use job->node. */
+    bool (*end)(void *arg, struct key_scan *scan, uint32_t partition);
 };
 
-/* For a recovery point: the same for the ranges that the filter chooses. `each` also receives objects without a live sibling. */
-bool key_scan_changes(struct job *job, const struct key_scan_filter *filter, key_scan_fn *each,
-                      void *arg);
+/* For a backup. `each` also receives the objects without a live sibling. Returns false after a failure, or if a callback did.
+ * With --allow-partial, too few members are no failure, and set a bit of job->skipped_dcs. */
+bool key_scan_backup(struct job *job, const struct key_scan_hooks *hooks, key_scan_fn *each,
+                     void *arg);
 
-/* For a restore: as key_scan_backup(), but --allow-partial excuses only remote data centres. */
+/* Has the partition been read from every member that has reported? */
+bool key_scan_has_same_sources(const struct key_scan *scan);
+
+struct key_pin {
+    uint8_t id[BACKUP_PIN_BYTES];
+    const struct object *object; /* merged */
+    uint64_t horizon_ms;
+    uint32_t write_quorum; /* of the local data centre */
+    uint32_t count;
+    struct key_holder {
+        uint32_t dc;
+        uint16_t member;
+        struct slice object;
+    } holders[LIMIT_MEMBERS];
+};
+
+/* For `end`: read one key of the partition again, and have its holders keep its pages. *pin is valid until the next call. */
+bool key_scan_pin(struct key_scan *scan, struct slice key, struct key_pin *pin);
+
+/* Queue a request to one member on job->node. */
+void key_scan_request(struct job *job, enum backup_request request, uint32_t dc, uint16_t member,
+                      const struct position *position, struct slice argument);
+
+/* For a restore: the live objects. --allow-partial excuses only remote data centres. */
 bool key_scan_all(struct job *job, key_scan_fn *each, void *arg);
 
 /* Fail unless a node of each remote data centre answers, or excuse it likewise. It works in either db0_mode. */

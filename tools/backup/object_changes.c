@@ -5,10 +5,12 @@
 #include "base/hash.h"
 #include "tools/backup/backup_objects.h"
 #include "tools/backup/change_ranges.h"
+#include "tools/backup/member_index.h"
 
 /* The partition that is being read in one part of the ring. */
 struct part {
     struct key_index_edit edit;
+    struct key_index_edit members; /* opened on demand */
     struct buf ranges;
     const struct position_range *next, *end; /* those that are not compared completely */
 };
@@ -19,7 +21,6 @@ struct point {
     int index_error; /* it has not been printed */
     struct backup_objects files;
     struct part parts[ARCHIVE_PARTS];
-    struct position replayed; /* the last record */
 };
 
 static bool index_ok(struct point *p, int rc)
@@ -43,8 +44,33 @@ static void close_parts(struct point *p)
 {
     for (struct part *part = p->parts; part < p->parts + ARCHIVE_PARTS; part++) {
         key_index_abort(&part->edit);
+        key_index_abort(&part->members);
         buf_free(&part->ranges);
     }
+}
+
+static bool commit_part(struct point *p, struct part *part)
+{
+    return index_ok(p, key_index_commit(&part->edit)) &&
+           index_ok(p, key_index_commit(&part->members));
+}
+
+static bool open_members(struct point *p, struct part *part)
+{
+    return part->members.index != NULL ||
+           index_ok(p, key_index_begin(&p->index, part->edit.partition, KEY_INDEX_MEMBERS,
+                                       &part->members));
+}
+
+static bool clear_members(struct point *p, struct part *part, struct indexed_key *key)
+{
+    if (key->type == MERGEABLE_NONE)
+        return true;
+    if (!open_members(p, part))
+        return false;
+    member_index_clear(&part->members, key);
+    key->type = MERGEABLE_NONE;
+    return index_ok(p, part->members.tree.error);
 }
 
 /* Comparing. */
@@ -73,7 +99,7 @@ static bool begin_partition(void *arg, uint32_t partition, const struct key_scan
     part->next = part->end = (const struct position_range *)ranges->data;
     if (rc == 0 && ranges->len > 0) {
         part->end += ranges->len / sizeof *part->end;
-        rc = key_index_begin(&p->index, partition, &part->edit);
+        rc = key_index_begin(&p->index, partition, KEY_INDEX_KEYS, &part->edit);
     }
     return index_ok(p, rc);
 }
@@ -90,8 +116,11 @@ static bool take_indexed(struct part *part, const struct position *last, struct 
     return false;
 }
 
-static bool write_delete(struct point *p, const struct indexed_key *key)
+static bool write_delete(struct point *p, struct part *part, struct indexed_key *key)
 {
+    if (key->type != MERGEABLE_NONE)
+        return clear_members(p, part, key) &&
+               backup_members_delete(&p->files, &key->position, key->key);
     return backup_objects_add(
         &p->files, &key->position,
         &(struct archive_object){ARCHIVE_TYPE_DELETED, key->key, slice_str("")});
@@ -108,61 +137,149 @@ static uint64_t next_expiry(const struct object *object, uint64_t now_ms)
     return earliest_ms;
 }
 
+static void insert_key(struct point *p, struct part *part, struct indexed_key *key,
+                       const struct object *object)
+{
+    key->digest = object_digest(object);
+    key->expiry_ms = next_expiry(object, p->job->started_ms);
+    key_index_insert(&part->edit, key);
+}
+
+/* If the key is `archived`, *key is its entry, which has been removed. */
+static bool compare_siblings(struct point *p, struct part *part, struct indexed_key *key,
+                             bool archived, const struct object *object, struct slice siblings)
+{
+    uint64_t body_hash = hash64(siblings.data, siblings.len);
+    bool unchanged = archived && key->type == MERGEABLE_NONE && key->body_hash == body_hash;
+
+    if (archived && (siblings.len == 0 || key->type != MERGEABLE_NONE) &&
+        !write_delete(p, part, key))
+        return false;
+    if (siblings.len == 0)
+        return true;
+    key->body_hash = body_hash;
+    insert_key(p, part, key, object);
+    if (unchanged)
+        throttle_charge(&p->job->throttle, siblings.len);
+    return unchanged ||
+           backup_objects_add(&p->files, &key->position,
+                              &(struct archive_object){ARCHIVE_TYPE_SIBLINGS, key->key, siblings});
+}
+
+static struct large_keys *large_keys_of(struct point *p, const struct part *part)
+{
+    return &p->files.parts[part - p->parts].large;
+}
+
 static bool compare_object(void *arg, const struct object *object)
 {
     struct point *p = arg;
-    struct indexed_key old, key = {.position = position_of(object->key),
-                                   .key = object->key,
-                                   .digest = object_digest(object),
-                                   .expiry_ms = next_expiry(object, p->job->started_ms)};
+    struct indexed_key key = {.position = position_of(object->key), .key = object->key};
     struct part *part = part_of(p, partition_of(p, &key.position));
+    uint64_t now_ms = p->job->started_ms;
     struct archive_object record;
-    bool archived = false, unchanged = false,
-         ok = backup_objects_encode(&p->files, object, &record);
+    bool archived = false;
 
-    if (part->next == part->end)
-        return job_unexpected_reply(p->job);
-    key.body_hash = hash64(record.body.data, record.body.len);
-    while (ok && take_indexed(part, &key.position, &old)) {
-        /* If another key shares the position and still exists, it follows as a new one. */
-        if (!slice_equal(old.key, key.key)) {
-            ok = write_delete(p, &old);
-        } else {
+    /* If another key shares the position and still exists, it is deleted here and follows as a new one. */
+    for (struct indexed_key old; take_indexed(part, &key.position, &old);) {
+        if (slice_equal(old.key, key.key)) {
+            key = old;
+            key.key = object->key;
             archived = true;
-            unchanged = old.body_hash == key.body_hash;
+        } else if (!write_delete(p, part, &old)) {
+            return false;
         }
     }
-    if (!ok || !index_ok(p, part->edit.tree.error))
+    if (part->next == part->end)
+        return job_unexpected_reply(p->job);
+    if (!index_ok(p, part->edit.tree.error))
         return false;
-    if (record.body.len == 0)
-        return !archived || write_delete(p, &key);
-    key_index_insert(&part->edit, &key);
-    if (unchanged)
-        job_advance(p->job, record.body.len);
-    return unchanged || backup_objects_add(&p->files, &key.position, &record);
+    if (!large_keys_wants(object, now_ms))
+        return backup_objects_encode(&p->files, object, &record) &&
+               compare_siblings(p, part, &key, archived, object, record.body);
+    if (archived)
+        key_index_insert(&part->edit, &key);
+    return (archived && key.digest == object_digest(object) &&
+            key.expiry_ms == next_expiry(object, now_ms)) ||
+           large_keys_note(large_keys_of(p, part), p->job, object);
 }
 
-static bool end_partition(void *arg, uint32_t partition, bool same_sources)
+static uint64_t most_members(const struct mergeable *state)
+{
+    uint64_t count = 0;
+
+    for (uint32_t i = 0; i < state->paged->part_count; i++)
+        count += state->paged->parts[i].size;
+    return count;
+}
+
+static int compare_members(struct point *p, struct part *part, struct indexed_key *key,
+                           struct pinned_key *large)
+{
+    const struct mergeable *state = &large->state;
+    /* If most members are gone, a list of the others is shorter. */
+    bool replaces =
+        large->is_repeated || key->type != state->type || most_members(state) < key->members / 2;
+    struct backup_members out = backup_members_begin(&p->files, large, replaces);
+
+    if (!open_members(p, part) || (replaces && !clear_members(p, part, key)))
+        return -ERR_CLOSED;
+    key->type = (uint8_t)state->type;
+    int rc = member_index_compare(&part->members, key, large, &out);
+
+    if (!index_ok(p, part->members.tree.error))
+        return -ERR_CLOSED;
+    if (rc == 0 && key->members == 0)
+        return write_delete(p, part, key) ? 0 : -ERR_CLOSED;
+    if (rc == 0 && !backup_members_end(&out, key->body_hash != state->expiry_ms))
+        return -ERR_CLOSED;
+    key->body_hash = state->expiry_ms;
+    insert_key(p, part, key, large->object); /* after a failure, for the next attempt to clear */
+    return rc;
+}
+
+static int compare_large_key(void *arg, struct pinned_key *large)
+{
+    struct point *p = arg;
+    struct indexed_key key = {.position = large->position, .key = large->object->key};
+    struct part *part = part_of(p, partition_of(p, &key.position));
+    bool archived = key_index_remove(&part->edit, &key);
+
+    if (!index_ok(p, part->edit.tree.error))
+        return -ERR_CLOSED;
+    /* No report names an unchanged patch, so the next point would read the key without it. */
+    if (large->needs_patches)
+        change_ranges_revisit(&p->index, &key.position);
+    if (large->is_collection)
+        return compare_members(p, part, &key, large);
+    return compare_siblings(p, part, &key, archived, large->object, buf_slice(&large->siblings))
+               ? 0
+               : -ERR_CLOSED;
+}
+
+static bool end_partition(void *arg, struct key_scan *scan, uint32_t partition)
 {
     struct point *p = arg;
     struct part *part = part_of(p, partition);
     struct position last = position_from_high(UINT64_MAX, UINT8_MAX);
 
     for (struct indexed_key old; take_indexed(part, &last, &old);)
-        if (!write_delete(p, &old))
+        if (!write_delete(p, part, &old))
             return false;
+    if (!large_keys_read(large_keys_of(p, part), p->job, scan, NULL, compare_large_key, p))
+        return false;
     /* A cursor says that the index reflects all of a member's earlier changes. */
-    if (!same_sources)
+    if (!key_scan_has_same_sources(scan))
         buf_clear(&p->index.partitions[partition].cursors);
-    return index_ok(p, key_index_commit(&part->edit));
+    return commit_part(p, part);
 }
 
 static bool write_point(struct point *p, struct changes *changes)
 {
-    static const struct key_scan_filter filter = {cursor_of, begin_partition, end_partition};
+    static const struct key_scan_hooks hooks = {cursor_of, begin_partition, end_partition};
     uint8_t version[KEY_INDEX_VERSION];
     bool ok = backup_objects_begin(&p->files, p->job, changes->full) &&
-              key_scan_changes(p->job, &filter, compare_object, p);
+              key_scan_backup(p->job, &hooks, compare_object, p);
 
     close_parts(p);
     p->index.time_ms = p->job->started_ms;
@@ -172,40 +289,55 @@ static bool write_point(struct point *p, struct changes *changes)
          index_ok(p, buf_append(&changes->next_position, version, sizeof version));
     changes->keys = 0;
     for (uint32_t i = 0; i < p->index.count; i++)
-        changes->keys += p->index.partitions[i].file.keys;
+        changes->keys += p->index.partitions[i].files[KEY_INDEX_KEYS].keys;
     return backup_objects_end(&p->files, ok);
 }
 
 /* Rebuilding the index. Records have no digests, so the next point reads all keys. It writes only those that differ. */
 
-static int replay_record(struct point *p, const struct archive_object *record)
+static bool replay_members(struct point *p, struct part *part, struct indexed_key *key,
+                           struct slice body)
 {
-    struct key_index_edit *edit = &p->parts[0].edit;
-    struct indexed_key old, key = {.position = position_of(record->key),
-                                   .key = record->key,
-                                   .body_hash = hash64(record->body.data, record->body.len)};
+    struct member_record record;
+
+    ASSERT(member_record_decode(body, &record));
+    if (!open_members(p, part) ||
+        (record.flags & MEMBER_RECORD_REPLACES && !clear_members(p, part, key)))
+        return false;
+    if (record.type == MERGEABLE_NONE)
+        return true;
+    member_index_apply(&part->members, key, record.changes);
+    key->type = (uint8_t)record.type;
+    key->body_hash = record.expiry_ms;
+    key_index_insert(&part->edit, key);
+    return index_ok(p, part->members.tree.error);
+}
+
+static bool replay_record(struct point *p, const struct archive_object *record)
+{
+    struct part *part = &p->parts[0];
+    struct indexed_key key = {.position = position_of(record->key), .key = record->key};
     uint32_t partition = partition_of(p, &key.position);
 
-    if (edit->index == NULL || edit->partition != partition ||
-        position_compare(&key.position, &p->replayed) <= 0) {
-        int rc = key_index_commit(edit);
-
-        if (rc != 0 || (rc = key_index_begin(&p->index, partition, edit)) != 0)
-            return rc;
-    }
-    p->replayed = key.position;
-    while (key_index_take(edit, &key.position, &key.position, &old))
-        if (!slice_equal(old.key, key.key))
-            key_index_insert(edit, &old);
-    if (record->type != ARCHIVE_TYPE_DELETED)
-        key_index_insert(edit, &key);
-    return edit->tree.error;
+    /* Only a commit compacts the files, so each pass over a partition gets one. */
+    if ((part->edit.index == NULL || part->edit.partition != partition ||
+         position_compare(&key.position, &part->edit.passed) <= 0) &&
+        !(commit_part(p, part) &&
+          index_ok(p, key_index_begin(&p->index, partition, KEY_INDEX_KEYS, &part->edit))))
+        return false;
+    key_index_remove(&part->edit, &key);
+    if (record->type == ARCHIVE_TYPE_MEMBERS)
+        return replay_members(p, part, &key, record->body);
+    key.body_hash = hash64(record->body.data, record->body.len);
+    if (record->type == ARCHIVE_TYPE_SIBLINGS)
+        key_index_insert(&part->edit, &key);
+    return index_ok(p, part->edit.tree.error);
 }
 
 static bool replay_block(void *p, struct slice records)
 {
     for (struct archive_object record; archive_take_object(&records, &record);)
-        if (!index_ok(p, replay_record(p, &record)))
+        if (!replay_record(p, &record))
             return false;
     return true;
 }
@@ -226,8 +358,7 @@ static bool rebuild_index(struct point *p, struct changes *changes,
              p->index.path);
     p->index_error = 0;
     bool ok = index_ok(p, key_index_clear(&p->index)) &&
-              history->replay(history->source, replay_block, p) &&
-              index_ok(p, key_index_commit(&p->parts[0].edit)) &&
+              history->replay(history->source, replay_block, p) && commit_part(p, &p->parts[0]) &&
               index_ok(p, key_index_save(&p->index, changes->position.data));
 
     close_parts(p);

@@ -117,6 +117,11 @@ static bool match_databases(struct plan *plan)
     if (a->has_field_expiry && !job.has_catalog)
         return job_fail(&job, "the backup has hash fields with TTLs, which need protocol 7 on "
                               "every member: finish the upgrade");
+    if (a->has_large_collections && restores_objects() && job.protocol < PROTOCOL_PAGED_COLLECTIONS)
+        return job_fail(&job,
+                        "the backup has large collections in database 0, which need protocol %d on "
+                        "every member: finish the upgrade",
+                        PROTOCOL_PAGED_COLLECTIONS);
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
         plan->sources[database] = (struct restore_source){.database = database};
         if (job.only == 0 ? !check_counterpart(database)

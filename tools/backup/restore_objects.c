@@ -8,6 +8,7 @@
 #include "core/object/object_backup.h"
 #include "tools/backup/changes.h"
 #include "tools/backup/key_scan.h"
+#include "tools/backup/restore_members.h"
 
 #include <stdio.h>
 
@@ -177,6 +178,7 @@ struct lane {
 struct loader {
     struct job *job;
     struct lane lanes[LANES];
+    struct restore_members members;
 };
 
 static bool is_expired(const struct job *job, struct slice siblings)
@@ -206,19 +208,28 @@ static void send_part(struct pipeline *p, struct slice key, int64_t part, struct
     }
 }
 
-static void send_block(const struct job *job, struct lane *lane)
+static void send_block(struct loader *l, struct lane *lane)
 {
     struct slice rest = lane->records;
 
     lane->keys = 0;
     lane->failed = false;
-    for (struct archive_object object; archive_take_object(&rest, &object); lane->keys++) {
-        if (object.type == ARCHIVE_TYPE_DELETED || is_expired(job, object.body)) {
+    for (struct archive_object object; archive_take_object(&rest, &object);) {
+        if (object.type == ARCHIVE_TYPE_MEMBERS) {
+            lane->keys += restore_members_send(&l->members, &lane->node, &object);
+            continue;
+        }
+        lane->keys++;
+        if (object.type == ARCHIVE_TYPE_DELETED || is_expired(l->job, object.body)) {
             /* An earlier file may have the key. */
             if (lane->stream.file.is_change)
                 begin_command(&lane->node, "DEL", object.key, 0);
             continue;
         }
+        /* In an archive, a later record of the key would not end it as a large collection. */
+        if (l->job->protocol >= PROTOCOL_PAGED_COLLECTIONS && l->job->archive.packs == NULL &&
+            restore_members_send_inline(&l->members, &lane->node, &object))
+            continue;
         for (int64_t part = 0; object.body.len > 0; part++)
             send_part(&lane->node, object.key, part, &object.body);
     }
@@ -274,7 +285,7 @@ static bool end_block(struct loader *l, struct lane *lane)
         if (!job_archive_ok(job, read_block(l, lane)))
             return false;
     }
-    send_block(job, lane);
+    send_block(l, lane);
     return true;
 }
 
@@ -331,5 +342,7 @@ bool restore_objects_load(struct job *job)
         archive_stream_close(&l.lanes[i].stream);
         buf_free(&l.lanes[i].batch);
     }
+    ok = ok && restore_members_finish(&l.members, job);
+    restore_members_free(&l.members);
     return ok;
 }

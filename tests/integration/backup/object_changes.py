@@ -77,7 +77,7 @@ def a_lost_outdated_or_damaged_index_is_rebuilt_without_a_full_copy() -> None:
     shutil.move(path("outdated"), CACHE)
     change_some()
     add_small_point(rebuilds=True)
-    for name in glob.glob(CACHE + "/*/7.?"):
+    for name in glob.glob(CACHE + "/*/7.keys.?"):
         os.truncate(name, 100)
     write(FROM, 0, [("DEL", KEYS.pop()) for _ in range(100)])
     add_small_point(rebuilds=True)
