@@ -22,8 +22,10 @@
 #define BUFFER_BYTES   ((size_t)128 << 20) /* of those together; beyond it, a file may repeat rows */
 #define BLOCK_BYTES    ((size_t)256 << 10)
 
-/* After a short page, the leader gets this long to read ahead. */
-#define READ_AHEAD_NS 2000000
+/* A leader reads so far ahead, for all shards together. While its pages are shorter, the pause between requests grows. */
+#define READ_AHEAD_BYTES ((size_t)4 << 20)
+#define PAUSE_LEAST_NS   1000000
+#define PAUSE_MOST_NS    32000000
 
 /* Saving a point is an entry itself. So a shard without changes keeps its old point until it is this many entries behind. */
 #define IDLE_ENTRIES 8
@@ -311,7 +313,7 @@ static enum outcome end_files(struct source *s, enum outcome outcome)
 
 /* The log. */
 
-static enum outcome take_page(struct source *s, struct shard *shard, size_t *bytes)
+static enum outcome take_page(struct source *s, struct shard *shard, size_t *longest)
 {
     const struct reply *reply;
     enum outcome outcome = read_reply(s, &reply);
@@ -327,7 +329,7 @@ static enum outcome take_page(struct source *s, struct shard *shard, size_t *byt
     if (!allocated(s->job, rc))
         return FAILED;
     shard->read = last;
-    *bytes += records.len;
+    *longest = max_u64(*longest, records.len);
     if (reply->number >= 6) {
         shard->file.revision = (uint64_t)reply_at(reply, 3)->number;
         shard->file.seed = (uint64_t)reply_at(reply, 4)->number;
@@ -362,6 +364,8 @@ static enum outcome read_logs(struct source *s)
 {
     uint32_t database = s->changes->database, count;
     struct shard *requested[SHARDS_AT_ONCE];
+    size_t half_page = max_u64(READ_AHEAD_BYTES / 2 / s->count, BLOCK_BYTES);
+    uint64_t pause_ns = PAUSE_LEAST_NS;
     enum outcome outcome = DONE;
 
     for (uint32_t i = 0; i < s->count; i++)
@@ -369,16 +373,20 @@ static enum outcome read_logs(struct source *s)
                                                   .shard_bits = s->job->shard_bits[database]};
     while (outcome == DONE && (count = request_pages(s, requested)) > 0) {
         bool has_ended_one = false;
-        size_t bytes = 0;
+        size_t longest = 0;
 
         for (uint32_t i = 0; i < count && outcome != FAILED; i++) {
-            enum outcome one = take_page(s, requested[i], &bytes);
+            enum outcome one = take_page(s, requested[i], &longest);
 
             outcome = one != DONE ? one : outcome;
             has_ended_one |= requested[i]->read == requested[i]->end;
         }
-        if (!has_ended_one && bytes < BLOCK_BYTES)
-            nanosleep(&(struct timespec){.tv_nsec = READ_AHEAD_NS}, NULL);
+        if (has_ended_one || longest >= half_page) {
+            pause_ns = max_u64(pause_ns / 4, PAUSE_LEAST_NS);
+        } else {
+            nanosleep(&(struct timespec){.tv_nsec = (long)pause_ns}, NULL);
+            pause_ns = min_u64(2 * pause_ns, PAUSE_MOST_NS);
+        }
     }
     return end_files(s, outcome);
 }
