@@ -9,7 +9,6 @@
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_snapshot.h"
 #include "core/linearizable/group/group_fragment.h"
-#include "core/linearizable/group/group_slots.h"
 #include "tests/group/memory_items.h"
 
 #include <stdlib.h>
@@ -615,30 +614,20 @@ static bool disk_drop_rows(void *context, uint64_t snapshot_bytes)
     return true;
 }
 
-/* As in the store, an archive gives way on a filling disk. */
-static uint64_t needed_by_archives(const struct memory_disk *d)
-{
-    bool found;
-    size_t at = memory_rows_seek(&d->live.rows, group_slots_key(), &found);
-
-    if (!found || d->faults.nearly_full || d->faults.full)
-        return UINT64_MAX;
-    return group_slots_log_needed(d->live.rows.at[at]->row.value, d->live.base.point.index);
-}
-
 static struct raft_point discardable(const struct memory_disk *d, uint64_t log_needed)
 {
     const struct memory_disk_options *o = &d->options;
     uint64_t index = d->flushed.index > o->kept_entries ? d->flushed.index - o->kept_entries : 0;
     uint64_t most = FLUSHES_KEPT * (uint64_t)o->flush_entries;
+    uint64_t archived = memory_rows_log_needed(&d->live.rows, d->live.base.point.index);
 
     /* As in the store, a snapshot of more rows may keep more of the log, until its receiver has replayed that. */
     if (log_needed < d->sent_at)
         most += d->live.rows.count;
     if (log_needed < index && index - log_needed < most)
         index = log_needed;
-    if (needed_by_archives(d) < index)
-        index = needed_by_archives(d);
+    if (archived < index && !d->faults.nearly_full && !d->faults.full)
+        index = archived;
     if (d->live.damaged || index <= d->live.base.point.index)
         return (struct raft_point){0};
     return point_of(entry_of(&d->live, index));

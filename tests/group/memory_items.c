@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/group/group_slots.h"
 
 #include <stdlib.h>
 
@@ -121,4 +122,12 @@ bool memory_rows_damaged(const struct items *rows)
         if (rows->at[i]->damaged)
             return true;
     return false;
+}
+
+uint64_t memory_rows_log_needed(const struct items *rows, uint64_t base_index)
+{
+    bool found;
+    size_t at = memory_rows_seek(rows, group_slots_key(), &found);
+
+    return found ? group_slots_log_needed(rows->at[at]->row.value, base_index) : UINT64_MAX;
 }

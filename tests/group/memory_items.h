@@ -52,4 +52,7 @@ void memory_rows_mix(struct items *rows, const struct items *newer, uint64_t sal
 
 bool memory_rows_damaged(const struct items *rows);
 
+/* group_slots_log_needed() for their replication slots. */
+uint64_t memory_rows_log_needed(const struct items *rows, uint64_t base_index);
+
 #endif
