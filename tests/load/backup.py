@@ -9,8 +9,10 @@ from collections.abc import Iterator
 from typing import Any
 
 from lib import BUILD
+from recovery_points import ROWS as POINT_ROWS, Bench
 from systems import Clockwise, command
 
+ROWS = ("full", *POINT_ROWS)
 TOOL = os.path.join(BUILD, "clockwise")
 BACKUP_FLOOR, BACKUP_AIM = 100_000, 400_000  # keys/s
 RESTORE_FLOOR = 0.5  # of the rate of SET
@@ -19,7 +21,7 @@ PIPELINE = 64
 
 @contextlib.contextmanager
 def cluster(database: int) -> Iterator[Clockwise]:
-    system = Clockwise("clockwise", 3, 1)
+    system = Clockwise("clockwise", 3, 1, "allow_flush=yes")
     system.flags += ["--database", database]
     try:
         status, text = command(TOOL, "-p", port(system), "wait", "--timeout", "2m")
@@ -59,7 +61,7 @@ def show(report: list[dict[str, Any]], row: str, rate: float, floor: float, aim:
                    "verdict": verdict, "detail": detail})
 
 
-def backup(args: Namespace, report: list[dict[str, Any]]) -> None:
+def full(args: Namespace, report: list[dict[str, Any]]) -> None:
     for database in (0, 1):
         with tempfile.TemporaryDirectory(prefix="cw-bench-") as directory:
             with cluster(database) as source:
@@ -75,3 +77,12 @@ def backup(args: Namespace, report: list[dict[str, Any]]) -> None:
                 sets = fill["set"]["ops"]
                 show(report, f"restore, database {database}", rate, RESTORE_FLOOR * sets, None,
                      f"{rate / sets:.2f} x SET ({fill['cpu_seconds'] / args.keys * 1e6:.2f} us per key); {cost}")
+
+
+def backup(args: Namespace, report: list[dict[str, Any]]) -> None:
+    rows = [row for row in args.row or () if row in ROWS] or list(ROWS)
+    if "full" in rows:
+        full(args, report)
+    for database in (0, 1) if rows != ["full"] else ():
+        with cluster(database) as system:
+            Bench(args, report, system, database).run(rows)
