@@ -3,3 +3,5 @@
 test-backup: deps
 	@$(MAKE) --no-print-directory -j2 programs
 	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/backup/faults.py
+	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/backup/history.py
+	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/backup/log_archiving.py

@@ -1,6 +1,7 @@
 """What the tests of backup and restore share: the tool, patient clients, and a comparable copy of a database."""
 import atexit
 import contextlib
+import json
 import os
 import shutil
 import subprocess
@@ -15,6 +16,7 @@ MARKER = "clockwise:restore-in-progress"
 
 ROOT = tempfile.mkdtemp(prefix="cw-backup-")
 atexit.register(shutil.rmtree, ROOT, ignore_errors=True)
+os.environ["XDG_CACHE_HOME"] = os.path.join(ROOT, "cache")  # for the key indexes of archives
 
 
 def path(name: str) -> str:
@@ -42,6 +44,12 @@ def running(port: int, verb: str, *words: str) -> Iterator["subprocess.Popen[str
             yield process
         finally:
             process.kill()
+
+
+def points(archive: str) -> list[Any]:
+    """The recovery points, oldest first."""
+    listing = subprocess.check_output([os.path.join(BUILD, "clockwise"), "backup", "--list", "--json", archive])
+    return list(json.loads(listing)["points"])
 
 
 def connect(port: int, database: int) -> Redis:
