@@ -149,6 +149,10 @@ bool point_time_parse_span(const char *text, uint64_t *span_ms)
     char plain[TEXT_MOST] = "";
     const char *at = plain;
 
+    /* To systemd and rclone, M is a month. */
+    for (const char *m = text; (m = strchr(m, 'M')) != NULL; m++)
+        if (!isalpha((unsigned char)m[1]))
+            return false;
     return normalize(text, plain) && take_span(&at, span_ms) && *at == '\0';
 }
 
@@ -273,7 +277,9 @@ static bool take_field(const char **at, struct fields *f)
         take_word(at, "st nd rd th");
         return set_once(&f->day, n);
     }
-    if (!f->has_clock || f->zone[0] != '\0' || letters < 3 || letters > 5)
+    /* The name of a zone. Some programs print one after the offset. */
+    if (!f->has_clock || f->zone[0] != '\0' || letters < 3 || letters > 5 ||
+        (f->has_offset && f->offset_s == 0))
         return false;
     memcpy(f->zone, *at, letters);
     *at += letters;
