@@ -15,6 +15,7 @@
 #define MEMBERS_MOST   64
 #define FIRST_PAUSE_US 250000
 #define LAST_PAUSE_US  10000000
+#define RETURN_US      300000000 /* from another member to the given address */
 #define SIGNAL_POLL_MS 200
 #define SAME_SIGNAL_US 500000 /* timeout(1) and sudo deliver one signal twice */
 
@@ -29,6 +30,7 @@ struct follower {
     struct address address;       /* which that may point into */
     struct address members[MEMBERS_MOST];
     size_t count, turn;
+    uint64_t moved_us;
 };
 
 static _Atomic uint64_t stopped_us;
@@ -109,6 +111,7 @@ static void choose_next_node(struct follower *f)
     if (!used_given || f->count < 2 || f->given->socket != NULL)
         return;
     f->address = f->members[f->turn++ % f->count];
+    f->moved_us = clock_mono_us();
     f->conf.host = f->address.host;
     f->conf.port = f->address.port;
 }
@@ -117,6 +120,9 @@ static bool attempt_point(struct follower *f)
 {
     struct archiver *w = f->archiver;
 
+    if (clock_mono_us() - f->moved_us > RETURN_US)
+        f->conf = *f->given;
+    w->storage.why[0] = '\0';
     w->job->status = STATUS_FAILED;
     w->job->failing_since_us = 0;
     bool connected = job_connect(w->job, &f->conf), ok = connected && archiver_add_point(w);
@@ -124,7 +130,7 @@ static bool attempt_point(struct follower *f)
     if (ok)
         learn_members(f);
     pipeline_close(&w->job->node);
-    if (!ok)
+    if (!ok && w->storage.why[0] == '\0')
         choose_next_node(f);
     /* Also after a failure, because the store may be full. */
     if (connected)

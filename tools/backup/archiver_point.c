@@ -18,6 +18,8 @@
 #define CHANGE_POINTS_LEAST 2000
 #define POINT_WEIGHT        ((uint64_t)64 << 10)
 
+#define CLOCK_SKEW_MS 5000
+
 struct draft {
     struct archiver *archiver;
     struct job *job;
@@ -214,6 +216,11 @@ static bool end_point(struct draft *d, struct buf *manifest)
     ASSERT(!job->archive.partial && job->skipped_dcs == 0);
     if (!job_read_time(job, &now_ms) || !storage_ok(d, pack_end_point(job->archive.packs)))
         return false;
+    if (now_ms + CLOCK_SKEW_MS < d->archiver->last.time_ms)
+        job_warn(job,
+                 "the clock of %s is behind the last recovery point, so this one is dated too "
+                 "late: check the nodes' clocks",
+                 job->node.address);
     d->point.time_ms = max_u64(now_ms, d->archiver->last.time_ms + 1);
     d->point.has_field_expiry = job->archive.has_field_expiry;
     d->point.users_state = job->archive.users_state;

@@ -92,7 +92,7 @@ static bool put_lease(struct storage_lock *lock, struct storage *s, uint64_t now
     gethostname(host, sizeof host - 1);
     snprintf(lease.name, sizeof lease.name, "%" PRIu64 "-%" PRIu64 "-%" PRIu64 "-%.32s", now_ms,
              lock->machine, lock->owner, host);
-    if (!storage_put(s, STORAGE_LOCK_FOLDER, lease.name, slice_str("clockwise backup\n")))
+    if (!storage_put(s, STORAGE_LOCK_FOLDER, lease.name, slice_str("")))
         return false;
     delete_lease(lock, lock->lease);
     lock->lease = lease;
