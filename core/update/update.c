@@ -19,6 +19,9 @@ _Static_assert(MERGEABLE_STRING == (int)DATA_STRING && MERGEABLE_SET == (int)DAT
 /* What counts against LIMIT_DATA_READ: a command for each inline cell, and the access to a member in pages. */
 enum { COMMAND_COST = 4, PAGED_COST = 128 };
 
+/* The coordinator holds the reply of an update until that has its quorum. */
+#define REPLY_BYTES ((size_t)20 << 20)
+
 struct host {
     struct update_key *keys;
     struct update_copy *copies; /* in place of the keys */
@@ -238,6 +241,11 @@ int update_execute(struct update_key *keys, uint32_t count, struct slice request
     rand_seed(&host.rand, seed);
     int rc = execute(&host, &lender, request, may_write, reply);
 
+    if (may_write && resp_len(reply) > REPLY_BYTES) {
+        resp_clear(reply);
+        resp_error(reply, DATA_TOO_MUCH);
+        rc = -ERR_LIMIT;
+    }
     for (uint32_t i = 0; i < count; i++) {
         struct mergeable *s = &keys[i].state;
 

@@ -453,6 +453,16 @@ static void run_batched(struct data_txn *txn, struct slice request, bool may_wri
     txn->lookups = (struct data_lookups){0};
 }
 
+static bool is_one_read(struct slice request)
+{
+    struct slice name, key;
+    const struct data_command *command = take_name_and_key(&request, &(uint64_t){0}, &name, &key)
+                                             ? data_command_lookup(1, &name)
+                                             : NULL;
+
+    return command != NULL && !command->writes;
+}
+
 static void run_batch(struct data_txn *txn, struct slice *rest, bool may_write,
                       struct resp_out *reply, char failure[FAILURE_BYTES],
                       struct data_timing *timing)
@@ -471,6 +481,12 @@ static void run_batch(struct data_txn *txn, struct slice *rest, bool may_write,
         uint64_t after_ns = elapsed_ns(txn);
 
         ASSERT(reply->sealed == 0 && buf_len(&reply->buf) > start);
+        /* The outcome of the writes must not wait behind a long reply, or get lost with it. */
+        if (i > 0 && buf_len(&reply->buf) - start > BATCH_REPLY_BYTES && is_one_read(request)) {
+            reply->buf.end = reply->buf.start + start - BATCH_HEADER;
+            rest->len = 0;
+            return;
+        }
         store_le32(own - sizeof(uint32_t), (uint32_t)(buf_len(&reply->buf) - start));
         data_timing_add_command(timing, i, after_ns - before_ns);
         before_ns = after_ns;

@@ -86,6 +86,8 @@ def long_replies_end_a_batch_early() -> None:
     r("HSET", "long", "v", value)
     equal(r.pipeline([("HINCRBY", "long", "n", 1), ("HGET", "long", "v")] * 20),
           [reply for i in range(1, 21) for reply in (i, value)])
+    equal(r.pipeline([("HINCRBY", "long", "m", 1), ("HMGET", "long", *"vvv")] * 5),
+          [reply for i in range(1, 6) for reply in (i, [value] * 3)])
 
 
 @case

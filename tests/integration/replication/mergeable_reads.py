@@ -74,6 +74,9 @@ def too_much_work_is_refused_with_the_remedy() -> None:
     r("SADD", "wide", *(b"%d" % i + b"w" * 100_000 for i in range(10)))
     for reply in r.pipeline([("SUNION", *["wide"] * 100), ("SRANDMEMBER", "wide", -1000)]):
         assert isinstance(reply, Error) and "SSCAN" in str(reply), str(reply)[:200]
+    reply = r.pipeline([("MULTI",), ("SRANDMEMBER", "wide", -220), ("SADD", "wide", "m"), ("EXEC",)])[-1]
+    assert isinstance(reply, Error) and "SSCAN" in str(reply), str(reply)[:200]
+    equal(r("SCARD", "wide"), 10)
 
 
 @case
