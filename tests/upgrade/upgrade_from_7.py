@@ -106,6 +106,28 @@ class LongStrings:
             same(dict(zip(self.values, call(cluster.port(k), CONVERTED, "MGET", *self.values))), self.values)
 
 
+class Leaderboard:
+    """A sorted set of database 0 that becomes paged after the upgrade. Each node sends it a pipeline."""
+    MEMBERS = 2000
+
+    def __init__(self):
+        self.round = 0
+        call(cluster.port(1), 0, "ZADD", "leaderboard", *(word for i in range(self.MEMBERS) for word in (-1, i)))
+
+    def check(self):
+        for k in NODES:
+            self.round += 1
+            write(cluster.port(k), 0, [("ZADD", "leaderboard", self.round, i) for i in range(5)])
+            expect(cluster.port(k), 0, [(("ZCARD", "leaderboard"), self.MEMBERS),
+                                        (("ZCOUNT", "leaderboard", self.round, self.round), 5)])
+
+    @staticmethod
+    def try_new_features(k):
+        with cluster.redis(k) as r:
+            return r.pipeline([("ZADD", "leaderboard", "GT", "CH", 0, 99),
+                               ("HSET", "outgrown", "a", bytes(1 << 20), "b", bytes(1 << 20))])
+
+
 def has_stages(database, stages):
     return all(conversions(cluster.data_dir(k), database) == stages for k in NODES)
 
@@ -161,7 +183,7 @@ rolling = Rolling(os.environ["CLOCKWISE_RELEASE_7"], [
     f"requirepass={FILE_PASSWORD}", f"aclfile={ACL_FILE}"])
 cluster = rolling.cluster
 every_type, catalog, field_ttls, rows = EveryType(cluster), Catalog(cluster), FieldTtls(), Rows()
-rolling.loads += [every_type, catalog, field_ttls, LongStrings()]
+rolling.loads += [every_type, catalog, field_ttls, LongStrings(), Leaderboard()]
 Key.reads_first = True
 load = traffic = None
 load_keys = []
@@ -205,6 +227,8 @@ def users_and_functions_change_through_old_and_new_nodes():
     replace(2, "stop", True)
     rolling.protocol_is(lambda version: version == RELEASED_PROTOCOL)
     check_slow_log()
+    best_score, growth = map(str, Leaderboard.try_new_features(1))
+    assert "protocol 8" in best_score and growth.startswith("ERR value exceeds"), (best_score, growth)
 
 
 @case
@@ -221,6 +245,7 @@ def the_cluster_moves_to_the_new_protocol_with_its_last_node():
     rolling.protocol_is(lambda version: version > RELEASED_PROTOCOL)
     catalog.compare()
     rolling.check_state(2)
+    equal(Leaderboard.try_new_features(1), [1, 2])
     check_slow_log()
 
 

@@ -30,6 +30,14 @@ KEYS = {
                ("XGROUP", "CREATE", "@", "g", 0), ("XREADGROUP", "GROUP", "g", "c", "COUNT", 3, "STREAMS", "@", ">")],
 }
 
+# Database 0 keeps such collections in pages.
+MANY = ["a", "b", "c", *(f"m{i:03}" for i in range(600))]
+PAGED_KEYS = {
+    "hash": [("HSET", "@", *(word for i, member in enumerate(MANY) for word in (member, i)))],
+    "set": [("SADD", "@", *MANY)],
+    "zset": [("ZADD", "@", *(word for pair in enumerate(MANY) for word in pair))],
+}
+
 # A leading ~ ignores the order within the reply. With ?, the reply depends on the time, the node or chance, and only
 # its structure counts. With !, only its type counts, or the prefix of its error.
 DATA_EXAMPLES = f"""
@@ -120,11 +128,11 @@ DATABASES, SHARDED, SCRIPTED = range(5), (3, 4), (2, 4)
 
 
 class Example:
-    def __init__(self, number, text):
+    def __init__(self, number, text, fills=KEYS):
         self.text, self.mark = text, text[0] if text[0] in "~?!" else ""
         words = text.removeprefix(self.mark).split()
         self.words = [f"{word[1:]}:{number}" if word[0] == "@" else word for word in words]
-        self.keys = {key: KEYS[word.strip("@2")] for word, key in zip(words, self.words) if word[0] == "@"}
+        self.keys = {key: fills[word.strip("@2")] for word, key in zip(words, self.words) if word[0] == "@"}
 
 
 def split(examples):
@@ -132,6 +140,8 @@ def split(examples):
 
 
 DATA = [Example(number, text) for number, text in enumerate(split(DATA_EXAMPLES))]
+PAGED = [Example(f"paged{number}", text, KEYS | PAGED_KEYS) for number, text in enumerate(split(DATA_EXAMPLES))
+         if re.search("@(hash|set|zset)", text)]
 OTHERS = [Example(0, "!" + text) for text in split(OTHER_EXAMPLES)]
 
 
@@ -228,6 +238,23 @@ def commands_on_stored_keys_reply_as_from_memory():
     fetches = strict.total("cold_fetches") - before
     print(f"# {len(DATA)} examples, {fetches} fetches")
     assert fetches > 2 * len(DATA)
+
+
+@case
+def so_do_commands_on_the_paged_collections_of_database_0():
+    examples = [example for example in PAGED if "not supported" not in str(plain.run(0, Example("none", example.text)))]
+    for node in (strict, plain):
+        with node.connect(0) as r:
+            for key, commands in (item for example in examples for item in example.keys.items()):
+                r.pipeline([[key if word == "@" else word for word in command] for command in commands])
+    strict.await_flush()
+    before = strict.total("cold_fetches")
+    for example in examples:
+        time.sleep(0.012)
+        got, wanted = strict.run(0, example), plain.run(0, example)
+        assert example.mark == "!" or not isinstance(got, Error), (example.text, got)
+        equal(comparable(got, example.mark), comparable(wanted, example.mark), example.text)
+    assert strict.total("cold_fetches") - before > 2 * len(examples) > 100
 
 
 @case
