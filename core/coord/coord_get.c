@@ -444,7 +444,8 @@ static int take_in(struct coord *c, struct request *r, uint8_t target, struct sl
     if (coord_standing(c, r->partition, &horizon_ms) == STANDING_AWAY)
         return take_aside(c, r, key, object, out);
     rc = coord_merge_in(c, r->partition, &r->pos, &key, object, true, out);
-    if (rc == LARGE_LACKS_PAGES && ring_keeps(c->index, r->partition, c->view->self))
+    if (rc == LARGE_LACKS_PAGES &&
+        (r->u.get.setup.blocking || ring_keeps(c->index, r->partition, c->view->self)))
         rc = large_pull(c, &r->pos, &c->theirs, r->member[target], LARGE_CLIENT_PATIENCE_US);
     if (rc == 0 || rc == -ERR_COLD || out->object.len == 0)
         return rc;

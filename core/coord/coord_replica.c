@@ -296,8 +296,9 @@ static int merge(struct coord *c, const struct asker *asker, const struct msg_ME
         return -ERR_NOTWHOLE;
     rc = merge_in(c, place.partition, &place.pos, NULL, m->object, (m->flags & MAY_BE_DEAD) != 0,
                   asker->relay ? NULL : asker, &merged);
-    /* A fallback does not copy a large collection for the sake of one write. */
-    if (rc == LARGE_LACKS_PAGES && ring_keeps(c->index, place.partition, c->view->self))
+    /* A fallback does not copy a large collection for the sake of one write. A blocking read repair needs the copy. */
+    if (rc == LARGE_LACKS_PAGES &&
+        (m->repair != 0 || ring_keeps(c->index, place.partition, c->view->self)))
         return large_pull(c, &place.pos, &c->theirs, asker->member,
                           m->flags & MAY_BE_DEAD ? LARGE_BACKGROUND_PATIENCE_US
                                                  : LARGE_CLIENT_PATIENCE_US);
