@@ -3,6 +3,7 @@
 
 #include "base/number.h"
 #include "core/coord/coord_cold.h"
+#include "core/coord/coord_remote.h"
 #include "core/coord/coord_rmw.h"
 
 #define ACTIVE_KEYS   16384
@@ -272,16 +273,21 @@ int large_load_own(struct coord *c, const struct position *pos)
     return 0;
 }
 
-int large_store_own(struct large_key *k, struct slice object)
+static int store_admitted(const struct large_key *k, struct slice object)
 {
     struct coord *c = k->c;
     uint64_t lsn = 0;
-    int rc = large_admit(c, &k->store.owner, &c->large->own, object);
+    int rc = c->host.store(c->host.arg, k->partition, &k->store.owner, object, false, &lsn);
 
-    if (rc == 0)
-        rc = c->host.store(c->host.arg, k->partition, &k->store.owner, object, false, &lsn);
     c->last_lsn = max_u64(c->last_lsn, lsn);
     return rc;
+}
+
+int large_store_own(struct large_key *k, struct slice object)
+{
+    int rc = large_admit(k->c, &k->store.owner, &k->c->large->own, object);
+
+    return rc != 0 ? rc : store_admitted(k, object);
 }
 
 static void announce(const struct large_key *k, struct slice object)
@@ -294,6 +300,27 @@ static void announce(const struct large_key *k, struct slice object)
     for (uint8_t i = 0; i < walk->primaries; i++)
         if (walk->member[i] != c->view->self)
             coord_send(c, walk->member[i], coord_worker_at(c, walk->member[i], k->partition), &m);
+}
+
+/* No request waits for the other replicas, so hints make sure that they get the write. */
+static int keep_hints(const struct large_key *k, size_t bytes)
+{
+    struct coord *c = k->c;
+    const struct ring_walk *walk = &c->index->walk[k->partition];
+    uint64_t lsn;
+
+    for (uint8_t i = 0; i < walk->primaries; i++) {
+        if (walk->member[i] == c->view->self)
+            continue;
+        int rc = c->host.hint_add(c->host.arg, k->partition, &c->view->members[walk->member[i]].id,
+                                  &k->store.owner, &lsn);
+
+        if (rc != 0 && rc != -ERR_LIMIT)
+            return rc;
+    }
+    return c->has_remote_sites
+               ? coord_remote_keep_hints(c, k->partition, &k->store.owner, bytes, false)
+               : 0;
 }
 
 int large_write_own(struct large_key *k, struct object_write *w, bool announces)
@@ -309,7 +336,9 @@ int large_write_own(struct large_key *k, struct object_write *w, bool announces)
     int rc = c->host.next_dot(c->host.arg, k->partition, &w->dot);
 
     rc = rc != 0 ? rc : object_put(&c->large->own, w, &object, NULL);
-    rc = rc != 0 ? rc : large_store_own(k, buf_slice(&object));
+    rc = rc != 0 ? rc : large_admit(c, &k->store.owner, &c->large->own, buf_slice(&object));
+    rc = rc != 0 ? rc : keep_hints(k, buf_len(&object));
+    rc = rc != 0 ? rc : store_admitted(k, buf_slice(&object));
     if (rc == 0 && announces)
         announce(k, buf_slice(&object));
     buf_free(&object);
