@@ -71,7 +71,8 @@ static int serve(struct coord *c, const struct msg_QUERY *m, struct resp_out *re
     int rc = coord_cold_load(c, place.partition, &place.pos, m->key, &own);
 
     rc = rc != 0 ? rc : object_open(&c->mine, own);
-    if (rc == -ERR_NOTFOUND || (rc == 0 && !coord_query_covers(&c->mine, m->dots)))
+    if (rc == -ERR_NOTFOUND ||
+        (rc == 0 && !coord_query_covers(&c->mine, m->dots) && !COORD_BUG(QUERY_BEHIND)))
         return -ERR_BEHIND;
     return rc != 0 ? rc : execute(c, &place, m, reply);
 }

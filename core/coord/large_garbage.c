@@ -240,7 +240,7 @@ static int delete_page(const struct collector *g, const struct page_id *id, cons
         return rc;
     page_cache_evict(k->store.cache, id);
     coord_count(c, COORD_PAGE_DELETED, 1);
-    if (page != NULL && page_level(id) > 0)
+    if (page != NULL && page_level(id) > 0 && !COORD_BUG(GC_FORGETS_CHILDREN))
         retire_children(g, page);
     return 0;
 }
@@ -269,6 +269,20 @@ static int collect(void *arg, const struct large_page *candidate)
     return rc;
 }
 
+static int list_live_roots(struct collector *g, const struct object *own)
+{
+    size_t edit_bytes;
+    int rc = COORD_BUG(GC_IGNORES_SIBLING) && own->sibling_count > 1
+                 ? mergeable_peek_trees(own->first.value, &g->complete, &edit_bytes)
+                 : object_mergeable_trees(own, &g->complete, &edit_bytes);
+
+    rc = rc != 0 ? rc : large_rewrite_roots(g->k, &g->complete);
+    if (rc != 0 || COORD_BUG(GC_IGNORES_PIN))
+        return rc;
+    rc = add_pinned_roots(g->k, false, &g->complete);
+    return rc != 0 ? rc : add_pinned_roots(g->k, true, &g->partial);
+}
+
 int large_garbage_step(struct large_key *k)
 {
     struct collector g = {.k = k};
@@ -277,8 +291,7 @@ int large_garbage_step(struct large_key *k)
         return 0;
     int rc = large_load_own(k->c, &k->store.owner);
 
-    rc = rc != 0 ? rc : large_complete_roots(k, &k->c->large->own, &g.complete);
-    rc = rc != 0 ? rc : add_pinned_roots(k, true, &g.partial);
+    rc = rc != 0 ? rc : list_live_roots(&g, &k->c->large->own);
     rc = rc != 0 ? rc : large_visit_pages(&k->garbage, collect, &g);
     buf_free(&g.complete);
     buf_free(&g.partial);

@@ -393,7 +393,7 @@ static int admit(struct coord *c, const struct position *pos, const struct objec
     /* A long join would never end if its siblings kept changing. */
     if (concurrent && large_is_joining(k))
         return large_wait(k);
-    int rc = check_pages(k, old, buf_slice(&after->roots));
+    int rc = COORD_BUG(ADMITTED_WITHOUT_PAGES) ? 0 : check_pages(k, old, buf_slice(&after->roots));
 
     /* The own edits give the same pages as they have given elsewhere. */
     if (rc == LARGE_LACKS_PAGES && mergeable_edits_are_due(&store, before->edit_bytes) &&

@@ -68,7 +68,7 @@ void large_patch_offer(struct coord *c, struct request *r, uint8_t target)
     if (p->state[target] != PUT_TARGET_SENT && p->state[target] != PUT_TARGET_LATE)
         return;
     if (r->written.len == 0 || recipient == PUT_NOBODY || !is_needed(r, target) ||
-        send_patch(c, r, target, recipient) != 0)
+        COORD_BUG(PATCH_NOT_SENT) || send_patch(c, r, target, recipient) != 0)
         coord_put_event(c, r, (struct put_event){.kind = PUT_ON_FAIL, .target = target});
     else if (target < p->setup.primaries)
         coord_put_keep_hint(c, r, target);
@@ -121,7 +121,7 @@ int large_patch_arrives(struct coord *c, const struct object *patch)
     struct large_key *k = large_activate(c, &pos);
 
     if (k != NULL && large_pull_has_failed(k))
-        return add_sibling(k, content->key, content->first);
+        return COORD_BUG(PATCH_DROPPED) ? 0 : add_sibling(k, content->key, content->first);
     rc = large_pull(c, &pos, content, RING_NO_OWNER, LARGE_BACKGROUND_PATIENCE_US);
     return rc == LARGE_LACKS_PAGES ? -ERR_BUSY : rc;
 }

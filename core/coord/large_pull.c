@@ -236,7 +236,7 @@ static int visit(void *arg, const struct large_page *at)
     rc = rc != 0 ? rc : page_decode(&at->id, bytes, &page);
     if (rc == -ERR_NOTFOUND || rc == -ERR_CORRUPT)
         return buf_append(&p->missing, &at->id, sizeof at->id);
-    rc = rc != 0 ? rc : add_children(p, page);
+    rc = rc != 0 || COORD_BUG(PULL_TRUSTS_PAGE) ? rc : add_children(p, page);
     page_release(page);
     return rc;
 }

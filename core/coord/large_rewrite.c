@@ -96,7 +96,8 @@ static int begin(struct large_key *k, struct object *own)
         object_mergeable_load(own, k->c->wall_ms, &w->state);
         w->step = REWRITE_JOINING;
         w->digest = object_digest(own);
-        w->must_store = k->join_wanted || own->sibling_count > FEW_SIBLINGS;
+        w->must_store =
+            k->join_wanted || own->sibling_count > FEW_SIBLINGS || COORD_BUG(JOIN_ALWAYS_STORED);
         w->estimated_type = w->state.type;
         w->resolver = (struct mergeable_resolver){.state = &w->state, .now_ms = k->c->wall_ms};
     } else {
@@ -202,7 +203,8 @@ static int join_more(struct large_key *k)
         w->step = REWRITE_APPLYING;
         return !w->must_store && w->resolver.compared == 0 && w->state.type == w->estimated_type;
     }
-    if (w->resolver.edit_bytes / JOIN_LEAVES >= k->store.leaf_bytes)
+    if (w->resolver.edit_bytes / page_scaled(&k->store, page_scaled(&k->store, JOIN_LEAVES)) >=
+        k->store.leaf_bytes)
         w->step = REWRITE_JOIN_APPLYING;
     return 0;
 }

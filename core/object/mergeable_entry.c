@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/number.h"
+#include "core/planted.h"
 
 #define SIGN ((uint64_t)1 << 63)
 
@@ -135,7 +136,8 @@ size_t mergeable_put_entry(struct mergeable *owner, struct mergeable_part *part,
     add_edit(owner, &part->members, (struct page_edit){entry, old->count, entry.value.len == 0});
     if (part->type == MERGEABLE_ZSET) {
         mergeable_decode_entry(&before, old->value, &before);
-        edit_scores(owner, &part->scores, &before, true);
+        if (!COORD_BUG(OLD_SCORE_STAYS))
+            edit_scores(owner, &part->scores, &before, true);
         edit_scores(owner, &part->scores, cells, false);
         mergeable_free(&before);
     }

@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "base/number.h"
+#include "core/planted.h"
 
 #define PRUNED_PER_WRITE 8 /* entries, besides one for each edit */
 #define PRUNED_MOST      1024
@@ -278,7 +279,8 @@ void mergeable_make_patch(struct mergeable *s)
     if (!page_id_is_set(&old.members.root))
         return; /* the edits are all its members */
     *part = (struct mergeable_part){.ahead = mergeable_vector_join(s, old.seen, old.ahead)};
-    s->actor_count = 0;
+    if (!COORD_BUG(PATCH_RAISES_VECTOR))
+        s->actor_count = 0;
     for (uint32_t i = 0; i < old.members.edit_count; i++) {
         const struct page_entry *entry = &old.members.edits[i]->entry;
         struct mergeable cells = {0};

@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "core/object/mergeable_impl.h"
+#include "core/planted.h"
 
 #define STEP_LEAVES 32 /* that a step reads from one tree */
 
@@ -54,6 +55,7 @@ static bool passes(const struct search *search, const struct mergeable_cell *c)
 
 static int add_candidate(struct search *search, const struct page_entry *entry, bool wanted)
 {
+    const struct page_store *store = search->r->state->store;
     uint64_t hash = load_be64(entry->key.data);
 
     if (hash > search->last)
@@ -61,8 +63,7 @@ static int add_candidate(struct search *search, const struct page_entry *entry, 
     if (wanted && buf_append(&search->hashes, &hash, sizeof hash) != 0)
         return -ERR_NOMEM;
     search->bytes += page_entry_size(entry);
-    if (hash < search->last &&
-        search->bytes < (size_t)STEP_LEAVES * search->r->state->store->leaf_bytes)
+    if (hash < search->last && search->bytes < page_scaled(store, STEP_LEAVES) * store->leaf_bytes)
         return 0;
     search->last = hash;
     return 1;
@@ -182,7 +183,7 @@ static int search_part(struct search *search, struct mergeable_part *part)
     if (part == base)
         return r->visit != NULL ? search_pages(search, base, FILTER_NONE, NULL) : 0;
     rc = search_pages(search, part, FILTER_UNSEEN, base);
-    return rc == 0 && mergeable_has_seen_any(part, base)
+    return rc == 0 && mergeable_has_seen_any(part, base) && !COORD_BUG(JOIN_SKIPS_BASE)
                ? search_pages(search, base, FILTER_SEEN, part)
                : rc;
 }
@@ -204,7 +205,7 @@ static int reset_by(const struct mergeable *s, const struct mergeable_removed *t
             struct mergeable_cell *c = cells->cells[i], *old = removed.cells[j];
 
             if (mergeable_compare_cells(c, old) == 0 && old->total.n > c->reset.n &&
-                old->total.n <= c->total.n) {
+                old->total.n <= c->total.n && !COORD_BUG(REMOVED_TREE_IGNORED)) {
                 c->reset = old->total;
                 c->reset_ms = tree->removed_ms;
             }

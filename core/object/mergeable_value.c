@@ -173,7 +173,8 @@ bool mergeable_value(struct mergeable *s, enum mergeable_type type, struct merge
             value = &c->bytes;
         }
     }
-    if (newest != NULL && newest->score_rule != MERGEABLE_REPLACES)
+    if (newest != NULL && newest->score_rule != MERGEABLE_REPLACES &&
+        !COORD_BUG(SCORE_RULE_IGNORED))
         value = combine_scores(s, cells);
     if (!runs && value == NULL)
         return false;

@@ -59,6 +59,12 @@ struct page_store {
     uint32_t leaf_bytes; /* PAGE_LEAF_BYTES, or less in tests */
 };
 
+/* The limit of a step shrinks with the leaves, so that the small collections of tests take several steps too. */
+static inline size_t page_scaled(const struct page_store *store, size_t limit)
+{
+    return (limit * store->leaf_bytes + PAGE_LEAF_BYTES - 1) / PAGE_LEAF_BYTES;
+}
+
 static inline bool page_id_is_set(const struct page_id *id)
 {
     return id->b[0] != 0;

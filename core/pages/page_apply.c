@@ -174,7 +174,8 @@ int page_tree_apply(const struct page_store *store, struct page_tree *tree, enum
     uint32_t count = 0;
 
     page_tree_sort(tree);
-    for (size_t bytes = 0; count < tree->edit_count && count < STEP_EDITS && bytes < STEP_BYTES;)
+    for (size_t bytes = 0;
+         count < tree->edit_count && count < page_scaled(store, STEP_EDITS) && bytes < STEP_BYTES;)
         bytes += page_entry_size(&tree->edits[count++]->entry);
     if (count == 0)
         return 0;

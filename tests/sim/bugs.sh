@@ -132,6 +132,20 @@ EXPIRY_TAKES_LATER_WRITES 40 : has .*, and its history gives
 FIRST_UPDATE_HURRIES 6 : no order of .* requests explains their replies and
 SET_STAYS_HERE 6 : no order of .* requests explains their replies and
 LATE_UPDATE_IS_DEAD 40 --repair : acknowledged write .* is no part of the final state
+SCORE_RULE_IGNORED 100 : has .*, and its history gives
+OLD_SCORE_STAYS 6 : the score tree differs from the member tree
+ADMITTED_WITHOUT_PAGES 6 : lacks a page of its object when it stores it
+GC_IGNORES_SIBLING 40 : deletes a page that its object reaches
+GC_IGNORES_PIN 40 : lacks a page that it has pinned
+GC_FORGETS_CHILDREN 6 : keeps an unreachable page after healing
+PULL_TRUSTS_PAGE 100 : lacks a page of its object when it stores it
+JOIN_SKIPS_BASE 40 : has .*, and its history gives
+JOIN_ALWAYS_STORED 100 : the replicas never stop joining|still writes after healing
+REMOVED_TREE_IGNORED 100 : has .*, and its history gives
+PATCH_NOT_SENT 6 : failed with NOQUORUM although nothing is broken
+PATCH_DROPPED 6 : no order of 0 requests explains
+PATCH_RAISES_VECTOR 6 : no order of 0 requests explains
+QUERY_BEHIND 40 : runs the query of request .* on an older version
 WATERMARK_IS_LOCAL 6 --scene cut : the watermark of node .* in partition .* omits node
 WATERMARK_SKIPS_CUT 6 --scene cut : the watermark of node .* in partition .* omits node
 WATERMARK_SKIPS_JOINING 6 --scene join : the watermark of node .* in partition .* omits node

@@ -101,7 +101,7 @@ uint64_t command_far_expiry(struct sim *s)
     return node_wall_ms(s, 0) + sim_range(s, 1000000000, 2000000000);
 }
 
-static void set_up(struct sim *s)
+static void set_up(struct sim *s, uint32_t leaf_bytes)
 {
     s->nodes = sim_percent(s, 70) ? (unsigned)sim_range(s, 5, SIM_RING_NODES) : 3;
     s->workers = (unsigned)sim_range(s, 1, SIM_WORKERS);
@@ -123,6 +123,7 @@ static void set_up(struct sim *s)
                                   .patience_ms = 100,
                                   .hedge_min_ms = (uint32_t)sim_range(s, 2, 20),
                                   .sibling_limit = LIMIT_SIBLINGS,
+                                  .leaf_bytes = leaf_bytes,
                                   .rule_count = 1,
                                   .rules = s->rule};
     sim_make_ring(s, 3);
@@ -143,7 +144,7 @@ static void set_up(struct sim *s)
     sim_run_until(s, SEC(2));
 }
 
-struct sim *command_start_cluster(const struct sim_options *options)
+struct sim *command_start_cluster(const struct sim_options *options, uint32_t leaf_bytes)
 {
     static struct sim *s; /* stays reachable for the leak checker */
 
@@ -153,13 +154,13 @@ struct sim *command_start_cluster(const struct sim_options *options)
         (struct sim_options){.seed = options->seed, .log = options->log, .cold = options->cold};
     rand_seed(&s->rand, ~options->seed);
     s->commands = s->calm = true;
-    set_up(s);
+    set_up(s, leaf_bytes);
     return s;
 }
 
 uint64_t sim_run_commands(const struct sim_options *options)
 {
-    struct sim *s = command_start_cluster(options);
+    struct sim *s = command_start_cluster(options, 0);
 
     for (unsigned k = 0; k < RACE_KEYS; k++)
         check_races(s, k);

@@ -39,7 +39,7 @@ struct command {
 };
 
 /* A healthy cluster with N = 3 and R = W = 2. */
-struct sim *command_start_cluster(const struct sim_options *options);
+struct sim *command_start_cluster(const struct sim_options *options, uint32_t leaf_bytes);
 
 const char *command_name(enum command_kind kind);
 

@@ -6,6 +6,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "tests/sim/pages.h"
 
 #include <stdlib.h>
 
@@ -144,6 +145,31 @@ static uint64_t append(struct worker *w, struct op op)
     return j->first_lsn + j->count - 1;
 }
 
+void disk_append(struct worker *w, struct op op)
+{
+    ASSERT(owns(w, op.key));
+    poison(w);
+    append(w, op);
+}
+
+struct slice disk_lend(struct worker *w, struct slice bytes)
+{
+    poison(w);
+    w->lent = blob_make(bytes);
+    return slice_of(w->lent->bytes, w->lent->len);
+}
+
+static void note_damage(struct worker *w, unsigned key)
+{
+    struct vnode *v = &disk_of(w)->vnode[w->sim->key[key].partition];
+    bool away = v->standing == STANDING_AWAY;
+
+    new_identity(w->sim, v);
+    if (away) /* anti-entropy has still to go over it */
+        v->standing = STANDING_AWAY;
+    w->must_scrub = w->sim->conf.leaf_bytes != 0;
+}
+
 int disk_load(struct worker *w, unsigned key, struct slice *object)
 {
     struct image *live = &disk_of(w)->live;
@@ -158,17 +184,12 @@ int disk_load(struct worker *w, unsigned key, struct slice *object)
             return -ERR_NOTFOUND;
         }
         if (live->damaged[key] == DAMAGED) {
-            struct vnode *v = &disk_of(w)->vnode[w->sim->key[key].partition];
-            bool away = v->standing == STANDING_AWAY;
-
-            new_identity(w->sim, v);
-            if (away) /* anti-entropy has still to go over it */
-                v->standing = STANDING_AWAY;
+            note_damage(w, key);
             blob_set(&disk_of(w)->flushed[key], NULL); /* one goes with the other */
         }
         live->damaged[key] = DAMAGE_TOLD;
-        if (w->sim
-                ->repair) { /* the row goes, as in store.h; without anti-entropy it is kept in mind */
+        /* The row goes, as in store.h. Runs without anti-entropy and pages keep it in mind. */
+        if (w->sim->repair || w->sim->conf.leaf_bytes != 0) {
             blob_set(&live->object[key], NULL);
             blob_set(&disk_of(w)->durable.object[key], NULL);
             blob_set(&live->given[key], NULL);
@@ -178,8 +199,7 @@ int disk_load(struct worker *w, unsigned key, struct slice *object)
         }
         return -ERR_CORRUPT;
     }
-    w->lent = blob_make(slice_of(live->object[key]->bytes, live->object[key]->len));
-    *object = slice_of(w->lent->bytes, w->lent->len);
+    *object = disk_lend(w, slice_of(live->object[key]->bytes, live->object[key]->len));
     return 0;
 }
 
@@ -229,6 +249,7 @@ int disk_store(struct worker *w, unsigned key, struct slice object, uint64_t *ls
     if (d->live.damaged[key] != SOUND)
         d->mended_us[key] = w->sim->now;
     apply(&d->live, &op);
+    pages_check_complete(w->sim, w->node, key, "when it stores it");
     *lsn = append(w, op);
     return 0;
 }
@@ -241,6 +262,7 @@ int disk_drop(struct worker *w, unsigned key, uint64_t *lsn)
     ASSERT(owns(w, key));
     poison(w);
     sim_trace(w->sim, "drop", w->node, key, 0);
+    pages_note_purge(w->sim, w->node, key);
     if (d->dirty_ms[key] == 0)
         d->dirty_ms[key] = node_wall_ms(w->sim, w->node);
     apply(&d->live, &op);
@@ -257,6 +279,7 @@ void disk_vnode_drop(struct sim *s, unsigned node, unsigned partition)
     FOR_ROWS (s, partition, k) {
         for (uint32_t i = 0; i < w->journal.count; i++)
             ASSERT(w->journal.ops[i].key != k);
+        pages_erase(s, node, k);
         blob_set(&d->live.object[k], NULL);
         blob_set(&d->durable.object[k], NULL);
         blob_set(&d->flushed[k], NULL);
@@ -343,7 +366,10 @@ static void make_durable(struct worker *w, uint32_t count)
     struct journal *j = &w->journal;
 
     for (uint32_t i = 0; i < count; i++) {
-        apply(&disk_of(w)->durable, &j->ops[i]);
+        if (j->ops[i].page != NULL)
+            pages_apply(&j->ops[i], w->node, PAGES_DURABLE);
+        else
+            apply(&disk_of(w)->durable, &j->ops[i]);
         disk_blob_drop(j->ops[i].object);
     }
     if (count > 0)
@@ -447,6 +473,8 @@ bool disk_crashed(struct worker *w, bool power)
         d->live.damaged[k] = d->durable.damaged[k];
         blob_set(&d->live.given[k], d->durable.given[k]);
         d->live.hints[k] = d->durable.hints[k];
+        pages_copy(w->sim, w->node, k, PAGES_LIVE, PAGES_DURABLE);
+        pages_check_complete(w->sim, w->node, k, "after a crash");
     }
     return forgets;
 }
@@ -500,6 +528,8 @@ void disk_wipe(struct sim *s, unsigned node)
     image_copy(&d->durable, &empty);
     for (unsigned k = 0; k < SIM_ROWS; k++)
         blob_set(&d->flushed[k], NULL);
+    for (unsigned k = 0; k < s->keys; k++)
+        pages_erase(s, node, k);
     memset(d->dirty_ms, 0, sizeof d->dirty_ms);
     if (!COORD_BUG(HORIZON_SURVIVES)) {
         memset(d->vnode, 0, sizeof d->vnode);
@@ -518,6 +548,8 @@ void disk_backup(struct sim *s, unsigned node)
         return; /* the older a backup, the more a node has forgotten that comes back with it */
     d->has_backup = true;
     image_copy(&d->backup, &d->durable);
+    for (unsigned k = 0; k < s->keys; k++)
+        pages_copy(s, node, k, PAGES_BACKUP, PAGES_DURABLE);
     memcpy(d->backup_vnode, d->vnode, sizeof d->vnode);
 }
 
@@ -533,6 +565,8 @@ void disk_restore(struct sim *s, unsigned node)
     memcpy(d->vnode, d->backup_vnode, sizeof d->vnode);
     for (unsigned k = 0; k < SIM_ROWS; k++) {
         blob_set(&d->flushed[k], d->backup.object[k]);
+        pages_copy(s, node, k, PAGES_LIVE, PAGES_BACKUP);
+        pages_copy(s, node, k, PAGES_DURABLE, PAGES_BACKUP);
         blob_set(&d->live.given[k], NULL);
         blob_set(&d->durable.given[k], NULL);
         d->dirty_ms[k] = 0;
@@ -559,7 +593,9 @@ void disk_damage(struct sim *s, unsigned node, unsigned key)
 {
     struct disk *d = &s->node[node].disk;
 
-    if (d->durable.object[key] != NULL && d->durable.object[key] == d->live.object[key])
+    if (s->conf.leaf_bytes != 0 && sim_percent(s, 50) && pages_damage(s, node, key))
+        note_damage(&s->node[node].worker[worker_of_key(s, node, key)], key);
+    else if (d->durable.object[key] != NULL && d->durable.object[key] == d->live.object[key])
         d->durable.damaged[key] = d->live.damaged[key] = DAMAGED;
 }
 
@@ -570,6 +606,7 @@ void disk_forget(struct sim *s, unsigned node, unsigned key)
     blob_set(&d->live.object[key], NULL);
     blob_set(&d->durable.object[key], NULL);
     blob_set(&d->flushed[key], NULL);
+    pages_erase(s, node, key);
     new_identity(s, &d->vnode[s->key[key].partition]);
 }
 

@@ -7,6 +7,7 @@
 #include "base/hash.h"
 #include "core/coord/coord_delta.h"
 #include "core/coord/ship_gaps.h"
+#include "tests/sim/pages.h"
 
 #include <stdlib.h>
 
@@ -150,7 +151,8 @@ static int host_drop(void *arg, uint32_t partition, const struct position *pos, 
 
     (void)partition;
     (void)key;
-    check_drop(w->sim, w->node, key_at(w->sim, pos));
+    if (!pages_were_damaged(w->sim, w->node, key_at(w->sim, pos)))
+        check_drop(w->sim, w->node, key_at(w->sim, pos));
     return disk_drop(w, key_at(w->sim, pos), lsn);
 }
 
@@ -209,6 +211,10 @@ static void host_reply(void *arg, uint64_t token, const struct coord_reply *repl
     struct worker *w = arg;
     struct sim *s = w->sim;
 
+    if (token & QUERY_TOKEN) {
+        query_replied(s, token, reply);
+        return;
+    }
     if (token >= s->request_count)
         sim_fail(s, "a reply to a request that was never made: token %llu",
                  (unsigned long long)token);
@@ -357,6 +363,10 @@ static void tick(struct sim *s, const struct event *e)
 void worker_turn(struct worker *w)
 {
     struct sim *s = w->sim;
+
+    if (w->must_scrub)
+        coord_scrub_pages(w->coord);
+    w->must_scrub = false;
     uint64_t next = coord_tick(w->coord, s->now, node_wall_ms(s, w->node));
 
     if (next <= s->now)
@@ -383,6 +393,7 @@ void worker_message(struct worker *w, unsigned from_node, unsigned from_worker, 
     struct sim *s = w->sim;
 
     s->coordinating = m->kind == MSG_PUT;
+    s->serving_pages = m->kind == MSG_FETCH_PAGES;
     if (m->kind == MSG_PUT && m->u.PUT.request_id != 0)
         s->current_write = m->u.PUT.request_id - 1;
     if (m->kind == MSG_READ_DONE && !s->commands)
@@ -393,7 +404,7 @@ void worker_message(struct worker *w, unsigned from_node, unsigned from_worker, 
         coord_receive(w->coord, s->node[w->node].member_of[from_node], (uint16_t)from_worker, m,
                       s->now, node_wall_ms(s, w->node));
     s->current_write = UINT64_MAX;
-    s->coordinating = false;
+    s->coordinating = s->serving_pages = false;
     worker_turn(w);
 }
 
@@ -563,6 +574,8 @@ void worker_start(struct sim *s, unsigned node, unsigned worker)
     w->tick_at = UINT64_MAX;
     w->durable = w->journal.first_lsn - 1;
     disk_started(w);
+    if (s->conf.leaf_bytes != 0)
+        pages_fill_host(&host);
     w->coord = coord_init(memory_for(&w->memory, coord_size(&s->conf)), &s->conf, &host,
                           &w->scratch_a, &w->scratch_b, (uint16_t)worker, rand_next(&s->rand));
     handoff_host.deltas = open_deltas(w);

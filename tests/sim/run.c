@@ -5,6 +5,7 @@
 #include "base/hash.h"
 #include "core/protocol.h"
 #include "core/ring/claim.h"
+#include "tests/sim/pages.h"
 
 #include <stdlib.h>
 
@@ -157,6 +158,7 @@ static void set_up(struct sim *s)
     set_up_repair(s);
     s->wrong_clocks &= n > 1; /* a single replica has nobody to compare its clock with */
     make_quorums(s, n);
+    s->conf.leaf_bytes = s->mergeable ? pages_leaf_bytes(s->options.seed) : 0;
     ring_set_up(s, n);
     unsigned wide = widen(s, n);
 

@@ -4,6 +4,7 @@
  *   event.c   the event queue, the trace
  *   net.c     links between workers: delay, distance, loss, duplication, partitions, resets
  *   disk.c    what store.h promises, and what a crash, a lost disk or a backup leaves of it
+ *   pages.c   the pages of large collections on those disks (pages.h)
  *   cold.c    pages that are not in memory
  *   node.c    nodes and workers: the host of core/coord/coord.h and core/coord/handoff.h
  *   client.c  clients: plain, with contexts, sessions, shopping carts
@@ -167,13 +168,14 @@ struct disk {
     struct vnode backup_vnode[SIM_PARTITIONS];
 };
 
-enum op_kind { OP_PUT, OP_HINT_ADD, OP_HINT_REMOVE };
+enum op_kind { OP_PUT, OP_HINT_ADD, OP_HINT_REMOVE, OP_PAGE_PUT, OP_PAGE_REMOVE };
 
 struct op { /* one journal record */
     uint8_t kind, target;
     bool given;
     uint16_t key;
     struct blob *object;
+    struct disk_page *page;
 };
 
 struct journal {
@@ -199,6 +201,10 @@ unsigned disk_row_at(const struct sim *s, const struct position *pos);
 void disk_blob_drop(struct blob *b); /* one reference */
 int disk_load(struct worker *w, unsigned key, struct slice *object);
 int disk_store(struct worker *w, unsigned key, struct slice object, uint64_t *lsn);
+/* A copy that is valid until the worker's next call. */
+struct slice disk_lend(struct worker *w, struct slice bytes);
+/* Journal the change of a page. */
+void disk_append(struct worker *w, struct op op);
 /* Remove a key for good. */
 int disk_drop(struct worker *w, unsigned key, uint64_t *lsn);
 /* A vnode that does not exist begins. */
@@ -247,6 +253,7 @@ struct worker {
     uint64_t warm_until, handoff_fetch_until; /* see cold.c */
     struct journal journal;
     bool tail_lost;     /* by a power cut; its vnodes need new ids */
+    bool must_scrub;    /* its next turn calls coord_scrub_pages() */
     struct blob *lent;  /* what the last load lent out */
     uint64_t durable;   /* LSN */
     uint64_t tick_at;   /* a tick is queued for then; UINT64_MAX: none */
@@ -381,6 +388,7 @@ struct write {
     uint32_t flags;     /* PUT_RETURN_OLD, PUT_KEEP_TTL */
     uint64_t expiry_ms; /* later than the end of the run, or 0 */
     bool acked;
+    bool internal; /* no client's: a stored join, or a patch that becomes a sibling */
     uint64_t request_id;
     uint64_t items; /* of a shopping cart */
     struct bits seen;
@@ -395,11 +403,12 @@ struct write_event { /* one dot */
     uint32_t write;
     uint8_t node;               /* that coordinated it */
     uint64_t at_us, primary_us; /* when it was written, when a primary first had it; 0: none has */
-    uint16_t primaries; /* bit per node: those that have had it, and not lost it in a power cut */
-    uint16_t survivors; /* those of them that keep it if a data centre is removed */
-    bool orphan;        /* that node has lost it, others have not */
-    struct bits direct; /* events that it supersedes by its own context */
-    struct bits past;   /* and those that these supersede, and so on */
+    uint16_t primaries;   /* bit per node: those that have had it, and not lost it in a power cut */
+    uint16_t survivors;   /* those of them that keep it if a data centre is removed */
+    bool orphan;          /* that node has lost it, others have not */
+    struct bits direct;   /* events that it supersedes by its own context */
+    struct bits past;     /* and those that these supersede, and so on */
+    struct bits restores; /* of a patch: the events whose changes it has */
 };
 
 struct issued {
@@ -427,6 +436,7 @@ struct key {
     struct bits collected;              /* deletes superseded unseen, where siblings piled up */
     struct bits stranded;               /* see oracle_stranded() */
     struct history_key *history;
+    struct disk_pages *pages;
 };
 
 /* A request of a client, one attempt. */
@@ -445,6 +455,7 @@ struct request {
     bool accepted, replied, abandoned;
     struct slice context; /* owned; of a read: it has AFTER */
     bool must_succeed;
+    bool queried;            /* a replica has run the query that follows this read */
     struct bits due, buried; /* with data centres: the events that it must see, and must not */
     /* The reply, as it travels to the client. */
     uint64_t replied_at;
@@ -506,6 +517,13 @@ void history_fill_put(const struct sim *s, uint32_t write, struct msg_PUT *put);
 void history_stored(struct sim *s, unsigned node, unsigned key, struct slice object);
 void history_replied(struct sim *s, const struct request *r, const struct coord_reply *reply);
 void history_final(struct sim *s);
+/* Does a node have a durable patch with all changes of this write? */
+bool history_has_patch(struct sim *s, unsigned node, const struct write *w);
+
+/* --- mergeable/query.c --- */
+
+#define QUERY_TOKEN (1ull << 32) /* is added to the token of the read */
+void query_replied(struct sim *s, uint64_t token, const struct coord_reply *reply);
 
 /* --- receipt.c --- */
 
@@ -765,6 +783,7 @@ struct sim {
     uint32_t write_count, write_capacity;
     uint64_t current_write; /* that is being coordinated; UINT64_MAX: none */
     unsigned storing;       /* node that stores an object */
+    bool serving_pages;     /* a worker answers FETCH_PAGES */
     bool coordinating;      /* a write is being coordinated */
     struct {
         const struct worker *worker;

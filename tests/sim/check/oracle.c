@@ -147,6 +147,7 @@ static void account_for(const struct sim *s, const struct key *key, struct bits 
             if (!bits_has(seen, e))
                 continue;
             bits_join(seen, &key->event[e].past);
+            bits_join(seen, &key->event[e].restores);
             if (s->write[key->event[e].write].request_id != 0)
                 bits_join(seen, &s->write[key->event[e].write].events);
         }
@@ -454,14 +455,14 @@ bool oracle_node_has(struct sim *s, unsigned node, unsigned k, uint32_t write)
 
 /* Nodes with a write on disk, or with something that has superseded it. Nodes that may lose their disk
  * count anyway. */
-static unsigned count_durable(struct sim *s, const struct write *w, unsigned from, unsigned to)
+static unsigned count_durable(struct sim *s, const struct write *w, unsigned to, bool patches)
 {
     static struct object o;
     const struct key *key = &s->key[w->key];
     const struct ring_walk *walk = &s->node[s->reference].index.walk[key->partition];
     unsigned count = 0;
 
-    for (unsigned i = from; i < to; i++) {
+    for (unsigned i = 0; i < to; i++) {
         const struct disk *d = &s->node[walk->member[i]].disk;
         const struct blob *b = d->durable.object[w->key];
         bool has = (s->amnesiacs >> walk->member[i] & 1) != 0;
@@ -469,7 +470,7 @@ static unsigned count_durable(struct sim *s, const struct write *w, unsigned fro
         if (b != NULL && object_open(&o, slice_of(b->bytes, b->len)) == 0)
             for (unsigned e = 0; e < key->event_count; e++)
                 has |= bits_has(&w->events, e) && causal_covers(&o.causal, key->event[e].dot);
-        count += has;
+        count += has || (patches && history_has_patch(s, walk->member[i], w));
     }
     return count;
 }
@@ -605,7 +606,8 @@ void oracle_write_replied(struct sim *s, struct request *r, const struct coord_r
 
         for (unsigned n = 0; n < s->nodes; n++)
             copies += !node_is_remote(s, n, r->node) &&
-                      ((s->amnesiacs >> n & 1) != 0 || oracle_node_has(s, n, r->key, r->write));
+                      ((s->amnesiacs >> n & 1) != 0 || oracle_node_has(s, n, r->key, r->write) ||
+                       (!key->strict && history_has_patch(s, n, w)));
         if (copies < needed)
             sim_fail(s, "%s: write %u was acknowledged with %u durable copies instead of %u",
                      key->name, r->write, copies, needed);
@@ -614,13 +616,13 @@ void oracle_write_replied(struct sim *s, struct request *r, const struct coord_r
         accept(s, r, reply);
         return;
     }
-    if (count_durable(s, w, 0, walk->count) < needed)
+    if (count_durable(s, w, walk->count, true) < needed)
         sim_fail(s, "%s: write %u was acknowledged with %u durable copies instead of %u", key->name,
-                 r->write, count_durable(s, w, 0, walk->count), needed);
-    if (key->strict && count_durable(s, w, 0, key->n) < needed)
+                 r->write, count_durable(s, w, walk->count, true), needed);
+    if (key->strict && count_durable(s, w, key->n, false) < needed)
         sim_fail(s, "%s: strict write %u was acknowledged with copies at fallbacks", key->name,
                  r->write);
-    if (count_durable(s, w, 0, key->n) < r->pw && !s->options.early)
+    if (count_durable(s, w, key->n, false) < r->pw && !s->options.early)
         sim_fail(s, "%s: write %u was acknowledged with too few copies at primaries", key->name,
                  r->write);
     accept(s, r, reply);
@@ -816,7 +818,8 @@ static bool is_kept(struct sim *s, unsigned k, uint32_t write)
     bool kept = false;
 
     for (unsigned n = 0; n < s->nodes; n++)
-        kept |= s->options.early && oracle_node_has(s, n, k, write);
+        kept |= s->options.early &&
+                (oracle_node_has(s, n, k, write) || history_has_patch(s, n, &s->write[write]));
     return kept;
 }
 

@@ -1,5 +1,5 @@
 /* What must hold of receipts (core/object/receipt.h). On the disks they are rows like those of keys. */
-#include "core/object/receipt.h"
+#include "core/object/object_patch.h"
 #include "tests/sim/sim.h"
 
 #include "base/check.h"
@@ -13,6 +13,8 @@ void check_receipt(struct sim *s, struct slice object)
     uint64_t id;
 
     ASSERT(object_open(&opened, object) == 0 && receipt_parse_key(opened.key, &pos, &id));
+    if (object_is_patch(&opened))
+        return;
     ASSERT(id - 1 < s->write_count);
     const struct write *w = &s->write[id - 1];
     const struct key *key = &s->key[w->key];

@@ -174,8 +174,11 @@ void dc_check_reply(struct sim *s, const struct request *r, const struct coord_r
 void dc_check_event(struct sim *s, unsigned node, unsigned k)
 {
     const struct ring_view *v = &s->node[node].view;
+    bool internal = s->write[s->key[k].event[s->key[k].event_count - 1].write].internal;
 
-    if (!datacenter_serves(&v->datacenters[0]))
+    for (unsigned i = 0; i < s->dcs->count; i++)
+        s->dcs->dc[i].unshipped[k] += internal && i != s->node[node].site;
+    if (!internal && !datacenter_serves(&v->datacenters[0]))
         sim_fail(s, "%s: node %u writes although its data centre is %s", s->key[k].name, node,
                  datacenter_state_name((enum datacenter_state)v->datacenters[0].state));
     for (uint8_t i = 1; i < datacenter_count(v); i++) {
@@ -192,7 +195,8 @@ void dc_check_crossing(struct sim *s, unsigned from, unsigned to, const struct m
 {
     struct slice key;
 
-    if (m->kind == MSG_GET || m->kind == MSG_GET_DONE || m->kind == MSG_MERGED)
+    if (m->kind == MSG_GET || m->kind == MSG_GET_DONE || m->kind == MSG_MERGED ||
+        m->kind == MSG_FETCH_PAGES || m->kind == MSG_PAGES)
         return;
     if (m->kind != MSG_MERGE || (m->u.MERGE.flags & MERGE_SHIPPED) == 0)
         sim_fail(s, "node %u sends %s to node %u of another data centre", from,

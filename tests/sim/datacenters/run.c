@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "core/protocol.h"
 #include "core/ring/claim.h"
+#include "tests/sim/pages.h"
 
 #include <stdlib.h>
 
@@ -117,6 +118,7 @@ void dcs_boot(struct sim *s)
                                           : alone              ? DATACENTER_ACTIVE_ALONE
                                                                : DATACENTER_ACTIVE;
     }
+    s->conf.leaf_bytes = s->mergeable ? pages_leaf_bytes(s->options.seed) : 0;
     sim_make_keys(s, s->mergeable ? SIM_KEYS / 2 : SIM_KEYS, DC_REPLICAS, !s->amnesia);
     for (unsigned n = 0; n < s->nodes; n++) {
         struct knowledge *known = &dcs->node[n].known;

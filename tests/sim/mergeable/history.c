@@ -4,12 +4,17 @@
 
 #include "base/check.h"
 #include "core/object/object_codec.h"
+#include "core/object/object_patch.h"
 #include "tests/sim/mergeable/watch.h"
+#include "tests/sim/pages.h"
 
 #include <stdlib.h>
 
 /* Clocks that have not been set differ by no more. */
 enum { SKEW_MS = 2000 };
+
+/* So many stored joins of a key without a write of a client are a livelock. */
+enum { JOINS_IN_A_ROW = 60 };
 
 struct history {
     struct model model;
@@ -24,11 +29,15 @@ struct history_key {
     struct model_adds adds;
     struct bits beginnings; /* events that created the key, or left a plain sibling */
     unsigned count;
+    unsigned joins;                   /* in a row */
+    struct bits with_removed_trees;   /* events */
+    uint32_t changed[SIM_EVENTS];     /* members, as in struct wire_edits */
     struct history after[SIM_EVENTS]; /* each event of the key */
 };
 
 struct history_write {
     struct model_request request;
+    struct dot patch; /* of an internal write with a context: the original write */
     /* By the last coordinator that tried it. */
     bool tried, changes, exempt;
     char reply[MODEL_TEXT];
@@ -41,7 +50,7 @@ static struct history_key *key_of(struct sim *s, unsigned k)
     if (key->history == NULL) {
         key->history = calloc(1, sizeof *key->history);
         ASSERT(key->history != NULL);
-        key->history->mix = wire_draw_mix(s);
+        key->history->mix = wire_draw_mix(s, k % 2 == 1);
     }
     return key->history;
 }
@@ -133,6 +142,16 @@ static bool is_behind_horizon(struct sim *s, unsigned k, const struct history *j
     return false;
 }
 
+/* The documented limit: removing a collection that has a patch may also remove what the patch's writer had seen. */
+static bool is_undecided(struct model m, const struct model_adds *adds)
+{
+    model_drop_hidden(&m, adds);
+    for (unsigned i = 0; i < SIM_WORDS; i++)
+        if (m.maybe_removed.w[i] & m.seen.w[i] & ~m.removed.w[i])
+            return true;
+    return false;
+}
+
 static void load(struct sim *s, unsigned k, struct slice object, uint64_t now_ms, struct history *h)
 {
     static struct object o;
@@ -174,6 +193,18 @@ static void load(struct sim *s, unsigned k, struct slice object, uint64_t now_ms
         model_clear(&h->model, adds);
     for (unsigned i = 0; count > 1 && i < count; i++)
         h->exempt |= is_behind_horizon(s, k, h, &history_of(s, k, siblings[i].dot)->model);
+    h->exempt |= count > 1 && is_undecided(h->model, adds);
+}
+
+bool history_at(struct sim *s, unsigned node, unsigned k, struct model *m,
+                const struct model_adds **adds)
+{
+    struct history h;
+
+    load(s, k, held(s, node, k), node_wall_ms(s, node), &h);
+    *m = h.model;
+    *adds = &key_of(s, k)->adds;
+    return !h.exempt;
 }
 
 static void compare(struct sim *s, unsigned k, const struct history *h, struct slice object,
@@ -198,6 +229,78 @@ static void check_value(struct sim *s, unsigned node, unsigned k, struct slice o
 
     load(s, k, object, node_wall_ms(s, node), &h);
     compare(s, k, &h, object, node_wall_ms(s, node), what);
+}
+
+/* Patches. */
+
+/* The history of a patch is that of its write, for some members only. */
+static void load_patch(struct sim *s, unsigned k, struct dot dot, struct slice state,
+                       struct history *h)
+{
+    const struct history_key *key = key_of(s, k);
+    const struct history *whole = history_of(s, k, dot);
+    uint32_t members = wire_edits_of(state).members;
+    bool lacks_resets = bits_has(&key->with_removed_trees, event_of(s, k, dot));
+
+    *h = *whole;
+    h->events = h->model.seen = h->model.removed = (struct bits){{0}};
+    if (members != WIRE_EVERYTHING)
+        bits_join(&h->model.before_patch, &whole->model.seen);
+    for (unsigned e = 0; e < key->count; e++)
+        if (bits_has(&whole->events, e) && (key->changed[e] & ~members) == 0)
+            bits_add(&h->events, e);
+    for (unsigned i = 0; i < key->adds.count; i++) {
+        const struct model_command *c = &key->adds.add[i].command;
+        bool of_string = c->type == MERGEABLE_STRING;
+
+        if (!bits_has(&whole->model.seen, i) || !(of_string || members >> c->member & 1))
+            continue;
+        bits_add(&h->model.seen, i);
+        if (!bits_has(&whole->model.removed, i))
+            continue;
+        bits_add(&h->model.removed, i);
+        /* The documented limit: a patch lacks the reset totals of an earlier DEL. */
+        if (c->op == MODEL_INCREMENT && (of_string ? members != WIRE_EVERYTHING : lacks_resets))
+            bits_add(&h->pruned, i);
+    }
+}
+
+bool history_has_patch(struct sim *s, unsigned node, const struct write *w)
+{
+    static struct object patch, content;
+    struct history h;
+
+    if (!s->mergeable)
+        return false;
+    FOR_ROWS (s, s->key[w->key].partition, row) {
+        const struct blob *b = s->node[node].disk.durable.object[row];
+
+        if (b == NULL || row < s->keys)
+            continue;
+        ASSERT(object_open(&patch, slice_of(b->bytes, b->len)) == 0);
+        ASSERT(object_patch_open(&patch, &content) == 0);
+        if (!slice_equal(content.key, s->key[w->key].slice))
+            continue;
+        load_patch(s, w->key, content.first.dot, content.first.value, &h);
+        for (unsigned i = 0; i < SIM_WORDS; i++)
+            if (h.events.w[i] & w->events.w[i])
+                return true;
+    }
+    return false;
+}
+
+/* The members of the visible type in which two histories differ. */
+static uint32_t changed_members(const struct model_adds *adds, const struct model *before,
+                                const struct model *after)
+{
+    enum mergeable_type type = model_type(before, adds);
+    uint32_t members = 0;
+
+    for (unsigned i = 0; i < adds->count; i++)
+        if (adds->add[i].command.type == type &&
+            model_is_live(before, i) != model_is_live(after, i))
+            members |= 1u << adds->add[i].command.member;
+    return members;
 }
 
 /* Writes. */
@@ -242,7 +345,7 @@ void history_predict(const struct worker *worker, const struct msg_PUT *put)
     struct history h;
     uint32_t number;
 
-    if (!s->mergeable)
+    if (!s->mergeable || put->flags & PUT_WITH_READS)
         return;
     ASSERT(put->context.len == sizeof number);
     memcpy(&number, put->context.data, sizeof number);
@@ -259,6 +362,25 @@ void history_predict(const struct worker *worker, const struct msg_PUT *put)
     w->tried = true;
     w->exempt = h.exempt;
     adds->count = count;
+}
+
+void history_predict_internal(const struct worker *worker, const struct position *pos,
+                              const struct dot *patch)
+{
+    struct sim *s = worker->sim;
+    struct write w = {.key = (uint16_t)disk_row_at(s, pos),
+                      .kind = WRITE_UPDATE,
+                      .internal = true,
+                      .has_context = patch != NULL};
+
+    if (!s->mergeable)
+        return;
+    w.history = calloc(1, sizeof *w.history);
+    ASSERT(w.history != NULL);
+    if (patch != NULL)
+        w.history->patch = *patch;
+    s->key[w.key].coordinated_at[worker->node] = s->now;
+    s->current_write = oracle_write(s, &w);
 }
 
 static void note_removals(struct sim *s, unsigned node, unsigned k, struct history *h)
@@ -280,6 +402,31 @@ static void note_removals(struct sim *s, unsigned node, unsigned k, struct histo
     }
 }
 
+/* Empty for a plain sibling. */
+static struct slice state_of(struct slice object, struct dot dot)
+{
+    static struct object o;
+    struct sibling x = {0};
+
+    ASSERT(object_open(&o, object) == 0);
+    for (size_t cursor = 0; !dot_equal(x.dot, dot);)
+        ASSERT(object_next(&o, &cursor, &x));
+    return x.flags & SIBLING_MERGEABLE ? x.value : slice_str("");
+}
+
+/* The key's newest event is a patch beside the node's siblings. */
+static void add_patch(struct sim *s, unsigned node, unsigned k, struct slice object)
+{
+    struct history_key *key = key_of(s, k);
+    struct write_event *event = &s->key[k].event[key->count];
+    struct history *h = &key->after[key->count];
+
+    load_patch(s, k, s->write[event->write].history->patch, state_of(object, event->dot), h);
+    event->restores = h->events;
+    key->count++;
+    check_value(s, node, k, object, "a replica with a patch");
+}
+
 /* The key's newest event happens to what the node holds, and `object` is the result. */
 static void add_event(struct sim *s, unsigned node, unsigned k, struct slice object)
 {
@@ -289,10 +436,24 @@ static void add_event(struct sim *s, unsigned node, unsigned k, struct slice obj
     struct mergeable_write write = {event->dot, event->time, node_wall_ms(s, node)};
     struct history *h = &key->after[key->count];
     unsigned first = key->adds.count;
+    struct wire_edits edits = wire_edits_of(state_of(object, event->dot));
     char reply[MODEL_TEXT];
 
     load(s, k, held(s, node, k), write.now_ms, h);
-    model_execute(&h->model, &key->adds, &w->history->request, &write, reply);
+    struct model before = h->model;
+
+    if (w->internal)
+        model_drop_hidden(&h->model, &key->adds);
+    else
+        model_execute(&h->model, &key->adds, &w->history->request, &write, reply);
+    key->joins = w->internal ? key->joins + 1 : 0;
+    if (key->joins > JOINS_IN_A_ROW)
+        sim_fail(s, "%s: the replicas never stop joining", s->key[k].name);
+    key->changed[key->count] = edits.members == WIRE_EVERYTHING
+                                   ? WIRE_EVERYTHING
+                                   : changed_members(&key->adds, &before, &h->model);
+    if (edits.has_removed_trees)
+        bits_add(&key->with_removed_trees, key->count);
     for (unsigned i = first; i < key->adds.count; i++)
         key->adds.add[i].event = key->count;
     if (h->model.created == write.time || object.data[0] != OBJECT_FORMAT_MERGEABLE)
@@ -302,15 +463,17 @@ static void add_event(struct sim *s, unsigned node, unsigned k, struct slice obj
     if (w->kind == WRITE_EXPIRE)
         w->kind = WRITE_UPDATE; /* it has a dot, so the oracle must find it again */
     wire_log(s, k, &w->history->request);
-    compare(s, k, h, object, write.now_ms, "a coordinator");
+    compare(s, k, h, object, write.now_ms, w->internal ? "a stored join" : "a coordinator");
 }
 
 void history_stored(struct sim *s, unsigned node, unsigned k, struct slice object)
 {
-    if (key_of(s, k)->count < s->key[k].event_count)
-        add_event(s, node, k, object);
-    else
+    if (key_of(s, k)->count == s->key[k].event_count)
         check_value(s, node, k, object, "a replica");
+    else if (s->write[s->current_write].has_context)
+        add_patch(s, node, k, object);
+    else
+        add_event(s, node, k, object);
     ASSERT(key_of(s, k)->count == s->key[k].event_count);
 }
 
@@ -322,6 +485,8 @@ void history_replied(struct sim *s, const struct request *r, const struct coord_
         return;
     if (!r->is_write) {
         check_value(s, r->node, r->key, reply->object, "a read");
+        if (reply->object.len > 0)
+            query_after_read(s, r);
         return;
     }
     const struct history_write *w = s->write[r->write].history;
@@ -376,11 +541,15 @@ static void check_final(struct sim *s, unsigned k)
     unsigned node =
         node_at(s, s->reference, s->node[s->reference].index.walk[key->partition].member[0]);
     struct history h;
+    struct bits buried = key->buried;
 
     load(s, k, held(s, node, k), node_wall_ms(s, node), &h);
+    for (unsigned e = 0; e < key->event_count; e++)
+        if (bits_has(&key->buried, e))
+            bits_join(&buried, &key->event[e].restores);
     for (unsigned e = 0; e < key->event_count && !s->options.early; e++)
         if (s->write[key->event[e].write].acked && !bits_has(&h.events, e) &&
-            !bits_has(&key->buried, e) && !may_be_dropped(s, k, e, &h))
+            !bits_has(&buried, e) && !may_be_dropped(s, k, e, &h))
             sim_fail(s, "%s: acknowledged write %u is no part of the final state", key->name,
                      key->event[e].write);
     check_stays_purged(s, k, node);
@@ -423,5 +592,6 @@ void history_final(struct sim *s)
     for (unsigned k = 0; k < s->keys; k++)
         check_final(s, k);
     if (s->dcs == NULL)
-        check_long_split(s, 0);
+        check_long_split(s, s->options.seed % 3 == 0);
+    pages_check_final(s);
 }

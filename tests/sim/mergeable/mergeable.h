@@ -4,7 +4,8 @@
  *   model.c    the value of an explicit causal history
  *   wire.c     random requests, and how requests, replies and objects look in the product
  *   history.c  the history of each sibling; every stored object, read and reply is compared with it
- *   race.c     concurrent commands in a healthy cluster must be linearizable */
+ *   query.c    reads of large collections
+ *   race.c     concurrent commands in a healthy cluster must be linearizable, and patches must keep their writes */
 #ifndef CLOCKWISE_TESTS_SIM_MERGEABLE_MERGEABLE_H
 #define CLOCKWISE_TESTS_SIM_MERGEABLE_MERGEABLE_H
 
@@ -13,11 +14,13 @@
 /* What the requests for one key are like. */
 struct wire_mix {
     enum mergeable_type type;
-    unsigned other_types, expiries; /* percent */
+    unsigned members;
+    unsigned other_types, expiries, deletes; /* percent */
     uint64_t least_ttl_ms;
 };
 
-struct wire_mix wire_draw_mix(struct sim *s);
+/* A `large` key is a collection that outgrows the inline form. */
+struct wire_mix wire_draw_mix(struct sim *s, bool large);
 struct model_request wire_draw_request(struct sim *s, const struct wire_mix *mix);
 
 /* Set the operation, flags, expiry and value of *put as a worker does. The value lies in `bytes`. */
@@ -32,5 +35,23 @@ void wire_describe(struct sim *s, unsigned key, struct slice object, uint64_t no
                    char text[MODEL_TEXT]);
 
 void wire_log(const struct sim *s, unsigned key, const struct model_request *request);
+
+/* What an encoded state has without its pages. */
+struct wire_edits {
+    uint32_t
+        members; /* a bit for each; WIRE_EVERYTHING unless it has a tree or is the patch of one */
+    bool has_removed_trees;
+};
+
+#define WIRE_EVERYTHING UINT32_MAX
+
+struct wire_edits wire_edits_of(struct slice state);
+
+/* The history of a node's object. False if it has met a documented limit. */
+bool history_at(struct sim *s, unsigned node, unsigned key, struct model *m,
+                const struct model_adds **adds);
+
+/* A read has returned an object. If that is paged, query its members as a worker does. */
+void query_after_read(struct sim *s, const struct request *r);
 
 #endif

@@ -29,23 +29,36 @@ void model_print_value(char text[MODEL_TEXT], int64_t value)
 
 const char *model_name(enum mergeable_type type, unsigned member)
 {
-    static const char *const names[MODEL_MEMBERS] = {"a", "ab", "b"};
+    static const char *const names[MODEL_MEMBERS] = {"a", "ab", "b", "c", "d", "e", "f", "g",
+                                                     "h", "i",  "j", "k", "l", "m", "n", "o",
+                                                     "p", "q",  "r", "s", "t", "u", "v", "w"};
 
     return type == MERGEABLE_STRING ? "" : names[member];
 }
 
 /* Reading. */
 
+/* The first live add from this one on, or SIM_EVENTS. */
+static unsigned next_live(const struct model *m, unsigned add)
+{
+    for (; add < SIM_EVENTS; add = (add | 63) + 1) {
+        uint64_t live = (m->seen.w[add / 64] & ~m->removed.w[add / 64]) >> add % 64;
+
+        if (live != 0)
+            return add + (unsigned)__builtin_ctzll(live);
+    }
+    return SIM_EVENTS;
+}
+
 enum mergeable_type model_type(const struct model *m, const struct model_adds *adds)
 {
     enum mergeable_type type = m->has_string ? MERGEABLE_STRING : MERGEABLE_NONE;
     uint64_t newest = m->has_string ? m->string_time : 0;
 
-    for (unsigned i = 0; i < adds->count; i++) {
+    for (unsigned i = next_live(m, 0); i < adds->count; i = next_live(m, i + 1)) {
         const struct model_add *add = &adds->add[i];
 
-        if (model_is_live(m, i) &&
-            (add->write.time > newest || (add->write.time == newest && add->command.type > type))) {
+        if (add->write.time > newest || (add->write.time == newest && add->command.type > type)) {
             newest = add->write.time;
             type = add->command.type;
         }
@@ -58,28 +71,41 @@ static bool is_later(const struct mergeable_write *a, const struct mergeable_wri
     return a->time != b->time ? a->time > b->time : dot_compare(a->dot, b->dot) > 0;
 }
 
-/* The latest value of a member plus its increments. False if the member does not exist. */
-static bool value_of(const struct model *m, const struct model_adds *adds, enum mergeable_type type,
-                     unsigned member, int64_t *value)
+static bool overrides(const struct model_command *c, int64_t value)
 {
-    const struct model_add *latest = NULL;
+    return c->rule == MERGEABLE_REPLACES ||
+           (c->rule == MERGEABLE_RAISES ? c->value > value : c->value < value);
+}
+
+/* The values of a member take effect in the order of their times, and its increments are added. */
+bool model_value(const struct model *m, const struct model_adds *adds, enum mergeable_type type,
+                 unsigned member, int64_t *value)
+{
+    const struct model_add *values[SIM_EVENTS];
     bool exists = type == MERGEABLE_STRING && member == 0 && m->has_string;
+    unsigned count = 0;
     int64_t sum = 0;
 
     *value = exists ? m->string : 0;
-    for (unsigned i = 0; i < adds->count; i++) {
+    for (unsigned i = next_live(m, 0); i < adds->count; i = next_live(m, i + 1)) {
         const struct model_add *add = &adds->add[i];
 
-        if (!model_is_live(m, i) || add->command.type != type || add->command.member != member)
+        if (add->command.type != type || add->command.member != member)
             continue;
         exists = true;
         if (add->command.op == MODEL_INCREMENT) {
             sum += add->command.value;
-        } else if (latest == NULL || is_later(&add->write, &latest->write)) {
-            latest = add;
-            *value = add->command.value;
+            continue;
         }
+        unsigned at = count++;
+
+        for (; at > 0 && is_later(&values[at - 1]->write, &add->write); at--)
+            values[at] = values[at - 1];
+        values[at] = add;
     }
+    for (unsigned i = 0; i < count; i++)
+        if (i == 0 || overrides(&values[i]->command, *value))
+            *value = values[i]->command.value;
     if (*value != MODEL_WORD)
         *value += sum;
     return exists;
@@ -97,7 +123,7 @@ void model_describe(const struct model *m, const struct model_adds *adds, uint64
         return;
     model_print(text, " expiry %llu", (unsigned long long)m->expiry_ms);
     for (unsigned member = 0; member < MODEL_MEMBERS; member++) {
-        if (!value_of(m, adds, type, member, &value))
+        if (!model_value(m, adds, type, member, &value))
             continue;
         model_print(text, " %s=", model_name(type, member));
         if (type != MERGEABLE_SET)
@@ -125,6 +151,8 @@ void model_join(struct model *m, const struct model *other)
 {
     bits_join(&m->seen, &other->seen);
     bits_join(&m->removed, &other->removed);
+    bits_join(&m->before_patch, &other->before_patch);
+    bits_join(&m->maybe_removed, &other->maybe_removed);
     if (string_wins(other, m)) {
         m->has_string = other->has_string;
         m->string = other->string;
@@ -144,12 +172,14 @@ void model_join(struct model *m, const struct model *other)
 static void remove_adds(struct model *m, const struct model_adds *adds, enum mergeable_type type,
                         unsigned member)
 {
-    for (unsigned i = 0; i < adds->count; i++) {
+    for (unsigned i = next_live(m, 0); i < adds->count; i = next_live(m, i + 1)) {
         const struct model_command *c = &adds->add[i].command;
 
-        if (bits_has(&m->seen, i) && c->type == type &&
-            (member == ANY_MEMBER || c->member == member))
-            bits_add(&m->removed, i);
+        if (c->type != type || (member != ANY_MEMBER && c->member != member))
+            continue;
+        bits_add(&m->removed, i);
+        if (member == ANY_MEMBER)
+            bits_join(&m->maybe_removed, &m->before_patch);
     }
 }
 
@@ -172,6 +202,11 @@ void model_clear(struct model *m, const struct model_adds *adds)
     keep_only(m, adds, MERGEABLE_NONE);
 }
 
+void model_drop_hidden(struct model *m, const struct model_adds *adds)
+{
+    keep_only(m, adds, model_type(m, adds));
+}
+
 struct execution {
     struct model *m;
     struct model_adds *adds;
@@ -183,7 +218,7 @@ struct execution {
 /* Every change discards the hidden types. */
 static void change(struct execution *x)
 {
-    keep_only(x->m, x->adds, model_type(x->m, x->adds));
+    model_drop_hidden(x->m, x->adds);
     x->changed = true;
 }
 
@@ -248,7 +283,7 @@ static void run_on_member(struct execution *x, const struct model_command *c)
     enum mergeable_type type = model_type(x->m, x->adds);
     char text[MODEL_TEXT] = "";
     int64_t value;
-    bool exists = value_of(x->m, x->adds, c->type, c->member, &value);
+    bool exists = model_value(x->m, x->adds, c->type, c->member, &value);
 
     if (type != MERGEABLE_NONE && type != c->type) {
         model_print(x->reply, "-WRONGTYPE\r\n");
@@ -259,7 +294,8 @@ static void run_on_member(struct execution *x, const struct model_command *c)
         }
         model_print(x->reply, ":%d\r\n", exists);
     } else if (c->op == MODEL_ASSIGN) {
-        add(x, c);
+        if (!exists || overrides(c, value))
+            add(x, c);
         model_print(x->reply, ":%d\r\n", !exists);
     } else if (value == MODEL_WORD) {
         model_print(x->reply, "-ERR\r\n");

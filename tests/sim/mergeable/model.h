@@ -7,7 +7,7 @@
 #include "core/object/mergeable.h"
 #include "tests/sim/sim.h"
 
-enum { MODEL_MEMBERS = 3, MODEL_COMMANDS = 3, MODEL_TEXT = 160 };
+enum { MODEL_MEMBERS = 24, MODEL_COMMANDS = 3, MODEL_TEXT = 512 };
 
 /* Values are integers. This one stands for a string that is no number. */
 #define MODEL_WORD INT64_MIN
@@ -19,7 +19,8 @@ struct model_command {
     enum mergeable_type type;
     unsigned member; /* 0 for a string */
     int64_t value;
-    uint64_t expiry_ms; /* of SET and MODEL_EXPIRE; 0: none, or PERSIST */
+    uint64_t expiry_ms;             /* of SET and MODEL_EXPIRE; 0: none, or PERSIST */
+    enum mergeable_score_rule rule; /* of ZADD */
 };
 
 /* One command, or a transaction. */
@@ -45,6 +46,8 @@ struct model_adds {
 /* What a writer or a reader knows. All zero is the empty history. */
 struct model {
     struct bits seen, removed; /* adds */
+    /* Adds that the writer of a patch had seen. The removal of a whole collection that has the patch may take them too. */
+    struct bits before_patch, maybe_removed;
     bool has_string;
     int64_t string; /* of the latest SET */
     uint64_t string_time;
@@ -64,10 +67,17 @@ static inline bool model_has_expired(const struct model *m, uint64_t now_ms)
 
 enum mergeable_type model_type(const struct model *m, const struct model_adds *adds);
 
+/* False if the member does not exist. */
+bool model_value(const struct model *m, const struct model_adds *adds, enum mergeable_type type,
+                 unsigned member, int64_t *value);
+
 void model_join(struct model *m, const struct model *other);
 
 /* Remove everything that the history has seen. */
 void model_clear(struct model *m, const struct model_adds *adds);
+
+/* Remove all but the visible type. */
+void model_drop_hidden(struct model *m, const struct model_adds *adds);
 
 /* Run a request and write Redis's reply; of an error, only the first word. Returns whether it changed anything. */
 bool model_execute(struct model *m, struct model_adds *adds, const struct model_request *request,

@@ -5,8 +5,9 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "tests/sim/pages.h"
 
-enum { RACE_KEYS = 4, ROUNDS = 6, RACERS = 5, FIRST_KEYS = 8 };
+enum { RACE_KEYS = 4, ROUNDS = 6, RACERS = 5, FIRST_KEYS = 8, OUTAGE_WRITES = 20 };
 
 struct racer {
     struct model_request request;
@@ -82,7 +83,12 @@ static void await_success(struct sim *s, const struct request *r)
 
 static unsigned any_node(struct sim *s)
 {
-    return (unsigned)rand_below(&s->rand, s->nodes);
+    unsigned node;
+
+    do
+        node = (unsigned)rand_below(&s->rand, s->nodes);
+    while (!s->node[node].up);
+    return node;
 }
 
 static void finish_round(struct sim *s, struct race *race)
@@ -113,7 +119,7 @@ static struct model_request on_counter(enum model_op op, int64_t value)
 
 static void check_rounds(struct sim *s, struct race *race)
 {
-    struct wire_mix mix = wire_draw_mix(s);
+    struct wire_mix mix = wire_draw_mix(s, race->key % 2 == 1);
 
     mix.least_ttl_ms = 1000000000;
     /* A SET that races with the first update of a key is concurrent with it, as documented. */
@@ -147,10 +153,57 @@ static void check_set_resets(struct sim *s, struct race *race)
     s->node[slow].slow_us = 0;
 }
 
+static void fill(struct sim *s, struct race *race, enum mergeable_type type)
+{
+    for (unsigned member = 0; member < MODEL_MEMBERS;) {
+        struct model_request request = {0};
+
+        while (request.count < MODEL_COMMANDS)
+            request.command[request.count++] =
+                (struct model_command){.op = MODEL_ASSIGN, .type = type, .member = member++};
+        send_racer(s, race, request, any_node(s));
+        finish_round(s, race);
+    }
+    sim_run_until(s, s->now + SEC(1));
+    const struct blob *b = s->node[command_replica(s, race->key, 0)].disk.live.object[race->key];
+    static struct object o;
+
+    ASSERT(object_open(&o, slice_of(b->bytes, b->len)) == 0);
+    if (wire_edits_of(o.first.value).members == WIRE_EVERYTHING)
+        sim_fail(s, "%s has no tree", s->key[race->key].name);
+}
+
+/* A large key stays writable with one primary and one fallback. Those writes survive the permanent loss of that primary. */
+static void check_last_primary(struct sim *s, struct race *race)
+{
+    struct wire_mix mix = wire_draw_mix(s, true);
+    unsigned last = command_replica(s, race->key, (unsigned)rand_below(&s->rand, 3));
+
+    mix.least_ttl_ms = 1000000000;
+    fill(s, race, mix.type);
+    if (s->nodes == 3)
+        return;
+    for (unsigned n = 0; n < s->nodes; n++)
+        if (n != last && n != command_replica(s, race->key, 3))
+            node_crash(s, n);
+    sim_run_until(s, s->now + SEC(3));
+    for (unsigned i = 0; i < OUTAGE_WRITES; i++) {
+        send_racer(s, race, wire_draw_request(s, &mix), any_node(s));
+        finish_round(s, race);
+    }
+    node_crash(s, last);
+    s->removed = 1u << last;
+    for (unsigned n = 0; n < s->nodes; n++)
+        node_start(s, n);
+    sim_run_until(s, s->now + SEC(10));
+    finish_round(s, race);
+    sim_run_until(s, s->now + SEC(2)); /* for its read repair */
+}
+
 uint64_t sim_run_mergeable_races(const struct sim_options *options)
 {
     static struct race race;
-    struct sim *s = command_start_cluster(options);
+    struct sim *s = command_start_cluster(options, pages_leaf_bytes(options->seed));
 
     for (unsigned k = 0; k < RACE_KEYS + FIRST_KEYS; k++) {
         race = (struct race){.key = k};
@@ -160,5 +213,9 @@ uint64_t sim_run_mergeable_races(const struct sim_options *options)
     command_allow_distance(s);
     command_separate(s, race.key);
     check_rounds(s, &race);
+    net_separate(s, 0);
+    race = (struct race){.key = RACE_KEYS + FIRST_KEYS + 1};
+    check_last_primary(s, &race);
+    pages_check_final(s);
     return s->trace;
 }

@@ -1,11 +1,17 @@
 /* The linker sends the calls that begin a write here (scripts/sim.mk). See watch.h. */
 #include "tests/sim/mergeable/watch.h"
 
-#include "core/coord/coord_impl.h"
+#include "core/coord/large_impl.h"
+#include "core/update/update.h"
 
 // NOLINTBEGIN(bugprone-reserved-identifier,cert-dcl37-c,cert-dcl51-cpp)
 __typeof__(coord_put_here) __real_coord_put_here, __wrap_coord_put_here;
 __typeof__(coord_put_after_read) __real_coord_put_after_read, __wrap_coord_put_after_read;
+__typeof__(large_patch_arrives) __real_large_patch_arrives, __wrap_large_patch_arrives;
+__typeof__(large_write_own) __real_large_write_own, __wrap_large_write_own;
+__typeof__(update_execute) __real_update_execute, __wrap_update_execute;
+
+static struct dot last_patch;
 
 int __wrap_coord_put_here(struct coord *c, const struct asker *asker, const struct place *place,
                           const struct msg_PUT *put)
@@ -21,5 +27,28 @@ int __wrap_coord_put_after_read(struct coord *c, const struct asker *asker,
 {
     history_predict(c->host.arg, put);
     return __real_coord_put_after_read(c, asker, place, put, confirmed);
+}
+
+int __wrap_large_patch_arrives(struct coord *c, const struct object *patch)
+{
+    last_patch = patch->first.dot;
+    return __real_large_patch_arrives(c, patch);
+}
+
+int __wrap_large_write_own(struct large_key *k, struct object_write *w, bool announces)
+{
+    history_predict_internal(k->c->host.arg, &k->store.owner, w->seen != NULL ? &last_patch : NULL);
+    return __real_large_write_own(k, w, announces);
+}
+
+int __wrap_update_execute(struct update_key *keys, uint32_t count, struct slice request,
+                          bool may_write, uint64_t now_ms, uint64_t seed, struct resp_out *reply)
+{
+    int rc = __real_update_execute(keys, count, request, may_write, now_ms, seed, reply);
+
+    if (rc == 0 && keys->state.store != NULL)
+        query_executed(((struct coord *)keys->state.store->arg)->host.arg, request,
+                       buf_slice(&reply->buf));
+    return rc;
 }
 // NOLINTEND(bugprone-reserved-identifier,cert-dcl37-c,cert-dcl51-cpp)

@@ -4,7 +4,10 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/linearizable/data/data_request.h"
+#include "core/object/mergeable_resolve.h"
 #include "core/object/object_mergeable.h"
+#include "core/protocol.h"
+#include "tests/sim/pages.h"
 
 static enum mergeable_type draw_type(struct sim *s)
 {
@@ -14,12 +17,22 @@ static enum mergeable_type draw_type(struct sim *s)
     return types[rand_below(&s->rand, 4)];
 }
 
-struct wire_mix wire_draw_mix(struct sim *s)
+struct wire_mix wire_draw_mix(struct sim *s, bool large)
 {
     struct wire_mix mix = {.type = draw_type(s)};
 
     mix.other_types = sim_percent(s, 30) ? 50 : 0;
     mix.expiries = sim_percent(s, 40) ? 10 : 0;
+    mix.deletes = mix.other_types > 0 ? 15 : 5;
+    mix.members = 3;
+    if (!large)
+        return mix;
+    while (mix.type == MERGEABLE_STRING)
+        mix.type = draw_type(s);
+    mix.members = (unsigned)sim_range(s, MODEL_MEMBERS / 2, MODEL_MEMBERS);
+    mix.other_types /= 3;
+    mix.expiries /= 3;
+    mix.deletes = 3;
     return mix;
 }
 
@@ -38,7 +51,7 @@ static struct model_command draw_command(struct sim *s, const struct wire_mix *m
     if (sim_percent(s, mix->expiries))
         return (struct model_command){.op = MODEL_EXPIRE,
                                       .expiry_ms = pick < 75 ? draw_expiry(s, mix) : 0};
-    if (sim_percent(s, mix->other_types > 0 ? 15 : 5))
+    if (sim_percent(s, mix->deletes))
         return (struct model_command){.op = MODEL_DEL};
     if (c.type == MERGEABLE_STRING)
         c.op = pick < 80 ? MODEL_INCREMENT : MODEL_ASSIGN;
@@ -47,7 +60,10 @@ static struct model_command draw_command(struct sim *s, const struct wire_mix *m
     else
         c.op = pick < 60 || c.type == MERGEABLE_SET ? MODEL_ASSIGN : MODEL_INCREMENT;
     if (c.type != MERGEABLE_STRING)
-        c.member = (unsigned)rand_below(&s->rand, MODEL_MEMBERS);
+        c.member = (unsigned)rand_below(&s->rand, sim_percent(s, 30) ? 3 : mix->members);
+    if (c.op == MODEL_ASSIGN && c.type == MERGEABLE_ZSET &&
+        s->protocol >= PROTOCOL_PAGED_COLLECTIONS)
+        c.rule = (enum mergeable_score_rule)sim_range(s, MERGEABLE_REPLACES, MERGEABLE_LOWERS);
     c.value = (int64_t)sim_range(s, 0, 100000) - 30000;
     if (c.op == MODEL_ASSIGN && c.type != MERGEABLE_ZSET && sim_percent(s, 5))
         c.value = MODEL_WORD;
@@ -87,6 +103,8 @@ static void spell(const struct model_command *c, struct slice key, char text[MOD
 
     text[0] = 0;
     model_print(text, "%s %.*s", name, (int)key.len, key.data);
+    if (c->rule != MERGEABLE_REPLACES)
+        model_print(text, c->rule == MERGEABLE_RAISES ? " GT" : " LT");
     if (c->type == MERGEABLE_HASH)
         model_print(text, " %s", model_name(c->type, c->member));
     if (c->op <= MODEL_ASSIGN && c->type != MERGEABLE_SET) {
@@ -188,6 +206,99 @@ static void describe_member(const struct mergeable *state, struct slice name, st
         model_print(text, "%.*s", (int)bytes.len, bytes.data);
 }
 
+struct wire_edits wire_edits_of(struct slice encoded)
+{
+    struct wire_edits edits = {.members = WIRE_EVERYTHING};
+    struct mergeable state = {0};
+    uint8_t hash[sizeof(uint64_t)];
+
+    if (!mergeable_is_paged(encoded))
+        return edits;
+    mergeable_begin_paged(&state);
+    mergeable_join(&state, encoded);
+    ASSERT(state.error == 0);
+    const struct mergeable_part *part = state.paged->parts;
+
+    edits.has_removed_trees = state.paged->removed_count > 0;
+    if (page_id_is_set(&part->members.root) ||
+        (part->ahead.count > 0 && part->origin.vnode == 0 && state.actor_count == 0))
+        edits.members = 0;
+    for (unsigned i = 0; i < MODEL_MEMBERS; i++) {
+        store_be64(hash, mergeable_hash(slice_str(model_name(MERGEABLE_SET, i))));
+        if (page_tree_find_edit(&part->members, slice_of(hash, sizeof hash)) != NULL)
+            edits.members |= 1u << i;
+    }
+    mergeable_free(&state);
+    return edits;
+}
+
+/* The members of one tree, sorted by name. */
+struct listing {
+    struct mergeable *state;
+    uint32_t count;
+    struct mergeable_member members[MODEL_MEMBERS + 1];
+};
+
+static bool list_member(void *arg, const struct mergeable_member *member)
+{
+    struct listing *l = arg;
+    uint32_t at = l->count++;
+
+    for (; at > 0 && slice_compare(l->members[at - 1].name, member->name) > 0; at--)
+        l->members[at] = l->members[at - 1];
+    l->members[at] = (struct mergeable_member){.name = mergeable_copy(l->state, member->name),
+                                               .bytes = mergeable_copy(l->state, member->bytes)};
+    return l->count <= MODEL_MEMBERS;
+}
+
+static bool is_any(void *arg, struct slice key)
+{
+    (void)arg;
+    (void)key;
+    return true;
+}
+
+static bool scores_match(const struct listing *members)
+{
+    struct mergeable *state = members->state;
+    struct listing scores = {.state = state};
+    uint64_t count;
+
+    ASSERT(page_tree_rank(state->store, &state->paged->parts->scores, is_any, NULL, &count) == 0);
+    if (state->type != MERGEABLE_ZSET)
+        return count == 0;
+    mergeable_visit_ranks(state, 0, count, list_member, &scores);
+    bool equal = count == members->count && count == scores.count;
+
+    for (uint32_t i = 0; equal && i < count; i++)
+        equal = slice_equal(scores.members[i].name, members->members[i].name) &&
+                slice_equal(scores.members[i].bytes, members->members[i].bytes);
+    return equal;
+}
+
+static uint32_t describe_trees(struct sim *s, unsigned key, struct mergeable *state,
+                               char text[MODEL_TEXT])
+{
+    struct listing l = {.state = state};
+
+    mergeable_visit_hashes(state, 0, state->size, list_member, &l);
+    ASSERT(state->error == 0);
+    if (!scores_match(&l))
+        sim_fail(s, "%s: the score tree differs from the member tree", s->key[key].name);
+    for (uint32_t i = 0; i < l.count; i++)
+        describe_member(state, l.members[i].name, l.members[i].bytes, text);
+    return l.count;
+}
+
+static void resolve(struct mergeable *state, uint64_t now_ms)
+{
+    struct mergeable_resolver resolver = {.state = state, .now_ms = now_ms};
+
+    for (int rc = mergeable_is_resolved(state); rc != 1; rc = mergeable_resolve_step(&resolver))
+        ASSERT(rc == 0);
+    mergeable_resolve_free(&resolver);
+}
+
 void wire_describe(struct sim *s, unsigned key, struct slice object, uint64_t now_ms,
                    char text[MODEL_TEXT])
 {
@@ -195,6 +306,7 @@ void wire_describe(struct sim *s, unsigned key, struct slice object, uint64_t no
     struct mergeable state;
     struct mergeable_member member;
     struct sibling winner;
+    struct page_store store = pages_of_all_nodes(s, key);
     uint32_t size = 0;
 
     object_empty(&o, s->key[key].slice);
@@ -208,6 +320,8 @@ void wire_describe(struct sim *s, unsigned key, struct slice object, uint64_t no
             ? winner.type != state.type || winner.expiry_ms != state.expiry_ms
             : state.type != MERGEABLE_NONE)
         sim_fail(s, "%s: the winner has another type or expiry than the state", s->key[key].name);
+    state.store = &store;
+    resolve(&state, now_ms);
     text[0] = 0;
     model_print(text, "type %d", state.type);
     if (state.type != MERGEABLE_NONE)
@@ -215,6 +329,8 @@ void wire_describe(struct sim *s, unsigned key, struct slice object, uint64_t no
     if (state.type == MERGEABLE_STRING) {
         size = mergeable_get(&state, slice_str(""), &member.bytes);
         describe_member(&state, slice_str(""), size > 0 ? member.bytes : slice_str(""), text);
+    } else if (state.paged != NULL) {
+        size = describe_trees(s, key, &state, text);
     } else {
         for (uint32_t cursor = 0; mergeable_next(&state, &cursor, &member); size++)
             describe_member(&state, member.name, member.bytes, text);

@@ -1,0 +1,125 @@
+/* The second half of the read of a large collection: coord_query(). The replica that runs it must have all that the quorum
+ * has found, and must reply with the value of its own history. See mergeable.h. */
+#include "tests/sim/mergeable/mergeable.h"
+
+#include "base/err.h"
+#include "core/coord/coord_query.h"
+#include "core/linearizable/data/data_request.h"
+#include "core/object/object_mergeable.h"
+#include "tests/sim/mergeable/watch.h"
+
+/* A last command carries the number of the read to the replica. */
+#define TAG "query:"
+
+static void encode(const struct sim *s, const struct request *r, struct buf *out)
+{
+    struct slice key = s->key[r->key].slice;
+    char tag[MODEL_TEXT] = "";
+
+    model_print(tag, TAG "%u.", r->token);
+    const struct {
+        uint32_t argc;
+        struct slice argv[5];
+    } commands[] = {
+        {2, {slice_str("HGETALL"), key}},
+        {2, {slice_str("SMEMBERS"), key}},
+        {5, {slice_str("ZRANGE"), key, slice_str("0"), slice_str("-1"), slice_str("WITHSCORES")}},
+        {3, {slice_str("HEXISTS"), key, slice_str(tag)}}};
+
+    ASSERT(data_request_begin(out, DATA_REQUEST_EXEC, 2, 0) == 0);
+    for (size_t i = 0; i < sizeof commands / sizeof commands[0]; i++)
+        ASSERT(data_request_add_command(out, commands[i].argc, commands[i].argv) == 0);
+}
+
+static void send_query(struct sim *s, const struct event *e)
+{
+    static struct object o;
+    const struct request *r = s->request[e->a];
+    struct worker *w = &s->node[r->node].worker[r->worker];
+    struct buf request = {0};
+
+    if (node_defer(s, r->node, e) || !w->up || w->incarnation != r->incarnation)
+        return;
+    ASSERT(object_open(&o, slice_of(r->reply_object->bytes, r->reply_object->len)) == 0);
+    if (!object_mergeable_is_paged(&o))
+        return;
+    encode(s, r, &request);
+    sim_trace(s, "query", r->token, r->node, r->key);
+    int rc = coord_query(w->coord, QUERY_TOKEN | r->token, &o, buf_slice(&request), s->now,
+                         node_wall_ms(s, r->node));
+
+    ASSERT(rc == 0 || rc == -ERR_BUSY);
+    buf_free(&request);
+    worker_turn(w);
+}
+
+void query_after_read(struct sim *s, const struct request *r)
+{
+    sim_after(s, 0, send_query, NULL, r->token, 0);
+}
+
+static void print_bulk(char text[MODEL_TEXT], const char *string)
+{
+    model_print(text, "$%zu\r\n%s\r\n", strlen(string), string);
+}
+
+/* Only the command for the key's type replies with bulk strings. */
+static bool matches(const struct model *m, const struct model_adds *adds, struct slice reply)
+{
+    enum mergeable_type type = model_type(m, adds);
+    unsigned strings = 0;
+    int64_t value;
+
+    for (size_t i = 0; i < reply.len; i++)
+        strings += reply.data[i] == '$';
+    for (unsigned member = 0; type > MERGEABLE_STRING && member < MODEL_MEMBERS; member++) {
+        char expected[MODEL_TEXT] = "", text[MODEL_TEXT] = "";
+
+        if (!model_value(m, adds, type, member, &value))
+            continue;
+        print_bulk(expected, model_name(type, member));
+        model_print_value(text, value);
+        if (type != MERGEABLE_SET)
+            print_bulk(expected, text);
+        strings -= type == MERGEABLE_SET ? 1 : 2;
+        if (memmem(reply.data, reply.len, expected, strlen(expected)) == NULL)
+            return false;
+    }
+    return strings == 0 && reply.data[0] == '*';
+}
+
+void query_executed(const struct worker *w, struct slice request, struct slice reply)
+{
+    struct sim *s = w->sim;
+    const char *tag = memmem(request.data, request.len, TAG, strlen(TAG));
+    const struct model_adds *adds;
+    struct model m;
+
+    if (tag == NULL)
+        return;
+    struct request *r = s->request[strtoul(tag + strlen(TAG), NULL, 10)];
+    const struct key *key = &s->key[r->key];
+
+    r->queried = true;
+    /* With blocking repair, the query reads a quorum of its own. Sloppy quorums need not overlap. */
+    if ((key->strict || !s->rule[0].blocking_repair) &&
+        !oracle_covers(s, r->key, r->reply_object, s->node[w->node].disk.live.object[r->key]) &&
+        !check_buried(s, r->key, r->reply_object))
+        sim_fail(s, "%s: node %u runs the query of request %u on an older version", key->name,
+                 w->node, r->token);
+    if (history_at(s, w->node, r->key, &m, &adds) && !matches(&m, adds, reply))
+        sim_fail(s, "%s: the reply of node %u to a query differs from its history:\n%.*s",
+                 key->name, w->node, (int)reply.len, reply.data);
+}
+
+void query_replied(struct sim *s, uint64_t token, const struct coord_reply *reply)
+{
+    const struct request *r = s->request[token & ~QUERY_TOKEN];
+    bool healthy = s->calm && !s->rolling && s->dcs == NULL;
+
+    sim_trace(s, "query reply", r->token, (uint64_t)-reply->status, reply->context.len);
+    if (reply->status == 0 ? !r->queried || reply->context.len == 0
+                           : healthy || (r->client < 0 && !s->chaos))
+        sim_fail(s, "%s: the query of request %u has no result (%s) although nothing is broken",
+                 s->key[r->key].name, r->token, err_name(reply->status));
+}

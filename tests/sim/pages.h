@@ -1,0 +1,42 @@
+/* The pages of large collections on the simulated disks, as store/pages.h promises them, and their invariants. Only runs
+ * with conf.leaf_bytes have pages. */
+#ifndef CLOCKWISE_TESTS_SIM_PAGES_H
+#define CLOCKWISE_TESTS_SIM_PAGES_H
+
+#include "core/pages/page.h"
+#include "tests/sim/sim.h"
+
+/* As the images of struct disk. The last one is always empty. */
+enum pages_image { PAGES_LIVE, PAGES_DURABLE, PAGES_BACKUP, PAGES_NONE, PAGES_IMAGES };
+
+/* A value for conf.leaf_bytes with which a few members make a tree. */
+uint32_t pages_leaf_bytes(uint64_t seed);
+
+/* Set the callbacks for pages. */
+void pages_fill_host(struct coord_host *host);
+
+/* For the checkers: all pages of a key that any node has ever stored. */
+struct page_store pages_of_all_nodes(struct sim *s, unsigned key);
+
+/* Events of the disk. `key` may be any row. */
+
+void pages_apply(const struct op *op, unsigned node, enum pages_image image);
+void pages_copy(struct sim *s, unsigned node, unsigned key, enum pages_image to,
+                enum pages_image from);
+/* The vnode has been deleted. */
+void pages_erase(struct sim *s, unsigned node, unsigned key);
+/* The object has been purged, and its pages remain. */
+void pages_note_purge(struct sim *s, unsigned node, unsigned key);
+/* Lose one page, if there is any. */
+bool pages_damage(struct sim *s, unsigned node, unsigned key);
+bool pages_were_damaged(const struct sim *s, unsigned node, unsigned key);
+
+/* Checks. */
+
+/* The node has all pages of its object, unless some were damaged. */
+void pages_check_complete(struct sim *s, unsigned node, unsigned key, const char *when);
+
+/* After healing: each node has exactly the pages of its objects, and then writes nothing more. */
+void pages_check_final(struct sim *s);
+
+#endif
