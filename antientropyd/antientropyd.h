@@ -28,6 +28,13 @@ struct progress {
     uint64_t first_request;
 };
 
+/* pages.c, in bytes */
+struct page_traffic {
+    bool known;
+    uint64_t seen;        /* the sum of the workers' counters */
+    uint64_t total, rate; /* since this process started, and in the last second */
+};
+
 struct antientropyd {
     struct child child;
     struct conf conf;
@@ -64,6 +71,8 @@ struct antientropyd {
     uint64_t pace_bytes;   /* that had been exchanged */
     uint64_t served;       /* requests of coordinators on other nodes, likewise */
     uint64_t peers_budget; /* while these are many, and clients few */
+
+    struct page_traffic pages_out, pages_in;
 
     /* hints.c */
     uint64_t hints_delivered; /* by the workers, when last looked at */
@@ -187,6 +196,10 @@ void progress_tick(struct antientropyd *a);
 
 /* pace.c: the budget, less while clients have to wait. Every 100 ms. */
 void pace_tick(struct antientropyd *a);
+
+/* pages.c: every second; and what the pages leave of repair_bandwidth. */
+void pages_tick(struct antientropyd *a);
+uint64_t pages_spare_bandwidth(const struct antientropyd *a);
 
 /* hints.c: every second, and with each new view. */
 void hints_tick(struct antientropyd *a);

@@ -60,8 +60,8 @@ static void publish_peers(struct antientropyd *a)
     struct peers_stats s;
 
     peers_stats(a->peers, &s);
-    counter_set(a->counters, CTR_repair_bytes_out, s.bytes_out);
-    counter_set(a->counters, CTR_repair_bytes_in, s.bytes_in);
+    counter_set(a->counters, CTR_repair_bytes_out, s.bytes_out + a->pages_out.total);
+    counter_set(a->counters, CTR_repair_bytes_in, s.bytes_in + a->pages_in.total);
     counter_set(a->counters, CTR_repair_bad, s.dropped);
     counter_set(a->counters, CTR_repair_denied, s.denied);
     counter_set(a->counters, CTR_repair_peers_older, s.older);
@@ -91,6 +91,7 @@ static void on_second(struct antientropyd *a)
     for (uint32_t i = 0; i < a->conf.node.workers; i++)
         worker_seg_refresh(&a->workers[i]);
     peers_tick(a->peers);
+    pages_tick(a);
     hints_tick(a);
     session_tick(a);
     vnodes_tidy(&a->vnodes, clock_mono_us());
@@ -113,6 +114,8 @@ static void on_look(void *arg)
     read_ring(a);
     local_tick(a->local);
     pace_tick(a);
+    if (pages_spare_bandwidth(a) < a->pace.budget)
+        peers_budget(a->peers, pages_spare_bandwidth(a));
     peers_remote_budget(a->peers, datacenters_bandwidth(a));
     datacenters_close_gaps(a);
     if (looks++ % SECOND == 0)

@@ -854,6 +854,7 @@ void session_tick(struct antientropyd *a)
         struct session *s = &a->sessions[i];
         struct turn_rule rule = s->remote ? remote_rule : local_rule;
 
+        s->turn.bytes += a->pages_out.rate; /* the peer may be waiting for those */
         if (s->state == SESSION_RUNNING &&
             turn_is_over(&s->turn, &rule, !exchange_waits_for_worker(s->exchange))) {
             give_way(s, rule.looks * 1000000ull);

@@ -20,6 +20,9 @@ int store_page_get(struct store *s, uint32_t partition, const struct position *p
 int store_page_put(struct store *s, uint32_t partition, const struct position *pos,
                    const uint8_t id[PAGE_KEY_ID], struct slice page);
 
+/* Is there room for pages that no client waits for? It ends before store_pressure() begins. */
+bool store_admits_bulk(const struct store *s);
+
 /* It does not read the file, so a missing page is no error. Errors as of store_remove(), which include -ERR_BUSY. */
 int store_page_remove(struct store *s, uint32_t partition, const struct position *pos,
                       const uint8_t id[PAGE_KEY_ID]);

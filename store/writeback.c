@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/number.h"
+#include "store/pages.h"
 #include "store/room.h"
 #include "store/stuck.h"
 #include "store/summary.h"
@@ -543,6 +544,13 @@ void store_set_buffer_limit(struct store *s, uint64_t bytes)
 {
     s->conf.write_buffer_bytes = bytes;
     wbuf_pool_shrink(&s->pool, bytes);
+}
+
+bool store_admits_bulk(const struct store *s)
+{
+    return journal_backlog(s->journal) <= BACKLOG / 4 &&
+           (s->pool.used <= s->conf.write_buffer_bytes / 100 * HURRY_AT ||
+            engine_flush_is_stuck(s));
 }
 
 bool store_pressure(const struct store *s)

@@ -18,6 +18,7 @@
 #include "workers/client/clients.h"
 #include "workers/client/engine.h"
 #include "workers/link/link_set.h"
+#include "workers/replica/page_rate.h"
 #include "workers/replica/vnode_host.h"
 #include "workers/roam.h"
 
@@ -75,6 +76,7 @@ struct worker {
     uint64_t tell_us[LIMIT_MEMBERS];
     bool tell_sure[LIMIT_MEMBERS];
     struct vnode_host vnodes;
+    struct page_rate page_rate;
 
     struct loop_watch store_watch, read_pool_watch;
     struct loop_timer strict_eviction;

@@ -418,6 +418,7 @@ static void on_slow_turn(void *arg)
     if (vnode_host_retries(w) && !vnode_host_make(w, &w->view, false))
         vnode_host_open_all(w);
     handoff_host_sweep(w);
+    repair_host_tick(w->repair);
     tell_losses(w);
     if (w->clients != NULL)
         listing_update(w->clients);

@@ -150,6 +150,13 @@ struct coord_host {
                        const uint8_t *id);
     int (*page_scan)(void *arg, uint32_t partition, const uint8_t *from, uint32_t max,
                      uint8_t (*keys)[COORD_PAGE_KEY], uint32_t *count, uint8_t *next);
+    /* So many bytes of pages go to a member in bulk. Returns the microseconds until the bandwidth limits allow more. May be
+     * NULL, like the next two. */
+    uint64_t (*page_charge)(void *arg, uint16_t member, size_t bytes);
+    /* false: what is left of the write buffers is for clients. */
+    bool (*admits_bulk)(void *arg);
+    /* No replica could supply the pages that the key has lost. With `dropped`, their version replaces the own one. */
+    void (*pages_lost)(void *arg, struct slice key, bool dropped);
 };
 
 /* Bytes of memory that coord_init() needs. */
@@ -232,6 +239,9 @@ void coord_set_stale_until(struct coord *c, uint64_t until_us);
 
 /* The store may have lost pages of large collections: check them all soon. */
 void coord_scrub_pages(struct coord *c);
+
+/* Check all pages of one key, and fetch the missing ones. false: too many keys have work, try again later. */
+bool coord_repair_pages(struct coord *c, const struct position *pos);
 
 /* Requests in flight. */
 uint32_t coord_in_flight(const struct coord *c);

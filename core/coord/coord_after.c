@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "core/coord/coord_cold.h"
 #include "core/coord/coord_event.h"
+#include "core/coord/large.h"
 #include "core/ring/datacenter.h"
 
 static void fail(struct coord *c, struct request *r, int status)
@@ -144,11 +145,22 @@ static void wake(struct coord *c, struct request *r)
         table_schedule(&c->table, r, c->now_us);
 }
 
+static int merge_fetched(struct coord *c, const struct request *r, uint16_t member,
+                         struct slice object)
+{
+    struct slice key = key_of(c, r);
+    struct merged merged;
+    int rc = coord_merge_in(c, r->partition, &r->pos, &key, object, true, &merged);
+
+    if (rc == LARGE_LACKS_PAGES && ring_keeps(c->index, r->partition, c->view->self))
+        return large_pull(c, &r->pos, &c->theirs, member, LARGE_SHIPPING_PATIENCE_US);
+    return rc;
+}
+
 void coord_after_fetched(struct coord *c, const struct asker *from, const struct msg_GET_DONE *m)
 {
     struct request *r = table_find(&c->table, m->request);
     uint8_t dc = c->view->members[from->member].site;
-    struct merged merged;
     uint64_t horizon_ms;
 
     if (r == NULL || r->kind != REQUEST_AFTER || r->u.after.sites[dc].state != AFTER_SITE_ASKED ||
@@ -156,11 +168,9 @@ void coord_after_fetched(struct coord *c, const struct asker *from, const struct
         coord_count(c, COORD_LATE_ANSWER, 1);
         return;
     }
-    struct slice key = key_of(c, r);
-
     if (m->status == 0 && m->object.len > 0 &&
         coord_standing(c, r->partition, &horizon_ms) != STANDING_AWAY &&
-        coord_merge_in(c, r->partition, &r->pos, &key, m->object, true, &merged) == -ERR_COLD &&
+        merge_fetched(c, r, from->member, m->object) == -ERR_COLD &&
         coord_cold_defer(c, from, &(struct cold){.kind = COLD_GET_DONE, .get_done = *m},
                          r->deadline_us) == 0)
         return;

@@ -239,8 +239,9 @@ int coord_cold_merge(struct coord *c, const struct asker *asker, const struct ms
     uint64_t id;
     bool is_receipt = asker->id == 0 && object_peek_key(m->object, &key) == 0 &&
                       receipt_parse_key(key, &pos, &id);
+    uint64_t deadline_us = coord_deadline(c, 0) + (asker->relay ? LARGE_SHIPPING_PATIENCE_US : 0);
 
-    return defer(c, asker, &(struct cold){.kind = COLD_MERGE, .merge = *m}, coord_deadline(c, 0),
+    return defer(c, asker, &(struct cold){.kind = COLD_MERGE, .merge = *m}, deadline_us,
                  is_receipt ? &pos : NULL);
 }
 

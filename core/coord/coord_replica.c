@@ -299,9 +299,7 @@ static int merge(struct coord *c, const struct asker *asker, const struct msg_ME
     /* A fallback does not copy a large collection for the sake of one write. A blocking read repair needs the copy. */
     if (rc == LARGE_LACKS_PAGES &&
         (m->repair != 0 || ring_keeps(c->index, place.partition, c->view->self)))
-        return large_pull(c, &place.pos, &c->theirs, asker->member,
-                          m->flags & MAY_BE_DEAD ? LARGE_BACKGROUND_PATIENCE_US
-                                                 : LARGE_CLIENT_PATIENCE_US);
+        return large_pull_for_merge(c, &place.pos, asker->member, m->flags);
     if (rc == 0 && asker->relay) {
         coord_remote_relay(c, asker, &place, key, &merged);
         return 0;

@@ -54,9 +54,9 @@ struct handoff {
     /* Where the round is. */
     uint16_t member;
     uint32_t partition;
-    bool found;  /* anything was sent in this round */
-    bool more;   /* the scan of this pair has not come to its end */
-    bool at_end; /* the round is over but for what is in flight */
+    uint32_t found; /* objects sent in this round, except those whose pages are in transit */
+    bool more;      /* the scan of this pair has not come to its end */
+    bool at_end;    /* the round is over but for what is in flight */
     struct position cursor;
     struct position batch[BATCH];
     uint32_t batch_at, batch_count;
@@ -124,7 +124,7 @@ static void skip_target(struct handoff *h, uint32_t resume)
 static void begin_round(struct handoff *h)
 {
     leave_pair(h);
-    h->found = false;
+    h->found = 0;
     h->at_end = false;
     h->member = 0;
     h->partition = UINT32_MAX; /* next_pair() steps to 0 */
@@ -139,7 +139,7 @@ void handoff_set_view(struct handoff *h, const struct ring_view *view,
     if (h->ship != NULL)
         ship_set_view(h->ship, view, index);
     begin_round(h);
-    h->found = true; /* whatever has changed: look again without a pause */
+    h->found = 1 + h->stats.in_flight; /* whatever has changed: look again without a pause */
     h->asleep_until_us = 0;
 }
 
@@ -265,6 +265,12 @@ void handoff_receive(struct handoff *h, const struct msg_MERGED *m, uint64_t now
 
     if ((generation & 1) == 0 || (slot->generation != generation && !COORD_BUG(LATE_ACK_COUNTS)))
         return;
+    if (m->status ==
+        ERR_AGAIN) { /* the target is pulling the key's pages, and can take other keys */
+        h->found--;
+        release(h, slot);
+        return;
+    }
     if (m->status != 0) {
         fail(h, slot, now_us);
         return;
@@ -367,7 +373,7 @@ static int deliver(struct handoff *h, const struct position *pos, uint64_t now_u
                           .generation = generation};
     if (slot->deadline_us < h->expire_us)
         h->expire_us = slot->deadline_us;
-    h->found = true;
+    h->found++;
     h->stats.sent++;
     h->stats.in_flight++;
     h->bytes_in_flight += slot->bytes;
@@ -437,7 +443,7 @@ static void end_round(struct handoff *h, uint64_t now_us)
 {
     if (h->stats.in_flight > 0)
         return;
-    if (!h->found)
+    if (h->found == 0)
         h->asleep_until_us = now_us + h->conf.idle_ms * 1000ull;
     begin_round(h);
 }

@@ -311,6 +311,13 @@ static void queue_whole(struct lane *l, struct entry *e)
     push(l, e);
 }
 
+/* The relay is pulling the key's pages. Another relay would pull them again, and the other keys need not slow down. */
+static void postpone(const struct ship *s, struct lane *l, struct entry *e)
+{
+    leave_window(l, e);
+    spill(s, l, e);
+}
+
 void ship_receive(struct ship *s, const struct msg_MERGED *m)
 {
     uint64_t lane = ((m->request & ~HANDOFF_REQUEST_BIT) >> SHIP_LANE_SHIFT) - 1;
@@ -327,6 +334,8 @@ void ship_receive(struct ship *s, const struct msg_MERGED *m)
         acknowledge(s, l, e);
     else if (m->status == ERR_BEHIND && !e->whole)
         queue_whole(l, e);
+    else if (m->status == ERR_AGAIN)
+        postpone(s, l, e);
     else
         fail(s, l, e);
 }

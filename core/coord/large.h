@@ -58,7 +58,13 @@ int large_pull(struct coord *c, const struct position *pos, const struct object 
                uint16_t member, uint64_t patience_us);
 
 #define LARGE_CLIENT_PATIENCE_US     250000u
-#define LARGE_BACKGROUND_PATIENCE_US 2000000u
+#define LARGE_BACKGROUND_PATIENCE_US 1000000u
+#define LARGE_SHIPPING_PATIENCE_US   8000000u /* the sender waits a little longer */
+
+/* The same for c->theirs, which came in a MERGE with these flags. A hint or a shipped object gets -ERR_BUSY if no pull runs.
+ * So LARGE_LACKS_PAGES tells its sender that the pages are in transit. */
+int large_pull_for_merge(struct coord *c, const struct position *pos, uint16_t member,
+                         uint32_t flags);
 
 /* Is it worth waiting for the key's pull? One that has yet to start ends soon. */
 enum large_outlook { LARGE_ENDS_SOON, LARGE_TAKES_LONG, LARGE_HAS_FAILED };

@@ -3,6 +3,7 @@
  *   large_key.c      the keys with background work, their waiting requests, and the admission of objects
  *   large_rewrite.c  applies pending edits, and joins concurrent siblings
  *   large_pull.c     fetches missing pages
+ *   large_window.c   sizes those requests
  *   large_source.c   serves them
  *   large_garbage.c  deletes the pages that nothing reaches, and scrubs
  *   large_patch.c    writes for replicas that lack the pages */
@@ -13,6 +14,8 @@
 #include "base/rand.h"
 #include "core/coord/large.h"
 #include "core/object/mergeable_resolve.h"
+
+#define LARGE_ANSWER_BYTES (1u << 20)
 
 /* A page to visit, in a stack. */
 struct large_page {
@@ -53,8 +56,10 @@ struct large_key {
     uint64_t error_until_us;
 
     struct large_pull *pull;
-    uint64_t pull_failed_us; /* when no source had what was wanted */
-    uint64_t repair_us;      /* when to repair the own trees; 0: they are not damaged */
+    uint64_t pull_failed_us;  /* when no source had what was wanted */
+    uint64_t yields_until_us; /* a local primary is copying the key from another data centre */
+    uint8_t timeouts;         /* of its fetches; each doubles the time of the next ones */
+    uint64_t repair_us;       /* when to repair the own trees; 0: they are not damaged */
 };
 
 struct large_scrub {
@@ -64,11 +69,16 @@ struct large_scrub {
     uint64_t due_us, began_us, full_due_us;
 };
 
+struct large_window {
+    uint64_t bytes, valid_until_us;
+};
+
 struct large {
     struct hashmap keys;
     struct large_key *first_ready, *last_ready;
     uint64_t timers_us; /* no key is due earlier */
     uint32_t pulls;
+    struct large_window windows[2]; /* for local and for remote sources */
     struct rand rand;
     struct large_scrub scrub;
     struct page_cache cache;
@@ -97,6 +107,9 @@ int large_store_own(struct large_key *k, struct slice object);
 
 /* The same for a write of this vnode. It sets w->dot, and with `announces` sends the object to the other primaries. */
 int large_write_own(struct large_key *k, struct object_write *w, bool announces);
+
+/* Send the own object to the other primaries. */
+void large_announce(const struct large_key *k, struct slice object);
 
 uint32_t large_partition(const struct coord *c, const struct position *pos);
 bool large_is_mine(const struct coord *c, const struct position *pos);
@@ -153,5 +166,13 @@ int large_pull_step(struct large_key *k);
 bool large_pull_has_failed(const struct large_key *k);
 void large_pull_take(struct coord *c, const struct msg_PAGES *m);
 void large_pull_end(struct large_key *k);
+/* Is much of the key coming from another data centre? */
+bool large_pull_is_importing(const struct large_key *k);
+
+/* large_window.c */
+
+/* The bytes that a running pull may ask this member for. */
+uint32_t large_window_share(struct coord *c, uint16_t member);
+void large_window_adapt(struct coord *c, uint16_t member, size_t bytes, uint64_t delay_us);
 
 #endif

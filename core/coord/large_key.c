@@ -290,7 +290,7 @@ int large_store_own(struct large_key *k, struct slice object)
     return rc != 0 ? rc : store_admitted(k, object);
 }
 
-static void announce(const struct large_key *k, struct slice object)
+void large_announce(const struct large_key *k, struct slice object)
 {
     struct coord *c = k->c;
     const struct ring_walk *walk = &c->index->walk[k->partition];
@@ -340,7 +340,7 @@ int large_write_own(struct large_key *k, struct object_write *w, bool announces)
     rc = rc != 0 ? rc : keep_hints(k, buf_len(&object));
     rc = rc != 0 ? rc : store_admitted(k, buf_slice(&object));
     if (rc == 0 && announces)
-        announce(k, buf_slice(&object));
+        large_announce(k, buf_slice(&object));
     buf_free(&object);
     return rc;
 }
@@ -435,6 +435,14 @@ void large_note_damage(struct coord *c, const struct position *pos)
 
     if (k != NULL && k->repair_us == 0)
         k->repair_us = c->now_us + 1;
+}
+
+bool coord_repair_pages(struct coord *c, const struct position *pos)
+{
+    if (c->large->keys.count >= ACTIVE_KEYS / 2)
+        return false;
+    large_note_damage(c, pos);
+    return true;
 }
 
 int large_await_rewrite(struct large_key *k, bool *wanted)

@@ -3,19 +3,24 @@
  * A source pins its current object and sends it. The replica walks that object's trees from their roots, skips the
  * subtrees that it has, and asks for the other pages. With all of them stored, it merges the object. It asks the member
  * that has offered a version, and then the primaries, until the own object covers that version.
+ * If that member is in another data centre, the primaries come first, so that a page crosses the distance once.
  *
  * A repair skips no subtree. After each source, it checks whether the own trees are complete again.
  *
- *   CHOOSING -> PINNING -> WALKING <-> FETCHING -> STORING
- *      ^                      |                       |
- *      +------ MERGING <------+ <---------------------+          Any failure leads to the next source. */
+ *   CHOOSING -> PINNING -> PLANNING -> WALKING -> FETCHING -> STORING
+ *      ^                                | ^                      |
+ *      +----------- MERGING <-----------+ +----------------------+      Any failure leads to the next source. */
 #include "core/coord/large_impl.h"
 
 #include "base/number.h"
 #include "core/coord/coord_event.h"
 #include "core/coord/coord_query.h"
+#include "core/ring/datacenter.h"
 
-#define PULLS         64 /* of one worker */
+#define PULLS         128 /* of one worker; half of them are reserved for clients' requests */
+#define URGENT_BYTES  (256u << 10) /* that a pull for a client fetches without throttling */
+#define DOUBLINGS     6            /* of the timeout */
+#define YIELD_US      500000u
 #define SOURCES       (1 + 2 * LIMIT_REPLICAS)
 #define BATCH_PAGES   1024
 #define STEP_PAGES    256
@@ -30,6 +35,7 @@ enum pull_state {
     PULL_CHOOSING,
     PULL_VERIFYING, /* the own trees, in a repair */
     PULL_PINNING,
+    PULL_PLANNING,
     PULL_WALKING,
     PULL_FETCHING,
     PULL_STORING,
@@ -38,14 +44,19 @@ enum pull_state {
 
 struct large_pull {
     enum pull_state state;
-    bool repairs, offered;
+    bool repairs, urgent;
+    bool remote;       /* the last source is in another data centre */
+    bool has_trees;    /* this replica has some version of the pages */
+    uint8_t offerer;   /* among the sources, counted from 1; 0: none */
     struct buf wanted; /* dots */
     uint64_t began_us, wake_us, fetched_bytes;
     struct node_id sources[SOURCES];
     uint8_t source_count, tried, answered, copied;
 
     /* With the current source. */
-    uint64_t pin, request, deadline_us;
+    uint64_t pin, request, sent_us, deadline_us;
+    uint64_t paused_until_us; /* for its bandwidth limits */
+    size_t page_bytes;        /* a moving average */
     struct buf object;
     struct large_page *unvisited;
     struct buf missing; /* ids */
@@ -58,13 +69,22 @@ static uint16_t source_of(const struct large_key *k)
     return ring_find_anywhere(k->c->view, &k->pull->sources[k->pull->tried - 1]);
 }
 
+/* A node that has left the ring counts as unreachable, but still hands its data over. */
 static bool source_is_reachable(const struct large_key *k)
 {
     const struct coord *c = k->c;
     uint16_t member = source_of(k);
 
-    return member != RING_NO_OWNER &&
+    if (member == RING_NO_OWNER)
+        return false;
+    return (k->pull->tried == k->pull->offerer &&
+            c->view->members[member].state >= MEMBER_FAULTY) ||
            c->host.reachable(c->host.arg, member, coord_worker_at(c, member, k->partition));
+}
+
+static bool is_bulk(const struct large_pull *p)
+{
+    return !p->urgent || p->fetched_bytes >= URGENT_BYTES;
 }
 
 static int send_request(struct large_key *k, uint64_t request, struct slice ids)
@@ -72,18 +92,25 @@ static int send_request(struct large_key *k, uint64_t request, struct slice ids)
     struct large_pull *p = k->pull;
     struct coord *c = k->c;
     uint16_t member = source_of(k);
+
+    if (!source_is_reachable(k))
+        return -ERR_UNAVAILABLE;
+    uint32_t max_bytes = is_bulk(p) ? large_window_share(c, member) : URGENT_BYTES;
+
+    ids.len = min_u64(ids.len, (2 * (size_t)max_bytes / p->page_bytes + 1) * PAGE_ID_BYTES);
     struct msg m = {.kind = MSG_FETCH_PAGES,
                     .u.FETCH_PAGES = {.request = request,
                                       .position = slice_of(k->store.owner.b, POSITION_BYTES),
                                       .pin = p->pin,
-                                      .offered = p->offered && p->tried == 1,
-                                      .ids = ids}};
+                                      .offered = p->tried == p->offerer,
+                                      .ids = ids,
+                                      .max_bytes = max_bytes,
+                                      .bulk = is_bulk(p)}};
 
     p->request = request;
-    p->deadline_us = coord_deadline(c, 0);
-    return member == RING_NO_OWNER
-               ? -ERR_UNAVAILABLE
-               : coord_send(c, member, coord_worker_at(c, member, k->partition), &m);
+    p->sent_us = c->now_us;
+    p->deadline_us = c->now_us + (1000ull * c->conf.timeout_ms << k->timeouts);
+    return c->host.send(c->host.arg, member, coord_worker_at(c, member, k->partition), &m);
 }
 
 /* The own pin of an unfinished transfer stays for a while, so that the next one finds its pages. */
@@ -99,6 +126,7 @@ static void leave_source(struct large_key *k)
     buf_clear(&p->object);
     buf_clear(&p->missing);
     buf_clear(&p->arrived);
+    p->paused_until_us = 0;
     p->state = PULL_CHOOSING;
 }
 
@@ -134,22 +162,39 @@ static void add_source(struct large_key *k, uint16_t member)
     p->sources[p->source_count++] = view->members[member].id;
 }
 
-static bool begin(struct large_key *k, uint16_t member)
+static bool is_remote(const struct coord *c, uint16_t member)
+{
+    return member < ring_node_count(c->view) && datacenter_is_remote(c->view, member);
+}
+
+static void add_offerer(struct large_key *k, uint16_t member)
+{
+    add_source(k, member);
+    k->pull->offerer = k->pull->source_count;
+}
+
+static bool begin(struct large_key *k, uint16_t member, bool urgent)
 {
     struct coord *c = k->c;
     const struct ring_walk *walks[] = {&c->index->walk[k->partition],
                                        &c->index->other[k->partition]};
 
-    if (c->large->pulls == PULLS || (k->pull = calloc(1, sizeof *k->pull)) == NULL)
+    if (c->large->pulls >= (urgent ? PULLS : PULLS / 2) ||
+        (k->pull = calloc(1, sizeof *k->pull)) == NULL)
         return false;
     c->large->pulls++;
     k->pull->began_us = c->now_us;
     k->pull->wake_us = UINT64_MAX;
-    add_source(k, member);
-    k->pull->offered = k->pull->source_count > 0;
+    k->pull->page_bytes = PAGE_LEAF_BYTES;
+    k->pull->urgent = urgent;
+    k->pull->remote = is_remote(c, member);
+    if (!k->pull->remote)
+        add_offerer(k, member);
     for (size_t w = 0; w < 2; w++)
         for (uint8_t i = 0; i < walks[w]->primaries && i < walks[w]->count; i++)
             add_source(k, walks[w]->member[i]);
+    if (k->pull->remote)
+        add_offerer(k, member);
     return true;
 }
 
@@ -165,12 +210,21 @@ static bool is_long(const struct large_key *k)
            (k->pull->fetched_bytes >= LONG_BYTES ? LARGE_BACKGROUND_PATIENCE_US : LONG_US);
 }
 
+bool large_pull_is_importing(const struct large_key *k)
+{
+    const struct large_pull *p = k->pull;
+
+    return p != NULL && p->remote && p->tried == p->offerer && (!p->has_trees || is_long(k));
+}
+
 enum large_outlook large_pull_outlook(const struct coord *c, const struct position *pos)
 {
     const struct large_key *k = large_find(c, pos);
 
     if (k != NULL && k->pull != NULL)
         return is_long(k) ? LARGE_TAKES_LONG : LARGE_ENDS_SOON;
+    if (k != NULL && c->now_us < k->yields_until_us)
+        return LARGE_TAKES_LONG;
     return k != NULL && large_pull_has_failed(k) ? LARGE_HAS_FAILED : LARGE_ENDS_SOON;
 }
 
@@ -185,7 +239,8 @@ int large_pull(struct coord *c, const struct position *pos, const struct object 
         return -ERR_DISKFULL;
     if (k->pull == NULL) {
         if ((k->pull_failed_us != 0 && c->now_us < k->pull_failed_us + PAUSE_US) ||
-            !begin(k, member))
+            (c->now_us < k->yields_until_us && is_remote(c, member)) ||
+            !begin(k, member, patience_us == LARGE_CLIENT_PATIENCE_US))
             return LARGE_LACKS_PAGES;
         coord_query_list_dots(offered, &k->pull->wanted);
     }
@@ -193,6 +248,24 @@ int large_pull(struct coord *c, const struct position *pos, const struct object 
         return LARGE_LACKS_PAGES;
     k->pull->wake_us = min_u64(k->pull->wake_us, k->pull->began_us + patience_us);
     return large_wait(k);
+}
+
+int large_pull_for_merge(struct coord *c, const struct position *pos, uint16_t member,
+                         uint32_t flags)
+{
+    uint64_t patience_us = LARGE_CLIENT_PATIENCE_US;
+
+    if (flags & MERGE_SHIPPED)
+        patience_us = LARGE_SHIPPING_PATIENCE_US;
+    else if (flags & (MERGE_REPAIR | MERGE_HANDOFF | MERGE_RELAYED))
+        patience_us = LARGE_BACKGROUND_PATIENCE_US;
+    int rc = large_pull(c, pos, &c->theirs, member, patience_us);
+    const struct large_key *k = large_find(c, pos);
+
+    if (rc == LARGE_LACKS_PAGES && flags & (MERGE_SHIPPED | MERGE_HANDOFF) &&
+        (k == NULL || k->pull == NULL))
+        return -ERR_BUSY;
+    return rc;
 }
 
 /* Walking. */
@@ -210,6 +283,26 @@ static int begin_walk(struct large_key *k, const struct object *o)
         if (!large_push(&p->unvisited, (const struct page_id *)root.data, slice_str("")))
             return -ERR_NOMEM;
     return 0;
+}
+
+/* Only the trees that survive the merge are needed. The source may have siblings that are superseded here. */
+static int plan(struct large_key *k)
+{
+    struct large_pull *p = k->pull;
+    struct large *l = k->c->large;
+    struct buf merged = {0};
+    int rc = large_load_own(k->c, &k->store.owner);
+
+    rc = rc != 0 ? rc : object_open(&l->other, buf_slice(&p->object));
+    if (rc == 0 && !p->repairs && l->own.encoded.len > 0) {
+        rc = object_merge(&l->own, &l->other, NULL, &merged);
+        rc = rc != 0 ? rc : object_open(&l->other, buf_slice(&merged));
+    }
+    rc = rc != 0 ? rc : begin_walk(k, &l->other);
+    if (rc == 0)
+        p->state = PULL_WALKING;
+    buf_free(&merged);
+    return rc;
 }
 
 static int add_children(struct large_pull *p, const struct page *page)
@@ -259,6 +352,11 @@ static int walk_or_fetch(struct large_key *k)
 
     if (p->unvisited != NULL && buf_len(&p->missing) < batch_bytes)
         return walk(k);
+    /* Also after the last page, or many small keys would escape the limits. */
+    if (k->c->now_us < p->paused_until_us) {
+        large_wake_at(k, p->paused_until_us);
+        return 1;
+    }
     if (buf_len(&p->missing) == 0) {
         p->state = PULL_MERGING;
         return 0;
@@ -287,15 +385,21 @@ static int store_page(struct large_key *k)
     if (rc != 0)
         return rc;
     coord_count(k->c, COORD_PAGE_FETCHED, 1);
+    p->page_bytes += bytes.len / 8 - p->page_bytes / 8;
     buf_consume(&p->missing, PAGE_ID_BYTES);
     buf_consume(&p->arrived, buf_len(&p->arrived) - rest.len);
     return 0;
 }
 
+/* Clients go first, but a replica must not stay incomplete because they keep the buffers full. */
 static int store_pages(struct large_key *k)
 {
+    const struct coord_host *host = &k->c->host;
     int rc = 0;
 
+    if (is_bulk(k->pull) && host->admits_bulk != NULL && !host->admits_bulk(host->arg) &&
+        k->c->now_us < k->pull->sent_us + YIELD_US)
+        return -ERR_BUSY;
     for (unsigned i = 0; rc == 0 && i < STEP_PAGES && buf_len(&k->pull->arrived) > 0; i++)
         rc = store_page(k);
     if (buf_len(&k->pull->arrived) == 0)
@@ -318,9 +422,24 @@ static int take_object(struct large_key *k, struct slice object)
 
     if (position_compare(&pos, &k->store.owner) != 0)
         return -ERR_FORMAT;
-    k->pull->state = PULL_WALKING;
-    rc = buf_append(&k->pull->object, object.data, object.len);
-    return rc != 0 ? rc : begin_walk(k, o);
+    k->pull->state = PULL_PLANNING;
+    return buf_append(&k->pull->object, object.data, object.len);
+}
+
+static int take_pages(struct large_key *k, const struct msg_PAGES *m)
+{
+    struct large_pull *p = k->pull;
+    struct coord *c = k->c;
+    uint16_t member = source_of(k);
+
+    p->paused_until_us = c->now_us + m->pause_us;
+    if (is_bulk(p) && member != RING_NO_OWNER) {
+        large_window_adapt(c, member, m->result.len, p->paused_until_us - p->sent_us);
+        coord_count(c, COORD_PAGE_BYTES_IN, m->result.len);
+    }
+    p->state = PULL_STORING;
+    p->fetched_bytes += m->result.len;
+    return buf_append(&p->arrived, m->result.data, m->result.len);
 }
 
 void large_pull_take(struct coord *c, const struct msg_PAGES *m)
@@ -333,13 +452,12 @@ void large_pull_take(struct coord *c, const struct msg_PAGES *m)
     if (p == NULL || m->request != p->request ||
         (p->state != PULL_PINNING && p->state != PULL_FETCHING))
         return;
-    if (m->status == 0 && p->state == PULL_PINNING) {
+    if (m->importing && p->remote && p->tried != p->offerer)
+        k->yields_until_us = c->now_us + YIELD_US;
+    if (m->status == 0 && p->state == PULL_PINNING)
         rc = take_object(k, m->result);
-    } else if (m->status == 0 && m->result.len > 0) {
-        p->state = PULL_STORING;
-        p->fetched_bytes += m->result.len;
-        rc = buf_append(&p->arrived, m->result.data, m->result.len);
-    }
+    else if (m->status == 0 && m->result.len > 0)
+        rc = take_pages(k, m);
     if (rc != 0)
         leave_source(k);
     large_activate(c, pos);
@@ -359,10 +477,21 @@ static int merge(struct large_key *k)
 
     if (rc != 0)
         return c->large_awaited != NULL ? -ERR_BUSY : rc;
+    /* The shipped object has not waited for so long, and nobody relays it. */
+    if (p->remote && merged.news && c->now_us - p->began_us >= LARGE_SHIPPING_PATIENCE_US)
+        large_announce(k, merged.object);
     p->answered++;
     p->copied++;
     leave_source(k);
     return 0;
+}
+
+static void report_loss(const struct large_key *k, bool dropped)
+{
+    const struct coord *c = k->c;
+
+    if (c->host.pages_lost != NULL)
+        c->host.pages_lost(c->host.arg, c->large->own.key, dropped);
 }
 
 /* No other replica has the lost page, so its sibling is lost as a damaged record is. The vnode has then forgotten a write,
@@ -376,6 +505,7 @@ static int give_up_own(struct large_key *k)
 
     if (rc != 0 || (rc = large_load_own(c, &k->store.owner)) != 0)
         return rc;
+    report_loss(k, true);
     rc = c->host.drop(c->host.arg, k->partition, &k->store.owner, c->large->own.key, &lsn);
     if (rc == 0) {
         c->host.witness_dot(c->host.arg, k->partition, (struct dot){dot.vnode, UINT64_MAX - 1});
@@ -389,7 +519,10 @@ static void ask_next_source(struct large_key *k)
     struct large_pull *p = k->pull;
 
     while (p->tried < p->source_count) {
-        p->tried++;
+        if (++p->tried == p->offerer && p->remote && k->c->now_us < k->yields_until_us) {
+            large_pull_end(k);
+            return;
+        }
         p->pin = rand_next(&k->c->large->rand) | 1;
         p->state = PULL_PINNING;
         if (send_request(k, p->pin, slice_of(NULL, 0)) == 0)
@@ -399,6 +532,8 @@ static void ask_next_source(struct large_key *k)
         k->pull_failed_us = k->c->now_us;
     else if (p->answered == p->source_count && p->copied > 0 && give_up_own(k) == 0)
         k->repair_us = 0;
+    else if (large_load_own(k->c, &k->store.owner) == 0)
+        report_loss(k, false);
     large_pull_end(k);
 }
 
@@ -410,6 +545,7 @@ static int choose(struct large_key *k)
 
     if (large_must_wait(rc))
         return rc;
+    p->has_trees = rc == 0 && object_mergeable_is_paged(own);
     if (rc == 0 && p->repairs) {
         p->pin = rand_next(&k->c->large->rand);
         p->state = PULL_VERIFYING;
@@ -437,7 +573,21 @@ static int verify(struct large_key *k)
     return 0;
 }
 
-/* Returns 0 after progress, 1 while it waits for an answer, or an error. */
+/* One page may take longer than request_timeout on a slow link. */
+static int await_answer(struct large_key *k)
+{
+    if (!source_is_reachable(k))
+        return -ERR_UNAVAILABLE;
+    if (k->c->now_us < k->pull->deadline_us)
+        return 1;
+    if (k->pull->state == PULL_FETCHING) {
+        k->timeouts += k->timeouts < DOUBLINGS;
+        large_window_adapt(k->c, source_of(k), LARGE_ANSWER_BYTES, UINT64_MAX);
+    }
+    return -ERR_TIMEOUT;
+}
+
+/* Returns 0 after progress, 1 while it waits for its source, or an error. */
 static int advance(struct large_key *k)
 {
     switch (k->pull->state) {
@@ -447,7 +597,9 @@ static int advance(struct large_key *k)
         return verify(k);
     case PULL_PINNING:
     case PULL_FETCHING:
-        return k->c->now_us < k->pull->deadline_us && source_is_reachable(k) ? 1 : -ERR_TIMEOUT;
+        return await_answer(k);
+    case PULL_PLANNING:
+        return plan(k);
     case PULL_WALKING:
         return walk_or_fetch(k);
     case PULL_STORING:
@@ -463,11 +615,12 @@ int large_pull_step(struct large_key *k)
     uint64_t now_us = k->c->now_us;
 
     if (k->pull == NULL && k->repair_us != 0 && k->repair_us <= now_us) {
-        k->repair_us = now_us + REPAIR_US;
-        if (begin(k, RING_NO_OWNER))
+        if (begin(k, RING_NO_OWNER, false))
             k->pull->repairs = true;
+        k->repair_us = now_us + (k->pull != NULL ? REPAIR_US : PAUSE_US);
     }
     large_wake_at(k, k->repair_us);
+    large_wake_at(k, k->yields_until_us);
     if (large_pull_has_failed(k))
         large_wake_at(k, k->pull_failed_us + REMEMBERED_US);
     if (k->pull == NULL)

@@ -1,9 +1,10 @@
 /* Serves the pages of a large key to other replicas and to backups. */
 #include "core/coord/large_impl.h"
 
+#include "base/number.h"
 #include "core/coord/coord_cold.h"
 
-#define ANSWER_BYTES ((size_t)1 << 20)
+#define OVERDRAWN_US 1000000u
 #define MISSES       64
 
 static int pin_object(struct large_key *k, const struct msg_FETCH_PAGES *m, struct slice *object)
@@ -22,28 +23,45 @@ static int pin_object(struct large_key *k, const struct msg_FETCH_PAGES *m, stru
 }
 
 /* A cold page delays the answer, unless that already has its size. A short answer would cost a round trip. */
-static int read_pages(struct large_key *k, struct slice ids, struct buf *pages)
+static int read_pages(struct large_key *k, struct slice ids, size_t max_bytes, struct buf *pages)
 {
     struct slice id, page;
     unsigned misses = 0;
 
-    while (buf_len(pages) < ANSWER_BYTES && misses < MISSES &&
-           slice_take(&ids, PAGE_ID_BYTES, &id)) {
+    while (buf_len(pages) < max_bytes && misses < MISSES && slice_take(&ids, PAGE_ID_BYTES, &id)) {
         int rc = k->store.get(&k->store, (const struct page_id *)id.data, &page);
 
         misses += rc == -ERR_COLD;
-        if (rc == -ERR_NOTFOUND || rc == -ERR_CORRUPT)
+        if (rc == -ERR_NOTFOUND || rc == -ERR_CORRUPT) {
+            large_note_damage(k->c, &k->store.owner);
             rc = buf_append_varint(pages, 0);
-        else if (rc == 0)
+        } else if (rc == 0) {
             rc = buf_append_string(pages, page);
+        }
         if (rc != 0 && rc != -ERR_COLD)
             return rc;
     }
     return misses > 0 ? -ERR_COLD : 0;
 }
 
-static int serve(struct coord *c, const struct msg_FETCH_PAGES *m, struct buf *pages,
-                 struct slice *result)
+static uint64_t charge(struct coord *c, const struct asker *asker, const struct msg_FETCH_PAGES *m,
+                       size_t bytes)
+{
+    return m->bulk && !asker->muted && c->host.page_charge != NULL
+               ? c->host.page_charge(c->host.arg, asker->member, bytes)
+               : 0;
+}
+
+static size_t answer_bytes(struct coord *c, const struct asker *asker,
+                           const struct msg_FETCH_PAGES *m)
+{
+    if (charge(c, asker, m, 0) > OVERDRAWN_US)
+        return 1;
+    return m->max_bytes != 0 ? min_u64(m->max_bytes, LARGE_ANSWER_BYTES) : LARGE_ANSWER_BYTES;
+}
+
+static int serve(struct coord *c, const struct asker *asker, const struct msg_FETCH_PAGES *m,
+                 struct buf *pages, struct msg_PAGES *answer)
 {
     const struct position *pos = (const struct position *)m->position.data;
 
@@ -55,15 +73,19 @@ static int serve(struct coord *c, const struct msg_FETCH_PAGES *m, struct buf *p
 
     if (k == NULL)
         return -ERR_BUSY;
+    answer->importing = large_pull_is_importing(k);
     if (m->request != 0 && m->ids.len == 0)
-        return pin_object(k, m, result);
+        return pin_object(k, m, &answer->result);
     if (large_renew(k, m->pin, m->request != 0 ? COORD_PIN_US : 0) == NULL)
         return -ERR_NOTFOUND;
-    int rc = read_pages(k, m->ids, pages);
+    int rc = read_pages(k, m->ids, answer_bytes(c, asker, m), pages);
 
-    if (rc == 0)
-        *result = buf_slice(pages);
-    return rc;
+    if (rc != 0 || m->request == 0)
+        return rc;
+    answer->result = buf_slice(pages);
+    answer->pause_us = charge(c, asker, m, buf_len(pages));
+    large_renew(k, m->pin, COORD_PIN_US + answer->pause_us);
+    return 0;
 }
 
 void large_serve(struct coord *c, const struct asker *asker, const struct msg_FETCH_PAGES *m)
@@ -71,7 +93,7 @@ void large_serve(struct coord *c, const struct asker *asker, const struct msg_FE
     struct msg answer = {.kind = MSG_PAGES,
                          .u.PAGES = {.request = m->request, .position = m->position}};
     struct buf pages = {0};
-    int rc = serve(c, m, &pages, &answer.u.PAGES.result);
+    int rc = serve(c, asker, m, &pages, &answer.u.PAGES);
     bool deferred =
         rc == -ERR_COLD &&
         (rc = coord_cold_defer(c, asker, &(struct cold){.kind = COLD_FETCH_PAGES, .fetch = *m},

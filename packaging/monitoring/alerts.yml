@@ -123,6 +123,7 @@ groups:
         expr: >-
           increase(clockwise_scrub_errors_total[1h]) > 0 or sum without (worker)
           (increase(clockwise_checksum_failures_total[1h]) + increase(clockwise_raft_corruptions_total[1h])) > 0
+          or sum without (worker) (increase(clockwise_collection_repair_failures_total[1h])) > 0
         labels: {severity: critical}
         annotations:
           summary: "Stored data has failed its checksum."

@@ -19,6 +19,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#define KEY_TEXT   64
 #define PILING_US  60000000u
 #define DEAD_BYTES (64u << 20) /* of values dropped as dead that are kept in one run */
 
@@ -173,22 +174,30 @@ static void host_count(void *arg, int event, uint64_t n)
     worker_seg_count(&w->seg, event_counter[event], n);
 }
 
+/* The beginning of a key, for the log. */
+static const char *key_text(struct slice key, char text[KEY_TEXT])
+{
+    size_t len = key.len < KEY_TEXT ? key.len : KEY_TEXT - 1;
+
+    for (size_t i = 0; i < len; i++)
+        text[i] = key.data[i] > ' ' && key.data[i] < 127 ? (char)key.data[i] : '?';
+    text[len] = '\0';
+    return text;
+}
+
 /* At most one line a minute: it is one client's habit that makes many of them. */
 static void host_piling(void *arg, struct slice key, uint32_t siblings)
 {
     struct worker *w = arg;
-    char text[64];
-    size_t len = key.len < sizeof text ? key.len : sizeof text - 1;
+    char text[KEY_TEXT];
     uint64_t now = loop_now_us(w->loop);
 
     if (w->piling_said_us != 0 && now < w->piling_said_us + PILING_US)
         return;
     w->piling_said_us = now;
-    for (size_t i = 0; i < len; i++)
-        text[i] = key.data[i] > ' ' && key.data[i] < 127 ? (char)key.data[i] : '?';
-    log_warn("key '%.*s' has %u siblings; writes are refused at %u siblings or %u MiB. "
+    log_warn("key '%s' has %u siblings; writes are refused at %u siblings or %u MiB. "
              "Clients should read it with CW.GET and write it with that context",
-             (int)len, text, siblings, w->conf.limits.siblings, LIMIT_SIBLING_BYTES >> 20);
+             key_text(key, text), siblings, w->conf.limits.siblings, LIMIT_SIBLING_BYTES >> 20);
 }
 
 static void host_silent(void *arg, uint16_t member, uint16_t worker)
@@ -298,6 +307,29 @@ static int host_page_scan(void *arg, uint32_t partition, const uint8_t *from, ui
     return end_load(store_page_scan(w->store, partition, from, max, keys, count, next));
 }
 
+static uint64_t host_page_charge(void *arg, uint16_t member, size_t bytes)
+{
+    return page_rate_charge(arg, member, bytes);
+}
+
+static bool host_admits_bulk(void *arg)
+{
+    return store_admits_bulk(((struct worker *)arg)->store);
+}
+
+static void host_pages_lost(void *arg, struct slice key, bool dropped)
+{
+    static struct log_limit limit;
+    struct worker *w = arg;
+    char text[KEY_TEXT];
+
+    worker_seg_count(&w->seg, CTR_collection_repair_failures, 1);
+    log_limited(&limit, LOG_ERROR, "key '%s' has lost pages that no reachable replica has: %s",
+                key_text(key, text),
+                dropped ? "this node drops its version, and takes that of the others"
+                        : "start the other replicas, or else delete the key or restore it");
+}
+
 void coord_host_fill(struct worker *w, struct coord_host *out)
 {
     *out = (struct coord_host){
@@ -329,6 +361,9 @@ void coord_host_fill(struct worker *w, struct coord_host *out)
         .page_put = host_page_put,
         .page_remove = host_page_remove,
         .page_scan = host_page_scan,
+        .page_charge = host_page_charge,
+        .admits_bulk = host_admits_bulk,
+        .pages_lost = host_pages_lost,
     };
 }
 

@@ -16,6 +16,7 @@
 #include "workers/replica/cold_job.h"
 #include "workers/replica/coord_host.h"
 #include "workers/replica/handoff_host.h"
+#include "workers/replica/root_check.h"
 #include "workers/worker.h"
 
 #include <errno.h>
@@ -68,6 +69,7 @@ struct repair_host {
     struct loop_watch listener;
     struct buf scratch;
     struct cold_job job;
+    struct root_check *roots;
     struct caller *callers[CALLERS];
 };
 
@@ -198,6 +200,7 @@ static int change_vnode(struct worker *w, const struct repair *m, uint64_t *requ
     switch (m->kind) {
     case REPAIR_SET_WHOLE:
         *request = m->u.SET_WHOLE.request;
+        root_check_poll(w->repair->roots);
         return store_set_standing(w->store, m->u.SET_WHOLE.partition, m->u.SET_WHOLE.vnode,
                                   m->u.SET_WHOLE.surplus != 0 ? STANDING_MISSING : STANDING_WHOLE);
     case REPAIR_SET_HORIZON:
@@ -505,6 +508,12 @@ void repair_host_durable(struct repair_host *h, uint64_t lsn)
     }
 }
 
+void repair_host_tick(struct repair_host *h)
+{
+    if (h != NULL)
+        root_check_poll(h->roots);
+}
+
 static void on_accept(void *arg, uint32_t events)
 {
     struct repair_host *h = arg;
@@ -558,7 +567,8 @@ int repair_host_open(struct repair_host **out, struct worker *w)
     h->w = w;
     h->job = (struct cold_job){.worker = w, .resume = resume_callers, .arg = h};
     h->listen_fd = -1;
-    rc = listen_at(h);
+    h->roots = root_check_new(w);
+    rc = h->roots != NULL ? listen_at(h) : -ERR_NOMEM;
     if (rc != 0) {
         repair_host_close(h);
         return rc;
@@ -577,6 +587,7 @@ void repair_host_close(struct repair_host *h)
     loop_remove(h->w->loop, &h->listener);
     if (h->listen_fd >= 0)
         close(h->listen_fd);
+    root_check_free(h->roots);
     cold_job_close(&h->job);
     buf_free(&h->scratch);
     free(h);

@@ -17,4 +17,7 @@ void repair_host_close(struct repair_host *h);
 /* Everything stored up to lsn is durable: send the answers that waited for it. */
 void repair_host_durable(struct repair_host *h, uint64_t lsn);
 
+/* With the housekeeping. `h` may be NULL. */
+void repair_host_tick(struct repair_host *h);
+
 #endif

@@ -112,6 +112,8 @@ void ship_backlog_publish(struct ship_backlog *b, struct worker *w, uint8_t dc,
         shipping_publish(w->seg.body, dc, 0, &(struct shipping){0});
         return;
     }
+    b->page_bytes += w->page_rate.unpublished[dc];
+    w->page_rate.unpublished[dc] = 0;
     close_gaps(b, w);
     handoff_remote_stats(handoff, b->datacenter, &stats);
     b->oldest_ms =
@@ -120,7 +122,7 @@ void ship_backlog_publish(struct ship_backlog *b, struct worker *w, uint8_t dc,
                          .bytes = hints->bytes,
                          .oldest_ms = b->oldest_ms,
                          .shipped = stats.shipped,
-                         .shipped_bytes = stats.sent_bytes,
+                         .shipped_bytes = stats.sent_bytes + b->page_bytes,
                          .dropped = b->dropped,
                          .topology = b->gaps.topology,
                          .reset_us = b->gaps.reset_us,

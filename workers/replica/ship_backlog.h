@@ -11,7 +11,7 @@ struct worker;
 
 struct ship_backlog {
     uint64_t datacenter; /* 0: unused */
-    uint64_t dropped;
+    uint64_t dropped, page_bytes;
     struct ship_gaps gaps;
     uint64_t oldest_ms; /* as last published */
     bool held_back;     /* handoff was denied hints that wait for the sweep */

@@ -1,0 +1,47 @@
+/* Flow control of pulls. Pages share the workers' links with writes, so they must not build a queue there.
+ *
+ * The pulls of a worker share one window for local sources and one for remote sources. It grows while answers take little
+ * more than a round trip, and shrinks otherwise. The pause that a throttled source asks for counts as delay. */
+#include "core/coord/large_impl.h"
+
+#include "base/number.h"
+#include "core/ring/datacenter.h"
+
+#define FIRST_BYTES        (64u << 10)
+#define MOST_BYTES         (8u << 20)
+#define LEAST_LOCAL_SHARE  (16u << 10)
+#define LEAST_REMOTE_SHARE (2u << 10)
+#define QUEUE_US           100000u
+#define MOST_DELAY_US      700000u /* a queue also raises the measured round trip */
+#define IDLE_US            5000000u
+
+static struct large_window *window_of(struct coord *c, uint16_t member)
+{
+    struct large_window *w = &c->large->windows[datacenter_is_remote(c->view, member)];
+
+    if (c->now_us >= w->valid_until_us)
+        w->bytes = FIRST_BYTES;
+    w->valid_until_us = c->now_us + IDLE_US;
+    return w;
+}
+
+uint32_t large_window_share(struct coord *c, uint16_t member)
+{
+    uint64_t least = datacenter_is_remote(c->view, member) ? LEAST_REMOTE_SHARE : LEAST_LOCAL_SHARE;
+
+    return (uint32_t)min_u64(max_u64(window_of(c, member)->bytes / c->large->pulls, least),
+                             LARGE_ANSWER_BYTES);
+}
+
+void large_window_adapt(struct coord *c, uint16_t member, size_t bytes, uint64_t delay_us)
+{
+    struct large_window *w = window_of(c, member);
+    uint64_t round_trip_us =
+        c->host.round_trip_us != NULL ? c->host.round_trip_us(c->host.arg, member) : 0;
+    uint64_t most = min_u64((uint64_t)c->large->pulls * LARGE_ANSWER_BYTES, MOST_BYTES);
+
+    if (delay_us > min_u64(2 * round_trip_us + QUEUE_US, MOST_DELAY_US))
+        w->bytes -= min_u64(w->bytes, bytes) / 2;
+    else if (2 * bytes >= large_window_share(c, member))
+        w->bytes = min_u64(w->bytes + bytes, most);
+}
