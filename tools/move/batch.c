@@ -4,6 +4,7 @@
 #include "tools/move/copy.h"
 
 #include "base/err.h"
+#include "tools/move/name_table.h"
 
 #include <stdio.h>
 
@@ -34,6 +35,9 @@ struct batch {
     struct buf writes;   /* keys whose replies the target has yet to send */
     struct buf deferred; /* keys for single_copy() */
     size_t hash_bytes;   /* of the items' hashes */
+    batch_done_fn *done; /* NULL: defer or report the keys */
+    void *done_arg;
+    struct name_table last_page; /* see skip_repeated() */
 };
 
 static void enqueue(struct batch *b, struct buf *queue, const struct key *key, size_t commands)
@@ -60,7 +64,9 @@ static struct queued peek(const struct buf *queue)
 
 static void finish(struct batch *b, const struct key *key, enum copy_result result)
 {
-    if (result == COPY_TOO_LARGE || result == COPY_CHANGED || result == COPY_RETRY)
+    if (b->done != NULL)
+        b->done(b->done_arg, key, result);
+    else if (result == COPY_TOO_LARGE || result == COPY_CHANGED || result == COPY_RETRY)
         enqueue(b, &b->deferred, key, 0);
     else
         copy_report(b->copy, key, result);
@@ -103,6 +109,16 @@ static void copy_deferred(struct batch *b)
         single_copy(b->copy, &entry.key);
         buf_consume(&b->deferred, sizeof entry + entry.key.name.len);
     }
+}
+
+/* In an available database, a page of SCAN can begin with the last keys of the one before. */
+static void skip_repeated(struct batch *b, struct item *items, size_t count)
+{
+    for (size_t i = 0; i < count; i++)
+        items[i].done = name_table_find(&b->last_page, items[i].key.name) != NULL;
+    name_table_clear(&b->last_page);
+    for (size_t i = 0; i < count; i++)
+        name_table_add(b->copy, &b->last_page, items[i].key.name);
 }
 
 static void read_types(struct batch *b, struct item *items, size_t count)
@@ -315,7 +331,10 @@ static void copy_batch(struct batch *b, const struct reply *keys)
         items[i].key.name.data = buf_len(&b->names) > 0 ? buf_head(&b->names) + offset : NULL;
         offset += items[i].key.name.len;
     }
-    marker_set(c, items[0].key.name);
+    if (b->done == NULL && c->output == NULL)
+        marker_set(c, items[0].key.name);
+    if (c->source.available)
+        skip_repeated(b, items, count);
     read_types(b, items, count);
     if (c->check_existing)
         skip_existing(b, items, count);
@@ -324,9 +343,28 @@ static void copy_batch(struct batch *b, const struct reply *keys)
         done += copy_round(b, items + done, count - done);
 }
 
+static void free_batch(struct batch *b)
+{
+    name_table_clear(&b->last_page);
+    buf_free(&b->names);
+    buf_free(&b->items);
+    buf_free(&b->writes);
+    buf_free(&b->deferred);
+}
+
+void batch_copy_keys(struct copy *c, const struct reply *keys, batch_done_fn *done, void *arg)
+{
+    struct batch b = {.copy = c, .done = done, .done_arg = arg};
+
+    c->target.pipe.window = WRITE_WINDOW;
+    copy_batch(&b, keys);
+    finish_writes(&b);
+    free_batch(&b);
+}
+
 void batch_copy_all(struct copy *c)
 {
-    struct batch b = {.copy = c};
+    struct batch b = {.copy = c, .last_page.entry_bytes = sizeof(struct name_entry)};
     struct copy_scan scan = {.pipe = &c->source.pipe};
     const struct reply *keys;
 
@@ -337,8 +375,5 @@ void batch_copy_all(struct copy *c)
     }
     finish_writes(&b);
     copy_deferred(&b);
-    buf_free(&b.names);
-    buf_free(&b.items);
-    buf_free(&b.writes);
-    buf_free(&b.deferred);
+    free_batch(&b);
 }

@@ -2,6 +2,7 @@
 #include "tools/lib_subcommand.h"
 #include "tools/move/job.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
 
@@ -53,16 +54,20 @@ enum {
     MASTER,
     SPOOL,
     BASE_ONLY,
-    FILE_DB
+    FILE_DB,
+    DIALECT,
+    NODES
 };
 
-#define IMPORT_OPTIONS 6 /* export lacks the first ones */
+#define IMPORT_OPTIONS 4 /* export lacks the first ones */
 
-static const struct option options[] = {{"follow", no_argument, NULL, FOLLOW},
-                                        {"acknowledge", no_argument, NULL, ACKNOWLEDGE},
+static const struct option options[] = {{"acknowledge", no_argument, NULL, ACKNOWLEDGE},
                                         {"resync", no_argument, NULL, RESYNC},
                                         {"spool", required_argument, NULL, SPOOL},
                                         {"base-only", no_argument, NULL, BASE_ONLY},
+                                        {"follow", no_argument, NULL, FOLLOW},
+                                        {"for", required_argument, NULL, DIALECT},
+                                        {"nodes", required_argument, NULL, NODES},
                                         {"file-db", required_argument, NULL, FILE_DB},
                                         {"verify", no_argument, NULL, VERIFY},
                                         {"db", required_argument, NULL, DB},
@@ -80,7 +85,7 @@ static const struct option options[] = {{"follow", no_argument, NULL, FOLLOW},
                                         {NULL, 0, NULL, 0}};
 
 static struct {
-    const char *database, *rate, *match, *spool, *file_database, *master;
+    const char *database, *rate, *match, *spool, *file_database, *master, *dialect, *nodes;
     bool all, replace, quiet, verify, follow, acknowledge, resync, base_only;
     struct resp_client_conf remote; /* `tls` says whether a TLS option was given */
 } given = {.remote = {.cert = "", .key = "", .ca = "", .timeout_ms = TIMEOUT_MS}};
@@ -130,6 +135,12 @@ static int set_option(int option, const char *argument)
     case FILE_DB:
         given.file_database = argument;
         return 0;
+    case DIALECT:
+        given.dialect = argument;
+        return 0;
+    case NODES:
+        given.nodes = argument;
+        return 0;
     case CACERT:
         given.remote.ca = argument;
         break;
@@ -155,20 +166,59 @@ static bool is_url(const char *text)
     return strpbrk(text, ":@") != NULL && access(text, F_OK) != 0;
 }
 
+/* A host name without its scheme must not become a file. */
+static bool is_output_file(const char *text)
+{
+    const char *suffix = strrchr(text, '.');
+
+    if (suffix != NULL && strcmp(suffix, ".rdb") == 0)
+        return strstr(text, "://") == NULL;
+    return (text[0] == '/' || text[0] == '.') && strchr(text, '/') != NULL;
+}
+
+/* HOST[:PORT],..., with an IPv6 address in brackets. */
+static bool parse_nodes(const char *list, const char *default_port, struct server_nodes *nodes)
+{
+    struct url url;
+    char text[sizeof url.host + 32];
+
+    do {
+        int len = (int)strcspn(list, ",");
+
+        if (snprintf(text, sizeof text, "redis://%.*s", len, list) >= (int)sizeof text ||
+            nodes->count == SERVER_NODES || strpbrk(list, "@/") != NULL ||
+            url_parse(text, &url) != NULL)
+            return false;
+        struct layout_address *node = &nodes->all[nodes->count++];
+        bool has_port = strpbrk(strrchr(text, ':'), "/]") == NULL;
+
+        snprintf(node->host, sizeof node->host, "%s", url.host);
+        snprintf(node->port, sizeof node->port, "%s", has_port ? url.port : default_port);
+        list += len;
+    } while (*list++ != 0);
+    return true;
+}
+
 static const char *parse_source(struct job *job, bool import, const struct subcommand_call *call)
 {
     uint64_t database = 0;
 
     if (call->count != 1)
-        return import ? "expected one URL or file" : "expected one URL";
-    if (import && !is_url(call->args[0])) {
-        job->path = call->args[0];
+        return "expected one URL or file";
+    if (import ? !is_url(call->args[0]) : is_output_file(call->args[0])) {
+        if (import || given.verify)
+            job->path = call->args[0];
+        else
+            job->output.path = call->args[0];
         if (given.file_database != NULL &&
             (given.all || !subcommand_parse_number(given.file_database, 0, INT32_MAX, &database)))
             return "--file-db needs a number, and excludes --all-databases";
         job->url.database = (uint32_t)database;
         return given.follow ? "--follow needs a URL" : NULL;
     }
+    if (strpbrk(call->args[0], ":@") == NULL)
+        return "expected a URL that starts with redis:// or rediss://, or a file such as dump.rdb "
+               "or ./dump";
     const char *wrong = url_parse(call->args[0], &job->url);
 
     url_hide_credentials(call->args[0]);
@@ -189,8 +239,17 @@ static const char *configure(struct job *job, const struct subcommand_call *call
         return "--acknowledge and --resync need --follow";
     if (given.base_only && job->path == NULL)
         return "--base-only needs a file";
-    if (given.master != NULL && job->path != NULL)
+    if (given.master != NULL && (job->path != NULL || job->output.path != NULL))
         return "--sentinel-master needs the URL of a Sentinel";
+    if (given.dialect != NULL && job->output.path == NULL)
+        return "--for needs an export to a file";
+    if ((job->output.dialect = rdb_output_dialect(given.dialect)) == NULL)
+        return "--for needs " RDB_DIALECTS;
+    if (given.nodes != NULL &&
+        (!given.follow || job->node != &job->copy.source || call->node.socket != NULL))
+        return "--nodes needs export --follow, and excludes --socket";
+    if (given.nodes != NULL && !parse_nodes(given.nodes, call->node.port, &job->nodes))
+        return "--nodes needs up to 32 addresses: HOST[:PORT],...";
     if (given.verify && given.replace && !given.follow)
         return "--verify only compares, so it takes no --replace";
     if (given.all && (given.database != NULL || url->database != 0))
@@ -206,6 +265,7 @@ static const char *configure(struct job *job, const struct subcommand_call *call
     if ((given.remote.cert[0] != 0) != (given.remote.key[0] != 0))
         return "--url-cert and --url-key must be given together";
     *job->node = (struct server){.conf = call->node, .database = (uint32_t)database};
+    job->node->nodes = given.nodes != NULL ? &job->nodes : NULL;
     job->node->conf.timeout_ms = TIMEOUT_MS;
     *job->remote = (struct server){.conf = given.remote, .database = url->database};
     struct resp_client_conf *conf = &job->remote->conf;
@@ -217,6 +277,8 @@ static const char *configure(struct job *job, const struct subcommand_call *call
     if (conf->user != NULL && conf->password == NULL)
         conf->password = "";
     job->copy.match = job->node->match = job->remote->match = given.match;
+    job->output.copy = &job->copy;
+    job->copy.output = job->output.path != NULL ? &job->output : NULL;
     job->copy.all_databases = given.all;
     job->copy.replace = given.replace;
     return NULL;
@@ -228,8 +290,6 @@ static int run(const char *name, bool import, const struct subcommand_call *call
         .name = name, .follow = given.follow, .verify = given.verify, .quiet = given.quiet};
     const char *temporary = getenv("TMPDIR");
 
-    job.node = import ? &job.copy.target : &job.copy.source;
-    job.remote = import ? &job.copy.source : &job.copy.target;
     job.base_only = given.base_only;
     job.master = given.master;
     job.options.resyncs = given.resync;
@@ -238,7 +298,10 @@ static int run(const char *name, bool import, const struct subcommand_call *call
                                   : temporary != NULL ? temporary
                                                       : "/var/tmp";
     const char *wrong = parse_source(&job, import, call);
+    bool reads_node = !import && job.path == NULL; /* --verify always takes a file as the source */
 
+    job.node = reads_node ? &job.copy.source : &job.copy.target;
+    job.remote = reads_node ? &job.copy.target : &job.copy.source;
     if (wrong == NULL)
         wrong = configure(&job, call);
     return wrong != NULL ? subcommand_usage(name, "%s", wrong) : job_run(&job);
@@ -287,11 +350,22 @@ const struct subcommand subcommand_import = {
 const struct subcommand subcommand_export = {
     .name = "export",
     .help =
-        "usage: clockwise [OPTION]... export URL [--db M | --all-databases] [--replace]\n"
+        "usage: clockwise [OPTION]... export URL|FILE.rdb [--db M | --all-databases] [--follow]\n"
         "\n"
         "Copies a database of the cluster into a running Redis (6.2 or newer) or Valkey, with all\n"
         "types and TTLs. Of a string with siblings it copies the newest, which GET returns; it\n"
         "lists that key as partly moved, and exits with 1.\n"
+        "FILE.rdb becomes an RDB file for Redis 7.0 or newer and for Valkey. It appears only when\n"
+        "it is complete, and overwrites an old file only with --replace.\n"
+        "\n"
+        "      --follow           after the copy, apply each write of a linearizable database.\n"
+        "                         Ctrl-C applies the rest, copies the consumer groups, and exits.\n"
+        "                         The target's database must be empty; --replace EMPTIES it.\n"
+        "                         With it, --verify compares both sides at the end\n"
+        "      --nodes LIST       for --follow: nodes to try in turn: HOST[:PORT],...\n"
+        "      --for SERVER       write the file for one server, as the TTLs of hash fields need:\n"
+        "                         " RDB_DIALECTS "\n"
+        "      --file-db N        the file's database (default: 0)\n"
         "\n" SHARED_HELP,
     .options = options + IMPORT_OPTIONS,
     .option = set_option,

@@ -149,6 +149,7 @@ bool copy_back_off(struct copy *c, uint64_t *since_us)
         c->disconnected = c->disconnected || c->why_closed;
         copy_fail(c, COPY_STOP, "gave up after %u s: %s", (unsigned)(most_us / 1000000), c->why);
     } else {
+        server_try_next_node(&c->source);
         usleep(RETRY_STEP_US);
     }
     return !copy_stopped(c);

@@ -7,7 +7,7 @@
  *   items.c   decodes the elements of a collection, with the TTLs of hash fields
  *   load.c    takes the keys from an RDB file instead
  *   rebuild.c makes the commands that create a value, for scans and files alike
- *   write.c   writes to the target
+ *   write.c   writes to the target, or through rdb_output.h to a file
  *   marker.c  notices a flush of the target
  *   copy.c    classifies replies, and reports what became of each key
  *
@@ -74,29 +74,39 @@ enum copy_result {
     COPY_STOP       /* the whole copy must end; copy.stop has the reason */
 };
 
+/* A copy has the key's changes up to `before`, and none beyond `after`. */
+struct key_revisions {
+    uint64_t before, after;
+};
+
 struct key {
     struct slice name;
     enum key_type type;
     int64_t expires_ms; /* by the target's clock; 0: never */
     uint64_t bytes;     /* of the name and the value */
     bool replace;
+
+    /* Only with a linearizable source. */
+    bool is_busy;                   /* it changes too often to be read in parts */
+    struct key_revisions revisions; /* `after` is 0 if they are unknown */
 };
 
 struct copy {
     struct server source, target;
-    const char *match;        /* NULL: all keys */
-    bool replace;             /* overwrite keys that the target has */
-    bool check_existing;      /* ask the target for each key before reading its value */
-    bool all_databases;       /* so the report names each key's database */
-    uint32_t listed_database; /* which is this one */
-    bool drains;              /* a signal does not stop the copy at once */
-    const char *alternative;  /* what to do about a write that cannot be followed or replayed */
-    uint64_t retry_us;        /* for how long failures may last */
-    uint64_t run_id;          /* makes the staging names unique */
+    struct rdb_output *output; /* not NULL: the target is this file, and has no connection */
+    const char *match;         /* NULL: all keys */
+    bool replace;              /* overwrite keys that the target has */
+    bool check_existing;       /* ask the target for each key before reading its value */
+    bool all_databases;        /* so the report names each key's database */
+    uint32_t listed_database;  /* which is this one */
+    bool drains;               /* a signal does not stop the copy at once */
+    const char *alternative;   /* what to do about a write that cannot be followed or replayed */
+    uint64_t retry_us;         /* for how long failures may last */
+    uint64_t run_id;           /* makes the staging names unique */
     struct throttle throttle;
     struct progress progress;
 
-    uint64_t moved[KEY_TYPES], gone, existing, rejected, with_siblings;
+    uint64_t moved[KEY_TYPES], gone, existing, rejected, with_siblings, without_field_ttls;
     uint64_t libraries, followed, different;
     uint32_t databases_left; /* that the target cannot take */
     char why[512];
@@ -214,6 +224,9 @@ void write_collection(struct copy *c, struct key *key, bool is_staged);
 /* Reads the replies to these commands. */
 enum copy_result write_read_result(struct copy *c, const struct key *key, size_t commands);
 
+/* Reads `count` replies of the target, and returns the first failure. *last is the last reply. */
+enum copy_result write_read_replies(struct copy *c, size_t count, const struct reply **last);
+
 /* Staging: name the key, queue commands on c->stage, and call write_stage_sync() after each piece. It
  * waits for the replies and renews the staging key's TTL. */
 void write_stage_name(struct copy *c, const struct key *key);
@@ -278,10 +291,20 @@ enum copy_result single_begin(struct copy *c, const struct key *key);
 /* Copies and reports one key. No reply may be pending. */
 void single_copy(struct copy *c, struct key *key);
 
+/* Copies one key of a linearizable database, and sets key->revisions. It reports nothing. */
+enum copy_result single_copy_with_revisions(struct copy *c, struct key *key);
+
 /* Builds the stream under the staging name. */
 enum copy_result stream_stage(struct copy *c, struct key *key);
 
+/* Replaces the groups of the target's stream. After any other result than COPY_OK, the caller must copy the whole key. */
+enum copy_result stream_update_groups(struct copy *c, struct key *key);
+
 /* Copies all keys of c->source, unless the copy is stopped. */
 void batch_copy_all(struct copy *c);
+
+/* Makes one attempt at each key of an array, and passes the result to `done`. A large key gets COPY_TOO_LARGE. */
+typedef void batch_done_fn(void *arg, const struct key *key, enum copy_result result);
+void batch_copy_keys(struct copy *c, const struct reply *keys, batch_done_fn *done, void *arg);
 
 #endif

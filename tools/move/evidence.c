@@ -139,18 +139,23 @@ void evidence_await_source(struct copy *c)
 
 /* The target. */
 
+/* The line of an error ends with a carriage return, which ends the number at the latest. */
+uint16_t evidence_count_shards(const struct reply *reply)
+{
+    if (!reply_is_error(reply, SHARDS))
+        return 1;
+    return (uint16_t)clamp_u64(strtoull((const char *)reply->text.data + strlen(SHARDS), NULL, 10),
+                               1, LIMIT_SHARDS);
+}
+
 bool evidence_read_eras(struct copy *c, struct server *s, struct position_eras *eras)
 {
     char digits[NUMBER_INT64_SIZE];
     const struct reply *reply;
     enum copy_result result = call(c, s, "CW.REVISION", NULL, &reply);
-    struct position_eras now = {.count = 1};
+    struct position_eras now = {.count = evidence_count_shards(reply)};
     bool is_sharded = reply_is_error(reply, SHARDS);
 
-    /* The line of an error ends with a carriage return, which ends the number at the latest. */
-    if (is_sharded)
-        now.count = (uint16_t)clamp_u64(
-            strtoull((const char *)reply->text.data + strlen(SHARDS), NULL, 10), 1, LIMIT_SHARDS);
     for (uint16_t i = 0; i < now.count; i++) {
         const struct slice words[] = {slice_str("CW.REVISION"), slice_str("SHARD"),
                                       number_format_int64(i, digits)};

@@ -9,6 +9,9 @@
 /* Waits until a scan of c->source can find every write that was acknowledged before now. */
 void evidence_await_source(struct copy *c);
 
+/* From the reply to CW.REVISION. */
+uint16_t evidence_count_shards(const struct reply *reply);
+
 /* Reads the eras of a linearizable database. False if the copy is in doubt or stopped. */
 bool evidence_read_eras(struct copy *c, struct server *s, struct position_eras *eras);
 

@@ -4,6 +4,7 @@
 #include "base/hash.h"
 #include "base/text.h"
 #include "tools/move/psync.h"
+#include "tools/move/rdb_output.h"
 
 #include <stdio.h>
 
@@ -118,6 +119,11 @@ struct pass {
 
 static void apply(struct copy *c, struct pass *pass, struct slice code)
 {
+    if (c->output != NULL) {
+        rdb_output_function(c->output, code);
+        c->libraries++;
+        return;
+    }
     if (!pass->has_listed)
         hash_libraries(c, slice_str(""), &pass->hashes);
     pass->has_listed = true;

@@ -1,15 +1,19 @@
 /* The checks before a copy, its way through the databases and primaries, and the summary. */
 #include "tools/move/job.h"
 
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/rand.h"
 #include "base/table.h"
 #include "tools/lib_subcommand.h"
 #include "tools/move/evidence.h"
+#include "tools/move/mirror.h"
 #include "tools/move/slots.h"
 
 #include <stdio.h>
 #include <unistd.h>
+
+#define SAME_SIGNAL_US 100000 /* timeout(1) and sudo deliver one signal twice */
 
 /* Stops the copy if `rc` is an error of the server's. */
 static bool succeeded(struct job *job, struct server *s, int rc)
@@ -93,10 +97,10 @@ static bool connect_both(struct job *job)
     struct copy *c = &job->copy;
 
     if ((job->path == NULL && !succeeded(job, &c->source, open_server(job, &c->source))) ||
-        !succeeded(job, &c->target, open_server(job, &c->target)))
+        (c->output == NULL && !succeeded(job, &c->target, open_server(job, &c->target))))
         return false;
     const char *refusal = job->path == NULL ? source_refusal(&c->source) : NULL;
-    if (refusal == NULL)
+    if (refusal == NULL && c->output == NULL)
         refusal = target_refusal(&c->target);
     if (!job->node->clockwise)
         copy_fail(c, COPY_STOP, "%s is not a Clockwise node; check --host and --port",
@@ -377,6 +381,12 @@ static void copy_database(struct job *job, uint32_t from, uint32_t to)
 {
     struct copy *c = &job->copy;
 
+    if (c->output != NULL) {
+        c->listed_database = from;
+        rdb_output_select(c->output, to);
+        copy_parts(job, from);
+        return;
+    }
     if (c->target.database != to && !selected(job, &c->target, reopen(&c->target, to)))
         return;
     struct evidence before = c->target.clockwise ? evidence_before(c) : (struct evidence){0};
@@ -395,14 +405,21 @@ static void copy_database(struct job *job, uint32_t from, uint32_t to)
 
 static void interrupt(int number)
 {
-    copy_interrupted = number;
+    static _Atomic uint64_t first_us;
+
+    if (!copy_interrupted) {
+        first_us = clock_mono_us();
+        copy_interrupted = number;
+    } else if (clock_mono_us() - first_us > SAME_SIGNAL_US) {
+        signal(number, SIG_DFL);
+        raise(number);
+    }
 }
 
 /* The first signal ends the copy cleanly, and the second kills the tool. */
 static void catch_signals(void)
 {
-    const struct sigaction action = {.sa_handler = interrupt,
-                                     .sa_flags = SA_RESETHAND | SA_RESTART};
+    const struct sigaction action = {.sa_handler = interrupt, .sa_flags = SA_RESTART};
 
     sigaction(SIGINT, &action, NULL);
     sigaction(SIGTERM, &action, NULL);
@@ -466,6 +483,21 @@ static void copy_all(struct job *job)
         copy_databases(job);
 }
 
+/* The file gets the source's times. */
+static void write_file(struct job *job)
+{
+    struct copy *c = &job->copy;
+
+    c->target.ahead_ms = c->source.ahead_ms;
+    c->target.clock_known = c->target.knows_field_ttls = true;
+    catch_signals();
+    if (rdb_output_open(c->output)) {
+        functions_from_server(c, FUNCTIONS_ADD);
+        copy_databases(job);
+    }
+    rdb_output_close(c->output);
+}
+
 static void print_count(const char *label, uint64_t count)
 {
     char text[TABLE_NUMBER];
@@ -497,6 +529,7 @@ static void print_summary(const struct job *job)
     print_count("function libraries", c->libraries);
     print_count("writes followed", c->followed);
     print_count("moved without their older siblings", c->with_siblings);
+    print_count("moved without the TTLs of their fields", c->without_field_ttls);
     print_count("not moved, because the target has them", c->existing);
     print_count("not moved, for the reasons above", c->rejected);
     print_count("expired or deleted at the source meanwhile", c->gone);
@@ -523,8 +556,10 @@ static bool run_pass(struct job *job)
         return false;
     progress_start(&c->progress, job->verify ? "verify" : job->name, job->quiet);
     c->progress.total = total;
-    copy_all(job);
+    (c->output != NULL ? write_file : copy_all)(job);
     progress_clear(&c->progress);
+    if (c->output != NULL && c->stop[0] != 0)
+        return false;
     if (job->verify)
         print_comparison(c);
     else
@@ -534,7 +569,7 @@ static bool run_pass(struct job *job)
 
 static bool is_exact(const struct job *job)
 {
-    return job->follow || job->aof.writes > 0;
+    return (job->follow && job->node == &job->copy.target) || job->aof.writes > 0;
 }
 
 /* Follows a server, or replays an append-only file. Returns whether it has written keys. */
@@ -562,6 +597,31 @@ static bool run_follow(struct job *job)
     return true;
 }
 
+/* Keeps a server up to date. Returns whether it has written keys. */
+static bool run_mirror(struct job *job)
+{
+    struct copy *c = &job->copy;
+
+    if (!connect_both(job))
+        return false;
+    progress_start(&c->progress, job->name, job->quiet);
+    catch_signals();
+    bool has_written = mirror_run(c);
+
+    check_sentinels(job);
+    progress_clear(&c->progress);
+    if (has_written)
+        print_summary(job);
+    return has_written;
+}
+
+static bool run(struct job *job)
+{
+    if (is_exact(job))
+        return run_follow(job);
+    return job->follow ? run_mirror(job) : run_pass(job) && !job->verify;
+}
+
 static void disconnect(struct job *job)
 {
     server_close(&job->copy.source);
@@ -579,8 +639,7 @@ int job_run(struct job *job)
     rand_bytes(&c->run_id, sizeof c->run_id);
     c->retry_us = COPY_RETRY_US;
     job->file.fd = job->aof.fd = -1;
-    bool has_written = (job->path == NULL || open_file(job)) &&
-                       (is_exact(job) ? run_follow(job) : run_pass(job) && !job->verify);
+    bool has_written = (job->path == NULL || open_file(job)) && run(job);
 
     disconnect(job);
     bool incomplete = has_written && c->stop[0] != 0;
@@ -615,7 +674,7 @@ int job_run(struct job *job)
     buf_free(&c->words);
     if (c->disconnected)
         return STATUS_UNREACHABLE;
-    uint64_t missed =
-        c->existing + c->rejected + c->with_siblings + c->databases_left + c->different;
+    uint64_t missed = c->existing + c->rejected + c->with_siblings + c->without_field_ttls +
+                      c->databases_left + c->different;
     return c->stop[0] != 0 || c->doubt[0] != 0 || missed > 0 ? STATUS_FAILED : STATUS_OK;
 }

@@ -3,7 +3,7 @@
 #define CLOCKWISE_TOOLS_MOVE_JOB_H
 
 #include "tools/move/follow.h"
-#include "tools/move/rdb_file.h"
+#include "tools/move/rdb_output.h"
 #include "tools/move/url.h"
 
 struct job {
@@ -13,6 +13,8 @@ struct job {
     const char *path;   /* of the file or directory that is the source, or NULL */
     const char *master; /* the name of the primary at a Sentinel, or NULL */
     struct follow_options options;
+    struct rdb_output output; /* its path is NULL unless the target is a file */
+    struct server_nodes nodes;
     bool follow, verify, quiet, base_only;
     struct copy copy;
     struct server *node, *remote; /* the copy's source and target, in either order */

@@ -17,21 +17,6 @@
 #define MOST_SECTIONS    65536
 #define ALTERNATIVE      "; import from a running server instead, without --follow"
 
-enum opcode {
-    OP_KEY_METADATA = 243, /* in Valkey: an import of slots */
-    OP_SLOT_SIZES,
-    OP_FUNCTION,
-    OP_MODULE = 247,
-    OP_IDLE,
-    OP_FREQUENCY,
-    OP_AUXILIARY,
-    OP_SIZES,
-    OP_EXPIRY_MS,
-    OP_EXPIRY_SECONDS,
-    OP_SELECT,
-    OP_END
-};
-
 /* The opcodes that an import ignores. */
 static const char *const ignored[UINT8_MAX + 1] = {
     [OP_KEY_METADATA] = "(4m)", [OP_SLOT_SIZES] = "nnn", [OP_MODULE] = "nm", [OP_IDLE] = "n",
@@ -68,9 +53,6 @@ static const struct encoding encodings[UINT8_MAX + 1] = {
     [RDB_STREAM_7_2] = {KEY_STREAM, "(ss)nnnnnnnn(snnn(888n)(s88(88)))"},
     [RDB_STREAM_8_6] = {KEY_STREAM, "(ss)nnnnnnnn(snnn(888n)(s88(88)))nn(s(snn))nn"},
     [RDB_STREAM_8_8] = {KEY_STREAM, "(ss)nnnnnnnn(snnn(888n)(s88(88))(88))nn(s(snn))nn"}};
-
-/* Valkey has its own types from this one on. */
-#define VALKEY_EXPIRING_HASH 22
 
 static struct encoding encoding_of(const struct rdb_file *f, uint8_t byte)
 {

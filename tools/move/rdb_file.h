@@ -19,6 +19,26 @@
 /* The most that a value may weigh to be decoded, or sent, as one payload. */
 #define RDB_SMALL_BYTES ((size_t)256 << 10)
 
+enum opcode {
+    OP_KEY_METADATA = 243, /* in Valkey: an import of slots */
+    OP_SLOT_SIZES,
+    OP_FUNCTION,
+    OP_MODULE = 247,
+    OP_IDLE,
+    OP_FREQUENCY,
+    OP_AUXILIARY,
+    OP_SIZES,
+    OP_EXPIRY_MS,
+    OP_EXPIRY_SECONDS,
+    OP_SELECT,
+    OP_END
+};
+
+#define REDIS_EXPIRING_HASH 24
+
+/* Valkey has its own types from this one on. */
+#define VALKEY_EXPIRING_HASH 22
+
 /* A key, or a function library, whose code counts as its name. */
 struct rdb_record {
     uint32_t database;

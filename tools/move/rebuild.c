@@ -28,7 +28,7 @@ enum copy_result rebuild_describe(const struct rebuild *r, const struct rdb_reco
     char type[10];
 
     *key = (struct key){rdb_file_name(r->file, record), record->type, record->expires_ms,
-                        record->end - record->name_at, c->replace};
+                        record->end - record->name_at, .replace = c->replace};
     if (rebuild_check_file(r) != COPY_OK)
         return COPY_STOP;
     /* Old servers could save a collection that is only a count of 0. */

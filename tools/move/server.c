@@ -65,6 +65,17 @@ static void require_same_run(struct server *s)
                        "it has restarted, or another server now has its address");
 }
 
+static void choose_node(struct server *s, bool has_failed)
+{
+    struct server_nodes *nodes = s->nodes;
+
+    if (nodes == NULL)
+        return;
+    nodes->current = (nodes->current + has_failed) % nodes->count;
+    s->conf.host = nodes->all[nodes->current].host;
+    s->conf.port = nodes->all[nodes->current].port;
+}
+
 /* The pipeline's `revive`. Any reply to PING will do, also a refusal. */
 static void revive(struct pipeline *p, void *arg)
 {
@@ -79,6 +90,15 @@ static void revive(struct pipeline *p, void *arg)
     s->reconnects++;
     if (!s->clockwise)
         require_same_run(s);
+}
+
+void server_try_next_node(struct server *s)
+{
+    if (s->nodes == NULL || s->pipe.pending > 0 || s->lookup.pending > 0)
+        return;
+    choose_node(s, true);
+    pipeline_abort(&s->pipe, -ERR_CLOSED, "trying another node");
+    pipeline_abort(&s->lookup, -ERR_CLOSED, "trying another node");
 }
 
 bool server_refuses(const struct reply *reply)
@@ -125,8 +145,11 @@ static int wait_until_loaded(struct server *s)
 
 void server_open_lazily(struct server *s)
 {
-    *s = (struct server){
-        .conf = s->conf, .database = s->database, .match = s->match, .opened = true};
+    *s = (struct server){.conf = s->conf,
+                         .database = s->database,
+                         .match = s->match,
+                         .nodes = s->nodes,
+                         .opened = true};
     pipeline_init(&s->pipe, &s->conf);
     pipeline_init(&s->lookup, &s->conf);
     s->lookup.revive = revive;
@@ -149,8 +172,15 @@ static int try_open(struct server *s)
 /* The probes start again if the server closes the connection between them. */
 int server_open(struct server *s)
 {
+    choose_node(s, false);
     int rc = try_open(s);
 
+    for (unsigned i = 1; rc != 0 && rc != -ERR_INVAL && s->nodes != NULL && i < s->nodes->count;
+         i++) {
+        server_close(s);
+        choose_node(s, true);
+        rc = try_open(s);
+    }
     for (int attempt = 1; rc == -ERR_CLOSED && attempt < OPEN_ATTEMPTS; attempt++) {
         server_close(s);
         rc = try_open(s);

@@ -13,6 +13,7 @@
 #include "tools/lib_pipeline.h"
 
 #define SERVER_VERSION(major, minor) ((major)*100u + (minor))
+#define SERVER_NODES                 32
 #define SERVER_PROBE_KEY             320 /* bytes of a probe key, with the final 0 */
 
 enum answer { ANSWER_UNKNOWN, ANSWER_NO, ANSWER_YES };
@@ -23,11 +24,22 @@ struct server_run {
     int64_t client_id; /* of our connection; it starts low again after a restart */
 };
 
+struct layout_address {
+    char host[256], port[8];
+};
+
+/* Nodes of one Clockwise cluster, which are tried in turn. */
+struct server_nodes {
+    unsigned count, current;
+    struct layout_address all[SERVER_NODES];
+};
+
 struct server {
     /* Set by the caller. */
     struct resp_client_conf conf;
     uint32_t database;
-    const char *match; /* the pattern of the keys to copy, or NULL */
+    const char *match;          /* the pattern of the keys to copy, or NULL */
+    struct server_nodes *nodes; /* in place of conf's address, or NULL */
 
     /* Each connects again when it must. `lookup` first connects when it is used. */
     struct pipeline pipe;
@@ -65,6 +77,9 @@ void server_close(struct server *s);
 
 /* Opens only `lookup`, which connects when it is used, and probes nothing. */
 void server_open_lazily(struct server *s);
+
+/* After a failure: the node may be down, or cut off from the others. It does nothing without s->nodes. */
+void server_try_next_node(struct server *s);
 
 /* Sets the reason, and returns `rc`. */
 int server_fail(struct server *s, int rc, const char *format, ...)
@@ -105,10 +120,6 @@ char *probe_info(struct server *s, const char *section);
 const char *probe_key(const struct server *s, uint32_t number, char key[SERVER_PROBE_KEY]);
 
 /* ---- layout.c ---- */
-
-struct layout_address {
-    char host[256], port[8];
-};
 
 struct layout_database {
     uint32_t number;

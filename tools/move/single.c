@@ -4,12 +4,15 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "tools/move/rdb_output.h"
 
 #include <stdio.h>
 
 #define FIRST_COUNT 8
 #define MAX_COUNT   4096
 #define ATTEMPTS    3 /* for a key that keeps changing */
+
+#define WHOLE_ELEMENTS (1u << 20) /* of a busy key that is read with one command */
 
 int64_t single_next_count(const struct copy *c, int64_t count, uint64_t bytes)
 {
@@ -61,6 +64,44 @@ static enum copy_result queue_string(struct copy *c, struct key *key, bool *sibl
         throttle_charge(&c->throttle, key->bytes);
     }
     return result;
+}
+
+/* Reads the reply to CW.REVISION. 0: the key is absent, or the source has not answered. */
+static uint64_t read_revision(struct copy *c)
+{
+    const struct reply *reply;
+
+    return pipeline_read(&c->source.pipe, &reply) == 0 ? (uint64_t)reply->number : 0;
+}
+
+static uint64_t revision_of(struct copy *c, const struct key *key)
+{
+    copy_request(&c->source.pipe, "CW.REVISION", key->name);
+    return read_revision(c);
+}
+
+/* For a file, so that a long string is never in memory. */
+static enum copy_result stage_string(struct copy *c, struct key *key)
+{
+    const int64_t step = COPY_PIECE_BYTES;
+    uint64_t revision = revision_of(c, key);
+    const struct reply *reply;
+
+    for (int64_t at = 0, len = step; len == step; at += len) {
+        pipeline_command(&c->source.pipe,
+                         WORDS("GETRANGE", key->name, NUMBER_WORD(at), NUMBER_WORD(at + step - 1)));
+        enum copy_result result = copy_read(c, &c->source.pipe, &reply);
+
+        if (result != COPY_OK || copy_stopped(c))
+            return result != COPY_OK ? result : COPY_STOP;
+        len = (int64_t)reply->text.len;
+        rdb_output_stage_bytes(c->output, reply->text, reply->text.len);
+        c->progress.bytes += reply->text.len;
+        throttle_charge(&c->throttle, reply->text.len);
+    }
+    if (revision == 0 || revision != revision_of(c, key))
+        return copy_fail(c, COPY_CHANGED, "the string changed while it was read");
+    return COPY_OK;
 }
 
 struct position {
@@ -171,11 +212,49 @@ static enum copy_result stage_list(struct copy *c, struct key *key, uint64_t len
     return result == COPY_OK && at.index == 0 ? COPY_GONE : result;
 }
 
+/* Reads a list or sorted set atomically. A sharded database refuses CW.REVISION in a transaction, but another client's write
+ * rarely comes between the commands of a pipeline. */
+static enum copy_result stage_whole(struct copy *c, struct key *key)
+{
+    const struct slice words[] = {slice_str(copy_commands[key->type].fetch[0]), key->name,
+                                  slice_str("0"), slice_str("-1"), slice_str("WITHSCORES")};
+    struct pipeline *p = &c->source.pipe;
+    const struct reply *reply;
+
+    copy_request(p, "CW.REVISION", key->name);
+    pipeline_command(p, key->type == KEY_ZSET ? 5 : 4, words);
+    copy_request(p, "CW.REVISION", key->name);
+    uint64_t before = read_revision(c);
+    enum copy_result result = copy_read(c, p, &reply);
+
+    if (result == COPY_OK)
+        result = reply->number > 0 ? write_check_elements(c, key, reply) : COPY_GONE;
+    if (result == COPY_OK)
+        result = items_read(c, key, reply);
+    if (result == COPY_OK)
+        write_stage_items(c, key);
+    uint64_t after = read_revision(c);
+
+    if (result != COPY_OK)
+        return result;
+    key->revisions = (struct key_revisions){before, after};
+    c->progress.bytes += key->bytes;
+    throttle_charge(&c->throttle, key->bytes);
+    return write_stage_sync(c);
+}
+
 /* A scan returns every element that stays in the key. */
 static enum copy_result stage_collection(struct copy *c, struct key *key, uint64_t length)
 {
     struct position at = {.cursor = "0", .count = FIRST_COUNT};
 
+    if (key->is_busy && (key->type == KEY_LIST || key->type == KEY_ZSET) &&
+        length <= WHOLE_ELEMENTS) {
+        enum copy_result whole = stage_whole(c, key);
+
+        if (whole != COPY_TOO_LARGE)
+            return whole;
+    }
     if (key->type == KEY_LIST)
         return stage_list(c, key, length);
     enum copy_result result = copy_pieces(c, key, length, &at);
@@ -188,6 +267,7 @@ static enum copy_result queue_key(struct copy *c, struct key *key, void *sibling
     uint64_t length;
 
     key->bytes = key->name.len;
+    key->revisions.after = 0;
     copy_request(&c->source.pipe, "TYPE", key->name);
     enum copy_result result = copy_read_type(c, key);
     if (result != COPY_OK)
@@ -200,7 +280,10 @@ static enum copy_result queue_key(struct copy *c, struct key *key, void *sibling
         return result;
     switch (key->type) {
     case KEY_STRING:
-        return queue_string(c, key, siblings);
+        if (c->output == NULL || length <= LIMIT_VALUE || key->is_busy)
+            return queue_string(c, key, siblings);
+        result = stage_string(c, key);
+        break;
     case KEY_COLLECTIONS:
         result = stage_collection(c, key, length);
         break;
@@ -243,9 +326,20 @@ enum copy_result single_write(struct copy *c, struct key *key, single_queue_fn *
             key->replace = key->replace || result == COPY_RETRY;
         }
         write_stage_discard(c);
+        key->is_busy |= result == COPY_CHANGED && c->source.clockwise && !c->source.available;
         if (result == COPY_RETRY && !copy_back_off(c, &failing_since_us))
             result = COPY_STOP;
     } while (result == COPY_RETRY || (result == COPY_CHANGED && ++changes < ATTEMPTS));
+    return result;
+}
+
+enum copy_result single_copy_with_revisions(struct copy *c, struct key *key)
+{
+    uint64_t before = revision_of(c, key);
+    enum copy_result result = single_write(c, key, queue_key, &(bool){0});
+
+    if (result == COPY_OK && key->revisions.after == 0)
+        key->revisions = (struct key_revisions){before, revision_of(c, key)};
     return result;
 }
 

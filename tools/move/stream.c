@@ -5,6 +5,8 @@
  * such an ID gets a placeholder entry, which is deleted after the claims. */
 #include "tools/move/rebuild.h"
 
+#include "tools/move/stream_output.h"
+
 #include <stdlib.h>
 
 #define PENDING_PAGE     256
@@ -30,6 +32,9 @@ struct transfer {
     int64_t length;           /* entries copied */
     struct stream_id last, max_deleted;
     uint64_t entries_added; /* 0: unknown */
+    int64_t source_length;
+    struct stream_output *output; /* not NULL: the target is a file */
+    bool in_place;                /* the commands change the key itself, and not a staging key */
 };
 
 static bool is_running(const struct transfer *s)
@@ -50,6 +55,14 @@ static const struct reply *fetch(struct transfer *s, size_t count, const struct 
     return s->result == COPY_OK ? reply : &nil;
 }
 
+static enum copy_result sync_target(struct transfer *s)
+{
+    const struct reply *reply;
+
+    return s->in_place ? write_read_replies(s->copy, s->copy->target.pipe.pending, &reply)
+                       : write_stage_sync(s->copy);
+}
+
 static void stage(void *transfer, size_t count, const struct slice *words)
 {
     struct transfer *s = transfer;
@@ -58,7 +71,7 @@ static void stage(void *transfer, size_t count, const struct slice *words)
         return;
     pipeline_command(&s->copy->target.pipe, count, words);
     if (pipeline_full(&s->copy->target.pipe))
-        s->result = write_stage_sync(s->copy);
+        s->result = sync_target(s);
 }
 
 static struct stream_id id_of(const struct reply *reply)
@@ -99,6 +112,7 @@ static void read_description(struct transfer *s)
         copy_append(s->copy, &s->groups, &group, sizeof group);
     }
     reply = fetch(s, WORDS("XINFO", slice_str("STREAM"), s->key->name));
+    s->source_length = reply_field(reply, "length")->number;
     s->last = id_of(reply_field(reply, "last-generated-id"));
     s->max_deleted = id_of(reply_field(reply, "max-deleted-entry-id"));
     s->entries_added = (uint64_t)reply_field(reply, "entries-added")->number;
@@ -195,6 +209,21 @@ static uint64_t add_entry(struct transfer *s, struct stream_id id, const struct 
     return s->result == COPY_OK ? bytes : 0;
 }
 
+static uint64_t add_page(struct transfer *s, const struct reply *page)
+{
+    uint64_t bytes = 0;
+
+    if (s->output == NULL) {
+        for (const struct reply *at = page + 1; at < reply_next(page); at = reply_next(at))
+            bytes += add_entry(s, id_of(reply_at(at, 0)), reply_at(at, 1));
+    } else if (s->result == COPY_OK) {
+        s->result = stream_output_entries(s->output, page);
+        for (uint32_t i = 1; i < page->span; i++)
+            bytes += page[i].text.len;
+    }
+    return bytes;
+}
+
 static void add_entries(struct transfer *s)
 {
     struct stream_id from = {0};
@@ -204,15 +233,14 @@ static void add_entries(struct transfer *s)
         const struct reply *page =
             fetch(s, WORDS("XRANGE", s->key->name, ID_WORD(from), ID_WORD(s->last),
                            slice_str("COUNT"), NUMBER_WORD(count)));
-        uint64_t bytes = 0;
 
         if (s->result == COPY_TOO_LARGE && count > 1) {
             s->result = COPY_OK;
             count = 1;
             continue;
         }
-        for (const struct reply *at = page + 1; at < reply_next(page); at = reply_next(at))
-            bytes += add_entry(s, id_of(reply_at(at, 0)), reply_at(at, 1));
+        uint64_t bytes = add_page(s, page);
+
         more = advance(s, page, count, &from);
         count = single_next_count(s->copy, count, bytes);
         s->copy->progress.bytes += bytes;
@@ -266,39 +294,114 @@ static void remove_placeholders(struct transfer *s)
         stage(s, WORDS("XTRIM", s->copy->stage, slice_str("MAXLEN"), NUMBER_WORD(s->length)));
 }
 
-enum copy_result stream_stage(struct copy *c, struct key *key)
+static void add_groups(struct transfer *s, const struct group *groups, size_t count)
+{
+    const struct copy *c = s->copy;
+
+    for (size_t i = 0; i < count; i++)
+        add_group(s, name_of(s, &groups[i]), groups[i].last);
+    remove_placeholders(s);
+    /* Redis has the counters since 7.0. Newer versions cap a group's count by the stream's, so the stream's comes first. */
+    rebuild_counters(&s->rebuild, s->last, s->max_deleted,
+                     max_u64(s->entries_added, (uint64_t)s->length));
+    for (size_t i = 0; i < count && c->target.version >= SERVER_VERSION(7, 0); i++) {
+        if (groups[i].entries_read >= 0)
+            stage(s, WORDS("XGROUP", slice_str("SETID"), c->stage, name_of(s, &groups[i]),
+                           ID_WORD(groups[i].last), slice_str("ENTRIESREAD"),
+                           NUMBER_WORD(groups[i].entries_read)));
+    }
+}
+
+static void copy_to_server(struct transfer *s, const struct group *groups, size_t count)
+{
+    for (size_t i = 0; i < count; i++)
+        each_pending(s, name_of(s, &groups[i]), find_placeholders);
+    sort_placeholders(s);
+    add_entries(s);
+    if (!s->rebuild.has_sent) {
+        /* Only a group can create an empty stream. */
+        create_group(s, slice_str("empty"), s->last);
+        stage(s, WORDS("XGROUP", slice_str("DESTROY"), s->copy->stage, slice_str("empty")));
+    }
+    add_groups(s, groups, count);
+}
+
+static void output_pending(struct transfer *s, struct slice group, const struct reply *page)
+{
+    (void)group;
+    stream_output_pending(s->output, page);
+}
+
+static void copy_to_file(struct transfer *s, const struct group *groups, size_t count)
+{
+    struct stream_output output;
+
+    stream_output_init(&output, s->copy);
+    s->output = &output;
+    add_entries(s);
+    stream_output_counters(&output, s->last, s->max_deleted, s->entries_added, count);
+    for (size_t i = 0; i < count; i++) {
+        struct slice name = name_of(s, &groups[i]);
+
+        stream_output_consumers(
+            &output, fetch(s, WORDS("XINFO", slice_str("CONSUMERS"), s->key->name, name)));
+        each_pending(s, name, output_pending);
+        stream_output_group(&output, name, groups[i].last, groups[i].entries_read);
+    }
+    s->output = NULL;
+    stream_output_free(&output);
+}
+
+/* A placeholder cannot be inserted between entries, so a stream that needs one must be built again. */
+static void replace_groups(struct transfer *s, const struct group *groups, size_t count)
+{
+    struct copy *c = s->copy;
+    const struct reply *reply;
+
+    s->in_place = true;
+    for (size_t i = 0; i < count; i++)
+        each_pending(s, name_of(s, &groups[i]), find_placeholders);
+    if (!is_running(s))
+        return;
+    s->result =
+        copy_call(c, &c->target.pipe, WORDS("XINFO", slice_str("STREAM"), c->stage), &reply);
+    if (s->result == COPY_OK &&
+        (buf_len(&s->placeholders) > 0 ||
+         reply_field(reply, "length")->number != s->source_length ||
+         stream_id_compare(id_of(reply_field(reply, "last-generated-id")), s->last) != 0))
+        s->result = copy_fail(c, COPY_CHANGED, "the entries differ");
+    for (size_t i = 0; i < count; i++)
+        stage(s, WORDS("XGROUP", slice_str("DESTROY"), c->stage, name_of(s, &groups[i])));
+    add_groups(s, groups, count);
+}
+
+static enum copy_result run_transfer(struct copy *c, struct key *key,
+                                     void (*body)(struct transfer *, const struct group *, size_t))
 {
     struct transfer s = {c, key,
                          .rebuild = {.copy = c, .send = stage, .arg = &s, .name = c->stage}};
 
     read_description(&s);
-    const struct group *groups = (const struct group *)buf_head(&s.groups);
-    size_t count = is_running(&s) ? buf_len(&s.groups) / sizeof *groups : 0;
-
-    for (size_t i = 0; i < count; i++)
-        each_pending(&s, name_of(&s, &groups[i]), find_placeholders);
-    sort_placeholders(&s);
-    add_entries(&s);
-    if (!s.rebuild.has_sent) {
-        /* Only a group can create an empty stream. */
-        create_group(&s, slice_str("empty"), s.last);
-        stage(&s, WORDS("XGROUP", slice_str("DESTROY"), c->stage, slice_str("empty")));
-    }
-    for (size_t i = 0; i < count; i++)
-        add_group(&s, name_of(&s, &groups[i]), groups[i].last);
-    remove_placeholders(&s);
-    /* Redis has the counters since 7.0. Newer versions cap a group's count by the stream's, so the stream's comes first. */
-    rebuild_counters(&s.rebuild, s.last, s.max_deleted,
-                     max_u64(s.entries_added, (uint64_t)s.length));
-    for (size_t i = 0; i < count && c->target.version >= SERVER_VERSION(7, 0); i++) {
-        if (groups[i].entries_read >= 0)
-            stage(&s, WORDS("XGROUP", slice_str("SETID"), c->stage, name_of(&s, &groups[i]),
-                            ID_WORD(groups[i].last), slice_str("ENTRIESREAD"),
-                            NUMBER_WORD(groups[i].entries_read)));
-    }
+    if (is_running(&s))
+        body(&s, (const struct group *)buf_head(&s.groups),
+             buf_len(&s.groups) / sizeof(struct group));
     buf_free(&s.groups);
     buf_free(&s.names);
     buf_free(&s.strings);
     buf_free(&s.placeholders);
-    return is_running(&s) ? write_stage_sync(c) : c->stop[0] != 0 ? COPY_STOP : s.result;
+    return is_running(&s) ? sync_target(&s) : c->stop[0] != 0 ? COPY_STOP : s.result;
+}
+
+enum copy_result stream_stage(struct copy *c, struct key *key)
+{
+    return run_transfer(c, key, c->output != NULL ? copy_to_file : copy_to_server);
+}
+
+enum copy_result stream_update_groups(struct copy *c, struct key *key)
+{
+    c->stage = key->name;
+    enum copy_result result = run_transfer(c, key, replace_groups);
+
+    pipeline_cancel(&c->target.pipe);
+    return result;
 }

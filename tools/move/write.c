@@ -3,6 +3,7 @@
 
 #include "base/clock.h"
 #include "core/limits.h"
+#include "tools/move/rdb_output.h"
 #include "tools/move/same_shard.h"
 
 #include <inttypes.h>
@@ -112,12 +113,18 @@ static void queue(void *pipeline, size_t count, const struct slice *words)
 
 void write_string(struct copy *c, struct key *key, struct slice value)
 {
-    rebuild_whole(&(struct rebuild){.copy = c, .send = queue, .arg = &c->target.pipe}, key, value);
+    if (c->output != NULL)
+        rdb_output_string(c->output, key, value);
+    else
+        rebuild_whole(&(struct rebuild){.copy = c, .send = queue, .arg = &c->target.pipe}, key,
+                      value);
     key->bytes = key->name.len + value.len;
 }
 
 void write_stage_name(struct copy *c, const struct key *key)
 {
+    if (c->output != NULL)
+        rdb_output_stage_reset(c->output);
     c->stage = c->target.available ? key->name : new_staging_name(c, key, c->stage_bytes);
     c->staged = false;
 }
@@ -134,15 +141,28 @@ void write_stage_begin(struct copy *c)
 void write_stage_items(struct copy *c, const struct key *key)
 {
     struct rebuild r = {c, NULL, COPY_GONE_MS, queue, &c->target.pipe, c->stage, key->type, false};
+    const struct item *items = (struct item *)buf_head(&c->items);
+    size_t count = buf_len(&c->items) / sizeof *items;
 
     write_stage_begin(c);
-    rebuild_items(&r, (struct item *)buf_head(&c->items), buf_len(&c->items) / sizeof(struct item));
+    if (c->output != NULL)
+        rdb_output_stage_items(c->output, key, items, count);
+    else
+        rebuild_items(&r, items, count);
 }
 
 void write_collection(struct copy *c, struct key *key, bool is_staged)
 {
     struct pipeline *p = &c->target.pipe;
 
+    if (c->output != NULL) {
+        if (is_staged)
+            rdb_output_staged(c->output, key);
+        else
+            rdb_output_collection(c->output, key, (struct item *)buf_head(&c->items),
+                                  buf_len(&c->items) / sizeof(struct item));
+        return;
+    }
     if (!c->target.available)
         pipeline_command(p, 1, (const struct slice[]){slice_str("MULTI")});
     if (!is_staged) {
@@ -162,8 +182,7 @@ void write_collection(struct copy *c, struct key *key, bool is_staged)
     pipeline_command(p, 1, (const struct slice[]){slice_str("EXEC")});
 }
 
-/* Reads `count` replies, and returns the first failure. *last is the last reply. */
-static enum copy_result read_replies(struct copy *c, size_t count, const struct reply **last)
+enum copy_result write_read_replies(struct copy *c, size_t count, const struct reply **last)
 {
     enum copy_result result = COPY_OK;
 
@@ -179,7 +198,7 @@ static enum copy_result read_replies(struct copy *c, size_t count, const struct 
 enum copy_result write_read_result(struct copy *c, const struct key *key, size_t commands)
 {
     const struct reply *reply = NULL;
-    enum copy_result result = read_replies(c, commands, &reply);
+    enum copy_result result = write_read_replies(c, commands, &reply);
 
     if (commands == 1 &&
         (reply_is_error(reply, "BUSYKEY") || (result == COPY_OK && reply->type == REPLY_NIL)))
@@ -213,7 +232,7 @@ enum copy_result write_stage_sync(struct copy *c)
     c->staged = true;
     copy_request(p, "PTTL", c->stage);
     pipeline_command(p, WORDS("PEXPIRE", c->stage, slice_str(COPY_STAGE_TTL_MS)));
-    enum copy_result result = read_replies(c, p->pending - 1, &reply);
+    enum copy_result result = write_read_replies(c, p->pending - 1, &reply);
     /* If the staging key expired or was evicted, this piece has created it again, without a TTL. */
     if (result == COPY_OK && had_ttl && reply != NULL && reply->number < 0)
         result = copy_fail(c, COPY_CHANGED, "the target dropped the partial copy");

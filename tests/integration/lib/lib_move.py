@@ -206,6 +206,7 @@ def launch(port, *words, **options):
 
 class Follower:
     """clockwise import --follow, into databases 1 and 2 of the cluster's first node."""
+    verb = "import"
 
     def __init__(self, cluster, *words, port=None, flush=True):
         for number in (1, 2) * flush:
@@ -215,7 +216,7 @@ class Follower:
         self.start()
 
     def start(self):
-        self.process = launch(self.port, "import", *self.words, "--follow", stdout=self.log)
+        self.process = launch(self.port, self.verb, *self.words, "--follow", stdout=self.log)
 
     def kill(self):
         self.process.kill()
@@ -258,6 +259,26 @@ class Follower:
     def finish(self, *expected, status=0):
         self.process.send_signal(signal.SIGINT)
         self.ends(status, *expected)
+
+
+class Exporter(Follower):
+    """clockwise export --follow."""
+    verb = "export"
+
+    def __init__(self, cluster, *words):
+        super().__init__(cluster, *words, flush=False)
+
+    def thaw(self):
+        self.process.send_signal(signal.SIGCONT)
+
+
+@contextlib.contextmanager
+def loaded(path, program="redis-server"):
+    """A connection to a server that has checked and loaded an RDB file."""
+    folder, name = os.path.split(path)
+    with server("--dir", folder, "--dbfilename", name, "--sanitize-dump-payload", "yes", program=program) as port, \
+            Redis(port) as r:
+        yield r
 
 
 def snapshots(source):
