@@ -325,7 +325,7 @@ const struct subcommand subcommand_import = {
         "Copies a database of a running Redis, Valkey or Redis Cluster into the cluster, with all\n"
         "types, TTLs and functions. URL may name a Sentinel. FILE is an RDB file, an append-only\n"
         "file, an appendonlydir, or - for standard input; a file may be gzipped. The available\n"
-        "database 0 takes no lists, streams or large collections.\n"
+        "database 0 takes no lists or streams.\n"
         "\n"
         "      --follow           instead of scanning, copy a snapshot and then each write, as a\n"
         "                         replica does. Ctrl-C applies what the source has, and exits.\n"

@@ -7,6 +7,7 @@
 #include "base/log.h"
 #include "base/number.h"
 #include "core/limits.h"
+#include "core/linearizable/data/data_call.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -104,7 +105,8 @@ enum copy_result copy_classify(struct copy *c, const struct pipeline *p, const s
 
     if (reply->type != REPLY_ERROR)
         return COPY_OK;
-    if (memmem(reply->text.data, reply->text.len, " exceeds ", strlen(" exceeds ")) != NULL &&
+    if ((memmem(reply->text.data, reply->text.len, " exceeds ", strlen(" exceeds ")) != NULL ||
+         reply_is_error(reply, DATA_TOO_MUCH)) &&
         p == &c->source.pipe)
         result = COPY_TOO_LARGE;
     for (size_t i = 0; i < sizeof errors / sizeof errors[0]; i++) {
@@ -274,11 +276,6 @@ enum copy_result copy_check_length(struct copy *c, const struct key *key, uint64
                          "the value has %" PRIu64
                          " bytes; the limit is %u in database 0; use --db 1 or higher",
                          length, LIMIT_VALUE);
-    if (key->type != KEY_STRING && length > LIMIT_MERGEABLE_CELLS && c->target.available)
-        return copy_fail(c, COPY_REJECTED,
-                         "it has %" PRIu64
-                         " members; the limit in database 0 is %u; use --db 1 or higher",
-                         length, LIMIT_MERGEABLE_CELLS);
     return COPY_OK;
 }
 

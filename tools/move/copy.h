@@ -14,7 +14,8 @@
  * A key appears at the target whole or not at all. A string is one SET. Any other value is built
  * under a staging name, which expires if the tool dies, and is then renamed. An available database
  * cannot rename, so there the value is staged in a transaction on the key itself, which is sent
- * only when it is complete.
+ * only when it is complete. A collection that outgrows the transaction is the exception: it is
+ * finished in place, and deleted if that fails.
  *
  * No command is sent twice. If a connection closes with commands in flight, their keys start again,
  * under new staging names. */
@@ -126,6 +127,13 @@ struct copy {
     struct slice stage; /* the staging name of the current key */
     char stage_bytes[COPY_STAGE_BYTES];
     bool staged; /* the staging key has been created, or the transaction has been begun */
+
+    /* Of the current key in an available database. */
+    enum key_type stage_type;
+    enum copy_result stage_result; /* after a failure, no more commands are staged */
+    uint64_t staged_members, staged_bytes;
+    bool outgrown; /* the transaction has ended before the key was complete */
+    bool partial;  /* the target may have a part of the key */
 };
 
 extern volatile sig_atomic_t copy_interrupted; /* the signal, or 0 */
@@ -207,9 +215,6 @@ void copy_report_siblings(struct copy *c, const struct key *key);
 /* Rejects a request with these words if it exceeds Clockwise's limits. */
 enum copy_result write_check_size(struct copy *c, const struct reply *words, size_t count);
 
-/* Rejects a collection of so many bytes if the target is an available database. */
-enum copy_result write_check_mergeable(struct copy *c, uint64_t bytes);
-
 /* Rejects elements, in the order of the source's reply, that the target cannot hold. */
 enum copy_result write_check_elements(struct copy *c, const struct key *key,
                                       const struct reply *elements);
@@ -230,10 +235,13 @@ enum copy_result write_read_replies(struct copy *c, size_t count, const struct r
 /* Staging: name the key, queue commands on c->stage, and call write_stage_sync() after each piece. It
  * waits for the replies and renews the staging key's TTL. */
 void write_stage_name(struct copy *c, const struct key *key);
-void write_stage_begin(struct copy *c); /* before a command of the caller's own */
+void write_stage_command(struct copy *c, size_t count, const struct slice *words);
 void write_stage_items(struct copy *c, const struct key *key);
 enum copy_result write_stage_sync(struct copy *c);
 void write_stage_discard(struct copy *c);
+
+/* After the last attempt at a key has failed with c->partial. */
+void write_remove_partial(struct copy *c, const struct key *key);
 
 /* ---- marker.c ---- */
 

@@ -37,7 +37,6 @@ struct load {
     /* Of the key that goes alone. */
     const struct entry *alone;
     enum copy_result staging;
-    uint64_t staged_bytes;
 };
 
 static void count_bytes(struct copy *c, uint64_t bytes)
@@ -46,20 +45,21 @@ static void count_bytes(struct copy *c, uint64_t bytes)
     throttle_charge(&c->throttle, bytes);
 }
 
-static uint64_t queue_command(struct copy *c, size_t count, const struct slice *words)
+static void count_command(struct copy *c, size_t count, const struct slice *words)
 {
     uint64_t bytes = 0;
 
-    pipeline_command(&c->target.pipe, count, words);
     for (size_t i = 1; i < count; i++)
         bytes += words[i].len;
     count_bytes(c, bytes);
-    return bytes;
 }
 
 static void send_small(void *load, size_t count, const struct slice *words)
 {
-    queue_command(((struct load *)load)->copy, count, words);
+    struct copy *c = ((struct load *)load)->copy;
+
+    pipeline_command(&c->target.pipe, count, words);
+    count_command(c, count, words);
 }
 
 /* Such a key is staged in pieces instead. */
@@ -81,9 +81,9 @@ static void send_staged(void *load, size_t count, const struct slice *words)
 
     if (l->staging != COPY_OK)
         return;
-    write_stage_begin(c);
-    l->staged_bytes += queue_command(c, count, words);
-    l->staging = write_check_mergeable(c, l->staged_bytes);
+    write_stage_command(c, count, words);
+    count_command(c, count, words);
+    l->staging = c->stage_result;
     /* The first sync gives the staging key its TTL. */
     if (l->staging == COPY_OK && (!c->staged || pipeline_full(&c->target.pipe)))
         l->staging = write_stage_sync(c);
@@ -95,7 +95,6 @@ static enum copy_result stage(struct load *l, const struct rdb_record *record)
 
     staged.send = send_staged;
     l->staging = COPY_OK;
-    l->staged_bytes = 0;
     enum copy_result result = rebuild_large(&staged, record, l->copy->stage);
 
     return result != COPY_OK       ? result

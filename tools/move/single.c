@@ -2,6 +2,7 @@
 #include "core/limits.h"
 #include "tools/move/copy.h"
 
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/hash.h"
 #include "tools/move/rdb_output.h"
@@ -316,9 +317,11 @@ enum copy_result single_write(struct copy *c, struct key *key, single_queue_fn *
 {
     enum copy_result result;
     uint64_t failing_since_us = 0;
-    int changes = 0;
+    int changes = 0, restarts = 0;
 
     do {
+        uint64_t began_us = clock_mono_us();
+
         if ((result = queue(c, key, arg)) == COPY_OK) {
             result = write_read_result(c, key, c->target.pipe.pending);
             c->staged = c->staged && result != COPY_OK;
@@ -326,10 +329,17 @@ enum copy_result single_write(struct copy *c, struct key *key, single_queue_fn *
             key->replace = key->replace || result == COPY_RETRY;
         }
         write_stage_discard(c);
+        key->replace |= c->partial;
         key->is_busy |= result == COPY_CHANGED && c->source.clockwise && !c->source.available;
+        /* A large key takes longer than failures may last, so the time in which it grows does not count. */
+        if (failing_since_us != 0 && c->outgrown && ++restarts <= ATTEMPTS)
+            failing_since_us += clock_mono_us() - began_us;
         if (result == COPY_RETRY && !copy_back_off(c, &failing_since_us))
             result = COPY_STOP;
     } while (result == COPY_RETRY || (result == COPY_CHANGED && ++changes < ATTEMPTS));
+    if (c->partial && result != COPY_OK)
+        write_remove_partial(c, key);
+    c->partial = false;
     return result;
 }
 

@@ -31,36 +31,23 @@ enum copy_result write_check_size(struct copy *c, const struct reply *words, siz
     return COPY_OK;
 }
 
-/* The target decides on the exact size. This only keeps the transaction within its limit. */
-enum copy_result write_check_mergeable(struct copy *c, uint64_t bytes)
-{
-    if (c->target.available && bytes > 2 * LIMIT_MERGEABLE)
-        return copy_fail(c, COPY_REJECTED,
-                         "it has over %u bytes, the limit in database 0; use --db 1 or higher",
-                         LIMIT_MERGEABLE);
-    return COPY_OK;
-}
-
 enum copy_result write_check_elements(struct copy *c, const struct key *key,
                                       const struct reply *elements)
 {
     unsigned words = copy_commands[key->type].words;
     enum copy_result result = COPY_OK;
-    uint64_t bytes = key->bytes;
 
     if (elements->type != REPLY_ARRAY || elements->span != elements->number + 1 ||
         elements->number % words != 0)
         return copy_fail(c, COPY_REJECTED, "the source sent an unexpected reply");
-    for (int64_t i = 0; result == COPY_OK && i < elements->number; i += words) {
+    for (int64_t i = 0; result == COPY_OK && i < elements->number; i += words)
         result = write_check_size(c, elements + 1 + i, words);
-        bytes += elements[1 + i].text.len + (words == 2 ? elements[2 + i].text.len : 0);
-    }
     /* Without their TTLs, such fields would live for ever. */
     if (items_may_expire(&c->source, key->type) && c->source.field_ttl_command == NULL)
         return copy_fail(
             c, COPY_REJECTED,
             "cannot tell whether its fields have TTLs; the source's user needs +hpttl");
-    return result != COPY_OK ? result : write_check_mergeable(c, bytes);
+    return result;
 }
 
 /* A command that timed out may still run, so no name is used twice. */
@@ -126,10 +113,13 @@ void write_stage_name(struct copy *c, const struct key *key)
     if (c->output != NULL)
         rdb_output_stage_reset(c->output);
     c->stage = c->target.available ? key->name : new_staging_name(c, key, c->stage_bytes);
-    c->staged = false;
+    c->stage_type = key->type;
+    c->stage_result = COPY_OK;
+    c->staged = c->outgrown = false;
+    c->staged_members = c->staged_bytes = 0;
 }
 
-void write_stage_begin(struct copy *c)
+static void begin_transaction(struct copy *c)
 {
     if (c->target.available && !c->staged) {
         pipeline_command(&c->target.pipe, 1, (const struct slice[]){slice_str("MULTI")});
@@ -138,13 +128,46 @@ void write_stage_begin(struct copy *c)
     }
 }
 
+/* The transaction ends only once it is surely beyond the limits of a cluster without large collections. Such a cluster then
+ * refuses all of it, and keeps the old value. */
+static void end_transaction_if_outgrown(struct copy *c)
+{
+    struct pipeline *p = &c->target.pipe;
+
+    if (c->outgrown ||
+        (c->staged_members <= LIMIT_MERGEABLE_CELLS && c->staged_bytes <= 2 * LIMIT_MERGEABLE))
+        return;
+    pipeline_command(p, 1, (const struct slice[]){slice_str("EXEC")});
+    c->stage_result = write_read_result(c, &(struct key){0}, p->pending);
+    c->partial |= c->stage_result == COPY_OK || c->stage_result == COPY_RETRY;
+    c->outgrown = true;
+}
+
+void write_stage_command(struct copy *c, size_t count, const struct slice *words)
+{
+    if (c->target.available) {
+        begin_transaction(c);
+        end_transaction_if_outgrown(c);
+        c->staged_members += (count - 2) / copy_commands[c->stage_type].words;
+        for (size_t i = 2; i < count; i++)
+            c->staged_bytes += words[i].len;
+    }
+    if (c->stage_result == COPY_OK)
+        pipeline_command(&c->target.pipe, count, words);
+}
+
+static void queue_staged(void *copy, size_t count, const struct slice *words)
+{
+    write_stage_command(copy, count, words);
+}
+
 void write_stage_items(struct copy *c, const struct key *key)
 {
-    struct rebuild r = {c, NULL, COPY_GONE_MS, queue, &c->target.pipe, c->stage, key->type, false};
+    struct rebuild r = {c, NULL, COPY_GONE_MS, queue_staged, c, c->stage, key->type, false};
     const struct item *items = (struct item *)buf_head(&c->items);
     size_t count = buf_len(&c->items) / sizeof *items;
 
-    write_stage_begin(c);
+    begin_transaction(c);
     if (c->output != NULL)
         rdb_output_stage_items(c->output, key, items, count);
     else
@@ -153,21 +176,25 @@ void write_stage_items(struct copy *c, const struct key *key)
 
 void write_collection(struct copy *c, struct key *key, bool is_staged)
 {
+    const struct item *items = (struct item *)buf_head(&c->items);
+    size_t count = buf_len(&c->items) / sizeof *items;
     struct pipeline *p = &c->target.pipe;
 
     if (c->output != NULL) {
         if (is_staged)
             rdb_output_staged(c->output, key);
         else
-            rdb_output_collection(c->output, key, (struct item *)buf_head(&c->items),
-                                  buf_len(&c->items) / sizeof(struct item));
+            rdb_output_collection(c->output, key, items, count);
         return;
     }
-    if (!c->target.available)
+    if (!c->target.available || (is_staged && c->outgrown))
         pipeline_command(p, 1, (const struct slice[]){slice_str("MULTI")});
     if (!is_staged) {
         write_stage_name(c, key);
-        write_stage_items(c, key);
+        struct rebuild r = {c, NULL, COPY_GONE_MS, queue, p, c->stage, key->type, false};
+
+        begin_transaction(c);
+        rebuild_items(&r, items, count);
     }
     if (key->expires_ms != 0)
         pipeline_command(p, WORDS("PEXPIREAT", c->stage, NUMBER_WORD(key->expires_ms)));
@@ -226,9 +253,11 @@ enum copy_result write_stage_sync(struct copy *c)
     const struct reply *reply = NULL;
     bool had_ttl = c->staged;
 
+    if (c->outgrown && c->stage_result == COPY_OK)
+        c->stage_result = write_read_replies(c, p->pending, &reply);
     /* A transaction would not survive an idle timeout, so it stays in the queue until EXEC. */
     if (p->pending == 0 || c->target.available)
-        return copy_stopped(c) ? COPY_STOP : COPY_OK;
+        return copy_stopped(c) ? COPY_STOP : c->stage_result;
     c->staged = true;
     copy_request(p, "PTTL", c->stage);
     pipeline_command(p, WORDS("PEXPIRE", c->stage, slice_str(COPY_STAGE_TTL_MS)));
@@ -255,4 +284,15 @@ void write_stage_discard(struct copy *c)
         pipeline_read(p, &reply);
     }
     c->staged = false;
+}
+
+void write_remove_partial(struct copy *c, const struct key *key)
+{
+    const struct reply *reply;
+
+    copy_request(&c->target.pipe, "UNLINK", key->name);
+    if (pipeline_read(&c->target.pipe, &reply) != 0 || reply->type == REPLY_ERROR)
+        copy_list_key(
+            c, "partly moved", key->name,
+            "the target may keep a part of it; delete it, or repeat the copy with --replace");
 }

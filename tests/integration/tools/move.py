@@ -130,15 +130,13 @@ with server() as PORT:
     @case
     def collections_that_database_0_cannot_hold_leave_the_old_value():
         with redis(12) as source, ours(0) as target:
-            fill(source, [("SADD", "many", *range(65537)), ("HSET", "wide", "f", b"v" * (2 * MIB + 1)),
-                          ("SADD", "wider", *(b"%04000d" % i for i in range(2500))), ("XADD", "stream", "*", 1, 2),
-                          ("SADD", "heavy", *(b"%01500d" % i for i in range(1500))), ("SADD", "fits", *range(1100)),
+            fill(source, [("HSET", "wide", "f", b"v" * (8 * MIB + 1)), ("XADD", "stream", "*", 1, 2),
+                          ("SADD", "fits", *range(1100)),
                           ("HSET", "strict:small", 1, 2), ("SADD", "strict:long", *range(1100))])
             fill(target, [("SET", key, "old") for key in source("KEYS", "*")])
             want = {**contents(target), b"fits": ("set", sorted(source("SMEMBERS", "fits")), -1)}
-            tool(1, ["import", url(PORT, 12), "--db", 0, "--replace"], "imported 1 key ", "; 7 not moved",
-                 '"many": it has 65537 members', '"wider": it has over 2097152 bytes', '"stream": it is a stream',
-                 *(f'"{key}": the target replied: ERR value exceeds' for key in ("wide", "heavy")),
+            tool(1, ["import", url(PORT, 12), "--db", 0, "--replace"], "imported 1 key ", "; 4 not moved",
+                 '"wide": an element has', '"stream": it is a stream',
                  '"strict:small": the target replied: ERR HSET is not supported: mergeable_types is off',
                  '"strict:long": the target replied: ERR SADD is not supported: mergeable_types is off')
             same(contents(target), want)

@@ -1,0 +1,63 @@
+#!/usr/bin/env python3
+"""clockwise import, export and --verify with large collections of the available database 0."""
+import os
+
+from lib import Cluster, Redis, case, equal, finish
+from lib_move import FAR, FILES, MIB, Proxy, contents, fill, launch, loaded, once_each, outcome, same, server, url
+
+OPTIONS = ["n=1", "r=1", "w=1", "partitions=8", "databases=1", "allow_flush=yes"]
+cluster = Cluster(nodes=1, workers=1, options=OPTIONS)
+PATH, EXPORTED = (os.path.join(FILES.name, name) for name in ("dump.rdb", "exported.rdb"))
+
+
+def tool(status, words, *expected, port=cluster.port(1)):
+    outcome(launch(port, *words), status, *expected)
+
+
+with server("--dir", FILES.name) as PORT, Redis(PORT) as source, cluster.redis(1) as target:
+    fill(source, [("SADD", "many", *range(70000)), ("PEXPIREAT", "many", FAR),
+                  ("ZADD", "wider", *(word for i in range(2500) for word in (i / 7, b"%04000d" % i))),
+                  ("HSET", "wide", *(word for i in range(10) for word in (i, b"v" * MIB))),
+                  ("SADD", "heavy", *(b"%01500d" % i for i in range(1500))), ("SAVE",)])
+    want = contents(source)
+
+    @case
+    def large_collections_come_from_a_server_and_a_file():
+        for origin in (url(PORT), PATH):
+            fill(target, [("SET", key, "old") for key in want])
+            tool(0, ["import", origin, "--replace"], "imported 4 keys")
+            tool(0, ["import", origin, "--verify"], "compared 4 keys")
+
+    @case
+    def they_go_to_a_server_and_a_file():
+        tool(0, ["export", url(PORT, 1), "--db", 0], "exported 4 keys")
+        tool(0, ["export", EXPORTED], "exported 4 keys")
+        source("SELECT", 1)
+        same(contents(source), want)
+        with loaded(EXPORTED) as r:
+            same(contents(r), want)
+        target("SREM", "many", 69999)
+        tool(1, ["import", PATH, "--verify", "--match", "many"], '"many": the values differ')
+
+    @case
+    def a_partial_key_is_started_again_or_deleted():
+        target("DEL", "wider")
+        markers = [b"PERSIST"]
+        with Proxy(cluster.port(1), once_each(markers, Proxy.CUT)) as proxy:
+            tool(0, ["import", PATH, "--match", "wider"], "imported 1 key ", port=proxy.port)
+        equal((markers, target("ZCARD", "wider")), ([], 2500))
+        target("ACL", "SETUSER", "narrow", "on", ">pw", "~*", "+@all", "-persist")
+        tool(1, ["--user", "narrow", "-a", "pw", "import", PATH, "--match", "wider", "--replace"], 'not moved: "wider"')
+        equal(target("EXISTS", "wider"), 0)
+
+    @case
+    def a_cluster_that_refuses_them_keeps_its_old_values():
+        old = Cluster(nodes=1, workers=1, options=[*OPTIONS, "protocol_max=7"])
+        with old.redis(1) as r:
+            fill(r, [("SET", key, "old") for key in want])
+            for origin in (url(PORT), PATH):
+                tool(1, ["import", origin, "--replace"], "; 4 not moved", "exceeds", port=old.port(1))
+                equal(r("MGET", *want), [b"old"] * 4)
+
+
+finish()
