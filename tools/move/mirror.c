@@ -201,7 +201,10 @@ static void run_round(struct mirrors *set, struct mirror *m)
     }
     mirror_copy_scan(m);
     mirror_copy_dirty(m, false);
+    uint64_t start_us = clock_mono_us();
+
     mirror_stream_catch_up(m);
+    m->catch_up_us = clock_mono_us() - start_us;
 }
 
 static void add_up(struct mirrors *set)

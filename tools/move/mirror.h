@@ -37,11 +37,15 @@ struct mirror {
     struct copy copy;
     struct copy_scan scan;
     bool is_scanning;
-    bool has_backlog;    /* the last round had no time for some dirty keys */
     const char *restart; /* why the database must be copied again; NULL: it need not */
 
     struct name_table copied, dirty, rejected; /* of struct mirror_key */
     struct name_table streams; /* of struct name_entry: those that may have groups */
+
+    /* A pass copies the dirty keys that were due at its start, so that busy keys starve no other. It may take several rounds. */
+    uint64_t pass_us;
+    bool has_backlog;     /* the pass is unfinished */
+    uint64_t catch_up_us; /* how long the last round has taken for the changes */
 
     uint32_t shard_count; /* of those that are known */
     struct mirror_shard shards[LIMIT_SHARDS];

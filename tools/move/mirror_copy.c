@@ -25,6 +25,8 @@ static struct mirror_key *move_key(struct mirror *m, struct slice name, struct n
             name_table_remove(tables[i], key->entry.name);
         }
     }
+    if (key != NULL && to == &m->dirty)
+        key->due_us = max_u64(key->due_us, clock_mono_us());
     return key;
 }
 
@@ -83,9 +85,15 @@ static void copy_alone(struct mirror *m, struct mirror_key *state)
     settle(m, &key, result == COPY_TOO_LARGE ? COPY_REJECTED : result);
 }
 
+/* Copying gets half of the time, however many changes there are. */
+static uint64_t slice_end_us(const struct mirror *m)
+{
+    return clock_mono_us() + max_u64(SLICE_US, m->catch_up_us);
+}
+
 void mirror_copy_scan(struct mirror *m)
 {
-    uint64_t end_us = clock_mono_us() + SLICE_US;
+    uint64_t end_us = slice_end_us(m);
     const struct reply *keys;
 
     while (m->is_scanning && m->dirty.map.count < BATCH_KEYS && clock_mono_us() < end_us) {
@@ -112,15 +120,17 @@ void mirror_copy_dirty(struct mirror *m, bool all)
             keys->span = 1;
         }
     }
-    uint64_t now_us = clock_mono_us();
+    uint64_t end_us = slice_end_us(m);
 
+    if (!m->has_backlog)
+        m->pass_us = clock_mono_us();
     m->has_backlog = false;
     for (at = name_table_next(&m->dirty, NULL); at != NULL && !copy_stopped(&m->copy); at = next) {
         next = name_table_next(&m->dirty, at);
-        m->has_backlog = !all && clock_mono_us() > now_us + SLICE_US;
+        m->has_backlog = !all && clock_mono_us() > end_us;
         if (m->has_backlog)
             break;
-        if (all || at->due_us <= now_us)
+        if (all || at->due_us <= m->pass_us)
             copy_alone(m, at);
     }
 }

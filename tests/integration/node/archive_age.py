@@ -83,7 +83,8 @@ def the_archives_that_have_reported_last_are_kept():
 def the_tool_reports_its_point():
     until("health is OK", lambda: health(1)["verdict"] == "OK")
     subprocess.run([os.path.abspath(f"{BUILD}/clockwise"), "-p", str(cluster.port(1)), "backup", "--incremental",
-                    "points", "--quiet"], cwd=cluster.dir, env={**os.environ, "CACHE_DIRECTORY": cluster.dir}, check=True)
+                    "points", "--quiet"], cwd=cluster.dir, env={**os.environ, "CACHE_DIRECTORY": cluster.dir},
+                   check=True)
     until("another node knows", lambda: os.path.realpath(f"{cluster.dir}/points") in overdue(2))
 
 

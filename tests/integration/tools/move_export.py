@@ -177,7 +177,8 @@ def field_ttls_are_followed_or_their_hash_is_listed():
 def a_write_whose_reply_is_lost_takes_effect_once():
     markers = [b"second"]
     with server() as port, empty(2) as source, Redis(port) as target, \
-            Proxy(port, once_each(markers, Proxy.CUT)) as proxy, Exporter(cluster, url(proxy.port), "--db", 2) as exporter:
+            Proxy(port, once_each(markers, Proxy.CUT)) as proxy, \
+            Exporter(cluster, url(proxy.port), "--db", 2) as exporter:
         exporter.says("caught up")
         source("RPUSH", "list", "first", "second")
         exporter.finish()
