@@ -34,6 +34,12 @@ bool coord_cold_has_write(const struct coord *c, const struct position *pos)
     return !c->cold.running && find_write(c->cold.lists[list_of(pos)].first, pos) != NULL;
 }
 
+struct request *coord_cold_next_write(const struct request *r)
+{
+    return r->kind == REQUEST_COLD && r->u.cold.ordered ? find_write(r->u.cold.next, &r->pos)
+                                                        : NULL;
+}
+
 static void add_write(struct coord *c, struct request *r, const struct position *pos)
 {
     struct cold_list *list = &c->cold.lists[list_of(pos)];

@@ -34,6 +34,9 @@ static inline int coord_cold_load_summary(struct coord *c, const struct place *p
 /* Does an earlier write of this key wait? */
 bool coord_cold_has_write(const struct coord *c, const struct position *pos);
 
+/* The write that waits behind this request, or NULL. */
+struct request *coord_cold_next_write(const struct request *r);
+
 /* Each of these takes over work that has met -ERR_COLD. 0 or -ERR_BUSY. */
 int coord_cold_defer(struct coord *c, const struct asker *asker, struct cold *cold,
                      uint64_t deadline_us);

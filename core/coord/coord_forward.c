@@ -515,6 +515,11 @@ void coord_forward_done(struct coord *c, struct request *r, const struct msg *m)
     if (m->kind == MSG_PUT_DONE) {
         const struct msg_PUT_DONE *done = &m->u.PUT_DONE;
 
+        if (done->status == -LARGE_STILL_WAITS) {
+            r->deadline_us = coord_deadline(c, 0);
+            table_schedule(&c->table, r, coord_forward_due(r));
+            return;
+        }
         if (is_refused(done->status) && !COORD_BUG(REFUSAL_IS_FINAL)) {
             put_again(c, r, r->u.forward.at + 1, -(int)done->status);
             return;

@@ -7,7 +7,6 @@
 #include "core/update/update.h"
 
 #define DOT_BYTES 16
-#define HEDGE_US  300000u /* a long range takes a replica so long */
 
 int coord_query_list_dots(const struct object *o, struct buf *dots)
 {
@@ -77,6 +76,14 @@ static int serve(struct coord *c, const struct msg_QUERY *m, struct resp_out *re
     return rc != 0 ? rc : execute(c, &place, m, reply);
 }
 
+void coord_query_answer(struct coord *c, const struct asker *asker, const struct msg_QUERY_DONE *m)
+{
+    if (asker->remote)
+        coord_tell(c, asker, &(struct msg){.kind = MSG_QUERY_DONE, .u.QUERY_DONE = *m});
+    else
+        coord_query_take(c, m);
+}
+
 void coord_query_serve(struct coord *c, const struct asker *asker, const struct msg_QUERY *m)
 {
     struct resp_out reply = {0};
@@ -85,15 +92,11 @@ void coord_query_serve(struct coord *c, const struct asker *asker, const struct 
         rc == -ERR_COLD &&
         (rc = coord_cold_defer(c, asker, &(struct cold){.kind = COLD_QUERY, .query = *m},
                                coord_deadline(c, 0))) == 0;
-    struct msg answer = {.kind = MSG_QUERY_DONE,
-                         .u.QUERY_DONE = {.request = m->request,
-                                          .status = (uint32_t)-rc,
-                                          .reply = buf_slice(&reply.buf)}};
+    struct msg_QUERY_DONE answer = {
+        .request = m->request, .status = (uint32_t)-rc, .reply = buf_slice(&reply.buf)};
 
-    if (!deferred && asker->remote)
-        coord_tell(c, asker, &answer);
-    else if (!deferred)
-        coord_query_take(c, &answer.u.QUERY_DONE);
+    if (!deferred)
+        coord_query_answer(c, asker, &answer);
     resp_free(&reply);
 }
 
@@ -111,16 +114,28 @@ static void note_failure(struct coord *c, struct request *r, int status)
         table_schedule(&c->table, r, c->now_us + (q->asked % q->count == 0 ? AGAIN_US : 0));
 }
 
+/* A long range takes a replica some time, and should not occupy the others too. */
+static void await_answer(struct coord *c, struct request *r)
+{
+    uint64_t hedge_us = 1000ull * c->conf.timeout_ms * 2 / 5;
+
+    table_schedule(&c->table, r, min_u64(c->now_us + hedge_us, r->deadline_us));
+}
+
 void coord_query_take(struct coord *c, const struct msg_QUERY_DONE *m)
 {
     struct request *r = table_find(&c->table, m->request);
 
     if (r == NULL || r->kind != REQUEST_QUERY)
         return;
-    if (m->status == 0)
+    if (m->status == 0) {
         coord_end_get(c, r, &(struct coord_reply){.context = m->reply});
-    else
+    } else if (m->status == -LARGE_STILL_WAITS) {
+        r->deadline_us = coord_deadline(c, 0);
+        await_answer(c, r);
+    } else {
         note_failure(c, r, -(int)(m->status & UINT8_MAX));
+    }
 }
 
 static void ask_next(struct coord *c, struct request *r, struct msg_QUERY query)
@@ -130,7 +145,7 @@ static void ask_next(struct coord *c, struct request *r, struct msg_QUERY query)
 
     at = at < q->primaries ? (at + q->first) % q->primaries : at;
     query.request = r->id;
-    table_schedule(&c->table, r, min_u64(c->now_us + HEDGE_US, r->deadline_us));
+    await_answer(c, r);
     if (r->member[at] == c->view->self && r->worker[at] == c->worker)
         coord_query_serve(c, &(struct asker){0}, &query);
     else if (coord_send(c, r->member[at], r->worker[at],

@@ -20,6 +20,7 @@ int coord_query_list_dots(const struct object *o, struct buf *dots);
 bool coord_query_covers(const struct object *o, struct slice dots);
 
 void coord_query_serve(struct coord *c, const struct asker *asker, const struct msg_QUERY *m);
+void coord_query_answer(struct coord *c, const struct asker *asker, const struct msg_QUERY_DONE *m);
 void coord_query_take(struct coord *c, const struct msg_QUERY_DONE *m);
 
 /* A REQUEST_QUERY is due. */

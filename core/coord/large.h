@@ -15,6 +15,9 @@
 
 #define LARGE_LACKS_PAGES (-ERR_AGAIN)
 
+/* In PUT_DONE and QUERY_DONE: this is no outcome yet, and the sender's timeout begins again. */
+#define LARGE_STILL_WAITS (-ERR_COLD)
+
 /* large_key.c */
 
 /* Its state lies in the coordinator's memory. */

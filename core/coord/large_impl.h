@@ -43,8 +43,9 @@ struct large_key {
     bool ready, fetching;
     uint64_t due_us;
 
-    struct buf waiters; /* ids of requests, oldest first */
-    bool wakes;         /* they run again, although a pull goes on */
+    struct buf waiters;   /* ids of requests, oldest first */
+    bool wakes;           /* they run again, although a pull goes on */
+    uint64_t extended_us; /* when their deadlines were last looked at */
     struct large_pin *pins;
     struct large_page *garbage; /* pages that may be unreachable */
 

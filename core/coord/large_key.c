@@ -3,6 +3,7 @@
 
 #include "base/number.h"
 #include "core/coord/coord_cold.h"
+#include "core/coord/coord_query.h"
 #include "core/coord/coord_remote.h"
 #include "core/coord/coord_rmw.h"
 
@@ -181,6 +182,40 @@ static void run_waiters(struct large_key *k)
     }
 }
 
+/* As in coord_forward.c, the request ends a little before its sender gives up. */
+static void extend(struct coord *c, struct request *r, uint64_t timeout_us)
+{
+    bool is_cold = r->kind == REQUEST_COLD;
+
+    if (is_cold && r->u.cold.kind == COLD_QUERY)
+        coord_query_answer(c, &r->asker,
+                           &(struct msg_QUERY_DONE){.request = r->u.cold.query.request,
+                                                    .status = -LARGE_STILL_WAITS});
+    else if (is_cold && (r->u.cold.kind != COLD_PUT || r->u.cold.put.flags & PUT_HAS_CONTEXT))
+        return;
+    else if (r->asker.remote)
+        coord_answer_put(c, &r->asker, &(struct coord_reply){.status = LARGE_STILL_WAITS});
+    r->deadline_us = c->now_us + timeout_us - timeout_us / 8;
+    table_schedule(&c->table, r, r->deadline_us);
+}
+
+/* Commands do not time out while the rewrite for which they wait makes progress. */
+static void extend_waiters(struct large_key *k)
+{
+    struct coord *c = k->c;
+    uint64_t timeout_us = 1000ull * c->conf.timeout_ms, id;
+
+    if (c->now_us < k->extended_us + timeout_us / 16)
+        return;
+    k->extended_us = c->now_us;
+    for (size_t at = 0; at < buf_len(&k->waiters); at += sizeof id) {
+        memcpy(&id, buf_head(&k->waiters) + at, sizeof id);
+        for (struct request *r = table_find(&c->table, id); r != NULL; r = coord_cold_next_write(r))
+            if (r->deadline_us > c->now_us && r->deadline_us < c->now_us + timeout_us * 3 / 4)
+                extend(c, r, timeout_us);
+    }
+}
+
 /* Turns. */
 
 static void follow_up(struct large_key *k, int rc)
@@ -213,7 +248,11 @@ static void take_turn(struct large_key *k)
         free_key(k);
         return;
     }
-    follow_up(k, large_rewrite_step(k));
+    int rc = large_rewrite_step(k);
+
+    follow_up(k, rc);
+    if (rc == 1 && k->rewrite != NULL)
+        extend_waiters(k);
     follow_up(k, large_pull_step(k));
     large_expire_pins(k, k->c->now_us);
     follow_up(k, large_garbage_step(k));
