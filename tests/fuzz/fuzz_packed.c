@@ -1,9 +1,10 @@
 /* Fuzz target: the rows of packed values, as if their checksums were right. The input serves as a row, as all value pages, as a
- * range and as a state. It also serves as a value, which must survive being packed. */
+ * range and as a state. It also serves as a value, which must survive being packed. paged_state.c adds large collections. */
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/number.h"
 #include "store/runs/runs_view.h"
+#include "tests/fuzz/paged_state.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
@@ -103,6 +104,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (size == 0)
         return 0;
     read_row(input);
+    paged_state_fuzz(input);
     read_range_and_state(input);
     if (packed_plan_covers(input.len))
         pack_and_forge(input);
