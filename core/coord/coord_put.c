@@ -178,6 +178,8 @@ static int apply_update(struct coord *c, struct job *job, int tries)
 
     if (rc >= 0 && job->put->op == PUT_UPDATE)
         job->context = buf_slice(&job->update->reply.buf);
+    else if (job->update->was_empty)
+        job->flags &= ~(uint32_t)PUT_EXISTED;
     job->is_paged |= rc == 0 && job->write.mergeable && mergeable_is_paged(job->write.value);
     job->becomes_mergeable = rc == 0 && job->write.mergeable && !object_is_mergeable(&c->mine);
     return rc;

@@ -30,11 +30,17 @@ static int change(struct coord *c, const struct place *place, const struct msg_P
 {
     uint64_t horizon_ms;
 
-    if (put->op != PUT_UPDATE)
+    if (put->op != PUT_UPDATE) {
+        update->was_empty = key->state.type == MERGEABLE_NONE;
+        if (update->was_empty && put->op == PUT_EXPIRE)
+            return COORD_UNCHANGED;
+        if (update->was_empty && put->flags & PUT_KEEP_TTL)
+            w->expiry_ms = 0;
         apply_plain(put, w, &key->state);
-    else if (update_execute(key, 1, put->value, true, c->wall_ms, w->time, &update->reply) != 0 ||
-             !key->state.changed)
+    } else if (update_execute(key, 1, put->value, true, c->wall_ms, w->time, &update->reply) != 0 ||
+               !key->state.changed) {
         return failed_on_page(&key->state) ? key->state.error : COORD_UNCHANGED;
+    }
     if (coord_standing(c, place->partition, &horizon_ms) != STANDING_WHOLE)
         horizon_ms = 0;
     if (c->protocol >= PROTOCOL_DROPPED_RUNS)

@@ -11,6 +11,7 @@ struct coord_update {
     struct buf old;        /* the object, if it is paged */
     struct buf value;      /* of the new sibling */
     struct resp_out reply; /* to PUT_UPDATE */
+    bool was_empty;        /* the joined state; object_winner() may have estimated otherwise */
 };
 
 /* A write with a context replaces siblings, whatever they hold. */
