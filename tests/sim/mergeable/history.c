@@ -16,6 +16,8 @@ enum { SKEW_MS = 2000 };
 /* So many stored joins of a key without a write of a client are a livelock. */
 enum { JOINS_IN_A_ROW = 60 };
 
+enum { SPLIT_WRITES = 16 };
+
 struct history {
     struct model model;
     struct bits events; /* of the key */
@@ -556,13 +558,43 @@ static void check_final(struct sim *s, unsigned k)
     compare(s, k, &h, held(s, node, k), node_wall_ms(s, node), "the final state");
 }
 
-static void write_through(struct sim *s, unsigned k, unsigned node)
+static void send_write(struct sim *s, unsigned k, unsigned node)
 {
     uint32_t write = history_draw_write(s, k);
 
     if (write != NO_WRITE)
         client_check_attempt(s, write, node);
+}
+
+static void write_through(struct sim *s, unsigned k, unsigned node)
+{
+    send_write(s, k, node);
     client_check_wait(s);
+}
+
+/* Every other node of a preference list is cut from the rest, so both sides have primaries and fallbacks. Both write all keys. */
+static void check_even_split(struct sim *s)
+{
+    const struct ring_walk *walk = &s->node[s->reference].index.walk[s->key[1].partition];
+
+    s->calm = false;
+    for (unsigned i = 0; i < walk->count; i += 2)
+        for (unsigned j = 1; j < walk->count; j += 2)
+            fault_cut(s, walk->member[i], walk->member[j], SEC(3));
+    sim_run_until(s, s->now + SEC(2));
+    for (unsigned i = 0; i < SPLIT_WRITES; i++) {
+        for (unsigned k = 0; k < s->keys; k++)
+            send_write(s, k, walk->member[i % 2 % walk->count]);
+        sim_run_until(s, s->now + MS(40));
+    }
+    sim_run_until(s, s->now + SEC(6) + 2 * s->repair_interval_us);
+    for (unsigned k = 0; k < s->keys; k++) {
+        client_check_read(s, k);
+        client_check_wait(s);
+    }
+    sim_run_until(s, s->now + SEC(2));
+    for (unsigned k = 0; k < s->keys; k++)
+        check_final(s, k);
 }
 
 /* A split between a key's primaries and all other nodes outlasts hints. Both sides write, the primaries last. */
@@ -591,7 +623,9 @@ void history_final(struct sim *s)
 {
     for (unsigned k = 0; k < s->keys; k++)
         check_final(s, k);
-    if (s->dcs == NULL)
+    if (s->dcs == NULL) {
         check_long_split(s, s->options.seed % 3 == 0);
+        check_even_split(s);
+    }
     pages_check_final(s);
 }

@@ -34,7 +34,7 @@ static void send_racer(struct sim *s, struct race *race, struct model_request re
     struct racer *r = &race->racer[race->count++];
 
     r->request = request;
-    r->put = (struct msg_PUT){.key = s->key[race->key].slice};
+    r->put = (struct msg_PUT){.key = s->key[race->key].slice, .timeout_ms = s->conf.timeout_ms};
     wire_encode(&request, &r->bytes, &r->put);
     wire_log(s, race->key, &request);
     r->sent_us = s->now;
