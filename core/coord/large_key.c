@@ -120,7 +120,8 @@ void large_wake_at(struct large_key *k, uint64_t due_us)
 static void free_key(struct large_key *k)
 {
     large_rewrite_end(k);
-    large_pull_end(k);
+    while (k->pull != NULL)
+        large_pull_end(k);
     large_expire_pins(k, UINT64_MAX);
     large_free_pages(&k->garbage);
     buf_free(&k->waiters);

@@ -4,6 +4,7 @@
  * subtrees that it has, and asks for the other pages. With all of them stored, it merges the object. It asks the member
  * that has offered a version, and then the primaries, until the own object covers that version.
  * If that member is in another data centre, the primaries come first, so that a page crosses the distance once.
+ * Local requests must not wait for that distance, so a pull from a local member suspends such a one.
  *
  * A repair skips no subtree. After each source, it checks whether the own trees are complete again.
  *
@@ -44,6 +45,7 @@ enum pull_state {
 
 struct large_pull {
     enum pull_state state;
+    struct large_pull *suspended; /* goes on when this one has ended */
     bool repairs, urgent;
     bool remote;       /* the last source is in another data centre */
     bool has_trees;    /* this replica has some version of the pages */
@@ -142,8 +144,9 @@ void large_pull_end(struct large_key *k)
     buf_free(&p->missing);
     buf_free(&p->arrived);
     buf_free(&p->own_roots);
+    k->pull = p->suspended;
+    k->wakes = true;
     free(p);
-    k->pull = NULL;
     k->c->large->pulls--;
 }
 
@@ -178,10 +181,13 @@ static bool begin(struct large_key *k, uint16_t member, bool urgent)
     struct coord *c = k->c;
     const struct ring_walk *walks[] = {&c->index->walk[k->partition],
                                        &c->index->other[k->partition]};
+    struct large_pull *p =
+        c->large->pulls < (urgent ? PULLS : PULLS / 2) ? calloc(1, sizeof *p) : NULL;
 
-    if (c->large->pulls >= (urgent ? PULLS : PULLS / 2) ||
-        (k->pull = calloc(1, sizeof *k->pull)) == NULL)
+    if (p == NULL)
         return false;
+    p->suspended = k->pull;
+    k->pull = p;
     c->large->pulls++;
     k->pull->began_us = c->now_us;
     k->pull->wake_us = UINT64_MAX;
@@ -210,11 +216,17 @@ static bool is_long(const struct large_key *k)
            (k->pull->fetched_bytes >= LONG_BYTES ? LARGE_BACKGROUND_PATIENCE_US : LONG_US);
 }
 
+static bool asks_remote_source(const struct large_pull *p)
+{
+    return p->remote && p->tried == p->offerer;
+}
+
 bool large_pull_is_importing(const struct large_key *k)
 {
     const struct large_pull *p = k->pull;
 
-    return p != NULL && p->remote && p->tried == p->offerer && (!p->has_trees || is_long(k));
+    return p != NULL && (p->suspended != NULL || asks_remote_source(p)) &&
+           (!p->has_trees || is_long(k));
 }
 
 enum large_outlook large_pull_outlook(const struct coord *c, const struct position *pos)
@@ -237,7 +249,8 @@ int large_pull(struct coord *c, const struct position *pos, const struct object 
         return LARGE_LACKS_PAGES;
     if (c->host.has_room != NULL && !c->host.has_room(c->host.arg, k->partition))
         return -ERR_DISKFULL;
-    if (k->pull == NULL) {
+    if (k->pull == NULL ||
+        (asks_remote_source(k->pull) && member != RING_NO_OWNER && !is_remote(c, member))) {
         if ((k->pull_failed_us != 0 && c->now_us < k->pull_failed_us + PAUSE_US) ||
             (c->now_us < k->yields_until_us && is_remote(c, member)) ||
             !begin(k, member, patience_us == LARGE_CLIENT_PATIENCE_US))
@@ -442,15 +455,13 @@ static int take_pages(struct large_key *k, const struct msg_PAGES *m)
     return buf_append(&p->arrived, m->result.data, m->result.len);
 }
 
-void large_pull_take(struct coord *c, const struct msg_PAGES *m)
+static void take_answer(struct large_key *k, const struct msg_PAGES *m)
 {
-    const struct position *pos = (const struct position *)m->position.data;
-    struct large_key *k = m->position.len == POSITION_BYTES ? large_find(c, pos) : NULL;
-    struct large_pull *p = k != NULL ? k->pull : NULL;
+    struct large_pull *p = k->pull;
+    struct coord *c = k->c;
     int rc = -ERR_UNAVAILABLE;
 
-    if (p == NULL || m->request != p->request ||
-        (p->state != PULL_PINNING && p->state != PULL_FETCHING))
+    if (m->request != p->request || (p->state != PULL_PINNING && p->state != PULL_FETCHING))
         return;
     if (m->importing && p->remote && p->tried != p->offerer)
         k->yields_until_us = c->now_us + YIELD_US;
@@ -460,7 +471,21 @@ void large_pull_take(struct coord *c, const struct msg_PAGES *m)
         rc = take_pages(k, m);
     if (rc != 0)
         leave_source(k);
-    large_activate(c, pos);
+    large_activate(c, &k->store.owner);
+}
+
+void large_pull_take(struct coord *c, const struct msg_PAGES *m)
+{
+    const struct position *pos = (const struct position *)m->position.data;
+    struct large_key *k = m->position.len == POSITION_BYTES ? large_find(c, pos) : NULL;
+
+    if (k == NULL)
+        return;
+    struct large_pull *running = k->pull;
+
+    for (; k->pull != NULL; k->pull = k->pull->suspended)
+        take_answer(k, m);
+    k->pull = running;
 }
 
 /* From one source to the next. */
@@ -525,6 +550,7 @@ static void ask_next_source(struct large_key *k)
         }
         p->pin = rand_next(&k->c->large->rand) | 1;
         p->state = PULL_PINNING;
+        k->wakes |= asks_remote_source(p);
         if (send_request(k, p->pin, slice_of(NULL, 0)) == 0)
             return;
     }
@@ -630,8 +656,9 @@ int large_pull_step(struct large_key *k)
         k->wakes = true;
     }
     large_wake_at(k, min_u64(k->pull->wake_us, now_us + CHECK_US));
-    if (k->pull->state != PULL_CHOOSING)
-        large_renew(k, k->pull->pin, COORD_PIN_US);
+    for (const struct large_pull *p = k->pull; p != NULL; p = p->suspended)
+        if (p->state != PULL_CHOOSING)
+            large_renew(k, p->pin, COORD_PIN_US);
     int rc = advance(k);
 
     if (rc >= 0 || large_must_wait(rc))
