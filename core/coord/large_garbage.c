@@ -204,9 +204,12 @@ static int check_children(const struct collector *g, const struct page *branch)
 {
     const struct large_key *k = g->k;
     struct slice bytes;
-    int result = 0;
+    int result = large_reaches(k, buf_slice(&g->complete), &branch->id, page_last_key(branch));
 
-    for (uint32_t i = 0; i < branch->len && buf_len(&g->partial) == 0; i++) {
+    if (result != 1) /* an unfinished pull may lack them */
+        return result == -ERR_CORRUPT ? 0 : result;
+    result = 0;
+    for (uint32_t i = 0; i < branch->len; i++) {
         int rc = k->store.get(&k->store, page_child(&branch->entries[i]), &bytes);
 
         if (rc == -ERR_NOTFOUND || rc == -ERR_CORRUPT)
