@@ -126,7 +126,7 @@ static int begin_if_needed(struct large_key *k)
         return begin(k, own);
     if (!join_is_due(k))
         return 0;
-    if (own->sibling_count > 1 && object_mergeable_is_paged(own))
+    if ((own->sibling_count > 1 || COORD_BUG(JOIN_ALWAYS_STORED)) && object_mergeable_is_paged(own))
         rc = begin(k, own);
     k->join_wanted = false;
     k->join_us = 0;
@@ -160,6 +160,8 @@ static int store_join(struct large_key *k, struct slice value)
     int rc = large_write_own(k, &w, true);
 
     coord_count(k->c, COORD_LARGE_JOIN, rc == 0);
+    if (COORD_BUG(JOIN_ALWAYS_STORED))
+        k->join_us = k->c->now_us + ERROR_US;
     return rc;
 }
 

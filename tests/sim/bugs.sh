@@ -140,7 +140,7 @@ GC_IGNORES_PIN 40 : lacks a page that it has pinned
 GC_FORGETS_CHILDREN 6 : keeps an unreachable page after healing
 PULL_TRUSTS_PAGE 100 : lacks a page of its object when it stores it
 JOIN_SKIPS_BASE 40 : has .*, and its history gives
-JOIN_ALWAYS_STORED 100 : the replicas never stop joining|still writes after healing
+JOIN_ALWAYS_STORED 40 : the replicas never stop joining|still writes after healing
 REMOVED_TREE_IGNORED 100 : has .*, and its history gives
 PATCH_NOT_SENT 6 : failed with NOQUORUM although nothing is broken
 PATCH_DROPPED 6 : no order of 0 requests explains

@@ -6,6 +6,7 @@
 #include "core/coord/coord_query.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/object/object_mergeable.h"
+#include "tests/sim/datacenters/datacenters.h"
 #include "tests/sim/mergeable/watch.h"
 
 /* A last command carries the number of the read to the replica. */
@@ -116,10 +117,10 @@ void query_replied(struct sim *s, uint64_t token, const struct coord_reply *repl
 {
     const struct request *r = s->request[token & ~QUERY_TOKEN];
     bool healthy = s->calm && !s->rolling && s->dcs == NULL;
+    bool healed = r->client < 0 && !s->chaos && (s->dcs == NULL || s->dcs->retired);
 
     sim_trace(s, "query reply", r->token, (uint64_t)-reply->status, reply->context.len);
-    if (reply->status == 0 ? !r->queried || reply->context.len == 0
-                           : healthy || (r->client < 0 && !s->chaos))
+    if (reply->status == 0 ? !r->queried || reply->context.len == 0 : healthy || healed)
         sim_fail(s, "%s: the query of request %u has no result (%s) although nothing is broken",
                  s->key[r->key].name, r->token, err_name(reply->status));
 }
