@@ -25,3 +25,16 @@ void coord_pin_renew(struct coord *c, const struct position *pos, uint64_t id, u
     if (k != NULL && large_renew(k, id, for_us) != NULL)
         large_activate(c, pos);
 }
+
+void coord_pin_drop_vnode(struct coord *c, uint32_t partition)
+{
+    struct hashmap *keys = &c->large->keys;
+
+    for (struct large_key *k = hashmap_next(keys, NULL); k != NULL;
+         k = hashmap_next(keys, &k->node)) {
+        if (k->partition != partition)
+            continue;
+        large_abort_jobs(k);
+        large_activate(c, &k->store.owner); /* for its waiting requests */
+    }
+}

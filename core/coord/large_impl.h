@@ -94,6 +94,9 @@ struct large_key *large_find(const struct coord *c, const struct position *pos);
 struct large_key *large_activate(struct coord *c, const struct position *pos);
 void large_wake_at(struct large_key *k, uint64_t due_us);
 
+/* End the rewrite, the pulls and the pins, and forget the garbage. */
+void large_abort_jobs(struct large_key *k);
+
 /* Returns -ERR_COLD. */
 int large_wait(struct large_key *k);
 

@@ -117,13 +117,18 @@ void large_wake_at(struct large_key *k, uint64_t due_us)
     k->c->large->timers_us = min_u64(k->c->large->timers_us, due_us);
 }
 
-static void free_key(struct large_key *k)
+void large_abort_jobs(struct large_key *k)
 {
     large_rewrite_end(k);
     while (k->pull != NULL)
         large_pull_end(k);
     large_expire_pins(k, UINT64_MAX);
     large_free_pages(&k->garbage);
+}
+
+static void free_key(struct large_key *k)
+{
+    large_abort_jobs(k);
     buf_free(&k->waiters);
     hashmap_remove(&k->c->large->keys, &k->node);
     free(k);

@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "core/coord/coord_pin.h"
 #include "core/object/object_mergeable.h"
 
 #define CACHED_US MS(50) /* after a miss */
@@ -17,8 +18,8 @@ struct disk_page {
 struct disk_pages {
     struct disk_page **sorted; /* by id */
     uint32_t count;
-    uint32_t damaged, erased, purged; /* bit per node */
-    uint32_t awaits_scrub;            /* likewise: it may have garbage until the daily scrub */
+    uint32_t damaged, purged; /* bit per node */
+    uint32_t awaits_scrub;    /* likewise: it may have garbage until the daily scrub */
 };
 
 uint32_t pages_leaf_bytes(uint64_t seed)
@@ -169,7 +170,7 @@ static int host_get(void *arg, uint32_t partition, const struct position *pos, c
         return -ERR_COLD;
     if (is_at(p, w->node))
         return 0;
-    if (s->serving_pages && all->damaged == 0 && !(all->erased >> w->node & 1))
+    if (s->serving_pages && all->damaged == 0)
         sim_fail(s, "%s: node %u lacks a page that it has pinned", s->key[key].name, w->node);
     return -ERR_NOTFOUND;
 }
@@ -286,10 +287,12 @@ void pages_copy(struct sim *s, unsigned node, unsigned key, enum pages_image to,
 
 void pages_erase(struct sim *s, unsigned node, unsigned key)
 {
+    const struct worker *w = &s->node[node].worker[worker_of_key(s, node, key)];
+
     pages_copy(s, node, key, PAGES_LIVE, PAGES_NONE);
     pages_copy(s, node, key, PAGES_DURABLE, PAGES_NONE);
-    if (s->key[key].pages != NULL)
-        s->key[key].pages->erased |= 1u << node;
+    if (w->up)
+        coord_pin_drop_vnode(w->coord, s->key[key].partition);
 }
 
 void pages_note_purge(struct sim *s, unsigned node, unsigned key)
@@ -358,12 +361,15 @@ static void run_daily_scrub_if_needed(struct sim *s, unsigned node, unsigned key
 static void await_exact_pages(struct sim *s, unsigned node, unsigned key)
 {
     const char *flaw;
+    bool complete = false;
 
     for (unsigned second = 0; (flaw = find_flaw_at(s, node, key)) != NULL; second++) {
         if (SEC(second) > (uint64_t)2 * COORD_PIN_US)
             sim_fail(s, "%s: node %u %s after healing", s->key[key].name, node, flaw);
-        if (second == 0)
+        if (!complete && !traverse(s, node, key, NULL).incomplete) {
+            complete = true;
             run_daily_scrub_if_needed(s, node, key);
+        }
         sim_run_until(s, s->now + SEC(1));
     }
 }
