@@ -8,6 +8,9 @@
 enum {
     CURSOR_ENTRY = 8 + CHANGE_REPORT_CURSOR, /* a source, and its cursor */
     RANGES_MAX = 1 << 18,
+    SCAN_RANGES_MIN = 64,
+    ROWS_PER_LOOKUP = 3, /* a scan reads so many for the cost of one lookup */
+    SEEN_SLOTS = 1 << 13,
     EVERYTHING = 1, /* a result: read the whole partition */
 };
 
@@ -18,6 +21,7 @@ struct selection {
     struct buf *ranges;
     uint64_t *sums; /* of the index, in 2^sum_bits ranges; NULL until a report needs them */
     unsigned sum_bits;
+    uint16_t seen[SEEN_SLOTS]; /* by bits of a position: the index of a range that may be it */
 };
 
 struct slice change_ranges_cursor(const struct key_index *x, uint32_t partition, uint64_t source)
@@ -58,6 +62,20 @@ static struct position_range range_of(const struct selection *s, uint32_t index,
         position_from_high(first + (UINT64_C(1) << low_bits) - 1, UINT8_MAX)};
 }
 
+/* All replicas report the same writes. Most repetitions end here, which shortens the sort. */
+static int add_position(struct selection *s, struct position at)
+{
+    struct position_range range = {at, at};
+    uint16_t *seen = &s->seen[load_be64(at.b + 8) % SEEN_SLOTS];
+    size_t count = buf_len(s->ranges) / sizeof range;
+
+    if (*seen < count &&
+        memcmp(buf_head(s->ranges) + *seen * sizeof range, &range, sizeof range) == 0)
+        return 0;
+    *seen = (uint16_t)count;
+    return add_range(s, range);
+}
+
 static int add_positions(struct selection *s, struct slice body)
 {
     struct position at;
@@ -65,9 +83,7 @@ static int add_positions(struct selection *s, struct slice body)
 
     for (struct slice bytes; rc == 0 && slice_take(&body, POSITION_BYTES, &bytes);) {
         memcpy(at.b, bytes.data, POSITION_BYTES);
-        rc = position_partition(&at, s->q_bits) == s->partition
-                 ? add_range(s, (struct position_range){at, at})
-                 : -ERR_FORMAT;
+        rc = position_partition(&at, s->q_bits) == s->partition ? add_position(s, at) : -ERR_FORMAT;
     }
     return rc;
 }
@@ -195,6 +211,9 @@ int change_ranges_select(struct key_index *x, uint32_t partition, uint64_t now_m
     free(s.sums);
     if (rc == 0)
         coalesce(ranges);
+    if (rc == 0 && buf_len(ranges) / sizeof(struct position_range) >
+                       max_u64(p->files[KEY_INDEX_KEYS].keys / ROWS_PER_LOOKUP, SCAN_RANGES_MIN))
+        rc = EVERYTHING;
     if (rc != EVERYTHING)
         return rc;
     buf_clear(ranges);

@@ -23,7 +23,8 @@ TO, FROM = target.port(1), source.port(1)
 
 
 def adding(verb: str, key: str, numbers: Iterable[int]) -> list[Command]:
-    members = [(n,) if verb == "SADD" else (rng.random(), n) if verb == "ZADD" else (n, rng.randbytes(30)) for n in numbers]
+    members = [(n,) if verb == "SADD" else (rng.random(), n) if verb == "ZADD" else (n, rng.randbytes(30))
+               for n in numbers]
     return [(verb, key, *(word for member in members[at:at + 500] for word in member))
             for at in range(0, len(members), 500)]
 
@@ -62,8 +63,8 @@ def add_point(port: int = FROM, archive: str = "archive") -> Any:
 
 write(FROM, 0, adding("HSET", "hash", range(MEMBERS)) + adding("ZADD", "zset", range(MEMBERS // 3)) +
       adding("SADD", "set", range(MEMBERS // 3)) +
-      [("HSET", "hash", "", "", "long", "v" * 100000), ("HINCRBY", "hash", "count", 7), ("PEXPIREAT", "set", 4 * 10**12),
-       ("ZADD", "zset", "-inf", "low"), ("ZADD", "small", "GT", 5, "best")])
+      [("HSET", "hash", "", "", "long", "v" * 100000), ("HINCRBY", "hash", "count", 7),
+       ("PEXPIREAT", "set", 4 * 10**12), ("ZADD", "zset", "-inf", "low"), ("ZADD", "small", "GT", 5, "best")])
 
 
 @case
@@ -83,7 +84,8 @@ def a_point_adds_only_the_changed_members_also_after_the_loss_of_its_index() -> 
     for step in range(5):
         a, b, c = rng.sample(range(MEMBERS // 3), 3)
         write(FROM, 0, adding("HSET", "hash", rng.sample(range(2 * MEMBERS), 40)) +
-              [("HDEL", "hash", a, b), ("ZINCRBY", "zset", 1, a), ("ZREM", "zset", c), ("PEXPIREAT", "set", 5 * 10**12 + step)])
+              [("HDEL", "hash", a, b), ("ZINCRBY", "zset", 1, a), ("ZREM", "zset", c),
+               ("PEXPIREAT", "set", 5 * 10**12 + step)])
         if step == 2:
             shutil.rmtree(CACHE)
         point = add_point()
@@ -97,8 +99,8 @@ def points_follow_deletes_other_types_and_an_expiry_that_was_lifted() -> None:
         write(FROM, 0, adding("SADD", key, range(700)) + [("PEXPIREAT", key, 4 * 10**12)])
     write(FROM, 0, [("PEXPIRE", "kept", 3000), ("SET", "clock", 1, "PX", 3000)])
     add_point()
-    write(FROM, 0, [("PERSIST", "kept"), ("DEL", "deleted", "retyped"), ("SET", "string", 1), ("SREM", "shrunk", *range(600)),
-                    ("SREM", "set", *range(0, MEMBERS // 3, 3))] +
+    write(FROM, 0, [("PERSIST", "kept"), ("DEL", "deleted", "retyped"), ("SET", "string", 1),
+                    ("SREM", "shrunk", *range(600)), ("SREM", "set", *range(0, MEMBERS // 3, 3))] +
           adding("HSET", "retyped", range(700)) + adding("ZADD", "small", range(700)))
     eventually("the expiry", lambda: call(FROM, 0, "GET", "clock") is None)
     want = contents(FROM)
@@ -142,7 +144,8 @@ def the_files_of_a_stopped_node_are_saved_and_a_lost_page_needs_allow_partial() 
     shutil.rmtree(Path(source.data_dir(1), "journal"))  # it has a copy of the page
     for file in Path(source.data_dir(1)).glob("vnodes/*/data.mdb"):
         file.write_bytes(file.read_bytes().replace(needle, needle.upper()))
-    tool(FROM, "backup", "--data-dir", source.data_dir(1), "--allow-partial", path("lost"), says="members of the key hash")
+    tool(FROM, "backup", "--data-dir", source.data_dir(1), "--allow-partial", path("lost"),
+         says="members of the key hash")
     source.run("start", 1)
     tool(FROM, "backup", path("online"), status=1, says="members of the key hash")
     tool(FROM, "backup", "--allow-partial", path("online"), says="members of the key hash")
@@ -160,7 +163,8 @@ def await_replicas(nodes: Cluster, keys: list[str]) -> None:
     """Hints are slow in these clusters, and a replica without a key's pages cannot take its writes."""
     def agree(key: str) -> bool:
         client("SCARD", key)  # for its read repair
-        return len({(p.get(b"version") or {}).get(b"context") for p in client("CW.EXPLAIN", key)[b"preference"] if p[b"role"] == b"primary"}) == 1
+        primaries = [p for p in client("CW.EXPLAIN", key)[b"preference"] if p[b"role"] == b"primary"]
+        return len({(p.get(b"version") or {}).get(b"context") for p in primaries}) == 1
     with nodes.redis(1) as client:
         client("HELLO", 3)
         eventually("equal replicas", lambda: all([agree(key) for key in keys]))
@@ -179,8 +183,8 @@ def concurrent_siblings_are_joined() -> None:
     sides: dict[int, list[Command]] = {
         1: [("SADD", "joined", *range(1000, 1200)), ("SREM", "joined", 1), ("SADD", "deleted", -1),
             ("SREM", "emptied", *range(500)), ("SADD", "retyped", -1), ("SADD", "string", -1)],
-        2: [("SADD", "joined", -1), ("SREM", "joined", 2), ("DEL", "deleted", "retyped"), ("SREM", "emptied", *range(500, 1000)),
-            ("HSET", "retyped", "f", "v"), ("SET", "string", "s")]}
+        2: [("SADD", "joined", -1), ("SREM", "joined", 2), ("DEL", "deleted", "retyped"),
+            ("SREM", "emptied", *range(500, 1000)), ("HSET", "retyped", "f", "v"), ("SET", "string", "s")]}
     await_replicas(nodes, keys)
     for k, commands in sides.items():
         nodes.run("stop", 3 - k)

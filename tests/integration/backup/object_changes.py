@@ -34,7 +34,9 @@ def restores_equal() -> None:
     tool(TO, "restore", "--replace", path("archive"))
     keys = sorted(call(FROM, 0, "KEYS", "*"))
     equal(sorted(call(TO, 0, "KEYS", "*")), keys)
-    same(siblings(TO, keys), siblings(FROM, keys))
+    equal(call(TO, 0, "MGET", *keys), call(FROM, 0, "MGET", *keys))
+    untagged = [key for key in keys if key.startswith(b"key:")]
+    same(siblings(TO, untagged), siblings(FROM, untagged))
 
 
 def change_some() -> None:
@@ -88,7 +90,9 @@ def a_lost_outdated_or_damaged_index_is_rebuilt_without_a_full_copy() -> None:
 
 @case
 def more_changes_than_a_request_or_a_log_holds_are_all_found() -> None:
-    write(FROM, 0, [("SET", f"{{tag}}{i}", 0) for i in range(2500)])
+    write(FROM, 0, [("SET", f"{{tag}}{i}", 0) for i in range(8000)])
+    add_point()
+    write(FROM, 0, [("SET", f"{{tag}}{i}", 1) for i in range(2500)])
     equal(add_point()["keys"], [len(call(FROM, 0, "KEYS", "*"))])
     write(FROM, 0, [("SET", "{tag}2499", "overwritten in the log")])
     write(FROM, 0, [("MSET", *(word for i in range(at, at + 500) for word in (f"{{tag}}{i}", n)))
@@ -100,7 +104,8 @@ def more_changes_than_a_request_or_a_log_holds_are_all_found() -> None:
 @case
 def malformed_requests_are_refused() -> None:
     low, high = bytes(16), b"\1" * 16
-    for verb, argument in (("RANGES", low), ("RANGES", high + low), ("RANGES", high * 2 + low * 2), ("CHANGES", low * 2)):
+    for verb, argument in (("RANGES", low), ("RANGES", high + low), ("RANGES", high * 2 + low * 2),
+                           ("CHANGES", low * 2)):
         reply = call(FROM, 0, "CW.BACKUP", verb, 0, low, argument)
         assert isinstance(reply, Error) and "syntax" in str(reply), reply
 
