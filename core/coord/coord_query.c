@@ -46,8 +46,7 @@ static int execute(struct coord *c, const struct place *place, const struct msg_
         update_execute(&key, 1, m->commands, false, c->wall_ms, rand_next(&c->large->rand), reply);
         rc = key.state.error;
     }
-    if (rc == -ERR_CORRUPT)
-        large_note_damage(c, &place->pos);
+    rc = large_end_command(c, &place->pos, rc);
     if (rc == 0 && buf_len(&reply->buf) > LIMIT_MERGEABLE_JOINED)
         update_reply_too_large(&key.state, reply, -ERR_LIMIT);
     if (rc == 0 && timed)

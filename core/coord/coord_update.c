@@ -78,8 +78,8 @@ int coord_update_apply(struct coord *c, const struct place *place, const struct 
     key.state.write = (struct mergeable_write){w->dot, w->time, c->wall_ms};
     if (rc == 0)
         rc = change(c, place, put, &key, update, w);
-    if (paged && rc == -ERR_CORRUPT)
-        large_note_damage(c, &place->pos);
+    if (paged)
+        rc = large_end_command(c, &place->pos, rc);
     mergeable_free(&key.state);
     if (timed && rc >= 0)
         update_reply_time(put->value, c->host.now_ns() - started_ns, &update->reply);

@@ -2,6 +2,7 @@
  *
  *   large_key.c      the keys with background work, their waiting requests, and the admission of objects
  *   large_rewrite.c  applies pending edits, and joins concurrent siblings
+ *   large_prefetch.c reads the cold pages of a long command
  *   large_pull.c     fetches missing pages
  *   large_window.c   sizes those requests
  *   large_source.c   serves them
@@ -34,6 +35,11 @@ struct large_pin {
     struct buf roots;
 };
 
+struct large_waiters {
+    struct buf ids;       /* of requests, oldest first */
+    uint64_t extended_us; /* when their deadlines were last looked at */
+};
+
 struct large_key {
     struct hashmap_node node; /* its hash is also the token of its fetches */
     struct large_key *next_ready;
@@ -43,9 +49,8 @@ struct large_key {
     bool ready, fetching;
     uint64_t due_us;
 
-    struct buf waiters;   /* ids of requests, oldest first */
-    bool wakes;           /* they run again, although a pull goes on */
-    uint64_t extended_us; /* when their deadlines were last looked at */
+    struct large_waiters waiters; /* for a rewrite or a pull */
+    bool wakes;                   /* they run again, although a pull goes on */
     struct large_pin *pins;
     struct large_page *garbage; /* pages that may be unreachable */
 
@@ -55,6 +60,10 @@ struct large_key {
     struct large_rewrite *rewrite;
     int error; /* of the last rewrite; it holds for a moment */
     uint64_t error_until_us;
+
+    struct large_page *to_prefetch;
+    struct large_waiters prefetch_waiters;
+    unsigned prefetch_rounds; /* since a command has succeeded */
 
     struct large_pull *pull;
     uint64_t pull_failed_us;  /* when no source had what was wanted */
@@ -81,6 +90,9 @@ struct large {
     uint32_t pulls;
     struct large_window windows[2]; /* for local and for remote sources */
     struct rand rand;
+    bool in_command;
+    struct buf missed;    /* ids of the pages that it has found cold */
+    bool awaits_prefetch; /* which job of c->large_awaited is meant */
     struct large_scrub scrub;
     struct page_cache cache;
     struct object own, other;
@@ -102,6 +114,9 @@ int large_wait(struct large_key *k);
 
 /* The same after setting one of the key's flags for a rewrite, unless the last one has just failed. */
 int large_await_rewrite(struct large_key *k, bool *wanted);
+
+/* Commands do not time out while the job for which they wait makes progress. It calls this then. */
+void large_extend(struct large_key *k, struct large_waiters *waiters);
 
 /* Open the own object as c->large->own, which is empty if there is none. It is valid until the host is used. */
 int large_load_own(struct coord *c, const struct position *pos);
@@ -162,6 +177,10 @@ int large_rewrite_step(struct large_key *k);
 bool large_is_joining(const struct large_key *k);
 int large_rewrite_roots(const struct large_key *k, struct buf *roots);
 void large_rewrite_end(struct large_key *k);
+
+/* large_prefetch.c */
+
+int large_prefetch_step(struct large_key *k);
 
 /* large_pull.c */
 

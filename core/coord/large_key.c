@@ -41,9 +41,12 @@ bool large_is_mine(const struct coord *c, const struct position *pos)
 static int get_page(const struct page_store *store, const struct page_id *id, struct slice *bytes)
 {
     struct coord *c = store->arg;
+    int rc = c->host.page_get(c->host.arg, large_partition(c, &store->owner), &store->owner, id->b,
+                              bytes);
 
-    return c->host.page_get(c->host.arg, large_partition(c, &store->owner), &store->owner, id->b,
-                            bytes);
+    if (rc == -ERR_COLD && c->large->in_command)
+        buf_append(&c->large->missed, id, sizeof *id);
+    return rc;
 }
 
 static int put_page(const struct page_store *store, const struct page_id *id, struct slice bytes)
@@ -129,7 +132,9 @@ void large_abort_jobs(struct large_key *k)
 static void free_key(struct large_key *k)
 {
     large_abort_jobs(k);
-    buf_free(&k->waiters);
+    large_free_pages(&k->to_prefetch);
+    buf_free(&k->prefetch_waiters.ids);
+    buf_free(&k->waiters.ids);
     hashmap_remove(&k->c->large->keys, &k->node);
     free(k);
 }
@@ -149,14 +154,16 @@ void large_close(struct coord *c)
 int large_wait(struct large_key *k)
 {
     k->c->large_awaited = k;
+    k->c->large->awaits_prefetch = false;
     return -ERR_COLD;
 }
 
 void large_enqueue(struct coord *c, struct request *r)
 {
     struct large_key *k = c->large_awaited;
-    bool queued = buf_len(&k->waiters) / sizeof r->id < c->table.count &&
-                  buf_append(&k->waiters, &r->id, sizeof r->id) == 0;
+    struct buf *ids = c->large->awaits_prefetch ? &k->prefetch_waiters.ids : &k->waiters.ids;
+    bool queued =
+        buf_len(ids) / sizeof r->id < c->table.count && buf_append(ids, &r->id, sizeof r->id) == 0;
 
     c->large_awaited = NULL;
     table_schedule(&c->table, r, queued ? r->deadline_us : c->now_us + AGAIN_US);
@@ -176,9 +183,9 @@ static void run_waiters(struct large_key *k)
     if (is_rewriting(k) || (k->pull != NULL && !k->wakes))
         return;
     k->wakes = false;
-    for (size_t left = buf_len(&k->waiters) / sizeof id; left > 0 && !is_rewriting(k); left--) {
-        memcpy(&id, buf_head(&k->waiters), sizeof id);
-        buf_consume(&k->waiters, sizeof id);
+    for (size_t left = buf_len(&k->waiters.ids) / sizeof id; left > 0 && !is_rewriting(k); left--) {
+        memcpy(&id, buf_head(&k->waiters.ids), sizeof id);
+        buf_consume(&k->waiters.ids, sizeof id);
         struct request *r = table_find(&c->table, id);
 
         if (r != NULL)
@@ -205,17 +212,16 @@ static void extend(struct coord *c, struct request *r, uint64_t timeout_us)
     table_schedule(&c->table, r, r->deadline_us);
 }
 
-/* Commands do not time out while the rewrite for which they wait makes progress. */
-static void extend_waiters(struct large_key *k)
+void large_extend(struct large_key *k, struct large_waiters *waiters)
 {
     struct coord *c = k->c;
     uint64_t timeout_us = 1000ull * c->conf.timeout_ms, id;
 
-    if (c->now_us < k->extended_us + timeout_us / 16)
+    if (c->now_us < waiters->extended_us + timeout_us / 16)
         return;
-    k->extended_us = c->now_us;
-    for (size_t at = 0; at < buf_len(&k->waiters); at += sizeof id) {
-        memcpy(&id, buf_head(&k->waiters) + at, sizeof id);
+    waiters->extended_us = c->now_us;
+    for (size_t at = 0; at < buf_len(&waiters->ids); at += sizeof id) {
+        memcpy(&id, buf_head(&waiters->ids) + at, sizeof id);
         for (struct request *r = table_find(&c->table, id); r != NULL; r = coord_cold_next_write(r))
             if (r->deadline_us > c->now_us && r->deadline_us < c->now_us + timeout_us * 3 / 4)
                 extend(c, r, timeout_us);
@@ -258,7 +264,8 @@ static void take_turn(struct large_key *k)
 
     follow_up(k, rc);
     if (rc == 1 && k->rewrite != NULL)
-        extend_waiters(k);
+        large_extend(k, &k->waiters);
+    follow_up(k, large_prefetch_step(k));
     follow_up(k, large_pull_step(k));
     large_expire_pins(k, k->c->now_us);
     follow_up(k, large_garbage_step(k));
@@ -530,6 +537,7 @@ int large_load_state(struct coord *c, const struct page_store *store, bool exten
         k->edits_due |= c->now_us >= k->error_until_us;
     rc = object_mergeable_load(&c->mine, c->wall_ms, s);
     s->store = store;
+    c->large->in_command = true;
     return rc == 0 && k != NULL && !mergeable_is_resolved(s) ? resolve(k, s) : rc;
 }
 

@@ -16,8 +16,9 @@ _Static_assert(MERGEABLE_STRING == (int)DATA_STRING && MERGEABLE_SET == (int)DAT
                    MERGEABLE_ZSET == (int)DATA_ZSET && MERGEABLE_HASH == (int)DATA_HASH,
                "the types are converted by casts");
 
-/* What counts against LIMIT_DATA_READ: a command for each inline cell, and the access to a member in pages. */
-enum { COMMAND_COST = 4, PAGED_COST = 128 };
+/* What counts against LIMIT_DATA_READ: a command for each inline cell, and the access to a member of a paged
+ * state, without or with pages. A command runs in one piece, so these bound how long it holds the event loop. */
+enum { COMMAND_COST = 4, EDIT_COST = 128, PAGED_COST = 480 };
 
 /* The coordinator holds the reply of an update until that has its quorum. */
 #define REPLY_BYTES ((size_t)20 << 20)
@@ -40,8 +41,9 @@ int update_compare_keys(const void *a, const void *b)
 static void charge_access(struct data_txn *txn, const struct mergeable *s)
 {
     update_check(txn, s);
-    if (s->paged != NULL)
-        data_txn_charge(txn, PAGED_COST);
+    if (s->paged != NULL && s->error == 0)
+        data_txn_charge(txn,
+                        page_id_is_set(&s->paged->parts->members.root) ? PAGED_COST : EDIT_COST);
 }
 
 /* Keys. */
