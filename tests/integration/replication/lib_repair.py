@@ -1,0 +1,1 @@
+../datacenters/lib_repair.py
