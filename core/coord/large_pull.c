@@ -62,7 +62,7 @@ struct large_pull {
     struct buf object;
     struct large_page *unvisited;
     struct buf missing; /* ids */
-    struct buf arrived; /* the first of those pages */
+    struct buf arrived; /* the first of those pages; the last one may be incomplete */
     struct buf own_roots;
 };
 
@@ -97,7 +97,7 @@ static int send_request(struct large_key *k, uint64_t request, struct slice ids)
 
     if (!source_is_reachable(k))
         return -ERR_UNAVAILABLE;
-    uint32_t max_bytes = is_bulk(p) ? large_window_share(c, member) : URGENT_BYTES;
+    uint32_t max_bytes = is_bulk(p) ? large_window_share(c, member) : URGENT_BYTES / 4;
 
     ids.len = min_u64(ids.len, (2 * (size_t)max_bytes / p->page_bytes + 1) * PAGE_ID_BYTES);
     struct msg m = {.kind = MSG_FETCH_PAGES,
@@ -107,7 +107,8 @@ static int send_request(struct large_key *k, uint64_t request, struct slice ids)
                                       .offered = p->tried == p->offerer,
                                       .ids = ids,
                                       .max_bytes = max_bytes,
-                                      .bulk = is_bulk(p)}};
+                                      .bulk = is_bulk(p),
+                                      .offset = (uint32_t)buf_len(&p->arrived)}};
 
     p->request = request;
     p->sent_us = c->now_us;
@@ -404,6 +405,13 @@ static int store_page(struct large_key *k)
     return 0;
 }
 
+static bool has_whole_page(const struct large_pull *p)
+{
+    struct slice rest = buf_slice(&p->arrived), bytes;
+
+    return varint_take_string(&rest, &bytes);
+}
+
 /* Clients go first, but a replica must not stay incomplete because they keep the buffers full. */
 static int store_pages(struct large_key *k)
 {
@@ -413,9 +421,9 @@ static int store_pages(struct large_key *k)
     if (is_bulk(k->pull) && host->admits_bulk != NULL && !host->admits_bulk(host->arg) &&
         k->c->now_us < k->pull->sent_us + YIELD_US)
         return -ERR_BUSY;
-    for (unsigned i = 0; rc == 0 && i < STEP_PAGES && buf_len(&k->pull->arrived) > 0; i++)
+    for (unsigned i = 0; rc == 0 && i < STEP_PAGES && has_whole_page(k->pull); i++)
         rc = store_page(k);
-    if (buf_len(&k->pull->arrived) == 0)
+    if (!has_whole_page(k->pull))
         k->pull->state = PULL_WALKING;
     return rc;
 }
@@ -599,7 +607,7 @@ static int verify(struct large_key *k)
     return 0;
 }
 
-/* One page may take longer than request_timeout on a slow link. */
+/* An answer may take longer than request_timeout on a slow link. */
 static int await_answer(struct large_key *k)
 {
     if (!source_is_reachable(k))

@@ -4,6 +4,7 @@
 #include "base/number.h"
 #include "core/coord/coord_cold.h"
 
+#define SLACK_BYTES  4096u /* that an answer may add to finish a page */
 #define OVERDRAWN_US 1000000u
 #define MISSES       64
 
@@ -78,12 +79,17 @@ static int serve(struct coord *c, const struct asker *asker, const struct msg_FE
         return pin_object(k, m, &answer->result);
     if (large_renew(k, m->pin, m->request != 0 ? COORD_PIN_US : 0) == NULL)
         return -ERR_NOTFOUND;
-    int rc = read_pages(k, m->ids, answer_bytes(c, asker, m), pages);
+    size_t end = m->offset + answer_bytes(c, asker, m);
+    int rc = m->offset <= LIMIT_OBJECT ? read_pages(k, m->ids, end, pages) : -ERR_FORMAT;
 
     if (rc != 0 || m->request == 0)
         return rc;
-    answer->result = buf_slice(pages);
-    answer->pause_us = charge(c, asker, m, buf_len(pages));
+    /* A long page would silence a slow link until it counts as failed. */
+    end = m->max_bytes != 0 ? min_u64(end + SLACK_BYTES, buf_len(pages)) : buf_len(pages);
+    if (end <= m->offset)
+        return -ERR_NOTFOUND;
+    answer->result = slice_of(buf_head(pages) + m->offset, end - m->offset);
+    answer->pause_us = charge(c, asker, m, answer->result.len);
     large_renew(k, m->pin, COORD_PIN_US + answer->pause_us);
     return 0;
 }

@@ -7,13 +7,13 @@
 #include "base/number.h"
 #include "core/ring/datacenter.h"
 
-#define FIRST_BYTES        (64u << 10)
-#define MOST_BYTES         (8u << 20)
-#define LEAST_LOCAL_SHARE  (16u << 10)
-#define LEAST_REMOTE_SHARE (2u << 10)
-#define QUEUE_US           100000u
-#define MOST_DELAY_US      700000u /* a queue also raises the measured round trip */
-#define IDLE_US            5000000u
+#define FIRST_BYTES   (64u << 10)
+#define MOST_BYTES    (8u << 20)
+#define LEAST_BYTES   (16u << 10)
+#define LEAST_SHARE   1024u
+#define QUEUE_US      200000u
+#define MOST_DELAY_US 700000u /* a queue also raises the measured round trip */
+#define IDLE_US       5000000u
 
 static struct large_window *window_of(struct coord *c, uint16_t member)
 {
@@ -27,9 +27,7 @@ static struct large_window *window_of(struct coord *c, uint16_t member)
 
 uint32_t large_window_share(struct coord *c, uint16_t member)
 {
-    uint64_t least = datacenter_is_remote(c->view, member) ? LEAST_REMOTE_SHARE : LEAST_LOCAL_SHARE;
-
-    return (uint32_t)min_u64(max_u64(window_of(c, member)->bytes / c->large->pulls, least),
+    return (uint32_t)min_u64(max_u64(window_of(c, member)->bytes / c->large->pulls, LEAST_SHARE),
                              LARGE_ANSWER_BYTES);
 }
 
@@ -41,7 +39,7 @@ void large_window_adapt(struct coord *c, uint16_t member, size_t bytes, uint64_t
     uint64_t most = min_u64((uint64_t)c->large->pulls * LARGE_ANSWER_BYTES, MOST_BYTES);
 
     if (delay_us > min_u64(2 * round_trip_us + QUEUE_US, MOST_DELAY_US))
-        w->bytes -= min_u64(w->bytes, bytes) / 2;
+        w->bytes = max_u64(w->bytes - min_u64(w->bytes, bytes) / 2, LEAST_BYTES);
     else if (2 * bytes >= large_window_share(c, member))
         w->bytes = min_u64(w->bytes + bytes, most);
 }

@@ -12,7 +12,7 @@ from lib_failover import counter
 from lib_paged import OPTIONS, await_agreement, await_in_sync, fill, primaries, wipe, written
 from lib_small_disks import cluster_with_small_disks, require_mounts, take_last_byte
 
-FLUSHED = (*OPTIONS, "flush_age=200ms", "segment_size=1mb")
+FLUSHED = (*OPTIONS, "flush_age=200ms", "segment_size=1mb", "request_timeout=10s")
 dice = random.Random(1)
 require_mounts()
 
