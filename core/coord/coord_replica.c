@@ -300,6 +300,8 @@ static int merge(struct coord *c, const struct asker *asker, const struct msg_ME
     if (rc == LARGE_LACKS_PAGES &&
         (m->repair != 0 || ring_keeps(c->index, place.partition, c->view->self)))
         return large_pull_for_merge(c, &place.pos, asker->member, m->flags);
+    if (rc == -ERR_BUSY && m->flags & MERGE_HANDOFF && object_is_patch(&c->theirs))
+        return LARGE_LACKS_PAGES; /* of the key that it patches */
     if (rc == 0 && asker->relay) {
         coord_remote_relay(c, asker, &place, key, &merged);
         return 0;

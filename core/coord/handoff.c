@@ -24,6 +24,10 @@ enum {
 #define BUSY_US  10000  /* until a link that is backed up is tried again */
 #define PAUSE_US 1000   /* between two calls that walk on */
 
+/* After a round in which all objects had to wait for their pages. Sending them again must leave a slow link to those. */
+#define POSTPONED_US_PER_BYTE 100
+#define POSTPONED_MOST_US     8000000
+
 #define NO_SLOT UINT32_MAX
 
 struct slot { /* one object in flight */
@@ -57,6 +61,7 @@ struct handoff {
     uint32_t found; /* objects sent in this round, except those whose pages are in transit */
     bool more;      /* the scan of this pair has not come to its end */
     bool at_end;    /* the round is over but for what is in flight */
+    uint64_t postponed_bytes; /* of the objects whose pages are in transit */
     struct position cursor;
     struct position batch[BATCH];
     uint32_t batch_at, batch_count;
@@ -125,6 +130,7 @@ static void begin_round(struct handoff *h)
 {
     leave_pair(h);
     h->found = 0;
+    h->postponed_bytes = 0;
     h->at_end = false;
     h->member = 0;
     h->partition = UINT32_MAX; /* next_pair() steps to 0 */
@@ -268,6 +274,7 @@ void handoff_receive(struct handoff *h, const struct msg_MERGED *m, uint64_t now
     if (m->status ==
         ERR_AGAIN) { /* the target is pulling the key's pages, and can take other keys */
         h->found--;
+        h->postponed_bytes += slot->bytes;
         release(h, slot);
         return;
     }
@@ -444,7 +451,8 @@ static void end_round(struct handoff *h, uint64_t now_us)
     if (h->stats.in_flight > 0)
         return;
     if (h->found == 0)
-        h->asleep_until_us = now_us + h->conf.idle_ms * 1000ull;
+        h->asleep_until_us = now_us + h->conf.idle_ms * 1000ull +
+                             min_u64(h->postponed_bytes * POSTPONED_US_PER_BYTE, POSTPONED_MOST_US);
     begin_round(h);
 }
 
