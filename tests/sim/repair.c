@@ -3,7 +3,6 @@
  * core/antientropy/coord_repair.h), and so is the policy between data centres (core/antientropy/remote.h). */
 #include "tests/sim/repair.h"
 
-#include "base/check.h"
 #include "base/err.h"
 #include "tests/sim/message_names.h"
 
