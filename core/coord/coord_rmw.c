@@ -196,8 +196,12 @@ static int carry_out(struct coord *c, const struct asker *asker, const struct rm
             put->flags &= ~(uint32_t)PUT_KEEP_TTL;
         return coord_route_put(c, asker, &place, put);
     }
-    if (rmw->merge_error == LARGE_LACKS_PAGES && put->flags & PUT_FULL_ANYHOW)
-        put->known = 0; /* the write is concurrent with what the read has found */
+    /* The write would be concurrent with what the read has found. A strict quorum, or a client's read, must see that. */
+    if (rmw->merge_error == LARGE_LACKS_PAGES && put->flags & PUT_FULL_ANYHOW) {
+        if (!place.rule->sloppy || put->flags & PUT_WITH_READS)
+            return LARGE_LACKS_PAGES;
+        put->known = 0;
+    }
     int rc = write_here(c, asker, &place, rmw, put);
 
     if (rc == 0 || rc == -ERR_BUSY || rc == -ERR_COLD || asker->remote)
