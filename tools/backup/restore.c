@@ -257,7 +257,7 @@ static void warn_of_lost_shards(const struct plan *plan)
             job_warn(&job,
                      "database %u has %u shards in the backup, and is restored without shards. To "
                      "get them back, run clockwise database shard %u %u afterwards",
-                     database, shards, database, shards);
+                     plan->sources[database].files->database, shards, database, shards);
     }
 }
 
