@@ -183,6 +183,13 @@ bool archiver_add_point(struct archiver *w)
     return true;
 }
 
+void archiver_mark_newest(struct archiver *w)
+{
+    if (w->lock != NULL &&
+        !(storage_lock_check(w->lock) && timeline_mark_newest(&w->storage, w->last.number)))
+        job_warn(w->job, "%s", w->storage.why);
+}
+
 /* The last point before the period stays, so that every moment in the period can be restored. */
 static bool prune(struct archiver *w, struct timeline *t)
 {

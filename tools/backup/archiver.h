@@ -33,6 +33,9 @@ bool archiver_check_cluster(struct archiver *w);
 /* Add a point. Call job_connect() first, each time. */
 bool archiver_add_point(struct archiver *w);
 
+/* Call this after the last point of a run, so that readers notice if it is lost. A failure is only a warning. */
+void archiver_mark_newest(struct archiver *w);
+
 /* Merge manifests, delete what a failed attempt has left, and apply keep_ms, as far as each is due. */
 bool archiver_maintain(struct archiver *w);
 

@@ -131,6 +131,8 @@ static bool change_archive(const struct subcommand_call *call, struct recovery *
                             : recovery_open(recovery) && archiver_open(&archiver) &&
                                   archiver_maintain(&archiver);
 
+    if (ok && incremental)
+        archiver_mark_newest(&archiver);
     archiver_close(&archiver);
     return ok;
 }

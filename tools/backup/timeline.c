@@ -14,6 +14,7 @@
 #define MANIFEST ".manifest"
 #define INDEX    ".index"  /* the group that starts with this number */
 #define OLDEST   ".oldest" /* the points before this one are given up */
+#define NEWEST   ".newest" /* this point was committed */
 #define DIGITS   10
 
 #define FORMAT       1
@@ -203,7 +204,7 @@ static void note_file(struct timeline *t, struct storage_file *file)
         number += TIMELINE_GROUP - 1;
     } else if (parse_name(file, OLDEST, &number)) {
         t->oldest = max_u64(t->oldest, number);
-    } else {
+    } else if (!parse_name(file, NEWEST, &number)) {
         return;
     }
     t->newest = max_u64(t->newest, number);
@@ -377,6 +378,13 @@ bool timeline_commit(struct storage *s, uint64_t number, struct slice manifest)
     return ok;
 }
 
+bool timeline_mark_newest(struct storage *s, uint64_t number)
+{
+    char name[STORAGE_NAME];
+
+    return storage_put(s, TIMELINE_FOLDER, name_file(number, NEWEST, name), slice_str(""));
+}
+
 /* An index must not hide a manifest that is unreadable now, and that somebody may yet repair. */
 static bool is_complete(const struct timeline *t, const struct timeline_group *g)
 {
@@ -397,6 +405,8 @@ bool timeline_compact(struct timeline *t)
     if (!storage_delete(&t->packs))
         return false;
     for (size_t i = 0; i < t->points.count; i++) {
+        if (parse_name(&t->points.files[i], NEWEST, &number))
+            t->points.files[i].obsolete = number < t->newest;
         if (!parse_name(&t->points.files[i], MANIFEST, &number) || number >= current)
             continue;
         const struct timeline_group *g = load_group(t, group_of(number));

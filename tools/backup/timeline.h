@@ -52,7 +52,10 @@ bool timeline_resolve_own(struct timeline *t, uint64_t number, struct archive *a
 /* Store a manifest, and so commit its point. */
 bool timeline_commit(struct storage *s, uint64_t number, struct slice manifest);
 
-/* Write the index files that are due. Delete the manifests that they replace, and the packs of failed attempts. */
+/* Record that a point is committed. Until the next one begins, the loss of its manifest would otherwise look like a kill. */
+bool timeline_mark_newest(struct storage *s, uint64_t number);
+
+/* Write the index files that are due. Delete the manifests that they replace, old markers, and the packs of failed attempts. */
 bool timeline_compact(struct timeline *t);
 
 /* Give up the points before `oldest`, and delete the files that the others do not need. Open the timeline again afterwards. */

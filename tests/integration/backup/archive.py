@@ -27,7 +27,7 @@ def state(port: int) -> list[dict]:
 
 
 def files(archive: str, folder: str = "*") -> list[Path]:
-    return sorted(Path(archive).glob(folder + "/[0-9]*"))
+    return sorted(file for file in Path(archive).glob(folder + "/[0-9]*") if file.suffix != ".newest")
 
 
 def copy_archive() -> str:
@@ -60,7 +60,7 @@ def one_database_is_restored_and_nothing_else_changes() -> None:
     tool(TO, "restore", ARCHIVE, "--db", "1", status=1, says="database 1 is not empty")
     tool(TO, "restore", ARCHIVE, "--db", "1", "--at", times[0], "--replace")
     tool(TO, "restore", ARCHIVE, "--db", "0", "--replace")
-    tool(TO, "restore", ARCHIVE, "--db", "2", "--into", "3")
+    tool(TO, "restore", ARCHIVE, "--db", "2", "--into", "3", says="database 2 has 2 shards in the backup")
     same(contents(TO, 3), states[2][2])
     tool(FROM, "backup", path("single"))
     tool(FROM, "backup", "--list", path("single"), says="597")
@@ -113,9 +113,6 @@ def a_missing_or_damaged_file_is_named_with_the_last_intact_point() -> None:
         for harm in (flip, Path.unlink, lambda file: os.truncate(file, 9)):
             copy = copy_archive()
             harm(files(copy)[index])
-            if harm is Path.unlink and original.name == "0000000003.manifest":  # as after a kill
-                tool(TO, "backup", "--verify", copy, says=original.name)
-                continue
             for output in (tool(TO, "backup", "--verify", copy, status=1),
                            tool(TO, "restore", copy, "--replace", "--at", times[number - 1], status=1)):
                 assert original.name in output and (number == 1 or times[number - 2] in output), output
@@ -123,8 +120,17 @@ def a_missing_or_damaged_file_is_named_with_the_last_intact_point() -> None:
 
 
 @case
+def a_point_that_a_kill_has_left_unfinished_is_no_damage() -> None:
+    copy = copy_archive()
+    for file in Path(copy).glob("points/0000000003.*"):
+        file.unlink()
+    tool(TO, "backup", "--verify", copy, says="0000000003.manifest")
+
+
+@case
 def the_writer_does_not_build_on_a_missing_pack_or_a_damaged_manifest() -> None:
-    for harm in (lambda: files(copy, "packs")[0].unlink(), lambda: files(copy, "points")[-1].write_text("torn")):
+    for harm in (lambda: files(copy, "packs")[0].unlink(), lambda: files(copy, "points")[-1].write_text("torn"),
+                 lambda: files(copy, "points")[-1].unlink()):
         copy = copy_archive()
         harm()
         moment = add_point(FROM, copy, says="copies again")
