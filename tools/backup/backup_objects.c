@@ -53,9 +53,7 @@ bool backup_objects_encode(struct backup_objects *o, const struct object *object
     if (rc != 0)
         return job_fail(o->job, "cannot save a key of database 0: %s", err_text(rc));
     if (record->body.len > 0 && slice_equal(object->key, slice_str(JOB_MARKER)))
-        return job_fail(o->job,
-                        "a restore of this cluster is unfinished: run clockwise restore again, "
-                        "or delete the key " JOB_MARKER " to keep the data as it is");
+        return job_fail(o->job, JOB_MARKER_FOUND);
     return true;
 }
 

@@ -10,6 +10,9 @@
 
 /* This key exists in an available database 0 while a restore is unfinished. */
 #define JOB_MARKER "clockwise:restore-in-progress"
+#define JOB_MARKER_FOUND                                                                           \
+    "a restore of this cluster is unfinished. If it has stopped, run clockwise restore again, or " \
+    "delete the key " JOB_MARKER " to keep the data as it is"
 
 #define JOB_DEFAULT_RATE (100u << 20)
 #define JOB_WINDOW_MOST  ((size_t)8 << 20)

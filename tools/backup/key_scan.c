@@ -6,6 +6,7 @@
 #include "base/hash.h"
 #include "base/number.h"
 #include "base/rand.h"
+#include "core/object/hlc.h"
 #include "core/object/horizon.h"
 #include "core/object/object_backup.h"
 #include "tools/backup/watermark.h"
@@ -638,8 +639,64 @@ static bool scan_parts(struct parts *parts, key_scan_fn *each, void *arg)
         for (uint32_t i = 0; ok && i < count; i++)
             ok = advance(scans[i], each, arg);
     }
-    free_parts(parts);
     return ok;
+}
+
+/* The marker of a restore. */
+
+struct marker {
+    bool is_live;
+    uint64_t time; /* of its last write or delete, or 0 */
+};
+
+static bool note_marker(void *arg, const struct object *object)
+{
+    struct marker *marker = arg;
+    struct sibling winner;
+
+    if (slice_equal(object->key, slice_str(JOB_MARKER)))
+        *marker = (struct marker){object_winner(object, 0, &winner, NULL), object->causal.time};
+    return true;
+}
+
+/* Fails if a restore is unfinished. */
+static bool read_marker(struct parts *parts, struct marker *marker)
+{
+    struct job *job = parts->scans[0].job;
+    struct position at = position_of(slice_str(JOB_MARKER));
+    struct position_range range = {at, at};
+    struct key_scan *scan = calloc(1, sizeof *scan);
+
+    if (scan == NULL)
+        return job_fail(job, "out of memory");
+    scan->job = job;
+    scan->purpose = FOR_BACKUP;
+    scan->unread_dcs = parts->scans[0].unread_dcs;
+    scan->parts = parts;
+    scan->partition = position_partition(&at, (unsigned)__builtin_ctz(job->partitions));
+    scan->from = at;
+    scan->request = BACKUP_RANGES;
+    scan->ranges = &range;
+    scan->range_count = 1;
+    bool ok = load_sources(scan, scan->partition) && load_pages(scan) &&
+              merge_pages(scan, NULL, note_marker, marker);
+
+    free_buffers(scan);
+    free(scan);
+    return ok && (!marker->is_live || job_fail(job, JOB_MARKER_FOUND));
+}
+
+/* The scan itself passes the marker only once, so it would miss a restore that ends earlier or begins later. */
+static bool scan_between_restores(struct parts *parts, key_scan_fn *each, void *arg)
+{
+    struct job *job = parts->scans[0].job;
+    struct marker before = {0}, after = {0};
+
+    if (!read_marker(parts, &before) || !scan_parts(parts, each, arg) ||
+        !read_marker(parts, &after))
+        return false;
+    return after.time <= before.time || hlc_ms(after.time) < job->started_ms ||
+           job_fail(job, "database 0 was restored during the backup: repeat the backup");
 }
 
 bool key_scan_backup(struct job *job, const struct key_scan_hooks *hooks, key_scan_fn *each,
@@ -656,12 +713,21 @@ bool key_scan_backup(struct job *job, const struct key_scan_hooks *hooks, key_sc
     parts->hooks = *hooks;
     parts->hooks_arg = arg;
     parts->has_reports = hooks->begin != NULL && job->protocol >= PROTOCOL_CHANGE_REPORTS;
-    return scan_parts(parts, each, arg);
+    bool ok = job->protocol >= PROTOCOL_CHANGE_REPORTS && !job->allow_partial
+                  ? scan_between_restores(parts, each, arg)
+                  : scan_parts(parts, each, arg);
+
+    free_parts(parts);
+    return ok;
 }
 
 bool key_scan_all(struct job *job, key_scan_fn *each, void *arg)
 {
-    return scan_parts(new_parts(job, FOR_RESTORE, 0), each, arg);
+    struct parts *parts = new_parts(job, FOR_RESTORE, 0);
+    bool ok = scan_parts(parts, each, arg);
+
+    free_parts(parts);
+    return ok;
 }
 
 bool key_scan_probe_dcs(struct job *job)

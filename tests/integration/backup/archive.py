@@ -10,7 +10,7 @@ from pathlib import Path
 
 from lib import Cluster, case, equal, eventually, finish
 from lib_archive import add_point, following, points, strings
-from lib_backup import call, contents, path, running, same, shard, tool, write
+from lib_backup import MARKER, call, contents, path, running, same, shard, tool, write
 
 OPTIONS = ["partitions=8", "databases=4", "allow_flush=yes"]
 source = Cluster(nodes=1, workers=1, options=OPTIONS)
@@ -187,6 +187,20 @@ def manifests_are_merged_and_keep_removes_only_what_no_point_needs() -> None:
     tool(FROM, "backup", "--keep", "1ms", ARCHIVE)
     equal({int(f.name[:10]) for f in files(ARCHIVE)}, {before[-1]["number"] + 1})
     tool(FROM, "backup", "--verify", ARCHIVE, says="verified 1 recovery point ")
+
+
+@case
+def no_point_overlaps_a_restore_of_database_0() -> None:
+    write(FROM, 0, [("SET", f"slow:{i}", bytes(10000)) for i in range(200)])
+    known = set(Path(path("cache")).rglob("*.keys.*"))
+    with running(FROM, "backup", "--incremental", path("overlap"), "--rate", "200kb") as backup:
+        eventually("the scan has begun", lambda: set(Path(path("cache")).rglob("*.keys.*")) - known)
+        backup.send_signal(signal.SIGSTOP)
+        write(FROM, 0, [("SET", MARKER, 1), ("DEL", MARKER), *(("DEL", f"slow:{i}") for i in range(200))])
+        backup.send_signal(signal.SIGCONT)
+        output = backup.communicate(timeout=240)[0]
+        assert backup.returncode == 1 and "restore" in output, output
+    add_point(FROM, path("overlap"))
 
 
 @case
