@@ -4,13 +4,14 @@ import contextlib
 import os
 import random
 import re
+import shutil
 import subprocess
 from pathlib import Path
 
 from lib import BUILD, Cluster, Error, Redis, case, equal, eventually, finish
 from lib_failover import counter
 from lib_paged import OPTIONS, await_agreement, await_in_sync, fill, primaries, wipe, written
-from lib_small_disks import cluster_with_small_disks, require_mounts, take_last_byte
+from lib_small_disks import DISK, cluster_with_small_disks, require_mounts, take_last_byte
 
 FLUSHED = (*OPTIONS, "flush_age=200ms", "segment_size=1mb", "request_timeout=10s")
 dice = random.Random(1)
@@ -115,10 +116,11 @@ def a_full_disk_refuses_writes_until_the_key_is_removed() -> None:
 
         for removal in (("DEL", "large"), ("FLUSHDB",)):
             assert not fits("large", 70_000)
-            size = r("HLEN", "large")
+            size, largest = r("HLEN", "large"), max(vnode_files(node, 1), key=os.path.getsize)
             r(*removal)
-            eventually(f"{removal} makes room", lambda: stored_bytes(node) < size * 1000 / 4)
-            eventually("the space can be used again", lambda: fits("large", size // 2))
+            eventually("the file is compacted", lambda: largest.stat().st_size < DISK / 8)
+            eventually(f"{removal} makes room", lambda: shutil.disk_usage(node.data_dir(1)).used < DISK / 4)
+            assert fits("large", size // 2)
 
 
 @case
