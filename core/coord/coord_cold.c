@@ -92,7 +92,8 @@ static struct strings strings_of(struct cold *cold)
     case COLD_QUERY:
         return (struct strings){{&cold->query.key, &cold->query.commands, &cold->query.dots}, 3};
     case COLD_FETCH_PAGES:
-        return (struct strings){{&cold->fetch.position, &cold->fetch.ids}, 2};
+        return (struct strings){{&cold->fetch.position, &cold->fetch.ids, &cold->fetch.signatures},
+                                3};
     case COLD_READ_DONE:
         return (struct strings){{&cold->read_done.object}, 1};
     case COLD_GET_DONE:

@@ -16,6 +16,7 @@
 #include "base/number.h"
 #include "core/coord/coord_event.h"
 #include "core/coord/coord_query.h"
+#include "core/pages/page_diff.h"
 #include "core/ring/datacenter.h"
 
 #define PULLS         128 /* of one worker; half of them are reserved for clients' requests */
@@ -24,6 +25,7 @@
 #define YIELD_US      500000u
 #define SOURCES       (1 + 2 * LIMIT_REPLICAS)
 #define BATCH_PAGES   1024
+#define BASE_BYTES    8192u /* a longer page serves as no base */
 #define STEP_PAGES    256
 #define CHECK_US      50000u /* how often the link to the source is looked at */
 #define PAUSE_US      100000u
@@ -62,6 +64,7 @@ struct large_pull {
     struct buf object;
     struct large_page *unvisited;
     struct buf missing; /* ids */
+    struct buf bases;   /* for each of those, an own page that may be similar, after its length */
     struct buf arrived; /* the first of those pages; the last one may be incomplete */
     struct buf own_roots;
 };
@@ -100,12 +103,20 @@ static int send_request(struct large_key *k, uint64_t request, struct slice ids)
     uint32_t max_bytes = is_bulk(p) ? large_window_share(c, member) : URGENT_BYTES / 4;
 
     ids.len = min_u64(ids.len, (2 * (size_t)max_bytes / p->page_bytes + 1) * PAGE_ID_BYTES);
+    struct slice bases = buf_slice(&p->bases), base;
+    struct buf signatures = {0};
+    int rc = 0;
+
+    for (size_t at = 0; rc == 0 && at < ids.len && varint_take_string(&bases, &base);
+         at += PAGE_ID_BYTES)
+        rc = page_diff_sign(base, &signatures);
     struct msg m = {.kind = MSG_FETCH_PAGES,
                     .u.FETCH_PAGES = {.request = request,
                                       .position = slice_of(k->store.owner.b, POSITION_BYTES),
                                       .pin = p->pin,
                                       .offered = p->tried == p->offerer,
                                       .ids = ids,
+                                      .signatures = buf_slice(&signatures),
                                       .max_bytes = max_bytes,
                                       .bulk = is_bulk(p),
                                       .offset = (uint32_t)buf_len(&p->arrived)}};
@@ -113,7 +124,10 @@ static int send_request(struct large_key *k, uint64_t request, struct slice ids)
     p->request = request;
     p->sent_us = c->now_us;
     p->deadline_us = c->now_us + (1000ull * c->conf.timeout_ms << k->timeouts);
-    return c->host.send(c->host.arg, member, coord_worker_at(c, member, k->partition), &m);
+    if (rc == 0)
+        rc = c->host.send(c->host.arg, member, coord_worker_at(c, member, k->partition), &m);
+    buf_free(&signatures);
+    return rc;
 }
 
 /* The own pin of an unfinished transfer stays for a while, so that the next one finds its pages. */
@@ -128,6 +142,7 @@ static void leave_source(struct large_key *k)
     large_free_pages(&p->unvisited);
     buf_clear(&p->object);
     buf_clear(&p->missing);
+    buf_clear(&p->bases);
     buf_clear(&p->arrived);
     p->paused_until_us = 0;
     p->state = PULL_CHOOSING;
@@ -143,6 +158,7 @@ void large_pull_end(struct large_key *k)
     buf_free(&p->wanted);
     buf_free(&p->object);
     buf_free(&p->missing);
+    buf_free(&p->bases);
     buf_free(&p->arrived);
     buf_free(&p->own_roots);
     k->pull = p->suspended;
@@ -327,6 +343,29 @@ static int add_children(struct large_pull *p, const struct page *page)
     return 0;
 }
 
+static int add_missing(struct large_pull *p, struct page_id id, struct slice base)
+{
+    int rc = buf_append(&p->missing, &id, sizeof id);
+
+    return rc != 0 ? rc : buf_append_string(&p->bases, base);
+}
+
+static int add_missing_with_base(struct large_key *k, const struct large_page *at)
+{
+    struct slice roots = buf_slice(&k->pull->own_roots), root;
+    struct page *base = NULL;
+
+    while (base == NULL && slice_take(&roots, PAGE_ID_BYTES, &root))
+        if (page_tree_load_peer(&k->store, (const struct page_id *)root.data, &at->id,
+                                slice_of(at->key, at->key_len), &base) == -ERR_COLD)
+            return -ERR_COLD;
+    bool usable = base != NULL && base->bytes.len <= BASE_BYTES;
+    int rc = add_missing(k->pull, at->id, usable ? base->bytes : slice_str(""));
+
+    page_release(base);
+    return rc;
+}
+
 /* A page that is merely present may lack descendants. */
 static int visit(void *arg, const struct large_page *at)
 {
@@ -342,7 +381,7 @@ static int visit(void *arg, const struct large_page *at)
     rc = k->store.get(&k->store, &at->id, &bytes);
     rc = rc != 0 ? rc : page_decode(&at->id, bytes, &page);
     if (rc == -ERR_NOTFOUND || rc == -ERR_CORRUPT)
-        return buf_append(&p->missing, &at->id, sizeof at->id);
+        return add_missing_with_base(k, at);
     rc = rc != 0 || COORD_BUG(PULL_TRUSTS_PAGE) ? rc : add_children(p, page);
     page_release(page);
     return rc;
@@ -382,26 +421,38 @@ static int walk_or_fetch(struct large_key *k)
     return rc;
 }
 
+static int store_diff(struct large_key *k, struct page_id id, struct slice base, struct slice diff)
+{
+    struct buf bytes = {0};
+    struct page *page = NULL;
+    int rc = page_diff_apply(base, diff, &bytes);
+
+    rc = rc != 0 ? rc : page_decode(&id, buf_slice(&bytes), &page);
+    buf_free(&bytes);
+    if (rc == -ERR_CORRUPT && base.len > 0)
+        return add_missing(k->pull, id, slice_str(""));
+    rc = rc != 0 ? rc : k->store.put(&k->store, &id, page->bytes);
+    rc = rc != 0 ? rc : add_children(k->pull, page);
+    page_release(page);
+    coord_count(k->c, COORD_PAGE_FETCHED, rc == 0);
+    return rc;
+}
+
 static int store_page(struct large_key *k)
 {
     struct large_pull *p = k->pull;
-    const struct page_id *id = (const struct page_id *)buf_head(&p->missing);
-    struct slice rest = buf_slice(&p->arrived), bytes;
-    struct page *page;
+    struct slice arrived = buf_slice(&p->arrived), bases = buf_slice(&p->bases), diff, base;
 
-    if (buf_len(&p->missing) == 0 || !varint_take_string(&rest, &bytes))
+    if (!varint_take_string(&bases, &base) || !varint_take_string(&arrived, &diff))
         return -ERR_FORMAT;
-    int rc = page_decode(id, bytes, &page);
+    int rc = store_diff(k, *(const struct page_id *)buf_head(&p->missing), base, diff);
 
-    rc = rc != 0 ? rc : k->store.put(&k->store, id, bytes);
-    rc = rc != 0 ? rc : add_children(p, page);
-    page_release(page);
     if (rc != 0)
         return rc;
-    coord_count(k->c, COORD_PAGE_FETCHED, 1);
-    p->page_bytes += bytes.len / 8 - p->page_bytes / 8;
+    p->page_bytes += (diff.len + base.len / 8) / 8 - p->page_bytes / 8; /* with its signature */
     buf_consume(&p->missing, PAGE_ID_BYTES);
-    buf_consume(&p->arrived, buf_len(&p->arrived) - rest.len);
+    buf_consume(&p->bases, varint_size(base.len) + base.len);
+    buf_consume(&p->arrived, buf_len(&p->arrived) - arrived.len);
     return 0;
 }
 

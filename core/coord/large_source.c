@@ -3,6 +3,7 @@
 
 #include "base/number.h"
 #include "core/coord/coord_cold.h"
+#include "core/pages/page_diff.h"
 
 #define SLACK_BYTES  4096u /* that an answer may add to finish a page */
 #define OVERDRAWN_US 1000000u
@@ -24,20 +25,23 @@ static int pin_object(struct large_key *k, const struct msg_FETCH_PAGES *m, stru
 }
 
 /* A cold page delays the answer, unless that already has its size. A short answer would cost a round trip. */
-static int read_pages(struct large_key *k, struct slice ids, size_t max_bytes, struct buf *pages)
+static int read_pages(struct large_key *k, const struct msg_FETCH_PAGES *m, size_t max_bytes,
+                      struct buf *pages)
 {
-    struct slice id, page;
+    struct slice ids = m->ids, signatures = m->signatures, id, signature, page;
     unsigned misses = 0;
 
     while (buf_len(pages) < max_bytes && misses < MISSES && slice_take(&ids, PAGE_ID_BYTES, &id)) {
         int rc = k->store.get(&k->store, (const struct page_id *)id.data, &page);
 
+        if (!varint_take_string(&signatures, &signature))
+            signature = slice_of(NULL, 0);
         misses += rc == -ERR_COLD;
         if (rc == -ERR_NOTFOUND || rc == -ERR_CORRUPT) {
             large_note_damage(k->c, &k->store.owner);
             rc = buf_append_varint(pages, 0);
         } else if (rc == 0) {
-            rc = buf_append_string(pages, page);
+            rc = page_diff_encode(page, signature, pages);
         }
         if (rc != 0 && rc != -ERR_COLD)
             return rc;
@@ -80,7 +84,7 @@ static int serve(struct coord *c, const struct asker *asker, const struct msg_FE
     if (large_renew(k, m->pin, m->request != 0 ? COORD_PIN_US : 0) == NULL)
         return -ERR_NOTFOUND;
     size_t end = m->offset + answer_bytes(c, asker, m);
-    int rc = m->offset <= LIMIT_OBJECT ? read_pages(k, m->ids, end, pages) : -ERR_FORMAT;
+    int rc = m->offset <= LIMIT_OBJECT ? read_pages(k, m, end, pages) : -ERR_FORMAT;
 
     if (rc != 0 || m->request == 0)
         return rc;

@@ -172,15 +172,25 @@ int page_tree_contains(const struct page_store *store, const struct page_id *roo
     return rc != 0 ? rc : page_id_equal(&found, id);
 }
 
+int page_tree_load_peer(const struct page_store *store, const struct page_id *root,
+                        const struct page_id *id, struct slice last_key, struct page **page)
+{
+    struct page_id found = *root;
+    int rc =
+        page_kind(root) == page_kind(id) ? descend(store, &found, page_level(id), last_key) : 0;
+
+    *page = NULL;
+    return rc == 0 && found.b[0] == id->b[0] ? page_load(store, &found, page) : rc;
+}
+
 void page_tree_mark_shared(const struct page_store *store, const struct page_id *root,
                            const struct page *branch, bool shared[PAGE_ENTRIES])
 {
-    for (uint32_t i = 0; i < branch->len && page_kind(root) == page_kind(&branch->id);) {
-        struct page_id id = *root;
+    for (uint32_t i = 0; i < branch->len;) {
         struct page *peer;
 
-        if (descend(store, &id, page_level(&branch->id), branch->entries[i].key) != 0 ||
-            id.b[0] != branch->id.b[0] || page_load(store, &id, &peer) != 0)
+        page_tree_load_peer(store, root, &branch->id, branch->entries[i].key, &peer);
+        if (peer == NULL)
             return;
         uint32_t first = i;
 

@@ -48,6 +48,10 @@ int page_tree_contains(const struct page_store *store, const struct page_id *roo
 void page_tree_mark_shared(const struct page_store *store, const struct page_id *root,
                            const struct page *branch, bool shared[PAGE_ENTRIES]);
 
+/* Load the page that has the place of that one in the tree. *page is NULL if there is none. */
+int page_tree_load_peer(const struct page_store *store, const struct page_id *root,
+                        const struct page_id *id, struct slice last_key, struct page **page);
+
 /* Add up the counts of the entries for which before() is true. They must precede all others. */
 typedef bool page_before_fn(void *arg, struct slice key);
 int page_tree_rank(const struct page_store *store, const struct page_tree *tree,

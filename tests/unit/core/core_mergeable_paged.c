@@ -13,6 +13,7 @@
 #include "core/object/mergeable_resolve.h"
 #include "core/object/object_mergeable.h"
 #include "core/object/object_patch.h"
+#include "core/pages/page_diff.h"
 #include "core/update/update.h"
 #include "tests/unit/kit/object_kit.h"
 
@@ -312,6 +313,43 @@ static void the_same_entries_give_the_same_pages(void **state)
     }
 }
 
+static struct slice only_string(const struct buf *b)
+{
+    struct slice rest = buf_slice(b), string = {0};
+
+    assert_true(varint_take_string(&rest, &string) && rest.len == 0);
+    return string;
+}
+
+static void a_diff_has_only_the_entries_that_the_base_lacks(void **state)
+{
+    (void)state;
+    for (unsigned round = 0; round < 500; round++) {
+        struct buf base = {0}, page = {0}, signature = {0}, diff = {0}, rebuilt = {0};
+        size_t differences = 0;
+        uint8_t key[40] = {PAGE_MEMBERS};
+
+        assert_int_equal(buf_append(&base, key, 1) + buf_append(&page, key, 1), 0);
+        for (unsigned i = 0, count = 1 + roll(40); i < count; i++) {
+            struct page_entry entry = {.key = slice_of(key, sizeof key)};
+            unsigned lacking = roll(20);
+
+            store_be64(key, i);
+            assert_true(lacking == 0 || page_entry_append(&base, &entry) == 0);
+            assert_true(lacking == 1 || page_entry_append(&page, &entry) == 0);
+            differences += lacking < 2;
+        }
+        assert_int_equal(page_diff_sign(buf_slice(&base), &signature), 0);
+        assert_int_equal(page_diff_encode(buf_slice(&page), only_string(&signature), &diff), 0);
+        assert_in_range(buf_len(&diff), 1, 8 + 50 * differences);
+        assert_int_equal(page_diff_apply(buf_slice(&base), only_string(&diff), &rebuilt), 0);
+        assert_true(slice_equal(buf_slice(&rebuilt), buf_slice(&page)));
+        assert_int_equal(page_diff_apply(buf_slice(&base), slice_of("\0\0\1\50", 4), &rebuilt),
+                         -ERR_CORRUPT);
+        buf_free(&base), buf_free(&page), buf_free(&signature), buf_free(&diff), buf_free(&rebuilt);
+    }
+}
+
 static uint64_t reads_of(struct replica *r, const char *line, const char *reply)
 {
     page_cache_clear(&cache);
@@ -461,6 +499,7 @@ int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
     const struct CMUnitTest tests[] = {TEST(the_same_entries_give_the_same_pages),
+                                       TEST(a_diff_has_only_the_entries_that_the_base_lacks),
                                        TEST(both_forms_give_the_same_replies),
                                        TEST(a_command_and_a_join_read_only_their_paths),
                                        TEST(a_hash_that_is_read_whole_keeps_its_order),
