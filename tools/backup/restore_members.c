@@ -85,16 +85,33 @@ bool restore_members_send(struct restore_members *m, struct pipeline *node,
     return record.flags & MEMBER_RECORD_COUNTS;
 }
 
+static int compare_positions(const void *a, const void *b)
+{
+    const struct mergeable_member *x = a, *y = b;
+
+    return x->position != y->position ? (x->position > y->position ? 1 : -1)
+                                      : slice_compare(x->name, y->name);
+}
+
+/* In the order of insertion, which HGETALL shows. */
 static void send_state(struct restore_members *m, struct pipeline *node, struct slice key,
                        struct mergeable *state)
 {
     struct member_record record = {.type = state->type};
-    struct mergeable_member member;
+    struct mergeable_member *members = malloc(state->size * sizeof *members);
     struct buf changes = {0};
+    uint32_t count = 0, cursor = 0;
 
+    if (members == NULL) {
+        m->out_of_memory = true;
+        return;
+    }
+    while (count < state->size && mergeable_next(state, &cursor, &members[count]))
+        count++;
+    qsort(members, count, sizeof *members, compare_positions);
     begin_update(node, "DEL", key, 0);
-    for (uint32_t cursor = 0; mergeable_next(state, &cursor, &member);) {
-        struct member_change change = {.name = member.name, .value = member.bytes};
+    for (uint32_t i = 0; i < count; i++) {
+        struct member_change change = {.name = members[i].name, .value = members[i].bytes};
 
         if (!member_record_fits(&changes, &change)) {
             send_changes(node, key, &record, false);
@@ -107,6 +124,7 @@ static void send_state(struct restore_members *m, struct pipeline *node, struct 
     note_expiry(m, key, state->expiry_ms);
     m->out_of_memory |= state->error != 0;
     buf_free(&changes);
+    free(members);
 }
 
 bool restore_members_send_inline(struct restore_members *m, struct pipeline *node,
@@ -120,7 +138,7 @@ bool restore_members_send_inline(struct restore_members *m, struct pipeline *nod
         saved.kind != OBJECT_BACKUP_COLLECTION)
         return false;
     mergeable_join(&state, saved.value);
-    /* One near the limit stays as it was, with its order of insertion. */
+    /* One near the limit stays inline. */
     bool is_large = state.error == 0 &&
                     state.size > 2 * mergeable_inline_cells(
                                          &(struct page_store){.leaf_bytes = PAGE_LEAF_BYTES});

@@ -79,6 +79,17 @@ def an_interrupted_restore_of_large_collections_is_repeated() -> None:
 
 
 @case
+def a_hash_that_was_saved_inline_keeps_its_order() -> None:
+    fields = rng.sample(range(2000), 2000)
+    old = Cluster(nodes=1, workers=1, options=[*OPTIONS, "protocol_max=7"])
+    write(old.port(1), 0, adding("HSET", "hash", fields))
+    tool(old.port(1), "backup", path("inline"))
+    old.destroy()
+    tool(TO, "restore", "--replace", path("inline"))
+    equal(list(map(int, call(TO, 0, "HKEYS", "hash"))), fields)
+
+
+@case
 def a_point_adds_only_the_changed_members_also_after_the_loss_of_its_index() -> None:
     base = add_point()
     for step in range(5):
