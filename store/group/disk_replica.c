@@ -598,7 +598,10 @@ static uint64_t advance_punch(struct disk_replica *r, uint64_t now_us)
     if (r->space.level == SPACE_AMPLE || !can_punch(r) || rows->job.busy ||
         rows->compaction.running)
         return DISK_NEVER;
-    if (now_us < r->punch_us)
+    /* LMDB reuses its oldest free pages first. While those are holes, merges take disk space and leave the slack unused. */
+    bool is_urgent = rows->hole_bytes > 0 && r->space.slack_bytes > r->space.free_bytes / 4;
+
+    if (now_us < r->punch_us && !is_urgent)
         return r->punch_us;
     r->punch_us = now_us + PROBE_US;
     disk_rows_punch(rows, r->space.margin_bytes / KEPT_SHARE);
