@@ -14,7 +14,7 @@ printf '%s\\n' "${COMPREPLY[@]}"
 """
 COMMANDS = ["backup", "cluster", "compact", "database", "export", "health", "import", "lock", "restore",
             "salvage", "top", "wait", "watch"]
-VERBS = ["clear", "commit", "force-recover", "force-remove", "force-remove-datacenter", "grow", "join",
+VERBS = ["archives", "clear", "commit", "force-recover", "force-remove", "force-remove-datacenter", "grow", "join",
          "join-datacenter", "leave", "leave-datacenter", "plan", "replace", "shrink", "status", "superseded", "weight"]
 
 
