@@ -675,6 +675,7 @@ static int await_answer(struct large_key *k)
 /* Returns 0 after progress, 1 while it waits for its source, or an error. */
 static int advance(struct large_key *k)
 {
+    ASSERT(k->pull != NULL);
     switch (k->pull->state) {
     case PULL_CHOOSING:
         return choose(k);

@@ -31,10 +31,12 @@ static int open_folder(struct key_index *x, const char *base, const char *below,
         snprintf(x->path, sizeof x->path, "%s%s/backup-%016" PRIx64, base, below, archive_id) >=
             FILE_PATH / 2)
         return -ERR_INVAL;
-    for (char *slash = x->path + strlen(base); slash != NULL; slash = strchr(slash + 1, '/')) {
-        *slash = '\0';
+    for (size_t at = strlen(base); x->path[at] != '\0'; at++) {
+        if (x->path[at] != '/')
+            continue;
+        x->path[at] = '\0';
         (void)mkdir(x->path, 0700); /* a failure shows below */
-        *slash = '/';
+        x->path[at] = '/';
     }
     if (mkdir(x->path, 0700) != 0 && errno != EEXIST)
         return err_from_errno(errno);
