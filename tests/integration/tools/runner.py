@@ -116,9 +116,9 @@ def ci_adds_up_its_goals():
 
 
 @case
-def ci_builds_and_upgrades_only_the_recent_releases():
-    recent = "test $(UPGRADE_FROM) = recent && echo 2 passed, 0 failed"
-    equal(run_ci({"ci-builds": recent, "test-upgrade": recent}), (0, "10 passed, 0 failed"))
+def ci_builds_and_upgrades_only_the_last_release():
+    last = "test $(UPGRADE_FROM) = last && echo 2 passed, 0 failed"
+    equal(run_ci({"ci-builds": last, "test-upgrade": last}), (0, "10 passed, 0 failed"))
 
 
 @case
