@@ -40,6 +40,7 @@ struct search {
 
 static bool passes(const struct search *search, const struct mergeable_cell *c)
 {
+    ASSERT(search->other != NULL || search->filter < FILTER_UNSEEN);
     switch (search->filter) {
     case FILTER_NONE:
         break;
@@ -172,6 +173,7 @@ static int search_part(struct search *search, struct mergeable_part *part)
     const struct mergeable_resolver *r = search->r;
     const struct mergeable_part *base = &r->state->paged->parts[r->base];
 
+    ASSERT(base != NULL);
     if (r->phase == MERGEABLE_CHOOSING_TYPE && (part->size == 0 || part->newest < r->newest))
         return 0;
     int rc = search_edits(search, &part->members);
