@@ -9,9 +9,13 @@
 #include "core/object/object_mergeable.h"
 #include "core/object/object_patch.h"
 #include "store/fs/file.h"
+#include "tools/backup/storage.h"
 
 #include <ctype.h>
 #include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <unistd.h>
 
 #define MEMORY_BYTES ((size_t)8 << 20)
 
@@ -55,6 +59,24 @@ bool large_keys_wants(const struct object *object, uint64_t now_ms)
     return object_is_patch(object) || needs_pages(object, now_ms);
 }
 
+/* tmpfile() ignores TMPDIR, and /tmp is read-only in a pod. */
+static FILE *open_spill(void)
+{
+    char path[PATH_MAX];
+
+    snprintf(path, sizeof path, "%s/clockwise-XXXXXX", storage_temporary_directory());
+    int fd = mkostemp(path, O_CLOEXEC);
+
+    if (fd < 0)
+        return NULL;
+    unlink(path);
+    FILE *file = fdopen(fd, "w+");
+
+    if (file == NULL)
+        close(fd);
+    return file;
+}
+
 static int add_note(struct large_keys *keys, const struct object *object, bool is_patch)
 {
     struct slice bytes = object->encoded;
@@ -64,7 +86,7 @@ static int add_note(struct large_keys *keys, const struct object *object, bool i
 
     if (!note.is_spilled) {
         rc = buf_append(&keys->objects, bytes.data, bytes.len);
-    } else if (keys->spill == NULL && (keys->spill = tmpfile()) == NULL) {
+    } else if (keys->spill == NULL && (keys->spill = open_spill()) == NULL) {
         rc = err_from_errno(errno);
     } else {
         note.offset = keys->spill_bytes;
@@ -85,9 +107,8 @@ bool large_keys_note(struct large_keys *keys, struct job *job, const struct obje
                         err_text(rc));
     rc = add_note(keys, is_patch ? &content : object, is_patch);
     return rc == 0 ||
-           job_fail(job,
-                    "database 0: cannot keep the list of large collections in " P_tmpdir ": %s",
-                    err_text(rc));
+           job_fail(job, "database 0: cannot keep the list of large collections in %s: %s",
+                    storage_temporary_directory(), err_text(rc));
 }
 
 static int open_note(const struct large_keys *keys, const struct note *note, struct buf *room,

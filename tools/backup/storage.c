@@ -51,6 +51,13 @@ bool storage_is_remote(const char *path)
     return strncmp(path, REMOTE_PREFIX, strlen(REMOTE_PREFIX)) == 0;
 }
 
+const char *storage_temporary_directory(void)
+{
+    const char *path = getenv("TMPDIR");
+
+    return path != NULL && path[0] == '/' ? path : "/tmp";
+}
+
 bool storage_init(struct storage *s, const char *path)
 {
     *s = (struct storage){.path = path};
@@ -289,13 +296,13 @@ static size_t choose_batch(struct storage_folder *f, size_t first,
 static void prefetch(struct storage_folder *f, struct storage_file **batch, size_t count)
 {
     char directory[PATH_MAX], path[PATH_MAX], why[RCLONE_WHY];
-    const char *tmp = getenv("TMPDIR"), *folder = remote_path(f->storage, f->name, "", path);
+    const char *folder = remote_path(f->storage, f->name, "", path);
     const char *words[] = {"copy", "--files-from-raw=-", "--no-traverse", "--", folder, directory,
                            NULL};
     struct buf names = {0};
     int rc = 0;
 
-    join(tmp != NULL && tmp[0] == '/' ? tmp : "/tmp", "clockwise-XXXXXX", "", directory);
+    join(storage_temporary_directory(), "clockwise-XXXXXX", "", directory);
     if (count < 2 || mkdtemp(directory) == NULL)
         return;
     for (size_t i = 0; rc == 0 && i < count; i++)

@@ -65,4 +65,7 @@ int storage_sync_directory(int at, const char *path);
 bool storage_fail(struct storage *s, const char *folder, const char *name, const char *format, ...)
     __attribute__((format(printf, 4, 5)));
 
+/* $TMPDIR, or /tmp. */
+const char *storage_temporary_directory(void);
+
 #endif
