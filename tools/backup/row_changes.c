@@ -464,8 +464,12 @@ bool row_changes_copy(struct job *job, struct changes *changes)
             job->failing_since_us = 0;
         if (outcome == DONE || outcome == FAILED)
             return outcome == DONE;
-        if (!job_refresh_shards(job) ||
-            (job->shard_bits[changes->database] == bits && !job_retry(job, label)))
+        if (!job_refresh_shards(job))
             return false;
+        if (job->shard_bits[changes->database] != bits || job_retry(job, label))
+            continue;
+        if (job_error_is_transient(job))
+            job_warn(job, "no database gets a recovery point while %s is unavailable", label);
+        return false;
     }
 }

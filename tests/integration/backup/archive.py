@@ -217,4 +217,24 @@ def the_writer_moves_to_another_node() -> None:
     assert state(FROM) == state(other)
 
 
+@case
+def a_database_without_a_majority_is_named_and_the_writer_goes_on() -> None:
+    nodes = Cluster(nodes=3, workers=1, options=["partitions=8", "databases=2", "w=3"])  # one node has database 0
+    port = nodes.port(1)
+    write(port, 1, [("SET", "before", "the outage")])
+    with following(port, path("outage"), "200ms", "--retry-for", "1s") as follower:
+        follower.await_point()
+        for k in (2, 3):
+            nodes.run("stop", k)
+        follower.await_text("no database gets a recovery point while database 1 is unavailable")
+        eventually("health names the cause",
+                   lambda: b"gets a new one until database 1 can serve" in call(port, 0, "CW.CLUSTER", "HEALTH"))
+        nodes.run("start", 2)
+        write(port, 1, [("SET", "after", "the outage")])
+        follower.await_point()
+        follower.stop()
+    tool(FROM, "restore", path("outage"), "--replace")
+    equal(sorted(strings(FROM, 1)), [b"after", b"before"])
+
+
 finish()
