@@ -179,6 +179,10 @@ struct slice mergeable_score_bytes(double score, uint8_t bytes[8]);
 void mergeable_assign(struct mergeable *s, enum mergeable_type type, struct slice name,
                       struct slice bytes);
 
+/* The same for a restored member of a collection, which brings its position. */
+void mergeable_insert(struct mergeable *s, enum mergeable_type type,
+                      const struct mergeable_member *member);
+
 /* Add to a number whatever makes it `result`. */
 void mergeable_increment(struct mergeable *s, enum mergeable_type type, struct slice name,
                          struct slice result);

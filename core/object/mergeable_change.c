@@ -240,8 +240,7 @@ static __attribute__((noinline)) void write_paged(struct mergeable *s, write_fn 
     mergeable_save_member(s, &m);
 }
 
-static inline void write_member(struct mergeable *s, write_fn *write_inline,
-                                enum mergeable_type type, struct slice name, struct slice bytes)
+static inline void prepare_write(struct mergeable *s, enum mergeable_type type)
 {
     if (s->store != NULL && s->cell_count > mergeable_inline_cells(s->store) && s->paged == NULL &&
         type != MERGEABLE_STRING) {
@@ -249,6 +248,12 @@ static inline void write_member(struct mergeable *s, write_fn *write_inline,
         mergeable_make_paged(s);
     }
     become(s, type);
+}
+
+static inline void write_member(struct mergeable *s, write_fn *write_inline,
+                                enum mergeable_type type, struct slice name, struct slice bytes)
+{
+    prepare_write(s, type);
     if (s->paged != NULL && type != MERGEABLE_STRING)
         write_paged(s, write_inline, name, bytes);
     else
@@ -289,6 +294,36 @@ void mergeable_assign(struct mergeable *s, enum mergeable_type type, struct slic
     write_member(s, assign, type, name, bytes);
 }
 
+static void insert(struct mergeable *s, const struct mergeable_member *member)
+{
+    uint64_t last_position = max_u64(s->last_position, member->position);
+
+    assign(s, s->type, member->name, member->bytes);
+    struct mergeable_range cells = mergeable_find(s, s->type, member->name);
+
+    for (uint32_t i = cells.first; i < cells.end; i++)
+        if (mergeable_is_live(s->cells[i]))
+            s->cells[i]->position = member->position;
+    s->last_position = last_position;
+}
+
+void mergeable_insert(struct mergeable *s, enum mergeable_type type,
+                      const struct mergeable_member *member)
+{
+    struct mergeable_opened m;
+
+    prepare_write(s, type);
+    if (s->paged == NULL) {
+        insert(s, member);
+        return;
+    }
+    if (s->size == UINT32_MAX)
+        mergeable_fail(s, -ERR_LIMIT);
+    mergeable_open_member(s, mergeable_hash(member->name), &m);
+    insert(&m.cells, member);
+    mergeable_save_member(s, &m);
+}
+
 void mergeable_replace(struct mergeable *s, struct mergeable *from)
 {
     struct mergeable_member member;
@@ -297,10 +332,8 @@ void mergeable_replace(struct mergeable *s, struct mergeable *from)
     if (s->paged != NULL)
         mergeable_leave_pages(s);
     s->unlimited = true;
-    for (uint32_t cursor = 0; mergeable_next(from, &cursor, &member);) {
-        s->last_position = member.position - 1;
-        mergeable_assign(s, from->type, member.name, member.bytes);
-    }
+    for (uint32_t cursor = 0; mergeable_next(from, &cursor, &member);)
+        mergeable_insert(s, from->type, &member);
     mergeable_set_expiry(s, from->expiry_ms);
     mergeable_summarize(s);
     if (from->error != 0)

@@ -3,8 +3,10 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/number.h"
 #include "base/rand.h"
 #include "core/linearizable/collection/item.h"
+#include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_lender.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/data/data_timing.h"
@@ -145,6 +147,64 @@ static uint64_t remove_member(struct data_txn *txn, void *value, struct slice me
     return key->state.size;
 }
 
+/* INSERT key HASH|SET position member value [position member value ...]
+ *
+ * Only CW.RESTORE sends it. A backup lists members by their hashes, so HSET and SADD would lose the order of insertion. */
+
+enum { INSERT_FIRST = 3, INSERT_STEP = 3 };
+
+static bool parse_member(const struct slice *words, struct mergeable_member *member)
+{
+    int64_t position = 0;
+    bool valid = number_parse_int64(words[0], &position) && position >= 0;
+
+    *member = (struct mergeable_member){words[1], words[2], (uint64_t)position};
+    return valid;
+}
+
+/* MERGEABLE_NONE if an argument is wrong. */
+static enum mergeable_type type_of_insert(uint32_t argc, const struct slice *argv)
+{
+    struct mergeable_member member;
+
+    if (argc <= INSERT_FIRST || (argc - INSERT_FIRST) % INSERT_STEP != 0)
+        return MERGEABLE_NONE;
+    bool is_set = data_call_is(argv[2], "set");
+
+    for (uint32_t i = INSERT_FIRST; i < argc; i += INSERT_STEP)
+        if (!parse_member(argv + i, &member) || (is_set && member.bytes.len > 0))
+            return MERGEABLE_NONE;
+    return is_set ? MERGEABLE_SET : data_call_is(argv[2], "hash") ? MERGEABLE_HASH : MERGEABLE_NONE;
+}
+
+static bool run_insert(void *arg, struct data_txn *txn, uint32_t argc, const struct slice *argv,
+                       struct resp_out *reply)
+{
+    struct mergeable_member member;
+
+    (void)arg;
+    if (argc < 2 || !data_call_is(argv[0], "insert"))
+        return false;
+    struct update_key *key = open_key(txn, argv[1], &(struct data_head){0}, &(struct slice){0});
+    enum mergeable_type type = type_of_insert(argc, argv);
+
+    if (key == NULL)
+        return false;
+    if (type == MERGEABLE_NONE || (key->state.type != MERGEABLE_NONE && key->state.type != type)) {
+        resp_error(reply, type == MERGEABLE_NONE ? "ERR syntax error" : DATA_WRONG_TYPE);
+        return true;
+    }
+    update_ranks_outdate(key);
+    key->state.score_rule = MERGEABLE_REPLACES;
+    for (uint32_t i = INSERT_FIRST; i < argc && txn->error == 0; i += INSERT_STEP) {
+        parse_member(argv + i, &member);
+        mergeable_insert(&key->state, type, &member);
+        charge_access(txn, &key->state);
+    }
+    resp_ok(reply);
+    return true;
+}
+
 /* The keyspace has no rows. */
 
 static int get_row(void *context, struct slice key, struct slice *value)
@@ -192,8 +252,10 @@ static int execute(struct host *host, const struct data_lender *lender, struct s
                                            .random_bits = random_bits,
                                            .execution_ns = host->now_ns,
                                            .lender = lender};
+    static const struct data_request_extension insert = {.run = run_insert};
     struct buf effects = {0};
-    int rc = data_request_execute_with(&keyspace, &effects, request, may_write, reply, NULL);
+    int rc = data_request_execute_with(&keyspace, &effects, request, may_write, reply,
+                                       may_write ? &insert : NULL);
 
     buf_free(&effects);
     return rc;

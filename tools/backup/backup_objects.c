@@ -174,10 +174,12 @@ bool backup_objects_save(struct backup_objects *o, const struct object *object)
            (record.body.len == 0 || backup_objects_add(o, &position, &record));
 }
 
-static bool save_member(void *members, const struct mergeable_member *member)
+static bool save_member(void *arg, const struct mergeable_member *member)
 {
-    return backup_members_add(
-        members, &(struct member_change){.name = member->name, .value = member->bytes});
+    struct backup_members *members = arg;
+    struct member_change change = member_record_change(members->key->state.type, member);
+
+    return backup_members_add(members, &change);
 }
 
 /* The scan or an earlier attempt may have saved an older state of the key. */

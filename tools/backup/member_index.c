@@ -100,17 +100,25 @@ static bool compare_range(void *arg, const struct member_range *range)
     return known;
 }
 
+/* A member that was removed and added again may differ only in its position. */
+static uint64_t digest_of(const struct member_change *change)
+{
+    return hash64_seed(&change->position, sizeof change->position,
+                       hash64(change->value.data, change->value.len));
+}
+
 static bool compare_member(void *arg, const struct mergeable_member *member)
 {
     struct cursor *c = arg;
     struct slice name = name_of(c, mergeable_hash(member->name), TAG_MEMBER, member->name);
-    uint64_t old, value = hash64(member->bytes.data, member->bytes.len);
+    struct member_change change = member_record_change(c->out->key->state.type, member);
+    uint64_t old, value = digest_of(&change);
     bool found = remove_until(c, name, &old);
 
     put(c, name, value, found);
     c->key->members += !found;
     if (!found || old != value)
-        write_change(c, &(struct member_change){.name = member->name, .value = member->bytes});
+        write_change(c, &change);
     return c->tree->error == 0 && !c->write_failed;
 }
 
@@ -148,7 +156,7 @@ void member_index_apply(struct key_index_edit *e, struct indexed_key *key, struc
             key->members--;
         }
         if (!change.removes) {
-            put(&c, name, hash64(change.value.data, change.value.len), false);
+            put(&c, name, digest_of(&change), false);
             key->members++;
         }
     }

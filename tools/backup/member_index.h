@@ -2,7 +2,7 @@
  *
  *   name                                     value
  *   key(16), first hash(8), 63 - level(1)    the fingerprint of a range (member_walk.h)
- *   key(16), hash(8), 64(1), member          a hash of the member's value
+ *   key(16), hash(8), 64(1), member          a hash of the member's value and position
  *
  * That is the order of a walk, so one pass compares both. The errors of the index are in e->tree.error. */
 #ifndef CLOCKWISE_TOOLS_BACKUP_MEMBER_INDEX_H

@@ -18,8 +18,9 @@ int member_record_add(struct buf *changes, const struct member_change *change)
     int rc = buf_append_string(changes, change->name);
 
     rc = rc != 0 ? rc : buf_append_varint(changes, change->removes ? 0 : change->value.len + 1);
-    return rc != 0 || change->removes ? rc
-                                      : buf_append(changes, change->value.data, change->value.len);
+    if (rc == 0 && !change->removes)
+        rc = buf_append(changes, change->value.data, change->value.len);
+    return rc != 0 ? rc : buf_append_varint(changes, change->position);
 }
 
 bool member_record_take(struct slice *changes, struct member_change *change)
@@ -29,7 +30,8 @@ bool member_record_take(struct slice *changes, struct member_change *change)
     if (!varint_take_string(changes, &change->name) || !varint_take(changes, &len))
         return false;
     change->removes = len == 0;
-    return slice_take(changes, change->removes ? 0 : len - 1, &change->value);
+    return slice_take(changes, change->removes ? 0 : len - 1, &change->value) &&
+           varint_take(changes, &change->position) && change->position <= INT64_MAX;
 }
 
 static bool suits_type(enum mergeable_type type, struct slice value)

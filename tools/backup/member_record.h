@@ -1,7 +1,8 @@
 /* The body of an ARCHIVE_TYPE_MEMBERS record: some members of a large collection in database 0.
  *
  *   body     type(1), flags(1), varint expiry in ms, changes in the order of mergeable_hash() and then of the names
- *   change   string name, varint length + 1 (0: the member is removed), value; a score is an IEEE 754 double
+ *   change   string name, varint length + 1 (0: the member is removed), value, varint position;
+ *            a score is an IEEE 754 double
  *
  * A key's last record gives its expiry. One with MERGEABLE_NONE only deletes the key. Such a record ends every large
  * collection, before any other kind of record follows for its key. */
@@ -26,8 +27,17 @@ struct member_record {
 
 struct member_change {
     struct slice name, value;
+    uint64_t position; /* in the order of insertion; 0 in a removal or a sorted set */
     bool removes;
 };
+
+static inline struct member_change member_record_change(enum mergeable_type type,
+                                                        const struct mergeable_member *member)
+{
+    return (struct member_change){.name = member->name,
+                                  .value = member->bytes,
+                                  .position = type == MERGEABLE_ZSET ? 0 : member->position};
+}
 
 /* A restore sends a record as one command, which must not stop a worker for long. */
 #define MEMBER_RECORD_BYTES ((size_t)16 << 10)

@@ -9,7 +9,8 @@
 struct member_range {
     uint64_t first, last;
     unsigned level;
-    uint64_t fingerprint; /* with the same `first`, equal ones mean the same members and values */
+    uint64_t
+        fingerprint; /* with the same `first`, equal ones mean the same members, values and positions */
 };
 
 struct member_visitor {

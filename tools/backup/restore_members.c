@@ -22,13 +22,29 @@ static void begin_update(struct pipeline *node, const char *command, struct slic
     pipeline_word(node, key);
 }
 
+static void begin_changes(struct pipeline *node, struct slice key, enum mergeable_type type,
+                          bool removes, size_t count)
+{
+    static const char *const removals[] = {
+        [MERGEABLE_SET] = "SREM", [MERGEABLE_ZSET] = "ZREM", [MERGEABLE_HASH] = "HDEL"};
+
+    if (removes) {
+        begin_update(node, removals[type], key, count);
+    } else if (type == MERGEABLE_ZSET) {
+        begin_update(node, "ZADD", key, 2 * count);
+    } else {
+        pipeline_begin(node, 4 + 3 * count);
+        pipeline_text(node, "CW.RESTORE");
+        pipeline_text(node, "INSERT");
+        pipeline_word(node, key);
+        pipeline_text(node, type == MERGEABLE_SET ? "SET" : "HASH");
+    }
+}
+
 /* Send the record's removals, or its other changes. */
 static void send_changes(struct pipeline *node, struct slice key,
                          const struct member_record *record, bool removes)
 {
-    static const char *const commands[][2] = {[MERGEABLE_SET] = {"SADD", "SREM"},
-                                              [MERGEABLE_ZSET] = {"ZADD", "ZREM"},
-                                              [MERGEABLE_HASH] = {"HSET", "HDEL"}};
     char score[NUMBER_DOUBLE_SIZE];
     struct member_change change;
     size_t count = 0;
@@ -37,15 +53,16 @@ static void send_changes(struct pipeline *node, struct slice key,
         count += change.removes == removes;
     if (count == 0)
         return;
-    begin_update(node, commands[record->type][removes], key,
-                 removes || record->type == MERGEABLE_SET ? count : 2 * count);
+    begin_changes(node, key, record->type, removes, count);
     for (struct slice rest = record->changes; member_record_take(&rest, &change);) {
         if (change.removes != removes)
             continue;
         if (!removes && record->type == MERGEABLE_ZSET)
             pipeline_word(node, number_format_double(mergeable_score(change.value), score));
+        else if (!removes)
+            pipeline_number(node, (int64_t)change.position);
         pipeline_word(node, change.name);
-        if (!removes && record->type == MERGEABLE_HASH)
+        if (!removes && record->type != MERGEABLE_ZSET)
             pipeline_word(node, change.value);
     }
 }
@@ -85,33 +102,16 @@ bool restore_members_send(struct restore_members *m, struct pipeline *node,
     return record.flags & MEMBER_RECORD_COUNTS;
 }
 
-static int compare_positions(const void *a, const void *b)
-{
-    const struct mergeable_member *x = a, *y = b;
-
-    return x->position != y->position ? (x->position > y->position ? 1 : -1)
-                                      : slice_compare(x->name, y->name);
-}
-
-/* In the order of insertion, which HGETALL shows. */
 static void send_state(struct restore_members *m, struct pipeline *node, struct slice key,
                        struct mergeable *state)
 {
     struct member_record record = {.type = state->type};
-    struct mergeable_member *members = malloc(state->size * sizeof *members);
+    struct mergeable_member member;
     struct buf changes = {0};
-    uint32_t count = 0, cursor = 0;
 
-    if (members == NULL) {
-        m->out_of_memory = true;
-        return;
-    }
-    while (count < state->size && mergeable_next(state, &cursor, &members[count]))
-        count++;
-    qsort(members, count, sizeof *members, compare_positions);
     begin_update(node, "DEL", key, 0);
-    for (uint32_t i = 0; i < count; i++) {
-        struct member_change change = {.name = members[i].name, .value = members[i].bytes};
+    for (uint32_t cursor = 0; mergeable_next(state, &cursor, &member);) {
+        struct member_change change = member_record_change(state->type, &member);
 
         if (!member_record_fits(&changes, &change)) {
             send_changes(node, key, &record, false);
@@ -124,7 +124,6 @@ static void send_state(struct restore_members *m, struct pipeline *node, struct 
     note_expiry(m, key, state->expiry_ms);
     m->out_of_memory |= state->error != 0;
     buf_free(&changes);
-    free(members);
 }
 
 bool restore_members_send_inline(struct restore_members *m, struct pipeline *node,

@@ -394,25 +394,43 @@ static enum call_result put_siblings(struct call *call)
     return result;
 }
 
-/* UPDATE command key arguments: the writes that build a large collection, for a user who may only restore. */
-static enum call_result update_collection(struct call *call)
+/* Run the arguments from `first` on as a write of one mergeable key, with the properties of `command`. */
+static enum call_result write_as(struct call *call, uint32_t first, const struct command *command)
 {
-    static const char *const names[] = {"hset", "hdel", "sadd",     "srem",
-                                        "zadd", "zrem", "pexpireat"};
-    bool allowed = call->argc == 4 && call_is(call, 2, "del");
     struct call update = *call;
 
-    for (size_t i = 0; i < sizeof names / sizeof *names; i++)
-        allowed |= call_is(call, 2, names[i]);
-    update.command = command_find(call->argv[2]);
-    update.argc -= 2;
-    update.argv += 2;
-    if (!allowed || !command_arity_ok(update.command, update.argc))
+    update.command = command;
+    update.argc -= first;
+    update.argv += first;
+    if (!command_arity_ok(command, update.argc))
         return call_syntax_error(call);
     enum call_result result = cmd_mergeable_write(&update);
 
     call->begun = update.begun;
     return result;
+}
+
+/* UPDATE command key arguments: the writes that build a large collection, for a user who may only restore. */
+static enum call_result update_collection(struct call *call)
+{
+    static const char *const names[] = {"hdel", "srem", "zadd", "zrem", "pexpireat"};
+    bool allowed = call->argc == 4 && call_is(call, 2, "del");
+
+    for (size_t i = 0; i < sizeof names / sizeof *names; i++)
+        allowed |= call_is(call, 2, names[i]);
+    return allowed ? write_as(call, 2, command_find(call->argv[2])) : call_syntax_error(call);
+}
+
+/* The key's coordinator parses INSERT (core/update/update.c). */
+static enum call_result insert_members(struct call *call)
+{
+    if (call->engine->protocol < PROTOCOL_PAGED_COLLECTIONS)
+        return call_errorf(
+            call, "ERR large collections need protocol %d on every member: finish the upgrade",
+            PROTOCOL_PAGED_COLLECTIONS);
+    bool is_set = call->argc > 3 && call_is(call, 3, "set");
+
+    return write_as(call, 1, command_find(slice_str(is_set ? "sadd" : "hset")));
 }
 
 enum call_result cmd_cw_restore(struct call *call)
@@ -433,6 +451,8 @@ enum call_result cmd_cw_restore(struct call *call)
         return call_error(call, "ERR database 0 is linearizable: use CW.RESTORE DATABASE 0");
     if (call_is(call, 1, "update"))
         return update_collection(call);
+    if (call_is(call, 1, "insert"))
+        return insert_members(call);
     if (!call_key_ok(call, key))
         return CALL_DONE;
     if (call->argc >= 6 && call->argc % 2 == 0 && call_is(call, 1, "put"))

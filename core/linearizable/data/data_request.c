@@ -441,7 +441,7 @@ static void run_batched(struct data_txn *txn, struct slice request, bool may_wri
     txn->reports_lookups = head.data[1] & DATA_REQUEST_COUNTS;
     unused.count = 0;
     if (head.data[0] == DATA_REQUEST_COMMAND)
-        run_command(txn, &request, may_write, reply, NULL);
+        run_command(txn, &request, may_write, reply, txn->extension);
     else if (head.data[0] == DATA_REQUEST_EXEC)
         run_exec(txn, &request, may_write, reply, NULL, failure, &unused);
     else

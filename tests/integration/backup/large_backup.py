@@ -90,6 +90,31 @@ def a_hash_that_was_saved_inline_keeps_its_order() -> None:
 
 
 @case
+def hashes_and_sets_keep_their_order_in_backups_and_points() -> None:
+    def order(port: int) -> list[Any]:
+        return [call(port, 0, "HKEYS", "fields"), call(port, 0, "SMEMBERS", "members")]
+
+    def append(port: int, numbers: list[int]) -> None:
+        write(port, 0, [("HDEL", "fields", *numbers), ("HSET", "fields", *(word for n in numbers for word in (n, n))),
+                        ("SREM", "members", *numbers), ("SADD", "members", *numbers)])
+    append(FROM, rng.sample(range(2000), 2000))
+    for step in range(3):
+        append(FROM, rng.sample(range(2500), 40))  # most of them change only their place
+        write(FROM, 0, [("HINCRBY", "fields", step, 1)])
+        if step == 2:
+            shutil.rmtree(CACHE)
+        add_point(archive="ordered-points")
+    tool(FROM, "backup", path("ordered"))
+    append(FROM, [-1])
+    want = order(FROM)
+    write(FROM, 0, [("DEL", "fields", "members")])
+    for name in ("ordered", "ordered-points"):
+        tool(TO, "restore", "--replace", path(name))
+        append(TO, [-1])
+        assert order(TO) == want, name
+
+
+@case
 def a_point_adds_only_the_changed_members_also_after_the_loss_of_its_index() -> None:
     base = add_point()
     for step in range(5):
@@ -138,9 +163,19 @@ def a_busy_key_is_saved_as_of_one_moment() -> None:
 
 @case
 def a_restore_runs_no_other_commands() -> None:
-    for words in (("HGETALL", "hash"), ("DEL", "a", "b"), ("HSET",), ("nonsense", "a")):
+    for words in (("HGETALL", "hash"), ("DEL", "a", "b"), ("HDEL",), ("nonsense", "a")):
         reply = call(TO, 0, "CW.RESTORE", "UPDATE", *words)
         assert isinstance(reply, Error) and "syntax" in str(reply), reply
+
+
+@case
+def a_wrong_insert_changes_nothing() -> None:
+    before = call(TO, 0, "HGETALL", "hash")
+    for words in ((), ("HASH", 1, "a"), ("HASH", 1, "a", "v", -1, "b", "v"), ("HASH", "x", "a", "v"),
+                  ("ZSET", 1, "a", "v"), ("SET", 1, "a", "v"), ("SET", 1, "a", "")):
+        reply = call(TO, 0, "CW.RESTORE", "INSERT", "hash", *words)
+        assert isinstance(reply, Error) and ("WRONGTYPE" if "" in words else "syntax") in str(reply), reply
+    assert call(TO, 0, "HGETALL", "hash") == before
 
 
 @case
