@@ -5,6 +5,8 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/number.h"
+#include "base/prefetch.h"
 #include "store/changes.h"
 #include "store/row/index_row.h"
 #include "store/summary.h"
@@ -14,12 +16,16 @@
 enum {
     PICK_MIN = 32,
     PICK_MAX = 4096,
+    PICK_BATCH = 32, /* entries whose cache misses overlap */
+    PICKS_AHEAD = 4, /* distance of the prefetch */
+    PREFETCH_BYTES = 256,
     DELETED_MAX = 256, /* deleted rows of sorted runs that one move of the cursor passes */
     SEEK_ROWS = 8,     /* a seek costs more than passing so many rows */
 };
 
 /* One buffered entry and its age: live entries hide frozen ones. */
 struct pick {
+    uint64_t prefix; /* position_high(), so that a comparison seldom reads the entry */
     const struct wbuf_entry *entry;
     bool live;
 };
@@ -32,67 +38,65 @@ struct picks {
     struct position beyond; /* ... the smallest of which is here */
 };
 
-static int compare_picks(const void *a, const void *b)
+static inline bool precedes(const struct pick *x, const struct pick *y)
 {
-    const struct pick *x = a, *y = b;
+    if (x->prefix != y->prefix)
+        return x->prefix < y->prefix;
     int order = position_compare(&x->entry->pos, &y->entry->pos);
 
-    if (order != 0)
-        return order;
-    return (int)y->live - (int)x->live;
+    return order != 0 ? order < 0 : x->live && !y->live;
 }
 
-static void sift_down(struct picks *p)
+/* Replace the largest item of the heap, and return it. */
+static struct pick replace_top(struct pick *heap, uint32_t count, struct pick pick)
 {
+    struct pick top = heap[0];
     uint32_t at = 0;
 
-    for (;;) {
-        uint32_t largest = at;
-
-        for (uint32_t child = 2 * at + 1; child <= 2 * at + 2 && child < p->count; child++)
-            if (compare_picks(&p->items[child], &p->items[largest]) > 0)
-                largest = child;
-        if (largest == at)
-            return;
-        struct pick swap = p->items[at];
-        p->items[at] = p->items[largest];
-        p->items[largest] = swap;
-        at = largest;
+    for (uint32_t child = 1; child < count; at = child, child = 2 * at + 1) {
+        if (child + 1 < count)
+            child += precedes(&heap[child], &heap[child + 1]);
+        if (!precedes(&pick, &heap[child]))
+            break;
+        heap[at] = heap[child];
     }
+    heap[at] = pick;
+    return top;
 }
 
-static void sift_up(struct picks *p)
+static void push(struct picks *p, struct pick pick)
 {
-    uint32_t at = p->count - 1;
+    uint32_t at = p->count++;
 
-    while (at > 0 && compare_picks(&p->items[at], &p->items[(at - 1) / 2]) > 0) {
-        struct pick swap = p->items[at];
-
+    for (; at > 0 && precedes(&p->items[(at - 1) / 2], &pick); at = (at - 1) / 2)
         p->items[at] = p->items[(at - 1) / 2];
-        p->items[(at - 1) / 2] = swap;
-        at = (at - 1) / 2;
-    }
-}
-
-static void note_beyond(struct picks *p, const struct position *pos)
-{
-    if (!p->cut || position_compare(pos, &p->beyond) < 0)
-        p->beyond = *pos;
-    p->cut = true;
+    p->items[at] = pick;
 }
 
 static void offer(struct picks *p, struct pick pick)
 {
     if (p->count < p->capacity) {
-        p->items[p->count++] = pick;
-        sift_up(p);
-    } else if (compare_picks(&pick, &p->items[0]) < 0) {
-        note_beyond(p, &p->items[0].entry->pos);
-        p->items[0] = pick;
-        sift_down(p);
-    } else {
-        note_beyond(p, &pick.entry->pos);
+        push(p, pick);
+        return;
     }
+    if (p->cut && pick.prefix > position_high(&p->beyond))
+        return;
+    if (precedes(&pick, &p->items[0]))
+        pick = replace_top(p->items, p->count, pick);
+    if (!p->cut || position_compare(&pick.entry->pos, &p->beyond) < 0)
+        p->beyond = pick.entry->pos;
+    p->cut = true;
+}
+
+/* Prefetch the buffer's next entries, and return their number. */
+static uint32_t next_batch(const struct wbuf *b, uint32_t *cursor,
+                           const struct wbuf_entry *batch[PICK_BATCH])
+{
+    uint32_t count = 0;
+
+    for (; count < PICK_BATCH && (batch[count] = wbuf_next(b, cursor)) != NULL; count++)
+        prefetch_bytes(batch[count], POSITION_BYTES);
+    return count;
 }
 
 static bool is_removed(const struct wbuf_entry *hint)
@@ -105,16 +109,21 @@ static bool is_removed(const struct wbuf_entry *hint)
 static void offer_all(struct picks *p, const struct wbuf *b, const struct wbuf *newer,
                       const struct position *from, const uint8_t *target)
 {
-    uint32_t cursor = 0;
-    const struct wbuf_entry *e;
+    const struct wbuf_entry *batch[PICK_BATCH];
+    uint64_t least = position_high(from);
 
-    while ((e = wbuf_next(b, &cursor)) != NULL) {
-        if (position_compare(&e->pos, from) < 0)
-            continue;
-        if (target == NULL ||
-            (!is_removed(e) && memcmp(e->data, target, 16) == 0 &&
-             (newer == NULL || wbuf_find(newer, &e->pos, slice_of(target, 16)) == NULL)))
-            offer(p, (struct pick){e, newer == NULL});
+    for (uint32_t cursor = 0, count; (count = next_batch(b, &cursor, batch)) > 0;) {
+        for (uint32_t i = 0; i < count; i++) {
+            const struct wbuf_entry *e = batch[i];
+            uint64_t prefix = position_high(&e->pos);
+
+            if (prefix < least || (prefix == least && position_compare(&e->pos, from) < 0))
+                continue;
+            if (target == NULL ||
+                (!is_removed(e) && memcmp(e->data, target, 16) == 0 &&
+                 (newer == NULL || wbuf_find(newer, &e->pos, slice_of(target, 16)) == NULL)))
+                offer(p, (struct pick){prefix, e, newer == NULL});
+        }
     }
 }
 
@@ -128,8 +137,8 @@ static void settle(struct picks *p)
 {
     uint32_t kept = 0;
 
-    if (p->count > 0)
-        qsort(p->items, p->count, sizeof *p->items, compare_picks);
+    for (uint32_t left = p->count; left > 1; left--)
+        p->items[left - 1] = replace_top(p->items, left - 1, p->items[left - 1]);
     for (uint32_t i = 0; i < p->count; i++) {
         bool hidden = false;
 
@@ -281,6 +290,15 @@ static int next_object(const struct merge *m, size_t *at, struct bucket_reader *
     return rc;
 }
 
+static void prefetch_pick(const struct picks *p, uint32_t index)
+{
+    if (index >= p->count)
+        return;
+    const struct wbuf_entry *e = p->items[index].entry;
+
+    prefetch_bytes(e->data, min_u64(e->len, PREFETCH_BYTES));
+}
+
 static void emit_position(struct merge *m, const struct position *pos)
 {
     if (m->row && position_compare(&m->row_pos, pos) == 0) {
@@ -306,6 +324,7 @@ static void emit_position(struct merge *m, const struct position *pos)
 
         if (position_compare(&e->pos, pos) != 0)
             break;
+        prefetch_pick(&m->picks, m->at + PICKS_AHEAD);
         if (bucket_is_void(slice_of(e->data, e->len), pick_key(&m->picks.items[m->at])))
             continue;
         m->each_object(m->arg, pos, slice_of(e->data, e->len));
