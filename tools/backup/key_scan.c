@@ -177,7 +177,10 @@ static bool next_object(struct key_scan *scan, struct source *s)
         return true;
     if (!object_cut(&s->rest, &s->object) || object_peek_key(s->object, &s->key) != 0)
         return fail_object(scan, s, -ERR_CORRUPT);
-    s->position = position_of(s->key);
+    /* Replicas mostly have the same keys, so one hash serves all. */
+    bool is_repeated = s > scan->sources && s[-1].object.len > 0 && slice_equal(s[-1].key, s->key);
+
+    s->position = is_repeated ? s[-1].position : position_of(s->key);
     return true;
 }
 
