@@ -13,6 +13,7 @@ from recovery_points import ROWS as POINT_ROWS, Bench
 from systems import Clockwise, command
 
 ROWS = ("full", *POINT_ROWS)
+DATABASES = (0, 1)
 TOOL = os.path.join(BUILD, "clockwise")
 BACKUP_FLOOR, BACKUP_AIM = 100_000, 400_000  # keys/s
 RESTORE_FLOOR = 0.5  # of the rate of SET
@@ -62,7 +63,7 @@ def show(report: list[dict[str, Any]], row: str, rate: float, floor: float, aim:
 
 
 def full(args: Namespace, report: list[dict[str, Any]]) -> None:
-    for database in (0, 1):
+    for database in args.database or DATABASES:
         with tempfile.TemporaryDirectory(prefix="cw-bench-") as directory:
             with cluster(database) as source:
                 fill = source.load(args, "--unique", "--requests", args.keys, "--seconds", 3600, "--depth", PIPELINE)
@@ -83,6 +84,6 @@ def backup(args: Namespace, report: list[dict[str, Any]]) -> None:
     rows = [row for row in args.row or () if row in ROWS] or list(ROWS)
     if "full" in rows:
         full(args, report)
-    for database in (0, 1) if rows != ["full"] else ():
+    for database in (args.database or DATABASES) if rows != ["full"] else ():
         with cluster(database) as system:
             Bench(args, report, system, database).run(rows)
