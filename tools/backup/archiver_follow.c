@@ -34,22 +34,25 @@ struct follower {
 };
 
 static _Atomic uint64_t stopped_us;
+static struct job *_Atomic signalled_job;
 
 /* The first signal asks for a last point, and the second kills the tool. */
 static void on_signal(int number)
 {
     if (stopped_us == 0) {
         stopped_us = clock_mono_us();
+        signalled_job->interval_us = 0;
     } else if (clock_mono_us() - stopped_us > SAME_SIGNAL_US) {
         signal(number, SIG_DFL);
         raise(number);
     }
 }
 
-static void catch_signals(void)
+static void catch_signals(struct job *job)
 {
     const struct sigaction action = {.sa_handler = on_signal, .sa_flags = SA_RESTART};
 
+    signalled_job = job;
     sigaction(SIGINT, &action, NULL);
     sigaction(SIGTERM, &action, NULL);
 }
@@ -173,7 +176,8 @@ bool archiver_follow(struct archiver *w, const struct resp_client_conf *node)
 {
     struct follower f = {.archiver = w, .given = node, .conf = *node};
 
-    catch_signals();
+    w->job->interval_us = w->every_ms * 1000;
+    catch_signals(w->job);
     bool ok = job_connect(w->job, node) && archiver_open(w) && archiver_check_cluster(w);
 
     if (ok)

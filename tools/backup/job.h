@@ -45,6 +45,7 @@ struct job {
     bool quiet, verify, allow_partial, replace;
     uint32_t only; /* a bit for each database of --db; 0: all */
     struct throttle throttle;
+    _Atomic uint64_t interval_us; /* of --follow, for scan_throttle.h; 0 after a signal */
     struct progress progress;
     struct archive archive;
 

@@ -1,11 +1,15 @@
 /* Compares the changed ranges of database 0 with the index, and writes the differences. See object_changes.h. */
 #include "tools/backup/object_changes.h"
 
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/hash.h"
 #include "tools/backup/backup_objects.h"
 #include "tools/backup/change_ranges.h"
 #include "tools/backup/member_index.h"
+#include "tools/backup/scan_throttle.h"
+
+#include <poll.h>
 
 /* The partition that is being read in one part of the ring. */
 struct part {
@@ -21,6 +25,10 @@ struct point {
     int index_error; /* it has not been printed */
     struct backup_objects files;
     struct part parts[ARCHIVE_PARTS];
+
+    bool full;
+    struct scan_throttle throttle;
+    uint64_t resumed_us, resumed_keys; /* the time and progress.keys after the last partition */
 };
 
 static bool index_ok(struct point *p, int rc)
@@ -257,6 +265,24 @@ static int compare_large_key(void *arg, struct pinned_key *large)
                : -ERR_CLOSED;
 }
 
+static void resume_scan(struct point *p)
+{
+    p->resumed_us = clock_mono_us();
+    p->resumed_keys = p->job->progress.keys;
+}
+
+static void throttle_scan(struct point *p, uint32_t partition)
+{
+    struct scan_work work = {.us = clock_mono_us() - p->resumed_us,
+                             .keys = p->index.partitions[partition].files[KEY_INDEX_KEYS].keys,
+                             .changes = p->job->progress.keys - p->resumed_keys};
+    uint64_t pause_ms = scan_throttle_pause_us(&p->throttle, p->job->interval_us, work) / 1000;
+
+    if (pause_ms > 0)
+        poll(NULL, 0, (int)pause_ms);
+    resume_scan(p);
+}
+
 static bool end_partition(void *arg, struct key_scan *scan, uint32_t partition)
 {
     struct point *p = arg;
@@ -271,13 +297,21 @@ static bool end_partition(void *arg, struct key_scan *scan, uint32_t partition)
     /* A cursor says that the index reflects all of a member's earlier changes. */
     if (!key_scan_has_same_sources(scan))
         buf_clear(&p->index.partitions[partition].cursors);
-    return commit_part(p, part);
+    if (!commit_part(p, part))
+        return false;
+    if (!p->full)
+        throttle_scan(p, partition);
+    return true;
 }
 
 static bool write_point(struct point *p, struct changes *changes)
 {
     static const struct key_scan_hooks hooks = {cursor_of, begin_partition, end_partition};
     uint8_t version[KEY_INDEX_VERSION];
+
+    p->full = changes->full;
+    p->throttle = (struct scan_throttle){.partitions = p->index.count};
+    resume_scan(p);
     bool ok = backup_objects_begin(&p->files, p->job, changes->full) &&
               key_scan_backup(p->job, &hooks, compare_object, p);
 
