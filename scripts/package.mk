@@ -34,8 +34,8 @@ test-package: deb
 	  tests/package/operations.py build/clockwise_*.deb || status=1; \
 	  tests/package/build_image.py build/clockwise_*.deb && tests/package/image.py && exit $$status
 
-# Debian lacks these. conda-forge has them in kubernetes-helm, kubernetes-client and kubernetes-server.
-KUBERNETES_PROGRAMS := helm kubectl kube-apiserver kube-controller-manager kube-scheduler
+# Debian lacks these. conda-forge has them in kubernetes-helm, kubernetes-client, kubernetes-server and seaweedfs.
+KUBERNETES_PROGRAMS := helm kubectl kube-apiserver kube-controller-manager kube-scheduler weed
 
 test-kubernetes:
 	@for p in $(KUBERNETES_PROGRAMS); do command -v $$p >/dev/null || { echo "put $$p on PATH: see CONTRIBUTING.md" >&2; exit 1; }; done

@@ -4,6 +4,7 @@ the one before has left."""
 import contextlib
 import itertools
 import json
+import os
 import random
 import ssl
 import threading
@@ -17,7 +18,7 @@ import containers
 import control_plane
 from containers import REPOSITORY, log
 from control_plane import CERTIFICATES, CORE, ZONE, api
-from hosts import HOSTS, run
+from hosts import HOSTS, POINT, run
 from kubelet import DOMAIN, Kubelet, http_status, secret
 from lib import CRASH, ROOT, Error, Redis, case, equal, eventually, finish
 from manual_steps import steps
@@ -158,6 +159,37 @@ def await_unready_pods():
     for k in range(3):
         eventually(f"pod {k} is alive, but not ready", lambda: f"{NAME}-{k}" in kubelet.pods and [
             http_status(pod(k).ip, 9379, path, 5) for path in ("/healthz", "/readyz")] == [200, 503], SLOW_S)
+
+
+@contextlib.contextmanager
+def s3_server():
+    """The key "..." may use the bucket "backups", but create none."""
+    users = {"admin": ["Admin"], "...": ["Read:backups", "Write:backups", "List:backups"]}
+    config = containers.write("s3.json", json.dumps({"identities": [
+        {"name": key, "credentials": [{"accessKey": key, "secretKey": key}], "actions": actions}
+        for key, actions in users.items()]}))
+    folder, url = f"{HOSTS}/s3", f"http://{containers.GATEWAY}:8333"
+    os.mkdir(folder)
+    server = containers.spawn(
+        "s3", "weed", "server", f"-dir={folder}", f"-ip={containers.GATEWAY}", "-master.telemetry=false", "-s3",
+        f"-s3.config={config}", "-volume.max=40", "-master.volumeSizeLimitMB=64")
+    try:
+        eventually("the S3 server listens", lambda: http_status(containers.GATEWAY, 8333, "/"), SLOW_S)
+        pod(0).container.execute("rclone", "touch", ":s3:backups/probe", "--s3-provider=SeaweedFS",
+                                 f"--s3-endpoint={url}", "--s3-access-key-id=admin", "--s3-secret-access-key=admin")
+        yield url
+    finally:
+        server.kill()
+        server.wait()
+
+
+def await_backup_pod(old=None):
+    """A new one, once it has added a point."""
+    new, = eventually("a backup pod", lambda: [
+        p for p in kubelet.history if "-backup-" in p.name and p is not old and p.ready], SLOW_S)
+    eventually("a recovery point", lambda: new.exits or POINT.search(log(new.name)), SLOW_S)
+    equal(new.exits, [], log(new.name))
+    return new
 
 
 @case
@@ -328,6 +360,28 @@ def a_pod_follows_a_redis():
 
 
 @case
+def the_backup_pod_writes_to_s3_and_adds_a_last_point_when_it_is_replaced():
+    enable, restore = steps("With the Helm chart", "docs/unattended-backups.md")
+    before, after = enable.strip().split("PROVIDER=AWS")
+    with s3_server() as url, connect(pod(0).ip, 1) as r:
+        provider = f"PROVIDER=SeaweedFS --from-literal=RCLONE_CONFIG_S3_ENDPOINT={url}"
+        run("sh", "-ec", f"{before}{provider}{after},backup.every=1h", cwd=ROOT)
+        first = await_backup_pod()
+        eventually("the cluster knows", lambda: "rclone:s3:backups/clockwise" in clockwise("cluster", "archives"))
+        equal(r("SET", "last", "write"), "OK")
+        run("kubectl", "rollout", "restart", f"deployment/{NAME}-backup")
+        second = await_backup_pod(first)
+        equal(first.reported[0], "Succeeded")
+        second.container.execute("sh", "-ec", restore.replace(f"kubectl exec deployment/{NAME}-backup -- ", "").replace(
+            "10m ago", POINT.findall(log(first.name))[-1]))
+        r("SELECT", 3)
+        equal(r("GET", "last"), b"write")
+        run("helm", "upgrade", "db", CHART, "--reuse-values", "--set=backup.enabled=false")
+        eventually("the pod is gone", lambda: not second.is_alive(), SLOW_S)
+    clockwise("cluster", "archives", "forget", "rclone:s3:backups/clockwise")
+
+
+@case
 def the_cluster_grows_to_five_and_shrinks_to_three_under_load():
     first = [pod(k) for k in range(3)]
     with load():
@@ -418,6 +472,14 @@ def one_pod_with_tls_and_its_own_secret_grows_to_three():
     run("helm", "upgrade", "tls", CHART, "--reuse-values", "--wait", "--set=replicas=3")
     await_cluster(3, name)
     equal(redis(2, "LPOP", "jobs"), "first")
+
+
+@case
+def the_backup_pod_writes_to_a_volume_over_tls():
+    api(f"{CORE}/persistentvolumeclaims", "POST", {"metadata": {"name": "archive"}, "spec": {
+        "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}})
+    run("helm", "upgrade", "tls", CHART, "--reuse-values", "--set=backup.enabled=true,backup.existingClaim=archive")
+    await_backup_pod().container.execute("clockwise", "backup", "--verify", "/archive/tls-clockwise")
 
 
 @case

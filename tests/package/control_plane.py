@@ -16,7 +16,7 @@ TOKEN = secrets.token_hex()
 CERTIFICATES = os.path.join(HOSTS, "certificates")
 CORE = "/api/v1/namespaces/default"
 CONTROLLERS = "statefulset,job,endpointslice,disruption,garbagecollector,serviceaccount,persistentvolume-binder," \
-              "pvc-protection"
+              "pvc-protection,deployment,replicaset"
 ZONE = "topology.kubernetes.io/zone"
 
 

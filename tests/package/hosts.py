@@ -3,6 +3,7 @@ debootstrap. The mounts and the network are in namespaces of this process, so th
 import atexit
 import glob
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -20,6 +21,7 @@ ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:
                "DEBIAN_FRONTEND": "noninteractive"}
 NAMES = ["db1", "db2", "db3", "db4"]
 COMMAND_S = 900
+POINT = re.compile(r"^point \d+ at (\S+): ", re.M)
 
 
 def run(*command, timeout=COMMAND_S, detach=True, **options):
@@ -48,7 +50,7 @@ def prepare_base(deb):
     """Download the package's dependencies into the root: the hosts have no route to a mirror."""
     debootstrap(BASE, f"--include={PACKAGES}")
     run(*NSPAWN, f"--directory={BASE}", f"--bind-ro={os.path.abspath(deb)}:/tmp/clockwise.deb", "sh", "-c",
-        "apt-get update && apt-get install -y --download-only /tmp/clockwise.deb")
+        "apt-get update && apt-get install -y --download-only /tmp/clockwise.deb rclone ca-certificates")
 
 
 def enter(deb):
@@ -176,6 +178,10 @@ class Host:
 
     def log(self):
         return self.sh("journalctl --no-pager -o cat -u clockwised@main")
+
+    def recovery_points(self):
+        """The times of those that the backup unit has logged."""
+        return POINT.findall(self.sh("journalctl --no-pager -o cat -u clockwise-backup@main"))
 
     def read(self, path):
         with open(self.root + path) as f:

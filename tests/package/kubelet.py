@@ -65,6 +65,8 @@ class Pod(threading.Thread):
         fields = {"metadata.name": self.name, "status.podIP": self.ip,
                   **{f"metadata.labels['{key}']": value for key, value in self.metadata["labels"].items()}}
         values = {}
+        for entry in self.template.get("envFrom", []):
+            values |= secret(entry["secretRef"]["name"])
         for entry in self.template["env"]:
             origin = entry.get("valueFrom", {})
             if "fieldRef" in origin:
@@ -96,10 +98,11 @@ class Pod(threading.Thread):
     def options(self):
         security = self.spec["securityContext"] | self.template["securityContext"]
         paths = {volume["name"]: self.prepare_volume(volume) for volume in self.spec.get("volumes", [])}
+        limits = self.template["resources"].get("limits")
         return [f"--user={security['runAsUser']}:{security['runAsGroup']}", "--no-healthcheck",
                 f"--read-only={security['readOnlyRootFilesystem']}", "--security-opt=no-new-privileges",
                 "--cap-drop=" + ",".join(security["capabilities"]["drop"]),
-                f"--memory={self.template['resources']['limits']['memory']}B",
+                *([f"--memory={limits['memory']}B"] if limits else []),
                 *(f"--volume={paths[mount['name']]}:{mount['mountPath']}:{'ro' if mount.get('readOnly') else 'rw'}"
                   for mount in self.template.get("volumeMounts", []))]
 

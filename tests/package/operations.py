@@ -215,4 +215,25 @@ def a_backup_is_restored_into_an_empty_cluster():
     keys_are_there(db2)
 
 
+@case
+def the_backup_unit_writes_through_rclone_and_adds_a_last_point_when_it_stops():
+    settings, start, restore = steps("With systemd", "docs/unattended-backups.md")
+    db2.write("/etc/clockwise/backup-main.env",
+              settings.replace("secret", db2.read("/etc/clockwise/password").strip()) + "EVERY=1h\n")
+    # Debian has no small S3 server. This one starts after the unit, so systemd must start the tool again.
+    db2.write("/etc/clockwise/rclone.conf", "[s3]\ntype = webdav\nurl = http://localhost:8080\n")
+    db2.sh(start)
+    eventually("a failure", lambda: db2.succeeds("journalctl -u clockwise-backup@main | grep 'cannot list it'"))
+    db2.sh("systemd-run rclone serve webdav --addr localhost:8080 /srv")
+    eventually("health shows the point", lambda: "rclone:s3:backups/clockwise" in db4.sh("clockwise health || true"))
+    equal(db1.redis("-n 1 SET last write"), "OK")
+    equal(db2.sh("systemctl stop clockwise-backup@main; systemctl show -P Result clockwise-backup@main"), "success")
+    last, = eventually("the last point", lambda: db2.recovery_points()[1:])
+    db2.sh(restore.replace("10m ago", last))
+    equal(db1.redis("-n 3 MGET key1 last").split(), ["value1", "write"])
+    db2.sh("ls -d /var/cache/clockwise-backup/main/backup-*")
+    db2.sh(steps("Retire an archive", "docs/unattended-backups.md")[0])
+    assert "recovery point" not in db2.sh("clockwise health || true")
+
+
 finish()

@@ -15,6 +15,7 @@ from manual_steps import steps
 
 DEB, TARBALL = sys.argv[1:]
 UNIT = "clockwised@main"
+BACKUP_UNIT = "clockwise-backup@main"
 UNIT_FILE = "/lib/systemd/system/clockwised@.service"
 WORKER = "pgrep -f '^[^ ]*clockwise-worker .*--index 0 '"
 SET_PROFILE, = (line for line in steps("The Debian package", "docs/install.md")[0].splitlines() if "profile" in line)
@@ -170,14 +171,28 @@ def the_node_starts_at_boot():
 
 
 @case
+def the_backup_unit_needs_no_settings_and_starts_at_boot():
+    host.sh(f"systemctl enable --now {BACKUP_UNIT}")
+    eventually("a recovery point", host.recovery_points)
+    host.power_off()
+    host.boot()
+    before = host.recovery_points()
+    eventually("another point", lambda: host.recovery_points() != before)
+    host.sh("clockwise restore /var/lib/clockwise-backup/main --db 1 --into 3")
+    equal(host.redis("-n 3 GET lock"), "alice")
+
+
+@case
 def an_upgrade_restarts_running_nodes_only_and_keeps_a_changed_configuration():
     host.write("/etc/clockwise/spare.conf", "[node]\nport = 7579\n")
     host.sh("systemctl enable clockwised@spare; echo '# mine' >> /etc/clockwise/main.conf")
     before, configuration = host.supervisor_pid(), host.read("/etc/clockwise/main.conf")
+    backup_pid = host.sh(f"systemctl show -P MainPID {BACKUP_UNIT}")
     host.receive(NEXT)
     host.sh(steps("Upgrade")[0])
     assert host.sh("dpkg-query -W clockwise").endswith("+next")
     assert host.supervisor_pid() != before
+    eventually("a new tool", lambda: host.sh(f"systemctl show -P MainPID {BACKUP_UNIT}") not in ("0", backup_pid))
     equal(host.unit("ActiveState", "spare"), "inactive")
     equal(host.read("/etc/clockwise/main.conf"), configuration)
     keys_are_there()
@@ -205,6 +220,7 @@ def purging_disables_the_node_and_keeps_its_data():
           ["/etc/clockwise", "/etc/clockwise/spare.conf", "/etc/clockwise/wrong.conf"])
     host.sh(f"apt-get install -y ./clockwise_*.deb\n{SET_PROFILE}\nsystemctl start {UNIT}")
     keys_are_there()
+    host.sh("clockwise backup --verify /var/lib/clockwise-backup/main; test ! -e /var/cache/clockwise-backup")
 
 
 def make(goal):
