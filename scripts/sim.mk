@@ -1,5 +1,5 @@
 # The simulator compiles base/ and core/ on its own, because planted bugs exist only in its build.
-SIM_SRC := $(call folder,base core tests/sim tests/group) tests/raft/timeline.c workers/script/script_stack.c
+SIM_SRC := $(call folder,base core tests/sim tests/group) tests/raft/timeline.c
 SIM_OBJ := $(patsubst %.c,$(BUILD)/obj-sim/%.o,$(SIM_SRC))
 
 # tests/group lets the allocations of these files fail.

@@ -8,6 +8,7 @@
  * With '%' it has one shard, which the script can split. */
 #include "base/check.h"
 #include "base/err.h"
+#include "base/fiber.h"
 #include "base/rand.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/dispatch/group_dispatch.h"
@@ -15,7 +16,6 @@
 #include "core/linearizable/shard/shard_request.h"
 #include "core/protocol.h"
 #include "tests/group/memory_disk.h"
-#include "workers/script/script_stack.h"
 
 #include <stdlib.h>
 
@@ -60,7 +60,7 @@ struct replica {
 
 /* A request across shards, on a stack of its own. */
 struct runner {
-    struct script_stack *stack;
+    struct fiber *stack;
     const struct data_keyspace *keyspace;
     struct buf *effects;
     struct slice request;
@@ -173,7 +173,7 @@ static int resume_request(void *context, struct group_id group, bool cancel)
     struct runner *r = runner_of(context, group);
 
     r->cancelled = cancel;
-    return script_stack_enter(r->stack) ? r->result : GROUP_SUSPENDED;
+    return fiber_enter(r->stack) ? r->result : GROUP_SUSPENDED;
 }
 
 static int start_request(void *context, struct group_id group, const struct data_keyspace *keyspace,
@@ -184,7 +184,7 @@ static int start_request(void *context, struct group_id group, const struct data
         return data_request_execute(keyspace, effects, request, flags & GROUP_WRITE, reply);
     struct runner *r = runner_of(context, group);
 
-    *r = (struct runner){r->stack != NULL ? r->stack : script_stack_new(run_request, r),
+    *r = (struct runner){r->stack != NULL ? r->stack : fiber_new(run_request, r),
                          keyspace,
                          effects,
                          request,
@@ -198,7 +198,7 @@ static int suspend_request(void *context, struct group_id group)
 {
     struct runner *r = runner_of(context, group);
 
-    script_stack_pause(r->stack);
+    fiber_pause(r->stack);
     return r->cancelled ? -ERR_CLOSED : DATA_PAUSED;
 }
 

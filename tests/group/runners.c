@@ -2,12 +2,12 @@
  * have one too. A request is suspended whenever it lacks a row. */
 #include "tests/group/world.h"
 
-#include "workers/script/script_stack.h"
+#include "base/fiber.h"
 
 #include <stdlib.h>
 
 struct runner {
-    struct script_stack *stack;
+    struct fiber *stack;
     struct runner *next_idle;
     const struct data_keyspace *keyspace;
     struct buf *effects;
@@ -60,7 +60,7 @@ int runners_start(struct worker *w, struct group_id runner, const struct data_ke
 
     ASSERT(r != NULL);
     idle = r->next_idle;
-    *r = (struct runner){.stack = r->stack != NULL ? r->stack : script_stack_new(run, r),
+    *r = (struct runner){.stack = r->stack != NULL ? r->stack : fiber_new(run, r),
                          .keyspace = keyspace,
                          .effects = effects,
                          .request = request,
@@ -91,7 +91,7 @@ int runners_resume(struct worker *w, struct group_id runner, bool cancel)
     if (!cancel || r->until_ms == 0) {
         r->until_ms = 0;
         r->inside = true;
-        ended = script_stack_enter(r->stack);
+        ended = fiber_enter(r->stack);
         r->inside = false;
     }
     if (!ended)
@@ -109,7 +109,7 @@ int runners_suspend(void *worker, struct group_id runner)
 
     if (!r->inside || r->cancelled)
         world_fail("contract: a request is suspended although it does not run, or is cancelled");
-    script_stack_pause(r->stack);
+    fiber_pause(r->stack);
     if (r->group < GROUPS) /* the history needs the time of this transaction */
         world.time_ms = time_ms;
     return r->cancelled ? -ERR_CLOSED : DATA_PAUSED;
@@ -119,6 +119,6 @@ void runners_free(void)
 {
     for (struct runner *r; (r = idle) != NULL; free(r)) {
         idle = r->next_idle;
-        script_stack_free(r->stack);
+        fiber_free(r->stack);
     }
 }

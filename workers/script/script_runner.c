@@ -3,6 +3,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/fiber.h"
 #include "base/number.h"
 #include "core/catalog/catalog_library.h"
 #include "core/linearizable/data/data_call.h"
@@ -14,7 +15,6 @@
 #include "workers/client/call.h"
 #include "workers/script/script_predict.h"
 #include "workers/script/script_shebang.h"
-#include "workers/script/script_stack.h"
 #include "workers/script/script_vm.h"
 
 #include <ctype.h>
@@ -43,7 +43,7 @@
 
 struct script_runner {
     const struct engine *engine;
-    struct script_stack *stack;
+    struct fiber *stack;
     struct script_vm *vm;
     struct buf rules;      /* of `user` */
     struct acl_user *user; /* NULL: it may do everything */
@@ -83,7 +83,7 @@ uint64_t script_runner_execution_ns(void)
 /* In a script's command this runs on the interpreter's stack, which is then suspended with the request's. */
 static void leave_stack(struct script_runner *r)
 {
-    script_stack_pause(r->stack);
+    fiber_pause(r->stack);
     r->slice_started_us = clock_mono_us();
 }
 
@@ -716,7 +716,7 @@ struct script_runner *script_runner_new(const struct engine *engine, int wake_fd
         return NULL;
     r->engine = engine;
     r->vm = script_vm_new(wake_fd);
-    r->stack = script_stack_new(run_request, r);
+    r->stack = fiber_new(run_request, r);
     if (r->vm != NULL && r->stack != NULL)
         return r;
     script_runner_free(r);
@@ -728,7 +728,7 @@ void script_runner_free(struct script_runner *r)
     if (r->vm != NULL)
         script_vm_free(r->vm);
     if (r->stack != NULL)
-        script_stack_free(r->stack);
+        fiber_free(r->stack);
     acl_user_unref(r->user);
     buf_free(&r->rules);
     free(r);
@@ -759,7 +759,7 @@ int script_runner_resume(struct script_runner *r, bool cancel)
     if (cancel && r->txn != NULL)
         data_script_fail(r->txn, -ERR_CLOSED, SCRIPT_TOO_LONG);
     running = r;
-    r->suspended = !script_stack_enter(r->stack);
+    r->suspended = !fiber_enter(r->stack);
     running = NULL;
     return r->suspended ? GROUP_SUSPENDED : r->result;
 }

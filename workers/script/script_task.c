@@ -9,7 +9,7 @@
 
 #include "base/check.h"
 #include "base/cpu.h"
-#include "workers/script/script_stack.h"
+#include "base/fiber.h"
 
 #include <errno.h>
 #include <pthread.h>
@@ -21,7 +21,7 @@
 enum owner { LOOP, THREAD, DETACHED };
 
 struct script_task {
-    struct script_stack *stack;
+    struct fiber *stack;
     pthread_t thread;
     sem_t handed_over;
     int wake_fd;
@@ -38,7 +38,7 @@ static void run_on_thread(struct script_task *t)
 
     t->on_thread = true;
     do {
-        if (script_stack_enter(t->stack)) {
+        if (fiber_enter(t->stack)) {
             t->finished = true;
             t->owner = LOOP;
             return;
@@ -73,12 +73,12 @@ struct script_task *script_task_new(void (*run)(void *arg), void *arg, int wake_
         return NULL;
     t->wake_fd = wake_fd;
     t->finished = true;
-    t->stack = script_stack_new(run, arg);
+    t->stack = fiber_new(run, arg);
     sem_init(&t->handed_over, 0, 0);
     if (t->stack != NULL && pthread_create(&t->thread, NULL, serve, t) == 0)
         return t;
     if (t->stack != NULL)
-        script_stack_free(t->stack);
+        fiber_free(t->stack);
     free(t);
     return NULL;
 }
@@ -89,7 +89,7 @@ void script_task_free(struct script_task *t)
     sem_post(&t->handed_over);
     pthread_join(t->thread, NULL);
     sem_destroy(&t->handed_over);
-    script_stack_free(t->stack);
+    fiber_free(t->stack);
     free(t);
 }
 
@@ -108,7 +108,7 @@ void script_task_enter(struct script_task *t)
 {
     ASSERT(t->owner == LOOP);
     t->on_thread = t->wants_thread = false;
-    t->finished = script_stack_enter(t->stack);
+    t->finished = fiber_enter(t->stack);
     if (t->wants_thread) {
         t->owner = THREAD;
         sem_post(&t->handed_over);
@@ -130,7 +130,7 @@ void script_task_detach(struct script_task *t)
 
 void script_task_pause(struct script_task *t)
 {
-    script_stack_pause(t->stack);
+    fiber_pause(t->stack);
 }
 
 void script_task_move_to_thread(struct script_task *t)

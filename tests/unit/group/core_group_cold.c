@@ -11,9 +11,9 @@
 #include "core/protocol.h"
 
 /* NOLINTBEGIN(bugprone-suspicious-include) */
+#include "base/fiber.h"
 #include "tests/group/memory_disk.c"
 #include "tests/group/memory_items.c"
-#include "workers/script/script_stack.c"
 /* NOLINTEND(bugprone-suspicious-include) */
 
 #include <setjmp.h>
@@ -124,7 +124,7 @@ static void on_reply(void *context, uint64_t token, int status, struct slice rep
 
 /* A script is an ordinary request that is suspended before it begins. */
 static struct {
-    struct script_stack *stack;
+    struct fiber *stack;
     const struct data_keyspace *keyspace;
     struct buf *effects;
     struct slice request;
@@ -147,7 +147,7 @@ static int on_resume(void *context, struct group_id group, bool cancel)
     if (host.now_ms < runner.until_ms)
         return cancel ? -ERR_CLOSED : GROUP_SUSPENDED;
     runner.cancelled = cancel;
-    return script_stack_enter(runner.stack) ? runner.result : GROUP_SUSPENDED;
+    return fiber_enter(runner.stack) ? runner.result : GROUP_SUSPENDED;
 }
 
 static int on_script(void *context, struct group_id group, const struct data_keyspace *keyspace,
@@ -166,7 +166,7 @@ static int on_suspend(void *context, struct group_id group)
 {
     (void)context, (void)group;
     assert_false(host.deferring);
-    script_stack_pause(runner.stack);
+    fiber_pause(runner.stack);
     return runner.cancelled ? -ERR_CLOSED : DATA_PAUSED;
 }
 
@@ -266,7 +266,7 @@ static int begin(void **state)
     (void)state;
     memset(&host, 0, sizeof host);
     memset(connections, 0, sizeof connections);
-    runner.stack = script_stack_new(run_request, NULL);
+    runner.stack = fiber_new(run_request, NULL);
     view.members[0] = (struct member){.id.b = {1}, .workers = 1, .protocol = PROTOCOL_NEWEST};
     ring_index_build(&view, view.n, &index);
     assert_int_equal(raft_bootstrap(&(struct raft_member){.node = view.members[0].id, .voter = 1},
@@ -291,7 +291,7 @@ static int end(void **state)
 {
     (void)state;
     group_dispatch_close(host.set);
-    script_stack_free(runner.stack);
+    fiber_free(runner.stack);
     memory_disk_free(host.memory);
     return 0;
 }

@@ -1,5 +1,5 @@
 /* A second stack, on ucontext. */
-#include "workers/script/script_stack.h"
+#include "base/fiber.h"
 
 #include "base/check.h"
 
@@ -30,7 +30,7 @@ struct side {
     void *fiber;
 };
 
-struct script_stack {
+struct fiber {
     void (*run)(void *arg);
     void *arg;
     void *memory;
@@ -39,7 +39,7 @@ struct script_stack {
 };
 
 /* makecontext() cannot pass a pointer. */
-static _Thread_local struct script_stack *entered;
+static _Thread_local struct fiber *entered;
 
 static void arrive(void *fake, struct side *from)
 {
@@ -65,13 +65,13 @@ static void switch_to(struct side *here, struct side *there)
 
 static void serve(void)
 {
-    struct script_stack *s = entered;
+    struct fiber *s = entered;
 
     arrive(NULL, &s->outside);
     for (;;) {
         s->run(s->arg);
         s->finished = true;
-        script_stack_pause(s);
+        fiber_pause(s);
     }
 }
 
@@ -81,9 +81,9 @@ __attribute__((noinline)) static int initialize(ucontext_t *context)
     return getcontext(context);
 }
 
-struct script_stack *script_stack_new(void (*run)(void *arg), void *arg)
+struct fiber *fiber_new(void (*run)(void *arg), void *arg)
 {
-    struct script_stack *s = calloc(1, sizeof *s);
+    struct fiber *s = calloc(1, sizeof *s);
 
     if (s == NULL || (s->memory = aligned_alloc(GUARD_BYTES, GUARD_BYTES + STACK_BYTES)) == NULL ||
         initialize(&s->inside.context) != 0 || mprotect(s->memory, GUARD_BYTES, PROT_NONE) != 0) {
@@ -106,7 +106,7 @@ struct script_stack *script_stack_new(void (*run)(void *arg), void *arg)
     return s;
 }
 
-void script_stack_free(struct script_stack *s)
+void fiber_free(struct fiber *s)
 {
     ASSERT(s->finished);
     if (__tsan_destroy_fiber != NULL)
@@ -116,7 +116,7 @@ void script_stack_free(struct script_stack *s)
     free(s);
 }
 
-bool script_stack_enter(struct script_stack *s)
+bool fiber_enter(struct fiber *s)
 {
     entered = s;
     s->finished = false;
@@ -124,7 +124,7 @@ bool script_stack_enter(struct script_stack *s)
     return s->finished;
 }
 
-void script_stack_pause(struct script_stack *s)
+void fiber_pause(struct fiber *s)
 {
     switch_to(&s->inside, &s->outside);
 }
