@@ -12,9 +12,13 @@
 
 #include <stdlib.h>
 
-_Static_assert(LIMIT_CLIENT_REQUESTS < UINT16_MAX, "places are numbers of 16 bits");
+_Static_assert(LIMIT_CLIENT_REQUESTS + KEY_ORDER_SHARED < UINT16_MAX,
+               "places are numbers of 16 bits");
 
 #define ORPHAN_RETRY_US 1000 /* while the engine is busy */
+
+/* A shared queue has this bit and its round in place of a connection's id. */
+#define SHARED ((uint64_t)1 << 63)
 
 /* --- keys --- */
 
@@ -24,7 +28,7 @@ static uint16_t *bucket_of(struct key_order *o, uint64_t conn_id, uint64_t hash)
 }
 
 /* The entry of a connection's key, a new one if nothing of it is under way. There is room: each request
- * has one at most. */
+ * has one at most, and one shared queue. */
 static struct key_use *enter(struct key_order *o, uint64_t conn_id, struct slice key)
 {
     uint64_t hash = hash64(key.data, key.len);
@@ -37,7 +41,7 @@ static struct key_use *enter(struct key_order *o, uint64_t conn_id, struct slice
         at = o->free;
         o->free = o->use[at].next;
     } else {
-        ASSERT(o->taken < LIMIT_CLIENT_REQUESTS);
+        ASSERT(o->taken < LIMIT_CLIENT_REQUESTS + KEY_ORDER_SHARED);
         at = ++o->taken;
     }
     o->use[at] = (struct key_use){.conn_id = conn_id, .hash = hash, .next = *bucket};
@@ -114,7 +118,7 @@ static inline void end(struct clients *c, struct key_use *use)
         return;
     }
     struct conn *conn = use->first->pending->conn;
-    if (conn == NULL) {
+    if (conn == NULL || use->conn_id & SHARED) {
         add_orphan_turn(c, use, 0);
         return;
     }
@@ -163,6 +167,7 @@ static struct key_wait *wait_behind(struct conn *conn, struct key_use *use, stru
                                     uint64_t token, size_t bytes)
 {
     struct key_order *o = &conn->clients->order;
+    struct key_waits *waits = use->conn_id & SHARED ? &o->orphans : &conn->waits;
     size_t size = sizeof(struct key_wait) + bytes;
     struct key_wait *w = o->bytes + size <= LIMIT_CLIENT_WAITING ? malloc(size) : NULL;
 
@@ -180,8 +185,8 @@ static struct key_wait *wait_behind(struct conn *conn, struct key_use *use, stru
         use->first = w;
     use->last = w;
     o->bytes += size;
-    conn->waits.bytes += size;
-    conn->waits.count++;
+    waits->bytes += size;
+    waits->count++;
     conn->reads -= p->read; /* nothing can come of it yet */
     return w;
 }
@@ -255,28 +260,62 @@ int key_order_put(const struct call *call, struct pending *p, uint64_t token,
     return keep_put(call, use, p, token, put);
 }
 
+/* Was the key's last update another connection's? */
+static bool is_contended(struct key_order *o, const struct key_use *use)
+{
+    struct key_update *last = &o->recent[use->hash % KEY_ORDER_RECENT];
+    bool contended = last->hash == use->hash && last->conn_id != use->conn_id;
+
+    *last = (struct key_update){use->hash, use->conn_id};
+    return contended;
+}
+
+static bool share_update(const struct call *call, struct pending *p, uint64_t token,
+                         const struct msg_PUT *put)
+{
+    struct key_order *o = &call->clients->order;
+
+    if (p->read || put->value.len > UPDATE_BATCH_BYTES / 16)
+        return false;
+    struct key_use *shared = enter(o, SHARED | o->round, put->key);
+    bool kept = keep_put(call, shared, p, token, put) == 0;
+
+    if (shared->first == NULL)
+        leave(o, shared);
+    else if (!shared->in_turn)
+        add_orphan_turn(call->clients, shared, 0);
+    return kept;
+}
+
 int key_order_update(const struct call *call, struct pending *p, uint64_t token,
                      const struct msg_PUT *put)
 {
     struct conn *conn = call->conn;
+    struct key_order *o = &call->clients->order;
 
-    if (conn->waits.expects_batch && conn->waits.write_barriers == 0) {
-        struct key_use *use = enter(&call->clients->order, conn->id, put->key);
+    if (conn->waits.write_barriers > 0)
+        return -ERR_AGAIN;
+    struct key_use *use = enter(o, conn->id, put->key);
 
-        if (use->first == NULL && use->running == 0 && keep_put(call, use, p, token, put) == 0) {
-            add_turn(&conn->waits, use);
-            clients_dirty(call->clients, conn);
-            return 0;
-        }
+    if (use->first != NULL || use->running > 0)
+        return key_order_put(call, p, token, put);
+    if (conn->waits.expects_batch && keep_put(call, use, p, token, put) == 0) {
+        add_turn(&conn->waits, use);
+        clients_dirty(call->clients, conn);
+        return 0;
     }
-    return key_order_put(call, p, token, put);
+    begin(o, use, token, true);
+    if (!is_contended(o, use) || !share_update(call, p, token, put))
+        return give_put(call->engine, use, token, put);
+    use->coordinator = COORD_UNORDERED;
+    return 0;
 }
 
 void key_order_answer_first(struct clients *c, struct key_use *use,
                             const struct coord_reply *answer)
 {
     struct key_wait *w = use->first;
-    struct conn *conn = w->pending->conn;
+    struct conn *conn = use->conn_id & SHARED ? NULL : w->pending->conn;
     uint64_t token = w->token;
 
     use->first = w->next;
@@ -481,6 +520,7 @@ static void discard(struct clients *c, struct key_waits *waits, struct key_wait 
 /* Returns false if the engine is busy. */
 static bool advance_orphans(struct clients *c, struct key_use *use)
 {
+    bool is_ordered = !(use->conn_id & SHARED);
     struct key_wait *w;
 
     while ((w = use->first) != NULL && is_free_for(c->engine, use, w->write ? &w->put : NULL)) {
@@ -496,10 +536,12 @@ static bool advance_orphans(struct clients *c, struct key_use *use)
             return false;
         if (rc == 0)
             continue;
-        begin(&c->order, use, w->token, true);
+        if (is_ordered)
+            begin(&c->order, use, w->token, true);
         rc = ask(c, use, w);
         if (rc == -ERR_BUSY) {
-            key_order_ended(c, w->token);
+            if (is_ordered)
+                key_order_ended(c, w->token);
             return false;
         }
         if (rc != 0)
@@ -515,6 +557,7 @@ static void run_orphans(void *arg)
     struct clients *c = arg;
     struct key_use *use = c->order.orphans.first, *next;
 
+    c->order.round++;
     c->order.orphans.first = c->order.orphans.last = NULL;
     for (; use != NULL; use = next) {
         bool taken = advance_orphans(c, use);

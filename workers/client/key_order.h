@@ -12,6 +12,9 @@
  * A write that depends on the old value waits for a read at its coordinator (core/coord/coord_rmw.h), where others could
  * overtake it. So it runs alone, or in a batch with the requests behind it (update_batch.h).
  *
+ * Connections that update the same key also share batches. Such an update counts as running for its connection, and waits for
+ * the end of the turn in a *shared* queue, which belongs to no connection.
+ *
  * Bounds: whatever waits has its place among the requests of the worker's clients, and all copies
  * together take LIMIT_CLIENT_WAITING. Where there is no room, the connection stops until it has its
  * answers. Used by workers; one thread. */
@@ -26,6 +29,8 @@
 #include <stdbool.h>
 
 #define KEY_ORDER_BUCKETS (2 * LIMIT_CLIENT_REQUESTS)
+#define KEY_ORDER_SHARED  LIMIT_CLIENT_REQUESTS
+#define KEY_ORDER_RECENT  64
 
 struct call;
 struct clients;
@@ -64,10 +69,14 @@ struct key_order {
     uint16_t of[LIMIT_CLIENT_REQUESTS + PENDING_FOR_GROUPS];
     uint16_t free, taken;
     size_t bytes;                   /* that copies take */
-    struct key_waits orphans;       /* writes of closed connections */
+    struct key_waits orphans;       /* writes of closed connections, and shared queues */
     struct loop_timer orphan_timer; /* armed while one of them may start */
     struct buf batch;               /* scratch space of update_batch.c */
-    struct key_use use[LIMIT_CLIENT_REQUESTS + 1];
+    uint64_t round;                 /* of the shared queues that still take updates */
+    struct key_update {
+        uint64_t hash, conn_id;
+    } recent[KEY_ORDER_RECENT]; /* the last updates, by the hash of their key */
+    struct key_use use[LIMIT_CLIENT_REQUESTS + KEY_ORDER_SHARED + 1];
 };
 
 /* Give a request of p's to the engine, or keep it until its turn comes; its answer comes through

@@ -51,6 +51,25 @@ def so_do_reads_expiries_and_transactions_between_the_writes() -> None:
 
 
 @case
+def so_do_connections_and_each_keeps_its_order() -> None:
+    clients = [cluster.redis(1) for _ in range(60)]
+    for client in clients:
+        client("PING")
+    r("HSET", "hot", "n", 0)
+    before = total(cluster, "puts_coordinated")
+    r("CLIENT", "PAUSE", 60_000, "WRITE")  # so that the writes start together
+    for i, client in enumerate(clients):
+        client.send(*(("SADD", "hot", "m") if i % 20 == 19 else ("HINCRBY", "hot", "n", 1)))
+        client.send("HGET", "hot", "n")
+    r("CLIENT", "UNPAUSE")
+    replies = [(client.read_inner(), int(client.read())) for client in clients]
+    counts = [(own, seen) for own, seen in replies if not isinstance(own, Error)]
+    equal(sorted(own for own, _ in counts), list(range(1, 58)))
+    assert all(own <= seen for own, seen in counts), counts
+    assert total(cluster, "puts_coordinated") - before <= 20
+
+
+@case
 def replies_and_statistics_equal_those_of_single_commands() -> None:
     choices: list[Command] = [
         *[("HINCRBY", "f", 1), ("HSET", "g", "x"), ("HINCRBY", "g", 1), ("HDEL", "f", "g"), ("HGETALL",)] * 3,
