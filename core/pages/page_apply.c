@@ -12,11 +12,16 @@
 /* What a child counts toward the size of its branch. Its real size changes with its count. */
 #define CHILD_BYTES 64
 
+/* A branch with very long keys ends sooner: at every second child, and then at once. */
+#define LONG_KEYS_BYTES ((size_t)32 << 10)
+#define MOST_KEYS_BYTES ((size_t)12 << 20)
+
 /* The unfinished page of one level. */
 struct level {
     struct buf bytes;
     uint32_t len;
     size_t last_entry; /* its offset */
+    size_t key_bytes;
     uint64_t count, removed_ms;
 };
 
@@ -47,6 +52,8 @@ static bool ends_page(const struct builder *b, unsigned level, struct slice key)
     size_t size = level == 0 ? buf_len(&l->bytes) : l->len * child;
     size_t added = level == 0 ? size - l->last_entry : child;
 
+    if (level > 0 && l->len > 1 && l->len < PAGE_ENTRIES && l->key_bytes > LONG_KEYS_BYTES)
+        return l->key_bytes > MOST_KEYS_BYTES || hash64_seed(key.data, key.len, level) % 2 == 0;
     if (size < half)
         return false;
     return l->len == PAGE_ENTRIES || hash64_seed(key.data, key.len, level) % half < added;
@@ -60,6 +67,7 @@ static int append(struct builder *b, unsigned level, const struct page_entry *en
 
     b->height = (unsigned)max_u64(b->height, level + 1);
     l->last_entry = buf_len(&l->bytes);
+    l->key_bytes += entry->key.len;
     l->count += entry->count;
     l->removed_ms = page_earlier(l->removed_ms, entry->removed_ms);
     return rc != 0 ? rc : page_entry_append(&l->bytes, entry);
