@@ -110,9 +110,10 @@ int large_patch_arrives(struct coord *c, const struct object *patch)
     struct position pos = position_of(content->key);
     uint32_t partition = large_partition(c, &pos);
 
-    /* Behind the horizon, the key may have been deleted and purged since. */
-    coord_standing(c, partition, &horizon_ms);
-    if (!ring_keeps(c->index, partition, c->view->self) ||
+    /* Behind the horizon, the key may have been deleted and purged since. A stale vnode may not write, and could
+     * never get in sync if it refused the patch. It gets the sibling from another primary. */
+    if (coord_standing(c, partition, &horizon_ms) == STANDING_AWAY ||
+        !ring_keeps(c->index, partition, c->view->self) ||
         hlc_ms(content->first.time) <= horizon_ms)
         return 0;
     rc = large_load_own(c, &pos);
