@@ -57,11 +57,12 @@ static void ask_not_stale(struct antientropyd *a, uint32_t p, uint64_t vnode)
 
 /* late: as the worker told it, or 0 (core/proto/repair.def). */
 static void ask_horizon(struct antientropyd *a, uint32_t p, uint64_t vnode, uint64_t horizon,
-                        uint64_t late)
+                        uint64_t late, uint64_t synced)
 {
     struct repair m = {
         .kind = REPAIR_SET_HORIZON,
-        .u.SET_HORIZON = {.partition = p, .vnode = vnode, .horizon = horizon, .late = late}};
+        .u.SET_HORIZON = {
+            .partition = p, .vnode = vnode, .horizon = horizon, .late = late, .synced = synced}};
 
     local_ask(a->local, p, &m, on_done, NULL);
 }
@@ -87,7 +88,7 @@ void standing_clocks(struct antientropyd *a, uint32_t partition, uint64_t vnode,
 
     if (clocks == EXCHANGE_CLOCKS_RIGHT)
         return;
-    ask_horizon(a, partition, vnode, 0, 0);
+    ask_horizon(a, partition, vnode, 0, 0, 0);
     if (clocks != EXCHANGE_CLOCKS_DIFFER)
         return;
     if (a->clocks_us == 0 || now - a->clocks_us > TOLD_US)
@@ -118,7 +119,7 @@ static void watch_clock(struct antientropyd *a)
 static void move_horizon(struct antientropyd *a, uint32_t p, const struct repair_STATE_DONE *vnode)
 {
     const struct vnode_info *v = &a->vnodes.info[p];
-    uint64_t horizon = vnode->horizon;
+    uint64_t horizon = 0;
     /* A horizon is a wall time: it takes agreements of when clocks were right. */
     uint64_t since = vnode->late > a->clocks_ms ? vnode->late : a->clocks_ms;
 
@@ -126,7 +127,8 @@ static void move_horizon(struct antientropyd *a, uint32_t p, const struct repair
         return;
     /* Each costs a commit: not where there is nothing to purge. */
     if (vnode->tombstones != 0 || horizon >= vnode->horizon + LATE_HORIZON_MS)
-        ask_horizon(a, p, vnode->vnode, horizon, vnode->late);
+        ask_horizon(a, p, vnode->vnode, horizon > vnode->horizon ? horizon : vnode->horizon,
+                    vnode->late, horizon + a->remote.conf.hint_age_ms);
 }
 
 static void ask_drop(struct antientropyd *a, uint32_t p, const struct repair_STATE_DONE *vnode)
@@ -203,7 +205,7 @@ void standing_agreed(struct antientropyd *a, uint32_t partition,
     if (!with->remote)
         horizon_agreed(&v->taken, vnode->vnode, &with->peer, with->taken_until_ms);
     if (with->learned_ms > vnode->horizon)
-        ask_horizon(a, partition, vnode->vnode, with->learned_ms, 0);
+        ask_horizon(a, partition, vnode->vnode, with->learned_ms, 0, 0);
     change_agreed(a, partition);
     /* Whether a surplus vnode may go is decided when its generation has just been compared with the local peers'. */
     if (!with->remote || !v->surplus)

@@ -240,6 +240,9 @@ void coord_set_stale_until(struct coord *c, uint64_t until_us);
 /* The store may have lost pages of large collections: check them all soon. */
 void coord_scrub_pages(struct coord *c);
 
+/* The vnode has all writes that any primary of any data centre had made by this time, allowing for clock differences. */
+void coord_note_synced(struct coord *c, uint32_t partition, uint64_t synced_ms);
+
 /* Check all pages of one key, and fetch the missing ones. false: too many keys have work, try again later. */
 bool coord_repair_pages(struct coord *c, const struct position *pos);
 

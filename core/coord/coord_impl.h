@@ -398,7 +398,9 @@ struct coord {
         struct cold_list lists[COLD_LISTS];
     } cold;
     struct large *large;
-    struct large_key *large_awaited; /* the last -ERR_COLD was for its job, and not for the disk */
+    struct large_waiters
+        *large_awaited;     /* the last -ERR_COLD was for a job, and not for the disk */
+    uint32_t large_updates; /* jobs of large_command.h */
     uint64_t large_due_us;
     struct acks acks, syncs; /* what waits for the durable LSN, and for the synced one */
     struct holds holds;

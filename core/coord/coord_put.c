@@ -557,7 +557,7 @@ static int carry_out(struct coord *c, struct job *job, struct coord_update *upda
                      c->holds.count / 2
                  ? -ERR_LIMIT
                  : -ERR_BUSY;
-    if (rc == 0 && job->is_paged)
+    if (rc == 0 && (job->is_paged || c->large_updates > 0))
         rc = large_admit(c, &place->pos, &c->mine, buf_slice(c->scratch_a));
     if (rc == -ERR_BUSY)
         return rc;

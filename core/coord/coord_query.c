@@ -3,6 +3,7 @@
 
 #include "base/number.h"
 #include "core/coord/coord_cold.h"
+#include "core/coord/large_command.h"
 #include "core/coord/large_impl.h"
 #include "core/update/update.h"
 
@@ -31,6 +32,16 @@ bool coord_query_covers(const struct object *o, struct slice dots)
 
 /* At the replica. */
 
+int coord_query_execute(struct update_key *key, struct slice request, uint64_t seed,
+                        struct resp_out *reply)
+{
+    /* After a failure of the commands, the reply is its error. */
+    update_execute(key, 1, request, false, key->state.write.now_ms, seed, reply);
+    if (buf_len(&reply->buf) > LIMIT_MERGEABLE_JOINED)
+        update_reply_too_large(&key->state, reply, -ERR_LIMIT);
+    return key->state.error;
+}
+
 static int execute(struct coord *c, const struct place *place, const struct msg_QUERY *m,
                    struct resp_out *reply)
 {
@@ -42,13 +53,11 @@ static int execute(struct coord *c, const struct place *place, const struct msg_
     int rc = large_detach(c, &copy);
 
     rc = rc != 0 ? rc : large_load_state(c, &store, false, &key.state);
-    if (rc == 0) { /* after a failure of the commands, the reply is its error */
-        update_execute(&key, 1, m->commands, false, c->wall_ms, rand_next(&c->large->rand), reply);
-        rc = key.state.error;
-    }
-    rc = large_end_command(c, &place->pos, rc);
-    if (rc == 0 && buf_len(&reply->buf) > LIMIT_MERGEABLE_JOINED)
-        update_reply_too_large(&key.state, reply, -ERR_LIMIT);
+    key.state.write.now_ms = c->wall_ms;
+    rc = rc != 0 ? rc : large_command_begin(&key, m->commands);
+    rc = rc != 0 ? rc : coord_query_execute(&key, m->commands, rand_next(&c->large->rand), reply);
+    if (rc != 0)
+        rc = large_command_fail(c, &place->pos, &key, m->commands, rc);
     if (rc == 0 && timed)
         update_reply_time(m->commands, c->host.now_ns() - started_ns, reply);
     mergeable_free(&key.state);
@@ -56,7 +65,8 @@ static int execute(struct coord *c, const struct place *place, const struct msg_
     return rc == 0 && reply->failed ? -ERR_NOMEM : rc;
 }
 
-static int serve(struct coord *c, const struct msg_QUERY *m, struct resp_out *reply)
+/* If a job has the reply, *reply points there afterwards. */
+static int serve(struct coord *c, const struct msg_QUERY *m, struct resp_out **reply)
 {
     struct place place;
     struct slice own;
@@ -66,13 +76,19 @@ static int serve(struct coord *c, const struct msg_QUERY *m, struct resp_out *re
         return -ERR_STALE;
     if (coord_standing(c, place.partition, &horizon_ms) == STANDING_AWAY)
         return -ERR_NOTWHOLE;
+    struct large_command *done = large_command_result(c, &place.pos, m->commands, 0);
+
+    if (done != NULL) {
+        *reply = &done->update.reply;
+        return done->status;
+    }
     int rc = coord_cold_load(c, place.partition, &place.pos, m->key, &own);
 
     rc = rc != 0 ? rc : object_open(&c->mine, own);
     if (rc == -ERR_NOTFOUND ||
         (rc == 0 && !coord_query_covers(&c->mine, m->dots) && !COORD_BUG(QUERY_BEHIND)))
         return -ERR_BEHIND;
-    return rc != 0 ? rc : execute(c, &place, m, reply);
+    return rc != 0 ? rc : execute(c, &place, m, *reply);
 }
 
 void coord_query_answer(struct coord *c, const struct asker *asker, const struct msg_QUERY_DONE *m)
@@ -85,18 +101,18 @@ void coord_query_answer(struct coord *c, const struct asker *asker, const struct
 
 void coord_query_serve(struct coord *c, const struct asker *asker, const struct msg_QUERY *m)
 {
-    struct resp_out reply = {0};
+    struct resp_out own = {0}, *reply = &own;
     int rc = serve(c, m, &reply);
     bool deferred =
         rc == -ERR_COLD &&
         (rc = coord_cold_defer(c, asker, &(struct cold){.kind = COLD_QUERY, .query = *m},
                                coord_deadline(c, 0))) == 0;
     struct msg_QUERY_DONE answer = {
-        .request = m->request, .status = (uint32_t)-rc, .reply = buf_slice(&reply.buf)};
+        .request = m->request, .status = (uint32_t)-rc, .reply = buf_slice(&reply->buf)};
 
     if (!deferred)
         coord_query_answer(c, asker, &answer);
-    resp_free(&reply);
+    resp_free(&own);
 }
 
 /* At the client's worker. The request holds the commands in `old`, and the dots in `context`. */

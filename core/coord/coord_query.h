@@ -26,4 +26,10 @@ void coord_query_take(struct coord *c, const struct msg_QUERY_DONE *m);
 /* A REQUEST_QUERY is due. */
 void coord_query_continue(struct coord *c, struct request *r);
 
+/* Run the commands on a state that has been loaded, and whose `write` has the time. */
+struct resp_out;
+struct update_key;
+int coord_query_execute(struct update_key *key, struct slice request, uint64_t seed,
+                        struct resp_out *reply);
+
 #endif

@@ -114,8 +114,8 @@ static int merge_objects(struct coord *c, struct slice own, const struct request
 
 static int admit(struct coord *c, const struct position *pos, const struct merged *merged)
 {
-    return merged->news &&
-                   (object_mergeable_is_paged(&c->mine) || object_mergeable_is_paged(&c->theirs))
+    return merged->news && (c->large_updates > 0 || object_mergeable_is_paged(&c->mine) ||
+                            object_mergeable_is_paged(&c->theirs))
                ? large_admit(c, pos, &c->mine, merged->object)
                : 0;
 }

@@ -2,7 +2,7 @@
 #include "core/coord/coord_update.h"
 
 #include "base/err.h"
-#include "core/coord/large.h"
+#include "core/coord/large_command.h"
 #include "core/protocol.h"
 #include "core/update/update.h"
 
@@ -25,9 +25,11 @@ static bool failed_on_page(const struct mergeable *s)
     return s->error != 0 && s->error != -ERR_LIMIT && s->error != -ERR_NOMEM;
 }
 
-static int change(struct coord *c, const struct place *place, const struct msg_PUT *put,
-                  struct update_key *key, struct coord_update *update, struct object_write *w)
+int coord_update_execute(struct coord *c, uint32_t partition, const struct msg_PUT *put,
+                         struct update_key *key, struct coord_update *update,
+                         struct object_write *w)
 {
+    const struct mergeable_write *write = &key->state.write;
     uint64_t horizon_ms;
 
     if (put->op != PUT_UPDATE) {
@@ -37,11 +39,12 @@ static int change(struct coord *c, const struct place *place, const struct msg_P
         if (update->was_empty && put->flags & PUT_KEEP_TTL)
             w->expiry_ms = 0;
         apply_plain(put, w, &key->state);
-    } else if (update_execute(key, 1, put->value, true, c->wall_ms, w->time, &update->reply) != 0 ||
+    } else if (update_execute(key, 1, put->value, true, write->now_ms, write->time,
+                              &update->reply) != 0 ||
                !key->state.changed) {
         return failed_on_page(&key->state) ? key->state.error : COORD_UNCHANGED;
     }
-    if (coord_standing(c, place->partition, &horizon_ms) != STANDING_WHOLE)
+    if (coord_standing(c, partition, &horizon_ms) != STANDING_WHOLE)
         horizon_ms = 0;
     if (c->protocol >= PROTOCOL_DROPPED_RUNS)
         mergeable_drop_own_runs(&key->state);
@@ -58,8 +61,22 @@ static uint64_t later_than(uint64_t time, uint64_t earlier)
     return time <= earlier && earlier < UINT64_MAX ? earlier + 1 : time;
 }
 
-int coord_update_apply(struct coord *c, const struct place *place, const struct msg_PUT *put,
-                       struct coord_update *update, struct object_write *w)
+/* The sibling gets the job's dot. Its time is the present, which the tombstone horizon cannot have passed. */
+static int take_result(const struct large_command *done, struct coord_update *update,
+                       struct object_write *w)
+{
+    resp_raw(&update->reply, buf_head(&done->update.reply.buf), buf_len(&done->update.reply.buf));
+    w->dot = done->write.dot;
+    w->time = w->time > done->write.time ? w->time : done->write.time;
+    w->value = done->sibling.value;
+    w->expiry_ms = done->sibling.expiry_ms;
+    w->mergeable = done->sibling.mergeable;
+    w->tombstone = done->sibling.tombstone;
+    return update->reply.failed ? -ERR_NOMEM : done->status;
+}
+
+static int apply_directly(struct coord *c, const struct place *place, const struct msg_PUT *put,
+                          struct coord_update *update, struct object_write *w)
 {
     struct update_key key = {.name = put->key, .now_ns = c->host.now_ns};
     struct page_store store = large_store(c, &place->pos);
@@ -72,18 +89,34 @@ int coord_update_apply(struct coord *c, const struct place *place, const struct 
 
     if (c->protocol >= PROTOCOL_PAGED_COLLECTIONS && c->host.page_get != NULL)
         key.state.store = &store;
-    buf_clear(&update->value);
-    resp_clear(&update->reply);
     w->time = later_than(later_than(w->time, c->mine.causal.time), key.state.expiry_time);
     key.state.write = (struct mergeable_write){w->dot, w->time, c->wall_ms};
+    if (rc == 0 && key.state.store != NULL && put->op == PUT_UPDATE)
+        rc = large_command_begin(&key, put->value);
     if (rc == 0)
-        rc = change(c, place, put, &key, update, w);
-    if (paged)
-        rc = large_end_command(c, &place->pos, rc);
+        rc = coord_update_execute(c, place->partition, put, &key, update, w);
+    if (rc < 0)
+        rc = large_command_fail(c, &place->pos, &key, put->value, rc);
     mergeable_free(&key.state);
     if (timed && rc >= 0)
         update_reply_time(put->value, c->host.now_ns() - started_ns, &update->reply);
     return rc >= 0 && update->reply.failed ? -ERR_NOMEM : rc;
+}
+
+int coord_update_apply(struct coord *c, const struct place *place, const struct msg_PUT *put,
+                       struct coord_update *update, struct object_write *w)
+{
+    const struct large_command *done = NULL;
+
+    buf_clear(&update->value);
+    resp_clear(&update->reply);
+    if (c->large_updates > 0 && large_command_await_update(c, &place->pos) != 0)
+        return -ERR_COLD;
+    if (c->large_updates > 0 && put->op == PUT_UPDATE)
+        done = large_command_result(c, &place->pos, put->value, w->dot.vnode);
+    if (done == NULL)
+        return apply_directly(c, place, put, update, w);
+    return done->status < 0 ? done->status : take_result(done, update, w);
 }
 
 void coord_update_free(struct coord_update *update)

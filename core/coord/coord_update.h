@@ -27,6 +27,12 @@ static inline bool coord_update_applies(const struct object *o, const struct msg
 int coord_update_apply(struct coord *c, const struct place *place, const struct msg_PUT *put,
                        struct coord_update *update, struct object_write *w);
 
+/* The same on a state that has been loaded, and has its `write`. */
+struct update_key;
+int coord_update_execute(struct coord *c, uint32_t partition, const struct msg_PUT *put,
+                         struct update_key *key, struct coord_update *update,
+                         struct object_write *w);
+
 void coord_update_free(struct coord_update *update);
 
 #endif

@@ -35,9 +35,6 @@ int large_detach(struct coord *c, struct buf *copy);
 int large_load_state(struct coord *c, const struct page_store *store, bool extends,
                      struct mergeable *s);
 
-/* It must follow, with the command's result, which it returns. */
-int large_end_command(struct coord *c, const struct position *pos, int rc);
-
 /* A job has found a page missing or damaged. */
 void large_note_damage(struct coord *c, const struct position *pos);
 

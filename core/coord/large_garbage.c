@@ -120,6 +120,7 @@ int large_complete_roots(const struct large_key *k, const struct object *own, st
     int rc = object_mergeable_trees(own, roots, &edit_bytes);
 
     rc = rc != 0 ? rc : large_rewrite_roots(k, roots);
+    rc = rc != 0 ? rc : large_command_roots(k, roots);
     return rc != 0 ? rc : add_pinned_roots(k, false, roots);
 }
 
@@ -280,6 +281,8 @@ static int list_live_roots(struct collector *g, const struct object *own)
                  : object_mergeable_trees(own, &g->complete, &edit_bytes);
 
     rc = rc != 0 ? rc : large_rewrite_roots(g->k, &g->complete);
+    if (rc == 0 && !COORD_BUG(GC_IGNORES_COMMAND))
+        rc = large_command_roots(g->k, &g->complete);
     if (rc != 0 || COORD_BUG(GC_IGNORES_PIN))
         return rc;
     rc = add_pinned_roots(g->k, false, &g->complete);
@@ -292,8 +295,13 @@ int large_garbage_step(struct large_key *k)
 
     if (k->garbage == NULL)
         return 0;
-    int rc = large_load_own(k->c, &k->store.owner);
+    int rc = 0;
 
+    /* A rewrite has the object's roots. With its edits, the object may be too large to load for each step. */
+    if (k->rewrite != NULL && !k->roots_changed)
+        object_empty(&k->c->large->own, slice_str(""));
+    else
+        rc = large_load_own(k->c, &k->store.owner);
     rc = rc != 0 ? rc : list_live_roots(&g, &k->c->large->own);
     rc = rc != 0 ? rc : large_visit_pages(&k->garbage, collect, &g);
     buf_free(&g.complete);
@@ -305,7 +313,7 @@ int large_garbage_step(struct large_key *k)
     return k->garbage != NULL;
 }
 
-/* The scrub. A quick pass looks only for the pages of keys without trees. A full pass judges every page. */
+/* The scrub. A quick pass looks only for expired trees, and for the pages of keys without trees. A full pass judges every page. */
 
 void coord_scrub_pages(struct coord *c)
 {
@@ -342,6 +350,8 @@ static int scrub_key(struct coord *c, uint8_t (*keys)[COORD_PAGE_KEY], uint32_t 
     rc = rc != 0 ? rc : object_mergeable_trees(&c->large->own, &roots, &edit_bytes);
     bool in_use = buf_len(&roots) > 0 || large_find(c, &scrub->current) != NULL;
 
+    if (rc == 0 && buf_len(&roots) > 0)
+        large_release_if_due(c, &scrub->current);
     buf_free(&roots);
     if (rc != 0 || (in_use && !scrub->full))
         return large_must_wait(rc) ? rc : go_past(scrub, scrub->current);

@@ -1,8 +1,8 @@
 /* Shared by core/coord/large_*.c. Everything else uses large.h.
  *
  *   large_key.c      the keys with background work, their waiting requests, and the admission of objects
- *   large_rewrite.c  applies pending edits, and joins concurrent siblings
- *   large_prefetch.c reads the cold pages of a long command
+ *   large_rewrite.c  applies pending edits, joins concurrent siblings, and releases expired trees
+ *   large_command.c  runs long commands in slices
  *   large_pull.c     fetches missing pages
  *   large_window.c   sizes those requests
  *   large_source.c   serves them
@@ -49,21 +49,22 @@ struct large_key {
     bool ready, fetching;
     uint64_t due_us;
 
-    struct large_waiters waiters; /* for a rewrite or a pull */
+    struct large_waiters waiters; /* for a rewrite, a pull or a long update */
     bool wakes;                   /* they run again, although a pull goes on */
     struct large_pin *pins;
     struct large_page *garbage; /* pages that may be unreachable */
 
-    bool edits_due;   /* in some sibling, perhaps */
-    bool join_wanted; /* a request cannot do without */
-    uint64_t join_us; /* when to look at concurrent siblings; 0: never */
+    bool edits_due;      /* in some sibling, perhaps */
+    bool join_wanted;    /* a request cannot do without */
+    bool release_wanted; /* of the next join */
+    uint64_t join_us;    /* when to look at concurrent siblings; 0: never */
     struct large_rewrite *rewrite;
-    int error; /* of the last rewrite; it holds for a moment */
+    bool roots_changed; /* of the own object, since that rewrite began */
+    int error;          /* of the last rewrite; it holds for a moment */
     uint64_t error_until_us;
 
-    struct large_page *to_prefetch;
-    struct large_waiters prefetch_waiters;
-    unsigned prefetch_rounds; /* since a command has succeeded */
+    struct large_job *jobs;   /* of long commands, oldest first */
+    struct large_job *update; /* the unfinished update among them */
 
     struct large_pull *pull;
     uint64_t pull_failed_us;  /* when no source had what was wanted */
@@ -83,6 +84,15 @@ struct large_window {
     uint64_t bytes, valid_until_us;
 };
 
+struct large_jobs {
+    struct large_job *entered, *largest;
+    struct fiber *spare;
+    uint32_t running;
+    size_t input_bytes;
+    uint64_t progress_us;
+    uint64_t loaded_bytes, misses; /* of the pages in this slice or direct execution */
+};
+
 struct large {
     struct hashmap keys;
     struct large_key *first_ready, *last_ready;
@@ -90,9 +100,8 @@ struct large {
     uint32_t pulls;
     struct large_window windows[2]; /* for local and for remote sources */
     struct rand rand;
-    bool in_command;
-    struct buf missed;    /* ids of the pages that it has found cold */
-    bool awaits_prefetch; /* which job of c->large_awaited is meant */
+    struct large_jobs jobs;
+    uint64_t synced_ms[LIMIT_PARTITIONS]; /* see coord_note_synced() */
     struct large_scrub scrub;
     struct page_cache cache;
     struct object own, other;
@@ -106,10 +115,14 @@ struct large_key *large_find(const struct coord *c, const struct position *pos);
 struct large_key *large_activate(struct coord *c, const struct position *pos);
 void large_wake_at(struct large_key *k, uint64_t due_us);
 
-/* End the rewrite, the pulls and the pins, and forget the garbage. */
+/* End the commands, the rewrite, the pulls and the pins, and forget the garbage. */
 void large_abort_jobs(struct large_key *k);
 
-/* Returns -ERR_COLD. */
+/* Run a request that has waited. */
+void large_resume(struct coord *c, struct request *r);
+
+/* These return -ERR_COLD. */
+int large_wait_in(struct coord *c, struct large_waiters *waiters);
 int large_wait(struct large_key *k);
 
 /* The same after setting one of the key's flags for a rewrite, unless the last one has just failed. */
@@ -155,7 +168,7 @@ bool large_has_root(struct slice roots, const struct page_id *root);
 int large_reaches(const struct large_key *k, struct slice roots, const struct page_id *id,
                   struct slice last_key);
 
-/* Append the roots of the complete trees: those of `own`, of the pins and of the rewrite. */
+/* Append the roots of the complete trees: those of `own`, of the pins and of the jobs. */
 int large_complete_roots(const struct large_key *k, const struct object *own, struct buf *roots);
 
 /* Have the pages of these trees deleted, as far as no other tree reaches them. */
@@ -178,9 +191,14 @@ bool large_is_joining(const struct large_key *k);
 int large_rewrite_roots(const struct large_key *k, struct buf *roots);
 void large_rewrite_end(struct large_key *k);
 
-/* large_prefetch.c */
+/* Start a rewrite if c->large->own has trees that no concurrent write can need any more. */
+void large_release_if_due(struct coord *c, const struct position *pos);
 
-int large_prefetch_step(struct large_key *k);
+/* large_command.c */
+
+int large_command_step(struct large_key *k);
+int large_command_roots(const struct large_key *k, struct buf *roots);
+void large_command_abort(struct large_key *k);
 
 /* large_pull.c */
 

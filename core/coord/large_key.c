@@ -1,17 +1,20 @@
 /* The large keys that have background work, and the requests that wait for it. See large.h. */
 #include "core/coord/large_impl.h"
 
+#include "base/fiber.h"
 #include "base/number.h"
 #include "core/coord/coord_cold.h"
 #include "core/coord/coord_query.h"
 #include "core/coord/coord_remote.h"
 #include "core/coord/coord_rmw.h"
+#include "core/coord/large_command.h"
 
 #define ACTIVE_KEYS   16384
 #define TICK_TURNS    4
 #define RETRY_US      2000u
 #define JOIN_DELAY_US 200000u /* a write usually joins concurrent siblings sooner */
 #define INLINE_STEPS  4       /* of a join that a command takes itself */
+#define LONG_EDITS    256     /* leaves' worth; decoding more would make every command long */
 #define SCRUB_US      5000000u
 
 size_t large_size(void)
@@ -44,8 +47,8 @@ static int get_page(const struct page_store *store, const struct page_id *id, st
     int rc = c->host.page_get(c->host.arg, large_partition(c, &store->owner), &store->owner, id->b,
                               bytes);
 
-    if (rc == -ERR_COLD && c->large->in_command)
-        buf_append(&c->large->missed, id, sizeof *id);
+    c->large->jobs.misses += rc == -ERR_COLD;
+    c->large->jobs.loaded_bytes += rc == 0 ? bytes->len : 0;
     return rc;
 }
 
@@ -122,6 +125,7 @@ void large_wake_at(struct large_key *k, uint64_t due_us)
 
 void large_abort_jobs(struct large_key *k)
 {
+    large_command_abort(k);
     large_rewrite_end(k);
     while (k->pull != NULL)
         large_pull_end(k);
@@ -132,8 +136,6 @@ void large_abort_jobs(struct large_key *k)
 static void free_key(struct large_key *k)
 {
     large_abort_jobs(k);
-    large_free_pages(&k->to_prefetch);
-    buf_free(&k->prefetch_waiters.ids);
     buf_free(&k->waiters.ids);
     hashmap_remove(&k->c->large->keys, &k->node);
     free(k);
@@ -146,22 +148,31 @@ void large_close(struct coord *c)
         free_key(k);
     }
     hashmap_free(&c->large->keys);
+    if (c->large->jobs.spare != NULL)
+        fiber_free(c->large->jobs.spare);
+    c->large->jobs.spare = NULL;
     page_cache_clear(&c->large->cache);
 }
 
 /* Waiting requests. */
 
+int large_wait_in(struct coord *c, struct large_waiters *waiters)
+{
+    c->large_awaited = waiters;
+    return -ERR_COLD;
+}
+
 int large_wait(struct large_key *k)
 {
-    k->c->large_awaited = k;
-    k->c->large->awaits_prefetch = false;
-    return -ERR_COLD;
+    return large_wait_in(k->c, &k->waiters);
 }
 
 void large_enqueue(struct coord *c, struct request *r)
 {
-    struct large_key *k = c->large_awaited;
-    struct buf *ids = c->large->awaits_prefetch ? &k->prefetch_waiters.ids : &k->waiters.ids;
+    struct buf *ids = &c->large_awaited->ids;
+
+    if (buf_len(ids) == 0)
+        c->large_awaited->extended_us = 0;
     bool queued =
         buf_len(ids) / sizeof r->id < c->table.count && buf_append(ids, &r->id, sizeof r->id) == 0;
 
@@ -171,7 +182,14 @@ void large_enqueue(struct coord *c, struct request *r)
 
 static bool is_rewriting(const struct large_key *k)
 {
-    return k->edits_due || k->join_wanted || k->rewrite != NULL;
+    return k->edits_due || k->join_wanted || k->rewrite != NULL || k->update != NULL;
+}
+
+void large_resume(struct coord *c, struct request *r)
+{
+    (r->kind == REQUEST_RMW ? coord_rmw_continue : coord_cold_continue)(c, r);
+    c->object_of = 0;
+    c->large_awaited = NULL;
 }
 
 /* They run in their order, because each write of a coordinator builds on the pages of the one before. */
@@ -189,9 +207,7 @@ static void run_waiters(struct large_key *k)
         struct request *r = table_find(&c->table, id);
 
         if (r != NULL)
-            (r->kind == REQUEST_RMW ? coord_rmw_continue : coord_cold_continue)(c, r);
-        c->object_of = 0;
-        c->large_awaited = NULL;
+            large_resume(c, r);
     }
 }
 
@@ -217,6 +233,8 @@ void large_extend(struct large_key *k, struct large_waiters *waiters)
     struct coord *c = k->c;
     uint64_t timeout_us = 1000ull * c->conf.timeout_ms, id;
 
+    if (waiters->extended_us == 0) /* a short job extends no deadline */
+        waiters->extended_us = c->now_us;
     if (c->now_us < waiters->extended_us + timeout_us / 16)
         return;
     waiters->extended_us = c->now_us;
@@ -260,18 +278,18 @@ static void take_turn(struct large_key *k)
         free_key(k);
         return;
     }
-    int rc = large_rewrite_step(k);
+    int rc = k->update == NULL ? large_rewrite_step(k) : 0;
 
     follow_up(k, rc);
     if (rc == 1 && k->rewrite != NULL)
         large_extend(k, &k->waiters);
-    follow_up(k, large_prefetch_step(k));
+    follow_up(k, large_command_step(k));
     follow_up(k, large_pull_step(k));
     large_expire_pins(k, k->c->now_us);
     follow_up(k, large_garbage_step(k));
     run_waiters(k);
     if (!k->ready && !k->fetching && k->due_us == UINT64_MAX) {
-        ASSERT(k->rewrite == NULL && k->pull == NULL && k->pins == NULL);
+        ASSERT(k->rewrite == NULL && k->pull == NULL && k->pins == NULL && k->jobs == NULL);
         free_key(k);
     }
 }
@@ -325,11 +343,11 @@ int large_load_own(struct coord *c, const struct position *pos)
     return 0;
 }
 
-static int store_admitted(const struct large_key *k, struct slice object)
+static int store_admitted(const struct large_key *k, struct slice object, bool shrinks)
 {
     struct coord *c = k->c;
     uint64_t lsn = 0;
-    int rc = c->host.store(c->host.arg, k->partition, &k->store.owner, object, false, &lsn);
+    int rc = c->host.store(c->host.arg, k->partition, &k->store.owner, object, shrinks, &lsn);
 
     c->last_lsn = max_u64(c->last_lsn, lsn);
     return rc;
@@ -339,7 +357,7 @@ int large_store_own(struct large_key *k, struct slice object)
 {
     int rc = large_admit(k->c, &k->store.owner, &k->c->large->own, object);
 
-    return rc != 0 ? rc : store_admitted(k, object);
+    return rc != 0 ? rc : store_admitted(k, object, false);
 }
 
 void large_announce(const struct large_key *k, struct slice object)
@@ -355,7 +373,7 @@ void large_announce(const struct large_key *k, struct slice object)
 }
 
 /* No request waits for the other replicas, so hints make sure that they get the write. */
-static int keep_hints(const struct large_key *k, size_t bytes)
+static int keep_hints(const struct large_key *k, size_t bytes, bool shrinks)
 {
     struct coord *c = k->c;
     const struct ring_walk *walk = &c->index->walk[k->partition];
@@ -367,11 +385,11 @@ static int keep_hints(const struct large_key *k, size_t bytes)
         int rc = c->host.hint_add(c->host.arg, k->partition, &c->view->members[walk->member[i]].id,
                                   &k->store.owner, &lsn);
 
-        if (rc != 0 && rc != -ERR_LIMIT)
+        if (rc != 0 && rc != -ERR_LIMIT && (rc != -ERR_DISKFULL || !shrinks))
             return rc;
     }
     return c->has_remote_sites
-               ? coord_remote_keep_hints(c, k->partition, &k->store.owner, bytes, false)
+               ? coord_remote_keep_hints(c, k->partition, &k->store.owner, bytes, shrinks)
                : 0;
 }
 
@@ -379,6 +397,7 @@ int large_write_own(struct large_key *k, struct object_write *w, bool announces)
 {
     struct coord *c = k->c;
     struct buf object = {0};
+    bool shrinks = w->tombstone || (w->expiry_ms != 0 && w->expiry_ms <= c->wall_ms);
     uint64_t horizon_ms;
 
     if (coord_standing(c, k->partition, &horizon_ms) == STANDING_AWAY)
@@ -389,8 +408,8 @@ int large_write_own(struct large_key *k, struct object_write *w, bool announces)
 
     rc = rc != 0 ? rc : object_put(&c->large->own, w, &object, NULL);
     rc = rc != 0 ? rc : large_admit(c, &k->store.owner, &c->large->own, buf_slice(&object));
-    rc = rc != 0 ? rc : keep_hints(k, buf_len(&object));
-    rc = rc != 0 ? rc : store_admitted(k, buf_slice(&object));
+    rc = rc != 0 ? rc : keep_hints(k, buf_len(&object), shrinks);
+    rc = rc != 0 ? rc : store_admitted(k, buf_slice(&object), shrinks);
     if (rc == 0 && announces)
         large_announce(k, buf_slice(&object));
     buf_free(&object);
@@ -457,6 +476,7 @@ static int admit(struct coord *c, const struct position *pos, const struct objec
         return rc;
     if (!same_trees)
         large_retire(k, buf_slice(&before->roots));
+    k->roots_changed |= !same_trees;
     k->edits_due |= due;
     if (concurrent)
         schedule_join(k);
@@ -469,8 +489,9 @@ int large_admit(struct coord *c, const struct position *pos, const struct object
                 struct slice next)
 {
     struct trees before = {0}, after = {0};
-    int rc = object_open(&c->large->other, next);
+    int rc = COORD_BUG(LONG_UPDATE_OVERWRITES) ? 0 : large_command_await_update(c, pos);
 
+    rc = rc != 0 ? rc : object_open(&c->large->other, next);
     rc = rc != 0 ? rc : object_mergeable_trees(old, &before.roots, &before.edit_bytes);
     rc = rc != 0 ? rc : object_mergeable_trees(&c->large->other, &after.roots, &after.edit_bytes);
     rc = rc != 0 ? rc : admit(c, pos, old, &before, &after);
@@ -531,13 +552,13 @@ int large_load_state(struct coord *c, const struct page_store *store, bool exten
         return rc;
     if ((due || c->mine.sibling_count > 1) && (k = large_activate(c, &store->owner)) == NULL)
         return -ERR_BUSY;
-    if (due && extends)
+    if (due && (extends ||
+                (edit_bytes / LONG_EDITS > store->leaf_bytes && c->now_us >= k->error_until_us)))
         return large_await_rewrite(k, &k->edits_due);
     if (due)
         k->edits_due |= c->now_us >= k->error_until_us;
     rc = object_mergeable_load(&c->mine, c->wall_ms, s);
     s->store = store;
-    c->large->in_command = true;
     return rc == 0 && k != NULL && !mergeable_is_resolved(s) ? resolve(k, s) : rc;
 }
 

@@ -3,6 +3,8 @@
  *   applying  moves one sibling's edits into its trees. The sibling keeps its dot, and the object its digest.
  *   joining   joins all siblings, and stores the result as a write that supersedes them. Reads then need not repeat it.
  *
+ * A *release* is a join that drops the trees of an expired key, or removed trees that no write has pruned.
+ *
  * Replicas that join the same siblings get the same pages. Joining their results compares no page and is not stored, so
  * they do not keep each other busy. */
 #include "core/coord/large_impl.h"
@@ -21,11 +23,12 @@ enum rewrite_state {
 
 struct large_rewrite {
     enum rewrite_state step;
-    bool is_join;
+    bool is_join, is_release;
     struct buf object; /* as it was at the start */
     struct buf roots;  /* of that object */
     uint64_t digest;
-    struct dot dot; /* of the sibling whose edits are applied */
+    uint64_t horizon_ms; /* of a release */
+    struct dot dot;      /* of the sibling whose edits are applied */
     bool must_store;
     enum mergeable_type estimated_type;
     struct mergeable state;
@@ -67,6 +70,73 @@ void large_rewrite_end(struct large_key *k)
     k->rewrite = NULL;
 }
 
+/* Releasing. */
+
+void coord_note_synced(struct coord *c, uint32_t partition, uint64_t synced_ms)
+{
+    ASSERT(partition < LIMIT_PARTITIONS);
+    c->large->synced_ms[partition] = synced_ms;
+}
+
+static bool has_members(const struct object *o)
+{
+    struct mergeable_head head;
+    struct sibling s;
+
+    for (size_t cursor = 0; object_next(o, &cursor, &s);)
+        if (s.flags & SIBLING_MERGEABLE && mergeable_peek(s.value, &head) &&
+            head.type > MERGEABLE_STRING)
+            return true;
+    return false;
+}
+
+/* Until all replicas have been compared since the expiry, one of them may have extended it. */
+static bool is_releasable(const struct coord *c, uint32_t partition, const struct object *own,
+                          const struct mergeable *s, uint64_t *horizon_ms)
+{
+    const struct mergeable_paged *p = s->paged;
+
+    if (s->error != 0 || p == NULL || coord_standing(c, partition, horizon_ms) != STANDING_WHOLE ||
+        *horizon_ms == 0)
+        return false;
+    if (s->type != MERGEABLE_NONE)
+        return p->removed_count > 0 && p->removed[p->removed_count - 1].removed_ms <= *horizon_ms;
+    if (horizon_purges(own, c->wall_ms, c->wall_ms - c->conf.late_after_ms))
+        return false; /* a replica may have purged it already */
+    return has_members(own) && s->expiry_ms != 0 && s->expiry_ms <= c->wall_ms &&
+           (s->expiry_ms <= c->large->synced_ms[partition] || COORD_BUG(EXPIRY_RELEASED_EARLY));
+}
+
+void large_release_if_due(struct coord *c, const struct position *pos)
+{
+    uint32_t partition = large_partition(c, pos);
+    struct large_key *k = large_find(c, pos);
+    struct mergeable s;
+    uint64_t horizon_ms;
+
+    if (k != NULL || c->index->walk[partition].member[0] != c->view->self)
+        return;
+    object_mergeable_load(&c->large->own, c->wall_ms, &s);
+    if ((s.type == MERGEABLE_NONE || c->large->scrub.full) &&
+        is_releasable(c, partition, &c->large->own, &s, &horizon_ms) &&
+        (k = large_activate(c, pos)) != NULL)
+        k->release_wanted = true;
+    mergeable_free(&s);
+}
+
+/* The object may have changed since the release was asked for. */
+static bool begin_release(struct large_key *k, const struct object *own, struct mergeable *s)
+{
+    const struct coord *c = k->c;
+    uint64_t horizon_ms;
+
+    if (!is_releasable(c, k->partition, own, s, &horizon_ms) ||
+        c->host.next_dot(c->host.arg, k->partition, &s->write.dot) != 0)
+        return false;
+    k->rewrite->horizon_ms = horizon_ms;
+    return true;
+}
+
 /* Starting. */
 
 static bool find_due_sibling(const struct large_key *k, const struct object *o, struct sibling *s)
@@ -91,13 +161,15 @@ static int begin(struct large_key *k, struct object *own)
     rc = rc != 0 ? rc : object_open(own, buf_slice(&w->object));
     if (rc != 0 || (rc = object_mergeable_trees(own, &w->roots, &edit_bytes)) != 0)
         return rc;
+    k->roots_changed = false;
     w->is_join = !find_due_sibling(k, own, &s);
     if (w->is_join) {
         object_mergeable_load(own, k->c->wall_ms, &w->state);
         w->step = REWRITE_JOINING;
         w->digest = object_digest(own);
-        w->must_store =
-            k->join_wanted || own->sibling_count > FEW_SIBLINGS || COORD_BUG(JOIN_ALWAYS_STORED);
+        w->is_release = k->release_wanted && begin_release(k, own, &w->state);
+        w->must_store = w->is_release || k->join_wanted || own->sibling_count > FEW_SIBLINGS ||
+                        COORD_BUG(JOIN_ALWAYS_STORED);
         w->estimated_type = w->state.type;
         w->resolver = (struct mergeable_resolver){.state = &w->state, .now_ms = k->c->wall_ms};
     } else {
@@ -111,7 +183,7 @@ static int begin(struct large_key *k, struct object *own)
 
 static bool join_is_due(const struct large_key *k)
 {
-    return k->join_wanted || (k->join_us != 0 && k->join_us <= k->c->now_us);
+    return k->join_wanted || k->release_wanted || (k->join_us != 0 && k->join_us <= k->c->now_us);
 }
 
 static int begin_if_needed(struct large_key *k)
@@ -126,9 +198,10 @@ static int begin_if_needed(struct large_key *k)
         return begin(k, own);
     if (!join_is_due(k))
         return 0;
-    if ((own->sibling_count > 1 || COORD_BUG(JOIN_ALWAYS_STORED)) && object_mergeable_is_paged(own))
+    if ((own->sibling_count > 1 || k->release_wanted || COORD_BUG(JOIN_ALWAYS_STORED)) &&
+        object_mergeable_is_paged(own))
         rc = begin(k, own);
-    k->join_wanted = false;
+    k->join_wanted = k->release_wanted = false;
     k->join_us = 0;
     return rc;
 }
@@ -147,16 +220,19 @@ static int check_own(const struct large_key *k)
     return w->is_join ? object_digest(own) != w->digest : !object_has_sibling(own, w->dot);
 }
 
-/* The join is no new write of a client, so its time directly follows theirs. Only a tombstone counts from now. */
+/* The join is no new write of a client, so its time directly follows theirs. Only a tombstone counts from now. A
+ * released key is a value that expires now instead, because with a later time its expiry could take later writes with it. */
 static int store_join(struct large_key *k, struct slice value)
 {
     const struct mergeable *s = &k->rewrite->state;
-    struct object_write w = {.value = value, .tombstone = s->type == MERGEABLE_NONE};
+    bool has_expired = k->rewrite->is_release && k->rewrite->estimated_type == MERGEABLE_NONE;
+    struct object_write w = {.value = value,
+                             .tombstone = s->type == MERGEABLE_NONE && !has_expired};
 
     if (w.tombstone)
         w.time = hlc_now(&k->c->hlc, k->c->wall_ms);
     else
-        w.expiry_ms = s->expiry_ms;
+        w.expiry_ms = has_expired ? k->c->wall_ms : s->expiry_ms;
     int rc = large_write_own(k, &w, true);
 
     coord_count(k->c, COORD_LARGE_JOIN, rc == 0);
@@ -199,10 +275,17 @@ static int join_more(struct large_key *k)
     struct large_rewrite *w = k->rewrite;
     int rc = check_own(k);
 
-    if (rc != 0 || (rc = mergeable_resolve_step(&w->resolver)) < 0)
+    if (rc != 0)
+        return rc;
+    rc = w->resolver.phase == MERGEABLE_STARTING && mergeable_is_resolved(&w->state)
+             ? 1
+             : mergeable_resolve_step(&w->resolver);
+    if (rc < 0)
         return rc;
     if (rc == 1) {
         w->step = REWRITE_APPLYING;
+        if (w->is_release)
+            mergeable_prune_removed(&w->state, w->horizon_ms);
         return !w->must_store && w->resolver.compared == 0 && w->state.type == w->estimated_type;
     }
     if (w->resolver.edit_bytes / page_scaled(&k->store, page_scaled(&k->store, JOIN_LEAVES)) >=
@@ -254,7 +337,7 @@ int large_rewrite_step(struct large_key *k)
     if (rc < 0) {
         k->error = rc;
         k->error_until_us = k->c->now_us + ERROR_US;
-        k->edits_due = k->join_wanted = false;
+        k->edits_due = k->join_wanted = k->release_wanted = false;
         k->join_us = 0;
     }
     return 1;

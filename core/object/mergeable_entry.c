@@ -242,8 +242,9 @@ static void scan_tree(struct mergeable *s, struct page_scan scan, struct visitor
     scan.counted = true;
     scan.arg = &visitor;
     if (may_read_ranks(s))
-        s->error = page_tree_scan(
-            s->store, scan.visit == visit_score ? &part->scores : &part->members, &scan);
+        mergeable_fail(s, page_tree_scan(s->store,
+                                         scan.visit == visit_score ? &part->scores : &part->members,
+                                         &scan));
 }
 
 void mergeable_visit_ranks(struct mergeable *s, uint64_t rank, uint64_t expected,

@@ -185,7 +185,7 @@ static void prune_entries(struct mergeable *s, uint64_t horizon_ms)
 }
 
 /* The writer's own runs need no reset totals, as in mergeable_drop_own_runs(). */
-static void prune_removed(struct mergeable *s, uint64_t horizon_ms)
+void mergeable_prune_removed(struct mergeable *s, uint64_t horizon_ms)
 {
     struct mergeable_paged *p = s->paged;
     uint32_t kept = 0;
@@ -247,7 +247,7 @@ void mergeable_finish_paged(struct mergeable *s, uint64_t horizon_ms)
         mergeable_clear_part(s, part, s->write.now_ms);
     if (part->run_owner != 0 && horizon_ms != 0)
         prune_entries(s, horizon_ms);
-    prune_removed(s, horizon_ms);
+    mergeable_prune_removed(s, horizon_ms);
     if (s->error == 0 && fits_inline(s)) {
         make_inline(s);
         return;

@@ -96,6 +96,9 @@ void mergeable_make_paged(struct mergeable *s);
 /* After the last change of a write to a paged state: prune some of it, and make it inline if it needs no pages. */
 void mergeable_finish_paged(struct mergeable *s, uint64_t horizon_ms);
 
+/* The part of that which drops removed trees. It needs only the vnode of `write`. */
+void mergeable_prune_removed(struct mergeable *s, uint64_t horizon_ms);
+
 /* Turn the state of one sibling into a *patch*: a state without pages that knows only the members of the edits. Joining it
  * brings those members up to date, and leaves all others alone. */
 void mergeable_make_patch(struct mergeable *s);

@@ -18,9 +18,11 @@ _Static_assert(MERGEABLE_STRING == (int)DATA_STRING && MERGEABLE_SET == (int)DAT
                    MERGEABLE_ZSET == (int)DATA_ZSET && MERGEABLE_HASH == (int)DATA_HASH,
                "the types are converted by casts");
 
-/* What counts against LIMIT_DATA_READ: a command for each inline cell, and the access to a member of a paged
- * state, without or with pages. A command runs in one piece, so these bound how long it holds the event loop. */
-enum { COMMAND_COST = 4, EDIT_COST = 128, PAGED_COST = 480 };
+/* What a command counts against LIMIT_DATA_READ for each inline cell. */
+enum { COMMAND_COST = 4 };
+
+/* Replaces that limit for a paged state, whose commands can pause. Removing a range counts each name twice. */
+#define PAGED_READ_BYTES (4 * (uint64_t)LIMIT_DATA_READ)
 
 /* The coordinator holds the reply of an update until that has its quorum. */
 #define REPLY_BYTES ((size_t)20 << 20)
@@ -30,6 +32,7 @@ struct host {
     struct update_copy *copies; /* in place of the keys */
     struct update_copy absent;
     uint32_t count;
+    struct update_key *opened; /* last */
     uint64_t now_ms;
     uint64_t (*now_ns)(void);
     struct rand rand;
@@ -43,9 +46,8 @@ int update_compare_keys(const void *a, const void *b)
 static void charge_access(struct data_txn *txn, const struct mergeable *s)
 {
     update_check(txn, s);
-    if (s->paged != NULL && s->error == 0)
-        data_txn_charge(txn,
-                        page_id_is_set(&s->paged->parts->members.root) ? PAGED_COST : EDIT_COST);
+    if (s->paged != NULL)
+        data_txn_pause_after(txn, UPDATE_ACCESS_WORK);
 }
 
 /* Keys. */
@@ -53,7 +55,7 @@ static void charge_access(struct data_txn *txn, const struct mergeable *s)
 static void *open_key(struct data_txn *txn, struct slice name, struct data_head *head,
                       struct slice *string)
 {
-    const struct host *h = txn->keyspace->context;
+    struct host *h = txn->keyspace->context;
     struct update_key *key = bsearch(&(struct update_key){.name = name}, h->keys, h->count,
                                      sizeof *h->keys, update_compare_keys);
 
@@ -61,6 +63,9 @@ static void *open_key(struct data_txn *txn, struct slice name, struct data_head 
         return NULL;
     struct mergeable *s = &key->state;
 
+    h->opened = key;
+    if (s->paged != NULL)
+        txn->read_limit = PAGED_READ_BYTES;
     data_txn_charge(txn, COMMAND_COST * update_inline_cells(s));
     if (s->type != MERGEABLE_NONE && s->expiry_ms != 0 && s->expiry_ms <= h->now_ms)
         mergeable_expire(s, h->now_ms);
@@ -236,12 +241,27 @@ static uint64_t host_now_ms(void *context)
 
 static uint64_t random_bits(void *context)
 {
-    return rand_next(&((struct host *)context)->rand);
+    struct host *h = context;
+
+    if (h->opened != NULL)
+        h->opened->is_random = true;
+    return rand_next(&h->rand);
+}
+
+static int pause_request(void *context, uint64_t work)
+{
+    struct update_key *key = ((struct host *)context)->keys;
+
+    key->work += work;
+    if (key->state.error == 0)
+        key->state.error = key->pause(key);
+    return key->state.error;
 }
 
 static int execute(struct host *host, const struct data_lender *lender, struct slice request,
                    bool may_write, struct resp_out *reply)
 {
+    bool pauses = host->count == 1 && host->keys != NULL && host->keys->pause != NULL;
     const struct data_keyspace keyspace = {.context = host,
                                            .databases = 1,
                                            .get = get_row,
@@ -251,7 +271,8 @@ static int execute(struct host *host, const struct data_lender *lender, struct s
                                            .now_ms = host_now_ms,
                                            .random_bits = random_bits,
                                            .execution_ns = host->now_ns,
-                                           .lender = lender};
+                                           .lender = lender,
+                                           .pause = pauses ? pause_request : NULL};
     static const struct data_request_extension insert = {.run = run_insert};
     struct buf effects = {0};
     int rc = data_request_execute_with(&keyspace, &effects, request, may_write, reply,

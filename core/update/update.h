@@ -6,10 +6,20 @@
 #include "base/resp_reply.h"
 #include "core/object/mergeable.h"
 
+/* The work of finding, changing or removing a member of a paged state. A byte that is read counts as 1. */
+#define UPDATE_ACCESS_WORK 4096
+
 struct update_key {
     struct slice name;
     struct mergeable state;
     uint64_t (*now_ns)(void); /* to time each request of a DATA_REQUEST_BATCH; may be NULL */
+
+    /* A request on this key alone calls it between its steps, and fails with its error. It may do other things meanwhile, as
+     * long as the state's pages stay. May be NULL. */
+    int (*pause)(struct update_key *key);
+    void *pause_arg;
+    uint64_t work;  /* so far, if `pause` is set */
+    bool is_random; /* a command has drawn members */
 
     /* Private. All zero at first. */
     struct update_window *window; /* members that have been read by rank */

@@ -8,6 +8,10 @@
 /* What a member of a window counts against LIMIT_DATA_READ. */
 #define MEMBER_COST 64
 
+/* Its work is counted in advance, so that a long range becomes a job before it has wasted any. */
+#define MEMBER_WORK    (UPDATE_ACCESS_WORK / 8)
+#define WINDOW_MEMBERS (1u << 20)
+
 #define READ_AHEAD 64u    /* members, if a command reads on without having announced it */
 #define SCAN_MOST  65536u /* members of one page of a scan */
 
@@ -32,8 +36,12 @@ static bool charge_edits(struct data_txn *txn, const struct mergeable *s)
 {
     const struct mergeable_part *part = s->paged->parts;
 
-    return s->error == 0 &&
-           data_txn_charge(txn, (part->members.edit_count + part->scores.edit_count) / 4);
+    if (s->error != 0)
+        return false;
+    size_t edits = part->members.edit_count + part->scores.edit_count;
+
+    return data_txn_charge(txn, edits / 4) &&
+           data_txn_pause_after(txn, UPDATE_ACCESS_WORK + 4 * edits);
 }
 
 /* By rank. */
@@ -60,9 +68,9 @@ static bool add_to_window(void *arg, const struct mergeable_member *member)
         f->bytes += item.member.len + item.value.len;
     }
     w->items[w->count++] = item;
-    /* The command is charged for the bytes when it takes them. This only stops early. */
-    return w->count < f->wanted &&
-           (f->bytes <= LIMIT_DATA_READ || data_txn_charge(f->txn, f->bytes));
+    if (f->bytes > LIMIT_DATA_READ)
+        data_txn_fail(f->txn, -ERR_LIMIT);
+    return w->count < f->wanted && (s->paged == NULL || data_txn_pause(f->txn));
 }
 
 static int compare_items(const void *a, const void *b)
@@ -79,6 +87,10 @@ static void fill_window(struct data_txn *txn, struct update_key *key, uint64_t f
     struct mergeable_member member;
 
     empty_window(w);
+    if (s->paged != NULL && count > WINDOW_MEMBERS)
+        data_txn_fail(txn, -ERR_LIMIT);
+    else if (s->paged != NULL)
+        data_txn_pause_after(txn, MEMBER_WORK * count);
     if (!data_txn_charge(txn, MEMBER_COST * (s->paged != NULL ? count : update_inline_cells(s))))
         return;
     w->first = first;
@@ -118,8 +130,11 @@ static void move_window(struct data_txn *txn, struct update_key *key, uint64_t r
     fill_window(txn, key, first, min_u64(end, s->size) - first);
     if (txn->error != 0)
         return;
-    if (w->count == s->size && (s->paged == NULL || s->type != MERGEABLE_ZSET))
+    if (s->paged == NULL)
         qsort(w->items, w->count, sizeof *w->items, compare_items);
+    else if (w->count == s->size && s->type != MERGEABLE_ZSET)
+        item_batch_sort(txn, &(struct item_batch){.items = w->items, .len = w->count},
+                        item_compare);
     for (uint64_t i = 0; s->type != MERGEABLE_ZSET && i < w->count; i++)
         w->items[i].score = 0;
 }
@@ -138,6 +153,8 @@ struct item update_ranks_at(struct data_txn *txn, void *value, uint64_t rank,
 
     if (rank < w->first || rank >= w->first + w->count || (reads_all && w->count < key->state.size))
         move_window(txn, key, rank, expected);
+    else if (key->state.paged != NULL)
+        data_txn_pause(txn);
     return txn->error == 0 && w->items != NULL ? w->items[rank - w->first] : (struct item){0};
 }
 
@@ -194,7 +211,8 @@ static bool add_to_scan(void *arg, const struct mergeable_member *member)
     scan->count -= scan->count > 0;
     scan->bytes += bytes;
     item_batch_add(scan->txn, scan->batch, update_item(scan->type, member->name, member->bytes));
-    return data_txn_charge(scan->txn, MEMBER_COST + bytes);
+    return data_txn_charge(scan->txn, MEMBER_COST + bytes) &&
+           data_txn_pause_after(scan->txn, MEMBER_WORK);
 }
 
 bool update_ranks_scan(struct data_txn *txn, void *value, uint64_t *cursor, uint64_t count,

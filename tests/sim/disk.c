@@ -10,7 +10,7 @@
 
 #include <stdlib.h>
 
-static struct blob *blob_make(struct slice bytes)
+struct blob *disk_blob_make(struct slice bytes)
 {
     struct blob *b = malloc(sizeof *b + bytes.len);
 
@@ -44,7 +44,7 @@ unsigned disk_add_row(struct sim *s, struct slice key)
 
     if (s->rows >= s->keys)
         snprintf(row->name, sizeof row->name, "receipt%u", s->rows);
-    row->slice = slice_of(blob_make(key)->bytes, key.len);
+    row->slice = slice_of(disk_blob_make(key)->bytes, key.len);
     row->position = position_of(key);
     row->partition = position_partition(&row->position, s->q_bits);
     unsigned *link = &s->first_row[row->partition];
@@ -155,7 +155,7 @@ void disk_append(struct worker *w, struct op op)
 struct slice disk_lend(struct worker *w, struct slice bytes)
 {
     poison(w);
-    w->lent = blob_make(bytes);
+    w->lent = disk_blob_make(bytes);
     return slice_of(w->lent->bytes, w->lent->len);
 }
 
@@ -220,7 +220,7 @@ static void apply(struct image *image, const struct op *op)
 int disk_store(struct worker *w, unsigned key, struct slice object, uint64_t *lsn)
 {
     struct disk *d = disk_of(w);
-    struct blob *b = blob_make(object);
+    struct blob *b = disk_blob_make(object);
     struct op op = {.kind = OP_PUT, .given = !w->sim->merging, .key = (uint16_t)key, .object = b};
     struct blob *old = d->live.object[key];
 

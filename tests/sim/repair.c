@@ -597,12 +597,18 @@ static void care_for_primary(struct repairer *r, unsigned partition)
     }
     if (v->standing != STANDING_WHOLE || node->index.other[partition].count > 0)
         return;
-    uint64_t before_ms = v->horizon_ms;
+    const struct worker *w =
+        &s->node[r->node].worker[ring_worker_of(partition, (uint16_t)s->workers)];
+    uint64_t before_ms = v->horizon_ms, horizon_ms = 0;
 
     if (remote_move_horizon(&r->remote, partition, h, node_wall_ms(s, r->node),
                             v->late_ms > node->doubt_ms ? v->late_ms : node->doubt_ms,
-                            &v->horizon_ms))
+                            &horizon_ms)) {
         v->purges = true;
+        v->horizon_ms = horizon_ms > before_ms ? horizon_ms : before_ms;
+        if (w->up)
+            coord_note_synced(w->coord, partition, horizon_ms + s->hint_age_ms);
+    }
     if (s->dcs != NULL && v->horizon_ms > before_ms)
         dc_check_watermark(s, r->node, partition, before_ms);
     if (v->purges || COORD_BUG(LATE_IS_PURGED))

@@ -198,6 +198,7 @@ struct worker;
 unsigned disk_add_row(struct sim *s, struct slice key);
 /* The row at a position, or NO_ROW. */
 unsigned disk_row_at(const struct sim *s, const struct position *pos);
+struct blob *disk_blob_make(struct slice bytes);
 void disk_blob_drop(struct blob *b); /* one reference */
 int disk_load(struct worker *w, unsigned key, struct slice *object);
 int disk_store(struct worker *w, unsigned key, struct slice object, uint64_t *lsn);

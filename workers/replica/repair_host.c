@@ -195,6 +195,17 @@ static bool may_lose_late_writes(const struct worker *w, uint32_t partition)
            s.dirty_since_ms <= s.late_ms;
 }
 
+static int set_horizon(struct worker *w, const struct repair_SET_HORIZON *m)
+{
+    if (m->horizon != 0 && may_lose_late_writes(w, m->partition))
+        return -ERR_AGAIN;
+    int rc = store_set_horizon(w->store, m->partition, m->vnode, m->horizon, m->late);
+
+    if (rc == 0)
+        coord_note_synced(w->coord, m->partition, m->synced);
+    return rc;
+}
+
 static int change_vnode(struct worker *w, const struct repair *m, uint64_t *request)
 {
     struct position pos;
@@ -207,10 +218,7 @@ static int change_vnode(struct worker *w, const struct repair *m, uint64_t *requ
                                   m->u.SET_WHOLE.surplus != 0 ? STANDING_MISSING : STANDING_WHOLE);
     case REPAIR_SET_HORIZON:
         *request = m->u.SET_HORIZON.request;
-        if (m->u.SET_HORIZON.horizon != 0 && may_lose_late_writes(w, m->u.SET_HORIZON.partition))
-            return -ERR_AGAIN;
-        return store_set_horizon(w->store, m->u.SET_HORIZON.partition, m->u.SET_HORIZON.vnode,
-                                 m->u.SET_HORIZON.horizon, m->u.SET_HORIZON.late);
+        return set_horizon(w, &m->u.SET_HORIZON);
     case REPAIR_VERIFY_BAD:
         *request = m->u.VERIFY_BAD.request;
         if (m->u.VERIFY_BAD.position.len != POSITION_BYTES)

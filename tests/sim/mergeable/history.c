@@ -41,6 +41,7 @@ struct history_write {
     struct model_request request;
     struct dot patch; /* of an internal write with a context: the original write */
     /* By the last coordinator that tried it. */
+    struct mergeable_write job; /* all zero if it ran directly */
     bool tried, changes, exempt;
     char reply[MODEL_TEXT];
 };
@@ -198,12 +199,12 @@ static void load(struct sim *s, unsigned k, struct slice object, uint64_t now_ms
     h->exempt |= count > 1 && is_undecided(h->model, adds);
 }
 
-bool history_at(struct sim *s, unsigned node, unsigned k, struct model *m,
-                const struct model_adds **adds)
+bool history_of_object(struct sim *s, unsigned k, struct slice object, uint64_t now_ms,
+                       struct model *m, const struct model_adds **adds)
 {
     struct history h;
 
-    load(s, k, held(s, node, k), node_wall_ms(s, node), &h);
+    load(s, k, object, now_ms, &h);
     *m = h.model;
     *adds = &key_of(s, k)->adds;
     return !h.exempt;
@@ -340,18 +341,10 @@ void history_fill_put(const struct sim *s, uint32_t write, struct msg_PUT *put)
     put->context = slice_of(&number, sizeof number);
 }
 
-void history_predict(const struct worker *worker, const struct msg_PUT *put)
+static void predict(const struct worker *worker, uint32_t number, uint64_t now_ms)
 {
     struct sim *s = worker->sim;
-    uint64_t now_ms = node_wall_ms(s, worker->node);
     struct history h;
-    uint32_t number;
-
-    if (!s->mergeable || put->flags & PUT_WITH_READS)
-        return;
-    ASSERT(put->context.len == sizeof number);
-    memcpy(&number, put->context.data, sizeof number);
-    s->current_write = number;
     unsigned k = s->write[number].key;
     struct history_write *w = s->write[number].history;
     struct model_adds *adds = &key_of(s, k)->adds;
@@ -364,6 +357,52 @@ void history_predict(const struct worker *worker, const struct msg_PUT *put)
     w->tried = true;
     w->exempt = h.exempt;
     adds->count = count;
+}
+
+static uint32_t predicted; /* NO_WRITE for a read that runs as an update */
+
+void history_predict(const struct worker *worker, const struct msg_PUT *put)
+{
+    struct sim *s = worker->sim;
+
+    predicted = NO_WRITE;
+    if (!s->mergeable || put->flags & PUT_WITH_READS)
+        return;
+    ASSERT(put->context.len == sizeof predicted);
+    memcpy(&predicted, put->context.data, sizeof predicted);
+    s->current_write = predicted;
+    s->write[predicted].history->job = (struct mergeable_write){0};
+    predict(worker, predicted, node_wall_ms(s, worker->node));
+}
+
+void history_predict_job(const struct worker *worker, const struct mergeable_write *write)
+{
+    if (predicted == NO_WRITE)
+        return;
+    worker->sim->write[predicted].history->job = *write;
+    predict(worker, predicted, write->now_ms);
+}
+
+void history_check_release(const struct worker *worker, const struct position *pos)
+{
+    struct sim *s = worker->sim;
+    unsigned k = disk_row_at(s, pos);
+    const struct ring_walk *walk = &s->node[worker->node].index.walk[s->key[k].partition];
+    uint64_t now_ms = node_wall_ms(s, worker->node);
+    struct history own, other;
+
+    sim_trace(s, "release", worker->node, k, 0);
+    load(s, k, held(s, worker->node, k), now_ms, &own);
+    for (unsigned i = 0; i < walk->primaries && !s->wrong_clocks; i++) {
+        unsigned n = node_at(s, worker->node, walk->member[i]);
+
+        load(s, k, held(s, n, k), now_ms, &other);
+        if (other.model.expiry_time > own.model.expiry_time &&
+            hlc_ms(other.model.expiry_time) < own.model.expiry_ms &&
+            model_type(&other.model, &key_of(s, k)->adds) != MERGEABLE_NONE)
+            sim_fail(s, "%s: node %u drops the members, and node %u has extended their expiry",
+                     s->key[k].name, worker->node, n);
+    }
 }
 
 void history_predict_internal(const struct worker *worker, const struct position *pos,
@@ -385,10 +424,11 @@ void history_predict_internal(const struct worker *worker, const struct position
     s->current_write = oracle_write(s, &w);
 }
 
-static void note_removals(struct sim *s, unsigned node, unsigned k, struct history *h)
+static void note_removals(struct sim *s, unsigned node, unsigned k, uint64_t now_ms,
+                          struct history *h)
 {
     struct model_adds *adds = &key_of(s, k)->adds;
-    uint64_t now_ms = node_wall_ms(s, node), horizon_ms = 0;
+    uint64_t horizon_ms = 0;
 
     repair_standing(&s->node[node].worker[worker_of_key(s, node, k)], s->key[k].partition,
                     &horizon_ms);
@@ -441,6 +481,8 @@ static void add_event(struct sim *s, unsigned node, unsigned k, struct slice obj
     struct wire_edits edits = wire_edits_of(state_of(object, event->dot));
     char reply[MODEL_TEXT];
 
+    if (dot_equal(w->history->job.dot, event->dot))
+        write = w->history->job;
     load(s, k, held(s, node, k), write.now_ms, h);
     struct model before = h->model;
 
@@ -461,7 +503,7 @@ static void add_event(struct sim *s, unsigned node, unsigned k, struct slice obj
     if (h->model.created == write.time || object.data[0] != OBJECT_FORMAT_MERGEABLE)
         bits_add(&key->beginnings, key->count);
     bits_add(&h->events, key->count++);
-    note_removals(s, node, k, h);
+    note_removals(s, node, k, write.now_ms, h);
     if (w->kind == WRITE_EXPIRE)
         w->kind = WRITE_UPDATE; /* it has a dot, so the oracle must find it again */
     wire_log(s, k, &w->history->request);
@@ -619,6 +661,42 @@ static void check_long_split(struct sim *s, unsigned k)
     check_final(s, k);
 }
 
+static void set_expiry_through(struct sim *s, unsigned k, unsigned node, uint64_t expiry_ms)
+{
+    struct write w = {.key = (uint16_t)k, .kind = WRITE_EXPIRE, .length = 16, .conditional = true};
+
+    w.history = calloc(1, sizeof *w.history);
+    ASSERT(w.history != NULL);
+    w.history->request = (struct model_request){
+        .count = 1, .command = {{.op = MODEL_EXPIRE, .expiry_ms = expiry_ms}}};
+    uint32_t write = oracle_write(s, &w);
+
+    if (write != NO_WRITE)
+        client_check_attempt(s, write, node);
+    client_check_wait(s);
+}
+
+/* A key expires at its first primary, while that is cut off. The others may make it persist. */
+static void check_expiry_in_split(struct sim *s, unsigned k, bool persists)
+{
+    const struct ring_walk *walk = &s->node[s->reference].index.walk[s->key[k].partition];
+    unsigned first = walk->member[0];
+
+    if (!s->repair || s->wrong_clocks || walk->primaries < 3 ||
+        key_of(s, k)->count + SPLIT_WRITES > SIM_EVENTS)
+        return;
+    set_expiry_through(s, k, first, node_wall_ms(s, first) + 5000);
+    uint64_t end_us = s->now + SEC(30) + 2 * s->repair_interval_us;
+
+    for (unsigned i = 1; i < walk->count; i++)
+        fault_cut(s, first, walk->member[i], SEC(18));
+    sim_run_until(s, s->now + SEC(2));
+    if (persists)
+        set_expiry_through(s, k, walk->member[1], 0);
+    sim_run_until(s, end_us);
+    check_final(s, k);
+}
+
 void history_final(struct sim *s)
 {
     for (unsigned k = 0; k < s->keys; k++)
@@ -626,6 +704,10 @@ void history_final(struct sim *s)
     if (s->dcs == NULL) {
         check_long_split(s, s->options.seed % 3 == 0);
         check_even_split(s);
+        if (s->options.seed % 5 < 2)
+            check_expiry_in_split(s, 1, s->options.seed % 5 == 0);
     }
+    /* The last writes may have set expiries, whose releases are writes too. */
+    sim_run_until(s, s->now + 1000 * s->conf.late_after_ms);
     pages_check_final(s);
 }

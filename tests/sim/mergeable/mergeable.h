@@ -47,9 +47,9 @@ struct wire_edits {
 
 struct wire_edits wire_edits_of(struct slice state);
 
-/* The history of a node's object. False if it has met a documented limit. */
-bool history_at(struct sim *s, unsigned node, unsigned key, struct model *m,
-                const struct model_adds **adds);
+/* The history of an object. False if it has met a documented limit. */
+bool history_of_object(struct sim *s, unsigned key, struct slice object, uint64_t now_ms,
+                       struct model *m, const struct model_adds **adds);
 
 /* A read has returned an object. If that is paged, query its members as a worker does. */
 void query_after_read(struct sim *s, const struct request *r);

@@ -8,6 +8,7 @@
 #include "core/object/object_mergeable.h"
 #include "tests/sim/datacenters/datacenters.h"
 #include "tests/sim/mergeable/watch.h"
+#include "tests/sim/pages.h"
 
 /* A last command carries the number of the read to the replica. */
 #define TAG "query:"
@@ -89,7 +90,17 @@ static bool matches(const struct model *m, const struct model_adds *adds, struct
     return strings == 0 && reply.data[0] == '*';
 }
 
-void query_executed(const struct worker *w, struct slice request, struct slice reply)
+void query_lacked_page(const struct worker *w, const struct position *pos)
+{
+    unsigned k = disk_row_at(w->sim, pos);
+
+    if (!pages_were_damaged(w->sim, w->node, k))
+        sim_fail(w->sim, "%s: node %u lacks a page of a long command", w->sim->key[k].name,
+                 w->node);
+}
+
+void query_executed(const struct worker *w, struct slice object, uint64_t now_ms,
+                    struct slice request, struct slice reply)
 {
     struct sim *s = w->sim;
     const char *tag = memmem(request.data, request.len, TAG, strlen(TAG));
@@ -100,15 +111,17 @@ void query_executed(const struct worker *w, struct slice request, struct slice r
         return;
     struct request *r = s->request[strtoul(tag + strlen(TAG), NULL, 10)];
     const struct key *key = &s->key[r->key];
+    struct blob *own = object.len > 0 ? disk_blob_make(object) : NULL;
 
     r->queried = true;
-    /* With blocking repair, the query reads a quorum of its own. Sloppy quorums need not overlap. */
-    if ((key->strict || !s->rule[0].blocking_repair) &&
-        !oracle_covers(s, r->key, r->reply_object, s->node[w->node].disk.live.object[r->key]) &&
+    /* With blocking repair, the query reads a quorum of its own. Sloppy or smaller quorums need not overlap. */
+    if (((key->strict && (r->r == 0 || r->r >= s->rule[1].r)) || !s->rule[0].blocking_repair) &&
+        !oracle_covers(s, r->key, r->reply_object, own) &&
         !check_buried(s, r->key, r->reply_object))
         sim_fail(s, "%s: node %u runs the query of request %u on an older version", key->name,
                  w->node, r->token);
-    if (history_at(s, w->node, r->key, &m, &adds) && !matches(&m, adds, reply))
+    free(own);
+    if (history_of_object(s, r->key, object, now_ms, &m, &adds) && !matches(&m, adds, reply))
         sim_fail(s, "%s: the reply of node %u to a query differs from its history:\n%.*s",
                  key->name, w->node, (int)reply.len, reply.data);
 }

@@ -1,12 +1,14 @@
 /* The linker sends the calls that begin a write here (scripts/sim.mk). See watch.h. */
 #include "tests/sim/mergeable/watch.h"
 
+#include "core/coord/large_command.h"
 #include "core/coord/large_impl.h"
 #include "core/update/update.h"
 
 // NOLINTBEGIN(bugprone-reserved-identifier,cert-dcl37-c,cert-dcl51-cpp)
 __typeof__(coord_put_here) __real_coord_put_here, __wrap_coord_put_here;
 __typeof__(coord_put_after_read) __real_coord_put_after_read, __wrap_coord_put_after_read;
+__typeof__(large_command_result) __real_large_command_result, __wrap_large_command_result;
 __typeof__(large_patch_arrives) __real_large_patch_arrives, __wrap_large_patch_arrives;
 __typeof__(large_write_own) __real_large_write_own, __wrap_large_write_own;
 __typeof__(update_execute) __real_update_execute, __wrap_update_execute;
@@ -29,6 +31,18 @@ int __wrap_coord_put_after_read(struct coord *c, const struct asker *asker,
     return __real_coord_put_after_read(c, asker, place, put, confirmed);
 }
 
+struct large_command *__wrap_large_command_result(struct coord *c, const struct position *pos,
+                                                  struct slice request, uint64_t vnode)
+{
+    struct large_command *done = __real_large_command_result(c, pos, request, vnode);
+
+    if (done != NULL && done->status == -ERR_CORRUPT)
+        query_lacked_page(c->host.arg, pos);
+    if (done != NULL && done->is_update)
+        history_predict_job(c->host.arg, &done->write);
+    return done;
+}
+
 int __wrap_large_patch_arrives(struct coord *c, const struct object *patch)
 {
     last_patch = patch->first.dot;
@@ -37,6 +51,8 @@ int __wrap_large_patch_arrives(struct coord *c, const struct object *patch)
 
 int __wrap_large_write_own(struct large_key *k, struct object_write *w, bool announces)
 {
+    if (w->seen == NULL && w->expiry_ms != 0 && w->value.data[1] == MERGEABLE_NONE)
+        history_check_release(k->c->host.arg, &k->store.owner);
     history_predict_internal(k->c->host.arg, &k->store.owner, w->seen != NULL ? &last_patch : NULL);
     return __real_large_write_own(k, w, announces);
 }
@@ -46,9 +62,13 @@ int __wrap_update_execute(struct update_key *keys, uint32_t count, struct slice 
 {
     int rc = __real_update_execute(keys, count, request, may_write, now_ms, seed, reply);
 
-    if (rc == 0 && keys->state.store != NULL)
-        query_executed(((struct coord *)keys->state.store->arg)->host.arg, request,
-                       buf_slice(&reply->buf));
+    if (rc != 0 || keys->state.store == NULL)
+        return rc;
+    const struct coord *c = keys->state.store->arg;
+    const struct large_command *job = keys->pause_arg;
+
+    query_executed(c->host.arg, job != NULL ? job->object : c->mine.encoded, now_ms, request,
+                   buf_slice(&reply->buf));
     return rc;
 }
 // NOLINTEND(bugprone-reserved-identifier,cert-dcl37-c,cert-dcl51-cpp)

@@ -3,6 +3,7 @@
 #ifndef CLOCKWISE_TESTS_SIM_MERGEABLE_WATCH_H
 #define CLOCKWISE_TESTS_SIM_MERGEABLE_WATCH_H
 
+#include "core/object/mergeable.h"
 #include "core/object/object.h"
 #include "core/proto/msg.h"
 #include "core/ring/position.h"
@@ -16,7 +17,17 @@ void history_predict(const struct worker *worker, const struct msg_PUT *put);
 void history_predict_internal(const struct worker *worker, const struct position *pos,
                               const struct dot *patch);
 
-/* The worker has run a request, which may be a query. */
-void query_executed(const struct worker *worker, struct slice request, struct slice reply);
+/* The write that was last predicted takes the result of a job, which has executed it as this write. */
+void history_predict_job(const struct worker *worker, const struct mergeable_write *write);
+
+/* The worker is about to drop the trees of an expired key. */
+void history_check_release(const struct worker *worker, const struct position *pos);
+
+/* The worker has run a request, which may be a query, on this object. */
+void query_executed(const struct worker *worker, struct slice object, uint64_t now_ms,
+                    struct slice request, struct slice reply);
+
+/* A job has missed a page of this key. */
+void query_lacked_page(const struct worker *worker, const struct position *pos);
 
 #endif

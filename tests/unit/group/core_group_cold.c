@@ -1,6 +1,7 @@
 /* A leader whose keys are not in memory. The test decides when each fetch ends. */
 #include "core/linearizable/group/group_set.h"
 
+#include "base/fiber.h"
 #include "base/hash.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/data/data_row.h"
@@ -11,7 +12,6 @@
 #include "core/protocol.h"
 
 /* NOLINTBEGIN(bugprone-suspicious-include) */
-#include "base/fiber.h"
 #include "tests/group/memory_disk.c"
 #include "tests/group/memory_items.c"
 /* NOLINTEND(bugprone-suspicious-include) */

@@ -1,0 +1,462 @@
+/* The jobs of long commands. See large_command.h. Each key runs its jobs one after the other. */
+#include "core/coord/large_command.h"
+
+#include "base/fiber.h"
+#include "base/number.h"
+#include "core/coord/coord_event.h"
+#include "core/coord/coord_query.h"
+#include "core/coord/large_impl.h"
+
+/* In the units of update_key.work. */
+#define SLICE_WORK  ((size_t)128 * UPDATE_ACCESS_WORK)
+#define DIRECT_WORK (8 * SLICE_WORK)
+#define SHARED_WORK (1024 * SLICE_WORK) /* only one job at a time goes beyond it, to bound memory */
+
+/* A request with more bytes than so many leaves becomes a job at once. */
+enum { DIRECT_PAGED_LEAVES = 8, DIRECT_INLINE_LEAVES = 256 };
+
+#define RUNNING_JOBS 8
+#define INPUT_BYTES  ((size_t)256 << 20) /* of all jobs */
+#define KEEP_US      1000000u            /* the result of an update that could not be stored yet */
+
+/* An execution names all cold pages that it can, and is repeated when they have been read. The pages may leave memory as
+ * fast as they come, so the last execution waits for each page instead. */
+#define EXECUTIONS 10
+
+enum job_state { JOB_QUEUED, JOB_RUNNING, JOB_DONE };
+
+struct large_job {
+    struct large_command command; /* first, for update_key.pause_arg */
+    struct large_job *next;
+    struct large_key *k;
+    enum job_state state;
+    struct large_waiters waiter; /* its request */
+    struct buf input, roots;
+    uint64_t digest, seed;
+
+    /* JOB_RUNNING */
+    struct fiber *fiber;
+    struct page_store store;
+    struct large_page *missed;
+    unsigned execution;
+    uint64_t paused_work; /* at the last pause */
+    int step_result;
+    bool aborted;
+
+    /* JOB_DONE */
+    uint64_t keep_until_us;
+};
+
+static uint64_t scaled(const struct page_store *store, size_t work)
+{
+    return page_scaled(store, page_scaled(store, work));
+}
+
+/* Inside the fiber. */
+
+static int end_step(struct large_job *job, int result)
+{
+    job->step_result = result;
+    if (!job->aborted)
+        fiber_pause(job->fiber);
+    return job->aborted ? -ERR_CLOSED : 0;
+}
+
+static int get_page(const struct page_store *store, const struct page_id *id, struct slice *bytes)
+{
+    struct large_job *job = ((struct coord *)store->arg)->large->jobs.entered;
+    const struct page_store *disk = &job->k->store;
+    int rc = job->aborted ? -ERR_CLOSED : disk->get(disk, id, bytes);
+
+    while (rc == -ERR_COLD && job->execution == EXECUTIONS)
+        rc = end_step(job, rc) != 0 ? -ERR_CLOSED : disk->get(disk, id, bytes);
+    return rc == -ERR_COLD && !large_push(&job->missed, id, slice_str("")) ? -ERR_NOMEM : rc;
+}
+
+/* The next execution reports any other error. */
+static int prefetch(void *arg, const struct large_page *page)
+{
+    const struct page_store *disk = arg;
+
+    return disk->get(disk, &page->id, &(struct slice){0}) == -ERR_COLD ? -ERR_COLD : 0;
+}
+
+static int pause_and_prefetch(struct large_job *job)
+{
+    int rc = end_step(job, 1);
+
+    while (rc == 0 && job->missed != NULL) {
+        rc = large_visit_pages(&job->missed, prefetch, &job->k->store);
+        rc = end_step(job, rc != 0 ? rc : 1);
+    }
+    return rc;
+}
+
+static int pause_job(struct update_key *key)
+{
+    struct large_job *job = key->pause_arg;
+    struct large_jobs *jobs = &job->k->c->large->jobs;
+
+    if (key->work - job->paused_work + jobs->loaded_bytes < scaled(&job->store, SLICE_WORK))
+        return 0;
+    job->paused_work = key->work;
+    coord_count(job->k->c, COORD_COMMAND_PAUSE, 1);
+    while (key->work > SHARED_WORK && jobs->largest != job && !job->aborted) {
+        if (jobs->largest == NULL)
+            jobs->largest = job;
+        else
+            end_step(job, -ERR_BUSY);
+    }
+    return pause_and_prefetch(job);
+}
+
+static int load_state(struct large_job *job, struct mergeable *s)
+{
+    const struct large_command *command = &job->command;
+    struct object *o = &job->k->c->large->other;
+    struct mergeable_resolver r = {.state = s, .now_ms = command->write.now_ms};
+
+    object_empty(o, command->key);
+    int rc = command->object.len > 0 ? object_open(o, command->object) : 0;
+
+    rc = rc != 0 ? rc : object_mergeable_load(o, r.now_ms, s);
+    s->store = &job->store;
+    if (rc == 0 && s->paged != NULL && !mergeable_is_resolved(s))
+        while ((rc = mergeable_resolve_step(&r)) == 0 && (rc = end_step(job, 1)) == 0)
+            continue;
+    mergeable_resolve_free(&r);
+    s->write = command->write;
+    return rc < 0 ? rc : 0;
+}
+
+static int execute(struct large_job *job)
+{
+    struct coord *c = job->k->c;
+    struct large_command *command = &job->command;
+    struct resp_out *reply = &command->update.reply;
+    struct update_key key = {
+        .name = command->key, .now_ns = c->host.now_ns, .pause = pause_job, .pause_arg = job};
+    struct msg_PUT put = {.op = PUT_UPDATE, .key = command->key, .value = command->request};
+    uint64_t started_ns = key.now_ns != NULL ? key.now_ns() : 0;
+    int rc = load_state(job, &key.state);
+
+    job->paused_work = 0;
+    buf_clear(&command->update.value);
+    resp_clear(reply);
+    if (rc == 0 && command->is_update)
+        rc = coord_update_execute(c, job->k->partition, &put, &key, &command->update,
+                                  &command->sibling);
+    else if (rc == 0)
+        rc = coord_query_execute(&key, command->request, job->seed, reply);
+    if (rc >= 0 && key.now_ns != NULL)
+        update_reply_time(command->request, key.now_ns() - started_ns, reply);
+    mergeable_free(&key.state);
+    return rc >= 0 && reply->failed ? -ERR_NOMEM : rc;
+}
+
+static void run(void *arg)
+{
+    struct large_job *job = ((struct large_jobs *)arg)->entered;
+
+    do {
+        ASSERT(job->execution < EXECUTIONS);
+        job->execution++;
+        job->command.status = execute(job);
+    } while (job->command.status == -ERR_COLD && pause_and_prefetch(job) == 0);
+}
+
+/* Outside the fiber. */
+
+/* Returns true if the job is done. */
+static bool enter(struct large_jobs *jobs, struct large_job *job)
+{
+    ASSERT(job->state == JOB_RUNNING && jobs->entered == NULL);
+    jobs->entered = job;
+    jobs->loaded_bytes = 0;
+    bool done = fiber_enter(job->fiber);
+
+    jobs->entered = NULL;
+    if (!done)
+        return false;
+    if (jobs->spare != NULL)
+        fiber_free(jobs->spare);
+    jobs->spare = job->fiber;
+    jobs->running--;
+    if (jobs->largest == job)
+        jobs->largest = NULL;
+    job->state = JOB_DONE;
+    return true;
+}
+
+static bool begin_running(struct large_jobs *jobs, struct large_job *job)
+{
+    if (jobs->running == RUNNING_JOBS)
+        return false;
+    job->fiber = jobs->spare != NULL ? jobs->spare : fiber_new(run, jobs);
+    if (job->fiber == NULL)
+        return false;
+    jobs->spare = NULL;
+    jobs->running++;
+    job->state = JOB_RUNNING;
+    return true;
+}
+
+static void admit_writes(const struct large_job *job)
+{
+    if (job->k->update != job)
+        return;
+    job->k->update = NULL;
+    job->k->wakes = true;
+}
+
+static void remove_job(struct large_job **link)
+{
+    struct large_job *job = *link;
+    struct large_key *k = job->k;
+    struct large_jobs *jobs = &k->c->large->jobs;
+
+    job->aborted = true;
+    if (job->state == JOB_RUNNING)
+        enter(jobs, job);
+    ASSERT(job->state != JOB_RUNNING);
+    *link = job->next;
+    admit_writes(job);
+    k->c->large_updates -= job->command.is_update;
+    jobs->input_bytes -= buf_len(&job->input);
+    large_retire(k, buf_slice(&job->roots));
+    large_free_pages(&job->missed);
+    coord_update_free(&job->command.update);
+    buf_free(&job->waiter.ids);
+    buf_free(&job->input);
+    buf_free(&job->roots);
+    free(job);
+}
+
+/* NULL if it has ended. */
+static struct request *request_of(const struct large_job *job)
+{
+    uint64_t id;
+
+    if (buf_len(&job->waiter.ids) == 0)
+        return NULL;
+    memcpy(&id, buf_head(&job->waiter.ids), sizeof id);
+    return table_find(&job->k->c->table, id);
+}
+
+void large_command_abort(struct large_key *k)
+{
+    for (; k->jobs != NULL; remove_job(&k->jobs)) {
+        struct request *r = request_of(k->jobs);
+
+        if (r != NULL && k->jobs->state != JOB_DONE)
+            table_schedule(&k->c->table, r, k->c->now_us);
+    }
+}
+
+int large_command_roots(const struct large_key *k, struct buf *roots)
+{
+    int rc = 0;
+
+    for (const struct large_job *job = k->jobs; job != NULL; job = job->next)
+        for (struct slice rest = buf_slice(&job->roots), id;
+             rc == 0 && slice_take(&rest, PAGE_ID_BYTES, &id);)
+            if (!large_has_root(buf_slice(roots), (const struct page_id *)id.data))
+                rc = buf_append(roots, id.data, id.len);
+    return rc;
+}
+
+/* The request of an update may have to wait for the disk or for room, and then comes again. */
+static bool is_still_wanted(struct large_job *job)
+{
+    struct coord *c = job->k->c;
+
+    if (c->now_us >= job->keep_until_us)
+        return false;
+    int rc = large_load_own(c, &job->store.owner);
+
+    return rc == -ERR_COLD || (rc == 0 && object_digest(&c->large->own) == job->digest);
+}
+
+static void deliver(struct large_job *job)
+{
+    struct large_key *k = job->k;
+    struct request *r = request_of(job);
+
+    admit_writes(job);
+    job->keep_until_us = k->c->now_us + KEEP_US;
+    if (job->command.status == -ERR_CORRUPT)
+        large_note_damage(k->c, &k->store.owner);
+    if (r != NULL)
+        large_resume(k->c, r);
+    if (!job->command.is_update) /* another query may need a newer object */
+        job->keep_until_us = 0;
+}
+
+/* A job that waits for others shares their progress. */
+static void extend_requests(struct large_key *k)
+{
+    if (k->c->now_us > k->c->large->jobs.progress_us + 250ull * k->c->conf.timeout_ms)
+        return;
+    for (struct large_job *job = k->jobs; job != NULL; job = job->next)
+        large_extend(k, &job->waiter);
+    if (k->update != NULL)
+        large_extend(k, &k->waiters);
+}
+
+static int advance(struct large_job *job)
+{
+    struct large_key *k = job->k;
+    struct large_jobs *jobs = &k->c->large->jobs;
+
+    if (job->step_result == -ERR_COLD && k->fetching)
+        return 0;
+    bool done = (job->state == JOB_RUNNING || begin_running(jobs, job)) && enter(jobs, job);
+
+    if (done || job->step_result != -ERR_BUSY)
+        jobs->progress_us = k->c->now_us;
+    extend_requests(k);
+    if (done)
+        deliver(job);
+    return done ? 1 : job->step_result;
+}
+
+int large_command_step(struct large_key *k)
+{
+    for (struct large_job **link = &k->jobs, *job; (job = *link) != NULL; link = &job->next) {
+        if (job->state == JOB_DONE ? !is_still_wanted(job) : request_of(job) == NULL) {
+            remove_job(link);
+            return 1;
+        }
+        if (job->state != JOB_DONE)
+            return advance(job);
+        large_wake_at(k, job->keep_until_us);
+    }
+    return 0;
+}
+
+/* For requests. */
+
+static int copy_input(struct large_job *job)
+{
+    struct slice *parts[] = {&job->command.object, &job->command.key, &job->command.request};
+    size_t bytes = parts[0]->len + parts[1]->len + parts[2]->len;
+    uint8_t *to = buf_reserve(&job->input, bytes);
+
+    if (to == NULL)
+        return -ERR_NOMEM;
+    for (size_t i = 0; i < 3; to += parts[i++]->len)
+        if (parts[i]->len > 0)
+            parts[i]->data = memcpy(to, parts[i]->data, parts[i]->len);
+    buf_filled(&job->input, bytes);
+    return 0;
+}
+
+static int add_job(struct large_key *k, const struct update_key *key, struct slice request)
+{
+    struct coord *c = k->c;
+    struct large_job *job = malloc(sizeof *job), **last = &k->jobs;
+
+    if (job == NULL)
+        return -ERR_NOMEM;
+    *job = (struct large_job){.command = {.object = c->mine.encoded,
+                                          .key = key->name,
+                                          .request = request,
+                                          .is_update = dot_valid(key->state.write.dot),
+                                          .write = key->state.write},
+                              .k = k,
+                              .digest = object_digest(&c->mine),
+                              .seed = rand_next(&c->large->rand),
+                              .store = k->store,
+                              .step_result = -ERR_BUSY};
+    job->store.get = get_page;
+    while (*last != NULL)
+        last = &(*last)->next;
+    *last = job;
+    c->large_updates += job->command.is_update;
+    int rc = copy_input(job);
+
+    c->large->jobs.input_bytes += buf_len(&job->input);
+    if (rc != 0 || (rc = object_mergeable_trees(&c->mine, &job->roots, &(size_t){0})) != 0)
+        return rc; /* a job without a request ends at its first step */
+    ASSERT(k->update == NULL || !job->command.is_update);
+    if (job->command.is_update)
+        k->update = job;
+    return large_wait_in(c, &job->waiter);
+}
+
+static struct large_jobs *jobs_of(const struct update_key *key)
+{
+    return &((struct coord *)key->state.store->arg)->large->jobs;
+}
+
+static bool has_done(const struct update_key *key, size_t work)
+{
+    return key->work + jobs_of(key)->loaded_bytes > scaled(key->state.store, work);
+}
+
+static int limit_direct(struct update_key *key)
+{
+    return key->state.paged != NULL && has_done(key, DIRECT_WORK) ? -ERR_COLD : 0;
+}
+
+int large_command_begin(struct update_key *key, struct slice request)
+{
+    size_t leaves = key->state.paged != NULL ? DIRECT_PAGED_LEAVES : DIRECT_INLINE_LEAVES;
+
+    key->pause = limit_direct;
+    jobs_of(key)->loaded_bytes = jobs_of(key)->misses = 0;
+    if (request.len <= leaves * key->state.store->leaf_bytes)
+        return 0;
+    key->work = DIRECT_WORK + 1;
+    return -ERR_COLD;
+}
+
+int large_command_fail(struct coord *c, const struct position *pos, const struct update_key *key,
+                       struct slice request, int rc)
+{
+    if (rc == -ERR_CORRUPT && key->state.paged != NULL)
+        large_note_damage(c, pos);
+    if (rc != -ERR_COLD || key->pause == NULL)
+        return rc;
+    /* Another direct execution would draw other members, or repeat much work for each cold page. */
+    if (!key->is_random && !has_done(key, SLICE_WORK / 2) &&
+        c->large->jobs.misses <= LIMIT_COLD_MISSES)
+        return rc;
+    struct large_key *k = c->large->jobs.input_bytes < INPUT_BYTES ? large_activate(c, pos) : NULL;
+
+    return k != NULL ? add_job(k, key, request) : -ERR_BUSY;
+}
+
+int large_command_await_update(struct coord *c, const struct position *pos)
+{
+    struct large_key *k = large_find(c, pos);
+
+    return k != NULL && k->update != NULL ? large_wait(k) : 0;
+}
+
+static bool has_result(const struct large_job *job, struct slice request, uint64_t vnode)
+{
+    const struct coord *c = job->k->c;
+
+    if (c->now_us >= job->keep_until_us || job->command.write.dot.vnode != vnode ||
+        !slice_equal(job->command.request, request))
+        return false;
+    return vnode == 0 || object_digest(&c->mine) == job->digest ||
+           COORD_BUG(LONG_UPDATE_OVERWRITES);
+}
+
+struct large_command *large_command_result(struct coord *c, const struct position *pos,
+                                           struct slice request, uint64_t vnode)
+{
+    const struct large_key *k = large_find(c, pos);
+
+    for (struct large_job *job = k != NULL ? k->jobs : NULL; job != NULL && job->state == JOB_DONE;
+         job = job->next) {
+        if (!has_result(job, request, vnode))
+            continue;
+        if (vnode == 0 || job->command.status != 0)
+            job->keep_until_us = 0;
+        return &job->command;
+    }
+    return NULL;
+}
