@@ -8,6 +8,9 @@
 
 #define STEP_EDITS 128
 #define STEP_BYTES ((size_t)256 << 10)
+#define STEP_PAGE_BYTES                                                                            \
+    ((size_t)1 << 20) /* of the old pages; a small edit can change a large leaf */
+#define LARGE_PAGE_BYTES ((size_t)64 << 10)
 
 /* What a child counts toward the size of its branch. Its real size changes with its count. */
 #define CHILD_BYTES 64
@@ -29,6 +32,8 @@ struct builder {
     const struct page_store *store;
     const struct page_tree *tree;
     enum page_kind kind;
+    uint32_t edits; /* of this step */
+    size_t loaded_bytes;
     unsigned height; /* levels that have been used */
     bool missed;     /* a page is cold, so the rest only asks for the others */
     struct level levels[PAGE_LEVELS + 1];
@@ -73,6 +78,17 @@ static int append(struct builder *b, unsigned level, const struct page_entry *en
     return rc != 0 ? rc : page_entry_append(&l->bytes, entry);
 }
 
+/* The pages of one edit may exceed the store's buffers, so a repeated step must not put them all again. */
+static int put_page(const struct page_store *store, const struct page_id *id, struct slice bytes)
+{
+    struct slice stored;
+    int rc = bytes.len > LARGE_PAGE_BYTES ? store->get(store, id, &stored) : -ERR_NOTFOUND;
+
+    return rc == -ERR_COLD || (rc == 0 && slice_equal(stored, bytes))
+               ? rc
+               : store->put(store, id, bytes);
+}
+
 /* Store the page of this level, and those above it that end with it. */
 static int end_page(struct builder *b, unsigned level)
 {
@@ -81,7 +97,7 @@ static int end_page(struct builder *b, unsigned level)
         struct slice key = last_entry(l).key;
         struct page_id id = page_id_of(buf_slice(&l->bytes), key);
         struct page_entry child = {key, slice_of(id.b, sizeof id.b), l->count, l->removed_ms};
-        int rc = b->store->put(b->store, &id, buf_slice(&l->bytes));
+        int rc = put_page(b->store, &id, buf_slice(&l->bytes));
 
         if (rc != 0 || (rc = append(b, level + 1, &child)) != 0)
             return rc;
@@ -127,10 +143,16 @@ static int rebuild(struct builder *b, const struct page_id *id, uint32_t first, 
         b->missed = true;
         return 0;
     }
-    if (rc == 0 && level == 0)
+    if (rc == 0 && level == 0) {
         rc = page_tree_visit_leaf(b->tree, page, first, end, add_to_leaf, b);
+        b->loaded_bytes += page->bytes.len;
+        if (first < end &&
+            b->loaded_bytes > page_scaled(b->store, page_scaled(b->store, STEP_PAGE_BYTES)))
+            b->edits = end;
+    }
     for (uint32_t i = 0, next; rc == 0 && level > 0 && i < page->len; i++, first = next) {
-        next = page_tree_child_edits(b->tree, page, i, first, end);
+        first = (uint32_t)min_u64(first, b->edits);
+        next = page_tree_child_edits(b->tree, page, i, first, (uint32_t)min_u64(end, b->edits));
         rc = first == next && (b->missed || have_ended_below(b, level))
                  ? add(b, level, &page->entries[i])
                  : rebuild(b, page_child(&page->entries[i]), first, next);
@@ -187,6 +209,7 @@ int page_tree_apply(const struct page_store *store, struct page_tree *tree, enum
         bytes += page_entry_size(&tree->edits[count++]->entry);
     if (count == 0)
         return 0;
+    b.edits = count;
     int rc = page_id_is_set(&tree->root)
                  ? rebuild(&b, &tree->root, 0, count)
                  : page_tree_visit_leaf(tree, NULL, 0, count, add_to_leaf, &b);
@@ -198,8 +221,8 @@ int page_tree_apply(const struct page_store *store, struct page_tree *tree, enum
     if (rc != 0)
         return rc;
     tree->root = root;
-    tree->edits += count;
-    tree->edit_count -= count;
-    tree->edit_room -= count;
+    tree->edits += b.edits;
+    tree->edit_count -= b.edits;
+    tree->edit_room -= b.edits;
     return 0;
 }
