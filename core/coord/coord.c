@@ -610,7 +610,8 @@ void coord_take_read(struct coord *c, const struct asker *from, const struct msg
         return;
     struct get_event event = {.kind = GET_ON_DIGEST, .target = target, .digest = m->digest};
 
-    if (m->status != 0) {
+    r->u.get.behind |= m->status == ERR_BEHIND;
+    if (m->status != 0 && m->status != ERR_BEHIND) {
         /* A replica that knows that it lacks something is repaired like one that is damaged. */
         bool lacks = m->status == ERR_CORRUPT || m->status == ERR_NOTWHOLE;
 

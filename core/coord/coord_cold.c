@@ -160,6 +160,7 @@ static struct request *keep(struct coord *c, const struct asker *asker, struct c
     for (unsigned i = 0; fits && i < strings.count; i++)
         *holds[i] = hold_keep(&c->holds, *strings.at[i]);
     r->asker = *asker;
+    r->start_us = c->now_us;
     r->deadline_us = deadline_us;
     r->u.cold = *cold;
     c->cold.coordinated += is_coordinated(cold);
@@ -426,9 +427,10 @@ static int try_again(struct coord *c, const struct request *r, struct cold *cold
     ASSERT(!c->cold.running);
     c->cold.running = true;
     c->cold.missed = false;
+    c->large_impatient = c->now_us >= large_patience_ends_us(c, r);
     int rc = run(c, r, cold);
 
-    c->cold.running = false;
+    c->cold.running = c->large_impatient = false;
     return c->cold.missed ? -ERR_COLD : rc;
 }
 

@@ -400,6 +400,8 @@ struct coord {
     struct large *large;
     struct large_waiters
         *large_awaited;     /* the last -ERR_COLD was for a job, and not for the disk */
+    uint32_t large_behind;  /* keys; see large_is_behind() */
+    bool large_impatient;   /* the running request has waited long enough for a job */
     uint32_t large_updates; /* jobs of large_command.h */
     uint64_t large_due_us;
     struct acks acks, syncs; /* what waits for the durable LSN, and for the synced one */

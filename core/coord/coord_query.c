@@ -7,7 +7,8 @@
 #include "core/coord/large_impl.h"
 #include "core/update/update.h"
 
-#define DOT_BYTES 16
+#define DOT_BYTES     16
+#define PULL_TIMEOUTS 30 /* so long a query waits for the replicas to fetch each other's pages */
 
 int coord_query_list_dots(const struct object *o, struct buf *dots)
 {
@@ -65,6 +66,13 @@ static int execute(struct coord *c, const struct place *place, const struct msg_
     return rc == 0 && reply->failed ? -ERR_NOMEM : rc;
 }
 
+static bool is_catching_up(const struct coord *c, const struct position *pos)
+{
+    const struct large_key *k = large_find(c, pos);
+
+    return k != NULL && (k->pull != NULL || k->rewrite != NULL);
+}
+
 /* If a job has the reply, *reply points there afterwards. */
 static int serve(struct coord *c, const struct msg_QUERY *m, struct resp_out **reply)
 {
@@ -87,7 +95,7 @@ static int serve(struct coord *c, const struct msg_QUERY *m, struct resp_out **r
     rc = rc != 0 ? rc : object_open(&c->mine, own);
     if (rc == -ERR_NOTFOUND ||
         (rc == 0 && !coord_query_covers(&c->mine, m->dots) && !COORD_BUG(QUERY_BEHIND)))
-        return -ERR_BEHIND;
+        return is_catching_up(c, &place.pos) ? LARGE_LACKS_PAGES : -ERR_BEHIND;
     return rc != 0 ? rc : execute(c, &place, m, *reply);
 }
 
@@ -122,6 +130,9 @@ static void note_failure(struct coord *c, struct request *r, int status)
 {
     struct query *q = &r->u.query;
 
+    if (status == LARGE_LACKS_PAGES &&
+        c->now_us - r->start_us < 1000ull * c->conf.timeout_ms * PULL_TIMEOUTS)
+        r->deadline_us = coord_deadline(c, 0);
     q->damaged += status == -ERR_CORRUPT || status == -ERR_IO;
     if (q->damaged >= q->primaries)
         coord_end_get(c, r, &(struct coord_reply){.status = status});
@@ -196,6 +207,7 @@ static int begin(struct coord *c, uint64_t token, const struct place *place, str
     if (r == NULL)
         return -ERR_BUSY;
     r->asker = (struct asker){.id = token};
+    r->start_us = c->now_us;
     r->deadline_us = coord_deadline(c, 0);
     r->key = hold_keep(&c->holds, query.key);
     r->context = hold_keep(&c->holds, query.dots);

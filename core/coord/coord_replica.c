@@ -294,12 +294,16 @@ static int merge(struct coord *c, const struct asker *asker, const struct msg_ME
         return -ERR_STALE;
     if (coord_standing(c, place.partition, &horizon_ms) == STANDING_AWAY)
         return -ERR_NOTWHOLE;
+    if (m->hint.len > 0 && place.self < place.n && (rc = large_patch_note(c, m->object)) != 0)
+        return rc;
     rc = merge_in(c, place.partition, &place.pos, NULL, m->object, (m->flags & MAY_BE_DEAD) != 0,
                   asker->relay ? NULL : asker, &merged);
     /* A fallback does not copy a large collection for the sake of one write. A blocking read repair needs the copy. */
     if (rc == LARGE_LACKS_PAGES &&
         (m->repair != 0 || ring_keeps(c->index, place.partition, c->view->self)))
-        return large_pull_for_merge(c, &place.pos, asker->member, m->flags);
+        rc = large_pull_for_merge(c, &place.pos, asker->member, m->flags);
+    if (rc == -ERR_COLD && !(m->flags & MAY_BE_DEAD) && place.rule->sloppy)
+        return large_wait_or_refuse(c);
     if (rc == -ERR_BUSY && m->flags & MERGE_HANDOFF && object_is_patch(&c->theirs))
         return LARGE_LACKS_PAGES; /* of the key that it patches */
     if (rc == 0 && asker->relay) {
@@ -374,6 +378,8 @@ static int read_own(struct coord *c, const struct asker *asker, const struct msg
     standing = coord_standing(c, place.partition, &horizon_ms);
     if (standing == STANDING_AWAY)
         return -ERR_NOTWHOLE;
+    if (large_is_behind(c, &place.pos))
+        out->status = ERR_BEHIND;
     if (m->request_id != 0 && (rc = coord_receipt_send(c, asker, &place, m->request_id)) != 0)
         return rc;
     rc = m->flags & READ_SUMMARY ? coord_cold_load_summary(c, &place, m->key, &object)
@@ -406,7 +412,7 @@ static int answer_durable(struct coord *c, const struct asker *asker, uint32_t f
     if (c->last_lsn <= c->acks.done || m->digest == 0 || blocks > c->holds.count / 2 ||
         COORD_BUG(SHOWN_BEFORE_DURABLE))
         return 1;
-    if (acks_full(&c->acks) || blocks > c->holds.free)
+    if (m->status != 0 || acks_full(&c->acks) || blocks > c->holds.free)
         return -ERR_BUSY;
     ack.context = hold_nothing();
     ack.old = hold_keep(&c->holds, m->object);

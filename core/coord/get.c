@@ -316,6 +316,20 @@ static bool hears_out(struct get *g, uint64_t now_us)
     return false;
 }
 
+static bool awaits_primaries(struct get *g, uint64_t now_us, struct get_actions *actions)
+{
+    bool awaits = false;
+
+    for (uint8_t i = 0; i < g->setup.primaries; i++) {
+        if (i == g->setup.self || is_gone(g, i))
+            continue;
+        if (g->state[i] == GET_TARGET_IDLE)
+            ask(g, i, false, now_us, actions);
+        awaits |= is_waiting(g, i);
+    }
+    return awaits;
+}
+
 /* Answer if that can be done, repair what is stale, close if nothing is worth waiting for. */
 static void check(struct get *g, uint64_t now_us, struct get_actions *actions)
 {
@@ -331,6 +345,8 @@ static void check(struct get *g, uint64_t now_us, struct get_actions *actions)
     bool hopeless = t.got + t.may < g->setup.r || t.got_primaries + t.may_primaries < g->setup.pr;
 
     if (!g->answered && !over && hears_out(g, now_us))
+        return;
+    if (g->behind && !g->answered && !over && awaits_primaries(g, now_us, actions))
         return;
     if (!g->answered && ok)
         answer(g, true, &t, actions);

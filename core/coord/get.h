@@ -23,6 +23,9 @@
  * sloppy quorum, as many fallbacks, and waits up to linger_us for all that were not silent before. R still decides whether
  * it has succeeded. The read before a write is thorough too.
  *
+ * A primary is *behind* if it has acknowledged a write that it cannot show yet (large_patch.c). A read that meets one hears
+ * all primaries that are not gone, because the write's coordinator is among them.
+ *
  * Events that do not fit the state (late, doubled, of an index never asked) change nothing. */
 #ifndef CLOCKWISE_CORE_GET_H
 #define CLOCKWISE_CORE_GET_H
@@ -70,6 +73,7 @@ struct get {
     bool local_durable;   /* what it holds now is on disk (matters when blocking) */
     bool answered;        /* GET_DO_REPLY was given */
     bool closed;
+    bool behind;                 /* a primary is; the driver sets it before an event */
     uint8_t state[LIMIT_WALK];   /* enum get_target_state */
     uint32_t late;               /* bit i: silent for replica_us; somebody else has been asked */
     uint64_t digest[LIMIT_WALK]; /* what the target holds, as far as is known */

@@ -46,6 +46,11 @@ int large_admit(struct coord *c, const struct position *pos, const struct object
 /* Queue a request behind the job for which the last -ERR_COLD was returned. */
 void large_enqueue(struct coord *c, struct request *r);
 
+/* Nobody extends the deadline of a quorum, so the merges for a client's request must not wait for a long job. After
+ * -ERR_COLD, the second function returns LARGE_LACKS_PAGES once their patience has ended. */
+uint64_t large_patience_ends_us(const struct coord *c, const struct request *r);
+int large_wait_or_refuse(struct coord *c);
+
 void large_fetched(struct coord *c, uint64_t token);
 
 /* Do a bounded amount of background work, and set c->large_due_us. */
@@ -81,6 +86,16 @@ void large_serve(struct coord *c, const struct asker *asker, const struct msg_FE
 
 /* A target of a write lacks the pages. Send it the patch, or count it as failed. */
 void large_patch_offer(struct coord *c, struct request *r, uint8_t target);
+
+/* This primary is about to acknowledge an object with a hint. If that is a patch, the key is *behind* until the real write
+ * arrives. Its READ_DONE then has the status ERR_BEHIND beside the result (get.h). */
+int large_patch_note(struct coord *c, struct slice object);
+bool large_patch_is_unapplied(const struct coord *c, const struct position *pos);
+
+static inline bool large_is_behind(const struct coord *c, const struct position *pos)
+{
+    return c->large_behind > 0 && large_patch_is_unapplied(c, pos);
+}
 
 /* A patch has arrived by handoff or repair. Returns 0 once the own object has its writes. */
 int large_patch_arrives(struct coord *c, const struct object *patch);

@@ -348,7 +348,10 @@ static int scrub_key(struct coord *c, uint8_t (*keys)[COORD_PAGE_KEY], uint32_t 
     int rc = large_load_own(c, &scrub->current);
 
     rc = rc != 0 ? rc : object_mergeable_trees(&c->large->own, &roots, &edit_bytes);
-    bool in_use = buf_len(&roots) > 0 || large_find(c, &scrub->current) != NULL;
+    const struct large_key *active = large_find(c, &scrub->current);
+    bool in_use = buf_len(&roots) > 0 ||
+                  (active != NULL &&
+                   (active->pins != NULL || active->rewrite != NULL || active->jobs != NULL));
 
     if (rc == 0 && buf_len(&roots) > 0)
         large_release_if_due(c, &scrub->current);

@@ -66,6 +66,10 @@ struct large_key {
     struct large_job *jobs;   /* of long commands, oldest first */
     struct large_job *update; /* the unfinished update among them */
 
+    struct dot patched;       /* the last write whose patch this primary has acknowledged */
+    uint64_t behind_until_us; /* 0: it has that write */
+    uint64_t behind_check_us;
+
     struct large_pull *pull;
     uint64_t pull_failed_us;  /* when no source had what was wanted */
     uint64_t yields_until_us; /* a local primary is copying the key from another data centre */
@@ -209,6 +213,10 @@ void large_pull_take(struct coord *c, const struct msg_PAGES *m);
 void large_pull_end(struct large_key *k);
 /* Is much of the key coming from another data centre? */
 bool large_pull_is_importing(const struct large_key *k);
+
+/* large_patch.c */
+
+int large_patch_step(struct large_key *k);
 
 /* large_window.c */
 

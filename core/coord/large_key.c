@@ -136,6 +136,7 @@ void large_abort_jobs(struct large_key *k)
 static void free_key(struct large_key *k)
 {
     large_abort_jobs(k);
+    k->c->large_behind -= k->behind_until_us != 0;
     buf_free(&k->waiters.ids);
     hashmap_remove(&k->c->large->keys, &k->node);
     free(k);
@@ -167,9 +168,30 @@ int large_wait(struct large_key *k)
     return large_wait_in(k->c, &k->waiters);
 }
 
+uint64_t large_patience_ends_us(const struct coord *c, const struct request *r)
+{
+    uint64_t timeout_us = 1000ull * c->conf.timeout_ms;
+
+    if (r->kind != REQUEST_COLD ||
+        (r->u.cold.kind != COLD_MERGE && r->u.cold.kind != COLD_READ_DONE))
+        return r->deadline_us;
+    return min_u64(r->deadline_us,
+                   r->start_us + timeout_us / (r->u.cold.kind == COLD_MERGE ? 4 : 8));
+}
+
+int large_wait_or_refuse(struct coord *c)
+{
+    if (c->large_awaited == NULL || !c->large_impatient)
+        return -ERR_COLD;
+    c->large_awaited = NULL;
+    return LARGE_LACKS_PAGES;
+}
+
 void large_enqueue(struct coord *c, struct request *r)
 {
     struct buf *ids = &c->large_awaited->ids;
+    uint64_t patience_us = large_patience_ends_us(c, r);
+    uint64_t due_us = patience_us > c->now_us ? patience_us : r->deadline_us;
 
     if (buf_len(ids) == 0)
         c->large_awaited->extended_us = 0;
@@ -177,7 +199,7 @@ void large_enqueue(struct coord *c, struct request *r)
         buf_len(ids) / sizeof r->id < c->table.count && buf_append(ids, &r->id, sizeof r->id) == 0;
 
     c->large_awaited = NULL;
-    table_schedule(&c->table, r, queued ? r->deadline_us : c->now_us + AGAIN_US);
+    table_schedule(&c->table, r, queued ? due_us : c->now_us + AGAIN_US);
 }
 
 static bool is_rewriting(const struct large_key *k)
@@ -285,6 +307,7 @@ static void take_turn(struct large_key *k)
         large_extend(k, &k->waiters);
     follow_up(k, large_command_step(k));
     follow_up(k, large_pull_step(k));
+    follow_up(k, large_patch_step(k));
     large_expire_pins(k, k->c->now_us);
     follow_up(k, large_garbage_step(k));
     run_waiters(k);

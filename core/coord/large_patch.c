@@ -7,7 +7,9 @@
 #include "core/coord/coord_event.h"
 #include "core/object/object_patch.h"
 
-#define MANY_SIBLINGS 16
+#define MANY_SIBLINGS   16
+#define BEHIND_CHECK_US 100000u
+#define BEHIND_US       600000000u /* without a pull for so long, the write is lost or cut off */
 
 /* Sending. */
 
@@ -72,6 +74,56 @@ void large_patch_offer(struct coord *c, struct request *r, uint8_t target)
         coord_put_event(c, r, (struct put_event){.kind = PUT_ON_FAIL, .target = target});
     else if (target < p->setup.primaries)
         coord_put_keep_hint(c, r, target);
+}
+
+/* At a primary that lags. */
+
+int large_patch_note(struct coord *c, struct slice object)
+{
+    struct object *content = &c->large->other;
+
+    if (object_open(&c->theirs, object) != 0 || !object_is_patch(&c->theirs) ||
+        object_patch_open(&c->theirs, content) != 0)
+        return 0; /* the merge reports damage */
+    struct position pos = position_of(content->key);
+    struct large_key *k = large_activate(c, &pos);
+
+    if (k == NULL)
+        return -ERR_BUSY;
+    if (k->patched.vnode != content->first.dot.vnode || k->patched.n < content->first.dot.n)
+        k->patched = content->first.dot;
+    c->large_behind += k->behind_until_us == 0;
+    k->behind_until_us = c->now_us + BEHIND_US;
+    return 0;
+}
+
+bool large_patch_is_unapplied(const struct coord *c, const struct position *pos)
+{
+    const struct large_key *k = large_find(c, pos);
+
+    return k != NULL && k->behind_until_us != 0;
+}
+
+int large_patch_step(struct large_key *k)
+{
+    struct coord *c = k->c;
+
+    large_wake_at(k, k->behind_check_us);
+    if (k->behind_until_us == 0 || c->now_us < k->behind_check_us)
+        return 0;
+    int rc = large_load_own(c, &k->store.owner);
+
+    if (large_must_wait(rc))
+        return rc;
+    if (k->pull != NULL)
+        k->behind_until_us = c->now_us + BEHIND_US;
+    if (c->now_us >= k->behind_until_us ||
+        (rc == 0 && causal_covers(&c->large->own.causal, k->patched))) {
+        k->behind_until_us = 0;
+        c->large_behind--;
+    }
+    k->behind_check_us = c->now_us + BEHIND_CHECK_US;
+    return 1;
 }
 
 /* Receiving. */
