@@ -1,5 +1,6 @@
-/* The input serves as a page and as a state, as if their hashes were right. Random bytes seldom get far, so it also says
- * where to damage valid ones. Whatever is accepted is joined, read, changed and sent as a patch. */
+/* The input serves as a page and as a state, as if their hashes were right, and as a signature and a diff. Random bytes
+ * seldom get far, so it also says where to damage valid ones. Whatever is accepted is joined, read, changed and sent
+ * as a patch. */
 #include "tests/fuzz/paged_state.h"
 
 #include "base/err.h"
@@ -7,6 +8,7 @@
 #include "base/rand.h"
 #include "core/object/mergeable_resolve.h"
 #include "core/object/object_patch.h"
+#include "core/pages/page_diff.h"
 
 enum { PAGES = 256, MEMBERS = 8, PENDING = 3, STEPS = 16 };
 
@@ -147,6 +149,64 @@ static void read_page(struct rand *r, struct slice bytes)
         use_state(buf_slice(&valid_state), &id, rand_below(r, 2));
 }
 
+static struct slice only_string(const struct buf *b)
+{
+    struct slice rest = buf_slice(b), string;
+
+    ASSERT(varint_take_string(&rest, &string) && rest.len == 0);
+    return string;
+}
+
+static void apply_diff(struct slice base, struct slice diff)
+{
+    struct buf page = {0};
+    int rc = page_diff_apply(base, diff, &page);
+
+    ASSERT(rc == 0 || rc == -ERR_CORRUPT);
+    ASSERT(buf_len(&page) <= diff.len + (PAGE_ENTRIES + 1) * base.len);
+    buf_free(&page);
+}
+
+static void answer_signature(struct rand *r, struct slice page, struct slice base,
+                             struct slice signature)
+{
+    struct buf out = {0};
+
+    ASSERT(page_diff_encode(page, signature, &out) == 0);
+    struct slice diff = only_string(&out);
+
+    ASSERT(diff.len <= page.len);
+    apply_diff(base, diff);
+    apply_diff(base, damage(r, diff));
+    apply_diff(base, slice_of(diff.data, rand_below(r, diff.len)));
+    buf_free(&out);
+}
+
+/* Short hashes can collide, so the result need not be the page. */
+static void send_page(struct rand *r, struct slice page, struct slice base)
+{
+    struct buf out = {0};
+
+    ASSERT(page_diff_sign(base, &out) == 0);
+    struct slice signature = only_string(&out);
+
+    answer_signature(r, page, base, signature);
+    if (signature.len > 0)
+        answer_signature(r, page, base, damage(r, signature));
+    buf_free(&out);
+}
+
+static void read_diff(struct rand *r, struct slice input)
+{
+    struct slice valid = pages[rand_below(r, valid_pages)]->bytes;
+
+    apply_diff(valid, input);
+    apply_diff(slice_str(""), input);
+    answer_signature(r, valid, valid, input);
+    send_page(r, valid, valid);
+    send_page(r, input, input);
+}
+
 void paged_state_fuzz(struct slice input)
 {
     struct rand r;
@@ -156,6 +216,7 @@ void paged_state_fuzz(struct slice input)
     rand_seed(&r, hash64(input.data, input.len));
     read_page(&r, input);
     read_state(&r, input);
+    read_diff(&r, input);
     read_page(&r, damage(&r, pages[rand_below(&r, valid_pages)]->bytes));
     read_state(&r, damage(&r, buf_slice(&valid_state)));
     while (page_count > valid_pages) {
