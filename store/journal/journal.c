@@ -86,7 +86,7 @@ static bool is_hasty(const struct journal *j, size_t need)
         return false;
     if (j->next.fd >= 0)
         sure += (int64_t)j->next.size - JOURNAL_HEADER;
-    else if (j->claimed || j->released.count > 0)
+    else if (j->claimed) /* a released segment is of no use until the flush thread recycles it */
         sure += (int64_t)j->next_bytes - JOURNAL_HEADER;
     /* The end of a segment stays empty before a record that it does not take. */
     sure -= (int64_t)(j->batch.longest > need ? j->batch.longest : need);

@@ -491,6 +491,29 @@ static void released_segments_are_recycled_and_stale_bytes_never_come_back(void 
     kit_remove(dir);
 }
 
+/* Only the flush thread recycles. If it is late on a full disk, the rest of the batch would fill the reserve. */
+static void a_batch_does_not_count_on_a_segment_that_is_only_released(void **state)
+{
+    char dir[256];
+    uint64_t lsn = 0;
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    struct journal *j = open_journal(dir, 1, 1);
+
+    for (uint32_t n = 0; n < 4; n++) {
+        journal_release(j, lsn, false);
+        lsn = append(j, n, 60 << 10);
+        wait_durable(j, lsn);
+    }
+    append(j, 4, 100);
+    assert_int_equal(journal_check(j, 8 << 10, JOURNAL_WRITES), -ERR_BUSY);
+    assert_int_equal(journal_prepare(j, NULL), 0);
+    assert_int_equal(journal_check(j, 8 << 10, JOURNAL_WRITES), 0);
+    journal_close(j, true);
+    kit_remove(dir);
+}
+
 static uint64_t segment_size(const char *dir, uint64_t sequence)
 {
     char path[FILE_PATH];
@@ -568,6 +591,7 @@ int main(void)
         cmocka_unit_test(every_flipped_bit_before_the_end_mark_is_reported),
         cmocka_unit_test(a_missing_or_empty_journal_is_empty),
         cmocka_unit_test(released_segments_are_recycled_and_stale_bytes_never_come_back),
+        cmocka_unit_test(a_batch_does_not_count_on_a_segment_that_is_only_released),
         cmocka_unit_test(one_of_many_workers_starts_small_and_grows_to_full_segments),
         cmocka_unit_test(room_in_memory_is_not_claimed_while_there_is_plenty),
     };
