@@ -18,18 +18,30 @@ void offline_damage_keep(struct offline_damage *d, const uint8_t id[OFFLINE_ID_B
     free(key);
 }
 
-void offline_damage_drop(struct offline_damage *d, const uint8_t id[OFFLINE_ID_BYTES],
-                         struct slice name)
+static void add_key(struct offline_damage *d, struct hashmap *keys,
+                    const uint8_t id[OFFLINE_ID_BYTES], struct slice name)
 {
     struct offline_dropped *key = malloc(sizeof *key + name.len);
 
     d->has_unnamed |= key == NULL;
     if (key == NULL)
         return;
-    offline_damage_keep(d, id);
     memcpy(key->id, id, sizeof key->id);
     memcpy(key->name, name.data, key->len = name.len);
-    hashmap_add(&d->dropped, &key->node, hash64(id, OFFLINE_ID_BYTES));
+    hashmap_add(keys, &key->node, hash64(id, OFFLINE_ID_BYTES));
+}
+
+void offline_damage_drop(struct offline_damage *d, const uint8_t id[OFFLINE_ID_BYTES],
+                         struct slice name)
+{
+    offline_damage_keep(d, id);
+    add_key(d, &d->dropped, id, name);
+}
+
+void offline_damage_note_incomplete(struct offline_damage *d, const uint8_t id[OFFLINE_ID_BYTES],
+                                    struct slice name)
+{
+    add_key(d, &d->incomplete, id, name);
 }
 
 void *offline_find_or_add(struct hashmap *map, uint64_t number, size_t size)
@@ -53,6 +65,7 @@ void offline_free_entries(struct hashmap *map)
 void offline_damage_free(struct offline_damage *d)
 {
     offline_free_entries(&d->dropped);
+    offline_free_entries(&d->incomplete);
     *d = (struct offline_damage){0};
 }
 

@@ -24,14 +24,18 @@ struct offline_damage {
     bool has_unnamed; /* keys may be lost whose names are unreadable */
     bool has_stale;   /* writes are lost, so keys may have older values */
     bool ends_leases, drops_transactions;
-    uint64_t unnamed_keys;  /* that are certainly lost */
-    struct hashmap dropped; /* of struct offline_dropped */
+    uint64_t unnamed_keys;     /* that are certainly lost */
+    struct hashmap dropped;    /* of struct offline_dropped */
+    struct hashmap incomplete; /* likewise: large collections that stay, but lose a page */
 };
 
 /* Add a key to the dropped ones, or remove it because it has a sound version after all. */
 void offline_damage_drop(struct offline_damage *d, const uint8_t id[OFFLINE_ID_BYTES],
                          struct slice name);
 void offline_damage_keep(struct offline_damage *d, const uint8_t id[OFFLINE_ID_BYTES]);
+
+void offline_damage_note_incomplete(struct offline_damage *d, const uint8_t id[OFFLINE_ID_BYTES],
+                                    struct slice name);
 
 /* It is all zero afterwards. */
 void offline_damage_free(struct offline_damage *d);

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/object/horizon.h"
+#include "core/object/object_mergeable.h"
 #include "store/fs/file.h"
 #include "store/journal/journal_file.h"
 #include "store/journal/journal_read.h"
@@ -52,6 +53,7 @@ struct offline_vnodes {
     bool lost_writes;
     uint64_t named_records; /* among the current journal's lost ones */
     struct offline_damage damage;
+    struct hashmap page_owners; /* during a scan: hashes of the positions that have lost pages */
     struct buf object, bucket, spare;
     struct bucket_reader reader;
 
@@ -358,11 +360,26 @@ static int skip_page(void *arg, struct slice key, struct slice page)
     return 0;
 }
 
-/* A page does not name its key. */
-static void note_lost_page(void *damage, struct slice key, struct slice remains)
+static void note_lost_page(void *arg, struct slice key, struct slice remains)
 {
-    (void)key, (void)remains;
-    ((struct offline_damage *)damage)->has_unnamed = true;
+    struct offline_vnodes *v = arg;
+
+    (void)remains;
+    if (key.len != PAGE_KEY ||
+        offline_find_or_add(&v->page_owners, hash64(key.data, POSITION_BYTES),
+                            sizeof(struct hashmap_node)) == NULL)
+        v->damage.has_unnamed = true;
+}
+
+static bool name_page_owner(void *arg, const struct object *object)
+{
+    struct offline_vnodes *v = arg;
+    const struct position position = position_of(object->key);
+
+    if (hashmap_find(&v->page_owners, hash64(position.b, POSITION_BYTES)) != NULL &&
+        object_mergeable_is_paged(object))
+        offline_damage_note_incomplete(&v->damage, position.b, object->key);
+    return true;
 }
 
 static int visit_file(struct scan *s, uint32_t partition, struct vnode_meta *meta)
@@ -379,8 +396,7 @@ static int visit_file(struct scan *s, uint32_t partition, struct vnode_meta *met
         err = vnode_salvage_rows(&ruin, &sink);
     if (err == 0)
         err = sink.damaged ? -ERR_CORRUPT : offline_damage_check_file(folder);
-    sink = (struct salvage_sink){
-        .row = skip_page, .remains = note_lost_page, .arg = &s->vnodes->damage};
+    sink = (struct salvage_sink){.row = skip_page, .remains = note_lost_page, .arg = s->vnodes};
     if (err == -ERR_CORRUPT && vnode_salvage_pages(&ruin, &sink) != 0)
         err = -ERR_NOMEM;
     lmdb_ruin_close(&ruin);
@@ -389,7 +405,7 @@ static int visit_file(struct scan *s, uint32_t partition, struct vnode_meta *met
     return err;
 }
 
-int offline_vnodes_scan(struct offline_vnodes *v, uint32_t partition, offline_vnodes_fn *each,
+static int scan_objects(struct offline_vnodes *v, uint32_t partition, offline_vnodes_fn *each,
                         void *arg)
 {
     ASSERT(partition < LIMIT_PARTITIONS);
@@ -408,6 +424,20 @@ int offline_vnodes_scan(struct offline_vnodes *v, uint32_t partition, offline_vn
     if (err != 0)
         return err;
     return v->damage.found ? -ERR_CORRUPT : meta.standing != STANDING_WHOLE ? -ERR_NOTWHOLE : 0;
+}
+
+int offline_vnodes_scan(struct offline_vnodes *v, uint32_t partition, offline_vnodes_fn *each,
+                        void *arg)
+{
+    int err = scan_objects(v, partition, each, arg);
+
+    /* A page has only the position of its key, so the names take a second scan. */
+    if (err == -ERR_CORRUPT && v->page_owners.count > 0) {
+        err = scan_objects(v, partition, name_page_owner, v);
+        v->damage.has_unnamed |= v->damage.incomplete.count < v->page_owners.count;
+    }
+    offline_free_entries(&v->page_owners);
+    return err;
 }
 
 const struct offline_damage *offline_vnodes_damage(const struct offline_vnodes *v)

@@ -38,9 +38,9 @@ static void fail(const char *part, int err)
 }
 
 /* As redis-cli reads it. */
-static void print_key(const char *part, const struct offline_dropped *key)
+static void print_key(const char *part, const char *what, const struct offline_dropped *key)
 {
-    printf("%s: %s \"", part, confirmed ? "dropping" : "would drop");
+    printf("%s: %s %s\"", part, confirmed ? "dropping" : "would drop", what);
     for (const uint8_t *c = key->name; c < key->name + key->len; c++)
         printf(*c < ' ' || *c > '~' ? "\\x%02x" : *c == '"' || *c == '\\' ? "\\%c" : "%c", *c);
     puts("\"");
@@ -49,13 +49,17 @@ static void print_key(const char *part, const struct offline_dropped *key)
 /* The list must be out before the keys are gone. */
 static int report(const char *part, const struct offline_damage *d)
 {
-    bool loses = d->dropped.count + d->unnamed_keys > 0 || d->has_unnamed || d->has_stale;
+    bool loses = d->dropped.count + d->incomplete.count + d->unnamed_keys > 0 || d->has_unnamed ||
+                 d->has_stale;
 
     if (d->found)
         printf("%s: damaged%s\n", part, loses ? "" : ", but no key is lost");
     for (const struct offline_dropped *key = hashmap_next(&d->dropped, NULL); key != NULL;
          key = hashmap_next(&d->dropped, &key->node))
-        print_key(part, key);
+        print_key(part, "", key);
+    for (const struct offline_dropped *key = hashmap_next(&d->incomplete, NULL); key != NULL;
+         key = hashmap_next(&d->incomplete, &key->node))
+        print_key(part, "a damaged page of the collection ", key);
     if (d->unnamed_keys > 0)
         printf("%s: lost keys whose names are unreadable: %" PRIu64 "\n", part, d->unnamed_keys);
     if (d->has_unnamed)
