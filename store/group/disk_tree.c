@@ -215,7 +215,7 @@ int disk_tree_punch(const struct disk_tree *t, uint64_t keep_bytes, uint64_t *pa
 
     if (err != 0 && !err_is_shortage(err))
         return err;
-    err = lmdb_tree_punch(lmdb_env_fd(t->env), keep_bytes, page);
+    err = lmdb_tree_punch(lmdb_env_fd(t->env), LMDB_TREE_NEWEST, keep_bytes, page);
     if (err != -ERR_AGAIN)
         *page = 0;
     return err == -ERR_CORRUPT ? err : 0;

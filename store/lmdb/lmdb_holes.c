@@ -37,12 +37,11 @@ int lmdb_holes_punch(struct lmdb_env *e, uint64_t keep_bytes)
     int err = -ERR_AGAIN;
 
     /* A reader that begins after this check gets the newest snapshot. */
-    if (lmdb_env_is_unlocked(e) || mdb_reader_list(e->env, note_reader, &oldest) < 0 ||
-        oldest < newest)
+    if (lmdb_env_is_unlocked(e) || mdb_reader_list(e->env, note_reader, &oldest) < 0)
         return -ERR_BUSY;
     for (uint64_t before = UINT64_MAX; err == -ERR_AGAIN && page != before;) {
         before = page;
-        err = lmdb_tree_punch(lmdb_env_fd(e), keep_bytes, &page);
+        err = lmdb_tree_punch(lmdb_env_fd(e), oldest, keep_bytes, &page);
     }
-    return err;
+    return err == 0 && oldest < newest ? -ERR_BUSY : err;
 }

@@ -8,7 +8,7 @@
 uint64_t lmdb_holes_bytes(struct lmdb_env *e, uint64_t free_bytes);
 
 /* A whole pass of lmdb_tree_punch() over a synced file that other processes may read. It blocks.
- * -ERR_BUSY: a reader may still need the pages. */
+ * -ERR_BUSY: it has left the pages that a reader may still need. */
 int lmdb_holes_punch(struct lmdb_env *e, uint64_t keep_bytes);
 
 #endif

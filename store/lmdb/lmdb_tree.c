@@ -48,7 +48,7 @@ struct check {
     /* For lmdb_tree_punch(). */
     uint8_t *spare;    /* a bit for each page that may become a hole; NULL in a mere check */
     uint64_t keep;     /* so many further free pages may not */
-    uint64_t newest;   /* the last transaction, */
+    uint64_t newest;   /* the first transaction whose freed pages stay, */
     uint64_t freer;    /* and the one that has freed the pages of the present row */
     bool skims;        /* only find out which pages are in use, */
     bool skips_leaves; /* and the leaves of the present tree name none */
@@ -362,7 +362,7 @@ static int punch_runs(struct check *c, uint64_t *page)
     return 0;
 }
 
-int lmdb_tree_punch(int fd, uint64_t keep_bytes, uint64_t *page)
+int lmdb_tree_punch(int fd, uint64_t txn, uint64_t keep_bytes, uint64_t *page)
 {
     struct check c = {.fd = fd, .free_list = true};
     int err = begin(&c, LMDB_TREE_NEWEST);
@@ -371,7 +371,7 @@ int lmdb_tree_punch(int fd, uint64_t keep_bytes, uint64_t *page)
         err = -ERR_NOMEM;
     if (err == 0) {
         c.keep = keep_bytes / c.page_bytes;
-        c.newest = newest_txn(&c);
+        c.newest = txn == LMDB_TREE_NEWEST ? newest_txn(&c) : txn;
         err = check_tree(&c, &c.trees[0]);
     }
     if (err == 0)

@@ -18,10 +18,10 @@ enum { LMDB_TREE_UNWRITTEN = 1024 }; /* free pages that the end of a sound file 
 int lmdb_tree_check(int fd, uint64_t txn);
 
 /* Return the blocks of free pages to the file system, from *page on, and advance *page. It leaves the `keep_bytes` that
- * LMDB will use next, and the pages that the last transaction has freed. Nobody may write meanwhile, or read a snapshot
- * before the last two. -ERR_AGAIN: call again; -ERR_IO: also if the file system has no holes; -ERR_CORRUPT, -ERR_NOMEM.
+ * LMDB will use next, and the pages freed from transaction `txn` on. Nobody may write meanwhile, or read a snapshot
+ * before txn - 1. -ERR_AGAIN: call again; -ERR_IO: also if the file system has no holes; -ERR_CORRUPT, -ERR_NOMEM.
  * Before the first hole it verifies that no tree uses a free page. So it blocks for reading the list of free pages, and
  * then the branches, and the leaves of the trees that have large values. It reads no large value. */
-int lmdb_tree_punch(int fd, uint64_t keep_bytes, uint64_t *page);
+int lmdb_tree_punch(int fd, uint64_t txn, uint64_t keep_bytes, uint64_t *page);
 
 #endif

@@ -155,10 +155,34 @@ static void punching_reads_neither_small_rows_nor_large_values(void **state)
     lmdb_env_close(e);
 }
 
+static void a_reader_keeps_no_pages_that_were_freed_before_its_snapshot(void **state)
+{
+    static uint8_t large[1 << 20];
+    char dir[] = "/dev/shm/clockwise-holes-XXXXXX";
+    struct lmdb_env *e;
+    struct slice value;
+
+    (void)state;
+    assert_non_null(mkdtemp(dir));
+    assert_int_equal(lmdb_env_create(&e, dir), 0);
+    file_remove_dir(dir);
+    put(e, slice_of(large, sizeof large));
+    put(e, slice_str("second"));
+    put(e, slice_str("third"));
+    assert_int_equal(lmdb_reader_get(e, LMDB_META, slice_str("key"), &value), 0);
+    put(e, slice_str("fourth"));
+    put(e, slice_str("fifth"));
+    assert_int_equal(lmdb_holes_punch(e, 0), -ERR_BUSY);
+    assert_true(slice_equal(value, slice_str("third")));
+    assert_true(lmdb_holes_bytes(e, sizeof large) >= sizeof large / 2);
+    lmdb_env_close(e);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_pages_of_an_old_snapshot_stay_until_its_reader_ends),
+        cmocka_unit_test(a_reader_keeps_no_pages_that_were_freed_before_its_snapshot),
         cmocka_unit_test(a_flipped_bit_in_the_free_list_costs_no_row),
         cmocka_unit_test(punching_reads_neither_small_rows_nor_large_values),
     };
