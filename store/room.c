@@ -55,10 +55,17 @@ static uint64_t slack_bytes(const struct vnode *v)
     return v->free_bytes - v->hole_bytes;
 }
 
+/* The disk space that so many bytes of new pages may take. LMDB reuses its oldest free pages first, and those are the holes. */
+static uint64_t growth_bytes(const struct vnode *v, uint64_t bytes)
+{
+    return max_u64(min_u64(bytes, v->hole_bytes), bytes - min_u64(bytes, slack_bytes(v)));
+}
+
 /* What the buffers of all vnodes and the journal will take. */
 static struct space_vnodes count_needs(const struct store *s)
 {
     struct space_vnodes sum = {.journal_bytes = journal_wants(s->journal),
+                               .retained_bytes = journal_retained(s->journal),
                                .stuck = engine_flush_is_stuck(s)};
 
     for (uint32_t p = 0; p < s->partitions; p++) {
@@ -67,7 +74,7 @@ static struct space_vnodes count_needs(const struct store *s)
         if (v == NULL || buffered_bytes(v) == 0)
             continue;
         sum.row_bytes += buffered_bytes(v);
-        sum.flush_bytes += max_u64(needs(v, 0) + merge_bytes(v), slack_bytes(v)) - slack_bytes(v);
+        sum.flush_bytes += growth_bytes(v, needs(v, 0) + merge_bytes(v));
     }
     return sum;
 }
@@ -114,7 +121,7 @@ int room_for(struct store *s, const struct vnode *v, size_t bytes)
 {
     room_for_any(s, bytes);
     /* The last free pages are for deletes. Their merges add no rows, so half the room suffices. */
-    if (s->admission == SPACE_OPEN || needs(v, bytes) + merge_bytes(v) / 2 <= slack_bytes(v))
+    if (s->admission == SPACE_OPEN || growth_bytes(v, needs(v, bytes) + merge_bytes(v) / 2) == 0)
         return 0;
     if (s->admission == SPACE_THROTTLED) {
         s->unasked_bytes = SPACE_VNODE_PROBE_BYTES; /* the next attempt may follow the flush */
@@ -196,14 +203,23 @@ static bool is_filling(const struct store *s)
     return space_is_filling(s->admission, s->stats.disk_free_bytes, s->margin_bytes);
 }
 
+/* Not even the vnode's own flushes can use the free pages behind its holes. Would they add much to the free space? */
+static bool has_stranded_slack(const struct store *s, const struct vnode *v)
+{
+    return v->hole_bytes > 0 && slack_bytes(v) > s->stats.disk_free_bytes / 4;
+}
+
 /* Other vnodes, the journal and the groups cannot use this vnode's free pages, and a compaction would need room for a copy.
  * Returns the free pages that it keeps, or 0 if it gives none away. */
 static uint64_t kept_bytes(const struct store *s, const struct vnode *v)
 {
-    if (!is_filling(s) || v->retry_us != 0 || v->compaction.running)
+    bool is_urgent = has_stranded_slack(s, v),
+         has_changed = slack_bytes(v) != v->punched_slack_bytes;
+
+    if (v->compaction.running || (!is_urgent && (!is_filling(s) || v->retry_us != 0)))
         return 0;
     uint64_t keep = merge_bytes(v) / 2 + FEW;
-    uint64_t pause_us = slack_bytes(v) != v->punched_slack_bytes ? PUNCH_US : PUNCH_AGAIN_US;
+    uint64_t pause_us = !has_changed ? PUNCH_AGAIN_US : is_urgent ? 0 : PUNCH_US;
 
     if (engine_flush_is_stuck(s))
         pause_us /= PUNCH_HURRY;
@@ -225,7 +241,7 @@ void room_plan_job(const struct store *s, struct vnode *v)
 
 bool room_needs_reclaim(const struct store *s, const struct vnode *v)
 {
-    if (!is_filling(s) || v->frozen_lsn != 0)
+    if (v->frozen_lsn != 0 || (!is_filling(s) && !has_stranded_slack(s, v)))
         return false;
     bool may_merge = !v->work.reclaimed || spare_bytes(s) > v->work.spare_bytes;
 

@@ -138,9 +138,11 @@ enum space_admission space_admit_vnodes(const struct space_vnodes *v, uint64_t b
     ASSERT(v->flush_bytes == 0 || v->row_bytes > 0);
     if (v->free_bytes >= needed + max_u64(v->flush_bytes, least))
         return SPACE_OPEN;
-    /* A flush seldom takes much more than its rows. */
-    return !v->stuck && v->free_bytes >= needed + v->row_bytes + v->margin_bytes ? SPACE_THROTTLED
-                                                                                 : SPACE_FULL;
+    /* A flush seldom takes much more than its rows, and then returns their space in the journal. */
+    uint64_t room = v->free_bytes + (v->row_bytes > 0 ? v->retained_bytes : 0);
+
+    return !v->stuck && room >= needed + v->row_bytes + v->margin_bytes ? SPACE_THROTTLED
+                                                                        : SPACE_FULL;
 }
 
 bool space_admit_copy(uint64_t free_bytes, uint64_t size, uint64_t written, uint64_t needed_bytes,

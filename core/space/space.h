@@ -79,6 +79,7 @@ struct space_vnodes {
     uint64_t journal_bytes;            /* for the next segments */
     uint64_t row_bytes;                /* in the write buffers */
     uint64_t flush_bytes;              /* by which their flushes may enlarge the files */
+    uint64_t retained_bytes;           /* of the journal, which their flushes release */
     bool stuck;                        /* a flush has found no room */
 };
 

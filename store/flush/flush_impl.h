@@ -26,9 +26,10 @@ struct flush {
     struct leaf_change *changes; /* leaves that the open transaction has rewritten */
     uint32_t change_count, change_capacity;
     uint64_t records, bytes;
-    unsigned to_convert; /* flush_tables_to_convert() at the last commit */
-    bool fills;          /* most of what is in the buffer is new to the file */
-    bool repaired;       /* this job has dropped all damaged rows */
+    uint64_t disk_free_bytes; /* the most since this job has last punched holes */
+    unsigned to_convert;      /* flush_tables_to_convert() at the last commit */
+    bool fills;               /* most of what is in the buffer is new to the file */
+    bool repaired;            /* this job has dropped all damaged rows */
 
     /* The open transaction. */
     struct vnode_txn txn;

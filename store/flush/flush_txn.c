@@ -7,6 +7,7 @@
 #include "base/rand.h"
 #include "core/protocol.h"
 #include "store/fs/file.h"
+#include "store/lmdb/lmdb_holes.h"
 #include "store/row/merkle_leaf.h"
 #include "store/vnode/vnode_file.h"
 
@@ -183,6 +184,24 @@ static void publish_id(struct flush *f)
         check_panic("cannot write the id of vnode %" PRIu32 ": %s", v->partition, err_text(err));
 }
 
+/* LMDB fills a file's holes before it reuses the pages that this job frees. So merges would take disk space for all that they
+ * rewrite. The job returns those pages whenever a quarter of the free space has gone. */
+static int punch_freed_pages(struct flush *f)
+{
+    uint64_t free_bytes = file_disk_space(f->conf->data_dir).free_bytes;
+
+    f->disk_free_bytes = max_u64(f->disk_free_bytes, free_bytes);
+    if (free_bytes >= f->disk_free_bytes / 4 * 3)
+        return 0;
+    int err = flush_sync(f);
+
+    if (err != 0)
+        return err;
+    err = lmdb_holes_punch(f->v->env, runs_policy_merge_bytes(f->v->work.runs.bytes) / 2);
+    f->disk_free_bytes = free_bytes;
+    return err == -ERR_CORRUPT ? err : 0;
+}
+
 int flush_commit(struct flush *f, int err)
 {
     f->renew |= f->amnesia;
@@ -199,7 +218,7 @@ int flush_commit(struct flush *f, int err)
     } else if (f->renew) {
         publish_id(f);
     }
-    return err;
+    return err == 0 && f->v->work.hole_bytes > 0 ? punch_freed_pages(f) : err;
 }
 
 /* A batch that has failed may have committed pages too. If a power cut took back a commit that commits.h knows of, the file

@@ -88,11 +88,13 @@ def a_key_that_stays_damaged_after_a_salvage_is_logged_and_can_be_deleted() -> N
         sound, fields = fill_randomly(r, "{b}sound", 1000), fill_randomly(r, "{a}leaf", 1000)
         r("HINCRBY", "{a}leaf", "n", 5)
         only_page = fill_randomly(r, "{a}root", 1, 100_000)[b"0"]
-    for value in (fields[b"7"], only_page):
+    for key, value in (("{a}leaf", fields[b"7"]), ("{a}root", only_page)):
         stop_and_damage(node, 1, value)
         done = subprocess.run([os.path.join(BUILD, "clockwise"), "salvage", "--data-dir", node.data_dir(1), "--yes"],
                               capture_output=True, text=True)
         equal(done.returncode, 0, done.stdout + done.stderr)
+        equal(re.findall(r'damaged page of the collection "(.*)"', done.stdout), [key], done.stdout)
+        assert "unreadable" not in done.stdout and "no key is lost" not in done.stdout, done.stdout
         node.run("start", 1)
     with node.redis(1) as r:
         for key in ("{a}leaf", "{a}root"):
@@ -105,8 +107,22 @@ def a_key_that_stays_damaged_after_a_salvage_is_logged_and_can_be_deleted() -> N
 
 
 @case
+def an_idle_node_returns_the_space_of_a_deleted_key() -> None:
+    def disk_usage() -> int:
+        du = subprocess.run(["du", "-sB1", Path(node.data_dir(1), "vnodes")], capture_output=True)
+        return int(du.stdout.split()[0])
+
+    node = Cluster(nodes=1, workers=1, options=(*OPTIONS, "flush_age=2s"))
+    fill(node.redis(1), "HSET", "large", 300_000)
+    eventually("the pages are on disk", lambda: disk_usage() > 6_000_000)
+    node.redis(1)("DEL", "large")
+    eventually("the space returns", lambda: disk_usage() < 2_000_000)
+    node.destroy()
+
+
+@case
 def a_full_disk_refuses_writes_until_the_key_is_removed() -> None:
-    with cluster_with_small_disks(1, [1], FLUSHED) as node, node.redis(1) as r:
+    with cluster_with_small_disks(1, [1], (*FLUSHED, "compact_threshold=0")) as node, node.redis(1) as r:
         def fits(key: str, count: int) -> bool:
             try:
                 return bool(fill_randomly(r, key, count, 1000))
@@ -116,11 +132,11 @@ def a_full_disk_refuses_writes_until_the_key_is_removed() -> None:
 
         for removal in (("DEL", "large"), ("FLUSHDB",)):
             assert not fits("large", 70_000)
-            size, largest = r("HLEN", "large"), max(vnode_files(node, 1), key=os.path.getsize)
+            size = r("HLEN", "large")
             r(*removal)
-            eventually("the file is compacted", lambda: largest.stat().st_size < DISK / 8)
-            eventually(f"{removal} makes room", lambda: shutil.disk_usage(node.data_dir(1)).used < DISK / 4)
-            assert fits("large", size // 2)
+            eventually("the pages are deleted", lambda: stored_bytes(node) < size * 1000 / 16)
+            eventually(f"{removal} makes room", lambda: shutil.disk_usage(node.data_dir(1)).free > DISK / 4)
+            assert fits("large", size * 2 // 3)
 
 
 @case

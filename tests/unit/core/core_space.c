@@ -278,9 +278,25 @@ static void a_transaction_does_not_count_on_pages_that_the_previous_one_has_free
     assert_true(space_available(&s, SPACE_FOR_FLUSH) > s.free_bytes);
 }
 
+static void writes_wait_for_a_flush_that_releases_the_journal(void **state)
+{
+    struct space_vnodes v = {.margin_bytes = 4 << 20,
+                             .free_bytes = 12 << 20,
+                             .row_bytes = 10 << 20,
+                             .flush_bytes = 20 << 20};
+
+    (void)state;
+    assert_int_equal(space_admit_vnodes(&v, 100), SPACE_FULL);
+    v.retained_bytes = 30 << 20;
+    assert_int_equal(space_admit_vnodes(&v, 100), SPACE_THROTTLED);
+    v.stuck = true;
+    assert_int_equal(space_admit_vnodes(&v, 100), SPACE_FULL);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(writes_wait_for_a_flush_that_releases_the_journal),
         cmocka_unit_test(a_transaction_does_not_count_on_pages_that_the_previous_one_has_freed),
         cmocka_unit_test(granted_writes_fit_and_deletes_reopen_a_full_disk),
         cmocka_unit_test(a_followers_log_leaves_room_for_the_running_flush),

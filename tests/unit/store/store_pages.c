@@ -3,6 +3,7 @@
 #include "base/rand.h"
 #include "core/proto/repair.h"
 #include "store/engine.h"
+#include "store/lmdb/lmdb_holes.h"
 #include "store/offline/offline_vnode_salvage.h"
 #include "store/offline/offline_vnodes.h"
 #include "store/pages.h"
@@ -144,7 +145,8 @@ static int set_up(void **state)
 static int tear_down(void **state)
 {
     (void)state;
-    full = false;
+    full = tells = gives_back = false;
+    crumbs = 0;
     store_close(s);
     kit_remove(dir);
     return 0;
@@ -360,10 +362,8 @@ static void removals_go_on_while_the_disk_is_full(void **state)
     file_path(reserve, "%s/journal/0/reserve.wal", dir);
     assert_true(file_size(reserve) > 0);
     full = true;
-    /* The journal accepts a long batch if it has a segment to delete, but this disk does not return that space. */
-    for (; (err = try_set(end, true)) == 0; end++)
-        while (!store_kick(s))
-            kit_back_off(s);
+    while ((err = try_set(end, true)) == 0)
+        end++;
     assert_int_equal(err, -ERR_DISKFULL);
     for (store_flush(s, P, true); !engine_flush_is_stuck(s) && stats().buffer_bytes > 0;)
         kit_back_off(s);
@@ -377,6 +377,37 @@ static void removals_go_on_while_the_disk_is_full(void **state)
     check_gets(NULL);
     for (uint32_t n = PAGES; n < end; n++)
         assert_int_equal(get(NULL, n), 0);
+}
+
+/* LMDB uses its oldest free pages first. Here they are holes, and only the newer ones take disk space. */
+static void a_failed_flush_frees_the_pages_behind_the_holes(void **state)
+{
+    enum { COUNT = 40000, END = PAGES + COUNT };
+
+    (void)state;
+    set_range(PAGES, END, true);
+    kit_flush(s);
+    set_range(PAGES, PAGES + COUNT / 3, false);
+    kit_flush(s);
+    while (s->vnodes[P]->busy)
+        kit_back_off(s);
+    assert_int_equal(lmdb_holes_punch(s->vnodes[P]->env, 0), 0);
+    set_range(PAGES + COUNT / 3, END, false);
+    kit_flush(s);
+    set_range(0, PAGES, true);
+    kit_wait(s, s->vnodes[P]->last_page_lsn);
+    full = true;
+    for (store_flush(s, P, true); !engine_flush_is_stuck(s); kit_back_off(s))
+        assert_true(stats().buffer_bytes > 0);
+    tells = gives_back = true;
+    for (int retries = 0; !store_has_room(s) && stats().buffer_bytes > 0; retries++) {
+        assert_in_range(retries, 0, 20);
+        kit_ahead_us += 1000000;
+        do
+            kit_back_off(s);
+        while (s->vnodes[P]->busy);
+    }
+    check_all();
 }
 
 /* Damage. */
@@ -544,6 +575,7 @@ int main(void)
         TEST(a_dropped_vnode_leaves_no_pages),
         TEST(only_a_page_raises_the_version_of_the_journal),
         TEST(removals_go_on_while_the_disk_is_full),
+        TEST(a_failed_flush_frees_the_pages_behind_the_holes),
         TEST(a_read_drops_a_damaged_page),
         TEST(the_scrub_drops_a_damaged_page),
         TEST(a_salvage_reports_and_drops_a_damaged_page),
