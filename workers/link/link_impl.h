@@ -66,15 +66,16 @@ struct link {
     struct frame_reader in;
     uint8_t nonce[LINK_NONCE];
     uint64_t retry_at_us, retry_us;
-    uint64_t made_us;    /* when it ceased to be parked */
-    uint64_t used_us;    /* the last message in either direction, other than a PING */
-    uint64_t checked_us; /* when the timer last ran */
-    uint64_t begun_us;   /* of the handshake's current step */
-    uint64_t heard_us;   /* anything from that worker, on any connection */
-    uint64_t raft_us;    /* its last group message, which does not show that it serves requests */
-    uint64_t waiting_us; /* first thing sent since then; 0: nothing */
-    uint64_t pinged_us;  /* last PING */
-    uint64_t doubted_us; /* since when it is doubted, 0: it is not */
+    uint64_t made_us;      /* when it ceased to be parked */
+    uint64_t used_us;      /* the last message in either direction, other than a PING */
+    uint64_t checked_us;   /* when the timer last ran */
+    uint64_t begun_us;     /* of the handshake's current step */
+    uint64_t heard_us;     /* anything from that worker, on any connection */
+    uint64_t raft_us;      /* its last group message, which does not show that it serves requests */
+    uint64_t waiting_us;   /* first thing sent since then; 0: nothing */
+    uint64_t pinged_us;    /* last PING */
+    uint64_t doubted_us;   /* since when it is doubted, 0: it is not */
+    uint64_t saturated_us; /* see link_set_saturated_us() */
     struct link_segments taken; /* of this connection, by link_set_take_segments() */
     bool written;               /* since then */
     struct link *next_dirty;
@@ -117,7 +118,8 @@ struct inlink {
     bool closing;    /* the caller has sent its last frame */
     uint8_t nonce[LINK_NONCE], their_nonce[LINK_NONCE];
     bool greeted;
-    uint8_t protocol;        /* that both speak */
+    uint64_t report_us; /* of the next progress report; 0: the last read ended with a whole frame */
+    uint8_t protocol;   /* that both speak */
     struct loop_timer timer; /* of the handshake */
     LIST_ENTRY(inlink) in_set;
 };

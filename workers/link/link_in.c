@@ -153,6 +153,12 @@ static int admit(struct inlink *i, const struct msg_HELLO *h, const char **why)
     return s->leaving ? tell_leaving(i) : 0;
 }
 
+/* `back` is the link to the caller, or NULL. */
+static bool is_mute(const struct inlink *i, const struct link *back)
+{
+    return i->protocol >= PROTOCOL_MUTE && back != NULL && back->failed && !back->silent;
+}
+
 static int take(struct inlink *i, const struct msg *m)
 {
     struct link_set *s = i->set;
@@ -189,7 +195,7 @@ static int take(struct inlink *i, const struct msg *m)
         struct msg pong = {.kind = MSG_PONG,
                            .u.PONG = {.token = m->u.PING.token, .closing = m->u.PING.closing}};
 
-        pong.u.PONG.mute = i->protocol >= PROTOCOL_MUTE && l != NULL && l->failed && !l->silent;
+        pong.u.PONG.mute = is_mute(i, l);
         i->heard |= m->u.PING.heard != 0;
         i->closing = m->u.PING.closing != 0;
         return frame_append_msg(&i->out, &pong);
@@ -312,6 +318,25 @@ static void on_late(void *arg)
     drop(i);
 }
 
+/* Reads that keep ending within a frame show a saturated link. The caller's PINGs wait behind those frames, so it gets
+ * PONGs without asking. */
+static void report_progress(struct inlink *i)
+{
+    uint64_t now_us = loop_now_us(i->set->loop);
+
+    if (now_us < i->report_us || !i->known || member_of(i) == NULL)
+        return;
+    if (i->report_us != 0) {
+        struct link *back = link_set_find(i->set, i->member, i->worker);
+        const struct msg pong = {.kind = MSG_PONG, .u.PONG.mute = is_mute(i, back)};
+
+        if (back != NULL)
+            back->saturated_us = now_us;
+        (void)frame_append_msg(&i->out, &pong); /* another one follows */
+    }
+    i->report_us = now_us + i->set->conf.peer_timeout_ms * 250ull;
+}
+
 static void on_ready(void *arg, uint32_t events)
 {
     struct inlink *i = arg;
@@ -324,6 +349,10 @@ static void on_ready(void *arg, uint32_t events)
     }
     if ((events & (EPOLLIN | EPOLLHUP | EPOLLERR)) && !hear(i, false))
         return;
+    if (buf_len(&i->in.in) > 0)
+        report_progress(i);
+    else
+        i->report_us = 0;
     frame_reader_shrink(&i->in, FRAME_KEEP);
     if (buf_len(&i->out) > 0 && !flush(i))
         lose(i);

@@ -607,6 +607,8 @@ static int take(struct link *l, struct slice payload)
     l->mute = m.u.PONG.mute != 0;
     if (m.u.PONG.token != 0)
         measure(l, m.u.PONG.token);
+    else
+        l->saturated_us = loop_now_us(l->set->loop);
     if (m.u.PONG.leaving != 0 && !l->leaving) {
         l->leaving = true;
         (void)link_out_send(l, &(struct msg){.kind = MSG_PING, .u.PING = {.heard = 1}});

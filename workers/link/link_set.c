@@ -105,6 +105,13 @@ bool link_set_reachable(const struct link_set *s, uint16_t member, uint16_t work
     return l != NULL ? !l->failed && !l->mute : may_open(s, member, worker);
 }
 
+uint64_t link_set_saturated_us(const struct link_set *s, uint16_t member, uint16_t worker)
+{
+    const struct link *l = link_set_find(s, member, worker);
+
+    return l != NULL ? l->saturated_us : 0;
+}
+
 bool link_set_mute(const struct link_set *s, uint16_t member, uint16_t worker)
 {
     const struct link *l = link_set_find(s, member, worker);

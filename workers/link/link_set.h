@@ -153,6 +153,9 @@ bool link_set_reachable(const struct link_set *s, uint16_t member, uint16_t work
 /* Is it unreachable only because its own link to this worker, which carries its answers, has failed? */
 bool link_set_mute(const struct link_set *s, uint16_t member, uint16_t worker);
 
+/* When a backlog of bytes to or from this worker was last seen to move, or 0. A request or its answer may be in it. */
+uint64_t link_set_saturated_us(const struct link_set *s, uint16_t member, uint16_t worker);
+
 struct link_segments {
     uint32_t sent, lost;
 };
