@@ -233,12 +233,12 @@ static void on_link_down(void *arg, uint16_t member, uint16_t worker)
     catalog_host_link_down(w);
 }
 
-/* Requests have turned to others already, and take its answers if they come. */
+/* Requests have turned to others already, and take its answers if they come. Handoff waits too: the connection
+ * still has its objects. */
 static void on_link_silent(void *arg, uint16_t member, uint16_t worker)
 {
     struct worker *w = arg;
 
-    handoff_host_link_down(w, member, worker);
     ask_link_down(w, member, worker);
     catalog_host_link_down(w);
 }

@@ -28,10 +28,15 @@ enum {
 #define POSTPONED_US_PER_BYTE 100
 #define POSTPONED_MOST_US     8000000
 
+/* If a slow link has carried such an object, its target rests for so many times as long as that took. */
+#define POSTPONED_TRANSITS 2
+
+#define FIRST_WINDOW_BYTES (128u << 10)
+
 #define NO_SLOT UINT32_MAX
 
 struct slot { /* one object in flight */
-    uint64_t deadline_us;
+    uint64_t sent_us;
     uint64_t digest;
     struct position pos;
     uint32_t partition, bytes;
@@ -62,6 +67,8 @@ struct handoff {
     bool more;      /* the scan of this pair has not come to its end */
     bool at_end;    /* the round is over but for what is in flight */
     uint64_t postponed_bytes; /* of the objects whose pages are in transit */
+    uint64_t window_bytes;    /* for this target */
+    bool is_slow;             /* it yields to the other targets after this partition */
     struct position cursor;
     struct position batch[BATCH];
     uint32_t batch_at, batch_count;
@@ -126,9 +133,16 @@ static void skip_target(struct handoff *h, uint32_t resume)
     h->partition = last;
 }
 
+static void begin_target(struct handoff *h)
+{
+    h->window_bytes = FIRST_WINDOW_BYTES;
+    h->is_slow = false;
+}
+
 static void begin_round(struct handoff *h)
 {
     leave_pair(h);
+    begin_target(h);
     h->found = 0;
     h->postponed_bytes = 0;
     h->at_end = false;
@@ -145,7 +159,8 @@ void handoff_set_view(struct handoff *h, const struct ring_view *view,
     if (h->ship != NULL)
         ship_set_view(h->ship, view, index);
     begin_round(h);
-    h->found = 1 + h->stats.in_flight; /* whatever has changed: look again without a pause */
+    h->found = 1 + h->stats.in_flight;  /* whatever has changed: look again without a pause */
+    h->at_end = h->stats.in_flight > 0; /* the new round would send those objects again */
     h->asleep_until_us = 0;
 }
 
@@ -200,10 +215,13 @@ static void expire(struct handoff *h, uint64_t now_us)
 
         if ((slot->generation & 1) == 0)
             continue;
-        if (slot->deadline_us <= now_us)
+        uint64_t deadline_us = handoff_deadline_us(&h->host, slot->to, slot->worker, slot->sent_us,
+                                                   h->conf.timeout_ms);
+
+        if (deadline_us <= now_us)
             fail(h, slot, now_us);
-        else if (slot->deadline_us < h->expire_us)
-            h->expire_us = slot->deadline_us;
+        else
+            h->expire_us = min_u64(h->expire_us, deadline_us);
     }
 }
 
@@ -255,6 +273,18 @@ static void retry_cold_slots(struct handoff *h)
     }
 }
 
+/* As in TCP's slow start, the window doubles in each round trip. It halves in one that takes half of the timeout. */
+static void adapt_window(struct handoff *h, const struct slot *slot, uint64_t now_us)
+{
+    if (slot->member != h->member)
+        return;
+    h->is_slow = now_us > slot->sent_us + h->conf.timeout_ms * 500ull;
+    uint64_t bytes = h->is_slow ? h->window_bytes - min_u64(h->window_bytes, slot->bytes) / 2
+                                : h->window_bytes + slot->bytes;
+
+    h->window_bytes = clamp_u64(bytes, FIRST_WINDOW_BYTES, HANDOFF_WINDOW_BYTES);
+}
+
 void handoff_receive(struct handoff *h, const struct msg_MERGED *m, uint64_t now_us)
 {
     uint32_t index = (uint32_t)(m->request & 0xffff);
@@ -275,6 +305,8 @@ void handoff_receive(struct handoff *h, const struct msg_MERGED *m, uint64_t now
         ERR_AGAIN) { /* the target is pulling the key's pages, and can take other keys */
         h->found--;
         h->postponed_bytes += slot->bytes;
+        if (now_us > slot->sent_us + h->conf.timeout_ms * 1000ull)
+            h->retry_us[slot->member] = now_us + POSTPONED_TRANSITS * (now_us - slot->sent_us);
         release(h, slot);
         return;
     }
@@ -282,6 +314,7 @@ void handoff_receive(struct handoff *h, const struct msg_MERGED *m, uint64_t now
         fail(h, slot, now_us);
         return;
     }
+    adapt_window(h, slot, now_us);
     delivered(h, slot);
 }
 
@@ -369,7 +402,7 @@ static int deliver(struct handoff *h, const struct position *pos, uint64_t now_u
     if (rc != 0)
         return rc;
     h->free = slot->next_free;
-    *slot = (struct slot){.deadline_us = now_us + h->conf.timeout_ms * 1000ull,
+    *slot = (struct slot){.sent_us = now_us,
                           .digest = digest,
                           .pos = *pos,
                           .partition = h->partition,
@@ -378,8 +411,7 @@ static int deliver(struct handoff *h, const struct position *pos, uint64_t now_u
                           .to = to,
                           .worker = worker,
                           .generation = generation};
-    if (slot->deadline_us < h->expire_us)
-        h->expire_us = slot->deadline_us;
+    h->expire_us = min_u64(h->expire_us, now_us + h->conf.timeout_ms * 1000ull);
     h->found++;
     h->stats.sent++;
     h->stats.in_flight++;
@@ -398,6 +430,7 @@ static bool next_pair(struct handoff *h, uint32_t *steps, uint64_t now_us)
     while (*steps > 0) {
         if (++h->partition >= partitions) {
             h->partition = 0;
+            begin_target(h);
             if (++h->member >= h->view->member_count) {
                 h->at_end = true;
                 return false;
@@ -410,7 +443,7 @@ static bool next_pair(struct handoff *h, uint32_t *steps, uint64_t now_us)
         const struct member *target = &h->view->members[h->member];
 
         (*steps)--;
-        if (h->member == h->view->self || h->retry_us[h->member] > now_us) {
+        if (h->member == h->view->self || h->is_slow || h->retry_us[h->member] > now_us) {
             skip_target(h, h->partition);
             continue;
         }
@@ -478,7 +511,7 @@ static bool has_room(const struct handoff *h)
     uint64_t window = max_u64(WINDOW_LEAST, (uint64_t)h->conf.per_second * WINDOW_MS / 1000);
 
     return h->free != NO_SLOT && h->stats.in_flight < window &&
-           h->bytes_in_flight < HANDOFF_WINDOW_BYTES;
+           h->bytes_in_flight < h->window_bytes;
 }
 
 static void probe_batch(const struct handoff *h)

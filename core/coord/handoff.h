@@ -9,6 +9,9 @@
  * next round. Nothing needs to be remembered across a restart, because hints are durable. A vnode that was
  * away for too long (core/object/horizon.h) delivers nothing: what it owes may have been deleted and purged.
  *
+ * No timeout runs while the link is saturated, because a second copy would only queue behind the first. The window for a
+ * local target starts small and follows the delay of its acknowledgements, because clients' writes share that queue.
+ *
  * A node that has left the ring cannot wait for a target that is faulty: it sends what it owes to another
  * primary, with the hint, and is rid of its own when both are durable there.
  *
@@ -31,6 +34,8 @@
 #define HANDOFF_IN_FLIGHT        4096       /* at most */
 #define HANDOFF_REMOTE_IN_FLIGHT 32000      /* at most, for each data centre */
 #define HANDOFF_WINDOW_BYTES     (8u << 20) /* nothing more is sent while so much is in flight */
+#define HANDOFF_TRANSIT_US       600000000u /* a saturated link defers a timeout no longer */
+#define HANDOFF_STALL_US         10000000u /* such a link loses packets, and may pause for so long */
 #define HANDOFF_REQUEST_BIT      (1ull << 63)
 
 struct handoff;
@@ -74,6 +79,8 @@ struct handoff_host {
     /* Remove a hint; may become durable later. */
     void (*remove)(void *arg, uint32_t partition, const struct node_id *target,
                    const struct position *pos);
+    /* When a backlog on the link to or from this worker last moved, or 0. May be NULL. */
+    uint64_t (*saturated_us)(void *arg, uint16_t member, uint16_t worker);
 };
 
 struct handoff_stats {

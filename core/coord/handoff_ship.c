@@ -35,7 +35,7 @@ struct entry {
     struct position pos;
     uint64_t since_ms;    /* of the oldest write that it stands for; 0: not known */
     uint64_t outdated_ms; /* OUTDATED: of the first write since it was sent */
-    uint64_t deadline_us; /* from here to `worker`: while it is in flight */
+    uint64_t sent_us;     /* from here to `worker`: while it is in flight */
     uint32_t sequence, bytes;
     uint16_t to, worker;
     uint16_t next;           /* in the queue, or among the free ones */
@@ -370,10 +370,15 @@ static void expire(const struct ship *s, struct lane *l, uint64_t now_us)
     for (uint16_t i = 0; i < l->touched && l->stats.in_flight > 0; i++) {
         struct entry *e = &l->entries[i];
 
-        if (is_in_flight(e) && e->deadline_us <= now_us)
+        if (!is_in_flight(e))
+            continue;
+        uint64_t deadline_us =
+            handoff_deadline_us(s->host, e->to, e->worker, e->sent_us, s->conf->remote_timeout_ms);
+
+        if (deadline_us <= now_us)
             fail(s, l, e);
-        else if (is_in_flight(e))
-            l->expire_us = min_u64(l->expire_us, e->deadline_us);
+        else
+            l->expire_us = min_u64(l->expire_us, deadline_us);
     }
 }
 
@@ -503,8 +508,8 @@ static int send_entry(struct ship *s, uint8_t lane, struct entry *e, uint64_t no
         delta_cache_note_sent(host->deltas, to, object, now_us);
     e->state = ENTRY_IN_FLIGHT;
     e->sequence = s->sequence++;
-    e->deadline_us = now_us + s->conf->remote_timeout_ms * UINT64_C(1000);
-    l->expire_us = min_u64(l->expire_us, e->deadline_us);
+    e->sent_us = now_us;
+    l->expire_us = min_u64(l->expire_us, now_us + s->conf->remote_timeout_ms * UINT64_C(1000));
     l->bytes_in_flight += e->bytes;
     l->stats.in_flight++;
     if (!entrusts(s)) {

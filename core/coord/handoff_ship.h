@@ -14,6 +14,7 @@
 #ifndef CLOCKWISE_CORE_HANDOFF_SHIP_H
 #define CLOCKWISE_CORE_HANDOFF_SHIP_H
 
+#include "base/number.h"
 #include "core/coord/handoff.h"
 
 #define SHIP_LANE_SHIFT 48 /* in a request number: 1 + the lane; 0 in those for local nodes */
@@ -28,6 +29,18 @@ struct ship *ship_init(void *memory, const struct handoff_conf *conf,
 static inline bool ship_owns(uint64_t request)
 {
     return (request & ~HANDOFF_REQUEST_BIT) >> SHIP_LANE_SHIFT != 0;
+}
+
+/* When an object in flight times out, local or remote. The result may rise later. */
+static inline uint64_t handoff_deadline_us(const struct handoff_host *host, uint16_t member,
+                                           uint16_t worker, uint64_t sent_us, uint32_t timeout_ms)
+{
+    uint64_t moved_us =
+        host->saturated_us != NULL ? host->saturated_us(host->arg, member, worker) : 0;
+
+    return max_u64(
+        sent_us + timeout_ms * 1000ull,
+        moved_us != 0 ? min_u64(moved_us + HANDOFF_STALL_US, sent_us + HANDOFF_TRANSIT_US) : 0);
 }
 
 /* These do the remote part of their namesakes in handoff.h. ship_tick() may return UINT64_MAX. */

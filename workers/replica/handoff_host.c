@@ -258,6 +258,11 @@ static bool host_reachable(void *arg, uint16_t member, uint16_t worker)
     return w->handoff->links.reachable(w, member, worker);
 }
 
+static uint64_t host_saturated_us(void *arg, uint16_t member, uint16_t worker)
+{
+    return link_set_saturated_us(((struct worker *)arg)->links, member, worker);
+}
+
 static bool host_away(void *arg, uint32_t partition)
 {
     struct worker *w = arg;
@@ -738,7 +743,8 @@ int handoff_host_open(struct worker *w)
                                 .scan = host_scan,
                                 .load = host_load,
                                 .probe = host_probe,
-                                .remove = host_remove};
+                                .remove = host_remove,
+                                .saturated_us = host_saturated_us};
     void *memory = aligned_alloc(64, (handoff_size(&conf) + 63) & ~(size_t)63);
 
     if (st == NULL || memory == NULL) {

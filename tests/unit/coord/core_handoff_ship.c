@@ -26,7 +26,7 @@ static struct world {
     struct ring_view view;
     struct ring_index index;
     struct handoff *h;
-    uint64_t now_us;
+    uint64_t now_us, saturated_us;
     bool hint[2][KEYS]; /* for WEST and NORTH */
     uint32_t version[KEYS], loaded;
     bool down[MEMBERS], backed_up, away;
@@ -113,6 +113,12 @@ static void remove_hint(void *arg, uint32_t partition, const struct node_id *tar
     hints_for(target)[key_at(pos)] = false;
 }
 
+static uint64_t saturated_us(void *arg, uint16_t member, uint16_t worker)
+{
+    (void)arg, (void)member, (void)worker;
+    return w.saturated_us;
+}
+
 static void run(uint32_t ms)
 {
     for (uint32_t i = 0; i < ms; i++) {
@@ -133,8 +139,8 @@ static void boot(uint32_t window)
                                 .seed = seed += 1000003,
                                 .remote_in_flight = window,
                                 .remote_timeout_ms = TIMEOUT_MS};
-    struct handoff_host host = {NULL, NULL, send, reachable, is_away,
-                                owes, scan, load, NULL,      remove_hint};
+    struct handoff_host host = {NULL, NULL, send, reachable,   is_away,     owes,
+                                scan, load, NULL, remove_hint, saturated_us};
 
     free(w.h);
     w.h = handoff_init(aligned_alloc(16, handoff_size(&conf)), &conf, &host);
@@ -278,6 +284,19 @@ static void a_relay_that_refuses_or_is_lost_is_replaced(void **state)
     assert_int_equal(left(), 1);
     answer(3, 0);
     assert_int_equal(left(), 0);
+}
+
+static void nothing_is_sent_again_while_the_link_is_saturated(void **state)
+{
+    (void)state;
+    start(64, 1);
+    write_keys(0, 1);
+    for (int i = 0; i < 8; i++, w.saturated_us = w.now_us)
+        run(TIMEOUT_MS / 2);
+    run(HANDOFF_STALL_US / 1000 - 1);
+    assert_int_equal(w.count, 1);
+    run(300);
+    assert_int_equal(w.count, 2);
 }
 
 static void a_backlog_beyond_the_queue_is_found_on_disk(void **state)
@@ -469,6 +488,7 @@ int main(void)
         cmocka_unit_test(a_write_goes_once_to_each_data_centre_without_a_scan),
         cmocka_unit_test(the_writes_of_a_hot_key_coalesce_and_keep_the_hint),
         cmocka_unit_test(a_relay_that_refuses_or_is_lost_is_replaced),
+        cmocka_unit_test(nothing_is_sent_again_while_the_link_is_saturated),
         cmocka_unit_test(a_backlog_beyond_the_queue_is_found_on_disk),
         cmocka_unit_test(a_data_centre_that_is_silent_delays_no_other),
         cmocka_unit_test(refusals_halve_the_window_once_a_round_trip),

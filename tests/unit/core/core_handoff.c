@@ -23,6 +23,7 @@ struct world {
     int scans_of_more;
     uint16_t down; /* this member cannot be reached; 0: all can */
     uint16_t last_to;
+    uint64_t saturated_us;
     int sent, scans, probes;
     struct msg_MERGE last[HINTS];
     _Alignas(16) uint8_t memory[1 << 16];
@@ -117,6 +118,12 @@ static void remove_hint(void *arg, uint32_t partition, const struct node_id *tar
     w->hint[pos->b[0]] = false;
 }
 
+static uint64_t saturated_us(void *arg, uint16_t member, uint16_t worker)
+{
+    (void)member, (void)worker;
+    return ((struct world *)arg)->saturated_us;
+}
+
 static struct world *world(uint32_t in_flight, uint32_t per_second)
 {
     static struct world w;
@@ -125,8 +132,8 @@ static struct world *world(uint32_t in_flight, uint32_t per_second)
                                 .per_second = per_second,
                                 .timeout_ms = 100,
                                 .idle_ms = 50};
-    struct handoff_host host = {&w,   NULL, send, reachable, is_away,
-                                owes, scan, load, probe,     remove_hint};
+    struct handoff_host host = {&w,   NULL, send,  reachable,   is_away,     owes,
+                                scan, load, probe, remove_hint, saturated_us};
 
     memset(&w, 0, sizeof w);
     w.view.epoch = 1;
@@ -401,16 +408,56 @@ static void the_window_counts_bytes(void **state)
     (void)state;
     w->large = true;
     handoff_tick(w->h, 20000);
-    assert_int_equal(w->sent, 2);
-    handoff_receive(w->h, &(struct msg_MERGED){.request = w->last[0].request}, 21000);
-    handoff_tick(w->h, 21000);
-    assert_int_equal(w->sent, 3);
+    assert_int_equal(w->sent, 1);
+    for (int i = 0; i < 5; i++) {
+        answer(w, i, 0, 21000);
+        handoff_tick(w->h, 21000);
+        assert_int_equal(w->sent, i + 3);
+    }
+    /* Late acknowledgements halve it. */
+    answer(w, 5, 0, 90000);
+    answer(w, 6, 0, 90000);
+    handoff_tick(w->h, 90000);
+    assert_int_equal(w->sent, 8);
+}
+
+static void a_saturated_link_defers_the_timeout_but_not_for_ever(void **state)
+{
+    struct world *w = world(1, 100000);
+    struct handoff_stats stats;
+
+    (void)state;
+    while (w->saturated_us < HANDOFF_TRANSIT_US)
+        handoff_tick(w->h, w->saturated_us += 50000);
+    assert_int_equal(w->sent, 1);
+    handoff_tick(w->h, w->saturated_us += 200000);
+    handoff_stats(w->h, &stats);
+    assert_int_equal(stats.failed, 1);
+}
+
+static void a_new_view_repeats_nothing_on_a_slow_link(void **state)
+{
+    struct world *w = world(8, 100000);
+
+    (void)state;
+    memset(w->hint + 1, 0, HINTS - 1);
+    for (uint64_t now = 50000; now < 2500000; now += 50000) {
+        handoff_set_view(w->h, &w->view, &w->index);
+        handoff_tick(w->h, w->saturated_us = now);
+        if (now == 1000000)
+            answer(w, 0, ERR_AGAIN, now);
+    }
+    assert_int_equal(w->sent, 1);
+    run(w, 2500000, 3500000);
+    assert_int_equal(left(w), 0);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_window_counts_bytes),
+        cmocka_unit_test(a_new_view_repeats_nothing_on_a_slow_link),
+        cmocka_unit_test(a_saturated_link_defers_the_timeout_but_not_for_ever),
         cmocka_unit_test(test_all_are_delivered_at_the_rate),
         cmocka_unit_test(test_cold_objects_are_fetched_together_and_sent_once),
         cmocka_unit_test(test_the_store_is_asked_for_many_at_once),

@@ -1,0 +1,112 @@
+#!/usr/bin/env python3
+"""Hinted handoff and shipping over links of 1 Mbit/s, on which an object takes longer than their timeouts. Needs
+root."""
+import json
+import os
+import random
+import subprocess
+
+from lib import BUILD, Cluster, case, equal, eventually, finish, skip
+from lib_failover import counter
+from lib_net import TAG, inside, ip, possible, start
+from lib_paged import OPTIONS, await_agreement, fill, primaries
+
+if why_not := possible():
+    skip("slow links", why_not)
+    finish()
+
+SECONDS = 180
+dice = random.Random(1)
+net, nodes = start("partitions = 8\ndatabases = 1\n")
+
+
+def limit(namespace: str, device: str, rate: str) -> None:
+    subprocess.run(["tc", "-n", namespace, "qdisc", "replace", "dev", device, "root", "tbf", "rate", rate, "burst",
+                    "16kb", "latency", "300ms"], check=True)
+
+
+def total(name: str, *numbers: int) -> int:
+    dumps = (subprocess.check_output([os.path.join(BUILD, "clockwise-shmdump"), nodes[k].run_dir, "--json"])
+             for k in numbers)
+    return sum(worker["counters"][name] for dump in dumps for worker in json.loads(dump)["workers"])
+
+
+def keys_of(*numbers: int) -> list[str]:
+    with nodes[1].connect() as r:
+        return [key for key in map(str, range(100)) if set(primaries(r, key)) >= set(numbers)]
+
+
+def cut() -> None:
+    net.link("down")
+    eventually("both sides know", lambda: all(node.info().get("ring_members_alive") == "2" for node in nodes.values()))
+    eventually("no write waits in an old connection", lambda: total("peer_links_ready", *nodes) == 2 * len(nodes))
+
+
+def heal() -> int:
+    """Returns the bytes that the workers have sent until all hints are delivered."""
+    eventually("there are hints", lambda: total("hints_pending", *nodes) > 0)
+    before = total("peer_bytes_out", *nodes)
+    for device in ("xa", "xb"):
+        limit(net.hub, device, "1mbit")
+    net.link("up")
+    eventually("the hints are delivered", lambda: total("hints_pending", *nodes) == 0, SECONDS)
+    return total("peer_bytes_out", *nodes) - before
+
+
+@case
+def large_values_cross_about_once_in_both_directions() -> None:
+    sizes = [600_000, 100_000, 300_000, *[20_000] * 10]
+    sides = {1: keys_of(1, 2)[:len(sizes)], 3: keys_of(3, 4)[:len(sizes)]}
+    cut()
+    for k, keys in sides.items():
+        for key, size in zip(keys, sizes):
+            nodes[k]("SET", key, dice.randbytes(size))
+    sent = heal()
+    # The first objects may be lost while the connections are still being opened.
+    assert sent < 1.75 * 2 * sum(sizes), sent
+    await_agreement(nodes[1].connect(), *sides[1], *sides[3])
+
+
+@case
+def a_large_patch_is_delivered() -> None:
+    r, key, value = nodes[1].connect(), keys_of(1, 3, 4)[-1], dice.randbytes(600_000)
+    fill(r, "HSET", key)
+    await_agreement(r, key)
+    cut()
+    r("HSET", key, "large", value)
+    eventually("the fallback has a patch", lambda: total("collection_patches_sent", 1) > 0)
+    sent = heal()
+    # Two primaries pull the page, and the patch is sent again after that.
+    assert sent < 6 * len(value), sent
+    await_agreement(r, key)
+    equal(nodes[4]("HSTRLEN", key, "large"), len(value))
+
+
+@case
+def a_backlog_is_shipped_once() -> None:
+    sizes = [1_600_000, 600_000, *[100_000] * 4]
+    for node in nodes.values():
+        node.kill()
+    ip("-n", f"{TAG}-1", "link", "set", "lo", "mtu", "1500")
+    with inside(1):
+        cluster = Cluster(nodes=2, workers=1, datacenters=2, delay="20ms", options=OPTIONS)
+        r = cluster.redis(1)
+        cluster.cut()
+        eventually("the link is down", lambda: counter(cluster, 1, "peer_remote_links_ready") == 0)
+        for key, size in enumerate(sizes):
+            r("SET", key, dice.randbytes(size))
+
+        def is_shipped() -> bool:
+            return "backlog_objects=0" in r.info("everything")["datacenter1"]
+
+        eventually("there is a backlog", lambda: not is_shipped())
+        limit(f"{TAG}-1", "lo", "2mbit")  # each byte passes twice: to the relay, and from it
+        cluster.heal()
+        eventually("the backlog is shipped", is_shipped, SECONDS)
+        sent = counter(cluster, 1, "peer_bytes_out")
+        assert sent < 1.5 * sum(sizes), sent
+        equal([cluster.redis(2)("STRLEN", key) for key in range(len(sizes))], sizes)
+        cluster.destroy()
+
+
+finish()
