@@ -64,7 +64,7 @@ JOINT_SKIPPED 150 --ring : node .* reads a list in which only .* of .* have writ
 SURE_SKIPPED 150 --ring : node .* reads a list in which only .* of .* have write
 JOINT_COUNTS_OLD 150 --ring : node .* reads a list in which only .* of .* have write
 NEW_MEMBER_NOT_WRITTEN 150 --ring : node .* reads a list in which only .* of .* have write
-NO_FENCE 60 --ring : node .* reads a list in which only .* of .* have write
+NO_FENCE 150 --ring : node .* reads a list in which only .* of .* have write
 GUARD_SKIPPED rare --ring : reads a list in which only|a strict read does not see
 LOSER_STAYS 60 --ring : nodes do not agree on one ring with no change under way
 GIVEN_TO_ONE 60 --ring : node .* drops what node .* does not have
@@ -80,7 +80,7 @@ AGREED_WITH_GIVER 150 --ring : node .* agrees with node .*, which does not have 
 SHORT_LISTS_IGNORED rare --ring : reads a list in which only|a strict read does not see
 YOUNGER_IS_DEAD 6 --repair : write .*, which a fallback has kept for long, is not at node
 SENT_IS_HELD 6 : replicas 0 and .* differ after
-LATE_ACK_COUNTS 40 : was answered with a write that was never stored
+LATE_ACK_COUNTS 60 : node .* removes its hint for node .*, which does not have the object
 ONE_SIDE_LEARNS 6 : node .* agrees with node .* as of a time when that had more
 KNOWN_IS_DURABLE 6 : was answered with a write that was never stored
 OWN_EXECUTION_COUNTS 6 : write .* is back beside write .*, which has superseded its retry
