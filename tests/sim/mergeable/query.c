@@ -114,8 +114,8 @@ void query_executed(const struct worker *w, struct slice object, uint64_t now_ms
     struct blob *own = object.len > 0 ? disk_blob_make(object) : NULL;
 
     r->queried = true;
-    /* With blocking repair, the query reads a quorum of its own. Sloppy or smaller quorums need not overlap. */
-    if (((key->strict && (r->r == 0 || r->r >= s->rule[1].r)) || !s->rule[0].blocking_repair) &&
+    /* With blocking repair, the query reads a quorum of its own. Only strict majorities must overlap. */
+    if (((key->strict && 2 * s->rule[1].r > key->n) || !s->rule[key->strict].blocking_repair) &&
         !oracle_covers(s, r->key, r->reply_object, own) &&
         !check_buried(s, r->key, r->reply_object))
         sim_fail(s, "%s: node %u runs the query of request %u on an older version", key->name,
