@@ -618,3 +618,25 @@ unsigned disk_hints(const struct sim *s, unsigned node)
         count += (unsigned)__builtin_popcount(s->node[node].disk.live.hints[k]);
     return count;
 }
+
+void disk_purge(struct worker *w, unsigned partition)
+{
+    static struct object o;
+    struct sim *s = w->sim;
+    struct disk *d = &s->node[w->node].disk;
+    uint64_t lsn;
+
+    FOR_ROWS (s, partition, k) {
+        const struct blob *b = d->live.object[k];
+
+        if (b == NULL || b != d->flushed[k] || d->live.damaged[k] != SOUND)
+            continue;
+        ASSERT(object_open(&o, slice_of(b->bytes, b->len)) == 0);
+        if (!horizon_purges(&o, node_wall_ms(s, w->node), d->vnode[partition].horizon_ms))
+            continue;
+        if (k < s->keys)
+            check_purge(s, w->node, k);
+        disk_drop(w, k, &lsn);
+        worker_turn(w);
+    }
+}

@@ -557,29 +557,6 @@ static void note_backlogs(struct repairer *r)
     }
 }
 
-static void purge(struct repairer *r, unsigned partition)
-{
-    static struct object o;
-    struct sim *s = r->sim;
-    struct disk *d = &s->node[r->node].disk;
-    struct worker *w = &s->node[r->node].worker[ring_worker_of(partition, (uint16_t)s->workers)];
-    uint64_t lsn;
-
-    FOR_ROWS (s, partition, k) {
-        const struct blob *b = d->live.object[k];
-
-        if (b == NULL || b != d->flushed[k] || d->live.damaged[k] != SOUND)
-            continue;
-        ASSERT(object_open(&o, slice_of(b->bytes, b->len)) == 0);
-        if (!horizon_purges(&o, node_wall_ms(s, r->node), d->vnode[partition].horizon_ms))
-            continue;
-        if (k < s->keys)
-            check_purge(s, r->node, k);
-        disk_drop(w, k, &lsn);
-        worker_turn(w);
-    }
-}
-
 static void care_for_primary(struct repairer *r, unsigned partition)
 {
     struct sim *s = r->sim;
@@ -597,8 +574,7 @@ static void care_for_primary(struct repairer *r, unsigned partition)
     }
     if (v->standing != STANDING_WHOLE || node->index.other[partition].count > 0)
         return;
-    const struct worker *w =
-        &s->node[r->node].worker[ring_worker_of(partition, (uint16_t)s->workers)];
+    struct worker *w = &node->worker[ring_worker_of(partition, (uint16_t)s->workers)];
     uint64_t before_ms = v->horizon_ms, horizon_ms = 0;
 
     if (remote_move_horizon(&r->remote, partition, h, node_wall_ms(s, r->node),
@@ -612,7 +588,7 @@ static void care_for_primary(struct repairer *r, unsigned partition)
     if (s->dcs != NULL && v->horizon_ms > before_ms)
         dc_check_watermark(s, r->node, partition, before_ms);
     if (v->purges || COORD_BUG(LATE_IS_PURGED))
-        purge(r, partition);
+        disk_purge(w, partition);
 }
 
 static bool has_hints(const struct sim *s, unsigned node, unsigned partition)

@@ -237,6 +237,7 @@ void disk_forget(struct sim *s, unsigned node, unsigned key);
 void disk_renew(struct sim *s, unsigned node, unsigned partition, uint64_t id);
 /* One record of the node is damaged. */
 void disk_damage(struct sim *s, unsigned node, unsigned key);
+void disk_purge(struct worker *w, unsigned partition);
 unsigned disk_hints(const struct sim *s, unsigned node);
 
 /* --- node.c --- */
