@@ -294,8 +294,6 @@ static int merge(struct coord *c, const struct asker *asker, const struct msg_ME
         return -ERR_STALE;
     if (coord_standing(c, place.partition, &horizon_ms) == STANDING_AWAY)
         return -ERR_NOTWHOLE;
-    if (m->hint.len > 0 && place.self < place.n && (rc = large_patch_note(c, m->object)) != 0)
-        return rc;
     rc = merge_in(c, place.partition, &place.pos, NULL, m->object, (m->flags & MAY_BE_DEAD) != 0,
                   asker->relay ? NULL : asker, &merged);
     /* A fallback does not copy a large collection for the sake of one write. A blocking read repair needs the copy. */
@@ -303,7 +301,10 @@ static int merge(struct coord *c, const struct asker *asker, const struct msg_ME
         (m->repair != 0 || ring_keeps(c->index, place.partition, c->view->self)))
         rc = large_pull_for_merge(c, &place.pos, asker->member, m->flags);
     if (rc == -ERR_COLD && !(m->flags & MAY_BE_DEAD) && place.rule->sloppy)
-        return large_wait_or_refuse(c);
+        rc = large_wait_or_refuse(c);
+    if (rc == LARGE_LACKS_PAGES && !(m->flags & MAY_BE_DEAD) && place.rule->sloppy &&
+        place.self < place.n)
+        return large_note_refusal(c, &place.pos);
     if (rc == -ERR_BUSY && m->flags & MERGE_HANDOFF && object_is_patch(&c->theirs))
         return LARGE_LACKS_PAGES; /* of the key that it patches */
     if (rc == 0 && asker->relay) {

@@ -23,7 +23,7 @@
  * sloppy quorum, as many fallbacks, and waits up to linger_us for all that were not silent before. R still decides whether
  * it has succeeded. The read before a write is thorough too.
  *
- * A primary is *behind* if it has acknowledged a write that it cannot show yet (large_patch.c). A read that meets one hears
+ * A primary is *behind* if it has refused a write for which a patch may have counted (large_patch.c). A read that meets one hears
  * all primaries that are not gone, because the write's coordinator is among them.
  *
  * Events that do not fit the state (late, doubled, of an index never asked) change nothing. */

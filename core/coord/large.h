@@ -87,14 +87,14 @@ void large_serve(struct coord *c, const struct asker *asker, const struct msg_FE
 /* A target of a write lacks the pages. Send it the patch, or count it as failed. */
 void large_patch_offer(struct coord *c, struct request *r, uint8_t target);
 
-/* This primary is about to acknowledge an object with a hint. If that is a patch, the key is *behind* until the real write
- * arrives. Its READ_DONE then has the status ERR_BEHIND beside the result (get.h). */
-int large_patch_note(struct coord *c, struct slice object);
-bool large_patch_is_unapplied(const struct coord *c, const struct position *pos);
+/* This primary refuses a client's write, c->theirs, so a patch may count in its place. The key is *behind* until the write
+ * arrives. Its READ_DONE then has the status ERR_BEHIND beside the result (get.h). Returns LARGE_LACKS_PAGES or -ERR_BUSY. */
+int large_note_refusal(struct coord *c, const struct position *pos);
+bool large_has_refused(const struct coord *c, const struct position *pos);
 
 static inline bool large_is_behind(const struct coord *c, const struct position *pos)
 {
-    return c->large_behind > 0 && large_patch_is_unapplied(c, pos);
+    return c->large_behind > 0 && large_has_refused(c, pos);
 }
 
 /* A patch has arrived by handoff or repair. Returns 0 once the own object has its writes. */

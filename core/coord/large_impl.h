@@ -66,7 +66,7 @@ struct large_key {
     struct large_job *jobs;   /* of long commands, oldest first */
     struct large_job *update; /* the unfinished update among them */
 
-    struct dot patched;       /* the last write whose patch this primary has acknowledged */
+    struct dot refused;       /* the last write of a client that this primary has refused */
     uint64_t behind_until_us; /* 0: it has that write */
     uint64_t behind_check_us;
 

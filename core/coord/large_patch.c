@@ -78,26 +78,25 @@ void large_patch_offer(struct coord *c, struct request *r, uint8_t target)
 
 /* At a primary that lags. */
 
-int large_patch_note(struct coord *c, struct slice object)
+int large_note_refusal(struct coord *c, const struct position *pos)
 {
-    struct object *content = &c->large->other;
-
-    if (object_open(&c->theirs, object) != 0 || !object_is_patch(&c->theirs) ||
-        object_patch_open(&c->theirs, content) != 0)
-        return 0; /* the merge reports damage */
-    struct position pos = position_of(content->key);
-    struct large_key *k = large_activate(c, &pos);
+    struct large_key *k = large_activate(c, pos);
+    struct sibling s;
 
     if (k == NULL)
         return -ERR_BUSY;
-    if (k->patched.vnode != content->first.dot.vnode || k->patched.n < content->first.dot.n)
-        k->patched = content->first.dot;
-    c->large_behind += k->behind_until_us == 0;
-    k->behind_until_us = c->now_us + BEHIND_US;
-    return 0;
+    for (size_t cursor = 0; object_next(&c->theirs, &cursor, &s);)
+        if (!causal_covers(&c->mine.causal, s.dot) &&
+            (k->refused.vnode != s.dot.vnode || k->refused.n < s.dot.n))
+            k->refused = s.dot;
+    if (k->refused.vnode != 0) {
+        c->large_behind += k->behind_until_us == 0;
+        k->behind_until_us = c->now_us + BEHIND_US;
+    }
+    return LARGE_LACKS_PAGES;
 }
 
-bool large_patch_is_unapplied(const struct coord *c, const struct position *pos)
+bool large_has_refused(const struct coord *c, const struct position *pos)
 {
     const struct large_key *k = large_find(c, pos);
 
@@ -118,7 +117,7 @@ int large_patch_step(struct large_key *k)
     if (k->pull != NULL)
         k->behind_until_us = c->now_us + BEHIND_US;
     if (c->now_us >= k->behind_until_us ||
-        (rc == 0 && causal_covers(&c->large->own.causal, k->patched))) {
+        (rc == 0 && causal_covers(&c->large->own.causal, k->refused))) {
         k->behind_until_us = 0;
         c->large_behind--;
     }
