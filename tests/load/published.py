@@ -35,6 +35,7 @@ CASES = {
     "cold": Case("cold --keys 200000 --seconds 2", 180, ("kvrocks", "losetup", "mkfs.ext4")),
     "one-node": Case("peers --row valkey --keys 1000000 --seconds 2 --rounds 1", 40, VALKEY),
     "three-nodes": Case("peers --row three-nodes --keys 1000000 --seconds 2 --rounds 1", 55, (*VALKEY, "redis-cli")),
+    "leaderboard": Case("mergeable --row leaderboard --rounds 1", 15),
     "commands": Case("commands --row pipelines --keys 200000 --rounds 1", 30,
                      (*VALKEY, "redis-benchmark", "redis-server", "redis-cli")),
     "etcd": Case("linearizable --row etcd --keys 100000 --seconds 2 --rounds 1", 30,
@@ -174,6 +175,9 @@ PAGES: dict[str, dict[str, Table | str]] = {
               for test, depth in LOADS),
             *([f"Three nodes, `{test}` x{depth}", *rates("three-nodes", f"{test} x{depth}, times replicated Valkey")]
               for test, depth in LOADS)],
+        "leaderboard": [
+            ["load", "times the rate of database 1"],
+            ["`ZINCRBY` x1", figure("leaderboard", "ZINCRBY among 20,000, times database 1")]],
         "commands": [
             ["command", *rate_headings("Valkey")],
             *([label, *rates("commands", name, "ratio")] for name, label in COMMANDS.items()),
