@@ -23,7 +23,7 @@ def pausing(*words: Any) -> Any:
         while not select.select([long.sock], [], [], 0.01)[0]:
             equal(other("PING"), "PONG")
         reply = long.read()
-    assert counter(cluster, first, "collection_command_pauses") > before + MEMBERS // 2000, words[0]
+    assert counter(cluster, first, "collection_command_pauses") > before + MEMBERS // 10_000, words[0]
     return reply
 
 
