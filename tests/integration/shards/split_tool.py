@@ -181,10 +181,14 @@ def node_with_a_small_disk() -> Iterator[lib_http.Cluster]:
 def a_disk_without_room_refuses_or_stops_a_split() -> None:
     with node_with_a_small_disk() as small, open(os.path.join(small.data_dir(1), "ballast"), "wb") as ballast:
         def leave_free(wanted: int) -> None:
-            os.posix_fallocate(ballast.fileno(), 0, shutil.disk_usage(ballast.name).free - wanted)
+            if (excess := shutil.disk_usage(ballast.name).free - wanted) > 0:
+                os.posix_fallocate(ballast.fileno(), os.path.getsize(ballast.name), excess)
+
+        def is_refused() -> bool:
+            leave_free(30 * MIB)  # again, because a flush returns the space of the log
+            return "node1 needs" in tool(small, 1, 1, 2, "--dry-run")[1]
         fill(small, 1)
-        leave_free(30 * MIB)
-        eventually("a refusal", lambda: "node1 needs" in tool(small, 1, 1, 2, "--dry-run")[1])
+        eventually("a refusal", is_refused)
         status, text = tool(small, 1, 1, 2)
         assert status == 1 and "of free disk space" in text and shard_map(small, 1) == {}, text
         ballast.truncate(0)
