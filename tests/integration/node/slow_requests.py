@@ -137,11 +137,11 @@ def a_long_read_of_a_small_collection_is_logged():
 def the_coordinator_of_an_update_reports_its_time():
     def is_right():
         times = []
-        for key in ("small", "large"):
+        for key, count in (("small", 1), ("large", 400), ("large", 2000)):  # the last becomes a job
             reset(client)
-            client("ZADD", key, 1, "member")
+            client("ZADD", key, *(word for i in range(count) for word in (1, f"m{i}")))
             times.append(usec(client, "zadd"))
-        return times[1] > max(100, 3 * times[0])
+        return min(times[1:]) > max(100, 3 * times[0])
     for k in NODES:
         with connect(k, AVAILABLE) as client:
             eventually(f"node {k} has the time", is_right)
