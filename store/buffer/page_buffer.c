@@ -16,47 +16,48 @@ static bool is_before(const struct buffered_page *a, const struct buffered_page 
     return memcmp(a->key, b->key, PAGE_KEY) < 0;
 }
 
-static void link_entry(struct buffered_page **at, struct buffered_page *e)
+static struct buffered_page **link_to(struct page_buffer *b, const struct buffered_page *e)
 {
-    struct buffered_page **left = &e->left, **right = &e->right;
-
-    while (*at != NULL && (*at)->priority > e->priority)
-        at = is_before(e, *at) ? &(*at)->left : &(*at)->right;
-    for (struct buffered_page *rest = *at; rest != NULL;) {
-        if (is_before(rest, e)) {
-            *left = rest;
-            left = &rest->right;
-            rest = rest->right;
-        } else {
-            *right = rest;
-            right = &rest->left;
-            rest = rest->left;
-        }
-    }
-    *left = *right = NULL;
-    *at = e;
+    return e->parent == NULL      ? &b->root
+           : e->parent->left == e ? &e->parent->left
+                                  : &e->parent->right;
 }
 
-static void unlink_entry(struct buffered_page **at, const struct buffered_page *e)
+static void rotate_up(struct page_buffer *b, struct buffered_page *e)
 {
-    struct buffered_page *left = e->left, *right = e->right;
+    struct buffered_page *parent = e->parent, **inner = parent->left == e ? &e->right : &e->left;
 
-    while (*at != e) {
-        ASSERT(*at != NULL);
-        at = is_before(e, *at) ? &(*at)->left : &(*at)->right;
-    }
-    while (left != NULL && right != NULL) {
-        if (left->priority > right->priority) {
-            *at = left;
-            at = &left->right;
-            left = left->right;
-        } else {
-            *at = right;
-            at = &right->left;
-            right = right->left;
-        }
-    }
-    *at = left != NULL ? left : right;
+    *link_to(b, e) = *inner;
+    if (*inner != NULL)
+        (*inner)->parent = parent;
+    *link_to(b, parent) = e;
+    e->parent = parent->parent;
+    parent->parent = e;
+    *inner = parent;
+}
+
+static void link_entry(struct page_buffer *b, struct buffered_page *e)
+{
+    struct buffered_page **at = &b->root;
+
+    for (e->parent = NULL; *at != NULL; at = is_before(e, *at) ? &(*at)->left : &(*at)->right)
+        e->parent = *at;
+    e->left = e->right = NULL;
+    *at = e;
+    while (e->parent != NULL && e->parent->priority < e->priority)
+        rotate_up(b, e);
+}
+
+/* It needs no search, which would miss the CPU's cache at most levels. */
+static void unlink_entry(struct page_buffer *b, const struct buffered_page *e)
+{
+    while (e->left != NULL && e->right != NULL)
+        rotate_up(b, e->left->priority > e->right->priority ? e->left : e->right);
+    struct buffered_page *child = e->left != NULL ? e->left : e->right;
+
+    *link_to(b, e) = child;
+    if (child != NULL)
+        child->parent = e->parent;
 }
 
 const struct buffered_page *page_buffer_seek(const struct page_buffer *b,
@@ -140,9 +141,9 @@ const struct buffered_page *page_buffer_set(struct page_buffer *b, const uint8_t
     if (len > 0)
         memcpy(copy, page->data, len);
     if (e->page == NULL && copy != NULL)
-        link_entry(&b->root, e);
+        link_entry(b, e);
     else if (e->page != NULL && copy == NULL)
-        unlink_entry(&b->root, e);
+        unlink_entry(b, e);
     b->page_bytes += len - e->len;
     b->entries.bytes += len - e->len;
     b->entries.pool->used += len - e->len;

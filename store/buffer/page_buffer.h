@@ -10,9 +10,9 @@
 
 struct buffered_page {
     uint8_t key[PAGE_KEY];
+    struct buffered_page *left, *right, *parent;
     uint8_t *page; /* NULL: it is removed */
     uint32_t len, priority;
-    struct buffered_page *left, *right;
 };
 
 /* wbuf_init() on `entries` makes a zeroed one usable. It may be moved. */

@@ -15,4 +15,10 @@ static inline struct slice page_key_make(const struct position *pos, const uint8
     return slice_of(out, PAGE_KEY);
 }
 
+/* The first byte of an ID holds the page's level (core/pages/page.h). */
+static inline bool page_key_is_branch(const uint8_t key[PAGE_KEY])
+{
+    return (key[POSITION_BYTES] & 0x3f) != 0;
+}
+
 #endif

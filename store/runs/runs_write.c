@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "base/number.h"
+#include "store/row/page_key.h"
 #include "store/runs/packed_write.h"
 
 enum {
@@ -370,6 +371,15 @@ static int append_change(struct runs_batch *b, const struct run_row *row)
     return 0;
 }
 
+/* The branches of collections are half of the pages that are written, but few of those that stay. A short one is mostly hashes. */
+static bool is_worth_compressing(const struct runs_batch *b, const struct run_row *row)
+{
+    bool is_branch = b->table == LMDB_COLLECTIONS && row->key.len == PAGE_KEY &&
+                     page_key_is_branch(row->key.data);
+
+    return b->options.encoding == RUNS_COMPRESSED && (!is_branch || row->value.len > RUN_VALUE_MAX);
+}
+
 /* Replace the value of a row by what its run will hold. *large becomes its row of LMDB_VALUES, if it needs one. */
 static int encode_value(struct runs_batch *b, struct run_row *row, struct slice *large)
 {
@@ -377,7 +387,7 @@ static int encode_value(struct runs_batch *b, struct run_row *row, struct slice 
 
     if (state->is_packed && packed_plan_covers(row->value.len)) {
         state->least_encoding = min_u64(state->least_encoding, b->options.encoding);
-        return packed_write_value(&b->packed, b->options.encoding == RUNS_COMPRESSED, row, large);
+        return packed_write_value(&b->packed, is_worth_compressing(b, row), row, large);
     }
     if (row->value.len > RUN_VALUE_MAX) {
         *large = row->value;
