@@ -66,9 +66,13 @@ static int put_page(const struct page_store *store, const struct page_id *id, st
 
 struct page_store large_store(struct coord *c, const struct position *pos)
 {
-    return (struct page_store){
-        get_page,         put_page, c,
-        &c->large->cache, *pos,     c->conf.leaf_bytes != 0 ? c->conf.leaf_bytes : PAGE_LEAF_BYTES};
+    return (struct page_store){.get = get_page,
+                               .put = put_page,
+                               .arg = c,
+                               .cache = &c->large->cache,
+                               .owner = *pos,
+                               .leaf_bytes =
+                                   c->conf.leaf_bytes != 0 ? c->conf.leaf_bytes : PAGE_LEAF_BYTES};
 }
 
 /* The table of keys. */

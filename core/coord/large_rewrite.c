@@ -32,6 +32,7 @@ struct large_rewrite {
     bool must_store;
     enum mergeable_type estimated_type;
     struct mergeable state;
+    struct mergeable_edit_reader edits; /* unless it is a join */
     struct mergeable_resolver resolver;
     struct page_id built[2]; /* the roots that the last step has made */
 };
@@ -64,6 +65,7 @@ void large_rewrite_end(struct large_key *k)
     large_retire(k, slice_of(w->built, sizeof w->built));
     mergeable_resolve_free(&w->resolver);
     mergeable_free(&w->state);
+    mergeable_free(&w->edits.memory);
     buf_free(&w->object);
     buf_free(&w->roots);
     free(w);
@@ -173,8 +175,7 @@ static int begin(struct large_key *k, struct object *own)
         w->estimated_type = w->state.type;
         w->resolver = (struct mergeable_resolver){.state = &w->state, .now_ms = k->c->wall_ms};
     } else {
-        mergeable_begin_paged(&w->state);
-        mergeable_join(&w->state, s.value);
+        mergeable_defer_edits(&w->state, s.value, &w->edits);
         w->dot = s.dot;
     }
     w->state.store = &k->store;
@@ -309,7 +310,8 @@ static int advance(struct large_key *k)
             w->step = REWRITE_JOINING;
         return rc < 0 ? rc : 0;
     case REWRITE_APPLYING:
-        rc = mergeable_apply_edits(&k->store, w->state.paged->parts);
+        rc = w->is_join ? mergeable_apply_edits(&k->store, w->state.paged->parts)
+                        : mergeable_apply_deferred(&w->state, &w->edits);
         note_built(k, w->state.paged->parts);
         break;
     }

@@ -9,6 +9,10 @@
 
 #define BLOCK_BYTES 960u /* small enough for the allocator's per-thread cache */
 
+/* After so many blocks they are larger, so that freeing the state of a long command is quick. */
+#define SMALL_BLOCKS      64
+#define LARGE_BLOCK_BYTES (64u << 10)
+
 struct mergeable_block {
     struct mergeable_block *next;
     size_t used, size;
@@ -21,7 +25,8 @@ void *mergeable_alloc(struct mergeable *s, size_t size)
 
     size = (size + 7) & ~(size_t)7;
     if (b == NULL || b->size - b->used < size) {
-        size_t room = size > BLOCK_BYTES ? size : BLOCK_BYTES;
+        size_t room =
+            max_u64(size, s->block_count++ < SMALL_BLOCKS ? BLOCK_BYTES : LARGE_BLOCK_BYTES);
 
         b = s->error == 0 ? malloc(sizeof *b + room) : NULL;
         if (b == NULL) {

@@ -117,6 +117,7 @@ struct mergeable {
     /* Private. */
     uint64_t last_position;
     bool unlimited;
+    uint32_t block_count;
     struct mergeable_block *blocks;
 };
 

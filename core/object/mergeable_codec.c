@@ -15,6 +15,7 @@ enum {
     REMOVED_MAX = PAGE_ID_BYTES + 8 + VARINT_MAX,
     PART_MAX = 2 * PAGE_ID_BYTES + 1 + 4 * 8 + 6 * VARINT_MAX, /* without its lists */
     EDIT_MIN = 13,
+    PAUSE_EDITS = 2048,
     SPARE_CELLS = 4 /* most writes add no more */
 };
 
@@ -101,21 +102,33 @@ static bool is_needed(const struct page_edit *edit, enum page_kind kind)
     return kind == PAGE_MEMBERS || edit->entry.count != edit->old_count;
 }
 
-static int put_edits(struct buf *out, struct page_tree *tree, enum page_kind kind)
+static int pause_after(const struct page_store *store, uint32_t edits)
+{
+    return store != NULL && store->pause != NULL &&
+                   edits % page_scaled(store, page_scaled(store, PAUSE_EDITS)) == 0
+               ? store->pause(store)
+               : 0;
+}
+
+static int put_edits(const struct page_store *store, struct buf *out, struct page_tree *tree,
+                     enum page_kind kind)
 {
     uint32_t count = 0;
+    int rc = 0;
 
     page_tree_sort(tree);
-    for (uint32_t i = 0; i < tree->edit_count; i++)
-        count += is_needed(tree->edits[i], kind);
-    int rc = buf_append_varint(out, count);
-
     for (uint32_t i = 0; rc == 0 && i < tree->edit_count; i++) {
-        const struct page_edit *edit = tree->edits[i];
+        count += is_needed(tree->edits[i].edit, kind);
+        rc = pause_after(store, i + 1);
+    }
+    rc = rc != 0 ? rc : buf_append_varint(out, count);
+    for (uint32_t i = 0; rc == 0 && i < tree->edit_count; i++) {
+        const struct page_edit *edit = tree->edits[i].edit;
 
         if (is_needed(edit, kind) &&
             (rc = buf_append_varint(out, 2 * edit->old_count + edit->removes)) == 0)
             rc = page_entry_append(out, &edit->entry);
+        rc = rc != 0 ? rc : pause_after(store, i + 1);
     }
     return rc;
 }
@@ -149,9 +162,9 @@ static int put_paged(const struct mergeable *s, struct buf *out)
     p = store_le64(store_le64(p, part->newest), part->run_owner);
     p = put_actors(put_dot(put_dot(p, part->origin), part->first_edit), part->ahead);
     buf_filled(out, (size_t)(p - start));
-    int rc = put_edits(out, &part->members, PAGE_MEMBERS);
+    int rc = put_edits(s->store, out, &part->members, PAGE_MEMBERS);
 
-    return rc != 0 ? rc : put_edits(out, &part->scores, PAGE_SCORES);
+    return rc != 0 ? rc : put_edits(s->store, out, &part->scores, PAGE_SCORES);
 }
 
 int mergeable_encode(const struct mergeable *s, struct buf *out)
@@ -474,9 +487,9 @@ static void take_paged(struct reader *r, struct mergeable *owner, struct mergeab
     out->paged = paged;
 }
 
-static void take_edits(struct reader *r, struct mergeable *owner, struct page_tree *tree)
+static void take_edits(struct reader *r, struct mergeable *owner, struct page_tree *tree,
+                       uint32_t count)
 {
-    uint32_t count = take_count(r, EDIT_MIN);
     struct page_edit *edits = mergeable_alloc(owner, count * sizeof *edits);
 
     mergeable_reserve_edits(owner, tree, count + SPARE_CELLS);
@@ -490,7 +503,8 @@ static void take_edits(struct reader *r, struct mergeable *owner, struct page_tr
         r->p = rest.data;
         require(r, taken && (i == 0 ||
                              slice_compare_short(edits[i - 1].entry.key, edits[i].entry.key) < 0));
-        tree->edits[tree->edit_count++] = &edits[i];
+        if (taken)
+            tree->edits[tree->edit_count++] = page_edit_ref(&edits[i]);
     }
 }
 
@@ -524,11 +538,54 @@ void mergeable_decode(struct mergeable *owner, struct slice encoded, struct merg
     struct reader r = take_all_but_edits(owner, encoded, out);
 
     if (out->paged != NULL) {
-        take_edits(&r, owner, &out->paged->parts->members);
-        take_edits(&r, owner, &out->paged->parts->scores);
+        take_edits(&r, owner, &out->paged->parts->members, take_count(&r, EDIT_MIN));
+        take_edits(&r, owner, &out->paged->parts->scores, take_count(&r, EDIT_MIN));
     }
     if (r.failed || r.p != r.end)
         mergeable_fail(owner, -ERR_CORRUPT);
+}
+
+void mergeable_defer_edits(struct mergeable *s, struct slice encoded,
+                           struct mergeable_edit_reader *edits)
+{
+    struct reader r = take_all_but_edits(s, encoded, s);
+
+    *edits = (struct mergeable_edit_reader){.kind = PAGE_MEMBERS, .left = take_count(&r, EDIT_MIN)};
+    edits->rest = slice_of(r.p, (size_t)(r.end - r.p));
+    mergeable_fail(s, r.failed || s->paged == NULL ? -ERR_CORRUPT : 0);
+    if (s->error == 0)
+        mergeable_summarize(s);
+}
+
+static void take_next_edits(struct reader *r, struct mergeable_edit_reader *edits,
+                            struct page_tree *tree, uint32_t most)
+{
+    uint32_t count = edits->left < most ? edits->left : most;
+
+    edits->left -= count;
+    take_edits(r, &edits->memory, tree, count);
+}
+
+int mergeable_read_edits(struct mergeable_edit_reader *edits, struct mergeable_part *part,
+                         uint32_t most)
+{
+    struct reader r = {edits->rest.data, edits->rest.data + edits->rest.len, false};
+
+    mergeable_free(&edits->memory);
+    part->members = (struct page_tree){.root = part->members.root};
+    part->scores = (struct page_tree){.root = part->scores.root};
+    if (edits->kind == PAGE_MEMBERS)
+        take_next_edits(&r, edits, &part->members, most);
+    if (edits->kind == PAGE_MEMBERS && edits->left == 0) {
+        edits->kind = PAGE_SCORES;
+        edits->left = take_count(&r, EDIT_MIN);
+    }
+    if (edits->kind == PAGE_SCORES)
+        take_next_edits(&r, edits, &part->scores, most);
+    require(&r, (edits->left == 0) == (r.p == r.end));
+    edits->rest = slice_of(r.p, (size_t)(r.end - r.p));
+    mergeable_fail(&edits->memory, r.failed ? -ERR_CORRUPT : 0);
+    return edits->memory.error;
 }
 
 static void list_root(struct mergeable *s, struct buf *roots, const struct page_id *root)

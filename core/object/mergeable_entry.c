@@ -35,12 +35,12 @@ int mergeable_load_entry(const struct page_store *store, const struct page_tree 
 
 void mergeable_reserve_edits(struct mergeable *owner, struct page_tree *tree, uint32_t room)
 {
-    const struct page_edit **edits = mergeable_alloc(owner, room * sizeof(void *));
+    struct page_edit_ref *edits = mergeable_alloc(owner, room * sizeof *edits);
 
     if (edits == NULL)
         return;
     if (tree->edit_count > 0)
-        memcpy(edits, tree->edits, tree->edit_count * sizeof(void *));
+        memcpy(edits, tree->edits, tree->edit_count * sizeof *edits);
     tree->edits = edits;
     tree->edit_room = room;
 }

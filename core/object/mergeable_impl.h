@@ -132,6 +132,10 @@ void mergeable_decode_entry(struct mergeable *owner, struct slice value, struct 
 /* Fill the stored fields of *out, which is all zero, with memory from `owner`. Sets owner->error. */
 void mergeable_decode(struct mergeable *owner, struct slice encoded, struct mergeable *out);
 
+/* Give a part without edits the next ones, at most so many for each tree. Returns 0 or an error. */
+int mergeable_read_edits(struct mergeable_edit_reader *edits, struct mergeable_part *part,
+                         uint32_t most);
+
 /* mergeable_value.c */
 
 /* The member's value. False if it does not exist. */

@@ -7,6 +7,7 @@
 
 #define PRUNED_PER_WRITE 8 /* entries, besides one for each edit */
 #define PRUNED_MOST      1024
+#define DECODED_EDITS    1024
 
 void mergeable_begin_paged(struct mergeable *s)
 {
@@ -125,7 +126,7 @@ void mergeable_clear_part(struct mergeable *s, struct mergeable_part *part, uint
     if (page_id_is_set(&old.members.root))
         add_removed(s, (struct mergeable_removed){old.members.root, old.run_owner, now_ms});
     for (uint32_t i = 0; i < old.members.edit_count; i++) {
-        const struct page_entry *entry = &old.members.edits[i]->entry;
+        const struct page_entry *entry = &old.members.edits[i].edit->entry;
         struct mergeable cells = {.write = s->write};
 
         mergeable_decode_entry(&cells, entry->value, &cells);
@@ -206,7 +207,7 @@ static bool fits_inline(const struct mergeable *s)
     if (page_id_is_set(&part->members.root) || s->paged->removed_count > 0 || part->ahead.count > 0)
         return false;
     for (uint32_t i = 0; i < part->members.edit_count; i++)
-        bytes += page_entry_size(&part->members.edits[i]->entry);
+        bytes += page_entry_size(&part->members.edits[i].edit->entry);
     return !mergeable_edits_are_due(s->store, bytes) &&
            part->members.edit_count < mergeable_inline_cells(s->store);
 }
@@ -229,7 +230,7 @@ static void make_inline(struct mergeable *s)
     for (uint32_t i = 0; i < tree->edit_count; i++) {
         struct mergeable cells = {0};
 
-        mergeable_decode_entry(s, tree->edits[i]->entry.value, &cells);
+        mergeable_decode_entry(s, tree->edits[i].edit->entry.value, &cells);
         cells.actor_count = 0;
         mergeable_join_cells(s, &cells);
     }
@@ -269,6 +270,21 @@ int mergeable_apply_edits(const struct page_store *store, struct mergeable_part 
     return rc != 0 ? rc : part->members.edit_count + part->scores.edit_count == 0;
 }
 
+int mergeable_apply_deferred(struct mergeable *s, struct mergeable_edit_reader *edits)
+{
+    mergeable_fail(s, edits->memory.error);
+    if (s->error != 0)
+        return s->error;
+    struct mergeable_part *part = s->paged->parts;
+    uint32_t most = (uint32_t)page_scaled(s->store, page_scaled(s->store, DECODED_EDITS));
+    int rc = part->members.edit_count + part->scores.edit_count == 0
+                 ? mergeable_read_edits(edits, part, most)
+                 : 0;
+
+    rc = rc != 0 ? rc : mergeable_apply_edits(s->store, part);
+    return rc == 1 ? edits->left == 0 : rc;
+}
+
 void mergeable_make_patch(struct mergeable *s)
 {
     if (s->error != 0)
@@ -282,7 +298,7 @@ void mergeable_make_patch(struct mergeable *s)
     if (!COORD_BUG(PATCH_RAISES_VECTOR))
         s->actor_count = 0;
     for (uint32_t i = 0; i < old.members.edit_count; i++) {
-        const struct page_entry *entry = &old.members.edits[i]->entry;
+        const struct page_entry *entry = &old.members.edits[i].edit->entry;
         struct mergeable cells = {0};
 
         mergeable_decode_entry(&cells, entry->value, &cells);

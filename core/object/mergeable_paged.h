@@ -80,6 +80,21 @@ static inline bool mergeable_edits_are_due(const struct page_store *store, size_
 /* Take a step in applying a part's edits. Returns 1 if none is left, 0, or an error after which it can be repeated. */
 int mergeable_apply_edits(const struct page_store *store, struct mergeable_part *part);
 
+/* The edits of an encoded state. Those of a long command are too many to decode at once. */
+struct mergeable_edit_reader {
+    struct slice rest;
+    enum page_kind kind;
+    uint32_t left;           /* of that kind */
+    struct mergeable memory; /* the caller frees it */
+};
+
+/* Decode a paged state into *s, which is all zero, and leave its edits to the reader. */
+void mergeable_defer_edits(struct mergeable *s, struct slice encoded,
+                           struct mergeable_edit_reader *edits);
+
+/* As mergeable_apply_edits() for such a state. */
+int mergeable_apply_deferred(struct mergeable *s, struct mergeable_edit_reader *edits);
+
 /* An inline collection becomes paged beyond so many cells or bytes. */
 static inline uint32_t mergeable_inline_cells(const struct page_store *store)
 {

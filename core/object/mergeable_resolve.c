@@ -151,7 +151,7 @@ static int search_edits(struct search *search, struct page_tree *tree)
     search->bytes = 0;
     for (uint32_t i = page_tree_first_edit(tree, slice_of(from, sizeof from));
          rc == 0 && i < tree->edit_count; i++)
-        rc = add_candidate(search, &tree->edits[i]->entry, true);
+        rc = add_candidate(search, &tree->edits[i].edit->entry, true);
     return rc < 0 ? rc : 0;
 }
 

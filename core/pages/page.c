@@ -3,9 +3,12 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/prefetch.h"
 
-#define CACHE_BYTES ((size_t)8 << 20)
-#define KEY_PREFIX  3
+#define CACHE_BYTES    ((size_t)16 << 20)
+#define CACHE_WAYS     8
+#define PREFETCH_BYTES 1536 /* a usual branch */
+#define KEY_PREFIX     3
 
 size_t page_entry_size(const struct page_entry *entry)
 {
@@ -130,16 +133,46 @@ uint32_t page_search(const struct page *page, struct slice key)
     return low;
 }
 
-/* The cache. */
+/* The cache is set-associative. Each write replaces several branches, and those must take free slots instead of evicting others. */
 
-/* Leaves have an eighth of the slots, so a scan leaves the branches alone. */
-static uint32_t slot_of(const struct page_id *id)
+/* Leaves have few of the sets, so a scan leaves the branches alone. */
+static uint32_t first_slot_of(const struct page_id *id)
 {
-    enum { LEAF_SLOTS = PAGE_CACHE_SLOTS / 8 };
+    enum { SETS = PAGE_CACHE_SLOTS / CACHE_WAYS, LEAF_SETS = SETS / 16 };
     uint32_t hash = load_le32(id->b + PAGE_ID_BYTES - sizeof hash);
 
-    return page_level(id) == 0 ? hash % LEAF_SLOTS
-                               : LEAF_SLOTS + hash % (PAGE_CACHE_SLOTS - LEAF_SLOTS);
+    return CACHE_WAYS *
+           (page_level(id) == 0 ? hash % LEAF_SETS : LEAF_SETS + hash % (SETS - LEAF_SETS));
+}
+
+static uint8_t tag_of(const struct page_id *id)
+{
+    return id->b[1 + KEY_PREFIX];
+}
+
+/* An id has at most one slot, even if several keys have such a page. */
+static bool find_slot(const struct page_cache *cache, const struct page_id *id, uint32_t *found)
+{
+    for (uint32_t slot = first_slot_of(id), end = slot + CACHE_WAYS; slot < end; slot++) {
+        if (cache->tags[slot] == tag_of(id) && cache->slots[slot] != NULL &&
+            page_id_equal(&cache->slots[slot]->id, id)) {
+            *found = slot;
+            return true;
+        }
+    }
+    return false;
+}
+
+static uint32_t choose_slot(const struct page_cache *cache, const struct page_id *id)
+{
+    uint32_t first = first_slot_of(id), slot;
+
+    if (find_slot(cache, id, &slot))
+        return slot;
+    for (slot = first; slot < first + CACHE_WAYS; slot++)
+        if (cache->slots[slot] == NULL)
+            return slot;
+    return first + tag_of(id) % CACHE_WAYS;
 }
 
 static void empty_slot(struct page_cache *cache, uint32_t slot)
@@ -154,9 +187,9 @@ static void empty_slot(struct page_cache *cache, uint32_t slot)
 
 void page_cache_evict(struct page_cache *cache, const struct page_id *id)
 {
-    uint32_t slot = slot_of(id);
+    uint32_t slot;
 
-    if (cache->slots[slot] != NULL && page_id_equal(&cache->slots[slot]->id, id))
+    if (find_slot(cache, id, &slot))
         empty_slot(cache, slot);
 }
 
@@ -166,27 +199,35 @@ void page_cache_clear(struct page_cache *cache)
         empty_slot(cache, slot);
 }
 
+static void add_to_cache(struct page_cache *cache, struct page *page)
+{
+    uint32_t slot = choose_slot(cache, &page->id);
+
+    empty_slot(cache, slot);
+    while (cache->bytes > CACHE_BYTES)
+        empty_slot(cache, cache->next_victim++ % PAGE_CACHE_SLOTS);
+    cache->slots[slot] = page;
+    cache->tags[slot] = tag_of(&page->id);
+    cache->bytes += memory_for(page->len, page->bytes);
+}
+
 int page_load(const struct page_store *store, const struct page_id *id, struct page **out)
 {
-    struct page_cache *cache = store->cache;
-    uint32_t slot = slot_of(id);
-    struct page *page = cache->slots[slot];
+    uint32_t slot;
+    struct page *page = find_slot(store->cache, id, &slot) ? store->cache->slots[slot] : NULL;
     struct slice bytes;
 
     *out = NULL;
-    if (page == NULL || !page_id_equal(&page->id, id) ||
-        position_compare(&page->owner, &store->owner) != 0) {
+    if (page == NULL || position_compare(&page->owner, &store->owner) != 0) {
         int rc = store->get(store, id, &bytes);
 
         if (rc != 0 || (rc = page_decode(id, bytes, &page)) != 0)
             return rc == -ERR_NOTFOUND ? -ERR_CORRUPT : rc;
         page->owner = store->owner;
-        empty_slot(cache, slot);
-        while (cache->bytes > CACHE_BYTES)
-            empty_slot(cache, cache->next_victim++ % PAGE_CACHE_SLOTS);
-        cache->slots[slot] = page;
-        cache->bytes += memory_for(page->len, page->bytes);
+        add_to_cache(store->cache, page);
     }
+    /* A search would otherwise wait for one cache line after the other. */
+    prefetch_bytes(page, PREFETCH_BYTES);
     page->references++;
     *out = page;
     return 0;

@@ -39,11 +39,12 @@ struct page {
     struct page_entry entries[];
 };
 
-#define PAGE_CACHE_SLOTS 8192
+#define PAGE_CACHE_SLOTS 16384
 
 /* All zero is empty. Several keys may share it. */
 struct page_cache {
     struct page *slots[PAGE_CACHE_SLOTS];
+    uint8_t tags[PAGE_CACHE_SLOTS]; /* a byte of each page's hash */
     size_t bytes;
     uint32_t next_victim;
 };
@@ -57,6 +58,9 @@ struct page_store {
     struct page_cache *cache;
     struct position owner;
     uint32_t leaf_bytes; /* PAGE_LEAF_BYTES, or less in tests */
+
+    /* Long work that reads no page calls it now and then, and ends after an error. May be NULL. */
+    int (*pause)(const struct page_store *store);
 };
 
 /* The limit of a step shrinks with the leaves, so that the small collections of tests take several steps too. */
@@ -93,6 +97,14 @@ static inline const struct page_id *page_child(const struct page_entry *entry)
 static inline struct slice page_last_key(const struct page *page)
 {
     return page->entries[page->len - 1].key;
+}
+
+/* Where an entry begins in the page's bytes. `index` may be page->len. */
+static inline const uint8_t *page_entry_start(const struct page *page, uint32_t index)
+{
+    if (index == 0)
+        return page->bytes.data + 1;
+    return page->entries[index - 1].value.data + page->entries[index - 1].value.len;
 }
 
 /* Combine two removal times. */

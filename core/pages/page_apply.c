@@ -23,6 +23,7 @@
 struct level {
     struct buf bytes;
     uint32_t len;
+    size_t size;       /* `bytes` lags behind while a run of entries is counted */
     size_t last_entry; /* its offset */
     size_t key_bytes;
     uint64_t count, removed_ms;
@@ -54,7 +55,7 @@ static bool ends_page(const struct builder *b, unsigned level, struct slice key)
 {
     const struct level *l = &b->levels[level];
     size_t half = b->store->leaf_bytes / 2, child = min_u64(CHILD_BYTES, half / 2);
-    size_t size = level == 0 ? buf_len(&l->bytes) : l->len * child;
+    size_t size = level == 0 ? l->size : l->len * child;
     size_t added = level == 0 ? size - l->last_entry : child;
 
     if (level > 0 && l->len > 1 && l->len < PAGE_ENTRIES && l->key_bytes > LONG_KEYS_BYTES)
@@ -64,18 +65,36 @@ static bool ends_page(const struct builder *b, unsigned level, struct slice key)
     return l->len == PAGE_ENTRIES || hash64_seed(key.data, key.len, level) % half < added;
 }
 
-static int append(struct builder *b, unsigned level, const struct page_entry *entry)
+static int begin_page(struct builder *b, unsigned level)
 {
     struct level *l = &b->levels[level];
     uint8_t tag = (uint8_t)(b->kind | level);
-    int rc = l->len++ == 0 ? buf_append(&l->bytes, &tag, 1) : 0;
 
+    if (l->len > 0)
+        return 0;
     b->height = (unsigned)max_u64(b->height, level + 1);
-    l->last_entry = buf_len(&l->bytes);
+    l->size = sizeof tag;
+    return buf_append(&l->bytes, &tag, sizeof tag);
+}
+
+static void count_entry(struct level *l, const struct page_entry *entry, size_t size)
+{
+    l->len++;
+    l->last_entry = l->size;
+    l->size += size;
     l->key_bytes += entry->key.len;
     l->count += entry->count;
     l->removed_ms = page_earlier(l->removed_ms, entry->removed_ms);
-    return rc != 0 ? rc : page_entry_append(&l->bytes, entry);
+}
+
+static int append(struct builder *b, unsigned level, const struct page_entry *entry)
+{
+    struct level *l = &b->levels[level];
+    int rc = begin_page(b, level);
+
+    if (rc == 0 && (rc = page_entry_append(&l->bytes, entry)) == 0)
+        count_entry(l, entry, buf_len(&l->bytes) - l->size);
+    return rc;
 }
 
 /* The pages of one edit may exceed the store's buffers, so a repeated step must not put them all again. */
@@ -111,18 +130,56 @@ static int end_page(struct builder *b, unsigned level)
     return -ERR_LIMIT;
 }
 
-static int add(struct builder *b, unsigned level, const struct page_entry *entry)
+/* Copy the entries from `at` up to `end` of an old page, without encoding them again. */
+static int keep_entries(struct builder *b, const struct page *page, uint32_t at, uint32_t end)
 {
-    if (b->missed)
-        return 0;
-    int rc = append(b, level, entry);
+    unsigned level = page_level(&page->id);
+    struct level *l = &b->levels[level];
+    int rc = 0;
 
-    return rc == 0 && ends_page(b, level, entry->key) ? end_page(b, level) : rc;
+    while (rc == 0 && !b->missed && at < end && (rc = begin_page(b, level)) == 0) {
+        const uint8_t *start = page_entry_start(page, at);
+        bool ends = false;
+
+        for (; at < end && !ends; at++) {
+            count_entry(l, &page->entries[at],
+                        (size_t)(page_entry_start(page, at + 1) - page_entry_start(page, at)));
+            ends = ends_page(b, level, page->entries[at].key);
+        }
+        rc = buf_append(&l->bytes, start, l->size - buf_len(&l->bytes));
+        if (rc == 0 && ends)
+            rc = end_page(b, level);
+    }
+    return rc;
 }
 
-static int add_to_leaf(void *arg, const struct page_entry *entry)
+static int add_edit(struct builder *b, const struct page_edit *edit)
 {
-    return add(arg, 0, entry);
+    if (b->missed || edit->removes)
+        return 0;
+    int rc = append(b, 0, &edit->entry);
+
+    return rc == 0 && ends_page(b, 0, edit->entry.key) ? end_page(b, 0) : rc;
+}
+
+static int rebuild_leaf(struct builder *b, const struct page *leaf, uint32_t first, uint32_t end)
+{
+    uint32_t next = 0;
+
+    for (uint32_t i = first; i < end; i++) {
+        const struct page_edit *edit = b->tree->edits[i].edit;
+        uint32_t at = page_search(leaf, edit->entry.key);
+        int rc = keep_entries(b, leaf, next, at);
+
+        if (rc != 0 || (rc = add_edit(b, edit)) != 0)
+            return rc;
+        next = at + (at < leaf->len && slice_equal(leaf->entries[at].key, edit->entry.key));
+    }
+    b->loaded_bytes += leaf->bytes.len;
+    if (first < end &&
+        b->loaded_bytes > page_scaled(b->store, page_scaled(b->store, STEP_PAGE_BYTES)))
+        b->edits = end;
+    return keep_entries(b, leaf, next, leaf->len);
 }
 
 static bool have_ended_below(const struct builder *b, unsigned level)
@@ -132,10 +189,21 @@ static bool have_ended_below(const struct builder *b, unsigned level)
     return level == 0;
 }
 
+/* The first child from `child` on that cannot be reused, or branch->len. */
+static uint32_t next_changed_child(const struct builder *b, const struct page *branch,
+                                   uint32_t child, uint32_t first, uint32_t end)
+{
+    if (!b->missed && !have_ended_below(b, page_level(&branch->id)))
+        return child;
+    if (first >= end)
+        return branch->len;
+    return (uint32_t)min_u64(page_search(branch, b->tree->edits[first].edit->entry.key),
+                             branch->len - 1);
+}
+
 /* NOLINTNEXTLINE(misc-no-recursion): the level falls with each call */
 static int rebuild(struct builder *b, const struct page_id *id, uint32_t first, uint32_t end)
 {
-    unsigned level = page_level(id);
     struct page *page;
     int rc = page_load(b->store, id, &page);
 
@@ -143,19 +211,21 @@ static int rebuild(struct builder *b, const struct page_id *id, uint32_t first, 
         b->missed = true;
         return 0;
     }
-    if (rc == 0 && level == 0) {
-        rc = page_tree_visit_leaf(b->tree, page, first, end, add_to_leaf, b);
-        b->loaded_bytes += page->bytes.len;
-        if (first < end &&
-            b->loaded_bytes > page_scaled(b->store, page_scaled(b->store, STEP_PAGE_BYTES)))
-            b->edits = end;
-    }
-    for (uint32_t i = 0, next; rc == 0 && level > 0 && i < page->len; i++, first = next) {
-        first = (uint32_t)min_u64(first, b->edits);
-        next = page_tree_child_edits(b->tree, page, i, first, (uint32_t)min_u64(end, b->edits));
-        rc = first == next && (b->missed || have_ended_below(b, level))
-                 ? add(b, level, &page->entries[i])
-                 : rebuild(b, page_child(&page->entries[i]), first, next);
+    if (rc == 0 && page_level(id) == 0)
+        rc = rebuild_leaf(b, page, first, end);
+    for (uint32_t child = 0; rc == 0 && page_level(id) > 0 && child < page->len; child++) {
+        uint32_t kept = child;
+
+        end = (uint32_t)min_u64(end, b->edits);
+        first = (uint32_t)min_u64(first, end);
+        child = next_changed_child(b, page, child, first, end);
+        rc = keep_entries(b, page, kept, child);
+        if (rc != 0 || child == page->len)
+            break;
+        uint32_t next = page_tree_child_edits(b->tree, page, child, first, end);
+
+        rc = rebuild(b, page_child(&page->entries[child]), first, next);
+        first = next;
     }
     page_release(page);
     return rc;
@@ -206,13 +276,12 @@ int page_tree_apply(const struct page_store *store, struct page_tree *tree, enum
     page_tree_sort(tree);
     for (size_t bytes = 0;
          count < tree->edit_count && count < page_scaled(store, STEP_EDITS) && bytes < STEP_BYTES;)
-        bytes += page_entry_size(&tree->edits[count++]->entry);
+        bytes += page_entry_size(&tree->edits[count++].edit->entry);
     if (count == 0)
         return 0;
     b.edits = count;
-    int rc = page_id_is_set(&tree->root)
-                 ? rebuild(&b, &tree->root, 0, count)
-                 : page_tree_visit_leaf(tree, NULL, 0, count, add_to_leaf, &b);
+    int rc = page_id_is_set(&tree->root) ? rebuild(&b, &tree->root, 0, count)
+                                         : rebuild_leaf(&b, &(struct page){0}, 0, count);
 
     if (rc == 0)
         rc = b.missed ? -ERR_COLD : finish(&b, &root);

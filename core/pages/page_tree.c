@@ -5,9 +5,18 @@
 #include "base/number.h"
 
 /* New edits go to a short list first, so that a long command does not move the whole array for each. */
-#define RECENT_EDITS 512
+#define RECENT_EDITS 2048
 
 /* Edits. */
+
+static inline int compare_edit(const struct page_edit_ref *ref, struct slice key)
+{
+    uint64_t prefix = page_key_prefix(key);
+
+    if (ref->prefix != prefix)
+        return ref->prefix < prefix ? -1 : 1;
+    return slice_compare_short(ref->edit->entry.key, key);
+}
 
 /* The first edit from `low` up to `high` whose key is not below this one. */
 static uint32_t search_edits(const struct page_tree *tree, uint32_t low, uint32_t high,
@@ -16,7 +25,7 @@ static uint32_t search_edits(const struct page_tree *tree, uint32_t low, uint32_
     while (low < high) {
         uint32_t middle = (low + high) / 2;
 
-        if (slice_compare_short(tree->edits[middle]->entry.key, key) < 0)
+        if (compare_edit(&tree->edits[middle], key) < 0)
             low = middle + 1;
         else
             high = middle;
@@ -30,17 +39,17 @@ static bool locate_edit(const struct page_tree *tree, struct slice key, uint32_t
     uint32_t older = tree->edit_count - tree->recent;
 
     *at = search_edits(tree, 0, older, key);
-    if (*at < older && slice_equal(tree->edits[*at]->entry.key, key))
+    if (*at < older && compare_edit(&tree->edits[*at], key) == 0)
         return true;
     *at = search_edits(tree, older, tree->edit_count, key);
-    return *at < tree->edit_count && slice_equal(tree->edits[*at]->entry.key, key);
+    return *at < tree->edit_count && compare_edit(&tree->edits[*at], key) == 0;
 }
 
 const struct page_edit *page_tree_find_edit(const struct page_tree *tree, struct slice key)
 {
     uint32_t at;
 
-    return locate_edit(tree, key, &at) ? tree->edits[at] : NULL;
+    return locate_edit(tree, key, &at) ? tree->edits[at].edit : NULL;
 }
 
 void page_tree_edit(struct page_tree *tree, struct page_edit *edit)
@@ -49,29 +58,30 @@ void page_tree_edit(struct page_tree *tree, struct page_edit *edit)
 
     ASSERT(tree->edit_count < tree->edit_room);
     if (locate_edit(tree, edit->entry.key, &at)) {
-        edit->old_count = tree->edits[at]->old_count;
+        edit->old_count = tree->edits[at].edit->old_count;
     } else {
-        memmove(tree->edits + at + 1, tree->edits + at, (tree->edit_count - at) * sizeof(void *));
+        memmove(tree->edits + at + 1, tree->edits + at,
+                (tree->edit_count - at) * sizeof *tree->edits);
         tree->edit_count++;
         tree->recent++;
     }
-    tree->edits[at] = edit;
+    tree->edits[at] = page_edit_ref(edit);
     if (tree->recent == RECENT_EDITS)
         page_tree_sort(tree);
 }
 
 void page_tree_sort(struct page_tree *tree)
 {
-    const struct page_edit *recent[RECENT_EDITS];
+    struct page_edit_ref recent[RECENT_EDITS];
     uint32_t left = tree->recent, older = tree->edit_count - left;
 
     if (left == 0)
         return;
-    memcpy(recent, tree->edits + older, left * sizeof(void *));
+    memcpy(recent, tree->edits + older, left * sizeof *tree->edits);
     for (; left > 0; left--) {
-        uint32_t at = search_edits(tree, 0, older, recent[left - 1]->entry.key);
+        uint32_t at = search_edits(tree, 0, older, recent[left - 1].edit->entry.key);
 
-        memmove(tree->edits + at + left, tree->edits + at, (older - at) * sizeof(void *));
+        memmove(tree->edits + at + left, tree->edits + at, (older - at) * sizeof *tree->edits);
         tree->edits[at + left - 1] = recent[left - 1];
         older = at;
     }
@@ -90,33 +100,9 @@ uint32_t page_tree_child_edits(const struct page_tree *tree, const struct page *
 {
     if (child + 1 == branch->len)
         return end;
-    while (first < end &&
-           slice_compare_short(tree->edits[first]->entry.key, branch->entries[child].key) <= 0)
+    while (first < end && compare_edit(&tree->edits[first], branch->entries[child].key) <= 0)
         first++;
     return first;
-}
-
-int page_tree_visit_leaf(const struct page_tree *tree, const struct page *leaf, uint32_t first,
-                         uint32_t end, int (*visit)(void *arg, const struct page_entry *entry),
-                         void *arg)
-{
-    uint32_t len = leaf != NULL ? leaf->len : 0, i = 0;
-    int rc = 0;
-
-    while (rc == 0 && (i < len || first < end)) {
-        int order = i >= len ? 1
-                    : first >= end
-                        ? -1
-                        : slice_compare_short(leaf->entries[i].key, tree->edits[first]->entry.key);
-
-        if (order < 0)
-            rc = visit(arg, &leaf->entries[i]);
-        else if (!tree->edits[first]->removes)
-            rc = visit(arg, &tree->edits[first]->entry);
-        i += order <= 0;
-        first += order >= 0;
-    }
-    return rc;
 }
 
 /* Searches. */
@@ -209,6 +195,25 @@ void page_tree_mark_shared(const struct page_store *store, const struct page_id 
     }
 }
 
+/* What the sorted edits from `first` up to `end` add to a rank, modulo 2^64. */
+static uint64_t rank_in_edits(const struct page_tree *tree, uint32_t first, uint32_t end,
+                              page_before_fn *before, void *arg)
+{
+    uint64_t sum = 0;
+
+    for (uint32_t low = first; low < end;) {
+        uint32_t middle = (low + end) / 2;
+
+        if (before(arg, tree->edits[middle].edit->entry.key))
+            low = middle + 1;
+        else
+            end = middle;
+    }
+    for (uint32_t i = first; i < end; i++)
+        sum += tree->edits[i].edit->entry.count - tree->edits[i].edit->old_count;
+    return sum;
+}
+
 int page_tree_rank(const struct page_store *store, const struct page_tree *tree,
                    page_before_fn *before, void *arg, uint64_t *rank)
 {
@@ -226,9 +231,10 @@ int page_tree_rank(const struct page_store *store, const struct page_tree *tree,
                                                    : (struct page_id){{0}};
         page_release(page);
     }
-    for (uint32_t i = 0; i < tree->edit_count; i++)
-        if (before(arg, tree->edits[i]->entry.key))
-            *rank += tree->edits[i]->entry.count - tree->edits[i]->old_count;
+    uint32_t older = tree->edit_count - tree->recent;
+
+    *rank += rank_in_edits(tree, 0, older, before, arg) +
+             rank_in_edits(tree, older, tree->edit_count, before, arg);
     return 0;
 }
 
@@ -250,15 +256,36 @@ static bool pass(struct page_scan *scan, uint64_t count)
     return scan->missed && scan->expected == 0;
 }
 
-static int scan_entry(void *arg, const struct page_entry *entry)
+static int scan_entry(struct page_scan *scan, const struct page_entry *entry)
 {
-    struct page_scan *scan = arg;
-
     if (slice_compare_short(entry->key, scan->from) < 0 || skips(scan, entry->count))
         return 0;
     int rc = scan->missed ? 0 : scan->visit(scan, entry);
 
     return rc != 0 ? rc : pass(scan, entry->count);
+}
+
+/* `leaf` is NULL in a tree that has only edits. */
+static int scan_leaf(const struct page_tree *tree, const struct page *leaf, uint32_t first,
+                     uint32_t end, struct page_scan *scan)
+{
+    uint32_t len = leaf != NULL ? leaf->len : 0, i = 0;
+    int rc = 0;
+
+    while (rc == 0 && (i < len || first < end)) {
+        int order = i >= len       ? 1
+                    : first >= end ? -1
+                                   : slice_compare_short(leaf->entries[i].key,
+                                                         tree->edits[first].edit->entry.key);
+
+        if (order < 0)
+            rc = scan_entry(scan, &leaf->entries[i]);
+        else if (!tree->edits[first].edit->removes)
+            rc = scan_entry(scan, &tree->edits[first].edit->entry);
+        i += order <= 0;
+        first += order >= 0;
+    }
+    return rc;
 }
 
 /* NOLINTNEXTLINE(misc-no-recursion): the level falls with each call */
@@ -269,7 +296,7 @@ static int scan_page(const struct page_store *store, const struct page_tree *tre
     int rc = page_load(store, id, &page);
 
     if (rc == 0 && page_level(id) == 0)
-        rc = page_tree_visit_leaf(tree, page, first, end, scan_entry, scan);
+        rc = scan_leaf(tree, page, first, end, scan);
     for (uint32_t i = 0, next; rc == 0 && page_level(id) > 0 && i < page->len; i++, first = next) {
         const struct page_entry *child = &page->entries[i];
         uint64_t count = child->count;
@@ -278,7 +305,7 @@ static int scan_page(const struct page_store *store, const struct page_tree *tre
         if (i + 1 < page->len && slice_compare_short(child->key, scan->from) < 0)
             continue;
         for (uint32_t e = first; e < next; e++)
-            count += tree->edits[e]->entry.count - tree->edits[e]->old_count;
+            count += tree->edits[e].edit->entry.count - tree->edits[e].edit->old_count;
         if (skips(scan, count))
             continue;
         int omitted = scan->omits != NULL ? scan->omits(scan, child) : 0;
@@ -301,7 +328,7 @@ int page_tree_scan(const struct page_store *store, struct page_tree *tree, struc
     scan->missed = false;
     int rc = page_id_is_set(&tree->root)
                  ? scan_page(store, tree, &tree->root, 0, tree->edit_count, scan)
-                 : page_tree_visit_leaf(tree, NULL, 0, tree->edit_count, scan_entry, scan);
+                 : scan_leaf(tree, NULL, 0, tree->edit_count, scan);
 
     return rc < 0 ? rc : scan->missed ? -ERR_COLD : 0;
 }

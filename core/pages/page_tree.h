@@ -16,10 +16,27 @@ struct page_edit {
     bool removes;       /* `entry` has only a key */
 };
 
+/* The first 8 bytes of the key decide most comparisons, so a search among many edits seldom follows the pointer. */
+struct page_edit_ref {
+    uint64_t prefix;
+    const struct page_edit *edit;
+};
+
+static inline uint64_t page_key_prefix(struct slice key)
+{
+    ASSERT(key.len >= sizeof(uint64_t));
+    return load_be64(key.data);
+}
+
+static inline struct page_edit_ref page_edit_ref(const struct page_edit *edit)
+{
+    return (struct page_edit_ref){page_key_prefix(edit->entry.key), edit};
+}
+
 /* The owner provides the memory of the edits, and of their array. */
 struct page_tree {
     struct page_id root;
-    const struct page_edit **edits;
+    struct page_edit_ref *edits;
     uint32_t edit_count, edit_room;
     uint32_t recent; /* so many edits at the end are sorted only among themselves */
 };
@@ -83,11 +100,5 @@ int page_tree_apply(const struct page_store *store, struct page_tree *tree, enum
 /* For page_apply.c: the edits from `first` up to `end` belong to the children of `branch` from this one on. Where do this one's end? */
 uint32_t page_tree_child_edits(const struct page_tree *tree, const struct page *branch,
                                uint32_t child, uint32_t first, uint32_t end);
-
-/* Also for page_apply.c: visit the entries of a leaf, which may be NULL, as these edits change them. Returns the first
- * result of `visit` that is not 0. */
-int page_tree_visit_leaf(const struct page_tree *tree, const struct page *leaf, uint32_t first,
-                         uint32_t end, int (*visit)(void *arg, const struct page_entry *entry),
-                         void *arg);
 
 #endif

@@ -103,6 +103,18 @@ static void use_state(struct slice encoded, const struct page_id *root, bool joi
     buf_free(&out);
 }
 
+static void apply_deferred(struct slice encoded)
+{
+    struct mergeable s = {.store = &store};
+    struct mergeable_edit_reader edits;
+
+    mergeable_defer_edits(&s, encoded, &edits);
+    for (unsigned i = 0; i < STEPS && mergeable_apply_deferred(&s, &edits) == 0; i++)
+        continue;
+    mergeable_free(&edits.memory);
+    mergeable_free(&s);
+}
+
 static struct slice damage(struct rand *r, struct slice valid)
 {
     static struct buf copy;
@@ -126,6 +138,7 @@ static void read_state(struct rand *r, struct slice encoded)
 
     mergeable_peek_trees(encoded, &out, &edit_bytes);
     use_state(encoded, NULL, rand_below(r, 2));
+    apply_deferred(encoded);
     buf_clear(&out);
     if (object_patch_encode(slice_str("key"), &write, &out) == 0) {
         ASSERT(object_open(&patch, buf_slice(&out)) == 0 && object_is_patch(&patch));

@@ -65,7 +65,7 @@ static bool hash_edits(struct page_tree *tree, const struct subtree *range, uint
     store_be64(first, range->first);
     for (uint32_t i = page_tree_first_edit(tree, slice_of(first, sizeof first));
          i < tree->edit_count; i++) {
-        const struct page_entry *entry = &tree->edits[i]->entry;
+        const struct page_entry *entry = &tree->edits[i].edit->entry;
 
         if (load_be64(entry->key.data) > range->last)
             break;

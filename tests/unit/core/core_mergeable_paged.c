@@ -287,7 +287,7 @@ static void the_same_entries_give_the_same_pages(void **state)
     enum { KEYS = 400 };
     static uint8_t keys[KEYS][8];
     static struct page_edit entries[KEYS];
-    const struct page_edit *changed[KEYS], *all[KEYS];
+    struct page_edit_ref changed[KEYS], all[KEYS];
     struct page_id root = {{0}};
 
     (void)state;
@@ -301,10 +301,10 @@ static void the_same_entries_give_the_same_pages(void **state)
                 entries[i].entry =
                     (struct page_entry){slice_of(keys[i], 8), slice_of(keys[i], roll(8)), 1, 0};
                 entries[i].removes = roll(50) >= density;
-                changed[edited.members.edit_count++] = &entries[i];
+                changed[edited.members.edit_count++] = page_edit_ref(&entries[i]);
             }
             if (!entries[i].removes)
-                all[built.members.edit_count++] = &entries[i];
+                all[built.members.edit_count++] = page_edit_ref(&entries[i]);
         }
         REPEAT(mergeable_apply_edits(&store, &edited));
         REPEAT(mergeable_apply_edits(&store, &built));
