@@ -64,7 +64,7 @@ static bool add_to_window(void *arg, const struct mergeable_member *member)
         item.score = (double)member->position;
     if (s->paged != NULL) {
         item.member = mergeable_copy(&w->memory, item.member);
-        item.value = mergeable_copy(&w->memory, item.value);
+        item.value = w->names_only ? slice_str("") : mergeable_copy(&w->memory, item.value);
         f->bytes += item.member.len + item.value.len;
     }
     w->items[w->count++] = item;
@@ -86,7 +86,6 @@ static void fill_window(struct data_txn *txn, struct update_key *key, uint64_t f
     struct filling f = {.txn = txn, .key = key, .wanted = count};
     struct mergeable_member member;
 
-    empty_window(w);
     if (s->paged != NULL && count > WINDOW_MEMBERS)
         data_txn_fail(txn, -ERR_LIMIT);
     else if (s->paged != NULL)
@@ -127,6 +126,8 @@ static void move_window(struct data_txn *txn, struct update_key *key, uint64_t r
     } else if (w->count > 0 && rank == w->first + w->count) {
         end = rank + min_u64(2 * w->count, READ_AHEAD);
     }
+    empty_window(w);
+    w->names_only = s->paged != NULL && expected->names_only;
     fill_window(txn, key, first, min_u64(end, s->size) - first);
     if (txn->error != 0)
         return;
@@ -151,7 +152,8 @@ struct item update_ranks_at(struct data_txn *txn, void *value, uint64_t rank,
     const struct update_window *w = key->window;
     bool reads_all = expected->first == 0 && expected->end >= key->state.size;
 
-    if (rank < w->first || rank >= w->first + w->count || (reads_all && w->count < key->state.size))
+    if (rank < w->first || rank >= w->first + w->count ||
+        (reads_all && w->count < key->state.size) || (w->names_only && !expected->names_only))
         move_window(txn, key, rank, expected);
     else if (key->state.paged != NULL)
         data_txn_pause(txn);

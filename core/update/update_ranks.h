@@ -10,6 +10,7 @@
 struct update_window {
     uint64_t first, count;
     struct item *items;
+    bool names_only;
     struct mergeable memory; /* holds the bytes of members in pages */
 };
 

@@ -93,7 +93,7 @@ struct item collection_at(struct collection *c, uint64_t rank);
 static inline void collection_expect(struct collection *c, uint64_t rank, uint64_t count,
                                      bool reverse)
 {
-    c->tree.expected = (struct rank_range){rank, rank + count, reverse};
+    c->tree.expected = (struct rank_range){.first = rank, .end = rank + count, .reverse = reverse};
 }
 
 /* Append `count` items from `rank` on to a batch. */

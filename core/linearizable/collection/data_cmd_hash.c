@@ -119,6 +119,7 @@ static void reply_all(struct data_call *call, bool fields, bool values)
     else
         resp_array(call->reply, collection_size(&hash));
     collection_expect(&hash, 0, collection_size(&hash), false);
+    hash.tree.expected.names_only = !values;
     for (uint64_t rank = 0; rank < collection_size(&hash) && collection_ok(&hash); rank++) {
         struct item item = collection_at(&hash, rank);
 

@@ -73,8 +73,9 @@ static struct rank_range range_ahead(const struct rank_tree *tree)
         uint64_t count =
             STREAK_TIMES * (max_u64(rank, tree->first_read) - min_u64(rank, tree->first_read));
 
-        range =
-            (struct rank_range){rank - min_u64(rank, count), rank + count, rank < tree->first_read};
+        range = (struct rank_range){.first = rank - min_u64(rank, count),
+                                    .end = rank + count,
+                                    .reverse = rank < tree->first_read};
     }
     if (range.reverse)
         range.end = rank;

@@ -42,6 +42,7 @@ struct rank_root {
 struct rank_range {
     uint64_t first, end;
     bool reverse;
+    bool names_only; /* a lender may leave the values out */
 };
 
 struct rank_tree {

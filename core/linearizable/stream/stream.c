@@ -318,7 +318,7 @@ static void delete_items(struct stream *s, uint64_t position, uint64_t count)
     struct rank_probe probe;
     struct slice body;
 
-    s->tree.expected = (struct rank_range){position, position + count, false};
+    s->tree.expected = (struct rank_range){.first = position, .end = position + count};
     rank_probe_begin(&probe, &s->tree, &s->key.head);
     for (uint64_t i = 0; i < count && stream_ok(s); i++) {
         uint64_t item = rank_probe_at(&s->tree, position + i);

@@ -43,7 +43,8 @@ bool stream_open_head(struct data_txn *txn, struct stream *s);
 /* Announce that the command will read these ranks, so that a miss fetches them together. */
 static inline void stream_expect(struct stream *s, uint64_t rank, uint64_t count, bool reverse)
 {
-    s->tree.expected = (struct rank_range){s->trimmed + rank, s->trimmed + rank + count, reverse};
+    s->tree.expected = (struct rank_range){
+        .first = s->trimmed + rank, .end = s->trimmed + rank + count, .reverse = reverse};
 }
 
 /* Write the head, which breaks a WATCH. An empty stream continues to exist. */

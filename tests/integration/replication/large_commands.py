@@ -44,6 +44,18 @@ def a_long_sample_has_distinct_members() -> None:
 
 
 @case
+def hkeys_lists_a_hash_whose_values_exceed_a_reply() -> None:
+    fields = [member(i) for i in range(700)]
+    run(r, *(("HSET", "documents", field, bytes(100_000)) for field in fields))
+    equal(r("HKEYS", "documents"), fields)
+    assert "HSCAN" in str(r.pipeline([("HVALS", "documents")])[0])
+    r("DEL", "documents")
+    fill(r, "HSET", "documents", len(fields))
+    replies = run(r, ("MULTI",), ("HKEYS", "documents"), ("HVALS", "documents"), ("EXEC",))
+    equal(replies[-1], [fields, [b"%d" % i for i in range(len(fields))]])
+
+
+@case
 def a_long_transaction_loses_no_other_write() -> None:
     fields = [member(i) for i in range(3000)]
     with written(cluster, NODES, "busy") as writers:
