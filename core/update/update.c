@@ -21,7 +21,10 @@ _Static_assert(MERGEABLE_STRING == (int)DATA_STRING && MERGEABLE_SET == (int)DAT
 /* What a command counts against LIMIT_DATA_READ for each inline cell. */
 enum { COMMAND_COST = 4 };
 
-/* Replaces that limit for a paged state, whose commands can pause. Removing a range counts each name twice. */
+/* Some loops offer a pause for each item, but count no work. */
+enum { LEAST_WORK = 32 };
+
+/* Replaces LIMIT_DATA_READ for paged states and copies, whose commands can pause. Removing a range counts each name twice. */
 #define PAGED_READ_BYTES (4 * (uint64_t)LIMIT_DATA_READ)
 
 /* The coordinator holds the reply of an update until that has its quorum. */
@@ -29,7 +32,7 @@ enum { COMMAND_COST = 4 };
 
 struct host {
     struct update_key *keys;
-    struct update_copy *copies; /* in place of the keys */
+    const struct update_copies *all; /* in place of the keys */
     struct update_copy absent;
     uint32_t count;
     struct update_key *opened; /* last */
@@ -250,8 +253,12 @@ static uint64_t random_bits(void *context)
 
 static int pause_request(void *context, uint64_t work)
 {
-    struct update_key *key = ((struct host *)context)->keys;
+    const struct host *h = context;
+    struct update_key *key = h->keys;
 
+    work = max_u64(work, LEAST_WORK);
+    if (h->all != NULL)
+        return h->all->pause(h->all->pause_arg, work);
     key->work += work;
     if (key->state.error == 0)
         key->state.error = key->pause(key);
@@ -261,7 +268,7 @@ static int pause_request(void *context, uint64_t work)
 static int execute(struct host *host, const struct data_lender *lender, struct slice request,
                    bool may_write, struct resp_out *reply)
 {
-    bool pauses = host->count == 1 && host->keys != NULL && host->keys->pause != NULL;
+    bool pauses = host->all != NULL || (host->count == 1 && host->keys->pause != NULL);
     const struct data_keyspace keyspace = {.context = host,
                                            .databases = 1,
                                            .get = get_row,
@@ -365,12 +372,17 @@ static void *open_copy(struct data_txn *txn, struct slice name, struct data_head
                        struct slice *string)
 {
     struct host *h = txn->keyspace->context;
-    struct update_copy *copy = bsearch(&(struct update_copy){.name = name}, h->copies, h->count,
-                                       sizeof *h->copies, compare_copies);
+    struct update_copy *copy = bsearch(&(struct update_copy){.name = name}, h->all->copies,
+                                       h->all->count, sizeof *copy, compare_copies);
 
     (void)string;
     if (copy == NULL)
         return &h->absent;
+    txn->read_limit = PAGED_READ_BYTES;
+    if (!copy->is_sorted)
+        item_batch_sort(txn, &(struct item_batch){.items = copy->items, .len = copy->count},
+                        item_compare_members);
+    copy->is_sorted = true;
     *head = (struct data_head){.type = (enum data_type)copy->type, .size = copy->size};
     return copy;
 }
@@ -379,8 +391,7 @@ static bool find_in_copy(struct data_txn *txn, void *value, struct slice member,
 {
     const struct update_copy *copy = value;
 
-    (void)txn;
-    if (copy->count == 0)
+    if (!data_txn_pause_after(txn, UPDATE_ACCESS_WORK / 8) || copy->count == 0)
         return false;
     const struct item *found = bsearch(&(struct item){.member = member}, copy->items, copy->count,
                                        sizeof *copy->items, compare_members);
@@ -395,19 +406,20 @@ static struct item copy_at(struct data_txn *txn, void *value, uint64_t rank,
 {
     const struct update_copy *copy = value;
 
-    (void)txn, (void)expected;
+    (void)expected;
+    data_txn_pause(txn);
     ASSERT(copy->count == copy->size && rank < copy->count);
     return copy->items[rank];
 }
 
-void update_execute_copies(struct update_copy *copies, uint32_t count, struct slice request,
-                           uint64_t now_ms, struct resp_out *reply)
+void update_execute_copies(const struct update_copies *all, struct slice request, uint64_t now_ms,
+                           struct resp_out *reply)
 {
     static const struct data_lender lender = {
         .open_key = open_copy, .find = find_in_copy, .at = copy_at};
-    struct host host = {.copies = copies, .count = count, .now_ms = now_ms};
+    struct host host = {.all = all, .now_ms = now_ms};
 
-    qsort(copies, count, sizeof *copies, compare_copies);
+    qsort(all->copies, all->count, sizeof *all->copies, compare_copies);
     (void)execute(&host, &lender, request, false, reply); /* a failure becomes the reply */
 }
 

@@ -37,14 +37,24 @@ int update_execute(struct update_key *keys, uint32_t count, struct slice request
 struct update_copy {
     struct slice name;
     enum mergeable_type type;
-    uint64_t size;            /* of the key */
-    const struct item *items; /* sorted by member */
+    uint64_t size; /* of the key */
+    struct item *items;
     uint64_t count; /* below `size` only if the command just looks members up in this key */
+    bool is_sorted; /* private */
 };
 
-/* Execute a union, intersection or difference. A key without a copy is absent. It reorders the copies. */
-void update_execute_copies(struct update_copy *copies, uint32_t count, struct slice request,
-                           uint64_t now_ms, struct resp_out *reply);
+struct update_copies {
+    struct update_copy *copies;
+    uint32_t count;
+
+    /* The command calls it with the work since the last call, and ends after an error. */
+    int (*pause)(void *arg, uint64_t work);
+    void *pause_arg;
+};
+
+/* Execute a union, intersection or difference. A key without a copy is absent. It reorders the copies and their items. */
+void update_execute_copies(const struct update_copies *all, struct slice request, uint64_t now_ms,
+                           struct resp_out *reply);
 
 /* For qsort(). */
 int update_compare_keys(const void *a, const void *b);

@@ -17,11 +17,22 @@
 #include <stdlib.h>
 
 #define REQUEST_HEADER 2 /* kind and protocol */
+#define PART_PAUSE     1 /* a query is part 0 */
+
+struct combining {
+    struct combine *combine;
+    struct clients *clients; /* the connection may go first */
+    int outcome;             /* of the last step */
+
+    /* A paused step counts as a request, which this timer answers at the step's end. */
+    struct loop_timer timer;
+    uint64_t token;
+};
 
 struct read {
     uint32_t answers; /* of the quorum reads */
     bool paged;
-    struct combine *combine;
+    struct combining *combining;
 };
 
 static struct read *read_of(const struct pending *p)
@@ -158,41 +169,65 @@ static void begin_paged(struct pending *p, struct slice key)
 
 static void drop_combine(struct pending *p)
 {
-    combine_close(read_of(p)->combine);
-    read_of(p)->combine = NULL;
+    struct combining *s = read_of(p)->combining;
+
+    loop_disarm(s->clients->loop, &s->timer);
+    combine_close(s->combine);
+    free(s);
+    p->drop = NULL;
     p->early_bytes = 0;
 }
 
-static int continue_combine(struct pending *p)
+static void resume_combine(void *arg)
 {
-    struct combine_query query;
-    int rc = combine_next(read_of(p)->combine, &query);
+    struct pending *p = arg;
+    struct combining *s = read_of(p)->combining;
+    struct loop *loop = s->clients->loop;
 
-    p->early_bytes = combine_bytes(read_of(p)->combine);
-    conn_check_parts(p);
-    if (rc <= 0)
-        return rc;
-    return p->failed ? 0 : key_order_query(p, query.key, query.object, query.request);
+    if (p->conn != NULL && (s->outcome = combine_resume(s->combine)) == COMBINE_PAUSED)
+        loop_arm(loop, &s->timer, loop_now_us(loop) + 1, resume_combine, p);
+    else
+        clients_reply(s->clients, s->token, &(struct coord_reply){0});
 }
 
-static void take_copy(struct pending *p, uint32_t part, const struct coord_reply *answer,
-                      struct resp_out *out)
+/* As in key_order_query(), the request that has just been answered has left room. */
+static void pause_combine(struct pending *p, struct combining *s)
 {
-    (void)part, (void)out;
+    s->token = pending_request(&s->clients->pending, p, PART_PAUSE);
+    p->conn->in_flight++;
+    p->conn->reads += p->read;
+    loop_arm(s->clients->loop, &s->timer, loop_now_us(s->clients->loop) + 1, resume_combine, p);
+}
+
+static void continue_combine(struct pending *p, uint32_t part, const struct coord_reply *answer,
+                             struct resp_out *out)
+{
+    struct combining *s = read_of(p)->combining;
+
+    (void)out;
     if (call_part_failed(p, answer))
         return;
-    int rc = combine_take(read_of(p)->combine, answer->context);
+    if (part != PART_PAUSE)
+        s->outcome = combine_step(s->combine, answer->context);
+    p->early_bytes = combine_bytes(s->combine);
+    conn_check_parts(p);
+    if (s->outcome < 0) {
+        note_status(p, s->outcome);
+    } else if (!p->failed && s->outcome == COMBINE_PAUSED) {
+        pause_combine(p, s);
+    } else if (!p->failed && s->outcome == COMBINE_ASKS) {
+        struct combine_query query = combine_query(s->combine);
 
-    note_status(p, rc != 0 ? rc : continue_combine(p));
+        note_status(p, key_order_query(p, query.key, query.object, query.request));
+    }
 }
 
 static void finish_combine(struct pending *p, struct resp_out *out)
 {
-    struct resp_out reply;
+    struct resp_out reply = {0};
 
-    resp_init(&reply);
     if (!p->failed)
-        combine_finish(read_of(p)->combine, &reply);
+        reply = combine_take_reply(read_of(p)->combining->combine);
     drop_combine(p);
     send_reply(p, buf_slice(&reply.buf), out);
     resp_free(&reply);
@@ -210,12 +245,18 @@ static void begin_combine(struct pending *p)
                                   .objects = buf_slice(&p->parts.buf),
                                   .scratch = &c->object,
                                   .now_ms = c->engine->wall_ms};
+    struct combining *s = read_of(p)->combining = calloc(1, sizeof *s);
 
-    p->answer = take_copy;
+    if (s == NULL) {
+        note_status(p, -ERR_NOMEM);
+        return;
+    }
+    s->clients = c;
+    p->answer = continue_combine;
     p->finish = finish_combine;
     p->drop = drop_combine;
-    rc = rc != 0 ? rc : combine_open(&setup, &read_of(p)->combine);
-    note_status(p, rc != 0 ? rc : continue_combine(p));
+    rc = rc != 0 ? rc : combine_open(&setup, &s->combine);
+    continue_combine(p, 0, &(struct coord_reply){.status = rc}, NULL);
 }
 
 /* The quorum reads. */

@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/fiber.h"
 #include "base/number.h"
 #include "core/command/command_table.h"
 #include "core/linearizable/collection/item.h"
@@ -17,6 +18,10 @@
 #define LOOKUP_MEMBERS 4096u
 #define LOOKUP_BYTES   ((size_t)256 << 10)
 
+#define SHORT_STEP_BYTES ((size_t)64 << 10) /* of objects, replies and copies */
+#define SLICE_WORK       ((size_t)128 * UPDATE_ACCESS_WORK)
+#define ITEM_WORK        (UPDATE_ACCESS_WORK / 32)
+
 struct input {
     struct slice name, object;
     bool paged;
@@ -24,7 +29,7 @@ struct input {
     enum data_type type;
     bool partial;     /* it has only members of the outer key, and borrows their names */
     struct buf reply; /* otherwise the names lie here */
-    struct buf items; /* struct item, sorted by member */
+    struct buf items; /* struct item */
 };
 
 struct combine {
@@ -35,8 +40,29 @@ struct combine {
     uint64_t members, bytes;  /* of all copies */
     struct buf query;
     struct update_copy *copies;
+    struct resp_out reply;
+
+    /* The current step. */
+    struct buf received;
+    struct fiber *fiber; /* NULL: all steps have been short */
+    uint64_t work;       /* since the last pause */
+    int outcome;
+    bool closes;
+
     struct input inputs[];
 };
+
+static int pause_step(void *arg, uint64_t work)
+{
+    struct combine *c = arg;
+
+    c->work += work;
+    if (c->work >= SLICE_WORK && c->fiber != NULL && !c->closes) {
+        c->work = 0;
+        fiber_pause(c->fiber);
+    }
+    return c->closes ? -ERR_CLOSED : 0;
+}
 
 static struct item *items_of(const struct input *in)
 {
@@ -46,11 +72,6 @@ static struct item *items_of(const struct input *in)
 static size_t count_of(const struct input *in)
 {
     return buf_len(&in->items) / sizeof(struct item);
-}
-
-static int compare_items(const void *a, const void *b)
-{
-    return item_compare_members(a, b);
 }
 
 static int compare_inputs(const void *a, const void *b)
@@ -130,6 +151,7 @@ int combine_open(const struct combine_setup *setup, struct combine **out)
     if (c == NULL)
         return -ERR_NOMEM;
     c->setup = *setup;
+    resp_init(&c->reply);
     c->copies = calloc(setup->keys + 1, sizeof *c->copies);
     int rc = c->copies != NULL ? 0 : -ERR_NOMEM;
 
@@ -147,11 +169,18 @@ void combine_close(struct combine *c)
 {
     if (c == NULL)
         return;
+    c->closes = true;
+    if (c->outcome == COMBINE_PAUSED)
+        combine_resume(c);
+    if (c->fiber != NULL)
+        fiber_free(c->fiber);
     for (uint32_t i = 0; i < c->count; i++) {
         buf_free(&c->inputs[i].reply);
         buf_free(&c->inputs[i].items);
     }
     buf_free(&c->query);
+    buf_free(&c->received);
+    resp_free(&c->reply);
     free(c->copies);
     free(c);
 }
@@ -215,41 +244,6 @@ static int encode_query(struct combine *c, const struct input *in)
     return rc;
 }
 
-static int query_inline(struct combine *c, const struct input *in)
-{
-    struct update_key key = {.name = in->name};
-    struct resp_out reply = {0};
-    int rc = load(c, in->object, &key.state);
-
-    if (rc == 0)
-        rc = update_execute(&key, 1, buf_slice(&c->query), false, c->setup.now_ms, 0, &reply);
-    rc = rc != 0 ? rc : combine_take(c, buf_slice(&reply.buf));
-    resp_free(&reply);
-    mergeable_free(&key.state);
-    return rc;
-}
-
-int combine_next(struct combine *c, struct combine_query *query)
-{
-    int rc = 0;
-
-    while (rc == 0 && c->at < c->count) {
-        struct input *in = &c->inputs[c->at];
-
-        in->partial = in->partial || prefers_lookups(c, in);
-        if (!in->partial && c->members + in->size > COMBINE_MEMBERS)
-            return -ERR_LIMIT;
-        c->asking = in->partial ? next_lookups(c) : 0;
-        rc = encode_query(c, in);
-        if (rc == 0 && in->paged) {
-            *query = (struct combine_query){in->name, in->object, buf_slice(&c->query)};
-            return 1;
-        }
-        rc = rc != 0 ? rc : query_inline(c, in);
-    }
-    return rc;
-}
-
 /* Replies. */
 
 static bool take_bulk(struct slice *rest, struct slice *text)
@@ -269,7 +263,9 @@ static bool take_score(struct slice *rest, double *score)
 
 static int add_item(struct combine *c, struct input *in, const struct item *item)
 {
-    return ++c->members > COMBINE_MEMBERS ? -ERR_LIMIT : buf_append(&in->items, item, sizeof *item);
+    int rc = ++c->members > COMBINE_MEMBERS ? -ERR_LIMIT : pause_step(c, ITEM_WORK);
+
+    return rc != 0 ? rc : buf_append(&in->items, item, sizeof *item);
 }
 
 static int take_members(struct combine *c, struct input *in, struct slice elements)
@@ -286,8 +282,6 @@ static int take_members(struct combine *c, struct input *in, struct slice elemen
             return -ERR_CORRUPT;
         rc = add_item(c, in, &item);
     }
-    if (rc == 0 && count_of(in) > 1)
-        qsort(items_of(in), count_of(in), sizeof(struct item), compare_items);
     return rc;
 }
 
@@ -333,7 +327,7 @@ static enum data_type type_named(struct slice name)
     return slice_is_word(name, "none") ? DATA_NONE : DATA_HASH;
 }
 
-int combine_take(struct combine *c, struct slice reply)
+static int take_answer(struct combine *c, struct slice reply)
 {
     struct input *in = &c->inputs[c->at];
     struct resp_line line;
@@ -360,7 +354,43 @@ int combine_take(struct combine *c, struct slice reply)
     return rc;
 }
 
-void combine_finish(struct combine *c, struct resp_out *reply)
+/* Steps. */
+
+static int query_inline(struct combine *c, const struct input *in)
+{
+    struct update_key key = {.name = in->name};
+    struct resp_out reply = {0};
+    int rc = load(c, in->object, &key.state);
+
+    if (rc == 0)
+        rc = update_execute(&key, 1, buf_slice(&c->query), false, c->setup.now_ms, 0, &reply);
+    rc = rc != 0 ? rc : take_answer(c, buf_slice(&reply.buf));
+    resp_free(&reply);
+    mergeable_free(&key.state);
+    return rc;
+}
+
+/* Returns COMBINE_ASKS, 0 once all keys are copied, or an error. */
+static int copy_more(struct combine *c)
+{
+    int rc = 0;
+
+    while (rc == 0 && c->at < c->count) {
+        struct input *in = &c->inputs[c->at];
+
+        in->partial = in->partial || prefers_lookups(c, in);
+        if (!in->partial && c->members + in->size > COMBINE_MEMBERS)
+            return -ERR_LIMIT;
+        c->asking = in->partial ? next_lookups(c) : 0;
+        rc = encode_query(c, in);
+        if (rc == 0 && in->paged)
+            return COMBINE_ASKS;
+        rc = rc != 0 ? rc : query_inline(c, in);
+    }
+    return rc;
+}
+
+static void execute(struct combine *c)
 {
     uint32_t count = 0;
 
@@ -372,5 +402,55 @@ void combine_finish(struct combine *c, struct resp_out *reply)
                                                       .size = in->partial ? in->size : count_of(in),
                                                       .items = items_of(in),
                                                       .count = count_of(in)};
-    update_execute_copies(c->copies, count, c->setup.request, c->setup.now_ms, reply);
+    update_execute_copies(&(struct update_copies){c->copies, count, pause_step, c},
+                          c->setup.request, c->setup.now_ms, &c->reply);
+}
+
+static void run_step(void *arg)
+{
+    struct combine *c = arg;
+    int rc = buf_len(&c->received) > 0 ? take_answer(c, buf_slice(&c->received)) : 0;
+
+    buf_free(&c->received);
+    if (rc == 0 && (rc = copy_more(c)) == 0)
+        execute(c);
+    c->outcome = rc;
+}
+
+int combine_resume(struct combine *c)
+{
+    ASSERT(c->outcome == COMBINE_PAUSED);
+    if (c->fiber != NULL)
+        fiber_enter(c->fiber);
+    else
+        run_step(c);
+    return c->outcome;
+}
+
+int combine_step(struct combine *c, struct slice reply)
+{
+    bool is_long = c->setup.objects.len + combine_bytes(c) + reply.len > SHORT_STEP_BYTES;
+
+    if (buf_append(&c->received, reply.data, reply.len) != 0 ||
+        (is_long && c->fiber == NULL && (c->fiber = fiber_new(run_step, c)) == NULL))
+        return -ERR_NOMEM;
+    c->work = 0;
+    c->outcome = COMBINE_PAUSED;
+    return combine_resume(c);
+}
+
+struct combine_query combine_query(const struct combine *c)
+{
+    ASSERT(c->outcome == COMBINE_ASKS);
+    return (struct combine_query){c->inputs[c->at].name, c->inputs[c->at].object,
+                                  buf_slice(&c->query)};
+}
+
+struct resp_out combine_take_reply(struct combine *c)
+{
+    struct resp_out reply = c->reply;
+
+    ASSERT(c->outcome == COMBINE_DONE);
+    resp_init(&c->reply);
+    return reply;
 }

@@ -3,7 +3,9 @@
  *
  * The client's worker copies the keys one after another, and then runs the command on the copies. The result of an intersection lies
  * within its smallest key, and that of a difference within its first. That key is the *outer* one, as in a nested-loop
- * join: a larger key is only asked which of the outer members it has. */
+ * join: a larger key is only asked which of the outer members it has.
+ *
+ * A *step* is the work between two queries, or after the last one. A long step runs on a fiber, and pauses about every millisecond. */
 #ifndef CLOCKWISE_WORKERS_COMMANDS_COMBINE_H
 #define CLOCKWISE_WORKERS_COMMANDS_COMBINE_H
 
@@ -35,14 +37,19 @@ struct combine_query {
 int combine_open(const struct combine_setup *setup, struct combine **out);
 void combine_close(struct combine *c);
 
-/* Returns 1 with a query, whose reply must go to combine_take(), or 0 once all keys are copied. */
-int combine_next(struct combine *c, struct combine_query *query);
-int combine_take(struct combine *c, struct slice reply);
+enum combine_outcome { COMBINE_DONE, COMBINE_ASKS, COMBINE_PAUSED };
+
+/* Begin a step with the reply to the last query, which is empty at first, or resume it. Both return an outcome or an error. */
+int combine_step(struct combine *c, struct slice reply);
+int combine_resume(struct combine *c);
+
+/* After COMBINE_ASKS. */
+struct combine_query combine_query(const struct combine *c);
 
 /* The memory of the copies so far. */
 size_t combine_bytes(const struct combine *c);
 
-/* Run the request. `reply` must be empty. */
-void combine_finish(struct combine *c, struct resp_out *reply);
+/* After COMBINE_DONE. The caller frees it. */
+struct resp_out combine_take_reply(struct combine *c);
 
 #endif

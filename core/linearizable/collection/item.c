@@ -101,7 +101,7 @@ static void merge_sort(struct data_txn *txn, struct item *items, size_t len, str
 
         items[to] = take_right ? items[right++] : spare[left++];
         if (to % PAUSE_ITEMS == PAUSE_ITEMS - 1)
-            data_txn_pause(txn);
+            data_txn_pause_after(txn, PAUSE_ITEMS * sizeof *items);
     }
 }
 

@@ -3,6 +3,7 @@
 import os
 
 from lib import Cluster, Error, case, equal, finish
+from lib_failover import counter
 
 MEMBERS = int(os.environ.get("MEMBERS", 70_000))  # more than a read of several keys copies if it has a choice
 
@@ -67,12 +68,28 @@ def large_keys_combine_with_each_other() -> None:
     equal(r("ZINTERCARD", 2, "crowd", "board"), 5000)
     equal(r("ZDIFF", 2, "board", "crowd"), [b"%d" % i for i in range(-1000, 0)])
     equal(len(r("ZUNION", 3, "board", "few", "board")), 6001)
+    assert set(r("SUNION", "crowd", "few")) == {b"stranger", *(b"%d" % i for i in range(MEMBERS))}
+
+
+@case
+def a_long_union_lets_its_worker_serve_others_and_ends_with_its_client() -> None:
+    node = Cluster(nodes=1, workers=1, options=("partitions=8", "databases=1"))
+    node.redis(1)("SADD", "set", *range(900))  # so few that the copy does not pause
+    with node.redis(1) as long, node.redis(1) as other:
+        before = counter(node, 1, "loop_turns")
+        equal(len(long("SUNION", *["set"] * 500)), 900)
+        assert counter(node, 1, "loop_turns") > before + 300
+        long.send("SUNION", *["set"] * 500)
+        for _ in range(50):
+            other("PING")
+    equal(len(node.redis(1)("SUNION", "set", "nobody")), 900)
+    node.destroy()
 
 
 @case
 def too_much_work_is_refused_with_the_remedy() -> None:
     r("SADD", "wide", *(b"%d" % i + b"w" * 100_000 for i in range(10)))
-    for reply in r.pipeline([("SUNION", *["wide"] * 100), ("SRANDMEMBER", "wide", -1000)]):
+    for reply in r.pipeline([("SUNION", *["wide"] * 200), ("SRANDMEMBER", "wide", -1000)]):
         assert isinstance(reply, Error) and "SSCAN" in str(reply), str(reply)[:200]
     reply = r.pipeline([("MULTI",), ("SRANDMEMBER", "wide", -220), ("SADD", "wide", "m"), ("EXEC",)])[-1]
     assert isinstance(reply, Error) and "SSCAN" in str(reply), str(reply)[:200]
