@@ -11,7 +11,8 @@
 /* What reading an inline item counts as read besides its bytes, like a row's key. */
 #define INLINE_READ_COST 24
 
-#define FEW_TIES 8
+#define FEW_TIES     8
+#define LONG_REMOVAL 1024 /* members */
 
 /* Collections that the host lends. */
 
@@ -52,6 +53,14 @@ static bool lent_delete(struct collection *c, struct slice member)
     return collection_size(c) < size;
 }
 
+/* The lender keeps members in the order of a scan. In that order, a long removal reads each of its pages once. */
+static void sort_as_scanned(struct collection *c, struct item_batch *batch)
+{
+    for (size_t i = 0; i < batch->len && data_txn_pause_after(c->txn, INLINE_READ_COST); i++)
+        batch->items[i].score = (double)collection_scan_position(c, batch->items[i].member);
+    item_batch_sort(c->txn, batch, item_compare);
+}
+
 static void lent_remove(struct collection *c, uint64_t rank, uint64_t count)
 {
     struct item_batch batch = {0};
@@ -63,6 +72,8 @@ static void lent_remove(struct collection *c, uint64_t rank, uint64_t count)
         return;
     }
     collection_copy(c, rank, count, &batch);
+    if (batch.len > LONG_REMOVAL)
+        sort_as_scanned(c, &batch);
     for (size_t i = 0; i < batch.len; i++)
         lent_delete(c, batch.items[i].member);
     item_batch_free(&batch);

@@ -195,4 +195,7 @@ void collection_record_expiry(struct collection *c, struct slice field, uint64_t
 void collection_record_removal(struct collection *c, uint64_t rank, uint64_t count);
 void collection_record_ranks(struct collection *c, enum data_op op, uint64_t rank, uint64_t count);
 
+/* The cursor at which a scan meets this member. It has at most 53 bits. */
+uint64_t collection_scan_position(const struct collection *c, struct slice member);
+
 #endif

@@ -15,9 +15,8 @@ static struct slice index_prefix(struct data_row_key *key, const struct collecti
 }
 
 /* An inline item has the position of its index row, so a cursor stays valid when the collection moves. */
-static uint64_t position_at(struct collection *c, uint64_t rank)
+uint64_t collection_scan_position(const struct collection *c, struct slice member)
 {
-    struct slice member = collection_at(c, rank).member;
     struct hash128 hash = is_lent(c) ? hash128(member.data, member.len)
                                      : hash128_seed(member.data, member.len, c->txn->state.seed);
 
@@ -39,7 +38,7 @@ static uint64_t scan_unindexed(struct collection *c, uint64_t cursor, uint64_t c
 
     count = count > size / UNINDEXED_PAGES ? count : size / UNINDEXED_PAGES;
     for (uint64_t rank = 0; rank < size && collection_ok(c); rank++) {
-        positions[left] = position_at(c, rank);
+        positions[left] = collection_scan_position(c, collection_at(c, rank).member);
         left += positions[left] >= cursor;
     }
     if (left > count) {
@@ -47,7 +46,7 @@ static uint64_t scan_unindexed(struct collection *c, uint64_t cursor, uint64_t c
         end = positions[count - 1] + 1;
     }
     for (uint64_t rank = 0; rank < size && collection_ok(c); rank++) {
-        uint64_t position = position_at(c, rank);
+        uint64_t position = collection_scan_position(c, collection_at(c, rank).member);
 
         if (position >= cursor && position < end)
             item_batch_add(c->txn, batch, collection_at(c, rank));
