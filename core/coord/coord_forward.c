@@ -516,7 +516,7 @@ void coord_forward_done(struct coord *c, struct request *r, const struct msg *m)
         const struct msg_PUT_DONE *done = &m->u.PUT_DONE;
 
         if (done->status == -LARGE_STILL_WAITS) {
-            r->deadline_us = coord_deadline(c, 0);
+            r->deadline_us = coord_deadline(c, 0) + 1000ull * c->conf.timeout_ms * done->need;
             table_schedule(&c->table, r, coord_forward_due(r));
             return;
         }

@@ -301,7 +301,7 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
     if (coord_update_applies(&c->mine, put)) {
         *update = (struct coord_update){0};
         job->update = update;
-        if (job->is_paged && (rc = large_detach(c, &update->old)) != 0)
+        if (job->is_paged && (rc = large_detach(c, &job->place->pos, &update->old)) != 0)
             return rc;
         job->old = c->mine.encoded;
     }
@@ -422,6 +422,8 @@ __attribute__((always_inline)) static inline void replicate(struct coord *c, con
     if (COORD_BUG(REMOTE_COPY_COUNTS) && c->has_remote_sites && setup.w > 0)
         setup.w--;
     setup.w = setup.w > 0 ? setup.w : 1;
+    if (job->is_paged)
+        setup.deadline_us = large_extend_quorum(c, job->asker, setup.deadline_us);
     coord_put_targets(c, p, put, r, &setup);
     setup.overlap = liveness_overlap(p->n, setup.w, p->rule->r);
     setup.replica_us = coord_replica_us(c, r, setup.primaries);

@@ -51,7 +51,7 @@ static int execute(struct coord *c, const struct place *place, const struct msg_
     struct buf copy = {0};
     bool timed = c->host.now_ns != NULL && update_wants_time(m->commands, LIMIT_VALUE);
     uint64_t started_ns = timed ? c->host.now_ns() : 0;
-    int rc = large_detach(c, &copy);
+    int rc = large_detach(c, &place->pos, &copy);
 
     rc = rc != 0 ? rc : large_load_state(c, &store, false, &key.state);
     key.state.write.now_ms = c->wall_ms;

@@ -49,11 +49,11 @@ static inline bool delta_cache_is_delta(struct slice bytes)
     return bytes.len > 0 && bytes.data[0] == DELTA_FORMAT;
 }
 
-/* Does the cache deal with this encoded object? The functions below take no other. */
+/* Does the cache deal with this encoded object? The functions below take no other. A huge one would evict all others. */
 static inline bool delta_cache_takes(const struct delta_cache *d, struct slice object)
 {
     return object.len > d->conf.least_bytes && object.data[0] == OBJECT_FORMAT_MERGEABLE &&
-           d->enabled;
+           d->enabled && object.len <= DELTA_MEMORY_BYTES / 2;
 }
 
 /* The vnode is about to replace this object. */

@@ -15,7 +15,8 @@
 
 #define LARGE_LACKS_PAGES (-ERR_AGAIN)
 
-/* In PUT_DONE and QUERY_DONE: this is no outcome yet, and the sender's timeout begins again. */
+/* In PUT_DONE and QUERY_DONE: this is no outcome yet, and the sender's timeout begins again. In PUT_DONE, `need`
+ * asks for so many further timeouts. */
 #define LARGE_STILL_WAITS (-ERR_COLD)
 
 /* large_key.c */
@@ -27,8 +28,9 @@ void large_init(struct coord *c, void *memory, uint64_t seed);
 /* The pages of a key. */
 struct page_store large_store(struct coord *c, const struct position *pos);
 
-/* Reading a page invalidates what the host has loaded. This moves c->mine to `copy`, which must be empty. */
-int large_detach(struct coord *c, struct buf *copy);
+/* Reading a page invalidates what the host has loaded. This moves c->mine to `copy`, which must be empty. If it has the
+ * edits of a long command, the request first waits until they have been applied. */
+int large_detach(struct coord *c, const struct position *pos, struct buf *copy);
 
 /* Load and resolve the state of c->mine for a command. The caller frees *s, which is all zero at first. A write that keeps
  * the trees `extends` them: it waits until the edits that are due have been applied. */
@@ -50,6 +52,10 @@ void large_enqueue(struct coord *c, struct request *r);
  * -ERR_COLD, the second function returns LARGE_LACKS_PAGES once their patience has ended. */
 uint64_t large_patience_ends_us(const struct coord *c, const struct request *r);
 int large_wait_or_refuse(struct coord *c);
+
+/* The object of a long update, c->object, can be several times as large as any value. Its quorum gets as many timeouts.
+ * Returns the new deadline, and tells a remote asker. */
+uint64_t large_extend_quorum(struct coord *c, const struct asker *asker, uint64_t deadline_us);
 
 void large_fetched(struct coord *c, uint64_t token);
 

@@ -40,6 +40,8 @@ struct large_job {
     struct large_page *missed;
     unsigned execution;
     uint64_t paused_work; /* at the last pause */
+    uint32_t waits_left;  /* see waits_for_page() */
+    bool has_missed;      /* in this execution */
     int step_result;
     bool aborted;
 
@@ -62,17 +64,6 @@ static int end_step(struct large_job *job, int result)
     return job->aborted ? -ERR_CLOSED : 0;
 }
 
-static int get_page(const struct page_store *store, const struct page_id *id, struct slice *bytes)
-{
-    struct large_job *job = ((struct coord *)store->arg)->large->jobs.entered;
-    const struct page_store *disk = &job->k->store;
-    int rc = job->aborted ? -ERR_CLOSED : disk->get(disk, id, bytes);
-
-    while (rc == -ERR_COLD && job->execution == EXECUTIONS)
-        rc = end_step(job, rc) != 0 ? -ERR_CLOSED : disk->get(disk, id, bytes);
-    return rc == -ERR_COLD && !large_push(&job->missed, id, slice_str("")) ? -ERR_NOMEM : rc;
-}
-
 /* The next execution reports any other error. */
 static int prefetch(void *arg, const struct large_page *page)
 {
@@ -85,11 +76,45 @@ static int pause_and_prefetch(struct large_job *job)
 {
     int rc = end_step(job, 1);
 
+    job->waits_left++;
     while (rc == 0 && job->missed != NULL) {
         rc = large_visit_pages(&job->missed, prefetch, &job->k->store);
         rc = end_step(job, rc != 0 ? rc : 1);
     }
     return rc;
+}
+
+static int pause_store(const struct page_store *store)
+{
+    struct coord *c = store->arg;
+
+    coord_count(c, COORD_COMMAND_PAUSE, 1);
+    return pause_and_prefetch(c->large->jobs.entered);
+}
+
+/* A miss voids the execution. So that a few cold pages do not waste a long one, each of its slices allows one wait. */
+static bool waits_for_page(struct large_job *job)
+{
+    if (job->execution == EXECUTIONS)
+        return true;
+    job->has_missed |= job->waits_left == 0;
+    job->waits_left -= !job->has_missed;
+    return !job->has_missed;
+}
+
+/* A scan that has missed a page visits no more members, so it can pause only here. */
+static int get_page(const struct page_store *store, const struct page_id *id, struct slice *bytes)
+{
+    const struct large_jobs *jobs = &((struct coord *)store->arg)->large->jobs;
+    struct large_job *job = jobs->entered;
+    const struct page_store *disk = &job->k->store;
+    bool is_due = jobs->loaded_bytes + jobs->misses * store->leaf_bytes > scaled(store, SLICE_WORK);
+    int rc = is_due || job->aborted ? pause_store(store) : 0;
+
+    rc = rc != 0 ? rc : disk->get(disk, id, bytes);
+    while (rc == -ERR_COLD && waits_for_page(job))
+        rc = end_step(job, rc) != 0 ? -ERR_CLOSED : disk->get(disk, id, bytes);
+    return rc == -ERR_COLD && !large_push(&job->missed, id, slice_str("")) ? -ERR_NOMEM : rc;
 }
 
 static int pause_job(struct update_key *key)
@@ -161,6 +186,8 @@ static void run(void *arg)
     do {
         ASSERT(job->execution < EXECUTIONS);
         job->execution++;
+        job->waits_left = 0;
+        job->has_missed = false;
         job->command.status = execute(job);
     } while (job->command.status == -ERR_COLD && pause_and_prefetch(job) == 0);
 }
@@ -172,7 +199,7 @@ static bool enter(struct large_jobs *jobs, struct large_job *job)
 {
     ASSERT(job->state == JOB_RUNNING && jobs->entered == NULL);
     jobs->entered = job;
-    jobs->loaded_bytes = 0;
+    jobs->loaded_bytes = jobs->misses = 0;
     bool done = fiber_enter(job->fiber);
 
     jobs->entered = NULL;
@@ -351,10 +378,21 @@ static int copy_input(struct large_job *job)
     return 0;
 }
 
+/* All writes of the key wait for an update, so it lets only one query go first. */
+static void enqueue(struct large_job *job)
+{
+    struct large_job **link = &job->k->jobs;
+
+    for (bool overtakes = false; *link != NULL && !overtakes; link = &(*link)->next)
+        overtakes = job->command.is_update && (*link)->state != JOB_DONE;
+    job->next = *link;
+    *link = job;
+}
+
 static int add_job(struct large_key *k, const struct update_key *key, struct slice request)
 {
     struct coord *c = k->c;
-    struct large_job *job = malloc(sizeof *job), **last = &k->jobs;
+    struct large_job *job = malloc(sizeof *job);
 
     if (job == NULL)
         return -ERR_NOMEM;
@@ -369,9 +407,8 @@ static int add_job(struct large_key *k, const struct update_key *key, struct sli
                               .store = k->store,
                               .step_result = -ERR_BUSY};
     job->store.get = get_page;
-    while (*last != NULL)
-        last = &(*last)->next;
-    *last = job;
+    job->store.pause = pause_store;
+    enqueue(job);
     c->large_updates += job->command.is_update;
     int rc = copy_input(job);
 

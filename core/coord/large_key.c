@@ -14,7 +14,7 @@
 #define RETRY_US      2000u
 #define JOIN_DELAY_US 200000u /* a write usually joins concurrent siblings sooner */
 #define INLINE_STEPS  4       /* of a join that a command takes itself */
-#define LONG_EDITS    256     /* leaves' worth; decoding more would make every command long */
+#define LONG_EDITS    256     /* leaves' worth; copying more would make every command long */
 #define SCRUB_US      5000000u
 
 size_t large_size(void)
@@ -270,6 +270,16 @@ void large_extend(struct large_key *k, struct large_waiters *waiters)
             if (r->deadline_us > c->now_us && r->deadline_us < c->now_us + timeout_us * 3 / 4)
                 extend(c, r, timeout_us);
     }
+}
+
+uint64_t large_extend_quorum(struct coord *c, const struct asker *asker, uint64_t deadline_us)
+{
+    uint8_t timeouts = (uint8_t)(c->object.len / LIMIT_VALUE);
+
+    if (timeouts > 0 && asker->remote)
+        coord_answer_put(c, asker,
+                         &(struct coord_reply){.status = LARGE_STILL_WAITS, .need = timeouts});
+    return deadline_us + 1000ull * c->conf.timeout_ms * timeouts;
 }
 
 /* Turns. */
@@ -579,8 +589,7 @@ int large_load_state(struct coord *c, const struct page_store *store, bool exten
         return rc;
     if ((due || c->mine.sibling_count > 1) && (k = large_activate(c, &store->owner)) == NULL)
         return -ERR_BUSY;
-    if (due && (extends ||
-                (edit_bytes / LONG_EDITS > store->leaf_bytes && c->now_us >= k->error_until_us)))
+    if (due && extends)
         return large_await_rewrite(k, &k->edits_due);
     if (due)
         k->edits_due |= c->now_us >= k->error_until_us;
@@ -589,10 +598,25 @@ int large_load_state(struct coord *c, const struct page_store *store, bool exten
     return rc == 0 && k != NULL && !mergeable_is_resolved(s) ? resolve(k, s) : rc;
 }
 
-int large_detach(struct coord *c, struct buf *copy)
+static int await_long_edits(struct coord *c, const struct position *pos)
+{
+    size_t most = (size_t)LONG_EDITS * large_store(c, pos).leaf_bytes, edit_bytes = 0;
+    int rc = c->mine.encoded.len > most ? object_mergeable_trees(&c->mine, NULL, &edit_bytes) : 0;
+
+    if (rc != 0 || edit_bytes <= most)
+        return rc;
+    struct large_key *k = large_activate(c, pos);
+
+    if (k == NULL)
+        return -ERR_BUSY;
+    return c->now_us >= k->error_until_us ? large_await_rewrite(k, &k->edits_due) : 0;
+}
+
+int large_detach(struct coord *c, const struct position *pos, struct buf *copy)
 {
     struct slice object = c->mine.encoded;
-    int rc = buf_append(copy, object.data, object.len);
+    int rc = await_long_edits(c, pos);
 
+    rc = rc != 0 ? rc : buf_append(copy, object.data, object.len);
     return rc != 0 ? rc : object_open(&c->mine, buf_slice(copy));
 }
