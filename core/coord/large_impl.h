@@ -40,6 +40,9 @@ struct large_waiters {
     uint64_t extended_us; /* when their deadlines were last looked at */
 };
 
+/* Which removed or expired trees the next join drops. */
+enum large_release { LARGE_RELEASE_NONE, LARGE_RELEASE_DUE, LARGE_RELEASE_ALL };
+
 struct large_key {
     struct hashmap_node node; /* its hash is also the token of its fetches */
     struct large_key *next_ready;
@@ -54,16 +57,16 @@ struct large_key {
     struct large_pin *pins;
     struct large_page *garbage; /* pages that may be unreachable */
 
-    bool edits_due;      /* in some sibling, perhaps */
-    bool join_wanted;    /* a request cannot do without */
-    bool release_wanted; /* of the next join */
-    uint64_t join_us;    /* when to look at concurrent siblings; 0: never */
+    bool edits_due;   /* in some sibling, perhaps */
+    bool join_wanted; /* a request cannot do without */
+    enum large_release release;
+    uint64_t join_us; /* when to look at concurrent siblings; 0: never */
     struct large_rewrite *rewrite;
     bool roots_changed; /* of the own object, since that rewrite began */
     int error;          /* of the last rewrite; it holds for a moment */
     uint64_t error_until_us;
 
-    struct large_job *jobs;   /* of long commands, oldest first */
+    struct large_job *jobs;   /* of long commands, in the order of their turns */
     struct large_job *update; /* the unfinished update among them */
 
     struct dot refused;       /* the last write of a client that this primary has refused */

@@ -598,6 +598,16 @@ static int give_up_own(struct large_key *k)
     return rc;
 }
 
+/* The only copy of a key stays for the sake of its other members. But it must not keep a damaged tree that is removed or has
+ * expired: no other replica could copy it, so the tombstone horizon would never pass it. */
+static void keep_damaged(struct large_key *k)
+{
+    if (large_load_own(k->c, &k->store.owner) == 0)
+        report_loss(k, false);
+    if (k->pull->answered == k->pull->source_count && k->pull->copied == 0)
+        k->release = LARGE_RELEASE_ALL;
+}
+
 static void ask_next_source(struct large_key *k)
 {
     struct large_pull *p = k->pull;
@@ -617,8 +627,8 @@ static void ask_next_source(struct large_key *k)
         k->pull_failed_us = k->c->now_us;
     else if (p->answered == p->source_count && p->copied > 0 && give_up_own(k) == 0)
         k->repair_us = 0;
-    else if (large_load_own(k->c, &k->store.owner) == 0)
-        report_loss(k, false);
+    else
+        keep_damaged(k);
     large_pull_end(k);
 }
 

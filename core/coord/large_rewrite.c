@@ -103,8 +103,8 @@ static bool is_releasable(const struct coord *c, uint32_t partition, const struc
         return false;
     if (s->type != MERGEABLE_NONE)
         return p->removed_count > 0 && p->removed[p->removed_count - 1].removed_ms <= *horizon_ms;
-    if (horizon_purges(own, c->wall_ms, c->wall_ms - c->conf.late_after_ms))
-        return false; /* a replica may have purged it already */
+    if (horizon_purges(own, c->wall_ms, c->wall_ms - c->conf.late_after_ms * 7 / 8))
+        return false; /* a replica may have purged it already, if its clock is a little ahead */
     return has_members(own) && s->expiry_ms != 0 && s->expiry_ms <= c->wall_ms &&
            (s->expiry_ms <= c->large->synced_ms[partition] || COORD_BUG(EXPIRY_RELEASED_EARLY));
 }
@@ -122,18 +122,26 @@ void large_release_if_due(struct coord *c, const struct position *pos)
     if ((s.type == MERGEABLE_NONE || c->large->scrub.full) &&
         is_releasable(c, partition, &c->large->own, &s, &horizon_ms) &&
         (k = large_activate(c, pos)) != NULL)
-        k->release_wanted = true;
+        k->release = LARGE_RELEASE_DUE;
     mergeable_free(&s);
+}
+
+static bool has_dead_trees(const struct object *own, const struct mergeable *s)
+{
+    return s->error == 0 && s->paged != NULL &&
+           (s->paged->removed_count > 0 || (s->type == MERGEABLE_NONE && has_members(own)));
 }
 
 /* The object may have changed since the release was asked for. */
 static bool begin_release(struct large_key *k, const struct object *own, struct mergeable *s)
 {
     const struct coord *c = k->c;
-    uint64_t horizon_ms;
+    uint64_t horizon_ms = UINT64_MAX;
+    bool releases = k->release == LARGE_RELEASE_ALL
+                        ? has_dead_trees(own, s)
+                        : is_releasable(c, k->partition, own, s, &horizon_ms);
 
-    if (!is_releasable(c, k->partition, own, s, &horizon_ms) ||
-        c->host.next_dot(c->host.arg, k->partition, &s->write.dot) != 0)
+    if (!releases || c->host.next_dot(c->host.arg, k->partition, &s->write.dot) != 0)
         return false;
     k->rewrite->horizon_ms = horizon_ms;
     return true;
@@ -169,7 +177,7 @@ static int begin(struct large_key *k, struct object *own)
         object_mergeable_load(own, k->c->wall_ms, &w->state);
         w->step = REWRITE_JOINING;
         w->digest = object_digest(own);
-        w->is_release = k->release_wanted && begin_release(k, own, &w->state);
+        w->is_release = k->release != LARGE_RELEASE_NONE && begin_release(k, own, &w->state);
         w->must_store = w->is_release || k->join_wanted || own->sibling_count > FEW_SIBLINGS ||
                         COORD_BUG(JOIN_ALWAYS_STORED);
         w->estimated_type = w->state.type;
@@ -184,7 +192,8 @@ static int begin(struct large_key *k, struct object *own)
 
 static bool join_is_due(const struct large_key *k)
 {
-    return k->join_wanted || k->release_wanted || (k->join_us != 0 && k->join_us <= k->c->now_us);
+    return k->join_wanted || k->release != LARGE_RELEASE_NONE ||
+           (k->join_us != 0 && k->join_us <= k->c->now_us);
 }
 
 static int begin_if_needed(struct large_key *k)
@@ -199,10 +208,12 @@ static int begin_if_needed(struct large_key *k)
         return begin(k, own);
     if (!join_is_due(k))
         return 0;
-    if ((own->sibling_count > 1 || k->release_wanted || COORD_BUG(JOIN_ALWAYS_STORED)) &&
+    if ((own->sibling_count > 1 || k->release != LARGE_RELEASE_NONE ||
+         COORD_BUG(JOIN_ALWAYS_STORED)) &&
         object_mergeable_is_paged(own))
         rc = begin(k, own);
-    k->join_wanted = k->release_wanted = false;
+    k->join_wanted = false;
+    k->release = LARGE_RELEASE_NONE;
     k->join_us = 0;
     return rc;
 }
@@ -339,7 +350,8 @@ int large_rewrite_step(struct large_key *k)
     if (rc < 0) {
         k->error = rc;
         k->error_until_us = k->c->now_us + ERROR_US;
-        k->edits_due = k->join_wanted = k->release_wanted = false;
+        k->edits_due = k->join_wanted = false;
+        k->release = LARGE_RELEASE_NONE;
         k->join_us = 0;
     }
     return 1;

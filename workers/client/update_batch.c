@@ -142,7 +142,8 @@ static bool was_refused(const struct coord_reply *answer)
 {
     if (answer->status == 0)
         return answer->context.len > 0 && answer->context.data[0] == '-';
-    return answer->status == -ERR_LIMIT || answer->status == -ERR_DISKFULL;
+    return answer->status == -ERR_LIMIT || answer->status == -ERR_DISKFULL ||
+           answer->status == -ERR_CORRUPT;
 }
 
 static void halve(struct key_use *use)

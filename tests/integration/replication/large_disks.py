@@ -82,6 +82,24 @@ def a_damaged_page_is_fetched_without_any_read() -> None:
 
 
 @case
+def deleting_a_key_whose_only_copy_is_damaged_lets_the_others_get_in_sync() -> None:
+    cluster = Cluster(nodes=2, workers=1, options=(*FLUSHED, "r=1", "w=1"))
+    fields = fill_randomly(cluster.redis(1), "hash", 1000)
+    cluster.redis(1)("HINCRBY", "hash", "n", 1)  # so the tombstone keeps the tree
+    await_agreement(cluster.redis(1), "hash")
+    cluster.run("kill", 2)
+    cluster.run("wipe", 2)
+    stop_and_damage(cluster, 1, fields[b"7"])
+    cluster.run("start", 1)
+    eventually("the log names the key", lambda: "key 'hash' has lost pages" in cluster.log(1))
+    equal(cluster.redis(1)("DEL", "hash"), 1)
+    cluster.run("start", 2)
+    await_in_sync(cluster, 2)
+    equal(cluster.redis(2)("EXISTS", "hash"), 0)
+    cluster.destroy()
+
+
+@case
 def a_key_that_stays_damaged_after_a_salvage_is_logged_and_can_be_deleted() -> None:
     node = Cluster(nodes=1, workers=1, options=FLUSHED)
     with node.redis(1) as r:
@@ -97,6 +115,8 @@ def a_key_that_stays_damaged_after_a_salvage_is_logged_and_can_be_deleted() -> N
         assert "unreadable" not in done.stdout and "no key is lost" not in done.stdout, done.stdout
         node.run("start", 1)
     with node.redis(1) as r:
+        replies = r.pipeline([("HDEL", "{a}leaf", "7"), *[("HLEN", "{a}leaf")] * 5] * 2)
+        equal([str(reply).split()[0] for reply in replies], ["CORRUPT", *["1002"] * 5] * 2)
         for key in ("{a}leaf", "{a}root"):
             eventually(f"the log names {key}", lambda: f"key '{key}' has lost pages" in node.log(1))
             assert str(r.pipeline([("HGETALL", key)])[0]).startswith("CORRUPT")
