@@ -6,7 +6,9 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/number.h"
 #include "core/protocol.h"
+#include "tests/sim/pages.h"
 
 #include <stdlib.h>
 
@@ -163,8 +165,10 @@ static void check_punctual(struct sim *s, const struct request *r)
 {
     const struct node *node = &s->node[r->node];
     uint64_t slack = MS(60) + node->slow_us;
+    /* A write does not time out while a job of its key makes progress. */
+    uint64_t since_us = max_u64(r->accepted_at, r->is_write ? pages_last_put_us(s, r->key) : 0);
 
-    if (node->thawed_at <= r->accepted_at && s->now > r->accepted_at + r->timeout_us + slack)
+    if (node->thawed_at <= r->accepted_at && s->now > since_us + r->timeout_us + slack)
         sim_fail(s, "request %u was answered %llu us after it came, its timeout is %llu us",
                  r->token, (unsigned long long)(s->now - r->accepted_at),
                  (unsigned long long)r->timeout_us);

@@ -629,7 +629,7 @@ void disk_purge(struct worker *w, unsigned partition)
     FOR_ROWS (s, partition, k) {
         const struct blob *b = d->live.object[k];
 
-        if (b == NULL || b != d->flushed[k] || d->live.damaged[k] != SOUND)
+        if (b == NULL || b != d->flushed[k] || d->live.damaged[k] != SOUND || s->purges_paused)
             continue;
         ASSERT(object_open(&o, slice_of(b->bytes, b->len)) == 0);
         if (!horizon_purges(&o, node_wall_ms(s, w->node), d->vnode[partition].horizon_ms))

@@ -20,6 +20,7 @@ struct disk_pages {
     uint32_t count;
     uint32_t damaged, purged; /* bit per node */
     uint32_t awaits_scrub;    /* likewise: it may have garbage until the daily scrub */
+    uint64_t put_us;          /* when a node has last stored one */
 };
 
 uint32_t pages_leaf_bytes(uint64_t seed)
@@ -192,7 +193,7 @@ static int host_put(void *arg, uint32_t partition, const struct position *pos, c
     struct sim *s = w->sim;
     unsigned key = disk_row_at(s, pos);
 
-    if (sim_percent(s, 1))
+    if (sim_percent(s, 1) || s->pages_stalled >> w->node & 1)
         return -ERR_BUSY;
     if (s->chaos && !s->calm && s->options.seed % 3 == 0 && rand_below(&s->rand, 300) == 0) {
         sim_trace(s, "disk full", w->node, key, 0);
@@ -202,6 +203,7 @@ static int host_put(void *arg, uint32_t partition, const struct position *pos, c
     }
     if (s->node[w->node].disk.vnode[partition].id == 0)
         disk_vnode_create(s, w->node, partition);
+    pages_of(s, key)->put_us = s->now;
     journal(w, OP_PAGE_PUT, key, find_or_add(pages_of(s, key), id, page));
     return 0;
 }
@@ -324,6 +326,11 @@ bool pages_were_damaged(const struct sim *s, unsigned node, unsigned key)
     return s->key[key].pages != NULL && s->key[key].pages->damaged >> node & 1;
 }
 
+uint64_t pages_last_put_us(const struct sim *s, unsigned key)
+{
+    return s->key[key].pages != NULL ? s->key[key].pages->put_us : 0;
+}
+
 /* Checks. */
 
 void pages_check_complete(struct sim *s, unsigned node, unsigned key, const char *when)
@@ -379,6 +386,7 @@ void pages_check_final(struct sim *s)
     for (unsigned n = 0; n < s->nodes; n++)
         for (unsigned k = 0; s->node[n].up && k < s->keys; k++)
             await_exact_pages(s, n, k);
+    sim_run_until(s, s->now + SEC(7)); /* those scrubs may release removed trees */
     uint64_t since_us = s->now;
 
     sim_run_until(s, s->now + SEC(3));

@@ -423,6 +423,8 @@ static struct sim *run_chaos(const struct sim_options *options, bool mergeable)
     sim_check_quiet(s);
     drain_hints(s);
     check_repaired_by_itself(s);
+    /* With wrong clocks, that has not waited for expired collections. Their purge reaches one replica after the other. */
+    s->purges_paused = mergeable && s->wrong_clocks;
     if (s->ring == NULL && !s->options.early) /* a power cut takes what hints have brought */
         oracle_converged(s, !s->repair);
     read_all(s);
@@ -434,6 +436,7 @@ static struct sim *run_chaos(const struct sim_options *options, bool mergeable)
         sim_fail(s, "%llu repairs were sent although replicas were equal",
                  (unsigned long long)(s->net.repairs - repairs));
     oracle_converged(s, false);
+    s->purges_paused = false;
     oracle_final(s);
     sim_check_quiet(s);
     return s;

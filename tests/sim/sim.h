@@ -752,7 +752,9 @@ struct sim {
     bool repair;               /* anti-entropy runs */
     bool repair_paused;        /* no exchange begins */
     bool remote_repair_paused; /* none with another data centre */
-    uint32_t backlog;          /* so many hints for a data centre go before repair; 0: none do */
+    bool purges_paused;
+    uint32_t pages_stalled; /* bit per node that has no room for new pages */
+    uint32_t backlog;       /* so many hints for a data centre go before repair; 0: none do */
     uint64_t repair_interval_us, hint_age_ms, surplus_us;
     bool wrong_clocks; /* they are hours off at times, with anti-entropy */
     struct repair_net *repair_net;
