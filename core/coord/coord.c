@@ -584,6 +584,7 @@ static void defer_object(struct coord *c, const struct asker *from, struct reque
 {
     struct cold cold = {.kind = COLD_READ_DONE, .read_done = {.request = r->id, .object = object}};
 
+    r->u.get.deferred |= 1u << target;
     if (coord_cold_defer(c, from, &cold, coord_deadline(c, 0)) != 0)
         coord_get_event(c, r, (struct get_event){.kind = GET_ON_FAIL, .target = target});
 }

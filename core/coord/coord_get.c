@@ -112,6 +112,7 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
                               .blocking = place->rule->blocking_repair,
                               .thorough = get->request_id != 0,
                               .before_write = asker->before_write,
+                              .for_update = asker->for_update,
                               .again_us = AGAIN_US,
                               .patience_us = 1000ull * c->conf.patience_ms,
                               .deadline_us = deadline_us};

@@ -321,7 +321,7 @@ static bool awaits_primaries(struct get *g, uint64_t now_us, struct get_actions 
     bool awaits = false;
 
     for (uint8_t i = 0; i < g->setup.primaries; i++) {
-        if (i == g->setup.self || is_gone(g, i))
+        if (i == g->setup.self || (is_gone(g, i) && !(g->deferred >> i & 1)))
             continue;
         if (g->state[i] == GET_TARGET_IDLE)
             ask(g, i, false, now_us, actions);
@@ -346,8 +346,12 @@ static void check(struct get *g, uint64_t now_us, struct get_actions *actions)
 
     if (!g->answered && !over && hears_out(g, now_us))
         return;
-    if (g->behind && !g->answered && !over && awaits_primaries(g, now_us, actions))
-        return;
+    if (g->behind && !g->answered && awaits_primaries(g, now_us, actions)) {
+        if (!over)
+            return;
+        if (!g->setup.for_update)
+            answer(g, false, &(struct tally){0}, actions); /* all answers so far may be stale */
+    }
     if (!g->answered && ok)
         answer(g, true, &t, actions);
     else if (!g->answered && (over || (hopeless && !try_later(g, now_us))))

@@ -24,7 +24,7 @@
  * it has succeeded. The read before a write is thorough too.
  *
  * A primary is *behind* if it has refused a write for which a patch may have counted (large_patch.c). A read that meets one hears
- * all primaries that are not gone, because the write's coordinator is among them.
+ * all primaries that are not gone, because the write's coordinator is among them. If it cannot, it fails, unless it is for an update.
  *
  * Events that do not fit the state (late, doubled, of an index never asked) change nothing. */
 #ifndef CLOCKWISE_CORE_GET_H
@@ -57,6 +57,7 @@ struct get_setup {
     bool thorough;       /* hear all who can be reached */
     bool primaries_only; /* a thorough read asks no fallback unless a primary fails */
     bool before_write;   /* a write depends on the result */
+    bool for_update;     /* that write merges, and has no read of a client */
     uint32_t suspects;   /* bits of indices silent lately: asked when nobody else is left */
     uint32_t lacking;    /* likewise of those being filled: asked when no other primary is left */
     uint32_t avoided;    /* degraded: asked like those, and not awaited beyond the quorum */
@@ -73,7 +74,8 @@ struct get {
     bool local_durable;   /* what it holds now is on disk (matters when blocking) */
     bool answered;        /* GET_DO_REPLY was given */
     bool closed;
-    bool behind;                 /* a primary is; the driver sets it before an event */
+    bool behind;       /* a primary is; the driver sets it before an event */
+    uint32_t deferred; /* likewise; bit i: its object has come, and waits at the coordinator */
     uint8_t state[LIMIT_WALK];   /* enum get_target_state */
     uint32_t late;               /* bit i: silent for replica_us; somebody else has been asked */
     uint64_t digest[LIMIT_WALK]; /* what the target holds, as far as is known */

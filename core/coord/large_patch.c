@@ -72,8 +72,8 @@ void large_patch_offer(struct coord *c, struct request *r, uint8_t target)
     if (r->written.len == 0 || recipient == PUT_NOBODY || !is_needed(r, target) ||
         COORD_BUG(PATCH_NOT_SENT) || send_patch(c, r, target, recipient) != 0)
         coord_put_event(c, r, (struct put_event){.kind = PUT_ON_FAIL, .target = target});
-    else if (target < p->setup.primaries)
-        coord_put_keep_hint(c, r, target);
+    else /* the primary still needs the real object if the patch becomes a sibling there */
+        coord_put_keep_hint(c, r, target < p->setup.primaries ? target : recipient);
 }
 
 /* At a primary that lags. */
@@ -100,7 +100,7 @@ bool large_has_refused(const struct coord *c, const struct position *pos)
 {
     const struct large_key *k = large_find(c, pos);
 
-    return k != NULL && k->behind_until_us != 0;
+    return k != NULL && k->behind_until_us != 0 && !COORD_BUG(LAG_NOT_TOLD);
 }
 
 int large_patch_step(struct large_key *k)

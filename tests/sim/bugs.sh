@@ -146,6 +146,7 @@ JOIN_SKIPS_BASE 40 : has .*, and its history gives
 JOIN_ALWAYS_STORED 40 : the replicas never stop joining|still writes after healing
 REMOVED_TREE_IGNORED 100 : has .*, and its history gives
 PATCH_NOT_SENT 6 : failed with NOQUORUM although nothing is broken
+LAG_NOT_TOLD 40 : no order of 1 requests explains
 PATCH_DROPPED 6 : no order of 0 requests explains
 PATCH_RAISES_VECTOR 6 : no order of 0 requests explains
 QUERY_BEHIND 40 : runs the query of request .* on an older version

@@ -91,6 +91,20 @@ static unsigned any_node(struct sim *s)
     return node;
 }
 
+/* A blocking read repair needs the pages at R replicas. While they lag, the read may fail, but must not be stale. */
+static const struct request *read_key(struct sim *s, unsigned key)
+{
+    const struct request *read = client_check_command(s, key, any_node(s), NULL);
+
+    client_check_wait(s);
+    if (s->pages_stalled != 0 && s->rule[0].blocking_repair && read->status != 0) {
+        s->pages_stalled = 0;
+        read = client_check_command(s, key, any_node(s), NULL);
+    }
+    await_success(s, read);
+    return read;
+}
+
 static void finish_round(struct sim *s, struct race *race)
 {
     struct model before = race->model;
@@ -101,9 +115,8 @@ static void finish_round(struct sim *s, struct race *race)
                    slice_of(r->sent->reply_context->bytes, r->sent->reply_context->len), r->reply);
         buf_free(&r->bytes);
     }
-    const struct request *read = client_check_command(s, race->key, any_node(s), NULL);
+    const struct request *read = read_key(s, race->key);
 
-    await_success(s, read);
     wire_describe(s, race->key, slice_of(read->reply_object->bytes, read->reply_object->len),
                   node_wall_ms(s, read->node), race->value);
     if (!is_linearizable(race, 0, &before))
@@ -173,6 +186,15 @@ static void fill(struct sim *s, struct race *race, enum mergeable_type type)
         sim_fail(s, "%s has no tree", s->key[race->key].name);
 }
 
+/* Two primaries lag, so only their patches complete the quorums. No read may miss these writes. */
+static void check_lagging_primaries(struct sim *s, struct race *race, enum mergeable_type type)
+{
+    s->pages_stalled = ~(1u << command_replica(s, race->key, 0));
+    fill(s, race, type);
+    s->pages_stalled = 0;
+    sim_run_until(s, s->now + SEC(10));
+}
+
 /* A large key stays writable with one primary and one fallback. Those writes survive the permanent loss of that primary. */
 static void check_last_primary(struct sim *s, struct race *race)
 {
@@ -180,7 +202,7 @@ static void check_last_primary(struct sim *s, struct race *race)
     unsigned last = command_replica(s, race->key, (unsigned)rand_below(&s->rand, 3));
 
     mix.least_ttl_ms = 1000000000;
-    fill(s, race, mix.type);
+    (s->options.seed % 2 == 0 ? check_lagging_primaries : fill)(s, race, mix.type);
     if (s->nodes == 3)
         return;
     for (unsigned n = 0; n < s->nodes; n++)
