@@ -5,7 +5,7 @@
 #include "base/number.h"
 #include "store/vnode/vnode_pages.h"
 
-enum { YIELD_ROWS = 32 };
+enum { YIELD_ROWS = 32, SHORT_BRANCH_BYTES = 2048 };
 
 static bool has_table(const struct flush *f)
 {
@@ -28,6 +28,12 @@ int flush_pages_begin(struct flush *f)
     return err != 0 ? err : flush_begin(f);
 }
 
+/* Branches are half of the pages that are written, but few of those that stay. A short one is mostly hashes. */
+static bool is_worth_compressing(const struct buffered_page *e)
+{
+    return !page_key_is_branch(e->key) || e->len > SHORT_BRANCH_BYTES;
+}
+
 /* Write entries from *at on in one transaction, and advance *at. */
 static int write_batch(struct flush *f, const struct buffered_page *const *entries, uint32_t count,
                        uint32_t *at)
@@ -44,10 +50,12 @@ static int write_batch(struct flush *f, const struct buffered_page *const *entri
             break;
         if (*at % YIELD_ROWS == 0)
             cpu_give_way();
-        if (e->page != NULL)
+        if (e->page == NULL)
+            runs_delete(f->txn.batch, LMDB_COLLECTIONS, key);
+        else if (is_worth_compressing(e))
             runs_put(f->txn.batch, LMDB_COLLECTIONS, key, slice_of(e->page, e->len));
         else
-            runs_delete(f->txn.batch, LMDB_COLLECTIONS, key);
+            runs_put_plain(f->txn.batch, LMDB_COLLECTIONS, key, slice_of(e->page, e->len));
         f->bytes += e->len;
     }
     f->early = true;

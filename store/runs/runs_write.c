@@ -3,7 +3,6 @@
 
 #include "base/err.h"
 #include "base/number.h"
-#include "store/row/page_key.h"
 #include "store/runs/packed_write.h"
 
 enum {
@@ -25,6 +24,7 @@ struct runs_batch {
     int error;
     unsigned written_tables; /* a bit for each */
     uint64_t large_bytes;
+    bool puts_plain;
 
     /* The open range, and its changes. */
     bool has_range, has_long_values;
@@ -371,15 +371,6 @@ static int append_change(struct runs_batch *b, const struct run_row *row)
     return 0;
 }
 
-/* The branches of collections are half of the pages that are written, but few of those that stay. A short one is mostly hashes. */
-static bool is_worth_compressing(const struct runs_batch *b, const struct run_row *row)
-{
-    bool is_branch = b->table == LMDB_COLLECTIONS && row->key.len == PAGE_KEY &&
-                     page_key_is_branch(row->key.data);
-
-    return b->options.encoding == RUNS_COMPRESSED && (!is_branch || row->value.len > RUN_VALUE_MAX);
-}
-
 /* Replace the value of a row by what its run will hold. *large becomes its row of LMDB_VALUES, if it needs one. */
 static int encode_value(struct runs_batch *b, struct run_row *row, struct slice *large)
 {
@@ -387,7 +378,8 @@ static int encode_value(struct runs_batch *b, struct run_row *row, struct slice 
 
     if (state->is_packed && packed_plan_covers(row->value.len)) {
         state->least_encoding = min_u64(state->least_encoding, b->options.encoding);
-        return packed_write_value(&b->packed, is_worth_compressing(b, row), row, large);
+        return packed_write_value(
+            &b->packed, b->options.encoding == RUNS_COMPRESSED && !b->puts_plain, row, large);
     }
     if (row->value.len > RUN_VALUE_MAX) {
         *large = row->value;
@@ -511,6 +503,13 @@ bool runs_has_room(struct runs_batch *b, enum lmdb_db table, struct slice key)
 void runs_put(struct runs_batch *b, enum lmdb_db table, struct slice key, struct slice value)
 {
     add_change(b, table, &(struct run_row){key, value, RUN_VALUE});
+}
+
+void runs_put_plain(struct runs_batch *b, enum lmdb_db table, struct slice key, struct slice value)
+{
+    b->puts_plain = true;
+    runs_put(b, table, key, value);
+    b->puts_plain = false;
 }
 
 void runs_delete(struct runs_batch *b, enum lmdb_db table, struct slice key)

@@ -56,6 +56,9 @@ bool runs_has_room(struct runs_batch *b, enum lmdb_db table, struct slice key);
 void runs_put(struct runs_batch *b, enum lmdb_db table, struct slice key, struct slice value);
 void runs_delete(struct runs_batch *b, enum lmdb_db table, struct slice key);
 
+/* As runs_put(), without trying to compress the value. */
+void runs_put_plain(struct runs_batch *b, enum lmdb_db table, struct slice key, struct slice value);
+
 /* Before a table's changes: delete all its runs, and set its `rows` to 0. */
 void runs_clear(struct runs_batch *b, enum lmdb_db table);
 
