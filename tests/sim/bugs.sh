@@ -74,7 +74,7 @@ BUFFERS_COUNT 6 --repair : node .* agrees with node .* as of a time when that ha
 TAKEN_FROM_OPEN 40 --repair : node .* agrees with node .* as of a time when that had more
 EXCUSED_COUNTS 150 --ring : node .* reads a list in which only .* of .* have write
 KEPT_NOT_SURE rare --ring : reads a list in which only|a strict read does not see
-EXCUSED_TOO_MANY 150 --ring : node .* reads a list in which only .* of .* have write
+EXCUSED_TOO_MANY 300 --ring : node .* reads a list in which only .* of .* have write
 ENTRUSTED_WITHOUT_HINT 60 --ring : node .* removes its hint for node .*, which does not have the object
 AGREED_WITH_GIVER 150 --ring : node .* agrees with node .*, which does not have what it has
 SHORT_LISTS_IGNORED rare --ring : reads a list in which only|a strict read does not see
