@@ -114,6 +114,7 @@ def a_key_that_stays_damaged_after_a_salvage_is_logged_and_can_be_deleted() -> N
         equal(re.findall(r'damaged page of the collection "(.*)"', done.stdout), [key], done.stdout)
         assert "unreadable" not in done.stdout and "no key is lost" not in done.stdout, done.stdout
         node.run("start", 1)
+    await_in_sync(node, 1)
     with node.redis(1) as r:
         replies = r.pipeline([("HDEL", "{a}leaf", "7"), *[("HLEN", "{a}leaf")] * 5] * 2)
         equal([str(reply).split()[0] for reply in replies], ["CORRUPT", *["1002"] * 5] * 2)
