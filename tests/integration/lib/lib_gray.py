@@ -13,6 +13,7 @@ CLONE_NEWNET = 0x40000000
 FIRST_GID = 73000
 MAX_NODES = 256
 HUNG_MS = 3_600_000
+RELAY_HOSTS = "{ 127.0.1.0/24, 127.1.0.0/16 }"  # tests/wan/wan.h; its port has the number of one of node 1
 RESET = "reject with tcp reset"
 _starting = threading.RLock()  # all threads share the environment and the group ID
 
@@ -85,6 +86,7 @@ class Firewall:
         share = f"numgen random mod 100 < {percent}" if percent < 100 else ""
         pairs = [pair for peer in peers for pair in ([(k, peer)] if one_way else [(k, peer), (peer, k)])]
         rules, udp_action = ("tcp flags rst accept; ", "reject") if action == RESET else ("", action)
+        rules += f"ip saddr {RELAY_HOSTS} accept; ip daddr {RELAY_HOSTS} accept; "
         for a, b in pairs:
             rules += (f"ct mark {FIRST_GID + a} tcp dport {self.ports(b)} {share} {action}; "
                       f"ct mark {FIRST_GID + b} tcp sport {self.ports(a)} {share} {action}; "
