@@ -116,8 +116,9 @@ def a_key_that_stays_damaged_after_a_salvage_is_logged_and_can_be_deleted() -> N
         node.run("start", 1)
     await_in_sync(node, 1)
     with node.redis(1) as r:
-        replies = r.pipeline([("HDEL", "{a}leaf", "7"), *[("HLEN", "{a}leaf")] * 5] * 2)
-        equal([str(reply).split()[0] for reply in replies], ["CORRUPT", *["1002"] * 5] * 2)
+        # The writes wait for the read, and so form one batch.
+        replies = r.pipeline([("HGET", "{a}leaf", "n"), *(("HINCRBY", "{a}leaf", field, 1) for field in "nn7nn")])[1:]
+        equal([str(reply).split()[0] for reply in replies], ["6", "7", "CORRUPT", "8", "9"])
         for key in ("{a}leaf", "{a}root"):
             eventually(f"the log names {key}", lambda: f"key '{key}' has lost pages" in node.log(1))
             assert str(r.pipeline([("HGETALL", key)])[0]).startswith("CORRUPT")
