@@ -208,8 +208,10 @@ static bool prefers_lookups(const struct combine *c, const struct input *in)
 {
     size_t outer = count_of(c->inputs);
 
-    return c->has_outer && c->at > 0 && in->paged && in->size > outer &&
-           (in->size > LIMIT_MERGEABLE_CELLS || next_lookups(c) == outer);
+    if (!c->has_outer || c->at == 0 || !in->paged)
+        return false;
+    return c->members + in->size > COMBINE_MEMBERS ||
+           (in->size > outer && (in->size > LIMIT_MERGEABLE_CELLS || next_lookups(c) == outer));
 }
 
 static int add_lookups(struct combine *c, const char *command, struct slice key)
@@ -263,7 +265,9 @@ static bool take_score(struct slice *rest, double *score)
 
 static int add_item(struct combine *c, struct input *in, const struct item *item)
 {
-    int rc = ++c->members > COMBINE_MEMBERS ? -ERR_LIMIT : pause_step(c, ITEM_WORK);
+    /* The largest outer key may lie wholly within another one. */
+    uint64_t most = in->partial ? 2 * COMBINE_MEMBERS : COMBINE_MEMBERS;
+    int rc = ++c->members > most ? -ERR_LIMIT : pause_step(c, ITEM_WORK);
 
     return rc != 0 ? rc : buf_append(&in->items, item, sizeof *item);
 }
@@ -390,6 +394,12 @@ static int copy_more(struct combine *c)
     return rc;
 }
 
+/* An intersection lists its smallest key, which must not be a partial one. */
+static uint64_t size_of(const struct combine *c, const struct input *in)
+{
+    return in->partial ? max_u64(in->size, count_of(c->inputs) + 1) : count_of(in);
+}
+
 static void execute(struct combine *c)
 {
     uint32_t count = 0;
@@ -399,7 +409,7 @@ static void execute(struct combine *c)
         if (in->type != DATA_NONE)
             c->copies[count++] = (struct update_copy){.name = in->name,
                                                       .type = (enum mergeable_type)in->type,
-                                                      .size = in->partial ? in->size : count_of(in),
+                                                      .size = size_of(c, in),
                                                       .items = items_of(in),
                                                       .count = count_of(in)};
     update_execute_copies(&(struct update_copies){c->copies, count, pause_step, c},
