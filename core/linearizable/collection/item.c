@@ -113,6 +113,8 @@ void item_batch_sort(struct data_txn *txn, struct item_batch *batch,
 
     if (batch->len < 2 || !data_txn_charge(txn, batch->len * rounds))
         return;
+    if (batch->len >= PAUSE_ITEMS)
+        data_txn_pause(txn);
     struct item *spare = malloc(batch->len / 2 * sizeof *spare);
     if (spare == NULL)
         data_txn_fail(txn, -ERR_NOMEM);
