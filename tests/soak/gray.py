@@ -12,7 +12,7 @@ from typing import NamedTuple
 from checks import PATIENCE_S
 from lib import Error
 from lib_gray import HUNG_MS
-from nodes import Nodes
+from nodes import INFO_S, Nodes
 from report import Report
 
 RECOVERY_S = 20
@@ -68,12 +68,20 @@ def probe(nodes: Nodes, numbers: list[int], databases: range) -> str:
     return ""
 
 
+def describe_sync(nodes: Nodes) -> list[str]:
+    lines = [f"hints by node: {[nodes.info(k).get('hints_pending') for k in nodes.numbers()]}"]
+    for ring in nodes.rings().values():
+        done = nodes.run_tool("wait", "--timeout", INFO_S, at=ring[0])
+        lines += (done.stdout + done.stderr).splitlines()[-2:]
+    return lines
+
+
 def check_progress(nodes: Nodes, report: Report, seed: int, databases: range) -> None:
     choices = random.Random(f"{seed} gray")
     everywhere = functools.partial(probe, nodes, nodes.numbers(), databases)
     for kind in range(len(failures(nodes, nodes.numbers()[0], choices))):
         if why := await_progress(lambda: everywhere() or ("" if nodes.is_calm() else "not in sync"), PATIENCE_S, 0)[1]:
-            report.violation("no progress", f"without a fault: {why}")
+            report.violation("no progress", f"without a fault: {why}", describe_sync(nodes))
             return
         k = choices.choice(nodes.numbers())
         failure = failures(nodes, k, choices)[kind]
