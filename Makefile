@@ -107,7 +107,7 @@ clockwise-gossipd_DIR       := gossipd
 clockwise-antientropyd_DIR  := antientropyd
 clockwise-httpd_DIR         := httpd
 # tools/clockwise.c is the program build/clockwise, tools/NAME.c the program build/clockwise-NAME;
-# tools/lib_*.c and tools/*/*.c are linked into those that use them.
+# tools/lib_*.c and the sub-folders of tools are linked into those that use them.
 TOOLS    := clockwise $(patsubst tools/%.c,clockwise-%,$(filter-out tools/lib_% tools/clockwise.c,$(wildcard tools/*.c)))
 BENCHES  := $(patsubst tests/bench/%.c,%,$(wildcard tests/bench/bench-*.c))
 UNIT_SRC := $(call folder,tests/unit)
@@ -207,7 +207,7 @@ endef
 $(foreach p,$(PROGRAMS),$(eval $(call program_rule,$(p))))
 
 # An archive, so that a tool that is run many times a minute does not start with libraries that only others need.
-$(BUILD)/libtools.a: $(call objects,$(wildcard tools/lib_*.c tools/*/*.c))
+$(BUILD)/libtools.a: $(call objects,$(wildcard tools/lib_*.c tools/*/*.c tools/*/*/*.c))
 	@rm -f $@
 	$(Q)$(AR) rcs $@ $^
 

@@ -6,7 +6,8 @@ RELEASE_4 := a2ba073
 RELEASE_5 := 66eaa3c
 RELEASE_6 := 347237b
 RELEASE_7 := 8f7a61e
-RELEASES  := 2 3 4 5 6 7
+RELEASE_8 := 1cd680e
+RELEASES  := 2 3 4 5 6 7 8
 
 # The releases to build and test: some of these numbers, "last", "recent" for the last two, or "all".
 UPGRADE_FROM ?= all
@@ -18,7 +19,7 @@ CHOSEN_RELEASES  = $(foreach n,$(or $(UPGRADE_FROM),all),$(or $(RELEASES_$(n)),$
 
 RELEASE_PROGRAMS := clockwised clockwise-worker clockwise-gossipd clockwise-antientropyd clockwise-shmdump
 # The releases whose backups are tested.
-$(foreach n,5 6 7,build/release-$(RELEASE_$(n))/built): RELEASE_PROGRAMS += clockwise
+$(foreach n,5 6 7 8,build/release-$(RELEASE_$(n))/built): RELEASE_PROGRAMS += clockwise
 
 # A release's Makefile may append to the flag variables, so it must not inherit them from our command line. WARN= removes
 # its -Werror. Its LIBS are replaced by those that pkg-config found. -O0 saves most of the time.
@@ -28,7 +29,7 @@ build/release-%/built: | check-headers
 	@echo "  MAKE  release $*"
 	$(Q)rm -rf $(@D) && mkdir -p $(@D) && git archive $* | tar -x -C $(@D)
 	$(Q)MAKEFLAGS= CC='$(CC) $(CPPFLAGS) $(PC_CFLAGS)' CFLAGS=-O0 make -s -j2 -C $(@D) V=1 SAN= LTO= WARN= \
-	  LIBS='$(BASE_LIBS) $(LUA_LIBS) -lm $(LDLIBS)' \
+	  LIBS='$(BASE_LIBS) $(LUA_LIBS) $(ZLIB_LIBS) -lm $(LDLIBS)' \
 	  $(addprefix build/,$(RELEASE_PROGRAMS))
 	@touch $@
 
