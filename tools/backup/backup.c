@@ -1,14 +1,14 @@
 /* `clockwise backup`: copies a serving cluster or a stopped node into a directory, or into an archive of recovery points.
  * It also checks and lists either. */
 #include "base/rand.h"
-#include "tools/backup/archiver.h"
-#include "tools/backup/backup_objects.h"
-#include "tools/backup/backup_rows.h"
-#include "tools/backup/backup_users.h"
-#include "tools/backup/data_dir.h"
-#include "tools/backup/point_time.h"
-#include "tools/backup/recovery.h"
-#include "tools/backup/scripts.h"
+#include "tools/backup/archive/archiver.h"
+#include "tools/backup/cluster/backup_users.h"
+#include "tools/backup/cluster/scripts.h"
+#include "tools/backup/format/point_time.h"
+#include "tools/backup/restore/recovery.h"
+#include "tools/backup/save/backup_objects.h"
+#include "tools/backup/save/backup_rows.h"
+#include "tools/backup/save/data_dir.h"
 
 #include <signal.h>
 #include <stdio.h>

@@ -1,4 +1,4 @@
-/* Makes a recovery point with the requests of tools/backup/row_changes.c. */
+/* Makes a recovery point with the requests of tools/backup/archive/row_changes.c. */
 #include "tests/group/archives/archives.h"
 
 #include "core/linearizable/shard/shard_client.h"

@@ -1,5 +1,5 @@
-/* The copy-on-write B-tree of a backup's index (tools/backup/index_tree.h), against an array. */
-#include "tools/backup/index_tree.h"
+/* The copy-on-write B-tree of a backup's index (tools/backup/archive/index_tree.h), against an array. */
+#include "tools/backup/archive/index_tree.h"
 
 #include "base/err.h"
 #include "base/rand.h"

@@ -1,5 +1,5 @@
-/* The times that restore --at accepts and refuses (tools/backup/point_time.h). */
-#include "tools/backup/point_time.h"
+/* The times that restore --at accepts and refuses (tools/backup/format/point_time.h). */
+#include "tools/backup/format/point_time.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,5 +1,5 @@
-/* Merging the records of a log for a recovery point (tools/backup/row_buffer.h). */
-#include "tools/backup/row_buffer.h"
+/* Merging the records of a log for a recovery point (tools/backup/archive/row_buffer.h). */
+#include "tools/backup/archive/row_buffer.h"
 
 #include "base/err.h"
 #include "base/rand.h"

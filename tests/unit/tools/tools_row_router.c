@@ -1,5 +1,5 @@
-/* Routing the records of a backup to another number of shards (tools/backup/row_router.h). */
-#include "tools/backup/row_router.h"
+/* Routing the records of a backup to another number of shards (tools/backup/restore/row_router.h). */
+#include "tools/backup/restore/row_router.h"
 
 #include "base/err.h"
 #include "core/linearizable/value/data_restore.h"

@@ -1,5 +1,5 @@
-/* The pauses of `backup --follow` (tools/backup/scan_throttle.h). */
-#include "tools/backup/scan_throttle.h"
+/* The pauses of `backup --follow` (tools/backup/archive/scan_throttle.h). */
+#include "tools/backup/archive/scan_throttle.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

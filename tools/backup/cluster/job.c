@@ -1,0 +1,420 @@
+/* Options, the connection, messages and retries of backup and restore. */
+#include "tools/backup/cluster/job.h"
+
+#include "base/clock.h"
+#include "base/err.h"
+#include "base/log.h"
+#include "base/number.h"
+#include "base/table.h"
+#include "base/text.h"
+
+#include <inttypes.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <time.h>
+
+#define INTERFACE  1 /* of CW.BACKUP and CW.RESTORE */
+#define TIMEOUT_MS 60000
+#define PAUSE_NS   200000000
+
+int job_option(struct job *job, int val, const char *argument)
+{
+    if (val == JOB_RATE && !subcommand_parse_bytes(argument, &job->throttle.per_second))
+        return subcommand_usage(job->name, "--rate needs bytes per second, such as 20mb");
+    if (val == JOB_RETRY_FOR && !subcommand_parse_duration(argument, &job->retry_for_us))
+        return subcommand_usage(job->name, "--retry-for needs a duration such as 90s or 5m");
+    job->quiet |= val == JOB_QUIET;
+    job->verify |= val == JOB_VERIFY;
+    job->allow_partial |= val == JOB_ALLOW_PARTIAL;
+    job->replace |= val == JOB_REPLACE;
+    return 0;
+}
+
+/* Messages. */
+
+__attribute__((format(printf, 3, 0))) static void print(struct job *job, const char *prefix,
+                                                        const char *format, va_list arguments)
+{
+    progress_clear(&job->progress);
+    fprintf(stderr, "clockwise: %s", prefix);
+    vfprintf(stderr, format, arguments);
+    fputc('\n', stderr);
+}
+
+bool job_fail(struct job *job, const char *format, ...)
+{
+    va_list arguments;
+
+    va_start(arguments, format);
+    print(job, "", format, arguments);
+    va_end(arguments);
+    return false;
+}
+
+void job_warn(struct job *job, const char *format, ...)
+{
+    va_list arguments;
+
+    va_start(arguments, format);
+    print(job, "warning: ", format, arguments);
+    va_end(arguments);
+}
+
+bool job_archive_ok(struct job *job, bool ok)
+{
+    return ok || job_fail(job, "%s", job->archive.why);
+}
+
+void job_note_round_trip(uint64_t *least_us, uint64_t sent_us)
+{
+    uint64_t us = clock_mono_us() - sent_us;
+
+    if (*least_us == 0 || us < *least_us)
+        *least_us = us;
+}
+
+size_t job_window_bytes(const struct job *job, uint64_t round_trip_us)
+{
+    uint64_t rate = job->throttle.per_second;
+
+    if (rate == 0 || rate > JOB_DEFAULT_RATE)
+        rate = JOB_DEFAULT_RATE;
+    return min_u64(rate * round_trip_us / 1000000, JOB_WINDOW_MOST);
+}
+
+bool job_unexpected_reply(struct job *job)
+{
+    return job_fail(job, "%s sent an unexpected reply; use the clockwise tool of its version",
+                    job->node.address);
+}
+
+/* The connection. */
+
+static bool fail_to_connect(struct job *job, const struct pipeline *p)
+{
+    job->status = STATUS_UNREACHABLE;
+    return job_fail(job, "%s: %s%s", p->address, p->client.why, pipeline_tls_advice(p, job->conf));
+}
+
+bool job_open(struct job *job, struct pipeline *p)
+{
+    if (pipeline_open(p, job->conf) != 0)
+        return fail_to_connect(job, p);
+    p->client.timeout_ms = TIMEOUT_MS;
+    p->max_reply = LIMIT_FRAME;
+    return true;
+}
+
+void job_note_error(struct job *job, const struct reply *reply)
+{
+    snprintf(job->error, sizeof job->error, "%.*s", (int)reply->text.len,
+             (const char *)reply->text.data);
+}
+
+bool job_lost_connection(struct job *job, const struct pipeline *p)
+{
+    return job_fail(job, "lost the connection to %s: %s", p->address, p->client.why);
+}
+
+bool job_read(struct job *job, struct pipeline *p, const struct reply **reply)
+{
+    if (pipeline_read(p, reply) != 0)
+        return job_lost_connection(job, p);
+    if ((*reply)->type == REPLY_ERROR)
+        job_note_error(job, *reply);
+    return true;
+}
+
+static void request_info(struct job *job)
+{
+    pipeline_command(&job->node, 2, (struct slice[]){slice_str("CW.BACKUP"), slice_str("INFO")});
+}
+
+/* A node of a release without shards does not send the numbers. */
+static bool take_shards(struct job *job, const struct reply *info)
+{
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
+        int64_t shards = reply_at(reply_at(info, 6), database)->number;
+
+        if (shards < 0 || shards > LIMIT_SHARDS || (shards & (shards - 1)) != 0)
+            return job_unexpected_reply(job);
+        job->shard_bits[database] = shards > 0 ? (uint8_t)__builtin_ctz((uint32_t)shards) : 0;
+    }
+    return true;
+}
+
+/* A node of an earlier release does not send the names. */
+static bool take_dcs(struct job *job, const struct reply *names)
+{
+    if (names->number > LIMIT_DATACENTERS)
+        return job_unexpected_reply(job);
+    job->dcs = names->number > 1 ? (uint32_t)names->number : 1;
+    for (uint32_t dc = 0; dc < names->number; dc++) {
+        struct slice name = reply_at(names, dc)->text;
+
+        snprintf(job->dc_names[dc], LIMIT_NAME, "%.*s", (int)name.len, (const char *)name.data);
+    }
+    return true;
+}
+
+bool job_refresh_shards(struct job *job)
+{
+    const struct reply *info;
+
+    request_info(job);
+    if (pipeline_read(&job->node, &info) != 0)
+        return job_lost_connection(job, &job->node);
+    return info->type == REPLY_ERROR || take_shards(job, info);
+}
+
+bool job_read_time(struct job *job, uint64_t *now_ms)
+{
+    const struct reply *info;
+
+    do {
+        request_info(job);
+        if (!job_read(job, &job->node, &info))
+            return false;
+    } while (info->type == REPLY_ERROR && job_retry(job, job->node.address));
+    *now_ms = (uint64_t)reply_at(info, 5)->number;
+    return info->type != REPLY_ERROR;
+}
+
+void job_begin_command(struct job *job, const char *name, uint32_t database, uint32_t shard,
+                       size_t more)
+{
+    bool sharded = job->shard_bits[database] > 0;
+
+    pipeline_begin(&job->node, (sharded ? 5 : 3) + more);
+    pipeline_text(&job->node, name);
+    pipeline_text(&job->node, "DATABASE");
+    pipeline_number(&job->node, database);
+    if (sharded) {
+        pipeline_text(&job->node, "SHARD");
+        pipeline_number(&job->node, shard);
+    }
+}
+
+bool job_connect(struct job *job, const struct resp_client_conf *conf)
+{
+    const struct reply *info;
+
+    job->conf = conf;
+    if (!job_open(job, &job->node))
+        return false;
+    do {
+        request_info(job);
+        if (pipeline_read(&job->node, &info) != 0)
+            return fail_to_connect(job, &job->node);
+        if (info->type == REPLY_ERROR)
+            job_note_error(job, info);
+        if (reply_is_error(info, "ERR unknown command"))
+            return job_fail(job, "%s is not a Clockwise node, or its version has no %s",
+                            job->node.address, job->name);
+        if (reply_is_error(info, "NOAUTH") || reply_is_error(info, "NOPERM"))
+            job->status = STATUS_UNREACHABLE;
+        if (info->type == REPLY_ERROR && !job_retry(job, job->node.address))
+            return false;
+    } while (info->type == REPLY_ERROR);
+    int64_t partitions = reply_at(info, 2)->number, databases = reply_at(info, 3)->number;
+    struct slice cluster = reply_at(info, 1)->text;
+
+    if (reply_at(info, 0)->number != INTERFACE || partitions < ARCHIVE_PARTS ||
+        partitions > LIMIT_SLOTS || databases < 1 || databases > LIMIT_DATABASES ||
+        cluster.len == 0)
+        return job_unexpected_reply(job);
+    snprintf(job->cluster, sizeof job->cluster, "%.*s", (int)cluster.len,
+             (const char *)cluster.data);
+    job->partitions = (uint32_t)partitions;
+    job->databases = (uint32_t)databases;
+    job->db0_linearizable = reply_at(info, 4)->number != 0;
+    job->started_ms = (uint64_t)reply_at(info, 5)->number;
+    job->has_catalog = reply_at(info, 7)->number != 0;
+    job->protocol = (uint8_t)reply_at(info, 9)->number;
+    job->cluster_id = (uint64_t)reply_at(info, 10)->number;
+    job->failing_since_us = 0;
+    return take_shards(job, info) && take_dcs(job, reply_at(info, 8));
+}
+
+/* Retries. */
+
+bool job_error_is_transient(const struct job *job)
+{
+    static const char *const prefixes[] = {"TRYAGAIN ", "CLUSTERDOWN ", "TIMEOUT ", "UNKNOWN ",
+                                           "NOQUORUM ", "BUSY ",        "CORRUPT "};
+
+    for (size_t i = 0; i < sizeof prefixes / sizeof *prefixes; i++)
+        if (strncmp(job->error, prefixes[i], strlen(prefixes[i])) == 0)
+            return true;
+    return false;
+}
+
+bool job_may_retry(struct job *job)
+{
+    uint64_t now_us = clock_mono_us();
+
+    if (job->failing_since_us == 0)
+        job->failing_since_us = now_us;
+    if (now_us - job->failing_since_us >= job->retry_for_us)
+        return false;
+    nanosleep(&(struct timespec){.tv_nsec = PAUSE_NS}, NULL);
+    return true;
+}
+
+bool job_retry(struct job *job, const char *subject)
+{
+    bool transient = job_error_is_transient(job);
+    bool advise = transient && strstr(job->error, "clockwise ") == NULL;
+
+    return (transient && job_may_retry(job)) ||
+           job_fail(job, "%s: %s%s", subject, job->error, advise ? "; run clockwise health" : "");
+}
+
+void job_advance(struct job *job, uint64_t bytes)
+{
+    job->failing_since_us = 0;
+    progress_show(&job->progress);
+    throttle_charge(&job->throttle, bytes);
+}
+
+/* The backup as a whole. */
+
+bool job_verify_file(struct job *job, const struct archive_file *file)
+{
+    struct archive_stream stream;
+    struct slice records;
+    bool ok = archive_read_begin(&stream, &job->archive, file);
+
+    while (ok && (ok = archive_read(&stream, &records)) && records.len > 0) {
+        job->progress.done = job->progress.bytes += records.len;
+        progress_show(&job->progress);
+    }
+    job->progress.keys += file->is_change ? 0 : file->keys;
+    archive_stream_close(&stream);
+    return ok;
+}
+
+bool job_note_missing(struct job *job, const char *format, ...)
+{
+    char line[256 + LIMIT_PARTITIONS * sizeof ", 1023"];
+
+    FORMAT_ARGUMENTS(line, sizeof line, format);
+    job->archive.partial = true;
+    return buf_printf(&job->archive.missing, "%s\n", line) == 0 || job_fail(job, "out of memory");
+}
+
+bool job_note_parts(struct job *job, uint32_t database, const char *noun, const bool *lacking,
+                    uint32_t count)
+{
+    char list[LIMIT_PARTITIONS * sizeof ", 1023"];
+    uint32_t held = 0;
+    size_t len = 0;
+
+    for (uint32_t i = 0; i < count && len < sizeof list; i++) {
+        if (!lacking[i])
+            held++;
+        else if (i == 0 || !lacking[i - 1])
+            len += (size_t)snprintf(list + len, sizeof list - len, "%s%u", len > 0 ? ", " : "", i);
+        else if (i + 1 == count || !lacking[i + 1])
+            len += (size_t)snprintf(list + len, sizeof list - len, "-%u", i);
+    }
+    return held == count ||
+           job_note_missing(job,
+                            "it holds %u of the %u %s of database %u; missing or incomplete: %s",
+                            held, count, noun, database, list);
+}
+
+bool job_skip_damage(struct job *job, const char *subject, int err)
+{
+    if (err != -ERR_CORRUPT && err != -ERR_FORMAT && err != -ERR_IO)
+        return job_fail(job, "cannot read %s: %s", subject, err_text(err));
+    if (job->allow_partial)
+        return job_note_missing(job, "a file of %s was damaged", subject);
+    return job_fail(job, "a file of %s is damaged: pass --allow-partial to copy the rest", subject);
+}
+
+/* The linearizable ones among the databases that a partial backup lacks. */
+static uint32_t left_out(const struct archive *a)
+{
+    return a->db0_linearizable ? a->lacking : a->lacking & ~1u;
+}
+
+void job_warn_partial(struct job *job)
+{
+    const struct archive *a = &job->archive;
+    uint32_t databases = left_out(a);
+    char list[sizeof "databases" + LIMIT_DATABASES * sizeof ", 15"];
+    size_t len = (size_t)snprintf(list, sizeof list, "database%s",
+                                  (databases & (databases - 1)) != 0 ? "s" : "");
+
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
+        if (databases & 1u << database)
+            len += (size_t)snprintf(list + len, sizeof list - len, "%s %u",
+                                    databases & ((1u << database) - 1) ? "," : "", database);
+    if (databases != 0 && a->lacking_inferred)
+        job_warn(job,
+                 "this backup is partial: it has no data of %s, and does not record which were "
+                 "left out and which were never written",
+                 list);
+    else if (databases != 0)
+        job_warn(job, "this backup is partial: it lacks %s", list);
+    if (databases != a->lacking)
+        job_warn(job, "this backup is partial: database 0 may lack acknowledged writes");
+    else if (a->partial && databases == 0 && buf_len(&a->missing) == 0)
+        job_warn(job, "this backup is partial: it may lack acknowledged writes");
+    for (struct slice rest = buf_slice(&a->missing); rest.len > 0;) {
+        struct slice line = text_take_until(&rest, '\n');
+
+        job_warn(job, "this backup is partial: %.*s", (int)line.len, (const char *)line.data);
+    }
+}
+
+bool job_verify_files(struct job *job)
+{
+    bool ok = true;
+
+    progress_start(&job->progress, "verify", job->quiet);
+    job->progress.total = archive_bytes(&job->archive);
+    for (uint32_t i = 0; i < job->archive.count; i++)
+        ok &= job_archive_ok(job, job_verify_file(job, &job->archive.files[i]));
+    progress_clear(&job->progress);
+    job_warn_partial(job);
+    return ok;
+}
+
+void job_summary(struct job *job, const char *verb)
+{
+    const struct archive *a = &job->archive;
+    char count[TABLE_NUMBER], bytes[TABLE_NUMBER], when[32] = "";
+    time_t started = (time_t)(a->started_ms / 1000);
+    uint64_t total = 0;
+    struct tm tm;
+
+    progress_clear(&job->progress);
+    if (job->quiet)
+        return;
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
+        if (job->only != 0 && !(job->only & 1u << database))
+            continue;
+        const struct archive_totals totals = archive_totals(a, database);
+        uint64_t keys = totals.keys, revision = totals.revision;
+
+        total += keys;
+        if (left_out(a) & 1u << database)
+            printf("database %u: left out%s\n", database,
+                   a->lacking_inferred ? ", or never written" : "");
+        else if (totals.shards > 1)
+            printf("database %u: %s keys from %u shards\n", database, number_count(count, keys),
+                   totals.shards);
+        else if (revision > 0)
+            printf("database %u: %s keys as of revision %" PRIu64 "\n", database,
+                   number_count(count, keys), revision);
+        else if (database == 0)
+            printf("database 0: %s keys\n", number_count(count, keys));
+    }
+    if (gmtime_r(&started, &tm) != NULL)
+        strftime(when, sizeof when, "%F %T UTC", &tm);
+    printf("%s %s keys (%s) in %.1f s: %s, cluster %s, %s\n", verb, number_count(count, total),
+           number_bytes(bytes, archive_bytes(a)), progress_seconds(&job->progress), a->path,
+           a->cluster, when);
+}

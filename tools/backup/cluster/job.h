@@ -1,0 +1,164 @@
+/* What `clockwise backup` and `clockwise restore` share: options, the connection, messages and retries.
+ * A function that returns false has printed the reason. */
+#ifndef CLOCKWISE_TOOLS_BACKUP_CLUSTER_JOB_H
+#define CLOCKWISE_TOOLS_BACKUP_CLUSTER_JOB_H
+
+#include "tools/backup/format/backup_files.h"
+#include "tools/lib_pipeline.h"
+#include "tools/lib_progress.h"
+#include "tools/lib_subcommand.h"
+
+/* This key exists in an available database 0 while a restore is unfinished. */
+#define JOB_MARKER "clockwise:restore-in-progress"
+#define JOB_MARKER_FOUND                                                                           \
+    "a restore of this cluster is unfinished. If it has stopped, run clockwise restore again, or " \
+    "delete the key " JOB_MARKER " to keep the data as it is"
+
+#define JOB_DEFAULT_RATE (100u << 20)
+#define JOB_WINDOW_MOST  ((size_t)8 << 20)
+
+enum job_option {
+    JOB_RATE = SUBCOMMAND_OPTION,
+    JOB_RETRY_FOR,
+    JOB_QUIET,
+    JOB_VERIFY,
+    JOB_DATA_DIR,
+    JOB_ALLOW_PARTIAL,
+    JOB_REPLACE,
+    JOB_SKIP_USERS,
+    JOB_USERS_ONLY,
+    JOB_REPLACE_USERS,
+    JOB_INCREMENTAL,
+    JOB_FOLLOW,
+    JOB_EVERY,
+    JOB_KEEP,
+    JOB_NEW_BASE,
+    JOB_LIST,
+    JOB_AT,
+    JOB_DB,
+    JOB_INTO
+};
+
+struct job {
+    const char *name; /* of the subcommand */
+    uint64_t retry_for_us;
+    bool quiet, verify, allow_partial, replace;
+    uint32_t only; /* a bit for each database of --db; 0: all */
+    struct throttle throttle;
+    _Atomic uint64_t interval_us; /* of --follow, for scan_throttle.h; 0 after a signal */
+    struct progress progress;
+    struct archive archive;
+
+    const struct resp_client_conf *conf;
+    struct pipeline node;
+    int status; /* the exit status after a failure */
+
+    /* The cluster. */
+    char cluster[LIMIT_NAME];
+    uint64_t cluster_id; /* tells clusters of one name apart; 0: unknown */
+    uint32_t partitions, databases;
+    bool db0_linearizable;
+    bool has_catalog; /* its scripts belong to no database */
+    uint8_t protocol; /* that all members speak; 0 if the node is too old to say */
+    uint8_t shard_bits[LIMIT_DATABASES];
+    uint64_t started_ms; /* by the node's clock */
+    uint32_t dcs;        /* the node's own data centre is number 0 */
+    char dc_names[LIMIT_DATACENTERS][LIMIT_NAME];
+    uint32_t skipped_dcs; /* a bit for each that --allow-partial has excused */
+
+    uint32_t
+        flushed_scripts; /* a bit for each database of the backup whose rows of scripts are void */
+
+    uint64_t failing_since_us; /* 0: the last step has succeeded */
+    char error[512];           /* the last error reply */
+};
+
+#define JOB_INIT(subcommand)                                                                       \
+    {                                                                                              \
+        .name = (subcommand), .retry_for_us = 20000000,                                            \
+        .throttle = {.per_second = JOB_DEFAULT_RATE}, .archive = {.dir = -1},                      \
+        .status = STATUS_FAILED                                                                    \
+    }
+
+#define JOB_OPTIONS_HELP                                                                           \
+    "  --rate BYTES         bytes of backup files per second (default 100mb; 0: no limit)\n"       \
+    "  --retry-for TIME     how long to wait for unavailable nodes (default 20s)\n"                \
+    "  --quiet              print only warnings and errors\n"
+
+/* As struct subcommand's `option`. */
+int job_option(struct job *job, int val, const char *argument);
+
+/* Print a line on standard error. The first returns false. */
+bool job_fail(struct job *job, const char *format, ...) __attribute__((format(printf, 2, 3)));
+void job_warn(struct job *job, const char *format, ...) __attribute__((format(printf, 2, 3)));
+
+/* Returns `ok`, and prints job->archive.why unless it is true. */
+bool job_archive_ok(struct job *job, bool ok);
+
+/* Open job->node, and ask for the cluster's properties. */
+bool job_connect(struct job *job, const struct resp_client_conf *conf);
+
+/* Ask for job->shard_bits again. An error reply leaves them and job->error as they are. */
+bool job_refresh_shards(struct job *job);
+
+/* Ask for the time of the node's clock. */
+bool job_read_time(struct job *job, uint64_t *now_ms);
+
+/* Queue "NAME DATABASE n" on job->node, and "SHARD s" if the database has shards. `more` words must follow. */
+void job_begin_command(struct job *job, const char *name, uint32_t database, uint32_t shard,
+                       size_t more);
+
+/* Open another connection. Close it in either case. */
+bool job_open(struct job *job, struct pipeline *p);
+
+/* Read a reply. False if the connection has failed. An error reply is copied to job->error. */
+bool job_read(struct job *job, struct pipeline *p, const struct reply **reply);
+
+/* The two halves of job_read(), for a caller that reads by itself. The second returns false. */
+void job_note_error(struct job *job, const struct reply *reply);
+bool job_lost_connection(struct job *job, const struct pipeline *p);
+
+/* Can the cause of job->error pass by itself? */
+bool job_error_is_transient(const struct job *job);
+
+/* Pause before another attempt. Returns false, and prints nothing, once attempts have failed for --retry-for. */
+bool job_may_retry(struct job *job);
+
+/* Both of these. If the answer is no, it prints job->error after `subject`. */
+bool job_retry(struct job *job, const char *subject);
+
+/* Report that a step has succeeded, which has moved this many bytes. It may sleep for the rate limit. */
+void job_advance(struct job *job, uint64_t bytes);
+
+/* A request that was sent at `sent_us` has its reply. *least_us keeps the shortest round trip, and is 0 at first. */
+void job_note_round_trip(uint64_t *least_us, uint64_t sent_us);
+
+/* The bytes to keep in flight, at most JOB_WINDOW_MOST. More would only queue in front of the clients' requests. */
+size_t job_window_bytes(const struct job *job, uint64_t round_trip_us);
+
+bool job_unexpected_reply(struct job *job);
+
+/* Make job->archive partial, and record a line that says why. */
+bool job_note_missing(struct job *job, const char *format, ...)
+    __attribute__((format(printf, 2, 3)));
+
+/* The same for those of a database's `count` partitions or shards that are lacking, if any is. */
+bool job_note_parts(struct job *job, uint32_t database, const char *noun, const bool *lacking,
+                    uint32_t count);
+
+/* Reading files has failed with this error. Damage is only recorded with --allow-partial, and all else is a failure. */
+bool job_skip_damage(struct job *job, const char *subject, int err);
+
+/* If job->archive is partial, warn and say what it lacks. */
+void job_warn_partial(struct job *job);
+
+/* Read a file of job->archive. It prints nothing: pass the result to job_archive_ok(). */
+bool job_verify_file(struct job *job, const struct archive_file *file);
+
+/* Check all files of job->archive, and warn if it is partial. */
+bool job_verify_files(struct job *job);
+
+/* Print a line for each database of job->archive, and one with the totals that starts with `verb`. */
+void job_summary(struct job *job, const char *verb);
+
+#endif

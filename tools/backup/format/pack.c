@@ -1,0 +1,286 @@
+/* Compresses data files into packs, and reads them back. See pack.h. */
+#include "tools/backup/format/pack.h"
+
+#include "base/compress.h"
+#include "base/hash.h"
+#include "base/number.h"
+#include "base/varint.h"
+
+#include <fnmatch.h>
+#include <inttypes.h>
+#include <stdio.h>
+
+#define FRAME_HEAD     8
+#define FRAME_BYTES    ((size_t)256 << 10)
+#define PACK_BYTES     ((size_t)16 << 20)
+#define SHARED_BYTES   ((size_t)256 << 10) /* of one database in pack 0 */
+#define BUFFERED_BYTES ((size_t)256 << 20) /* of all files that are being written */
+
+static const char *name_pack(uint64_t point, uint64_t point_id, uint64_t pack,
+                             char name[STORAGE_NAME])
+{
+    snprintf(name, STORAGE_NAME, "%010" PRIu64 "-%016" PRIx64 "-%010" PRIx64 ".pack", point,
+             point_id, pack);
+    return name;
+}
+
+uint64_t pack_point_of(const char *name)
+{
+    return fnmatch("[0-9]*-*-*.pack", name, 0) == 0 ? strtoull(name, NULL, 10) : 0;
+}
+
+static bool out_of_memory(struct pack_set *set)
+{
+    return storage_fail(set->storage, "", "", "out of memory");
+}
+
+bool pack_add_extent(struct pack_extents *extents, struct pack_extent extent)
+{
+    if (extents->count == extents->capacity && !ARRAY_GROW(extents->items, extents->capacity, 16))
+        return false;
+    extents->items[extents->count++] = extent;
+    return true;
+}
+
+void pack_set_free(struct pack_set *set)
+{
+    free(set->extents.items);
+    buf_free(&set->shared);
+    buf_free(&set->overflow);
+    *set = (struct pack_set){0};
+}
+
+void pack_stream_free(struct pack_stream *s)
+{
+    buf_free(&s->plain);
+    buf_free(&s->frames);
+    free(s->written.items);
+    *s = (struct pack_stream){0};
+}
+
+uint64_t pack_stored_bytes(const struct pack_set *set, const struct pack_location *location)
+{
+    uint64_t bytes = 0;
+
+    for (size_t i = 0; i < location->count; i++)
+        bytes += set->extents.items[location->first + i].bytes;
+    return bytes;
+}
+
+/* Frames. */
+
+bool pack_compress(struct slice plain, struct buf *frames)
+{
+    while (plain.len > 0) {
+        size_t len = min_u64(plain.len, FRAME_BYTES);
+        uint8_t *head = buf_reserve(frames, FRAME_HEAD + len);
+
+        if (head == NULL)
+            return false;
+        size_t stored = compress_encode(slice_of(plain.data, len), head + FRAME_HEAD, len - 1);
+
+        if (stored == 0) {
+            memcpy(head + FRAME_HEAD, plain.data, len);
+            stored = len;
+        }
+        store_le32(store_le32(head, (uint32_t)len), (uint32_t)stored);
+        buf_filled(frames, FRAME_HEAD + stored);
+        slice_skip(&plain, len);
+    }
+    return true;
+}
+
+bool pack_decompress(struct buf *frames, struct buf *plain)
+{
+    if (buf_len(frames) < FRAME_HEAD)
+        return false;
+    const uint8_t *head = buf_head(frames);
+    size_t len = load_le32(head), stored = load_le32(head + 4);
+
+    if (len == 0 || len > FRAME_BYTES || stored > buf_len(frames) - FRAME_HEAD)
+        return false;
+    uint8_t *to = buf_reserve(plain, len);
+
+    if (to == NULL)
+        return false;
+    if (stored == len)
+        memcpy(to, head + FRAME_HEAD, len);
+    else if (compress_decode(slice_of(head + FRAME_HEAD, stored), to, len) != 0)
+        return false;
+    buf_filled(plain, len);
+    buf_consume(frames, FRAME_HEAD + stored);
+    return true;
+}
+
+/* Writing. */
+
+static bool put_pack(struct pack_set *set, uint64_t pack, struct buf *content)
+{
+    char name[STORAGE_NAME];
+    bool ok = storage_put(set->storage, PACK_FOLDER,
+                          name_pack(set->point, set->point_id, pack, name), buf_slice(content));
+
+    buf_clear(content);
+    return ok;
+}
+
+/* For a pack of several files. Their extents learn its size only now. */
+static bool seal_pack(struct pack_set *set, uint64_t pack, struct buf *content)
+{
+    if (buf_len(content) == 0)
+        return true;
+    for (size_t i = 0; i < set->extents.count; i++)
+        if (set->extents.items[i].pack == pack)
+            set->extents.items[i].pack_bytes = buf_len(content);
+    return put_pack(set, pack, content);
+}
+
+static struct pack_extent extent_of(const struct pack_stream *s, uint64_t pack, uint64_t offset)
+{
+    size_t len = buf_len(&s->frames);
+
+    return (struct pack_extent){pack, len, offset, len, hash64(buf_head(&s->frames), len)};
+}
+
+static bool end_frame(struct pack_set *set, struct pack_stream *s)
+{
+    bool ok = pack_compress(buf_slice(&s->plain), &s->frames);
+
+    buf_clear(&s->plain);
+    return ok || out_of_memory(set);
+}
+
+bool pack_write(struct pack_set *set, struct pack_stream *s, uint32_t part, uint32_t parts,
+                struct slice bytes)
+{
+    size_t most = min_u64(BUFFERED_BYTES / parts, PACK_BYTES) - FRAME_BYTES - FRAME_HEAD;
+
+    while (bytes.len > 0) {
+        size_t len = min_u64(bytes.len, FRAME_BYTES - buf_len(&s->plain));
+
+        if (buf_append(&s->plain, bytes.data, len) != 0)
+            return out_of_memory(set);
+        slice_skip(&bytes, len);
+        if (buf_len(&s->plain) == FRAME_BYTES && !end_frame(set, s))
+            return false;
+        if (buf_len(&s->frames) < most)
+            continue;
+        /* The packs of one file are neighbours in a listing, so they are fetched together. */
+        uint64_t pack = (uint64_t)part << 32 | ++set->packs;
+
+        if (!pack_add_extent(&s->written, extent_of(s, pack, 0)))
+            return out_of_memory(set);
+        if (!put_pack(set, pack, &s->frames))
+            return false;
+    }
+    return true;
+}
+
+static bool place_last_extent(struct pack_set *set, struct pack_stream *s)
+{
+    size_t len = buf_len(&s->frames);
+    bool is_shared = buf_len(&set->shared) - set->shared_before + len <= SHARED_BYTES;
+    struct buf *content = is_shared ? &set->shared : &set->overflow;
+
+    if (!is_shared && buf_len(content) + len > PACK_BYTES &&
+        !seal_pack(set, set->overflow_pack, content))
+        return false;
+    if (!is_shared && buf_len(content) == 0)
+        set->overflow_pack = ++set->packs;
+    struct pack_extent extent = extent_of(s, is_shared ? 0 : set->overflow_pack, buf_len(content));
+
+    return (pack_add_extent(&s->written, extent) &&
+            buf_append(content, buf_head(&s->frames), len) == 0) ||
+           out_of_memory(set);
+}
+
+bool pack_end_file(struct pack_set *set, struct pack_stream *s, struct pack_location *location)
+{
+    if (!end_frame(set, s) || (buf_len(&s->frames) > 0 && !place_last_extent(set, s)))
+        return false;
+    *location =
+        (struct pack_location){set->point, set->point_id, set->extents.count, s->written.count};
+    for (size_t i = 0; i < s->written.count; i++)
+        if (!pack_add_extent(&set->extents, s->written.items[i]))
+            return out_of_memory(set);
+    pack_stream_free(s);
+    return true;
+}
+
+bool pack_end_database(struct pack_set *set)
+{
+    set->shared_before = buf_len(&set->shared);
+    return seal_pack(set, set->overflow_pack, &set->overflow);
+}
+
+bool pack_end_point(struct pack_set *set)
+{
+    return pack_end_database(set) && seal_pack(set, 0, &set->shared);
+}
+
+/* Reading. */
+
+static struct storage_file *find_pack(struct pack_set *set, const struct pack_location *location,
+                                      const struct pack_extent *extent)
+{
+    char name[STORAGE_NAME];
+    struct storage_file *file = storage_find(
+        set->folder, name_pack(location->point, location->point_id, extent->pack, name));
+
+    if (file == NULL)
+        storage_fail(set->storage, PACK_FOLDER, name, "the file is missing");
+    else if (file->bytes != extent->pack_bytes)
+        storage_fail(set->storage, PACK_FOLDER, name,
+                     "the file is %s: it has %" PRIu64 " bytes instead of %" PRIu64,
+                     file->bytes < extent->pack_bytes ? "truncated" : "too long", file->bytes,
+                     extent->pack_bytes);
+    else
+        return file;
+    return NULL;
+}
+
+bool pack_want(struct pack_set *set, const struct pack_location *location)
+{
+    for (size_t i = 0; i < location->count; i++) {
+        struct storage_file *file =
+            find_pack(set, location, &set->extents.items[location->first + i]);
+
+        if (file == NULL)
+            return false;
+        file->wanted = true;
+    }
+    return true;
+}
+
+static bool read_extent(struct pack_set *set, struct pack_stream *s,
+                        const struct pack_location *location)
+{
+    const struct pack_extent *extent = &set->extents.items[location->first + s->next_extent++];
+    struct storage_file *file = find_pack(set, location, extent);
+
+    if (file == NULL || !storage_read(set->folder, file, extent->offset, extent->bytes, &s->frames))
+        return false;
+    return hash64(buf_head(&s->frames), extent->bytes) == extent->checksum ||
+           storage_fail(set->storage, PACK_FOLDER, file->name,
+                        "wrong checksum: the file is damaged");
+}
+
+bool pack_read(struct pack_set *set, struct pack_stream *s, const struct pack_location *location,
+               uint8_t *to, size_t len)
+{
+    while (len > 0) {
+        if (buf_len(&s->frames) == 0 && s->next_extent < location->count &&
+            !read_extent(set, s, location))
+            return false;
+        if (buf_len(&s->plain) == 0 && !pack_decompress(&s->frames, &s->plain))
+            return storage_fail(set->storage, PACK_FOLDER, "",
+                                "cannot decompress a file of point %" PRIu64, location->point);
+        size_t n = min_u64(len, buf_len(&s->plain));
+
+        memcpy(to, buf_head(&s->plain), n);
+        buf_consume(&s->plain, n);
+        to += n;
+        len -= n;
+    }
+    return true;
+}

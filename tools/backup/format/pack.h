@@ -1,0 +1,85 @@
+/* Keeps the data files of recovery points in compressed packs (docs/internals/archive.md).
+ *
+ * A data file has the same bytes as in a backup. It is compressed in frames, and stored as one or more extents. A large
+ * file fills packs of its own, and small ones share a pack, so a usual point costs one upload. A function that returns
+ * false has set the storage's `why`. */
+#ifndef CLOCKWISE_TOOLS_BACKUP_FORMAT_PACK_H
+#define CLOCKWISE_TOOLS_BACKUP_FORMAT_PACK_H
+
+#include "tools/backup/format/storage.h"
+
+#define PACK_FOLDER "packs"
+
+struct pack_extent {
+    uint64_t pack, pack_bytes; /* its number within the point, and its size */
+    uint64_t offset, bytes, checksum;
+};
+
+struct pack_extents {
+    struct pack_extent *items;
+    size_t count, capacity;
+};
+
+/* Where a data file is. */
+struct pack_location {
+    uint64_t point, point_id;
+    size_t first, count; /* in the extents of the set */
+};
+
+/* The packs of one point that is being written, or of all points for reading. */
+struct pack_set {
+    struct storage *storage;
+    struct storage_folder *folder; /* for reading */
+    struct pack_extents extents;
+
+    /* For writing. */
+    uint64_t point, point_id;
+    uint64_t packs;       /* numbers given out */
+    struct buf shared;    /* pack 0, with a little of each database */
+    size_t shared_before; /* its length when the current database began */
+    struct buf overflow;  /* the other small extents of the current database */
+    uint64_t overflow_pack;
+};
+
+/* One data file. All zero is the start. */
+struct pack_stream {
+    struct buf plain, frames;
+    struct pack_extents written;
+    size_t next_extent; /* to read */
+};
+
+bool pack_add_extent(struct pack_extents *extents, struct pack_extent extent);
+void pack_set_free(struct pack_set *set);
+void pack_stream_free(struct pack_stream *s);
+
+/* Append to a file. It is number `part` of `parts` that are written side by side, and share a bound on memory. */
+bool pack_write(struct pack_set *set, struct pack_stream *s, uint32_t part, uint32_t parts,
+                struct slice bytes);
+bool pack_end_file(struct pack_set *set, struct pack_stream *s, struct pack_location *location);
+
+/* Databases get new bases at different times, so they share no large pack. */
+bool pack_end_database(struct pack_set *set);
+
+/* After this, all files that have ended are durable. */
+bool pack_end_point(struct pack_set *set);
+
+/* Check that a file's packs are listed with the right sizes, and mark them as wanted. */
+bool pack_want(struct pack_set *set, const struct pack_location *location);
+
+/* Read the next `len` bytes of a file. */
+bool pack_read(struct pack_set *set, struct pack_stream *s, const struct pack_location *location,
+               uint8_t *to, size_t len);
+
+/* The compressed size of a file. */
+uint64_t pack_stored_bytes(const struct pack_set *set, const struct pack_location *location);
+
+/* The number of the point that has written a pack, or 0 if this is not the name of a pack. */
+uint64_t pack_point_of(const char *name);
+
+/* Append the frames for these bytes. False without memory. */
+bool pack_compress(struct slice plain, struct buf *frames);
+
+/* Remove the first frame, and append its bytes. False if it is malformed, or without memory. */
+bool pack_decompress(struct buf *frames, struct buf *plain);
+
+#endif

@@ -1,0 +1,470 @@
+/* `clockwise restore`: checks a backup and the cluster, and then loads the one into the other.
+ *
+ * From its first write to its last, a restore leaves its run in the cluster: in the marker key, or in a
+ * database that is loading. That is how a repetition recognizes its own data. */
+#include "tools/backup/restore/restore.h"
+
+#include "base/rand.h"
+#include "tools/backup/cluster/backup_users.h"
+#include "tools/backup/cluster/key_scan.h"
+#include "tools/backup/cluster/scripts.h"
+#include "tools/backup/cluster/watermark.h"
+#include "tools/backup/format/point_time.h"
+#include "tools/backup/restore/recovery.h"
+#include "tools/backup/restore/restore_users.h"
+
+#include <stdio.h>
+
+#define NO_DATABASE     LIMIT_DATABASES
+#define RUN_BACKUP_BITS INT64_C(0x7fffffff00000000)
+
+static struct job job = JOB_INIT("restore");
+static struct restore_users users = {.job = &job};
+static struct recovery recovery = {.job = &job};
+static bool users_only;
+static const char *at_time;
+static uint32_t into = NO_DATABASE;
+
+struct plan {
+    int64_t run, marker;
+    struct restore_status status[LIMIT_DATABASES];
+    struct restore_source sources[LIMIT_DATABASES];
+};
+
+static uint32_t first_linearizable(void)
+{
+    return !job.db0_linearizable;
+}
+
+/* Does the restore concern this database of the cluster? */
+static bool is_target(uint32_t database)
+{
+    return into != NO_DATABASE ? database == into : job.only == 0 || job.only & 1u << database;
+}
+
+static uint32_t target_of(uint32_t database)
+{
+    return into != NO_DATABASE ? into : database;
+}
+
+static bool restores_objects(void)
+{
+    return !job.db0_linearizable && is_target(0);
+}
+
+/* Another point, or another choice of databases, is another restore. */
+static int64_t backup_bits(void)
+{
+    uint64_t choice = job.only != 0 ? hash64_seed(&job.only, sizeof job.only, into) : 0;
+
+    return (int64_t)(job.archive.id ^ job.archive.point_id ^ choice) & RUN_BACKUP_BITS;
+}
+
+static const char *mode_name(bool linearizable)
+{
+    return linearizable ? "linearizable" : "available";
+}
+
+/* For a database that --db names. */
+static bool check_choice(uint32_t database)
+{
+    const struct archive *a = &job.archive;
+    uint32_t target = target_of(database);
+    bool linearizable = database > 0 || a->db0_linearizable;
+
+    if (database >= a->databases)
+        return job_fail(&job, "the backup has no database %u: its cluster had databases = %u",
+                        database, a->databases);
+    if (linearizable && a->lacking & 1u << database && archive_totals(a, database).shards == 0)
+        return job_fail(&job, "the backup is partial, and lacks database %u", database);
+    if (target >= job.databases)
+        return job_fail(&job, "the cluster has no database %u: it has databases = %u", target,
+                        job.databases);
+    if (linearizable != (target >= first_linearizable()))
+        return job_fail(&job,
+                        "database %u of the backup is %s, but database %u of the cluster is %s. "
+                        "Restore it into a database of its kind%s",
+                        database, mode_name(linearizable), target, mode_name(!linearizable),
+                        linearizable ? "" : ", such as database 0 of a spare node");
+    return true;
+}
+
+/* Databases without keys need no counterpart. */
+static bool check_counterpart(uint32_t database)
+{
+    const struct archive *a = &job.archive;
+
+    if (archive_totals(a, database).keys == 0)
+        return true;
+    if (database >= job.databases)
+        return job_fail(&job,
+                        "the backup has keys in database %u, but the cluster has databases = %u. "
+                        "Bootstrap a cluster with databases = %u",
+                        database, job.databases, a->databases);
+    if (database == 0 && a->db0_linearizable != job.db0_linearizable)
+        return job_fail(&job,
+                        "the backup needs db0_mode = %s, but the cluster has db0_mode = %s. "
+                        "Bootstrap a cluster with the mode of the backup",
+                        mode_name(a->db0_linearizable), mode_name(job.db0_linearizable));
+    return true;
+}
+
+static bool match_databases(struct plan *plan)
+{
+    const struct archive *a = &job.archive;
+
+    /* The catalog came with the same protocol version. */
+    if (a->has_field_expiry && !job.has_catalog)
+        return job_fail(&job, "the backup has hash fields with TTLs, which need protocol 7 on "
+                              "every member: finish the upgrade");
+    if (a->has_large_collections && restores_objects() && job.protocol < PROTOCOL_PAGED_COLLECTIONS)
+        return job_fail(&job,
+                        "the backup has large collections in database 0, which need protocol %d on "
+                        "every member: finish the upgrade",
+                        PROTOCOL_PAGED_COLLECTIONS);
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
+        plan->sources[database] = (struct restore_source){.database = database};
+        if (job.only == 0 ? !check_counterpart(database)
+                          : job.only & 1u << database && !check_choice(database))
+            return false;
+    }
+    for (uint32_t i = 0; i < a->count; i++) {
+        const struct archive_file *f = &a->files[i];
+        struct restore_source *source = &plan->sources[target_of(f->database)];
+
+        if (f->kind == ARCHIVE_ROWS && source->count++ == 0) {
+            source->files = f;
+            source->totals = archive_totals(a, f->database);
+        }
+    }
+    return true;
+}
+
+/* Continue an unfinished run of this backup, unless --replace is new. */
+static void adopt_run(struct plan *plan, int64_t run)
+{
+    if (run != 0 && plan->run == 0 && (run & RUN_BACKUP_BITS) == backup_bits() &&
+        (run & RESTORE_RUN_REPLACES || !job.replace))
+        plan->run = run;
+}
+
+static bool refuse_data(uint32_t database, bool unfinished)
+{
+    const char *state = unfinished ? "holds an unfinished restore of another backup" : "has keys";
+
+    if (job.only != 0)
+        return job_fail(
+            &job, "database %u is not empty: it %s. Pass --replace to delete its keys first%s",
+            database, state,
+            database >= first_linearizable() ? ", or choose an empty database with --into" : "");
+    return job_fail(
+        &job,
+        "the cluster is not empty: database %u %s. Restore into an empty cluster, or "
+        "pass --replace to delete all keys of all databases first. --db restores a single database",
+        database, state);
+}
+
+/* Data is refused without --replace. */
+static bool check_empty(const struct plan *plan, bool *empty)
+{
+    bool exist = false;
+
+    *empty = false;
+    for (uint32_t database = first_linearizable(); database < job.databases; database++) {
+        const struct restore_status *status = &plan->status[database];
+        bool unfinished = restore_rows_count(status, 0, DATA_RESTORE_LOADING) > 0;
+
+        if (status->keys > 0 || unfinished)
+            return job.replace || refuse_data(database, unfinished);
+    }
+    if (restores_objects() && !restore_objects_exist(&job, &exist))
+        return false;
+    *empty = !exist;
+    return !exist || job.replace || refuse_data(0, plan->marker != 0);
+}
+
+/* Writes nothing. */
+static bool make_plan(struct plan *plan)
+{
+    if (!match_databases(plan) || !key_scan_probe_dcs(&job) ||
+        (restores_objects() && !restore_objects_run(&job, &plan->marker)))
+        return false;
+    adopt_run(plan, plan->marker);
+    for (uint32_t database = first_linearizable(); database < job.databases; database++) {
+        struct restore_status *status = &plan->status[database];
+
+        if (is_target(database) && !restore_rows_status(&job, database, status))
+            return false;
+        for (uint32_t i = 0; i < status->shards; i++)
+            if (status->shard[i].phase == DATA_RESTORE_LOADING)
+                adopt_run(plan, status->shard[i].run);
+    }
+    if (plan->run != 0)
+        return true;
+    bool empty;
+
+    if (!check_empty(plan, &empty))
+        return false;
+    plan->run = backup_bits() | (int64_t)((uint32_t)rand_id() << 2) |
+                (job.replace ? RESTORE_RUN_REPLACES : 0) |
+                (job.replace && empty ? 0 : RESTORE_RUN_ORDINARY);
+    return true;
+}
+
+/* Fails if an option has asked for users that cannot be restored. Writes nothing. */
+static bool check_users(bool had_keys, bool has_catalog)
+{
+    bool required = users_only || users.deletes_others;
+
+    if (users.skip == RESTORE_USERS_UNWANTED)
+        return true;
+    backup_users_warn(&job);
+    if (job.archive.users.count == 0)
+        users.skip = RESTORE_USERS_ABSENT;
+    else if (!has_catalog)
+        users.skip = RESTORE_USERS_NO_CATALOG;
+    else if (had_keys && !required)
+        users.skip = RESTORE_USERS_IN_SERVICE;
+    if (!restore_users_check(&users))
+        return false;
+    if (!required || users.skip == RESTORE_USERS_NOT_SKIPPED)
+        return true;
+    return job_fail(&job, "cannot restore the users: %s",
+                    users.skip == RESTORE_USERS_ABSENT ? "the backup has none"
+                    : users.skip == RESTORE_USERS_DENIED
+                        ? "log in as a user with +acl|setuser"
+                        : "finish the cluster's upgrade to release 0.3.0 first");
+}
+
+static bool needs_loading(const struct plan *plan, uint32_t database)
+{
+    const struct restore_status *status = &plan->status[database];
+
+    if (!is_target(database) ||
+        restore_rows_count(status, plan->run, DATA_RESTORE_COMMITTED) == status->shards)
+        return false;
+    return plan->sources[database].count > 0 ||
+           (plan->run & RESTORE_RUN_REPLACES &&
+            (status->keys > 0 || restore_rows_count(status, 0, DATA_RESTORE_LOADING) > 0));
+}
+
+static void warn_of_lost_shards(const struct plan *plan)
+{
+    for (uint32_t database = first_linearizable(); database < job.databases; database++) {
+        uint32_t shards = plan->sources[database].totals.shards;
+
+        if (shards > 1 && plan->status[database].shards == 1)
+            job_warn(&job,
+                     "database %u has %u shards in the backup, and is restored without shards. To "
+                     "get them back, run clockwise database shard %u %u afterwards",
+                     plan->sources[database].files->database, shards, database, shards);
+    }
+}
+
+/* The main connection is idle while database 0 loads, so client_idle or a proxy may have closed it. */
+static bool reconnect(void)
+{
+    pipeline_close(&job.node);
+    return job_open(&job, &job.node);
+}
+
+/* Replication carries the keys to the other data centres. */
+static bool await_dcs(void)
+{
+    uint32_t confirmed;
+
+    if (!restores_objects())
+        return key_scan_probe_dcs(&job);
+    if (!watermark_await(&job, WATERMARK_OUTBOUND, job.retry_for_us, &confirmed) ||
+        !key_scan_probe_dcs(&job))
+        return false;
+    for (uint32_t dc = 1; dc < job.dcs; dc++)
+        if (!(confirmed & 1u << dc))
+            job_warn(&job,
+                     "data centre %s may not have received all of database 0 yet: check clockwise "
+                     "cluster status",
+                     job.dc_names[dc]);
+    return true;
+}
+
+static bool carry_out(const struct plan *plan)
+{
+    bool available = restores_objects();
+
+    warn_of_lost_shards(plan);
+    if (available && !restore_objects_mark(&job, plan->run))
+        return false;
+    /* Close all databases first, so that no client takes a lock or a job in one that only looks empty. */
+    for (uint32_t database = first_linearizable(); database < job.databases; database++)
+        if (needs_loading(plan, database) &&
+            !restore_rows_begin(&job, plan->run, &plan->sources[database]))
+            return false;
+    if (available && plan->run & RESTORE_RUN_REPLACES && !restore_objects_delete(&job))
+        return false;
+    progress_start(&job.progress, "restore", job.quiet);
+    job.progress.total = archive_bytes(&job.archive);
+    if (available && !(restore_objects_load(&job) && reconnect()))
+        return false;
+    if (!scripts_load(&job))
+        return false;
+    for (uint32_t database = first_linearizable(); database < job.databases; database++)
+        if (needs_loading(plan, database) &&
+            !restore_rows_load(&job, plan->run, &plan->sources[database]))
+            return false;
+    return scripts_commit(&job) && await_dcs();
+}
+
+static bool finish_users(bool others_restored)
+{
+    bool ok = others_restored && restore_users_apply_own(&users);
+
+    if (ok)
+        restore_users_report(&users);
+    else
+        restore_users_advise_retry(&users);
+    return ok;
+}
+
+static bool fail_unfinished(void)
+{
+    char time[POINT_TIME_TEXT];
+
+    if (job.archive.packs == NULL)
+        return job_fail(&job, "the restore is unfinished: run the same command again");
+    return job_fail(&job, "the restore is unfinished: run the same command again, with --at %s",
+                    point_time_format(job.archive.started_ms, time));
+}
+
+/* The users come last, because every connection for the data logs in with the operator's password. */
+static bool restore_all(const struct subcommand_call *call)
+{
+    static struct plan plan;
+    uint32_t chains = job.only != 0 ? job.only | 1u << POINT_SCRIPTS : POINT_ALL_CHAINS;
+
+    if (!recovery_select(&recovery, at_time, chains) || !job_connect(&job, &call->node) ||
+        !make_plan(&plan) ||
+        !check_users(plan.run & RESTORE_RUN_REPLACES && plan.run & RESTORE_RUN_ORDINARY,
+                     job.has_catalog))
+        return job_fail(&job, "nothing was written");
+    bool loaded = carry_out(&plan);
+    bool others_restored = loaded && restore_users_apply_others(&users);
+
+    /* The data is complete even if the users have failed. */
+    if (!loaded || (restores_objects() && !restore_objects_mark(&job, 0)))
+        return fail_unfinished();
+    bool ok = finish_users(others_restored);
+
+    if (ok)
+        job_summary(&job, "restored");
+    else
+        job_warn(&job, "the data is restored, and need not be loaded again");
+    if (ok && into != NO_DATABASE && !job.quiet)
+        printf("the keys are in database %u\n", into);
+    return ok;
+}
+
+/* This needs neither the data files nor the rights to CW.BACKUP and CW.RESTORE. */
+static bool restore_only_users(const struct subcommand_call *call)
+{
+    if (!recovery_select(&recovery, at_time, 1u << POINT_USERS))
+        return job_fail(&job, "nothing was written");
+    job.conf = &call->node;
+    if (!job_open(&job, &job.node) || !check_users(false, true))
+        return job_fail(&job, "nothing was written");
+    return finish_users(restore_users_apply_others(&users));
+}
+
+static int run(const struct subcommand_call *call)
+{
+    if (call->count != 1)
+        return subcommand_usage(
+            job.name, "restore needs one directory%s",
+            at_time != NULL && call->count > 1 ? ". Put a time with spaces in quotes" : "");
+    if (users.skip == RESTORE_USERS_UNWANTED && (users_only || users.deletes_others))
+        return subcommand_usage(job.name, "--skip-users excludes --users-only and --replace-users");
+    if (users_only && job.replace)
+        return subcommand_usage(job.name, "--users-only deletes no keys, and takes no --replace. "
+                                          "--replace-users deletes users");
+    if (into != NO_DATABASE && __builtin_popcount(job.only) != 1)
+        return subcommand_usage(job.name, "--into needs exactly one --db");
+    if (job.only != 0 && (users_only || users.deletes_others))
+        return subcommand_usage(
+            job.name, "--db restores no users, and excludes --users-only and --replace-users");
+    if (job.only != 0)
+        users.skip = RESTORE_USERS_UNWANTED;
+    recovery.path = call->args[0];
+    bool ok = users_only ? restore_only_users(call) : restore_all(call);
+
+    restore_users_close(&users);
+    if (job.conf != NULL)
+        pipeline_close(&job.node);
+    archive_close(&job.archive);
+    recovery_close(&recovery);
+    return ok ? STATUS_OK : job.status;
+}
+
+static int option(int val, const char *argument)
+{
+    uint64_t database = 0;
+
+    if ((val == JOB_DB || val == JOB_INTO) &&
+        !subcommand_parse_number(argument, 0, LIMIT_DATABASES - 1, &database))
+        return subcommand_usage(job.name, "%s needs a database's number from 0 to %d",
+                                val == JOB_DB ? "--db" : "--into", LIMIT_DATABASES - 1);
+    if (val == JOB_DB)
+        job.only |= 1u << database;
+    if (val == JOB_INTO)
+        into = (uint32_t)database;
+    if (val == JOB_AT)
+        at_time = argument;
+    if (val == JOB_SKIP_USERS)
+        users.skip = RESTORE_USERS_UNWANTED;
+    users_only |= val == JOB_USERS_ONLY;
+    users.deletes_others |= val == JOB_REPLACE_USERS;
+    return job_option(&job, val, argument);
+}
+
+static const struct option options[] = {{"replace", no_argument, NULL, JOB_REPLACE},
+                                        {"at", required_argument, NULL, JOB_AT},
+                                        {"db", required_argument, NULL, JOB_DB},
+                                        {"into", required_argument, NULL, JOB_INTO},
+                                        {"skip-users", no_argument, NULL, JOB_SKIP_USERS},
+                                        {"users-only", no_argument, NULL, JOB_USERS_ONLY},
+                                        {"replace-users", no_argument, NULL, JOB_REPLACE_USERS},
+                                        {"allow-partial", no_argument, NULL, JOB_ALLOW_PARTIAL},
+                                        {"rate", required_argument, NULL, JOB_RATE},
+                                        {"retry-for", required_argument, NULL, JOB_RETRY_FOR},
+                                        {"quiet", no_argument, NULL, JOB_QUIET},
+                                        {0}};
+
+const struct subcommand subcommand_restore = {
+    .name = "restore",
+    .help =
+        "usage: clockwise [CONNECTION OPTIONS] restore [OPTIONS] DIR|ARCHIVE\n"
+        "\n"
+        "Check the backup in DIR, then load it into an empty cluster of any size and partition\n"
+        "count. After an interruption, run the same command again. Before it writes, it names the\n"
+        "databases that a partial backup lacks. Each database keeps the number of shards that it "
+        "has\n"
+        "in the cluster, which clockwise database shard can raise before or afterwards.\n"
+        "\n"
+        "The users come last, if you may run ACL SETUSER and the cluster had no keys. Your own\n"
+        "login keeps working. The restore says what it leaves out, and how to finish.\n"
+        "\n"
+        "  --at TIME            take the last recovery point not after TIME (default: the "
+        "newest):\n"
+        "                       2027-03-14T09:30:00Z, '2027-03-14 09:30', 'today 09:30', '10m "
+        "ago'\n"
+        "  --db N               restore only database N, while the others serve; may be repeated.\n"
+        "                       --replace then deletes only its keys\n"
+        "  --into M             put that database into database M, which must be of its kind\n"
+        "  --skip-users         leave the cluster's users as they are\n"
+        "  --users-only         restore only the users, also in a cluster with keys\n"
+        "  --replace-users      restore the users in any case, and DELETE those not in the backup\n"
+        "  --allow-partial      go on without an unreachable data centre, which keeps its keys\n"
+        "  --replace            accept a cluster with data, and DELETE all its keys "
+        "first\n" JOB_OPTIONS_HELP "\n"
+        "Exit status: 0 done, 1 failed, 2 cannot connect or log in, 64 wrong usage.\n",
+    .options = options,
+    .option = option,
+    .run = run};

@@ -1,0 +1,64 @@
+/* The parts of `clockwise restore`. A function that returns false has printed the reason. */
+#ifndef CLOCKWISE_TOOLS_BACKUP_RESTORE_RESTORE_H
+#define CLOCKWISE_TOOLS_BACKUP_RESTORE_RESTORE_H
+
+#include "core/linearizable/value/data_restore.h"
+#include "tools/backup/cluster/job.h"
+
+/* A run is one restore with all its repetitions. The cluster stores its number, which has bits of the
+ * backup's ID, random bits, and this flag. */
+#define RESTORE_RUN_REPLACES 1
+
+/* Every run has this flag, except one that replaces and has found the cluster without keys. */
+#define RESTORE_RUN_ORDINARY 2
+
+/* restore_objects.c: an available database 0. */
+
+/* The run in the marker key, or 0. */
+bool restore_objects_run(struct job *job, int64_t *run);
+
+/* Write the marker key, or delete it if `run` is 0. */
+bool restore_objects_mark(struct job *job, int64_t run);
+
+bool restore_objects_exist(struct job *job, bool *exist);
+
+/* Delete all keys but the marker. */
+bool restore_objects_delete(struct job *job);
+
+bool restore_objects_load(struct job *job);
+
+/* restore_rows.c: a linearizable database. */
+
+/* What a backup holds of a linearizable database. */
+struct restore_source {
+    uint32_t database;                /* in the cluster */
+    const struct archive_file *files; /* in the order to apply them */
+    uint32_t count;                   /* 0 if the backup lacks the database */
+    struct archive_totals totals;
+};
+
+/* Of all shards of a database in the cluster. */
+struct restore_status {
+    int64_t keys;
+    uint32_t shards;
+    struct restore_shard_status {
+        int64_t run;
+        enum data_restore_phase phase;
+    } shard[LIMIT_SHARDS];
+};
+
+bool restore_rows_status(struct job *job, uint32_t database, struct restore_status *status);
+
+/* How many shards are in this phase of this run, or of any if `run` is 0. */
+uint32_t restore_rows_count(const struct restore_status *status, int64_t run,
+                            enum data_restore_phase phase);
+
+/* Both of these leave out the shards that this run has opened already. */
+
+/* Empty the database and close it to clients. */
+bool restore_rows_begin(struct job *job, int64_t run, const struct restore_source *source);
+
+/* Load the files and open the database. */
+bool restore_rows_load(struct job *job, int64_t run, const struct restore_source *source);
+
+#endif

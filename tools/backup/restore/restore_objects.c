@@ -1,0 +1,347 @@
+/* Restores an available database 0. Writing a key twice has the effect of writing it once
+ * (core/object/object_backup.h), so a block with a failed write is simply sent again. */
+#include "tools/backup/restore/restore.h"
+
+#include "base/err.h"
+#include "base/number.h"
+#include "core/object/hlc.h"
+#include "core/object/object_backup.h"
+#include "tools/backup/cluster/key_scan.h"
+#include "tools/backup/restore/restore_members.h"
+
+#include <stdio.h>
+
+#define SUBJECT "database 0"
+
+/* A block holds neighbouring keys, which one worker coordinates. So several files are sent at once. The files of one
+ * part use one lane, which keeps their order. */
+#define LANES 4
+
+/* The small blocks of recovery points are sent together, up to this size. */
+#define BATCH_BYTES ((size_t)64 << 10)
+
+#define PART_BYTES LIMIT_VALUE
+
+static void begin_command(struct pipeline *p, const char *verb, struct slice key, size_t more)
+{
+    pipeline_begin(p, 3 + more);
+    pipeline_text(p, "CW.RESTORE");
+    pipeline_text(p, verb);
+    pipeline_word(p, key);
+}
+
+/* The marker. */
+
+static bool call_marker(struct job *job, const char *verb, int64_t run, const struct reply **reply)
+{
+    do {
+        begin_command(&job->node, verb, slice_str(JOB_MARKER), run != 0 ? 3 : 0);
+        if (run != 0) {
+            pipeline_number(&job->node, 0);
+            pipeline_number(&job->node, 0);
+            pipeline_number(&job->node, run);
+        }
+        if (!job_read(job, &job->node, reply) ||
+            ((*reply)->type == REPLY_ERROR && !job_retry(job, SUBJECT)))
+            return false;
+    } while ((*reply)->type == REPLY_ERROR);
+    job->failing_since_us = 0;
+    return true;
+}
+
+bool restore_objects_run(struct job *job, int64_t *run)
+{
+    const struct reply *reply;
+
+    if (!call_marker(job, "GET", 0, &reply))
+        return false;
+    if (reply->type != REPLY_STRING || !number_parse_int64(reply->text, run))
+        *run = 0;
+    return true;
+}
+
+bool restore_objects_mark(struct job *job, int64_t run)
+{
+    const struct reply *reply;
+
+    return call_marker(job, run != 0 ? "PUT" : "DEL", run, &reply);
+}
+
+/* Existing keys. */
+
+static bool note_key(void *exist, const struct object *object)
+{
+    (void)object;
+    *(bool *)exist = true;
+    return false;
+}
+
+bool restore_objects_exist(struct job *job, bool *exist)
+{
+    *exist = false;
+    return key_scan_all(job, note_key, exist) || *exist;
+}
+
+struct deleter {
+    struct job *job;
+    struct pipeline node;
+    char error[sizeof((struct job *)NULL)->error]; /* of a delete in this pass */
+    bool must_check;
+};
+
+static bool await_delete(struct deleter *d)
+{
+    const struct reply *reply;
+
+    if (!job_read(d->job, &d->node, &reply))
+        return false;
+    if (reply->type == REPLY_ERROR)
+        memcpy(d->error, d->job->error, sizeof d->error);
+    else
+        d->job->progress.keys++;
+    progress_show(&d->job->progress);
+    return true;
+}
+
+static bool predates_restore(const struct job *job, const struct object *object)
+{
+    size_t cursor = 0;
+
+    for (struct sibling s; object_next(object, &cursor, &s);)
+        if (sibling_is_live(&s, job->started_ms) && hlc_ms(s.time) <= job->started_ms)
+            return true;
+    return false;
+}
+
+static bool delete_key(void *arg, const struct object *object)
+{
+    struct deleter *d = arg;
+
+    while (pipeline_full(&d->node))
+        if (!await_delete(d))
+            return false;
+    if (slice_equal(object->key, slice_str(JOB_MARKER)))
+        return true;
+    begin_command(&d->node, "DEL", object->key, 0);
+    /* A delete covers only the versions that have reached this data centre, so another pass must find the key gone. */
+    d->must_check |= d->job->dcs > 1 && predates_restore(d->job, object);
+    return true;
+}
+
+bool restore_objects_delete(struct job *job)
+{
+    struct deleter d = {.job = job};
+    uint64_t failing_since_us = 0;
+    bool ok = job_open(job, &d.node);
+
+    progress_start(&job->progress, "delete", job->quiet);
+    for (bool first = true; ok; first = false) {
+        d.error[0] = '\0';
+        d.must_check = false;
+        ok = key_scan_all(job, delete_key, &d);
+        while (ok && d.node.pending > 0)
+            ok = await_delete(&d);
+        if (!ok || (d.error[0] == '\0' && !d.must_check))
+            break;
+        if (d.error[0] == '\0' && first)
+            continue;
+        if (d.error[0] == '\0')
+            snprintf(d.error, sizeof d.error,
+                     "TRYAGAIN another data centre has keys that have not arrived here, and so "
+                     "cannot be deleted yet");
+        /* A scan that succeeds does not mean that the deletes will. */
+        memcpy(job->error, d.error, sizeof d.error);
+        job->failing_since_us = failing_since_us;
+        ok = job_retry(job, SUBJECT);
+        failing_since_us = job->failing_since_us;
+    }
+    progress_clear(&job->progress);
+    pipeline_close(&d.node);
+    return ok;
+}
+
+/* Loading. */
+
+struct lane {
+    struct pipeline node;
+    struct archive_stream stream;
+    uint32_t next_file;
+    bool reading; /* the stream has not ended */
+    struct buf batch;
+    struct slice records; /* the blocks in flight; empty if the lane has no file */
+    uint64_t keys;
+    bool failed;               /* a write of this block */
+    uint64_t failing_since_us; /* other lanes may advance meanwhile */
+};
+
+struct loader {
+    struct job *job;
+    struct lane lanes[LANES];
+    struct restore_members members;
+};
+
+static bool is_expired(const struct job *job, struct slice siblings)
+{
+    for (struct object_backup_sibling s; object_backup_take(&siblings, &s);)
+        if (s.kind != OBJECT_BACKUP_DELETED && (s.expiry_ms == 0 || s.expiry_ms > job->started_ms))
+            return false;
+    return true;
+}
+
+/* Send as many of the siblings as fit into one command, and remove them. */
+static void send_part(struct pipeline *p, struct slice key, int64_t part, struct slice *siblings)
+{
+    struct object_backup_sibling s;
+    struct slice rest = *siblings;
+    size_t count = 0;
+
+    while (object_backup_take(&rest, &s) && (count == 0 || siblings->len - rest.len <= PART_BYTES))
+        count++;
+    begin_command(p, "PUT", key, 1 + 2 * count);
+    pipeline_number(p, part);
+    for (; count > 0 && object_backup_take(siblings, &s); count--) {
+        pipeline_number(p, s.kind == OBJECT_BACKUP_DELETED      ? -1
+                           : s.kind == OBJECT_BACKUP_COLLECTION ? -2
+                                                                : (int64_t)s.expiry_ms);
+        pipeline_word(p, s.value);
+    }
+}
+
+static void send_block(struct loader *l, struct lane *lane)
+{
+    struct slice rest = lane->records;
+
+    lane->keys = 0;
+    lane->failed = false;
+    for (struct archive_object object; archive_take_object(&rest, &object);) {
+        if (object.type == ARCHIVE_TYPE_MEMBERS) {
+            lane->keys += restore_members_send(&l->members, &lane->node, &object);
+            continue;
+        }
+        lane->keys++;
+        if (object.type == ARCHIVE_TYPE_DELETED || is_expired(l->job, object.body)) {
+            /* An earlier file may have the key. */
+            if (lane->stream.file.is_change)
+                begin_command(&lane->node, "DEL", object.key, 0);
+            continue;
+        }
+        /* In an archive, a later record of the key would not end it as a large collection. */
+        if (l->job->protocol >= PROTOCOL_PAGED_COLLECTIONS && l->job->archive.packs == NULL &&
+            restore_members_send_inline(&l->members, &lane->node, &object))
+            continue;
+        for (int64_t part = 0; object.body.len > 0; part++)
+            send_part(&lane->node, object.key, part, &object.body);
+    }
+    pipeline_push(&lane->node);
+}
+
+/* Read the lane's next blocks, from its next files if the current one has ended. */
+static bool read_block(struct loader *l, struct lane *lane)
+{
+    struct archive *a = &l->job->archive;
+    struct slice block;
+
+    buf_clear(&lane->batch);
+    while (buf_len(&lane->batch) < BATCH_BYTES && (lane->reading || lane->next_file < a->count)) {
+        if (!lane->reading) {
+            const struct archive_file *file = &a->files[lane->next_file++];
+
+            if (file->kind != ARCHIVE_OBJECTS || lane != &l->lanes[file->part % LANES])
+                continue;
+            archive_stream_close(&lane->stream);
+            if (!archive_read_begin(&lane->stream, a, file))
+                return false;
+        }
+        if (!archive_read(&lane->stream, &block))
+            return false;
+        lane->reading = block.len > 0;
+        if (block.len >= BATCH_BYTES && buf_len(&lane->batch) == 0) {
+            lane->records = block;
+            return true;
+        }
+        if (lane->reading && buf_append(&lane->batch, block.data, block.len) != 0)
+            return archive_fail(a, NULL, "out of memory");
+    }
+    lane->records = buf_slice(&lane->batch);
+    return true;
+}
+
+/* All replies for the lane's block have come. */
+static bool end_block(struct loader *l, struct lane *lane)
+{
+    struct job *job = l->job;
+
+    if (lane->failed) {
+        job->failing_since_us = lane->failing_since_us;
+        if (!job_retry(job, SUBJECT))
+            return false;
+        lane->failing_since_us = job->failing_since_us;
+    } else {
+        job->progress.keys += lane->keys;
+        job->progress.done = job->progress.bytes += lane->records.len;
+        lane->failing_since_us = 0;
+        job_advance(job, lane->records.len);
+        if (!job_archive_ok(job, read_block(l, lane)))
+            return false;
+    }
+    send_block(l, lane);
+    return true;
+}
+
+/* Take the replies that have come, without waiting. */
+static bool serve_lane(struct loader *l, struct lane *lane)
+{
+    const struct reply *reply;
+
+    while (lane->node.pending > 0) {
+        int rc = pipeline_try_read(&lane->node, &reply);
+
+        if (rc == -ERR_AGAIN)
+            return true;
+        if (rc != 0)
+            return job_lost_connection(l->job, &lane->node);
+        if (reply->type != REPLY_ERROR)
+            continue;
+        lane->failed = true;
+        job_note_error(l->job, reply);
+        if (!job_error_is_transient(l->job))
+            return job_retry(l->job, SUBJECT);
+    }
+    do {
+        if (!end_block(l, lane))
+            return false;
+    } while (lane->node.pending == 0 && lane->records.len > 0);
+    return true;
+}
+
+bool restore_objects_load(struct job *job)
+{
+    struct loader l = {.job = job};
+    struct pipeline *nodes[LANES];
+    size_t opened = 0;
+    bool ok = true;
+
+    for (size_t i = 0; i < LANES; i++) {
+        l.lanes[i].stream.fd = -1;
+        nodes[i] = &l.lanes[i].node;
+    }
+    while (ok && opened < LANES)
+        ok = job_open(job, nodes[opened++]);
+    for (bool busy = true; ok && busy;) {
+        busy = false;
+        for (size_t i = 0; ok && i < LANES; i++) {
+            ok = serve_lane(&l, &l.lanes[i]);
+            busy |= nodes[i]->pending > 0;
+        }
+        if (ok && busy)
+            pipeline_wait(nodes, LANES, 250);
+    }
+    for (size_t i = 0; i < opened; i++) {
+        pipeline_close(nodes[i]);
+        archive_stream_close(&l.lanes[i].stream);
+        buf_free(&l.lanes[i].batch);
+    }
+    ok = ok && restore_members_finish(&l.members, job);
+    restore_members_free(&l.members);
+    return ok;
+}

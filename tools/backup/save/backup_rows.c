@@ -1,0 +1,414 @@
+/* Copies a linearizable database with the requests of core/linearizable/copy/group_backup.c.
+ *
+ * The tool reads the shards in turn, with a round trip's worth of pages in flight. After a round in which every shard has caught up, it requests the
+ * cut, and then reads the last pages. A shard that fails starts again alone, while the others go on noting changes.
+ * An unsharded database needs no cut. */
+#include "tools/backup/save/backup_rows.h"
+
+#include "base/check.h"
+#include "base/clock.h"
+#include "base/number.h"
+#include "base/rand.h"
+#include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/data/data_row.h"
+
+#include <stdio.h>
+
+/* How often a shard starts again after it has made progress, and how often a cut may fail. */
+#define RESTARTS 10
+
+#define PAGE_BYTES     ((size_t)256 << 10) /* as the leaders usually send them */
+#define WINDOW_MOST    (JOB_WINDOW_MOST / PAGE_BYTES)
+#define SHARDS_AT_ONCE 8 /* however short the round trip is */
+
+/* While other shards still have rows to send, one that has caught up is asked for its changes this often. */
+#define POLL_US 200000
+
+enum outcome {
+    COPIED,
+    FAILED,   /* the reason has been printed */
+    REFUSED,  /* job->error has the reason */
+    RESHARDED /* the database has got more shards */
+};
+
+struct shard {
+    struct archive_stream stream;
+    int64_t page, requested; /* the next one to take, and to request */
+    uint64_t requested_us;
+    uint64_t heads;
+    bool complete; /* the file adds up to the shard's rows as of its last page */
+    unsigned restarts;
+};
+
+struct request {
+    uint32_t shard;
+    int64_t page;
+    uint64_t sent_us;
+};
+
+struct copy {
+    struct job *job;
+    const char *label;
+    uint32_t database, bits, count;
+    int64_t id, cut_id;
+    uint64_t keys_before, empty_bytes;
+    unsigned failed_cuts;
+    bool refused; /* a request has failed since the last pause */
+    bool hopeless;
+    struct shard *shards;
+    struct backup_mark *marks;          /* may be NULL */
+    struct request window[WINDOW_MOST]; /* a ring */
+    uint64_t sent, taken, round_trip_us;
+};
+
+static int64_t new_id(void)
+{
+    return (int64_t)(rand_id() >> 1);
+}
+
+uint64_t backup_rows_count_heads(struct slice records)
+{
+    struct data_effect record;
+    uint64_t heads = 0;
+
+    while (data_effects_next(&records, &record) == 0)
+        heads += record.row.key.data[0] == DATA_TABLE_HEAD;
+    return heads;
+}
+
+bool backup_rows_write(struct archive_stream *stream, struct slice records)
+{
+    struct slice rest = records, name, inline_value;
+    struct data_effect record;
+    struct data_head head;
+
+    while (!stream->archive->has_field_expiry && data_effects_next(&rest, &record) == 0)
+        stream->archive->has_field_expiry =
+            record.row.key.data[0] == DATA_TABLE_HEAD && record.kind == DATA_EFFECT_PUT &&
+            data_row_decode_head(record.row.value, &head, &name, &inline_value) == 0 &&
+            head.first_field_ms != 0;
+    return archive_write(stream, records);
+}
+
+static bool start_shard(struct copy *c, uint32_t index)
+{
+    struct shard *s = &c->shards[index];
+    struct progress *progress = &c->job->progress;
+    struct archive_file file = {ARCHIVE_ROWS, c->database, index, .shard_bits = c->bits};
+
+    progress->done -= s->heads;
+    progress->total -= s->stream.file.keys;
+    progress->keys = c->keys_before + progress->done;
+    archive_stream_close(&s->stream);
+    *s = (struct shard){.restarts = s->restarts};
+    bool ok = archive_write_begin(&s->stream, &c->job->archive, file);
+
+    c->empty_bytes = s->stream.file.bytes;
+    return job_archive_ok(c->job, ok);
+}
+
+static bool has_room(const struct copy *c)
+{
+    return c->sent - c->taken < max_u64(min_u64(c->count, SHARDS_AT_ONCE),
+                                        job_window_bytes(c->job, c->round_trip_us) / PAGE_BYTES);
+}
+
+static void request_page(struct copy *c, uint32_t index, bool last)
+{
+    struct pipeline *node = &c->job->node;
+    struct shard *s = &c->shards[index];
+
+    ASSERT(c->sent - c->taken < WINDOW_MOST);
+    s->requested_us = clock_mono_us();
+    c->window[c->sent++ % WINDOW_MOST] = (struct request){index, s->requested, s->requested_us};
+    job_begin_command(c->job, "CW.BACKUP", c->database, index,
+                      (c->count > 1 ? 4u : 2u) + (c->marks != NULL));
+    pipeline_number(node, c->id);
+    pipeline_number(node, s->requested++);
+    if (c->count > 1) {
+        pipeline_number(node, c->count);
+        if (last)
+            pipeline_text(node, "LAST");
+        else
+            pipeline_number(node, c->cut_id);
+    }
+    if (c->marks != NULL)
+        pipeline_text(node, "MARK");
+}
+
+bool backup_rows_take_mark(const struct reply *reply, struct backup_mark *mark)
+{
+    if (reply->type != REPLY_STRING || reply->text.len > sizeof mark->bytes)
+        return false;
+    mark->len = (uint8_t)reply->text.len;
+    memcpy(mark->bytes, reply->text.data, mark->len);
+    return true;
+}
+
+static bool take_page_mark(const struct reply *page, struct backup_mark *mark)
+{
+    struct slice settings = reply_at(page, 7)->text;
+
+    mark->settings_hash = hash64(settings.data, settings.len);
+    return backup_rows_take_mark(reply_at(page, 6), mark);
+}
+
+/* Note an error reply, after which something starts again for the nth time. The first hopeless one is kept. */
+static void note_refusal(struct copy *c, const struct reply *reply, unsigned nth)
+{
+    if (!c->hopeless)
+        job_note_error(c->job, reply);
+    c->refused = true;
+    c->hopeless |= nth > RESTARTS || !job_error_is_transient(c->job);
+}
+
+static bool take_refusal(struct copy *c, uint32_t index, const struct reply *reply)
+{
+    struct shard *s = &c->shards[index];
+
+    s->restarts += s->page > 0;
+    s->requested = 0;
+    note_refusal(c, reply, s->restarts);
+    if (s->page == 0)
+        return true;
+    if (!c->hopeless && c->count > 1)
+        job_warn(c->job, "shard %u of %s starts again: %s", index, c->label, c->job->error);
+    else if (!c->hopeless)
+        job_warn(c->job, "%s starts again: %s", c->label, c->job->error);
+    return start_shard(c, index);
+}
+
+static bool take_page(struct copy *c)
+{
+    struct job *job = c->job;
+    const struct request request = c->window[c->taken++ % WINDOW_MOST];
+    struct shard *s = &c->shards[request.shard];
+    struct archive_file *file = &s->stream.file;
+    const struct reply *reply;
+
+    if (pipeline_read(&job->node, &reply) != 0)
+        return job_lost_connection(job, &job->node);
+    /* It was requested behind a page that has failed, or that has ended the backup. */
+    if (request.page != s->page || (c->count == 1 && s->complete))
+        return true;
+    if (reply->type == REPLY_ERROR)
+        return take_refusal(c, request.shard, reply);
+    job_note_round_trip(&c->round_trip_us, request.sent_us);
+    struct slice records = reply_at(reply, 0)->text;
+    size_t changes = (size_t)reply_at(reply, 1)->number;
+
+    if (reply_at(reply, 0)->type != REPLY_STRING || reply->number < 6 || changes > records.len ||
+        (c->marks != NULL && !take_page_mark(reply, &c->marks[request.shard])))
+        return job_unexpected_reply(job);
+    if (!job_archive_ok(job, backup_rows_write(&s->stream, records)))
+        return false;
+    uint64_t heads =
+        backup_rows_count_heads(slice_of(records.data + changes, records.len - changes));
+
+    s->page++;
+    s->heads += heads;
+    s->complete = reply_at(reply, 2)->number != 0;
+    job->progress.total += (uint64_t)reply_at(reply, 5)->number - file->keys;
+    file->revision = (uint64_t)reply_at(reply, 3)->number;
+    file->seed = (uint64_t)reply_at(reply, 4)->number;
+    file->keys = (uint64_t)reply_at(reply, 5)->number;
+    job->progress.done += heads;
+    job->progress.keys = c->keys_before + job->progress.done;
+    job->progress.bytes += records.len;
+    progress_show(&job->progress);
+    /* The limit does not apply to changed rows, or the backup could never catch up with the clients. */
+    throttle_charge(&job->throttle, records.len - changes);
+    return true;
+}
+
+static bool all_are_complete(const struct copy *c)
+{
+    for (uint32_t i = 0; i < c->count; i++)
+        if (!c->shards[i].complete)
+            return false;
+    return true;
+}
+
+static bool take_all_pages(struct copy *c)
+{
+    while (c->taken < c->sent)
+        if (!take_page(c))
+            return false;
+    return true;
+}
+
+/* Read one page of each shard, or a last page of each that is not complete. */
+static bool read_round(struct copy *c, bool last)
+{
+    for (uint32_t i = 0; i < c->count; i++) {
+        while (!has_room(c))
+            if (!take_page(c))
+                return false;
+        if (!last || !c->shards[i].complete)
+            request_page(c, i, last);
+    }
+    return take_all_pages(c);
+}
+
+/* Read until every shard has caught up, or a request fails. */
+static bool catch_up(struct copy *c)
+{
+    for (uint32_t i = 0; !c->refused && !all_are_complete(c);) {
+        const struct shard *s = &c->shards[i];
+
+        if (!has_room(c)) {
+            if (!take_page(c))
+                return false;
+            continue;
+        }
+        if (!s->complete || clock_mono_us() >= s->requested_us + POLL_US)
+            request_page(c, i, false);
+        i = (i + 1) % c->count;
+    }
+    return take_all_pages(c);
+}
+
+void backup_rows_request_cut(struct job *job, uint32_t database, int64_t id)
+{
+    pipeline_begin(&job->node, 4);
+    pipeline_text(&job->node, "CW.BACKUP");
+    pipeline_text(&job->node, "CUT");
+    pipeline_number(&job->node, database);
+    pipeline_number(&job->node, id);
+}
+
+/* Sets c->refused unless the files are then one consistent cut. */
+static bool cut(struct copy *c)
+{
+    struct job *job = c->job;
+    const struct reply *reply;
+
+    backup_rows_request_cut(job, c->database, c->cut_id);
+    if (pipeline_read(&job->node, &reply) != 0)
+        return job_lost_connection(job, &job->node);
+    /* A late request of a failed cut must not replace a part of the next one. */
+    c->cut_id = new_id();
+    if (reply->type == REPLY_ERROR) {
+        note_refusal(c, reply, ++c->failed_cuts);
+        return true;
+    }
+    for (uint32_t i = 0; i < c->count; i++)
+        c->shards[i].complete = false;
+    while (!c->refused && !all_are_complete(c))
+        if (!read_round(c, true))
+            return false;
+    /* The other shards have stopped noting changes. */
+    for (uint32_t i = 0; c->refused && i < c->count; i++)
+        if (!start_shard(c, i))
+            return false;
+    return true;
+}
+
+static enum outcome copy_shards(struct copy *c)
+{
+    struct job *job = c->job;
+
+    for (uint32_t i = 0; i < c->count; i++)
+        if (!start_shard(c, i))
+            return FAILED;
+    for (;;) {
+        c->refused = false;
+        if (!read_round(c, false))
+            return FAILED;
+        if (!c->refused)
+            job->failing_since_us = 0;
+        bool cuts = c->count > 1 && all_are_complete(c);
+
+        if (!(cuts ? cut(c) : catch_up(c)))
+            return FAILED;
+        if (!c->refused && (cuts || c->count == 1))
+            return COPIED;
+        if (!c->refused)
+            continue;
+        if (!job_refresh_shards(job))
+            return FAILED;
+        if (job->shard_bits[c->database] != c->bits)
+            return RESHARDED;
+        if (c->hopeless || !job_may_retry(job))
+            return REFUSED;
+    }
+}
+
+/* An unsharded database that was never written has no file. */
+static bool is_unwritten(const struct copy *c)
+{
+    const struct archive_file *file = &c->shards[0].stream.file;
+
+    return c->count == 1 && file->revision == 0 && file->bytes == c->empty_bytes;
+}
+
+static enum outcome end_files(struct copy *c, enum outcome outcome)
+{
+    for (struct shard *s = c->shards; s < c->shards + c->count; s++) {
+        if (outcome == COPIED && s->stream.file.seed != c->shards[0].stream.file.seed) {
+            job_fail(c->job, "%s: its shards do not fit together; run clockwise health", c->label);
+            outcome = FAILED;
+        }
+        if (s->stream.archive != NULL && (outcome != COPIED || is_unwritten(c)))
+            archive_write_cancel(&s->stream);
+        else if (outcome == COPIED && !job_archive_ok(c->job, archive_write_end(&s->stream)))
+            outcome = FAILED;
+        archive_stream_close(&s->stream);
+    }
+    return outcome;
+}
+
+static enum outcome try_database(struct job *job, uint32_t database, struct backup_mark *marks)
+{
+    uint32_t bits = job->shard_bits[database];
+    struct copy c = {.job = job,
+                     .label = job->progress.label,
+                     .database = database,
+                     .bits = bits,
+                     .count = 1u << bits,
+                     .marks = marks,
+                     .id = new_id(),
+                     .cut_id = new_id(),
+                     .keys_before = job->progress.keys,
+                     .shards = calloc(1u << bits, sizeof *c.shards)};
+
+    ASSERT(bits <= LIMIT_SHARD_BITS);
+    if (c.shards == NULL) {
+        job_fail(job, "out of memory");
+        return FAILED;
+    }
+    for (uint32_t i = 0; i < c.count; i++)
+        c.shards[i].stream.fd = -1;
+    job->progress.done = job->progress.total = 0;
+    enum outcome outcome = end_files(&c, copy_shards(&c));
+
+    if (outcome != COPIED)
+        job->progress.keys = c.keys_before;
+    free(c.shards);
+    return outcome;
+}
+
+bool backup_rows_copy(struct job *job, uint32_t database)
+{
+    return backup_rows_copy_marked(job, database, NULL);
+}
+
+bool backup_rows_copy_marked(struct job *job, uint32_t database, struct backup_mark *marks)
+{
+    static char label[32];
+    enum outcome outcome;
+
+    snprintf(label, sizeof label, "database %u", database);
+    job->progress.label = label;
+    do
+        outcome = try_database(job, database, marks);
+    while (outcome == RESHARDED);
+    if (outcome != REFUSED)
+        return outcome == COPIED;
+    if (!job->allow_partial)
+        return job_fail(job, "%s: %s", label, job->error);
+    job_warn(job, "%s is left out: %s", label, job->error);
+    job->archive.partial = true;
+    job->archive.lacking |= 1u << database;
+    return true;
+}
