@@ -4,7 +4,7 @@
 
 #include "gossipd/health/admin_health.h"
 
-/* Add a finding for each archive. Call it last: tools/move/evidence.c concludes from a verdict that begins with such a finding
+/* Add a finding for each archive. Call it last: tools/move/copy/evidence.c concludes from a verdict that begins with such a finding
  * that the replicas are in sync. */
 void archive_health_check(struct health *h);
 

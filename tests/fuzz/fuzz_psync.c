@@ -1,7 +1,7 @@
 /* Fuzz target: what a primary sends to its replica, and the stored position of an import. */
 #include "base/err.h"
 #include "core/command/command_keys.h"
-#include "tools/move/psync.h"
+#include "tools/move/format/psync.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -1,7 +1,7 @@
 /* Fuzz target: an RDB file, which may be gzipped, and an append-only file or its manifest.
  * Every record of a file that has passed the check must be readable afterwards. */
-#include "tools/move/aof.h"
-#include "tools/move/psync.h"
+#include "tools/move/format/aof.h"
+#include "tools/move/format/psync.h"
 
 #include <stdio.h>
 #include <sys/mman.h>

@@ -6,9 +6,9 @@
 #include "base/rand.h"
 #include "base/table.h"
 #include "tools/lib_subcommand.h"
-#include "tools/move/evidence.h"
-#include "tools/move/mirror.h"
-#include "tools/move/slots.h"
+#include "tools/move/copy/evidence.h"
+#include "tools/move/copy/slots.h"
+#include "tools/move/export/mirror.h"
 
 #include <stdio.h>
 #include <unistd.h>

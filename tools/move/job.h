@@ -2,9 +2,9 @@
 #ifndef CLOCKWISE_TOOLS_MOVE_JOB_H
 #define CLOCKWISE_TOOLS_MOVE_JOB_H
 
-#include "tools/move/follow.h"
-#include "tools/move/rdb_output.h"
-#include "tools/move/url.h"
+#include "tools/move/copy/rdb_output.h"
+#include "tools/move/import/follow.h"
+#include "tools/move/server/url.h"
 
 struct job {
     /* From the command line. */

@@ -1,6 +1,6 @@
 /* The replication stream of Redis, and the stored position of an import. */
 #include "base/err.h"
-#include "tools/move/psync.h"
+#include "tools/move/format/psync.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,5 +1,5 @@
-/* Staging names of import and export (tools/move/same_shard.h). */
-#include "tools/move/same_shard.h"
+/* Staging names of import and export (tools/move/copy/same_shard.h). */
+#include "tools/move/copy/same_shard.h"
 
 #include "core/linearizable/data/data_row.h"
 #include "core/ring/position.h"

@@ -1,5 +1,5 @@
 /* The URLs of import and export. */
-#include "tools/move/url.h"
+#include "tools/move/server/url.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
