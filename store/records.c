@@ -21,7 +21,7 @@ enum {
 
 int engine_read_failed(struct store *s, struct vnode *v, int err)
 {
-    if (err == -ERR_VERSION || err == -ERR_INVAL)
+    if (err == -ERR_INVAL)
         err = -ERR_CORRUPT; /* LMDB met what it never wrote */
     if (err != -ERR_CORRUPT || v->ruined)
         return err;

@@ -349,7 +349,10 @@ void flush_work(struct vnode *v, const struct flush_conf *conf)
     err = write_all(&f);
     if (err == 0 || err == -ERR_DISKFULL)
         err = end_job(&f, err);
-    if (err == -ERR_VERSION || err == -ERR_INVAL || err == -ERR_FORMAT)
+    if (err == -ERR_VERSION)
+        check_panic("vnode %" PRIu32 ": a later release has written to its file; run that release",
+                    v->partition);
+    if (err == -ERR_INVAL || err == -ERR_FORMAT)
         err = -ERR_CORRUPT; /* LMDB met what it never wrote */
     if (err != 0 && err != -ERR_DISKFULL && err != -ERR_CORRUPT)
         check_panic("vnode %" PRIu32 ": flush failed: %s; check the disk", v->partition,

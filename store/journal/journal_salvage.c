@@ -6,6 +6,7 @@
 #include "base/number.h"
 #include "store/fs/file.h"
 #include "store/journal/journal_file.h"
+#include "store/journal/journal_walk.h"
 
 #include <fcntl.h>
 #include <stdlib.h>
@@ -51,7 +52,8 @@ static int pass_record(struct damaged *d, struct journal_replay *r)
                                          hash64_seed(d->bytes, checksum_at, d->header.nonce),
                                          d->bytes + checksum_at))) {
         r->corrected++;
-        return r->each(r->arg, &d->record, payload);
+        return journal_knows_record(&d->record) ? r->each(r->arg, &d->record, payload)
+                                                : -ERR_VERSION;
     }
     return r->lost != NULL && d->record.type == JOURNAL_PUT ? r->lost(r->arg, &d->record, payload)
                                                             : 0;

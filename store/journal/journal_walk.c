@@ -9,6 +9,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <inttypes.h>
 #include <stdlib.h>
 #include <unistd.h>
 
@@ -112,15 +113,25 @@ static int load_segment(struct journal_walker *w)
     return 0;
 }
 
-/* Is there a good record at `at`? */
-static bool good_record(const struct journal_walker *w, size_t at, struct journal_record *out)
+bool journal_knows_record(const struct journal_record *r)
+{
+    return r->type >= JOURNAL_PUT && r->type <= JOURNAL_PAGE_REMOVE && r->zero == 0 &&
+           r->zero2 == 0;
+}
+
+/* Is there a record with a valid checksum at `at`? After a gap, the search must not hash whatever looks like a length. So it takes an
+ * unknown record there only if that has a type and no flags, and the LSN before the gap bounds its own. */
+static bool good_record(const struct journal_walker *w, size_t at, bool after_gap,
+                        struct journal_record *out)
 {
     if (w->size - at < JOURNAL_RECORD)
         return false;
     memcpy(out, w->data + at, sizeof *out);
-    if (out->len < JOURNAL_RECORD || out->len > w->size - at || out->type < JOURNAL_PUT ||
-        out->type > JOURNAL_PAGE_REMOVE || out->zero != 0 || out->zero2 != 0 ||
-        out->lsn <= w->above || (w->above != 0 && out->lsn - w->above > UINT32_MAX))
+    if (out->len < JOURNAL_RECORD || out->len > w->size - at || out->lsn <= w->above ||
+        (w->above != 0 && out->lsn - w->above > UINT32_MAX))
+        return false;
+    if (after_gap && !journal_knows_record(out) &&
+        (w->above == 0 || out->type == 0 || out->zero != 0 || out->zero2 != 0))
         return false;
     return out->checksum == journal_record_checksum(w->data + at, out->len, w->nonce);
 }
@@ -146,11 +157,17 @@ int journal_walk(struct journal_walker *w, struct journal_record *out)
         }
         if (w->size == 0)
             continue;
-        for (; w->offset + JOURNAL_RECORD <= w->size && w->offset < w->used;
+        for (size_t start = w->offset; w->offset + JOURNAL_RECORD <= w->size && w->offset < w->used;
              w->offset += JOURNAL_ALIGN) {
-            if (!good_record(w, w->offset, out)) {
+            if (!good_record(w, w->offset, w->offset != start, out)) {
                 skip_zeros(w);
                 continue;
+            }
+            if (!journal_knows_record(out)) {
+                log_error("journal %s: a later release wrote record %" PRIu64
+                          " (type %u); run that release",
+                          w->dir, out->lsn, out->type);
+                return -ERR_VERSION;
             }
             w->found = w->offset;
             w->offset += journal_padded(out->len);

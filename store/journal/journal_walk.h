@@ -35,4 +35,7 @@ bool journal_correct_header(uint8_t *data, size_t len);
 
 bool journal_all_zero(const uint8_t *data, size_t len);
 
+/* Does this build know the record's type and flags? */
+bool journal_knows_record(const struct journal_record *r);
+
 #endif

@@ -6,7 +6,6 @@
 
 #include <setjmp.h>
 #include <signal.h>
-#include <stdbool.h>
 #include <string.h>
 
 enum {
@@ -89,13 +88,24 @@ int lmdb_call_run(const struct lmdb_call *c)
     return rc;
 }
 
+/* The jump relies on LMDB's internals: it holds no lock but the writer's, and it links its cursors as unlink_cursors() expects.
+ * Add a version only after build/tests/store_bad_reads has passed with it. */
+bool lmdb_call_can_interrupt(void)
+{
+    int major = 0, minor = 0, patch = 0;
+
+    mdb_version(&major, &minor,
+                &patch); /* it only stores constants, so a signal handler may call it */
+    return major == 0 && minor == 9 && (patch == 24 || patch == 31);
+}
+
 /* It unblocks the signal itself, because saving the mask would cost each call a system call. */
 void lmdb_call_interrupt(void)
 {
     sigjmp_buf *call = current_call;
     sigset_t signals;
 
-    if (call == NULL)
+    if (call == NULL || !lmdb_call_can_interrupt())
         return;
     current_call = NULL;
     sigemptyset(&signals);

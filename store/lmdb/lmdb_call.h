@@ -7,6 +7,7 @@
 #define CLOCKWISE_STORE_LMDB_LMDB_CALL_H
 
 #include <lmdb.h>
+#include <stdbool.h>
 
 /* After this result, the caller may only close its cursors and abort the transaction, even after a commit. */
 #define LMDB_INTERRUPTED (MDB_KEYEXIST - 1)
@@ -34,7 +35,10 @@ struct lmdb_call {
 /* Returns the function's result, or LMDB_INTERRUPTED. */
 int lmdb_call_run(const struct lmdb_call *c);
 
-/* For the handler of SIGBUS. It returns only if this thread is outside lmdb_call_run(). */
+/* Has the jump been tested with the loaded library? Otherwise the signal ends the worker, whose next start finds the damage. */
+bool lmdb_call_can_interrupt(void);
+
+/* For the handler of SIGBUS. It returns only if this thread is outside lmdb_call_run(), or the library is untested. */
 void lmdb_call_interrupt(void);
 
 #endif

@@ -93,6 +93,7 @@ int err_from_lmdb(int rc)
     case MDB_PAGE_FULL:
     case MDB_BAD_VALSIZE:
     case MDB_BAD_DBI:
+    case MDB_INCOMPATIBLE: /* damaged flags of a database */
     case LMDB_INTERRUPTED:
         return -ERR_CORRUPT;
     case MDB_BAD_RSLOT: /* its lock file is void */
@@ -100,7 +101,7 @@ int err_from_lmdb(int rc)
     case MDB_PANIC: /* writing a meta page has failed: the file is sound as it was before */
         return -ERR_IO;
     case MDB_VERSION_MISMATCH:
-    case MDB_INCOMPATIBLE:
+    case LMDB_UNKNOWN_LAYOUT:
         return -ERR_VERSION;
     case EFBIG:
         return lmdb_file_has_size_limit() ? -ERR_DISKFULL : -ERR_CORRUPT;
@@ -250,8 +251,8 @@ static int open_error(int rc, const char *path, bool create)
         return lmdb_file_format(path) != LMDB_FORMAT_OURS ? -ERR_CORRUPT
                : lmdb_library_rejects(path)               ? -ERR_VERSION
                                                           : -ERR_AGAIN;
-    if (rc == MDB_INCOMPATIBLE || (rc == EIO && !create))
-        return -ERR_CORRUPT; /* damaged flags of a database, or the disk cannot read the file */
+    if (rc == EIO && !create)
+        return -ERR_CORRUPT; /* the disk cannot read the file */
     if (rc == MDB_MAP_RESIZED)
         return -ERR_AGAIN; /* the writer has just let the file grow */
     return rc == EINVAL || rc == EAGAIN ? -ERR_IO : err_from_lmdb(rc);
@@ -314,7 +315,11 @@ static int try_env(struct lmdb_env **out, const char *path, bool create, unsigne
     if (rc != 0) {
         lmdb_env_close(e);
         err = open_error(rc, path, create);
-        if (err != -ERR_AGAIN)
+        if (rc == LMDB_UNKNOWN_LAYOUT)
+            log_error("cannot open %s: this build does not know the internals of the loaded LMDB "
+                      "library: install LMDB 0.9.24 or 0.9.31; the file is not damaged",
+                      path);
+        else if (err != -ERR_AGAIN)
             log_warn("cannot open %s: %s", path, mdb_strerror(rc));
         return err;
     }

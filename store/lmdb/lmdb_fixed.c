@@ -47,6 +47,22 @@ void lmdb_fixed_follow_map(struct lmdb_env *e)
     e->file.bytes = info.me_mapsize;
 }
 
+/* Does the file have this page at the place that the page's number names? */
+static bool has_right_number(const struct lmdb_env *e, const uint8_t *page)
+{
+    uint8_t part[512];
+    size_t got = 0;
+
+    if (load64(page) >= e->map_bytes / e->page_bytes)
+        return false;
+    for (size_t at = 0; at + sizeof part <= e->page_bytes; at += sizeof part)
+        if (file_read_at(e->file.fd, part, sizeof part, load64(page) * e->page_bytes + at, &got) !=
+                0 ||
+            got != sizeof part || memcmp(part, page + at, sizeof part) != 0)
+            return false;
+    return true;
+}
+
 /* LMDB does not say where its map is, but each page begins with its number. The main database is one page, whose rows lie at its
  * end. That page may be cold when the map next moves, so we note where in its environment LMDB keeps the address. */
 static int find_map(struct lmdb_env *e, MDB_txn *txn)
@@ -69,7 +85,7 @@ static int find_map(struct lmdb_env *e, MDB_txn *txn)
                    ? 0
                    : MDB_CORRUPTED;
     }
-    return MDB_CORRUPTED;
+    return has_right_number(e, page) ? LMDB_UNKNOWN_LAYOUT : MDB_CORRUPTED;
 }
 
 /* Locked pages. They have maps of their own, which stay when LMDB's map moves. */

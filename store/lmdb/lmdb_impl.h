@@ -12,6 +12,9 @@ enum {
     MAP_TIMES = 4, /* a map is so many times as large as its file */
 };
 
+/* A result like those of LMDB: the file is sound, but the library's memory is not laid out as lmdb_fixed.c expects. */
+#define LMDB_UNKNOWN_LAYOUT (MDB_KEYEXIST - 2)
+
 /* A transaction and its cursors, opened when first needed. */
 struct side {
     MDB_txn *txn;

@@ -82,7 +82,7 @@ int packed_value_decode(struct slice row, struct packed_value *out)
     *out =
         (struct packed_value){.is_compressed = flags & COMPRESSED, .is_spilled = flags & SPILLED};
     if (flags == 0 || flags > ALL_FLAGS)
-        return -ERR_CORRUPT;
+        return flags == 0 ? -ERR_CORRUPT : -ERR_VERSION;
     slice_skip(&row, 1);
     if (!take_fields(&row, flags, out) || out->tail_len > PACKED_PAGE || row.len > out->tail_len ||
         out->body_page >= PAGES_MAX || out->tail_address >= PAGES_MAX * PACKED_PAGE)

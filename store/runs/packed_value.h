@@ -77,7 +77,7 @@ static inline size_t packed_value_body_pages(const struct packed_value *p)
 
 struct slice packed_value_encode(const struct packed_value *p, uint8_t out[PACKED_ROW_MAX]);
 
-/* The row may hold anything. After 0, no length exceeds PACKED_VALUE_MAX. Otherwise -ERR_CORRUPT. */
+/* The row may hold anything. After 0, no length exceeds PACKED_VALUE_MAX. -ERR_CORRUPT, or -ERR_VERSION for an unknown flag. */
 int packed_value_decode(struct slice row, struct packed_value *out);
 
 uint64_t packed_value_hash(struct slice stored, uint64_t seed);

@@ -227,7 +227,9 @@ int runs_state_decode(struct slice value, struct runs_state *out)
 #define X(field) out->field = 0, whole &= !out->is_packed || varint_take(&value, &out->field);
     PACKED_FIELDS(X)
 #undef X
-    return whole && value.len == 0 && out->least_encoding <= RUNS_COMPRESSED ? 0 : -ERR_CORRUPT;
+    if (!whole)
+        return -ERR_CORRUPT;
+    return value.len == 0 && out->least_encoding <= RUNS_COMPRESSED ? 0 : -ERR_VERSION;
 }
 
 void runs_large_describe(struct slice value, uint64_t seed, uint8_t out[RUNS_LARGE_ROW])

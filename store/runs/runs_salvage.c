@@ -114,9 +114,10 @@ static int unpack(struct salvage *s, struct slice key, struct slice row, bool co
 {
     const struct packed_value *p = &s->packed;
     uint8_t checksum[8];
+    int err = packed_value_decode(row, &s->packed);
 
-    if (packed_value_decode(row, &s->packed) != 0)
-        return -ERR_CORRUPT;
+    if (err != 0)
+        return err;
     uint8_t *plain = buf_reserve(out, p->plain_len);
     uint8_t *stored = plain != NULL ? malloc(packed_value_stored_len(p)) : NULL;
 
@@ -129,8 +130,7 @@ static int unpack(struct salvage *s, struct slice key, struct slice row, bool co
     sound = sound || (corrects && bitflip_correct_hashed(stored, s->value.len, 0, checksum));
     memset(mempcpy(plain, stored, s->value.len), 0, packed_value_saved_bytes(p));
     buf_filled(out, p->plain_len);
-    int err = p->is_compressed ? packed_value_decompress(p, stored, plain) : 0;
-
+    err = p->is_compressed ? packed_value_decompress(p, stored, plain) : 0;
     free(stored);
     if (!sound && p->summary.len > 0)
         memcpy(plain, p->summary.data, p->summary.len);
@@ -269,7 +269,7 @@ static int pass_packed(struct salvage *s, const struct run_row *row, bool may_be
 
     if (err == 0 && !may_be_replaced) {
         err = s->sink->row(s->sink->arg, row->key, buf_slice(&value));
-    } else if (err != -ERR_NOMEM) {
+    } else if (err != -ERR_NOMEM && err != -ERR_VERSION) {
         drop_row(s, row->key, buf_len(&value) > 0 ? buf_slice(&value) : row->value);
         err = 0;
     }
@@ -356,6 +356,9 @@ static int find_state(void *arg, struct slice key, struct slice value)
 {
     struct salvage *s = arg;
 
+    if (slice_equal(key, RUNS_STATE_KEY) &&
+        runs_state_decode(value, &(struct runs_state){0}) == -ERR_VERSION)
+        return -ERR_VERSION;
     if (!s->has_state && bitflip_is_near(key, RUNS_STATE_KEY))
         s->has_state = decode_or_correct(s, key, value, decode_state);
     return 0;

@@ -240,7 +240,7 @@ static int weigh(struct snapshot *s, const struct position *pos, struct slice bu
     e->flags = dead ? ENTRY_TOMBSTONE : 0;
     if (rc < 0)
         s->bad = *pos;
-    return rc == -ERR_VERSION ? -ERR_CORRUPT : rc;
+    return rc;
 }
 
 /* Complete a move of the cursor that has returned `err`: 1 and the row's place, 0 beyond `last`. */
@@ -362,7 +362,7 @@ static int copy_row(struct snapshot *s, const struct position *pos, struct slice
     }
     if (rc < 0)
         s->bad = *pos;
-    return rc == -ERR_VERSION ? -ERR_CORRUPT : rc;
+    return rc;
 }
 
 /* The position after this one; the last of all stays. */
@@ -573,7 +573,9 @@ static int sum_leaf(struct snapshot *s, uint32_t index, uint64_t *sum, uint64_t 
     /* Only a seek to the empty key scrubs the first range. */
     rc = mixed_table_seek(&c, slice_of(from.b, index > 0 ? sizeof from.b : 0));
     for (; (rc = take_row(&c, rc, &last, &pos)) == 1; rc = mixed_table_next(&c)) {
-        if (weigh(s, &pos, c.value, 0, &e) != 0 || !lookup_finds(&c)) {
+        if ((rc = weigh(s, &pos, c.value, 0, &e)) == -ERR_VERSION)
+            return rc;
+        if (rc != 0 || !lookup_finds(&c)) {
             *bad = pos;
             return SNAPSHOT_BAD_ROW;
         }

@@ -53,6 +53,16 @@ int vnode_check_format(struct lmdb_env *env, const struct vnode_meta *meta)
     return err == 0 && (runs != NULL) != (format == VNODE_FORMAT_RUNS) ? -ERR_CORRUPT : err;
 }
 
+/* The meta row of a later format may be longer, and still ends with its hash. A damaged length must not lead beyond the row's page. */
+static bool is_later_meta(struct slice row)
+{
+    size_t checked = row.len - sizeof(uint64_t);
+
+    return row.len > sizeof(struct vnode_meta) &&
+           (uintptr_t)row.data % FILE_PAGE + row.len <= FILE_PAGE &&
+           load_le64(row.data + checked) == hash64(row.data, checked);
+}
+
 int vnode_read_meta(struct lmdb_env *env, uint32_t partition, struct vnode_meta *meta)
 {
     struct slice row;
@@ -61,7 +71,7 @@ int vnode_read_meta(struct lmdb_env *env, uint32_t partition, struct vnode_meta 
     if (err != 0)
         return err == -ERR_NOTFOUND ? -ERR_CORRUPT : err;
     if (row.len != sizeof *meta)
-        return -ERR_CORRUPT;
+        return is_later_meta(row) ? -ERR_VERSION : -ERR_CORRUPT;
     memcpy(meta, row.data, sizeof *meta);
     err = vnode_check_format(env, meta);
     lmdb_reader_reset(env);
