@@ -24,7 +24,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-enum { CONTROL_BYTES = 72, CONTROL_READS = 3, SECTOR = 512, FILL_STEP = 128 << 10 };
+enum { CONTROL_BYTES = 72, CONTROL_READS = 3, FILL_STEP = 128 << 10 };
 
 static const uint8_t control_magic[8] = {'C', 'W', 'G', 'R', 'O', 'U', 'P', '\n'};
 
@@ -107,7 +107,7 @@ static int decode_control(const char *path, uint8_t *p, size_t len, struct disk_
     if (len < 24 || !state_file_verify(path, p + 8, len - 8, p) ||
         memcmp(p + 8, control_magic, 8) != 0)
         return -ERR_CORRUPT;
-    if (p[16] != DISK_VERSION || len != CONTROL_BYTES)
+    if (p[16] != DISK_VERSION || len != CONTROL_BYTES || p[64] > 1)
         return -ERR_VERSION;
     *out = (struct disk_control){.founding = load_le64(p + 24),
                                  .inode = load_le64(p + 32),
@@ -121,7 +121,7 @@ static int decode_control(const char *path, uint8_t *p, size_t len, struct disk_
 
 int disk_dir_read_control(const char *dir, struct disk_control *out)
 {
-    uint8_t bytes[SECTOR];
+    uint8_t bytes[FILE_PAGE]; /* a later format may be longer */
     char path[FILE_PATH];
     int err = -ERR_CORRUPT;
 

@@ -68,7 +68,8 @@ bool disk_record_correct(uint8_t *bytes, size_t len, uint64_t chain)
 {
     if (len < DISK_RECORD_HEAD)
         return false;
-    return bitflip_correct(bytes + 8, 8, continues_chain,
+    return continues_chain(&(struct trial){slice_of(bytes, len), chain}) ||
+           bitflip_correct(bytes + 8, 8, continues_chain,
                            &(struct trial){slice_of(bytes, len), chain}) ||
            (disk_record_length(bytes) <= len && load_le32(bytes + 12) <= TYPE_ENTRY &&
             bitflip_correct_hashed(bytes + 8, disk_record_length(bytes) - 8, chain, bytes));
@@ -91,7 +92,9 @@ bool disk_record_decode_entry(const uint8_t *record, struct raft_entry *out)
     const uint8_t *p = record + DISK_RECORD_HEAD;
     size_t len = disk_record_length(record);
 
-    if (load_le32(record + 12) != TYPE_ENTRY || len < DISK_ENTRY_HEAD)
+    if (load_le32(record + 12) != TYPE_ENTRY || len < DISK_ENTRY_HEAD ||
+        record[DISK_ENTRY_HEAD - 1] < RAFT_ENTRY_DATA ||
+        record[DISK_ENTRY_HEAD - 1] > RAFT_ENTRY_CONFIG)
         return false;
     out->index = take(&p);
     out->term = take(&p);
@@ -159,12 +162,8 @@ int disk_record_decode_state(const uint8_t *record, struct disk_state *state,
     const uint8_t *p = record + DISK_RECORD_HEAD;
     size_t len = disk_record_length(record);
 
-    if (load_le32(record + 12) != TYPE_STATE || len < DISK_RECORD_HEAD + 8)
-        return -ERR_CORRUPT;
-    if (take(&p) != DISK_VERSION)
+    if (load_le32(record + 12) != TYPE_STATE || len < STATE_FIXED || take(&p) != DISK_VERSION)
         return -ERR_VERSION;
-    if (len < STATE_FIXED)
-        return -ERR_CORRUPT;
     place->founding = take(&p);
     place->segment = take(&p);
     place->previous = take(&p);
@@ -181,5 +180,8 @@ int disk_record_decode_state(const uint8_t *record, struct disk_state *state,
 
     state->rows_exist = flags & FLAG_ROWS_EXIST;
     state->rows_damaged = flags & FLAG_ROWS_DAMAGED;
-    return disk_record_decode_base(slice_of(p, len - STATE_FIXED), &state->base);
+    if (flags & ~(uint64_t)(FLAG_ROWS_EXIST | FLAG_ROWS_DAMAGED) ||
+        disk_record_decode_base(slice_of(p, len - STATE_FIXED), &state->base) != 0)
+        return -ERR_VERSION;
+    return 0;
 }

@@ -61,8 +61,8 @@ bool disk_record_verify(struct slice bytes, uint64_t *chain);
 /* Correct one flipped bit in the record with which the bytes begin. False if it then does not continue the chain. */
 bool disk_record_correct(uint8_t *bytes, size_t len, uint64_t chain);
 
-/* Decode a verified record. The first returns false if it is no entry. The second returns -ERR_CORRUPT
- * if it is no state, or -ERR_VERSION. */
+/* Decode a verified record. The first returns false if it is no entry of a known kind. The second returns -ERR_VERSION
+ * if it is no state that this build knows: its checksum shows that a later build wrote it so. */
 bool disk_record_decode_entry(const uint8_t *record, struct raft_entry *out);
 int disk_record_decode_state(const uint8_t *record, struct disk_state *state,
                              struct disk_place *place);

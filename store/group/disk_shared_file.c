@@ -101,7 +101,7 @@ struct reader {
 
 static int read_header(struct reader *r)
 {
-    uint8_t header[HEADER_BYTES];
+    uint8_t header[FILE_PAGE];
 
     /* A replica that reopens after an error can see half of its worker's last write. */
     for (int i = 0; i < HEADER_READS; i++) {
@@ -110,8 +110,10 @@ static int read_header(struct reader *r)
 
         if (err_is_shortage(err))
             return err;
-        if (got < sizeof header || !disk_record_correct(header, got, r->file.id))
+        if (!disk_record_correct(header, got, r->file.id))
             continue;
+        if (load_le32(header + 12) != TYPE_HEADER || disk_record_length(header) != HEADER_BYTES)
+            return -ERR_VERSION;
         r->file.capacity = load_le64(header + DISK_RECORD_HEAD);
         r->position = load_le64(header + DISK_RECORD_HEAD + 8);
         r->synced = load_le64(header + DISK_RECORD_HEAD + 16);
@@ -151,14 +153,15 @@ static bool is_at_record(struct reader *r)
     uint8_t *record = buf_head(&r->bytes);
     uint64_t seed = r->file.id + r->position;
 
-    if (load_le32(record + 12) != TYPE_WRITE ||
+    /* After damage this runs for every byte, and the type spares it most checksums. */
+    if ((r->damaged && load_le32(record + 12) - 1 >= UINT8_MAX) ||
         !disk_record_verify(slice_of(record, RECORD_MAX), &seed)) {
         if (r->damaged || r->position >= r->synced ||
             !disk_record_correct(record, RECORD_MAX, seed))
             return false;
         log_warn("corrected a flipped bit in %s: check the disk", r->file.path);
     }
-    return disk_record_length(record) >= DISK_SHARED_WRITE_HEAD;
+    return true;
 }
 
 static int read_writes(struct reader *r, struct disk_control *control,
@@ -173,11 +176,13 @@ static int read_writes(struct reader *r, struct disk_control *control,
             const uint8_t *p = buf_head(&r->bytes) + DISK_RECORD_HEAD;
 
             len = disk_record_length(buf_head(&r->bytes));
+            if (load_le32(p - 4) != TYPE_WRITE || len < DISK_SHARED_WRITE_HEAD)
+                return -ERR_VERSION;
             const struct disk_shared_write w = {load_le64(p), load_le64(p + 8), load_le64(p + 16),
                                                 slice_of(p + 24, len - DISK_SHARED_WRITE_HEAD)};
             uint64_t end = w.offset + w.bytes.len;
 
-            if (w.member == control->shared.member &&
+            if (visit != NULL && w.member == control->shared.member &&
                 (w.segment > control->segment ||
                  (w.segment == control->segment && end > control->offset))) {
                 control->segment = w.segment;
@@ -262,6 +267,8 @@ int disk_shared_file_restore(const char *dir, struct disk_control *control)
 
     if (control->shared.id == 0)
         return 0;
+    if (disk_shared_file_read(dir, &raised, NULL, NULL) == -ERR_VERSION)
+        return -ERR_VERSION;
     int err = disk_shared_file_read(dir, &raised, restore_write, &t), sync_err = close_target(&t);
 
     if (sync_err != 0 || (err != 0 && err != -ERR_CORRUPT))

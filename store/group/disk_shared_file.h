@@ -43,7 +43,8 @@ int disk_shared_file_sync(const struct disk_shared_file *f, uint64_t start, uint
 
 /* Visit the writes that the segments of the replica in `dir` may lack, oldest first, and raise the bound in *control past them.
  * There are none unless *control names a shared log. -ERR_CORRUPT: that log is missing or damaged, so synced writes may be
- * lost. The readable ones were visited all the same. It corrects a flipped bit, but changes no file. */
+ * lost. The readable ones were visited all the same. It corrects a flipped bit, but changes no file.
+ * -ERR_VERSION: it has a record of a later build. With a NULL `visit`, it only checks the file. */
 int disk_shared_file_read(const char *dir, struct disk_control *control,
                           int (*visit)(void *arg, const struct disk_shared_write *w), void *arg);
 

@@ -194,6 +194,35 @@ static void a_later_format_is_left_alone(void **state)
     assert_int_equal(count_files(f->dir_a, "quarantine"), 0);
 }
 
+static void an_unknown_record_is_no_torn_tail(void **state)
+{
+    struct fixture *f = *state;
+    char path[FILE_PATH];
+
+    rig_found(&f->a);
+    find_files(f->dir_a, "groups/1/*.log", 0, path);
+    struct buf bytes = load(path);
+    uint8_t *first = buf_head(&bytes), *second = first + disk_record_length(first);
+
+    /* A type of record, a kind of entry, and a flag of the state. */
+    for (int i = 0; i < 3; i++) {
+        memcpy(second, first, disk_record_length(first));
+        if (i == 0)
+            disk_record_finish(second, second + 50, 9);
+        else if (i == 1)
+            disk_record_encode_entry(
+                &(struct raft_entry){.index = 2, .term = 1, .kind = RAFT_ENTRY_CONFIG + 1}, second);
+        else
+            second[DISK_STATE_MAX - DISK_BASE_MAX - 1] = 1;
+        disk_record_seal(second, load_le64(first));
+        store(path, &bytes);
+        assert_int_equal(rig_open_as(&f->a, RIG_FOUNDING, true), -ERR_VERSION);
+        expect_content(path, &bytes);
+    }
+    buf_free(&bytes);
+    assert_int_equal(count_files(f->dir_a, "quarantine"), 0);
+}
+
 static int fail_log_sync(int fd)
 {
     errno = EIO;
@@ -697,6 +726,7 @@ int main(void)
         TEST(a_copy_keeps_its_data_under_a_new_voter_id),
         TEST(a_replica_without_a_log_is_set_aside),
         TEST(a_later_format_is_left_alone),
+        TEST(an_unknown_record_is_no_torn_tail),
         TEST(a_failed_sync_is_not_acknowledged_and_gives_a_new_voter_id),
         TEST(a_stalled_sync_makes_the_replica_unfit_and_holds_back_the_flush),
         TEST(the_log_is_synced_while_a_flush_hangs),

@@ -196,6 +196,14 @@ static inline void store(const char *path, const struct buf *bytes)
     close(fd);
 }
 
+static inline void expect_content(const char *path, const struct buf *expected)
+{
+    struct buf bytes = load(path);
+
+    assert_true(slice_equal(buf_slice(&bytes), buf_slice(expected)));
+    buf_free(&bytes);
+}
+
 static inline struct disk_control control_of(const struct rig *r)
 {
     struct disk_control control;

@@ -434,9 +434,30 @@ static void a_hung_shared_sync_shows_as_a_slow_disk(void **state)
     close_all();
 }
 
+static void a_record_of_a_later_build_is_left_alone(void **state)
+{
+    start_sharing(state);
+    const struct disk_shared_file file = rigs->store->shared.file;
+
+    cut_power();
+    uint8_t *header = buf_head(&saved->bytes);
+    uint64_t end = load_le64(header + DISK_RECORD_HEAD + 16);
+    uint8_t *records[] = {header + FILE_PAGE + end % file.capacity, header};
+
+    for (size_t i = 0; i < 2; i++) {
+        disk_record_finish(records[i], records[i] + 100, 9);
+        disk_record_seal(records[i], file.id + (i == 0 ? end : 0));
+        restore_files();
+        assert_int_equal(rig_open_as(rigs, RIG_FOUNDING, true), -ERR_VERSION);
+        for (size_t k = 0; k <= 2 * (size_t)REPLICAS; k++)
+            expect_content(saved[k].path, &saved[k].bytes);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        TEST(a_record_of_a_later_build_is_left_alone),
         TEST(busy_replicas_share_one_sync_and_a_lone_one_syncs_directly),
         TEST(an_idle_member_does_not_keep_the_ring_from_wrapping),
         TEST(a_hung_checkpoint_keeps_its_copies_and_stops_no_other_replica),
