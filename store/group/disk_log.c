@@ -267,6 +267,7 @@ static struct disk_block *place_record(struct disk_log *l, size_t len)
         return open_block(l, len, false);
     const struct disk_segment next = {.number = tail->number + 1,
                                       .position = l->end,
+                                      .files_before = disk_log_files_end(l),
                                       .capacity = l->spares[slot].bytes,
                                       .slot = slot};
 
@@ -342,7 +343,7 @@ uint64_t disk_log_term_at(const struct disk_log *l, uint64_t index)
     return term(l, low)->term;
 }
 
-static struct disk_block *block_of(const struct disk_log *l, uint64_t index)
+static size_t block_of(const struct disk_log *l, uint64_t index)
 {
     size_t low = 0, high = disk_log_block_count(l);
 
@@ -355,19 +356,19 @@ static struct disk_block *block_of(const struct disk_log *l, uint64_t index)
         else
             high = middle;
     }
-    return disk_log_block(l, low);
+    return low;
 }
 
 int disk_log_entry_at(struct disk_log *l, uint64_t index, struct raft_entry *out)
 {
-    struct disk_block *b = block_of(l, index);
+    size_t at = block_of(l, index);
+    struct disk_block *b = disk_log_block(l, at);
 
     ASSERT(index >= b->first && index < b->first + b->count);
-    if (b->data == NULL) {
-        if (!l->load.job.busy && l->error == 0)
-            disk_log_load(l, b);
+    if (b->data == NULL || b->unread)
+        disk_log_load(l, at);
+    if (b->data == NULL)
         return -ERR_AGAIN;
-    }
     bool decoded =
         disk_record_decode_entry(b->data + load_le32(offset_of_entry(b, index - b->first)), out);
 
@@ -394,7 +395,7 @@ void disk_log_describe(const struct disk_log *l, uint64_t index, struct raft_ent
     }
 }
 
-static void drop_data(struct disk_log *l, struct disk_block *b)
+void disk_log_drop_data(struct disk_log *l, struct disk_block *b)
 {
     ASSERT(b->data == NULL || l->cached_bytes >= b->capacity);
     if (b->data == NULL)
@@ -423,7 +424,7 @@ void disk_log_evict(struct disk_log *l, uint64_t unneeded, size_t limit)
             continue;
         if (needed && l->cached_bytes <= limit)
             break;
-        drop_data(l, b);
+        disk_log_drop_data(l, b);
     }
 }
 
@@ -438,9 +439,24 @@ void disk_log_prune(struct disk_log *l)
         if ((b->count > 0 && b->first + b->count > l->state.base.point.index + 1) ||
             disk_log_block(l, 1)->position >= l->synced)
             break;
-        ASSERT(b->position + b->bytes == disk_log_block(l, 1)->position);
-        drop_data(l, b);
+        ASSERT(b->position + b->bytes <= disk_log_block(l, 1)->position);
+        disk_log_drop_data(l, b);
         free(b);
         buf_consume(&l->blocks, sizeof(void *));
     }
+}
+
+size_t disk_log_unused_segments(const struct disk_log *l)
+{
+    size_t low = 0, high = disk_log_segment_count(l) - 1;
+
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+
+        if (disk_log_segment(l, middle)->number < disk_log_block(l, 0)->segment)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low;
 }

@@ -4,7 +4,10 @@
  * syncs them. The blocks are also the cache of recent entries, and their descriptors are the index: an
  * evicted block keeps its descriptor, and a load job reads it back.
  *
- * A position counts the bytes of all records since the log was opened, including those found then. */
+ * The log may be as large as the rows. So an old segment has a single descriptor, a stub, until someone reads it.
+ *
+ * A position counts the bytes of all records since the log was opened, including those found then. A segment that the start has
+ * skipped counts with the size of its file. */
 #ifndef CLOCKWISE_STORE_GROUP_DISK_LOG_H
 #define CLOCKWISE_STORE_GROUP_DISK_LOG_H
 
@@ -22,6 +25,9 @@ enum {
     DISK_BLOCK_BYTES = 256 << 10, /* unless one record is longer */
     DISK_SPARES = 4,
     DISK_SYNC_PARTS = 64,
+    DISK_LOAD_BLOCKS = 8, /* in one load job */
+    DISK_INDEXED_SEGMENTS =
+        16, /* so many of the newest are no stubs, and so many of those last read */
     DISK_NO_SLOT = -1
 };
 
@@ -35,16 +41,19 @@ struct disk_block {
     /* The records, or NULL. The offsets of the entries are at the end, the first entry's last. */
     uint8_t *data;
     uint32_t capacity;
-    bool sealed; /* it takes no more records */
-    bool unread; /* it was loaded, and has not been used yet */
+    bool sealed;  /* it takes no more records */
+    bool is_stub; /* it stands for a whole segment, and never has data */
+    bool unread;  /* it was loaded, and has not been used yet */
     TAILQ_ENTRY(disk_block) cached;
 };
 
 struct disk_segment {
     uint64_t number, position;
     uint64_t used, capacity; /* records may grow the file beyond its capacity */
-    struct raft_point first; /* its first entry that has not been truncated, or all zero */
-    int slot;                /* the spare that it is made from, until its first sync */
+    uint64_t files_before;   /* the bytes of all earlier segments since the log was opened */
+    /* Its first entry that has not been truncated, or all zero. The time is 0 if the start has skipped the segment. */
+    struct raft_point first;
+    int slot; /* the spare that it is made from, until its first sync */
 };
 
 struct disk_term {
@@ -93,6 +102,13 @@ struct disk_log {
     struct buf terms;    /* of struct disk_term */
     struct buf configs;  /* of struct disk_config; freed after the start */
 
+    uint64_t skipped;    /* the last entry that the start has not read, or 0 */
+    uint64_t unreadable; /* the last entry of a block that could not be loaded, or 0 */
+    struct {
+        uint64_t next; /* the number of the segment that becomes a stub next */
+        uint64_t expanded[DISK_INDEXED_SEGMENTS], expansions; /* a ring of segment numbers */
+    } stubs;
+
     TAILQ_HEAD(disk_cache, disk_block) cache; /* least recently used first */
     size_t cached_bytes;
 
@@ -130,8 +146,9 @@ struct disk_log {
     bool synced_has_keys;
     struct {
         struct disk_job job;
-        struct disk_block *block;
-        struct disk_block copy;
+        size_t at, count; /* in `blocks`, which only grows meanwhile */
+        struct disk_block copies[DISK_LOAD_BLOCKS];
+        struct buf index; /* for a stub: its segment's struct disk_block * */
         int status;
     } load;
     struct {
@@ -171,6 +188,19 @@ static inline struct disk_segment *disk_log_tail(const struct disk_log *l)
     return disk_log_segment(l, disk_log_segment_count(l) - 1);
 }
 
+static inline uint64_t disk_segment_file_bytes(const struct disk_segment *segment)
+{
+    return segment->used > segment->capacity ? segment->used : segment->capacity;
+}
+
+/* The `files_before` of the next segment. */
+static inline uint64_t disk_log_files_end(const struct disk_log *l)
+{
+    return buf_len(&l->segments) == 0
+               ? 0
+               : disk_log_tail(l)->files_before + disk_segment_file_bytes(disk_log_tail(l));
+}
+
 /* In memory (disk_log.c). */
 
 void disk_log_init(struct disk_log *l, struct disk_shared *shared, const char *dir,
@@ -194,6 +224,12 @@ void disk_log_evict(struct disk_log *l, uint64_t unneeded, size_t limit);
 
 /* Forget the blocks before the base. Their segments can then go. */
 void disk_log_prune(struct disk_log *l);
+
+/* How many of the oldest segments have no blocks, and wait for their deletion. */
+size_t disk_log_unused_segments(const struct disk_log *l);
+
+/* Evict a synced block. */
+void disk_log_drop_data(struct disk_log *l, struct disk_block *b);
 
 /* For replay: index a record at the end of the log without keeping its bytes. One of `entry` and
  * `state` is NULL. A state with `restart` set drops all entries before it. 0 or -ERR_NOMEM. */
@@ -219,9 +255,6 @@ void disk_log_count_sync(struct group_store_stats *stats, uint64_t took_us);
 uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, const struct space *space,
                           bool resting);
 
-/* Start the load job. */
-void disk_log_load(struct disk_log *l, struct disk_block *block);
-
 /* Write and sync all records, and then the control file, which no longer names a shared log. It blocks, and no job may be busy. */
 int disk_log_sync_now(struct disk_log *l);
 
@@ -231,6 +264,14 @@ bool disk_log_busy(const struct disk_log *l);
 bool disk_log_fits(const struct disk_log *l, uint64_t len, uint64_t reserve);
 uint64_t disk_log_file_bytes(const struct disk_log *l);
 
+/* Old entries (disk_log_load.c). */
+
+/* Load the block at this place in l->blocks and those that follow, as far as they are not in memory. It does nothing during a load. */
+void disk_log_load(struct disk_log *l, size_t at);
+
+/* Replace the descriptors of one old segment by a stub, if that is due. */
+void disk_log_shrink_index(struct disk_log *l);
+
 /* At the start (disk_log_replay.c). These block. */
 
 struct disk_replay {
@@ -239,9 +280,12 @@ struct disk_replay {
     struct buf unusable; /* uint64_t numbers of the segments whose first record is unreadable */
 };
 
-/* Read all segments. -ERR_CORRUPT: none is readable. -ERR_VERSION, and errors of the system. The caller
- * frees out->unusable in any case. */
-int disk_log_replay(struct disk_log *l, struct disk_replay *out);
+/* Index all segments. In a long log, it reads only the first record of most that end before the entry `flushed`.
+ * -ERR_CORRUPT: none is readable. -ERR_VERSION, and errors of the system. The caller frees out->unusable in any case. */
+int disk_log_replay(struct disk_log *l, uint64_t flushed, struct disk_replay *out);
+
+/* Read a stub's segment. After 0, the caller owns its descriptors in `blocks`, whose positions start at 0. */
+int disk_log_replay_stub(const char *dir, const struct disk_block *stub, struct buf *blocks);
 
 /* Does the replayed log end before records that were synced? */
 bool disk_log_is_truncated(const struct disk_log *l, const struct disk_replay *replay,

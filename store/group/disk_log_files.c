@@ -1,4 +1,4 @@
-/* The background jobs of the log: syncing, loading a block, and preparing and deleting segments. */
+/* The background jobs of the log: syncing, and preparing and deleting segments. */
 #include "store/group/disk_log.h"
 
 #include "base/check.h"
@@ -6,7 +6,6 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/number.h"
-#include "base/varint.h"
 #include "core/linearizable/group/group_name.h"
 #include "store/fs/reserve.h"
 #include "store/group/disk_shared.h"
@@ -21,6 +20,7 @@
 enum {
     GROWTH = 8, /* from one segment to the next */
     OVERSIZED_MIN = 4 << 20,
+    RECYCLED_MOST = 64, /* segments that wait to become spares */
     BUSY_US = 3000000,
     RETRY_US = 250000
 };
@@ -288,88 +288,6 @@ int disk_log_sync_now(struct disk_log *l)
     return l->error != 0 ? l->error : file_sync(l->sync.control_fd);
 }
 
-/* Loading. */
-
-static int read_block(const struct disk_log *l, struct disk_block *b)
-{
-    ASSERT(b->data != NULL && b->bytes <= b->capacity);
-    char path[FILE_PATH];
-    size_t got = 0;
-
-    disk_dir_segment_path(path, l->dir, b->segment);
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
-
-    if (fd < 0)
-        return err_from_errno(errno);
-    int err = file_read_at(fd, b->data, b->bytes, b->offset, &got);
-
-    close(fd);
-    uint64_t chain = b->seed;
-    uint32_t count = 0;
-
-    for (size_t at = 0; err == 0 && count < b->count; at += disk_record_length(b->data + at)) {
-        struct raft_entry entry;
-
-        if (!disk_record_verify(slice_of(b->data + at, got - at), &chain))
-            return -ERR_CORRUPT;
-        if (!disk_record_decode_entry(b->data + at, &entry))
-            continue;
-        if (entry.index != b->first + count)
-            return -ERR_CORRUPT;
-        count++;
-        store_le32(b->data + b->capacity - count * sizeof(uint32_t), (uint32_t)at);
-    }
-    return err;
-}
-
-static void run_load(struct disk_job *job)
-{
-    struct disk_log *l = DISK_OWNER(job, struct disk_log, load.job);
-    struct disk_block *b = &l->load.copy;
-
-    ASSERT(b->data == NULL && b->count > 0);
-    b->capacity = b->bytes + b->count * (uint32_t)sizeof(uint32_t);
-    b->data = malloc(b->capacity);
-    l->load.status = b->data == NULL ? -ERR_NOMEM : read_block(l, b);
-    /* The loop asks again as soon as the job has ended. */
-    if (err_is_shortage(l->load.status))
-        usleep(RETRY_US);
-}
-
-static void end_load(struct disk_job *job)
-{
-    struct disk_log *l = DISK_OWNER(job, struct disk_log, load.job);
-    struct disk_block *b = l->load.block;
-    int err = l->load.status;
-
-    ASSERT(b->data == NULL);
-    ASSERT(b->position == l->load.copy.position && b->count <= l->load.copy.count);
-    if (err != 0) {
-        log_error("%s: cannot read segment %" PRIu64 " of the log in %s: %s",
-                  group_name(job->group).text, b->segment, l->dir, err_text(err));
-        free(l->load.copy.data);
-        if (!err_is_shortage(err))
-            l->error = err;
-        return;
-    }
-    b->data = l->load.copy.data;
-    b->capacity = l->load.copy.capacity;
-    b->sealed = b->unread = true;
-    TAILQ_INSERT_TAIL(&l->cache, b, cached);
-    l->cached_bytes += b->capacity;
-}
-
-void disk_log_load(struct disk_log *l, struct disk_block *block)
-{
-    ASSERT(!l->load.job.busy && block->data == NULL);
-    ASSERT(block->position + block->bytes <= l->synced);
-    l->load.block = block;
-    l->load.copy = *block;
-    l->load.job.run = run_load;
-    l->load.job.done = end_load;
-    disk_jobs_start(l->jobs, DISK_LANE_LOAD, &l->load.job);
-}
-
 /* Upkeep. A sync of blocks that were written before changes no metadata, so a spare is either filled with
  * zeros or recycled. */
 
@@ -432,11 +350,6 @@ static void end_upkeep(struct disk_job *job)
         l->spares[l->upkeep.slot].bytes = l->upkeep.bytes;
 }
 
-static uint64_t segment_file_bytes(const struct disk_segment *segment)
-{
-    return segment->used > segment->capacity ? segment->used : segment->capacity;
-}
-
 static bool has_room_for_deletes(const struct disk_log *l)
 {
     return disk_log_tail(l)->used <= disk_log_tail(l)->capacity / 4 * 3;
@@ -482,7 +395,7 @@ static bool plan_upkeep(struct disk_log *l, const struct space *space, bool rest
     if (oldest->number < disk_log_block(l, 0)->segment) {
         ASSERT(oldest != tail && oldest->slot == DISK_NO_SLOT);
         l->upkeep.segment = oldest->number;
-        l->upkeep.bytes = segment_file_bytes(oldest);
+        l->upkeep.bytes = disk_segment_file_bytes(oldest);
         if (scarce ? ready : l->upkeep.bytes < bytes || l->upkeep.bytes > 2 * l->segment_bytes)
             l->upkeep.slot = DISK_NO_SLOT;
         return true;
@@ -508,6 +421,7 @@ static bool will_recycle_oldest(const struct disk_log *l, uint64_t now_us,
     return l->upkeep.segment != 0 && l->upkeep.slot == DISK_NO_SLOT &&
            l->upkeep.bytes >= OVERSIZED_MIN && l->upkeep.bytes >= l->segment_bytes &&
            l->upkeep.bytes <= 2 * l->segment_bytes && now_us < l->spare_made_us + BUSY_US &&
+           disk_log_unused_segments(l) <= RECYCLED_MOST &&
            disk_log_file_bytes(l) < space_available(space, SPACE_FOR_SEGMENT);
 }
 
@@ -526,6 +440,7 @@ uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, const struct spac
     else
         disk_log_start_sync(l);
     disk_log_prune(l);
+    disk_log_shrink_index(l);
     if (l->upkeep.job.busy || !plan_upkeep(l, space, resting))
         return due_us;
     if (now_us < l->upkeep_us)
@@ -545,7 +460,7 @@ uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, const struct spac
 bool disk_log_fits(const struct disk_log *l, uint64_t len, uint64_t reserve)
 {
     const struct disk_segment *tail = disk_log_tail(l);
-    uint64_t room = segment_file_bytes(tail) - tail->used;
+    uint64_t room = disk_segment_file_bytes(tail) - tail->used;
     /* A record that does not fit the last segment leaves the rest of it unused. */
     bool placed = room >= len;
 
@@ -564,10 +479,8 @@ bool disk_log_fits(const struct disk_log *l, uint64_t len, uint64_t reserve)
 
 uint64_t disk_log_file_bytes(const struct disk_log *l)
 {
-    uint64_t bytes = 0;
+    uint64_t bytes = disk_log_files_end(l) - disk_log_segment(l, 0)->files_before;
 
-    for (size_t i = 0; i < disk_log_segment_count(l); i++)
-        bytes += segment_file_bytes(disk_log_segment(l, i));
     for (int slot = 0; slot < DISK_SPARES; slot++)
         bytes += l->spares[slot].taken ? 0 : l->spares[slot].bytes;
     return bytes;

@@ -11,11 +11,15 @@
 #include <fcntl.h>
 #include <unistd.h>
 
-enum { READ_BYTES = 64 << 10 };
+enum {
+    READ_BYTES = 64 << 10,
+    SHORT_LOG_SEGMENTS = 8 /* a log of no more segments is read whole */
+};
 
 struct reader {
     struct disk_log *log;
     struct disk_replay *out;
+    uint64_t flushed; /* segments that end before this entry may be skipped */
     int fd;
     uint64_t offset, size; /* in the file: the end of `bytes`, and of the file */
     struct buf bytes;
@@ -30,7 +34,7 @@ static int fill(struct reader *r, size_t len)
         return 0;
     if (len > DISK_RECORD_MAX || len - have > r->size - r->offset)
         return -ERR_NOTFOUND;
-    size_t more = len - have > READ_BYTES ? len - have : READ_BYTES;
+    size_t more = max_u64(len - have, r->offset == 0 ? DISK_STATE_MAX : READ_BYTES);
     uint8_t *room = buf_reserve(&r->bytes, more);
 
     if (room == NULL)
@@ -68,8 +72,11 @@ static int replay_state(struct disk_log *l, const struct reader *r, uint64_t num
         return err == -ERR_VERSION ? err : -ERR_NOTFOUND;
     /* The segment before this one is gone, or has lost its end. */
     bool restart = first && (buf_len(&l->segments) == 0 || place.previous != l->chain);
-    const struct disk_segment segment = {
-        .number = number, .position = l->end, .capacity = r->size, .slot = DISK_NO_SLOT};
+    const struct disk_segment segment = {.number = number,
+                                         .position = l->end,
+                                         .files_before = disk_log_files_end(l),
+                                         .capacity = r->size,
+                                         .slot = DISK_NO_SLOT};
 
     if (first && buf_append(&l->segments, &segment, sizeof segment) != 0)
         return -ERR_NOMEM;
@@ -78,6 +85,49 @@ static int replay_state(struct disk_log *l, const struct reader *r, uint64_t num
     l->founding = place.founding;
     return disk_log_index(l, NULL, &state, restart, disk_record_length(record),
                           first ? 0 : l->chain);
+}
+
+static bool read_first_state(const struct disk_log *l, uint64_t number, struct disk_state *state,
+                             struct disk_place *place)
+{
+    uint8_t record[DISK_STATE_MAX];
+    char path[FILE_PATH];
+    size_t len = 0;
+
+    disk_dir_segment_path(path, l->dir, number);
+    file_load(path, record, sizeof record, &len);
+    return disk_record_verify(slice_of(record, len), &(uint64_t){0}) &&
+           disk_record_decode_state(record, state, place) == 0 && place->segment == number &&
+           place->founding == l->founding;
+}
+
+/* After a segment's first record: index the rest as a stub, if the first record of the next segment says enough about it.
+ * If the replica was still in the term of the entry before the segment, all entries have that term, and none was truncated. */
+static bool skip_segment(struct disk_log *l, const struct reader *r)
+{
+    struct disk_segment *segment = disk_log_tail(l);
+    struct disk_block *stub = disk_log_block(l, disk_log_block_count(l) - 1);
+    uint64_t last = l->state.last_index;
+    struct disk_state next;
+    struct disk_place place;
+
+    if (last >= r->flushed || buf_len(&l->terms) == 0 || r->size > UINT32_MAX ||
+        !read_first_state(l, segment->number + 1, &next, &place))
+        return false;
+    if (next.last_index <= last || next.last_index >= r->flushed ||
+        next.vote.term != disk_log_term_at(l, last) || next.vote.era != l->state.vote.era ||
+        next.vote.voter != l->state.vote.voter || next.rows != l->state.rows)
+        return false;
+    ASSERT(stub->offset == 0 && stub->count == 0 && stub->first == last + 1);
+    stub->is_stub = stub->sealed = true;
+    stub->count = (uint32_t)(next.last_index - last);
+    stub->bytes = (uint32_t)r->size;
+    segment->first = (struct raft_point){.index = stub->first, .term = next.vote.term};
+    segment->used = r->size;
+    l->end = segment->position + r->size;
+    l->skipped = l->state.last_index = next.last_index;
+    l->chain = place.previous;
+    return true;
 }
 
 static int replay_records(struct disk_log *l, struct reader *r, uint64_t number)
@@ -101,6 +151,8 @@ static int replay_records(struct disk_log *l, struct reader *r, uint64_t number)
         if (err != 0)
             return err;
         l->chain = chain;
+        if (first && skip_segment(l, r))
+            return 0;
         buf_consume(&r->bytes, disk_record_length(buf_head(&r->bytes)));
     }
 }
@@ -113,7 +165,7 @@ static int replay_segment(void *arg, uint64_t number)
 
     ASSERT(l->synced == 0 && l->sync.fd < 0);
     disk_dir_segment_path(path, l->dir, number);
-    *r = (struct reader){l, r->out, .fd = open(path, O_RDONLY | O_CLOEXEC)};
+    *r = (struct reader){l, r->out, r->flushed, .fd = open(path, O_RDONLY | O_CLOEXEC)};
     if (r->fd < 0)
         return errno == ENOENT ? -ERR_IO : err_from_errno(errno);
     r->size = file_size(path);
@@ -142,11 +194,37 @@ static void correct_first_record(const struct disk_log *l, uint64_t number)
     close(fd);
 }
 
-int disk_log_replay(struct disk_log *l, struct disk_replay *out)
+int disk_log_replay_stub(const char *dir, const struct disk_block *stub, struct buf *blocks)
+{
+    struct disk_log l = {.dir = dir, .sync = {.fd = -1, .control_fd = -1}};
+    struct disk_replay replay = {0};
+    int err = replay_segment(&(struct reader){.log = &l, .out = &replay}, stub->segment);
+
+    ASSERT(stub->is_stub && stub->count > 0);
+    if (err == 0 && (l.state.last_index + 1 < stub->first + stub->count ||
+                     disk_log_block(&l, 0)->first != stub->first || l.end > stub->bytes))
+        err = -ERR_CORRUPT;
+    if (err == 0) {
+        *blocks = l.blocks;
+        l.blocks = (struct buf){0};
+    }
+    buf_free(&replay.unusable);
+    disk_log_free(&l);
+    return err;
+}
+
+static int ignore_segment(void *arg, uint64_t number)
+{
+    (void)arg, (void)number;
+    return 0;
+}
+
+int disk_log_replay(struct disk_log *l, uint64_t flushed, struct disk_replay *out)
 {
     ASSERT(l->end == 0 && disk_log_segment_count(l) == 0);
     *out = (struct disk_replay){0};
-    struct reader r = {.log = l, .out = out};
+    bool is_long = disk_dir_visit_segments(l->dir, ignore_segment, NULL) > SHORT_LOG_SEGMENTS;
+    struct reader r = {.log = l, .out = out, .flushed = is_long ? flushed : 0};
     int count = disk_dir_visit_segments(l->dir, replay_segment, &r), err = count < 0 ? count : 0;
 
     if (count == 1 && buf_len(&l->segments) == 0) {

@@ -101,7 +101,7 @@ static int read_log(struct disk_replica *r, struct findings *f)
     bool foreign = f->control.founding != 0 && f->control.founding != r->founding;
 
     if (!foreign) {
-        err = disk_log_replay(&r->log, &f->replay);
+        err = disk_log_replay(&r->log, UINT64_MAX, &f->replay);
         if (err == 0 && r->log.founding == r->founding)
             return 0;
     }
@@ -205,6 +205,25 @@ static int open_rows(struct disk_replica *r, struct disk_state *state)
     return 0;
 }
 
+/* Only the log names the rows, so its first replay has taken all entries for flushed. The others must be read and verified. */
+static int read_unflushed_log(struct disk_replica *r, struct findings *f)
+{
+    const struct raft_base *flushed = &r->rows->applied;
+    uint64_t index = r->damaged ? 0 : flushed->point.index;
+    int err = 0;
+
+    if (r->log.skipped != 0 && r->log.skipped >= index) {
+        disk_log_free(&r->log);
+        init_log(r);
+        buf_free(&f->replay.unusable);
+        err = disk_log_replay(&r->log, index, &f->replay);
+    }
+    /* A skipped entry may have changed the members. */
+    if (r->log.skipped != 0 && raft_config_newer(&flushed->config, &f->state.base.config))
+        f->state.base.config = flushed->config;
+    return err;
+}
+
 /* If entries are lost, the log starts again at the entry that the rows have reached. */
 static void join_log_and_rows(struct disk_replica *r, struct findings *f)
 {
@@ -296,16 +315,18 @@ static int recover(struct disk_replica *r, struct findings *f)
 {
     int err = read_or_create_log(r, f);
 
+    if (err != 0)
+        return err;
+    f->state = r->log.state;
+    err = open_rows(r, &f->state);
+    if (err == 0)
+        err = read_unflushed_log(r, f);
     if (err == 0)
         err = disk_log_resume(&r->log, &f->control);
     if (err != 0)
         return err;
-    f->state = r->log.state;
     set_guard(r, f->state.vote.voter);
     judge_log(r, f);
-    err = open_rows(r, &f->state);
-    if (err != 0)
-        return err;
     /* After a crash, the tree may be sound where it is read next and damaged elsewhere. */
     f->state.rows_damaged |= r->damaged && has_marker(r, "suspect");
     join_log_and_rows(r, f);

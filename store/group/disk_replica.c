@@ -13,9 +13,7 @@
 #include <inttypes.h>
 
 enum {
-    SHARD_LOG_MIN = 4 << 20, /* of a shard's part of the kept log, and of the unflushed log */
     SHARD_SEGMENT_MIN = 256 << 10,
-    KEEP_SHARE = 32,        /* of keep_log_bytes is kept even if no reachable follower needs it */
     SMALL_BYTES = 64 << 10, /* less log than this is not worth creating an LMDB file for */
     VOTE_RESERVE = 8 << 10,
     DELETE_RESERVE_MAX = 4 << 20,
@@ -280,47 +278,6 @@ static void sync_log(void *context, struct raft_mark mark)
     }
 }
 
-/* The only member has no follower to keep the log for. But while the log reaches back to the founding, it can rebuild
- * damaged rows. */
-static bool needs_no_old_log(const struct disk_replica *r)
-{
-    return r->rows->applied.config.count == 1 && r->log.state.base.point.index > 1;
-}
-
-/* An archive holds the log back as a follower does. But it can make a full copy instead, so it gives way on a filling disk. */
-static bool archive_needs(const struct disk_replica *r, uint64_t index)
-{
-    struct slice slots;
-
-    return r->space.level == SPACE_AMPLE &&
-           disk_rows_get(r->rows, group_slots_key(), &slots) == 0 &&
-           index > group_slots_log_needed(slots, r->log.state.base.point.index);
-}
-
-/* The newest flushed entry that begins a segment, and after which enough log remains. */
-static struct raft_point discard_point(const struct disk_replica *r)
-{
-    ASSERT(disk_log_segment_count(&r->log) > 0);
-    /* A snapshot takes longer the more rows there are, and needs the log that is written meanwhile. */
-    uint64_t most =
-        disk_max(disk_share(r, r->store->conf.keep_log_bytes, SHARD_LOG_MIN), r->rows->file_bytes);
-    uint64_t least = r->space.level >= SPACE_SHORT || needs_no_old_log(r)
-                         ? 0
-                         : disk_share(r, r->store->conf.keep_log_bytes / KEEP_SHARE, 0);
-
-    most = r->space.admission != SPACE_OPEN ? 0 : disk_min(most, r->space.free_bytes);
-    for (size_t i = disk_log_segment_count(&r->log) - 1; i > 0 && !r->damaged; i--) {
-        const struct disk_segment *segment = disk_log_segment(&r->log, i);
-        uint64_t index = segment->first.index, kept = r->log.end - segment->position;
-
-        if (index > r->log.state.base.point.index &&
-            index <= r->rows->flushed.applied.point.index &&
-            (kept >= most || (kept >= least && index <= r->log_needed && !archive_needs(r, index))))
-            return segment->first;
-    }
-    return (struct raft_point){0};
-}
-
 /* The rows. */
 
 void disk_replica_fail(struct disk_replica *r, const char *what, int err)
@@ -392,7 +349,7 @@ static bool log_is_long(const struct disk_replica *r)
     if (all >= s->conf.replay_bytes &&
         2 * r->unflushed_bytes * s->replica_count >= s->conf.replay_bytes)
         return true;
-    return all >= limit && r->unflushed_bytes >= disk_share(r, limit, SHARD_LOG_MIN);
+    return all >= limit && r->unflushed_bytes >= disk_share(r, limit, DISK_SHARD_LOG_MIN);
 }
 
 static uint64_t flush_due_us(const struct disk_replica *r)
@@ -816,8 +773,12 @@ static void turn(void *context, uint64_t log_needed, bool receiving, struct grou
     if (!receiving)
         disk_snapshot_unstage(r);
     disk_replica_advance(r);
+    struct raft_point discard = disk_retention_discard_point(r);
+
+    if (r->log.unreadable > disk_max(discard.index, r->log.state.base.point.index))
+        disk_replica_fail(r, "read the log", -ERR_CORRUPT);
     *news = (struct group_disk_news){.synced = r->synced,
-                                     .discard = discard_point(r),
+                                     .discard = discard,
                                      .flushed_rows = 1 + r->store->stats.flushed_rows +
                                                      *disk_jobs_steps(r->store->jobs),
                                      .damaged = r->damaged,
@@ -861,6 +822,7 @@ void disk_replica_start(struct disk_replica *r)
                    .complete_flushed = r->rows->flushed.complete > state->complete,
                    .damaged = r->damaged},
         .last_index = state->last_index,
+        .replay_from = r->log.skipped != 0 ? r->rows->applied.point.index : 0,
         .had_keys = r->log.has_keys,
         .describe = describe,
         .admits = admits,
@@ -874,10 +836,12 @@ void disk_replica_start(struct disk_replica *r)
         .mark_damaged = mark_damaged,
         .snapshot_bytes = disk_snapshot_watch_bytes,
         .drop_rows = disk_snapshot_make_room,
+        .retain = disk_retention_set,
         .turn = turn,
     };
     disk_snapshot_callbacks(&r->disk.log);
     take_measurement(r);
+    r->retention = (struct raft_retention){UINT64_MAX, UINT64_MAX};
     r->probe.job.group = r->group;
     r->due_us = DISK_NEVER;
     r->scrub.at_us =

@@ -2,6 +2,7 @@
  *
  *   disk_recover.c   opens and closes it, in a background thread
  *   disk_replica.c   the callbacks of struct group_disk, and the choice of background work
+ *   disk_retention.c how much of the flushed log it keeps
  *   disk_memory.c    the memory that the replicas share
  *   disk_snapshot.c  sends and receives snapshots */
 #ifndef CLOCKWISE_STORE_GROUP_DISK_REPLICA_H
@@ -15,6 +16,10 @@
 
 /* Opening and closing belong to a background thread. The loop uses only the fields up to `job` then. */
 enum disk_life { DISK_CLOSED, DISK_OPENING, DISK_OPEN, DISK_DRAINING, DISK_CLOSING };
+
+enum {
+    DISK_SHARD_LOG_MIN = 4 << 20
+}; /* of a shard's part of the kept log, and of the unflushed log */
 
 struct disk_sender;
 
@@ -64,6 +69,7 @@ struct disk_replica {
     struct raft_mark synced;
     struct disk_mark in_flight, newest;
     uint64_t log_needed;
+    struct raft_retention retention;
     uint64_t piece_bytes;      /* that its senders keep */
     struct disk_usage counted; /* its part of the store's sum */
     bool damaged, stalled;
@@ -169,6 +175,14 @@ void disk_replica_retire(struct disk_replica *r, struct disk_rows *rows);
 
 /* Close the replica and open it again, for this reason. */
 void disk_replica_fail(struct disk_replica *r, const char *what, int err);
+
+/* disk_retention.c */
+
+/* The `retain` of struct group_disk. */
+void disk_retention_set(void *context, struct raft_retention retention);
+
+/* The newest flushed entry that begins a segment, and after which enough log remains. All zero if there is none. */
+struct raft_point disk_retention_discard_point(const struct disk_replica *r);
 
 /* disk_memory.c */
 

@@ -272,7 +272,8 @@ static inline void rig_turn(struct rig *r)
         return;
     ASSERT(base.point.index > r->image.base && base.point.index <= r->applied);
     ASSERT(base.point.term == r->image.terms[base.point.index]);
-    ASSERT(base.point.time_ms == 1000 + base.point.index);
+    ASSERT(base.point.time_ms == 1000 + base.point.index ||
+           (base.point.time_ms == 0 && base.point.index < r->disk->replay_from));
     r->disk->log.compact(r->context, &base);
     r->image.base = base.point.index;
     rig_wrote(r);

@@ -84,6 +84,7 @@ static void open_replica(struct node *n)
     ASSERT(raft_want(n->raft, n->wanted, n->wanted_count) == 0);
     raft_set_unfit(n->raft, n->unfit);
     raft_set_upgraded(n->raft, true);
+    raft_retain_set_upgraded(n->raft, true);
     n->state = image->state;
     trace("node %d opens voter %lx: log %lu to %lu", n->number, image->vote.voter,
           image->base.point.index, image->last);
@@ -129,6 +130,17 @@ void node_take_wanted(struct node *n)
         open_replica(n);
 }
 
+static void discard_unneeded_log(struct node *n)
+{
+    const struct image *image = &n->disk.cached;
+    uint64_t index = raft_log_retention(n->raft).any;
+
+    if (index > n->state.applied.index)
+        index = n->state.applied.index;
+    raft_compact(n->raft,
+                 &(struct raft_point){index, image_term(image, index), image->log[index].time_ms});
+}
+
 /* A flush takes two writes, so a crash can leave a state that mixes two moments. */
 static void flush_state(struct node *n)
 {
@@ -142,7 +154,9 @@ static void flush_state(struct node *n)
     w.state = n->state;
     disk_write(&n->disk, &w);
     /* A far or slow member could never finish a snapshot if the log went on being discarded. */
-    if (raft_log_needed(n->raft) >= n->state.applied.index || (world.chaos && chance(30)))
+    if (world.retains_log)
+        discard_unneeded_log(n);
+    else if (raft_log_needed(n->raft) >= n->state.applied.index || (world.chaos && chance(30)))
         raft_compact(n->raft, &n->state.applied);
 }
 

@@ -414,6 +414,66 @@ static void drill_slow_spell(void)
         drill_killed_leader();
 }
 
+static struct node *any_member(void)
+{
+    return node_of(&world.wanted[below(world.wanted_count)]);
+}
+
+/* The hosts discard log that the member needs, as on a filling disk. The rest is then of no use to it. */
+static void expect_release(void)
+{
+    const struct node *leader = serving_node();
+
+    if (leader == NULL)
+        return;
+    uint64_t term = raft_leading_term(leader->raft), needed = raft_log_retention(leader->raft).any;
+
+    world.retains_log = false;
+    run_for(4 * (uint64_t)ELECTION_MS);
+    uint64_t base = leader->disk.cached.base.point.index, commit = raft_committed(leader->raft);
+
+    world.retains_log = true;
+    run_for(ELECTION_MS);
+    /* Another leader would not know what the member lacks. */
+    if (raft_leading_term(leader->raft) == term && needed < base &&
+        raft_log_retention(leader->raft).any < commit)
+        fail("retention: the log is kept for a member that needs a snapshot");
+}
+
+/* A member is down while the others write, restart and elect leaders. It then catches up from the log. */
+static void drill_absent_member(void)
+{
+    struct node *absent = any_member();
+
+    world.retains_log = world.clients = true;
+    world.profile.flush_entries = 4;
+    run_for(ELECTION_MS);
+    uint64_t snapshots = world.totals.snapshots;
+
+    fault_kill(absent, true);
+    for (int round = 0; round < 3; round++) {
+        struct node *n = any_member();
+
+        run_for(3 * (uint64_t)ELECTION_MS);
+        if (n != absent && round < 2) {
+            fault_kill(n, true);
+            node_start(n);
+        }
+    }
+    bool is_late = chance(30);
+
+    if (is_late)
+        expect_release();
+    if (heal() && !is_late && world.totals.snapshots != snapshots)
+        fail("retention: a returning member has needed a snapshot");
+    world.clients = false;
+    run_for(3 * (uint64_t)ELECTION_MS);
+    FOR_NODES (n)
+        if (!failed() && n->raft != NULL &&
+            raft_log_retention(n->raft).any < n->state.applied.index)
+            fail("retention: node %d keeps log that no member needs", n->number);
+}
+
 static void choose_profile(struct profile *p)
 {
     p->loss = one_of(0, 2, 15);
@@ -454,6 +514,7 @@ static void reset(uint64_t seed, bool tracing)
     world.failure[0] = 0;
     world.tracing = tracing;
     world.chaos = world.clients = true;
+    world.retains_log = false;
     memset(world.cut, 0, sizeof world.cut);
     fault_end_slowness();
     choose_profile(&world.profile);
@@ -538,5 +599,7 @@ bool run_seed(uint64_t seed, bool tracing)
         drill_slow_spell();
     if (!failed() && world.wanted_count >= 3 && seed % 4 == 1 && heal())
         drill_old_era();
+    if (!failed() && world.wanted_count >= 3 && seed % 4 == 3 && heal())
+        drill_absent_member();
     return !failed();
 }

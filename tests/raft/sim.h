@@ -173,6 +173,7 @@ struct world {
     uint64_t now_ms, hash, messages, next_value;
     uint64_t round_trip_ms; /* between any two nodes, besides the usual delays */
     bool tracing, chaos, clients;
+    bool retains_log;  /* the hosts keep all the log that raft_log_retention() names, and no more */
     char failure[256]; /* empty until a checker fails */
     struct node nodes[NODES];
     bool cut[NODES][NODES]; /* from, to */

@@ -46,7 +46,8 @@ struct group_disk {
     struct raft_stored stored;
     /* The entries from stored.base.point.index + 1 to this index exist. */
     uint64_t last_index;
-    bool had_keys; /* the rows, or entries that are not applied yet, may hold keys */
+    uint64_t replay_from; /* 0, or stored.applied if raft_replay() needs no earlier entry */
+    bool had_keys;        /* the rows, or entries that are not applied yet, may hold keys */
 
     /* Describe a stored entry for raft_replay(). Only a configuration entry has data. Valid for the
      * indexes above, until the first write or turn(). It reads only memory. */
@@ -89,6 +90,9 @@ struct group_disk {
     /* The group can do without this replica's rows, and a snapshot of this size could replace them. Delete them if the
      * disk has been too full to go on, and the snapshot would then fit. After true, the rows count as damaged. */
     bool (*drop_rows)(void *context, uint64_t snapshot_bytes);
+
+    /* Before turn(): the log to keep for other members while disk space is ample. May be NULL. */
+    void (*retain)(void *context, struct raft_retention retention);
 
     /* Collect the results of background work and start more. `log_needed` is raft_log_needed().
      * Without `receiving`, staged snapshot pieces may be deleted. It is called often, and must be cheap.

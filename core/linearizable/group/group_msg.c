@@ -110,8 +110,11 @@ int group_msg_encode_raft(struct buf *out, const struct raft_msg *m)
 {
     struct field fields[FIELDS_MAX];
     struct raft_msg copy = *m;
+    unsigned count = raft_fields(&copy, fields);
 
-    return encode(out, (uint8_t)m->kind, fields, raft_fields(&copy, fields));
+    /* Older peers refuse the fields of protocol 9. */
+    count -= m->kind == RAFT_MSG_HEARTBEAT && m->u.HEARTBEAT.retained == 0;
+    return encode(out, (uint8_t)m->kind, fields, count);
 }
 
 static bool take_field(struct slice *rest, const struct field *f)

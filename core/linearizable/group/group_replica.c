@@ -191,8 +191,9 @@ static int start_raft(struct group_replica *r)
     if ((r->raft = malloc(raft_size())) == NULL)
         return -ERR_NOMEM;
     int rc = raft_open(r->raft, &options, &host, &disk->stored, s->now_ms);
+    uint64_t first = group_max(disk->stored.base.point.index + 1, disk->replay_from);
 
-    for (uint64_t i = disk->stored.base.point.index + 1; rc == 0 && i <= disk->last_index; i++) {
+    for (uint64_t i = first; rc == 0 && i <= disk->last_index; i++) {
         disk->describe(disk->log.context, i, &entry);
         rc = raft_replay(r->raft, &entry);
     }
@@ -332,6 +333,8 @@ static bool collect_news(struct group_replica *r, uint64_t *flushed_rows)
         r->damaged = false;
         notify(r, GROUP_EVENT_RELOADED);
     }
+    if (r->disk->retain != NULL)
+        r->disk->retain(r->disk->log.context, raft_log_retention(r->raft));
     r->disk->turn(r->disk->log.context, raft_log_needed(r->raft), status.receiving, &news);
     if (news.failed)
         return false;
@@ -341,6 +344,7 @@ static bool collect_news(struct group_replica *r, uint64_t *flushed_rows)
         group_replica_damaged(r);
     if (!r->damaged)
         raft_compact(r->raft, &news.discard);
+    raft_retain_set_upgraded(r->raft, s->protocol >= PROTOCOL_LOG_RETENTION);
     raft_set_upgraded(r->raft, s->protocol >= PROTOCOL_GROUP_TIME && s->protocol >= PROTOCOL_ROOM);
     raft_snapshot_set_upgraded(r->raft, s->protocol >= PROTOCOL_STANDBYS);
     /* A stretched group may have voters that are not held. */

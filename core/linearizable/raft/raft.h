@@ -51,7 +51,7 @@ int raft_open(struct raft *r, const struct raft_options *options, const struct r
 
 /* Report the next stored entry; only configuration entries need their data. Then call
  * raft_replay_end(), also if there are no entries. -ERR_CORRUPT: the log is damaged, or ends before
- * the state's applied index. */
+ * the state's applied index. The host may begin at the applied entry, if the base has that entry's configuration. */
 int raft_replay(struct raft *r, const struct raft_entry *entry);
 int raft_replay_end(struct raft *r);
 
@@ -130,6 +130,18 @@ void raft_state_damaged(struct raft *r);
 /* The host should keep the entries after this index while it has room: a reachable follower or an
  * open snapshot needs them. */
 uint64_t raft_log_needed(const struct raft *r);
+
+/* Members need the entries after these indexes. UINT64_MAX: none does. */
+struct raft_retention {
+    uint64_t
+        any; /* counts absent members and interrupted snapshots too; followers know it as well */
+    uint64_t advancing; /* counts the members whose snapshot or catch-up makes progress */
+};
+
+struct raft_retention raft_log_retention(const struct raft *r);
+
+/* Set while every node speaks PROTOCOL_LOG_RETENTION. Only then does a leader tell its followers what to keep. */
+void raft_retain_set_upgraded(struct raft *r, bool upgraded);
 
 /* Discard the log up to this applied entry. Its effects must be on disk, or be written ahead of the
  * compact callback. Does nothing if the entry is already discarded. */

@@ -65,6 +65,12 @@ struct raft_peer {
     bool down;     /* its link is */
     bool replaced; /* its node has another voter id now */
     bool remote;   /* it is in another data centre */
+    struct {
+        /* Stands in for `match`: the start of its last snapshot, or what the previous leader retained. */
+        uint64_t index;
+        uint64_t progress; /* its acknowledged pieces or entries, at the last flush */
+        uint64_t advancing_until_ms;
+    } retention;
     struct raft_window window;
     struct raft_stream stream;
 };
@@ -120,6 +126,10 @@ struct raft {
     uint8_t room;          /* RAFT_SHORT and RAFT_FULL */
     bool damaged, unfit, upgraded, snapshots_upgraded;
     uint8_t degraded; /* 0, RAFT_BAD_LINK or RAFT_DEGRADED; more is worse */
+
+    /* From the last leader. 0 after a start, which keeps the whole log. RAFT_NEVER if the leader announces none. */
+    uint64_t retained;
+    bool announces_retention;
 
     /* Writes are numbered from 1. Number 1 stands for all that raft_open() was given. */
     uint64_t writes, marked_writes, synced_writes;
@@ -221,6 +231,13 @@ uint64_t raft_snapshot_flush(struct raft *r, struct raft_peer *p);
 int raft_snapshot_on_done(struct raft *r, struct raft_peer *p,
                           const struct raft_msg_SNAPSHOT_DONE *m);
 int raft_snapshot_on_piece(struct raft *r, const struct raft_msg_SNAPSHOT *m);
+
+/* raft_retain.c */
+/* On the leader: the index after which all replicas should keep the log. */
+uint64_t raft_retain_index(const struct raft *r);
+/* What a leader assumes that a peer needs until the peer answers. */
+uint64_t raft_retain_inherited(const struct raft *r);
+void raft_retain_follow_peer(const struct raft *r, struct raft_peer *p);
 
 /* raft_change.c */
 /* As a voter; as that or as a non-voting replica. */

@@ -5,9 +5,6 @@
 /* Leadership returns to the preferred leader no sooner than this many times election_ms. */
 #define FIRST_DRIFT 4
 
-/* No log is kept for a non-voting replica that has been silent for so many election timeouts. */
-#define SILENT_ELECTIONS 10
-
 int raft_lead_peer_at(const struct raft *r, const struct node_id *node)
 {
     ASSERT(r->role == RAFT_LEADER || r->leader.peer_count == 0);
@@ -72,6 +69,7 @@ void raft_lead_match_peers(struct raft *r)
             l->peers[l->peer_count++] =
                 (struct raft_peer){.member = *m,
                                    .next = r->last.index,
+                                   .retention.index = raft_retain_inherited(r),
                                    .heard_ms = r->now_ms,
                                    .round_trip_ms = raft_timing_round_trip_ms(r, &m->node),
                                    .goal = r->last.index,
@@ -100,6 +98,7 @@ void raft_lead_start(struct raft *r)
 void raft_lead_stop(struct raft *r)
 {
     ASSERT(r->role == RAFT_LEADER);
+    r->retained = raft_retain_index(r);
     for (uint32_t i = 0; i < r->leader.peer_count; i++)
         raft_snapshot_close(r, &r->leader.peers[i]);
     memset(&r->leader, 0, sizeof r->leader);
@@ -193,6 +192,7 @@ uint64_t raft_lead_flush(struct raft *r)
     for (uint32_t i = 0; i < l->peer_count; i++) {
         due_ms = min_u64(due_ms, raft_replicate_flush(r, &l->peers[i]));
         due_ms = min_u64(due_ms, raft_snapshot_flush(r, &l->peers[i]));
+        raft_retain_follow_peer(r, &l->peers[i]);
     }
     ASSERT(r->role == RAFT_LEADER);
     return quorum_until_ms > r->now_ms ? min_u64(due_ms, quorum_until_ms) : due_ms;
@@ -216,29 +216,9 @@ bool raft_heartbeat(const struct raft *r, const struct node_id *to, struct raft_
 
     out->u.HEARTBEAT.commit = min_u64(r->commit, p->match);
     out->u.HEARTBEAT.condition = p->condition;
+    out->u.HEARTBEAT.retained = r->announces_retention ? raft_retain_index(r) : 0;
     raft_address(r, p->member.voter, out);
     return true;
-}
-
-uint64_t raft_log_needed(const struct raft *r)
-{
-    uint64_t needed = r->last.index;
-
-    raft_check(r);
-    for (uint32_t i = 0; i < r->leader.peer_count; i++) {
-        const struct raft_peer *p = &r->leader.peers[i];
-
-        /* A cut does not always close the link. */
-        if (raft_change_is_non_voting(r, p) &&
-            r->now_ms - p->heard_ms >
-                SILENT_ELECTIONS * raft_timing_election_ms(r, p->round_trip_ms))
-            continue;
-        if (p->stream.id != 0)
-            needed = min_u64(needed, p->stream.start.index);
-        else if (!p->down && !p->replaced)
-            needed = min_u64(needed, p->match);
-    }
-    return max_u64(needed, r->base.index);
 }
 
 uint64_t raft_leading_term(const struct raft *r)

@@ -66,6 +66,8 @@ int raft_replay(struct raft *r, const struct raft_entry *entry)
 {
     CHECK_MAGIC(r, RAFT_MAGIC);
     ASSERT(r->replaying);
+    if (entry->index == r->applied && r->last.index == r->base.index && r->applied > r->base.index)
+        r->last.index = entry->index - 1;
     if (r->base.index == 0 || entry->index != r->last.index + 1 || entry->term < r->last.term ||
         entry->term > r->vote.term || entry->kind < RAFT_ENTRY_DATA ||
         entry->kind > RAFT_ENTRY_CONFIG)
