@@ -74,6 +74,9 @@ static void nonsense_is_refused(void **state)
     (void)state;
     ALL("does not exist", "2026-03-29 02:30", "2026-02-29 10:00", "2026-13-01 10:00",
         "Mon 2026-12-31 10:00");
+    ALL("mixes a time and a span", "14:05 -10min", "14:05-10m", "today 14:05 +2 hours",
+        "14:05 - 1 day", "14:05 UTC-10sec", "14:05+01:00 -30 mins");
+    ALL("is not a time", "14:05 -1 month", "14:05 -10mnts", "14:05 -20");
     ALL("is not a time", "", "soon", "10", "10m", "10 ago", "1,500s ago", "1 month ago",
         "10m ago x", "25:00", "10:60", "13pm", "10:00 11:00", "10:00Z junk", "10:00+25:00",
         "99999999999999999999d ago");

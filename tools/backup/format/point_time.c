@@ -18,7 +18,7 @@
 
 struct fields {
     int year, month, day; /* 0: not given */
-    bool has_days_ago, has_clock, has_offset, has_two_dates;
+    bool has_days_ago, has_clock, has_offset, has_short_offset, has_two_dates;
     int days_ago, weekday; /* Sunday is 1 */
     int hour, minute, second, ms;
     long offset_s;
@@ -214,11 +214,11 @@ static bool take_clock(const char **at, struct fields *f)
     return true;
 }
 
-/* Z, UTC, +02:00, -0500 or UTC+2. */
+/* Z, UTC, +02:00, -0500 or UTC+2. No zone is more than 14 hours off. */
 static bool take_offset(const char **at, struct fields *f)
 {
     const char *p = *at;
-    int hours = 0, minutes = 0;
+    int hours = 0, minutes = -1;
 
     take_word(&p, "z utc gmt");
     long sign = *p == '-' ? -1 : 1;
@@ -232,12 +232,13 @@ static bool take_offset(const char **at, struct fields *f)
             return false;
         }
     }
-    long offset_s = sign * (hours * 3600 + minutes * 60);
+    long offset_s = sign * (hours * 3600 + (minutes < 0 ? 0 : minutes) * 60);
 
-    if (p == *at || !f->has_clock || hours > 23 || minutes > 59 ||
+    if (p == *at || !f->has_clock || hours > 14 || minutes > 59 ||
         (f->has_offset && f->offset_s != offset_s))
         return false;
     f->has_offset = true;
+    f->has_short_offset = minutes < 0;
     f->offset_s = offset_s;
     *at = p;
     return true;
@@ -277,13 +278,20 @@ static bool take_field(const char **at, struct fields *f)
         take_word(at, "st nd rd th");
         return set_once(&f->day, n);
     }
-    /* The name of a zone. Some programs print one after the offset. */
+    /* The name of a zone. Some programs print one after an offset with minutes. */
     if (!f->has_clock || f->zone[0] != '\0' || letters < 3 || letters > 5 ||
-        (f->has_offset && f->offset_s == 0))
+        (f->has_offset && (f->offset_s == 0 || f->has_short_offset)))
         return false;
     memcpy(f->zone, *at, letters);
     *at += letters;
     return true;
+}
+
+/* Does the text go on like "-10min" or "UTC + 2 hours"? That would pass for an offset and the name of its zone. */
+static bool is_arithmetic(const char *at)
+{
+    take_word(&at, "z utc gmt");
+    return take_char(&at, "+-") && take_amount(&at, &(uint64_t){0});
 }
 
 /* From fields to a time. */
@@ -390,9 +398,13 @@ const char *point_time_parse(const char *text, uint64_t now_ms, uint64_t oldest_
         *time_ms = span_ms < now_ms ? now_ms - span_ms : 0;
         return *at == '\0' ? NULL : NOT_A_TIME;
     }
-    for (at = plain; *at != '\0';)
+    for (at = plain; *at != '\0';) {
+        if (f.has_clock && is_arithmetic(at))
+            return "mixes a time and a span: give the resulting time, or a span alone such as '10m "
+                   "ago'";
         if (!take_field(&at, &f))
             return NOT_A_TIME;
+    }
     if ((f.day != 0) != (f.month != 0) || (f.year != 0 && f.day == 0) ||
         (f.has_days_ago && (f.day != 0 || f.weekday != 0)) || plain[0] == '\0')
         return NOT_A_TIME;
