@@ -365,7 +365,7 @@ static void print_archives(struct exposition *e, const struct snapshot *s)
             const uint64_t values[] = {archive_list_age_ms(a, now_ms) / 1000,
                                        archive_list_is_overdue(a, now_ms)};
 
-            if (a->point_ms != 0)
+            if (!archive_list_is_tombstone(a))
                 exposition_sample(e, LABELS("archive", a->name), values[m]);
         }
     }

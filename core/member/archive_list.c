@@ -34,7 +34,8 @@ const struct archive_list_entry *archive_list_find(const struct archive_list *li
 {
     uint32_t i = index_of(list, name);
 
-    return i < list->count && list->entries[i].point_ms != 0 ? &list->entries[i] : NULL;
+    return i < list->count && !archive_list_is_tombstone(&list->entries[i]) ? &list->entries[i]
+                                                                            : NULL;
 }
 
 uint64_t archive_list_next_version(const struct archive_list *list, uint64_t wall_ms)
@@ -54,6 +55,13 @@ static bool is_newer(const struct archive_list_entry *a, const struct archive_li
         return a->point_ms > b->point_ms;
     if (a->interval_ms != b->interval_ms)
         return a->interval_ms > b->interval_ms;
+    if (a->missing_ms != b->missing_ms)
+        return a->missing_ms > b->missing_ms;
+    if (a->state != b->state)
+        return a->state > b->state;
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
+        if (a->times_ms[database] != b->times_ms[database])
+            return a->times_ms[database] > b->times_ms[database];
     return strcmp(a->name, b->name) > 0;
 }
 
@@ -86,15 +94,31 @@ bool archive_list_merge(struct archive_list *list, const struct archive_list_ent
     return true;
 }
 
+uint64_t archive_list_database_age_ms(const struct archive_list_entry *entry, uint32_t database,
+                                      uint64_t wall_ms)
+{
+    uint64_t time_ms = database < entry->databases ? entry->times_ms[database] : entry->point_ms;
+
+    return wall_ms - min_u64(wall_ms, time_ms != 0 ? time_ms : entry->missing_ms);
+}
+
 uint64_t archive_list_age_ms(const struct archive_list_entry *entry, uint64_t wall_ms)
 {
-    return wall_ms - min_u64(wall_ms, entry->point_ms);
+    uint64_t age_ms = 0;
+
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
+        age_ms = max_u64(age_ms, archive_list_database_age_ms(entry, database, wall_ms));
+    return age_ms;
 }
 
 bool archive_list_is_overdue(const struct archive_list_entry *entry, uint64_t wall_ms)
 {
     uint64_t age_ms = archive_list_age_ms(entry, wall_ms);
 
+    /* Without an interval, only the writer can say that a point was due. */
+    if (entry->state == ARCHIVE_LIST_FOREIGN ||
+        (entry->state == ARCHIVE_LIST_FAILED && entry->interval_ms == 0))
+        return true;
     return entry->interval_ms != 0 && age_ms > GRACE_MS &&
            (age_ms - GRACE_MS) / GRACE_INTERVALS >= entry->interval_ms;
 }

@@ -4,22 +4,27 @@
 #include "base/clock.h"
 #include "base/number.h"
 #include "base/table.h"
+#include "base/text.h"
 #include "gossipd/health/archive_health.h"
 
 #include <strings.h>
 
 static void print_list(const struct archive_list *list, uint64_t wall_ms, FILE *out)
 {
-    char time[TABLE_NUMBER], age[TABLE_NUMBER];
+    char time[TABLE_NUMBER], age[TABLE_NUMBER], gaps[ARCHIVE_HEALTH_TEXT];
     bool is_empty = true;
 
     for (const struct archive_list_entry *e = list->entries; e < list->entries + list->count; e++) {
-        if (e->point_ms == 0)
+        if (archive_list_is_tombstone(e))
             continue;
         is_empty = false;
-        fprintf(out, "%s: last recovery point at %s, %s ago%s\n", e->name,
-                number_time(time, e->point_ms),
-                number_duration(age, archive_list_age_ms(e, wall_ms)),
+        if (e->point_ms == 0)
+            fprintf(out, "%s: no recovery point of this cluster", e->name);
+        else
+            fprintf(out, "%s: last recovery point at %s, %s ago", e->name,
+                    number_time(time, e->point_ms),
+                    number_duration(age, wall_ms - min_u64(wall_ms, e->point_ms)));
+        fprintf(out, "%s%s\n", archive_health_gaps(e, wall_ms, gaps),
                 archive_list_is_overdue(e, wall_ms) ? "; the next is overdue" : "");
     }
     if (is_empty)
@@ -52,23 +57,67 @@ bool admin_archives_run(struct gossipd *g, const struct admin_words *w, FILE *ou
     return true;
 }
 
+/* The writer's state, and the times of the databases with commas, which are ignored without a point. */
+static bool parse_details(const struct admin_words *w, uint64_t wall_ms,
+                          struct archive_list_entry *e)
+{
+    uint64_t number;
+
+    if (w->count != 6 || !text_parse_u64(slice_str(w->at[4]), &number) ||
+        number >= ARCHIVE_LIST_STATES)
+        return false;
+    e->state = (uint8_t)number;
+    e->missing_ms = e->point_ms == 0 ? wall_ms : 0;
+    for (struct slice rest = slice_str(w->at[5]); e->point_ms != 0 && rest.len > 0;) {
+        if (e->databases == LIMIT_DATABASES ||
+            !text_parse_u64(text_take_until(&rest, ','), &number))
+            return false;
+        e->times_ms[e->databases++] = min_u64(number, e->point_ms);
+        if (number == 0)
+            e->missing_ms = wall_ms;
+    }
+    return true;
+}
+
+/* Neither a restart nor a run by hand may hide that the service adds no points. */
+static void keep_history(struct archive_list_entry *e, const struct archive_list_entry *old)
+{
+    const struct archive_list_entry report = *e;
+
+    if (report.point_ms == 0) {
+        *e = *old;
+        e->state = report.state;
+    } else if (report.missing_ms != 0 && old->missing_ms != 0) {
+        e->missing_ms = old->missing_ms;
+    }
+    if (e->interval_ms == 0)
+        e->interval_ms = max_u64(old->interval_ms, report.interval_ms);
+}
+
 bool admin_archives_report(struct gossipd *g, const struct admin_words *w, FILE *out)
 {
     struct archive_list_entry entry = {0};
     int64_t point_ms, interval_ms;
 
     if (!archive_list_set_name(&entry, slice_str(w->at[1])) ||
-        !number_parse_int64(slice_str(w->at[2]), &point_ms) || point_ms <= 0 ||
+        !number_parse_int64(slice_str(w->at[2]), &point_ms) || point_ms < (w->count == 4) ||
         !number_parse_int64(slice_str(w->at[3]), &interval_ms) || interval_ms < 0)
         return admin_fail(out, "expected an archive's name, a time and an interval");
     if (ring_protocol(&g->view) < PROTOCOL_ARCHIVE_LIST)
         return admin_fail(out, "archives are not monitored until every node runs 0.4.0 or later");
     const struct archive_list_entry *old = archive_list_find(&g->archives.list, entry.name);
 
-    /* Neither a time in the future nor a single run by hand may hide that the service has stopped. */
+    /* A time in the future must not hide that the service has stopped. */
     entry.point_ms = min_u64((uint64_t)point_ms, clock_wall_ms());
-    entry.interval_ms = interval_ms == 0 && old != NULL ? old->interval_ms : (uint64_t)interval_ms;
-    archives_update(g, entry);
+    entry.interval_ms = (uint64_t)interval_ms;
+    if (w->count > 4 && (ring_protocol(&g->view) < PROTOCOL_DATABASE_POINTS ||
+                         !parse_details(w, clock_wall_ms(), &entry)))
+        return admin_fail(out, "expected a state and the databases' times, which need protocol 9");
+    if (old != NULL)
+        keep_history(&entry, old);
+    /* A single run with a mistyped path does not become an archive to monitor. */
+    if (old != NULL || point_ms != 0 || interval_ms != 0 || entry.state == ARCHIVE_LIST_FOREIGN)
+        archives_update(g, entry);
     fputs("OK", out);
     return true;
 }

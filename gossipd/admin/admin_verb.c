@@ -693,7 +693,7 @@ static const struct verb {
     {"force-recover", 1, 8, verb_recover, true},
     {"superseded", 1, 3, verb_superseded, true},
     {"archives", 1, 3, verb_archives, false},
-    {"report", 4, 4, verb_report, false},
+    {"report", 4, 6, verb_report, false},
     {"status", 1, 1, verb_status, true},
     {"databases", 1, 4, verb_databases, true},
     {"health", 1, 1, verb_health, true},

@@ -8,6 +8,12 @@
  * that the replicas are in sync. */
 void archive_health_check(struct health *h);
 
+#define ARCHIVE_HEALTH_TEXT 400
+
+/* What the age of the last point does not tell, as clauses that each begin with "; ". Returns `text`. */
+const char *archive_health_gaps(const struct archive_list_entry *e, uint64_t wall_ms,
+                                char text[ARCHIVE_HEALTH_TEXT]);
+
 /* The member "archives" of the open object. */
 void archive_health_json(const struct archive_list *list, uint64_t wall_ms, struct json *j);
 

@@ -14,21 +14,31 @@
 #define ARCHIVES_FILE "archives"
 #define HEADER_BYTES  16
 #define FILE_BYTES    (HEADER_BYTES + ARCHIVE_LIST_ENTRIES * LIMIT_DATAGRAM)
+#define TIMES_BYTES   (LIMIT_DATABASES * sizeof(uint64_t))
 
-static struct gossip message_of(const struct archive_list_entry *e)
+static struct gossip message_of(const struct archive_list_entry *e, uint8_t times[TIMES_BYTES])
 {
-    return (struct gossip){
-        .kind = GOSSIP_ARCHIVE,
-        .u.ARCHIVE = {slice_str(e->name), e->version, e->point_ms, e->interval_ms}};
+    for (size_t i = 0; i < e->databases; i++)
+        store_le64(times + i * sizeof(uint64_t), e->times_ms[i]);
+    return (struct gossip){.kind = GOSSIP_ARCHIVE,
+                           .u.ARCHIVE = {slice_str(e->name), e->version, e->point_ms,
+                                         e->interval_ms, e->state, e->missing_ms,
+                                         slice_of(times, e->databases * sizeof(uint64_t))}};
 }
 
 static int merge(struct archives *a, const struct gossip_ARCHIVE *m)
 {
-    struct archive_list_entry entry = {
-        .version = m->version, .point_ms = m->point_ms, .interval_ms = m->interval_ms};
+    struct archive_list_entry entry = {.version = m->version,
+                                       .point_ms = m->point_ms,
+                                       .interval_ms = m->interval_ms,
+                                       .missing_ms = m->missing_ms,
+                                       .state = m->state};
 
-    if (!archive_list_set_name(&entry, m->name) || m->version > INT64_MAX)
+    if (!archive_list_set_name(&entry, m->name) || m->version > INT64_MAX ||
+        m->times.len > TIMES_BYTES)
         return -ERR_FORMAT;
+    for (struct slice rest = m->times, time; slice_take(&rest, sizeof(uint64_t), &time);)
+        entry.times_ms[entry.databases++] = load_le64(time.data);
     a->is_unsaved |= archive_list_merge(&a->list, &entry);
     return 0;
 }
@@ -62,7 +72,8 @@ static int encode(const struct archive_list *list, struct buf *out)
     int rc = buf_append(out, header, sizeof header);
 
     for (uint32_t i = 0; rc == 0 && i < list->count; i++) {
-        const struct gossip m = message_of(&list->entries[i]);
+        uint8_t times[TIMES_BYTES];
+        const struct gossip m = message_of(&list->entries[i], times);
 
         rc = msg_codec_encode_gossip(&m, out);
     }
@@ -130,7 +141,8 @@ static void send_entry(struct gossipd *g, const struct member *to,
                        const struct archive_list_entry *entry)
 {
     const struct member_host *host = &g->members.host;
-    const struct gossip m = message_of(entry);
+    uint8_t times[TIMES_BYTES];
+    const struct gossip m = message_of(entry, times);
 
     if (to->state < MEMBER_FAULTY && to->protocol >= PROTOCOL_ARCHIVE_LIST)
         host->send(host->arg, to->address, to->gossip_port, &m, 1, 1);

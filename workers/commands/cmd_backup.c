@@ -334,7 +334,7 @@ enum call_result cmd_cw_backup(struct call *call)
         return reply_info(call);
     if ((call->argc == 3 || call->argc == 4) && call_is(call, 1, "sources"))
         return reply_sources(call);
-    if (call->argc == 5 && call_is(call, 1, "report"))
+    if ((call->argc == 5 || call->argc == 7) && call_is(call, 1, "report"))
         return cmd_cw_cluster(call);
     if (call->argc == 3 && call_is(call, 1, "scripts"))
         return scripts_backup(call);

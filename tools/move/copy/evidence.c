@@ -106,7 +106,8 @@ static enum copy_result check_health(struct copy *c)
         return check_partitions(c);
     /* An overdue backup is the last of all reasons, and says nothing about the replicas. */
     if (slice_has_prefix(reply->text, slice_str("OK")) ||
-        slice_has_prefix(reply->text, slice_str("DEGRADED: the last recovery point ")))
+        slice_has_prefix(reply->text, slice_str("DEGRADED: the last recovery point ")) ||
+        slice_has_prefix(reply->text, slice_str("DEGRADED: the first recovery point ")))
         return COPY_OK;
     copy_fail(c, COPY_RETRY, "it says %.*s", (int)reply->text.len, (const char *)reply->text.data);
     c->why[strcspn(c->why, "\n")] = 0;
