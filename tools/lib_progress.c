@@ -31,6 +31,12 @@ void progress_start(struct progress *p, const char *label, bool quiet)
     p->next_us = p->started_us + (p->terminal ? 0 : LINE_EVERY_US);
 }
 
+void progress_start_lines(struct progress *p, const char *label, bool quiet)
+{
+    *p = (struct progress){.label = label, .quiet = quiet, .started_us = clock_mono_us()};
+    p->next_us = p->started_us + LINE_EVERY_US;
+}
+
 double progress_seconds(const struct progress *p)
 {
     return (double)(clock_mono_us() - p->started_us + 1) / 1e6;

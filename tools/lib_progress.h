@@ -21,6 +21,9 @@ struct progress {
 
 void progress_start(struct progress *p, const char *label, bool quiet);
 
+/* The same without a bar, for one of several threads. */
+void progress_start_lines(struct progress *p, const char *label, bool quiet);
+
 /* Reports if a report is due. It costs one reading of the clock otherwise. */
 void progress_show(struct progress *p);
 

@@ -37,7 +37,7 @@ class History(contextlib.ExitStack):
         def newer() -> list[Any]:
             assert self.follower.poll() is None, self.follower.communicate()[0]
             time.sleep(0.2)
-            return [point for point in points(ARCHIVE) if point["time_ms"] > now_ms]
+            return [point for point in points(ARCHIVE) if min(point["times_ms"]) > now_ms and not point["gaps"]]
         after_faults.add(eventually("the tool adds a point", newer, 240)[0]["number"])
 
     def kill_tool(self) -> None:
@@ -104,9 +104,11 @@ def each_point_is_the_database_of_its_time_in_any_number_of_shards() -> None:
             for database, count in ((PLAIN, 4), (SHARDED, 2), (SPLITS, 2)):
                 shard(target.port(1), database, count)
         tool(target.port(1), "restore", "--replace", "--at", listed[i]["time"], ARCHIVE)
-        # A point begins after the previous one has ended. The last one begins after all writes.
-        began_ms = listed[i]["time_ms"] + 1 if i == len(listed) - 1 else listed[i - 1]["time_ms"] if i > 0 else 0
         for writer in writers:
+            # The last point begins after all writes.
+            began_ms = listed[i]["time_ms"] + 1 if i == len(listed) - 1 else listed[i]["times_ms"][writer.database]
+            if writer.database == 0 and "may lack" in str(listed[i]["gaps"]) and i < len(listed) - 1:
+                began_ms = 0
             got = read_state(target.port(1), writer.database)
             equal(len(got), listed[i]["keys"][writer.database], f"keys of database {writer.database} at {listed[i]}")
             writer.check(got, began_ms, listed[i]["time_ms"] + 1)

@@ -12,13 +12,15 @@
 
 #include <signal.h>
 #include <stdio.h>
+#include <unistd.h>
 
 #define DEFAULT_EVERY_MS 10000
 
 static struct job job = JOB_INIT("backup");
 static struct data_dir data_dir = {.lock_fd = -1};
 static struct archiver archiver = {.job = &job};
-static bool incremental, follows, lists;
+static bool incremental, lists;
+static const char *since, *until;
 
 static bool note_skipped_dcs(void)
 {
@@ -111,29 +113,42 @@ static bool add_one_point(const struct subcommand_call *call)
 
     /* Opening a long archive may have taken longer than client_idle. */
     pipeline_close(&job.node);
-    if (!opened)
+    if (!opened) {
+        archiver_report_failure(&archiver, &call->node);
         return false;
+    }
     bool added = job_connect(&job, &call->node) && archiver_add_point(&archiver);
+    bool has_all = added && schedule_is_complete(&archiver.schedule);
 
     pipeline_close(&job.node);
+    if (!has_all)
+        archiver_report_failure(&archiver, &call->node);
+    has_all = has_all && archiver.last.chains[0].lacks.len == 0;
     if (!added)
         job_fail(&job, "no recovery point was added. The earlier ones are intact");
-    return archiver_maintain(&archiver) && added;
+    else if (!has_all)
+        job_fail(&job,
+                 "the recovery point is stored, but it is incomplete: see clockwise backup --list");
+    return archiver_maintain(&archiver) && has_all;
 }
 
 static bool change_archive(const struct subcommand_call *call, struct recovery *recovery)
 {
     archiver.path = call->args[0];
-    if (follows && archiver.every_ms == 0)
+    if (archiver.follows && archiver.every_ms == 0)
         archiver.every_ms = DEFAULT_EVERY_MS;
-    bool ok = follows       ? archiver_follow(&archiver, &call->node)
-              : incremental ? add_one_point(call)
-                            : recovery_open(recovery) && archiver_open(&archiver) &&
+    bool ok = archiver.follows ? archiver_follow(&archiver, &call->node)
+              : incremental    ? add_one_point(call)
+                               : recovery_open(recovery) && archiver_open(&archiver) &&
                                   archiver_maintain(&archiver);
 
     if (ok && incremental)
         archiver_mark_newest(&archiver);
-    archiver_close(&archiver);
+    /* An unfinished full copy must not delay the exit. */
+    if (!archiver_close(&archiver)) {
+        fflush(stdout);
+        _exit(ok ? STATUS_OK : job.status);
+    }
     return ok;
 }
 
@@ -150,10 +165,13 @@ static const char *find_misuse(const struct subcommand_call *call)
         return "--verify, --list and --data-dir exclude each other, and --incremental, --follow "
                "and --keep";
     if (changes_archive && job.allow_partial)
-        return "a recovery point is never partial: use --allow-partial for a single backup";
-    if (archiver.every_ms != 0 && !follows)
-        return "--every needs --follow";
-    if (archiver.rebase != 0 && !incremental)
+        return "--allow-partial is for a single backup: a recovery point takes what is reachable "
+               "anyway";
+    if (archiver.every_ms != 0 && !incremental)
+        return "--every needs --follow or --incremental";
+    if ((since != NULL || until != NULL) && !lists)
+        return "--since and --until need --list";
+    if (archiver.new_base && !incremental)
         return "--new-base needs --incremental or --follow";
     if (call->json && !lists)
         return "backup has no --json, except with --list";
@@ -174,7 +192,7 @@ static int run(const struct subcommand_call *call)
     /* A limit on the size of files is then an error like a full disk. */
     signal(SIGXFSZ, SIG_IGN);
     if (lists)
-        ok = recovery_list(&recovery, call->json);
+        ok = recovery_list(&recovery, since, until, call->json);
     else if (incremental || archiver.keep_ms != 0)
         ok = change_archive(call, &recovery);
     else if (job.verify && timeline_is_archive(recovery.path))
@@ -208,10 +226,13 @@ static int option(int val, const char *argument)
         (!point_time_parse_span(argument, &archiver.keep_ms) || archiver.keep_ms == 0))
         return subcommand_usage(job.name,
                                 "--keep needs a duration above 0 with its unit, such as 36h or 7d");
-    if (val == JOB_NEW_BASE)
-        archiver.rebase = POINT_ALL_CHAINS;
+    if (val == JOB_SINCE)
+        since = argument;
+    if (val == JOB_UNTIL)
+        until = argument;
+    archiver.new_base |= val == JOB_NEW_BASE;
     incremental |= val == JOB_INCREMENTAL || val == JOB_FOLLOW;
-    follows |= val == JOB_FOLLOW;
+    archiver.follows |= val == JOB_FOLLOW;
     lists |= val == JOB_LIST;
     return job_option(&job, val, argument);
 }
@@ -223,7 +244,8 @@ static const struct option options[] = {{"verify", no_argument, NULL, JOB_VERIFY
                                         {"keep", required_argument, NULL, JOB_KEEP},
                                         {"new-base", no_argument, NULL, JOB_NEW_BASE},
                                         {"list", no_argument, NULL, JOB_LIST},
-
+                                        {"since", required_argument, NULL, JOB_SINCE},
+                                        {"until", required_argument, NULL, JOB_UNTIL},
                                         {"allow-partial", no_argument, NULL, JOB_ALLOW_PARTIAL},
                                         {"data-dir", required_argument, NULL, JOB_DATA_DIR},
                                         {"rate", required_argument, NULL, JOB_RATE},
@@ -244,15 +266,18 @@ const struct subcommand subcommand_backup = {
         "holds every write that any data centre had acknowledged before it began, also with one\n"
         "node down. It has the users and their password hashes if you may run ACL LIST.\n"
         "\n"
-        "An ARCHIVE holds many compressed recovery points, each as good as a backup. It is a\n"
-        "directory, or rclone:REMOTE:PATH.\n"
+        "An ARCHIVE holds many compressed recovery points. It is a directory, or\n"
+        "rclone:REMOTE:PATH. A database that is slow or unavailable does not delay the others.\n"
         "\n"
         "  --incremental        add a point with the changes since the last, or a first full copy\n"
         "  --follow             keep adding points; SIGINT or SIGTERM adds a last one\n"
-        "  --every TIME         the interval of --follow (default 10s)\n"
+        "  --every TIME         the interval of --follow (default 10s). With --incremental: when\n"
+        "                       clockwise health shall expect the next run\n"
         "  --keep TIME          remove what is not needed to go back this far, such as 7d\n"
         "  --new-base           begin with a full copy, for example after damage\n"
         "  --list               show the points with each database's keys; takes --json\n"
+        "  --since TIME         list only the points from this time on, such as '1h ago'\n"
+        "  --until TIME         list only the points up to this time\n"
         "  --data-dir DATA_DIR  copy the files of a stopped node, or a superseded copy, instead\n"
         "  --verify             check the files in DIR instead, and say what a partial backup\n"
         "                       lacks; needs no node\n"

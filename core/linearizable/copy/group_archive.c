@@ -166,14 +166,18 @@ static void save(const struct request *r, uint64_t point, uint64_t next,
     if (timeline_change(&old.timeline, &mark->timeline) == NULL &&
         !GROUP_BUG(ARCHIVE_FORGETS_STORED_POINT))
         slot.stored = find_point(&old, point);
-    struct slice value = group_slot_pack(&slot, bytes);
+    bool frees = point == 0 && next == 0;
+    struct slice value = frees ? slice_of(bytes, 0) : group_slot_pack(&slot, bytes);
 
-    for (size_t count = 1; count < GROUP_SLOTS && group_slot_unpack(&row, &old);) {
+    for (size_t count = !frees; count < GROUP_SLOTS && group_slot_unpack(&row, &old);) {
         if (old.archive == r->archive)
             continue;
         value.len += group_slot_pack(&old, bytes + value.len).len;
         count++;
     }
+    /* The row is never empty. A slot without points keeps no log. */
+    if (value.len == 0)
+        value = group_slot_pack(&slot, bytes);
     data_txn_put(r->txn, group_slots_key(), &value, 1);
     resp_ok(r->reply);
 }

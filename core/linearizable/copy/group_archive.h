@@ -13,7 +13,7 @@
  * READ replies [records, the last index that they cover, settings, revision, seed, keys]. The last four are those at that index,
  * and are missing if these entries have not changed the state row. It never waits for the disk, so a page may cover no entry.
  *
- * Only SAVE is a write. */
+ * Only SAVE is a write. With two zeros, it frees the slot. */
 #ifndef CLOCKWISE_CORE_COPY_GROUP_ARCHIVE_H
 #define CLOCKWISE_CORE_COPY_GROUP_ARCHIVE_H
 

@@ -226,9 +226,8 @@ def a_database_without_a_majority_is_named_and_the_writer_goes_on() -> None:
         follower.await_point()
         for k in (2, 3):
             nodes.run("stop", k)
-        follower.await_text("no database gets a recovery point while database 1 is unavailable")
-        eventually("health names the cause",
-                   lambda: b"gets a new one until database 1 can serve" in call(port, 0, "CW.CLUSTER", "HEALTH"))
+        follower.await_text("database 1 is as of")
+        eventually("health names it", lambda: b" as of " in call(port, 0, "CW.CLUSTER", "HEALTH"))
         nodes.run("start", 2)
         write(port, 1, [("SET", "after", "the outage")])
         follower.await_point()

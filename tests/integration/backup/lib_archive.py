@@ -15,6 +15,7 @@ from lib_backup import call, command_line, path, run, tool
 os.environ["CACHE_DIRECTORY"] = path("cache")
 os.makedirs(path("cache"), exist_ok=True)
 POINT = re.compile(r"^point \d+ at (\S+): ", re.M)
+COMPLETE_POINT = re.compile(r"^point \d+ at (\S+): [^;\n]*\n", re.M)
 
 
 def add_point(port: int, archive: str, *words: str, says: str = "") -> str:
@@ -43,9 +44,9 @@ class Follower:
         eventually(f"the tool says {text}", lambda: text in self.output(), 240)
 
     def await_point(self) -> str:
-        """The time of a point that has begun after this call."""
-        count = len(POINT.findall(self.output()))
-        return eventually("a new point", lambda: POINT.findall(self.output())[count + 1:], 240)[0]
+        """The time of a point for which the copy of each database has begun after this call."""
+        count = len(COMPLETE_POINT.findall(self.output()))
+        return eventually("a new point", lambda: COMPLETE_POINT.findall(self.output())[count + 1:], 240)[0]
 
     def stop(self, number: int = signal.SIGINT) -> None:
         """As a terminal does it, to the whole process group."""

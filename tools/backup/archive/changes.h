@@ -9,7 +9,7 @@
 #include "tools/backup/cluster/job.h"
 
 struct changes {
-    uint64_t archive_id; /* the same for all points of an archive */
+    uint64_t archive_id; /* names the source's state: its replication slot, or its index */
     uint32_t database;
 
     /* What the source needs to go on after the last point that is safely stored. Empty: make a full copy. */
@@ -20,6 +20,9 @@ struct changes {
     uint64_t keys;            /* in the whole database */
     bool full;                /* the files are a full copy */
     const char *why_full;     /* for the operator, if there was a position */
+    bool is_restoring; /* the database has no contents now, so the chain keeps its earlier ones */
+    uint64_t
+        began_us; /* it has the writes from before this monotonic time; the source may raise it */
 };
 
 #endif

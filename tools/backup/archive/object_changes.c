@@ -10,6 +10,7 @@
 #include "tools/backup/save/backup_objects.h"
 
 #include <poll.h>
+#include <unistd.h>
 
 /* The partition that is being read in one part of the ring. */
 struct part {
@@ -168,7 +169,7 @@ static bool compare_siblings(struct point *p, struct part *part, struct indexed_
     key->body_hash = body_hash;
     insert_key(p, part, key, object);
     if (unchanged)
-        throttle_charge(&p->job->throttle, siblings.len);
+        job_throttle(p->job, siblings.len);
     return unchanged ||
            backup_objects_add(&p->files, &key->position,
                               &(struct archive_object){ARCHIVE_TYPE_SIBLINGS, key->key, siblings});
@@ -306,7 +307,7 @@ static bool end_partition(void *arg, struct key_scan *scan, uint32_t partition)
 
 static bool write_point(struct point *p, struct changes *changes)
 {
-    static const struct key_scan_hooks hooks = {cursor_of, begin_partition, end_partition};
+    const struct key_scan_hooks hooks = {cursor_of, begin_partition, end_partition, !changes->full};
     uint8_t version[KEY_INDEX_VERSION];
 
     p->full = changes->full;
@@ -411,6 +412,15 @@ static bool write_changes(struct point *p, struct changes *changes,
         return true;
     return p->index_error == -ERR_CORRUPT && rebuild_index(p, changes, history) &&
            write_point(p, changes);
+}
+
+void object_changes_release(struct job *job, uint64_t archive_id)
+{
+    struct key_index index;
+
+    if (key_index_open(&index, archive_id, job->partitions) == 0 && key_index_clear(&index) == 0)
+        rmdir(index.path);
+    key_index_close(&index);
 }
 
 bool object_changes_write(struct job *job, struct changes *changes,

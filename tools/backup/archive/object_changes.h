@@ -26,4 +26,7 @@ struct object_history {
 bool object_changes_write(struct job *job, struct changes *changes,
                           const struct object_history *history);
 
+/* Delete an index that no chain needs. */
+void object_changes_release(struct job *job, uint64_t archive_id);
+
 #endif

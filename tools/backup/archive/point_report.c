@@ -2,46 +2,103 @@
 #include "tools/backup/archive/point_report.h"
 
 #include "base/hash.h"
-#include "core/member/archive_list.h"
+#include "core/protocol.h"
 
+#include <inttypes.h>
+#include <libgen.h>
 #include <limits.h>
 #include <stdio.h>
 
 #define RCLONE     "rclone:"
 #define HASH_BYTES 9
 
+/* A directory that could not be created gets the name that it will have later. */
+static bool resolve_path(const char *archive, char path[PATH_MAX])
+{
+    char copy[PATH_MAX];
+
+    if (realpath(archive, path) != NULL)
+        return true;
+    snprintf(copy, sizeof copy, "%s", archive);
+    if (realpath(dirname(copy), path) == NULL)
+        return false;
+    size_t len = strcmp(path, "/") == 0 ? 0 : strlen(path);
+
+    snprintf(copy, sizeof copy, "%s", archive);
+    snprintf(path + len, PATH_MAX - len, "/%s", basename(copy));
+    return true;
+}
+
 /* The status page shows the name without a login, and the options after a comma in an rclone remote may be credentials. A
  * hash stands for whatever is left out. */
 static void make_name(const char *archive, char name[ARCHIVE_LIST_NAME])
 {
     bool is_remote = slice_has_prefix(slice_str(archive), slice_str(RCLONE));
+    bool hides_options = archive[0] != '/' && strchr(archive, ':') != NULL; /* also if mistyped */
     char path[PATH_MAX];
     size_t len = 0;
 
-    if (!is_remote && realpath(archive, path) != NULL)
+    if (!is_remote && resolve_path(archive, path))
         archive = path;
     while (len < ARCHIVE_LIST_NAME - 1 - HASH_BYTES && archive[len] >= ' ' && archive[len] <= '~' &&
-           !(is_remote && archive[len] == ','))
+           !(hides_options && (archive[len] == ',' || strncmp(archive + len, "://", 3) == 0)))
         len++;
     snprintf(name, ARCHIVE_LIST_NAME, "%.*s", (int)len, archive);
     if (archive[len] != 0)
         snprintf(name + len, HASH_BYTES + 1, "~%08x", (uint32_t)hash64(archive, strlen(archive)));
 }
 
-void point_report_send(struct job *job, const struct point_report *report)
+static void begin_report(struct job *job, const char *archive, uint64_t time_ms, uint64_t every_ms,
+                         size_t more)
 {
-    static bool has_warned;
     struct pipeline *p = &job->node;
     char name[ARCHIVE_LIST_NAME];
-    const struct reply *reply;
 
-    make_name(report->archive, name);
-    pipeline_begin(p, 5);
+    make_name(archive, name);
+    pipeline_begin(p, 5 + more);
     pipeline_text(p, "CW.BACKUP");
     pipeline_text(p, "REPORT");
     pipeline_text(p, name);
-    pipeline_number(p, (int64_t)report->time_ms);
-    pipeline_number(p, (int64_t)report->interval_ms);
+    pipeline_number(p, (int64_t)time_ms);
+    pipeline_number(p, (int64_t)every_ms);
+}
+
+void point_report_state(struct job *job, const char *archive, uint64_t every_ms,
+                        enum archive_list_state state)
+{
+    const struct reply *reply;
+
+    if (job->protocol < PROTOCOL_DATABASE_POINTS)
+        return;
+    begin_report(job, archive, 0, every_ms, 2);
+    pipeline_number(&job->node, state);
+    pipeline_text(&job->node, "-");
+    (void)pipeline_read(&job->node, &reply);
+}
+
+static void add_times(struct pipeline *node, const struct point *p)
+{
+    char times[LIMIT_DATABASES * sizeof ",18446744073709551615"] = "";
+    size_t len = 0;
+
+    for (uint32_t database = 0; database < p->databases; database++)
+        len += (size_t)snprintf(times + len, sizeof times - len, "%s%" PRIu64, len > 0 ? "," : "",
+                                p->chains[database].time_ms);
+    pipeline_number(node, p->chains[0].lacks.len > 0 ? ARCHIVE_LIST_PARTIAL : ARCHIVE_LIST_RUNNING);
+    pipeline_text(node, times);
+}
+
+void point_report_send(struct job *job, const char *archive, uint64_t every_ms,
+                       const struct point *point)
+{
+    static bool has_warned;
+    struct pipeline *p = &job->node;
+    bool has_times = job->protocol >= PROTOCOL_DATABASE_POINTS;
+    const struct reply *reply;
+
+    begin_report(job, archive, point->time_ms, every_ms, has_times ? 2 : 0);
+    if (has_times)
+        add_times(p, point);
     int rc = pipeline_read(p, &reply);
     bool has_failed = rc != 0 || reply->type == REPLY_ERROR;
     struct slice why = rc != 0 ? slice_str(p->client.why) : reply->text;

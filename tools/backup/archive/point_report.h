@@ -2,16 +2,18 @@
 #ifndef CLOCKWISE_TOOLS_BACKUP_ARCHIVE_POINT_REPORT_H
 #define CLOCKWISE_TOOLS_BACKUP_ARCHIVE_POINT_REPORT_H
 
+#include "core/member/archive_list.h"
 #include "tools/backup/cluster/job.h"
+#include "tools/backup/format/point.h"
 
-struct point_report {
-    const char *archive;  /* as on the command line */
-    uint64_t time_ms;     /* of the point, as wall time */
-    uint64_t interval_ms; /* --every; 0 for a single run */
-};
+/* Both use job->node, on which no reply may be pending. `archive` is as on the command line, and `every_ms` may be 0. */
 
-/* Call this once the point is safely stored. It uses job->node, on which no reply may be pending.
- * A failure is only a warning, because the point exists anyway. */
-void point_report_send(struct job *job, const struct point_report *report);
+/* Call this once the point is safely stored. A failure is only a warning, because the point exists anyway. */
+void point_report_send(struct job *job, const char *archive, uint64_t every_ms,
+                       const struct point *point);
+
+/* Report the writer's state without a point, so that the cluster also misses a first point. It prints nothing. */
+void point_report_state(struct job *job, const char *archive, uint64_t every_ms,
+                        enum archive_list_state state);
 
 #endif

@@ -8,6 +8,7 @@
  * was never written has 0 shards there, and no slot. */
 #include "tools/backup/archive/row_changes.h"
 
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/number.h"
 #include "base/rand.h"
@@ -84,11 +85,10 @@ static bool allocated(struct job *job, int rc)
 /* The first reason is kept. */
 static enum outcome needs_full_copy(struct source *s, struct slice why)
 {
-    static char reasons[LIMIT_DATABASES][128];
-    char *reason = reasons[s->changes->database];
+    static _Thread_local char reason[128];
 
     if (s->changes->why_full == NULL && s->old_count > 0) {
-        snprintf(reason, sizeof reasons[0], "%.*s", (int)why.len, (const char *)why.data);
+        snprintf(reason, sizeof reason, "%.*s", (int)why.len, (const char *)why.data);
         s->changes->why_full = reason;
     }
     return NEEDS_FULL_COPY;
@@ -429,6 +429,7 @@ static enum outcome try_point(struct source *s)
     if (outcome == RESTORING && has_position) {
         job_warn(s->job, "%s is being restored, so this point has its earlier contents",
                  s->job->progress.label);
+        s->changes->is_restoring = true;
         return done_if(encode_position(s, s->old_count));
     }
     if (outcome == NEEDS_FULL_COPY && has_position && s->old_count == 0 && !s->written)
@@ -442,7 +443,7 @@ static enum outcome try_point(struct source *s)
 
 bool row_changes_copy(struct job *job, struct changes *changes)
 {
-    static char label[32];
+    static _Thread_local char label[32];
 
     ASSERT(!job->allow_partial);
     snprintf(label, sizeof label, "database %u", changes->database);
@@ -457,6 +458,7 @@ bool row_changes_copy(struct job *job, struct changes *changes)
         s->changes = changes;
         changes->full = false;
         changes->why_full = NULL;
+        changes->began_us = clock_mono_us();
         enum outcome outcome = try_point(s);
 
         free(s);
@@ -466,10 +468,22 @@ bool row_changes_copy(struct job *job, struct changes *changes)
             return outcome == DONE;
         if (!job_refresh_shards(job))
             return false;
-        if (job->shard_bits[changes->database] != bits || job_retry(job, label))
-            continue;
-        if (job_error_is_transient(job))
-            job_warn(job, "no database gets a recovery point while %s is unavailable", label);
-        return false;
+        if (job->shard_bits[changes->database] == bits && !job_retry(job, label))
+            return false;
     }
+}
+
+void row_changes_release(struct job *job, uint32_t database, uint64_t archive_id)
+{
+    const struct reply *reply;
+
+    for (uint32_t shard = 0; shard < 1u << job->shard_bits[database]; shard++) {
+        job_begin_command(job, "CW.BACKUP", database, shard, 4);
+        pipeline_text(&job->node, "SAVE");
+        pipeline_number(&job->node, (int64_t)archive_id);
+        pipeline_number(&job->node, 0);
+        pipeline_number(&job->node, 0);
+    }
+    while (job->node.pending > 0 && pipeline_read(&job->node, &reply) == 0)
+        continue;
 }

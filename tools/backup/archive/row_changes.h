@@ -9,4 +9,7 @@
  * After false, the reason has been printed, and changes->position is still good for another attempt. */
 bool row_changes_copy(struct job *job, struct changes *changes);
 
+/* Free a replication slot that no chain needs. If that fails, the slot holds the log only up to its bound. */
+void row_changes_release(struct job *job, uint32_t database, uint64_t archive_id);
+
 #endif

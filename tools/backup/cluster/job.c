@@ -36,9 +36,11 @@ __attribute__((format(printf, 3, 0))) static void print(struct job *job, const c
                                                         const char *format, va_list arguments)
 {
     progress_clear(&job->progress);
+    flockfile(stderr);
     fprintf(stderr, "clockwise: %s", prefix);
     vfprintf(stderr, format, arguments);
     fputc('\n', stderr);
+    funlockfile(stderr);
 }
 
 bool job_fail(struct job *job, const char *format, ...)
@@ -270,11 +272,19 @@ bool job_retry(struct job *job, const char *subject)
            job_fail(job, "%s: %s%s", subject, job->error, advise ? "; run clockwise health" : "");
 }
 
+void job_throttle(struct job *job, uint64_t bytes)
+{
+    static _Atomic uint32_t waiting;
+
+    throttle_charge(&job->throttle, bytes * ++waiting);
+    waiting--;
+}
+
 void job_advance(struct job *job, uint64_t bytes)
 {
     job->failing_since_us = 0;
     progress_show(&job->progress);
-    throttle_charge(&job->throttle, bytes);
+    job_throttle(job, bytes);
 }
 
 /* The backup as a whole. */

@@ -34,6 +34,8 @@ enum job_option {
     JOB_KEEP,
     JOB_NEW_BASE,
     JOB_LIST,
+    JOB_SINCE,
+    JOB_UNTIL,
     JOB_AT,
     JOB_DB,
     JOB_INTO
@@ -65,6 +67,10 @@ struct job {
     uint32_t dcs;        /* the node's own data centre is number 0 */
     char dc_names[LIMIT_DATACENTERS][LIMIT_NAME];
     uint32_t skipped_dcs; /* a bit for each that --allow-partial has excused */
+
+    /* A recovery point also goes on without members that have been absent for this long. */
+    bool skips_absent;
+    uint64_t absent_for_us;
 
     uint32_t
         flushed_scripts; /* a bit for each database of the backup whose rows of scripts are void */
@@ -126,6 +132,9 @@ bool job_may_retry(struct job *job);
 
 /* Both of these. If the answer is no, it prints job->error after `subject`. */
 bool job_retry(struct job *job, const char *subject);
+
+/* Sleep for the rate limit. The jobs of all threads that wait for it get equal shares. */
+void job_throttle(struct job *job, uint64_t bytes);
 
 /* Report that a step has succeeded, which has moved this many bytes. It may sleep for the rate limit. */
 void job_advance(struct job *job, uint64_t bytes);

@@ -348,11 +348,15 @@ static uint32_t first_incomplete_dc(const struct key_scan *scan, char *why, size
     return dc;
 }
 
-/* Go on without some of a data centre's writes, if --allow-partial permits that. */
+/* Go on without some of a data centre's writes, if the job permits that. */
 static bool excuse_dc(struct key_scan *scan, uint32_t dc, uint32_t partition, const char *why)
 {
     struct job *job = scan->job;
 
+    if (job->skips_absent) {
+        job->skipped_dcs |= 1u << dc;
+        return true;
+    }
     if (dc == 0 && !(job->allow_partial && scan->purpose == FOR_BACKUP))
         return job_fail(job,
                         "database 0: cannot read every acknowledged write of partition %u: %s. Run "
@@ -372,6 +376,33 @@ static bool excuse_dc(struct key_scan *scan, uint32_t dc, uint32_t partition, co
     return true;
 }
 
+static bool has_waited_for_absent(const struct job *job)
+{
+    uint64_t waited_us = job->failing_since_us != 0 ? clock_mono_us() - job->failing_since_us : 0;
+
+    return job->skips_absent && waited_us >= job->absent_for_us;
+}
+
+/* Without a replica that is in sync, a recovery point would take the keys that it cannot read for deleted. */
+static bool can_compare(const struct key_scan *scan)
+{
+    if (!scan->job->skips_absent || !(scan->job->skipped_dcs & 1))
+        return true;
+    for (const struct source *s = scan->sources; s < scan->sources + scan->count; s++)
+        if (s->loaded && s->role != ROLE_FALLBACK && s->page.standing == STANDING_WHOLE &&
+            !scan->dcs[s->dc].ring_changed)
+            return true;
+    return false;
+}
+
+static bool require_replica(const struct key_scan *scan)
+{
+    return can_compare(scan) || job_fail(scan->job,
+                                         "database 0: no replica of partition %u is reachable and "
+                                         "in sync. Run clockwise health",
+                                         scan->partition);
+}
+
 /* Have pages that cover scan->from, from enough sources. */
 static bool load_pages(struct key_scan *scan)
 {
@@ -389,7 +420,7 @@ static bool load_pages(struct key_scan *scan)
         }
         if (dc == 0 && scan->unread_dcs != 0 && !scan->dcs[0].ring_changed)
             scan->unread_dcs = 0; /* their writes may have arrived only on the absent members */
-        else if (job_may_retry(job))
+        else if ((scan->dcs[dc].ring_changed || !has_waited_for_absent(job)) && job_may_retry(job))
             memset(scan->parts->avoid_until_us, 0, sizeof scan->parts->avoid_until_us);
         else if (!excuse_dc(scan, dc, scan->partition, why))
             return false;
@@ -500,7 +531,7 @@ bool key_scan_pin(struct key_scan *scan, struct slice key, struct key_pin *pin)
     scan->from = position_of(key);
     for (struct source *s = scan->sources; s < scan->sources + scan->count; s++)
         s->loaded = false;
-    if (!load_pages(scan))
+    if (!load_pages(scan) || !require_replica(scan))
         return false;
     pin->count = 0;
     for (struct source *s = scan->sources; s < scan->sources + scan->count; s++) {
@@ -525,16 +556,21 @@ bool key_scan_has_same_sources(const struct key_scan *scan)
 
 /* The parts. */
 
+static void next_partition(struct key_scan *scan)
+{
+    scan->has_sources = false;
+    scan->job->progress.done += scan->purpose == FOR_BACKUP;
+    if (++scan->partition == scan->end_partition)
+        free_buffers(scan);
+}
+
 static bool end_partition(struct key_scan *scan)
 {
     const struct parts *parts = scan->parts;
 
     if (parts->hooks.end != NULL && !parts->hooks.end(parts->hooks_arg, scan, scan->partition))
         return false;
-    scan->has_sources = false;
-    scan->job->progress.done += scan->purpose == FOR_BACKUP;
-    if (++scan->partition == scan->end_partition)
-        free_buffers(scan);
+    next_partition(scan);
     return true;
 }
 
@@ -591,6 +627,13 @@ static bool advance(struct key_scan *scan, key_scan_fn *each, void *arg)
     const struct position *end = NULL;
 
     if (!load_pages(scan))
+        return false;
+    if (scan->request == BACKUP_CHANGES && scan->parts->hooks.skips_partitions &&
+        !can_compare(scan)) {
+        next_partition(scan);
+        return true;
+    }
+    if (!require_replica(scan))
         return false;
     if (scan->request == BACKUP_CHANGES)
         return choose_ranges(scan);
@@ -707,7 +750,8 @@ bool key_scan_backup(struct job *job, const struct key_scan_hooks *hooks, key_sc
 {
     uint32_t arrived;
 
-    if (!watermark_await(job, WATERMARK_INBOUND, WATERMARK_US, &arrived))
+    if (!watermark_await(job, WATERMARK_INBOUND, has_waited_for_absent(job) ? 0 : WATERMARK_US,
+                         &arrived))
         return false;
     struct parts *parts = new_parts(job, FOR_BACKUP, arrived);
 

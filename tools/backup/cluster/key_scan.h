@@ -40,10 +40,13 @@ struct key_scan_hooks {
 
     /* All objects of the partition have been passed. It may use job->node. */
     bool (*end)(void *arg, struct key_scan *scan, uint32_t partition);
+
+    /* With job->skips_absent: a partition without a replica that is in sync is left out, and is no failure. */
+    bool skips_partitions;
 };
 
 /* For a backup. `each` also receives the objects without a live sibling. Returns false after a failure, or if a callback did.
- * With --allow-partial, too few members are no failure, and set a bit of job->skipped_dcs. */
+ * With --allow-partial or job->skips_absent, too few members are no failure, and set a bit of job->skipped_dcs. */
 bool key_scan_backup(struct job *job, const struct key_scan_hooks *hooks, key_scan_fn *each,
                      void *arg);
 

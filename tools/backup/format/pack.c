@@ -1,6 +1,7 @@
 /* Compresses data files into packs, and reads them back. See pack.h. */
 #include "tools/backup/format/pack.h"
 
+#include "base/clock.h"
 #include "base/compress.h"
 #include "base/hash.h"
 #include "base/number.h"
@@ -9,6 +10,7 @@
 #include <fnmatch.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include <unistd.h>
 
 #define FRAME_HEAD     8
 #define FRAME_BYTES    ((size_t)256 << 10)
@@ -16,17 +18,25 @@
 #define SHARED_BYTES   ((size_t)256 << 10) /* of one database in pack 0 */
 #define BUFFERED_BYTES ((size_t)256 << 20) /* of all files that are being written */
 
-static const char *name_pack(uint64_t point, uint64_t point_id, uint64_t pack,
+/* How many files all threads are writing that have filled a frame. */
+static _Atomic uint32_t large_streams;
+
+static const char *name_pack(uint64_t point, uint64_t set_id, uint64_t pack,
                              char name[STORAGE_NAME])
 {
-    snprintf(name, STORAGE_NAME, "%010" PRIu64 "-%016" PRIx64 "-%010" PRIx64 ".pack", point,
-             point_id, pack);
+    snprintf(name, STORAGE_NAME, "%010" PRIu64 "-%016" PRIx64 "-%010" PRIx64 ".pack", point, set_id,
+             pack);
     return name;
 }
 
 uint64_t pack_point_of(const char *name)
 {
     return fnmatch("[0-9]*-*-*.pack", name, 0) == 0 ? strtoull(name, NULL, 10) : 0;
+}
+
+uint64_t pack_set_id_of(const char *name)
+{
+    return pack_point_of(name) != 0 ? strtoull(name + strcspn(name, "-") + 1, NULL, 16) : 0;
 }
 
 static bool out_of_memory(struct pack_set *set)
@@ -52,6 +62,7 @@ void pack_set_free(struct pack_set *set)
 
 void pack_stream_free(struct pack_stream *s)
 {
+    large_streams -= s->is_large;
     buf_free(&s->plain);
     buf_free(&s->frames);
     free(s->written.items);
@@ -117,9 +128,16 @@ bool pack_decompress(struct buf *frames, struct buf *plain)
 static bool put_pack(struct pack_set *set, uint64_t pack, struct buf *content)
 {
     char name[STORAGE_NAME];
-    bool ok = storage_put(set->storage, PACK_FOLDER,
-                          name_pack(set->point, set->point_id, pack, name), buf_slice(content));
+    uint64_t until_us = set->stored > 0 ? clock_mono_us() + set->outage_us : 0;
+    bool ok;
 
+    if (set->cancelled)
+        return storage_fail(set->storage, "", "", "an unfinished copy is no longer needed");
+    name_pack(set->point, set->id, pack, name);
+    while (!(ok = storage_put(set->storage, PACK_FOLDER, name, buf_slice(content))) &&
+           !set->cancelled && clock_mono_us() < until_us)
+        sleep(1);
+    set->stored += ok;
     buf_clear(content);
     return ok;
 }
@@ -135,11 +153,19 @@ static bool seal_pack(struct pack_set *set, uint64_t pack, struct buf *content)
     return put_pack(set, pack, content);
 }
 
-static struct pack_extent extent_of(const struct pack_stream *s, uint64_t pack, uint64_t offset)
+/* The packs of one file are neighbours in a listing, so they are fetched together. */
+static uint64_t next_pack(struct pack_set *set, uint32_t part)
+{
+    return (uint64_t)set->chain << 40 | (uint64_t)part << 32 | ++set->packs;
+}
+
+static struct pack_extent extent_of(const struct pack_set *set, const struct pack_stream *s,
+                                    uint64_t pack, uint64_t offset)
 {
     size_t len = buf_len(&s->frames);
 
-    return (struct pack_extent){pack, len, offset, len, hash64(buf_head(&s->frames), len)};
+    return (struct pack_extent){
+        set->point, set->id, pack, len, offset, len, hash64(buf_head(&s->frames), len)};
 }
 
 static bool end_frame(struct pack_set *set, struct pack_stream *s)
@@ -153,7 +179,8 @@ static bool end_frame(struct pack_set *set, struct pack_stream *s)
 bool pack_write(struct pack_set *set, struct pack_stream *s, uint32_t part, uint32_t parts,
                 struct slice bytes)
 {
-    size_t most = min_u64(BUFFERED_BYTES / parts, PACK_BYTES) - FRAME_BYTES - FRAME_HEAD;
+    size_t share = BUFFERED_BYTES / max_u64(parts, large_streams);
+    size_t most = clamp_u64(share, 2 * FRAME_BYTES, PACK_BYTES) - FRAME_BYTES - FRAME_HEAD;
 
     while (bytes.len > 0) {
         size_t len = min_u64(bytes.len, FRAME_BYTES - buf_len(&s->plain));
@@ -161,14 +188,17 @@ bool pack_write(struct pack_set *set, struct pack_stream *s, uint32_t part, uint
         if (buf_append(&s->plain, bytes.data, len) != 0)
             return out_of_memory(set);
         slice_skip(&bytes, len);
-        if (buf_len(&s->plain) == FRAME_BYTES && !end_frame(set, s))
+        if (buf_len(&s->plain) < FRAME_BYTES)
+            break;
+        large_streams += !s->is_large;
+        s->is_large = true;
+        if (!end_frame(set, s))
             return false;
         if (buf_len(&s->frames) < most)
             continue;
-        /* The packs of one file are neighbours in a listing, so they are fetched together. */
-        uint64_t pack = (uint64_t)part << 32 | ++set->packs;
+        uint64_t pack = next_pack(set, part);
 
-        if (!pack_add_extent(&s->written, extent_of(s, pack, 0)))
+        if (!pack_add_extent(&s->written, extent_of(set, s, pack, 0)))
             return out_of_memory(set);
         if (!put_pack(set, pack, &s->frames))
             return false;
@@ -179,15 +209,16 @@ bool pack_write(struct pack_set *set, struct pack_stream *s, uint32_t part, uint
 static bool place_last_extent(struct pack_set *set, struct pack_stream *s)
 {
     size_t len = buf_len(&s->frames);
-    bool is_shared = buf_len(&set->shared) - set->shared_before + len <= SHARED_BYTES;
+    bool is_shared = buf_len(&set->shared) + len <= SHARED_BYTES;
     struct buf *content = is_shared ? &set->shared : &set->overflow;
 
     if (!is_shared && buf_len(content) + len > PACK_BYTES &&
         !seal_pack(set, set->overflow_pack, content))
         return false;
     if (!is_shared && buf_len(content) == 0)
-        set->overflow_pack = ++set->packs;
-    struct pack_extent extent = extent_of(s, is_shared ? 0 : set->overflow_pack, buf_len(content));
+        set->overflow_pack = next_pack(set, 0);
+    struct pack_extent extent =
+        extent_of(set, s, is_shared ? 0 : set->overflow_pack, buf_len(content));
 
     return (pack_add_extent(&s->written, extent) &&
             buf_append(content, buf_head(&s->frames), len) == 0) ||
@@ -198,8 +229,7 @@ bool pack_end_file(struct pack_set *set, struct pack_stream *s, struct pack_loca
 {
     if (!end_frame(set, s) || (buf_len(&s->frames) > 0 && !place_last_extent(set, s)))
         return false;
-    *location =
-        (struct pack_location){set->point, set->point_id, set->extents.count, s->written.count};
+    *location = (struct pack_location){set->point, set->extents.count, s->written.count};
     for (size_t i = 0; i < s->written.count; i++)
         if (!pack_add_extent(&set->extents, s->written.items[i]))
             return out_of_memory(set);
@@ -209,23 +239,45 @@ bool pack_end_file(struct pack_set *set, struct pack_stream *s, struct pack_loca
 
 bool pack_end_database(struct pack_set *set)
 {
-    set->shared_before = buf_len(&set->shared);
     return seal_pack(set, set->overflow_pack, &set->overflow);
+}
+
+bool pack_adopt(struct pack_set *set, const struct pack_set *from, struct pack_location *location)
+{
+    size_t first = set->extents.count;
+
+    ASSERT(buf_len(&from->overflow) == 0 && from->point <= set->point);
+    for (size_t i = 0; i < location->count; i++) {
+        struct pack_extent extent = from->extents.items[location->first + i];
+
+        if (extent.pack == 0) {
+            const uint8_t *bytes = buf_head(&from->shared) + extent.offset;
+
+            extent.point = set->point;
+            extent.set_id = set->id;
+            extent.offset = buf_len(&set->shared);
+            if (buf_append(&set->shared, bytes, extent.bytes) != 0)
+                return out_of_memory(set);
+        }
+        if (!pack_add_extent(&set->extents, extent))
+            return out_of_memory(set);
+    }
+    *location = (struct pack_location){set->point, first, location->count};
+    return true;
 }
 
 bool pack_end_point(struct pack_set *set)
 {
-    return pack_end_database(set) && seal_pack(set, 0, &set->shared);
+    return seal_pack(set, 0, &set->shared);
 }
 
 /* Reading. */
 
-static struct storage_file *find_pack(struct pack_set *set, const struct pack_location *location,
-                                      const struct pack_extent *extent)
+static struct storage_file *find_pack(struct pack_set *set, const struct pack_extent *extent)
 {
     char name[STORAGE_NAME];
-    struct storage_file *file = storage_find(
-        set->folder, name_pack(location->point, location->point_id, extent->pack, name));
+    struct storage_file *file =
+        storage_find(set->folder, name_pack(extent->point, extent->set_id, extent->pack, name));
 
     if (file == NULL)
         storage_fail(set->storage, PACK_FOLDER, name, "the file is missing");
@@ -242,8 +294,7 @@ static struct storage_file *find_pack(struct pack_set *set, const struct pack_lo
 bool pack_want(struct pack_set *set, const struct pack_location *location)
 {
     for (size_t i = 0; i < location->count; i++) {
-        struct storage_file *file =
-            find_pack(set, location, &set->extents.items[location->first + i]);
+        struct storage_file *file = find_pack(set, &set->extents.items[location->first + i]);
 
         if (file == NULL)
             return false;
@@ -256,7 +307,7 @@ static bool read_extent(struct pack_set *set, struct pack_stream *s,
                         const struct pack_location *location)
 {
     const struct pack_extent *extent = &set->extents.items[location->first + s->next_extent++];
-    struct storage_file *file = find_pack(set, location, extent);
+    struct storage_file *file = find_pack(set, extent);
 
     if (file == NULL || !storage_read(set->folder, file, extent->offset, extent->bytes, &s->frames))
         return false;

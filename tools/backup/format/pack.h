@@ -11,7 +11,8 @@
 #define PACK_FOLDER "packs"
 
 struct pack_extent {
-    uint64_t pack, pack_bytes; /* its number within the point, and its size */
+    uint64_t point, set_id, pack; /* the parts of the pack's name */
+    uint64_t pack_bytes;
     uint64_t offset, bytes, checksum;
 };
 
@@ -22,29 +23,34 @@ struct pack_extents {
 
 /* Where a data file is. */
 struct pack_location {
-    uint64_t point, point_id;
+    uint64_t point;      /* whose manifest has the file */
     size_t first, count; /* in the extents of the set */
 };
 
-/* The packs of one point that is being written, or of all points for reading. */
+/* The packs that one thread writes, or of all points for reading. */
 struct pack_set {
     struct storage *storage;
     struct storage_folder *folder; /* for reading */
     struct pack_extents extents;
 
     /* For writing. */
-    uint64_t point, point_id;
-    uint64_t packs;       /* numbers given out */
-    struct buf shared;    /* pack 0, with a little of each database */
-    size_t shared_before; /* its length when the current database began */
-    struct buf overflow;  /* the other small extents of the current database */
+    uint64_t point; /* the first that can commit them */
+    uint64_t id;    /* random */
+    uint32_t chain;
+    uint64_t outage_us;  /* once a pack is stored, a failed upload is repeated for this long */
+    uint64_t packs;      /* numbers given out */
+    struct buf shared;   /* for pack 0 of the point, which has a little of each chain */
+    struct buf overflow; /* the other small extents */
     uint64_t overflow_pack;
+    _Atomic uint64_t stored; /* packs */
+    _Atomic bool cancelled;  /* by another thread: the next upload fails */
 };
 
 /* One data file. All zero is the start. */
 struct pack_stream {
     struct buf plain, frames;
     struct pack_extents written;
+    bool is_large;      /* it has filled a frame */
     size_t next_extent; /* to read */
 };
 
@@ -60,6 +66,9 @@ bool pack_end_file(struct pack_set *set, struct pack_stream *s, struct pack_loca
 /* Databases get new bases at different times, so they share no large pack. */
 bool pack_end_database(struct pack_set *set);
 
+/* Enter a file of `from`, which has had pack_end_database(), in the set of the point that commits it. */
+bool pack_adopt(struct pack_set *set, const struct pack_set *from, struct pack_location *location);
+
 /* After this, all files that have ended are durable. */
 bool pack_end_point(struct pack_set *set);
 
@@ -73,8 +82,9 @@ bool pack_read(struct pack_set *set, struct pack_stream *s, const struct pack_lo
 /* The compressed size of a file. */
 uint64_t pack_stored_bytes(const struct pack_set *set, const struct pack_location *location);
 
-/* The number of the point that has written a pack, or 0 if this is not the name of a pack. */
+/* The `point` and the `id` of the set that has written a pack, or 0 if this is not the name of a pack. */
 uint64_t pack_point_of(const char *name);
+uint64_t pack_set_id_of(const char *name);
 
 /* Append the frames for these bytes. False without memory. */
 bool pack_compress(struct slice plain, struct buf *frames);

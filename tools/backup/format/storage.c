@@ -9,12 +9,13 @@
 #include <dirent.h>
 #include <errno.h>
 #include <limits.h>
+#include <pthread.h>
 #include <stdio.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #define REMOTE_PREFIX "rclone:"
-#define UNFINISHED    ".unfinished" /* there is one writer, so one name is enough */
+#define UNFINISHED    ".unfinished" /* the threads of the one writer take turns */
 #define ROOT_MOST     (PATH_MAX - 2 * STORAGE_NAME)
 #define BATCH_FILES   1000
 #define BATCH_BYTES   ((uint64_t)32 << 20)
@@ -130,8 +131,12 @@ bool storage_put(struct storage *s, const char *folder, const char *name, struct
 
     s->puts++;
     if (s->remote == NULL) {
+        static pthread_mutex_t unfinished = PTHREAD_MUTEX_INITIALIZER;
+
+        pthread_mutex_lock(&unfinished);
         int error = put_local(s->path, folder, name, bytes);
 
+        pthread_mutex_unlock(&unfinished);
         return error == 0 || storage_fail(s, folder, name, "cannot write it: %s", strerror(error));
     }
     const char *words[] = {"rcat", size, "--", remote_path(s, folder, name, path), NULL};

@@ -17,7 +17,6 @@
 #define NEWEST   ".newest" /* this point was committed */
 #define DIGITS   10
 
-#define FORMAT       1
 #define CHECKED_FROM 16 /* after the magic and the checksum */
 #define HEADER_BYTES 20
 
@@ -54,6 +53,18 @@ static bool out_of_memory(struct storage *s)
 
 /* Files of manifests. */
 
+/* A file has the newest format of its manifests, so that an older tool refuses it. */
+static uint32_t format_of(struct slice plain)
+{
+    uint64_t format = POINT_FORMAT_JOINT;
+    struct point p;
+
+    for (struct slice manifest; varint_take_string(&plain, &manifest);)
+        if (point_decode(manifest, &p))
+            format = max_u64(format, p.format);
+    return (uint32_t)format;
+}
+
 static bool write_file(struct storage *s, uint64_t number, const char *suffix, struct slice plain)
 {
     uint8_t header[HEADER_BYTES] = {0};
@@ -61,7 +72,7 @@ static bool write_file(struct storage *s, uint64_t number, const char *suffix, s
     struct buf bytes = {0};
 
     memcpy(header, magic, sizeof magic);
-    store_le32(header + CHECKED_FROM, FORMAT);
+    store_le32(header + CHECKED_FROM, format_of(plain));
     bool ok = buf_append(&bytes, header, sizeof header) == 0 && pack_compress(plain, &bytes);
 
     if (ok) {
@@ -85,7 +96,7 @@ static bool decode_file(struct storage *s, const char *name, struct buf *bytes, 
         load_le64(p + sizeof magic) !=
             hash64_seed(p + CHECKED_FROM, buf_len(bytes) - CHECKED_FROM, strtoull(name, NULL, 10)))
         return storage_fail(s, TIMELINE_FOLDER, name, "wrong checksum: the file is damaged");
-    if (load_le32(p + CHECKED_FROM) != FORMAT) {
+    if (load_le32(p + CHECKED_FROM) > POINT_FORMAT_INDEPENDENT) {
         s->unreachable = true;
         return storage_fail(s, TIMELINE_FOLDER, name,
                             "the file needs a newer version of clockwise");
@@ -168,9 +179,22 @@ bool timeline_get(struct timeline *t, uint64_t number, struct point *p)
     return false;
 }
 
+/* Times rise with the numbers, so a bisection finds the last point that may qualify. It stops at an unreadable one. */
+static uint64_t bound_search(struct timeline *t, uint64_t time_ms)
+{
+    uint64_t low = t->oldest, high = t->newest;
+    struct point p;
+
+    while (time_ms != UINT64_MAX && low + TIMELINE_GROUP < high &&
+           timeline_get(t, low + (high - low) / 2, &p))
+        *(p.time_ms <= time_ms ? &low : &high) = p.number;
+    return high;
+}
+
 bool timeline_find(struct timeline *t, uint64_t time_ms, struct point *p)
 {
-    for (uint64_t number = t->newest; number >= t->oldest && !t->storage->unreachable; number--)
+    for (uint64_t number = bound_search(t, time_ms);
+         number >= t->oldest && !t->storage->unreachable; number--)
         if (timeline_get(t, number, p) && p->time_ms <= time_ms)
             return true;
     return false;
@@ -271,6 +295,8 @@ static bool describe(struct timeline *t, const struct point *p, struct archive *
     if (a->packs == NULL)
         return out_of_memory(t->storage);
     *a->packs = (struct pack_set){.storage = t->storage, .folder = &t->packs};
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
+        a->times_ms[database] = p->chains[database].time_ms;
     memcpy(a->cluster, p->cluster.data, p->cluster.len);
     return true;
 }
@@ -399,11 +425,6 @@ bool timeline_compact(struct timeline *t)
 {
     uint64_t number, examined = UINT64_MAX, current = group_of(t->newest);
 
-    /* The packs go first, because they may have filled the store. */
-    for (size_t i = 0; i < t->packs.count; i++)
-        t->packs.files[i].obsolete = pack_point_of(t->packs.files[i].name) > t->newest;
-    if (!storage_delete(&t->packs))
-        return false;
     for (size_t i = 0; i < t->points.count; i++) {
         if (parse_name(&t->points.files[i], NEWEST, &number))
             t->points.files[i].obsolete = number < t->newest;
@@ -447,16 +468,17 @@ static bool want_only_needed(struct timeline *t, uint64_t oldest)
 bool timeline_prune(struct timeline *t, uint64_t oldest, uint64_t *freed_bytes)
 {
     uint64_t number;
+    struct point p;
 
     ASSERT(oldest >= t->oldest && oldest <= t->newest);
     *freed_bytes = 0;
-    if (!want_only_needed(t, oldest))
+    if (!want_only_needed(t, oldest) || !timeline_get(t, oldest, &p))
         return false;
     for (size_t i = 0; i < t->packs.count; i++) {
         struct storage_file *file = &t->packs.files[i];
 
         number = pack_point_of(file->name);
-        file->obsolete = !file->wanted && number > 0 && number < oldest;
+        file->obsolete = !file->wanted && number > 0 && number < min_u64(oldest, p.open_from);
         *freed_bytes += file->obsolete ? file->bytes : 0;
     }
     for (size_t i = 0; i < t->points.count; i++) {

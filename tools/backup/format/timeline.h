@@ -55,7 +55,7 @@ bool timeline_commit(struct storage *s, uint64_t number, struct slice manifest);
 /* Record that a point is committed. Until the next one begins, the loss of its manifest would otherwise look like a kill. */
 bool timeline_mark_newest(struct storage *s, uint64_t number);
 
-/* Write the index files that are due. Delete the manifests that they replace, old markers, and the packs of failed attempts. */
+/* Write the index files that are due. Delete the manifests that they replace, and old markers. */
 bool timeline_compact(struct timeline *t);
 
 /* Give up the points before `oldest`, and delete the files that the others do not need. Open the timeline again afterwards. */

@@ -3,6 +3,7 @@
 
 #include "base/clock.h"
 #include "base/number.h"
+#include "tools/backup/format/point_gaps.h"
 #include "tools/backup/format/point_time.h"
 
 #include <inttypes.h>
@@ -183,6 +184,26 @@ static void name_last_intact_point(struct recovery *r, uint32_t chains)
                          "whether a later one is");
 }
 
+/* A database without a base would be restored as an empty one. */
+static bool check_gaps(struct recovery *r, uint64_t number, uint32_t chains)
+{
+    char gap[POINT_GAP_TEXT];
+    struct point p;
+
+    if (!timeline_get(&r->timeline, number, &p))
+        return fail_storage(r);
+    for (uint32_t rest = chains; point_gaps_next(&p, &rest, gap);)
+        job_warn(r->job, "in this recovery point, %s", gap);
+    for (uint32_t database = 0; database < p.databases; database++)
+        if (chains & 1u << database && p.chains[database].time_ms == 0)
+            return job_fail(
+                r->job,
+                "the archive had no full copy of database %u at that time. Choose another point "
+                "with --at, or the other databases with --db",
+                database);
+    return true;
+}
+
 bool recovery_select(struct recovery *r, const char *at, uint32_t chains)
 {
     char time[POINT_TIME_TEXT];
@@ -205,5 +226,5 @@ bool recovery_select(struct recovery *r, const char *at, uint32_t chains)
         printf("recovery point %" PRIu64 " at %s\n", number,
                point_time_format(r->job->archive.started_ms, time));
     fflush(stdout);
-    return true;
+    return check_gaps(r, number, chains);
 }

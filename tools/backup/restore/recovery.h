@@ -25,8 +25,8 @@ void recovery_warn_unfinished(struct recovery *r);
  * bit mask `chains`, which are verified. A single backup counts as one point. */
 bool recovery_select(struct recovery *r, const char *at, uint32_t chains);
 
-/* recovery_list.c: print the points, also of a single backup. */
-bool recovery_list(struct recovery *r, bool json);
+/* recovery_list.c: print the points, also of a single backup. Either time may be NULL. */
+bool recovery_list(struct recovery *r, const char *since, const char *until, bool json);
 
 /* recovery_verify.c: read all that the kept points of an archive need. Name each bad file, and the points that remain. */
 bool recovery_verify(struct recovery *r);

@@ -217,7 +217,7 @@ static bool take_page(struct copy *c)
     job->progress.bytes += records.len;
     progress_show(&job->progress);
     /* The limit does not apply to changed rows, or the backup could never catch up with the clients. */
-    throttle_charge(&job->throttle, records.len - changes);
+    job_throttle(job, records.len - changes);
     return true;
 }
 
@@ -395,7 +395,7 @@ bool backup_rows_copy(struct job *job, uint32_t database)
 
 bool backup_rows_copy_marked(struct job *job, uint32_t database, struct backup_mark *marks)
 {
-    static char label[32];
+    static _Thread_local char label[32];
     enum outcome outcome;
 
     snprintf(label, sizeof label, "database %u", database);
