@@ -625,6 +625,20 @@ struct peers *peers_new(const struct peers_conf *conf, const struct peers_events
     return s;
 }
 
+/* An upgrade can end without a restart. All peers then speak its version, whatever their handshakes said. */
+static void raise_protocol(struct peers *s, uint8_t in_force)
+{
+    if (s->conf.protocol.newest < in_force)
+        s->conf.protocol.newest = in_force;
+    s->stats.older = 0;
+    for (struct peer *p = s->first; p != NULL; p = p->next) {
+        if (p->known && p->protocol < in_force)
+            p->protocol = in_force;
+        s->stats.older +=
+            p->known && p->state != PEER_DEAD && p->protocol < s->conf.protocol.newest;
+    }
+}
+
 void peers_set_view(struct peers *s, const struct ring_view *view)
 {
     struct datacenter_bytes traffic[LIMIT_DATACENTERS] = {{0}};
@@ -633,6 +647,7 @@ void peers_set_view(struct peers *s, const struct ring_view *view)
         traffic[site] = traffic_of(s, view->datacenters[site].id);
     memcpy(s->traffic, traffic, sizeof traffic);
     s->view = view;
+    raise_protocol(s, ring_protocol(view));
 }
 
 void peers_set_tls(struct peers *s, struct tls_context *tls)

@@ -94,11 +94,14 @@ static void host_changed(void *arg, enum member_changed what)
 static void host_refused(void *arg, const char *text)
 {
     struct gossipd *g = arg;
+    char versions[CHILD_WHY];
 
     if (g->members.split.stop)
         split_stop(g);
+    upgrade_host_explain_refusal(g, versions, sizeof versions);
     child_status(&g->child, "refused by the cluster: %s", text);
-    child_give_up(&g->child, CHILD_EXIT_REFUSED, "the cluster refuses this node: %s", text);
+    child_give_up(&g->child, CHILD_EXIT_REFUSED, "the cluster refuses this node: %s%s", text,
+                  versions);
 }
 
 /* ---- receiving ---- */
@@ -408,8 +411,7 @@ static void fill_self(struct gossipd *g, const struct node_view *node, const cha
     self->weight = (uint16_t)c->node.weight;
     self->protocol = (uint8_t)c->cluster.protocol_max;
     self->protocol_oldest = conf_protocol(c).oldest;
-    if (self->protocol >= PROTOCOL_CLIENT_ENDPOINTS)
-        fill_client(c, &self->client);
+    fill_client(c, &self->client);
 }
 
 static void fill_conf(const struct conf *c, struct member_conf *out)
@@ -474,6 +476,7 @@ static void open_members(struct gossipd *g, const char *address)
                 slice_str(g->conf.cluster.secret));
     use_secrets(g);
     gossipd_load(g);
+    upgrade_host_open(g);
     datacenters_open(g);
     groups_open(g);
     shards_open(g);
@@ -544,7 +547,7 @@ static bool on_reload(void *arg, char why[CHILD_WHY])
         return true; /* still waiting for announce to resolve */
     fill_conf(&g->conf, &g->members.conf);
     seeds_configure(g);
-    return load_tls(g, why) == 0;
+    return load_tls(g, why) == 0 && upgrade_host_reload(g, why, CHILD_WHY);
 }
 
 static void on_worker_up(void *arg, uint32_t index, uint64_t incarnation)

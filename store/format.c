@@ -2,7 +2,9 @@
 #include "store/format.h"
 
 #include "base/err.h"
+#include "core/protocol.h"
 #include "store/fs/file.h"
+#include "store/fs/protocol_file.h"
 #include "store/lmdb/lmdb_env.h"
 #include "store/lmdb/lmdb_file.h"
 
@@ -36,13 +38,18 @@ static int check_vnode(const char *folder, bool *tried, char *why, size_t size)
 int store_format_check(const char *data_dir, char *why, size_t size)
 {
     struct file_list vnodes = {.numbered = true};
+    struct protocol_record record;
     bool tried = false;
     int err = lmdb_library_check(why, size);
 
     if (err != 0)
         return err;
+    protocol_file_load(data_dir, &record);
+    if (!protocol_file_allows(data_dir, record.state.reached, PROTOCOL_NEWEST, why, size))
+        return -ERR_VERSION;
     file_path(vnodes.folder, "%s/vnodes", data_dir);
     while (file_list_next(&vnodes))
-        vnodes.err = err = check_vnode(vnodes.path, &tried, why, size);
+        if (strcmp(vnodes.name, PROTOCOL_FILE_GUARD) != 0)
+            vnodes.err = err = check_vnode(vnodes.path, &tried, why, size);
     return err;
 }

@@ -4,7 +4,7 @@
 
 #include <stddef.h>
 
-/* Check the version of the loaded LMDB library and the format of every vnode's file. Changes nothing on disk. A missing
+/* Check the directory's protocol version, that of the loaded LMDB library and the format of every vnode's file. Changes nothing on disk. A missing
  * directory and damaged files pass. Returns 0, or -ERR_VERSION with a message for the operator in `why`. Blocks for two
  * reads per vnode. The calling process must have no vnode open. */
 int store_format_check(const char *data_dir, char *why, size_t size);

@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "core/linearizable/data/data_row.h"
 #include "store/fs/file.h"
+#include "store/fs/protocol_file.h"
 #include "store/journal/journal_read.h"
 #include "store/offline/offline_replica.h"
 #include "store/runs/mixed_table.h"
@@ -41,7 +42,7 @@ static bool vnode_is_empty(const char *path, const char *name)
 {
     struct lmdb_env *env = NULL;
 
-    if (!is_number(name))
+    if (!is_number(name) || strcmp(name, PROTOCOL_FILE_GUARD) == 0)
         return true;
     if (lmdb_env_open_reader(&env, path, true) != 0)
         return false;

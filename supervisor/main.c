@@ -210,6 +210,8 @@ static int adopt_config(char error[CONF_ERROR])
     int taken = conf_load_user(&fresh, node.config_file, log_warning, error);
 
     merged = node.conf;
+    if (taken == 0)
+        taken = standalone_check_protocol(&fresh, error, CONF_ERROR);
     if (taken == 0) {
         auto_workers_resolve(&fresh);
         if (conf_replica_port_is_optional(&fresh))
@@ -346,7 +348,8 @@ static int configure(enum mode mode)
             fprintf(stderr, "%s\n", error);
         return CONF_EXIT;
     }
-    if (store_format_check(node.conf.node.data_dir, error, sizeof error) != 0) {
+    if (store_format_check(node.conf.node.data_dir, error, sizeof error) != 0 ||
+        standalone_check_protocol(&node.conf, error, sizeof error) != 0) {
         fprintf(stderr, "%s\n", error);
         return CONF_EXIT;
     }

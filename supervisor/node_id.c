@@ -7,12 +7,14 @@
 #include "base/paths.h"
 #include "base/rand.h"
 #include "store/fs/file.h"
+#include "store/fs/protocol_file.h"
 #include "store/fs/state_file.h"
 
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
+#include <libgen.h>
 #include <pwd.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -188,7 +190,7 @@ static int read_workers(const char *dir, uint32_t *out, char *error, size_t erro
     char path[PATH_BYTES], text[STATE_FILE_TEXT], *end;
 
     *out = 0;
-    snprintf(path, sizeof path, "%s/workers", dir);
+    snprintf(path, sizeof path, "%s/%s", dir, protocol_file_workers_name(dir));
     int rc = state_file_load_text(path, text);
 
     if (rc != 0)
@@ -240,9 +242,10 @@ int node_id_read_workers(const char *dir, uint32_t *out, char *error, size_t err
 
 int node_id_write_workers(const char *dir, uint32_t workers, char *error, size_t error_size)
 {
-    char text[STATE_FILE_TEXT];
+    char text[STATE_FILE_TEXT], path[FILE_PATH];
 
+    file_path(path, "%s/%s", dir, protocol_file_workers_name(dir));
     snprintf(text, sizeof text, "%u\n", workers);
     state_file_seal_text(text);
-    return write_small(dir, "workers", text, error, error_size);
+    return write_small(dirname(path), "workers", text, error, error_size);
 }

@@ -9,6 +9,7 @@
 #include "ipc/sockaddr.h"
 #include "store/fs/catalog_file.h"
 #include "store/fs/file.h"
+#include "store/fs/protocol_file.h"
 #include "store/fs/ring_file.h"
 #include "store/group/group_store.h"
 #include "store/unused.h"
@@ -127,9 +128,10 @@ static int move_entry(const char *from_dir, const char *to_dir, const char *name
 /* The ID goes first and the ring last: after a crash, the next start finds only the ring and finishes the job. */
 static int set_aside(const char *data_dir, const char *folder, bool keeps_catalog, char *target)
 {
-    static const char *const names[] = {"vnodes",   "journal", "founded",
-                                        "in-touch", "workers", "founding",
-                                        "groups",   "shards",  RING_FILE_SPLIT_BRAIN};
+    static const char *const names[] = {"vnodes",     "journal", "founded",
+                                        "in-touch",   "workers", "founding",
+                                        "groups",     "shards",  RING_FILE_SPLIT_BRAIN,
+                                        PROTOCOL_FILE};
 
     file_path(target, "%s/%s", data_dir, folder);
     int rc = file_make_dir(target);
@@ -220,6 +222,18 @@ int standalone_reset_left(const char *data_dir, char *error, size_t error_size)
                    "which you can delete",
                    path);
     return rc;
+}
+
+int standalone_check_protocol(const struct conf *c, char *error, size_t error_size)
+{
+    struct protocol_record record;
+
+    protocol_file_load(c->node.data_dir, &record);
+    return protocol_file_allows(c->node.data_dir, record.state.reached, c->cluster.protocol_max,
+                                error, error_size) ||
+                   (read_past(c) == PAST_STANDALONE && seeds_name_another_node(c))
+               ? 0
+               : -ERR_VERSION;
 }
 
 int standalone_check_catalog(const struct conf *c, char *error, size_t error_size)

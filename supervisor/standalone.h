@@ -20,4 +20,8 @@ int standalone_reset_left(const char *data_dir, char *error, size_t error_size);
 /* -ERR_CORRUPT if the node runs alone and has lost a part of its catalog. It might then accept an old password, or none. */
 int standalone_check_catalog(const struct conf *c, char *error, size_t error_size);
 
+/* -ERR_VERSION if protocol_max is below the version that the data directory has reached. A node that standalone_reset() may
+ * reset passes, and gossipd checks it afterwards. */
+int standalone_check_protocol(const struct conf *c, char *error, size_t error_size);
+
 #endif

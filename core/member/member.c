@@ -45,6 +45,8 @@ uint8_t member_protocol_floor(const struct membership *m)
     /* An operator may hold all nodes below it with protocol_max. */
     if (first > m->row[0].m.protocol)
         first = m->row[0].m.protocol;
+    if (first < m->upgrade.state.reached && !COORD_BUG(PROTOCOL_FALLS))
+        first = m->upgrade.state.reached;
     return first > needed ? first : needed;
 }
 

@@ -36,6 +36,7 @@
 
 #include "base/rand.h"
 #include "core/member/datacenter_list.h"
+#include "core/member/member_upgrade.h"
 #include "core/proto/gossip.h"
 #include "core/protocol.h"
 #include "core/ring/ring_change.h"
@@ -112,7 +113,9 @@ struct member_row {
     bool db0_linearizable; /* of its last DIGEST */
     bool clock_known;
     struct member_told told;
-    int64_t clock_ms;      /* its wall clock less ours, within some seconds */
+    struct upgrade_state upgrade; /* of its last DIGEST; `reached` is what it has stored */
+    uint8_t protocol_allowed;     /* likewise */
+    int64_t clock_ms;             /* its wall clock less ours, within some seconds */
     uint8_t confirmers;    /* who suspects it by probes of their own, the first accuser included */
     uint8_t transmissions; /* how often news about it is still to be passed on */
     uint16_t confirmer[MEMBER_CONFIRMERS]; /* their rows; MEMBER_NO_ROW: somebody unknown here */
@@ -261,6 +264,7 @@ struct membership {
     struct member_row *row;   /* row 0 is this node */
     struct member_ring ring;
     struct member_datacenters datacenters;
+    struct member_upgrade upgrade;
     struct member_change
         *change; /* core/member/member_change.h; NULL: what it holds is not heard */
     uint8_t

@@ -299,6 +299,8 @@ uint8_t member_common_protocol(const struct membership *m)
 {
     uint8_t lowest = m->row[0].m.protocol;
 
+    if (m->upgrade.state.in_force != 0)
+        return m->upgrade.state.in_force;
     for (uint16_t i = 1; i < m->count; i++)
         if (m->row[i].m.protocol < lowest && member_in_any_ring(m, &m->row[i].m.id))
             lowest = m->row[i].m.protocol;

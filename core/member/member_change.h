@@ -100,7 +100,7 @@ bool member_change_step(struct membership *m, const struct ring_view *taken, con
 /* After such a step has been saved and published: tell a few. */
 void member_change_tell(struct membership *m);
 
-/* The lowest protocol version that a member of any data centre, who has not left, announces. */
+/* The protocol version in force. Until that is known, the lowest that a member of any data centre announces. */
 uint8_t member_common_protocol(const struct membership *m);
 
 #endif

@@ -67,6 +67,11 @@ int member_take_digest(struct membership *m, struct member_row *row,
                        const struct member_endpoint *from, const struct gossip_DIGEST *g,
                        uint64_t now_us);
 
+/* member_upgrade.c */
+void member_digest_upgrade(const struct membership *m, struct gossip_DIGEST *out);
+void member_take_upgrade_digest(struct membership *m, struct member_row *row,
+                                const struct gossip_DIGEST *g);
+
 /* member_suspect.c */
 /* Suspect a member, or confirm the suspicion, because the one in row `by` got no answer from it; direct:
  * it says so itself. */

@@ -187,8 +187,14 @@ static bool is_compatible(const struct membership *m, const struct member *news)
     const struct member_row *known = member_find(m, &news->id);
     struct protocol_range all = speaks(&m->row[0].m);
 
+    /* Nodes that were gone before an upgrade stay known. One that is merely held follows when it hears of the new version. */
+    if (news->protocol < m->upgrade.state.reached &&
+        (news->state >= MEMBER_FAULTY ||
+         (known != NULL && known->protocol_allowed >= m->upgrade.state.reached)))
+        return true;
     if (known != NULL && known->m.protocol == news->protocol &&
-        known->m.protocol_oldest == news->protocol_oldest)
+        known->m.protocol_oldest == news->protocol_oldest &&
+        news->protocol >= m->upgrade.state.reached)
         return true;
     if (news->protocol < member_protocol_floor(m))
         return false;

@@ -22,6 +22,7 @@ struct gossip member_digest(const struct membership *m)
     };
 
     member_digest_datacenter(m, &g.u.DIGEST);
+    member_digest_upgrade(m, &g.u.DIGEST);
     return g;
 }
 
@@ -37,6 +38,7 @@ int member_take_digest(struct membership *m, struct member_row *row,
         row->db0_linearizable = g->db0_linearizable != 0;
         memcpy(row->ring_proposer.b, g->proposer.data, NODE_ID_BYTES);
         member_take_clock(m, row, g->wall);
+        member_take_upgrade_digest(m, row, g);
     }
     bool remote = row != NULL && member_is_remote(m, row);
     bool datacenters_differ = member_take_datacenter_digest(m, row, g, now_us);

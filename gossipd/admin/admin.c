@@ -177,6 +177,10 @@ static void start_poll(void *arg)
     struct admin_call *c = arg;
 
     c->request.again = false;
+    if (c->request.words.count == 0 || !admin_needs_reports(&c->request.words)) {
+        respond(c);
+        return;
+    }
     c->request.poll.names_keys = true;
     admin_report_begin(c->g, &c->request.poll);
     on_poll(c);
@@ -205,10 +209,6 @@ static void on_ready(void *arg, uint32_t events)
     }
     if (read_words(request, &c->request.words) != 0)
         c->request.words.count = 0;
-    if (c->request.words.count == 0 || !admin_needs_reports(&c->request.words)) {
-        respond(c);
-        return;
-    }
     loop_modify(c->g->loop, &c->watch, EPOLLRDHUP);
     c->request.arrived_us = loop_now_us(c->g->loop);
     start_poll(c);

@@ -29,7 +29,8 @@ struct admin_request {
     struct admin_words words; /* count 0: the request is malformed */
     uint64_t arrived_us;
     struct report_poll poll;
-    bool again; /* set by a verb: discard its answer, poll again, and run it again */
+    bool again;       /* set by a verb: discard its answer, poll again, and run it again */
+    bool has_ordered; /* an earlier run has given its order about the upgrade */
     struct recover_requests orders;
 };
 
@@ -44,6 +45,9 @@ bool admin_run(struct gossipd *g, struct admin_request *request, FILE *out);
 
 /* admin_superseded.c: one verb, with the meaning of admin_run(). */
 bool admin_superseded_run(struct gossipd *g, struct admin_request *r, FILE *out);
+
+/* admin_upgrade.c: likewise. */
+bool admin_upgrade_run(struct gossipd *g, struct admin_request *r, FILE *out);
 
 /* admin_archives.c: likewise. The second verb is for CW.BACKUP REPORT. */
 bool admin_archives_run(struct gossipd *g, const struct admin_words *w, FILE *out);

@@ -611,10 +611,11 @@ static void print_status(struct gossipd *g, const struct health *h, const struct
     if (v->epoch == 0)
         fprintf(out, "cluster %s: no ring yet\n", g->members.conf.cluster);
     else
-        fprintf(out, "cluster %s: ring epoch %llu%s%s, %u partitions, N=%u, protocol %u, %s\n",
+        fprintf(out, "cluster %s: ring epoch %llu%s%s, %u partitions, N=%u, protocol %u%s, %s\n",
                 g->members.conf.cluster, (unsigned long long)v->epoch, by != NULL ? " by " : "",
                 by != NULL ? by->m.name : "", 1u << v->q_bits, v->n,
                 member_common_protocol(&g->members),
+                g->members.upgrade.state.hold != 0 ? " (held)" : "",
                 health_is_changing(h) ? "ring change in progress" : "no ring change");
     print_members(g, h, f, out);
     datacenter_show_tables(h, out);
@@ -707,6 +708,7 @@ static void json_status(struct gossipd *g, const struct health *h, const struct 
     json_number(&j, "partitions", v->epoch == 0 ? 0 : 1u << v->q_bits);
     json_number(&j, "n", v->n);
     json_number(&j, "protocol", member_common_protocol(&g->members));
+    json_bool(&j, "protocol_held", g->members.upgrade.state.hold != 0);
     json_number(&j, "protocol_min", member_protocol_min(&g->members));
     json_bool(&j, "changing", health_is_changing(h));
     json_members(g, &j, h, f);

@@ -633,6 +633,11 @@ static bool verb_shards_ready(const struct request *r)
     return admin_shard_ready(r->g, r->call, r->out);
 }
 
+static bool verb_upgrade(const struct request *r)
+{
+    return admin_upgrade_run(r->g, r->call, r->out);
+}
+
 static bool verb_can_place(const struct request *r)
 {
     return admin_place_check(r->g, r->call, r->out);
@@ -694,6 +699,7 @@ static const struct verb {
     {"superseded", 1, 3, verb_superseded, true},
     {"archives", 1, 3, verb_archives, false},
     {"report", 4, 6, verb_report, false},
+    {"upgrade", 1, 2, verb_upgrade, false},
     {"status", 1, 1, verb_status, true},
     {"databases", 1, 4, verb_databases, true},
     {"health", 1, 1, verb_health, true},
@@ -732,7 +738,7 @@ bool admin_run(struct gossipd *g, struct admin_request *request, FILE *out)
         return fail(&r,
                     "unknown verb '%s': use join, leave, replace, force-remove, weight, "
                     "join-datacenter, leave-datacenter, force-remove-datacenter, plan, commit, "
-                    "clear, grow, shrink, force-recover, superseded, archives, status, "
+                    "clear, grow, shrink, force-recover, superseded, archives, upgrade, status, "
                     "databases, health or safe-to-stop",
                     w->at[0]);
     if (w->count < verb->least || w->count > verb->most)

@@ -14,6 +14,7 @@
 #include "gossipd/health/catalog_health.h"
 #include "gossipd/health/datacenter_show.h"
 #include "gossipd/health/loss.h"
+#include "gossipd/health/upgrade_health.h"
 #include "gossipd/node/groups.h"
 
 #include <stdio.h>
@@ -483,6 +484,7 @@ const struct health *admin_health_assess(struct gossipd *g, struct report_poll *
     catalog_health_read(g, &h);
     catalog_health_check(&h);
     check_reloads(g, &h);
+    upgrade_health_check(g, &h);
     admin_certificates_check(admin_report_node(g), &h);
     check_plaintext(&g->conf, &h);
     warnings_each(g, add_warning, &h);

@@ -15,6 +15,7 @@
 #include "gossipd/node/settings.h"
 #include "gossipd/node/shards.h"
 #include "gossipd/node/stream.h"
+#include "gossipd/node/upgrade_host.h"
 #include "gossipd/node/users_copy.h"
 #include "gossipd/node/users_supply.h"
 #include "gossipd/node/verdict.h"
@@ -86,6 +87,7 @@ struct gossipd {
         uint64_t said, said_us;
     } ahead, incompatible;
 
+    struct upgrade_host upgrade;
     struct archives archives;
     struct groups *groups;
     struct shards *shards;

@@ -150,6 +150,7 @@ static void hide_endpoints_during_upgrade(struct ring_view *v)
 static void fill_ring_view(struct gossipd *g)
 {
     member_view(&g->members, &g->view);
+    member_upgrade_fill_view(&g->members, &g->view);
     hide_endpoints_during_upgrade(&g->view);
     groups_fill_view(g, &g->view.groups);
     shards_fill_view(g, &g->view);
@@ -223,6 +224,7 @@ static void save(struct gossipd *g)
 void gossipd_saved(struct gossipd *g, bool well)
 {
     g->save_again = !well;
+    member_upgrade_step(&g->members);
     if (groups_hold_ring(g))
         return;
     if (g->ring_changed) {
@@ -239,6 +241,7 @@ static void publish(void *arg)
 {
     struct gossipd *g = arg;
 
+    member_upgrade_step(&g->members);
     groups_wake(g);
     if (groups_hold_ring(g))
         return;

@@ -16,6 +16,7 @@ static int write_down(struct gossipd *g)
 {
     struct buf *b = &g->saving;
 
+    upgrade_host_prepare(g);
     buf_clear(b);
     if (ring_file_begin(b) != 0)
         return -ERR_NOMEM;
@@ -27,9 +28,10 @@ static int write_down(struct gossipd *g)
 /* In a thread of its own. */
 static int save(void *arg)
 {
-    const struct gossipd *g = arg;
+    struct gossipd *g = arg;
+    int rc = upgrade_host_write(g);
 
-    return file_replace(g->conf.node.data_dir, RING_FILE, buf_slice(&g->saving));
+    return rc != 0 ? rc : file_replace(g->conf.node.data_dir, RING_FILE, buf_slice(&g->saving));
 }
 
 static void on_saved(void *arg, int rc)
@@ -38,6 +40,7 @@ static void on_saved(void *arg, int rc)
 
     if (rc != 0 && !g->save_again)
         log_error("cannot save the ring in %s: %s", g->conf.node.data_dir, err_text(rc));
+    upgrade_host_written(g);
     gossipd_saved(g, rc == 0);
 }
 
@@ -70,6 +73,8 @@ static void restore(struct gossipd *g, const struct gossip *m)
     static const struct member_endpoint nowhere = {.address = "saved"};
     static const struct node_id nobody;
 
+    if (m->kind == GOSSIP_NEWS && g->upgrade.last_offer == 0)
+        g->upgrade.last_offer = m->u.NEWS.protocol;
     /* Through the same checks as if somebody had said it. */
     member_receive(&g->members, &nobody, &nowhere, m, loop_now_us(g->loop));
 }

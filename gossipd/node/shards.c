@@ -93,12 +93,6 @@ void shards_open(struct gossipd *g)
     if (rc != 0)
         s->shown = (struct shard_map){0};
     shard_map_init(&s->gossip, &g->members, &s->shown, own_founding(g));
-    if (g->conf.cluster.protocol_max < g->members.protocol_floor)
-        child_give_up(&g->child, CHILD_EXIT_REFUSED,
-                      "the cluster has a %s database, which needs protocol %u, but the "
-                      "configuration says protocol_max = %u: raise or remove it",
-                      g->members.protocol_floor == PROTOCOL_SHARDS ? "sharded" : "failed-over",
-                      g->members.protocol_floor, g->conf.cluster.protocol_max);
     g->shards = s;
 }
 

@@ -7,6 +7,7 @@
 #include "base/log.h"
 #include "base/varint.h"
 #include "store/fs/file.h"
+#include "store/fs/protocol_file.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -22,7 +23,7 @@ static bool any_vnodes(const char *data_dir)
 
     file_path(vnodes.folder, "%s/vnodes", data_dir);
     while (file_list_next(&vnodes))
-        any |= vnodes.name[0] != '.';
+        any |= vnodes.name[0] != '.' && strcmp(vnodes.name, PROTOCOL_FILE_GUARD) != 0;
     return any || vnodes.err != 0; /* after an error, there may be some */
 }
 

@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "core/ring/ring.h"
 #include "store/fs/founding_file.h"
+#include "store/fs/protocol_file.h"
 #include "store/fs/ring_file.h"
 #include "store/fs/state_file.h"
 
@@ -28,6 +29,7 @@ static const struct kind {
              {.name = "node-id", .form = FORM_NODE_ID},
              {.name = "lock", .form = FORM_TEXT},
              {.name = "workers", .form = FORM_TEXT},
+             {.name = PROTOCOL_FILE, .form = FORM_TEXT},
              {.name = "in-touch", .form = FORM_TEXT},
              {.name = RING_FILE, .form = FORM_FRAMED, .magic = STATE_FILE_RING_MAGIC},
              {.name = FOUNDING_FILE, .form = FORM_FRAMED, .magic = STATE_FILE_FOUNDING_MAGIC},
@@ -141,6 +143,8 @@ int offline_state_scan(const char *data_dir, void (*on_damage)(const struct offl
     for (size_t i = 0; err == 0 && i < sizeof kinds / sizeof kinds[0]; i++) {
         if (kinds[i].folder != NULL)
             err = verify_folder(s, &kinds[i]);
+        else if (strcmp(kinds[i].name, "workers") == 0)
+            verify(s, &kinds[i], protocol_file_workers_name(data_dir));
         else
             verify(s, &kinds[i], kinds[i].name);
     }

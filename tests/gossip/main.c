@@ -5,6 +5,7 @@
 #include "tests/gossip/datacenters.h"
 #include "tests/gossip/group_bootstrap.h"
 #include "tests/gossip/split.h"
+#include "tests/gossip/upgrade.h"
 
 #include <getopt.h>
 #include <math.h>
@@ -40,6 +41,7 @@ static const char usage[] =
     "  --split R       run only the split-brain scenarios, R times each\n"
     "  --founding R    run only the scenarios that found the Raft groups, R times each\n"
     "  --datacenters R run only the scenarios with several data centres, R times each\n"
+    "  --upgrades R    run only upgrades and rollbacks, R times\n"
     "  --seed S        random seed (default 1); the same seed gives the same output\n"
     "  --check         exit with 1 if a result is out of bounds\n"
     "  --bug NAME      inject a bug from core/planted_gossip.def\n"
@@ -49,7 +51,7 @@ static const char usage[] =
 struct options {
     struct measure_options m;
     bool fit, check, json;
-    unsigned split_runs, founding_runs, datacenter_runs;
+    unsigned split_runs, founding_runs, datacenter_runs, upgrade_runs;
 };
 
 /* Of the spread over sizes: seconds = a + b log2(n). */
@@ -196,7 +198,8 @@ static void parse(int argc, char **argv, struct options *o)
         {"seed", 1, 0, 's'},     {"changes", 1, 0, 'c'},     {"no-fit", 0, 0, 'f'},
         {"check", 0, 0, 'C'},    {"json", 0, 0, 'j'},        {"deaf", 0, 0, 'd'},
         {"bug", 1, 0, 'b'},      {"help", 0, 0, '?'},        {"split", 1, 0, 'S'},
-        {"founding", 1, 0, 'F'}, {"datacenters", 1, 0, 'D'}, {NULL, 0, NULL, 0},
+        {"founding", 1, 0, 'F'}, {"datacenters", 1, 0, 'D'}, {"upgrades", 1, 0, 'U'},
+        {NULL, 0, NULL, 0},
     };
     int kills = -1, changes = -1, opt, index = 0;
 
@@ -231,6 +234,9 @@ static void parse(int argc, char **argv, struct options *o)
             break;
         case 'S':
             o->split_runs = (unsigned)number(name, optarg, 1, 1e6);
+            break;
+        case 'U':
+            o->upgrade_runs = (unsigned)number(name, optarg, 1, 1e6);
             break;
         case 'F':
             o->founding_runs = (unsigned)number(name, optarg, 1, 1e6);
@@ -312,6 +318,8 @@ int main(int argc, char **argv)
     static struct fit f;
 
     parse(argc, argv, &o);
+    if (o.upgrade_runs > 0)
+        return !upgrade_check(o.m.seed, o.upgrade_runs);
     if (o.split_runs > 0)
         return !split_check(o.m.seed, o.split_runs);
     if (o.founding_runs > 0)

@@ -154,6 +154,7 @@ struct link_set {
     struct log_limit
         refusal_log[2]; /* failed handshakes: [0] of links that we make, [1] of accepted ones */
 
+    uint8_t in_force;       /* the protocol version of the newest view */
     uint16_t self, members; /* of the newest view; self RING_NO_OWNER: none yet */
     struct link_member member[LIMIT_MEMBERS];
     struct link_site site[LIMIT_DATACENTERS];
@@ -197,6 +198,8 @@ void link_out_heard(struct link *l);  /* it has said something, on whatever conn
 void link_out_doubt(struct link *l);
 void link_out_probe(struct link *l); /* send a PING if it is up */
 void link_out_retry(struct link *l); /* end its backoff */
+/* An upgrade has ended without a restart, so all links speak this version, whatever their handshakes said. */
+void link_out_raise_protocol(struct link_set *s, uint8_t version);
 
 /* link_member.c */
 void link_member_open(struct link_member *m, const struct member *from);

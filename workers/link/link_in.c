@@ -156,7 +156,8 @@ static int admit(struct inlink *i, const struct msg_HELLO *h, const char **why)
 /* `back` is the link to the caller, or NULL. */
 static bool is_mute(const struct inlink *i, const struct link *back)
 {
-    return i->protocol >= PROTOCOL_MUTE && back != NULL && back->failed && !back->silent;
+    return (i->protocol >= PROTOCOL_MUTE || i->set->in_force >= PROTOCOL_MUTE) && back != NULL &&
+           back->failed && !back->silent;
 }
 
 static int take(struct inlink *i, const struct msg *m)

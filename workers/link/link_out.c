@@ -92,6 +92,25 @@ static bool is_older(const struct link *l)
     return l->protocol < l->set->conf.protocol.newest;
 }
 
+void link_out_raise_protocol(struct link_set *s, uint8_t version)
+{
+    s->in_force = version;
+    if (s->conf.protocol.newest < version)
+        s->conf.protocol.newest = version;
+    s->stats.links_older = 0;
+    for (struct link_member *m = s->member; m < s->member + s->members; m++) {
+        if (m->protocol != 0 && m->protocol < version)
+            m->protocol = version;
+        for (uint16_t i = 0; i < m->workers; i++) {
+            struct link *l = m->links[i];
+
+            if (l != NULL && l->protocol != 0 && l->protocol < version)
+                l->protocol = version;
+            s->stats.links_older += l != NULL && l->state == LINK_UP && is_older(l);
+        }
+    }
+}
+
 /* Close the socket; no callback. */
 static void hang_up(struct link *l)
 {
@@ -377,6 +396,8 @@ static int finish_greeting(struct link *l, const struct msg *m)
     l->ever_up = l->awaits_fin = true;
     l->leaving = l->member->lost = false; /* this is its successor */
     l->protocol = protocol_common(s->conf.protocol, protocol_unpack(h->protocol));
+    if (l->protocol < s->in_force)
+        l->protocol = s->in_force;
     l->member->protocol = l->protocol;
     count_links(l->member, l->permanent, 0);
     set_broken(l, false);

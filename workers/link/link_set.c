@@ -391,6 +391,8 @@ void link_set_set_view(struct link_set *s, const struct ring_view *v)
 
     flush_dirty(s);
     s->self = v->self;
+    if (ring_protocol(v) > s->in_force)
+        link_out_raise_protocol(s, ring_protocol(v));
     follow_sites(s, v);
     for (uint16_t i = 0; i < count || i < s->members; i++) {
         const struct member *m = i < count ? &v->members[i] : NULL;

@@ -220,7 +220,7 @@ def small_files_are_reported_and_repaired():
     (DATA / "node-id").write_bytes(bytes(512))
     assert "node-id: repaired" in salvage("--yes")
     equal([p for p in small if p.name != "catalog" and p.read_bytes() != sound[p]], [])
-    flip(DATA / "workers", 0, 0xff)
+    flip(DATA / "workers/workers", 0, 0xff)
     assert "workers: damaged beyond repair" in salvage("--yes")
     start_without(wanted, ())
 

@@ -1,12 +1,11 @@
 #!/usr/bin/env python3
 """The scripts of one database cannot stop SCRIPT LOAD in another."""
 import os
-from pathlib import Path
 
 from lib import Cluster, case, equal, eventually, finish
 from lib_catalog import OPTIONS, Script, replies
 
-cluster = Cluster(nodes=2, workers=2, options=[*OPTIONS, "protocol_min=7", "protocol_max=8"])
+cluster = Cluster(nodes=2, workers=2, options=OPTIONS)
 FLUSH = ("SCRIPT", "FLUSH")
 MIB = (1 << 20) - 1024  # of padding, so that a script counts as just under 1 MiB
 for number in (1, 2):
@@ -48,7 +47,7 @@ def a_tenant_frees_its_own_scripts_after_a_restart_and_no_others():
 
 
 @case
-def the_file_loses_the_loaders_when_a_member_speaks_an_older_protocol():
+def the_file_has_the_loaders():
     equal(replies(cluster.port(1), 0, FLUSH), ["OK"])
     script = Script()
     equal(tenant(1, script.load), [script.sha])
@@ -64,11 +63,6 @@ def the_file_loses_the_loaders_when_a_member_speaks_an_older_protocol():
         return content[:at - 1].endswith(b"\x06\x02" + varint)
 
     eventually("the file has the loaders", has_loaders)
-    cluster.run("stop", 2)
-    conf = Path(cluster.dir, "cluster.json")
-    conf.write_text(conf.read_text().replace("protocol_max=8", "protocol_max=7"))
-    cluster.run("start", 2)
-    eventually("the file has the older format", lambda: not has_loaders())
 
 
 finish()

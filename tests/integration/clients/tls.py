@@ -38,7 +38,6 @@ for suffix in (".crt", ".key"):
     shutil.copy(path("node" + suffix), path("used" + suffix))
 
 cluster = Cluster(nodes=2, workers=2, options=[
-    "protocol_min=1",  # one case runs a node without channel binding
     "n=2", "r=2", "w=1", "tls=yes", "tls_cluster=yes", f"tls_cert={path('used.crt')}",
     f"tls_key={path('used.key')}", f"tls_ca={path('ca.crt')}", "secret=between-nodes",
     "handshake_timeout=3s", "repair_interval=1s", "flush_age=300ms", "probe_interval=100ms",
@@ -576,18 +575,21 @@ def a_wiped_node_is_filled_again_through_tls():
 
 @case
 def both_nodes_log_a_wrong_secret_with_the_address():
-    for options in (["secret=another"], ["secret=another", "protocol_max=2"]):  # with and without channel binding
-        cluster.run("stop", 2)
-        with open(os.path.join(cluster.dir, "cluster.json")) as f:
+    with open(os.path.join(cluster.dir, "cluster.json")) as f:
+        options = json.load(f)["options"]
+    unbound = Cluster(nodes=2, workers=1, options=[*options, "protocol_max=2"])
+    for nodes in (cluster, unbound):  # with and without channel binding
+        nodes.run("stop", 2)
+        with open(os.path.join(nodes.dir, "cluster.json")) as f:
             settings = json.load(f)
-        settings["added"] = {"2": options}
-        with open(os.path.join(cluster.dir, "cluster.json"), "w") as f:
+        settings["added"] = {"2": ["secret=another"]}
+        with open(os.path.join(nodes.dir, "cluster.json"), "w") as f:
             json.dump(settings, f)
-        known = {k: len(cluster.log(k)) for k in (1, 2)}
-        cluster.run("start", 2, "--no-wait")
+        known = {k: len(nodes.log(k)) for k in (1, 2)}
+        nodes.run("start", 2, "--no-wait")
         for k in (1, 2):
             eventually(f"node {k} logs the reason", lambda: re.search(
-                r"worker.*127\.0\.0\.1.* failed: .*(different cluster|same) secret", cluster.log(k)[known[k]:]))
+                r"worker.*127\.0\.0\.1.* failed: .*(different cluster|same) secret", nodes.log(k)[known[k]:]))
 
 
 shutil.rmtree(CERTS, ignore_errors=True)

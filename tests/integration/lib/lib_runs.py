@@ -5,6 +5,8 @@ import hashlib
 import os
 import struct
 
+from lib import PROTOCOL_GUARD
+
 PAGE = 4096
 
 
@@ -15,7 +17,8 @@ def padded(start: bytes, size: int) -> bytes:
 
 def row_files(data_dir: str, database: int) -> list[str]:
     pattern = "vnodes/*" if database == 0 else f"groups/{database}/rows-*"
-    return glob.glob(os.path.join(data_dir, pattern, "data.mdb"))
+    return [file for file in glob.glob(os.path.join(data_dir, pattern, "data.mdb"))
+            if f"vnodes/{PROTOCOL_GUARD}/" not in file]
 
 
 def find_tree(fd: int, name: bytes) -> tuple[int, ...]:

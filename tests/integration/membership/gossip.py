@@ -51,6 +51,10 @@ CHECKERS = {
     "CUT_NEVER_ENDS": "a data centre returns slowly",
     "REMOVED_SITE_HEARD": "a data centre obeys the list of one that was removed",
     "SITE_STEPS_ALONE": "a data centre's state rose before all its nodes were done",
+    "HOLD_NOT_SPREAD": "a member has not stored the hold",
+    "SAVED_OFFERS_COUNT": "a held cluster has moved on",
+    "IN_FORCE_UNSTORED": "a member has not stored the version in force",
+    "PROTOCOL_FALLS": "an old build has rejoined",
 }
 
 
@@ -153,6 +157,13 @@ def injected_data_centre_bugs_are_found():
                 "REMOTE_RELAYS", "REMOTE_CONFIRMERS", "CUT_SLOWS_PROBES", "CUT_NEVER_ENDS", "REMOVED_SITE_HEARD",
                 "SITE_STEPS_ALONE"):
         found(bug, "--datacenters", "10")
+
+
+@case
+def upgrades_are_held_and_finished_under_faults():
+    good("--upgrades", "100")
+    for bug in ("HOLD_NOT_SPREAD", "SAVED_OFFERS_COUNT", "IN_FORCE_UNSTORED", "PROTOCOL_FALLS"):
+        found(bug, "--upgrades", "20", "--seed", "5")
 
 
 @case

@@ -7,7 +7,7 @@ import subprocess
 import threading
 import time
 
-from lib import BUILD, Cluster, Error, case, equal, eventually, finish, kill
+from lib import BUILD, PROTOCOL_GUARD, Cluster, Error, case, equal, eventually, finish, kill
 
 KEYS = int(os.environ.get("MEMBERSHIP_KEYS", "4000"))
 cluster = Cluster(nodes=3, workers=1, spare=2, options=[
@@ -114,7 +114,7 @@ def the_fourth_node_leaves_under_load_and_ends_by_itself():
     carry_out(4)
     text = child.communicate(timeout=150)[0]
     equal(child.returncode, 0, text[-1500:])
-    equal(vnodes_of(4), [])  # it ended because nothing was left that it could give
+    equal(vnodes_of(4), [PROTOCOL_GUARD])  # it ended because nothing was left that it could give
     complete(1, 2, 3)
     load.end()
     for k in (1, 3):

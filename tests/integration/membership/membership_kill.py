@@ -9,7 +9,7 @@ import random
 import threading
 import time
 
-from lib import Cluster, Error, Redis, alive, case, equal, eventually, finish, kill
+from lib import PROTOCOL_GUARD, Cluster, Error, Redis, alive, case, equal, eventually, finish, kill
 
 ROUNDS = int(os.environ.get("MEMBERSHIP_KILL_ROUNDS", "1"))
 SEED = int(os.environ.get("MEMBERSHIP_KILL_SEED", "1"))
@@ -162,7 +162,7 @@ for number in range(ROUNDS):
         assert len(done) >= LEAST, f"phases seen: {done}"
         eventually("it has ended", lambda: cluster.run("status").splitlines()[new - 1].split()[2] == "down", 90)
         left = os.listdir(os.path.join(cluster.data_dir(new), "vnodes"))
-        equal([name for name in left if not name.endswith(".old")], [])  # .old: given up, to be deleted
+        equal([name for name in left if not name.endswith(".old")], [PROTOCOL_GUARD])  # .old: given up, to be deleted
         nothing_is_lost(written, (1, 2, 3))
 
 

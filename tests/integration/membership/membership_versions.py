@@ -8,11 +8,11 @@ import os
 from lib import Cluster, Error, alive, case, equal, eventually, finish
 
 KEYS = 300
-NEWEST = 8
+NEWEST = 9
 OLD, NODES = 2, (1, 2, 3)
 cluster = Cluster(nodes=3, workers=1, spare=1, options=[
     "suspicion_timeout=1s", "probe_interval=200ms", "storage.flush_age=200ms", "limits.repair_interval=1s",
-    "partitions=16", "protocol_min=1"])
+    "partitions=16", "protocol_max=1"])
 
 
 def set_options(k, *options):
@@ -76,7 +76,8 @@ def ends_refused(k):
 
 @case
 def mixed_nodes_speak_the_lowest_common_version():
-    restart(OLD, "protocol_max=1")
+    for k in (1, 3):
+        restart(k, "protocol_max=auto")
     for k in NODES:
         eventually(f"node {k} knows what all speak",
                    lambda: announced(k) == (1, {"node1": NEWEST, "node2": 1, "node3": NEWEST}))
@@ -125,7 +126,7 @@ def the_ring_waits_for_the_older_node():
 def a_newcomer_that_does_not_speak_the_common_version_is_refused():
     before = [gossip(k, "gossip_incompatible") for k in NODES]
     with contextlib.suppress(AssertionError):  # it may exit before it is ready
-        cluster.run("add", "-o", "protocol_min=2")
+        cluster.run("add", "-o", "protocol_min=2", "-o", "protocol_max=auto")
     ends_refused(4)
     for k, n in zip(NODES, before):
         eventually(f"node {k} counts it", lambda: gossip(k, "gossip_incompatible") > n)
@@ -135,7 +136,7 @@ def a_newcomer_that_does_not_speak_the_common_version_is_refused():
 
 @case
 def the_cluster_moves_up_when_the_older_node_is_upgraded():
-    restart(OLD)
+    restart(OLD, "protocol_max=auto")
     for k in NODES:
         eventually(f"node {k} knows what all speak",
                    lambda: announced(k) == (NEWEST, dict.fromkeys(("node1", "node2", "node3"), NEWEST)))
@@ -150,9 +151,9 @@ def the_cluster_moves_up_when_the_older_node_is_upgraded():
 
 @case
 def a_member_that_goes_back_beyond_what_all_speak_is_refused():
-    restart(3, "protocol_min=2")
     write(1, "fourth")
     cluster.run("stop", OLD)
+    cluster.run("wipe", OLD)
     set_options(OLD, "protocol_max=1")
     with contextlib.suppress(AssertionError):  # it may never be ready
         cluster.run("start", OLD)

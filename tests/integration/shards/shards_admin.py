@@ -185,7 +185,7 @@ def a_member_does_not_start_without_the_protocol():
         conf.write("[cluster]\nprotocol_max = 5\n")
     done = subprocess.run([os.path.join(BUILD, "clockwised"), "-c", conf.name], capture_output=True, text=True,
                           timeout=PATIENCE_S)
-    assert done.returncode == 78 and "has a sharded database, which needs protocol 6" in done.stderr, done
+    assert done.returncode == 78 and "protocol_max = 5: raise or remove it" in done.stderr, done
 
 
 finish()
