@@ -79,10 +79,10 @@ class MixedCluster(Cluster):
         with open(path, "w") as f:
             json.dump(info, f)
 
-    def released_tool(self, port, verb, directory):
+    def released_tool(self, port, verb, directory, *flags):
         """The release's backup or restore."""
         subprocess.run([os.path.join(self.released_build, "clockwise"), "-p", str(port), verb, "--quiet",
-                        "--retry-for", "90s", directory], check=True)
+                        "--retry-for", "90s", *flags, directory], check=True)
 
     def client(self, k):
         connection = Redis(self.port(k), timeout=30)

@@ -1,5 +1,9 @@
 """The steps of a rolling upgrade. After each replacement of a node they write more data, and compare everything written
 so far through every node."""
+import re
+import subprocess
+from pathlib import Path
+
 from dataset import Dataset
 from lib import Error, equal, eventually
 from mixed_cluster import NODES, MixedCluster
@@ -46,6 +50,24 @@ class Rolling:
     def protocol_is(self, wanted):
         for k in NODES:
             eventually(f"node {k} reports the cluster's protocol version", lambda: wanted(self.cluster.protocol(k)))
+
+    def order(self, k, step):
+        """A stalled member makes the command fail, and ask to be repeated."""
+        eventually(f"all members confirm {step}", lambda: self.cluster.clockwise(k, "upgrade", step)[0] == 0)
+
+    def check_release_refuses(self, k):
+        """It changes no file but the lock. The node stays down."""
+        def files():
+            return {file: file.stat().st_mtime_ns for file in Path(self.cluster.data_dir(k)).rglob("*")
+                    if file.name != "lock"}
+        self.cluster.take_down(k, "kill")
+        conf = Path(self.cluster.dir, str(k), "node.conf")
+        conf.write_text(re.sub(r"(?m)^(peer_idle|protocol_max).*", "", conf.read_text()))
+        before = files()
+        done = subprocess.run([Path(self.cluster.released_build, "clockwised"), "-c", conf], capture_output=True,
+                              text=True, timeout=60)
+        assert done.returncode != 0 and re.search("run the build that wrote it|workers: Is a dir", done.stderr), done
+        equal(files(), before)
 
     def in_database_1(self, k, *words):
         """The reply, or the error's text."""

@@ -148,4 +148,9 @@ def database_0_of_an_upgraded_cluster_cannot_become_linearizable():
     rolling.compare()
 
 
+@case
+def the_release_refuses_the_upgraded_directory():
+    rolling.check_release_refuses(1)
+
+
 finish()

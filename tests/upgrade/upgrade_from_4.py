@@ -51,10 +51,11 @@ def the_cluster_moves_to_protocol_5_with_its_last_node():
 
 
 @case
-def all_nodes_go_back_to_the_release_with_replies_that_were_logged_in_pieces():
-    for k in NODES:
-        rolling.replace(k, "kill", False)
-    rolling.protocol_is(lambda version: version == 4)
+def all_nodes_move_on_with_replies_that_were_logged_in_pieces():
+    rolling.check_release_refuses(3)
+    rolling.cluster.bring_up(3, True)
+    rolling.check_state(3)
+    rolling.protocol_is(lambda version: version > 5)
     equal(rolling.in_database_1(1, "STRLEN", "large"), 800_000)
 
 

@@ -162,11 +162,11 @@ def with_protocol_max_on_the_last_node_a_majority_can_go_back():
 
 
 @case
-def the_cluster_moves_to_the_new_protocol_and_keeps_its_minimum_and_its_placement():
+def the_cluster_moves_to_the_new_protocol_and_raises_its_minimum_and_keeps_its_placement():
     replace_remote(True)
     rolling.protocol_is(lambda version: version > RELEASED_PROTOCOL)
     rolling.check_state(2)
-    equal({cluster.admin(k, "status")["protocol_min"] for k in (*NODES, REMOTE)}, {RELEASED_PROTOCOL})
+    equal({cluster.admin(k, "status")["protocol_min"] for k in (*NODES, REMOTE)}, {cluster.protocol(1)})
     equal({replica["database"] for replica in cluster.dump(REMOTE)["groups"]}, {1})
 
 

@@ -301,4 +301,9 @@ def a_crash_of_the_whole_cluster_loses_nothing_and_brings_no_user_or_password_ba
     traffic.compare()
 
 
+@case
+def the_release_refuses_the_upgraded_directory():
+    rolling.check_release_refuses(1)
+
+
 finish()
