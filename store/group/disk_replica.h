@@ -212,6 +212,9 @@ bool disk_memory_trim_spares(struct disk_replica *r);
 /* Fill in the limit, the need, the log to replay and the time throttled. */
 void disk_memory_stats(const struct group_store *s, struct group_store_stats *out);
 
+/* How much more log it would keep for a member that makes progress. */
+uint64_t disk_retention_room(const struct disk_replica *r);
+
 /* disk_snapshot.c */
 
 void disk_snapshot_callbacks(struct raft_host *host);

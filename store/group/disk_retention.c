@@ -46,6 +46,14 @@ static uint64_t spare_bytes(const struct disk_replica *r)
                : disk_share(r, free_bytes / CROWDED_SHARE, 0);
 }
 
+/* A logged byte also takes one from the free space, and may become a byte of rows. */
+uint64_t disk_retention_room(const struct disk_replica *r)
+{
+    uint64_t kept = r->log.end - disk_log_segment(&r->log, 0)->position, spare = spare_bytes(r);
+
+    return (spare - disk_min(spare, kept)) / 3;
+}
+
 /* Does anyone need the entry at `index`, which `kept` bytes of log follow? */
 static bool is_needed(const struct disk_replica *r, uint64_t index, uint64_t kept)
 {

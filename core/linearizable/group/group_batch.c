@@ -522,6 +522,12 @@ static void start_reads(struct machine *m, struct group_replica *r)
     ASSERT(group_rows_savepoint(b->rows) == b->start);
 }
 
+/* Writes wait for disk space, and for a member that must catch up. */
+static uint64_t writes_due_ms(const struct group_replica *r)
+{
+    return group_max(r->lead->throttled_until_ms, raft_copy_writes_due_ms(r->raft));
+}
+
 static void start(struct machine *m, struct group_replica *r)
 {
     struct group_batch *b = &m->batch;
@@ -531,7 +537,7 @@ static void start(struct machine *m, struct group_replica *r)
 
     group_note_error(b, data_store_shared_state(&b->keyspace));
     m->after_sweep = group_rows_savepoint(b->rows);
-    if (serves && r->set->now_ms >= r->lead->throttled_until_ms)
+    if (serves && r->set->now_ms >= writes_due_ms(r))
         execute_sessions(m);
 }
 
@@ -754,7 +760,7 @@ static uint64_t start_due_ms(const struct group_replica *r)
     uint64_t wake_ms = serves && l->waiters.first_ready != NULL ? l->wake_ms : GROUP_NEVER;
 
     /* Background steps are not throttled, because they free space. */
-    wake_ms = group_max(serves && l->first_waiting != NULL ? 0 : wake_ms, l->throttled_until_ms);
+    wake_ms = group_max(serves && l->first_waiting != NULL ? 0 : wake_ms, writes_due_ms(r));
     if (l->data.evictor != NULL)
         wake_ms = group_min(wake_ms, group_sweep_read_ahead_due_ms(l));
     return group_max(earliest_ms,

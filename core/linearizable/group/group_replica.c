@@ -347,6 +347,8 @@ static bool collect_news(struct group_replica *r, uint64_t *flushed_rows)
     raft_retain_set_upgraded(r->raft, s->protocol >= PROTOCOL_LOG_RETENTION);
     raft_set_upgraded(r->raft, s->protocol >= PROTOCOL_GROUP_TIME && s->protocol >= PROTOCOL_ROOM);
     raft_snapshot_set_upgraded(r->raft, s->protocol >= PROTOCOL_STANDBYS);
+    raft_snapshot_set_resumable(r->raft, s->protocol >= PROTOCOL_RESUMED_SNAPSHOTS);
+    raft_copy_set_sizes(r->raft, news.snapshot_bytes, news.log_room_bytes);
     /* A stretched group may have voters that are not held. */
     bool yields = group_failover_is_held(r) && group_is_distant(s->view, r->database);
 
@@ -606,4 +608,11 @@ void group_set_status(struct group_set *s, struct group_id group, struct group_s
                                          .synced = raft_member_synced(r->raft, &m->node),
                                          .learner = m->learner};
     }
+}
+
+bool group_set_copy_status(struct group_set *s, struct group_id group, const struct node_id *node,
+                           struct raft_copy_status *out)
+{
+    return group_is_known(s, group) && s->replicas[group.number].life == LIFE_RUNNING &&
+           raft_copy_status(s->replicas[group.number].raft, node, out);
 }

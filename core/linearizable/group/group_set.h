@@ -327,4 +327,8 @@ bool group_set_leads_others(const struct group_set *s);
  * -ERR_INVAL also if the number is above DATA_ERAS. */
 int group_set_force_recover(struct group_set *s, struct group_id group, uint32_t era_number);
 
+/* raft_copy_status() of this worker's replica. False if it has none. */
+bool group_set_copy_status(struct group_set *s, struct group_id group, const struct node_id *node,
+                           struct raft_copy_status *out);
+
 #endif

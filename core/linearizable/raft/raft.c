@@ -89,6 +89,7 @@ int raft_replay_end(struct raft *r)
     /* A forced recovery takes effect through its configuration entry alone. */
     r->vote.era = max_u64(r->vote.era, r->config.era);
     raft_log_commit(r, r->applied);
+    raft_stage_open(r);
     if (RAFT_BUG(REPLAY_NOT_SYNCED)) {
         r->synced = r->last.index;
         r->marked_writes = r->synced_writes = r->writes;
@@ -181,6 +182,7 @@ uint64_t raft_flush(struct raft *r)
     if (r->role != RAFT_LEADER) {
         raft_elect_flush(r);
         raft_follow_flush(r);
+        raft_stage_flush(r);
     }
     if (r->role == RAFT_LEADER)
         due_ms = raft_lead_flush(r);
@@ -246,7 +248,7 @@ void raft_status(const struct raft *r, struct raft_status *out)
         .applied = r->applied,
         .condition = raft_condition(r) & (RAFT_DAMAGED | RAFT_REPLAYING | RAFT_UNFIT),
         .recoverable = raft_change_recoverable(r),
-        .receiving = r->follower.receiving,
+        .receiving = raft_stage_is_needed(r),
     };
     if (r->role == RAFT_LEADER)
         out->leader = r->options.node;

@@ -69,6 +69,10 @@ void raft_set_upgraded(struct raft *r, bool upgraded);
  * flight, and is exact for a learner. */
 void raft_snapshot_set_upgraded(struct raft *r, bool upgraded);
 
+/* Set while every node speaks PROTOCOL_RESUMED_SNAPSHOTS. Only then does a leader resume snapshots, give each a window,
+ * and throttle the writers. */
+void raft_snapshot_set_resumable(struct raft *r, bool resumable);
+
 /* Handle a message, or a heartbeat from a ping. `from` is the authenticated sender.
  *   0            handled, or ignored as outdated
  *   -ERR_STALE   refused: it is for another voter id or from an earlier era. Not the link's fault
@@ -232,6 +236,27 @@ enum raft_end {
 /* An ended replica does nothing more. The host deletes it, with its voter id, and starts an empty one
  * if the node is wanted. Nothing else permits deleting a replica. */
 enum raft_end raft_ended(const struct raft *r);
+
+/* Copies: a snapshot, and the log that its receiver must then catch up with. */
+
+/* About how large a snapshot is, and how much more log the host could keep for one. Call it in each iteration. */
+void raft_copy_set_sizes(struct raft *r, uint64_t snapshot_bytes, uint64_t log_room_bytes);
+
+/* Clients' writes should wait until this time, so that a member can catch up. 0 if they need not. The time is at most a
+ * quarter of a second after the last proposal. */
+uint64_t raft_copy_writes_due_ms(const struct raft *r);
+
+struct raft_copy_status {
+    uint64_t done_bytes, total_bytes; /* of the snapshot; the total is an estimate */
+    uint64_t rate;                    /* recent bytes per second */
+    uint32_t restarts;                /* from the first row */
+    bool replaying; /* all rows have arrived, and the member catches up with the log */
+    bool slow; /* for five seconds it has taken nothing, or less than the throttled writers add */
+};
+
+/* Returns true if this replica leads, and the member on this node needs a snapshot or catches up after one. */
+bool raft_copy_status(const struct raft *r, const struct node_id *node,
+                      struct raft_copy_status *out);
 
 /* Disk space. */
 

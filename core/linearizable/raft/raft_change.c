@@ -396,6 +396,7 @@ int raft_force_recover(struct raft *r, uint32_t rank)
         return err;
     r->vote.era = next.era;
     r->era_write = r->writes;
+    r->staged_index = 0;
     raft_elect_reset_timer(r);
     raft_check(r);
     return 0;

@@ -141,3 +141,31 @@ uint32_t raft_config_voters(const struct raft_config *config)
         voters += !config->members[i].learner;
     return voters;
 }
+
+size_t raft_checkpoint_encode(const struct raft_checkpoint *c, uint8_t out[RAFT_CHECKPOINT_BYTES])
+{
+    uint8_t *p = store_le64(store_le64(out, c->era), c->voter);
+
+    ASSERT(c->cursor.len > 0 && c->cursor.len <= RAFT_CURSOR_BYTES);
+    p = store_le64(store_le64(store_le64(p, c->start.index), c->start.term), c->start.time_ms);
+    p = store_le64(p, c->complete);
+    memcpy(store_le32(store_le64(p, c->bytes), c->restarts), c->cursor.data, c->cursor.len);
+    return RAFT_CHECKPOINT_HEAD + c->cursor.len;
+}
+
+int raft_checkpoint_decode(struct slice bytes, struct raft_checkpoint *out)
+{
+    const uint8_t *p = bytes.data;
+
+    if (bytes.len <= RAFT_CHECKPOINT_HEAD || bytes.len > RAFT_CHECKPOINT_BYTES)
+        return -ERR_FORMAT;
+    *out = (struct raft_checkpoint){
+        .era = load_le64(p),
+        .voter = load_le64(p + 8),
+        .start = {load_le64(p + 16), load_le64(p + 24), load_le64(p + 32)},
+        .complete = load_le64(p + 40),
+        .bytes = load_le64(p + 48),
+        .restarts = load_le32(p + 56),
+        .cursor = slice_of(p + RAFT_CHECKPOINT_HEAD, bytes.len - RAFT_CHECKPOINT_HEAD)};
+    return out->start.index > 0 && out->bytes < RAFT_NUMBER_LIMIT ? 0 : -ERR_FORMAT;
+}

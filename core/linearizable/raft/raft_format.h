@@ -107,4 +107,24 @@ const struct raft_member *raft_config_find(const struct raft_config *config,
 /* The number of members that are not learners. */
 uint32_t raft_config_voters(const struct raft_config *config);
 
+/* Where an interrupted snapshot resumes. Its receiver stores it with the staged rows.
+ *
+ *   era(8) voter(8) index(8) term(8) time_ms(8) complete(8) bytes(8) restarts(4) cursor */
+struct raft_checkpoint {
+    uint64_t era, voter;     /* of the receiver */
+    struct raft_point start; /* all staged rows hold the effects up to this entry, */
+    uint64_t complete;       /* and none after this committed one */
+    uint64_t bytes;          /* of the pieces so far */
+    uint32_t restarts;
+    struct slice cursor; /* the host's; borrowed */
+};
+
+#define RAFT_CURSOR_BYTES     576
+#define RAFT_CHECKPOINT_HEAD  60
+#define RAFT_CHECKPOINT_BYTES (RAFT_CHECKPOINT_HEAD + RAFT_CURSOR_BYTES)
+
+/* The first returns the length, and the second 0 or -ERR_FORMAT. */
+size_t raft_checkpoint_encode(const struct raft_checkpoint *c, uint8_t out[RAFT_CHECKPOINT_BYTES]);
+int raft_checkpoint_decode(struct slice bytes, struct raft_checkpoint *out);
+
 #endif

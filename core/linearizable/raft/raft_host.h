@@ -88,7 +88,7 @@ struct raft_host {
      * The state of index 1 is empty: if `complete` is 1, no piece need be staged, and any is ignored. */
     void (*install)(void *context, const struct raft_base *base, uint64_t complete, bool keep_log);
 
-    /* The rest is for snapshots to another data centre. Each may be NULL. */
+    /* The next three are for windows and for other data centres. Each may be NULL. */
 
     /* Before the first piece: they should be RAFT_REMOTE_WINDOWS times as large. With `exact`, the last pieces should hold
      * the effects of the entries that the receiver would otherwise have to replay. */
@@ -100,6 +100,27 @@ struct raft_host {
     /* The pieces before this one have arrived. With this callback, snapshot_read may ask for up to RAFT_SNAPSHOT_WINDOW
      * pieces from there on, and for any of them again. The host bounds their bytes with -ERR_AGAIN. */
     void (*snapshot_release)(void *context, const struct node_id *to, uint64_t piece);
+
+    /* Resuming a snapshot. A host has all of these and snapshot_release, or none of these. */
+
+    /* The position after the piece that snapshot_read has just returned, in at most RAFT_CURSOR_BYTES. The piece stays valid. */
+    struct slice (*snapshot_cursor)(void *context, const struct node_id *to, uint64_t piece);
+
+    /* Directly before the first snapshot_read: piece 0 should begin at this cursor, which any replica may have made. The bytes come from
+     * a peer. After an error the snapshot is as it was opened. */
+    int (*snapshot_seek)(void *context, const struct node_id *to, struct slice cursor);
+
+    /* Like snapshot_write, but with `resumed`, piece 0 adds to the staged rows. The host keeps the checkpoint with them.
+     * -ERR_STALE: it has discarded them. -ERR_AGAIN: it wants the piece again once it is ready. */
+    int (*snapshot_stage)(void *context, uint64_t piece, struct slice data, bool resumed,
+                          struct slice checkpoint);
+
+    /* Can the host take another window of pieces? It calls raft_flush() when that becomes true. */
+    bool (*snapshot_ready)(void *context);
+
+    /* The checkpoint of the last staged piece; empty if there is none. After a restart it may be that of an earlier piece, and
+     * any rows of the later ones may remain. The host then raises its `complete` to theirs. */
+    struct slice (*snapshot_checkpoint)(void *context);
 };
 
 #define RAFT_REMOTE_WINDOWS  4

@@ -31,7 +31,12 @@ struct raft_stopwatch {
 
 /* A snapshot that the leader is sending. Of its pieces, acked <= next <= fresh. */
 struct raft_stream {
-    uint64_t id; /* 0: none is open */
+    uint64_t id;           /* 0: none is open */
+    uint64_t probed_id;    /* not 0: the leader awaits an offer, and will then open this stream */
+    uint64_t probed_index; /* the applied index at the first probe */
+    uint64_t nonce; /* of that offer; 0: the stream began without one, and cannot be resumed */
+    bool resumed;   /* it continues the offered rows */
+    bool probed;    /* since it last went back */
     struct raft_point start;
     uint64_t acked;   /* the oldest without an answer */
     uint64_t next;    /* to be sent */
@@ -42,7 +47,29 @@ struct raft_stream {
     uint32_t repeats; /* timeouts since the last answer */
     uint64_t due_ms;  /* of the next timeout, or when to open the next stream */
     struct raft_stopwatch ack;
-    uint64_t quickest_ms; /* of its measurements */
+    uint64_t quickest_ms;                /* of its measurements */
+    uint64_t ends[RAFT_SNAPSHOT_WINDOW]; /* the snapshot's bytes up to each piece in flight */
+};
+
+enum raft_copy_phase { RAFT_COPY_NONE, RAFT_COPY_ROWS, RAFT_COPY_LOG };
+
+/* A member's way to the end of the log, over any number of streams (raft_copy.c). Rates are bytes per second. */
+struct raft_copy {
+    enum raft_copy_phase phase;
+    uint32_t restarts;
+    uint64_t bytes; /* of the snapshot that have arrived */
+    uint64_t debt;
+    uint64_t rate, received; /* the latter since the rate was measured */
+    uint64_t advanced_ms, kept_pace_ms;
+};
+
+struct raft_throttle {
+    uint64_t snapshot_bytes, log_room_bytes; /* see raft_copy_set_sizes() */
+    uint64_t demand;                         /* the rate of the log without the throttle */
+    uint64_t measured_ms;
+    uint64_t logged; /* bytes since then */
+    bool engaged;    /* since then */
+    uint64_t due_us; /* of the next write, at the floor's rate */
 };
 
 /* What the leader knows about another member. */
@@ -72,6 +99,7 @@ struct raft_peer {
         uint64_t advancing_until_ms;
     } retention;
     struct raft_window window;
+    struct raft_copy copy;
     struct raft_stream stream;
 };
 
@@ -82,6 +110,7 @@ struct raft_leader {
     bool round_wanted;
     uint64_t streams;
     struct raft_window backlog;
+    struct raft_throttle throttle;
     struct raft_member joiner; /* answered an invitation; voter 0: none did */
     uint64_t successor;        /* the voter id that a transfer aims at, or 0 */
     uint64_t transfer_until_ms, take_over_due_ms;
@@ -106,7 +135,8 @@ struct raft_follower {
     struct raft_member grant_due; /* the candidate to answer once the vote is synced */
     uint32_t votes; /* for this replica, like `grants`; 0 unless it can still win this term */
     uint64_t stream, next_piece;
-    bool receiving;
+    uint64_t nonce; /* as in struct raft_stream */
+    bool receiving, piece_answer_due, piece_missing;
 };
 
 struct raft {
@@ -122,9 +152,10 @@ struct raft {
 
     struct raft_point base, last;
     uint64_t synced, commit, applied, complete;
+    uint64_t staged_index; /* the start of a staged snapshot that can be resumed, or 0 */
     bool complete_flushed; /* as in struct raft_stored */
     uint8_t room;          /* RAFT_SHORT and RAFT_FULL */
-    bool damaged, unfit, upgraded, snapshots_upgraded;
+    bool damaged, unfit, upgraded, snapshots_upgraded, snapshots_resume;
     uint8_t degraded; /* 0, RAFT_BAD_LINK or RAFT_DEGRADED; more is worse */
 
     /* From the last leader. 0 after a start, which keeps the whole log. RAFT_NEVER if the leader announces none. */
@@ -230,7 +261,21 @@ void raft_snapshot_close(struct raft *r, struct raft_peer *p);
 uint64_t raft_snapshot_flush(struct raft *r, struct raft_peer *p);
 int raft_snapshot_on_done(struct raft *r, struct raft_peer *p,
                           const struct raft_msg_SNAPSHOT_DONE *m);
-int raft_snapshot_on_piece(struct raft *r, const struct raft_msg_SNAPSHOT *m);
+int raft_snapshot_on_offer(struct raft *r, struct raft_peer *p,
+                           const struct raft_msg_SNAPSHOT_OFFER *m);
+
+/* raft_stage.c */
+void raft_stage_open(struct raft *r);
+bool raft_stage_is_needed(const struct raft *r);
+int raft_stage_on_probe(struct raft *r, const struct raft_msg_SNAPSHOT_PROBE *m);
+int raft_stage_on_piece(struct raft *r, const struct raft_msg_SNAPSHOT *m);
+void raft_stage_flush(struct raft *r);
+
+/* raft_copy.c */
+void raft_copy_update_phase(const struct raft *r, struct raft_peer *p);
+void raft_copy_count_logged(struct raft *r, uint64_t bytes);
+void raft_copy_count_received(const struct raft *r, struct raft_peer *p, uint64_t bytes);
+void raft_copy_measure_rates(struct raft *r);
 
 /* raft_retain.c */
 /* On the leader: the index after which all replicas should keep the log. */

@@ -185,6 +185,7 @@ uint64_t raft_lead_flush(struct raft *r)
     }
     l->round += l->round_wanted;
     l->round_wanted = false;
+    raft_copy_measure_rates(r);
     raft_change_flush(r);
     raft_lead_advance(r);
     uint64_t due_ms = min_u64(raft_transfer_flush(r), r->now_ms + r->options.election_ms);
@@ -253,6 +254,7 @@ int raft_propose(struct raft *r, struct slice data, struct raft_ticket *out)
     if (err != 0)
         return err;
     raft_window_add(&r->leader.backlog, r->last.index, data.len + RAFT_ENTRY_OVERHEAD);
+    raft_copy_count_logged(r, data.len + RAFT_ENTRY_OVERHEAD);
     *out = (struct raft_ticket){r->vote.era, r->vote.term, r->last.index, 0};
     ASSERT(out->index > r->commit && out->index > r->leader.first_index);
     return 0;

@@ -68,6 +68,9 @@ static bool snapshot_valid(const struct raft_msg_SNAPSHOT *m)
 {
     if (m->stream == 0 || !in_range(m->piece) || !entry_possible(m->index, m->index_term, m->term))
         return false;
+    if (m->resumed > (m->nonce != 0) ||
+        (m->nonce != 0 && raft_checkpoint_decode(m->checkpoint, &(struct raft_checkpoint){0}) != 0))
+        return false;
     if (m->end_index == 0)
         return m->config.len == 0;
     return m->end_index >= m->index && in_range(m->end_index) && config_possible(m->config, m->era);
@@ -91,7 +94,11 @@ static bool body_valid(const struct raft_msg *m)
     case RAFT_MSG_SNAPSHOT:
         return snapshot_valid(&m->u.SNAPSHOT);
     case RAFT_MSG_SNAPSHOT_DONE:
-        return m->u.SNAPSHOT_DONE.over <= 1;
+        return m->u.SNAPSHOT_DONE.over <= 1 && m->u.SNAPSHOT_DONE.missing <= 1;
+    case RAFT_MSG_SNAPSHOT_PROBE:
+        return m->u.SNAPSHOT_PROBE.stream != 0 && m->u.SNAPSHOT_PROBE.term > 0;
+    case RAFT_MSG_SNAPSHOT_OFFER:
+        return m->u.SNAPSHOT_OFFER.stream != 0 && m->u.SNAPSHOT_OFFER.nonce != 0;
     case RAFT_MSG_IDENTITY:
         return m->u.IDENTITY.addressed != m->u.IDENTITY.from;
     case RAFT_MSG_RELEASE:

@@ -6,7 +6,7 @@
 static bool is_request(enum raft_msg_kind kind)
 {
     return kind == RAFT_MSG_HEARTBEAT || kind == RAFT_MSG_VOTE || kind == RAFT_MSG_APPEND ||
-           kind == RAFT_MSG_SNAPSHOT;
+           kind == RAFT_MSG_SNAPSHOT || kind == RAFT_MSG_SNAPSHOT_PROBE;
 }
 
 static void answer_stale(struct raft *r, const struct raft_member *from, enum raft_msg_kind kind)
@@ -28,7 +28,9 @@ static int from_leader(struct raft *r, const struct raft_member *from, const str
     case RAFT_MSG_APPEND:
         return raft_follow_on_append(r, &m->u.APPEND);
     case RAFT_MSG_SNAPSHOT:
-        return raft_snapshot_on_piece(r, &m->u.SNAPSHOT);
+        return raft_stage_on_piece(r, &m->u.SNAPSHOT);
+    case RAFT_MSG_SNAPSHOT_PROBE:
+        return raft_stage_on_probe(r, &m->u.SNAPSHOT_PROBE);
     case RAFT_MSG_TAKE_OVER:
         raft_elect_take_over(r);
         return 0;
@@ -46,6 +48,8 @@ static int from_follower(struct raft *r, const struct raft_member *from, const s
     ASSERT(r->role == RAFT_LEADER);
     if (m->kind == RAFT_MSG_APPEND_DONE)
         return raft_replicate_on_done(r, p, &m->u.APPEND_DONE);
+    if (m->kind == RAFT_MSG_SNAPSHOT_OFFER)
+        return raft_snapshot_on_offer(r, p, &m->u.SNAPSHOT_OFFER);
     ASSERT(m->kind == RAFT_MSG_SNAPSHOT_DONE);
     return raft_snapshot_on_done(r, p, &m->u.SNAPSHOT_DONE);
 }
@@ -105,6 +109,7 @@ static int dispatch(struct raft *r, const struct raft_member *from, uint64_t ter
         return 0;
     case RAFT_MSG_APPEND_DONE:
     case RAFT_MSG_SNAPSHOT_DONE:
+    case RAFT_MSG_SNAPSHOT_OFFER:
         return from_follower(r, from, m);
     case RAFT_MSG_STALE:
         return 0;

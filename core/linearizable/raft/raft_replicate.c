@@ -88,7 +88,11 @@ int raft_replicate_on_done(struct raft *r, struct raft_peer *p,
     p->base_index = m->base_index;
     p->round = max_u64(p->round, m->round);
     p->match = max_u64(p->match, m->synced);
+    uint64_t in_flight = p->window.bytes;
+
     raft_window_release(&p->window, p->match);
+    if (p->copy.phase == RAFT_COPY_LOG && p->window.bytes < in_flight)
+        raft_copy_count_received(r, p, in_flight - p->window.bytes);
     raft_timing_stop(r, &p->ack, p->match);
     if (m->received + 1 >= p->next) {
         p->next = m->received + 1;

@@ -125,4 +125,5 @@ void raft_room_state_dropped(struct raft *r)
     ASSERT(r->role != RAFT_LEADER);
     raft_state_damaged(r);
     r->follower.receiving = false;
+    r->staged_index = 0;
 }

@@ -1,10 +1,20 @@
 /* Snapshots (5.1), sent piece by piece to a member that is behind the log or has a damaged state.
  * The host produces and stages the pieces. Replication continues beside the stream.
  *
- * Within a data centre one piece is in flight. To another one there is a window (go-back-N): the receiver takes pieces
- * only in order, and after a gap or a timeout the leader continues from the oldest without an answer. */
+ * The pieces have a window (go-back-N): the receiver (raft_stage.c) takes them only in order, and after a loss the leader
+ * continues from the oldest without an answer.
+ *
+ *   leader                                   receiver
+ *   SNAPSHOT_PROBE  ---------------------->
+ *                   <----------------------  SNAPSHOT_OFFER   the checkpoint of its staged rows, if it has any
+ *   SNAPSHOT ...    ---------------------->                   from there or from the start, each with its checkpoint
+ *                   <----------------------  SNAPSHOT_DONE    when it can take more
+ *
+ * A lost link, a restart and an election all end the stream, and the next stream resumes. Without
+ * raft_snapshot_set_resumable() a stream begins with its first piece, and has a window only to another data centre. */
 #include "core/linearizable/raft/raft_impl.h"
 
+#define FLUSH_PIECES   4 /* sent in one flush; more than the batches that the host logs meanwhile */
 #define MOST_DOUBLINGS 4 /* of the wait for an answer from another data centre */
 
 void raft_snapshot_set_upgraded(struct raft *r, bool upgraded)
@@ -13,9 +23,16 @@ void raft_snapshot_set_upgraded(struct raft *r, bool upgraded)
     r->snapshots_upgraded = upgraded;
 }
 
+void raft_snapshot_set_resumable(struct raft *r, bool resumable)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    r->snapshots_resume = resumable && r->host.snapshot_stage != NULL;
+}
+
 void raft_snapshot_close(struct raft *r, struct raft_peer *p)
 {
     ASSERT(r->role == RAFT_LEADER);
+    p->stream.probed_id = 0;
     if (p->stream.id == 0)
         return;
     r->host.snapshot_close(r->host.context, &p->member.node);
@@ -28,24 +45,98 @@ static uint64_t least_start(const struct raft *r, const struct raft_peer *p)
     return max_u64(r->base.index, p->base_index);
 }
 
-static void open_stream(struct raft *r, struct raft_peer *p)
+/* The other replicas may have discarded any entry that was applied before the probe, and could not resume from there. So a
+ * large snapshot is worth waiting for a flush. */
+static uint64_t least_new_start(const struct raft *r, const struct raft_peer *p)
 {
+    bool is_large = r->leader.throttle.snapshot_bytes > r->options.window_bytes;
+
+    return max_u64(least_start(r, p), is_large && r->room == 0 ? p->stream.probed_index : 0);
+}
+
+static bool can_resume(const struct raft *r, const struct raft_peer *p,
+                       const struct raft_checkpoint *c)
+{
+    return c->era == r->vote.era && c->start.index >= least_start(r, p) &&
+           c->start.index <= c->complete && c->complete <= r->last.index &&
+           raft_log_term(r, c->start.index) == c->start.term && !RAFT_BUG(NEVER_RESUMED);
+}
+
+/* `staged` is all zero if the receiver has no rows to continue. */
+static void open_stream(struct raft *r, struct raft_peer *p, uint64_t nonce,
+                        const struct raft_checkpoint *staged)
+{
+    const struct node_id *node = &p->member.node;
+    /* The snapshot may replace its data centre's only copy, so it must be usable without this leader's log. */
+    bool exact =
+        p->remote && r->snapshots_upgraded && p->member.learner && r->host.snapshot_point != NULL;
+    bool resumed = can_resume(r, p, staged);
+    uint64_t least = !resumed ? least_new_start(r, p)
+                     : exact  ? staged->complete
+                              : staged->start.index;
     struct raft_point start;
-    uint64_t least = least_start(r, p);
 
     ASSERT(p->stream.id == 0 && !r->damaged);
-    if (r->applied < least ||
-        r->host.snapshot_open(r->host.context, &p->member.node, least, &start) != 0)
+    /* An earlier leader has committed all that the staged rows show. This one may need the receiver to commit anything. */
+    if (resumed && !RAFT_BUG(RESUMED_BY_LAGGING_LEADER))
+        raft_log_commit(r, staged->complete);
+    if (r->applied < least || r->host.snapshot_open(r->host.context, node, least, &start) != 0)
         return;
     ASSERT(start.index >= least && start.index <= r->applied);
     ASSERT(start.term == raft_log_term(r, start.index));
-    p->stream = (struct raft_stream){
-        .id = ++r->leader.streams, .start = start, .window = 1, .quickest_ms = RAFT_NEVER};
-    /* The snapshot may replace its data centre's only copy, so it must be usable without this leader's log. */
-    p->stream.exact =
-        p->remote && r->snapshots_upgraded && p->member.learner && r->host.snapshot_point != NULL;
     if (p->remote && r->host.snapshot_enlarge != NULL)
-        r->host.snapshot_enlarge(r->host.context, &p->member.node, p->stream.exact);
+        r->host.snapshot_enlarge(r->host.context, node, exact);
+    resumed = resumed && r->host.snapshot_seek(r->host.context, node, staged->cursor) == 0;
+    p->stream = (struct raft_stream){
+        .id = nonce != 0 ? p->stream.probed_id : ++r->leader.streams,
+        .nonce = nonce,
+        .resumed = resumed,
+        .exact = exact,
+        .start = resumed && !RAFT_BUG(RESUMED_AT_NEW_START) ? staged->start : start,
+        .window = 1,
+        .quickest_ms = RAFT_NEVER};
+    p->copy.restarts = (uint32_t)max_u64(p->copy.restarts, staged->restarts) +
+                       (!resumed && (p->copy.bytes > 0 || staged->bytes > 0));
+    p->copy.bytes = resumed ? staged->bytes : 0;
+}
+
+static void send_probe(struct raft *r, struct raft_peer *p, uint64_t stream)
+{
+    struct raft_msg_SNAPSHOT_PROBE m = {.stream = stream, .sent = p->stream.next};
+
+    raft_send(r, &p->member, &(struct raft_msg){RAFT_MSG_SNAPSHOT_PROBE, .u.SNAPSHOT_PROBE = m});
+    p->stream.probed = true;
+    p->stream.due_ms = r->now_ms + raft_timing_retry_ms(r, p->round_trip_ms);
+}
+
+/* The probe is repeated until an offer finds the host ready. */
+static void begin_stream(struct raft *r, struct raft_peer *p)
+{
+    struct raft_stream *s = &p->stream;
+
+    ASSERT(s->id == 0 && s->next == 0);
+    if (!r->snapshots_resume) {
+        open_stream(r, p, 0, &(struct raft_checkpoint){0});
+        return;
+    }
+    if (s->probed_id == 0) {
+        s->probed_id = ++r->leader.streams;
+        s->probed_index = r->applied;
+    }
+    send_probe(r, p, s->probed_id);
+}
+
+int raft_snapshot_on_offer(struct raft *r, struct raft_peer *p,
+                           const struct raft_msg_SNAPSHOT_OFFER *m)
+{
+    struct raft_checkpoint staged = {0};
+
+    ASSERT(m->term == r->vote.term && m->from == p->member.voter && m->stream != 0);
+    if (m->checkpoint.len > 0 && raft_checkpoint_decode(m->checkpoint, &staged) != 0)
+        return -ERR_FORMAT;
+    if (m->stream == p->stream.probed_id && !r->damaged)
+        open_stream(r, p, m->nonce, &staged);
+    return 0;
 }
 
 /* Copies of a piece would pile up before a slow link between data centres. */
@@ -67,15 +158,48 @@ static void go_back(struct raft_stream *s)
 {
     s->next = s->acked;
     s->repeats++;
+    s->probed = false;
     s->window = (s->window + 1) / 2;
     s->ack.goal = 0;
+}
+
+/* No piece so far holds the effect of a later entry. Those of an earlier leader can be ahead of this one's state. */
+static uint64_t newest_shown(const struct raft *r, const struct raft_stream *s)
+{
+    return max_u64(s->nonce != 0 ? r->commit : r->applied, r->complete);
+}
+
+/* The bytes of the snapshot before this piece, including those of earlier streams. */
+static uint64_t bytes_before(const struct raft_peer *p, uint64_t piece)
+{
+    const struct raft_stream *s = &p->stream;
+
+    ASSERT(piece >= s->acked && piece - s->acked <= RAFT_SNAPSHOT_WINDOW);
+    return piece == s->acked ? p->copy.bytes : s->ends[(piece - 1) % RAFT_SNAPSHOT_WINDOW];
+}
+
+static struct slice encode_checkpoint(const struct raft *r, const struct raft_peer *p,
+                                      uint8_t out[RAFT_CHECKPOINT_BYTES])
+{
+    const struct raft_stream *s = &p->stream;
+    const struct raft_checkpoint c = {
+        .era = r->vote.era,
+        .voter = p->member.voter,
+        .start = s->start,
+        .complete = newest_shown(r, s),
+        .bytes = bytes_before(p, s->next + 1),
+        .restarts = p->copy.restarts,
+        .cursor = r->host.snapshot_cursor(r->host.context, &p->member.node, s->next)};
+
+    return slice_of(out, raft_checkpoint_encode(&c, out));
 }
 
 static bool send_piece(struct raft *r, struct raft_peer *p)
 {
     struct raft_stream *s = &p->stream;
-    struct raft_msg_SNAPSHOT m = {.stream = s->id, .piece = s->next};
-    uint8_t config[RAFT_CONFIG_BYTES];
+    struct raft_msg_SNAPSHOT m = {
+        .stream = s->id, .piece = s->next, .nonce = s->nonce, .resumed = s->resumed};
+    uint8_t config[RAFT_CONFIG_BYTES], checkpoint[RAFT_CHECKPOINT_BYTES];
     bool last = false;
     int err = r->host.snapshot_read(r->host.context, &p->member.node, s->next, &m.data, &last);
 
@@ -91,8 +215,11 @@ static bool send_piece(struct raft *r, struct raft_peer *p)
     m.index = point.index;
     m.index_term = point.term;
     m.time_ms = point.time_ms;
+    s->ends[s->next % RAFT_SNAPSHOT_WINDOW] = bytes_before(p, s->next) + m.data.len;
+    if (s->nonce != 0)
+        m.checkpoint = encode_checkpoint(r, p, checkpoint);
     if (last) {
-        m.end_index = s->exact ? point.index : max_u64(r->applied, r->complete);
+        m.end_index = s->exact ? point.index : newest_shown(r, s);
         m.config = slice_of(config, raft_config_encode(&r->committed_config, config));
     }
     raft_send(r, &p->member, &(struct raft_msg){RAFT_MSG_SNAPSHOT, .u.SNAPSHOT = m});
@@ -107,31 +234,39 @@ static bool send_piece(struct raft *r, struct raft_peer *p)
 uint64_t raft_snapshot_flush(struct raft *r, struct raft_peer *p)
 {
     struct raft_stream *s = &p->stream;
-    bool needed = p->behind || (p->condition & RAFT_DAMAGED);
 
     ASSERT(r->role == RAFT_LEADER);
-    if (!needed || p->down || p->replaced || r->damaged) {
+    raft_copy_update_phase(r, p);
+    if (p->copy.phase != RAFT_COPY_ROWS || p->down || p->replaced || r->damaged) {
         raft_snapshot_close(r, p);
         return RAFT_NEVER;
     }
     if (s->id != 0 && s->start.index < least_start(r, p))
         raft_snapshot_close(r, p);
     if (s->id == 0 && r->now_ms >= s->due_ms)
-        open_stream(r, p);
-    if (s->next > s->acked && r->now_ms >= s->due_ms)
-        go_back(s);
-    if (may_send(s) && send_piece(r, p) && may_send(s))
-        return r->now_ms + 1;
+        begin_stream(r, p);
+    if (s->next > s->acked && r->now_ms >= s->due_ms) {
+        /* The receiver may only be busy, so a probe asks whether pieces are lost. */
+        if (s->nonce != 0)
+            send_probe(r, p, s->id);
+        else
+            go_back(s);
+    }
+    for (unsigned left = s->nonce != 0 ? FLUSH_PIECES : 1; may_send(s) && send_piece(r, p);)
+        if (--left == 0 && may_send(s))
+            return r->now_ms + 1;
     if (may_send(s))
         return r->now_ms + r->options.retry_ms;
     return s->due_ms > r->now_ms ? s->due_ms : r->now_ms + r->options.retry_ms;
 }
 
 /* Slower answers mean that pieces queue before the link, where they delay pings and requests. */
-static void resize_window(struct raft_stream *s)
+static void resize_window(const struct raft *r, struct raft_stream *s)
 {
+    uint64_t noise_ms = s->nonce != 0 ? r->options.retry_ms : 0;
+
     s->quickest_ms = min_u64(s->quickest_ms, s->ack.last_ms);
-    s->window = s->ack.last_ms <= 2 * s->quickest_ms
+    s->window = s->ack.last_ms <= 2 * s->quickest_ms + noise_ms
                     ? (uint32_t)min_u64(2 * (uint64_t)s->window, RAFT_SNAPSHOT_WINDOW)
                     : (s->window + 1) / 2;
 }
@@ -142,6 +277,8 @@ static void acknowledge(struct raft *r, struct raft_peer *p, uint64_t piece)
     bool measured = s->ack.goal != 0 && piece >= s->ack.goal;
 
     ASSERT(s->acked < piece && piece <= s->fresh);
+    raft_copy_count_received(r, p, bytes_before(p, piece) - p->copy.bytes);
+    p->copy.bytes = bytes_before(p, piece);
     s->acked = piece;
     s->next = max_u64(s->next, piece);
     s->repeats = 0;
@@ -150,8 +287,8 @@ static void acknowledge(struct raft *r, struct raft_peer *p, uint64_t piece)
     if (r->host.snapshot_release == NULL)
         return;
     r->host.snapshot_release(r->host.context, &p->member.node, piece);
-    if (measured && p->remote && r->snapshots_upgraded)
-        resize_window(s);
+    if (measured && (s->nonce != 0 || (p->remote && r->snapshots_upgraded)))
+        resize_window(r, s);
 }
 
 int raft_snapshot_on_done(struct raft *r, struct raft_peer *p,
@@ -160,6 +297,8 @@ int raft_snapshot_on_done(struct raft *r, struct raft_peer *p,
     struct raft_stream *s = &p->stream;
 
     ASSERT(m->term == r->vote.term && m->from == p->member.voter);
+    if (m->over && m->stream == s->probed_id)
+        s->probed_id = 0;
     if (s->id == 0 || m->stream != s->id)
         return 0;
     if (m->over) {
@@ -171,6 +310,12 @@ int raft_snapshot_on_done(struct raft *r, struct raft_peer *p,
         p->retry_due_ms = 0;
     } else if (m->next_piece > s->fresh - s->ended) {
         return -ERR_FORMAT;
+    } else if (s->nonce != 0) {
+        if (m->next_piece > s->acked)
+            acknowledge(r, p, m->next_piece);
+        /* Each piece behind a gap reports it. The repeated piece travels alone, and only a probe tells of its loss. */
+        if (m->missing && m->next_piece == s->acked && (s->repeats == 0 || s->probed))
+            go_back(s);
     } else if (m->next_piece > s->acked) {
         acknowledge(r, p, m->next_piece);
     } else if (m->next_piece == s->acked && s->next > s->acked + 1) {
@@ -179,69 +324,5 @@ int raft_snapshot_on_done(struct raft *r, struct raft_peer *p,
         /* The peer has restarted, and has begun again with a delayed copy of the first piece. */
         raft_snapshot_close(r, p);
     }
-    return 0;
-}
-
-static bool is_useful(const struct raft *r, const struct raft_msg_SNAPSHOT *m)
-{
-    return r->damaged ? m->index >= r->base.index : m->index > r->commit;
-}
-
-static void install(struct raft *r, const struct raft_msg_SNAPSHOT *m)
-{
-    struct raft_follower *f = &r->follower;
-    struct raft_base base = {.point = {m->index, m->index_term, m->time_ms}};
-    int err = raft_config_decode(m->config, &base.config);
-
-    ASSERT(err == 0);
-    ASSERT(f->receiving && f->next_piece == m->piece + 1);
-    raft_log_install(r, &base, m->end_index);
-    f->received = max_u64(f->received, m->index);
-    f->rejected = 0;
-    f->receiving = false;
-    f->answer_due = true;
-}
-
-/* Otherwise a gap means that this replica has restarted and lost the staged pieces. The first piece travels alone. */
-static bool has_window(const struct raft *r)
-{
-    return r->snapshots_upgraded && r->follower.next_piece > 0 &&
-           raft_datacenter(r, &r->follower.leader.node) != raft_datacenter(r, &r->options.node);
-}
-
-int raft_snapshot_on_piece(struct raft *r, const struct raft_msg_SNAPSHOT *m)
-{
-    struct raft_follower *f = &r->follower;
-
-    ASSERT(m->term == r->vote.term && m->from == f->leader.voter);
-    if (m->index >= r->base.index && m->index <= max_u64(r->commit, f->received) &&
-        raft_log_term(r, m->index) != m->index_term)
-        return -ERR_FORMAT;
-    if (m->stream < f->stream)
-        return 0;
-    if (m->stream > f->stream) {
-        f->stream = m->stream;
-        f->next_piece = 0;
-        f->receiving = true;
-    }
-    bool gap = m->piece > f->next_piece && !RAFT_BUG(SNAPSHOT_WITH_GAP);
-
-    if (!is_useful(r, m) || (gap && !has_window(r)))
-        f->receiving = false;
-    if (f->receiving && !gap && m->piece >= f->next_piece) {
-        int err = r->host.snapshot_write(r->host.context, m->piece, m->data);
-
-        if (err != 0)
-            return err == -ERR_FORMAT ? err : 0;
-        f->next_piece = m->piece + 1;
-        if (m->end_index != 0)
-            install(r, m);
-    }
-    raft_send(r, &f->leader,
-              &(struct raft_msg){RAFT_MSG_SNAPSHOT_DONE, .u.SNAPSHOT_DONE = {
-                                                             .stream = m->stream,
-                                                             .next_piece = f->next_piece,
-                                                             .over = !f->receiving,
-                                                         }});
     return 0;
 }

@@ -30,12 +30,14 @@ struct kit_node {
     bool disk_stalled, cut_off;
     struct raft_entry log[KIT_LOG]; /* by index, modulo its size */
     uint8_t data[KIT_LOG][KIT_ENTRY];
+    uint8_t checkpoint[RAFT_CHECKPOINT_BYTES];
+    size_t checkpoint_len;
 };
 
 struct kit_letter {
     struct kit_node *from, *to;
     struct raft_msg msg;
-    uint8_t bytes[KIT_SCRATCH];
+    uint8_t bytes[KIT_SCRATCH], checkpoint[RAFT_CHECKPOINT_BYTES];
 };
 
 static struct {
@@ -55,6 +57,8 @@ static inline struct slice *kit_payload(struct raft_msg *m)
 {
     if (m->kind == RAFT_MSG_APPEND)
         return &m->u.APPEND.entries;
+    if (m->kind == RAFT_MSG_SNAPSHOT_OFFER)
+        return &m->u.SNAPSHOT_OFFER.checkpoint;
     return m->kind == RAFT_MSG_SNAPSHOT ? &m->u.SNAPSHOT.config : NULL;
 }
 
@@ -71,6 +75,9 @@ static inline void kit_send(void *context, const struct node_id *to, const struc
 
     if (payload != NULL && payload->len > 0)
         payload->data = memcpy(letter->bytes, payload->data, payload->len);
+    if (m->kind == RAFT_MSG_SNAPSHOT && m->u.SNAPSHOT.checkpoint.len > 0)
+        letter->msg.u.SNAPSHOT.checkpoint.data =
+            memcpy(letter->checkpoint, m->u.SNAPSHOT.checkpoint.data, m->u.SNAPSHOT.checkpoint.len);
 }
 
 static inline int kit_append(void *context, const struct raft_entry *entry)
@@ -157,6 +164,42 @@ static inline void kit_snapshot_release(void *context, const struct node_id *to,
     (void)context, (void)to, (void)piece;
 }
 
+static inline struct slice kit_snapshot_cursor(void *context, const struct node_id *to,
+                                               uint64_t piece)
+{
+    (void)context, (void)to, (void)piece;
+    return slice_str("cursor");
+}
+
+static inline int kit_snapshot_seek(void *context, const struct node_id *to, struct slice cursor)
+{
+    (void)context, (void)to;
+    return slice_equal(cursor, slice_str("cursor")) ? 0 : -ERR_FORMAT;
+}
+
+static inline int kit_snapshot_stage(void *context, uint64_t piece, struct slice data, bool resumed,
+                                     struct slice checkpoint)
+{
+    struct kit_node *n = context;
+
+    (void)resumed;
+    memcpy(n->checkpoint, checkpoint.data, checkpoint.len);
+    n->checkpoint_len = checkpoint.len;
+    return kit_snapshot_write(n, piece, data);
+}
+
+static inline bool kit_snapshot_ready(void *context)
+{
+    return !((const struct kit_node *)context)->disk_stalled;
+}
+
+static inline struct slice kit_snapshot_checkpoint(void *context)
+{
+    const struct kit_node *n = context;
+
+    return slice_of(n->checkpoint, n->checkpoint_len);
+}
+
 static inline struct raft_host kit_host(struct kit_node *n)
 {
     return (struct raft_host){n,
@@ -174,7 +217,12 @@ static inline struct raft_host kit_host(struct kit_node *n)
                               kit_install,
                               NULL,
                               NULL,
-                              kit_snapshot_release};
+                              kit_snapshot_release,
+                              kit_snapshot_cursor,
+                              kit_snapshot_seek,
+                              kit_snapshot_stage,
+                              kit_snapshot_ready,
+                              kit_snapshot_checkpoint};
 }
 
 static inline uint64_t kit_datacenter(void *context, const struct node_id *node)
@@ -273,6 +321,7 @@ static inline int kit_start(void **state)
 
         n->id = stored.base.config.members[i].node;
         n->disk_stalled = n->cut_off = false;
+        n->checkpoint_len = 0;
         n->raft = malloc(raft_size());
         assert_non_null(n->raft);
         struct raft_options options = kit_options(n);

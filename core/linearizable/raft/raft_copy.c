@@ -1,0 +1,197 @@
+/* The progress of a member that is being brought up to date, and the throttle that lets it overtake the writers.
+ *
+ *   RAFT_COPY_NONE --it needs a snapshot--> RAFT_COPY_ROWS --installed--> RAFT_COPY_LOG --all is sent--> RAFT_COPY_NONE
+ *          '--------------------------it is new, or has been away--------------^
+ *
+ * Each byte that the leader logs adds to the member's debt, and each byte that reaches the member pays for a share of a byte.
+ * While a debt exceeds the allowance, the writers slow down to a floor. The floor is a part of their own unthrottled rate, so no
+ * member can stop them. */
+#include "core/linearizable/raft/raft_impl.h"
+
+#define INTERVAL_MS  500  /* over which rates are measured */
+#define STALLED_MS   2000 /* a member without progress for so long throttles nobody */
+#define SLOW_MS      5000 /* it is reported after hanging or crawling for so long */
+#define PAUSE_MAX_MS 250  /* after one entry, however large */
+#define BURST_MS     100  /* writers may make up for so much unused time */
+
+#define ALLOWED_WINDOWS 16 /* of debt, so that short bursts are not throttled */
+#define SHARE_MAX       75 /* per cent */
+#define SHARE_MIN       5
+#define FLOOR_PERCENT   45 /* of the share */
+#define HOPELESS_FACTOR 64 /* the throttle cannot help a member that the writers outrun by this */
+
+static uint64_t allowance(const struct raft *r)
+{
+    return ALLOWED_WINDOWS * (uint64_t)r->options.window_bytes;
+}
+
+/* The log that is written during the rest of a snapshot must fit on the disk. */
+static uint64_t share_percent(const struct raft *r, const struct raft_copy *c)
+{
+    const struct raft_throttle *t = &r->leader.throttle;
+
+    if (c->phase != RAFT_COPY_ROWS || c->bytes >= t->snapshot_bytes)
+        return SHARE_MAX;
+    uint64_t fitting = t->log_room_bytes / ((t->snapshot_bytes - c->bytes) / 100 + 1);
+
+    return min_u64(max_u64(fitting, SHARE_MIN), SHARE_MAX);
+}
+
+static uint64_t floor_rate(const struct raft *r, const struct raft_copy *c)
+{
+    return r->leader.throttle.demand * share_percent(r, c) / 100 * FLOOR_PERCENT / 100 + 1;
+}
+
+static bool is_outrun(const struct raft *r, const struct raft_copy *c)
+{
+    return c->debt > allowance(r) && c->rate < floor_rate(r, c);
+}
+
+static bool throttles(const struct raft *r, const struct raft_peer *p)
+{
+    const struct raft_copy *c = &p->copy;
+
+    if (c->debt <= allowance(r) || !r->snapshots_resume || p->down ||
+        r->now_ms >= c->advanced_ms + STALLED_MS)
+        return false;
+    /* A thin link to a standby, or a follower's slow disk, must not limit the group for good. */
+    if (raft_change_is_non_voting(r, p) || (c->bytes == 0 && !p->member.learner))
+        return !is_outrun(r, c);
+    return c->rate >= r->leader.throttle.demand / HOPELESS_FACTOR;
+}
+
+/* In bytes per second, or RAFT_NEVER without a limit. */
+static uint64_t allowed_rate(const struct raft *r)
+{
+    const struct raft_leader *l = &r->leader;
+    uint64_t rate = RAFT_NEVER;
+
+    for (const struct raft_peer *p = l->peers; p < l->peers + l->peer_count; p++)
+        if (throttles(r, p))
+            rate = min_u64(rate, floor_rate(r, &p->copy));
+    return rate;
+}
+
+void raft_copy_set_sizes(struct raft *r, uint64_t snapshot_bytes, uint64_t log_room_bytes)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    if (r->role != RAFT_LEADER)
+        return;
+    r->leader.throttle.snapshot_bytes = snapshot_bytes;
+    r->leader.throttle.log_room_bytes = log_room_bytes;
+}
+
+void raft_copy_count_logged(struct raft *r, uint64_t bytes)
+{
+    struct raft_leader *l = &r->leader;
+    struct raft_throttle *t = &l->throttle;
+
+    ASSERT(r->role == RAFT_LEADER);
+    t->logged += bytes;
+    for (struct raft_peer *p = l->peers; p < l->peers + l->peer_count; p++)
+        if (p->copy.phase != RAFT_COPY_NONE && !p->down)
+            p->copy.debt = min_u64(p->copy.debt + bytes, 2 * allowance(r));
+    uint64_t rate = allowed_rate(r);
+
+    if (rate == RAFT_NEVER)
+        return;
+    t->engaged = true;
+    t->due_us = max_u64(t->due_us, (r->now_ms - min_u64(r->now_ms, BURST_MS)) * 1000);
+    t->due_us = min_u64(t->due_us + bytes * 1000000 / rate, (r->now_ms + PAUSE_MAX_MS) * 1000);
+}
+
+void raft_copy_count_received(const struct raft *r, struct raft_peer *p, uint64_t bytes)
+{
+    struct raft_copy *c = &p->copy;
+
+    ASSERT(c->phase != RAFT_COPY_NONE);
+    c->debt -= min_u64(c->debt, bytes * share_percent(r, c) / 100);
+    c->received += bytes;
+    c->advanced_ms = r->now_ms;
+}
+
+uint64_t raft_copy_writes_due_ms(const struct raft *r)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    uint64_t due_ms = r->leader.throttle.due_us / 1000;
+
+    ASSERT(due_ms <= r->now_ms + PAUSE_MAX_MS);
+    return due_ms > r->now_ms && allowed_rate(r) != RAFT_NEVER ? due_ms : 0;
+}
+
+void raft_copy_measure_rates(struct raft *r)
+{
+    struct raft_leader *l = &r->leader;
+    struct raft_throttle *t = &l->throttle;
+    uint64_t elapsed_ms = r->now_ms - t->measured_ms;
+
+    if (elapsed_ms < INTERVAL_MS)
+        return;
+    uint64_t rate = t->logged * 1000 / elapsed_ms;
+
+    /* Throttled writers show only a lower bound of what they want. */
+    if (t->engaged || rate > 2 * t->demand)
+        t->demand = max_u64(t->demand, rate);
+    else
+        t->demand = (3 * t->demand + rate) / 4;
+    t->logged = 0;
+    t->engaged = false;
+    t->measured_ms = r->now_ms;
+    for (struct raft_peer *p = l->peers; p < l->peers + l->peer_count; p++) {
+        struct raft_copy *c = &p->copy;
+
+        c->rate = (c->rate + c->received * 1000 / elapsed_ms) / 2;
+        c->received = 0;
+        if (!is_outrun(r, c))
+            c->kept_pace_ms = r->now_ms;
+    }
+}
+
+static enum raft_copy_phase next_phase(const struct raft *r, const struct raft_peer *p)
+{
+    if (p->behind || (p->condition & RAFT_DAMAGED))
+        return RAFT_COPY_ROWS;
+    if (!p->answered || p->down || p->probing)
+        return RAFT_COPY_LOG;
+    bool must_catch_up =
+        p->copy.phase != RAFT_COPY_NONE || (p->member.learner && !raft_change_is_non_voting(r, p));
+
+    return must_catch_up && (p->next <= r->commit || (p->condition & RAFT_REPLAYING))
+               ? RAFT_COPY_LOG
+               : RAFT_COPY_NONE;
+}
+
+void raft_copy_update_phase(const struct raft *r, struct raft_peer *p)
+{
+    struct raft_copy *c = &p->copy;
+    enum raft_copy_phase phase = next_phase(r, p);
+
+    ASSERT(c->phase != RAFT_COPY_NONE || c->debt == 0);
+    if (phase == c->phase)
+        return;
+    if (phase == RAFT_COPY_NONE)
+        *c = (struct raft_copy){0};
+    c->phase = phase;
+    c->advanced_ms = c->kept_pace_ms = r->now_ms;
+}
+
+bool raft_copy_status(const struct raft *r, const struct node_id *node,
+                      struct raft_copy_status *out)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    int at = raft_lead_peer_at(r, node);
+
+    if (at < 0 || r->leader.peers[at].replaced)
+        return false;
+    const struct raft_copy *c = &r->leader.peers[at].copy;
+    bool replaying = c->phase == RAFT_COPY_LOG;
+
+    *out = (struct raft_copy_status){
+        .done_bytes = c->bytes,
+        .total_bytes = max_u64(c->bytes, replaying ? 0 : r->leader.throttle.snapshot_bytes),
+        .rate = c->rate,
+        .restarts = c->restarts,
+        .replaying = replaying,
+        .slow = r->now_ms >= min_u64(c->advanced_ms, c->kept_pace_ms) + SLOW_MS};
+    return c->phase == RAFT_COPY_ROWS || c->bytes > 0;
+}
