@@ -10,6 +10,7 @@ void worker_compact_configure(struct worker *w)
 
     store_set_compaction(w->store, &conf);
     group_store_set_compaction(group_host_store(w), &conf);
+    group_store_set_snapshot_rate(group_host_store(w), w->conf.storage.snapshot_rate_bytes);
 }
 
 void worker_compact(void *arg, bool start, uint64_t fields[ENGINE_COMPACT_FIELDS])

@@ -201,23 +201,23 @@ int disk_dir_fill(int fd, uint64_t offset, uint64_t end)
     return err;
 }
 
-static void remove_rows(const char *dir, const char *except)
+static bool names_rows(const char *name, uint64_t id)
+{
+    char expected[FILE_PATH];
+
+    file_path(expected, "rows-%016" PRIx64, id);
+    return strcmp(name, expected) == 0;
+}
+
+void disk_dir_remove_other_rows(const char *dir, uint64_t id, uint64_t staged_id)
 {
     struct file_list list = {0};
 
     file_path(list.folder, "%s", dir);
     while (file_list_next(&list))
         if (strncmp(list.name, "rows-", 5) == 0 && strlen(list.name) < 32 &&
-            strcmp(list.name, except) != 0)
+            !names_rows(list.name, id) && !names_rows(list.name, staged_id))
             file_remove_dir(list.path);
-}
-
-void disk_dir_remove_other_rows(const char *dir, uint64_t id)
-{
-    char name[FILE_PATH];
-
-    file_path(name, "rows-%016" PRIx64, id);
-    remove_rows(dir, name);
 }
 
 void disk_dir_remove_leftovers(const char *data_dir, struct group_id group)
@@ -225,7 +225,7 @@ void disk_dir_remove_leftovers(const char *data_dir, struct group_id group)
     char gone[FILE_PATH];
 
     path_with_suffix(gone, data_dir, group, "gone");
-    remove_rows(gone, "");
+    disk_dir_remove_other_rows(gone, 0, 0);
     file_remove_dir(gone);
 }
 

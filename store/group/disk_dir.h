@@ -7,6 +7,7 @@
  *   <number>.log     segments of the log (disk_record.h)
  *   spare-<slot>     segments that wait for use
  *   rows-<id>/       the rows (disk_tree.h)
+ *   staged           where the snapshot in another rows-<id>/ resumes (disk_stage.c)
  *   renew, failed    empty; either gives the replica a new voter id
  *   former-vote      the vote before a copy was detected (disk_former_vote.h)
  *   suspect          empty; the process crashed while it used the rows (store/fs/suspect.h) */
@@ -96,7 +97,7 @@ int disk_dir_displace(const char *data_dir, struct group_id group,
 /* Copy the segments and the control file to DATA_DIR/quarantine/ if there is room. */
 void disk_dir_copy_log(const char *data_dir, struct group_id group);
 
-/* Delete the directories of all rows but these. */
-void disk_dir_remove_other_rows(const char *dir, uint64_t id);
+/* Delete the directories of all rows but these two. An ID may be 0. */
+void disk_dir_remove_other_rows(const char *dir, uint64_t id, uint64_t staged_id);
 
 #endif

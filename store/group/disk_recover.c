@@ -322,6 +322,8 @@ static int recover(struct disk_replica *r, struct findings *f)
     if (err == 0)
         err = read_unflushed_log(r, f);
     if (err == 0)
+        err = disk_stage_open(r, has_marker(r, "suspect"));
+    if (err == 0)
         err = disk_log_resume(&r->log, &f->control);
     if (err != 0)
         return err;
@@ -335,7 +337,8 @@ static int recover(struct disk_replica *r, struct findings *f)
         return err;
     remove_marker(r, "suspect");
     ASSERT(r->rows->tree.id == f->state.rows);
-    disk_dir_remove_other_rows(r->dir, f->state.rows);
+    disk_dir_remove_other_rows(r->dir, f->state.rows,
+                               r->stage.rows != NULL ? r->stage.rows->tree.id : 0);
     r->measured = (struct disk_measurement){file_disk_space(r->dir), r->log.end,
                                             disk_rows_disk_bytes(r->rows)};
     return 0;

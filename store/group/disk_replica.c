@@ -771,7 +771,7 @@ static void turn(void *context, uint64_t log_needed, bool receiving, struct grou
     buf_free(&r->log.configs);
     r->log_needed = log_needed;
     if (!receiving)
-        disk_snapshot_unstage(r);
+        disk_stage_discard(r);
     disk_replica_advance(r);
     struct raft_point discard = disk_retention_discard_point(r);
 
@@ -799,7 +799,7 @@ bool disk_replica_busy(const struct disk_replica *r)
         if (rows->job.busy)
             return true;
     return disk_log_busy(&r->log) || r->rows->job.busy || r->probe.job.busy ||
-           (r->stage.rows != NULL && r->stage.rows->job.busy);
+           r->stage_jobs.save.busy || (r->stage.rows != NULL && r->stage.rows->job.busy);
 }
 
 void disk_replica_start(struct disk_replica *r)
@@ -837,7 +837,7 @@ void disk_replica_start(struct disk_replica *r)
         .prefetch = prefetch,
         .mark_damaged = mark_damaged,
         .snapshot_bytes = disk_snapshot_watch_bytes,
-        .drop_rows = disk_snapshot_make_room,
+        .drop_rows = disk_stage_make_room,
         .retain = disk_retention_set,
         .turn = turn,
     };

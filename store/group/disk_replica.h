@@ -4,7 +4,8 @@
  *   disk_replica.c   the callbacks of struct group_disk, and the choice of background work
  *   disk_retention.c how much of the flushed log it keeps
  *   disk_memory.c    the memory that the replicas share
- *   disk_snapshot.c  sends and receives snapshots */
+ *   disk_snapshot.c  sends snapshots
+ *   disk_stage.c     receives them */
 #ifndef CLOCKWISE_STORE_GROUP_DISK_REPLICA_H
 #define CLOCKWISE_STORE_GROUP_DISK_REPLICA_H
 
@@ -22,6 +23,13 @@ enum {
 }; /* of a shard's part of the kept log, and of the unflushed log */
 
 struct disk_sender;
+
+enum { DISK_PIECE_HEAD = 18 }; /* see disk_snapshot.c */
+
+struct disk_checkpoint {
+    size_t len; /* 0: none */
+    uint8_t bytes[RAFT_CHECKPOINT_BYTES];
+};
 
 /* A mark of Raft, and the position of the log that it stands for. */
 struct disk_mark {
@@ -112,11 +120,26 @@ struct disk_replica {
     } scrub;
 
     struct disk_sender *senders[LIMIT_RAFT_MEMBERS];
+    size_t next_sender;    /* is the first to read */
+    uint32_t sender_steps; /* of scans, since another job could use the file */
+
     struct disk_stage {
-        uint64_t stream, pieces; /* 0: nothing is staged */
+        uint64_t stream, pieces; /* 0: none has come since the start */
         bool ended;
         struct disk_rows *rows; /* NULL while no piece had a row */
+        uint32_t waiting;       /* pieces in their live table */
+        enum { DISK_STAGE_SOUND, DISK_STAGE_UNVERIFIED, DISK_STAGE_VERIFYING } check;
+        /* Of the last piece: of all, of the frozen table, and of the file until that one is saved. */
+        struct disk_checkpoint newest, frozen, flushed;
     } stage;
+
+    /* These may outlast the stage. */
+    struct {
+        struct disk_read verify;
+        struct disk_job save;
+        struct disk_checkpoint checkpoint;
+        uint64_t rows_id;
+    } stage_jobs;
 };
 
 struct group_store {
@@ -137,7 +160,7 @@ struct group_store {
     struct disk_usage usage;
     uint64_t throttled_since_us; /* 0: no replica waits for memory */
     bool has_starved;            /* a replica may be */
-    uint64_t snapshot_us;        /* no piece is read before this */
+    uint64_t snapshot_us;        /* the pieces so far take until then, at snapshot_rate */
 
     /* group_store_next() passes once over the due replicas. */
     uint64_t pass_us; /* when that began; 0 between two passes */
@@ -219,12 +242,20 @@ uint64_t disk_retention_room(const struct disk_replica *r);
 
 void disk_snapshot_callbacks(struct raft_host *host);
 uint64_t disk_snapshot_advance(struct disk_replica *r, uint64_t now_us);
-void disk_snapshot_unstage(struct disk_replica *r);
 uint64_t disk_snapshot_bytes(const struct disk_replica *r);
-/* The `snapshot_bytes` and `drop_rows` of struct group_disk. */
+/* The `snapshot_bytes` of struct group_disk. */
 uint64_t disk_snapshot_watch_bytes(void *context);
-bool disk_snapshot_make_room(void *context, uint64_t snapshot_bytes);
 void disk_snapshot_free(struct disk_replica *r);
+
+/* disk_stage.c */
+
+/* Open the rows of an interrupted snapshot, unless they are unusable or `suspect`. It blocks. 0 or -ERR_VERSION. */
+int disk_stage_open(struct disk_replica *r, bool suspect);
+void disk_stage_callbacks(struct raft_host *host);
+uint64_t disk_stage_advance(struct disk_replica *r, uint64_t now_us);
+void disk_stage_discard(struct disk_replica *r);
+/* The `drop_rows` of struct group_disk. */
+bool disk_stage_make_room(void *context, uint64_t snapshot_bytes);
 
 static inline uint64_t disk_min(uint64_t a, uint64_t b)
 {

@@ -1,6 +1,7 @@
-/* Sends and receives snapshots. Runs in the event loop; background jobs read and write the rows.
+/* Sends snapshots. Runs in the event loop; background jobs read the rows.
  *
  *   piece   checksum(8) version(1) last(1) stream(8), then effects as in core/linearizable/data/data_effects.h
+ *   cursor  version(1) scan_ended(1) between_fragments(1) index(8) term(8) time_ms(8) revision(8) epoch(8) generation(8) next key
  *
  * The checksum covers the rest, and is seeded with the number of the piece. The stream is random. Pieces
  * are read from the file alone, so a snapshot starts at the last flushed entry. An exact one continues with the
@@ -8,27 +9,23 @@
 #include "store/group/disk_replica.h"
 
 #include "base/check.h"
-#include "base/clock.h"
 #include "base/err.h"
 #include "base/hash.h"
-#include "base/log.h"
 #include "base/varint.h"
 #include "core/linearizable/group/group_fragment.h"
-#include "core/linearizable/group/group_name.h"
 
-#include <inttypes.h>
 #include <stdlib.h>
 
 enum {
-    PIECE_HEAD = 18,
     BURST_US = 50000,
     WINDOW_BYTES = 8 << 20, /* of all senders of a worker; each may always have one piece */
-    REMOTE_RATE_FACTOR = 2, /* so that the window, not the throttle, paces a distant copy */
+    KEPT_PIECES = 2 * RAFT_SNAPSHOT_WINDOW, /* in flight or read ahead */
+    READ_STEPS = 16, /* of a scan in a row, as many bytes as a step of a flush */
     LOG_PIECE_BYTES = 1 << 20,
-    STUCK_US = 3000000,   /* a replica that lacks room for so long does not get it by itself */
-    SLACK_SHARE = 8,      /* a snapshot may exceed its estimate by this part, */
-    SLACK_BYTES = 1 << 20 /* ... and by so much */
+    CURSOR_HEAD = 51
 };
+
+_Static_assert(CURSOR_HEAD + RUN_KEY_MAX <= RAFT_CURSOR_BYTES, "a cursor holds any key");
 
 /* What happens to the next piece. */
 enum sender_step {
@@ -45,15 +42,20 @@ struct disk_sender {
     bool closed;
     struct disk_read read;
     uint64_t first, sealed; /* the pieces between them are kept for a repetition */
-    struct buf pieces[RAFT_SNAPSHOT_WINDOW];
+    struct buf pieces[KEPT_PIECES];
+    struct cursor {
+        size_t len;
+        uint8_t bytes[RAFT_CURSOR_BYTES];
+    } cursors[KEPT_PIECES];
+    uint64_t due_us; /* of the next read, by the rate limit */
 
     bool exact;
     struct raft_point point; /* the pieces hold the effects of all entries up to this one, */
     uint64_t complete;       /* and of none after this one; 0 unless it is exact */
-    bool between_fragments;  /* at `point` */
+    bool between_fragments;  /* the next fragments take effect */
+    struct raft_point
+        searched; /* index not 0: a batch follows `point`, and goes on at least to this entry */
 };
-
-/* Sending. */
 
 uint64_t disk_snapshot_bytes(const struct disk_replica *r)
 {
@@ -88,8 +90,8 @@ static struct disk_sender *find_sender(const struct disk_replica *r, const struc
 
 static struct buf *piece_at(struct disk_sender *s, uint64_t piece)
 {
-    ASSERT(s->first <= piece && piece <= s->sealed && piece - s->first < RAFT_SNAPSHOT_WINDOW);
-    return &s->pieces[piece % RAFT_SNAPSHOT_WINDOW];
+    ASSERT(s->first <= piece && piece <= s->sealed && piece - s->first < KEPT_PIECES);
+    return &s->pieces[piece % KEPT_PIECES];
 }
 
 static void release_pieces(struct disk_replica *r, struct disk_sender *s, uint64_t end)
@@ -104,7 +106,7 @@ static void release_pieces(struct disk_replica *r, struct disk_sender *s, uint64
 static void free_sender(struct disk_sender **s)
 {
     ASSERT(*s == NULL || !(*s)->read.pending);
-    for (size_t i = 0; *s != NULL && i < RAFT_SNAPSHOT_WINDOW; i++)
+    for (size_t i = 0; *s != NULL && i < KEPT_PIECES; i++)
         buf_free(&(*s)->pieces[i]);
     free(*s);
     *s = NULL;
@@ -139,6 +141,7 @@ static void snapshot_enlarge(void *context, const struct node_id *to, bool exact
     ASSERT(s != NULL && s->step == SENDER_IDLE && s->sealed == 0);
     s->read.extra_steps = RAFT_REMOTE_WINDOWS - 1;
     s->exact = exact;
+    s->complete = exact ? ((struct disk_replica *)context)->rows->flushed.complete : 0;
 }
 
 static struct raft_point snapshot_point(void *context, const struct node_id *to)
@@ -157,82 +160,179 @@ static void snapshot_release(void *context, const struct node_id *to, uint64_t p
     release_pieces(context, s, piece);
 }
 
+static void encode_cursor(const struct disk_sender *s, struct cursor *out)
+{
+    const struct disk_scan *scan = &s->read.scan;
+    uint8_t *p = out->bytes;
+
+    *p++ = DISK_VERSION;
+    *p++ = scan->ended;
+    *p++ = s->between_fragments;
+    p = store_le64(store_le64(store_le64(p, s->point.index), s->point.term), s->point.time_ms);
+    p = store_le64(store_le64(p, scan->snapshot.revision), scan->snapshot.epoch);
+    memcpy(store_le64(p, scan->snapshot.generation), scan->from.bytes, scan->from.len);
+    out->len = CURSOR_HEAD + scan->from.len;
+}
+
+static struct slice snapshot_cursor(void *context, const struct node_id *to, uint64_t piece)
+{
+    const struct disk_sender *s = find_sender(context, to);
+
+    ASSERT(s != NULL && s->first <= piece && piece < s->sealed);
+    return slice_of(s->cursors[piece % KEPT_PIECES].bytes, s->cursors[piece % KEPT_PIECES].len);
+}
+
+static int snapshot_seek(void *context, const struct node_id *to, struct slice cursor)
+{
+    const struct disk_replica *r = context;
+    struct disk_sender *s = find_sender(r, to);
+    const uint8_t *p = cursor.data;
+
+    ASSERT(s != NULL && s->step == SENDER_IDLE && s->sealed == 0);
+    if (cursor.len < CURSOR_HEAD || cursor.len > CURSOR_HEAD + RUN_KEY_MAX ||
+        p[0] != DISK_VERSION || p[1] > 1 || p[2] > p[1])
+        return -ERR_FORMAT;
+    const struct raft_point point = {load_le64(p + 3), load_le64(p + 11), load_le64(p + 19)};
+
+    if (point.index < r->log.state.base.point.index || point.index > r->rows->applied.point.index)
+        return -ERR_STALE;
+    s->point = point;
+    s->between_fragments = p[2];
+    s->read.scan = (struct disk_scan){
+        .ended = p[1], .snapshot = {load_le64(p + 27), load_le64(p + 35), load_le64(p + 43)}};
+    run_key_set(&s->read.scan.from, slice_of(p + CURSOR_HEAD, cursor.len - CURSOR_HEAD));
+    return 0;
+}
+
+static bool needs_log(const struct disk_sender *s)
+{
+    return s->exact && (s->point.index < s->complete || s->between_fragments);
+}
+
 static void seal_piece(struct disk_replica *r, struct disk_sender *s, uint64_t now_us)
 {
     struct group_store *store = r->store;
     uint8_t *p = buf_head(piece_at(s, s->sealed));
     size_t len = buf_len(piece_at(s, s->sealed));
-    bool last = s->read.scan.ended && s->point.index >= s->complete;
-    bool is_remote = s->read.extra_steps > 0;
-    uint64_t rate = store->conf.snapshot_rate * (is_remote ? REMOTE_RATE_FACTOR : 1);
+    bool last = s->read.scan.ended && !needs_log(s);
 
-    ASSERT(len >= PIECE_HEAD && !s->read.pending);
+    ASSERT(len >= DISK_PIECE_HEAD && !s->read.pending);
     ASSERT(s->step == SENDER_WANTED || s->step == SENDER_READING);
+    encode_cursor(s, &s->cursors[s->sealed % KEPT_PIECES]);
     p[8] = DISK_VERSION;
     p[9] = last;
     store_le64(p + 10, s->stream);
     store_le64(p, hash64_seed(p + 8, len - 8, s->sealed++));
     s->step = last || s->read.status != 0 ? SENDER_ENDED : SENDER_IDLE;
     r->piece_bytes += len;
-    store->snapshot_us =
-        disk_max(store->snapshot_us, now_us - disk_min(now_us, BURST_US)) + len * 1000000 / rate;
+    /* Each sender waits for its own place in the schedule, so that none starves another. */
+    s->due_us = store->snapshot_us =
+        disk_max(store->snapshot_us, now_us - disk_min(now_us, BURST_US)) +
+        len * 1000000 / store->conf.snapshot_rate;
 }
 
-/* No flush begins within a batch that takes effect, so fragments without their first one are those of an aborted batch.
- * -ERR_STALE: a batch proves to be aborted after its first part was added. The next snapshot starts beyond that. */
+/* -ERR_AGAIN while the entry is not applied or not in memory. */
+static int read_entry(struct disk_replica *r, uint64_t index, struct raft_entry *out)
+{
+    return index <= r->rows->applied.point.index ? disk_log_entry_at(&r->log, index, out)
+                                                 : -ERR_AGAIN;
+}
+
+/* An aborted batch is skipped, because no later piece could undo its effects. */
+static int find_end_of_batch(struct disk_replica *r, struct disk_sender *s)
+{
+    struct raft_entry entry;
+    int err;
+
+    ASSERT(s->searched.index > s->point.index);
+    while ((err = read_entry(r, s->searched.index + 1, &entry)) == 0 &&
+           (entry.kind == RAFT_ENTRY_CONFIG || group_fragment_of(&entry) == GROUP_FRAGMENT_MIDDLE))
+        s->searched = (struct raft_point){entry.index, entry.term, entry.time_ms};
+    if (err != 0)
+        return err;
+    s->between_fragments = group_fragment_of(&entry) == GROUP_FRAGMENT_LAST;
+    if (!s->between_fragments)
+        s->point = s->searched;
+    s->searched.index = 0;
+    return 0;
+}
+
+/* No flush begins within a batch that takes effect, so fragments without their first one are those of an aborted batch. */
 static int add_entry(struct disk_sender *s, const struct raft_entry *entry)
 {
+    const struct raft_point point = {entry->index, entry->term, entry->time_ms};
     enum group_fragment part = group_fragment_of(entry);
-    bool follows = part == GROUP_FRAGMENT_MIDDLE || part == GROUP_FRAGMENT_LAST;
 
-    s->point = (struct raft_point){entry->index, entry->term, entry->time_ms};
-    if (entry->kind == RAFT_ENTRY_CONFIG || (follows && !s->between_fragments))
+    if (part == GROUP_FRAGMENT_FIRST && !s->between_fragments) {
+        s->searched = point;
         return 0;
-    if (s->between_fragments && !follows)
-        return -ERR_STALE;
+    }
+    s->point = point;
+    if (entry->kind == RAFT_ENTRY_CONFIG || (part != GROUP_FRAGMENT_NONE && !s->between_fragments))
+        return 0;
     struct slice effects = group_fragment_effects(entry);
 
     s->between_fragments = group_fragment_continues(entry);
     return effects.len > 0 ? buf_append(piece_at(s, s->sealed), effects.data, effects.len) : 0;
 }
 
-/* -ERR_AGAIN while the next entry is not applied or not in memory. */
 static int read_log(struct disk_replica *r, struct disk_sender *s)
 {
     struct raft_entry entry;
     int err = s->point.index < r->log.state.base.point.index ? -ERR_STALE : 0;
 
-    while (err == 0 && s->point.index < s->complete &&
-           buf_len(piece_at(s, s->sealed)) < LOG_PIECE_BYTES) {
-        err = s->point.index < r->rows->applied.point.index
-                  ? disk_log_entry_at(&r->log, s->point.index + 1, &entry)
-                  : -ERR_AGAIN;
-        if (err == 0)
+    while (err == 0 && needs_log(s) && buf_len(piece_at(s, s->sealed)) < LOG_PIECE_BYTES) {
+        if (s->searched.index != 0)
+            err = find_end_of_batch(r, s);
+        else if ((err = read_entry(r, s->point.index + 1, &entry)) == 0)
             err = add_entry(s, &entry);
     }
-    return err == 0 && s->point.index == s->complete && s->between_fragments ? -ERR_STALE : err;
+    return err;
 }
 
-static uint64_t advance_sender(struct disk_replica *r, struct disk_sender *s, uint64_t now_us)
+static int want_piece(struct disk_sender *s)
 {
+    static const uint8_t head[DISK_PIECE_HEAD];
+
+    ASSERT(s->step == SENDER_IDLE);
+    if (buf_append(piece_at(s, s->sealed), head, sizeof head) != 0)
+        return -ERR_NOMEM;
+    s->step = SENDER_WANTED;
+    return 0;
+}
+
+/* Read-ahead begins when the receiver has taken a piece. It leaves half of the memory to the windows of other senders. */
+static bool reads_ahead(const struct disk_replica *r, const struct disk_sender *s)
+{
+    return s->step == SENDER_IDLE && s->first > 0 && s->sealed - s->first < KEPT_PIECES &&
+           disk_memory_usage(r).pieces < WINDOW_BYTES / 2;
+}
+
+static uint64_t advance_sender(struct disk_replica *r, size_t slot, uint64_t now_us)
+{
+    struct disk_sender *s = r->senders[slot];
+
     ASSERT(!s->closed);
     ASSERT(!s->read.pending || s->step == SENDER_READING);
     if (s->step == SENDER_READING && !s->read.pending)
         seal_piece(r, s, now_us);
-    if (s->step != SENDER_WANTED || r->rows->job.busy)
+    if (reads_ahead(r, s))
+        (void)want_piece(s);
+    if (s->step != SENDER_WANTED)
         return DISK_NEVER;
-    if (r->rows->tree.env == NULL) {
-        s->read.scan.ended = true;
-        seal_piece(r, s, now_us);
-    } else if (now_us < r->store->snapshot_us) {
-        return r->store->snapshot_us;
-    } else if (!s->read.scan.ended) {
+    if (now_us < s->due_us)
+        return s->due_us;
+    s->read.scan.ended |= r->rows->tree.env == NULL;
+    if (s->read.scan.ended) {
+        if ((s->read.status = read_log(r, s)) != -ERR_AGAIN)
+            seal_piece(r, s, now_us);
+    } else if (!r->rows->job.busy && r->sender_steps < READ_STEPS) {
         s->step = SENDER_READING;
         s->complete = s->exact ? r->rows->flushed.complete : 0;
         s->read.out = piece_at(s, s->sealed);
+        r->sender_steps += 1 + s->read.extra_steps;
+        r->next_sender = slot + 1;
         disk_rows_read(r->rows, &s->read);
-    } else if ((s->read.status = read_log(r, s)) != -ERR_AGAIN) {
-        seal_piece(r, s, now_us);
     }
     return DISK_NEVER;
 }
@@ -240,7 +340,6 @@ static uint64_t advance_sender(struct disk_replica *r, struct disk_sender *s, ui
 static int snapshot_read(void *context, const struct node_id *to, uint64_t piece,
                          struct slice *data, bool *last)
 {
-    static const uint8_t head[PIECE_HEAD];
     struct disk_replica *r = context;
     struct disk_sender *s = find_sender(r, to);
 
@@ -249,9 +348,8 @@ static int snapshot_read(void *context, const struct node_id *to, uint64_t piece
         return -ERR_CORRUPT;
     if (piece == s->sealed && s->step == SENDER_IDLE &&
         (piece == s->first || disk_memory_usage(r).pieces < WINDOW_BYTES)) {
-        if (buf_append(piece_at(s, piece), head, sizeof head) != 0)
+        if (want_piece(s) != 0)
             return -ERR_NOMEM;
-        s->step = SENDER_WANTED;
         disk_replica_advance(r);
     }
     if (s->step == SENDER_ENDED && s->read.status != 0)
@@ -272,185 +370,25 @@ static void snapshot_close(void *context, const struct node_id *to)
     s->closed = true;
 }
 
-/* Receiving. The pieces go through the tables of new rows, which a state record then names. */
-
-static struct disk_rows *new_rows(struct disk_replica *r)
-{
-    return disk_rows_new(r->store->jobs, &r->store->stats, r->dir, r->group, rand_id());
-}
-
-void disk_snapshot_unstage(struct disk_replica *r)
-{
-    ASSERT(r->stage.rows != r->rows);
-    disk_replica_retire(r, r->stage.rows);
-    r->stage = (struct disk_stage){0};
-}
-
-static bool stage_is_on_disk(const struct disk_stage *stage)
-{
-    ASSERT(!stage->ended || stage->pieces > 0);
-    return stage->ended &&
-           (stage->rows == NULL || (!stage->rows->flushing && stage->rows->live.count == 0));
-}
-
-static uint64_t advance_stage(struct disk_replica *r, uint64_t now_us)
-{
-    struct disk_rows *rows = r->stage.rows;
-
-    if (rows == NULL)
-        return DISK_NEVER;
-    ASSERT(rows != r->rows && rows->applied.point.index == 0);
-    if (rows->error != 0 && !err_is_shortage(rows->error))
-        disk_replica_fail(r, "store a snapshot", rows->error);
-    if (!rows->flushing && rows->live.count > 0)
-        disk_rows_freeze(rows);
-    return disk_replica_flush(r, rows, now_us);
-}
-
-static int stage_rows(struct disk_replica *r, struct slice effects)
-{
-    struct disk_stage *stage = &r->stage;
-
-    ASSERT(!stage->ended);
-    if (effects.len == 0)
-        return 0;
-    if (stage->rows == NULL) {
-        /* Their deletion frees space, and keeps the list of retired rows short. */
-        if (r->retired != NULL && r->retired->next_retired != NULL)
-            return -ERR_AGAIN;
-        if ((stage->rows = new_rows(r)) == NULL)
-            return -ERR_NOMEM;
-    }
-    if (stage->rows->error != 0)
-        return err_is_shortage(stage->rows->error) ? stage->rows->error : -ERR_IO;
-    return disk_replica_tables_full(r, stage->rows) ? -ERR_AGAIN
-                                                    : disk_rows_apply(stage->rows, effects);
-}
-
-/* install() cannot wait. So the last piece is refused until all rows are on disk, and is sent again. */
-static int snapshot_write(void *context, uint64_t piece, struct slice data)
-{
-    struct disk_replica *r = context;
-    struct disk_stage *stage = &r->stage;
-    const uint8_t *p = data.data;
-
-    ASSERT(r->life == DISK_OPEN);
-    if (data.len < PIECE_HEAD || data.len > LIMIT_GROUP_MESSAGE ||
-        load_le64(p) != hash64_seed(p + 8, data.len - 8, piece) || p[8] != DISK_VERSION || p[9] > 1)
-        return -ERR_FORMAT;
-    uint64_t stream = load_le64(p + 10);
-
-    if (stage->ended && stream == stage->stream && piece + 1 == stage->pieces)
-        return stage_is_on_disk(stage) ? 0 : -ERR_AGAIN;
-    if (piece == 0) {
-        disk_snapshot_unstage(r);
-        stage->stream = stream;
-    }
-    if (stream != stage->stream || piece != stage->pieces || stage->ended)
-        return -ERR_FORMAT;
-    int err = stage_rows(r, slice_of(p + PIECE_HEAD, data.len - PIECE_HEAD));
-
-    if (err == 0) {
-        stage->pieces++;
-        stage->ended = p[9];
-    }
-    disk_replica_advance(r);
-    return err == 0 && stage->ended && !stage_is_on_disk(stage) ? -ERR_AGAIN : err;
-}
-
-static void install(void *context, const struct raft_base *base, uint64_t complete, bool keep_log)
-{
-    struct disk_replica *r = context;
-    struct disk_state state = r->log.state;
-    /* Only a faulty peer ends a snapshot with a piece that does not say it is the last. */
-    bool whole = complete == 1 || stage_is_on_disk(&r->stage);
-
-    ASSERT(r->life == DISK_OPEN);
-    if (complete == 1 || !whole)
-        disk_snapshot_unstage(r);
-    struct disk_rows *rows = r->stage.rows != NULL ? r->stage.rows : new_rows(r);
-
-    r->stage = (struct disk_stage){0};
-    if (rows == NULL) {
-        disk_replica_fail(r, "install a snapshot", -ERR_NOMEM);
-        rows = r->rows;
-        whole = false;
-    }
-    ASSERT(rows == r->rows || (!rows->flushing && rows->live.count == 0));
-    state.base = *base;
-    if (!keep_log)
-        state.last_index = base->point.index;
-    state.rows = rows->tree.id;
-    state.origin = base->point.index;
-    state.complete = complete;
-    state.rows_exist = rows->tree.env != NULL || !whole;
-    state.rows_damaged = false;
-    r->log.has_keys |= state.rows_exist;
-    disk_log_save(&r->log, &state);
-    if (rows != r->rows)
-        disk_replica_retire(r, r->rows);
-    rows->applied = *base;
-    rows->flushed = (struct disk_progress){*base, complete};
-    rows->error = whole ? 0 : -ERR_CORRUPT;
-    r->rows = rows;
-    r->damaged = r->flush_wanted = r->between_fragments = r->keys_counted = false;
-    r->dropped = false;
-    r->unflushed_bytes = r->refused_us = 0;
-}
-
-/* A restart finds the rows missing or marked as damaged, so their deletion need not wait for a sync of the log. */
-static bool drop_rows(struct disk_replica *r)
-{
-    struct disk_rows *old = r->rows, *none = new_rows(r);
-    struct disk_state state = r->log.state;
-
-    if (none == NULL)
-        return false;
-    log_warn("%s: the disk of %s has no room to catch up; this replica deletes its "
-             "rows, and gets a snapshot of the leader's, which now fit",
-             group_name(r->group).text, r->dir);
-    none->applied = old->applied;
-    none->flushed = old->flushed;
-    none->error = -ERR_CORRUPT;
-    r->rows = none;
-    r->damaged = r->dropped = true;
-    r->between_fragments = false;
-    state.rows_damaged = true;
-    disk_log_save(&r->log, &state);
-    disk_replica_retire(r, old);
-    old->after_position = 0;
-    return true;
-}
-
-bool disk_snapshot_make_room(void *context, uint64_t snapshot_bytes)
-{
-    struct disk_replica *r = context;
-    uint64_t room = r->space.measured_bytes + disk_rows_disk_bytes(r->rows) +
-                    disk_rows_disk_bytes(r->stage.rows);
-
-    ASSERT(r->life == DISK_OPEN);
-    if (r->stuck_us == 0 || clock_mono_us() < r->stuck_us + STUCK_US || snapshot_bytes > room ||
-        snapshot_bytes / SLACK_SHARE + SLACK_BYTES > room - snapshot_bytes ||
-        (!r->dropped && !drop_rows(r)))
-        return false;
-    disk_snapshot_unstage(r);
-    r->stuck_us = r->refused_us = 0;
-    disk_replica_wake(r);
-    return true;
-}
-
 uint64_t disk_snapshot_advance(struct disk_replica *r, uint64_t now_us)
 {
-    uint64_t due_us = advance_stage(r, now_us);
+    uint64_t due_us = disk_stage_advance(r, now_us);
 
-    for (size_t i = 0; i < LIMIT_RAFT_MEMBERS; i++) {
+    for (size_t turn = 0, first = r->next_sender; turn < LIMIT_RAFT_MEMBERS; turn++) {
+        size_t i = (first + turn) % LIMIT_RAFT_MEMBERS;
         struct disk_sender *s = r->senders[i];
 
         if (s != NULL && !s->closed)
-            due_us = disk_min(due_us, advance_sender(r, s, now_us));
+            due_us = disk_min(due_us, advance_sender(r, i, now_us));
         else if (s != NULL && !s->read.pending)
             free_sender(&r->senders[i]);
     }
+    if (r->rows->job.busy)
+        return due_us;
+    /* The file's other jobs have their turn now. If none starts, the senders go on at once. */
+    if (r->sender_steps >= READ_STEPS)
+        due_us = now_us;
+    r->sender_steps = 0;
     return due_us;
 }
 
@@ -472,6 +410,7 @@ void disk_snapshot_callbacks(struct raft_host *host)
     host->snapshot_release = snapshot_release;
     host->snapshot_read = snapshot_read;
     host->snapshot_close = snapshot_close;
-    host->snapshot_write = snapshot_write;
-    host->install = install;
+    host->snapshot_cursor = snapshot_cursor;
+    host->snapshot_seek = snapshot_seek;
+    disk_stage_callbacks(host);
 }

@@ -16,7 +16,6 @@ enum {
     FLUSH_AGE_MS = 60000,
     SEGMENT_BYTES = 16 << 20,
     KEEP_LOG_BYTES = 1 << 30,
-    SNAPSHOT_RATE = 64 << 20,
     SCRUB_RATE = 4 << 20,
     SCRUB_PAUSE_MS = 6 * 3600 * 1000,
     REPLAY_BYTES = 192 << 20,
@@ -54,7 +53,7 @@ int group_store_open(struct group_store **out, const struct group_store_conf *co
         .flush_age_ms = (uint32_t)or_default(conf->flush_age_ms, FLUSH_AGE_MS),
         .segment_bytes = or_default(conf->segment_bytes, SEGMENT_BYTES),
         .keep_log_bytes = or_default(conf->keep_log_bytes, KEEP_LOG_BYTES),
-        .snapshot_rate = or_default(conf->snapshot_rate, SNAPSHOT_RATE),
+        .snapshot_rate = or_default(conf->snapshot_rate, UINT64_MAX),
         .scrub_rate = or_default(conf->scrub_rate, SCRUB_RATE),
         .scrub_pause_ms = (uint32_t)or_default(conf->scrub_pause_ms, SCRUB_PAUSE_MS),
         .replay_bytes =
@@ -262,6 +261,12 @@ void group_store_set_compaction(struct group_store *s, const struct compaction_c
     GROUP_FOR_ROWS (struct disk_replica, r, &s->replicas)
         if (r->life == DISK_OPEN)
             disk_replica_wake(r);
+}
+
+void group_store_set_snapshot_rate(struct group_store *s, uint64_t rate)
+{
+    ASSERT(rate > 0);
+    s->conf.snapshot_rate = rate;
 }
 
 void group_store_set_memory(struct group_store *s, uint64_t memory_bytes)

@@ -75,6 +75,9 @@ bool group_store_next(struct group_store *s, struct group_store_event *out);
 /* Compact the files of the rows in the background by these settings, which are copied. At first all are zero. */
 void group_store_set_compaction(struct group_store *s, const struct compaction_conf *conf);
 
+/* Change conf->snapshot_rate, from the next piece on. By default there is no limit. */
+void group_store_set_snapshot_rate(struct group_store *s, uint64_t rate);
+
 /* Change conf->memory_bytes. Each replica adapts when it next has work. */
 void group_store_set_memory(struct group_store *s, uint64_t memory_bytes);
 

@@ -248,7 +248,7 @@ int offline_salvage_install(struct offline_salvage *s, char originals[FILE_PATH]
     while (file_list_next(&list))
         if (is_log(list.name) && strcmp(list.path, path) != 0)
             unlink(list.path);
-    disk_dir_remove_other_rows(s->dir, s->next.rows);
+    disk_dir_remove_other_rows(s->dir, s->next.rows, 0);
     err = file_sync_dir(s->dir);
     if (err != 0 || control.shared.id == 0)
         return err;

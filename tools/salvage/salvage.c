@@ -188,7 +188,7 @@ static int rebuild(const char *part, struct offline_salvage *s)
     char originals[FILE_PATH];
 
     if (confirmed) /* an interrupted run has left its copy */
-        disk_dir_remove_other_rows(s->dir, s->log.state.rows);
+        disk_dir_remove_other_rows(s->dir, s->log.state.rows, 0);
     int err = offline_salvage_build(s, confirmed ? s->dir : NULL);
 
     err = err != 0 ? err : report(part, &s->damage);
