@@ -11,6 +11,6 @@ $(BUILD)/group-crash: $(call objects,tests/crash/group_crash.c tests/crash/recor
 
 crash: $(BUILD)/crash $(BUILD)/group-crash
 	$(BUILD)/crash --states $(STATES)
-	$(BUILD)/group-crash --states $(STATES)
-	$(BUILD)/group-crash --states $(STATES) --btree-bytes 0
+	$(BUILD)/group-crash --states $(STATES) --refills 300
+	$(BUILD)/group-crash --states $(STATES) --btree-bytes 0 --refills 300
 	$(BUILD)/group-crash --states $(STATES) --replicas 3

@@ -5,6 +5,7 @@
  * rules of core/linearizable/raft/raft_host.h and its voter id, and the offline tools must read the same log.
  * The next round starts from one of those states, so recovery is cut as well. With --sample N, only one in N moments
  * outside recovery is cut, so that a short run has several rounds.
+ * Before the rounds, --refills times a replica loses power while it receives a snapshot, and must then complete that.
  * The replica converts a B-tree above --btree-bytes to sorted runs. With 0 it keeps the B-tree. */
 #include "base/log.h"
 #include "store/fs/file.h"
@@ -19,7 +20,7 @@
 #include <unistd.h>
 
 enum { EXTRA_STATES = 20000, STEPS = 150, WRITES_MAX = 4096, ROUNDS_PER_REPLICA = 3 };
-enum { REPLICAS_MAX = 8 };
+enum { REPLICAS_MAX = 8, BALLAST_ROWS = 240, BALLAST_BYTES = 5000 };
 
 struct write {
     struct rig_image image;
@@ -34,12 +35,13 @@ static struct replica {
 
 static char live_dir[FILE_PATH], other_dir[FILE_PATH], cut_dir[FILE_PATH];
 static size_t begun_at, founded_at, opened_at;
-static uint64_t btree_bytes = 64 << 10, replica_count = 1, sample = 1;
+static uint64_t btree_bytes = 64 << 10, replica_count = 1, sample = 1, refills;
 
 static struct {
     uint64_t states, lost_writes, mixed_rows, compacted, installed, file_compactions;
     uint64_t layouts[RIG_RUNS + 1], in_merge;
     uint64_t needed_shared, lost_shared;
+    uint64_t resumed;
 } seen;
 
 static void note_write(struct rig *r)
@@ -333,6 +335,69 @@ static void run_round(struct rand *rand, bool first, uint64_t states)
     recorder_make(live_dir, founded_at + rand_below(rand, moments - founded_at + 1), rand);
 }
 
+/* These rows precede the model's, and give a snapshot several pieces. */
+static struct slice ballast_key(uint32_t row, char out[RIG_KEY_BYTES])
+{
+    return slice_of(out, (size_t)snprintf(out, RIG_KEY_BYTES, "%c%05u", DATA_SPACE_EPOCH, row));
+}
+
+static void add_ballast(struct rig *r)
+{
+    static const uint8_t bytes[BALLAST_BYTES];
+    const struct slice value = slice_of(bytes, sizeof bytes);
+    char key[RIG_KEY_BYTES];
+    struct data_effect added;
+
+    buf_clear(&r->effects);
+    for (uint32_t row = 0; row < BALLAST_ROWS; row++)
+        ASSERT(data_effects_add(&r->effects, DATA_EFFECT_PUT, ballast_key(row, key), &value, 1,
+                                &added) == 0);
+    ASSERT(disk_rows_apply(rig_rows(r), buf_slice(&r->effects)) == 0);
+}
+
+static void open_receiver(struct rig *r, const char *dir)
+{
+    init_rig(r, replicas, dir);
+    r->conf.btree_bytes = btree_bytes;
+    ASSERT(rig_open_as(r, RIG_FOUNDING, true) == 0);
+    group_store_allow_packing(r->store, btree_bytes != 0);
+}
+
+static void cut_refills(struct rand *rand)
+{
+    struct rig *from = &replicas->other, *to = &replicas->live;
+    char key[RIG_KEY_BYTES];
+    struct slice value;
+
+    start_replicas();
+    rig_write(from, 100);
+    add_ballast(from);
+    rig_write(from, 1);
+    from->log_needed = from->applied;
+    recorder_begin(live_dir);
+    open_receiver(to, live_dir);
+    size_t first = recorder_now();
+    uint64_t pieces = rig_snapshot(from, to, 5);
+
+    rig_close(to);
+    recorder_end();
+    rig_write(from, 50);
+    for (uint64_t i = 1, moments = recorder_now() - first; i <= refills; i++) {
+        recorder_make(cut_dir, first + moments * i / refills, rand);
+        open_receiver(to, cut_dir);
+        if (to->image.base == 0)
+            seen.resumed += rig_snapshot(from, to, 0) < pieces;
+        rig_catch_up(to);
+        for (uint32_t row = 0; row < BALLAST_ROWS; row++)
+            ASSERT(to->disk->get(to->context, ballast_key(row, key), &value) == 0 &&
+                   value.len == BALLAST_BYTES);
+        rig_close(to);
+        recorder_remove(cut_dir);
+    }
+    printf("%" PRIu64 " of %" PRIu64 " interrupted snapshots resumed\n", seen.resumed, refills);
+    ASSERT(seen.resumed > 0);
+}
+
 int main(int argc, char **argv)
 {
     uint64_t states = 2000, seed = rand_id() % 1000000;
@@ -346,11 +411,12 @@ int main(int argc, char **argv)
                            : strcmp(argv[i], "--btree-bytes") == 0 ? &btree_bytes
                            : strcmp(argv[i], "--replicas") == 0    ? &replica_count
                            : strcmp(argv[i], "--sample") == 0      ? &sample
+                           : strcmp(argv[i], "--refills") == 0     ? &refills
                                                                    : NULL;
 
         if (i + 1 == argc || option == NULL) {
             fprintf(stderr, "usage: group-crash [--states N] [--seed N] [--btree-bytes N] "
-                            "[--replicas N] [--sample N]\n");
+                            "[--replicas N] [--sample N] [--refills N]\n");
             return 2;
         }
         *option = strtoull(argv[i + 1], NULL, 10);
@@ -369,6 +435,8 @@ int main(int argc, char **argv)
     printf("seed %" PRIu64 "; a state that fails remains in %s\n", seed, cut_dir);
     fflush(stdout);
     rand_seed(&rand, seed);
+    if (refills > 0)
+        cut_refills(&rand);
     for (uint64_t round = 0; goes_on(states); round++)
         run_round(&rand, round % ROUNDS_PER_REPLICA == 0, states);
     for (struct replica *p = replicas; p < replicas + replica_count; p++) {

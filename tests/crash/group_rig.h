@@ -18,6 +18,8 @@
 enum { RIG_GROUP = 1, RIG_FOUNDING = 77, RIG_KEYS = 400, RIG_LOG = 8192, RIG_EFFECTS = 4 };
 enum { RIG_KEY_BYTES = 12, RIG_VALUE_MAX = 9000, RIG_PATIENCE_MS = 120000 };
 
+static const struct node_id rig_receiver = {{2}};
+
 /* The committed entries, which all replicas share. */
 struct rig_history {
     uint64_t last, term; /* `term` is the greatest that any replica has */
@@ -507,34 +509,66 @@ static inline void rig_catch_up(struct rig *r)
     rig_check_rows(r, r->applied);
 }
 
+/* Open a snapshot that continues the receiver's staged rows, if it has any. Returns whether it does. */
+static inline bool rig_open_snapshot(struct rig *from, struct rig *to, struct raft_point *start)
+{
+    const struct raft_host *out = &from->disk->log;
+    struct raft_checkpoint staged;
+
+    while (out->snapshot_open(from->context, &rig_receiver, from->applied, start) != 0)
+        rig_wait(from);
+    ASSERT(start->index == from->applied && start->term == from->history->terms[start->index]);
+    to->receiving = true;
+    if (raft_checkpoint_decode(to->disk->log.snapshot_checkpoint(to->context), &staged) != 0 ||
+        out->snapshot_seek(from->context, &rig_receiver, staged.cursor) != 0)
+        return false;
+    *start = staged.start;
+    return true;
+}
+
+/* Returns true for the last piece. */
+static inline bool rig_send_piece(struct rig *from, struct rig *to, uint64_t piece,
+                                  struct raft_point start, bool resumed)
+{
+    const struct raft_host *out = &from->disk->log, *in = &to->disk->log;
+    uint8_t bytes[RAFT_CHECKPOINT_BYTES];
+    struct slice data;
+    bool last;
+    int err;
+
+    while ((err = out->snapshot_read(from->context, &rig_receiver, piece, &data, &last)) != 0) {
+        ASSERT(err == -ERR_AGAIN);
+        rig_wait(from);
+    }
+    const struct raft_checkpoint c = {
+        .start = start,
+        .complete = from->applied,
+        .cursor = out->snapshot_cursor(from->context, &rig_receiver, piece)};
+    struct slice checkpoint = slice_of(bytes, raft_checkpoint_encode(&c, bytes));
+
+    do {
+        err = in->snapshot_stage(to->context, piece, data, resumed, checkpoint);
+        while (!in->snapshot_ready(to->context))
+            rig_wait(to);
+    } while (err == -ERR_AGAIN);
+    ASSERT(err == 0);
+    out->snapshot_release(from->context, &rig_receiver, piece + 1);
+    return last;
+}
+
 /* Stream a snapshot, while its sender commits `meanwhile` entries for each piece. Returns their number. */
 static inline uint64_t rig_snapshot(struct rig *from, struct rig *to, uint64_t meanwhile)
 {
-    const struct raft_host *out = &from->disk->log, *in = &to->disk->log;
-    const struct node_id node = {{2}};
+    const struct raft_host *in = &to->disk->log;
     struct raft_point start;
-    struct slice data;
+    bool resumed = rig_open_snapshot(from, to, &start);
     uint64_t piece = 0;
-    int err;
 
-    while (out->snapshot_open(from->context, &node, from->applied, &start) != 0)
-        rig_wait(from);
-    ASSERT(start.index == from->applied && start.term == from->history->terms[start.index]);
-    to->receiving = true;
     for (bool last = false; !last; piece++) {
         rig_write(from, meanwhile);
-        do {
-            while ((err = out->snapshot_read(from->context, &node, piece, &data, &last)) != 0) {
-                ASSERT(err == -ERR_AGAIN);
-                rig_wait(from);
-            }
-            if ((err = in->snapshot_write(to->context, piece, data)) == -ERR_AGAIN)
-                rig_wait(to);
-        } while (err == -ERR_AGAIN);
-        ASSERT(err == 0);
-        out->snapshot_release(from->context, &node, piece + 1);
+        last = rig_send_piece(from, to, piece, start, resumed);
     }
-    out->snapshot_close(from->context, &node);
+    from->disk->log.snapshot_close(from->context, &rig_receiver);
     rig_vote(to);
     const struct raft_base base = rig_base(start);
     bool keep = start.index <= to->image.last && to->image.terms[start.index] == start.term;

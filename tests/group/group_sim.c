@@ -308,6 +308,11 @@ void group_sim_use_splits(void)
     world.splits = true;
 }
 
+void group_sim_use_protocol(uint8_t protocol)
+{
+    world.protocol = protocol;
+}
+
 void group_sim_use_archives(void)
 {
     world.archives = world.splits = true;

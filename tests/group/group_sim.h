@@ -11,6 +11,8 @@ void group_sim_use_followers(void);
 void group_sim_use_splits(void);
 /* Later runs make incremental backups of a database that is split. */
 void group_sim_use_archives(void);
+/* In later runs the nodes speak at most this version. 0: the newest. */
+void group_sim_use_protocol(uint8_t protocol);
 
 /* Run one seed, at most once in a process, and return the hash of its trace. `log` prints the events.
  * If a checker fails, it prints the reason and exits with status 1. With `sharded` the run has a sharded database,

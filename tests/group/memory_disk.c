@@ -17,6 +17,7 @@
 #define SNAPSHOTS LIMIT_RAFT_MEMBERS
 /* The log is discarded although a follower needs it once it is this many flushes long. */
 #define FLUSHES_KEPT 4
+#define SAVED_PIECES 4 /* one in so many checkpoints survives a restart */
 
 struct image {
     struct raft_vote vote;
@@ -51,7 +52,7 @@ struct snapshot {
     uint64_t released, pieces;
     struct data_snapshot filter;
     bool last;
-    struct buf window[RAFT_SNAPSHOT_WINDOW], next_key;
+    struct buf window[RAFT_SNAPSHOT_WINDOW], cursors[RAFT_SNAPSHOT_WINDOW], next_key;
     bool exact; /* all rows are read with the first piece, at `point`, and wait in `unsent` */
     struct raft_point point;
     struct buf unsent;
@@ -81,6 +82,9 @@ struct memory_disk {
     uint64_t sent_at; /* the applied index when a piece was last read */
     struct items staged;
     uint64_t staged_pieces;
+
+    /* A resumable snapshot survives a restart. All its rows remain, but only the checkpoint of some piece. */
+    struct buf checkpoint, saved_checkpoint;
 };
 
 /* Images and writes. */
@@ -303,8 +307,10 @@ static struct snapshot *snapshot_of(struct memory_disk *d, const struct node_id 
 
 static void snapshot_free(struct snapshot *s)
 {
-    for (size_t i = 0; i < RAFT_SNAPSHOT_WINDOW; i++)
+    for (size_t i = 0; i < RAFT_SNAPSHOT_WINDOW; i++) {
         buf_free(&s->window[i]);
+        buf_free(&s->cursors[i]);
+    }
     buf_free(&s->next_key);
     buf_free(&s->unsent);
     *s = (struct snapshot){0};
@@ -396,6 +402,36 @@ static struct raft_point disk_snapshot_point(void *context, const struct node_id
     return snapshot_of(context, to)->point;
 }
 
+/* A cursor is the filter and the next key. An exact snapshot has one byte instead, because this model cannot resume it. */
+static int read_next_piece(struct memory_disk *d, struct snapshot *s)
+{
+    struct buf *cursor = &s->cursors[s->pieces % RAFT_SNAPSHOT_WINDOW];
+    int err = (s->exact ? read_exact_piece : read_piece)(d, s);
+
+    buf_clear(cursor);
+    err |= buf_append(cursor, &s->filter, s->exact ? 1 : sizeof s->filter);
+    if (!s->exact && buf_len(&s->next_key) > 0)
+        err |= buf_append(cursor, buf_head(&s->next_key), buf_len(&s->next_key));
+    return err;
+}
+
+static struct slice disk_snapshot_cursor(void *context, const struct node_id *to, uint64_t piece)
+{
+    return buf_slice(&snapshot_of(context, to)->cursors[piece % RAFT_SNAPSHOT_WINDOW]);
+}
+
+static int disk_snapshot_seek(void *context, const struct node_id *to, struct slice cursor)
+{
+    struct snapshot *s = snapshot_of(expire(context), to);
+
+    if (s->exact || cursor.len <= sizeof s->filter ||
+        buf_append(&s->next_key, cursor.data + sizeof s->filter, cursor.len - sizeof s->filter) !=
+            0)
+        return -ERR_FORMAT;
+    memcpy(&s->filter, cursor.data, sizeof s->filter);
+    return 0;
+}
+
 static int disk_snapshot_read(void *context, const struct node_id *to, uint64_t piece,
                               struct slice *data, bool *last)
 {
@@ -405,7 +441,7 @@ static int disk_snapshot_read(void *context, const struct node_id *to, uint64_t 
     ASSERT(s != NULL && s->released <= piece && piece <= s->pieces);
     if (must_wait(d) || (d->between_fragments && !d->live.damaged))
         return -ERR_AGAIN;
-    if (piece == s->pieces && (s->exact ? read_exact_piece : read_piece)(d, s) != 0)
+    if (piece == s->pieces && read_next_piece(d, s) != 0)
         return -ERR_NOMEM;
     if (d->live.damaged)
         return -ERR_CORRUPT;
@@ -434,9 +470,19 @@ static void drop_staged(struct memory_disk *d)
 {
     memory_items_free(&d->staged);
     d->staged_pieces = 0;
+    buf_free(&d->checkpoint);
+    buf_free(&d->saved_checkpoint);
 }
 
-static int disk_snapshot_write(void *context, uint64_t piece, struct slice data)
+/* Without memory it stays empty, as if the staged rows were lost. */
+static void set_checkpoint(struct buf *to, struct slice checkpoint)
+{
+    buf_clear(to);
+    (void)buf_append(to, checkpoint.data, checkpoint.len);
+}
+
+static int disk_snapshot_stage(void *context, uint64_t piece, struct slice data, bool resumed,
+                               struct slice checkpoint)
 {
     struct memory_disk *d = expire(context);
 
@@ -444,13 +490,37 @@ static int disk_snapshot_write(void *context, uint64_t piece, struct slice data)
         return -ERR_DISKFULL;
     if (must_wait(d))
         return -ERR_AGAIN;
-    if (piece == 0)
+    if (checkpoint.len > 0 && (resumed || piece > 0) && buf_len(&d->checkpoint) == 0)
+        return -ERR_STALE;
+    if (piece == 0 && !resumed)
         drop_staged(d);
+    if (piece == 0)
+        d->staged_pieces = 0;
     ASSERT(piece == d->staged_pieces);
     int err = memory_rows_apply(&d->staged, data);
 
     d->staged_pieces += err == 0;
-    return err;
+    if (err != 0 || checkpoint.len == 0)
+        return err;
+    set_checkpoint(&d->checkpoint, checkpoint);
+    if (piece % SAVED_PIECES == 0)
+        set_checkpoint(&d->saved_checkpoint, checkpoint);
+    return 0;
+}
+
+static int disk_snapshot_write(void *context, uint64_t piece, struct slice data)
+{
+    return disk_snapshot_stage(context, piece, data, false, slice_of(NULL, 0));
+}
+
+static bool disk_snapshot_ready(void *context)
+{
+    return !must_wait(context);
+}
+
+static struct slice disk_snapshot_checkpoint(void *context)
+{
+    return buf_slice(&((struct memory_disk *)context)->checkpoint);
 }
 
 static void disk_install(void *context, const struct raft_base *base, uint64_t complete,
@@ -459,8 +529,8 @@ static void disk_install(void *context, const struct raft_base *base, uint64_t c
     struct memory_disk *d = context;
 
     /* A forced recovery of an empty replica installs no rows. */
-    if (complete == 1 && d->staged_pieces == 0)
-        ASSERT(d->live.base.point.index == 0);
+    if (complete == 1)
+        drop_staged(d);
     else
         ASSERT(d->staged_pieces > 0);
     perform(d, &(struct write){INSTALL, .base = *base, .applied = base->point, .complete = complete,
@@ -669,6 +739,11 @@ static const struct group_disk callbacks = {
             .snapshot_release = disk_snapshot_release,
             .snapshot_close = disk_snapshot_close,
             .snapshot_write = disk_snapshot_write,
+            .snapshot_cursor = disk_snapshot_cursor,
+            .snapshot_seek = disk_snapshot_seek,
+            .snapshot_stage = disk_snapshot_stage,
+            .snapshot_ready = disk_snapshot_ready,
+            .snapshot_checkpoint = disk_snapshot_checkpoint,
             .install = disk_install},
     .describe = disk_describe,
     .admits = disk_admits,
@@ -685,11 +760,25 @@ static const struct group_disk callbacks = {
 
 /* The owner's functions. */
 
+static void roll_back_checkpoint(struct memory_disk *d)
+{
+    struct raft_checkpoint saved, newest;
+    uint8_t bytes[RAFT_CHECKPOINT_BYTES];
+
+    if (raft_checkpoint_decode(buf_slice(&d->saved_checkpoint), &saved) != 0 ||
+        raft_checkpoint_decode(buf_slice(&d->checkpoint), &newest) != 0) {
+        drop_staged(d);
+        return;
+    }
+    saved.complete = newest.complete;
+    set_checkpoint(&d->checkpoint, slice_of(bytes, raft_checkpoint_encode(&saved, bytes)));
+}
+
 /* Forget all that is only in the memory of the process. */
 static void reload(struct memory_disk *d)
 {
     expire(d);
-    drop_staged(d);
+    roll_back_checkpoint(d);
     for (size_t i = 0; i < SNAPSHOTS; i++)
         snapshot_free(&d->snapshots[i]);
     image_free(&d->live);
@@ -726,6 +815,7 @@ void memory_disk_free(struct memory_disk *d)
     if (d == NULL)
         return;
     drop_writes(d, 0);
+    drop_staged(d);
     reload(d);
     image_free(&d->live);
     image_free(&d->synced);

@@ -88,7 +88,7 @@ static void fill_member(struct member *m, const struct ring *r, int at, const st
                          .workers = n->worker_count,
                          .weight = 1,
                          .going = r->going[at],
-                         .protocol = PROTOCOL_NEWEST};
+                         .protocol = world.protocol != 0 ? world.protocol : PROTOCOL_NEWEST};
     bool is_noticed =
         world.chaos || n->is_faulty || (world.dc_count > 0 && world.cut[n->number][self->number]);
 

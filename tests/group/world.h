@@ -165,6 +165,7 @@ struct world {
     uint64_t time_ms, latest_time_ms; /* of the last transaction, and the latest of any */
     bool logging, chaos, bootstrapped, split;
     bool clients_run, coordinating, errors_forbidden;
+    uint8_t protocol;          /* see group_sim_use_protocol() */
     bool followers;            /* the run is that of follower_run.c */
     bool archives;             /* the run is that of archive_run.c */
     bool splits;               /* it has the splits of split_run.c */

@@ -181,7 +181,7 @@ static void restore_disk(struct node *n)
         disk_renew_voter(d);
 }
 
-static void damage_state(struct node *n)
+void fault_damage_state(struct node *n)
 {
     if (n->raft == NULL || n->disk.cached.last == 0 || !expendable(n))
         return;
@@ -284,7 +284,7 @@ static const struct {
     {"leadership transfer", transfer},
     {"wiped disk", wipe_disk},
     {"backup or restore", restore_disk},
-    {"damaged state", damage_state},
+    {"damaged state", fault_damage_state},
     {"ring change", change_ring},
     {"ring change", change_ring},
     {"forced recovery", force_recover},

@@ -119,13 +119,42 @@ static int host_snapshot_read(void *context, const struct node_id *to, uint64_t 
     struct node *n = context;
     struct outgoing_snapshot *s = &n->snapshots[node_of(to)->number];
 
-    ASSERT(s->open && piece < ROWS && (piece == s->pieces || piece + 1 == s->pieces));
+    ASSERT(s->open && s->first_row + piece < ROWS && s->released <= piece && piece <= s->pieces);
     if (must_wait())
         return chance(5) ? -ERR_IO : -ERR_AGAIN;
     if (piece == s->pieces)
-        s->value = n->state.rows[s->pieces++];
-    *data = slice_of(&s->value, sizeof s->value);
-    *last = piece == ROWS - 1;
+        s->values[s->pieces++] = n->state.rows[s->first_row + piece];
+    *data = slice_of(&s->values[piece], sizeof *s->values);
+    *last = s->first_row + piece == ROWS - 1;
+    return 0;
+}
+
+static struct outgoing_snapshot *snapshot_for(struct node *n, const struct node_id *to)
+{
+    ASSERT(n->snapshots[node_of(to)->number].open);
+    return &n->snapshots[node_of(to)->number];
+}
+
+static void host_snapshot_release(void *context, const struct node_id *to, uint64_t piece)
+{
+    snapshot_for(context, to)->released = piece;
+}
+
+static struct slice host_snapshot_cursor(void *context, const struct node_id *to, uint64_t piece)
+{
+    struct outgoing_snapshot *s = snapshot_for(context, to);
+
+    s->cursor = (uint8_t)(s->first_row + piece + 1);
+    if (s->cursor == ROWS - 1)
+        fault_aim(context);
+    return slice_of(&s->cursor, 1);
+}
+
+static int host_snapshot_seek(void *context, const struct node_id *to, struct slice cursor)
+{
+    ASSERT(cursor.len == 1 && cursor.data[0] < ROWS);
+    snapshot_for(context, to)->first_row = cursor.data[0];
+    fault_aim(node_of(to));
     return 0;
 }
 
@@ -152,6 +181,56 @@ static int host_snapshot_write(void *context, uint64_t piece, struct slice data)
     return 0;
 }
 
+void host_keep_staged(struct node *n, size_t checkpoints)
+{
+    n->stage.count = checkpoints;
+    for (size_t row = checkpoints; row < ROWS; row++)
+        n->staged[row] = UINT64_C(0xeeeeeeeeeeeeeeee);
+}
+
+static int host_snapshot_stage(void *context, uint64_t piece, struct slice data, bool resumed,
+                               struct slice checkpoint)
+{
+    struct node *n = context;
+    struct stage *stage = &n->stage;
+
+    ASSERT(checkpoint.len == sizeof *stage->checkpoints);
+    size_t row = checkpoint.data[RAFT_CHECKPOINT_HEAD] - 1;
+
+    if (must_wait()) {
+        if (chance(10))
+            host_keep_staged(n, 0); /* they prove to be damaged */
+        return -ERR_AGAIN;
+    }
+    if ((resumed || piece > 0) && stage->count == 0)
+        return -ERR_STALE;
+    int err = host_snapshot_write(n, row, data);
+
+    if (err != 0)
+        return err;
+    if (row > 0 && (row != stage->count || stage->voter != n->disk.cached.vote.voter))
+        fail("resuming: node %d continues rows that it has not staged", n->number);
+    world.totals.resumptions += resumed && piece == 0;
+    stage->voter = n->disk.cached.vote.voter;
+    stage->count = row + 1;
+    memcpy(stage->checkpoints[row], checkpoint.data, checkpoint.len);
+    return 0;
+}
+
+static bool host_snapshot_ready(void *context)
+{
+    return world.now_ms >= ((const struct node *)context)->disk.stalled_until_ms;
+}
+
+static struct slice host_snapshot_checkpoint(void *context)
+{
+    const struct stage *stage = &((const struct node *)context)->stage;
+
+    return stage->count > 0
+               ? slice_of(stage->checkpoints[stage->count - 1], sizeof *stage->checkpoints)
+               : slice_of(NULL, 0);
+}
+
 static void host_install(void *context, const struct raft_base *base, uint64_t complete,
                          bool keep_log)
 {
@@ -162,6 +241,7 @@ static void host_install(void *context, const struct raft_base *base, uint64_t c
     world.totals.snapshots++;
     n->state = (struct state){.applied = base->point, .complete = complete};
     memcpy(n->state.rows, n->staged, sizeof n->staged);
+    n->stage.count = 0;
     disk_write(&n->disk, &(struct write){WRITE_INSTALL, .keep_log = keep_log, .state = n->state,
                                          .base = *base});
 }
@@ -182,5 +262,11 @@ struct raft_host host_of(struct node *n)
         .snapshot_close = host_snapshot_close,
         .snapshot_write = host_snapshot_write,
         .install = host_install,
+        .snapshot_release = host_snapshot_release,
+        .snapshot_cursor = host_snapshot_cursor,
+        .snapshot_seek = host_snapshot_seek,
+        .snapshot_stage = host_snapshot_stage,
+        .snapshot_ready = host_snapshot_ready,
+        .snapshot_checkpoint = host_snapshot_checkpoint,
     };
 }

@@ -13,6 +13,7 @@ static const char usage[] =
     "Run one Raft group under random faults in virtual time, and check safety and progress.\n"
     "\n"
     "  --seeds A-B   the seeds to run, or a single one (default 1-200)\n"
+    "  --protocol N  behave as in this version of core/protocol.h (default: the newest)\n"
     "  --trace       print the events of each run\n"
     "  --bug NAME    inject a bug from core/planted_raft.def, and stop at the first failure\n"
     "  --list-bugs   print the bugs' names and descriptions\n"
@@ -57,8 +58,8 @@ static int run_seeds(uint64_t first, uint64_t last, const char *bug, bool tracin
 
     check_set_panic(-1, command);
     for (uint64_t seed = first; seed <= last && !(failed > 0 && bug != NULL); seed++) {
-        snprintf(command, sizeof command, "raft-sim --seeds %lu%s%s --trace", seed,
-                 bug ? " --bug " : "", bug ? bug : "");
+        snprintf(command, sizeof command, "raft-sim --seeds %lu%s%s --protocol %d --trace", seed,
+                 bug ? " --bug " : "", bug ? bug : "", world.protocol);
         if (run_seed(seed, tracing)) {
             passed++;
         } else {
@@ -77,14 +78,19 @@ static int run_seeds(uint64_t first, uint64_t last, const char *bug, bool tracin
 int main(int argc, char **argv)
 {
     static const struct option options[] = {
-        {"seeds", required_argument, NULL, 's'}, {"trace", no_argument, NULL, 't'},
-        {"bug", required_argument, NULL, 'b'},   {"list-bugs", no_argument, NULL, 'l'},
-        {"help", no_argument, NULL, 'h'},        {0},
+        {"seeds", required_argument, NULL, 's'},
+        {"trace", no_argument, NULL, 't'},
+        {"bug", required_argument, NULL, 'b'},
+        {"list-bugs", no_argument, NULL, 'l'},
+        {"protocol", required_argument, NULL, 'v'},
+        {"help", no_argument, NULL, 'h'},
+        {0},
     };
     uint64_t first = 1, last = 200;
     const char *bug = NULL;
     bool tracing = false;
 
+    world.protocol = PROTOCOL_NEWEST;
     setvbuf(stdout, NULL, _IOLBF, 0);
     for (int option; (option = getopt_long(argc, argv, "", options, NULL)) != -1;) {
         switch (option) {
@@ -93,6 +99,9 @@ int main(int argc, char **argv)
                 break;
             fprintf(stderr, "raft-sim: --seeds takes A-B or one number, not '%s'\n", optarg);
             return 2;
+        case 'v':
+            world.protocol = (int)strtol(optarg, NULL, 10);
+            break;
         case 't':
             tracing = true;
             break;

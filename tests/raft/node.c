@@ -82,6 +82,7 @@ static void open_replica(struct node *n)
     }
     ASSERT(raft_replay_end(n->raft) == 0);
     ASSERT(raft_want(n->raft, n->wanted, n->wanted_count) == 0);
+    raft_snapshot_set_resumable(n->raft, world.protocol >= PROTOCOL_RESUMED_SNAPSHOTS);
     raft_set_unfit(n->raft, n->unfit);
     raft_set_upgraded(n->raft, true);
     raft_retain_set_upgraded(n->raft, true);
@@ -102,7 +103,7 @@ static void close_replica(struct node *n)
     n->speculative_term = n->checked_commit = n->checked_term = n->checked_config = 0;
     memset(n->measured, 0, sizeof n->measured);
     memset(n->snapshots, 0, sizeof n->snapshots);
-    memset(n->staged, 0xee, sizeof n->staged);
+    host_keep_staged(n, n->stage.count - (n->stage.count > 0 && chance(50)));
 }
 
 void node_start(struct node *n)
@@ -200,11 +201,21 @@ static void wake_at(struct node *n, uint64_t due_ms)
     event_add(EVENT_WAKE, n->number, due_ms - world.now_ms);
 }
 
+static void drop_unneeded_stage(struct node *n)
+{
+    struct raft_status status;
+
+    raft_status(n->raft, &status);
+    if (!status.receiving && n->stage.count > 0)
+        host_keep_staged(n, 0);
+}
+
 void node_step(struct node *n)
 {
     node_set_clock(n);
     check_node(n);
     apply_committed(n);
+    drop_unneeded_stage(n);
     client_execute(n);
     uint64_t due_ms = raft_flush(n->raft);
 

@@ -337,6 +337,37 @@ static void expect_stable_leader(uint64_t step_ms)
         fail("stability: slow disks or far nodes depose a leader");
 }
 
+/* A snapshot is interrupted halfway by a lost link, a restart of its receiver or an election. */
+static void drill_interrupted_snapshot(void)
+{
+    struct node *leader = preferred(), *receiver = node_of(&world.wanted[1]);
+    uint64_t resumptions = world.totals.resumptions, interruption = below(3);
+    uint32_t flush_entries = world.profile.flush_entries;
+
+    world.profile.flush_entries = LOG_MAX; /* no replica discards log meanwhile */
+    fault_damage_state(receiver);
+    for (int ms = 0; ms < HEALING_MS && receiver->stage.count < 2; ms++)
+        run_for(1);
+    struct raft_checkpoint staged;
+    bool can_resume =
+        receiver->stage.count >= 2 &&
+        raft_checkpoint_decode(slice_of(receiver->stage.checkpoints[0], RAFT_CHECKPOINT_HEAD + 1),
+                               &staged) == 0;
+
+    fault_isolate(receiver, true, true);
+    if (interruption == 0)
+        event_add(EVENT_LINK_DOWN, leader->number, 0)->from = receiver->number;
+    else
+        fault_kill(interruption == 1 ? receiver : leader, true);
+    run_for(PING_MS);
+    FOR_NODES (n)
+        can_resume = can_resume && receiver->state.damaged &&
+                     n->disk.cached.base.point.index <= staged.start.index;
+    if (heal() && can_resume && world.totals.resumptions == resumptions)
+        fail("resuming: an interrupted snapshot has started over");
+    world.profile.flush_entries = flush_entries;
+}
+
 static void restart_all(void)
 {
     FOR_NODES (n) {
@@ -519,6 +550,7 @@ static void reset(uint64_t seed, bool tracing)
     fault_end_slowness();
     choose_profile(&world.profile);
     FOR_NODES (n) {
+        n->stage.count = 0;
         node_stop(n);
         n->number = (int)(n - world.nodes);
         n->id = (struct node_id){{(uint8_t)(n->number + 1)}};
@@ -591,6 +623,8 @@ bool run_seed(uint64_t seed, bool tracing)
     if (!heal())
         return !failed();
     drill_serving();
+    if (!failed() && world.wanted_count >= 3 && world.protocol >= PROTOCOL_RESUMED_SNAPSHOTS)
+        drill_interrupted_snapshot();
     drill_idle();
     for (size_t i = 0; i < sizeof drills / sizeof *drills; i++)
         if (!failed() && world.wanted_count >= 3)

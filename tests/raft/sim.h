@@ -8,6 +8,7 @@
 #include "base/rand.h"
 #include "core/linearizable/raft/raft.h"
 #include "core/planted.h"
+#include "core/protocol.h"
 #include "tests/raft/timeline.h"
 
 #define NODES       6
@@ -85,7 +86,15 @@ struct held {
 
 struct outgoing_snapshot {
     bool open;
-    uint64_t pieces, value; /* pieces read so far, and the newest one */
+    uint8_t first_row, cursor;
+    uint64_t released, pieces, values[ROWS]; /* of the pieces that were read so far */
+};
+
+/* A resumable snapshot's rows survive a restart. The checkpoints of the last ones may not. */
+struct stage {
+    uint64_t voter; /* of the replica that began it */
+    size_t count;
+    uint8_t checkpoints[ROWS][RAFT_CHECKPOINT_HEAD + 1];
 };
 
 struct node {
@@ -104,6 +113,7 @@ struct node {
     struct state state;
     int syncs; /* in flight */
     uint64_t staged[ROWS];
+    struct stage stage;
     struct outgoing_snapshot snapshots[NODES];
     uint8_t entry_bytes[RAFT_CONFIG_BYTES];
     bool recovering;
@@ -155,6 +165,7 @@ struct profile {
     X(leaders)                                                                                     \
     X(truncations)                                                                                 \
     X(snapshots)                                                                                   \
+    X(resumptions)                                                                                 \
     X(changes)                                                                                     \
     X(releases)                                                                                    \
     X(faults)                                                                                      \
@@ -170,6 +181,7 @@ struct totals {
 struct world {
     struct rand rand;
     struct profile profile;
+    int protocol;
     uint64_t now_ms, hash, messages, next_value;
     uint64_t round_trip_ms; /* between any two nodes, besides the usual delays */
     bool tracing, chaos, clients;
@@ -229,6 +241,7 @@ void disk_renew_voter(struct disk *d);
 
 /* host.c */
 struct raft_host host_of(struct node *n);
+void host_keep_staged(struct node *n, size_t checkpoints);
 struct raft_entry host_entry(struct node *n, uint64_t index);
 
 /* node.c */
@@ -254,6 +267,7 @@ void fault_aim(const struct node *n);
 void fault_hit(struct node *n);
 void fault_kill(struct node *n, bool noticed);
 void fault_isolate(const struct node *n, bool inbound, bool outbound);
+void fault_damage_state(struct node *n);
 void fault_choose_wanted(void);
 bool fault_force_recover(void);
 void fault_end_slowness(void);

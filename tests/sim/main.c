@@ -66,6 +66,7 @@ struct batch {
     const char *bug;
     const char *program;
     bool archives;          /* the runs of the groups make incremental backups */
+    uint8_t protocol;       /* of the runs of the groups; 0: the newest */
     bool followers;         /* the runs of the groups have READONLY clients */
     struct result *results; /* [last - first + 1] */
     uint64_t failed, ran;
@@ -91,6 +92,7 @@ static void start_job(struct job *job, const struct batch *b, uint64_t seed)
 
         if (b->followers)
             group_sim_use_followers();
+        group_sim_use_protocol(b->protocol);
         if (b->archives)
             group_sim_use_archives();
         if (b->splits)
@@ -140,6 +142,8 @@ static void say_failed(const struct batch *b, uint64_t seed, int status)
         printf(" --followers");
     if (b->archives)
         printf(" --archives");
+    if (b->protocol != 0)
+        printf(" --protocol %u", b->protocol);
     if (b->options.repair)
         printf(" --repair");
     if (b->options.early)
@@ -270,6 +274,7 @@ static void usage(FILE *out)
         "but for\n"
         "those with DW, which have to survive every power cut;\n"
         "--archives is --groups with incremental backups;\n"
+        "--protocol N holds the groups at that version of core/protocol.h, from 8 on;\n"
         "--followers is --groups with clients that read from followers;\n"
         "--cold has requests of database 0 wait for pages that are not in memory;\n"
         "--trace prints the trace hash of each seed, --log every event;\n"
@@ -319,31 +324,20 @@ static int report(const struct batch *b, bool trace)
 
 int main(int argc, char **argv)
 {
-    static const struct option options[] = {{"seeds", required_argument, NULL, 's'},
-                                            {"bug", required_argument, NULL, 'b'},
-                                            {"jobs", required_argument, NULL, 'j'},
-                                            {"nodes", required_argument, NULL, 'n'},
-                                            {"ops", required_argument, NULL, 'o'},
-                                            {"until-failure", no_argument, NULL, 'u'},
-                                            {"trace", no_argument, NULL, 't'},
-                                            {"ring", no_argument, NULL, 'r'},
-                                            {"repair", no_argument, NULL, 'e'},
-                                            {"early", no_argument, NULL, 'E'},
-                                            {"cold", no_argument, NULL, 'c'},
-                                            {"log", no_argument, NULL, 'l'},
-                                            {"list-bugs", no_argument, NULL, 'L'},
-                                            {"check-replay", no_argument, NULL, 'R'},
-                                            {"groups", no_argument, NULL, 'g'},
-                                            {"shards", no_argument, NULL, 'S'},
-                                            {"mergeable", no_argument, NULL, 'm'},
-                                            {"datacenters", no_argument, NULL, 'd'},
-                                            {"scene", required_argument, NULL, 'N'},
-                                            {"placement", no_argument, NULL, 'P'},
-                                            {"followers", no_argument, NULL, 'F'},
-                                            {"splits", no_argument, NULL, 'p'},
-                                            {"archives", no_argument, NULL, 'A'},
-                                            {"help", no_argument, NULL, 'h'},
-                                            {NULL, 0, NULL, 0}};
+    static const struct option options[] = {
+        {"seeds", required_argument, NULL, 's'}, {"bug", required_argument, NULL, 'b'},
+        {"jobs", required_argument, NULL, 'j'},  {"nodes", required_argument, NULL, 'n'},
+        {"ops", required_argument, NULL, 'o'},   {"until-failure", no_argument, NULL, 'u'},
+        {"trace", no_argument, NULL, 't'},       {"ring", no_argument, NULL, 'r'},
+        {"repair", no_argument, NULL, 'e'},      {"early", no_argument, NULL, 'E'},
+        {"cold", no_argument, NULL, 'c'},        {"log", no_argument, NULL, 'l'},
+        {"list-bugs", no_argument, NULL, 'L'},   {"check-replay", no_argument, NULL, 'R'},
+        {"groups", no_argument, NULL, 'g'},      {"shards", no_argument, NULL, 'S'},
+        {"mergeable", no_argument, NULL, 'm'},   {"datacenters", no_argument, NULL, 'd'},
+        {"scene", required_argument, NULL, 'N'}, {"placement", no_argument, NULL, 'P'},
+        {"followers", no_argument, NULL, 'F'},   {"splits", no_argument, NULL, 'p'},
+        {"archives", no_argument, NULL, 'A'},    {"protocol", required_argument, NULL, 'v'},
+        {"help", no_argument, NULL, 'h'},        {NULL, 0, NULL, 0}};
     struct batch b = {.first = 1,
                       .last = 20,
                       .jobs = 1,
@@ -366,6 +360,8 @@ int main(int argc, char **argv)
             b.database_0 = b.groups = b.datacenters = false;
         else if (c == 'd' || (c == 'N' && sim_has_scene(b.options.scene = optarg)))
             b.database_0 = b.groups = b.mergeable = false;
+        else if (c == 'v')
+            b.protocol = (uint8_t)atoi(optarg);
         else if (c == 'j')
             b.jobs = (unsigned)atoi(optarg);
         else if (c == 'n')

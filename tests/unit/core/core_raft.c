@@ -403,6 +403,61 @@ static void a_follower_gets_a_snapshot_although_the_base_moves_during_each_probe
     assert_true(kit_status(C).base_index > 2);
 }
 
+/* C receives a snapshot without an end, in pieces of four bytes. */
+static void begin_endless_snapshot(void)
+{
+    kit.last_piece = UINT64_MAX;
+    raft_snapshot_set_resumable(A->raft, true);
+    raft_state_damaged(C->raft);
+}
+
+/* A writer proposes an entry every 10 ms, unless it is throttled. Returns the entries of the last second. */
+static int write_for(int seconds, size_t bytes)
+{
+    int entries = 0;
+
+    for (int step = 1; step <= 100 * seconds; step++) {
+        kit.now_ms += 10;
+        raft_link_up(A->raft, &B->id);
+        kit_exchange(3);
+        if (raft_copy_writes_due_ms(A->raft) == 0) {
+            propose(A, bytes);
+            entries += step > 100 * (seconds - 1);
+        }
+    }
+    return entries;
+}
+
+static bool is_slow(const struct kit_node *n)
+{
+    struct raft_copy_status status;
+
+    assert_true(raft_copy_status(A->raft, &n->id, &status));
+    assert_true(status.done_bytes > 0 && status.restarts == 0);
+    return status.slow;
+}
+
+static void writers_slow_down_to_the_pace_of_a_snapshot(void **state)
+{
+    (void)state;
+    begin_endless_snapshot();
+    assert_int_equal(write_for(20, 1), 100);
+    /* 48 bytes arrive in each step, and pay for 36. */
+    assert_in_range(write_for(20, 72 - RAFT_ENTRY_OVERHEAD), 45, 55);
+    assert_false(is_slow(C));
+}
+
+static void a_crawling_receiver_leaves_the_writers_a_third_and_a_hung_one_all(void **state)
+{
+    (void)state;
+    begin_endless_snapshot();
+    assert_in_range(write_for(10, 300), 30, 36);
+    assert_true(is_slow(C));
+    C->cut_off = true;
+    assert_in_range(write_for(3, 300), 99, 100);
+    assert_true(is_slow(C));
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, kit_start, kit_stop)
 
 int main(void)
@@ -413,6 +468,8 @@ int main(void)
                                         start_with_commit_delay, kit_stop),
         TEST(a_remote_snapshot_has_a_window_and_survives_a_loss),
         TEST(a_follower_gets_a_snapshot_although_the_base_moves_during_each_probe),
+        TEST(writers_slow_down_to_the_pace_of_a_snapshot),
+        TEST(a_crawling_receiver_leaves_the_writers_a_third_and_a_hung_one_all),
         TEST(a_step_back_in_time_begins_a_new_message),
         TEST(reads_of_one_iteration_share_a_round),
         TEST(two_followers_commit_without_the_disk_of_the_leader),

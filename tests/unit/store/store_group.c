@@ -293,7 +293,12 @@ static void an_exact_snapshot_has_the_changes_behind_its_scan(void **state)
     assert_int_equal(b->disk->get(b->context, slice_str("\003c"), &data), 0);
 }
 
-static void an_aborted_batch_ends_an_exact_snapshot(void **state)
+static bool has_text(struct slice data, const char *text)
+{
+    return memmem(data.data, data.len, text, strlen(text)) != NULL;
+}
+
+static void an_exact_snapshot_leaves_out_an_aborted_batch(void **state)
 {
     struct rig *a = &((struct fixture *)*state)->a;
     struct slice data;
@@ -301,12 +306,48 @@ static void an_aborted_batch_ends_an_exact_snapshot(void **state)
 
     a->conf.keep_log_bytes = 64 << 20;
     begin_exact_snapshot(a);
-    commit_part(a, GROUP_FRAGMENT_FIRST, "\003a1");
-    add_effect(a, "\003a", NULL);
+    commit_part(a, GROUP_FRAGMENT_FIRST, "\003aborted 1");
+    commit_part(a, GROUP_FRAGMENT_MIDDLE, "\003aborted 2");
+    add_effect(a, "\003afterwards", NULL);
     commit_effects(a);
     rig_flush(a);
     assert_int_equal(await_piece(a, 1, &data, &last), 0);
-    assert_int_equal(await_piece(a, 2, &data, &last), -ERR_STALE);
+    assert_int_equal(await_piece(a, 2, &data, &last), 0);
+    assert_true(last && has_text(data, "afterwards") && !has_text(data, "aborted"));
+}
+
+/* The second stream resumes in the scan, the third at its end, and the fourth within a batch. */
+static void an_exact_snapshot_resumes_after_every_piece(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a, *b = &((struct fixture *)*state)->b;
+    struct raft_point point = {.index = 1};
+    struct slice value;
+    char key[] = "\003a0";
+    int streams = 1;
+
+    a->conf.keep_log_bytes = 64 << 20;
+    start(b);
+    begin_exact_snapshot(a);
+    b->receiving = true;
+    for (; key[2] <= '7'; key[2]++)
+        commit_part(a,
+                    key[2] == '0'  ? GROUP_FRAGMENT_FIRST
+                    : key[2] < '7' ? GROUP_FRAGMENT_MIDDLE
+                                   : GROUP_FRAGMENT_LAST,
+                    key);
+    for (; !rig_send_piece(a, b, 0, point, streams > 1); streams++) {
+        a->disk->log.snapshot_close(a->context, &standby);
+        assert_true(rig_open_snapshot(a, b, &point));
+        a->disk->log.snapshot_enlarge(a->context, &standby, true);
+    }
+    const struct raft_base base = rig_base(a->disk->log.snapshot_point(a->context, &standby));
+
+    assert_int_equal(streams, 4);
+    assert_int_equal(base.point.index, a->applied);
+    b->disk->log.install(b->context, &base, base.point.index, false);
+    for (key[2] = '0'; key[2] <= '7'; key[2]++)
+        assert_int_equal(b->disk->get(b->context, slice_str(key), &value), 0);
+    assert_int_equal(b->disk->get(b->context, slice_str("\003c"), &value), 0);
 }
 
 /* Long runs of deleted rows, with rows that return into their middle. */
@@ -786,7 +827,8 @@ int main(void)
         TEST(malformed_effects_change_nothing),
         TEST_BOTH_LAYOUTS(no_flush_holds_only_some_parts_of_a_batch),
         TEST_BOTH_LAYOUTS(an_exact_snapshot_has_the_changes_behind_its_scan),
-        TEST(an_aborted_batch_ends_an_exact_snapshot),
+        TEST(an_exact_snapshot_leaves_out_an_aborted_batch),
+        TEST(an_exact_snapshot_resumes_after_every_piece),
         TEST_BOTH_LAYOUTS(seeks_are_right_after_runs_of_deletes),
         TEST_BOTH_LAYOUTS(reads_pass_a_deleted_row_at_most_once_in_any_layer),
         TEST(one_move_passes_a_bounded_number_of_deleted_rows_in_all_layers),
