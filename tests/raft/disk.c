@@ -22,9 +22,11 @@ const struct raft_config *image_config(const struct image *image)
 {
     const struct raft_base *base = &image->base;
 
-    for (uint64_t i = image->last; i > base->point.index && i > base->config.index; i--)
+    for (uint64_t i = image->last; i > base->point.index; i--)
         if (image->log[i].kind == RAFT_ENTRY_CONFIG)
-            return &world.configs[image->log[i].value];
+            return raft_config_newer(&world.configs[image->log[i].value], &base->config)
+                       ? &world.configs[image->log[i].value]
+                       : &base->config;
     return &base->config;
 }
 
