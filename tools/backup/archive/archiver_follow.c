@@ -13,6 +13,7 @@
 
 #define FIRST_PAUSE_US 250000
 #define LAST_PAUSE_US  10000000
+#define TIMEOUT_MS     4000 /* for the main thread, whose requests the node answers by itself */
 #define SIGNAL_POLL_MS 200
 #define SAME_SIGNAL_US 500000 /* timeout(1) and sudo deliver one signal twice */
 
@@ -59,6 +60,7 @@ static bool attempt_point(struct follower *f)
 
     node_list_choose(&w->schedule.nodes, f->given, &f->turn, &f->node);
     w->storage.why[0] = '\0';
+    w->job->timeout_ms = w->schedule.is_independent && w->schedule.nodes.count > 1 ? TIMEOUT_MS : 0;
     w->job->status = STATUS_FAILED;
     w->job->failing_since_us = 0;
     bool connected = job_connect(w->job, &f->node.conf), ok = connected && archiver_add_point(w);
@@ -93,16 +95,17 @@ static bool follow(struct follower *f)
 
     for (uint64_t failures = 0;;) {
         s->stopped_us = stopped_us;
+        /* The signal may have come just before the last round began. */
+        if (s->stopped_us != 0 && schedule_is_complete(s))
+            return true;
         if (failures == 0 && !schedule_is_due(s))
             continue;
         bool ok = attempt_point(f);
 
         if (ok && failures > 0)
             job_warn(job, "the backup continues through %s", job->node.address);
-        if (s->stopped_us != 0 && schedule_is_complete(s))
-            return true;
         if (s->stopped_us != 0 && clock_mono_us() - s->stopped_us >= job->retry_for_us &&
-            !(ok && schedule_is_progressing(s)))
+            !schedule_is_complete(s) && !(ok && schedule_is_progressing(s)))
             return job_fail(
                 job,
                 "cannot add a last recovery point for every database. The earlier ones are intact");

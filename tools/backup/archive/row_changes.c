@@ -31,6 +31,9 @@
 /* Saving a point is an entry itself. So a shard without changes keeps its old point until it is this many entries behind. */
 #define IDLE_ENTRIES 8
 
+/* With --follow, a node that refuses the changes for this long may be cut off, so another one gets its turn. */
+#define REFUSED_US 5000000
+
 enum outcome {
     DONE,
     FAILED,    /* the reason has been printed */
@@ -448,7 +451,7 @@ bool row_changes_copy(struct job *job, struct changes *changes)
     ASSERT(!job->allow_partial);
     snprintf(label, sizeof label, "database %u", changes->database);
     job->progress.label = label;
-    for (;;) {
+    for (uint64_t began_us = clock_mono_us();;) {
         uint8_t bits = job->shard_bits[changes->database];
         struct source *s = calloc(1, sizeof *s);
 
@@ -468,7 +471,12 @@ bool row_changes_copy(struct job *job, struct changes *changes)
             return outcome == DONE;
         if (!job_refresh_shards(job))
             return false;
-        if (job->shard_bits[changes->database] == bits && !job_retry(job, label))
+        if (job->shard_bits[changes->database] != bits)
+            continue;
+        if (job->interval_us != 0 && changes->position.len > 0 &&
+            clock_mono_us() - began_us > REFUSED_US)
+            return job_fail(job, "%s: %s", label, job->error);
+        if (!job_retry(job, label))
             return false;
     }
 }

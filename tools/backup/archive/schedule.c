@@ -25,6 +25,8 @@
 #define OUTAGE_US         900000000 /* of a remote store, which a copy outlasts */
 #define BASE_FAILURES     30        /* attempts to catch up, before a new base is given up */
 #define BASE_RETRY_ROUNDS 6
+#define TIMEOUT_MS        25000 /* for changes, before another member is tried */
+#define OTHER_VIEW_US     30000000
 #define POLL_MS           200
 
 static bool outweighs_base(const struct point_chain *c)
@@ -74,6 +76,8 @@ static void poll_task(struct schedule *s, struct schedule_task *task)
     if (task->has_failed) {
         node_list_advance(&task->turn);
         s->rebase |= (uint32_t)c->found_damage << c->chain;
+    } else if (c->job.skipped_dcs & 1 && clock_mono_us() - task->turn.failed_us > OTHER_VIEW_US) {
+        node_list_advance(&task->turn); /* it may be this node that is cut off */
     }
     if (chain_copy_packs(c)->cancelled || c->passes == 0 || c->failures >= BASE_FAILURES)
         drop_copy(s, task);
@@ -191,6 +195,8 @@ static void start_task(struct schedule *s, struct schedule_task *task, uint64_t 
                            : s->stopped_us != 0                      ? s->job->retry_for_us
                                                                      : ABSENT_US;
     c->job.interval_us = s->job->interval_us;
+    c->job.timeout_ms =
+        s->nodes.count > 1 && c->is_incremental && !task->has_failed ? TIMEOUT_MS : 0;
     node_list_choose(&s->nodes, s->job->conf, &task->turn, &c->node);
     task->is_running = true;
     task->is_late = false;

@@ -102,7 +102,7 @@ bool job_open(struct job *job, struct pipeline *p)
 {
     if (pipeline_open(p, job->conf) != 0)
         return fail_to_connect(job, p);
-    p->client.timeout_ms = TIMEOUT_MS;
+    p->client.timeout_ms = job->timeout_ms != 0 ? job->timeout_ms : TIMEOUT_MS;
     p->max_reply = LIMIT_FRAME;
     return true;
 }

@@ -44,6 +44,7 @@ enum job_option {
 struct job {
     const char *name; /* of the subcommand */
     uint64_t retry_for_us;
+    uint32_t timeout_ms; /* for a reply on a new connection; 0: the default */
     bool quiet, verify, allow_partial, replace;
     uint32_t only; /* a bit for each database of --db; 0: all */
     struct throttle throttle;

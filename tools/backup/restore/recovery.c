@@ -194,12 +194,14 @@ static bool check_gaps(struct recovery *r, uint64_t number, uint32_t chains)
         return fail_storage(r);
     for (uint32_t rest = chains; point_gaps_next(&p, &rest, gap);)
         job_warn(r->job, "in this recovery point, %s", gap);
+    if (r->job->allow_partial && r->job->only == 0)
+        return true;
     for (uint32_t database = 0; database < p.databases; database++)
         if (chains & 1u << database && p.chains[database].time_ms == 0)
             return job_fail(
                 r->job,
                 "the archive had no full copy of database %u at that time. Choose another point "
-                "with --at, or the other databases with --db",
+                "with --at, or the other databases with --db. --allow-partial takes it for empty",
                 database);
     return true;
 }
