@@ -1,5 +1,6 @@
 """scripts/bench backup: clockwise backup and restore on three nodes, for database 0 and database 1."""
 import contextlib
+import json
 import os
 import subprocess
 import tempfile
@@ -12,7 +13,8 @@ from lib import BUILD
 from recovery_points import ROWS as POINT_ROWS, Bench
 from systems import Clockwise, command
 
-ROWS = ("full", *POINT_ROWS)
+FAULT_ROWS = ("point-gap", "point-requests")
+ROWS = ("full", *POINT_ROWS, *FAULT_ROWS)
 DATABASES = (0, 1)
 TOOL = os.path.join(BUILD, "clockwise")
 BACKUP_FLOOR, BACKUP_AIM = 100_000, 400_000  # keys/s
@@ -80,10 +82,20 @@ def full(args: Namespace, report: list[dict[str, Any]]) -> None:
                      f"{rate / sets:.2f} x SET ({fill['cpu_seconds'] / args.keys * 1e6:.2f} us per key); {cost}")
 
 
+def archive_faults(args: Namespace, report: list[dict[str, Any]], row: str) -> None:
+    program = os.path.join(os.path.dirname(__file__), "archive_faults.py")
+    for line in subprocess.check_output([program, row, str(2.5 * args.seconds)], text=True).splitlines():
+        report.append({"case": "backup", **json.loads(line)})
+        print("{row:55} {value:7,} {unit:9}  aim {aim:<4} {verdict}".format(**report[-1]), flush=True)
+
+
 def backup(args: Namespace, report: list[dict[str, Any]]) -> None:
     rows = [row for row in args.row or () if row in ROWS] or list(ROWS)
     if "full" in rows:
         full(args, report)
-    for database in (args.database or DATABASES) if rows != ["full"] else ():
+    for row in FAULT_ROWS:
+        if row in rows:
+            archive_faults(args, report, row)
+    for database in (args.database or DATABASES) if set(rows) & set(POINT_ROWS) else ():
         with cluster(database) as system:
             Bench(args, report, system, database).run(rows)
