@@ -353,9 +353,9 @@ static void print_splits(struct exposition *e, const struct snapshot *s)
 static void print_archives(struct exposition *e, const struct snapshot *s)
 {
     static const char *const families[][2] = {
-        {"recovery_point_age_seconds", "age of the last recovery point of a backup archive"},
+        {"recovery_point_age_seconds", "age of the oldest database in an archive's last point"},
         {"recovery_point_overdue",
-         "1 if that age exceeds twice the archive's interval plus a minute"}};
+         "1 if that age exceeds twice the interval plus a minute, or the backup cannot go on"}};
     uint64_t now_ms = clock_wall_ms();
 
     for (size_t m = 0; m < sizeof families / sizeof *families; m++) {

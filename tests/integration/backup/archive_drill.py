@@ -19,6 +19,7 @@ TIME = re.compile(r"\d{4}-\d\d-\d\d[T ][\d:.]+(?:Z| UTC)")
 
 def shape(output: str) -> list[str]:
     """Without what differs from run to run. A slow run also has more points with the same keys."""
+    output = re.sub(r"(;|  <-) [\w, ]+ as of \S+Z", "", output)
     text = re.sub(r"[\d.]+ (B|KiB|s)\b|(revision|point|cluster) \w+|(?<=TIME) +\d+", "", TIME.sub("TIME", output))
     return list(dict.fromkeys(" ".join(line.split()) for line in text.splitlines()))
 
