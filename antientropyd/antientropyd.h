@@ -113,6 +113,16 @@ struct antientropyd {
     uint64_t touch_epoch, touch_ms; /* what it writes */
 };
 
+static inline uint64_t antientropyd_sum_workers(const struct antientropyd *a, enum counter counter)
+{
+    uint64_t sum = 0;
+
+    for (uint32_t i = 0; i < a->conf.node.workers; i++)
+        if (segment_mapped(&a->workers[i].segment))
+            sum += counter_get(&a->workers[i].body->counters, counter);
+    return sum;
+}
+
 /* round.c: whom to compare with when. */
 void round_view(struct antientropyd *a); /* the view is another */
 void round_start(struct antientropyd *a);

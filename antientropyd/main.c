@@ -97,6 +97,7 @@ static void on_second(struct antientropyd *a)
     vnodes_tidy(&a->vnodes, clock_mono_us());
     round_start(a);
     standing_tick(a);
+    incoming_publish(a);
     datacenters_tick(a);
     publish_peers(a);
     say_status(a);

@@ -9,11 +9,8 @@
 /* A worker that restarts counts from 0. */
 static void follow(const struct antientropyd *a, enum counter counter, struct page_traffic *t)
 {
-    uint64_t sum = 0;
+    uint64_t sum = antientropyd_sum_workers(a, counter);
 
-    for (uint32_t i = 0; i < a->conf.node.workers; i++)
-        if (segment_mapped(&a->workers[i].segment))
-            sum += counter_get(&a->workers[i].body->counters, counter);
     t->rate = t->known && sum > t->seen ? sum - t->seen : 0;
     t->total += t->rate;
     t->seen = sum;

@@ -32,7 +32,12 @@ static int host_send(void *arg, const struct repair *m)
 
     if (s->peer == NULL)
         return -ERR_CLOSED;
-    int rc = peer_send(s->peer, m);
+    struct repair copy = *m;
+
+    if (m->kind == REPAIR_OPENED && s->open.since != 0 &&
+        peer_protocol(s->peer) >= PROTOCOL_COPY_PROGRESS)
+        copy.u.OPENED.bytes = s->vnode.bytes;
+    int rc = peer_send(s->peer, &copy);
 
     count_message(s);
     return rc;
@@ -328,6 +333,7 @@ static void settle(struct session *s)
 
     exchange_stats(s->exchange, &stats);
     count_keys(s, &stats);
+    incoming_note_end(s, agreed);
     if (error != -ERR_BUSY && error != -ERR_NOTWHOLE) {
         counter_add(a->counters, CTR_repair_rounds, 1);
         counter_add(a->counters, agreed ? CTR_repair_agreements : CTR_repair_failures, 1);
@@ -781,6 +787,7 @@ int session_message(void *arg, struct peer *p, const struct repair *m)
         count_message(s);
         if (exchange_waits_for_worker(s->exchange) && m->kind != REPAIR_CLOSE)
             return -ERR_FORMAT;
+        incoming_note_message(s, m);
         exchange_set_window(s->exchange, window_of(s));
         int rc = exchange_receive(s->exchange, m);
 

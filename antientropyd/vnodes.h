@@ -4,6 +4,7 @@
 #ifndef CLOCKWISE_ANTIENTROPYD_VNODES_H
 #define CLOCKWISE_ANTIENTROPYD_VNODES_H
 
+#include "antientropyd/incoming.h"
 #include "core/object/horizon.h"
 #include "core/proto/repair.h"
 #include "store/snapshot/snapshot.h"
@@ -39,6 +40,7 @@ struct vnode_info {
     bool damaged;
     uint32_t damaged_leaf;
     uint8_t verify_page[PAGE_KEY]; /* the next collection page to verify */
+    struct incoming incoming;
     uint8_t peer_count;
     struct vnode_peer peer[2 * LIMIT_REPLICAS];
 };

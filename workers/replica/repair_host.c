@@ -147,6 +147,7 @@ static void tell_state(struct worker *w, const struct repair_STATE *m, struct re
                                                .root = s.root,
                                                .keys = s.keys,
                                                .tombstones = s.tombstones,
+                                               .bytes = s.object_bytes + s.saved_bytes,
                                                .full = !store_has_room(w->store)}};
     if (rc == 0 && m->flush != 0)
         store_flush(w->store, m->partition, m->flush == REPAIR_FLUSH_AWAITED);
