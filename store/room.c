@@ -262,6 +262,18 @@ bool room_partition_is_full(const struct store *s, const struct vnode *v)
     return v->at_map_size || exceeds_map_size(s, v, 0);
 }
 
+uint64_t room_map_size_percent(const struct store *s, const struct vnode *v)
+{
+    return (used_bytes(v) + buffered_bytes(v)) * 100 / s->conf.map_bytes;
+}
+
+void store_set_map_size(struct store *s, uint64_t bytes)
+{
+    for (uint32_t i = 0; bytes > s->conf.map_bytes && i < s->open_count; i++)
+        s->open[i]->at_map_size = false;
+    s->conf.map_bytes = bytes;
+}
+
 int room_in_partition(struct store *s, struct vnode *v, size_t bytes)
 {
     uint64_t used = used_bytes(v), buffered = buffered_bytes(v);
@@ -276,7 +288,7 @@ int room_in_partition(struct store *s, struct vnode *v, size_t bytes)
         return v->retry_us != 0 ? -ERR_DISKFULL : -ERR_BUSY;
     log_limited(&s->map_size_log, LOG_ERROR,
                 "partition %" PRIu32 " has reached storage.map_size (%" PRIu64 " of %" PRIu64
-                " bytes in use): refusing writes to it; delete keys, or raise map_size and restart",
+                " bytes in use): refusing writes to it; delete keys, or raise map_size and reload",
                 v->partition, used, s->conf.map_bytes);
     return -ERR_DISKFULL;
 }

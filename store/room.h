@@ -29,6 +29,9 @@ int room_in_partition(struct store *s, struct vnode *v, size_t bytes);
 /* Does this vnode refuse writes because of storage.map_size? */
 bool room_partition_is_full(const struct store *s, const struct vnode *v);
 
+/* How much of storage.map_size it uses. Buffered writes count as new rows. */
+uint64_t room_map_size_percent(const struct store *s, const struct vnode *v);
+
 /* Tell the next job of a vnode how much room it has, and how much it gives to others. */
 void room_plan_job(const struct store *s, struct vnode *v);
 

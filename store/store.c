@@ -7,11 +7,13 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "base/rand.h"
 #include "store/fs/file.h"
 #include "store/fs/starts.h"
 #include "store/fs/suspect.h"
 #include "store/journal/journal_file.h"
+#include "store/room.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -477,6 +479,7 @@ void store_stats(const struct store *s, struct store_stats *out)
         out->tombstones += v->tombs;
         out->timed += v->timed;
         out->file_bytes += v->file_bytes;
+        out->map_size_percent = max_u64(out->map_size_percent, room_map_size_percent(s, v));
         out->runs += v->runs.runs;
         out->garbage_bytes += v->runs.garbage_bytes;
         out->compaction.reclaimable_bytes += v->free_bytes;

@@ -74,6 +74,7 @@ struct store_stats {
     uint64_t expired_dropped;
     uint64_t file_bytes;          /* pages in use by all vnode files */
     uint64_t runs, garbage_bytes; /* see struct runs_stats */
+    uint64_t map_size_percent;    /* that the largest vnode uses */
     struct compaction_stats compaction;
     uint32_t vnodes_open;
     uint32_t last_sync_us, max_sync_us;
@@ -147,6 +148,7 @@ int store_get_at(struct store *s, uint32_t partition, const struct position *pos
 bool store_has_room(struct store *s);
 /* The same for one vnode, which may also have reached storage.map_size. */
 bool store_vnode_has_room(struct store *s, uint32_t partition);
+void store_set_map_size(struct store *s, uint64_t bytes);
 
 /* Replace the stored object of a key. `object` is encoded and carries the key; the bytes are copied.
  * It is visible to store_get() at once and durable when store_durable() >= *lsn. `object` must not

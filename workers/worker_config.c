@@ -151,6 +151,7 @@ void worker_apply_conf(struct worker *w)
     coord_set_conf(w->coord, &coord_conf);
     handoff_host_reload(w);
     group_host_reload(w);
+    store_set_map_size(w->store, w->conf.storage.map_size_bytes);
     worker_compact_configure(w);
     if (sentinel_set_password(w->clients, w->conf.security.sentinel_password) != 0)
         log_error("cannot apply sentinel_password, the old one stays in force: out of memory");
@@ -163,6 +164,7 @@ static bool belongs_elsewhere(const char *name)
     static const char *const names[] = {
         "ready_timeout",
         "watchdog_timeout",
+        "map_size",
         "seeds",
         "probe_interval",
         "probe_timeout",

@@ -253,6 +253,7 @@ static void publish_store(struct worker *w)
     counter_set(c, CTR_store_file_written, lmdb_written_bytes(LMDB_OF_VNODE));
     counter_set(c, CTR_store_runs, s.runs);
     counter_set(c, CTR_store_garbage_bytes, s.garbage_bytes);
+    counter_set(c, CTR_store_map_size_percent, s.map_size_percent);
     counter_set(c, CTR_store_pressure, s.pressure_us);
     counter_set(c, CTR_store_disk_full, s.disk_full);
     counter_set(c, CTR_store_corrupt_records, s.corrupt_records);

@@ -110,6 +110,20 @@ static void check_problems(struct health *h)
     }
 }
 
+static void check_map_size(struct health *h)
+{
+    struct names names = {0};
+
+    for (uint16_t i = 0; i < h->view.member_count; i++)
+        if (h->report[i] != NULL && (h->report[i]->problems & REPORT_NEAR_MAP_SIZE) != 0)
+            admin_finding_name(&names, h->view.members[i].name);
+    if (names.count > 0)
+        admin_finding_add(h, HEALTH_DEGRADED, SAFE,
+                          "a partition on %s uses over %d%% of map_size, at which its writes fail: "
+                          "raise map_size and reload",
+                          admin_finding_names(&names), REPORT_MAP_SIZE_PERCENT);
+}
+
 /* A restart may be the cure, so a failed reload does not hold up a rolling restart. */
 static void check_reloads(const struct gossipd *g, struct health *h)
 {
@@ -483,6 +497,7 @@ const struct health *admin_health_assess(struct gossipd *g, struct report_poll *
         check_ring(g, poll, &h);
     catalog_health_read(g, &h);
     catalog_health_check(&h);
+    check_map_size(&h);
     check_reloads(g, &h);
     upgrade_health_check(g, &h);
     admin_certificates_check(admin_report_node(g), &h);

@@ -49,6 +49,8 @@ static void add_worker(const struct worker_body *w, const struct ring_view *view
     else if (state != WORKER_SERVING || atomic_load(&w->ring_version) == 0 ||
              counter_get(&w->counters, CTR_hints_counting) != 0)
         r->problems |= REPORT_STARTING;
+    if (counter_get(&w->counters, CTR_store_map_size_percent) >= REPORT_MAP_SIZE_PERCENT)
+        r->problems |= REPORT_NEAR_MAP_SIZE;
     if (counter_get(&w->counters, CTR_clients_capacity) < r->spare_files)
         r->spare_files = (uint32_t)counter_get(&w->counters, CTR_clients_capacity);
     if (dropped_us != 0 && (now_us - dropped_us) / 1000000 < r->dropped_age_s)

@@ -34,8 +34,12 @@ enum report_problem {
     REPORT_CERTIFICATE_OVERDUE = 1 << 14, /* it should have been renewed by now */
     REPORT_CERTIFICATE_EXPIRED = 1 << 15,
     REPORT_CERTIFICATES = 7 << 13,
+    REPORT_NEAR_MAP_SIZE = 1 << 24,  /* see REPORT_MAP_SIZE_PERCENT; older nodes ignore it */
     REPORT_DISK_UNREADABLE = 1 << 16 /* a read hangs or has just failed; older nodes ignore it */
 };
+
+/* Health warns once a partition uses so much of map_size. Writes are refused from 87.5 % at the earliest. */
+#define REPORT_MAP_SIZE_PERCENT 75
 
 struct report {
     uint64_t epoch;

@@ -5,7 +5,9 @@ import atexit
 import contextlib
 import glob
 import os
+import pathlib
 import shutil
+import signal
 import struct
 import subprocess
 import tempfile
@@ -160,6 +162,25 @@ def a_full_partition_names_map_size_and_harms_no_other():
         equal(r("GET", "{big}0") == value, True)
         equal([r("DEL", f"{{big}}{i}") for i in range(10)], [1] * 10)
         eventually("the partition takes writes", lambda: ask(cluster, 1, "SET", "{big}new", value) == "OK")
+
+
+@case
+def health_warns_before_map_size_and_a_reload_raises_it():
+    with running(1, "storage.map_size=16mb") as cluster:
+        def tool(command):
+            return subprocess.run([os.path.join(BUILD, "clockwise"), "-p", str(cluster.port(1)), command],
+                                  capture_output=True, text=True, timeout=60).stdout
+
+        def write(numbers):
+            equal({ask(cluster, 1, "SET", f"{{big}}{i}", os.urandom(500000)) for i in numbers}, {"OK"})
+
+        write(range(26))
+        eventually("health warns", lambda: "75% of map_size" in tool("health"))
+        conf = pathlib.Path(cluster.data_dir(1)).parent / "node.conf"
+        conf.write_text(conf.read_text().replace("map_size = 16mb", ""))
+        os.kill(cluster.supervisor(1), signal.SIGHUP)
+        eventually("the warning ends", lambda: tool("health").startswith("OK"))
+        write(range(26, 40))
 
 
 @case
