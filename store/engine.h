@@ -79,6 +79,7 @@ struct store {
     uint64_t in_the_way_lsn; /* live writes before it keep a write out that was refused */
     bool cpu_short;
     bool wants_backfill; /* a vnode may */
+    bool wants_split;    /* likewise */
     /* room.c: */
     enum space_admission admission;
     uint64_t unasked_bytes, asked_us; /* taken since the disk was asked; when that was */

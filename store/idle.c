@@ -7,7 +7,8 @@ static bool vnode_is_idle(const struct vnode *v, uint64_t until_ms)
 {
     const struct compaction *c = &v->compaction;
 
-    if (v->busy || v->want != 0 || v->wants_backfill || v->renewing || v->next_n > v->reserved)
+    if (v->busy || v->want != 0 || v->wants_backfill || v->wants_split || v->renewing ||
+        v->next_n > v->reserved)
         return false;
     if (c->running || c->asked || c->sparse_us != 0)
         return false;

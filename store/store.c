@@ -87,6 +87,7 @@ int engine_init(struct store *s, const struct store_conf *conf)
         .no_compression = conf->no_compression,
         .btree_bytes = conf->btree_bytes != 0 ? conf->btree_bytes : FLUSH_BTREE_BYTES,
         .convert_bytes = conf->convert_bytes != 0 ? conf->convert_bytes : UINT64_MAX,
+        .split_shift = conf->split_shift,
     };
     s->vnodes = calloc(s->partitions, sizeof *s->vnodes);
     s->open = calloc(s->partitions, sizeof(struct vnode *));

@@ -47,6 +47,7 @@ struct store_conf {
     uint32_t workers;            /* that write to this disk; 0: one */
     uint64_t btree_bytes;   /* a vnode with more data converts it to sorted runs; 0: the default */
     uint64_t convert_bytes; /* for tests: the most that is converted after a commit; 0: no limit */
+    uint32_t split_shift;   /* for tests: a split of the leaves counts each row 2^this times */
     const char *boot_id;    /* NULL: of the running kernel; something else only for tests */
     bool no_compression;
     bool no_leaves; /* keep no Merkle leaves: only to measure what they cost */

@@ -203,6 +203,8 @@ void engine_collect(struct store *s, struct vnode *v)
     }
     if (w->space != RUNS_SPACE_AMPLE)
         v->wants_backfill = false; /* the next key scan asks again */
+    v->wants_split = w->split.is_due && w->err == 0;
+    s->wants_split |= v->wants_split;
     if (w->todo & VNODE_COMPACT)
         compact_collect(s, v);
     if (w->todo == VNODE_RELOCK)
@@ -450,6 +452,21 @@ static void look_for_expired(struct store *s)
     }
 }
 
+/* Hashed keys make all vnodes outgrow their leaves together. They take turns, so a flush waits for one step at most. */
+static void continue_split(struct store *s)
+{
+    for (uint32_t i = 0; s->wants_split && i < s->open_count; i++) {
+        struct vnode *v = s->open[i];
+
+        if (!v->wants_split || v->ruined || v->retry_us != 0)
+            continue;
+        if (!v->busy)
+            engine_submit_with_room(s, v, VNODE_SPLIT);
+        return;
+    }
+    s->wants_split = false;
+}
+
 static void drain_event(struct store *s)
 {
     uint64_t count;
@@ -494,6 +511,7 @@ void store_turn(struct store *s, uint64_t now_mono_us, uint64_t now_ms)
     summary_turn(s);
     compact_turn(s);
     preload_turn(s);
+    continue_split(s);
     if (s->now_us >= s->trim_us)
         s->trim_us = s->now_us + (wbuf_pool_trim(&s->pool) ? TRIM_ON_US : TRIM_US);
     s->pressed = store_pressure(s);

@@ -152,7 +152,7 @@ static int flush_objects(struct flush *f)
     if (err == 0)
         err = flush_entries(f, dead, b->count);
     free(f->sorted);
-    return err != 0 ? err : flush_split_leaves(f);
+    return err != 0 ? err : flush_split_after_flush(f);
 }
 
 static int flush_hints(struct flush *f)
@@ -286,6 +286,8 @@ static int write_rows(struct flush *f)
         err = flush_purge(f);
     if (err == 0 && w->todo & VNODE_BACKFILL)
         err = flush_backfill(f);
+    if (err == 0 && w->todo & VNODE_SPLIT)
+        err = flush_split_step(f);
     return err;
 }
 

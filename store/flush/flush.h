@@ -15,6 +15,7 @@ struct flush_conf {
     bool leaves;                    /* keep Merkle leaves; off only to measure what they cost */
     bool no_compression;
     uint64_t btree_bytes, convert_bytes;        /* see struct store_conf */
+    uint32_t split_shift;                       /* likewise */
     void (*between)(void *arg);                 /* called between the steps of a job; may be NULL */
     int (*await_sync)(void *arg, uint64_t lsn); /* as journal_await_sync(), for work.sync_lsn */
     void *arg;

@@ -113,13 +113,22 @@ int flush_replace_bucket(struct flush *f, const struct position *pos, struct sli
 
 /* As far as the row alone shows. */
 bool flush_row_is_sound(struct flush *f, enum lmdb_db db, struct slice key, struct slice value);
-/* Make more Merkle leaves if the vnode has outgrown them. */
-int flush_split_leaves(struct flush *f);
 /* Delete all rows. */
 int flush_wipe(struct flush *f);
 /* Rebuild the indexes by time, and drop damaged hints. With `data`, also drop damaged records, rebuild the leaves and take a
  * new ID. -ERR_CORRUPT: the file must be replaced. */
 int flush_repair(struct flush *f, bool data);
+
+/* flush_split.c. */
+
+/* After the frozen buffer is written: note whether the vnode has outgrown its Merkle leaves. */
+int flush_split_after_flush(struct flush *f);
+/* One job of VNODE_SPLIT, or all of them. */
+int flush_split_step(struct flush *f);
+int flush_split_all(struct flush *f);
+/* The open transaction replaces a row. */
+void flush_split_note_row(struct flush *f, const struct position *pos,
+                          const struct flush_weight *before, const struct flush_weight *after);
 
 /* flush_summary.c. */
 

@@ -76,25 +76,13 @@ static int add_rows(struct flush *f, bool *any_damaged)
     return err == -ERR_NOTFOUND ? 0 : err;
 }
 
-static unsigned wanted_leaf_bits(const struct vnode_work *w)
-{
-    return merkle_leaf_bits(w->keys + w->tombs, w->meta.leaf_bits);
-}
-
-static int begin_leaves(struct flush *f, unsigned bits)
-{
-    f->v->work.meta.leaf_bits = bits;
-    f->rebuilt = calloc((size_t)1 << bits, sizeof *f->rebuilt);
-    return f->rebuilt == NULL ? -ERR_NOMEM : 0;
-}
-
 /* It drops the summaries too. A backfill restores them in bounded transactions. */
 static int clear_leaves(struct flush *f)
 {
-    int err = begin_leaves(f, f->v->work.meta.leaf_bits);
-
+    vnode_cancel_split(f->v);
     f->v->work.backfill = (struct vnode_backfill){0};
-    return err != 0 ? err : vnode_txn_clear(&f->txn, LMDB_LEAVES);
+    f->rebuilt = calloc((size_t)1 << f->v->work.meta.leaf_bits, sizeof *f->rebuilt);
+    return f->rebuilt == NULL ? -ERR_NOMEM : vnode_txn_clear(&f->txn, LMDB_LEAVES);
 }
 
 /* The leaves keep their values, so that the scrub still notices a missing row. */
@@ -113,23 +101,6 @@ static int clear_indexes(struct flush *f)
 
     f->recount = true;
     return err != 0 ? err : vnode_txn_clear(&f->txn, LMDB_TOMBS);
-}
-
-int flush_split_leaves(struct flush *f)
-{
-    unsigned bits = wanted_leaf_bits(&f->v->work);
-    bool any_damaged = false;
-
-    if (!f->conf->leaves || bits == f->v->work.meta.leaf_bits)
-        return 0;
-    int err = flush_begin(f);
-
-    err = err != 0 ? err : begin_leaves(f, bits);
-    residency_read_ahead(LIMIT_COLD_MISSES);
-    err = err != 0 ? err : add_rows(f, &any_damaged);
-    residency_end_read_ahead();
-    err = flush_commit(f, err == 0 && any_damaged ? -ERR_FORMAT : err);
-    return err == -ERR_DISKFULL ? 0 : err; /* the next flush tries again */
 }
 
 int flush_wipe(struct flush *f)

@@ -119,6 +119,7 @@ static int write_bucket(struct flush *f, const struct position *pos, const struc
         err = flush_move_times(f, pos, &old->times, &new.times);
     if (err != 0)
         return err;
+    flush_split_note_row(f, pos, old, &new);
     return flush_add_to_leaf(f, pos,
                              (struct merkle_leaf){new.sum - old->sum, new.live - old->live});
 }

@@ -125,7 +125,7 @@ void flush_salvage(struct flush *f, bool may_be_stale)
     int err = pages_err == -ERR_IO ? 0 : finish(&s, vnode_salvage_rows(&v->work.ruin, &s.sink));
 
     err = err != 0 ? err : pages_err;
-    if (flush_split_leaves(f) == -ERR_IO)
+    if (flush_split_all(f) == -ERR_IO)
         check_panic("vnode %" PRIu32 ": flush failed; check the disk", v->partition);
     v->work.salvage_err = err;
     lmdb_ruin_close(&v->work.ruin);

@@ -212,6 +212,7 @@ int flush_commit(struct flush *f, int err)
         err = commit_applied(f);
     if (err != 0) {
         vnode_txn_abort(&f->txn);
+        vnode_cancel_split(f->v); /* it has counted the rows of this transaction */
         free(f->rebuilt);
         f->rebuilt = NULL;
         f->v->work.meta = f->meta_before;

@@ -97,6 +97,12 @@ void vnode_publish_root(struct vnode *v)
         v->root += v->work.leaves[i].hash;
 }
 
+void vnode_cancel_split(struct vnode *v)
+{
+    free(v->work.split.leaves);
+    v->work.split = (struct vnode_split){0};
+}
+
 /* Load the leaf hashes. A row that fails its check is reported by -ERR_CORRUPT: the caller rebuilds
  * them. */
 static int load_leaves(struct vnode *v)
@@ -219,6 +225,7 @@ int vnode_replace(struct vnode *v, const struct vnode_conf *conf)
         v->env = NULL;
         return err == -ERR_NOTFOUND ? 0 : err; /* given away meanwhile: it is closed next */
     }
+    vnode_cancel_split(v);
     free(w->leaves);
     w->leaves = leaves;
     w->backfill = (struct vnode_backfill){0};
@@ -436,6 +443,7 @@ void vnode_close(struct vnode *v)
     wbuf_clear(&v->hints_frozen);
     page_buffer_clear(&v->pages_live);
     page_buffer_clear(&v->pages_frozen);
+    vnode_cancel_split(v);
     free(v->work.leaves);
     free(v->live_spans);
     free(v->change_log);

@@ -83,6 +83,7 @@ enum {
     VNODE_RELOCK = 65536,  /* open it again with its lock file; alone */
     /* One job of the pass that adds missing summaries and counts of live rows. */
     VNODE_BACKFILL = 131072,
+    VNODE_SPLIT = 262144, /* one step of the split of its Merkle leaves */
 };
 
 /* What the flush thread works on and gives back. */
@@ -124,6 +125,13 @@ struct vnode_work {
         struct position next;
         bool done;
     } backfill;
+    /* See flush_split.c. */
+    struct vnode_split {
+        bool is_due;                /* another VNODE_SPLIT should follow */
+        struct merkle_leaf *leaves; /* 1 << bits, or NULL before the first step; owned */
+        unsigned bits;
+        struct position next; /* `leaves` cover the rows before it */
+    } split;
 };
 
 struct vnode {
@@ -169,7 +177,7 @@ struct vnode {
      * counted. A row that has become live since is still in a buffer. */
     uint16_t *live_spans;
     uint32_t live_bits;
-    bool wants_backfill;
+    bool wants_backfill, wants_split;
     uint64_t root; /* sum of leaves */
     uint64_t keys, tombs, timed, file_bytes, next_expiry, next_tomb;
     uint64_t free_bytes;                      /* of file_bytes, in pages that hold nothing */
@@ -232,6 +240,9 @@ void vnode_measure(struct vnode *v, struct lmdb_env *env);
 /* Copy the counts and sizes of v->work to where the loop reads them. */
 void vnode_publish_numbers(struct vnode *v);
 void vnode_publish_root(struct vnode *v);
+
+/* Discard an unfinished split of the leaves. The next flush starts it again. */
+void vnode_cancel_split(struct vnode *v);
 
 /* Close the environment, give buffers back, free. */
 void vnode_close(struct vnode *v);

@@ -8,7 +8,8 @@
  *   - a vnode that lost a write of which others can have heard has a new id, and keeps it from then on;
  *   - the same after a second power cut during the recovery from the first.
  *
- * The workload compacts its vnodes now and then, in small steps, while it writes. Of four workloads one keeps B-trees,
+ * While it writes, the workload splits the Merkle leaves once and compacts its vnodes now and then, both in small steps.
+ * Of four workloads one keeps B-trees,
  * one converts them to sorted runs at once, and two convert them row by row. Of these two, one also writes collection
  * pages, and so does the one that converts at once.
  *
@@ -47,6 +48,7 @@ enum {
     PAGED_KEYS = 15,
     REUSED_PAGES = 3,
     STEPS = 250,
+    SPLIT_SHIFT = 11, /* a vnode splits its leaves at 25 keys, in steps of 8 */
     STATES_OF_A_RUN = 250,
     EVENTS = 1 << 16,
 };
@@ -88,6 +90,7 @@ static struct store_conf conf_for(const char *dir, const char *boot)
         .flush_age_ms = 3600000,
         .btree_bytes = 1,
         .convert_bytes = converts_slowly,
+        .split_shift = SPLIT_SHIFT,
     };
 }
 
@@ -315,6 +318,17 @@ static void compact_under_writes(struct store *s, struct rand *r, uint64_t *vers
     ASSERT(stats.compaction.failed == 0);
 }
 
+static bool has_split_leaves(struct store *s)
+{
+    const uint64_t *leaves;
+    uint32_t bits;
+
+    for (uint32_t p = 0; p < PARTITIONS; p++)
+        if (kit_leaves(s, p, &leaves, &bits) == 0 && bits > MERKLE_LEAF_BITS_FIRST)
+            return true;
+    return false;
+}
+
 static void run_workload(const char *dir, struct rand *r)
 {
     struct store_stats stats;
@@ -343,6 +357,7 @@ static void run_workload(const char *dir, struct rand *r)
     flush(s);
     store_stats(s, &stats);
     ASSERT((stats.runs > 0) == has_runs);
+    ASSERT(has_split_leaves(s));
     close_counting(s);
     recorder_end();
 }

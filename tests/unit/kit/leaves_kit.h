@@ -19,7 +19,7 @@ static inline int kit_leaves(struct store *s, uint32_t partition, const uint64_t
 
     if (v == NULL)
         return -ERR_NOTFOUND;
-    while (v->busy) {
+    while (v->busy || v->wants_split) {
         usleep(100);
         store_turn(s, s->now_us, s->now_ms);
     }

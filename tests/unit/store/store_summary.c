@@ -76,7 +76,7 @@ static struct vnode *vnode(void)
 static void settle(void)
 {
     kit_flush(store);
-    while (vnode()->busy || vnode()->wants_backfill)
+    while (vnode()->busy || vnode()->wants_backfill || vnode()->wants_split)
         kit_back_off(store);
 }
 
@@ -218,6 +218,37 @@ static void an_old_file_is_backfilled_once_all_nodes_can_read_it(void **state)
     assert_in_range(scan_keys().tombstones, 0, 3 * FEW);
 }
 
+/* Each turn collects one job and starts the next, so flushes and steps alternate. */
+static void a_split_takes_steps_between_writes_and_reads_no_large_value(void **state)
+{
+    enum { ROWS = 90, SHIFT = 10 }; /* the threshold is 48 rows, and a step has 16 */
+    unsigned flushes = 0;
+
+    (void)state;
+    open_store(PROTOCOL_SUMMARIES);
+    write_keys(0, FEW, LARGE);
+    settle();
+    close_without_journal();
+    damage(slice_str("987654321"));
+    conf.split_shift = SHIFT;
+    open_store(PROTOCOL_SUMMARIES);
+    uint64_t id = vnode()->id;
+
+    do {
+        write_keys(FEW, ROWS, (const size_t[]){SMALL, LARGE, 0}[flushes++ % 3]);
+        store_flush(store, P, false);
+        while (vnode()->live.count + vnode()->frozen.count > 0)
+            kit_turn(store);
+    } while (vnode()->wants_split);
+    assert_true(flushes > ROWS / 16);
+    write_keys(FEW, ROWS, 0);
+    settle();
+    assert_int_equal(vnode()->work.meta.leaf_bits, 12);
+    assert_int_equal(vnode()->id, id);
+    assert_non_null(vnode()->live_spans);
+    assert_int_equal(scan_keys().summaries, FEW);
+}
+
 static void summaries_survive_a_split_of_the_leaves(void **state)
 {
     char text[KIT_KEY];
@@ -302,6 +333,8 @@ int main(void)
         cmocka_unit_test_setup_teardown(
             keys_are_read_without_their_values_and_without_most_tombstones, set_up, tear_down),
         cmocka_unit_test_setup_teardown(an_old_file_is_backfilled_once_all_nodes_can_read_it,
+                                        set_up, tear_down),
+        cmocka_unit_test_setup_teardown(a_split_takes_steps_between_writes_and_reads_no_large_value,
                                         set_up, tear_down),
         cmocka_unit_test_setup_teardown(summaries_survive_a_split_of_the_leaves, set_up, tear_down),
         cmocka_unit_test_setup_teardown(scans_and_lookups_follow_random_changes, set_up, tear_down),
