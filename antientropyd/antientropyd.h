@@ -92,7 +92,11 @@ struct antientropyd {
     struct loop_timer verify;
     uint32_t verify_partition, verify_leaf;
     bool verified_once;
-    uint64_t verify_again_us; /* when to read again what was damaged */
+    uint64_t verify_again_us;  /* when to read again what was damaged */
+    struct final_check_place { /* see snapshot_is_in_final_check() */
+        bool is_running, is_recheck;
+        uint32_t partition, leaf;
+    } final_check;
 
     /* change.c */
     struct repair_copied copied;

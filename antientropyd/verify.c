@@ -8,6 +8,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "store/fs/suspect.h"
 #include "store/row/merkle_leaf.h"
 
@@ -145,11 +146,14 @@ static int check_leaf(struct antientropyd *a, uint32_t p, uint32_t leaf, bool ag
     unsigned bits;
     int rc = vnodes_snapshot(&a->vnodes, p, clock_mono_us(), &snapshot);
 
-    if (rc == 0)
+    /* It reads all leaves again after each commit, so once is enough. */
+    if (rc == 0 && leaf == 0)
         rc = snapshot_leaves(snapshot, &leaves, &bits);
     if (rc == 0)
         rc = leaf == PAGES ? snapshot_verify_pages(snapshot, v->verify_page, bytes)
                            : snapshot_verify(snapshot, leaf, &rows, bytes, &bad);
+    a->final_check = (struct final_check_place){
+        rc == SNAPSHOT_SOUND && snapshot_is_in_final_check(snapshot), again, p, leaf};
     counter_add(a->counters, CTR_verify_rows, rows);
     counter_add(a->counters, CTR_verify_bytes, *bytes);
     int what = damage_of(rc);
@@ -175,7 +179,7 @@ static void look_again(struct antientropyd *a)
     if (now < a->verify_again_us)
         return;
     a->verify_again_us = now + AGAIN_US;
-    for (uint32_t p = 0; p < a->vnodes.partitions; p++) {
+    for (uint32_t p = 0; p < a->vnodes.partitions && !a->final_check.is_running; p++) {
         struct vnode_info *v = &a->vnodes.info[p];
 
         if (!v->damaged || v->suspect)
@@ -195,7 +199,7 @@ static uint64_t step(struct antientropyd *a)
         a->vnodes.info[p].suspect ? -ERR_AGAIN : check_leaf(a, p, a->verify_leaf, false, &bytes);
 
     if (rc >= 0 && rc < SNAPSHOT_END) {
-        a->verify_leaf += a->verify_leaf != PAGES;
+        a->verify_leaf += a->verify_leaf != PAGES && !a->final_check.is_running;
     } else if (rc >= 0 && a->verify_leaf != PAGES) {
         a->verify_leaf = PAGES;
         memset(a->vnodes.info[p].verify_page, 0, PAGE_KEY);
@@ -233,12 +237,22 @@ static void on_verify(void *arg)
     struct antientropyd *a = arg;
     uint64_t bytes = 0, begin = clock_mono_us();
     uint32_t partition = a->verify_partition;
+    const struct final_check_place *final = &a->final_check;
 
-    look_again(a);
-    while (a->view.epoch != 0 && bytes < STEP_BYTES && clock_mono_us() - begin < STEP_CPU_US &&
-           a->verify_partition == partition)
+    if (!final->is_running)
+        look_again(a);
+    else if (final->is_recheck)
+        check_leaf(a, final->partition, final->leaf, true, &(uint64_t){0});
+    else
+        bytes = step(a);
+    while (a->view.epoch != 0 && !final->is_running && bytes < STEP_BYTES &&
+           clock_mono_us() - begin < STEP_CPU_US && a->verify_partition == partition)
         bytes += step(a);
-    loop_arm(a->loop, &a->verify, loop_now_us(a->loop) + pause_us(a), on_verify, a);
+    uint64_t now = clock_mono_us();
+    /* The final check holds a snapshot, so it rests no longer than it works. */
+    uint64_t rest_us = final->is_running ? min_u64(now - begin, STEP_SHORT_US) : pause_us(a);
+
+    loop_arm(a->loop, &a->verify, now + rest_us, on_verify, a);
 }
 
 void verify_start(struct antientropyd *a)

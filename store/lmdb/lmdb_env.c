@@ -395,6 +395,7 @@ void lmdb_env_close(struct lmdb_env *e)
         return;
     CHECK_MAGIC(e, MAGIC);
     ASSERT(e->writer.txn == NULL && e->watcher == NULL);
+    lmdb_reader_cancel_check(e);
     side_close_cursors(&e->reader);
     if (e->reader.txn != NULL)
         mdb_txn_abort(e->reader.txn);

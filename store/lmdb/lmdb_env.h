@@ -144,6 +144,12 @@ uint64_t lmdb_reader_count(struct lmdb_env *e, enum lmdb_db db);
 /* Is the file sound between the rows of the snapshot (lmdb_tree.h)? -ERR_CORRUPT: it must not be written to;
  * -ERR_AGAIN: somebody is writing. Reads all pages but those of large values. */
 int lmdb_reader_check(struct lmdb_env *e);
+/* The same in steps of about so many pages. It returns 1 if another must follow. Until then, or until it is cancelled, it holds a
+ * snapshot of its own, so the writer reuses no pages. */
+int lmdb_reader_check_step(struct lmdb_env *e, uint64_t pages);
+void lmdb_reader_cancel_check(struct lmdb_env *e);
+/* The transaction number of the snapshot that the reader holds. */
+uint64_t lmdb_reader_snapshot(const struct lmdb_env *e);
 /* Let go of the snapshot. Must happen at least once per turn of the loop. True if there was one. */
 bool lmdb_reader_reset(struct lmdb_env *e);
 

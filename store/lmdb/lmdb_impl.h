@@ -37,6 +37,8 @@ struct lmdb_env {
     uint32_t partition;
     char *unlocked; /* its folder if it is open without its lock file, else NULL; owned */
     struct lmdb_watcher *watcher;
+    MDB_txn *check_txn; /* see lmdb_reader_check_step() */
+    struct lmdb_tree_walk *check_walk;
     uint64_t map_bytes;
     uint64_t prepared;       /* bytes of the file up to which prepare_growth() has been */
     uint64_t preloaded;      /* ... and lmdb_env_preload() */

@@ -297,9 +297,39 @@ uint64_t lmdb_reader_count(struct lmdb_env *e, enum lmdb_db db)
                                                                                      : 0;
 }
 
+uint64_t lmdb_reader_snapshot(const struct lmdb_env *e)
+{
+    ASSERT(e->reading);
+    return mdb_txn_id(e->reader.txn);
+}
+
 int lmdb_reader_check(struct lmdb_env *e)
 {
     int err = reader_begin(e);
 
     return err != 0 ? err : lmdb_tree_check(lmdb_env_fd(e), mdb_txn_id(e->reader.txn));
+}
+
+/* The walk reads the file and not the map, so its transaction may outlast a remapping. */
+int lmdb_reader_check_step(struct lmdb_env *e, uint64_t pages)
+{
+    int rc = 0;
+
+    if (e->check_txn == NULL)
+        rc = mdb_txn_begin(e->env, NULL, MDB_RDONLY, &e->check_txn) != 0
+                 ? -ERR_AGAIN
+                 : lmdb_tree_walk_open(lmdb_env_fd(e), mdb_txn_id(e->check_txn), &e->check_walk);
+    rc = rc != 0 ? rc : lmdb_tree_walk_step(e->check_walk, pages);
+    if (rc != 1)
+        lmdb_reader_cancel_check(e);
+    return rc;
+}
+
+void lmdb_reader_cancel_check(struct lmdb_env *e)
+{
+    if (e->check_txn != NULL)
+        mdb_txn_abort(e->check_txn);
+    lmdb_tree_walk_close(e->check_walk);
+    e->check_txn = NULL;
+    e->check_walk = NULL;
 }

@@ -6,6 +6,7 @@
 #include "store/lmdb/lmdb_tree.h"
 
 #include "base/buf.h"
+#include "base/check.h"
 #include "base/err.h"
 #include "store/fs/file.h"
 #include "store/lmdb/lmdb_entry.h"
@@ -223,23 +224,31 @@ static int check_page(struct check *c, struct todo t)
     return err != 0 ? err : room == c->page_bytes - begin ? 0 : -ERR_CORRUPT;
 }
 
-static int check_tree(struct check *c, const struct tree *t)
+static int begin_tree(struct check *c, const struct tree *t)
 {
-    int err = 0;
-
     c->found = (struct tree){.pad = t->pad, .flags = t->flags, .depth = t->depth, .root = t->root};
     c->count = 0;
     if (t->depth > DEPTH || (t->depth == 0) != (t->root == UINT64_MAX))
         return -ERR_CORRUPT;
-    if (t->depth > 0)
-        err = add(c, t->root, t->depth);
-    while (err == 0 && c->count > 0)
-        err = check_page(c, c->todo[--c->count]);
+    return t->depth > 0 ? add(c, t->root, t->depth) : 0;
+}
+
+static int end_tree(struct check *c, const struct tree *t)
+{
     if (c->skims) { /* it has not counted these */
         c->found.large = t->large;
         c->found.entries = t->entries;
     }
-    return err != 0 ? err : memcmp(&c->found, t, sizeof *t) == 0 ? 0 : -ERR_CORRUPT;
+    return memcmp(&c->found, t, sizeof *t) == 0 ? 0 : -ERR_CORRUPT;
+}
+
+static int check_tree(struct check *c, const struct tree *t)
+{
+    int err = begin_tree(c, t);
+
+    while (err == 0 && c->count > 0)
+        err = check_page(c, c->todo[--c->count]);
+    return err != 0 ? err : end_tree(c, t);
 }
 
 static uint64_t newest_txn(const struct check *c)
@@ -302,16 +311,59 @@ static void end(struct check *c)
     free(c->todo);
 }
 
+struct lmdb_tree_walk {
+    struct check check;
+    uint32_t tree;
+};
+
+int lmdb_tree_walk_open(int fd, uint64_t txn, struct lmdb_tree_walk **out)
+{
+    struct lmdb_tree_walk *w = *out = calloc(1, sizeof *w);
+
+    if (w == NULL)
+        return -ERR_NOMEM;
+    w->check = (struct check){.fd = fd, .free_list = true};
+    int err = begin(&w->check, txn);
+
+    return err != 0 ? err : begin_tree(&w->check, &w->check.trees[0]);
+}
+
+int lmdb_tree_walk_step(struct lmdb_tree_walk *w, uint64_t pages)
+{
+    struct check *c = &w->check;
+    int err = 0;
+
+    ASSERT(w->tree < c->tree_count);
+    for (uint64_t done = 0; err == 0 && done < pages; done++) {
+        uint64_t large = c->found.large;
+
+        if (c->count > 0) {
+            err = check_page(c, c->todo[--c->count]);
+            done += c->found.large - large;
+            continue;
+        }
+        if ((err = end_tree(c, &c->trees[w->tree])) != 0 || ++w->tree == c->tree_count)
+            return err;
+        c->free_list = false;
+        err = begin_tree(c, &c->trees[w->tree]);
+    }
+    return err != 0 ? err : 1;
+}
+
+void lmdb_tree_walk_close(struct lmdb_tree_walk *w)
+{
+    if (w != NULL)
+        end(&w->check);
+    free(w);
+}
+
 int lmdb_tree_check(int fd, uint64_t txn)
 {
-    struct check c = {.fd = fd};
-    int err = begin(&c, txn);
+    struct lmdb_tree_walk *w;
+    int err = lmdb_tree_walk_open(fd, txn, &w);
 
-    for (uint32_t i = 0; err == 0 && i < c.tree_count; i++) {
-        c.free_list = i == 0;
-        err = check_tree(&c, &c.trees[i]);
-    }
-    end(&c);
+    err = err != 0 ? err : lmdb_tree_walk_step(w, UINT64_MAX);
+    lmdb_tree_walk_close(w);
     return err;
 }
 

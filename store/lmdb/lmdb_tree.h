@@ -17,6 +17,12 @@ enum { LMDB_TREE_UNWRITTEN = 1024 }; /* free pages that the end of a sound file 
  * Blocks for reading all pages but those of large values. */
 int lmdb_tree_check(int fd, uint64_t txn);
 
+/* The same in steps of about so many pages. A step returns 1 if another must follow. Close the walk even if opening fails. */
+struct lmdb_tree_walk;
+int lmdb_tree_walk_open(int fd, uint64_t txn, struct lmdb_tree_walk **out);
+int lmdb_tree_walk_step(struct lmdb_tree_walk *w, uint64_t pages);
+void lmdb_tree_walk_close(struct lmdb_tree_walk *w);
+
 /* Return the blocks of free pages to the file system, from *page on, and advance *page. It leaves the `keep_bytes` that
  * LMDB will use next, and the pages freed from transaction `txn` on. Nobody may write meanwhile, or read a snapshot
  * before txn - 1. -ERR_AGAIN: call again; -ERR_IO: also if the file system has no holes; -ERR_CORRUPT, -ERR_NOMEM.

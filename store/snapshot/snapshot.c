@@ -21,7 +21,7 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 
-enum { GIVE_WAY_ROWS = 128, AHEAD_TIMES = 2 };
+enum { GIVE_WAY_ROWS = 128, AHEAD_TIMES = 2, STEP_PAGES = 1024, STEP_ROWS = 16384 };
 
 /* The inodes of an environment's files, 0 where there is none. */
 struct files {
@@ -44,6 +44,15 @@ struct snapshot {
     /* The scans since the last jump. The more they have read, the further they read ahead. */
     struct position scanned_from, scanned_to;
     uint64_t scanned_bytes;
+
+    /* What snapshot_verify() checks after the last leaf. */
+    struct final_check {
+        enum { FINAL_IDLE, FINAL_TREES, FINAL_TABLES } stage;
+        enum lmdb_db table;
+        struct run_key from;
+        uint64_t timed;    /* rows that it has found in the indexes by time */
+        uint64_t snapshot; /* in which it read the first of them */
+    } final;
 };
 
 /* Between these a process that dies has died of this vnode. */
@@ -265,6 +274,7 @@ struct walk {
     uint32_t at;                /* its next row */
     int found;                  /* what take_row() has said of the file's, */
     bool taken;                 /* ... which is behind us */
+    bool is_of_file;            /* the last result of walk_next() */
     struct position pos;
     struct mixed_cursor rows;
 };
@@ -283,7 +293,10 @@ static void end_move(struct walk *w, int err)
         return;
     w->snapshot->scanned_to = w->pos;
     position_next(&w->snapshot->scanned_to);
-    read_further(w->snapshot, POSITION_BYTES + w->rows.value.len);
+    read_further(w->snapshot,
+                 POSITION_BYTES + (lmdb_reader_skips_value(w->snapshot->env, w->rows.value.len)
+                                       ? 0
+                                       : w->rows.value.len));
 }
 
 static void walk_from(struct walk *w, struct snapshot *s, const struct overlay *over,
@@ -316,9 +329,37 @@ static int walk_next(struct walk *w, struct position *pos, struct slice *bucket)
 
     w->taken = w->found == 1 && order >= 0;
     w->at += order <= 0;
+    w->is_of_file = order > 0;
     *pos = order <= 0 ? row->pos : w->pos;
     *bucket = order <= 0 ? row->object : w->rows.value;
     return order <= 0 ? 1 : w->found;
+}
+
+/* The cursor has skipped a large value. Its summary has the same digest, and spares a read from the disk. */
+static int weigh_skipped(struct walk *w, uint64_t now_ms, struct exchange_entry *e)
+{
+    struct snapshot *s = w->snapshot;
+    uint8_t room[SUMMARY_ROW_KEY];
+    struct slice key = summary_row_key(&w->pos, room), row;
+    size_t len;
+    bool is_dead;
+
+    if (mixed_table_get(mixed_table_of(s->env, LMDB_LEAVES), key, &row) == 0 &&
+        summary_row_open(key, row, &s->row, &len) && len == w->rows.value.len) {
+        *e = (struct exchange_entry){.pos = w->pos,
+                                     .digest = object_digest(&s->row.object),
+                                     .time_ms = horizon_time(&s->row.object, now_ms, &is_dead)};
+        e->sum = merkle_leaf_mix(&e->pos, e->digest);
+        e->flags = is_dead ? ENTRY_TOMBSTONE : 0;
+        return 0;
+    }
+    lmdb_reader_skip_values(s->env, 0);
+    read_further(s, w->rows.value.len);
+    int err = w->rows.in_runs ? runs_value(&w->rows.runs, &row)
+                              : lmdb_cursor_value(lmdb_reader_cursor(s->env), &row);
+
+    lmdb_reader_skip_values(s->env, SUMMARY_ROW_ABOVE);
+    return err != 0 ? err : weigh(s, &w->pos, row, now_ms, e);
 }
 
 int snapshot_rows(struct snapshot *s, const struct overlay *over, const struct position *first,
@@ -332,13 +373,17 @@ int snapshot_rows(struct snapshot *s, const struct overlay *over, const struct p
     struct walk w;
 
     begin(s);
+    lmdb_reader_skip_values(s->env, SUMMARY_ROW_ABOVE);
     walk_from(&w, s, over, first, last);
     while (count < max && (rc = walk_next(&w, &pos, &bucket)) == 1) {
-        rc = weigh(s, &pos, bucket, now_ms, &out[count]);
+        rc = w.is_of_file && bucket.len > SUMMARY_ROW_ABOVE
+                 ? weigh_skipped(&w, now_ms, &out[count])
+                 : weigh(s, &pos, bucket, now_ms, &out[count]);
         if (rc < 0)
             break;
         count++;
     }
+    lmdb_reader_skip_values(s->env, 0);
     end(s);
     return rc < 0 ? rc : (int)count;
 }
@@ -502,43 +547,65 @@ static bool summary_matches(struct snapshot *s, const struct position *pos, stru
            slice_equal(row, summary_row_encode(bucket, &s->row, room));
 }
 
-/* Read a whole table, and add its rows to *rows. SNAPSHOT_END, SNAPSHOT_BAD_END or an error. */
-static int scrub_table(struct snapshot *s, enum lmdb_db db, uint64_t *rows)
+/* Read on in the table of the final check, until *rows is a step's worth. Returns SNAPSHOT_SOUND then, and otherwise SNAPSHOT_END,
+ * SNAPSHOT_BAD_END or an error. */
+static int scrub_table(struct snapshot *s, uint64_t *rows)
 {
+    const enum lmdb_db db = s->final.table;
+    const bool is_timed = db == LMDB_EXPIRY || db == LMDB_TOMBS;
     struct mixed_cursor c = {.table = mixed_table_of(s->env, db), .scrubs = true};
     uint64_t time_ms;
-    int err;
+    int err = mixed_table_seek(&c, run_key_slice(&s->final.from));
 
-    for (err = mixed_table_seek(&c, slice_str("")); err == 0; err = mixed_table_next(&c)) {
+    for (; err == 0; err = mixed_table_next(&c)) {
+        /* A damaged key must not lead the next step backwards. */
+        if (*rows >= STEP_ROWS && c.key.len <= RUN_KEY_MAX &&
+            slice_compare(c.key, run_key_slice(&s->final.from)) > 0) {
+            run_key_set(&s->final.from, c.key);
+            return SNAPSHOT_SOUND;
+        }
         if (db == LMDB_HINTS && index_hint_time(c.key, c.value, &time_ms) != 0)
             return SNAPSHOT_BAD_END;
         if (db == LMDB_LEAVES && summary_row_is_key(c.key) &&
             !summary_row_open(c.key, c.value, &s->row, &(size_t){0}))
             return SNAPSHOT_BAD_END;
+        s->final.timed += is_timed;
         if (++*rows % GIVE_WAY_ROWS == 0)
             cpu_give_way();
     }
-    if (err == -ERR_CORRUPT && (db == LMDB_EXPIRY || db == LMDB_TOMBS))
+    if (err == -ERR_CORRUPT && is_timed)
         return SNAPSHOT_BAD_END;
     return err == -ERR_NOTFOUND ? SNAPSHOT_END : err;
 }
 
-/* What lies beside the records, as far as they do not tell. */
+/* One step of the final check: LMDB's trees, and then the tables beside the data. */
 static int verify_end(struct snapshot *s, const struct vnode_meta *meta)
 {
-    uint64_t rows[RUNS_TABLES] = {0};
-    int rc = lmdb_reader_check(s->env) == -ERR_CORRUPT ? -ERR_CORRUPT : SNAPSHOT_END;
+    struct final_check *f = &s->final;
+    uint64_t rows = 0;
 
-    for (enum lmdb_db db = LMDB_EXPIRY; rc == SNAPSHOT_END && db <= LMDB_HINTS; db++)
-        rc = scrub_table(s, db, &rows[db]);
-    if (rc != SNAPSHOT_END)
-        return rc;
-    uint64_t timed = rows[LMDB_EXPIRY] + rows[LMDB_TOMBS];
+    if (f->stage != FINAL_TABLES) {
+        int rc = lmdb_reader_check_step(s->env, STEP_PAGES);
+
+        f->stage = rc == 1 ? FINAL_TREES : FINAL_TABLES;
+        f->table = LMDB_EXPIRY;
+        f->snapshot = lmdb_reader_snapshot(s->env);
+        if (rc == 1 || rc == -ERR_CORRUPT)
+            return rc == 1 ? SNAPSHOT_SOUND : rc;
+    }
+    for (; f->table <= LMDB_HINTS; f->table++, f->from.len = 0) {
+        int rc = scrub_table(s, &rows);
+
+        if (rc != SNAPSHOT_END)
+            return rc;
+    }
     uint64_t counted = mixed_table_count(mixed_table_of(s->env, LMDB_EXPIRY)) +
                        mixed_table_count(mixed_table_of(s->env, LMDB_TOMBS));
 
-    return timed != counted ||
-                   (meta->timed != 0 && meta->timed != VNODE_TIMED_NONE + (uint32_t)timed)
+    /* Rows of different snapshots need not add up. */
+    if (f->timed != counted && f->snapshot == lmdb_reader_snapshot(s->env))
+        return SNAPSHOT_BAD_END;
+    return meta->timed != 0 && meta->timed != VNODE_TIMED_NONE + (uint32_t)counted
                ? SNAPSHOT_BAD_END
                : SNAPSHOT_END;
 }
@@ -609,7 +676,7 @@ static int verify(struct snapshot *s, uint32_t index, uint64_t *rows, uint64_t *
         return rc;
     if (meta.leaf_bits != s->leaf_bits)
         s->commits = 0; /* what was read of the leaves before is of another shape */
-    if (index >> meta.leaf_bits != 0)
+    if (index >> meta.leaf_bits != 0 || snapshot_is_in_final_check(s))
         return verify_end(s, &meta);
     unsigned leaf_bits = s->leaf_bits;
 
@@ -634,8 +701,17 @@ int snapshot_verify(struct snapshot *s, uint32_t index, uint64_t *rows, uint64_t
     residency_read_ahead(LIMIT_COLD_MISSES);
     int rc = verify(s, index, rows, bytes, bad);
 
+    if (rc != SNAPSHOT_SOUND) {
+        lmdb_reader_cancel_check(s->env);
+        s->final = (struct final_check){0};
+    }
     end(s);
     return rc;
+}
+
+bool snapshot_is_in_final_check(const struct snapshot *s)
+{
+    return s->final.stage != FINAL_IDLE;
 }
 
 int snapshot_verify_pages(struct snapshot *s, uint8_t cursor[PAGE_KEY], uint64_t *bytes)

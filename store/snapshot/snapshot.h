@@ -49,10 +49,14 @@ enum snapshot_finding {
 };
 
 /* Read all rows of leaf `index`, verify their checksums, look them up in the indexes by time, and compare their
- * sum with the leaf. *rows and *bytes are what was read. Returns enum snapshot_finding or an error. Behind the last
- * leaf it reads the whole file once more, all but large values. */
+ * sum with the leaf. *rows and *bytes are what was read. Returns enum snapshot_finding or an error. After the last
+ * leaf comes the final check, which reads the whole file once more, all but large values. Each call takes one step of it, and all
+ * but the last return SNAPSHOT_SOUND. */
 int snapshot_verify(struct snapshot *s, uint32_t index, uint64_t *rows, uint64_t *bytes,
                     struct position *bad);
+
+/* If so, call snapshot_verify() again soon: the check may keep the worker from reusing pages. */
+bool snapshot_is_in_final_check(const struct snapshot *s);
 
 /* Verify some collection pages, and advance `cursor`, which is all zero at first. *bytes is what was read. Returns SNAPSHOT_SOUND,
  * SNAPSHOT_END, -ERR_CORRUPT or another error. */

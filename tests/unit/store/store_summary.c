@@ -249,6 +249,52 @@ static void a_split_takes_steps_between_writes_and_reads_no_large_value(void **s
     assert_int_equal(scan_keys().summaries, FEW);
 }
 
+static void a_comparison_reads_no_large_value(void **state)
+{
+    static struct exchange_entry entries[KEYS];
+    const struct position first = {{0}}, last = position_from_high(UINT64_MAX, 0xff);
+    struct snapshot *s;
+
+    (void)state;
+    fill(PROTOCOL_SUMMARIES, LARGE);
+    uint64_t root = vnode()->root;
+
+    close_without_journal();
+    damage(slice_str("987654321"));
+    assert_int_equal(snapshot_open(&s, dir, P, KIT_Q), 0);
+    assert_int_equal(snapshot_rows(s, NULL, &first, &last, KEYS, 0, entries), KEYS);
+    for (unsigned i = 0; i < KEYS; i++)
+        root -= entries[i].sum;
+    assert_int_equal(root, 0);
+    snapshot_close(s);
+}
+
+/* Comparisons run between them, here on rows without summaries. */
+static void the_final_check_of_a_large_file_takes_steps(void **state)
+{
+    const struct position first = {{0}}, last = position_from_high(UINT64_MAX, 0xff);
+    struct exchange_entry entries[FEW];
+    struct snapshot *s;
+    struct position bad;
+    uint64_t rows, bytes;
+    int rc, steps = 0;
+
+    (void)state;
+    open_store(PROTOCOL_SUMMARIES - 1);
+    write_keys(0, KEYS, LARGE);
+    settle();
+    close_without_journal();
+    assert_int_equal(snapshot_open(&s, dir, P, KIT_Q), 0);
+    for (; (rc = snapshot_verify(s, 1 << MERKLE_LEAF_BITS_FIRST, &rows, &bytes, &bad)) ==
+           SNAPSHOT_SOUND;
+         steps++)
+        assert_int_equal(snapshot_rows(s, NULL, &first, &last, FEW, 0, entries), FEW);
+    assert_int_equal(rc, SNAPSHOT_END);
+    assert_true(steps >= 3);
+    assert_false(snapshot_is_in_final_check(s));
+    snapshot_close(s);
+}
+
 static void summaries_survive_a_split_of_the_leaves(void **state)
 {
     char text[KIT_KEY];
@@ -336,6 +382,9 @@ int main(void)
                                         set_up, tear_down),
         cmocka_unit_test_setup_teardown(a_split_takes_steps_between_writes_and_reads_no_large_value,
                                         set_up, tear_down),
+        cmocka_unit_test_setup_teardown(a_comparison_reads_no_large_value, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(the_final_check_of_a_large_file_takes_steps, set_up,
+                                        tear_down),
         cmocka_unit_test_setup_teardown(summaries_survive_a_split_of_the_leaves, set_up, tear_down),
         cmocka_unit_test_setup_teardown(scans_and_lookups_follow_random_changes, set_up, tear_down),
         cmocka_unit_test_setup_teardown(a_damaged_summary_is_not_used_and_costs_no_row, set_up,
