@@ -97,6 +97,13 @@ struct antientropyd {
         bool is_running, is_recheck;
         uint32_t partition, leaf;
     } final_check;
+    struct saved_place {
+        struct aside writer;
+        uint64_t unsaved_bytes;      /* read since the last save */
+        uint64_t pass;               /* verify_passes at that time */
+        uint8_t bytes[8 + PAGE_KEY]; /* partition(4) leaf(4) page; little-endian */
+        size_t len;                  /* 0: there is no file */
+    } verify_saved;
 
     /* change.c */
     struct repair_copied copied;

@@ -248,7 +248,7 @@ int main(int argc, char **argv)
     a->loop = loop_new();
     if (a->loop == NULL)
         give_up("start", -ERR_NOMEM, "cannot create the event loop");
-    if (aside_open(&a->toucher, a->loop) != 0)
+    if (aside_open(&a->toucher, a->loop) != 0 || aside_open(&a->verify_saved.writer, a->loop) != 0)
         give_up("start", -ERR_LIMIT, "cannot create an eventfd");
     a->started_us = clock_mono_us();
     rand_seed(&a->rand, rand_id());
@@ -266,6 +266,7 @@ int main(int argc, char **argv)
     loop_run(a->loop);
     monitor_stop(&monitor);
     aside_close(&a->toucher);
+    aside_close(&a->verify_saved.writer);
     repair_seg_close(&a->repair);
     return 0;
 }

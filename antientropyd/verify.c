@@ -1,5 +1,5 @@
 /* Verification: every record of every vnode of this node is read and checked, and the leaves of its tree
- * made anew and compared; once soon after the start, then within limits.verify_interval. What is
+ * made anew and compared; a pass begins or resumes soon after the start, and then one runs per limits.verify_interval. What is
  * damaged is reported to the worker that owns the vnode, which drops it and takes a new id; exchanges
  * mend it. Indexes by time the worker makes anew by itself. It is read again until it is sound: a worker may
  * die before it has heard of it, or got to it. Runs in antientropyd. */
@@ -9,6 +9,8 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/number.h"
+#include "base/varint.h"
+#include "store/fs/scrub_file.h"
 #include "store/fs/suspect.h"
 #include "store/row/merkle_leaf.h"
 
@@ -219,17 +221,64 @@ static bool is_filling(const struct antientropyd *a)
     return false;
 }
 
-static uint64_t pause_us(const struct antientropyd *a)
+/* After a step of so many bytes: their share of the interval. The end of each vnode counts as a full step. */
+static uint64_t pause_us(const struct antientropyd *a, uint64_t bytes)
 {
-    /* One vnode's share of the interval, over the steps that it has taken at the last count. */
-    uint64_t steps = counter_get(a->counters, CTR_verify_bytes) /
-                         (counter_get(a->counters, CTR_verify_passes) + 1) / STEP_BYTES +
-                     a->vnodes.partitions;
-    uint64_t us = a->conf.limits.verify_interval_ms * 1000ull / steps;
+    uint64_t all_bytes = antientropyd_sum_workers(a, CTR_store_whole_bytes) +
+                         (uint64_t)a->vnodes.partitions * STEP_BYTES;
+    uint64_t us = a->conf.limits.verify_interval_ms * 1000ull / (all_bytes / max_u64(bytes, 1) + 1);
 
-    if (!a->verified_once)
-        return a->cpu_short || a->moving || is_filling(a) ? STEP_SHORT_US : STEP_US;
-    return us < STEP_US ? STEP_US : us > STEPS_MAX_US ? STEPS_MAX_US : us;
+    if (a->verified_once)
+        return clamp_u64(us, STEP_US, STEPS_MAX_US);
+    return a->cpu_short || a->moving || is_filling(a) ? clamp_u64(us, STEP_US, STEP_SHORT_US)
+                                                      : STEP_US;
+}
+
+static int write_place(void *arg)
+{
+    const struct antientropyd *a = arg;
+
+    scrub_file_save(a->conf.node.data_dir, slice_of(a->verify_saved.bytes, a->verify_saved.len));
+    return 0;
+}
+
+static void on_place_written(void *arg, int rc)
+{
+    (void)arg;
+    (void)rc;
+}
+
+static void save_place(struct antientropyd *a, uint64_t bytes)
+{
+    struct saved_place *saved = &a->verify_saved;
+    uint64_t pass = counter_get(a->counters, CTR_verify_passes);
+    bool has_ended = pass != saved->pass;
+
+    saved->unsaved_bytes += bytes;
+    if (saved->writer.busy || (!has_ended && saved->unsaved_bytes < SCRUB_FILE_EVERY_BYTES))
+        return;
+    saved->unsaved_bytes = 0;
+    saved->pass = pass;
+    if (has_ended ? saved->len == 0 : ring_protocol(&a->view) < PROTOCOL_STEPWISE_LEAVES)
+        return;
+    saved->len = has_ended ? 0 : sizeof saved->bytes;
+    memcpy(store_le32(store_le32(saved->bytes, a->verify_partition), a->verify_leaf),
+           a->vnodes.info[a->verify_partition].verify_page, PAGE_KEY);
+    aside_run(&saved->writer, write_place, on_place_written, a);
+}
+
+/* If the leaves have split since, the number names an earlier position. */
+static void load_place(struct antientropyd *a)
+{
+    struct saved_place *saved = &a->verify_saved;
+
+    saved->len = scrub_file_load(a->conf.node.data_dir, saved->bytes, sizeof saved->bytes);
+    if (saved->len != sizeof saved->bytes || load_le32(saved->bytes) >= a->vnodes.partitions)
+        return;
+    a->verify_partition = load_le32(saved->bytes);
+    a->verify_leaf = load_le32(saved->bytes + 4);
+    memcpy(a->vnodes.info[a->verify_partition].verify_page, saved->bytes + 8, PAGE_KEY);
+    log_info("the scrub resumes in partition %" PRIu32, a->verify_partition);
 }
 
 static void on_verify(void *arg)
@@ -248,9 +297,11 @@ static void on_verify(void *arg)
     while (a->view.epoch != 0 && !final->is_running && bytes < STEP_BYTES &&
            clock_mono_us() - begin < STEP_CPU_US && a->verify_partition == partition)
         bytes += step(a);
+    save_place(a, bytes);
+    bytes += a->verify_partition != partition ? STEP_BYTES : 0;
     uint64_t now = clock_mono_us();
     /* The final check holds a snapshot, so it rests no longer than it works. */
-    uint64_t rest_us = final->is_running ? min_u64(now - begin, STEP_SHORT_US) : pause_us(a);
+    uint64_t rest_us = final->is_running ? min_u64(now - begin, STEP_SHORT_US) : pause_us(a, bytes);
 
     loop_arm(a->loop, &a->verify, now + rest_us, on_verify, a);
 }
@@ -258,5 +309,6 @@ static void on_verify(void *arg)
 void verify_start(struct antientropyd *a)
 {
     hear_suspects(a);
+    load_place(a);
     loop_arm(a->loop, &a->verify, loop_now_us(a->loop) + FIRST_US, on_verify, a);
 }

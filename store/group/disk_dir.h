@@ -10,6 +10,7 @@
  *   staged           where the snapshot in another rows-<id>/ resumes (disk_stage.c)
  *   renew, failed    empty; either gives the replica a new voter id
  *   former-vote      the vote before a copy was detected (disk_former_vote.h)
+ *   scrub            the next key of an unfinished scrub (store/fs/scrub_file.h)
  *   suspect          empty; the process crashed while it used the rows (store/fs/suspect.h) */
 #ifndef CLOCKWISE_STORE_GROUP_DISK_DIR_H
 #define CLOCKWISE_STORE_GROUP_DISK_DIR_H

@@ -29,7 +29,6 @@ enum {
     SOON_US = 2000000,
     IDLE_US = 1000000,
     RESTING_US = 10000000, /* after so long without writes it gives spare segments back */
-    FIRST_SCRUB_US = 60000000,
     SHRINKING_PERCENT =
         25 /* the threshold of compaction after a split, which frees half a file at most */
 };
@@ -500,30 +499,6 @@ static void advance_retired(struct disk_replica *r)
     }
 }
 
-static uint64_t advance_scrub(struct disk_replica *r, uint64_t now_us)
-{
-    const struct group_store_conf *conf = &r->store->conf;
-    struct disk_read *read = &r->scrub.read;
-
-    ASSERT(conf->scrub_rate > 0 && (r->scrub.started || !read->pending));
-    if (r->scrub.started && !read->pending) {
-        r->scrub.started = false;
-        r->store->stats.scrubbed_rows += read->scan.rows;
-        r->scrub.at_us = now_us + read->scan.bytes * 1000000 / disk_share(r, conf->scrub_rate, 1);
-        if (read->scan.ended || read->status != 0) {
-            r->scrub.at_us += conf->scrub_pause_ms * UINT64_C(1000);
-            read->scan = (struct disk_scan){0};
-        }
-    }
-    if (r->scrub.started || r->damaged || r->rows->tree.env == NULL || r->rows->job.busy)
-        return DISK_NEVER;
-    if (now_us < r->scrub.at_us)
-        return r->scrub.at_us;
-    r->scrub.started = true;
-    disk_rows_read(r->rows, read);
-    return DISK_NEVER;
-}
-
 static void advance_merge(struct disk_replica *r)
 {
     if (r->rows->has_costly && !r->rows->job.busy && r->rows->error == 0)
@@ -736,7 +711,7 @@ void disk_replica_advance(struct disk_replica *r)
     due_us = disk_min(due_us, disk_log_advance(&r->log, now_us, &r->space, is_resting(r, now_us)));
     /* Snapshots and the scrub are throttled, so they go first and leave the rest to a flush. */
     due_us = disk_min(due_us, disk_snapshot_advance(r, now_us));
-    due_us = disk_min(due_us, advance_scrub(r, now_us));
+    due_us = disk_min(due_us, disk_scrub_advance(r, now_us));
     advance_merge(r);
     due_us = disk_min(due_us, advance_punch(r, now_us));
     due_us = disk_min(due_us, advance_compaction(r, now_us));
@@ -799,13 +774,13 @@ bool disk_replica_busy(const struct disk_replica *r)
         if (rows->job.busy)
             return true;
     return disk_log_busy(&r->log) || r->rows->job.busy || r->probe.job.busy ||
-           r->stage_jobs.save.busy || (r->stage.rows != NULL && r->stage.rows->job.busy);
+           r->scrub.file_job.busy || r->stage_jobs.save.busy ||
+           (r->stage.rows != NULL && r->stage.rows->job.busy);
 }
 
 void disk_replica_start(struct disk_replica *r)
 {
     const struct disk_state *state = &r->log.state;
-    uint64_t now_us = clock_mono_us();
 
     ASSERT(is_open(r) && r->rows != NULL);
     ASSERT(r->log.synced == r->log.end && !disk_log_busy(&r->log));
@@ -846,8 +821,7 @@ void disk_replica_start(struct disk_replica *r)
     r->retention = (struct raft_retention){UINT64_MAX, UINT64_MAX};
     r->probe.job.group = r->group;
     r->due_us = DISK_NEVER;
-    r->scrub.at_us =
-        now_us + disk_min(FIRST_SCRUB_US, r->store->conf.scrub_pause_ms * UINT64_C(1000));
+    disk_scrub_start(r);
     r->store->stats.damaged += r->damaged;
     r->store->stats.new_voter_ids += r->renewed;
 }

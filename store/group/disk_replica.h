@@ -13,6 +13,7 @@
 #include "core/linearizable/group/group_table.h"
 #include "store/group/disk_log.h"
 #include "store/group/disk_rows.h"
+#include "store/group/disk_scrub.h"
 #include "store/group/disk_shared.h"
 
 /* Opening and closing belong to a background thread. The loop uses only the fields up to `job` then. */
@@ -113,11 +114,7 @@ struct disk_replica {
         bool syncs_control;
     } probe;
 
-    struct {
-        struct disk_read read;
-        bool started;
-        uint64_t at_us;
-    } scrub;
+    struct disk_scrub scrub;
 
     struct disk_sender *senders[LIMIT_RAFT_MEMBERS];
     size_t next_sender;    /* is the first to read */
@@ -151,6 +148,7 @@ struct group_store {
     struct compaction_conf compaction;
     bool allows_runs, allows_packing;
     bool vnodes_full; /* see group_store_set_vnodes_full() */
+    bool allows_scrub_file;
     uint8_t shard_bits[LIMIT_DATABASES];
     uint32_t replica_count; /* see group_store_replicas() */
     uint32_t opening;       /* replicas */

@@ -290,6 +290,11 @@ void group_store_set_most_replicas(struct group_store *s, uint64_t most)
     s->most_replicas = most;
 }
 
+void group_store_allow_scrub_file(struct group_store *s, bool allowed)
+{
+    s->allows_scrub_file = allowed;
+}
+
 void group_store_allow_runs(struct group_store *s, bool allowed)
 {
     s->allows_runs = allowed;

@@ -25,7 +25,7 @@ struct group_store_conf {
     uint64_t segment_bytes;   /* the size to which log segments grow */
     uint64_t keep_log_bytes;  /* the most flushed log that is kept for a follower that lags */
     uint64_t snapshot_rate;   /* bytes per second, for all snapshots that it sends */
-    uint64_t scrub_rate;      /* bytes per second */
+    uint64_t scrub_rate;      /* bytes per second, at least */
     uint32_t scrub_pause_ms;  /* between two passes over a replica's rows */
     uint64_t btree_bytes;     /* a replica with more rows converts them to sorted runs */
     uint64_t replay_bytes;    /* so much unflushed log of all replicas starts flushes */
@@ -93,6 +93,9 @@ void group_store_set_most_replicas(struct group_store *s, uint64_t most);
 
 /* Do all members speak PROTOCOL_SORTED_RUNS? Until then no file gets its first run. */
 void group_store_allow_runs(struct group_store *s, bool allowed);
+
+/* Likewise for PROTOCOL_STEPWISE_LEAVES. */
+void group_store_allow_scrub_file(struct group_store *s, bool allowed);
 
 /* Likewise for PROTOCOL_PACKED_VALUES. */
 void group_store_allow_packing(struct group_store *s, bool allowed);

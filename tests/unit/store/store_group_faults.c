@@ -433,6 +433,37 @@ static void the_scrub_finds_damage_that_no_read_meets(void **state)
         rig_wait(a);
 }
 
+static void the_scrub_goes_on_after_a_restart(void **state)
+{
+    enum { ROWS = 600 };
+    static const uint8_t zeros[32 << 10]; /* a scrub saves its place after 512 of these */
+    struct fixture *f = *state;
+    struct rig *a = &f->a;
+    char key[16];
+
+    a->conf.memory_bytes = 8 << 20;
+    a->conf.segment_bytes = 1 << 20;
+    start(a);
+    for (unsigned i = 0; i < ROWS; i++) {
+        snprintf(key, sizeof key, "large%u", i);
+        add_effect(a, key, &(struct slice){zeros, sizeof zeros});
+        commit_effects(a);
+    }
+    rig_flush(a);
+    rig_close(a);
+    a->conf.scrub_pause_ms = 1;
+    a->conf.scrub_rate = 1 << 30;
+    rig_open(a);
+    group_store_allow_scrub_file(a->store, true);
+    for (rig_turn(a); count_files(f->dir_a, "groups/1/scrub") == 0;)
+        rig_wait(a);
+    rig_close(a);
+    rig_open(a);
+    for (rig_turn(a); count_files(f->dir_a, "groups/1/scrub") == 1;)
+        rig_wait(a);
+    assert_in_range(stats_of(a).scrubbed_rows, 1, ROWS / 2);
+}
+
 static void missing_or_older_rows_are_damaged(void **state)
 {
     struct rig *a = &((struct fixture *)*state)->a;
@@ -733,6 +764,7 @@ int main(void)
         TEST_BOTH_LAYOUTS(an_interrupted_flush_has_stored_complete_but_not_applied),
         TEST_BOTH_LAYOUTS(a_damaged_key_is_not_absent_and_a_snapshot_repairs_it),
         TEST_BOTH_LAYOUTS(the_scrub_finds_damage_that_no_read_meets),
+        TEST_BOTH_LAYOUTS(the_scrub_goes_on_after_a_restart),
         TEST_BOTH_LAYOUTS(missing_or_older_rows_are_damaged),
         TEST(damaged_rows_are_rebuilt_from_a_whole_log),
         TEST_BOTH_LAYOUTS(damaged_page_headers_give_no_wrong_answer_and_no_crash_loop),
