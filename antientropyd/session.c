@@ -342,7 +342,7 @@ static void settle(struct session *s)
         publish_state(s, REPAIR_ROW_IDLE); /* another time */
     }
     tell(s, &stats, agreed);
-    uint64_t bytes = s->peer == NULL ? 0 : peer_bytes(s->peer) - s->bytes_before;
+    uint64_t bytes = s->peer == NULL ? s->bytes : peer_bytes(s->peer) - s->bytes_before;
 
     if (!s->remote)
         change_received(a, s->partition, stats.news_here, bytes);

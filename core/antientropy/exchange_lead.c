@@ -244,6 +244,24 @@ static bool is_sparse(const struct exchange *x, uint16_t empty_here, uint16_t em
             __builtin_popcount(empty_there & ~empty_here) >= EXCHANGE_SPARSE);
 }
 
+/* A sparse node moves as one range, in both directions. But an interrupted fill leaves empty children too, beside full ones that
+ * must not move again. Equal children show that. Writes can make them all differ, so the node must also be small here. */
+static bool moves_as_range(struct exchange *x, uint32_t asked, uint16_t differ,
+                           uint16_t empty_there)
+{
+    uint16_t empty_here = x->asked_empty[asked];
+    /* A node with a child that is empty on both sides is too small to be worth a long round trip. */
+    uint16_t unequal = exchange_is_wide(x) ? differ : differ | empty_here;
+
+    if (unequal != UINT16_MAX || !is_sparse(x, empty_here & differ, empty_there))
+        return false;
+    /* The rows here say nothing of a far peer's, and asking takes long. A fill ascends, so it leaves only the last children empty. */
+    if (exchange_is_wide(x) && !is_being_filled(x->mine.flags) &&
+        (empty_there | (empty_there - 1)) != UINT16_MAX)
+        return true;
+    return exchange_rows(x, &x->asked[asked], EXCHANGE_CHUNK, x->chunk) < EXCHANGE_CHUNK;
+}
+
 static int take_compared(struct exchange *x, const struct repair_COMPARED *m)
 {
     if (m->differ.len != 4 * (size_t)x->asked_count)
@@ -255,9 +273,9 @@ static int take_compared(struct exchange *x, const struct repair_COMPARED *m)
 
         if ((empty & ~differ) != 0)
             return -ERR_FORMAT;
-        /* A node with an equal child is too small to be worth a long round trip. */
-        if (is_sparse(x, x->asked_empty[i] & differ, empty) &&
-            (!exchange_is_wide(x) || differ == UINT16_MAX)) {
+        if (moves_as_range(x, i, differ, empty)) {
+            if (x->state == XSTATE_OVER)
+                return 0;
             x->asked[i].sparse = true;
             push_node(x, x->asked[i]);
             continue;

@@ -194,6 +194,30 @@ static void a_replica_with_a_few_rows_everywhere_is_filled_without_lists(void **
         }
 }
 
+/* With writes, no large node of the tree is equal, although the replica has nearly all its rows. */
+static void an_interrupted_fill_goes_on_where_it_was(void **state)
+{
+    (void)state;
+    for (int variant = 0; variant < 16; variant++) {
+        const int filled = variant & 1;
+        const uint32_t rows = variant & 2 ? 20000 : 200, copied = rows / 10 * 7;
+        struct kit *kit = new_kit(1, 2, 1, rows);
+        struct exchange_stats stats;
+
+        kit->window = variant & 4 ? EXCHANGE_WIDE_BATCH : 0;
+        kit->side[filled].flags &= ~(uint32_t)EXCHANGE_WHOLE;
+        for (uint32_t r = copied; r < rows; r++)
+            kit_set(kit, filled, r, 0);
+        for (uint32_t r = 0; variant & 8 && r < copied; r += 200)
+            kit_set(kit, 1 - filled, r, 2);
+        assert_int_equal(kit_run(kit), EXCHANGE_AGREEMENT);
+        assert_true(kit_equal(kit));
+        exchange_stats(kit->side[0].x, &stats);
+        assert_in_range(stats.pushed + stats.pulled, rows - copied, rows - copied + rows / 20);
+        end(kit);
+    }
+}
+
 static void writes_in_flight_are_no_differences(void **state)
 {
     struct kit *kit = new_kit(1, 2, 1, 4000);
@@ -807,6 +831,7 @@ int main(void)
         cmocka_unit_test(a_superseded_version_does_not_travel),
         cmocka_unit_test(an_empty_replica_is_filled_without_lists),
         cmocka_unit_test(a_replica_with_a_few_rows_everywhere_is_filled_without_lists),
+        cmocka_unit_test(an_interrupted_fill_goes_on_where_it_was),
         cmocka_unit_test(writes_in_flight_are_no_differences),
         cmocka_unit_test(what_is_older_than_the_horizon_of_who_lacks_it_is_dropped),
         cmocka_unit_test(nothing_is_dead_where_clocks_are_not_right),
