@@ -68,6 +68,7 @@ struct antientropyd {
     bool moving;           /* at leisure, when last looked at */
     bool pace_quiet;       /* there were hardly any clients, likewise */
     uint32_t pace_looks;   /* since it began to move */
+    uint32_t moving_looks; /* likewise, but with the times without clients */
     uint64_t pace_bytes;   /* that had been exchanged */
     uint64_t served;       /* requests of coordinators on other nodes, likewise */
     uint64_t peers_budget; /* while these are many, and clients few */
@@ -217,6 +218,8 @@ void progress_tick(struct antientropyd *a);
 
 /* pace.c: the budget, less while clients have to wait. Every 100 ms. */
 void pace_tick(struct antientropyd *a);
+/* Is a ring change under client load still in its slow start? */
+bool pace_is_gentle(const struct antientropyd *a);
 
 /* pages.c: every second; and what the pages leave of repair_bandwidth. */
 void pages_tick(struct antientropyd *a);

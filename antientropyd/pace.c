@@ -3,19 +3,22 @@
 #include "antientropyd/antientropyd.h"
 
 #include "base/cpu.h"
+#include "base/number.h"
 
 /* LEAST: bytes a second that are left in any case, for who lacks its data is not to wait for long. LEISURE: the same
- * for a ring change where nothing lacks a replica. */
-#define GROWTH        16u /* as PACE_GROWTH: nearly twice as much in a second */
-#define ASKED         50u /* requests of coordinators since the last look: they are many */
-#define COMPETES      10  /* looks, until it is tried again without competing */
-#define LEAST         (20u << 20)
-#define LEISURE       (1u << 20)
-#define LEISURE_LOOKS 10u
-#define PERCENT       125u        /* as PACE_PERCENT */
-#define WORK          (32u << 10) /* bytes since the last look */
-#define HURRY_PERCENT 20u         /* of the time, workers wait: the idle class would not get on */
-#define FELT_PERCENT  5u          /* likewise: it shows in the 99th percentile of their answers */
+ * at the start of a ring change where nothing lacks a replica. */
+#define GROWTH         16u /* as PACE_GROWTH: nearly twice as much in a second */
+#define ASKED          50u /* requests of coordinators since the last look: they are many */
+#define COMPETES       10  /* looks, until it is tried again without competing */
+#define LEAST          (20u << 20)
+#define LEISURE        (1u << 20)
+#define LEISURE_LOOKS  10u
+#define DOUBLING_LOOKS 150u        /* after which that floor doubles, */
+#define DOUBLINGS      20u         /* at most so often */
+#define PERCENT        125u        /* as PACE_PERCENT */
+#define WORK           (32u << 10) /* bytes since the last look */
+#define HURRY_PERCENT  20u         /* of the time, workers wait: the idle class would not get on */
+#define FELT_PERCENT   5u          /* likewise: it shows in the 99th percentile of their answers */
 
 /* Replicas that are equal find that out all the time, with hardly a byte: that is rest. */
 static bool is_working(struct antientropyd *a)
@@ -73,6 +76,18 @@ static bool moves_at_leisure(const struct antientropyd *a)
     return false;
 }
 
+/* Clients hardly notice a small change. A large one must end whatever they do, so its floor rises. */
+static uint64_t floor_of_change(const struct antientropyd *a)
+{
+    return min_u64((uint64_t)LEISURE << min_u64(a->moving_looks / DOUBLING_LOOKS, DOUBLINGS),
+                   max_u64(LEAST, a->conf.limits.repair_bandwidth_bytes / 2));
+}
+
+bool pace_is_gentle(const struct antientropyd *a)
+{
+    return a->moving && !a->pace.quiet && floor_of_change(a) < LEAST;
+}
+
 /* A change at leisure begins with the least and grows by the second: a tenth of one has too few requests to tell
  * by how much they slow down. */
 static bool is_early(struct antientropyd *a, bool moving)
@@ -82,7 +97,7 @@ static bool is_early(struct antientropyd *a, bool moving)
     a->moving = moving;
     a->pace_quiet = a->pace.quiet;
     if (begins) {
-        a->pace.budget = LEISURE;
+        a->pace.budget = min_u64(floor_of_change(a), a->conf.limits.repair_bandwidth_bytes);
         a->pace_looks = 0;
         peers_budget(a->peers, a->pace.budget);
     }
@@ -126,6 +141,7 @@ void pace_tick(struct antientropyd *a)
     static struct hist recent;
     bool moving = moves_at_leisure(a);
 
+    a->moving_looks = moving ? a->moving_looks + 1 : 0;
     share_cpu(a, moving);
     if (is_early(a, moving))
         return;
@@ -133,7 +149,7 @@ void pace_tick(struct antientropyd *a)
     for (uint32_t i = 0; i < a->conf.node.workers; i++)
         if (segment_mapped(&a->workers[i].segment))
             pace_recent(&a->before[i], a->workers[i].body, &recent);
-    const struct pace_rule rule = {.least = moving ? LEISURE : LEAST,
+    const struct pace_rule rule = {.least = moving ? floor_of_change(a) : LEAST,
                                    .most = a->conf.limits.repair_bandwidth_bytes,
                                    .percent = PERCENT,
                                    .growth = moving ? PACE_GROWTH : GROWTH};

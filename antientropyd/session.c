@@ -166,7 +166,7 @@ static uint32_t concurrency(const struct antientropyd *a, bool remote)
     if (remote)
         return datacenters_concurrency(a);
     /* Before each comparison buffers are copied or written back. A ring change at leisure spares clients more than one. */
-    return a->moving && !a->pace.quiet ? 1 : a->conf.limits.repair_concurrency;
+    return pace_is_gentle(a) ? 1 : a->conf.limits.repair_concurrency;
 }
 
 static struct session *take_slot(struct antientropyd *a, bool ours, bool remote)

@@ -28,11 +28,12 @@
 #include <unistd.h>
 
 enum {
-    PORTION = 32 << 10,   /* bytes of objects that are merged in one go */
-    CALLERS = 4,          /* connections; one is normal, an old one may linger */
-    WAITING = 256,        /* answers of one connection that wait for the disk */
-    OUT_MAX = 8 << 20,    /* bytes of answers beyond which nothing more is taken */
-    PRESSURE_US = 10000u, /* until looking again whether clients are slowed down */
+    PORTION = 32 << 10,     /* bytes of objects that are merged in one go */
+    CALLERS = 4,            /* connections; one is normal, an old one may linger */
+    WAITING = 256,          /* answers of one connection that wait for the disk */
+    OUT_MAX = 8 << 20,      /* bytes of answers beyond which nothing more is taken */
+    PRESSURE_US = 10000u,   /* until looking again whether clients are slowed down */
+    PRESSURE_PERCENT = 105, /* of the write buffers, from which repair stops; merges fail at 110 */
 };
 
 /* An answer that waits: so many bytes of `held`, until lsn is durable. */
@@ -56,6 +57,7 @@ struct caller {
     struct frame_reader in;
     struct buf held, out;
     struct merging merging;
+    bool has_yielded;                /* for PRESSURE_US since its last step */
     bool cold;                       /* its message waits for the disk */
     struct slice unanswered;         /* that message, unless it is a MERGE; it borrows likewise */
     uint32_t done;                   /* see coord_repair() */
@@ -446,6 +448,21 @@ static bool is_busy(const struct caller *c)
     return c->cold || c->merging.rest.request != 0;
 }
 
+/* Clients go first. But they can keep the buffers full for ever, so repair still takes one step after each wait. */
+static bool yields_to_clients(struct caller *c)
+{
+    const struct store *store = c->host->w->store;
+    bool yields = store_pressure(store);
+    struct store_stats stats;
+
+    if (yields && c->has_yielded) {
+        store_stats(store, &stats);
+        yields = stats.buffer_bytes > stats.buffer_limit / 100 * PRESSURE_PERCENT;
+    }
+    c->has_yielded = yields;
+    return yields;
+}
+
 /* Take one message, or a portion of one, so that clients have their turn between two; if there may be more,
  * come back after as much time again: a worker that does not sleep keeps others from this CPU, among them
  * those of other nodes that clients wait for. false: the caller is gone. */
@@ -456,7 +473,7 @@ static bool take(struct caller *c)
     uint64_t began = clock_mono_us();
     int rc;
 
-    if (is_full(c) || store_pressure(w->store)) {
+    if (is_full(c) || yields_to_clients(c)) {
         loop_arm(w->loop, &c->again, began + PRESSURE_US, on_again, c);
         return true;
     }

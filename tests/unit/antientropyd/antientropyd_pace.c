@@ -105,6 +105,17 @@ static void a_ring_change_at_leisure_begins_slowly(void **state)
     assert_int_equal(budget, MIB);
 }
 
+static void a_long_ring_change_gets_half_the_bandwidth_however_slow_clients_are(void **state)
+{
+    a_ring_change_at_leisure_begins_slowly(state);
+    assert_true(pace_is_gentle(&a));
+    pass(900, SLOW_US, MIB);
+    assert_int_equal(budget, 32 * MIB);
+    assert_false(pace_is_gentle(&a));
+    a.index.other[0].count = 0;
+    a_ring_change_at_leisure_begins_slowly(state);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -114,6 +125,8 @@ int main(void)
                                         kit_end),
         cmocka_unit_test_setup_teardown(comparisons_of_equal_replicas_are_rest, begin, kit_end),
         cmocka_unit_test_setup_teardown(a_ring_change_at_leisure_begins_slowly, begin, kit_end),
+        cmocka_unit_test_setup_teardown(
+            a_long_ring_change_gets_half_the_bandwidth_however_slow_clients_are, begin, kit_end),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
