@@ -153,6 +153,9 @@ static bool begins_here(const struct antientropyd *a, uint32_t p, const struct v
 
     if (v->surplus || v->standing != STANDING_WHOLE || a->index.other[p].count > 0)
         return true;
+    /* Only a session shows which replicas a restart has left incomplete, and the peer's may be an interval away. */
+    if (v->agreed.vnode == 0 && antientropyd_sum_workers(a, CTR_store_not_whole) > 0)
+        return true;
     if (lower == ((p & 1) == 0) || passes_on(a, p, &peer->id))
         return true;
     return up_ms > patience && agreed + patience < now;
