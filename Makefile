@@ -149,6 +149,7 @@ help:
 	@echo 'make sim           run the simulator over SEEDS=A-B (default $(SEEDS))'
 	@echo 'make crash         test the storage engine against STATES=N power cuts (default $(STATES))'
 	@echo 'make soak          inject random faults into one data centre, then two, each for SECONDS=N (default 60); SEED=N repeats it'
+	@echo 'make rehearsal     restart, wipe, add, split and restore under load, with SIZE=2gb in each kind of database'
 	@echo 'make bench         run the benchmarks'
 	@echo 'make figures       measure the published figures and rewrite them in the manual; CASES="A B" repeats some'
 	@echo 'make fuzz          run each fuzz target for FUZZ_SECONDS=N'
