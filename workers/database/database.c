@@ -254,6 +254,15 @@ static bool is_after_redis_7_2(const struct command *c)
     return c->flags & CMD_DATA && strverscmp(c->since, "7.4.0") >= 0;
 }
 
+/* The first version that knows CW.LEASE OF. */
+#define PROTOCOL_LEASE_OF 9
+
+/* Redis's commands have the versions of Redis, so this holds only for those with CMD_COORDINATION. */
+static uint8_t coordination_protocol(const struct command *c)
+{
+    return strverscmp(c->since, "0.5.0") >= 0 ? PROTOCOL_LEASE_OF : PROTOCOL_COORDINATION;
+}
+
 const char *database_refusal(const struct call *call, char text[CALL_ERROR_SIZE])
 {
     const struct command *c = call->command;
@@ -270,7 +279,7 @@ const char *database_refusal(const struct call *call, char text[CALL_ERROR_SIZE]
     }
     if (c->key_flags & KEY_VIA_FUNCTION && database_needs_upgrade(call, PROTOCOL_CATALOG, text))
         return text;
-    if (c->flags & CMD_COORDINATION && database_needs_upgrade(call, PROTOCOL_COORDINATION, text))
+    if (c->flags & CMD_COORDINATION && database_needs_upgrade(call, coordination_protocol(c), text))
         return text;
     if (c->flags & CMD_SETTINGS && database_needs_upgrade(call, PROTOCOL_CACHES, text))
         return text;

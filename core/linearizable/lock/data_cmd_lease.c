@@ -283,6 +283,33 @@ static void attach(struct data_call *call, struct data_lease *lease)
     resp_integer(call->reply, key.stored);
 }
 
+static void probe_named_key(struct data_txn *dry, const void *argv, uint64_t i)
+{
+    struct data_key key;
+
+    data_key_lookup_summary(dry, ((const struct slice *)argv)[i], &key);
+}
+
+static void leases_of_keys(struct data_call *call)
+{
+    struct data_loop loop = {
+        .at = 2, .end = call->argc, .dry_run = probe_named_key, .context = call->argv};
+    struct data_txn *txn = call->txn;
+    struct data_key key;
+
+    if (!data_lease_admit_key(txn))
+        return;
+    txn->inspects = true;
+    resp_array(call->reply, call->argc - 2);
+    for (data_loop_begin(txn, &loop); loop.at < loop.end && txn->error == 0; loop.at++) {
+        if (data_key_lookup_summary(txn, call->argv[loop.at], &key))
+            resp_integer(call->reply, (int64_t)key.head.lease);
+        else
+            resp_null(call->reply);
+    }
+    data_lookahead_end(txn, &loop.lookahead);
+}
+
 void data_cmd_lease(struct data_call *call)
 {
     static const struct {
@@ -295,6 +322,10 @@ void data_cmd_lease(struct data_call *call)
 
     if (!data_call_coordinates(call))
         return;
+    if (call->argc >= 3 && data_call_is(call->argv[1], "of")) {
+        leases_of_keys(call);
+        return;
+    }
     if (call->argc == 3 && data_call_is(call->argv[1], "grant")) {
         grant(call);
         return;

@@ -88,6 +88,7 @@ xreadgroup group g c streams @stream @stream2 > 0; xtrim @stream minid 4
 eval $script 1 @string; eval_ro $script 1 @string; evalsha $sha 1 @string; evalsha_ro $sha 1 @string
 fcall get 1 @string; fcall_ro get 1 @string; watch @string @none
 ?cw.get @string; ?cw.put @string v; ?cw.del @string; !cw.explain @string; ?cw.revision @string; !cw.changes 1 count 5
+?cw.lease of @string
 ?cw.holder lock; ?cw.lease ttl $lease; cw.lease attach $lease @string; cw.lease renew $lease; ?cw.lock other $lease
 cw.unlock lock $token; cw.lease revoke $lease; ?cw.lease grant 9999999; ?cw.copies 0
 cw.database torn; cw.database clear-torn; ?cw.database info; cw.database set maxmemory 0; cw.import status
