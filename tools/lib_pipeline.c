@@ -104,6 +104,14 @@ int pipeline_open(struct pipeline *p, const struct resp_client_conf *conf)
     return pipeline_connect(p, conf) != 0 ? p->error : pipeline_log_in(p, conf);
 }
 
+void pipeline_open_local(struct pipeline *p, pipeline_serve_fn *serve, void *arg)
+{
+    pipeline_init(p, &(struct resp_client_conf){.socket = "a local copy"});
+    p->error = 0;
+    p->serve = serve;
+    p->serve_arg = arg;
+}
+
 int pipeline_reopen(struct pipeline *p, const struct resp_client_conf *conf)
 {
     size_t window = p->window, max_reply = p->max_reply;
@@ -270,7 +278,7 @@ void pipeline_push(struct pipeline *p)
     uint64_t sent = 0;
 
     start_sending(p);
-    if (p->error != 0 || buf_len(&p->out) == 0)
+    if (p->error != 0 || buf_len(&p->out) == 0 || p->serve != NULL)
         return;
     /* A broken connection shows when we receive, after the server's last replies. */
     if (wire_flush(&p->client.wire, &p->out, &sent) < 0)
@@ -420,6 +428,16 @@ static int receive(struct pipeline *p)
     return -ERR_AGAIN;
 }
 
+static int serve_locally(struct pipeline *p)
+{
+    struct slice rest = buf_slice(&p->out);
+    int rc = p->serve(p->serve_arg, &rest, &p->client.in);
+
+    ASSERT(rc != -ERR_AGAIN);
+    buf_consume(&p->out, buf_len(&p->out) - rest.len);
+    return rc == 0 ? 0 : fail(p, rc, err_text(rc));
+}
+
 static int try_read(struct pipeline *p, const struct reply **reply)
 {
     start_sending(p);
@@ -432,7 +450,7 @@ static int try_read(struct pipeline *p, const struct reply **reply)
         if (rc != -ERR_AGAIN)
             return rc;
         pipeline_push(p);
-        rc = receive(p);
+        rc = p->serve != NULL ? serve_locally(p) : receive(p);
         if (rc != 0)
             return rc;
     }

@@ -45,6 +45,9 @@ const struct reply *reply_field(const struct reply *map, const char *name);
 /* Is this an error whose text starts with `prefix`? */
 bool reply_is_error(const struct reply *reply, const char *prefix);
 
+/* A server in this process. It removes one command from *commands, and appends the reply. 0 or an error, which is final. */
+typedef int pipeline_serve_fn(void *arg, struct slice *commands, struct buf *replies);
+
 struct pipeline {
     struct resp_client client; /* client.why explains the last error */
     char address[280];         /* HOST:PORT or the socket's path, for messages */
@@ -60,6 +63,8 @@ struct pipeline {
     bool reconnects; /* `revive` also runs after a timeout, or after it has failed to connect */
 
     /* Private. */
+    pipeline_serve_fn *serve; /* in place of the connection, or NULL */
+    void *serve_arg;
     int error;
     bool in_flight;   /* a part of the pending commands may have been sent */
     uint64_t sent_us; /* when a byte was last sent */
@@ -83,6 +88,9 @@ int pipeline_log_in(struct pipeline *p, const struct resp_client_conf *conf);
 
 /* Makes a pipeline whose connection counts as closed, for `revive` to open. */
 void pipeline_init(struct pipeline *p, const struct resp_client_conf *conf);
+
+/* Makes a pipeline without a connection. Each command runs when its reply is read. */
+void pipeline_open_local(struct pipeline *p, pipeline_serve_fn *serve, void *arg);
 
 /* Like pipeline_open(), for a pipeline that exists. It keeps the window and the limit. */
 int pipeline_reopen(struct pipeline *p, const struct resp_client_conf *conf);

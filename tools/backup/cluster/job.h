@@ -8,6 +8,8 @@
 #include "tools/lib_progress.h"
 #include "tools/lib_subcommand.h"
 
+#include <signal.h>
+
 /* This key exists in an available database 0 while a restore is unfinished. */
 #define JOB_MARKER "clockwise:restore-in-progress"
 #define JOB_MARKER_FOUND                                                                           \
@@ -43,6 +45,8 @@ enum job_option {
 
 struct job {
     const char *name; /* of the subcommand */
+    const volatile sig_atomic_t
+        *interrupted; /* ends a copy of rows without a message; may be NULL */
     uint64_t retry_for_us;
     uint32_t timeout_ms; /* for a reply on a new connection; 0: the default */
     bool quiet, verify, allow_partial, replace;

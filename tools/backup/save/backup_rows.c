@@ -218,7 +218,7 @@ static bool take_page(struct copy *c)
     progress_show(&job->progress);
     /* The limit does not apply to changed rows, or the backup could never catch up with the clients. */
     job_throttle(job, records.len - changes);
-    return true;
+    return job->interrupted == NULL || !*job->interrupted;
 }
 
 static bool all_are_complete(const struct copy *c)
