@@ -18,9 +18,11 @@
 #define ALTERNATIVE      "; import from a running server instead, without --follow"
 
 /* The opcodes that an import ignores. */
-static const char *const ignored[UINT8_MAX + 1] = {
-    [OP_KEY_METADATA] = "(4m)", [OP_SLOT_SIZES] = "nnn", [OP_MODULE] = "nm", [OP_IDLE] = "n",
-    [OP_FREQUENCY] = "1",       [OP_SIZES] = "nn"};
+static const char *const ignored[UINT8_MAX + 1] = {[OP_KEY_METADATA] = "(4m)",
+                                                   [OP_SLOT_SIZES] = "nnn",
+                                                   [OP_IDLE] = "n",
+                                                   [OP_FREQUENCY] = "1",
+                                                   [OP_SIZES] = "nn"};
 
 struct encoding {
     enum key_type type;
@@ -140,6 +142,9 @@ static bool read_record(struct rdb_file *f, uint32_t *database, struct rdb_recor
         case OP_AUXILIARY:
             read_auxiliary(f);
             break;
+        case OP_MODULE:
+            rdb_module_read(f);
+            break;
         case OP_FUNCTION:
             record->database = RDB_FUNCTIONS;
             return read_key(f, (struct encoding){KEY_TYPES, ""}, record);
@@ -213,6 +218,7 @@ bool rdb_file_check(struct rdb_file *f)
     }
     add_section(f, &section);
     check_end(f);
+    f->is_checked = true;
     return !f->failed;
 }
 
@@ -244,6 +250,7 @@ struct slice rdb_file_name(struct rdb_file *f, const struct rdb_record *record)
 void rdb_file_free(struct rdb_file *f)
 {
     buf_free(&f->sections);
+    buf_free(&f->indexes);
     buf_free(&f->window);
     buf_free(&f->name);
     buf_free(&f->value);

@@ -4,6 +4,7 @@
  *   rdb_open.c   copies a pipe or a gzipped file into a spool file
  *   rdb_input.c  finds where numbers, strings and whole values end, without decoding them
  *   rdb_file.c   the header, the records and the checksum
+ *   rdb_module.c finds the search indexes in the data of modules
  *   rdb_value.c  cuts a value into small DUMP payloads, and decodes them as RESTORE does
  *
  * The first failure is kept. Later reads give zeros and empty strings. */
@@ -73,6 +74,9 @@ struct rdb_file {
     uint32_t stream_database; /* that the replication stream has selected */
     uint64_t commands_at;     /* the size if there are none */
     struct buf sections;      /* struct rdb_section[] */
+    struct buf indexes;       /* the names of search indexes, for varint_take_string() */
+    uint64_t unnamed_indexes;
+    bool is_checked;
 
     /* Private. */
     uint64_t at;       /* the next byte */
@@ -139,6 +143,14 @@ struct slice rdb_value_read(struct rdb_file *f, const struct rdb_record *record)
 /* The name of a type that Clockwise lacks. */
 const char *rdb_value_foreign_type(struct rdb_file *f, const struct rdb_record *record,
                                    char name[10]);
+
+/* ---- rdb_module.c: these read at f->at, and advance it ---- */
+
+/* The name of a module's type, with which its data begins. */
+const char *rdb_module_read_name(struct rdb_file *f, char name[10]);
+
+/* What follows OP_MODULE. */
+void rdb_module_read(struct rdb_file *f);
 
 /* ---- rdb_input.c ---- */
 

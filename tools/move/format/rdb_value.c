@@ -250,20 +250,9 @@ bool rdb_value_visit(struct rdb_file *f, const struct rdb_record *record,
     UNREACHABLE();
 }
 
-/* A module's value starts with a number: nine letters of six bits, and ten bits of version. */
 const char *rdb_value_foreign_type(struct rdb_file *f, const struct rdb_record *record,
                                    char name[10])
 {
-    static const char letters[] =
-        "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-
-    if (record->shape[0] == 'a')
-        return "array";
     f->at = record->value_at;
-    uint64_t id = rdb_input_number(f);
-
-    for (int i = 0; i < 9; i++)
-        name[i] = letters[id >> (58 - 6 * i) & 63];
-    name[9] = 0;
-    return name;
+    return record->shape[0] == 'a' ? "array" : rdb_module_read_name(f, name);
 }
