@@ -55,6 +55,7 @@ enum {
     SPOOL,
     BASE_ONLY,
     FILE_DB,
+    SCAN,
     DIALECT,
     NODES
 };
@@ -67,6 +68,7 @@ static const struct option options[] = {{"acknowledge", no_argument, NULL, ACKNO
                                         {"base-only", no_argument, NULL, BASE_ONLY},
                                         {"follow", no_argument, NULL, FOLLOW},
                                         {"for", required_argument, NULL, DIALECT},
+                                        {"scan", no_argument, NULL, SCAN},
                                         {"nodes", required_argument, NULL, NODES},
                                         {"file-db", required_argument, NULL, FILE_DB},
                                         {"verify", no_argument, NULL, VERIFY},
@@ -86,7 +88,7 @@ static const struct option options[] = {{"acknowledge", no_argument, NULL, ACKNO
 
 static struct {
     const char *database, *rate, *match, *spool, *file_database, *master, *dialect, *nodes;
-    bool all, replace, quiet, verify, follow, acknowledge, resync, base_only;
+    bool all, replace, quiet, verify, follow, acknowledge, resync, base_only, scan;
     struct resp_client_conf remote; /* `tls` says whether a TLS option was given */
 } given = {.remote = {.cert = "", .key = "", .ca = "", .timeout_ms = TIMEOUT_MS}};
 
@@ -134,6 +136,9 @@ static int set_option(int option, const char *argument)
         return 0;
     case FILE_DB:
         given.file_database = argument;
+        return 0;
+    case SCAN:
+        given.scan = true;
         return 0;
     case DIALECT:
         given.dialect = argument;
@@ -241,6 +246,8 @@ static const char *configure(struct job *job, const struct subcommand_call *call
         return "--base-only needs a file";
     if (given.master != NULL && (job->path != NULL || job->output.path != NULL))
         return "--sentinel-master needs the URL of a Sentinel";
+    if (given.scan && job->output.path == NULL)
+        return "--scan needs an export to a file";
     if (given.dialect != NULL && job->output.path == NULL)
         return "--for needs an export to a file";
     if ((job->output.dialect = rdb_output_dialect(given.dialect)) == NULL)
@@ -277,6 +284,7 @@ static const char *configure(struct job *job, const struct subcommand_call *call
     if (conf->user != NULL && conf->password == NULL)
         conf->password = "";
     job->copy.match = job->node->match = job->remote->match = given.match;
+    job->scans = given.scan;
     job->output.copy = &job->copy;
     job->copy.output = job->output.path != NULL ? &job->output : NULL;
     job->copy.all_databases = given.all;
@@ -354,15 +362,19 @@ const struct subcommand subcommand_export = {
         "\n"
         "Copies a database of the cluster into a running Redis (6.2 or newer) or Valkey, with all\n"
         "types and TTLs. Of a string with siblings it copies the newest, which GET returns; it\n"
-        "lists that key as partly moved, and exits with 1.\n"
+        "lists that key as partly moved, and exits with 1. It leaves out keys with a lease.\n"
         "FILE.rdb becomes an RDB file for Redis 7.0 or newer and for Valkey. It appears only when\n"
         "it is complete, and overwrites an old file only with --replace.\n"
+        "It shows each linearizable database at one moment, if the user has +cw.backup.\n"
         "\n"
         "      --follow           after the copy, apply each write of a linearizable database.\n"
-        "                         Ctrl-C applies the rest, copies the consumer groups, and exits.\n"
+        "                         Consumer groups lag by seconds. Ctrl-C applies the rest, and "
+        "exits.\n"
         "                         The target's database must be empty; --replace EMPTIES it.\n"
         "                         With it, --verify compares both sides at the end\n"
         "      --nodes LIST       for --follow: nodes to try in turn: HOST[:PORT],...\n"
+        "      --scan             write the file without a temporary copy of the database;\n"
+        "                         it then shows one moment only if no client writes\n"
         "      --for SERVER       write the file for one server, as the TTLs of hash fields need:\n"
         "                         " RDB_DIALECTS "\n"
         "      --file-db N        the file's database (default: 0)\n"

@@ -9,6 +9,8 @@
 #include "tools/move/copy/evidence.h"
 #include "tools/move/copy/slots.h"
 #include "tools/move/export/mirror.h"
+#include "tools/move/export/snapshot.h"
+#include "tools/move/import/indexes.h"
 
 #include <stdio.h>
 #include <unistd.h>
@@ -368,10 +370,14 @@ static void copy_parts(struct job *job, uint32_t from)
             return;
         if (c->source.available && !job->checks_presence)
             evidence_await_source(c);
+        if (i == 0 && !job->verify && !job->checks_presence)
+            indexes_from_server(c);
         if (job->checks_presence)
             verify_presence(c);
         else if (job->verify)
             verify_server(c, buf_len(&job->primaries) > 0 ? job->owners : NULL, i);
+        else if (c->output != NULL && !c->source.available && !job->scans && snapshot_is_allowed(c))
+            snapshot_export(c);
         else
             batch_copy_all(c);
     }
@@ -457,6 +463,8 @@ static void copy_all(struct job *job)
         functions_from_file(c, &job->file, action);
     else
         functions_from_server(c, action);
+    if (job->path != NULL && !job->verify)
+        indexes_from_file(c, &job->file);
     /* A database that is empty only at the source differs too. */
     if (job->verify && c->all_databases)
         succeeded(job, &c->target, layout_add_databases(&c->target, true, &job->databases));
@@ -532,6 +540,8 @@ static void print_summary(const struct job *job)
     print_count("moved without the TTLs of their fields", c->without_field_ttls);
     print_count("not moved, because the target has them", c->existing);
     print_count("not moved, for the reasons above", c->rejected);
+    print_count("search indexes not moved", c->indexes);
+    print_count("left out, because they have a lease", c->leased);
     print_count("expired or deleted at the source meanwhile", c->gone);
 }
 
@@ -675,6 +685,6 @@ int job_run(struct job *job)
     if (c->disconnected)
         return STATUS_UNREACHABLE;
     uint64_t missed = c->existing + c->rejected + c->with_siblings + c->without_field_ttls +
-                      c->databases_left + c->different;
+                      c->databases_left + c->different + c->lacks_indexes;
     return c->stop[0] != 0 || c->doubt[0] != 0 || missed > 0 ? STATUS_FAILED : STATUS_OK;
 }

@@ -15,7 +15,7 @@ struct job {
     struct follow_options options;
     struct rdb_output output; /* its path is NULL unless the target is a file */
     struct server_nodes nodes;
-    bool follow, verify, quiet, base_only;
+    bool follow, verify, quiet, base_only, scans;
     struct copy copy;
     struct server *node, *remote; /* the copy's source and target, in either order */
 

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """clockwise export to a file that real servers load, and with --follow."""
 import contextlib
+import itertools
 import os
 import resource
 import time
@@ -58,6 +59,9 @@ def servers_load_a_file_with_every_type():
             tool(int(dialect == "redis-7.0"), [PATH, "--db", 1, "--for", dialect, "--replace"], "; 0 not moved")
             with loaded(PATH, program) as r:
                 same(contents(r), without_field_ttls(want) if dialect == "redis-7.0" else want)
+        tool(1, [PATH, "--db", 1, "--for", "redis-7.0", "--replace", "--scan"], "; 0 not moved")
+        with loaded(PATH) as r:
+            same(contents(r), without_field_ttls(want))
         for dialect in ("redis-7.4", "valkey-9.1"):
             words = [PATH, "--db", 1, "--match", "*hash"]
             tool(0, [*words, "--for", dialect, "--replace"])
@@ -76,7 +80,8 @@ def a_failed_export_leaves_the_old_file():
     eventually("the export has begun", lambda: len(os.listdir(FILES.name)) > 1)
     process.terminate()
     outcome(process, 1, "interrupted")
-    for words in ([PATH, "--follow"], [PATH, "--for", "redis"], [PATH, "--nodes", "a"], ["localhost"], ["-"]):
+    for words in ([PATH, "--follow"], [PATH, "--for", "redis"], [PATH, "--nodes", "a"], ["localhost"], ["-"],
+                  [url(cluster.port(1)), "--scan"]):
         tool(64, words)
     equal((os.stat(PATH), os.listdir(FILES.name)), (before, ["dump.rdb"]))
 
@@ -88,11 +93,54 @@ def a_file_has_each_key_of_both_kinds_of_database_once():
         for r in (available, sharded):
             fill(r, [*(("SET", i, i) for i in range(2100)), ("SADD", "set", *range(1500)), ("INCR", "counter"),
                      ("ZADD", "zset", 0.1, "a"), ("HSET", "hash", 1, 2), ("PEXPIREAT", "set", FAR)])
-        tool(0, [PATH, "--all-databases", "--replace"], "exported 4,208 keys")
+        for words in (["--scan"], []):
+            tool(0, [PATH, "--all-databases", "--replace", *words], "exported 4,208 keys")
         with loaded(PATH) as r:
             same(contents(r), contents(available))
             r("SELECT", 3)
             same(contents(r), contents(sharded))
+
+
+@case
+def a_file_shows_one_moment_although_jobs_move_between_its_keys():
+    lists, turns = [f"queue:{i}" for i in range(8)], itertools.count()
+    for number in (2, 3):
+        with empty(number) as source:
+            fill(source, [*(("SET", i, "v" * 500) for i in range(2500)),
+                          *(("RPUSH", name, *range(300 * i, 300 * i + 300)) for i, name in enumerate(lists))])
+
+            def move_jobs(request):
+                if b"CW.BACKUP" in request or b"LRANGE" in request:
+                    fill(source, [*(("LMOVE", lists[i - 1], lists[i], "LEFT", "RIGHT") for i in range(len(lists))),
+                                  ("RENAME", turn := next(turns), f"renamed:{turn}")])
+            with Proxy(cluster.port(1), move_jobs) as proxy:
+                outcome(launch(proxy.port, "export", PATH, "--db", number, "--replace"), 0, "exported 2,508 keys")
+        with loaded(PATH) as r:
+            equal(sorted(int(job) for name in lists for job in r("LRANGE", name, 0, -1)), list(range(2400)))
+        equal(os.listdir(FILES.name), ["dump.rdb"])
+
+
+@case
+def no_export_copies_a_key_that_has_a_lease():
+    with empty(2) as source, server() as port, Redis(port) as target:
+        lease = source("CW.LEASE", "GRANT", 3600000)
+        fill(source, [("SET", "plain", 1), ("SET", "leader", 1, "LEASE", lease), ("SADD", "large", *range(2000)),
+                      ("CW.LEASE", "ATTACH", lease, "large"),
+                      ("ACL", "SETUSER", "reader", "on", ">pw", "~*", "+@read", "+select", "+info", "+function|list")])
+        equal(source("CW.LEASE", "OF", "plain", "leader", "absent"), [0, lease, None])
+        for words, note in (([], ""), (["--scan"], ""), (["--user", "reader", "--password", "pw"], "+cw.backup")):
+            tool(0, [PATH, "--db", 2, "--replace", *words], "exported 1 key ", "they have a lease: 2", note)
+        tool(0, [url(port), "--db", 2], "they have a lease: 2")
+        equal(target("KEYS", "*"), [b"plain"])
+        for place in (PATH, url(port)):
+            tool(0, [place, "--db", 2, "--verify"], "0 differ")
+        with Exporter(cluster, url(port), "--db", 2, "--replace") as exporter:
+            exporter.says("caught up")
+            equal(target("KEYS", "*"), [b"plain"])
+            fill(source, [("CW.LEASE", "ATTACH", lease, "plain"), ("SET", "new", 1, "LEASE", lease),
+                          ("SADD", "large", "more"), ("COPY", "new", "copy"), ("SET", "leader", 1)])
+            eventually("only the detached key is there", lambda: target("KEYS", "*") == [b"leader"])
+            exporter.finish("have a lease")
 
 
 @case
@@ -122,6 +170,26 @@ def following_ends_with_equal_groups_and_functions():
         exporter.finish("0 differ")
         same(contents(target), contents(source))
         equal(target("FCALL", "moved", 0), 8)
+
+
+@case
+def consumer_groups_are_followed_before_the_end():
+    def state(r):
+        return (r("XINFO", "GROUPS", "jobs")[0][:8], [entry[:4] for entry in r("XINFO", "CONSUMERS", "jobs", "g")],
+                [(job, owner, count) for job, owner, _, count in r("XPENDING", "jobs", "g", "-", "+", 5000)])
+
+    with following() as (source, target, exporter):
+        fill(source, [("XGROUP", "CREATE", "jobs", "g", 0, "MKSTREAM"),
+                      *(("XADD", "jobs", i, "f", i) for i in range(1, 2500))])
+        eventually("the jobs arrive", lambda: target("XLEN", "jobs") == 2499)
+        for commands in ([("XREADGROUP", "GROUP", "g", name, "COUNT", 1200, "STREAMS", "jobs", ">") for name in "ab"],
+                         [("XACK", "jobs", "g", *range(1, 2400, 2))],
+                         [("XCLAIM", "jobs", "g", "b", 0, 2)],
+                         [("XGROUP", "DELCONSUMER", "jobs", "g", "a"), ("XGROUP", "SETID", "jobs", "g", 5)]):
+            fill(source, commands)
+            want = state(source)
+            eventually(f"{commands[0][0]} arrives", lambda: state(target) == want)
+        exporter.finish()
 
 
 @case

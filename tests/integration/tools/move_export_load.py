@@ -109,10 +109,11 @@ def following_survives_a_flush_of_all_shards():
 @case
 def servers_load_a_file_that_was_written_under_load():
     path = os.path.join(FILES.name, "dump.rdb")
-    with writers():
-        outcome(launch(cluster.port(1), "export", path, "--db", 1), 0)
-    with loaded(path, PROGRAMS[-1]) as r:
-        assert {f"{kind}:0".encode() for kind in KINDS} <= set(contents(r))
+    for words in ([], ["--scan", "--replace"]):
+        with writers():
+            outcome(launch(cluster.port(1), "export", path, "--db", 1, *words), 0)
+        with loaded(path, PROGRAMS[-1]) as r:
+            assert {f"{kind}:0".encode() for kind in KINDS} <= set(contents(r))
 
 
 finish()

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
 """clockwise import FILE: the files of real servers, and files that this script writes."""
+import base64
 import gzip
 import os
 import shutil
@@ -10,7 +11,7 @@ from pathlib import Path
 
 from lib import ROOT, Cluster, Redis, case, equal, eventually, finish
 from lib_move import (FAR, FILES, MIB, PROGRAMS, Proxy, contents, database, fill, knows, launch, once_each, outcome,
-                      populate, same, server, version_of)
+                      populate, same, server, url, version_of)
 
 cluster = Cluster(nodes=1, workers=1, options=["n=1", "r=1", "w=1", "partitions=8", "databases=3", "allow_flush=yes"])
 PATH = os.path.join(FILES.name, "dump.rdb")
@@ -97,6 +98,35 @@ def a_file_takes_the_options_of_a_server():
             same(contents(r),
                  {b"string": ("string", b"new", -1), b"small": ("set", [b"a"], -1), b"wide": ("set", wide, -1)})
     load(64, data, ["--follow"], "--follow needs a URL")
+
+
+def module_data(name, *values):
+    """What a module saves beside the keys."""
+    def tagged(value):
+        if isinstance(value, bytes):
+            return b"\x05" + strings(value)
+        return b"\x04" + struct.pack("<d", value) if isinstance(value, float) else bytes([2, value])
+    return b"\xf7\x81" + base64.urlsafe_b64decode(name + "AA=") + b"".join(map(tagged, (1, *values))) + b"\0"
+
+
+@case
+def search_indexes_are_listed():
+    def index(name, *end):
+        return (name + b"\0", 19, 1, b"city\0", 0, 1, 0, 1.0, b"HASH\0", 1, b"user:\0", 0, 0, 0, 0, 1.0, 0, *end)
+
+    key, words = set_of(b"kept", [b"a"]), ["--db", 1, "--replace"]
+    stop_words, synonyms, aliases = (2, b"a", b"the"), (2, b"boy\0", 1, b"g\0", b"kid\0", 1, b"g\0"), (1, b"alias\0")
+    data = file_of(module_data("ft_index0", 3, *index(b"one", *stop_words, *synonyms, 0, *aliases),
+                               *index(b"two", 0, 0), *index(b"three", 0, 0)),
+                   key, module_data("Vk-Search", 1, 1, b"\x08\x01\x10\x02\x1a\x06\x0a\x04four", b"\x08\x01\x12\0"))
+    listed = [f'not moved: search index "{name}"' for name in ("one", "two", "three", "four")]
+    load(1, data, words, *listed, "imported 1 key ", "search indexes not moved: 4")
+    load(0, data, [*words, "--match", "*"], *listed)
+    load(0, file_of(module_data("ft_index0", 0), key), words)
+    with empty(1):
+        load(1, data + Redis.encode(("SET", "appended", 1)), ["--db", 1], *listed)
+    with server() as port, Proxy(port, once_each([b"FT._LIST"], b"*2\r\n+one\r\n+two\r\n")) as proxy:
+        outcome(launch(cluster.port(1), "import", url(proxy.port), *words), 1, *listed[:2])
 
 
 @case

@@ -4,6 +4,7 @@
 #include "tools/move/copy/copy.h"
 
 #include "base/err.h"
+#include "tools/move/copy/leases.h"
 #include "tools/move/copy/name_table.h"
 
 #include <stdio.h>
@@ -127,6 +128,21 @@ static void read_types(struct batch *b, struct item *items, size_t count)
         copy_request(&b->copy->source.pipe, "TYPE", items[i].key.name);
     for (size_t i = 0; i < count; i++)
         settle(b, &items[i], copy_read_type(b->copy, &items[i].key));
+}
+
+static void skip_leased(struct batch *b, struct item *items, size_t count)
+{
+    struct leases leases = {.copy = b->copy, .server = &b->copy->source};
+
+    for (size_t i = 0; i < count; i++) {
+        if (!items[i].done)
+            leases_add(&leases, items[i].key.name);
+    }
+    for (size_t i = 0; i < count; i++) {
+        if (!items[i].done)
+            settle(b, &items[i], leases_take(&leases));
+    }
+    leases_free(&leases);
 }
 
 static void skip_existing(struct batch *b, struct item *items, size_t count)
@@ -336,6 +352,7 @@ static void copy_batch(struct batch *b, const struct reply *keys)
     if (c->source.available)
         skip_repeated(b, items, count);
     read_types(b, items, count);
+    skip_leased(b, items, count);
     if (c->check_existing)
         skip_existing(b, items, count);
     read_lengths(b, items, count);
@@ -359,6 +376,7 @@ void batch_copy_keys(struct copy *c, const struct reply *keys, batch_done_fn *do
     c->target.pipe.window = WRITE_WINDOW;
     copy_batch(&b, keys);
     finish_writes(&b);
+    copy_deferred(&b);
     free_batch(&b);
 }
 

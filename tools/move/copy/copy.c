@@ -62,6 +62,12 @@ void copy_append(struct copy *c, struct buf *to, const void *data, size_t len)
         copy_fail(c, COPY_STOP, "%s", err_text(-ERR_NOMEM));
 }
 
+void copy_append_name(struct copy *c, struct buf *to, struct slice name)
+{
+    if (buf_append_string(to, name) != 0)
+        copy_fail(c, COPY_STOP, "%s", err_text(-ERR_NOMEM));
+}
+
 bool copy_stopped(struct copy *c)
 {
     if (copy_interrupted && !c->drains)
@@ -387,6 +393,8 @@ void copy_report(struct copy *c, const struct key *key, enum copy_result result)
         c->progress.keys++;
     } else if (result == COPY_GONE) {
         c->gone++;
+    } else if (result == COPY_LEASED) {
+        c->leased++;
     } else if (result == COPY_EXISTS) {
         c->existing++;
         copy_list_key(c, "not moved", key->name,

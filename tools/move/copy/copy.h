@@ -60,6 +60,7 @@ enum copy_result {
     COPY_OK,
     COPY_GONE,      /* the key expired or was deleted at the source */
     COPY_EXISTS,    /* the target has the key */
+    COPY_LEASED,    /* the key has a lease, and is left out */
     COPY_REJECTED,  /* this key cannot be moved */
     COPY_TOO_LARGE, /* the reply was too large: ask for less */
     COPY_CHANGED,   /* the key changed under us: start it again */
@@ -101,7 +102,9 @@ struct copy {
 
     uint64_t moved[KEY_TYPES], gone, existing, rejected, with_siblings, without_field_ttls;
     uint64_t libraries, followed, different;
-    uint32_t databases_left; /* that the target cannot take */
+    uint64_t leased, indexes; /* keys and search indexes that were left out */
+    bool lacks_indexes;       /* those indexes fail the copy */
+    uint32_t databases_left;  /* that the target cannot take */
     char why[512];
     bool why_closed;   /* `why` is about a closed connection */
     char stop[1024];   /* why the copy ended early; empty while it runs */
@@ -142,8 +145,9 @@ void copy_doubt(struct copy *c, const char *format, ...) __attribute__((format(p
 /* Prints a line on standard error. */
 void copy_note(struct copy *c, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
-/* Stops the copy without memory. */
+/* These stop the copy without memory. The second appends what varint_take_string() reads. */
 void copy_append(struct copy *c, struct buf *to, const void *data, size_t len);
+void copy_append_name(struct copy *c, struct buf *to, struct slice name);
 
 /* Has the copy been stopped or interrupted? Also shows the progress, and renews the markers. */
 bool copy_stopped(struct copy *c);
@@ -303,7 +307,8 @@ enum copy_result stream_update_groups(struct copy *c, struct key *key);
 /* Copies all keys of c->source, unless the copy is stopped. */
 void batch_copy_all(struct copy *c);
 
-/* Makes one attempt at each key of an array, and passes the result to `done`. A large key gets COPY_TOO_LARGE. */
+/* Makes one attempt at each key of an array, and passes the result to `done`. A large key gets COPY_TOO_LARGE.
+ * Without `done`, it finishes and reports each key. */
 typedef void batch_done_fn(void *arg, const struct key *key, enum copy_result result);
 void batch_copy_keys(struct copy *c, const struct reply *keys, batch_done_fn *done, void *arg);
 

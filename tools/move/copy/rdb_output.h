@@ -27,8 +27,10 @@ struct rdb_output {
     const char *path;
     const struct rdb_dialect *dialect;
 
+    char *temporary; /* the file's path until it is complete */
+
     /* Private. */
-    char *directory, *temporary;
+    char *directory;
     FILE *file, *spool;
     struct buf unwritten, scratch;
     uint64_t checksum;

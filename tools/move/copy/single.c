@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/hash.h"
+#include "tools/move/copy/leases.h"
 #include "tools/move/copy/rdb_output.h"
 
 #include <stdio.h>
@@ -256,7 +257,7 @@ static enum copy_result stage_collection(struct copy *c, struct key *key, uint64
         if (whole != COPY_TOO_LARGE)
             return whole;
     }
-    if (key->type == KEY_LIST)
+    if (key->type == KEY_LIST && c->source.frozen_ms == 0)
         return stage_list(c, key, length);
     enum copy_result result = copy_pieces(c, key, length, &at);
     return result == COPY_OK && at.index == 0 ? COPY_GONE : result;
@@ -271,6 +272,8 @@ static enum copy_result queue_key(struct copy *c, struct key *key, void *sibling
     key->revisions.after = 0;
     copy_request(&c->source.pipe, "TYPE", key->name);
     enum copy_result result = copy_read_type(c, key);
+    if (result == COPY_OK)
+        result = leases_check(c, &c->source, key->name);
     if (result != COPY_OK)
         return result;
     copy_request(&c->source.pipe, copy_commands[key->type].length, key->name);

@@ -2,8 +2,8 @@
  * not read at one moment, and a scan may repeat an element. So a key is listed only if it also differs when it is read again. */
 #include "tools/move/copy/digest.h"
 
-#include "base/err.h"
 #include "core/ring/position.h"
+#include "tools/move/copy/leases.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -97,13 +97,20 @@ static bool has_result(const struct batch *b, size_t i, enum copy_result result)
     return b->source[i].result == result || b->target[i].result == result;
 }
 
+static bool is_left_out(const struct batch *b, size_t i)
+{
+    return b->file == NULL && b->target[i].result == COPY_GONE &&
+           leases_check(b->copy, &b->copy->source, b->source[i].name) == COPY_LEASED;
+}
+
 static void compare_key(struct batch *b, size_t i)
 {
     uint64_t failing_since_us = 0;
     int64_t page = PAGE_ELEMENTS;
     const char *why;
 
-    for (int attempt = 0; (why = difference(b, &b->source[i], &b->target[i])) != NULL;) {
+    for (int attempt = 0;
+         (why = difference(b, &b->source[i], &b->target[i])) != NULL && !is_left_out(b, i);) {
         if (has_result(b, i, COPY_RETRY) ? !copy_back_off(b->copy, &failing_since_us)
                                          : copy_stopped(b->copy))
             return;
@@ -138,12 +145,6 @@ static void add_key(struct batch *b, struct slice name)
 }
 
 /* The names are copied, because a comparison uses the connection on which they have arrived. */
-static void keep_name(struct copy *c, struct buf *names, struct slice name)
-{
-    if (buf_append_string(names, name) != 0)
-        copy_fail(c, COPY_STOP, "%s", err_text(-ERR_NOMEM));
-}
-
 static void add_kept(struct batch *b, struct buf *names)
 {
     for (struct slice rest = buf_slice(names), name;
@@ -166,7 +167,7 @@ void verify_server(struct copy *c, const uint16_t *owners, size_t primary)
 
     while (copy_scan(c, &ours, &keys)) {
         for (uint32_t i = 1; i < keys->span; i++)
-            keep_name(c, &names, keys[i].text);
+            copy_append_name(c, &names, keys[i].text);
         add_kept(&b, &names);
     }
     while (copy_scan(c, &theirs, &keys)) {
@@ -177,7 +178,7 @@ void verify_server(struct copy *c, const uint16_t *owners, size_t primary)
         for (uint32_t i = 1; i < keys->span; i++) {
             if (is_owned(owners, primary, keys[i].text) &&
                 (copy_read(c, &c->source.pipe, &reply) != COPY_OK || reply->number == 0))
-                keep_name(c, &names, keys[i].text);
+                copy_append_name(c, &names, keys[i].text);
         }
         add_kept(&b, &names);
     }
@@ -198,7 +199,7 @@ void verify_presence(struct copy *c)
                      COPY_OK) &&
                 reply->number > 0)
                 continue;
-            if (c->stop[0] != 0 ||
+            if (c->stop[0] != 0 || leases_check(c, &c->source, keys[i].text) != COPY_OK ||
                 (copy_call(c, &c->source.lookup, WORDS("PTTL", keys[i].text), &reply) == COPY_OK &&
                  reply->number != -1 && reply->number <= TOLERANCE_MS))
                 continue;
@@ -213,10 +214,7 @@ void verify_presence(struct copy *c)
 void verify_file(struct copy *c, struct rdb_file *file)
 {
     struct rdb_cursor cursor = {.database = c->source.database};
-    struct copy_scan scan = {.pipe = &c->target.pipe};
     struct batch b = {.copy = c, .file = file};
-    const struct reply *keys;
-    uint64_t count = 0;
 
     while (c->stop[0] == 0 && rdb_file_next(file, &cursor, &b.records[b.count])) {
         struct slice name = rdb_file_name(file, &b.records[b.count]);
@@ -227,8 +225,8 @@ void verify_file(struct copy *c, struct rdb_file *file)
     compare_batch(&b);
     if (file->failed)
         copy_fail(c, COPY_STOP, "cannot read the snapshot: %s", file->why);
-    while (copy_scan(c, &scan, &keys))
-        count += (uint64_t)keys->number;
+    uint64_t count = leases_count_unleased(c, &c->target);
+
     if (count > b.found) {
         progress_clear(&c->progress);
         printf("differs: database %u: keys that only the target has: %" PRIu64 "\n",

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/table.h"
 #include "tools/move/copy/evidence.h"
+#include "tools/move/copy/leases.h"
 
 #include <stdio.h>
 #include <unistd.h>
@@ -21,6 +22,7 @@ struct mirrors {
     struct copy *total;
     struct mirror *all;
     size_t count;
+    bool has_noted_leases;
 };
 
 #define FOR_MIRRORS(m, set)                                                                        \
@@ -48,6 +50,7 @@ static void clear_tables(struct mirror *m)
     name_table_clear(&m->dirty);
     name_table_clear(&m->rejected);
     name_table_clear(&m->streams);
+    buf_free(&m->groups.names);
 }
 
 /* The start. */
@@ -205,6 +208,14 @@ static void run_round(struct mirrors *set, struct mirror *m)
 
     mirror_stream_catch_up(m);
     m->catch_up_us = clock_mono_us() - start_us;
+    if (!is_copying(m))
+        mirror_groups_update(m);
+    if (m->copy.leased > 0 && !set->has_noted_leases) {
+        copy_note(
+            set->total,
+            "leaving out the keys that have a lease, because the target would keep them for ever");
+        set->has_noted_leases = true;
+    }
 }
 
 static void add_up(struct mirrors *set)
@@ -241,12 +252,14 @@ static void follow(struct mirrors *set)
 
     while (is_running(set) && (copies || !copy_interrupted)) {
         uint64_t start_us = clock_mono_us(), followed = total->followed, dirty = 0;
+        bool compares = false;
 
         copies = false;
         FOR_MIRRORS (m, set) {
             run_round(set, m);
             copies |= is_copying(m) || (m->has_backlog && !is_announced && !copy_interrupted);
             dirty += m->dirty.map.count;
+            compares |= buf_len(&m->groups.names) > 0;
         }
         /* A restart of the target must show even if nothing is written. */
         if (start_us >= ping_us && is_running(set)) {
@@ -263,7 +276,7 @@ static void follow(struct mirrors *set)
             fputs("export: caught up; to switch, stop the writers and press Ctrl-C\n", stderr);
         }
         is_announced = !copies;
-        pause_us = total->followed != followed || dirty > 0
+        pause_us = total->followed != followed || dirty > 0 || compares
                        ? SHORTEST_PAUSE_US
                        : clamp_u64(2 * pause_us, SHORTEST_PAUSE_US, LONGEST_PAUSE_US);
         if (!copies)
@@ -296,6 +309,11 @@ static bool drain(struct mirrors *set, struct mirror *m)
     return m->copy.followed != followed;
 }
 
+static uint64_t count_source_keys(struct copy *c)
+{
+    return c->leased > 0 ? leases_count_unleased(c, &c->source) : server_count_keys(&c->source);
+}
+
 static void finish(struct mirrors *set, struct mirror *m)
 {
     struct copy *c = &m->copy, *total = set->total;
@@ -317,7 +335,7 @@ static void finish(struct mirrors *set, struct mirror *m)
     }
     /* Another client may have flushed or written the target. Keys that are just expiring also change the counts. */
     if (total->rejected == 0 && c->match == NULL &&
-        server_count_keys(&c->source) != server_count_keys(&c->target)) {
+        count_source_keys(c) != server_count_keys(&c->target)) {
         copy_note(total,
                   "the two sides of database %u count different numbers of keys, so the tool "
                   "compares them",

@@ -4,6 +4,7 @@
  *   mirror_copy.c    copies keys: those of the first scan, and the dirty ones
  *   mirror_stream.c  reads the change stream of each shard
  *   mirror_apply.c   applies a page of changes
+ *   mirror_groups.c  compares and updates the consumer groups
  *
  * A round copies some keys, and then applies all changes up to the present. Most keys are in no table, and get each change:
  *
@@ -33,6 +34,15 @@ struct mirror_shard {
     uint64_t applied, goal; /* revisions */
 };
 
+/* The passes over the consumer groups. One may take several rounds. */
+struct mirror_groups {
+    struct buf names; /* of the streams that this pass has yet to compare */
+    uint64_t passes;
+    uint64_t work_us; /* of this pass so far */
+    uint64_t due_us;  /* of the next one */
+    bool has_warned;
+};
+
 struct mirror {
     struct copy copy;
     struct copy_scan scan;
@@ -41,6 +51,7 @@ struct mirror {
 
     struct name_table copied, dirty, rejected; /* of struct mirror_key */
     struct name_table streams; /* of struct name_entry: those that may have groups */
+    struct mirror_groups groups;
 
     /* A pass copies the dirty keys that were due at its start, so that busy keys starve no other. It may take several rounds. */
     uint64_t pass_us;
@@ -61,12 +72,20 @@ bool mirror_run(struct copy *c);
 
 void mirror_copy_mark_dirty(struct mirror *m, struct slice name);
 
+/* When work that begins now must give way to the change stream. */
+uint64_t mirror_copy_deadline_us(const struct mirror *m);
+
 /* Each copies for a short time. With `all`, it copies every dirty key, due or not. */
 void mirror_copy_scan(struct mirror *m);
 void mirror_copy_dirty(struct mirror *m, bool all);
 
-/* Updates the consumer groups of each stream, or marks it dirty. */
+/* At the end: makes the consumer groups and counters of each stream equal, or marks it dirty. */
 void mirror_copy_groups(struct mirror *m);
+
+/* ---- mirror_groups.c ---- */
+
+/* Works on a pass for a short time, if one is due. */
+void mirror_groups_update(struct mirror *m);
 
 /* ---- mirror_stream.c ---- */
 

@@ -2,6 +2,7 @@
 #include "tools/move/export/mirror.h"
 
 #include "core/linearizable/data/data_change.h"
+#include "tools/move/copy/leases.h"
 
 /* What to do with a change. */
 enum action {
@@ -253,9 +254,12 @@ static void commit(struct transaction *t)
 void mirror_apply(struct mirror *m, const struct reply *changes)
 {
     struct transaction t = {.mirror = m, .copy = &m->copy};
+    struct leases leases = {.copy = t.copy, .server = &t.copy->source};
     uint64_t bytes = 0;
 
     ASSERT(m->copy.target.pipe.pending == 0);
+    for (const struct reply *at = changes + 1; at < reply_next(changes); at = reply_next(at))
+        leases_add(&leases, reply_at(at, 1)->text);
     for (const struct reply *at = changes + 1; at < reply_next(changes); at = reply_next(at)) {
         if (at->span < 4) {
             copy_fail(t.copy, COPY_STOP, "the source sent an unexpected reply");
@@ -266,6 +270,11 @@ void mirror_apply(struct mirror *m, const struct reply *changes)
         while (change.op < DATA_OP_COUNT &&
                !slice_equal(at[3].text, slice_str(data_change_name(change.op))))
             change.op++;
+        /* A key loses its lease only when it is replaced, and the stream then has its whole value. */
+        if (leases_take(&leases) == COPY_LEASED) {
+            change.op = DATA_OP_DEL;
+            t.copy->leased++;
+        }
         add_change(&t, &change);
     }
     if (buf_len(&t.commands) > 0 && !copy_stopped(t.copy))
@@ -274,6 +283,7 @@ void mirror_apply(struct mirror *m, const struct reply *changes)
     for (uint32_t i = 1; i < changes->span; i++)
         bytes += changes[i].text.len;
     throttle_charge(&m->copy.throttle, bytes);
+    leases_free(&leases);
     buf_free(&t.commands);
     buf_free(&t.absent);
 }

@@ -52,6 +52,10 @@ static void settle(void *mirror, const struct key *key, enum copy_result result)
 
     if (result == COPY_STOP)
         return;
+    if (result == COPY_LEASED) {
+        m->copy.leased++;
+        result = COPY_GONE;
+    }
     if (result == COPY_REJECTED)
         copy_list_key(&m->copy, "not moved", key->name, m->copy.why);
     if (result == COPY_REJECTED || result == COPY_GONE)
@@ -86,14 +90,14 @@ static void copy_alone(struct mirror *m, struct mirror_key *state)
 }
 
 /* Copying gets half of the time, however many changes there are. */
-static uint64_t slice_end_us(const struct mirror *m)
+uint64_t mirror_copy_deadline_us(const struct mirror *m)
 {
     return clock_mono_us() + max_u64(SLICE_US, m->catch_up_us);
 }
 
 void mirror_copy_scan(struct mirror *m)
 {
-    uint64_t end_us = slice_end_us(m);
+    uint64_t end_us = mirror_copy_deadline_us(m);
     const struct reply *keys;
 
     while (m->is_scanning && m->dirty.map.count < BATCH_KEYS && clock_mono_us() < end_us) {
@@ -120,7 +124,7 @@ void mirror_copy_dirty(struct mirror *m, bool all)
             keys->span = 1;
         }
     }
-    uint64_t end_us = slice_end_us(m);
+    uint64_t end_us = mirror_copy_deadline_us(m);
 
     if (!m->has_backlog)
         m->pass_us = clock_mono_us();

@@ -6,6 +6,7 @@
 #include "core/command/command_keys.h"
 #include "tools/move/copy/rebuild.h"
 #include "tools/move/format/psync.h"
+#include "tools/move/import/indexes.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -167,6 +168,7 @@ void follow_apply_snapshot(struct follow *f, struct follow_source *s, struct rdb
     }
     s->has_keys = true;
     c->progress.text = NULL;
+    indexes_from_file(c, file);
     if (s->index == 0)
         functions_from_file(c, file, may_replace_libraries(f) ? FUNCTIONS_REPLACE : FUNCTIONS_ADD);
     for (loader.target = f->targets; loader.target < f->targets + f->target_count; loader.target++)

@@ -231,7 +231,7 @@ enum answer server_has_keys(struct server *s)
 
 int64_t server_now_ms(const struct server *s)
 {
-    return (int64_t)clock_wall_ms() + s->ahead_ms;
+    return s->frozen_ms != 0 ? s->frozen_ms : (int64_t)clock_wall_ms() + s->ahead_ms;
 }
 
 int64_t server_clock_ahead(int64_t theirs_ms, int64_t before_ms)

@@ -62,6 +62,9 @@ struct server {
     unsigned version;              /* of Redis, as SERVER_VERSION() */
     bool clock_known;
     int64_t ahead_ms; /* its clock minus ours */
+    int64_t
+        frozen_ms; /* not 0: it is a snapshot, whose keys never change and whose clock shows this */
+    bool lacks_leases; /* no key can have one, or the server does not reveal them */
 };
 
 /* The functions below return 0, or an error with its reason in s->pipe.client.why. -ERR_INVAL: the
