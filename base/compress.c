@@ -7,9 +7,8 @@
 #include <pthread.h>
 #include <zstd.h>
 
-/* Higher levels gain little on a few kilobytes. The fast level has no Huffman code for literals, whose table would take much
- * of the time to read a short frame. So a short input keeps that level if it shrinks to FAST_PERCENT. */
-enum { LEVEL = 1, FAST_LEVEL = -1, FAST_BYTES = 8 << 10, FAST_PERCENT = 60 };
+/* Higher levels gain little on a few kilobytes. Lower ones have no Huffman code for literals, and take a third more space. */
+enum { LEVEL = 1 };
 
 static _Thread_local struct contexts {
     ZSTD_CCtx *encoder;
@@ -47,11 +46,8 @@ size_t compress_encode(struct slice plain, uint8_t *out, size_t room)
         contexts.encoder = ZSTD_createCCtx();
     if (contexts.encoder == NULL)
         return 0;
-    int level = plain.len <= FAST_BYTES ? FAST_LEVEL : LEVEL;
-    size_t len = ZSTD_compressCCtx(contexts.encoder, out, room, plain.data, plain.len, level);
+    size_t len = ZSTD_compressCCtx(contexts.encoder, out, room, plain.data, plain.len, LEVEL);
 
-    if (level != LEVEL && (ZSTD_isError(len) || len > plain.len * FAST_PERCENT / 100))
-        len = ZSTD_compressCCtx(contexts.encoder, out, room, plain.data, plain.len, LEVEL);
     return ZSTD_isError(len) ? 0 : len;
 }
 

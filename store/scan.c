@@ -187,6 +187,7 @@ struct merge {
     bool damaged;
     bool keys_only; /* see store_scan_keys() */
     bool row_is_summary, summary_is_damaged;
+    uint8_t summary[OBJECT_SUMMARY_MAX]; /* of an omitted row */
     int err;
 };
 
@@ -224,6 +225,18 @@ static int load_large_row(struct merge *m)
     return err;
 }
 
+/* The same for a row of which the cursor has only the first bytes. */
+static int load_omitted_row(struct merge *m)
+{
+    m->row_is_summary = summary_prefix_open(m->rows.value, &m->s->reader);
+    if (!m->row_is_summary)
+        return runs_value(&m->rows.runs, &m->rows.value);
+    struct slice summary = m->s->reader.object.encoded;
+
+    m->rows.value = slice_of(memcpy(m->summary, summary.data, summary.len), summary.len);
+    return 0;
+}
+
 /* Move a key scan to its first row from this position on. `follows`: the cursor is at that position, and must move on. */
 static void move_to_key(struct merge *m, struct position from, bool follows)
 {
@@ -235,15 +248,17 @@ static void move_to_key(struct merge *m, struct position from, bool follows)
     m->row = m->row_is_summary = false;
     if (skips && !summary_skip_tombstones(m->v, &from))
         return;
-    lmdb_reader_skip_values(m->v->env, SUMMARY_ROW_ABOVE);
+    summary_omit_values(m->v, true);
     for (int i = 0; follows && !arrived && rc == 0 && i < SEEK_ROWS; i++) {
         rc = mixed_table_next(&m->rows);
         arrived = rc < 0 || !skips || slice_compare_short(m->rows.key, wanted) >= 0;
     }
     take_row(m, arrived ? rc : mixed_table_seek(&m->rows, wanted));
-    lmdb_reader_skip_values(m->v->env, 0);
+    summary_omit_values(m->v, false);
     if (m->row && m->rows.value.len > SUMMARY_ROW_ABOVE)
         m->err = load_large_row(m);
+    else if (m->row && runs_is_omitted(m->rows.value))
+        m->err = load_omitted_row(m);
 }
 
 /* The position to emit next, or false at the end of what is known. */

@@ -8,6 +8,12 @@ _Static_assert((int)SUMMARY_ROW_ABOVE <= (int)RUN_VALUE_MAX,
                "each large value of a run may have a summary");
 _Static_assert((int)SUMMARY_ROW_MAX <= (int)RUN_VALUE_MAX, "a summary fits in a run");
 
+void summary_omit_values(struct vnode *v, bool on)
+{
+    lmdb_reader_skip_values(v->env, on ? SUMMARY_ROW_ABOVE : 0);
+    runs_omit_values(on ? summary_prefix_len : NULL);
+}
+
 int summary_find(struct store *s, struct vnode *v, const struct position *pos, size_t bucket_len)
 {
     uint8_t room[SUMMARY_ROW_KEY];
@@ -30,16 +36,17 @@ int store_get_summary(struct store *s, uint32_t partition, const struct position
         wbuf_find(&v->frozen, pos, key) != NULL)
         return store_get(s, partition, pos, key, out);
     engine_note_reader(s, v);
-    lmdb_reader_skip_values(v->env, SUMMARY_ROW_ABOVE);
+    summary_omit_values(v, true);
     int err = mixed_table_get(mixed_table_of(v->env, LMDB_DATA), slice_of(pos->b, sizeof pos->b),
                               &bucket);
 
-    lmdb_reader_skip_values(v->env, 0);
+    summary_omit_values(v, false);
     if (err != 0)
         return engine_read_failed(s, v, err);
     if (bucket.len > SUMMARY_ROW_ABOVE)
         err = summary_find(s, v, pos, bucket.len);
-    else if (bucket_find(bucket, key, &s->reader) != 0)
+    else if (runs_is_omitted(bucket) ? !summary_prefix_open(bucket, &s->reader)
+                                     : bucket_find(bucket, key, &s->reader) != 0)
         err = -ERR_NOTFOUND; /* store_get() reports any damage */
     if (err == 0 && slice_equal(s->reader.object.key, key)) {
         *out = s->reader.object.encoded;

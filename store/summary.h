@@ -3,7 +3,10 @@
 #define CLOCKWISE_STORE_SUMMARY_H
 
 #include "store/engine.h"
-#include "store/row/summary_row.h"
+#include "store/row/summary_prefix.h"
+
+/* While this is on, the vnode's reader skips a value above SUMMARY_ROW_ABOVE bytes, and may omit a shorter one (summary_prefix.h). */
+void summary_omit_values(struct vnode *v, bool on);
 
 /* Open the summary of a stored bucket of this length into s->reader. Returns 0, an error of the file, -ERR_NOTFOUND, or
  * -ERR_FORMAT if only the summary is damaged. */

@@ -245,13 +245,14 @@ static bool decode(struct object *o)
 }
 
 /* With one copy, the compiler still inlines all the decoding into it. */
-static __attribute__((noinline)) int open_as(struct object *o, struct slice encoded, uint8_t type)
+static __attribute__((noinline)) int open_as(struct object *o, struct slice encoded, uint8_t type,
+                                             bool verifies)
 {
     const uint8_t *base = encoded.data;
 
     if (encoded.len <= OBJECT_HEAD || encoded.len > LIMIT_OBJECT ||
         load_le32(base + 4) != encoded.len ||
-        load_le64(base + OBJECT_CHECKSUM_AT) != checksum(base, encoded.len))
+        (verifies && load_le64(base + OBJECT_CHECKSUM_AT) != checksum(base, encoded.len)))
         return -ERR_CORRUPT;
     if (base[0] < OBJECT_FORMAT || base[0] > OBJECT_FORMAT_MERGEABLE || base[1] != type ||
         base[2] != 0 || base[3] != 0)
@@ -262,12 +263,17 @@ static __attribute__((noinline)) int open_as(struct object *o, struct slice enco
 
 int object_open(struct object *o, struct slice encoded)
 {
-    return open_as(o, encoded, OBJECT_TYPE_SIBLINGS);
+    return open_as(o, encoded, OBJECT_TYPE_SIBLINGS, true);
+}
+
+int object_open_unverified(struct object *o, struct slice encoded)
+{
+    return open_as(o, encoded, OBJECT_TYPE_SIBLINGS, false);
 }
 
 int object_summary_open(struct object *o, struct slice encoded)
 {
-    return open_as(o, encoded, OBJECT_TYPE_SUMMARY);
+    return open_as(o, encoded, OBJECT_TYPE_SUMMARY, true);
 }
 
 void object_empty(struct object *o, struct slice key)

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/varint.h"
 #include "core/object/object_codec.h"
+#include "core/object/object_summary.h"
 
 enum { MARK = 0xA0, TOMBSTONE = 1, EXPIRY = 2, CHECKSUM = 8 };
 
@@ -75,7 +76,7 @@ static bool split(struct slice packed, struct slice *key, struct sibling *s)
 }
 
 /* The view is filled from the short form. Decoding the full form would only find the same fields again. */
-int object_unpack(struct object *o, struct slice packed, uint8_t *room)
+int object_unpack_unverified(struct object *o, struct slice packed, uint8_t *room)
 {
     struct object_front front = {.causal = &o->causal, .sibling_count = 1};
     struct sibling *s = &o->first;
@@ -94,8 +95,7 @@ int object_unpack(struct object *o, struct slice packed, uint8_t *room)
     object_encode_finish(room, end);
     o->encoded = slice_of(room, (size_t)(end - room));
     if (o->encoded.len > OBJECT_PACK_MAX || !dot_valid(s->dot) ||
-        (s->flags & SIBLING_TOMBSTONE && s->value.len > 0) ||
-        memcmp(room + OBJECT_CHECKSUM_AT, packed.data + 1, CHECKSUM) != 0)
+        (s->flags & SIBLING_TOMBSTONE && s->value.len > 0))
         return -ERR_CORRUPT;
     o->key = slice_of(room + OBJECT_HEAD + varint_size(front.key.len), front.key.len);
     o->id_count = 0;
@@ -107,4 +107,13 @@ int object_unpack(struct object *o, struct slice packed, uint8_t *room)
     s->type = 0;
     s->value.data = end - s->value.len;
     return 0;
+}
+
+int object_unpack(struct object *o, struct slice packed, uint8_t *room)
+{
+    int err = object_unpack_unverified(o, packed, room);
+
+    return err == 0 && memcmp(room + OBJECT_CHECKSUM_AT, packed.data + 1, CHECKSUM) != 0
+               ? -ERR_CORRUPT
+               : err;
 }

@@ -16,6 +16,10 @@ size_t object_summary_encode(const struct object *o, uint8_t out[OBJECT_SUMMARY_
 /* As object_open(). */
 int object_summary_open(struct object *o, struct slice encoded);
 
+/* As object_open() and object_unpack(), but they ignore the checksum. They serve to summarize an object whose value is omitted. */
+int object_open_unverified(struct object *o, struct slice encoded);
+int object_unpack_unverified(struct object *o, struct slice packed, uint8_t *room);
+
 /* It verifies nothing. */
 static inline bool object_is_summary(struct slice encoded)
 {

@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "store/fs/file.h"
+#include "store/row/summary_prefix.h"
 #include "store/vnode/vnode_file.h"
 
 struct job {
@@ -44,9 +45,9 @@ void flush_compact(struct flush *f)
 
     vnode_folder(folder, conf->data_dir, v->partition);
     v->compaction.job.cancel = v->work.err == -ERR_CORRUPT || atomic_load(&v->unlinked);
-    struct lmdb_env *fresh =
-        compaction_run(&v->compaction, &(struct compaction_file){v->env, folder, conf->data_dir,
-                                                                 seal, &job, convert, NULL});
+    struct lmdb_env *fresh = compaction_run(
+        &v->compaction, &(struct compaction_file){v->env, folder, conf->data_dir, seal, &job,
+                                                  convert, summary_prefix_len});
 
     if (v->work.err != -ERR_CORRUPT)
         vnode_measure(v, fresh != NULL ? fresh : v->env);

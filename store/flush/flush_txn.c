@@ -9,6 +9,7 @@
 #include "store/fs/file.h"
 #include "store/lmdb/lmdb_holes.h"
 #include "store/row/merkle_leaf.h"
+#include "store/row/summary_prefix.h"
 #include "store/vnode/vnode_file.h"
 
 #include <endian.h>
@@ -52,7 +53,8 @@ struct runs_options flush_runs_options(const struct flush *f)
                                      (w->tight ? TIGHT_PAGES : pages_in_memory(w)) * FILE_PAGE,
                                  .batch_bytes = w->tight ? 0 : share,
                                  .space = w->space,
-                                 .encoding = flush_encoding(f)};
+                                 .encoding = flush_encoding(f),
+                                 .summary_len = summary_prefix_len};
 }
 
 int flush_begin(struct flush *f)

@@ -808,7 +808,7 @@ void disk_replica_start(struct disk_replica *r)
         .get = get,
         .seek = seek,
         .next = next,
-        .omit_values = runs_omit_values,
+        .omit_values = disk_rows_omit_values,
         .prefetch = prefetch,
         .mark_damaged = mark_damaged,
         .snapshot_bytes = disk_snapshot_watch_bytes,

@@ -112,6 +112,16 @@ static uint64_t hash_key(const struct disk_rows *r, struct slice key)
     return hash64_seed(key.data, key.len, r->tree.id);
 }
 
+static bool has_epoch(struct slice key)
+{
+    return key.len > DATA_TABLE_PREFIX && key.data[0] == DATA_SPACE_EPOCH;
+}
+
+static bool is_element(struct slice key)
+{
+    return has_epoch(key) && key.data[DATA_TABLE_PREFIX - 1] == DATA_TABLE_ELEMENT;
+}
+
 /* Store the first effects. They are well-formed. */
 static void store_some(struct disk_rows *r, struct slice *effects,
                        struct group_overlay_queue *queue)
@@ -194,6 +204,18 @@ int disk_rows_get(struct disk_rows *r, struct slice key, struct slice *value)
         return get_flushed(r, key, value);
     *value = disk_node_value(n);
     return n->exists ? 0 : -ERR_NOTFOUND;
+}
+
+/* Only the deletion of garbage reads elements without their values. They get no summary, so it still fetches their pages. LMDB needs
+ * those to free them, and the flush would otherwise wait for each. */
+static size_t needed_len(struct slice key, struct slice value)
+{
+    return is_element(key) ? 1 : data_row_summary_len(key, value);
+}
+
+void disk_rows_omit_values(bool on)
+{
+    runs_omit_values(on ? needed_len : NULL);
 }
 
 void disk_rows_prefetch(struct disk_rows *r, const struct slice *keys, uint32_t count)

@@ -129,6 +129,7 @@ int disk_rows_apply(struct disk_rows *r, struct slice effects);
 int disk_rows_get(struct disk_rows *r, struct slice key, struct slice *value);
 int disk_rows_seek(struct disk_rows *r, struct slice key, struct data_row *row);
 int disk_rows_next(struct disk_rows *r, struct data_row *row);
+void disk_rows_omit_values(bool on);
 void disk_rows_prefetch(struct disk_rows *r, const struct slice *keys, uint32_t count);
 
 /* Begin a flush of all that is applied. disk_rows_flush() then starts its jobs, one per call, until

@@ -18,13 +18,13 @@ struct scratch {
 };
 
 static _Thread_local struct thread_memory {
-    struct scratch stored, plain;
+    struct scratch stored, plain, padded;
     /* The row whose value is in `plain`, and the version of its reader's view. A request often reads a row twice. */
     const uint8_t *row;
     uint64_t version;
 } memory;
 
-static _Thread_local bool omits_values;
+static _Thread_local runs_summary_fn *summary_len_of; /* NULL: the thread reads whole values */
 
 static pthread_key_t exit_key;
 static int key_error;
@@ -35,6 +35,7 @@ static void free_memory(void *arg)
 
     free(m->stored.bytes);
     free(m->plain.bytes);
+    free(m->padded.bytes);
     *m = (struct thread_memory){0};
 }
 
@@ -127,8 +128,41 @@ static int load_stored(struct runs_view *v, struct slice key, const struct packe
     return err != 0 ? err : packed_value_copy_tail(&v->source, p, out + p->body_len);
 }
 
+void runs_omit_values(runs_summary_fn *summary_len)
+{
+    summary_len_of = summary_len;
+}
+
+bool runs_is_omitted(struct slice value)
+{
+    return value.data != NULL && value.data == memory.padded.bytes;
+}
+
+/* Let the value be these bytes, and zeros up to its length. */
+static int pad(struct slice first, struct slice *value)
+{
+    uint8_t *out = reserve(&memory.padded, value->len);
+
+    ASSERT(first.len <= value->len);
+    if (out == NULL)
+        return -ERR_NOMEM;
+    memset(mempcpy(out, first.data, first.len), 0, value->len - first.len);
+    value->data = out;
+    return 0;
+}
+
+/* Does the plain prefix have all that this thread needs? Then it stands for the value. */
+static bool take_prefix(struct slice key, const uint8_t *stored, struct slice *value)
+{
+    if (summary_len_of == NULL || pad(slice_of(stored, PACKED_PLAIN_PREFIX), value) != 0)
+        return false;
+    size_t needed = summary_len_of(key, *value);
+
+    return needed > 0 && needed <= PACKED_PLAIN_PREFIX;
+}
+
 static int load_plain(struct runs_view *v, struct slice key, const struct packed_value *p,
-                      const uint8_t **plain)
+                      struct slice *value)
 {
     const uint8_t *stored;
     int err = load_stored(v, key, p, &stored);
@@ -138,29 +172,13 @@ static int load_plain(struct runs_view *v, struct slice key, const struct packed
     if (packed_value_has_hash(p) &&
         packed_value_hash(slice_of(stored, packed_value_stored_len(p)), v->state.seed) != p->hash)
         return -ERR_CORRUPT;
-    *plain = stored;
-    if (!p->is_compressed)
+    value->data = stored;
+    if (!p->is_compressed || take_prefix(key, stored, value))
         return 0;
     uint8_t *out = reserve(&memory.plain, p->plain_len);
 
-    *plain = out;
+    value->data = out;
     return out != NULL ? packed_value_decompress(p, stored, out) : -ERR_NOMEM;
-}
-
-void runs_omit_values(bool on)
-{
-    omits_values = on;
-}
-
-static int pad_summary(const struct packed_value *p, const uint8_t **padded)
-{
-    uint8_t *out = reserve(&memory.stored, p->plain_len);
-
-    if (out == NULL)
-        return -ERR_NOMEM;
-    memset(mempcpy(out, p->summary.data, p->summary.len), 0, p->plain_len - p->summary.len);
-    *padded = out;
-    return 0;
 }
 
 int packed_read_value(struct runs_view *v, struct slice key, struct slice row, struct slice *value)
@@ -174,14 +192,14 @@ int packed_read_value(struct runs_view *v, struct slice key, struct slice row, s
     *value = (struct slice){.len = p.plain_len};
     if (is_reader && lmdb_reader_skips_value(v->env, p.plain_len))
         return 0;
-    if (omits_values && p.summary.len > 0)
-        return pad_summary(&p, &value->data);
+    if (summary_len_of != NULL && p.summary.len > 0)
+        return pad(p.summary, value);
     if (is_reader && memory.row == row.data && memory.version == v->version) {
         value->data = memory.plain.bytes;
         return 0;
     }
-    err = load_plain(v, key, &p, &value->data);
-    memory.row = err == 0 && is_reader && p.is_compressed ? row.data : NULL;
+    err = load_plain(v, key, &p, value);
+    memory.row = err == 0 && is_reader && value->data == memory.plain.bytes ? row.data : NULL;
     memory.version = v->version;
     return err;
 }

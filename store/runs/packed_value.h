@@ -14,7 +14,7 @@
  *                the bytes of the tail that the row has
  *   value page   id(8), PACKED_PAGE bytes
  *
- * A summary is a copy of the first plain bytes, for readers that need no more of a value that lies outside its row.
+ * A summary is a copy of the first plain bytes, for readers that need no more of a value that is compressed or lies outside its row.
  * An address counts the bytes of all value pages. Integers are little-endian. */
 #ifndef CLOCKWISE_STORE_RUNS_PACKED_VALUE_H
 #define CLOCKWISE_STORE_RUNS_PACKED_VALUE_H

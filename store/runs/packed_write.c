@@ -50,16 +50,16 @@ static struct slice compress_value(struct packed_writer *w, struct slice value)
     return stored;
 }
 
-/* A summary must spare its reader most of the stored bytes. */
-static struct slice summary_of(const struct packed_writer *w, const struct run_row *row,
-                               const struct packed_value *p)
+/* A summary must spare its reader most of the bytes outside the block, or else the decompression. */
+static bool wants_summary(const struct packed_value *p, size_t len)
 {
-    size_t len = w->summary_len != NULL && packed_value_has_hash(p) && !packed_value_fills_blocks(p)
-                     ? w->summary_len(row->key, row->value)
-                     : 0;
+    size_t stored_len = packed_value_stored_len(p);
 
-    return slice_of(row->value.data,
-                    len <= min_u64(packed_value_stored_len(p) / 2, PACKED_SUMMARY_MAX) ? len : 0);
+    if (len > min_u64(stored_len, PACKED_SUMMARY_MAX))
+        return false;
+    if (packed_value_has_hash(p) && !packed_value_fills_blocks(p) && len <= stored_len / 2)
+        return true;
+    return p->is_compressed && len > PACKED_PLAIN_PREFIX;
 }
 
 int packed_write_value(struct packed_writer *w, bool compresses, struct run_row *row,
@@ -68,12 +68,16 @@ int packed_write_value(struct packed_writer *w, bool compresses, struct run_row 
     /* The value pages of a run must be consecutive. */
     ASSERT(w->edit->state.is_packed && w->edit->builder.run.rows == 0 && w->used == 0);
     struct slice stored = compresses ? compress_value(w, row->value) : row->value;
+    size_t summary_len = w->summary_len != NULL ? w->summary_len(row->key, row->value) : 0;
     struct packed_value p;
 
+    /* The copy of a long key would take more than the compression saves. */
+    if (summary_len > PACKED_PLAIN_PREFIX && stored.len + summary_len >= row->value.len)
+        stored = row->value;
     *large = slice_of(stored.data, 0);
     if (!packed_plan_layout(row->value.len, stored, w->edit->state.seed, &p))
         return 0;
-    p.summary = summary_of(w, row, &p);
+    p.summary = slice_of(row->value.data, wants_summary(&p, summary_len) ? summary_len : 0);
     p.body_page = w->edit->next_value_page;
     *row = (struct run_row){row->key, packed_value_encode(&p, w->row), RUN_PACKED};
     if (packed_value_body_pages(&p) == 0) {

@@ -44,9 +44,16 @@ static inline bool runs_hold(const struct runs_view *v, enum lmdb_db table, stru
 /* It moves no cursor. */
 int runs_get(struct runs_view *v, enum lmdb_db table, struct slice key, struct slice *value);
 
-/* While this is on, the calling thread reads no value that has a summary (packed_value.h). It gets the summary, and zeros up to the
- * value's length. */
-void runs_omit_values(bool on);
+/* How many bytes at the start of this value does a reader of keys need? 0: all. Any other result may depend only on so many bytes, and
+ * on the value's length. */
+typedef size_t runs_summary_fn(struct slice key, struct slice value);
+
+/* Until a call with NULL, the calling thread may get only those bytes of a packed value, and zeros up to its length. That spares it the
+ * value's pages if the row has a summary (packed_value.h). It spares the decompression also if the plain prefix has those bytes. */
+void runs_omit_values(runs_summary_fn *summary_len);
+
+/* Is the value that this thread has just read such a padded one? */
+bool runs_is_omitted(struct slice value);
 
 /* Look up at most LIMIT_PREFETCH keys of LMDB_DATA together, each in a reader's view, so that their cache misses overlap.
  * A runs_get() that follows soon needs no search. It never waits for the disk. */

@@ -26,9 +26,7 @@ struct runs_options {
     enum runs_space space;
     enum runs_encoding
         encoding; /* after one batch with more than RUNS_UNPACKED, earlier releases refuse the file */
-
-    /* How many bytes at the start of this value does runs_omit_values() keep? 0, or no function: all. */
-    size_t (*summary_len)(struct slice key, struct slice value);
+    runs_summary_fn *summary_len; /* NULL: no row gets a summary */
 };
 
 struct runs_batch;

@@ -36,6 +36,12 @@ static bool needs_file(const struct packed_value *p)
     return p->body_len > 0 && packed_value_body_pages(p) == 0;
 }
 
+static size_t first_byte(struct slice key, struct slice value)
+{
+    (void)key;
+    return value.data[0];
+}
+
 static void read_row(struct slice row)
 {
     struct packed_value p;
@@ -46,7 +52,7 @@ static void read_row(struct slice row)
     ASSERT(p.plain_len <= PACKED_VALUE_MAX && packed_value_stored_len(&p) <= p.plain_len);
     fill_pages(row);
     for (int omits = 1; omits >= 0; omits--) {
-        runs_omit_values(omits);
+        runs_omit_values(omits ? first_byte : NULL);
         int err = packed_read_value(&view, slice_str("key"), row, &value);
 
         ASSERT(err == -ERR_CORRUPT || (err == 0 && value.len == p.plain_len));

@@ -146,7 +146,7 @@ def space(args: Namespace, report: Report, names: list[str]) -> None:
                                databases, size) for size in sizes]
         for size, result in zip(sizes, results):
             label, floor, aim = (f"{size:,} random bytes", 1.3, 1.05) if size in RANDOM_SIZES else \
-                ("documents", 0.75, 0.25)
+                ("documents", 0.47, 0.35)
             for database, row in result.result().items():
                 show(report, f"space of {label}, db{database}", row["compacted"], "B/B", floor, aim,
                      f"{row['flushed']:.2f} before the compaction", row["errors"], "growth")

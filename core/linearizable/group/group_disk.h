@@ -76,7 +76,7 @@ struct group_disk {
     int (*seek)(void *context, struct slice key, struct data_row *row);
     int (*next)(void *context, struct data_row *row);
 
-    /* While this is on, those reads of any disk may return zeros after the first data_row_summary_len() bytes of a row. May be NULL. */
+    /* While this is on, those reads of any disk may return zeros in an element, and after data_row_summary_len() bytes of a head. May be NULL. */
     void (*omit_values)(bool on);
 
     /* Have the CPU fetch up to LIMIT_PREFETCH rows together, because they will be read soon. May be NULL. */

@@ -179,10 +179,38 @@ static void a_summary_stands_for_its_value_after_a_recoding_and_a_merge(void **s
     merge_all();
     memcpy(padded, text, summary_len_of(t->keys[0], value));
     for (uint32_t i = 0; i < 3 * KEYS; i++) {
-        runs_omit_values(i % 3 == 1);
+        runs_omit_values(i % 3 == 1 ? summary_len_of : NULL);
         assert_int_equal(runs_get(newest_view(), t->db, t->keys[i / 3], &found), 0);
         assert_true(slice_equal(found, i % 3 == 1 ? slice_of(padded, sizeof padded) : value));
     }
+}
+
+static void a_compressed_value_gives_its_first_bytes_without_decompression(void **state)
+{
+    const struct table *t = add_table(LMDB_DATA, KEYS_HASHED, 1, 0);
+    struct slice found;
+
+    (void)state;
+    use_compression();
+    for (size_t len = 502; len < 5000; len += 36) {
+        struct slice value = slice_of(text, len);
+
+        set_keys(t, 1, 1, value);
+        runs_omit_values(summary_len_of);
+        assert_int_equal(runs_get(newest_view(), t->db, t->keys[0], &found), 0);
+        runs_omit_values(NULL);
+        assert_true(runs_is_omitted(found) && found.len == len && found.data[len - 1] == 0);
+        assert_memory_equal(found.data, text, summary_len_of(t->keys[0], value));
+        assert_int_equal(runs_get(newest_view(), t->db, t->keys[0], &found), 0);
+        assert_true(!runs_is_omitted(found) && slice_equal(found, value));
+    }
+}
+
+static void an_unknown_flag_is_no_damage(void **state)
+{
+    (void)state;
+    assert_int_equal(packed_value_decode(slice_str("\x11row"), &(struct packed_value){0}),
+                     -ERR_VERSION);
 }
 
 static void a_row_keeps_its_bytes(void **state)
@@ -237,6 +265,8 @@ int main(void)
         TEST(random_values_are_seldom_tried_and_text_among_them_shrinks),
         TEST(merges_keep_the_encoding_and_a_recoding_raises_it),
         TEST(a_summary_stands_for_its_value_after_a_recoding_and_a_merge),
+        TEST(a_compressed_value_gives_its_first_bytes_without_decompression),
+        TEST(an_unknown_flag_is_no_damage),
         TEST(a_row_keeps_its_bytes),
         TEST(a_forged_length_is_an_error),
     };

@@ -194,6 +194,25 @@ static void keys_are_read_without_their_values_and_without_most_tombstones(void 
     assert_int_equal(kit_get(store, names[0]), -ERR_CORRUPT);
 }
 
+static void short_compressed_rows_are_summarized_without_decompression(void **state)
+{
+    (void)state;
+    conf.no_compression = false;
+    fill(PROTOCOL_PACKED_VALUES, SMALL);
+    for (unsigned i = 0; i < FEW; i++)
+        write_keys(i, i + 1, 400 + 37 * i);
+    settle();
+    assert_int_equal(scan_keys().summaries, in_runs ? FEW : 0);
+    for (unsigned i = 0; i < FEW; i++) {
+        uint64_t digest = look_up(i, false);
+
+        assert_int_equal(object_is_summary(object.encoded), in_runs);
+        assert_int_equal(look_up(i, true), digest);
+        assert_int_equal(kit_get(store, names[i]), MARK);
+    }
+    assert_int_equal(scrub(), SNAPSHOT_END);
+}
+
 static void an_old_file_is_backfilled_once_all_nodes_can_read_it(void **state)
 {
     (void)state;
@@ -385,6 +404,8 @@ int main(void)
         cmocka_unit_test_setup_teardown(a_comparison_reads_no_large_value, set_up, tear_down),
         cmocka_unit_test_setup_teardown(the_final_check_of_a_large_file_takes_steps, set_up,
                                         tear_down),
+        cmocka_unit_test_setup_teardown(short_compressed_rows_are_summarized_without_decompression,
+                                        set_up, tear_down),
         cmocka_unit_test_setup_teardown(summaries_survive_a_split_of_the_leaves, set_up, tear_down),
         cmocka_unit_test_setup_teardown(scans_and_lookups_follow_random_changes, set_up, tear_down),
         cmocka_unit_test_setup_teardown(a_damaged_summary_is_not_used_and_costs_no_row, set_up,
