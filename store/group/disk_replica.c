@@ -371,7 +371,7 @@ static uint64_t flush_due_us(const struct disk_replica *r)
         return DISK_NEVER;
     uint64_t age_us = s->conf.flush_age_ms * UINT64_C(1000);
 
-    if (r->space.level >= SPACE_FILLING || r->flush_soon)
+    if (r->space.level >= SPACE_FILLING || r->flush_soon || disk_rows_deletes_garbage(r->rows))
         age_us = disk_min(age_us, SOON_US);
     return r->first_applied_us + (r->space.admission != SPACE_OPEN ? 0 : age_us);
 }
@@ -560,6 +560,10 @@ static uint64_t advance_compaction(struct disk_replica *r, uint64_t now_us)
 
     if (now_us < r->shrinking_until_us && conf.threshold > SHRINKING_PERCENT)
         conf.threshold = SHRINKING_PERCENT;
+    /* It would copy the garbage that is about to be deleted. */
+    if (rows->error == 0 &&
+        ((rows->flushing && rows->flushes_garbage) || disk_rows_deletes_garbage(rows)))
+        conf.threshold = 0;
     compaction_set_format(c, (struct compaction_format){encoding_of(r), s->conf.btree_bytes},
                           &rows->runs);
     uint64_t due_us = compaction_due(c, &conf, now_us, rows->file_bytes, rows->reusable_bytes);

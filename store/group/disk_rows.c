@@ -21,6 +21,7 @@ enum {
     READ_BYTES = 256 << 10, /* of one step of a scan */
     EFFECTS_AHEAD = 1024,   /* bytes */
     BUSY_SHARE = 8,
+    GARBAGE_ROWS = 1024, /* are worth a flush */
     RETRY_US = 500000
 };
 
@@ -122,6 +123,16 @@ static bool is_element(struct slice key)
     return has_epoch(key) && key.data[DATA_TABLE_PREFIX - 1] == DATA_TABLE_ELEMENT;
 }
 
+static void note_delete(struct disk_deletes *d, struct slice key)
+{
+    if (!has_epoch(key))
+        return;
+    uint64_t epoch = load_be64(key.data + 1);
+
+    d->least_epoch = d->count++ == 0 ? epoch : min_u64(d->least_epoch, epoch);
+    d->elements += is_element(key);
+}
+
 /* Store the first effects. They are well-formed. */
 static void store_some(struct disk_rows *r, struct slice *effects,
                        struct group_overlay_queue *queue)
@@ -138,7 +149,11 @@ static void store_some(struct disk_rows *r, struct slice *effects,
     for (size_t i = 0; i < count; i++)
         disk_table_prefetch_node(&r->live, hashes[i]);
     for (size_t i = 0; i < count; i++) {
+        size_t before = r->live.count;
+
         disk_table_store(&r->live, &some[i], hashes[i], queue);
+        if (some[i].kind == DATA_EFFECT_DELETE && r->live.count > before)
+            note_delete(&r->deletes, some[i].row.key);
         if (some[i].row.value.len > r->largest)
             r->largest = some[i].row.value.len;
     }
@@ -414,11 +429,26 @@ static void end_pass(enum disk_pass *pass)
     *pass = *pass == DISK_PASS_RUNNING ? DISK_PASS_DONE : DISK_PASS_DUE;
 }
 
+bool disk_rows_deletes_garbage(struct disk_rows *r)
+{
+    const uint8_t state_key = DATA_SPACE_STATE;
+    struct data_state state;
+    struct slice value;
+
+    if (r->deletes.count < GARBAGE_ROWS)
+        return false;
+    return r->deletes.elements >= r->live.count / 8 * 7 ||
+           (disk_rows_get(r, slice_of(&state_key, 1), &value) == 0 &&
+            data_row_decode_state(value, &state) == 0 && r->deletes.least_epoch < state.epoch);
+}
+
 void disk_rows_freeze(struct disk_rows *r)
 {
     ASSERT(!r->flushing);
     ASSERT(r->frozen.bytes == 0 && r->flushed.applied.point.index <= r->applied.point.index);
     r->frozen_written = r->frozen_written_bytes = 0;
+    r->flushes_garbage = disk_rows_deletes_garbage(r);
+    r->deletes = (struct disk_deletes){0};
     r->flushing = true;
     disk_table_freeze(&r->live, &r->frozen);
     r->work.largest = r->largest;

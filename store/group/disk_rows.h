@@ -99,6 +99,13 @@ struct disk_rows {
     } work;
     size_t largest; /* the longest value of `live` */
 
+    /* About the tombstones of `live` that hide older rows. */
+    struct disk_deletes {
+        uint64_t count, elements;
+        uint64_t least_epoch;
+    } deletes;
+    bool flushes_garbage; /* disk_rows_deletes_garbage() was true for `frozen` */
+
     struct disk_pinned pinned[GROUP_PINNED_ROWS];
 };
 
@@ -131,6 +138,10 @@ int disk_rows_seek(struct disk_rows *r, struct slice key, struct data_row *row);
 int disk_rows_next(struct disk_rows *r, struct data_row *row);
 void disk_rows_omit_values(bool on);
 void disk_rows_prefetch(struct disk_rows *r, const struct slice *keys, uint32_t count);
+
+/* Does the live table delete many adjacent rows, as after FLUSHDB or the deletion of a large value? Their tombstones take little memory,
+ * but only a flush frees their pages. */
+bool disk_rows_deletes_garbage(struct disk_rows *r);
 
 /* Begin a flush of all that is applied. disk_rows_flush() then starts its jobs, one per call, until
  * `flushing` is false. */

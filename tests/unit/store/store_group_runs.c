@@ -1,6 +1,7 @@
 /* A replica whose rows are in sorted runs: the conversion, compaction, offline reads and full disks. */
 #include "tests/unit/store/store_group_fixture.h"
 
+#include "core/linearizable/data/data_row.h"
 #include "store/lmdb/residency.h"
 #include "store/offline/offline_replica.h"
 
@@ -269,12 +270,71 @@ static void the_state_row_stays_in_memory_after_a_flush_and_a_restart(void **sta
     }
 }
 
+static void write_table(struct rig *r, enum data_table table, bool put)
+{
+    static const uint8_t bytes[VALUE];
+    struct data_row_key key;
+
+    for (uint32_t k = 0; k < ROWS / 8; k++) {
+        data_row_table(&key, 0, table);
+        assert_int_equal(data_effects_add(&r->effects, put ? DATA_EFFECT_PUT : DATA_EFFECT_DELETE,
+                                          data_row_add_number(&key, k, 8),
+                                          &(struct slice){bytes, sizeof bytes}, put,
+                                          &(struct data_effect){0}),
+                         0);
+    }
+    commit_effects(r);
+}
+
+static void set_epoch(struct rig *r, uint64_t epoch)
+{
+    uint8_t bytes[DATA_STATE_MAX];
+    size_t len = data_row_encode_state(&(struct data_state){.revision = 1, .epoch = epoch}, bytes);
+
+    add_effect(r, "\x01", &(struct slice){bytes, len});
+    commit_effects(r);
+}
+
+/* The replica is never idle, and its tables are far from full. */
+static void expect_early_flush(struct rig *r, uint64_t epoch)
+{
+    uint64_t index = r->applied;
+
+    ((struct disk_replica *)r->context)->first_applied_us -= 2000000;
+    set_epoch(r, epoch);
+    assert_true(rig_rows(r)->flushing || rig_rows(r)->flushed.applied.point.index >= index);
+    rig_flush(r);
+}
+
+static void deleted_collections_and_old_epochs_free_their_pages_within_seconds(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+
+    free_bytes = DISK_BYTES;
+    limit_files(RLIM_INFINITY);
+    a->conf.memory_bytes = 64 << 20;
+    start(a);
+    set_epoch(a, 0);
+    write_table(a, DATA_TABLE_HEAD, true);
+    write_table(a, DATA_TABLE_ELEMENT, true);
+    rig_flush(a);
+    uint64_t before = used_bytes(a);
+
+    write_table(a, DATA_TABLE_ELEMENT, false);
+    expect_early_flush(a, 0);
+    write_table(a, DATA_TABLE_HEAD, false);
+    assert_false(disk_rows_deletes_garbage(rig_rows(a)));
+    expect_early_flush(a, 1);
+    assert_in_range(used_bytes(a), 0, before / 2);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         TEST_WITH_RUNS(a_btree_converts_in_steps_and_only_when_that_is_allowed),
         TEST_WITH_RUNS(the_state_row_stays_in_memory_after_a_flush_and_a_restart),
         TEST_WITH_RUNS(the_conversion_may_begin_during_a_compaction),
+        TEST_WITH_RUNS(deleted_collections_and_old_epochs_free_their_pages_within_seconds),
         TEST_WITH_RUNS(deleting_all_rows_needs_hardly_any_room),
         TEST_WITH_RUNS(deleting_some_rows_needs_room_for_one_range),
         TEST_WITH_RUNS(deletes_are_flushed_without_room_for_any_merge),
