@@ -10,6 +10,7 @@
 #include "store/lmdb/lmdb_call.h"
 #include "store/lmdb/lmdb_cursor.h"
 #include "store/lmdb/lmdb_file.h"
+#include "store/lmdb/lmdb_map.h"
 #include "store/lmdb/lmdb_tree.h"
 #include "store/lmdb/lmdb_written.h"
 
@@ -400,8 +401,11 @@ void lmdb_env_close(struct lmdb_env *e)
     if (e->reader.txn != NULL)
         mdb_txn_abort(e->reader.txn);
     lmdb_fixed_close(e);
+    struct detached_map *pages = lmdb_map_detach(&e->file);
+
     if (e->env != NULL)
         mdb_env_close(e->env);
+    lmdb_map_release(pages);
     residency_close(&e->data.residency);
     residency_close(&e->hints.residency);
     residency_close(&e->leaves.residency);
@@ -424,12 +428,14 @@ void lmdb_env_make_room(struct lmdb_env *e, uint64_t bytes)
     ASSERT(e->writer.txn == NULL);
     lmdb_reader_reset(e);
     page_read_unmap(e->file.fd, false);
+    struct detached_map *pages = lmdb_map_detach(&e->file);
     int rc = mdb_env_set_mapsize(e->env, map);
 
     if (rc != 0)
         check_panic("cannot map %llu bytes: %s", (unsigned long long)map, mdb_strerror(rc));
     e->map_bytes = map;
     lmdb_fixed_follow_map(e);
+    lmdb_map_attach(pages, &e->file);
     e->runs_txn = 0;
     e->preloaded = 0;
 }
