@@ -526,7 +526,10 @@ static bool can_punch(const struct disk_replica *r)
 static uint64_t advance_punch(struct disk_replica *r, uint64_t now_us)
 {
     struct disk_rows *rows = r->rows;
+    bool is_full = r->space.admission == SPACE_FULL;
 
+    if (is_full && rows->work.punches_quickly)
+        disk_rows_repeat_pass(&rows->punch);
     if (r->space.level == SPACE_AMPLE || !can_punch(r) || rows->job.busy ||
         rows->compaction.running)
         return DISK_NEVER;
@@ -536,7 +539,7 @@ static uint64_t advance_punch(struct disk_replica *r, uint64_t now_us)
     if (now_us < r->punch_us && !is_urgent)
         return r->punch_us;
     r->punch_us = now_us + PROBE_US;
-    disk_rows_punch(rows, r->space.margin_bytes / KEPT_SHARE);
+    disk_rows_punch(rows, r->space.margin_bytes / KEPT_SHARE, is_full);
     return DISK_NEVER;
 }
 

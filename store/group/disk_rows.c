@@ -25,6 +25,8 @@ enum {
     RETRY_US = 500000
 };
 
+#define QUICK_PUNCH_BYTES (UINT64_C(8) << 30) /* such a file has about 50 MB of leaves */
+
 struct disk_rows *disk_rows_new(struct disk_jobs *jobs, struct group_store_stats *stats,
                                 const char *dir, struct group_id group, uint64_t id)
 {
@@ -751,7 +753,8 @@ void disk_rows_compact(struct disk_rows *r, const struct compaction_conf *conf,
 static int punch_holes(struct disk_rows *r)
 {
     reserve_begin_use();
-    int err = disk_tree_punch(&r->work.tree, r->work.keep_bytes, &r->work.punch_page);
+    int err = disk_tree_punch(&r->work.tree, r->work.keep_bytes, r->work.punches_quickly,
+                              &r->work.punch_page);
 
     reserve_end_use();
     return err;
@@ -770,9 +773,14 @@ static void end_punch(struct disk_job *job)
         end_pass(&r->punch);
 }
 
-void disk_rows_punch(struct disk_rows *r, uint64_t keep_bytes)
+/* A flush must not wait for the leaves of a large file. A pass reads them only while a quick one has left the disk full. */
+void disk_rows_punch(struct disk_rows *r, uint64_t keep_bytes, bool is_full)
 {
     ASSERT(r->tree.env != NULL && !r->compaction.running);
+    bool follows_quick =
+        r->punch == DISK_PASS_DUE ? r->work.punches_quickly : !r->work.punches_quickly;
+
+    r->work.punches_quickly = r->file_bytes > QUICK_PUNCH_BYTES && !(is_full && follows_quick);
     if (r->punch == DISK_PASS_DUE)
         r->punch = DISK_PASS_RUNNING;
     r->work.keep_bytes = keep_bytes;

@@ -95,6 +95,7 @@ struct disk_rows {
         const char *data_dir;
         uint64_t reusable_bytes, hole_bytes;
         uint64_t keep_bytes, punch_page;
+        bool punches_quickly; /* see lmdb_tree_punch() */
         int status;
     } work;
     size_t largest; /* the longest value of `live` */
@@ -168,7 +169,7 @@ void disk_rows_compact(struct disk_rows *r, const struct compaction_conf *conf,
                        const char *data_dir);
 
 /* Start a job that turns free pages into holes, but for `keep_bytes` of them. Call it until the pass is done. */
-void disk_rows_punch(struct disk_rows *r, uint64_t keep_bytes);
+void disk_rows_punch(struct disk_rows *r, uint64_t keep_bytes, bool is_full);
 
 /* Start a job that deletes the file. When it is no longer busy, the caller frees the rows. */
 void disk_rows_delete(struct disk_rows *r);

@@ -208,14 +208,14 @@ static int commit_nothing(const struct disk_tree *t)
     return err;
 }
 
-int disk_tree_punch(const struct disk_tree *t, uint64_t keep_bytes, uint64_t *page)
+int disk_tree_punch(const struct disk_tree *t, uint64_t keep_bytes, bool quick, uint64_t *page)
 {
     ASSERT(t->env != NULL);
     int err = *page == 0 ? commit_nothing(t) : 0;
 
     if (err != 0 && !err_is_shortage(err))
         return err;
-    err = lmdb_tree_punch(lmdb_env_fd(t->env), LMDB_TREE_NEWEST, keep_bytes, page);
+    err = lmdb_tree_punch(lmdb_env_fd(t->env), LMDB_TREE_NEWEST, keep_bytes, quick, page);
     if (err != -ERR_AGAIN)
         *page = 0;
     return err == -ERR_CORRUPT ? err : 0;

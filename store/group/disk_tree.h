@@ -69,7 +69,7 @@ int disk_tree_rewrite_progress(const struct disk_tree *t);
 
 /* One step of lmdb_tree_punch(). *page is 0 before the first step and after the last. The first step commits, so the
  * reader must have the newest snapshot or none. A file system without holes is no error. */
-int disk_tree_punch(const struct disk_tree *t, uint64_t keep_bytes, uint64_t *page);
+int disk_tree_punch(const struct disk_tree *t, uint64_t keep_bytes, bool quick, uint64_t *page);
 
 /* A pass over all rows, in steps that hold no transaction between them. All zero at the start. */
 struct disk_scan {

@@ -41,7 +41,7 @@ int lmdb_holes_punch(struct lmdb_env *e, uint64_t keep_bytes)
         return -ERR_BUSY;
     for (uint64_t before = UINT64_MAX; err == -ERR_AGAIN && page != before;) {
         before = page;
-        err = lmdb_tree_punch(lmdb_env_fd(e), oldest, keep_bytes, &page);
+        err = lmdb_tree_punch(lmdb_env_fd(e), oldest, keep_bytes, false, &page);
     }
     return err == 0 && oldest < newest ? -ERR_BUSY : err;
 }

@@ -22,8 +22,11 @@
 
 enum {
     TREES = 16,
-    ADVICE_PAGES = 32,   /* the kernel may ignore the rest of a longer advice */
-    PUNCHES_MOST = 8192, /* in one call */
+    ADVICE_PAGES = 32, /* the kernel may ignore the rest of a longer advice */
+    /* In one call: */
+    PUNCHES_MOST = 8192,
+    SEEKS_MOST = 16 * PUNCHES_MOST,
+    QUICK_PAGES = 1 << 18,
 };
 
 /* A page that is still to be looked at. */
@@ -51,6 +54,8 @@ struct check {
     uint64_t keep;     /* so many further free pages may not */
     uint64_t newest;   /* the first transaction whose freed pages stay, */
     uint64_t freer;    /* and the one that has freed the pages of the present row */
+    uint64_t listed;   /* free pages */
+    bool quick;        /* see lmdb_tree.h */
     bool skims;        /* only find out which pages are in use, */
     bool skips_leaves; /* and the leaves of the present tree name none */
 };
@@ -113,6 +118,15 @@ static int check_large(struct check *c, uint64_t number, uint64_t bytes)
     return take(c, number, pages);
 }
 
+/* A row's numbers descend. So only one number fits between two that are two apart, and damage to it would show. */
+static bool is_between_neighbours(const uint8_t *value, uint64_t i)
+{
+    const uint8_t *entry = value + 8 * i;
+
+    return i > 1 && i < load64(value) && load64(entry - 8) == load64(entry) + 1 &&
+           load64(entry + 8) == load64(entry) - 1;
+}
+
 /* A row of the tree of free pages: how many, and which. */
 static int check_free(struct check *c, const uint8_t *value, uint64_t bytes)
 {
@@ -121,13 +135,14 @@ static int check_free(struct check *c, const uint8_t *value, uint64_t bytes)
 
     for (uint64_t i = 1; err == 0 && i <= count; i++)
         err = take(c, load64(value + 8 * i), 1);
+    c->listed += count;
     /* LMDB uses the oldest row first, and a row from its end. The older meta page needs what the newest has freed. */
     for (uint64_t i = count; err == 0 && c->spare != NULL && c->freer < c->newest && i > 0; i--) {
         uint64_t page = load64(value + 8 * i);
 
         if (c->keep > 0)
             c->keep--;
-        else
+        else if (!c->quick || is_between_neighbours(value, i))
             c->spare[page / 8] |= (uint8_t)(1 << page % 8);
     }
     return err;
@@ -374,6 +389,16 @@ static bool is_spare(const struct check *c, uint64_t page)
     return page < c->pages && (c->spare[page / 8] >> page % 8 & 1);
 }
 
+/* Do the free pages and the trees' counts add up to the file? An outdated page of the free list would hardly pass this. */
+static bool counts_add_up(const struct check *c)
+{
+    uint64_t pages = METAS + c->listed;
+
+    for (const struct tree *t = c->trees; t < c->trees + c->tree_count; t++)
+        pages += t->branches + t->leaves + t->large;
+    return pages == c->pages;
+}
+
 /* The free list has no checksum, so a flipped bit there can name a page in use. That page is then taken twice. */
 static int skim_trees(struct check *c)
 {
@@ -383,23 +408,35 @@ static int skim_trees(struct check *c)
     c->skims = true;
     for (uint32_t i = 1; err == 0 && i < c->tree_count; i++) {
         /* The leaves of the main tree name the other trees. */
+        if (i == 2 && c->quick && counts_add_up(c))
+            break;
         c->skips_leaves = i > 1 && c->trees[i].large == 0;
         err = check_tree(c, &c->trees[i]);
     }
     return err;
 }
 
+static bool find_spare(const struct check *c, uint64_t *page)
+{
+    while (*page < c->pages && !is_spare(c, *page))
+        *page += c->spare[*page / 8] == 0 ? 8 - *page % 8 : 1;
+    return *page < c->pages;
+}
+
 static int punch_runs(struct check *c, uint64_t *page)
 {
-    for (unsigned punches = 0; *page < c->pages;) {
+    uint64_t pages_left = c->quick ? QUICK_PAGES : UINT64_MAX;
+
+    for (unsigned punches = 0, seeks = 0; find_spare(c, page); seeks++) {
         uint64_t first = *page;
 
-        while (is_spare(c, *page))
+        if (punches == PUNCHES_MOST || seeks == SEEKS_MOST || pages_left == 0)
+            return -ERR_AGAIN;
+        while (is_spare(c, *page) && *page - first < pages_left)
             ++*page;
         off_t from = (off_t)(first * c->page_bytes), to = (off_t)(*page * c->page_bytes);
-        off_t data = from < to ? lseek(c->fd, from, SEEK_DATA) : -1;
+        off_t data = lseek(c->fd, from, SEEK_DATA);
 
-        ++*page;
         if (data < 0 || data >= to)
             continue;
         int err = punches == 0 ? skim_trees(c) : 0;
@@ -408,15 +445,15 @@ static int punch_runs(struct check *c, uint64_t *page)
             return err;
         if (fallocate(c->fd, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, from, to - from) != 0)
             return -ERR_IO;
-        if (++punches == PUNCHES_MOST)
-            return -ERR_AGAIN;
+        punches++;
+        pages_left -= *page - first;
     }
     return 0;
 }
 
-int lmdb_tree_punch(int fd, uint64_t txn, uint64_t keep_bytes, uint64_t *page)
+int lmdb_tree_punch(int fd, uint64_t txn, uint64_t keep_bytes, bool quick, uint64_t *page)
 {
-    struct check c = {.fd = fd, .free_list = true};
+    struct check c = {.fd = fd, .free_list = true, .quick = quick};
     int err = begin(&c, LMDB_TREE_NEWEST);
 
     if (err == 0 && (c.spare = calloc(1, c.pages / 8 + 1)) == NULL)

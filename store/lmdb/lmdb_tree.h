@@ -27,7 +27,8 @@ void lmdb_tree_walk_close(struct lmdb_tree_walk *w);
  * LMDB will use next, and the pages freed from transaction `txn` on. Nobody may write meanwhile, or read a snapshot
  * before txn - 1. -ERR_AGAIN: call again; -ERR_IO: also if the file system has no holes; -ERR_CORRUPT, -ERR_NOMEM.
  * Before the first hole it verifies that no tree uses a free page. So it blocks for reading the list of free pages, and
- * then the branches, and the leaves of the trees that have large values. It reads no large value. */
-int lmdb_tree_punch(int fd, uint64_t txn, uint64_t keep_bytes, uint64_t *page);
+ * then the branches, and the leaves of the trees that have large values. It reads no large value.
+ * A `quick` call reads only the list. It takes a page only if the list names it between its two neighbours, which proves that entry. */
+int lmdb_tree_punch(int fd, uint64_t txn, uint64_t keep_bytes, bool quick, uint64_t *page);
 
 #endif

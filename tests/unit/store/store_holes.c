@@ -108,8 +108,10 @@ static bool punch_with_flip(struct lmdb_env *e, struct slice file, size_t at, un
 
     assert_int_equal(file_write_at(fd, file.data, file.len, 0), 0);
     assert_int_equal(file_write_at(fd, &flipped, 1, at), 0);
-    int err = lmdb_holes_punch(e, 0);
+    int err = lmdb_tree_punch(fd, LMDB_TREE_NEWEST, 0, true, &(uint64_t){0});
 
+    assert_true(err == 0 || err == -ERR_CORRUPT);
+    err = lmdb_holes_punch(e, 0);
     assert_true(err == 0 || err == -ERR_CORRUPT);
     assert_int_equal(file_write_at(fd, file.data + at, 1, at), 0);
     assert_int_equal(lmdb_tree_check(fd, LMDB_TREE_NEWEST), 0);
@@ -155,6 +157,24 @@ static void punching_reads_neither_small_rows_nor_large_values(void **state)
     lmdb_env_close(e);
 }
 
+static void a_quick_pass_reads_no_table_and_frees_most_pages(void **state)
+{
+    enum { PAGE_ROWS = 6000, PAGE_VALUE = 4000 };
+    struct lmdb_env *e = make_file(ROWS, LARGE_ROWS);
+
+    (void)state;
+    lmdb_env_make_room(e, 128 << 20);
+    put_rows(e, LMDB_PAGES, PAGE_ROWS, PAGE_VALUE);
+    put_rows(e, LMDB_PAGES, PAGE_ROWS / 2, PAGE_VALUE);
+    put(e, slice_str("later"));
+    reads = 0;
+    assert_int_equal(lmdb_tree_punch(lmdb_env_fd(e), LMDB_TREE_NEWEST, 0, true, &(uint64_t){0}), 0);
+    assert_in_range(reads, 1, 16);
+    assert_true(lmdb_holes_bytes(e, UINT64_MAX) > lmdb_env_free_bytes(e) / 4 * 3);
+    expect_rows(e, LMDB_PAGES, PAGE_ROWS, PAGE_VALUE);
+    lmdb_env_close(e);
+}
+
 static void a_reader_keeps_no_pages_that_were_freed_before_its_snapshot(void **state)
 {
     static uint8_t large[1 << 20];
@@ -184,6 +204,7 @@ int main(void)
         cmocka_unit_test(the_pages_of_an_old_snapshot_stay_until_its_reader_ends),
         cmocka_unit_test(a_reader_keeps_no_pages_that_were_freed_before_its_snapshot),
         cmocka_unit_test(a_flipped_bit_in_the_free_list_costs_no_row),
+        cmocka_unit_test(a_quick_pass_reads_no_table_and_frees_most_pages),
         cmocka_unit_test(punching_reads_neither_small_rows_nor_large_values),
     };
 
