@@ -10,6 +10,7 @@
 #include "workers/replica/coord_host.h"
 #include "workers/replica/handoff_host.h"
 #include "workers/replica/repair_host.h"
+#include "workers/replica/restore_marker.h"
 #include "workers/worker.h"
 
 #include <inttypes.h>
@@ -420,6 +421,7 @@ static void on_slow_turn(void *arg)
     handoff_host_sweep(w);
     repair_host_tick(w->repair);
     tell_losses(w);
+    restore_marker_publish(w);
     if (w->clients != NULL)
         listing_update(w->clients);
     watch_touch(w);

@@ -13,6 +13,9 @@
 #include "core/object/object.h"
 #include "core/ring/position.h"
 
+/* This key exists in an available database 0 while a restore is unfinished. */
+#define OBJECT_BACKUP_MARKER "clockwise:restore-in-progress"
+
 /* A deleted sibling hides the older ones from GET, but not from CW.GET. */
 enum object_backup_kind {
     OBJECT_BACKUP_VALUE = 1,

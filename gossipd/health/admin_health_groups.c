@@ -195,8 +195,10 @@ static void check_slow_voters(struct health *h)
                           group_mask_text(&f.used, &h->view, list));
 }
 
+/* An available database 0 serves during its restore. */
 static void check_restore(struct health *h)
 {
+    enum health_verdict verdict = HEALTH_DEGRADED;
     uint32_t loading = 0;
     char list[GROUP_LIST_TEXT];
 
@@ -207,12 +209,16 @@ static void check_restore(struct health *h)
             continue;
         loading |= 1u << group_database(group);
         group_mask_add(&h->failing, group);
+        if (!best->selective || group_database(group) == 0)
+            verdict = HEALTH_UNAVAILABLE;
     }
+    for (uint16_t i = 0; i < h->view.member_count; i++)
+        loading |= h->report[i] != NULL && h->report[i]->problems & REPORT_RESTORING;
     if (loading != 0)
-        admin_finding_add(
-            h, HEALTH_UNAVAILABLE, UNSAFE,
-            "the restore of %s is unfinished: if it was interrupted, run clockwise restore again",
-            admin_group_list(loading, list));
+        admin_finding_add(h, verdict, UNSAFE,
+                          "the restore of %s is unfinished: if it was interrupted, run clockwise "
+                          "restore again, or with --abort",
+                          admin_group_list(loading, list));
 }
 
 static void check_stuck(struct health *h)

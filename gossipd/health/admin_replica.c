@@ -13,7 +13,8 @@ enum {
     REPLICA_WRITTEN = 4,
     REPLICA_LOADING = 8,
     REPLICA_COUNTED = 16,
-    REPLICA_MONOTONIC = 32
+    REPLICA_MONOTONIC = 32,
+    REPLICA_SELECTIVE = 128
 };
 
 /* The last status of a worker that has died or hangs says nothing about its replica. Nor does that of a
@@ -30,6 +31,7 @@ void admin_replica_read(const struct gossipd *g, const struct ring_view *view,
         return;
     }
     worker_seg_group(w, group, &out->status);
+    out->status.selective &= ring_protocol(view) >= PROTOCOL_RESTORE_STATE;
     out->requests_per_ks = admin_utilization_rate(group, out->status.requests, now_us);
 }
 
@@ -60,6 +62,7 @@ struct gossip admin_replica_encode(const struct report_replica *r, struct group_
                                                   (s->recoverable ? REPLICA_RECOVERABLE : 0) |
                                                   (s->written ? REPLICA_WRITTEN : 0) |
                                                   (s->loading ? REPLICA_LOADING : 0) |
+                                                  (s->selective ? REPLICA_SELECTIVE : 0) |
                                                   (s->counting ? 0 : REPLICA_COUNTED) |
                                                   (s->monotonic ? REPLICA_MONOTONIC : 0),
                                          .era = raft_rank(s->shards.failover, s->era),
@@ -122,6 +125,7 @@ bool admin_replica_decode(const struct gossip_REPLICA *m, struct report_replica 
                                .recoverable = (m->flags & REPLICA_RECOVERABLE) != 0,
                                .written = (m->flags & REPLICA_WRITTEN) != 0,
                                .loading = (m->flags & REPLICA_LOADING) != 0,
+                               .selective = (m->flags & REPLICA_SELECTIVE) != 0,
                                .era = raft_rank_number(m->era),
                                .voter = m->voter,
                                .term = m->term,

@@ -191,6 +191,8 @@ static void make_report(struct gossipd *g, const struct ring_view *view,
         out->problems |= REPORT_DISK_UNREADABLE;
     if (sums[CTR_commands_refused_recently] != 0)
         out->problems |= REPORT_REFUSED;
+    if (sums[CTR_store_restoring] != 0 && ring_protocol(view) >= PROTOCOL_RESTORE_STATE)
+        out->problems |= REPORT_RESTORING;
     const struct node_view *node = admin_report_node(g);
 
     out->problems |= admin_certificates_problems(node);

@@ -34,6 +34,7 @@ enum report_problem {
     REPORT_CERTIFICATE_OVERDUE = 1 << 14, /* it should have been renewed by now */
     REPORT_CERTIFICATE_EXPIRED = 1 << 15,
     REPORT_CERTIFICATES = 7 << 13,
+    REPORT_RESTORING = 1 << 20,      /* it stores the marker key; from PROTOCOL_RESTORE_STATE on */
     REPORT_NEAR_MAP_SIZE = 1 << 24,  /* see REPORT_MAP_SIZE_PERCENT; older nodes ignore it */
     REPORT_DISK_UNREADABLE = 1 << 16 /* a read hangs or has just failed; older nodes ignore it */
 };

@@ -74,6 +74,26 @@ static bool has_available_keys(const struct health *h)
     return false;
 }
 
+static bool is_restored_selectively(const struct group_health *gh)
+{
+    return gh->best != NULL && gh->best->loading && gh->best->selective;
+}
+
+/* Does database 0 fail only because of restore --db 0? */
+static bool is_database_0_excused(const struct health *h)
+{
+    bool loads = false;
+
+    GROUP_FOR_OPEN (group, &h->view) {
+        if (group_database(group) != 0 || !group_mask_has(&h->failing, group))
+            continue;
+        if (!is_restored_selectively(&h->groups[group.number]))
+            return false;
+        loads = true;
+    }
+    return loads;
+}
+
 static bool are_excused(const struct health *h, uint32_t failing)
 {
     uint32_t in_use = admin_health_groups_in_use(h);
@@ -87,6 +107,8 @@ static bool are_excused(const struct health *h, uint32_t failing)
             continue;
         if (!(failing & database) || !group_mask_has(&h->failing, group))
             serves_some = true;
+        else if (is_restored_selectively(gh))
+            fails_locally |= group_database(group) == 0;
         else if (gh->best != NULL && gh->best->loading)
             return false; /* clients must stay away from a cluster that is being restored */
         else if (!fails_remotely(h, gh)) {
@@ -114,6 +136,7 @@ void readiness_update(struct readiness *r, const struct health *h, uint64_t now_
         failing |= h->availability.unreadable > 0 || h->availability.unwritable > 0 ||
                    !datacenter_serves(&h->view.datacenters[0]);
     r->databases = (admin_group_all(&h->view) | 1) & ~failing;
-    r->ready = (r->databases & 1) && (h->view.groups.founding != 0 ? are_excused(h, failing)
-                                                                   : h->verdict <= HEALTH_DEGRADED);
+    r->ready =
+        (r->databases & 1 || is_database_0_excused(h)) &&
+        (h->view.groups.founding != 0 ? are_excused(h, failing) : h->verdict <= HEALTH_DEGRADED);
 }

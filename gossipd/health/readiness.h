@@ -2,7 +2,8 @@
  *
  * A node is ready if requests succeed through it, and it is not avoided for its disk or network.
  * A failing database other than 0 is excused if no other node of the data
- * centre could serve it either, because taking all nodes out would stop the other databases too. */
+ * centre could serve it either, because taking all nodes out would stop the other databases too.
+ * So is any database that restore --db is loading. */
 #ifndef CLOCKWISE_GOSSIPD_HEALTH_READINESS_H
 #define CLOCKWISE_GOSSIPD_HEALTH_READINESS_H
 

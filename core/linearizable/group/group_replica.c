@@ -3,6 +3,7 @@
 
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_split.h"
+#include "core/linearizable/value/data_restore.h"
 #include "core/protocol.h"
 
 #include <stdlib.h>
@@ -540,6 +541,9 @@ static void count_keys(struct group_replica *r, struct group_status *out)
         out->split.changes_bytes = state.changes_bytes;
         out->split.has_large_values = state.generation != 0;
     }
+    if (out->loading &&
+        r->disk->get(r->disk->log.context, data_row_space(&key, DATA_RESTORE_SPACE), &value) == 0)
+        out->selective = data_restore_is_selective(value);
     if (out->shards.announced_bits != 0 && group_shard(r->group) == 0 &&
         r->disk->get(r->disk->log.context, data_split_row(&key), &value) == 0 &&
         data_split_decode(value, &split)) {

@@ -100,8 +100,9 @@ struct group_status {
     uint64_t bytes;            /* an estimate of the rows' size; the host fills it in */
     uint64_t saved_bytes;      /* by which compression has reduced that; likewise */
     uint32_t member_count;     /* 0 in an empty replica */
-    uint8_t written; /* the applied entries have changed the database, or its rows are damaged */
-    uint8_t loading; /* a restore is unfinished, as of `applied` */
+    uint8_t written;   /* the applied entries have changed the database, or its rows are damaged */
+    uint8_t loading;   /* a restore is unfinished, as of `applied` */
+    uint8_t selective; /* that restore loads only some databases */
     uint8_t
         counting; /* data_bytes is too low: the leader is still counting, or a member is too old */
     uint8_t monotonic; /* the watermarks are by the node's monotonic clock; the host fills it in */

@@ -27,7 +27,7 @@
 #define CHECK_BYTES ((uint64_t)2 << 20)
 #define CHECK_ROWS  8192u
 
-static const uint8_t restore_key[] = {6};
+static const uint8_t restore_key[] = {DATA_RESTORE_SPACE};
 
 struct restore {
     uint64_t run, step, committed;
@@ -67,6 +67,11 @@ static void save_restore(struct data_txn *txn, struct restore *r)
     for (size_t i = 0; i < sizeof fields / sizeof *fields; i++)
         store_le64(bytes + 8 * i, *fields[i]);
     data_txn_put(txn, slice_of(restore_key, sizeof restore_key), &value, 1);
+}
+
+bool data_restore_is_selective(struct slice row)
+{
+    return row.len >= sizeof(int64_t) && (int64_t)load_le64(row.data) < 0;
 }
 
 static void refuse(struct data_txn *txn, const char *text)
@@ -216,6 +221,24 @@ static bool load_config(struct data_txn *txn, struct slice bytes)
     return true;
 }
 
+/* `suffix` is the head's id, the shard bits and the shard. */
+static bool delete_if_in_shard(struct data_txn *txn, struct restore *r, const uint8_t suffix[18])
+{
+    struct hash128 id = {load_be64(suffix), load_be64(suffix + 8)};
+    uint32_t bits = suffix[16], shard = suffix[17];
+    struct slice value, name, inline_value;
+    struct data_row_key key;
+    struct data_head head;
+
+    if (bits > LIMIT_SHARD_BITS || shard >> bits != 0)
+        return false;
+    if (data_txn_get(txn, data_row_head(&key, data_staged_epoch(txn), id), &value) &&
+        data_row_decode_head(value, &head, &name, &inline_value) == 0 &&
+        data_shard_of_key(name, bits) == shard)
+        data_key_unstage(txn, id, true, &r->keys, &r->expiring);
+    return true;
+}
+
 static bool load_record(struct data_txn *txn, struct restore *r, const struct data_effect *record)
 {
     bool deletes = record->kind == DATA_EFFECT_DELETE;
@@ -228,6 +251,8 @@ static bool load_record(struct data_txn *txn, struct restore *r, const struct da
         data_key_unstage(txn, id, deletes, &r->keys, &r->expiring);
         return deletes || put_head(txn, r, id, record->row.value);
     }
+    if (deletes && from.len == 3 + sizeof(struct hash128) && from.data[0] == DATA_TABLE_HEAD)
+        return delete_if_in_shard(txn, r, from.data + 1);
     if (slice_equal(from, DATA_RESTORE_CONFIG))
         return deletes || load_config(txn, record->row.value);
     if (!staged_key(txn, from, &key))
@@ -509,7 +534,8 @@ static bool matches(uint32_t argc, const struct slice *argv, const char *name, u
 static bool take_step(struct data_txn *txn, struct restore *r, const int64_t n[4])
 {
     if (!txn->state.loading || (uint64_t)n[0] != data_staged_epoch(txn))
-        refuse(txn, "ERR this restore was cancelled by FLUSHDB, FLUSHALL or another restore");
+        refuse(txn,
+               "ERR this restore was cancelled by FLUSHDB, FLUSHALL, --abort or another restore");
     else if ((uint64_t)n[1] != r->step++)
         refuse(txn, "TRYAGAIN an earlier step of this restore has failed: begin again");
     return txn->error == 0;

@@ -14,11 +14,14 @@
  * Each shard of a database is restored by itself, and refuses the keys of other shards. CHECK lets the tool open no shard
  * before all have passed.
  *
- * `run` names one restore of the whole cluster. Steps count from 0, and one out of order fails. So a lost or
- * late command cannot leave a gap.
+ * `run` names one restore. It is negative if that restore is selective: it loads only some databases, while the others serve.
+ * Steps count from 0, and one out of order fails. So a lost or late command cannot leave a gap.
  *
  * A key in a backup is the row key of data_row.h from the table byte on, or DATA_RESTORE_SCRIPT and a script's
  * name. Expiry rows and counts are derived from the heads.
+ *
+ * From PROTOCOL_RESTORE_STATE on, the delete of a head may end in two more bytes: the shard bits and the shard of its file. It
+ * then deletes only a key of that shard. After a split, a shard also logs deletes of the keys that have moved away.
  *
  * The database's settings (data_config.h) are a put of DATA_RESTORE_CONFIG, followed by its delete. That key is an
  * element of generation 0, which no value has. So a release without settings loads the backup, and keeps nothing. */
@@ -28,6 +31,7 @@
 #include "core/linearizable/data/data.h"
 #include "core/linearizable/data/data_effects.h"
 
+#define DATA_RESTORE_SPACE  6 /* the key of the restore row */
 #define DATA_RESTORE_SCRIPT 5
 #define DATA_RESTORE_CONFIG slice_of("\3\0\0\0\0\0\0\0\0", 9)
 
@@ -37,6 +41,9 @@ enum data_restore_phase { DATA_RESTORE_NONE, DATA_RESTORE_LOADING, DATA_RESTORE_
  * argument makes it fail with -ERR_CORRUPT. */
 void data_restore_execute(struct data_txn *txn, uint32_t argc, const struct slice *argv,
                           struct resp_out *reply);
+
+/* Does this value of the restore row belong to a selective restore? */
+bool data_restore_is_selective(struct slice row);
 
 /* Replace the value of an element row, in parts[0], by the form that a backup holds. Returns the number of parts. They
  * may point to *byte. */

@@ -278,6 +278,36 @@ static void a_shard_refuses_the_keys_of_others_and_stays_a_shard(void **state)
     free(leader.slots);
 }
 
+static bool delete_list_from(uint8_t bits, uint32_t shard)
+{
+    struct data_row_key key;
+    struct data_effect added;
+    struct buf record = {0};
+
+    data_row_space(&key, DATA_TABLE_HEAD);
+    data_row_add_id(&key, hash128_seed("list", 4, (uint64_t)seed));
+    data_row_add_number(&key, (uint32_t)bits << 8 | shard, 2);
+    assert_int_equal(
+        data_effects_add(&record, DATA_EFFECT_DELETE, data_row_slice(&key), NULL, 0, &added), 0);
+    bool ok = load(buf_slice(&record));
+
+    buf_free(&record);
+    return ok;
+}
+
+static void a_delete_from_another_shard_of_the_backup_leaves_the_key(void **state)
+{
+    uint32_t owner = data_shard_of_key(slice_str("list"), 1);
+
+    (void)state;
+    begin_restore(0);
+    assert_true(load(all_records()) && delete_list_from(1, !owner));
+    assert_int_equal(strtol(check() + 1, NULL, 10), KEYS);
+    assert_true(delete_list_from(1, owner));
+    assert_int_equal(strtol(check() + 1, NULL, 10), KEYS - 1);
+    assert_false(delete_list_from(LIMIT_SHARD_BITS + 1, 0));
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up_backup, tear_down_backup)
 
 int main(void)
@@ -290,6 +320,7 @@ int main(void)
         TEST(a_missing_head_item_or_chunk_fails_the_commit),
         TEST(the_check_alone_counts_the_keys_and_opens_nothing),
         TEST(a_shard_refuses_the_keys_of_others_and_stays_a_shard),
+        TEST(a_delete_from_another_shard_of_the_backup_leaves_the_key),
         TEST(rows_with_a_changed_byte_never_crash_the_restore_or_a_command),
     };
 

@@ -27,7 +27,7 @@ static int healthy_cluster(void **state)
 {
     (void)state;
     memset(&h, 0, sizeof h);
-    best.loading = false;
+    best.loading = best.selective = false;
     h.view = (struct ring_view){
         .epoch = 1, .member_count = 4, .groups = {.founding = 1, .databases = 4}};
     for (uint32_t db = 1; db <= 3; db++)
@@ -149,6 +149,21 @@ static void database_0_and_a_restore_are_never_excused(void **state)
     assert_false(is_ready_after(READINESS_GRACE_US));
 }
 
+static void a_restore_of_some_databases_leaves_the_node_ready_for_the_others(void **state)
+{
+    (void)state;
+    best.loading = best.selective = true;
+    fail_database(1, SERVICE_OK);
+    assert_true(is_ready_after(READINESS_GRACE_US));
+    assert_int_equal(readiness.databases, 0xd);
+    h.view.groups.db0_linearizable = true;
+    h.groups[0] = h.groups[1];
+    fail_database(0, SERVICE_OK);
+    assert_true(is_ready_after(READINESS_GRACE_US));
+    fail_database(2, SERVICE_OK);
+    assert_false(is_ready_after(READINESS_GRACE_US));
+}
+
 static void a_bad_disk_or_network_takes_a_node_out_but_one_bad_link_does_not(void **state)
 {
     (void)state;
@@ -180,6 +195,7 @@ int main(void)
         TEST(databases_beyond_a_cut_between_data_centres_are_excused),
         TEST(a_remote_leader_that_other_local_nodes_reach_is_no_excuse),
         TEST(database_0_and_a_restore_are_never_excused),
+        TEST(a_restore_of_some_databases_leaves_the_node_ready_for_the_others),
         TEST(a_bad_disk_or_network_takes_a_node_out_but_one_bad_link_does_not),
     };
 

@@ -3,6 +3,7 @@
 #ifndef CLOCKWISE_TOOLS_BACKUP_CLUSTER_JOB_H
 #define CLOCKWISE_TOOLS_BACKUP_CLUSTER_JOB_H
 
+#include "core/object/object_backup.h"
 #include "tools/backup/format/backup_files.h"
 #include "tools/lib_pipeline.h"
 #include "tools/lib_progress.h"
@@ -10,11 +11,10 @@
 
 #include <signal.h>
 
-/* This key exists in an available database 0 while a restore is unfinished. */
-#define JOB_MARKER "clockwise:restore-in-progress"
+#define JOB_MARKER OBJECT_BACKUP_MARKER
 #define JOB_MARKER_FOUND                                                                           \
     "a restore of this cluster is unfinished. If it has stopped, run clockwise restore again, or " \
-    "delete the key " JOB_MARKER " to keep the data as it is"
+    "end it with clockwise restore --abort"
 
 #define JOB_DEFAULT_RATE (100u << 20)
 #define JOB_WINDOW_MOST  ((size_t)8 << 20)
