@@ -199,7 +199,7 @@ bool archiver_open(struct archiver *w)
                                     .wake_fd = eventfd(0, EFD_CLOEXEC)};
     if (w->schedule.wake_fd < 0)
         return job_fail(w->job, "out of file descriptors");
-    return storage_ok(w, storage_init(&w->storage, w->path) && check_directory(&w->storage) &&
+    return storage_ok(w, storage_init(&w->storage, w->path, w->job->store_retry_for_us) && check_directory(&w->storage) &&
                              storage_create(&w->storage)) &&
            load(w);
 }

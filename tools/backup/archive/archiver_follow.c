@@ -6,6 +6,7 @@
 #include "base/number.h"
 #include "tools/backup/archive/archiver.h"
 #include "tools/backup/archive/point_report.h"
+#include "tools/backup/format/storage_retry.h"
 
 #include <poll.h>
 #include <signal.h>
@@ -33,6 +34,7 @@ static void on_signal(int number)
     if (stopped_us == 0) {
         stopped_us = clock_mono_us();
         signalled_job->interval_us = 0;
+        storage_retry_shorten(signalled_job->retry_for_us);
     } else if (clock_mono_us() - stopped_us > SAME_SIGNAL_US) {
         signal(number, SIG_DFL);
         raise(number);

@@ -23,6 +23,8 @@ int job_option(struct job *job, int val, const char *argument)
         return subcommand_usage(job->name, "--rate needs bytes per second, such as 20mb");
     if (val == JOB_RETRY_FOR && !subcommand_parse_duration(argument, &job->retry_for_us))
         return subcommand_usage(job->name, "--retry-for needs a duration such as 90s or 5m");
+    if (val == JOB_RETRY_FOR)
+        job->store_retry_for_us = max_u64(job->retry_for_us, 1);
     job->quiet |= val == JOB_QUIET;
     job->verify |= val == JOB_VERIFY;
     job->allow_partial |= val == JOB_ALLOW_PARTIAL;

@@ -49,6 +49,7 @@ struct job {
         *interrupted; /* ends a copy of rows without a message; may be NULL */
     uint64_t retry_for_us;
     uint32_t timeout_ms; /* for a reply on a new connection; 0: the default */
+    uint64_t store_retry_for_us; /* 0 without --retry-for */
     bool quiet, verify, allow_partial, replace;
     uint32_t only; /* a bit for each database of --db; 0: all */
     struct throttle throttle;
@@ -93,7 +94,7 @@ struct job {
 
 #define JOB_OPTIONS_HELP                                                                           \
     "  --rate BYTES         bytes of backup files per second (default 100mb; 0: no limit)\n"       \
-    "  --retry-for TIME     how long to wait for unavailable nodes (default 20s)\n"                \
+    "  --retry-for TIME     how long to wait for nodes (default 20s) and the store (2m to 15m)\n"  \
     "  --quiet              print only warnings and errors\n"
 
 /* As struct subcommand's `option`. */

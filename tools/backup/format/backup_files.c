@@ -97,12 +97,22 @@ const struct archive_file *archive_scripts(const struct archive *a)
                                                                           : NULL;
 }
 
+static bool check_path(struct archive *a)
+{
+    const char *why = storage_check_path(a->path);
+
+    return why == NULL || archive_fail(a, NULL, "%s", why);
+}
+
 static bool open_directory(struct archive *a)
 {
     if ((a->files = calloc(ARCHIVE_FILES, sizeof *a->files)) == NULL)
         return archive_fail(a, NULL, "out of memory");
     a->dir = open(a->path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    return a->dir >= 0 || archive_fail(a, NULL, "cannot open the directory: %s", strerror(errno));
+    int error = errno;
+
+    return a->dir >= 0 || (check_path(a) &&
+                           archive_fail(a, NULL, "cannot open the directory: %s", strerror(error)));
 }
 
 void archive_close(struct archive *a)
@@ -171,7 +181,10 @@ static bool visit_files(struct archive *a, bool remove)
 
 bool archive_create(struct archive *a, const char *path)
 {
-    *a = (struct archive){.path = path, .dir = -1, .created = mkdir(path, 0700) == 0};
+    *a = (struct archive){.path = path, .dir = -1};
+    if (!check_path(a))
+        return false;
+    a->created = mkdir(path, 0700) == 0;
     if (!a->created && errno != EEXIST)
         return archive_fail(a, NULL, "cannot create the directory: %s", strerror(errno));
     if (!open_directory(a))

@@ -134,7 +134,7 @@ static bool put_pack(struct pack_set *set, uint64_t pack, struct buf *content)
     if (set->cancelled)
         return storage_fail(set->storage, "", "", "an unfinished copy is no longer needed");
     name_pack(set->point, set->id, pack, name);
-    while (!(ok = storage_put(set->storage, PACK_FOLDER, name, buf_slice(content))) &&
+    while (!(ok = storage_put_unique(set->storage, PACK_FOLDER, name, buf_slice(content))) &&
            !set->cancelled && clock_mono_us() < until_us)
         sleep(1);
     set->stored += ok;
@@ -279,15 +279,17 @@ static struct storage_file *find_pack(struct pack_set *set, const struct pack_ex
     struct storage_file *file =
         storage_find(set->folder, name_pack(extent->point, extent->set_id, extent->pack, name));
 
+    if (file != NULL && file->bytes == extent->pack_bytes)
+        return file;
+    if (!storage_confirm_entry(set->folder, name))
+        return NULL;
     if (file == NULL)
         storage_fail(set->storage, PACK_FOLDER, name, "the file is missing");
-    else if (file->bytes != extent->pack_bytes)
+    else
         storage_fail(set->storage, PACK_FOLDER, name,
                      "the file is %s: it has %" PRIu64 " bytes instead of %" PRIu64,
                      file->bytes < extent->pack_bytes ? "truncated" : "too long", file->bytes,
                      extent->pack_bytes);
-    else
-        return file;
     return NULL;
 }
 
@@ -299,8 +301,22 @@ bool pack_want(struct pack_set *set, const struct pack_location *location)
         if (file == NULL)
             return false;
         file->wanted = true;
+        file->reads++;
     }
     return true;
+}
+
+void pack_want_none(struct pack_set *set)
+{
+    for (size_t i = 0; i < set->folder->count; i++) {
+        set->folder->files[i].wanted = false;
+        set->folder->files[i].reads = 0;
+    }
+}
+
+static bool has_checksum(struct slice bytes, uint64_t checksum)
+{
+    return hash64(bytes.data, bytes.len) == checksum;
 }
 
 static bool read_extent(struct pack_set *set, struct pack_stream *s,
@@ -308,12 +324,9 @@ static bool read_extent(struct pack_set *set, struct pack_stream *s,
 {
     const struct pack_extent *extent = &set->extents.items[location->first + s->next_extent++];
     struct storage_file *file = find_pack(set, extent);
+    struct storage_range range = {extent->offset, extent->bytes, has_checksum, extent->checksum};
 
-    if (file == NULL || !storage_read(set->folder, file, extent->offset, extent->bytes, &s->frames))
-        return false;
-    return hash64(buf_head(&s->frames), extent->bytes) == extent->checksum ||
-           storage_fail(set->storage, PACK_FOLDER, file->name,
-                        "wrong checksum: the file is damaged");
+    return file != NULL && storage_read(set->folder, file, range, &s->frames);
 }
 
 bool pack_read(struct pack_set *set, struct pack_stream *s, const struct pack_location *location,

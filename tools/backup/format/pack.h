@@ -72,8 +72,9 @@ bool pack_adopt(struct pack_set *set, const struct pack_set *from, struct pack_l
 /* After this, all files that have ended are durable. */
 bool pack_end_point(struct pack_set *set);
 
-/* Check that a file's packs are listed with the right sizes, and mark them as wanted. */
+/* Check that a file's packs are listed with the right sizes, and mark them as wanted for one more read. */
 bool pack_want(struct pack_set *set, const struct pack_location *location);
+void pack_want_none(struct pack_set *set);
 
 /* Read the next `len` bytes of a file. */
 bool pack_read(struct pack_set *set, struct pack_stream *s, const struct pack_location *location,

@@ -6,14 +6,24 @@
 
 #define RCLONE_WHY 512
 
-enum rclone_result { RCLONE_OK, RCLONE_NOT_FOUND, RCLONE_FAILED };
+enum rclone_result {
+    RCLONE_OK,
+    RCLONE_NOT_FOUND,
+    RCLONE_FAILED,  /* for a reason that may pass */
+    RCLONE_STALLED, /* it moved no data until its deadline, and was killed */
+    RCLONE_REFUSED, /* the operator must act: credentials, rights, the bucket or a quota */
+    RCLONE_GARBLED  /* the bytes that it has read cannot be decrypted */
+};
 
-/* Shorten rclone's timeouts, unless the environment sets them. Call it before any thread starts. */
+/* The path under which rclone can open its input as a file, with --copy-links. */
+#define RCLONE_INPUT "/proc/self/fd/0"
+
+/* Set rclone's options, unless the environment sets them. Call it before any thread starts. */
 void rclone_set_defaults(void);
 
-/* Run rclone with these words, which end with NULL, and wait for it. Its standard output is appended to `output` unless
- * that is NULL. Any thread may call this. */
-enum rclone_result rclone_run(const char *const *words, struct slice input, struct buf *output,
-                              char why[RCLONE_WHY]);
+/* Run rclone with these words, which end with NULL, and wait for it. Its standard output replaces `output` unless that is
+ * NULL. `stalls` counts the earlier attempts that have stalled, and lengthens the deadline. Any thread may call this. */
+enum rclone_result rclone_run(const char *const *words, struct slice input, unsigned stalls,
+                              struct buf *output, char why[RCLONE_WHY]);
 
 #endif

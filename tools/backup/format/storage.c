@@ -1,13 +1,16 @@
 /* Lists, reads, writes and deletes the files of an archive, locally or with rclone. See storage.h. */
 #include "tools/backup/format/storage.h"
 
+#include "base/hash.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "base/paths.h"
 #include "base/text.h"
-#include "tools/backup/format/rclone.h"
+#include "tools/backup/format/storage_retry.h"
 
 #include <dirent.h>
 #include <errno.h>
+#include <fnmatch.h>
 #include <limits.h>
 #include <pthread.h>
 #include <stdio.h>
@@ -19,7 +22,11 @@
 #define ROOT_MOST     (PATH_MAX - 2 * STORAGE_NAME)
 #define BATCH_FILES   1000
 #define BATCH_BYTES   ((uint64_t)32 << 20)
-#define PUT_ATTEMPTS  3
+#define BATCH_MISSES  3
+#define CACHE_BYTES   (6 * BATCH_BYTES)
+#define PAGE_FILES    1000 /* of a listing, for each request */
+#define LOOKUPS_MOST  16   /* with more names than checkers, rclone 1.60 deadlocks after an error */
+#define SAME_READS    6 /* wrong in the same way, before the file and not the transfer is blamed */
 
 static const char *join(const char *root, const char *folder, const char *name, char path[PATH_MAX])
 {
@@ -59,19 +66,46 @@ const char *storage_temporary_directory(void)
     return path != NULL && path[0] == '/' ? path : "/tmp";
 }
 
-bool storage_init(struct storage *s, const char *path)
+const char *storage_check_path(const char *path)
 {
-    *s = (struct storage){.path = path};
+    char first[PATH_MAX];
+
+    if (storage_is_remote(path))
+        return strchr(path + strlen(REMOTE_PREFIX), ':') != NULL
+                   ? NULL
+                   : "name a remote archive as rclone:REMOTE:PATH";
+    snprintf(first, sizeof first, "%.*s", (int)strcspn(path, "/"), path);
+    /* A time of day, as in backup-09:30, is no remote. */
+    if (strstr(path, "://") != NULL ||
+        (strchr(first, ':') != NULL && fnmatch("*[0-9][0-9]:[0-9][0-9]*", first, 0) != 0 &&
+         access(first, F_OK) != 0))
+        return "name a remote archive as rclone:REMOTE:PATH, or a local directory as ./PATH";
+    return NULL;
+}
+
+bool storage_init(struct storage *s, const char *path, uint64_t retry_for_us)
+{
+    *s = (struct storage){.path = path, .retry_for_us = retry_for_us};
     if (*path == '\0' || strlen(path) > ROOT_MOST)
         return storage_fail(s, "", "", "the archive's path is empty or too long");
     if (storage_is_remote(path)) {
         s->remote = path + strlen(REMOTE_PREFIX);
         rclone_set_defaults();
     }
-    /* Either mistake would quietly name a local directory. */
-    if (s->remote != NULL ? strchr(s->remote, ':') == NULL : strstr(path, "://") != NULL)
-        return storage_fail(s, "", "", "name a remote archive as rclone:REMOTE:PATH");
-    return true;
+    return storage_check_path(path) == NULL ||
+           storage_fail(s, "", "", "%s", storage_check_path(path));
+}
+
+/* How rclone should find `count` files of the folder: with a listing, or with a request for each. */
+static const char *lookup_option(const struct storage_folder *f, size_t count)
+{
+    return count <= LOOKUPS_MOST && count <= f->count / PAGE_FILES ? "--no-traverse"
+                                                                   : "--no-traverse=false";
+}
+
+static bool may_change(struct storage *s)
+{
+    return s->lock == NULL || s->may_change(s->lock, s);
 }
 
 /* Writing. The local functions return 0 or an errno value. */
@@ -111,7 +145,8 @@ static int put_local(const char *root, const char *folder, const char *name, str
 
     if (error != 0)
         return error;
-    int fd = open(join(root, folder, UNFINISHED, unfinished),
+    /* An empty file cannot be torn, and a restore stores its hold beside the writer. */
+    int fd = open(join(root, folder, bytes.len > 0 ? UNFINISHED : name, unfinished),
                   O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC, 0600);
 
     if (fd < 0)
@@ -125,9 +160,10 @@ static int put_local(const char *root, const char *folder, const char *name, str
     return error != 0 ? error : storage_sync_directory(AT_FDCWD, directory);
 }
 
-bool storage_put(struct storage *s, const char *folder, const char *name, struct slice bytes)
+static bool put(struct storage *s, const char *folder, const char *name, struct slice bytes,
+                bool needs_lock)
 {
-    char path[PATH_MAX], size[32], why[RCLONE_WHY];
+    char path[PATH_MAX];
 
     s->puts++;
     if (s->remote == NULL) {
@@ -139,14 +175,29 @@ bool storage_put(struct storage *s, const char *folder, const char *name, struct
         pthread_mutex_unlock(&unfinished);
         return error == 0 || storage_fail(s, folder, name, "cannot write it: %s", strerror(error));
     }
-    const char *words[] = {"rcat", size, "--", remote_path(s, folder, name, path), NULL};
+    /* Only from a file does rclone send a checksum with every upload, also with an encrypted one. */
+    const char *words[] = {"copyto", "--copy-links", "--no-check-dest",
+                           "--",     RCLONE_INPUT,   remote_path(s, folder, name, path),
+                           NULL};
+    struct storage_retry retry = storage_retry_begin(s);
 
-    snprintf(size, sizeof size, "--size=%zu", bytes.len);
-    /* rclone cannot repeat an upload from its input, and one lost request should not cost a whole base. */
-    for (unsigned i = 0; i < PUT_ATTEMPTS; i++)
-        if (rclone_run(words, bytes, NULL, why) == RCLONE_OK)
-            return true;
-    return storage_fail(s, folder, name, "cannot write it: %s", why);
+    while (!storage_retry_run(&retry, words, bytes, NULL)) {
+        if (!storage_retry_pause(&retry))
+            return storage_fail(s, folder, name, "cannot write it: %s", retry.why);
+        if (needs_lock && !may_change(s))
+            return false;
+    }
+    return true;
+}
+
+bool storage_put(struct storage *s, const char *folder, const char *name, struct slice bytes)
+{
+    return put(s, folder, name, bytes, true);
+}
+
+bool storage_put_unique(struct storage *s, const char *folder, const char *name, struct slice bytes)
+{
+    return put(s, folder, name, bytes, false);
 }
 
 /* Listing. */
@@ -193,15 +244,35 @@ static bool list_local(struct storage_folder *f)
     return ok;
 }
 
+/* rclone also says "not found" for any 404 of a proxy. An archive that has had files must not pass for a new one. */
+static bool is_absent(const struct storage_folder *f)
+{
+    const char *words[] = {"lsf", "--dir-slash=false", "--", f->storage->remote, NULL};
+    char why[RCLONE_WHY];
+    struct buf lines = {0};
+    enum rclone_result result = rclone_run(words, slice_str(""), 0, &lines, why);
+    bool absent = result == RCLONE_OK ? *f->name != '\0'
+                                      : result == RCLONE_NOT_FOUND && !f->storage->has_listed;
+
+    for (struct slice rest = buf_slice(&lines); absent && rest.len > 0;)
+        absent = !slice_equal(text_take_until(&rest, '\n'), slice_str(f->name));
+    buf_free(&lines);
+    return absent;
+}
+
 static bool list_remote(struct storage_folder *f)
 {
-    char path[PATH_MAX], why[RCLONE_WHY];
+    char path[PATH_MAX];
     const char *folder = remote_path(f->storage, f->name, "", path);
     const char *words[] = {"lsf", "--format=sp", "--dir-slash=false", "--", folder, NULL};
+    struct storage_retry retry = storage_retry_begin(f->storage);
     struct buf lines = {0};
-    bool ok =
-        rclone_run(words, slice_str(""), &lines, why) != RCLONE_FAILED || fail_listing(f, why);
+    bool ok = true;
 
+    while (ok && !storage_retry_run(&retry, words, slice_str(""), &lines) &&
+           !(retry.result == RCLONE_NOT_FOUND && is_absent(f)))
+        ok = storage_retry_pause(&retry) || fail_listing(f, retry.why);
+    f->storage->has_listed |= buf_len(&lines) > 0;
     for (struct slice rest = buf_slice(&lines); ok && rest.len > 0;) {
         struct slice line = text_take_until(&rest, '\n');
         uint64_t bytes;
@@ -234,6 +305,9 @@ void storage_folder_free(struct storage_folder *folder)
     for (size_t i = 0; i < folder->count; i++)
         buf_free(&folder->files[i].data);
     free(folder->files);
+    if (folder->relisted != NULL)
+        free(folder->relisted->files);
+    free(folder->relisted);
     *folder = (struct storage_folder){0};
 }
 
@@ -242,6 +316,30 @@ struct storage_file *storage_find(const struct storage_folder *folder, const cha
     if (folder->count == 0)
         return NULL;
     return bsearch(name, folder->files, folder->count, sizeof *folder->files, compare_names);
+}
+
+bool storage_confirm_entry(struct storage_folder *folder, const char *name)
+{
+    struct storage *s = folder->storage;
+
+    if (s->remote == NULL)
+        return true;
+    if (folder->relisted == NULL && !s->unreachable) {
+        folder->relisted = malloc(sizeof *folder);
+        s->unreachable =
+            !(folder->relisted != NULL ? storage_list(s, folder->name, folder->relisted)
+                                       : fail_listing(folder, "out of memory"));
+    }
+    if (s->unreachable)
+        return false;
+    const struct storage_file *first = storage_find(folder, name);
+    const struct storage_file *second = storage_find(folder->relisted, name);
+
+    s->unreachable =
+        first != NULL && second != NULL ? first->bytes != second->bytes : first != second;
+    return !s->unreachable ||
+           storage_fail(s, folder->name, name,
+                        "two listings of the store disagree about it: try again");
 }
 
 /* Reading. */
@@ -269,21 +367,43 @@ static int read_local(const char *path, uint64_t offset, size_t len, struct buf 
     return error;
 }
 
-/* Evict the oldest batch, and choose the next: this file, wanted ones after it, and then wanted ones before it. Returns
- * their number. */
+/* Files that will not be read again go first, and then the oldest. */
+static uint64_t eviction_rank(const struct storage_folder *f, const struct storage_file *file)
+{
+    return file->batch + (file->wanted ? f->batches : 0);
+}
+
+static void make_room(struct storage_folder *f)
+{
+    for (;;) {
+        uint64_t bytes = 0, lowest = UINT64_MAX;
+
+        for (const struct storage_file *file = f->files; file < f->files + f->count; file++) {
+            if (file->batch != 0) {
+                bytes += file->bytes;
+                lowest = min_u64(lowest, eviction_rank(f, file));
+            }
+        }
+        if (bytes + BATCH_BYTES <= CACHE_BYTES)
+            return;
+        for (struct storage_file *file = f->files; file < f->files + f->count; file++) {
+            if (file->batch != 0 && eviction_rank(f, file) == lowest) {
+                file->batch = 0;
+                buf_free(&file->data);
+            }
+        }
+    }
+}
+
+/* This file, wanted ones after it, and then wanted ones before it. Returns their number. */
 static size_t choose_batch(struct storage_folder *f, size_t first,
                            struct storage_file *batch[BATCH_FILES])
 {
     uint64_t bytes = 0;
     size_t count = 0;
 
+    make_room(f);
     f->batches++;
-    for (struct storage_file *file = f->files; file < f->files + f->count; file++) {
-        if (file->batch != 0 && file->batch + STORAGE_BATCHES <= f->batches) {
-            file->batch = 0;
-            buf_free(&file->data);
-        }
-    }
     for (size_t i = 0; i < f->count && count < BATCH_FILES && bytes < BATCH_BYTES; i++) {
         struct storage_file *file = &f->files[first + i < f->count ? first + i : f->count - 1 - i];
 
@@ -296,14 +416,27 @@ static size_t choose_batch(struct storage_folder *f, size_t first,
     return count;
 }
 
-/* rclone transfers in parallel only into a directory. A file that does not arrive is fetched alone when it is read, which
- * also gives the reason. */
+/* A killed rclone leaves files under names of its own. */
+static void remove_directory(const char *path)
+{
+    DIR *dir = opendir(path);
+
+    if (dir == NULL)
+        return;
+    for (const struct dirent *entry; (entry = readdir(dir)) != NULL;)
+        unlinkat(dirfd(dir), entry->d_name, 0);
+    closedir(dir);
+    rmdir(path);
+}
+
+/* rclone transfers in parallel only into a directory. A file that does not arrive joins a later batch. At last it is fetched
+ * alone, which also gives the reason. */
 static void prefetch(struct storage_folder *f, struct storage_file **batch, size_t count)
 {
     char directory[PATH_MAX], path[PATH_MAX], why[RCLONE_WHY];
     const char *folder = remote_path(f->storage, f->name, "", path);
-    const char *words[] = {"copy", "--files-from-raw=-", "--no-traverse", "--", folder, directory,
-                           NULL};
+    const char *words[] = {
+        "copy", "--files-from-raw=-", lookup_option(f, count), "--", folder, directory, NULL};
     struct buf names = {0};
     int rc = 0;
 
@@ -312,67 +445,154 @@ static void prefetch(struct storage_folder *f, struct storage_file **batch, size
         return;
     for (size_t i = 0; rc == 0 && i < count; i++)
         rc = buf_printf(&names, "%s\n", batch[i]->name);
-    rclone_run(words, buf_slice(&names), NULL, why);
+    rclone_run(words, buf_slice(&names), 0, NULL, why);
 
     for (size_t i = 0; i < count; i++) {
-        join(directory, batch[i]->name, "", path);
-        if (read_local(path, 0, batch[i]->bytes, &batch[i]->data) != 0)
-            buf_free(&batch[i]->data);
-        unlink(path);
+        struct storage_file *file = batch[i];
+
+        if (read_local(join(directory, file->name, "", path), 0, file->bytes, &file->data) == 0 &&
+            buf_len(&file->data) == file->bytes)
+            continue;
+        buf_free(&file->data);
+        if (i > 0 && file->misses < BATCH_MISSES) {
+            file->misses++;
+            file->batch = 0;
+        }
     }
-    rmdir(directory);
+    remove_directory(directory);
     buf_free(&names);
 }
 
-static bool fetch(struct storage_folder *f, struct storage_file *file)
+static bool fail_damaged(struct storage_folder *f, const struct storage_file *file)
 {
-    char path[PATH_MAX], why[RCLONE_WHY];
-    struct storage *s = f->storage;
-    const char *words[] = {"cat", "--", remote_path(s, f->name, file->name, path), NULL};
-    struct storage_file *batch[BATCH_FILES];
-    struct storage_folder top;
-
-    if (file->batch == 0)
-        prefetch(f, batch, choose_batch(f, (size_t)(file - f->files), batch));
-    if (buf_len(&file->data) == file->bytes)
-        return true;
-    buf_clear(&file->data);
-    if (rclone_run(words, slice_str(""), &file->data, why) == RCLONE_OK)
-        return true;
-    /* An encrypted file that is damaged fails in the same way as the network. */
-    s->unreachable = !storage_list(s, "", &top);
-    storage_folder_free(&top);
-    return storage_fail(s, f->name, file->name, "cannot read it: %s", why);
+    return storage_fail(f->storage, f->name, file->name, "wrong checksum: the file is damaged");
 }
 
-bool storage_read(struct storage_folder *folder, struct storage_file *file, uint64_t offset,
-                  size_t len, struct buf *out)
+static bool fail_unreadable(struct storage_folder *f, const struct storage_file *file,
+                            const char *why)
+{
+    f->storage->unreachable = true;
+    return storage_fail(f->storage, f->name, file->name, "cannot read it: %s", why);
+}
+
+static bool has_intact_range(const struct storage_file *file, struct storage_range range)
+{
+    return buf_len(&file->data) == file->bytes &&
+           range.is_intact(slice_of(buf_head(&file->data) + range.offset, range.len), range.arg);
+}
+
+/* rclone cat prints nothing, and succeeds, for a file that it fails to look up. */
+static bool has_vanished(const struct storage_folder *f, const struct storage_file *file)
+{
+    struct storage_folder now;
+    bool vanished =
+        storage_list(f->storage, f->name, &now) && storage_find(&now, file->name) == NULL;
+
+    storage_folder_free(&now);
+    return vanished;
+}
+
+/* Download the file alone, until the range is intact or the damage is certain. */
+static bool download(struct storage_folder *f, struct storage_file *file,
+                     struct storage_range range)
+{
+    char path[PATH_MAX];
+    const char *words[] = {"cat", "--", remote_path(f->storage, f->name, file->name, path), NULL};
+    struct storage_retry retry = storage_retry_begin(f->storage);
+    uint64_t last_digest = 0;
+    unsigned same = 0;
+
+    while (!file->is_damaged) {
+        bool ran = storage_retry_run(&retry, words, slice_str(""), &file->data);
+
+        if (ran && has_intact_range(file, range))
+            return true;
+        if (ran)
+            snprintf(retry.why, sizeof retry.why, "the store's answers are incomplete or vary");
+        if (ran ? buf_len(&file->data) == file->bytes : retry.result == RCLONE_GARBLED) {
+            uint64_t digest = ran ? hash64(buf_head(&file->data), file->bytes) : 0;
+
+            same = digest == last_digest ? same + 1 : 1;
+            last_digest = digest;
+            file->is_damaged = same == SAME_READS;
+            if (same > 1)
+                continue;
+        } else if ((ran || retry.result == RCLONE_NOT_FOUND) && has_vanished(f, file)) {
+            return storage_fail(f->storage, f->name, file->name, "the file is missing");
+        }
+        if (!storage_retry_pause(&retry))
+            return fail_unreadable(f, file, retry.why);
+    }
+    return fail_damaged(f, file);
+}
+
+static bool read_remote(struct storage_folder *f, struct storage_file *file,
+                        struct storage_range range, struct buf *out)
+{
+    struct storage_file *batch[BATCH_FILES];
+
+    if (f->storage->unreachable)
+        return false;
+    if (file->batch == 0)
+        prefetch(f, batch, choose_batch(f, (size_t)(file - f->files), batch));
+    if (!has_intact_range(file, range) && !download(f, file, range))
+        return false;
+    if (file->reads > 0)
+        file->wanted = --file->reads > 0;
+    return buf_append(out, buf_head(&file->data) + range.offset, range.len) == 0 ||
+           fail_unreadable(f, file, strerror(ENOMEM));
+}
+
+bool storage_read(struct storage_folder *folder, struct storage_file *file,
+                  struct storage_range range, struct buf *out)
 {
     struct storage *s = folder->storage;
     char path[PATH_MAX];
-    int error = 0;
 
     buf_clear(out);
-    if (s->remote == NULL)
-        error = read_local(join(s->path, folder->name, file->name, path), offset, len, out);
-    else if (s->unreachable || !fetch(folder, file))
-        return false;
-    else if (offset <= buf_len(&file->data) && len <= buf_len(&file->data) - offset && len > 0)
-        error = buf_append(out, buf_head(&file->data) + offset, len) != 0 ? ENOMEM : 0;
-    s->unreachable |= error == EACCES || error == ENOMEM;
+    if (range.len == 0 || range.offset > file->bytes || range.len > file->bytes - range.offset)
+        return storage_confirm_entry(folder, file->name) &&
+               storage_fail(s, folder->name, file->name, "the file is truncated");
+    if (s->remote != NULL)
+        return read_remote(folder, file, range, out);
+    int error =
+        read_local(join(s->path, folder->name, file->name, path), range.offset, range.len, out);
+
+    if (error == ENOENT)
+        return storage_fail(s, folder->name, file->name, "the file is missing");
     if (error != 0)
-        return storage_fail(s, folder->name, file->name, "cannot read it: %s", strerror(error));
-    return buf_len(out) == len ||
-           storage_fail(s, folder->name, file->name, "the file is truncated");
+        return fail_unreadable(folder, file, strerror(error));
+    return (buf_len(out) == range.len && range.is_intact(buf_slice(out), range.arg)) ||
+           fail_damaged(folder, file);
 }
 
 /* Deleting. */
 
+static bool delete_remote(const struct storage_folder *f, struct slice names, size_t count)
+{
+    char path[PATH_MAX];
+    const char *from = remote_path(f->storage, f->name, "", path);
+    const char *words[] = {"delete", "--files-from-raw=-", lookup_option(f, count), "--", from,
+                           NULL};
+    struct storage_retry retry = storage_retry_begin(f->storage);
+
+    /* New points matter more, and the next pruning deletes what is left. */
+    retry.limit_us = min_u64(retry.limit_us, STORAGE_BRIEF_US);
+    while (!storage_retry_run(&retry, words, names, NULL) && retry.result != RCLONE_NOT_FOUND) {
+        if (retry.result == RCLONE_REFUSED || !storage_retry_pause(&retry))
+            return storage_fail(f->storage, f->name, "", "cannot delete files: %s", retry.why);
+        if (!may_change(f->storage))
+            return false;
+    }
+    return true;
+}
+
 bool storage_delete(const struct storage_folder *folder)
 {
     struct storage *s = folder->storage;
-    char path[PATH_MAX], why[RCLONE_WHY];
+    char path[PATH_MAX];
     struct buf names = {0};
+    size_t count = 0;
     bool ok = true;
 
     for (size_t i = 0; ok && i < folder->count; i++) {
@@ -380,18 +600,15 @@ bool storage_delete(const struct storage_folder *folder)
 
         if (!folder->files[i].obsolete)
             continue;
+        ASSERT(*folder->name != '\0' && *name != '\0' && *name != '.' && strchr(name, '/') == NULL);
+        count++;
         if (s->remote != NULL)
             ok = buf_printf(&names, "%s\n", name) == 0 || storage_fail(s, "", "", "out of memory");
         else if (unlink(join(s->path, folder->name, name, path)) != 0 && errno != ENOENT)
             ok = storage_fail(s, folder->name, name, "cannot delete it: %s", strerror(errno));
     }
-    if (ok && buf_len(&names) > 0) {
-        const char *from = remote_path(s, folder->name, "", path);
-        const char *words[] = {"delete", "--files-from-raw=-", "--no-traverse", "--", from, NULL};
-
-        ok = rclone_run(words, buf_slice(&names), NULL, why) != RCLONE_FAILED ||
-             storage_fail(s, folder->name, "", "cannot delete files: %s", why);
-    }
+    if (ok && buf_len(&names) > 0)
+        ok = delete_remote(folder, buf_slice(&names), count);
     buf_free(&names);
     return ok;
 }

@@ -9,6 +9,7 @@
 #include "base/paths.h"
 #include "base/rand.h"
 #include "base/text.h"
+#include "tools/backup/format/storage_retry.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -24,11 +25,13 @@
 #include <unistd.h>
 
 #define LOCK_FILE ".lock"
+#define LOST      "this backup has lost its lock on the archive"
 
 /* The difference between the last two allows for clock skew, and for a write in flight. */
 #define RENEW_MS   25000
 #define TRUSTED_MS 80000
 #define EXPIRY_MS  120000
+#define RETRY_MS   2000 /* after a failed renewal */
 
 struct storage_lock {
     struct storage *storage;
@@ -36,7 +39,9 @@ struct storage_lock {
 
     uint64_t machine, owner;
     _Atomic uint64_t renewed_ms;
+    _Atomic bool is_lost; /* another writer has come while the lease had lapsed */
     struct storage_file lease;
+    bool leaves_lease; /* as a sign for an earlier writer, whose lease could not be deleted */
     int stop_fd;
     bool has_thread;
     pthread_t thread;
@@ -76,27 +81,33 @@ static bool has_exited(uint64_t owner)
     return fd >= 0;
 }
 
+/* The same store for another thread, with one attempt for each call. */
+static struct storage without_retries(const struct storage_lock *lock)
+{
+    return (struct storage){.path = lock->storage->path,
+                            .remote = lock->storage->remote,
+                            .retry_for_us = 1,
+                            .has_listed = true};
+}
+
 /* A lease that cannot be deleted expires. */
 static void delete_lease(const struct storage_lock *lock, struct storage_file lease)
 {
-    struct storage s = {.path = lock->storage->path, .remote = lock->storage->remote};
+    struct storage s = without_retries(lock);
 
     storage_delete(&(struct storage_folder){&s, STORAGE_LOCK_FOLDER, &lease, .count = 1});
 }
 
-static bool put_lease(struct storage_lock *lock, struct storage *s, uint64_t now_ms)
+static bool put_lease(struct storage_lock *lock, struct storage *s, uint64_t now_ms,
+                      struct storage_file *lease)
 {
-    struct storage_file lease = {.obsolete = true};
     char host[256] = "";
 
     gethostname(host, sizeof host - 1);
-    snprintf(lease.name, sizeof lease.name, "%" PRIu64 "-%" PRIu64 "-%" PRIu64 "-%.32s", now_ms,
+    snprintf(lease->name, sizeof lease->name, "%" PRIu64 "-%" PRIu64 "-%" PRIu64 "-%.32s", now_ms,
              lock->machine, lock->owner, host);
-    if (!storage_put(s, STORAGE_LOCK_FOLDER, lease.name, slice_str("")))
-        return false;
-    delete_lease(lock, lock->lease);
-    lock->lease = lease;
-    return true;
+    lease->obsolete = storage_put_unique(s, STORAGE_LOCK_FOLDER, lease->name, slice_str(""));
+    return lease->obsolete;
 }
 
 static bool is_trusted(struct storage_lock *lock)
@@ -104,20 +115,52 @@ static bool is_trusted(struct storage_lock *lock)
     return clock_wall_ms() < lock->renewed_ms + TRUSTED_MS;
 }
 
+/* With a new lease stored. Another writer deletes the old lease before it changes anything, or else leaves its own behind. */
+static bool was_undisturbed(struct storage_lock *lock, struct storage *s)
+{
+    struct storage_folder leases;
+    char own[32];
+    bool listed = storage_list(s, STORAGE_LOCK_FOLDER, &leases);
+    bool disturbed = listed && storage_find(&leases, lock->lease.name) == NULL;
+
+    snprintf(own, sizeof own, "-%" PRIu64 "-", lock->owner);
+    for (size_t i = 0; listed && i < leases.count; i++)
+        disturbed |= strstr(leases.files[i].name, own) == NULL;
+    storage_folder_free(&leases);
+    lock->is_lost = disturbed;
+    return listed && !disturbed;
+}
+
 static void *renew(void *arg)
 {
     struct storage_lock *lock = arg;
-    struct storage s = {.path = lock->storage->path, .remote = lock->storage->remote};
+    struct storage s = without_retries(lock);
     struct pollfd stop = {.fd = lock->stop_fd, .events = POLLIN};
 
-    while (poll(&stop, 1, RENEW_MS) <= 0 && is_trusted(lock)) {
+    for (bool renewed = is_trusted(lock);
+         !lock->is_lost && poll(&stop, 1, renewed ? RENEW_MS : RETRY_MS) <= 0;) {
+        struct storage_file fresh = {0}, old = lock->lease;
         uint64_t now_ms = clock_wall_ms();
 
-        /* After a gap, another writer may have come and gone. */
-        if (now_ms != lock->renewed_ms && put_lease(lock, &s, now_ms) && is_trusted(lock))
+        renewed = now_ms != lock->renewed_ms && put_lease(lock, &s, now_ms, &fresh) &&
+                  (is_trusted(lock) || was_undisturbed(lock, &s));
+        if (renewed) {
+            lock->lease = fresh;
             lock->renewed_ms = now_ms;
+        }
+        delete_lease(lock, renewed ? old : fresh);
     }
     return NULL;
+}
+
+/* After an outage of the store, wait for the thread to renew the lease. */
+static bool await_lease(struct storage_lock *lock, struct storage *s)
+{
+    struct storage_retry retry = storage_retry_begin(s);
+
+    while (!lock->is_lost && !is_trusted(lock) && storage_retry_pause(&retry))
+        continue;
+    return (!lock->is_lost && is_trusted(lock)) || storage_fail(s, "", "", LOST);
 }
 
 /* Fails if this is the live lease of another writer, and marks a dead one as obsolete. */
@@ -150,17 +193,21 @@ static bool lock_remote(struct storage_lock *lock)
     lock->renewed_ms = clock_wall_ms();
     if ((lock->fd = bind_socket(lock->owner)) < 0 || (lock->stop_fd = eventfd(0, EFD_CLOEXEC)) < 0)
         return storage_fail(s, "", "", "cannot lock it: %s", strerror(errno));
-    bool ok = put_lease(lock, s, lock->renewed_ms) && storage_list(s, STORAGE_LOCK_FOLDER, &leases);
+    bool ok = put_lease(lock, s, lock->renewed_ms, &lock->lease) &&
+              storage_list(s, STORAGE_LOCK_FOLDER, &leases);
 
     for (size_t i = 0; ok && i < leases.count; i++)
         ok = check_lease(lock, &leases.files[i]);
-    ok = ok && storage_delete(&leases);
+    /* A store that forbids deletes still takes new points. */
+    lock->leaves_lease = ok && !storage_delete(&leases);
     storage_folder_free(&leases);
     if (!ok)
         return false;
     int error = pthread_create(&lock->thread, NULL, renew, lock);
 
     lock->has_thread = error == 0;
+    s->lock = lock;
+    s->may_change = await_lease;
     return error == 0 || storage_fail(s, "", "", "cannot lock it: %s", strerror(error));
 }
 
@@ -215,8 +262,9 @@ static bool is_in_place(const struct storage_lock *lock)
 
 bool storage_lock_check(struct storage_lock *lock)
 {
-    return (lock->storage->remote != NULL ? is_trusted(lock) : is_in_place(lock)) ||
-           storage_fail(lock->storage, "", "", "this backup has lost its lock on the archive");
+    if (lock->storage->remote != NULL)
+        return await_lease(lock, lock->storage);
+    return is_in_place(lock) || storage_fail(lock->storage, "", "", LOST);
 }
 
 void storage_lock_release(struct storage_lock *lock)
@@ -227,7 +275,10 @@ void storage_lock_release(struct storage_lock *lock)
         eventfd_write(lock->stop_fd, 1);
         pthread_join(lock->thread, NULL);
     }
-    delete_lease(lock, lock->lease);
+    if (lock->storage->lock == lock)
+        lock->storage->lock = NULL;
+    if (!lock->leaves_lease)
+        delete_lease(lock, lock->lease);
     if (lock->stop_fd >= 0)
         close(lock->stop_fd);
     if (lock->fd >= 0)

@@ -14,7 +14,7 @@ struct storage_lock;
 /* NULL after a failure. A thread renews the lease. */
 struct storage_lock *storage_lock_acquire(struct storage *s);
 
-/* Call this before a change that would harm another writer. */
+/* Call this before a change that would harm another writer. It waits for a lapsed lease as for any call of the store. */
 bool storage_lock_check(struct storage_lock *lock);
 
 /* Accepts NULL. */

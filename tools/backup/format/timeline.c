@@ -88,14 +88,17 @@ static bool write_file(struct storage *s, uint64_t number, const char *suffix, s
     return ok;
 }
 
+static bool is_sealed(struct slice bytes, uint64_t number)
+{
+    return bytes.len >= HEADER_BYTES && memcmp(bytes.data, magic, sizeof magic) == 0 &&
+           load_le64(bytes.data + sizeof magic) ==
+               hash64_seed(bytes.data + CHECKED_FROM, bytes.len - CHECKED_FROM, number);
+}
+
 static bool decode_file(struct storage *s, const char *name, struct buf *bytes, struct buf *plain)
 {
     const uint8_t *p = buf_head(bytes);
 
-    if (buf_len(bytes) < HEADER_BYTES || memcmp(p, magic, sizeof magic) != 0 ||
-        load_le64(p + sizeof magic) !=
-            hash64_seed(p + CHECKED_FROM, buf_len(bytes) - CHECKED_FROM, strtoull(name, NULL, 10)))
-        return storage_fail(s, TIMELINE_FOLDER, name, "wrong checksum: the file is damaged");
     if (load_le32(p + CHECKED_FROM) > POINT_FORMAT_INDEPENDENT) {
         s->unreachable = true;
         return storage_fail(s, TIMELINE_FOLDER, name,
@@ -113,7 +116,8 @@ static bool read_file(struct timeline *t, struct storage_file *file, struct buf 
 {
     size_t before = buf_len(plain);
     struct buf bytes = {0};
-    bool ok = storage_read(&t->points, file, 0, file->bytes, &bytes) &&
+    struct storage_range all = {0, file->bytes, is_sealed, strtoull(file->name, NULL, 10)};
+    bool ok = storage_read(&t->points, file, all, &bytes) &&
               decode_file(t->storage, file->name, &bytes, plain);
 
     if (!ok)
@@ -157,6 +161,9 @@ static void explain_gap(struct timeline *t, const struct timeline_group *g, uint
 
     if (file == NULL && !g->indexed)
         file = find_file(t, g->first, INDEX);
+    if (file == NULL && !(storage_confirm_entry(&t->points, name_file(number, MANIFEST, name)) &&
+                          storage_confirm_entry(&t->points, name_file(g->first, INDEX, name))))
+        return;
     if (file == NULL)
         storage_fail(t->storage, TIMELINE_FOLDER,
                      lacks_index ? name_file(g->first, INDEX, name)

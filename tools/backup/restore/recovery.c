@@ -25,7 +25,8 @@ static bool fail_storage(struct recovery *r)
 
 bool recovery_open(struct recovery *r)
 {
-    if (!storage_init(&r->storage, r->path) || !timeline_open(&r->timeline, &r->storage))
+    if (!storage_init(&r->storage, r->path, r->job->store_retry_for_us) ||
+        !timeline_open(&r->timeline, &r->storage))
         return fail_storage(r);
     return r->timeline.newest > 0 ||
            job_fail(r->job,
