@@ -5,3 +5,4 @@ test-backup: deps
 	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/backup/faults.py
 	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/backup/history.py
 	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/backup/log_archiving.py
+	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/backup/store_faults.py

@@ -45,9 +45,6 @@ static inline double tree_score(const struct collection *c, const struct item *i
 
 /* Items as bytes. */
 
-/* No value is this long, so a field without an expiry needs no flag. */
-#define EXPIRY_OFFSET ((uint64_t)1 << 32)
-
 struct encoded {
     uint8_t member_len[VARINT_MAX], tail[2 * VARINT_MAX];
     struct slice parts[4];
@@ -61,7 +58,7 @@ static inline void encode(const struct collection *c, struct item item, struct e
 
     if (has_type(c, DATA_HASH)) {
         if (item.expiry_ms != 0)
-            tail_end = varint_store(tail_end, EXPIRY_OFFSET + item.expiry_ms);
+            tail_end = varint_store(tail_end, COLLECTION_EXPIRY_OFFSET + item.expiry_ms);
         tail_end = varint_store(tail_end, item.value.len);
     } else if (has_type(c, DATA_ZSET)) {
         ASSERT(!__builtin_isnan(item.score));
@@ -84,9 +81,9 @@ static inline bool take_value(const struct collection *c, struct slice *rest, st
         return false;
     if (__builtin_expect(number <= rest->len, true))
         return slice_take(rest, number, &item->value);
-    item->expiry_ms = number - EXPIRY_OFFSET;
-    return number > EXPIRY_OFFSET && item->expiry_ms <= INT64_MAX && collection_has_expiries(c) &&
-           varint_take_string(rest, &item->value);
+    item->expiry_ms = number - COLLECTION_EXPIRY_OFFSET;
+    return number > COLLECTION_EXPIRY_OFFSET && item->expiry_ms <= INT64_MAX &&
+           collection_has_expiries(c) && varint_take_string(rest, &item->value);
 }
 
 /* Decode the first item of *rest and advance *rest. False if there is none or it is malformed. */

@@ -52,6 +52,9 @@
 
 #include "core/linearizable/data/data_txn.h"
 
+/* No value is this long, so a field without an expiry needs no flag. */
+#define COLLECTION_EXPIRY_OFFSET ((uint64_t)1 << 32)
+
 enum collection_row {
     COLLECTION_NODE = 0x10,
     COLLECTION_ITEM = 0x20,

@@ -11,6 +11,7 @@
 #include "tools/backup/archive/point_report.h"
 #include "tools/backup/cluster/key_scan.h"
 #include "tools/backup/format/point_gaps.h"
+#include "tools/backup/format/point_hold.h"
 #include "tools/backup/format/point_time.h"
 
 #include <inttypes.h>
@@ -199,8 +200,8 @@ bool archiver_open(struct archiver *w)
                                     .wake_fd = eventfd(0, EFD_CLOEXEC)};
     if (w->schedule.wake_fd < 0)
         return job_fail(w->job, "out of file descriptors");
-    return storage_ok(w, storage_init(&w->storage, w->path, w->job->store_retry_for_us) && check_directory(&w->storage) &&
-                             storage_create(&w->storage)) &&
+    return storage_ok(w, storage_init(&w->storage, w->path, w->job->store_retry_for_us) &&
+                             check_directory(&w->storage) && storage_create(&w->storage)) &&
            load(w);
 }
 
@@ -339,7 +340,11 @@ static bool prune(struct archiver *w, struct timeline *t)
         now_ms = min_u64(now_ms, max_u64(w->job->started_ms, w->last.time_ms));
     uint64_t oldest =
         timeline_find(t, now_ms - min_u64(now_ms, w->keep_ms), &p) ? p.number : t->oldest;
+    uint64_t held = point_hold_find_oldest(&t->points);
 
+    if (held < oldest && !w->job->quiet)
+        printf("a restore holds recovery point %" PRIu64 ", so it stays for now\n", held);
+    oldest = clamp_u64(held, t->oldest, oldest);
     if (w->storage.unreachable || !storage_lock_check(w->lock) ||
         !timeline_prune(t, oldest, &freed))
         return false;

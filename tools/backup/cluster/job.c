@@ -298,12 +298,30 @@ bool job_verify_file(struct job *job, const struct archive_file *file)
     bool ok = archive_read_begin(&stream, &job->archive, file);
 
     while (ok && (ok = archive_read(&stream, &records)) && records.len > 0) {
+        int rc = job->inspect != NULL ? job->inspect(file, records) : 0;
+
+        if (rc == -ERR_NOMEM && job->archive.packs != NULL)
+            job->archive.packs->storage->unreachable = true; /* it is no damage */
+        ok = rc == 0 || archive_fail(&job->archive, stream.name, "%s",
+                                     rc == -ERR_NOMEM ? "out of memory" : "a record is malformed");
         job->progress.done = job->progress.bytes += records.len;
         progress_show(&job->progress);
     }
     job->progress.keys += file->is_change ? 0 : file->keys;
     archive_stream_close(&stream);
     return ok;
+}
+
+void job_expect_database(struct job *job, uint32_t database)
+{
+    const struct archive *a = &job->archive;
+
+    if (a->packs == NULL)
+        return;
+    pack_want_none(a->packs);
+    for (uint32_t i = 0; i < a->count; i++)
+        if (a->files[i].kind <= ARCHIVE_ROWS && a->files[i].database == database)
+            pack_want(a->packs, &a->files[i].location);
 }
 
 bool job_note_missing(struct job *job, const char *format, ...)
@@ -424,6 +442,7 @@ void job_summary(struct job *job, const char *verb)
         else if (database == 0)
             printf("database 0: %s keys\n", number_count(count, keys));
     }
+    total -= min_u64(total, job->expired_keys);
     if (gmtime_r(&started, &tm) != NULL)
         strftime(when, sizeof when, "%F %T UTC", &tm);
     printf("%s %s keys (%s) in %.1f s: %s, cluster %s, %s\n", verb, number_count(count, total),

@@ -39,6 +39,8 @@ enum job_option {
     JOB_SINCE,
     JOB_UNTIL,
     JOB_AT,
+    JOB_ABORT,
+    JOB_SHIFT_TTLS,
     JOB_DB,
     JOB_INTO
 };
@@ -80,6 +82,10 @@ struct job {
 
     uint32_t
         flushed_scripts; /* a bit for each database of the backup whose rows of scripts are void */
+
+    /* Of a restore. The function sees each block that is verified. It returns 0, -ERR_NOMEM or -ERR_FORMAT. */
+    int (*inspect)(const struct archive_file *file, struct slice records);
+    uint64_t expired_keys;
 
     uint64_t failing_since_us; /* 0: the last step has succeeded */
     char error[512];           /* the last error reply */
@@ -169,6 +175,9 @@ void job_warn_partial(struct job *job);
 
 /* Read a file of job->archive. It prints nothing: pass the result to job_archive_ok(). */
 bool job_verify_file(struct job *job, const struct archive_file *file);
+
+/* The files of this database of job->archive are read next, so download no others ahead. */
+void job_expect_database(struct job *job, uint32_t database);
 
 /* Check all files of job->archive, and warn if it is partial. */
 bool job_verify_files(struct job *job);

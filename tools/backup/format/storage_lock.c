@@ -158,6 +158,8 @@ static bool await_lease(struct storage_lock *lock, struct storage *s)
 {
     struct storage_retry retry = storage_retry_begin(s);
 
+    retry.result = RCLONE_FAILED;
+    snprintf(retry.why, sizeof retry.why, "cannot renew the lock");
     while (!lock->is_lost && !is_trusted(lock) && storage_retry_pause(&retry))
         continue;
     return (!lock->is_lost && is_trusted(lock)) || storage_fail(s, "", "", LOST);

@@ -4,6 +4,7 @@
 #include "base/hash.h"
 #include "base/number.h"
 #include "base/varint.h"
+#include "tools/backup/format/point_hold.h"
 
 #include <fcntl.h>
 #include <inttypes.h>
@@ -398,6 +399,19 @@ bool timeline_resolve_own(struct timeline *t, uint64_t number, struct archive *a
            add_files(t, &p, POINT_ALL_CHAINS, a, &(size_t){0});
 }
 
+bool timeline_check_kept(struct timeline *t, uint64_t number)
+{
+    struct timeline now = {.storage = t->storage};
+    bool ok = list_points(&now);
+
+    timeline_close(&now);
+    return ok &&
+           (number >= now.oldest ||
+            storage_fail(t->storage, "", "",
+                         "--keep has just removed recovery point %" PRIu64 ": choose a later one",
+                         number));
+}
+
 /* Changes. */
 
 bool timeline_commit(struct storage *s, uint64_t number, struct slice manifest)
@@ -432,6 +446,7 @@ bool timeline_compact(struct timeline *t)
 {
     uint64_t number, examined = UINT64_MAX, current = group_of(t->newest);
 
+    ASSERT(!t->storage->unreachable);
     for (size_t i = 0; i < t->points.count; i++) {
         if (parse_name(&t->points.files[i], NEWEST, &number))
             t->points.files[i].obsolete = number < t->newest;
@@ -446,6 +461,8 @@ bool timeline_compact(struct timeline *t)
         examined = g->first;
         /* The manifests stay for one more group, for readers whose listing lacks the index. */
         t->points.files[i].obsolete = g->indexed && g->first + TIMELINE_GROUP < current;
+        ASSERT(!t->points.files[i].obsolete ||
+               (number < t->newest && !find_file(t, g->first, INDEX)->obsolete));
     }
     return storage_delete(&t->points);
 }
@@ -472,15 +489,56 @@ static bool want_only_needed(struct timeline *t, uint64_t oldest)
     return ok;
 }
 
+/* Nothing that a kept point has written or needs may be deleted. */
+static void assert_prunable(const struct timeline *t, uint64_t oldest)
+{
+    uint64_t number;
+
+    for (size_t i = 0; i < t->packs.count; i++) {
+        const struct storage_file *file = &t->packs.files[i];
+
+        ASSERT(!file->obsolete || (!file->wanted && pack_point_of(file->name) < oldest));
+    }
+    for (size_t i = 0; i < t->points.count; i++) {
+        const struct storage_file *file = &t->points.files[i];
+
+        if (!file->obsolete)
+            continue;
+        ASSERT(!file->wanted && !parse_name(file, NEWEST, &number));
+        ASSERT(parse_name(file, INDEX, &number) ? number + TIMELINE_GROUP <= oldest
+                                                : number < oldest);
+    }
+}
+
+/* The marker comes first, so that an interruption leaves no point without its files. It is empty, so that it fits on a full
+ * disk. A restore that has not seen it has stored its hold by now. */
+static bool give_up_before(struct timeline *t, uint64_t oldest, bool *is_held)
+{
+    char name[STORAGE_NAME];
+    struct storage_folder now = {0};
+    bool ok =
+        (oldest == t->oldest || storage_put(t->storage, TIMELINE_FOLDER,
+                                            name_file(oldest, OLDEST, name), slice_str(""))) &&
+        storage_list(t->storage, TIMELINE_FOLDER, &now);
+
+    *is_held = point_hold_find_oldest(&now) < oldest;
+    storage_folder_free(&now);
+    return ok;
+}
+
 bool timeline_prune(struct timeline *t, uint64_t oldest, uint64_t *freed_bytes)
 {
     uint64_t number;
     struct point p;
+    bool is_held;
 
     ASSERT(oldest >= t->oldest && oldest <= t->newest);
     *freed_bytes = 0;
-    if (!want_only_needed(t, oldest) || !timeline_get(t, oldest, &p))
+    if (!want_only_needed(t, oldest) || !timeline_get(t, oldest, &p) ||
+        !give_up_before(t, oldest, &is_held))
         return false;
+    if (is_held)
+        return true;
     for (size_t i = 0; i < t->packs.count; i++) {
         struct storage_file *file = &t->packs.files[i];
 
@@ -497,11 +555,6 @@ bool timeline_prune(struct timeline *t, uint64_t oldest, uint64_t *freed_bytes)
             file->obsolete = !file->wanted && number < oldest;
         *freed_bytes += file->obsolete ? file->bytes : 0;
     }
-    /* The marker comes first, so that an interruption leaves no point without its files. It is empty, so that it fits on a
-     * full disk. */
-    char name[STORAGE_NAME];
-
-    return (oldest == t->oldest || storage_put(t->storage, TIMELINE_FOLDER,
-                                               name_file(oldest, OLDEST, name), slice_str(""))) &&
-           storage_delete(&t->packs) && storage_delete(&t->points);
+    assert_prunable(t, oldest);
+    return storage_delete(&t->packs) && storage_delete(&t->points);
 }

@@ -47,6 +47,9 @@ bool timeline_resolve(struct timeline *t, uint64_t number, uint32_t chains, stru
 /* The same with only the files that the point has added, and without a look at their packs. */
 bool timeline_resolve_own(struct timeline *t, uint64_t number, struct archive *a);
 
+/* Fails if a new listing shows that the writer has given up this point. Call it after point_hold_take(). */
+bool timeline_check_kept(struct timeline *t, uint64_t number);
+
 /* For the holder of the lock. */
 
 /* Store a manifest, and so commit its point. */
@@ -58,7 +61,8 @@ bool timeline_mark_newest(struct storage *s, uint64_t number);
 /* Write the index files that are due. Delete the manifests that they replace, and old markers. */
 bool timeline_compact(struct timeline *t);
 
-/* Give up the points before `oldest`, and delete the files that the others do not need. Open the timeline again afterwards. */
+/* Give up the points before `oldest`, and delete the files that the others do not need. If a restore holds one of
+ * those points, the files stay until a later call. Open the timeline again afterwards. */
 bool timeline_prune(struct timeline *t, uint64_t oldest, uint64_t *freed_bytes);
 
 #endif

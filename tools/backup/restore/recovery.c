@@ -37,6 +37,7 @@ bool recovery_open(struct recovery *r)
 
 void recovery_close(struct recovery *r)
 {
+    point_hold_close(&r->hold, false);
     timeline_close(&r->timeline);
 }
 
@@ -144,6 +145,38 @@ static bool load_users(struct archive *a)
     return ok && archive_set_users(a, a->users_state);
 }
 
+static int compare_ages(const void *left, const void *right, void *files)
+{
+    uint32_t a = *(const uint32_t *)left, b = *(const uint32_t *)right;
+    const struct archive_file *f = files;
+
+    if (f[a].location.point != f[b].location.point)
+        return f[a].location.point < f[b].location.point ? -1 : 1;
+    return (a > b) - (a < b);
+}
+
+/* In the order of the points, so that a pack with several databases is downloaded once. */
+static bool verify_files(struct recovery *r)
+{
+    struct archive *a = &r->job->archive;
+    uint32_t *order = calloc(a->count + 1, sizeof *order);
+    bool ok = true;
+
+    if (order == NULL) {
+        r->storage.unreachable = true;
+        return job_fail(r->job, "out of memory");
+    }
+    for (uint32_t i = 0; i < a->count; i++)
+        order[i] = i;
+    qsort_r(order, a->count, sizeof *order, compare_ages, a->files);
+    for (uint32_t i = 0; ok && i < a->count; i++) {
+        r->timeline.broken = a->files[order[i]].location.point;
+        ok = job_archive_ok(r->job, job_verify_file(r->job, &a->files[order[i]]));
+    }
+    free(order);
+    return ok;
+}
+
 /* After a failure, the timeline says which point is broken. */
 static bool open_point(struct recovery *r, uint64_t number, uint32_t chains)
 {
@@ -154,11 +187,8 @@ static bool open_point(struct recovery *r, uint64_t number, uint32_t chains)
         return fail_storage(r);
     progress_start(&job->progress, "verify", job->quiet);
     job->progress.total = archive_bytes(a);
-    for (uint32_t i = 0; i < a->count; i++) {
-        r->timeline.broken = a->files[i].location.point;
-        if (!job_archive_ok(job, job_verify_file(job, &a->files[i])))
-            return false;
-    }
+    if (!verify_files(r))
+        return false;
     progress_clear(&job->progress);
     return job_archive_ok(job, load_users(a));
 }
@@ -207,6 +237,36 @@ static bool check_gaps(struct recovery *r, uint64_t number, uint32_t chains)
     return true;
 }
 
+static bool find_unfinished(struct recovery *r, uint64_t *number)
+{
+    struct timeline *t = &r->timeline;
+    struct point p;
+
+    for (uint64_t n = t->newest;
+         r->is_unfinished != NULL && n >= t->oldest && !r->storage.unreachable; n--) {
+        if (timeline_get(t, n, &p) && r->is_unfinished(&p)) {
+            if (!r->job->quiet)
+                printf("continuing the unfinished restore\n");
+            *number = n;
+            return true;
+        }
+    }
+    return false;
+}
+
+/* An operator who may only read the archive can still restore it. */
+static bool hold_point(struct recovery *r, uint64_t number)
+{
+    if (r->hold.databases == 0)
+        return true;
+    if (!point_hold_take(&r->hold, &r->storage, number))
+        job_warn(r->job,
+                 "cannot protect the recovery point from --keep, so stop the writer if the point "
+                 "is about to expire: %s",
+                 r->hold.storage.why);
+    return timeline_check_kept(&r->timeline, number) || fail_storage(r);
+}
+
 bool recovery_select(struct recovery *r, const char *at, uint32_t chains)
 {
     char time[POINT_TIME_TEXT];
@@ -217,7 +277,11 @@ bool recovery_select(struct recovery *r, const char *at, uint32_t chains)
         return false;
     uint64_t number = r->timeline.newest;
 
-    if (at != NULL && !choose_point(r, at, &number))
+    if (!find_unfinished(r, &number) && at != NULL && !choose_point(r, at, &number))
+        return false;
+    if (r->storage.unreachable)
+        return fail_storage(r);
+    if (!hold_point(r, number))
         return false;
     if (number == r->timeline.newest)
         recovery_warn_unfinished(r);

@@ -4,6 +4,7 @@
 #define CLOCKWISE_TOOLS_BACKUP_RESTORE_RECOVERY_H
 
 #include "tools/backup/cluster/job.h"
+#include "tools/backup/format/point_hold.h"
 #include "tools/backup/format/timeline.h"
 
 /* Set the first two fields, and leave the others 0. */
@@ -12,6 +13,11 @@ struct recovery {
     const char *path;
     struct storage storage;
     struct timeline timeline;
+
+    /* For recovery_select(). Both are optional. */
+    bool (*is_unfinished)(
+        const struct point *p); /* it takes such a point, whatever the time means now */
+    struct point_hold hold;     /* it takes this if it names a database */
 };
 
 /* Open the timeline of an archive that has a point. */

@@ -4,24 +4,25 @@
  * database that is loading. That is how a repetition recognizes its own data. */
 #include "tools/backup/restore/restore.h"
 
+#include "base/number.h"
 #include "base/rand.h"
+#include "base/table.h"
 #include "tools/backup/cluster/backup_users.h"
 #include "tools/backup/cluster/key_scan.h"
 #include "tools/backup/cluster/scripts.h"
 #include "tools/backup/cluster/watermark.h"
-#include "tools/backup/format/point_time.h"
+#include "tools/backup/restore/expired_keys.h"
 #include "tools/backup/restore/recovery.h"
 #include "tools/backup/restore/restore_users.h"
 
 #include <stdio.h>
 
-#define NO_DATABASE     LIMIT_DATABASES
-#define RUN_BACKUP_BITS INT64_C(0x7fffffff00000000)
+#define NO_DATABASE LIMIT_DATABASES
 
 static struct job job = JOB_INIT("restore");
 static struct restore_users users = {.job = &job};
 static struct recovery recovery = {.job = &job};
-static bool users_only;
+static bool users_only, aborts, shifts_ttls;
 static const char *at_time;
 static uint32_t into = NO_DATABASE;
 
@@ -29,17 +30,28 @@ struct plan {
     int64_t run, marker;
     struct restore_status status[LIMIT_DATABASES];
     struct restore_source sources[LIMIT_DATABASES];
+    struct expired_keys expired[LIMIT_DATABASES];
 };
+
+/* By the databases of the cluster. */
+static struct plan the_plan;
 
 static uint32_t first_linearizable(void)
 {
     return !job.db0_linearizable;
 }
 
-/* Does the restore concern this database of the cluster? */
+/* A bit for each database of the cluster that the restore concerns. */
+static uint32_t targets(void)
+{
+    return into != NO_DATABASE ? 1u << into
+           : job.only != 0     ? job.only
+                               : (1u << LIMIT_DATABASES) - 1;
+}
+
 static bool is_target(uint32_t database)
 {
-    return into != NO_DATABASE ? database == into : job.only == 0 || job.only & 1u << database;
+    return targets() >> database & 1;
 }
 
 static uint32_t target_of(uint32_t database)
@@ -52,12 +64,15 @@ static bool restores_objects(void)
     return !job.db0_linearizable && is_target(0);
 }
 
-/* Another point, or another choice of databases, is another restore. */
-static int64_t backup_bits(void)
+/* Another point, or another choice of databases or TTLs, is another restore. */
+static int64_t identify(uint64_t archive_id, uint64_t point_id)
 {
+    const char *at = at_time != NULL ? at_time : "";
     uint64_t choice = job.only != 0 ? hash64_seed(&job.only, sizeof job.only, into) : 0;
 
-    return (int64_t)(job.archive.id ^ job.archive.point_id ^ choice) & RUN_BACKUP_BITS;
+    return ((int64_t)(archive_id ^ point_id ^ (shifts_ttls ? ~choice : choice)) &
+            RESTORE_RUN_BACKUP) |
+           ((int64_t)hash64_seed(at, strlen(at), point_id) & RESTORE_RUN_COMMAND);
 }
 
 static const char *mode_name(bool linearizable)
@@ -123,7 +138,7 @@ static bool match_databases(struct plan *plan)
                         "every member: finish the upgrade",
                         PROTOCOL_PAGED_COLLECTIONS);
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
-        plan->sources[database] = (struct restore_source){.database = database};
+        plan->sources[database].database = database;
         if (job.only == 0 ? !check_counterpart(database)
                           : job.only & 1u << database && !check_choice(database))
             return false;
@@ -140,17 +155,39 @@ static bool match_databases(struct plan *plan)
     return true;
 }
 
-/* Continue an unfinished run of this backup, unless --replace is new. */
-static void adopt_run(struct plan *plan, int64_t run)
+static bool read_runs(struct plan *plan)
 {
-    if (run != 0 && plan->run == 0 && (run & RUN_BACKUP_BITS) == backup_bits() &&
-        (run & RESTORE_RUN_REPLACES || !job.replace))
-        plan->run = run;
+    for (uint32_t database = first_linearizable(); database < job.databases; database++)
+        if (is_target(database) && !restore_rows_status(&job, database, &plan->status[database]))
+            return false;
+    return !restores_objects() || restore_objects_run(&job, &plan->marker);
+}
+
+/* A run in this phase that equals `run` in the bits of `mask`, or 0. */
+static int64_t find_run(const struct plan *plan, enum data_restore_phase phase, int64_t run,
+                        int64_t mask)
+{
+    if (phase == DATA_RESTORE_LOADING && plan->marker != 0 && ((plan->marker ^ run) & mask) == 0)
+        return plan->marker;
+    for (const struct restore_status *s = plan->status; s < plan->status + job.databases; s++)
+        for (uint32_t i = 0; i < s->shards; i++)
+            if (s->shard[i].phase == phase && ((s->shard[i].run ^ run) & mask) == 0)
+                return s->shard[i].run;
+    return 0;
+}
+
+/* Has the same command begun to restore this point? */
+static bool is_unfinished(const struct point *p)
+{
+    return find_run(&the_plan, DATA_RESTORE_LOADING, identify(p->archive_id, p->id),
+                    RESTORE_RUN_BACKUP | RESTORE_RUN_COMMAND) != 0;
 }
 
 static bool refuse_data(uint32_t database, bool unfinished)
 {
-    const char *state = unfinished ? "holds an unfinished restore of another backup" : "has keys";
+    const char *state =
+        unfinished ? "holds an unfinished restore of another backup or time, which --abort ends"
+                   : "has keys";
 
     if (job.only != 0)
         return job_fail(
@@ -186,29 +223,69 @@ static bool check_empty(const struct plan *plan, bool *empty)
 /* Writes nothing. */
 static bool make_plan(struct plan *plan)
 {
-    if (!match_databases(plan) || !key_scan_probe_dcs(&job) ||
-        (restores_objects() && !restore_objects_run(&job, &plan->marker)))
-        return false;
-    adopt_run(plan, plan->marker);
-    for (uint32_t database = first_linearizable(); database < job.databases; database++) {
-        struct restore_status *status = &plan->status[database];
-
-        if (is_target(database) && !restore_rows_status(&job, database, status))
-            return false;
-        for (uint32_t i = 0; i < status->shards; i++)
-            if (status->shard[i].phase == DATA_RESTORE_LOADING)
-                adopt_run(plan, status->shard[i].run);
-    }
-    if (plan->run != 0)
-        return true;
+    int64_t replaces = job.replace ? RESTORE_RUN_REPLACES : 0;
+    int64_t run = identify(job.archive.id, job.archive.point_id) | replaces;
     bool empty;
 
+    if (!match_databases(plan) || !key_scan_probe_dcs(&job) || !read_runs(plan))
+        return false;
+    /* Continue an unfinished run of this backup, unless --replace is new. */
+    plan->run = find_run(plan, DATA_RESTORE_LOADING, run, RESTORE_RUN_BACKUP | replaces);
+    if (plan->run != 0)
+        return true;
     if (!check_empty(plan, &empty))
         return false;
-    plan->run = backup_bits() | (int64_t)((uint32_t)rand_id() << 2) |
-                (job.replace ? RESTORE_RUN_REPLACES : 0) |
-                (job.replace && empty ? 0 : RESTORE_RUN_ORDINARY);
+    run |= (job.only != 0 ? RESTORE_RUN_SELECTIVE : 0) |
+           (job.replace && empty ? 0 : RESTORE_RUN_ORDINARY);
+    do
+        plan->run = run | ((int64_t)rand_id() & RESTORE_RUN_SERIAL);
+    while (find_run(plan, DATA_RESTORE_COMMITTED, plan->run, ~INT64_C(0)) != 0);
     return true;
+}
+
+/* The pass that verifies the files also learns what the loading needs, so there are only two. */
+static int inspect_block(const struct archive_file *file, struct slice records)
+{
+    uint32_t target = target_of(file->database);
+    struct restore_source *source = &the_plan.sources[target];
+    struct expired_keys *expired = &the_plan.expired[target];
+    struct archive_object object;
+    struct data_effect row;
+    int rc = 0;
+
+    if (file->kind > ARCHIVE_ROWS)
+        return 0;
+    expired->point_ms =
+        job.archive.packs != NULL ? job.archive.times_ms[file->database] : job.archive.started_ms;
+    expired->start_ms = shifts_ttls ? expired->point_ms : job.started_ms;
+    source->has_learned = file->shard_bits != job.shard_bits[target];
+    while (rc == 0 && file->kind == ARCHIVE_OBJECTS && archive_take_object(&records, &object))
+        rc = expired_keys_add_object(expired, object);
+    while (rc == 0 && file->kind == ARCHIVE_ROWS && data_effects_next(&records, &row) == 0) {
+        rc = expired_keys_add_row(expired, file->part, &row);
+        if (rc == 0 && shifts_ttls)
+            rc = ttl_shift_learn(&source->shift, file->part, &row);
+        if (rc == 0 && source->has_learned)
+            rc = row_router_learn(&source->router, file->part, &row);
+    }
+    return rc;
+}
+
+/* The cluster comes first, because it may hold an unfinished run. */
+static bool select_point(struct plan *plan, const struct resp_client_conf *node)
+{
+    uint32_t chains = job.only != 0 ? job.only | 1u << POINT_SCRIPTS : POINT_ALL_CHAINS;
+
+    if (!job_connect(&job, node) || !read_runs(plan))
+        return false;
+    if (find_run(plan, DATA_RESTORE_LOADING, 0, 0) != 0)
+        recovery.is_unfinished = is_unfinished;
+    recovery.hold = (struct point_hold){.cluster_id = job.cluster_id, .databases = targets()};
+    job.inspect = inspect_block;
+    if (!recovery_select(&recovery, at_time, chains))
+        return false;
+    pipeline_close(&job.node);
+    return job_connect(&job, node);
 }
 
 /* Fails if an option has asked for users that cannot be restored. Writes nothing. */
@@ -287,7 +364,42 @@ static bool await_dcs(void)
     return true;
 }
 
-static bool carry_out(const struct plan *plan)
+static void report_expired(const struct expired_keys *expired, uint32_t database, uint64_t end_ms)
+{
+    char text[TABLE_NUMBER];
+    bool is_exact;
+    uint64_t count = expired_keys_count(expired, end_ms, &is_exact);
+
+    job.expired_keys += count;
+    if (count > 0)
+        job_warn(&job, "database %u: %s%s key%s had expired%s", database, is_exact ? "" : "about ",
+                 number_count(text, count), count == 1 ? "" : "s",
+                 shifts_ttls
+                     ? " while the database was loading"
+                     : " since the backup. To bring back such keys, restore with --shift-ttls");
+}
+
+/* Shifted TTLs run from the start of their own database. */
+static bool load_database(struct plan *plan, uint32_t database)
+{
+    struct restore_source *source = &plan->sources[database];
+    const struct expired_keys *expired = &plan->expired[database];
+    uint64_t now_ms = 0;
+
+    if (shifts_ttls && !job_read_time(&job, &now_ms))
+        return false;
+    source->shift.by_ms = now_ms - min_u64(now_ms, expired->point_ms);
+    bool loaded = database < first_linearizable()
+                      ? restore_objects_load(&job, plan->run, &source->shift) && reconnect()
+                      : restore_rows_load(&job, plan->run, source);
+
+    if (!loaded || !job_read_time(&job, &now_ms))
+        return false;
+    report_expired(expired, database, now_ms - source->shift.by_ms);
+    return true;
+}
+
+static bool carry_out(struct plan *plan)
 {
     bool available = restores_objects();
 
@@ -303,13 +415,12 @@ static bool carry_out(const struct plan *plan)
         return false;
     progress_start(&job.progress, "restore", job.quiet);
     job.progress.total = archive_bytes(&job.archive);
-    if (available && !(restore_objects_load(&job) && reconnect()))
+    if (available && !load_database(plan, 0))
         return false;
     if (!scripts_load(&job))
         return false;
     for (uint32_t database = first_linearizable(); database < job.databases; database++)
-        if (needs_loading(plan, database) &&
-            !restore_rows_load(&job, plan->run, &plan->sources[database]))
+        if (needs_loading(plan, database) && !load_database(plan, database))
             return false;
     return scripts_commit(&job) && await_dcs();
 }
@@ -327,31 +438,27 @@ static bool finish_users(bool others_restored)
 
 static bool fail_unfinished(void)
 {
-    char time[POINT_TIME_TEXT];
-
-    if (job.archive.packs == NULL)
-        return job_fail(&job, "the restore is unfinished: run the same command again");
-    return job_fail(&job, "the restore is unfinished: run the same command again, with --at %s",
-                    point_time_format(job.archive.started_ms, time));
+    point_hold_close(&recovery.hold, true);
+    return job_fail(
+        &job, "the restore is unfinished: run the same command again, or end it with --abort");
 }
 
 /* The users come last, because every connection for the data logs in with the operator's password. */
 static bool restore_all(const struct subcommand_call *call)
 {
-    static struct plan plan;
-    uint32_t chains = job.only != 0 ? job.only | 1u << POINT_SCRIPTS : POINT_ALL_CHAINS;
+    struct plan *plan = &the_plan;
 
-    if (!recovery_select(&recovery, at_time, chains) || !job_connect(&job, &call->node) ||
-        !make_plan(&plan) ||
-        !check_users(plan.run & RESTORE_RUN_REPLACES && plan.run & RESTORE_RUN_ORDINARY,
+    if (!select_point(plan, &call->node) || !make_plan(plan) ||
+        !check_users(plan->run & RESTORE_RUN_REPLACES && plan->run & RESTORE_RUN_ORDINARY,
                      job.has_catalog))
         return job_fail(&job, "nothing was written");
-    bool loaded = carry_out(&plan);
+    bool loaded = carry_out(plan);
     bool others_restored = loaded && restore_users_apply_others(&users);
 
     /* The data is complete even if the users have failed. */
     if (!loaded || (restores_objects() && !restore_objects_mark(&job, 0)))
         return fail_unfinished();
+    point_hold_clear(&recovery.hold, &recovery.timeline.points);
     bool ok = finish_users(others_restored);
 
     if (ok)
@@ -374,9 +481,26 @@ static bool restore_only_users(const struct subcommand_call *call)
     return finish_users(restore_users_apply_others(&users));
 }
 
+/* The archive is optional, and only loses its holds. */
+static bool abort_all(const struct subcommand_call *call)
+{
+    if (!job_connect(&job, &call->node) || !restore_abort(&job, targets()))
+        return false;
+    recovery.hold = (struct point_hold){.cluster_id = job.cluster_id, .databases = targets()};
+    if (recovery.path != NULL && timeline_is_archive(recovery.path) && recovery_open(&recovery))
+        point_hold_clear(&recovery.hold, &recovery.timeline.points);
+    return true;
+}
+
 static int run(const struct subcommand_call *call)
 {
-    if (call->count != 1)
+    if (aborts && (users_only || users.deletes_others))
+        return subcommand_usage(
+            job.name, "--abort changes no users, and excludes --users-only and --replace-users");
+    if (shifts_ttls && users_only)
+        return subcommand_usage(job.name,
+                                "--users-only restores no keys, and takes no --shift-ttls");
+    if (call->count > 1 || (call->count == 0 && !aborts))
         return subcommand_usage(
             job.name, "restore needs one directory%s",
             at_time != NULL && call->count > 1 ? ". Put a time with spaces in quotes" : "");
@@ -392,9 +516,14 @@ static int run(const struct subcommand_call *call)
             job.name, "--db restores no users, and excludes --users-only and --replace-users");
     if (job.only != 0)
         users.skip = RESTORE_USERS_UNWANTED;
-    recovery.path = call->args[0];
-    bool ok = users_only ? restore_only_users(call) : restore_all(call);
+    recovery.path = call->count > 0 ? call->args[0] : NULL;
+    bool ok = aborts ? abort_all(call) : users_only ? restore_only_users(call) : restore_all(call);
 
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
+        ttl_shift_free(&the_plan.sources[database].shift);
+        row_router_free(&the_plan.sources[database].router);
+        expired_keys_free(&the_plan.expired[database]);
+    }
     restore_users_close(&users);
     if (job.conf != NULL)
         pipeline_close(&job.node);
@@ -419,6 +548,8 @@ static int option(int val, const char *argument)
         at_time = argument;
     if (val == JOB_SKIP_USERS)
         users.skip = RESTORE_USERS_UNWANTED;
+    aborts |= val == JOB_ABORT;
+    shifts_ttls |= val == JOB_SHIFT_TTLS;
     users_only |= val == JOB_USERS_ONLY;
     users.deletes_others |= val == JOB_REPLACE_USERS;
     return job_option(&job, val, argument);
@@ -428,6 +559,8 @@ static const struct option options[] = {{"replace", no_argument, NULL, JOB_REPLA
                                         {"at", required_argument, NULL, JOB_AT},
                                         {"db", required_argument, NULL, JOB_DB},
                                         {"into", required_argument, NULL, JOB_INTO},
+                                        {"shift-ttls", no_argument, NULL, JOB_SHIFT_TTLS},
+                                        {"abort", no_argument, NULL, JOB_ABORT},
                                         {"skip-users", no_argument, NULL, JOB_SKIP_USERS},
                                         {"users-only", no_argument, NULL, JOB_USERS_ONLY},
                                         {"replace-users", no_argument, NULL, JOB_REPLACE_USERS},
@@ -441,6 +574,7 @@ const struct subcommand subcommand_restore = {
     .name = "restore",
     .help =
         "usage: clockwise [CONNECTION OPTIONS] restore [OPTIONS] DIR|ARCHIVE\n"
+        "       clockwise [CONNECTION OPTIONS] restore --abort [--db N] [ARCHIVE]\n"
         "\n"
         "Check the backup in DIR, then load it into an empty cluster of any size and partition\n"
         "count. After an interruption, run the same command again. Before it writes, it names the\n"
@@ -458,6 +592,9 @@ const struct subcommand subcommand_restore = {
         "  --db N               restore only database N, while the others serve; may be repeated.\n"
         "                       --replace then deletes only its keys\n"
         "  --into M             put that database into database M, which must be of its kind\n"
+        "  --shift-ttls         give each key and hash field the TTL that it had at the backup\n"
+        "  --abort              end an unfinished restore. A loading database opens empty. An\n"
+        "                       available database 0 keeps its keys, unless you add --replace\n"
         "  --skip-users         leave the cluster's users as they are\n"
         "  --users-only         restore only the users, also in a cluster with keys\n"
         "  --replace-users      restore the users in any case, and DELETE those not in the backup\n"

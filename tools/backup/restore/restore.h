@@ -4,13 +4,22 @@
 
 #include "core/linearizable/value/data_restore.h"
 #include "tools/backup/cluster/job.h"
+#include "tools/backup/restore/row_router.h"
+#include "tools/backup/restore/ttl_shift.h"
 
-/* A run is one restore with all its repetitions. The cluster stores its number, which has bits of the
- * backup's ID, random bits, and this flag. */
-#define RESTORE_RUN_REPLACES 1
+/* A run is one restore with all its repetitions. The cluster stores its number, which has these parts. */
+#define RESTORE_RUN_SELECTIVE INT64_MIN                   /* --db */
+#define RESTORE_RUN_BACKUP    INT64_C(0x7fffffff00000000) /* a hash of the point and the options */
+#define RESTORE_RUN_COMMAND   INT64_C(0xffffc000) /* a hash of the point and the text of --at */
+#define RESTORE_RUN_SERIAL    INT64_C(0x3ffc)     /* tells it from finished runs */
+#define RESTORE_RUN_ORDINARY  2 /* unless it replaces, and has found the cluster without keys */
+#define RESTORE_RUN_REPLACES  1
 
-/* Every run has this flag, except one that replaces and has found the cluster without keys. */
-#define RESTORE_RUN_ORDINARY 2
+#define RESTORE_CANCELLED                                                                          \
+    "this restore was cancelled by FLUSHDB, FLUSHALL, --abort or another restore"
+
+/* restore_abort.c: end the unfinished restores of the databases in this bit mask. */
+bool restore_abort(struct job *job, uint32_t databases);
 
 /* restore_objects.c: an available database 0. */
 
@@ -25,7 +34,7 @@ bool restore_objects_exist(struct job *job, bool *exist);
 /* Delete all keys but the marker. */
 bool restore_objects_delete(struct job *job);
 
-bool restore_objects_load(struct job *job);
+bool restore_objects_load(struct job *job, int64_t run, struct ttl_shift *shift);
 
 /* restore_rows.c: a linearizable database. */
 
@@ -35,6 +44,10 @@ struct restore_source {
     const struct archive_file *files; /* in the order to apply them */
     uint32_t count;                   /* 0 if the backup lacks the database */
     struct archive_totals totals;
+
+    struct ttl_shift shift;
+    struct row_router router;
+    bool has_learned; /* the router has seen all records */
 };
 
 /* Of all shards of a database in the cluster. */
@@ -56,9 +69,9 @@ uint32_t restore_rows_count(const struct restore_status *status, int64_t run,
 /* Both of these leave out the shards that this run has opened already. */
 
 /* Empty the database and close it to clients. */
-bool restore_rows_begin(struct job *job, int64_t run, const struct restore_source *source);
+bool restore_rows_begin(struct job *job, int64_t run, struct restore_source *source);
 
 /* Load the files and open the database. */
-bool restore_rows_load(struct job *job, int64_t run, const struct restore_source *source);
+bool restore_rows_load(struct job *job, int64_t run, struct restore_source *source);
 
 #endif

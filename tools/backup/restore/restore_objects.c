@@ -2,6 +2,7 @@
  * (core/object/object_backup.h), so a block with a failed write is simply sent again. */
 #include "tools/backup/restore/restore.h"
 
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/number.h"
 #include "core/object/hlc.h"
@@ -22,6 +23,10 @@
 
 #define PART_BYTES LIMIT_VALUE
 
+/* A sloppy quorum may miss the marker, so one read does not prove that the restore was cancelled. */
+#define MARKER_EVERY_US 1000000
+#define MARKER_MISSES   3
+
 static void begin_command(struct pipeline *p, const char *verb, struct slice key, size_t more)
 {
     pipeline_begin(p, 3 + more);
@@ -32,16 +37,17 @@ static void begin_command(struct pipeline *p, const char *verb, struct slice key
 
 /* The marker. */
 
-static bool call_marker(struct job *job, const char *verb, int64_t run, const struct reply **reply)
+static bool call_marker(struct job *job, struct pipeline *node, const char *verb, int64_t run,
+                        const struct reply **reply)
 {
     do {
-        begin_command(&job->node, verb, slice_str(JOB_MARKER), run != 0 ? 3 : 0);
+        begin_command(node, verb, slice_str(JOB_MARKER), run != 0 ? 3 : 0);
         if (run != 0) {
-            pipeline_number(&job->node, 0);
-            pipeline_number(&job->node, 0);
-            pipeline_number(&job->node, run);
+            pipeline_number(node, 0);
+            pipeline_number(node, 0);
+            pipeline_number(node, run);
         }
-        if (!job_read(job, &job->node, reply) ||
+        if (!job_read(job, node, reply) ||
             ((*reply)->type == REPLY_ERROR && !job_retry(job, SUBJECT)))
             return false;
     } while ((*reply)->type == REPLY_ERROR);
@@ -49,22 +55,27 @@ static bool call_marker(struct job *job, const char *verb, int64_t run, const st
     return true;
 }
 
-bool restore_objects_run(struct job *job, int64_t *run)
+static bool read_marker(struct job *job, struct pipeline *node, int64_t *run)
 {
     const struct reply *reply;
 
-    if (!call_marker(job, "GET", 0, &reply))
+    if (!call_marker(job, node, "GET", 0, &reply))
         return false;
     if (reply->type != REPLY_STRING || !number_parse_int64(reply->text, run))
         *run = 0;
     return true;
 }
 
+bool restore_objects_run(struct job *job, int64_t *run)
+{
+    return read_marker(job, &job->node, run);
+}
+
 bool restore_objects_mark(struct job *job, int64_t run)
 {
     const struct reply *reply;
 
-    return call_marker(job, run != 0 ? "PUT" : "DEL", run, &reply);
+    return call_marker(job, &job->node, run != 0 ? "PUT" : "DEL", run, &reply);
 }
 
 /* Existing keys. */
@@ -178,6 +189,10 @@ struct loader {
     struct job *job;
     struct lane lanes[LANES];
     struct restore_members members;
+    struct ttl_shift *shift;
+    int64_t run;
+    uint64_t checked_us; /* the marker */
+    unsigned misses;
 };
 
 static bool is_expired(const struct job *job, struct slice siblings)
@@ -207,13 +222,17 @@ static void send_part(struct pipeline *p, struct slice key, int64_t part, struct
     }
 }
 
-static void send_block(struct loader *l, struct lane *lane)
+static bool send_block(struct loader *l, struct lane *lane)
 {
     struct slice rest = lane->records;
 
     lane->keys = 0;
     lane->failed = false;
     for (struct archive_object object; archive_take_object(&rest, &object);) {
+        int rc = ttl_shift_object(l->shift, &object);
+
+        if (rc != 0)
+            return job_fail(l->job, SUBJECT ": cannot shift a TTL: %s", err_text(rc));
         if (object.type == ARCHIVE_TYPE_MEMBERS) {
             lane->keys += restore_members_send(&l->members, &lane->node, &object);
             continue;
@@ -233,6 +252,7 @@ static void send_block(struct loader *l, struct lane *lane)
             send_part(&lane->node, object.key, part, &object.body);
     }
     pipeline_push(&lane->node);
+    return true;
 }
 
 /* Read the lane's next blocks, from its next files if the current one has ended. */
@@ -266,6 +286,19 @@ static bool read_block(struct loader *l, struct lane *lane)
     return true;
 }
 
+static bool check_marker(struct loader *l, struct lane *lane)
+{
+    int64_t run;
+
+    if (lane->records.len == 0 || clock_mono_us() - l->checked_us < MARKER_EVERY_US)
+        return true;
+    if (!read_marker(l->job, &lane->node, &run))
+        return false;
+    l->checked_us = clock_mono_us();
+    l->misses = run == l->run ? 0 : l->misses + 1;
+    return l->misses < MARKER_MISSES || job_fail(l->job, SUBJECT ": " RESTORE_CANCELLED);
+}
+
 /* All replies for the lane's block have come. */
 static bool end_block(struct loader *l, struct lane *lane)
 {
@@ -284,8 +317,7 @@ static bool end_block(struct loader *l, struct lane *lane)
         if (!job_archive_ok(job, read_block(l, lane)))
             return false;
     }
-    send_block(l, lane);
-    return true;
+    return check_marker(l, lane) && send_block(l, lane);
 }
 
 /* Take the replies that have come, without waiting. */
@@ -314,13 +346,14 @@ static bool serve_lane(struct loader *l, struct lane *lane)
     return true;
 }
 
-bool restore_objects_load(struct job *job)
+bool restore_objects_load(struct job *job, int64_t run, struct ttl_shift *shift)
 {
-    struct loader l = {.job = job};
+    struct loader l = {.job = job, .shift = shift, .run = run, .checked_us = clock_mono_us()};
     struct pipeline *nodes[LANES];
     size_t opened = 0;
     bool ok = true;
 
+    job_expect_database(job, 0);
     for (size_t i = 0; i < LANES; i++) {
         l.lanes[i].stream.fd = -1;
         nodes[i] = &l.lanes[i].node;

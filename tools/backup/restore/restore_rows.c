@@ -9,7 +9,6 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "tools/backup/cluster/scripts.h"
-#include "tools/backup/restore/row_router.h"
 
 #include <stdio.h>
 
@@ -18,6 +17,7 @@
 #define WINDOW_LEAST  (8 * LOAD_BYTES)
 #define REQUESTS_MOST (JOB_WINDOW_MOST / LOAD_BYTES)
 #define CHECK_BYTES   ((size_t)512 << 10) /* a step of the check counts as so many */
+#define ALL_SHARDS    LIMIT_SHARDS
 #define RESTARTS      10
 
 struct target {
@@ -28,10 +28,10 @@ struct target {
 
 struct loader {
     struct job *job;
-    const struct restore_source *source;
+    struct restore_source *source;
     int64_t run;
-    bool refused; /* a command got an error reply, which is in job->error */
-    struct row_router router;
+    bool refused;   /* a command got an error reply, which is in job->error */
+    bool has_begun; /* this process has closed the database before */
     uint32_t shards, open_shards;
     struct target targets[LIMIT_SHARDS];
     uint64_t round_trip_us;
@@ -155,6 +155,9 @@ static bool begin_shards(struct loader *l, const struct restore_status *status)
                        restore_rows_count(status, l->run, DATA_RESTORE_LOADING) ==
                    status->shards;
 
+    for (uint32_t i = 0; l->has_begun && i < status->shards; i++)
+        if (status->shard[i].run != l->run && status->shard[i].phase != DATA_RESTORE_NONE)
+            return job_fail(l->job, "database %u: " RESTORE_CANCELLED, l->source->database);
     l->shards = status->shards;
     l->open_shards = 0;
     l->refused = false;
@@ -190,7 +193,7 @@ static bool begin(struct loader *l)
     }
 }
 
-bool restore_rows_begin(struct job *job, int64_t run, const struct restore_source *source)
+bool restore_rows_begin(struct job *job, int64_t run, struct restore_source *source)
 {
     return begin(&(struct loader){.job = job, .source = source, .run = run});
 }
@@ -292,18 +295,18 @@ static bool routed(struct loader *l, int rc)
                     rc == -ERR_NOMEM ? "out of memory" : "the rows of the backup are malformed");
 }
 
-static bool learn_block(struct loader *l, struct slice rest)
+static bool learn_block(struct loader *l, uint32_t part, struct slice rest)
 {
     struct data_effect record;
 
     while (data_effects_next(&rest, &record) == 0)
-        if (!routed(l, row_router_learn(&l->router, &record)))
+        if (!routed(l, row_router_learn(&l->source->router, part, &record)))
             return false;
     progress_show(&l->job->progress);
     return true;
 }
 
-static bool send_block(struct loader *l, struct slice rest)
+static bool send_block(struct loader *l, uint32_t part, struct slice rest)
 {
     struct data_effect record;
     struct row_route route;
@@ -316,7 +319,8 @@ static bool send_block(struct loader *l, struct slice rest)
         if (is_script && scripts_queue_row(l->job, &record) &&
             !send_request(l, record.row.value.len))
             return false;
-        if (!routed(l, row_router_route(&l->router, &record, &route)))
+        if (!routed(l, ttl_shift_row(&l->source->shift, part, &record)) ||
+            !routed(l, row_router_route(&l->source->router, part, &record, &route)))
             return false;
         for (uint32_t shard = route.first; shard < l->shards; shard += route.step)
             if (!l->targets[shard].open && !add_record(l, shard, &record))
@@ -338,7 +342,7 @@ static bool read_file(struct loader *l, const struct archive_file *file, bool se
            records.len > 0) {
         double share = (double)stream.file.bytes / (double)file->bytes;
 
-        ok = sends ? send_block(l, records) : learn_block(l, records);
+        ok = sends ? send_block(l, file->part, records) : learn_block(l, file->part, records);
         if (!sends)
             continue;
         if (!file->is_change)
@@ -350,48 +354,54 @@ static bool read_file(struct loader *l, const struct archive_file *file, bool se
     return ok;
 }
 
-static bool read_shard(struct loader *l, uint32_t shard, bool sends)
+static bool read_files(struct loader *l, uint32_t shard, bool sends)
 {
-    for (uint32_t i = 0; !l->refused && i < l->source->count; i++)
-        if (l->source->files[i].part == shard && !read_file(l, &l->source->files[i], sends))
+    const struct restore_source *source = l->source;
+
+    job_expect_database(l->job, source->files[0].database);
+    for (uint32_t i = 0; !l->refused && i < source->count; i++)
+        if ((shard == ALL_SHARDS || source->files[i].part == shard) &&
+            !read_file(l, &source->files[i], sends))
             return false;
     return true;
 }
 
-/* Reading a large file for the router takes so long that client_idle or a proxy may close the connection. */
-static bool learn_shard(struct loader *l, uint32_t shard)
+/* The router has learned while the files were verified, unless the database was split since. */
+static bool prepare_router(struct loader *l)
 {
-    int64_t ignored;
+    struct restore_source *source = l->source;
 
-    if (!await(l, 0, &ignored) || !read_shard(l, shard, false))
-        return false;
+    source->router.source_bits = source->files[0].shard_bits;
+    source->router.target_bits = l->job->shard_bits[source->database];
+    source->router.scopes_deletes = l->job->protocol >= PROTOCOL_RESTORE_STATE;
+    if (source->has_learned || source->router.source_bits == source->router.target_bits)
+        return true;
+    source->has_learned = read_files(l, ALL_SHARDS, false);
+    /* That may have taken longer than client_idle. */
     pipeline_close(&l->job->node);
-    return job_open(l->job, &l->job->node);
+    return source->has_learned && job_open(l->job, &l->job->node);
 }
 
-/* Generations span the files of a shard, so the router needs those together. Without routing, the files are read in their
- * own order, which fetches each pack of an archive once. */
+/* The files' own order fetches each pack of an archive once. But an older cluster must get the shards that it merges one
+ * after the other, because a shard's files may delete the keys that a split has moved to a later shard. */
 static bool send_files(struct loader *l)
 {
-    const struct restore_source *source = l->source;
+    const struct row_router *router = &l->source->router;
     int64_t ignored;
-    bool ok = true;
 
-    l->router.source_bits = source->count > 0 ? source->files[0].shard_bits : 0;
-    l->router.target_bits = l->job->shard_bits[source->database];
-    bool routes = l->router.source_bits != l->router.target_bits;
+    if (l->source->count == 0)
+        return true;
+    bool ok = prepare_router(l);
 
-    for (uint32_t i = 0; ok && !l->refused && i < (routes ? source->totals.shards : source->count);
-         i++) {
-        row_router_begin(&l->router, routes ? i : source->files[i].part);
-        ok = routes ? learn_shard(l, i) && read_shard(l, i, true)
-                    : read_file(l, &source->files[i], true);
-    }
+    if (router->scopes_deletes || router->target_bits >= router->source_bits)
+        ok = ok && read_files(l, ALL_SHARDS, true);
+    else
+        for (uint32_t i = 0; ok && i < l->source->totals.shards; i++)
+            ok = read_files(l, i, true);
     for (uint32_t i = 0; i < l->shards; i++) {
         ok = ok && send_records(l, i);
         buf_free(&l->targets[i].records);
     }
-    row_router_free(&l->router);
     return ok && await(l, 0, &ignored);
 }
 
@@ -454,12 +464,12 @@ static bool load(struct loader *l)
     return true;
 }
 
-bool restore_rows_load(struct job *job, int64_t run, const struct restore_source *source)
+bool restore_rows_load(struct job *job, int64_t run, struct restore_source *source)
 {
     uint64_t keys = job->progress.keys, bytes = job->progress.bytes;
 
     for (unsigned restarts = 0;; restarts++) {
-        struct loader l = {.job = job, .source = source, .run = run};
+        struct loader l = {.job = job, .source = source, .run = run, .has_begun = true};
 
         if (!load(&l))
             return false;

@@ -8,7 +8,7 @@
 struct generation {
     struct hashmap_node node;
     uint64_t old_number, new_number;
-    uint32_t shard;
+    uint32_t source, slot;
 };
 
 struct head {
@@ -21,21 +21,21 @@ static struct row_route to_one(uint32_t shard)
     return (struct row_route){shard, LIMIT_SHARDS};
 }
 
-static uint64_t hash_of(uint64_t number)
+static uint64_t hash_of(uint32_t source, uint64_t number)
 {
-    return hash64(&number, sizeof number);
+    return hash64_seed(&number, sizeof number, source);
 }
 
-static struct generation *find(const struct row_router *r, uint64_t number)
+static struct generation *find(const struct row_router *r, uint32_t source, uint64_t number)
 {
-    struct generation *g = hashmap_find(&r->generations, hash_of(number));
+    struct generation *g = hashmap_find(&r->generations, hash_of(source, number));
 
-    while (g != NULL && g->old_number != number)
+    while (g != NULL && (g->old_number != number || g->source != source))
         g = hashmap_find_next(&g->node);
     return g;
 }
 
-static void forget_generations(struct row_router *r)
+void row_router_free(struct row_router *r)
 {
     struct generation *g = hashmap_next(&r->generations, NULL);
 
@@ -47,20 +47,7 @@ static void forget_generations(struct row_router *r)
         g = next;
     }
     hashmap_free(&r->generations);
-}
-
-void row_router_free(struct row_router *r)
-{
-    forget_generations(r);
     buf_free(&r->value);
-}
-
-bool row_router_begin(struct row_router *r, uint32_t source)
-{
-    ASSERT(source < 1u << r->source_bits && r->target_bits <= LIMIT_SHARD_BITS);
-    forget_generations(r);
-    r->source = source;
-    return r->source_bits != r->target_bits;
 }
 
 static bool decode_head(const struct data_effect *record, struct head *head)
@@ -69,12 +56,12 @@ static bool decode_head(const struct data_effect *record, struct head *head)
                                 &head->inline_value) == 0;
 }
 
-static uint32_t shard_of(const struct row_router *r, const struct head *head)
+static struct row_route to_slot(const struct row_router *r, uint32_t slot)
 {
-    return data_row_shard_of_slot(position_slot_of_key(head->name), r->target_bits);
+    return to_one(data_row_shard_of_slot(slot, r->target_bits));
 }
 
-int row_router_learn(struct row_router *r, const struct data_effect *record)
+int row_router_learn(struct row_router *r, uint32_t source, const struct data_effect *record)
 {
     struct head head;
 
@@ -86,34 +73,43 @@ int row_router_learn(struct row_router *r, const struct data_effect *record)
 
     if (number == 0)
         return 0;
-    struct generation *g = find(r, number);
+    struct generation *g = find(r, source, number);
 
     if (g == NULL) {
         if ((g = malloc(sizeof *g)) == NULL)
             return -ERR_NOMEM;
-        *g = (struct generation){.old_number = number, .new_number = ++r->last_generation};
-        hashmap_add(&r->generations, &g->node, hash_of(number));
+        *g = (struct generation){
+            .old_number = number, .new_number = ++r->last_generation, .source = source};
+        hashmap_add(&r->generations, &g->node, hash_of(source, number));
     }
-    g->shard = shard_of(r, &head);
+    g->slot = position_slot_of_key(head.name);
     return 0;
 }
 
-static int route_head(struct row_router *r, struct data_effect *record, struct row_route *route)
+static int route_head(struct row_router *r, uint32_t source, struct data_effect *record,
+                      struct row_route *route)
 {
     uint8_t fields[DATA_HEAD_MAX];
     struct head head;
 
     /* A delete does not name its key, so it goes to every shard that shares slots with the source. */
     if (record->kind == DATA_EFFECT_DELETE) {
-        *route = (struct row_route){r->source % (1u << r->target_bits), 1u << r->source_bits};
+        *route = (struct row_route){source % (1u << r->target_bits), 1u << r->source_bits};
+        if (record->row.key.len != 1 + sizeof(struct hash128))
+            return -ERR_FORMAT;
+        if (r->scopes_deletes && r->target_bits < r->source_bits) {
+            r->key.len = 0;
+            data_row_add_bytes(&r->key, record->row.key);
+            record->row.key = data_row_add_number(&r->key, r->source_bits << 8 | source, 2);
+        }
         return 0;
     }
     if (!decode_head(record, &head))
         return -ERR_FORMAT;
-    *route = to_one(shard_of(r, &head));
+    *route = to_slot(r, position_slot_of_key(head.name));
     if (head.fields.generation == 0)
         return 0;
-    const struct generation *g = find(r, head.fields.generation);
+    const struct generation *g = find(r, source, head.fields.generation);
 
     if (g == NULL)
         return -ERR_FORMAT;
@@ -129,16 +125,16 @@ static int route_head(struct row_router *r, struct data_effect *record, struct r
 }
 
 /* An element or a garbage row. If no head has had its generation, no key needs it. */
-static int route_by_generation(struct row_router *r, struct data_effect *record,
+static int route_by_generation(struct row_router *r, uint32_t source, struct data_effect *record,
                                struct row_route *route)
 {
     struct slice key = record->row.key;
 
     if (key.len < 1 + sizeof(uint64_t) || key.len > DATA_ROW_KEY_MAX)
         return -ERR_FORMAT;
-    const struct generation *g = find(r, load_be64(key.data + 1));
+    const struct generation *g = find(r, source, load_be64(key.data + 1));
 
-    *route = to_one(g != NULL ? g->shard : LIMIT_SHARDS);
+    *route = g != NULL ? to_slot(r, g->slot) : to_one(LIMIT_SHARDS);
     if (g == NULL)
         return 0;
     r->key.len = 0;
@@ -147,22 +143,23 @@ static int route_by_generation(struct row_router *r, struct data_effect *record,
     return 0;
 }
 
-int row_router_route(struct row_router *r, struct data_effect *record, struct row_route *route)
+int row_router_route(struct row_router *r, uint32_t source, struct data_effect *record,
+                     struct row_route *route)
 {
     struct slice key = record->row.key;
 
-    ASSERT(key.len > 0);
+    ASSERT(key.len > 0 && source >> r->source_bits == 0 && r->target_bits <= LIMIT_SHARD_BITS);
     if (key.data[0] == DATA_RESTORE_SCRIPT || slice_equal(key, DATA_RESTORE_CONFIG)) {
         *route = (struct row_route){0, 1};
         return 0;
     }
     if (r->source_bits == r->target_bits) {
-        *route = to_one(r->source);
+        *route = to_one(source);
         return 0;
     }
     if (key.data[0] == DATA_TABLE_HEAD)
-        return route_head(r, record, route);
+        return route_head(r, source, record, route);
     if (key.data[0] == DATA_TABLE_ELEMENT || key.data[0] == DATA_TABLE_GARBAGE)
-        return route_by_generation(r, record, route);
+        return route_by_generation(r, source, record, route);
     return -ERR_FORMAT;
 }

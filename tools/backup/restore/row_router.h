@@ -2,8 +2,8 @@
  *
  * A head goes to the shard of its key. An element row names only a generation, so it follows the last head that has had
  * that generation. RENAME during the backup can have given it to several. The generations of different files collide, so the
- * router numbers them anew. For both it must read a file twice, and it keeps about 60 bytes for each generation of
- * that file. It needs neither if the backup and the cluster have the same number of shards. */
+ * router numbers them anew. For both it must see all records in advance, and it keeps about 60 bytes for each
+ * generation. It needs neither if the backup and the cluster have the same number of shards. */
 #ifndef CLOCKWISE_TOOLS_BACKUP_RESTORE_ROW_ROUTER_H
 #define CLOCKWISE_TOOLS_BACKUP_RESTORE_ROW_ROUTER_H
 
@@ -11,12 +11,12 @@
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_row.h"
 
-/* Set the first two fields, and leave the others 0. */
+/* Set the first three fields before routing, and leave the others 0. */
 struct row_router {
     uint32_t source_bits, target_bits;
+    bool scopes_deletes; /* the cluster speaks PROTOCOL_RESTORE_STATE */
 
     /* Private. */
-    uint32_t source; /* the shard of the current file */
     uint64_t last_generation;
     struct hashmap generations;
     struct data_row_key key;
@@ -28,14 +28,12 @@ struct row_route {
     uint32_t first, step;
 };
 
-/* Begin the file of this shard. Returns whether row_router_learn() must see all its records first. */
-bool row_router_begin(struct row_router *r, uint32_t source);
-
-/* Both return 0, -ERR_NOMEM, or -ERR_FORMAT for a malformed record. */
-int row_router_learn(struct row_router *r, const struct data_effect *record);
+/* Both return 0, -ERR_NOMEM, or -ERR_FORMAT for a malformed record. `source` is the shard of its file. */
+int row_router_learn(struct row_router *r, uint32_t source, const struct data_effect *record);
 
 /* It may change *record, which then points into the router until the next call. */
-int row_router_route(struct row_router *r, struct data_effect *record, struct row_route *route);
+int row_router_route(struct row_router *r, uint32_t source, struct data_effect *record,
+                     struct row_route *route);
 
 void row_router_free(struct row_router *r);
 

@@ -1,0 +1,1 @@
+../integration/backup/lib_archive.py
