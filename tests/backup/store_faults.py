@@ -55,7 +55,7 @@ def only_wrong_bytes_and_absent_files_are_damage() -> None:
         moment, want = add_point(PORT, archive), change()
         add_point(PORT, archive)
         pack = bucket.keys(prefix + "/packs/")[-1]
-        for fault in ("throttle", "deny"):
+        for fault in ("throttle", "deny", "truncate" if prefix == "plain" else "reset"):
             bucket.fault = lambda method, key: fault if key == pack else ""
             output = tool(PORT, "restore", archive, "--replace", "--retry-for", "1s", status=1, says="cannot read it")
             assert "damage" not in output and "--at" not in output, output
@@ -64,7 +64,7 @@ def only_wrong_bytes_and_absent_files_are_damage() -> None:
         check_restore(archive, want)
         heal()
         bucket.objects[pack] = bucket.garble(bucket.objects[pack])
-        assert moment in tool(PORT, "restore", archive, "--replace", status=1, says="the file is damaged")
+        assert moment in tool(PORT, "restore", archive, "--retry-for", "1s", status=1, says="the file is damaged")
         del bucket.objects[pack]
         assert moment in tool(PORT, "restore", archive, "--replace", status=1, says="the file is missing")
 

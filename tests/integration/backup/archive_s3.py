@@ -118,7 +118,7 @@ def the_writer_outlasts_an_unreachable_store() -> None:
         server.wait()
         during = change("during")
         follower.await_text("keeps trying")
-        tool(PORT, "restore", ARCHIVE, "--replace", status=1, says="cannot list it")
+        tool(PORT, "restore", ARCHIVE, "--retry-for", "1s", status=1, says="cannot list it")
         start_server()
         follower.await_point()
         follower.stop()
@@ -137,7 +137,7 @@ def rclone_encrypts_and_a_damaged_object_is_named() -> None:
     last = max(json.loads(rclone("lsjson", "--encrypted", "vault:packs")), key=lambda f: f["Name"])
     stored = f"store:bucket/vault/{pack['Encrypted']}/{last['Encrypted']}"
     rclone("rcat", stored, data=rclone("cat", stored)[:-8] + bytes(8))
-    assert moment in tool(PORT, "restore", vault, "--replace", status=1, says=last["Name"])
+    assert moment in tool(PORT, "restore", vault, "--retry-for", "1s", status=1, says=last["Name"])
     check_restore(vault, want, "--at", moment)
 
 

@@ -492,6 +492,14 @@ static bool has_vanished(const struct storage_folder *f, const struct storage_fi
     return vanished;
 }
 
+static bool is_encrypted(const struct storage *s)
+{
+    const char *words[] = {"cryptdecode", "--reverse", "--", s->remote, "name", NULL};
+    char why[RCLONE_WHY];
+
+    return rclone_run(words, slice_str(""), 0, NULL, why) == RCLONE_OK;
+}
+
 /* Download the file alone, until the range is intact or the damage is certain. */
 static bool download(struct storage_folder *f, struct storage_file *file,
                      struct storage_range range)
@@ -500,7 +508,7 @@ static bool download(struct storage_folder *f, struct storage_file *file,
     const char *words[] = {"cat", "--", remote_path(f->storage, f->name, file->name, path), NULL};
     struct storage_retry retry = storage_retry_begin(f->storage);
     uint64_t last_digest = 0;
-    unsigned same = 0;
+    unsigned same = 0, cut_short = 0;
 
     while (!file->is_damaged) {
         bool ran = storage_retry_run(&retry, words, slice_str(""), &file->data);
@@ -520,7 +528,12 @@ static bool download(struct storage_folder *f, struct storage_file *file,
         } else if ((ran || retry.result == RCLONE_NOT_FOUND) && has_vanished(f, file)) {
             return storage_fail(f->storage, f->name, file->name, "the file is missing");
         }
-        if (!storage_retry_pause(&retry))
+        cut_short += strstr(retry.why, "unexpected EOF") != NULL;
+        if (storage_retry_pause(&retry))
+            continue;
+        /* rclone 1.60 reports a last block that it cannot decrypt like a broken transfer. */
+        file->is_damaged = cut_short > 1 && cut_short == retry.failures && is_encrypted(f->storage);
+        if (!file->is_damaged)
             return fail_unreadable(f, file, retry.why);
     }
     return fail_damaged(f, file);
