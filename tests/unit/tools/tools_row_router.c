@@ -13,6 +13,7 @@
 #define DROPPED 0u
 
 static struct row_router router;
+static uint32_t source;
 
 /* The records of these two are valid until the next call. */
 
@@ -41,7 +42,7 @@ static struct data_effect row(enum data_table table, uint64_t generation)
 
 static void learn(struct data_effect record)
 {
-    assert_int_equal(row_router_learn(&router, &record), 0);
+    assert_int_equal(row_router_learn(&router, source, &record), 0);
 }
 
 static struct data_effect routed;
@@ -53,7 +54,7 @@ static unsigned route(struct data_effect record)
     unsigned shards = 0;
 
     routed = record;
-    assert_int_equal(row_router_route(&router, &routed, &to), 0);
+    assert_int_equal(row_router_route(&router, source, &routed, &to), 0);
     for (uint32_t i = to.first; i < 1u << router.target_bits; i += to.step)
         shards |= 1u << i;
     return shards;
@@ -79,6 +80,7 @@ static int tear_down(void **state)
 {
     (void)state;
     row_router_free(&router);
+    source = 0;
     return 0;
 }
 
@@ -87,7 +89,6 @@ static void elements_follow_the_last_name_of_their_key(void **state)
     (void)state;
     router = (struct row_router){.target_bits = 2};
     assert_int_not_equal(shard_of("a"), shard_of("b"));
-    assert_true(row_router_begin(&router, 0));
     learn(head("a", 7));
     learn(head("b", 7));
     assert_int_equal(route(head("a", 7)), shard_of("a"));
@@ -108,8 +109,7 @@ static void equal_generations_of_merged_shards_become_different(void **state)
 
     (void)state;
     router = (struct row_router){.source_bits = 1};
-    for (uint32_t source = 0; source < 2; source++) {
-        assert_true(row_router_begin(&router, source));
+    for (source = 0; source < 2; source++) {
         assert_int_equal(route(row(DATA_TABLE_ELEMENT, 1)), DROPPED);
         learn(head("a", 1));
         assert_int_equal(route(head("a", 1)), 1);
@@ -127,18 +127,23 @@ static void a_delete_reaches_every_shard_that_can_have_the_key(void **state)
     (void)state;
     deleted.kind = DATA_EFFECT_DELETE;
     router = (struct row_router){.source_bits = 1, .target_bits = 3};
-    row_router_begin(&router, 1);
+    source = 1;
     assert_int_equal(route(deleted), 0xaa);
     router = (struct row_router){.source_bits = 3, .target_bits = 1};
-    row_router_begin(&router, 6);
+    source = 6;
     assert_int_equal(route(deleted), 1);
+    assert_int_equal(routed.row.key.len, 17);
+    router.scopes_deletes = true;
+    assert_int_equal(route(deleted), 1);
+    assert_int_equal(routed.row.key.len, 19);
+    assert_memory_equal(routed.row.key.data + 17, "\3\6", 2);
 }
 
 static void with_equal_numbers_only_scripts_and_settings_leave_their_shard(void **state)
 {
     (void)state;
     router = (struct row_router){.source_bits = 2, .target_bits = 2};
-    assert_false(row_router_begin(&router, 2));
+    source = 2;
     assert_int_equal(route(row(DATA_TABLE_ELEMENT, 9)), 4);
     assert_int_equal(routed_generation(), 9);
     assert_int_equal(route(row(DATA_TABLE_ELEMENT, 0)), 15);
@@ -153,9 +158,9 @@ static void a_malformed_record_is_an_error(void **state)
     (void)state;
     router = (struct row_router){.target_bits = 1};
     short_head.row.value.len = short_key.row.key.len = 2;
-    assert_int_equal(row_router_learn(&router, &short_head), -ERR_FORMAT);
-    assert_int_equal(row_router_route(&router, &short_head, &to), -ERR_FORMAT);
-    assert_int_equal(row_router_route(&router, &short_key, &to), -ERR_FORMAT);
+    assert_int_equal(row_router_learn(&router, source, &short_head), -ERR_FORMAT);
+    assert_int_equal(row_router_route(&router, source, &short_head, &to), -ERR_FORMAT);
+    assert_int_equal(row_router_route(&router, source, &short_key, &to), -ERR_FORMAT);
 }
 
 #define TEST(name) cmocka_unit_test_teardown(name, tear_down)
