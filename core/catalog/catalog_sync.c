@@ -320,10 +320,12 @@ static int take_batch(struct catalog_sync *s, struct peer *p, const struct catal
 {
     bool from_worker = s->conf.is_hub && is_local(s, p);
     bool has_gap = h->from > p->received && !COORD_BUG(CATALOG_SKIPS_GAP);
+    /* The order in a delayed batch proves nothing: a register from before that batch may have moved behind it since. */
+    bool is_complete = !has_gap && (h->to >= p->head || COORD_BUG(CATALOG_ORDER_BEFORE_HEAD));
     int rc = catalog_merge(s->catalog, batch,
                            (from_worker ? CATALOG_FROM_LOCAL : 0) |
                                (from_worker || p->unordered ? CATALOG_FROM_BYSTANDER : 0) |
-                               (has_gap ? CATALOG_FROM_GAP : 0));
+                               (is_complete ? 0 : CATALOG_FROM_GAP));
 
     if (rc == 0 && !has_gap)
         p->received = max_u64(p->received, h->to);
