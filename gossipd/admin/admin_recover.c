@@ -29,13 +29,14 @@
 #define REQUESTS_AT_ONCE 128 /* after each poll; more could overflow a socket */
 
 static const char usage[] =
-    "usage: force-recover [DATABASES [to DATACENTER]] [era NUMBER] [commit PLAN], where "
+    "usage: force-recover [users | DATABASES [to DATACENTER]] [era NUMBER] [commit PLAN], where "
     "DATABASES is a list such as 1,4-6";
 
 struct arguments {
     uint32_t databases; /* 0: all that have lost their majority */
     uint32_t era;       /* 0: the next one */
     const char *to;     /* the new home, or NULL */
+    bool users;         /* only the users and function libraries */
     bool commit;
     uint64_t id;
 };
@@ -47,7 +48,7 @@ struct plan {
     uint32_t split;        /* a bit for each database that gets more of them */
     uint64_t id;
     uint32_t era;
-    uint32_t catalog_era;       /* 0: the users need no recovery */
+    uint32_t catalog_era;       /* 0: it leaves the users alone */
     struct group_mask groups;   /* that it recovers */
     struct group_mask empty;    /* of those: from an empty replica */
     struct group_mask hopeless; /* without a majority and without a recoverable replica */
@@ -107,14 +108,16 @@ static bool parse_arguments(const struct admin_words *w, struct arguments *a, FI
     unsigned at = 1;
 
     *a = (struct arguments){0};
-    if (at < w->count && isdigit((unsigned char)w->at[at][0]) &&
+    a->users = at < w->count && strcasecmp(w->at[at], "users") == 0;
+    at += a->users;
+    if (!a->users && at < w->count && isdigit((unsigned char)w->at[at][0]) &&
         !parse_databases(w->at[at++], &a->databases))
         return admin_fail(out, "%s", usage);
     if (a->databases != 0 && at + 1 < w->count && strcasecmp(w->at[at], "to") == 0) {
         a->to = w->at[at + 1];
         at += 2;
     }
-    if (at + 1 < w->count && strcasecmp(w->at[at], "era") == 0) {
+    if (!a->users && at + 1 < w->count && strcasecmp(w->at[at], "era") == 0) {
         const char *text = w->at[at + 1];
 
         if (!parse_number(&text, DATA_ERAS, &a->era) || *text != 0 || a->era < 2)
@@ -341,6 +344,19 @@ static bool plan_catalog_alone(struct plan *p, FILE *out)
     return check_reports(h, h->view.groups.founding != 0 ? admin_group_all(&h->view) : 0, out);
 }
 
+/* The users have the voters of the first linearizable database. The failover of another one vouches for no node, so those voters
+ * may still run, and withdraw passwords. */
+static bool loses_users(const struct plan *p)
+{
+    if (p->groups.databases >> !p->view.groups.db0_linearizable & 1)
+        return true;
+    for (uint16_t i = 0; i < ring_node_count(&p->view); i++)
+        if (catalog_health_misses(p->health, i) &&
+            !node_id_is_among(p->stopped, p->stopped_count, &p->view.members[i].id))
+            return false;
+    return p->failover.databases == 0;
+}
+
 static bool make_plan(const struct gossipd *g, const struct health *h, const struct arguments *a,
                       struct plan *p, FILE *out)
 {
@@ -353,13 +369,16 @@ static bool make_plan(const struct gossipd *g, const struct health *h, const str
                        .ring = &g->members.ring,
                        .era = a->era != 0 ? a->era : highest + 1,
                        .catalog_era = catalog_recover_era(h)};
-    if (p->catalog_era != 0 && (lost == 0 || h->view.groups.founding == 0))
+    if (a->users && p->catalog_era == 0)
+        return admin_fail(out,
+                          "refused: the users and function libraries have not lost their majority");
+    if (p->catalog_era != 0 && (a->users || lost == 0 || h->view.groups.founding == 0))
         return a->databases == 0 && a->era == 0
                    ? plan_catalog_alone(p, out)
                    : admin_fail(
                          out,
                          "refused: no database has lost its majority. To recover the users and "
-                         "function libraries, run force-recover without arguments");
+                         "function libraries, run force-recover users");
     if (h->view.epoch == 0 || h->view.self == RING_NO_OWNER || h->view.groups.founding == 0)
         return admin_fail(out, "this node knows no linearizable databases: see clockwise health");
     if (chosen & ~all)
@@ -386,6 +405,8 @@ static bool make_plan(const struct gossipd *g, const struct health *h, const str
     if (p->split != 0)
         p->id = hash64_seed(p->view.shards, sizeof p->view.shards, p->id);
     p->id = hash64_seed(p->stopped, p->stopped_count * sizeof p->stopped[0], p->id);
+    if (a->databases != 0 && !loses_users(p))
+        p->catalog_era = 0;
     p->id = catalog_recover_hash(h, p->catalog_era, p->id);
     if (p->groups.count == 0 || (a->databases & p->hopeless.databases) != 0)
         return admin_fail(
@@ -476,7 +497,7 @@ static void print_catalog_plan(const struct plan *p, FILE *out)
     fprintf(out,
             "If the missing nodes can return with their data, start them instead. If they still "
             "run, they may accept changes that are discarded later.\n"
-            "to apply this plan: clockwise cluster force-recover commit %016llx\n",
+            "to apply this plan: clockwise cluster force-recover users commit %016llx\n",
             (unsigned long long)p->id);
 }
 
@@ -512,6 +533,10 @@ static void print_plan(struct gossipd *g, const struct plan *p, const struct arg
         fprintf(out, "DATA LOSS: %s will be EMPTY, because no running node has a usable replica.\n",
                 group_mask_text(&p->empty, view, list));
     catalog_recover_print(p->health, p->catalog_era, out);
+    if (p->catalog_era == 0 && catalog_health_is_blocked(p->health))
+        fputs("note: this plan leaves the users and function libraries alone. They cannot be "
+              "changed here until their voters return, or you run force-recover users\n",
+              out);
     print_repairs(view, sharded(view, p->empty.databases), out);
     if (p->stopped_count > 0)
         fprintf(out, "%s. If they can return with their data, start them instead:\n",
@@ -803,7 +828,7 @@ bool admin_recover_run(struct gossipd *g, struct admin_request *r, FILE *out)
         return follow_requests(g, r, h, out);
     if (!parse_arguments(&r->words, &a, out))
         return false;
-    if (groups_are_lost(g) && h->view.self != RING_NO_OWNER)
+    if (!a.users && groups_are_lost(g) && h->view.self != RING_NO_OWNER)
         return replace_record(g, r, &a, out);
     if (!make_plan(g, h, &a, &plan, out))
         return false;

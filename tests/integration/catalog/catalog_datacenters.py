@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """The catalog in two data centres, also while they are cut off from each other."""
-from lib import Cluster, case, equal, eventually, finish
+import subprocess
+
+from lib import BUILD, PATIENCE_S, Cluster, case, equal, eventually, finish
 from lib_backup import call
 from lib_catalog import OPTIONS, Script, await_workers, check, replies
 
@@ -34,6 +36,22 @@ def both_sides_of_a_cut_change_scripts_and_only_the_voters_side_changes_users():
         check(cluster, s, s in (late, here), (1, 2), [1])
     probe = ("FCALL", "f", 0), ("AUTH", "app", "remote"), ("AUTH", "app", "home")
     await_workers(cluster, (1, 2), lambda port: replies(port, 1, *probe) == [b"home", "WRONGPASS", "OK"])
+
+
+@case
+def the_failover_of_another_database_leaves_the_users_alone():
+    call(HOME, 2, "SET", "key", 1)
+    equal(replies(HOME, 0, ("ACL", "SETUSER", "leaked")), ["OK"])
+    subprocess.run([f"{BUILD}/clockwise", "-p", str(HOME), "wait", "--timeout", str(PATIENCE_S)],
+                   check=True, capture_output=True)
+    assert "have not lost their majority" in cluster.clockwise(1, "force-recover", "users")[1]
+    cluster.cut()
+    equal(replies(HOME, 0, ("ACL", "DELUSER", "leaked")), [1])
+    equal(cluster.recovery_plan(2, "users", wanted=lambda plan: plan.get("catalog"))["groups"], [])
+    assert "catalog" not in cluster.recovery_plan(2, "2")
+    cluster.force_recover(2, "2")
+    cluster.heal()
+    await_workers(cluster, (1, 2), lambda port: replies(port, 0, ("ACL", "USERS")) == [[b"app", b"default"]])
 
 
 @case
