@@ -9,6 +9,7 @@
 #include "core/coord/coord_delta.h"
 #include "core/coord/coord_query.h"
 #include "core/coord/handoff.h"
+#include "store/fs/catalog_file.h"
 #include "store/fs/reserve.h"
 #include "store/fs/touch.h"
 #include "workers/acl/acl_store.h"
@@ -611,8 +612,11 @@ static void open_clients(struct worker *w)
         rc = sentinel_set_password(w->clients, w->conf.security.sentinel_password);
     if (rc == 0)
         rc = admin_open(&w->admin, w->loop, w->conf.node.runtime_dir, on_admin_answer, w);
-    if (rc == 0 && (rc = catalog_host_open(w)) != 0)
+    if (rc == 0 && (rc = catalog_host_open(w)) != 0) {
+        if (rc == -ERR_VERSION)
+            child_give_up(&w->child, CONF_EXIT, CATALOG_FILE_TOO_NEW, w->conf.node.data_dir);
         give_up("cannot load the stored scripts and users", rc, w->conf.node.data_dir);
+    }
     int users = rc == 0 ? worker_acl_open(w, why) : 0;
     if (users != 0)
         child_give_up(&w->child, err_is_shortage(users) ? EXIT_START : CONF_EXIT, "%s", why);

@@ -100,7 +100,17 @@ static int load_block(int fd, struct catalog *catalog, uint64_t *offset, enum da
     *damage = found > *damage ? found : *damage;
     *offset += load_le32(b.head);
     free(b.batch);
-    return rc == -ERR_FORMAT || rc == -ERR_NOTFOUND ? -ERR_CORRUPT : rc;
+    /* The checksum holds, so a writer has meant these bytes. */
+    return rc == -ERR_FORMAT || rc == -ERR_NOTFOUND ? -ERR_VERSION : rc;
+}
+
+/* One flipped bit is damage, so a later format must not take the digits 3, 5 or 9. */
+static bool is_later_format(const uint8_t start[sizeof magic])
+{
+    const size_t last = sizeof magic - 1;
+
+    return memcmp(start, magic, last) == 0 && start[last] > magic[last] && start[last] <= '9' &&
+           __builtin_popcount(start[last] ^ magic[last]) > 1;
 }
 
 static int load(const char *dir, struct catalog *catalog, uint64_t *bytes, bool *corrected)
@@ -118,6 +128,8 @@ static int load(const char *dir, struct catalog *catalog, uint64_t *bytes, bool 
     enum damage damage =
         rc == 0 && memcmp(start, magic, sizeof magic) != 0 ? DAMAGE_CORRECTED : DAMAGE_NONE;
 
+    if (rc == 0 && is_later_format(start))
+        rc = -ERR_VERSION;
     *bytes = file_size(path);
     while (rc == 0 && offset < *bytes)
         rc = load_block(fd, catalog, &offset, &damage);

@@ -11,11 +11,16 @@
 
 #define CATALOG_FILE "catalog"
 
+/* The message for -ERR_VERSION. Its argument is the data directory. */
+#define CATALOG_FILE_TOO_NEW                                                                       \
+    "%s/" CATALOG_FILE " has records of a newer version of Clockwise: use that version"
+
 /* A writer's batches end at this many bytes, plus one script and the node's vote. */
 #define CATALOG_FILE_BATCH ((size_t)1 << 20)
 
 /* Merge the sound blocks into a catalog, unless that is NULL, and set *bytes to the file's size. -ERR_CORRUPT: its end is torn,
- * or a bit was corrected; -ERR_NOTWHOLE: a block that was durable is lost; -ERR_NOTFOUND; -ERR_IO; -ERR_NOMEM. */
+ * or a bit was corrected; -ERR_NOTWHOLE: a block that was durable is lost; -ERR_VERSION: a sound block has an unknown record,
+ * so the caller must neither use the catalog nor write the file; -ERR_NOTFOUND; -ERR_IO; -ERR_NOMEM. */
 int catalog_file_load(const char *dir, struct catalog *catalog, uint64_t *bytes);
 
 /* The same, but a torn end is no error, because any crash can leave one. */

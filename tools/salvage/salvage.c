@@ -267,8 +267,21 @@ static bool become_owner(void)
            (setgroups(0, NULL) == 0 && setgid(st.st_gid) == 0 && setuid(st.st_uid) == 0);
 }
 
+static bool is_catalog_too_new(void)
+{
+    struct catalog *catalog = catalog_new(rand_id(), NULL, NULL);
+    int err = catalog_file_verify(dir.path, catalog);
+
+    catalog_free(catalog);
+    return err == -ERR_VERSION;
+}
+
 static int salvage(void)
 {
+    if (is_catalog_too_new()) {
+        fprintf(stderr, "clockwise: " CATALOG_FILE_TOO_NEW "\n", dir.path);
+        return STATUS_FAILED;
+    }
     if (confirmed && !become_owner()) {
         fprintf(stderr, "clockwise: run this as root, or as the owner of %s\n", dir.path);
         return STATUS_FAILED;

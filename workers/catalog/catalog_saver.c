@@ -36,7 +36,7 @@ int catalog_saver_open(struct catalog_saver *s)
 {
     int rc = catalog_file_load(s->dir, s->catalog, &s->offset);
 
-    if (err_is_shortage(rc) && rc != -ERR_DISKFULL)
+    if (rc == -ERR_VERSION || (err_is_shortage(rc) && rc != -ERR_DISKFULL))
         return rc;
     if (rc != 0 && rc != -ERR_NOTFOUND)
         log_warn("cannot read all of %s/" CATALOG_FILE

@@ -356,6 +356,14 @@ static void the_file_keeps_its_bytes_and_its_undamaged_blocks(void **state)
     memset(bytes + first, 0, len - first);
     assert_int_equal(file_replace(dir, "catalog", slice_of(bytes, len)), 0);
     assert_int_equal(reload(dir), -ERR_CORRUPT);
+    offset = first;
+    assert_int_equal(catalog_file_write(dir, CATALOG_FILE_APPEND, BYTES(CUTOFFS "\77"), &offset),
+                     0);
+    assert_int_equal(reload(dir), -ERR_VERSION);
+    assert_int_equal(catalog_file_verify(dir, catalog), -ERR_VERSION);
+    bytes[7] = '2';
+    assert_int_equal(file_replace(dir, "catalog", slice_of(bytes, first)), 0);
+    assert_int_equal(reload(dir), -ERR_VERSION);
     assert_int_equal(file_remove_dir(dir), 0);
 }
 

@@ -96,6 +96,10 @@ static bool copy_catalog(struct job *job, const struct data_dir *dir)
         return job_fail(job, "out of memory");
     int err = catalog_file_load(dir->path, catalog, &(uint64_t){0});
 
+    if (err == -ERR_VERSION) {
+        catalog_free(catalog);
+        return job_fail(job, CATALOG_FILE_TOO_NEW, dir->path);
+    }
     /* A crash can tear the last block, so that needs no --allow-partial. */
     if (err == -ERR_CORRUPT)
         ok = job_note_missing(job,
