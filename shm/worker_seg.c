@@ -47,6 +47,7 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct worker_body, catalog),
     SEGMENT_FIELD(struct catalog_status, voters),
     SEGMENT_FIELD(struct catalog_status, conflicts),
+    SEGMENT_FIELD(struct catalog_status, drifted),
     SEGMENT_FIELD(struct worker_body, group_count),
     SEGMENT_FIELD(struct worker_body, group_row),
     SEGMENT_FIELD(struct worker_group, status),
@@ -285,6 +286,8 @@ bool worker_seg_catalog(const struct worker_seg *w, struct catalog_status *out)
         return false;
     }
     out->conflicts[sizeof out->conflicts - 1] = 0;
+    out->refused[sizeof out->refused - 1] = 0;
+    out->drifted[sizeof out->drifted - 1] = 0;
     return true;
 }
 

@@ -4,7 +4,7 @@
 
 #include "core/ring/ring.h"
 
-#define CATALOG_STATUS_CONFLICTS 256
+#define CATALOG_STATUS_NAMES 256
 
 struct catalog_status {
     uint32_t era;      /* 0: the changes have no order yet. Each recovery raises it. */
@@ -19,9 +19,12 @@ struct catalog_status {
     uint8_t spare[5];
     struct node_id voters[LIMIT_REPLICAS];
 
-    /* The users that the nodes' files defined differently when the order began, and that nobody has changed since. The names
-     * are separated by ", ", and the list ends with "..." if it is too long. */
-    char conflicts[CATALOG_STATUS_CONFLICTS];
+    /* Lists of users. The names are separated by ", ", and a list ends with "..." if it is too long. */
+    char conflicts
+        [CATALOG_STATUS_NAMES]; /* the first files disagreed, and nobody has changed them since */
+    char refused[CATALOG_STATUS_NAMES]; /* an edit in this node's files was refused */
+    char drifted
+        [CATALOG_STATUS_NAMES]; /* they differ from all members' files, but not by a command */
 };
 
 #endif

@@ -138,7 +138,7 @@ static void report_blocked(struct health *h)
                           "answered once");
     admin_finding_add(h, HEALTH_OK, SAFE,
                       "%s. Start or reconnect %s. If that is impossible, run clockwise cluster "
-                      "force-recover",
+                      "force-recover users",
                       describe_age(h, age),
                       missing.count > 0 ? admin_finding_names(&missing) : "the missing nodes");
 }
@@ -166,6 +166,16 @@ void catalog_health_check(struct health *h)
             "the nodes' files defined these users differently: %s. ACL SETUSER or ACL "
             "DELUSER settles each",
             s->conflicts);
+    if (s->refused[0] != 0)
+        admin_finding_add(h, HEALTH_OK, SAFE,
+                          "the edits of these users in this node's files were refused: %s. Correct "
+                          "the files, or run the ACL SETUSER that the log names, and reload",
+                          s->refused);
+    if (s->drifted[0] != 0)
+        admin_finding_add(h, HEALTH_OK, SAFE,
+                          "no node's files are in force for these users: %s. Apply the files with "
+                          "ACL SETUSER, ACL DELUSER or ACL LOAD, and CONFIG SET requirepass",
+                          s->drifted);
 }
 
 /* The voter's ID if no ring has it. */
@@ -210,5 +220,7 @@ void catalog_health_json(const struct health *h, struct json *j)
     json_number(j, "confirmed_ms", confirmed_ms(h));
     json_bool(j, "edit_waits", s->edit_waits);
     json_text(j, "conflicts", s->conflicts);
+    json_text(j, "refused", s->refused);
+    json_text(j, "drifted", s->drifted);
     json_end(j);
 }

@@ -19,8 +19,6 @@
 /* In place of a worker: the change applies the edits of the node's files. */
 #define FILES UINT16_MAX
 
-#define NOTES_BYTES 4096
-
 #define EDIT_WAITS                                                                                 \
     "the edited users and passwords are not in force yet: they take effect once a majority of "    \
     "the voters answers; run clockwise health, and then reload again"
@@ -31,7 +29,7 @@ struct change {
     uint64_t id, sent_ms, seed, round;
     int status;
     bool is_ordered;
-    struct buf reply;    /* of its last draft; for FILES, lines for the log */
+    struct buf reply;    /* of its last draft */
     struct slice author; /* it follows the request */
     size_t len;
     uint8_t request[];
@@ -118,22 +116,6 @@ void catalog_changes_add(struct catalog_host *h, uint16_t worker,
 
 /* Drafts. */
 
-static void note_edit(void *context, struct slice name, enum catalog_edit edit)
-{
-    static const char *const texts[] = {
-        [CATALOG_EDIT_APPLIED] = "is applied to the cluster",
-        [CATALOG_EDIT_SKIPPED] =
-            "is skipped, wholly or in part: the cluster has had it before, and has changed or "
-            "deleted the user since. To make it again, use ACL SETUSER or ACL DELUSER",
-        [CATALOG_EDIT_RESTORED] =
-            "restores all its rights, because no user was left who may change users"};
-    struct buf *notes = context;
-
-    if (buf_len(notes) < NOTES_BYTES || edit != CATALOG_EDIT_APPLIED)
-        (void)buf_printf(notes, "the edit of user %.*s in this node's files %s\n", (int)name.len,
-                         (const char *)name.data, texts[edit]);
-}
-
 static void log_notes(struct slice notes)
 {
     for (const uint8_t *end; notes.len > 0 && (end = memchr(notes.data, '\n', notes.len)) != NULL;
@@ -151,21 +133,21 @@ static struct acl_edit begin_edit(const struct catalog_host *h, struct catalog_d
                              .seed = seed};
 }
 
-/* With `notes`, the edits take effect. */
+/* With a report, the edits take effect. */
 static void read_files(const struct catalog_host *h, struct acl_edit *e,
-                       const struct catalog_files *files, struct buf *notes)
+                       const struct catalog_files *files, struct acl_report *report)
 {
     const struct worker *w = h->w;
     const struct catalog_reader reader = {
         .node = catalog_host_node(h),
-        .applies = notes != NULL,
+        .applies = report != NULL,
         .is_saved = e->is_saved,
-        .locked_out = notes != NULL && acl_edit_is_locked_out(e->acl),
+        .locked_out = report != NULL && acl_edit_is_locked_out(e->acl),
         .is_alone = engine_has_ring(&w->engine) ? ring_node_count(&w->view) == 1
                                                 : w->conf.cluster.seeds.count == 0,
         .seed = e->seed,
-        .note = note_edit,
-        .context = notes};
+        .note = report != NULL ? acl_report_note : NULL,
+        .context = report};
 
     if (catalog_order_has_begun(h->catalog))
         catalog_users_read_files(e->draft, files, &reader);
@@ -173,16 +155,16 @@ static void read_files(const struct catalog_host *h, struct acl_edit *e,
         acl_unordered_read_files(e, files, &reader);
 }
 
-static void draft_files(const struct catalog_host *h, struct catalog_draft *d, uint64_t seed,
-                        struct buf *notes)
+static void draft_files(const struct catalog_host *h, struct catalog_draft *d, uint64_t seed)
 {
-    const struct catalog_hub *hub = h->hub;
+    struct catalog_hub *hub = h->hub;
     struct acl_edit e = begin_edit(h, d, seed);
 
+    acl_report_clear(&hub->report);
     read_files(h, &e,
                &(struct catalog_files){buf_slice(&hub->requirepass), buf_slice(&hub->users),
                                        hub->has_users},
-               notes);
+               &hub->report);
 }
 
 /* Does the change give the aclfile these users? */
@@ -223,7 +205,7 @@ void catalog_changes_draft(void *host, struct catalog_draft *d)
         return;
     worker_acl_turn(h->w);
     if (c->worker == FILES)
-        draft_files(h, d, c->seed, &c->reply);
+        draft_files(h, d, c->seed);
     else if (c->len == 0)
         catalog_draft_fail(d, -ERR_FORMAT);
     else if (!acl_author_is_allowed(&h->w->clients->acl, c->author))
@@ -254,7 +236,7 @@ void catalog_changes_done(void *host, int status)
         return;
     }
     if (c->worker == FILES)
-        log_notes(buf_slice(&c->reply));
+        log_notes(buf_slice(&hub->report.lines));
     /* A reload since then has read a later file. */
     if (writes_file(c, &users) && c->sent_ms >= hub->read_ms) {
         buf_clear(&hub->users);
@@ -269,7 +251,7 @@ int catalog_changes_read_unordered(struct catalog_host *h, uint64_t age_ms)
 {
     struct catalog_draft d = catalog_draft_begin(h->catalog, rand_id());
 
-    draft_files(h, &d, rand_id(), &(struct buf){0});
+    draft_files(h, &d, rand_id());
     if (d.error == 0 && catalog_register_usage(d.writes, CATALOG_USER).registers > 0)
         log_info("requirepass or the ACL file has changed; applying the changed users to the "
                  "cluster%s",
@@ -291,17 +273,16 @@ static void queue_files(struct catalog_host *h, uint64_t now_ms)
         hub->edit_in_flight)
         return;
     struct catalog_draft d = catalog_draft_begin(h->catalog, rand_id());
-    struct buf notes = {0};
 
-    draft_files(h, &d, 0, &notes);
-    bool has_edits = d.error != 0 || !catalog_draft_is_empty(&d);
+    draft_files(h, &d, 0);
+    /* This replica may be stale, so a refusal needs a majority too. */
+    bool has_edits = d.error != 0 || hub->report.refusals > 0 || !catalog_draft_is_empty(&d);
 
     hub->edit_in_flight =
         has_edits &&
         enqueue(hub, FILES, &(struct msg_CATALOG_CHANGE){.sent_us = now_ms * 1000}) == 0;
     hub->reading_due = has_edits && !hub->edit_in_flight;
     catalog_draft_free(&d);
-    buf_free(&notes);
 }
 
 static uint64_t due_ms_of(const struct catalog_host *h, const struct change *c)
@@ -386,7 +367,7 @@ static uint64_t answer_reload(struct catalog_host *h, uint64_t now_ms)
     if (hub->reload_due_ms == 0 || (waits && now_ms < hub->reload_due_ms))
         return hub->reload_due_ms ?: CATALOG_NEVER;
     hub->reload_due_ms = 0;
-    child_end_reload(&h->w->child, waits ? EDIT_WAITS : "");
+    child_end_reload(&h->w->child, waits ? EDIT_WAITS : hub->report.failure);
     return CATALOG_NEVER;
 }
 
@@ -412,6 +393,7 @@ void catalog_changes_close(struct catalog_hub *hub)
         free_change(hub, take(&hub->queue, NULL));
     while (hub->made.first != NULL)
         free_change(hub, take(&hub->made, NULL));
+    acl_report_clear(&hub->report);
     buf_free(&hub->requirepass);
     buf_free(&hub->users);
 }

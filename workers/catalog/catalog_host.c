@@ -264,6 +264,8 @@ int catalog_host_read_files(struct worker *w, struct slice requirepass, const st
         buf_free(&password);
         return -ERR_NOMEM;
     }
+    hub->files_differ = !slice_equal(requirepass, buf_slice(&hub->requirepass)) ||
+                        !slice_equal(buf_slice(&copy), buf_slice(&hub->users));
     buf_free(&hub->requirepass);
     hub->requirepass = password;
     if (users != NULL) {
@@ -280,18 +282,20 @@ int catalog_host_read_files(struct worker *w, struct slice requirepass, const st
         (hub->mode != MODE_UNORDERED &&
          catalog_register_usage(h->catalog, CATALOG_FILE_USERS).registers == 0))
         return 0;
+    hub->files_differ = false;
     return catalog_changes_read_unordered(h, age_ms);
 }
 
-void catalog_host_defer_reload(struct worker *w)
+bool catalog_host_defer_reload(struct worker *w)
 {
     struct catalog_host *h = w->catalog;
 
     if (h->hub->mode != MODE_ORDERED || !catalog_order_has_begun(h->catalog))
-        return;
+        return !h->hub->files_differ;
     h->hub->reload_due_ms =
         loop_now_us(w->loop) / 1000 + min_u64(2 * (uint64_t)h->timeout_ms, RELOAD_MOST_MS);
     child_defer_reload(&w->child);
+    return true;
 }
 
 void catalog_host_force(struct worker *w, uint32_t era)
@@ -370,7 +374,7 @@ int catalog_host_open(struct worker *w)
     /* A worker must know the stored users before its first client, and its hub may be down. The hub reports any damage. */
     int rc = catalog_file_load(w->conf.node.data_dir, h->catalog, &(uint64_t){0});
 
-    return err_is_shortage(rc) && rc != -ERR_DISKFULL ? rc : 0;
+    return rc == -ERR_VERSION || (err_is_shortage(rc) && rc != -ERR_DISKFULL) ? rc : 0;
 }
 
 void catalog_host_close(struct worker *w)

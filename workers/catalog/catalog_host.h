@@ -27,8 +27,9 @@ void catalog_host_hub_down(struct worker *w);
 int catalog_host_read_files(struct worker *w, struct slice requirepass, const struct slice *users,
                             uint64_t age_ms);
 
-/* Within a reload that has read the files: it ends only when their edits are in force, or fails if that takes too long. */
-void catalog_host_defer_reload(struct worker *w);
+/* Within a reload that has read the files: it ends only when their edits are in force, or fails if that takes too long.
+ * False if the files were edited, but this node takes part in no order of changes yet. */
+bool catalog_host_defer_reload(struct worker *w);
 
 /* See catalog_paxos_force(). */
 void catalog_host_force(struct worker *w, uint32_t era);

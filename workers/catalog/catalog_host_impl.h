@@ -5,6 +5,7 @@
 #include "core/catalog/catalog_paxos.h"
 #include "core/catalog/catalog_users.h"
 #include "core/protocol.h"
+#include "workers/acl/acl_report.h"
 #include "workers/catalog/catalog_host.h"
 #include "workers/catalog/catalog_saver.h"
 
@@ -54,9 +55,11 @@ struct catalog_hub {
     struct buf requirepass, users;
     bool has_users;
     uint64_t read_ms;
-    uint64_t reload_due_ms; /* not 0: a reload waits for the edits */
-    bool reading_due;       /* the queue has yet to get them */
-    bool edit_in_flight;    /* they are in one of the lists */
+    uint64_t reload_due_ms;   /* not 0: a reload waits for the edits */
+    bool reading_due;         /* the queue has yet to get them */
+    bool edit_in_flight;      /* they are in one of the lists */
+    bool files_differ;        /* from the reading before, in a way that needs the order */
+    struct acl_report report; /* of their last draft */
 
     enum catalog_contact contact;
     uint64_t contact_round, contact_retry_ms;
@@ -65,7 +68,8 @@ struct catalog_hub {
 
     struct catalog_status status;
     uint32_t logged_era;
-    uint64_t conflicts_position; /* of the histories, when status.conflicts was made */
+    uint64_t drift_digest,
+        drift_due_ms; /* of what the lists in `status` were made from; the earliest next time */
 };
 
 struct catalog_host {

@@ -2,12 +2,17 @@
 #include "workers/catalog/catalog_host_impl.h"
 
 #include "base/err.h"
+#include "base/hash.h"
 #include "base/log.h"
 #include "base/number.h"
 #include "base/rand.h"
+#include "base/varint.h"
 #include "core/linearizable/group/group_place.h"
 
 #define CONTACT_RETRY_MS 250
+
+/* A burst of changes causes one comparison of all users with the files in this time. */
+#define DRIFT_INTERVAL_MS 100
 
 /* A node notices a cut within this time. */
 #define DETECTION_MS 15000
@@ -217,24 +222,49 @@ static void save_confirmation(struct catalog_host *h)
     }
 }
 
+static uint64_t find_drift(struct catalog_host *h, uint64_t now_ms)
+{
+    struct catalog_hub *hub = h->hub;
+    const struct acl *acl = &h->w->clients->acl;
+    struct slice nodes[LIMIT_MEMBERS];
+    uint64_t digest = catalog_order_of(h->catalog)->stamp + acl->version;
+    struct buf names = {0};
+    size_t count = 0;
+    int rc = 0;
+
+    nodes[count++] = catalog_host_node(h);
+    for (uint32_t i = 0; i < hub->members.count; i++) {
+        if (i != hub->members.self && hub->members.at[i].exists) {
+            nodes[count++] = slice_of(h->w->view.members[i].id.b, NODE_ID_BYTES);
+            digest = hash64_seed(h->w->view.members[i].id.b, NODE_ID_BYTES, digest);
+        }
+    }
+    if (digest == hub->drift_digest || !catalog_order_has_begun(h->catalog))
+        return CATALOG_NEVER;
+    if (now_ms < hub->drift_due_ms)
+        return hub->drift_due_ms;
+    for (uint32_t i = 0; rc == 0 && i < acl->count; i++)
+        rc = buf_append_string(&names, slice_str(acl->users[i]->name));
+    if (rc == 0) {
+        catalog_drift_find(h->catalog, nodes, count, buf_slice(&names), &hub->status);
+        hub->drift_digest = digest;
+    }
+    buf_free(&names);
+    return hub->drift_due_ms = now_ms + DRIFT_INTERVAL_MS;
+}
+
 /* gossipd reads the file when the revision changes, so this is the revision of the file. */
 static void publish_status(struct catalog_host *h)
 {
     struct catalog_hub *hub = h->hub;
     struct catalog_status *status = &hub->status;
-    uint64_t position = catalog_register_usage(h->catalog, CATALOG_HISTORY).position;
     uint32_t era = catalog_order_era(catalog_order_of(h->catalog)->stamp);
 
-    /* Only the first change has conflicts, and any era may come with them. */
-    if (era != hub->logged_era ||
-        (status->conflicts[0] != '\0' && position != hub->conflicts_position))
-        catalog_users_conflicts(h->catalog, status->conflicts, sizeof status->conflicts);
     if (era > 1 && hub->logged_era != 0 && era != hub->logged_era)
         log_warn("users and function libraries were recovered in era %u; changes that only the "
                  "missing nodes had are lost: check ACL LIST",
                  era);
     hub->logged_era = era;
-    hub->conflicts_position = position;
     catalog_paxos_status(hub->paxos, status);
     status->era = catalog_order_era(hub->saver.saved_stamp);
     status->revision = catalog_order_revision(hub->saver.saved_stamp);
@@ -246,6 +276,7 @@ uint64_t catalog_voters_turn(struct catalog_host *h, uint64_t now_ms)
 {
     uint64_t due_ms = follow_contact(h, now_ms);
 
+    due_ms = min_u64(due_ms, find_drift(h, now_ms));
     save_confirmation(h);
     publish_status(h);
     return due_ms;

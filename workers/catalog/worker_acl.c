@@ -61,7 +61,7 @@ static uint64_t files_age_ms(const struct worker *w)
                    min_u64(file_age_ms(password_file), file_age_ms(w->conf.security.aclfile)));
 }
 
-/* In worker 0. An aclfile with an error is left out. */
+/* In worker 0. An aclfile with an error also holds back an edit of requirepass. */
 static int read_files(struct worker *w, bool at_start, char why[ACL_WHY])
 {
     struct buf requirepass = {0}, users = {0};
@@ -69,7 +69,7 @@ static int read_files(struct worker *w, bool at_start, char why[ACL_WHY])
     struct slice valid_users = buf_slice(&users);
     int rc = acl_catalog_encode_requirepass(w->conf.security.requirepass, &requirepass);
 
-    if (rc == 0)
+    if (rc == 0 && (invalid == 0 || at_start))
         rc = catalog_host_read_files(
             w, buf_slice(&requirepass), invalid == 0 ? &valid_users : NULL,
             at_start && !catalog_order_has_begun(w->engine.scripts.catalog) ? files_age_ms(w) : 0);
@@ -137,11 +137,17 @@ bool worker_acl_is_settled(const struct worker *w)
 int worker_acl_reload(struct worker *w, char why[ACL_WHY])
 {
     int rc = w->index == 0 ? read_files(w, false, why) : 0;
+    bool uses_files =
+        w->acl_store->source == ACL_FROM_FILES &&
+        catalog_register_usage(w->engine.scripts.catalog, CATALOG_FILE_USERS).registers == 0;
 
-    if (rc == 0 && w->index == 0)
-        catalog_host_defer_reload(w);
-    if (rc != 0 || w->acl_store->source != ACL_FROM_FILES ||
-        catalog_register_usage(w->engine.scripts.catalog, CATALOG_FILE_USERS).registers > 0)
+    if (rc == 0 && w->index == 0 && !catalog_host_defer_reload(w) && !uses_files) {
+        snprintf(why, ACL_WHY,
+                 "the edited users and passwords are not in force: this node has not joined, or "
+                 "the members are still agreeing on their users; run clockwise health");
+        return -ERR_UNAVAILABLE;
+    }
+    if (rc != 0 || !uses_files)
         return rc;
     rc = acl_store_use_files(w->acl_store, w->conf.security.requirepass, why);
     w->clients->hooks.users_changed(w->clients);

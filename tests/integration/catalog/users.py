@@ -38,8 +38,11 @@ def await_password(nodes, user, new, old):
     await_workers(cluster, nodes, lambda port: accepts(port, user, new) and not accepts(port, user, old))
 
 
-def reload(k):
-    subprocess.run([os.path.join(BUILD, "clockwised"), "--reload", str(cluster.supervisor(k))], check=True, timeout=100)
+def reload(k, status=0):
+    done = subprocess.run([os.path.join(BUILD, "clockwised"), "--reload", str(cluster.supervisor(k))],
+                          capture_output=True, text=True, timeout=100)
+    equal(done.returncode, status, done.stderr)
+    return done.stderr
 
 
 def restart(k, requirepass=None):
@@ -122,6 +125,22 @@ def an_edit_takes_effect_once_however_late_another_node_reads_it():
     eventually("node 3 skips it", lambda: "the edit of user late in this node's files is skipped" in cluster.log(3))
     await_password(NODES, "app", "latest", "leaked")
     await_workers(cluster, NODES, lambda port: not accepts(port, "late", "late"))
+
+
+@case
+def a_conflict_fails_each_reload_until_the_printed_command_has_run():
+    before = FILES[1].read_text()
+    FILES[1].write_text(before + "user shop on >shop ~* db=0 +@read -@dangerous (~a +del)\n")
+    reload(1)
+    equal(admin(2, "ACL", "SETUSER", "shop", "+ping"), "OK")
+    FILES[1].write_text(before + "user shop on >shop ~k +@read +@write -@dangerous\n")
+    for _ in range(2):
+        text = reload(1, status=1)
+    eventually("health names it", lambda: cluster.admin(1, "status")["catalog"]["refused"] == "shop")
+    equal(admin(1, "ACL", "GETUSER", "shop")[5], b"-@all +@read -@dangerous +ping")
+    equal(admin(1, *text.split('"')[1].split()), "OK")
+    reload(1)
+    equal(admin(1, "ACL", "GETUSER", "shop")[5], b"-@all +@read +@write -@dangerous")
 
 
 @case

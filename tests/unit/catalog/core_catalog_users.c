@@ -1,8 +1,9 @@
 /* How the edits of the nodes' files change users, and what the first change of all makes of those files. */
 #include "base/err.h"
+#include "base/hash.h"
 #include "base/varint.h"
 #include "core/catalog/catalog_paxos.h"
-#include "core/catalog/catalog_users.h"
+#include "core/catalog/catalog_users_impl.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -14,12 +15,15 @@
 
 static struct catalog *catalog;
 static bool locked_out, saves;
+static const char *file_user;
+static bool refused; /* by the last reading */
 
 static int setup(void **state)
 {
     (void)state;
     catalog = catalog_new(1, NULL, NULL);
     locked_out = saves = false;
+    file_user = "app";
     return catalog == NULL;
 }
 
@@ -43,11 +47,11 @@ static void commit(struct catalog_draft *d)
     catalog_draft_free(d);
 }
 
-/* The aclfile has one user, "app", unless its rules are empty. */
+/* The aclfile has one user, unless its rules are empty. */
 static struct catalog_files files_of(const char *requirepass, const char *rules, struct buf *users)
 {
     if (rules[0] != '\0')
-        assert_true(buf_append_string(users, slice_str("app")) == 0 &&
+        assert_true(buf_append_string(users, slice_str(file_user)) == 0 &&
                     buf_append_string(users, slice_str(rules)) == 0);
     return (struct catalog_files){slice_str(requirepass), buf_slice(users), true};
 }
@@ -76,17 +80,25 @@ static void begin(const char *rules)
     found();
 }
 
+static void note(void *context, const struct catalog_note *n)
+{
+    (void)context;
+    refused |= n->outcome >= CATALOG_EDIT_REFUSED;
+}
+
 static void read_both(const char *node, const char *requirepass, const char *rules)
 {
     struct catalog_draft d = catalog_draft_begin(catalog, 1);
     struct buf users = {0};
     struct catalog_files files = files_of(requirepass, rules, &users);
 
+    refused = false;
     catalog_users_read_files(&d, &files,
                              &(struct catalog_reader){.node = slice_str(node),
                                                       .applies = !saves,
                                                       .is_saved = saves,
-                                                      .locked_out = locked_out});
+                                                      .locked_out = locked_out,
+                                                      .note = note});
     commit(&d);
     buf_free(&users);
 }
@@ -116,10 +128,21 @@ static const char *rules_of(const char *name)
 
 #define EXPECT(rules) assert_string_equal(rules_of("app"), rules)
 
+/* As node `own` sees a cluster of two. */
+static const struct catalog_status *status_at(const char *own, const char *other)
+{
+    static struct catalog_status status;
+
+    catalog_drift_find(catalog, (struct slice[]){slice_str(own), slice_str(other)}, 2,
+                       slice_str(rules_of("app")[0] != 0 ? "\3app\7default" : "\7default"),
+                       &status);
+    return &status;
+}
+
 static void an_edit_changes_only_what_it_names(void **state)
 {
     static const struct {
-        const char *file, *commanded, *edited, *result;
+        const char *file, *commanded, *edited, *result; /* NULL: refused, and nothing changes */
     } cases[] = {
         {"on #a ~* &* +@all", "on #a ~k &* +@all -del", "on #b ~* &* +@all",
          "on #b ~k &* +@all -del"},
@@ -127,40 +150,41 @@ static void an_edit_changes_only_what_it_names(void **state)
         {"on #a &* +@all", "on #a #c &* +@all", "on #b &* +@all", "on #b &* +@all"},
         {"on #a &* +@all", "on #a #b &* +@all", "on #b &* +@all", "on #b &* +@all"},
         {"on #a &* +@all", "off #a &* +@all", "on #b &* +@all", "off #b &* +@all"},
-        {"on #a &* +@all", "on #a &* +@all -del", "on #a &* +@all -set",
-         "on #a &* +@all -del -set"},
-        {"on #a &* +@all", "on #a &* -@all +get", "on #a &* +@all -set",
-         "on #a &* -@all +get -set"},
-        {"on #a &* +@all", "on #a &* +@all -del", "on #a &* -@all +get", "on #a &* -@all +get"},
-        {"on #a ~a ~b &* +@all", "on #a ~a &* +@all", "on #a ~a ~b ~c &* +@all",
-         "on #a ~a ~c &* +@all"},
-        {"on #a ~a &* +@all", "on #a ~* &* +@all", "on #a ~a ~c &* +@all", "on #a ~a ~c &* +@all"},
-        {"on #a ~a &* +@all", "on #a ~a ~b &* +@all", "on #a ~* &* +@all", "on #a ~* &* +@all"},
-        {"on #a &* +@all", "on #a &* db=1 +@all", "on #a resetchannels &c +@all",
-         "on #a resetchannels &c db=1 +@all"},
+        {"on #a &* +@all", "on #a &* +@all -del", "on #a &* +@all -set", NULL},
+        {"on #a &* +@all", "on #a &* -@all +get", "on #a &* +@all -set", NULL},
+        {"on #a &* +@all", "on #a &* +@all -del", "on #a &* -@all +get", NULL},
+        {"on #a ~a ~b &* +@all", "on #a ~a &* +@all", "on #a ~a ~b ~c &* +@all", NULL},
+        {"on #a ~a &* +@all", "on #a ~* &* +@all", "on #a ~a ~c &* +@all", NULL},
+        {"on #a ~a &* +@all", "on #a ~a ~b &* +@all", "on #a ~* &* +@all", NULL},
+        {"on #a &* +@all", "on #a &* db=1 +@all", "on #a resetchannels &c +@all", NULL},
         {"on #a &* +@all -@read +get", "on #b &* +@all -@read +get", "on #a &* +@all +get -@read",
          "on #b &* +@all +get -@read"},
         {"on #a &* -@all (~a &* +@all)", "on #a &* -@all (~a &* +@all) (~b &* +@all)",
-         "on #a &* -@all (~a &* +@all) (~c &* +@all)",
-         "on #a &* -@all (~a &* +@all) (~b &* +@all) (~c &* +@all)"},
-        {"on #a &* +@all", "", "on #b &* +@all", ""},
-        {"on #a &* -@all +get +set", "on #a &* -@all +get -set", "on #a &* -@all +set +get",
-         "on #a &* -@all +get -set"},
+         "on #a &* -@all (~a &* +@all) (~c &* +@all)", NULL},
+        {"on #a &* +@all", "", "on #b &* +@all", NULL},
+        {"on #a &* -@all +get +set", "on #a &* -@all +get -set", "on #a &* -@all +set +get", NULL},
+        {"on #a &* -@all +@read -@dangerous", "on #a &* -@all +@read -@dangerous +ping",
+         "on #a &* -@all +@read +@write -@dangerous", NULL},
+        {"off #a &* -@all", "off #a &* +@all", "on #a &* -@all +get", NULL},
+        {"on #a &* -@all", "on #a &* +@all", "off #b &* -@all +get", "off #b &* +@all"},
     };
 
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
         begin(cases[i].file);
         command("app", cases[i].commanded);
-        reload("1", cases[i].edited);
-        EXPECT(cases[i].result);
-        reload("2", cases[i].edited);
-        EXPECT(cases[i].result);
+        for (int round = 0; round < 4; round++) {
+            reload(round % 2 == 0 ? "1" : "2", cases[i].edited);
+            EXPECT(cases[i].result ?: cases[i].commanded);
+            assert_true(refused || cases[i].result != NULL);
+            assert_string_equal(status_at("1", "2")->refused, refused ? "app" : "");
+            assert_string_equal(status_at("1", "2")->drifted, "");
+        }
         teardown(state);
         setup(state);
     }
 }
 
-static void a_late_reading_repeats_neither_a_creation_nor_a_deletion(void **state)
+static void a_late_reading_repeats_no_creation_but_a_removed_line_always_deletes(void **state)
 {
     (void)state;
     begin("");
@@ -172,7 +196,7 @@ static void a_late_reading_repeats_neither_a_creation_nor_a_deletion(void **stat
     reload("1", "");
     command("app", "on #b &* +@all");
     reload("2", "");
-    EXPECT("on #b &* +@all");
+    EXPECT("");
 }
 
 static void an_edit_can_be_taken_back_and_made_again(void **state)
@@ -295,8 +319,6 @@ static void a_new_requirepass_restores_all_rights_only_in_a_lock_out_and_once(vo
 
 static void the_first_change_prefers_registers_and_passwords_and_names_conflicts(void **state)
 {
-    char names[CATALOG_STATUS_CONFLICTS];
-
     (void)state;
     publish("1", OPEN, "on #a &* +@all");
     publish("2", "on #p ~* &* +@all", "on #b &* +@all");
@@ -306,11 +328,92 @@ static void the_first_change_prefers_registers_and_passwords_and_names_conflicts
     found();
     EXPECT("");
     assert_string_equal(rules_of("default"), "on #p ~* &* +@all");
-    catalog_users_conflicts(catalog, names, sizeof names);
-    assert_string_equal(names, "default");
+    assert_string_equal(status_at("1", "2")->conflicts, "default");
     command("default", "on #p ~* &* +@all");
-    catalog_users_conflicts(catalog, names, sizeof names);
-    assert_string_equal(names, "");
+    assert_string_equal(status_at("1", "2")->conflicts, "");
+}
+
+static void a_refusal_ends_when_the_edit_is_undone_or_in_force(void **state)
+{
+    (void)state;
+    begin("on #a &* -@all");
+    command("app", "on #a &* -@all +ping");
+    reload("1", "on #a &* +@all");
+    reload("2", "on #a &* +@all");
+    reload("1", "on #a &* -@all");
+    assert_false(refused);
+    command("app", "on #a &* +@all");
+    assert_string_equal(status_at("2", "1")->refused, "");
+    reload("2", "on #a &* -@all");
+    assert_true(refused);
+    reload("2", "on #a &* -@all +get");
+    EXPECT("on #a &* -@all +get");
+}
+
+static void the_default_user_stays_closed_when_its_password_moves_between_the_files(void **state)
+{
+    static const char closed[] = "on #a ~* &* +@all";
+
+    (void)state;
+    file_user = "default";
+    publish("1", closed, "");
+    found();
+    read_both("1", OPEN, closed);
+    assert_false(refused);
+    assert_string_equal(rules_of("default"), closed);
+    read_both("1", OPEN, "");
+    assert_true(refused);
+    assert_string_equal(rules_of("default"), closed);
+    assert_string_equal(status_at("1", "1")->drifted, "default");
+    read_both("1", closed, "");
+    assert_false(refused);
+}
+
+static void health_names_what_differs_from_all_files_unless_a_command_did_it(void **state)
+{
+    static const char *const images[] = {"", "on #b &* -@all +get +set", "on #a &* -@all +get",
+                                         "off #a &* -@all +get +set"};
+
+    for (size_t i = 0; i < sizeof images / sizeof *images; i++) {
+        begin("on #a &* -@all +get +set");
+        command("app", "on #a #c &* -@all +get +set +ping");
+        assert_string_equal(status_at("1", "2")->drifted, "");
+        read_both("3", "on #p ~* &* +@all", images[i]);
+        assert_string_equal(status_at("3", "2")->drifted, "");
+        read_both("4", "on #p ~* &* +@all", images[i]);
+        assert_string_equal(status_at("3", "4")->drifted, "app, default");
+        command("app", images[i]);
+        assert_string_equal(status_at("3", "4")->drifted, "default");
+        teardown(state);
+        setup(state);
+    }
+}
+
+/* In this history of release 0.4.0, a file has added "+set" and "#b", and commands have removed them. */
+static void a_history_of_single_words_still_refuses_a_late_file(void **state)
+{
+    static const char *const words[] = {"+set", "#b"};
+    struct buf history = {0};
+
+    (void)state;
+    begin("on #a &* -@all +get");
+    struct catalog_draft d = catalog_draft_begin(catalog, 1);
+
+    assert_int_equal(buf_append(&history, "\3\0", 2), 0);
+    for (uint64_t i = 0; i < 4; i++)
+        catalog_users_append_entry(
+            &d,
+            (struct entry){(hash64(words[i % 2], strlen(words[i % 2])) & ~UINT64_C(3)) |
+                               (1 + i / 2),
+                           2 + i / 2},
+            &history);
+    catalog_draft_put(&d, CATALOG_HISTORY, slice_str("app"), buf_slice(&history));
+    commit(&d);
+    buf_free(&history);
+    reload("2", "on #b &* -@all +get +set");
+    EXPECT("on #a &* -@all +get");
+    reload("2", "on #c &* -@all +get +del");
+    EXPECT("on #c &* -@all +get +del");
 }
 
 static void an_older_node_gets_the_users_but_changes_none(void **state)
@@ -346,7 +449,7 @@ static void damaged_records_are_errors(void **state)
 {
     struct catalog *sound = catalog;
     struct buf batch = {0};
-    size_t refused = 0;
+    size_t errors = 0;
 
     (void)state;
     begin("on #a ~k &* +@all (~s &* +@all)");
@@ -363,17 +466,18 @@ static void damaged_records_are_errors(void **state)
 
         catalog = catalog_new(1, NULL, NULL);
         buf_head(&batch)[bit / 8] ^= 1 << bit % 8;
-        refused += catalog_merge(catalog, buf_slice(&batch), CATALOG_FROM_DISK) != 0;
+        errors += catalog_merge(catalog, buf_slice(&batch), CATALOG_FROM_DISK) != 0;
         buf_head(&batch)[bit / 8] ^= 1 << bit % 8;
         struct catalog_draft d = catalog_draft_begin(catalog, 1);
 
         catalog_users_read_files(&d, &files,
                                  &(struct catalog_reader){.node = slice_str("1"), .applies = true});
         catalog_draft_free(&d);
+        status_at("1", "2");
         catalog_free(catalog);
         buf_free(&users);
     }
-    assert_true(refused > 0);
+    assert_true(errors > 0);
     catalog = sound;
     buf_free(&batch);
 }
@@ -384,7 +488,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         T(an_edit_changes_only_what_it_names),
-        T(a_late_reading_repeats_neither_a_creation_nor_a_deletion),
+        T(a_late_reading_repeats_no_creation_but_a_removed_line_always_deletes),
         T(an_edit_can_be_taken_back_and_made_again),
         T(a_file_restores_no_password_that_commands_have_set_and_withdrawn),
         T(a_file_withdraws_what_commands_have_withdrawn_and_granted_again),
@@ -394,6 +498,10 @@ int main(void)
         T(a_new_node_adds_only_a_user_that_the_cluster_has_never_had),
         T(a_new_requirepass_restores_all_rights_only_in_a_lock_out_and_once),
         T(the_first_change_prefers_registers_and_passwords_and_names_conflicts),
+        T(a_refusal_ends_when_the_edit_is_undone_or_in_force),
+        T(the_default_user_stays_closed_when_its_password_moves_between_the_files),
+        T(health_names_what_differs_from_all_files_unless_a_command_did_it),
+        T(a_history_of_single_words_still_refuses_a_late_file),
         T(an_older_node_gets_the_users_but_changes_none),
         T(damaged_records_are_errors),
     };

@@ -124,6 +124,10 @@ static void edits_and_conflicts_are_notes(void **state)
     assert_health(HEALTH_OK, true, "has not taken effect");
     strcpy(status->conflicts, "app, shop");
     assert_health(HEALTH_OK, true, "app, shop. ACL SETUSER or ACL DELUSER");
+    strcpy(status->refused, "late");
+    assert_health(HEALTH_OK, true, "were refused: late.");
+    strcpy(status->drifted, "gone");
+    assert_health(HEALTH_OK, true, "in force for these users: gone.");
 }
 
 static void a_recovery_ends_with_its_era_or_with_an_ordered_majority(void **state)
