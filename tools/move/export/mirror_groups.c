@@ -242,12 +242,10 @@ static bool may_differ(const struct reply *our_groups, const struct reply *their
     return false;
 }
 
-/* Returns false if a server has a passing problem. The next pass makes up for what this one leaves out. */
-static bool update_streams(struct mirror *m, const struct slice *keys, size_t count)
+static void compare_streams(struct mirror *m, const struct slice *keys, size_t count, bool *differs)
 {
     struct copy *c = &m->copy;
     const struct reply *ours, *theirs;
-    bool differs[BATCH_STREAMS];
 
     for (size_t i = 0; i < count; i++) {
         pipeline_command(&c->source.pipe, WORDS("XINFO", slice_str("GROUPS"), keys[i]));
@@ -259,31 +257,41 @@ static bool update_streams(struct mirror *m, const struct slice *keys, size_t co
         copy_read(c, &c->target.lookup, &theirs);
         differs[i] = is_served && may_differ(ours, theirs, m->groups.passes % THOROUGH_EVERY == 0);
     }
-    for (size_t i = 0; i < count && !copy_stopped(c); i++) {
-        enum copy_result result = differs[i] ? update_stream(c, keys[i]) : COPY_OK;
-
-        if (result == COPY_RETRY)
-            return false;
-        if ((result == COPY_REJECTED || result == COPY_TOO_LARGE) && !m->groups.has_warned) {
-            copy_note(c, "cannot keep the consumer groups of database %u up to date: %s",
-                      c->source.database, c->why);
-            m->groups.has_warned = true;
-        }
-    }
-    return !copy_stopped(c);
 }
 
-static bool update_batch(struct mirror *m)
+/* The next pass makes up for a passing failure. */
+static void report_failure(struct mirror *m, enum copy_result result)
 {
-    struct slice keys[BATCH_STREAMS], rest = buf_slice(&m->groups.names);
-    size_t count = 0;
+    struct copy *c = &m->copy;
+
+    if ((result == COPY_REJECTED || result == COPY_TOO_LARGE) && !m->groups.has_warned) {
+        copy_note(c, "cannot keep the consumer groups of database %u up to date: %s",
+                  c->source.database, c->why);
+        m->groups.has_warned = true;
+    }
+}
+
+/* Takes at least one stream from the pass, and starts no further update after `end_us`. */
+static void update_batch(struct mirror *m, uint64_t end_us)
+{
+    struct buf *names = &m->groups.names;
+    struct slice keys[BATCH_STREAMS], rest = buf_slice(names);
+    bool differs[BATCH_STREAMS];
+    size_t count = 0, taken_bytes = 0;
 
     while (count < BATCH_STREAMS && rest.len > 0 && varint_take_string(&rest, &keys[count]))
         count++;
-    bool goes_on = update_streams(m, keys, count);
-
-    buf_consume(&m->groups.names, buf_len(&m->groups.names) - rest.len);
-    return goes_on && rest.len > 0;
+    ASSERT(count > 0);
+    compare_streams(m, keys, count, differs);
+    for (size_t i = 0; i < count; i++) {
+        taken_bytes = (size_t)(keys[i].data - buf_head(names)) + keys[i].len;
+        if (!differs[i])
+            continue;
+        report_failure(m, update_stream(&m->copy, keys[i]));
+        if (copy_stopped(&m->copy) || clock_mono_us() >= end_us)
+            break;
+    }
+    buf_consume(names, taken_bytes);
 }
 
 /* The names are copied, because the table changes between the rounds. */
@@ -304,8 +312,9 @@ void mirror_groups_update(struct mirror *m)
         begin_pass(m);
     if (buf_len(&g->names) == 0 || copy_stopped(&m->copy))
         return;
-    while (update_batch(m) && clock_mono_us() < end_us)
-        continue;
+    do
+        update_batch(m, end_us);
+    while (buf_len(&g->names) > 0 && !copy_stopped(&m->copy) && clock_mono_us() < end_us);
     g->work_us += clock_mono_us() - start_us;
     g->due_us = clock_mono_us() +
                 clamp_u64(PASS_PAUSE_FACTOR * g->work_us, SHORTEST_PAUSE_US, LONGEST_PAUSE_US);
