@@ -175,6 +175,9 @@ int exchange_rows(struct exchange *x, const struct node *n, uint32_t max,
                   struct exchange_entry *out);
 /* Does the node lie deep enough that its sum takes rows? */
 int exchange_leaf_bits(struct exchange *x, unsigned *leaf_bits);
+/* After COMPARED: does x->asked[asked] move whole, without lists? Also true if an error has ended the exchange. */
+bool exchange_moves_as_range(struct exchange *x, uint32_t asked, uint16_t differ,
+                             uint16_t empty_there);
 
 static inline uint64_t exchange_cut(uint64_t sum)
 {
@@ -193,6 +196,11 @@ void exchange_lead_full(struct exchange *x);
 int exchange_follow(struct exchange *x, const struct repair *m);
 void exchange_follow_answer(struct exchange *x, const struct repair *m);
 void exchange_follow_full(struct exchange *x);
+
+static inline bool exchange_is_being_filled(uint32_t flags)
+{
+    return (flags & (EXCHANGE_WHOLE | EXCHANGE_SURPLUS | EXCHANGE_FULL)) == 0;
+}
 
 static inline bool exchange_is_wide(const struct exchange *x)
 {

@@ -12,11 +12,6 @@ static bool only_gives(uint32_t flags)
     return (flags & EXCHANGE_SURPLUS) != 0;
 }
 
-static bool is_being_filled(uint32_t flags)
-{
-    return (flags & (EXCHANGE_WHOLE | EXCHANGE_SURPLUS | EXCHANGE_FULL)) == 0;
-}
-
 /* Is there something that a side lacks to be sent to it? If only for want of room it is not, there is no agreement. */
 static bool takes(struct exchange *x, uint32_t flags)
 {
@@ -130,7 +125,7 @@ static void set_range(struct exchange *x, const struct node *n, bool pull, bool 
     r->pull = pull && takes(x, x->mine.flags);
     r->push = push && !only_gives(x->theirs_flags);
     /* The side that has less goes first. Once it has flushed the other's rows, it would send them back. */
-    r->push_first = !n->sparse || is_being_filled(x->mine.flags);
+    r->push_first = !n->sparse || exchange_is_being_filled(x->mine.flags);
 }
 
 /* A wide exchange adds a node to the range that ends just before it. */
@@ -233,35 +228,6 @@ static void push_node(struct exchange *x, struct node n)
     x->stack[x->stack_count++] = n;
 }
 
-/* A replica that is being filled is written to as well. So it has a few rows nearly everywhere, and what it lacks
- * would be listed and looked up row by row: that takes the workers' time, ranges do not. Children that are empty
- * on its side alone tell. Not of one that is whole, or lacks a little: it is empty where both are. */
-static bool is_sparse(const struct exchange *x, uint16_t empty_here, uint16_t empty_there)
-{
-    return (is_being_filled(x->mine.flags) &&
-            __builtin_popcount(empty_here & ~empty_there) >= EXCHANGE_SPARSE) ||
-           (is_being_filled(x->theirs_flags) &&
-            __builtin_popcount(empty_there & ~empty_here) >= EXCHANGE_SPARSE);
-}
-
-/* A sparse node moves as one range, in both directions. But an interrupted fill leaves empty children too, beside full ones that
- * must not move again. Equal children show that. Writes can make them all differ, so the node must also be small here. */
-static bool moves_as_range(struct exchange *x, uint32_t asked, uint16_t differ,
-                           uint16_t empty_there)
-{
-    uint16_t empty_here = x->asked_empty[asked];
-    /* A node with a child that is empty on both sides is too small to be worth a long round trip. */
-    uint16_t unequal = exchange_is_wide(x) ? differ : differ | empty_here;
-
-    if (unequal != UINT16_MAX || !is_sparse(x, empty_here & differ, empty_there))
-        return false;
-    /* The rows here say nothing of a far peer's, and asking takes long. A fill ascends, so it leaves only the last children empty. */
-    if (exchange_is_wide(x) && !is_being_filled(x->mine.flags) &&
-        (empty_there | (empty_there - 1)) != UINT16_MAX)
-        return true;
-    return exchange_rows(x, &x->asked[asked], EXCHANGE_CHUNK, x->chunk) < EXCHANGE_CHUNK;
-}
-
 static int take_compared(struct exchange *x, const struct repair_COMPARED *m)
 {
     if (m->differ.len != 4 * (size_t)x->asked_count)
@@ -273,7 +239,7 @@ static int take_compared(struct exchange *x, const struct repair_COMPARED *m)
 
         if ((empty & ~differ) != 0)
             return -ERR_FORMAT;
-        if (moves_as_range(x, i, differ, empty)) {
+        if (exchange_moves_as_range(x, i, differ, empty)) {
             if (x->state == XSTATE_OVER)
                 return 0;
             x->asked[i].sparse = true;
@@ -336,7 +302,8 @@ static void take_unlisted(struct exchange *x, const struct repair_LISTED *m)
     }
     for (uint32_t i = x->asked_count; i-- > next;) {
         /* Where this side is being filled, the next ones are like the one that has too many rows there. */
-        x->asked[i].sparse = too_large && !exchange_is_wide(x) && is_being_filled(x->mine.flags);
+        x->asked[i].sparse =
+            too_large && !exchange_is_wide(x) && exchange_is_being_filled(x->mine.flags);
         push_node(x, x->asked[i]);
     }
 }
@@ -487,7 +454,7 @@ static void send_push(struct exchange *x)
 
 static void ask_merge(struct exchange *x, enum exchange_state state)
 {
-    exchange_merge(x, state, is_being_filled(x->mine.flags) ? REPAIR_FILL : 0);
+    exchange_merge(x, state, exchange_is_being_filled(x->mine.flags) ? REPAIR_FILL : 0);
 }
 
 /* The differences of one kind, into wire: positions, or drops for dead ones. These are done with. */

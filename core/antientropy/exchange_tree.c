@@ -90,3 +90,32 @@ int exchange_children(struct exchange *x, const struct node *n, uint64_t sums[EX
     }
     return 0;
 }
+
+/* A replica that is being filled is written to as well. So it has a few rows nearly everywhere, and what it lacks
+ * would be listed and looked up row by row: that takes the workers' time, ranges do not. Children that are empty
+ * on its side alone tell. Not of one that is whole, or lacks a little: it is empty where both are. */
+static bool is_sparse(const struct exchange *x, uint16_t empty_here, uint16_t empty_there)
+{
+    return (exchange_is_being_filled(x->mine.flags) &&
+            __builtin_popcount(empty_here & ~empty_there) >= EXCHANGE_SPARSE) ||
+           (exchange_is_being_filled(x->theirs_flags) &&
+            __builtin_popcount(empty_there & ~empty_here) >= EXCHANGE_SPARSE);
+}
+
+/* A sparse node moves as one range, in both directions. But an interrupted fill leaves empty children too, beside full ones that
+ * must not move again. Equal children show that. Writes can make them all differ, so the node must also be small here. */
+bool exchange_moves_as_range(struct exchange *x, uint32_t asked, uint16_t differ,
+                             uint16_t empty_there)
+{
+    uint16_t empty_here = x->asked_empty[asked];
+    /* A node with a child that is empty on both sides is too small to be worth a long round trip. */
+    uint16_t unequal = exchange_is_wide(x) ? differ : differ | empty_here;
+
+    if (unequal != UINT16_MAX || !is_sparse(x, empty_here & differ, empty_there))
+        return false;
+    /* The rows here say nothing of a far peer's, and asking takes long. A fill ascends, so it leaves only the last children empty. */
+    if (exchange_is_wide(x) && !exchange_is_being_filled(x->mine.flags) &&
+        (empty_there | (empty_there - 1)) != UINT16_MAX)
+        return true;
+    return exchange_rows(x, &x->asked[asked], EXCHANGE_CHUNK, x->chunk) < EXCHANGE_CHUNK;
+}
