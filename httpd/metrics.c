@@ -350,6 +350,32 @@ static void print_splits(struct exposition *e, const struct snapshot *s)
     }
 }
 
+static void print_copies(struct exposition *e, const struct snapshot *s)
+{
+    static const char *const families[][2] = {
+        {"copy_done_bytes", "bytes that a running copy has transferred"},
+        {"copy_left_bytes", "estimated bytes that it has yet to transfer"},
+        {"copy_bytes_per_second", "its recent rate"},
+        {"copy_left_seconds", "estimated time until it ends; 0 if unknown"},
+        {"copy_restarts", "times that it, or a part of it, has started over"},
+        {"copy_slow", "1 if the receiver of a snapshot hangs, or cannot keep up"}};
+
+    for (size_t m = 0; m < sizeof families / sizeof *families; m++) {
+        gauge(e, families[m][0], families[m][1]);
+        for (uint32_t i = 0; s->status != NULL && i < s->status->copies.count; i++) {
+            const struct status_copy *c = &s->status->copies.list[i];
+            const struct number database = number(c->database);
+            const uint64_t values[] = {c->done_bytes, c->left_bytes, c->bytes_per_s,
+                                       c->left_s,     c->restarts,   c->slow};
+
+            exposition_sample(e,
+                              LABELS("database", database.text, "kind",
+                                     status_seg_copy_name(c->kind), "to", c->node),
+                              values[m]);
+        }
+    }
+}
+
 static void print_archives(struct exposition *e, const struct snapshot *s)
 {
     static const char *const families[][2] = {
@@ -522,6 +548,7 @@ void metrics_print(const struct snapshot *s, FILE *out)
     print_sizes(&e, s);
     print_shard_counts(&e, s);
     print_splits(&e, s);
+    print_copies(&e, s);
     print_archives(&e, s);
     print_traffic(&e, s);
     print_waits(&e, s);

@@ -64,7 +64,7 @@ int status_seg_read(const struct status_seg *s, struct status_view *out)
     if (err < 0)
         return err;
     if (len <= JSON_AT || out->verdict >= HEALTH_UNKNOWN || out->shard_count > GROUP_NUMBERS ||
-        out->archives.count > ARCHIVE_LIST_ENTRIES)
+        out->copies.count > STATUS_COPIES || out->archives.count > ARCHIVE_LIST_ENTRIES)
         return -ERR_CORRUPT;
     size_t shard_bytes = out->shard_count * sizeof *out->shards;
 
@@ -73,6 +73,8 @@ int status_seg_read(const struct status_seg *s, struct status_view *out)
     memmove(out->shards, (char *)out + len - shard_bytes, shard_bytes);
     for (uint32_t i = 0; i < out->archives.count; i++)
         out->archives.entries[i].name[ARCHIVE_LIST_NAME - 1] = 0;
+    for (uint32_t i = 0; i < out->copies.count; i++)
+        out->copies.list[i].node[LIMIT_NAME - 1] = 0;
     out->lacks[sizeof out->lacks - 1] = 0;
     out->text[sizeof out->text - 1] = 0;
     out->json[len - shard_bytes - JSON_AT - 1] = 0;
@@ -129,6 +131,11 @@ const char *status_seg_verdict_name(enum health_verdict verdict)
 
     ASSERT(verdict <= HEALTH_UNKNOWN);
     return names[verdict];
+}
+
+const char *status_seg_copy_name(enum status_copy_kind kind)
+{
+    return kind == COPY_PARTITIONS ? "partitions" : kind == COPY_SNAPSHOT ? "snapshot" : "split";
 }
 
 const char *status_seg_loss_name(enum loss_kind kind)

@@ -51,6 +51,21 @@ struct status_split {
     uint32_t goal, stopped, percent;
 };
 
+enum status_copy_kind { COPY_PARTITIONS, COPY_SNAPSHOT, COPY_SPLIT };
+
+#define STATUS_COPIES 256
+
+/* See gossipd/health/copy_summary.h. */
+struct status_copies {
+    uint64_t count;
+    struct status_copy {
+        uint32_t kind, database, restarts, slow;
+        uint64_t done_bytes, left_bytes, bytes_per_s;
+        uint64_t left_s;       /* 0: unknown */
+        char node[LIMIT_NAME]; /* the receiver; empty for a split */
+    } list[STATUS_COPIES];
+};
+
 /* One shard of a linearizable database, in the whole cluster. */
 struct status_shard {
     struct group_id group;
@@ -94,6 +109,7 @@ struct status_view {
     struct status_database databases[LIMIT_DATABASES];
     struct status_split splits[LIMIT_DATABASES];
     struct status_loss losses[STATUS_LOSSES]; /* the unused ones are zero */
+    struct status_copies copies;
     struct status_disk disk;
     struct archive_list archives;
     char lacks[STATUS_LACKS];                  /* see gossipd/health/holding.h */
@@ -129,6 +145,7 @@ void status_seg_shard_json(const struct status_shard *s, const struct ring_view 
 
 /* Static texts; never NULL. */
 const char *status_seg_verdict_name(enum health_verdict verdict);
+const char *status_seg_copy_name(enum status_copy_kind kind);
 const char *status_seg_loss_name(enum loss_kind kind);
 const char *status_seg_folder_name(enum status_folder folder);
 

@@ -263,7 +263,8 @@ void worker_seg_group(const struct worker_seg *w, struct group_id group, struct 
     if (row == NULL ||
         slot_read((const struct slot_pair *)row->status, sizeof *out, out, &len, &generation) !=
             0 ||
-        len != sizeof *out || out->state > GROUP_LEADER || out->member_count > LIMIT_RAFT_MEMBERS)
+        len != sizeof *out || out->state > GROUP_LEADER || out->member_count > LIMIT_RAFT_MEMBERS ||
+        out->copy_count > GROUP_COPIES)
         *out = (struct group_status){.state = GROUP_OPENING};
 }
 

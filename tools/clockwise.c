@@ -31,7 +31,7 @@ enum { TIMED_OUT = 1 };                 /* of wait */
 #define STABLE_US    1500000u
 #define WAIT_STEP_MS 3000     /* timeout of each request of `wait` */
 #define PROGRESS_US  2000000u /* between its progress lines */
-#define REASON_BYTES 640
+#define REASON_BYTES 2048
 
 static const char try_again[] = "ERR TRYAGAIN ";
 

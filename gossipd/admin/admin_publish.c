@@ -151,6 +151,7 @@ static void fill_numbers(struct gossipd *g, const struct health *h, struct statu
     memset(v->losses, 0, sizeof v->losses);
     loss_list(h, v->losses);
     v->archives = h->archives;
+    v->copies = h->copies_running;
     v->shards_moving = h->shards_moving;
     v->shard_count = 0;
     GROUP_FOR_OPEN (group, &h->view)

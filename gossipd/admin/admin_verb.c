@@ -13,6 +13,7 @@
 #include "gossipd/admin/admin_shard.h"
 #include "gossipd/health/admin_database.h"
 #include "gossipd/health/admin_group_show.h"
+#include "gossipd/health/copy_summary.h"
 #include "ipc/sockaddr.h"
 
 #include <ctype.h>
@@ -564,6 +565,7 @@ static bool verb_safe_to_stop(const struct request *r)
     }
     fputs("TRYAGAIN ", r->out);
     admin_health_print_unsafe(h, r->out);
+    copy_summary_print(h, r->out);
     return false;
 }
 

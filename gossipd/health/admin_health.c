@@ -12,6 +12,7 @@
 #include "gossipd/health/admin_health_groups.h"
 #include "gossipd/health/archive_health.h"
 #include "gossipd/health/catalog_health.h"
+#include "gossipd/health/copy_summary.h"
 #include "gossipd/health/datacenter_show.h"
 #include "gossipd/health/loss.h"
 #include "gossipd/health/upgrade_health.h"
@@ -484,6 +485,7 @@ const struct health *admin_health_assess(struct gossipd *g, struct report_poll *
     memset(&h, 0, offsetof(struct health, groups[LIMIT_DATABASES]));
     h.safe_to_stop = true;
     h.wall_ms = clock_wall_ms();
+    h.snapshot_rate = g->conf.storage.snapshot_rate_bytes;
     member_view(&g->members, &h.view);
     groups_fill_view(g, &h.view.groups);
     memcpy(h.view.shards, g->view.shards, sizeof h.view.shards);
@@ -505,6 +507,7 @@ const struct health *admin_health_assess(struct gossipd *g, struct report_poll *
     warnings_each(g, add_warning, &h);
     h.archives = g->archives.list;
     archive_health_check(&h);
+    copy_summary_check(&h, clock_mono_us());
     return &h;
 }
 
@@ -593,6 +596,7 @@ void admin_health_json(const struct health *h, bool with_members, struct json *j
     admin_health_json_databases(j, "databases_unavailable", h->groups_failing);
     admin_health_json_databases(j, "databases_degraded", h->groups_degraded);
     json_failing_shards(h, j);
+    copy_summary_json(h, j);
     catalog_health_json(h, j);
     archive_health_json(&h->archives, h->wall_ms, j);
     admin_health_datacenters_json_hold(h, j);

@@ -74,6 +74,8 @@ struct health {
     struct availability availability;
     struct ring_balance balance;
     struct health_catalog catalog;
+    struct status_copies copies_running;
+    uint64_t snapshot_rate; /* this node's setting */
     struct archive_list archives;
     /* A bit for each database with a shard that does not serve, or else with one that only just does. */
     uint32_t groups_failing, groups_degraded;

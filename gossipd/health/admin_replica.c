@@ -35,6 +35,34 @@ void admin_replica_read(const struct gossipd *g, const struct ring_view *view,
     out->requests_per_ks = admin_utilization_rate(group, out->status.requests, now_us);
 }
 
+static struct slice encode_copies(const struct group_status *s, uint8_t *out)
+{
+    uint8_t *at = out;
+
+    for (const struct group_copy_progress *c = s->copies; c < s->copies + s->copy_count; c++) {
+        at = store_le64(store_le64(at, c->done_bytes), c->left_bytes);
+        at = store_le32(at, c->restarts);
+        *at++ = (uint8_t)c->member;
+        *at++ = (uint8_t)c->slow;
+    }
+    return slice_of(out, (size_t)(at - out));
+}
+
+static void decode_copies(struct slice in, struct group_status *s)
+{
+    for (size_t i = 0; i < in.len / REPLICA_COPY_BYTES && i < GROUP_COPIES; i++) {
+        const uint8_t *at = in.data + i * REPLICA_COPY_BYTES;
+        const struct group_copy_progress c = {.done_bytes = load_le64(at),
+                                              .left_bytes = load_le64(at + 8),
+                                              .restarts = load_le32(at + 16),
+                                              .member = at[20],
+                                              .slow = at[21]};
+
+        if (c.member < s->member_count)
+            s->copies[s->copy_count++] = c;
+    }
+}
+
 struct gossip admin_replica_encode(const struct report_replica *r, struct group_id group,
                                    uint64_t sequence, uint8_t members[REPLICA_MEMBERS_BYTES])
 {
@@ -104,6 +132,8 @@ struct gossip admin_replica_encode(const struct report_replica *r, struct group_
                                          .postpones_trim = s->recovery.postpones_trim,
                                          .time_ms = s->time_ms,
                                          .watermarks = watermarks,
+                                         .split_restarts = s->split.restarts,
+                                         .copies = encode_copies(s, at + watermarks.len),
                                          .complete_ms = s->complete_ms,
                                          .members = slice_of(members, (size_t)(at - members))}};
 }
@@ -154,6 +184,7 @@ bool admin_replica_decode(const struct gossip_REPLICA *m, struct report_replica 
                                            .goal_bits = m->goal_bits,
                                            .failure = m->split_failure,
                                            .splitting = m->splitting,
+                                           .restarts = (uint16_t)m->split_restarts,
                                            .phase = m->split_phase,
                                            .bits = m->split_bits,
                                            .read_bytes = m->read_bytes,
@@ -166,6 +197,7 @@ bool admin_replica_decode(const struct gossip_REPLICA *m, struct report_replica 
                                                  .audited_eras = (uint16_t)m->audited_eras,
                                                  .has_gap = m->has_gap,
                                                  .postpones_trim = m->postpones_trim};
+    decode_copies(m->copies, s);
     memcpy(s->leader.b, m->leader.data, NODE_ID_BYTES);
     for (size_t i = 0; i < s->member_count; i++) {
         const uint8_t *entry = m->members.data + i * REPLICA_MEMBER_BYTES;

@@ -5,8 +5,10 @@
 #include "gossipd/node/gossipd.h"
 
 #define REPLICA_MEMBER_BYTES (NODE_ID_BYTES + 17)
-/* Room for the members and their watermarks. */
-#define REPLICA_MEMBERS_BYTES (LIMIT_RAFT_MEMBERS * (REPLICA_MEMBER_BYTES + 8))
+#define REPLICA_COPY_BYTES   22
+/* Room for the members, their watermarks and the copies. */
+#define REPLICA_MEMBERS_BYTES                                                                      \
+    (LIMIT_RAFT_MEMBERS * (REPLICA_MEMBER_BYTES + 8) + GROUP_COPIES * REPLICA_COPY_BYTES)
 
 struct report_replica {
     uint64_t requests_per_ks; /* see admin_utilization_rate() */

@@ -86,6 +86,19 @@ static bool repair_reads_fail(struct gossipd *g)
            counter_get(&seg->body->counters, CTR_repair_reads_failing) != 0;
 }
 
+static struct report_copy incoming_copy(struct gossipd *g)
+{
+    const struct repair_seg *seg = datacenters_map_repair(g);
+
+    if (!segment_mapped(&seg->segment))
+        return (struct report_copy){0};
+    const struct counter_block *c = &seg->body->counters;
+
+    return (struct report_copy){counter_get(c, CTR_repair_copy_done_bytes),
+                                counter_get(c, CTR_repair_copy_left_bytes),
+                                (uint32_t)counter_get(c, CTR_repair_copy_restarts)};
+}
+
 static void add_groups(struct gossipd *g, const struct ring_view *view, struct report *r)
 {
     uint64_t now_us = clock_mono_us();
@@ -160,6 +173,7 @@ static void make_report(struct gossipd *g, const struct ring_view *view,
                            .repair_age_s = repair_age_s(g),
                            .dropped_age_s = REPORT_NEVER,
                            .spare_files = UINT32_MAX,
+                           .copy = incoming_copy(g),
                            .disk = admin_utilization_disk()};
     if (view->remote_datacenters > 0 && ring_protocol(view) >= PROTOCOL_MONOTONIC_LOSS) {
         out->mono_ms = clock_mono_us() / 1000;
@@ -351,6 +365,9 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
                                      .superseded = r.superseded,
                                      .mono_ms = r.mono_ms,
                                      .least_w = r.least_w,
+                                     .copy_done = r.copy.done_bytes,
+                                     .copy_left = r.copy.left_bytes,
+                                     .copy_restarts = r.copy.restarts,
                                      .datacenters = slice_of(datacenters, datacenter_bytes),
                                      .vnodes = r.vnodes,
                                      .vnodes_done = r.vnodes_done,
@@ -383,6 +400,7 @@ static void store_report(struct gossipd *g, const struct node_id *sender,
                          .superseded = m->superseded & ((1u << LIMIT_DATABASES) - 1),
                          .mono_ms = m->mono_ms,
                          .least_w = m->least_w,
+                         .copy = {m->copy_done, m->copy_left, m->copy_restarts},
                          .problems = m->problems,
                          .out_of_sync = m->out_of_sync,
                          .hints = m->hints,

@@ -65,6 +65,10 @@ struct report {
     /* Both are 0 before PROTOCOL_MONOTONIC_LOSS. */
     uint64_t mono_ms; /* the member's monotonic clock, when it made the report */
     uint8_t least_w;  /* the lowest write quorum of its keys in database 0 */
+    struct report_copy {
+        uint64_t done_bytes, left_bytes;
+        uint32_t restarts;
+    } copy; /* of the partitions that it is receiving */
     /* Shard 0, by database. Use report_replica() for any group. */
     struct group_status replicas[LIMIT_DATABASES];
     uint64_t requests_per_ks[LIMIT_DATABASES];

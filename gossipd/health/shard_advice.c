@@ -2,6 +2,7 @@
 #include "gossipd/health/shard_advice.h"
 
 #include "base/number.h"
+#include "base/table.h"
 #include "gossipd/health/admin_finding.h"
 #include "gossipd/health/shard_summary.h"
 #include "gossipd/health/split_summary.h"
@@ -16,6 +17,10 @@
 /* A database that takes more of a disk gets a note. The advice brings it down to the second share. */
 #define FULL_PERCENT     50
 #define RELIEVED_PERCENT 40
+
+/* A group should take at most so long to copy, at snapshot_rate or at what one worker reads from a modest disk. */
+#define COPY_SECONDS 3600
+#define COPY_RATE    (64u << 20)
 
 static const struct group_health *shard_of(const struct health *h, uint32_t db, uint32_t shard)
 {
@@ -192,6 +197,35 @@ static void check_disks(struct health *h, uint32_t db)
                       (unsigned)min_u64(percent, 100), h->view.members[fullest].name, remedy);
 }
 
+/* ---- a long copy ---- */
+
+static void check_copy_time(struct health *h, uint32_t db)
+{
+    uint32_t shards = group_shards(&h->view, db), count = 2 * shards;
+    uint64_t largest = 0, rate = min_u64(h->snapshot_rate, COPY_RATE);
+    char size[TABLE_NUMBER], time[TABLE_NUMBER],
+        remedy[REMEDY_TEXT] = "move data to another database";
+
+    for (uint32_t shard = 0; shard < shards; shard++) {
+        const struct group_status *best = shard_of(h, db, shard)->best;
+
+        if (best != NULL)
+            largest = max_u64(largest, best->bytes + best->saved_bytes);
+    }
+    if (rate == 0 || largest / rate <= COPY_SECONDS)
+        return;
+    while (count < LIMIT_SHARDS && largest / (count / shards) / rate > COPY_SECONDS / 2)
+        count *= 2;
+    if (count <= LIMIT_SHARDS)
+        snprintf(remedy, sizeof remedy, "run clockwise database shard %u %u%s", db, count,
+                 ordered_option(h, db));
+    admin_finding_add(h, HEALTH_OK, SAFE,
+                      "%sdatabase %u has %s, so a lost replica may take %s to copy: %s%s",
+                      shards > 1 ? "a shard of " : "", db, number_bytes(size, largest),
+                      number_duration(time, largest / rate * 1000),
+                      rate < COPY_RATE ? "raise snapshot_rate, or " : "", remedy);
+}
+
 /* ---- all ---- */
 
 void shard_advice_check(struct health *h, bool names_keys)
@@ -219,5 +253,6 @@ void shard_advice_check(struct health *h, bool names_keys)
         check_utilization(h, db, true, names_keys);
         check_utilization(h, db, false, names_keys);
         check_disks(h, db);
+        check_copy_time(h, db);
     }
 }

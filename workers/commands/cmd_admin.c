@@ -2,6 +2,8 @@
 #include "base/err.h"
 #include "workers/commands/cmd.h"
 
+#include <stdio.h>
+
 #define WORDS_MAX 1024
 
 enum call_result cmd_admin_send(struct call *call, struct slice words, pending_answer_fn *answer)
@@ -18,6 +20,16 @@ enum call_result cmd_admin_send(struct call *call, struct slice words, pending_a
     return CALL_DONE;
 }
 
+/* A list of reasons can be longer than call_fail() allows. */
+static void pass_error_on(struct pending *p, struct resp_out *out, struct slice reason)
+{
+    char text[4 * CALL_ERROR_SIZE];
+
+    snprintf(text, sizeof text, "ERR %.*s", (int)reason.len, (const char *)reason.data);
+    clients_count_error(p->conn->clients, text);
+    resp_error(out, text);
+}
+
 bool cmd_admin_failed(struct pending *p, const struct coord_reply *answer, struct resp_out *out)
 {
     struct slice text = answer->object;
@@ -26,7 +38,7 @@ bool cmd_admin_failed(struct pending *p, const struct coord_reply *answer, struc
         call_fail(p, out, "ERR gossipd did not answer: %s",
                   err_text(answer->status != 0 ? answer->status : -ERR_FORMAT));
     else if (text.data[0] == '-')
-        call_fail(p, out, "ERR %.*s", (int)(text.len - 1), (const char *)text.data + 1);
+        pass_error_on(p, out, slice_of(text.data + 1, text.len - 1));
     else
         return false;
     return true;

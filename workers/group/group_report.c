@@ -2,6 +2,7 @@
 #include "workers/group/group_report.h"
 
 #include "base/err.h"
+#include "base/number.h"
 #include "core/linearizable/dispatch/group_dispatch.h"
 #include "core/linearizable/group/group_name.h"
 #include "core/linearizable/group/group_watermark.h"
@@ -293,6 +294,22 @@ static void add_times(const struct group_report *r, struct group_report_row *row
         status->complete_ms = 0;
 }
 
+static void add_copies(const struct group_report *r, struct group_id group,
+                       struct group_status *status)
+{
+    struct raft_copy_status c;
+
+    for (uint32_t i = 0; i < status->member_count && status->copy_count < GROUP_COPIES; i++)
+        if (group_set_copy_status(r->set, group, &status->members[i].node, &c))
+            status->copies[status->copy_count++] = (struct group_copy_progress){
+                .done_bytes = c.done_bytes,
+                .left_bytes =
+                    c.replaying ? 0 : max_u64(c.total_bytes, c.done_bytes + 1) - c.done_bytes,
+                .restarts = c.restarts,
+                .member = (uint16_t)i,
+                .slow = c.slow};
+}
+
 /* Returns whether the replica has shown new shards. */
 static bool flush_row(struct group_report *r, struct group_id group)
 {
@@ -303,6 +320,7 @@ static bool flush_row(struct group_report *r, struct group_id group)
     if (status.written) {
         status.bytes = group_store_bytes(r->store, group);
         status.saved_bytes = group_store_saved_bytes(r->store, group);
+        add_copies(r, group, &status);
     }
     add_times(r, row, &status);
     if (memcmp(&status, &row->status, sizeof status) != 0) {

@@ -42,9 +42,9 @@ struct group_split_status {
     uint8_t goal_bits;        /* 0: no split is in progress */
     uint8_t failure;          /* enum data_split_failure, of the last one */
     uint8_t splitting;        /* enum data_splitting */
-    uint8_t spare[2];
 
     /* At the leader of shard 0. The counts are those of the current doubling. */
+    uint16_t restarts;
     uint8_t phase;        /* enum group_split_phase */
     uint8_t bits;         /* after that doubling */
     uint64_t read_bytes;  /* of the old shards' rows */
@@ -81,6 +81,16 @@ struct group_utilization {
     struct group_hot_name name;
 };
 
+#define GROUP_COPIES 4 /* that a leader reports at a time */
+
+/* A snapshot that a leader sends: see struct raft_copy_status. */
+struct group_copy_progress {
+    uint64_t done_bytes, left_bytes;
+    uint32_t restarts;
+    uint16_t member; /* the receiver's index in `members` */
+    uint16_t slow;
+};
+
 struct group_status {
     uint8_t state;       /* enum group_state; the rest is zero below GROUP_FOLLOWER */
     uint8_t condition;   /* enum raft_condition */
@@ -112,6 +122,8 @@ struct group_status {
     struct group_split_status split;
     struct group_recovery_status recovery;
     struct group_utilization utilization;
+    uint64_t copy_count; /* the host fills it in, with the copies */
+    struct group_copy_progress copies[GROUP_COPIES];
     struct group_member_status members[LIMIT_RAFT_MEMBERS];
 };
 

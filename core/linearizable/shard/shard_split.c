@@ -235,6 +235,7 @@ void shard_split_status(const struct group_replica *r, struct group_split_status
         return;
     out->phase = (uint8_t)split->phase;
     out->bits = split->bits;
+    out->restarts = (uint16_t)split->setbacks;
     for (uint32_t i = 0; split->bits > 0 && i < shard_split_pairs(split); i++) {
         out->read_bytes += split->pairs[i].read_bytes;
         out->copied_keys += split->pairs[i].new_shard.keys;

@@ -172,6 +172,8 @@ def metrics_table(m):
     rows = []
     for family, kind in m.types.items():
         labels = next((has for name, has in m.samples if name == m.names_of(family)[-1]), ())
+        if family.startswith("clockwise_copy_"):  # only a running copy has samples
+            labels = ("database", ""), ("kind", ""), ("to", "")
         rows.append(f"| `{family}` | {kind} | {', '.join(name for name, _ in labels)} | {m.help[family]} |\n")
     return "".join(rows)
 
@@ -186,7 +188,7 @@ def metrics_with_every_family():
     def complete():
         m = node.metrics(1)
         return all(any(name == m.names_of(family)[0] for name, _ in m.samples) for family in m.types
-                   if "tls_certificate" not in family) and m
+                   if not re.search("tls_certificate|clockwise_copy_", family)) and m
     return until("every family has a sample", complete)
 
 

@@ -196,6 +196,17 @@ static void a_full_disk_gets_a_split_only_if_that_helps(void **state)
     assert_health(HEALTH_OK, "more shards alone would not help");
 }
 
+static void a_group_that_takes_over_an_hour_to_copy_gets_a_split(void **state)
+{
+    (void)state;
+    shard_database(0, 0);
+    h.snapshot_rate = 256 << 20;
+    replica(0, 0)->bytes = 200ull << 30;
+    assert_no_note();
+    replica(0, 0)->bytes = 1ull << 40;
+    assert_health(HEALTH_OK, "to copy: run clockwise database shard 0 16\n");
+}
+
 static void an_overview_of_many_shards_shows_the_worst_first(void **state)
 {
     uint8_t shards[LIMIT_SHARDS];
@@ -258,6 +269,7 @@ int main(void)
         TEST(busy_leaders_get_a_count_that_fits_the_workers),
         TEST(only_an_administrator_at_the_leader_learns_a_hot_key),
         TEST(a_full_disk_gets_a_split_only_if_that_helps),
+        TEST(a_group_that_takes_over_an_hour_to_copy_gets_a_split),
         TEST(an_overview_of_many_shards_shows_the_worst_first),
         TEST(sets_of_groups_have_short_names),
     };
