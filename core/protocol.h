@@ -155,8 +155,6 @@
 
 /* The first version whose members gossip the protocol in force and the hold of an upgrade. */
 #define PROTOCOL_UPGRADE_HOLD 9
-/* The first version that applies an edit of an ACL file field by field. */
-#define PROTOCOL_USER_FIELDS 9
 /* The first version in which all replicas keep the log that an absent replica needs. */
 #define PROTOCOL_LOG_RETENTION 9
 /* The first version in which an interrupted snapshot resumes. */
@@ -165,14 +163,14 @@
 #define PROTOCOL_RESUMED_BACKUPS 9
 /* The first version in which nodes report the progress of their copies. */
 #define PROTOCOL_COPY_PROGRESS 9
-/* The first version whose vnodes split their Merkle leaves in steps. */
-#define PROTOCOL_STEPWISE_LEAVES 9
-/* The first version that keeps the key of a compressed value readable without decompression. */
-#define PROTOCOL_PLAIN_KEYS 9
+/* The first version in which a scrub stores its place. */
+#define PROTOCOL_SCRUB_PLACE 9
 /* The first version in which an archive has a time for each database. */
 #define PROTOCOL_DATABASE_POINTS 9
 /* The first version in which a database records which restore is loading it. */
 #define PROTOCOL_RESTORE_STATE 9
+/* The first version that knows CW.LEASE OF. */
+#define PROTOCOL_LEASE_OF 9
 
 struct protocol_range {
     uint8_t oldest, newest;

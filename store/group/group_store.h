@@ -94,7 +94,7 @@ void group_store_set_most_replicas(struct group_store *s, uint64_t most);
 /* Do all members speak PROTOCOL_SORTED_RUNS? Until then no file gets its first run. */
 void group_store_allow_runs(struct group_store *s, bool allowed);
 
-/* Likewise for PROTOCOL_STEPWISE_LEAVES. */
+/* Likewise for PROTOCOL_SCRUB_PLACE. */
 void group_store_allow_scrub_file(struct group_store *s, bool allowed);
 
 /* Likewise for PROTOCOL_PACKED_VALUES. */

@@ -254,9 +254,6 @@ static bool is_after_redis_7_2(const struct command *c)
     return c->flags & CMD_DATA && strverscmp(c->since, "7.4.0") >= 0;
 }
 
-/* The first version that knows CW.LEASE OF. */
-#define PROTOCOL_LEASE_OF 9
-
 /* Redis's commands have the versions of Redis, so this holds only for those with CMD_COORDINATION. */
 static uint8_t coordination_protocol(const struct command *c)
 {

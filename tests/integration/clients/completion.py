@@ -15,7 +15,8 @@ printf '%s\\n' "${COMPREPLY[@]}"
 COMMANDS = ["backup", "cluster", "compact", "database", "export", "health", "import", "lock", "restore",
             "salvage", "top", "wait", "watch"]
 VERBS = ["archives", "clear", "commit", "force-recover", "force-remove", "force-remove-datacenter", "grow", "join",
-         "join-datacenter", "leave", "leave-datacenter", "plan", "replace", "shrink", "status", "superseded", "weight"]
+         "join-datacenter", "leave", "leave-datacenter", "plan", "replace", "shrink", "status", "superseded", "upgrade",
+         "weight"]
 
 
 def offered(line, cwd=None):
