@@ -337,6 +337,18 @@ static void expect_stable_leader(uint64_t step_ms)
         fail("stability: slow disks or far nodes depose a leader");
 }
 
+/* The first resumed piece is then in flight. */
+static void restart_after_offer(const struct node *leader, struct node *receiver)
+{
+    const struct outgoing_snapshot *s = &leader->snapshots[receiver->number];
+
+    memset(world.cut, 0, sizeof world.cut);
+    for (int ms = 0; ms < ELECTION_MS && !(s->open && s->first_row > 0); ms++)
+        run_for(1);
+    node_stop(receiver);
+    node_start(receiver);
+}
+
 /* A snapshot is interrupted halfway by a lost link, a restart of its receiver or an election. */
 static void drill_interrupted_snapshot(void)
 {
@@ -363,6 +375,13 @@ static void drill_interrupted_snapshot(void)
     FOR_NODES (n)
         can_resume = can_resume && receiver->state.damaged &&
                      n->disk.cached.base.point.index <= staged.start.index;
+    if (interruption == 0 && chance(50))
+        restart_after_offer(leader, receiver);
+    if (interruption == 1 && chance(30)) {
+        disk_power_cut(&receiver->disk);
+        disk_renew_voter(&receiver->disk);
+        can_resume = false;
+    }
     if (heal() && can_resume && world.totals.resumptions == resumptions)
         fail("resuming: an interrupted snapshot has started over");
     world.profile.flush_entries = flush_entries;
