@@ -50,6 +50,10 @@ def received() -> int:
     return counter(cluster, receiver, "peer_bytes_in")
 
 
+def sent() -> int:
+    return sum(counter(cluster, k, "peer_bytes_out") for k in others(receiver))
+
+
 def saved_bytes() -> int:
     """By the receiver's checkpoint on disk."""
     try:
@@ -100,13 +104,13 @@ healthy_leader(cluster)
 def a_refill_goes_on_after_a_kill_of_its_receiver_a_handover_and_a_kill_of_its_leader() -> None:
     begin_refill()
     end_refill()
-    undisturbed, total = received(), 0
+    undisturbed, total = received(), -sent()
     begin_refill()
     for step, (verb, k) in enumerate([("kill", receiver), ("stop", leader), ("kill", leader)], 1):
         advance_to(step / 4)
         overwrite(leader, range(step, COUNT, 200))
-        total += received() if k == receiver else 0
         cluster.run(verb, k)
+        total += sent() if k == receiver else 0  # a kill resets a node's own counters
         cluster.run("start", k)
     end_refill()
     total += received()
