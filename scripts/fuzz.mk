@@ -19,7 +19,7 @@ FUZZ_OBJ     := build/fuzz/obj
 fuzz_psync_SRC := tools/move/format/psync.c tools/move/format/source_position.c
 fuzz_rdb_file_SRC := $(patsubst %,tools/move/format/rdb_%.c,file input module open value) tools/move/format/aof.c tools/move/format/psync.c
 fuzz_packed_SRC := tests/fuzz/paged_state.c
-fuzz_group_SRC := tests/group/memory_disk.c tests/group/memory_items.c
+fuzz_group_SRC := tests/group/memory_disk.c tests/group/memory_image.c tests/group/memory_items.c
 
 $(FUZZ_OBJ)/%.o: %.c
 	@mkdir -p $(@D)

@@ -9,7 +9,7 @@
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_snapshot.h"
 #include "core/linearizable/group/group_fragment.h"
-#include "tests/group/memory_items.h"
+#include "tests/group/memory_image.h"
 
 #include <stdlib.h>
 
@@ -18,27 +18,6 @@
 /* The log is discarded although a follower needs it once it is this many flushes long. */
 #define FLUSHES_KEPT 4
 #define SAVED_PIECES 4 /* one in so many checkpoints survives a restart */
-
-struct image {
-    struct raft_vote vote;
-    struct raft_base base;
-    struct raft_point applied;
-    uint64_t complete;
-    bool damaged;
-    struct items log, rows;
-};
-
-enum write_kind { VOTE, APPEND, TRUNCATE, COMPACT, HALF_FLUSH, FLUSH, DAMAGE, INSTALL };
-
-struct write {
-    enum write_kind kind;
-    struct raft_vote vote;
-    struct raft_base base;
-    struct raft_point applied;
-    uint64_t index, complete, salt;
-    bool keep_log;
-    struct items items;
-};
 
 /* A sync or a flush in the background. */
 struct job {
@@ -87,90 +66,7 @@ struct memory_disk {
     struct buf checkpoint, saved_checkpoint;
 };
 
-/* Images and writes. */
-
-static uint64_t last_index(const struct image *image)
-{
-    return image->base.point.index + image->log.count;
-}
-
-static const struct raft_entry *entry_of(const struct image *image, uint64_t index)
-{
-    ASSERT(index > image->base.point.index && index <= last_index(image));
-    return &image->log.at[index - image->base.point.index - 1]->entry;
-}
-
-static struct raft_point point_of(const struct raft_entry *entry)
-{
-    return (struct raft_point){entry->index, entry->term, entry->time_ms};
-}
-
-static void image_free(struct image *image)
-{
-    memory_items_free(&image->log);
-    memory_items_free(&image->rows);
-}
-
-static struct image image_copy(const struct image *from, bool shared)
-{
-    struct image copy = *from;
-
-    copy.log = memory_items_copy(&from->log, shared);
-    copy.rows = memory_items_copy(&from->rows, shared);
-    return copy;
-}
-
-static void set_base(struct image *image, const struct raft_base *base, bool keep_log)
-{
-    memory_items_remove(&image->log, 0,
-                        keep_log ? base->point.index - image->base.point.index : image->log.count);
-    image->base = *base;
-}
-
-static void set_rows(struct image *image, const struct write *w)
-{
-    memory_items_free(&image->rows);
-    image->rows = memory_items_copy(&w->items, true);
-    image->applied = w->applied;
-    image->complete = w->complete;
-}
-
-static void image_write(struct image *image, const struct write *w)
-{
-    switch (w->kind) {
-    case VOTE:
-        image->vote = w->vote;
-        break;
-    case APPEND:
-        ASSERT(w->items.at[0]->entry.index == last_index(image) + 1);
-        memory_items_insert(&image->log, image->log.count, w->items.at[0]);
-        break;
-    case TRUNCATE:
-        ASSERT(w->index > image->base.point.index && w->index > image->applied.index);
-        memory_items_remove(&image->log, w->index - image->base.point.index - 1, image->log.count);
-        break;
-    case COMPACT:
-        ASSERT(w->base.point.index <= image->applied.index);
-        set_base(image, &w->base, true);
-        break;
-    case HALF_FLUSH:
-        image->complete = w->complete;
-        memory_rows_mix(&image->rows, &w->items, w->salt);
-        break;
-    case FLUSH:
-        set_rows(image, w);
-        break;
-    case DAMAGE:
-        image->damaged = true;
-        image->applied = image->base.point;
-        break;
-    case INSTALL:
-        set_base(image, &w->base, w->keep_log);
-        set_rows(image, w);
-        image->damaged = false;
-        break;
-    }
-}
+/* Writes. */
 
 /* Takes over the write's items. */
 static void enqueue(struct memory_disk *d, const struct write *w)
@@ -188,7 +84,7 @@ static void persist(struct memory_disk *d, size_t count)
     if (count == 0)
         return;
     for (size_t i = 0; i < count; i++) {
-        image_write(&d->synced, &d->queue[i]);
+        memory_image_write(&d->synced, &d->queue[i]);
         memory_items_free(&d->queue[i].items);
     }
     d->queued -= count;
@@ -223,7 +119,7 @@ static struct data_row lend(struct memory_disk *d, struct slice key, struct slic
 
 static void perform(struct memory_disk *d, const struct write *w)
 {
-    image_write(&d->live, w);
+    memory_image_write(&d->live, w);
     enqueue(d, w);
     d->admitted = 0;
     d->describable = false;
@@ -781,10 +677,10 @@ static void reload(struct memory_disk *d)
     roll_back_checkpoint(d);
     for (size_t i = 0; i < SNAPSHOTS; i++)
         snapshot_free(&d->snapshots[i]);
-    image_free(&d->live);
-    d->live = image_copy(&d->synced, true);
+    memory_image_free(&d->live);
+    d->live = memory_image_copy(&d->synced, true);
     for (size_t i = 0; i < d->queued; i++)
-        image_write(&d->live, &d->queue[i]);
+        memory_image_write(&d->live, &d->queue[i]);
     if (d->live.damaged)
         d->live.applied = d->live.base.point;
     d->flushed = d->live.applied;
@@ -817,8 +713,8 @@ void memory_disk_free(struct memory_disk *d)
     drop_writes(d, 0);
     drop_staged(d);
     reload(d);
-    image_free(&d->live);
-    image_free(&d->synced);
+    memory_image_free(&d->live);
+    memory_image_free(&d->synced);
     free(d->queue);
     free(d);
 }
@@ -893,7 +789,7 @@ struct memory_disk *memory_disk_backup(const struct memory_disk *d)
     struct rand rand = d->rand;
 
     rand_seed(&copy->rand, rand_next(&rand) + d->position);
-    copy->synced = image_copy(&d->synced, false);
+    copy->synced = memory_image_copy(&d->synced, false);
     reload(copy);
     return copy;
 }

@@ -7,6 +7,7 @@
 
 /* NOLINTBEGIN(bugprone-suspicious-include) */
 #include "tests/group/memory_disk.c"
+#include "tests/group/memory_image.c"
 #include "tests/group/memory_items.c"
 /* NOLINTEND(bugprone-suspicious-include) */
 
