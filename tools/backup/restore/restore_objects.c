@@ -10,6 +10,7 @@
 #include "tools/backup/cluster/key_scan.h"
 #include "tools/backup/restore/restore_members.h"
 
+#include <poll.h>
 #include <stdio.h>
 
 #define SUBJECT "database 0"
@@ -346,6 +347,21 @@ static bool serve_lane(struct loader *l, struct lane *lane)
     return true;
 }
 
+/* A flush may have come too late for check_marker(). The other connections may have idled for longer than client_idle. */
+static bool confirm_marker(struct job *job, int64_t run)
+{
+    int64_t found = 0;
+    struct pipeline node;
+    bool ok = job_open(job, &node) && read_marker(job, &node, &found);
+
+    for (unsigned misses = 1; ok && found != run && misses < MARKER_MISSES; misses++) {
+        poll(NULL, 0, MARKER_EVERY_US / 1000);
+        ok = read_marker(job, &node, &found);
+    }
+    pipeline_close(&node);
+    return ok && (found == run || job_fail(job, SUBJECT ": " RESTORE_CANCELLED));
+}
+
 bool restore_objects_load(struct job *job, int64_t run, struct ttl_shift *shift)
 {
     struct loader l = {.job = job, .shift = shift, .run = run, .checked_us = clock_mono_us()};
@@ -374,7 +390,7 @@ bool restore_objects_load(struct job *job, int64_t run, struct ttl_shift *shift)
         archive_stream_close(&l.lanes[i].stream);
         buf_free(&l.lanes[i].batch);
     }
-    ok = ok && restore_members_finish(&l.members, job);
+    ok = ok && restore_members_finish(&l.members, job) && confirm_marker(job, run);
     restore_members_free(&l.members);
     return ok;
 }
