@@ -152,7 +152,10 @@ void snapshot_export(struct copy *c)
 
     if (copy_stopped(c))
         return;
-    if (asprintf(&s.folder, "%s.snapshot", c->output->temporary) < 0) {
+    const char *file = c->output->temporary;
+
+    /* A backup refuses a path that looks like a remote, such as db:1.rdb. */
+    if (asprintf(&s.folder, "%s%s.snapshot", file[0] == '/' ? "" : "./", file) < 0) {
         copy_fail(c, COPY_STOP, "%s", err_text(-ERR_NOMEM));
         return;
     }
