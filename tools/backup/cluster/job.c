@@ -206,6 +206,11 @@ bool job_connect(struct job *job, const struct resp_client_conf *conf)
     job->conf = conf;
     if (!job_open(job, &job->node))
         return false;
+    uint32_t timeout_ms = job->node.client.timeout_ms;
+
+    /* A hung node still accepts connections. --follow can try another member, so it waits only as long as for a login. */
+    if (job->interval_us != 0 && conf->timeout_ms < timeout_ms)
+        job->node.client.timeout_ms = conf->timeout_ms;
     do {
         request_info(job);
         if (pipeline_read(&job->node, &info) != 0)
@@ -220,6 +225,7 @@ bool job_connect(struct job *job, const struct resp_client_conf *conf)
         if (info->type == REPLY_ERROR && !job_retry(job, job->node.address))
             return false;
     } while (info->type == REPLY_ERROR);
+    job->node.client.timeout_ms = timeout_ms;
     int64_t partitions = reply_at(info, 2)->number, databases = reply_at(info, 3)->number;
     struct slice cluster = reply_at(info, 1)->text;
 
