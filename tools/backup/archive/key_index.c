@@ -80,8 +80,11 @@ void key_index_close(struct key_index *x)
     for (uint32_t p = 0; p < x->count; p++)
         buf_free(&x->partitions[p].cursors);
     free(x->partitions);
-    if (x->dir >= 0)
-        close(x->dir);
+    if (x->dir < 0)
+        return;
+    /* A child that another thread has forked shares the lock until it executes rclone. */
+    (void)flock(x->dir, LOCK_UN);
+    close(x->dir);
 }
 
 /* A descriptor, or an error. */
