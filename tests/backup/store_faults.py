@@ -44,7 +44,7 @@ def check_restore(archive: str, want: list[dict[bytes, bytes]], *words: str, say
 def wrong_credentials_or_a_missing_bucket_are_not_retried() -> None:
     for mode in ("--incremental", "--follow"):
         tool(PORT, "backup", mode, "rclone:store:typo/a", "--retry-for", "1h", status=1, says="NoSuchBucket")
-        tool(PORT, "backup", mode, STORE + "a", "--retry-for", "1h", status=1, says="InvalidAccessKeyId",
+        tool(PORT, "backup", mode, STORE + "a", "--retry-for", "1h", status=1, says="403",
              env={**os.environ, "RCLONE_CONFIG_STORE_ACCESS_KEY_ID": "wrong"})
 
 

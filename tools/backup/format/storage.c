@@ -330,7 +330,7 @@ bool storage_confirm_entry(struct storage_folder *folder, const char *name)
             !(folder->relisted != NULL ? storage_list(s, folder->name, folder->relisted)
                                        : fail_listing(folder, "out of memory"));
     }
-    if (s->unreachable)
+    if (folder->relisted == NULL || s->unreachable)
         return false;
     const struct storage_file *first = storage_find(folder, name);
     const struct storage_file *second = storage_find(folder->relisted, name);
