@@ -113,7 +113,8 @@ int group_msg_encode_raft(struct buf *out, const struct raft_msg *m)
     unsigned count = raft_fields(&copy, fields);
 
     /* Older peers refuse the fields of protocol 9. */
-    count -= m->kind == RAFT_MSG_HEARTBEAT && m->u.HEARTBEAT.retained == 0;
+    if (m->kind == RAFT_MSG_HEARTBEAT && m->u.HEARTBEAT.advancing == 0)
+        count -= m->u.HEARTBEAT.retained == 0 ? 2 : 1;
     if (m->kind == RAFT_MSG_SNAPSHOT && m->u.SNAPSHOT.nonce == 0)
         count -= 3;
     count -= m->kind == RAFT_MSG_SNAPSHOT_DONE && !m->u.SNAPSHOT_DONE.missing;

@@ -135,10 +135,9 @@ void raft_state_damaged(struct raft *r);
  * open snapshot needs them. */
 uint64_t raft_log_needed(const struct raft *r);
 
-/* Members need the entries after these indexes. UINT64_MAX: none does. */
+/* Members need the entries after these indexes. UINT64_MAX: none does. A follower learns them from its leader. */
 struct raft_retention {
-    uint64_t
-        any; /* counts absent members and interrupted snapshots too; followers know it as well */
+    uint64_t any;       /* counts absent members and interrupted snapshots too */
     uint64_t advancing; /* counts the members whose snapshot or catch-up makes progress */
 };
 

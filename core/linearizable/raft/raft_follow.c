@@ -28,7 +28,7 @@ int raft_follow_on_heartbeat(struct raft *r, const struct raft_msg_HEARTBEAT *m)
         return -ERR_FORMAT;
     f->received = max_u64(f->received, m->commit);
     raft_log_commit(r, m->commit);
-    r->retained = m->retained != 0 && !RAFT_BUG(ONLY_LEADER_RETAINS) ? m->retained : RAFT_NEVER;
+    raft_retain_on_heartbeat(r, m);
     f->answer_due |= m->condition != raft_condition(r);
     return 0;
 }

@@ -159,7 +159,7 @@ struct raft {
     uint8_t degraded; /* 0, RAFT_BAD_LINK or RAFT_DEGRADED; more is worse */
 
     /* From the last leader. 0 after a start, which keeps the whole log. RAFT_NEVER if the leader announces none. */
-    uint64_t retained;
+    struct raft_retention retained;
     bool announces_retention;
 
     /* Writes are numbered from 1. Number 1 stands for all that raft_open() was given. */
@@ -278,10 +278,12 @@ void raft_copy_count_received(const struct raft *r, struct raft_peer *p, uint64_
 void raft_copy_measure_rates(struct raft *r);
 
 /* raft_retain.c */
-/* On the leader: the index after which all replicas should keep the log. */
-uint64_t raft_retain_index(const struct raft *r);
-/* What a leader assumes that a peer needs until the peer answers. */
-uint64_t raft_retain_inherited(const struct raft *r);
+/* On the leader: what all replicas should keep. */
+struct raft_retention raft_retain_for_all(const struct raft *r);
+void raft_retain_announce(const struct raft *r, struct raft_msg_HEARTBEAT *m);
+void raft_retain_on_heartbeat(struct raft *r, const struct raft_msg_HEARTBEAT *m);
+/* Until a new peer answers, it is assumed to need all that the previous leader retained. */
+void raft_retain_add_peer(const struct raft *r, struct raft_peer *p);
 void raft_retain_follow_peer(const struct raft *r, struct raft_peer *p);
 
 /* raft_change.c */

@@ -69,11 +69,11 @@ void raft_lead_match_peers(struct raft *r)
             l->peers[l->peer_count++] =
                 (struct raft_peer){.member = *m,
                                    .next = r->last.index,
-                                   .retention.index = raft_retain_inherited(r),
                                    .heard_ms = r->now_ms,
                                    .round_trip_ms = raft_timing_round_trip_ms(r, &m->node),
                                    .goal = r->last.index,
                                    .goal_started_ms = r->now_ms};
+            raft_retain_add_peer(r, &l->peers[l->peer_count - 1]);
         }
     }
     ASSERT(l->peer_count == r->config.count - 1);
@@ -98,7 +98,7 @@ void raft_lead_start(struct raft *r)
 void raft_lead_stop(struct raft *r)
 {
     ASSERT(r->role == RAFT_LEADER);
-    r->retained = raft_retain_index(r);
+    r->retained = raft_retain_for_all(r);
     for (uint32_t i = 0; i < r->leader.peer_count; i++)
         raft_snapshot_close(r, &r->leader.peers[i]);
     memset(&r->leader, 0, sizeof r->leader);
@@ -217,7 +217,7 @@ bool raft_heartbeat(const struct raft *r, const struct node_id *to, struct raft_
 
     out->u.HEARTBEAT.commit = min_u64(r->commit, p->match);
     out->u.HEARTBEAT.condition = p->condition;
-    out->u.HEARTBEAT.retained = r->announces_retention ? raft_retain_index(r) : 0;
+    raft_retain_announce(r, &out->u.HEARTBEAT);
     raft_address(r, p->member.voter, out);
     return true;
 }

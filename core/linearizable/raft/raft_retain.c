@@ -52,8 +52,8 @@ static uint64_t needed_by(const struct raft *r, const struct raft_peer *p)
 
 struct raft_retention raft_log_retention(const struct raft *r)
 {
-    struct raft_retention out = {.any = r->role == RAFT_LEADER ? RAFT_NEVER : r->retained,
-                                 .advancing = RAFT_NEVER};
+    struct raft_retention out =
+        r->role == RAFT_LEADER ? (struct raft_retention){RAFT_NEVER, RAFT_NEVER} : r->retained;
 
     CHECK_MAGIC(r, RAFT_MAGIC);
     for (uint32_t i = 0; i < r->leader.peer_count; i++) {
@@ -75,18 +75,45 @@ struct raft_retention raft_log_retention(const struct raft *r)
 }
 
 /* The leader may itself be the next absent member. */
-uint64_t raft_retain_index(const struct raft *r)
+struct raft_retention raft_retain_for_all(const struct raft *r)
 {
+    struct raft_retention out = raft_log_retention(r);
+
     ASSERT(r->role == RAFT_LEADER);
-    return max_u64(min_u64(raft_log_retention(r).any, min_u64(r->commit, r->synced)),
-                   r->base.index);
+    out.any = max_u64(min_u64(out.any, min_u64(r->commit, r->synced)), r->base.index);
+    return out;
 }
 
-uint64_t raft_retain_inherited(const struct raft *r)
+void raft_retain_announce(const struct raft *r, struct raft_msg_HEARTBEAT *m)
 {
+    if (!r->announces_retention)
+        return;
+    struct raft_retention retention = raft_retain_for_all(r);
+
+    m->retained = retention.any;
+    m->advancing = retention.advancing != RAFT_NEVER ? retention.advancing : 0;
+}
+
+void raft_retain_on_heartbeat(struct raft *r, const struct raft_msg_HEARTBEAT *m)
+{
+    r->retained.any = m->retained != 0 && !RAFT_BUG(ONLY_LEADER_RETAINS) ? m->retained : RAFT_NEVER;
+    r->retained.advancing = m->advancing != 0 ? m->advancing : RAFT_NEVER;
+}
+
+static void note_progress(const struct raft *r, struct raft_peer *p)
+{
+    p->retention.advancing_until_ms =
+        r->now_ms + STALLED_ELECTIONS * raft_timing_election_ms(r, p->round_trip_ms);
+}
+
+void raft_retain_add_peer(const struct raft *r, struct raft_peer *p)
+{
+    p->retention.index =
+        max_u64(r->retained.any != RAFT_NEVER ? r->retained.any : 0, r->base.index);
     if (RAFT_BUG(ELECTION_ENDS_RETENTION))
-        return r->commit;
-    return r->retained == RAFT_NEVER ? r->base.index : max_u64(r->retained, r->base.index);
+        p->retention.index = r->commit;
+    if (r->retained.advancing != 0 && r->retained.advancing != RAFT_NEVER)
+        note_progress(r, p);
 }
 
 void raft_retain_follow_peer(const struct raft *r, struct raft_peer *p)
@@ -97,7 +124,8 @@ void raft_retain_follow_peer(const struct raft *r, struct raft_peer *p)
     if (p->stream.id != 0)
         p->retention.index = p->stream.start.index;
     if (progress > p->retention.progress && (p->stream.id != 0 || p->next <= r->commit))
-        p->retention.advancing_until_ms =
-            r->now_ms + STALLED_ELECTIONS * raft_timing_election_ms(r, p->round_trip_ms);
+        note_progress(r, p);
+    else if (p->match >= r->commit && !needs_snapshot(p))
+        p->retention.advancing_until_ms = 0;
     p->retention.progress = progress;
 }
