@@ -141,6 +141,20 @@ void pipeline_close(struct pipeline *p)
     resp_client_close(&p->client);
     buf_free(&p->out);
     buf_free(&p->values);
+    buf_free(&p->unanswered);
+}
+
+void pipeline_resend(struct pipeline *p, struct pipeline *fresh)
+{
+    ASSERT(p->keeps_commands && p->pending > 0 && fresh->pending == 0 && !fresh->keeps_commands);
+    fresh->window = p->window;
+    fresh->max_reply = p->max_reply;
+    fresh->client.timeout_ms = p->client.timeout_ms;
+    fresh->keeps_commands = true;
+    fresh->pending = p->pending;
+    pipeline_add_encoded(fresh, 0, buf_slice(&p->unanswered));
+    pipeline_close(p);
+    *p = *fresh;
 }
 
 /* ---- requests ---- */
@@ -168,7 +182,8 @@ static int encode(struct buf *out, char type, size_t length, const struct slice 
 
 static void append(struct pipeline *p, char type, size_t length, const struct slice *body)
 {
-    if ((p->error == 0 || p->revive != NULL) && encode(&p->out, type, length, body) != 0)
+    if (((p->error == 0 || p->revive != NULL) && encode(&p->out, type, length, body) != 0) ||
+        (p->keeps_commands && encode(&p->unanswered, type, length, body) != 0))
         pipeline_abort(p, -ERR_NOMEM, err_text(-ERR_NOMEM));
 }
 
@@ -185,7 +200,9 @@ void pipeline_add_encoded(struct pipeline *p, size_t count, struct slice command
 {
     ASSERT(p->pending > 0);
     p->pending += count;
-    if (commands.len > 0 && buf_append(&p->out, commands.data, commands.len) != 0)
+    if (commands.len > 0 &&
+        (buf_append(&p->out, commands.data, commands.len) != 0 ||
+         (p->keeps_commands && buf_append(&p->unanswered, commands.data, commands.len) != 0)))
         pipeline_abort(p, -ERR_NOMEM, err_text(-ERR_NOMEM));
 }
 
@@ -243,6 +260,7 @@ void pipeline_cancel(struct pipeline *p)
 {
     ASSERT(p->pending == 0 || !p->in_flight || p->error != 0);
     buf_clear(&p->out);
+    buf_clear(&p->unanswered);
     p->pending = 0;
 }
 
@@ -396,6 +414,10 @@ static int parse_reply(struct pipeline *p, const struct reply **reply)
         if (rc != 0)
             return rc;
     }
+    struct slice commands = buf_slice(&p->unanswered), answered;
+
+    if (p->keeps_commands && resp_split_reply(&commands, &answered))
+        buf_consume(&p->unanswered, answered.len);
     p->pending--;
     if (p->oversized) {
         p->oversized = false;

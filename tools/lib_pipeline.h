@@ -62,6 +62,9 @@ struct pipeline {
     void *revive_arg;
     bool reconnects; /* `revive` also runs after a timeout, or after it has failed to connect */
 
+    /* For pipeline_resend(). Set it while no reply is pending, and not together with `revive`. */
+    bool keeps_commands;
+
     /* Private. */
     pipeline_serve_fn *serve; /* in place of the connection, or NULL */
     void *serve_arg;
@@ -69,6 +72,7 @@ struct pipeline {
     bool in_flight;   /* a part of the pending commands may have been sent */
     uint64_t sent_us; /* when a byte was last sent */
     struct buf out;
+    struct buf unanswered;  /* with keeps_commands: the pending commands */
     struct buf values;      /* struct reply[] */
     size_t parsed;          /* bytes of client.in that belong to the current reply */
     uint64_t missing;       /* values that the current reply still needs */
@@ -113,6 +117,10 @@ void pipeline_number(struct pipeline *p, int64_t word);
  * them behind a pending command. */
 int pipeline_encode(struct buf *out, size_t count, const struct slice *words);
 void pipeline_add_encoded(struct pipeline *p, size_t count, struct slice commands);
+
+/* Continues on the connection of `fresh`, which it takes over, and sends the pending commands again. The server may execute
+ * them twice, and in any order with later ones. */
+void pipeline_resend(struct pipeline *p, struct pipeline *fresh);
 
 /* Will `revive` run after this error? */
 bool pipeline_revives_after(const struct pipeline *p, int rc);

@@ -116,7 +116,7 @@ def a_backup_survives_the_loss_of_a_leader_and_fails_with_its_own_node() -> None
     three.run("start", victim)
     tool(TO, "restore", "--replace", path("failover"))
     same(contents(TO, 1), contents(port, 1))
-    with running(three.port(victim), "backup", "--rate", "500kb", path("cut")) as process:
+    with running(three.port(victim), "backup", "--rate", "500kb", "--retry-for", "1s", path("cut")) as process:
         eventually("objects", lambda: os.path.exists(path("cut/db0-0.objects")))
         three.run("kill", victim)
         assert "lost the connection" in finishes(process, 1)

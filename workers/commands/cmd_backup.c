@@ -71,7 +71,7 @@ static uint32_t first_for_leader(const struct call *call)
 static enum call_result send_to_leader(struct call *call, uint32_t flags)
 {
     struct buf *request = &call->clients->request;
-    struct slice argv[6] = {call->argv[0]};
+    struct slice argv[8] = {call->argv[0]};
     uint32_t first = first_for_leader(call), argc = 1 + call->argc - first, database, shard = 0;
 
     if (argc < 2 || argc > sizeof argv / sizeof *argv)
@@ -100,7 +100,7 @@ static enum call_result send_to_leader(struct call *call, uint32_t flags)
                          rc != 0 ? rc : data_request_add_command(request, argc, argv));
 }
 
-/* A page of a backup has two arguments, or four for a shard, and the first is a number. All else is for incremental backups. */
+/* A page of a backup has two arguments, or four for a shard, and the first is a number. All else needs a later protocol. */
 static enum call_result back_up_database(struct call *call)
 {
     uint32_t first = first_for_leader(call);
@@ -114,6 +114,10 @@ static enum call_result back_up_database(struct call *call)
                            "ERR incremental backups need protocol %d on every member: finish the "
                            "upgrade, and remove protocol_max",
                            PROTOCOL_LOG_ARCHIVING);
+    if (call_is(call, call->argc - 2, "keep") &&
+        ring_protocol(call->engine->view) < PROTOCOL_RESUMED_BACKUPS)
+        return call_errorf(call, "ERR KEEP needs protocol %d on every member",
+                           PROTOCOL_RESUMED_BACKUPS);
     return send_to_leader(call, call_is(call, first, "save") ? GROUP_WRITE | GROUP_FREES : 0);
 }
 

@@ -14,7 +14,11 @@
  * pages so far add up to the rows at that revision. Page 0 starts a backup. The records are effects on the keys of
  * core/linearizable/value/data_restore.h. Only shard 0 has the stored scripts and the settings among them.
  *
- * With the last word MARK, a reply also has a mark (group_archive.h) and the settings. */
+ * With the last word MARK, a reply also has a mark (group_archive.h) and the settings.
+ *
+ * Any of these may end with KEEP n: the tool has the pages before n. The leader then keeps the replies to the later ones, and repeats
+ * them on request, so a backup survives lost replies. A page never changes, so a late copy of a request does no harm. Such a reply
+ * ends with a random number that is the same for all pages of a run. It needs PROTOCOL_RESUMED_BACKUPS. */
 #include "core/linearizable/copy/group_backup.h"
 
 #include "base/number.h"
@@ -39,9 +43,23 @@
 /* A backup ends if it requests no page for so long. */
 #define IDLE_MS 120000
 
+/* A backup keeps the replies of at most so many pages. Beyond these bytes it keeps only the newest. */
+#define KEPT_PAGES 32u
+#define KEPT_BYTES ((size_t)48 << 20)
+
+#define LOST_PAGE "TRYAGAIN the leader has changed, or a page of the backup was lost"
+
 struct page_request {
-    int64_t id, page, shards, cut;
-    bool last, marked;
+    int64_t id, page, shards, cut, received;
+    bool last, marked, keeps;
+};
+
+/* The content of a reply. */
+struct page {
+    struct group_page rows;
+    struct data_state state;
+    struct group_mark mark;
+    bool last;
 };
 
 struct cut {
@@ -58,14 +76,49 @@ struct group_backup {
     bool marked;
     struct cut cut;
     struct group_copy copy;
+
+    uint64_t run; /* 0: the tool wants no page kept */
+    bool ended;   /* it only repeats pages */
+    uint64_t first_kept, kept_bytes;
+    bool in_batch;                /* the current batch has made a kept page */
+    struct page kept[KEPT_PAGES]; /* a ring, up to `page` */
 };
+
+static void forget_page(struct group_backup *backup)
+{
+    struct buf *records = &backup->kept[backup->first_kept++ % KEPT_PAGES].rows.records;
+
+    ASSERT(backup->first_kept <= backup->page && backup->kept_bytes >= buf_len(records));
+    backup->kept_bytes -= buf_len(records);
+    buf_free(records);
+}
+
+static void keep_page(struct group_backup *backup, const struct page *page, uint64_t received)
+{
+    backup->kept_bytes += buf_len(&page->rows.records);
+    while (backup->first_kept < backup->page &&
+           (backup->first_kept < received || backup->kept_bytes > KEPT_BYTES ||
+            backup->page - backup->first_kept == KEPT_PAGES))
+        forget_page(backup);
+    backup->kept[backup->page++ % KEPT_PAGES] = *page;
+    if (backup->run == 0)
+        forget_page(backup);
+}
+
+static void end_copy(struct group_lead *l, struct group_backup *backup)
+{
+    l->row_observers -= !backup->ended;
+    backup->ended = true;
+    group_copy_free(&backup->copy);
+    buf_free(&backup->cut.records);
+}
 
 static void end_backup(struct group_lead *l, struct group_backup **slot)
 {
     if (*slot != NULL) {
-        l->row_observers--;
-        group_copy_free(&(*slot)->copy);
-        buf_free(&(*slot)->cut.records);
+        end_copy(l, *slot);
+        while ((*slot)->first_kept < (*slot)->page)
+            forget_page(*slot);
     }
     free(*slot);
     *slot = NULL;
@@ -83,16 +136,44 @@ void group_backup_note(struct group_batch *b, struct slice key, size_t value_len
     struct group_backup **slots = b->lead->backups;
 
     for (struct group_backup **slot = slots; slot < slots + GROUP_BACKUPS; slot++) {
-        if (*slot != NULL && b->set->now_ms > (*slot)->used_ms + IDLE_MS)
+        if (*slot == NULL || (*slot)->ended)
+            continue;
+        group_copy_note(&(*slot)->copy, key, value_len);
+        if (!(*slot)->cut.taken)
+            group_copy_throttle(&(*slot)->copy, b->replica, (*slot)->used_ms);
+    }
+}
+
+/* A kept page must not show the changes of a batch that is undone. */
+void group_backup_end_batch(struct group_batch *b)
+{
+    struct group_backup **slots = b->lead->backups;
+
+    for (struct group_backup **slot = slots; slot < slots + GROUP_BACKUPS; slot++) {
+        if (*slot != NULL && (*slot)->in_batch && b->error != 0)
             end_backup(b->lead, slot);
         if (*slot != NULL)
-            group_copy_note(&(*slot)->copy, key, value_len);
+            (*slot)->in_batch = false;
     }
+}
+
+void group_backup_turn(struct group_replica *r)
+{
+    struct group_backup **slots = r->lead->backups;
+
+    for (struct group_backup **slot = slots; slot < slots + GROUP_BACKUPS; slot++)
+        if (*slot != NULL && r->set->now_ms > (*slot)->used_ms + IDLE_MS)
+            end_backup(r->lead, slot);
 }
 
 /* Pages. */
 
-/* The slot of this backup, else a free one, else the one that was used longest ago. */
+static uint64_t worth_of(const struct group_backup *backup)
+{
+    return backup == NULL ? 0 : backup->ended ? 1 : 2 + backup->used_ms;
+}
+
+/* The slot of this backup, else a free one, else one that has ended, else the one that was used longest ago. */
 static struct group_backup **find_slot(struct group_lead *l, uint64_t id)
 {
     struct group_backup **best = &l->backups[0];
@@ -102,14 +183,14 @@ static struct group_backup **find_slot(struct group_lead *l, uint64_t id)
 
         if (*slot != NULL && (*slot)->id == id)
             return slot;
-        if (*slot == NULL || (*best != NULL && (*slot)->used_ms < (*best)->used_ms))
+        if (*slot == NULL || worth_of(*slot) < worth_of(*best))
             best = slot;
     }
     return best;
 }
 
 static void start_backup(struct group_batch *b, struct data_txn *txn, struct group_backup **slot,
-                         uint64_t id)
+                         const struct page_request *r)
 {
     end_backup(b->lead, slot);
     if ((*slot = calloc(1, sizeof **slot)) == NULL) {
@@ -117,7 +198,8 @@ static void start_backup(struct group_batch *b, struct data_txn *txn, struct gro
         return;
     }
     b->lead->row_observers++;
-    (*slot)->id = id;
+    (*slot)->id = (uint64_t)r->id;
+    (*slot)->run = r->keeps ? b->set->host.random_bits(b->set->host.context) >> 1 | 1 : 0;
     (*slot)->used_ms = b->set->now_ms;
     group_copy_start(&(*slot)->copy, txn, GROUP_COPY_BACKUP,
                      txn->state.shard_bits != 0 ? group_shard(b->replica->group) : 0,
@@ -133,9 +215,9 @@ static const char *obstacle(struct data_txn *txn, struct group_backup *backup,
     if (r->shards != 1 << txn->state.shard_bits)
         return "TRYAGAIN the database has another number of shards than the backup expects";
     if (backup == NULL || backup->id != (uint64_t)r->id || backup->page != (uint64_t)r->page ||
-        1 << backup->copy.bits != r->shards ||
+        backup->ended || 1 << backup->copy.bits != r->shards ||
         (r->last ? !backup->cut.taken : backup->cut.fetching))
-        return "TRYAGAIN the leader has changed, or a page of the backup was lost";
+        return LOST_PAGE;
     return r->last ? NULL : group_copy_obstacle(&backup->copy, txn);
 }
 
@@ -146,23 +228,24 @@ static struct group_mark mark_of(const struct group_batch *b, struct data_txn *t
     return backup->marked ? group_archive_mark(b, txn) : (struct group_mark){0};
 }
 
-static void reply_records(struct resp_out *reply, struct slice records, size_t changes,
-                          bool complete, const struct data_state *state,
-                          const struct group_mark *mark)
+static void reply_records(struct resp_out *reply, const struct page *page, uint64_t run)
 {
+    const struct data_state *state = &page->state;
     uint8_t settings[DATA_CONFIG_BYTES];
 
-    resp_array(reply, mark->index != 0 ? 8 : 6);
-    resp_bulk(reply, records);
-    resp_integer(reply, (int64_t)changes);
-    resp_integer(reply, complete);
+    resp_array(reply, (page->mark.index != 0 ? 8u : 6u) + (run != 0));
+    resp_bulk(reply, group_bytes(&page->rows.records));
+    resp_integer(reply, (int64_t)page->rows.changes);
+    resp_integer(reply, page->rows.complete);
     resp_integer(reply, (int64_t)state->revision);
     resp_integer(reply, (int64_t)state->seed);
     resp_integer(reply, (int64_t)data_state_keys(state));
-    if (mark->index == 0)
-        return;
-    resp_bulk(reply, VARINT_RECORD_BYTES(group_mark, mark));
-    resp_bulk(reply, data_config_encode(&state->config, settings));
+    if (page->mark.index != 0) {
+        resp_bulk(reply, VARINT_RECORD_BYTES(group_mark, &page->mark));
+        resp_bulk(reply, data_config_encode(&state->config, settings));
+    }
+    if (run != 0)
+        resp_integer(reply, (int64_t)run);
 }
 
 static void forget_cut(struct group_backup *backup)
@@ -185,25 +268,22 @@ static size_t page_bytes(const struct group_batch *b, const struct group_backup 
 
 /* Both of these return true if the backup has ended. */
 
-static bool reply_current_page(const struct group_batch *b, struct data_txn *txn,
-                               struct group_backup *backup, struct resp_out *reply)
+static bool read_current_page(const struct group_batch *b, struct data_txn *txn,
+                              struct group_backup *backup, struct page *page)
 {
-    struct group_mark mark = mark_of(b, txn, backup);
-    struct group_page p = {0};
-
+    *page = (struct page){.mark = mark_of(b, txn, backup), .state = txn->state};
     ASSERT(backup->copy.epoch == txn->state.epoch);
     forget_cut(backup);
-    group_copy_page(&backup->copy, txn, page_bytes(b, backup), &p);
-    bool ends = p.complete && backup->copy.bits == 0;
+    group_copy_page(&backup->copy, txn, page_bytes(b, backup), &page->rows);
+    group_copy_throttle(&backup->copy, b->replica, backup->used_ms);
+    bool ends = page->rows.complete && backup->copy.bits == 0;
 
     if (ends)
-        group_copy_add_config(txn, &p);
-    reply_records(reply, group_bytes(&p.records), p.changes, p.complete, &txn->state, &mark);
-    buf_free(&p.records);
+        group_copy_add_config(txn, &page->rows);
     return ends;
 }
 
-static bool reply_last_page(struct cut *cut, struct resp_out *reply)
+static bool read_last_page(struct data_txn *txn, struct cut *cut, struct page *page)
 {
     struct slice all = group_bytes(&cut->records), rest = all;
     struct data_effect record;
@@ -213,20 +293,42 @@ static bool reply_last_page(struct cut *cut, struct resp_out *reply)
         continue;
     size_t len = all.len - rest.len;
 
-    reply_records(reply, slice_of(all.data, len), len, rest.len == 0, &cut->state, &cut->mark);
+    *page = (struct page){
+        {.changes = len, .complete = rest.len == 0}, cut->state, cut->mark, .last = true};
+    if (len > 0 && buf_append(&page->rows.records, all.data, len) != 0)
+        data_txn_fail(txn, -ERR_NOMEM);
     buf_consume(&cut->records, len);
     cut->fetching = true;
     return rest.len == 0;
+}
+
+static void repeat_page(const struct group_batch *b, struct data_txn *txn,
+                        struct group_backup *backup, const struct page_request *r,
+                        struct resp_out *reply)
+{
+    const struct page *page = &backup->kept[(uint64_t)r->page % KEPT_PAGES];
+
+    backup->used_ms = b->set->now_ms;
+    if ((uint64_t)r->page < backup->first_kept || page->last != r->last)
+        data_script_fail(txn, -ERR_AGAIN, LOST_PAGE);
+    else
+        reply_records(reply, page, backup->run);
 }
 
 static void reply_page(struct group_batch *b, struct data_txn *txn, const struct page_request *r,
                        struct resp_out *reply)
 {
     struct group_backup **slot = find_slot(b->lead, (uint64_t)r->id);
+    struct page page;
 
     group_cold_begin_copy(b);
+    if (r->keeps && *slot != NULL && (*slot)->id == (uint64_t)r->id &&
+        (uint64_t)r->page < (*slot)->page) {
+        repeat_page(b, txn, *slot, r, reply);
+        return;
+    }
     if (r->page == 0 && !txn->state.loading)
-        start_backup(b, txn, slot, (uint64_t)r->id);
+        start_backup(b, txn, slot, r);
     struct group_backup *backup = *slot;
     const char *why = obstacle(txn, backup, r);
 
@@ -237,15 +339,21 @@ static void reply_page(struct group_batch *b, struct data_txn *txn, const struct
     ASSERT(backup != NULL && backup->id == (uint64_t)r->id);
     backup->used_ms = b->set->now_ms;
     backup->marked = r->marked;
-    bool ends =
-        r->last ? reply_last_page(&backup->cut, reply) : reply_current_page(b, txn, backup, reply);
+    bool ends = r->last ? read_last_page(txn, &backup->cut, &page)
+                        : read_current_page(b, txn, backup, &page);
 
-    if (!group_cold_end_copy(b))
+    reply_records(reply, &page, backup->run);
+    if (!group_cold_end_copy(b)) {
+        buf_free(&page.rows.records);
         return;
-    backup->page++;
+    }
+    keep_page(backup, &page, (uint64_t)r->received);
+    backup->in_batch = backup->run != 0;
     backup->cut_id = (uint64_t)r->cut;
-    if (ends || txn->error != 0)
+    if (txn->error != 0 || (ends && backup->run == 0))
         end_backup(b->lead, slot);
+    else if (ends)
+        end_copy(b->lead, backup);
 }
 
 /* The cut. */
@@ -293,9 +401,15 @@ bool group_backup_cut(struct group_batch *b, struct data_txn *txn, uint64_t id)
 
 static bool parse_page_request(uint32_t argc, const struct slice *argv, struct page_request *r)
 {
-    *r = (struct page_request){
-        .shards = 1, .last = argc >= 5 && data_call_is(argv[4], "last"), .marked = argc % 2 == 0};
-    return number_parse_int64(argv[1], &r->id) && number_parse_int64(argv[2], &r->page) &&
+    bool keeps = argc >= 5 && data_call_is(argv[argc - 2], "keep");
+
+    argc -= keeps ? 2 : 0;
+    *r = (struct page_request){.shards = 1,
+                               .keeps = keeps,
+                               .last = argc >= 5 && data_call_is(argv[4], "last"),
+                               .marked = argc % 2 == 0};
+    return argc <= 6 && (!keeps || number_parse_int64(argv[argc + 1], &r->received)) &&
+           number_parse_int64(argv[1], &r->id) && number_parse_int64(argv[2], &r->page) &&
            (!r->marked || data_call_is(argv[argc - 1], "mark")) &&
            (argc < 5 || (number_parse_int64(argv[3], &r->shards) &&
                          (r->last || number_parse_int64(argv[4], &r->cut))));
@@ -308,7 +422,7 @@ bool group_backup_run(struct group_batch *b, struct data_txn *txn, uint32_t argc
 
     ASSERT(b->cold.misses == 0);
     group_txn_store_shared_rows(b, txn);
-    if (argc >= 3 && argc <= 6 && data_call_is(argv[0], "cw.backup")) {
+    if (argc >= 3 && argc <= 8 && data_call_is(argv[0], "cw.backup")) {
         if (group_archive_run(b, txn, argc - 1, argv + 1, reply))
             return true;
         if (parse_page_request(argc, argv, &request))

@@ -12,6 +12,9 @@ bool group_backup_run(struct group_batch *b, struct data_txn *txn, uint32_t argc
 bool group_backup_cut(struct group_batch *b, struct data_txn *txn, uint64_t id);
 /* A data command puts or deletes a row. */
 void group_backup_note(struct group_batch *b, struct slice key, size_t value_len);
+void group_backup_end_batch(struct group_batch *b);
+/* In each turn of a leader: end the backups whose tools have gone. */
+void group_backup_turn(struct group_replica *r);
 void group_backup_end_all(struct group_lead *l);
 
 #endif

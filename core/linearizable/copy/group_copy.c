@@ -7,7 +7,7 @@
 #include "core/linearizable/data/data_probe.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/data/data_shard.h"
-#include "core/linearizable/group/group_impl.h"
+#include "core/linearizable/group/group_backpressure.h"
 #include "core/linearizable/value/data_restore.h"
 
 #define PAGE_CHANGES 32768u
@@ -15,7 +15,13 @@
 /* A copy fails if the keys of its changed rows exceed this. */
 #define CHANGED_BYTES ((size_t)32 << 20)
 
+/* A burst of writes while the reader was silent must not pause the writers for long afterwards. */
+#define OWED_MOST (16 * GROUP_COPY_PAGE_MOST)
+
 #define TABLES_MOST 5
+
+/* No write waits for a copy that has requested no page for this many times request_timeout. */
+#define SILENT_TIMEOUTS 2
 
 static bool has_scripts(const struct group_copy *copy)
 {
@@ -81,7 +87,9 @@ void group_copy_note(struct group_copy *copy, struct slice key, size_t value_len
     if (copy->overflowed || table_of(copy, key, &(size_t){0}) == 0)
         return;
     if (slice_compare(key, data_row_slice(&copy->cursor)) >= 0) {
-        copy->written_ahead += key.len + value_len;
+        size_t weight = copy->owed_bytes < GROUP_COPY_BUSY_BYTES ? 1 : 2;
+
+        copy->owed_bytes = group_min(copy->owed_bytes + weight * (key.len + value_len), OWED_MOST);
         return;
     }
     ASSERT(buf_len(&copy->changed) <= CHANGED_BYTES);
@@ -89,6 +97,7 @@ void group_copy_note(struct group_copy *copy, struct slice key, size_t value_len
 
     if (*recent != 0 && slice_equal(changed_key(copy, *recent), key))
         return;
+    copy->changed_bytes += group_max(key.len + value_len, GROUP_COPY_PAGE_MOST / PAGE_CHANGES);
     store_le32(length, (uint32_t)key.len);
     copy->overflowed = buf_append(&copy->changed, key.data, key.len) != 0 ||
                        buf_append(&copy->changed, length, sizeof length) != 0;
@@ -371,7 +380,9 @@ void group_copy_page(struct group_copy *copy, struct data_txn *txn, size_t bytes
 {
     struct data_row_key tables[TABLES_MOST];
     size_t changes_left = add_changes(copy, txn, PAGE_CHANGES, GROUP_COPY_PAGE_MOST, page);
-    size_t most = group_min(page->changes + bytes + copy->written_ahead, GROUP_COPY_PAGE_MOST);
+    size_t owed =
+        copy->owed_bytes + page->changes - group_min(page->changes, GROUP_COPY_BUSY_BYTES);
+    size_t most = group_min(page->changes + bytes + owed, GROUP_COPY_PAGE_MOST);
     size_t count = is_at_end(copy) ? 0 : list_tables(copy, tables);
     bool complete = changes_left == 0;
 
@@ -380,12 +391,28 @@ void group_copy_page(struct group_copy *copy, struct data_txn *txn, size_t bytes
     if (txn->error != 0 && !GROUP_BUG(SPLIT_COLD_PAGE_ADVANCES))
         return;
     memset(copy->recent, 0, sizeof copy->recent);
+    copy->changed_bytes =
+        copy->changed_bytes * changes_left / group_max(buf_len(&copy->changed), 1);
     buf_truncate(&copy->changed, changes_left);
-    if (changes_left == 0)
-        copy->written_ahead = 0;
+    copy->owed_bytes =
+        complete || count == 0 ? 0 : group_min(owed - group_min(owed, page->read), OWED_MOST);
     if (complete)
         data_row_space(&copy->cursor, DATA_ROW_HOST);
     page->complete = complete;
+}
+
+/* A copy can end only with a page that holds all changes, so less may wait once the cursor is at the end. */
+void group_copy_throttle(struct group_copy *copy, struct group_replica *r, uint64_t heard_ms)
+{
+    size_t backlog = copy->overflowed ? 0 : copy->changed_bytes + copy->owed_bytes;
+    size_t most = is_at_end(copy) ? GROUP_COPY_PAGE_MOST / 2 : 2 * GROUP_COPY_PAGE_MOST;
+
+    if (copy->is_behind && backlog == 0)
+        group_backpressure_end(r);
+    copy->is_behind = backlog > (copy->is_behind ? 0 : most);
+    if (copy->is_behind &&
+        r->set->now_ms < heard_ms + SILENT_TIMEOUTS * group_timeout_ms(r->set, r->database))
+        group_backpressure_begin(r);
 }
 
 void group_copy_peek(const struct group_copy *copy, struct data_txn *txn, size_t most,

@@ -12,8 +12,11 @@
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_txn.h"
 
-#define GROUP_COPY_PAGE_MOST ((size_t)8 << 20) /* bytes, and one more row */
-#define GROUP_COPY_RECENT    4096
+#define GROUP_COPY_PAGE_MOST  ((size_t)8 << 20) /* bytes, and one more row */
+#define GROUP_COPY_RECENT     4096
+#define GROUP_COPY_BUSY_BYTES ((size_t)1 << 20) /* of writes between two pages are a heavy load */
+
+struct group_replica;
 
 enum group_copy_purpose {
     GROUP_COPY_BACKUP, /* values in the form of a backup; in shard 0, the stored scripts */
@@ -26,7 +29,10 @@ struct group_copy {
     uint64_t epoch;
     struct data_row_key scripts; /* the prefix of their rows */
     struct data_row_key cursor;  /* the rows before it have been read */
-    size_t written_ahead;
+    size_t
+        owed_bytes; /* of rows that the next pages read besides their own, to make up for writes */
+    size_t changed_bytes; /* an estimate of what `changed` takes in pages */
+    bool is_behind;       /* writes should pause */
     bool overflowed;
     struct buf changed; /* a stack of row keys, each followed by its length(4) */
     /* By hash, where a key ends in `changed`, or 0. It keeps most duplicates out. */
@@ -48,11 +54,16 @@ void group_copy_free(struct group_copy *copy);
 /* A row is put or deleted. A change that is undone later only costs a needless record. */
 void group_copy_note(struct group_copy *copy, struct slice key, size_t value_len);
 
+/* Pause the writes while the copy is far behind them, unless its reader has fallen silent since `heard_ms`. Call it after each
+ * change and each page. */
+void group_copy_throttle(struct group_copy *copy, struct group_replica *r, uint64_t heard_ms);
+
 /* Why the noted changes no longer lead to the present rows, as an error reply, or NULL. */
 const char *group_copy_obstacle(const struct group_copy *copy, struct data_txn *txn);
 
 /* The next page. It has about `bytes` of rows at the cursor, plus as many as clients have written ahead of it since the previous
- * page. Otherwise the cursor might never reach the end. A page that fails with -ERR_COLD leaves the copy as it was. */
+ * page. Otherwise the cursor might never reach the end. Each write beyond GROUP_COPY_BUSY_BYTES adds its size once more, so that
+ * the changes stay in proportion to the rows. A page that fails with -ERR_COLD leaves the copy as it was. */
 void group_copy_page(struct group_copy *copy, struct data_txn *txn, size_t bytes,
                      struct group_page *page);
 

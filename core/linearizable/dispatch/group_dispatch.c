@@ -10,6 +10,12 @@ static void on_row_changed(struct group_batch *b, struct slice key, size_t value
     group_backup_note(b, key, value_len);
 }
 
+static void on_batch_ended(struct group_batch *b)
+{
+    shard_lead_on_batch_ended(b);
+    group_backup_end_batch(b);
+}
+
 static void on_stepped_down(struct group_lead *l)
 {
     group_backup_end_all(l);
@@ -27,7 +33,7 @@ static void on_control_reply(struct group_set *s, struct group_id group, uint64_
 
 static const struct group_hooks hooks = {
     .observer = {.batch_started = shard_lead_on_batch_started,
-                 .batch_ended = shard_lead_on_batch_ended,
+                 .batch_ended = on_batch_ended,
                  .row_changed = on_row_changed,
                  .stepped_down = on_stepped_down,
                  .closing = group_read_close},

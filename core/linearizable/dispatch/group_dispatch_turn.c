@@ -2,6 +2,7 @@
 #include "core/linearizable/dispatch/group_dispatch_impl.h"
 
 #include "core/linearizable/copy/group_archive.h"
+#include "core/linearizable/copy/group_backup.h"
 
 static void turn_replica(struct group_replica *r)
 {
@@ -19,6 +20,8 @@ static void turn_replica(struct group_replica *r)
         return;
     if (r->lead != NULL)
         turn.lead_due_ms = group_min(turn.lead_due_ms, shard_lead_end_turn(r));
+    if (r->lead != NULL)
+        group_backup_turn(r);
     if (r->lead != NULL && r->lead->archives != NULL)
         turn.lead_due_ms = group_min(turn.lead_due_ms, group_archive_turn(r));
     group_replica_schedule(r, &turn);

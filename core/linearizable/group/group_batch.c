@@ -3,6 +3,7 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_change.h"
+#include "core/linearizable/group/group_backpressure.h"
 #include "core/protocol.h"
 
 #include <stdlib.h>
@@ -353,6 +354,7 @@ static void execute_session(struct machine *m, struct group_session *session)
     if ((b->answers = group_batch_hold(b, session)) == NULL)
         return;
     while (items.len > 0 && group_batch_has_room(b) && !session->halted &&
+           !group_backpressure_holds(b->replica, items) &&
            buf_len(&b->answers->replies) < b->set->options.batch_bytes) {
         if (items.len <= unforeseen)
             unforeseen = items.len - group_prefetch(b, items);
@@ -468,12 +470,11 @@ static void execute_sessions(struct machine *m)
     ASSERT(m->phase == BATCH_EXECUTING && b->answers == NULL);
     group_lead_refuse_silent(b->replica);
     group_block_serve(b);
-    while (m->phase == BATCH_EXECUTING && group_batch_has_room(b) && l->first_waiting != NULL) {
-        struct group_session *session = l->first_waiting;
+    while (m->phase == BATCH_EXECUTING && group_batch_has_room(b)) {
+        struct group_session *session = group_backpressure_next_session(b->replica);
 
-        ASSERT(session->waiting);
-        l->first_waiting = session->next_waiting;
-        session->waiting = false;
+        if (session == NULL)
+            break;
         if (group_cold_waits(session)) {
             group_cold_speculate(b, session);
             group_lead_wait(l, session);
@@ -760,7 +761,8 @@ static uint64_t start_due_ms(const struct group_replica *r)
     uint64_t wake_ms = serves && l->waiters.first_ready != NULL ? l->wake_ms : GROUP_NEVER;
 
     /* Background steps are not throttled, because they free space. */
-    wake_ms = group_max(serves && l->first_waiting != NULL ? 0 : wake_ms, writes_due_ms(r));
+    wake_ms = group_max(serves ? group_min(group_backpressure_due_ms(r), wake_ms) : wake_ms,
+                        writes_due_ms(r));
     if (l->data.evictor != NULL)
         wake_ms = group_min(wake_ms, group_sweep_read_ahead_due_ms(l));
     return group_max(earliest_ms,

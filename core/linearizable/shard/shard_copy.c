@@ -1,5 +1,6 @@
 /* The driver of a split carries pages from each old shard to its new one. A session answers in order, so counters
  * tell which page an answer is for. */
+#include "core/linearizable/copy/group_copy.h"
 #include "core/linearizable/shard/shard_source.h"
 #include "core/linearizable/shard/shard_split.h"
 
@@ -237,7 +238,11 @@ static bool on_page(struct shard_split *split, struct shard_pair *pair, struct s
     pair->old_shard = info;
     pair->source_era = raft_era_number(s->controls[source.number].era);
     pair->read_bytes += info.read_bytes;
-    split->throttled_us -= group_min(split->throttled_us, unread_us(split, info.read_bytes));
+    /* Writes may be waiting for a full page, so split_bandwidth does not apply to it. */
+    bool is_full = rest.len + info.read_bytes >= GROUP_COPY_PAGE_MOST;
+
+    split->throttled_us -=
+        group_min(split->throttled_us, unread_us(split, is_full ? 0 : info.read_bytes));
     if (info.shard_bits >= split->bits)
         enter(pair, PAIR_SKIPPED);
     else if (info.complete)
@@ -253,17 +258,20 @@ static bool on_ingested(struct shard_split *split, struct shard_pair *pair, stru
 
     if (!shard_ingest_info_unpack(&rest, &pair->new_shard))
         return false;
-    if (page->scans)
+    if (page->scans || bytes > GROUP_COPY_BUSY_BYTES)
         split->progress_ms = s->now_ms;
     pair->ingested++;
     pair->queued_bytes -= bytes;
     pair->ingested_bytes += bytes;
-    /* A long page took long, and so has left many changes behind. */
-    pair->caught_up =
-        page->complete && is_drained(pair) &&
-        (split->lock != 0 || bytes <= 4 * (size_t)s->options.slice_bytes || pair->read % 8 == 0);
+    /* A long page took long, and so has left many changes behind. But a heavy load allows no shorter ones, and all pairs must have
+     * caught up at the same moment. */
+    bool is_busy = bytes > GROUP_COPY_BUSY_BYTES;
+
+    pair->caught_up = page->complete && is_drained(pair) &&
+                      (split->lock != 0 || bytes <= 4 * (size_t)s->options.slice_bytes ||
+                       pair->read % 8 == 0 || (is_busy && pair->caught_up));
     if (pair->state == PAIR_FOLLOWING)
-        pair->due_ms = pair->caught_up ? s->now_ms + s->options.election_ms : 0;
+        pair->due_ms = pair->caught_up && !is_busy ? s->now_ms + s->options.election_ms : 0;
     buf_free(&page->records);
     buf_consume(&pair->pages, sizeof *page);
     if (pair->new_shard.shard_bits != 0)

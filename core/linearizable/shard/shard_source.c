@@ -43,10 +43,14 @@ void shard_source_end(struct group_lead *l)
 
 void shard_source_note(struct group_batch *b, struct slice key, size_t value_len)
 {
-    if (shard_source_is_abandoned(b, b->lead->shard->source->heard_ms))
+    struct shard_source *source = b->lead->shard->source;
+
+    if (shard_source_is_abandoned(b, source->heard_ms)) {
         shard_source_end(b->lead);
-    else
-        group_copy_note(&b->lead->shard->source->copy, key, value_len);
+        return;
+    }
+    group_copy_note(&source->copy, key, value_len);
+    group_copy_throttle(&source->copy, b->replica, source->heard_ms);
 }
 
 bool shard_source_is_copying(const struct group_batch *b)
@@ -89,6 +93,7 @@ static void send_page(struct group_batch *b, struct data_txn *txn, uint64_t cred
         buf_free(&page.records);
         return;
     }
+    group_copy_throttle(&source->copy, b->replica, source->heard_ms);
     source->page++;
     source->sent_bytes += buf_len(&page.records);
     if (page.complete)

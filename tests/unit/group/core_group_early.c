@@ -5,6 +5,7 @@
 #include "core/linearizable/dispatch/group_dispatch.h"
 #include "core/linearizable/shard/shard_client.h"
 #include "core/protocol.h"
+#include "ipc/resp_split.h"
 
 /* NOLINTBEGIN(bugprone-suspicious-include) */
 #include "tests/group/memory_disk.c"
@@ -26,7 +27,8 @@ static struct {
     struct ring_view view;
     struct ring_index index;
     uint64_t now_ms, random;
-    bool opening, syncs;
+    bool opening, syncs, awaits_page, backup_ended;
+    size_t value_bytes; /* not 0: each write gets a last argument of this size */
     uint32_t scripts, reply_count;
     char replies[1024];
     struct group_pipeline connections[4];
@@ -46,6 +48,16 @@ static void on_reply(void *context, uint64_t token, int status, struct slice rep
 {
     (void)context, (void)token;
     host.reply_count++;
+    if (slice_has_prefix(reply, slice_str("*7\r\n$"))) {
+        struct slice fields[3];
+
+        assert_true(resp_split_array(&reply, &(uint64_t){0}));
+        for (size_t i = 0; i < 3; i++)
+            assert_true(resp_split_reply(&reply, &fields[i]));
+        host.backup_ended = fields[2].data[1] == '1';
+        host.awaits_page = false;
+        return;
+    }
     note(status != 0 ? slice_str("failed ") : reply.len > SHOWN_BYTES ? slice_str("long ") : reply);
 }
 
@@ -106,6 +118,7 @@ static void run(unsigned ms)
 
 static int try_submit(unsigned connection, uint32_t flags, const char *command)
 {
+    static uint8_t value[100000];
     struct slice argv[8];
     struct buf request = {0};
     char text[128], *rest = text;
@@ -114,6 +127,8 @@ static int try_submit(unsigned connection, uint32_t flags, const char *command)
     snprintf(text, sizeof text, "%s", command);
     while (rest != NULL)
         argv[argc++] = slice_str(strsep(&rest, " "));
+    if (host.value_bytes != 0 && flags & GROUP_WRITE)
+        argv[argc++] = slice_of(value, host.value_bytes);
     assert_int_equal(data_request_begin(&request, DATA_REQUEST_COMMAND, 2, 0), 0);
     assert_int_equal(data_request_add_command(&request, argc, argv), 0);
     int rc = group_set_route(host.set, DATABASE, &host.connections[connection], 1, flags,
@@ -401,6 +416,68 @@ static void no_read_passes_until_all_members_are_upgraded(void **state)
     expect_after_syncs(":2 $1 2 ");
 }
 
+/* Overwrite 10 MB of keys in turn, at 100 MB/s or more. Returns the bytes that were submitted. */
+static size_t write_for(unsigned ms)
+{
+    static size_t key;
+    size_t first = key;
+    char command[32];
+
+    for (; ms > 0; ms--, run(1)) {
+        assert_null(strpbrk(host.replies, "-f"));
+        host.replies[0] = 0;
+        while (host.set->pending < 100000 / host.value_bytes + 2) {
+            snprintf(command, sizeof command, "set %zu", key++ % (10000000 / host.value_bytes));
+            submit(0, GROUP_WRITE, command);
+        }
+    }
+    return (key - first) * host.value_bytes;
+}
+
+static void request_page(unsigned page)
+{
+    char command[64];
+
+    snprintf(command, sizeof command, "cw.backup %zu %u keep %u", host.value_bytes, page, page);
+    submit(1, 0, command);
+    for (host.awaits_page = true; host.awaits_page;)
+        write_for(1);
+}
+
+/* Short values change behind the cursor, and long ones ahead of it. */
+static void writes_pause_until_a_slower_backup_has_overtaken_them(void **state)
+{
+    (void)state;
+    host.syncs = true;
+    for (host.value_bytes = 1000; host.value_bytes <= 100000; host.value_bytes *= 100) {
+        host.backup_ended = false;
+        for (unsigned page = 0; !host.backup_ended; page++) {
+            assert_in_range(page, 0, 40);
+            write_for(200);
+            request_page(page);
+        }
+    }
+}
+
+static void a_backup_that_hangs_stops_neither_reads_nor_writes(void **state)
+{
+    const struct group_replica *r = &host.set->replicas[DATABASE];
+
+    (void)state;
+    host.syncs = true;
+    host.value_bytes = 100000;
+    write_for(20);
+    request_page(0);
+    while (r->paused_until_ms == 0)
+        write_for(1);
+    write_for(10);
+    call(2, 0, "get a", "$1 1 ");
+    assert_true(write_for(300) > 0);
+    run(2 * TIMEOUT_MS);
+    write_for(10);
+    assert_true(r->paused_until_ms < host.now_ms);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, begin, end)
 
 int main(void)
@@ -421,6 +498,8 @@ int main(void)
         TEST(reads_pass_writes_that_wait_for_room_in_the_log),
         TEST(reads_pass_writes_that_wait_for_disk_space),
         TEST(no_read_passes_until_all_members_are_upgraded),
+        TEST(writes_pause_until_a_slower_backup_has_overtaken_them),
+        TEST(a_backup_that_hangs_stops_neither_reads_nor_writes),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

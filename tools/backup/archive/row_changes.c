@@ -196,13 +196,16 @@ static enum outcome mark_shards(struct source *s)
 {
     uint64_t cut = s->count > 1 ? new_id() : 0;
     enum outcome outcome = request_marks(s, "MARK", cut);
-    const struct reply *reply;
+    struct reply reply;
 
     if (outcome != DONE || s->count == 1)
         return outcome;
-    backup_rows_request_cut(s->job, s->changes->database, (int64_t)cut);
-    outcome = read_reply(s, &reply);
-    return outcome == DONE ? request_marks(s, "CUTMARK", cut) : outcome;
+    if (!backup_rows_cut(s->job, s->changes->database, (int64_t)cut, &reply))
+        return FAILED;
+    if (reply.type != REPLY_ERROR)
+        return request_marks(s, "CUTMARK", cut);
+    job_note_error(s->job, &reply);
+    return REFUSED;
 }
 
 /* Give the shards that advance a new point at their mark. The others release the log before their point. */

@@ -1,6 +1,7 @@
 /* Options, the connection, messages and retries of backup and restore. */
 #include "tools/backup/cluster/job.h"
 
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
@@ -120,18 +121,73 @@ bool job_lost_connection(struct job *job, const struct pipeline *p)
     return job_fail(job, "lost the connection to %s: %s", p->address, p->client.why);
 }
 
+static void request_info(struct pipeline *p)
+{
+    pipeline_command(p, 2, (struct slice[]){slice_str("CW.BACKUP"), slice_str("INFO")});
+}
+
+/* The address may lead to another node now. */
+static bool is_same_ring(const struct job *job, const struct reply *info)
+{
+    return slice_equal(reply_at(info, 1)->text, slice_str(job->cluster)) &&
+           (job->cluster_id == 0 || (uint64_t)reply_at(info, 10)->number == job->cluster_id) &&
+           (job->dcs == 1 ||
+            slice_equal(reply_at(reply_at(info, 8), 0)->text, slice_str(job->dc_names[0])));
+}
+
+static void try_to_reconnect(struct job *job)
+{
+    const struct reply *info;
+    struct pipeline fresh;
+
+    pipeline_open(&fresh, job->conf);
+    request_info(&fresh);
+    if (pipeline_read(&fresh, &info) != 0 || !is_same_ring(job, info)) {
+        pipeline_close(&fresh);
+        return;
+    }
+    job_warn(job, "reconnected to %s: %s", job->node.address, job->node.client.why);
+    pipeline_resend(&job->node, &fresh);
+    job->reconnects++;
+}
+
+/* --follow can start again at another member, so it waits no longer than the work that it would lose has taken. */
+static uint64_t reconnect_for_us(const struct job *job, uint64_t waiting_since_us)
+{
+    return job->interval_us == 0 ? job->retry_for_us
+                                 : min_u64(job->retry_for_us, waiting_since_us - job->connected_us);
+}
+
+/* A caller that has set its own timeout wants to leave a silent node. */
+static bool may_reconnect(const struct job *job, int rc)
+{
+    return (rc == -ERR_CLOSED || (rc == -ERR_TIMEOUT && job->timeout_ms == 0)) &&
+           (job->interrupted == NULL || !*job->interrupted);
+}
+
+bool job_receive(struct job *job, struct pipeline *p, const struct reply **reply)
+{
+    uint64_t started_us = clock_mono_us();
+    int rc = pipeline_read(p, reply);
+    uint64_t until_us = clock_mono_us() + reconnect_for_us(job, started_us);
+
+    ASSERT(!p->keeps_commands || p == &job->node);
+    while (p->keeps_commands && may_reconnect(job, rc) &&
+           clock_mono_us() + PAUSE_NS / 1000 < until_us) {
+        nanosleep(&(struct timespec){.tv_nsec = PAUSE_NS}, NULL);
+        try_to_reconnect(job);
+        rc = pipeline_read(p, reply);
+    }
+    return rc == 0 || job_lost_connection(job, p);
+}
+
 bool job_read(struct job *job, struct pipeline *p, const struct reply **reply)
 {
-    if (pipeline_read(p, reply) != 0)
-        return job_lost_connection(job, p);
+    if (!job_receive(job, p, reply))
+        return false;
     if ((*reply)->type == REPLY_ERROR)
         job_note_error(job, *reply);
     return true;
-}
-
-static void request_info(struct job *job)
-{
-    pipeline_command(&job->node, 2, (struct slice[]){slice_str("CW.BACKUP"), slice_str("INFO")});
 }
 
 /* A node of a release without shards does not send the numbers. */
@@ -165,9 +221,9 @@ bool job_refresh_shards(struct job *job)
 {
     const struct reply *info;
 
-    request_info(job);
-    if (pipeline_read(&job->node, &info) != 0)
-        return job_lost_connection(job, &job->node);
+    request_info(&job->node);
+    if (!job_receive(job, &job->node, &info))
+        return false;
     return info->type == REPLY_ERROR || take_shards(job, info);
 }
 
@@ -176,7 +232,7 @@ bool job_read_time(struct job *job, uint64_t *now_ms)
     const struct reply *info;
 
     do {
-        request_info(job);
+        request_info(&job->node);
         if (!job_read(job, &job->node, &info))
             return false;
     } while (info->type == REPLY_ERROR && job_retry(job, job->node.address));
@@ -212,7 +268,7 @@ bool job_connect(struct job *job, const struct resp_client_conf *conf)
     if (job->interval_us != 0 && conf->timeout_ms < timeout_ms)
         job->node.client.timeout_ms = conf->timeout_ms;
     do {
-        request_info(job);
+        request_info(&job->node);
         if (pipeline_read(&job->node, &info) != 0)
             return fail_to_connect(job, &job->node);
         if (info->type == REPLY_ERROR)
@@ -243,6 +299,9 @@ bool job_connect(struct job *job, const struct resp_client_conf *conf)
     job->protocol = (uint8_t)reply_at(info, 9)->number;
     job->cluster_id = (uint64_t)reply_at(info, 10)->number;
     job->failing_since_us = 0;
+    job->connected_us = clock_mono_us();
+    /* The requests of a restore must not run twice. */
+    job->node.keeps_commands = strcmp(job->name, "restore") != 0;
     return take_shards(job, info) && take_dcs(job, reply_at(info, 8));
 }
 

@@ -61,6 +61,8 @@ struct job {
 
     const struct resp_client_conf *conf;
     struct pipeline node;
+    uint64_t connected_us; /* when job_connect() has opened it */
+    uint32_t reconnects;
     int status; /* the exit status after a failure */
 
     /* The cluster. */
@@ -129,7 +131,11 @@ void job_begin_command(struct job *job, const char *name, uint32_t database, uin
 /* Open another connection. Close it in either case. */
 bool job_open(struct job *job, struct pipeline *p);
 
-/* Read a reply. False if the connection has failed. An error reply is copied to job->error. */
+/* Read a reply. False if the connection has failed. A backup replaces job->node for up to --retry-for, counts that in
+ * job->reconnects, and repeats its pending requests. The nodes may execute the first copies at any later time. */
+bool job_receive(struct job *job, struct pipeline *p, const struct reply **reply);
+
+/* The same, and an error reply is copied to job->error. */
 bool job_read(struct job *job, struct pipeline *p, const struct reply **reply);
 
 /* The two halves of job_read(), for a caller that reads by itself. The second returns false. */

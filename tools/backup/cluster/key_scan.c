@@ -50,6 +50,7 @@ struct key_scan {
     } dcs[LIMIT_DATACENTERS];
     uint32_t count;
     struct source sources[LIMIT_MEMBERS];
+    uint32_t reconnects; /* of the job, when they were listed */
     struct parts *parts;
     uint32_t partition, end_partition;
     struct position from; /* the objects before it are merged */
@@ -157,6 +158,7 @@ static bool add_sources(struct key_scan *scan, uint32_t dc, uint32_t partition)
 static bool load_sources(struct key_scan *scan, uint32_t partition)
 {
     scan->count = 0;
+    scan->reconnects = scan->job->reconnects;
     scan->same_sources = false;
     for (uint32_t dc = 0; dc < scan->job->dcs; dc++)
         if (!(scan->unread_dcs & 1u << dc) && !add_sources(scan, dc, partition))
@@ -412,6 +414,12 @@ static bool load_pages(struct key_scan *scan)
     for (;;) {
         if (!fetch(&scan, 1))
             return false;
+        /* Another node, or a restarted one, may number the members differently. */
+        if (scan->reconnects != job->reconnects) {
+            if (!load_sources(scan, scan->partition))
+                return false;
+            continue;
+        }
         uint32_t dc = first_incomplete_dc(scan, why, sizeof why);
 
         if (dc == job->dcs) {

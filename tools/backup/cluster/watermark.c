@@ -72,8 +72,11 @@ bool watermark_await(struct job *job, enum watermark_direction direction, uint64
     while (job->has_catalog && *confirmed != wanted) {
         if (goal_ms != 0)
             usleep(POLL_US);
-        if (pipeline_call(&job->node, &status, "CW.CLUSTER", "STATUS", "JSON", NULL) != 0)
-            return job_lost_connection(job, &job->node);
+        pipeline_command(
+            &job->node, 3,
+            (struct slice[]){slice_str("CW.CLUSTER"), slice_str("STATUS"), slice_str("JSON")});
+        if (!job_receive(job, &job->node, &status))
+            return false;
         uint64_t now_ms = number_of(status->text, "losses_at_ms");
 
         if (now_ms == 0)

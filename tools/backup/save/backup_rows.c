@@ -9,6 +9,7 @@
 #include "base/clock.h"
 #include "base/number.h"
 #include "base/rand.h"
+#include "core/linearizable/copy/group_copy.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_row.h"
 
@@ -20,6 +21,7 @@
 #define PAGE_BYTES     ((size_t)256 << 10) /* as the leaders usually send them */
 #define WINDOW_MOST    (JOB_WINDOW_MOST / PAGE_BYTES)
 #define SHARDS_AT_ONCE 8 /* however short the round trip is */
+#define PAGES_AT_ONCE  4 /* so that a leader reads while the tool writes */
 
 /* While other shards still have rows to send, one that has caught up is asked for its changes this often. */
 #define POLL_US 200000
@@ -33,27 +35,32 @@ enum outcome {
 
 struct shard {
     struct archive_stream stream;
+    int64_t id, run; /* of this attempt: the tool chooses the first, and the leader the second */
     int64_t page, requested; /* the next one to take, and to request */
     uint64_t requested_us;
     uint64_t heads;
     bool complete; /* the file adds up to the shard's rows as of its last page */
+    bool is_busy;  /* that page shows a heavy load of writes */
     unsigned restarts;
 };
 
 struct request {
     uint32_t shard;
-    int64_t page;
+    int64_t id, page;
     uint64_t sent_us;
+    uint32_t reconnects;
 };
 
 struct copy {
     struct job *job;
     const char *label;
     uint32_t database, bits, count;
-    int64_t id, cut_id;
+    int64_t cut_id;
+    bool resumes; /* the leaders repeat lost pages */
     uint64_t keys_before, empty_bytes;
     unsigned failed_cuts;
     bool refused; /* a request has failed since the last pause */
+    bool hurries; /* no low --rate holds it back */
     bool hopeless;
     struct shard *shards;
     struct backup_mark *marks;          /* may be NULL */
@@ -100,7 +107,7 @@ static bool start_shard(struct copy *c, uint32_t index)
     progress->total -= s->stream.file.keys;
     progress->keys = c->keys_before + progress->done;
     archive_stream_close(&s->stream);
-    *s = (struct shard){.restarts = s->restarts};
+    *s = (struct shard){.id = new_id(), .restarts = s->restarts};
     bool ok = archive_write_begin(&s->stream, &c->job->archive, file);
 
     c->empty_bytes = s->stream.file.bytes;
@@ -109,8 +116,9 @@ static bool start_shard(struct copy *c, uint32_t index)
 
 static bool has_room(const struct copy *c)
 {
-    return c->sent - c->taken < max_u64(min_u64(c->count, SHARDS_AT_ONCE),
-                                        job_window_bytes(c->job, c->round_trip_us) / PAGE_BYTES);
+    return c->sent - c->taken <
+           max_u64(min_u64(max_u64(c->count, c->hurries ? PAGES_AT_ONCE : 1), SHARDS_AT_ONCE),
+                   job_window_bytes(c->job, c->round_trip_us) / PAGE_BYTES);
 }
 
 static void request_page(struct copy *c, uint32_t index, bool last)
@@ -120,10 +128,11 @@ static void request_page(struct copy *c, uint32_t index, bool last)
 
     ASSERT(c->sent - c->taken < WINDOW_MOST);
     s->requested_us = clock_mono_us();
-    c->window[c->sent++ % WINDOW_MOST] = (struct request){index, s->requested, s->requested_us};
+    c->window[c->sent++ % WINDOW_MOST] =
+        (struct request){index, s->id, s->requested, s->requested_us, c->job->reconnects};
     job_begin_command(c->job, "CW.BACKUP", c->database, index,
-                      (c->count > 1 ? 4u : 2u) + (c->marks != NULL));
-    pipeline_number(node, c->id);
+                      (c->count > 1 ? 4u : 2u) + (c->marks != NULL) + (c->resumes ? 2 : 0));
+    pipeline_number(node, s->id);
     pipeline_number(node, s->requested++);
     if (c->count > 1) {
         pipeline_number(node, c->count);
@@ -134,6 +143,10 @@ static void request_page(struct copy *c, uint32_t index, bool last)
     }
     if (c->marks != NULL)
         pipeline_text(node, "MARK");
+    if (c->resumes) {
+        pipeline_text(node, "KEEP");
+        pipeline_number(node, s->page);
+    }
 }
 
 bool backup_rows_take_mark(const struct reply *reply, struct backup_mark *mark)
@@ -166,16 +179,51 @@ static bool take_refusal(struct copy *c, uint32_t index, const struct reply *rep
 {
     struct shard *s = &c->shards[index];
 
-    s->restarts += s->page > 0;
-    s->requested = 0;
+    /* These two come from the leader's backup itself. After any other error, only the request or its reply may be lost. */
+    bool starts_again = s->page > 0 && (!c->resumes || reply_is_error(reply, "TRYAGAIN the ") ||
+                                        reply_is_error(reply, "TRYAGAIN clients "));
+
+    s->restarts += starts_again;
+    s->requested = s->page;
     note_refusal(c, reply, s->restarts);
     if (s->page == 0)
+        s->id = new_id();
+    if (!starts_again)
         return true;
     if (!c->hopeless && c->count > 1)
         job_warn(c->job, "shard %u of %s starts again: %s", index, c->label, c->job->error);
     else if (!c->hopeless)
         job_warn(c->job, "%s starts again: %s", c->label, c->job->error);
     return start_shard(c, index);
+}
+
+static const struct reply *refusal_of(const char *text, struct reply *out)
+{
+    *out = (struct reply){.type = REPLY_ERROR, .span = 1, .text = slice_str(text)};
+    return out;
+}
+
+/* A late copy of the request for page 0 may have started another run, whose pages do not fit those that the tool has. */
+static bool is_same_run(const struct copy *c, struct shard *s, const struct request *request,
+                        const struct reply *page)
+{
+    if (!c->resumes)
+        return request->reconnects == c->job->reconnects;
+    int64_t run = reply_at(page, c->marks != NULL ? 8 : 6)->number;
+
+    if (s->page == 0)
+        s->run = run;
+    return run == s->run;
+}
+
+/* The limit applies neither to changed rows nor to a page that writes have filled, or the backup could never overtake the clients. */
+static void charge_page(struct copy *c, const struct shard *s, size_t bytes, size_t changes)
+{
+    const struct throttle *throttle = &c->job->throttle;
+    bool is_exempt = s->is_busy && bytes >= GROUP_COPY_PAGE_MOST / 2;
+
+    job_throttle(c->job, is_exempt ? 0 : bytes - changes);
+    c->hurries = is_exempt || throttle->per_second == 0 || throttle->per_second >= JOB_DEFAULT_RATE;
 }
 
 static bool take_page(struct copy *c)
@@ -186,13 +234,17 @@ static bool take_page(struct copy *c)
     struct archive_file *file = &s->stream.file;
     const struct reply *reply;
 
-    if (pipeline_read(&job->node, &reply) != 0)
-        return job_lost_connection(job, &job->node);
+    if (!job_receive(job, &job->node, &reply))
+        return false;
     /* It was requested behind a page that has failed, or that has ended the backup. */
-    if (request.page != s->page || (c->count == 1 && s->complete))
+    if (request.id != s->id || request.page != s->page || (c->count == 1 && s->complete))
         return true;
     if (reply->type == REPLY_ERROR)
         return take_refusal(c, request.shard, reply);
+    if (!is_same_run(c, s, &request, reply))
+        return take_refusal(
+            c, request.shard,
+            refusal_of("TRYAGAIN the connection has lost a page", &(struct reply){0}));
     job_note_round_trip(&c->round_trip_us, request.sent_us);
     struct slice records = reply_at(reply, 0)->text;
     size_t changes = (size_t)reply_at(reply, 1)->number;
@@ -205,6 +257,9 @@ static bool take_page(struct copy *c)
     uint64_t heads =
         backup_rows_count_heads(slice_of(records.data + changes, records.len - changes));
 
+    s->is_busy =
+        s->page > 0 && records.len > PAGE_BYTES + GROUP_COPY_BUSY_BYTES &&
+        (changes > 0 || (uint64_t)reply_at(reply, 3)->number != file->revision || s->is_busy);
     s->page++;
     s->heads += heads;
     s->complete = reply_at(reply, 2)->number != 0;
@@ -216,8 +271,7 @@ static bool take_page(struct copy *c)
     job->progress.keys = c->keys_before + job->progress.done;
     job->progress.bytes += records.len;
     progress_show(&job->progress);
-    /* The limit does not apply to changed rows, or the backup could never catch up with the clients. */
-    job_throttle(job, records.len - changes);
+    charge_page(c, s, records.len, changes);
     return job->interrupted == NULL || !*job->interrupted;
 }
 
@@ -261,35 +315,43 @@ static bool catch_up(struct copy *c)
                 return false;
             continue;
         }
-        if (!s->complete || clock_mono_us() >= s->requested_us + POLL_US)
+        if (!s->complete || s->is_busy || clock_mono_us() >= s->requested_us + POLL_US)
             request_page(c, i, false);
         i = (i + 1) % c->count;
     }
     return take_all_pages(c);
 }
 
-void backup_rows_request_cut(struct job *job, uint32_t database, int64_t id)
+bool backup_rows_cut(struct job *job, uint32_t database, int64_t id, struct reply *out)
 {
+    uint32_t reconnects = job->reconnects;
+    const struct reply *reply;
+
     pipeline_begin(&job->node, 4);
     pipeline_text(&job->node, "CW.BACKUP");
     pipeline_text(&job->node, "CUT");
     pipeline_number(&job->node, database);
     pipeline_number(&job->node, id);
+    if (!job_receive(job, &job->node, &reply))
+        return false;
+    *out = *reply;
+    /* The first copy of the request may yet replace a part of this cut. */
+    if (job->reconnects != reconnects)
+        refusal_of("TRYAGAIN the connection was lost during the cut", out);
+    return true;
 }
 
 /* Sets c->refused unless the files are then one consistent cut. */
 static bool cut(struct copy *c)
 {
-    struct job *job = c->job;
-    const struct reply *reply;
+    struct reply reply;
 
-    backup_rows_request_cut(job, c->database, c->cut_id);
-    if (pipeline_read(&job->node, &reply) != 0)
-        return job_lost_connection(job, &job->node);
+    if (!backup_rows_cut(c->job, c->database, c->cut_id, &reply))
+        return false;
     /* A late request of a failed cut must not replace a part of the next one. */
     c->cut_id = new_id();
-    if (reply->type == REPLY_ERROR) {
-        note_refusal(c, reply, ++c->failed_cuts);
+    if (reply.type == REPLY_ERROR) {
+        note_refusal(c, &reply, ++c->failed_cuts);
         return true;
     }
     for (uint32_t i = 0; i < c->count; i++)
@@ -367,7 +429,7 @@ static enum outcome try_database(struct job *job, uint32_t database, struct back
                      .bits = bits,
                      .count = 1u << bits,
                      .marks = marks,
-                     .id = new_id(),
+                     .resumes = job->protocol >= PROTOCOL_RESUMED_BACKUPS,
                      .cut_id = new_id(),
                      .keys_before = job->progress.keys,
                      .shards = calloc(1u << bits, sizeof *c.shards)};

@@ -20,8 +20,8 @@ bool backup_rows_copy_marked(struct job *job, uint32_t database, struct backup_m
 /* False if the reply is no mark. */
 bool backup_rows_take_mark(const struct reply *reply, struct backup_mark *mark);
 
-/* Queue CW.BACKUP CUT on job->node. */
-void backup_rows_request_cut(struct job *job, uint32_t database, int64_t id);
+/* Call CW.BACKUP CUT on job->node. *out is an error if there is no cut. */
+bool backup_rows_cut(struct job *job, uint32_t database, int64_t id, struct reply *out);
 
 /* How many of these records are the heads of keys? */
 uint64_t backup_rows_count_heads(struct slice records);
