@@ -20,6 +20,8 @@ struct edit {
     struct slice marks;
     struct rules old, wanted, current;
     bool edited[RULES_FIELDS], refused[RULES_FIELDS];
+    bool
+        is_overridden; /* requirepass was edited, but `wanted` is the aclfile's line for the default user */
     struct buf result;
 };
 
@@ -200,10 +202,27 @@ static bool changes(const struct edit *e, enum rules_field f)
     return e->edited[f] && e->wanted.digest[f] != e->current.digest[f];
 }
 
+/* Half of an edit must not give anonymous clients the rights that a password protects. */
+static void refuse_anonymous_rights(struct edit *e)
+{
+    bool keeps_other_rights =
+        e->refused[RULES_RIGHTS] ||
+        (e->is_overridden && e->wanted.digest[RULES_RIGHTS] != e->current.digest[RULES_RIGHTS]);
+
+    if (keeps_other_rights && has_password(&e->wanted, slice_str("nopass")))
+        e->refused[RULES_PASSWORDS] = changes(e, RULES_PASSWORDS);
+    if (e->refused[RULES_PASSWORDS] && has_password(&e->current, slice_str("nopass")) &&
+        !adds_new_password(e))
+        e->refused[RULES_RIGHTS] = changes(e, RULES_RIGHTS) && !only_adds_denials(e);
+}
+
 static enum catalog_edit edit_user(struct edit *e)
 {
-    e->refused[RULES_PASSWORDS] = changes(e, RULES_PASSWORDS) && !may_set_passwords(e);
+    bool revives_password = changes(e, RULES_PASSWORDS) && !may_set_passwords(e);
+
+    e->refused[RULES_PASSWORDS] = revives_password;
     e->refused[RULES_RIGHTS] = changes(e, RULES_RIGHTS) && !may_set_rights(e);
+    refuse_anonymous_rights(e);
     e->refused[RULES_STATE] = changes(e, RULES_STATE) && !may_set_state(e);
     for (enum rules_field f = 0; f < RULES_FIELDS; f++) {
         bool replaces = changes(e, f) || COORD_BUG(CATALOG_EDIT_REPLACES_USER);
@@ -213,9 +232,9 @@ static enum catalog_edit edit_user(struct edit *e)
         else
             append(e, replaces && !e->refused[f] ? e->wanted.text[f] : e->current.text[f]);
     }
-    if (e->refused[RULES_PASSWORDS])
+    if (revives_password)
         return CATALOG_EDIT_OLD_PASSWORD;
-    if (e->refused[RULES_RIGHTS])
+    if (e->refused[RULES_RIGHTS] || e->refused[RULES_PASSWORDS])
         return has_rights_conflict(e) ? CATALOG_EDIT_CONFLICT : CATALOG_EDIT_OLD_RIGHTS;
     return e->refused[RULES_STATE] ? CATALOG_EDIT_TURNED_OFF : CATALOG_EDIT_APPLIED;
 }
@@ -287,7 +306,8 @@ void catalog_edit_apply(struct catalog_draft *d, const struct catalog_reader *re
                      .marks = before->marks,
                      .old = catalog_rules_split(before->rules),
                      .wanted = catalog_rules_split(wanted),
-                     .current = catalog_rules_split(current)};
+                     .current = catalog_rules_split(current),
+                     .is_overridden = before->name.len == 0 && !slice_equal(rules, wanted)};
     struct catalog_note note = {.name = name, .is_requirepass = before->name.len == 0};
 
     if (!reader->applies || !find_edited_fields(&e, rules)) {

@@ -184,6 +184,40 @@ static void an_edit_changes_only_what_it_names(void **state)
     }
 }
 
+static void half_of_an_edit_gives_anonymous_clients_no_right(void **state)
+{
+    (void)state;
+    begin("on #a &* +@all");
+    command("app", "on #a &* +@all -keys");
+    reload("1", "on nopass &* -@all +get");
+    EXPECT("on #a &* +@all -keys");
+    command("app", "on #a &* -@all +get");
+    reload("1", "on nopass &* -@all +get");
+    EXPECT("on nopass &* -@all +get");
+
+    command("app", "on #b &* -@all +get");
+    command("app", "on nopass &* -@all +get");
+    reload("1", "on #b &* -@all +@admin");
+    EXPECT("on nopass &* -@all +get");
+    reload("1", "on #c &* -@all +@admin");
+    EXPECT("on #c &* -@all +@admin");
+}
+
+static void removing_requirepass_does_not_bypass_a_refused_line(void **state)
+{
+    (void)state;
+    file_user = "default";
+    publish("1", "on #a ~* &* +@all", "");
+    found();
+    command("default", "on #a ~* &* +@all -keys");
+    reload("1", "on nopass &* -@all +get");
+    assert_string_equal(rules_of("default"), "on #a ~* &* +@all -keys");
+    command("default", "on #a &* -@all +get");
+    reload("1", "on nopass &* -@all +get");
+    assert_string_equal(rules_of("default"), "on nopass &* -@all +get");
+    assert_false(refused);
+}
+
 static void a_late_reading_repeats_no_creation_but_a_removed_line_always_deletes(void **state)
 {
     (void)state;
@@ -488,6 +522,8 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         T(an_edit_changes_only_what_it_names),
+        T(half_of_an_edit_gives_anonymous_clients_no_right),
+        T(removing_requirepass_does_not_bypass_a_refused_line),
         T(a_late_reading_repeats_no_creation_but_a_removed_line_always_deletes),
         T(an_edit_can_be_taken_back_and_made_again),
         T(a_file_restores_no_password_that_commands_have_set_and_withdrawn),
