@@ -2,6 +2,7 @@
 #include "workers/catalog/catalog_host_impl.h"
 
 #include "base/err.h"
+#include "base/hash.h"
 #include "base/log.h"
 #include "base/number.h"
 #include "base/rand.h"
@@ -252,6 +253,14 @@ void catalog_host_view(struct worker *w)
     set_peers(h, false);
 }
 
+static uint64_t files_digest(const struct catalog_hub *hub)
+{
+    struct slice password = buf_slice(&hub->requirepass), users = buf_slice(&hub->users);
+
+    return hash64_seed(password.data, password.len,
+                       users.len > 0 ? hash64(users.data, users.len) : 0);
+}
+
 int catalog_host_read_files(struct worker *w, struct slice requirepass, const struct slice *users,
                             uint64_t age_ms)
 {
@@ -264,8 +273,6 @@ int catalog_host_read_files(struct worker *w, struct slice requirepass, const st
         buf_free(&password);
         return -ERR_NOMEM;
     }
-    hub->files_differ = !slice_equal(requirepass, buf_slice(&hub->requirepass)) ||
-                        !slice_equal(buf_slice(&copy), buf_slice(&hub->users));
     buf_free(&hub->requirepass);
     hub->requirepass = password;
     if (users != NULL) {
@@ -273,6 +280,8 @@ int catalog_host_read_files(struct worker *w, struct slice requirepass, const st
         hub->users = copy;
         hub->has_users = true;
     }
+    if (hub->accepted_digest == 0)
+        hub->accepted_digest = files_digest(hub);
     hub->read_ms = loop_now_us(w->loop) / 1000;
     hub->reading_due = true;
     schedule_turn(h);
@@ -282,7 +291,7 @@ int catalog_host_read_files(struct worker *w, struct slice requirepass, const st
         (hub->mode != MODE_UNORDERED &&
          catalog_register_usage(h->catalog, CATALOG_FILE_USERS).registers == 0))
         return 0;
-    hub->files_differ = false;
+    hub->accepted_digest = files_digest(hub);
     return catalog_changes_read_unordered(h, age_ms);
 }
 
@@ -291,7 +300,8 @@ bool catalog_host_defer_reload(struct worker *w)
     struct catalog_host *h = w->catalog;
 
     if (h->hub->mode != MODE_ORDERED || !catalog_order_has_begun(h->catalog))
-        return !h->hub->files_differ;
+        return h->hub->accepted_digest == files_digest(h->hub);
+    h->hub->accepted_digest = files_digest(h->hub);
     h->hub->reload_due_ms =
         loop_now_us(w->loop) / 1000 + min_u64(2 * (uint64_t)h->timeout_ms, RELOAD_MOST_MS);
     child_defer_reload(&w->child);

@@ -58,7 +58,7 @@ struct catalog_hub {
     uint64_t reload_due_ms;   /* not 0: a reload waits for the edits */
     bool reading_due;         /* the queue has yet to get them */
     bool edit_in_flight;      /* they are in one of the lists */
-    bool files_differ;        /* from the reading before, in a way that needs the order */
+    uint64_t accepted_digest; /* of the files at the start, or when an edit could last apply */
     struct acl_report report; /* of their last draft */
 
     enum catalog_contact contact;

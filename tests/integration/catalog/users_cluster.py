@@ -55,6 +55,18 @@ def a_waiting_node_fetches_several_pages_without_the_deleted_users():
 
 
 @case
+def each_reload_of_a_waiting_node_fails_until_its_edit_is_undone():
+    eventually("its worker uses the copy", lambda: replies(cluster.port(4), 0, ("AUTH", "app", "first")) == ["OK"])
+    conf = Path(cluster.dir, "4", "node.conf")
+    text, edit = conf.read_text(), "[security]\nrequirepass = new\n"
+    for tail in (edit, edit, ""):
+        conf.write_text(text + tail)
+        done = subprocess.run([os.path.join(BUILD, "clockwised"), "--reload", str(cluster.supervisor(4))],
+                              capture_output=True, text=True, timeout=PATIENCE_S)
+        equal((done.returncode, "has not joined" in done.stderr), (1, True) if tail else (0, False), done.stderr)
+
+
+@case
 def the_copy_follows_changes_without_one_member_and_outlives_gossipd():
     cluster.run("kill", 3)
     before = copy_number()
