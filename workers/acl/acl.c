@@ -300,7 +300,11 @@ int acl_parse(struct acl *a, struct slice text, const char *name, bool births, c
     if (fresh.standard == NULL)
         rc = acl_put(&fresh, acl_user_ref(a->standard));
     if (rc != 0) {
-        snprintf(why, ACL_WHY, "%s: %s", name, err_text(rc));
+        if (rc == -ERR_LIMIT)
+            snprintf(why, ACL_WHY, "%s: too many users: the limit is %d, including default", name,
+                     LIMIT_ACL_USERS);
+        else
+            snprintf(why, ACL_WHY, "%s: %s", name, err_text(rc));
         acl_close(&fresh);
         return rc;
     }

@@ -196,6 +196,9 @@ int acl_store_save(struct acl_store *s, uint64_t token)
 {
     if (s->saver.busy)
         return -ERR_BUSY;
+    /* Reloads and commands can exceed the limit together. No node would start with that file. */
+    if (s->acl->count > LIMIT_ACL_USERS)
+        return -ERR_LIMIT;
     buf_init(&s->text, LIMIT_ACL_TEXT);
     int rc = acl_print(s->acl, false, &s->text);
     s->token = token;

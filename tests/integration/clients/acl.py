@@ -420,6 +420,24 @@ def a_mistake_in_the_file_fails_a_reload_and_shows_in_health_until_one_succeeds(
 
 
 @case
+def acl_save_writes_no_more_users_than_a_start_accepts():
+    def reload_with(text):
+        with open(FILE, "w") as f:
+            f.write(text)
+        return reload_and_judge()[1]
+    with open(FILE) as f:
+        good = f.read()
+    lines = [f"user many{i}\n" for i in range(1000)]
+    assert "the limit is 1000, including default" in reload_with("".join(lines))
+    with on(W0) as r:
+        equal(r("ACL", "SETUSER", "extra"), "OK")
+        equal(reload_with(good + "".join(lines[good.count("\n"):])), "")
+        assert "limit" in error(r, "ACL", "SAVE")
+        equal(r("ACL", "DELUSER", "extra"), 1)
+    equal(reload_with(good), "")
+
+
+@case
 def selectors_and_database_rules_hold_in_commands_scripts_and_the_change_stream():
     with on(W0) as admin:
         equal(admin("ACL", "SETUSER", "sel", "on", ">p", "db=1,2", "+select", "+eval", "+get", "~*", "(+set",
