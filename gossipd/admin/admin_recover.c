@@ -760,9 +760,10 @@ static bool follow_requests(struct gossipd *g, struct admin_request *r, const st
         if (!has_begun && (map.announced_bits == 0 || has_spread) && sent++ < REQUESTS_AT_ONCE)
             send_request(g, o);
     }
-    r->again =
-        loop_now_us(g->loop) < r->arrived_us + CONFIRM_US &&
-        (waiting.count > 0 || catalog_waits || recovery_summary_is_pending(h, all.databases));
+    /* The users' new voters show before their new era is on disk, so a majority does not end the wait. */
+    r->again = loop_now_us(g->loop) < r->arrived_us + CONFIRM_US &&
+               (waiting.count > 0 || h->catalog.status.era < catalog_era ||
+                recovery_summary_is_pending(h, all.databases));
     if (waiting.count == 0 && catalog_waits) {
         if (all.count > 0)
             fprintf(out, "recovered %s in era %u; ", group_mask_text(&all, &h->view, list), era);
