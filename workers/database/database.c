@@ -210,7 +210,7 @@ bool database_needs_upgrade(const struct call *call, uint8_t protocol, char text
     if (old != NULL)
         snprintf(text, CALL_ERROR_SIZE,
                  "CLUSTERDOWN %s is not available until every member speaks protocol %d: upgrade "
-                 "%s or remove its protocol_max",
+                 "%s or remove its protocol_max, and run clockwise cluster upgrade finish",
                  command_title(call->command, name), protocol, old->name);
     return old != NULL;
 }
