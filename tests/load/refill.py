@@ -29,19 +29,19 @@ def write_during(system: Database1, args: Namespace, leader: int, wait: Callable
 
 
 def measure(system: Database1, args: Namespace) -> tuple[dict[str, float], dict[str, float]]:
-    """The writes while a follower is down, and from the removal of its old voter ID until the new one votes."""
+    """The writes while a follower is down, and while it is a learner after its return."""
     leader = await_leader(system)
     k = (leader + 1) % 3 + 1
 
-    def await_voters(count: int) -> None:
-        wait_for(f"{count} voters", lambda: group_of(system, leader)["voters"] == str(count), LIMIT_S)
+    def await_learners(count: int) -> None:
+        wait_for(f"{count} learners", lambda: group_of(system, leader)["learners"] == str(count), LIMIT_S)
 
     system.script("kill", k)
     system.script("wipe", k)
     down = write_during(system, args, leader, lambda: time.sleep(args.seconds))
     system.script("start", k, "--no-wait")
-    await_voters(2)
-    return down, write_during(system, args, leader, lambda: await_voters(3))
+    await_learners(1)
+    return down, write_during(system, args, leader, lambda: await_learners(0))
 
 
 def refill(args: Namespace, report: Report) -> None:
