@@ -120,7 +120,7 @@ static void time_throttling(struct group_store *s)
         return;
     s->stats.throttled_us = throttled_us(s);
     s->throttled_since_us = throttled ? clock_mono_us() : 0;
-    cpu_set_urgent(throttled);
+    cpu_set_urgent(throttled || s->hurried_until_us != 0);
 }
 
 void disk_replica_account(struct disk_replica *r)

@@ -157,6 +157,7 @@ struct group_store {
     struct group_table replicas; /* of struct disk_replica; its times are in microseconds */
     struct disk_usage usage;
     uint64_t throttled_since_us; /* 0: no replica waits for memory */
+    uint64_t hurried_until_us;   /* see disk_snapshot_hurry(); 0 afterwards */
     bool has_starved;            /* a replica may be */
     uint64_t snapshot_us;        /* the pieces so far take until then, at snapshot_rate */
 
@@ -238,6 +239,8 @@ uint64_t disk_retention_room(const struct disk_replica *r);
 
 /* disk_snapshot.c */
 
+/* A snapshot waits for background work. For a while no thread yields its CPU, which would starve it on a busy host. */
+void disk_snapshot_hurry(struct disk_replica *r);
 void disk_snapshot_callbacks(struct raft_host *host);
 uint64_t disk_snapshot_advance(struct disk_replica *r, uint64_t now_us);
 uint64_t disk_snapshot_bytes(const struct disk_replica *r);

@@ -9,6 +9,8 @@
 #include "store/group/disk_replica.h"
 
 #include "base/check.h"
+#include "base/clock.h"
+#include "base/cpu.h"
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/varint.h"
@@ -17,6 +19,7 @@
 #include <stdlib.h>
 
 enum {
+    HURRY_US = 2000000,
     BURST_US = 50000,
     WINDOW_BYTES = 8 << 20, /* of all senders of a worker; each may always have one piece */
     KEPT_PIECES = 2 * RAFT_SNAPSHOT_WINDOW, /* in flight or read ahead */
@@ -77,6 +80,22 @@ uint64_t disk_snapshot_watch_bytes(void *context)
     return disk_snapshot_bytes(r) + 1;
 }
 
+void disk_snapshot_hurry(struct disk_replica *r)
+{
+    r->store->hurried_until_us = clock_mono_us() + HURRY_US;
+    cpu_set_urgent(true);
+}
+
+static uint64_t advance_hurry(struct group_store *s, uint64_t now_us)
+{
+    if (now_us < s->hurried_until_us)
+        return s->hurried_until_us;
+    if (s->hurried_until_us != 0)
+        cpu_set_urgent(s->throttled_since_us != 0);
+    s->hurried_until_us = 0;
+    return DISK_NEVER;
+}
+
 static struct disk_sender *find_sender(const struct disk_replica *r, const struct node_id *to)
 {
     for (size_t i = 0; i < LIMIT_RAFT_MEMBERS; i++) {
@@ -121,6 +140,7 @@ static int snapshot_open(void *context, const struct node_id *to, uint64_t least
     ASSERT(find_sender(r, to) == NULL);
     if (r->rows->flushed.applied.point.index < least) {
         r->flush_wanted |= !r->rows->flushing && r->unflushed_bytes > 0;
+        disk_snapshot_hurry(r);
         disk_replica_advance(r);
         return -ERR_AGAIN;
     }
@@ -352,6 +372,8 @@ static int snapshot_read(void *context, const struct node_id *to, uint64_t piece
             return -ERR_NOMEM;
         disk_replica_advance(r);
     }
+    if (piece == s->sealed && r->rows->job.busy)
+        disk_snapshot_hurry(r);
     if (s->step == SENDER_ENDED && s->read.status != 0)
         return s->read.status;
     if (piece == s->sealed)
@@ -372,7 +394,7 @@ static void snapshot_close(void *context, const struct node_id *to)
 
 uint64_t disk_snapshot_advance(struct disk_replica *r, uint64_t now_us)
 {
-    uint64_t due_us = disk_stage_advance(r, now_us);
+    uint64_t due_us = disk_min(disk_stage_advance(r, now_us), advance_hurry(r->store, now_us));
 
     for (size_t turn = 0, first = r->next_sender; turn < LIMIT_RAFT_MEMBERS; turn++) {
         size_t i = (first + turn) % LIMIT_RAFT_MEMBERS;

@@ -142,6 +142,8 @@ uint64_t disk_stage_advance(struct disk_replica *r, uint64_t now_us)
         }
         return DISK_NEVER;
     }
+    if (rows->job.busy)
+        disk_snapshot_hurry(r);
     advance_checkpoint(r);
     if (!rows->flushing && rows->live.count > 0) {
         rows->flushed.complete =
