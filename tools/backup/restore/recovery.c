@@ -222,7 +222,7 @@ static bool check_gaps(struct recovery *r, uint64_t number, uint32_t chains)
     struct point p;
 
     if (!timeline_get(&r->timeline, number, &p))
-        return fail_storage(r);
+        return !r->storage.unreachable || fail_storage(r); /* open_point() reports damage */
     for (uint32_t rest = chains; point_gaps_next(&p, &rest, gap);)
         job_warn(r->job, "in this recovery point, %s", gap);
     if (r->job->allow_partial && r->job->only == 0)
@@ -281,7 +281,7 @@ bool recovery_select(struct recovery *r, const char *at, uint32_t chains)
         return false;
     if (r->storage.unreachable)
         return fail_storage(r);
-    if (!hold_point(r, number))
+    if (!hold_point(r, number) || !check_gaps(r, number, chains))
         return false;
     if (number == r->timeline.newest)
         recovery_warn_unfinished(r);
@@ -293,5 +293,5 @@ bool recovery_select(struct recovery *r, const char *at, uint32_t chains)
         printf("recovery point %" PRIu64 " at %s\n", number,
                point_time_format(r->job->archive.started_ms, time));
     fflush(stdout);
-    return check_gaps(r, number, chains);
+    return true;
 }
