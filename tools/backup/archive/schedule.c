@@ -22,8 +22,7 @@
 #define ABSENT_US         1000000  /* database 0 waits so long for a member */
 #define RETRY_LEAST_US    250000
 #define RETRY_MOST_US     60000000
-#define OUTAGE_US         900000000 /* of a remote store, which a copy outlasts */
-#define BASE_FAILURES     30        /* attempts to catch up, before a new base is given up */
+#define BASE_FAILURES     30 /* attempts to catch up, before a new base is given up */
 #define BASE_RETRY_ROUNDS 6
 #define TIMEOUT_MS        25000 /* for changes, before another member is tried */
 #define OTHER_VIEW_US     30000000
@@ -169,8 +168,7 @@ static struct chain_copy *new_copy(struct schedule *s, uint32_t chain, bool is_b
         c->catch_up_us = schedule_wait_us(s);
     if (!s->is_independent)
         chain_copy_packs(c)->id = s->point_id;
-    if (s->interval_us != 0 && s->storage->remote != NULL)
-        chain_copy_packs(c)->outage_us = OUTAGE_US;
+    chain_copy_packs(c)->is_unattended = s->interval_us != 0;
     if (!c->is_incremental ||
         buf_append(&c->position, before->position.data, before->position.len) == 0)
         return c;

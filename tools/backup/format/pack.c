@@ -1,7 +1,6 @@
 /* Compresses data files into packs, and reads them back. See pack.h. */
 #include "tools/backup/format/pack.h"
 
-#include "base/clock.h"
 #include "base/compress.h"
 #include "base/hash.h"
 #include "base/number.h"
@@ -10,7 +9,6 @@
 #include <fnmatch.h>
 #include <inttypes.h>
 #include <stdio.h>
-#include <unistd.h>
 
 #define FRAME_HEAD     8
 #define FRAME_BYTES    ((size_t)256 << 10)
@@ -128,15 +126,13 @@ bool pack_decompress(struct buf *frames, struct buf *plain)
 static bool put_pack(struct pack_set *set, uint64_t pack, struct buf *content)
 {
     char name[STORAGE_NAME];
-    uint64_t until_us = set->stored > 0 ? clock_mono_us() + set->outage_us : 0;
-    bool ok;
 
     if (set->cancelled)
         return storage_fail(set->storage, "", "", "an unfinished copy is no longer needed");
     name_pack(set->point, set->id, pack, name);
-    while (!(ok = storage_put_unique(set->storage, PACK_FOLDER, name, buf_slice(content))) &&
-           !set->cancelled && clock_mono_us() < until_us)
-        sleep(1);
+    set->storage->guards_uploads = set->is_unattended && set->stored > 0;
+    bool ok = storage_put_unique(set->storage, PACK_FOLDER, name, buf_slice(content));
+
     set->stored += ok;
     buf_clear(content);
     return ok;

@@ -37,7 +37,7 @@ struct pack_set {
     uint64_t point; /* the first that can commit them */
     uint64_t id;    /* random */
     uint32_t chain;
-    uint64_t outage_us;  /* once a pack is stored, a failed upload is repeated for this long */
+    bool is_unattended;  /* --follow */
     uint64_t packs;      /* numbers given out */
     struct buf shared;   /* for pack 0 of the point, which has a little of each chain */
     struct buf overflow; /* the other small extents */

@@ -22,6 +22,7 @@ struct storage {
     uint64_t retry_for_us; /* 0: the default */
     uint64_t answered_us;  /* when a call first succeeded, or 0 */
     bool has_listed;       /* a listing has had a file */
+    bool guards_uploads;   /* a failure would discard them, so retry longest, and refusals too */
 
     /* Set by the writer's lock, which may lapse while a change is being repeated. */
     bool (*may_change)(struct storage_lock *lock, struct storage *s);

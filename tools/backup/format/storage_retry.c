@@ -28,7 +28,9 @@ struct storage_retry storage_retry_begin(struct storage *s)
 {
     struct storage_retry r = {.storage = s, .limit_us = s->retry_for_us};
 
-    if (r.limit_us == 0 && s->answered_us == 0)
+    if (r.limit_us == 0 && s->guards_uploads)
+        r.limit_us = LIMIT_MOST_US;
+    else if (r.limit_us == 0 && s->answered_us == 0)
         r.limit_us = STORAGE_BRIEF_US;
     else if (r.limit_us == 0)
         r.limit_us = clamp_u64(clock_mono_us() - s->answered_us, LIMIT_LEAST_US, LIMIT_MOST_US);
@@ -55,10 +57,12 @@ bool storage_retry_pause(struct storage_retry *r)
     if (r->failures++ == 0)
         r->failed_us = now_us;
     if (now_us - r->failed_us + pause_ms * 1000 > min_u64(r->limit_us, shutdown_limit_us) ||
-        r->refusals >= (r->storage->answered_us != 0 ? REFUSALS_MOST : 1))
+        (!r->storage->guards_uploads &&
+         r->refusals >= (r->storage->answered_us != 0 ? REFUSALS_MOST : 1)))
         return false;
     /* One lost request is no news. */
-    if ((r->result == RCLONE_STALLED || (r->result == RCLONE_FAILED && r->failures > 1)) &&
+    if ((r->result == RCLONE_STALLED ||
+         ((r->result == RCLONE_FAILED || r->storage->guards_uploads) && r->failures > 1)) &&
         (r->warned_us == 0 || now_us - r->warned_us >= WARN_EVERY_US)) {
         r->warned_us = now_us;
         fprintf(stderr,
