@@ -40,7 +40,8 @@ static bool copy_cluster(void)
     if (!key_scan_probe_dcs(&job) || (!job.db0_linearizable && !backup_objects_copy(&job)))
         return false;
     for (uint32_t database = !job.db0_linearizable; database < job.databases; database++)
-        if (!backup_rows_copy(&job, database))
+        if (!backup_rows_copy(&job, database) ||
+            !job_read_time(&job, &job.archive.times_ms[database]))
             return false;
     return scripts_copy(&job, &(uint64_t){0}) && backup_users_copy(&job) && note_skipped_dcs();
 }

@@ -100,6 +100,20 @@ def shifted_keys_and_fields_have_the_ttls_that_they_had_left() -> None:
 
 
 @case
+def a_single_backup_shifts_each_database_from_its_own_time() -> None:
+    tool(PORT, "backup", path("single"))
+    times, end = Path(path("single/TIMES")), call(PORT, 2, "PEXPIRETIME", "string")
+    copied, began = int(times.read_text().splitlines()[3].split()[-1]), time.time()
+    assert copied > int(Path(path("single/MANIFEST")).read_text().splitlines()[3].split()[-1])
+    tool(PORT, "restore", path("single"), "--db", "2", "--replace", "--shift-ttls")
+    assert began * 1000 - 20 <= copied + call(PORT, 2, "PEXPIRETIME", "string") - end <= time.time() * 1000 + 20
+    times.write_text(times.read_text().replace(str(copied), str(copied + 1)))
+    tool(PORT, "backup", "--verify", path("single"), status=1, says="TIMES")
+    times.unlink()
+    tool(PORT, "backup", "--verify", path("single"))
+
+
+@case
 def keys_that_have_expired_are_counted_once() -> None:
     for ttl in (2, 8, 32, 128):  # until the machine is fast enough
         end = int((time.time() + ttl) * 1000)

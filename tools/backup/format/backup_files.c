@@ -24,6 +24,7 @@
 #define SCRIPTS        "cluster.scripts"
 #define SCRIPTS_ENTRY  "SCRIPTS"
 #define USERS_ENTRY    "USERS"
+#define TIMES          "TIMES"
 #define USERS_BYTES    ((size_t)64 << 20)
 #define MAGIC          "clockwise-backup "
 #define MANIFEST_BYTES ((size_t)1 << 20)
@@ -151,7 +152,7 @@ bool archive_set_users(struct archive *a, enum archive_users state)
 static bool is_ours(const char *name)
 {
     return strcmp(name, UNFINISHED) == 0 || strcmp(name, LACKING) == 0 ||
-           strcmp(name, MISSING) == 0 || strcmp(name, SCRIPTS) == 0 ||
+           strcmp(name, MISSING) == 0 || strcmp(name, TIMES) == 0 || strcmp(name, SCRIPTS) == 0 ||
            strcmp(name, SCRIPTS_ENTRY) == 0 || strcmp(name, USERS_ENTRY) == 0 ||
            strcmp(name, ARCHIVE_USERS_FILE) == 0 || fnmatch("db0-[0-7].objects", name, 0) == 0 ||
            fnmatch("db[0-9].rows", name, 0) == 0 || fnmatch("db1[0-5].rows", name, 0) == 0 ||
@@ -255,6 +256,16 @@ static int format_users_entry(const struct archive *a, struct buf *text)
     return rc != 0 ? rc : add_checksum(text);
 }
 
+/* Likewise. */
+static int format_times(const struct archive *a, struct buf *text)
+{
+    int rc = buf_printf(text, "id %016" PRIx64 "\n", a->id);
+
+    for (uint32_t database = 0; rc == 0 && database < a->databases; database++)
+        rc = buf_printf(text, "database %u time_ms %" PRIu64 "\n", database, a->times_ms[database]);
+    return rc != 0 ? rc : add_checksum(text);
+}
+
 static int format_users(const struct archive *a, struct buf *text)
 {
     return buf_append(text, buf_head(&a->users_text), buf_len(&a->users_text));
@@ -324,6 +335,8 @@ bool archive_finish(struct archive *a)
     if (a->users_state != ARCHIVE_USERS_UNRECORDED &&
         (error = write_text(a, USERS_ENTRY, format_users_entry)) != 0)
         return archive_fail(a, USERS_ENTRY, "cannot write it: %s", strerror(error));
+    if ((error = write_text(a, TIMES, format_times)) != 0)
+        return archive_fail(a, TIMES, "cannot write it: %s", strerror(error));
     error = write_text(a, UNFINISHED, format_manifest);
     error = error != 0 ? error : storage_sync_directory(a->dir, ".");
     if (error == 0 && renameat(a->dir, UNFINISHED, a->dir, ARCHIVE_MANIFEST) != 0)
@@ -595,14 +608,30 @@ static bool read_users(struct archive *a, char *text)
                                 "the file is truncated, altered or part of another backup");
 }
 
+static bool read_times(struct archive *a, char *text)
+{
+    ssize_t len = paths_read_text(a->dir, TIMES, text, MANIFEST_BYTES);
+    const char *at = text;
+
+    if (len < 0)
+        return errno == ENOENT || archive_fail(a, TIMES, "cannot read it: %s", strerror(errno));
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
+        a->times_ms[database] = number_after(&at, " time_ms ", 10);
+    return is_sealed(a, text, (size_t)len) ||
+           archive_fail(
+               a, TIMES,
+               "the file is truncated, altered or part of another backup than " ARCHIVE_MANIFEST);
+}
+
 bool archive_open(struct archive *a, const char *path)
 {
     char *text = malloc(MANIFEST_BYTES);
 
     *a = (struct archive){.path = path, .dir = -1};
-    bool ok = text != NULL ? open_directory(a) && read_manifest(a, text) && read_missing(a, text) &&
-                                 read_scripts_entry(a, text) && read_users(a, text)
-                           : archive_fail(a, NULL, "out of memory");
+    bool ok = text != NULL
+                  ? open_directory(a) && read_manifest(a, text) && read_missing(a, text) &&
+                        read_scripts_entry(a, text) && read_users(a, text) && read_times(a, text)
+                  : archive_fail(a, NULL, "out of memory");
 
     free(text);
     return ok;

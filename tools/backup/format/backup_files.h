@@ -69,7 +69,7 @@ struct archive {
     /* A recovery point has packs in place of the directory, and its own kind of manifest (point.h). */
     struct pack_set *packs; /* owned */
     uint64_t point_id;
-    uint64_t times_ms[LIMIT_DATABASES]; /* of each database; 0 in a single backup */
+    uint64_t times_ms[LIMIT_DATABASES]; /* of each database; 0 if only started_ms is known */
     uint64_t object_keys;               /* of an available database 0 */
 
     /* The manifest. */

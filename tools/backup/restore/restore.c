@@ -255,8 +255,9 @@ static int inspect_block(const struct archive_file *file, struct slice records)
 
     if (file->kind > ARCHIVE_ROWS)
         return 0;
-    expired->point_ms =
-        job.archive.packs != NULL ? job.archive.times_ms[file->database] : job.archive.started_ms;
+    expired->point_ms = job.archive.times_ms[file->database];
+    if (expired->point_ms == 0)
+        expired->point_ms = job.archive.started_ms;
     expired->start_ms = shifts_ttls ? expired->point_ms : job.started_ms;
     source->has_learned = file->shard_bits != job.shard_bits[target];
     while (rc == 0 && file->kind == ARCHIVE_OBJECTS && archive_take_object(&records, &object))
