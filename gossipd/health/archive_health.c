@@ -29,8 +29,7 @@ const char *archive_health_gaps(const struct archive_list_entry *e, uint64_t wal
 {
     static const char *const states[ARCHIVE_LIST_STATES] = {
         [ARCHIVE_LIST_RUNNING] = "",
-        [ARCHIVE_LIST_PARTIAL] =
-            "; database 0 may lack the writes of nodes that the backup could not read",
+        [ARCHIVE_LIST_PARTIAL] = "; it may lack the writes of nodes that the backup could not read",
         [ARCHIVE_LIST_FAILED] = "; the backup's last attempt has failed",
         [ARCHIVE_LIST_FOREIGN] =
             "; the archive belongs to another cluster, so the backup needs a new one"};

@@ -2,6 +2,7 @@
 """Each database of an archive gets its points by itself, and the cluster knows when one gets none."""
 import json
 import os
+import re
 from pathlib import Path
 from typing import Any
 
@@ -147,6 +148,8 @@ def points_go_on_without_a_data_centre_and_get_its_writes_later() -> None:
         eventually("a point has both keys", lambda: points(archive)[-1]["keys"] == [1, 1, 0], 240)
         tool(TO, "restore", "--replace", archive, says="may lack writes that are only in data centre dc2")
         eventually("the cluster knows", lambda: monitored(near, archive)["partial"])
+        eventually("database 1 may have failed over", lambda: any(
+            re.match(r"databases? (0, )?1\b.* may lack .* dc2", gap) for gap in points(archive)[-1]["gaps"]), 240)
         sites.heal()
         moment = follower.await_point()
     tool(TO, "restore", "--replace", "--at", moment, archive)

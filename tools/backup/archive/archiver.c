@@ -282,7 +282,8 @@ static bool commit_point(struct archiver *w, uint32_t chains)
     struct slice lacks = w->last.chains[0].lacks;
 
     if (lacks.len > 0 && (had_all_writes || !w->follows))
-        job_warn(w->job, "database 0 may lack %.*s. A later point adds them once they can be read",
+        job_warn(w->job,
+                 "the recovery point may lack %.*s. A later point adds them once they can be read",
                  (int)lacks.len, (const char *)lacks.data);
     if (!w->job->quiet)
         print_point(w);

@@ -20,6 +20,14 @@ static void carry_chain(const struct point *last, struct point *p, uint32_t chai
     c->is_behind = true;
 }
 
+/* Such a data centre may have taken over any linearizable database, the scripts and the users. */
+static struct slice describe_unreachable_dcs(const struct archiver *w)
+{
+    const struct schedule_task *probe = &w->schedule.tasks[POINT_USERS];
+
+    return probe->is_proposed ? slice_str(probe->copy->lacks) : w->last.chains[POINT_USERS].lacks;
+}
+
 static bool extend_chain(struct archiver *w, struct point *p, const struct schedule_task *task)
 {
     const struct chain_copy *copy = task->copy;
@@ -46,7 +54,8 @@ static bool extend_chain(struct archiver *w, struct point *p, const struct sched
     c->files = from->count;
     c->keys = copy->keys;
     c->position = buf_slice(&copy->position);
-    c->lacks = slice_str(copy->lacks);
+    c->lacks = copy->chain == 0 && !p->db0_linearizable ? slice_str(copy->lacks)
+                                                        : describe_unreachable_dcs(w);
     if (copy->time_ms != 0) {
         c->time_ms = min_u64(copy->time_ms, p->time_ms);
         c->is_behind = task->is_late || p->time_ms - c->time_ms >

@@ -8,6 +8,7 @@
 #include "tools/backup/archive/object_changes.h"
 #include "tools/backup/archive/row_changes.h"
 #include "tools/backup/cluster/backup_users.h"
+#include "tools/backup/cluster/key_scan.h"
 #include "tools/backup/cluster/scripts.h"
 #include "tools/backup/format/timeline.h"
 
@@ -100,7 +101,8 @@ static bool copy_users(struct job *job, struct changes *changes)
     struct archive *a = &job->archive;
     struct archive_stream stream;
 
-    if (!backup_users_copy(job))
+    /* This short copy probes the data centres for all chains, so that no database waits for one. */
+    if ((job->skips_absent && !key_scan_probe_dcs(job)) || !backup_users_copy(job))
         return false;
     struct slice text = buf_slice(&a->users_text);
 

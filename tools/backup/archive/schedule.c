@@ -28,10 +28,12 @@
 #define OTHER_VIEW_US     30000000
 #define POLL_MS           200
 
-static bool outweighs_base(const struct point_chain *c)
+static bool outweighs_base(const struct point *last, uint32_t chain)
 {
+    const struct point_chain *c = &last->chains[chain];
+
     /* A new base would lack what the chain has from the absent nodes. */
-    if (c->lacks.len > 0)
+    if (chain == 0 && !last->db0_linearizable && c->lacks.len > 0)
         return false;
     return c->change_bytes > max_u64(c->base_bytes, CHANGE_BYTES_LEAST) ||
            c->change_points > max_u64(c->base_bytes / POINT_WEIGHT, CHANGE_POINTS_LEAST);
@@ -152,7 +154,7 @@ static struct chain_copy *new_copy(struct schedule *s, uint32_t chain, bool is_b
 {
     const struct point_chain *before = &s->last->chains[chain];
     struct chain_copy *c = chain_copy_new(s->job, s->storage, s->last, chain);
-    bool outweighed = is_beside || (!copies_beside(s) && outweighs_base(before));
+    bool outweighed = is_beside || (!copies_beside(s) && outweighs_base(s->last, chain));
 
     if (c == NULL)
         return NULL;
@@ -237,7 +239,7 @@ static void start_base_beside(struct schedule *s, uint64_t now_us)
 
         /* The chain is idle, so none of its copies uses or releases the other generation. */
         if (task->copy != NULL || task->has_failed || s->rebase & 1u << chain ||
-            !outweighs_base(&s->last->chains[chain]))
+            !outweighs_base(s->last, chain))
             continue;
         s->rebased = chain;
         task->other_released = false;
