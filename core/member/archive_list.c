@@ -104,7 +104,7 @@ uint64_t archive_list_database_age_ms(const struct archive_list_entry *entry, ui
 
 uint64_t archive_list_age_ms(const struct archive_list_entry *entry, uint64_t wall_ms)
 {
-    uint64_t age_ms = 0;
+    uint64_t age_ms = entry->missing_ms != 0 ? wall_ms - min_u64(wall_ms, entry->missing_ms) : 0;
 
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
         age_ms = max_u64(age_ms, archive_list_database_age_ms(entry, database, wall_ms));

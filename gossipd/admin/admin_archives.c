@@ -67,7 +67,8 @@ static bool parse_details(const struct admin_words *w, uint64_t wall_ms,
         number >= ARCHIVE_LIST_STATES)
         return false;
     e->state = (uint8_t)number;
-    e->missing_ms = e->point_ms == 0 ? wall_ms : 0;
+    /* A failure that comes with a point is one to copy the users or the scripts. */
+    e->missing_ms = e->point_ms == 0 || e->state == ARCHIVE_LIST_FAILED ? wall_ms : 0;
     for (struct slice rest = slice_str(w->at[5]); e->point_ms != 0 && rest.len > 0;) {
         if (e->databases == LIMIT_DATABASES ||
             !text_parse_u64(text_take_until(&rest, ','), &number))

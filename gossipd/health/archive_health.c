@@ -49,6 +49,9 @@ const char *archive_health_gaps(const struct archive_list_entry *e, uint64_t wal
     if (missing != 0)
         len += (size_t)snprintf(text, ARCHIVE_HEALTH_TEXT, "; it lacks %.80s",
                                 admin_group_list(missing, list));
+    else if (e->missing_ms != 0 && e->point_ms != 0)
+        len +=
+            (size_t)snprintf(text, ARCHIVE_HEALTH_TEXT, "; its users or scripts are out of date");
     if (behind != 0)
         len +=
             (size_t)snprintf(text + len, ARCHIVE_HEALTH_TEXT - len, "; it has %.80s as of %s%s ago",

@@ -121,6 +121,14 @@ def the_list_takes_a_range_of_time() -> None:
 
 
 @case
+def health_names_users_or_scripts_that_a_point_could_not_copy() -> None:
+    now = points(ARCHIVE)[-1]["time_ms"]
+    for state, is_stale in ((2, True), (0, False)):
+        call(FROM, 0, "CW.BACKUP", "REPORT", "/stale", now, 1000, state, f"{now},{now},{now}")
+        equal(b"users or scripts are out of date" in call(FROM, 0, "CW.CLUSTER", "HEALTH"), is_stale)
+
+
+@case
 def the_cluster_knows_of_a_service_that_cannot_start() -> None:
     tool(TO, "backup", "--follow", ARCHIVE, status=1, says="another cluster")
     assert b"belongs to another cluster" in call(TO, 0, "CW.CLUSTER", "HEALTH")

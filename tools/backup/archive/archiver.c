@@ -289,7 +289,9 @@ static bool commit_point(struct archiver *w, uint32_t chains)
         print_point(w);
     schedule_settle(&w->schedule, true);
     w->loaded = w->last.number % TIMELINE_GROUP != 0;
-    point_report_send(w->job, w->path, w->every_ms, &w->last);
+    point_report_send(w->job, w->path, w->every_ms, &w->last,
+                      w->schedule.tasks[POINT_SCRIPTS].has_failed ||
+                          w->schedule.tasks[POINT_USERS].has_failed);
     return true;
 }
 

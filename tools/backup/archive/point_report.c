@@ -76,7 +76,7 @@ void point_report_state(struct job *job, const char *archive, uint64_t every_ms,
     (void)pipeline_read(&job->node, &reply);
 }
 
-static void add_times(struct pipeline *node, const struct point *p)
+static void add_times(struct pipeline *node, const struct point *p, bool has_stale_catalog)
 {
     char times[LIMIT_DATABASES * sizeof ",18446744073709551615"] = "";
     size_t len = 0;
@@ -84,12 +84,14 @@ static void add_times(struct pipeline *node, const struct point *p)
     for (uint32_t database = 0; database < p->databases; database++)
         len += (size_t)snprintf(times + len, sizeof times - len, "%s%" PRIu64, len > 0 ? "," : "",
                                 p->chains[database].time_ms);
-    pipeline_number(node, p->chains[0].lacks.len > 0 ? ARCHIVE_LIST_PARTIAL : ARCHIVE_LIST_RUNNING);
+    pipeline_number(node, has_stale_catalog            ? ARCHIVE_LIST_FAILED
+                          : p->chains[0].lacks.len > 0 ? ARCHIVE_LIST_PARTIAL
+                                                       : ARCHIVE_LIST_RUNNING);
     pipeline_text(node, times);
 }
 
 void point_report_send(struct job *job, const char *archive, uint64_t every_ms,
-                       const struct point *point)
+                       const struct point *point, bool has_stale_catalog)
 {
     static bool has_warned;
     struct pipeline *p = &job->node;
@@ -98,7 +100,7 @@ void point_report_send(struct job *job, const char *archive, uint64_t every_ms,
 
     begin_report(job, archive, point->time_ms, every_ms, has_times ? 2 : 0);
     if (has_times)
-        add_times(p, point);
+        add_times(p, point, has_stale_catalog);
     int rc = pipeline_read(p, &reply);
     bool has_failed = rc != 0 || reply->type == REPLY_ERROR;
     struct slice why = rc != 0 ? slice_str(p->client.why) : reply->text;

@@ -10,7 +10,7 @@
 
 /* Call this once the point is safely stored. A failure is only a warning, because the point exists anyway. */
 void point_report_send(struct job *job, const char *archive, uint64_t every_ms,
-                       const struct point *point);
+                       const struct point *point, bool has_stale_catalog);
 
 /* Report the writer's state without a point, so that the cluster also misses a first point. It prints nothing. */
 void point_report_state(struct job *job, const char *archive, uint64_t every_ms,
