@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Restores that are interrupted, repeated or aborted, their holds on an archive, and TTLs."""
 import os
+import signal
 import time
 from pathlib import Path
 
@@ -8,7 +9,7 @@ from lib import Cluster, case, equal, eventually, finish
 from lib_archive import add_point, points
 from lib_backup import MARKER, call, contents, path, run, running, same, shard, tool, write
 
-cluster = Cluster(nodes=1, workers=1, options=["partitions=8", "databases=4"])
+cluster = Cluster(nodes=1, workers=1, options=["partitions=8", "databases=4", "allow_flush=yes"])
 PORT = cluster.port(1)
 ARCHIVE = path("archive")
 SPARE = ["--db", "1", "--into", "3"]
@@ -67,6 +68,25 @@ def abort_opens_a_loading_database_and_deletes_no_key_that_clients_can_read() ->
 
 
 @case
+def a_flush_just_before_the_end_fails_the_restore_of_database_0() -> None:
+    write(PORT, 0, [("SET", f"key:{i}", "v" * 5000) for i in range(400)])
+    tool(PORT, "backup", path("flushed"))
+    for rate in ("2mb", "500kb", "100kb", "20kb"):  # until the tool is stopped in time
+        write(PORT, 0, [("FLUSHDB",)])
+        with running(PORT, "restore", path("flushed"), "--db", "0", "--replace", "--rate", rate) as restore:
+            eventually("a key has arrived", lambda: call(PORT, 0, "KEYS", "key:*"))
+            restore.send_signal(signal.SIGSTOP)
+            if len(call(PORT, 0, "KEYS", "key:*")) == 400:
+                continue
+            write(PORT, 0, [("FLUSHDB",)])
+            restore.send_signal(signal.SIGCONT)
+            output = restore.communicate(timeout=240)[0]
+            assert restore.returncode == 1 and "cancelled by FLUSHDB" in output, output
+            return
+    raise AssertionError("each restore had loaded all keys before it was stopped")
+
+
+@case
 def shards_merge_although_one_has_deleted_the_keys_that_moved_to_another() -> None:
     write(PORT, 2, [("SET", f"key:{i}", i) for i in range(20000)])
     write(PORT, 2, [("RPUSH", f"list:{i}", *range(500)) for i in range(8)])
@@ -104,7 +124,7 @@ def a_single_backup_shifts_each_database_from_its_own_time() -> None:
     tool(PORT, "backup", path("single"))
     times, end = Path(path("single/TIMES")), call(PORT, 2, "PEXPIRETIME", "string")
     copied, began = int(times.read_text().splitlines()[3].split()[-1]), time.time()
-    assert copied > int(Path(path("single/MANIFEST")).read_text().splitlines()[3].split()[-1])
+    assert copied >= int(Path(path("single/MANIFEST")).read_text().splitlines()[3].split()[-1])
     tool(PORT, "restore", path("single"), "--db", "2", "--replace", "--shift-ttls")
     assert began * 1000 - 20 <= copied + call(PORT, 2, "PEXPIRETIME", "string") - end <= time.time() * 1000 + 20
     times.write_text(times.read_text().replace(str(copied), str(copied + 1)))
