@@ -29,7 +29,7 @@ struct chain_copy {
     char why_full[128];
     char lacks[(LIMIT_DATACENTERS + 1) * (LIMIT_NAME + 24)];
 
-    /* While it runs, other threads may use only these, and the name and the atomic fields of its pack set. */
+    /* While it runs, other threads may use only these, and the name of its pack set, and atomic fields. */
     uint32_t chain;
     enum chain_copy_state state;
     uint32_t failures;

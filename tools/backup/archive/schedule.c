@@ -257,11 +257,18 @@ uint64_t schedule_wait_us(const struct schedule *s)
     return clamp_u64(s->interval_us / 2, WAIT_LEAST_US, WAIT_MOST_US);
 }
 
-/* A chain that is known to be slow or to fail delays no point. */
+/* A chain that is known to be slow or to fail delays no point. The first point gives an unavailable database only the usual time. */
+static bool delays_point(const struct schedule *s, const struct schedule_task *task)
+{
+    return !task->is_late && !task->has_failed &&
+           (task->copy->job.failing_since_us == 0 ||
+            clock_mono_us() < task->began_us + schedule_wait_us(s));
+}
+
 static bool awaits_copy(const struct schedule *s)
 {
     for (const struct schedule_task *task = s->tasks; task < s->tasks + POINT_CHAINS; task++)
-        if (task->is_running && (!copies_beside(s) || (!task->is_late && !task->has_failed)))
+        if (task->is_running && (!copies_beside(s) || delays_point(s, task)))
             return true;
     return false;
 }

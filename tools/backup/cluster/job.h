@@ -50,7 +50,7 @@ struct job {
     const volatile sig_atomic_t
         *interrupted; /* ends a copy of rows without a message; may be NULL */
     uint64_t retry_for_us;
-    uint32_t timeout_ms; /* for a reply on a new connection; 0: the default */
+    uint32_t timeout_ms;         /* for a reply on a new connection; 0: the default */
     uint64_t store_retry_for_us; /* 0 without --retry-for */
     bool quiet, verify, allow_partial, replace;
     uint32_t only; /* a bit for each database of --db; 0: all */
@@ -89,8 +89,8 @@ struct job {
     int (*inspect)(const struct archive_file *file, struct slice records);
     uint64_t expired_keys;
 
-    uint64_t failing_since_us; /* 0: the last step has succeeded */
-    char error[512];           /* the last error reply */
+    _Atomic uint64_t failing_since_us; /* 0: the last step has succeeded */
+    char error[512];                   /* the last error reply */
 };
 
 #define JOB_INIT(subcommand)                                                                       \
