@@ -40,8 +40,9 @@
 /* A cut fails if the changed rows exceed this. */
 #define CUT_BYTES ((size_t)32 << 20)
 
-/* A backup ends if it requests no page for so long. */
-#define IDLE_MS 120000
+/* A backup ends if it requests no page for so long. The tool may wait 15 minutes for its store. */
+#define IDLE_MS       1200000
+#define ENDED_IDLE_MS 120000
 
 /* A backup keeps the replies of at most so many pages. Beyond these bytes it keeps only the newest. */
 #define KEPT_PAGES 32u
@@ -162,7 +163,8 @@ void group_backup_turn(struct group_replica *r)
     struct group_backup **slots = r->lead->backups;
 
     for (struct group_backup **slot = slots; slot < slots + GROUP_BACKUPS; slot++)
-        if (*slot != NULL && r->set->now_ms > (*slot)->used_ms + IDLE_MS)
+        if (*slot != NULL &&
+            r->set->now_ms > (*slot)->used_ms + ((*slot)->ended ? ENDED_IDLE_MS : IDLE_MS))
             end_backup(r->lead, slot);
 }
 
