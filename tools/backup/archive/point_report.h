@@ -8,7 +8,8 @@
 
 /* Both use job->node, on which no reply may be pending. `archive` is as on the command line, and `every_ms` may be 0. */
 
-/* Call this once the point is safely stored. A failure is only a warning, because the point exists anyway. */
+/* Call this once the point is safely stored. A failure is only a warning, because the point exists anyway.
+ * `has_stale_catalog`: the last copy of the users or of the scripts has failed. */
 void point_report_send(struct job *job, const char *archive, uint64_t every_ms,
                        const struct point *point, bool has_stale_catalog);
 
