@@ -19,6 +19,7 @@
 #define WAIT_LEAST_US     1000000
 #define WAIT_MOST_US      30000000
 #define FIRST_WAIT_US     50000000 /* so that the first point of most archives has every database */
+#define SILENT_WAITS      3        /* of the first point, for a database that does not answer */
 #define ABSENT_US         1000000  /* database 0 waits so long for a member */
 #define RETRY_LEAST_US    250000
 #define RETRY_MOST_US     60000000
@@ -257,12 +258,12 @@ uint64_t schedule_wait_us(const struct schedule *s)
     return clamp_u64(s->interval_us / 2, WAIT_LEAST_US, WAIT_MOST_US);
 }
 
-/* A chain that is known to be slow or to fail delays no point. The first point gives an unavailable database only the usual time. */
+/* A chain that is known to be slow or to fail delays no point. */
 static bool delays_point(const struct schedule *s, const struct schedule_task *task)
 {
     return !task->is_late && !task->has_failed &&
-           (task->copy->job.failing_since_us == 0 ||
-            clock_mono_us() < task->began_us + schedule_wait_us(s));
+           ((task->copy->job.has_advanced && task->copy->job.failing_since_us == 0) ||
+            clock_mono_us() < task->began_us + SILENT_WAITS * schedule_wait_us(s));
 }
 
 static bool awaits_copy(const struct schedule *s)

@@ -343,6 +343,7 @@ void job_throttle(struct job *job, uint64_t bytes)
 {
     static _Atomic uint32_t waiting;
 
+    job->has_advanced = true;
     throttle_charge(&job->throttle, bytes * ++waiting);
     waiting--;
 }

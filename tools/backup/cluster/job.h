@@ -89,6 +89,7 @@ struct job {
     int (*inspect)(const struct archive_file *file, struct slice records);
     uint64_t expired_keys;
 
+    _Atomic bool has_advanced;         /* a step has moved data */
     _Atomic uint64_t failing_since_us; /* 0: the last step has succeeded */
     char error[512];                   /* the last error reply */
 };
