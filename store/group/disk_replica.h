@@ -30,6 +30,7 @@ enum { DISK_PIECE_HEAD = 18 }; /* see disk_snapshot.c */
 struct disk_checkpoint {
     size_t len; /* 0: none */
     uint8_t bytes[RAFT_CHECKPOINT_BYTES];
+    uint64_t commits; /* of the rows' file, once the piece is flushed */
 };
 
 /* A mark of Raft, and the position of the log that it stands for. */

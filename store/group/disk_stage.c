@@ -1,10 +1,10 @@
 /* Receives snapshots. The pieces go through the tables of new rows, which a state record then names. Runs in the event
  * loop; background jobs write and verify the rows.
  *
- *   staged   checksum(8) version(8) rows(8), then Raft's checkpoint of the last piece that is in those rows' file
+ *   staged   checksum(8) version(8) rows(8), then Raft's checkpoint of the last piece that is in those rows' file, then commits(8)
  *
  * That file is replaced after each flush of a resumable snapshot. Any earlier version of it is valid too, because the rows'
- * own file has their complete index. */
+ * own file has their complete index. If that file has fewer commits, the disk has lost rows before the checkpoint. */
 #include "store/group/disk_replica.h"
 
 #include "base/check.h"
@@ -19,6 +19,7 @@
 
 enum {
     FILE_HEAD = 24,
+    FILE_TAIL = 8,
     WAITING_PIECES = 4,        /* so many wait for the next flush before the sender is held back */
     IN_FLIGHT_BYTES = 4 << 20, /* beyond the memory budget, for pieces that were sent by then */
     VERIFY_STEPS = 32,         /* of a scan in one job; the verification must outrun the flushes */
@@ -78,12 +79,14 @@ static void run_save(struct disk_job *job)
 {
     const struct disk_replica *r = DISK_OWNER(job, struct disk_replica, stage_jobs.save);
     const struct disk_checkpoint *c = &r->stage_jobs.checkpoint;
-    uint8_t bytes[FILE_HEAD + RAFT_CHECKPOINT_BYTES];
+    uint8_t bytes[FILE_HEAD + RAFT_CHECKPOINT_BYTES + FILE_TAIL];
+    size_t len = FILE_HEAD + c->len + FILE_TAIL;
 
     memcpy(store_le64(store_le64(bytes + 8, DISK_VERSION), r->stage_jobs.rows_id), c->bytes,
            c->len);
-    store_le64(bytes, hash64(bytes + 8, FILE_HEAD - 8 + c->len));
-    (void)file_replace(r->dir, file_name, slice_of(bytes, FILE_HEAD + c->len));
+    store_le64(bytes + len - FILE_TAIL, c->commits);
+    store_le64(bytes, hash64(bytes + 8, len - 8));
+    (void)file_replace(r->dir, file_name, slice_of(bytes, len));
 }
 
 static void end_save(struct disk_job *job)
@@ -97,6 +100,7 @@ static void advance_checkpoint(struct disk_replica *r)
 
     if (!stage->rows->flushing && stage->frozen.len > 0) {
         stage->flushed = stage->frozen;
+        stage->flushed.commits = stage->rows->commits;
         stage->frozen.len = 0;
     }
     if (stage->flushed.len == 0 || r->stage_jobs.save.busy)
@@ -338,7 +342,7 @@ bool disk_stage_make_room(void *context, uint64_t snapshot_bytes)
     return true;
 }
 
-static int open_rows(struct disk_replica *r, uint64_t id, struct slice checkpoint)
+static int open_rows(struct disk_replica *r, uint64_t id, uint64_t commits, struct slice checkpoint)
 {
     struct raft_checkpoint c;
 
@@ -350,6 +354,8 @@ static int open_rows(struct disk_replica *r, uint64_t id, struct slice checkpoin
     /* Such rows were installed, and have been replaced since. */
     if (err == 0 && rows->flushed.applied.point.index != 0)
         err = -ERR_NOTFOUND;
+    if (err == 0 && rows->commits < commits)
+        err = -ERR_CORRUPT;
     if (err != 0) {
         disk_rows_free(rows);
         return err;
@@ -363,7 +369,7 @@ static int open_rows(struct disk_replica *r, uint64_t id, struct slice checkpoin
 
 int disk_stage_open(struct disk_replica *r, bool suspect)
 {
-    uint8_t bytes[FILE_HEAD + RAFT_CHECKPOINT_BYTES];
+    uint8_t bytes[FILE_HEAD + RAFT_CHECKPOINT_BYTES + FILE_TAIL];
     char path[FILE_PATH];
     size_t len = 0;
 
@@ -373,7 +379,9 @@ int disk_stage_open(struct disk_replica *r, bool suspect)
 
     if (err == -ERR_NOTFOUND)
         return 0;
-    if (err != 0 || len <= FILE_HEAD || load_le64(bytes) != hash64(bytes + 8, len - 8))
+    if (err == -ERR_NOMEM || err == -ERR_NOFILES)
+        return err;
+    if (err != 0 || len <= FILE_HEAD + FILE_TAIL || load_le64(bytes) != hash64(bytes + 8, len - 8))
         err = -ERR_CORRUPT;
     else if (load_le64(bytes + 8) != DISK_VERSION)
         err = -ERR_VERSION;
@@ -381,9 +389,10 @@ int disk_stage_open(struct disk_replica *r, bool suspect)
         err = -ERR_NOTFOUND;
     else
         err = suspect ? -ERR_CORRUPT
-                      : open_rows(r, load_le64(bytes + 16),
-                                  slice_of(bytes + FILE_HEAD, len - FILE_HEAD));
-    if (err == 0 || err == -ERR_VERSION)
+                      : open_rows(r, load_le64(bytes + 16), load_le64(bytes + len - FILE_TAIL),
+                                  slice_of(bytes + FILE_HEAD, len - FILE_HEAD - FILE_TAIL));
+    /* A full disk is the one shortage that discarding the rows relieves. */
+    if (err == 0 || err == -ERR_VERSION || err == -ERR_NOMEM || err == -ERR_NOFILES)
         return err;
     if (err != -ERR_NOTFOUND)
         log_discarded(r, err);

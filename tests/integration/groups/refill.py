@@ -91,6 +91,14 @@ def read_at_receiver(numbers: range) -> bool:
     return counter(cluster, receiver, "group_follower_reads") >= before + len(numbers)
 
 
+def stops_halfway() -> bool:
+    begin_refill()
+    advance_to(0.1)
+    read_at_receiver(range(0, COUNT, 20))
+    cluster.run("kill", receiver)
+    return 0 < saved_bytes() < DATA / 2
+
+
 healthy_leader(cluster)
 leader = settled_leader(cluster)
 receiver = others(leader)[0]
@@ -121,13 +129,6 @@ def a_refill_goes_on_after_a_kill_of_its_receiver_a_handover_and_a_kill_of_its_l
 
 @case
 def a_partial_copy_serves_no_read_and_is_discarded_if_it_is_damaged() -> None:
-    def stops_halfway() -> bool:
-        begin_refill()
-        advance_to(0.1)
-        read_at_receiver(range(0, COUNT, 20))
-        cluster.run("kill", receiver)
-        return 0 < saved_bytes() < DATA / 2
-
     eventually("the receiver is killed during its refill", stops_halfway)
     for path in folder.glob("rows-*/data.mdb"):
         path.write_bytes(path.read_bytes().replace(MARK, MARK.upper()))
@@ -136,6 +137,23 @@ def a_partial_copy_serves_no_read_and_is_discarded_if_it_is_damaged() -> None:
     assert "the snapshot starts over" in cluster.log(receiver)
     eventually("the receiver serves every row", lambda: read_at_receiver(range(COUNT)))
     equal(counter(cluster, receiver, "group_damaged"), 0)
+
+
+@case
+def a_partial_copy_is_discarded_if_the_disk_has_lost_its_last_commits() -> None:
+    def older_files() -> dict[Path, bytes]:
+        eventually("the receiver is killed during its refill", stops_halfway)
+        files, saved = {path: path.read_bytes() for path in folder.glob("rows-*/data.mdb")}, saved_bytes()
+        cluster.run("start", receiver)
+        advance_to(saved / DATA + 0.2)
+        cluster.run("kill", receiver)
+        return files if saved < saved_bytes() < 0.8 * DATA and all(path.exists() for path in files) else {}
+
+    for path, content in eventually("it is killed again in the same refill", older_files).items():
+        path.write_bytes(content)
+    cluster.run("start", receiver)
+    end_refill()
+    eventually("the receiver serves every row", lambda: read_at_receiver(range(COUNT)))
 
 
 finish()
