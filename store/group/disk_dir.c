@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "base/rand.h"
 #include "base/varint.h"
 #include "core/linearizable/group/group_name.h"
@@ -24,7 +25,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-enum { CONTROL_BYTES = 72, CONTROL_READS = 3, FILL_STEP = 128 << 10 };
+enum { CONTROL_BYTES = 72, CONTROL_READS = 3, FILL_STEP = 128 << 10, LOG_COPY_BYTES = 256 << 20 };
 
 static const uint8_t control_magic[8] = {'C', 'W', 'G', 'R', 'O', 'U', 'P', '\n'};
 
@@ -308,23 +309,45 @@ static bool copy_file(const char *from_dir, const char *to_dir, const char *name
     return !full;
 }
 
-void disk_dir_copy_log(const char *data_dir, struct group_id group)
+static bool segment_starts_before(const char *path, uint64_t index)
+{
+    uint8_t record[DISK_STATE_MAX];
+    struct disk_state state;
+
+    return disk_dir_read_first_record(path, record) &&
+           disk_record_decode_state(record, &state, &(struct disk_place){0}) == 0 &&
+           state.last_index < index;
+}
+
+static bool copy_newest_segments(const char *dir, const char *to, uint64_t first_needed)
+{
+    uint64_t limit = min_u64(LOG_COPY_BYTES, file_disk_space(dir).free_bytes / 4), bytes = 0;
+    struct dirent **names;
+    int count = scandir(dir, &names, is_segment, alphasort);
+    bool room = true, needed = true;
+    char path[FILE_PATH];
+
+    if (count < 0)
+        return false;
+    for (int i = count - 1; i >= 0; free(names[i--])) {
+        file_path(path, "%s/%s", dir, names[i]->d_name);
+        bytes += file_size(path);
+        if (room && (needed || bytes <= limit))
+            room = copy_file(dir, to, names[i]->d_name);
+        needed = needed && !segment_starts_before(path, first_needed);
+    }
+    free((void *)names);
+    return room;
+}
+
+void disk_dir_copy_log(const char *data_dir, struct group_id group, uint64_t first_needed)
 {
     char dir[FILE_PATH], to[FILE_PATH];
-    bool room = true;
 
     disk_dir_path(dir, data_dir, group);
     if (disk_dir_quarantine_path(to, data_dir, group, "log") != 0 || file_make_dir(to) != 0)
         return;
-    DIR *d = opendir(dir);
-
-    if (d == NULL)
-        return;
-    for (const struct dirent *e; room && (e = readdir(d)) != NULL;)
-        if (is_segment(e) || strcmp(e->d_name, "control") == 0)
-            room = copy_file(dir, to, e->d_name);
-    closedir(d);
-    if (room)
+    if (copy_file(dir, to, "control") && copy_newest_segments(dir, to, first_needed))
         log_notice("%s: a copy of the damaged log is in %s; " DISK_SALVAGE_ADVICE,
                    group_name(group).text, to, data_dir);
     else

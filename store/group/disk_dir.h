@@ -95,8 +95,9 @@ int disk_dir_set_aside(const char *data_dir, struct group_id group, const char *
 int disk_dir_displace(const char *data_dir, struct group_id group,
                       const struct disk_control *control);
 
-/* Copy the segments and the control file to DATA_DIR/quarantine/ if there is room. */
-void disk_dir_copy_log(const char *data_dir, struct group_id group);
+/* Copy the control file and the newest segments to DATA_DIR/quarantine/ if there is room. The copy has all entries from
+ * `first_needed` on, and a bounded amount of earlier ones. */
+void disk_dir_copy_log(const char *data_dir, struct group_id group, uint64_t first_needed);
 
 /* Delete the directories of all rows but these two. An ID may be 0. */
 void disk_dir_remove_other_rows(const char *dir, uint64_t id, uint64_t staged_id);

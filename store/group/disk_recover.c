@@ -285,13 +285,21 @@ static void choose_voter(struct disk_replica *r, struct findings *f)
     }
 }
 
+/* Damaged rows are replaced by a snapshot, but a sole member has only its log. */
+static uint64_t first_entry_to_salvage(const struct disk_replica *r)
+{
+    if (!r->damaged)
+        return r->rows->applied.point.index;
+    return r->log.state.base.config.count > 1 ? UINT64_MAX : 0;
+}
+
 /* Store the state. Its salt also cuts off whatever a torn write has left behind it. The evidence for a
  * new voter id goes only after that id is on disk. */
 static int store_state(struct disk_replica *r, struct findings *f)
 {
     ASSERT(r->lock_fd >= 0 && r->log.sync.fd >= 0);
     if (f->log_damaged)
-        disk_dir_copy_log(r->store->data_dir, r->group);
+        disk_dir_copy_log(r->store->data_dir, r->group, first_entry_to_salvage(r));
     choose_voter(r, f);
     disk_log_save(&r->log, &f->state);
     int err = disk_log_sync_now(&r->log);
