@@ -112,7 +112,8 @@ static void next_partition(struct antientropyd *a)
     a->verify_partition = 0;
     counter_add(a->counters, CTR_verify_passes, 1);
     if (!a->verified_once)
-        log_info("verified every record: %" PRIu64 " records, %" PRIu64 " damaged",
+        log_info("the scrub has verified every record; since this process started: %" PRIu64
+                 " records, %" PRIu64 " damaged",
                  counter_get(a->counters, CTR_verify_rows),
                  counter_get(a->counters, CTR_verify_damaged));
     a->verified_once = true;
