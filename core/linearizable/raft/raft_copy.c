@@ -5,14 +5,15 @@
  *
  * Each byte that the leader logs adds to the member's debt, and each byte that reaches the member pays for a share of a byte.
  * While a debt exceeds the allowance, the writers slow down to a floor. The floor is a part of their own unthrottled rate, so no
- * member can stop them. */
+ * member can stop them. If the debt lasts, the floor drops as far as the copy needs in order to end. */
 #include "core/linearizable/raft/raft_impl.h"
 
-#define INTERVAL_MS  500  /* over which rates are measured */
-#define STALLED_MS   2000 /* a member without progress for so long throttles nobody */
-#define SLOW_MS      5000 /* it is reported after hanging or crawling for so long */
-#define PAUSE_MAX_MS 250  /* after one entry, however large */
-#define BURST_MS     100  /* writers may make up for so much unused time */
+#define INTERVAL_MS  500   /* over which rates are measured */
+#define STALLED_MS   2000  /* a member without progress for so long throttles nobody */
+#define SLOW_MS      5000  /* it is reported after hanging or crawling for so long */
+#define LASTING_MS   10000 /* a debt that stays high for so long lowers the floor */
+#define PAUSE_MAX_MS 250   /* after one entry, however large */
+#define BURST_MS     100   /* writers may make up for so much unused time */
 
 #define ALLOWED_WINDOWS 16 /* of debt, so that short bursts are not throttled */
 #define SHARE_MAX       75 /* per cent */
@@ -26,15 +27,18 @@ static uint64_t allowance(const struct raft *r)
 }
 
 /* The log that is written during the rest of a snapshot must fit on the disk. */
-static uint64_t share_percent(const struct raft *r, const struct raft_copy *c)
+static uint64_t fitting_percent(const struct raft *r, const struct raft_copy *c)
 {
     const struct raft_throttle *t = &r->leader.throttle;
 
     if (c->phase != RAFT_COPY_ROWS || c->bytes >= t->snapshot_bytes)
         return SHARE_MAX;
-    uint64_t fitting = t->log_room_bytes / ((t->snapshot_bytes - c->bytes) / 100 + 1);
+    return t->log_room_bytes / ((t->snapshot_bytes - c->bytes) / 100 + 1);
+}
 
-    return min_u64(max_u64(fitting, SHARE_MIN), SHARE_MAX);
+static uint64_t share_percent(const struct raft *r, const struct raft_copy *c)
+{
+    return clamp_u64(fitting_percent(r, c), SHARE_MIN, SHARE_MAX);
 }
 
 static uint64_t floor_rate(const struct raft *r, const struct raft_copy *c)
@@ -42,9 +46,33 @@ static uint64_t floor_rate(const struct raft *r, const struct raft_copy *c)
     return r->leader.throttle.demand * share_percent(r, c) / 100 * FLOOR_PERCENT / 100 + 1;
 }
 
+static bool has_lasting_debt(const struct raft *r, const struct raft_copy *c)
+{
+    return c->debt > allowance(r) / 2 && r->now_ms >= c->low_debt_ms + LASTING_MS;
+}
+
+/* A thin link to a standby, or a follower's slow disk, must not limit the group for good. */
+static bool may_fall_behind(const struct raft *r, const struct raft_peer *p)
+{
+    return raft_change_is_non_voting(r, p) || (p->copy.bytes == 0 && !p->member.learner);
+}
+
+/* A snapshot ends at any speed while the log fits on the disk. The entries after it must arrive faster than new ones. */
+static uint64_t throttled_rate(const struct raft *r, const struct raft_peer *p)
+{
+    const struct raft_copy *c = &p->copy;
+
+    if (!has_lasting_debt(r, c) || may_fall_behind(r, p))
+        return floor_rate(r, c);
+    uint64_t percent = min_u64(fitting_percent(r, c), UINT64_C(100) * HOPELESS_FACTOR);
+    uint64_t least = r->leader.throttle.demand / HOPELESS_FACTOR + 1;
+
+    return min_u64(floor_rate(r, c), max_u64(c->rate * percent / 100, least));
+}
+
 static bool is_outrun(const struct raft *r, const struct raft_copy *c)
 {
-    return c->debt > allowance(r) && c->rate < floor_rate(r, c);
+    return (c->debt > allowance(r) || has_lasting_debt(r, c)) && c->rate < floor_rate(r, c);
 }
 
 static bool throttles(const struct raft *r, const struct raft_peer *p)
@@ -54,8 +82,7 @@ static bool throttles(const struct raft *r, const struct raft_peer *p)
     if (c->debt <= allowance(r) || !r->snapshots_resume || p->down ||
         r->now_ms >= c->advanced_ms + STALLED_MS)
         return false;
-    /* A thin link to a standby, or a follower's slow disk, must not limit the group for good. */
-    if (raft_change_is_non_voting(r, p) || (c->bytes == 0 && !p->member.learner))
+    if (may_fall_behind(r, p))
         return !is_outrun(r, c);
     return c->rate >= r->leader.throttle.demand / HOPELESS_FACTOR;
 }
@@ -68,7 +95,7 @@ static uint64_t allowed_rate(const struct raft *r)
 
     for (const struct raft_peer *p = l->peers; p < l->peers + l->peer_count; p++)
         if (throttles(r, p))
-            rate = min_u64(rate, floor_rate(r, &p->copy));
+            rate = min_u64(rate, throttled_rate(r, p));
     return rate;
 }
 
@@ -107,6 +134,9 @@ void raft_copy_count_received(const struct raft *r, struct raft_peer *p, uint64_
     ASSERT(c->phase != RAFT_COPY_NONE);
     c->debt -= min_u64(c->debt, bytes * share_percent(r, c) / 100);
     c->received += bytes;
+    c->all_received += bytes;
+    if (r->now_ms >= c->advanced_ms + SLOW_MS)
+        c->advancing_since_ms = r->now_ms;
     c->advanced_ms = r->now_ms;
 }
 
@@ -142,6 +172,8 @@ void raft_copy_measure_rates(struct raft *r)
 
         c->rate = (c->rate + c->received * 1000 / elapsed_ms) / 2;
         c->received = 0;
+        if (c->debt <= allowance(r) / 2)
+            c->low_debt_ms = r->now_ms;
         if (!is_outrun(r, c))
             c->kept_pace_ms = r->now_ms;
     }
@@ -167,12 +199,21 @@ void raft_copy_update_phase(const struct raft *r, struct raft_peer *p)
     enum raft_copy_phase phase = next_phase(r, p);
 
     ASSERT(c->phase != RAFT_COPY_NONE || c->debt == 0);
+    if (p->down)
+        c->advancing_since_ms = r->now_ms;
     if (phase == c->phase)
         return;
     if (phase == RAFT_COPY_NONE)
         *c = (struct raft_copy){0};
     c->phase = phase;
-    c->advanced_ms = c->kept_pace_ms = r->now_ms;
+    c->advanced_ms = c->kept_pace_ms = c->low_debt_ms = c->advancing_since_ms = r->now_ms;
+}
+
+/* Neither a short lag nor a member that takes nothing counts. */
+static bool is_in_long_catch_up(const struct raft *r, const struct raft_copy *c)
+{
+    return c->advanced_ms >= c->advancing_since_ms + SLOW_MS &&
+           r->now_ms < c->advanced_ms + SLOW_MS;
 }
 
 bool raft_copy_status(const struct raft *r, const struct node_id *node,
@@ -185,13 +226,14 @@ bool raft_copy_status(const struct raft *r, const struct node_id *node,
         return false;
     const struct raft_copy *c = &r->leader.peers[at].copy;
     bool replaying = c->phase == RAFT_COPY_LOG;
+    uint64_t done = replaying && c->bytes == 0 ? c->all_received : c->bytes;
 
     *out = (struct raft_copy_status){
-        .done_bytes = c->bytes,
-        .total_bytes = max_u64(c->bytes, replaying ? 0 : r->leader.throttle.snapshot_bytes),
+        .done_bytes = done,
+        .total_bytes = max_u64(done, replaying ? 0 : r->leader.throttle.snapshot_bytes),
         .rate = c->rate,
         .restarts = c->restarts,
         .replaying = replaying,
         .slow = r->now_ms >= min_u64(c->advanced_ms, c->kept_pace_ms) + SLOW_MS};
-    return c->phase == RAFT_COPY_ROWS || c->bytes > 0;
+    return c->phase == RAFT_COPY_ROWS || c->bytes > 0 || is_in_long_catch_up(r, c);
 }

@@ -61,6 +61,9 @@ struct raft_copy {
     uint64_t debt;
     uint64_t rate, received; /* the latter since the rate was measured */
     uint64_t advanced_ms, kept_pace_ms;
+    uint64_t low_debt_ms;        /* when the debt was last within half of the allowance */
+    uint64_t advancing_since_ms; /* without a long pause */
+    uint64_t all_received;       /* bytes of snapshots and entries */
 };
 
 struct raft_throttle {

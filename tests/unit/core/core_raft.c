@@ -458,6 +458,56 @@ static void a_crawling_receiver_leaves_the_writers_a_third_and_a_hung_one_all(vo
     assert_true(is_slow(C));
 }
 
+static void a_lasting_debt_slows_the_writers_below_the_pace_of_the_receiver(void **state)
+{
+    (void)state;
+    begin_endless_snapshot();
+    write_for(12, 300);
+    /* 4,800 bytes arrive in a second, and pay for 11 entries. */
+    for (int second = 0; second < 30; second++) {
+        assert_in_range(write_for(1, 300), 9, 13);
+        assert_true(is_slow(C));
+    }
+    C->cut_off = true;
+    assert_in_range(write_for(3, 300), 99, 100);
+}
+
+static void a_slow_snapshot_lowers_the_floor_only_if_the_log_would_not_fit(void **state)
+{
+    (void)state;
+    begin_endless_snapshot();
+    write_for(1, 300);
+    raft_copy_set_sizes(A->raft, 1 << 30, UINT64_MAX);
+    assert_in_range(write_for(20, 300), 30, 36);
+    raft_copy_set_sizes(A->raft, 1 << 30, 1 << 29);
+    assert_in_range(write_for(3, 300), 6, 8);
+    raft_copy_set_sizes(A->raft, 1 << 30, 0);
+    assert_in_range(write_for(3, 300), 3, 5);
+}
+
+static void only_a_long_catch_up_from_the_log_is_reported(void **state)
+{
+    struct raft_copy_status status;
+
+    (void)state;
+    C->cut_off = true;
+    raft_link_down(A->raft, &C->id);
+    write_for(2, 300);
+    assert_false(raft_copy_status(A->raft, &C->id, &status));
+    C->cut_off = false;
+    for (int step = 1; step <= 60; step++) {
+        kit.now_ms += 100;
+        C->disk_stalled = step % 5 != 0;
+        raft_link_up(A->raft, &B->id);
+        raft_link_up(A->raft, &C->id);
+        kit_exchange(3);
+        assert_true(step >= 50 || !raft_copy_status(A->raft, &C->id, &status));
+    }
+    assert_false(is_slow(C));
+    kit_exchange(300);
+    assert_false(raft_copy_status(A->raft, &C->id, &status));
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, kit_start, kit_stop)
 
 int main(void)
@@ -470,6 +520,9 @@ int main(void)
         TEST(a_follower_gets_a_snapshot_although_the_base_moves_during_each_probe),
         TEST(writers_slow_down_to_the_pace_of_a_snapshot),
         TEST(a_crawling_receiver_leaves_the_writers_a_third_and_a_hung_one_all),
+        TEST(a_lasting_debt_slows_the_writers_below_the_pace_of_the_receiver),
+        TEST(a_slow_snapshot_lowers_the_floor_only_if_the_log_would_not_fit),
+        TEST(only_a_long_catch_up_from_the_log_is_reported),
         TEST(a_step_back_in_time_begins_a_new_message),
         TEST(reads_of_one_iteration_share_a_round),
         TEST(two_followers_commit_without_the_disk_of_the_leader),
