@@ -6,7 +6,7 @@ from lib import BUILD, PATIENCE_S, Cluster, case, equal, eventually, finish
 from lib_backup import call
 from lib_catalog import OPTIONS, Script, await_workers, check, replies
 
-cluster = Cluster(nodes=2, workers=2, datacenters=2, delay="40ms", options=OPTIONS)
+cluster = Cluster(nodes=2, workers=2, datacenters=2, delay="40ms", options=[*OPTIONS, "repair_interval=2s"])
 HOME, REMOTE = cluster.port(1), cluster.port(2)
 old = Script()
 

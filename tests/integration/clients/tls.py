@@ -37,11 +37,14 @@ def path(name):
 for suffix in (".crt", ".key"):
     shutil.copy(path("node" + suffix), path("used" + suffix))
 
-cluster = Cluster(nodes=2, workers=2, options=[
+OPTIONS = [
     "n=2", "r=2", "w=1", "tls=yes", "tls_cluster=yes", f"tls_cert={path('used.crt')}",
     f"tls_key={path('used.key')}", f"tls_ca={path('ca.crt')}", "secret=between-nodes",
     "handshake_timeout=3s", "repair_interval=1s", "flush_age=300ms", "probe_interval=100ms",
-    "suspicion_timeout=500ms", "partitions=16"])
+    "suspicion_timeout=500ms", "partitions=16"]
+cluster = Cluster(nodes=2, workers=2, options=OPTIONS)
+# It needs no channel binding, so only its certificate decides whether a peer is let in.
+unbound = Cluster(nodes=2, workers=1, options=[*OPTIONS, "protocol_max=2"])
 PORT = cluster.port(1)
 PEER_PORT = PORT + 10001
 
@@ -340,7 +343,7 @@ def sighup_takes_new_certificates_and_keeps_the_old_ones_if_they_are_bad():
 
 @case
 def a_node_is_let_in_only_with_a_certificate_of_the_right_authority():
-    for port in (PEER_PORT, PORT + 10000, PORT + 9999):  # worker, gossipd, antientropyd
+    for port in (unbound.port(1) + offset for offset in (10001, 10000, 9999)):  # worker, gossipd, antientropyd
         with secure(port, context(certificate="node")) as s:
             equal(s.version(), "TLSv1.3")
             s.settimeout(0.2)
@@ -575,9 +578,6 @@ def a_wiped_node_is_filled_again_through_tls():
 
 @case
 def both_nodes_log_a_wrong_secret_with_the_address():
-    with open(os.path.join(cluster.dir, "cluster.json")) as f:
-        options = json.load(f)["options"]
-    unbound = Cluster(nodes=2, workers=1, options=[*options, "protocol_max=2"])
     for nodes in (cluster, unbound):  # with and without channel binding
         nodes.run("stop", 2)
         with open(os.path.join(nodes.dir, "cluster.json")) as f:
