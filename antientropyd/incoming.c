@@ -49,6 +49,7 @@ void incoming_note_end(const struct session *s, bool agreed)
 void incoming_publish(struct antientropyd *a)
 {
     uint64_t done = 0, left = 0, interruptions = 0, pending = 0, sized = 0, sized_pending = 0;
+    uint64_t sized_bytes = 0, unsized_done = 0;
 
     for (uint32_t p = 0; p < a->vnodes.partitions; p++) {
         const struct incoming *in = &a->vnodes.info[p].incoming;
@@ -56,16 +57,20 @@ void incoming_publish(struct antientropyd *a)
         done += in->done_bytes;
         interruptions += in->interruptions;
         sized += in->has_size;
+        sized_bytes += in->has_size ? in->done_bytes + in->left_bytes : 0;
         if (!is_receiving(a, p))
             continue;
         pending++;
         sized_pending += in->has_size;
+        unsized_done += in->has_size ? 0 : in->done_bytes;
         left += in->left_bytes;
     }
     /* This process learns the state of a replica only in its first session. */
     pending = max_u64(pending, antientropyd_sum_workers(a, CTR_store_not_whole));
-    if (sized > 0)
-        left += (pending - sized_pending) * ((done + left) / sized);
+    /* A session that the source has opened tells no size. Such a partition counts as an average one. */
+    uint64_t unsized_bytes = sized > 0 ? (pending - sized_pending) * (sized_bytes / sized) : 0;
+
+    left += unsized_bytes - min_u64(unsized_bytes, unsized_done);
     for (uint32_t p = 0; pending == 0 && p < a->vnodes.partitions; p++)
         a->vnodes.info[p].incoming = (struct incoming){0};
     counter_set(a->counters, CTR_repair_copy_done_bytes, pending > 0 ? done : 0);
