@@ -27,10 +27,24 @@ void raft_set_degraded(struct raft *r, enum degraded_cause cause)
     r->degraded = cause == DEGRADED_NO ? 0 : cause == DEGRADED_LINK ? RAFT_BAD_LINK : RAFT_DEGRADED;
 }
 
+/* The last entries must commit first, which can need a slow voter. Only a leader that has to leave waits for that. */
+static uint64_t attempt_duration_ms(const struct raft *r, const struct raft_peer *successor)
+{
+    const struct raft_leader *l = &r->leader;
+    uint64_t duration_ms = raft_timing_catch_up_ms(r, successor);
+
+    if (raft_change_wanted(r, &r->options.node))
+        return duration_ms;
+    for (const struct raft_peer *p = l->peers; p < l->peers + l->peer_count; p++)
+        if (!p->member.learner && (p->condition & RAFT_SLOW))
+            duration_ms = max_u64(duration_ms, raft_timing_catch_up_ms(r, p));
+    return duration_ms;
+}
+
 static void begin(struct raft *r, const struct raft_peer *p)
 {
     struct raft_leader *l = &r->leader;
-    uint64_t attempt_ms = raft_timing_catch_up_ms(r, p);
+    uint64_t attempt_ms = attempt_duration_ms(r, p);
     uint64_t election_ms = r->options.election_ms;
 
     ASSERT(r->role == RAFT_LEADER && l->successor == 0);
