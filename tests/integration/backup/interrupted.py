@@ -20,7 +20,7 @@ KEYS = [f"key:{i}" for i in range(1000)]
 
 
 class Firewall:
-    """Forwards to the source. It resets a connection after so many bytes of replies, and at the first reply to a CUT."""
+    """A proxy to the source. It resets connections after so many bytes of replies, and at the first reply to a CUT."""
 
     def __init__(self, reset_after: float, bytes_per_second: float = 1e10) -> None:
         self.listener = socket.create_server(("127.0.0.1", 0))
