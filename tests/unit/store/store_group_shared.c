@@ -98,6 +98,9 @@ static void write_together(size_t replicas, int rounds)
 /* Afterwards each replica's last two entries are synced only in the shared log. */
 static void share(void)
 {
+    /* A cleanup may take the new file for an unused one. The store would then try again only after shared_idle_ms. */
+    while (rigs->store->shared.cleanup_wanted || rigs->store->shared.cleanup.busy)
+        rig_wait(rigs);
     write_together(REPLICAS, 1);
     while (rigs->store->shared.state != DISK_SHARED_ACTIVE)
         rig_wait(rigs);
