@@ -3,6 +3,7 @@ import json
 import os
 import subprocess
 import sys
+from pathlib import Path
 
 from lib import BUILD, ROOT, Cluster, Redis, equal, eventually
 
@@ -62,6 +63,8 @@ class MixedCluster(Cluster):
         info.setdefault("added", {})[str(k)] = [*options, CLOSE_SOON] if current else list(options)
         with open(path, "w") as f:
             json.dump(info, f)
+        if not current:  # the first release's clockwise-shmdump fails on a segment that it does not know
+            Path(self.run_dir(k), "status.seg").unlink(missing_ok=True)
         self.run("start", k)
         self.running = (self.running | {k}) & set(NODES)
         program = os.readlink(f"/proc/{self.children(k)['worker-0']}/exe")

@@ -317,7 +317,7 @@ def field_ttls_and_functions_wait_for_the_new_protocol():
             assert "protocol 7" in str(reply), reply
 
 
-def release_refuses(database, message):
+def release_refuses(database):
     def files():
         return {file: Path(file).read_bytes() for file in row_files(cluster.data_dir(1), database)}
 
@@ -325,7 +325,7 @@ def release_refuses(database, message):
     before, logged = files(), len(cluster.log(1))
     cluster.build[1] = cluster.released_build
     cluster.run("start", 1, "--no-wait")
-    eventually("the release says why", lambda: message in cluster.log(1)[logged:])
+    eventually("the release says why", lambda: "run the build that wrote it" in cluster.log(1)[logged:])
     cluster.take_down(1, "stop")
     same(files(), before)
     cluster.bring_up(1, True)
@@ -341,14 +341,14 @@ def after_the_upgrade_writes_convert_a_replica_which_the_release_then_leaves_alo
     write_rows(3, [1])
     eventually("the replica has runs", lambda: has_runs()[1])
     equal(has_runs(), [False, True])
-    release_refuses(1, "another release has written it")
+    release_refuses(1)
 
 
 @case
 def writes_convert_vnodes_which_the_release_then_leaves_alone():
     write_rows(3, [0])
     eventually("the vnodes have runs", lambda: has_runs() == [True, True])
-    release_refuses(0, "unsupported version")
+    release_refuses(0)
 
 
 @case
