@@ -171,6 +171,8 @@
 #define PROTOCOL_RESTORE_STATE 9
 /* The first version that knows CW.LEASE OF. */
 #define PROTOCOL_LEASE_OF 9
+/* The first version in which the workers of a node share their syncs through one commit log. */
+#define PROTOCOL_COMMIT_LOG 9
 
 struct protocol_range {
     uint8_t oldest, newest;
