@@ -55,7 +55,8 @@ static void start(struct coord *c, struct request *r, const struct get_setup *se
         keep_shown(c, r, c->mine.encoded);
     /* What the own replica holds may be on its way to the disk: with blocking repair a read must not
      * show what a crash could take back. */
-    if (setup->blocking && readable && !durable && !acks_full(&c->acks)) {
+    r->u.get.local_lags = setup->blocking && acks_full(&c->acks);
+    if (setup->blocking && readable && !durable && !r->u.get.local_lags) {
         struct ack ack = {.kind = ACK_REQUEST, .request = r->id, .lsn = c->last_lsn};
 
         ack.context = ack.old = hold_nothing();
@@ -499,8 +500,9 @@ int coord_get_object(struct coord *c, struct request *r, uint8_t target, struct 
     }
     coord_count(c, COORD_LOCAL_REPAIR, merged.news && r->old.len == 0);
     struct ack ack = {.kind = ACK_REQUEST, .request = r->id, .lsn = merged.lsn};
-    bool wait = r->u.get.setup.blocking && r->old.len == 0;
+    bool wait = r->u.get.setup.blocking && r->old.len == 0 && !acks_full(&c->acks);
 
+    r->u.get.local_lags = r->u.get.setup.blocking && !wait && !COORD_BUG(READ_AWAITS_ITSELF);
     ack.context = ack.old = hold_nothing();
     r->local_lsn = merged.lsn;
     coord_get_event(c, r, event);

@@ -112,7 +112,7 @@ static struct tally count(const struct get *g, bool over)
             continue;
         if (i == g->setup.self) {
             have = g->local && (g->local_durable || !g->setup.blocking);
-            waiting = g->local && !have;
+            waiting = g->local && !have && !g->local_lags;
         } else if (have && g->setup.blocking && g->digest[i] != g->whole) {
             have = false;
             waiting = true;
@@ -141,7 +141,7 @@ static bool is_fallback_due(const struct get *g)
         return false;
     for (uint8_t i = 0; i < g->setup.count; i++) {
         bool here = i == g->setup.self, primary = i < g->setup.primaries;
-        bool gone = here ? !g->local
+        bool gone = here ? !g->local || (g->local_lags && !g->local_durable)
                          : has_failed(g, i) || is_late(g, i) ||
                                (g->state[i] == GET_TARGET_IDLE && (!primary || is_suspect(g, i)));
 
@@ -466,7 +466,7 @@ void get_step(struct get *g, struct get_event event, uint64_t now_us, struct get
             g->state[event.target] = GET_TARGET_HAVE;
         break;
     case GET_ON_DURABLE:
-        g->local_durable = g->local;
+        g->local_durable |= g->local && !g->local_lags;
         break;
     case GET_ON_FAIL:
     case GET_ON_DAMAGED:
@@ -488,7 +488,7 @@ void get_step(struct get *g, struct get_event event, uint64_t now_us, struct get
     }
     /* A fallback's answer may not count yet: the primaries under suspicion are asked then. */
     if ((event.kind == GET_ON_DIGEST || event.kind == GET_ON_OBJECT) && !g->answered &&
-        event.target >= g->setup.primaries)
+        (event.target >= g->setup.primaries || g->local_lags))
         top_up(g, now_us, actions);
     check(g, now_us, actions);
 }

@@ -72,6 +72,7 @@ struct get {
     struct liveness live; /* the driver sets it before GET_ON_START and each GET_ON_TIME */
     bool local;           /* the own replica could be read, or has been made anew */
     bool local_durable;   /* what it holds now is on disk (matters when blocking) */
+    bool local_lags;      /* it will never report that; the driver sets it before an event */
     bool answered;        /* GET_DO_REPLY was given */
     bool closed;
     bool behind;       /* a primary is; the driver sets it before an event */
