@@ -71,6 +71,9 @@ static int look(struct job *job, const struct repair_LOOK *m, struct repair_LOOK
             e.digest = object_digest(&job->c->mine);
             e.time_ms = horizon_time(&job->c->mine, job->c->wall_ms, &tombstone);
             e.flags = tombstone ? ENTRY_TOMBSTONE : 0;
+            /* Its age does not show that a patch is dead. The peer's worker must judge it by its key. */
+            if (object_is_patch(&job->c->mine))
+                e.time_ms = job->c->wall_ms;
         } else if (rc != -ERR_NOTFOUND) {
             return rc;
         }

@@ -144,7 +144,7 @@ int large_load_own(struct coord *c, const struct position *pos);
 /* Admit and store the successor of c->large->own. */
 int large_store_own(struct large_key *k, struct slice object);
 
-/* The same for a write of this vnode. It sets w->dot, and with `announces` sends the object to the other primaries. */
+/* The same for a write of this vnode. It sets w->dot if that is zero, and with `announces` sends the object to the other primaries. */
 int large_write_own(struct large_key *k, struct object_write *w, bool announces);
 
 /* Send the own object to the other primaries. */

@@ -437,11 +437,11 @@ int large_write_own(struct large_key *k, struct object_write *w, bool announces)
     bool shrinks = w->tombstone || (w->expiry_ms != 0 && w->expiry_ms <= c->wall_ms);
     uint64_t horizon_ms;
 
-    if (coord_standing(c, k->partition, &horizon_ms) == STANDING_AWAY)
+    if (!dot_valid(w->dot) && coord_standing(c, k->partition, &horizon_ms) == STANDING_AWAY)
         return -ERR_NOTWHOLE;
     w->mergeable = true;
     w->sibling_limit = LIMIT_SIBLINGS;
-    int rc = c->host.next_dot(c->host.arg, k->partition, &w->dot);
+    int rc = dot_valid(w->dot) ? 0 : c->host.next_dot(c->host.arg, k->partition, &w->dot);
 
     rc = rc != 0 ? rc : object_put(&c->large->own, w, &object, NULL);
     rc = rc != 0 ? rc : large_admit(c, &k->store.owner, &c->large->own, buf_slice(&object));

@@ -127,8 +127,9 @@ int large_patch_step(struct large_key *k)
 
 /* Receiving. */
 
-/* It takes a new dot, because the real sibling may still arrive, and has more. */
-static int add_sibling(struct large_key *k, struct slice key, struct sibling patch)
+/* It takes a new dot, because the real sibling may still arrive, and has more. A stale vnode may be an old copy
+ * that would issue a dot twice, so it uses a vnode ID once. It stores no join, and must not refuse the patch for ever. */
+static int add_sibling(struct large_key *k, struct slice key, struct sibling patch, bool stale)
 {
     struct object *own = &k->c->large->own;
     struct causal nothing;
@@ -138,6 +139,10 @@ static int add_sibling(struct large_key *k, struct slice key, struct sibling pat
                              .tombstone = patch.flags & SIBLING_TOMBSTONE,
                              .value = patch.value};
 
+    if (stale && own->sibling_count >= MANY_SIBLINGS)
+        return 0;
+    if (stale)
+        w.dot = (struct dot){rand_next(&k->c->large->rand) | 1, 1};
     if (own->sibling_count >= MANY_SIBLINGS)
         return object_mergeable_is_paged(own) ? large_await_rewrite(k, &k->join_wanted)
                                               : -ERR_SIBLINGS;
@@ -147,6 +152,9 @@ static int add_sibling(struct large_key *k, struct slice key, struct sibling pat
     int rc = large_write_own(k, &w, false);
 
     coord_count(k->c, COORD_PATCH_APPLIED, rc == 0);
+    if (rc == 0 && k->c->host.late != NULL &&
+        hlc_ms(patch.time) + k->c->conf.late_after_ms <= k->c->wall_ms)
+        k->c->host.late(k->c->host.arg, k->partition);
     return rc;
 }
 
@@ -160,20 +168,20 @@ int large_patch_arrives(struct coord *c, const struct object *patch)
         return rc;
     struct position pos = position_of(content->key);
     uint32_t partition = large_partition(c, &pos);
+    bool stale = coord_standing(c, partition, &horizon_ms) == STANDING_AWAY;
 
-    /* Behind the horizon, the key may have been deleted and purged since. A stale vnode may not write, and could
-     * never get in sync if it refused the patch. It gets the sibling from another primary. */
-    if (coord_standing(c, partition, &horizon_ms) == STANDING_AWAY ||
-        !ring_keeps(c->index, partition, c->view->self) ||
-        hlc_ms(content->first.time) <= horizon_ms)
+    if (!ring_keeps(c->index, partition, c->view->self) ||
+        (stale && COORD_BUG(STALE_IGNORES_PATCH)) ||
+        (hlc_ms(content->first.time) <= horizon_ms && COORD_BUG(LATE_PATCH_IS_DEAD)))
         return 0;
     rc = large_load_own(c, &pos);
-    if (rc != 0 || causal_covers(&c->large->own.causal, content->first.dot))
+    if (rc != 0 || causal_covers(&c->large->own.causal, content->first.dot) ||
+        object_patch_is_dead(&c->large->own, content, horizon_ms))
         return rc;
     struct large_key *k = large_activate(c, &pos);
 
     if (k != NULL && large_pull_has_failed(k))
-        return COORD_BUG(PATCH_DROPPED) ? 0 : add_sibling(k, content->key, content->first);
+        return COORD_BUG(PATCH_DROPPED) ? 0 : add_sibling(k, content->key, content->first, stale);
     rc = large_pull(c, &pos, content, RING_NO_OWNER, LARGE_BACKGROUND_PATIENCE_US);
     return rc == LARGE_LACKS_PAGES ? -ERR_BUSY : rc;
 }

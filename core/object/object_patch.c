@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "core/object/horizon.h"
 #include "core/object/mergeable_paged.h"
 #include "core/object/object_codec.h"
 
@@ -76,4 +77,14 @@ int object_patch_open(const struct object *patch, struct object *content)
                     position_slot_of_key(content->key) != position_slot_of_key(patch->key)))
         return -ERR_CORRUPT;
     return rc;
+}
+
+bool object_patch_is_dead(const struct object *own, const struct object *content,
+                          uint64_t horizon_ms)
+{
+    struct buf rest = {0};
+    int rc = horizon_bury(own, content, horizon_ms, &rest);
+
+    buf_free(&rest);
+    return rc != 0;
 }

@@ -25,4 +25,8 @@ static inline bool object_is_patch(const struct object *o)
 /* *content borrows from the patch. */
 int object_patch_open(const struct object *patch, struct object *content);
 
+/* Does the content count as deleted and purged at a replica that has `own`? The rule is that of any late write (horizon.h). */
+bool object_patch_is_dead(const struct object *own, const struct object *content,
+                          uint64_t horizon_ms);
+
 #endif

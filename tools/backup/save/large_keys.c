@@ -225,7 +225,8 @@ static int collect_patches(struct reader *r)
         if (!note->is_patch || (rc = open_note(r->keys, note, &r->patch_bytes, &r->patch)) != 0)
             continue;
         /* Behind the watermark, the key may have been deleted and purged since. */
-        if (!slice_equal(r->patch.key, r->noted.key) || hlc_ms(s->time) <= r->pin.horizon_ms)
+        if (!slice_equal(r->patch.key, r->noted.key) ||
+            object_patch_is_dead(r->key.object, &r->patch, r->pin.horizon_ms))
             continue;
         r->key.needs_patches = r->key.needs_patches || !is_settled(r, s->dot);
         if (causal_covers(&r->key.object->causal, s->dot))
