@@ -471,6 +471,7 @@ static void take_paged(struct reader *r, struct mergeable *owner, struct mergeab
     part->members.root = take_root(r, PAGE_MEMBERS);
     part->scores.root = take_root(r, PAGE_SCORES);
     take_removed(r, owner, paged);
+    part->has_removed_trees = paged->removed_count > 0;
     uint8_t type = take_byte(r);
 
     part->size = take_number(r);

@@ -118,9 +118,15 @@ void mergeable_clear_part(struct mergeable *s, struct mergeable_part *part, uint
 {
     struct mergeable_part old = *part;
 
-    /* The entries' actors go with the tree. What they cover was written before this removal. */
-    *part = (struct mergeable_part){.seen = mergeable_vector_join(s, old.seen, old.ahead)};
-    mergeable_set_vector(s, mergeable_vector_join(s, mergeable_vector(s), old.ahead));
+    if (COORD_BUG(DEL_TAKES_PATCH_VECTOR)) {
+        old.seen = mergeable_vector_join(s, old.seen, old.ahead);
+        mergeable_set_vector(s, mergeable_vector_join(s, mergeable_vector(s), old.ahead));
+    }
+    /* The actors of an entry must stay with it. They also cover writes of other members, which this removal has not seen. */
+    *part = (struct mergeable_part){.seen = old.seen, .ahead = old.ahead};
+    part->has_removed_trees = old.has_removed_trees || page_id_is_set(&old.members.root);
+    if (old.ahead.count > 0)
+        old.run_owner = MERGEABLE_MANY_OWNERS;
     if (old.run_owner == 0)
         return;
     if (page_id_is_set(&old.members.root))
@@ -130,9 +136,12 @@ void mergeable_clear_part(struct mergeable *s, struct mergeable_part *part, uint
         struct mergeable cells = {.write = s->write};
 
         mergeable_decode_entry(&cells, entry->value, &cells);
+        struct mergeable_vector actors = mergeable_vector(&cells);
+
+        cells.actor_count = 0;
         mergeable_remove_cells(&cells, now_ms);
         mergeable_drop_own_runs(&cells);
-        cells.actor_count = 0;
+        mergeable_set_vector(&cells, actors);
         mergeable_put_entry(s, part, part->seen, &(struct page_entry){.key = entry->key}, &cells);
         mergeable_free(&cells);
     }
@@ -215,6 +224,9 @@ static bool fits_inline(const struct mergeable *s)
 /* A paged state does not record when an actor's last value was removed. */
 void mergeable_leave_pages(struct mergeable *s)
 {
+    for (uint32_t i = 0; i < s->paged->part_count; i++)
+        mergeable_set_vector(
+            s, mergeable_vector_join(s, mergeable_vector(s), s->paged->parts[i].ahead));
     for (uint32_t i = 0; i < s->actor_count; i++)
         s->actors[i].removed_ms = max_u64(s->actors[i].removed_ms, s->write.now_ms);
     s->paged = NULL;

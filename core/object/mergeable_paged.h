@@ -44,10 +44,11 @@ struct mergeable_part {
     struct dot origin;     /* the write that began this tree */
     struct dot first_edit; /* the edits include all changes of its vnode from this write on */
     struct mergeable_vector seen;  /* of its sibling; not maintained once there is one part */
-    struct mergeable_vector ahead; /* covers the actors of all entries */
+    struct mergeable_vector ahead; /* covers the actors of all entries, also in removed trees */
+    bool has_removed_trees;
 };
 
-/* A member tree that was removed as a whole. All its runs count as reset. */
+/* A member tree that was removed as a whole. All its runs count as reset, and the actors of its entries still apply. */
 struct mergeable_removed {
     struct page_id root;
     uint64_t run_owner, removed_ms;

@@ -49,7 +49,8 @@ static bool passes(const struct search *search, const struct mergeable_cell *c)
     case FILTER_UNSEEN:
         return !mergeable_vector_covers(search->other->seen, mergeable_last_write(c));
     case FILTER_SEEN:
-        return mergeable_vector_covers(search->other->seen, c->dot);
+        return mergeable_vector_covers(search->other->seen, c->dot) ||
+               mergeable_vector_covers(search->other->ahead, c->dot);
     }
     return true;
 }
@@ -158,6 +159,8 @@ static int search_edits(struct search *search, struct page_tree *tree)
 /* A patch, or the state of a fallback that began without the key, has not. */
 bool mergeable_has_seen_any(const struct mergeable_part *part, const struct mergeable_part *base)
 {
+    if (part->has_removed_trees && part->ahead.count > 0)
+        return true;
     for (uint32_t i = 0; i < part->seen.count; i++) {
         struct dot first = {part->seen.actors[i].seen.vnode, 1};
 
@@ -213,6 +216,10 @@ static int reset_by(const struct mergeable *s, const struct mergeable_removed *t
             }
         }
     }
+    if (removed.actor_count > 0) { /* the entry had a patch */
+        mergeable_remove_cells(&removed, tree->removed_ms);
+        mergeable_join_cells(cells, &removed);
+    }
     return rc;
 }
 
@@ -229,17 +236,19 @@ static int join_entries(const struct mergeable *s, uint64_t hash, const struct p
                         struct mergeable *cells)
 {
     const struct mergeable_paged *p = s->paged;
+    bool patched = false;
     int rc = 0;
 
     for (uint32_t i = 0; i < p->part_count; i++) {
         struct mergeable one = {0};
 
+        patched |= p->parts[i].ahead.count > 0;
         mergeable_decode_entry(cells, entries[i].value, &one);
         mergeable_set_vector(
             &one, mergeable_vector_join(cells, mergeable_vector(&one), p->parts[i].seen));
         mergeable_join_cells(cells, &one);
     }
-    for (uint32_t i = 0; rc == 0 && i < p->removed_count && has_run(cells); i++)
+    for (uint32_t i = 0; rc == 0 && i < p->removed_count && (patched || has_run(cells)); i++)
         rc = reset_by(s, &p->removed[i], hash, cells);
     return rc != 0 ? rc : cells->error;
 }
