@@ -2,12 +2,14 @@
  * a worker that it believes alive, waits, and perhaps tries again elsewhere. Plain clients use no
  * contexts; random ones read, write and delete with old, fresh or empty contexts; sessions read
  * once and then go on with the contexts of their own writes; carts merge siblings. */
+#define RANDOM_STREAM RANDOM_CLIENTS
 #include "tests/sim/sim.h"
 
 #include "base/check.h"
 #include "base/err.h"
 #include "base/number.h"
 #include "core/protocol.h"
+#include "tests/sim/excuse.h"
 #include "tests/sim/pages.h"
 
 #include <stdlib.h>
@@ -165,10 +167,13 @@ static void check_punctual(struct sim *s, const struct request *r)
 {
     const struct node *node = &s->node[r->node];
     uint64_t slack = MS(60) + node->slow_us;
-    /* A write does not time out while a job of its key makes progress. */
+    /* A write does not time out while a job of its key makes progress. No job on so few members outlasts a timeout. */
     uint64_t since_us = max_u64(r->accepted_at, r->is_write ? pages_last_put_us(s, r->key) : 0);
+    bool late =
+        node->thawed_at <= r->accepted_at && s->now > r->accepted_at + r->timeout_us + slack;
 
-    if (node->thawed_at <= r->accepted_at && s->now > since_us + r->timeout_us + slack)
+    since_us = min_u64(since_us, r->accepted_at + MS(s->conf.timeout_ms));
+    if (excuse_if(EXCUSE_LATE_REPLY, late) && s->now > since_us + r->timeout_us + slack)
         sim_fail(s, "request %u was answered %llu us after it came, its timeout is %llu us",
                  r->token, (unsigned long long)(s->now - r->accepted_at),
                  (unsigned long long)r->timeout_us);
@@ -288,14 +293,14 @@ static void reach(struct sim *s, const struct event *e)
 /* A client stays in its data centre. */
 static unsigned any_node(struct sim *s, unsigned home)
 {
-    return s->dcs != NULL ? dc_pick_node(s, home) : (unsigned)rand_below(&s->rand, s->nodes);
+    return s->dcs != NULL ? dc_pick_node(s, home) : (unsigned)rand_below(sim_rand(s), s->nodes);
 }
 
 static void pick_worker(struct sim *s, struct request *r, unsigned home)
 {
     r->node = (uint16_t)(sim_percent(s, 50) ? home : any_node(s, home));
     r->worker = (uint16_t)(sim_percent(s, 50) ? worker_of_key(s, r->node, r->key)
-                                              : rand_below(&s->rand, s->workers));
+                                              : rand_below(sim_rand(s), s->workers));
 }
 
 static void send_request(struct sim *s, struct request *r)
@@ -382,7 +387,7 @@ static bool pick_key(struct sim *s, struct client *c)
         return dc_pick_key(s, c);
     for (int tries = 0; tries < 50; tries++) {
         bool hot = s->now < s->hot_until && sim_percent(s, 20);
-        unsigned k = hot ? s->hot_key : (unsigned)rand_below(&s->rand, s->keys);
+        unsigned k = hot ? s->hot_key : (unsigned)rand_below(sim_rand(s), s->keys);
 
         if (s->key[k].cart == (c->kind == CLIENT_CART) &&
             s->key[k].event_count < SIM_EVENTS - 100) {
@@ -476,7 +481,7 @@ void client_check_read(struct sim *s, unsigned key)
     r->r = (uint8_t)s->key[key].n;
     r->timeout_us = SEC(2);
     do
-        pick_worker(s, r, (unsigned)rand_below(&s->rand, s->nodes));
+        pick_worker(s, r, (unsigned)rand_below(sim_rand(s), s->nodes));
     while ((s->removed >> r->node & 1) != 0);
     s->checks_waiting++;
     send_request(s, r);
@@ -500,7 +505,7 @@ struct request *client_check_after(struct sim *s, unsigned key, unsigned node, s
 {
     struct request *r = client_check_one(s, key, node, 0);
 
-    r->worker = (uint16_t)rand_below(&s->rand, s->workers);
+    r->worker = (uint16_t)rand_below(sim_rand(s), s->workers);
     r->context = own(context);
     return r;
 }
@@ -529,7 +534,7 @@ struct request *client_check_command(struct sim *s, unsigned key, unsigned node,
     r->put = put;
     r->timeout_us = MS(s->conf.timeout_ms);
     r->node = (uint16_t)node;
-    r->worker = (uint16_t)rand_below(&s->rand, s->workers);
+    r->worker = (uint16_t)rand_below(sim_rand(s), s->workers);
     s->checks_waiting++;
     send_request(s, r);
     return r;

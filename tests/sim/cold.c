@@ -1,4 +1,5 @@
 /* With --cold, any read often finds its page missing. After most fetches, a worker seldom misses for a moment. */
+#define RANDOM_STREAM RANDOM_COLD_READS
 #include "tests/sim/sim.h"
 
 #include "base/err.h"

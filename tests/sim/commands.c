@@ -133,7 +133,7 @@ static void set_up(struct sim *s, uint32_t leaf_bytes)
     for (unsigned k = 0; k < s->keys; k++) {
         s->key[k].n = 3;
         snprintf(s->key[k].name, sizeof s->key[k].name, "k%u:%u", k,
-                 (unsigned)rand_below(&s->rand, 1000));
+                 (unsigned)rand_below(sim_rand(s), 1000));
         ASSERT(disk_add_row(s, slice_str(s->key[k].name)) == k);
     }
     for (unsigned i = 0; i < s->nodes; i++) {
@@ -152,7 +152,7 @@ struct sim *command_start_cluster(const struct sim_options *options, uint32_t le
     ASSERT(s != NULL);
     s->options =
         (struct sim_options){.seed = options->seed, .log = options->log, .cold = options->cold};
-    rand_seed(&s->rand, ~options->seed);
+    streams_seed(&s->streams, ~options->seed);
     s->commands = s->calm = true;
     set_up(s, leaf_bytes);
     return s;

@@ -11,7 +11,7 @@ enum { LAYOUTS = 3, COMMANDS = 10, QUIET_WRITES = 6 };
 
 static unsigned any_node(struct sim *s)
 {
-    return (unsigned)rand_below(&s->rand, s->nodes);
+    return (unsigned)rand_below(sim_rand(s), s->nodes);
 }
 
 void command_allow_distance(struct sim *s)
@@ -69,7 +69,7 @@ static void check_reads_follow_writes(struct sim *s, unsigned key, uint32_t valu
                                               COMMAND_GETDEL};
 
     for (unsigned i = 0; i < COMMANDS; i++) {
-        value = run_checked(s, key, kinds[rand_below(&s->rand, 5)], value);
+        value = run_checked(s, key, kinds[rand_below(sim_rand(s), 5)], value);
         run_checked(s, key, COMMAND_GET, value);
         sim_run_until(s, s->now + MS(2)); /* the next write gets a later timestamp */
     }

@@ -44,7 +44,8 @@ static uint64_t split(struct sim *s, uint32_t side)
 /* Split so that both sides have a quorum: one primary and one fallback against the rest. Gives a node of each side. */
 static uint64_t split_replicas(struct sim *s, unsigned key, unsigned node[2])
 {
-    unsigned lone = (unsigned)rand_below(&s->rand, 3), first = (unsigned)rand_below(&s->rand, 2);
+    unsigned lone = (unsigned)rand_below(sim_rand(s), 3),
+             first = (unsigned)rand_below(sim_rand(s), 2);
 
     node[first] = command_replica(s, key, lone);
     node[1 - first] = command_replica(s, key, (lone + 1) % 3);
@@ -164,7 +165,7 @@ static void check_restarted_coordinator(struct sim *s, unsigned key)
     static const enum command_kind asks[] = {COMMAND_GETSET, COMMAND_KEEPTTL, COMMAND_GETDEL,
                                              COMMAND_EXPIRE};
     struct command del = {.kind = COMMAND_DEL};
-    struct command ask = {.kind = asks[rand_below(&s->rand, 4)], .to.value = NEW};
+    struct command ask = {.kind = asks[rand_below(sim_rand(s), 4)], .to.value = NEW};
     unsigned down = s->nodes >= 5 && sim_percent(s, 50) ? 2 : 1; /* the first so many primaries */
 
     command_reset_key(s, key, (struct key_state){OLD, 0});
@@ -176,7 +177,7 @@ static void check_restarted_coordinator(struct sim *s, unsigned key)
     for (unsigned i = 0; i < down; i++)
         node_start(s, command_replica(s, key, i));
     sim_run_until(s, s->now + MS(200));
-    command_must_run(s, &ask, key, (unsigned)rand_below(&s->rand, s->nodes));
+    command_must_run(s, &ask, key, (unsigned)rand_below(sim_rand(s), s->nodes));
     if (command_seen(s, &ask, NULL).value != 0)
         sim_fail(s, "%s: %s returns a deleted value after a restart", s->key[key].name,
                  command_name(ask.kind));

@@ -83,7 +83,7 @@ static void add_command(struct sim *s, struct history *h, enum command_kind kind
     *c = (struct command){.kind = kind,
                           .to = {s->request_count + 1, has_ttl ? command_far_expiry(s) : 0}};
     h->sent_us[h->count++] = s->now;
-    command_send(s, c, h->key, (unsigned)rand_below(&s->rand, s->nodes));
+    command_send(s, c, h->key, (unsigned)rand_below(sim_rand(s), s->nodes));
 }
 
 static bool has_reply(const struct history *h)
@@ -113,7 +113,7 @@ static void race(struct sim *s, struct history *h)
 {
     unsigned racers = (unsigned)sim_range(s, 2, RACERS);
     bool with_set = sim_percent(s, 35), pause = !with_set && sim_percent(s, 25);
-    unsigned set_at = with_set ? (unsigned)rand_below(&s->rand, racers) : racers;
+    unsigned set_at = with_set ? (unsigned)rand_below(sim_rand(s), racers) : racers;
     uint64_t gap_us = pause ? MS(2 * s->conf.replica_ms) : sim_range(s, 1, 3 * s->net.latency_us);
 
     /* Long enough for the coordinator to be doubted, too short for its links to be given up. */

@@ -2,6 +2,7 @@
  * once, survives the process from then on and a power cut after a group commit (with --early that may take a second,
  * unless somebody asks for it); a power cut keeps a random prefix of what was not durable. Dots are reserved durably in
  * blocks. A vnode that has forgotten something takes a new id. */
+#define RANDOM_STREAM RANDOM_DISK
 #include "tests/sim/sim.h"
 
 #include "base/check.h"
@@ -78,7 +79,7 @@ static bool owns(struct worker *w, unsigned key)
 static void new_identity(struct sim *s, struct vnode *v)
 {
     do
-        v->id = rand_next(&s->rand);
+        v->id = rand_next(sim_rand(s));
     while (v->id == 0);
     v->next = 1;
     v->reserved = s->block;

@@ -1,4 +1,4 @@
-/* The event queue of the simulator (a binary heap), its random numbers and its trace. */
+/* The event queue of the simulator (a binary heap) and its trace. */
 #include "tests/sim/sim.h"
 
 #include "base/check.h"
@@ -79,14 +79,4 @@ void sim_fail(struct sim *s, const char *format, ...)
     va_end(args);
     fputc('\n', stderr);
     _exit(1);
-}
-
-uint64_t sim_range(struct sim *s, uint64_t low, uint64_t high)
-{
-    return low + rand_below(&s->rand, high - low + 1);
-}
-
-bool sim_percent(struct sim *s, unsigned percent)
-{
-    return rand_below(&s->rand, 100) < percent;
 }

@@ -1,4 +1,5 @@
 /* Chaos: what goes wrong, when, and for how long. Each seed draws its own mixture. */
+#define RANDOM_STREAM RANDOM_FAULTS
 #include "tests/sim/sim.h"
 
 #include "base/check.h"
@@ -29,7 +30,7 @@ static void strike(struct sim *s, const struct event *e);
 
 static unsigned any_node(struct sim *s)
 {
-    return (unsigned)rand_below(&s->rand, s->nodes);
+    return (unsigned)rand_below(sim_rand(s), s->nodes);
 }
 
 static void restart_worker(struct sim *s, const struct event *e)
@@ -152,7 +153,7 @@ static void strike_disk(struct sim *s, enum fault_kind kind, unsigned node)
         disk_backup(s, node);
     else if (kind == FAULT_DAMAGE)
         for (uint64_t i = sim_range(s, 1, s->keys); i > 0; i--)
-            disk_damage(s, node, (unsigned)rand_below(&s->rand, s->keys));
+            disk_damage(s, node, (unsigned)rand_below(sim_rand(s), s->keys));
     else if (fault_take_down(s, node) && kind == FAULT_WIPE)
         disk_wipe(s, node);
     else if (!s->node[node].up && kind == FAULT_RESTORE)
@@ -181,7 +182,7 @@ static void carry_out(struct sim *s, enum fault_kind kind)
 
     switch (kind) {
     case FAULT_CRASH_WORKER: {
-        unsigned worker = (unsigned)rand_below(&s->rand, s->workers);
+        unsigned worker = (unsigned)rand_below(sim_rand(s), s->workers);
 
         worker_crash(s, node, worker);
         sim_after(s, sim_range(s, MS(5), MS(600)), restart_worker, NULL, node, worker);
@@ -224,7 +225,7 @@ static void strike(struct sim *s, const struct event *e)
 {
     if (!s->chaos || s->fault_total == 0)
         return;
-    uint64_t pick = rand_below(&s->rand, s->fault_total);
+    uint64_t pick = rand_below(sim_rand(s), s->fault_total);
     unsigned kind = 0;
 
     (void)e;

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "tests/group/group_sim.h"
+#include "tests/sim/excuse.h"
 
 #include <getopt.h>
 #include <poll.h>
@@ -47,6 +48,12 @@ struct result {
     uint64_t trace;
 };
 
+/* What the process of a seed sends, if the seed passes. */
+struct report {
+    uint64_t trace;
+    struct excuses excuses;
+};
+
 struct job {
     pid_t pid; /* 0: none */
     int fd;
@@ -70,6 +77,7 @@ struct batch {
     bool followers;         /* the runs of the groups have READONLY clients */
     struct result *results; /* [last - first + 1] */
     uint64_t failed, ran;
+    struct excuses excuses;
 };
 
 static void start_job(struct job *job, const struct batch *b, uint64_t seed)
@@ -102,15 +110,20 @@ static void start_job(struct job *job, const struct batch *b, uint64_t seed)
             trace ^= sim_run_commands(&options);
         }
         if (b->mergeable && (!b->database_0 || seed % MERGEABLE_EVERY == 0)) {
-            trace ^= sim_run_mergeable_races(&options);
-            trace ^= sim_run_mergeable(&options);
+            if (options.scene == NULL) {
+                trace ^= sim_run_mergeable_races(&options);
+                trace ^= sim_run_mergeable(&options);
+            }
+            trace ^= sim_run_mergeable_scene(&options);
         }
         if (b->datacenters && (!b->database_0 || seed % DATACENTERS_EVERY == 1))
             trace ^= sim_run_datacenters(&options);
         if (b->groups)
             trace ^= group_sim_run(seed, b->shards, b->placement, options.log);
         fflush(stdout);
-        _exit(write(fds[1], &trace, sizeof trace) == sizeof trace ? 0 : 2);
+        struct report report = {trace, excuses_of_seed};
+
+        _exit(write(fds[1], &report, sizeof report) == sizeof report ? 0 : 2);
     }
     close(fds[1]);
     job->fd = fds[0];
@@ -132,6 +145,8 @@ static void say_failed(const struct batch *b, uint64_t seed, int status)
                : b->groups    ? " --groups"
                : b->mergeable ? " --mergeable"
                               : " --datacenters");
+    else if (!b->mergeable)
+        printf(" --strings");
     if (b->placement)
         printf(" --placement");
     if (b->options.scene != NULL)
@@ -162,8 +177,11 @@ static void end_job(struct job *job, struct batch *b)
 {
     struct result *result = &b->results[job->seed - b->first];
     int status;
-    bool ok = read(job->fd, &result->trace, sizeof result->trace) == sizeof result->trace;
+    struct report report = {0};
+    bool ok = read(job->fd, &report, sizeof report) == sizeof report;
 
+    result->trace = report.trace;
+    excuse_add_seed(&b->excuses, &report.excuses);
     close(job->fd);
     if (waitpid(job->pid, &status, 0) != job->pid)
         check_panic("a child is gone");
@@ -265,10 +283,11 @@ static void usage(FILE *out)
         "--shards is --groups with a sharded database in every run, not in a quarter of them;\n"
         "--splits is --shards with splits under load in every run, not in half of them;\n"
         "--placement is --groups with several data centres in every run;\n"
+        "--strings simulates only the plain values of database 0, in one data centre;\n"
         "--mergeable simulates only counters, hashes, sets and sorted sets in database 0,\n"
         "which otherwise every fourth seed does as well;\n"
         "--datacenters simulates only database 0 in two to four data centres, which otherwise\n"
-        "every fourth seed does as well; --scene runs only one of its staged races;\n"
+        "every fourth seed does as well; --scene runs only one staged fault of these two;\n"
         "--ring changes the ring in every run, not in some of them; --repair likewise runs\n"
         "anti-entropy; --early as well, and has writes acknowledged before they are synced, "
         "but for\n"
@@ -319,25 +338,39 @@ static int report(const struct batch *b, bool trace)
         if (!b->results[seed - b->first].failed)
             printf("seed %llu trace %016llx\n", (unsigned long long)seed,
                    (unsigned long long)b->results[seed - b->first].trace);
+    excuse_print(&b->excuses);
     return summary(b->ran - b->failed, b->failed);
 }
 
 int main(int argc, char **argv)
 {
-    static const struct option options[] = {
-        {"seeds", required_argument, NULL, 's'}, {"bug", required_argument, NULL, 'b'},
-        {"jobs", required_argument, NULL, 'j'},  {"nodes", required_argument, NULL, 'n'},
-        {"ops", required_argument, NULL, 'o'},   {"until-failure", no_argument, NULL, 'u'},
-        {"trace", no_argument, NULL, 't'},       {"ring", no_argument, NULL, 'r'},
-        {"repair", no_argument, NULL, 'e'},      {"early", no_argument, NULL, 'E'},
-        {"cold", no_argument, NULL, 'c'},        {"log", no_argument, NULL, 'l'},
-        {"list-bugs", no_argument, NULL, 'L'},   {"check-replay", no_argument, NULL, 'R'},
-        {"groups", no_argument, NULL, 'g'},      {"shards", no_argument, NULL, 'S'},
-        {"mergeable", no_argument, NULL, 'm'},   {"datacenters", no_argument, NULL, 'd'},
-        {"scene", required_argument, NULL, 'N'}, {"placement", no_argument, NULL, 'P'},
-        {"followers", no_argument, NULL, 'F'},   {"splits", no_argument, NULL, 'p'},
-        {"archives", no_argument, NULL, 'A'},    {"protocol", required_argument, NULL, 'v'},
-        {"help", no_argument, NULL, 'h'},        {NULL, 0, NULL, 0}};
+    static const struct option options[] = {{"seeds", required_argument, NULL, 's'},
+                                            {"bug", required_argument, NULL, 'b'},
+                                            {"jobs", required_argument, NULL, 'j'},
+                                            {"nodes", required_argument, NULL, 'n'},
+                                            {"ops", required_argument, NULL, 'o'},
+                                            {"until-failure", no_argument, NULL, 'u'},
+                                            {"trace", no_argument, NULL, 't'},
+                                            {"ring", no_argument, NULL, 'r'},
+                                            {"repair", no_argument, NULL, 'e'},
+                                            {"early", no_argument, NULL, 'E'},
+                                            {"cold", no_argument, NULL, 'c'},
+                                            {"log", no_argument, NULL, 'l'},
+                                            {"list-bugs", no_argument, NULL, 'L'},
+                                            {"check-replay", no_argument, NULL, 'R'},
+                                            {"groups", no_argument, NULL, 'g'},
+                                            {"shards", no_argument, NULL, 'S'},
+                                            {"mergeable", no_argument, NULL, 'm'},
+                                            {"datacenters", no_argument, NULL, 'd'},
+                                            {"scene", required_argument, NULL, 'N'},
+                                            {"placement", no_argument, NULL, 'P'},
+                                            {"followers", no_argument, NULL, 'F'},
+                                            {"splits", no_argument, NULL, 'p'},
+                                            {"archives", no_argument, NULL, 'A'},
+                                            {"protocol", required_argument, NULL, 'v'},
+                                            {"strings", no_argument, NULL, 'K'},
+                                            {"help", no_argument, NULL, 'h'},
+                                            {NULL, 0, NULL, 0}};
     struct batch b = {.first = 1,
                       .last = 20,
                       .jobs = 1,
@@ -356,10 +389,12 @@ int main(int argc, char **argv)
             inject_bug(&b, optarg, find_bug(optarg));
         else if (c == 'g' || c == 'S' || c == 'p' || c == 'F' || c == 'P' || c == 'A')
             b.database_0 = b.mergeable = b.datacenters = false;
-        else if (c == 'm')
+        else if (c == 'm' || (c == 'N' && sim_has_mergeable_scene(b.options.scene = optarg)))
             b.database_0 = b.groups = b.datacenters = false;
         else if (c == 'd' || (c == 'N' && sim_has_scene(b.options.scene = optarg)))
             b.database_0 = b.groups = b.mergeable = false;
+        else if (c == 'K')
+            b.groups = b.mergeable = b.datacenters = false;
         else if (c == 'v')
             b.protocol = (uint8_t)atoi(optarg);
         else if (c == 'j')

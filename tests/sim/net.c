@@ -2,6 +2,7 @@
  * stream keeps order and loses nothing while it lives; when it breaks, what was on its way is lost
  * and the sender is told, sooner or later. Some seeds are rougher: messages are lost without a word,
  * doubled (answers and merges, never what must not be carried out twice) and overtake each other. */
+#define RANDOM_STREAM RANDOM_NETWORK
 #include "tests/messages.h"
 #include "tests/sim/sim.h"
 
@@ -54,6 +55,14 @@ static uint64_t address(unsigned from_node, unsigned from_worker, unsigned node,
 
 static void break_stream(struct sim *s, uint64_t a, uint64_t notice_after);
 
+static void lose(struct sim *s, struct flight *f)
+{
+    s->net.lost_at = s->now;
+    if (f->m.kind == MSG_FETCH_PAGES || f->m.kind == MSG_PAGES)
+        s->net.pages_lost_at = s->now;
+    free(f);
+}
+
 static void deliver(struct sim *s, const struct event *e)
 {
     struct flight *f = e->p;
@@ -67,7 +76,7 @@ static void deliver(struct sim *s, const struct event *e)
     }
     if (s->net.blocked[f->from_node][f->to_node]) { /* TCP sends it again until somebody gives up */
         if (s->net.loss > 0 && sim_percent(s, 50))
-            free(f);
+            lose(s, f);
         else
             sim_after(s, sim_range(s, MS(20), MS(200)), deliver, f, 0, 0);
         return;
@@ -153,11 +162,11 @@ static void launch(struct sim *s, struct flight *f, uint64_t sum)
     uint64_t at = s->now + travel_time(s, f);
     bool local = f->from_node == f->to_node;
 
-    if (!local && rand_below(&s->rand, 1000) < s->net.loss) {
-        free(f);
+    if (!local && rand_below(sim_rand(s), 1000) < s->net.loss) {
+        lose(s, f);
         return;
     }
-    if (local || rand_below(&s->rand, 1000) >= s->net.reorder) {
+    if (local || rand_below(sim_rand(s), 1000) >= s->net.reorder) {
         if (at <= stream->last_arrival)
             at = stream->last_arrival + 1;
         stream->last_arrival = at;
@@ -172,7 +181,7 @@ int net_send(struct worker *from, unsigned node, unsigned worker, const struct m
 
     if (!stream->up || (stream->leaving && m->kind == MSG_PUT))
         return -ERR_UNAVAILABLE;
-    if (node != from->node && !s->calm && s->chaos && rand_below(&s->rand, 5000) == 0) {
+    if (node != from->node && !s->calm && s->chaos && rand_below(sim_rand(s), 5000) == 0) {
         stream->changed_at = s->now;
         return -ERR_BUSY;
     }
@@ -184,7 +193,7 @@ int net_send(struct worker *from, unsigned node, unsigned worker, const struct m
     struct msg copy = *m;
     size_t bytes = slices_bytes(slices, msg_slices(&copy, slices));
     int copies = node != from->node && repeatable((int)m->kind) &&
-                         rand_below(&s->rand, 1000) < s->net.duplicate
+                         rand_below(sim_rand(s), 1000) < s->net.duplicate
                      ? 2
                      : 1;
 

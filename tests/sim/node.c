@@ -1,5 +1,6 @@
 /* Nodes and workers of the simulator: the host of the request logic and of hinted handoff, and what
  * crashes, freezes and restarts do to them. */
+#define RANDOM_STREAM RANDOM_NODES
 #include "tests/sim/sim.h"
 
 #include "base/check.h"
@@ -577,13 +578,13 @@ void worker_start(struct sim *s, unsigned node, unsigned worker)
     if (s->conf.leaf_bytes != 0)
         pages_fill_host(&host);
     w->coord = coord_init(memory_for(&w->memory, coord_size(&s->conf)), &s->conf, &host,
-                          &w->scratch_a, &w->scratch_b, (uint16_t)worker, rand_next(&s->rand));
+                          &w->scratch_a, &w->scratch_b, (uint16_t)worker, rand_next(sim_rand(s)));
     handoff_host.deltas = open_deltas(w);
     handoff_conf.in_flight = (uint32_t)sim_range(s, 1, HANDOFFS);
     if (s->dcs != NULL)
         handoff_conf.remote_in_flight >>= sim_range(s, 0, 5);
     handoff_conf.seed =
-        (uint32_t)rand_next(&s->rand); /* late answers to its last life are none to it */
+        (uint32_t)rand_next(sim_rand(s)); /* late answers to its last life are none to it */
     w->handoff =
         handoff_init(memory_for(&w->handoff_memory, handoff_bytes), &handoff_conf, &handoff_host);
     coord_set_view(w->coord, &s->node[node].view, &s->node[node].index);

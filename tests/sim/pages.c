@@ -1,4 +1,5 @@
 /* See pages.h. Pages are immutable, so the simulator keeps each once, with a bit for each node that has it. */
+#define RANDOM_STREAM RANDOM_PAGES
 #include "tests/sim/pages.h"
 
 #include "base/err.h"
@@ -195,7 +196,7 @@ static int host_put(void *arg, uint32_t partition, const struct position *pos, c
 
     if (sim_percent(s, 1) || s->pages_stalled >> w->node & 1)
         return -ERR_BUSY;
-    if (s->chaos && !s->calm && s->options.seed % 3 == 0 && rand_below(&s->rand, 300) == 0) {
+    if (s->chaos && !s->calm && s->options.seed % 3 == 0 && rand_below(sim_rand(s), 300) == 0) {
         sim_trace(s, "disk full", w->node, key, 0);
         s->node[w->node].trouble_at = s->now;
         pages_of(s, key)->awaits_scrub |= 1u << w->node;
@@ -309,7 +310,7 @@ bool pages_damage(struct sim *s, unsigned node, unsigned key)
     struct disk_page *victim = NULL;
 
     for (uint32_t i = 0, seen = 0; all != NULL && i < all->count; i++)
-        if (is_at(all->sorted[i], node) && rand_below(&s->rand, ++seen) == 0)
+        if (is_at(all->sorted[i], node) && rand_below(sim_rand(s), ++seen) == 0)
             victim = all->sorted[i];
     if (victim == NULL)
         return false;

@@ -1,6 +1,7 @@
 /* antientropyd of each node: it has partitions compared, keeps agreements, moves horizons on, purges,
  * refills, and lets surplus vnodes go. The protocol is the real one (core/antientropy/exchange.h, core/object/horizon.h,
  * core/antientropy/coord_repair.h), and so is the policy between data centres (core/antientropy/remote.h). */
+#define RANDOM_STREAM RANDOM_REPAIR
 #include "tests/sim/repair.h"
 
 #include "base/err.h"
@@ -656,7 +657,7 @@ static void care_for_surplus(struct repairer *r, unsigned partition)
 static void verify(struct repairer *r)
 {
     struct sim *s = r->sim;
-    unsigned k = (unsigned)rand_below(&s->rand, s->keys);
+    unsigned k = (unsigned)rand_below(sim_rand(s), s->keys);
     struct worker *w = &s->node[r->node].worker[worker_of_key(s, r->node, k)];
     struct slice object;
 
@@ -705,7 +706,7 @@ static void tick(struct sim *s, const struct event *e)
     verify(r);
     expire_hints(r);
     note_backlogs(r);
-    first = (unsigned)rand_below(&s->rand, 1u << s->q_bits);
+    first = (unsigned)rand_below(sim_rand(s), 1u << s->q_bits);
     for (unsigned i = 0; i < 1u << s->q_bits; i++) {
         unsigned p = (first + i) % (1u << s->q_bits);
         struct vnode *v = &s->node[r->node].disk.vnode[p];

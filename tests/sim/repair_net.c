@@ -1,6 +1,7 @@
 /* Connections between antientropyds: one for each ordered pair of nodes, the first of which leads the
  * exchanges on it. They keep order and lose nothing while they live. What breaks them: the end of either
  * node, resets, and partitions that last. */
+#define RANDOM_STREAM RANDOM_REPAIR
 #include "tests/messages.h"
 #include "tests/sim/repair.h"
 
@@ -90,7 +91,7 @@ int repair_send(struct run *r, const struct repair *m)
     c->last_arrival[r->leads] = at;
     sim_after(s, at - s->now, arrive, l, s->now, 0);
     /* Some runs are rough. */
-    if (s->net.loss > 0 && rand_below(&s->rand, 1000) < s->net.loss)
+    if (s->net.loss > 0 && rand_below(sim_rand(s), 1000) < s->net.loss)
         repair_reset(s, from, r->peer);
     return 0;
 }

@@ -3,6 +3,7 @@
  * real exchange of repair.c runs besides, gives away what is surplus, and refills who was excused.
  * Administrators come and go. What must hold: writes acknowledged stay, strict reads see them, a list is read
  * only when it has them all, and in the end all nodes have one ring with nothing under way. */
+#define RANDOM_STREAM RANDOM_RING
 #include "tests/sim/ring.h"
 
 #include "base/check.h"
@@ -89,7 +90,13 @@ static void publish(struct sim *s, unsigned n)
 
     memcpy(before, node->index.walk, sizeof before);
     node->view.version++;
+    for (unsigned p = 0; p < 1u << s->q_bits; p++)
+        if (node->index.other[p].count > 0)
+            s->moved_at[p] = s->now;
     ring_index_build(&node->view, node->view.n, &node->index);
+    for (unsigned p = 0; p < 1u << s->q_bits; p++)
+        if (memcmp(before[p].member, node->index.walk[p].member, sizeof before[p].member) != 0)
+            s->moved_at[p] = s->now;
     ring_check_lists(s, n, before);
     repair_view(s, n);
     node_publish(s, n);
@@ -275,7 +282,7 @@ static void hear(struct sim *s, const struct event *e)
 
 static void talk(struct sim *s, const struct event *e)
 {
-    unsigned n = (unsigned)e->a, to = (unsigned)rand_below(&s->rand, s->nodes);
+    unsigned n = (unsigned)e->a, to = (unsigned)rand_below(sim_rand(s), s->nodes);
 
     sim_after(s, sim_range(s, s->ring->gossip_us / 2, s->ring->gossip_us * 3 / 2), talk, NULL, n,
               0);
@@ -506,7 +513,7 @@ static void work(struct sim *s, const struct event *e)
 
 static unsigned any_node(struct sim *s)
 {
-    return (unsigned)rand_below(&s->rand, s->nodes);
+    return (unsigned)rand_below(sim_rand(s), s->nodes);
 }
 
 /* Is everything at rest, everywhere? */

@@ -1,5 +1,6 @@
 /* Faults where a change of the ring depends on it: nodes that hear nothing of the others, or hear of it late, and
  * owners that are gone or cut off just when their partition moves. */
+#define RANDOM_STREAM RANDOM_RING
 #include "tests/sim/ring.h"
 
 /* ---- A node that hears nothing of the others and is taken for dead, but serves and is served. */
@@ -107,7 +108,7 @@ static void lists_of(const struct ring_view *v, unsigned p, struct ring_walk *ol
 static void aim(struct sim *s, const struct event *e)
 {
     const struct ring_view *v = view_of(s, (unsigned)e->a);
-    unsigned first = (unsigned)rand_below(&s->rand, s->keys);
+    unsigned first = (unsigned)rand_below(sim_rand(s), s->keys);
 
     for (unsigned i = 0; s->chaos && i < s->keys; i++) {
         const struct key *key = &s->key[(first + i) % s->keys];
@@ -146,7 +147,7 @@ void ring_fault_commit(struct sim *s, unsigned n)
 
 void ring_fault_swap(struct sim *s, uint32_t replaced)
 {
-    uint32_t island = replaced & ~(1u << rand_below(&s->rand, s->nodes));
+    uint32_t island = replaced & ~(1u << rand_below(sim_rand(s), s->nodes));
     uint64_t duration = sim_range(s, SEC(1), SEC(6));
 
     for (unsigned n = 0; s->ring->aims && n < s->nodes; n++) {
@@ -163,7 +164,7 @@ void ring_fault_swap(struct sim *s, uint32_t replaced)
 
 static void deafen(struct sim *s, const struct event *e)
 {
-    unsigned n = (unsigned)rand_below(&s->rand, s->nodes);
+    unsigned n = (unsigned)rand_below(sim_rand(s), s->nodes);
     uint64_t duration = sim_range(s, MS(200), SEC(6));
 
     (void)e;

@@ -18,7 +18,7 @@ static void make_members(struct sim *s, struct ring_view *v)
         struct member *m = &v->members[n];
 
         for (int i = 0; i < NODE_ID_BYTES; i++)
-            m->id.b[i] = (uint8_t)rand_next(&s->rand);
+            m->id.b[i] = (uint8_t)rand_next(sim_rand(s));
         m->id.b[0] = (uint8_t)n;
         snprintf(m->name, sizeof m->name, "node%u", n);
         m->workers = (uint16_t)s->workers;
@@ -116,7 +116,7 @@ void sim_make_keys(struct sim *s, unsigned keys, unsigned n, bool strict)
 static void pick_amnesiacs(struct sim *s)
 {
     for (unsigned i = 1; s->amnesia && i < s->rule[0].w; i++)
-        s->amnesiacs |= 1u << rand_below(&s->rand, s->nodes);
+        s->amnesiacs |= 1u << rand_below(sim_rand(s), s->nodes);
 }
 
 /* Every other seed runs anti-entropy; the others show what holds without it. Drawn apart, so that those
@@ -180,7 +180,7 @@ static void set_up(struct sim *s)
                                       : (unsigned)sim_range(s, 300, s->mergeable ? 1200 : 2000);
     for (unsigned i = 0; i < s->clients; i++) {
         s->client[i].kind = (uint8_t)(i % CLIENT_KINDS);
-        s->client[i].home = (uint16_t)rand_below(&s->rand, s->nodes);
+        s->client[i].home = (uint16_t)rand_below(sim_rand(s), s->nodes);
         client_start(s, i);
     }
 }
@@ -253,7 +253,7 @@ static void read_all(struct sim *s)
  * same when its answer comes. */
 static void check_late_repair(struct sim *s)
 {
-    unsigned k = (unsigned)rand_below(&s->rand, s->keys);
+    unsigned k = (unsigned)rand_below(sim_rand(s), s->keys);
     const struct ring_walk *walk = &s->node[s->reference].index.walk[s->key[k].partition];
 
     if (s->key[k].n < 3)
@@ -282,7 +282,7 @@ static bool is_elsewhere(struct sim *s, unsigned node, unsigned k, uint32_t writ
  * that one, its next write must not claim to have seen it. */
 static void check_newest_lost(struct sim *s)
 {
-    unsigned k = (unsigned)rand_below(&s->rand, s->keys);
+    unsigned k = (unsigned)rand_below(sim_rand(s), s->keys);
     unsigned node = s->node[s->reference].index.walk[s->key[k].partition].member[0];
     uint64_t sync_us = s->sync_us;
 
@@ -311,7 +311,7 @@ static void check_newest_lost(struct sim *s)
  * coordinator's hint that brings it the write. */
 static void check_own_hint(struct sim *s)
 {
-    unsigned k = (unsigned)rand_below(&s->rand, s->keys);
+    unsigned k = (unsigned)rand_below(sim_rand(s), s->keys);
     const struct ring_walk *walk = &s->node[s->reference].index.walk[s->key[k].partition];
     uint32_t down = 1u << walk->member[1];
 
@@ -350,7 +350,7 @@ static void await_whole(struct sim *s, unsigned node, unsigned k)
  * to another. */
 static void check_silent_coordinator(struct sim *s)
 {
-    unsigned k = (unsigned)rand_below(&s->rand, s->keys);
+    unsigned k = (unsigned)rand_below(sim_rand(s), s->keys);
     const struct ring_walk *walk = &s->node[s->reference].index.walk[s->key[k].partition];
     uint64_t noticed_us = MS(2 * s->conf.replica_ms + 40), forwarded;
 
@@ -376,7 +376,7 @@ static void check_silent_coordinator(struct sim *s)
  * makes a quorum of two, unless the quorum is a strict one. */
 static void check_fallbacks(struct sim *s)
 {
-    unsigned k = (unsigned)rand_below(&s->rand, s->keys);
+    unsigned k = (unsigned)rand_below(sim_rand(s), s->keys);
     const struct ring_walk *walk = &s->node[s->reference].index.walk[s->key[k].partition];
 
     if (s->key[k].n < 2 || walk->count <= s->key[k].n)
@@ -408,7 +408,7 @@ static struct sim *run_chaos(const struct sim_options *options, bool mergeable)
     ASSERT(s != NULL);
     s->options = *options;
     s->mergeable = mergeable;
-    rand_seed(&s->rand, options->seed);
+    streams_seed(&s->streams, options->seed);
     s->chaos = true;
     s->current_write = UINT64_MAX;
     set_up(s);

@@ -1,5 +1,5 @@
 /* The simulator: a whole cluster of real core/ code in one process, over virtual time. One seed is one
- * run: everything random is drawn from one generator, every event enters one trace hash.
+ * run: everything random is drawn from it, every event enters one trace hash.
  *
  *   event.c   the event queue, the trace
  *   net.c     links between workers: delay, distance, loss, duplication, partitions, resets
@@ -14,6 +14,7 @@
  *   receipt.c receipts as rows of the disks, and what must hold of retries that come late
  *   hint.c    whether a hint may go
  *   failed.c  whether a request had to fail
+ *   excuse.c  how much the checkers have excused (excuse.h)
  *   fault.c   chaos
  *   ring.c    changes of the ring: gossip, copies of partitions, administrators
  *   ring_fault.c  what breaks just where they depend on it
@@ -37,6 +38,7 @@
 #include "core/object/object.h"
 #include "core/planted.h"
 #include "core/proto/msg.h"
+#include "tests/raft/streams.h"
 
 #include <stdio.h>
 
@@ -77,6 +79,11 @@ static inline void bits_add(struct bits *b, unsigned i)
     b->w[i / 64] |= 1ull << (i % 64);
 }
 
+static inline void bits_set(struct bits *b, unsigned i, bool value)
+{
+    b->w[i / 64] = (b->w[i / 64] & ~(1ull << (i % 64))) | (uint64_t)value << (i % 64);
+}
+
 static inline void bits_join(struct bits *a, const struct bits *b)
 {
     for (int i = 0; i < SIM_WORDS; i++)
@@ -101,10 +108,6 @@ void sim_run_until(struct sim *s, uint64_t until);
 void sim_trace(struct sim *s, const char *what, uint64_t a, uint64_t b, uint64_t c);
 _Noreturn void sim_fail(struct sim *s, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
-/* A number in [low, high]. */
-uint64_t sim_range(struct sim *s, uint64_t low, uint64_t high);
-/* True in `percent` of 100 cases. */
-bool sim_percent(struct sim *s, unsigned percent);
 
 /* --- cold.c --- */
 
@@ -347,6 +350,7 @@ struct net {
     uint64_t separated_at;                        /* when the sites last changed */
     uint64_t round_trip_us[SIM_NODES][SIM_NODES]; /* as the links have measured it */
     unsigned loss, duplicate, reorder; /* per 1000 messages; only where links lose at all */
+    uint64_t lost_at, pages_lost_at;   /* when a message was last lost; one of a pull */
     uint64_t messages, repairs, forwarded_reads;
     uint64_t forwarded[SIM_NODES]; /* writes, by whom they were sent to */
 };
@@ -725,14 +729,14 @@ struct sim_options {
     bool log;
     bool repair;       /* anti-entropy in every run */
     bool ring;         /* the ring changes in any case */
-    const char *scene; /* of datacenters/scenes.c: run nothing else */
+    const char *scene; /* of a scenes.c: run nothing else */
     bool cold;         /* requests wait for pages that are not in memory */
     bool early; /* writes are acknowledged when the kernel has them, and synced once a second */
 };
 
 struct sim {
     struct sim_options options;
-    struct rand rand;
+    struct random_streams streams;
     uint64_t now;
     uint64_t trace;
     /* event.c */
@@ -767,14 +771,15 @@ struct sim {
     bool forgetful; /* a crash or a damaged disk may have cost hints that were owed */
     uint64_t fault_gap_us;
     unsigned fault_total, fault_weight[SIM_FAULTS];
-    uint32_t amnesiacs;    /* bit per node: may lose its disk */
-    struct ring_sim *ring; /* NULL: the ring does not change */
-    struct dcs *dcs;       /* NULL: there is one data centre */
-    bool aimed;            /* nothing breaks but what a change of the ring depends on */
-    bool rivals;           /* changes are made without regard to others under way */
-    unsigned spares;       /* nodes that are in no ring at first */
-    unsigned reference;    /* a node whose ring is everybody's in the end */
-    uint32_t removed;      /* bit per node: taken out by force, never to come back */
+    uint32_t amnesiacs;                /* bit per node: may lose its disk */
+    struct ring_sim *ring;             /* NULL: the ring does not change */
+    uint64_t moved_at[SIM_PARTITIONS]; /* when a node last changed its lists of the partition */
+    struct dcs *dcs;                   /* NULL: there is one data centre */
+    bool aimed;                        /* nothing breaks but what a change of the ring depends on */
+    bool rivals;                       /* changes are made without regard to others under way */
+    unsigned spares;                   /* nodes that are in no ring at first */
+    unsigned reference;                /* a node whose ring is everybody's in the end */
+    uint32_t removed;                  /* bit per node: taken out by force, never to come back */
     bool chaos, clients_stopped;
     uint8_t protocol; /* that all nodes speak */
     bool commands;    /* the run of commands.h */
@@ -808,6 +813,24 @@ struct sim {
     uint64_t writes_ok, writes_failed, reads_ok, reads_failed, refused;
 };
 
+/* The generator of the file that calls it. */
+static inline struct rand *sim_rand(struct sim *s)
+{
+    return streams_get(&s->streams, RANDOM_STREAM);
+}
+
+/* A number in [low, high]. */
+static inline uint64_t sim_range(struct sim *s, uint64_t low, uint64_t high)
+{
+    return low + rand_below(sim_rand(s), high - low + 1);
+}
+
+/* True in `percent` of 100 cases. */
+static inline bool sim_percent(struct sim *s, unsigned percent)
+{
+    return rand_below(sim_rand(s), 100) < percent;
+}
+
 /* The node that has this index in a node's view. */
 static inline unsigned node_at(const struct sim *s, unsigned node, unsigned member)
 {
@@ -837,6 +860,8 @@ uint64_t sim_run(const struct sim_options *options);
 uint64_t sim_run_commands(const struct sim_options *options);
 uint64_t sim_run_mergeable(const struct sim_options *options);
 uint64_t sim_run_mergeable_races(const struct sim_options *options);
+uint64_t sim_run_mergeable_scene(const struct sim_options *options);
+bool sim_has_mergeable_scene(const char *name);
 uint64_t sim_run_datacenters(const struct sim_options *options);
 bool sim_has_scene(const char *name);
 /* Add so many keys with n replicas: carts, other loose ones and, if wanted, strict ones. */

@@ -3,6 +3,7 @@
 #include "tests/sim/sim.h"
 
 #include "base/err.h"
+#include "tests/sim/excuse.h"
 
 /* Nodes that can have served a request all the time: they and everything between them were well, and
  * whoever is not among them was known to be down. 0 if that cannot be said. */
@@ -62,11 +63,33 @@ static bool is_asked(const struct sim *s, unsigned node, const struct request *r
     return asked || (primary && node == r->node && !forwarded);
 }
 
+/* A pull that has lost a message holds up its key until its timeout. */
+static bool has_met_loss(const struct sim *s, const struct request *r)
+{
+    return s->net.lost_at >= r->accepted_at ||
+           (s->net.pages_lost_at != 0 &&
+            s->net.pages_lost_at + 4 * MS(s->conf.timeout_ms) >= r->accepted_at);
+}
+
+/* A partition that moves needs quorums of both its lists, and nodes that agree on them. */
+static bool has_met_ring_change(const struct sim *s, const struct request *r)
+{
+    unsigned p = s->key[r->key].partition;
+    const struct ring_walk *own = &s->node[r->node].index.walk[p];
+
+    for (const struct node *n = s->node; n < s->node + s->nodes; n++)
+        if (n->up &&
+            (n->index.other[p].count > 0 || n->index.walk[p].count != own->count ||
+             memcmp(n->index.walk[p].member, own->member, own->count * sizeof own->member[0]) != 0))
+            return true;
+    return s->moved_at[p] >= r->accepted_at;
+}
+
 void oracle_failed(struct sim *s, const struct request *r, const struct coord_reply *reply)
 {
     const struct key *key = &s->key[r->key];
     const struct quorum_rule *rule = &s->rule[key->strict];
-    const struct ring_walk *walk = &s->node[s->reference].index.walk[key->partition];
+    const struct ring_walk *walk = &s->node[r->node].index.walk[key->partition];
     unsigned need = r->is_write ? (r->w != 0 ? r->w : rule->w) : (r->r != 0 ? r->r : rule->r);
     unsigned all = 0, primaries = 0;
 
@@ -74,9 +97,7 @@ void oracle_failed(struct sim *s, const struct request *r, const struct coord_re
         need = r->dw;
     if (reads_first(s, r) && rule->r > need)
         need = rule->r;
-    if (s->ring != NULL || reply->status == -ERR_BUSY || reply->status == -ERR_SIBLINGS ||
-        (reply->status == -ERR_NOTWHOLE && !r->is_write) || s->net.loss > 0 ||
-        r->accepted_at < MS(600))
+    if (r->accepted_at < MS(600)) /* the links are coming up */
         return;
     uint32_t well = well_connected(s, r->node, r->accepted_at - MS(500));
 
@@ -87,8 +108,13 @@ void oracle_failed(struct sim *s, const struct request *r, const struct coord_re
         all += in;
         primaries += in && i < key->n;
     }
-    if (primaries >= r->pw && (primaries > 0 || !reads_first(s, r)) &&
-        (key->strict ? primaries : all) >= need && well != 0)
+    bool had_quorum = primaries >= r->pw && (primaries > 0 || !reads_first(s, r)) &&
+                      (key->strict ? primaries : all) >= need && well != 0;
+
+    if (!excuse_if(EXCUSE_NO_QUORUM, !had_quorum) &&
+        !excuse_if(EXCUSE_AT_LIMIT, reply->status == -ERR_BUSY || reply->status == -ERR_SIBLINGS) &&
+        !excuse_if(EXCUSE_LOST_MESSAGE, has_met_loss(s, r)) &&
+        !excuse_if(EXCUSE_RING_CHANGE, has_met_ring_change(s, r)))
         sim_fail(s,
                  "%s: request %u failed with %s (need %u got %u) although %u nodes, %u of them "
                  "primaries, were there for it",

@@ -65,7 +65,7 @@ static uint32_t write_and_bury(struct sim *s, unsigned k, unsigned node)
 
 void check_late_retry(struct sim *s)
 {
-    unsigned k = (unsigned)rand_below(&s->rand, s->keys);
+    unsigned k = (unsigned)rand_below(sim_rand(s), s->keys);
     const struct ring_walk *walk = &s->node[s->reference].index.walk[s->key[k].partition];
     unsigned first = walk->member[0], absent = walk->member[1];
 

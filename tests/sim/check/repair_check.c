@@ -415,7 +415,7 @@ static void expect_all(struct sim *s, const struct request *r, unsigned k, unsig
 
 void check_wiped(struct sim *s)
 {
-    unsigned k = (unsigned)rand_below(&s->rand, s->keys);
+    unsigned k = (unsigned)rand_below(sim_rand(s), s->keys);
     const struct ring_walk *walk = &s->node[s->reference].index.walk[s->key[k].partition];
     struct request *r;
 
@@ -456,7 +456,7 @@ static void cut_off(struct sim *s, unsigned node, bool off)
  * others, one after the other. */
 void check_late(struct sim *s)
 {
-    unsigned k = (unsigned)rand_below(&s->rand, s->keys);
+    unsigned k = (unsigned)rand_below(sim_rand(s), s->keys);
     unsigned node = s->node[s->reference].index.walk[s->key[k].partition].member[2];
 
     if (!s->repair || s->key[k].n < 3)
@@ -490,7 +490,7 @@ static bool shows(struct sim *s, unsigned node, unsigned k, uint32_t write)
  * the key all the time, so it cannot have been deleted and purged there: it counts. */
 void check_apart(struct sim *s)
 {
-    unsigned k = (unsigned)rand_below(&s->rand, s->keys);
+    unsigned k = (unsigned)rand_below(sim_rand(s), s->keys);
     const struct ring_walk *walk = &s->node[s->reference].index.walk[s->key[k].partition];
     unsigned node = walk->member[walk->count - 1];
 
@@ -519,7 +519,7 @@ void check_apart(struct sim *s)
 
 void check_away(struct sim *s)
 {
-    unsigned k = (unsigned)rand_below(&s->rand, s->keys);
+    unsigned k = (unsigned)rand_below(sim_rand(s), s->keys);
     const struct ring_walk *walk = &s->node[s->reference].index.walk[s->key[k].partition];
     struct request *r;
 

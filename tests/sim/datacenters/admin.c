@@ -1,10 +1,11 @@
 /* What happens to whole data centres in a run: cuts, power failures, stale views, ring changes, and one each that joins, leaves or is
  * destroyed. See datacenters.h. */
+#define RANDOM_STREAM RANDOM_RING
 #include "tests/sim/datacenters/datacenters.h"
 
 static unsigned any_dc(struct sim *s)
 {
-    return (unsigned)rand_below(&s->rand, s->dcs->count);
+    return (unsigned)rand_below(sim_rand(s), s->dcs->count);
 }
 
 static unsigned node_in(struct sim *s, unsigned dc)
@@ -122,8 +123,8 @@ static void change_ring(struct sim *s, const struct event *e)
     unsigned n = node_in(s, any_dc(s));
 
     (void)e;
-    if (s->chaos && !change_commit(s, n, (enum change_kind)rand_below(&s->rand, CHANGE_KINDS),
-                                   (unsigned)rand_below(&s->rand, dc_of(s, n)->nodes)))
+    if (s->chaos && !change_commit(s, n, (enum change_kind)rand_below(sim_rand(s), CHANGE_KINDS),
+                                   (unsigned)rand_below(sim_rand(s), dc_of(s, n)->nodes)))
         sim_after(s, MS(300), change_ring, NULL, 0, 0);
 }
 

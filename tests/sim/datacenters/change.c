@@ -1,5 +1,6 @@
 /* Ring changes within a data centre, by the real core/ring/ring_change.h. New replicas are filled by the real exchange, as
  * antientropyd/change.c judges it. See datacenters.h. */
+#define RANDOM_STREAM RANDOM_RING
 #include "tests/sim/datacenters/datacenters.h"
 
 #include "base/check.h"

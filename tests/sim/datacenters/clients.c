@@ -1,5 +1,6 @@
 /* Who uses which key in which data centre. Most keys rest for long between bursts of writes, so that watermarks pass them.
  * An auditor reads all keys everywhere, often with another client's context as AFTER. See datacenters.h. */
+#define RANDOM_STREAM RANDOM_CLIENTS
 #include "tests/sim/datacenters/datacenters.h"
 
 #include "base/hash.h"
@@ -7,14 +8,14 @@
 unsigned dc_pick_node(struct sim *s, unsigned near)
 {
     const struct dc *dc = dc_of(s, near);
-    unsigned n = dc->first + (unsigned)rand_below(&s->rand, dc->nodes);
+    unsigned n = dc->first + (unsigned)rand_below(sim_rand(s), dc->nodes);
 
     return dc_own_ring(s, n)->epoch != 0 && n != dc->dead ? n : dc->first;
 }
 
 static unsigned any_node(struct sim *s)
 {
-    return dc_pick_node(s, (unsigned)rand_below(&s->rand, s->nodes));
+    return dc_pick_node(s, (unsigned)rand_below(sim_rand(s), s->nodes));
 }
 
 unsigned dc_pick_retry(struct sim *s, unsigned home)
@@ -51,7 +52,7 @@ bool dc_pick_key(struct sim *s, struct client *c)
         if (may_use(s, c, k))
             usable[count++] = k;
     if (count > 0)
-        c->key = (uint16_t)usable[sim_percent(s, 40) ? count - 1 : rand_below(&s->rand, count)];
+        c->key = (uint16_t)usable[sim_percent(s, 40) ? count - 1 : rand_below(sim_rand(s), count)];
     return count > 0;
 }
 
@@ -63,9 +64,9 @@ unsigned dc_delete_percent(const struct sim *s, unsigned key)
 
 static void audit(struct sim *s, const struct event *e)
 {
-    const struct client *c = &s->client[rand_below(&s->rand, s->clients)];
+    const struct client *c = &s->client[rand_below(sim_rand(s), s->clients)];
     bool after = sim_percent(s, 50);
-    unsigned k = after ? c->key : (unsigned)rand_below(&s->rand, s->keys);
+    unsigned k = after ? c->key : (unsigned)rand_below(sim_rand(s), s->keys);
     const struct session *session = &c->session[k];
 
     (void)e;

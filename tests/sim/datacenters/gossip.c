@@ -1,5 +1,6 @@
 /* A model of core/member/member_datacenter.h. Rings and the list of data centres spread from node to node, so every node
  * has them at another time. A data centre raises its own state when all its members are done. See datacenters.h. */
+#define RANDOM_STREAM RANDOM_RING
 #include "tests/sim/datacenters/datacenters.h"
 
 #include "base/check.h"
@@ -228,7 +229,7 @@ static void tick(struct sim *s, const struct event *e)
 {
     unsigned n = (unsigned)e->a;
     unsigned to =
-        sim_percent(s, 70) ? dc_pick_node(s, n) : (unsigned)rand_below(&s->rand, s->nodes);
+        sim_percent(s, 70) ? dc_pick_node(s, n) : (unsigned)rand_below(sim_rand(s), s->nodes);
 
     sim_after(s, sim_range(s, s->dcs->gossip_us / 2, s->dcs->gossip_us * 3 / 2), tick, NULL, n, 0);
     if (!s->node[n].up || node_frozen(s, n))

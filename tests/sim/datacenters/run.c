@@ -59,7 +59,7 @@ static void add_dc(struct sim *s, unsigned index, unsigned initial_nodes, unsign
         struct node *node = &s->node[n];
 
         for (int i = 0; i < NODE_ID_BYTES; i++)
-            node->id.b[i] = (uint8_t)rand_next(&s->rand);
+            node->id.b[i] = (uint8_t)rand_next(sim_rand(s));
         node->id.b[0] = (uint8_t)n;
         node->site = (uint8_t)index;
         node->wall_offset_ms = (int64_t)sim_range(s, 0, 2 * DC_SKEW_MS) - DC_SKEW_MS;
@@ -79,7 +79,7 @@ struct sim *dcs_create(const struct sim_options *options, const struct layout *l
     ASSERT(s->dcs != NULL);
     s->options = (struct sim_options){
         .seed = options->seed, .ops = options->ops, .log = options->log, .cold = options->cold};
-    rand_seed(&s->rand, options->seed * 0x9e3779b97f4a7c15ull + stream);
+    streams_seed(&s->streams, options->seed * 0x9e3779b97f4a7c15ull + stream);
     s->current_write = UINT64_MAX;
     s->chaos = true;
     s->dcs->count = layout->count;
@@ -279,7 +279,7 @@ static uint64_t run_chaos(const struct sim_options *options)
     s->dcs->aims = sim_percent(s, 60);
     s->calm = faultless || sim_percent(s, 30); /* only the links between data centres fail */
     s->mergeable = sim_percent(s, 25);
-    unsigned forgetful = (unsigned)rand_below(&s->rand, layout.count);
+    unsigned forgetful = (unsigned)rand_below(sim_rand(s), layout.count);
 
     s->amnesia = !s->calm && layout.initial_nodes[forgetful] >= DC_REPLICAS && sim_percent(s, 20);
     s->amnesiacs = (uint32_t)s->amnesia << s->dcs->dc[forgetful].first;

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "core/object/object_codec.h"
 #include "core/object/object_patch.h"
+#include "tests/sim/excuse.h"
 #include "tests/sim/mergeable/watch.h"
 #include "tests/sim/pages.h"
 
@@ -21,8 +22,10 @@ enum { SPLIT_WRITES = 16 };
 struct history {
     struct model model;
     struct bits events; /* of the key */
-    struct bits pruned; /* removed adds whose removal was behind a coordinator's horizon */
-    bool exempt;        /* it has met a documented limit, so its value is not checked */
+    /* Removed adds of whose removal the state may have no record. */
+    struct bits pruned;    /* it was behind a coordinator's horizon */
+    struct bits unpatched; /* it is in a tree that a patch does not bring */
+    bool late, patched;    /* the last join has differed from the model for one of these reasons */
 };
 
 struct history_key {
@@ -30,6 +33,7 @@ struct history_key {
     unsigned commands; /* drawn so far */
     struct model_adds adds;
     struct bits beginnings; /* events that created the key, or left a plain sibling */
+    struct bits patched;    /* adds that a patch has brought */
     unsigned count;
     unsigned joins;                   /* in a row */
     struct bits with_removed_trees;   /* events */
@@ -42,7 +46,7 @@ struct history_write {
     struct dot patch; /* of an internal write with a context: the original write */
     /* By the last coordinator that tried it. */
     struct mergeable_write job; /* all zero if it ran directly */
-    bool tried, changes, exempt;
+    bool tried, changes;
     char reply[MODEL_TEXT];
 };
 
@@ -117,7 +121,7 @@ static struct model model_of(struct sim *s, unsigned k, const struct sibling *x,
 static void expire(struct sim *s, unsigned k, struct history *h)
 {
     const struct model_adds *adds = &key_of(s, k)->adds;
-    bool sane = !h->exempt && h->model.expiry_ms != 0;
+    bool sane = h->model.expiry_ms != 0;
 
     for (unsigned n = 0; n < s->nodes; n++)
         sane &= !s->node[n].clock_jumped;
@@ -128,31 +132,58 @@ static void expire(struct sim *s, unsigned k, struct history *h)
     model_clear(&h->model, adds);
 }
 
-/* The documented limit: a sibling that is further behind than the tombstone horizon can bring back what was removed. */
-static bool is_behind_horizon(struct sim *s, unsigned k, const struct history *joined,
-                              const struct model *sibling)
+/* The adds about which the siblings of one object disagree. */
+struct dispute {
+    struct bits live;     /* in some sibling */
+    struct bits recorded; /* some sibling must have a record of their removal */
+};
+
+static void add_to_dispute(struct dispute *d, const struct history *sibling)
 {
-    const struct model_adds *adds = &key_of(s, k)->adds;
+    const struct model *m = &sibling->model;
 
-    for (unsigned i = 0; i < adds->count; i++) {
-        unsigned e = adds->add[i].event;
-        bool dropped = bits_has(&s->key[k].buried, e) || bits_has(&s->key[k].stranded, e);
-
-        if (model_is_live(sibling, i) &&
-            (bits_has(&joined->pruned, i) || (dropped && model_is_live(&joined->model, i))))
-            return true;
+    for (unsigned i = 0; i < SIM_WORDS; i++) {
+        d->live.w[i] |= m->seen.w[i] & ~m->removed.w[i];
+        d->recorded.w[i] |= m->removed.w[i] & ~sibling->pruned.w[i] & ~sibling->unpatched.w[i];
     }
-    return false;
 }
 
-/* The documented limit: removing a collection that has a patch may also remove what the patch's writer had seen. */
-static bool is_undecided(struct model m, const struct model_adds *adds)
+/* The documented limits concern single adds. One may come back if no sibling has a record of its removal. One from behind the
+ * horizon may be lost. The history follows the product in these adds alone, so every value is still compared. */
+static void settle_dispute(struct sim *s, unsigned k, struct slice object, uint64_t now_ms,
+                           const struct dispute *d, struct history *h)
 {
-    model_drop_hidden(&m, adds);
-    for (unsigned i = 0; i < SIM_WORDS; i++)
-        if (m.maybe_removed.w[i] & m.seen.w[i] & ~m.removed.w[i])
-            return true;
-    return false;
+    const struct model_adds *adds = &key_of(s, k)->adds;
+    struct bits open = {{0}};
+    bool any = false;
+
+    for (unsigned i = 0; i < SIM_WORDS; i++) {
+        h->pruned.w[i] &= ~d->recorded.w[i];
+        h->unpatched.w[i] &= ~d->recorded.w[i];
+    }
+    for (unsigned i = 0; i < adds->count; i++) {
+        unsigned e = adds->add[i].event;
+
+        if (bits_has(&d->live, i) &&
+            (model_is_live(&h->model, i)
+                 ? bits_has(&s->key[k].buried, e) || bits_has(&s->key[k].stranded, e)
+                 : bits_has(&h->pruned, i) || bits_has(&h->unpatched, i))) {
+            bits_add(&open, i);
+            any = true;
+        }
+    }
+    if (!any)
+        return;
+    struct bits live = wire_live_adds(s, k, object, now_ms, adds, &open);
+
+    for (unsigned i = 0; i < adds->count; i++) {
+        if (!bits_has(&open, i) || bits_has(&live, i) == model_is_live(&h->model, i))
+            continue;
+        *(bits_has(&h->unpatched, i) ? &h->patched : &h->late) = true;
+        bits_set(&h->model.removed, i, !bits_has(&live, i));
+        bits_set(&h->pruned, i, !bits_has(&live, i));
+        bits_set(&h->unpatched, i, false);
+    }
 }
 
 static void load(struct sim *s, unsigned k, struct slice object, uint64_t now_ms, struct history *h)
@@ -161,6 +192,7 @@ static void load(struct sim *s, unsigned k, struct slice object, uint64_t now_ms
     static struct sibling siblings[LIMIT_SIBLINGS_MERGED + 1];
     const struct model_adds *adds = &key_of(s, k)->adds;
     struct sibling plain = {0};
+    struct dispute dispute = {0};
     unsigned count = 0;
     bool live = false;
 
@@ -177,7 +209,7 @@ static void load(struct sim *s, unsigned k, struct slice object, uint64_t now_ms
         struct model m = model_of(s, k, x, dot_equal(x->dot, plain.dot), now_ms);
         bool exists = model_type(&m, adds) != MERGEABLE_NONE;
 
-        h->exempt |= own->exempt;
+        add_to_dispute(&dispute, own);
         live |= exists && !model_has_expired(&m, now_ms);
         /* The key had expired before this writer created it anew, or before it wrote without knowing. */
         if (exists && (model_has_expired(&h->model, hlc_ms(m.created)) ||
@@ -189,17 +221,17 @@ static void load(struct sim *s, unsigned k, struct slice object, uint64_t now_ms
         model_join(&h->model, &m);
         bits_join(&h->events, &own->events);
         bits_join(&h->pruned, &own->pruned);
+        bits_join(&h->unpatched, &own->unpatched);
     }
     if (model_has_expired(&h->model, now_ms))
         expire(s, k, h);
     if (!live)
         model_clear(&h->model, adds);
-    for (unsigned i = 0; count > 1 && i < count; i++)
-        h->exempt |= is_behind_horizon(s, k, h, &history_of(s, k, siblings[i].dot)->model);
-    h->exempt |= count > 1 && is_undecided(h->model, adds);
+    if (count > 1)
+        settle_dispute(s, k, object, now_ms, &dispute, h);
 }
 
-bool history_of_object(struct sim *s, unsigned k, struct slice object, uint64_t now_ms,
+void history_of_object(struct sim *s, unsigned k, struct slice object, uint64_t now_ms,
                        struct model *m, const struct model_adds **adds)
 {
     struct history h;
@@ -207,7 +239,6 @@ bool history_of_object(struct sim *s, unsigned k, struct slice object, uint64_t 
     load(s, k, object, now_ms, &h);
     *m = h.model;
     *adds = &key_of(s, k)->adds;
-    return !h.exempt;
 }
 
 static void compare(struct sim *s, unsigned k, const struct history *h, struct slice object,
@@ -219,8 +250,10 @@ static void compare(struct sim *s, unsigned k, const struct history *h, struct s
     wire_describe(s, k, object, now_ms, found);
     if (s->options.log)
         printf("           %s: %s has %s%s\n", s->key[k].name, what, found,
-               h->exempt ? " (exempt)" : "");
-    if (!h->exempt && strcmp(expected, found) != 0)
+               h->late || h->patched ? " (excused)" : "");
+    excuse_if(EXCUSE_LATE_VALUE, h->late);
+    excuse_if(EXCUSE_PATCHED_VALUE, h->patched);
+    if (strcmp(expected, found) != 0)
         sim_fail(s, "%s: %s has \"%s\", and its history gives \"%s\"", s->key[k].name, what, found,
                  expected);
 }
@@ -247,8 +280,6 @@ static void load_patch(struct sim *s, unsigned k, struct dot dot, struct slice s
 
     *h = *whole;
     h->events = h->model.seen = h->model.removed = (struct bits){{0}};
-    if (members != WIRE_EVERYTHING)
-        bits_join(&h->model.before_patch, &whole->model.seen);
     for (unsigned e = 0; e < key->count; e++)
         if (bits_has(&whole->events, e) && (key->changed[e] & ~members) == 0)
             bits_add(&h->events, e);
@@ -262,9 +293,10 @@ static void load_patch(struct sim *s, unsigned k, struct dot dot, struct slice s
         if (!bits_has(&whole->model.removed, i))
             continue;
         bits_add(&h->model.removed, i);
-        /* The documented limit: a patch lacks the reset totals of an earlier DEL. */
-        if (c->op == MODEL_INCREMENT && (of_string ? members != WIRE_EVERYTHING : lacks_resets))
-            bits_add(&h->pruned, i);
+        /* The documented limit: a patch lacks the removed tree of an earlier DEL. */
+        if (of_string ? members != WIRE_EVERYTHING
+                      : lacks_resets && (c->op == MODEL_INCREMENT || bits_has(&key->patched, i)))
+            bits_add(&h->unpatched, i);
     }
 }
 
@@ -308,19 +340,17 @@ static uint32_t changed_members(const struct model_adds *adds, const struct mode
 
 /* Writes. */
 
-uint32_t history_draw_write(struct sim *s, unsigned k)
+uint32_t history_add_write(struct sim *s, unsigned k, struct model_request commands)
 {
     struct history_key *key = key_of(s, k);
     struct write w = {.key = (uint16_t)k, .kind = WRITE_UPDATE, .length = 16};
 
-    if (key->commands + MODEL_COMMANDS > SIM_EVENTS)
-        return NO_WRITE;
     w.history = calloc(1, sizeof *w.history);
     ASSERT(w.history != NULL);
     const struct model_request *request = &w.history->request;
     const struct model_command *first = &request->command[0];
 
-    w.history->request = wire_draw_request(s, &key->mix);
+    w.history->request = commands;
     key->commands += request->count;
     if (request->count == 1 && first->op == MODEL_EXPIRE)
         w.kind = WRITE_EXPIRE;
@@ -328,6 +358,15 @@ uint32_t history_draw_write(struct sim *s, unsigned k)
         w.kind = WRITE_PUT;
     w.conditional = w.kind != WRITE_PUT;
     return oracle_write(s, &w);
+}
+
+uint32_t history_draw_write(struct sim *s, unsigned k)
+{
+    const struct history_key *key = key_of(s, k);
+
+    return key->commands + MODEL_COMMANDS > SIM_EVENTS
+               ? NO_WRITE
+               : history_add_write(s, k, wire_draw_request(s, &key->mix));
 }
 
 /* A coordinator ignores a context without PUT_HAS_CONTEXT, so it carries the number of the write. */
@@ -355,7 +394,6 @@ static void predict(const struct worker *worker, uint32_t number, uint64_t now_m
     load(s, k, held(s, worker->node, k), now_ms, &h);
     w->changes = model_execute(&h.model, adds, &w->request, &write, w->reply);
     w->tried = true;
-    w->exempt = h.exempt;
     adds->count = count;
 }
 
@@ -406,7 +444,7 @@ void history_check_release(const struct worker *worker, const struct position *p
 }
 
 void history_predict_internal(const struct worker *worker, const struct position *pos,
-                              const struct dot *patch)
+                              const struct dot *patch, struct dot chosen)
 {
     struct sim *s = worker->sim;
     struct write w = {.key = (uint16_t)disk_row_at(s, pos),
@@ -416,6 +454,8 @@ void history_predict_internal(const struct worker *worker, const struct position
 
     if (!s->mergeable)
         return;
+    if (dot_valid(chosen))
+        oracle_dot_issued(s, chosen);
     w.history = calloc(1, sizeof *w.history);
     ASSERT(w.history != NULL);
     if (patch != NULL)
@@ -465,6 +505,7 @@ static void add_patch(struct sim *s, unsigned node, unsigned k, struct slice obj
 
     load_patch(s, k, s->write[event->write].history->patch, state_of(object, event->dot), h);
     event->restores = h->events;
+    bits_join(&key->patched, &h->model.seen);
     key->count++;
     check_value(s, node, k, object, "a replica with a patch");
 }
@@ -536,10 +577,10 @@ void history_replied(struct sim *s, const struct request *r, const struct coord_
     const struct history_write *w = s->write[r->write].history;
 
     wire_reply(&w->request, reply->flags, reply->context, found);
-    if (!w->tried || (!w->exempt && w->changes && (reply->flags & PUT_APPLIED) == 0))
+    if (!w->tried || (w->changes && (reply->flags & PUT_APPLIED) == 0))
         sim_fail(s, "%s: write %u was acknowledged and not carried out", s->key[r->key].name,
                  r->write);
-    if (!w->exempt && strcmp(found, w->reply) != 0)
+    if (strcmp(found, w->reply) != 0)
         sim_fail(s, "%s: the reply to write %u is\n%sand its history gives\n%s",
                  s->key[r->key].name, r->write, found, w->reply);
 }
@@ -591,11 +632,14 @@ static void check_final(struct sim *s, unsigned k)
     for (unsigned e = 0; e < key->event_count; e++)
         if (bits_has(&key->buried, e))
             bits_join(&buried, &key->event[e].restores);
-    for (unsigned e = 0; e < key->event_count && !s->options.early; e++)
-        if (s->write[key->event[e].write].acked && !bits_has(&h.events, e) &&
-            !bits_has(&buried, e) && !may_be_dropped(s, k, e, &h))
+    for (unsigned e = 0; e < key->event_count && !s->options.early; e++) {
+        bool lost = !bits_has(&h.events, e) && !bits_has(&buried, e);
+
+        if (s->write[key->event[e].write].acked &&
+            !excuse_if(EXCUSE_LATE_WRITE, lost && may_be_dropped(s, k, e, &h)) && lost)
             sim_fail(s, "%s: acknowledged write %u is no part of the final state", key->name,
                      key->event[e].write);
+    }
     check_stays_purged(s, k, node);
     compare(s, k, &h, held(s, node, k), node_wall_ms(s, node), "the final state");
 }

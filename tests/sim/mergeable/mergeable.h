@@ -5,6 +5,7 @@
  *   wire.c     random requests, and how requests, replies and objects look in the product
  *   history.c  the history of each sibling; every stored object, read and reply is compared with it
  *   query.c    reads of large collections
+ *   scenes.c   staged faults that new seeds have once found
  *   race.c     concurrent commands in a healthy cluster must be linearizable, and patches must keep their writes */
 #ifndef CLOCKWISE_TESTS_SIM_MERGEABLE_MERGEABLE_H
 #define CLOCKWISE_TESTS_SIM_MERGEABLE_MERGEABLE_H
@@ -47,8 +48,14 @@ struct wire_edits {
 
 struct wire_edits wire_edits_of(struct slice state);
 
-/* The history of an object. False if it has met a documented limit. */
-bool history_of_object(struct sim *s, unsigned key, struct slice object, uint64_t now_ms,
+/* Those of the `wanted` adds that count in the value of an encoded object. */
+struct bits wire_live_adds(struct sim *s, unsigned key, struct slice object, uint64_t now_ms,
+                           const struct model_adds *adds, const struct bits *wanted);
+
+/* As history_draw_write(), with these commands. */
+uint32_t history_add_write(struct sim *s, unsigned key, struct model_request commands);
+
+void history_of_object(struct sim *s, unsigned key, struct slice object, uint64_t now_ms,
                        struct model *m, const struct model_adds **adds);
 
 /* A read has returned an object. If that is paged, query its members as a worker does. */

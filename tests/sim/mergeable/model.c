@@ -151,8 +151,6 @@ void model_join(struct model *m, const struct model *other)
 {
     bits_join(&m->seen, &other->seen);
     bits_join(&m->removed, &other->removed);
-    bits_join(&m->before_patch, &other->before_patch);
-    bits_join(&m->maybe_removed, &other->maybe_removed);
     if (string_wins(other, m)) {
         m->has_string = other->has_string;
         m->string = other->string;
@@ -178,8 +176,6 @@ static void remove_adds(struct model *m, const struct model_adds *adds, enum mer
         if (c->type != type || (member != ANY_MEMBER && c->member != member))
             continue;
         bits_add(&m->removed, i);
-        if (member == ANY_MEMBER)
-            bits_join(&m->maybe_removed, &m->before_patch);
     }
 }
 

@@ -46,8 +46,6 @@ struct model_adds {
 /* What a writer or a reader knows. All zero is the empty history. */
 struct model {
     struct bits seen, removed; /* adds */
-    /* Adds that the writer of a patch had seen. The removal of a whole collection that has the patch may take them too. */
-    struct bits before_patch, maybe_removed;
     bool has_string;
     int64_t string; /* of the latest SET */
     uint64_t string_time;

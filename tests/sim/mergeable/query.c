@@ -121,7 +121,8 @@ void query_executed(const struct worker *w, struct slice object, uint64_t now_ms
         sim_fail(s, "%s: node %u runs the query of request %u on an older version", key->name,
                  w->node, r->token);
     free(own);
-    if (history_of_object(s, r->key, object, now_ms, &m, &adds) && !matches(&m, adds, reply))
+    history_of_object(s, r->key, object, now_ms, &m, &adds);
+    if (!matches(&m, adds, reply))
         sim_fail(s, "%s: the reply of node %u to a query differs from its history:\n%.*s",
                  key->name, w->node, (int)reply.len, reply.data);
 }

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "tests/sim/excuse.h"
 #include "tests/sim/pages.h"
 
 enum { RACE_KEYS = 4, ROUNDS = 6, RACERS = 5, FIRST_KEYS = 8, OUTAGE_WRITES = 20 };
@@ -34,7 +35,7 @@ static void send_racer(struct sim *s, struct race *race, struct model_request re
     struct racer *r = &race->racer[race->count++];
 
     r->request = request;
-    r->put = (struct msg_PUT){.key = s->key[race->key].slice, .timeout_ms = s->conf.timeout_ms};
+    r->put = (struct msg_PUT){.key = s->key[race->key].slice};
     wire_encode(&request, &r->bytes, &r->put);
     wire_log(s, race->key, &request);
     r->sent_us = s->now;
@@ -86,18 +87,20 @@ static unsigned any_node(struct sim *s)
     unsigned node;
 
     do
-        node = (unsigned)rand_below(&s->rand, s->nodes);
+        node = (unsigned)rand_below(sim_rand(s), s->nodes);
     while (!s->node[node].up);
     return node;
 }
 
-/* A blocking read repair needs the pages at R replicas. While they lag, the read may fail, but must not be stale. */
+/* A blocking read repair needs the pages at R replicas. If fewer can store them, the read may fail, but must not be stale. */
 static const struct request *read_key(struct sim *s, unsigned key)
 {
     const struct request *read = client_check_command(s, key, any_node(s), NULL);
+    int able = __builtin_popcount(~s->pages_stalled & ((1u << s->nodes) - 1));
 
     client_check_wait(s);
-    if (s->pages_stalled != 0 && s->rule[0].blocking_repair && read->status != 0) {
+    if (s->rule[0].blocking_repair &&
+        excuse_if(EXCUSE_NO_PAGES, able < s->rule[0].r && read->status == -ERR_NOQUORUM)) {
         s->pages_stalled = 0;
         read = client_check_command(s, key, any_node(s), NULL);
     }
@@ -199,7 +202,7 @@ static void check_lagging_primaries(struct sim *s, struct race *race, enum merge
 static void check_last_primary(struct sim *s, struct race *race)
 {
     struct wire_mix mix = wire_draw_mix(s, true);
-    unsigned last = command_replica(s, race->key, (unsigned)rand_below(&s->rand, 3));
+    unsigned last = command_replica(s, race->key, (unsigned)rand_below(sim_rand(s), 3));
 
     mix.least_ttl_ms = 1000000000;
     (s->options.seed % 2 == 0 ? check_lagging_primaries : fill)(s, race, mix.type);

@@ -53,7 +53,8 @@ int __wrap_large_write_own(struct large_key *k, struct object_write *w, bool ann
 {
     if (w->seen == NULL && w->expiry_ms != 0 && w->value.data[1] == MERGEABLE_NONE)
         history_check_release(k->c->host.arg, &k->store.owner);
-    history_predict_internal(k->c->host.arg, &k->store.owner, w->seen != NULL ? &last_patch : NULL);
+    history_predict_internal(k->c->host.arg, &k->store.owner, w->seen != NULL ? &last_patch : NULL,
+                             w->dot);
     return __real_large_write_own(k, w, announces);
 }
 

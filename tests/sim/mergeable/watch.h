@@ -13,9 +13,10 @@ struct worker;
 /* Compute what the worker must reply if it carries the write out now. */
 void history_predict(const struct worker *worker, const struct msg_PUT *put);
 
-/* The worker is about to store a join, or else the patch of the write with this dot. */
+/* The worker is about to store a join, or else the patch of the write with this dot. `chosen` is the new dot, unless
+ * the vnode issues it. */
 void history_predict_internal(const struct worker *worker, const struct position *pos,
-                              const struct dot *patch);
+                              const struct dot *patch, struct dot chosen);
 
 /* The write that was last predicted takes the result of a job, which has executed it as this write. */
 void history_predict_job(const struct worker *worker, const struct mergeable_write *write);

@@ -1,9 +1,11 @@
 /* Random requests for mergeable keys, and how requests, replies and objects look in the product. */
+#define RANDOM_STREAM RANDOM_CLIENTS
 #include "tests/sim/mergeable/mergeable.h"
 
 #include "base/check.h"
 #include "base/err.h"
 #include "core/linearizable/data/data_request.h"
+#include "core/object/mergeable_impl.h"
 #include "core/object/mergeable_resolve.h"
 #include "core/object/object_mergeable.h"
 #include "core/protocol.h"
@@ -14,7 +16,7 @@ static enum mergeable_type draw_type(struct sim *s)
     static const enum mergeable_type types[] = {MERGEABLE_STRING, MERGEABLE_SET, MERGEABLE_ZSET,
                                                 MERGEABLE_HASH};
 
-    return types[rand_below(&s->rand, 4)];
+    return types[rand_below(sim_rand(s), 4)];
 }
 
 struct wire_mix wire_draw_mix(struct sim *s, bool large)
@@ -38,7 +40,7 @@ struct wire_mix wire_draw_mix(struct sim *s, bool large)
 
 static uint64_t draw_expiry(struct sim *s, const struct wire_mix *mix)
 {
-    uint64_t now_ms = node_wall_ms(s, (unsigned)rand_below(&s->rand, s->nodes));
+    uint64_t now_ms = node_wall_ms(s, (unsigned)rand_below(sim_rand(s), s->nodes));
 
     return now_ms + mix->least_ttl_ms + sim_range(s, 1, 2000);
 }
@@ -46,7 +48,7 @@ static uint64_t draw_expiry(struct sim *s, const struct wire_mix *mix)
 static struct model_command draw_command(struct sim *s, const struct wire_mix *mix)
 {
     struct model_command c = {.type = sim_percent(s, mix->other_types) ? draw_type(s) : mix->type};
-    uint64_t pick = rand_below(&s->rand, 100);
+    uint64_t pick = rand_below(sim_rand(s), 100);
 
     if (sim_percent(s, mix->expiries))
         return (struct model_command){.op = MODEL_EXPIRE,
@@ -60,7 +62,7 @@ static struct model_command draw_command(struct sim *s, const struct wire_mix *m
     else
         c.op = pick < 60 || c.type == MERGEABLE_SET ? MODEL_ASSIGN : MODEL_INCREMENT;
     if (c.type != MERGEABLE_STRING)
-        c.member = (unsigned)rand_below(&s->rand, sim_percent(s, 30) ? 3 : mix->members);
+        c.member = (unsigned)rand_below(sim_rand(s), sim_percent(s, 30) ? 3 : mix->members);
     if (c.op == MODEL_ASSIGN && c.type == MERGEABLE_ZSET &&
         s->protocol >= PROTOCOL_PAGED_COLLECTIONS)
         c.rule = (enum mergeable_score_rule)sim_range(s, MERGEABLE_REPLACES, MERGEABLE_LOWERS);
@@ -297,6 +299,55 @@ static void resolve(struct mergeable *state, uint64_t now_ms)
     for (int rc = mergeable_is_resolved(state); rc != 1; rc = mergeable_resolve_step(&resolver))
         ASSERT(rc == 0);
     mergeable_resolve_free(&resolver);
+}
+
+static bool has_add(const struct mergeable *state, const struct model_add *add)
+{
+    const struct model_command *command = &add->command;
+    struct dot dot = add->write.dot;
+    struct mergeable_range cells =
+        mergeable_find(state, command->type, slice_str(model_name(command->type, command->member)));
+
+    for (uint32_t i = cells.first; i < cells.end; i++) {
+        const struct mergeable_cell *c = state->cells[i];
+
+        if (c->dot.vnode != dot.vnode ||
+            (c->kind == MERGEABLE_VALUE) != (command->op == MODEL_ASSIGN))
+            continue;
+        if (c->dot.n <= dot.n && c->reset.n < dot.n && dot.n <= mergeable_last_write(c).n)
+            return true;
+    }
+    return false;
+}
+
+struct bits wire_live_adds(struct sim *s, unsigned key, struct slice object, uint64_t now_ms,
+                           const struct model_adds *adds, const struct bits *wanted)
+{
+    static struct object o;
+    struct page_store store = pages_of_all_nodes(s, key);
+    struct mergeable state;
+    struct bits live = {{0}};
+
+    ASSERT(object_open(&o, object) == 0 && object_mergeable_load(&o, now_ms, &state) == 0);
+    state.store = &store;
+    resolve(&state, now_ms);
+    for (unsigned i = 0; i < adds->count; i++) {
+        const struct model_command *c = &adds->add[i].command;
+        bool paged = state.paged != NULL && c->type != MERGEABLE_STRING;
+
+        if (!bits_has(wanted, i))
+            continue;
+        struct mergeable_opened m = {0};
+
+        if (paged)
+            mergeable_open_member(&state, mergeable_hash(slice_str(model_name(c->type, c->member))),
+                                  &m);
+        if (has_add(paged ? &m.cells : &state, &adds->add[i]))
+            bits_add(&live, i);
+        mergeable_free(&m.cells);
+    }
+    mergeable_free(&state);
+    return live;
 }
 
 void wire_describe(struct sim *s, unsigned key, struct slice object, uint64_t now_ms,

@@ -1,0 +1,226 @@
+/* Staged faults around one large hash. Each scene keeps a failure that random faults need thousands of seeds to find. The
+ * checkers of history.c run throughout. */
+#include "tests/sim/mergeable/mergeable.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "core/protocol.h"
+#include "tests/sim/pages.h"
+
+#include <stdlib.h>
+
+/* Places in the key's extended preference list. */
+enum { FIRST, SECOND, THIRD, FALLBACK, LAST_FALLBACK, NODES };
+
+enum { KEY = 0, FILLED = MODEL_MEMBERS / 2, LAST_MEMBER = MODEL_MEMBERS - 1 };
+
+#define PLACE(place) (1u << (place))
+#define PRIMARIES    (PLACE(FIRST) | PLACE(SECOND) | PLACE(THIRD))
+#define ALL_NODES    (PLACE(NODES) - 1)
+
+/* Longer than hints are kept, and than the horizon needs to pass a write. */
+#define LONG_US SEC(20)
+
+static unsigned node_of(const struct sim *s, unsigned place)
+{
+    return s->node[0].index.walk[s->key[KEY].partition].member[place];
+}
+
+static void pass_time(struct sim *s, uint64_t duration_us)
+{
+    sim_run_until(s, s->now + duration_us);
+}
+
+/* Start the nodes at these places, and crash the others. */
+static void run_only(struct sim *s, unsigned places)
+{
+    for (unsigned place = 0; place < NODES; place++)
+        if (s->node[node_of(s, place)].up != ((places & PLACE(place)) != 0))
+            (places & PLACE(place) ? node_start : node_crash)(s, node_of(s, place));
+    pass_time(s, SEC(2));
+}
+
+static const struct request *await_success(struct sim *s)
+{
+    const struct request *r = s->request[s->request_count - 1];
+
+    client_check_wait(s);
+    if (!r->replied || r->status != 0)
+        sim_fail(s, "request %u of the scene failed with %s", r->token,
+                 r->replied ? err_name(r->status) : "no reply");
+    return r;
+}
+
+static void run_command(struct sim *s, unsigned place, enum model_op op, unsigned member)
+{
+    struct model_request request = {
+        1, {{.op = op, .type = MERGEABLE_HASH, .member = member, .value = 7}}};
+
+    client_check_attempt(s, history_add_write(s, KEY, request), node_of(s, place));
+    await_success(s);
+}
+
+static void set_members(struct sim *s, unsigned place, unsigned first, unsigned end)
+{
+    for (unsigned member = first; member < end; member++)
+        run_command(s, place, MODEL_ASSIGN, member);
+}
+
+static void expect_member(struct sim *s, unsigned place, unsigned replicas, unsigned member)
+{
+    char found[MODEL_TEXT], wanted[MODEL_TEXT] = "";
+
+    client_check_one(s, KEY, node_of(s, place), replicas);
+    const struct blob *object = await_success(s)->reply_object;
+
+    wire_describe(s, KEY, slice_of(object->bytes, object->len), node_wall_ms(s, 0), found);
+    model_print(wanted, " %s=", model_name(MERGEABLE_HASH, member));
+    if (strstr(found, wanted) == NULL)
+        sim_fail(s, "the scene has lost an acknowledged member, and ends with \"%s\"", found);
+}
+
+/* The coordinator of a read with blocking repair cannot get the pages, so a fallback must count in its place. */
+static void play_lagging_reader(struct sim *s)
+{
+    run_only(s, PLACE(FIRST) | PLACE(SECOND));
+    set_members(s, FIRST, FILLED, MODEL_MEMBERS);
+    s->pages_stalled = 1u << node_of(s, THIRD);
+    run_only(s, ALL_NODES);
+    expect_member(s, THIRD, 3, LAST_MEMBER);
+}
+
+/* Afterwards the write has one copy at the first primary, and a patch at a fallback. All nodes are down. */
+static void write_with_patch(struct sim *s)
+{
+    run_only(s, PLACE(FIRST) | PLACE(FALLBACK));
+    run_command(s, FIRST, MODEL_INCREMENT, LAST_MEMBER);
+    run_only(s, 0);
+}
+
+/* The only copy of a write is a patch, which reaches the primaries from behind their horizon. */
+static void play_late_patch(struct sim *s)
+{
+    write_with_patch(s);
+    disk_wipe(s, node_of(s, FIRST));
+    run_only(s, PRIMARIES);
+    pass_time(s, LONG_US);
+    run_only(s, ALL_NODES);
+    pass_time(s, LONG_US);
+    expect_member(s, FIRST, 3, LAST_MEMBER);
+}
+
+/* Such a patch reaches each primary while that is stale. */
+static void play_stale_primaries(struct sim *s)
+{
+    disk_backup(s, node_of(s, FIRST));
+    write_with_patch(s);
+    disk_restore(s, node_of(s, FIRST));
+    pass_time(s, LONG_US);
+    for (unsigned place = FIRST; place <= THIRD; place++)
+        fault_cut(s, node_of(s, place), node_of(s, (place + 1) % 3), LONG_US);
+    run_only(s, ALL_NODES);
+    pass_time(s, 2 * LONG_US);
+    expect_member(s, FIRST, 3, LAST_MEMBER);
+}
+
+/* A DEL has seen a patch, but not the earlier writes of its coordinator. In odd seeds, the patch has moved into pages. */
+static void play_deleted_patch(struct sim *s)
+{
+    run_only(s, PLACE(FIRST) | PLACE(LAST_FALLBACK));
+    set_members(s, FIRST, FILLED, LAST_MEMBER);
+    write_with_patch(s);
+    run_only(s, PLACE(SECOND) | PLACE(THIRD) | PLACE(FALLBACK));
+    pass_time(s, SEC(8));
+    expect_member(s, SECOND, 2, LAST_MEMBER);
+    set_members(s, SECOND, 0, s->options.seed % 2 * FILLED);
+    run_command(s, SECOND, MODEL_DEL, 0);
+    run_only(s, ALL_NODES);
+    pass_time(s, LONG_US);
+    expect_member(s, FIRST, 3, FILLED);
+}
+
+static const struct scene {
+    const char *name;
+    void (*play)(struct sim *s);
+    bool blocking_repair;
+    uint64_t hint_age_ms;
+} scenes[] = {
+    {"lagging-reader", play_lagging_reader, true, 60000},
+    {"late-patch", play_late_patch, false, 4000},
+    {"stale-primaries", play_stale_primaries, false, 4000},
+    {"deleted-patch", play_deleted_patch, false, 60000},
+};
+enum { SCENES = sizeof scenes / sizeof scenes[0] };
+
+static const struct scene *find_scene(const char *name)
+{
+    for (int i = 0; i < SCENES; i++)
+        if (strcmp(scenes[i].name, name) == 0)
+            return &scenes[i];
+    return NULL;
+}
+
+bool sim_has_mergeable_scene(const char *name)
+{
+    return find_scene(name) != NULL;
+}
+
+static void set_up(struct sim *s, const struct scene *scene)
+{
+    s->nodes = NODES;
+    s->workers = 1;
+    s->q_bits = 3;
+    s->net.latency_us = sim_range(s, 30, 2000);
+    s->net.jitter_us = sim_range(s, 10, 2000);
+    s->sync_us = sim_range(s, 200, 5000);
+    s->block = 32;
+    s->protocol = PROTOCOL_NEWEST;
+    s->mergeable = s->repair = true;
+    s->current_write = UINT64_MAX;
+    s->repair_interval_us = SEC(3);
+    s->surplus_us = SEC(4);
+    s->hint_age_ms = scene->hint_age_ms;
+    s->rule[0] = (struct quorum_rule){.prefix = slice_str(""),
+                                      .n = 3,
+                                      .r = 2,
+                                      .w = 2,
+                                      .sloppy = true,
+                                      .blocking_repair = scene->blocking_repair};
+    s->conf = (struct coord_conf){.requests = 128,
+                                  .timeout_ms = 2000,
+                                  .replica_ms = 50,
+                                  .patience_ms = 100,
+                                  .hedge_min_ms = 10,
+                                  .sibling_limit = LIMIT_SIBLINGS,
+                                  .leaf_bytes = 48,
+                                  .late_after_ms = horizon_late_after(s->hint_age_ms),
+                                  .rule_count = 1,
+                                  .rules = s->rule};
+    sim_make_ring(s, 3);
+    sim_make_keys(s, 1, 3, false);
+    s->amnesiacs = 1u << node_of(s, FIRST);
+    for (unsigned n = 0; n < s->nodes; n++)
+        node_init(s, n);
+}
+
+uint64_t sim_run_mergeable_scene(const struct sim_options *options)
+{
+    static struct sim *s; /* stays reachable for the leak checker */
+    /* Every fourth seed alone also meets all of them. */
+    uint64_t turn = options->seed + options->seed / SCENES;
+    const struct scene *scene =
+        options->scene != NULL ? find_scene(options->scene) : &scenes[turn % SCENES];
+
+    s = calloc(1, sizeof *s);
+    ASSERT(s != NULL && scene != NULL);
+    s->options =
+        (struct sim_options){.seed = options->seed, .log = options->log, .cold = options->cold};
+    streams_seed(&s->streams, options->seed);
+    sim_trace(s, scene->name, 0, 0, 0);
+    set_up(s, scene);
+    run_only(s, ALL_NODES);
+    set_members(s, FIRST, 0, FILLED);
+    pass_time(s, SEC(1));
+    scene->play(s);
+    return s->trace;
+}
