@@ -293,7 +293,7 @@ static void forget(struct coord *c, struct request *r)
 void coord_close(struct coord *c)
 {
     large_close(c);
-    for (uint32_t slot = 0; slot < c->table.count && c->cold.overflow_bytes > 0; slot++)
+    for (uint32_t slot = 0; slot < c->table.ready && c->cold.overflow_bytes > 0; slot++)
         if (c->table.slots[slot].kind == REQUEST_COLD)
             forget(c, &c->table.slots[slot]);
 }

@@ -336,6 +336,8 @@ struct table {
     uint32_t *heap; /* slots by due_us */
     uint32_t count, used, heap_count, first_free;
     uint32_t line_first, line_last; /* more slots by due_us, as a list */
+    uint32_t ready;                 /* slots from here on are not initialised, and take no memory */
+    uint64_t generation;            /* of a slot's first id */
 };
 
 void table_init(struct table *t, struct request *slots, uint32_t *heap, uint32_t count,

@@ -29,7 +29,7 @@ static uint64_t hash_remote_members(const struct ring_view *v)
 /* Their senders time out, or hear of the link that has closed. */
 static void mute_remote_requesters(struct coord *c)
 {
-    for (uint32_t slot = 0; slot < c->table.count && c->table.used > 0; slot++) {
+    for (uint32_t slot = 0; slot < c->table.ready && c->table.used > 0; slot++) {
         struct request *r = &c->table.slots[slot];
 
         if (r->kind == REQUEST_AFTER)

@@ -9,21 +9,30 @@
 
 #define SLOT_BITS 16
 
+/* Slots join the free list one by one, so that it is empty only when all are taken. */
+static void add_free_slot(struct table *t)
+{
+    struct request *r = &t->slots[t->ready];
+
+    r->kind = REQUEST_FREE;
+    r->id = t->generation << SLOT_BITS | t->ready;
+    r->next_free = t->first_free;
+    r->heap_at = COORD_NOWHERE;
+    t->first_free = t->ready++;
+}
+
 void table_init(struct table *t, struct request *slots, uint32_t *heap, uint32_t count,
                 uint64_t generation)
 {
     *t = (struct table){.slots = slots,
                         .heap = heap,
                         .count = count,
+                        .generation = generation,
+                        .first_free = COORD_NOWHERE,
                         .line_first = COORD_NOWHERE,
                         .line_last = COORD_NOWHERE};
     ASSERT(count > 0 && count <= 1u << SLOT_BITS);
-    for (uint32_t i = 0; i < count; i++) {
-        slots[i].kind = REQUEST_FREE;
-        slots[i].id = generation << SLOT_BITS | i;
-        slots[i].next_free = i + 1 < count ? i + 1 : COORD_NOWHERE;
-        slots[i].heap_at = COORD_NOWHERE;
-    }
+    add_free_slot(t);
 }
 
 static uint32_t slot_of(const struct request *r)
@@ -53,6 +62,8 @@ struct request *table_take(struct table *t, enum request_kind kind)
 
     ASSERT(r->kind == REQUEST_FREE && r->heap_at == COORD_NOWHERE);
     t->first_free = r->next_free;
+    if (t->first_free == COORD_NOWHERE && t->ready < t->count)
+        add_free_slot(t);
     prefetch_slot(t, t->first_free);
     t->used++;
     r->id += 1u << SLOT_BITS;
@@ -70,7 +81,7 @@ struct request *table_find(struct table *t, uint64_t id)
 {
     uint32_t slot = (uint32_t)(id & ((1u << SLOT_BITS) - 1));
 
-    if (slot >= t->count || t->slots[slot].id != id || t->slots[slot].kind == REQUEST_FREE)
+    if (slot >= t->ready || t->slots[slot].id != id || t->slots[slot].kind == REQUEST_FREE)
         return NULL;
     return &t->slots[slot];
 }

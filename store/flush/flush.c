@@ -328,14 +328,9 @@ static int end_job(struct flush *f, int status)
 
 void flush_work(struct vnode *v, const struct flush_conf *conf)
 {
-    static _Thread_local struct flush f;
+    struct flush f = {.v = v, .conf = conf};
     int err = 0;
 
-    buf_free(&f.bucket);
-    free(f.changes);
-    memset(&f, 0, sizeof f);
-    f.v = v;
-    f.conf = conf;
     suspect_working(v->partition);
     if (v->work.todo & VNODE_REPLACE) {
         replace(&f);
@@ -374,6 +369,5 @@ void flush_work(struct vnode *v, const struct flush_conf *conf)
         flush_compact(&f);
     buf_free(&f.bucket);
     free(f.changes);
-    f.changes = NULL;
     suspect_working(SUSPECT_NONE);
 }
