@@ -358,7 +358,9 @@ int lmdb_env_relock(const struct lmdb_env *e, struct lmdb_env **out)
 
 int lmdb_env_create(struct lmdb_env **out, const char *path)
 {
-    return open_env(out, path, true, 0);
+    int err = lmdb_file_create(path);
+
+    return err != 0 ? err : open_env(out, path, true, 0);
 }
 
 int lmdb_env_settle(struct lmdb_env *e)

@@ -154,6 +154,40 @@ int lmdb_file_check(const char *folder, bool live)
     return err == -ERR_IO ? -ERR_CORRUPT : err; /* a bad block, or no file at all */
 }
 
+/* LMDB 0.9 has no setting for the page size, but it adopts that of an existing file. */
+int lmdb_file_create(const char *folder)
+{
+    enum { INTEGER_KEYS = 8, FREE_ROOT_AT = 36, MAIN_ROOT_AT = 84 };
+    struct meta_page meta = {.header[KIND_AT] = META,
+                             .magic = MAGIC,
+                             .version = DATA_VERSION,
+                             .page_bytes = FILE_PAGE,
+                             .trees = {INTEGER_KEYS},
+                             .last_page = 1};
+    uint8_t pages[2][FILE_PAGE] = {0};
+    char path[FILE_PATH];
+
+    if (sysconf(_SC_PAGESIZE) == FILE_PAGE)
+        return 0;
+    memset(meta.trees + FREE_ROOT_AT, 0xff, sizeof(uint64_t)); /* an empty tree has no root */
+    memset(meta.trees + MAIN_ROOT_AT, 0xff, sizeof(uint64_t));
+    for (uint8_t number = 0; number < 2; number++) {
+        meta.header[0] = number;
+        memcpy(pages[number], &meta, sizeof meta);
+    }
+    file_path(path, "%s/data.mdb", folder);
+    int fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+
+    if (fd < 0)
+        return errno == EEXIST ? 0 : err_from_errno(errno);
+    int err = file_write_at(fd, pages, sizeof pages, 0);
+
+    close(fd);
+    if (err != 0)
+        unlink(path);
+    return err;
+}
+
 /* On a copy-on-write file system, a block that exists needs room as well. Only the magic number is safe to write while
  * other processes use the lock file. */
 static int try_overwrite(const char *path)
@@ -295,10 +329,11 @@ void lmdb_file_preload(int fd, uint8_t *map, uint64_t *at, uint64_t end)
 
     while (*at < end && *at < stop) {
         size_t bytes = end - *at < AHEAD_STEP ? end - *at : AHEAD_STEP;
+        size_t unaligned = *at % (size_t)getpagesize();
 
         /* Faults would read page by page. What cannot be read is found by whoever needs it. */
         readahead(fd, (off_t)*at, bytes);
-        madvise(map + *at, bytes, MADV_POPULATE_READ);
+        madvise(map + *at - unaligned, bytes + unaligned, MADV_POPULATE_READ);
         *at += bytes;
         cpu_give_way();
     }

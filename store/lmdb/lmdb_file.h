@@ -51,4 +51,8 @@ void lmdb_file_prepare_growth(int fd, uint64_t used, uint64_t *prepared);
 /* Read the next few MiB from *at towards `end` into the page cache and the map, and advance *at. */
 void lmdb_file_preload(int fd, uint8_t *map, uint64_t *at, uint64_t end);
 
+/* Call this before LMDB creates an environment, so that its pages have 4 KiB on any host. Sorted runs are laid out for that
+ * size, and would leave larger pages half empty. It does not sync. */
+int lmdb_file_create(const char *folder);
+
 #endif

@@ -538,9 +538,14 @@ static uint32_t page_bytes_of(int fd)
     uint32_t bytes = 0;
 
     file_read_at(fd, &bytes, sizeof bytes, META_TREES, &(size_t){0});
-    return bytes >= PAGE_LEAST && bytes <= PAGE_MOST && (bytes & (bytes - 1)) == 0
-               ? bytes
-               : (uint32_t)getpagesize();
+    if (bytes >= PAGE_LEAST && bytes <= PAGE_MOST && (bytes & (bytes - 1)) == 0)
+        return bytes;
+    /* Earlier releases used the host's page size. The second meta page starts at the size that it states. */
+    for (uint32_t size = FILE_PAGE; size <= PAGE_MOST; size *= 2)
+        if (file_read_at(fd, &bytes, sizeof bytes, size + META_TREES, &(size_t){0}) == 0 &&
+            bytes == size)
+            return size;
+    return FILE_PAGE;
 }
 
 static int open_snapshot(int fd, struct lmdb_salvage **out)

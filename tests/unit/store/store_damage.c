@@ -234,7 +234,7 @@ static void a_page_that_claims_to_hold_only_keys_fails_the_write(void **state)
     enum { FLAGS_AT = 10, LEAF_OF_KEYS = 0x22 };
     static const char mark[] = "the only value";
     static uint8_t file[1 << 20];
-    size_t page = (size_t)sysconf(_SC_PAGESIZE), size;
+    size_t page = FILE_PAGE, size;
     char path[FILE_PATH];
     struct lmdb_env *env;
 
@@ -267,7 +267,7 @@ static void a_page_that_claims_to_hold_only_keys_fails_the_write(void **state)
 static void a_damaged_page_count_does_not_grow_the_file(void **state)
 {
     enum { LAST_PAGE_AT = 136 };
-    size_t page = (size_t)sysconf(_SC_PAGESIZE);
+    size_t page = FILE_PAGE;
     char path[FILE_PATH];
     struct lmdb_env *env;
 

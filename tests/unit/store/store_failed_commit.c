@@ -24,7 +24,7 @@ static int failure;
 
 ssize_t pwrite(int fd, const void *data, size_t len, off_t offset)
 {
-    if (offset < (off_t)METAS * getpagesize() && *outcomes != 0 && *outcomes++ == 'f') {
+    if (offset < (off_t)METAS * FILE_PAGE && *outcomes != 0 && *outcomes++ == 'f') {
         errno = failure;
         return -1;
     }
@@ -155,7 +155,7 @@ static void the_page_that_lmdb_leaves_is_recognised_unless_a_flipped_bit_explain
 
 static void flip_transaction_bit(uint64_t page, unsigned bit)
 {
-    uint64_t txn = 0, at = page * (uint64_t)getpagesize() + META_END - sizeof txn;
+    uint64_t txn = 0, at = page * (uint64_t)FILE_PAGE + META_END - sizeof txn;
     char path[FILE_PATH];
 
     file_path(path, "%s/data.mdb", folder);

@@ -45,7 +45,7 @@ int mdb_get(MDB_txn *txn, MDB_dbi dbi, MDB_val *key, MDB_val *value)
     int rc = real(txn, dbi, key, value);
 
     if (rc == 0 && hides_map) {
-        size_t page_bytes = (size_t)getpagesize(), at = (uintptr_t)value->mv_data % page_bytes;
+        size_t page_bytes = FILE_PAGE, at = (uintptr_t)value->mv_data % page_bytes;
         uint8_t *copy = room + -(uintptr_t)room % page_bytes;
 
         memcpy(copy, (uint8_t *)value->mv_data - at, page_bytes);

@@ -123,7 +123,7 @@ static bool punch_with_flip(struct lmdb_env *e, struct slice file, size_t at, un
 static void a_flipped_bit_in_the_free_list_costs_no_row(void **state)
 {
     struct lmdb_env *e = make_file(ROWS, LARGE_ROWS);
-    size_t len = lmdb_env_bytes(e), page_bytes = (size_t)getpagesize();
+    size_t len = lmdb_env_bytes(e), page_bytes = FILE_PAGE;
     uint8_t *file = calloc(1, len);
     struct tree free_list;
     unsigned reported = 0;

@@ -81,7 +81,7 @@ static void expect_same_vnode(void)
 
 static void a_kill_a_restart_and_a_power_cut_are_no_rollback(void **state)
 {
-    size_t len = METAS * (size_t)getpagesize();
+    size_t len = METAS * (size_t)FILE_PAGE;
     uint8_t *on_disk = malloc(len);
     int fd = open(file, O_RDWR | O_CLOEXEC);
 
