@@ -147,6 +147,7 @@ static int start_threads(struct store *s, const struct journal_replay *r)
         .worker = s->conf.worker,
         .workers = s->conf.workers,
         .segment_bytes = s->conf.segment_bytes,
+        .may_be_unused = s->conf.lazy_journal && s->stats.recovered_records == 0,
         .durability = (int)s->conf.durability,
         .next_lsn = r->next_lsn,
         .next_sequence = r->next_sequence,
@@ -240,7 +241,7 @@ int store_open(struct store **out, const struct store_conf *conf)
     struct journal_replay replay = {0};
     int err;
 
-    ASSERT(conf->q_bits <= 14 && conf->segment_bytes >= 64u << 10);
+    ASSERT(conf->q_bits <= 14 && conf->segment_bytes >= STORE_SEGMENT_MIN);
     if (s == NULL)
         return -ERR_NOMEM;
     err = engine_init(s, conf);
@@ -339,6 +340,8 @@ int store_vnode_open(struct store *s, uint32_t partition, bool create, uint64_t 
         if (err != 0)
             return err;
     }
+    if (s->vnodes[partition]->keys > 0) /* deleting them on a full disk needs the reserve */
+        journal_activate(s->journal);
     if (vnode_has_pages(s->vnodes[partition]))
         journal_allow_pages(s->journal);
     if (s->vnodes[partition]->want != 0)

@@ -32,6 +32,8 @@ struct store;
 
 enum store_durability { STORE_ALWAYS, STORE_EVERYSEC, STORE_NEVER };
 
+#define STORE_SEGMENT_MIN (64u << 10)
+
 struct store_conf {
     const char *data_dir; /* must exist */
     const char
@@ -49,6 +51,7 @@ struct store_conf {
     uint64_t convert_bytes; /* for tests: the most that is converted after a commit; 0: no limit */
     uint32_t split_shift;   /* for tests: a split of the leaves counts each row 2^this times */
     const char *boot_id;    /* NULL: of the running kernel; something else only for tests */
+    bool lazy_journal;      /* preallocate it only once the store has data */
     bool no_compression;
     bool no_leaves; /* keep no Merkle leaves: only to measure what they cost */
     void (*progress)(void *arg, const char *what, uint64_t done, uint64_t total); /* recovery */

@@ -76,7 +76,10 @@ static void fill_store_conf(struct worker *w, struct store_conf *conf)
         .preload_bytes = preload_total(c) / w->workers,
         .no_compression = !c->storage.compression,
         .map_bytes = c->storage.map_size_bytes,
-        .segment_bytes = c->storage.segment_size_bytes,
+        .segment_bytes = c->cluster.db0_mode == CONF_DB0_LINEARIZABLE
+                             ? STORE_SEGMENT_MIN
+                             : c->storage.segment_size_bytes,
+        .lazy_journal = true,
         .flush_age_ms = c->storage.flush_age_ms,
         .workers = w->workers,
         .progress = recovery_progress,

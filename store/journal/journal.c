@@ -84,6 +84,9 @@ static bool is_hasty(const struct journal *j, size_t need)
 
     if (sure >= (int64_t)need || j->batch.len == 0)
         return false;
+    /* Replicas must not refuse the first burst. The store has checked the disk for journal_wants(). */
+    if (j->current.fd >= 0 && j->current.sequence == j->dormant_sequence)
+        return false;
     if (j->next.fd >= 0)
         sure += (int64_t)j->next.size - JOURNAL_HEADER;
     else if (j->claimed) /* a released segment is of no use until the flush thread recycles it */
@@ -151,6 +154,8 @@ uint64_t journal_append(struct journal *j, enum journal_type type, uint32_t part
     uint64_t lsn;
 
     ASSERT(partition <= UINT16_MAX);
+    if (type != JOURNAL_DROP)
+        journal_activate(j);
     pthread_mutex_lock(&j->lock);
     lsn = journal_append_locked(j, type, partition, parts, 3);
     if (!j->patient && type != JOURNAL_HINT_REMOVE && type != JOURNAL_PAGE_REMOVE)
@@ -387,10 +392,19 @@ static int first_segment(struct journal *j)
 {
     const struct journal_conf *conf = &j->conf;
     uint64_t size = journal_first_size(conf);
+
+    j->next_bytes = size;
+    j->dormant = conf->may_be_unused && !j->have_reserve &&
+                 file_disk_space(j->dir).free_bytes >= JOURNAL_DORMANT_FREE;
+    if (j->dormant && size > JOURNAL_DORMANT)
+        size = JOURNAL_DORMANT;
     int err =
         journal_file_create(&j->current, j->dir, conf->worker, conf->next_sequence, size, NULL);
 
-    j->next_bytes = size;
+    if (j->dormant && err == 0) {
+        j->dormant_sequence = conf->next_sequence;
+        unlink(j->reserve_path); /* one of another size */
+    }
     j->sequence = err == 0 ? conf->next_sequence : conf->next_sequence - 1;
     if (err != -ERR_DISKFULL)
         return err;

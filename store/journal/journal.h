@@ -21,6 +21,7 @@ struct journal_conf {
     uint32_t worker;
     uint32_t workers; /* of the node, which share the space for first segments; 0 counts as 1 */
     uint64_t segment_bytes;
+    bool may_be_unused;              /* see journal_activate() */
     int durability;                  /* enum store_durability */
     uint64_t next_lsn;               /* first LSN to use */
     uint64_t next_sequence;          /* first segment number to use */
@@ -39,6 +40,10 @@ struct journal_stats {
 
 /* Make the first segment and the thread. */
 int journal_open(struct journal **out, const struct journal_conf *conf);
+
+/* A journal that may be unused, has no reserve, and has ample disk space starts dormant: it has one small segment, and prepares
+ * no other file. This ends that state, as the first write does. For the thread that appends. */
+void journal_activate(struct journal *j);
 
 /* Write CLEAN (if the end is a clean one) after everything appended, sync, end the thread, free. The files
  * stay, but for the prepared one. */

@@ -20,6 +20,8 @@ enum {
      * JOURNAL_NODE, so that an empty node's disk use does not grow with its workers. */
     JOURNAL_NODE = 128 << 20,
     JOURNAL_SHARE_MIN = 1 << 20,
+    JOURNAL_DORMANT = 1 << 20,      /* takes the first writes while the next segment is made */
+    JOURNAL_DORMANT_FREE = 1 << 30, /* with less free space, the groups could take it all first */
     /* Of the reserve: */
     JOURNAL_RESERVE_MIN = 64 << 10,
     JOURNAL_RESERVE_MAX = 8 << 20,
@@ -88,6 +90,8 @@ struct journal {
     uint64_t next_bytes;               /* of the one to be made after `current` */
     bool preparing;                    /* somebody makes the next segment */
     bool claimed;                      /* it has its blocks already */
+    bool dormant;                      /* see journal_activate(); only the loop writes it */
+    uint64_t dormant_sequence;         /* of its small first segment, or 0 */
     bool have_reserve, full;
     bool tight; /* others find no room on the disk */
     struct retired_list retained, released;

@@ -133,6 +133,22 @@ static bool is_hurried(void *arg)
     return soon || p->caller == NULL || p->caller->is_over(p->caller->arg);
 }
 
+void journal_activate(struct journal *j)
+{
+    if (!j->dormant)
+        return;
+    pthread_mutex_lock(&j->lock);
+    j->dormant = false;
+    pthread_mutex_unlock(&j->lock);
+    j->conf.need_prepare(j->conf.arg);
+}
+
+/* Only a new segment shows that a full disk has room again. */
+static bool needs_spares(const struct journal *j)
+{
+    return !j->dormant || j->full;
+}
+
 int journal_prepare(struct journal *j, const struct journal_leisure *caller)
 {
     struct preparing preparing = {.journal = j, .caller = caller};
@@ -146,8 +162,8 @@ int journal_prepare(struct journal *j, const struct journal_leisure *caller)
 
     renew_reserve(j);
     pthread_mutex_lock(&j->lock);
-    next = j->next.fd < 0 && !j->preparing;
-    reserve = !j->have_reserve;
+    next = needs_spares(j) && j->next.fd < 0 && !j->preparing;
+    reserve = needs_spares(j) && !j->have_reserve;
     if (reserve) /* one that was made on a full disk may have been smaller */
         j->reserve_bytes = journal_reserve_size(&j->conf);
     sequence = j->sequence + 1;
@@ -252,7 +268,7 @@ uint64_t journal_wants(const struct journal *j)
     /* When the one at work is full, the next one begins, and the blocks of one more are taken. */
     soon = j->next.fd < 0 ? !j->claimed : left < j->conf.segment_bytes / 4;
     if (soon && j->released.count == 0)
-        bytes += journal_grown_size(&j->conf, j->next_bytes);
+        bytes += j->dormant ? j->next_bytes : journal_grown_size(&j->conf, j->next_bytes);
     if (!j->have_reserve)
         bytes += j->reserve_bytes;
     pthread_mutex_unlock(&mutable->lock);

@@ -2,11 +2,13 @@
 """A node with many workers: what it costs when idle, where its memory is, and the warning about too few partitions."""
 import glob
 import os
+import shutil
 import signal
 import subprocess
 import time
+from pathlib import Path
 
-from lib import BUILD, Cluster, background_case, case, equal, eventually, finish, kill, skip
+from lib import BUILD, SANITIZED, Cluster, background_case, case, equal, eventually, finish, kill, skip
 
 WORKERS = 16
 ALONE = ["n=1", "r=1", "w=1"]
@@ -109,12 +111,53 @@ with open("/proc/self/status") as status:
         case(every_thread_of_a_worker_prefers_the_memory_of_its_cpu)
 
 
+def journals(node):
+    return sorted(map(os.path.getsize, glob.glob(os.path.join(node.data_dir(1), "journal", "*", "*.wal"))))
+
+
 @case
-def an_empty_node_takes_the_same_disk_with_any_number_of_workers():
-    def journals():
-        return glob.glob(os.path.join(cluster.data_dir(1), "journal", "*", "*.wal"))
-    eventually("all journals are prepared", lambda: sum(map(os.path.getsize, journals())) >= 384 << 20)
-    equal((len(journals()), sum(map(os.path.getsize, journals()))), (3 * WORKERS, 384 << 20))
+def an_idle_worker_has_little_private_memory():
+    with open(f"/proc/{cluster.children(1)['worker-1']}/smaps_rollup") as f:
+        kib = {words[0]: int(words[1]) for words in map(str.split, f) if words[-1] == "kB"}
+    assert SANITIZED or kib["Anonymous:"] - kib["AnonHugePages:"] < 6 << 10, kib
+
+
+def only_workers_with_data_preallocate_their_journals():
+    equal(journals(cluster), [1 << 20] * WORKERS)
+    equal(cluster.retry(1, 0, "SET", "first", "v"), "OK")
+    eventually("one worker has its next segment and its reserve",
+               lambda: journals(cluster) == [1 << 20] * WORKERS + [8 << 20] * 2)
+
+
+def a_linearizable_database_0_needs_no_preallocated_journal():
+    node = Cluster(1, 2, [*ALONE, "partitions=8", "databases=1", "profile=redis"])
+    equal(node.retry(1, 0, "SET", "key", "v"), "OK")
+    equal(journals(node), [64 << 10] * 2)
+    node.destroy()
+
+
+if shutil.disk_usage(cluster.dir).free < 2 << 30:
+    skip("unused journals", "a node preallocates them on a disk with so little free space")
+else:
+    case(only_workers_with_data_preallocate_their_journals)
+    case(a_linearizable_database_0_needs_no_preallocated_journal)
+
+
+@case
+def fewer_workers_keep_the_data_and_have_a_reserve_for_deleting_it():
+    node = Cluster(1, 3, [*ALONE, "partitions=8", "databases=3", "segment_size=1mb"])
+    keys = [(database, f"key:{i}") for database in range(3) for i in range(20)]
+    for database, key in keys:
+        node.retry(1, database, "SET", key, key)
+    node.run("stop", 1)
+    conf = Path(node.dir, "1", "node.conf")
+    conf.write_text(conf.read_text().replace("workers = 3", "workers = 1"))
+    node.run("start", 1, "--no-wait")
+    eventually("the node is up", lambda: node.starts(1) == 2)
+    eventually("the worker has its reserve", lambda: journals(node) == [256 << 10, 1 << 20, 1 << 20])
+    for database, key in keys:
+        equal(node.retry(1, database, "GET", key), key.encode())
+    node.destroy()
 
 
 @case
