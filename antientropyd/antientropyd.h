@@ -121,6 +121,7 @@ struct antientropyd {
     uint64_t clocks_us, clocks_ms; /* when a clock was last found to be wrong; by the wall clock */
     uint64_t started_us, touched_us, seen_epoch, seen_ms;
     bool touch_known;
+    bool all_in_sync; /* the replicas of this node, as of the last second */
     struct aside toucher;
     uint64_t touch_epoch, touch_ms; /* what it writes */
 };
@@ -239,5 +240,11 @@ bool verify_suspects(struct antientropyd *a, uint32_t partition, uint64_t id);
 /* Something is damaged at this position: tell the worker. */
 void verify_report(struct antientropyd *a, uint32_t partition, const struct position *pos,
                    enum repair_damage what);
+
+/* A node without peers, whose replicas are all in sync, has nothing that cannot wait for a second. */
+static inline bool antientropyd_is_resting(const struct antientropyd *a)
+{
+    return ring_node_count(&a->view) == 1 && a->all_in_sync;
+}
 
 #endif

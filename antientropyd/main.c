@@ -90,6 +90,7 @@ static void on_second(struct antientropyd *a)
     ring_seg_refresh(&a->ring);
     for (uint32_t i = 0; i < a->conf.node.workers; i++)
         worker_seg_refresh(&a->workers[i]);
+    a->all_in_sync = antientropyd_sum_workers(a, CTR_store_not_whole) == 0;
     peers_tick(a->peers);
     pages_tick(a);
     hints_tick(a);
@@ -114,7 +115,8 @@ static void on_look(void *arg)
     }
     read_ring(a);
     local_tick(a->local);
-    pace_tick(a);
+    if (!antientropyd_is_resting(a) || looks % SECOND == 0)
+        pace_tick(a);
     if (pages_spare_bandwidth(a) < a->pace.budget)
         peers_budget(a->peers, pages_spare_bandwidth(a));
     peers_remote_budget(a->peers, datacenters_bandwidth(a));

@@ -282,10 +282,12 @@ static void look_alone(struct antientropyd *a, uint32_t p, struct vnode_info *v,
 
     if (v->alone_us > now)
         return;
-    v->alone_us = v->standing == STANDING_WHOLE && v->alone_request != 0
+    int rc = local_ask(a->local, p, &m, on_alone, a);
+
+    v->alone_us = rc != -ERR_BUSY && v->standing == STANDING_WHOLE && v->alone_request != 0
                       ? next_turn_us(a, p, NULL, now)
                       : now + AGAIN_US;
-    if (local_ask(a->local, p, &m, on_alone, a) == 0)
+    if (rc == 0)
         v->alone_request = m.u.STATE.request;
 }
 
@@ -318,12 +320,18 @@ static void on_round(void *arg)
     struct antientropyd *a = arg;
 
     look(a);
-    loop_arm(a->loop, &a->round, loop_now_us(a->loop) + LOOK_US, on_round, a);
+    if (!antientropyd_is_resting(a)) /* otherwise round_start() looks once a second */
+        loop_arm(a->loop, &a->round, loop_now_us(a->loop) + LOOK_US, on_round, a);
 }
 
 static void on_soon(void *arg)
 {
-    look(arg);
+    struct antientropyd *a = arg;
+
+    if (a->round.armed)
+        look(a);
+    else
+        on_round(a);
 }
 
 void round_soon(struct antientropyd *a)

@@ -182,6 +182,12 @@ void worker_seg_close(struct worker_seg *w);
 /* Writer: say that the loop is alive. Stores at most every 100 ms, so call it every turn. */
 void worker_seg_heartbeat(struct worker_seg *w, uint64_t now_mono_us);
 
+/* Seconds between the supervisor's pings of a worker, each of which wakes an idle one for its housekeeping. */
+static inline uint32_t worker_seg_ping_s(uint32_t workers)
+{
+    return workers < 32 ? 1 : workers < 64 ? 2 : 5;
+}
+
 /* Reader: for how long the worker's heartbeat is overdue. The announced sleep of an idle worker does not count. */
 static inline uint64_t worker_seg_silence_us(const struct worker_body *w, uint64_t now_mono_us)
 {

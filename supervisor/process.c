@@ -9,6 +9,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "ipc/child.h"
+#include "shm/worker_seg.h"
 #include "supervisor/obituary.h"
 #include "supervisor/report.h"
 #include "supervisor/sd_notify.h"
@@ -415,6 +416,9 @@ void process_check(struct process *p, bool patient)
     struct channel_msg ping = {.kind = CONTROL_PING, .token = now_us};
 
     if (p->state != NODE_CHILD_READY && p->state != NODE_CHILD_STOPPING)
+        return;
+    if (p->role == role_at(ROLE_WORKER) && p->asked_us == 0 &&
+        ++p->ticks % worker_seg_ping_s(n->conf.node.workers) != 0)
         return;
     if (patient || p->asked_us == 0)
         p->asked_us = now_us;

@@ -16,10 +16,8 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-#define SLOW_TURN_US   100000u /* store housekeeping */
-#define SLOWER_TURN_US 900000u /* looking for restarted writers of segments */
-/* An idle worker's housekeeping follows the supervisor's ping, which comes every second. */
-#define IDLE_SLEEP_US  1100000u
+#define SLOW_TURN_US   100000u  /* store housekeeping */
+#define SLOWER_TURN_US 900000u  /* looking for restarted writers of segments */
 #define IDLE_AFTER_US  3000000u /* without a command or a message */
 #define STOOD_STILL_US 300000u  /* between two turns: others may have gone on without this worker */
 #define ENDED_US       300000u  /* since a node has ended: by then every other has noticed */
@@ -392,7 +390,13 @@ static bool is_quiet(struct worker *w)
     return w->engine.now_us >= w->idle.active_us + IDLE_AFTER_US;
 }
 
-/* May housekeeping pause for IDLE_SLEEP_US? Not with an open link: the worker has to notice its own stalls then. */
+/* An idle worker's housekeeping follows the supervisor's ping. */
+static uint64_t idle_sleep_us(const struct worker *w)
+{
+    return worker_seg_ping_s(w->workers) * UINT64_C(1000000) + SLOW_TURN_US;
+}
+
+/* May housekeeping pause for so long? Not with an open link: the worker has to notice its own stalls then. */
 static bool is_idle(struct worker *w)
 {
     if (!is_quiet(w) || w->view.epoch == 0 || w->draining ||
@@ -401,7 +405,7 @@ static bool is_idle(struct worker *w)
     for (uint16_t i = 0; i < w->view.member_count; i++)
         if (w->tell_us[i] != 0 && w->tell_us[i] != UINT64_MAX)
             return false;
-    return handoff_host_is_idle(w) && store_is_idle(w->store, IDLE_SLEEP_US);
+    return handoff_host_is_idle(w) && store_is_idle(w->store, idle_sleep_us(w));
 }
 
 static void on_slow_turn(void *arg)
@@ -438,7 +442,7 @@ static void on_slow_turn(void *arg)
         worker_files_update(w);
     }
     bool idle = is_idle(w) && !reads_disk;
-    uint64_t next_us = w->engine.now_us + (idle ? IDLE_SLEEP_US : SLOW_TURN_US);
+    uint64_t next_us = w->engine.now_us + (idle ? idle_sleep_us(w) : SLOW_TURN_US);
 
     w->slow_turn_us = w->engine.now_us;
     w->idle.just_began = idle;
