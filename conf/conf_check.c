@@ -70,10 +70,10 @@ static void resolve_write_buffers(struct conf *c)
         *total = max_u64(max_u64(*total, large), c->storage.segment_size_bytes);
 }
 
-/* The three buffer pools together default to at most half of a cgroup's memory limit. */
+/* The three buffer pools together default to at most half of the memory of the host or cgroup. */
 static void resolve_memory(struct conf *c)
 {
-    uint64_t limit = cgroup_memory_limit("");
+    uint64_t limit = cgroup_memory_bytes("");
 
     lower_default(c, CONF_limits_client_input, limit / 8, 9 * MIB);
     lower_default(c, CONF_limits_request_memory, limit / 4, 64 * MIB);

@@ -1,4 +1,4 @@
-/* Decides whether workers = auto may exceed the 64 that early releases accept. Runs in the supervisor; blocks. */
+/* Fits the number of workers to the cluster and to the host. Runs in the supervisor; blocks. */
 #ifndef CLOCKWISE_SUPERVISOR_AUTO_WORKERS_H
 #define CLOCKWISE_SUPERVISOR_AUTO_WORKERS_H
 
@@ -6,5 +6,13 @@
 
 /* Give the node a worker for each CPU, unless its saved ring is of a cluster that still accepts those releases. */
 void auto_workers_resolve(struct conf *c);
+
+/* Lower workers = auto until the node fits the memory, the limit of open files and the runtime directory. `text` then names
+ * the bound, or is empty if each CPU has a worker. -ERR_NOMEM, with the remedy in `text`: a number that was set does not fit
+ * the memory. descriptors.h and runtime_space.h refuse the other two cases. */
+int auto_workers_fit(struct conf *c, char text[CONF_ERROR]);
+
+/* For a reload: workers = auto keeps the bound that the start has found. */
+void auto_workers_keep(struct conf *fresh, const struct conf *running);
 
 #endif

@@ -118,6 +118,24 @@ static struct fd_budget expected_budget(const struct conf *c, uint64_t limit)
     return fd_budget_minimum(&founder) <= limit || is_seed(c) ? founder : budget_of(c, 0);
 }
 
+static uint64_t supervisor_needs(const struct conf *c, uint64_t workers)
+{
+    return workers * (PER_WORKER + c->listen.count) + BESIDES_WORKERS +
+           (c->node.sentinel_port != 0 ? c->listen.count : 0) +
+           (c->node.replica_port != 0 ? c->listen.count : 0);
+}
+
+uint64_t descriptors_most_workers(const struct conf *c)
+{
+    struct rlimit limit = {.rlim_max = RLIM_INFINITY};
+    uint64_t workers = LIMIT_WORKERS;
+
+    getrlimit(RLIMIT_NOFILE, &limit);
+    while (workers > 0 && supervisor_needs(c, workers) > limit.rlim_max)
+        workers--;
+    return workers;
+}
+
 int descriptors_raise(const struct conf *c, char *error, size_t error_size)
 {
     struct rlimit limit;
@@ -130,9 +148,7 @@ int descriptors_raise(const struct conf *c, char *error, size_t error_size)
     uint64_t have = limit.rlim_cur;
     struct fd_budget budget = expected_budget(c, have);
     uint64_t needed = fd_budget_minimum(&budget);
-    uint64_t own = (uint64_t)c->node.workers * (PER_WORKER + c->listen.count) + BESIDES_WORKERS +
-                   (c->node.sentinel_port != 0 ? c->listen.count : 0) +
-                   (c->node.replica_port != 0 ? c->listen.count : 0);
+    uint64_t own = supervisor_needs(c, c->node.workers);
 
     if (have >= needed && have < own) {
         snprintf(error, error_size,

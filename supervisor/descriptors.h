@@ -12,4 +12,7 @@
  * and may resolve the seeds. */
 int descriptors_raise(const struct conf *c, char *error, size_t error_size);
 
+/* The most workers whose descriptors the supervisor can hold under the hard limit. */
+uint64_t descriptors_most_workers(const struct conf *c);
+
 #endif

@@ -214,6 +214,7 @@ static int adopt_config(char error[CONF_ERROR])
         taken = standalone_check_protocol(&fresh, error, CONF_ERROR);
     if (taken == 0) {
         auto_workers_resolve(&fresh);
+        auto_workers_keep(&fresh, &node.conf);
         if (conf_replica_port_is_optional(&fresh))
             fresh.node.replica_port = node.conf.node.replica_port;
         taken = conf_take_reloadable(&merged, &fresh, name_ignored, NULL, error);
@@ -376,6 +377,20 @@ static int configure(enum mode mode)
     return rc == -ERR_AGAIN && mode == MODE_RUN ? 1 : CONF_EXIT;
 }
 
+/* Returns the exit status. */
+static int fit_workers(enum mode mode)
+{
+    char text[CONF_ERROR];
+
+    if (auto_workers_fit(&node.conf, text) != 0) {
+        fprintf(stderr, "%s: %s\n", config_name(), text);
+        return CONF_EXIT;
+    }
+    if (text[0] != 0 && mode == MODE_RUN)
+        log_notice("%s", text);
+    return 0;
+}
+
 /* Only before the bootstrap: afterwards gossipd judges the real ring. */
 static void check_sizing(void)
 {
@@ -444,6 +459,8 @@ int main(int argc, char **argv)
 
     log_setup("clockwised", LOG_INFO);
     int status = configure(mode);
+    if (status == 0)
+        status = fit_workers(mode);
     if (status == 0 && (mode == MODE_TEST || mode == MODE_PRINT))
         status = check_acl_file();
     if (status != 0)

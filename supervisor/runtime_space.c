@@ -7,9 +7,12 @@
 #include "shm/repair_seg.h"
 #include "shm/rescue_file.h"
 #include "shm/status_seg.h"
+#include "store/fs/file.h"
 
 #include <inttypes.h>
+#include <libgen.h>
 #include <stdio.h>
+#include <string.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
@@ -20,7 +23,7 @@
 #define FIXED_BYTES (MIB + MIB / 4)
 
 /* For each worker: rounding to pages, and its small files. */
-#define WORKER_SLACK_BYTES ((uint64_t)16 << 10)
+#define WORKER_SLACK_BYTES (4 * (uint64_t)getpagesize())
 
 uint64_t runtime_space_needed(const struct conf *c)
 {
@@ -39,6 +42,25 @@ static uint64_t bytes_of(const char *path)
     struct stat st;
 
     return stat(path, &st) == 0 ? (uint64_t)st.st_blocks * 512 : 0;
+}
+
+uint64_t runtime_space_available(const struct conf *c)
+{
+    struct file_list list = {0};
+    struct statvfs fs = {0};
+    uint64_t bytes = 0;
+
+    file_path(list.folder, "%s", c->node.runtime_dir);
+    while (file_list_next(&list))
+        if (strcmp(strchrnul(list.name, '.'), ".seg") == 0 || strcmp(list.name, BOARD_NAME) == 0)
+            bytes += bytes_of(list.path);
+    for (char *dir = list.folder; statvfs(dir, &fs) != 0 && strlen(dir) > 1;)
+        dir = dirname(dir);
+    if (fs.f_blocks == 0)
+        return UINT64_MAX;
+    bytes += (uint64_t)fs.f_bavail * fs.f_frsize;
+    /* The directory and its lock file are made before runtime_space_prepare() measures again. */
+    return bytes > WORKER_SLACK_BYTES ? bytes - WORKER_SLACK_BYTES : 0;
 }
 
 /* Returns the bytes of the segments that stay until their writers replace them. */

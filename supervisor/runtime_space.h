@@ -9,6 +9,10 @@
 /* Bytes that the node takes there at most, also while a worker is being replaced. */
 uint64_t runtime_space_needed(const struct conf *c);
 
+/* Bytes that a new run can count on, including those of the segments that it replaces, or UINT64_MAX if that is unknown. The
+ * directory need not exist. Changes nothing; blocks. */
+uint64_t runtime_space_available(const struct conf *c);
+
 /* Remove the segments of an earlier run that no process will read, and check the free space. Call it
  * with the directory locked, before any child starts. 0, or -ERR_DISKFULL with the directory, the sizes
  * and what to do in error. Blocks. */

@@ -96,6 +96,19 @@ static void write_buffers_follow_the_host(void **state)
     assert_int_equal(conf.storage.write_buffer_total_bytes, 256 * MIB);
 }
 
+static void a_small_host_has_the_limits_of_a_container(void **state)
+{
+    static struct conf container;
+
+    (void)state;
+    load(CGROUP_UNLIMITED, 512 * MIB, "");
+    container = conf;
+    host_memory = 512 * MIB;
+    load(CGROUP_UNLIMITED, CGROUP_UNLIMITED, "");
+    assert_int_equal(conf.limits.script_memory_bytes, 64 * MIB);
+    assert_memory_equal(&conf.limits, &container.limits, sizeof conf.limits);
+}
+
 static void values_in_the_file_win(void **state)
 {
     (void)state;
@@ -114,6 +127,7 @@ int main(void)
         cmocka_unit_test(workers_follow_the_cpu_quota),
         cmocka_unit_test(buffers_follow_the_memory_limit),
         cmocka_unit_test(write_buffers_follow_the_host),
+        cmocka_unit_test(a_small_host_has_the_limits_of_a_container),
         cmocka_unit_test(values_in_the_file_win),
     };
 
