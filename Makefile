@@ -155,6 +155,7 @@ help:
 	@echo 'make fuzz          run each fuzz target for FUZZ_SECONDS=N'
 	@echo 'make asan          build with ASan and UBSan; test-asan runs all tests so, test-asan-units the unit tests'
 	@echo 'make test-tsan     run the threaded unit tests with the thread sanitizer'
+	@echo 'make test-arm64    cross-build the unit tests of core/ for arm64, and run them under qemu'
 	@echo 'make install       install into DESTDIR and PREFIX (default $(PREFIX)); make uninstall removes it again'
 	@echo 'make deb           install missing packages, build the Debian package into build/'
 	@echo 'make dist          pack the sources into build/clockwise-$(VERSION).tar.gz'
