@@ -127,7 +127,7 @@ def files_of(directory):
 def set_lmdb_version(path, version):
     with open(path, "r+b") as f:
         for page in (0, 1):
-            f.seek(page * os.sysconf("SC_PAGESIZE") + 20)
+            f.seek(page * 4096 + 20)
             f.write(struct.pack("=I", version))
 
 

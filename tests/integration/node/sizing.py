@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """A node with many workers: what it costs when idle, where its memory is, and the warning about too few partitions."""
 import glob
+import json
 import os
 import shutil
 import signal
@@ -150,10 +151,9 @@ def fewer_workers_keep_the_data_and_have_a_reserve_for_deleting_it():
     for database, key in keys:
         node.retry(1, database, "SET", key, key)
     node.run("stop", 1)
-    conf = Path(node.dir, "1", "node.conf")
-    conf.write_text(conf.read_text().replace("workers = 3", "workers = 1"))
-    node.run("start", 1, "--no-wait")
-    eventually("the node is up", lambda: node.starts(1) == 2)
+    conf = Path(node.dir, "cluster.json")
+    conf.write_text(json.dumps({**json.loads(conf.read_text()), "workers": 1}))
+    node.run("start", 1)
     eventually("the worker has its reserve", lambda: journals(node) == [256 << 10, 1 << 20, 1 << 20])
     for database, key in keys:
         equal(node.retry(1, database, "GET", key), key.encode())
