@@ -10,6 +10,7 @@
 #include "base/log.h"
 #include "base/mac.h"
 #include "base/rand.h"
+#include "base/token_bucket.h"
 #include "base/varint.h"
 #include "core/antientropy/exchange.h"
 #include "core/ring/datacenter.h"
@@ -62,10 +63,14 @@ struct peer {
 };
 
 struct budget {
-    uint64_t rate;      /* bytes a second */
-    int64_t tokens;     /* bytes that may be sent now; negative: overdrawn */
-    uint64_t tokens_us; /* when they were counted */
+    uint64_t rate; /* bytes a second */
+    struct token_bucket bucket;
 };
+
+static void spend(struct budget *b, uint64_t bytes)
+{
+    token_bucket_take(&b->bucket, bytes, b->rate, BURST_MS * UINT64_C(1000), clock_mono_us());
+}
 
 struct datacenter_bytes {
     uint64_t datacenter, out, in;
@@ -354,7 +359,7 @@ static int take(struct peer *p, struct slice payload)
         if (m.kind >= REPAIR_LOOK || m.kind == REPAIR_HELLO)
             return -ERR_FORMAT;
         if (!peer_is_remote(p))
-            s->local.tokens -= (int64_t)payload.len;
+            spend(&s->local, payload.len);
         p->message_bytes = payload.len;
         return s->events.on_message(s->events.arg, p, &m);
     }
@@ -375,21 +380,9 @@ static struct budget *budget_of(const struct peer *p)
     return peer_is_remote(p) ? &p->set->remote : &p->set->local;
 }
 
-static void earn(struct budget *b)
-{
-    uint64_t now = clock_mono_us();
-    int64_t most = (int64_t)(b->rate / (1000 / BURST_MS));
-
-    b->tokens += (int64_t)((now - b->tokens_us) * (b->rate / 1000) / 1000);
-    b->tokens_us = now;
-    if (b->tokens > most)
-        b->tokens = most;
-}
-
 static bool may_send(struct peers *s, struct budget *b)
 {
-    earn(b);
-    if (b->tokens > 0)
+    if (token_bucket_due_us(&b->bucket) <= clock_mono_us())
         return true;
     if (!s->pace.armed)
         loop_arm(s->loop, &s->pace, loop_now_us(s->loop) + PACE_US, on_pace, s);
@@ -398,13 +391,13 @@ static bool may_send(struct peers *s, struct budget *b)
 
 void peers_budget(struct peers *s, uint64_t bytes)
 {
-    earn(&s->local);
+    token_bucket_change_rate(&s->local.bucket, s->local.rate, bytes, clock_mono_us());
     s->local.rate = bytes;
 }
 
 void peers_remote_budget(struct peers *s, uint64_t bytes)
 {
-    earn(&s->remote);
+    token_bucket_change_rate(&s->remote.bucket, s->remote.rate, bytes, clock_mono_us());
     s->remote.rate = bytes;
 }
 
@@ -416,7 +409,7 @@ static bool send_all(struct peer *p, struct buf *b)
     bool whole = wire_flush(&p->wire, b, &sent) >= 0;
 
     count_bytes(p, sent, 0);
-    budget_of(p)->tokens -= (int64_t)sent;
+    spend(budget_of(p), sent);
     return whole;
 }
 
@@ -616,7 +609,7 @@ struct peers *peers_new(const struct peers_conf *conf, const struct peers_events
     s->conf = *conf;
     s->events = *events;
     s->loop = loop;
-    s->local = s->remote = (struct budget){.rate = 1 << 20, .tokens_us = clock_mono_us()};
+    s->local = s->remote = (struct budget){.rate = 1 << 20};
     if (conf->listen_fd >= 0 &&
         loop_add(loop, &s->listener, conf->listen_fd, EPOLLIN, on_accept, s) != 0) {
         free(s);

@@ -71,15 +71,14 @@ void log_limited(struct log_limit *limit, enum log_level level, const char *form
     if (level > log_max)
         return;
 
-    uint64_t now_ms = clock_mono_us() / 1000;
+    const uint64_t burst_us = UINT64_C(1000) * (LOG_LIMIT_BURST - 1) * LOG_LIMIT_INTERVAL_MS;
+    uint64_t now_us = clock_mono_us() + burst_us; /* the bucket is full even right after a boot */
 
-    if (limit->refilled_at_ms < now_ms)
-        limit->refilled_at_ms = now_ms;
-    if (limit->refilled_at_ms - now_ms > (uint64_t)(LOG_LIMIT_BURST - 1) * LOG_LIMIT_INTERVAL_MS) {
+    if (token_bucket_due_us(&limit->bucket) > now_us) {
         limit->suppressed++;
         return;
     }
-    limit->refilled_at_ms += LOG_LIMIT_INTERVAL_MS;
+    token_bucket_take(&limit->bucket, LOG_LIMIT_INTERVAL_MS, 1000, burst_us, now_us);
     va_start(args, format);
     write_line(level, limit->suppressed, format, args);
     va_end(args);

@@ -4,6 +4,8 @@
 #ifndef CLOCKWISE_BASE_LOG_H
 #define CLOCKWISE_BASE_LOG_H
 
+#include "base/token_bucket.h"
+
 #include <stdarg.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -28,8 +30,8 @@ void log_at(enum log_level level, const char *format, ...) __attribute__((format
 #define LOG_LIMIT_INTERVAL_MS 10000
 
 struct log_limit {
-    uint64_t refilled_at_ms; /* when the whole burst is available again */
-    uint64_t suppressed;     /* lines dropped since the last one that was printed */
+    struct token_bucket bucket;
+    uint64_t suppressed; /* lines dropped since the last one that was printed */
 };
 
 /* Like log_at, within the limit. The first line after a gap says how many were suppressed. */

@@ -19,8 +19,8 @@
 #define TEXT_BYTES    288
 #define TEXT_ROOM     64
 #define RATE_ROOM     16 /* of TEXT_ROOM */
-#define BURST_US      1e5
-#define MIN_SLEEP_US  2e3
+#define BURST_US      100000u
+#define MIN_SLEEP_US  2000u
 
 void progress_start(struct progress *p, const char *label, bool quiet)
 {
@@ -124,12 +124,11 @@ void throttle_charge(struct throttle *t, uint64_t amount)
 {
     if (t->per_second == 0)
         return;
-    double now_us = (double)clock_mono_us();
-    if (t->due_us < now_us - BURST_US)
-        t->due_us = now_us - BURST_US;
-    t->due_us += (double)amount * 1e6 / (double)t->per_second;
-    if (t->due_us - now_us >= MIN_SLEEP_US) {
-        uint64_t us = (uint64_t)(t->due_us - now_us);
+    uint64_t now_us = clock_mono_us();
+    uint64_t due_us = token_bucket_take(&t->bucket, amount, t->per_second, BURST_US, now_us);
+
+    if (due_us >= now_us + MIN_SLEEP_US) {
+        uint64_t us = due_us - now_us;
         const struct timespec pause = {.tv_sec = (time_t)(us / 1000000),
                                        .tv_nsec = (long)(us % 1000000) * 1000};
 

@@ -3,6 +3,8 @@
 #ifndef CLOCKWISE_TOOLS_LIB_PROGRESS_H
 #define CLOCKWISE_TOOLS_LIB_PROGRESS_H
 
+#include "base/token_bucket.h"
+
 #include <stdbool.h>
 #include <stdint.h>
 
@@ -35,7 +37,7 @@ double progress_seconds(const struct progress *p);
 /* A rate limit. Initialize it as {.per_second = N}; 0 means no limit. */
 struct throttle {
     uint64_t per_second;
-    double due_us; /* when all that was charged is paid for */
+    struct token_bucket bucket;
 };
 
 /* Charges `amount`, and sleeps while the caller is ahead of the rate. A signal ends the sleep.

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "base/token_bucket.h"
 #include "core/coord/handoff_ship.h"
 #include "core/limits.h"
 #include "core/planted.h"
@@ -53,9 +54,8 @@ struct handoff {
     const struct ring_view *view;
     const struct ring_index *index;
     struct handoff_stats stats;
-    struct ship *ship;  /* NULL without remote_in_flight */
-    uint64_t credit_us; /* rate not yet used */
-    uint64_t last_us;
+    struct ship *ship; /* NULL without remote_in_flight */
+    struct token_bucket bucket;
     uint64_t bytes_in_flight;
     uint64_t asleep_until_us;
     uint64_t expire_us; /* no slot expires earlier */
@@ -489,22 +489,6 @@ static void end_round(struct handoff *h, uint64_t now_us)
     begin_round(h);
 }
 
-static void add_credit(struct handoff *h, uint64_t now_us)
-{
-    if (now_us > h->last_us)
-        h->credit_us += now_us - h->last_us;
-    h->last_us = now_us;
-    if (h->credit_us > BURST_US)
-        h->credit_us = BURST_US;
-}
-
-static uint64_t cost_us(const struct handoff *h)
-{
-    uint64_t cost = 1000000 / h->conf.per_second;
-
-    return cost > BURST_US ? BURST_US : cost == 0 ? 1 : cost;
-}
-
 /* The window covers a long round trip. A larger one would only queue at a slow target, ahead of clients' writes. */
 static bool has_room(const struct handoff *h)
 {
@@ -527,7 +511,6 @@ static uint64_t tick_local(struct handoff *h, uint64_t now_us)
 
     retry_cold_slots(h);
     expire(h, now_us);
-    add_credit(h, now_us);
     if (h->at_end)
         end_round(h, now_us);
     if (h->at_end) /* answers will call again; so does the clock */
@@ -539,8 +522,8 @@ static uint64_t tick_local(struct handoff *h, uint64_t now_us)
             return now_us + PAUSE_US;
         if (h->batch_at == h->batch_count && !next_batch(h, &steps, now_us))
             return now_us + PAUSE_US;
-        if (h->credit_us < cost_us(h))
-            return now_us + max_u64(cost_us(h) - h->credit_us, GATHER_US);
+        if (token_bucket_due_us(&h->bucket) > now_us)
+            return max_u64(token_bucket_due_us(&h->bucket), now_us + GATHER_US);
         int rc = deliver(h, &h->batch[h->batch_at], now_us);
 
         if (rc == -ERR_COLD)
@@ -553,7 +536,7 @@ static uint64_t tick_local(struct handoff *h, uint64_t now_us)
             skip_target(h, h->partition + 1);
             continue;
         }
-        h->credit_us -= cost_us(h);
+        token_bucket_take(&h->bucket, 1, h->conf.per_second, BURST_US, now_us);
         h->batch_at++;
     }
     return min_u64(h->expire_us, now_us + BUSY_US);
@@ -563,7 +546,6 @@ uint64_t handoff_tick(struct handoff *h, uint64_t now_us)
 {
     if (h->view == NULL || h->view->epoch == 0 || h->view->self == RING_NO_OWNER) {
         expire(h, now_us);
-        add_credit(h, now_us);
         return now_us + h->conf.idle_ms * 1000ull;
     }
     uint64_t due_us = tick_local(h, now_us);

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "base/token_bucket.h"
 #include "base/varint.h"
 #include "core/coord/delta_cache.h"
 #include "core/coord/ship_gaps.h"
@@ -83,7 +84,7 @@ struct ship {
     uint32_t sequence; /* of the next object that is sent */
     uint8_t turn;      /* the lane that goes first */
     uint64_t bytes_per_second;
-    uint64_t paid_until_ns;    /* the bandwidth until then has been used */
+    struct token_bucket bandwidth;
     struct lane *lanes[LANES]; /* NULL: unused */
     struct position batch[BATCH];
 };
@@ -419,7 +420,7 @@ void ship_set_view(struct ship *s, const struct ring_view *view, const struct ri
 void ship_set_bandwidth(struct ship *s, uint64_t bytes_per_second)
 {
     if (bytes_per_second != s->bytes_per_second)
-        s->paid_until_ns = 0;
+        s->bandwidth = (struct token_bucket){0};
     s->bytes_per_second = bytes_per_second;
 }
 
@@ -457,16 +458,6 @@ static uint16_t choose_receiver(const struct ship *s, const struct lane *l, uint
             return member;
     }
     return RING_NO_OWNER;
-}
-
-/* An object may overdraw the bandwidth, because it may be larger than any burst. */
-static void pay(struct ship *s, uint32_t bytes, uint64_t now_us)
-{
-    uint64_t least_ns = now_us > BURST_US ? (now_us - BURST_US) * 1000 : 0;
-
-    if (s->bytes_per_second != 0)
-        s->paid_until_ns = max_u64(s->paid_until_ns, least_ns) +
-                           bytes * UINT64_C(1000000000) / s->bytes_per_second;
 }
 
 /* -ERR_BUSY: the link is backed up. -ERR_NOTFOUND: the object is gone for good. */
@@ -514,7 +505,7 @@ static int send_entry(struct ship *s, uint8_t lane, struct entry *e, uint64_t no
     l->stats.in_flight++;
     if (!entrusts(s)) {
         l->stats.sent_bytes += e->bytes;
-        pay(s, e->bytes, now_us);
+        token_bucket_take(&s->bandwidth, e->bytes, s->bytes_per_second, BURST_US, now_us);
     }
     if (COORD_BUG(SHIP_HINT_BEFORE_ACK))
         host->remove(host->arg, partition, &l->target, &e->pos);
@@ -620,8 +611,8 @@ static uint64_t tick_lane(struct ship *s, uint8_t lane, uint64_t now_us)
             break;
         if (l->queue_first == NO_ENTRY)
             return l->scan.wanted ? max_u64(l->scan.not_before_us, now_us + 1) : UINT64_MAX;
-        if (s->paid_until_ns / 1000 > now_us)
-            return max_u64(s->paid_until_ns / 1000, now_us + PACE_US);
+        if (token_bucket_due_us(&s->bandwidth) > now_us)
+            return max_u64(token_bucket_due_us(&s->bandwidth), now_us + PACE_US);
         if (!send_first(s, lane, now_us))
             return now_us + BUSY_US;
     }

@@ -121,14 +121,12 @@ bool compaction_collect(struct compaction *c, const struct compaction_conf *conf
         c->next_us = now_us + LOCK_RETRY_US;
         return false;
     }
-    if (!c->running) {
+    if (!c->running)
         c->asked = c->forced = false;
-        c->next_us = now_us;
-    }
+    /* A job pays for one second at most. */
+    c->next_us = token_bucket_take(&c->bandwidth, min_u64(job->copied, conf->rate), conf->rate,
+                                   c->running ? CREDIT_US : 0, now_us);
     c->running = job->status == -ERR_AGAIN;
-    c->next_us = max_u64(c->next_us, now_us - min_u64(now_us, CREDIT_US));
-    if (conf->rate != 0)
-        c->next_us += min_u64(job->copied * 1000000 / conf->rate, 1000000);
     if (job->status == 0 && !job->cancel) {
         stats->done++;
         stats->freed_bytes += job->freed;

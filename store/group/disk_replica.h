@@ -10,6 +10,7 @@
 #define CLOCKWISE_STORE_GROUP_DISK_REPLICA_H
 
 #include "base/log.h"
+#include "base/token_bucket.h"
 #include "core/linearizable/group/group_table.h"
 #include "store/group/disk_log.h"
 #include "store/group/disk_rows.h"
@@ -160,7 +161,7 @@ struct group_store {
     uint64_t throttled_since_us; /* 0: no replica waits for memory */
     uint64_t hurried_until_us;   /* see disk_snapshot_hurry(); 0 afterwards */
     bool has_starved;            /* a replica may be */
-    uint64_t snapshot_us;        /* the pieces so far take until then, at snapshot_rate */
+    struct token_bucket snapshot_bandwidth;
 
     /* group_store_next() passes once over the due replicas. */
     uint64_t pass_us; /* when that began; 0 between two passes */

@@ -61,7 +61,7 @@ static void end_step(struct disk_replica *r, uint64_t now_us)
     s->started = false;
     r->store->stats.scrubbed_rows += s->read.scan.rows;
     s->unsaved_bytes += s->read.scan.bytes;
-    s->at_us = now_us + s->read.scan.bytes * 1000000 / rate;
+    s->at_us = now_us + token_bucket_cost_ns(s->read.scan.bytes, rate) / 1000;
     if (has_ended) {
         s->at_us += conf->scrub_pause_ms * UINT64_C(1000);
         s->read.scan = (struct disk_scan){0};

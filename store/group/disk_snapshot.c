@@ -246,9 +246,8 @@ static void seal_piece(struct disk_replica *r, struct disk_sender *s, uint64_t n
     s->step = last || s->read.status != 0 ? SENDER_ENDED : SENDER_IDLE;
     r->piece_bytes += len;
     /* Each sender waits for its own place in the schedule, so that none starves another. */
-    s->due_us = store->snapshot_us =
-        disk_max(store->snapshot_us, now_us - disk_min(now_us, BURST_US)) +
-        len * 1000000 / store->conf.snapshot_rate;
+    s->due_us = token_bucket_take(&store->snapshot_bandwidth, len, store->conf.snapshot_rate,
+                                  BURST_US, now_us);
 }
 
 /* -ERR_AGAIN while the entry is not applied or not in memory. */

@@ -8,7 +8,7 @@ from lib import Cluster, case, equal, eventually, finish
 from lib_backup import Ledger, call, contents, path, revision, running, same, siblings, tool, write
 
 # Hints and repairs are slow, so that replicas stay different while a case looks at them.
-SLOW_REPAIR = ["hint_rate=1", "repair_interval=1h"]
+SLOW_REPAIR = ["hint_rate=50", "repair_interval=1h"]
 FAST_FAILURES = ["suspicion_timeout=1s", "probe_interval=200ms"]
 KEYS = [b"key:%d" % i for i in range(20000)]
 

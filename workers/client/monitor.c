@@ -94,15 +94,10 @@ static void put_missed(struct line *l, const struct clients *c, uint64_t missed)
 /* May another command be shown? */
 static bool pay(struct monitor *m, uint64_t now_us)
 {
-    uint64_t earned = (now_us - m->credited_us) * LIMIT_MONITOR_RATE / 1000000u;
-
-    if (earned > 0) {
-        m->credit = earned + m->credit < BURST ? m->credit + (uint32_t)earned : BURST;
-        m->credited_us = now_us;
-    }
-    if (m->credit == 0)
+    if (token_bucket_due_us(&m->shown) > now_us)
         return false;
-    m->credit--;
+    token_bucket_take(&m->shown, 1, LIMIT_MONITOR_RATE, (BURST - 1) * 1000000u / LIMIT_MONITOR_RATE,
+                      now_us);
     return true;
 }
 

@@ -9,6 +9,7 @@
 #define CLOCKWISE_WORKERS_MONITOR_H
 
 #include "base/buf.h"
+#include "base/token_bucket.h"
 #include "core/limits.h"
 #include "ipc/loop.h"
 
@@ -26,8 +27,7 @@ struct monitor {
     uint32_t count;
     uint64_t wanted_us[LIMIT_WORKERS]; /* until then a sibling wants lines */
     uint64_t wanted_until_us;          /* the latest of those */
-    uint32_t credit;                   /* commands that may be shown now */
-    uint64_t credited_us;
+    struct token_bucket shown;
     uint64_t missed;         /* commands not shown, since it was last said how many */
     struct buf lines;        /* gathered, to be sent when the timer ends */
     struct loop_timer timer; /* runs while there is something to send or to say */

@@ -46,20 +46,22 @@ static uint64_t charge(const struct worker *w, struct page_budget *b, uint64_t r
 {
     uint64_t now_us = w->engine.now_us;
 
-    if (rate != b->rate || node_bytes < b->node_bytes || now_us > b->paid_until_us + SECOND_US)
+    if (rate != b->rate || node_bytes < b->node_bytes ||
+        now_us > token_bucket_due_us(&b->bucket) + SECOND_US)
         *b = (struct page_budget){.rate = rate, .used_us = now_us, .node_bytes = node_bytes};
     if (rate == 0)
         return 0;
     uint64_t elapsed_us = now_us - b->used_us;
-    uint64_t owed_us = b->owed_us + (node_bytes - b->node_bytes) * SECOND_US / rate;
-    uint64_t paid_us = min_u64(owed_us, elapsed_us - elapsed_us / LEAST_SHARE / w->workers);
+    uint64_t share_us = elapsed_us - elapsed_us / LEAST_SHARE / w->workers;
+    uint64_t owed = b->owed_bytes + node_bytes - b->node_bytes;
+    uint64_t paid = min_u64(owed, (uint64_t)((double)share_us * (double)rate / SECOND_US));
 
-    b->owed_us = min_u64(owed_us - paid_us, SECOND_US);
-    b->paid_until_us =
-        max_u64(b->paid_until_us + paid_us, now_us - BURST_US) + bytes * SECOND_US / rate;
+    b->owed_bytes = min_u64(owed - paid, rate);
     b->node_bytes = node_bytes + bytes;
     b->used_us = now_us;
-    return max_u64(b->paid_until_us, now_us) - now_us;
+    /* The others sent their bytes over time, so the burst does not limit them. */
+    token_bucket_take(&b->bucket, paid, rate, UINT64_MAX, now_us);
+    return max_u64(token_bucket_take(&b->bucket, bytes, rate, BURST_US, now_us), now_us) - now_us;
 }
 
 uint64_t page_rate_charge(struct worker *w, uint16_t member, size_t bytes)

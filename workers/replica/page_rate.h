@@ -4,14 +4,16 @@
 #ifndef CLOCKWISE_WORKERS_REPLICA_PAGE_RATE_H
 #define CLOCKWISE_WORKERS_REPLICA_PAGE_RATE_H
 
+#include "base/token_bucket.h"
 #include "core/ring/ring.h"
 
 struct worker;
 
 struct page_budget {
-    uint64_t rate, used_us, paid_until_us;
+    struct token_bucket bucket;
+    uint64_t rate, used_us;
     uint64_t node_bytes; /* the node's total as last seen, plus the own bytes since */
-    uint64_t owed_us;    /* for the bytes of others */
+    uint64_t owed_bytes; /* that others have sent */
 };
 
 /* All zero at first. */

@@ -123,8 +123,8 @@ void raft_copy_count_logged(struct raft *r, uint64_t bytes)
     if (rate == RAFT_NEVER)
         return;
     t->engaged = true;
-    t->due_us = max_u64(t->due_us, (r->now_ms - min_u64(r->now_ms, BURST_MS)) * 1000);
-    t->due_us = min_u64(t->due_us + bytes * 1000000 / rate, (r->now_ms + PAUSE_MAX_MS) * 1000);
+    token_bucket_take(&t->writes, bytes, rate, BURST_MS * UINT64_C(1000), r->now_ms * 1000);
+    token_bucket_cap(&t->writes, (r->now_ms + PAUSE_MAX_MS) * 1000);
 }
 
 void raft_copy_count_received(const struct raft *r, struct raft_peer *p, uint64_t bytes)
@@ -143,7 +143,7 @@ void raft_copy_count_received(const struct raft *r, struct raft_peer *p, uint64_
 uint64_t raft_copy_writes_due_ms(const struct raft *r)
 {
     CHECK_MAGIC(r, RAFT_MAGIC);
-    uint64_t due_ms = r->leader.throttle.due_us / 1000;
+    uint64_t due_ms = token_bucket_due_us(&r->leader.throttle.writes) / 1000;
 
     ASSERT(due_ms <= r->now_ms + PAUSE_MAX_MS);
     return due_ms > r->now_ms && allowed_rate(r) != RAFT_NEVER ? due_ms : 0;

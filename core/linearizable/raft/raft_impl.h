@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "base/rand.h"
+#include "base/token_bucket.h"
 #include "core/linearizable/raft/raft.h"
 #include "core/planted.h"
 
@@ -70,9 +71,9 @@ struct raft_throttle {
     uint64_t snapshot_bytes, log_room_bytes; /* see raft_copy_set_sizes() */
     uint64_t demand;                         /* the rate of the log without the throttle */
     uint64_t measured_ms;
-    uint64_t logged; /* bytes since then */
-    bool engaged;    /* since then */
-    uint64_t due_us; /* of the next write, at the floor's rate */
+    uint64_t logged;            /* bytes since then */
+    bool engaged;               /* since then */
+    struct token_bucket writes; /* at the floor's rate */
 };
 
 /* What the leader knows about another member. */

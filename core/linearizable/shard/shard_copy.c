@@ -100,14 +100,18 @@ static bool has_room(const struct shard_split *split, const struct shard_pair *p
                                 pair->queued_bytes < window_bytes(split));
 }
 
-/* The time that split_bandwidth allows for the rest of a page. What is read beyond a page makes up for the clients' writes. */
-static uint64_t unread_us(const struct shard_split *split, uint64_t read_bytes)
+static uint64_t rate_of(const struct group_set *s)
 {
-    const struct group_set *s = split->all->set;
-    uint64_t rate = s->options.settings != NULL ? s->options.settings->split_bandwidth : 0;
-    uint64_t bytes = shard_source_page_bytes(s, split->database, window_slices(split) > 1);
+    return s->options.settings != NULL ? s->options.settings->split_bandwidth : 0;
+}
 
-    return rate != 0 ? (bytes - group_min(read_bytes, bytes)) * 1000000 / rate : 0;
+/* The rest of a page. What is read beyond a page makes up for the clients' writes. */
+static uint64_t unread_bytes(const struct shard_split *split, uint64_t read_bytes)
+{
+    uint64_t bytes =
+        shard_source_page_bytes(split->all->set, split->database, window_slices(split) > 1);
+
+    return bytes - min_u64(read_bytes, bytes);
 }
 
 /* Of the next PAGE. Clients wait while the shards are locked, so the last pages do not. */
@@ -116,9 +120,9 @@ static uint64_t due_ms_of(const struct shard_split *split, const struct shard_pa
     if (!has_room(split, pair))
         return GROUP_NEVER;
     if (pair->state == PAIR_IDLE)
-        return group_max(pair->due_ms, split->throttled_us / 1000);
+        return group_max(pair->due_ms, token_bucket_due_us(&split->bandwidth) / 1000);
     if (pair->state == PAIR_SCANNING)
-        return group_min(pair->due_ms, split->throttled_us / 1000);
+        return group_min(pair->due_ms, token_bucket_due_us(&split->bandwidth) / 1000);
     return split->lock != 0 && pair->lock != split->lock ? 0 : pair->due_ms;
 }
 
@@ -162,7 +166,6 @@ static uint64_t request_pages(struct shard_split *split, struct shard_pair *pair
 {
     const struct group_set *s = split->all->set;
     uint64_t credit = window_slices(split) > 1 ? pair->ingested_bytes + window_bytes(split) : 0;
-    uint64_t earliest_us = (s->now_ms - group_min(s->now_ms, group_retry_ms(s))) * 1000;
 
     while (due_ms_of(split, pair) <= s->now_ms) {
         const struct shard_step step = {
@@ -176,9 +179,10 @@ static uint64_t request_pages(struct shard_split *split, struct shard_pair *pair
             return s->now_ms + group_retry_ms(s);
         pair->requested++;
         pair->lock = split->lock;
-        split->throttled_us = group_max(split->throttled_us, earliest_us) + unread_us(split, 0);
+        token_bucket_take(&split->bandwidth, unread_bytes(split, 0), rate_of(s),
+                          group_retry_ms(s) * UINT64_C(1000), s->now_ms * 1000);
         /* The pair keeps this turn. If the others could take it, its shards would abandon the copy. */
-        pair->due_ms = split->throttled_us / 1000;
+        pair->due_ms = token_bucket_due_us(&split->bandwidth) / 1000;
     }
     return due_ms_of(split, pair);
 }
@@ -204,8 +208,8 @@ uint64_t shard_copy_turn(struct shard_split *split)
 static void start_again(struct shard_split *split, struct shard_pair *pair)
 {
     split->setbacks += pair->ingested > 0;
-    split->throttled_us -=
-        group_min(split->throttled_us, (pair->requested - pair->read) * unread_us(split, 0));
+    token_bucket_refund(&split->bandwidth, (pair->requested - pair->read) * unread_bytes(split, 0),
+                        rate_of(split->all->set));
     forget(pair);
     pair->due_ms = split->all->set->now_ms + group_retry_ms(split->all->set);
 }
@@ -241,8 +245,8 @@ static bool on_page(struct shard_split *split, struct shard_pair *pair, struct s
     /* Writes may be waiting for a full page, so split_bandwidth does not apply to it. */
     bool is_full = rest.len + info.read_bytes >= GROUP_COPY_PAGE_MOST;
 
-    split->throttled_us -=
-        group_min(split->throttled_us, unread_us(split, is_full ? 0 : info.read_bytes));
+    token_bucket_refund(&split->bandwidth, unread_bytes(split, is_full ? 0 : info.read_bytes),
+                        rate_of(split->all->set));
     if (info.shard_bits >= split->bits)
         enter(pair, PAIR_SKIPPED);
     else if (info.complete)

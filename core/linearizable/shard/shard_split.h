@@ -24,6 +24,7 @@
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_SPLIT_H
 #define CLOCKWISE_CORE_SHARD_SHARD_SPLIT_H
 
+#include "base/token_bucket.h"
 #include "core/linearizable/shard/shard_txn.h"
 
 /* A split fails if it makes no progress for this many times request_timeout. */
@@ -95,7 +96,7 @@ struct shard_split {
     /* While the transaction that switches has all its locks: its serial, and since when. Otherwise 0. */
     uint64_t lock, locked_ms;
 
-    uint64_t throttled_us; /* no page of rows is requested before this time */
+    struct token_bucket bandwidth; /* for the pages of rows */
     struct shard_bootstrap bootstrap;
     struct shard_pair pairs[LIMIT_SHARDS / 2];
 };

@@ -12,7 +12,7 @@ from lib import BUILD, Cluster, Error, case, equal, eventually, finish
 from lib_backup import Command, call, path, running, same, tool, write
 
 OPTIONS = ["partitions=8", "databases=1", "suspicion_timeout=1s", "probe_interval=200ms"]
-SLOW_REPAIR = ["hint_rate=1", "repair_interval=1h"]
+SLOW_REPAIR = ["hint_rate=50", "repair_interval=1h"]
 MEMBERS = int(os.environ.get("MEMBERS", 6000))
 CACHE = os.environ["CACHE_DIRECTORY"] = path("cache")
 rng = random.Random(int(os.environ.get("SEED", 1)))

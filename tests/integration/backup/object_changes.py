@@ -112,7 +112,7 @@ def malformed_requests_are_refused() -> None:
 
 @case
 def changes_that_only_a_fallback_has_are_found() -> None:
-    nodes = Cluster(nodes=4, workers=1, options=[*OPTIONS, "hint_rate=1", "repair_interval=1h"])
+    nodes = Cluster(nodes=4, workers=1, options=[*OPTIONS, "hint_rate=50", "repair_interval=1h"])
     keys = KEYS[:300]
     write(nodes.port(1), 0, [("SET", key, "old") for key in keys])
     add_point(nodes.port(1), "hinted")

@@ -8,7 +8,7 @@ from lib import Cluster, case, equal, finish
 KEYS = 500
 # What the node has missed does not come to it by other ways meanwhile.
 cluster = Cluster(nodes=3, workers=2, options=(
-    "limits.hint_rate=1", "limits.repair_interval=1h", "limits.repair_bandwidth=64kb"))
+    "limits.hint_rate=100", "limits.repair_interval=1h", "limits.repair_bandwidth=64kb"))
 
 
 def every(k, *words):

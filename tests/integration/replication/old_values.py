@@ -8,7 +8,7 @@ from lib import Cluster, case, equal, eventually, finish
 KEYS = 300
 # Hints are slow, so that restarted nodes stay behind.
 cluster = Cluster(nodes=5, workers=2, options=(
-    "partitions=16", "flush_age=100ms", "limits.repair_interval=1h", "limits.hint_rate=10"))
+    "partitions=16", "flush_age=100ms", "limits.repair_interval=1h", "limits.hint_rate=100"))
 
 
 def each(node, kind, verb, *words):

@@ -195,6 +195,15 @@ static void test_all_are_delivered_at_the_rate(void **state)
     assert_int_equal(w->sent, HINTS);
 }
 
+static void test_a_rate_below_one_per_burst_holds(void **state)
+{
+    struct world *w = world(8, 2);
+
+    (void)state;
+    run(w, 0, 2000000);
+    assert_in_range(w->sent, 4, 5);
+}
+
 static void test_cold_objects_are_fetched_together_and_sent_once(void **state)
 {
     struct world *w = world(HINTS, 1000000);
@@ -459,6 +468,7 @@ int main(void)
         cmocka_unit_test(a_new_view_repeats_nothing_on_a_slow_link),
         cmocka_unit_test(a_saturated_link_defers_the_timeout_but_not_for_ever),
         cmocka_unit_test(test_all_are_delivered_at_the_rate),
+        cmocka_unit_test(test_a_rate_below_one_per_burst_holds),
         cmocka_unit_test(test_cold_objects_are_fetched_together_and_sent_once),
         cmocka_unit_test(test_the_store_is_asked_for_many_at_once),
         cmocka_unit_test(test_in_flight_is_bounded),
