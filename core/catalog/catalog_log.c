@@ -1,6 +1,8 @@
 /* A sorted array with holes. See catalog_log.h. */
 #include "core/catalog/catalog_log.h"
 
+#include "base/search.h"
+
 void catalog_log_free(struct catalog_log *log)
 {
     for (size_t i = 0; i < log->used; i++)
@@ -10,17 +12,7 @@ void catalog_log_free(struct catalog_log *log)
 
 static size_t first_slot_after(const struct catalog_log *log, uint64_t position)
 {
-    size_t low = 0, high = log->used;
-
-    while (low < high) {
-        size_t middle = low + (high - low) / 2;
-
-        if (log->slots[middle].position <= position)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low;
+    return LOWER_BOUND(i, 0, log->used, log->slots[i].position <= position);
 }
 
 bool catalog_log_reserve(struct catalog_log *log)

@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "base/number.h"
+#include "base/search.h"
 #include "core/planted.h"
 
 #include <stdlib.h>
@@ -86,16 +87,10 @@ struct mergeable_range mergeable_find(const struct mergeable *s, enum mergeable_
                                       struct slice name)
 {
     const struct mergeable_cell wanted = {.type = (uint8_t)type, .name = name};
-    uint32_t low = 0, high = s->cell_count;
+    uint32_t low =
+        LOWER_BOUND(i, 0, s->cell_count, mergeable_compare_members(s->cells[i], &wanted) < 0);
+    uint32_t high = low;
 
-    while (low < high) {
-        uint32_t middle = (low + high) / 2;
-
-        if (mergeable_compare_members(s->cells[middle], &wanted) < 0)
-            low = middle + 1;
-        else
-            high = middle;
-    }
     while (high < s->cell_count && mergeable_compare_members(s->cells[high], &wanted) == 0)
         high++;
     return (struct mergeable_range){low, high};

@@ -2,20 +2,11 @@
 #include "core/object/mergeable_impl.h"
 
 #include "base/number.h"
+#include "base/search.h"
 
 static uint32_t search(struct mergeable_vector v, uint64_t vnode)
 {
-    uint32_t low = 0, high = v.count;
-
-    while (low < high) {
-        uint32_t middle = (low + high) / 2;
-
-        if (v.actors[middle].seen.vnode < vnode)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low;
+    return LOWER_BOUND(i, 0, v.count, v.actors[i].seen.vnode < vnode);
 }
 
 uint32_t mergeable_actor_at(const struct mergeable *s, uint64_t vnode)

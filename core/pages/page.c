@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/prefetch.h"
+#include "base/search.h"
 
 #define CACHE_BYTES    ((size_t)16 << 20)
 #define CACHE_WAYS     8
@@ -120,17 +121,7 @@ void page_release(struct page *page)
 
 uint32_t page_search(const struct page *page, struct slice key)
 {
-    uint32_t low = 0, high = page->len;
-
-    while (low < high) {
-        uint32_t middle = (low + high) / 2;
-
-        if (slice_compare_short(page->entries[middle].key, key) < 0)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low;
+    return LOWER_BOUND(i, 0, page->len, slice_compare_short(page->entries[i].key, key) < 0);
 }
 
 /* The cache is set-associative. Each write replaces several branches, and those must take free slots instead of evicting others. */

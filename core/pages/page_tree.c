@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "base/number.h"
+#include "base/search.h"
 
 /* New edits go to a short list first, so that a long command does not move the whole array for each. */
 #define RECENT_EDITS 2048
@@ -22,15 +23,7 @@ static inline int compare_edit(const struct page_edit_ref *ref, struct slice key
 static uint32_t search_edits(const struct page_tree *tree, uint32_t low, uint32_t high,
                              struct slice key)
 {
-    while (low < high) {
-        uint32_t middle = (low + high) / 2;
-
-        if (compare_edit(&tree->edits[middle], key) < 0)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low;
+    return LOWER_BOUND(i, low, high, compare_edit(&tree->edits[i], key) < 0);
 }
 
 /* Without such an edit, *at is its place among the recent ones. */

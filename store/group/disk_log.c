@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/search.h"
 #include "base/varint.h"
 #include "store/group/disk_shared.h"
 
@@ -329,34 +330,14 @@ void disk_log_save(struct disk_log *l, const struct disk_state *state)
 
 uint64_t disk_log_term_at(const struct disk_log *l, uint64_t index)
 {
-    size_t low = 0, high = term_count(l);
-
-    ASSERT(high > 0 && index >= term(l, 0)->first && index <= l->state.last_index);
-    while (high - low > 1) {
-        size_t middle = low + (high - low) / 2;
-
-        if (term(l, middle)->first <= index)
-            low = middle;
-        else
-            high = middle;
-    }
-    return term(l, low)->term;
+    ASSERT(term_count(l) > 0 && index >= term(l, 0)->first && index <= l->state.last_index);
+    return term(l, LOWER_BOUND(i, 1, term_count(l), term(l, i)->first <= index) - 1)->term;
 }
 
 static size_t block_of(const struct disk_log *l, uint64_t index)
 {
-    size_t low = 0, high = disk_log_block_count(l);
-
-    ASSERT(high > 0 && index <= l->state.last_index);
-    while (high - low > 1) {
-        size_t middle = low + (high - low) / 2;
-
-        if (disk_log_block(l, middle)->first <= index)
-            low = middle;
-        else
-            high = middle;
-    }
-    return low;
+    ASSERT(disk_log_block_count(l) > 0 && index <= l->state.last_index);
+    return LOWER_BOUND(i, 1, disk_log_block_count(l), disk_log_block(l, i)->first <= index) - 1;
 }
 
 int disk_log_entry_at(struct disk_log *l, uint64_t index, struct raft_entry *out)
@@ -448,15 +429,6 @@ void disk_log_prune(struct disk_log *l)
 
 size_t disk_log_unused_segments(const struct disk_log *l)
 {
-    size_t low = 0, high = disk_log_segment_count(l) - 1;
-
-    while (low < high) {
-        size_t middle = low + (high - low) / 2;
-
-        if (disk_log_segment(l, middle)->number < disk_log_block(l, 0)->segment)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low;
+    return LOWER_BOUND(i, 0, disk_log_segment_count(l) - 1,
+                       disk_log_segment(l, i)->number < disk_log_block(l, 0)->segment);
 }

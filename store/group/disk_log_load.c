@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/number.h"
+#include "base/search.h"
 #include "base/varint.h"
 #include "core/linearizable/group/group_name.h"
 
@@ -24,17 +25,7 @@ enum {
 /* The place of the first block in this segment or a later one. */
 static size_t first_block_of(const struct disk_log *l, uint64_t segment)
 {
-    size_t low = 0, high = disk_log_block_count(l);
-
-    while (low < high) {
-        size_t middle = low + (high - low) / 2;
-
-        if (disk_log_block(l, middle)->segment < segment)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low;
+    return LOWER_BOUND(i, 0, disk_log_block_count(l), disk_log_block(l, i)->segment < segment);
 }
 
 /* Move the blocks from the place `from` on to the place `to`. The array has room. */

@@ -4,6 +4,7 @@
 #include "base/bitflip.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "base/search.h"
 #include "core/object/horizon.h"
 #include "core/object/object_mergeable.h"
 #include "store/fs/file.h"
@@ -473,19 +474,11 @@ static const struct page_record *find_page_record(struct page_index *index,
                                                   const struct position *pos,
                                                   const uint8_t id[PAGE_KEY_ID])
 {
-    size_t low = 0, high = index->count;
-
     if (!index->is_sorted && index->count > 0)
         qsort(index->records, index->count, sizeof *index->records, compare_page_records);
     index->is_sorted = true;
-    while (low < high) {
-        size_t middle = low + (high - low) / 2;
+    size_t low = LOWER_BOUND(i, 0, index->count, compare_page_key(&index->records[i], pos, id) < 0);
 
-        if (compare_page_key(&index->records[middle], pos, id) < 0)
-            low = middle + 1;
-        else
-            high = middle;
-    }
     return low < index->count && compare_page_key(&index->records[low], pos, id) == 0
                ? &index->records[low]
                : NULL;

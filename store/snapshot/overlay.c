@@ -2,6 +2,7 @@
 #include "store/snapshot/overlay.h"
 
 #include "base/err.h"
+#include "base/search.h"
 #include "core/object/object.h"
 
 #include <stdlib.h>
@@ -47,15 +48,5 @@ void overlay_clear(struct overlay *o)
 
 uint32_t overlay_seek(const struct overlay *o, const struct position *pos)
 {
-    uint32_t low = 0, high = o->count;
-
-    while (low < high) {
-        uint32_t middle = (low + high) / 2;
-
-        if (position_compare(&o->rows[middle].pos, pos) < 0)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low;
+    return LOWER_BOUND(i, 0, o->count, position_compare(&o->rows[i].pos, pos) < 0);
 }

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/rand.h"
+#include "base/search.h"
 #include "base/text.h"
 #include "workers/acl/acl_quote.h"
 #include "workers/acl/acl_user_impl.h"
@@ -21,27 +22,11 @@
 /* Where a name is, or belongs. */
 static uint32_t place(const struct acl *a, struct slice name, bool *found)
 {
-    uint32_t low = 0, high = a->count;
+    uint32_t at =
+        LOWER_BOUND(i, 0, a->count, slice_compare(slice_str(a->users[i]->name), name) < 0);
 
-    *found = false;
-    while (low < high) {
-        uint32_t middle = (low + high) / 2;
-        struct slice other = slice_str(a->users[middle]->name);
-        size_t least = name.len < other.len ? name.len : other.len;
-        int order = memcmp(other.data, name.data, least);
-
-        if (order == 0)
-            order = other.len < name.len ? -1 : other.len > name.len;
-        if (order == 0) {
-            *found = true;
-            return middle;
-        }
-        if (order < 0)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low;
+    *found = at < a->count && slice_equal(slice_str(a->users[at]->name), name);
+    return at;
 }
 
 struct acl_user *acl_find(const struct acl *a, struct slice name)

@@ -4,6 +4,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/search.h"
 #include "core/antientropy/remote.h"
 #include "store/store.h"
 #include "workers/replica/handoff_host.h"
@@ -114,19 +115,10 @@ bool vnode_host_make(struct worker *w, const struct ring_view *v, bool first)
 
 static bool is_being_made(const struct vnode_host *h, uint32_t partition)
 {
-    uint32_t low = 0, high = h->maker.busy ? h->count : 0;
+    uint32_t count = h->maker.busy ? h->count : 0;
+    uint32_t at = LOWER_BOUND(i, 0, count, h->wanted[i] < partition);
 
-    while (low < high) {
-        uint32_t middle = low + (high - low) / 2;
-
-        if (h->wanted[middle] == partition)
-            return true;
-        if (h->wanted[middle] < partition)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return false;
+    return at < count && h->wanted[at] == partition;
 }
 
 /* ---- opening ---- */

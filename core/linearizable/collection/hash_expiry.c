@@ -2,6 +2,7 @@
 #include "core/linearizable/collection/hash_expiry.h"
 
 #include "base/number.h"
+#include "base/search.h"
 #include "core/linearizable/collection/collection_impl.h"
 #include "core/linearizable/data/data_sweep.h"
 
@@ -59,19 +60,12 @@ static bool entry_is_at_or_before(void *context, struct rank_entry *entry)
 static uint64_t count_through(struct collection *c, uint64_t expiry_ms, uint64_t id)
 {
     struct place place = {c, (double)expiry_ms, id};
-    uint64_t low = 0, high = stored_size(c);
+    uint64_t size = stored_size(c);
 
     if (!is_inline(c))
         return rank_tree_search(&c->tree, RANK_NO_SCORE, entry_is_at_or_before, &place);
-    while (low < high) {
-        uint64_t middle = (low + high) / 2;
-
-        if (is_at_or_before(&place, (double)collection_inline_at(c, middle).expiry_ms, middle + 1))
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low;
+    return LOWER_BOUND(
+        i, 0, size, is_at_or_before(&place, (double)collection_inline_at(c, i).expiry_ms, i + 1));
 }
 
 static uint64_t rank_of(struct collection *c, uint64_t id, uint64_t expiry_ms)

@@ -1,5 +1,6 @@
 /* The replica's view of the log and state that the host stores. Every write goes through this file.
  * It tracks what is synced, committed and applied, and which configuration is in force. */
+#include "base/search.h"
 #include "core/linearizable/raft/raft_impl.h"
 
 uint64_t raft_log_term(const struct raft *r, uint64_t index)
@@ -23,14 +24,7 @@ uint64_t raft_log_search(const struct raft *r, uint64_t index, uint64_t term)
         return high;
     if (r->base.term > term)
         return low - 1;
-    while (low < high) {
-        uint64_t middle = high - (high - low) / 2;
-
-        if (raft_log_term(r, middle) <= term)
-            low = middle;
-        else
-            high = middle - 1;
-    }
+    low = LOWER_BOUND(i, low, high, raft_log_term(r, i + 1) <= term);
     ASSERT(low <= index);
     ASSERT(raft_log_term(r, low) <= term);
     return low;

@@ -4,6 +4,7 @@
 
 #include "base/err.h"
 #include "base/number.h"
+#include "base/search.h"
 #include "core/linearizable/collection/rdb_collection.h"
 #include "core/linearizable/data/rdb_string.h"
 #include "core/linearizable/stream/stream_group.h"
@@ -229,25 +230,15 @@ static void read_pending(struct reader *r, struct item_batch *unowned)
 static bool claim_pending(struct reader *r, struct item_batch *unowned,
                           struct stream_pending *pending)
 {
-    struct item wanted = {.member = take_bytes(r, RDB_STREAM_RAW_ID)};
-    size_t low = 0, high = unowned->len;
+    struct item wanted = {.member = take_bytes(r, RDB_STREAM_RAW_ID)}, *items = unowned->items;
+    size_t at = LOWER_BOUND(i, 0, unowned->len, item_compare_members(&items[i], &wanted) < 0);
 
-    while (low < high) {
-        size_t middle = (low + high) / 2;
-        struct item *item = &unowned->items[middle];
-        int order = item_compare_members(&wanted, item);
-
-        if (order == 0 && item->value.len > 0) {
-            memcpy(pending, item->value.data, sizeof *pending);
-            item->value.len = 0;
-            return true;
-        }
-        if (order < 0)
-            high = middle;
-        else
-            low = middle + 1;
-    }
-    return false;
+    if (at == unowned->len || !slice_equal(items[at].member, wanted.member) ||
+        items[at].value.len == 0)
+        return false;
+    memcpy(pending, items[at].value.data, sizeof *pending);
+    items[at].value.len = 0;
+    return true;
 }
 
 /* Reads the IDs of a consumer's pending entries, and returns their number. */
