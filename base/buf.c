@@ -85,6 +85,11 @@ int buf_append(struct buf *b, const void *data, size_t len)
     return 0;
 }
 
+int buf_append_le64(struct buf *b, uint64_t number)
+{
+    return buf_append(b, &(uint64_t){htole64(number)}, sizeof number);
+}
+
 int buf_append_varint(struct buf *b, uint64_t number)
 {
     uint8_t bytes[VARINT_MAX];

@@ -59,6 +59,7 @@ int buf_append(struct buf *b, const void *data, size_t len);
 int buf_printf(struct buf *b, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
 /* Append a number or a string as base/varint.h encodes it. On error a string's length may have been added. */
+int buf_append_le64(struct buf *b, uint64_t number);
 int buf_append_varint(struct buf *b, uint64_t number);
 int buf_append_string(struct buf *b, struct slice string);
 

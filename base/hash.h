@@ -15,6 +15,11 @@ static inline bool hash128_equal(struct hash128 a, struct hash128 b)
     return a.high == b.high && a.low == b.low;
 }
 
+static inline bool hash128_is_below(struct hash128 a, struct hash128 b)
+{
+    return a.high != b.high ? a.high < b.high : a.low < b.low;
+}
+
 uint64_t hash64(const void *data, size_t len);
 uint64_t hash64_seed(const void *data, size_t len, uint64_t seed);
 struct hash128 hash128(const void *data, size_t len);

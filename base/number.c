@@ -93,8 +93,7 @@ bool number_parse_double_loosely(struct slice text, double *value, bool *out_of_
         return true;
     if (text.len >= sizeof copy)
         return false;
-    if (text.len > 0)
-        memcpy(copy, text.data, text.len);
+    slice_copy(copy, text);
     copy[text.len] = '\0';
     errno = 0;
     *value = strtod(copy, &end);

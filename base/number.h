@@ -20,6 +20,14 @@ static inline uint64_t clamp_u64(uint64_t n, uint64_t low, uint64_t high)
     return min_u64(max_u64(n, low), high);
 }
 
+/* For qsort() and bsearch(). */
+static inline int compare_u64(const void *a, const void *b)
+{
+    const uint64_t *x = a, *y = b;
+
+    return (*x > *y) - (*x < *y);
+}
+
 /* Buffer sizes. A float of NUMBER_FLOAT_SIZE bytes or more is invalid, as in Redis. */
 #define NUMBER_INT64_SIZE  20
 #define NUMBER_FLOAT_SIZE  5120

@@ -39,6 +39,12 @@ static inline bool slice_is_word(struct slice s, const char *word)
     return s.len == strlen(word) && strncasecmp((const char *)s.data, word, s.len) == 0;
 }
 
+/* Returns the end of the copy. An empty slice may have a null pointer, which memcpy() does not allow. */
+static inline uint8_t *slice_copy(void *to, struct slice s)
+{
+    return s.len > 0 ? (uint8_t *)memcpy(to, s.data, s.len) + s.len : to;
+}
+
 /* Remove `len` bytes from the front of *rest, which has at least that many. */
 static inline void slice_skip(struct slice *rest, size_t len)
 {

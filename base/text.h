@@ -22,6 +22,14 @@ static inline bool text_take_prefix(struct slice *text, const char *prefix)
     return true;
 }
 
+static inline bool text_list_contains(struct slice list, char separator, struct slice item)
+{
+    while (list.len > 0)
+        if (slice_equal(text_take_until(&list, separator), item))
+            return true;
+    return false;
+}
+
 /* One or more decimal digits, and nothing else. Unlike number_parse_int64(), it accepts leading zeros. */
 static inline bool text_parse_u64(struct slice text, uint64_t *out)
 {

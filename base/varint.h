@@ -42,6 +42,16 @@ static inline uint8_t *store_le64(uint8_t *p, uint64_t x)
     return p + sizeof x;
 }
 
+static inline bool take_le64(struct slice *rest, uint64_t *out)
+{
+    struct slice word;
+
+    if (!slice_take(rest, sizeof *out, &word))
+        return false;
+    *out = load_le64(word.data);
+    return true;
+}
+
 /* Big-endian numbers sort as their bytes do. */
 static inline uint64_t load_be64(const uint8_t *p)
 {
@@ -124,9 +134,7 @@ static inline bool varint_take(struct slice *rest, uint64_t *x)
 static inline uint8_t *varint_store_string(uint8_t *p, struct slice string)
 {
     p = varint_store(p, string.len);
-    if (string.len > 0)
-        memcpy(p, string.data, string.len);
-    return p + string.len;
+    return slice_copy(p, string);
 }
 
 static inline const uint8_t *varint_load_string(const uint8_t *p, const uint8_t *end,

@@ -3,6 +3,7 @@
 #include "conf/cgroup.h"
 
 #include "base/number.h"
+#include "base/text.h"
 
 #include <limits.h>
 #include <stdbool.h>
@@ -67,12 +68,7 @@ static uint64_t memory_limit_of(const char *dir)
 
 static bool list_contains(const char *list, const char *word)
 {
-    for (size_t len; *list != 0; list += len + (list[len] == ',')) {
-        len = strcspn(list, ",");
-        if (len == strlen(word) && strncmp(list, word, len) == 0)
-            return true;
-    }
-    return false;
+    return text_list_contains(slice_str(list), ',', slice_str(word));
 }
 
 /* The tightest limit from a group up to the top of the mount. */

@@ -38,9 +38,7 @@ static uint8_t *put_bytes(uint8_t *at, struct slice s)
 {
     ASSERT(s.len <= UINT32_MAX);
     msgpack_pack_bin(&(msgpack_packer){&at, write_out}, s.len);
-    if (s.len > 0)
-        memcpy(at, s.data, s.len);
-    return at + s.len;
+    return slice_copy(at, s);
 }
 
 /* After a failure or the array's last element, every field reads as zero or empty. */

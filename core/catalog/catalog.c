@@ -323,8 +323,7 @@ static int insert_entry(struct catalog *c, const struct catalog_reference *r,
     if (e == NULL)
         return -ERR_NOMEM;
     *e = (struct entry){.script = {*r, {e->text, text.len}}, .loads = *loads, .local = local};
-    if (text.len > 0)
-        memcpy(e->text, text.data, text.len);
+    slice_copy(e->text, text);
     hashmap_add(&c->by_name, &e->by_name, hash64_seed(&r->name, sizeof r->name, c->seed));
     hashmap_add(&c->by_text, &e->by_text, hash64_seed(text.data, text.len, c->seed));
     account(c, e, 1);

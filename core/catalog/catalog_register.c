@@ -78,8 +78,7 @@ static struct stored *copy_register(const struct catalog_register *r, size_t fun
     *s = (struct stored){.r = *r, .function_count = function_count};
     s->r.name.data = memcpy(bytes, r->name.data, r->name.len);
     s->r.value.data = bytes + r->name.len;
-    if (r->value.len > 0)
-        memcpy(bytes + r->name.len, r->value.data, r->value.len);
+    slice_copy(bytes + r->name.len, r->value);
     return s;
 }
 

@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/number.h"
 
 static bool is(struct slice word, const char *text)
 {
@@ -60,13 +61,6 @@ struct rules catalog_rules_split(struct slice text)
     return r;
 }
 
-static int compare_digests(const void *a, const void *b)
-{
-    const uint64_t *x = a, *y = b;
-
-    return (*x > *y) - (*x < *y);
-}
-
 int catalog_rules_list_digests(struct slice text, struct rules_digests *out)
 {
     size_t most = 4;
@@ -89,12 +83,12 @@ int catalog_rules_list_digests(struct slice text, struct rules_digests *out)
     if (!names_databases)
         out->at[out->count++] = catalog_rules_digest(slice_str("alldbs"));
     ASSERT(out->count <= most);
-    qsort(out->at, out->count, sizeof *out->at, compare_digests);
+    qsort(out->at, out->count, sizeof *out->at, compare_u64);
     return 0;
 }
 
 bool catalog_rules_has_digest(const struct rules_digests *list, uint64_t digest)
 {
     return list->count > 0 &&
-           bsearch(&digest, list->at, list->count, sizeof digest, compare_digests) != NULL;
+           bsearch(&digest, list->at, list->count, sizeof digest, compare_u64) != NULL;
 }

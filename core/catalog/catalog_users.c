@@ -18,10 +18,7 @@ static void check(struct catalog_draft *d, bool has_memory)
 
 static bool append_fixed(struct buf *out, uint64_t number)
 {
-    uint8_t bytes[NUMBER_BYTES];
-
-    store_le64(bytes, number);
-    return buf_append(out, bytes, sizeof bytes) == 0;
+    return buf_append_le64(out, number) == 0;
 }
 
 static bool append_slice(struct buf *out, struct slice bytes)

@@ -78,8 +78,7 @@ static bool take_text(char *out, size_t size, struct slice s)
 {
     if (s.len >= size || (s.len > 0 && memchr(s.data, 0, s.len) != NULL))
         return false;
-    if (s.len > 0)
-        memcpy(out, s.data, s.len);
+    slice_copy(out, s);
     out[s.len] = 0;
     return true;
 }

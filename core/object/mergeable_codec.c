@@ -21,13 +21,6 @@ enum {
 
 /* Writing. */
 
-static uint8_t *put_bytes(uint8_t *p, struct slice bytes)
-{
-    if (bytes.len > 0)
-        memcpy(p, bytes.data, bytes.len);
-    return p + bytes.len;
-}
-
 static uint8_t *put_total(uint8_t *p, uint8_t kind, const struct mergeable_total *t)
 {
     if (kind == MERGEABLE_INTEGER_RUN)
@@ -135,7 +128,7 @@ static int put_edits(const struct page_store *store, struct buf *out, struct pag
 
 static uint8_t *put_root(uint8_t *p, const struct page_id *root)
 {
-    return put_bytes(p, slice_of(root->b, PAGE_ID_BYTES));
+    return slice_copy(p, slice_of(root->b, PAGE_ID_BYTES));
 }
 
 static int put_paged(const struct mergeable *s, struct buf *out)
@@ -179,7 +172,7 @@ int mergeable_encode(const struct mergeable *s, struct buf *out)
     *p++ = (uint8_t)s->type;
     p = varint_store(varint_store(varint_store(p, s->created), s->expiry_time), s->expiry_ms);
     p = varint_store(varint_store(p, s->base_time), s->has_base ? s->base.len + 1 : 0);
-    p = put_actors(put_bytes(p, s->base), mergeable_vector(s));
+    p = put_actors(slice_copy(p, s->base), mergeable_vector(s));
     p = varint_store(p, s->cell_count);
     for (uint32_t i = 0; i < s->cell_count; i++)
         p = put_cell(p, s, s->cells[i]);
@@ -437,7 +430,7 @@ static struct page_id take_root(struct reader *r, enum page_kind kind)
 {
     struct page_id root = {{0}};
 
-    put_bytes(root.b, take_bytes(r, PAGE_ID_BYTES));
+    slice_copy(root.b, take_bytes(r, PAGE_ID_BYTES));
     require(r, page_kind(&root) == kind || page_id_equal(&root, &(struct page_id){{0}}));
     return root;
 }

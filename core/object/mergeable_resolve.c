@@ -302,12 +302,6 @@ static int resolve_entry(struct mergeable_resolver *r, uint64_t hash, bool probe
     return r->memory.error;
 }
 
-static int compare_hashes(const void *a, const void *b)
-{
-    return (*(const uint64_t *)a > *(const uint64_t *)b) -
-           (*(const uint64_t *)a < *(const uint64_t *)b);
-}
-
 static int resolve_candidates(struct search *search)
 {
     uint64_t *hashes = (void *)buf_head(&search->hashes);
@@ -315,7 +309,7 @@ static int resolve_candidates(struct search *search)
     bool missed = false;
 
     if (count > 0)
-        qsort(hashes, count, sizeof *hashes, compare_hashes);
+        qsort(hashes, count, sizeof *hashes, compare_u64);
     for (size_t i = 0; i < count && hashes[i] <= search->last; i++) {
         struct mergeable cells = {0};
 

@@ -43,8 +43,7 @@ uint8_t *object_encode_front(uint8_t *base, const struct object_front *front)
     *p++ = 0;
     p = base + OBJECT_HEAD;
     p = varint_store(p, front->key.len);
-    if (front->key.len > 0)
-        memcpy(p, front->key.data, front->key.len);
+    slice_copy(p, front->key);
     p = causal_encode(front->causal, p + front->key.len);
     p = varint_store(p, front->id_count);
     for (uint32_t i = 0; i < front->id_count; i++) {
@@ -67,9 +66,7 @@ uint8_t *object_encode_sibling(uint8_t *p, const struct sibling *s)
     if ((s->flags & SIBLING_EXPIRY_CHANGED) != 0)
         p = store_le64(p, s->expiry_time);
     p = varint_store(p, s->value.len);
-    if (s->value.len > 0)
-        memcpy(p, s->value.data, s->value.len);
-    return p + s->value.len;
+    return slice_copy(p, s->value);
 }
 
 void object_encode_length(uint8_t *base, const uint8_t *end)

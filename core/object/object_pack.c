@@ -31,16 +31,13 @@ size_t object_pack(const struct object *o, uint8_t *out)
                      (s.expiry_ms != 0 ? EXPIRY : 0));
     memcpy(p, o->encoded.data + OBJECT_CHECKSUM_AT, CHECKSUM);
     p = varint_store(p + CHECKSUM, o->key.len);
-    if (o->key.len > 0)
-        memcpy(p, o->key.data, o->key.len);
+    slice_copy(p, o->key);
     p = store_le64(p + o->key.len, s.dot.vnode);
     p = varint_store(p, s.dot.n);
     p = store_le64(p, s.time);
     if (s.expiry_ms != 0)
         p = varint_store(p, s.expiry_ms);
-    if (s.value.len > 0)
-        memcpy(p, s.value.data, s.value.len);
-    p += s.value.len;
+    p = slice_copy(p, s.value);
     ASSERT((size_t)(p - out) < o->encoded.len);
     return (size_t)(p - out);
 }

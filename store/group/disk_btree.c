@@ -160,8 +160,7 @@ static int put_row(const struct disk_tree *t, struct slice before, struct slice 
     *stored = p;
     p = store_le32(store_le32(p, link_of(t, before, key)), (uint32_t)value.len);
     p = store_le64(p, hash_pair(t, key, value));
-    if (value.len > 0)
-        memcpy(p, value.data, value.len);
+    slice_copy(p, value);
     return 0;
 }
 

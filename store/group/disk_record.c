@@ -82,8 +82,7 @@ size_t disk_record_encode_entry(const struct raft_entry *entry, uint8_t *out)
 
     p = store_le64(store_le64(p, entry->term), entry->time_ms);
     *p++ = (uint8_t)entry->kind;
-    if (entry->data.len > 0)
-        memcpy(p, entry->data.data, entry->data.len);
+    slice_copy(p, entry->data);
     return disk_record_finish(out, p + entry->data.len, TYPE_ENTRY);
 }
 

@@ -78,8 +78,7 @@ static void pin_row(void *rows, size_t index, int err, struct slice value)
         return;
     row->state = DISK_PINNED_PRESENT;
     row->len = (uint32_t)value.len;
-    if (value.len > 0)
-        memcpy(row->value, value.data, value.len);
+    slice_copy(row->value, value);
 }
 
 int disk_rows_open(struct disk_rows *r, bool verify)

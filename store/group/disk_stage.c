@@ -61,8 +61,7 @@ static void set_checkpoint(struct disk_checkpoint *c, struct slice bytes)
 {
     ASSERT(bytes.len <= sizeof c->bytes);
     c->len = bytes.len;
-    if (bytes.len > 0)
-        memcpy(c->bytes, bytes.data, bytes.len);
+    slice_copy(c->bytes, bytes);
 }
 
 /* All zero if there is none. */

@@ -423,8 +423,7 @@ void disk_table_store(struct disk_table *t, const struct data_effect *effect, ui
         if (value.len > LONG_ROW_BYTES)
             t->long_bytes += value.len;
     }
-    if (value.len > 0)
-        memcpy(n->value, value.data, value.len);
+    slice_copy(n->value, value);
     t->row_bytes = t->row_bytes - n->value_len + value.len;
     n->value_len = (uint32_t)value.len;
     if (n->exists == (effect->kind == DATA_EFFECT_PUT))

@@ -46,27 +46,17 @@ static bool take_length(struct slice *rest, size_t *out)
     return found && len > 0 && len <= PACKED_VALUE_MAX;
 }
 
-static bool take_word(struct slice *rest, uint64_t *out)
-{
-    struct slice word;
-
-    if (!slice_take(rest, sizeof *out, &word))
-        return false;
-    *out = load_le64(word.data);
-    return true;
-}
-
 static bool take_fields(struct slice *rest, unsigned flags, struct packed_value *p)
 {
     if (p->is_compressed && !take_length(rest, &p->plain_len))
         return false;
-    if (flags & (HAS_BODY | SPILLED) && !take_word(rest, &p->hash))
+    if (flags & (HAS_BODY | SPILLED) && !take_le64(rest, &p->hash))
         return false;
     if (flags & HAS_BODY && !take_length(rest, &p->body_len))
         return false;
     if (packed_value_body_pages(p) > 0 && !varint_take(rest, &p->body_page))
         return false;
-    if (p->is_spilled && !(take_length(rest, &p->tail_len) && take_word(rest, &p->tail_address)))
+    if (p->is_spilled && !(take_length(rest, &p->tail_len) && take_le64(rest, &p->tail_address)))
         return false;
     if (flags & HAS_SUMMARY && !(varint_take_string(rest, &p->summary) && p->summary.len > 0))
         return false;

@@ -363,8 +363,7 @@ static int append_change(struct runs_batch *b, const struct run_row *row)
     if (p == NULL)
         return -ERR_NOMEM;
     p = mempcpy(mempcpy(p, &change, sizeof change), row->key.data, row->key.len);
-    if (row->value.len > 0)
-        memcpy(p, row->value.data, row->value.len);
+    slice_copy(p, row->value);
     buf_filled(&b->changes, len);
     b->change_count++;
     b->change_bytes += run_row_bytes(row->key.len, row->value.len);

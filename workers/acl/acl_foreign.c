@@ -2,6 +2,8 @@
  * makes no system call. */
 #include "workers/acl/acl_foreign.h"
 
+#include "base/text.h"
+
 #include <string.h>
 
 /* Each string is a list of names. A container stands for all its subcommands. */
@@ -25,14 +27,7 @@ static const char categories[] = "bloom cms cuckoo json search tdigest timeserie
 
 static bool is_listed(const char *list, struct slice name)
 {
-    while (*list != 0) {
-        size_t len = strcspn(list, " ");
-
-        if (slice_equal(slice_of(list, len), name))
-            return true;
-        list += len + strspn(list + len, " ");
-    }
-    return false;
+    return text_list_contains(slice_str(list), ' ', name);
 }
 
 /* Modules name their commands MODULE.COMMAND, as Clockwise names its own. */

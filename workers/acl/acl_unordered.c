@@ -28,10 +28,7 @@ static uint64_t digest_of(struct catalog_draft *d, struct slice name, struct sli
 
 static void append_digest(struct catalog_draft *d, uint64_t digest, struct buf *out)
 {
-    uint8_t bytes[DIGEST_BYTES];
-
-    store_le64(bytes, digest);
-    catalog_draft_fail(d, buf_append(out, bytes, sizeof bytes));
+    catalog_draft_fail(d, buf_append_le64(out, digest));
 }
 
 /* Its rules are "on", the password, and all rights. */

@@ -77,10 +77,8 @@ static int enqueue(struct catalog_hub *hub, uint16_t worker, const struct msg_CA
                          .seed = rand_id(),
                          .author = {c->request + m->change.len, m->author.len},
                          .len = m->change.len};
-    if (m->change.len > 0)
-        memcpy(c->request, m->change.data, m->change.len);
-    if (m->author.len > 0)
-        memcpy(c->request + c->len, m->author.data, m->author.len);
+    slice_copy(c->request, m->change);
+    slice_copy(c->request + c->len, m->author);
     hub->queued_bytes += bytes;
     push(&hub->queue, c);
     return 0;

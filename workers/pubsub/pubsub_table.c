@@ -48,8 +48,7 @@ static struct pubsub_topic *add_topic(struct pubsub *ps, enum pubsub_kind kind, 
         return NULL;
     topic->kind = kind;
     topic->len = name.len;
-    if (name.len > 0)
-        memcpy(topic->name, name.data, name.len);
+    slice_copy(topic->name, name);
     hashmap_add(&ps->topic_index, &topic->node, topic_hash(ps, kind, name));
     LIST_INSERT_HEAD(&ps->topics[kind], topic, link);
     ps->topic_count[kind]++;

@@ -101,19 +101,7 @@ static enum resp_status complete(struct resp_parser *p, const uint8_t *data)
 /* A decimal number as Redis takes it: no sign but '-', no leading zero, nothing else. */
 static bool parse_number(const uint8_t *text, size_t len, int64_t *out)
 {
-    bool negative = len > 0 && text[0] == '-';
-    size_t i = negative ? 1 : 0;
-    uint64_t n = 0;
-
-    if (len - i == 0 || len - i > 18 || (text[i] == '0' && len > 1))
-        return false;
-    for (; i < len; i++) {
-        if (text[i] < '0' || text[i] > '9')
-            return false;
-        n = n * 10 + (text[i] - '0');
-    }
-    *out = negative ? -(int64_t)n : (int64_t)n;
-    return true;
+    return number_parse_int64(slice_of(text, len), out) && len - (*out < 0) <= 18;
 }
 
 /* Read "<type><number>\r\n" at p->position. RESP_COMMAND: *out is the number and the position is

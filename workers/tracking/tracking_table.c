@@ -81,8 +81,7 @@ static struct tracking_key *add_key(struct tracking_table *t, struct slice name,
         return NULL;
     LIST_INIT(&key->items);
     key->len = (uint32_t)name.len;
-    if (name.len > 0)
-        memcpy(key->name, name.data, name.len);
+    slice_copy(key->name, name);
     hashmap_add(&t->keys, &key->node, hash);
     TAILQ_INSERT_TAIL(&t->by_age, key, by_age);
     t->bytes += tracking_table_block_bytes(sizeof *key + name.len);

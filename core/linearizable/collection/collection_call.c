@@ -74,13 +74,6 @@ static bool start_choosing(struct data_txn *txn, uint64_t count, struct rand *ra
            data_txn_charge(txn, count * CHOICE_COST);
 }
 
-static int compare_ranks(const void *a, const void *b)
-{
-    uint64_t x = *(const uint64_t *)a, y = *(const uint64_t *)b;
-
-    return (x > y) - (x < y);
-}
-
 /* Returns `count` distinct ranks in rising order, in scratch memory, or NULL after a failure. */
 static const uint64_t *draw_distinct(struct collection *c, uint64_t count)
 {
@@ -100,7 +93,7 @@ static const uint64_t *draw_distinct(struct collection *c, uint64_t count)
     while (chosen < count) {
         while (chosen < count)
             ranks[chosen++] = rand_below(&rand, size);
-        qsort(ranks, count, sizeof *ranks, compare_ranks);
+        qsort(ranks, count, sizeof *ranks, compare_u64);
         chosen = 1;
         for (uint64_t i = 1; i < count; i++) {
             if (ranks[i] != ranks[chosen - 1])

@@ -23,12 +23,6 @@ uint64_t collection_scan_position(const struct collection *c, struct slice membe
     return hash.high >> DATA_SCAN_SHIFT;
 }
 
-static int by_position(const void *a, const void *b)
-{
-    return (*(const uint64_t *)a > *(const uint64_t *)b) -
-           (*(const uint64_t *)a < *(const uint64_t *)b);
-}
-
 /* An inline collection has no index. Each page reads all of it, so a scan has at most UNINDEXED_PAGES. */
 static uint64_t scan_unindexed(struct collection *c, uint64_t cursor, uint64_t count,
                                struct item_batch *batch)
@@ -42,7 +36,7 @@ static uint64_t scan_unindexed(struct collection *c, uint64_t cursor, uint64_t c
         left += positions[left] >= cursor;
     }
     if (left > count) {
-        qsort(positions, left, sizeof *positions, by_position);
+        qsort(positions, left, sizeof *positions, compare_u64);
         end = positions[count - 1] + 1;
     }
     for (uint64_t rank = 0; rank < size && collection_ok(c); rank++) {

@@ -48,8 +48,7 @@ static struct slice keep(struct item_block *block, struct slice bytes)
 {
     uint8_t *copy = block->bytes + block->used;
 
-    if (bytes.len > 0)
-        memcpy(copy, bytes.data, bytes.len);
+    slice_copy(copy, bytes);
     block->used += bytes.len;
     return slice_of(copy, bytes.len);
 }

@@ -50,7 +50,7 @@ static const struct {
 int rdb_collection_write(struct buf *out, struct collection *c)
 {
     enum data_type type = c->key.head.type;
-    uint8_t type_byte = 0, score[8];
+    uint8_t type_byte = 0;
 
     while (encodings[type_byte].type != type || encodings[type_byte].layout != LAYOUT_PLAIN)
         type_byte++;
@@ -63,21 +63,16 @@ int rdb_collection_write(struct buf *out, struct collection *c)
         struct item item = collection_at(c, rank);
         uint64_t bits;
 
-        data_txn_hold(c->txn, item.member.len + item.value.len + sizeof score);
+        data_txn_hold(c->txn, item.member.len + item.value.len + sizeof bits);
         rc = rdb_write_string(out, item.member);
         if (rc == 0 && type == DATA_HASH) {
             rc = rdb_write_string(out, item.value);
         } else if (rc == 0 && type == DATA_ZSET) {
             memcpy(&bits, &item.score, sizeof bits);
-            store_le64(score, bits);
-            rc = buf_append(out, score, sizeof score);
+            rc = buf_append_le64(out, bits);
         }
-        if (rc == 0 && type_byte == TYPE_VALKEY_HASH) {
-            uint8_t expiry[8];
-
-            store_le64(expiry, item.expiry_ms != 0 ? item.expiry_ms : UINT64_MAX);
-            rc = buf_append(out, expiry, sizeof expiry);
-        }
+        if (rc == 0 && type_byte == TYPE_VALKEY_HASH)
+            rc = buf_append_le64(out, item.expiry_ms != 0 ? item.expiry_ms : UINT64_MAX);
     }
     return rc != 0
                ? rc

@@ -217,8 +217,7 @@ static size_t patch(uint8_t buffer[DATA_CHUNK], size_t len, size_t offset, struc
     ASSERT(offset + bytes.len <= DATA_CHUNK);
     if (offset > len)
         memset(buffer + len, 0, offset - len);
-    if (bytes.len > 0)
-        memcpy(buffer + offset, bytes.data, bytes.len);
+    slice_copy(buffer + offset, bytes);
     return offset + bytes.len > len ? offset + bytes.len : len;
 }
 

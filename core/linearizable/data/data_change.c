@@ -66,8 +66,7 @@ static void add_token(struct data_txn *txn, enum data_token_kind kind, uint64_t 
     }
     uint8_t *p = varint_store(start, length << 2 | kind);
 
-    if (bytes.len > 0)
-        memcpy(p, bytes.data, bytes.len);
+    slice_copy(p, bytes);
     buf_filled(txn->changes.out, (size_t)(p - start) + bytes.len);
 }
 

@@ -112,8 +112,7 @@ static bool parse_events(struct slice text, uint64_t *events)
 
     if (text.len > EVENTS_MAX)
         return false;
-    if (text.len > 0)
-        memcpy(letters, text.data, text.len);
+    slice_copy(letters, text);
     bool valid = strlen(letters) == text.len && data_event_parse(letters, &bits);
 
     *events = bits;

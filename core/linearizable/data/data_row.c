@@ -73,8 +73,7 @@ struct slice data_row_add_number(struct data_row_key *key, uint64_t number, unsi
 struct slice data_row_add_bytes(struct data_row_key *key, struct slice bytes)
 {
     ASSERT(key->len <= DATA_ROW_KEY_MAX && bytes.len <= DATA_ROW_KEY_MAX - key->len);
-    if (bytes.len > 0)
-        memcpy(key->bytes + key->len, bytes.data, bytes.len);
+    slice_copy(key->bytes + key->len, bytes);
     key->len += bytes.len;
     return data_row_slice(key);
 }

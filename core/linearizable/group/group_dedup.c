@@ -166,8 +166,7 @@ int group_dedup_add(struct group_dedup *dedup, struct buf *run, uint64_t number,
 
     if (to == NULL)
         return -ERR_NOMEM;
-    if (reply.bytes.len > 0)
-        memcpy(to, reply.bytes.data, reply.bytes.len);
+    slice_copy(to, reply.bytes);
     dedup->done = number;
     return 0;
 }

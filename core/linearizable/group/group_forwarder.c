@@ -228,8 +228,7 @@ int group_forwarder_submit(struct group_set *s, struct group_forwarder *f,
     if (to == NULL)
         return -ERR_NOMEM;
     memcpy(to, head.data, head.len);
-    if (request.len > 0)
-        memcpy(to + head.len, request.data, request.len);
+    slice_copy(to + head.len, request);
     uint64_t number = f->end++;
 
     buf_filled(&f->pending, sizeof(struct group_pending));

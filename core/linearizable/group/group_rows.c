@@ -362,8 +362,7 @@ static int add_change(struct group_rows *rows, struct slice key, struct slice va
                                     .transaction = rows->transaction,
                                     .hash = hash,
                                     .deleted = deleted};
-    if (value.len > 0)
-        memcpy(change->value, value.data, value.len);
+    slice_copy(change->value, value);
     if (row->change != NULL)
         row->change->successor = change;
     *(rows->newest != NULL ? &rows->newest->newer : &rows->oldest) = change;
@@ -426,8 +425,7 @@ bool group_rows_rewrite(struct group_rows *rows, struct slice key, struct slice 
     struct group_change *change = row->change;
 
     change->len = (uint32_t)value.len;
-    if (value.len > 0)
-        memcpy(change->value, value.data, value.len);
+    slice_copy(change->value, value);
     return true;
 }
 

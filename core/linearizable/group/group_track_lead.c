@@ -95,8 +95,7 @@ void group_track_access(void *batch, enum data_access kind, struct slice key)
         return;
     a.hash = hash64(key.data, key.len);
     memcpy(to, &a, sizeof a);
-    if (key.len > 0)
-        memcpy(to + sizeof a, key.data, key.len);
+    slice_copy(to + sizeof a, key);
     buf_filled(accesses, sizeof a + key.len);
 }
 

@@ -104,8 +104,8 @@ void group_txn_add_item(struct group_batch *b, struct buf *out, struct group_ite
 
     if (to == NULL)
         group_note_error(b, -ERR_NOMEM);
-    else if (item.bytes.len > 0)
-        memcpy(to, item.bytes.data, item.bytes.len);
+    else
+        slice_copy(to, item.bytes);
 }
 
 /* The room is reserved. */
@@ -114,8 +114,7 @@ static void add_message_item(struct buf *messages, uint8_t tag, struct slice byt
     uint8_t *to = group_msg_add_item(messages, tag, bytes.len);
 
     ASSERT(to != NULL);
-    if (bytes.len > 0)
-        memcpy(to, bytes.data, bytes.len);
+    slice_copy(to, bytes);
 }
 
 void group_txn_hold_message(const struct group_set *s, struct buf *messages, uint32_t events,

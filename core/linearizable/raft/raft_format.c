@@ -28,8 +28,7 @@ size_t raft_entry_encode(const struct raft_entry *entry, uint8_t *out)
     p = varint_store(p, entry->term);
     p = varint_store(p, entry->time_ms);
     p = varint_store(p, entry->data.len);
-    if (entry->data.len > 0)
-        memcpy(p, entry->data.data, entry->data.len);
+    slice_copy(p, entry->data);
     return (size_t)(p - out) + entry->data.len;
 }
 

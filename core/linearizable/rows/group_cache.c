@@ -76,8 +76,7 @@ void group_cache_offer(struct group_cache *cache, struct slice key, uint32_t has
     row->key_len = (uint8_t)key.len;
     row->value_len = (uint8_t)value.len;
     memcpy(row->bytes, key.data, key.len);
-    if (value.len > 0)
-        memcpy(row->bytes + key.len, value.data, value.len);
+    slice_copy(row->bytes + key.len, value);
 }
 
 void group_cache_prefetch(const struct group_cache *cache, uint32_t hash)

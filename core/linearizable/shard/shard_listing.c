@@ -8,11 +8,6 @@
 #define LEAST_PAGE_BYTES 4096
 #define FIRST_PREFETCH   16
 
-static bool is_before(struct hash128 a, struct hash128 b)
-{
-    return a.high != b.high ? a.high < b.high : a.low < b.low;
-}
-
 /* Pages. */
 
 int shard_listing_add_request(const struct shard_txn *t,
@@ -56,7 +51,7 @@ int shard_listing_on_page(struct shard_participant *participant, struct slice pa
     if (rest.len != SHARD_ENTRY_BYTES)
         return -ERR_FORMAT;
     participant->listed.more = rest.data[sizeof key.id] != 0;
-    if (participant->listed.more && !is_before(participant->listed.next, load_id(rest.data)))
+    if (participant->listed.more && !hash128_is_below(participant->listed.next, load_id(rest.data)))
         return -ERR_FORMAT;
     participant->listed.next = load_id(rest.data);
     return buf_append(&participant->listed.entries, page.data, page.len - rest.len);
@@ -134,7 +129,7 @@ static struct shard_participant *lowest_participant(const struct shard_txn *t,
             buf_len(entries) > 0 ? load_id(buf_head(entries)) : participant->listed.next;
 
         if ((buf_len(entries) > 0 || participant->listed.more) &&
-            (found == NULL || is_before(id, *lowest))) {
+            (found == NULL || hash128_is_below(id, *lowest))) {
             found = participant;
             *lowest = id;
         }
@@ -201,7 +196,7 @@ bool shard_listing_next(struct data_txn *txn, struct data_listed_key *key)
         struct hash128 stored = {0}, own;
         struct shard_participant *participant = lowest_participant(t, &stored);
 
-        if (peek_own(&t->listing, &own) && (participant == NULL || is_before(own, stored)))
+        if (peek_own(&t->listing, &own) && (participant == NULL || hash128_is_below(own, stored)))
             found = take_own(txn, own, key);
         else if (participant == NULL)
             break;

@@ -119,8 +119,7 @@ struct shard_participant *shard_step_add_key(struct shard_txn *t, struct slice n
         return NULL;
     }
     *key = (struct shard_key){.shard = participant->shard, .len = (uint32_t)name.len};
-    if (name.len > 0)
-        memcpy(key->name, name.data, name.len);
+    slice_copy(key->name, name);
     hashmap_add(&t->keys, &key->node, hash64_seed(name.data, name.len, t->all->coordinator));
     t->key_bytes += sizeof *key + name.len + KEY_OVERHEAD;
     shard_step_want(t, key);

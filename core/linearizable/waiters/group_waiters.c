@@ -66,22 +66,17 @@ static struct group_wait_key *find_or_add(struct group_waiters *all, struct hash
     return key;
 }
 
-static bool is_below(struct hash128 a, struct hash128 b)
-{
-    return a.high != b.high ? a.high < b.high : a.low < b.low;
-}
-
 /* A new ID is usually the highest, or the lowest if other readers wait for later entries. */
 static void attach(struct group_wait_key *key, struct group_wait_key *queue)
 {
     struct group_wait_queues *queues = &key->queues[queue->kind];
     bool sorted = queue->kind == GROUP_WAIT_ENTRY && queues->first != NULL &&
                   !COORD_BUG(GROUP_READERS_NOT_SORTED);
-    bool lowest = sorted && is_below(queue->condition, queues->first->condition);
+    bool lowest = sorted && hash128_is_below(queue->condition, queues->first->condition);
 
     queue->parent = key;
     queue->previous = lowest ? NULL : queues->last;
-    while (sorted && !lowest && is_below(queue->condition, queue->previous->condition))
+    while (sorted && !lowest && hash128_is_below(queue->condition, queue->previous->condition))
         queue->previous = queue->previous->previous;
     queue->next = queue->previous != NULL ? queue->previous->next : queues->first;
     *(queue->previous != NULL ? &queue->previous->next : &queues->first) = queue;
@@ -358,7 +353,7 @@ static bool may_hold(const struct group_wait_key *queue, const struct group_wait
     if (queue->kind == GROUP_WAIT_TYPE)
         return view->loading || queue->condition.low == view->type;
     return queue->kind != GROUP_WAIT_ENTRY || view->loading ||
-           is_below(queue->condition, view->newest);
+           hash128_is_below(queue->condition, view->newest);
 }
 
 /* The queues take the key's place among those that are ready, because keys are served in the order of their changes. */

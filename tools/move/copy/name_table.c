@@ -32,8 +32,7 @@ void *name_table_add(struct copy *c, struct name_table *t, struct slice name)
     }
     uint8_t *bytes = (uint8_t *)e + t->entry_bytes;
 
-    if (name.len > 0)
-        memcpy(bytes, name.data, name.len);
+    slice_copy(bytes, name);
     e->name = slice_of(bytes, name.len);
     while (t->seed == 0)
         t->seed = rand_id();

@@ -29,11 +29,7 @@ struct view {
 
 static bool has_flag(struct slice flags, const char *flag)
 {
-    while (flags.len > 0) {
-        if (slice_is_word(text_take_until(&flags, ','), flag))
-            return true;
-    }
-    return false;
+    return text_list_contains(flags, ',', slice_str(flag));
 }
 
 /* The text is "host:port@bus-port,...". */

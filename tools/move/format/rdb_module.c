@@ -4,6 +4,7 @@
 
 #include "base/err.h"
 #include "base/number.h"
+#include "base/text.h"
 
 #define NAMES_BYTES ((size_t)1 << 20) /* further indexes are only counted */
 
@@ -82,12 +83,6 @@ static void read_redisearch(struct rdb_file *f)
     f->unnamed_indexes += min_u64(left, UINT32_MAX);
 }
 
-static bool take_prefix(struct slice *rest, const char *prefix)
-{
-    return slice_has_prefix(*rest, slice_str(prefix)) &&
-           slice_take(rest, strlen(prefix), &(struct slice){0});
-}
-
 /* Valkey Search saves protocol buffers. In that of an index, field 1 is 1, field 2 is an optional count, and field 3 is the
  * schema, whose field 1 is the name. */
 static void read_valkey_search(struct rdb_file *f)
@@ -96,10 +91,10 @@ static void read_valkey_search(struct rdb_file *f)
     struct token t;
 
     while (read_token(f, &t)) {
-        if (take_prefix(&t.text, "\x08\x01") &&
-            (!take_prefix(&t.text, "\x10") || varint_take(&t.text, &t.number)) &&
-            take_prefix(&t.text, "\x1a") && varint_take_string(&t.text, &schema) &&
-            take_prefix(&schema, "\x0a") && varint_take_string(&schema, &name))
+        if (text_take_prefix(&t.text, "\x08\x01") &&
+            (!text_take_prefix(&t.text, "\x10") || varint_take(&t.text, &t.number)) &&
+            text_take_prefix(&t.text, "\x1a") && varint_take_string(&t.text, &schema) &&
+            text_take_prefix(&schema, "\x0a") && varint_take_string(&schema, &name))
             add_index(f, name);
     }
 }

@@ -15,40 +15,22 @@ bool source_position_eras_continue(const struct position_eras *before,
     return now->count >= before->count;
 }
 
-static int append_hash(struct buf *out, uint64_t hash)
-{
-    uint8_t bytes[sizeof hash];
-
-    store_le64(bytes, hash);
-    return buf_append(out, bytes, sizeof bytes);
-}
-
 int source_position_encode(struct buf *out, const struct position_header *header, size_t count,
                            const struct source_position *positions)
 {
     int rc = buf_append(out, &(uint8_t){FORMAT}, 1);
 
-    rc = rc != 0 ? rc : append_hash(out, header->identity);
+    rc = rc != 0 ? rc : buf_append_le64(out, header->identity);
     for (size_t i = 0; rc == 0 && i < count; i++) {
         rc = buf_append_string(out, slice_str(positions[i].id));
         rc = rc != 0 ? rc : buf_append_varint(out, positions[i].offset);
         rc = rc != 0 ? rc : buf_append_varint(out, positions[i].database);
     }
-    rc = rc != 0 ? rc : append_hash(out, header->selection);
+    rc = rc != 0 ? rc : buf_append_le64(out, header->selection);
     rc = rc != 0 ? rc : buf_append_string(out, slice_of(header->eras.of_shard, header->eras.count));
     for (size_t i = 0; rc == 0 && i < count; i++)
         rc = buf_append_varint(out, positions[i].written);
     return rc;
-}
-
-static bool take_hash(struct slice *rest, uint64_t *hash)
-{
-    struct slice bytes;
-
-    if (!slice_take(rest, sizeof *hash, &bytes))
-        return false;
-    *hash = load_le64(bytes.data);
-    return true;
 }
 
 static bool decode_extension(struct slice bytes, size_t count, struct position_header *header,
@@ -56,7 +38,7 @@ static bool decode_extension(struct slice bytes, size_t count, struct position_h
 {
     struct slice eras;
 
-    if (!take_hash(&bytes, &header->selection) || !varint_take_string(&bytes, &eras) ||
+    if (!take_le64(&bytes, &header->selection) || !varint_take_string(&bytes, &eras) ||
         eras.len > LIMIT_SHARDS)
         return false;
     header->eras.count = (uint16_t)eras.len;
@@ -77,7 +59,7 @@ bool source_position_decode(struct slice bytes, size_t count, struct position_he
 
     *header = (struct position_header){0};
     if (!slice_take(&bytes, 1, &format) || format.data[0] != FORMAT ||
-        !take_hash(&bytes, &header->identity))
+        !take_le64(&bytes, &header->identity))
         return false;
     for (size_t i = 0; i < count; i++) {
         if (!varint_take_string(&bytes, &id) || (id.len != 0 && id.len != POSITION_ID_BYTES) ||
