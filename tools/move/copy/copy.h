@@ -23,6 +23,7 @@
 #define CLOCKWISE_TOOLS_MOVE_COPY_COPY_H
 
 #include "base/number.h"
+#include "core/linearizable/stream/stream_id.h"
 #include "tools/lib_progress.h"
 #include "tools/move/format/key_type.h"
 #include "tools/move/server/server.h"
@@ -311,5 +312,12 @@ void batch_copy_all(struct copy *c);
  * Without `done`, it finishes and reports each key. */
 typedef void batch_done_fn(void *arg, const struct key *key, enum copy_result result);
 void batch_copy_keys(struct copy *c, const struct reply *keys, batch_done_fn *done, void *arg);
+
+static inline struct stream_id copy_stream_id(const struct reply *reply)
+{
+    struct stream_id id;
+
+    return reply->type == REPLY_STRING && stream_id_parse(reply->text, &id) ? id : STREAM_ID_MIN;
+}
 
 #endif

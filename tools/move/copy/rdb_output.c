@@ -55,24 +55,15 @@ static void write_to(struct rdb_output *o, FILE *file, struct slice bytes)
 
 /* Encoding. */
 
-void rdb_output_put_number(struct copy *c, struct buf *to, uint64_t number)
+static void put_number(struct copy *c, struct buf *to, uint64_t number)
 {
     if (rdb_write_length(to, number) != 0)
         copy_fail(c, COPY_STOP, "%s", err_text(-ERR_NOMEM));
 }
 
-void rdb_output_put_string(struct copy *c, struct buf *to, struct slice text)
+static void put_le64(struct copy *c, struct buf *to, uint64_t number)
 {
-    rdb_output_put_number(c, to, text.len);
-    copy_append(c, to, text.data, text.len);
-}
-
-void rdb_output_put_le64(struct copy *c, struct buf *to, uint64_t number)
-{
-    uint8_t bytes[8];
-
-    store_le64(bytes, number);
-    copy_append(c, to, bytes, sizeof bytes);
+    copy_append(c, to, &(uint64_t){htole64(number)}, sizeof number);
 }
 
 static void flush(struct rdb_output *o)
@@ -102,7 +93,7 @@ static void put_bytes(struct rdb_output *o, struct slice bytes)
 
 static void put_string(struct rdb_output *o, struct slice text)
 {
-    rdb_output_put_number(o->copy, &o->unwritten, text.len);
+    put_number(o->copy, &o->unwritten, text.len);
     put_bytes(o, text);
 }
 
@@ -133,13 +124,13 @@ static void put_head(struct rdb_output *o, const struct key *key, const struct r
     }
     if (key->expires_ms != 0) {
         put_byte(o, OP_EXPIRY_MS);
-        rdb_output_put_le64(c, &o->unwritten, (uint64_t)key->expires_ms);
+        put_le64(c, &o->unwritten, (uint64_t)key->expires_ms);
     }
     put_byte(o, encoding);
     put_string(o, key->name);
     if (encoding == REDIS_EXPIRING_HASH)
-        rdb_output_put_le64(c, &o->unwritten, value->first_expiry_ms);
-    rdb_output_put_number(c, &o->unwritten, value->count);
+        put_le64(c, &o->unwritten, value->first_expiry_ms);
+    put_number(c, &o->unwritten, value->count);
 }
 
 static bool is_gone(const struct key *key, const struct item *item)
@@ -162,15 +153,14 @@ static void put_item(struct rdb_output *o, const struct key *key, const struct r
     uint64_t bits = item->expiry_ms; /* or those of the score */
 
     if (encoding == REDIS_EXPIRING_HASH)
-        rdb_output_put_number(o->copy, &o->unwritten,
-                              bits != 0 ? bits - value->first_expiry_ms + 1 : 0);
+        put_number(o->copy, &o->unwritten, bits != 0 ? bits - value->first_expiry_ms + 1 : 0);
     put_string(o, item->member);
     if (key->type == KEY_HASH)
         put_string(o, item->value);
     if (key->type == KEY_ZSET)
-        rdb_output_put_le64(o->copy, &o->unwritten, bits);
+        put_le64(o->copy, &o->unwritten, bits);
     if (encoding == VALKEY_EXPIRING_HASH)
-        rdb_output_put_le64(o->copy, &o->unwritten, bits != 0 ? bits : UINT64_MAX);
+        put_le64(o->copy, &o->unwritten, bits != 0 ? bits : UINT64_MAX);
 }
 
 void rdb_output_function(struct rdb_output *o, struct slice code)
@@ -182,7 +172,7 @@ void rdb_output_function(struct rdb_output *o, struct slice code)
 void rdb_output_select(struct rdb_output *o, uint32_t database)
 {
     put_byte(o, OP_SELECT);
-    rdb_output_put_number(o->copy, &o->unwritten, database);
+    put_number(o->copy, &o->unwritten, database);
 }
 
 void rdb_output_string(struct rdb_output *o, const struct key *key, struct slice value)
@@ -337,7 +327,7 @@ static void publish(struct rdb_output *o)
 {
     put_byte(o, OP_END);
     flush(o);
-    rdb_output_put_le64(o->copy, &o->unwritten, o->checksum);
+    put_le64(o->copy, &o->unwritten, o->checksum);
     flush(o);
     if (!check(o, fflush(o->file) == 0 && fsync(fileno(o->file)) == 0) || !may_take_name(o) ||
         !check(o, rename(o->temporary, o->path) == 0))

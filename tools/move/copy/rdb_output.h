@@ -60,9 +60,4 @@ void rdb_output_stage_items(struct rdb_output *o, const struct key *key, const s
 void rdb_output_stage_bytes(struct rdb_output *o, struct slice bytes, uint64_t count);
 void rdb_output_staged(struct rdb_output *o, const struct key *key);
 
-/* These append one part of the format to a buffer. */
-void rdb_output_put_number(struct copy *c, struct buf *to, uint64_t number);
-void rdb_output_put_string(struct copy *c, struct buf *to, struct slice text);
-void rdb_output_put_le64(struct copy *c, struct buf *to, uint64_t number);
-
 #endif

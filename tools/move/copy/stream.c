@@ -74,13 +74,6 @@ static void stage(void *transfer, size_t count, const struct slice *words)
         s->result = sync_target(s);
 }
 
-static struct stream_id id_of(const struct reply *reply)
-{
-    struct stream_id id;
-
-    return reply->type == REPLY_STRING && stream_id_parse(reply->text, &id) ? id : STREAM_ID_MIN;
-}
-
 static struct slice name_of(const struct transfer *s, const struct group *g)
 {
     return g->name_len > 0 ? slice_of(buf_head(&s->names) + g->name_at, g->name_len)
@@ -91,7 +84,7 @@ static struct slice name_of(const struct transfer *s, const struct group *g)
 static bool advance(const struct transfer *s, const struct reply *page, int64_t count,
                     struct stream_id *from)
 {
-    *from = id_of(reply_at(reply_at(page, (size_t)count - 1), 0));
+    *from = copy_stream_id(reply_at(reply_at(page, (size_t)count - 1), 0));
     return page->number == count && stream_id_compare(*from, s->last) < 0 &&
            stream_id_increment(from);
 }
@@ -105,7 +98,7 @@ static void read_description(struct transfer *s)
         struct slice name = reply_field(at, "name")->text;
         const struct reply *read = reply_field(at, "entries-read");
         const struct group group = {buf_len(&s->names), name.len,
-                                    id_of(reply_field(at, "last-delivered-id")),
+                                    copy_stream_id(reply_field(at, "last-delivered-id")),
                                     read->type == REPLY_INTEGER ? read->number : -1};
 
         copy_append(s->copy, &s->names, name.data, name.len);
@@ -113,8 +106,8 @@ static void read_description(struct transfer *s)
     }
     reply = fetch(s, WORDS("XINFO", slice_str("STREAM"), s->key->name));
     s->source_length = reply_field(reply, "length")->number;
-    s->last = id_of(reply_field(reply, "last-generated-id"));
-    s->max_deleted = id_of(reply_field(reply, "max-deleted-entry-id"));
+    s->last = copy_stream_id(reply_field(reply, "last-generated-id"));
+    s->max_deleted = copy_stream_id(reply_field(reply, "max-deleted-entry-id"));
     s->entries_added = (uint64_t)reply_field(reply, "entries-added")->number;
 }
 
@@ -145,7 +138,7 @@ static void find_placeholders(struct transfer *s, struct slice group, const stru
 
     (void)group;
     for (const struct reply *at = page + 1; at < reply_next(page); at = reply_next(at), count++) {
-        ids[count] = id_of(reply_at(at, 0));
+        ids[count] = copy_stream_id(reply_at(at, 0));
         pipeline_command(p,
                          WORDS("XRANGE", s->key->name, ID_WORD(ids[count]), ID_WORD(ids[count])));
     }
@@ -215,7 +208,7 @@ static uint64_t add_page(struct transfer *s, const struct reply *page)
 
     if (s->output == NULL) {
         for (const struct reply *at = page + 1; at < reply_next(page); at = reply_next(at))
-            bytes += add_entry(s, id_of(reply_at(at, 0)), reply_at(at, 1));
+            bytes += add_entry(s, copy_stream_id(reply_at(at, 0)), reply_at(at, 1));
     } else if (s->result == COPY_OK) {
         s->result = stream_output_entries(s->output, page);
         for (uint32_t i = 1; i < page->span; i++)
@@ -368,7 +361,7 @@ static void replace_groups(struct transfer *s, const struct group *groups, size_
     if (s->result == COPY_OK &&
         (buf_len(&s->placeholders) > 0 ||
          reply_field(reply, "length")->number != s->source_length ||
-         stream_id_compare(id_of(reply_field(reply, "last-generated-id")), s->last) != 0))
+         stream_id_compare(copy_stream_id(reply_field(reply, "last-generated-id")), s->last) != 0))
         s->result = copy_fail(c, COPY_CHANGED, "the entries differ");
     for (size_t i = 0; i < count; i++)
         stage(s, WORDS("XGROUP", slice_str("DESTROY"), c->stage, name_of(s, &groups[i])));

@@ -5,19 +5,16 @@
 #ifndef CLOCKWISE_TOOLS_MOVE_COPY_STREAM_OUTPUT_H
 #define CLOCKWISE_TOOLS_MOVE_COPY_STREAM_OUTPUT_H
 
+#include "core/linearizable/stream/rdb_encoder.h"
 #include "tools/move/copy/name_table.h"
 #include "tools/move/copy/rdb_output.h"
 
 struct stream_output {
     struct copy *copy;
-    struct buf out;
+    struct rdb_encoder encoder;
+    struct buf out, pairs;
     uint64_t length;
     struct stream_id first;
-
-    /* Of the current block. */
-    struct buf listpack;
-    uint64_t elements;
-    size_t ambiguous_len; /* of a string that the dialect cannot encode; 0: none */
 
     /* Of the current group. */
     struct buf pending;

@@ -30,13 +30,6 @@ struct update {
     struct stream_id newest; /* of the entries that the target has received */
 };
 
-static struct stream_id id_of(const struct reply *reply)
-{
-    struct stream_id id;
-
-    return reply->type == REPLY_STRING && stream_id_parse(reply->text, &id) ? id : STREAM_ID_MIN;
-}
-
 /* The reply has no elements after a failure. */
 static const struct reply *call(struct update *u, struct pipeline *p, size_t count,
                                 const struct slice *words)
@@ -99,7 +92,8 @@ static bool take_lowest(struct pair *p, int (*compare)(const struct reply *, con
 
 static int by_id(const struct reply *a, const struct reply *b)
 {
-    return stream_id_compare(id_of(reply_at(a, PENDING_ID)), id_of(reply_at(b, PENDING_ID)));
+    return stream_id_compare(copy_stream_id(reply_at(a, PENDING_ID)),
+                             copy_stream_id(reply_at(b, PENDING_ID)));
 }
 
 static bool is_same_delivery(const struct reply *a, const struct reply *b)
@@ -131,7 +125,7 @@ static bool update_pending_page(struct update *u, struct stream_id *from)
     for (;
          u->result == COPY_OK && count < PENDING_PAGE && take_lowest(&pages, by_id, &ours, &theirs);
          count++) {
-        *from = id_of(reply_at(ours != NULL ? ours : theirs, PENDING_ID));
+        *from = copy_stream_id(reply_at(ours != NULL ? ours : theirs, PENDING_ID));
         if (ours == NULL)
             pipeline_command(&u->copy->target.pipe,
                              WORDS("XACK", u->key, u->group, ID_WORD(*from)));
@@ -171,7 +165,8 @@ static void update_consumers(struct update *u)
 static void update_position(struct update *u, const struct reply *group)
 {
     struct copy *c = u->copy;
-    struct stream_id last = id_of(reply_field(group, "last-delivered-id")), next = u->newest;
+    struct stream_id last = copy_stream_id(reply_field(group, "last-delivered-id")),
+                     next = u->newest;
     const struct reply *read = reply_field(group, "entries-read");
     bool is_ahead = stream_id_compare(last, u->newest) > 0 && stream_id_increment(&next) &&
                     call(u, &c->source.pipe,
@@ -200,7 +195,7 @@ static enum copy_result update_stream(struct copy *c, struct slice key)
     const struct reply *stream =
         call(&u, &c->target.lookup, WORDS("XINFO", slice_str("STREAM"), key));
 
-    u.newest = id_of(reply_field(stream, "last-generated-id"));
+    u.newest = copy_stream_id(reply_field(stream, "last-generated-id"));
     for (const struct reply *at = groups + 1; u.result == COPY_OK && at < reply_next(groups);
          at = reply_next(at)) {
         struct stream_id from = STREAM_ID_MIN;
