@@ -29,11 +29,7 @@ static int seal(void *arg, struct lmdb_env *copy)
         err = lmdb_write_begin(copy);
     if (err != 0)
         return err;
-    err = vnode_put_meta_in(copy, meta);
-    if (err == 0)
-        return lmdb_write_commit(copy);
-    lmdb_write_abort(copy);
-    return err;
+    return lmdb_write_end(copy, vnode_put_meta_in(copy, meta));
 }
 
 void flush_compact(struct flush *f)

@@ -201,11 +201,7 @@ static int commit_nothing(const struct disk_tree *t)
 
     if (err != 0)
         return err;
-    err = disk_tree_rewrite_progress(t);
-    if (err == 0)
-        return lmdb_write_commit(t->env);
-    lmdb_write_abort(t->env);
-    return err;
+    return lmdb_write_end(t->env, disk_tree_rewrite_progress(t));
 }
 
 int disk_tree_punch(const struct disk_tree *t, uint64_t keep_bytes, bool quick, uint64_t *page)
@@ -235,10 +231,7 @@ static int write_empty(const struct disk_tree *t)
     err = disk_btree_create(t);
     if (err == 0)
         err = disk_tree_put_progress(t, &(struct disk_progress){0});
-    if (err == 0)
-        return lmdb_write_commit(t->env);
-    lmdb_write_abort(t->env);
-    return err;
+    return lmdb_write_end(t->env, err);
 }
 
 int disk_tree_create(struct disk_tree *t, const char *dir)

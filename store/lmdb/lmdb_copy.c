@@ -58,10 +58,7 @@ static int transact(struct lmdb_copy *c, int (*fill)(struct lmdb_copy *, void *)
     err = lmdb_write_begin(c->env);
     if (err == 0) {
         err = fill(c, arg);
-        if (err == 0)
-            err = lmdb_write_commit(c->env);
-        else
-            lmdb_write_abort(c->env);
+        err = lmdb_write_end(c->env, err);
     }
     lmdb_write_abort(c->source);
     return err;

@@ -142,9 +142,8 @@ int lmdb_reader_step(struct lmdb_env *e, enum lmdb_db db, struct slice *key, str
 int lmdb_reader_back(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value);
 uint64_t lmdb_reader_count(struct lmdb_env *e, enum lmdb_db db);
 /* Is the file sound between the rows of the snapshot (lmdb_tree.h)? -ERR_CORRUPT: it must not be written to;
- * -ERR_AGAIN: somebody is writing. Reads all pages but those of large values. */
-int lmdb_reader_check(struct lmdb_env *e);
-/* The same in steps of about so many pages. It returns 1 if another must follow. Until then, or until it is cancelled, it holds a
+ * -ERR_AGAIN: somebody is writing. Reads all pages but those of large values.
+ * Each step reads about so many pages. It returns 1 if another must follow. Until then, or until it is cancelled, it holds a
  * snapshot of its own, so the writer reuses no pages. */
 int lmdb_reader_check_step(struct lmdb_env *e, uint64_t pages);
 void lmdb_reader_cancel_check(struct lmdb_env *e);
@@ -209,7 +208,7 @@ int lmdb_write_del_here(struct lmdb_env *e, enum lmdb_db db);
 uint64_t lmdb_write_count(struct lmdb_env *e, enum lmdb_db db);
 /* Bytes of the pages that rows share, which leaves out those of large values. */
 uint64_t lmdb_write_leaf_bytes(struct lmdb_env *e, enum lmdb_db db);
-/* As lmdb_reader_check(), of what was committed last. Outside of a transaction. */
+/* As lmdb_reader_check_step(), all at once, of what was committed last. Outside of a transaction. */
 int lmdb_write_check(struct lmdb_env *e);
 /* Remove all rows of a database. */
 int lmdb_write_clear(struct lmdb_env *e, enum lmdb_db db);
@@ -219,6 +218,15 @@ int lmdb_write_commit(struct lmdb_env *e);
 int lmdb_write_commit_early(struct lmdb_env *e);
 int lmdb_write_sync(struct lmdb_env *e);
 void lmdb_write_abort(struct lmdb_env *e);
+
+/* Commit if `err` is 0. Otherwise abort, and return `err`. */
+static inline int lmdb_write_end(struct lmdb_env *e, int err)
+{
+    if (err == 0)
+        return lmdb_write_commit(e);
+    lmdb_write_abort(e);
+    return err;
+}
 
 /* Hears of every write, in the writing thread. */
 struct lmdb_watcher {

@@ -303,13 +303,6 @@ uint64_t lmdb_reader_snapshot(const struct lmdb_env *e)
     return mdb_txn_id(e->reader.txn);
 }
 
-int lmdb_reader_check(struct lmdb_env *e)
-{
-    int err = reader_begin(e);
-
-    return err != 0 ? err : lmdb_tree_check(lmdb_env_fd(e), mdb_txn_id(e->reader.txn));
-}
-
 /* The walk reads the file and not the map, so its transaction may outlast a remapping. */
 int lmdb_reader_check_step(struct lmdb_env *e, uint64_t pages)
 {

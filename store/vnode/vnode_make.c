@@ -17,12 +17,7 @@ int vnode_commit_meta(struct vnode *v)
 
     if (err != 0)
         return err;
-    err = vnode_put_meta(v, &v->work.meta);
-    if (err != 0) {
-        lmdb_write_abort(v->env);
-        return err;
-    }
-    return lmdb_write_commit(v->env);
+    return lmdb_write_end(v->env, vnode_put_meta(v, &v->work.meta));
 }
 
 void vnode_take_new_id(struct vnode_meta *meta, enum standing standing)

@@ -122,7 +122,7 @@ static void check_rows(struct lmdb_env *e, const struct model *m)
             assert_int_equal(err, m->len[db][row] == 0 ? -ERR_NOTFOUND : 0);
             assert_true(err != 0 || slice_equal(value, row_value(m->len[db][row])));
         }
-    assert_int_equal(lmdb_reader_check(e), 0);
+    assert_int_equal(lmdb_reader_check_step(e, UINT32_MAX), 0);
     lmdb_reader_reset(e);
 }
 

@@ -6,6 +6,7 @@
 #include "base/number.h"
 #include "base/paths.h"
 #include "base/text.h"
+#include "store/fs/file.h"
 #include "tools/backup/format/storage_retry.h"
 
 #include <dirent.h>
@@ -416,19 +417,6 @@ static size_t choose_batch(struct storage_folder *f, size_t first,
     return count;
 }
 
-/* A killed rclone leaves files under names of its own. */
-static void remove_directory(const char *path)
-{
-    DIR *dir = opendir(path);
-
-    if (dir == NULL)
-        return;
-    for (const struct dirent *entry; (entry = readdir(dir)) != NULL;)
-        unlinkat(dirfd(dir), entry->d_name, 0);
-    closedir(dir);
-    rmdir(path);
-}
-
 /* rclone transfers in parallel only into a directory. A file that does not arrive joins a later batch. At last it is fetched
  * alone, which also gives the reason. */
 static void prefetch(struct storage_folder *f, struct storage_file **batch, size_t count)
@@ -459,7 +447,7 @@ static void prefetch(struct storage_folder *f, struct storage_file **batch, size
             file->batch = 0;
         }
     }
-    remove_directory(directory);
+    file_remove_dir(directory); /* a killed rclone leaves files under names of its own */
     buf_free(&names);
 }
 

@@ -57,14 +57,6 @@ static uint64_t read_clock(void *shard)
 
 /* Loading. */
 
-static int end_write(struct local_shard *s, int rc)
-{
-    if (rc == 0)
-        return lmdb_write_commit(s->env);
-    lmdb_write_abort(s->env);
-    return rc;
-}
-
 static int put_state(struct local_shard *s, uint64_t seed)
 {
     /* A lookup takes a head for damaged if the state's counters are too low for it. */
@@ -80,8 +72,9 @@ static int put_state(struct local_shard *s, uint64_t seed)
     int rc = lmdb_write_begin(s->env);
 
     return rc != 0 ? rc
-                   : end_write(s, lmdb_write_put(s->env, LMDB_DATA,
-                                                 data_row_space(&key, DATA_SPACE_STATE), value));
+                   : lmdb_write_end(s->env,
+                                    lmdb_write_put(s->env, LMDB_DATA,
+                                                   data_row_space(&key, DATA_SPACE_STATE), value));
 }
 
 int local_shard_open(struct local_shard *s, const char *folder, uint64_t seed, uint64_t now_ms)
@@ -156,7 +149,7 @@ int local_shard_load(struct local_shard *s, struct slice records)
         if (rc == 0)
             rc = load_record(s, &record);
     }
-    return end_write(s, rc);
+    return lmdb_write_end(s->env, rc);
 }
 
 /* Reading. */
