@@ -13,16 +13,6 @@ enum {
 };
 #define LONGEST_US (900 * 1000000ull) /* after which comparisons are begun all the same */
 
-static uint64_t sum(const struct antientropyd *a, enum counter counter)
-{
-    uint64_t n = 0;
-
-    for (uint32_t i = 0; i < a->conf.node.workers; i++)
-        if (segment_mapped(&a->workers[i].segment))
-            n += counter_get(&a->workers[i].body->counters, counter);
-    return n;
-}
-
 static void give_way(struct antientropyd *a, uint64_t for_us)
 {
     uint64_t now = clock_mono_us();
@@ -39,14 +29,14 @@ void hints_view(struct antientropyd *a)
 
     for (uint16_t i = 0; i < a->view.member_count; i++)
         there += a->view.members[i].state < MEMBER_FAULTY;
-    if (there > a->hints_members && sum(a, CTR_hints_pending) >= MANY)
+    if (there > a->hints_members && antientropyd_sum_workers(a, CTR_hints_pending) >= MANY)
         give_way(a, RETURN_US);
     a->hints_members = there;
 }
 
 void hints_tick(struct antientropyd *a)
 {
-    uint64_t delivered = sum(a, CTR_hints_delivered);
+    uint64_t delivered = antientropyd_sum_workers(a, CTR_hints_delivered);
 
     if (delivered >= a->hints_delivered + MANY)
         give_way(a, LINGER_US);

@@ -107,14 +107,11 @@ static bool is_early(struct antientropyd *a, bool moving)
 /* Have coordinators on other nodes asked this one's replicas for much since the last look? */
 static bool is_asked(struct antientropyd *a)
 {
-    uint64_t served = 0, before = a->served;
+    uint64_t before = a->served;
 
-    for (uint32_t i = 0; i < a->conf.node.workers; i++)
-        if (segment_mapped(&a->workers[i].segment))
-            served += counter_get(&a->workers[i].body->counters, CTR_replica_reads) +
-                      counter_get(&a->workers[i].body->counters, CTR_merges_applied);
-    a->served = served;
-    return served > before + ASKED;
+    a->served = antientropyd_sum_workers(a, CTR_replica_reads) +
+                antientropyd_sum_workers(a, CTR_merges_applied);
+    return a->served > before + ASKED;
 }
 
 /* Where there are no clients, those of other nodes may wait for what replicas have to say here. How long, only they

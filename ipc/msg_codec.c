@@ -208,46 +208,28 @@ size_t msg_codec_bound(const struct msg *m)
     return shape_of(msg_shapes, COUNT(msg_shapes), m->kind)->bound(&m->u);
 }
 
+static int decode_whole(const struct shape *shapes, size_t count, struct slice in, uint32_t *kind,
+                        void *body)
+{
+    return decode(shapes, count, &in, kind, body) != 0 || in.len != 0 ? -ERR_FORMAT : 0;
+}
+
 int msg_codec_decode(struct slice in, struct msg *out)
 {
-    uint32_t kind;
-    int err = decode(msg_shapes, COUNT(msg_shapes), &in, &kind, &out->u);
-
-    if (err != 0 || in.len != 0)
-        return -ERR_FORMAT;
-    out->kind = kind;
-    return 0;
+    return decode_whole(msg_shapes, COUNT(msg_shapes), in, &out->kind, &out->u);
 }
 
 int msg_codec_decode_control(struct slice in, struct control *out)
 {
-    uint32_t kind;
-    int err = decode(control_shapes, COUNT(control_shapes), &in, &kind, &out->u);
-
-    if (err != 0 || in.len != 0)
-        return -ERR_FORMAT;
-    out->kind = kind;
-    return 0;
+    return decode_whole(control_shapes, COUNT(control_shapes), in, &out->kind, &out->u);
 }
 
 int msg_codec_decode_repair(struct slice in, struct repair *out)
 {
-    uint32_t kind;
-    int err = decode(repair_shapes, COUNT(repair_shapes), &in, &kind, &out->u);
-
-    if (err != 0 || in.len != 0)
-        return -ERR_FORMAT;
-    out->kind = kind;
-    return 0;
+    return decode_whole(repair_shapes, COUNT(repair_shapes), in, &out->kind, &out->u);
 }
 
 int msg_codec_next_gossip(struct slice *in, struct gossip *out)
 {
-    uint32_t kind;
-    int err = decode(gossip_shapes, COUNT(gossip_shapes), in, &kind, &out->u);
-
-    if (err != 0)
-        return err;
-    out->kind = kind;
-    return 0;
+    return decode(gossip_shapes, COUNT(gossip_shapes), in, &out->kind, &out->u);
 }
