@@ -4,6 +4,7 @@
 #include "base/clock.h"
 #include "base/number.h"
 #include "core/protocol.h"
+#include "workers/client/call.h"
 
 /* A sample stands for at most this share of its command's calls so far, and for at most so many. */
 #define SAMPLE_SHARE 16
@@ -86,7 +87,7 @@ void command_clock_finish(struct pending *p, struct resp_out *out)
     bool timed = (measured || may_finish_slowly(p)) && !is_in_handler(p->conn->clients, p);
     uint64_t started_ns = timed ? clock_mono_ns() : 0;
 
-    p->finish(p, out);
+    (p->failed && p->needs_all ? call_finish_error : p->finish)(p, out);
     uint64_t ns = timed ? clock_mono_ns() - started_ns : 0;
 
     if (measured || ns >= DATA_TIMING_LONG_NS)

@@ -291,9 +291,7 @@ static void finish_monitor(struct pending *p, struct resp_out *out)
     enum acl_verdict verdict = check_user(p->conn); /* the rules may have changed meanwhile */
     char text[CALL_ERROR_SIZE];
 
-    if (p->failed) {
-        call_status(p, &p->error, out);
-    } else if (verdict != ACL_ALLOWED) {
+    if (verdict != ACL_ALLOWED) {
         call_fail(p, out, "%s",
                   command_denial(p->conn->user, command_at(p->command), verdict, text));
     } else if (m->count == LIMIT_MONITORS) {

@@ -68,7 +68,8 @@ struct pending *pending_take(struct pending_table *t)
     p->waiting = 0;
     p->commands = 1;
     p->held = 0;
-    p->ready = p->silent = p->failed = p->too_large = p->write = p->read = p->step = false;
+    p->ready = p->silent = p->failed = p->needs_all = p->too_large = p->write = p->read = p->step =
+        false;
     p->blocks = p->revoked = p->counted = p->out.failed = p->parts.failed = false;
     p->arg[0] = p->arg[1] = 0;
     p->count = p->issued = 0;

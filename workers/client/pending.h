@@ -52,6 +52,7 @@ struct pending {
     bool ready;
     bool silent;      /* CLIENT REPLY OFF or SKIP: run, but say nothing */
     bool failed;      /* a key of many failed; `error` says how */
+    bool needs_all;   /* if `failed`, the reply is that error and `finish` does not run */
     bool too_large;   /* the reply has outgrown client_output: an error replaces it */
     bool write;       /* the request may change something: how errors are worded */
     bool read;        /* each of its answers may be as large as a value */

@@ -83,6 +83,7 @@ enum call_result spread_begin(struct call *call, enum spread_op op, const struct
     int rc;
 
     p->issued = p->count;
+    p->needs_all = op != SPREAD_commandstats; /* INFO shows what it has */
     p->arg[0] = arg0;
     p->arg[1] = arg1;
     buf_init(&list, LIMIT_CLIENT_INPUT * 2);
@@ -128,17 +129,11 @@ void spread_finish_ok(struct pending *p, struct resp_out *out)
 
 void spread_finish_sum(struct pending *p, struct resp_out *out)
 {
-    if (p->failed)
-        call_status(p, &p->error, out);
-    else
-        resp_integer(out, spread_sum(p));
+    resp_integer(out, spread_sum(p));
 }
 
 void spread_finish_text(struct pending *p, struct resp_out *out)
 {
-    if (p->failed)
-        call_status(p, &p->error, out);
-    else
-        resp_verbatim(out, "txt", buf_slice(&p->parts.buf));
+    resp_verbatim(out, "txt", buf_slice(&p->parts.buf));
     out->failed |= p->parts.failed;
 }

@@ -44,7 +44,8 @@ SPREAD_OPS(X)
 #undef X
 
 /* Have every worker do it, with these words; finish finds all texts, one behind the other, in
- * p->parts. Beside them the caller may keep two numbers in p->arg. */
+ * p->parts. Beside them the caller may keep two numbers in p->arg. If a worker fails, its error is the reply.
+ * Only SPREAD_commandstats still calls finish then. */
 enum call_result spread_begin(struct call *call, enum spread_op op, const struct slice *words,
                               uint32_t count, int64_t arg0, int64_t arg1,
                               pending_finish_fn *finish);

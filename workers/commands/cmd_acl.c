@@ -351,11 +351,8 @@ static void finish_log(struct pending *p, struct resp_out *out)
 {
     struct acl_log_entry *all = (struct acl_log_entry *)(void *)buf_head(&p->parts.buf);
 
-    if (p->failed)
-        call_status(p, &p->error, out);
-    else
-        acl_log_reply(all, buf_len(&p->parts.buf) / sizeof *all, p->conn->clients->engine->wall_ms,
-                      (uint64_t)p->arg[0], out);
+    acl_log_reply(all, buf_len(&p->parts.buf) / sizeof *all, p->conn->clients->engine->wall_ms,
+                  (uint64_t)p->arg[0], out);
 }
 
 enum call_result cmd_acl_log(struct call *call)

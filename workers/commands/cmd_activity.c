@@ -87,10 +87,6 @@ static void finish_slowlog(struct pending *p, struct resp_out *out)
     struct activity_slow *all = (struct activity_slow *)(void *)buf_head(&p->parts.buf);
     size_t count = buf_len(&p->parts.buf) / sizeof *all;
 
-    if (p->failed) {
-        call_status(p, &p->error, out);
-        return;
-    }
     if (count > 1)
         qsort(all, count, sizeof *all, newest_first);
     if ((uint64_t)p->arg[0] < count)
@@ -119,10 +115,7 @@ enum call_result cmd_slowlog_get(struct call *call)
 
 static void finish_slowlog_len(struct pending *p, struct resp_out *out)
 {
-    if (p->failed)
-        call_status(p, &p->error, out);
-    else
-        resp_integer(out, spread_sum(p) < p->arg[0] ? spread_sum(p) : p->arg[0]);
+    resp_integer(out, spread_sum(p) < p->arg[0] ? spread_sum(p) : p->arg[0]);
 }
 
 enum call_result cmd_slowlog_len(struct call *call)
@@ -236,10 +229,6 @@ static void finish_history(struct pending *p, struct resp_out *out)
 {
     size_t count;
 
-    if (p->failed) {
-        call_status(p, &p->error, out);
-        return;
-    }
     struct latency_sample *list = spikes_of_event(p, out, &count);
     resp_array(out, count);
     for (size_t i = 0; i < count; i++) {
@@ -256,10 +245,6 @@ static void finish_graph(struct pending *p, struct resp_out *out)
     struct resp_out text;
     size_t count;
 
-    if (p->failed) {
-        call_status(p, &p->error, out);
-        return;
-    }
     struct latency_sample *list = spikes_of_event(p, out, &count);
     if (count == 0) {
         call_fail(p, out, "ERR No samples available for event '%s'", event);
@@ -325,10 +310,6 @@ static void finish_latest(struct pending *p, struct resp_out *out)
 {
     struct latency_sample latest[ACTIVITY_EVENTS];
 
-    if (p->failed) {
-        call_status(p, &p->error, out);
-        return;
-    }
     resp_array(out, newest_of_each(all_text(p), latest));
     for (int e = 0; e < ACTIVITY_EVENTS; e++) {
         if (latest[e].wall_s == 0)
@@ -351,10 +332,6 @@ static void finish_doctor(struct pending *p, struct resp_out *out)
     struct latency_sample latest[ACTIVITY_EVENTS];
     struct resp_out text;
 
-    if (p->failed) {
-        call_status(p, &p->error, out);
-        return;
-    }
     resp_init(&text);
     size_t count = newest_of_each(all_text(p), latest);
     if (p->conn->clients->activity.spike_ms == 0)

@@ -175,9 +175,7 @@ void spread_client_kill(struct clients *c, uint64_t asker, struct slice words,
 
 static void finish_kill_one(struct pending *p, struct resp_out *out)
 {
-    if (p->failed) {
-        call_status(p, &p->error, out);
-    } else if (spread_sum(p) == 0) {
+    if (spread_sum(p) == 0) {
         call_fail(p, out, "ERR No such client");
     } else {
         resp_ok(out);

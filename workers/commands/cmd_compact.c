@@ -30,10 +30,6 @@ static void finish_compact(struct pending *p, struct resp_out *out)
 {
     uint64_t sums[ENGINE_COMPACT_FIELDS] = {0}, fields[ENGINE_COMPACT_FIELDS];
 
-    if (p->failed) {
-        call_status(p, &p->error, out);
-        return;
-    }
     for (size_t at = 0; at + sizeof fields <= buf_len(&p->parts.buf); at += sizeof fields) {
         memcpy(fields, buf_head(&p->parts.buf) + at, sizeof fields);
         for (int i = 0; i < ENGINE_COMPACT_FIELDS; i++)
