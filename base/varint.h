@@ -28,6 +28,12 @@ static inline uint64_t load_le64(const uint8_t *p)
     return le64toh(x);
 }
 
+static inline void store_le16(uint8_t *p, uint32_t x)
+{
+    p[0] = (uint8_t)x;
+    p[1] = (uint8_t)(x >> 8);
+}
+
 static inline uint8_t *store_le32(uint8_t *p, uint32_t x)
 {
     x = htole32(x);

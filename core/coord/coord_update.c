@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "core/coord/large_command.h"
+#include "core/object/hlc.h"
 #include "core/protocol.h"
 #include "core/update/update.h"
 
@@ -56,11 +57,6 @@ int coord_update_execute(struct coord *c, uint32_t partition, const struct msg_P
     return COORD_UNCHANGED;
 }
 
-static uint64_t later_than(uint64_t time, uint64_t earlier)
-{
-    return time <= earlier && earlier < UINT64_MAX ? earlier + 1 : time;
-}
-
 /* The sibling gets the job's dot. Its time is the present, which the tombstone horizon cannot have passed. */
 static int take_result(const struct large_command *done, struct coord_update *update,
                        struct object_write *w)
@@ -89,7 +85,7 @@ static int apply_directly(struct coord *c, const struct place *place, const stru
 
     if (c->protocol >= PROTOCOL_PAGED_COLLECTIONS && c->host.page_get != NULL)
         key.state.store = &store;
-    w->time = later_than(later_than(w->time, c->mine.causal.time), key.state.expiry_time);
+    w->time = hlc_later_than(hlc_later_than(w->time, c->mine.causal.time), key.state.expiry_time);
     key.state.write = (struct mergeable_write){w->dot, w->time, c->wall_ms};
     if (rc == 0 && key.state.store != NULL && put->op == PUT_UPDATE)
         rc = large_command_begin(&key, put->value);

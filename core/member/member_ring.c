@@ -38,12 +38,6 @@ void member_ring_advance(struct membership *m, uint64_t epoch, const struct node
 
 /* ---- the message ---- */
 
-static void put_u16(uint8_t *out, uint16_t n)
-{
-    out[0] = (uint8_t)n;
-    out[1] = (uint8_t)(n >> 8);
-}
-
 static uint16_t u16_at(struct slice s, size_t i)
 {
     return (uint16_t)(s.data[2 * i] | s.data[2 * i + 1] << 8);
@@ -80,11 +74,11 @@ struct gossip member_ring_message(const struct membership *m, const struct membe
     bool moving = memcmp(r->owner, r->next, q * sizeof r->owner[0]) != 0;
 
     for (uint32_t p = 0; p < q; p++) {
-        put_u16(bytes->owner + 2 * p, r->owner[p]);
-        put_u16(bytes->next + 2 * p, r->next[p]);
+        store_le16(bytes->owner + 2 * p, r->owner[p]);
+        store_le16(bytes->next + 2 * p, r->next[p]);
     }
     for (uint16_t i = 0; i < r->count; i++)
-        put_u16(bytes->weights + 2 * i, r->weight[i]);
+        store_le16(bytes->weights + 2 * i, r->weight[i]);
     size_t history = member_write_history(r->history, r->history_count, bytes->history);
     size_t changes = member_write_changes(r->change, r->change_count, bytes->changes);
     return (struct gossip){

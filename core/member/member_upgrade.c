@@ -2,28 +2,19 @@
 #include "core/member/member_upgrade.h"
 
 #include "base/check.h"
+#include "base/number.h"
 #include "core/member/member_datacenter.h"
 #include "core/member/member_impl.h"
 #include "core/planted.h"
 
 #define LAST_UNSTAGED (PROTOCOL_UPGRADE_HOLD - 1)
 
-static uint8_t lower(uint8_t a, uint8_t b)
-{
-    return a < b ? a : b;
-}
-
-static uint8_t higher(uint8_t a, uint8_t b)
-{
-    return a > b ? a : b;
-}
-
 static uint8_t own_offer(const struct membership *m)
 {
     const struct member_upgrade *u = &m->upgrade;
-    uint8_t offer = u->state.hold != 0 ? lower(u->limit, u->state.hold) : u->limit;
+    uint8_t offer = u->state.hold != 0 ? min_u64(u->limit, u->state.hold) : u->limit;
 
-    return higher(offer, higher(u->state.reached, m->row[0].m.protocol_oldest));
+    return max_u64(offer, max_u64(u->state.reached, m->row[0].m.protocol_oldest));
 }
 
 /* The version that all members offer, or 0 if some are unknown. It leaves the view in m->scratch. */
@@ -38,7 +29,7 @@ static uint8_t common_offer(struct membership *m)
     /* Outside the cluster, a data centre sees only its own nodes. */
     if (v->datacenters[0].state == DATACENTER_WAITING || v->datacenters[0].state >= DATACENTER_LEFT)
         return 0;
-    return lower(ring_protocol(v), m->row[0].m.protocol);
+    return min_u64(ring_protocol(v), m->row[0].m.protocol);
 }
 
 void member_upgrade_begin(struct membership *m, struct upgrade_state saved, uint8_t last_offer)
@@ -49,8 +40,8 @@ void member_upgrade_begin(struct membership *m, struct upgrade_state saved, uint
     /* An older release has run last, or the state is lost. The saved ring then shows what was in force. */
     if (last_offer != 0 && (last_offer <= LAST_UNSTAGED || saved.reached == 0)) {
         m->row[0].m.protocol = last_offer;
-        saved.in_force = higher(saved.in_force, common_offer(m));
-        saved.reached = higher(saved.reached, saved.in_force);
+        saved.in_force = max_u64(saved.in_force, common_offer(m));
+        saved.reached = max_u64(saved.reached, saved.in_force);
     }
     *u = (struct member_upgrade){.state = saved, .allowed = allowed, .limit = allowed};
     m->row[0].m.protocol = own_offer(m);
@@ -103,8 +94,8 @@ static void follow_members(struct membership *m)
             continue;
         if (!COORD_BUG(HOLD_NOT_SPREAD))
             merge_hold(u, row->upgrade.hold, row->upgrade.hold_version);
-        u->state.reached = higher(u->state.reached, row->upgrade.reached);
-        u->state.in_force = higher(u->state.in_force, row->upgrade.in_force);
+        u->state.reached = max_u64(u->state.reached, row->upgrade.reached);
+        u->state.in_force = max_u64(u->state.in_force, row->upgrade.in_force);
     }
 }
 
@@ -123,16 +114,16 @@ static void advance(struct membership *m)
         if (i == v->self || !member_upgrade_counts(&v->members[i]))
             continue;
         all_heard &= row != NULL && row->ring_heard && row->m.state == MEMBER_ALIVE;
-        stored = row != NULL ? lower(stored, row->upgrade.reached) : 0;
+        stored = row != NULL ? min_u64(stored, row->upgrade.reached) : 0;
     }
     /* A node stores the version of the bootstrap together with its first ring. */
     if (offered <= LAST_UNSTAGED || s->in_force == 0)
         s->in_force =
-            higher(s->in_force, lower(offered, higher(m->ring.protocol_min, LAST_UNSTAGED)));
+            max_u64(s->in_force, min_u64(offered, max_u64(m->ring.protocol_min, LAST_UNSTAGED)));
     if (all_heard || COORD_BUG(SAVED_OFFERS_COUNT))
-        s->reached = higher(s->reached, offered);
-    s->in_force = higher(s->in_force, COORD_BUG(IN_FORCE_UNSTORED) ? s->reached : stored);
-    s->reached = higher(s->reached, s->in_force);
+        s->reached = max_u64(s->reached, offered);
+    s->in_force = max_u64(s->in_force, COORD_BUG(IN_FORCE_UNSTORED) ? s->reached : stored);
+    s->reached = max_u64(s->reached, s->in_force);
 }
 
 void member_upgrade_step(struct membership *m)
@@ -166,7 +157,7 @@ void member_upgrade_allow(struct membership *m, uint8_t version)
 {
     ASSERT(version >= m->upgrade.state.reached);
     m->upgrade.allowed = version;
-    m->upgrade.limit = lower(m->upgrade.limit, version);
+    m->upgrade.limit = min_u64(m->upgrade.limit, version);
     update_offer(m);
 }
 
@@ -186,7 +177,7 @@ void member_digest_upgrade(const struct membership *m, struct gossip_DIGEST *out
 
     out->protocol_allowed = u->allowed;
     out->protocol_stored = u->stored;
-    out->protocol_in_force = lower(u->state.in_force, u->stored);
+    out->protocol_in_force = min_u64(u->state.in_force, u->stored);
     out->hold = u->state.hold;
     out->hold_version = u->state.hold_version;
 }
@@ -195,7 +186,8 @@ void member_take_upgrade_digest(struct membership *m, struct member_row *row,
                                 const struct gossip_DIGEST *g)
 {
     const struct upgrade_state said = {.reached = g->protocol_stored,
-                                       .in_force = lower(g->protocol_in_force, g->protocol_stored),
+                                       .in_force =
+                                           min_u64(g->protocol_in_force, g->protocol_stored),
                                        .hold = g->hold,
                                        .hold_version = g->hold_version};
     bool is_new = !upgrade_state_equal(said, row->upgrade);
@@ -212,9 +204,9 @@ void member_upgrade_fill_view(const struct membership *m, struct ring_view *v)
     uint8_t in_force = m->upgrade.state.in_force;
     /* Two nodes may use some features of the older versions before the rest of the cluster does. */
     uint8_t most =
-        in_force != 0 && ring_protocol(v) > in_force ? in_force : higher(in_force, LAST_UNSTAGED);
+        in_force != 0 && ring_protocol(v) > in_force ? in_force : max_u64(in_force, LAST_UNSTAGED);
 
     for (struct member *who = v->members; who < v->members + ring_node_count(v); who++)
         if (who->protocol != 0)
-            who->protocol = higher(in_force, lower(who->protocol, most));
+            who->protocol = max_u64(in_force, min_u64(who->protocol, most));
 }

@@ -37,4 +37,9 @@ static inline uint64_t hlc_ms(uint64_t stamp)
     return stamp >> 16;
 }
 
+static inline uint64_t hlc_later_than(uint64_t time, uint64_t earlier)
+{
+    return time <= earlier && earlier < UINT64_MAX ? earlier + 1 : time;
+}
+
 #endif

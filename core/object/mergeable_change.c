@@ -4,12 +4,8 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "core/object/hlc.h"
 #include "core/planted.h"
-
-static uint64_t after(uint64_t time, uint64_t earlier)
-{
-    return time > earlier || earlier == UINT64_MAX ? time : earlier + 1;
-}
 
 /* Removing. */
 
@@ -70,8 +66,9 @@ void mergeable_keep_only(struct mergeable *s, enum mergeable_type type, uint64_t
         if (s->paged->parts[i].size > 0 && s->paged->parts[i].type != type)
             mergeable_clear_part(s, &s->paged->parts[i], now_ms);
     if (s->has_base && type != MERGEABLE_STRING) {
-        s->base_time = COORD_BUG(DELETE_TAKES_UNSEEN_SET) ? after(s->write.time, s->base_time)
-                                                          : after(0, s->base_time);
+        s->base_time = COORD_BUG(DELETE_TAKES_UNSEEN_SET)
+                           ? hlc_later_than(s->write.time, s->base_time)
+                           : hlc_later_than(0, s->base_time);
         s->has_base = s->base_assigned = false;
         s->base = slice_of(NULL, 0);
     }
@@ -142,7 +139,7 @@ void mergeable_set_expiry(struct mergeable *s, uint64_t expiry_ms)
     begin_change(s);
     /* A second change by the same write must not move ahead of the next write's time. */
     if (s->expiry_time != s->write.time)
-        s->expiry_time = after(s->write.time, s->expiry_time);
+        s->expiry_time = hlc_later_than(s->write.time, s->expiry_time);
     s->expiry_ms = expiry_ms;
 }
 
@@ -153,7 +150,7 @@ static void become(struct mergeable *s, enum mergeable_type type)
     ASSERT(type != MERGEABLE_NONE);
     begin_change(s);
     if (s->type == MERGEABLE_NONE) {
-        s->created = after(s->write.time, s->created);
+        s->created = hlc_later_than(s->write.time, s->created);
         if (s->expiry_ms != 0)
             mergeable_set_expiry(s, 0);
     } else if (s->type != type) {
@@ -272,7 +269,7 @@ static void assign(struct mergeable *s, enum mergeable_type type, struct slice n
     if (type != MERGEABLE_STRING || !COORD_BUG(SET_KEEPS_RUNS))
         cells.end = remove_cells(s, cells, MERGEABLE_NONE, s->write.now_ms);
     if (type == MERGEABLE_STRING) {
-        s->base_time = after(s->write.time, s->base_time);
+        s->base_time = hlc_later_than(s->write.time, s->base_time);
         s->base = mergeable_copy(s, bytes);
         s->has_base = s->base_assigned = true;
         /* A concurrent change of expiry belongs to the value that it saw. */
@@ -426,8 +423,8 @@ static void increment(struct mergeable *s, enum mergeable_type type, struct slic
     if (run == NULL)
         return;
     run->total = step.total;
-    run->total.n =
-        COORD_BUG(RUN_SHARED) ? after(s->write.dot.n, run->reset.n + run->dot.n) : s->write.dot.n;
+    run->total.n = COORD_BUG(RUN_SHARED) ? hlc_later_than(s->write.dot.n, run->reset.n + run->dot.n)
+                                         : s->write.dot.n;
     run->time = s->write.time;
     if (step.kind == MERGEABLE_FLOAT_RUN) {
         run->bytes = mergeable_copy(s, result);

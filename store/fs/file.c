@@ -218,8 +218,8 @@ int file_remove_dir(const char *path)
 {
     char copy[FILE_PATH + sizeof FILE_COPY_FOLDER];
 
-    snprintf(copy, sizeof copy, "%s/" FILE_COPY_FOLDER, path);
-    remove_files_and_dir(copy);
+    if (snprintf(copy, sizeof copy, "%s/" FILE_COPY_FOLDER, path) < (int)sizeof copy)
+        remove_files_and_dir(copy);
     return remove_files_and_dir(path);
 }
 

@@ -46,12 +46,6 @@ bool run_radix_guess(const struct run *r, const uint8_t *line, uint32_t position
     return *page < r->data_pages && (below == 0 || run_load_le16(line + 2 * below) < step);
 }
 
-static void store_le16(uint8_t *p, uint32_t x)
-{
-    p[0] = (uint8_t)x;
-    p[1] = (uint8_t)(x >> 8);
-}
-
 void run_radix_write(const struct run *r, const uint32_t *starts, uint32_t number, uint32_t *page,
                      uint8_t *line)
 {

@@ -105,18 +105,11 @@ enum call_result spread_begin(struct call *call, enum spread_op op, const struct
 
 int64_t spread_sum(const struct pending *p)
 {
-    const uint8_t *at = buf_head(&p->parts.buf);
-    int64_t sum = 0, one = 0;
+    uint64_t sum = 0, one;
 
-    for (size_t i = 0; i < buf_len(&p->parts.buf); i++) {
-        if (at[i] >= '0' && at[i] <= '9') {
-            one = one * 10 + (at[i] - '0');
-            continue;
-        }
-        sum += one;
-        one = 0;
-    }
-    return sum + one;
+    for (struct slice rest = buf_slice(&p->parts.buf); rest.len > 0;)
+        sum += text_parse_u64(text_take_until(&rest, '\n'), &one) ? one : 0;
+    return (int64_t)sum;
 }
 
 void spread_finish_ok(struct pending *p, struct resp_out *out)

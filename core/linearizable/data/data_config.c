@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/number.h"
+#include "base/text.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_event.h"
 
@@ -52,12 +53,9 @@ static bool parse_amount(struct slice text, const char *const *units, const uint
 {
     size_t digits = 0;
 
-    for (*amount = 0; digits < text.len && text.data[digits] >= '0' && text.data[digits] <= '9';
-         digits++)
-        if (__builtin_mul_overflow(*amount, 10, amount) ||
-            __builtin_add_overflow(*amount, text.data[digits] - '0', amount))
-            return false;
-    if (digits == 0)
+    while (digits < text.len && text.data[digits] >= '0' && text.data[digits] <= '9')
+        digits++;
+    if (!text_parse_u64(slice_of(text.data, digits), amount))
         return false;
     size_t unit = find_word(slice_of(text.data + digits, text.len - digits), units, count);
 

@@ -61,11 +61,9 @@ static struct stream_id take_id(struct reader *r)
 static struct slice take_bytes(struct reader *r, size_t len)
 {
     static const uint8_t zeros[RDB_STREAM_RAW_ID];
-    struct slice bytes = slice_of(r->rest.data, len);
+    struct slice bytes = slice_of(zeros, len);
 
-    if (!require(r, len <= r->rest.len))
-        return slice_of(zeros, len);
-    r->rest = slice_of(r->rest.data + len, r->rest.len - len);
+    require(r, reading(r) && slice_take(&r->rest, len, &bytes));
     return bytes;
 }
 
@@ -76,8 +74,7 @@ static uint64_t take_time(struct reader *r)
 
 static struct stream_id id_of(struct slice raw)
 {
-    return (struct stream_id){__builtin_bswap64(load_le64(raw.data)),
-                              __builtin_bswap64(load_le64(raw.data + 8))};
+    return (struct stream_id){load_be64(raw.data), load_be64(raw.data + 8)};
 }
 
 static struct slice take_string(struct reader *r)
