@@ -77,6 +77,11 @@ struct store {
     bool pressed;            /* pressure at the newest turn */
     bool filling;            /* the buffers, faster than they are flushed */
     uint64_t in_the_way_lsn; /* live writes before it keep a write out that was refused */
+    struct {
+        uint64_t since_us, bytes; /* at the start of a period of pressure */
+        uint64_t flushes;         /* at the last turn */
+        uint64_t admits_until;    /* bytes of buffers up to which clients write; or 0 */
+    } fairness;
     bool cpu_short;
     bool wants_backfill; /* a vnode may */
     bool wants_split;    /* likewise */

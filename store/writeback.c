@@ -31,6 +31,7 @@ enum {
     ROOM_TIMES = 3,     /* a flush writes what is new, and anew what it touches */
     RETRY_ROOM_TIMES = 8,
     REPLAY_BYTES = 512 << 20,
+    STARVED_US = 250000,
     CLEANUP = VNODE_EXPIRE | VNODE_PURGE,
     CLEANUP_JOBS = 2, /* one runs, and one is next */
 };
@@ -467,6 +468,23 @@ static void continue_split(struct store *s)
     s->wants_split = false;
 }
 
+/* Other replicas' writes do not wait for the pressure to end, so they can take all the room that flushes free. This worker's
+ * clients then get a hundredth of the buffers after each period, or they would wait for as long as the load lasts. */
+static void admit_starved_clients(struct store *s)
+{
+    bool has_flushed = s->stats.flushes != s->fairness.flushes;
+
+    s->fairness.flushes = s->stats.flushes;
+    if (s->pool.used > s->fairness.admits_until || has_flushed)
+        s->fairness.admits_until = 0;
+    if (s->pressed && (!has_flushed || s->now_us < s->fairness.since_us + STARVED_US))
+        return;
+    if (s->pressed && s->pool.used >= s->fairness.bytes)
+        s->fairness.admits_until = s->pool.used + s->conf.write_buffer_bytes / 100;
+    s->fairness.since_us = s->now_us;
+    s->fairness.bytes = s->pool.used;
+}
+
 static void drain_event(struct store *s)
 {
     uint64_t count;
@@ -514,6 +532,7 @@ void store_turn(struct store *s, uint64_t now_mono_us, uint64_t now_ms)
     continue_split(s);
     if (s->now_us >= s->trim_us)
         s->trim_us = s->now_us + (wbuf_pool_trim(&s->pool) ? TRIM_ON_US : TRIM_US);
+    admit_starved_clients(s);
     s->pressed = store_pressure(s);
 }
 
@@ -576,5 +595,5 @@ bool store_pressure(const struct store *s)
     if (journal_backlog(s->journal) > BACKLOG)
         return true;
     return s->pool.used > s->conf.write_buffer_bytes / 100 * ENGINE_PRESSURE_AT &&
-           !engine_flush_is_stuck(s);
+           s->pool.used > s->fairness.admits_until && !engine_flush_is_stuck(s);
 }

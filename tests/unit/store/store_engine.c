@@ -96,6 +96,32 @@ static void writes_are_flushed_and_journal_segments_let_go_without_being_asked(v
     store_close(s);
 }
 
+static void writes_of_other_replicas_do_not_starve_the_clients(void **state)
+{
+    enum { LIMIT = 1 << 10, FULL = 2 << 20 };
+    struct store *s = kit_open(dir);
+    bool admitted = false;
+    unsigned n = 0;
+    uint64_t lsn;
+
+    (void)state;
+    while (!admitted && s->stats.flushes < 200) {
+        store_set_buffer_limit(s, 4 * (uint64_t)FULL);
+        while (s->pool.used < FULL)
+            assert_int_equal(kit_put_full(s, n++ % 20000, 1, 500, 0, &lsn), 0);
+        store_set_buffer_limit(s, LIMIT);
+        kit_ahead_us += 1000000;
+        kit_back_off(s);
+        admitted = s->pool.used > LIMIT && !store_pressure(s);
+    }
+    assert_true(admitted);
+    for (uint64_t flushes = s->stats.flushes; s->pool.used > LIMIT; kit_back_off(s)) {
+        assert_true(s->stats.flushes == flushes || store_pressure(s));
+        kit_ahead_us += 1000000;
+    }
+    store_close(s);
+}
+
 /* Others than those that are flushed at once, and those that get more meanwhile, included. */
 static void all_that_are_asked_to_be_flushed_are(void **state)
 {
@@ -688,6 +714,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(agrees_with_a_model_over_flushes_and_restarts),
         TEST(writes_are_flushed_and_journal_segments_let_go_without_being_asked),
+        TEST(writes_of_other_replicas_do_not_starve_the_clients),
         TEST(all_that_are_asked_to_be_flushed_are),
         TEST(a_flush_that_was_asked_for_ends_while_clients_write),
         TEST(no_dot_is_issued_twice),
