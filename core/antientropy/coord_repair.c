@@ -6,7 +6,8 @@
 #include "base/varint.h"
 #include "core/antientropy/exchange.h"
 #include "core/coord/coord_event.h"
-#include "core/coord/large.h"
+#include "core/coord/coord_impl.h"
+#include "core/large/large.h"
 #include "core/object/object_patch.h"
 #include "core/planted.h"
 
@@ -122,12 +123,12 @@ static bool waits_for_pages(const struct coord *c, int rc)
 {
     if (rc == -ERR_BUSY)
         return object_is_patch(&c->theirs) || object_mergeable_is_paged(&c->theirs);
-    return rc == LARGE_LACKS_PAGES || (rc == -ERR_COLD && c->large_awaited != NULL);
+    return rc == LARGE_LACKS_PAGES || wait_is_for_job(rc);
 }
 
 static uint8_t outcome_of_wait(const struct coord *c, const struct position *pos)
 {
-    switch (large_pull_outlook(c, pos)) {
+    switch (large_pull_outlook(c->large, pos)) {
     case LARGE_ENDS_SOON:
         return REPAIR_TOOK_PENDING;
     case LARGE_TAKES_LONG:
@@ -155,9 +156,8 @@ static int merge_one(struct job *job, const struct repair_MERGE *m, struct slice
         return -ERR_FORMAT;
     rc = coord_merge_in(c, place.partition, &place.pos, NULL, object, true, &merged);
     if (rc == LARGE_LACKS_PAGES)
-        rc = large_pull(c, &place.pos, &c->theirs, source_of(c, m), 0);
+        rc = large_pull(c->large, &place.pos, &c->theirs, source_of(c, m), 0);
     if (waits_for_pages(c, rc)) {
-        c->large_awaited = NULL;
         *took = outcome_of_wait(c, &place.pos);
         return 0;
     }

@@ -12,10 +12,10 @@
 #include "core/coord/coord_cold.h"
 #include "core/coord/coord_degraded.h"
 #include "core/coord/coord_event.h"
+#include "core/coord/coord_large.h"
 #include "core/coord/coord_query.h"
 #include "core/coord/coord_remote.h"
 #include "core/coord/coord_rmw.h"
-#include "core/coord/large.h"
 #include "core/protocol.h"
 
 /* Where the parts of a coordinator lie in its memory. */
@@ -89,7 +89,7 @@ struct coord *coord_init(void *memory, const struct coord_conf *conf, const stru
     table_init(&c->table, (struct request *)(at + l.slots), (uint32_t *)(at + l.heap),
                conf->requests, rand_next(&rand) >> 17);
     coord_park_init(c);
-    large_init(c, at + l.large, rand_next(&rand));
+    coord_large_init(c, at + l.large, rand_next(&rand));
     c->acks = (struct acks){.ring = (struct ack *)(at + l.acks), .mask = l.ack_count - 1};
     c->syncs = (struct acks){.ring = (struct ack *)(at + l.syncs), .mask = l.ack_count - 1};
     hold_init(&c->holds, (struct hold_block *)(at + l.holds), l.hold_count);
@@ -102,6 +102,7 @@ void coord_set_conf(struct coord *c, const struct coord_conf *conf)
     ASSERT(conf->requests == c->conf.requests);
     check_conf(conf);
     c->conf = *conf;
+    coord_large_configure(c);
 }
 
 void coord_set_view(struct coord *c, const struct ring_view *view, const struct ring_index *index)
@@ -115,6 +116,7 @@ void coord_set_view(struct coord *c, const struct ring_view *view, const struct 
     else if (ring_protocol(view) != 0)
         c->protocol = ring_protocol(view);
     c->deltas.enabled = c->deltas.conf.memory_bytes > 0 && c->protocol >= PROTOCOL_DELTAS;
+    coord_large_configure(c);
     coord_remote_set_view(c);
     coord_degraded_set_view(c);
 }
@@ -138,67 +140,8 @@ void coord_enter(struct coord *c, uint64_t now_us, uint64_t wall_ms)
     c->now_us = now_us;
     c->wall_ms = wall_ms;
     c->cold.running = false; /* a key scan starts new requests from within a reply */
-    c->large_awaited = NULL;
+    large_set_time(c->large, now_us, wall_ms);
     c->object_of = 0;
-}
-
-/* ---- Places and rules. */
-
-static const struct quorum_rule *rule_for(const struct coord *c, struct slice key)
-{
-    const struct quorum_rule *best = &c->conf.rules[0];
-
-    for (uint32_t i = 1; i < c->conf.rule_count; i++) {
-        const struct quorum_rule *rule = &c->conf.rules[i];
-
-        if (rule->prefix.len >= best->prefix.len && slice_has_prefix(key, rule->prefix))
-            best = rule;
-    }
-    return best;
-}
-
-uint8_t coord_replicas(const struct coord *c, struct slice key)
-{
-    return rule_for(c, key)->n;
-}
-
-int coord_check_mergeable(const struct coord *c, struct slice key)
-{
-    if (c->protocol != 0 && c->protocol < PROTOCOL_MERGEABLE)
-        return -ERR_VERSION;
-    return rule_for(c, key)->no_mergeable_types ? -ERR_DENIED : 0;
-}
-
-uint16_t coord_worker_at(const struct coord *c, uint16_t member, uint32_t partition)
-{
-    return ring_worker_of(partition, c->view->members[member].workers);
-}
-
-/* Fill in all of a place but its position. */
-static bool locate(const struct coord *c, struct slice key, struct place *out)
-{
-    if (c->view == NULL || c->view->epoch == 0)
-        return false;
-    out->partition = position_partition(&out->pos, c->view->q_bits);
-    out->walk = &c->index->walk[out->partition];
-    out->other =
-        c->index->other[out->partition].count > 0 ? &c->index->other[out->partition] : NULL;
-    out->phase = c->view->phase[out->partition];
-    out->rule = rule_for(c, key);
-    out->n = out->rule->n < out->walk->count ? out->rule->n : out->walk->count;
-    out->self = COORD_NO_SELF;
-    for (uint8_t i = 0; i < out->walk->count; i++)
-        if (out->walk->member[i] == c->view->self)
-            out->self = i;
-    out->mine = c->view->self != RING_NO_OWNER &&
-                coord_worker_at(c, c->view->self, out->partition) == c->worker;
-    return out->walk->count > 0;
-}
-
-bool coord_place(const struct coord *c, struct slice key, struct place *out)
-{
-    out->pos = position_of(key);
-    return locate(c, key, out);
 }
 
 uint8_t coord_targets(const struct coord *c, const struct place *place, struct request *r,
@@ -218,15 +161,6 @@ uint8_t coord_targets(const struct coord *c, const struct place *place, struct r
     for (uint8_t i = 0; i < count; i++)
         r->worker[i] = (uint8_t)coord_worker_at(c, r->member[i], place->partition);
     return count;
-}
-
-uint8_t coord_target_of(const struct request *r, uint8_t count, uint16_t member)
-{
-    uint8_t i = 0;
-
-    while (i < count && r->member[i] != member)
-        i++;
-    return i;
 }
 
 uint64_t coord_deadline(const struct coord *c, uint32_t timeout_ms)
@@ -284,21 +218,6 @@ void coord_blame(struct coord *c, const struct request *r, uint8_t target)
     suspect(c, c->suspicions, r, target);
     if (c->host.silent != NULL)
         c->host.silent(c->host.arg, r->member[target], r->worker[target]);
-}
-
-int coord_send(struct coord *c, uint16_t member, uint16_t worker, const struct msg *m)
-{
-    if (!c->host.reachable(c->host.arg, member, worker))
-        return -ERR_UNAVAILABLE;
-    return c->host.send(c->host.arg, member, worker, m);
-}
-
-void coord_tell(struct coord *c, const struct asker *asker, const struct msg *m)
-{
-    if (COORD_BUG(FAULTY_NOT_TOLD) && !c->host.reachable(c->host.arg, asker->member, asker->worker))
-        return;
-    if (!asker->muted)
-        c->host.send(c->host.arg, asker->member, asker->worker, m);
 }
 
 void coord_release(struct coord *c, struct request *r)
@@ -445,7 +364,7 @@ int coord_get(struct coord *c, uint64_t token, const struct msg_GET *get, uint64
     place.pos = (get->position_low | get->position_high) != 0
                     ? position_from_words(get->position_low, get->position_high)
                     : position_of(get->key);
-    if ((c->refuses_clients && !COORD_BUG(JOINING_SERVES)) || !locate(c, get->key, &place)) {
+    if ((c->refuses_clients && !COORD_BUG(JOINING_SERVES)) || !coord_locate(c, get->key, &place)) {
         coord_answer_get(c, &asker, &(struct coord_reply){.status = why_refused(c)});
         return 0;
     }
@@ -491,7 +410,7 @@ static int check_place(struct coord *c, const struct asker *asker, struct slice 
         (position_low | position_high) != 0 && c->view != NULL && asker->member == c->view->self;
 
     place->pos = is_known ? position_from_words(position_low, position_high) : position_of(key);
-    if (!locate(c, key, place))
+    if (!coord_locate(c, key, place))
         return -ERR_UNAVAILABLE;
     if (place->mine)
         return 0;
@@ -553,10 +472,10 @@ void coord_take_merged(struct coord *c, const struct asker *from, const struct m
 
         if (target == r->u.put.setup.count)
             return;
-        if (m->status == ERR_BEHIND)
+        if (m->status == -DELTA_LACKS_BASE)
             coord_put_send_whole(c, r, target);
         else if (m->status == -LARGE_LACKS_PAGES)
-            large_patch_offer(c, r, target);
+            coord_large_offer_patch(c, r, target);
         else
             coord_put_event(c, r,
                             (struct put_event){.kind = m->status == 0 ? PUT_ON_ACK : PUT_ON_FAIL,
@@ -567,7 +486,7 @@ void coord_take_merged(struct coord *c, const struct asker *from, const struct m
         /* What was found since an earlier repair is not in what that one brought. */
         if (target == r->u.get.setup.count || (m->repair != 0 && m->repair != r->repair[target]))
             return;
-        if (m->status == ERR_BEHIND)
+        if (m->status == -DELTA_LACKS_BASE)
             coord_get_repair_whole(c, r, target);
         else
             coord_get_event(
@@ -579,13 +498,13 @@ void coord_take_merged(struct coord *c, const struct asker *from, const struct m
     }
 }
 
-static void defer_object(struct coord *c, const struct asker *from, struct request *r,
-                         uint8_t target, struct slice object)
+static void defer_object(struct coord *c, enum wait_reason reason, const struct asker *from,
+                         struct request *r, uint8_t target, struct slice object)
 {
     struct cold cold = {.kind = COLD_READ_DONE, .read_done = {.request = r->id, .object = object}};
 
     r->u.get.deferred |= 1u << target;
-    if (coord_cold_defer(c, from, &cold, coord_deadline(c, 0)) != 0)
+    if (coord_cold_defer(c, reason, from, &cold, coord_deadline(c, 0)) != 0)
         coord_get_event(c, r, (struct get_event){.kind = GET_ON_FAIL, .target = target});
 }
 
@@ -611,8 +530,8 @@ void coord_take_read(struct coord *c, const struct asker *from, const struct msg
         return;
     struct get_event event = {.kind = GET_ON_DIGEST, .target = target, .digest = m->digest};
 
-    r->u.get.behind |= m->status == ERR_BEHIND;
-    if (m->status != 0 && m->status != ERR_BEHIND) {
+    r->u.get.behind |= m->status == -LARGE_LACKS_WRITE;
+    if (m->status != 0 && m->status != -LARGE_LACKS_WRITE) {
         /* A replica that knows that it lacks something is repaired like one that is damaged. */
         bool lacks = m->status == ERR_CORRUPT || m->status == ERR_NOTWHOLE;
 
@@ -630,8 +549,10 @@ void coord_take_read(struct coord *c, const struct asker *from, const struct msg
             return;
         }
         if (object.len > 0) {
-            if (coord_get_object(c, r, target, object) == -ERR_COLD)
-                defer_object(c, from, r, target, object);
+            int rc = coord_get_object(c, r, target, object);
+
+            if (rc != 0)
+                defer_object(c, rc, from, r, target, object);
             return;
         }
     }
@@ -707,7 +628,7 @@ void coord_receive(struct coord *c, uint16_t member, uint16_t worker, const stru
         break;
     case MSG_FETCH_PAGES:
     case MSG_PAGES:
-        large_receive(c, &asker, m);
+        coord_large_receive(c, &asker, m);
         break;
     default: /* HELLO, PING and PONG are the host's business */
         break;
@@ -806,8 +727,8 @@ uint64_t coord_tick(struct coord *c, uint64_t now_us, uint64_t wall_ms)
     uint64_t next;
 
     coord_enter(c, now_us, wall_ms);
-    if (c->large_due_us <= now_us)
-        large_tick(c);
+    if (large_due_us(c->large) <= now_us)
+        large_tick(c->large);
     next = min_u64(ack_expire(c), delta_cache_expire(&c->deltas, now_us));
     while ((r = table_first(&c->table)) != NULL && r->due_us <= now_us) {
         if (r->kind == REQUEST_PUT)
@@ -828,6 +749,6 @@ uint64_t coord_tick(struct coord *c, uint64_t now_us, uint64_t wall_ms)
             coord_forward_lost(c, r, true);
         c->object_of = 0;
     }
-    next = min_u64(next, max_u64(c->large_due_us, now_us + 1));
+    next = min_u64(next, max_u64(large_due_us(c->large), now_us + 1));
     return r != NULL && r->due_us < next ? r->due_us : next;
 }

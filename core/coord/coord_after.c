@@ -5,7 +5,7 @@
 #include "base/err.h"
 #include "core/coord/coord_cold.h"
 #include "core/coord/coord_event.h"
-#include "core/coord/large.h"
+#include "core/large/large.h"
 #include "core/ring/datacenter.h"
 
 static void fail(struct coord *c, struct request *r, int status)
@@ -153,7 +153,7 @@ static int merge_fetched(struct coord *c, const struct request *r, uint16_t memb
     int rc = coord_merge_in(c, r->partition, &r->pos, &key, object, true, &merged);
 
     if (rc == LARGE_LACKS_PAGES && ring_keeps(c->index, r->partition, c->view->self))
-        return large_pull(c, &r->pos, &c->theirs, member, LARGE_SHIPPING_PATIENCE_US);
+        return large_pull(c->large, &r->pos, &c->theirs, member, LARGE_SHIPPING_PATIENCE_US);
     return rc;
 }
 
@@ -168,10 +168,12 @@ void coord_after_fetched(struct coord *c, const struct asker *from, const struct
         coord_count(c, COORD_LATE_ANSWER, 1);
         return;
     }
-    if (m->status == 0 && m->object.len > 0 &&
-        coord_standing(c, r->partition, &horizon_ms) != STANDING_AWAY &&
-        merge_fetched(c, r, from->member, m->object) == -ERR_COLD &&
-        coord_cold_defer(c, from, &(struct cold){.kind = COLD_GET_DONE, .get_done = *m},
+    bool merges = m->status == 0 && m->object.len > 0 &&
+                  coord_standing(c, r->partition, &horizon_ms) != STANDING_AWAY;
+    int rc = merges ? merge_fetched(c, r, from->member, m->object) : 0;
+
+    if (wait_is_needed(rc) &&
+        coord_cold_defer(c, rc, from, &(struct cold){.kind = COLD_GET_DONE, .get_done = *m},
                          r->deadline_us) == 0)
         return;
     r->u.after.sites[dc].state = m->status == 0 ? AFTER_SITE_DONE : AFTER_SITE_UNASKED;

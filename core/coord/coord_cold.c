@@ -1,4 +1,4 @@
-/* Requests that wait for the disk. See coord_cold.h. Runs in workers and in the simulator. */
+/* Requests that wait. See coord_cold.h. Runs in workers and in the simulator. */
 #include "core/coord/coord_cold.h"
 
 #include "base/check.h"
@@ -6,9 +6,9 @@
 #include "base/number.h"
 #include "core/coord/coord_after.h"
 #include "core/coord/coord_event.h"
+#include "core/coord/coord_large.h"
 #include "core/coord/coord_query.h"
 #include "core/coord/coord_receipt.h"
-#include "core/coord/large.h"
 
 #define RETRY_US           1000u /* while the worker is too busy for the request */
 #define FULL_POOL_RETRY_US 10000u
@@ -40,6 +40,11 @@ struct request *coord_cold_next_write(const struct request *r)
                                                         : NULL;
 }
 
+static bool follows_write(const struct coord *c, const struct request *r)
+{
+    return r->u.cold.ordered && find_write(c->cold.lists[list_of(&r->pos)].first, &r->pos) != r;
+}
+
 static void add_write(struct coord *c, struct request *r, const struct position *pos)
 {
     struct cold_list *list = &c->cold.lists[list_of(pos)];
@@ -57,8 +62,10 @@ static void remove_write(struct coord *c, struct request *r)
     struct cold_list *list = &c->cold.lists[list_of(&r->pos)];
     struct request *before = NULL, *successor = find_write(r->u.cold.next, &r->pos);
 
-    if (successor != NULL && find_write(list->first, &r->pos) == r)
+    if (successor != NULL && !follows_write(c, r)) {
+        successor->wait = WAIT_RETRY;
         table_schedule(&c->table, successor, c->now_us);
+    }
     for (struct request *at = list->first; at != r; at = at->u.cold.next) {
         ASSERT(at != NULL);
         before = at;
@@ -164,83 +171,100 @@ static struct request *keep(struct coord *c, const struct asker *asker, struct c
     r->deadline_us = deadline_us;
     r->u.cold = *cold;
     c->cold.coordinated += is_coordinated(cold);
-    table_schedule(&c->table, r, deadline_us);
     return r;
 }
 
-void coord_cold_fetch(struct coord *c, struct request *r)
+/* Nobody extends the deadline of a quorum, so the merges for a client's request must not wait for a long job. */
+static uint64_t patience_ends_us(const struct coord *c, const struct request *r)
 {
-    ASSERT(r != NULL);
-    if (c->large_awaited != NULL) {
-        large_enqueue(c, r);
-        return;
-    }
-    bool started = c->host.fetch(c->host.arg, r->id) == 0;
+    uint64_t timeout_us = 1000ull * c->conf.timeout_ms;
 
-    table_schedule(&c->table, r,
-                   started ? r->deadline_us
-                           : min_u64(r->deadline_us, c->now_us + FULL_POOL_RETRY_US));
+    if (r->kind != REQUEST_COLD ||
+        (r->u.cold.kind != COLD_MERGE && r->u.cold.kind != COLD_READ_DONE))
+        return r->deadline_us;
+    return min_u64(r->deadline_us,
+                   r->start_us + timeout_us / (r->u.cold.kind == COLD_MERGE ? 4 : 8));
 }
 
-/* As keep(), and fetch what has been missed. */
-static struct request *start(struct coord *c, const struct asker *asker, struct cold *cold,
-                             uint64_t deadline_us)
+bool coord_cold_may_wait(const struct coord *c, int rc, uint64_t deadline_us)
 {
-    struct request *r = keep(c, asker, cold, deadline_us);
+    return wait_is_needed(rc) || (rc == WAIT_RETRY && c->now_us + RETRY_US < deadline_us);
+}
 
-    if (r != NULL) {
-        coord_count(c, COORD_COLD, c->large_awaited == NULL);
-        coord_cold_fetch(c, r);
+void coord_cold_wait(struct coord *c, struct request *r, enum wait_reason reason)
+{
+    uint64_t due_us = r->deadline_us;
+
+    r->wait = (int16_t)reason;
+    if (reason == WAIT_RETRY) {
+        due_us = c->now_us + RETRY_US;
+    } else if (reason == WAIT_EARLIER_WRITE) {
+        ASSERT(follows_write(c, r));
+    } else if (reason == WAIT_DISK) {
+        if (c->host.fetch(c->host.arg, r->id) != 0)
+            due_us = min_u64(due_us, c->now_us + FULL_POOL_RETRY_US);
+    } else if (!large_enqueue(c->large, reason, r->id)) {
+        due_us = c->now_us + AGAIN_US;
+    } else if (patience_ends_us(c, r) > c->now_us) {
+        due_us = patience_ends_us(c, r);
     }
-    return r;
+    table_schedule(&c->table, r, due_us);
 }
 
 /* With a position, the work is ordered among the writes there. */
-static int defer(struct coord *c, const struct asker *asker, struct cold *cold,
-                 uint64_t deadline_us, const struct position *pos)
+static int start(struct coord *c, enum wait_reason reason, const struct asker *asker,
+                 struct cold *cold, uint64_t deadline_us, const struct position *pos)
 {
-    if (c->cold.running) {
-        c->cold.missed = true;
-        return 0;
-    }
-    bool behind = pos != NULL && coord_cold_has_write(c, pos);
-    struct request *r = (behind ? keep : start)(c, asker, cold, deadline_us);
+    struct request *r = keep(c, asker, cold, deadline_us);
 
     if (r == NULL)
         return -ERR_BUSY;
     if (pos != NULL)
         add_write(c, r, pos);
+    coord_cold_wait(c, r, follows_write(c, r) ? WAIT_EARLIER_WRITE : reason);
+    coord_count(c, COORD_COLD, r->wait == WAIT_DISK);
     return 0;
 }
 
-int coord_cold_defer(struct coord *c, const struct asker *asker, struct cold *cold,
-                     uint64_t deadline_us)
+static int defer(struct coord *c, enum wait_reason reason, const struct asker *asker,
+                 struct cold *cold, uint64_t deadline_us, const struct position *pos)
 {
-    return defer(c, asker, cold, deadline_us, NULL);
+    if (!c->cold.running)
+        return start(c, reason, asker, cold, deadline_us, pos);
+    c->cold.missed = reason;
+    return 0;
+}
+
+int coord_cold_defer(struct coord *c, enum wait_reason reason, const struct asker *asker,
+                     struct cold *cold, uint64_t deadline_us)
+{
+    return defer(c, reason, asker, cold, deadline_us, NULL);
 }
 
 int coord_cold_get(struct coord *c, const struct asker *asker, const struct msg_GET *get,
                    uint64_t deadline_us)
 {
-    return defer(c, asker, &(struct cold){.kind = COLD_GET, .get = *get}, deadline_us, NULL);
+    return defer(c, WAIT_DISK, asker, &(struct cold){.kind = COLD_GET, .get = *get}, deadline_us,
+                 NULL);
 }
 
-int coord_cold_put(struct coord *c, const struct asker *asker, const struct place *place,
-                   const struct msg_PUT *put)
+int coord_cold_put(struct coord *c, enum wait_reason reason, const struct asker *asker,
+                   const struct place *place, const struct msg_PUT *put)
 {
     /* It may yet be forwarded to another coordinator. */
     c->last_coordinator = COORD_UNORDERED;
-    return defer(c, asker, &(struct cold){.kind = COLD_PUT, .put = *put},
+    return defer(c, reason, asker, &(struct cold){.kind = COLD_PUT, .put = *put},
                  coord_deadline(c, put->timeout_ms), &place->pos);
 }
 
 int coord_cold_read(struct coord *c, const struct asker *asker, const struct msg_READ *m)
 {
-    return defer(c, asker, &(struct cold){.kind = COLD_READ, .read = *m}, coord_deadline(c, 0),
-                 NULL);
+    return defer(c, WAIT_DISK, asker, &(struct cold){.kind = COLD_READ, .read = *m},
+                 coord_deadline(c, 0), NULL);
 }
 
-int coord_cold_merge(struct coord *c, const struct asker *asker, const struct msg_MERGE *m)
+int coord_cold_merge(struct coord *c, enum wait_reason reason, const struct asker *asker,
+                     const struct msg_MERGE *m)
 {
     struct position pos;
     struct slice key;
@@ -249,7 +273,7 @@ int coord_cold_merge(struct coord *c, const struct asker *asker, const struct ms
                       receipt_parse_key(key, &pos, &id);
     uint64_t deadline_us = coord_deadline(c, 0) + (asker->relay ? LARGE_SHIPPING_PATIENCE_US : 0);
 
-    return defer(c, asker, &(struct cold){.kind = COLD_MERGE, .merge = *m}, deadline_us,
+    return defer(c, reason, asker, &(struct cold){.kind = COLD_MERGE, .merge = *m}, deadline_us,
                  is_receipt ? &pos : NULL);
 }
 
@@ -257,7 +281,7 @@ int coord_cold_merge(struct coord *c, const struct asker *asker, const struct ms
 static int defer_action(struct coord *c, const struct request *r, struct cold *cold,
                         uint64_t deadline_us)
 {
-    return start(c, &(struct asker){.id = r->id}, cold, deadline_us) != NULL ? 0 : -ERR_BUSY;
+    return start(c, WAIT_DISK, &(struct asker){.id = r->id}, cold, deadline_us, NULL);
 }
 
 int coord_cold_get_action(struct coord *c, const struct request *r, const struct get_action *a)
@@ -275,7 +299,8 @@ int coord_cold_send(struct coord *c, const struct request *r, uint8_t target)
 bool coord_cold_follow(struct coord *c, const struct asker *from, const struct position *pos,
                        struct cold *answer)
 {
-    return coord_cold_has_write(c, pos) && defer(c, from, answer, coord_deadline(c, 0), pos) == 0;
+    return coord_cold_has_write(c, pos) &&
+           defer(c, WAIT_EARLIER_WRITE, from, answer, coord_deadline(c, 0), pos) == 0;
 }
 
 /* Going on. */
@@ -292,7 +317,7 @@ static void forget(struct coord *c, struct request *r)
 
 void coord_close(struct coord *c)
 {
-    large_close(c);
+    large_close(c->large);
     for (uint32_t slot = 0; slot < c->table.ready && c->cold.overflow_bytes > 0; slot++)
         if (c->table.slots[slot].kind == REQUEST_COLD)
             forget(c, &c->table.slots[slot]);
@@ -310,7 +335,7 @@ void coord_fetched(struct coord *c, uint64_t token, uint64_t now_us)
     struct request *r = table_find(&c->table, token);
 
     if (r == NULL) {
-        large_fetched(c, token);
+        large_fetched(c->large, token);
         return;
     }
     ASSERT(r->kind == REQUEST_COLD || r->kind == REQUEST_RMW);
@@ -399,7 +424,7 @@ static int run(struct coord *c, const struct request *r, struct cold *cold)
         coord_query_serve(c, &r->asker, &cold->query);
         break;
     case COLD_FETCH_PAGES:
-        large_serve(c, &r->asker, &cold->fetch);
+        coord_large_serve(c, &r->asker, &cold->fetch);
         break;
     case COLD_READ_DONE:
         coord_take_read(c, &r->asker, &cold->read_done);
@@ -426,12 +451,12 @@ static int try_again(struct coord *c, const struct request *r, struct cold *cold
 {
     ASSERT(!c->cold.running);
     c->cold.running = true;
-    c->cold.missed = false;
-    c->large_impatient = c->now_us >= large_patience_ends_us(c, r);
+    c->cold.missed = 0;
+    c->cold.impatient = c->now_us >= patience_ends_us(c, r);
     int rc = run(c, r, cold);
 
-    c->cold.running = c->large_impatient = false;
-    return c->cold.missed ? -ERR_COLD : rc;
+    c->cold.running = c->cold.impatient = false;
+    return c->cold.missed != 0 ? c->cold.missed : rc;
 }
 
 void coord_cold_continue(struct coord *c, struct request *r)
@@ -441,13 +466,12 @@ void coord_cold_continue(struct coord *c, struct request *r)
     int rc = -ERR_TIMEOUT;
 
     ASSERT(r->kind == REQUEST_COLD);
+    ASSERT((r->wait == WAIT_EARLIER_WRITE) == follows_write(c, r));
     if (c->now_us < r->deadline_us)
         rc = restore(c, r, &copies, &cold) ? try_again(c, r, &cold) : -ERR_BUSY;
     buf_free(&copies);
-    if (rc == -ERR_COLD) {
-        coord_cold_fetch(c, r);
-    } else if (rc == -ERR_BUSY && c->now_us + RETRY_US < r->deadline_us) {
-        table_schedule(&c->table, r, c->now_us + RETRY_US);
+    if (coord_cold_may_wait(c, rc, r->deadline_us)) {
+        coord_cold_wait(c, r, rc);
     } else {
         if (rc != 0)
             fail(c, r, rc);

@@ -1,4 +1,4 @@
-/* Work that waits for the disk. Any load may return -ERR_COLD. The work is then kept while the host fetches the pages, and runs again.
+/* Work that waits: for the disk, or for another reason of core/wait_reason.h. It is kept meanwhile, and then runs again.
  *
  *   - A request or an answer runs from its beginning, as if it had arrived later.
  *   - A reply, repair or send whose object has left memory runs alone, as if the network had delayed it.
@@ -37,15 +37,16 @@ bool coord_cold_has_write(const struct coord *c, const struct position *pos);
 /* The write that waits behind this request, or NULL. */
 struct request *coord_cold_next_write(const struct request *r);
 
-/* Each of these takes over work that has met -ERR_COLD. 0 or -ERR_BUSY. */
-int coord_cold_defer(struct coord *c, const struct asker *asker, struct cold *cold,
-                     uint64_t deadline_us);
+/* Each of these takes over work that has met this reason, or else WAIT_DISK. 0 or -ERR_BUSY. */
+int coord_cold_defer(struct coord *c, enum wait_reason reason, const struct asker *asker,
+                     struct cold *cold, uint64_t deadline_us);
 int coord_cold_get(struct coord *c, const struct asker *asker, const struct msg_GET *get,
                    uint64_t deadline_us);
-int coord_cold_put(struct coord *c, const struct asker *asker, const struct place *place,
-                   const struct msg_PUT *put);
+int coord_cold_put(struct coord *c, enum wait_reason reason, const struct asker *asker,
+                   const struct place *place, const struct msg_PUT *put);
 int coord_cold_read(struct coord *c, const struct asker *asker, const struct msg_READ *m);
-int coord_cold_merge(struct coord *c, const struct asker *asker, const struct msg_MERGE *m);
+int coord_cold_merge(struct coord *c, enum wait_reason reason, const struct asker *asker,
+                     const struct msg_MERGE *m);
 int coord_cold_get_action(struct coord *c, const struct request *r, const struct get_action *a);
 int coord_cold_send(struct coord *c, const struct request *r, uint8_t target);
 
@@ -53,8 +54,11 @@ int coord_cold_send(struct coord *c, const struct request *r, uint8_t target);
 bool coord_cold_follow(struct coord *c, const struct asker *from, const struct position *pos,
                        struct cold *answer);
 
-/* Fetch what has been missed. The request is due when that ends, or at its deadline. */
-void coord_cold_fetch(struct coord *c, struct request *r);
+/* Is `rc` a wait_reason, with time left for a retry if it needs one? */
+bool coord_cold_may_wait(const struct coord *c, int rc, uint64_t deadline_us);
+
+/* Every wait begins here. It arranges the event that wakes the request. The request is also due at its deadline. */
+void coord_cold_wait(struct coord *c, struct request *r, enum wait_reason reason);
 
 /* A REQUEST_COLD is due. */
 void coord_cold_continue(struct coord *c, struct request *r);

@@ -34,7 +34,7 @@ bool coord_delta_repaired(struct coord *c, uint16_t member, uint16_t worker,
 {
     struct slice object = delta_cache_last_sent(&c->deltas, m->request, member);
 
-    if (object.len > 0 && m->status == ERR_BEHIND) {
+    if (object.len > 0 && m->status == -DELTA_LACKS_BASE) {
         struct msg whole = {
             .kind = MSG_MERGE,
             .u.MERGE = {.epoch = c->view->epoch, .flags = MERGE_REPAIR, .object = object}};
@@ -50,7 +50,7 @@ static int unpack_from_vnode(struct coord *c, struct slice key, struct slice *ob
     struct place p;
 
     if (!coord_place(c, key, &p) || !p.mine)
-        return -ERR_BEHIND;
+        return DELTA_LACKS_BASE;
     int rc = coord_cold_load(c, p.partition, &p.pos, key, &stored);
 
     return rc != 0 ? rc : delta_cache_unpack(&c->deltas, *object, stored, object);
@@ -65,12 +65,12 @@ int coord_delta_receive(struct coord *c, uint16_t member, struct slice *object)
     if (delta_cache_is_delta(*object)) {
         int rc = delta_cache_unpack(&c->deltas, *object, slice_of(NULL, 0), object);
 
-        if (rc == -ERR_BEHIND)
+        if (rc == DELTA_LACKS_BASE)
             rc = unpack_from_vnode(c, key, object);
         if (rc == 0)
             rc = object_open(&c->theirs, *object);
         if (rc != 0)
-            return rc == -ERR_COLD ? rc : -ERR_BEHIND;
+            return rc == -ERR_COLD ? rc : DELTA_LACKS_BASE;
     }
     if (delta_cache_takes(&c->deltas, *object))
         delta_cache_note_received(&c->deltas, member, *object, c->now_us);

@@ -2,7 +2,7 @@
  * anything else, so merging, quorums and storage see only whole objects.
  *
  *   message                  if the receiver lacks the base
- *   MERGE                    it answers ERR_BEHIND, which counts neither as a copy nor as a failure; the whole object follows
+ *   MERGE                    it answers DELTA_LACKS_BASE, which counts neither as a copy nor as a failure; the whole object follows
  *   READ_DONE (READ_DELTA)   it reads again without that flag
  *
  * The second attempt is never a delta, so a missing base costs one round trip. */
@@ -22,7 +22,7 @@ int coord_delta_send(struct coord *c, uint16_t member, uint16_t worker, const st
                      bool whole);
 
 /* Note an object that a member has sent, and replace a delta by its object. That is valid until the next message.
- * -ERR_BEHIND: the whole object is needed. -ERR_COLD: the call can be repeated. */
+ * DELTA_LACKS_BASE: the whole object is needed. -ERR_COLD: the call can be repeated. */
 int coord_delta_receive(struct coord *c, uint16_t member, struct slice *object);
 
 /* A MERGED that belongs to no request. Returns whether it answers the delta of a background read repair. */

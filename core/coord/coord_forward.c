@@ -9,7 +9,7 @@
 #include "core/coord/coord_after.h"
 #include "core/coord/coord_degraded.h"
 #include "core/coord/coord_event.h"
-#include "core/coord/large.h"
+#include "core/coord/coord_large.h"
 
 /* A write with PUT_READ_FIRST waits at most so long for a coordinator that owes a sign of life. A silent link is given
  * up sooner. */

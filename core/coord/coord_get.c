@@ -9,7 +9,7 @@
 #include "core/coord/coord_degraded.h"
 #include "core/coord/coord_event.h"
 #include "core/coord/coord_rmw.h"
-#include "core/coord/large.h"
+#include "core/large/large.h"
 #include "core/object/object_summary.h"
 
 #define IN_TOUCH_MS 1000u /* from the return of a link until the other end uses it */
@@ -47,7 +47,7 @@ static void start(struct coord *c, struct request *r, const struct get_setup *se
     r->deadline_us = setup->deadline_us;
     get_init(&r->u.get, setup, readable, digest, durable);
     r->u.get.live.responsive = ~setup->suspects;
-    r->u.get.behind = large_is_behind(c, &p->pos);
+    r->u.get.behind = large_is_behind(c->large, &p->pos);
     /* The summary is the reply, unless another replica's object is merged in. */
     if (local == 0 && r->wants_summary && object_is_summary(c->mine.encoded))
         r->context = hold_keep(&c->holds, c->mine.encoded);
@@ -98,7 +98,7 @@ static bool is_current(struct coord *c, const struct place *place, bool stale)
     if (c->in_touch_ms == 0)
         c->in_touch_ms = c->wall_ms + IN_TOUCH_MS;
     return place->self == 0 && place->other == NULL && object_is_mergeable(&c->mine) &&
-           !large_is_behind(c, &place->pos) &&
+           !large_is_behind(c->large, &place->pos) &&
            (!stale || hlc_ms(c->mine.causal.time) > c->in_touch_ms) &&
            coord_standing(c, place->partition, &horizon_ms) == STANDING_WHOLE;
 }
@@ -131,7 +131,7 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
     setup.primaries_only = get->request_id == 0 && !stale;
     if ((rc == 0 || rc == -ERR_NOTFOUND) && !setup.thorough && primary) {
         if (setup.r <= 1 && setup.pr <= 1 && (!setup.blocking || c->last_lsn <= c->acks.done) &&
-            !large_is_behind(c, &place->pos)) {
+            !large_is_behind(c->large, &place->pos)) {
             coord_count(c, COORD_GET, 1);
             answer(c, asker, 0, rc == 0 ? object : slice_of(NULL, 0));
             return 0;
@@ -451,10 +451,11 @@ static int take_in(struct coord *c, struct request *r, uint8_t target, struct sl
     rc = coord_merge_in(c, r->partition, &r->pos, &key, object, true, out);
     if (rc == LARGE_LACKS_PAGES &&
         (r->u.get.setup.blocking || ring_keeps(c->index, r->partition, c->view->self)))
-        rc = large_pull(c, &r->pos, &c->theirs, r->member[target], LARGE_CLIENT_PATIENCE_US);
-    if (rc == -ERR_COLD && r->u.get.setup.sloppy && !r->u.get.setup.blocking)
-        rc = large_wait_or_refuse(c);
-    if (rc == 0 || rc == -ERR_COLD || out->object.len == 0)
+        rc = large_pull(c->large, &r->pos, &c->theirs, r->member[target], LARGE_CLIENT_PATIENCE_US);
+    if (wait_is_for_job(rc) && c->cold.impatient && r->u.get.setup.sloppy &&
+        !r->u.get.setup.blocking)
+        rc = LARGE_LACKS_PAGES;
+    if (rc == 0 || wait_is_needed(rc) || out->object.len == 0)
         return rc;
     /* The own copy counts toward R, so the result must include it. */
     if (rc == -ERR_IO && r->u.get.whole != 0 && out->object.data == object.data)
@@ -475,7 +476,7 @@ int coord_get_object(struct coord *c, struct request *r, uint8_t target, struct 
     if (rc != 0)
         return rc < 0 ? rc : 0;
     rc = take_in(c, r, target, object, &merged);
-    if (rc == -ERR_COLD)
+    if (wait_is_needed(rc))
         return rc;
     if (rc != 0) {
         event.kind = GET_ON_FAIL;

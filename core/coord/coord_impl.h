@@ -6,13 +6,15 @@
  *   coord_forward.c  requests sent on to another coordinator
  *   coord_rmw.c      writes that depend on the old value, and the read before them
  *   coord_park.c     writes of other coordinators that have to wait a moment, in their order
- *   coord_cold.c     requests that wait for pages that are not in memory
+ *   coord_cold.c     requests that wait, and what wakes them
  *   coord_change.c   both of them while the ring changes, and what replicas let count
  *   coord_replica.c  this worker as a replica: MERGE and READ of others, merging into the own vnode
  *   coord_delta.c    large mergeable objects as deltas
  *   coord_remote.c   hints for other data centres, and the relay of their writes
  *   coord_after.c    reads that must cover a context
- *   coord_query.c    reads of large collections; large_*.c have the rest of those
+ *   coord_query.c    reads of large collections
+ *   coord_large.c    the hooks of core/large, and patches in a write's quorum
+ *   coord_place.c    preference lists, quorum rules and sending
  *   coord_receipt.c  retried writes whose objects have forgotten them
  *   coord_table.c    slots of requests in flight, and the heap of their deadlines
  *   coord_ack.c      what waits for the disk
@@ -27,6 +29,7 @@
 #include "core/coord/get.h"
 #include "core/coord/put.h"
 #include "core/planted.h"
+#include "core/wait_reason.h"
 #include "core/worker_set.h"
 
 #define COORD_MAGIC   0x636f6f72u
@@ -164,7 +167,7 @@ enum request_kind {
     REQUEST_RMW,   /* a write that waits for its read */
     REQUEST_AFTER, /* a read that must cover a context */
     REQUEST_QUERY, /* a read of a large collection */
-    REQUEST_COLD,  /* waits for the disk */
+    REQUEST_COLD,  /* waits, and then runs again */
     REQUEST_PARKED /* a write that came from another and cannot be taken just now */
 };
 
@@ -238,7 +241,7 @@ enum cold_kind {
     COLD_PUT_SEND
 };
 
-/* Work that waits for the disk. Its byte strings are in the holds of its slot, or in `overflow`. */
+/* Work that waits. Its byte strings are in the holds of its slot, or in `overflow`. */
 struct cold {
     uint8_t kind;         /* enum cold_kind */
     bool ordered;         /* it is in the list of its position */
@@ -288,6 +291,7 @@ struct request {
     uint32_t earlier, later; /* its neighbours in that line */
     uint32_t next_free;
     uint8_t kind;   /* enum request_kind */
+    int16_t wait;   /* enum wait_reason of a REQUEST_COLD or REQUEST_RMW */
     uint32_t flags; /* enum put_result_flags */
     uint32_t partition;
     bool synced;           /* a write: replicas are to answer when they have synced it */
@@ -392,7 +396,8 @@ struct coord {
     struct parked_list parked[PARKED_LISTS];
     struct {
         bool running;         /* kept work runs again, and needs no second slot if it misses */
-        bool missed;          /* it has done so */
+        bool impatient;       /* it has waited long enough for jobs of core/large */
+        int missed;           /* the wait_reason that it has met, or 0 */
         uint32_t ordered;     /* entries of the lists */
         uint32_t receipts;    /* those of them that bring idempotency records */
         uint32_t coordinated; /* COLD_GET and COLD_PUT */
@@ -400,12 +405,6 @@ struct coord {
         struct cold_list lists[COLD_LISTS];
     } cold;
     struct large *large;
-    struct large_waiters
-        *large_awaited;     /* the last -ERR_COLD was for a job, and not for the disk */
-    uint32_t large_behind;  /* keys; see large_is_behind() */
-    bool large_impatient;   /* the running request has waited long enough for a job */
-    uint32_t large_updates; /* jobs of large_command.h */
-    uint64_t large_due_us;
     struct acks acks, syncs; /* what waits for the durable LSN, and for the synced one */
     struct holds holds;
     struct latency latency;
@@ -456,6 +455,11 @@ static inline bool coord_is_sloppy(const struct place *place)
 
 /* false: there is no ring yet, or the partition has no owner. */
 bool coord_place(const struct coord *c, struct slice key, struct place *out);
+/* Fill in all of a place but its position. */
+bool coord_locate(const struct coord *c, struct slice key, struct place *out);
+
+/* How far may the own vnode be believed? *horizon_ms tells what is dead, 0: nothing. */
+enum standing coord_standing(const struct coord *c, uint32_t partition, uint64_t *horizon_ms);
 
 /* The worker of a member that owns a partition there. */
 uint16_t coord_worker_at(const struct coord *c, uint16_t member, uint32_t partition);
@@ -530,7 +534,7 @@ struct liveness coord_liveness(const struct coord *c, const struct request *r, u
 int coord_put_here(struct coord *c, const struct asker *asker, const struct place *place,
                    const struct msg_PUT *put);
 /* Likewise for a write with PUT_READ_FIRST whose read is done. `confirmed`: a digest that enough replicas hold, or 0.
- * It may return -ERR_COLD. */
+ * It may return a wait_reason. */
 int coord_put_after_read(struct coord *c, const struct asker *asker, const struct place *place,
                          const struct msg_PUT *put, uint64_t confirmed);
 /* Replicate an object that the own vnode holds, as if it had just been written here. There must be room for the request. */
@@ -549,7 +553,7 @@ void coord_get_event(struct coord *c, struct request *r, struct get_event event)
 /* The base of a delta was missing: in the target's answer, or in its repair. */
 void coord_get_ask_whole(struct coord *c, struct request *r, uint8_t target);
 void coord_get_repair_whole(struct coord *c, struct request *r, uint8_t target);
-/* 0, or -ERR_COLD: the read has not changed. */
+/* 0, or a wait_reason: the read has not changed. */
 int coord_get_object(struct coord *c, struct request *r, uint8_t target, struct slice object);
 /* Run a COLD_GET_ACTION, or fail it with a status. Returns 0 when it has ended, or -ERR_COLD. */
 int coord_get_resume(struct coord *c, struct request *r, const struct get_action *a, int status);
@@ -591,9 +595,6 @@ bool coord_kept_put(struct coord *c, const struct request *r, const struct kept 
 
 /* coord_replica.c */
 
-/* How far may the own vnode be believed? *horizon_ms tells what is dead, 0: nothing. */
-enum standing coord_standing(const struct coord *c, uint32_t partition, uint64_t *horizon_ms);
-
 struct merged {
     struct slice object; /* what the own replica should hold now; valid until the next load, store
                             or merge; empty with `dead` */
@@ -606,7 +607,7 @@ struct merged {
  * and c->mine is taken. With `repair` (whatever is no client's write) the horizon
  * judges it first, which takes scratch_b. expected: the key it must have, or NULL. -ERR_CORRUPT or
  * -ERR_INVAL: it is not usable; any other error: it could not be stored, and out->object is still
- * the merged object (empty only with -ERR_LIMIT or -ERR_NOMEM). -ERR_COLD: repeat it after a fetch.
+ * the merged object (empty only with -ERR_LIMIT or -ERR_NOMEM). A wait_reason: repeat it later.
  * LARGE_LACKS_PAGES: see large_pull(). */
 int coord_merge_in(struct coord *c, uint32_t partition, const struct position *pos,
                    const struct slice *expected, struct slice incoming, bool repair,

@@ -7,11 +7,11 @@
 #include "core/coord/coord_cold.h"
 #include "core/coord/coord_degraded.h"
 #include "core/coord/coord_event.h"
+#include "core/coord/coord_large.h"
 #include "core/coord/coord_receipt.h"
 #include "core/coord/coord_remote.h"
 #include "core/coord/coord_rmw.h"
 #include "core/coord/coord_update.h"
-#include "core/coord/large.h"
 #include "core/object/mergeable.h"
 #include "core/object/object_backup.h"
 #include "core/protocol.h"
@@ -301,7 +301,8 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
     if (coord_update_applies(&c->mine, put)) {
         *update = (struct coord_update){0};
         job->update = update;
-        if (job->is_paged && (rc = large_detach(c, &job->place->pos, &update->old)) != 0)
+        if (job->is_paged &&
+            (rc = large_detach(c->large, &job->place->pos, &c->mine, &update->old)) != 0)
             return rc;
         job->old = c->mine.encoded;
     }
@@ -423,7 +424,7 @@ __attribute__((always_inline)) static inline void replicate(struct coord *c, con
         setup.w--;
     setup.w = setup.w > 0 ? setup.w : 1;
     if (job->is_paged)
-        setup.deadline_us = large_extend_quorum(c, job->asker, setup.deadline_us);
+        setup.deadline_us = coord_large_extend_quorum(c, job->asker, setup.deadline_us);
     coord_put_targets(c, p, put, r, &setup);
     setup.overlap = liveness_overlap(p->n, setup.w, p->rule->r);
     setup.replica_us = coord_replica_us(c, r, setup.primaries);
@@ -515,9 +516,9 @@ int coord_put_here(struct coord *c, const struct asker *asker, const struct plac
 {
     if ((put->flags & PUT_READ_FIRST) == 0) {
         bool waits = c->cold.ordered > 0 && coord_cold_has_write(c, &place->pos);
-        int rc = waits ? -ERR_COLD : coord_put_after_read(c, asker, place, put, 0);
+        int rc = waits ? WAIT_EARLIER_WRITE : coord_put_after_read(c, asker, place, put, 0);
 
-        return rc == -ERR_COLD ? coord_cold_put(c, asker, place, put) : rc;
+        return wait_is_needed(rc) ? coord_cold_put(c, rc, asker, place, put) : rc;
     }
     int rc = check_vnode(c, place, put);
 
@@ -559,8 +560,8 @@ static int carry_out(struct coord *c, struct job *job, struct coord_update *upda
                      c->holds.count / 2
                  ? -ERR_LIMIT
                  : -ERR_BUSY;
-    if (rc == 0 && (job->is_paged || c->large_updates > 0))
-        rc = large_admit(c, &place->pos, &c->mine, buf_slice(c->scratch_a));
+    if (rc == 0 && (job->is_paged || large_has_updates(c->large)))
+        rc = large_admit(c->large, &place->pos, &c->mine, buf_slice(c->scratch_a));
     if (rc == -ERR_BUSY)
         return rc;
     if (rc == 1)

@@ -3,75 +3,12 @@
 
 #include "base/number.h"
 #include "core/coord/coord_cold.h"
-#include "core/coord/large_command.h"
-#include "core/coord/large_impl.h"
-#include "core/update/update.h"
+#include "core/coord/coord_large.h"
+#include "core/large/large_command.h"
 
-#define DOT_BYTES     16
 #define PULL_TIMEOUTS 30 /* so long a query waits for the replicas to fetch each other's pages */
 
-int coord_query_list_dots(const struct object *o, struct buf *dots)
-{
-    uint8_t bytes[DOT_BYTES];
-    struct sibling s;
-    int rc = 0;
-
-    for (size_t cursor = 0; rc == 0 && object_next(o, &cursor, &s);) {
-        store_le64(store_le64(bytes, s.dot.vnode), s.dot.n);
-        rc = buf_append(dots, bytes, sizeof bytes);
-    }
-    return rc;
-}
-
-bool coord_query_covers(const struct object *o, struct slice dots)
-{
-    for (struct slice dot; slice_take(&dots, DOT_BYTES, &dot);)
-        if (!causal_covers(&o->causal, (struct dot){load_le64(dot.data), load_le64(dot.data + 8)}))
-            return false;
-    return true;
-}
-
 /* At the replica. */
-
-int coord_query_execute(struct update_key *key, struct slice request, uint64_t seed,
-                        struct resp_out *reply)
-{
-    /* After a failure of the commands, the reply is its error. */
-    update_execute(key, 1, request, false, key->state.write.now_ms, seed, reply);
-    if (buf_len(&reply->buf) > LIMIT_MERGEABLE_JOINED)
-        update_reply_too_large(&key->state, reply, -ERR_LIMIT);
-    return key->state.error;
-}
-
-static int execute(struct coord *c, const struct place *place, const struct msg_QUERY *m,
-                   struct resp_out *reply)
-{
-    struct page_store store = large_store(c, &place->pos);
-    struct update_key key = {.name = m->key};
-    struct buf copy = {0};
-    bool timed = c->host.now_ns != NULL && update_wants_time(m->commands, LIMIT_VALUE);
-    uint64_t started_ns = timed ? c->host.now_ns() : 0;
-    int rc = large_detach(c, &place->pos, &copy);
-
-    rc = rc != 0 ? rc : large_load_state(c, &store, false, &key.state);
-    key.state.write.now_ms = c->wall_ms;
-    rc = rc != 0 ? rc : large_command_begin(&key, m->commands);
-    rc = rc != 0 ? rc : coord_query_execute(&key, m->commands, rand_next(&c->large->rand), reply);
-    if (rc != 0)
-        rc = large_command_fail(c, &place->pos, &key, m->commands, rc);
-    if (rc == 0 && timed)
-        update_reply_time(m->commands, c->host.now_ns() - started_ns, reply);
-    mergeable_free(&key.state);
-    buf_free(&copy);
-    return rc == 0 && reply->failed ? -ERR_NOMEM : rc;
-}
-
-static bool is_catching_up(const struct coord *c, const struct position *pos)
-{
-    const struct large_key *k = large_find(c, pos);
-
-    return k != NULL && (k->pull != NULL || k->rewrite != NULL);
-}
 
 /* If a job has the reply, *reply points there afterwards. */
 static int serve(struct coord *c, const struct msg_QUERY *m, struct resp_out **reply)
@@ -84,19 +21,19 @@ static int serve(struct coord *c, const struct msg_QUERY *m, struct resp_out **r
         return -ERR_STALE;
     if (coord_standing(c, place.partition, &horizon_ms) == STANDING_AWAY)
         return -ERR_NOTWHOLE;
-    struct large_command *done = large_command_result(c, &place.pos, m->commands, 0);
+    struct large_command *done = large_command_result(c->large, &place.pos, m->commands, NULL, 0);
 
     if (done != NULL) {
-        *reply = &done->update.reply;
+        *reply = &done->reply;
         return done->status;
     }
     int rc = coord_cold_load(c, place.partition, &place.pos, m->key, &own);
 
     rc = rc != 0 ? rc : object_open(&c->mine, own);
     if (rc == -ERR_NOTFOUND ||
-        (rc == 0 && !coord_query_covers(&c->mine, m->dots) && !COORD_BUG(QUERY_BEHIND)))
-        return is_catching_up(c, &place.pos) ? LARGE_LACKS_PAGES : -ERR_BEHIND;
-    return rc != 0 ? rc : execute(c, &place, m, *reply);
+        (rc == 0 && !large_covers(&c->mine, m->dots) && !COORD_BUG(QUERY_BEHIND)))
+        return large_is_catching_up(c->large, &place.pos) ? LARGE_LACKS_PAGES : -ERR_BEHIND;
+    return rc != 0 ? rc : large_command_query(c->large, &place.pos, &c->mine, m, *reply);
 }
 
 void coord_query_answer(struct coord *c, const struct asker *asker, const struct msg_QUERY_DONE *m)
@@ -112,8 +49,8 @@ void coord_query_serve(struct coord *c, const struct asker *asker, const struct 
     struct resp_out own = {0}, *reply = &own;
     int rc = serve(c, m, &reply);
     bool deferred =
-        rc == -ERR_COLD &&
-        (rc = coord_cold_defer(c, asker, &(struct cold){.kind = COLD_QUERY, .query = *m},
+        wait_is_needed(rc) &&
+        (rc = coord_cold_defer(c, rc, asker, &(struct cold){.kind = COLD_QUERY, .query = *m},
                                coord_deadline(c, 0))) == 0;
     struct msg_QUERY_DONE answer = {
         .request = m->request, .status = (uint32_t)-rc, .reply = buf_slice(&reply->buf)};
@@ -240,7 +177,7 @@ int coord_query(struct coord *c, uint64_t token, const struct object *object, st
             &(struct msg_PUT){
                 .key = object->key, .value = request, .op = PUT_UPDATE, .flags = PUT_WITH_READS},
             now_us, wall_ms);
-    int rc = coord_query_list_dots(object, &dots) != 0 ? -ERR_BUSY : 0;
+    int rc = large_list_dots(object, &dots) != 0 ? -ERR_BUSY : 0;
     struct msg_QUERY query = {.key = object->key, .dots = buf_slice(&dots), .commands = request};
 
     rc = rc != 0 ? rc : begin(c, token, &place, query);

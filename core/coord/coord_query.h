@@ -15,21 +15,11 @@ int coord_query(struct coord *c, uint64_t token, const struct object *object, st
 struct asker;
 struct request;
 
-/* Append the dots of an object's siblings; and does an object cover such a list? */
-int coord_query_list_dots(const struct object *o, struct buf *dots);
-bool coord_query_covers(const struct object *o, struct slice dots);
-
 void coord_query_serve(struct coord *c, const struct asker *asker, const struct msg_QUERY *m);
 void coord_query_answer(struct coord *c, const struct asker *asker, const struct msg_QUERY_DONE *m);
 void coord_query_take(struct coord *c, const struct msg_QUERY_DONE *m);
 
 /* A REQUEST_QUERY is due. */
 void coord_query_continue(struct coord *c, struct request *r);
-
-/* Run the commands on a state that has been loaded, and whose `write` has the time. */
-struct resp_out;
-struct update_key;
-int coord_query_execute(struct update_key *key, struct slice request, uint64_t seed,
-                        struct resp_out *reply);
 
 #endif

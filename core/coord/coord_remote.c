@@ -8,8 +8,8 @@
 #include "core/coord/coord_after.h"
 #include "core/coord/coord_degraded.h"
 #include "core/coord/coord_event.h"
+#include "core/coord/coord_large.h"
 #include "core/coord/handoff.h"
-#include "core/coord/large.h"
 #include "core/ring/datacenter.h"
 
 #define RELAY_SHARE 4 /* relayed writes take at most one in so many request slots */
@@ -85,7 +85,7 @@ OUT_OF_LINE void coord_remote_receive(struct coord *c, uint16_t member, uint16_t
     } else if (m->kind == MSG_GET_DONE) {
         coord_after_fetched(c, &asker, &m->u.GET_DONE);
     } else {
-        large_receive(c, &asker, m);
+        coord_large_receive(c, &asker, m);
     }
 }
 

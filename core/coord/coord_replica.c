@@ -6,9 +6,9 @@
 #include "base/err.h"
 #include "core/coord/coord_cold.h"
 #include "core/coord/coord_event.h"
+#include "core/coord/coord_large.h"
 #include "core/coord/coord_receipt.h"
 #include "core/coord/coord_remote.h"
-#include "core/coord/large.h"
 #include "core/object/object_patch.h"
 #include "core/object/object_summary.h"
 
@@ -35,22 +35,6 @@ static void observe(struct coord *c, const struct object *o)
 
     for (size_t cursor = 0; object_next(o, &cursor, &s);)
         hlc_observe(&c->hlc, s.time > s.expiry_time ? s.time : s.expiry_time, c->wall_ms);
-}
-
-enum standing coord_standing(const struct coord *c, uint32_t partition, uint64_t *horizon_ms)
-{
-    enum standing standing = STANDING_WHOLE;
-
-    *horizon_ms = 0;
-    if (c->host.standing != NULL)
-        standing = (enum standing)c->host.standing(c->host.arg, partition, horizon_ms);
-    if (!COORD_BUG(CLOCK_BELIEVED))
-        *horizon_ms = horizon_believed(*horizon_ms, c->conf.late_after_ms, c->wall_ms);
-    if (standing == STANDING_AWAY && COORD_BUG(AWAY_SERVES))
-        return STANDING_WHOLE;
-    if (standing == STANDING_MISSING && COORD_BUG(NOTHING_COUNTS))
-        return STANDING_WHOLE;
-    return standing;
 }
 
 static uint32_t count_values(const struct object *o, uint64_t now_ms)
@@ -114,9 +98,9 @@ static int merge_objects(struct coord *c, struct slice own, const struct request
 
 static int admit(struct coord *c, const struct position *pos, const struct merged *merged)
 {
-    return merged->news && (c->large_updates > 0 || object_mergeable_is_paged(&c->mine) ||
+    return merged->news && (large_has_updates(c->large) || object_mergeable_is_paged(&c->mine) ||
                             object_mergeable_is_paged(&c->theirs))
-               ? large_admit(c, pos, &c->mine, merged->object)
+               ? large_admit(c->large, pos, &c->mine, merged->object)
                : 0;
 }
 
@@ -196,7 +180,7 @@ static int merge_in(struct coord *c, uint32_t partition, const struct position *
         return rc;
     witness(c, partition, &c->theirs.causal);
     observe(c, &c->theirs);
-    rc = repair && object_is_patch(&c->theirs) ? large_patch_arrives(c, &c->theirs)
+    rc = repair && object_is_patch(&c->theirs) ? large_patch_arrives(c->large, &c->theirs)
                                                : coord_receipt_arrives(c, partition);
     if (rc == 0)
         rc = merge_with_vnode(c, partition, pos, repair, out);
@@ -299,12 +283,12 @@ static int merge(struct coord *c, const struct asker *asker, const struct msg_ME
     /* A fallback does not copy a large collection for the sake of one write. A blocking read repair needs the copy. */
     if (rc == LARGE_LACKS_PAGES &&
         (m->repair != 0 || ring_keeps(c->index, place.partition, c->view->self)))
-        rc = large_pull_for_merge(c, &place.pos, asker->member, m->flags);
-    if (rc == -ERR_COLD && !(m->flags & MAY_BE_DEAD) && place.rule->sloppy)
-        rc = large_wait_or_refuse(c);
+        rc = large_pull_for_merge(c->large, &place.pos, &c->theirs, asker->member, m->flags);
+    if (wait_is_for_job(rc) && c->cold.impatient && !(m->flags & MAY_BE_DEAD) && place.rule->sloppy)
+        rc = LARGE_LACKS_PAGES;
     if (rc == LARGE_LACKS_PAGES && !(m->flags & MAY_BE_DEAD) && place.rule->sloppy &&
         place.self < place.n)
-        return large_note_refusal(c, &place.pos);
+        return large_note_refusal(c->large, &place.pos, &c->mine, &c->theirs);
     if (rc == -ERR_BUSY && m->flags & MERGE_HANDOFF && object_is_patch(&c->theirs))
         return LARGE_LACKS_PAGES; /* of the key that it patches */
     if (rc == 0 && asker->relay) {
@@ -348,7 +332,7 @@ void coord_serve_merge(struct coord *c, const struct asker *asker, const struct 
     }
     if (rc == 0)
         rc = merge(c, asker, m);
-    if (rc == -ERR_COLD && (rc = coord_cold_merge(c, asker, m)) == 0)
+    if (wait_is_needed(rc) && (rc = coord_cold_merge(c, rc, asker, m)) == 0)
         return;
     if (m->epoch != 0 && c->view != NULL && m->epoch != c->view->epoch)
         coord_count(c, COORD_STALE_EPOCH, 1);
@@ -379,8 +363,8 @@ static int read_own(struct coord *c, const struct asker *asker, const struct msg
     standing = coord_standing(c, place.partition, &horizon_ms);
     if (standing == STANDING_AWAY)
         return -ERR_NOTWHOLE;
-    if (large_is_behind(c, &place.pos))
-        out->status = ERR_BEHIND;
+    if (large_is_behind(c->large, &place.pos))
+        out->status = -LARGE_LACKS_WRITE;
     if (m->request_id != 0 && (rc = coord_receipt_send(c, asker, &place, m->request_id)) != 0)
         return rc;
     rc = m->flags & READ_SUMMARY ? coord_cold_load_summary(c, &place, m->key, &object)

@@ -5,10 +5,8 @@
 #include "base/err.h"
 #include "core/coord/coord_cold.h"
 #include "core/coord/coord_event.h"
-#include "core/coord/large.h"
+#include "core/large/large.h"
 #include "core/protocol.h"
-
-#define RETRY_US 1000u /* while the worker is too busy for the write */
 
 static bool depends_on_old(const struct msg_PUT *put)
 {
@@ -60,6 +58,7 @@ static struct request *keep(struct coord *c, const struct asker *asker, const st
         return NULL;
     r->asker = *asker;
     r->deadline_us = deadline_us;
+    r->wait = WAIT_RETRY; /* once its read has ended */
     r->u.rmw = *state;
     coord_keep_put(c, r, &r->u.rmw.kept, put);
     return r;
@@ -204,7 +203,7 @@ static int carry_out(struct coord *c, const struct asker *asker, const struct rm
     }
     int rc = write_here(c, asker, &place, rmw, put);
 
-    if (rc == 0 || rc == -ERR_BUSY || rc == -ERR_COLD || asker->remote)
+    if (rc == 0 || rc == -ERR_BUSY || wait_is_needed(rc) || asker->remote)
         return rc;
     return coord_forward_put(c, asker, &place, put, rc);
 }
@@ -225,13 +224,10 @@ void coord_rmw_continue(struct coord *c, struct request *r)
         put.timeout_ms = (uint32_t)((deadline_us - c->now_us + 999) / 1000);
         rc = carry_out(c, &asker, &rmw, &put);
     }
-    r = rc == -ERR_COLD || (rc == -ERR_BUSY && c->now_us + RETRY_US < deadline_us)
-            ? keep(c, &asker, &put, &rmw, deadline_us)
-            : NULL;
-    if (rc == -ERR_COLD)
-        coord_cold_fetch(c, r); /* it has the slot and blocks that it had before */
-    else if (r != NULL)
-        table_schedule(&c->table, r, c->now_us + RETRY_US);
+    r = coord_cold_may_wait(c, rc, deadline_us) ? keep(c, &asker, &put, &rmw, deadline_us) : NULL;
+    ASSERT(r != NULL || !wait_is_needed(rc)); /* it has the slot and blocks that it had before */
+    if (r != NULL)
+        coord_cold_wait(c, r, rc);
     else if (rc != 0)
         coord_answer_put(
             c, &asker,

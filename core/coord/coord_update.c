@@ -2,8 +2,7 @@
 #include "core/coord/coord_update.h"
 
 #include "base/err.h"
-#include "core/coord/large_command.h"
-#include "core/object/hlc.h"
+#include "core/large/large_command.h"
 #include "core/protocol.h"
 #include "core/update/update.h"
 
@@ -26,22 +25,20 @@ static bool failed_on_page(const struct mergeable *s)
     return s->error != 0 && s->error != -ERR_LIMIT && s->error != -ERR_NOMEM;
 }
 
-int coord_update_execute(struct coord *c, uint32_t partition, const struct msg_PUT *put,
-                         struct update_key *key, struct coord_update *update,
-                         struct object_write *w)
+static int execute(struct coord *c, uint32_t partition, const struct msg_PUT *put,
+                   struct update_key *key, struct buf *value, struct resp_out *reply,
+                   struct object_write *w)
 {
     const struct mergeable_write *write = &key->state.write;
     uint64_t horizon_ms;
 
     if (put->op != PUT_UPDATE) {
-        update->was_empty = key->state.type == MERGEABLE_NONE;
-        if (update->was_empty && put->op == PUT_EXPIRE)
+        if (key->state.type == MERGEABLE_NONE && put->op == PUT_EXPIRE)
             return COORD_UNCHANGED;
-        if (update->was_empty && put->flags & PUT_KEEP_TTL)
+        if (key->state.type == MERGEABLE_NONE && put->flags & PUT_KEEP_TTL)
             w->expiry_ms = 0;
         apply_plain(put, w, &key->state);
-    } else if (update_execute(key, 1, put->value, true, write->now_ms, write->time,
-                              &update->reply) != 0 ||
+    } else if (update_execute(key, 1, put->value, true, write->now_ms, write->time, reply) != 0 ||
                !key->state.changed) {
         return failed_on_page(&key->state) ? key->state.error : COORD_UNCHANGED;
     }
@@ -49,19 +46,27 @@ int coord_update_execute(struct coord *c, uint32_t partition, const struct msg_P
         horizon_ms = 0;
     if (c->protocol >= PROTOCOL_DROPPED_RUNS)
         mergeable_drop_own_runs(&key->state);
-    int rc = object_mergeable_store(&key->state, horizon_ms, &update->value, w);
+    int rc = object_mergeable_store(&key->state, horizon_ms, value, w);
 
     if ((rc != -ERR_LIMIT && rc != -ERR_AGAIN) || put->op != PUT_UPDATE)
         return rc;
-    update_reply_too_large(&key->state, &update->reply, rc);
+    update_reply_too_large(&key->state, reply, rc);
     return COORD_UNCHANGED;
+}
+
+int coord_update_execute(void *arg, uint32_t partition, struct update_key *key,
+                         struct large_command *command)
+{
+    struct msg_PUT put = {.op = PUT_UPDATE, .key = command->key, .value = command->request};
+
+    return execute(arg, partition, &put, key, &command->value, &command->reply, &command->sibling);
 }
 
 /* The sibling gets the job's dot. Its time is the present, which the tombstone horizon cannot have passed. */
 static int take_result(const struct large_command *done, struct coord_update *update,
                        struct object_write *w)
 {
-    resp_raw(&update->reply, buf_head(&done->update.reply.buf), buf_len(&done->update.reply.buf));
+    resp_raw(&update->reply, buf_head(&done->reply.buf), buf_len(&done->reply.buf));
     w->dot = done->write.dot;
     w->time = w->time > done->write.time ? w->time : done->write.time;
     w->value = done->sibling.value;
@@ -75,12 +80,13 @@ static int apply_directly(struct coord *c, const struct place *place, const stru
                           struct coord_update *update, struct object_write *w)
 {
     struct update_key key = {.name = put->key, .now_ns = c->host.now_ns};
-    struct page_store store = large_store(c, &place->pos);
+    struct page_store store = large_store(c->large, &place->pos);
     bool paged = buf_len(&update->old) > 0;
     bool timed = put->op == PUT_UPDATE && c->host.now_ns != NULL &&
                  update_wants_time(put->value, paged ? LIMIT_VALUE : c->mine.encoded.len);
     uint64_t started_ns = timed ? c->host.now_ns() : 0;
-    int rc = paged ? large_load_state(c, &store, !w->tombstone && put->op != PUT_SET, &key.state)
+    int rc = paged ? large_load_state(c->large, &store, &c->mine,
+                                      !w->tombstone && put->op != PUT_SET, &key.state)
                    : object_mergeable_load(&c->mine, c->wall_ms, &key.state);
 
     if (c->protocol >= PROTOCOL_PAGED_COLLECTIONS && c->host.page_get != NULL)
@@ -89,10 +95,12 @@ static int apply_directly(struct coord *c, const struct place *place, const stru
     key.state.write = (struct mergeable_write){w->dot, w->time, c->wall_ms};
     if (rc == 0 && key.state.store != NULL && put->op == PUT_UPDATE)
         rc = large_command_begin(&key, put->value);
-    if (rc == 0)
-        rc = coord_update_execute(c, place->partition, put, &key, update, w);
+    if (rc == 0) {
+        update->was_empty = put->op != PUT_UPDATE && key.state.type == MERGEABLE_NONE;
+        rc = execute(c, place->partition, put, &key, &update->value, &update->reply, w);
+    }
     if (rc < 0)
-        rc = large_command_fail(c, &place->pos, &key, put->value, rc);
+        rc = large_command_fail(c->large, &place->pos, &c->mine, &key, put->value, rc);
     mergeable_free(&key.state);
     if (timed && rc >= 0)
         update_reply_time(put->value, c->host.now_ns() - started_ns, &update->reply);
@@ -106,10 +114,10 @@ int coord_update_apply(struct coord *c, const struct place *place, const struct 
 
     buf_clear(&update->value);
     resp_clear(&update->reply);
-    if (c->large_updates > 0 && large_command_await_update(c, &place->pos) != 0)
-        return -ERR_COLD;
-    if (c->large_updates > 0 && put->op == PUT_UPDATE)
-        done = large_command_result(c, &place->pos, put->value, w->dot.vnode);
+    if (large_has_updates(c->large) && large_command_await_update(c->large, &place->pos) != 0)
+        return WAIT_LONG_UPDATE;
+    if (large_has_updates(c->large) && put->op == PUT_UPDATE)
+        done = large_command_result(c->large, &place->pos, put->value, &c->mine, w->dot.vnode);
     if (done == NULL)
         return apply_directly(c, place, put, update, w);
     return done->status < 0 ? done->status : take_result(done, update, w);

@@ -5,6 +5,7 @@
 
 #include "base/resp_reply.h"
 #include "core/coord/coord_impl.h"
+#include "core/large/large.h"
 
 /* All zero at first. */
 struct coord_update {
@@ -22,16 +23,14 @@ static inline bool coord_update_applies(const struct object *o, const struct msg
 
 /* Apply the request to the state of c->mine. *w has a dot and a time, and is the write that a plain key would
  * get. It becomes the write of the new state.
- * Returns 0, COORD_UNCHANGED if there is nothing to write, or an error. */
+ * Returns 0, COORD_UNCHANGED if there is nothing to write, a wait_reason or an error. */
 #define COORD_UNCHANGED 2
 int coord_update_apply(struct coord *c, const struct place *place, const struct msg_PUT *put,
                        struct coord_update *update, struct object_write *w);
 
-/* The same on a state that has been loaded, and has its `write`. */
-struct update_key;
-int coord_update_execute(struct coord *c, uint32_t partition, const struct msg_PUT *put,
-                         struct update_key *key, struct coord_update *update,
-                         struct object_write *w);
+/* For large_hooks.update. `arg` is the coordinator. */
+int coord_update_execute(void *arg, uint32_t partition, struct update_key *key,
+                         struct large_command *command);
 
 void coord_update_free(struct coord_update *update);
 

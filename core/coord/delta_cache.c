@@ -305,7 +305,7 @@ int delta_cache_unpack(struct delta_cache *d, struct slice delta, struct slice s
     if (!has_checksum(base, checksum))
         base = bytes_of(e != NULL ? find_version(e, checksum) : NULL);
     if (base.len == 0)
-        return -ERR_BEHIND;
+        return DELTA_LACKS_BASE;
     slice_skip(&delta, (size_t)(key.data + key.len - delta.data));
     buf_clear(&d->unpacked);
     int rc = delta_apply(base, delta, len, &d->unpacked);

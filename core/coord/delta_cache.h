@@ -22,6 +22,7 @@
 #include "base/hashmap.h"
 #include "core/object/object.h"
 
+#define DELTA_LACKS_BASE   (-ERR_BEHIND)
 #define DELTA_FORMAT       0x80
 #define DELTA_LEAST_BYTES  1024                   /* a smaller object fits into a packet anyway */
 #define DELTA_MEMORY_BYTES (16 * LIMIT_MERGEABLE) /* holds the largest state for several peers */
@@ -68,7 +69,7 @@ void delta_cache_note_received(struct delta_cache *d, uint16_t member, struct sl
 struct slice delta_cache_pack(struct delta_cache *d, uint16_t member, struct slice object);
 
 /* Rebuild an object from a cached base or from `stored`, which may be empty. The result is valid like that of
- * delta_cache_pack(), and the caller must verify its checksum. -ERR_BEHIND: there is no such base. -ERR_FORMAT, -ERR_NOMEM. */
+ * delta_cache_pack(), and the caller must verify its checksum. DELTA_LACKS_BASE: there is no such base. -ERR_FORMAT, -ERR_NOMEM. */
 int delta_cache_unpack(struct delta_cache *d, struct slice delta, struct slice stored,
                        struct slice *object);
 

@@ -331,9 +331,9 @@ void ship_receive(struct ship *s, const struct msg_MERGED *m)
 
     if (!is_in_flight(e) || e->sequence != (uint32_t)(m->request >> 16))
         return;
-    if (m->status == 0 || (m->status == ERR_BEHIND && COORD_BUG(MISSED_DELTA_SHIPPED)))
+    if (m->status == 0 || (m->status == -DELTA_LACKS_BASE && COORD_BUG(MISSED_DELTA_SHIPPED)))
         acknowledge(s, l, e);
-    else if (m->status == ERR_BEHIND && !e->whole)
+    else if (m->status == -DELTA_LACKS_BASE && !e->whole)
         queue_whole(l, e);
     else if (m->status == ERR_AGAIN)
         postpone(s, l, e);

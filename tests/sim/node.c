@@ -8,6 +8,7 @@
 #include "base/hash.h"
 #include "core/coord/coord_delta.h"
 #include "core/coord/ship_gaps.h"
+#include "core/large/large.h"
 #include "tests/sim/pages.h"
 
 #include <stdlib.h>
@@ -366,7 +367,7 @@ void worker_turn(struct worker *w)
     struct sim *s = w->sim;
 
     if (w->must_scrub)
-        coord_scrub_pages(w->coord);
+        large_scrub_pages(coord_large(w->coord));
     w->must_scrub = false;
     uint64_t next = coord_tick(w->coord, s->now, node_wall_ms(s, w->node));
 

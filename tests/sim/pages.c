@@ -4,7 +4,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
-#include "core/coord/coord_pin.h"
+#include "core/large/large.h"
 #include "core/object/object_mergeable.h"
 
 #define CACHED_US MS(50) /* after a miss */
@@ -295,7 +295,7 @@ void pages_erase(struct sim *s, unsigned node, unsigned key)
     pages_copy(s, node, key, PAGES_LIVE, PAGES_NONE);
     pages_copy(s, node, key, PAGES_DURABLE, PAGES_NONE);
     if (w->up)
-        coord_pin_drop_vnode(w->coord, s->key[key].partition);
+        large_drop_vnode(coord_large(w->coord), s->key[key].partition);
 }
 
 void pages_note_purge(struct sim *s, unsigned node, unsigned key)

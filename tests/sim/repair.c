@@ -5,6 +5,7 @@
 #include "tests/sim/repair.h"
 
 #include "base/err.h"
+#include "core/large/large.h"
 #include "tests/sim/message_names.h"
 
 #include <stdlib.h>
@@ -584,7 +585,7 @@ static void care_for_primary(struct repairer *r, unsigned partition)
         v->purges = true;
         v->horizon_ms = horizon_ms > before_ms ? horizon_ms : before_ms;
         if (w->up)
-            coord_note_synced(w->coord, partition, horizon_ms + s->hint_age_ms);
+            large_note_synced(coord_large(w->coord), partition, horizon_ms + s->hint_age_ms);
     }
     if (s->dcs != NULL && v->horizon_ms > before_ms)
         dc_check_watermark(s, r->node, partition, before_ms);

@@ -3,7 +3,7 @@
 
 #include "base/err.h"
 #include "base/number.h"
-#include "core/coord/coord_pin.h"
+#include "core/large/large.h"
 #include "core/object/change_report.h"
 #include "core/object/object_backup.h"
 #include "store/changes.h"
@@ -133,8 +133,7 @@ static int read_and_pin(struct worker *w, const struct engine_scan *scan, uint64
     struct slice rest = slice_of(buf_head(r->out) + start, buf_len(r->out) - start);
 
     for (struct slice object; rc == 0 && object_cut(&rest, &object);)
-        rc = coord_pin_object(w->coord, &scan->from, pin, object, w->engine.now_us,
-                              w->engine.wall_ms);
+        rc = large_pin_object(coord_large(w->coord), &scan->from, pin, object, w->engine.now_us);
     return rc != 0 ? rc : r->error;
 }
 
@@ -171,9 +170,8 @@ static int read_collection(struct worker *w, const struct engine_scan *scan, str
     if (scan->type == BACKUP_PIN)
         return read_and_pin(w, scan, load_le64(pin.data), r);
     /* Pages are immutable, so those that are left of an ended pin are still right. */
-    coord_pin_renew(w->coord, &scan->from, load_le64(pin.data),
-                    scan->type == BACKUP_FETCH ? COORD_PIN_US : 0, w->engine.now_us,
-                    w->engine.wall_ms);
+    large_pin_renew(coord_large(w->coord), &scan->from, load_le64(pin.data),
+                    scan->type == BACKUP_FETCH ? COORD_PIN_US : 0, w->engine.now_us);
     return read_collection_pages(w, scan, ids, r);
 }
 

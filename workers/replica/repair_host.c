@@ -9,7 +9,7 @@
 #include "base/number.h"
 #include "core/antientropy/coord_repair.h"
 #include "core/antientropy/exchange.h"
-#include "core/coord/coord_pin.h"
+#include "core/large/large.h"
 #include "ipc/accept.h"
 #include "ipc/frame.h"
 #include "ipc/msg_codec.h"
@@ -179,7 +179,7 @@ static int drop_vnode(struct worker *w, const struct repair_DROP_VNODE *m)
         ring_keeps(&w->ring_index, m->partition, w->view.self))
         return -ERR_STALE;
     rc = store_vnode_drop(w->store, m->partition);
-    coord_pin_drop_vnode(w->coord, m->partition);
+    large_drop_vnode(coord_large(w->coord), m->partition);
     if (rc == 0)
         log_info("vnode %u: deleted, because the owners of its partition have all its data",
                  m->partition);
@@ -205,7 +205,7 @@ static int set_horizon(struct worker *w, const struct repair_SET_HORIZON *m)
     int rc = store_set_horizon(w->store, m->partition, m->vnode, m->horizon, m->late);
 
     if (rc == 0)
-        coord_note_synced(w->coord, m->partition, m->synced);
+        large_note_synced(coord_large(w->coord), m->partition, m->synced);
     return rc;
 }
 

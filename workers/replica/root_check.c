@@ -2,6 +2,7 @@
 #include "workers/replica/root_check.h"
 
 #include "base/err.h"
+#include "core/large/large.h"
 #include "core/object/object_mergeable.h"
 #include "store/pages.h"
 #include "workers/replica/cold_job.h"
@@ -49,14 +50,15 @@ static void read_roots(struct root_check *r)
     struct slice page;
 
     if (!r->scrubs)
-        coord_scrub_pages(w->coord);
+        large_scrub_pages(coord_large(w->coord));
     r->scrubs = true;
     for (; buf_len(&r->keys) > 0; buf_consume(&r->keys, PAGE_KEY)) {
         const struct position *pos = (const struct position *)buf_head(&r->keys);
         int rc =
             store_page_get(w->store, r->partition, pos, buf_head(&r->keys) + POSITION_BYTES, &page);
 
-        if (rc == -ERR_COLD || (rc == -ERR_NOTFOUND && !coord_repair_pages(w->coord, pos)))
+        if (rc == -ERR_COLD ||
+            (rc == -ERR_NOTFOUND && !large_repair_pages(coord_large(w->coord), pos)))
             return;
     }
 }

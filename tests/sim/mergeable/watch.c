@@ -1,8 +1,9 @@
 /* The linker sends the calls that begin a write here (scripts/sim.mk). See watch.h. */
 #include "tests/sim/mergeable/watch.h"
 
-#include "core/coord/large_command.h"
-#include "core/coord/large_impl.h"
+#include "core/coord/coord_impl.h"
+#include "core/large/large_command.h"
+#include "core/large/large_impl.h"
 #include "core/update/update.h"
 
 // NOLINTBEGIN(bugprone-reserved-identifier,cert-dcl37-c,cert-dcl51-cpp)
@@ -31,29 +32,30 @@ int __wrap_coord_put_after_read(struct coord *c, const struct asker *asker,
     return __real_coord_put_after_read(c, asker, place, put, confirmed);
 }
 
-struct large_command *__wrap_large_command_result(struct coord *c, const struct position *pos,
-                                                  struct slice request, uint64_t vnode)
+struct large_command *__wrap_large_command_result(struct large *l, const struct position *pos,
+                                                  struct slice request, const struct object *own,
+                                                  uint64_t vnode)
 {
-    struct large_command *done = __real_large_command_result(c, pos, request, vnode);
+    struct large_command *done = __real_large_command_result(l, pos, request, own, vnode);
 
     if (done != NULL && done->status == -ERR_CORRUPT)
-        query_lacked_page(c->host.arg, pos);
+        query_lacked_page(l->host.arg, pos);
     if (done != NULL && done->is_update)
-        history_predict_job(c->host.arg, &done->write);
+        history_predict_job(l->host.arg, &done->write);
     return done;
 }
 
-int __wrap_large_patch_arrives(struct coord *c, const struct object *patch)
+int __wrap_large_patch_arrives(struct large *l, const struct object *patch)
 {
     last_patch = patch->first.dot;
-    return __real_large_patch_arrives(c, patch);
+    return __real_large_patch_arrives(l, patch);
 }
 
 int __wrap_large_write_own(struct large_key *k, struct object_write *w, bool announces)
 {
     if (w->seen == NULL && w->expiry_ms != 0 && w->value.data[1] == MERGEABLE_NONE)
-        history_check_release(k->c->host.arg, &k->store.owner);
-    history_predict_internal(k->c->host.arg, &k->store.owner, w->seen != NULL ? &last_patch : NULL,
+        history_check_release(k->l->host.arg, &k->store.owner);
+    history_predict_internal(k->l->host.arg, &k->store.owner, w->seen != NULL ? &last_patch : NULL,
                              w->dot);
     return __real_large_write_own(k, w, announces);
 }
@@ -65,7 +67,7 @@ int __wrap_update_execute(struct update_key *keys, uint32_t count, struct slice 
 
     if (rc != 0 || keys->state.store == NULL)
         return rc;
-    const struct coord *c = keys->state.store->arg;
+    const struct coord *c = ((const struct large *)keys->state.store->arg)->hooks.arg;
     const struct large_command *job = keys->pause_arg;
 
     query_executed(c->host.arg, job != NULL ? job->object : c->mine.encoded, now_ms, request,

@@ -1,11 +1,9 @@
 /* The jobs of long commands. See large_command.h. Each key runs its jobs one after the other. */
-#include "core/coord/large_command.h"
+#include "core/large/large_command.h"
 
 #include "base/fiber.h"
 #include "base/number.h"
-#include "core/coord/coord_event.h"
-#include "core/coord/coord_query.h"
-#include "core/coord/large_impl.h"
+#include "core/large/large_impl.h"
 
 /* In the units of update_key.work. */
 #define SLICE_WORK  ((size_t)128 * UPDATE_ACCESS_WORK)
@@ -22,6 +20,9 @@ enum { DIRECT_PAGED_LEAVES = 8, DIRECT_INLINE_LEAVES = 256 };
 /* An execution names all cold pages that it can, and is repeated when they have been read. The pages may leave memory as
  * fast as they come, so the last execution waits for each page instead. */
 #define EXECUTIONS 10
+
+/* It ends a direct execution as a cold page does, so the commands discard their result. */
+#define TOO_LONG (-ERR_COLD)
 
 enum job_state { JOB_QUEUED, JOB_RUNNING, JOB_DONE };
 
@@ -86,10 +87,10 @@ static int pause_and_prefetch(struct large_job *job)
 
 static int pause_store(const struct page_store *store)
 {
-    struct coord *c = store->arg;
+    struct large *l = store->arg;
 
-    coord_count(c, COORD_COMMAND_PAUSE, 1);
-    return pause_and_prefetch(c->large->jobs.entered);
+    large_count(l, LARGE_COMMAND_PAUSE, 1);
+    return pause_and_prefetch(l->jobs.entered);
 }
 
 /* A miss voids the execution. So that a few cold pages do not waste a long one, each of its slices allows one wait. */
@@ -105,7 +106,7 @@ static bool waits_for_page(struct large_job *job)
 /* A scan that has missed a page visits no more members, so it can pause only here. */
 static int get_page(const struct page_store *store, const struct page_id *id, struct slice *bytes)
 {
-    const struct large_jobs *jobs = &((struct coord *)store->arg)->large->jobs;
+    const struct large_jobs *jobs = &((struct large *)store->arg)->jobs;
     struct large_job *job = jobs->entered;
     const struct page_store *disk = &job->k->store;
     bool is_due = jobs->loaded_bytes + jobs->misses * store->leaf_bytes > scaled(store, SLICE_WORK);
@@ -120,17 +121,17 @@ static int get_page(const struct page_store *store, const struct page_id *id, st
 static int pause_job(struct update_key *key)
 {
     struct large_job *job = key->pause_arg;
-    struct large_jobs *jobs = &job->k->c->large->jobs;
+    struct large_jobs *jobs = &job->k->l->jobs;
 
     if (key->work - job->paused_work + jobs->loaded_bytes < scaled(&job->store, SLICE_WORK))
         return 0;
     job->paused_work = key->work;
-    coord_count(job->k->c, COORD_COMMAND_PAUSE, 1);
+    large_count(job->k->l, LARGE_COMMAND_PAUSE, 1);
     while (key->work > SHARED_WORK && jobs->largest != job && !job->aborted) {
         if (jobs->largest == NULL)
             jobs->largest = job;
         else
-            end_step(job, -ERR_BUSY);
+            end_step(job, WAIT_RETRY);
     }
     return pause_and_prefetch(job);
 }
@@ -138,7 +139,7 @@ static int pause_job(struct update_key *key)
 static int load_state(struct large_job *job, struct mergeable *s)
 {
     const struct large_command *command = &job->command;
-    struct object *o = &job->k->c->large->other;
+    struct object *o = &job->k->l->other;
     struct mergeable_resolver r = {.state = s, .now_ms = command->write.now_ms};
 
     object_empty(o, command->key);
@@ -154,25 +155,33 @@ static int load_state(struct large_job *job, struct mergeable *s)
     return rc < 0 ? rc : 0;
 }
 
+static int execute_query(struct update_key *key, struct slice request, uint64_t seed,
+                         struct resp_out *reply)
+{
+    /* After a failure of the commands, the reply is its error. */
+    update_execute(key, 1, request, false, key->state.write.now_ms, seed, reply);
+    if (buf_len(&reply->buf) > LIMIT_MERGEABLE_JOINED)
+        update_reply_too_large(&key->state, reply, -ERR_LIMIT);
+    return key->state.error;
+}
+
 static int execute(struct large_job *job)
 {
-    struct coord *c = job->k->c;
+    struct large *l = job->k->l;
     struct large_command *command = &job->command;
-    struct resp_out *reply = &command->update.reply;
+    struct resp_out *reply = &command->reply;
     struct update_key key = {
-        .name = command->key, .now_ns = c->host.now_ns, .pause = pause_job, .pause_arg = job};
-    struct msg_PUT put = {.op = PUT_UPDATE, .key = command->key, .value = command->request};
+        .name = command->key, .now_ns = l->host.now_ns, .pause = pause_job, .pause_arg = job};
     uint64_t started_ns = key.now_ns != NULL ? key.now_ns() : 0;
     int rc = load_state(job, &key.state);
 
     job->paused_work = 0;
-    buf_clear(&command->update.value);
+    buf_clear(&command->value);
     resp_clear(reply);
     if (rc == 0 && command->is_update)
-        rc = coord_update_execute(c, job->k->partition, &put, &key, &command->update,
-                                  &command->sibling);
+        rc = l->hooks.update(l->hooks.arg, job->k->partition, &key, command);
     else if (rc == 0)
-        rc = coord_query_execute(&key, command->request, job->seed, reply);
+        rc = execute_query(&key, command->request, job->seed, reply);
     if (rc >= 0 && key.now_ns != NULL)
         update_reply_time(command->request, key.now_ns() - started_ns, reply);
     mergeable_free(&key.state);
@@ -240,7 +249,7 @@ static void remove_job(struct large_job **link)
 {
     struct large_job *job = *link;
     struct large_key *k = job->k;
-    struct large_jobs *jobs = &k->c->large->jobs;
+    struct large_jobs *jobs = &k->l->jobs;
 
     job->aborted = true;
     if (job->state == JOB_RUNNING)
@@ -248,36 +257,35 @@ static void remove_job(struct large_job **link)
     ASSERT(job->state != JOB_RUNNING);
     *link = job->next;
     admit_writes(job);
-    k->c->large_updates -= job->command.is_update;
+    k->l->jobs.updates -= job->command.is_update;
     jobs->input_bytes -= buf_len(&job->input);
     large_retire(k, buf_slice(&job->roots));
     large_free_pages(&job->missed);
-    coord_update_free(&job->command.update);
+    resp_free(&job->command.reply);
+    buf_free(&job->command.value);
     buf_free(&job->waiter.ids);
     buf_free(&job->input);
     buf_free(&job->roots);
     free(job);
 }
 
-/* NULL if it has ended. */
-static struct request *request_of(const struct large_job *job)
+/* Returns false if the request has ended. */
+static bool notify(const struct large_job *job, enum large_notice notice)
 {
+    const struct large_hooks *hooks = &job->k->l->hooks;
     uint64_t id;
 
     if (buf_len(&job->waiter.ids) == 0)
-        return NULL;
+        return false;
     memcpy(&id, buf_head(&job->waiter.ids), sizeof id);
-    return table_find(&job->k->c->table, id);
+    return hooks->notify(hooks->arg, id, notice);
 }
 
 void large_command_abort(struct large_key *k)
 {
-    for (; k->jobs != NULL; remove_job(&k->jobs)) {
-        struct request *r = request_of(k->jobs);
-
-        if (r != NULL && k->jobs->state != JOB_DONE)
-            table_schedule(&k->c->table, r, k->c->now_us);
-    }
+    for (; k->jobs != NULL; remove_job(&k->jobs))
+        if (k->jobs->state != JOB_DONE)
+            notify(k->jobs, LARGE_ABORTED);
 }
 
 int large_command_roots(const struct large_key *k, struct buf *roots)
@@ -295,26 +303,24 @@ int large_command_roots(const struct large_key *k, struct buf *roots)
 /* The request of an update may have to wait for the disk or for room, and then comes again. */
 static bool is_still_wanted(struct large_job *job)
 {
-    struct coord *c = job->k->c;
+    struct large *l = job->k->l;
 
-    if (c->now_us >= job->keep_until_us)
+    if (l->now_us >= job->keep_until_us)
         return false;
-    int rc = large_load_own(c, &job->store.owner);
+    int rc = large_load_own(l, &job->store.owner);
 
-    return rc == -ERR_COLD || (rc == 0 && object_digest(&c->large->own) == job->digest);
+    return rc == -ERR_COLD || (rc == 0 && object_digest(&l->own) == job->digest);
 }
 
 static void deliver(struct large_job *job)
 {
     struct large_key *k = job->k;
-    struct request *r = request_of(job);
 
     admit_writes(job);
-    job->keep_until_us = k->c->now_us + KEEP_US;
+    job->keep_until_us = k->l->now_us + KEEP_US;
     if (job->command.status == -ERR_CORRUPT)
-        large_note_damage(k->c, &k->store.owner);
-    if (r != NULL)
-        large_resume(k->c, r);
+        large_note_damage(k->l, &k->store.owner);
+    notify(job, LARGE_RESUME);
     if (!job->command.is_update) /* another query may need a newer object */
         job->keep_until_us = 0;
 }
@@ -322,7 +328,7 @@ static void deliver(struct large_job *job)
 /* A job that waits for others shares their progress. */
 static void extend_requests(struct large_key *k)
 {
-    if (k->c->now_us > k->c->large->jobs.progress_us + 250ull * k->c->conf.timeout_ms)
+    if (k->l->now_us > k->l->jobs.progress_us + 250ull * k->l->env.timeout_ms)
         return;
     for (struct large_job *job = k->jobs; job != NULL; job = job->next)
         large_extend(k, &job->waiter);
@@ -333,14 +339,14 @@ static void extend_requests(struct large_key *k)
 static int advance(struct large_job *job)
 {
     struct large_key *k = job->k;
-    struct large_jobs *jobs = &k->c->large->jobs;
+    struct large_jobs *jobs = &k->l->jobs;
 
-    if (job->step_result == -ERR_COLD && k->fetching)
+    if (job->step_result == WAIT_DISK && k->fetching)
         return 0;
     bool done = (job->state == JOB_RUNNING || begin_running(jobs, job)) && enter(jobs, job);
 
-    if (done || job->step_result != -ERR_BUSY)
-        jobs->progress_us = k->c->now_us;
+    if (done || job->step_result != WAIT_RETRY)
+        jobs->progress_us = k->l->now_us;
     extend_requests(k);
     if (done)
         deliver(job);
@@ -350,7 +356,7 @@ static int advance(struct large_job *job)
 int large_command_step(struct large_key *k)
 {
     for (struct large_job **link = &k->jobs, *job; (job = *link) != NULL; link = &job->next) {
-        if (job->state == JOB_DONE ? !is_still_wanted(job) : request_of(job) == NULL) {
+        if (job->state == JOB_DONE ? !is_still_wanted(job) : !notify(job, LARGE_PROBE)) {
             remove_job(link);
             return 1;
         }
@@ -389,41 +395,43 @@ static void enqueue(struct large_job *job)
     *link = job;
 }
 
-static int add_job(struct large_key *k, const struct update_key *key, struct slice request)
+static int add_job(struct large_key *k, const struct object *own, const struct update_key *key,
+                   struct slice request)
 {
-    struct coord *c = k->c;
+    struct large *l = k->l;
     struct large_job *job = malloc(sizeof *job);
 
     if (job == NULL)
         return -ERR_NOMEM;
-    *job = (struct large_job){.command = {.object = c->mine.encoded,
+    *job = (struct large_job){.command = {.object = own->encoded,
                                           .key = key->name,
                                           .request = request,
                                           .is_update = dot_valid(key->state.write.dot),
                                           .write = key->state.write},
                               .k = k,
-                              .digest = object_digest(&c->mine),
-                              .seed = rand_next(&c->large->rand),
+                              .digest = object_digest(own),
+                              .seed = rand_next(&l->rand),
                               .store = k->store,
-                              .step_result = -ERR_BUSY};
+                              .step_result = WAIT_RETRY};
     job->store.get = get_page;
     job->store.pause = pause_store;
     enqueue(job);
-    c->large_updates += job->command.is_update;
+    l->jobs.updates += job->command.is_update;
     int rc = copy_input(job);
 
-    c->large->jobs.input_bytes += buf_len(&job->input);
-    if (rc != 0 || (rc = object_mergeable_trees(&c->mine, &job->roots, &(size_t){0})) != 0)
+    l->jobs.input_bytes += buf_len(&job->input);
+    if (rc != 0 || (rc = object_mergeable_trees(own, &job->roots, &(size_t){0})) != 0)
         return rc; /* a job without a request ends at its first step */
     ASSERT(k->update == NULL || !job->command.is_update);
     if (job->command.is_update)
         k->update = job;
-    return large_wait_in(c, &job->waiter);
+    l->awaited = &job->waiter;
+    return l->reason = WAIT_OWN_COMMAND;
 }
 
 static struct large_jobs *jobs_of(const struct update_key *key)
 {
-    return &((struct coord *)key->state.store->arg)->large->jobs;
+    return &((struct large *)key->state.store->arg)->jobs;
 }
 
 static bool has_done(const struct update_key *key, size_t work)
@@ -433,7 +441,7 @@ static bool has_done(const struct update_key *key, size_t work)
 
 static int limit_direct(struct update_key *key)
 {
-    return key->state.paged != NULL && has_done(key, DIRECT_WORK) ? -ERR_COLD : 0;
+    return key->state.paged != NULL && has_done(key, DIRECT_WORK) ? TOO_LONG : 0;
 }
 
 int large_command_begin(struct update_key *key, struct slice request)
@@ -445,51 +453,79 @@ int large_command_begin(struct update_key *key, struct slice request)
     if (request.len <= leaves * key->state.store->leaf_bytes)
         return 0;
     key->work = DIRECT_WORK + 1;
-    return -ERR_COLD;
+    return TOO_LONG;
 }
 
-int large_command_fail(struct coord *c, const struct position *pos, const struct update_key *key,
-                       struct slice request, int rc)
+int large_command_fail(struct large *l, const struct position *pos, const struct object *own,
+                       const struct update_key *key, struct slice request, int rc)
 {
     if (rc == -ERR_CORRUPT && key->state.paged != NULL)
-        large_note_damage(c, pos);
+        large_note_damage(l, pos);
     if (rc != -ERR_COLD || key->pause == NULL)
         return rc;
     /* Another direct execution would draw other members, or repeat much work for each cold page. */
-    if (!key->is_random && !has_done(key, SLICE_WORK / 2) &&
-        c->large->jobs.misses <= LIMIT_COLD_MISSES)
+    if (!key->is_random && !has_done(key, SLICE_WORK / 2) && l->jobs.misses <= LIMIT_COLD_MISSES)
         return rc;
-    struct large_key *k = c->large->jobs.input_bytes < INPUT_BYTES ? large_activate(c, pos) : NULL;
+    struct large_key *k = l->jobs.input_bytes < INPUT_BYTES ? large_activate(l, pos) : NULL;
 
-    return k != NULL ? add_job(k, key, request) : -ERR_BUSY;
+    return k != NULL ? add_job(k, own, key, request) : -ERR_BUSY;
 }
 
-int large_command_await_update(struct coord *c, const struct position *pos)
+int large_command_query(struct large *l, const struct position *pos, struct object *own,
+                        const struct msg_QUERY *m, struct resp_out *reply)
 {
-    struct large_key *k = large_find(c, pos);
+    struct page_store store = large_store(l, pos);
+    struct update_key key = {.name = m->key};
+    struct buf copy = {0};
+    bool timed = l->host.now_ns != NULL && update_wants_time(m->commands, LIMIT_VALUE);
+    uint64_t started_ns = timed ? l->host.now_ns() : 0;
+    int rc = large_detach(l, pos, own, &copy);
 
-    return k != NULL && k->update != NULL ? large_wait(k) : 0;
+    rc = rc != 0 ? rc : large_load_state(l, &store, own, false, &key.state);
+    key.state.write.now_ms = l->wall_ms;
+    rc = rc != 0 ? rc : large_command_begin(&key, m->commands);
+    rc = rc != 0 ? rc : execute_query(&key, m->commands, rand_next(&l->rand), reply);
+    if (rc != 0)
+        rc = large_command_fail(l, pos, own, &key, m->commands, rc);
+    if (rc == 0 && timed)
+        update_reply_time(m->commands, l->host.now_ns() - started_ns, reply);
+    mergeable_free(&key.state);
+    buf_free(&copy);
+    return rc == 0 && reply->failed ? -ERR_NOMEM : rc;
 }
 
-static bool has_result(const struct large_job *job, struct slice request, uint64_t vnode)
+bool large_has_updates(const struct large *l)
 {
-    const struct coord *c = job->k->c;
+    return l->jobs.updates > 0;
+}
 
-    if (c->now_us >= job->keep_until_us || job->command.write.dot.vnode != vnode ||
+int large_command_await_update(struct large *l, const struct position *pos)
+{
+    struct large_key *k = large_find(l, pos);
+
+    return k != NULL && k->update != NULL ? large_wait(k, WAIT_LONG_UPDATE) : 0;
+}
+
+static bool has_result(const struct large_job *job, struct slice request, const struct object *own,
+                       uint64_t vnode)
+{
+    const struct large *l = job->k->l;
+
+    if (l->now_us >= job->keep_until_us || job->command.write.dot.vnode != vnode ||
         !slice_equal(job->command.request, request))
         return false;
-    return vnode == 0 || object_digest(&c->mine) == job->digest ||
-           COORD_BUG(LONG_UPDATE_OVERWRITES);
+    return vnode == 0 || object_digest(own) == job->digest || COORD_BUG(LONG_UPDATE_OVERWRITES);
 }
 
-struct large_command *large_command_result(struct coord *c, const struct position *pos,
-                                           struct slice request, uint64_t vnode)
+struct large_command *large_command_result(struct large *l, const struct position *pos,
+                                           struct slice request, const struct object *own,
+                                           uint64_t vnode)
 {
-    const struct large_key *k = large_find(c, pos);
+    const struct large_key *k = large_find(l, pos);
 
     for (struct large_job *job = k != NULL ? k->jobs : NULL; job != NULL && job->state == JOB_DONE;
          job = job->next) {
-        if (!has_result(job, request, vnode))
+        if (!has_result(job, request, own, vnode))
             continue;
         if (vnode == 0 || job->command.status != 0)
             job->keep_until_us = 0;

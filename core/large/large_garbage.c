@@ -3,10 +3,9 @@
  * A page's last key and level say where it would be in any tree, so a search decides whether it is live. There are no
  * reference counts. The candidates are the roots of replaced trees, and the children of deleted pages. They are kept only
  * in memory, and a scrub finds what a restart or a purge has left behind. */
-#include "core/coord/large_impl.h"
+#include "core/large/large_impl.h"
 
 #include "base/number.h"
-#include "core/coord/coord_event.h"
 
 #define PINS_PER_KEY 64
 #define STEP_PAGES   1024
@@ -140,7 +139,7 @@ struct large_pin *large_renew(struct large_key *k, uint64_t id, uint64_t for_us)
     while (pin != NULL && pin->id != id)
         pin = pin->next;
     if (pin != NULL)
-        pin->until_us = k->c->now_us + for_us;
+        pin->until_us = k->l->now_us + for_us;
     return pin;
 }
 
@@ -158,10 +157,33 @@ int large_pin(struct large_key *k, uint64_t id, const struct object *o, bool par
         if (pin == NULL)
             return -ERR_NOMEM;
         *pin = (struct large_pin){
-            .next = k->pins, .id = id, .until_us = k->c->now_us + COORD_PIN_US, .partial = partial};
+            .next = k->pins, .id = id, .until_us = k->l->now_us + COORD_PIN_US, .partial = partial};
         k->pins = pin;
     }
     return object_mergeable_trees(o, &pin->roots, &edit_bytes);
+}
+
+int large_pin_object(struct large *l, const struct position *pos, uint64_t id, struct slice object,
+                     uint64_t now_us)
+{
+    l->now_us = now_us;
+    int rc = object_open(&l->own, object);
+
+    if (rc != 0 || !object_mergeable_is_paged(&l->own))
+        return rc;
+    struct large_key *k = large_activate(l, pos);
+
+    return k != NULL ? large_pin(k, id, &l->own, false) : -ERR_BUSY;
+}
+
+void large_pin_renew(struct large *l, const struct position *pos, uint64_t id, uint64_t for_us,
+                     uint64_t now_us)
+{
+    l->now_us = now_us;
+    struct large_key *k = large_find(l, pos);
+
+    if (k != NULL && large_renew(k, id, for_us) != NULL)
+        large_activate(l, pos);
 }
 
 void large_expire_pins(struct large_key *k, uint64_t now_us)
@@ -193,7 +215,7 @@ static int is_live(const struct collector *g, const struct page_id *id, struct s
     int rc = large_reaches(g->k, buf_slice(&g->complete), id, last_key);
 
     if (rc == -ERR_CORRUPT) {
-        large_note_damage(g->k->c, &g->k->store.owner);
+        large_note_damage(g->k->l, &g->k->store.owner);
         return 1;
     }
     if (rc == 0)
@@ -214,7 +236,7 @@ static int check_children(const struct collector *g, const struct page *branch)
         int rc = k->store.get(&k->store, page_child(&branch->entries[i]), &bytes);
 
         if (rc == -ERR_NOTFOUND || rc == -ERR_CORRUPT)
-            large_note_damage(k->c, &k->store.owner);
+            large_note_damage(k->l, &k->store.owner);
         else if (rc != 0)
             result = rc;
     }
@@ -237,13 +259,13 @@ static void retire_children(const struct collector *g, const struct page *branch
 static int delete_page(const struct collector *g, const struct page_id *id, const struct page *page)
 {
     struct large_key *k = g->k;
-    struct coord *c = k->c;
-    int rc = c->host.page_remove(c->host.arg, k->partition, &k->store.owner, id->b);
+    struct large *l = k->l;
+    int rc = l->host.page_remove(l->host.arg, k->partition, &k->store.owner, id->b);
 
     if (rc != 0)
         return rc;
     page_cache_evict(k->store.cache, id);
-    coord_count(c, COORD_PAGE_DELETED, 1);
+    large_count(l, LARGE_PAGE_DELETED, 1);
     if (page != NULL && page_level(id) > 0 && !COORD_BUG(GC_FORGETS_CHILDREN))
         retire_children(g, page);
     return 0;
@@ -299,10 +321,10 @@ int large_garbage_step(struct large_key *k)
 
     /* A rewrite has the object's roots. With its edits, the object may be too large to load for each step. */
     if (k->rewrite != NULL && !k->roots_changed)
-        object_empty(&k->c->large->own, slice_str(""));
+        object_empty(&k->l->own, slice_str(""));
     else
-        rc = large_load_own(k->c, &k->store.owner);
-    rc = rc != 0 ? rc : list_live_roots(&g, &k->c->large->own);
+        rc = large_load_own(k->l, &k->store.owner);
+    rc = rc != 0 ? rc : list_live_roots(&g, &k->l->own);
     rc = rc != 0 ? rc : large_visit_pages(&k->garbage, collect, &g);
     buf_free(&g.complete);
     buf_free(&g.partial);
@@ -315,11 +337,11 @@ int large_garbage_step(struct large_key *k)
 
 /* The scrub. A quick pass looks only for expired trees, and for the pages of keys without trees. A full pass judges every page. */
 
-void coord_scrub_pages(struct coord *c)
+void large_scrub_pages(struct large *l)
 {
-    c->large->scrub = (struct large_scrub){0};
-    c->large_due_us = 0;
-    page_cache_clear(&c->large->cache);
+    l->scrub = (struct large_scrub){0};
+    l->due_us = 0;
+    page_cache_clear(&l->cache);
 }
 
 /* These return 1 at the end of the ring, 0 or an error. */
@@ -333,32 +355,32 @@ static int go_past(struct large_scrub *scrub, struct position pos)
     return !more;
 }
 
-static int go_past_partition(struct coord *c, const struct position *pos)
+static int go_past_partition(struct large *l, const struct position *pos)
 {
-    return go_past(&c->large->scrub,
-                   position_from_high(position_high(pos) | UINT64_MAX >> c->view->q_bits, 0xff));
+    return go_past(&l->scrub, position_from_high(
+                                  position_high(pos) | UINT64_MAX >> l->env.view->q_bits, 0xff));
 }
 
 /* `keys` begin with those of scrub->current. */
-static int scrub_key(struct coord *c, uint8_t (*keys)[COORD_PAGE_KEY], uint32_t count)
+static int scrub_key(struct large *l, uint8_t (*keys)[COORD_PAGE_KEY], uint32_t count)
 {
-    struct large_scrub *scrub = &c->large->scrub;
+    struct large_scrub *scrub = &l->scrub;
     struct buf roots = {0};
     size_t edit_bytes;
-    int rc = large_load_own(c, &scrub->current);
+    int rc = large_load_own(l, &scrub->current);
 
-    rc = rc != 0 ? rc : object_mergeable_trees(&c->large->own, &roots, &edit_bytes);
-    const struct large_key *active = large_find(c, &scrub->current);
+    rc = rc != 0 ? rc : object_mergeable_trees(&l->own, &roots, &edit_bytes);
+    const struct large_key *active = large_find(l, &scrub->current);
     bool in_use = buf_len(&roots) > 0 ||
                   (active != NULL &&
                    (active->pins != NULL || active->rewrite != NULL || active->jobs != NULL));
 
     if (rc == 0 && buf_len(&roots) > 0)
-        large_release_if_due(c, &scrub->current);
+        large_release_if_due(l, &scrub->current);
     buf_free(&roots);
     if (rc != 0 || (in_use && !scrub->full))
         return large_must_wait(rc) ? rc : go_past(scrub, scrub->current);
-    struct large_key *k = large_activate(c, &scrub->current);
+    struct large_key *k = large_activate(l, &scrub->current);
 
     for (uint32_t i = 0; i < count && memcmp(keys[i], keys[0], POSITION_BYTES) == 0; i++) {
         if (k == NULL ||
@@ -372,22 +394,22 @@ static int scrub_key(struct coord *c, uint8_t (*keys)[COORD_PAGE_KEY], uint32_t 
     return -ERR_BUSY; /* until they are judged */
 }
 
-static int scrub_next(struct coord *c)
+static int scrub_next(struct large *l)
 {
-    struct large_scrub *scrub = &c->large->scrub;
+    struct large_scrub *scrub = &l->scrub;
     uint8_t keys[SCRUB_PAGES][COORD_PAGE_KEY], next[COORD_PAGE_KEY];
     struct position pos;
     uint32_t count = 0;
 
     for (;;) {
         memcpy(pos.b, scrub->next, POSITION_BYTES);
-        if (large_is_mine(c, &pos))
+        if (large_is_mine(l, &pos))
             break;
-        if (go_past_partition(c, &pos) == 1)
+        if (go_past_partition(l, &pos) == 1)
             return 1;
     }
     bool continues = scrub->full || position_compare(&pos, &scrub->current) == 0;
-    int rc = c->host.page_scan(c->host.arg, large_partition(c, &pos), scrub->next,
+    int rc = l->host.page_scan(l->host.arg, large_partition(l, &pos), scrub->next,
                                continues ? SCRUB_PAGES : 1, keys, &count, next);
 
     if (large_must_wait(rc))
@@ -395,40 +417,40 @@ static int scrub_next(struct coord *c)
     if (count > 0) {
         scrub->found = true;
         memcpy(scrub->current.b, keys[0], POSITION_BYTES);
-        return scrub_key(c, keys, count);
+        return scrub_key(l, keys, count);
     }
     if (rc != 0)
-        return go_past_partition(c, &pos);
+        return go_past_partition(l, &pos);
     memcpy(scrub->next, next, sizeof next);
     return 0;
 }
 
-void large_scrub_step(struct coord *c)
+void large_scrub_step(struct large *l)
 {
-    struct large_scrub *scrub = &c->large->scrub;
-    const struct large_key *k = large_find(c, &scrub->current);
+    struct large_scrub *scrub = &l->scrub;
+    const struct large_key *k = large_find(l, &scrub->current);
     int rc = k != NULL && k->garbage != NULL ? -ERR_BUSY : 0;
 
-    if (c->view == NULL || c->view->epoch == 0 || c->view->self == RING_NO_OWNER) {
-        scrub->due_us = c->now_us + SCRUB_REST_US;
+    if (l->env.view == NULL || l->env.view->epoch == 0 || l->env.view->self == RING_NO_OWNER) {
+        scrub->due_us = l->now_us + SCRUB_REST_US;
         return;
     }
     if (!scrub->running)
         *scrub = (struct large_scrub){.running = true,
-                                      .full = scrub->full_due_us <= c->now_us,
-                                      .began_us = c->now_us,
+                                      .full = scrub->full_due_us <= l->now_us,
+                                      .began_us = l->now_us,
                                       .full_due_us = scrub->full_due_us};
     for (unsigned i = 0; rc == 0 && i < SCRUB_KEYS; i++)
-        rc = scrub_next(c);
+        rc = scrub_next(l);
     if (rc == -ERR_COLD)
-        c->host.fetch(c->host.arg, 0);
-    scrub->due_us = c->now_us + SCRUB_STEP_US;
+        l->host.fetch(l->host.arg, 0);
+    scrub->due_us = l->now_us + SCRUB_STEP_US;
     if (rc != 1)
         return;
-    uint64_t rest_us = scrub->full ? 0 : 10 * (c->now_us - scrub->began_us);
+    uint64_t rest_us = scrub->full ? 0 : 10 * (l->now_us - scrub->began_us);
 
     scrub->running = false;
-    scrub->due_us = scrub->found ? c->now_us + max_u64(rest_us, SCRUB_REST_US) : UINT64_MAX;
+    scrub->due_us = scrub->found ? l->now_us + max_u64(rest_us, SCRUB_REST_US) : UINT64_MAX;
     if (scrub->full)
-        scrub->full_due_us = c->now_us + SCRUB_FULL_US;
+        scrub->full_due_us = l->now_us + SCRUB_FULL_US;
 }

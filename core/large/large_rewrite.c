@@ -7,9 +7,7 @@
  *
  * Replicas that join the same siblings get the same pages. Joining their results compares no page and is not stored, so
  * they do not keep each other busy. */
-#include "core/coord/large_impl.h"
-
-#include "core/coord/coord_event.h"
+#include "core/large/large_impl.h"
 
 #define ERROR_US     200000u
 #define JOIN_LEAVES  8192 /* a join applies its edits when they take as much memory as these */
@@ -74,10 +72,10 @@ void large_rewrite_end(struct large_key *k)
 
 /* Releasing. */
 
-void coord_note_synced(struct coord *c, uint32_t partition, uint64_t synced_ms)
+void large_note_synced(struct large *l, uint32_t partition, uint64_t synced_ms)
 {
     ASSERT(partition < LIMIT_PARTITIONS);
-    c->large->synced_ms[partition] = synced_ms;
+    l->synced_ms[partition] = synced_ms;
 }
 
 static bool has_members(const struct object *o)
@@ -93,35 +91,36 @@ static bool has_members(const struct object *o)
 }
 
 /* Until all replicas have been compared since the expiry, one of them may have extended it. */
-static bool is_releasable(const struct coord *c, uint32_t partition, const struct object *own,
+static bool is_releasable(const struct large *l, uint32_t partition, const struct object *own,
                           const struct mergeable *s, uint64_t *horizon_ms)
 {
     const struct mergeable_paged *p = s->paged;
 
-    if (s->error != 0 || p == NULL || coord_standing(c, partition, horizon_ms) != STANDING_WHOLE ||
+    if (s->error != 0 || p == NULL ||
+        l->hooks.standing(l->hooks.arg, partition, horizon_ms) != STANDING_WHOLE ||
         *horizon_ms == 0)
         return false;
     if (s->type != MERGEABLE_NONE)
         return p->removed_count > 0 && p->removed[p->removed_count - 1].removed_ms <= *horizon_ms;
-    if (horizon_purges(own, c->wall_ms, c->wall_ms - c->conf.late_after_ms * 7 / 8))
+    if (horizon_purges(own, l->wall_ms, l->wall_ms - l->env.late_after_ms * 7 / 8))
         return false; /* a replica may have purged it already, if its clock is a little ahead */
-    return has_members(own) && s->expiry_ms != 0 && s->expiry_ms <= c->wall_ms &&
-           (s->expiry_ms <= c->large->synced_ms[partition] || COORD_BUG(EXPIRY_RELEASED_EARLY));
+    return has_members(own) && s->expiry_ms != 0 && s->expiry_ms <= l->wall_ms &&
+           (s->expiry_ms <= l->synced_ms[partition] || COORD_BUG(EXPIRY_RELEASED_EARLY));
 }
 
-void large_release_if_due(struct coord *c, const struct position *pos)
+void large_release_if_due(struct large *l, const struct position *pos)
 {
-    uint32_t partition = large_partition(c, pos);
-    struct large_key *k = large_find(c, pos);
+    uint32_t partition = large_partition(l, pos);
+    struct large_key *k = large_find(l, pos);
     struct mergeable s;
     uint64_t horizon_ms;
 
-    if (k != NULL || c->index->walk[partition].member[0] != c->view->self)
+    if (k != NULL || l->env.index->walk[partition].member[0] != l->env.view->self)
         return;
-    object_mergeable_load(&c->large->own, c->wall_ms, &s);
-    if ((s.type == MERGEABLE_NONE || c->large->scrub.full) &&
-        is_releasable(c, partition, &c->large->own, &s, &horizon_ms) &&
-        (k = large_activate(c, pos)) != NULL)
+    object_mergeable_load(&l->own, l->wall_ms, &s);
+    if ((s.type == MERGEABLE_NONE || l->scrub.full) &&
+        is_releasable(l, partition, &l->own, &s, &horizon_ms) &&
+        (k = large_activate(l, pos)) != NULL)
         k->release = LARGE_RELEASE_DUE;
     mergeable_free(&s);
 }
@@ -135,13 +134,13 @@ static bool has_dead_trees(const struct object *own, const struct mergeable *s)
 /* The object may have changed since the release was asked for. */
 static bool begin_release(struct large_key *k, const struct object *own, struct mergeable *s)
 {
-    const struct coord *c = k->c;
+    const struct large *l = k->l;
     uint64_t horizon_ms = UINT64_MAX;
     bool releases = k->release == LARGE_RELEASE_ALL
                         ? has_dead_trees(own, s)
-                        : is_releasable(c, k->partition, own, s, &horizon_ms);
+                        : is_releasable(l, k->partition, own, s, &horizon_ms);
 
-    if (!releases || c->host.next_dot(c->host.arg, k->partition, &s->write.dot) != 0)
+    if (!releases || l->host.next_dot(l->host.arg, k->partition, &s->write.dot) != 0)
         return false;
     k->rewrite->horizon_ms = horizon_ms;
     return true;
@@ -174,14 +173,14 @@ static int begin(struct large_key *k, struct object *own)
     k->roots_changed = false;
     w->is_join = !find_due_sibling(k, own, &s);
     if (w->is_join) {
-        object_mergeable_load(own, k->c->wall_ms, &w->state);
+        object_mergeable_load(own, k->l->wall_ms, &w->state);
         w->step = REWRITE_JOINING;
         w->digest = object_digest(own);
         w->is_release = k->release != LARGE_RELEASE_NONE && begin_release(k, own, &w->state);
         w->must_store = w->is_release || k->join_wanted || own->sibling_count > FEW_SIBLINGS ||
                         COORD_BUG(JOIN_ALWAYS_STORED);
         w->estimated_type = w->state.type;
-        w->resolver = (struct mergeable_resolver){.state = &w->state, .now_ms = k->c->wall_ms};
+        w->resolver = (struct mergeable_resolver){.state = &w->state, .now_ms = k->l->wall_ms};
     } else {
         mergeable_defer_edits(&w->state, s.value, &w->edits);
         w->dot = s.dot;
@@ -193,13 +192,13 @@ static int begin(struct large_key *k, struct object *own)
 static bool join_is_due(const struct large_key *k)
 {
     return k->join_wanted || k->release != LARGE_RELEASE_NONE ||
-           (k->join_us != 0 && k->join_us <= k->c->now_us);
+           (k->join_us != 0 && k->join_us <= k->l->now_us);
 }
 
 static int begin_if_needed(struct large_key *k)
 {
-    struct object *own = &k->c->large->own;
-    int rc = large_load_own(k->c, &k->store.owner);
+    struct object *own = &k->l->own;
+    int rc = large_load_own(k->l, &k->store.owner);
 
     if (rc != 0)
         return rc;
@@ -224,8 +223,8 @@ static int begin_if_needed(struct large_key *k)
 static int check_own(const struct large_key *k)
 {
     const struct large_rewrite *w = k->rewrite;
-    const struct object *own = &k->c->large->own;
-    int rc = large_load_own(k->c, &k->store.owner);
+    const struct object *own = &k->l->own;
+    int rc = large_load_own(k->l, &k->store.owner);
 
     if (rc != 0)
         return rc;
@@ -242,14 +241,14 @@ static int store_join(struct large_key *k, struct slice value)
                              .tombstone = s->type == MERGEABLE_NONE && !has_expired};
 
     if (w.tombstone)
-        w.time = hlc_now(&k->c->hlc, k->c->wall_ms);
+        w.time = hlc_now(k->l->env.hlc, k->l->wall_ms);
     else
-        w.expiry_ms = has_expired ? k->c->wall_ms : s->expiry_ms;
+        w.expiry_ms = has_expired ? k->l->wall_ms : s->expiry_ms;
     int rc = large_write_own(k, &w, true);
 
-    coord_count(k->c, COORD_LARGE_JOIN, rc == 0);
+    large_count(k->l, LARGE_JOIN_STORED, rc == 0);
     if (COORD_BUG(JOIN_ALWAYS_STORED))
-        k->join_us = k->c->now_us + ERROR_US;
+        k->join_us = k->l->now_us + ERROR_US;
     return rc;
 }
 
@@ -263,7 +262,7 @@ static int store_result(struct large_key *k)
     if (rc == 0 && w->is_join) {
         rc = store_join(k, buf_slice(&value));
     } else if (rc == 0) {
-        rc = object_replace_value(&k->c->large->own, w->dot, buf_slice(&value), &object);
+        rc = object_replace_value(&k->l->own, w->dot, buf_slice(&value), &object);
         rc = rc != 0 ? rc : large_store_own(k, buf_slice(&object));
     }
     buf_free(&value);
@@ -346,10 +345,10 @@ int large_rewrite_step(struct large_key *k)
     large_rewrite_end(k);
     k->wakes = true;
     if (rc == -ERR_CORRUPT)
-        large_note_damage(k->c, &k->store.owner);
+        large_note_damage(k->l, &k->store.owner);
     if (rc < 0) {
         k->error = rc;
-        k->error_until_us = k->c->now_us + ERROR_US;
+        k->error_until_us = k->l->now_us + ERROR_US;
         k->edits_due = k->join_wanted = false;
         k->release = LARGE_RELEASE_NONE;
         k->join_us = 0;

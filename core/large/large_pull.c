@@ -11,11 +11,9 @@
  *   CHOOSING -> PINNING -> PLANNING -> WALKING -> FETCHING -> STORING
  *      ^                                | ^                      |
  *      +----------- MERGING <-----------+ +----------------------+      Any failure leads to the next source. */
-#include "core/coord/large_impl.h"
+#include "core/large/large_impl.h"
 
 #include "base/number.h"
-#include "core/coord/coord_event.h"
-#include "core/coord/coord_query.h"
 #include "core/pages/page_diff.h"
 #include "core/ring/datacenter.h"
 
@@ -71,20 +69,20 @@ struct large_pull {
 
 static uint16_t source_of(const struct large_key *k)
 {
-    return ring_find_anywhere(k->c->view, &k->pull->sources[k->pull->tried - 1]);
+    return ring_find_anywhere(k->l->env.view, &k->pull->sources[k->pull->tried - 1]);
 }
 
 /* A node that has left the ring counts as unreachable, but still hands its data over. */
 static bool source_is_reachable(const struct large_key *k)
 {
-    const struct coord *c = k->c;
+    const struct large *l = k->l;
     uint16_t member = source_of(k);
 
     if (member == RING_NO_OWNER)
         return false;
     return (k->pull->tried == k->pull->offerer &&
-            c->view->members[member].state >= MEMBER_FAULTY) ||
-           c->host.reachable(c->host.arg, member, coord_worker_at(c, member, k->partition));
+            l->env.view->members[member].state >= MEMBER_FAULTY) ||
+           l->host.reachable(l->host.arg, member, large_worker_at(l, member, k->partition));
 }
 
 static bool is_bulk(const struct large_pull *p)
@@ -95,12 +93,12 @@ static bool is_bulk(const struct large_pull *p)
 static int send_request(struct large_key *k, uint64_t request, struct slice ids)
 {
     struct large_pull *p = k->pull;
-    struct coord *c = k->c;
+    struct large *l = k->l;
     uint16_t member = source_of(k);
 
     if (!source_is_reachable(k))
         return -ERR_UNAVAILABLE;
-    uint32_t max_bytes = is_bulk(p) ? large_window_share(c, member) : URGENT_BYTES / 4;
+    uint32_t max_bytes = is_bulk(p) ? large_window_share(l, member) : URGENT_BYTES / 4;
 
     ids.len = min_u64(ids.len, (2 * (size_t)max_bytes / p->page_bytes + 1) * PAGE_ID_BYTES);
     struct slice bases = buf_slice(&p->bases), base;
@@ -122,10 +120,10 @@ static int send_request(struct large_key *k, uint64_t request, struct slice ids)
                                       .offset = (uint32_t)buf_len(&p->arrived)}};
 
     p->request = request;
-    p->sent_us = c->now_us;
-    p->deadline_us = c->now_us + (1000ull * c->conf.timeout_ms << k->timeouts);
+    p->sent_us = l->now_us;
+    p->deadline_us = l->now_us + (1000ull * l->env.timeout_ms << k->timeouts);
     if (rc == 0)
-        rc = c->host.send(c->host.arg, member, coord_worker_at(c, member, k->partition), &m);
+        rc = l->host.send(l->host.arg, member, large_worker_at(l, member, k->partition), &m);
     buf_free(&signatures);
     return rc;
 }
@@ -164,14 +162,14 @@ void large_pull_end(struct large_key *k)
     k->pull = p->suspended;
     k->wakes = true;
     free(p);
-    k->c->large->pulls--;
+    k->l->pulls--;
 }
 
 /* Starting. */
 
 static void add_source(struct large_key *k, uint16_t member)
 {
-    const struct ring_view *view = k->c->view;
+    const struct ring_view *view = k->l->env.view;
     struct large_pull *p = k->pull;
 
     if (member == view->self || member >= ring_node_count(view))
@@ -182,9 +180,9 @@ static void add_source(struct large_key *k, uint16_t member)
     p->sources[p->source_count++] = view->members[member].id;
 }
 
-static bool is_remote(const struct coord *c, uint16_t member)
+static bool is_remote(const struct large *l, uint16_t member)
 {
-    return member < ring_node_count(c->view) && datacenter_is_remote(c->view, member);
+    return member < ring_node_count(l->env.view) && datacenter_is_remote(l->env.view, member);
 }
 
 static void add_offerer(struct large_key *k, uint16_t member)
@@ -195,22 +193,21 @@ static void add_offerer(struct large_key *k, uint16_t member)
 
 static bool begin(struct large_key *k, uint16_t member, bool urgent)
 {
-    struct coord *c = k->c;
-    const struct ring_walk *walks[] = {&c->index->walk[k->partition],
-                                       &c->index->other[k->partition]};
-    struct large_pull *p =
-        c->large->pulls < (urgent ? PULLS : PULLS / 2) ? calloc(1, sizeof *p) : NULL;
+    struct large *l = k->l;
+    const struct ring_walk *walks[] = {&l->env.index->walk[k->partition],
+                                       &l->env.index->other[k->partition]};
+    struct large_pull *p = l->pulls < (urgent ? PULLS : PULLS / 2) ? calloc(1, sizeof *p) : NULL;
 
     if (p == NULL)
         return false;
     p->suspended = k->pull;
     k->pull = p;
-    c->large->pulls++;
-    k->pull->began_us = c->now_us;
+    l->pulls++;
+    k->pull->began_us = l->now_us;
     k->pull->wake_us = UINT64_MAX;
     k->pull->page_bytes = PAGE_LEAF_BYTES;
     k->pull->urgent = urgent;
-    k->pull->remote = is_remote(c, member);
+    k->pull->remote = is_remote(l, member);
     if (!k->pull->remote)
         add_offerer(k, member);
     for (size_t w = 0; w < 2; w++)
@@ -223,13 +220,13 @@ static bool begin(struct large_key *k, uint16_t member, bool urgent)
 
 bool large_pull_has_failed(const struct large_key *k)
 {
-    return k->pull_failed_us != 0 && k->c->now_us < k->pull_failed_us + REMEMBERED_US;
+    return k->pull_failed_us != 0 && k->l->now_us < k->pull_failed_us + REMEMBERED_US;
 }
 
 /* The catching up of a busy key over a long distance must not count, or no exchange would ever end in agreement. */
 static bool is_long(const struct large_key *k)
 {
-    return k->c->now_us - k->pull->began_us >=
+    return k->l->now_us - k->pull->began_us >=
            (k->pull->fetched_bytes >= LONG_BYTES ? LARGE_BACKGROUND_PATIENCE_US : LONG_US);
 }
 
@@ -246,42 +243,42 @@ bool large_pull_is_importing(const struct large_key *k)
            (!p->has_trees || is_long(k));
 }
 
-enum large_outlook large_pull_outlook(const struct coord *c, const struct position *pos)
+enum large_outlook large_pull_outlook(const struct large *l, const struct position *pos)
 {
-    const struct large_key *k = large_find(c, pos);
+    const struct large_key *k = large_find(l, pos);
 
     if (k != NULL && k->pull != NULL)
         return is_long(k) ? LARGE_TAKES_LONG : LARGE_ENDS_SOON;
-    if (k != NULL && c->now_us < k->yields_until_us)
+    if (k != NULL && l->now_us < k->yields_until_us)
         return LARGE_TAKES_LONG;
     return k != NULL && large_pull_has_failed(k) ? LARGE_HAS_FAILED : LARGE_ENDS_SOON;
 }
 
-int large_pull(struct coord *c, const struct position *pos, const struct object *offered,
+int large_pull(struct large *l, const struct position *pos, const struct object *offered,
                uint16_t member, uint64_t patience_us)
 {
-    struct large_key *k = large_activate(c, pos);
+    struct large_key *k = large_activate(l, pos);
 
     if (k == NULL)
         return LARGE_LACKS_PAGES;
-    if (c->host.has_room != NULL && !c->host.has_room(c->host.arg, k->partition))
+    if (l->host.has_room != NULL && !l->host.has_room(l->host.arg, k->partition))
         return -ERR_DISKFULL;
     if (k->pull == NULL ||
-        (asks_remote_source(k->pull) && member != RING_NO_OWNER && !is_remote(c, member))) {
-        if ((k->pull_failed_us != 0 && c->now_us < k->pull_failed_us + PAUSE_US) ||
-            (c->now_us < k->yields_until_us && is_remote(c, member)) ||
+        (asks_remote_source(k->pull) && member != RING_NO_OWNER && !is_remote(l, member))) {
+        if ((k->pull_failed_us != 0 && l->now_us < k->pull_failed_us + PAUSE_US) ||
+            (l->now_us < k->yields_until_us && is_remote(l, member)) ||
             !begin(k, member, patience_us == LARGE_CLIENT_PATIENCE_US))
             return LARGE_LACKS_PAGES;
-        coord_query_list_dots(offered, &k->pull->wanted);
+        large_list_dots(offered, &k->pull->wanted);
     }
-    if (c->now_us >= k->pull->began_us + patience_us)
+    if (l->now_us >= k->pull->began_us + patience_us)
         return LARGE_LACKS_PAGES;
     k->pull->wake_us = min_u64(k->pull->wake_us, k->pull->began_us + patience_us);
-    return large_wait(k);
+    return large_wait(k, WAIT_PULL);
 }
 
-int large_pull_for_merge(struct coord *c, const struct position *pos, uint16_t member,
-                         uint32_t flags)
+int large_pull_for_merge(struct large *l, const struct position *pos, const struct object *offered,
+                         uint16_t member, uint32_t flags)
 {
     uint64_t patience_us = LARGE_CLIENT_PATIENCE_US;
 
@@ -289,8 +286,8 @@ int large_pull_for_merge(struct coord *c, const struct position *pos, uint16_t m
         patience_us = LARGE_SHIPPING_PATIENCE_US;
     else if (flags & (MERGE_REPAIR | MERGE_HANDOFF | MERGE_RELAYED))
         patience_us = LARGE_BACKGROUND_PATIENCE_US;
-    int rc = large_pull(c, pos, &c->theirs, member, patience_us);
-    const struct large_key *k = large_find(c, pos);
+    int rc = large_pull(l, pos, offered, member, patience_us);
+    const struct large_key *k = large_find(l, pos);
 
     if (rc == LARGE_LACKS_PAGES && flags & (MERGE_SHIPPED | MERGE_HANDOFF) &&
         (k == NULL || k->pull == NULL))
@@ -319,9 +316,9 @@ static int begin_walk(struct large_key *k, const struct object *o)
 static int plan(struct large_key *k)
 {
     struct large_pull *p = k->pull;
-    struct large *l = k->c->large;
+    struct large *l = k->l;
     struct buf merged = {0};
-    int rc = large_load_own(k->c, &k->store.owner);
+    int rc = large_load_own(k->l, &k->store.owner);
 
     rc = rc != 0 ? rc : object_open(&l->other, buf_slice(&p->object));
     if (rc == 0 && !p->repairs && l->own.encoded.len > 0) {
@@ -393,8 +390,8 @@ static int walk(struct large_key *k)
     int rc = 0;
 
     buf_clear(&p->own_roots);
-    if (!p->repairs && (rc = large_load_own(k->c, &k->store.owner)) == 0)
-        rc = large_complete_roots(k, &k->c->large->own, &p->own_roots);
+    if (!p->repairs && (rc = large_load_own(k->l, &k->store.owner)) == 0)
+        rc = large_complete_roots(k, &k->l->own, &p->own_roots);
     return rc != 0 ? rc : large_visit_pages(&p->unvisited, visit, k);
 }
 
@@ -406,7 +403,7 @@ static int walk_or_fetch(struct large_key *k)
     if (p->unvisited != NULL && buf_len(&p->missing) < batch_bytes)
         return walk(k);
     /* Also after the last page, or many small keys would escape the limits. */
-    if (k->c->now_us < p->paused_until_us) {
+    if (k->l->now_us < p->paused_until_us) {
         large_wake_at(k, p->paused_until_us);
         return 1;
     }
@@ -414,7 +411,7 @@ static int walk_or_fetch(struct large_key *k)
         p->state = PULL_MERGING;
         return 0;
     }
-    int rc = send_request(k, rand_next(&k->c->large->rand) | 1, buf_slice(&p->missing));
+    int rc = send_request(k, rand_next(&k->l->rand) | 1, buf_slice(&p->missing));
 
     if (rc == 0)
         p->state = PULL_FETCHING;
@@ -434,7 +431,7 @@ static int store_diff(struct large_key *k, struct page_id id, struct slice base,
     rc = rc != 0 ? rc : k->store.put(&k->store, &id, page->bytes);
     rc = rc != 0 ? rc : add_children(k->pull, page);
     page_release(page);
-    coord_count(k->c, COORD_PAGE_FETCHED, rc == 0);
+    large_count(k->l, LARGE_PAGE_FETCHED, rc == 0);
     return rc;
 }
 
@@ -466,11 +463,11 @@ static bool has_whole_page(const struct large_pull *p)
 /* Clients go first, but a replica must not stay incomplete because they keep the buffers full. */
 static int store_pages(struct large_key *k)
 {
-    const struct coord_host *host = &k->c->host;
+    const struct coord_host *host = &k->l->host;
     int rc = 0;
 
     if (is_bulk(k->pull) && host->admits_bulk != NULL && !host->admits_bulk(host->arg) &&
-        k->c->now_us < k->pull->sent_us + YIELD_US)
+        k->l->now_us < k->pull->sent_us + YIELD_US)
         return -ERR_BUSY;
     for (unsigned i = 0; rc == 0 && i < STEP_PAGES && has_whole_page(k->pull); i++)
         rc = store_page(k);
@@ -483,7 +480,7 @@ static int store_pages(struct large_key *k)
 
 static int take_object(struct large_key *k, struct slice object)
 {
-    struct object *o = &k->c->large->other;
+    struct object *o = &k->l->other;
 
     k->pull->answered += object.len == 0;
     int rc = object.len > 0 ? object_open(o, object) : -ERR_NOTFOUND;
@@ -501,13 +498,13 @@ static int take_object(struct large_key *k, struct slice object)
 static int take_pages(struct large_key *k, const struct msg_PAGES *m)
 {
     struct large_pull *p = k->pull;
-    struct coord *c = k->c;
+    struct large *l = k->l;
     uint16_t member = source_of(k);
 
-    p->paused_until_us = c->now_us + m->pause_us;
+    p->paused_until_us = l->now_us + m->pause_us;
     if (is_bulk(p) && member != RING_NO_OWNER) {
-        large_window_adapt(c, member, m->result.len, p->paused_until_us - p->sent_us);
-        coord_count(c, COORD_PAGE_BYTES_IN, m->result.len);
+        large_window_adapt(l, member, m->result.len, p->paused_until_us - p->sent_us);
+        large_count(l, LARGE_PAGE_BYTES_IN, m->result.len);
     }
     p->state = PULL_STORING;
     p->fetched_bytes += m->result.len;
@@ -517,26 +514,26 @@ static int take_pages(struct large_key *k, const struct msg_PAGES *m)
 static void take_answer(struct large_key *k, const struct msg_PAGES *m)
 {
     struct large_pull *p = k->pull;
-    struct coord *c = k->c;
+    struct large *l = k->l;
     int rc = -ERR_UNAVAILABLE;
 
     if (m->request != p->request || (p->state != PULL_PINNING && p->state != PULL_FETCHING))
         return;
     if (m->importing && p->remote && p->tried != p->offerer)
-        k->yields_until_us = c->now_us + YIELD_US;
+        k->yields_until_us = l->now_us + YIELD_US;
     if (m->status == 0 && p->state == PULL_PINNING)
         rc = take_object(k, m->result);
     else if (m->status == 0 && m->result.len > 0)
         rc = take_pages(k, m);
     if (rc != 0)
         leave_source(k);
-    large_activate(c, &k->store.owner);
+    large_activate(l, &k->store.owner);
 }
 
-void large_pull_take(struct coord *c, const struct msg_PAGES *m)
+void large_pull_take(struct large *l, const struct msg_PAGES *m)
 {
     const struct position *pos = (const struct position *)m->position.data;
-    struct large_key *k = m->position.len == POSITION_BYTES ? large_find(c, pos) : NULL;
+    struct large_key *k = m->position.len == POSITION_BYTES ? large_find(l, pos) : NULL;
 
     if (k == NULL)
         return;
@@ -552,18 +549,18 @@ void large_pull_take(struct coord *c, const struct msg_PAGES *m)
 static int merge(struct large_key *k)
 {
     struct large_pull *p = k->pull;
-    struct coord *c = k->c;
-    struct merged merged;
+    struct large *l = k->l;
+    struct slice changed;
 
     large_renew(k, p->pin, COORD_PIN_US)->partial = false;
-    int rc = coord_merge_in(c, k->partition, &k->store.owner, NULL, buf_slice(&p->object), true,
-                            &merged);
+    int rc = l->hooks.merge(l->hooks.arg, k->partition, &k->store.owner, buf_slice(&p->object),
+                            &changed);
 
     if (rc != 0)
-        return c->large_awaited != NULL ? -ERR_BUSY : rc;
+        return rc;
     /* The shipped object has not waited for so long, and nobody relays it. */
-    if (p->remote && merged.news && c->now_us - p->began_us >= LARGE_SHIPPING_PATIENCE_US)
-        large_announce(k, merged.object);
+    if (p->remote && changed.len > 0 && l->now_us - p->began_us >= LARGE_SHIPPING_PATIENCE_US)
+        large_announce(k, changed);
     p->answered++;
     p->copied++;
     leave_source(k);
@@ -572,28 +569,28 @@ static int merge(struct large_key *k)
 
 static void report_loss(const struct large_key *k, bool dropped)
 {
-    const struct coord *c = k->c;
+    const struct large *l = k->l;
 
-    if (c->host.pages_lost != NULL)
-        c->host.pages_lost(c->host.arg, c->large->own.key, dropped);
+    if (l->host.pages_lost != NULL)
+        l->host.pages_lost(l->host.arg, l->own.key, dropped);
 }
 
 /* No other replica has the lost page, so its sibling is lost as a damaged record is. The vnode has then forgotten a write,
  * and a dot that it cannot have issued makes it take a new ID. Anti-entropy brings the others' version. */
 static int give_up_own(struct large_key *k)
 {
-    struct coord *c = k->c;
+    struct large *l = k->l;
     struct dot dot;
     uint64_t lsn;
-    int rc = c->host.next_dot(c->host.arg, k->partition, &dot);
+    int rc = l->host.next_dot(l->host.arg, k->partition, &dot);
 
-    if (rc != 0 || (rc = large_load_own(c, &k->store.owner)) != 0)
+    if (rc != 0 || (rc = large_load_own(l, &k->store.owner)) != 0)
         return rc;
     report_loss(k, true);
-    rc = c->host.drop(c->host.arg, k->partition, &k->store.owner, c->large->own.key, &lsn);
+    rc = l->host.drop(l->host.arg, k->partition, &k->store.owner, l->own.key, &lsn);
     if (rc == 0) {
-        c->host.witness_dot(c->host.arg, k->partition, (struct dot){dot.vnode, UINT64_MAX - 1});
-        coord_count(c, COORD_LOCAL_CORRUPT, 1);
+        l->host.witness_dot(l->host.arg, k->partition, (struct dot){dot.vnode, UINT64_MAX - 1});
+        large_count(l, LARGE_LOCAL_CORRUPT, 1);
     }
     return rc;
 }
@@ -602,7 +599,7 @@ static int give_up_own(struct large_key *k)
  * expired: no other replica could copy it, so the tombstone horizon would never pass it. */
 static void keep_damaged(struct large_key *k)
 {
-    if (large_load_own(k->c, &k->store.owner) == 0)
+    if (large_load_own(k->l, &k->store.owner) == 0)
         report_loss(k, false);
     if (k->pull->answered == k->pull->source_count && k->pull->copied == 0)
         k->release = LARGE_RELEASE_ALL;
@@ -613,18 +610,18 @@ static void ask_next_source(struct large_key *k)
     struct large_pull *p = k->pull;
 
     while (p->tried < p->source_count) {
-        if (++p->tried == p->offerer && p->remote && k->c->now_us < k->yields_until_us) {
+        if (++p->tried == p->offerer && p->remote && k->l->now_us < k->yields_until_us) {
             large_pull_end(k);
             return;
         }
-        p->pin = rand_next(&k->c->large->rand) | 1;
+        p->pin = rand_next(&k->l->rand) | 1;
         p->state = PULL_PINNING;
         k->wakes |= asks_remote_source(p);
         if (send_request(k, p->pin, slice_of(NULL, 0)) == 0)
             return;
     }
     if (!p->repairs)
-        k->pull_failed_us = k->c->now_us;
+        k->pull_failed_us = k->l->now_us;
     else if (p->answered == p->source_count && p->copied > 0 && give_up_own(k) == 0)
         k->repair_us = 0;
     else
@@ -635,18 +632,18 @@ static void ask_next_source(struct large_key *k)
 static int choose(struct large_key *k)
 {
     struct large_pull *p = k->pull;
-    const struct object *own = &k->c->large->own;
-    int rc = large_load_own(k->c, &k->store.owner);
+    const struct object *own = &k->l->own;
+    int rc = large_load_own(k->l, &k->store.owner);
 
     if (large_must_wait(rc))
         return rc;
     p->has_trees = rc == 0 && object_mergeable_is_paged(own);
     if (rc == 0 && p->repairs) {
-        p->pin = rand_next(&k->c->large->rand);
+        p->pin = rand_next(&k->l->rand);
         p->state = PULL_VERIFYING;
         return begin_walk(k, own);
     }
-    if (p->repairs || (rc == 0 && p->copied > 0 && coord_query_covers(own, buf_slice(&p->wanted))))
+    if (p->repairs || (rc == 0 && p->copied > 0 && large_covers(own, buf_slice(&p->wanted))))
         large_pull_end(k);
     else
         ask_next_source(k);
@@ -660,7 +657,7 @@ static int verify(struct large_key *k)
     if (complete && k->pull->unvisited != NULL)
         return walk(k);
     leave_source(k);
-    k->repair_us = complete ? 0 : k->c->now_us + REPAIR_US;
+    k->repair_us = complete ? 0 : k->l->now_us + REPAIR_US;
     if (complete)
         large_pull_end(k);
     else
@@ -673,11 +670,11 @@ static int await_answer(struct large_key *k)
 {
     if (!source_is_reachable(k))
         return -ERR_UNAVAILABLE;
-    if (k->c->now_us < k->pull->deadline_us)
+    if (k->l->now_us < k->pull->deadline_us)
         return 1;
     if (k->pull->state == PULL_FETCHING) {
         k->timeouts += k->timeouts < DOUBLINGS;
-        large_window_adapt(k->c, source_of(k), LARGE_ANSWER_BYTES, UINT64_MAX);
+        large_window_adapt(k->l, source_of(k), LARGE_ANSWER_BYTES, UINT64_MAX);
     }
     return -ERR_TIMEOUT;
 }
@@ -708,7 +705,7 @@ static int advance(struct large_key *k)
 
 int large_pull_step(struct large_key *k)
 {
-    uint64_t now_us = k->c->now_us;
+    uint64_t now_us = k->l->now_us;
 
     if (k->pull == NULL && k->repair_us != 0 && k->repair_us <= now_us) {
         if (begin(k, RING_NO_OWNER, false))

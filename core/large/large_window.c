@@ -2,7 +2,7 @@
  *
  * The pulls of a worker share one window for local sources and one for remote sources. It grows while answers take little
  * more than a round trip, and shrinks otherwise. The pause that a throttled source asks for counts as delay. */
-#include "core/coord/large_impl.h"
+#include "core/large/large_impl.h"
 
 #include "base/number.h"
 #include "core/ring/datacenter.h"
@@ -15,31 +15,31 @@
 #define MOST_DELAY_US 700000u /* a queue also raises the measured round trip */
 #define IDLE_US       5000000u
 
-static struct large_window *window_of(struct coord *c, uint16_t member)
+static struct large_window *window_of(struct large *l, uint16_t member)
 {
-    struct large_window *w = &c->large->windows[datacenter_is_remote(c->view, member)];
+    struct large_window *w = &l->windows[datacenter_is_remote(l->env.view, member)];
 
-    if (c->now_us >= w->valid_until_us)
+    if (l->now_us >= w->valid_until_us)
         w->bytes = FIRST_BYTES;
-    w->valid_until_us = c->now_us + IDLE_US;
+    w->valid_until_us = l->now_us + IDLE_US;
     return w;
 }
 
-uint32_t large_window_share(struct coord *c, uint16_t member)
+uint32_t large_window_share(struct large *l, uint16_t member)
 {
-    return (uint32_t)min_u64(max_u64(window_of(c, member)->bytes / c->large->pulls, LEAST_SHARE),
+    return (uint32_t)min_u64(max_u64(window_of(l, member)->bytes / l->pulls, LEAST_SHARE),
                              LARGE_ANSWER_BYTES);
 }
 
-void large_window_adapt(struct coord *c, uint16_t member, size_t bytes, uint64_t delay_us)
+void large_window_adapt(struct large *l, uint16_t member, size_t bytes, uint64_t delay_us)
 {
-    struct large_window *w = window_of(c, member);
+    struct large_window *w = window_of(l, member);
     uint64_t round_trip_us =
-        c->host.round_trip_us != NULL ? c->host.round_trip_us(c->host.arg, member) : 0;
-    uint64_t most = min_u64((uint64_t)c->large->pulls * LARGE_ANSWER_BYTES, MOST_BYTES);
+        l->host.round_trip_us != NULL ? l->host.round_trip_us(l->host.arg, member) : 0;
+    uint64_t most = min_u64((uint64_t)l->pulls * LARGE_ANSWER_BYTES, MOST_BYTES);
 
     if (delay_us > min_u64(2 * round_trip_us + QUEUE_US, MOST_DELAY_US))
         w->bytes = max_u64(w->bytes - min_u64(w->bytes, bytes) / 2, LEAST_BYTES);
-    else if (2 * bytes >= large_window_share(c, member))
+    else if (2 * bytes >= large_window_share(l, member))
         w->bytes = min_u64(w->bytes + bytes, most);
 }

@@ -1,8 +1,7 @@
 /* Serves the pages of a large key to other replicas and to backups. */
-#include "core/coord/large_impl.h"
+#include "core/large/large_impl.h"
 
 #include "base/number.h"
-#include "core/coord/coord_cold.h"
 #include "core/pages/page_diff.h"
 
 #define SLACK_BYTES  4096u /* that an answer may add to finish a page */
@@ -11,16 +10,16 @@
 
 static int pin_object(struct large_key *k, const struct msg_FETCH_PAGES *m, struct slice *object)
 {
-    struct coord *c = k->c;
+    struct large *l = k->l;
     uint64_t horizon_ms;
 
-    if (!m->offered && coord_standing(c, k->partition, &horizon_ms) == STANDING_AWAY)
+    if (!m->offered && l->hooks.standing(l->hooks.arg, k->partition, &horizon_ms) == STANDING_AWAY)
         return -ERR_NOTWHOLE;
-    int rc = large_load_own(c, &k->store.owner);
+    int rc = large_load_own(l, &k->store.owner);
 
-    if (rc != 0 || (rc = large_pin(k, m->pin, &c->large->own, false)) != 0)
+    if (rc != 0 || (rc = large_pin(k, m->pin, &l->own, false)) != 0)
         return rc;
-    *object = c->large->own.encoded;
+    *object = l->own.encoded;
     return 0;
 }
 
@@ -38,7 +37,7 @@ static int read_pages(struct large_key *k, const struct msg_FETCH_PAGES *m, size
             signature = slice_of(NULL, 0);
         misses += rc == -ERR_COLD;
         if (rc == -ERR_NOTFOUND || rc == -ERR_CORRUPT) {
-            large_note_damage(k->c, &k->store.owner);
+            large_note_damage(k->l, &k->store.owner);
             rc = buf_append_varint(pages, 0);
         } else if (rc == 0) {
             rc = page_diff_encode(page, signature, pages);
@@ -49,32 +48,31 @@ static int read_pages(struct large_key *k, const struct msg_FETCH_PAGES *m, size
     return misses > 0 ? -ERR_COLD : 0;
 }
 
-static uint64_t charge(struct coord *c, const struct asker *asker, const struct msg_FETCH_PAGES *m,
+static uint64_t charge(struct large *l, uint16_t member, const struct msg_FETCH_PAGES *m,
                        size_t bytes)
 {
-    return m->bulk && !asker->muted && c->host.page_charge != NULL
-               ? c->host.page_charge(c->host.arg, asker->member, bytes)
+    return m->bulk && member != RING_NO_OWNER && l->host.page_charge != NULL
+               ? l->host.page_charge(l->host.arg, member, bytes)
                : 0;
 }
 
-static size_t answer_bytes(struct coord *c, const struct asker *asker,
-                           const struct msg_FETCH_PAGES *m)
+static size_t answer_bytes(struct large *l, uint16_t member, const struct msg_FETCH_PAGES *m)
 {
-    if (charge(c, asker, m, 0) > OVERDRAWN_US)
+    if (charge(l, member, m, 0) > OVERDRAWN_US)
         return 1;
     return m->max_bytes != 0 ? min_u64(m->max_bytes, LARGE_ANSWER_BYTES) : LARGE_ANSWER_BYTES;
 }
 
-static int serve(struct coord *c, const struct asker *asker, const struct msg_FETCH_PAGES *m,
-                 struct buf *pages, struct msg_PAGES *answer)
+int large_serve(struct large *l, uint16_t member, const struct msg_FETCH_PAGES *m,
+                struct buf *pages, struct msg_PAGES *answer)
 {
     const struct position *pos = (const struct position *)m->position.data;
 
     if (m->position.len != POSITION_BYTES || m->ids.len % PAGE_ID_BYTES != 0)
         return -ERR_FORMAT;
-    if (!large_is_mine(c, pos))
+    if (!large_is_mine(l, pos))
         return -ERR_STALE;
-    struct large_key *k = large_activate(c, pos);
+    struct large_key *k = large_activate(l, pos);
 
     if (k == NULL)
         return -ERR_BUSY;
@@ -83,7 +81,7 @@ static int serve(struct coord *c, const struct asker *asker, const struct msg_FE
         return pin_object(k, m, &answer->result);
     if (large_renew(k, m->pin, m->request != 0 ? COORD_PIN_US : 0) == NULL)
         return -ERR_NOTFOUND;
-    size_t end = m->offset + answer_bytes(c, asker, m);
+    size_t end = m->offset + answer_bytes(l, member, m);
     int rc = m->offset <= LIMIT_OBJECT ? read_pages(k, m, end, pages) : -ERR_FORMAT;
 
     if (rc != 0 || m->request == 0)
@@ -93,32 +91,7 @@ static int serve(struct coord *c, const struct asker *asker, const struct msg_FE
     if (end <= m->offset)
         return -ERR_NOTFOUND;
     answer->result = slice_of(buf_head(pages) + m->offset, end - m->offset);
-    answer->pause_us = charge(c, asker, m, answer->result.len);
+    answer->pause_us = charge(l, member, m, answer->result.len);
     large_renew(k, m->pin, COORD_PIN_US + answer->pause_us);
     return 0;
-}
-
-void large_serve(struct coord *c, const struct asker *asker, const struct msg_FETCH_PAGES *m)
-{
-    struct msg answer = {.kind = MSG_PAGES,
-                         .u.PAGES = {.request = m->request, .position = m->position}};
-    struct buf pages = {0};
-    int rc = serve(c, asker, m, &pages, &answer.u.PAGES);
-    bool deferred =
-        rc == -ERR_COLD &&
-        (rc = coord_cold_defer(c, asker, &(struct cold){.kind = COLD_FETCH_PAGES, .fetch = *m},
-                               coord_deadline(c, 0))) == 0;
-
-    answer.u.PAGES.status = (uint32_t)-rc;
-    if (!deferred && m->request != 0)
-        coord_tell(c, asker, &answer);
-    buf_free(&pages);
-}
-
-void large_receive(struct coord *c, const struct asker *asker, const struct msg *m)
-{
-    if (m->kind == MSG_FETCH_PAGES)
-        large_serve(c, asker, &m->u.FETCH_PAGES);
-    else if (m->kind == MSG_PAGES)
-        large_pull_take(c, &m->u.PAGES);
 }

@@ -1,22 +1,30 @@
-/* Shared by core/coord/large_*.c. Everything else uses large.h.
+/* Shared by the files of this folder. Everything else uses large.h and large_command.h.
  *
- *   large_key.c      the keys with background work, their waiting requests, and the admission of objects
+ *   large_key.c      the keys with background work, their turns, and their waiting requests
+ *   large_object.c   loads, admits and stores the own object of a key
  *   large_rewrite.c  applies pending edits, joins concurrent siblings, and releases expired trees
  *   large_command.c  runs long commands in slices
  *   large_pull.c     fetches missing pages
  *   large_window.c   sizes those requests
  *   large_source.c   serves them
  *   large_garbage.c  deletes the pages that nothing reaches, and scrubs
- *   large_patch.c    writes for replicas that lack the pages */
-#ifndef CLOCKWISE_CORE_COORD_LARGE_IMPL_H
-#define CLOCKWISE_CORE_COORD_LARGE_IMPL_H
+ *   large_patch.c    takes the writes that replicas without the pages have kept */
+#ifndef CLOCKWISE_CORE_LARGE_LARGE_IMPL_H
+#define CLOCKWISE_CORE_LARGE_LARGE_IMPL_H
 
 #include "base/hashmap.h"
 #include "base/rand.h"
-#include "core/coord/large.h"
+#include "core/large/large.h"
 #include "core/object/mergeable_resolve.h"
+#include "core/planted.h"
 
 #define LARGE_ANSWER_BYTES (1u << 20)
+
+enum large_event {
+#define X(name, counter, text) LARGE_##name,
+#include "core/large/large_event.def"
+#undef X
+};
 
 /* A page to visit, in a stack. */
 struct large_page {
@@ -46,7 +54,7 @@ enum large_release { LARGE_RELEASE_NONE, LARGE_RELEASE_DUE, LARGE_RELEASE_ALL };
 struct large_key {
     struct hashmap_node node; /* its hash is also the token of its fetches */
     struct large_key *next_ready;
-    struct coord *c;
+    struct large *l;
     struct page_store store; /* `owner` is the key's position */
     uint32_t partition;
     bool ready, fetching;
@@ -94,13 +102,20 @@ struct large_window {
 struct large_jobs {
     struct large_job *entered, *largest;
     struct fiber *spare;
-    uint32_t running;
+    uint32_t running, updates;
     size_t input_bytes;
     uint64_t progress_us;
     uint64_t loaded_bytes, misses; /* of the pages in this slice or direct execution */
 };
 
 struct large {
+    uint64_t now_us, wall_ms, due_us;
+    uint32_t behind_keys;
+    struct large_env env;
+    struct coord_host host;
+    struct large_hooks hooks;
+    struct large_waiters *awaited; /* by the request that has last got this reason: */
+    enum wait_reason reason;
     struct hashmap keys;
     struct large_key *first_ready, *last_ready;
     uint64_t timers_us; /* no key is due earlier */
@@ -108,29 +123,36 @@ struct large {
     struct large_window windows[2]; /* for local and for remote sources */
     struct rand rand;
     struct large_jobs jobs;
-    uint64_t synced_ms[LIMIT_PARTITIONS]; /* see coord_note_synced() */
+    uint64_t synced_ms[LIMIT_PARTITIONS]; /* see large_note_synced() */
     struct large_scrub scrub;
     struct page_cache cache;
     struct object own, other;
 };
 
+static inline void large_count(const struct large *l, enum large_event event, uint64_t n)
+{
+    if (l->host.count != NULL)
+        l->host.count(l->host.arg, (int)event, n);
+}
+
+static inline uint16_t large_worker_at(const struct large *l, uint16_t member, uint32_t partition)
+{
+    return ring_worker_of(partition, l->env.view->members[member].workers);
+}
+
 /* large_key.c */
 
-struct large_key *large_find(const struct coord *c, const struct position *pos);
+struct large_key *large_find(const struct large *l, const struct position *pos);
 
 /* Find or add the key, and give it a turn. NULL if too many keys have work. */
-struct large_key *large_activate(struct coord *c, const struct position *pos);
+struct large_key *large_activate(struct large *l, const struct position *pos);
 void large_wake_at(struct large_key *k, uint64_t due_us);
 
-/* End the commands, the rewrite, the pulls and the pins, and forget the garbage. */
-void large_abort_jobs(struct large_key *k);
+/* A job has found a page missing or damaged. */
+void large_note_damage(struct large *l, const struct position *pos);
 
-/* Run a request that has waited. */
-void large_resume(struct coord *c, struct request *r);
-
-/* These return -ERR_COLD. */
-int large_wait_in(struct coord *c, struct large_waiters *waiters);
-int large_wait(struct large_key *k);
+/* Returns `reason`. The key must have that job. */
+int large_wait(struct large_key *k, enum wait_reason reason);
 
 /* The same after setting one of the key's flags for a rewrite, unless the last one has just failed. */
 int large_await_rewrite(struct large_key *k, bool *wanted);
@@ -138,10 +160,21 @@ int large_await_rewrite(struct large_key *k, bool *wanted);
 /* Commands do not time out while the job for which they wait makes progress. It calls this then. */
 void large_extend(struct large_key *k, struct large_waiters *waiters);
 
-/* Open the own object as c->large->own, which is empty if there is none. It is valid until the host is used. */
-int large_load_own(struct coord *c, const struct position *pos);
+uint32_t large_partition(const struct large *l, const struct position *pos);
+bool large_is_mine(const struct large *l, const struct position *pos);
 
-/* Admit and store the successor of c->large->own. */
+/* A step returns 0 if it has nothing to do now, 1 if it has more, or a wait_reason. */
+static inline bool large_must_wait(int rc)
+{
+    return wait_is_needed(rc) || rc == WAIT_RETRY;
+}
+
+/* large_object.c */
+
+/* Open the own object as l->own, which is empty if there is none. It is valid until the host is used. */
+int large_load_own(struct large *l, const struct position *pos);
+
+/* Admit and store the successor of l->own. */
 int large_store_own(struct large_key *k, struct slice object);
 
 /* The same for a write of this vnode. It sets w->dot if that is zero, and with `announces` sends the object to the other primaries. */
@@ -149,15 +182,6 @@ int large_write_own(struct large_key *k, struct object_write *w, bool announces)
 
 /* Send the own object to the other primaries. */
 void large_announce(const struct large_key *k, struct slice object);
-
-uint32_t large_partition(const struct coord *c, const struct position *pos);
-bool large_is_mine(const struct coord *c, const struct position *pos);
-
-/* A step returns 0 if it has nothing to do now, 1 if it has more, -ERR_COLD or -ERR_BUSY. */
-static inline bool large_must_wait(int rc)
-{
-    return rc == -ERR_COLD || rc == -ERR_BUSY;
-}
 
 /* large_garbage.c */
 
@@ -189,7 +213,7 @@ struct large_pin *large_renew(struct large_key *k, uint64_t id, uint64_t for_us)
 void large_expire_pins(struct large_key *k, uint64_t now_us);
 
 int large_garbage_step(struct large_key *k);
-void large_scrub_step(struct coord *c);
+void large_scrub_step(struct large *l);
 
 /* large_rewrite.c */
 
@@ -198,8 +222,8 @@ bool large_is_joining(const struct large_key *k);
 int large_rewrite_roots(const struct large_key *k, struct buf *roots);
 void large_rewrite_end(struct large_key *k);
 
-/* Start a rewrite if c->large->own has trees that no concurrent write can need any more. */
-void large_release_if_due(struct coord *c, const struct position *pos);
+/* Start a rewrite if l->own has trees that no concurrent write can need any more. */
+void large_release_if_due(struct large *l, const struct position *pos);
 
 /* large_command.c */
 
@@ -212,7 +236,6 @@ void large_command_abort(struct large_key *k);
 int large_pull_step(struct large_key *k);
 /* Have all sources lately been asked in vain? */
 bool large_pull_has_failed(const struct large_key *k);
-void large_pull_take(struct coord *c, const struct msg_PAGES *m);
 void large_pull_end(struct large_key *k);
 /* Is much of the key coming from another data centre? */
 bool large_pull_is_importing(const struct large_key *k);
@@ -224,7 +247,7 @@ int large_patch_step(struct large_key *k);
 /* large_window.c */
 
 /* The bytes that a running pull may ask this member for. */
-uint32_t large_window_share(struct coord *c, uint16_t member);
-void large_window_adapt(struct coord *c, uint16_t member, size_t bytes, uint64_t delay_us);
+uint32_t large_window_share(struct large *l, uint16_t member);
+void large_window_adapt(struct large *l, uint16_t member, size_t bytes, uint64_t delay_us);
 
 #endif
