@@ -2,6 +2,7 @@
 #include "base/fiber.h"
 
 #include "base/check.h"
+#include "base/err.h"
 
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -34,7 +35,7 @@ struct fiber {
     void (*run)(void *arg);
     void *arg;
     void *memory;
-    bool finished;
+    bool finished, cancelled;
     struct side outside, inside;
 };
 
@@ -108,6 +109,8 @@ struct fiber *fiber_new(void (*run)(void *arg), void *arg)
 
 void fiber_free(struct fiber *s)
 {
+    if (s == NULL)
+        return;
     ASSERT(s->finished);
     if (__tsan_destroy_fiber != NULL)
         __tsan_destroy_fiber(s->inside.fiber);
@@ -127,4 +130,20 @@ bool fiber_enter(struct fiber *s)
 void fiber_pause(struct fiber *s)
 {
     switch_to(&s->inside, &s->outside);
+}
+
+int fiber_yield(struct fiber *s, bool is_due)
+{
+    if (s != NULL && is_due && !s->cancelled)
+        fiber_pause(s);
+    return s != NULL && s->cancelled ? -ERR_CLOSED : 0;
+}
+
+void fiber_cancel(struct fiber *s)
+{
+    ASSERT(!s->finished);
+    s->cancelled = true;
+    fiber_enter(s);
+    s->cancelled = false;
+    ASSERT(s->finished);
 }

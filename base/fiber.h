@@ -10,7 +10,7 @@ struct fiber;
 /* NULL without memory. */
 struct fiber *fiber_new(void (*run)(void *arg), void *arg);
 
-/* The function must not be paused. */
+/* The function must not be paused. NULL is allowed. */
 void fiber_free(struct fiber *s);
 
 /* Start the function, or continue it if it is paused. True once it has returned. */
@@ -18,5 +18,11 @@ bool fiber_enter(struct fiber *s);
 
 /* For the function: return from fiber_enter() with false. */
 void fiber_pause(struct fiber *s);
+
+/* The same if `is_due`, and if `s` is not NULL. Returns 0, or during fiber_cancel() -ERR_CLOSED at once. */
+int fiber_yield(struct fiber *s, bool is_due);
+
+/* Run a function that has yielded to its end. */
+void fiber_cancel(struct fiber *s);
 
 #endif

@@ -6,9 +6,8 @@
 #include "core/large/large_impl.h"
 
 /* In the units of update_key.work. */
-#define SLICE_WORK  ((size_t)128 * UPDATE_ACCESS_WORK)
-#define DIRECT_WORK (8 * SLICE_WORK)
-#define SHARED_WORK (1024 * SLICE_WORK) /* only one job at a time goes beyond it, to bound memory */
+#define DIRECT_WORK (8 * UPDATE_SLICE_WORK)
+#define SHARED_WORK (1024 * UPDATE_SLICE_WORK) /* to bound memory, one job at a time exceeds it */
 
 /* A request with more bytes than so many leaves becomes a job at once. */
 enum { DIRECT_PAGED_LEAVES = 8, DIRECT_INLINE_LEAVES = 256 };
@@ -44,7 +43,6 @@ struct large_job {
     uint32_t waits_left;  /* see waits_for_page() */
     bool has_missed;      /* in this execution */
     int step_result;
-    bool aborted;
 
     /* JOB_DONE */
     uint64_t keep_until_us;
@@ -60,9 +58,7 @@ static uint64_t scaled(const struct page_store *store, size_t work)
 static int end_step(struct large_job *job, int result)
 {
     job->step_result = result;
-    if (!job->aborted)
-        fiber_pause(job->fiber);
-    return job->aborted ? -ERR_CLOSED : 0;
+    return fiber_yield(job->fiber, true);
 }
 
 /* The next execution reports any other error. */
@@ -109,8 +105,9 @@ static int get_page(const struct page_store *store, const struct page_id *id, st
     const struct large_jobs *jobs = &((struct large *)store->arg)->jobs;
     struct large_job *job = jobs->entered;
     const struct page_store *disk = &job->k->store;
-    bool is_due = jobs->loaded_bytes + jobs->misses * store->leaf_bytes > scaled(store, SLICE_WORK);
-    int rc = is_due || job->aborted ? pause_store(store) : 0;
+    bool is_due =
+        jobs->loaded_bytes + jobs->misses * store->leaf_bytes > scaled(store, UPDATE_SLICE_WORK);
+    int rc = is_due ? pause_store(store) : fiber_yield(job->fiber, false);
 
     rc = rc != 0 ? rc : disk->get(disk, id, bytes);
     while (rc == -ERR_COLD && waits_for_page(job))
@@ -123,15 +120,15 @@ static int pause_job(struct update_key *key)
     struct large_job *job = key->pause_arg;
     struct large_jobs *jobs = &job->k->l->jobs;
 
-    if (key->work - job->paused_work + jobs->loaded_bytes < scaled(&job->store, SLICE_WORK))
+    if (key->work - job->paused_work + jobs->loaded_bytes < scaled(&job->store, UPDATE_SLICE_WORK))
         return 0;
     job->paused_work = key->work;
     large_count(job->k->l, LARGE_COMMAND_PAUSE, 1);
-    while (key->work > SHARED_WORK && jobs->largest != job && !job->aborted) {
+    while (key->work > SHARED_WORK && jobs->largest != job) {
         if (jobs->largest == NULL)
             jobs->largest = job;
-        else
-            end_step(job, WAIT_RETRY);
+        else if (end_step(job, WAIT_RETRY) != 0)
+            return -ERR_CLOSED;
     }
     return pause_and_prefetch(job);
 }
@@ -204,18 +201,19 @@ static void run(void *arg)
 /* Outside the fiber. */
 
 /* Returns true if the job is done. */
-static bool enter(struct large_jobs *jobs, struct large_job *job)
+static bool enter(struct large_jobs *jobs, struct large_job *job, bool cancels)
 {
     ASSERT(job->state == JOB_RUNNING && jobs->entered == NULL);
     jobs->entered = job;
     jobs->loaded_bytes = jobs->misses = 0;
-    bool done = fiber_enter(job->fiber);
+    if (cancels)
+        fiber_cancel(job->fiber);
+    bool done = cancels || fiber_enter(job->fiber);
 
     jobs->entered = NULL;
     if (!done)
         return false;
-    if (jobs->spare != NULL)
-        fiber_free(jobs->spare);
+    fiber_free(jobs->spare);
     jobs->spare = job->fiber;
     jobs->running--;
     if (jobs->largest == job)
@@ -251,10 +249,8 @@ static void remove_job(struct large_job **link)
     struct large_key *k = job->k;
     struct large_jobs *jobs = &k->l->jobs;
 
-    job->aborted = true;
     if (job->state == JOB_RUNNING)
-        enter(jobs, job);
-    ASSERT(job->state != JOB_RUNNING);
+        enter(jobs, job, true);
     *link = job->next;
     admit_writes(job);
     k->l->jobs.updates -= job->command.is_update;
@@ -343,7 +339,7 @@ static int advance(struct large_job *job)
 
     if (job->step_result == WAIT_DISK && k->fetching)
         return 0;
-    bool done = (job->state == JOB_RUNNING || begin_running(jobs, job)) && enter(jobs, job);
+    bool done = (job->state == JOB_RUNNING || begin_running(jobs, job)) && enter(jobs, job, false);
 
     if (done || job->step_result != WAIT_RETRY)
         jobs->progress_us = k->l->now_us;
@@ -464,7 +460,8 @@ int large_command_fail(struct large *l, const struct position *pos, const struct
     if (rc != -ERR_COLD || key->pause == NULL)
         return rc;
     /* Another direct execution would draw other members, or repeat much work for each cold page. */
-    if (!key->is_random && !has_done(key, SLICE_WORK / 2) && l->jobs.misses <= LIMIT_COLD_MISSES)
+    if (!key->is_random && !has_done(key, UPDATE_SLICE_WORK / 2) &&
+        l->jobs.misses <= LIMIT_COLD_MISSES)
         return rc;
     struct large_key *k = l->jobs.input_bytes < INPUT_BYTES ? large_activate(l, pos) : NULL;
 

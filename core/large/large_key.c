@@ -203,8 +203,7 @@ void large_close(struct large *l)
         free_key(k);
     }
     hashmap_free(&l->keys);
-    if (l->jobs.spare != NULL)
-        fiber_free(l->jobs.spare);
+    fiber_free(l->jobs.spare);
     l->jobs.spare = NULL;
     page_cache_clear(&l->cache);
 }

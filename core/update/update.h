@@ -8,6 +8,7 @@
 
 /* The work of finding, changing or removing a member of a paged state. A byte that is read counts as 1. */
 #define UPDATE_ACCESS_WORK 4096
+#define UPDATE_SLICE_WORK  ((size_t)128 * UPDATE_ACCESS_WORK) /* between two pauses */
 
 struct update_key {
     struct slice name;

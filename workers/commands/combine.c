@@ -19,7 +19,6 @@
 #define LOOKUP_BYTES   ((size_t)256 << 10)
 
 #define SHORT_STEP_BYTES ((size_t)64 << 10) /* of objects, replies and copies */
-#define SLICE_WORK       ((size_t)128 * UPDATE_ACCESS_WORK)
 #define ITEM_WORK        (UPDATE_ACCESS_WORK / 32)
 
 struct input {
@@ -47,7 +46,6 @@ struct combine {
     struct fiber *fiber; /* NULL: all steps have been short */
     uint64_t work;       /* since the last pause */
     int outcome;
-    bool closes;
 
     struct input inputs[];
 };
@@ -55,13 +53,10 @@ struct combine {
 static int pause_step(void *arg, uint64_t work)
 {
     struct combine *c = arg;
+    bool is_due = c->work + work >= UPDATE_SLICE_WORK;
 
-    c->work += work;
-    if (c->work >= SLICE_WORK && c->fiber != NULL && !c->closes) {
-        c->work = 0;
-        fiber_pause(c->fiber);
-    }
-    return c->closes ? -ERR_CLOSED : 0;
+    c->work = is_due ? 0 : c->work + work;
+    return fiber_yield(c->fiber, is_due);
 }
 
 static struct item *items_of(const struct input *in)
@@ -169,11 +164,9 @@ void combine_close(struct combine *c)
 {
     if (c == NULL)
         return;
-    c->closes = true;
     if (c->outcome == COMBINE_PAUSED)
-        combine_resume(c);
-    if (c->fiber != NULL)
-        fiber_free(c->fiber);
+        fiber_cancel(c->fiber);
+    fiber_free(c->fiber);
     for (uint32_t i = 0; i < c->count; i++) {
         buf_free(&c->inputs[i].reply);
         buf_free(&c->inputs[i].items);

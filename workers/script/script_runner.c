@@ -727,8 +727,7 @@ void script_runner_free(struct script_runner *r)
 {
     if (r->vm != NULL)
         script_vm_free(r->vm);
-    if (r->stack != NULL)
-        fiber_free(r->stack);
+    fiber_free(r->stack);
     acl_user_unref(r->user);
     buf_free(&r->rules);
     free(r);

@@ -77,8 +77,7 @@ struct script_task *script_task_new(void (*run)(void *arg), void *arg, int wake_
     sem_init(&t->handed_over, 0, 0);
     if (t->stack != NULL && pthread_create(&t->thread, NULL, serve, t) == 0)
         return t;
-    if (t->stack != NULL)
-        fiber_free(t->stack);
+    fiber_free(t->stack);
     free(t);
     return NULL;
 }
