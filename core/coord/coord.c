@@ -88,7 +88,6 @@ struct coord *coord_init(void *memory, const struct coord_conf *conf, const stru
     rand_seed(&rand, seed);
     table_init(&c->table, (struct request *)(at + l.slots), (uint32_t *)(at + l.heap),
                conf->requests, rand_next(&rand) >> 17);
-    coord_park_init(c);
     coord_large_init(c, at + l.large, rand_next(&rand));
     c->acks = (struct acks){.ring = (struct ack *)(at + l.acks), .mask = l.ack_count - 1};
     c->syncs = (struct acks){.ring = (struct ack *)(at + l.syncs), .mask = l.ack_count - 1};
@@ -695,11 +694,6 @@ void coord_link_down(struct coord *c, uint16_t member, uint16_t worker, uint64_t
             if (r->asker.remote && r->asker.member == member && r->asker.worker == worker)
                 coord_cold_link_down(c, r);
             break;
-        case REQUEST_PARKED:
-            /* Nothing has happened, and nobody is left to tell. */
-            if (r->asker.member == member && r->asker.worker == worker)
-                coord_park_forget(c, r);
-            break;
         }
         c->object_of = 0;
     }
@@ -735,7 +729,7 @@ uint64_t coord_tick(struct coord *c, uint64_t now_us, uint64_t wall_ms)
             tick_put(c, r);
         else if (r->kind == REQUEST_GET)
             tick_get(c, r);
-        else if (r->kind == REQUEST_PARKED)
+        else if (r->kind == REQUEST_COLD && r->u.cold.kind == COLD_PARKED)
             coord_park_retry(c, r);
         else if (r->kind == REQUEST_COLD)
             coord_cold_continue(c, r);

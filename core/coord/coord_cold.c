@@ -16,9 +16,10 @@
 
 /* The order of writes. Those whose positions share a list are in it oldest first. */
 
-static uint32_t list_of(const struct position *pos)
+static struct cold_list *list_of(struct coord *c, const struct request *r)
 {
-    return (uint32_t)(pos->b[POSITION_BYTES - 2] << 8 | pos->b[POSITION_BYTES - 1]) % COLD_LISTS;
+    return &(r->u.cold.kind == COLD_PARKED ? c->cold.parked
+                                           : c->cold.lists)[r->pos.b[POSITION_BYTES - 1]];
 }
 
 /* The first write of this position, from `r` on. */
@@ -31,7 +32,8 @@ static struct request *find_write(struct request *r, const struct position *pos)
 
 bool coord_cold_has_write(const struct coord *c, const struct position *pos)
 {
-    return !c->cold.running && find_write(c->cold.lists[list_of(pos)].first, pos) != NULL;
+    return !c->cold.running &&
+           find_write(c->cold.lists[pos->b[POSITION_BYTES - 1]].first, pos) != NULL;
 }
 
 struct request *coord_cold_next_write(const struct request *r)
@@ -40,26 +42,35 @@ struct request *coord_cold_next_write(const struct request *r)
                                                         : NULL;
 }
 
-static bool follows_write(const struct coord *c, const struct request *r)
+static bool follows_write(struct coord *c, const struct request *r)
 {
-    return r->u.cold.ordered && find_write(c->cold.lists[list_of(&r->pos)].first, &r->pos) != r;
+    return r->u.cold.ordered && find_write(list_of(c, r)->first, &r->pos) != r;
 }
 
-static void add_write(struct coord *c, struct request *r, const struct position *pos)
+void coord_cold_wait_in_order(struct coord *c, struct request *r, enum wait_reason reason,
+                              const struct position *pos, bool in_front)
 {
-    struct cold_list *list = &c->cold.lists[list_of(pos)];
-
     r->pos = *pos;
+    struct cold_list *list = list_of(c, r);
+    struct request *first = find_write(list->first, pos);
+
     r->u.cold.ordered = true;
-    *(list->first != NULL ? &list->last->u.cold.next : &list->first) = r;
-    list->last = r;
     c->cold.ordered++;
     c->cold.receipts += r->u.cold.kind == COLD_MERGE;
+    if (in_front && first != NULL) {
+        r->u.cold.next = list->first;
+        list->first = r;
+        coord_cold_wait(c, first, WAIT_EARLIER_WRITE);
+    } else {
+        *(list->first != NULL ? &list->last->u.cold.next : &list->first) = r;
+        list->last = r;
+    }
+    coord_cold_wait(c, r, first != NULL && !in_front ? WAIT_EARLIER_WRITE : reason);
 }
 
 static void remove_write(struct coord *c, struct request *r)
 {
-    struct cold_list *list = &c->cold.lists[list_of(&r->pos)];
+    struct cold_list *list = list_of(c, r);
     struct request *before = NULL, *successor = find_write(r->u.cold.next, &r->pos);
 
     if (successor != NULL && !follows_write(c, r)) {
@@ -91,6 +102,7 @@ static struct strings strings_of(struct cold *cold)
     case COLD_GET:
         return (struct strings){{&cold->get.key}, 1};
     case COLD_PUT:
+    case COLD_PARKED:
         return (struct strings){{&cold->put.key, &cold->put.value, &cold->put.context}, 3};
     case COLD_READ:
         return (struct strings){{&cold->read.key}, 1};
@@ -220,8 +232,9 @@ static int start(struct coord *c, enum wait_reason reason, const struct asker *a
     if (r == NULL)
         return -ERR_BUSY;
     if (pos != NULL)
-        add_write(c, r, pos);
-    coord_cold_wait(c, r, follows_write(c, r) ? WAIT_EARLIER_WRITE : reason);
+        coord_cold_wait_in_order(c, r, reason, pos, false);
+    else
+        coord_cold_wait(c, r, reason);
     coord_count(c, COORD_COLD, r->wait == WAIT_DISK);
     return 0;
 }
@@ -305,7 +318,7 @@ bool coord_cold_follow(struct coord *c, const struct asker *from, const struct p
 
 /* Going on. */
 
-static void forget(struct coord *c, struct request *r)
+void coord_cold_forget(struct coord *c, struct request *r)
 {
     if (r->u.cold.ordered)
         remove_write(c, r);
@@ -320,13 +333,13 @@ void coord_close(struct coord *c)
     large_close(c->large);
     for (uint32_t slot = 0; slot < c->table.ready && c->cold.overflow_bytes > 0; slot++)
         if (c->table.slots[slot].kind == REQUEST_COLD)
-            forget(c, &c->table.slots[slot]);
+            coord_cold_forget(c, &c->table.slots[slot]);
 }
 
 void coord_cold_link_down(struct coord *c, struct request *r)
 {
     if (r->u.cold.kind != COLD_MERGE || r->asker.id != 0) /* a repair needs no link */
-        forget(c, r);
+        coord_cold_forget(c, r);
 }
 
 void coord_fetched(struct coord *c, uint64_t token, uint64_t now_us)
@@ -414,6 +427,8 @@ static int run(struct coord *c, const struct request *r, struct cold *cold)
         return run_get(c, r, &cold->get);
     case COLD_PUT:
         return run_put(c, r, &cold->put);
+    case COLD_PARKED:
+        UNREACHABLE();
     case COLD_READ:
         coord_serve_read(c, &r->asker, &cold->read);
         break;
@@ -475,6 +490,6 @@ void coord_cold_continue(struct coord *c, struct request *r)
     } else {
         if (rc != 0)
             fail(c, r, rc);
-        forget(c, r);
+        coord_cold_forget(c, r);
     }
 }

@@ -60,6 +60,12 @@ bool coord_cold_may_wait(const struct coord *c, int rc, uint64_t deadline_us);
 /* Every wait begins here. It arranges the event that wakes the request. The request is also due at its deadline. */
 void coord_cold_wait(struct coord *c, struct request *r, enum wait_reason reason);
 
+/* The same as the last or the first of the writes at this position. Only the first one waits for `reason`. */
+void coord_cold_wait_in_order(struct coord *c, struct request *r, enum wait_reason reason,
+                              const struct position *pos, bool in_front);
+/* Release a REQUEST_COLD, and wake the write behind it. */
+void coord_cold_forget(struct coord *c, struct request *r);
+
 /* A REQUEST_COLD is due. */
 void coord_cold_continue(struct coord *c, struct request *r);
 

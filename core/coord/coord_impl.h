@@ -167,26 +167,12 @@ enum request_kind {
     REQUEST_RMW,   /* a write that waits for its read */
     REQUEST_AFTER, /* a read that must cover a context */
     REQUEST_QUERY, /* a read of a large collection */
-    REQUEST_COLD,  /* waits, and then runs again */
-    REQUEST_PARKED /* a write that came from another and cannot be taken just now */
-};
-
-/* What is left of a PUT message besides key, context and (in `old`) value. */
-struct kept {
-    uint64_t expiry, request_id, known;
-    uint32_t flags;
-    uint8_t op, w, pw, dw;
-};
-
-/* A write that waits, and who waits behind it. */
-struct parked {
-    struct kept kept;
-    uint32_t next; /* its slot; COORD_NOWHERE: nobody */
+    REQUEST_COLD   /* waits, and then runs again */
 };
 
 /* A write that waits for its read, and what the read has found. */
 struct rmw {
-    struct kept kept;
+    struct msg_PUT kept;
     uint64_t confirmed; /* as in the read's request */
     int merge_error;    /* likewise */
     int status;
@@ -217,17 +203,11 @@ struct query {
     uint8_t damaged; /* answers that have said so */
 };
 
-/* Parked writes whose positions share this list, oldest first. */
-struct parked_list {
-    uint32_t first, last; /* slots; first is COORD_NOWHERE if there is none */
-};
-
-#define PARKED_LISTS 256
-
 enum cold_kind {
     /* Requests: */
     COLD_GET,
     COLD_PUT,
+    COLD_PARKED, /* a write that came from another and cannot be taken just now */
     COLD_READ,
     COLD_MERGE,
     COLD_QUERY,
@@ -266,7 +246,7 @@ struct cold_list {
     struct request *first, *last;
 };
 
-#define COLD_LISTS 256
+#define COLD_LISTS 256 /* by the last byte of the position */
 
 /* A request sent on to another coordinator; `member` and `worker` of the request list those who
  * may coordinate it, in order. */
@@ -281,7 +261,7 @@ struct forward {
     uint32_t flags;    /* of a read */
     uint64_t hold_us;  /* a write may be held until then */
     uint64_t hop_us;   /* then it is asked for a sign of life, and a read goes on to the next one */
-    struct kept kept;
+    struct msg_PUT kept;
 };
 
 struct request {
@@ -323,7 +303,6 @@ struct request {
         struct put put;
         struct get get;
         struct forward forward;
-        struct parked parked;
         struct rmw rmw;
         struct after after;
         struct query query;
@@ -393,7 +372,6 @@ struct coord {
     uint32_t most_siblings;    /* that a write with a context has left */
     uint32_t repairs;          /* numbers given to repairs of which the outcome is wanted */
     struct table table;
-    struct parked_list parked[PARKED_LISTS];
     struct {
         bool running;         /* kept work runs again, and needs no second slot if it misses */
         bool impatient;       /* it has waited long enough for jobs of core/large */
@@ -402,7 +380,7 @@ struct coord {
         uint32_t receipts;    /* those of them that bring idempotency records */
         uint32_t coordinated; /* COLD_GET and COLD_PUT */
         size_t overflow_bytes;
-        struct cold_list lists[COLD_LISTS];
+        struct cold_list lists[COLD_LISTS], parked[COLD_LISTS];
     } cold;
     struct large *large;
     struct acks acks, syncs; /* what waits for the durable LSN, and for the synced one */
@@ -575,22 +553,19 @@ uint64_t coord_forward_due(const struct request *r);
 
 /* coord_park.c. Writes of one key are carried out in the order in which they came: one that comes while another
  * is parked has to be parked, too. */
-void coord_park_init(struct coord *c);
 bool coord_park_waits(const struct coord *c, const struct position *pos);
 /* -ERR_BUSY: there is no room to park. */
 int coord_park_put(struct coord *c, const struct asker *asker, const struct position *pos,
                    const struct msg_PUT *put, uint64_t deadline_us);
 /* Its time has come: for another try, or to give up. */
 void coord_park_retry(struct coord *c, struct request *r);
-/* Nobody wants it any more. */
-void coord_park_forget(struct coord *c, struct request *r);
 /* Blocks of c->holds that a write takes. */
 uint64_t coord_kept_blocks(const struct msg_PUT *put);
 /* Have the request hold a write, for which there are blocks. */
-void coord_keep_put(struct coord *c, struct request *r, struct kept *kept,
+void coord_keep_put(struct coord *c, struct request *r, struct msg_PUT *kept,
                     const struct msg_PUT *put);
-/* The write again, in scratch_b; request, epoch and timeout are left 0. false: no memory. */
-bool coord_kept_put(struct coord *c, const struct request *r, const struct kept *kept,
+/* The write again, in scratch_b; request, epoch, timeout and position are left 0. false: no memory. */
+bool coord_kept_put(struct coord *c, const struct request *r, const struct msg_PUT *kept,
                     struct msg_PUT *out);
 
 /* coord_replica.c */

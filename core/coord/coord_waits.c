@@ -3,6 +3,13 @@
 
 #include "core/coord/coord_impl.h"
 
+static enum wait_cause cause_of(const struct request *r)
+{
+    if (r->wait == WAIT_DISK || (r->wait == WAIT_EARLIER_WRITE && r->u.cold.kind != COLD_PARKED))
+        return WAIT_ON_DISK_READ;
+    return r->wait == WAIT_PULL ? WAIT_ON_REPLICAS : WAIT_ON_QUEUE;
+}
+
 static void count_request(const struct coord *c, const struct request *r, struct waits *waits)
 {
     switch ((enum request_kind)r->kind) {
@@ -20,18 +27,13 @@ static void count_request(const struct coord *c, const struct request *r, struct
         waits->on[WAIT_ON_FORWARDED] +=
             r->u.forward.at >= r->u.forward.count || r->member[r->u.forward.at] != c->view->self;
         break;
-    case REQUEST_RMW: /* its read has ended; a retry is due before the deadline, and a fetch at it */
-        waits->on[r->due_us < r->deadline_us ? WAIT_ON_QUEUE : WAIT_ON_DISK_READ]++;
-        break;
     case REQUEST_AFTER:
     case REQUEST_QUERY:
         waits->on[WAIT_ON_REPLICAS]++;
         break;
+    case REQUEST_RMW: /* its read has ended */
     case REQUEST_COLD:
-        waits->on[WAIT_ON_DISK_READ]++;
-        break;
-    case REQUEST_PARKED:
-        waits->on[WAIT_ON_QUEUE]++;
+        waits->on[cause_of(r)]++;
         break;
     case REQUEST_FREE:
         break;
