@@ -254,6 +254,7 @@ static void remove_job(struct large_job **link)
     *link = job->next;
     admit_writes(job);
     k->l->jobs.updates -= job->command.is_update;
+    ASSERT(jobs->largest != job && jobs->input_bytes >= buf_len(&job->input));
     jobs->input_bytes -= buf_len(&job->input);
     large_retire(k, buf_slice(&job->roots));
     large_free_pages(&job->missed);

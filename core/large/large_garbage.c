@@ -77,6 +77,7 @@ int large_visit_pages(struct large_page **stack, large_visit_fn *visit, void *ar
 
 static const struct page_id *root_at(struct slice roots, size_t at)
 {
+    ASSERT(at + PAGE_ID_BYTES <= roots.len);
     return (const struct page_id *)(roots.data + at);
 }
 
@@ -212,6 +213,8 @@ struct collector {
  * such a page stays for the repair. */
 static int is_live(const struct collector *g, const struct page_id *id, struct slice last_key)
 {
+    /* A search without the key would miss a live page. */
+    ASSERT(last_key.len > 0 || buf_len(&g->complete) + buf_len(&g->partial) == 0);
     int rc = large_reaches(g->k, buf_slice(&g->complete), id, last_key);
 
     if (rc == -ERR_CORRUPT) {
@@ -260,6 +263,11 @@ static int delete_page(const struct collector *g, const struct page_id *id, cons
 {
     struct large_key *k = g->k;
     struct large *l = k->l;
+
+    INVARIANT(!large_has_root(buf_slice(&g->complete), id));
+    INVARIANT(!large_has_root(buf_slice(&g->partial), id));
+    /* The children of an unread branch would leak. */
+    ASSERT(page != NULL ? page_id_equal(&page->id, id) : page_level(id) == 0);
     int rc = l->host.page_remove(l->host.arg, k->partition, &k->store.owner, id->b);
 
     if (rc != 0)
@@ -319,6 +327,7 @@ int large_garbage_step(struct large_key *k)
         return 0;
     int rc = 0;
 
+    ASSERT(large_is_mine(k->l, &k->store.owner) && k->l->jobs.entered == NULL);
     /* A rewrite has the object's roots. With its edits, the object may be too large to load for each step. */
     if (k->rewrite != NULL && !k->roots_changed)
         object_empty(&k->l->own, slice_str(""));

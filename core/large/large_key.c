@@ -202,6 +202,7 @@ void large_close(struct large *l)
         next = hashmap_next(&l->keys, &k->node);
         free_key(k);
     }
+    ASSERT(l->pulls == 0 && l->jobs.running == 0 && l->jobs.updates == 0 && l->behind_keys == 0);
     hashmap_free(&l->keys);
     fiber_free(l->jobs.spare);
     l->jobs.spare = NULL;
@@ -319,8 +320,10 @@ static void take_turn(struct large_key *k)
     large_expire_pins(k, k->l->now_us);
     follow_up(k, large_garbage_step(k));
     run_waiters(k);
+    /* Each waiting request has a job, and each job will get another turn. */
+    ASSERT(buf_len(&k->waiters.ids) == 0 || is_rewriting(k) || k->pull != NULL);
     if (!k->ready && !k->fetching && k->due_us == UINT64_MAX) {
-        ASSERT(k->rewrite == NULL && k->pull == NULL && k->pins == NULL && k->jobs == NULL);
+        ASSERT(!is_rewriting(k) && k->pull == NULL && k->pins == NULL && k->jobs == NULL);
         free_key(k);
     }
 }

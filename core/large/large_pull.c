@@ -69,6 +69,7 @@ struct large_pull {
 
 static uint16_t source_of(const struct large_key *k)
 {
+    ASSERT(k->pull->tried > 0 && k->pull->tried <= k->pull->source_count);
     return ring_find_anywhere(k->l->env.view, &k->pull->sources[k->pull->tried - 1]);
 }
 
@@ -150,8 +151,7 @@ void large_pull_end(struct large_key *k)
 {
     struct large_pull *p = k->pull;
 
-    if (p == NULL)
-        return;
+    ASSERT(p != NULL && k->l->pulls > 0);
     large_free_pages(&p->unvisited);
     buf_free(&p->wanted);
     buf_free(&p->object);
@@ -177,6 +177,7 @@ static void add_source(struct large_key *k, uint16_t member)
     for (uint8_t i = 0; i < p->source_count; i++)
         if (memcmp(&p->sources[i], &view->members[member].id, sizeof p->sources[i]) == 0)
             return;
+    ASSERT(p->source_count < SOURCES);
     p->sources[p->source_count++] = view->members[member].id;
 }
 
@@ -442,6 +443,7 @@ static int store_page(struct large_key *k)
 
     if (!varint_take_string(&bases, &base) || !varint_take_string(&arrived, &diff))
         return -ERR_FORMAT;
+    ASSERT(buf_len(&p->missing) >= PAGE_ID_BYTES);
     int rc = store_diff(k, *(const struct page_id *)buf_head(&p->missing), base, diff);
 
     if (rc != 0)
@@ -552,6 +554,8 @@ static int merge(struct large_key *k)
     struct large *l = k->l;
     struct slice changed;
 
+    /* From here on, admission trusts the pin to have all pages. */
+    INVARIANT(p->unvisited == NULL && buf_len(&p->missing) == 0);
     large_renew(k, p->pin, COORD_PIN_US)->partial = false;
     int rc = l->hooks.merge(l->hooks.arg, k->partition, &k->store.owner, buf_slice(&p->object),
                             &changed);

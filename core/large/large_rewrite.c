@@ -310,6 +310,7 @@ static int advance(struct large_key *k)
     struct large_rewrite *w = k->rewrite;
     int rc = 0;
 
+    ASSERT(k->update == NULL && (w->is_join || w->step == REWRITE_APPLYING));
     switch (w->step) {
     case REWRITE_JOINING:
         return join_more(k);

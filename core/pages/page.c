@@ -56,6 +56,7 @@ struct page_id page_id_of(struct slice bytes, struct slice last_key)
     struct hash128 hash = hash128(bytes.data, bytes.len);
     struct page_id id = {{bytes.data[0]}};
 
+    ASSERT(last_key.len >= KEY_PREFIX);
     memcpy(id.b + 1, last_key.data, KEY_PREFIX);
     store_le64(store_le32(id.b + 1 + KEY_PREFIX, (uint32_t)hash.high), hash.low);
     return id;
@@ -115,6 +116,7 @@ int page_decode(const struct page_id *id, struct slice bytes, struct page **out)
 
 void page_release(struct page *page)
 {
+    ASSERT(page == NULL || page->references > 0);
     if (page != NULL && --page->references == 0)
         free(page);
 }
@@ -170,6 +172,7 @@ static void empty_slot(struct page_cache *cache, uint32_t slot)
 {
     struct page *page = cache->slots[slot];
 
+    ASSERT(page == NULL || cache->bytes >= memory_for(page->len, page->bytes));
     if (page != NULL)
         cache->bytes -= memory_for(page->len, page->bytes);
     cache->slots[slot] = NULL;
@@ -219,6 +222,7 @@ int page_load(const struct page_store *store, const struct page_id *id, struct p
     }
     /* A search would otherwise wait for one cache line after the other. */
     prefetch_bytes(page, PREFETCH_BYTES);
+    ASSERT(page->references > 0 && page_id_equal(&page->id, id));
     page->references++;
     *out = page;
     return 0;

@@ -45,6 +45,7 @@ static struct page_entry last_entry(const struct level *l)
     struct slice rest = buf_slice(&l->bytes);
     struct page_entry entry;
 
+    ASSERT(l->len > 0 && l->len <= PAGE_ENTRIES && l->size == rest.len);
     slice_skip(&rest, l->last_entry);
     ASSERT(page_entry_take(&rest, &entry));
     return entry;
@@ -137,6 +138,7 @@ static int keep_entries(struct builder *b, const struct page *page, uint32_t at,
     struct level *l = &b->levels[level];
     int rc = 0;
 
+    ASSERT(end <= page->len && level < PAGE_LEVELS);
     while (rc == 0 && !b->missed && at < end && (rc = begin_page(b, level)) == 0) {
         const uint8_t *start = page_entry_start(page, at);
         bool ends = false;
@@ -289,6 +291,7 @@ int page_tree_apply(const struct page_store *store, struct page_tree *tree, enum
         buf_free(&b.levels[level].bytes);
     if (rc != 0)
         return rc;
+    ASSERT(b.edits > 0 && b.edits <= count);
     tree->root = root;
     tree->edits += b.edits;
     tree->edit_count -= b.edits;

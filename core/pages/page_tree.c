@@ -70,6 +70,7 @@ void page_tree_sort(struct page_tree *tree)
 
     if (left == 0)
         return;
+    ASSERT(left <= RECENT_EDITS && left <= tree->edit_count);
     memcpy(recent, tree->edits + older, left * sizeof *tree->edits);
     for (; left > 0; left--) {
         uint32_t at = search_edits(tree, 0, older, recent[left - 1].edit->entry.key);
@@ -91,6 +92,7 @@ uint32_t page_tree_first_edit(struct page_tree *tree, struct slice key)
 uint32_t page_tree_child_edits(const struct page_tree *tree, const struct page *branch,
                                uint32_t child, uint32_t first, uint32_t end)
 {
+    ASSERT(tree->recent == 0 && end <= tree->edit_count);
     if (child + 1 == branch->len)
         return end;
     while (first < end && compare_edit(&tree->edits[first], branch->entries[child].key) <= 0)
@@ -165,6 +167,7 @@ int page_tree_load_peer(const struct page_store *store, const struct page_id *ro
 void page_tree_mark_shared(const struct page_store *store, const struct page_id *root,
                            const struct page *branch, bool shared[PAGE_ENTRIES])
 {
+    ASSERT(page_level(&branch->id) > 0 && branch->len <= PAGE_ENTRIES);
     for (uint32_t i = 0; i < branch->len;) {
         struct page *peer;
 
