@@ -235,8 +235,9 @@ endef
 BODIES := supervisor workers gossipd antientropyd httpd
 $(foreach d,$(BODIES),$(eval $(call body_rule,$(d))))
 
-# This test shows that a group needs none of the folders above it, so it gets the other objects in place of the library.
+# These tests show that a layer needs none of the folders above it, so they get the other objects in place of the library.
 core_group_alone_LIB := $(call objects,$(filter-out $(patsubst %,core/linearizable/%/%,copy shard follower dispatch),$(call folder,base core)))
+core_large_alone_LIB := $(call objects,$(filter-out core/coord/% core/antientropy/%,$(call folder,base core)))
 
 # This one injects bugs, which only the simulator's objects have.
 core_catalog_order_sim_LIB := $(patsubst %.c,$(BUILD)/obj-sim/%.o,$(call folder,core/catalog)) $(LIB)
