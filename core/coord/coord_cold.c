@@ -254,13 +254,6 @@ int coord_cold_defer(struct coord *c, enum wait_reason reason, const struct aske
     return defer(c, reason, asker, cold, deadline_us, NULL);
 }
 
-int coord_cold_get(struct coord *c, const struct asker *asker, const struct msg_GET *get,
-                   uint64_t deadline_us)
-{
-    return defer(c, WAIT_DISK, asker, &(struct cold){.kind = COLD_GET, .get = *get}, deadline_us,
-                 NULL);
-}
-
 int coord_cold_put(struct coord *c, enum wait_reason reason, const struct asker *asker,
                    const struct place *place, const struct msg_PUT *put)
 {
@@ -268,12 +261,6 @@ int coord_cold_put(struct coord *c, enum wait_reason reason, const struct asker 
     c->last_coordinator = COORD_UNORDERED;
     return defer(c, reason, asker, &(struct cold){.kind = COLD_PUT, .put = *put},
                  coord_deadline(c, put->timeout_ms), &place->pos);
-}
-
-int coord_cold_read(struct coord *c, const struct asker *asker, const struct msg_READ *m)
-{
-    return defer(c, WAIT_DISK, asker, &(struct cold){.kind = COLD_READ, .read = *m},
-                 coord_deadline(c, 0), NULL);
 }
 
 int coord_cold_merge(struct coord *c, enum wait_reason reason, const struct asker *asker,
@@ -290,23 +277,10 @@ int coord_cold_merge(struct coord *c, enum wait_reason reason, const struct aske
                  is_receipt ? &pos : NULL);
 }
 
-/* An action is never the work that is running, but a consequence of it. So it always takes a slot. */
-static int defer_action(struct coord *c, const struct request *r, struct cold *cold,
-                        uint64_t deadline_us)
+int coord_cold_action(struct coord *c, const struct request *r, struct cold *cold,
+                      uint64_t deadline_us)
 {
     return start(c, WAIT_DISK, &(struct asker){.id = r->id}, cold, deadline_us, NULL);
-}
-
-int coord_cold_get_action(struct coord *c, const struct request *r, const struct get_action *a)
-{
-    return defer_action(c, r, &(struct cold){.kind = COLD_GET_ACTION, .action = *a},
-                        a->kind == GET_DO_REPLY ? r->deadline_us : coord_deadline(c, 0));
-}
-
-int coord_cold_send(struct coord *c, const struct request *r, uint8_t target)
-{
-    return defer_action(c, r, &(struct cold){.kind = COLD_PUT_SEND, .target = target},
-                        r->deadline_us);
 }
 
 bool coord_cold_follow(struct coord *c, const struct asker *from, const struct position *pos,

@@ -37,18 +37,17 @@ bool coord_cold_has_write(const struct coord *c, const struct position *pos);
 /* The write that waits behind this request, or NULL. */
 struct request *coord_cold_next_write(const struct request *r);
 
-/* Each of these takes over work that has met this reason, or else WAIT_DISK. 0 or -ERR_BUSY. */
+/* Each of these takes over work that has met this reason. 0 or -ERR_BUSY. */
 int coord_cold_defer(struct coord *c, enum wait_reason reason, const struct asker *asker,
                      struct cold *cold, uint64_t deadline_us);
-int coord_cold_get(struct coord *c, const struct asker *asker, const struct msg_GET *get,
-                   uint64_t deadline_us);
 int coord_cold_put(struct coord *c, enum wait_reason reason, const struct asker *asker,
                    const struct place *place, const struct msg_PUT *put);
-int coord_cold_read(struct coord *c, const struct asker *asker, const struct msg_READ *m);
 int coord_cold_merge(struct coord *c, enum wait_reason reason, const struct asker *asker,
                      const struct msg_MERGE *m);
-int coord_cold_get_action(struct coord *c, const struct request *r, const struct get_action *a);
-int coord_cold_send(struct coord *c, const struct request *r, uint8_t target);
+
+/* An action of `r` waits for the disk. It is never the work that is running, so it always takes a slot. */
+int coord_cold_action(struct coord *c, const struct request *r, struct cold *cold,
+                      uint64_t deadline_us);
 
 /* Keep an answer behind the work that waits at this position. false: there is none, or no room. */
 bool coord_cold_follow(struct coord *c, const struct asker *from, const struct position *pos,

@@ -123,7 +123,8 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
     int rc = load_own(c, place, get, &object);
 
     if (rc == -ERR_COLD)
-        return coord_cold_get(c, asker, get, deadline_us);
+        return coord_cold_defer(c, rc, asker, &(struct cold){.kind = COLD_GET, .get = *get},
+                                deadline_us);
     /* After failures, R primaries can all have missed a write that a sloppy quorum acknowledged. */
     bool stale = setup.before_write && c->now_us < c->stale_until_us;
 
@@ -253,7 +254,8 @@ static int have_whole(struct coord *c, struct request *r)
 static __attribute__((noinline)) int defer_action(struct coord *c, struct request *r,
                                                   const struct get_action *a)
 {
-    int rc = coord_cold_get_action(c, r, a);
+    int rc = coord_cold_action(c, r, &(struct cold){.kind = COLD_GET_ACTION, .action = *a},
+                               a->kind == GET_DO_REPLY ? r->deadline_us : coord_deadline(c, 0));
 
     r->cold_actions += rc == 0;
     return rc;

@@ -700,7 +700,8 @@ static int send_object(struct coord *c, struct request *r, const struct put_acti
     int rc = have_object(c, r);
 
     if (rc == -ERR_COLD)
-        return coord_cold_send(c, r, a->target);
+        return coord_cold_action(c, r, &(struct cold){.kind = COLD_PUT_SEND, .target = a->target},
+                                 r->deadline_us);
     if (rc != 0)
         return -ERR_CORRUPT;
     m.u.MERGE.object = c->object;

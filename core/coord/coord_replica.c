@@ -419,7 +419,9 @@ void coord_serve_read(struct coord *c, const struct asker *asker, const struct m
     struct msg answer = {.kind = MSG_READ_DONE, .u.READ_DONE = {.request = m->request}};
     int rc = read_own(c, asker, m, &answer.u.READ_DONE);
 
-    if (rc == -ERR_COLD && (rc = coord_cold_read(c, asker, m)) == 0)
+    if (rc == -ERR_COLD &&
+        (rc = coord_cold_defer(c, rc, asker, &(struct cold){.kind = COLD_READ, .read = *m},
+                               coord_deadline(c, 0))) == 0)
         return;
     if (m->epoch != 0 && c->view != NULL && m->epoch != c->view->epoch)
         coord_count(c, COORD_STALE_EPOCH, 1);
