@@ -24,8 +24,11 @@ static void extend(struct coord *c, struct request *r, uint64_t timeout_us)
         return;
     else if (r->asker.remote)
         coord_answer_put(c, &r->asker, &(struct coord_reply){.status = LARGE_STILL_WAITS});
+    bool wakes_sooner = r->due_us < r->deadline_us;
+
     r->deadline_us = c->now_us + timeout_us - timeout_us / 8;
-    table_schedule(&c->table, r, r->deadline_us);
+    if (!wakes_sooner)
+        table_schedule(&c->table, r, r->deadline_us);
 }
 
 static bool notify(void *arg, uint64_t request, enum large_notice notice)

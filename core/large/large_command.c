@@ -266,23 +266,11 @@ static void remove_job(struct large_job **link)
     free(job);
 }
 
-/* Returns false if the request has ended. */
-static bool notify(const struct large_job *job, enum large_notice notice)
-{
-    const struct large_hooks *hooks = &job->k->l->hooks;
-    uint64_t id;
-
-    if (buf_len(&job->waiter.ids) == 0)
-        return false;
-    memcpy(&id, buf_head(&job->waiter.ids), sizeof id);
-    return hooks->notify(hooks->arg, id, notice);
-}
-
 void large_command_abort(struct large_key *k)
 {
     for (; k->jobs != NULL; remove_job(&k->jobs))
         if (k->jobs->state != JOB_DONE)
-            notify(k->jobs, LARGE_ABORTED);
+            large_notify(k->l, &k->jobs->waiter, LARGE_ABORTED);
 }
 
 int large_command_roots(const struct large_key *k, struct buf *roots)
@@ -317,7 +305,7 @@ static void deliver(struct large_job *job)
     job->keep_until_us = k->l->now_us + KEEP_US;
     if (job->command.status == -ERR_CORRUPT)
         large_note_damage(k->l, &k->store.owner);
-    notify(job, LARGE_RESUME);
+    large_notify(k->l, &job->waiter, LARGE_RESUME);
     if (!job->command.is_update) /* another query may need a newer object */
         job->keep_until_us = 0;
 }
@@ -353,7 +341,8 @@ static int advance(struct large_job *job)
 int large_command_step(struct large_key *k)
 {
     for (struct large_job **link = &k->jobs, *job; (job = *link) != NULL; link = &job->next) {
-        if (job->state == JOB_DONE ? !is_still_wanted(job) : !notify(job, LARGE_PROBE)) {
+        if (job->state == JOB_DONE ? !is_still_wanted(job)
+                                   : !large_notify(k->l, &job->waiter, LARGE_PROBE)) {
             remove_job(link);
             return 1;
         }

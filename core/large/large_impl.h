@@ -157,6 +157,9 @@ int large_wait(struct large_key *k, enum wait_reason reason);
 /* The same after setting one of the key's flags for a rewrite, unless the last one has just failed. */
 int large_await_rewrite(struct large_key *k, bool *wanted);
 
+/* Returns false if all these requests have ended. */
+bool large_notify(struct large *l, const struct large_waiters *waiters, enum large_notice notice);
+
 /* Commands do not time out while the job for which they wait makes progress. It calls this then. */
 void large_extend(struct large_key *k, struct large_waiters *waiters);
 

@@ -187,10 +187,23 @@ void large_drop_vnode(struct large *l, uint32_t partition)
     }
 }
 
+bool large_notify(struct large *l, const struct large_waiters *waiters, enum large_notice notice)
+{
+    bool waits = false;
+    uint64_t id;
+
+    for (size_t at = 0; at < buf_len(&waiters->ids); at += sizeof id) {
+        memcpy(&id, buf_head(&waiters->ids) + at, sizeof id);
+        waits |= l->hooks.notify(l->hooks.arg, id, notice);
+    }
+    return waits;
+}
+
 static void free_key(struct large_key *k)
 {
     abort_jobs(k);
     k->l->behind_keys -= k->behind_until_us != 0;
+    large_notify(k->l, &k->waiters, LARGE_ABORTED);
     buf_free(&k->waiters.ids);
     hashmap_remove(&k->l->keys, &k->node);
     free(k);
@@ -264,17 +277,14 @@ static void run_waiters(struct large_key *k)
 void large_extend(struct large_key *k, struct large_waiters *waiters)
 {
     struct large *l = k->l;
-    uint64_t timeout_us = 1000ull * l->env.timeout_ms, id;
+    uint64_t timeout_us = 1000ull * l->env.timeout_ms;
 
     if (waiters->extended_us == 0) /* a short job extends no deadline */
         waiters->extended_us = l->now_us;
     if (l->now_us < waiters->extended_us + timeout_us / 16)
         return;
     waiters->extended_us = l->now_us;
-    for (size_t at = 0; at < buf_len(&waiters->ids); at += sizeof id) {
-        memcpy(&id, buf_head(&waiters->ids) + at, sizeof id);
-        l->hooks.notify(l->hooks.arg, id, LARGE_PROGRESS);
-    }
+    large_notify(l, waiters, LARGE_PROGRESS);
 }
 
 /* Turns. */
