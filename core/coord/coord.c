@@ -711,6 +711,9 @@ static void tick_get(struct coord *c, struct request *r)
 {
     struct get *g = &r->u.get;
 
+    /* Only a queued acknowledgement can wake a read that waits for its own replica. */
+    if (g->setup.blocking && !g->answered && g->local && !g->local_durable && !g->local_lags)
+        ASSERT(c->acks.head != c->acks.tail);
     g->live = coord_liveness(c, r, g->setup.primaries, g->answered);
     coord_get_event(c, r, (struct get_event){.kind = GET_ON_TIME});
 }

@@ -150,7 +150,7 @@ LAG_NOT_TOLD 40 : no order of 1 requests explains
 PATCH_DROPPED 6 : no order of 0 requests explains
 PATCH_RAISES_VECTOR 6 : no order of 0 requests explains
 QUERY_BEHIND 40 : runs the query of request .* on an older version
-READ_AWAITS_ITSELF 6 --scene lagging-reader : request .* failed with NOQUORUM
+READ_AWAITS_ITSELF 6 --scene lagging-reader : acks.head != c->acks.tail
 LATE_PATCH_IS_DEAD 6 --scene late-patch : the scene has lost an acknowledged member
 STALE_IGNORES_PATCH 6 --scene stale-primaries : the scene has lost an acknowledged member
 DEL_TAKES_PATCH_VECTOR 6 --scene deleted-patch : has .*, and its history gives
