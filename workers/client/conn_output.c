@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/number.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -26,6 +27,9 @@
 
 /* So many bytes of replies are worth a system call of their own. */
 #define COALESCE_BYTES ((size_t)16 << 10)
+
+/* A reply waits at most so many times coalesce_us for the rest of its pipeline. */
+#define COALESCE_STRETCH 10
 
 uint64_t conn_output_limit(const struct conn *conn)
 {
@@ -74,10 +78,19 @@ bool conn_output_needs_throttle(const struct conn *conn)
            conn_unsent(conn) > output_bound(conn, conn_output_limit(conn)) / 2;
 }
 
-/* With the answers that are under way, as large as they can be. */
-static uint64_t most_unsent(const struct conn *conn)
+/* Could the answers in flight be more than the connection may hold? Among 64 workers, a worker's share of total_output
+ * has room for one value of the largest size, and a pipeline would read one key at a time. So only answers of the expected
+ * size must fit the share. For the worst case, the worker counts on borrowing up to half of the node's budget. */
+static bool answers_may_overflow(const struct conn *conn, uint64_t limit)
 {
-    return conn_unsent(conn) + reserved_reads(conn) * (uint64_t)(LIMIT_VALUE + RESP_AROUND);
+    const struct engine *e = conn->clients->engine;
+    uint64_t reads = reserved_reads(conn), bound = output_bound(conn, limit);
+    uint64_t worst = conn_unsent(conn) + reads * (LIMIT_VALUE + RESP_AROUND);
+
+    if (worst <= bound)
+        return false;
+    return conn->expected == 0 || conn_unsent(conn) + reads * conn->expected > bound ||
+           worst > limit || worst > bound * e->workers / 2;
 }
 
 bool conn_output_high(const struct conn *conn)
@@ -90,7 +103,7 @@ bool conn_output_high(const struct conn *conn)
     uint64_t expected = conn->expected != 0 ? conn->expected : most / CONN_FIRST_REQUESTS;
 
     return conn_unsent(conn) + conn->in_flight * expected > most ||
-           most_unsent(conn) > output_bound(conn, limit);
+           answers_may_overflow(conn, limit);
 }
 
 /* The sizes of values are unknown until they arrive, and a link drops answers when its queue is full. */
@@ -109,7 +122,7 @@ bool conn_output_full(const struct conn *conn, const struct pending *p)
     if (p == conn->gather && window_full(conn, p))
         return true;
     return conn->held > most_kept(conn) ||
-           (!next && most_unsent(conn) > output_bound(conn, conn_output_limit(conn)));
+           (!next && answers_may_overflow(conn, conn_output_limit(conn)));
 }
 
 void conn_ask(struct conn *conn, const struct pending *p)
@@ -430,15 +443,23 @@ static void coalesce_due(void *arg)
     clients_dirty(conn->clients, conn);
 }
 
+/* On a loaded node, the answers lie as far apart as the first one has taken. More sends would add to the load. */
+static uint64_t coalesce_wait_us(const struct conn *conn, uint64_t least_us)
+{
+    uint64_t taken_us = conn->clients->engine->now_us - conn->active_us;
+
+    return min_u64(max_u64(least_us, taken_us), COALESCE_STRETCH * least_us);
+}
+
 /* The answers to a pipeline come from several workers, in several iterations of the loop. A send for each would cost this
  * worker and the client more than the commands do. Pushes never wait. */
 static bool coalesces(struct conn *conn)
 {
     struct clients *c = conn->clients;
-    uint32_t most_us = c->engine->conf.coalesce_us;
+    uint32_t wait_us = c->engine->conf.coalesce_us;
     size_t len = resp_len(&conn->out);
 
-    if (len == 0 || !expects_more(conn) || len >= COALESCE_BYTES || most_us == 0 || conn->overdue ||
+    if (len == 0 || !expects_more(conn) || len >= COALESCE_BYTES || wait_us == 0 || conn->overdue ||
         conn->watch.events & EPOLLOUT || conn->block.active || conn_tracks(conn) ||
         conn->subscriber.total > 0) {
         conn->overdue = false;
@@ -446,7 +467,8 @@ static bool coalesces(struct conn *conn)
         return false;
     }
     if (!conn->coalesce.armed)
-        loop_arm(c->loop, &conn->coalesce, loop_now_us(c->loop) + most_us, coalesce_due, conn);
+        loop_arm(c->loop, &conn->coalesce, loop_now_us(c->loop) + coalesce_wait_us(conn, wait_us),
+                 coalesce_due, conn);
     return true;
 }
 

@@ -422,6 +422,49 @@ static void a_worker_borrows_the_output_budget_that_others_leave_unused(void **s
     assert_int_equal(fake->clients->stats.connected, 0);
 }
 
+/* Sends a pipeline of 40 reads, and returns how many of them were in flight at first. */
+static uint32_t depth_of_pipeline(void)
+{
+    fake->defer = true;
+    for (int i = 0; i < 40; i++)
+        put_text(fd, "GET none\r\n");
+    turn();
+    uint32_t depth = fake->queued;
+
+    while (fake->queued > 0) {
+        fake_deliver(fake, 0);
+        turn();
+    }
+    assert_int_equal(strlen(got(fd)), 40 * 5);
+    return depth;
+}
+
+static void more_workers_do_not_make_a_pipeline_of_small_reads_shallower(void **state)
+{
+    (void)state;
+    EXPECT("GET none", "$-1\r\n");
+    for (uint16_t workers = 2; workers <= 256; workers *= 2) {
+        fake->engine.workers = workers;
+        fake->engine.conf.output_total = (512 << 20) / workers;
+        assert_int_equal(depth_of_pipeline(), 24);
+    }
+}
+
+static void replies_of_unknown_or_large_size_stay_within_the_workers_share(void **state)
+{
+    static char reply[(4 << 20) + 12];
+
+    (void)state;
+    fake->engine.workers = 64;
+    fake->engine.conf.output_total = (512 << 20) / 64;
+    assert_int_equal(depth_of_pipeline(), 1);
+    fake->defer = false;
+    set_large(4 << 20);
+    put_text(fd, "GET large\r\n");
+    receive(reply, sizeof reply);
+    assert_int_equal(depth_of_pipeline(), 2);
+}
+
 #define T(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 
 int main(void)
@@ -433,6 +476,8 @@ int main(void)
         T(a_client_that_does_not_read_is_stopped_and_then_dropped),
         T(a_client_that_reads_is_not_dropped_however_sizes_vary),
         T(reads_under_way_could_fill_the_limit_and_not_more),
+        T(more_workers_do_not_make_a_pipeline_of_small_reads_shallower),
+        T(replies_of_unknown_or_large_size_stay_within_the_workers_share),
         T(one_turn_reads_so_many_bytes_for_all_clients_together_and_the_next_goes_on),
         T(a_reply_that_is_too_large_is_given_up_before_it_is_whole),
         T(a_large_mget_is_read_over_many_turns_and_never_copied_as_a_whole),
