@@ -9,6 +9,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/prefetch.h"
+#include "base/varint.h"
 #include "ipc/mail_codec.h"
 #include "workers/link/link_impl.h"
 
@@ -255,9 +256,23 @@ struct mail_batch {
     uint16_t from[LIMIT_PREFETCH];
 };
 
+/* Among many workers, a share of a pipeline has one or two keys. A longer one prefetches for itself. */
+#define SHORT_SHARE 3
+
+static uint32_t positions_of_share(struct slice keys, struct position *positions)
+{
+    struct slice key;
+    uint32_t count = 0;
+
+    while (count < SHORT_SHARE && varint_take(&keys, &(uint64_t){0}) &&
+           varint_take_string(&keys, &key))
+        positions[count++] = position_of(key);
+    return count;
+}
+
 static void prefetch(const struct link_set *s, const struct link_batch *b)
 {
-    struct position positions[LIMIT_PREFETCH];
+    struct position positions[SHORT_SHARE * LIMIT_PREFETCH];
     uint32_t count = 0;
 
     for (const struct msg *m = b->messages; m < b->messages + b->count; m++) {
@@ -265,9 +280,12 @@ static void prefetch(const struct link_set *s, const struct link_batch *b)
             positions[count++] = position_from_words(m->u.GET.position_low, m->u.GET.position_high);
         else if (m->kind == MSG_PUT)
             positions[count++] = position_from_words(m->u.PUT.position_low, m->u.PUT.position_high);
+        else if (m->kind == MSG_GET_BATCH && m->u.GET_BATCH.count <= SHORT_SHARE && b->count > 1)
+            count += positions_of_share(m->u.GET_BATCH.keys, positions + count);
     }
-    if (count > 0 && s->events.prefetch_at != NULL)
-        s->events.prefetch_at(s->events.arg, positions, count);
+    for (uint32_t at = 0; at < count && s->events.prefetch_at != NULL; at += LIMIT_PREFETCH)
+        s->events.prefetch_at(s->events.arg, positions + at,
+                              count - at < LIMIT_PREFETCH ? count - at : LIMIT_PREFETCH);
 }
 
 __attribute__((noinline)) static void deliver(struct link_set *s, struct mail_batch *b)

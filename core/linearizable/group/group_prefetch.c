@@ -214,6 +214,12 @@ static void prefetch_elements(struct group_batch *b, struct slice items, uint32_
         prefetch_members(b, &c, items);
 }
 
+/* The shards of a database compete for the same caches. */
+static bool has_few_keys(const struct data_state *state)
+{
+    return state->keys < (uint64_t)FROM_SIZE >> state->shard_bits;
+}
+
 size_t group_prefetch(struct group_batch *b, struct slice items)
 {
     const struct data_state *state = &b->shared.state;
@@ -225,7 +231,7 @@ size_t group_prefetch(struct group_batch *b, struct slice items)
     ASSERT(items.len > 0);
     if (b->shared.phase == DATA_STATE_UNKNOWN)
         return 0;
-    if (b->replica->disk->prefetch == NULL || (state->keys < FROM_SIZE && state->generation == 0))
+    if (b->replica->disk->prefetch == NULL || (has_few_keys(state) && state->generation == 0))
         return items.len;
     prefetch_bytes(items.data, group_min(items.len, REQUEST_BYTES));
     for (uint32_t i = 0; i < LIMIT_PREFETCH && group_msg_take_item(&rest, &request); i++) {
@@ -237,7 +243,7 @@ size_t group_prefetch(struct group_batch *b, struct slice items)
 
         named += added;
         /* Few keys are in the CPU's caches. Only the members of one collection may not be. */
-        if (state->keys < FROM_SIZE && named == 2 && !slice_equal(names[0], names[1]))
+        if (has_few_keys(state) && named == 2 && !slice_equal(names[0], names[1]))
             return group_min(items.len, (items.len - rest.len) * (LIMIT_PREFETCH / 2));
         if (named + added > LIMIT_PREFETCH) /* the next request probably has as many */
             break;
@@ -246,7 +252,7 @@ size_t group_prefetch(struct group_batch *b, struct slice items)
     for (uint32_t i = 0; i < named; i++) {
         if (i > 0 && slice_equal(names[i], names[i - 1]))
             continue;
-        if (i > 0 && state->keys < FROM_SIZE)
+        if (i > 0 && has_few_keys(state))
             return items.len - rest.len;
         if (heads.count == LIMIT_PREFETCH && fetch(b, &heads))
             heads.count = 0;
