@@ -25,6 +25,7 @@
 #include "workers/replica/repair_host.h"
 #include "workers/table/command.h"
 #include "workers/worker.h"
+#include "workers/worker_balance.h"
 
 #include <sched.h>
 #include <stdio.h>
@@ -546,26 +547,6 @@ static bool send_gets(struct conn *conn, const struct read_batch_gets *gets)
     return sent;
 }
 
-static void wake_emptiest(void *arg)
-{
-    struct worker *w = arg;
-    uint64_t fewest = UINT64_MAX;
-    uint16_t emptiest = w->index;
-
-    for (uint16_t i = 0; i < w->workers; i++) {
-        if (i == w->index || w->sibling_restarts[i] || !segment_mapped(&w->sibling[i].segment))
-            continue;
-        uint64_t clients = counter_get(&w->sibling[i].body->counters, CTR_clients_current);
-
-        if (clients < fewest) {
-            fewest = clients;
-            emptiest = i;
-        }
-    }
-    if (emptiest != w->index && engine_has_ring(&w->engine))
-        (void)link_set_send(w->links, w->view.self, emptiest, &(struct msg){.kind = MSG_PING});
-}
-
 static void open_clients(struct worker *w)
 {
     char why[ACL_WHY] = "";
@@ -627,7 +608,7 @@ static void open_clients(struct worker *w)
         give_up("cannot serve clients", rc, NULL);
     w->clients->other_workers_output = other_workers_output;
     w->clients->room_elsewhere = worker_files_room_elsewhere;
-    w->clients->wake_emptiest = wake_emptiest;
+    w->clients->balancer = &worker_balancer;
     w->clients->send_gets = send_gets;
     worker_files_update(w);
 }

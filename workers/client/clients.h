@@ -41,6 +41,15 @@ enum clients_port {
     CLIENTS_SENTINEL /* only the commands with CMD_SENTINEL */
 };
 
+#define CLIENTS_NO_WORKER UINT16_MAX
+
+/* Both are called with engine->arg. */
+struct clients_balancer {
+    void (*wake_emptiest)(void *arg); /* the worker with the fewest clients */
+    /* The worker that executes most of the node's commands and should get no new clients, or CLIENTS_NO_WORKER. */
+    uint16_t (*find_busy_leader)(void *arg);
+};
+
 struct acl_store;
 struct conn;
 struct read_batch_gets;
@@ -140,9 +149,8 @@ struct clients {
     uint32_t revocations; /* see clients_revocations_pending() */
     /* Is another worker of the node below its capacity? Called with engine->arg; may be NULL. */
     bool (*room_elsewhere)(void *arg);
-    bool yielding; /* full: other workers accept on the shared listeners */
-    /* Wake the worker with the fewest clients. Called with engine->arg. May be NULL: connections are not balanced. */
-    void (*wake_emptiest)(void *arg);
+    bool yielding; /* full, or a busy leader: other workers accept on the shared listeners */
+    const struct clients_balancer *balancer; /* may be NULL: connections are not balanced */
     struct loop_timer
         balance; /* armed while the others accept, because this one has more than its share */
     uint64_t no_balance_until_us;

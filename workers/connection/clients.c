@@ -28,10 +28,11 @@
 #define TRIM_US      2000000 /* a connection silent for so long gives memory back */
 #define TICK_BATCH   1000    /* connections looked at in one tick */
 
-/* A worker with more than its share of the clients stops accepting for at most BALANCE_US. If the others have not caught up
- * by then, they may be stuck, and it accepts freely for BALANCE_BACKOFF_US. */
-#define BALANCE_US         5000
-#define BALANCE_BACKOFF_US 100000
+/* A worker with more than its share of the clients accepts only one in BALANCE_US. The others may be busy, or wait for a CPU. If
+ * they have not caught up after BALANCE_PATIENCE_US, they may be stuck, and it accepts freely for BALANCE_BACKOFF_US. */
+#define BALANCE_US          5000
+#define BALANCE_PATIENCE_US 100000
+#define BALANCE_BACKOFF_US  900000
 
 static void review_balance(struct clients *c);
 static void flush_turn(void *arg);
@@ -253,9 +254,15 @@ struct conn *clients_adopt(struct clients *c, int fd, enum clients_port port)
     return conn;
 }
 
+static uint16_t busy_leader(const struct clients *c)
+{
+    return c->balancer != NULL ? c->balancer->find_busy_leader(c->engine->arg) : CLIENTS_NO_WORKER;
+}
+
 static bool exceeds_share(struct clients *c)
 {
-    uint64_t share = (c->stats.connected + siblings_clients(c)) / c->engine->workers;
+    uint32_t acceptors = c->engine->workers - (busy_leader(c) != CLIENTS_NO_WORKER);
+    uint64_t share = (c->stats.connected + siblings_clients(c)) / acceptors;
 
     return c->stats.connected > share + share / 16 + 1;
 }
@@ -263,8 +270,10 @@ static bool exceeds_share(struct clients *c)
 static void balance_due(void *arg)
 {
     struct clients *c = arg;
+    uint64_t now_us = loop_now_us(c->loop);
 
-    c->no_balance_until_us = loop_now_us(c->loop) + BALANCE_BACKOFF_US;
+    if (now_us >= c->no_balance_until_us)
+        c->no_balance_until_us = now_us + BALANCE_PATIENCE_US + BALANCE_BACKOFF_US;
     update_listeners(c);
 }
 
@@ -273,16 +282,22 @@ static void balance(struct clients *c)
 {
     uint64_t now_us = loop_now_us(c->loop);
 
-    if (c->wake_emptiest == NULL || now_us < c->no_balance_until_us || !exceeds_share(c))
+    c->yielding |= busy_leader(c) == c->engine->worker;
+    if (c->balancer == NULL || !exceeds_share(c)) {
+        c->no_balance_until_us = 0;
+        return;
+    }
+    if (now_us < c->no_balance_until_us && now_us + BALANCE_BACKOFF_US >= c->no_balance_until_us)
         return;
     loop_arm(c->loop, &c->balance, now_us + BALANCE_US, balance_due, c);
-    c->wake_emptiest(c->engine->arg); /* it may have stopped accepting too, and sleep */
+    c->balancer->wake_emptiest(c->engine->arg); /* it may have stopped accepting too, and sleep */
 }
 
 static void review_balance(struct clients *c)
 {
     if (exceeds_share(c))
         return;
+    c->no_balance_until_us = 0;
     loop_disarm(c->loop, &c->balance);
     update_listeners(c);
 }
@@ -311,11 +326,14 @@ static void accept_ready(void *arg, uint32_t events)
 }
 
 /* The kernel may give most connections of a shared listener to one worker. So a full worker leaves those
- * listeners to the others, and turns clients away there only when all workers are full. */
+ * listeners to the others, and turns clients away there only when all workers are full.
+ * A busy leader begins to yield only in balance(). At other times, the kernel may have woken it alone for a connection. */
 static void update_listeners(struct clients *c)
 {
-    c->yielding = c->stats.connected >= c->capacity && c->room_elsewhere != NULL &&
-                  c->room_elsewhere(c->engine->arg);
+    bool declines =
+        c->stats.connected >= c->capacity || (c->yielding && busy_leader(c) == c->engine->worker);
+
+    c->yielding = declines && c->room_elsewhere != NULL && c->room_elsewhere(c->engine->arg);
     for (uint32_t i = 0; i < c->listener_count; i++) {
         struct clients_listener *l = &c->listeners[i];
 

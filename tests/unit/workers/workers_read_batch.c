@@ -289,22 +289,73 @@ static void wake_emptiest(void *arg)
     wake_ups++;
 }
 
-static void a_crowded_worker_stops_accepting_but_not_for_good(void **state)
+static uint16_t busy_leader;
+
+static uint16_t find_busy_leader(void *arg)
 {
+    (void)arg;
+    return busy_leader;
+}
+
+/* Returns a shared listener at which so many clients wait. */
+static int crowd_listener(int *fds, int count)
+{
+    static const struct clients_balancer balancer = {wake_emptiest, find_busy_leader};
     struct sockaddr_un address = {.sun_family = AF_UNIX};
     socklen_t len = sizeof address;
-    int listener = socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0), fds[8];
+    int listener = socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0);
 
-    (void)state;
     assert_int_equal(bind(listener, (struct sockaddr *)&address, sizeof address.sun_family), 0);
     assert_int_equal(getsockname(listener, (struct sockaddr *)&address, &len), 0);
-    assert_int_equal(listen(listener, 8), 0);
+    assert_int_equal(listen(listener, count), 0);
     assert_int_equal(clients_listen(fake->clients, listener, CLIENTS_FRONT), 0);
-    fake->clients->wake_emptiest = wake_emptiest;
-    for (int i = 0; i < 8; i++) {
+    fake->clients->balancer = &balancer;
+    wake_ups = 0;
+    for (int i = 0; i < count; i++) {
         fds[i] = socket(AF_UNIX, SOCK_STREAM, 0);
         assert_int_equal(connect(fds[i], (struct sockaddr *)&address, len), 0);
     }
+    return listener;
+}
+
+static bool others_have_room;
+
+static bool room_elsewhere(void *arg)
+{
+    (void)arg;
+    return others_have_room;
+}
+
+static void a_busy_leader_accepts_only_if_the_others_have_no_room(void **state)
+{
+    int fds[3], listener = crowd_listener(fds, 3);
+
+    (void)state;
+    busy_leader = 0;
+    others_have_room = true;
+    fake->clients->room_elsewhere = room_elsewhere;
+    for (int i = 0; i < 3; i++) {
+        loop_turn(loop, 0);
+        clients_set_capacity(fake->clients, 100);
+    }
+    assert_int_equal(fake->clients->stats.connected, 2);
+    others_have_room = false;
+    clients_set_capacity(fake->clients, 100);
+    loop_turn(loop, 0);
+    loop_turn(loop, 0);
+    assert_int_equal(fake->clients->stats.connected, 4);
+    clients_drain(fake->clients);
+    for (int i = 0; i < 3; i++)
+        close(fds[i]);
+    close(listener);
+}
+
+static void a_crowded_worker_stops_accepting_but_not_for_good(void **state)
+{
+    int fds[8], listener = crowd_listener(fds, 8);
+
+    (void)state;
+    busy_leader = CLIENTS_NO_WORKER;
     loop_turn(loop, 0);
     loop_turn(loop, 0);
     assert_int_equal(fake->clients->stats.connected, 3);
@@ -340,6 +391,7 @@ int main(void)
         TEST(the_replies_of_a_pipeline_leave_together),
         TEST(a_reply_does_not_wait_long_for_a_slow_one),
         TEST(a_client_that_streams_gets_each_reply_at_once),
+        TEST(a_busy_leader_accepts_only_if_the_others_have_no_room),
         TEST(a_crowded_worker_stops_accepting_but_not_for_good),
     };
 
