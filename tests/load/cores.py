@@ -269,7 +269,7 @@ def cores(args: argparse.Namespace, report: List[Dict[str, Any]]) -> None:
           f"against {BASE_WORKERS} workers", flush=True)
     base: Dict[Tuple[str, str, int], float] = {}
     alone: Dict[Tuple[str, str, int], float] = {}
-    for workers in sorted(int(word) for word in args.workers.split(",")):
+    for workers in sorted(int(word) for word in (args.workers or WORKERS).split(",")):
         for row in count_node(workers, args):
             load, verdict = (row["port"], row["test"], row["depth"]), ""
             if workers == BASE_WORKERS:

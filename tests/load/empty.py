@@ -14,15 +14,28 @@ CPU_FLOOR_PERCENT, CPU_AIM_PERCENT = 4, 2
 DISK_FLOOR_MIB = 512
 
 
-def scheduled(system: Clockwise) -> tuple[int, int]:
-    """Nanoseconds on a CPU and times scheduled, of all threads of all processes. Clock ticks would be too coarse."""
-    nanoseconds = runs = 0
+def threads(system: Clockwise) -> dict[Path, tuple[int, int]]:
+    """Nanoseconds on a CPU and times scheduled, of each thread of all processes. Clock ticks would be too coarse."""
+    found = {}
     for pid in system.pids():
         for path in Path(f"/proc/{pid}/task").glob("*/schedstat"):
             with contextlib.suppress(OSError):
                 ran, _, times = map(int, path.read_text().split())
-                nanoseconds, runs = nanoseconds + ran, runs + times
-    return nanoseconds, runs
+                found[path] = ran, times
+    return found
+
+
+def scheduled(system: Clockwise) -> tuple[int, int]:
+    each = threads(system).values()
+    return sum(ran for ran, _ in each), sum(times for _, times in each)
+
+
+def watch(system: Clockwise, seconds: float) -> tuple[float, float]:
+    """The percentage of a core, and the wake-ups a second."""
+    before, began = scheduled(system), time.monotonic()
+    time.sleep(seconds)
+    after, took = scheduled(system), time.monotonic() - began
+    return (after[0] - before[0]) / 1e7 / took, (after[1] - before[1]) / took
 
 
 def verdict(value: float, floor: int) -> str:
@@ -33,11 +46,8 @@ def empty(args: Namespace, report: Report) -> None:
     seconds = args.seconds * args.rounds
     with running(Clockwise("clockwise", 1, WORKERS)) as system:
         time.sleep(SETTLE_S)
-        before, began = scheduled(system), time.monotonic()
-        time.sleep(seconds)
-        after, took = scheduled(system), time.monotonic() - began
+        cpu, wakeups = watch(system, seconds)
         files = [os.lstat(path) for path in Path(system.dir, "1", "data").rglob("*")]
-    cpu, wakeups = (after[0] - before[0]) / 1e7 / took, (after[1] - before[1]) / took
     used, apparent = sum(f.st_blocks * 512 for f in files) / 2**20, sum(f.st_size for f in files) / 2**20
     label = f"{'empty':16} {f'clockwise, {WORKERS} workers':34}"
     print(f"{label} idle CPU {cpu:.2f} % of a core ({verdict(cpu, CPU_FLOOR_PERCENT)}; aim {CPU_AIM_PERCENT}), "

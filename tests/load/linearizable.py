@@ -157,17 +157,19 @@ def running(system: Any) -> Iterator[Any]:
         system.stop()
 
 
-def show(report: Report, row: str, value: float, unit: str, floor: float, aim: float | None, detail: str,
+def show(report: Report, row: str, value: float, unit: str, floor: float | None, aim: float | None, detail: str,
          errors: int = 0, case: str = "linearizable", **figures: float) -> None:
     """A ratio or a rate must reach its floor, unless its aim is lower. Any other figure must stay within it. A failed
     request misses the floor. `figures` go only into the report."""
-    rises = unit in ("x", "/s") and (aim is None or aim >= floor)
+    rises = unit in ("x", "/s") and (aim is None or floor is None or aim >= floor)
 
     def meets(limit: float | None) -> bool:
         return errors == 0 and limit is not None and (value >= limit if rises else value <= limit)
 
-    verdict = "meets aim" if meets(aim) else "meets floor" if meets(floor) else "MISSES FLOOR"
-    print(f"{row:42} {value:8.2f} {unit:3}  floor {floor:<4g} aim {aim or '-':<4} {verdict:12}  {detail}", flush=True)
+    missed = "MISSES FLOOR" if floor is not None else "misses aim" if aim is not None else ""
+    verdict = "meets aim" if meets(aim) else "meets floor" if meets(floor) else missed
+    limits = f"floor {'-' if floor is None else format(floor, 'g'):<4} aim {aim or '-':<4}"
+    print(f"{row:42} {value:8.2f} {unit:3}  {limits} {verdict:12}  {detail}", flush=True)
     report.append({"case": case, "row": row, "value": value, "unit": unit, "floor": floor, "aim": aim,
                    "errors": errors, "verdict": verdict, "detail": detail, **figures})
 

@@ -77,13 +77,17 @@ def compare(args: Namespace, report: Report, ours: System, peer: System, test: s
          ops=median(rounds[ours], "ops"), peer_ops=median(rounds[peer], "ops"))
 
 
+def load_keys(args: Namespace, *systems: System) -> None:
+    for system in systems:
+        system.load(args, "--unique", "--depth", 16)
+    for system in systems:
+        settle(system)
+
+
 def rates(args: Namespace, report: Report, peer: System, nodes: int = 1) -> None:
     """GET goes first, so that it reads LMDB and no flush runs beside it."""
     with running(peer), running(Clockwise("Clockwise", nodes, 1)) as ours:
-        for system in (ours, peer):
-            system.load(args, "--unique", "--depth", 16)
-        for system in (ours, peer):
-            settle(system)
+        load_keys(args, ours, peer)
         for test in ("get", "set"):
             for depth in (1, 16):
                 compare(args, report, ours, peer, test, depth)
@@ -94,10 +98,14 @@ def valkey(args: Namespace, report: Report) -> None:
         rates(args, report, RedisServer("Valkey", *AOF_ALWAYS, program="valkey-server"))
 
 
+def replicated_valkey() -> System:
+    return RedisServer("replicated Valkey", *AOF_ALWAYS, "--repl-diskless-sync-delay", 0, replicas=2,
+                       flags=["--wait", 1], program="valkey-server")
+
+
 def three_nodes(args: Namespace, report: Report) -> None:
     if installed("valkey-server"):
-        rates(args, report, RedisServer("replicated Valkey", *AOF_ALWAYS, "--repl-diskless-sync-delay", 0, replicas=2,
-                                        flags=["--wait", 1], program="valkey-server"), nodes=3)
+        rates(args, report, replicated_valkey(), nodes=3)
 
 
 def kvrocks(args: Namespace, report: Report) -> None:

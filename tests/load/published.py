@@ -42,6 +42,8 @@ CASES = {
                  (*ETCD, "redis-server", "redis-cli")),
     "failover": Case("linearizable --row failover --rounds 1", 30, (*ETCD, "redis-server", "redis-cli")),
     "second-core": Case("second-core --seconds 1.5 --rounds 1", 20),
+    "many-cores": Case("many-cores --row quota --row bound-db0 --row bound-shards --row bound-leader --row idle "
+                       "--seconds 2 --rounds 1", 190, ("cc", "perf")),
     "shards": Case("shards --row scaling --row syncs --row transfers --keys 100000 --seconds 1 --rounds 1", 25),
     "datacenters": Case("datacenters --row latency --row visibility --row pause --seconds 1 --rounds 1", 50),
     "sick-node": Case("outage --row hung-disk --seconds 4", 50, (*ETCD, "strace", "cc", FIREWALL)),
@@ -204,6 +206,19 @@ PAGES: dict[str, dict[str, Table | str]] = {
              figure("shards", "transfers across two shards")],
             *([f"CPU time of a `SET`: {count} shards on one worker",
                figure("shards", f"CPU time per SET, {count} shards on one worker", "ratio")] for count in (4, 32))],
+        "bounds": [
+            ["load", "bound by CPU time", "bound by system calls"],
+            *([f"{label}: `{test}` x{depth}", *(figure("many-cores", f"bound by {work}, {test} x{depth}, {load}")
+                                                for work in ("CPU time", "system calls"))]
+              for label, load, depth in (("Database 0", "database 0", 16), ("16 shards", "sharded", 16),
+                                         ("One unsharded database", "unsharded", 1)) for test in ("GET", "SET"))],
+        "many-workers": [
+            ["figure", "result"],
+            *([f"Rate of `SET` under the quota with 32 workers, times that with one: {label}",
+               figure("many-cores", f"SET under a sync quota, {load}")]
+              for label, load in (("database 0", "database 0"), ("32 shards", "sharded"))),
+            ["Private memory of an idle worker, MiB", figure("many-cores", "private memory of an idle worker")],
+            ["CPU time of an idle node with 64 workers, % of a core", figure("many-cores", "CPU of an idle node")]],
         "datacenters": [
             ["figure", "result"],
             *([f"Median latency of `{test}` in database 0, {words}, times that with one data centre",

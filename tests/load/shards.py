@@ -42,8 +42,8 @@ def shard(port: int, database: int, count: int) -> None:
 class Databases(Clockwise):
     """Nodes with an unsharded database and sharded ones."""
 
-    def __init__(self, nodes: int, workers: int) -> None:
-        super().__init__("clockwise", nodes, workers, "databases=3")
+    def __init__(self, nodes: int, workers: int, *options: str) -> None:
+        super().__init__("clockwise", nodes, workers, "databases=3", *options)
         self.port = int(self.targets[0].split(":")[1])
 
     def settle(self) -> None:

@@ -110,14 +110,18 @@ class System:
         counts = self.io()
         return counts["write_bytes"] - counts["cancelled_write_bytes"]
 
-    def load(self, args, *more, targets=None):
-        before = self.cpu()
-        code, text = command(LOAD, "--json", "--clients", args.clients, "--size", args.size, "--keys", args.keys,
-                             *self.flags, *more, *(targets or self.targets))
+    def generate(self, args, *more, targets=None, under=()):
+        """Runs bench-load, as an argument of the command `under` if there is one."""
+        code, text = command(*under, LOAD, "--json", "--clients", args.clients, "--size", args.size,
+                             "--keys", args.keys, *self.flags, *more, *(targets or self.targets))
         try:
-            result = json.loads(text.strip().splitlines()[-1])
+            return json.loads(text.strip().splitlines()[-1])
         except (ValueError, IndexError):
             raise SystemExit(f"bench: {self.name}: bench-load exits {code}: {text}")
+
+    def load(self, args, *more, targets=None):
+        before = self.cpu()
+        result = self.generate(args, *more, targets=targets)
         result["cpu_seconds"] = self.cpu() - before
         return result
 
@@ -268,7 +272,7 @@ class Clockwise(System):
     def __init__(self, name, nodes, workers, *options, cluster=False, up=(), build=BUILD):
         """`options` are configuration keys, and `up` has more words for scripts/cluster up."""
         super().__init__(name, ["--cluster"] if cluster else [])
-        self.nodes, self.build = nodes, os.path.abspath(build)
+        self.nodes, self.workers, self.build = nodes, workers, os.path.abspath(build)
         Clockwise.base = Clockwise.base - 1000 if Clockwise.base > 2000 else 20000
         while any(listens(Clockwise.base + 100 * k) for k in range(1, nodes + 2)):
             Clockwise.base -= 1000
