@@ -18,6 +18,7 @@
 
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <poll.h>
 #include <stdatomic.h>
 #include <stdlib.h>
 #include <sys/socket.h>
@@ -344,6 +345,14 @@ static void update_listeners(struct clients *c)
     }
 }
 
+static bool has_waiting_client(const struct clients *c)
+{
+    for (uint32_t i = 0; i < c->listener_count; i++)
+        if (poll(&(struct pollfd){.fd = c->listeners[i].fd, .events = POLLIN}, 1, 0) > 0)
+            return true;
+    return false;
+}
+
 void clients_set_capacity(struct clients *c, uint64_t capacity)
 {
     struct conn_list *lists[] = {&c->idle, &c->active};
@@ -351,6 +360,8 @@ void clients_set_capacity(struct clients *c, uint64_t capacity)
     uint64_t closed = 0;
 
     c->capacity = capacity;
+    /* The others may be stuck, so a busy leader then takes one more client. */
+    c->yielding = c->yielding && !has_waiting_client(c);
     update_listeners(c); /* there is no tick without a connection */
     for (int l = 0; l < 2; l++)
         for (struct conn *conn = lists[l]->first; conn != NULL && closed < surplus;

@@ -326,26 +326,26 @@ static bool room_elsewhere(void *arg)
     return others_have_room;
 }
 
-static void a_busy_leader_accepts_only_if_the_others_have_no_room(void **state)
+static void a_busy_leader_accepts_only_if_the_others_are_stuck_or_full(void **state)
 {
-    int fds[3], listener = crowd_listener(fds, 3);
+    int fds[4], listener = crowd_listener(fds, 4);
 
     (void)state;
     busy_leader = 0;
     others_have_room = true;
     fake->clients->room_elsewhere = room_elsewhere;
-    for (int i = 0; i < 3; i++) {
+    for (uint32_t accepted = 1; accepted <= 2; accepted++) {
         loop_turn(loop, 0);
+        loop_turn(loop, 0);
+        assert_int_equal(fake->clients->stats.connected, 1 + accepted);
         clients_set_capacity(fake->clients, 100);
     }
-    assert_int_equal(fake->clients->stats.connected, 2);
     others_have_room = false;
-    clients_set_capacity(fake->clients, 100);
     loop_turn(loop, 0);
     loop_turn(loop, 0);
-    assert_int_equal(fake->clients->stats.connected, 4);
+    assert_int_equal(fake->clients->stats.connected, 5);
     clients_drain(fake->clients);
-    for (int i = 0; i < 3; i++)
+    for (int i = 0; i < 4; i++)
         close(fds[i]);
     close(listener);
 }
@@ -391,7 +391,7 @@ int main(void)
         TEST(the_replies_of_a_pipeline_leave_together),
         TEST(a_reply_does_not_wait_long_for_a_slow_one),
         TEST(a_client_that_streams_gets_each_reply_at_once),
-        TEST(a_busy_leader_accepts_only_if_the_others_have_no_room),
+        TEST(a_busy_leader_accepts_only_if_the_others_are_stuck_or_full),
         TEST(a_crowded_worker_stops_accepting_but_not_for_good),
     };
 
