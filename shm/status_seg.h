@@ -98,6 +98,7 @@ struct status_view {
     uint32_t safe_to_stop;
     uint32_t ready, ready_databases; /* see gossipd/health/readiness.h */
     uint32_t starting;               /* this node reports that it is starting */
+    uint32_t opening_alone;          /* see readiness_is_opening_alone() */
     uint32_t members, members_up;
     uint32_t partitions_unreadable, partitions_unwritable;
     uint32_t groups, groups_failing, groups_degraded; /* a bit for each linearizable database */

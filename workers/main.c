@@ -34,7 +34,7 @@
 #include <unistd.h>
 
 #define EXIT_START   1
-#define RING_LOOK_US 20000u
+#define RING_LOOK_US 5000u
 #define UNHEARD_US   1000000u /* clients may have to wait for the ring */
 #define USERS_US     2500000u /* and then for the cluster's users */
 
@@ -659,6 +659,7 @@ static void on_ring_look(void *arg)
         return;
     }
     w->serving_us = clock_mono_us();
+    worker_info_publish(w); /* before gossipd sees the state */
     worker_seg_set_state(&w->seg, WORKER_SERVING);
     child_status(&w->child, "serving");
 }
@@ -717,6 +718,7 @@ int main(int argc, char **argv)
     worker_turn_measure(w);
     child_attach(&w->child, w->loop, &child_ops, w);
     child_status(&w->child, "waiting for the ring");
+    worker_readiness_await(w);
     on_ring_look(w);
     worker_turn_missed(w);
     child_ready(&w->child);

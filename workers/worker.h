@@ -160,6 +160,8 @@ bool worker_pause_receive(struct worker *w, uint16_t member, uint16_t worker, co
 
 /* worker_readiness.c: the engine's `readiness`. */
 enum engine_readiness worker_readiness(void *arg, uint32_t database);
+/* Hold back the clients of a single node until it can write. Call it once, with the worker. */
+void worker_readiness_await(void *arg);
 
 /* worker_buffers.c: the limits of the write buffers. The first needs the board, and the second runs every 100 ms. */
 void worker_buffers_open(struct worker *w);

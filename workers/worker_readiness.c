@@ -1,9 +1,11 @@
 /* Tells clients what /readyz would tell: gossipd's verdict in status.seg, and whether every worker serves. Runs in a worker,
- * and only when a client asks. */
+ * at its start and when a client asks. */
+#include "base/clock.h"
 #include "shm/status_seg.h"
 #include "workers/worker.h"
 
-#define CACHE_US 20000u   /* so that a flood of PINGs costs nothing */
+#define CACHE_US 20000u /* so that a flood of PINGs costs nothing */
+#define AWAIT_US 5000u
 #define START_US 3000000u /* for the links, the first election and gossipd's next verdict */
 
 static struct {
@@ -17,6 +19,7 @@ static struct {
 
     uint64_t checked_us;
     bool workers_serve, was_ready;
+    struct loop_timer await_timer;
 } readiness;
 
 static void read_verdict(const struct worker *w)
@@ -44,6 +47,27 @@ static bool workers_serve(const struct worker *w)
                               !worker_seg_is_up(w->sibling[i].body, w->engine.now_us)))
             return false;
     return true;
+}
+
+void worker_readiness_await(void *arg)
+{
+    struct worker *w = arg;
+    uint64_t now_us = clock_mono_us();
+
+    worker_info_publish(w); /* gossipd judges by the counters */
+    read_verdict(w);
+    bool holds =
+        readiness.generation != 0 ? readiness.view.opening_alone : w->conf.cluster.seeds.count == 0;
+
+    holds &= ring_node_count(&w->view) <= 1 && !w->draining &&
+             now_us < w->started_us + w->conf.node.ready_timeout_ms * 1000ull;
+    for (uint16_t i = 0; i < w->workers; i++)
+        holds &= !w->sibling_restarts[i];
+    if (holds != w->engine.opening)
+        clients_hold_for_start(w->clients, holds);
+    if (holds)
+        loop_arm(w->loop, &readiness.await_timer, now_us + AWAIT_US, worker_readiness_await, w);
+    readiness.checked_us = 0;
 }
 
 enum engine_readiness worker_readiness(void *arg, uint32_t database)

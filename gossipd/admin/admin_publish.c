@@ -17,6 +17,7 @@
 #include <ftw.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 #define PAUSE_US 1000000u /* between two publications, */
 #define MEMBER_PAUSE_US                                                                            \
@@ -38,6 +39,7 @@ static struct publisher {
     struct report_poll poll;
     struct readiness readiness;
     uint64_t eager_until_us;
+    bool awaits_ready; /* a single node has yet to print that it is ready */
     struct holding holding;
     uint64_t began_us; /* the first poll for this publication */
     struct log_limit failure_limit;
@@ -207,18 +209,28 @@ static void continue_poll(void *arg)
 
     if (pause_us < (uint64_t)p->view.shard_count * SHARD_PAUSE_US)
         pause_us = (uint64_t)p->view.shard_count * SHARD_PAUSE_US;
-    if (h->settling && now_us < p->began_us + HEALTH_SETTLE_US) {
+    p->view.opening_alone = p->view.opening_alone && readiness_is_opening_alone(p->g, h);
+    p->awaits_ready |= p->view.opening_alone;
+    if (h->settling && !p->awaits_ready && now_us < p->began_us + HEALTH_SETTLE_US) {
         loop_arm(loop, &p->timer, now_us + AGAIN_US, begin_poll, p);
         return;
     }
     uint64_t usual_us = pause_us > PAUSE_US ? pause_us : PAUSE_US;
 
-    publish(p, h, usual_us);
+    if (!p->view.opening_alone || now_us > p->view.published_us + AGAIN_US)
+        publish(p, h, usual_us);
     bool ready = p->readiness.ready && !p->view.starting;
 
+    if (p->awaits_ready && ready && !p->view.opening_alone) {
+        /* Test suites wait for Redis's words, on standard output. */
+        dprintf(STDOUT_FILENO, "* Ready to accept connections on port %u\n", p->g->conf.node.port);
+        p->awaits_ready = false;
+    }
     if (ready || !health_is_joined(h) || p->view.starting || p->eager_until_us == 0)
         p->eager_until_us = now_us + EAGER_US;
-    if (ready || now_us > p->eager_until_us)
+    if (p->view.opening_alone)
+        pause_us = CHECK_US;
+    else if (ready || now_us > p->eager_until_us)
         pause_us = usual_us;
     else if (pause_us < AGAIN_US)
         pause_us = AGAIN_US;
@@ -249,6 +261,7 @@ static void begin_round(void *arg)
 void admin_publish_start(struct gossipd *g)
 {
     publisher.g = g;
+    publisher.view.opening_alone = true;
     memcpy(publisher.data_dir, g->conf.node.data_dir, sizeof publisher.data_dir);
     loop_arm(g->loop, &publisher.timer, loop_now_us(g->loop), begin_round, &publisher);
 }

@@ -1,7 +1,9 @@
 /* Judges readiness: see readiness.h. Runs in gossipd. */
 #include "gossipd/health/readiness.h"
 
+#include "core/member/member_split.h"
 #include "gossipd/health/admin_health_groups.h"
+#include "gossipd/node/gossipd.h"
 
 /* A bit for each database with a leader that refuses writes. That lasts only if no other voter can take over. */
 static uint32_t with_full_leader(const struct health *h)
@@ -139,4 +141,28 @@ void readiness_update(struct readiness *r, const struct health *h, uint64_t now_
     r->ready =
         (r->databases & 1 || is_database_0_excused(h)) &&
         (h->view.groups.founding != 0 ? are_excused(h, failing) : h->verdict <= HEALTH_DEGRADED);
+}
+
+bool readiness_is_opening_alone(const struct gossipd *g, const struct health *h)
+{
+    uint64_t open = 0;
+
+    if (g->members.count > 1 || !member_ring_is_standalone(&g->members.ring) ||
+        g->members.ring.datacenter.added || g->groups->bootstrap.job_error != 0 ||
+        h->own.problems & REPORT_DISK_FULL)
+        return false;
+    if (!health_is_joined(h) || h->own.problems & REPORT_STARTING)
+        return true;
+    /* After a copy or a power cut, antientropyd must first declare the vnodes in sync. */
+    for (uint32_t i = 0; i < g->conf.node.workers; i++)
+        open += counter_get(&g->watch.workers[i].body->counters, CTR_store_vnodes);
+    if (h->own.in_sync < open && !h->view.groups.db0_linearizable)
+        return true;
+    if (h->view.groups.founding == 0)
+        return h->settling;
+    GROUP_FOR_OPEN (group, &h->view)
+        if (report_replica(&h->own, group)->state <= GROUP_OPENING ||
+            h->groups[group.number].service == SERVICE_ELECTING)
+            return true;
+    return false;
 }

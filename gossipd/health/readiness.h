@@ -21,4 +21,7 @@ struct readiness {
 
 void readiness_update(struct readiness *r, const struct health *h, uint64_t now_us);
 
+/* Is this a single node that is still creating or opening its databases? A database that has failed does not count. */
+bool readiness_is_opening_alone(const struct gossipd *g, const struct health *h);
+
 #endif

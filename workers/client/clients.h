@@ -229,6 +229,8 @@ void clients_unpause(struct clients *c);
 void clients_pause_with_cluster(struct clients *c, uint64_t ms, bool writes_only);
 /* Writes wait while it is unknown whether the cluster is paused. */
 void clients_hold_writes(struct clients *c, bool holds);
+/* PING and the commands on data wait while a single node opens its databases. */
+void clients_hold_for_start(struct clients *c, bool holds);
 /* Has a write begun that has no outcome yet? A client that waits at a leader does not count. It visits all connections. */
 bool clients_are_writing(const struct clients *c);
 /* Has this command to wait? */

@@ -8,7 +8,7 @@ static void apply(struct clients *c)
 {
     struct conn_list *lists[] = {&c->idle, &c->active};
 
-    c->pausing = c->holds_writes || c->pause_timer.armed;
+    c->pausing = c->holds_writes || c->pause_timer.armed || c->engine->opening;
     c->engine->conf.data.paused = c->holds_writes || c->pause_of_cluster;
     for (int l = 0; l < 2 && !c->pausing; l++)
         for (struct conn *conn = lists[l]->first; conn != NULL; conn = conn->next)
@@ -62,6 +62,12 @@ void clients_hold_writes(struct clients *c, bool holds)
     apply(c);
 }
 
+void clients_hold_for_start(struct clients *c, bool holds)
+{
+    c->engine->opening = holds;
+    apply(c);
+}
+
 /* A command of several requests may be between two of them. A transaction cannot wait for a pause that it contains. */
 static bool is_amid_write(const struct conn *conn)
 {
@@ -99,6 +105,9 @@ bool clients_paused(const struct clients *c, const struct call *call)
 
     if (!c->pausing || call->conn->port == CLIENTS_SENTINEL)
         return false;
+    if (c->engine->opening && (command->flags & COMMAND_USES_DATA ||
+                               (command->flags & CMD_SCRIPT_PING && call->argc == 1)))
+        return true;
     if (!c->pause_all)
         return command_may_write(command) || command->flags & CMD_PUBLISHES ||
                (command->flags & CMD_ENDS_MULTI && call->conn->transaction.writes);

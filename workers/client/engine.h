@@ -316,6 +316,7 @@ struct engine {
 
     /* The verdict of /readyz for database 0, and that of /readyz/DB for any other. May be NULL: always ready. */
     enum engine_readiness (*readiness)(void *arg, uint32_t database);
+    bool opening; /* see clients_hold_for_start() */
 
     /* Ask gossipd on behalf of an administrator (workers/admin.h). The answer comes through
      * clients_reply(), in a later turn, as `object`. Errors as of admin_ask(). May be NULL. */
