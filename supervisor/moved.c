@@ -73,6 +73,15 @@ static struct origin read_origin(const char *data_dir)
     return origin;
 }
 
+bool moved_is_new_copy(const char *data_dir)
+{
+    enum identity_adoption adoption;
+    struct origin origin = read_origin(data_dir);
+
+    return origin.copy && !origin.rolled_back &&
+           identity_check(data_dir, &adoption) == IDENTITY_OTHER_FILE;
+}
+
 /* A worker closes its journal after its Raft replicas, so the journals speak for those too. */
 static bool stopped_cleanly(const char *data_dir, char why[WHY_BYTES])
 {

@@ -33,6 +33,9 @@ int moved_check(const char *data_dir, bool service, struct moved_plan *plan, cha
 int moved_start(const char *data_dir, const struct moved_plan *plan, char *error,
                 size_t error_size);
 
+/* Is this the first start of a copy of the whole directory, which is not marked as rolled back? */
+bool moved_is_new_copy(const char *data_dir);
+
 /* Record that the run has ended. */
 void moved_stop(const char *data_dir, const struct moved_plan *plan);
 

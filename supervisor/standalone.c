@@ -1,23 +1,30 @@
-/* Resets a node that holds no data, because it ran alone or has left its ring. See standalone.h. */
+/* Decides how a node starts that ran alone or has left its ring. See standalone.h. */
 #include "supervisor/standalone.h"
 
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/rand.h"
 #include "core/ring/ring.h"
 #include "ipc/msg_codec.h"
 #include "ipc/sockaddr.h"
 #include "store/fs/catalog_file.h"
 #include "store/fs/file.h"
+#include "store/fs/founding_file.h"
+#include "store/fs/identity.h"
 #include "store/fs/protocol_file.h"
 #include "store/fs/ring_file.h"
 #include "store/group/group_store.h"
 #include "store/unused.h"
+#include "supervisor/moved.h"
 
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
+
+/* DATA_DIR/copies has a byte for each generation of copies. Each takes an era, and most are kept for other uses. */
+#define COPIES_MOST 48
 
 enum past {
     PAST_KEEP,       /* a member of a larger ring, a new node, or unknown */
@@ -198,6 +205,91 @@ int standalone_reset(const struct conf *c, char *error, size_t error_size)
         log_notice(
             "%s was used under another node name and holds no data: this node takes a new ID", dir);
     return rc;
+}
+
+/* Rewrite a standalone ring for a new ID, without a version in common. -ERR_NOTFOUND if the node has met another. */
+static int encode_new_ring(struct slice in, struct slice id, struct buf *out)
+{
+    unsigned nodes = 0;
+    struct gossip m;
+    int rc = ring_file_begin(out);
+
+    while (rc == 0 && in.len > 0 && (rc = msg_codec_next_gossip(&in, &m)) == 0) {
+        if (m.kind == GOSSIP_NEWS) {
+            m.u.NEWS.id = id;
+            rc = ++nodes > 1 ? -ERR_NOTFOUND : msg_codec_encode_gossip(&m, out);
+        } else if (m.kind == GOSSIP_RING) {
+            m.u.RING.members = m.u.RING.proposer = m.u.RING.changed_by = id;
+            m.u.RING.history.len = m.u.RING.changes.len = 0;
+            rc = m.u.RING.founding == 0 ? -ERR_NOTFOUND : msg_codec_encode_gossip(&m, out);
+        }
+    }
+    if (rc == 0)
+        ring_file_seal(out);
+    return rc;
+}
+
+/* The founding record goes first: from then on, gossipd refuses every ring that stems from the original. The identity
+ * goes last, so the start after a crash repeats all steps. */
+static int save_new_node(const char *dir, const struct node_id *id, struct slice ring)
+{
+    struct founding_saved saved;
+    char hex[2 * NODE_ID_BYTES + 1], path[FILE_PATH];
+
+    file_path(path, "%s/copies", dir);
+    uint64_t copies = file_size(path);
+
+    if (copies >= COPIES_MOST || founding_file_load(dir, &saved) != 0 || saved.alone.epoch == 0)
+        return -ERR_NOTFOUND;
+    saved.alone.proposer = *id;
+    node_id_format(id, hex);
+    hex[sizeof hex - 1] = '\n';
+    int rc = file_sync_all(dir); /* the copy may exist only in the page cache */
+
+    if (rc != 0 || (rc = founding_file_save(dir, &saved)) != 0 ||
+        (rc = file_replace(dir, RING_FILE, ring)) != 0 ||
+        (rc = file_replace(dir, "node-id", slice_of(hex, sizeof hex))) != 0 ||
+        (rc = identity_save(dir, IDENTITY_NEW_NODE)) != 0)
+        return rc;
+    log_notice("%s is a copy of a single node: it keeps the data, and takes a new node ID", dir);
+    return file_replace(dir, "copies", slice_of((char[COPIES_MOST]){0}, copies + 1));
+}
+
+int standalone_adopt_copy(const struct conf *c, char *error, size_t error_size)
+{
+    const char *dir = c->node.data_dir;
+    struct buf old = {0}, ring = {0};
+    struct slice in = {0};
+    struct node_id id;
+
+    if (!moved_is_new_copy(dir) || read_past(c) != PAST_STANDALONE || seeds_name_another_node(c))
+        return 0;
+    rand_bytes(id.b, sizeof id.b);
+    int rc = ring_file_load(dir, &old, &in);
+
+    if (rc == 0 && (rc = encode_new_ring(in, slice_of(id.b, sizeof id.b), &ring)) == 0)
+        rc = save_new_node(dir, &id, buf_slice(&ring));
+    buf_free(&old);
+    buf_free(&ring);
+    snprintf(error, error_size, "cannot give the copy in %s a new node ID: %s", dir, err_text(rc));
+    return rc == -ERR_NOTFOUND ? 0 : rc;
+}
+
+void standalone_restore_ports(struct conf *c)
+{
+    struct buf content = {0};
+    struct slice in = {0};
+    struct gossip self, next;
+
+    if (ring_file_load(c->node.data_dir, &content, &in) == 0 &&
+        msg_codec_next_gossip(&in, &self) == 0 && self.kind == GOSSIP_NEWS &&
+        msg_codec_next_gossip(&in, &next) == 0 && next.kind == GOSSIP_NEWS) {
+        c->node.worker_port = c->node.worker_port ?: self.u.NEWS.worker_port;
+        c->node.peer_port = c->node.peer_port ?: self.u.NEWS.peer_port;
+        c->node.gossip_port = c->node.gossip_port ?: self.u.NEWS.gossip_port;
+        c->node.repair_port = c->node.repair_port ?: self.u.NEWS.repair_port;
+    }
+    buf_free(&content);
 }
 
 int standalone_reset_left(const char *data_dir, char *error, size_t error_size)

@@ -13,6 +13,13 @@
  * Returns 0, also if there is nothing to do, or a file system error with a reason in `error`. */
 int standalone_reset(const struct conf *c, char *error, size_t error_size);
 
+/* If the directory is a copy of a node that has never had a peer, and the seeds name no other node, give it a new node ID
+ * and an unrelated ring. The workers then start a new era in each group (docs/internals/storage.md). Returns the same. */
+int standalone_adopt_copy(const struct conf *c, char *error, size_t error_size);
+
+/* If the node has peers, give each port that is still 0 the number under which they know it. */
+void standalone_restore_ports(struct conf *c);
+
 /* If the node has left its ring and handed off all its data, move its files to DATA_DIR/former. A force-removed node is
  * not reset, because it may have the last copy of a write. Returns the same. */
 int standalone_reset_left(const char *data_dir, char *error, size_t error_size);

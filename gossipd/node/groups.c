@@ -196,6 +196,12 @@ static void host_start_job(void *arg, const struct group_bootstrap_job *job)
     struct gossipd *g = arg;
 
     ASSERT(job == &g->groups->bootstrap.job);
+    /* Raft tells histories apart only by their founding IDs, so these replicas must never meet the cluster's. */
+    if (job->kind == BOOTSTRAP_DROP &&
+        g->members.ring.founding.id == g->groups->bootstrap.saved.record.id)
+        child_give_up(&g->child, CHILD_EXIT_REFUSED,
+                      "the cluster grew from another copy of this node: "
+                      "restart it with an empty data directory, or on other ports");
     if (aside_run(&g->groups->disk, run_job, on_job_done, g) != 0)
         loop_defer(g->loop, &g->groups->failed_task, on_no_thread, g);
 }

@@ -11,6 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 enum { HEADER = 40, ENTRY = 16, CHECK = 8, MAX_BYTES = 1 << 20 };
 
@@ -91,7 +92,8 @@ bool identity_is_copy(const char *data_dir, struct identity recorded, struct ide
 
     if (adoption == IDENTITY_BIRTH_TIMES)
         return recorded.inode != found.inode;
-    return adoption != IDENTITY_MOVED && adoption != IDENTITY_MOVED_LATE;
+    return adoption != IDENTITY_MOVED && adoption != IDENTITY_MOVED_LATE &&
+           adoption != IDENTITY_NEW_NODE;
 }
 
 /* A missing file is not an error here: its owner detects the loss. */
@@ -99,8 +101,10 @@ static int append_file(struct buf *out, const char *path)
 {
     uint8_t entry[ENTRY];
     struct identity file;
-    int err = file_find(path);
+    int err = file_find(path), fd = open(path, O_RDWR | O_CLOEXEC);
 
+    if (fd >= 0) /* overlayfs gives a file another birth time when it is first opened for writing */
+        close(fd);
     if (err == 0)
         err = file_identity(AT_FDCWD, path, &file.inode, &file.birth_ns);
     if (err != 0)
@@ -139,7 +143,8 @@ int identity_save(const char *data_dir, enum identity_adoption adoption)
     store_le64(store_le64(p, change_ns), adoption);
     err = buf_append(&out, header, sizeof header);
     for (size_t i = 0; err == 0 && i < kinds; i++)
-        err = append_folder(&out, data_dir, recorders[i].folder, recorders[i].name);
+        if (adoption != IDENTITY_NEW_NODE || strcmp(recorders[i].folder, "groups") == 0)
+            err = append_folder(&out, data_dir, recorders[i].folder, recorders[i].name);
     if (err == 0) {
         store_le64(check, hash64(buf_head(&out), buf_len(&out)));
         err = buf_append(&out, check, sizeof check);

@@ -38,7 +38,8 @@ enum identity_adoption {
     IDENTITY_BIRTH_TIMES, /* a listed file may have recorded another birth time */
     IDENTITY_MOVED,       /* it may also have recorded another inode */
     IDENTITY_CLEAN_COPY, /* nothing is adopted: a copy of a cleanly stopped directory started without --moved */
-    IDENTITY_MOVED_LATE /* as IDENTITY_MOVED, and the operator vouches for that earlier copy */
+    IDENTITY_MOVED_LATE, /* as IDENTITY_MOVED, and the operator vouches for that earlier copy */
+    IDENTITY_NEW_NODE /* as IDENTITY_MOVED, but only for Raft replicas: see standalone_adopt_copy() */
 };
 
 /* Is a file that has the identity `found`, and has `recorded` as its own, a copy? It reads DATA_DIR/identity only if the

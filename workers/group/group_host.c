@@ -338,6 +338,24 @@ static void track_key(void *context, struct group_id group, enum data_access kin
 
 /* The event loop. */
 
+/* A copy of a single node has a new node ID, so its groups list the original as their only member. A replica that has
+ * lost entries has another voter ID too, and waits for the operator. */
+static void recover_copy(struct group_host *h, struct group_id group)
+{
+    struct group_status s;
+
+    if (ring_node_count(&h->w->view) != 1)
+        return;
+    group_dispatch_status(h->set, group, &s);
+    if (s.member_count != 1 || s.members[0].voter != s.voter ||
+        node_id_equal(&s.members[0].node, &h->w->node_id))
+        return;
+    int rc = group_set_force_recover(h->set, group, s.era + 1);
+
+    if (rc != 0)
+        log_error("%s: the copy cannot start an era: %s", group_name(group).text, err_text(rc));
+}
+
 static void on_store(void *arg, uint32_t events)
 {
     struct group_host *h = arg;
@@ -358,6 +376,7 @@ static void on_store(void *arg, uint32_t events)
         if (e.status != 0 && e.status != -ERR_NOTFOUND)
             worker_seg_count(&h->w->seg, CTR_group_open_failures, 1);
         group_set_opened(h->set, e.group, e.status, e.disk);
+        recover_copy(h, e.group);
     }
 }
 
