@@ -23,6 +23,8 @@
 #define CONF_PREFIXES     64
 #define CONF_ERROR        512  /* bytes of an error text, with the final 0 */
 #define CONF_VALUE        4000 /* bytes of any value as text, with the final 0 */
+#define CONF_DEFAULT_PORT 7379
+#define CONF_LINE_FLAG    UINT16_MAX /* in place of a line number: a flag has set the key */
 
 /* The write buffers that one worker's engine gets at most, unless write_buffer_total gives each worker more. A restart
  * refills them from the log, which takes a few seconds. */
@@ -110,6 +112,8 @@ struct conf {
     struct conf_prefix prefix[CONF_PREFIXES]; /* longest prefix first */
     uint8_t q_bits;                           /* partitions == 1 << q_bits */
     uint16_t line[CONF_KEYS];                 /* where the key was set; 0: not in the file */
+    /* There are flags and no file. Without seeds, the auto ports then stay 0 until the supervisor chooses them. */
+    bool flags_only;
 };
 
 /* What is known of one key, for tools and documentation. Strings are static. */
@@ -126,9 +130,10 @@ struct conf_key {
 int conf_load(struct conf *out, const char *path, char error[CONF_ERROR]);
 
 /* Load the file that the user wrote. Beyond conf_load(), read requirepass_file and secret_file, and
- * pass "file:line: warning: text" to warn for each value that is legal but probably a mistake. */
-int conf_load_user(struct conf *out, const char *path, void (*warn)(const char *text),
-                   char error[CONF_ERROR]);
+ * pass "file:line: warning: text" to warn for each value that is legal but probably a mistake. `flags` may be NULL. */
+struct conf_flags;
+int conf_load_user(struct conf *out, const char *path, const struct conf_flags *flags,
+                   void (*warn)(const char *text), char error[CONF_ERROR]);
 
 /* Set the numeric addresses that bind resolved to, and check them. `announced` has those of announce,
  * if they are known. 0, or -ERR_INVAL with "key: reason" in error. */
@@ -182,8 +187,8 @@ const struct conf_key *conf_key_at(unsigned index);
 /* The value of a key in the syntax of the file. Secrets are given in clear: mind who reads it. */
 void conf_format(const struct conf *c, unsigned index, char out[CONF_VALUE]);
 
-/* Is this node reached by loopback addresses alone? */
-bool conf_is_local(const struct conf *c);
+/* Must the default user have a password, because other hosts can reach the node? */
+bool conf_needs_password(const struct conf *c);
 
 /* The level for log_setup(). */
 int conf_log_level(const struct conf *c);

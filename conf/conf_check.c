@@ -119,14 +119,12 @@ int conf_resolve(struct conf *c, unsigned *blame, char reason[CONF_ERROR])
     /* An operator who sets only election_timeout has chosen the whole wait. */
     if (c->line[CONF_cluster_election_timeout] != 0 && c->line[CONF_cluster_election_grace] == 0)
         c->cluster.election_grace_ms = 0;
-    if (c->node.worker_port == 0)
-        c->node.worker_port = c->node.port + 1;
-    if (c->node.peer_port == 0)
-        c->node.peer_port = c->node.port + 10001;
-    if (c->node.gossip_port == 0)
-        c->node.gossip_port = c->node.port + 10000;
-    if (c->node.repair_port == 0)
-        c->node.repair_port = c->node.port + 9999;
+    if (!c->flags_only || c->cluster.seeds.count > 0) {
+        c->node.worker_port = c->node.worker_port ?: c->node.port + 1;
+        c->node.peer_port = c->node.peer_port ?: c->node.port + 10001;
+        c->node.gossip_port = c->node.gossip_port ?: c->node.port + 10000;
+        c->node.repair_port = c->node.repair_port ?: c->node.port + 9999;
+    }
     /* A NAT that is set up for client_replica_port forwards to port - 1. For the other case, see conf_use_replica_port(). */
     if (c->line[CONF_node_replica_port] == 0)
         c->node.replica_port = c->node.client_replica_port != 0 ? c->node.port - 1 : 0;
@@ -169,8 +167,6 @@ void conf_use_all_cpus(struct conf *c)
         c->node.workers = before;
 }
 
-#define DEFAULT_PORT 7379
-
 void conf_use_replica_port(struct conf *c)
 {
     char reason[CONF_ERROR];
@@ -182,7 +178,7 @@ void conf_use_replica_port(struct conf *c)
     /* The port below another front port may be a neighbour's, as 6379 is below 6380, and that may start later. The last of the
      * ports for workers is in the node's own range, and is free unless the node has the most workers. */
     c->node.replica_port =
-        c->node.port == DEFAULT_PORT ? DEFAULT_PORT - 1 : c->node.port + LIMIT_WORKERS;
+        c->node.port == CONF_DEFAULT_PORT ? CONF_DEFAULT_PORT - 1 : c->node.port + LIMIT_WORKERS;
     if (conf_check(c, &blame, reason) != 0)
         c->node.replica_port = 0;
 }
@@ -196,7 +192,7 @@ static int check_ranges(const struct conf *c, const struct port_range *ranges, s
                         unsigned *blame, char reason[CONF_ERROR])
 {
     for (unsigned i = 0; i < count; i++) {
-        uint32_t end = ranges[i].first + ranges[i].count;
+        uint32_t end = ranges[i].first == 0 ? 0 : ranges[i].first + ranges[i].count;
 
         if (end > 65536)
             return blame_key(blame, ranges[i].key, reason,
@@ -292,9 +288,10 @@ static int check_addresses(const struct conf *c, unsigned *blame, char reason[CO
  * listened on: conf_listen_on() replaces it by its addresses, and checks again. */
 static int check_exposure(const struct conf *c, unsigned *blame, char reason[CONF_ERROR])
 {
-    const char *missing = c->security.requirepass[0] == 0 ? "[security] requirepass"
-                          : c->cluster.secret[0] == 0     ? "[cluster] secret"
-                                                          : NULL;
+    const char *missing = c->security.requirepass[0] == 0 && c->security.protected_mode
+                              ? "[security] requirepass"
+                          : c->cluster.secret[0] == 0 ? "[cluster] secret"
+                                                      : NULL;
 
     for (uint32_t i = 0; missing != NULL && i < c->listen.count; i++)
         if (!conf_host_is_name(c->listen.at[i]) && !conf_address_loopback(c->listen.at[i]))

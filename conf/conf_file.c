@@ -10,6 +10,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "conf/conf_flags.h"
 #include "conf/text.h"
 
 #include <ctype.h>
@@ -58,7 +59,9 @@ static int fail(struct loading *l, unsigned line, const char *format, ...)
     if (l->failed)
         return -ERR_INVAL;
     l->failed = true;
-    if (line > 0)
+    if (line == CONF_LINE_FLAG)
+        n = snprintf(l->error, CONF_ERROR, "command line: ");
+    else if (line > 0)
         n = snprintf(l->error, CONF_ERROR, "%.200s:%u: ", l->path, line);
     else
         n = snprintf(l->error, CONF_ERROR, "%.200s: ", l->path);
@@ -73,7 +76,7 @@ static void warn_at(const struct loading *l, unsigned line, const char *subject,
     if (l->warn == NULL || text == NULL)
         return;
     snprintf(message, sizeof message, "%.200s:%u: warning: %s: %s", l->path, line, subject, text);
-    l->warn(message);
+    l->warn(line == CONF_LINE_FLAG ? strstr(message, "warning: ") : message);
 }
 
 /* The numbers of a prefix section as an array. */
@@ -321,7 +324,7 @@ static int set_key(struct loading *l, const char *section, const char *key)
     l->after_secret = conf_key_is_secret((unsigned)index);
     if (conf_value_set(l->conf, (unsigned)index, value_for(l, (unsigned)index), reason) != 0)
         return bad_value(l, key, reason, l->after_secret);
-    l->conf->line[index] = (uint16_t)(l->line < UINT16_MAX ? l->line : UINT16_MAX);
+    l->conf->line[index] = (uint16_t)(l->line < CONF_LINE_FLAG ? l->line : CONF_LINE_FLAG - 1);
     return 0;
 }
 
@@ -440,11 +443,11 @@ static int longer_first(const void *a, const void *b)
 
 int conf_load(struct conf *out, const char *path, char error[CONF_ERROR])
 {
-    return conf_load_user(out, path, NULL, error);
+    return conf_load_user(out, path, NULL, NULL, error);
 }
 
-int conf_load_user(struct conf *out, const char *path, void (*warn)(const char *text),
-                   char error[CONF_ERROR])
+int conf_load_user(struct conf *out, const char *path, const struct conf_flags *flags,
+                   void (*warn)(const char *text), char error[CONF_ERROR])
 {
     struct loading l = {
         .conf = out, .path = path != NULL ? path : "defaults", .warn = warn, .error = error};
@@ -459,6 +462,9 @@ int conf_load_user(struct conf *out, const char *path, void (*warn)(const char *
         ASSERT(rc == 0);
     }
     if (path != NULL && read_file(&l) != 0)
+        return -ERR_INVAL;
+    out->flags_only = path == NULL && flags != NULL && flags->count > 0;
+    if (flags != NULL && conf_flags_apply(flags, out, error) != 0)
         return -ERR_INVAL;
     if (warn != NULL && finish_user_file(&l) != 0)
         return -ERR_INVAL;

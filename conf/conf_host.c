@@ -203,10 +203,10 @@ const char *conf_announced(const struct conf *c)
     return c->node.announce[0] != 0 ? c->node.announce : c->cluster_address;
 }
 
-bool conf_is_local(const struct conf *c)
+bool conf_needs_password(const struct conf *c)
 {
     for (uint32_t i = 0; i < c->listen.count; i++)
         if (!conf_address_loopback(c->listen.at[i]))
-            return false;
-    return true;
+            return c->security.protected_mode;
+    return false;
 }

@@ -13,7 +13,7 @@
 /* Edits that turn a into the known key b: insertions, deletions and replacements. */
 static unsigned distance(const char *a, const char *b)
 {
-    unsigned row[KEY_BYTES + 1], len = (unsigned)strlen(a);
+    unsigned row[KEY_BYTES + 1], len = (unsigned)strnlen(a, KEY_BYTES);
 
     for (unsigned i = 0; i <= len; i++)
         row[i] = i;
@@ -29,6 +29,23 @@ static unsigned distance(const char *a, const char *b)
         }
     }
     return row[len];
+}
+
+void conf_nearest_offer(struct conf_nearest *n, const char *names)
+{
+    for (size_t len; (len = strcspn(names, "|")) > 0; names += len + (names[len] != 0)) {
+        char name[sizeof n->name] = "";
+
+        for (size_t i = 0; i < len && i < sizeof name - 1; i++)
+            name[i] = (char)(names[i] == '_' ? '-' : names[i]);
+        /* Of equally distant names, that of the same length wins: --prot means --port, not --pr. */
+        unsigned edits = 2 * distance(n->typed, name) + (len != strlen(n->typed));
+
+        if (edits < n->edits) {
+            n->edits = edits;
+            memcpy(n->name, name, sizeof name);
+        }
+    }
 }
 
 /* The key that a typing error most likely meant, or NULL. */

@@ -1,6 +1,8 @@
 /* Translates the directives of a redis.conf. See conf_redis.h. */
 #include "conf/conf_redis.h"
 
+#include "base/err.h"
+#include "base/log.h"
 #include "conf/text.h"
 #include "conf/value.h"
 
@@ -88,7 +90,10 @@ static const struct rule {
     {"include", NO_KEY, 0, "that file was not read; check it in the same way"},
     {"loadmodule", NO_KEY, 0, "Clockwise has no modules"},
     {"activedefrag|activerehashing|appenddirname|appendfilename|daemonize|hz|masteruser|pidfile|"
-     "primaryuser|protected-mode|rdbchecksum|rdbcompression|supervised|tcp-backlog",
+     "primaryuser|protected-mode|rdbchecksum|rdbcompression|supervised|tcp-backlog|"
+     "always-show-logo|aof-use-rdb-preamble|enable-debug-command|enable-module-command|"
+     "enable-protected-configs|ignore-warnings|maxmemory-samples|set-proc-title|"
+     "stop-writes-on-bgsave-error|syslog-enabled|syslog-facility|syslog-ident",
      NO_KEY, 0, NULL},
 };
 
@@ -199,6 +204,19 @@ static bool has_tls(const struct translation *t)
     return strcmp(value_of(t, "tls-port", "0"), "0") != 0;
 }
 
+static void convert_value(enum form form, const char *value, char out[VALUE_BYTES])
+{
+    if (form == LOG_LEVEL)
+        value = replace(replace(value, "verbose", "info"), "nothing", "error");
+    else if (form == FSYNC)
+        value = replace(value, "no", "never");
+    if (form == ADDRESSES)
+        convert_addresses(value, out);
+    else
+        snprintf(out, VALUE_BYTES, "%s%s", value,
+                 form == SECONDS && value[strspn(value, "0123456789")] == 0 ? "s" : "");
+}
+
 /* Leaves `out` empty if the directive has no effect in Redis, or another one takes its key. */
 static void convert(const struct translation *t, const struct directive *d, char out[VALUE_BYTES])
 {
@@ -209,16 +227,7 @@ static void convert(const struct translation *t, const struct directive *d, char
         (form == FSYNC && strcasecmp(value_of(t, "appendonly", "no"), "yes") != 0) ||
         strcmp(value, "\"\"") == 0)
         return;
-    if (form == LOG_LEVEL)
-        value = replace(replace(value, "verbose", "info"), "nothing", "error");
-    else if (form == FSYNC)
-        value = replace(value, "no", "never");
-    else if (form == PASSWORD)
-        value = "/etc/clockwise/password";
-    if (form == ADDRESSES)
-        convert_addresses(value, out);
-    else
-        snprintf(out, VALUE_BYTES, "%s%s", value, form == SECONDS ? "s" : "");
+    convert_value(form, form == PASSWORD ? "/etc/clockwise/password" : value, out);
 }
 
 static void set(struct translation *t, unsigned key, const char *value)
@@ -326,4 +335,41 @@ bool conf_redis_advise(const char *path, FILE *out)
     free(t);
     close(fd);
     return is_redis;
+}
+
+bool conf_redis_knows(const char *name)
+{
+    return find_rule(name) != NULL;
+}
+
+void conf_redis_offer_names(struct conf_nearest *nearest)
+{
+    for (size_t i = 0; i < sizeof rules / sizeof *rules; i++)
+        conf_nearest_offer(nearest, rules[i].names);
+}
+
+int conf_redis_flag(const char *name, char value[CONF_VALUE], char error[CONF_ERROR])
+{
+    /* These get other advice in a redis.conf, which comes from a server in production. */
+    static const int keys[] = {CONF_node_data_dir, CONF_security_requirepass,
+                               CONF_security_protected_mode};
+    static const char refused[] = "replicaof|slaveof|cluster-enabled|daemonize|tls-port|sentinel|"
+                                  "user|rename-command|include|loadmodule";
+    int found = conf_choice_find("dir|requirepass|protected-mode", name, strlen(name));
+    const struct rule *rule = find_rule(name);
+    const char *otherwise = rule->form == FSYNC ? "see --durability" : "it is not needed";
+    char converted[VALUE_BYTES] = "";
+
+    if (found >= 0)
+        return keys[found];
+    if (conf_choice_find(refused, name, strlen(name)) >= 0 && conf_parse_bool(value) != 0)
+        return conf_refuse(error, "--%s is not supported: %s", name, rule->remark ?: "use &");
+    if (rule->form < FSYNC || (rule->form == FSYNC && strcasecmp(value, "always") == 0)) {
+        convert_value(rule->form, value, converted);
+        memcpy(value, converted, sizeof converted);
+        return (int)rule->key;
+    }
+    log_notice("--%s has no effect: %s%s", name, rule->form == AT_RUN_TIME ? "use CONFIG SET " : "",
+               rule->remark ?: otherwise);
+    return -ERR_NOTFOUND;
 }

@@ -2,11 +2,21 @@
 #ifndef CLOCKWISE_CONF_CONF_REDIS_H
 #define CLOCKWISE_CONF_CONF_REDIS_H
 
-#include <stdbool.h>
+#include "conf/conf.h"
+
 #include <stdio.h>
 
 /* If the file has Redis's format, print one line that says so, and then a configuration with its settings. Comments name
  * those that have no key here. No password is printed. Otherwise print nothing and return false. Blocks. */
 bool conf_redis_advise(const char *path, FILE *out);
+
+/* The names of Redis's directives. */
+struct conf_nearest;
+bool conf_redis_knows(const char *name);
+void conf_redis_offer_names(struct conf_nearest *nearest);
+
+/* Return the key for a known name on the command line, and convert its value in place. -ERR_NOTFOUND: the flag has no
+ * effect, which is logged. -ERR_INVAL with an error: it would be unsafe to ignore the flag. */
+int conf_redis_flag(const char *name, char value[CONF_VALUE], char error[CONF_ERROR]);
 
 #endif

@@ -22,6 +22,14 @@ int conf_key_explain_line(const char *line, char reason[CONF_ERROR]);
 int conf_key_explain(const char *section, const char *key, bool may_be_secret,
                      char reason[CONF_ERROR]);
 
+/* The search for the flag that was meant. Set `edits` to UINT_MAX, and offer lists of the form "a|b|c". */
+struct conf_nearest {
+    const char *typed;
+    unsigned edits;
+    char name[LIMIT_NAME];
+};
+void conf_nearest_offer(struct conf_nearest *n, const char *names);
+
 /* The position of text in "a|b|c", in any letter case, or -ERR_NOTFOUND. */
 int conf_choice_find(const char *choices, const char *text, size_t len);
 

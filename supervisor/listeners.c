@@ -18,6 +18,7 @@
 
 #define BACKLOG       4096 /* the kernel caps it at net.core.somaxconn */
 #define ADMIN_BACKLOG 64
+#define BIND_ATTEMPTS 50        /* 10 ms apart */
 #define GOSSIP_QUEUE  (1 << 20) /* bytes of datagrams that may wait while gossipd is replaced */
 
 /* A bound socket, listening if it is a stream. `address` is one of `list`. */
@@ -168,7 +169,7 @@ static int open_replica_port(struct listeners *l, const struct conf *c, char *er
     return 0;
 }
 
-int listeners_open(struct listeners *l, const struct conf *c, char *error, size_t error_size)
+static int open_ports(struct listeners *l, const struct conf *c, char *error, size_t error_size)
 {
     int rc;
 
@@ -204,17 +205,54 @@ int listeners_open(struct listeners *l, const struct conf *c, char *error, size_
         if ((rc = open_inet(&c->http_listen, c->http_listen.at[at], SOCK_STREAM, c->node.http_port,
                             &l->http[at], error, error_size)) != 0)
             goto out;
-    if ((rc = open_unix(c, SOCK_DGRAM, "gossip.sock", &l->notify, error, error_size)) != 0)
-        goto out;
-    rc = open_unix(c, SOCK_STREAM, "admin.sock", &l->admin, error, error_size);
-    if (rc == 0 && c->node.unixsocket[0] != 0)
-        rc = open_local(l, c, error, error_size);
-    if (rc == 0)
-        rc = open_replica_port(l, c, error, error_size);
+    rc = open_replica_port(l, c, error, error_size);
 out:
     if (rc != 0)
         listeners_close(l);
     return rc;
+}
+
+/* A port that is free now. Those after it, for further workers, may not be. */
+static uint32_t free_port(const struct conf *c)
+{
+    struct sockaddr_storage a;
+    socklen_t len = sockaddr_make(c->cluster_address, 0, &a);
+    int fd = socket(a.ss_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    char address[LIMIT_ADDR];
+    uint16_t port = UINT16_MAX;
+
+    if (fd >= 0 && bind(fd, (struct sockaddr *)&a, len) == 0 &&
+        getsockname(fd, (struct sockaddr *)&a, &len) == 0)
+        sockaddr_read(&a, address, &port);
+    close_fd(&fd);
+    return port + c->node.workers > UINT16_MAX ? port - c->node.workers : port;
+}
+
+/* The attempts also outlast the children of a supervisor that has just been killed. */
+int listeners_open(struct listeners *l, struct conf *c, char *error, size_t error_size)
+{
+    uint32_t *const ports[] = {&c->node.worker_port, &c->node.peer_port, &c->node.gossip_port,
+                               &c->node.repair_port};
+    const uint32_t given[] = {*ports[0], *ports[1], *ports[2], *ports[3]};
+
+    for (unsigned attempt = 1;; attempt++) {
+        for (size_t i = 0; i < sizeof given / sizeof *given; i++)
+            *ports[i] = given[i] != 0 ? given[i] : free_port(c);
+        int rc = open_ports(l, c, error, error_size);
+
+        if (rc == 0 || attempt == BIND_ATTEMPTS)
+            return rc;
+        usleep(10 * 1000);
+    }
+}
+
+int listeners_open_unix(struct listeners *l, const struct conf *c, char *error, size_t error_size)
+{
+    int rc = open_unix(c, SOCK_DGRAM, "gossip.sock", &l->notify, error, error_size);
+
+    if (rc == 0)
+        rc = open_unix(c, SOCK_STREAM, "admin.sock", &l->admin, error, error_size);
+    return rc == 0 && c->node.unixsocket[0] != 0 ? open_local(l, c, error, error_size) : rc;
 }
 
 void listeners_refuse_clients(struct listeners *l)

@@ -7,6 +7,7 @@
 #include "base/cpus.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "conf/conf_flags.h"
 #include "conf/conf_redis.h"
 #include "conf/conf_sizing.h"
 #include "ipc/tls.h"
@@ -44,6 +45,7 @@
 #define TICK_US 1000000u
 
 static struct node node;
+static struct conf_flags flags;
 static bool moved;         /* --moved */
 static bool reset_if_left; /* --reset-if-left */
 
@@ -51,6 +53,7 @@ static _Noreturn void usage(int status)
 {
     fprintf(status == 0 ? stdout : stderr,
             "Usage: clockwised [-c FILE] [-t | -T | --moved | --rolled-back] [--reset-if-left]\n"
+            "                  [--KEY VALUE]...\n"
             "       clockwised --reload PID\n"
             "       clockwised --rescue [-c FILE]\n"
             "Run one node of a Clockwise cluster in the foreground.\n\n"
@@ -71,6 +74,12 @@ static _Noreturn void usage(int status)
             "                      for 15 minutes; needs root or the node's user\n"
             "  -h, --help          print this help\n"
             "  -V, --version       print the version\n\n"
+            "Every key that -T prints is also a flag, and Redis's names work too. For example:\n"
+            "      --port PORT     the port for clients\n"
+            "      --dir DIR       the data directory\n"
+            "      --profile redis behave like one Redis server\n"
+            "      --bind HOST     listen there; any address but the loopback needs\n"
+            "                      --requirepass PASSWORD or --protected-mode no\n\n"
             "SIGTERM or SIGINT finishes the requests in flight and stops the node.\n"
             "SIGHUP reloads the configuration, without waiting for the result.\n\n"
             "Exit status: 0 success, 1 failure, 2 wrong usage, 78 wrong configuration.\n");
@@ -79,19 +88,20 @@ static _Noreturn void usage(int status)
 
 enum mode { MODE_RUN, MODE_TEST, MODE_PRINT, MODE_ROLLED_BACK };
 
+static const struct option options[] = {{"config", required_argument, NULL, 'c'},
+                                        {"test", no_argument, NULL, 't'},
+                                        {"print-config", no_argument, NULL, 'T'},
+                                        {"help", no_argument, NULL, 'h'},
+                                        {"version", no_argument, NULL, 'V'},
+                                        {"moved", no_argument, NULL, 'M'},
+                                        {"rolled-back", no_argument, NULL, 'R'},
+                                        {"reset-if-left", no_argument, NULL, 'N'},
+                                        {"reload", required_argument, NULL, 'L'},
+                                        {"rescue", no_argument, NULL, 'S'},
+                                        {NULL, 0, NULL, 0}};
+
 static enum mode parse_arguments(int argc, char **argv)
 {
-    static const struct option options[] = {{"config", required_argument, NULL, 'c'},
-                                            {"test", no_argument, NULL, 't'},
-                                            {"print-config", no_argument, NULL, 'T'},
-                                            {"help", no_argument, NULL, 'h'},
-                                            {"version", no_argument, NULL, 'V'},
-                                            {"moved", no_argument, NULL, 'M'},
-                                            {"rolled-back", no_argument, NULL, 'R'},
-                                            {"reset-if-left", no_argument, NULL, 'N'},
-                                            {"reload", required_argument, NULL, 'L'},
-                                            {"rescue", no_argument, NULL, 'S'},
-                                            {NULL, 0, NULL, 0}};
     enum mode mode = MODE_RUN;
     bool rolled_back = false, rescue = false;
     const char *reload_pid = NULL;
@@ -132,6 +142,8 @@ static enum mode parse_arguments(int argc, char **argv)
             usage(2);
         }
     }
+    if ((rescue || reload_pid != NULL) && flags.count > 0)
+        usage(2);
     if (rescue) {
         if (optind != argc || mode != MODE_RUN || rolled_back || moved || reload_pid != NULL)
             usage(2);
@@ -207,7 +219,7 @@ static int adopt_config(char error[CONF_ERROR])
 {
     static struct conf fresh, merged;
     char why[TLS_WHY];
-    int taken = conf_load_user(&fresh, node.config_file, log_warning, error);
+    int taken = conf_load_user(&fresh, node.config_file, &flags, log_warning, error);
 
     merged = node.conf;
     if (taken == 0)
@@ -217,7 +229,9 @@ static int adopt_config(char error[CONF_ERROR])
         auto_workers_keep(&fresh, &node.conf);
         if (conf_replica_port_is_optional(&fresh))
             fresh.node.replica_port = node.conf.node.replica_port;
-        taken = conf_take_reloadable(&merged, &fresh, name_ignored, NULL, error);
+        /* Flags cannot change, but the supervisor has chosen ports and a runtime_dir. */
+        taken = conf_take_reloadable(&merged, &fresh, fresh.flags_only ? NULL : name_ignored, NULL,
+                                     error);
     }
     if (taken < 0)
         return taken;
@@ -290,10 +304,16 @@ static void tick(void *arg)
     loop_arm(node.loop, &node.tick, now_us + every_us, tick, NULL);
 }
 
+/* With a umask of 002, the user's own mkdir makes a directory that the group may write. */
+static bool trusts_data_group(const struct conf *c)
+{
+    return c->node.trust_group || (c->flags_only && c->line[CONF_node_trust_group] == 0);
+}
+
 /* Everything that can fail before the first child, in order. */
 static int prepare(const struct moved_plan *plan, bool *recover, char *error, size_t size)
 {
-    const struct conf *c = &node.conf;
+    struct conf *c = &node.conf;
     /* It rises with every start, so it stays in the future after a run with a wrong clock. */
     uint64_t run_ms = node.started_ms;
     /* A new node without other seeds would serve an empty cluster of its own. */
@@ -301,8 +321,14 @@ static int prepare(const struct moved_plan *plan, bool *recover, char *error, si
     uint32_t workers;
     int rc;
 
-    if ((rc = node_id_make_dir(c->node.data_dir, c->node.trust_group, error, size)) != 0 ||
-        (rc = node_id_make_dir(c->node.runtime_dir, c->node.trust_group, error, size)) != 0 ||
+    /* If the directory or a port is in use, nothing is changed. */
+    standalone_restore_ports(c);
+    if ((rc = node_id_lock(c->node.data_dir, "data", &node.data_lock, NULL, error, size)) != 0 ||
+        (rc = listeners_open(&node.listeners, c, error, size)) != 0 ||
+        (rc = node_id_make_dir(c->node.data_dir, trusts_data_group(c), error, size)) != 0)
+        return rc;
+    runtime_space_choose(c);
+    if ((rc = node_id_make_dir(c->node.runtime_dir, c->node.trust_group, error, size)) != 0 ||
         (rc = node_id_lock(c->node.data_dir, "data", &node.data_lock, &run_ms, error, size)) != 0 ||
         (rc = node_id_lock(c->node.runtime_dir, "runtime", &node.runtime_lock, &run_ms, error,
                            size)) != 0 ||
@@ -310,6 +336,7 @@ static int prepare(const struct moved_plan *plan, bool *recover, char *error, si
         (resets && (rc = standalone_reset_left(c->node.data_dir, error, size)) != 0) ||
         (rc = standalone_check_catalog(c, error, size)) != 0 ||
         (rc = standalone_reset(c, error, size)) != 0 ||
+        (!moved && (rc = standalone_adopt_copy(c, error, size)) != 0) ||
         (rc = node_id_load(c->node.data_dir, &node.id, error, size)) != 0 ||
         (rc = moved_start(c->node.data_dir, plan, error, size)) != 0 ||
         (rc = node_id_read_workers(c->node.data_dir, &workers, error, size)) != 0)
@@ -320,7 +347,7 @@ static int prepare(const struct moved_plan *plan, bool *recover, char *error, si
     if (workers == 0 &&
         (rc = node_id_write_workers(c->node.data_dir, c->node.workers, error, size)) != 0)
         return rc;
-    if ((rc = listeners_open(&node.listeners, c, error, size)) != 0 ||
+    if ((rc = listeners_open_unix(&node.listeners, c, error, size)) != 0 ||
         (rc = certificates_install(c, &node.view, error)) != 0)
         return rc;
     if (node.listeners.replica[0] < 0)
@@ -335,7 +362,7 @@ static int prepare(const struct moved_plan *plan, bool *recover, char *error, si
 
 static const char *config_name(void)
 {
-    return node.config_file != NULL ? node.config_file : "defaults";
+    return node.config_file ?: flags.count > 0 ? "flags" : "defaults";
 }
 
 /* Load and check the configuration. Returns the exit status, after printing the reason if it is not 0. */
@@ -343,8 +370,8 @@ static int configure(enum mode mode)
 {
     char error[CONF_ERROR];
 
-    if (conf_load_user(&node.conf, node.config_file, mode == MODE_RUN ? log_warning : print_warning,
-                       error) != 0) {
+    if (conf_load_user(&node.conf, node.config_file, &flags,
+                       mode == MODE_RUN ? log_warning : print_warning, error) != 0) {
         if (node.config_file == NULL || !conf_redis_advise(node.config_file, stderr))
             fprintf(stderr, "%s\n", error);
         return CONF_EXIT;
@@ -372,7 +399,9 @@ static int configure(enum mode mode)
     }
     if (rc == 0)
         return 0;
-    fprintf(stderr, "%s:%u: %s\n", config_name(), node.conf.line[key], error);
+    if (node.conf.line[key] != CONF_LINE_FLAG)
+        fprintf(stderr, "%s:%u: ", config_name(), node.conf.line[key]);
+    fprintf(stderr, "%s\n", error);
     /* systemd does not restart a node after CONF_EXIT, and a resolver may recover. */
     return rc == -ERR_AGAIN && mode == MODE_RUN ? 1 : CONF_EXIT;
 }
@@ -406,7 +435,7 @@ static int check_acl_file(void)
 {
     char program[CONF_PATH + 64];
     char *const argv[] = {program, "--check-acl", node.conf.security.aclfile,
-                          conf_is_local(&node.conf) ? "local" : "exposed", NULL};
+                          conf_needs_password(&node.conf) ? "exposed" : "local", NULL};
     const struct spawn s = {.program = program, .argv = argv, .panic_fd = STDERR_FILENO, .cpu = -1};
     int status;
     pid_t pid;
@@ -440,7 +469,7 @@ static int mark_rolled_back(void)
     char error[CONF_ERROR];
 
     umask(077);
-    if (rolled_back_mark(node.conf.node.data_dir, node.conf.node.trust_group, error,
+    if (rolled_back_mark(node.conf.node.data_dir, trusts_data_group(&node.conf), error,
                          sizeof error) != 0) {
         fprintf(stderr, "%s\n", error);
         return 1;
@@ -450,14 +479,27 @@ static int mark_rolled_back(void)
     return 0;
 }
 
+static void log_places(const struct conf *c)
+{
+    for (uint32_t i = 0; i < c->listen.count; i++)
+        log_notice(strchr(c->listen.at[i], ':') ? "listening on [%s]:%u" : "listening on %s:%u",
+                   c->listen.at[i], c->node.port);
+    log_notice("the data is in %s; runtime_dir is %s, and gossip_port is %u", c->node.data_dir,
+               c->node.runtime_dir, c->node.gossip_port);
+}
+
 int main(int argc, char **argv)
 {
     char error[CONF_ERROR];
     struct moved_plan plan = {0};
     bool recover = false;
-    enum mode mode = parse_arguments(argc, argv);
 
     log_setup("clockwised", LOG_INFO);
+    if (conf_flags_take(&flags, &argc, argv, options, error) != 0) {
+        fprintf(stderr, "clockwised: %s\n", error);
+        return 2;
+    }
+    enum mode mode = parse_arguments(argc, argv);
     int status = configure(mode);
     if (status == 0)
         status = fit_workers(mode);
@@ -492,11 +534,12 @@ int main(int argc, char **argv)
     node.started_ms = clock_wall_ms();
     node.loop = loop_new();
     ASSERT(node.loop != NULL);
+    watch_signals();
     if (prepare(&plan, &recover, error, sizeof error) != 0) {
         log_error("%s", error);
         return 1;
     }
-    watch_signals();
+    log_places(&node.conf);
     reload_open(&node, adopt_config);
     node.tick_us = node.notified_us = loop_now_us(node.loop);
     tick(NULL);
@@ -507,6 +550,7 @@ int main(int argc, char **argv)
     segment_close(&node.seg.segment);
     listeners_close(&node.listeners);
     certificates_remove(&node.conf);
+    runtime_space_remove(&node.conf);
     log_notice("stopped");
     return node.exit_status;
 }

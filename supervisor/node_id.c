@@ -89,9 +89,9 @@ int node_id_lock(const char *dir, const char *what, int *fd, uint64_t *started_m
     char path[PATH_BYTES], text[STATE_FILE_TEXT];
 
     snprintf(path, sizeof path, "%s/lock", dir);
-    *fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+    *fd = open(path, O_RDWR | (started_ms != NULL ? O_CREAT : 0) | O_CLOEXEC, 0600);
     if (*fd < 0)
-        return fail(error, error_size, "open", path, errno);
+        return started_ms == NULL ? 0 : fail(error, error_size, "open", path, errno);
     bool free = flock(*fd, LOCK_EX | LOCK_NB) == 0;
 
     /* The pid and the start of the holder, or of the run before. */
@@ -105,6 +105,8 @@ int node_id_lock(const char *dir, const char *what, int *fd, uint64_t *started_m
                  what, dir);
         return -ERR_BUSY;
     }
+    if (started_ms == NULL)
+        return close(*fd);
     uint64_t before_ms = strtoull(end, NULL, 10);
     if (before_ms < UINT64_MAX >> 22 && *started_ms <= before_ms)
         *started_ms = before_ms + 1;

@@ -12,7 +12,7 @@ int node_id_make_dir(const char *path, bool trusts_group, char *error, size_t er
 
 /* Lock DIR/lock, DIR being the `what` directory, for the life of this process (*fd stays open). *started_ms, the wall clock, is raised
  * above that of the run before if the clock was set back since: incarnations are made from it. 0, or
- * -ERR_BUSY with a reason that names the holder if another process has the lock. */
+ * -ERR_BUSY with a reason that names the holder if another process has the lock. With started_ms NULL, it only checks that. */
 int node_id_lock(const char *dir, const char *what, int *fd, uint64_t *started_ms, char *error,
                  size_t error_size);
 

@@ -1,17 +1,21 @@
-/* The size of the runtime directory. Runs in the supervisor before the first child. */
+/* The place and size of the runtime directory. Runs in the supervisor while it has no child. */
 #include "supervisor/runtime_space.h"
 
 #include "base/err.h"
+#include "base/hash.h"
 #include "shm/board.h"
 #include "shm/mailbox.h"
 #include "shm/repair_seg.h"
 #include "shm/rescue_file.h"
 #include "shm/status_seg.h"
 #include "store/fs/file.h"
+#include "supervisor/node_id.h"
 
 #include <inttypes.h>
 #include <libgen.h>
+#include <limits.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
@@ -109,4 +113,34 @@ int runtime_space_prepare(const struct conf *c, char *error, size_t error_size)
              ": enlarge that file system, choose another runtime_dir, or use fewer workers",
              c->node.runtime_dir, available / MIB, (needed + MIB - 1) / MIB, c->node.workers);
     return -ERR_DISKFULL;
+}
+
+void runtime_space_choose(struct conf *c)
+{
+    char data[PATH_MAX], why[CONF_ERROR], *dir = c->node.runtime_dir;
+    size_t len = strlen(dir);
+
+    if (!c->flags_only || c->line[CONF_node_runtime_dir] != 0)
+        return;
+    const char *path = realpath(c->node.data_dir, data) != NULL ? data : c->node.data_dir;
+    uint64_t hash = hash64(path, strlen(path));
+
+    /* The tools look below the default directory. After su, it may be another user's. */
+    if (node_id_make_dir(dir, c->node.trust_group, why, sizeof why) != 0 ||
+        len + (size_t)snprintf(dir + len, CONF_RUNTIME_PATH - len, "/%016" PRIx64, hash) >=
+            CONF_RUNTIME_PATH)
+        snprintf(dir, CONF_RUNTIME_PATH, "/tmp/clockwise-%u-%016" PRIx64, (unsigned)getuid(), hash);
+}
+
+void runtime_space_remove(const struct conf *c)
+{
+    struct file_list list = {0};
+
+    if (!c->flags_only || c->line[CONF_node_runtime_dir] != 0)
+        return;
+    file_path(list.folder, "%s", c->node.runtime_dir);
+    while (file_list_next(&list))
+        if (strstr(list.path, ".failed") == NULL)
+            unlink(list.path);
+    rmdir(list.folder);
 }

@@ -18,4 +18,10 @@ uint64_t runtime_space_available(const struct conf *c);
  * and what to do in error. Blocks. */
 int runtime_space_prepare(const struct conf *c, char *error, size_t error_size);
 
+/* Give a node without a configuration file its own runtime_dir, which follows from its existing data_dir. */
+void runtime_space_choose(struct conf *c);
+
+/* Remove that directory after a stop, unless it records a failed sync. */
+void runtime_space_remove(const struct conf *c);
+
 #endif

@@ -127,7 +127,7 @@ static struct acl_edit begin_edit(const struct catalog_host *h, struct catalog_d
     worker_acl_turn(h->w);
     return (struct acl_edit){.acl = &h->w->clients->acl,
                              .draft = d,
-                             .exposed = !conf_is_local(&h->w->conf),
+                             .exposed = conf_needs_password(&h->w->conf),
                              .seed = seed};
 }
 

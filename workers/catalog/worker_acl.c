@@ -84,7 +84,7 @@ int worker_acl_open(struct worker *w, char why[ACL_WHY])
 {
     const struct acl_store_conf conf = {.file = w->conf.security.aclfile,
                                         .runtime_dir = w->conf.node.runtime_dir,
-                                        .exposed = !conf_is_local(&w->conf),
+                                        .exposed = conf_needs_password(&w->conf),
                                         .catalog = w->engine.scripts.catalog,
                                         .saved = saved,
                                         .arg = w};

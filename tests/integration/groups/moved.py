@@ -23,8 +23,8 @@ def births(how, **more):
     return {"LD_PRELOAD": LIBRARY, "TEST_BIRTH": how, **more}
 
 
-def start(*options, env=None):
-    return db1.start(cluster=SETTINGS, options=options, env=env).serves(1)
+def start(*options, env=None, seeds=()):
+    return db1.start(seeds, cluster=SETTINGS, options=options, env=env).serves(1)
 
 
 def start_fresh(env=None):
@@ -57,7 +57,8 @@ def serves_as(before):
     equal(ids(db1), before)
 
 
-def takes_new_ids(before):
+def takes_new_ids(before, env=None):
+    start(env=env, seeds=SEEDS)  # without other seeds, the copy would become a new node: node/copied.py
     db1.logs("its directory is a copy (see clockwised --moved)")
     eventually("all IDs are new", lambda: not ids(db1) & before)
 
@@ -113,7 +114,6 @@ def an_adoption_does_not_cover_a_later_copy_but_a_forgotten_option_can_be_given_
     voters = voter_ids(db1)
     db1.stop()
     move(db1)
-    start()
     takes_new_ids(before)
     db1.stop()
     equal(call(start(*MOVED), "GET", "key"), b"value")
@@ -130,7 +130,6 @@ def a_directory_that_was_not_stopped_cleanly_is_never_adopted():
     db1.crash()
     move(db1)
     is_refused("was not stopped cleanly")
-    start()
     takes_new_ids(before)
     db1.stop()
     equal(ids(start(*MOVED)) & before, set())
@@ -190,8 +189,7 @@ def a_copy_that_reuses_the_inodes_is_detected_even_if_birth_times_appear():
     before = start_fresh(births("none", TEST_SAME_INODE="1"))
     db1.stop()
     move(db1)
-    start(env=births("1", TEST_SAME_INODE="1"))
-    takes_new_ids(before)
+    takes_new_ids(before, births("1", TEST_SAME_INODE="1"))
 
 
 @case

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """clockwise cluster force-recover: its plan, its refusals, and the return of members of the old era."""
-import shutil
+import subprocess
 
-from lib import Cluster, case, equal, eventually, finish
+from lib import BUILD, Cluster, case, equal, eventually, finish
 
 FAST = ["partitions=8", "databases=3", "r=1", "w=1", "suspicion_timeout=1s", "probe_interval=200ms"]
 cluster = Cluster(nodes=3, workers=2, options=FAST)
@@ -131,12 +131,10 @@ cluster = Cluster(nodes=1, workers=1, options=FAST)
 
 
 @case
-def a_single_node_that_runs_on_a_copy_says_that_it_needs_recovery():
+def a_single_node_whose_disk_was_rolled_back_says_that_it_needs_recovery():
     call(1, "SET", "kept", "copied")
     cluster.run("stop", 1)
-    data = cluster.data_dir(1)
-    shutil.move(data, data + ".old")
-    shutil.copytree(data + ".old", data)
+    subprocess.run([f"{BUILD}/clockwised", "-c", f"{cluster.dir}/1/node.conf", "--rolled-back"], capture_output=True, check=True)
     cluster.run("start", 1, "--no-wait")
     equal(plan(1)["must_be_stopped"], [])
     status = status_when(1, "all are restored",
