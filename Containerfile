@@ -25,5 +25,6 @@ VOLUME /var/lib/clockwise
 EXPOSE 7378 7379
 # Exit status 1 means DEGRADED: the node still serves. The password in the environment may be outdated.
 HEALTHCHECK --interval=10s --start-period=60s CMD \
-    CLOCKWISE_SECRET=$(cat "$RUNTIME_DIRECTORY/secret" 2>/dev/null) clockwise --secret-login health || [ $? = 1 ]
+    key() { sed -n "s/^$1 = //p" "$RUNTIME_DIRECTORY/effective.conf"; }; port=$(key port); \
+    CLOCKWISE_SECRET=$([ "$(key secret_login)" = yes ] && key secret) clockwise -p "${port:-7379}" --secret-login health || [ $? = 1 ]
 ENTRYPOINT ["clockwise-entrypoint"]

@@ -70,6 +70,15 @@ def a_password_is_enough_for_one_node():
 
 
 @case
+def flags_choose_the_port_and_lift_the_password():
+    address = new_address("open")
+    node = Container("open", address, {}, arguments=("--port", "6379", "--protected-mode", "no", "--save", ""))
+    eventually("the node is healthy", lambda: is_healthy("open"))
+    equal(node.execute("redis-cli", "-h", address, "SET", "greeting", "hello"), "OK")
+    equal(node.stop(30), 0)
+
+
+@case
 def any_user_runs_a_node_that_stays_healthy_after_its_password_has_changed():
     other = Container("other", new_address("other"), {"CLOCKWISE_PASSWORD": DOT_ENV["CLOCKWISE_PASSWORD"]},
                       ["--user=1000650000:0", "--read-only"])
