@@ -75,7 +75,7 @@ BASE_LIBS  := $(call libraries,$(PC_LMDB),-llmdb) $(call libraries,$(PC_MSGPACK)
               $(call libraries,$(PC_INIH),-linih) $(call libraries,$(PC_OPENSSL),-lssl -lcrypto)
 LUA_LIBS   := $(call libraries,$(PC_LUA),-llua5.1-cjson -llua5.1-bitop -llua5.1)
 # Only a static Lua can be made to hash whole strings (workers/script/script_string.h).
-LUA_ARCHIVES := $(foreach l,$(filter -llua%,$(LUA_LIBS)),$(shell $(CC) -print-file-name=$(l:-l%=lib%.a)))
+LUA_ARCHIVES := $(foreach l,$(filter -llua%,$(LUA_LIBS)),$(shell $(CC) -print-file-name=$(l:-l%=lib%.a) 2>/dev/null))
 LUA_STATIC := $(if $(filter-out /%,$(LUA_ARCHIVES)),,-Xlinker --wrap=luaS_newlstr -u __wrap_luaS_newlstr $(LUA_ARCHIVES))
 SCRIPT_LIBS := $(or $(LUA_STATIC),$(LUA_LIBS))
 EVENT_LIBS := $(call libraries,$(PC_EVENT),-levent)
