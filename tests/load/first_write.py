@@ -53,5 +53,6 @@ def first_write(args: Namespace, report: Report) -> None:
         times, sizes = zip(*(results[name] for results in rounds))
         ms, mib = statistics.median(times), statistics.median(sizes)
         goals = f" (aim {AIM_MS} ms; floor {FLOOR_MIB} MiB, aim {AIM_MIB})" if name == "clockwise" else ""
-        print(f"{'start':16} {name:12} first write {ms:.0f} ms ({min(times):.0f}-{max(times):.0f}), disk {mib:.2f} MiB{goals}", flush=True)
+        print(f"{'start':16} {name:12} first write {ms:.0f} ms ({min(times):.0f}-{max(times):.0f}), "
+              f"disk {mib:.2f} MiB{goals}", flush=True)
         report.append({"case": "start", "system": name, "first_write_ms": ms, "disk_mib": mib})

@@ -68,7 +68,8 @@ def the_first_commands_of_the_readme_install_their_packages_before_they_build():
     commands = [line.split("#")[0].split() for line in blocks(read_page("README.md"), "sh")[0].splitlines()]
     equal(commands, [["make", "demo"], ["make", "test"]])
     for command in commands:
-        plan = subprocess.check_output([*command, "--dry-run", "MAKE=true"], cwd=ROOT, env={"PATH": os.environ["PATH"]}, text=True)
+        plan = subprocess.check_output([*command, "--dry-run", "MAKE=true"], cwd=ROOT,
+                                       env={"PATH": os.environ["PATH"]}, text=True)
         assert plan.startswith("scripts/install-deps"), plan
 
 

@@ -134,7 +134,8 @@ cluster = Cluster(nodes=1, workers=1, options=FAST)
 def a_single_node_whose_disk_was_rolled_back_says_that_it_needs_recovery():
     call(1, "SET", "kept", "copied")
     cluster.run("stop", 1)
-    subprocess.run([f"{BUILD}/clockwised", "-c", f"{cluster.dir}/1/node.conf", "--rolled-back"], capture_output=True, check=True)
+    subprocess.run([f"{BUILD}/clockwised", "-c", f"{cluster.dir}/1/node.conf", "--rolled-back"], capture_output=True,
+                   check=True)
     cluster.run("start", 1, "--no-wait")
     equal(plan(1)["must_be_stopped"], [])
     status = status_when(1, "all are restored",

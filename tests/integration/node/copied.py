@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A copy of a single node serves as another node. It never votes in place of the original, nor the original in its place."""
+"""A copy of a single node serves as another node. Neither it nor the original votes in the other's place."""
 import os
 import re
 import shutil
@@ -24,7 +24,8 @@ def call(node, database, *words):
 
 
 def tool(node, *words):
-    done = subprocess.run([f"{BUILD}/clockwise", "-p", str(node.port), *words], capture_output=True, text=True, timeout=150)
+    done = subprocess.run([f"{BUILD}/clockwise", "-p", str(node.port), *words], capture_output=True, text=True,
+                          timeout=150)
     equal(done.returncode, 0, done.stdout + done.stderr)
 
 

@@ -21,7 +21,8 @@ ENTRYPOINT = os.path.join(ROOT, "packaging/container/entrypoint")
 
 
 def run(*words, status=0, program="clockwised", **env):
-    done = subprocess.run([program, *map(str, words)], cwd=HOME, env={**ENV, **env}, capture_output=True, text=True, timeout=150)
+    done = subprocess.run([program, *map(str, words)], cwd=HOME, env={**ENV, **env}, capture_output=True, text=True,
+                          timeout=150)
     equal(done.returncode, status, f"{words}: {done.stderr}")
     return done.stdout + done.stderr
 
@@ -38,7 +39,8 @@ def log(port):
 def server(port, *words, **env):
     """Gives the process and a connection as soon as the port is open. Ends it as Ctrl-C does."""
     with open(HOME / f"{port}.log", "w") as errors:
-        process = subprocess.Popen(["clockwised", *map(str, ("--port", port, *SMALL, *words))], cwd=HOME, env={**ENV, **env},
+        process = subprocess.Popen(["clockwised", *map(str, ("--port", port, *SMALL, *words))], cwd=HOME,
+                                   env={**ENV, **env},
                                    stdout=subprocess.PIPE, stderr=errors, text=True, start_new_session=True)
     try:
         eventually("it listens", lambda: "gossip_port is" in log(port) or process.poll() is not None)
@@ -63,8 +65,10 @@ def every_key_is_a_flag():
 
 @case
 def the_flags_of_redis_are_translated_and_never_weaken_durability():
-    has(run("--save", "", "--save", 900, 1, "--save 60 5", "--appendonly", "no", "--appendfsync", "no", "--daemonize", "no",
-            "--syslog-enabled", "no", "--timeout", 30, "--loglevel", "verbose", "--bind", "127.0.0.1", "-::1", "--maxclients", 5,
+    has(run("--save", "", "--save", 900, 1, "--save 60 5", "--appendonly", "no", "--appendfsync", "no",
+            "--daemonize", "no",
+            "--syslog-enabled", "no", "--timeout", 30, "--loglevel", "verbose", "--bind", "127.0.0.1", "-::1",
+            "--maxclients", 5,
             "--port", 1, "--port", 65535, "--dir", "my data", "--tcp-keepalive", "1m", "-T"),
         "durability = always", "client_idle = 30s", "bind = 127.0.0.1\n", "max_clients = 5\n", "\nport = 65535",
         f"data_dir = {HOME}/my data\n", "--save has no effect", "--appendfsync has no effect")
@@ -81,14 +85,17 @@ def with_a_file_or_seeds_or_no_arguments_auto_ports_keep_their_meaning():
 @case
 def bad_flags_are_explained_without_their_secrets():
     for words, status, reason in (
-            (["--prot", 1], 2, "did you mean --port?"), (["--apendonly", "no"], 2, "--appendonly?"), (["--movd"], 2, "--moved?"),
+            (["--prot", 1], 2, "did you mean --port?"), (["--apendonly", "no"], 2, "--appendonly?"),
+            (["--movd"], 2, "--moved?"),
             (["--requirepas=hunter2"], 2, "--requirepass?"), (["--requirepasshunter2"], 2, "--requirepass?"),
             (["--" + "x" * 500], 2, "unknown flag"), (["--port"], 2, "needs a value"), (["--dir", ""], 2, "one value"),
             (["--port", 1, "hunter2"], 2, "one value"), (["--requirepass", "hunter2\nport = 1"], 2, "line break"),
             (["--user", "a", "on", ">hunter2"], 2, "not supported"), (["--daemonize", "yes"], 2, "not supported"),
-            (["--dir", "x" * 5000], 2, "too long"), (["--port", 70000], 78, "--port: "), (["--w", 5], 78, "command line: w: "),
+            (["--dir", "x" * 5000], 2, "too long"), (["--port", 70000], 78, "--port: "),
+            (["--w", 5], 78, "command line: w: "),
             (["--requirepass", "hunter2" * 30], 78, "longer than"), (["--bind", "0.0.0.0"], 78, "requirepass"),
-            (["--bind", "0.0.0.0", "--protected-mode", "no"], 0, "ok"), (["--bind", "*", "--requirepass", "hunter2"], 0, "ok")):
+            (["--bind", "0.0.0.0", "--protected-mode", "no"], 0, "ok"),
+            (["--bind", "*", "--requirepass", "hunter2"], 0, "ok")):
         output = run("-t", *words, status=status)
         assert reason in output and "hunter2" not in output, output
 
@@ -121,9 +128,10 @@ def neighbours_do_not_collide_and_what_is_in_use_is_named():
 
 @case
 def pong_waits_until_a_slow_disk_has_the_databases():
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", HOME / "slow.so", f"{ROOT}/tests/integration/dummy/slow_disk.c"], check=True)
+    run("-shared", "-fPIC", "-o", "slow.so", f"{ROOT}/tests/integration/dummy/slow_disk.c", program="cc")
     (HOME / "delay").write_text("40")
-    with server(PORT, "--dir", "slow", "--databases", 16, LD_PRELOAD=f"{HOME}/slow.so", SYNC_DELAY=f"{HOME}/delay") as (_, client):
+    with server(PORT, "--dir", "slow", "--databases", 16, LD_PRELOAD=f"{HOME}/slow.so",
+                SYNC_DELAY=f"{HOME}/delay") as (_, client):
         equal(client("PING"), "PONG")
         assert (HOME / "slow/founding").exists()
         equal(set(client.pipeline([("SET", "a", 1), ("SELECT", 15), ("SET", "a", 1)])), {"OK"})
@@ -137,7 +145,8 @@ def a_node_grows_into_a_cluster():
         with server(PORT, *words) as (_, first):
             equal(first("SET", "key", "kept"), "OK")
             gossip = re.search(r"gossip_port is (\d+)", log(PORT))[1]
-            _, second = others.enter_context(server(PORT + 100, "--profile", "redis", "--name", "db2", "--seeds", f"127.0.0.1:{gossip}"))
+            _, second = others.enter_context(server(PORT + 100, "--profile", "redis", "--name", "db2",
+                                                    "--seeds", f"127.0.0.1:{gossip}"))
             eventually("they have met", lambda: " db2 " in log(PORT))
             run("-p", PORT, "cluster", "join", "db2", program="clockwise")
             plan = re.search(r"commit (\w{16})", run("-p", PORT, "cluster", "plan", program="clockwise"))[1]
@@ -156,7 +165,8 @@ def a_node_with_peers_keeps_the_ports_of_its_last_start():
 @case
 def the_entry_point_of_the_image_takes_flags_and_needs_a_password_or_the_switch():
     def entry(*words, **more):
-        return run(*words, "-T", program=ENTRYPOINT, RUNTIME_DIRECTORY=f"{HOME}/image", CLOCKWISE_ANNOUNCE="127.0.0.1", **more)
+        return run(*words, "-T", program=ENTRYPOINT, RUNTIME_DIRECTORY=f"{HOME}/image", CLOCKWISE_ANNOUNCE="127.0.0.1",
+                   **more)
 
     has(entry("--port", 6379, status=78), "set CLOCKWISE_PASSWORD")
     has(entry("--protected-mode", "yes", status=78), "requirepass")
