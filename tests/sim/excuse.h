@@ -11,6 +11,7 @@
     X(PATCHED_VALUE, "values", "a patch lacks the removed tree of a DEL")                          \
     X(LATE_WRITE, "acknowledged writes", "lost, because no primary had them within hint_age")      \
     X(LATE_REPLY, "replies", "late, because a job of their key made progress")                     \
+    X(DISTANCE, "distant writes", "their round trips took more than the default timeout")          \
     X(NO_QUORUM, "failed requests", "no quorum was known to be healthy")                           \
     X(LOST_MESSAGE, "failed requests", "a message was lost meanwhile")                             \
     X(RING_CHANGE, "failed requests", "the key's replicas were changing")                          \

@@ -108,7 +108,9 @@ void oracle_failed(struct sim *s, const struct request *r, const struct coord_re
         all += in;
         primaries += in && i < key->n;
     }
-    bool had_quorum = primaries >= r->pw && (primaries > 0 || !reads_first(s, r)) &&
+    /* A fallback does not answer for the only replica of a key while that is out of sync. */
+    bool needs_primary = reads_first(s, r) || (key->n == 1 && reply->status == -ERR_NOTWHOLE);
+    bool had_quorum = primaries >= r->pw && (primaries > 0 || !needs_primary) &&
                       (key->strict ? primaries : all) >= need && well != 0;
 
     if (!excuse_if(EXCUSE_NO_QUORUM, !had_quorum) &&

@@ -35,7 +35,7 @@ static void send_racer(struct sim *s, struct race *race, struct model_request re
     struct racer *r = &race->racer[race->count++];
 
     r->request = request;
-    r->put = (struct msg_PUT){.key = s->key[race->key].slice};
+    r->put = (struct msg_PUT){.key = s->key[race->key].slice, .timeout_ms = s->conf.timeout_ms};
     wire_encode(&request, &r->bytes, &r->put);
     wire_log(s, race->key, &request);
     r->sent_us = s->now;
@@ -114,6 +114,8 @@ static void finish_round(struct sim *s, struct race *race)
 
     for (struct racer *r = race->racer; r < race->racer + race->count; r++) {
         await_success(s, r->sent);
+        if (s->net.site != 0)
+            excuse_if(EXCUSE_DISTANCE, r->sent->replied_at > r->sent_us + SEC(2));
         wire_reply(&r->request, r->sent->flags,
                    slice_of(r->sent->reply_context->bytes, r->sent->reply_context->len), r->reply);
         buf_free(&r->bytes);
