@@ -147,6 +147,7 @@ help:
 	@echo 'make lint          check formatting, includes and linked symbols; run clang-tidy, flake8, mypy, ShellCheck and ESLint'
 	@echo 'make lint-deep     run the deep analysis of clang-tidy on all files, and not only on those that changed last'
 	@echo 'make sim           run the simulator over SEEDS=A-B (default $(SEEDS))'
+	@echo 'make seeds         run new seeds in random modes for DURATION seconds (default 60); SIM=mergeable selects a simulator'
 	@echo 'make crash         test the storage engine against STATES=N power cuts (default $(STATES))'
 	@echo 'make soak          inject random faults into one data centre, then two, each for SECONDS=N (default 60); SEED=N repeats it'
 	@echo 'make rehearsal     restart, wipe, add, split and restore under load, with SIZE=2gb in each kind of database'

@@ -19,3 +19,10 @@ $(BUILD)/sim: $(SIM_OBJ)
 	$(Q)$(CC) $(ALL_LDFLAGS) $(SIM_WRAPPED:%=-Wl,--wrap=%) -o $@ $^ $(LIBS)
 
 -include $(SIM_OBJ:.o=.d)
+
+# SIM names some simulators of scripts/seeds, and DURATION is in seconds.
+SEEDS_PROGRAMS := $(if $(SIM),$(if $(filter-out raft gossip,$(SIM)),sim) $(addsuffix -sim,$(filter raft gossip,$(SIM))),sim raft-sim gossip-sim)
+
+.PHONY: seeds
+seeds: $(addprefix $(BUILD)/,$(SEEDS_PROGRAMS))
+	@scripts/seeds --build $(BUILD) $(if $(DURATION),--seconds $(DURATION)) $(SIM)
