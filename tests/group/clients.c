@@ -1,4 +1,5 @@
 /* Clients with pipelined connections through any worker, and the checks of single replies. */
+#define RANDOM_STREAM RANDOM_CLIENTS
 #include "core/linearizable/dispatch/group_dispatch.h"
 #include "tests/group/world.h"
 
@@ -319,7 +320,7 @@ void clients_reply(struct worker *w, uint64_t token, int status, struct slice re
     LOG("%d.%u answers #%u: %s", w->node->number, w->index, op->number,
         status == 0 ? history_printable(reply) : err_name(status));
     check_timing(w, op, status);
-    if (op->outcome == OUTCOME_ANSWERED)
+    if (!excuse_if(EXCUSE_GROUP_FAILURE, op->outcome != OUTCOME_ANSWERED))
         (op->writes ? world.writes : world.reads)[op->database]++;
     else if (world.errors_forbidden && !world_is_excused(w->node, op->database))
         world_fail("failover: %s fails with %s, although a majority is healthy",

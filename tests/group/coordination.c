@@ -1,4 +1,5 @@
 /* Sends the commands of locks.c, changes.c and streams.c, and runs those clients. */
+#define RANDOM_STREAM RANDOM_CLIENTS
 #include "tests/group/coordination.h"
 
 #include "base/number.h"

@@ -1,5 +1,6 @@
 /* The faults. Each run uses a random subset of the kinds. Half of the faults hit a leader, and some are
  * aimed at a worker just after an election, a membership change, a snapshot or an execution. */
+#define RANDOM_STREAM RANDOM_FAULTS
 #include "tests/group/world.h"
 
 #define STOP_WAIT_MS 300
@@ -461,10 +462,10 @@ static const struct {
 
 uint32_t faults_choose(void)
 {
-    uint32_t chosen = (uint32_t)rand_next(&world.rand);
+    uint32_t chosen = (uint32_t)rand_next(world_rand());
 
     if (chance(30))
-        chosen &= (uint32_t)rand_next(&world.rand);
+        chosen &= (uint32_t)rand_next(world_rand());
     return chosen | 1u << below(AIMED_KINDS);
 }
 

@@ -230,7 +230,7 @@ static void bootstrap_groups(void)
         world.era[g] = 1;
         for (uint32_t i = 0; i < wishes[g].count; i++)
             members[i] = (struct raft_member){.node = wishes[g].nodes[i]->id,
-                                              .voter = rand_next(&world.rand) | 1};
+                                              .voter = rand_next(world_rand()) | 1};
         for (uint32_t i = 0; i < wishes[g].count; i++) {
             ASSERT(raft_bootstrap(members, wishes[g].count, members[i].voter, &stored) == 0);
             wishes[g].nodes[i]->replicas[g].disk = worker_new_disk(&stored);
@@ -249,13 +249,14 @@ static void create(uint64_t whole_seed, bool sharded, bool placed, bool log)
     world.logging = log;
     world.now_ms = 1000;
     world.node_count = placed ? NODES : PLAIN_NODES;
-    rand_seed(&world.rand, seed);
+    world.streams.shared = world.protocol == STREAMS_SHARED_PROTOCOL;
+    streams_seed(&world.streams, seed);
     uint32_t nodes = chance(50) ? 3 : 1 + below(5);
     const struct profile *p = &world.profile;
 
     choose_profile(&world.profile, nodes);
     world.timeout_ms = p->timeout_ms;
-    world.groups.founding = rand_next(&world.rand) | 1;
+    world.groups.founding = rand_next(world_rand()) | 1;
     world.group_count = (uint32_t)one_of(2, 2, 4);
     world.many_groups = seed % MANY_GROUPS_EVERY == 0 && !sharded && !placed && !world.followers;
     if (world.many_groups) {
@@ -285,7 +286,7 @@ static void create(uint64_t whole_seed, bool sharded, bool placed, bool log)
     for (uint32_t database = 0; placed && database < world.groups.databases; database++)
         datacenters_place_any(database);
     if (whole_seed != seed)
-        rand_seed(&world.rand, whole_seed);
+        streams_seed(&world.streams, whole_seed);
     FOR_NODES (n)
         faults_start_node(n);
     clients_start();

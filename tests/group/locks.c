@@ -1,5 +1,6 @@
 /* Clients that hold leases and locks, and their checkers. The checkers use only what the clients were told, and
  * when. A client counts on its lease from the moment at which it sent the grant or the renewal. */
+#define RANDOM_STREAM RANDOM_CLIENTS
 #include "tests/group/coordination.h"
 
 #define HOLDERS    5

@@ -2,6 +2,7 @@
  *
  * Each element is a number of its own, and each BLPOP has its number as its timeout. As in history.c, a pop
  * also deletes a row that names it, so the simulator knows which pops were committed. */
+#define RANDOM_STREAM RANDOM_CLIENTS
 #include "tests/group/world.h"
 
 #include "core/linearizable/data/data_effects.h"

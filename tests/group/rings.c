@@ -1,5 +1,6 @@
 /* The rings of the simulated cluster. Gossip is not simulated: each worker gets its node's ring after a
  * random delay. During a split, each side changes a ring of its own. So does each data centre. */
+#define RANDOM_STREAM RANDOM_RING
 #include "tests/group/world.h"
 
 #include "core/linearizable/group/group_place.h"

@@ -1,5 +1,6 @@
 /* A client-side cache on one worker, and its checker. Each round reads a new key, and writes it once through any
  * worker. A cached value from before that write must be invalidated in time. */
+#define RANDOM_STREAM RANDOM_CLIENTS
 #include "tests/group/world.h"
 
 #include <stdio.h>

@@ -1,4 +1,5 @@
 /* The keys of the sharded database, and the transactions that its clients choose. */
+#define RANDOM_STREAM RANDOM_CLIENTS
 #include "tests/group/sharded.h"
 
 #include "core/ring/position.h"

@@ -1,4 +1,5 @@
 /* The connections to the sharded database, and the checks of single replies. */
+#define RANDOM_STREAM RANDOM_CLIENTS
 #include "core/linearizable/dispatch/group_dispatch.h"
 #include "tests/group/sharded.h"
 
@@ -86,7 +87,7 @@ static bool submit(struct client *c, struct call *call)
     world.starving = false;
     for (int tries = 0; tries < 8 && !unique; tries++) {
         buf_clear(&request);
-        call->spelling = (uint32_t)rand_next(&world.rand);
+        call->spelling = (uint32_t)rand_next(world_rand());
         txn_script_encode(call, slice_str("0"), &request);
         unique = txn_record_is_unique(call);
     }
@@ -231,6 +232,8 @@ static void check_progress(const struct call *call, int status, struct slice rep
 {
     uint64_t waited_ms = world.now_ms - call->submitted_ms;
 
+    excuse_if(EXCUSE_GROUP_FAILURE,
+              call->txn->outcome != TXN_ANSWERED && status != GROUP_CANCELLED);
     if (!world.errors_forbidden || call->needs & load.excused_shards ||
         world_is_excused(world.running->node, world.group_count))
         return;

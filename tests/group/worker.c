@@ -1,5 +1,6 @@
 /* A simulated worker: the host of a group_set, its event loop, and a network that loses, duplicates,
  * delays and so reorders. The log names a worker as NODE.INDEX. */
+#define RANDOM_STREAM RANDOM_NODES
 #include "tests/group/world.h"
 
 #include "core/linearizable/dispatch/group_dispatch.h"
@@ -23,7 +24,7 @@ struct worker *worker_owning(struct node *n, uint32_t group)
 void worker_report_down(struct worker *about, struct worker *at)
 {
     if (about != at && at->set != NULL)
-        world_schedule(EVENT_LINK_DOWN, at, 1 + below(3), 0)->from = about;
+        world_schedule(EVENT_LINK_DOWN, at, 1 + below_in(RANDOM_NETWORK, 3), 0)->from = about;
 }
 
 static void lose(struct worker *from, struct worker *to, struct slice message)
@@ -43,7 +44,7 @@ void worker_revive_lost(struct node *n, bool deliver)
     for (struct event *e; (e = n->lost) != NULL;) {
         n->lost = e->older;
         if (deliver)
-            timeline_add(e, world.now_ms + below(5));
+            timeline_add(e, world.now_ms + below_in(RANDOM_NETWORK, 5));
         else
             free(e);
     }
@@ -75,8 +76,9 @@ static void host_send(void *context, uint16_t member, uint16_t worker, struct sl
     /* The view may not show yet that a node has more workers. There is no link to them. */
     if (worker >= view->members[member].workers)
         return;
-    if (world.cut[w->node->number][to->node->number] || (world.chaos && chance(p->loss)) ||
-        (to->node != w->node && chance(w->node->loss + to->node->loss))) {
+    if (world.cut[w->node->number][to->node->number] ||
+        (world.chaos && chance_in(RANDOM_NETWORK, p->loss)) ||
+        (to->node != w->node && chance_in(RANDOM_NETWORK, w->node->loss + to->node->loss))) {
         lose(w, to, message);
         return;
     }
@@ -91,17 +93,20 @@ static void host_send(void *context, uint16_t member, uint16_t worker, struct sl
         return;
     if (world.bootstrap_lost && message.data[0] == GROUP_MSG_BOOTSTRAP)
         return;
-    if (to->set == NULL && chance(10))
+    if (to->set == NULL && chance_in(RANDOM_NETWORK, 10))
         worker_report_down(to, w);
-    for (int copies = 1 + (world.chaos && chance(p->duplicates)); copies > 0; copies--) {
+    for (int copies = 1 + (world.chaos && chance_in(RANDOM_NETWORK, p->duplicates)); copies > 0;
+         copies--) {
         uint64_t delay_ms = 1 + (to->node != w->node ? world.round_trip_ms / 2 : 0);
 
         if (to->node->side != w->node->side)
             delay_ms += world.distance_ms / 2;
         if (world.chaos)
-            delay_ms += below(chance(p->delays) ? (chance(20) ? 1500 : 60) : p->jitter_ms);
+            delay_ms += below_in(RANDOM_NETWORK, chance_in(RANDOM_NETWORK, p->delays)
+                                                     ? (chance_in(RANDOM_NETWORK, 20) ? 1500 : 60)
+                                                     : p->jitter_ms);
         if (copies > 1)
-            delay_ms += below(8 * (uint64_t)p->jitter_ms);
+            delay_ms += below_in(RANDOM_NETWORK, 8 * (uint64_t)p->jitter_ms);
         struct event *e = world_schedule(EVENT_MESSAGE, to, delay_ms, message.len);
 
         e->from = w;
@@ -224,7 +229,7 @@ static void host_close(void *context, struct group_id group, enum group_close ho
 static uint64_t host_random_bits(void *context)
 {
     (void)context;
-    return rand_next(&world.rand);
+    return rand_next(world_rand());
 }
 
 static void host_event(void *context, struct group_id group, enum group_event event)
@@ -286,10 +291,11 @@ static void host_block(void *context)
 
 static int host_fetch(void *context, uint64_t token, bool optional)
 {
-    if (chance(optional ? 5 : 1))
+    if (chance_in(RANDOM_COLD_READS, optional ? 5 : 1))
         return -ERR_BUSY;
-    struct event *e =
-        world_schedule(EVENT_FETCHED, context, 1 + below(chance(5) ? 30 : 3), sizeof token);
+    struct event *e = world_schedule(
+        EVENT_FETCHED, context,
+        1 + below_in(RANDOM_COLD_READS, chance_in(RANDOM_COLD_READS, 5) ? 30 : 3), sizeof token);
 
     store_le64(e->bytes, token);
     return world.now_ms % 16 == 0 ? GROUP_POOL_FULL : 0;
@@ -302,7 +308,8 @@ static bool misses(void)
     if (w == NULL || !w->deferring)
         world_fail("contract: a read that is not deferred would wait for the disk");
     if (w->warm_reads == 0)
-        return world.chaos && world.profile.cold > 0 && chance(world.profile.cold);
+        return world.chaos && world.profile.cold > 0 &&
+               chance_in(RANDOM_COLD_READS, world.profile.cold);
     w->warm_reads--;
     return false;
 }
@@ -388,7 +395,7 @@ struct memory_disk *worker_new_disk(const struct raft_stored *stored)
 {
     struct memory_disk_options options = world.profile.disk;
 
-    options.seed = rand_next(&world.rand);
+    options.seed = rand_next(world_rand());
     return memory_disk_new(stored, &options);
 }
 
@@ -405,9 +412,9 @@ static void set_disk_faults(const struct node *n, struct memory_disk *disk)
 static void finish_open(struct worker *w, uint32_t group, bool create)
 {
     struct replica *r = &w->node->replicas[group];
-    int err = r->broken || (world.chaos && chance(2)) ? -ERR_IO
-              : r->disk == NULL && !create            ? -ERR_NOTFOUND
-                                                      : 0;
+    int err = r->broken || (world.chaos && chance_in(RANDOM_DISK, 2)) ? -ERR_IO
+              : r->disk == NULL && !create                            ? -ERR_NOTFOUND
+                                                                      : 0;
 
     r->use = err == 0 ? REPLICA_OPEN : REPLICA_CLOSED;
     if (err != 0) {
@@ -415,7 +422,7 @@ static void finish_open(struct worker *w, uint32_t group, bool create)
         return;
     }
     if (r->disk == NULL)
-        r->disk = worker_new_disk(&(struct raft_stored){.vote.voter = rand_next(&world.rand) | 1});
+        r->disk = worker_new_disk(&(struct raft_stored){.vote.voter = rand_next(world_rand()) | 1});
     r->interface = *memory_disk_open(r->disk);
     disk_apply = r->interface.apply;
     r->interface.apply = apply_and_note;
@@ -462,7 +469,8 @@ static void schedule_disk_work(struct worker *w, uint32_t group)
     if (r->working)
         return;
     r->working = true;
-    uint64_t delay_ms = w->node->slow_disk_ms + 1 + below(world.chaos ? world.profile.sync_ms : 2);
+    uint64_t delay_ms =
+        w->node->slow_disk_ms + 1 + below_in(RANDOM_DISK, world.chaos ? world.profile.sync_ms : 2);
 
     world_schedule(EVENT_DISK, w, delay_ms, 0)->number = group;
 }
@@ -709,8 +717,9 @@ bool worker_handle(struct event *e)
         break;
     case EVENT_FETCHED:
         /* Otherwise work that is repeated after each miss could read only a few rows. */
-        if (chance(20))
-            w->warm_reads = (uint32_t)below(chance(10) ? 1000 : 30);
+        if (chance_in(RANDOM_COLD_READS, 20))
+            w->warm_reads =
+                (uint32_t)below_in(RANDOM_COLD_READS, chance_in(RANDOM_COLD_READS, 10) ? 1000 : 30);
         group_dispatch_fetched(w->set, load_le64(e->bytes));
         break;
     case EVENT_VIEW:

@@ -160,7 +160,7 @@ int64_t world_allocations(void)
 
 static bool starves(void)
 {
-    return world.starving && chance(5);
+    return world.starving && chance_in(RANDOM_MEMORY, 5);
 }
 
 void *world_malloc(size_t size)

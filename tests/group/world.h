@@ -5,11 +5,12 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "base/rand.h"
 #include "core/linearizable/group/group_set.h"
 #include "core/planted.h"
 #include "tests/group/history.h"
 #include "tests/group/memory_disk.h"
+#include "tests/raft/streams.h"
+#include "tests/sim/excuse.h"
 
 #define NODES       16 /* that ever exist; a ring has at most five owners */
 #define PLAIN_NODES 8  /* in a run with one data centre */
@@ -156,7 +157,7 @@ struct dc {
 };
 
 struct world {
-    struct rand rand;
+    struct random_streams streams;
     struct profile profile;
     uint64_t seed, now_ms, hash;
     uint64_t round_trip_ms;           /* between any two nodes, besides the usual delays */
@@ -236,14 +237,31 @@ static inline bool world_is_excused(const struct node *n, uint32_t group)
 
 #define LOG(...) (world.logging ? world_log(__VA_ARGS__) : (void)0)
 
+/* The generator of the file that calls it. */
+static inline struct rand *world_rand(void)
+{
+    return streams_get(&world.streams, RANDOM_STREAM);
+}
+
+/* For a file with several sources of faults. */
+static inline uint32_t below_in(enum random_stream stream, uint64_t bound)
+{
+    return (uint32_t)rand_below(streams_get(&world.streams, stream), bound);
+}
+
+static inline bool chance_in(enum random_stream stream, uint32_t per_cent)
+{
+    return per_cent > 0 && below_in(stream, 100) < per_cent;
+}
+
 static inline uint32_t below(uint64_t bound)
 {
-    return (uint32_t)rand_below(&world.rand, bound);
+    return below_in(RANDOM_STREAM, bound);
 }
 
 static inline bool chance(uint32_t per_cent)
 {
-    return per_cent > 0 && below(100) < per_cent;
+    return chance_in(RANDOM_STREAM, per_cent);
 }
 
 static inline struct node *node_of(const struct node_id *id)

@@ -1,5 +1,6 @@
 /* Clients. Every node that believes it leads gets requests. It executes them on speculative rows and
  * holds each reply until its ticket is settled. */
+#define RANDOM_STREAM RANDOM_CLIENTS
 #include "tests/raft/sim.h"
 
 #include "base/varint.h"

@@ -1,5 +1,6 @@
 /* A node's disk. Writes reach the page cache at once and the platter in order. A kill keeps the page
  * cache. A power cut keeps a random prefix of the unsynced writes. */
+#define RANDOM_STREAM RANDOM_DISK
 #include "tests/raft/sim.h"
 
 #include <stdlib.h>
@@ -116,7 +117,7 @@ void disk_format(struct disk *d, const struct raft_stored *stored)
 void disk_renew_voter(struct disk *d)
 {
     ASSERT(d->queued == 0);
-    d->durable.vote.voter = rand_next(&world.rand) | 1;
+    d->durable.vote.voter = rand_next(world_rand()) | 1;
     d->durable.vote.voted_for = 0;
     d->cached.vote = d->durable.vote;
 }

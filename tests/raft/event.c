@@ -1,4 +1,5 @@
 /* Events, and a network that loses, duplicates, delays and so reorders. */
+#define RANDOM_STREAM RANDOM_NETWORK
 #include "tests/raft/sim.h"
 
 #include <stdlib.h>

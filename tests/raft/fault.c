@@ -1,5 +1,6 @@
 /* The faults. Each run uses a random subset of the kinds. Half of the faults hit a leader, and some
  * are aimed at a node just after an election, a vote, a membership change or a snapshot's start. */
+#define RANDOM_STREAM RANDOM_FAULTS
 #include "tests/raft/sim.h"
 
 static uint64_t duration_ms(void)

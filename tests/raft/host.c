@@ -1,5 +1,6 @@
 /* The callbacks of core/linearizable/raft/raft_host.h on a simulated node. A snapshot has one row in each piece,
  * read when the piece is first asked for, so its pieces show different moments. */
+#define RANDOM_STREAM RANDOM_COLD_READS
 #include "tests/raft/sim.h"
 
 #include "base/varint.h"

@@ -71,7 +71,10 @@ static int run_seeds(uint64_t first, uint64_t last, const char *bug, bool tracin
 #define X(name) printf("%s %lu, ", #name, world.totals.name);
     TOTALS(X)
 #undef X
-    printf("trace hash %016lx\n%lu passed, %lu failed\n", hash, passed, failed);
+    printf("trace hash %016lx\n", hash);
+    printf("excused %lu of %lu runs, in %lu seeds: no progress, because all copies were lost\n",
+           world.totals.unrecoverable, passed + failed, world.totals.unrecoverable);
+    printf("%lu passed, %lu failed\n", passed, failed);
     return failed > 0;
 }
 

@@ -1,4 +1,5 @@
 /* A simulated node's event loop, in the order that core/linearizable/raft/raft.h prescribes. */
+#define RANDOM_STREAM RANDOM_NODES
 #include "tests/raft/sim.h"
 
 #include <stdlib.h>
@@ -49,13 +50,13 @@ static void open_replica(struct node *n)
     if (!image->exists && !node_is_wanted(n))
         return;
     if (!image->exists)
-        disk_format(&n->disk, &(struct raft_stored){.vote.voter = rand_next(&world.rand) | 1});
+        disk_format(&n->disk, &(struct raft_stored){.vote.voter = rand_next(world_rand()) | 1});
     struct raft_options options = {
         .node = n->id,
         .group = 7,
         .database = 1,
         .founding = 42,
-        .seed = rand_next(&world.rand),
+        .seed = rand_next(world_rand()),
         .election_ms = ELECTION_MS,
         .retry_ms = RETRY_MS,
         .batch_bytes = p->batch_bytes,

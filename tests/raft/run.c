@@ -537,7 +537,7 @@ static void choose_profile(struct profile *p)
     p->fault_ms = one_of(100, 300, 800);
     p->client_ms = one_of(5, 20, 100);
     p->flush_entries = one_of(4, 30, 300);
-    p->faults = (uint32_t)rand_next(&world.rand) | 1u << below(8);
+    p->faults = (uint32_t)rand_next(world_rand()) | 1u << below(8);
     p->reckless = chance(15);
     p->batch_bytes = one_of(1, 150, 2048);
     p->window_bytes = one_of(100, 1000, 100000);
@@ -556,7 +556,8 @@ static void choose_profile(struct profile *p)
 static void reset(uint64_t seed, bool tracing)
 {
     timeline_clear();
-    rand_seed(&world.rand, seed);
+    world.streams.shared = world.protocol == STREAMS_SHARED_PROTOCOL;
+    streams_seed(&world.streams, seed);
     world.now_ms = world.hash = world.messages = world.next_value = 0;
     world.losses = 0;
     world.config_count = 0;
@@ -590,7 +591,7 @@ static void bootstrap_group(void)
     world.initial_count = world.wanted_count;
     for (uint32_t i = 0; i < world.initial_count; i++)
         world.initial_voters[i] =
-            (struct raft_member){.node = world.wanted[i], .voter = rand_next(&world.rand) | 1};
+            (struct raft_member){.node = world.wanted[i], .voter = rand_next(world_rand()) | 1};
     for (uint32_t i = 0; i < world.initial_count; i++) {
         const struct raft_member *m = &world.initial_voters[i];
 

@@ -5,10 +5,10 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "base/rand.h"
 #include "core/linearizable/raft/raft.h"
 #include "core/planted.h"
 #include "core/protocol.h"
+#include "tests/raft/streams.h"
 #include "tests/raft/timeline.h"
 
 #define NODES       6
@@ -179,7 +179,7 @@ struct totals {
 };
 
 struct world {
-    struct rand rand;
+    struct random_streams streams;
     struct profile profile;
     int protocol;
     uint64_t now_ms, hash, messages, next_value;
@@ -201,9 +201,15 @@ struct world {
 
 extern struct world world;
 
+/* The generator of the file that calls it. */
+static inline struct rand *world_rand(void)
+{
+    return streams_get(&world.streams, RANDOM_STREAM);
+}
+
 static inline uint64_t below(uint64_t bound)
 {
-    return rand_below(&world.rand, bound);
+    return rand_below(world_rand(), bound);
 }
 
 static inline bool chance(uint32_t per_cent)

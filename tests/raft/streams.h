@@ -28,6 +28,9 @@ enum random_stream {
 #define RANDOM_STREAM RANDOM_RUN
 #endif
 
+/* Runs that are held at this protocol version share one generator, which keeps the seeds that are pinned at it. */
+#define STREAMS_SHARED_PROTOCOL 8
+
 struct random_streams {
     struct rand of[RANDOM_STREAMS];
     bool shared; /* all sources draw from the first generator */

@@ -1,5 +1,6 @@
 /* Connections that have sent READONLY. They keep the rules of group_reader.h as a worker's client side does, and hand
  * their tokens to each other. */
+#define RANDOM_STREAM RANDOM_CLIENTS
 #include "tests/group/followers/followers.h"
 
 #include "core/linearizable/shard/shard_client.h"

@@ -30,7 +30,7 @@ static void add_dc(enum datacenter_state state)
 {
     uint8_t dc = world.dc_count++;
 
-    world.dcs[dc] = (struct dc){.id = rand_next(&world.rand) | 1, .state = state};
+    world.dcs[dc] = (struct dc){.id = rand_next(world_rand()) | 1, .state = state};
     LOG("DC %u begins", dc);
     rings_bootstrap(dc, chance(60) ? 2 : 1 + below(MOST_NODES));
 }

@@ -357,7 +357,7 @@ static void lose_home(enum conduct conduct)
         datacenters_kill(drill.home, false);
     rings_gossip();
     /* The idle workers keep the leaders that they know. */
-    drill.writers = (uint32_t)rand_next(&world.rand);
+    drill.writers = (uint32_t)rand_next(world_rand());
     drill.stage = STAGE_AFTER_CUT;
     run(QUIET_MS);
     fail_over(drill.standby);

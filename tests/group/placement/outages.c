@@ -1,4 +1,5 @@
 /* Each node's gossipd, as far as it hosts the failover check and the standby watch. Both rest until a drill starts them. */
+#define RANDOM_STREAM RANDOM_FAULTS
 #include "tests/group/placement/datacenters.h"
 
 #include "core/member/failover_check.h"
@@ -79,7 +80,7 @@ void outages_restart(uint8_t dc, uint64_t timeout_ms)
 
         ASSERT(!is_running(n));
         *g = (struct gossipd){.timeout_ms = timeout_ms};
-        failover_check_init(&g->check, FAILOVER_CHECK_ASKING, rand_next(&world.rand),
+        failover_check_init(&g->check, FAILOVER_CHECK_ASKING, rand_next(world_rand()),
                             1000 * world.now_ms);
         update_hold(n, &p->view);
         free(p);
