@@ -245,6 +245,23 @@ static void siblings_of(struct sim *s, unsigned k, const struct object *o, const
     }
 }
 
+/* A stored join has the time of its siblings, so it counts as deleted if all of them do. */
+// NOLINTNEXTLINE(misc-no-recursion): the siblings are earlier events
+static bool joins_only_dead(struct sim *s, unsigned k, unsigned e)
+{
+    const struct key *key = &s->key[k];
+    const struct write *w = &s->write[key->event[e].write];
+
+    if (!w->internal || w->has_context)
+        return false;
+    for (unsigned i = 0; i < e; i++)
+        if (bits_has(&key->event[e].direct, i) && !bits_has(&key->buried, i) &&
+            !bits_has(&key->stranded, i) && !oracle_stranded(s, k, i))
+            return false;
+    return true;
+}
+
+// NOLINTNEXTLINE(misc-no-recursion): as above
 bool oracle_stranded(struct sim *s, unsigned k, unsigned e)
 {
     struct key *key = &s->key[k];
@@ -254,7 +271,7 @@ bool oracle_stranded(struct sim *s, unsigned k, unsigned e)
     bool heard = event->primary_us != 0 && (s->dcs == NULL || !dc_has_lost(s, event));
     uint64_t heard_us = heard ? event->primary_us : s->now;
 
-    if (!s->repair || heard_us < event->at_us + patience_us)
+    if (!s->repair || (heard_us < event->at_us + patience_us && !joins_only_dead(s, k, e)))
         return false;
     bits_add(&key->stranded, e);
     return true;
