@@ -327,6 +327,11 @@ bool pages_were_damaged(const struct sim *s, unsigned node, unsigned key)
     return s->key[key].pages != NULL && s->key[key].pages->damaged >> node & 1;
 }
 
+bool pages_are_missing(struct sim *s, unsigned node, unsigned key)
+{
+    return pages_were_damaged(s, node, key) && traverse(s, node, key, NULL).incomplete;
+}
+
 uint64_t pages_last_put_us(const struct sim *s, unsigned key)
 {
     return s->key[key].pages != NULL ? s->key[key].pages->put_us : 0;

@@ -30,6 +30,8 @@ void pages_note_purge(struct sim *s, unsigned node, unsigned key);
 /* Lose one page, if there is any. */
 bool pages_damage(struct sim *s, unsigned node, unsigned key);
 bool pages_were_damaged(const struct sim *s, unsigned node, unsigned key);
+/* Does the node's object reach a page that it has lost? */
+bool pages_are_missing(struct sim *s, unsigned node, unsigned key);
 uint64_t pages_last_put_us(const struct sim *s, unsigned key);
 
 /* Checks. */

@@ -2,6 +2,7 @@
 #include "tests/sim/sim.h"
 
 #include "base/check.h"
+#include "tests/sim/pages.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -44,6 +45,7 @@ static void check_repaired(struct sim *s, const struct event *e)
     if (well && image->damaged[stale->key] == SOUND &&
         s->node[stale->replica].disk.mended_us[stale->key] < stale->found_at &&
         !oracle_is_away(s, stale->replica, stale->key) &&
+        !pages_are_missing(s, stale->reader, stale->key) &&
         !check_buried(s, stale->key, stale->whole) &&
         !oracle_covers(s, stale->key, stale->whole, image->object[stale->key]))
         sim_fail(s, "%s: a read by node %u has found node %u stale and has not repaired it",
@@ -85,7 +87,8 @@ void oracle_read_done(struct sim *s, struct worker *to, unsigned from,
     for (unsigned p = 0; p < s->key[k].n; p++)
         primary |= walk->member[p] == from;
     if (!primary || image->object[k] == NULL || image->damaged[k] != SOUND ||
-        oracle_is_away(s, to->node, k) || oracle_is_away(s, from, k))
+        pages_are_missing(s, to->node, k) || oracle_is_away(s, to->node, k) ||
+        oracle_is_away(s, from, k))
         return;
     if (object_open(&o, slice_of(image->object[k]->bytes, image->object[k]->len)) != 0 ||
         object_digest(&o) == m->digest)
