@@ -173,6 +173,9 @@ static uint8_t recipient_of(const struct put *p, uint8_t target)
         return p->holds_for[target];
     if (!s->sloppy || s->pw > (s->self < s->primaries) || s->also_pw > 0 || next == target)
         return PUT_NOBODY;
+    /* The coordinator has the write, so it would ignore the patch and be left with the only copy. */
+    if (next == s->self && s->primaries == 2 && !COORD_BUG(PATCH_FOR_COORDINATOR))
+        return PUT_NOBODY;
     return next == s->self && s->primaries > 2 ? (uint8_t)((next + 1) % s->primaries) : next;
 }
 

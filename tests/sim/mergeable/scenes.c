@@ -139,16 +139,36 @@ static void play_deleted_patch(struct sim *s)
     expect_member(s, FIRST, 3, FILLED);
 }
 
+/* With N=2, the second primary lags during a write. Then the first one loses its disk. */
+static void play_two_primaries(struct sim *s)
+{
+    run_only(s, ALL_NODES & ~PLACE(SECOND));
+    set_members(s, FIRST, FILLED, LAST_MEMBER);
+    s->pages_stalled = 1u << node_of(s, SECOND);
+    s->repair_paused = true;
+    run_only(s, ALL_NODES);
+    run_command(s, FIRST, MODEL_INCREMENT, LAST_MEMBER);
+    pass_time(s, SEC(3));
+    run_only(s, 0);
+    disk_wipe(s, node_of(s, FIRST));
+    s->pages_stalled = 0;
+    run_only(s, ALL_NODES);
+    pass_time(s, LONG_US);
+    expect_member(s, SECOND, 1, LAST_MEMBER);
+}
+
 static const struct scene {
     const char *name;
     void (*play)(struct sim *s);
+    uint8_t n;
     bool blocking_repair;
     uint64_t hint_age_ms;
 } scenes[] = {
-    {"lagging-reader", play_lagging_reader, true, 60000},
-    {"late-patch", play_late_patch, false, 4000},
-    {"stale-primaries", play_stale_primaries, false, 4000},
-    {"deleted-patch", play_deleted_patch, false, 60000},
+    {"lagging-reader", play_lagging_reader, 3, true, 60000},
+    {"late-patch", play_late_patch, 3, false, 4000},
+    {"stale-primaries", play_stale_primaries, 3, false, 4000},
+    {"deleted-patch", play_deleted_patch, 3, false, 60000},
+    {"two-primaries", play_two_primaries, 2, false, 60000},
 };
 enum { SCENES = sizeof scenes / sizeof scenes[0] };
 
@@ -181,7 +201,7 @@ static void set_up(struct sim *s, const struct scene *scene)
     s->surplus_us = SEC(4);
     s->hint_age_ms = scene->hint_age_ms;
     s->rule[0] = (struct quorum_rule){.prefix = slice_str(""),
-                                      .n = 3,
+                                      .n = scene->n,
                                       .r = 2,
                                       .w = 2,
                                       .sloppy = true,
@@ -196,8 +216,8 @@ static void set_up(struct sim *s, const struct scene *scene)
                                   .late_after_ms = horizon_late_after(s->hint_age_ms),
                                   .rule_count = 1,
                                   .rules = s->rule};
-    sim_make_ring(s, 3);
-    sim_make_keys(s, 1, 3, false);
+    sim_make_ring(s, scene->n);
+    sim_make_keys(s, 1, scene->n, false);
     s->amnesiacs = 1u << node_of(s, FIRST);
     for (unsigned n = 0; n < s->nodes; n++)
         node_init(s, n);
@@ -206,10 +226,8 @@ static void set_up(struct sim *s, const struct scene *scene)
 uint64_t sim_run_mergeable_scene(const struct sim_options *options)
 {
     static struct sim *s; /* stays reachable for the leak checker */
-    /* Every fourth seed alone also meets all of them. */
-    uint64_t turn = options->seed + options->seed / SCENES;
     const struct scene *scene =
-        options->scene != NULL ? find_scene(options->scene) : &scenes[turn % SCENES];
+        options->scene != NULL ? find_scene(options->scene) : &scenes[options->seed % SCENES];
 
     s = calloc(1, sizeof *s);
     ASSERT(s != NULL && scene != NULL);
