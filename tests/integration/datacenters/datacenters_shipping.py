@@ -10,7 +10,7 @@ from lib import Cluster, Error, alive, case, equal, eventually, finish, kill
 EAST, WEST = (1, 2, 3), (4, 5, 6)
 cluster = Cluster(nodes=6, workers=2, datacenters=2, delay="20ms", spare=2,
                   options=("partitions=8", "databases=1", "datacenter_bandwidth=0", "hint_bytes=1gb",
-                           "allow_flush=yes"))
+                           "allow_flush=yes", "watchdog_timeout=15m"))  # antientropyd stays frozen for many cases
 
 
 def signal_repair(number, nodes=EAST + WEST):
