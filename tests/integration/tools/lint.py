@@ -70,4 +70,15 @@ def the_rule_deep_covers_all_files_that_are_not_exempt():
     equal(analyzed("deep"), [[], ["a", "b", "c", "d"]])
 
 
+@case
+def a_rotation_takes_all_recent_files_and_a_tenth_of_the_others():
+    commit(*(f"old{i}.c" for i in range(30)))
+    ENV.update(LINT_ROTATE="1", GIT_COMMITTER_DATE=f"{int(git('log', '-1', '--format=%ct')) + 86400} +0000")
+    commit("a.c", "b.c")
+    commit("c.c")
+    edit("d.c")
+    shallow = analyzed("tidy")[0]
+    equal((shallow[:4], len(shallow)), (["a", "b", "c", "d"], 7))
+
+
 finish()
