@@ -32,8 +32,9 @@ OPTIMIZE_HOT := $(filter undefined,$(origin CFLAGS)$(SAN)$(IS_QUICK))
 HOT_CFLAGS := $(if $(OPTIMIZE_HOT),-O3 -fno-tree-vectorize -fomit-frame-pointer)
 HOT      := base core/catalog core/command $(addprefix core/linearizable/,data collection rows group dispatch) store/group store/lmdb store/runs \
             $(addprefix workers/,catalog client connection database dispatch group resp table)
-# With sanitizers, -O1 halves the compile time. -O2 pays only in the folders where the tests spend most of their time.
-OPTIMIZE  = $(if $(SAN)$(IS_QUICK),$(if $(filter base core/ring,$(<D)),-O2,$(if $(SAN),-O1,-Og)),-O2)
+# With sanitizers, -O1 halves the compile time, and -Og saves another third. More pays only where the tests spend their time.
+SAN_WARM := $(if $(SAN),store% $(if $(filter thread,$(SAN)),shm,core%))
+OPTIMIZE  = $(if $(SAN)$(IS_QUICK),$(if $(filter base core/ring,$(<D)),-O2,$(if $(filter $(SAN_WARM),$(<D)),-O1,-Og)),-O2)
 DEBUG_INFO ?= $(if $(IS_QUICK),-g1,-g)
 CFLAGS   ?= $(OPTIMIZE) $(DEBUG_INFO)
 WERROR   ?=
@@ -133,9 +134,11 @@ help:
 	@echo 'make programs      build only the server and its tools'
 	@echo 'make demo          install missing packages, start three nodes, use them, kill one, stop them'
 	@echo 'make test          install missing packages, build, run the unit tests, simulator seeds and a scenario for each feature'
-	@echo 'make check         run the other integration tests, more seeds, and short runs of the campaigns'
+	@echo 'make check         run the other integration tests and short runs of the campaigns'
 	@echo 'make test-all      run every campaign that make test leaves out, or CAMPAIGNS="A B", and end with a table'
 	@echo 'make test-long     run the tests of large values, collections and queues'
+	@echo 'make test-part     run three minutes of the long tests and campaigns, chosen by the commit or by PART=N'
+	@echo 'make test-defaults run a scenario for each feature alone, on a real disk, with the default timeouts'
 	@echo 'make test-datacenters  run only the tests with several data centres'
 	@echo 'make test-upgrade  build the earlier releases from git and upgrade a cluster from each under load, or from UPGRADE_FROM="6 7" or =recent'
 	@echo 'make test-backup   back up and restore clusters while nodes fail and the ring changes'
@@ -258,15 +261,18 @@ test: deps
 	@$(MAKE) --no-print-directory -j2 QUICK=1 all
 	@scripts/test $(BUILD)
 
-.PHONY: check ci-builds test-all test-long test-datacenters tsan-units
+.PHONY: check ci-builds test-all test-long test-part test-defaults test-datacenters tsan-units
 check:
 	@scripts/install-deps --check
 	@$(MAKE) --no-print-directory -j2 QUICK=1 all fuzz-drivers
 	@scripts/test $(BUILD) check
 
 # .ci/run builds these while the first tests run.
-ci-builds: releases tsan-units
-	@$(MAKE) --no-print-directory -j2 SAN=address,undefined units
+# The ordinary build has checked the warnings. gold links the unit tests in less than half the time.
+ci-builds: releases
+	@$(MAKE) --no-print-directory WERROR= tsan-units
+	@$(MAKE) --no-print-directory -j2 WERROR= SAN=address,undefined units \
+	  LDFLAGS='$(if $(shell command -v ld.gold),-fuse-ld=gold) $(LDFLAGS)'
 
 test-all:
 	@scripts/test-all $(CAMPAIGNS)
@@ -279,6 +285,16 @@ test-long:
 	@scripts/install-deps --check
 	@$(MAKE) --no-print-directory -j2 all
 	@TEST_JOBS=1 scripts/test $(BUILD) long
+
+# CI runs one part. Unless PART is set, the commit's hash chooses it.
+test-part:
+	@scripts/install-deps --check
+	@$(MAKE) --no-print-directory -j2 all
+	@TEST_JOBS=1 scripts/test $(BUILD) long sample --part $(or $(PART),$$((0x0$$(git rev-parse HEAD | cut -c-7))))
+
+test-defaults: deps
+	@$(MAKE) --no-print-directory -j2 all
+	@scripts/test $(BUILD) defaults
 
 test-units: units
 	@scripts/test $(BUILD) unit $(UNITS_LEFT_OUT:%=--without unit/%)

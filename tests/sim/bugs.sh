@@ -3,12 +3,13 @@
 # every bug of database 0 in core/planted*.def: those marked "rare" take more seeds than a test
 # has time for, and only "rare" searches for them. With "quick": those that six seeds suffice for.
 # After the colon comes the checker that must fail: an extended regular expression for its message.
-# usage: tests/sim/bugs.sh [BUILD [quick | rare]]
+# With K/N: every Nth of the bugs that are neither quick nor rare, from the Kth on, counted from 0.
+# usage: tests/sim/bugs.sh [BUILD [quick | rare | K/N]]
 . "$(dirname "$0")/find_bug.sh"
 sim=${1:-build}/sim
 mode=${2:-}
 rare_seeds=1500
-passed=0 failed=0
+passed=0 failed=0 slow=-1
 
 bugs() { # NAME SEEDS OPTIONS... : CHECKER
     cat <<'LIST'
@@ -203,6 +204,7 @@ while read -r bug seeds rest; do
     case $mode.$seeds in
     rare.rare) seeds=$rare_seeds ;;
     rare.* | *.rare) continue ;;
+    */*) if [ "$seeds" -le 6 ] || [ $(((slow += 1) % ${mode#*/})) != "${mode%/*}" ]; then continue; fi ;;
     quick.*) [ "$seeds" -le 6 ] || continue ;;
     esac
     # shellcheck disable=SC2086

@@ -8,7 +8,7 @@ import re
 import subprocess
 import tempfile
 
-from lib import BUILD, PATIENT, ROOT, case, equal, finish, free_base, free_port
+from lib import BUILD, PATIENT, ROOT, case, effective, equal, finish, free_base, free_port
 from lib_page import PRELUDE, blocks, read_page, steps
 
 END = "--- end of command"
@@ -28,7 +28,7 @@ def normalized(output):
 def run_page(path, least_steps):
     base = free_base(3)
     page = re.sub(r"\b7([123])00\b", lambda port: str(base + 100 * int(port[1])), read_page(path))
-    page = page.replace("$ scripts/cluster up", f"$ scripts/cluster up -b {base} -o {PATIENT}")
+    page = page.replace("$ scripts/cluster up", f"$ scripts/cluster up -b {base} -o {effective(PATIENT)}")
     page = page.replace(" 6379 ", f" {free_port()} ")
     expected = steps(page)
     assert len(expected) >= least_steps, f"{path} has only {len(expected)} commands"

@@ -5,7 +5,7 @@ import re
 import subprocess
 import tempfile
 
-from lib import BUILD, PATIENCE_S, PATIENT, ROOT, NoAnswer, case, eventually, finish, free_base
+from lib import BUILD, PATIENCE_S, PATIENT, ROOT, NoAnswer, case, effective, eventually, finish, free_base
 from lib_page import PRELUDE, read_page, steps
 
 NAMES = r"\b(PLAN|COPY)\b"  # a word of one command's output, which a later command uses
@@ -22,7 +22,7 @@ def pattern(printed):
 def the_drill_works_as_printed():
     base = free_base(6)
     page = re.sub(r"\b7([1-6])00\b", lambda port: str(base + 100 * int(port[1])), read_page("docs/failover.md"))
-    page = page.replace("$ scripts/cluster up", f"$ scripts/cluster up -b {base} -o {PATIENT}")
+    page = page.replace("$ scripts/cluster up", f"$ scripts/cluster up -b {base} -o {effective(PATIENT)}")
     drill, words = steps(page.replace("$ build/", f"$ {BUILD}/")), {}
     assert len(drill) >= 20, drill
 

@@ -5,7 +5,7 @@ import select
 import shutil
 import tempfile
 
-from lib import Cluster, case, equal, eventually, finish, skip
+from lib import Cluster, Essential, case, equal, eventually, finish, skip
 from lib_failover import NODES, leader_changes
 from lib_gray import HUNG_MS, Disks
 
@@ -79,6 +79,6 @@ if shutil.which("cc") is None:
 with tempfile.TemporaryDirectory() as folder:
     disks = Disks(folder)
     with disks.starting(ALL_DISKS):
-        cluster = Cluster(nodes=3, workers=1, options=["partitions=8", "databases=3", "request_timeout=60s"])
+        cluster = Cluster(nodes=3, workers=1, options=["partitions=8", "databases=3", Essential("request_timeout=60s")])
     case(reads_are_answered_while_the_syncs_of_other_keys_are_held)
     finish()

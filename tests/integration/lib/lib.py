@@ -30,6 +30,9 @@ NAMES_ITS_CAUSE = re.compile("has just been sharded|shards has just changed|afte
 
 # A test may freeze a process for longer than the default, and expects to find it again.
 SLOW_WATCHDOG = "node.watchdog_timeout=60s"
+# Scripts lengthen these for a busy machine, or shorten them to save time. make test-defaults undoes both.
+TIMEOUTS = ("request_timeout", "watchdog_timeout", "quorum_patience", "election_timeout", "suspicion_timeout",
+            "probe_timeout", "probe_interval")
 _failed = 0
 _reporting = threading.Lock()
 _background = []  # threads of background_case()
@@ -40,6 +43,20 @@ REPLICA_OFFSET = 256  # of the default replica_port, above the front port
 
 # ASan would refuse to start after a library that a test preloads.
 os.environ["ASAN_OPTIONS"] = os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"
+
+
+class Essential(str):
+    """An option that sets one of the TIMEOUTS because the test's own faults need it. It always applies."""
+
+
+def effective(option):
+    """The option "key=value" as this run applies it."""
+    key = option.split("=")[0]
+    name = key.split(".")[-1]
+    if "TEST_DEFAULT_TIMEOUTS" not in os.environ or name not in TIMEOUTS or isinstance(option, Essential):
+        return option
+    with open(os.path.join(ROOT, "conf", "conf.def")) as f:
+        return key + "=" + re.search(rf', {name}, DURATION, "(\w+)"', f.read())[1]
 
 
 class Error(Exception):
@@ -313,7 +330,7 @@ class Cluster:
         self.workers = workers
         words = ["up", "-n", nodes, "-w", workers, "-b", self.base, *self.wan]
         for option in (PATIENT, SLOW_WATCHDOG, *options):
-            words += ["-o", option]
+            words += ["-o", effective(option)]
         self.run(*words)
         self.await_connected(nodes)
         # That counter also counts a worker's start and its first links.
@@ -380,7 +397,7 @@ class Cluster:
 
     def add_datacenter(self, *name, nodes=3, options=()):
         """Start one more data centre, which then waits for join-datacenter. Returns its name."""
-        name = self.run("add-datacenter", *name, "-n", nodes, *(f"--option={option}" for option in options)).strip()
+        name = self.run("add-datacenter", *name, "-n", nodes, *(f"--option={effective(o)}" for o in options)).strip()
         self.added += nodes
         for k in self.datacenters()[name]:
             eventually(f"node {k} is up", lambda: self.starts(k) > 0 or not alive(self.supervisor(k)))

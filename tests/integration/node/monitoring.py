@@ -17,8 +17,8 @@ from lib import case, equal, eventually
 
 CONNECTIONS = 64  # SERVER_CONNECTIONS
 # The watchdog must not replace the processes that a case stops.
-cluster = lib_http.Cluster(3, 2, ["partitions=8", "databases=3", "watchdog_timeout=10m", "probe_interval=200ms",
-                                  "suspicion_timeout=1s"])
+cluster = lib_http.Cluster(3, 2, ["partitions=8", "databases=3", lib.Essential("watchdog_timeout=10m"),
+                                  "probe_interval=200ms", "suspicion_timeout=1s"])
 
 
 def until(what, condition):

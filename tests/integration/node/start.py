@@ -162,7 +162,7 @@ def sighup_takes_over_what_can_change():
     with open(CONF) as f:
         text = f.read()
     with open(CONF, "w") as f:
-        f.write(text.replace("request_timeout = 10s", "request_timeout = 1234ms"))
+        f.write(re.sub("request_timeout = .*", "request_timeout = 1234ms", text))
     os.kill(cluster.supervisor(1), signal.SIGHUP)
     with cluster.redis(1) as r:
         eventually("the new value", lambda: b"1234" in (r("CONFIG", "GET", "request_timeout") + [b"", b""])[1])

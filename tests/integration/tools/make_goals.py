@@ -92,7 +92,8 @@ def skipped_campaigns_fail_a_run_only_if_none_passed():
 def every_test_goal_of_make_help_is_a_campaign():
     with open(os.path.join(ROOT, "Makefile")) as makefile:
         goals = set(re.findall(r"@echo 'make (test-[\w-]+)", makefile.read()))
-    equal(goals - {campaign.name for campaign in test_all["CAMPAIGNS"] + test_all["PARTS_OF_CHECK"]}, {"test-all"})
+    equal(goals - {campaign.name for campaign in test_all["CAMPAIGNS"] + test_all["PARTS_OF_CHECK"]},
+          {"test-all", "test-part"})  # these consist of campaigns
 
 
 scratch.cleanup()

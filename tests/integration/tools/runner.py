@@ -7,13 +7,14 @@ import runpy
 import subprocess
 import tempfile
 from pathlib import Path
+from unittest import mock
 
-from lib import BUILD, ROOT, alive, case, equal, eventually, finish
+from lib import BUILD, ROOT, TIMEOUTS, Essential, alive, case, effective, equal, eventually, finish
 
 runner = runpy.run_path(os.path.join(ROOT, "scripts", "test"))
 ENV = {name: value for name, value in os.environ.items()
        if not name.startswith(("MAKE", "MFLAGS", "TEST_JOBS", "UPGRADE_FROM"))}
-CI_TESTS = ("test", "check", "test-upgrade", "test-asan-units", "test-tsan")
+CI_TESTS = ("test", "check", "test-upgrade", "test-asan-units", "test-tsan", "seeds", "test-part")
 
 
 @contextlib.contextmanager
@@ -83,6 +84,22 @@ def a_test_fails_if_it_says_so_or_dies_or_is_silent_or_missing():
 
 
 @case
+def the_parts_have_each_test_once():
+    plan = "integration/a long 170 0\nintegration/[bc] long 90 0\nintegration/d long 1 0 no-part"
+    with test_tree(plan, a="echo ok a", b="echo ok b", c="echo ok c", d="false") as root:
+        equal([run(root / "scripts/test", "long", "--part", number) for number in "012"],
+              [(0, f"{count} passed, 0 failed") for count in (1, 2, 1)])
+
+
+@case
+def a_run_with_the_defaults_keeps_only_essential_timeouts():
+    with mock.patch.dict(os.environ, TEST_DEFAULT_TIMEOUTS="1"):
+        equal([effective(option) for option in ("cluster.request_timeout=9s", Essential("request_timeout=9s"), "n=2")],
+              ["cluster.request_timeout=2s", "request_timeout=9s", "n=2"])
+        assert not any(effective(f"{name}=odd").endswith("odd") for name in TIMEOUTS)
+
+
+@case
 def a_hung_test_fails():
     with test_tree(timeout_s=0.1, hangs="sleep 600") as root:
         equal(run(root / "scripts/test", "check"), (1, "0 passed, 1 failed"))
@@ -111,21 +128,21 @@ def timed_tests_stay_within_the_load_and_the_number_of_jobs():
 
 @case
 def ci_adds_up_its_goals():
-    equal(run_ci({}), (0, "10 passed, 0 failed"))
-    equal(run_ci({"check": "echo 1 passed, 3 failed; false"}), (1, "9 passed, 3 failed"))
+    equal(run_ci({}), (0, "14 passed, 0 failed"))
+    equal(run_ci({"check": "echo 1 passed, 3 failed; false"}), (1, "13 passed, 3 failed"))
 
 
 @case
 def ci_builds_and_upgrades_only_the_last_release():
     last = "test $(UPGRADE_FROM) = last && echo 2 passed, 0 failed"
-    equal(run_ci({"ci-builds": last, "test-upgrade": last}), (0, "10 passed, 0 failed"))
+    equal(run_ci({"ci-builds": last, "test-upgrade": last}), (0, "14 passed, 0 failed"))
 
 
 @case
 def ci_fails_with_any_of_its_goals():
     equal(run_ci({"all": "false"}), (1, "0 passed, 1 failed"))
-    equal(run_ci({"lint": "false", "ci-builds": "false"}), (1, "10 passed, 2 failed"))
-    equal(run_ci({"test": "true", "check": "echo 2 passed, 0 failed; false"}), (1, "8 passed, 2 failed"))
+    equal(run_ci({"lint": "false", "ci-builds": "false"}), (1, "14 passed, 2 failed"))
+    equal(run_ci({"test": "true", "check": "echo 2 passed, 0 failed; false"}), (1, "12 passed, 2 failed"))
 
 
 finish()
