@@ -101,12 +101,13 @@ folder    = $(sort $(foreach d,$(1),$(wildcard $(d)/*.c $(d)/*/*.c $(d)/*/*/*.c)
 body      = $(filter-out %/main.c,$(call folder,$(1)))
 lib_src  := $(foreach d,$(SHARED),$(call folder,$(d)))
 
-PROGRAMS := clockwised clockwise-worker clockwise-gossipd clockwise-antientropyd clockwise-httpd
+PROGRAMS := clockwised clockwise-worker clockwise-gossipd clockwise-antientropyd clockwise-httpd clockwise-committer
 clockwised_DIR              := supervisor
 clockwise-worker_DIR        := workers
 clockwise-gossipd_DIR       := gossipd
 clockwise-antientropyd_DIR  := antientropyd
 clockwise-httpd_DIR         := httpd
+clockwise-committer_DIR     := committer
 # tools/clockwise.c is the program build/clockwise, tools/NAME.c the program build/clockwise-NAME;
 # tools/lib_*.c and the sub-folders of tools are linked into those that use them.
 TOOLS    := clockwise $(patsubst tools/%.c,clockwise-%,$(filter-out tools/lib_% tools/clockwise.c,$(wildcard tools/*.c)))

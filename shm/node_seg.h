@@ -17,7 +17,7 @@
 #include "shm/segment.h"
 #include "shm/slot.h"
 
-#define NODE_SEG_CHILDREN (LIMIT_WORKERS + 4)
+#define NODE_SEG_CHILDREN (LIMIT_WORKERS + 5)
 #define NODE_SEG_REASON   160
 #define NODE_SEG_ERROR    576
 #define NODE_SEG_PATH     240

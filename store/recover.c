@@ -310,6 +310,8 @@ static int end_damaged_journal(struct store *s, const char *dir, uint32_t worker
         s->known.lsn = r->next_lsn - 1;
     if (err == 0)
         err = remove_segments(s, dir, worker, r);
+    if (err == 0 && (r->copies.lost || r->copies.unwritten))
+        err = journal_member_reset(dir);
     return err == -ERR_DISKFULL ? 0 : err;
 }
 

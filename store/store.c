@@ -9,6 +9,7 @@
 #include "base/log.h"
 #include "base/number.h"
 #include "base/rand.h"
+#include "core/protocol.h"
 #include "store/fs/file.h"
 #include "store/fs/starts.h"
 #include "store/fs/suspect.h"
@@ -138,7 +139,8 @@ void engine_fini(struct store *s)
 }
 
 /* Start the threads on what has been recovered. */
-static int start_threads(struct store *s, const struct journal_replay *r)
+static int start_threads(struct store *s, const struct journal_replay *r,
+                         const struct commit_client *commit)
 {
     struct flusher_conf flusher = {s->flush_conf, s->journal_dir, wake_loop, s};
     struct journal_conf journal = {
@@ -154,6 +156,7 @@ static int start_threads(struct store *s, const struct journal_replay *r)
         .progress = wake_loop,
         .need_prepare = need_segment,
         .arg = s,
+        .commit = r->copies.unwritten ? (struct commit_client){0} : *commit,
     };
     int err = flusher_open(&s->flusher, &flusher);
 
@@ -239,11 +242,13 @@ int store_open(struct store **out, const struct store_conf *conf)
 {
     struct store *s = calloc(1, sizeof *s);
     struct journal_replay replay = {0};
+    struct commit_client commit;
     int err;
 
     ASSERT(conf->q_bits <= 14 && conf->segment_bytes >= STORE_SEGMENT_MIN);
     if (s == NULL)
         return -ERR_NOMEM;
+    commit_client_open(&commit, conf->commit_area, conf->worker, conf->workers, COMMIT_JOURNAL);
     err = engine_init(s, conf);
     if (err == 0) {
         file_path(s->journal_dir, "%s/journal/%u", s->data_dir, conf->worker);
@@ -264,7 +269,7 @@ int store_open(struct store **out, const struct store_conf *conf)
     if (err == 0)
         err = note_recovery(s);
     if (err == 0)
-        err = start_threads(s, &replay);
+        err = start_threads(s, &replay, &commit);
     journal_replay_free(&replay);
     if (err != 0) {
         destroy(s);
@@ -355,6 +360,12 @@ int store_vnode_open(struct store *s, uint32_t partition, bool create, uint64_t 
 void store_set_protocol(struct store *s, uint8_t protocol)
 {
     s->protocol = protocol;
+    journal_allow_commit_log(s->journal, protocol >= PROTOCOL_COMMIT_LOG);
+}
+
+struct commit_area *store_commit_area(const struct store *s)
+{
+    return s->conf.commit_area;
 }
 
 void store_keep_expired(struct store *s, bool keep)
@@ -471,6 +482,7 @@ void store_stats(const struct store *s, struct store_stats *out)
     out->journal_bytes = j.bytes;
     out->journal_segments = j.segments;
     out->journal_syncs = j.syncs;
+    out->journal_shared_syncs = j.shared_syncs;
     out->journal_records = j.records;
     out->last_sync_us = j.last_sync_us;
     out->max_sync_us = j.max_sync_us;

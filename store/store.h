@@ -52,6 +52,7 @@ struct store_conf {
     uint32_t split_shift;   /* for tests: a split of the leaves counts each row 2^this times */
     const char *boot_id;    /* NULL: of the running kernel; something else only for tests */
     bool lazy_journal;      /* preallocate it only once the store has data */
+    struct commit_area *commit_area; /* NULL: the journal syncs only its own segments */
     bool no_compression;
     bool no_leaves; /* keep no Merkle leaves: only to measure what they cost */
     void (*progress)(void *arg, const char *what, uint64_t done, uint64_t total); /* recovery */
@@ -70,6 +71,7 @@ struct store_stats {
     uint64_t disk_free_bytes; /* UINT64_MAX: unknown */
     uint64_t journal_written_bytes;
     uint64_t journal_bytes, journal_segments, journal_syncs, journal_records;
+    uint64_t journal_shared_syncs;
     uint64_t flushes, flushed_records, flushed_bytes;
     uint64_t corrupt_records, quarantined_vnodes, new_vnode_ids;
     uint64_t recovered_records;
@@ -91,6 +93,9 @@ struct store_stats {
  * vnodes do not fail the open, they are quarantined and counted. On success *out is owned by the
  * caller. The process must not fork while a store is open. */
 int store_open(struct store **out, const struct store_conf *conf);
+
+/* That of its configuration. */
+struct commit_area *store_commit_area(const struct store *s);
 
 /* Flush nothing, sync the journal, mark a clean shutdown, close. Blocks for a sync. */
 void store_close(struct store *s);

@@ -53,7 +53,7 @@ static bool vnode_is_empty(const char *path, const char *name)
     return empty;
 }
 
-/* The error ends the replay before it changes the journal. */
+/* The error ends the replay before it cuts or trims the journal. */
 static int reject_data(void *arg, const struct journal_record *record, struct slice payload)
 {
     (void)arg;

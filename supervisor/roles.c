@@ -55,6 +55,16 @@ static const struct role roles[ROLE_COUNT] = {
                     .forget_ms = 60000,
                     .give_up_after = 8,
                     .retry_ms = 30000},
+    /* It has almost no memory, and the workers go on without it. */
+    [ROLE_COMMITTER] = {.name = "committer",
+                        .program = "clockwise-committer",
+                        .stage = 1,
+                        .oom_score = 100,
+                        .pause_ms = 100,
+                        .pause_max_ms = 5000,
+                        .forget_ms = 60000,
+                        .give_up_after = 8,
+                        .retry_ms = 30000},
 };
 
 const struct role *role_at(enum role_number number)

@@ -22,6 +22,7 @@ enum role_number {
     ROLE_WORKER,
     ROLE_ANTIENTROPYD,
     ROLE_HTTPD,
+    ROLE_COMMITTER,
     ROLE_COUNT
 };
 

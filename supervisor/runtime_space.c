@@ -8,6 +8,7 @@
 #include "shm/repair_seg.h"
 #include "shm/rescue_file.h"
 #include "shm/status_seg.h"
+#include "store/commit/commit_area.h"
 #include "store/fs/file.h"
 #include "supervisor/node_id.h"
 
@@ -38,7 +39,8 @@ uint64_t runtime_space_needed(const struct conf *c)
     uint64_t status = c->node.http_port != 0 ? SLOT_BYTES(sizeof(struct status_view)) : 0;
 
     /* A restarted process creates its segments before its predecessor's are released. */
-    return (c->node.workers + 1) * worker + 2 * (repair + status) + FIXED_BYTES;
+    return (c->node.workers + 1) * worker + 2 * (repair + status) +
+           commit_area_bytes(c->node.workers) + FIXED_BYTES;
 }
 
 static uint64_t bytes_of(const char *path)
@@ -56,7 +58,8 @@ uint64_t runtime_space_available(const struct conf *c)
 
     file_path(list.folder, "%s", c->node.runtime_dir);
     while (file_list_next(&list))
-        if (strcmp(strchrnul(list.name, '.'), ".seg") == 0 || strcmp(list.name, BOARD_NAME) == 0)
+        if (strcmp(strchrnul(list.name, '.'), ".seg") == 0 || strcmp(list.name, BOARD_NAME) == 0 ||
+            strcmp(list.name, COMMIT_AREA_NAME) == 0)
             bytes += bytes_of(list.path);
     for (char *dir = list.folder; statvfs(dir, &fs) != 0 && strlen(dir) > 1;)
         dir = dirname(dir);
@@ -86,6 +89,8 @@ static uint64_t remove_stale(const struct conf *c)
     snprintf(path, sizeof path, "%s/status.seg", dir);
     unlink(path);
     snprintf(path, sizeof path, "%s/" BOARD_NAME, dir);
+    unlink(path);
+    snprintf(path, sizeof path, "%s/" COMMIT_AREA_NAME, dir);
     unlink(path);
     snprintf(path, sizeof path, "%s/" RESCUE_FILE, dir);
     unlink(path);

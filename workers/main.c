@@ -9,6 +9,7 @@
 #include "core/coord/coord_delta.h"
 #include "core/coord/coord_query.h"
 #include "core/coord/handoff.h"
+#include "store/commit/commit_area.h"
 #include "store/fs/catalog_file.h"
 #include "store/fs/reserve.h"
 #include "store/fs/touch.h"
@@ -421,6 +422,17 @@ static void look_for_absence(struct worker *w)
                (unsigned long long)((since_ms - ms) / 1000));
 }
 
+static struct commit_area *map_commit_area(const struct worker *w)
+{
+    const char *dir = w->conf.node.runtime_dir;
+    void *area;
+    int rc = segment_map_common(dir, COMMIT_AREA_NAME, commit_area_bytes(w->workers), &area);
+
+    if (rc != 0)
+        give_up("cannot map the file " COMMIT_AREA_NAME, rc, dir);
+    return area;
+}
+
 static void open_store(struct worker *w)
 {
     struct store_conf conf;
@@ -430,6 +442,7 @@ static void open_store(struct worker *w)
     reserve_open(w->conf.node.data_dir, w->workers);
     worker_buffers_open(w);
     conf.write_buffer_bytes = w->buffers.shares[BUFFER_VNODES].limit_bytes;
+    conf.commit_area = map_commit_area(w);
     int rc = store_open(&w->store, &conf);
     if (rc == -ERR_VERSION)
         child_give_up(&w->child, CONF_EXIT, "this build cannot read the format of the data in %s",

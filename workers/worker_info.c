@@ -6,6 +6,7 @@
 #include "base/paths.h"
 #include "core/linearizable/group/group_place.h"
 #include "core/ring/pairing.h"
+#include "store/commit/commit_area.h"
 #include "store/group/group_store.h"
 #include "store/lmdb/lmdb_written.h"
 #include "workers/group/group_host.h"
@@ -244,6 +245,11 @@ static void publish_store(struct worker *w)
     counter_set(c, CTR_store_journal_segments, s.journal_segments);
     counter_set(c, CTR_store_journal_records, s.journal_records);
     counter_set(c, CTR_store_journal_syncs, s.journal_syncs);
+    counter_set(c, CTR_store_journal_shared_syncs, s.journal_shared_syncs);
+    if (w->index == 0) {
+        counter_set(c, CTR_commit_log_syncs, store_commit_area(w->store)->syncs);
+        counter_set(c, CTR_commit_log_stalls, store_commit_area(w->store)->stalls);
+    }
     counter_set(c, CTR_store_sync_max, s.max_sync_us);
     counter_set(c, CTR_store_flushes, s.flushes);
     counter_set(c, CTR_store_flushed_records, s.flushed_records);

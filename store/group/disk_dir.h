@@ -16,25 +16,18 @@
 #define CLOCKWISE_STORE_GROUP_DISK_DIR_H
 
 #include "core/linearizable/group/group_place.h"
-#include "store/fs/file.h"
+#include "store/commit/commit_file.h"
 #include "store/group/disk_record.h"
 
 /* The size of a new replica's only segment. */
 #define DISK_FIRST_SEGMENT (64u << 10)
-
-/* The shared log that may have the only synced copy of a replica's last entries (disk_shared.h), or all zero. */
-struct disk_membership {
-    uint64_t id;
-    uint64_t
-        member; /* marks the replica's records there; it is new each time that a replica joins */
-};
 
 struct disk_control {
     uint64_t founding;
     uint64_t inode, birth_ns; /* of the control file; a copy has others */
     uint64_t segment, offset; /* the log was synced at least up to here */
     bool has_keys;            /* see group_store_has_keys() */
-    struct disk_membership shared;
+    struct commit_membership shared;
 };
 
 void disk_dir_path(char *out, const char *data_dir, struct group_id group);

@@ -18,7 +18,7 @@
 /* Each lane has its own threads, so a job never waits for a job of another lane. */
 enum disk_lane {
     DISK_LANE_SYNC,   /* log syncs */
-    DISK_LANE_SHARED, /* the shared log */
+    DISK_LANE_SHARED, /* the commit log */
     DISK_LANE_LOAD,   /* reading old entries */
     DISK_LANE_OPEN,   /* opening and closing */
     DISK_LANE_BULK,   /* flushes, snapshots, scrubbing, preparing and deleting files */

@@ -70,11 +70,11 @@ struct disk_config {
 /* See disk_shared.h. */
 enum disk_sync_kind { DISK_SYNC_DIRECT, DISK_SYNC_SHARED, DISK_SYNC_CHECKPOINT };
 
-/* What the shared log knows of a member. All zero for another log. */
+/* What the commit log knows of a member. All zero for another log. */
 struct disk_member {
     uint64_t number;
     bool needs_checkpoint, leaves;
-    bool is_pinned; /* it needs the shared log from the position `oldest` on */
+    bool is_pinned; /* it needs the commit log from the position `oldest` on */
     uint64_t oldest;
     TAILQ_ENTRY(disk_log) link, pin;
     struct disk_log *next; /* in its batch */
@@ -84,7 +84,7 @@ struct disk_log {
     struct disk_jobs *jobs;
     struct disk_shared *shared;
     struct disk_member member;
-    bool has_ample_space; /* enough for a shared log */
+    bool has_ample_space; /* enough for a commit log */
     struct group_store_stats *stats;
     const char *dir;
     uint64_t segment_bytes;
@@ -114,7 +114,7 @@ struct disk_log {
 
     uint64_t end, synced; /* positions */
     uint64_t state_end;   /* the position after the last state record */
-    uint64_t stored; /* up to here the segments are synced, and beyond it only the shared log */
+    uint64_t stored; /* up to here the segments are synced, and beyond it only the commit log */
     uint64_t sync_wanted, store_wanted;
     int error;          /* the log cannot be used any more */
     uint64_t retry_us;  /* of the last write, which found the disk full; otherwise 0 */
@@ -130,7 +130,7 @@ struct disk_log {
     struct {
         struct disk_job job;
         enum disk_sync_kind kind;
-        struct disk_membership shared; /* for the control file */
+        struct commit_membership shared; /* for the control file */
         int fd, control_fd;
         bool dirty;                  /* `fd` has writes without a sync */
         struct disk_control control; /* as last written */
@@ -244,7 +244,7 @@ void disk_log_sync(struct disk_log *l);
 /* The same, but the writes reach the log's own segments: wait for l->stored. */
 void disk_log_store(struct disk_log *l);
 
-/* For the shared log: start a sync if one is needed and none is in flight; fill in the input of the sync job; do a shared sync's
+/* For the commit log: start a sync if one is needed and none is in flight; fill in the input of the sync job; do a shared sync's
  * write to the segment, in the thread of its batch; count a sync. */
 void disk_log_start_sync(struct disk_log *l);
 void disk_log_prepare_sync(struct disk_log *l);
@@ -255,7 +255,7 @@ void disk_log_count_sync(struct group_store_stats *stats, uint64_t took_us);
 uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, const struct space *space,
                           bool resting);
 
-/* Write and sync all records, and then the control file, which no longer names a shared log. It blocks, and no job may be busy. */
+/* Write and sync all records, and then the control file, which no longer names a commit log. It blocks, and no job may be busy. */
 int disk_log_sync_now(struct disk_log *l);
 
 bool disk_log_busy(const struct disk_log *l);

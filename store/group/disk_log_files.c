@@ -50,7 +50,7 @@ void disk_log_prepare_sync(struct disk_log *l)
     const struct disk_segment *segment = disk_log_segment(l, s);
 
     l->sync.kind = DISK_SYNC_DIRECT;
-    l->sync.shared = (struct disk_membership){0};
+    l->sync.shared = (struct commit_membership){0};
     l->sync.segment = segment->number;
     l->sync.slot = segment->slot;
     l->sync.offset = l->synced - segment->position;
@@ -433,8 +433,7 @@ uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, const struct spac
     ASSERT(l->synced <= l->end && l->sync_wanted <= l->end);
     if (l->error != 0)
         return due_us;
-    l->has_ample_space = space->level == SPACE_AMPLE &&
-                         l->shared->file.capacity <= space_available(space, SPACE_FOR_SEGMENT);
+    l->has_ample_space = space->level == SPACE_AMPLE;
     if (now_us < l->retry_us)
         due_us = l->retry_us;
     else

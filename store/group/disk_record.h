@@ -13,10 +13,10 @@
 #define CLOCKWISE_STORE_GROUP_DISK_RECORD_H
 
 #include "core/linearizable/raft/raft_host.h"
+#include "store/fs/disk_record_frame.h"
 
 enum {
     DISK_VERSION = 1, /* of all files of a replica */
-    DISK_RECORD_HEAD = 16,
     DISK_ENTRY_HEAD = DISK_RECORD_HEAD + 25,
     DISK_BASE_MAX = 24 + RAFT_CONFIG_BYTES,
     DISK_STATE_MAX = DISK_RECORD_HEAD + 14 * 8 + DISK_BASE_MAX,
@@ -47,19 +47,6 @@ struct disk_place {
 size_t disk_record_encode_entry(const struct raft_entry *entry, uint8_t *out);
 size_t disk_record_encode_state(const struct disk_state *state, const struct disk_place *place,
                                 uint8_t out[DISK_STATE_MAX]);
-uint64_t disk_record_seal(uint8_t *record, uint64_t seed);
-
-/* For an encoder: store the length and the type of a record that stops at `end`. Returns the whole length. */
-size_t disk_record_finish(uint8_t *record, const uint8_t *end, uint32_t type);
-
-/* The length of the whole record, according to its first DISK_RECORD_HEAD bytes. */
-size_t disk_record_length(const uint8_t *record);
-
-/* Does `bytes` begin with a whole record that continues the chain? If so, *chain becomes its checksum. */
-bool disk_record_verify(struct slice bytes, uint64_t *chain);
-
-/* Correct one flipped bit in the record with which the bytes begin. False if it then does not continue the chain. */
-bool disk_record_correct(uint8_t *bytes, size_t len, uint64_t chain);
 
 /* Decode a verified record. The first returns false if it is no entry of a known kind. The second returns -ERR_VERSION
  * if it is no state that this build knows: its checksum shows that a later build wrote it so. */

@@ -138,7 +138,7 @@ static void judge_log(struct disk_replica *r, struct findings *f)
     f->log_damaged = f->shared_log_damaged || f->replay.missing > f->state.base.point.index ||
                      disk_log_is_truncated(&r->log, &f->replay, found);
     if (f->shared_log_damaged)
-        f->renew = "the shared log with its last entries is damaged or missing";
+        f->renew = "the commit log with its last entries is damaged or missing";
     else if (f->log_damaged)
         f->renew = "its log is damaged";
     else if (found->founding == 0)
@@ -381,7 +381,7 @@ void disk_recover_close(struct disk_replica *r)
         r->closing == GROUP_CLOSE_DELETE || r->log.error != 0 ? 0 : disk_log_sync_now(&r->log);
 
     release(r);
-    /* After an error the replica may still need the shared log. */
+    /* After an error the replica may still need the commit log. */
     if (r->closing == GROUP_CLOSE_SUPERSEDED)
         disk_shared_file_detach(r->dir);
     if (r->closing == GROUP_CLOSE_DELETE)

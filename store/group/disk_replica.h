@@ -153,7 +153,6 @@ struct group_store {
     bool allows_scrub_file;
     uint8_t shard_bits[LIMIT_DATABASES];
     uint32_t replica_count; /* see group_store_replicas() */
-    uint32_t opening;       /* replicas */
     uint64_t most_replicas;
     struct log_limit shortage_log, files_log;
     struct group_table replicas; /* of struct disk_replica; its times are in microseconds */

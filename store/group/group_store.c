@@ -20,8 +20,6 @@ enum {
     SCRUB_PAUSE_MS = 6 * 3600 * 1000,
     REPLAY_BYTES = 192 << 20,
     BTREE_BYTES = 4 << 20,
-    SHARED_OVERLAPS = 64,
-    SHARED_IDLE_MS = 10000,
     NAME_ROOM = 128 /* for the longest path below a directory of the configuration */
 };
 
@@ -59,10 +57,8 @@ int group_store_open(struct group_store **out, const struct group_store_conf *co
         .replay_bytes =
             or_default(conf->replay_bytes, disk_max(REPLAY_BYTES, conf->memory_bytes / 4)),
         .btree_bytes = or_default(conf->btree_bytes, BTREE_BYTES),
-        .shared_overlaps = (uint32_t)or_default(conf->shared_overlaps, SHARED_OVERLAPS),
-        .shared_idle_ms = (uint32_t)or_default(conf->shared_idle_ms, SHARED_IDLE_MS),
     };
-    disk_shared_init(&s->shared, s->jobs, &s->stats, &s->conf);
+    disk_shared_init(&s->shared, s->jobs, &s->stats, conf);
     s->most_replicas = UINT64_MAX;
     *out = s;
     return 0;
@@ -107,9 +103,6 @@ static void end_open(struct disk_job *job)
                   : r->status == -ERR_VERSION ? "another release has written it"
                                               : err_text(r->status));
     r->logged_status = r->status;
-    /* The replicas have taken what they need from the shared logs of earlier processes. */
-    if (--r->store->opening == 0)
-        r->store->shared.cleanup_wanted = true;
     r->event = GROUP_STORE_OPENED;
     r->life = r->status == 0 ? DISK_OPEN : DISK_CLOSED;
     set_has_files(r, r->status == 0);
@@ -142,7 +135,6 @@ int group_store_open_replica(struct group_store *s, struct group_id group, uint6
                                .founding = founding,
                                .create = create};
     set_has_files(r, create);
-    s->opening++;
     disk_jobs_start(s->jobs, DISK_LANE_OPEN, &r->job);
     return 0;
 }
@@ -243,7 +235,7 @@ void group_store_close(struct group_store *s)
             any |= r->life != DISK_CLOSED;
         }
         group_store_submit(s);
-        if (!any && !disk_shared_busy(&s->shared))
+        if (!any)
             break;
         poll(&(struct pollfd){.fd = group_store_event_fd(s), .events = POLLIN}, 1, -1);
         while (group_store_next(s, &(struct group_store_event){0}))

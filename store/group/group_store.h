@@ -19,18 +19,18 @@ struct group_store_conf {
     const char *runtime_dir; /* records failed syncs (store/journal/journal_guard.h); may be NULL */
     uint64_t memory_bytes;   /* for the memory tables and log caches of all its replicas */
     bool no_compression;
+    struct commit_area *commit_area; /* NULL: each replica syncs its own log */
+    uint32_t worker, workers;        /* its place in that area */
 
     /* 0 selects the default. Other values let a test reach the bounds. */
-    uint32_t flush_age_ms;    /* rows that were applied this long ago are flushed */
-    uint64_t segment_bytes;   /* the size to which log segments grow */
-    uint64_t keep_log_bytes;  /* the most flushed log that is kept for a follower that lags */
-    uint64_t snapshot_rate;   /* bytes per second, for all snapshots that it sends */
-    uint64_t scrub_rate;      /* bytes per second, at least */
-    uint32_t scrub_pause_ms;  /* between two passes over a replica's rows */
-    uint64_t btree_bytes;     /* a replica with more rows converts them to sorted runs */
-    uint64_t replay_bytes;    /* so much unflushed log of all replicas starts flushes */
-    uint32_t shared_overlaps; /* so many overlapping syncs are worth a shared log */
-    uint32_t shared_idle_ms;  /* it is deleted after so long without one */
+    uint32_t flush_age_ms;   /* rows that were applied this long ago are flushed */
+    uint64_t segment_bytes;  /* the size to which log segments grow */
+    uint64_t keep_log_bytes; /* the most flushed log that is kept for a follower that lags */
+    uint64_t snapshot_rate;  /* bytes per second, for all snapshots that it sends */
+    uint64_t scrub_rate;     /* bytes per second, at least */
+    uint32_t scrub_pause_ms; /* between two passes over a replica's rows */
+    uint64_t btree_bytes;    /* a replica with more rows converts them to sorted runs */
+    uint64_t replay_bytes;   /* so much unflushed log of all replicas starts flushes */
 };
 
 /* The arguments are copied. It touches no file and starts no thread. -ERR_NOMEM, -ERR_NOFILES;
@@ -125,7 +125,7 @@ struct group_store_stats {
     uint64_t runs, garbage_bytes;   /* see struct runs_stats */
 
     /* Since the store was opened. */
-    uint64_t syncs, entries, written_bytes; /* of the logs, including the shared one */
+    uint64_t syncs, entries, written_bytes; /* of the logs, including their copies */
     uint64_t shared_syncs;
     uint64_t flushes, flushed_rows;
     uint64_t applied_bytes, flushed_bytes; /* of keys and values */

@@ -237,6 +237,7 @@ static int update_header(struct journal *j)
     if (j->current.offset == JOURNAL_HEADER)
         j->current.first_lsn = j->written_lsn + 1;
     j->current.has_pages = j->has_pages;
+    j->share.needs_direct = true; /* only records are copied */
     return journal_file_stamp(&j->current, j->conf.worker, j->current.first_lsn);
 }
 
@@ -254,6 +255,7 @@ bool journal_write_batch(struct journal *j)
     if (err != 0)
         journal_fail(j, "write", err);
     if (run > 0) {
+        journal_share_note_write(j, slice_of(b->data, run));
         j->current.offset += run;
         j->current.last_lsn = last_lsn;
         j->stats.written_bytes += run;
@@ -426,6 +428,7 @@ int journal_open(struct journal **out, const struct journal_conf *conf)
     if (j == NULL)
         return -ERR_NOMEM;
     j->conf = *conf;
+    j->share.client = conf->commit;
     file_path(j->dir, "%s", conf->dir);
     journal_guard_init(&j->guard, conf->dir, conf->runtime_dir, conf->worker);
     file_path(j->reserve_path, "%s/reserve.wal", conf->dir);
@@ -488,6 +491,7 @@ void journal_close(struct journal *j, bool clean)
     pthread_cond_destroy(&j->wake);
     pthread_cond_destroy(&j->synced);
     free(j->batch.data);
+    buf_free(&j->share.written);
     free(j->retained.items);
     free(j->released.items);
     free(j);

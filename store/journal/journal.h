@@ -11,6 +11,7 @@
 #define CLOCKWISE_STORE_JOURNAL_H
 
 #include "base/slice.h"
+#include "store/commit/commit_client.h"
 #include "store/journal/journal_format.h"
 
 struct journal;
@@ -29,10 +30,11 @@ struct journal_conf {
                                       * or the batch no longer waits for a segment */
     void (*need_prepare)(void *arg); /* called by any thread when journal_prepare() has work */
     void *arg;
+    struct commit_client commit; /* detached, or all zero */
 };
 
 struct journal_stats {
-    uint64_t bytes, segments, syncs, records, written_bytes;
+    uint64_t bytes, segments, syncs, shared_syncs, records, written_bytes;
     uint32_t last_sync_us, max_sync_us;
     uint64_t sync_started_us; /* of the unfinished sync, or 0 */
     bool full;                /* no segment could be made */
@@ -72,6 +74,9 @@ uint64_t journal_append(struct journal *j, enum journal_type type, uint32_t part
 /* The worker has collection pages. From now on, segments get the version that may have their records, and each is synced before
  * the next is written. For the thread that appends. */
 void journal_allow_pages(struct journal *j);
+
+/* May it sync through the commit log? Not at first. */
+void journal_allow_commit_log(struct journal *j, bool allowed);
 
 /* Bytes that wait for the next segment. journal_check() refuses from 32 MiB on. */
 uint64_t journal_backlog(const struct journal *j);

@@ -3,6 +3,7 @@
 #ifndef CLOCKWISE_STORE_JOURNAL_IMPL_H
 #define CLOCKWISE_STORE_JOURNAL_IMPL_H
 
+#include "base/buf.h"
 #include "store/fs/file.h"
 #include "store/journal/journal.h"
 #include "store/journal/journal_file.h"
@@ -45,7 +46,24 @@ struct batch {
     size_t longest; /* record since it was empty */
 };
 
+/* The journal's use of the commit log. Every direct sync is a checkpoint: the copies before it are no longer needed. */
+struct journal_share {
+    _Atomic bool allowed;
+
+    /* Guarded by the lock. */
+    struct buf written; /* since the last sync began, unless `needs_direct` */
+    bool needs_direct;
+
+    /* The journal thread alone. */
+    struct commit_client client;
+    uint64_t member;   /* 0 while the client is attached: leaving has failed */
+    uint64_t retry_us; /* after an error in joining or leaving */
+    size_t bytes;      /* that the current sync posts; 0: it is direct */
+    bool joins, leaves;
+};
+
 struct journal {
+    struct journal_share share;
     struct journal_conf conf;
     char dir[FILE_PATH];
     struct journal_guard guard;
@@ -128,6 +146,14 @@ uint64_t journal_first_size(const struct journal_conf *conf);
 uint64_t journal_grown_size(const struct journal_conf *conf, uint64_t bytes);
 /* How large the reserve is to be. Never more than a first segment, which may have to replace it. */
 uint64_t journal_reserve_size(const struct journal_conf *conf);
+
+/* journal_share.c. With the lock held: */
+void journal_share_note_write(struct journal *j, struct slice records);
+bool journal_share_needs_checkpoint(const struct journal *j);
+void journal_share_begin(struct journal *j);
+/* Then, without it: sync through the commit log. After false the caller syncs the segment. It ends the sync in both cases. */
+bool journal_share_sync(struct journal *j);
+void journal_share_end(struct journal *j, bool shared);
 
 /* journal_thread.c. */
 void *journal_main(void *journal);

@@ -283,7 +283,7 @@ static int sync_before_pages(const char *dir, struct journal_replay *r)
 
 int journal_replay(const char *dir, struct journal_replay *r)
 {
-    struct journal_walker w = {.dir = dir, .worker = r->worker};
+    struct journal_walker w = {.dir = dir, .worker = r->worker, .copies = &r->copies};
     struct journal_record record;
     uint64_t total = 0, done = 0;
     uint32_t reported = 0;
@@ -291,11 +291,15 @@ int journal_replay(const char *dir, struct journal_replay *r)
     int rc;
 
     r->records = r->next_lsn = r->damaged = r->skipped = r->corrected = r->torn = 0;
-    r->write_failed = r->lost_unknown = false;
+    r->write_failed = false;
     r->next_sequence = 1;
     r->segments = NULL;
     r->segment_count = 0;
-    rc = list_segments(dir, r);
+    rc = journal_member_recover(dir, r->read_only, &r->copies);
+    r->lost_unknown = r->copies.lost;
+    r->damaged = r->copies.lost || r->copies.unwritten;
+    if (rc == 0)
+        rc = list_segments(dir, r);
     w.segments = r->segments;
     w.count = r->segment_count;
     r->clean = r->segment_count == 0;
@@ -359,6 +363,7 @@ int journal_ends_cleanly(const char *dir, uint32_t worker)
 
 void journal_replay_free(struct journal_replay *r)
 {
+    journal_member_free(&r->copies);
     free(r->segments);
     r->segments = NULL;
     r->segment_count = 0;

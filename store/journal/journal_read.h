@@ -4,6 +4,7 @@
 #define CLOCKWISE_STORE_JOURNAL_READ_H
 
 #include "store/journal/journal_format.h"
+#include "store/journal/journal_member.h"
 
 struct journal_segment {
     uint64_t sequence, last_lsn, bytes;
@@ -44,6 +45,7 @@ struct journal_replay {
     uint64_t torn;    /* records of an unfinished batch that were cut off */
     struct journal_segment *segments; /* owned; oldest first */
     uint32_t segment_count;
+    struct journal_copies copies; /* owned; lost or unwritten ones count as damage */
 };
 
 /* Replay the journal in `dir` (missing: an empty one). A torn tail is cut on disk before this

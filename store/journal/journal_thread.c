@@ -8,6 +8,7 @@
 #include "base/cpu.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "store/store.h"
 
 #include <stdio.h>
@@ -77,13 +78,16 @@ static void sync_current(struct journal *j)
     int err, fd = j->current.fd;
 
     j->stats.sync_started_us = begin;
+    journal_share_begin(j);
     pthread_mutex_unlock(&j->lock);
     if (j->conf.durability == STORE_NEVER)
         sync_left(j);
-    err = file_sync(fd);
-    if (err != 0)
+    bool shared = journal_share_sync(j);
+
+    if (!shared && (err = file_sync(fd)) != 0)
         journal_fail(j, "sync", err);
     j->last_sync_us = clock_mono_us();
+    journal_share_end(j, shared);
     took = j->last_sync_us - begin;
     j->rest_us = records < REST_RECORDS || records >= LARGE_RECORDS ? 0
                  : REST_SYNCS * took < REST_MAX_US                  ? REST_SYNCS * took
@@ -95,6 +99,7 @@ static void sync_current(struct journal *j)
     j->synced_lsn = upto;
     pthread_cond_broadcast(&j->synced);
     j->stats.syncs++;
+    j->stats.shared_syncs += shared;
     j->stats.sync_started_us = 0;
     j->stats.last_sync_us = (uint32_t)took;
     if (took > j->stats.max_sync_us)
@@ -168,6 +173,7 @@ static bool switch_segment(struct journal *j)
     uint64_t need = journal_first_record(j);
     struct journal_file old;
 
+    j->share.needs_direct = true; /* a later checkpoint syncs only the new segment */
     /* A replay cannot tell that all of its first segment is lost, and objects depend on the pages before them. */
     if ((j->conf.durability != STORE_NEVER || j->has_pages) && j->current.fd >= 0)
         sync_current(j);
@@ -233,6 +239,8 @@ static uint64_t sync_after_us(const struct journal *j)
 
 static bool sync_is_due(const struct journal *j)
 {
+    if (journal_share_needs_checkpoint(j))
+        return true;
     return j->synced_lsn < j->written_lsn && clock_mono_us() - j->last_sync_us >= sync_after_us(j);
 }
 
@@ -240,11 +248,13 @@ static bool sync_is_due(const struct journal *j)
 static void wait_for_work(struct journal *j)
 {
     while (!j->stuck && !j->stopping && !sync_is_due(j)) {
+        uint64_t most_us = j->share.client.file != 0 ? COMMIT_POLL_US : UINT64_MAX;
+
         if (j->conf.durability != STORE_NEVER && j->synced_lsn < j->written_lsn) {
             uint64_t since_us = clock_mono_us() - j->last_sync_us, after_us = sync_after_us(j);
 
             j->dozing = j->conf.durability == STORE_ALWAYS;
-            journal_wait_us(j, since_us < after_us ? after_us - since_us : 1);
+            journal_wait_us(j, since_us < after_us ? min_u64(after_us - since_us, most_us) : 1);
         } else if (j->conf.durability == STORE_ALWAYS && !j->marked) {
             j->idle = true;
             journal_wait_us(j, IDLE_MARK_US);
@@ -252,7 +262,10 @@ static void wait_for_work(struct journal *j)
                 mark(j);
         } else {
             j->idle = j->conf.durability != STORE_NEVER;
-            pthread_cond_wait(&j->wake, &j->lock);
+            if (most_us != UINT64_MAX)
+                journal_wait_us(j, most_us);
+            else
+                pthread_cond_wait(&j->wake, &j->lock);
         }
         j->idle = j->dozing = false;
     }

@@ -53,6 +53,8 @@ static int read_segment(struct journal_walker *w, const char *path, uint64_t byt
         err = file_read_at(fd, step, bytes - at < sizeof step ? bytes - at : sizeof step, at, &n);
         if (err != 0 || n == 0)
             break;
+        if (w->copies != NULL)
+            journal_member_overlay(w->copies, w->segments[w->index].sequence, at, step, n);
         if (!journal_all_zero(step, n)) {
             memcpy(w->data + at, step, n);
             used = at + n;

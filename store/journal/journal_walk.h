@@ -11,6 +11,7 @@ struct journal_walker {
     struct journal_segment *segments;
     uint32_t count, index; /* index: the segment in memory */
     uint32_t worker;
+    const struct journal_copies *copies; /* may be NULL */
     uint8_t *data;
     size_t capacity, size; /* size 0: segment not loaded or without a usable header */
     size_t used;           /* nothing but zeros from here on */

@@ -16,14 +16,14 @@
 /* More missing entries than this only start the index again. */
 #define GAP_MOST (1u << 22)
 
-/* Bytes that replace those of a segment: a corrected record, or a write from the shared log. */
+/* Bytes that replace those of a segment: a corrected record, or a write from the commit log. */
 struct correction {
     uint64_t segment, offset, len; /* the bytes follow */
 };
 
 /* Segments. */
 
-static int add_correction(void *log, const struct disk_shared_write *w)
+static int add_correction(void *log, const struct commit_write *w)
 {
     struct offline_log *l = log;
     const struct correction c = {w->segment, w->offset, w->bytes.len};
@@ -188,9 +188,9 @@ static int pass_damage(struct offline_log *l, size_t *offset, size_t end, uint64
 
     l->damaged = true;
     if (disk_record_correct(record, bytes_from(l, *offset).len, *chain)) {
-        const struct disk_shared_write w = {.segment = l->segment_number,
-                                            .offset = *offset,
-                                            .bytes = slice_of(record, disk_record_length(record))};
+        const struct commit_write w = {.segment = l->segment_number,
+                                       .offset = *offset,
+                                       .bytes = slice_of(record, disk_record_length(record))};
 
         return add_correction(l, &w);
     }

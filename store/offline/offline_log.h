@@ -1,5 +1,5 @@
 /* Reads the log of a closed replica, and changes no file. It corrects a flipped bit in a record, and goes on after entries
- * with more damage. All functions block. Memory holds one segment, the replica's part of a shared log, and 32 bytes for each entry. */
+ * with more damage. All functions block. Memory holds one segment, the replica's part of a commit log, and 32 bytes for each entry. */
 #ifndef CLOCKWISE_STORE_OFFLINE_OFFLINE_LOG_H
 #define CLOCKWISE_STORE_OFFLINE_OFFLINE_LOG_H
 

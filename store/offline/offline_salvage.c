@@ -236,7 +236,7 @@ int offline_salvage_install(struct offline_salvage *s, char originals[FILE_PATH]
     disk_record_encode_state(&s->next, &place, segment);
     disk_record_seal(segment, 0);
     disk_dir_segment_path(path, s->dir, place.segment);
-    /* The originals get what the shared log still has of them. */
+    /* The originals get what the commit log still has of them. */
     if (disk_dir_read_control(s->dir, &control) == 0)
         disk_shared_file_restore(s->dir, &control);
     int err = keep_originals(s, originals);
@@ -252,7 +252,7 @@ int offline_salvage_install(struct offline_salvage *s, char originals[FILE_PATH]
     err = file_sync_dir(s->dir);
     if (err != 0 || control.shared.id == 0)
         return err;
-    control.shared = (struct disk_membership){0};
+    control.shared = (struct commit_membership){0};
     return disk_dir_save_control(s->dir, &control);
 }
 

@@ -50,6 +50,7 @@ struct offline_vnodes {
         bool is_sorted;
     } pages[LIMIT_PARTITIONS];
     bool has_journal[LIMIT_WORKERS];
+    struct journal_copies copies[LIMIT_WORKERS];
 
     bool lost_writes;
     uint64_t named_records; /* among the current journal's lost ones */
@@ -166,6 +167,8 @@ int offline_vnodes_open(const char *data_dir, struct offline_vnodes **out)
             v->replay.skipped > v->replay.corrected + v->named_records || v->replay.lost_unknown;
         v->named_records = 0;
         v->has_journal[worker] = v->replay.segment_count > 0;
+        v->copies[worker] = v->replay.copies;
+        v->replay.copies = (struct journal_copies){0};
         journal_replay_free(&v->replay);
     }
     for (uint32_t partition = 0, worker; partition < LIMIT_PARTITIONS; partition++)
@@ -182,6 +185,8 @@ void offline_vnodes_close(struct offline_vnodes *v)
         free(v->index[i].entries);
         free(v->pages[i].records);
     }
+    for (size_t i = 0; i < LIMIT_WORKERS; i++)
+        journal_member_free(&v->copies[i]);
     lmdb_env_close(v->file.env);
     buf_free(&v->page);
     offline_damage_free(&v->damage);
@@ -218,6 +223,7 @@ static int read_bytes(const struct offline_vnodes *v, const struct entry *e, uin
         return errno == ENOENT ? -ERR_IO : err_from_errno(errno);
     int err = file_read_at(fd, room, e->len, e->offset, &out->len);
 
+    journal_member_overlay(&v->copies[e->worker], e->segment, e->offset, room, out->len);
     close(fd);
     return err;
 }

@@ -16,6 +16,8 @@
  * Of three workloads one runs on a store with `everysec` and one with `never`: there a write is acknowledged, now and
  * then, when it has been synced because somebody asked for that (DW).
  *
+ * The workloads with sorted runs have the newest protocol, and sync through a commit log for more than half of their steps.
+ *
  * usage: crash [--states N] [--seed S] [--keep] [--planted | --planted-ids]
  *
  * Exit code 1 if any state fails. --planted acknowledges writes before they are on disk, to show that
@@ -31,6 +33,7 @@
 #include "store/pages.h"
 #include "store/row/merkle_leaf.h"
 #include "store/store.h"
+#include "tests/crash/commit_rig.h"
 #include "tests/crash/recorder.h"
 #include "tests/unit/kit/leaves_kit.h"
 
@@ -65,6 +68,7 @@ struct event {
 
 static struct event events[EVENTS];
 static size_t event_count, opened_at;
+static struct commit_rig commit;
 static uint64_t ahead_us;
 static enum store_durability durability;          /* of this workload */
 static bool has_runs, converts_slowly, has_pages; /* likewise */
@@ -82,6 +86,8 @@ static struct store_conf conf_for(const char *dir, const char *boot)
     return (struct store_conf){
         .data_dir = dir,
         .q_bits = Q_BITS,
+        .commit_area = commit.conf.area,
+        .workers = commit.conf.workers,
         .boot_id = planted_ids ? "live" : boot,
         .durability = planted ? STORE_NEVER : durability,
         .write_buffer_bytes = 1 << 20,
@@ -337,10 +343,14 @@ static void run_workload(const char *dir, struct rand *r)
 
     event_count = 0;
     recorder_begin(dir);
+    commit_rig_start(&commit, dir, 1, 96 << 10);
     s = open_store(dir, "live");
     ASSERT(s != NULL);
     opened_at = recorder_now();
     for (int step = 0; step < STEPS; step++) {
+        commit_rig_crowd(&commit, step % 100 < 60);
+        if (step == STEPS / 2)
+            commit_rig_restart(&commit);
         write_group(s, r, &version);
         if (rand_chance(r, 40000))
             flush(s);
@@ -359,6 +369,8 @@ static void run_workload(const char *dir, struct rand *r)
     ASSERT((stats.runs > 0) == has_runs);
     ASSERT(has_split_leaves(s));
     close_counting(s);
+    ASSERT(has_runs || commit.conf.area->syncs == 0);
+    commit_rig_stop(&commit);
     recorder_end();
 }
 
@@ -584,6 +596,7 @@ static bool check_state(const char *dir, const char *boot, size_t moment)
 
     if (s == NULL)
         return false;
+    commit_rig_clean_up(dir);
     bounds_at(&b, moment);
     store_stats(s, &stats);
     states_renewed += stats.new_vnode_ids > 0;

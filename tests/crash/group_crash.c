@@ -1,6 +1,7 @@
 /* Power cuts for the store of linearizable databases.
  *
- * A round records random work of one worker's --replicas. Then the power is cut after each write, sync and change of a
+ * A round records random work of --replicas, two to a worker, which share a commit log.
+ * Then the power is cut after each write, sync and change of a
  * name. Each replica is opened on what remains, in a store of its own, as after a change of `workers`. It must keep the three
  * rules of core/linearizable/raft/raft_host.h and its voter id, and the offline tools must read the same log.
  * The next round starts from one of those states, so recovery is cut as well. With --sample N, only one in N moments
@@ -11,6 +12,7 @@
 #include "store/fs/file.h"
 #include "store/offline/offline_log.h"
 #include "store/runs/runs_view.h"
+#include "tests/crash/commit_rig.h"
 #include "tests/crash/group_rig.h"
 #include "tests/crash/recorder.h"
 
@@ -34,6 +36,7 @@ static struct replica {
 } replicas[REPLICAS_MAX];
 
 static char live_dir[FILE_PATH], other_dir[FILE_PATH], cut_dir[FILE_PATH];
+static struct commit_rig commit;
 static size_t begun_at, founded_at, opened_at;
 static uint64_t btree_bytes = 64 << 10, replica_count = 1, sample = 1, refills;
 
@@ -90,15 +93,17 @@ static void init_rig(struct rig *r, struct replica *p, const char *dir)
 
 static void open_live(struct replica *p, bool found)
 {
-    struct rig *live = &p->live;
+    struct rig *live = &p->live, *first = &replicas[(p - replicas) / 2 * 2].live;
 
     live->conf.keep_log_bytes = 64 << 10;
     live->conf.btree_bytes = btree_bytes;
-    live->conf.shared_overlaps = 1;
+    live->conf.commit_area = commit.conf.area;
+    live->conf.worker = (uint32_t)(p - replicas) / 2;
+    live->conf.workers = commit.conf.workers;
     live->wrote = note_write;
     live->turned = note_sync;
-    live->store = replicas->live.store;
-    if (p == replicas)
+    live->store = first->store;
+    if (live == first)
         rig_open(live);
     else
         ASSERT(rig_open_replica(live, RIG_FOUNDING, false) == 0);
@@ -114,6 +119,8 @@ static void write_together(struct rig *chosen, struct rand *rand)
         rig_append(&p->live, rand_below(rand, 4));
         rig_begin_sync(&p->live);
     }
+    for (struct replica *p = replicas; p < replicas + replica_count; p++)
+        group_store_submit(p->live.store);
     if (rand_chance(rand, 30000)) {
         rig_close_replica(chosen, GROUP_CLOSE_KEEP);
         ASSERT(rig_open_replica(chosen, RIG_FOUNDING, false) == 0);
@@ -137,14 +144,16 @@ static void record(struct rand *rand, bool found)
             rig_found(&p->live);
     }
     founded_at = recorder_now();
+    commit_rig_start(&commit, live_dir, REPLICAS_MAX / 2, 192 << 10);
     for (struct replica *p = replicas; p < replicas + replica_count; p++)
         open_live(p, found);
     opened_at = recorder_now();
     for (struct replica *p = replicas; p < replicas + replica_count; p++)
         rig_catch_up(&p->live);
-    group_store_set_compaction(
-        replicas->live.store,
-        &(struct compaction_conf){.min_free_bytes = 4096, .step_bytes = 16 << 10});
+    for (struct replica *p = replicas; p < replicas + replica_count; p++)
+        group_store_set_compaction(
+            p->live.store,
+            &(struct compaction_conf){.min_free_bytes = 4096, .step_bytes = 16 << 10});
     for (int i = 0; i < STEPS; i++) {
         struct replica *p = &replicas[replica_count > 1 ? rand_below(rand, replica_count) : 0];
 
@@ -154,10 +163,14 @@ static void record(struct rand *rand, bool found)
             rig_step(&p->live, &p->other, rand);
         if (rand_chance(rand, 15000))
             compact_under_writes(&p->live);
-        /* This retires the shared log, and the next overlap creates another. */
+        /* The members leave, and later join the same file again, or a new one. */
         group_store_allow_shared_log(p->live.store, i % 100 < 95);
+        if (i == STEPS / 3)
+            commit_rig_restart(&commit);
     }
-    rig_close(&replicas->live);
+    for (uint64_t i = 0; i < replica_count; i += 2)
+        rig_close(&replicas[i].live);
+    commit_rig_stop(&commit);
     for (struct replica *p = replicas; p < replicas + replica_count; p++)
         buf_free(&p->live.effects);
     recorder_end();
@@ -218,7 +231,6 @@ static void check(struct replica *p, size_t at)
     init_rig(&r, p, cut_dir);
     r.history = &copy;
     r.conf.btree_bytes = btree_bytes;
-    r.conf.shared_overlaps = 1;
     bool has_keys = group_store_has_keys(cut_dir);
 
     if (at < founded_at)
@@ -226,7 +238,9 @@ static void check(struct replica *p, size_t at)
     const struct disk_state offline = read_offline(&r, true);
 
     rig_open(&r);
-    group_store_submit(r.store); /* it must not delete a shared log that the next replica needs */
+    if (replica_count > 1)
+        commit_rig_clean_up(
+            cut_dir); /* it must not delete a commit log that the next replica needs */
     ASSERT(offline.last_index == r.image.last && offline.vote.term == r.image.vote.term);
     const struct raft_stored *stored = &r.disk->stored;
     const struct rig_image *image = find_prefix(p, &r, at);
@@ -255,7 +269,7 @@ static void check(struct replica *p, size_t at)
     rig_close(&r);
 }
 
-/* Without the shared logs, a replica either has all that it has synced, or a new voter id. Its rows are never ahead
+/* Without the commit logs, a replica either has all that it has synced, or a new voter id. Its rows are never ahead
  * of its own segments. */
 static void check_without_shared_logs(size_t at)
 {
@@ -448,7 +462,7 @@ int main(int argc, char **argv)
            " had a compacted log, %" PRIu64 " a snapshot, %" PRIu64
            " rows of several moments; %" PRIu64 " files were compacted; %" PRIu64
            " states had only sorted runs, %" PRIu64 " were in the conversion, %" PRIu64
-           " in a merge; %" PRIu64 " replicas needed a shared log, and %" PRIu64 " lost one\n",
+           " in a merge; %" PRIu64 " replicas needed a commit log, and %" PRIu64 " lost one\n",
            seen.states, seen.lost_writes, seen.compacted, seen.installed, seen.mixed_rows,
            seen.file_compactions, seen.layouts[RIG_RUNS], seen.layouts[RIG_CONVERTING],
            seen.in_merge, seen.needed_shared, seen.lost_shared);

@@ -37,7 +37,7 @@ struct rig_image {
 struct rig {
     struct rig_history *history;
     uint32_t group;
-    /* Sorted runs are allowed if it sets btree_bytes, and a shared log if it sets shared_overlaps. */
+    /* Sorted runs are allowed if it sets btree_bytes. */
     struct group_store_conf conf;
     struct group_store *store;
     const struct group_disk *disk;
@@ -206,7 +206,7 @@ static inline int rig_open_as(struct rig *r, uint64_t founding, bool create)
 {
     ASSERT(group_store_open(&r->store, &r->conf) == 0);
     group_store_allow_runs(r->store, r->conf.btree_bytes != 0);
-    group_store_allow_shared_log(r->store, r->conf.shared_overlaps != 0);
+    group_store_allow_shared_log(r->store, true);
     int err = rig_open_replica(r, founding, create);
 
     if (err != 0)

@@ -227,10 +227,14 @@ ssize_t writev(int fd, const struct iovec *parts, int count)
     return n;
 }
 
+void (*recorder_before_sync)(const char *path);
+
 static int sync_call(long number, int fd)
 {
     int rc;
 
+    if (recorder_before_sync != NULL && fd >= 0 && fd < FDS)
+        recorder_before_sync(fds[fd].path);
     pthread_mutex_lock(&lock);
     rc = fd >= 0 ? 0 : (int)syscall(number, fd); /* what a sync does is simulated */
     if (rc == 0 && recording && fd >= 0 && fd < FDS) {

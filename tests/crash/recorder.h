@@ -19,6 +19,9 @@
 void recorder_begin(const char *dir);
 void recorder_end(void);
 
+/* If set, a thread calls it before each sync, with the path below the folder under which the file was opened. It may block. */
+extern void (*recorder_before_sync)(const char *path);
+
 /* How many notes there are; an index into them is a moment. Thread-safe. */
 size_t recorder_now(void);
 

@@ -85,7 +85,7 @@ class CountedNode(System):
     def write_programs(self) -> str:
         programs = os.path.join(self.dir, "programs")
         os.mkdir(programs)
-        for name in ("clockwise-gossipd", "clockwise-antientropyd"):
+        for name in ("clockwise-gossipd", "clockwise-antientropyd", "clockwise-committer"):
             os.symlink(os.path.abspath(os.path.join(self.build, name)), os.path.join(programs, name))
         worker, wrapper = os.path.join(programs, "worker"), os.path.join(programs, "clockwise-worker")
         subprocess.run(["strip", "--strip-debug", "-o", worker, os.path.join(self.build, "clockwise-worker")],

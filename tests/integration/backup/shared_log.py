@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The log that a worker's shards share: followers, restarts, backups, and a lone node that has lost it."""
+"""Shards that share the commit log: followers, restarts, backups, and a lone node that has lost it."""
 import json
 import os
 import struct
@@ -107,7 +107,7 @@ def a_salvage_brings_back_a_lone_node_that_has_lost_its_shared_logs():
         if starts_first:
             node.run("start", 1)
             eventually("the members give up their votes",
-                       lambda: node.log(1).count("new voter id, because the shared log") == count)
+                       lambda: node.log(1).count("new voter id, because the commit log") == count)
             node.run("stop", 1)
         else:
             tool(PORT, "backup", "--data-dir", str(DATA), path("refused"), status=1, says="damaged")

@@ -97,7 +97,7 @@ def the_other_worker_serves_while_one_is_dead():
         equal(other("PING"), "PONG")
     # Not by their number alone: for a moment the dead one is still counted.
     eventually("a new worker", lambda: cluster.children(1).get("worker-0", dead) != dead)
-    eventually("the node is whole again", lambda: cluster.ready(1) and len(cluster.children(1)) == 4)
+    eventually("the node is whole again", lambda: cluster.ready(1) and len(cluster.children(1)) == 5)
 
 
 @case
@@ -105,7 +105,7 @@ def nothing_survives_the_supervisor_and_a_new_start_finds_all_data():
     with cluster.redis(1) as r:
         equal(r.pipeline([("SET", f"s:{i}", i) for i in range(2000)]).count("OK"), 2000)
     children = cluster.children(1)
-    equal(len(children), 4, "children")
+    equal(len(children), 5, "children")
     kill(cluster.supervisor(1))
     eventually("all children are gone", lambda: not any(map(alive, children.values())))
     cluster.run("start", 1)

@@ -25,7 +25,7 @@ class Node(lib_node.Node):
         self.programs = os.path.join(self.home, "programs")
         os.makedirs(self.dummy, exist_ok=True)
         os.makedirs(self.programs, exist_ok=True)
-        for program in ("worker", "gossipd", "antientropyd"):
+        for program in ("worker", "gossipd", "antientropyd", "committer"):
             link = os.path.join(self.programs, f"clockwise-{program}")
             if not os.path.islink(link):
                 os.symlink(os.path.join(HERE, "..", "dummy", "child"), link)
@@ -143,7 +143,7 @@ def a_child_that_dies_too_often_is_given_up_and_the_rest_serves_on():
     with Node("ready_timeout = 20s") as node:
         node.misbehave("worker-1", "exit 3")
         node.start()
-        assert node.said(r"degraded, 3 of 4 processes ready")
+        assert node.said(r"degraded, 4 of 5 processes ready")
         eventually("it is given up", lambda: node.said(r"worker 1 has failed: it died 9 times in a row"))
         equal(len(node.starts("worker-0")), 1)
         equal(len(node.starts("worker-1")), 9)
@@ -400,7 +400,7 @@ def systemd_is_told_by_the_datagram_protocol():
                     env={"NOTIFY_SOCKET": name, "WATCHDOG_USEC": "400000"}) as node:
                 node.start(wait=False)
                 equal(receive_until(s, "READY")["STATUS"],
-                      "4 of 4 processes ready; gossipd: hello; 2 workers: hello; antientropyd: hello")
+                      "5 of 5 processes ready; gossipd: hello; 2 workers: hello; antientropyd: hello; committer: hello")
                 receive_until(s, "WATCHDOG")
                 receive_until(s, "WATCHDOG")
                 node.process.send_signal(signal.SIGHUP)

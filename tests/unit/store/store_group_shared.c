@@ -1,17 +1,19 @@
-/* The shared log of a worker's replicas. tests/crash/group_crash.c cuts its power. */
+/* A worker's replicas and the commit log. tests/crash/group_crash.c cuts its power. */
 #include "tests/unit/store/store_group_fixture.h"
 
 #include "store/offline/offline_log.h"
+#include "tests/crash/commit_rig.h"
 
 #include <errno.h>
 #include <sys/statvfs.h>
 
 #define SHARED_LOGS "groups/shared-*.log"
 
-enum { REPLICAS = 4, DISK_BYTES = 1 << 30, HOUR_MS = 3600000 };
+enum { REPLICAS = 4, DISK_BYTES = 1 << 30 };
 
 static struct rig rigs[REPLICAS];
 static struct rig_history histories[REPLICAS];
+static struct commit_rig commit;
 static char shared_path[FILE_PATH];
 static const char *_Atomic faulty; /* the end of a path */
 static _Atomic bool hangs;
@@ -55,6 +57,7 @@ static struct disk_log *log_of(const struct rig *r)
 static void open_all(const char *dir, uint64_t segment_bytes)
 {
     free_bytes = DISK_BYTES;
+    commit_rig_start(&commit, dir, 1, segment_bytes);
     memset(histories, 0, sizeof histories);
     for (uint32_t i = 0; i < REPLICAS; i++) {
         struct rig *r = &rigs[i];
@@ -62,8 +65,8 @@ static void open_all(const char *dir, uint64_t segment_bytes)
         rig_init(r, &histories[i], dir);
         r->group += i;
         r->conf.segment_bytes = segment_bytes;
-        r->conf.shared_overlaps = 1;
-        r->conf.shared_idle_ms = HOUR_MS;
+        r->conf.commit_area = commit.conf.area;
+        r->conf.workers = commit.conf.workers;
         r->store = rigs->store;
         rig_found(r);
         assert_int_equal((i == 0 ? rig_open_as : rig_open_replica)(r, RIG_FOUNDING, false), 0);
@@ -74,8 +77,11 @@ static void open_all(const char *dir, uint64_t segment_bytes)
 static void close_all(void)
 {
     rig_close(rigs);
-    for (size_t i = 0; i < REPLICAS; i++)
+    commit_rig_stop(&commit);
+    for (size_t i = 0; i < REPLICAS; i++) {
         buf_free(&rigs[i].effects);
+        rigs[i].conf.commit_area = NULL;
+    }
 }
 
 static void begin_writes(size_t replicas)
@@ -95,19 +101,32 @@ static void write_together(size_t replicas, int rounds)
     }
 }
 
+/* The committer does not wake the store. */
+static void idle(void)
+{
+    group_store_submit(rigs->store);
+    usleep(1000);
+    rig_turn(rigs);
+}
+
+static void await_file(void)
+{
+    char folder[FILE_PATH];
+
+    write_together(REPLICAS, 1);
+    while (commit.conf.area->open_file == 0)
+        idle();
+    file_path(folder, "%s/groups", rigs->conf.data_dir);
+    commit_file_path(shared_path, folder, commit.conf.area->open_file);
+}
+
 /* Afterwards each replica's last two entries are synced only in the shared log. */
 static void share(void)
 {
-    /* A cleanup may take the new file for an unused one. The store would then try again only after shared_idle_ms. */
-    while (rigs->store->shared.cleanup_wanted || rigs->store->shared.cleanup.busy)
-        rig_wait(rigs);
-    write_together(REPLICAS, 1);
-    while (rigs->store->shared.state != DISK_SHARED_ACTIVE)
-        rig_wait(rigs);
+    await_file();
     write_together(REPLICAS, 4);
     for (size_t i = 0; i < REPLICAS; i++)
         assert_true(log_of(&rigs[i])->stored < log_of(&rigs[i])->synced);
-    file_path(shared_path, "%s", rigs->store->shared.file.path);
 }
 
 static void start_sharing(void **state)
@@ -119,7 +138,7 @@ static void start_sharing(void **state)
 static void await_deletion(void)
 {
     while (file_exists(shared_path))
-        rig_wait(rigs);
+        idle();
 }
 
 /* The files as a power cut would leave them, without the unsynced writes to the segments. */
@@ -182,6 +201,7 @@ static size_t recover_all(bool damaged)
         reopen_unchanged(&r);
         rig_check_log(&r);
         rig_close(&r);
+        commit_rig_clean_up(r.conf.data_dir);
     }
     assert_int_equal(count_files(r.conf.data_dir, SHARED_LOGS), 0);
     return whole;
@@ -193,16 +213,15 @@ static void busy_replicas_share_one_sync_and_a_lone_one_syncs_directly(void **st
     const struct group_store_stats before = stats_of(rigs);
 
     write_together(REPLICAS, 5);
-    /* Only a stall of the machine adds a sync of the header. */
-    assert_in_range(stats_of(rigs).shared_syncs - before.shared_syncs, 5, 10);
+    assert_int_equal(stats_of(rigs).shared_syncs - before.shared_syncs, 5);
     assert_int_equal(stats_of(rigs).syncs - stats_of(rigs).shared_syncs,
                      before.syncs - before.shared_syncs);
     write_together(1, 10);
-    uint64_t end = rigs->store->shared.end;
+    uint64_t end = commit.conf.area->end;
 
     write_together(1, 10);
-    assert_int_equal(rigs->store->shared.end, end);
-    rigs->store->conf.shared_idle_ms = 1;
+    assert_int_equal(commit.conf.area->end, end);
+    commit_rig_restart(&commit);
     await_deletion();
     assert_int_equal(control_of(rigs).shared.id, 0);
     close_all();
@@ -212,7 +231,8 @@ static void an_idle_member_does_not_keep_the_ring_from_wrapping(void **state)
 {
     open_all(((struct fixture *)*state)->dir_a, 256 << 10);
     share();
-    while (rigs->store->shared.end < 1 << 20) {
+    while (commit.conf.area->end < 1 << 20) {
+        assert_true(commit_client_is_open(&rigs->store->shared.client));
         write_together(2, 1);
         while (log_of(&rigs[2])->sync.job.busy || log_of(&rigs[3])->sync.job.busy)
             rig_wait(rigs);
@@ -238,8 +258,8 @@ static void a_hung_checkpoint_keeps_its_copies_and_stops_no_other_replica(void *
     assert_int_equal(offline.control.offset, log_of(&rigs[3])->synced);
     while (log_of(&rigs[3])->sync.job.busy)
         rig_wait(rigs);
-    while (rigs->store->shared.end < 300 << 10)
-        write_together(2, 1);
+    await_deletion();
+    await_file();
     close_all();
 }
 
@@ -248,7 +268,7 @@ static void an_older_member_or_a_filling_disk_prevents_a_shared_log(void **state
     open_all(((struct fixture *)*state)->dir_a, 1 << 20);
     group_store_allow_shared_log(rigs->store, false);
     write_together(REPLICAS, 5);
-    assert_int_equal(rigs->store->shared.state, DISK_SHARED_ABSENT);
+    assert_int_equal(commit.conf.area->open_file, 0);
     free_bytes = DISK_BYTES / 4;
     for (size_t i = 0; i < REPLICAS; i++) {
         rig_close_replica(&rigs[i], GROUP_CLOSE_KEEP);
@@ -256,14 +276,14 @@ static void an_older_member_or_a_filling_disk_prevents_a_shared_log(void **state
     }
     group_store_allow_shared_log(rigs->store, true);
     write_together(REPLICAS, 5);
-    assert_int_equal(rigs->store->shared.state, DISK_SHARED_ABSENT);
+    assert_int_equal(commit.conf.area->open_file, 0);
     close_all();
 }
 
 static void damage_gives_every_member_a_new_voter_id_but_one_bit_is_corrected(void **state)
 {
     start_sharing(state);
-    uint64_t last = FILE_PAGE + rigs->store->shared.end - 1;
+    uint64_t last = FILE_PAGE + commit.conf.area->end - 1;
     const uint64_t places[] = {
         0, 33, FILE_PAGE, FILE_PAGE + 9, FILE_PAGE + 16, last / 2 + FILE_PAGE / 2, last};
 
@@ -319,13 +339,11 @@ static void a_recreated_replica_gets_nothing_of_the_removed_one(void **state)
     assert_int_equal(recover_all(false), REPLICAS);
 }
 
-static void a_starting_worker_leaves_the_log_of_a_running_one_alone(void **state)
+static void a_starting_committer_leaves_the_log_of_a_running_one_alone(void **state)
 {
     open_all(((struct fixture *)*state)->dir_a, 1 << 20);
-    write_together(REPLICAS, 1);
-    while (rigs->store->shared.state != DISK_SHARED_ACTIVE)
-        rig_wait(rigs);
-    disk_shared_file_remove_unused(rigs->conf.data_dir);
+    await_file();
+    commit_rig_clean_up(rigs->conf.data_dir);
     assert_int_equal(count_files(rigs->conf.data_dir, SHARED_LOGS), 1);
     close_all();
 }
@@ -358,8 +376,9 @@ static void a_replica_whose_checkpoint_fails_gets_its_entries_from_the_shared_lo
     on_sync = fail_sync;
     rig_close_replica(r, GROUP_CLOSE_KEEP);
     on_sync = NULL;
-    while (disk_shared_busy(&rigs->store->shared))
-        rig_wait(rigs);
+    while (rigs->store->shared.client.file != 0)
+        idle();
+    commit_rig_restart(&commit);
     assert_int_equal(truncate(segment, (off_t)control_of(r).offset), 0);
     assert_int_equal(rig_open_replica(r, RIG_FOUNDING, false), 0);
     assert_int_equal(r->image.last, before.last);
@@ -374,7 +393,7 @@ static void a_checkpoint_on_a_full_disk_is_repeated_and_the_replica_stays_open(v
     start_sharing(state);
     faulty = "/control";
     on_sync = refuse_sync;
-    group_store_allow_shared_log(rigs->store, false);
+    commit_rig_restart(&commit);
     while (log_of(rigs)->retry_us == 0 && !rigs->news.failed)
         rig_wait(rigs);
     on_sync = NULL;
@@ -440,7 +459,8 @@ static void a_hung_shared_sync_shows_as_a_slow_disk(void **state)
 static void a_record_of_a_later_build_is_left_alone(void **state)
 {
     start_sharing(state);
-    const struct disk_shared_file file = rigs->store->shared.file;
+    const struct commit_file file = {.id = commit.conf.area->open_file,
+                                     .capacity = commit.conf.capacity};
 
     cut_power();
     uint8_t *header = buf_head(&saved->bytes);
@@ -457,6 +477,37 @@ static void a_record_of_a_later_build_is_left_alone(void **state)
     }
 }
 
+static void a_filling_disk_ends_the_commit_log(void **state)
+{
+    start_sharing(state);
+    free_bytes = DISK_BYTES / 4;
+    await_deletion();
+    close_all();
+}
+
+static void the_members_leave_a_file_that_was_deleted(void **state)
+{
+    start_sharing(state);
+    assert_int_equal(unlink(shared_path), 0);
+    while (rigs->store->shared.client.file != 0)
+        idle();
+    close_all();
+}
+
+static void a_damaged_request_never_reaches_the_file(void **state)
+{
+    struct commit_client other;
+
+    start_sharing(state);
+    commit_client_open(&other, commit.conf.area, 1, commit.conf.workers, COMMIT_JOURNAL);
+    other.file = commit.conf.area->open_file;
+    other.slot->pin = 0;
+    commit_client_post(&other, 100);
+    assert_false(commit_client_await(&other));
+    cut_power();
+    assert_int_equal(recover_all(false), REPLICAS);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -468,12 +519,15 @@ int main(void)
         TEST(damage_gives_every_member_a_new_voter_id_but_one_bit_is_corrected),
         TEST(the_quarantined_copy_has_the_entries_after_the_damage),
         TEST(a_recreated_replica_gets_nothing_of_the_removed_one),
-        TEST(a_starting_worker_leaves_the_log_of_a_running_one_alone),
+        TEST(a_starting_committer_leaves_the_log_of_a_running_one_alone),
         TEST(after_a_failed_shared_sync_each_replica_syncs_its_own_log),
         TEST(a_replica_whose_checkpoint_fails_gets_its_entries_from_the_shared_log),
         TEST(a_checkpoint_on_a_full_disk_is_repeated_and_the_replica_stays_open),
         TEST(the_periodic_sync_of_the_control_file_takes_no_error_from_a_checkpoint),
         TEST(a_replica_of_another_cluster_takes_its_entries_into_quarantine),
+        TEST(a_filling_disk_ends_the_commit_log),
+        TEST(the_members_leave_a_file_that_was_deleted),
+        TEST(a_damaged_request_never_reaches_the_file),
         TEST(a_hung_shared_sync_shows_as_a_slow_disk),
     };
 
