@@ -1,5 +1,5 @@
-# The crash-state testers: of the storage engine, and of the store of linearizable databases.
-extra: $(BUILD)/crash $(BUILD)/group-crash
+# The crash-state testers: of the storage engine, of the store of linearizable databases, and of a whole node.
+extra: $(BUILD)/crash $(BUILD)/group-crash $(BUILD)/node-crash
 
 $(BUILD)/crash: $(call objects,tests/crash/crash.c tests/crash/recorder.c) $(LIB)
 	$(if $(V),,@echo "  LD    $@")
@@ -9,8 +9,14 @@ $(BUILD)/group-crash: $(call objects,tests/crash/group_crash.c tests/crash/recor
 	$(if $(V),,@echo "  LD    $@")
 	$(Q)$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS)
 
-crash: $(BUILD)/crash $(BUILD)/group-crash
+$(BUILD)/node-crash: $(call objects,tests/crash/node_crash.c tests/crash/recorder.c) $(LIB)
+	$(if $(V),,@echo "  LD    $@")
+	$(Q)$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS)
+
+crash: $(BUILD)/crash $(BUILD)/group-crash $(BUILD)/node-crash
 	$(BUILD)/crash --states $(STATES)
 	$(BUILD)/group-crash --states $(STATES) --refills 300
 	$(BUILD)/group-crash --states $(STATES) --btree-bytes 0 --refills 300
 	$(BUILD)/group-crash --states $(STATES) --replicas 3
+	$(BUILD)/node-crash $(STATES) 1
+	for bug in recycled wrap position; do $(BUILD)/node-crash 1000 1 $$bug || exit 1; done

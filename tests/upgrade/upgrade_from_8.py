@@ -4,6 +4,7 @@ includes compressed values, users and an archive.
 
 CLOCKWISE_RELEASE_8 names the release's source tree, with its programs in build/.
 """
+import contextlib
 import os
 import random
 import subprocess
@@ -16,7 +17,7 @@ from catalog import FILE_PASSWORD, Catalog, write_acl_file
 from every_type import EveryType
 from features import Traffic
 from lib import BUILD, Cluster, Redis, case, equal, eventually, finish
-from lib_backup import path, run, same, tool, write
+from lib_backup import connect, path, run, same, tool, write
 from lib_runs import conversions
 from load import Key, Load
 from mixed_cluster import NODES, use_password
@@ -52,6 +53,19 @@ class Documents:
                                                     *(("GET", key) for key in self.values)])
             equal({key.decode() for key in keys} ^ set(self.values), set())
             same(dict(zip(self.values, values)), self.values)
+
+
+def shared_syncs(counter):
+    """Write to several databases at once, and return a counter of node 1."""
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(connect(cluster.port(1), database)) for database in range(5)]
+        for _ in range(50):
+            for client in clients:
+                client.send("SET", "overlap", 1, "PX", 1)
+            for client in clients:
+                if isinstance(error := client.read_inner(), Exception):
+                    cluster.require_fault(error)
+    return cluster.counter(1, counter)
 
 
 def replace(k, verb, current):
@@ -95,6 +109,8 @@ def the_first_upgraded_node_holds_the_cluster():
 
 @case
 def a_majority_goes_back_to_the_release_and_forward_again():
+    eventually("the replicas use the commit log", lambda: shared_syncs("group_shared_log_syncs"))
+    equal(shared_syncs("store_journal_shared_syncs"), 0)
     for current in (False, True):
         replace(1, "kill", current)
         replace(2, "stop", current)
@@ -106,6 +122,7 @@ def the_upgrade_ends_without_a_restart():
     before = [cluster.children(k) for k in NODES]
     rolling.order(3, "finish")
     rolling.protocol_is(lambda version: version > RELEASED_PROTOCOL)
+    eventually("a journal uses the commit log", lambda: shared_syncs("store_journal_shared_syncs"))
     documents.add(1500)
     rolling.check_state(2)
     equal([cluster.children(k) for k in NODES], before)
