@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/number.h"
+#include "base/search.h"
 #include "base/varint.h"
 #include "store/journal/journal_file.h"
 
@@ -129,17 +130,11 @@ void journal_member_overlay(const struct journal_copies *copies, uint64_t segmen
                             uint8_t *bytes, size_t len)
 {
     const struct copy *all = (const void *)buf_head(&copies->index);
-    size_t count = buf_len(&copies->index) / sizeof *all, i = 0;
+    size_t count = buf_len(&copies->index) / sizeof *all;
+    size_t i = LOWER_BOUND(k, 0, count,
+                           all[k].segment < segment ||
+                               (all[k].segment == segment && all[k].offset + all[k].len <= offset));
 
-    for (size_t high = count; i < high;) {
-        size_t middle = i + (high - i) / 2;
-        const struct copy *c = &all[middle];
-
-        if (c->segment < segment || (c->segment == segment && c->offset + c->len <= offset))
-            i = middle + 1;
-        else
-            high = middle;
-    }
     for (; i < count && all[i].segment == segment && all[i].offset < offset + len; i++) {
         uint64_t from = max_u64(all[i].offset, offset);
 

@@ -99,6 +99,14 @@ def cut_power():
     raise AssertionError("no journal uses a commit log")
 
 
+def lose_commit_log():
+    """Returns the number of its members."""
+    cut_power()
+    for file in files():
+        file.unlink()
+    return len(members())
+
+
 def salvage():
     return subprocess.run([os.path.join(BUILD, "clockwise"), "salvage", "--data-dir", DATA, "--yes"],
                           capture_output=True, text=True, timeout=240).stdout
@@ -177,18 +185,15 @@ def a_stopped_node_needs_no_commit_log():
 
 
 @case
-def a_lost_commit_log_is_reported_and_costs_the_vnodes_their_ids():
-    cut_power()
-    count = len(members())
-    for file in files():
-        file.unlink()
+def a_lost_commit_log_is_reported_once_and_costs_the_vnodes_their_ids():
+    count = lose_commit_log()
+    start()
+    eventually("new IDs", lambda: new_ids() >= count)
+    lose_commit_log()
     tool(PORT, "backup", "--data-dir", str(DATA), path("refused"), status=1, says="damaged")
     assert "journal" in salvage()
     start()
-    eventually("new IDs", lambda: new_ids() >= count)
     write_all()
-    node.run("stop", 1)
-    start()
     compare()
     equal(node.log(1).count("the commit log with its last records is damaged or missing"), count)
 
