@@ -4,7 +4,7 @@
  * syncs them. The blocks are also the cache of recent entries, and their descriptors are the index: an
  * evicted block keeps its descriptor, and a load job reads it back.
  *
- * The log may be as large as the rows. So an old segment has a single descriptor, a stub, until someone reads it.
+ * The log may be as large as the rows. So an old segment is collapsed into one descriptor until someone reads it.
  *
  * A position counts the bytes of all records since the log was opened, including those found then. A segment that the start has
  * skipped counts with the size of its file. */
@@ -27,7 +27,7 @@ enum {
     DISK_SYNC_PARTS = 64,
     DISK_LOAD_BLOCKS = 8, /* in one load job */
     DISK_INDEXED_SEGMENTS =
-        16, /* so many of the newest are no stubs, and so many of those last read */
+        16, /* so many of the newest are not collapsed, and so many of those last read */
     DISK_NO_SLOT = -1
 };
 
@@ -41,9 +41,9 @@ struct disk_block {
     /* The records, or NULL. The offsets of the entries are at the end, the first entry's last. */
     uint8_t *data;
     uint32_t capacity;
-    bool sealed;  /* it takes no more records */
-    bool is_stub; /* it stands for a whole segment, and never has data */
-    bool unread;  /* it was loaded, and has not been used yet */
+    bool sealed;       /* it takes no more records */
+    bool is_collapsed; /* it stands for a whole segment, and never has data */
+    bool unread;       /* it was loaded, and has not been used yet */
     TAILQ_ENTRY(disk_block) cached;
 };
 
@@ -105,9 +105,9 @@ struct disk_log {
     uint64_t skipped;    /* the last entry that the start has not read, or 0 */
     uint64_t unreadable; /* the last entry of a block that could not be loaded, or 0 */
     struct {
-        uint64_t next; /* the number of the segment that becomes a stub next */
+        uint64_t next; /* the number of the segment that is collapsed next */
         uint64_t expanded[DISK_INDEXED_SEGMENTS], expansions; /* a ring of segment numbers */
-    } stubs;
+    } collapsed;
 
     TAILQ_HEAD(disk_cache, disk_block) cache; /* least recently used first */
     size_t cached_bytes;
@@ -148,7 +148,7 @@ struct disk_log {
         struct disk_job job;
         size_t at, count; /* in `blocks`, which only grows meanwhile */
         struct disk_block copies[DISK_LOAD_BLOCKS];
-        struct buf index; /* for a stub: its segment's struct disk_block * */
+        struct buf index; /* of a collapsed segment: its struct disk_block * */
         int status;
     } load;
     struct {
@@ -269,7 +269,7 @@ uint64_t disk_log_file_bytes(const struct disk_log *l);
 /* Load the block at this place in l->blocks and those that follow, as far as they are not in memory. It does nothing during a load. */
 void disk_log_load(struct disk_log *l, size_t at);
 
-/* Replace the descriptors of one old segment by a stub, if that is due. */
+/* Collapse one old segment, if that is due. */
 void disk_log_shrink_index(struct disk_log *l);
 
 /* At the start (disk_log_replay.c). These block. */
@@ -284,8 +284,8 @@ struct disk_replay {
  * -ERR_CORRUPT: none is readable. -ERR_VERSION, and errors of the system. The caller frees out->unusable in any case. */
 int disk_log_replay(struct disk_log *l, uint64_t flushed, struct disk_replay *out);
 
-/* Read a stub's segment. After 0, the caller owns its descriptors in `blocks`, whose positions start at 0. */
-int disk_log_replay_stub(const char *dir, const struct disk_block *stub, struct buf *blocks);
+/* Read a collapsed segment. After 0, the caller owns its descriptors in `blocks`, whose positions start at 0. */
+int disk_log_replay_collapsed(const char *dir, const struct disk_block *whole, struct buf *blocks);
 
 /* Does the replayed log end before records that were synced? */
 bool disk_log_is_truncated(const struct disk_log *l, const struct disk_replay *replay,

@@ -20,7 +20,7 @@ enum {
     RETRY_US = 250000
 };
 
-/* Stubs. */
+/* Collapsed segments. */
 
 /* The place of the first block in this segment or a later one. */
 static size_t first_block_of(const struct disk_log *l, uint64_t segment)
@@ -41,47 +41,47 @@ static void move_blocks(struct disk_log *l, size_t from, size_t to)
         buf_truncate(&l->blocks, to * sizeof(void *) + bytes);
 }
 
-static void make_stub(struct disk_log *l, uint64_t segment)
+static void collapse_segment(struct disk_log *l, uint64_t segment)
 {
     size_t at = first_block_of(l, segment), end = first_block_of(l, segment + 1);
 
     ASSERT(segment < disk_log_tail(l)->number && end < disk_log_block_count(l));
-    struct disk_block *stub = disk_log_block(l, at), *next = disk_log_block(l, end);
+    struct disk_block *whole = disk_log_block(l, at), *next = disk_log_block(l, end);
 
     /* The oldest segment may have lost blocks to disk_log_prune(). */
     if (at == 0 || at == end || next->position > l->synced ||
-        next->position - stub->position > UINT32_MAX)
+        next->position - whole->position > UINT32_MAX)
         return;
-    disk_log_drop_data(l, stub);
+    disk_log_drop_data(l, whole);
     for (size_t i = at + 1; i < end; i++) {
         struct disk_block *b = disk_log_block(l, i);
 
-        ASSERT(b->first == stub->first + stub->count);
-        stub->count += b->count;
-        stub->bytes += b->bytes;
+        ASSERT(b->first == whole->first + whole->count);
+        whole->count += b->count;
+        whole->bytes += b->bytes;
         disk_log_drop_data(l, b);
         free(b);
     }
-    stub->is_stub = true;
+    whole->is_collapsed = true;
     move_blocks(l, end, at + 1);
 }
 
 void disk_log_shrink_index(struct disk_log *l)
 {
-    l->stubs.next = max_u64(l->stubs.next, disk_log_segment(l, 0)->number);
-    if (!l->load.job.busy && l->stubs.next + DISK_INDEXED_SEGMENTS <= disk_log_tail(l)->number)
-        make_stub(l, l->stubs.next++);
+    l->collapsed.next = max_u64(l->collapsed.next, disk_log_segment(l, 0)->number);
+    if (!l->load.job.busy && l->collapsed.next + DISK_INDEXED_SEGMENTS <= disk_log_tail(l)->number)
+        collapse_segment(l, l->collapsed.next++);
 }
 
-/* Replace the stub by the descriptors that the job has read. */
-static int expand_stub(struct disk_log *l)
+/* Replace the single descriptor by those that the job has read. */
+static int expand_segment(struct disk_log *l)
 {
-    struct disk_block *stub = disk_log_block(l, l->load.at);
+    struct disk_block *whole = disk_log_block(l, l->load.at);
     struct disk_block **blocks = DISK_ARRAY(&l->load.index, struct disk_block *);
     size_t count = DISK_ARRAY_COUNT(&l->load.index, void *);
-    uint64_t end = stub->first + stub->count;
+    uint64_t end = whole->first + whole->count;
 
-    ASSERT(stub->is_stub && count > 0);
+    ASSERT(whole->is_collapsed && count > 0);
     if (buf_reserve(&l->blocks, buf_len(&l->load.index)) == NULL) {
         for (size_t i = 0; i < count; i++)
             free(blocks[i]);
@@ -92,17 +92,17 @@ static int expand_stub(struct disk_log *l)
         struct disk_block *b = blocks[i];
 
         /* A record in a later segment may have truncated these entries. */
-        b->first = stub->count == 0 ? end : min_u64(b->first, end);
+        b->first = whole->count == 0 ? end : min_u64(b->first, end);
         b->count = (uint32_t)min_u64(b->count, end - b->first);
-        b->position += stub->position;
+        b->position += whole->position;
         DISK_ARRAY(&l->blocks, struct disk_block *)[l->load.at + i] = b;
     }
-    uint64_t *oldest = &l->stubs.expanded[l->stubs.expansions++ % DISK_INDEXED_SEGMENTS];
+    uint64_t *oldest = &l->collapsed.expanded[l->collapsed.expansions++ % DISK_INDEXED_SEGMENTS];
 
-    if (*oldest != stub->segment)
-        make_stub(l, *oldest);
-    *oldest = stub->segment;
-    free(stub);
+    if (*oldest != whole->segment)
+        collapse_segment(l, *oldest);
+    *oldest = whole->segment;
+    free(whole);
     return 0;
 }
 
@@ -148,8 +148,8 @@ static void run_load(struct disk_job *job)
     for (struct disk_block *b = l->load.copies; err == 0 && b < l->load.copies + l->load.count;
          b++) {
         ASSERT(b->data == NULL && b->count > 0);
-        if (b->is_stub) {
-            err = disk_log_replay_stub(l->dir, b, &l->load.index);
+        if (b->is_collapsed) {
+            err = disk_log_replay_collapsed(l->dir, b, &l->load.index);
             continue;
         }
         b->capacity = b->bytes + b->count * (uint32_t)sizeof(uint32_t);
@@ -181,8 +181,8 @@ static void end_load(struct disk_job *job)
     for (size_t i = 0; i < l->load.count; i++) {
         if (err != 0)
             free(l->load.copies[i].data);
-        else if (last->is_stub)
-            err = expand_stub(l);
+        else if (last->is_collapsed)
+            err = expand_segment(l);
         else
             take_block(l, disk_log_block(l, l->load.at + i), &l->load.copies[i]);
     }

@@ -101,12 +101,12 @@ static bool read_first_state(const struct disk_log *l, uint64_t number, struct d
            place->founding == l->founding;
 }
 
-/* After a segment's first record: index the rest as a stub, if the first record of the next segment says enough about it.
+/* After a segment's first record: index the rest with one descriptor, if the first record of the next segment says enough about it.
  * If the replica was still in the term of the entry before the segment, all entries have that term, and none was truncated. */
 static bool skip_segment(struct disk_log *l, const struct reader *r)
 {
     struct disk_segment *segment = disk_log_tail(l);
-    struct disk_block *stub = disk_log_block(l, disk_log_block_count(l) - 1);
+    struct disk_block *whole = disk_log_block(l, disk_log_block_count(l) - 1);
     uint64_t last = l->state.last_index;
     struct disk_state next;
     struct disk_place place;
@@ -118,11 +118,11 @@ static bool skip_segment(struct disk_log *l, const struct reader *r)
         next.vote.term != disk_log_term_at(l, last) || next.vote.era != l->state.vote.era ||
         next.vote.voter != l->state.vote.voter || next.rows != l->state.rows)
         return false;
-    ASSERT(stub->offset == 0 && stub->count == 0 && stub->first == last + 1);
-    stub->is_stub = stub->sealed = true;
-    stub->count = (uint32_t)(next.last_index - last);
-    stub->bytes = (uint32_t)r->size;
-    segment->first = (struct raft_point){.index = stub->first, .term = next.vote.term};
+    ASSERT(whole->offset == 0 && whole->count == 0 && whole->first == last + 1);
+    whole->is_collapsed = whole->sealed = true;
+    whole->count = (uint32_t)(next.last_index - last);
+    whole->bytes = (uint32_t)r->size;
+    segment->first = (struct raft_point){.index = whole->first, .term = next.vote.term};
     segment->used = r->size;
     l->end = segment->position + r->size;
     l->skipped = l->state.last_index = next.last_index;
@@ -194,15 +194,15 @@ static void correct_first_record(const struct disk_log *l, uint64_t number)
     close(fd);
 }
 
-int disk_log_replay_stub(const char *dir, const struct disk_block *stub, struct buf *blocks)
+int disk_log_replay_collapsed(const char *dir, const struct disk_block *whole, struct buf *blocks)
 {
     struct disk_log l = {.dir = dir, .sync = {.fd = -1, .control_fd = -1}};
     struct disk_replay replay = {0};
-    int err = replay_segment(&(struct reader){.log = &l, .out = &replay}, stub->segment);
+    int err = replay_segment(&(struct reader){.log = &l, .out = &replay}, whole->segment);
 
-    ASSERT(stub->is_stub && stub->count > 0);
-    if (err == 0 && (l.state.last_index + 1 < stub->first + stub->count ||
-                     disk_log_block(&l, 0)->first != stub->first || l.end > stub->bytes))
+    ASSERT(whole->is_collapsed && whole->count > 0);
+    if (err == 0 && (l.state.last_index + 1 < whole->first + whole->count ||
+                     disk_log_block(&l, 0)->first != whole->first || l.end > whole->bytes))
         err = -ERR_CORRUPT;
     if (err == 0) {
         *blocks = l.blocks;

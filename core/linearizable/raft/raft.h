@@ -253,7 +253,8 @@ struct raft_copy_status {
     bool slow; /* for five seconds it has taken nothing, or less than the throttled writers add */
 };
 
-/* Returns true if this replica leads, and the member on this node needs a snapshot or catches up after one. */
+/* Returns true if this replica leads, and the member on this node needs a snapshot, catches up after one, or has been
+ * catching up from the log for seconds. */
 bool raft_copy_status(const struct raft *r, const struct node_id *node,
                       struct raft_copy_status *out);
 

@@ -131,12 +131,13 @@ static void old_segments_keep_one_descriptor_through_truncations_and_restarts(vo
         rig_truncate(r, r->applied + 1 + rand_below(&rand, r->image.last - r->applied));
         rig_check_log(r);
     }
-    size_t stubs = 0;
+    size_t collapsed = 0;
 
     for (size_t i = 0; i < disk_log_block_count(log_of(r)); i++)
-        stubs += disk_log_block(log_of(r), i)->is_stub;
-    assert_in_range(disk_log_segment_count(log_of(r)) - stubs, 1, 2 * DISK_INDEXED_SEGMENTS + 1);
-    assert_true(stubs > DISK_INDEXED_SEGMENTS);
+        collapsed += disk_log_block(log_of(r), i)->is_collapsed;
+    assert_in_range(disk_log_segment_count(log_of(r)) - collapsed, 1,
+                    2 * DISK_INDEXED_SEGMENTS + 1);
+    assert_true(collapsed > DISK_INDEXED_SEGMENTS);
 }
 
 static void a_change_of_members_in_a_skipped_segment_is_kept(void **state)
