@@ -90,11 +90,11 @@ static bool is_option(const char *word)
 static int take_flag(struct conf_flags *f, const char *name, char **words, char error[CONF_ERROR])
 {
     int key = find_key(name), used = 1;
-    bool is_secret = key >= 0 && conf_key_is_secret((unsigned)key);
+    bool is_secret = key >= 0 ? conf_key_is_secret((unsigned)key) : strstr(name, "auth") != NULL;
     char *first = strpbrk(words[0], "= "), value[CONF_VALUE];
 
-    if (first == NULL && (words[1] == NULL || (is_option(words[1]) && !is_secret)))
-        return conf_refuse(error, "--%s needs a value", name);
+    if (first == NULL && (words[1] == NULL || strncmp(words[1], "--", 2) == 0))
+        return strcmp(name, "save") == 0 ? used : conf_refuse(error, "--%s needs a value", name);
     first = first != NULL ? first + 1 : words[used++];
     size_t len = (size_t)snprintf(value, sizeof value, "%s", first);
 

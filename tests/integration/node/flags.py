@@ -88,6 +88,7 @@ def bad_flags_are_explained_without_their_secrets():
             (["--prot", 1], 2, "did you mean --port?"), (["--apendonly", "no"], 2, "--appendonly?"),
             (["--movd"], 2, "--moved?"),
             (["--requirepas=hunter2"], 2, "--requirepass?"), (["--requirepasshunter2"], 2, "--requirepass?"),
+            (["--requirepass", "--port=1"], 2, "needs a value"), (["--save", "--port", 1], 0, "ok"),
             (["--" + "x" * 500], 2, "unknown flag"), (["--port"], 2, "needs a value"), (["--dir", ""], 2, "one value"),
             (["--port", 1, "hunter2"], 2, "one value"), (["--requirepass", "hunter2\nport = 1"], 2, "line break"),
             (["--user", "a", "on", ">hunter2"], 2, "not supported"), (["--daemonize", "yes"], 2, "not supported"),
