@@ -24,9 +24,8 @@
 enum {
     HEADER_US = 1000000, /* until the header gets a sync of its own */
     MEASURE_US = 1000000,
-    GATHER_SHARE = 8, /* of the time of a sync */
-    GATHER_MIN_US = 100,
-    GATHER_MAX_US = 2000,
+    GATHER_SHARE = 4, /* of the time of a sync */
+    GATHER_MIN_US = 200,
     TIMEOUT_SYNCS = 3,
     SLOW_SYNC_US = 3000000,
     CLEANUP_MAX_US = 10000000
@@ -153,18 +152,20 @@ static bool collect(struct committer *c)
 static void acknowledge(struct committer *c, uint64_t sync_us)
 {
     struct commit_area *a = c->conf.area;
-    uint64_t gather_us = min_u64(sync_us / GATHER_SHARE, GATHER_MAX_US);
+    uint64_t gather_us = min_u64(sync_us / GATHER_SHARE, COMMIT_GATHER_MAX_US);
+    /* These workers may have more writes, which would just miss the next sync. */
+    bool gathers = c->batch.count > 1 && gather_us >= GATHER_MIN_US;
     uint32_t bits = 0;
 
+    a->post_us = gathers ? c->used_us + gather_us : 0;
     for (uint32_t i = 0; i < c->batch.count; i++) {
         atomic_compare_exchange_strong(&a->slots[c->batch.slots[i]].request,
                                        &(uint64_t){c->file.id}, 0);
         bits |= commit_area_bit(c->batch.slots[i]);
     }
     commit_area_notify(a, bits);
-    /* These workers may have more writes, which would just miss the next sync. */
-    if (c->batch.count > 1 && gather_us >= GATHER_MIN_US)
-        usleep((useconds_t)gather_us);
+    if (gathers)
+        usleep((useconds_t)(gather_us + gather_us / GATHER_SHARE));
 }
 
 static void write_batch(struct committer *c, uint64_t start, uint64_t started_us)

@@ -7,7 +7,7 @@
  *   field              written by
  *   open_file          the committer sets it. Anyone may clear it, which seals that file for good
  *   capacity, end,     the committer
- *   timeout_us, syncs
+ *   the times, syncs
  *   slots[i].request   the worker sets it. The committer clears it when the buffer is on disk in that file
  *   the rest of a      its worker
  *   slot, syncing[i]
@@ -25,6 +25,7 @@
 #define COMMIT_AREA_NAME "commit"
 #define COMMIT_NO_PIN    UINT64_MAX
 
+enum { COMMIT_GATHER_MAX_US = 3000 };
 enum commit_bell { COMMIT_AWAKE, COMMIT_ASLEEP, COMMIT_RUNG };
 enum commit_source { COMMIT_JOURNAL, COMMIT_GROUPS, COMMIT_SOURCES };
 enum { COMMIT_SLOTS = COMMIT_SOURCES * LIMIT_WORKERS, COMMIT_BUFFER_MAX = 512 << 10 };
@@ -39,6 +40,7 @@ struct commit_slot {
 struct commit_area {
     _Atomic uint64_t open_file, capacity, end;
     _Atomic uint64_t timeout_us; /* after which a waiting worker seals the file */
+    _Atomic uint64_t post_us;    /* a request at this time still makes the next batch */
     _Atomic uint64_t syncs, stalls;
     _Atomic uint64_t last_member;
     _Atomic uint32_t overlaps; /* syncs that would have used a file, had there been one */

@@ -75,6 +75,15 @@ void commit_client_detach(struct commit_client *c)
     c->slot->file = c->file = 0;
 }
 
+uint64_t commit_client_delay_us(const struct commit_client *c)
+{
+    if (c->credit == 0 || !commit_client_is_open(c))
+        return 0;
+    uint64_t post_us = c->area->post_us, now_us = clock_mono_us();
+
+    return post_us > now_us && post_us <= now_us + COMMIT_GATHER_MAX_US ? post_us - now_us : 0;
+}
+
 void commit_client_post(const struct commit_client *c, size_t bytes)
 {
     ASSERT(c->file != 0 && c->slot->pin != COMMIT_NO_PIN);

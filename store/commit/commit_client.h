@@ -50,6 +50,9 @@ static inline bool commit_client_lags(const struct commit_client *c, uint64_t pi
            c->area->end - pin >= c->area->capacity / 64 * (24 + c->index % 16);
 }
 
+/* A slot takes one request for each batch. A sync that waits so much longer carries more records, and ends no later. */
+uint64_t commit_client_delay_us(const struct commit_client *c);
+
 /* Hand over the first bytes of the buffer: records that commit_file_encode() has made. The slot has a pin. */
 void commit_client_post(const struct commit_client *c, size_t bytes);
 

@@ -284,6 +284,10 @@ static void rest(struct journal *j)
         journal_wait_us(j, j->rest_us - since_us);
     }
     j->resting = false;
+    uint64_t delay_us = commit_client_delay_us(&j->share.client);
+
+    if (delay_us != 0 && !j->share.needs_direct && !j->stuck && !j->stopping)
+        journal_wait_us(j, delay_us);
 }
 
 void *journal_main(void *arg)
