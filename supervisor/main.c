@@ -324,6 +324,7 @@ static int prepare(const struct moved_plan *plan, bool *recover, char *error, si
     /* If the directory or a port is in use, nothing is changed. */
     standalone_restore_ports(c);
     if ((rc = node_id_lock(c->node.data_dir, "data", &node.data_lock, NULL, error, size)) != 0 ||
+        (c->flags_only && (rc = node_id_check_foreign_files(c->node.data_dir, error, size)) != 0) ||
         (rc = listeners_open(&node.listeners, c, error, size)) != 0 ||
         (rc = node_id_make_dir(c->node.data_dir, trusts_data_group(c), error, size)) != 0)
         return rc;

@@ -77,10 +77,43 @@ int node_id_make_dir(const char *path, bool trusts_group, char *error, size_t er
         return -ERR_DENIED;
     }
     if ((st.st_mode & (trusts_group ? S_IWOTH : S_IWGRP | S_IWOTH)) != 0) {
-        snprintf(error, error_size, "%s is writable by other users: run chmod go-w on it", path);
+        snprintf(error, error_size, "%s is writable by other users: %s", path,
+                 st.st_mode & S_ISVTX ? "name a folder inside it" : "run chmod go-w on it");
         return -ERR_DENIED;
     }
     return 0;
+}
+
+static bool has_file(const char *dir, const char *name)
+{
+    char path[PATH_BYTES];
+
+    snprintf(path, sizeof path, "%s/%s", dir, name);
+    return file_exists(path);
+}
+
+int node_id_check_foreign_files(const char *dir, char *error, size_t error_size)
+{
+    static const char *const names[] = {"archives", "catalog",    "copies",   "founded", "founding",
+                                        "groups",   "identity",   "in-touch", "journal", "moved",
+                                        "protocol", "quarantine", "ring",     "scrub",   "shards",
+                                        "starts",   "superseded", "suspects", "vnodes",  "workers"};
+    char path[PATH_BYTES], text[STATE_FILE_TEXT];
+
+    /* A node writes its lock first. A full disk may leave it empty. */
+    snprintf(path, sizeof path, "%s/lock", dir);
+    if (has_file(dir, "node-id") ||
+        (state_file_load_text(path, text) == 0 && text[strspn(text, "0123456789")] == ' '))
+        return 0;
+    const char *found = file_size(path) > 0 ? "lock" : NULL;
+
+    for (size_t i = 0; found == NULL && i < sizeof names / sizeof *names; i++)
+        found = has_file(dir, names[i]) ? names[i] : NULL;
+    if (found == NULL)
+        return 0;
+    snprintf(error, error_size, "a new node would overwrite %s/%s: give --dir a folder of its own",
+             dir, found);
+    return -ERR_INVAL;
 }
 
 int node_id_lock(const char *dir, const char *what, int *fd, uint64_t *started_ms, char *error,

@@ -10,6 +10,9 @@
  * `trusts_group` also its group's. 0 or -ERR_DENIED, -ERR_IO with a reason in error. */
 int node_id_make_dir(const char *path, bool trusts_group, char *error, size_t error_size);
 
+/* -ERR_INVAL with a reason if no node has used this folder, and it has a file with a name that a node needs. */
+int node_id_check_foreign_files(const char *dir, char *error, size_t error_size);
+
 /* Lock DIR/lock, DIR being the `what` directory, for the life of this process (*fd stays open). *started_ms, the wall clock, is raised
  * above that of the run before if the clock was set back since: incarnations are made from it. 0, or
  * -ERR_BUSY with a reason that names the holder if another process has the lock. With started_ms NULL, it only checks that. */

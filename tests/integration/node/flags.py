@@ -102,6 +102,16 @@ def bad_flags_are_explained_without_their_secrets():
 
 
 @case
+def a_new_node_overwrites_no_file_of_the_user():
+    for name in ("lock", "identity"):
+        folder = HOME / f"with-{name}"
+        folder.mkdir()
+        (folder / name).write_text("my notes\n")
+        has(run("--port", PORT, "--dir", folder, status=1), f"would overwrite {folder}/{name}")
+        equal({path.name: path.read_text() for path in folder.iterdir()}, {name: "my notes\n"})
+
+
+@case
 def a_node_serves_from_a_relative_folder_and_hides_its_password():
     (HOME / "data").mkdir()
     (HOME / "data").chmod(0o775)
